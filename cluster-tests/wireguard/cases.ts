@@ -5,7 +5,7 @@ import { kernelNames, nodeMac } from '../../src/host/kernel-names.ts'
 import type { Native } from '../../src/host/addon.ts'
 import { CLIENT_ADDRESS } from '../../src/network/plane/testing/overlay.ts'
 import type { OverlayTask } from '../../src/network/plane/testing/overlay.ts'
-import { innerIdOf } from '../../src/network/wireguard/layout.ts'
+import { innerVxlanId } from '../../src/network/wireguard/layout.ts'
 import { wireguardTable } from '../../src/network/wireguard/rules.ts'
 import { ipv6Of } from '../../src/store/ipv6.ts'
 import { within } from '../ipvs/case.ts'
@@ -77,7 +77,7 @@ export const WIREGUARD_CASES: readonly Case[] = [
     const ping = (from: string): string =>
       `busybox ping -c 1 -W 1 -I ${from} ${far.address} || true`
     const mac = (id: string): string => `ip link set ${inWireguard} address ${nodeMac(id)}`
-    const id = innerIdOf(scene.overlay.desired(node))
+    const id = innerVxlanId(scene.overlay.desired(node))
     const stolen = '10.32.2.77'
     within(
       scene.overlay.client,

@@ -9,7 +9,7 @@ import type { Native } from '../../src/host/addon.ts'
 import { Overlay } from '../../src/network/plane/testing/overlay.ts'
 import type { OverlayNode } from '../../src/network/plane/testing/overlay.ts'
 import { openEcho } from '../../src/network/paths/echo-socket.ts'
-import { WireguardWays } from '../../src/network/wireguard/wireguard-paths.ts'
+import { WireguardPaths } from '../../src/network/wireguard/wireguard-paths.ts'
 import { freshNamespace, sh, within } from '../ipvs/case.ts'
 
 /** Two nodes on a switch. */
@@ -18,7 +18,7 @@ export class Scene {
   /** Namespace of the switch. */
   readonly wire: string
   readonly #native: Native
-  readonly #ways = new Map<string, WireguardWays>()
+  readonly #ways = new Map<string, WireguardPaths>()
   readonly #passes = new SerialQueue()
 
   private constructor(native: Native, overlay: Overlay, wire: string) {
@@ -41,7 +41,7 @@ export class Scene {
     await this.#passes.settled()
     this.#ways.get(node.id)?.close()
     const { id, netns } = node
-    const ways = new WireguardWays({
+    const ways = new WireguardPaths({
       clock: systemClock,
       log: silentLogger,
       links: { linkTo: () => 'direct', meteredMs: () => 0, onChange: () => () => {} },

@@ -25,7 +25,7 @@ import type { ServiceKey } from '../netlink/generic/ipvs.ts'
 import { serviceText } from '../netlink/generic/ipvs.ts'
 import { NetlinkSocket } from '../netlink/socket.ts'
 import type { Dropped } from '../nftables/difference.ts'
-import { forgetFlows } from '../nftables/flows.ts'
+import { flushFlows } from '../nftables/flows.ts'
 import type { BalancerFault, LoadBalancer, ServerChange, VirtualServer } from '../ports.ts'
 import type { Scheduler } from '../ports.ts'
 import { changeTo } from '../servers/server-change.ts'
@@ -219,7 +219,7 @@ export class IpvsBalancer implements LoadBalancer {
     const dropped = this.#dropped.splice(0)
     if (dropped.length === 0) return
     try {
-      await forgetFlows(this.#tracking, dropped)
+      await flushFlows(this.#tracking, dropped)
     } catch (error) {
       if (!isSwarmError(error)) throw error
       this.#components.log.warn({ err: error }, 'tracked flows cannot be forgotten')

@@ -30,9 +30,9 @@ import type {
 } from '../ports.ts'
 import { changeTo } from '../servers/server-change.ts'
 import { TimeSlices } from '../time-slices.ts'
-import { changeOf, stillDropped } from './difference.ts'
+import { diffPlacements, stillDropped } from './difference.ts'
 import type { Change, Dropped } from './difference.ts'
-import { forgetFlows } from './flows.ts'
+import { flushFlows } from './flows.ts'
 import { KernelTable } from './kernel-table.ts'
 import type { Placements, ReadPlacement } from './kernel-table.ts'
 import { frontendText, targetText } from './placement.ts'
@@ -235,7 +235,7 @@ export class NftablesBalancer implements LoadBalancer {
     this.#kernel = undefined
     this.#spareReturned()
     const changes = await this.#computeChanges(kernel, texts)
-    const written = changes.filter(({ gone, fresh }) => gone.length + fresh.length > 0)
+    const written = changes.filter(({ removed, added }) => removed.length + added.length > 0)
     for (const [family, familyChanges] of Map.groupBy(written, (change) => change.family)) {
       await this.#tables[family].change(familyChanges)
     }
@@ -255,7 +255,7 @@ export class NftablesBalancer implements LoadBalancer {
     const changes: Change[] = []
     for (const text of texts) {
       await this.#slices.maybeYield()
-      const change = changeOf(kernel.get(text), this.#placementOf(text))
+      const change = diffPlacements(kernel.get(text), this.#placementOf(text))
       if (change === undefined) continue
       for (const entry of change.dropped) this.#dropped.set(droppedText(entry), entry)
       changes.push(change)
@@ -266,7 +266,7 @@ export class NftablesBalancer implements LoadBalancer {
   /** Flushes the connections of dropped backends. */
   async #flushDropped(): Promise<void> {
     if (this.#dropped.size === 0) return
-    await forgetFlows(this.#socket, [...this.#dropped.values()])
+    await flushFlows(this.#socket, [...this.#dropped.values()])
     this.#dropped.clear()
   }
 

@@ -1,11 +1,12 @@
 /**
- * What must change in the table for a frontend, and whose connections must end with it. Pure.
+ * Computes the table changes for a frontend and the connections that must be flushed. This module
+ * is pure.
  *
- * Invariant: changes of one frontend are in one transaction, so that no packet meets half of them.
- * A target that only drains keeps its connections, but not flows of datagrams: they have no end
- * that could be waited for, and would go on to a program that stops. One that is lost also keeps no
- * connection that it has not answered: tracking would lead every repetition of the first packet to
- * a dead node, until the client gives up.
+ * Invariant: all changes to one frontend happen in one transaction, so no packet sees a partial
+ * update. A draining target keeps its connections but not its UDP flows, which have no end to wait
+ * for and would keep going to a process that is stopping. A lost target also loses the connections
+ * that it never answered. Otherwise connection tracking would send every retransmission of the
+ * first packet to a dead node until the client gave up.
  */
 import type { AddressFamily } from '../ports.ts'
 import { DRAINING_SLOTS, frontendFamily, targetText } from './placement.ts'
@@ -22,9 +23,9 @@ export type Element =
     }
 
 /**
- * A target that a frontend has no longer, or that takes nothing new. Of what leads there is
- * forgotten, with `gone` everything, with `draining` flows of datagrams, with `lost` those and what
- * was never answered.
+ * A target that was removed from a frontend or accepts no new connections. `why` selects the
+ * connections to flush: all of them for `removed`, UDP flows for `draining`, and UDP flows plus
+ * unanswered connections for `lost`.
  */
 export interface Dropped {
   readonly frontend: Frontend
@@ -32,46 +33,49 @@ export interface Dropped {
   readonly why: 'gone' | 'draining' | 'lost'
 }
 
-/** Changes of one frontend. An element whose value changes is in both lists. */
+/** The changes to one frontend. An element whose value changes appears in both lists. */
 export interface Change {
   readonly family: AddressFamily
-  readonly gone: readonly Element[]
-  readonly fresh: readonly Element[]
+  readonly removed: readonly Element[]
+  readonly added: readonly Element[]
   readonly dropped: readonly Dropped[]
 }
 
 /**
- * What leads from one placement to another of the same frontend; undefined if nothing does. It may
- * have no element: a target that drained is lost now.
+ * Computes the change between two placements of a frontend, or undefined if there is none. A change
+ * may have no elements, as when a draining target becomes lost.
  */
-export function changeOf(
+export function diffPlacements(
   before: Placement | undefined,
   after: Placement | undefined,
 ): Change | undefined {
   if (before === after) return undefined
-  const gone = [...elementsBut(before, after)]
-  const fresh = [...elementsBut(after, before)]
-  const dropped = before === undefined ? [] : droppedOf(before, after)
+  const removed = [...elementsNotIn(before, after)]
+  const added = [...elementsNotIn(after, before)]
+  const dropped = before === undefined ? [] : findDropped(before, after)
   const frontend = before?.frontend ?? after?.frontend
-  if (frontend === undefined || gone.length + fresh.length + dropped.length === 0) return undefined
-  return { family: frontendFamily(frontend), gone, fresh, dropped }
+  if (frontend === undefined || removed.length + added.length + dropped.length === 0)
+    return undefined
+  return { family: frontendFamily(frontend), removed, added, dropped }
 }
 
 /**
- * What is left of `dropped`, which was to be forgotten, when `wanted` is what the frontend shall
- * have now.
+ * Returns the part of a pending flush that still applies, given the frontend's desired placement.
  */
-export function stillDropped(dropped: Dropped, wanted: Placement | undefined): Dropped | undefined {
+export function stillDropped(
+  dropped: Dropped,
+  desired: Placement | undefined,
+): Dropped | undefined {
   const text = targetText(dropped.target)
-  const slots = [...(wanted?.slots ?? [])].filter(([, target]) => targetText(target) === text)
+  const slots = [...(desired?.slots ?? [])].filter(([, target]) => targetText(target) === text)
   if (slots.some(([slot]) => slot < DRAINING_SLOTS)) return undefined
   if (slots.length === 0) return dropped
   if (dropped.why === 'gone') return undefined
-  return wanted?.lost.has(text) === true ? dropped : { ...dropped, why: 'draining' }
+  return desired?.lost.has(text) === true ? dropped : { ...dropped, why: 'draining' }
 }
 
-// Elements of `placement` that `other` has not, or with another value.
-function* elementsBut(
+// Yields the elements of `placement` that are missing from `other` or have a different value there.
+function* elementsNotIn(
   placement: Placement | undefined,
   other: Placement | undefined,
 ): Generator<Element> {
@@ -79,8 +83,8 @@ function* elementsBut(
   const { frontend, chain, slots } = placement
   if (chain !== undefined && chain !== other?.chain) yield { type: 'server', frontend, chain }
   for (const [slot, target] of slots) {
-    const there = other?.slots.get(slot)
-    if (there !== undefined && isSameTarget(there, target)) continue
+    const existing = other?.slots.get(slot)
+    if (existing !== undefined && isSameTarget(existing, target)) continue
     yield { type: 'slot', frontend, slot, target }
   }
 }
@@ -89,9 +93,9 @@ function isSameTarget(a: Target, b: Target): boolean {
   return a.port === b.port && a.address === b.address
 }
 
-function droppedOf(before: Placement, after: Placement | undefined): Dropped[] {
+function findDropped(before: Placement, after: Placement | undefined): Dropped[] {
   const { frontend } = before
-  const about = {
+  const context = {
     before,
     wasServed: servingTexts(before).size > 0,
     kept: new Set([...(after?.slots.values() ?? [])].map((target) => targetText(target))),
@@ -100,16 +104,16 @@ function droppedOf(before: Placement, after: Placement | undefined): Dropped[] {
   }
   const dropped = new Map<string, Dropped>()
   for (const [slot, target] of before.slots) {
-    const why = whyDropped({ slot, text: targetText(target) }, about)
+    const why = whyDropped({ slot, text: targetText(target) }, context)
     if (why !== undefined) dropped.set(targetText(target), { frontend, target, why })
   }
   return [...dropped.values()]
 }
 
-/** Why connections to a target end; undefined: none does. */
+/** Returns the reason for flushing a target's connections, or undefined to keep them all. */
 function whyDropped(
   { slot, text }: { readonly slot: number; readonly text: string },
-  about: {
+  context: {
     readonly before: Placement
     readonly wasServed: boolean
     readonly kept: ReadonlySet<string>
@@ -117,15 +121,15 @@ function whyDropped(
     readonly lost: ReadonlySet<string>
   },
 ): Dropped['why'] | undefined {
-  const { before, wasServed, kept, serving, lost } = about
+  const { before, wasServed, kept, serving, lost } = context
   if (serving.has(text)) return undefined
   if (!kept.has(text)) return 'gone'
-  // They would find no other.
+  // There is no other backend for the connections to move to.
   if (serving.size === 0) return undefined
   if (lost.has(text) && !(before.lost.has(text) && wasServed)) return 'lost'
-  // Flows of datagrams left it when it began to drain.
-  const areOver = slot >= DRAINING_SLOTS && wasServed
-  return hasDatagrams(before.frontend) && !areOver ? 'draining' : undefined
+  // UDP flows were already flushed when the target started draining.
+  const wereFlushed = slot >= DRAINING_SLOTS && wasServed
+  return hasDatagrams(before.frontend) && !wereFlushed ? 'draining' : undefined
 }
 
 function hasDatagrams(frontend: Frontend): boolean {

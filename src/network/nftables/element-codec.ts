@@ -1,13 +1,14 @@
 /**
- * Elements of the table's maps as the kernel has them: keys and values in bytes. Pure.
+ * Converts the elements of the table's maps to and from the kernel's byte format. This module is
+ * pure.
  *
  *     vip_servers   address                         → goto chain
  *     port_servers  protocol, port                  → goto chain
  *     bound_servers address, protocol, port         → goto chain
  *     …_slots       the same and a 32-bit number    → address (vip), or address and port
  *
- * Fields are padded to 4 bytes; an IPv6 address has 16. What can be read is what can be written:
- * bytes that mean nothing are `EBADMSG`.
+ * Fields are padded to 4 bytes, and an IPv6 address has 16. The decoder accepts only elements that
+ * the encoder could write; any other bytes raise `EBADMSG`.
  */
 import { AF_INET, AF_INET6, addressText } from '../netlink/rtnetlink/address.ts'
 import { hostOrder } from '../netlink/byte-order.ts'
@@ -26,25 +27,25 @@ import type { AddressFamily } from '../ports.ts'
 import type { FrontendKind, MapName } from './base-ruleset.ts'
 
 const TRANSPORTS: readonly Transport[] = ['tcp', 'udp', 'sctp']
-/** Bytes of a padded field, and of an address. */
+/** Sizes of a padded field and of an address. */
 const FIELD_BYTES = 4
 const ADDRESS_BYTES: Readonly<Record<AddressFamily, number>> = { ipv4: 4, ipv6: 16 }
-/** Bytes of protocol and port in each kind's key. */
+/** Size of the protocol and port in each kind of key. */
 const PORT_BYTES: Readonly<Record<FrontendKind, number>> = { vip: 0, port: 8, bound: 8 }
 
-/** Which map of which table. */
-interface MapPlace {
+/** Identifies a map and its table's family. */
+interface MapRef {
   readonly map: MapName
   readonly family: AddressFamily
 }
 
-/** The map an element is in. */
+/** Returns the map that holds an element. */
 export function mapOf(element: Element): MapName {
   const { kind } = element.frontend
   return element.type === 'server' ? `${kind}_servers` : `${kind}_slots`
 }
 
-/** An element to add; to delete it the key is enough. */
+/** Encodes an element for insertion. */
 export function encodeElement(element: Element): NftElement {
   const key = keyFields(element.frontend)
   if (element.type === 'server') {
@@ -56,15 +57,15 @@ export function encodeElement(element: Element): NftElement {
   return { key, data: isVip ? [addressField(address)] : [addressField(address), portField(port)] }
 }
 
-/** An element to delete. */
+/** Encodes an element for deletion, which only needs the key. */
 export function encodeKey(element: Element): NftElement {
   const key = keyFields(element.frontend)
   return { key: element.type === 'slot' ? [...key, numberField(element.slot)] : key }
 }
 
 /** @throws NetlinkError EBADMSG */
-export function decodeElement(place: MapPlace, { key, data, verdict }: KernelElement): Element {
-  const { map, family } = place
+export function decodeElement(ref: MapRef, { key, data, verdict }: KernelElement): Element {
+  const { map, family } = ref
   const kind = map.slice(0, map.indexOf('_')) as FrontendKind
   const isServer = map.endsWith('_servers')
   const addressBytes = kind === 'port' ? 0 : ADDRESS_BYTES[family]
@@ -72,7 +73,7 @@ export function decodeElement(place: MapPlace, { key, data, verdict }: KernelEle
   if (key.length !== bytes) throw malformed(`key of ${key.length} bytes in ${map}`)
   const frontend = decodeFrontend(kind, family, key)
   if (isServer) {
-    // Any other verdict is somebody else's and differs from every one of ours.
+    // Any other verdict was written by another program, and compares unequal to all of ours.
     return { type: 'server', frontend, chain: verdict?.chain ?? '' }
   }
   const slot = hostOrder.u32(viewOf(key), key.length - FIELD_BYTES)
@@ -122,7 +123,7 @@ function decodeTarget(kind: FrontendKind, family: AddressFamily, data: Uint8Arra
   return { address, port: kind === 'vip' ? 0 : viewOf(data).getUint16(portAt) }
 }
 
-/** The address that `bytes` begin with. */
+/** Decodes the address at the start of `bytes`. */
 function decodeAddress(family: AddressFamily, bytes: Uint8Array): string {
   const own = bytes.subarray(0, ADDRESS_BYTES[family])
   return addressText(family === 'ipv4' ? AF_INET : AF_INET6, own)

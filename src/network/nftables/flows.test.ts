@@ -1,6 +1,7 @@
 /**
- * Which tracked connections the nftables driver forgets when a backend takes nothing new, against
- * this machine's kernel, in namespaces of the tests' own. Needs root and the built addon.
+ * Tests which tracked connections the nftables driver flushes when a backend stops accepting new
+ * ones. Runs against this machine's kernel in temporary namespaces, and requires root and the built
+ * addon.
  */
 import { spawnSync } from 'node:child_process'
 import { at } from '../../base/assert.ts'
@@ -27,16 +28,16 @@ const TABLE = 'skein_87654321_lb'
 const VIP = '10.96.0.10'
 const UDP_PORT = 5_353
 const CLIENT_PORT = 40_000
-/** Less than a second: the first packet is not repeated. */
-const PATIENCE_MS = 500
+/** Under a second, so that the first packet is not retransmitted. */
+const CONNECT_TIMEOUT_MS = 500
 
 const kernelTest = testUnless(missingKernelSupport).serial
 
-/** A node and a driver of its own, and flows to its virtual address. */
-class Site implements AsyncDisposable {
+/** A node with its own driver, and helpers for the flows to its virtual address. */
+class Fixture implements AsyncDisposable {
   readonly native: Native
   readonly stage: KernelStage
-  /** Who serves, on any port; and a replica whose host is gone. */
+  /** A replica that serves on any port, and one whose host is down. */
   readonly living: TestBackend
   readonly silent: Backend
   balancer: NftablesBalancer
@@ -57,14 +58,14 @@ class Site implements AsyncDisposable {
     this.silent = { ...this.living.backend(), taskId: 'silent', address, port: 0 }
   }
 
-  static async make(): Promise<Site> {
+  static async create(): Promise<Fixture> {
     const native = loadedNative()
     const stage = await makeKernelStage(native, 1)
     const living = await TestBackend.start('living', undefined, at(stage.backends, 0))
-    return new Site(native, { stage, living, balancer: await open(native, stage) })
+    return new Fixture(native, { stage, living, balancer: await open(native, stage) })
   }
 
-  /** A driver that starts anew, as after a daemon's restart. */
+  /** Replaces the driver with a new one, as a daemon restart does. */
   async restart(): Promise<void> {
     await this.balancer.close()
     this.balancer = await open(this.native, this.stage)
@@ -75,7 +76,7 @@ class Site implements AsyncDisposable {
     return this.balancer.apply([{ ...server, backends } satisfies VirtualServer])
   }
 
-  /** The living replica as a backend. */
+  /** The live replica as a backend. */
   get other(): Backend {
     return { ...this.living.backend(), port: 0 }
   }
@@ -84,22 +85,25 @@ class Site implements AsyncDisposable {
     return { ...this.stage.clients, dialAddress: VIP }
   }
 
-  /** Protocols of the tracked connections to an address, `!` behind those that were answered. */
+  /** Lists the protocols of the tracked connections to an address. Answered ones end in `!`. */
   async flowsTo(address: string): Promise<string[]> {
-    const where = { protocol: 'netfilter', netns: this.stage.netns } as const
-    await using socket = await NetlinkSocket.open(this.native, where)
+    const options = { protocol: 'netfilter', netns: this.stage.netns } as const
+    await using socket = await NetlinkSocket.open(this.native, options)
     const messages = await socket.dump(dumpConnections({ family: 'ipv4', replySource: address }))
     return messages
       .map((message) => decodeConnection(message))
       .filter(({ original }) => original.destination === VIP)
-      .map((one) => `${one.protocol === 6 ? 'tcp' : 'udp'}${isAnswered(one) ? '!' : ''}`)
+      .map(
+        (connection) =>
+          `${connection.protocol === 6 ? 'tcp' : 'udp'}${isAnswered(connection) ? '!' : ''}`,
+      )
       .toSorted()
   }
 
-  /** A connection to the virtual address that its replica does not answer. */
+  /** Starts a connection to the virtual address that its replica never answers. */
   async begin(): Promise<{ readonly answer: Promise<string> }> {
     const answer = ask(this.living.port, this.clients)
-    // Whoever waits for it sees how it ends.
+    // The caller that awaits the promise still sees a rejection.
     answer.catch(() => {})
     while (!(await this.flowsTo(this.silent.address)).includes('tcp')) await pause(10)
     return { answer }
@@ -112,16 +116,16 @@ class Site implements AsyncDisposable {
   }
 }
 
-/** Whether a client gets a connection to the virtual address by a port of its choice. */
-function connects(site: Site): boolean {
-  const options = { host: VIP, port: site.living.port, localPort: CLIENT_PORT }
+/** Whether a client can connect to the virtual address from a fixed source port. */
+function connects(fixture: Fixture): boolean {
+  const options = { host: VIP, port: fixture.living.port, localPort: CLIENT_PORT }
   const script = `
     const socket = require('node:net').connect(${JSON.stringify(options)})
-    // A process that had no time looks at what has come before it gives up.
-    socket.setTimeout(${PATIENCE_MS}, () => setTimeout(() => process.exit(1), 20))
+    // Let a process that was starved of CPU handle pending events before it gives up.
+    socket.setTimeout(${CONNECT_TIMEOUT_MS}, () => setTimeout(() => process.exit(1), 20))
     socket.once('connect', () => process.exit(0))`
-  const words = [`--net=${site.stage.clientNetns}`, process.execPath, '-e', script]
-  return spawnSync('nsenter', words).status === 0
+  const args = [`--net=${fixture.stage.clientNetns}`, process.execPath, '-e', script]
+  return spawnSync('nsenter', args).status === 0
 }
 
 function open(native: Native, { netns }: KernelStage): Promise<NftablesBalancer> {
@@ -129,69 +133,76 @@ function open(native: Native, { netns }: KernelStage): Promise<NftablesBalancer>
   return NftablesBalancer.open(components, { table: TABLE, netns })
 }
 
-kernelTest('a draining replica keeps connections without an answer, a lost one none', async (t) => {
-  await using site = await Site.make()
-  const { silent, other } = site
-  await site.apply(silent)
-  const { answer } = await site.begin()
-  const datagrams = await datagramClient(UDP_PORT, site.clients)
-  t.teardown(() => datagrams.close())
-  datagrams.send('x')
-  await pause(50)
-  t.deepEqual(await site.flowsTo(silent.address), ['tcp', 'udp'])
-  await site.apply({ ...silent, weight: 0 }, other)
-  t.deepEqual(await site.flowsTo(silent.address), ['tcp'], 'datagrams do not wait')
-  await site.apply({ ...silent, weight: 0, lost: true }, other)
-  t.deepEqual(await site.flowsTo(silent.address), [])
-  t.is(await answer, 'living', 'its client asks again')
-})
+kernelTest(
+  'unanswered connections survive draining but are flushed when the replica is lost',
+  async (t) => {
+    await using fixture = await Fixture.create()
+    const { silent, other } = fixture
+    await fixture.apply(silent)
+    const { answer } = await fixture.begin()
+    const datagrams = await datagramClient(UDP_PORT, fixture.clients)
+    t.teardown(() => datagrams.close())
+    datagrams.send('x')
+    await pause(50)
+    t.deepEqual(await fixture.flowsTo(silent.address), ['tcp', 'udp'])
+    await fixture.apply({ ...silent, weight: 0 }, other)
+    t.deepEqual(await fixture.flowsTo(silent.address), ['tcp'], 'UDP flows are flushed immediately')
+    await fixture.apply({ ...silent, weight: 0, lost: true }, other)
+    t.deepEqual(await fixture.flowsTo(silent.address), [])
+    t.is(await answer, 'living', 'the retransmission reaches the live replica')
+  },
+)
 
 kernelTest(
-  'what a lost replica answered stays, and nothing is lost while none serves',
+  'a lost replica keeps answered connections, and keeps all while no other replica serves',
   async (t) => {
-    await using site = await Site.make()
-    const { silent, other } = site
-    await site.apply(other)
-    const from = site.clients
-    const kept = await TestClient.open(site.living.port, { from })
+    await using fixture = await Fixture.create()
+    const { silent, other } = fixture
+    await fixture.apply(other)
+    const from = fixture.clients
+    const kept = await TestClient.open(fixture.living.port, { from })
     t.teardown(() => kept.socket.destroy())
     t.is(await kept.ask(), 'living')
-    await site.apply({ ...other, weight: 0 }, silent)
-    await site.begin()
+    await fixture.apply({ ...other, weight: 0 }, silent)
+    await fixture.begin()
     const lost = { weight: 0, lost: true }
-    await site.apply({ ...silent, ...lost }, { ...other, ...lost })
-    t.deepEqual(await site.flowsTo(silent.address), ['tcp'], 'it would find no other')
+    await fixture.apply({ ...silent, ...lost }, { ...other, ...lost })
+    t.deepEqual(
+      await fixture.flowsTo(silent.address),
+      ['tcp'],
+      'there is no other replica to move to',
+    )
     const third = { ...other, taskId: 'third', address: '10.32.0.67' }
-    await site.apply({ ...silent, ...lost }, { ...other, ...lost }, third)
-    t.deepEqual(await site.flowsTo(silent.address), [])
-    t.deepEqual(await site.flowsTo(other.address), ['tcp!'])
+    await fixture.apply({ ...silent, ...lost }, { ...other, ...lost }, third)
+    t.deepEqual(await fixture.flowsTo(silent.address), [])
+    t.deepEqual(await fixture.flowsTo(other.address), ['tcp!'])
     t.is(await kept.ask(), 'living')
   },
 )
 
 kernelTest(
-  'a daemon that comes back forgets what was lost meanwhile, and repairs nothing',
+  'a restarted daemon flushes connections to newly lost replicas and needs no repairs',
   async (t) => {
-    await using site = await Site.make()
-    const { silent, other } = site
-    await site.apply(silent)
-    const { answer } = await site.begin()
-    await site.apply({ ...silent, weight: 0 }, other)
-    await site.restart()
-    await site.apply({ ...silent, weight: 0, lost: true }, other)
-    t.deepEqual(await site.flowsTo(silent.address), [])
+    await using fixture = await Fixture.create()
+    const { silent, other } = fixture
+    await fixture.apply(silent)
+    const { answer } = await fixture.begin()
+    await fixture.apply({ ...silent, weight: 0 }, other)
+    await fixture.restart()
+    await fixture.apply({ ...silent, weight: 0, lost: true }, other)
+    t.deepEqual(await fixture.flowsTo(silent.address), [])
     t.is(await answer, 'living')
-    t.is(await site.balancer.verify(), 0)
+    t.is(await fixture.balancer.verify(), 0)
   },
 )
 
-kernelTest('a port that a client uses again leads to no lost replica', async (t) => {
-  await using site = await Site.make()
-  const { silent, other } = site
-  await site.apply(silent)
-  t.false(connects(site))
-  await site.apply({ ...silent, weight: 0 }, other)
-  t.false(connects(site), 'tracking remembers the port')
-  await site.apply({ ...silent, weight: 0, lost: true }, other)
-  t.true(connects(site))
+kernelTest('a reused client port does not lead to a lost replica', async (t) => {
+  await using fixture = await Fixture.create()
+  const { silent, other } = fixture
+  await fixture.apply(silent)
+  t.false(connects(fixture))
+  await fixture.apply({ ...silent, weight: 0 }, other)
+  t.false(connects(fixture), 'conntrack still has the entry for this port')
+  await fixture.apply({ ...silent, weight: 0, lost: true }, other)
+  t.true(connects(fixture))
 })

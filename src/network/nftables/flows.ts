@@ -1,9 +1,9 @@
 /**
- * Ends connections to backends that are gone, by forgetting them: the next packet of the client is
- * looked at anew. Of UDP it goes to another backend; of TCP it is answered by a reset, from the
- * backend it meets now or from this node. A connection that was never answered begins anew: its
- * client repeats the first packet, which finds another backend. What ends nothing is left alone:
- * connections of other frontends, and those to the task's own address.
+ * Ends connections to removed backends by deleting their conntrack entries, so that the client's
+ * next packet is balanced again. A UDP packet then goes to another backend. A TCP packet gets a
+ * reset, either from its new backend or from this node. An unanswered connection starts over,
+ * because the retransmitted first packet goes to another backend. Connections through other
+ * frontends and directly to the task's address are left alone.
  */
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { PROTOCOL_NUMBER } from '../netlink/generic/ipvs-layout.ts'
@@ -20,32 +20,36 @@ import type { Dropped } from './difference.ts'
 import { frontendFamily } from './placement.ts'
 
 /**
- * Addresses for each of which the kernel is asked alone; with more the whole table is read. The
- * kernel walks its whole hash table each time, 12 ms for 262,144 buckets, but off this thread.
+ * Maximum number of addresses to query one by one; with more, the whole table is read. Each query
+ * walks the kernel's entire hash table, which takes 12 ms for 262,144 buckets, but runs off this
+ * thread.
  */
 const SINGLE_READS_MAX = 2
-/** Connections that are looked at before other work has its turn. */
-const SLICE = 200
+/** Connections to examine before yielding to the event loop. */
+const CONNECTIONS_PER_SLICE = 200
 
-/** Deletes the tracked connections that lead to what was dropped; how many. @throws NetlinkError */
-export async function forgetFlows(
+/**
+ * Deletes the tracked connections to dropped targets and returns their number.
+ * @throws NetlinkError
+ */
+export async function flushFlows(
   socket: NetlinkSocket,
   dropped: readonly Dropped[],
 ): Promise<number> {
   let count = 0
   const families = Map.groupBy(dropped, ({ frontend }) => frontendFamily(frontend))
-  for (const [family, ones] of families) count += await forgetFamily(socket, family, ones)
+  for (const [family, targets] of families) count += await flushFamily(socket, family, targets)
   return count
 }
 
-async function forgetFamily(
+async function flushFamily(
   socket: NetlinkSocket,
   family: AddressFamily,
   dropped: readonly Dropped[],
 ): Promise<number> {
   const byAddress = Map.groupBy(dropped, ({ target }) => target.address)
   const isUnwanted = (connection: Connection): boolean =>
-    (byAddress.get(connection.reply.source) ?? []).some((one) => leadsTo(connection, one))
+    (byAddress.get(connection.reply.source) ?? []).some((entry) => leadsTo(connection, entry))
   const everything: ConnectionFilter = { family }
   const filters: readonly ConnectionFilter[] =
     byAddress.size > SINGLE_READS_MAX || family === 'ipv6'
@@ -55,9 +59,9 @@ async function forgetFamily(
   for (const filter of filters) {
     const unwanted = await unwantedConnections(socket, filter, isUnwanted)
     const failures = await socket.batch(unwanted.map(deleteConnection))
-    // What ended meanwhile is what was wanted.
-    const [real] = failures.filter(({ error }) => error.errno !== 'ENOENT')
-    if (real !== undefined) throw real.error
+    // A connection that has ended by itself is not an error.
+    const [failure] = failures.filter(({ error }) => error.errno !== 'ENOENT')
+    if (failure !== undefined) throw failure.error
     count += unwanted.length - failures.length
   }
   return count
@@ -70,32 +74,32 @@ async function unwantedConnections(
 ): Promise<Connection[]> {
   const unwanted: Connection[] = []
   for (const [index, message] of (await socket.dump(dumpConnections(filter))).entries()) {
-    if (index % SLICE === SLICE - 1) await nextTurn()
+    if (index % CONNECTIONS_PER_SLICE === CONNECTIONS_PER_SLICE - 1) await nextTurn()
     const connection = decodeConnection(message)
     if (isUnwanted(connection)) unwanted.push(connection)
   }
   return unwanted
 }
 
-/** Whether a connection came to the frontend and was sent on to the target. */
+/** Whether a connection arrived at the frontend and was forwarded to the target. */
 function leadsTo(connection: Connection, { frontend, target, why }: Dropped): boolean {
   const { original, reply, protocol } = connection
-  if (reply.source !== target.address || !ends(connection, why)) return false
+  if (reply.source !== target.address || !shouldFlush(connection, why)) return false
   if (frontend.kind === 'vip') return original.destination === frontend.address
-  const isHere =
+  const isViaFrontend =
     frontend.kind === 'bound'
       ? original.destination === frontend.address
       : original.destination !== target.address
   return (
-    isHere &&
+    isViaFrontend &&
     protocol === PROTOCOL_NUMBER[frontend.protocol] &&
     original.destinationPort === frontend.port &&
     reply.sourcePort === target.port
   )
 }
 
-/** Whether a connection is one of those that end; see {@link Dropped}. */
-function ends(connection: Connection, why: Dropped['why']): boolean {
+/** Whether a connection must be flushed for this reason; see {@link Dropped}. */
+function shouldFlush(connection: Connection, why: Dropped['why']): boolean {
   switch (why) {
     case 'gone':
       return true

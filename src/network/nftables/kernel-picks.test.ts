@@ -1,4 +1,6 @@
-/** How the nftables driver shares connections out over replicas, counted in the kernel. */
+/**
+ * Tests how the nftables driver distributes connections over replicas, using the kernel's counts.
+ */
 import { execFileSync } from 'node:child_process'
 import { createSocket } from 'node:dgram'
 import { at } from '../../base/assert.ts'
@@ -9,17 +11,17 @@ import type { NftablesBalancer } from './balancer.ts'
 import {
   VIP,
   flowsToVip,
-  ghost,
+  fakeBackend,
   kernelTest,
   openDriver,
   sharedStage,
   virtualAddress,
-} from './testing/kernel-scene.ts'
+} from './testing/kernel-fixture.ts'
 
 const stage = sharedStage()
-const open = (where = stage()): Promise<NftablesBalancer> => openDriver(where)
+const open = (target = stage()): Promise<NftablesBalancer> => openDriver(target)
 
-/** Sends one datagram to each port of the virtual address; how many each backend was given. */
+/** Sends one datagram to each port of the virtual address and returns the count per backend. */
 async function picks(ports: { readonly first: number; readonly count: number }): Promise<number[]> {
   const socket = createSocket('udp4')
   await stage().clients.bind(socket)
@@ -41,24 +43,24 @@ async function picks(ports: { readonly first: number; readonly count: number }):
 kernelTest('10,000 picks are spread evenly over five replicas', async (t) => {
   const balancer = await open()
   t.teardown(() => balancer.close())
-  await balancer.apply([virtualAddress([0, 1, 2, 3, 4].map((index) => ghost(index)))])
+  await balancer.apply([virtualAddress([0, 1, 2, 3, 4].map((index) => fakeBackend(index)))])
   const counts = await picks({ first: 1_000, count: 10_000 })
   t.log(counts.join(' '))
   t.is(counts.length, 5)
   const expected = 2_000
   const chiSquare = counts.reduce((sum, count) => sum + (count - expected) ** 2 / expected, 0)
-  // Four degrees of freedom: exceeded once in 1.3 million runs.
+  // With four degrees of freedom, this bound is exceeded once in 1.3 million runs.
   t.true(chiSquare < 34, `${chiSquare}`)
-  const { address } = ghost(0)
-  const ofOne = await flowsToVip(stage(), { replySource: address })
-  t.is(ofOne.length, at(counts, 0))
-  t.true(ofOne.every(({ reply }) => reply.source === address))
+  const { address } = fakeBackend(0)
+  const firstFlows = await flowsToVip(stage(), { replySource: address })
+  t.is(firstFlows.length, at(counts, 0))
+  t.true(firstFlows.every(({ reply }) => reply.source === address))
 })
 
-kernelTest('weights of 7 and 3 share 10,000 picks 7:3, and weight 0 has none', async (t) => {
+kernelTest('weights of 7 and 3 split 10,000 picks 7:3, and weight 0 gets none', async (t) => {
   const balancer = await open()
   t.teardown(() => balancer.close())
-  await balancer.apply([virtualAddress([ghost(0, 7), ghost(2, 3), ghost(4, 0)])])
+  await balancer.apply([virtualAddress([fakeBackend(0, 7), fakeBackend(2, 3), fakeBackend(4, 0)])])
   const [seven = 0, three = 0, ...others] = await picks({ first: 12_000, count: 10_000 })
   t.log(seven, three)
   t.deepEqual(others, [])
@@ -66,30 +68,30 @@ kernelTest('weights of 7 and 3 share 10,000 picks 7:3, and weight 0 has none', a
   t.is(seven + three, 10_000)
 })
 
-kernelTest('the kernel gives each client the replica that userspace gives it', async (t) => {
+kernelTest('the kernel and userspace pick the same replica for each client', async (t) => {
   const balancer = await open()
   t.teardown(() => balancer.close())
   const { ipv6 } = stage()
-  for (const around of [stage(), ipv6]) {
+  for (const familyStage of [stage(), ipv6]) {
     const peers = await Promise.all(
       ['a', 'b', 'c', 'd', 'e'].map((name, index) =>
-        TestBackend.start(name, undefined, at(around.backends, index % 2)),
+        TestBackend.start(name, undefined, at(familyStage.backends, index % 2)),
       ),
     )
     t.teardown(() => peers.forEach((peer) => peer.stop()))
     const names = peers.map(({ name }) => name)
     const table = affinityTable(names)
     const backends = peers.map((peer) => peer.backend())
-    const server = virtualServer(8_090, backends, 'tcp', around.listenAddress)
+    const server = virtualServer(8_090, backends, 'tcp', familyStage.listenAddress)
     t.deepEqual(await balancer.apply([{ ...server, scheduler: 'mh' }]), [])
-    for (const client of around.neighbours) {
+    for (const client of familyStage.neighbours) {
       const expected = at(names, at(table, clientSlot(client.address, table.length)))
       t.is(await ask(8_090, client), expected, client.address)
     }
   }
 })
 
-/** Which backend each of many client addresses is given. */
+/** Returns the backend chosen for each of many client addresses. */
 async function choices(port: number): Promise<ReadonlyMap<string, string>> {
   for (let index = 0; index < CLIENT_ADDRESSES; index += 1) {
     const socket = createSocket('udp4')
@@ -110,28 +112,31 @@ async function choices(port: number): Promise<ReadonlyMap<string, string>> {
 
 const CLIENT_ADDRESSES = 50
 
-kernelTest('affinity gives a client one replica, whatever the order, and moves few', async (t) => {
-  const addresses = Array.from({ length: CLIENT_ADDRESSES }, (_, i) => `10.9.0.${100 + i}`)
-  const { clientNetns } = stage()
-  const commands = addresses.map((address) => `ip addr add ${address}/24 dev eth0`).join(';')
-  execFileSync('nsenter', [`--net=${clientNetns}`, 'sh', '-c', commands])
-  const backends = [0, 1, 2, 3, 4, 5, 6, 7].map((index) => ghost(index))
-  const balancer = await open()
-  t.teardown(() => balancer.close())
-  await balancer.apply([virtualAddress(backends, 'mh')])
-  const first = await choices(30_001)
-  t.is(first.size, CLIENT_ADDRESSES)
-  t.true(new Set(first.values()).size > 4)
-  t.deepEqual(await choices(30_002), first)
-  await balancer.apply([])
-  await balancer.apply([virtualAddress(backends.toReversed(), 'mh')])
-  t.deepEqual(await choices(30_003), first)
-  const gone = at(backends, 3).address
-  await balancer.apply([virtualAddress(backends.toSpliced(3, 1), 'mh')])
-  const after = await choices(30_004)
-  const kept = [...first].filter(([, backend]) => backend !== gone)
-  const moved = kept.filter(([client, backend]) => after.get(client) !== backend)
-  t.log(`${moved.length} of ${kept.length} moved`)
-  t.true(moved.length <= kept.length / 5)
-  t.false([...after.values()].includes(gone))
-})
+kernelTest(
+  'affinity is stable, independent of backend order, and moves few clients on removal',
+  async (t) => {
+    const addresses = Array.from({ length: CLIENT_ADDRESSES }, (_, i) => `10.9.0.${100 + i}`)
+    const { clientNetns } = stage()
+    const commands = addresses.map((address) => `ip addr add ${address}/24 dev eth0`).join(';')
+    execFileSync('nsenter', [`--net=${clientNetns}`, 'sh', '-c', commands])
+    const backends = [0, 1, 2, 3, 4, 5, 6, 7].map((index) => fakeBackend(index))
+    const balancer = await open()
+    t.teardown(() => balancer.close())
+    await balancer.apply([virtualAddress(backends, 'mh')])
+    const first = await choices(30_001)
+    t.is(first.size, CLIENT_ADDRESSES)
+    t.true(new Set(first.values()).size > 4)
+    t.deepEqual(await choices(30_002), first)
+    await balancer.apply([])
+    await balancer.apply([virtualAddress(backends.toReversed(), 'mh')])
+    t.deepEqual(await choices(30_003), first)
+    const removed = at(backends, 3).address
+    await balancer.apply([virtualAddress(backends.toSpliced(3, 1), 'mh')])
+    const after = await choices(30_004)
+    const kept = [...first].filter(([, backend]) => backend !== removed)
+    const moved = kept.filter(([client, backend]) => after.get(client) !== backend)
+    t.log(`${moved.length} of ${kept.length} moved`)
+    t.true(moved.length <= kept.length / 5)
+    t.false([...after.values()].includes(removed))
+  },
+)

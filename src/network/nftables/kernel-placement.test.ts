@@ -1,4 +1,4 @@
-/** What the nftables driver leaves in the kernel, compared with a model, and how fast it does. */
+/** Compares the nftables driver's kernel state with a model, and measures its speed. */
 import { monitorEventLoopDelay, performance } from 'node:perf_hooks'
 import { at } from '../../base/assert.ts'
 import { systemClock } from '../../base/clock.ts'
@@ -15,10 +15,16 @@ import { KernelTable } from './kernel-table.ts'
 import type { ReadPlacement } from './kernel-table.ts'
 import { DRAINING_SLOTS, compileServer, targetText } from './placement.ts'
 import type { Placement } from './placement.ts'
-import { TABLE, ghost, kernelTest, openDriver, sharedStage } from './testing/kernel-scene.ts'
+import {
+  TABLE,
+  fakeBackend,
+  kernelTest,
+  openDriver,
+  sharedStage,
+} from './testing/kernel-fixture.ts'
 
 const stage = sharedStage()
-const open = (where = stage()): Promise<NftablesBalancer> => openDriver(where)
+const open = (target = stage()): Promise<NftablesBalancer> => openDriver(target)
 
 function manyServers(round: number): VirtualServer[] {
   return Array.from({ length: 1_000 }, (_, service) => ({
@@ -27,47 +33,53 @@ function manyServers(round: number): VirtualServer[] {
     address: `10.96.${service >> 8}.${service & 255}`,
     port: 0,
     backends: Array.from({ length: 10 }, (__, index) => ({
-      ...ghost(0),
+      ...fakeBackend(0),
       taskId: `${service}.${index}`,
       address: `10.32.${index}.${(service + round) % 250}`,
     })),
   }))
 }
 
-kernelTest('1,000 services of ten replicas are programmed and changed one by one', async (t) => {
-  const balancer = await open()
-  t.teardown(() => balancer.remove())
-  for (let round = 0; round < 3; round += 1) {
-    const wanted = manyServers(round)
-    const lag = monitorEventLoopDelay({ resolution: 1 })
-    await new Promise((resolve) => {
-      setTimeout(resolve, 20)
-    })
-    lag.enable()
-    const beganMs = performance.now()
-    t.deepEqual(await balancer.apply(wanted), [])
-    const allMs = performance.now() - beganMs
-    lag.disable()
-    const one = at(wanted, 500)
-    const added = wanted.with(500, { ...one, backends: [...one.backends, ghost(1)] })
-    const addMs = await timed(() => balancer.apply(added))
-    const dropMs = await timed(() => balancer.apply(wanted))
-    t.log(
-      `${round === 0 ? 'new' : 'all changed'}: ${allMs.toFixed(0)} ms, lag ${(lag.max / 1e6).toFixed(1)} ms;` +
-        ` one added ${addMs.toFixed(1)} ms, one dropped ${dropMs.toFixed(1)} ms`,
-    )
-    t.is(await balancer.verify(), 0)
-  }
-})
+kernelTest(
+  '1,000 services with ten replicas each are programmed and updated incrementally',
+  async (t) => {
+    const balancer = await open()
+    t.teardown(() => balancer.remove())
+    for (let round = 0; round < 3; round += 1) {
+      const desired = manyServers(round)
+      const lag = monitorEventLoopDelay({ resolution: 1 })
+      await new Promise((resolve) => {
+        setTimeout(resolve, 20)
+      })
+      lag.enable()
+      const startMs = performance.now()
+      t.deepEqual(await balancer.apply(desired), [])
+      const allMs = performance.now() - startMs
+      lag.disable()
+      const server = at(desired, 500)
+      const added = desired.with(500, { ...server, backends: [...server.backends, fakeBackend(1)] })
+      const addMs = await timed(() => balancer.apply(added))
+      const dropMs = await timed(() => balancer.apply(desired))
+      t.log(
+        `${round === 0 ? 'new' : 'all changed'}: ${allMs.toFixed(0)} ms, lag ${(lag.max / 1e6).toFixed(1)} ms;` +
+          ` one added ${addMs.toFixed(1)} ms, one dropped ${dropMs.toFixed(1)} ms`,
+      )
+      t.is(await balancer.verify(), 0)
+    }
+  },
+)
 
-async function timed(work: () => Promise<unknown>): Promise<number> {
-  const beganMs = performance.now()
-  await work()
-  return performance.now() - beganMs
+async function timed(action: () => Promise<unknown>): Promise<number> {
+  const startMs = performance.now()
+  await action()
+  return performance.now() - startMs
 }
 
-/** Slots that a fair share-out has, made without the driver's arithmetic; undefined: left below. */
-function modelOf(server: VirtualServer): string | undefined {
+/**
+ * Computes the fair slot distribution independently of the driver. Returns undefined if the server
+ * is left to the layer below.
+ */
+function expectedPlacement(server: VirtualServer): string | undefined {
   const usable = server.backends.filter(({ local, routed }) => local || routed === true)
   const active = usable.filter(({ weight }) => weight > 0)
   const isVip = server.protocol === 'any'
@@ -81,16 +93,16 @@ function modelOf(server: VirtualServer): string | undefined {
       .map(({ address, port, weight }) => `${address}:${port}×${weight}`)
       .toSorted()
       .join(' ')
-  const resting = usable.filter(({ weight }) => weight === 0)
-  return `${active.length === 0 ? 'refuse' : 'pick'} ${text(active)} | ${text(resting)}`
+  const draining = usable.filter(({ weight }) => weight === 0)
+  return `${active.length === 0 ? 'refuse' : 'pick'} ${text(active)} | ${text(draining)}`
 }
 
-/** The kernel's placement in the model's words: the slots of a backend as a part of all slots. */
-function shownAs({ chain = 'none', slots }: Placement, weightSum: number): string {
+/** Formats a kernel placement like the model, with each backend's slots as a share of the total. */
+function formatPlacement({ chain = 'none', slots }: Placement, weightSum: number): string {
   const counts = new Map<string, number>()
-  const resting: string[] = []
+  const draining: string[] = []
   for (const [slot, target] of slots) {
-    if (slot >= DRAINING_SLOTS) resting.push(`${targetText(target)}×0`)
+    if (slot >= DRAINING_SLOTS) draining.push(`${targetText(target)}×0`)
     else counts.set(targetText(target), (counts.get(targetText(target)) ?? 0) + 1)
   }
   const size = [...counts.values()].reduce((sum, count) => sum + count, 0)
@@ -98,7 +110,7 @@ function shownAs({ chain = 'none', slots }: Placement, weightSum: number): strin
     ([target, count]) => `${target}×${Math.round((count / size) * weightSum)}`,
   )
   const verb = chain === 'refuse' ? 'refuse' : chain.endsWith(`spread_${size}`) ? 'pick' : chain
-  return `${verb} ${shares.toSorted().join(' ')} | ${resting.toSorted().join(' ')}`
+  return `${verb} ${shares.toSorted().join(' ')} | ${draining.toSorted().join(' ')}`
 }
 
 function randomServers(random: Random): VirtualServer[] {
@@ -112,57 +124,58 @@ function randomServers(random: Random): VirtualServer[] {
     const virtual = isIpv6 ? `fd96::1:${index}` : `10.96.1.${index}`
     const address = isVip ? virtual : at(own, random.integer(2))
     const backends = Array.from({ length: 5 }, (_, task): Backend => {
-      const { address: ipv4, ...other } = ghost(task)
-      const place = isIpv6 ? `fd32:${1 + (task % 2)}::${20 + task}` : ipv4
-      const given = { port: isVip ? 0 : 80, weight: random.integer(4) }
-      return { ...other, ...given, address: place, local: random.integer(5) > 0 }
+      const { address: ipv4, ...other } = fakeBackend(task)
+      const taskAddress = isIpv6 ? `fd32:${1 + (task % 2)}::${20 + task}` : ipv4
+      const overrides = { port: isVip ? 0 : 80, weight: random.integer(4) }
+      return { ...other, ...overrides, address: taskAddress, local: random.integer(5) > 0 }
     }).filter(() => random.integer(3) > 0)
     servers.push({ id: `s${index}`, protocol, address, port: isVip ? 0 : 9_000 + index, backends })
   }
   return servers
 }
 
-/** Half a minute on a machine that does nothing else. */
+/** The test takes half a minute on an idle machine. */
 const LONG_TEST_MS = 600_000
 
-kernelTest('after each of 1,000 random wishes the kernel has what a model has', async (t) => {
+kernelTest('the kernel matches the model after each of 1,000 random updates', async (t) => {
   t.timeout(LONG_TEST_MS)
   t.log(`seed ${TEST_SEED}`)
   const random = seededRandom(TEST_SEED)
-  // Of its own: other tests leave connections behind, which each step would read.
+  // Use a separate stage, because every step would read the connections that other tests leave
+  // behind.
   const own = await makeKernelStage(loadedNative(), 0)
   t.teardown(() => own.remove())
   const { netns } = own
   const balancer = await open(own)
   t.teardown(() => balancer.close())
   await using socket = await NetlinkSocket.open(loadedNative(), { protocol: 'netfilter', netns })
-  const place = { socket, netns, slices: new TimeSlices(systemClock) }
+  const target = { socket, netns, slices: new TimeSlices(systemClock) }
   const tables = (['ipv4', 'ipv6'] as const).map(
-    (family) => new KernelTable(place, { table: TABLE, family }),
+    (family) => new KernelTable(target, { table: TABLE, family }),
   )
-  // A family's table comes with its first server, and stays.
+  // A family's table is created for its first server and then kept.
   const first = { protocol: 'tcp', port: 9_000, backends: [] } as const
   await balancer.apply(['0.0.0.0', '::'].map((address) => ({ ...first, id: address, address })))
   for (let step = 0; step < 1_000; step += 1) {
-    const wanted = randomServers(random)
-    await balancer.apply(wanted)
+    const desired = randomServers(random)
+    await balancer.apply(desired)
     const kernel = new Map<string, ReadPlacement>()
     for (const table of tables) await table.readInto(kernel)
     const model: string[] = []
-    const shown: string[] = []
-    for (const server of wanted) {
-      const text = modelOf(server)
+    const actual: string[] = []
+    for (const server of desired) {
+      const text = expectedPlacement(server)
       if (text === undefined) continue
       model.push(text)
       const weights = server.backends.filter((backend) => backend.local)
       const sum = weights.reduce((total, { weight }) => total + weight, 0)
       const { owner } = compileServer(server)
       const placement = kernel.get(owner)
-      shown.push(placement === undefined ? `no ${owner}` : shownAs(placement, sum))
+      actual.push(placement === undefined ? `no ${owner}` : formatPlacement(placement, sum))
     }
-    if (kernel.size !== model.length || shown.join('\n') !== model.join('\n')) {
+    if (kernel.size !== model.length || actual.join('\n') !== model.join('\n')) {
       t.log(`step ${step}`)
-      t.deepEqual(shown, model)
+      t.deepEqual(actual, model)
       t.is(kernel.size, model.length)
       return
     }

@@ -1,10 +1,9 @@
 /**
- * The balancer's nft table of one family in the kernel: its rules, reading it, changing its
- * elements.
+ * The balancer's nft table for one family. Loads its rules and reads and changes its elements.
  *
- * Elements go by netlink in transactions: a tenth of the time of an `nft` process at any size of
- * the table. A transaction is done as a whole or not at all; large changes are several, none of
- * which holds the event loop for long.
+ * Elements are written in netlink transactions, which take a tenth of the time of an `nft` process
+ * at any table size. Each transaction is atomic. A large change is split into several, so that none
+ * blocks the event loop for long.
  */
 import type { NetlinkRequest } from '../netlink/message-writer.ts'
 import { addElements, deleteElements } from '../netlink/netfilter/nft-element.ts'
@@ -20,7 +19,7 @@ import type { Frontend, Placement, Target } from './placement.ts'
 import { FRONTEND_KINDS, balancerRules } from './base-ruleset.ts'
 import type { MapName } from './base-ruleset.ts'
 
-/** Elements of a transaction, unless one frontend has more: 1 to 2 ms of encoding. */
+/** Elements per transaction (1 to 2 ms of encoding). One frontend's changes are never split. */
 const CHUNK_ELEMENTS = 300
 
 const MAP_NAMES: readonly MapName[] = FRONTEND_KINDS.flatMap((kind): MapName[] => [
@@ -28,17 +27,17 @@ const MAP_NAMES: readonly MapName[] = FRONTEND_KINDS.flatMap((kind): MapName[] =
   `${kind}_slots`,
 ])
 
-/** What the kernel has, by text of the frontend. */
+/** The kernel's placements, by frontend key. */
 export type Placements = Map<string, Placement>
 
-/** A placement as it is read. */
+/** A placement that is being read from the kernel. */
 export interface ReadPlacement extends Placement {
   chain: string | undefined
   readonly slots: Map<number, Target>
   readonly frontend: Frontend
 }
 
-/** The table of one balancer in one family. */
+/** One balancer's table for one family. */
 export class KernelTable {
   readonly #kernel: KernelRules
   readonly #rules: ReturnType<typeof balancerRules>
@@ -46,28 +45,28 @@ export class KernelTable {
   readonly #slices: TimeSlices
 
   constructor(
-    place: NftTarget & { readonly slices: TimeSlices },
+    target: NftTarget & { readonly slices: TimeSlices },
     { table, family }: { readonly table: string; readonly family: AddressFamily },
   ) {
     this.#rules = balancerRules(table, family)
-    this.#kernel = new KernelRules(place, this.#rules)
+    this.#kernel = new KernelRules(target, this.#rules)
     this.#family = family
-    this.#slices = place.slices
+    this.#slices = target.slices
   }
 
-  /** Makes the rules, without elements, unless they are there; whether it did. */
+  /** Loads the rules, without elements, unless they are current. Returns whether it loaded them. */
   async ensureRules(): Promise<boolean> {
     if (await this.#kernel.areCurrent()) return false
     await this.#kernel.load(this.#rules.script)
     return true
   }
 
-  /** Whether there is a table, of whatever version. @throws NetlinkError */
+  /** Whether any version of the table exists. @throws NetlinkError */
   exists(): Promise<boolean> {
     return this.#kernel.tableExists()
   }
 
-  /** Adds all elements to `found`. @throws NetlinkError ENOENT when there is no table */
+  /** Adds all elements to `found`. @throws NetlinkError ENOENT if the table does not exist */
   async readInto(found: Map<string, ReadPlacement>): Promise<void> {
     const family = this.#family
     for (const map of MAP_NAMES) {
@@ -78,24 +77,24 @@ export class KernelTable {
     }
   }
 
-  /** Makes changes in order. @throws NetlinkError; those before the one refused are done */
+  /** Applies changes in order. @throws NetlinkError; earlier transactions stay in effect */
   async change(changes: readonly Change[]): Promise<void> {
-    for (const chunk of chunksOf(changes)) await this.#kernel.write(this.#requests(chunk))
+    for (const chunk of splitIntoChunks(changes)) await this.#kernel.write(this.#requests(chunk))
   }
 
-  /** Removes the table. Connections that it directed go on. */
+  /** Removes the table. Established connections keep working. */
   async remove(): Promise<void> {
     await this.#kernel.remove()
   }
 
   #requests(changes: readonly Change[]): NetlinkRequest[] {
-    const gone = byMap(changes.flatMap((change) => change.gone))
-    const fresh = byMap(changes.flatMap((change) => change.fresh))
+    const removed = byMap(changes.flatMap((change) => change.removed))
+    const added = byMap(changes.flatMap((change) => change.added))
     return [
-      ...[...gone].flatMap(([map, elements]) =>
+      ...[...removed].flatMap(([map, elements]) =>
         deleteElements(this.#set(map), elements.map(encodeKey)),
       ),
-      ...[...fresh].flatMap(([map, elements]) =>
+      ...[...added].flatMap(([map, elements]) =>
         addElements(this.#set(map), elements.map(encodeElement)),
       ),
     ]
@@ -123,13 +122,13 @@ function byMap(elements: readonly Element[]): Map<MapName, Element[]> {
   return Map.groupBy(elements, mapOf)
 }
 
-// In groups of about CHUNK_ELEMENTS.
-function* chunksOf(changes: readonly Change[]): Generator<Change[]> {
+// Groups the changes into chunks of about CHUNK_ELEMENTS elements.
+function* splitIntoChunks(changes: readonly Change[]): Generator<Change[]> {
   let chunk: Change[] = []
   let elements = 0
   for (const change of changes) {
     chunk.push(change)
-    elements += change.gone.length + change.fresh.length
+    elements += change.removed.length + change.added.length
     if (elements < CHUNK_ELEMENTS) continue
     yield chunk
     chunk = []

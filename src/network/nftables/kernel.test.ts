@@ -1,6 +1,7 @@
 /**
- * The nftables driver against this machine's kernel, in namespaces of the tests' own: the port's
- * conformance suite, and what only a kernel driver promises. Needs root and the built addon.
+ * Tests the nftables driver against this machine's kernel in temporary namespaces: the load
+ * balancer conformance suite, and the guarantees specific to kernel drivers. Requires root and the
+ * built addon.
  */
 import { at } from '../../base/assert.ts'
 import { testUnless } from '../../base/testing/needs.ts'
@@ -26,16 +27,16 @@ import {
   TABLE,
   VIP,
   flowsToVip,
-  ghost,
+  fakeBackend,
   kernelTest,
   openDriver,
   serverAt,
   sharedStage,
   virtualAddress,
-} from './testing/kernel-scene.ts'
+} from './testing/kernel-fixture.ts'
 
 const stage = sharedStage()
-const open = (where = stage()): Promise<NftablesBalancer> => openDriver(where)
+const open = (target = stage()): Promise<NftablesBalancer> => openDriver(target)
 
 const inKernel = testUnless(missingKernelSupport)
 testLoadBalancer(inKernel, () => open(), { driver: 'kernel', stage })
@@ -45,7 +46,7 @@ testLoadBalancer(inKernel, () => open(), {
   suffix: ', in IPv6',
 })
 
-kernelTest('a replica that drains keeps its connections but no flow of datagrams', async (t) => {
+kernelTest('a draining replica keeps its connections but not its UDP flows', async (t) => {
   const balancer = await open()
   t.teardown(() => balancer.close())
   const first = await TestBackend.start('p0', undefined, at(stage().backends, 0))
@@ -67,21 +68,21 @@ kernelTest('a replica that drains keeps its connections but no flow of datagrams
   await until(async () => (await leadsTo()).length === 1)
   t.deepEqual(await leadsTo(), [first.address])
   await balancer.apply([virtualAddress(others(0))])
-  t.is(await flow.ask('1'), 'datagrams 1', 'the next datagram finds who serves')
-  t.is(await connection.ask(), 'p0', 'the connection goes on')
+  t.is(await flow.ask('1'), 'datagrams 1', 'the next datagram goes to the active replica')
+  t.is(await connection.ask(), 'p0', 'the connection survives')
 })
 
 for (const family of ['ipv4', 'ipv6'] as const) {
-  kernelTest(`SCTP is balanced, its ports and checksums with it (${family})`, async (t) => {
+  kernelTest(`SCTP is balanced, with its ports and checksums rewritten (${family})`, async (t) => {
     const balancer = await open()
     t.teardown(() => balancer.close())
     const { backends, clients, listenAddress, neighbours } =
       family === 'ipv4' ? stage() : stage().ipv6
-    const replicas = backends.map((place, index): Backend => {
-      const socket = rawSocket(at(stage().taskNetns, index), place.address, IPPROTO_SCTP)
+    const replicas = backends.map((endpoint, index): Backend => {
+      const socket = rawSocket(at(stage().taskNetns, index), endpoint.address, IPPROTO_SCTP)
       t.teardown(() => socket.close())
       void serveSctp(socket, `s${index}`, 9_100)
-      const { address } = place
+      const { address } = endpoint
       return { taskId: `s${index}`, nodeId: 'here', local: true, address, port: 9_100, weight: 1 }
     })
     const server = virtualServer(9_000, replicas, 'sctp', listenAddress)
@@ -106,7 +107,7 @@ kernelTest('a virtual address answers clients and the node itself, on every port
   const balancer = await open()
   t.teardown(() => balancer.close())
   const peers = await Promise.all(
-    stage().backends.map((place, index) => TestBackend.start(`p${index}`, undefined, place)),
+    stage().backends.map((endpoint, index) => TestBackend.start(`p${index}`, undefined, endpoint)),
   )
   t.teardown(() => peers.forEach((peer) => peer.stop()))
   const clients = { ...stage().clients, dialAddress: VIP }
@@ -126,7 +127,7 @@ kernelTest('a virtual address answers clients and the node itself, on every port
   await t.throwsAsync(ask(8_080, { ...node, dialAddress: '127.0.0.1' }))
 })
 
-kernelTest('what has no replica is refused at once, for clients and for the node', async (t) => {
+kernelTest('a server without replicas refuses clients and the node immediately', async (t) => {
   const balancer = await open()
   t.teardown(() => balancer.close())
   await balancer.apply([virtualAddress([]), serverAt(8_081, [])])
@@ -139,11 +140,13 @@ kernelTest('what has no replica is refused at once, for clients and for the node
 })
 
 for (const family of ['ipv4', 'ipv6'] as const) {
-  kernelTest(`a flow of datagrams leaves a replica that drains or died (${family})`, async (t) => {
+  kernelTest(`a UDP flow moves away from a draining or dead replica (${family})`, async (t) => {
     const balancer = await open()
     t.teardown(() => balancer.close())
     const { backends, clients, listenAddress } = family === 'ipv4' ? stage() : stage().ipv6
-    const peers = await Promise.all(backends.map((place, index) => udpBackend(`u${index}`, place)))
+    const peers = await Promise.all(
+      backends.map((endpoint, index) => udpBackend(`u${index}`, endpoint)),
+    )
     t.teardown(() => peers.forEach((peer) => peer.close()))
     const port = await freePort()
     const apply = (alive: readonly Backend[]): Promise<unknown> =>
@@ -154,7 +157,7 @@ for (const family of ['ipv4', 'ipv6'] as const) {
     t.teardown(() => client.close())
     t.is(await client.ask('1'), 'u0 1')
     await apply([{ ...a, weight: 0 }])
-    t.is(await client.ask('2'), 'u0 2', 'there is no other')
+    t.is(await client.ask('2'), 'u0 2', 'the flow stays while there is no other replica')
     await apply([{ ...a, weight: 0 }, b])
     t.is(await client.ask('3'), 'u1 3')
     await apply([a])
@@ -163,25 +166,27 @@ for (const family of ['ipv4', 'ipv6'] as const) {
 }
 
 kernelTest(
-  'a new driver takes the table over; open connections live, dropped ones end',
+  'a new driver adopts the table, keeps open connections and ends dropped ones',
   async (t) => {
     const peers = await Promise.all(
-      stage().backends.map((place, index) => TestBackend.start(`p${index}`, undefined, place)),
+      stage().backends.map((endpoint, index) =>
+        TestBackend.start(`p${index}`, undefined, endpoint),
+      ),
     )
     t.teardown(() => peers.forEach((peer) => peer.stop()))
-    const [stays, leaves] = [at(peers, 0), at(peers, 1)]
-    const wanted = [
-      serverAt(8_082, [stays.backend(), leaves.backend(0)]),
-      serverAt(8_083, [leaves.backend()]),
+    const [kept, leaving] = [at(peers, 0), at(peers, 1)]
+    const desired = [
+      serverAt(8_082, [kept.backend(), leaving.backend(0)]),
+      serverAt(8_083, [leaving.backend()]),
     ]
     const before = await open()
-    await before.apply(wanted)
+    await before.apply(desired)
     const clients = [
       await TestClient.open(8_082, { from: stage().clients }),
       await TestClient.open(8_083, { from: stage().clients }),
     ]
     for (const client of clients) await client.ask()
-    await before.apply([at(wanted, 0), serverAt(8_083, [leaves.backend(0), stays.backend()])])
+    await before.apply([at(desired, 0), serverAt(8_083, [leaving.backend(0), kept.backend()])])
     const table = stage().run(`nft -a list table ip ${TABLE}`)
     await before.close()
     const after = await open()
@@ -190,7 +195,7 @@ kernelTest(
     t.is(stage().run(`nft -a list table ip ${TABLE}`), table)
     t.is(await at(clients, 0).ask(), 'p0')
     t.is(await at(clients, 1).ask(), 'p1')
-    await after.apply([serverAt(8_082, [stays.backend()]), serverAt(8_083, [stays.backend()])])
+    await after.apply([serverAt(8_082, [kept.backend()]), serverAt(8_083, [kept.backend()])])
     t.is(await at(clients, 0).ask(), 'p0')
     await t.throwsAsync(at(clients, 1).ask())
     t.is(await ask(8_083, stage().clients), 'p0')
@@ -199,26 +204,32 @@ kernelTest(
 )
 
 kernelTest(
-  'what others did to the table is repaired; their tables stay; remove leaves none',
+  'external changes are repaired, other tables are untouched, and remove cleans up',
   async (t) => {
     const { run } = stage()
     run('nft add table ip foreign; nft add chain ip foreign theirs')
     const balancer = await open()
-    await balancer.apply([virtualAddress([ghost(0), ghost(1)]), serverAt(80, [ghost(2)])])
+    await balancer.apply([
+      virtualAddress([fakeBackend(0), fakeBackend(1)]),
+      serverAt(80, [fakeBackend(2)]),
+    ])
     t.is(await balancer.verify(), 0)
     run(`nft delete element ip ${TABLE} vip_slots '{ ${VIP} . 1 }'`)
     run(`nft add element ip ${TABLE} port_servers '{ tcp . 99 : goto port_spread_1 }'`)
     t.is(await balancer.verify(), 2)
     t.is(await balancer.verify(), 0)
-    // Without its knowledge: the next change is refused, and the table is read again.
+    // After an unnoticed external change, the next change fails and the table is read again.
     run(`nft flush map ip ${TABLE} vip_slots`)
-    await balancer.apply([virtualAddress([ghost(1)]), serverAt(80, [ghost(2)])])
+    await balancer.apply([virtualAddress([fakeBackend(1)]), serverAt(80, [fakeBackend(2)])])
     t.is(await balancer.verify(), 0)
     run(`nft flush chain ip ${TABLE} prerouting`)
     t.is(await balancer.verify(), 2)
     t.regex(run(`nft list chain ip ${TABLE} prerouting`), /jump balance/)
     run(`nft delete table ip ${TABLE}`)
-    await balancer.apply([virtualAddress([ghost(0), ghost(1)]), serverAt(80, [ghost(3)])])
+    await balancer.apply([
+      virtualAddress([fakeBackend(0), fakeBackend(1)]),
+      serverAt(80, [fakeBackend(3)]),
+    ])
     t.is(await balancer.verify(), 0)
     t.regex(run(`nft list map ip ${TABLE} port_slots`), /tcp \. 80 \. 0 : 10\.32\.1\.23 \. 0/)
     await balancer.remove()

@@ -1,9 +1,11 @@
-/** What the nftables driver wants of a kernel: shares, Maglev tables, placements, differences. */
+/**
+ * Tests the pure parts of the nftables driver: shares, Maglev tables, placements and differences.
+ */
 import test from 'ava'
 import { array, assert as check, integer, property } from 'fast-check'
 import { at } from '../../base/assert.ts'
 import type { Backend, VirtualServer } from '../ports.ts'
-import { changeOf, stillDropped } from './difference.ts'
+import { diffPlacements, stillDropped } from './difference.ts'
 import type { Dropped } from './difference.ts'
 import { decodeElement, encodeElement, mapOf } from './element-codec.ts'
 import { fieldsBytes } from '../netlink/netfilter/nft-field.ts'
@@ -25,8 +27,8 @@ function backend(index: number, given: Partial<Backend> = {}): Backend {
 }
 
 function server(given: Partial<VirtualServer>): VirtualServer {
-  const about = { id: 's/tcp/80', protocol: 'tcp', address: '0.0.0.0', port: 80 } as const
-  return { ...about, backends: [], ...given }
+  const defaults = { id: 's/tcp/80', protocol: 'tcp', address: '0.0.0.0', port: 80 } as const
+  return { ...defaults, backends: [], ...given }
 }
 
 const names = (count: number): string[] => Array.from({ length: count }, (_, i) => `task${i}`)
@@ -40,7 +42,7 @@ test('weights with a small sum are shared exactly', (t) => {
   )
 })
 
-test('any weights are shared to a tenth, or everyone has a slot of the largest size', (t) => {
+test('shares are accurate to a tenth, or the largest table gives every backend a slot', (t) => {
   const weights = array(integer({ min: 1, max: 65_535 }), { minLength: 1, maxLength: 300 })
   check(
     property(weights, (given) => {
@@ -58,7 +60,7 @@ test('any weights are shared to a tenth, or everyone has a slot of the largest s
   t.deepEqual(slotCounts([65_535, 1]), [4095, 1])
 })
 
-test('two nodes fill the same Maglev table from different orders', (t) => {
+test('a Maglev table does not depend on the order of the backends', (t) => {
   const given = names(10)
   const here = maglevTable(given, 251).map((index) => given[index])
   const reversed = given.toReversed()
@@ -68,7 +70,7 @@ test('two nodes fill the same Maglev table from different orders', (t) => {
   )
 })
 
-test('a Maglev table has even shares, and a name that goes moves few others', (t) => {
+test('a Maglev table has even shares, and removing a backend moves few other slots', (t) => {
   for (const [count, size] of [
     [3, 251],
     [10, 251],
@@ -89,13 +91,13 @@ test('a Maglev table has even shares, and a name that goes moves few others', (t
   }
 })
 
-test('affinity does not follow weights, which differ between nodes', (t) => {
+test('affinity ignores weights, which differ between nodes', (t) => {
   const equal = [0, 1, 2].map((index) => backend(index, { weight: 4 }))
   const unequal = [0, 1, 2].map((index) => backend(index, { weight: index + 1 }))
   t.deepEqual(shareSlots(equal, true), shareSlots(unequal, true))
 })
 
-test('a port that only the layer below can serve is left to it; one without replicas is refused', (t) => {
+test('a port the kernel cannot serve is left to the layer below; one without replicas is refused', (t) => {
   const chain = (backends: readonly Backend[]): string | undefined =>
     compileServer(server({ backends })).placement?.chain
   const loopback = backend(1, { address: '127.0.0.1' })
@@ -110,7 +112,7 @@ test('a port that only the layer below can serve is left to it; one without repl
   t.is(compileServer(server({ address: '127.0.0.1', backends: [] })).placement, undefined)
 })
 
-test('a virtual address is never left; one without usable replicas refuses and is a fault', (t) => {
+test('a virtual address without usable replicas refuses connections and reports an error', (t) => {
   const vip = { protocol: 'any', address: '10.96.0.2', port: 0 } as const
   const { placement, fault } = compileServer(
     server({ ...vip, backends: [backend(0, { local: false })] }),
@@ -120,62 +122,62 @@ test('a virtual address is never left; one without usable replicas refuses and i
   t.is(compileServer(server({ ...vip, backends: [] })).fault, undefined)
 })
 
-test('who drains has a slot that nothing picks, and is dropped only when it leaves', (t) => {
+test('a draining backend gets an unreachable slot and is only dropped when it is removed', (t) => {
   const both = compileServer(server({ backends: [backend(0), backend(1)] })).placement
-  const drains = compileServer(server({ backends: [backend(0), backend(1, { weight: 0 })] }))
+  const draining = compileServer(server({ backends: [backend(0), backend(1, { weight: 0 })] }))
   const one = compileServer(server({ backends: [backend(0)] })).placement
-  t.deepEqual([...(drains.placement?.slots.keys() ?? [])], [0, DRAINING_SLOTS])
-  t.deepEqual(changeOf(both, drains.placement)?.dropped, [])
-  const [dropped] = changeOf(drains.placement, one)?.dropped ?? []
+  t.deepEqual([...(draining.placement?.slots.keys() ?? [])], [0, DRAINING_SLOTS])
+  t.deepEqual(diffPlacements(both, draining.placement)?.dropped, [])
+  const [dropped] = diffPlacements(draining.placement, one)?.dropped ?? []
   t.is(dropped?.target.address, '10.32.0.1')
-  t.is(changeOf(both, both), undefined)
+  t.is(diffPlacements(both, both), undefined)
 })
 
-/** Why each of the other backends is dropped, when `before` becomes `after`. */
+/** Lists the backends that are dropped when `before` changes to `after`, with the reasons. */
 function reasons(before: readonly Backend[], after: readonly Backend[], protocol = 'tcp'): string {
   const [one, other] = [before, after].map((backends) => {
     const vip = { protocol: 'any', address: '10.96.0.2', port: 0 } as const
     return compileServer(server({ ...(protocol === 'any' ? vip : {}), backends })).placement
   })
-  const dropped = changeOf(one, other)?.dropped ?? []
+  const dropped = diffPlacements(one, other)?.dropped ?? []
   return dropped.map(({ target, why }) => `${target.address} ${why}`).join(', ')
 }
 
-test('who is lost keeps what it answered, once, and only while another serves', (t) => {
-  const drains = backend(1, { weight: 0 })
-  const lost = { ...drains, lost: true }
+test('a lost backend is flushed once, and only while another backend serves', (t) => {
+  const draining = backend(1, { weight: 0 })
+  const lost = { ...draining, lost: true }
   t.is(reasons([backend(0), backend(1)], [backend(0), lost]), '10.32.0.1 lost')
-  t.is(reasons([backend(0), drains], [backend(0), lost]), '10.32.0.1 lost')
+  t.is(reasons([backend(0), draining], [backend(0), lost]), '10.32.0.1 lost')
   t.is(reasons([backend(0), lost], [backend(0), lost]), '')
-  t.is(reasons([backend(0), lost], [backend(0), drains]), '')
+  t.is(reasons([backend(0), lost], [backend(0), draining]), '')
   t.is(reasons([backend(0), backend(1)], [{ ...backend(0), weight: 0 }, lost]), '')
   t.is(reasons([{ ...backend(0), weight: 0 }, lost], [backend(0), lost]), '10.32.0.1 lost')
   t.is(reasons([backend(0), lost], [backend(0)]), '10.32.0.1 gone')
-  t.is(reasons([backend(0), backend(1)], [backend(0), drains], 'any'), '10.32.0.1 draining')
+  t.is(reasons([backend(0), backend(1)], [backend(0), draining], 'any'), '10.32.0.1 draining')
   t.is(reasons([backend(0), backend(1)], [backend(0), lost], 'any'), '10.32.0.1 lost')
 })
 
-test('what was to be forgotten is not when its target is back', (t) => {
+test('a pending flush is cancelled when its target returns', (t) => {
   const placement = (...backends: Backend[]) => compileServer(server({ backends })).placement
   const frontend = { kind: 'port', family: 'ipv4', protocol: 'tcp', port: 80 } as const
   const dropped = (why: Dropped['why']): Dropped => {
     return { frontend, target: { address: '10.32.0.1', port: 80 }, why }
   }
-  const left = (why: Dropped['why'], ...backends: Backend[]): string | undefined =>
+  const remaining = (why: Dropped['why'], ...backends: Backend[]): string | undefined =>
     stillDropped(dropped(why), placement(backend(0), ...backends))?.why
-  const drains = backend(1, { weight: 0 })
+  const draining = backend(1, { weight: 0 })
   for (const why of ['gone', 'draining', 'lost'] as const) {
-    t.is(left(why, backend(1)), undefined)
-    t.is(left(why), why)
+    t.is(remaining(why, backend(1)), undefined)
+    t.is(remaining(why), why)
   }
-  t.is(left('gone', drains), undefined)
-  t.is(left('draining', drains), 'draining')
-  t.is(left('lost', drains), 'draining')
-  t.is(left('lost', { ...drains, lost: true }), 'lost')
+  t.is(remaining('gone', draining), undefined)
+  t.is(remaining('draining', draining), 'draining')
+  t.is(remaining('lost', draining), 'draining')
+  t.is(remaining('lost', { ...draining, lost: true }), 'lost')
   t.is(stillDropped(dropped('lost'), undefined)?.why, 'lost')
 })
 
-test('more replicas than slots: the rest wait and it is a fault', (t) => {
+test('replicas beyond the slot limit get no traffic and are reported', (t) => {
   const backends = Array.from({ length: 4_100 }, (_, index) => backend(index))
   const { placement, fault } = compileServer(server({ backends }))
   t.is(placement?.chain, 'port_spread_4096')
@@ -183,7 +185,7 @@ test('more replicas than slots: the rest wait and it is a fault', (t) => {
   t.regex(fault ?? '', /^4 of 4100/)
 })
 
-test('elements are read as they were written', (t) => {
+test('elements round-trip through the codec', (t) => {
   const frontends = [
     { kind: 'vip', address: '10.96.255.7' },
     { kind: 'vip', address: 'fd12:3456:789a::a60:2' },

@@ -1,13 +1,14 @@
 /**
- * What the kernel should have of a virtual server: the chain that picks, and who has which slot.
- * Pure.
+ * Computes the kernel state for a virtual server: the chain that picks a slot, and the backend in
+ * each slot. This module is pure.
  *
- * Invariants: backends that this node's kernel does not reach, and those on loopback, where no
- * packet is sent on, have no slot. A published port that is served by such alone is left to the
- * layer below; one that nobody serves is refused here. A virtual address is never left: what does
- * not pick refuses, or the node's own programs would answer on it. Backends that take no new
- * connection stand in slots that no number reaches, so that the table itself says, also after a
- * restart, whose connections may go on.
+ * Invariants: a backend gets no slot if this node's kernel cannot reach it, or if it is on a
+ * loopback address, to which packets cannot be forwarded. A published port that has only such
+ * backends is left to the layer below, and one without any active backend is refused here. A
+ * virtual address is never left to the layer below: without a backend it refuses connections, or
+ * else the node's own programs would answer on it. Backends that accept no new connections occupy
+ * slots that are never picked. The table itself therefore records, even across a restart, whose
+ * connections may continue.
  */
 import { at } from '../../base/assert.ts'
 import { canonicalAddress } from '../netlink/rtnetlink/address.ts'
@@ -17,13 +18,13 @@ import { REFUSE_CHAIN, pickChain } from './base-ruleset.ts'
 import type { FrontendKind } from './base-ruleset.ts'
 import { shareSlots } from './slots.ts'
 
-/** Number of the first slot that no packet picks. */
+/** The first of the slots that are never picked. */
 export const DRAINING_SLOTS = 0x8000_0000
 
-/** Protocols with ports. */
+/** The protocols that have ports. */
 export type Transport = 'tcp' | 'udp' | 'sctp'
 
-/** What a server answers on. */
+/** The traffic that a server matches. */
 export type Frontend =
   | { readonly kind: 'vip'; readonly address: string }
   | {
@@ -39,36 +40,39 @@ export type Frontend =
       readonly port: number
     }
 
-/** Where a slot leads. The port is 0 behind a virtual address: the client's stays. */
+/**
+ * The destination of a slot. For a virtual address the port is 0, which keeps the packet's port.
+ */
 export interface Target {
   readonly address: string
   readonly port: number
 }
 
-/** What the table has, or should have, for a frontend. */
+/** The actual or desired table contents for a frontend. */
 export interface Placement {
   readonly frontend: Frontend
-  /** Undefined: no packet is sent to the slots. */
+  /** Undefined if no packets are sent to the slots. */
   readonly chain: string | undefined
   readonly slots: ReadonlyMap<number, Target>
   /**
-   * Targets, as text, whose node cannot be reached. The kernel's table does not say it, so of what
-   * is read from there it is empty, and what they did not answer is forgotten once more.
+   * Keys of the targets whose node is unreachable. The kernel's table does not record this, so the
+   * set is empty in a placement read from the kernel, and their unanswered connections are flushed
+   * again.
    */
   readonly lost: ReadonlySet<string>
 }
 
-/** What becomes of a virtual server. */
+/** The result of compiling a virtual server. */
 export interface Compiled {
   readonly server: VirtualServer
-  /** What the server answers on, as text; empty if it is left to the layer below. */
+  /** The key of the server's frontend; empty if the server is left to the layer below. */
   readonly owner: string
-  /** Undefined: left to the layer below. */
+  /** Undefined if the server is left to the layer below. */
   readonly placement: Placement | undefined
   readonly fault: string | undefined
 }
 
-/** A frontend as text; equal for equal ones. */
+/** Formats a frontend for messages. The result also serves as its key. */
 export function frontendText(frontend: Frontend): string {
   switch (frontend.kind) {
     case 'vip':
@@ -82,44 +86,46 @@ export function frontendText(frontend: Frontend): string {
   }
 }
 
-/** The family whose table a frontend is in. */
+/** Returns the family of the table that holds a frontend. */
 export function frontendFamily(frontend: Frontend): AddressFamily {
   return frontend.kind === 'port' ? frontend.family : addressFamily(frontend.address)
 }
 
-/** A target as text; equal for equal ones. */
+/** Formats a target. The result also serves as its key. */
 export function targetText({ address, port }: Target): string {
   return `${address}:${port}`
 }
 
-/** Decides what the kernel does for a server. */
+/** Computes the kernel state for a server. */
 export function compileServer(server: VirtualServer): Compiled {
-  const left = { server, owner: '', placement: undefined, fault: undefined }
+  const unplaced = { server, owner: '', placement: undefined, fault: undefined }
   const family = addressFamily(server.address)
   const usable = server.backends.filter((backend) => isUsable(backend, family))
-  // In an order that does not change, so that few slots do.
+  // A stable order keeps the number of changed slots small.
   const active = usable
     .filter(({ weight }) => weight > 0)
     .toSorted((a, b) => (a.taskId < b.taskId ? -1 : 1))
-  const frontend = frontendOf(server)
-  if (frontend === undefined) return left
-  if (frontend.kind !== 'vip' && belongsBelow(server, { usable, active })) return left
-  const { picked, chain } = pickersOf(server, frontend.kind, active)
+  const frontend = toFrontend(server)
+  if (frontend === undefined) return unplaced
+  if (frontend.kind !== 'vip' && needsLowerLayer(server, { usable, active })) return unplaced
+  const { picked, chain } = assignSlots(server, frontend.kind, active)
   const slots = new Map<number, Target>()
-  for (const [slot, index] of picked.entries()) slots.set(slot, targetOf(at(active, index)))
+  for (const [slot, index] of picked.entries()) slots.set(slot, toTarget(at(active, index)))
   const served = new Set(picked)
-  const resting = usable.filter(({ weight }) => weight === 0)
-  const crowded = active.filter((_, index) => !served.has(index))
-  for (const [index, backend] of [...resting, ...crowded].entries()) {
-    slots.set(DRAINING_SLOTS + index, targetOf(backend))
+  const draining = usable.filter(({ weight }) => weight === 0)
+  const overflow = active.filter((_, index) => !served.has(index))
+  for (const [index, backend] of [...draining, ...overflow].entries()) {
+    slots.set(DRAINING_SLOTS + index, toTarget(backend))
   }
-  const lost = new Set(resting.flatMap((one) => (one.lost ? [targetText(targetOf(one))] : [])))
-  const fault = faultOf(server, { usable, crowded })
+  const lost = new Set(
+    draining.flatMap((backend) => (backend.lost ? [targetText(toTarget(backend))] : [])),
+  )
+  const fault = describeProblem(server, { usable, overflow })
   const owner = frontendText(frontend)
   return { server, owner, placement: { frontend, chain, slots, lost }, fault }
 }
 
-/** Whether both ask for the same. */
+/** Whether two servers need the same kernel state. */
 export function isSameServer(a: VirtualServer, b: VirtualServer): boolean {
   return (
     a.protocol === b.protocol &&
@@ -143,8 +149,8 @@ function isSameBackend(a: Backend, b: Backend): boolean {
   )
 }
 
-function frontendOf({ protocol, address: given, port }: VirtualServer): Frontend | undefined {
-  const address = canonicalAddress(given)
+function toFrontend({ protocol, address: rawAddress, port }: VirtualServer): Frontend | undefined {
+  const address = canonicalAddress(rawAddress)
   if (protocol === 'any') return { kind: 'vip', address }
   if (isLoopbackAddress(address)) return undefined
   const family = addressFamily(address)
@@ -157,16 +163,16 @@ function isUsable({ local, routed, address }: Backend, family: AddressFamily): b
   return isReached && addressFamily(address) === family
 }
 
-function belongsBelow(
+function needsLowerLayer(
   server: VirtualServer,
   { usable, active }: { readonly usable: readonly Backend[]; readonly active: readonly Backend[] },
 ): boolean {
   if (usable.length === 0) return server.backends.length > 0
-  // The kernel could take new connections nowhere while the layer below could.
+  // The kernel has no backend for new connections, but the layer below has one.
   return active.length === 0 && server.backends.some(({ weight }) => weight > 0)
 }
 
-function pickersOf(
+function assignSlots(
   server: VirtualServer,
   kind: FrontendKind,
   active: readonly Backend[],
@@ -176,17 +182,17 @@ function pickersOf(
   return { picked: slots, chain: pickChain(kind, how, slots.length) }
 }
 
-function targetOf({ address, port }: Backend): Target {
+function toTarget({ address, port }: Backend): Target {
   return { address: canonicalAddress(address), port }
 }
 
-function faultOf(
+function describeProblem(
   server: VirtualServer,
-  about: { readonly usable: readonly Backend[]; readonly crowded: readonly Backend[] },
+  backends: { readonly usable: readonly Backend[]; readonly overflow: readonly Backend[] },
 ): string | undefined {
-  if (server.backends.length > 0 && about.usable.length === 0) {
+  if (server.backends.length > 0 && backends.usable.length === 0) {
     return `virtual address ${server.address}: the kernel cannot reach any of its replicas`
   }
-  if (about.crowded.length === 0) return undefined
-  return `${about.crowded.length} of ${server.backends.length} replicas exceed the limit of slots`
+  if (backends.overflow.length === 0) return undefined
+  return `${backends.overflow.length} of ${server.backends.length} replicas exceed the slot limit`
 }

@@ -1,35 +1,40 @@
 /**
- * How the backends of a server share the slots of its map. Pure.
+ * Distributes the slots of a server's map among its backends. This module is pure.
  *
- * A new connection takes a slot at random, so a share is as exact as slots can say it. Where the
- * weights have a small sum (divided by what all have in common) that is the number of slots, and
- * every share is exact: ten equal backends have ten slots, not 16 of which six have two. Where the
- * sum is larger, the first of a few sizes that errs by less than a tenth is taken, and slots go by
- * largest remainder, but every backend has one.
+ * A new connection picks a slot at random, so the precision of a share depends on the number of
+ * slots. If the sum of the weights, divided by their greatest common divisor, is small, it is used
+ * as the number of slots and every share is exact. Ten equal backends thus get ten slots, instead
+ * of 16 with six backends holding two each. For larger sums, the smallest of a few fixed sizes with
+ * an error below 10 % is used. Slots are then assigned by the largest remainder method, with at
+ * least one per backend.
  *
- * With affinity the slot is a hash of the client's address and the table is Maglev's. Weights above
- * zero are equal there: they come from a node's own links, and nodes would choose differently.
+ * With affinity, the slot is a hash of the client's address and the table is a Maglev table. All
+ * non-zero weights are then treated as equal, because they depend on each node's own links and
+ * would make nodes choose differently.
  */
 import { assert, at } from '../../base/assert.ts'
 import type { Backend } from '../ports.ts'
 import { affinityTable } from '../servers/affinity.ts'
 
-/** Largest number of slots that a server has for its own sum of weights. */
+/** The largest sum of weights that is used directly as the number of slots. */
 export const EXACT_SLOTS_MAX = 128
-/** Sizes for other sums, the last being all that a server can have. */
+/** Table sizes for larger sums. The last is the maximum for a server. */
 export const WIDE_SLOTS = [256, 1024, 4096] as const
-/** Largest error of a backend's share, as a part of it, in all sizes but the last. */
+/** Maximum relative error of a backend's share, for all sizes except the last. */
 const SHARE_ERROR_MAX = 0.1
 
-/** Who has which slot. */
-interface Sharing {
+/** An assignment of slots to backends. */
+interface SlotAssignment {
   readonly how: 'spread' | 'hash'
-  /** For each slot the index of a backend. */
+  /** The backend index for each slot. */
   readonly slots: readonly number[]
 }
 
-/** Shares out slots to backends, all of weights above 0; those beyond the last size have none. */
-export function shareSlots(backends: readonly Backend[], hasAffinity: boolean): Sharing {
+/**
+ * Assigns slots to backends, whose weights must be positive. Backends beyond the maximum table size
+ * get none.
+ */
+export function shareSlots(backends: readonly Backend[], hasAffinity: boolean): SlotAssignment {
   if (hasAffinity) {
     return { how: 'hash', slots: affinityTable(backends.map(({ taskId }) => taskId)) }
   }
@@ -38,38 +43,42 @@ export function shareSlots(backends: readonly Backend[], hasAffinity: boolean): 
   return { how: 'spread', slots }
 }
 
-/** Slots of each weight, all above 0. */
+/** Returns the number of slots for each weight. Weights must be positive. */
 export function slotCounts(weights: readonly number[]): readonly number[] {
   assert(
     weights.every((weight) => weight > 0),
-    'a share without weight',
+    'every weight must be positive',
   )
   const common = weights.reduce(greatestDivisor)
   const sum = weights.reduce((total, weight) => total + weight / common, 0)
   if (sum <= EXACT_SLOTS_MAX) return weights.map((weight) => weight / common)
-  assert(weights.length <= WIDE_SLOTS[2], `${weights.length} backends for too few slots`)
-  const tries = WIDE_SLOTS.filter((size) => size >= weights.length).map((size) =>
+  assert(weights.length <= WIDE_SLOTS[2], `too few slots for ${weights.length} backends`)
+  const candidates = WIDE_SLOTS.filter((size) => size >= weights.length).map((size) =>
     largestRemainder(weights, size),
   )
-  return tries.find((counts) => isFair(weights, counts)) ?? at(tries, tries.length - 1)
+  return (
+    candidates.find((counts) => isFair(weights, counts)) ?? at(candidates, candidates.length - 1)
+  )
 }
 
 function greatestDivisor(a: number, b: number): number {
   return b === 0 ? a : greatestDivisor(b, a % b)
 }
 
-/** `size` slots in proportion, at least one each. */
+/** Divides `size` slots in proportion to the weights, with at least one for each. */
 function largestRemainder(weights: readonly number[], size: number): number[] {
   const sum = weights.reduce((total, weight) => total + weight, 0)
   const ideal = weights.map((weight) => (weight / sum) * size)
   const counts = ideal.map((share) => Math.max(1, Math.floor(share)))
   const excess = (index: number): number => at(counts, index) - at(ideal, index)
   const indexes = weights.map((_, index) => index)
-  let left = size - counts.reduce((total, count) => total + count, 0)
-  for (const index of indexes.toSorted((a, b) => excess(a) - excess(b)).slice(0, Math.max(0, left)))
+  let remaining = size - counts.reduce((total, count) => total + count, 0)
+  for (const index of indexes
+    .toSorted((a, b) => excess(a) - excess(b))
+    .slice(0, Math.max(0, remaining)))
     counts[index] = at(counts, index) + 1
-  // Those that were given one slot for less than one are paid by the largest.
-  for (; left < 0; left += 1) {
+  // Shares that were rounded up to one slot are taken from the largest shares.
+  for (; remaining < 0; remaining += 1) {
     const largest = indexes.reduce((a, b) => (at(counts, b) > at(counts, a) ? b : a))
     counts[largest] = at(counts, largest) - 1
   }

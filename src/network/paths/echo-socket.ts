@@ -1,6 +1,6 @@
 /**
- * Echo requests to other nodes' ends of the overlay's tunnel, and their answers. Kernels answer, so
- * they say how the tunnel is, whatever a daemon does.
+ * Sends ICMP echo requests to other nodes' tunnel addresses and receives the replies. The remote
+ * kernel replies, so the result reflects the tunnel's state regardless of the remote daemon.
  *
  * Source: RFC 792.
  */
@@ -12,49 +12,54 @@ const IP_BYTES = 20
 const ICMP_BYTES = 8
 const ADDRESS_BYTES = 4
 const ECHO_REQUEST = 8
-/** Told apart by its address, a socket needs no number of its own. */
+/** A constant is enough, because sockets are distinguished by their address. */
 const IDENTIFIER = 0x534b
 const ANSWER_BYTES = 10
 
-/** Shortest packet that can be asked for. */
+/** The smallest packet that can be sent. */
 export const ECHO_BYTES_MIN = IP_BYTES + ICMP_BYTES
 
-/** Who answered, and how long the packet was. */
+/** The sender and the size of a reply. */
 export interface EchoAnswer {
   readonly from: string
   readonly bytes: number
 }
 
-/** What asks. */
+/** A socket that sends echo requests. */
 export interface Echo {
-  /** Sends a packet of `bytes` in all, which is lost if the kernel does not take it. */
+  /**
+   * Sends a packet with a total size of `bytes`. It is dropped if the kernel does not accept it.
+   */
   ask(to: string, bytes: number): void
   close(): void
 }
 
-/** Opens an {@link Echo} that asks from this address. @throws NetlinkError */
+/** Opens an {@link Echo} that sends from the given address. @throws NetlinkError */
 export async function openEcho(
   native: Native,
-  where: { readonly address: string; readonly netns?: string | undefined },
+  options: { readonly address: string; readonly netns?: string | undefined },
   onAnswer: (answer: EchoAnswer) => void,
 ): Promise<Echo> {
   let socket: NativeSocket
   try {
-    socket = await native.openPing(where.netns ?? null, where.address)
+    socket = await native.openPing(options.netns ?? null, options.address)
   } catch (error) {
-    throw fromNative(error, `open a socket for echo requests from ${where.address}`)
+    throw fromNative(error, `open a socket for echo requests from ${options.address}`)
   }
   native.receive(socket, (bytes) => {
-    for (const answer of answersIn(Buffer.from(bytes))) onAnswer(answer)
+    for (const answer of parseAnswers(Buffer.from(bytes))) onAnswer(answer)
   })
   return {
-    ask: (to, bytes) => void native.send(socket, requestTo(to, bytes)),
+    ask: (to, bytes) => void native.send(socket, buildRequest(to, bytes)),
     close: () => native.close(socket),
   }
 }
 
-/** The address, and behind it a message of zeros: its checksum follows from its first words. */
-function requestTo(to: string, bytes: number): Buffer {
+/**
+ * Builds the destination address followed by a zero-filled ICMP message, whose checksum therefore
+ * depends only on its header.
+ */
+function buildRequest(to: string, bytes: number): Buffer {
   const request = Buffer.alloc(ADDRESS_BYTES + Math.max(bytes, ECHO_BYTES_MIN) - IP_BYTES)
   request.set(addressBytes(to))
   request.writeUInt8(ECHO_REQUEST, ADDRESS_BYTES)
@@ -63,7 +68,7 @@ function requestTo(to: string, bytes: number): Buffer {
   return request
 }
 
-function* answersIn(bytes: Buffer): Generator<EchoAnswer> {
+function* parseAnswers(bytes: Buffer): Generator<EchoAnswer> {
   for (let start = 0; start + ANSWER_BYTES <= bytes.length; start += ANSWER_BYTES) {
     const length = bytes.readUInt16BE(start + ADDRESS_BYTES)
     if (bytes.readUInt16BE(start + ADDRESS_BYTES + 2) !== IDENTIFIER) continue

@@ -1,11 +1,10 @@
 /**
- * By which way this node's kernel reaches the tasks of each other node: the overlay's tunnel, or,
- * where that does not get through (address translation, two sites with one private range, a
- * firewall), the mesh. A tunnel is asked whether it does (`tunnel-trial.ts`) while the nodes have a
- * link; without one there is no other way either, and all stays as it is.
+ * Chooses the path by which this node's kernel reaches the tasks on each other node. The default is
+ * the overlay tunnel. If NAT, two sites with the same private range or a firewall block the tunnel,
+ * the mesh is used instead. A tunnel is probed (`tunnel-trial.ts`) only while the nodes have a
+ * link. Without a link there is no alternative path either, so nothing changes.
  *
- * It stands between the mesh's links and those who follow them: a way that changed is a link that
- * changed.
+ * This class wraps the mesh's links, and reports a path change to their listeners as a link change.
  */
 import type { Clock } from '../../base/clock.ts'
 import { errorText, isSwarmError } from '../../base/errors.ts'
@@ -18,23 +17,24 @@ import type { Echo, EchoAnswer } from './echo-socket.ts'
 import { TunnelTrial } from './tunnel-trial.ts'
 import type { Passing } from './tunnel-trial.ts'
 
-/** Where each message costs, a tunnel is looked at once in so many beats of the link. */
-const METERED_RESTS = 8
+/** On a metered link, a tunnel is probed at most once in this many keepalive intervals. */
+const METERED_PROBE_INTERVALS = 8
 
-/** Links of the mesh. */
-export interface WayLinks extends PeerLinks, PeerRelays {
-  /** Whether the other end answers requests by the tunnel, whatever way else it takes. */
+/** The mesh's links. */
+export interface PathLinks extends PeerLinks, PeerRelays {
+  /**
+   * Whether the peer answers echo requests through the tunnel, whichever path it otherwise uses.
+   */
   answersEcho(nodeId: string): boolean
-  /** Time between two messages of the idle link where each costs; 0 where none does. */
+  /** The keepalive interval of an idle metered link, or 0 if the link is not metered. */
   meteredMs(nodeId: string): number
 }
 
-/** What the ways are found with. */
-export interface WayComponents {
+export interface PathComponents {
   readonly clock: Pick<Clock, 'after'>
   readonly log: Logger
-  readonly links: WayLinks
-  /** Opens what asks from an address. @throws NetlinkError */
+  readonly links: PathLinks
+  /** Opens an echo socket that sends from `address`. @throws NetlinkError */
   readonly openEcho: (address: string, onAnswer: (answer: EchoAnswer) => void) => Promise<Echo>
 }
 
@@ -44,30 +44,32 @@ type TunnelledPlane = Pick<DesiredPlane, 'tunnelAddress' | 'vxlan' | 'peers'>
 interface Peer {
   readonly trial: TunnelTrial
   tunnelAddress: string
-  /** What its tunnel depends on; another text: it may be another way. */
+  /**
+   * A key for everything that the tunnel depends on. When it changes, the tunnel is probed again.
+   */
   way: string
 }
 
-/** The ways to all other nodes. */
-export class OverlayWays implements PeerLinks, PeerRelays {
-  readonly #components: WayComponents
+/** The paths to all other nodes. */
+export class OverlayPaths implements PeerLinks, PeerRelays {
+  readonly #components: PathComponents
   readonly #peers = new Map<string, Peer>()
   readonly #listeners = new Set<() => void>()
-  readonly #unfollow: () => void
+  readonly #unsubscribe: () => void
   #echo: { readonly address: string; readonly opened: Promise<Echo | undefined> } | undefined
-  #asker: Echo | undefined
-  #plane: { readonly wanted: TunnelledPlane; readonly mtu: number } | undefined
+  #openedEcho: Echo | undefined
+  #plane: { readonly desired: TunnelledPlane; readonly mtu: number } | undefined
   #carries = false
   #isClosed = false
 
-  constructor(components: WayComponents) {
+  constructor(components: PathComponents) {
     this.#components = components
-    this.#unfollow = components.links.onChange(() => this.#look())
+    this.#unsubscribe = components.links.onChange(() => this.#probeChanged())
   }
 
   /**
-   * Whether this node carries packets over the mesh. Once it has, it does until it starts again:
-   * connections that began by that way end by it.
+   * Whether this node carries packets over the mesh. Once true, it stays true until the daemon
+   * restarts, because connections that started on that path must stay on it.
    */
   get carries(): boolean {
     return this.#carries
@@ -81,61 +83,61 @@ export class OverlayWays implements PeerLinks, PeerRelays {
     return this.#components.links.relayTo(nodeId)
   }
 
-  /** What the tunnel to a node lets through, as far as is known. */
+  /** Returns which packets the tunnel to a node is known to let through. */
   passingTo(nodeId: string): Passing {
     return this.#peers.get(nodeId)?.trial.passing ?? 'all'
   }
 
   onChange(listener: () => void): () => void {
     this.#listeners.add(listener)
-    const undo = this.#components.links.onChange(listener)
+    const unsubscribe = this.#components.links.onChange(listener)
     return () => {
       this.#listeners.delete(listener)
-      undo()
+      unsubscribe()
     }
   }
 
-  /** A node sends packets by the mesh: this one must take them. */
+  /** Records that a node is sending packets over the mesh, so this node must accept them. */
   carryFrom(nodeId: string): void {
     this.#peers.get(nodeId)?.trial.doubt()
     if (this.#carries) return
     this.#carries = true
-    this.#tell()
+    this.#notify()
   }
 
-  /** The kernel has this plane, whose largest packets have `mtu` bytes. */
-  follow(wanted: TunnelledPlane, mtu: number): void {
-    // The plane may have been in the middle of something.
+  /** Records the plane that was applied to the kernel, and its MTU. */
+  follow(desired: TunnelledPlane, mtu: number): void {
+    // The plane may finish an apply after this object was closed.
     if (this.#isClosed) return
-    this.#plane = { wanted, mtu }
-    const there = new Set(wanted.peers.map(({ nodeId }) => nodeId))
-    for (const nodeId of this.#peers.keys()) if (!there.has(nodeId)) this.#forget(nodeId)
-    this.#look()
+    this.#plane = { desired, mtu }
+    const current = new Set(desired.peers.map(({ nodeId }) => nodeId))
+    for (const nodeId of this.#peers.keys()) if (!current.has(nodeId)) this.#forget(nodeId)
+    this.#probeChanged()
   }
 
   close(): void {
     this.#isClosed = true
-    this.#unfollow()
+    this.#unsubscribe()
     for (const nodeId of this.#peers.keys()) this.#forget(nodeId)
     this.#plane = undefined
     this.#closeEcho()
   }
 
-  /** Has each tunnel tried whose way is new. */
-  #look(): void {
+  /** Starts probing each tunnel whose path has changed. */
+  #probeChanged(): void {
     if (this.#plane === undefined) return
-    const { wanted, mtu } = this.#plane
+    const { desired, mtu } = this.#plane
     const { links } = this.#components
-    for (const { nodeId, tunnelAddress, underlayAddress, nextHop } of wanted.peers) {
+    for (const { nodeId, tunnelAddress, underlayAddress, nextHop } of desired.peers) {
       const link = links.linkTo(nodeId)
-      const isTried = underlayAddress !== undefined && links.answersEcho(nodeId)
-      const ends = [wanted.vxlan.underlayAddress, underlayAddress, nextHop, mtu]
-      const way = link === 'none' || !isTried ? '' : [link, tunnelAddress, ...ends].join(' ')
-      const peer = this.#peers.get(nodeId) ?? this.#added(nodeId, tunnelAddress)
+      const canProbe = underlayAddress !== undefined && links.answersEcho(nodeId)
+      const ends = [desired.vxlan.underlayAddress, underlayAddress, nextHop, mtu]
+      const way = link === 'none' || !canProbe ? '' : [link, tunnelAddress, ...ends].join(' ')
+      const peer = this.#peers.get(nodeId) ?? this.#addPeer(nodeId, tunnelAddress)
       if (way === peer.way) continue
       Object.assign(peer, { way, tunnelAddress })
       if (way === '') peer.trial.pause()
-      else void this.#begin(peer, wanted.tunnelAddress, mtu)
+      else void this.#startProbing(peer, desired.tunnelAddress, mtu)
     }
   }
 
@@ -147,27 +149,27 @@ export class OverlayWays implements PeerLinks, PeerRelays {
     this.#peers.delete(nodeId)
   }
 
-  #added(nodeId: string, tunnelAddress: string): Peer {
+  #addPeer(nodeId: string, tunnelAddress: string): Peer {
     const trial = new TunnelTrial({
       clock: this.#components.clock,
-      ask: (bytes) => this.#asker?.ask(peer.tunnelAddress, bytes),
+      ask: (bytes) => this.#openedEcho?.ask(peer.tunnelAddress, bytes),
       changed: () => this.#onPassing(nodeId),
-      restMs: () => METERED_RESTS * this.#components.links.meteredMs(nodeId),
+      restMs: () => METERED_PROBE_INTERVALS * this.#components.links.meteredMs(nodeId),
     })
     const peer: Peer = { trial, tunnelAddress, way: '' }
     this.#peers.set(nodeId, peer)
     return peer
   }
 
-  /** Never rejects: a node that cannot ask trusts its tunnels. */
-  async #begin(peer: Peer, address: string, mtu: number): Promise<void> {
+  /** Never rejects. A node that cannot send probes assumes that its tunnels work. */
+  async #startProbing(peer: Peer, address: string, mtu: number): Promise<void> {
     const { way } = peer
     if (this.#echo?.address !== address) {
       this.#closeEcho()
       this.#echo = { address, opened: this.#open(address) }
     }
-    this.#asker = await this.#echo.opened
-    if (this.#asker !== undefined && peer.way === way) peer.trial.begin(mtu)
+    this.#openedEcho = await this.#echo.opened
+    if (this.#openedEcho !== undefined && peer.way === way) peer.trial.begin(mtu)
   }
 
   async #open(address: string): Promise<Echo | undefined> {
@@ -176,7 +178,7 @@ export class OverlayWays implements PeerLinks, PeerRelays {
       return await openEcho(address, ({ from, bytes }) => this.#onAnswer(from, bytes))
     } catch (error) {
       if (!isSwarmError(error)) throw error
-      log.warn({ err: errorText(error) }, 'cannot find out whether the overlay reaches other nodes')
+      log.warn({ err: errorText(error) }, 'cannot probe the overlay tunnels to other nodes')
       return undefined
     }
   }
@@ -184,7 +186,7 @@ export class OverlayWays implements PeerLinks, PeerRelays {
   #closeEcho(): void {
     const echo = this.#echo
     this.#echo = undefined
-    this.#asker = undefined
+    this.#openedEcho = undefined
     void echo?.opened.then((opened) => opened?.close())
   }
 
@@ -197,11 +199,11 @@ export class OverlayWays implements PeerLinks, PeerRelays {
   #onPassing(nodeId: string): void {
     const passing = this.passingTo(nodeId)
     if (passing !== 'all') this.#carries = true
-    this.#components.log.info({ peer: nodeId, passing }, 'the overlay reaches a node otherwise')
-    this.#tell()
+    this.#components.log.info({ peer: nodeId, passing }, 'overlay path to a node changed')
+    this.#notify()
   }
 
-  #tell(): void {
+  #notify(): void {
     for (const listener of this.#listeners) listener()
   }
 }

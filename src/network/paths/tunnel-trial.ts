@@ -1,157 +1,164 @@
 /**
- * Whether the overlay's tunnel gets through to one node, both ways: found out by echo requests.
+ * Uses echo requests to determine whether the overlay tunnel to one node works in both directions.
  *
  * ```
- *        large ones answered                 none answered
- *  open ◄──────────────────── asking ──────────────────────► cut
- *   │                           ▲ ▲                           │
- *   └─ seldom a small one: none ┘ └─ seldom a small one: answered
+ *          large probe answered             no probe answered
+ *   open ◄───────────────────── probing ─────────────────────► cut
+ *    │                           ▲   ▲                          │
+ *    └─ small probe unanswered ──┘   └── small probe answered ──┘
  * ```
  *
- * Only packets as large as the overlay's count as proof: some paths swallow them and let small ones
- * pass. An answer that comes late counts, too, so that a slow link is not taken for a cut one. What
- * was known holds until there is an answer or none; at first the tunnel is trusted. A node may have
- * to make its end first, so requests are repeated for a while.
+ * Only packets of the overlay's full MTU prove that a tunnel works, because some paths drop them
+ * while passing small ones. Late replies count too, so that a slow link is not mistaken for a cut
+ * one. The previous state holds until a reply arrives or the probes run out, and initially the
+ * tunnel is assumed to work. The peer may still be setting up its end, so probes are repeated for a
+ * while.
  */
 import { backoffMs } from '../../base/backoff.ts'
 import type { Clock, Timer } from '../../base/clock.ts'
 import { ECHO_BYTES_MIN } from './echo-socket.ts'
 
-/** Milliseconds between requests while it is in doubt. */
+/** Interval between probes while the tunnel's state is in doubt. */
 export const TRY_MS = 400
 /**
- * Requests without an answer after which the tunnel counts as cut: ten seconds. Another way ends
- * connections that are masqueraded, so a host that is busy for a moment must not change it. Of
- * large ones only the first, second, fourth, eighth … are sent: all would fill a line of 4 kB/s.
+ * Number of unanswered attempts (ten seconds) after which the tunnel counts as cut. Switching paths
+ * breaks masqueraded connections, so a briefly overloaded host must not trigger it. Large probes
+ * are only sent on attempts 1, 2, 4, 8 and so on, because sending all of them would saturate a 4
+ * kB/s link.
  */
 export const TRIES = 25
-/** Of the last of these requests small ones go along: they say whether it is the size. */
+/**
+ * Number of final attempts that also send a small probe, to find out whether size is the problem.
+ */
 const SMALL_TRIES = 3
-/** Milliseconds between looks at a tunnel that works: each end asks, which makes one in ten. */
+/**
+ * Interval between checks of a working tunnel. Both ends probe, so there is one every ten seconds.
+ */
 export const OPEN_MS = 20_000
-/** Milliseconds between looks at one that is cut; doubled while only small packets pass. */
+/** Interval between checks of a cut tunnel. It doubles while only small packets pass. */
 export const CUT_MS = 10_000
 export const CUT_MS_MAX = 320_000
-/** One look of so many at a tunnel that works is by a large packet: each ten minutes. */
+/**
+ * One in this many checks of a working tunnel uses a large packet, that is, one every ten minutes.
+ */
 const LARGE_EVERY = 30
 
-/** What a tunnel lets through. */
+/** The packet sizes that a tunnel lets through. */
 export type Passing = 'all' | 'small' | 'none'
 
-/** What a trial needs. */
-interface TrialParts {
+interface TrialComponents {
   readonly clock: Pick<Clock, 'after'>
-  /** Sends a request of so many bytes. */
+  /** Sends an echo request of the given size. */
   readonly ask: (bytes: number) => void
-  /** `passing` has another value. */
+  /** Called when `passing` changes. */
   readonly changed: () => void
-  /** Least time between two looks, where each costs something. */
+  /** Returns the minimum interval between checks, for metered links. */
   readonly restMs: () => number
 }
 
 /** The state of one tunnel. */
 export class TunnelTrial {
-  readonly #parts: TrialParts
+  readonly #components: TrialComponents
   /** Size of the overlay's largest packets. */
   #largeBytes = 0
   #passing: Passing
-  /** What is asked now, and how many requests are left; undefined between looks. */
-  #asking: { readonly size: 'small' | 'large'; left: number } | undefined
+  /** The current probe size and the remaining attempts; undefined between checks. */
+  #probing: { readonly size: 'small' | 'large'; left: number } | undefined
   #timer: Timer | undefined
   /** How many times the delay between probes of a cut tunnel has doubled. */
   #cutDoublings = 0
-  /** Whether a small packet passed since the last change of the way. */
+  /** Whether a small packet has passed since the path last changed. */
   #hasSmall = false
-  #looks = 0
+  #checks = 0
 
-  constructor(parts: TrialParts, presumed: Passing = 'all') {
+  constructor(components: TrialComponents, presumed: Passing = 'all') {
     this.#passing = presumed
-    this.#parts = parts
+    this.#components = components
   }
 
-  /** What was found out last; until then what was presumed. */
+  /** The latest result, or the presumed state until there is one. */
   get passing(): Passing {
     return this.#passing
   }
 
-  /** Something of the way has changed: finds out at once. */
+  /** Starts probing immediately. Call it when the path has changed. */
   begin(largeBytes: number): void {
     this.#largeBytes = largeBytes
     this.#cutDoublings = 0
     this.#hasSmall = false
-    this.#ask('large')
+    this.#probe('large')
   }
 
-  /** The other node takes it for cut: so does this one, until a request is answered. */
+  /** Adopts the peer's view that the tunnel is cut, until a probe is answered. */
   doubt(): void {
-    if (this.#asking?.size === 'large') this.#set('none')
+    if (this.#probing?.size === 'large') this.#set('none')
   }
 
-  /** Finds out nothing more, and leaves it at what is known. */
+  /** Stops probing and keeps the current result. */
   pause(): void {
     this.#timer?.cancel()
-    this.#asking = undefined
+    this.#probing = undefined
   }
 
-  /** An answer has come, of so many bytes. */
+  /** Handles a reply of the given size. */
   onAnswer(bytes: number): void {
     if (bytes >= this.#largeBytes) {
       this.#cutDoublings = 0
       this.#set('all')
-      this.#rest(OPEN_MS)
+      this.#scheduleCheck(OPEN_MS)
       return
     }
     this.#hasSmall = true
-    if (this.#asking?.size === 'large') return
-    if (this.#passing !== 'all') this.#ask('large')
-    else if (this.#asking !== undefined) this.#rest(OPEN_MS)
+    if (this.#probing?.size === 'large') return
+    if (this.#passing !== 'all') this.#probe('large')
+    else if (this.#probing !== undefined) this.#scheduleCheck(OPEN_MS)
   }
 
-  #ask(size: 'small' | 'large'): void {
-    // Seldom looks at a cut tunnel are one packet each.
-    this.#asking = { size, left: size === 'small' && this.#passing !== 'all' ? 1 : TRIES }
-    this.#try()
+  #probe(size: 'small' | 'large'): void {
+    // The periodic check of a cut tunnel sends a single packet.
+    this.#probing = { size, left: size === 'small' && this.#passing !== 'all' ? 1 : TRIES }
+    this.#sendAttempt()
   }
 
-  #try(): void {
+  #sendAttempt(): void {
     this.#timer?.cancel()
-    const { ask, clock } = this.#parts
-    const asking = this.#asking
-    if (asking === undefined) return
-    if (asking.left === 0) {
-      this.#onSilence(asking.size)
+    const { ask, clock } = this.#components
+    const probing = this.#probing
+    if (probing === undefined) return
+    if (probing.left === 0) {
+      this.#onTimeout(probing.size)
       return
     }
-    asking.left -= 1
-    if (asking.size === 'large' && isPowerOfTwo(TRIES - asking.left)) ask(this.#largeBytes)
-    if (asking.size === 'small' || asking.left < SMALL_TRIES) ask(ECHO_BYTES_MIN)
-    this.#timer = clock.after(TRY_MS, () => this.#try())
+    probing.left -= 1
+    if (probing.size === 'large' && isPowerOfTwo(TRIES - probing.left)) ask(this.#largeBytes)
+    if (probing.size === 'small' || probing.left < SMALL_TRIES) ask(ECHO_BYTES_MIN)
+    this.#timer = clock.after(TRY_MS, () => this.#sendAttempt())
   }
 
-  #onSilence(size: 'small' | 'large'): void {
+  #onTimeout(size: 'small' | 'large'): void {
     if (size === 'small') this.#hasSmall = false
     this.#set(this.#hasSmall ? 'small' : 'none')
-    this.#rest(backoffMs(this.#cutDoublings, { minMs: CUT_MS, maxMs: CUT_MS_MAX }))
+    this.#scheduleCheck(backoffMs(this.#cutDoublings, { minMs: CUT_MS, maxMs: CUT_MS_MAX }))
     if (this.#hasSmall) this.#cutDoublings += 1
   }
 
-  #rest(delayMs: number): void {
+  #scheduleCheck(delayMs: number): void {
     this.#timer?.cancel()
-    this.#asking = undefined
-    const restMs = Math.max(delayMs, this.#parts.restMs())
-    this.#timer = this.#parts.clock.after(restMs, () => this.#look())
+    this.#probing = undefined
+    const restMs = Math.max(delayMs, this.#components.restMs())
+    this.#timer = this.#components.clock.after(restMs, () => this.#check())
   }
 
-  #look(): void {
-    this.#looks += 1
-    const isLarge = this.#passing === 'all' && this.#looks % LARGE_EVERY === 0
-    this.#ask(isLarge ? 'large' : 'small')
+  #check(): void {
+    this.#checks += 1
+    const isLarge = this.#passing === 'all' && this.#checks % LARGE_EVERY === 0
+    this.#probe(isLarge ? 'large' : 'small')
   }
 
   #set(passing: Passing): void {
     if (passing === this.#passing) return
     this.#passing = passing
-    this.#parts.changed()
+    this.#components.changed()
   }
 }
 

@@ -20,7 +20,7 @@ import { NetlinkSocket } from '../netlink/socket.ts'
 import { nativeSettings } from '../setting-access.ts'
 import { KernelTunnels } from '../wireguard/kernel-tunnels.ts'
 import type { Tunnels } from '../wireguard/kernel-tunnels.ts'
-import { portOf } from '../wireguard/layout.ts'
+import { wireguardPort } from '../wireguard/layout.ts'
 import { ensurePorts, isolationFaults, restoreBridgeFilter } from './bridge-ports.ts'
 import { findConflicts, withoutRanges } from './conflicts.ts'
 import type { Conflict } from './conflicts.ts'
@@ -327,9 +327,12 @@ export class Plane implements AsyncDisposable {
     const steps = new StepRunner()
     let tunnels: Tunnels | undefined
     if (this.#encrypts && desired.wireguard !== undefined) {
-      await steps.run(`WireGuard on UDP port ${portOf(desired)} cannot be set up`, async () => {
-        tunnels = await this.#tunnels.ensure(desired, mtu)
-      })
+      await steps.run(
+        `WireGuard on UDP port ${wireguardPort(desired)} cannot be set up`,
+        async () => {
+          tunnels = await this.#tunnels.ensure(desired, mtu)
+        },
+      )
     }
     // A transient failure must not discard the key and all working tunnels.
     if (steps.faults.length > 0) {

@@ -25,7 +25,7 @@ import { TABLE_LOCAL, TABLE_MAIN } from '../netlink/rtnetlink/route-layout.ts'
 import { decodeRule, deleteRule, dumpRules, newRule } from '../netlink/rtnetlink/rule.ts'
 import type { Rule } from '../netlink/rtnetlink/rule.ts'
 import type { NetlinkSocket } from '../netlink/socket.ts'
-import { endOf } from '../wireguard/layout.ts'
+import { wireguardAddress } from '../wireguard/layout.ts'
 import type { PlaneDevices } from './devices.ts'
 import { difference } from './difference.ts'
 import { addressInFamily, encryptedHop, familiesOf, rangeInFamily } from './families.ts'
@@ -91,7 +91,7 @@ export async function ensurePeers(
   for (const [device, formatAddress, endpointOf] of [
     [vxlan, addressInFamily, (peer: PlanePeer) => peer.underlayAddress],
     [encrypted, encryptedHop, undefined],
-    [wireguard?.inner, encryptedHop, endOf],
+    [wireguard?.inner, encryptedHop, wireguardAddress],
   ] as const) {
     if (device === undefined) continue
     const options = { link: device.index, neighbours, formatAddress }

@@ -1,10 +1,10 @@
 /**
- * This node's WireGuard tunnels in the kernel: the device, its peers, the rules around it, and the
- * VXLAN device inside. Which tasks' packets take them is the matter of the plane's routes.
+ * Manages this node's WireGuard tunnels in the kernel: the device, its peers, its nftables rules
+ * and the VXLAN device inside it. The plane's routes decide which task traffic uses the tunnels.
  *
- * The private key is made with the device and kept nowhere else, so each boot has a new one. Of a
- * node that the wanted plane says nothing about, the kernel keeps what it has: a daemon that starts
- * again interrupts nothing.
+ * The private key is generated with the device and stored nowhere else, so it changes on every
+ * boot. If the desired plane has no information about a node, the kernel's existing configuration
+ * for it is kept, so a daemon restart interrupts nothing.
  */
 import { randomBytes } from 'node:crypto'
 import { kernelNames } from '../../host/kernel-names.ts'
@@ -32,71 +32,74 @@ import { OVERHEAD_BYTES, ensureDevice, removeDevices } from '../plane/devices.ts
 import { difference } from '../plane/difference.ts'
 import { ROUTE_PROTOCOL, routeKey, listRoutes } from '../plane/routes.ts'
 import type { DesiredPlane, WireguardPeers } from '../plane/desired-plane.ts'
-import { endOf, innerIdOf, portOf } from './layout.ts'
+import { wireguardAddress, innerVxlanId, wireguardPort } from './layout.ts'
 import { wireguardRules, wireguardTable } from './rules.ts'
 
-/** Bytes that WireGuard puts around a packet beyond those of VXLAN. */
-const MORE_OVERHEAD_BYTES = 10
-/** A device with a smaller MTU has no IPv6 (RFC 8200). */
+/** How many more bytes of overhead WireGuard has than VXLAN. */
+const EXTRA_OVERHEAD_BYTES = 10
+/** IPv6 requires at least this MTU (RFC 8200). */
 const MTU_MIN = 1_280
 
-/** The tunnels as they are now. */
+/** The current state of the tunnels. */
 export interface Tunnels {
   /** This node's public key. */
   readonly key: string
-  /** Largest packet between two ends. */
+  /** The largest packet that can be sent between two endpoints. */
   readonly mtu: number
-  /** The VXLAN device inside. */
+  /** The VXLAN device inside WireGuard. */
   readonly inner: Link
   readonly peers: WireguardPeers
 }
 
-/** Where tunnels are made. */
-interface TunnelsPlace {
+interface TunnelComponents {
   readonly native: Native
   readonly route: NetlinkSocket
   readonly nft: NftTarget
 }
 
-/** Makes and removes the tunnels. Calls must not overlap. */
+/** Creates and removes the tunnels. Calls must not overlap. */
 export class KernelTunnels {
-  readonly #place: TunnelsPlace
-  #isAbsent = false
-  /** The host that each key was given; WireGuard follows a peer behind NAT from there by itself. */
+  readonly #components: TunnelComponents
+  #isUnsupported = false
+  /** The endpoint host configured for each key. WireGuard itself then tracks a peer behind NAT. */
   #hosts: ReadonlyMap<string, string | undefined> = new Map()
 
-  constructor(place: TunnelsPlace) {
-    this.#place = place
+  constructor(components: TunnelComponents) {
+    this.#components = components
   }
 
   /**
-   * Makes them so beside a plain overlay of this MTU. Undefined: the kernel has no WireGuard, or
-   * there is no use for it. @throws NetlinkError, RUNTIME_FAILED, FAILED_PRECONDITION
+   * Sets up the tunnels alongside an unencrypted overlay with the given MTU. Returns undefined if
+   * the kernel lacks WireGuard or the tunnels would be of no use.
+   * @throws NetlinkError, RUNTIME_FAILED, FAILED_PRECONDITION
    */
-  async ensure(wanted: DesiredPlane, overlayMtu: number): Promise<Tunnels | undefined> {
-    const mtu = overlayMtu - MORE_OVERHEAD_BYTES
-    const isUseful = wanted.peers.length > 0 && mtu - OVERHEAD_BYTES.ipv4 >= MTU_MIN
-    const outer = isUseful ? await this.#ensureOuter(wanted, mtu) : undefined
+  async ensure(desired: DesiredPlane, overlayMtu: number): Promise<Tunnels | undefined> {
+    const mtu = overlayMtu - EXTRA_OVERHEAD_BYTES
+    const isUseful = desired.peers.length > 0 && mtu - OVERHEAD_BYTES.ipv4 >= MTU_MIN
+    const outer = isUseful ? await this.#ensureOuter(desired, mtu) : undefined
     if (outer === undefined) return undefined
-    const { native, nft, route } = this.#place
-    const rules = wireguardRules(wanted)
+    const { native, nft, route } = this.#components
+    const rules = wireguardRules(desired)
     const table = new KernelRules(nft, rules)
     if (!(await table.areCurrent())) await table.load(rules.script)
     await using socket = await NetlinkSocket.open(native, { protocol: 'generic', netns: nft.netns })
     const ref = { family: (await resolveFamily(socket, WIREGUARD_FAMILY)).id, link: outer.index }
-    const device = await keyedDevice(socket, ref, portOf(wanted))
-    const inner = await ensureInner(route, wanted, outer)
+    const device = await ensureKey(socket, ref, wireguardPort(desired))
+    const inner = await ensureInner(route, desired, outer)
     const routes = await listRoutes(route, { family: 'ipv4', protocol: ROUTE_PROTOCOL })
     const byLink = Map.groupBy(routes, ({ link }) => link)
-    const peers = peersOf(wanted, device, byLink.get(inner.index) ?? [])
-    await this.#ensurePeers(socket, { ref, device, wanted, peers })
-    await ensureEnds(route, wanted, { link: outer.index, have: byLink.get(outer.index) ?? [] })
+    const peers = resolvePeers(desired, device, byLink.get(inner.index) ?? [])
+    await this.#ensurePeers(socket, { ref, device, desired, peers })
+    await ensureAddressing(route, desired, {
+      link: outer.index,
+      current: byLink.get(outer.index) ?? [],
+    })
     return { key: device.key ?? '', mtu, inner, peers }
   }
 
-  /** Removes them, if they are there. @throws NetlinkError */
+  /** Removes the tunnels if they exist. @throws NetlinkError */
   async remove(nodeId: string): Promise<void> {
-    const { route, nft } = this.#place
+    const { route, nft } = this.#components
     await removeDevices(route, nodeId, ['inWireguard', 'wireguard'])
     const table = new KernelRules(nft, {
       table: wireguardTable(nodeId),
@@ -107,47 +110,49 @@ export class KernelTunnels {
   }
 
   async #ensureOuter({ nodeId }: DesiredPlane, mtu: number): Promise<Link | undefined> {
-    if (this.#isAbsent) return undefined
+    if (this.#isUnsupported) return undefined
     const { wireguard: name } = kernelNames(nodeId)
     try {
       const device = { name, kind: { kind: 'wireguard' }, values: { mtu } } as const
-      return (await ensureDevice(this.#place.route, device)).link
+      return (await ensureDevice(this.#components.route, device)).link
     } catch (error) {
       if (!isNetlinkError(error, 'EOPNOTSUPP')) throw error
-      this.#isAbsent = true
+      this.#isUnsupported = true
       return undefined
     }
   }
 
   async #ensurePeers(
     socket: NetlinkSocket,
-    about: {
+    state: {
       readonly ref: WireguardRef
       readonly device: WireguardDevice
-      readonly wanted: DesiredPlane
+      readonly desired: DesiredPlane
       readonly peers: WireguardPeers
     },
   ): Promise<void> {
-    const { ref, device, wanted, peers } = about
-    const have = new Map(device.peers.map(({ key, address }) => [key, address]))
+    const { ref, device, desired, peers } = state
+    const current = new Map(device.peers.map(({ key, address }) => [key, address]))
     const hosts = new Map<string, string | undefined>()
-    for (const peer of wanted.peers) {
+    for (const peer of desired.peers) {
       const { key, isOpen } = peers.get(peer.nodeId) ?? {}
       if (key === undefined) continue
-      const [address, host] = [endOf(peer), peer.underlayAddress]
+      const [address, host] = [wireguardAddress(peer), peer.underlayAddress]
       hosts.set(key, host)
-      const isFound = isOpen === true && (this.#hosts.get(key) ?? host) === host
-      if (have.get(key) === address && isFound) continue
-      await socket.request(setWireguardPeer(ref, { key, address }, { host, port: portOf(wanted) }))
+      const isEndpointCurrent = isOpen === true && (this.#hosts.get(key) ?? host) === host
+      if (current.get(key) === address && isEndpointCurrent) continue
+      await socket.request(
+        setWireguardPeer(ref, { key, address }, { host, port: wireguardPort(desired) }),
+      )
     }
-    for (const key of have.keys()) {
+    for (const key of current.keys()) {
       if (!hosts.has(key)) await socket.request(deleteWireguardPeer(ref, key))
     }
     this.#hosts = hosts
   }
 }
 
-async function keyedDevice(
+async function ensureKey(
   socket: NetlinkSocket,
   ref: WireguardRef,
   port: number,
@@ -158,12 +163,16 @@ async function keyedDevice(
   return decodeWireguard(await socket.dump(dumpWireguard(ref)))
 }
 
-/** Bound to the outer device: whatever routes say, its packets leave by no other. */
-async function ensureInner(route: NetlinkSocket, wanted: DesiredPlane, outer: Link): Promise<Link> {
-  const { port, macAddress } = wanted.vxlan
-  const [id, local] = [innerIdOf(wanted), endOf(wanted)]
+/** The inner device is bound to the outer one, so its packets cannot leave by another route. */
+async function ensureInner(
+  route: NetlinkSocket,
+  desired: DesiredPlane,
+  outer: Link,
+): Promise<Link> {
+  const { port, macAddress } = desired.vxlan
+  const [id, local] = [innerVxlanId(desired), wireguardAddress(desired)]
   const { link } = await ensureDevice(route, {
-    name: kernelNames(wanted.nodeId).inWireguard,
+    name: kernelNames(desired.nodeId).inWireguard,
     kind: { kind: 'vxlan', id, port, local, parent: outer.index },
     values: { mtu: outer.mtu - OVERHEAD_BYTES.ipv4, macAddress },
     isSame: ({ vxlan }) => vxlan?.id === id && vxlan.port === port && vxlan.local === local,
@@ -171,33 +180,39 @@ async function ensureInner(route: NetlinkSocket, wanted: DesiredPlane, outer: Li
   return link
 }
 
-/** What the wanted plane says of each peer, else what the kernel has. */
-function peersOf(
-  wanted: DesiredPlane,
+/** Returns each peer's state from the desired plane, falling back to the kernel's state. */
+function resolvePeers(
+  desired: DesiredPlane,
   device: WireguardDevice,
   innerRoutes: readonly Route[],
 ): WireguardPeers {
   const keys = new Map(device.peers.map(({ key, address }) => [address, key]))
   const routed = new Set(innerRoutes.map(({ gateway }) => gateway))
   return new Map(
-    wanted.peers.map((peer) => {
-      const key = keys.get(endOf(peer))
+    desired.peers.map((peer) => {
+      const key = keys.get(wireguardAddress(peer))
       const found = { key, isOpen: key !== undefined && routed.has(peer.tunnelAddress) }
-      return [peer.nodeId, wanted.wireguard?.get(peer.nodeId) ?? found]
+      return [peer.nodeId, desired.wireguard?.get(peer.nodeId) ?? found]
     }),
   )
 }
 
-/** This node's end, and a route to each other one. */
-async function ensureEnds(
+/** Assigns this node's WireGuard address and adds a route to each peer's. */
+async function ensureAddressing(
   socket: NetlinkSocket,
-  wanted: DesiredPlane,
-  { link, have }: { readonly link: number; readonly have: readonly Route[] },
+  desired: DesiredPlane,
+  { link, current }: { readonly link: number; readonly current: readonly Route[] },
 ): Promise<void> {
   const shared = { type: 'unicast', link, table: TABLE_MAIN, protocol: ROUTE_PROTOCOL } as const
-  const want = wanted.peers.map((peer): Route => ({ ...shared, destination: `${endOf(peer)}/32` }))
-  const { missing, surplus } = difference(have, want, { current: routeKey, expected: routeKey })
-  const own = setAddress({ link, prefix: `${endOf(wanted)}/32` })
+  const expected = desired.peers.map((peer): Route => ({
+    ...shared,
+    destination: `${wireguardAddress(peer)}/32`,
+  }))
+  const { missing, surplus } = difference(current, expected, {
+    current: routeKey,
+    expected: routeKey,
+  })
+  const own = setAddress({ link, prefix: `${wireguardAddress(desired)}/32` })
   for (const request of [own, ...surplus.map(deleteRoute), ...missing.map(setRoute)]) {
     await socket.request(request)
   }

@@ -1,76 +1,82 @@
 /**
- * Which nodes are reached by WireGuard. Two nodes swap their public keys over the mesh, which
- * proves who speaks, whenever their link or a key is new. A tunnel counts as open once large
- * packets have crossed it both ways, and while small ones do (`../paths/tunnel-trial.ts`); else the
- * mesh carries the packets. Each end decides for itself, and takes packets by either way.
+ * Determines which nodes are reached over WireGuard. Whenever their link or a key changes, two
+ * nodes exchange public keys over the mesh, which authenticates them. A tunnel counts as open once
+ * large packets have crossed it in both directions, and stays open while small ones do
+ * (`../paths/tunnel-trial.ts`). Otherwise the mesh carries the packets. Each node decides
+ * independently and accepts packets on both paths.
  *
- * Metered links get no tunnel: its handshakes and trials would cost more than their whole budget.
+ * Metered links get no tunnel, because its handshakes and probes would exceed their entire budget.
  */
 import { errorText, isSwarmError } from '../../base/errors.ts'
 import type { PlanePeer, DesiredPlane, WireguardPeers } from '../plane/desired-plane.ts'
 import type { Echo, EchoAnswer } from '../paths/echo-socket.ts'
-import type { WayComponents } from '../paths/overlay-paths.ts'
+import type { PathComponents } from '../paths/overlay-paths.ts'
 import { TunnelTrial } from '../paths/tunnel-trial.ts'
 import type { Tunnels } from './kernel-tunnels.ts'
-import { endOf } from './layout.ts'
+import { wireguardAddress } from './layout.ts'
 
-/** Method by which keys are swapped: question and answer are a key, or empty for none. */
+/** The key exchange method. The request and the response are each a key, or empty for none. */
 export const KEYS_METHOD = 'network.wireguard'
 
 const KEY = /^[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=$/
 
-/** What the ways are found with. */
-export interface WireguardComponents extends Omit<WayComponents, 'links'> {
-  readonly links: Pick<WayComponents['links'], 'linkTo' | 'meteredMs' | 'onChange'>
-  /** Asks {@link WireguardWays.answer} of another node. @throws UNAVAILABLE, … */
+export interface WireguardComponents extends Omit<PathComponents, 'links'> {
+  readonly links: Pick<PathComponents['links'], 'linkTo' | 'meteredMs' | 'onChange'>
+  /** Calls {@link WireguardPaths.answer} on another node. @throws UNAVAILABLE, … */
   readonly swapKeys: (nodeId: string, key: string) => Promise<unknown>
-  /** {@link WireguardWays.peers} has changed. */
+  /** Called when {@link WireguardPaths.peers} changes. */
   readonly changed: () => void
 }
 
 interface Peer {
   readonly key: string | undefined
   readonly trial: TunnelTrial
-  /** What the running trial depends on; another text: it begins anew. */
-  tried: string
+  /** A key for the inputs of the running trial. When it changes, the trial restarts. */
+  trialKey: string
 }
 
 /** The tunnels to all other nodes. */
-export class WireguardWays {
+export class WireguardPaths {
   readonly #components: WireguardComponents
-  readonly #unfollow: () => void
+  readonly #unsubscribe: () => void
   readonly #peers = new Map<string, Peer>()
-  /** The key that each node with a link was told. */
-  readonly #told = new Map<string, string>()
-  /** Ends of the plane's peers, by node id. */
-  #ends: ReadonlyMap<string, string> = new Map()
+  /** The key that was last sent to each linked node. */
+  readonly #sentKeys = new Map<string, string>()
+  /** The peers' WireGuard addresses, by node ID. */
+  #addresses: ReadonlyMap<string, string> = new Map()
   #own: { readonly key: string; readonly echo: Echo } | undefined
   #followed: Pick<Tunnels, 'key'> | undefined
 
   constructor(components: WireguardComponents) {
     this.#components = components
-    this.#unfollow = components.links.onChange(() => this.#greetAll())
+    this.#unsubscribe = components.links.onChange(() => this.#exchangeAll())
   }
 
-  /** What the kernel should have. */
+  /** The desired peer state for the kernel. */
   get peers(): WireguardPeers {
     return new Map([...this.#peers].map(([id, { key }]) => [id, { key, isOpen: this.isOpen(id) }]))
   }
 
-  /** Whether packets to this node take WireGuard. */
+  /** Whether packets to the node use WireGuard. */
   isOpen(nodeId: string): boolean {
     return this.#peers.get(nodeId)?.trial.passing === 'all'
   }
 
-  /** Takes a node's key and gives ours. A node that has none yet asks by itself once it has. */
+  /**
+   * Records a node's key and returns ours. A node without a key starts its own exchange once it has
+   * one.
+   */
   answer(nodeId: string, key: unknown): string {
     this.#learn(nodeId, key)
     return this.#keyFor(nodeId)
   }
 
-  /** The kernel has this plane and these tunnels. Calls must not overlap. @throws NetlinkError */
+  /**
+   * Records the plane and tunnels that were applied to the kernel. Calls must not overlap.
+   * @throws NetlinkError
+   */
   async follow(
-    wanted: Pick<DesiredPlane, 'tunnelAddress' | 'peers'>,
+    desired: Pick<DesiredPlane, 'tunnelAddress' | 'peers'>,
     tunnels: Omit<Tunnels, 'inner'> | undefined,
   ): Promise<void> {
     if (tunnels === this.#followed) return
@@ -78,27 +84,33 @@ export class WireguardWays {
     if (tunnels === undefined) return
     const { key } = tunnels
     const onAnswer = (answer: EchoAnswer): void => this.#onAnswer(answer)
-    this.#own ??= { key, echo: await this.#components.openEcho(endOf(wanted), onAnswer) }
+    this.#own ??= {
+      key,
+      echo: await this.#components.openEcho(wireguardAddress(desired), onAnswer),
+    }
     this.#followed = tunnels
-    this.#ends = new Map(wanted.peers.map((peer) => [peer.nodeId, endOf(peer)]))
-    for (const id of this.#peers.keys()) if (!this.#ends.has(id)) this.#forget(id)
-    for (const peer of wanted.peers) this.#maybeTry(peer, tunnels)
-    this.#greetAll()
+    this.#addresses = new Map(desired.peers.map((peer) => [peer.nodeId, wireguardAddress(peer)]))
+    for (const id of this.#peers.keys()) if (!this.#addresses.has(id)) this.#forget(id)
+    for (const peer of desired.peers) this.#maybeStartTrial(peer, tunnels)
+    this.#exchangeAll()
   }
 
-  /** Stops; the tunnels stay. No `follow` may be running. */
+  /** Stops probing and leaves the tunnels in place. No `follow` call may be running. */
   close(): void {
-    this.#unfollow()
+    this.#unsubscribe()
     this.#reset()
   }
 
-  /** Begins a trial once the kernel has the peer's key, and again when its way is new. */
-  #maybeTry({ nodeId, underlayAddress }: PlanePeer, { peers, mtu }: Omit<Tunnels, 'inner'>): void {
-    const made = peers.get(nodeId)
-    const peer = this.#peers.get(nodeId) ?? this.#add(nodeId, made?.key, made?.isOpen)
-    const tried = `${underlayAddress} ${mtu}`
-    if (peer.key === undefined || peer.key !== made?.key || peer.tried === tried) return
-    peer.tried = tried
+  /** Starts a trial once the kernel has the peer's key, and again whenever the path changes. */
+  #maybeStartTrial(
+    { nodeId, underlayAddress }: PlanePeer,
+    { peers, mtu }: Omit<Tunnels, 'inner'>,
+  ): void {
+    const configured = peers.get(nodeId)
+    const peer = this.#peers.get(nodeId) ?? this.#add(nodeId, configured?.key, configured?.isOpen)
+    const trialKey = `${underlayAddress} ${mtu}`
+    if (peer.key === undefined || peer.key !== configured?.key || peer.trialKey === trialKey) return
+    peer.trialKey = trialKey
     peer.trial.begin(mtu)
   }
 
@@ -114,21 +126,25 @@ export class WireguardWays {
   #forget(nodeId: string): void {
     this.#peers.get(nodeId)?.trial.pause()
     this.#peers.delete(nodeId)
-    this.#told.delete(nodeId)
+    this.#sentKeys.delete(nodeId)
   }
 
   #add(nodeId: string, key: string | undefined, isOpen = false): Peer {
     const { clock, log, changed } = this.#components
-    const parts = {
+    const components = {
       clock,
-      ask: (bytes: number) => this.#own?.echo.ask(this.#ends.get(nodeId) ?? '', bytes),
+      ask: (bytes: number) => this.#own?.echo.ask(this.#addresses.get(nodeId) ?? '', bytes),
       changed: () => {
-        log.info({ peer: nodeId, isOpen: this.isOpen(nodeId) }, 'a WireGuard tunnel has changed')
+        log.info({ peer: nodeId, isOpen: this.isOpen(nodeId) }, 'WireGuard tunnel state changed')
         changed()
       },
       restMs: () => 0,
     }
-    const peer = { key, trial: new TunnelTrial(parts, isOpen ? 'all' : 'none'), tried: '' }
+    const peer: Peer = {
+      key,
+      trial: new TunnelTrial(components, isOpen ? 'all' : 'none'),
+      trialKey: '',
+    }
     this.#peers.set(nodeId, peer)
     return peer
   }
@@ -137,35 +153,40 @@ export class WireguardWays {
     return this.#components.links.meteredMs(nodeId) > 0 ? '' : (this.#own?.key ?? '')
   }
 
-  #greetAll(): void {
+  #exchangeAll(): void {
     for (const nodeId of this.#peers.keys()) {
       const key = this.#keyFor(nodeId)
-      if (this.#components.links.linkTo(nodeId) === 'none') this.#told.delete(nodeId)
-      else if (this.#told.get(nodeId) !== key) void this.#greet(nodeId, key)
+      if (this.#components.links.linkTo(nodeId) === 'none') this.#sentKeys.delete(nodeId)
+      else if (this.#sentKeys.get(nodeId) !== key) void this.#exchangeKeys(nodeId, key)
     }
   }
 
-  /** After a failure it is tried again when the plane is next compared with the kernel. */
-  async #greet(nodeId: string, key: string): Promise<void> {
+  /**
+   * Exchanges keys with a node. A failure is retried at the plane's next full comparison with the
+   * kernel.
+   */
+  async #exchangeKeys(nodeId: string, key: string): Promise<void> {
     const { swapKeys, log } = this.#components
-    this.#told.set(nodeId, key)
+    this.#sentKeys.set(nodeId, key)
     try {
       const theirs = await swapKeys(nodeId, key)
-      // A daemon that has just started has no key yet, while its kernel still has the tunnel.
+      // A daemon that has just started has no key yet, although its kernel still has the tunnel.
       if (theirs !== '' || key === '') this.#learn(nodeId, theirs)
     } catch (error) {
       if (!isSwarmError(error)) throw error
-      this.#told.delete(nodeId)
-      log.debug({ peer: nodeId, err: errorText(error) }, 'cannot swap WireGuard keys')
+      this.#sentKeys.delete(nodeId)
+      log.debug({ peer: nodeId, err: errorText(error) }, 'cannot exchange WireGuard keys')
     }
   }
 
-  #learn(nodeId: string, said: unknown): void {
+  #learn(nodeId: string, received: unknown): void {
     const known = this.#peers.get(nodeId)
-    const isUsable = typeof said === 'string' && KEY.test(said) && this.#keyFor(nodeId) !== ''
-    const key = isUsable ? said : undefined
+    const isUsable =
+      typeof received === 'string' && KEY.test(received) && this.#keyFor(nodeId) !== ''
+    const key = isUsable ? received : undefined
     if (known === undefined || known.key === key) return
-    // The kernel knows a peer by its key: another node's would take that node's tunnel away.
+    // The kernel identifies peers by key, so accepting a duplicate would hijack another node's
+    // tunnel.
     if (key !== undefined && this.#peers.values().some((peer) => peer.key === key)) return
     known.trial.pause()
     this.#add(nodeId, key)
@@ -173,8 +194,8 @@ export class WireguardWays {
   }
 
   #onAnswer({ from, bytes }: EchoAnswer): void {
-    for (const [nodeId, { trial, tried }] of this.#peers) {
-      if (this.#ends.get(nodeId) === from && tried !== '') trial.onAnswer(bytes)
+    for (const [nodeId, { trial, trialKey }] of this.#peers) {
+      if (this.#addresses.get(nodeId) === from && trialKey !== '') trial.onAnswer(bytes)
     }
   }
 }

@@ -27,9 +27,9 @@ import type { LoadBalancer, RemoteConnection, RemoteDialer } from '../../../netw
 import { overlayWay, withWireguard } from '../../../network/underlay.ts'
 import type { OverlayWay } from '../../../network/underlay.ts'
 import { UserspaceBalancer } from '../../../network/userspace/balancer.ts'
-import { OverlayWays } from '../../../network/paths/overlay-paths.ts'
-import type { WayLinks } from '../../../network/paths/overlay-paths.ts'
-import { WireguardWays } from '../../../network/wireguard/wireguard-paths.ts'
+import { OverlayPaths } from '../../../network/paths/overlay-paths.ts'
+import type { PathLinks } from '../../../network/paths/overlay-paths.ts'
+import { WireguardPaths } from '../../../network/wireguard/wireguard-paths.ts'
 import type { WireguardComponents } from '../../../network/wireguard/wireguard-paths.ts'
 import type { Task } from '../../../store/tables/tasks.ts'
 import type { StoreView } from '../../../store/view.ts'
@@ -47,7 +47,7 @@ export interface MembershipNetworkComponents {
   /** This node's tasks as it knows them itself. */
   readonly ownTasks: Pick<Agent, 'tasks' | 'onChange'>
   readonly dialer: RemoteDialer
-  readonly links: WayLinks
+  readonly links: PathLinks
   /** Opens a stream to {@link MembershipNetwork.accept} of another node. @throws UNAVAILABLE */
   readonly openPackets: CarrierComponents['openStream']
   readonly swapKeys: WireguardComponents['swapKeys']
@@ -68,8 +68,8 @@ interface KernelParts {
   readonly carrier: PacketCarrier | undefined
   readonly balancer: KernelBalancer
   readonly reconciler: PlaneReconciler
-  readonly ways: OverlayWays
-  readonly wireguard: WireguardWays
+  readonly ways: OverlayPaths
+  readonly wireguard: WireguardPaths
 }
 
 /** The running network of a membership. */
@@ -252,9 +252,9 @@ async function openKernel(
     const balancer = await kernel.openBalancer(nodeId)
     if (plane === undefined || balancer === undefined) return undefined
     const openEcho = kernel.openEcho.bind(kernel)
-    const ways = new OverlayWays({ clock, log, links, openEcho })
+    const ways = new OverlayPaths({ clock, log, links, openEcho })
     const changed = (): void => reconciler.note()
-    const wireguard = new WireguardWays({ clock, log, links, openEcho, swapKeys, changed })
+    const wireguard = new WireguardPaths({ clock, log, links, openEcho, swapKeys, changed })
     const reconciler = new PlaneReconciler(
       { store, plane: followedBy({ ways, wireguard }, plane), clock, log, ownTasks, relays: ways },
       { nodeId },

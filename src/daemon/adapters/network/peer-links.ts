@@ -2,12 +2,12 @@
 import type { Mesh, RequestOptions } from '../../../mesh/ports.ts'
 import type { AskedPeers } from '../../../network/drain/peer-lanes.ts'
 import { PROGRAMMED_METHOD } from '../../../network/drain/drain-request.ts'
-import type { WayLinks } from '../../../network/paths/overlay-paths.ts'
+import type { PathLinks } from '../../../network/paths/overlay-paths.ts'
 import type { LinkState } from '../../../network/servers/desired-servers.ts'
 import { featuresAt } from '../../../store/features.ts'
 
 /** Links of a mesh. */
-export class MeshPeerLinks implements WayLinks, AskedPeers {
+export class MeshPeerLinks implements PathLinks, AskedPeers {
   readonly #mesh: Pick<Mesh, 'peers' | 'onPeer' | 'request'>
 
   constructor(mesh: Pick<Mesh, 'peers' | 'onPeer' | 'request'>) {

@@ -1,6 +1,7 @@
 /**
- * What tests of the nftables driver share: one kernel stage for a test file, the driver on it, and
- * virtual servers whose backends need not be there. Without root or the addon they are skipped.
+ * Shared helpers for the nftables driver's tests: one kernel stage per test file, a driver on it,
+ * and virtual servers whose backends need not exist. The tests are skipped without root or the
+ * addon.
  */
 import test from 'ava'
 import { at } from '../../../base/assert.ts'
@@ -17,15 +18,18 @@ import { makeKernelStage } from '../../testing/kernel-stage.ts'
 import type { KernelStage } from '../../testing/kernel-stage.ts'
 import { NftablesBalancer } from '../balancer.ts'
 
-/** Name of the tests' table. */
+/** Name of the table that the tests use. */
 export const TABLE = 'skein_12345678_lb'
-/** The virtual address of `virtualAddress`. */
+/** The address that `virtualAddress` uses. */
 export const VIP = '10.96.0.10'
 
-/** A test in the kernel, one at a time; skipped where the kernel cannot be had. */
+/** Declares a serial kernel test, which is skipped if its prerequisites are missing. */
 export const kernelTest = testUnless(missingKernelSupport).serial
 
-/** The stage that every test of a file shares, made before the first and removed after the last. */
+/**
+ * Returns a getter for a stage that all tests in a file share. It is created before the first test
+ * and removed after the last.
+ */
 export function sharedStage(): () => KernelStage {
   const stages: KernelStage[] = []
   if (missingKernelSupport === undefined) {
@@ -37,7 +41,7 @@ export function sharedStage(): () => KernelStage {
   return () => at(stages, 0)
 }
 
-/** The driver in the node's namespace of a stage. */
+/** Opens a driver in the namespace of the stage's node. */
 export function openDriver({ netns }: { readonly netns: string }): Promise<NftablesBalancer> {
   return NftablesBalancer.open(
     { native: loadedNative(), clock: systemClock, log: silentLogger },
@@ -45,30 +49,30 @@ export function openDriver({ netns }: { readonly netns: string }): Promise<Nftab
   )
 }
 
-/** A backend that needs not be there: its flows can be counted all the same. */
-export function ghost(index: number, weight = 1): Backend {
+/** Returns a backend that need not exist. Its flows can still be counted. */
+export function fakeBackend(index: number, weight = 1): Backend {
   const address = `10.32.${index % 2}.${20 + index}`
   return { taskId: `task${index}`, nodeId: 'here', local: true, address, port: 0, weight }
 }
 
-/** A service's virtual address, every port of it. */
+/** Returns a server for every port of a service's virtual address. */
 export function virtualAddress(backends: readonly Backend[], scheduler?: 'mh'): VirtualServer {
   const affinity = scheduler === undefined ? {} : { scheduler }
   return { id: 'service/net', protocol: 'any', address: VIP, port: 0, ...affinity, backends }
 }
 
-/** A published TCP port, at every address of the node. */
+/** Returns a server for a TCP port that is published on all of the node's addresses. */
 export function serverAt(port: number, backends: readonly Backend[]): VirtualServer {
   return virtualServer(port, backends, 'tcp', '0.0.0.0')
 }
 
-/** The connections that a node tracks to the virtual address, of one backend or of all. */
+/** Returns a node's tracked connections to the virtual address, for one backend or for all. */
 export async function flowsToVip(
   { netns }: { readonly netns: string },
   from: { readonly replySource?: string } = {},
 ): Promise<Connection[]> {
-  const where = { protocol: 'netfilter', netns } as const
-  await using socket = await NetlinkSocket.open(loadedNative(), where)
+  const options = { protocol: 'netfilter', netns } as const
+  await using socket = await NetlinkSocket.open(loadedNative(), options)
   const messages = await socket.dump(dumpConnections({ family: 'ipv4', ...from }))
   return messages.map(decodeConnection).filter(({ original }) => original.destination === VIP)
 }
