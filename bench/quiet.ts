@@ -12,7 +12,7 @@ import { skeinOk, type Daemon } from '../scripts/daemon-process.ts'
 import { earlierRelease } from '../cluster-tests/harness/releases.ts'
 import { HostSwarm, TestHosts } from '../cluster-tests/harness/hosts.ts'
 import { IMAGE } from '../cluster-tests/harness/swarm.ts'
-import { wakesOf } from '../cluster-tests/harness/wakes.ts'
+import { countWakeups } from '../cluster-tests/harness/wakeups.ts'
 import { cpuSecondsOf } from './process-table.ts'
 import { markdownTable } from './statistics.ts'
 
@@ -37,7 +37,7 @@ async function measure(what: string, hosts: TestHosts, swarm: HostSwarm): Promis
   const read = (): readonly (readonly number[])[] =>
     swarm.daemons.map(({ pid }, index) => {
       const bytes = [hosts.bytes(index, 'tx'), hosts.bytes(index, 'rx')]
-      return [cpuSecondsOf(pid) ?? 0, wakesOf(pid), ...bytes]
+      return [cpuSecondsOf(pid) ?? 0, countWakeups(pid), ...bytes]
     })
   const before = read()
   await sleep(1_000 * seconds)

@@ -12,8 +12,8 @@ import { at } from '../../src/base/assert.ts'
 import { api, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts, runInside } from '../../cluster-tests/harness/hosts.ts'
 import { IMAGE } from '../../cluster-tests/harness/swarm.ts'
-import { namespaceOf } from '../../cluster-tests/harness/task-names.ts'
-import { runningTasks } from '../../cluster-tests/harness/task-places.ts'
+import { namespaceOf } from '../../cluster-tests/harness/task-dns.ts'
+import { runningTasks } from '../../cluster-tests/harness/running-tasks.ts'
 import { runWithDaemons } from '../../cluster-tests/guest/daemon-guest.ts'
 import { markdownTable, rangeText, summarise } from '../statistics.ts'
 import { foreignCores, readForeign } from './foreign.ts'
@@ -141,7 +141,7 @@ async function untilBy(swarm: HostSwarm, way: 'WireGuard' | 'the mesh'): Promise
 async function runHere(rounds: number): Promise<void> {
   using hosts = new TestHosts('skt-b', '172.31.89', 2)
   await using swarm = await HostSwarm.formed(hosts, 2, { managers: 1 })
-  await swarm.forgiveSlowStarts()
+  await swarm.tolerateSlowStarts()
   const pairs = {
     plain: await makePair(swarm, 'plain'),
     encrypted: await makePair(swarm, 'encrypted'),

@@ -1,7 +1,7 @@
 /**
- * The churn test: people use a swarm of three nodes, round after round, and in the end there must be
- * no more of anything than after the first rounds (`growth.ts`). `run.ts` starts it in a world of
- * its own, with the seed and the number of rounds, and interrupts it by closing the channel.
+ * The churn test exercises a three-node swarm for many rounds, then checks that no resource count
+ * has grown since the first rounds (`growth.ts`). `run.ts` starts it in a sandbox with the seed and
+ * the number of rounds, and interrupts it by closing the IPC channel.
  */
 import { mkdirSync } from 'node:fs'
 import { errorText } from '../../src/base/errors.ts'
@@ -10,20 +10,20 @@ import { skeinOk } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 import { IMAGE } from '../harness/swarm.ts'
-import { environmentOf, snapshot, temporaryOf } from './figures.ts'
-import { growthOf } from './growth.ts'
+import { probeEnvironment, snapshot, tempDirectory } from './measurements.ts'
+import { findGrowth } from './growth.ts'
 import type { Growth, Snapshot } from './growth.ts'
 import { User } from './user.ts'
 
 const NODES = ['n1', 'n2', 'n3']
-/** Of each daemon, after a failure. */
+/** Number of log lines printed per daemon after a failure. */
 const LOG_LINES = 20
-/** As shells say it of Ctrl-C. */
+/** The exit code that shells use for Ctrl-C. */
 const INTERRUPTED = 130
 
 const [seed = 0, rounds = 0] = process.argv.slice(2).map(Number)
 
-/** Uses a swarm for all rounds, and gives what there was after each. */
+/** Runs all rounds and returns a snapshot taken after each one. */
 async function churn(hosts: TestHosts, swarm: HostSwarm): Promise<Snapshot[]> {
   await swarm.start()
   await swarm.form(2)
@@ -31,18 +31,18 @@ async function churn(hosts: TestHosts, swarm: HostSwarm): Promise<Snapshot[]> {
   const first = swarm.node(0)
   await skeinOk(first, 'service', 'create', '--detach', '--name', 'base', '--mode', 'global', IMAGE)
   const user = new User(swarm, seededRandom(seed))
-  const seen: Snapshot[] = []
+  const snapshots: Snapshot[] = []
   for (let round = 1; round <= rounds; round += 1) {
-    const beganMs = performance.now()
+    const startedMs = performance.now()
     await user.round(round)
     await swarm.untilRunning(first, NODES.length)
-    seen.push(await snapshot(hosts, swarm, user.tasks))
-    say(`round ${round} of ${rounds}: ${((performance.now() - beganMs) / 1000).toFixed(1)} s`)
+    snapshots.push(await snapshot(hosts, swarm, user.tasks))
+    print(`round ${round} of ${rounds}: ${((performance.now() - startedMs) / 1000).toFixed(1)} s`)
   }
-  return seen
+  return snapshots
 }
 
-/** Whether nothing grew. Nothing is left of the swarm then, however it went. */
+/** Returns true if nothing grew. The swarm is removed whatever the outcome. */
 async function passes(): Promise<boolean> {
   const interrupted = new Promise<never>((_, fail) => {
     const interrupt = (): void => fail(new Error('interrupted'))
@@ -53,34 +53,37 @@ async function passes(): Promise<boolean> {
   await using swarm = new HostSwarm(
     hosts,
     NODES.length,
-    NODES.map((name) => ({ env: environmentOf(name) })),
+    NODES.map((name) => ({ env: probeEnvironment(name) })),
   )
-  for (const daemon of swarm.daemons) mkdirSync(temporaryOf(daemon.options.name))
+  for (const daemon of swarm.daemons) mkdirSync(tempDirectory(daemon.options.name))
   try {
-    const seen = await Promise.race([churn(hosts, swarm), interrupted])
-    const grown = growthOf(seen)
-    for (const growth of grown) say(describe(growth, seen))
-    if (grown.length === 0) say('nothing has grown')
+    const snapshots = await Promise.race([churn(hosts, swarm), interrupted])
+    const grown = findGrowth(snapshots)
+    for (const growth of grown) print(describe(growth, snapshots))
+    if (grown.length === 0) print('no leaks found')
     return grown.length === 0
   } catch (error) {
-    say(`churn: ${errorText(error)}`)
-    if (process.connected) for (const daemon of swarm.daemons) say(lastWords(daemon))
+    print(`churn: ${errorText(error)}`)
+    if (process.connected) for (const daemon of swarm.daemons) print(logTail(daemon))
     return false
   }
 }
 
-/** The growth, and the figure after each round. */
-function describe({ place, what, from, to, allowed }: Growth, seen: readonly Snapshot[]): string {
-  const all = seen.map((one) => one[place]?.[what] ?? 0).join(' ')
+/** Describes the growth, with the value after each round. */
+function describe(
+  { place, what, from, to, allowed }: Growth,
+  snapshots: readonly Snapshot[],
+): string {
+  const all = snapshots.map((round) => round[place]?.[what] ?? 0).join(' ')
   return `${place}: ${what} grew from ${from} to ${to} (allowed: ${allowed} more): ${all}`
 }
 
-function lastWords(daemon: Daemon): string {
+function logTail(daemon: Daemon): string {
   const lines = daemon.log().trimEnd().split('\n').slice(-LOG_LINES)
   return [`--- ${daemon.options.name}`, ...lines].join('\n')
 }
 
-function say(text: string): void {
+function print(text: string): void {
   process.stdout.write(`${text}\n`)
 }
 

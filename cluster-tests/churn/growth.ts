@@ -1,55 +1,55 @@
 /**
- * What has grown while a swarm was used: what there is after the last rounds against what there was
- * after the first. Each round begins and ends with the same nodes, services and networks.
+ * Detects leaks by comparing the last rounds with the first. Each round starts and ends with the
+ * same nodes, services and networks.
  *
- * The least of the last rounds is compared with the most of the first: what is under way at a moment
- * comes and goes, a leak is there after every round.
+ * The minimum of the last rounds is compared with the maximum of the first. Transient resources
+ * come and go, whereas a leak is present after every round.
  */
 
-/** Name → amount. */
-export type Figures = Readonly<Record<string, number>>
+/** Maps a metric name to its value. */
+export type Measurements = Readonly<Record<string, number>>
 
-/** Place (a node, the store, the machine) → what is there after a round. */
-export type Snapshot = Readonly<Record<string, Figures>>
+/** Maps a scope (a node, the store or the machine) to its measurements after a round. */
+export type Snapshot = Readonly<Record<string, Measurements>>
 
-/** Something that there is more and more of. */
+/** A metric that keeps growing. */
 export interface Growth {
   readonly place: string
   readonly what: string
   readonly from: number
   readonly to: number
-  /** How much more would have been allowed. */
+  /** The largest increase that would have passed. */
   readonly allowed: number
 }
 
-/** Rounds in which everything is used for the first time: code is loaded, caches fill. */
+/** Initial rounds that are ignored, because code is still loading and caches are filling. */
 const WARM_UP_ROUNDS = 2
-/** The first rounds after these, and the last. */
+/** Number of rounds in each window: one follows the warm-up and one ends the run. */
 const WINDOW_ROUNDS = 3
-/** A leak of one thing a round shows itself. */
+/** The fewest rounds that reveal a leak of one object per round. */
 export const ROUNDS_MIN = WARM_UP_ROUNDS + 2 * WINDOW_ROUNDS + 1
 
-/** A file or a connection may be needed late for the first time. */
-const THINGS_ALLOWED = 1
-/** What is measured in bytes varies by itself. */
-const BYTES_ALLOWED: Figures = {
-  // The ids of the last 10,000 requests, and what V8 learns of functions that are used often.
+/** A file or connection may first be needed late in the run. */
+const COUNT_TOLERANCE = 1
+/** Metrics in bytes fluctuate, so they have larger tolerances. */
+const BYTE_TOLERANCES: Measurements = {
+  // Covers the IDs of the last 10,000 requests and V8's feedback on hot functions.
   'bytes of objects': 2 ** 20,
   'bytes of buffers': 2 ** 18,
-  // The allocator keeps what was in use at the busiest moment, and optimised code comes late.
+  // The allocator holds on to its peak usage, and optimised code is generated late.
   'bytes of resident memory': 16 * 2 ** 20,
   'bytes in the data directory': 2 ** 14,
 }
 
-/** Everything that grew more than it may, by place. */
-export function growthOf(rounds: readonly Snapshot[]): Growth[] {
+/** Returns every metric that grew by more than its tolerance. */
+export function findGrowth(rounds: readonly Snapshot[]): Growth[] {
   const first = rounds.slice(WARM_UP_ROUNDS, WARM_UP_ROUNDS + WINDOW_ROUNDS)
   const last = rounds.slice(-WINDOW_ROUNDS)
-  return Object.entries(rounds.at(-1) ?? {}).flatMap(([place, figures]) => {
-    return Object.keys(figures).flatMap((what) => {
+  return Object.entries(rounds.at(-1) ?? {}).flatMap(([place, measurements]) => {
+    return Object.keys(measurements).flatMap((what) => {
       const from = Math.max(...first.map((round) => round[place]?.[what] ?? 0))
       const to = Math.min(...last.map((round) => round[place]?.[what] ?? 0))
-      const allowed = BYTES_ALLOWED[what] ?? THINGS_ALLOWED
+      const allowed = BYTE_TOLERANCES[what] ?? COUNT_TOLERANCE
       return to - from > allowed ? [{ place, what, from, to, allowed }] : []
     })
   })

@@ -1,22 +1,21 @@
 /**
- * Loaded into each daemon of the churn test before its own code (`node --import`). On SIGUSR2 it
- * collects garbage and writes into the file `SKEIN_CHURN_REPORT` how much memory is in use.
+ * Preloaded into each daemon of the churn test with `node --import`. On SIGUSR2 it collects garbage
+ * and writes the memory usage to the file named by `SKEIN_CHURN_REPORT`.
  *
- * It also keeps Raft's log short, so that its window is as full after the first rounds as after the
- * last; with the limits of every day it would grow for hours.
+ * It also keeps the Raft log short, so that the log is as full after the first rounds as after the
+ * last. With the default limits it would grow for hours.
  */
 import { renameSync, writeFileSync } from 'node:fs'
 import { getHeapSpaceStatistics } from 'node:v8'
 import { Raft } from '../../src/raft/runtime/raft.ts'
 
-/** What the probe writes. */
 export interface MemoryReport {
   readonly objectBytes: number
   readonly bufferBytes: number
   readonly residentBytes: number
 }
 
-/** Spaces of V8's heap that grow as long as functions are used for the first time, or optimised. */
+/** V8 heap spaces that keep growing while functions are compiled or optimised. */
 const CODE = /code|trusted/
 
 const SHORT_LOG = { snapshotThreshold: 100, trailingEntries: 50 }
@@ -27,7 +26,7 @@ Raft.open = (components, options) => open(components, { ...options, ...SHORT_LOG
 
 if (path !== undefined) {
   process.on('SIGUSR2', () => {
-    // The second one waits until the first has given the memory of buffers back.
+    // The second collection waits until the first has released the memory of buffers.
     globalThis.gc?.()
     globalThis.gc?.()
     const { arrayBuffers, rss } = process.memoryUsage()

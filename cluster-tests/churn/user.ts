@@ -1,6 +1,4 @@
-/**
- * What people do with a swarm in one round. Everything that is made in a round is gone at its end.
- */
+/** Simulates one round of user activity. Everything that a round creates is removed by its end. */
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { makeDemoImage } from '../../scripts/make-image.ts'
@@ -11,8 +9,8 @@ import { nodeIdOf } from '../harness/web.ts'
 
 const SECOND_NS = 1_000_000_000
 const NETWORKS = 4
-const PATIENCE_MS = 60_000
-/** Starts of the crash loop that are waited for. */
+const TIMEOUT_MS = 60_000
+/** Number of failed tasks to wait for in the crash loop. */
 const CRASHES = 3
 
 interface Spec {
@@ -31,7 +29,7 @@ interface ServiceJson {
   readonly UpdateStatus?: { readonly State: string }
 }
 
-interface TaskOfService {
+interface ServiceTask {
   readonly ID: string
   readonly ServiceID: string
   readonly DesiredState: string
@@ -39,11 +37,11 @@ interface TaskOfService {
   readonly Spec: { readonly ContainerSpec: { readonly Env?: readonly string[] } }
 }
 
-/** Somebody at the first node of a swarm whose last node comes and goes. */
+/** A user who sends commands to the first node, while the last node leaves and rejoins. */
 export class User {
   readonly #swarm: TestSwarm
   readonly #random: Random
-  /** Ids of all tasks that were seen. */
+  /** IDs of all tasks seen so far. */
   readonly tasks = new Set<string>()
 
   constructor(swarm: TestSwarm, random: Random) {
@@ -105,7 +103,7 @@ export class User {
     return ((await this.#call('POST', '/services/create', body)) as { ID: string }).ID
   }
 
-  /** Scales, updates, and updates to a version that fails and is rolled back. */
+  /** Scales the service, updates it, rolls back a failing update, and removes it. */
   async #useAndRemove(id: string): Promise<void> {
     await this.#untilRunning(id)
     const Replicas = 1 + this.#random.integer(4)
@@ -117,7 +115,7 @@ export class User {
     await until(
       'the rollback',
       async () => (await this.#service(id)).UpdateStatus?.State === 'rollback_completed',
-      PATIENCE_MS,
+      TIMEOUT_MS,
     )
     await this.#removeService(id)
   }
@@ -129,12 +127,12 @@ export class User {
         const tasks = await this.#tasks(id)
         return tasks.filter((task) => task.Status.State === 'failed').length >= CRASHES
       },
-      PATIENCE_MS,
+      TIMEOUT_MS,
     )
     await this.#removeService(id)
   }
 
-  /** The last node leaves, and comes back as another one. */
+  /** Makes the last node leave and rejoin with a new identity. */
   async #replaceNode(): Promise<void> {
     const last = this.#swarm.node(this.#swarm.daemons.length - 1)
     const id = await nodeIdOf(last)
@@ -150,7 +148,7 @@ export class User {
   async #removeService(id: string): Promise<void> {
     await this.#call('DELETE', `/services/${id}`)
     const gone = async (): Promise<boolean> => (await this.#tasks(id)).length === 0
-    await until('the tasks to be gone', gone, PATIENCE_MS)
+    await until('the tasks to be gone', gone, TIMEOUT_MS)
   }
 
   async #untilRunning(id: string, variable?: string): Promise<void> {
@@ -163,11 +161,11 @@ export class User {
       })
       return tasks.length === Replicas
     }
-    await until(`${Replicas} replicas`, runs, PATIENCE_MS)
+    await until(`${Replicas} replicas`, runs, TIMEOUT_MS)
   }
 
   async #update(id: string, change: (spec: Spec) => Spec): Promise<void> {
-    // Again when the control loop wrote to the service meanwhile.
+    // Retry if the control loop has modified the service in the meantime.
     await until('the update', async () => {
       const { Spec, Version } = await this.#service(id)
       await this.#call('POST', `/services/${id}/update?version=${Version.Index}`, change(Spec))
@@ -179,9 +177,9 @@ export class User {
     return (await this.#call('GET', `/services/${id}`)) as ServiceJson
   }
 
-  async #tasks(service: string): Promise<readonly TaskOfService[]> {
-    // A filter would refuse a service that is gone.
-    const tasks = (await this.#call('GET', '/tasks')) as TaskOfService[]
+  async #tasks(service: string): Promise<readonly ServiceTask[]> {
+    // Filter here, because the API rejects a filter on a service that has been removed.
+    const tasks = (await this.#call('GET', '/tasks')) as ServiceTask[]
     for (const { ID } of tasks) this.tasks.add(ID)
     return tasks.filter((task) => task.ServiceID === service)
   }

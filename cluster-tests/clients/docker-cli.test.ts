@@ -1,6 +1,6 @@
 /**
- * The unmodified docker CLI drives a real Skein swarm over the same socket: every command of a swarm's
- * life, as a user types it, with what docker's own users expect to read.
+ * Drives a real Skein swarm with the unmodified docker CLI. It runs every command in a swarm's
+ * lifecycle and checks for the output that Docker users expect.
  */
 import type { ExecutionContext } from 'ava'
 import { needing } from '../../src/base/testing/needs.ts'
@@ -21,7 +21,7 @@ async function dockerOk(
   return result.stdout.trim()
 }
 
-dockerTest('docker forms a swarm, runs a service, and takes all of it down', async (t) => {
+dockerTest('the docker CLI forms a swarm, runs a service and tears both down', async (t) => {
   await using swarm = new TestSwarm(2, 31)
   await swarm.start()
   const [first, second] = [swarm.node(0), swarm.node(1)]
@@ -57,7 +57,7 @@ dockerTest('docker forms a swarm, runs a service, and takes all of it down', asy
     return (await docker(second, 'node', 'ls')).code === 0
   })
   t.regex(await on(first, 'node', 'demote', worker), /demoted/)
-  await until('the demoted node to refuse them', async () => {
+  await until('the demoted node to reject commands', async () => {
     return (await docker(second, 'node', 'ls')).code !== 0
   })
 

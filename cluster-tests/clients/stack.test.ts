@@ -1,4 +1,7 @@
-/** A stack on a real daemon: `skein` and the unmodified docker CLI take turns, and no task is replaced. */
+/**
+ * Deploys one stack alternately with `skein` and the unmodified docker CLI, and checks that no task
+ * is replaced.
+ */
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { needing } from '../../src/base/testing/needs.ts'
@@ -52,9 +55,9 @@ needing('docker').serial('skein and docker deploy and remove the same stack', as
   const taskIds = async (): Promise<string[]> =>
     (await swarm.running(daemon)).map((task) => task.ID).toSorted()
 
-  const said = await skeinOk(daemon, 'stack', 'deploy', '-c', file, 'shop')
+  const output = await skeinOk(daemon, 'stack', 'deploy', '-c', file, 'shop')
   t.regex(
-    said,
+    output,
     /Creating service shop_db\n[^]*Waiting for service shop_db[^]*Creating service shop_web\n/,
   )
   const before = await taskIds()

@@ -11,7 +11,7 @@ import { api, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 import { IMAGE } from '../harness/swarm.ts'
-import { resolve } from '../harness/task-names.ts'
+import { resolve } from '../harness/task-dns.ts'
 import { pids } from '../harness/web.ts'
 import { untilSpread } from '../ipvs-daemons/in-world.ts'
 import { Stream } from '../ipvs-daemons/requests.ts'
@@ -54,7 +54,7 @@ class Asking {
 kernelTest('while a daemon is away names are answered, and its socket stays', async (t) => {
   using hosts = new TestHosts(PREFIX, NETWORK, 1)
   await using swarm = await HostSwarm.formed(hosts, 1)
-  await swarm.forgiveSlowStarts()
+  await swarm.tolerateSlowStarts()
   const first = swarm.node(0)
   await skeinOk(first, 'network', 'create', 'front')
   const create = ['service', 'create', '--detach', ...QUICK, '--network', 'front']
@@ -98,7 +98,7 @@ kernelTest(
     const world = await World.start()
     using _hosts = world.hosts
     await using swarm = world.swarm
-    await swarm.forgiveSlowStarts()
+    await swarm.tolerateSlowStarts()
     const first = swarm.node(0)
     await skeinOk(first, 'network', 'create', 'front')
     await world.createService('web', { network: 'front', replicas: HOSTS, port: PORT })
@@ -157,7 +157,7 @@ interface InfoJson {
 kernelTest(`a daemon takes up ${MANY} running containers (long)`, async (t) => {
   using hosts = new TestHosts(PREFIX, NETWORK, 1)
   await using swarm = await HostSwarm.formed(hosts, 1)
-  await swarm.forgiveSlowStarts()
+  await swarm.tolerateSlowStarts()
   const first = swarm.node(0)
   const alone = await restartMs(first, 0)
   const create = ['service', 'create', '--detach', '--replicas', String(MANY), '--name', 'many']

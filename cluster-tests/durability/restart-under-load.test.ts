@@ -3,7 +3,7 @@ import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import type { Daemon } from '../../scripts/daemon-process.ts'
 import { until } from '../../scripts/daemon-process.ts'
-import { Load, failureText } from '../harness/load.ts'
+import { Load, describeFailure } from '../harness/load.ts'
 import type { LoadReport } from '../harness/load.ts'
 import { TestSwarm } from '../harness/swarm.ts'
 import { createWeb, nodeIdOf, pids } from '../harness/web.ts'
@@ -33,18 +33,18 @@ async function moreRequests(load: Load): Promise<void> {
 
 function tell(t: ExecutionContext, report: LoadReport & { readonly awayMs: number }): void {
   const { requests, failures, slowest, awayMs } = report
-  const slowestMs = Math.round(slowest?.lastedMs ?? 0)
+  const slowestMs = Math.round(slowest?.durationMs ?? 0)
   t.log(
     `${requests} requests, ${failures.length} failed, slowest ${slowestMs} ms; away ${awayMs} ms`,
   )
-  for (const failure of failures) t.log(failureText(failure))
+  for (const failure of failures) t.log(describeFailure(failure))
 }
 
 test.serial('replicas elsewhere: not one request fails, whoever is replaced (long)', async (t) => {
   await using swarm = new TestSwarm(3, 41)
   await swarm.start()
   await swarm.form(3)
-  await swarm.forgiveSlowStarts()
+  await swarm.tolerateSlowStarts()
   const last = swarm.node(2)
   const elsewhere = `node.id!=${await nodeIdOf(last)}`
   const tasks = await createWeb(swarm, 3, 8045, '--constraint', elsewhere)
@@ -61,7 +61,7 @@ test.serial(
     await using swarm = new TestSwarm(3, 42)
     await swarm.start()
     await swarm.form(3)
-    await swarm.forgiveSlowStarts()
+    await swarm.tolerateSlowStarts()
     const before = pids(await createWeb(swarm, 3, 8046))
     for (const daemon of [swarm.node(2), swarm.node(1)]) {
       const report = await loadDuringRestart(swarm, daemon, 8046)

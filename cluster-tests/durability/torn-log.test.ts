@@ -7,7 +7,7 @@ import test from 'ava'
 import type { Daemon } from '../../scripts/daemon-process.ts'
 import { SKEIN, run, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { fetchText } from '../harness/http.ts'
-import { damage, newestLogFile, tearIn } from '../harness/raft-log-files.ts'
+import { damage, newestLogFile, truncateWithin } from '../harness/raft-log-files.ts'
 import { TestSwarm } from '../harness/swarm.ts'
 import { createWeb, nodeIdOf, pids } from '../harness/web.ts'
 
@@ -58,7 +58,7 @@ test.serial(
     const first = swarm.node(0)
     const oldId = (await swarm.nodes(first)).find((node) => node.Status.Addr === victim.host)?.ID
     // Behind it may be a commit index, which nobody was promised.
-    tearIn(newestLogFile(victim), LAST_WORD)
+    truncateWithin(newestLogFile(victim), LAST_WORD)
     await victim.start()
     await assertRefused(t, victim)
 

@@ -1,22 +1,22 @@
 /**
- * Many clients of the speaker and what they saw: which replica answered, which client address it
- * saw, and what was lost.
+ * Runs many clients against the speaker service and records which replica answered, which client
+ * address the replica saw, and how many requests were lost.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Place } from '../../src/network/conformance/conformance-peers.ts'
-import { DatagramAsker, speak } from './speaker.ts'
+import { UdpClient, querySpeaker } from './speaker.ts'
 
-/** Clients that each host of `openFlows` has. */
+/** Number of clients that `openFlows` opens per host. */
 const FLOWS_PER_HOST = 12
 
-/** Number of answers by host name, and the addresses that the replicas saw. */
+/** Response counts by host name, and the client addresses that the replicas saw. */
 interface Census {
   readonly names: ReadonlyMap<string, number>
   readonly seen: readonly string[]
   readonly failed: number
 }
 
-/** Asks the speaker `times` times, each on a connection of its own. */
+/** Queries the speaker `times` times, using a new connection each time. */
 export async function census(
   from: Place,
   host: string,
@@ -27,7 +27,7 @@ export async function census(
   const seen = new Set<string>()
   let failed = 0
   for (let i = 0; i < times; i += 1) {
-    const [name, address = ''] = (await speak(from, { host, port }))?.split(' ') ?? []
+    const [name, address = ''] = (await querySpeaker(from, { host, port }))?.split(' ') ?? []
     if (name === undefined) failed += 1
     else {
       names.set(name, (names.get(name) ?? 0) + 1)
@@ -37,35 +37,35 @@ export async function census(
   return { names, seen: [...seen], failed }
 }
 
-/** Clients through each host in turn. */
+/** Opens UDP clients, assigning them to the hosts round-robin. */
 export function openFlows(
   hosts: readonly string[],
   from: Place,
   port: number,
-): Promise<DatagramAsker[]> {
-  const places = Array.from({ length: FLOWS_PER_HOST }, () => hosts).flat()
-  return Promise.all(places.map((host) => DatagramAsker.open(from, { host, port })))
+): Promise<UdpClient[]> {
+  const targets = Array.from({ length: FLOWS_PER_HOST }, () => hosts).flat()
+  return Promise.all(targets.map((host) => UdpClient.open(from, { host, port })))
 }
 
-/** What clients that never stop asking went through. */
+/** Results of the UDP clients that `pollFlows` runs. */
 interface FlowReport {
-  readonly asked: number
+  readonly sent: number
   readonly lost: number
   readonly gapMs: number
 }
 
-/** All flows ask without pause until `report` is called. */
-export function askAll(
-  flows: readonly DatagramAsker[],
+/** Sends requests on all flows continuously until `report` is called. */
+export function pollFlows(
+  flows: readonly UdpClient[],
   waitMs: number,
 ): { report(): Promise<FlowReport> } {
-  const over = new AbortController()
-  let [asked, lost, gapMs] = [0, 0, 0]
+  const stopped = new AbortController()
+  let [sent, lost, gapMs] = [0, 0, 0]
   const loops = flows.map(async (flow) => {
     let answeredMs = performance.now()
-    while (!over.signal.aborted) {
-      const answer = await flow.ask(waitMs)
-      asked += 1
+    while (!stopped.signal.aborted) {
+      const answer = await flow.query(waitMs)
+      sent += 1
       if (answer === undefined) lost += 1
       else {
         gapMs = Math.max(gapMs, Math.round(performance.now() - answeredMs))
@@ -76,9 +76,9 @@ export function askAll(
   })
   return {
     async report() {
-      over.abort()
+      stopped.abort()
       await Promise.all(loops)
-      return { asked, lost, gapMs }
+      return { sent, lost, gapMs }
     },
   }
 }

@@ -4,17 +4,17 @@ import { join } from 'node:path'
 import test from 'ava'
 import { Daemon } from '../../scripts/daemon-process.ts'
 
-for (const [end, said] of [
+for (const [end, status] of [
   ['exit 3', '3'],
   ['kill -KILL $$', 'SIGKILL'],
 ] as const) {
-  test(`a daemon that ends at its start says so at once (${end})`, async (t) => {
+  test(`a daemon that exits during startup is reported immediately (${end})`, async (t) => {
     const directory = await mkdtemp(join(tmpdir(), 'skein-daemon-'))
     t.teardown(() => rm(directory, { recursive: true }))
     const wrapper = ['sh', '-c', `echo no room; ${end}`]
     const daemon = new Daemon({ name: 'n1', directory, listenAddress: '127.0.0.1:1', wrapper })
     const error = await t.throwsAsync(daemon.start())
-    t.is(error.message, `daemon n1: ended at its start (${said}):\nno room\n`)
+    t.is(error.message, `daemon n1: ended at its start (${status}):\nno room\n`)
     t.false(daemon.running)
   })
 }

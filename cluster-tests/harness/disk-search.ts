@@ -1,8 +1,11 @@
-/** Looks for text on a node's disk, as somebody would who took it home. */
+/** Searches a node's disk for plaintext, as someone who stole the disk could. */
 import { readFileSync, readdirSync } from 'node:fs'
 import { join } from 'node:path'
 
-/** Files below `directory` that contain `text`. What goes away meanwhile contains nothing. */
+/**
+ * Lists the files under `directory` that contain `text`. Files deleted during the search are
+ * skipped.
+ */
 export function filesWith(text: string, directory: string): string[] {
   const entries = readdirSync(directory, { recursive: true, withFileTypes: true })
   const files = entries.filter((entry) => entry.isFile())

@@ -1,8 +1,8 @@
-/** The unmodified docker CLI, where this machine has one. */
+/** Runs the unmodified docker CLI, if it is installed. */
 import { run } from '../../scripts/daemon-process.ts'
 import type { CommandResult, Daemon } from '../../scripts/daemon-process.ts'
 
-/** Runs `docker` against the socket of a daemon. */
-export function docker(daemon: Daemon, ...words: readonly string[]): Promise<CommandResult> {
-  return run('docker', ['--host', `unix://${daemon.socket}`, ...words])
+/** Runs `docker` against a daemon's socket. */
+export function docker(daemon: Daemon, ...args: readonly string[]): Promise<CommandResult> {
+  return run('docker', ['--host', `unix://${daemon.socket}`, ...args])
 }

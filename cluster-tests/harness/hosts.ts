@@ -1,6 +1,6 @@
 /**
- * Hosts for tests: network namespaces on one bridge without an address, so that the test machine
- * itself is not on their network. Daemons run in them with a kernel's network of their own.
+ * Simulated hosts: network namespaces on one bridge. The bridge has no address, so the test machine
+ * itself is not on their network. Each daemon that runs in one has its own network stack.
  */
 import { execFileSync } from 'node:child_process'
 import { existsSync, readdirSync } from 'node:fs'
@@ -8,19 +8,20 @@ import { Daemon } from '../../scripts/daemon-process.ts'
 import { TestSwarm } from './swarm.ts'
 import type { DaemonSettings } from './swarm.ts'
 
-/** npm puts another program named `nft` first. */
+/** npm puts an unrelated program named `nft` first on the PATH. */
 const TOOL_ENVIRONMENT = { ...process.env, PATH: '/usr/sbin:/sbin:/usr/bin:/bin' }
 
 /** Where `ip netns` keeps namespaces. */
 const NAMESPACES = '/run/netns'
 
 /**
- * Namespaces `<prefix><process>-0`, `<prefix><process>-1`, … with `<network>.1`, `<network>.2`, …,
- * and in IPv6 `fd00:<network>::1`, `fd00:<network>::2`, …
+ * Creates the namespaces `<prefix><pid>-0`, `<prefix><pid>-1`, … with the IPv4 addresses
+ * `<network>.1`, `<network>.2`, … and the IPv6 addresses `fd00:<network>::1`, `fd00:<network>::2`,
+ * …
  *
- * The process is in all names, in base 36, so that runs of one test do not meet; what runs that
- * were killed left behind goes when the next one begins. Networks may be equal: no bridge has an
- * address. A prefix has five characters at most, or cables' names are too long.
+ * Every name includes the process ID in base 36, so concurrent runs of a test do not collide. Each
+ * run removes the leftovers of killed runs. Runs may share a subnet because no bridge has an
+ * address. The prefix is limited to five characters, or the veth names become too long.
  */
 export class TestHosts implements Disposable {
   readonly names: readonly string[]
@@ -32,20 +33,20 @@ export class TestHosts implements Disposable {
   constructor(prefix: string, network: string, count: number) {
     removeAbandoned(prefix)
     this.#network = network
-    const own = `${prefix}${process.pid.toString(36)}`
-    this.names = Array.from({ length: count }, (_, index) => `${own}-${index}`)
+    const runName = `${prefix}${process.pid.toString(36)}`
+    this.names = Array.from({ length: count }, (_, index) => `${runName}-${index}`)
     this.addresses = this.names.map((_, index) => `${network}.${index + 1}`)
     const network6 = `fd00:${network.replaceAll('.', ':')}`
     this.addresses6 = this.names.map((_, index) => `${network6}::${index + 1}`)
-    this.#bridge = `${own}br`
+    this.#bridge = `${runName}br`
     this[Symbol.dispose]()
     ip('link', 'add', this.#bridge, 'type', 'bridge')
     ip('link', 'set', this.#bridge, 'up')
     for (const [index, name] of this.names.entries()) {
-      const cable = `${name}-0`
+      const veth = `${name}-0`
       ip('netns', 'add', name)
-      ip('link', 'add', cable, 'type', 'veth', 'peer', 'name', 'eth0', 'netns', name)
-      ip('link', 'set', cable, 'master', this.#bridge, 'up')
+      ip('link', 'add', veth, 'type', 'veth', 'peer', 'name', 'eth0', 'netns', name)
+      ip('link', 'set', veth, 'master', this.#bridge, 'up')
       ip('-n', name, 'addr', 'add', `${this.addresses[index]}/24`, 'dev', 'eth0')
       ip('-n', name, 'addr', 'add', `${this.addresses6[index]}/64`, 'dev', 'eth0', 'nodad')
       ip('-n', name, 'link', 'set', 'eth0', 'up')
@@ -54,24 +55,27 @@ export class TestHosts implements Disposable {
     }
   }
 
-  /** Words before a command that make it run in the namespace of that name. */
+  /** Returns the command prefix that runs a command in the named namespace. */
   static inside(name: string): readonly string[] {
     return ['nsenter', `--net=${NAMESPACES}/${name}`]
   }
 
-  /** Runs a command in a host and gives what it prints. @throws when it fails */
+  /**
+   * Runs a command on a host and returns its output.
+   * @throws if the command fails
+   */
   run(index: number, ...command: readonly string[]): string {
     return runInside(this.names[index] ?? '', ...command)
   }
 
   /**
-   * Makes a namespace these hosts' router to its own network: it has `<network>.254`, and what they
-   * send bears its address. They go with it.
+   * Makes a namespace the NAT router for these hosts. It gets the address `<network>.254` and
+   * masquerades their traffic. The link to it is removed when the namespace is.
    */
-  routeBy(router: string): void {
-    const cable = `${this.#bridge}r`
-    ip('link', 'add', cable, 'type', 'veth', 'peer', 'name', 'inside', 'netns', router)
-    ip('link', 'set', cable, 'master', this.#bridge, 'up')
+  routeThrough(router: string): void {
+    const veth = `${this.#bridge}r`
+    ip('link', 'add', veth, 'type', 'veth', 'peer', 'name', 'inside', 'netns', router)
+    ip('link', 'set', veth, 'master', this.#bridge, 'up')
     ip('-n', router, 'addr', 'add', `${this.#network}.254/24`, 'dev', 'inside')
     ip('-n', router, 'link', 'set', 'inside', 'up')
     runInside(router, 'sysctl', '-qw', 'net.ipv4.ip_forward=1')
@@ -80,8 +84,8 @@ export class TestHosts implements Disposable {
     runInside(router, 'nft', `table ip translation { ${chain}}`)
   }
 
-  /** Pulls or plugs the cable of a host. */
-  cable(index: number, state: 'up' | 'down'): void {
+  /** Disconnects or reconnects a host's link. */
+  setLink(index: number, state: 'up' | 'down'): void {
     ip('link', 'set', `${this.names[index]}-0`, state)
   }
 
@@ -91,28 +95,29 @@ export class TestHosts implements Disposable {
     const [link] = JSON.parse(text) as readonly {
       readonly stats64: Readonly<Record<'rx' | 'tx', { readonly bytes: number }>>
     }[]
-    if (link === undefined) throw new Error(`host ${index}: has no eth0`)
+    if (link === undefined) throw new Error(`host ${index}: eth0 not found`)
     return link.stats64[direction].bytes
   }
 
-  /** Gives the links of all hosts one speed, in both directions; thin ones have a longer queue. */
+  /** Limits the bandwidth of every host in both directions. Slow links get a longer queue. */
   limit(megabits: number): void {
     const queue =
       megabits < 1 ? ['burst', '4kb', 'latency', '1s'] : ['burst', '64kb', 'latency', '100ms']
-    const how = ['root', 'tbf', 'rate', `${megabits * 1000}kbit`, ...queue]
+    const qdisc = ['root', 'tbf', 'rate', `${megabits * 1000}kbit`, ...queue]
     for (const [index, name] of this.names.entries()) {
-      execFileSync('tc', ['qdisc', 'add', 'dev', `${name}-0`, ...how])
-      this.run(index, 'tc', 'qdisc', 'add', 'dev', 'eth0', ...how)
+      execFileSync('tc', ['qdisc', 'add', 'dev', `${name}-0`, ...qdisc])
+      this.run(index, 'tc', 'qdisc', 'add', 'dev', 'eth0', ...qdisc)
     }
   }
 
   /**
-   * Lets only packets of so many bytes pass to and from a host, and tells nobody of those that do
-   * not. To be called before anything connects.
+   * Silently drops packets larger than `bytes` to and from a host. Call this before any connection
+   * is opened.
    */
-  narrow(index: number, bytes: number): void {
+  limitMtu(index: number, bytes: number): void {
     ip('link', 'set', `${this.names[index]}-0`, 'mtu', String(bytes))
-    // Else the kernel hands on many packets as one, which no bridge measures.
+    // Otherwise the kernel passes many packets as one GSO packet, whose size the bridge does not
+    // check.
     for (const name of this.names) ip('-n', name, 'link', 'set', 'eth0', 'gso_max_segs', '1')
   }
 
@@ -121,16 +126,16 @@ export class TestHosts implements Disposable {
   }
 }
 
-/** Where daemons are: hosts of one network, or of several. */
-type HostPlaces = Pick<TestHosts, 'names' | 'addresses'>
+/** The hosts that daemons run on. They may be on different networks. */
+type HostList = Pick<TestHosts, 'names' | 'addresses'>
 
 /** One daemon on each of the first `size` hosts. */
 export class HostSwarm extends TestSwarm {
   override readonly daemons: readonly Daemon[]
 
-  /** `settings` are of the daemon with the same index. */
+  /** Each entry of `settings` applies to the daemon with the same index. */
   constructor(
-    hosts: HostPlaces,
+    hosts: HostList,
     size = hosts.names.length,
     settings: readonly DaemonSettings[] = [],
   ) {
@@ -146,9 +151,9 @@ export class HostSwarm extends TestSwarm {
     })
   }
 
-  /** Daemons that run and are one swarm; the first one has the image. */
+  /** Starts the daemons, forms a swarm and loads the image into the first node. */
   static async formed(
-    hosts: HostPlaces,
+    hosts: HostList,
     size: number,
     { managers = size }: { readonly managers?: number } = {},
   ): Promise<HostSwarm> {
@@ -162,10 +167,13 @@ export class HostSwarm extends TestSwarm {
   }
 }
 
-/** Runs a command in a namespace and gives what it prints. @throws when it fails */
+/**
+ * Runs a command in a namespace and returns its output.
+ * @throws if the command fails
+ */
 export function runInside(namespace: string, ...command: readonly string[]): string {
-  const [file = '', ...words] = [...TestHosts.inside(namespace), ...command]
-  return execFileSync(file, words, {
+  const [file = '', ...args] = [...TestHosts.inside(namespace), ...command]
+  return execFileSync(file, args, {
     env: TOOL_ENVIRONMENT,
     encoding: 'utf8',
     stdio: ['ignore', 'pipe', 'pipe'],
@@ -182,7 +190,7 @@ function removeAbandoned(prefix: string): void {
   }
 }
 
-/** The process in a host's name; empty when the name does not have this prefix. */
+/** Extracts the process ID from a host name. Returns '' if the name lacks the prefix. */
 function ownerOf(prefix: string, name: string): string {
   if (!name.startsWith(prefix)) return ''
   return /^([0-9a-z]+)-\d+$/.exec(name.slice(prefix.length))?.[1] ?? ''
@@ -196,13 +204,13 @@ function removeHosts(names: readonly string[], bridge: string): void {
   tryIp('link', 'del', bridge)
 }
 
-function ip(...words: readonly string[]): void {
-  execFileSync('ip', words, { env: TOOL_ENVIRONMENT, stdio: ['ignore', 'ignore', 'pipe'] })
+function ip(...args: readonly string[]): void {
+  execFileSync('ip', args, { env: TOOL_ENVIRONMENT, stdio: ['ignore', 'ignore', 'pipe'] })
 }
 
-function tryIp(...words: readonly string[]): void {
+function tryIp(...args: readonly string[]): void {
   try {
-    ip(...words)
+    ip(...args)
   } catch {
     // Nothing to remove.
   }

@@ -1,48 +1,48 @@
-/** Clients in a process of their own, as tests start them. */
+/** Starts and stops the load generator (`load-client.ts`) as a child process. */
 import { spawn } from 'node:child_process'
 import { join } from 'node:path'
 import { ROOT } from '../../scripts/daemon-process.ts'
 import type { LoadOptions, LoadReport } from './load.ts'
 
-/** Clients that ask. */
+/** A running load generator. */
 export interface LoadProcess {
-  /** Resolves when they ask. */
-  readonly begun: Promise<unknown>
-  /** Resolves with what they went through when their last requests have ended. */
+  /** Resolves once the clients are sending requests. */
+  readonly started: Promise<unknown>
+  /** Stops the clients and returns their report once the last requests have finished. */
   stop(): Promise<LoadReport>
 }
 
 /** The target of the requests, and how they are sent. */
 interface LoadTarget {
-  /** Words before the command; they put it where clients are. */
+  /** Command prefix that runs the clients in the right namespace. */
   readonly wrapper: readonly string[]
   readonly host: string
   readonly port: number
   readonly options?: LoadOptions
 }
 
-/** Starts clients. */
 export function startLoad({ wrapper, host, port, options = {} }: LoadTarget): LoadProcess {
   const script = join(ROOT, 'cluster-tests/harness/load-client.ts')
   const argv = [...wrapper, process.execPath, script, host, String(port), JSON.stringify(options)]
   const child = spawn(argv[0] ?? '', argv.slice(1), { stdio: ['ignore', 'pipe', 'inherit'] })
   let text = ''
   child.stdout.on('data', (chunk: Buffer) => (text += chunk.toString()))
-  const ended = new Promise((done) => child.once('close', done))
-  // After the first line the process handles signals.
-  const spoken = new Promise((done) => child.stdout.once('data', done))
-  const begun = (async () => {
-    await Promise.race([spoken, ended])
-    if (text === '') throw new Error(`clients of ${host}:${port} ended before they asked`)
+  const exited = new Promise((done) => child.once('close', done))
+  // The process installs its signal handler before it prints the first line.
+  const firstOutput = new Promise((done) => child.stdout.once('data', done))
+  const started = (async () => {
+    await Promise.race([firstOutput, exited])
+    if (text === '')
+      throw new Error(`load generator for ${host}:${port} exited before sending a request`)
   })()
-  // Who does not wait for it hears of it from `stop`.
-  begun.catch(() => {})
+  // A caller that does not await this gets the error from `stop`.
+  started.catch(() => {})
   return {
-    begun,
+    started,
     async stop() {
-      await begun
+      await started
       child.kill('SIGTERM')
-      await ended
+      await exited
       return JSON.parse(text.slice(text.indexOf('\n') + 1)) as LoadReport
     },
   }

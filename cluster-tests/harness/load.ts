@@ -1,69 +1,73 @@
-/** Clients that never stop asking, each time by a connection of its own, and what they went through. */
+/**
+ * An HTTP load generator. Its clients send requests continuously, each on a new connection, and
+ * record the results.
+ */
 import { get } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
 
-/** How a client asks. */
 export interface LoadOptions {
-  /** Default 4. */
+  /** Number of concurrent clients. Defaults to 4. */
   readonly clients?: number
-  /** A request that takes longer has failed; default 10 s. */
+  /** Request timeout. Defaults to 10 s. */
   readonly limitMs?: number
-  /** What a client waits between two requests; default nothing. */
+  /** Delay between a client's requests. Defaults to none. */
   readonly pauseMs?: number
 }
 
-/** One request and how it went. Times are milliseconds since 1970 on {@link nowMs}. */
+/** The outcome of one request. Timestamps come from {@link nowMs}. */
 export interface LoadRequest {
-  readonly beganMs: number
-  readonly lastedMs: number
-  /** When its connection was there, after `beganMs`; undefined: never. */
+  readonly startedMs: number
+  readonly durationMs: number
+  /** Time from the start of the request until it connected; undefined if it never did. */
   readonly connectedAfterMs: number | undefined
-  /** The client's own port: names the connection in a kernel's tables. */
+  /** The client's source port, which identifies the connection in the kernel's tables. */
   readonly port: number | undefined
-  /** Undefined: it was answered. */
+  /** Undefined if the request succeeded. */
   readonly error: string | undefined
   readonly answer: string
 }
 
-/** One of the different answers. */
-interface LoadAnswer {
+/** Statistics for one distinct response body. */
+interface ResponseStats {
   readonly answer: string
   readonly count: number
-  /** When the first and the last request with this answer ended. */
+  /** When the first and the last request with this response finished. */
   readonly firstMs: number
   readonly lastMs: number
 }
 
-/** What the clients saw. */
 export interface LoadReport {
   readonly requests: number
-  /** In order of their end. */
+  /** Failed requests, in the order in which they finished. */
   readonly failures: readonly LoadRequest[]
-  /** The one that took longest of those that were answered. */
+  /** The slowest successful request. */
   readonly slowest: LoadRequest | undefined
-  readonly answers: readonly LoadAnswer[]
+  readonly answers: readonly ResponseStats[]
 }
 
 const CLIENTS = 4
 const LIMIT_MS = 10_000
 
-/** Wall time as fine as the monotonic clock; processes of one machine agree. */
+/**
+ * Wall-clock time with the resolution of the monotonic clock. It is comparable across processes on
+ * one machine.
+ */
 export function nowMs(): number {
   return performance.timeOrigin + performance.now()
 }
 
-/** A failed request in words; `sinceMs` is what its beginning is counted from. */
-export function failureText(request: LoadRequest, sinceMs?: number): string {
-  const { beganMs, lastedMs, connectedAfterMs, port, error = '' } = request
-  const began =
+/** Describes a failed request. If `sinceMs` is given, the start time is shown relative to it. */
+export function describeFailure(request: LoadRequest, sinceMs?: number): string {
+  const { startedMs, durationMs, connectedAfterMs, port, error = '' } = request
+  const started =
     sinceMs === undefined
-      ? new Date(beganMs).toISOString()
-      : `begun after ${Math.round(beganMs - sinceMs)} ms`
+      ? new Date(startedMs).toISOString()
+      : `started after ${Math.round(startedMs - sinceMs)} ms`
   const connected =
     connectedAfterMs === undefined
       ? 'never connected'
       : `connected after ${Math.round(connectedAfterMs)} ms`
-  return `${began}, lasted ${Math.round(lastedMs)} ms, ${connected}, from port ${port}: ${error}`
+  return `${started}, lasted ${Math.round(durationMs)} ms, ${connected}, from port ${port}: ${error}`
 }
 
 /** Runs `clients` loops of requests from construction until `stop`. */
@@ -100,55 +104,55 @@ export class Load {
   async #run(host: string, port: number): Promise<void> {
     const { limitMs = LIMIT_MS, pauseMs = 0 } = this.#options
     while (!this.#stopped) {
-      this.#take(await requestOnce({ host, port, limitMs }))
+      this.#record(await requestOnce({ host, port, limitMs }))
       if (pauseMs > 0) await sleep(pauseMs)
     }
   }
 
-  #take(request: LoadRequest): void {
+  #record(request: LoadRequest): void {
     this.#requests += 1
     if (request.error !== undefined) {
       this.#failures.push(request)
       return
     }
-    if (request.lastedMs > (this.#slowest?.lastedMs ?? 0)) this.#slowest = request
-    const endedMs = request.beganMs + request.lastedMs
+    if (request.durationMs > (this.#slowest?.durationMs ?? 0)) this.#slowest = request
+    const endedMs = request.startedMs + request.durationMs
     const seen = this.#answers.get(request.answer) ?? { count: 0, firstMs: endedMs, lastMs: 0 }
     this.#answers.set(request.answer, { ...seen, count: seen.count + 1, lastMs: endedMs })
   }
 }
 
-/** One GET. Never rejects. */
+/** Sends one GET request. Never rejects. */
 function requestOnce(target: {
   readonly host: string
   readonly port: number
   readonly limitMs: number
 }): Promise<LoadRequest> {
   const { host, port, limitMs } = target
-  const beganMs = nowMs()
+  const startedMs = nowMs()
   let connectedAfterMs: number | undefined
   let clientPort: number | undefined
   return new Promise((done) => {
     const end = (error: string | undefined, answer: string): void => {
-      const lastedMs = nowMs() - beganMs
-      done({ beganMs, lastedMs, connectedAfterMs, port: clientPort, error, answer })
+      const durationMs = nowMs() - startedMs
+      done({ startedMs, durationMs, connectedAfterMs, port: clientPort, error, answer })
     }
     const signal = AbortSignal.timeout(limitMs)
-    const call = get({ host, port, agent: false, signal }, (response) => {
+    const request = get({ host, port, agent: false, signal }, (response) => {
       let body = ''
       response.setEncoding('utf8')
       response.on('data', (chunk: string) => (body += chunk))
       response.on('end', () => end(undefined, body.trim()))
       response.on('error', (error) => end(String(error), ''))
     })
-    call.on('socket', (socket) => {
-      // The kernel has given it by then, before it is answered.
+    request.on('socket', (socket) => {
+      // By then the kernel has assigned the port, even if the server never responds.
       queueMicrotask(() => (clientPort = socket.localPort))
       socket.once('connect', () => {
-        connectedAfterMs = nowMs() - beganMs
+        connectedAfterMs = nowMs() - startedMs
         clientPort = socket.localPort
       })
     })
-    call.on('error', (error) => end(signal.aborted ? 'no answer in time' : String(error), ''))
+    request.on('error', (error) => end(signal.aborted ? 'no answer in time' : String(error), ''))
   })
 }

@@ -1,6 +1,6 @@
 /**
- * A disk of its own that loses power: an ext4 file system in a file, which forgets then what was not
- * synced, as after a real cut.
+ * A disk that can lose power: an ext4 file system on a loop device that discards unsynced writes,
+ * as a real power failure would.
  */
 import { execFileSync } from 'node:child_process'
 import { mkdirSync, mkdtempSync, rmSync, statSync } from 'node:fs'
@@ -8,7 +8,9 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { until } from '../../scripts/daemon-process.ts'
 
-/** Linux' `EXT4_IOC_SHUTDOWN` with `EXT4_GOING_FLAGS_NOLOGFLUSH`; Node has no ioctl. */
+/**
+ * Calls `EXT4_IOC_SHUTDOWN` with `EXT4_GOING_FLAGS_NOLOGFLUSH` from Perl, since Node has no ioctl.
+ */
 const STOP_WRITING = `open my $disk, '<', $ARGV[0] or die $!; my $how = pack 'L', 2
 ; ioctl $disk, 0x8004587d, $how or die $!`
 
@@ -19,7 +21,7 @@ export class PowerDisk implements Disposable {
   readonly #directory: string
   #isMounted = false
 
-  /** Takes no more room than is written to it. */
+  /** The backing file is sparse, so it only uses the space that is written. */
   constructor(sizeMib: number) {
     this.#directory = mkdtempSync(join(tmpdir(), 'skein-disk-'))
     this.path = join(this.#directory, 'mounted')
@@ -33,15 +35,15 @@ export class PowerDisk implements Disposable {
     return join(this.#directory, 'disk')
   }
 
-  /** Forgets what was not synced, and is there again. What used it must have been killed. */
+  /** Discards unsynced writes and mounts the disk again. Kill every process that uses it first. */
   async cutPower(): Promise<void> {
     // An earlier cut may have failed halfway. The ioctl would then stop the host's file system.
     if (statSync(this.path).dev === statSync(this.#directory).dev) {
-      throw new Error(`disk ${this.path}: is not mounted, so its power cannot be cut`)
+      throw new Error(`disk ${this.path}: not mounted, so its power cannot be cut`)
     }
     execFileSync('perl', ['-e', STOP_WRITING, this.path])
     this.#unmount()
-    // What was killed uses it until its last process is gone.
+    // The loop device stays busy until the last killed process has exited.
     await until('the disk to be free', () => {
       const devices = execFileSync('losetup', ['--associated', this.#file], { encoding: 'utf8' })
       return Promise.resolve(devices === '')

@@ -1,24 +1,24 @@
-/** The files of a stopped daemon's Raft log, for tests that damage them. */
+/** Access to a stopped daemon's Raft log files, for tests that corrupt them. */
 import { closeSync, openSync, readFileSync, readSync, readdirSync, statSync } from 'node:fs'
 import { truncateSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Daemon } from '../../scripts/daemon-process.ts'
 
-/** LevelDB's newest write-ahead log, where the last writes are. */
+/** Returns LevelDB's newest write-ahead log, which holds the latest writes. */
 export function newestLogFile(daemon: Daemon): string {
   const directory = join(daemon.dataDirectory, 'swarm', 'raft', 'level')
   const newest = readdirSync(directory)
     .filter((name) => name.endsWith('.log'))
     .toSorted()
     .at(-1)
-  if (newest === undefined) throw new Error(`${directory}: has no log`)
+  if (newest === undefined) throw new Error(`${directory}: no log file found`)
   return join(directory, newest)
 }
 
-/** Takes away what was written since the middle of `text`, as a disk does that lost its cache. */
-export function tearIn(path: string, text: string): void {
+/** Truncates the file in the middle of `text`, as if the disk had lost its write cache. */
+export function truncateWithin(path: string, text: string): void {
   const start = readFileSync(path).lastIndexOf(text)
-  if (start < 0) throw new Error(`${path}: does not have ${text}`)
+  if (start < 0) throw new Error(`${path}: does not contain ${text}`)
   truncateSync(path, start + Math.floor(text.length / 2))
 }
 

@@ -1,6 +1,6 @@
 /**
- * Earlier releases, to show that their swarms can be upgraded: each one's code from this clone, with
- * its own dependencies, built once and kept in `build/`.
+ * Builds earlier releases for the upgrade tests. Each one is extracted from this clone's history,
+ * built once with its own dependencies, and cached in `build/`.
  */
 import { execFileSync } from 'node:child_process'
 import { cpSync, existsSync, mkdirSync, renameSync, rmSync } from 'node:fs'
@@ -17,7 +17,7 @@ export type Release = keyof typeof RELEASE_COMMITS
 
 const INSTALL = ['ci', '--ignore-scripts', '--omit=dev', '--prefer-offline', '--no-audit']
 
-/** The daemon of a release, or why it is not available here. */
+/** Returns the daemon program of a release, or the reason why it is unavailable. */
 export function earlierRelease(release: Release): Program | MissingPrerequisite {
   const commit = RELEASE_COMMITS[release]
   const directory = join(ROOT, 'build/releases', commit)
@@ -32,20 +32,20 @@ export function earlierRelease(release: Release): Program | MissingPrerequisite 
   } catch (error) {
     return { need: 'release', reason: `its dependencies cannot be installed (${errorText(error)})` }
   }
-  // The Node of this checkout: that of the release came by an install script.
+  // Use this checkout's Node. The release gets its own from an install script, which was skipped.
   return { command: [process.execPath, join(directory, 'src/cli/main.ts')], flags: [] }
 }
 
 function build(commit: string, directory: string): void {
-  const part = `${directory}.${process.pid}`
-  mkdirSync(part, { recursive: true })
+  const staging = `${directory}.${process.pid}`
+  mkdirSync(staging, { recursive: true })
   try {
     const archive = git('archive', commit)
-    execFileSync('tar', ['-x', '-C', part], { input: archive })
-    execFileSync('npm', INSTALL, { cwd: part, stdio: 'pipe' })
-    renameSync(part, directory)
+    execFileSync('tar', ['-x', '-C', staging], { input: archive })
+    execFileSync('npm', INSTALL, { cwd: staging, stdio: 'pipe' })
+    renameSync(staging, directory)
   } finally {
-    rmSync(part, { recursive: true, force: true })
+    rmSync(staging, { recursive: true, force: true })
   }
 }
 
@@ -62,9 +62,9 @@ function buildNative(directory: string): void {
   })
 }
 
-function git(...words: readonly string[]): Buffer {
+function git(...args: readonly string[]): Buffer {
   const maxBuffer = 256 * 1024 * 1024
-  return execFileSync('git', ['-C', ROOT, ...words], {
+  return execFileSync('git', ['-C', ROOT, ...args], {
     maxBuffer,
     stdio: ['ignore', 'pipe', 'pipe'],
   })

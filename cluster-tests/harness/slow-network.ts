@@ -1,78 +1,80 @@
 /**
- * A network that is late and loses packets, between the hosts of a test: their cables are replaced
- * by devices whose frames pass through this process. What is lost here their kernels send again.
+ * Adds latency and packet loss between test hosts. It replaces their veth pairs with TAP devices
+ * whose frames pass through this process. The hosts' kernels retransmit any lost data.
  */
 import { loadNative } from '../../src/host/addon.ts'
 import type { Native, NativeSocket } from '../../src/host/addon.ts'
 import type { TestHosts } from './hosts.ts'
 
 /** How the network treats each frame. */
-interface Weather {
-  /** One way. */
+interface LinkConditions {
+  /** One-way delay. */
   readonly delayMs: number
-  /** Part of the frames that never arrive. */
+  /** Fraction of frames that are dropped. */
   readonly loss: number
 }
 
-/** Before each frame: its length, and the kernel's notes on it, which go with the frame. */
+/**
+ * Each frame is preceded by its length and by a kernel header, which is forwarded with the frame.
+ */
 const LENGTH_BYTES = 4
-const NOTES_BYTES = 10
+const HEADER_BYTES = 10
 const MAC_BYTES = 6
 
-/** What joins the hosts instead of a bridge. */
+/** A software switch that connects the hosts in place of the bridge. */
 export class SlowNetwork implements Disposable {
   readonly #native: Native
-  /** From now on. */
-  weather: Weather
+  /** Changes apply to subsequent frames. */
+  conditions: LinkConditions
   readonly #devices = new Set<NativeSocket>()
-  /** Behind which device each address is, as with any switch. */
-  readonly #places = new Map<string, NativeSocket>()
+  /** Maps each MAC address to the device that it was learned on, as a switch does. */
+  readonly #macTable = new Map<string, NativeSocket>()
 
-  private constructor(native: Native, weather: Weather) {
+  private constructor(native: Native, conditions: LinkConditions) {
     this.#native = native
-    this.weather = weather
+    this.conditions = conditions
   }
 
-  /** Hosts keep their IPv4 addresses. */
-  static async under(hosts: TestHosts, weather: Weather): Promise<SlowNetwork> {
+  /** Moves the hosts onto a slow network. They keep their IPv4 addresses. */
+  static async create(hosts: TestHosts, conditions: LinkConditions): Promise<SlowNetwork> {
     const load = loadNative()
     if (load.type === 'absent') throw new Error(`slow network: ${load.reason}`)
-    const network = new SlowNetwork(load.native, weather)
+    const network = new SlowNetwork(load.native, conditions)
     for (const [index, name] of hosts.names.entries()) {
       hosts.run(index, 'ip', 'link', 'del', 'eth0')
-      await network.#plug(`/run/netns/${name}`)
+      await network.#addDevice(`/run/netns/${name}`)
       hosts.run(index, 'ip', 'addr', 'add', `${hosts.addresses[index]}/24`, 'dev', 'eth0')
       hosts.run(index, 'ip', 'link', 'set', 'eth0', 'up')
     }
     return network
   }
 
-  async #plug(netns: string): Promise<void> {
+  async #addDevice(netns: string): Promise<void> {
     const device = await this.#native.openTap(netns, 'eth0')
     this.#devices.add(device)
     this.#native.receive(device, (bytes) => {
       const all = Buffer.from(bytes)
       for (let at = 0; at < all.length;) {
         const end = at + LENGTH_BYTES + all.readUInt32BE(at)
-        this.#carry(device, all.subarray(at + LENGTH_BYTES, end))
+        this.#forward(device, all.subarray(at + LENGTH_BYTES, end))
         at = end
       }
     })
   }
 
-  #carry(from: NativeSocket, frame: Buffer): void {
+  #forward(from: NativeSocket, frame: Buffer): void {
     const [to, sender] = [0, MAC_BYTES].map((offset) => {
-      return frame.toString('hex', NOTES_BYTES + offset, NOTES_BYTES + offset + MAC_BYTES)
+      return frame.toString('hex', HEADER_BYTES + offset, HEADER_BYTES + offset + MAC_BYTES)
     })
-    this.#places.set(sender ?? '', from)
-    const place = this.#places.get(to ?? '')
-    for (const device of place === undefined ? this.#devices : [place]) {
-      if (device === from || Math.random() < this.weather.loss) continue
-      setTimeout(() => this.#arrive(device, frame), this.weather.delayMs)
+    this.#macTable.set(sender ?? '', from)
+    const learned = this.#macTable.get(to ?? '')
+    for (const device of learned === undefined ? this.#devices : [learned]) {
+      if (device === from || Math.random() < this.conditions.loss) continue
+      setTimeout(() => this.#deliver(device, frame), this.conditions.delayMs)
     }
   }
 
-  #arrive(device: NativeSocket, frame: Buffer): void {
+  #deliver(device: NativeSocket, frame: Buffer): void {
     if (this.#devices.has(device)) this.#native.send(device, frame)
   }
 

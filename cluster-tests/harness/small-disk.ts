@@ -1,4 +1,4 @@
-/** A file system of a few MiB in memory that a test can fill to the last byte. */
+/** A small tmpfs that a test can fill completely. */
 import { execFileSync } from 'node:child_process'
 import { closeSync, mkdtempSync, openSync, rmSync, rmdirSync, writeSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -19,13 +19,13 @@ export class SmallDisk implements Disposable {
     execFileSync('mount', ['-t', 'tmpfs', '-o', `size=${sizeMib}m,mode=755`, 'tmpfs', this.path])
   }
 
-  /** Leaves no byte free. */
+  /** Uses up all free space. */
   fill(): void {
     const file = openSync(this.#ballast, 'a')
     try {
       let size = BALLAST_CHUNK_BYTES
       while (size >= SMALLEST_CHUNK_BYTES) {
-        if (!wrote(file, Buffer.alloc(size, 1))) size /= 2
+        if (!tryWrite(file, Buffer.alloc(size, 1))) size /= 2
       }
     } finally {
       closeSync(file)
@@ -42,7 +42,7 @@ export class SmallDisk implements Disposable {
   }
 }
 
-function wrote(file: number, bytes: Buffer): boolean {
+function tryWrite(file: number, bytes: Buffer): boolean {
   try {
     return writeSync(file, bytes) === bytes.length
   } catch (error) {

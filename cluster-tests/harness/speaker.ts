@@ -1,6 +1,7 @@
 /**
- * A container that says who it is and whom it sees, over TCP and UDP in both families, and clients
- * of it: sockets of this process in the namespaces of hosts and containers.
+ * The speaker is a container that replies with its host name and the client's address, over TCP and
+ * UDP on both IPv4 and IPv6. Its clients are sockets that this process opens in the namespaces of
+ * hosts and containers.
  */
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
@@ -13,19 +14,18 @@ import type { Place } from '../../src/network/conformance/conformance-peers.ts'
 import { skeinOk } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
 
-/** Tag of the image. */
+/** The image tag. */
 const SPEAKER = 'speaker:1'
-/** Port of TCP, and of UDP. */
 const SPEAKER_TCP = 80
 const SPEAKER_UDP = 53
 
-/** Milliseconds that a speaker goes on answering after SIGTERM. */
-const FAREWELL_MS = 2_000
+/** How long a speaker keeps responding after SIGTERM. */
+const SHUTDOWN_DELAY_MS = 2_000
 
-/** Milliseconds for an answer. */
-const ANSWER_MS = 2_000
+/** How long a client waits for a response. */
+const RESPONSE_TIMEOUT_MS = 2_000
 
-/** Arguments that make a service of speakers, which listen on `::`, or with IPv4 alone. */
+/** Returns the `service create` arguments for a speaker that listens on `::`, or on IPv4 only. */
 export function speakerCommand(family: 'both' | 'ipv4' = 'both'): readonly string[] {
   const [address, type] = family === 'both' ? ['::', 'udp6'] : ['0.0.0.0', 'udp4']
   const code = `
@@ -41,11 +41,11 @@ export function speakerCommand(family: 'both' | 'ipv4' = 'both'): readonly strin
       socket.send(name + ' ' + plain(from.address), from.port, from.address)
     })
     socket.bind(${SPEAKER_UDP}, '${address}')
-    process.on('SIGTERM', () => setTimeout(() => process.exit(0), ${FAREWELL_MS}))`
+    process.on('SIGTERM', () => setTimeout(() => process.exit(0), ${SHUTDOWN_DELAY_MS}))`
   return ['--entrypoint', '/bin/node', SPEAKER, '-e', code]
 }
 
-/** Loads the image into a node; it has this Node, so it is large. */
+/** Loads the speaker image into a node. The image contains the Node binary, so it is large. */
 export async function loadSpeaker(daemon: Daemon): Promise<void> {
   const directory = mkdtempSync(join(tmpdir(), 'skein-speaker-'))
   try {
@@ -57,8 +57,10 @@ export async function loadSpeaker(daemon: Daemon): Promise<void> {
   }
 }
 
-/** `name address` of the replica that answers on a connection; undefined: none does. */
-export async function speak(
+/**
+ * Connects over TCP and returns the replica's `name address` reply, or undefined if there is none.
+ */
+export async function querySpeaker(
   from: Place,
   to: { readonly host: string; readonly port: number },
 ): Promise<string | undefined> {
@@ -69,7 +71,7 @@ export async function speak(
     return undefined
   }
   let text = ''
-  socket.setTimeout(ANSWER_MS, () => socket.destroy())
+  socket.setTimeout(RESPONSE_TIMEOUT_MS, () => socket.destroy())
   socket.on('error', () => {})
   socket.on('data', (chunk) => (text += String(chunk)))
   await new Promise((resolve) => {
@@ -80,8 +82,8 @@ export async function speak(
   return text === '' ? undefined : text.trim()
 }
 
-/** A client by datagrams with a port of its own. */
-export class DatagramAsker implements Disposable {
+/** A UDP client with its own source port. */
+export class UdpClient implements Disposable {
   readonly #socket
   readonly #to: { readonly host: string; readonly port: number }
 
@@ -97,14 +99,14 @@ export class DatagramAsker implements Disposable {
   static async open(
     from: Place,
     to: { readonly host: string; readonly port: number },
-  ): Promise<DatagramAsker> {
+  ): Promise<UdpClient> {
     const socket = createSocket(isIPv6(from.address) ? 'udp6' : 'udp4')
     await from.bind(socket)
-    return new DatagramAsker(socket, to)
+    return new UdpClient(socket, to)
   }
 
-  /** `name address` of the replica that answers; undefined: none does. */
-  async ask(waitMs = ANSWER_MS): Promise<string | undefined> {
+  /** Returns the replica's `name address` reply, or undefined if there is none. */
+  async query(waitMs = RESPONSE_TIMEOUT_MS): Promise<string | undefined> {
     const { host, port } = this.#to
     this.#socket.send('who', port, host)
     try {

@@ -1,4 +1,7 @@
-/** A swarm of real daemons on loopback addresses, made for one test and removed with all it left. */
+/**
+ * A swarm of real daemons on loopback addresses. Each test creates its own, and disposing of it
+ * removes everything that it left behind.
+ */
 import {
   existsSync,
   mkdtempSync,
@@ -17,13 +20,13 @@ import { Daemon, SKEIN, api, run, skeinOk, until } from '../../scripts/daemon-pr
 import type { DaemonOptions } from '../../scripts/daemon-process.ts'
 
 const PORT = 2377
-/** It takes seconds of processor time, of which a busy machine gives little. */
+/** A purge needs seconds of CPU time, which can take minutes on a busy machine. */
 const PURGE_LIMIT_MS = 300_000
 
-/** Tag of the demonstration image. */
+/** Tag of the demo image. */
 export const IMAGE = 'hello:1'
 
-/** A task as `GET /tasks` gives it, as far as tests look. */
+/** The fields of a `GET /tasks` entry that tests use. */
 export interface TaskJson {
   readonly ID: string
   readonly NodeID: string
@@ -37,7 +40,7 @@ export interface TaskJson {
   }
 }
 
-/** A node as `GET /nodes` gives it, as far as tests look. */
+/** The fields of a `GET /nodes` entry that tests use. */
 export interface NodeJson {
   readonly ID: string
   readonly Spec: { readonly Role: string; readonly Availability: string }
@@ -45,7 +48,10 @@ export interface NodeJson {
   readonly ManagerStatus?: { readonly Leader?: boolean; readonly Reachability: string }
 }
 
-/** Processes that a daemon's task directories name (`src/runtime/shared/task-files.ts`). */
+/**
+ * Returns the live PIDs recorded in a daemon's task directories (see
+ * `src/runtime/shared/task-files.ts`).
+ */
 function taskPids(tasks: string, file: 'pid' | 'monitor.pid' = 'pid'): number[] {
   if (!existsSync(tasks)) return []
   return readdirSync(tasks).flatMap((task) => {
@@ -55,24 +61,27 @@ function taskPids(tasks: string, file: 'pid' | 'monitor.pid' = 'pid'): number[] 
   })
 }
 
-/** Lets the machine's next boot begin: it has another id, so that nobody looks for what ran before. */
-export function beginBoot(tasks: string): void {
+/**
+ * Simulates a reboot by changing the recorded boot ID, so the daemon does not look for the old
+ * processes.
+ */
+export function simulateReboot(tasks: string): void {
   if (!existsSync(tasks)) return
   for (const task of readdirSync(tasks)) {
     const path = join(tasks, task, 'process.json')
     // A power cut may have left the file empty.
     if (!existsSync(path) || statSync(path).size === 0) continue
-    const mark = JSON.parse(readFileSync(path, 'utf8')) as object
-    writeFileSync(path, JSON.stringify({ ...mark, bootId: 'the last one' }))
+    const identity = JSON.parse(readFileSync(path, 'utf8')) as object
+    writeFileSync(path, JSON.stringify({ ...identity, bootId: 'the last one' }))
   }
 }
 
-/** What has no ear for SIGTERM is killed then. */
+/** Containers that ignore SIGTERM are killed after this time. */
 const SHUTDOWN_GRACE_MS = 2_000
 
 let cachedImage: Promise<string> | undefined
 
-/** Path of the demonstration image's tar, made once a process. */
+/** Returns the path of the demo image archive, which is built once per process. */
 export function demoImage(): Promise<string> {
   cachedImage ??= (async () => {
     const directory = mkdtempSync(join(tmpdir(), 'skein-image-'))
@@ -84,7 +93,7 @@ export function demoImage(): Promise<string> {
   return cachedImage
 }
 
-/** What a test may choose of a daemon. */
+/** The daemon options that a test may override. */
 export type DaemonSettings = Partial<
   Pick<DaemonOptions, 'wrapper' | 'env' | 'dataDirectory' | 'program' | 'listenAddress'>
 >
@@ -94,7 +103,7 @@ export class TestSwarm {
   readonly daemons: readonly Daemon[]
   readonly directory: string
 
-  /** `settings` are of the daemon with the same index. */
+  /** Each entry of `settings` applies to the daemon with the same index. */
   constructor(size: number, subnet: number, settings: readonly DaemonSettings[] = []) {
     this.directory = mkdtempSync(join(tmpdir(), 'skein-test-'))
     this.daemons = Array.from({ length: size }, (_, index) => {
@@ -107,7 +116,7 @@ export class TestSwarm {
     })
   }
 
-  /** The daemon with this index; a test knows how many it asked for. */
+  /** Returns the daemon with this index, which must exist. */
   node(index: number): Daemon {
     const daemon = this.daemons[index]
     if (daemon === undefined) throw new Error(`no daemon ${index}`)
@@ -118,7 +127,10 @@ export class TestSwarm {
     await Promise.all(this.daemons.map((daemon) => daemon.start()))
   }
 
-  /** `swarm init` on the first, the others join: `managers` managers in all, the rest workers. */
+  /**
+   * Initialises a swarm on the first daemon and joins the others. The first `managers` daemons
+   * become managers and the rest become workers.
+   */
   async form(managers: number): Promise<void> {
     const first = this.node(0)
     await skeinOk(first, 'swarm', 'init')
@@ -134,8 +146,11 @@ export class TestSwarm {
     await skeinOk(daemon, 'swarm', 'join', '--token', token, first.options.listenAddress)
   }
 
-  /** A daemon that takes long to start on a busy machine keeps its tasks. */
-  async forgiveSlowStarts(): Promise<void> {
+  /**
+   * Lengthens the heartbeat period, so that a daemon that starts slowly on a busy machine keeps its
+   * tasks.
+   */
+  async tolerateSlowStarts(): Promise<void> {
     await skeinOk(this.node(0), 'swarm', 'update', '--dispatcher-heartbeat', '60s')
   }
 
@@ -151,7 +166,9 @@ export class TestSwarm {
     return (await api(daemon.socket, 'GET', '/tasks')) as TaskJson[]
   }
 
-  /** Tasks wanted and seen running, as `daemon` knows. */
+  /**
+   * Returns the tasks whose desired and observed states are both running, according to `daemon`.
+   */
   async running(daemon: Daemon): Promise<TaskJson[]> {
     const tasks = await this.tasks(daemon)
     return tasks.filter(
@@ -161,7 +178,7 @@ export class TestSwarm {
 
   async untilRunning(daemon: Daemon, count: number, timeoutMs = 30_000): Promise<TaskJson[]> {
     return until(
-      `${count} tasks running on ${daemon.options.name}'s account`,
+      `${count} running tasks according to ${daemon.options.name}`,
       async () => {
         const running = await this.running(daemon)
         return running.length === count && running
@@ -177,7 +194,7 @@ export class TestSwarm {
     })
   }
 
-  /** The daemon that leads, as the given ones agree. */
+  /** Waits until one of the given daemons reports that it is the leader, and returns it. */
   async leader(among: readonly Daemon[] = this.daemons): Promise<Daemon> {
     return until('a leader', async () => {
       for (const daemon of among) {
@@ -190,7 +207,7 @@ export class TestSwarm {
     })
   }
 
-  /** Ends all daemons, and removes their containers, interfaces and files. */
+  /** Kills all daemons and removes their containers, interfaces and files. */
   async [Symbol.asyncDispose](): Promise<void> {
     for (const daemon of this.daemons) {
       await daemon.kill('SIGKILL')
@@ -202,42 +219,42 @@ export class TestSwarm {
     await rm(this.directory, { recursive: true, force: true })
   }
 
-  /** Main processes of all containers, as each of these daemons knows of its own. */
+  /** Returns the main process IDs of all containers on these daemons. */
   containerPids(daemons = this.daemons): number[] {
     return daemons.flatMap((daemon) => taskPids(join(daemon.dataDirectory, 'tasks')))
   }
 
-  /** Ends a daemon and all that runs on its node at once, without a last word from any of them. */
+  /** Simulates a power failure by killing a daemon and everything on its node without warning. */
   async cutPower(daemon: Daemon): Promise<void> {
     await daemon.kill('SIGKILL')
-    const places = ['tasks', 'containers'].map((kind) => join(daemon.dataDirectory, kind))
-    // The monitors first: they must not see, and write down, how their containers end.
-    for (const pid of places.flatMap((place) => taskPids(place, 'monitor.pid'))) {
+    const directories = ['tasks', 'containers'].map((kind) => join(daemon.dataDirectory, kind))
+    // Kill the monitors first, so that they cannot record how their containers exited.
+    for (const pid of directories.flatMap((directory) => taskPids(directory, 'monitor.pid'))) {
       process.kill(pid, 'SIGKILL')
     }
-    for (const pid of places.flatMap((place) => taskPids(place))) killGroup(pid)
-    for (const place of places) beginBoot(place)
+    for (const pid of directories.flatMap((directory) => taskPids(directory))) killGroup(pid)
+    for (const directory of directories) simulateReboot(directory)
   }
 
-  /** Shuts a node's machine down in order: the daemon first, then its containers are told to stop. */
+  /** Simulates an orderly shutdown of a node's machine: stops the daemon, then its containers. */
   async shutDown(daemon: Daemon): Promise<void> {
     await daemon.kill('SIGTERM')
     const tasks = join(daemon.dataDirectory, 'tasks')
     for (const pid of taskPids(tasks)) process.kill(pid, 'SIGTERM')
-    const untilEnded = (what: string, timeoutMs: number): Promise<boolean> =>
+    const untilExited = (description: string, timeoutMs: number): Promise<boolean> =>
       until(
-        `${what} to end`,
+        `${description} to exit`,
         () => Promise.resolve(taskPids(tasks).length + taskPids(tasks, 'monitor.pid').length === 0),
         timeoutMs,
       )
-    await untilEnded('containers', SHUTDOWN_GRACE_MS).catch(() => {
+    await untilExited('containers', SHUTDOWN_GRACE_MS).catch(() => {
       for (const pid of taskPids(tasks)) killGroup(pid)
     })
-    await untilEnded('monitors', 30_000)
-    beginBoot(tasks)
+    await untilExited('monitors', 30_000)
+    simulateReboot(tasks)
   }
 
-  /** The daemons' logs; for the message of a failed test. */
+  /** Returns the daemons' logs, for use in failure messages. */
   logs(): string {
     return this.daemons
       .map((daemon) => `--- ${daemon.options.name}\n${readFileSync(daemon.logPath, 'utf8')}`)

@@ -1,11 +1,14 @@
-/** The service that most tests look at: the demonstration image behind a published port. */
+/** The service that most tests use: the demo image behind a published port. */
 import { api, skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
-import { answers } from './http.ts'
+import { distinctResponses } from './http.ts'
 import { IMAGE } from './swarm.ts'
 import type { TaskJson, TestSwarm } from './swarm.ts'
 
-/** Creates `web`, with these flags too, on the first node and waits until each replica has answered. */
+/**
+ * Creates `web` through the first node with any extra flags, and waits until every replica has
+ * responded.
+ */
 export async function createWeb(
   swarm: TestSwarm,
   replicas: number,
@@ -19,21 +22,21 @@ export async function createWeb(
     ...['--publish', `${port}:80`, '--restart-delay', '0s', ...flags, IMAGE],
   )
   const tasks = await swarm.untilRunning(swarm.node(0), replicas)
-  await until('every replica to answer', async () => {
-    const seen = await answers(swarm.node(0).host, port, 2 * replicas)
+  await until('every replica to respond', async () => {
+    const seen = await distinctResponses(swarm.node(0).host, port, 2 * replicas)
     if (seen.size !== replicas) throw new Error(`only ${[...seen].join(', ')}`)
     return true
   })
   return tasks
 }
 
-/** The node that `daemon` is; also a worker can say it. */
+/** Returns the daemon's node ID. This also works on workers. */
 export async function nodeIdOf(daemon: Daemon): Promise<string> {
   const info = (await api(daemon.socket, 'GET', '/info')) as { Swarm: { NodeID: string } }
   return info.Swarm.NodeID
 }
 
-/** Main processes of the tasks' containers, ascending. */
+/** Returns the main process IDs of the tasks' containers in ascending order. */
 export function pids(tasks: readonly TaskJson[]): number[] {
   return tasks.map((task) => task.Status.ContainerStatus?.PID ?? 0).toSorted((a, b) => a - b)
 }

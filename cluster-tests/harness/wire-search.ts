@@ -1,6 +1,6 @@
 /**
- * Looks for texts in all that passes a network device of this process's namespace, through a packet
- * socket, as a stranger on the wire would. As root.
+ * Searches all traffic on a network device in this process's namespace for given strings, as an
+ * eavesdropper could. It uses a packet socket and requires root.
  */
 import koffi from 'koffi'
 
@@ -12,11 +12,10 @@ const SOL_SOCKET = 1
 const SO_RCVBUFFORCE = 33
 const SOL_PACKET = 263
 const PACKET_STATISTICS = 6
-/** Room for what passes while this process is busy. */
+/** Buffers the traffic that arrives while this process is busy. */
 const BUFFER_BYTES = 256 * 1024 * 1024
 const FRAME_BYTES_MAX = 70_000
-/** Milliseconds between looks. */
-const LOOK_MS = 5
+const POLL_INTERVAL_MS = 5
 
 type Call = (...values: readonly (number | string | Uint8Array)[]) => number
 
@@ -35,14 +34,14 @@ const getOption = library.func(
   'int getsockopt(int fd, int level, int name, _Out_ uint8_t *value, _Inout_ uint8_t *size)',
 ) as Call
 
-/** A search that runs until it is disposed of. */
+/** Captures traffic until it is disposed of. */
 export class WireSearch implements Disposable {
   readonly #fd: number
   readonly #found: Map<string, number>
   readonly #frame = Buffer.alloc(FRAME_BYTES_MAX)
   readonly #timer: NodeJS.Timeout
 
-  /** @throws when there is no such device, or this process is not root */
+  /** @throws if the device does not exist or this process is not root */
   constructor(device: string, texts: readonly string[]) {
     this.#found = new Map(texts.map((text) => [text, 0]))
     const protocol = ETH_P_ALL << 8
@@ -55,12 +54,15 @@ export class WireSearch implements Disposable {
     address.writeUInt16LE(protocol, 2)
     address.writeInt32LE(checked('if_nametoindex', indexOfName(device) || -1), 4)
     checked('bind', bind(this.#fd, address, address.length))
-    this.#timer = setInterval(() => this.#look(), LOOK_MS)
+    this.#timer = setInterval(() => this.#poll(), POLL_INTERVAL_MS)
   }
 
-  /** In how many frames the text was. @throws when frames were missed, so that nobody can know */
+  /**
+   * Returns the number of frames that contained the text.
+   * @throws if frames were dropped, since the count would be unreliable
+   */
   count(text: string): number {
-    this.#look()
+    this.#poll()
     const statistics = Buffer.alloc(8)
     const size = Buffer.from([8, 0, 0, 0])
     checked('getsockopt', getOption(this.#fd, SOL_PACKET, PACKET_STATISTICS, statistics, size))
@@ -74,7 +76,7 @@ export class WireSearch implements Disposable {
     close(this.#fd)
   }
 
-  #look(): void {
+  #poll(): void {
     for (;;) {
       const bytes = receive(this.#fd, this.#frame, this.#frame.length, MSG_DONTWAIT)
       if (bytes <= 0) return
@@ -86,7 +88,7 @@ export class WireSearch implements Disposable {
   }
 }
 
-function checked(what: string, result: number): number {
-  if (result < 0) throw new Error(`${what}: errno ${koffi.errno()}`)
+function checked(call: string, result: number): number {
+  if (result < 0) throw new Error(`${call}: errno ${koffi.errno()}`)
   return result
 }

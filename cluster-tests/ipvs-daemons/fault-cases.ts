@@ -85,7 +85,7 @@ export const FAULT_CASES: readonly Case[] = [
       ),
     )
     await sleep(3_000)
-    own.hosts.cable(2, 'down')
+    own.hosts.setLink(2, 'down')
     await own.swarm.cutPower(own.swarm.node(2))
     await sleep(DEATH_MS)
     const results = await Promise.all(loads.map((each) => each.stop()))

@@ -5,7 +5,7 @@ import { until } from '../../scripts/daemon-process.ts'
 import { askEvenly, counts, inWorld, names, sources, untilCounted } from './in-world.ts'
 import { ask } from './requests.ts'
 import { REPLICAS } from './the-world.ts'
-import { namespaceOf, resolve } from '../harness/task-names.ts'
+import { namespaceOf, resolve } from '../harness/task-dns.ts'
 import { CLIENT, HOSTS } from './world.ts'
 
 const PER_HOST = 12

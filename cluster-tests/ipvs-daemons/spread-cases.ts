@@ -17,7 +17,7 @@ import {
 import { ask } from './requests.ts'
 import type { Answers } from './requests.ts'
 import { REPLICAS } from './the-world.ts'
-import { namespaceOf, resolve } from '../harness/task-names.ts'
+import { namespaceOf, resolve } from '../harness/task-dns.ts'
 import { CLIENT, HOSTS, PORT, UDP_TARGET_PORT } from './world.ts'
 import type { World } from './world.ts'
 

@@ -5,7 +5,7 @@
 import { needing } from '../../src/base/testing/needs.ts'
 import { skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
-import { Everywhere } from '../harness/everywhere.ts'
+import { ReachabilityCheck } from '../harness/reachability.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 
 const hostTest = needing('namespaces').serial
@@ -48,7 +48,7 @@ needing('namespaces', 'nftables').serial(
     await found(swarm)
     const [first, second] = [swarm.node(0), swarm.node(1)]
     await swarm.loadImage()
-    const everywhere = await Everywhere.create(swarm, hosts.names)
+    const everywhere = await ReachabilityCheck.create(swarm, hosts.names)
     await everywhere.untilReached()
 
     const renewedAt = performance.now()

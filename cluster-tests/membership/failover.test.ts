@@ -1,7 +1,7 @@
 /** Daemons die, singly and all at once; services and what was promised stay. */
 import test from 'ava'
 import { skein, skeinOk, until } from '../../scripts/daemon-process.ts'
-import { answers, fetchText } from '../harness/http.ts'
+import { distinctResponses, fetchText } from '../harness/http.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 import { createWeb, nodeIdOf, pids } from '../harness/web.ts'
 
@@ -15,7 +15,7 @@ test.serial(
     t.is(new Set(tasks.map((task) => task.NodeID)).size, 3, 'one replica a node')
     for (const daemon of swarm.daemons) {
       await until(`three replicas through ${daemon.host}`, async () => {
-        return (await answers(daemon.host, 8021, 6)).size === 3
+        return (await distinctResponses(daemon.host, 8021, 6)).size === 3
       })
     }
   },

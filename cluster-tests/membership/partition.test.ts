@@ -25,7 +25,7 @@ needing('namespaces').serial(
     const index = swarm.daemons.indexOf(leader)
     const others = swarm.daemons.filter((daemon) => daemon !== leader)
 
-    hosts.cable(index, 'down')
+    hosts.setLink(index, 'down')
     const next = await swarm.leader(others)
     await skeinOk(next, 'service', 'scale', '--detach', 'web=4')
     const refused = await skein(leader, 'service', 'scale', '--detach', 'web=9')
@@ -40,7 +40,7 @@ needing('namespaces').serial(
     const own = kept.filter((task) => task.Status.ContainerStatus !== undefined)
     t.true(own.length > 0, 'the node that is cut off keeps what it runs')
 
-    hosts.cable(index, 'up')
+    hosts.setLink(index, 'up')
     await swarm.untilReady(next, 3)
     await until('all nodes to see the same four replicas', async () => {
       const views = await Promise.all(swarm.daemons.map((daemon) => swarm.running(daemon)))

@@ -11,7 +11,7 @@ needing('root').serial('losing a worker fails its sessions and spares the manage
   await using swarm = new TestSwarm(2, 171)
   await swarm.start()
   await swarm.form(1)
-  await swarm.forgiveSlowStarts()
+  await swarm.tolerateSlowStarts()
   await swarm.loadImage()
   const [manager, worker] = [swarm.node(0), swarm.node(1)]
   const place = ['--name', 'web', '--constraint', 'node.role==worker']

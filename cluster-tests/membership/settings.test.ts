@@ -9,8 +9,8 @@ import { api, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts, runInside } from '../harness/hosts.ts'
 import { IMAGE } from '../harness/swarm.ts'
-import { namespaceOf } from '../harness/task-names.ts'
-import { runningTasks } from '../harness/task-places.ts'
+import { namespaceOf } from '../harness/task-dns.ts'
+import { runningTasks } from '../harness/running-tasks.ts'
 
 const kernelTest = needing('namespaces', 'nftables').serial
 

@@ -7,7 +7,7 @@ import { readdirSync } from 'node:fs'
 import test from 'ava'
 import type { Daemon } from '../../scripts/daemon-process.ts'
 import { skeinOk, until } from '../../scripts/daemon-process.ts'
-import { answers, fetchText } from '../harness/http.ts'
+import { distinctResponses, fetchText } from '../harness/http.ts'
 import { TestSwarm } from '../harness/swarm.ts'
 import { createWeb, nodeIdOf } from '../harness/web.ts'
 
@@ -55,7 +55,7 @@ test.serial('a worker without any peer keeps, restarts and boots its tasks', asy
   const third = await untilOtherContainers(swarm, lonely, { than: second, count: 1 })
   await until('its own replica to answer', () => fetchText(lonely.host, 8049))
   t.log(`back ${since(startedAt)} after the power, without a peer`)
-  t.is((await answers(lonely.host, 8049, 4)).size, 1)
+  t.is((await distinctResponses(lonely.host, 8049, 4)).size, 1)
   t.regex(await skeinOk(lonely, 'info'), /Containers: /)
 
   await manager.start()
@@ -77,7 +77,7 @@ test.serial('a worker without any peer keeps, restarts and boots its tasks', asy
   t.regex(told, /Shutdown .*its node was restarted or switched off[^]*Failed/)
   await until('three replicas through every node', async () => {
     for (const daemon of swarm.daemons) {
-      if ((await answers(daemon.host, 8049, 6)).size !== 3) return false
+      if ((await distinctResponses(daemon.host, 8049, 6)).size !== 3) return false
     }
     return true
   })

@@ -180,7 +180,7 @@ needing('docker', 'root', 'namespaces', 'nftables').serial(
   async (t) => {
     using hosts = new TestHosts('skt-j', '172.31.117', 3)
     await using swarm = await HostSwarm.formed(hosts, 2, { managers: 1 })
-    await swarm.forgiveSlowStarts()
+    await swarm.tolerateSlowStarts()
     await swarm.loadImage(swarm.node(1))
     const scene = { t, hosts, swarm, manager: swarm.node(0), worker: swarm.node(1) }
     try {

@@ -12,7 +12,7 @@ import { needing } from '../../src/base/testing/needs.ts'
 import { api, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 import { IMAGE, type TaskJson } from '../harness/swarm.ts'
-import { namespaceOf, resolve } from '../harness/task-names.ts'
+import { namespaceOf, resolve } from '../harness/task-dns.ts'
 import { nodeIdOf } from '../harness/web.ts'
 
 const PORT = 8079

@@ -13,8 +13,8 @@ import { skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts, runInside } from '../harness/hosts.ts'
 import { IMAGE } from '../harness/swarm.ts'
 import type { TaskJson } from '../harness/swarm.ts'
-import { namespaceOf, resolve } from '../harness/task-names.ts'
-import { runningTasks } from '../harness/task-places.ts'
+import { namespaceOf, resolve } from '../harness/task-dns.ts'
+import { runningTasks } from '../harness/running-tasks.ts'
 import { WireSearch } from '../harness/wire-search.ts'
 
 const kernelTest = needing('namespaces', 'nftables').serial
@@ -104,9 +104,9 @@ kernelTest('what tasks say on an encrypted network cannot be read between hosts'
   t.false(await answers(), 'nothing carries it while the daemon is away')
   await second.start()
   await until('the tasks to hear each other again', answers)
-  hosts.cable(1, 'down')
+  hosts.setLink(1, 'down')
   t.false(await answers())
-  hosts.cable(1, 'up')
+  hosts.setLink(1, 'up')
   await until('the tasks to hear each other over the mended cable', answers)
   await converse(t, swarm, 'safe')
   t.is(wire.count(SAID.safe), 0)

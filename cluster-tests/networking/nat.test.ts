@@ -7,12 +7,12 @@ import type { ExecutionContext } from 'ava'
 import { at } from '../../src/base/assert.ts'
 import { needing } from '../../src/base/testing/needs.ts'
 import { api, skeinOk, until } from '../../scripts/daemon-process.ts'
-import { Everywhere } from '../harness/everywhere.ts'
+import { ReachabilityCheck } from '../harness/reachability.ts'
 import { HostSwarm, TestHosts, runInside } from '../harness/hosts.ts'
 import { IMAGE } from '../harness/swarm.ts'
 import type { TaskJson } from '../harness/swarm.ts'
-import { namespaceOf, resolve } from '../harness/task-names.ts'
-import { runningTasks } from '../harness/task-places.ts'
+import { namespaceOf, resolve } from '../harness/task-dns.ts'
+import { runningTasks } from '../harness/running-tasks.ts'
 import { nodeIdOf } from '../harness/web.ts'
 
 const NODES = ['n1', 'n2', 'n3'] as const
@@ -65,8 +65,8 @@ needing('namespaces', 'nftables').serial(
     using open = new TestHosts('skt-n', '203.0.113', 4)
     using near = new TestHosts('skt-o', '192.168.1', 1)
     using far = new TestHosts('skt-p', '192.168.1', 1)
-    near.routeBy(at(open.names, ROUTERS[0]))
-    far.routeBy(at(open.names, ROUTERS[1]))
+    near.routeThrough(at(open.names, ROUTERS[0]))
+    far.routeThrough(at(open.names, ROUTERS[1]))
     const places = [open, near, far].map(({ names, addresses }) => [at(names, 0), at(addresses, 0)])
     const [names, addresses] = [0, 1].map((part) => places.map((place) => at(place, part)))
     const hosts = { names: names ?? [], addresses: addresses ?? [] }
@@ -129,8 +129,8 @@ needing('namespaces', 'nftables').serial(
     using open = new TestHosts('skt-n', '203.0.113', 2)
     using near = new TestHosts('skt-o', '192.168.1', 1)
     using far = new TestHosts('skt-p', '192.168.1', 1)
-    near.routeBy(at(open.names, 0))
-    far.routeBy(at(open.names, 1))
+    near.routeThrough(at(open.names, 0))
+    far.routeThrough(at(open.names, 1))
     open.run(0, 'nft', 'add chain ip translation in { type nat hook prerouting priority dstnat; }')
     const forwarded = ['iifname', 'eth0', 'tcp', 'dport', '2377', 'dnat', 'to', '192.168.1.1']
     open.run(0, 'nft', 'add', 'rule', 'ip', 'translation', 'in', ...forwarded)
@@ -143,7 +143,7 @@ needing('namespaces', 'nftables').serial(
     await skeinOk(second, 'swarm', 'join', '--token', token, at(open.addresses, 0))
     await swarm.untilReady(first, 2)
     await swarm.loadImage()
-    const everywhere = await Everywhere.create(swarm, hosts.names)
+    const everywhere = await ReachabilityCheck.create(swarm, hosts.names)
     t.log(`reached after ${await everywhere.untilReached(LIMIT_MS)} ms`)
 
     for (const daemon of swarm.daemons) await daemon.kill('SIGKILL')

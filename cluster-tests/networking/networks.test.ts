@@ -10,7 +10,7 @@ import { api, run, skein, skeinOk, until } from '../../scripts/daemon-process.ts
 import type { Daemon } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts, runInside } from '../harness/hosts.ts'
 import { IMAGE, type TaskJson } from '../harness/swarm.ts'
-import { resolve } from '../harness/task-names.ts'
+import { resolve } from '../harness/task-dns.ts'
 
 const kernelTest = needing('namespaces', 'nftables').serial
 

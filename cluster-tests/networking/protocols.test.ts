@@ -15,12 +15,12 @@ import { skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
 import { docker } from '../harness/docker.ts'
 import { HostSwarm, TestHosts, runInside } from '../harness/hosts.ts'
-import { askAll, census, openFlows } from '../harness/census.ts'
-import { DatagramAsker, loadSpeaker, speak, speakerCommand } from '../harness/speaker.ts'
+import { pollFlows, census, openFlows } from '../harness/census.ts'
+import { UdpClient, loadSpeaker, querySpeaker, speakerCommand } from '../harness/speaker.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 import type { TaskJson } from '../harness/swarm.ts'
-import { namespaceOf, resolve } from '../harness/task-names.ts'
-import { runningTasks, taskPlace } from '../harness/task-places.ts'
+import { namespaceOf, resolve } from '../harness/task-dns.ts'
+import { runningTasks, taskPlace } from '../harness/running-tasks.ts'
 import { nodeIdOf } from '../harness/web.ts'
 
 const NODES = 3
@@ -149,7 +149,7 @@ kernelTest('no connection fails in IPv6 while replicas come and go', async (t) =
   const loops = hosts.addresses6.slice(0, NODES).map(async (host) => {
     while (!over.signal.aborted) {
       asked += 1
-      if ((await speak(clientPlace(), { host, port: PORT.web })) === undefined) failed += 1
+      if ((await querySpeaker(clientPlace(), { host, port: PORT.web })) === undefined) failed += 1
     }
   })
   for (const replicas of [2, REPLICAS]) {
@@ -174,8 +174,8 @@ kernelTest('a program that knows no IPv6 is reached in it through every host', a
       const { names, failed } = await census(clientPlace(), host, PORT.old, 12)
       return names.size === 3 && failed === 0
     })
-    using asker = await DatagramAsker.open(clientPlace(), { host, port: 8_054 })
-    t.truthy(await asker.ask(), 'datagrams, too')
+    using asker = await UdpClient.open(clientPlace(), { host, port: 8_054 })
+    t.truthy(await asker.query(), 'datagrams, too')
   }
   await skeinOk(swarm.node(0), 'service', 'rm', 'old')
 })
@@ -191,8 +191,8 @@ for (const family of ['ipv4', 'ipv6'] as const) {
       await sleep(500)
       const flows = await openFlows(addresses.slice(0, NODES), clientPlace(0, family), PORT.udp)
       t.teardown(() => flows.forEach((flow) => flow[Symbol.dispose]()))
-      const first = await Promise.all(flows.map((flow) => flow.ask()))
-      const again = await Promise.all(flows.map((flow) => flow.ask()))
+      const first = await Promise.all(flows.map((flow) => flow.query()))
+      const again = await Promise.all(flows.map((flow) => flow.query()))
       t.deepEqual(again, first, 'a flow stays with its replica')
       t.false(first.includes(undefined))
       const names = new Set(first.map((answer) => answer?.split(' ')[0]))
@@ -200,22 +200,22 @@ for (const family of ['ipv4', 'ipv6'] as const) {
       const seen = new Set(first.map((answer) => answer?.split(' ')[1]))
       t.deepEqual([...seen], [addresses[CLIENT]])
 
-      const asking = askAll(flows, PATIENT_MS)
+      const asking = pollFlows(flows, PATIENT_MS)
       await skeinOk(swarm.node(0), 'service', 'scale', '--detach', 'web=3')
       await until('three', async () => (await tasksOf('web')).length === 3, 60_000)
       await sleep(1_000)
-      const { asked, lost } = await asking.report()
-      t.log(`scaled down: ${lost} of ${asked} datagrams without an answer`)
+      const { sent, lost } = await asking.report()
+      t.log(`scaled down: ${lost} of ${sent} datagrams without an answer`)
       t.is(lost, 0, 'flows move before their replica stops')
       await untilServed(flows, 'web')
 
       const [victim] = await tasksOf('web')
-      const killed = askAll(flows, EAGER_MS)
+      const killed = pollFlows(flows, EAGER_MS)
       process.kill(victim?.Status.ContainerStatus?.PID ?? fail('no process'), 'SIGKILL')
       await sleep(3_000)
       await untilServed(flows, 'web')
       const after = await killed.report()
-      t.log(`killed: ${after.lost} of ${after.asked} lost, the longest gap ${after.gapMs} ms`)
+      t.log(`killed: ${after.lost} of ${after.sent} lost, the longest gap ${after.gapMs} ms`)
     },
   )
 }
@@ -225,11 +225,11 @@ function fail(what: string): never {
 }
 
 /** Waits until every flow is answered by a replica that is to run. */
-async function untilServed(flows: readonly DatagramAsker[], service: string): Promise<void> {
+async function untilServed(flows: readonly UdpClient[], service: string): Promise<void> {
   await until('flows to have moved', async () => {
     const running = new Set((await tasksOf(service)).map((task) => task.ID.slice(0, ID_DIGITS)))
     for (const flow of flows) {
-      const [name = ''] = (await flow.ask())?.split(' ') ?? []
+      const [name = ''] = (await flow.query())?.split(' ') ?? []
       if (!running.has(name)) throw new Error(`${name} answers`)
     }
     return true
@@ -378,13 +378,13 @@ kernelTest(
 
     const flows = await openFlows(hosts, LOOPBACK_STAGE.clients, PORT.udp)
     t.teardown(() => flows.forEach((flow) => flow[Symbol.dispose]()))
-    const answers = await Promise.all(flows.map((flow) => flow.ask()))
+    const answers = await Promise.all(flows.map((flow) => flow.query()))
     t.is(new Set(answers.map((answer) => answer?.split(' ')[0])).size, 4)
-    const asking = askAll(flows, PATIENT_MS)
+    const asking = pollFlows(flows, PATIENT_MS)
     await skeinOk(first, 'service', 'scale', '--detach', 'free=2')
     await sleep(6_000)
-    const { asked, lost } = await asking.report()
-    t.log(`scaled down: ${lost} of ${asked} datagrams without an answer`)
+    const { sent, lost } = await asking.report()
+    t.log(`scaled down: ${lost} of ${sent} datagrams without an answer`)
     t.true(lost <= flows.length, 'at most what was on its way to a node that had not heard')
     const signal = [...create, '--name', 'signal', '-p', `${PORT.sctp}:9100/sctp`]
     const refusal = await t.throwsAsync(skeinOk(first, ...signal, ...speakerCommand('ipv4')))

@@ -5,7 +5,7 @@ import { makeDemoImage } from '../../scripts/make-image.ts'
 import { needing } from '../../src/base/testing/needs.ts'
 import { run, SKEIN, skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
-import { Everywhere } from '../harness/everywhere.ts'
+import { ReachabilityCheck } from '../harness/reachability.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 import { IMAGE } from '../harness/swarm.ts'
 
@@ -56,10 +56,10 @@ needing('namespaces', 'nftables').serial(
   'a node joins where large packets vanish, containers reach each other, and the doctor names it',
   async (t) => {
     using hosts = new TestHosts('thin', '10.67.9', 2)
-    hosts.narrow(1, 1280)
+    hosts.limitMtu(1, 1280)
     await using swarm = await HostSwarm.formed(hosts, 2, { managers: 2 })
     const manager = swarm.node(0)
-    const everywhere = await Everywhere.create(swarm, hosts.names)
+    const everywhere = await ReachabilityCheck.create(swarm, hosts.names)
     t.log(`pages of 20 kB after ${await everywhere.untilReached(60_000)} ms`)
     const host = ['--host', `unix://${manager.socket}`]
     const stdout = await until('the doctor to name the cause', async () => {

@@ -9,7 +9,7 @@ import { at } from '../../src/base/assert.ts'
 import { api, skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
-import { failureText } from '../harness/load.ts'
+import { describeFailure } from '../harness/load.ts'
 import { startLoad } from '../harness/load-process.ts'
 import { IMAGE } from '../harness/swarm.ts'
 
@@ -80,7 +80,7 @@ kernelTest('no request fails through a host that stands still while replicas sto
   const loads = hosts.addresses.slice(0, HOSTS).map((host) => {
     return startLoad({ wrapper, host, port: PORT, options })
   })
-  await Promise.all(loads.map(({ begun }) => begun))
+  await Promise.all(loads.map(({ started }) => started))
   const over = new AbortController()
   const freezesMs: number[] = []
   const freezing = freezeAgainAndAgain(frozen, over.signal, freezesMs)
@@ -99,7 +99,7 @@ kernelTest('no request fails through a host that stands still while replicas sto
     t.log(`host ${host + 1}: ${requests} requests, ${failures.length} failed`)
     t.true(requests > 100)
     t.deepEqual(
-      failures.map((failure) => failureText(failure)),
+      failures.map((failure) => describeFailure(failure)),
       [],
     )
   }

@@ -7,7 +7,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { needing } from '../../src/base/testing/needs.ts'
 import { skeinOk, until } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
-import { wakesOf } from '../harness/wakes.ts'
+import { countWakeups } from '../harness/wakeups.ts'
 
 /** Two beats on a metered link of three nodes. */
 const WINDOW_MS = 20_000
@@ -27,7 +27,7 @@ needing('namespaces').serial(
     /** Bytes and wake-ups of each host so far. */
     const total = (): readonly (readonly number[])[] =>
       swarm.daemons.map(({ pid }, index) => {
-        return [hosts.bytes(index, 'tx') + hosts.bytes(index, 'rx'), wakesOf(pid)]
+        return [hosts.bytes(index, 'tx') + hosts.bytes(index, 'rx'), countWakeups(pid)]
       })
     /** Waits for a window in which no host exceeds the limits: what was changed has settled then. */
     const untilQuiet = (bytesPerS: number): Promise<boolean> =>

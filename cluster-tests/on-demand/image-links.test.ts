@@ -29,9 +29,9 @@ onHosts.serial('an image comes over links that break, and its update takes a par
   await skeinOk(swarm.node(0), ...service, 'app:1')
   for (let cut = 0; cut < 3; cut++) {
     await sleep(2_000)
-    hosts.cable(1, 'down')
+    hosts.setLink(1, 'down')
     await sleep(1_000)
-    hosts.cable(1, 'up')
+    hosts.setLink(1, 'up')
   }
   await swarm.untilRunning(swarm.node(0), 3, 90_000)
   const whole = hosts.bytes(1, 'rx') - before

@@ -21,7 +21,7 @@ import { NetlinkSocket } from '../../src/network/netlink/socket.ts'
 import { skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
-import { failureText, nowMs } from '../harness/load.ts'
+import { describeFailure, nowMs } from '../harness/load.ts'
 import type { LoadReport, LoadRequest } from '../harness/load.ts'
 import { startLoad } from '../harness/load-process.ts'
 import type { LoadProcess } from '../harness/load-process.ts'
@@ -76,9 +76,9 @@ kernelTest('a host that dies takes new connections for two seconds at most', asy
   await untilAllAnswer(hosts)
 
   const clients = startClients(hosts)
-  await Promise.all(clients.map(({ load }) => load.begun))
+  await Promise.all(clients.map(({ load }) => load.started))
   await pause(1_000)
-  hosts.cable(DEAD, 'down')
+  hosts.setLink(DEAD, 'down')
   const deathMs = nowMs()
   const story = new Story(deathMs)
   const fates = new Fates(hosts)
@@ -92,17 +92,17 @@ kernelTest('a host that dies takes new connections for two seconds at most', asy
   for (const line of story.lines()) t.log(line)
   for (const report of reports) tell(t, { report, deathMs, fates })
   const texts = (failures: readonly LoadRequest[]): string[] =>
-    failures.map((failure) => failureText(failure, deathMs))
+    failures.map((failure) => describeFailure(failure, deathMs))
   const failures = reports.flatMap((report) => report.failures)
-  t.deepEqual(texts(failures.filter(({ beganMs }) => beganMs - deathMs > TAKEN_MAX_MS)), [])
+  t.deepEqual(texts(failures.filter(({ startedMs }) => startedMs - deathMs > TAKEN_MAX_MS)), [])
   // What the lost replica had accepted and not answered ends with it.
-  const wasOpen = ({ beganMs, connectedAfterMs }: LoadRequest): boolean =>
-    connectedAfterMs !== undefined && beganMs < deathMs + UNDER_WAY_MS
+  const wasOpen = ({ startedMs, connectedAfterMs }: LoadRequest): boolean =>
+    connectedAfterMs !== undefined && startedMs < deathMs + UNDER_WAY_MS
   const patient = reports.filter(({ patience }) => patience === PATIENT)
   const unmoved = patient.flatMap((report) => report.failures.filter((one) => !wasOpen(one)))
   t.deepEqual(texts(unmoved), [], 'who waits for an answer finds another replica')
   for (const { requests } of reports) t.true(requests > 100)
-  hosts.cable(DEAD, 'up')
+  hosts.setLink(DEAD, 'up')
   await swarm.untilReady(first, CLIENT)
 })
 
@@ -200,8 +200,8 @@ function tell(
 ): void {
   const { report, deathMs, fates } = about
   const { host, patience, requests, failures, slowest, answers } = report
-  const slowestMs = Math.round(slowest?.lastedMs ?? 0)
-  const slowestAt = Math.round((slowest?.beganMs ?? 0) - deathMs)
+  const slowestMs = Math.round(slowest?.durationMs ?? 0)
+  const slowestAt = Math.round((slowest?.startedMs ?? 0) - deathMs)
   const counts = `${requests} requests, ${failures.length} failed`
   t.log(
     `host ${host + 1}, ${patience.name}: ${counts}, longest ${slowestMs} ms, begun at ${slowestAt} ms`,
@@ -211,7 +211,7 @@ function tell(
     t.log(`  ${count} × ${answer}, from ${from} to ${to} ms`)
   }
   for (const failure of failures) {
-    t.log(`  ${failureText(failure, deathMs)}; ${fates.of(host, failure)}`)
+    t.log(`  ${describeFailure(failure, deathMs)}; ${fates.of(host, failure)}`)
   }
 }
 

@@ -14,7 +14,7 @@ for (const release of ['0.1.0', '0.2.0'] as const) {
     await using swarm = new TestSwarm(4, 151, [old, {}, old, {}])
     await swarm.start()
     await swarm.form(3)
-    await swarm.forgiveSlowStarts()
+    await swarm.tolerateSlowStarts()
     await swarm.loadImage()
     const [first, survivor, third, worker] = [
       swarm.node(0),

@@ -20,14 +20,14 @@ needing('namespaces').serial(
   'three sites by satellite keep their leader and take every write',
   async (t) => {
     using hosts = new TestHosts('skt-s', '172.31.86', 3)
-    using network = await SlowNetwork.under(hosts, { delayMs: DELAY_MS, loss: 0 })
+    using network = await SlowNetwork.create(hosts, { delayMs: DELAY_MS, loss: 0 })
     await using swarm = new HostSwarm(hosts)
     await swarm.start()
     await swarm.form(3)
     const leader = await swarm.leader()
     const before = swarm.daemons.map(elections)
 
-    network.weather = { delayMs: DELAY_MS, loss: 0.05 }
+    network.conditions = { delayMs: DELAY_MS, loss: 0.05 }
     const refused: string[] = []
     for (let round = 0; round < ROUNDS; round += 1) {
       const write = async (site: Daemon): Promise<void> => {

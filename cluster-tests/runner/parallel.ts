@@ -6,7 +6,7 @@
  */
 import { spawnSync } from 'node:child_process'
 import { HELP, endWithUsage, parseCommandLine } from '../../scripts/usage.ts'
-import { OWN_WORLD } from '../harness/own-world.ts'
+import { SANDBOX } from '../harness/sandbox.ts'
 import { listFiles, retryFailures, runFile, loadSettings } from './test-files.ts'
 
 /** How many isolated files run at once. The number suits a machine with two cores. */
@@ -22,8 +22,8 @@ The exit status is 0 if every file passed, with or without a retry.
 
 /** Returns the command prefix that creates new namespaces, or undefined if that fails here. */
 function isolationPrefix(): readonly string[] | undefined {
-  const [program, ...args] = OWN_WORLD
-  return spawnSync(program, [...args, 'true']).status === 0 ? OWN_WORLD : undefined
+  const [program, ...args] = SANDBOX
+  return spawnSync(program, [...args, 'true']).status === 0 ? SANDBOX : undefined
 }
 
 async function main(): Promise<void> {

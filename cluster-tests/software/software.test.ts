@@ -11,10 +11,10 @@ import { firstMissing, testUnless } from '../../src/base/testing/needs.ts'
 import { ROOT, SKEIN, run, skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
-import { failureText } from '../harness/load.ts'
+import { describeFailure } from '../harness/load.ts'
 import { startLoad } from '../harness/load-process.ts'
 import { PowerDisk } from '../harness/power-disk.ts'
-import { runningTasks } from '../harness/task-places.ts'
+import { runningTasks } from '../harness/running-tasks.ts'
 import { nodeIdOf } from '../harness/web.ts'
 
 const IMAGES = process.env['SKEIN_SOFTWARE_IMAGES']
@@ -204,7 +204,7 @@ kernelTest(
       const loads = hosts.addresses.slice(0, HOSTS).map((host) => {
         return startLoad({ wrapper, host, port: PORT, options: { clients: 2, pauseMs: 5 } })
       })
-      await Promise.all(loads.map(({ begun }) => begun))
+      await Promise.all(loads.map(({ started }) => started))
 
       for (const name of ['web', 'db', 'cache', 'notes']) {
         await skeinOk(first, 'service', 'update', '--quiet', '--force', `shop_${name}`)
@@ -225,7 +225,7 @@ kernelTest(
         t.log(`nginx: ${requests} requests, ${failures.length} failed`)
         t.true(requests > 100)
         t.deepEqual(
-          failures.map((failure) => failureText(failure)),
+          failures.map((failure) => describeFailure(failure)),
           [],
         )
       }

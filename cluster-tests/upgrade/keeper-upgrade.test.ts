@@ -22,7 +22,7 @@ import { api, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 import { earlierRelease } from '../harness/releases.ts'
 import { IMAGE } from '../harness/swarm.ts'
-import { resolve } from '../harness/task-names.ts'
+import { resolve } from '../harness/task-dns.ts'
 
 const load = loadNative()
 const release = earlierRelease('0.2.0')

@@ -161,7 +161,7 @@ testUnless('need' in previous ? previous : undefined).serial(
     const [leader, follower] = [swarm.node(0), swarm.node(1)]
     await swarm.start()
     await swarm.form(2)
-    await swarm.forgiveSlowStarts()
+    await swarm.tolerateSlowStarts()
     await swarm.loadImage()
     await api(leader.socket, 'POST', '/secrets/create', { Name: 'key', Data: btoa('opened') })
     const options = ['--mode', 'global', '--env', `A=${PASSWORD}`, '--secret', 'key']

@@ -23,7 +23,7 @@ needing('docker', 'root').serial(
     await using swarm = new TestSwarm(3, 99)
     await swarm.start()
     await swarm.form(1)
-    await swarm.forgiveSlowStarts()
+    await swarm.tolerateSlowStarts()
     await swarm.loadImage()
     const [first, second, third] = [swarm.node(0), swarm.node(1), swarm.node(2)]
     const on = async (...words: readonly string[]): Promise<string> => {

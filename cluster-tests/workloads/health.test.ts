@@ -9,7 +9,7 @@ import { needing } from '../../src/base/testing/needs.ts'
 import type { ConditionalTest } from '../../src/base/testing/needs.ts'
 import { api, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
-import { failureText } from '../harness/load.ts'
+import { describeFailure } from '../harness/load.ts'
 import { startLoad } from '../harness/load-process.ts'
 import type { LoadProcess } from '../harness/load-process.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
@@ -99,11 +99,11 @@ function clock(): string {
 async function assertUnharmed(t: ExecutionContext, clients: readonly LoadProcess[]) {
   const reports = await Promise.all(clients.map((client) => client.stop()))
   for (const [index, { requests, failures, slowest: one }] of reports.entries()) {
-    const slowest = `slowest ${Math.round(one?.lastedMs ?? 0)} ms`
+    const slowest = `slowest ${Math.round(one?.durationMs ?? 0)} ms`
     t.log(`node ${index + 1}: ${requests} requests, ${failures.length} failed, ${slowest}`)
     t.true(requests > 100)
     t.deepEqual(
-      failures.map((failure) => failureText(failure)),
+      failures.map((failure) => describeFailure(failure)),
       [],
     )
   }

@@ -162,7 +162,7 @@ test.serial('followed logs bring new tasks, and go on after a node was away', as
   await using swarm = new TestSwarm(2, 37)
   await swarm.start()
   await swarm.form(1)
-  await swarm.forgiveSlowStarts()
+  await swarm.tolerateSlowStarts()
   await startCounters(swarm, 2)
   const [first, second] = [swarm.node(0), swarm.node(1)]
   using follower = new Follower(first, '--tail', '1', 'web')

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { NOBODY, needing } from '../../src/base/testing/needs.ts'
 import { skeinOk, until } from '../../scripts/daemon-process.ts'
-import { answers, fetchText } from '../harness/http.ts'
+import { distinctResponses, fetchText } from '../harness/http.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 import { createWeb, nodeIdOf, pids } from '../harness/web.ts'
 
@@ -47,7 +47,7 @@ test.serial(
     t.is(new Set(tasks.map((task) => task.NodeID)).size, 2, 'one replica a node')
     for (const daemon of swarm.daemons) {
       await until(`both replicas through ${daemon.host}`, async () => {
-        return (await answers(daemon.host, 8044, 4)).size === 2
+        return (await distinctResponses(daemon.host, 8044, 4)).size === 2
       })
     }
     const inspected = await skeinOk(first, 'node', 'inspect', 'self')
@@ -75,7 +75,10 @@ test.serial(
       )
     })
     t.regex(await skeinOk(first, 'service', 'ps', 'web'), /Failed/)
-    await until('both answer', async () => (await answers(first.host, 8044, 4)).size === 2)
+    await until(
+      'both answer',
+      async () => (await distinctResponses(first.host, 8044, 4)).size === 2,
+    )
 
     await skeinOk(
       first,
@@ -114,7 +117,10 @@ test.serial('without a leader a restarted process answers on its new port (long)
   await first.start()
   await swarm.untilReady(first, 2)
   for (const daemon of swarm.daemons) {
-    await until('both answer', async () => (await answers(daemon.host, 8045, 4)).size === 2)
+    await until(
+      'both answer',
+      async () => (await distinctResponses(daemon.host, 8045, 4)).size === 2,
+    )
   }
   t.is((await swarm.running(first)).length, 2)
 })
@@ -130,7 +136,7 @@ test.serial('a daemon crash touches no process; the new daemon adopts them', asy
   for (const pid of before) t.notThrows(() => process.kill(pid, 0), 'the process goes on')
   await daemon.start()
   t.deepEqual(pids(await swarm.untilRunning(daemon, 2)), before)
-  await until('both answer', async () => (await answers(daemon.host, 8044, 4)).size === 2)
+  await until('both answer', async () => (await distinctResponses(daemon.host, 8044, 4)).size === 2)
   process.kill(before[0] ?? 0, 'SIGKILL')
   await until('the death to be seen and mended', async () => {
     const running = await swarm.running(daemon)

@@ -10,7 +10,7 @@ import { api, skeinOk, until } from '../../../scripts/daemon-process.ts'
 import type { Daemon } from '../../../scripts/daemon-process.ts'
 import { TestHosts } from '../../harness/hosts.ts'
 import { PowerDisk } from '../../harness/power-disk.ts'
-import { IMAGE, TestSwarm, beginBoot } from '../../harness/swarm.ts'
+import { IMAGE, TestSwarm, simulateReboot } from '../../harness/swarm.ts'
 
 const DISK_MIB = 512
 const SUBNET = 71
@@ -63,7 +63,7 @@ export class PowerNode implements AsyncDisposable {
     const result = await change()
     await this.swarm.cutPower(this.daemon)
     await this.#disk.cutPower()
-    for (const kind of ['tasks', 'containers']) beginBoot(this.path(kind))
+    for (const kind of ['tasks', 'containers']) simulateReboot(this.path(kind))
     await this.daemon.start()
     return result
   }

@@ -1,7 +1,7 @@
 /**
- * A replica on each node, and whether everybody reaches all of them: each container by name, each
- * host by its published port. The page is larger than a packet, so that a way that swallows large
- * ones does not pass.
+ * Runs a replica on each node and checks that all replicas are reachable: by name from each
+ * container, and through the published port from each host. The page is larger than one packet, so
+ * a path that drops large packets fails the check.
  */
 import { at } from '../../src/base/assert.ts'
 import { skeinOk, until } from '../../scripts/daemon-process.ts'
@@ -9,20 +9,23 @@ import { runInside } from './hosts.ts'
 import type { HostSwarm } from './hosts.ts'
 import { IMAGE } from './swarm.ts'
 import type { TaskJson } from './swarm.ts'
-import { namespaceOf, resolve } from './task-names.ts'
-import { runningTasks } from './task-places.ts'
+import { namespaceOf, resolve } from './task-dns.ts'
+import { runningTasks } from './running-tasks.ts'
 
 const NAME = 'everywhere'
 const PORT = 8182
 const PAGE = `mkdir -p /tmp/w; { hostname; head -c 20000 /dev/zero | tr '\\0' '\\n'; } > /tmp/w/index.html
   httpd -f -p 80 -h /tmp/w & trap 'exit 0' TERM; wait`
-/** Seconds for one page, so that one that hangs is asked for again. */
+/** Timeout for one page, so that a request that hangs is retried. */
 const PAGE_SECONDS = '2'
-/** For each replica, where a balancer chooses: else all are asked again. */
+/**
+ * Requests per replica to a load-balanced address. If a replica is missed, the whole check is
+ * retried.
+ */
 const TRIES = 4
 
-/** The service, and the namespaces of the hosts that it is on. */
-export class Everywhere {
+/** The global service and the network namespaces of its hosts. */
+export class ReachabilityCheck {
   readonly #hosts: readonly string[]
   readonly #tasks: readonly TaskJson[]
 
@@ -31,8 +34,8 @@ export class Everywhere {
     this.#tasks = tasks
   }
 
-  /** The first daemon has the image. */
-  static async create(swarm: HostSwarm, hosts: readonly string[]): Promise<Everywhere> {
+  /** Creates the service. The first daemon must have the image. */
+  static async create(swarm: HostSwarm, hosts: readonly string[]): Promise<ReachabilityCheck> {
     const first = swarm.node(0)
     await skeinOk(first, 'network', 'create', NAME)
     await skeinOk(
@@ -44,22 +47,24 @@ export class Everywhere {
       const running = await runningTasks(first, NAME)
       return running.length === hosts.length && running
     })
-    return new Everywhere(hosts, tasks)
+    return new ReachabilityCheck(hosts, tasks)
   }
 
-  /** Resolves when all reach all, with the milliseconds that it took. */
+  /**
+   * Waits until every container and host reaches every replica. Returns the elapsed milliseconds.
+   */
   async untilReached(limitMs = 30_000): Promise<number> {
     const startedAt = performance.now()
-    const places = [
+    const endpoints = [
       ...this.#tasks.map((task) => {
         const from = namespaceOf(task)
         return { from, find: () => [`tasks.${NAME}`, NAME].flatMap((name) => resolve(task, name)) }
       }),
       ...this.#hosts.map((from) => ({ from, find: () => [`${addressOf(from)}:${PORT}`] })),
     ]
-    for (const { from, find } of places) {
+    for (const { from, find } of endpoints) {
       await until(
-        `${from} to reach all`,
+        `${from} to reach every replica`,
         () => Promise.resolve(this.#reachesAll(from, find())),
         limitMs,
       )
@@ -67,18 +72,23 @@ export class Everywhere {
     return Math.round(performance.now() - startedAt)
   }
 
-  /** Whether all replicas answer at these places; the last one is balanced. @throws else */
-  #reachesAll(from: string, places: readonly string[]): boolean {
-    const [balanced = ''] = places.slice(-1)
-    const single = places.slice(0, -1)
-    const seenAt = (asked: readonly string[]): number => {
-      const urls = asked.map((place) => `http://${place}/`)
+  /**
+   * Whether all replicas respond at these addresses. The last address is load-balanced.
+   * @throws if a request fails
+   */
+  #reachesAll(from: string, endpoints: readonly string[]): boolean {
+    const [balanced = ''] = endpoints.slice(-1)
+    const single = endpoints.slice(0, -1)
+    const countReplicas = (targets: readonly string[]): number => {
+      const urls = targets.map((address) => `http://${address}/`)
       const text = runInside(from, 'curl', '-sS', '--fail-early', '-m', PAGE_SECONDS, ...urls)
       return new Set(text.split('\n').filter((line) => line !== '')).size
     }
     const count = this.#tasks.length
     const tries = Array.from({ length: count * TRIES }, () => balanced)
-    return seenAt(tries) === count && (single.length === 0 || seenAt(single) === count)
+    return (
+      countReplicas(tries) === count && (single.length === 0 || countReplicas(single) === count)
+    )
   }
 }
 

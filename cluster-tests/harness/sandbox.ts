@@ -1,10 +1,10 @@
 /**
- * A world of its own for a command: processes, mounts, `/run`, and a network with a link that leads
- * nowhere. What it starts or changes there reaches nothing outside, and all of it ends with the
- * command.
+ * Runs a command in a sandbox with its own processes, mounts, `/run` and network, whose only link
+ * leads nowhere. Nothing that the command starts or changes affects the host, and everything is
+ * torn down when the command exits.
  */
 
-/** The shell stays, as the first process: it reaps what has lost its parent. */
+/** The shell keeps running as the init process, so that it reaps orphans. */
 const SCRIPT = `
   ip link set lo up
   ip link add eth0 type veth peer name eth0-end && ip link set eth0-end up
@@ -16,8 +16,8 @@ const SCRIPT = `
 
 const NAMESPACES = ['--mount', '--net', '--pid', '--ipc', '--uts']
 
-/** Words before a command that run it in a world of its own; needs root. */
-export const OWN_WORLD: readonly [program: string, ...words: string[]] = [
+/** Command prefix that runs a command in the sandbox. Requires root. */
+export const SANDBOX: readonly [program: string, ...args: string[]] = [
   'unshare',
   ...[...NAMESPACES, '--fork', '--kill-child', '--mount-proc'],
   ...['sh', '-c', SCRIPT, 'own-world'],
