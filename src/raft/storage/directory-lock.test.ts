@@ -17,10 +17,10 @@ async function location(t: ExecutionContext): Promise<string> {
 
 logLockConformance(test, 'level', {
   location,
-  store: (place) => new LevelLogStore({ location: place }),
+  store: (directory) => new LevelLogStore({ location: directory }),
 })
 logLockConformance(test, 'file', {
   location,
-  store: (place) =>
-    new FileLogStore({ location: place, random: systemRandom, segmentBytes: SEGMENT_BYTES }),
+  store: (directory) =>
+    new FileLogStore({ location: directory, random: systemRandom, segmentBytes: SEGMENT_BYTES }),
 })

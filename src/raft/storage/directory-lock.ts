@@ -1,18 +1,18 @@
 /**
- * The right of one process, and one store in it, to use a directory. It must end with the process,
- * however that ends, and must have no moment in which two believe that they hold it. Node offers no
- * file lock; an abstract socket ends at the network namespace and is Linux's alone; a file with
- * a process id is a race and outlives a crash. So it is LevelDB's: an empty database, whose `LOCK`
- * file is held by fcntl(2) (LockFileEx on Windows). It works wherever `LevelLogStore` does, and
- * writes nothing after it was taken.
+ * Gives one store in one process exclusive use of a directory. The lock must be released when the
+ * process exits, however it exits, and two holders must never overlap. Node has no file locks. An
+ * abstract socket is Linux-only and does not reach across network namespaces, and a PID file is
+ * racy and outlives a crash. We therefore use LevelDB's lock: an empty database whose `LOCK` file
+ * is held with fcntl(2) (LockFileEx on Windows). It works wherever `LevelLogStore` does, and writes
+ * nothing once it is acquired.
  *
- * Within the process `claimDirectory` refuses first. LevelDB would refuse too, but by closing the
- * file that it has just opened, and with the first close of a file fcntl(2) takes away every lock
- * that the process has on it: the next process would get in.
+ * Within a process, `claimDirectory` rejects a second user first. LevelDB would reject it too, but
+ * in doing so it closes the lock file it has just opened. Closing any descriptor of a file drops
+ * all of the process's fcntl(2) locks on it, which would let another process in.
  *
- * Limits: taking it writes a few hundred bytes, so a disk that is quite full refuses with
- * STORAGE_FULL; over network file systems it is as good as their locks.
- * Source: LevelDB `util/env_posix.cc`, `PosixLockTable` and `LockOrUnlock`.
+ * Limits: acquiring the lock writes a few hundred bytes, so it fails with STORAGE_FULL on a
+ * completely full disk. On a network file system it is only as reliable as that file system's
+ * locks. Source: LevelDB `util/env_posix.cc`, `PosixLockTable` and `LockOrUnlock`.
  */
 import { realpathSync } from 'node:fs'
 import { mkdir } from 'node:fs/promises'
@@ -20,15 +20,16 @@ import { Level } from 'level'
 import { RaftError } from '../base/errors.ts'
 import { asStorageError } from '../base/storage-error.ts'
 
-/** The least that LevelDB takes: nothing is ever put. */
+/** The smallest write buffer that LevelDB accepts. The database stays empty. */
 const WRITE_BUFFER_BYTES = 64 * 1024
 
-/** Directories that stores of this process use: it is the process that must know, so a module's. */
+/** Directories in use by this process's stores. Module-level because the lock is per process. */
 const claimed = new Set<string>()
 
 /**
- * Takes `location`, which exists, for one store of this process; gives it back when called.
- * @throws FAILED_PRECONDITION when another store has it
+ * Claims the existing directory `location` for one store in this process. Returns a function that
+ * releases the claim.
+ * @throws FAILED_PRECONDITION if another store has claimed it
  */
 export function claimDirectory(location: string, subject: string): () => void {
   const path = realpathSync(location)
@@ -39,16 +40,16 @@ export function claimDirectory(location: string, subject: string): () => void {
   return () => claimed.delete(path)
 }
 
-/** A directory that is held. */
+/** An exclusive lock on a directory. */
 export class DirectoryLock {
   readonly #database: Level
   readonly #unclaim: () => void
 
   /**
-   * Takes `location`, a directory that is the lock's own; made when missing.
-   * @throws FAILED_PRECONDITION when another process or store holds it
+   * Locks `location`, a directory used only for the lock. It is created if it is missing.
+   * @throws FAILED_PRECONDITION if another process or store holds the lock
    */
-  static async take(location: string, subject: string): Promise<DirectoryLock> {
+  static async acquire(location: string, subject: string): Promise<DirectoryLock> {
     await mkdir(location, { recursive: true })
     const unclaim = claimDirectory(location, subject)
     const options = { writeBufferSize: WRITE_BUFFER_BYTES, cacheSize: 0 }

@@ -1,4 +1,4 @@
-/** The starting points of a log: nothing known, nobody a member. */
+/** Initial values of an empty log: no members, no term and no vote. */
 import type { ConfState, HardState } from '../core/log/entry.ts'
 import type { LogContents } from './ports.ts'
 

@@ -1,12 +1,13 @@
 /**
- * Reads the file log once, at start, and decides what it can vouch for. Segments are numbered and
- * so are writes; the first record of a segment repeats the state of the log, so older segments can
- * go. The end is the first place without a whole record:
- * - in the newest segment, with no whole record behind it: what lies there was never acknowledged
- *   (one write is in flight at a time, the next begins when it is durable) and is cut;
- * - anywhere else, or with a whole record behind it: acknowledged entries are lost,
- * STORAGE_CORRUPT;
- * - `WriteMark` tells when the newest write itself was acknowledged and is gone.
+ * Reads and validates the file log once, at start-up. Segments and writes are both numbered. The
+ * first record of a segment repeats the state of the log, so older segments can be deleted. The log
+ * ends at the first offset that has no intact record:
+ * - If that is in the newest segment and no intact record follows, the rest was never acknowledged
+ *   (only one write is in flight, and the next starts once it is durable), so it is truncated.
+ * - If it is in another segment, or an intact record follows, acknowledged entries have been lost:
+ *   STORAGE_CORRUPT.
+ * - `WriteMark` detects the case where the newest write was acknowledged and then lost.
+ *
  * Source: "Protocol-Aware Recovery" (FAST '18).
  */
 import { at } from '../base/assert.ts'
@@ -18,7 +19,10 @@ import { corrupt } from './log-records.ts'
 
 const ZEROS = Buffer.alloc(64 * 1024)
 
-/** Where the entries [first, last] stand: in one record, which may hold more at its end. */
+/**
+ * Location of the entries [first, last]. They are in one record, which may hold further entries
+ * after them.
+ */
 export interface FileSpan {
   readonly first: Index
   readonly last: Index
@@ -28,19 +32,19 @@ export interface FileSpan {
   readonly sizeBytes: number
 }
 
-/** What the files say. */
-interface FileLogFindings extends records.LogState {
+/** The state of the log as recovered from the files. */
+interface RecoveredFileLog extends records.LogState {
   readonly spans: readonly FileSpan[]
-  /** Number of the newest write found. */
+  /** Sequence number of the newest write found. */
   readonly sequence: number
   readonly tornEntries: number
-  /** The segments there are, ascending. */
+  /** Numbers of the existing segments, in ascending order. */
   readonly segments: readonly number[]
-  /** Where the newest segment ends; `undefined` when there is none. */
+  /** The end of the newest segment, or `undefined` if there are no segments. */
   readonly tail: { readonly salt: number; readonly end: number } | undefined
 }
 
-/** Entries that a span holds are of these terms; only kept while the log is read. */
+/** A span with the terms of its entries, which are only kept while the log is being read. */
 interface FoundSpan extends FileSpan {
   readonly terms: readonly Term[]
 }
@@ -54,14 +58,14 @@ interface Replay {
 /** @throws STORAGE_CORRUPT */
 export async function readFileLog(
   directory: Pick<SegmentDirectory, 'numbers' | 'contents'>,
-): Promise<FileLogFindings> {
+): Promise<RecoveredFileLog> {
   const numbers = await directory.numbers()
   const replay: Replay = {
     state: { hardState: EMPTY_HARD_STATE, base: EMPTY_BASE, lastIndex: 0 },
     sequence: 0,
     spans: [],
   }
-  let tail: FileLogFindings['tail']
+  let tail: RecoveredFileLog['tail']
   let torn = false
   for (const [position, number] of numbers.entries()) {
     if (number !== at(numbers, 0) + position) throw corrupt(`segment ${number - 1} is missing`)
@@ -74,7 +78,7 @@ export async function readFileLog(
     if (torn) checkNothingFollows(bytes, { salt, end })
     tail = { salt, end }
   }
-  checkWhole(replay)
+  checkComplete(replay)
   const { sequence, state, spans } = replay
   return {
     ...state,
@@ -90,18 +94,19 @@ function withoutTerms({ terms: _terms, ...span }: FoundSpan): FileSpan {
   return span
 }
 
-/** Applies the records of one segment; returns where they end. */
+/** Applies the records of one segment and returns the offset at which they end. */
 function replaySegment(
   replay: Replay,
   bytes: Buffer,
   { number, isFirst }: { readonly number: number; readonly isFirst: boolean },
 ): { readonly salt: number; readonly end: number } {
   const header = records.decodeSegmentHeader(bytes)
-  if (header.number !== number) throw corrupt(`segment ${number} calls itself ${header.number}`)
+  if (header.number !== number)
+    throw corrupt(`segment ${number} has the number ${header.number} in its header`)
   const { salt } = header
   let end = records.SEGMENT_HEADER_BYTES
   let record = records.readRecord(bytes, end, salt)
-  if (record?.type !== 'rotate') throw corrupt(`segment ${number} has lost its beginning`)
+  if (record?.type !== 'rotate') throw corrupt(`segment ${number} is missing its first record`)
   if (isFirst) {
     replay.state = record.state
     replay.sequence = record.sequence - 1
@@ -118,16 +123,16 @@ function replaySegment(
   return { salt, end }
 }
 
-type Place = Pick<FileSpan, 'segment' | 'salt' | 'offset'>
+type RecordLocation = Pick<FileSpan, 'segment' | 'salt' | 'offset'>
 
-function apply(replay: Replay, record: records.LogRecord, place: Place): void {
+function apply(replay: Replay, record: records.LogRecord, location: RecordLocation): void {
   if (record.type === 'append') {
     replay.state = { ...replay.state, hardState: record.hardState }
-    if (record.entries.length > 0) addEntries(replay, record.entries, record.sizeBytes, place)
+    if (record.entries.length > 0) addEntries(replay, record.entries, record.sizeBytes, location)
     return
   }
   if (record.type === 'rotate' && record.state.lastIndex !== replay.state.lastIndex) {
-    throw corrupt(`segment ${place.segment} does not go on where the one before ends`)
+    throw corrupt(`segment ${location.segment} does not continue from the previous segment`)
   }
   if (record.type === 'reset') replay.spans = []
   replay.state = record.state
@@ -137,7 +142,7 @@ function addEntries(
   replay: Replay,
   entries: readonly Entry[],
   sizeBytes: number,
-  place: Place,
+  location: RecordLocation,
 ): void {
   const first = at(entries, 0).index
   if (first > replay.state.lastIndex + 1) throw corrupt(`entry ${first} leaves a gap`)
@@ -145,11 +150,11 @@ function addEntries(
   const kept = spansBefore(replay.spans, first)
   const terms = entries.map(({ term }) => term)
   replay.spans = kept
-  kept.push({ ...place, sizeBytes, first, last, terms })
+  kept.push({ ...location, sizeBytes, first, last, terms })
   replay.state = { ...replay.state, lastIndex: last }
 }
 
-/** `spans` without entries from `first` on; the array itself when nothing goes. */
+/** Returns `spans` without the entries from `first` on, or the same array if none are removed. */
 export function spansBefore<T extends FileSpan>(spans: T[], first: Index): T[] {
   const newest = spans.at(-1)
   if (newest === undefined || newest.last < first) return spans
@@ -159,8 +164,8 @@ export function spansBefore<T extends FileSpan>(spans: T[], first: Index): T[] {
   return kept
 }
 
-/** Entries behind the base are all there, and their terms never fall. */
-function checkWhole(replay: Replay): void {
+/** Checks that every entry after the base is present and that terms never decrease. */
+function checkComplete(replay: Replay): void {
   const { base, lastIndex, hardState } = replay.state
   replay.spans = replay.spans.filter((span) => span.last > base.index)
   let next = base.index + 1
@@ -170,15 +175,15 @@ function checkWhole(replay: Replay): void {
     if (!fits) throw corrupt(`expected entry ${next}, found ${first}`)
     for (; next <= last; next += 1) {
       const term = at(terms, next - first)
-      if (term < lastTerm) throw corrupt(`the term falls at entry ${next}`)
+      if (term < lastTerm) throw corrupt(`the term decreases at entry ${next}`)
       lastTerm = term
     }
   }
   if (next !== lastIndex + 1) throw corrupt(`entries ${next} to ${lastIndex} are missing`)
-  if (hardState.commit > lastIndex) throw corrupt('the commit index is beyond the end')
+  if (hardState.commit > lastIndex) throw corrupt('the commit index is beyond the end of the log')
 }
 
-/** What lies behind the end may be a write that was never acknowledged, and nothing else. */
+/** Checks that the bytes after the end hold at most an unacknowledged write. */
 function checkNothingFollows(
   bytes: Buffer,
   { salt, end }: { readonly salt: number; readonly end: number },
@@ -188,7 +193,7 @@ function checkNothingFollows(
     if (found % records.ALIGNMENT_BYTES !== 0) continue
     const record = records.readRecord(bytes, found, salt)
     if (record === undefined) continue
-    throw corrupt(`write ${record.sequence} is whole behind a damaged one`)
+    throw corrupt(`intact write ${record.sequence} follows a damaged one`)
   }
 }
 

@@ -1,6 +1,6 @@
 /**
- * The bytes of the file log. A segment begins with a header; records follow, each at a multiple of
- * `ALIGNMENT_BYTES`; behind the last one the file is zeros.
+ * The on-disk format of the file log. A segment starts with a header, followed by records, each
+ * aligned to `ALIGNMENT_BYTES`. The rest of the file is zeros.
  *
  *   header: magic (8) · salt (4) · number (8) · CRC-32 of these (4) · zeros to 32
  *   record: magic (4) · CRC-32 of all that follows (4) · length of the content (4) · type (1) ·
@@ -10,8 +10,8 @@
  *   others: term, vote, commit, last index, base index, base term (8 each) · configuration
  *   (msgpack)
  *
- * Numbers of 8 bytes are floating point: exact below 2^53, as every number of Raft here is. The CRC
- * starts from the segment's random salt, so nothing that a user writes can pass for a record.
+ * 8-byte numbers are floating point, which is exact below 2^53, as all Raft numbers here are. The
+ * CRC is seeded with the segment's random salt, so user data cannot be mistaken for a record.
  */
 import { crc32 } from 'node:zlib'
 import { Packr } from 'msgpackr'
@@ -27,9 +27,9 @@ const HEADER_CRC_AT = NUMBER_AT + 8
 /** Bytes before the first record. */
 export const SEGMENT_HEADER_BYTES = 32
 
-/** Marks the beginning of a record, so that one can be found behind damage. */
+/** Marks the start of a record, so that records can be found after a damaged region. */
 export const RECORD_MAGIC: Buffer = Buffer.from('rLg1')
-/** Where records may begin. */
+/** Records start at multiples of this size. */
 export const ALIGNMENT_BYTES = 16
 const CRC_AT = 4
 const LENGTH_AT = 8
@@ -47,24 +47,24 @@ const RECORD_TYPES = ['append', 'compact', 'reset', 'rotate'] as const
 const packr = new Packr({ useRecords: false })
 type ConfStateRow = readonly [number[], number[], number[], number[], boolean]
 
-/** What a log knows besides its entries. */
+/** The state of a log, excluding its entries. */
 export interface LogState {
   readonly hardState: HardState
   readonly base: LogContents['base']
   readonly lastIndex: Index
 }
 
-/** A record as read. `sizeBytes` includes the zeros behind it. */
+/** A decoded record. `sizeBytes` includes its padding. */
 export type LogRecord = { readonly sequence: number; readonly sizeBytes: number } & (
   | { readonly type: 'append'; readonly hardState: HardState; readonly entries: readonly Entry[] }
   | { readonly type: 'compact' | 'reset' | 'rotate'; readonly state: LogState }
 )
 
-/** Who a segment is. */
+/** Identifies a segment. */
 export interface SegmentHeader {
-  /** Start value of the CRC of all its records. */
+  /** Seeds the CRC of every record in the segment. */
   readonly salt: number
-  /** Position among the segments of the log, from 1. */
+  /** Position of the segment in the log, starting at 1. */
   readonly number: number
 }
 
@@ -77,24 +77,26 @@ export function encodeSegmentHeader({ salt, number }: SegmentHeader): Buffer {
   return bytes
 }
 
-/** @throws STORAGE_CORRUPT when it is none */
+/** @throws STORAGE_CORRUPT if the header is invalid */
 export function decodeSegmentHeader(bytes: Buffer): SegmentHeader {
-  const isWhole =
+  const isIntact =
     bytes.length >= SEGMENT_HEADER_BYTES &&
     bytes.subarray(0, SALT_AT).equals(SEGMENT_MAGIC) &&
     crc32(bytes.subarray(0, HEADER_CRC_AT)) === bytes.readUInt32BE(HEADER_CRC_AT)
-  if (!isWhole) throw corrupt('the head of a segment is damaged')
+  if (!isIntact) throw corrupt('a segment header is damaged')
   return { salt: bytes.readUInt32BE(SALT_AT), number: bytes.readDoubleBE(NUMBER_AT) }
 }
 
-/** Bytes that the record of `entries` takes. */
+/** Returns the size of the append record for `entries`, in bytes. */
 export function appendRecordBytes(entries: readonly Entry[]): number {
   let size = ENTRIES_AT + ENTRIES_HEAD_BYTES
   for (const { data } of entries) size += ENTRY_HEAD_BYTES + data.length
   return aligned(size)
 }
 
-/** Where a record is put together. */
+/**
+ * The buffer position that a record is encoded into, with the record's salt and sequence number.
+ */
 export interface RecordTarget {
   readonly buffer: Buffer
   readonly offset: number
@@ -102,7 +104,7 @@ export interface RecordTarget {
   readonly sequence: number
 }
 
-/** Writes an append record; the buffer has room for `appendRecordBytes`. Returns its size. */
+/** Writes an append record and returns its size. The buffer must fit `appendRecordBytes`. */
 export function writeAppendRecord(target: RecordTarget, batch: Required<AppendBatch>): number {
   const { buffer, offset } = target
   writeHardState(buffer, offset + CONTENT_AT, batch.hardState)
@@ -119,7 +121,7 @@ export function writeAppendRecord(target: RecordTarget, batch: Required<AppendBa
   return seal(target, 'append', cursor - offset)
 }
 
-/** A record of the log's whole state but its entries. */
+/** Encodes a record that holds the log's entire state apart from its entries. */
 export function encodeStateRecord(
   type: 'compact' | 'reset' | 'rotate',
   state: LogState,
@@ -144,7 +146,7 @@ function writeHardState(buffer: Buffer, offset: number, hardState: HardState): n
   return buffer.writeDoubleBE(hardState.commit, offset + 16)
 }
 
-/** Head, checksum and the zeros behind a record of `size` bytes; returns its size with them. */
+/** Adds the header, checksum and padding to a record of `size` bytes. Returns the padded size. */
 function seal(target: RecordTarget, type: LogRecord['type'], size: number): number {
   const { buffer, offset, salt, sequence } = target
   RECORD_MAGIC.copy(buffer, offset)
@@ -157,7 +159,7 @@ function seal(target: RecordTarget, type: LogRecord['type'], size: number): numb
   return aligned(size)
 }
 
-/** The record at `offset`; `undefined` when there is no whole one. */
+/** Returns the record at `offset`, or `undefined` if there is no intact record there. */
 export function readRecord(bytes: Buffer, offset: number, salt: number): LogRecord | undefined {
   if (offset + CONTENT_AT > bytes.length) return undefined
   if (!bytes.subarray(offset, offset + CRC_AT).equals(RECORD_MAGIC)) return undefined
@@ -186,7 +188,7 @@ function readHardState(content: Buffer): HardState {
 }
 
 function readPosition(content: Buffer): Pick<LogState, 'base' | 'lastIndex'> {
-  // The CRC-32 in front vouches for the bytes.
+  // The CRC-32 has already validated these bytes.
   const row = packr.unpack(content.subarray(STATE_BYTES)) as ConfStateRow
   const [voters, votersOutgoing, learners, learnersNext, autoLeave] = row
   const conf: ConfState = { voters, votersOutgoing, learners, learnersNext, autoLeave }
@@ -194,7 +196,7 @@ function readPosition(content: Buffer): Pick<LogState, 'base' | 'lastIndex'> {
   return { lastIndex: content.readDoubleBE(24), base }
 }
 
-/** Data are copies: the segment that was read is not kept alive by them. */
+/** Entry data is copied so that it does not keep the segment's buffer alive. */
 function readEntries(content: Buffer): readonly Entry[] {
   const first = content.readDoubleBE(ENTRIES_AT - CONTENT_AT)
   const count = content.readUInt32BE(ENTRIES_AT - CONTENT_AT + 8)

@@ -1,10 +1,11 @@
 /**
- * One file of the file log, and the next one in waiting. A segment is zeros to its full size before
- * it is used: then a durable write changes no size and no block list, and costs one flush. It is
- * opened `O_DSYNC`, so write and flush are one hop through the thread pool.
+ * The segment files of the file log, and the spare file that becomes the next segment. A segment is
+ * zero-filled to its full size before use, so a durable write changes neither the file size nor the
+ * block list and costs a single flush. It is opened with `O_DSYNC`, so the write and the flush take
+ * one trip through the thread pool.
  *
- * A segment gets its name only when its header and first record are durable; so a named segment
- * without them is damaged, and a file of zeros with the spare's name is nothing.
+ * A segment is given its name only once its header and first record are durable. A named segment
+ * without them is therefore damaged, while a zero-filled spare can be ignored.
  */
 import { constants, write as writeFile } from 'node:fs'
 import { open, readdir, rename, rm } from 'node:fs/promises'
@@ -13,25 +14,25 @@ import { join } from 'node:path'
 import { assert } from '../base/assert.ts'
 import { syncPath } from '../base/durable-file.ts'
 
-/** Bytes of zeros in one write of a new segment: short enough not to delay the log's own writes. */
+/** Size of each write that zero-fills a new segment. Small enough not to delay log writes. */
 const ZEROS_BYTES = 512 * 1024
 const NAME_DIGITS = 16
 const SUFFIX = '.segment'
 const SPARE_NAME = 'spare'
 
-/** A segment that is written to. */
+/** A segment that is open for writing. */
 export class Segment {
   readonly number: number
   readonly salt: number
   readonly #file: FileHandle
-  /** Where the next record goes. */
+  /** Offset of the next record. */
   end: number
 
-  constructor(file: FileHandle, place: { number: number; salt: number; end: number }) {
+  constructor(file: FileHandle, tail: { number: number; salt: number; end: number }) {
     this.#file = file
-    this.number = place.number
-    this.salt = place.salt
-    this.end = place.end
+    this.number = tail.number
+    this.salt = tail.salt
+    this.end = tail.end
   }
 
   /** Appends `bytes`; resolves when they are durable. */
@@ -56,19 +57,19 @@ export class SegmentDirectory {
     this.#segmentBytes = segmentBytes
   }
 
-  /** Numbers of the segments there are, ascending. */
+  /** Returns the numbers of the existing segments, in ascending order. */
   async numbers(): Promise<readonly number[]> {
     const names = (await readdir(this.#location)).filter((name) => name.endsWith(SUFFIX))
     return names.map((name) => Number.parseInt(name, 16)).toSorted((a, b) => a - b)
   }
 
-  /** All bytes of a segment. */
+  /** Reads an entire segment. */
   async contents(number: number): Promise<Buffer> {
     await using file = await open(this.#path(number), 'r')
     return await file.readFile()
   }
 
-  /** Some bytes of a segment. */
+  /** Reads part of a segment. */
   async read(number: number, offset: number, length: number): Promise<Buffer> {
     await using file = await open(this.#path(number), 'r')
     const buffer = Buffer.alloc(length)
@@ -77,25 +78,25 @@ export class SegmentDirectory {
   }
 
   /**
-   * Opens a segment for writing at `end`. What was found in it may be in the kernel's memory only:
-   * it is made durable before anybody relies on it. `cut` removes what lies behind the end.
+   * Opens a segment for writing at `end`. Its contents may exist only in the page cache, so they
+   * are synced before anything relies on them. `cut` truncates the file at `end`.
    */
   async resume(
     number: number,
-    place: { readonly salt: number; readonly end: number; readonly cut: boolean },
+    tail: { readonly salt: number; readonly end: number; readonly cut: boolean },
   ): Promise<Segment> {
     const file = await open(this.#path(number), constants.O_RDWR | constants.O_DSYNC)
     try {
-      if (place.cut) await file.truncate(place.end)
+      if (tail.cut) await file.truncate(tail.end)
       await file.sync()
     } catch (error) {
       await file.close()
       throw error
     }
-    return new Segment(file, { ...place, number })
+    return new Segment(file, { ...tail, number })
   }
 
-  /** A new segment that begins with `head`: durable, with its name, when this resolves. */
+  /** Creates a segment that starts with `head`. Resolves once its contents and name are durable. */
   async create(number: number, salt: number, head: Buffer): Promise<Segment> {
     await this.#takeSpare()
     const spare = join(this.#location, SPARE_NAME)
@@ -111,19 +112,21 @@ export class SegmentDirectory {
     return new Segment(file, { number, salt, end: head.length })
   }
 
-  /** Begins to prepare the next segment, if there is none. A failure shows when it is needed. */
+  /**
+   * Starts preparing the spare, unless one exists. A failure is reported when the spare is needed.
+   */
   prepare(): void {
     if (this.#spare !== undefined) return
     this.#spare = this.#makeSpare()
-    this.#spare.catch(() => {}) // Made again by `create`, which reports what fails then.
+    this.#spare.catch(() => {}) // `create` retries and reports any failure.
   }
 
-  /** Deletes segments, oldest first, so that what stays is always the newest. */
+  /** Deletes segments, oldest first, so that the remaining ones are always the newest. */
   async remove(numbers: readonly number[]): Promise<void> {
     for (const number of numbers) await rm(this.#path(number))
   }
 
-  /** Waits for the spare that is being made. */
+  /** Waits for the spare that is being prepared, if any. */
   async close(): Promise<void> {
     await Promise.allSettled([this.#spare])
     this.#spare = undefined
@@ -131,9 +134,9 @@ export class SegmentDirectory {
 
   async #takeSpare(): Promise<void> {
     const [prepared] = await Promise.allSettled([this.#spare])
-    const isMade = this.#spare !== undefined && prepared.status === 'fulfilled'
+    const isReady = this.#spare !== undefined && prepared.status === 'fulfilled'
     this.#spare = undefined
-    if (!isMade) await this.#makeSpare()
+    if (!isReady) await this.#makeSpare()
   }
 
   async #makeSpare(): Promise<void> {
@@ -153,7 +156,10 @@ export class SegmentDirectory {
   }
 }
 
-/** `pwrite` until all is written. The callback form: half the cost of the promise of a handle. */
+/**
+ * Calls `pwrite` until everything is written. The callback API costs half as much as the promise
+ * API of a file handle.
+ */
 function writeFully(file: FileHandle, bytes: Buffer, position: number): Promise<void> {
   return new Promise((resolve, reject) => {
     const writeFrom = (done: number): void => {

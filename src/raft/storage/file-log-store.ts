@@ -1,13 +1,16 @@
 /**
- * The durable log on plain files: segments that are preallocated and written in turn, one record a
+ * A durable log in plain files. Segments are preallocated and filled in order, with one record per
  * write. Invariants:
- * - a write (entries, truncation, hard state) is ONE record, hence atomic: it counts when it is
- *   whole; entries in a record replace what earlier records hold from their first index on;
- * - one write is in flight, and it is durable before the next begins;
- * - a segment begins with a record of the log's whole state, so compaction only deletes files;
- * - after a failed write the store refuses everything: never guess (`failed-write`).
- * Why: 3 to 6 times the writes of LevelDB and a thirtieth of its p99 (see "Storage" in
- * `docs/internals/raft.md`). Only one process can open the log (`directory-lock.ts`).
+ * - A write (entries, truncation, hard state) is a single record and therefore atomic: it only
+ *   counts if it is intact. A record's entries replace those of earlier records from its first
+ *   index on.
+ * - Only one write is in flight, and it is durable before the next one starts.
+ * - A segment starts with a record of the log's entire state, so compaction only has to delete
+ *   files.
+ * - After a failed write, the store rejects every call rather than guess (`failed-write`).
+ *
+ * This store has 3 to 6 times the write rate of LevelDB and a thirtieth of its p99 latency (see
+ * "Storage" in `docs/internals/raft.md`). Only one process can open the log (`directory-lock.ts`).
  */
 import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -28,25 +31,25 @@ import { asStorageError } from '../base/storage-error.ts'
 import { WriteMark } from './write-mark.ts'
 
 const SEGMENT_BYTES_DEFAULT = 16 * 1024 * 1024
-/** The buffer for records is kept up to this size; a larger one is given back. */
+/** The record buffer is reused up to this size. Larger buffers are released after use. */
 const BUFFER_BYTES_KEPT = 1024 * 1024
-/** Part of a segment that is full when the next one is prepared. */
+/** The next segment is prepared once this fraction of the current one is full. */
 const PREPARE_FROM = 0.5
-/** Salts are below this: 32 bits. */
-const SALTS = 0x1_0000_0000
+/** Exclusive upper bound of a salt (32 bits). */
+const SALT_LIMIT = 0x1_0000_0000
 
-/** Where the log lives, and how. */
+/** Options for `FileLogStore`. */
 export interface FileLogStoreOptions {
-  /** A directory of the log's own; made when missing. */
+  /** A directory used only by this log. It is created if it is missing. */
   readonly location: string
-  /** Gives each segment its salt. */
+  /** Generates the salt of each segment. */
   readonly random?: Random
-  /** Size of a segment; a write that is larger gets a larger one. Default 16 MiB. */
+  /** Size of a segment, 16 MiB by default. A segment grows to fit a larger write. */
   readonly segmentBytes?: number
   readonly log?: Logger
 }
 
-/** `LogStore` on a directory of segments. */
+/** A `LogStore` backed by a directory of segment files. */
 export class FileLogStore implements LogStore {
   readonly #options: Required<FileLogStoreOptions>
   readonly #directory: SegmentDirectory
@@ -60,7 +63,7 @@ export class FileLogStore implements LogStore {
   #state: records.LogState = { hardState: EMPTY_HARD_STATE, base: EMPTY_BASE, lastIndex: 0 }
   #sequence = 0
   #buffer = Buffer.alloc(0)
-  /** Set by a failed write; from then on nothing is accepted. */
+  /** Set when a write fails. Every later call is rejected with this error. */
   #failure: RaftError | undefined
 
   constructor(options: FileLogStoreOptions) {
@@ -74,22 +77,22 @@ export class FileLogStore implements LogStore {
   }
 
   async open(): Promise<LogContents> {
-    assert(this.#segment === undefined, 'the log is open already')
+    assert(this.#segment === undefined, 'the log is already open')
     await mkdir(this.#options.location, { recursive: true })
     try {
-      this.#lock = await DirectoryLock.take(join(this.#options.location, 'lock'), 'raft log')
-      return await this.#adopt(await this.#mark.open())
+      this.#lock = await DirectoryLock.acquire(join(this.#options.location, 'lock'), 'raft log')
+      return await this.#recover(await this.#mark.open())
     } catch (error) {
       await this.close()
       throw asStorageError('raft log', error)
     }
   }
 
-  async #adopt(acknowledged: number): Promise<LogContents> {
+  async #recover(acknowledged: number): Promise<LogContents> {
     const found = await readFileLog(this.#directory)
     const { hardState, base, lastIndex, sequence, tornEntries, segments, tail } = found
     if (sequence < acknowledged) {
-      throw corrupt(`write ${acknowledged} was acknowledged, the newest found is ${sequence}`)
+      throw corrupt(`write ${acknowledged} was acknowledged, but the newest found is ${sequence}`)
     }
     this.#spans = [...found.spans]
     this.#state = { hardState, base, lastIndex }
@@ -99,7 +102,7 @@ export class FileLogStore implements LogStore {
     const newest = segments.at(-1)
     if (newest === undefined || tail === undefined) await this.#rotate(1)
     else {
-      if (tornEntries > 0) this.#options.log.warn({ lastIndex }, 'cut the torn end of the raft log')
+      if (tornEntries > 0) this.#options.log.warn({ lastIndex }, 'truncated torn raft log')
       this.#segment = await this.#directory.resume(newest, { ...tail, cut: tornEntries > 0 })
     }
     return { hardState, base, lastIndex, tornEntries }
@@ -109,18 +112,18 @@ export class FileLogStore implements LogStore {
     this.#usable()
     if (low >= high) return []
     const { base, lastIndex } = this.#state
-    assert(low > base.index && high <= lastIndex + 1, `[${low}, ${high}) is no range`)
+    assert(low > base.index && high <= lastIndex + 1, `invalid range [${low}, ${high})`)
     const entries: Entry[] = []
     for (const span of this.#spans) {
       if (span.last < low || span.first >= high) continue
-      const all = await this.#entriesOf(span)
+      const all = await this.#readSpan(span)
       const [from, to] = [Math.max(low, span.first), Math.min(high, span.last + 1)]
       for (const entry of all.slice(from - span.first, to - span.first)) entries.push(entry)
     }
     return entries
   }
 
-  async #entriesOf({ segment, salt, offset, sizeBytes, first }: FileSpan): Promise<Entry[]> {
+  async #readSpan({ segment, salt, offset, sizeBytes, first }: FileSpan): Promise<Entry[]> {
     const bytes = await this.#directory.read(segment, offset, sizeBytes)
     const record = records.readRecord(bytes, 0, salt)
     if (record?.type !== 'append') throw corrupt(`the record at entry ${first} is damaged`)
@@ -132,9 +135,9 @@ export class FileLogStore implements LogStore {
     const first = entries[0]?.index
     if (first !== undefined) this.#assertFits(entries, first)
     const sizeBytes = records.appendRecordBytes(entries)
-    const segment = await this.#roomFor(sizeBytes)
+    const segment = await this.#segmentFor(sizeBytes)
     const sequence = this.#sequence + 1
-    const buffer = this.#bufferOf(sizeBytes)
+    const buffer = this.#recordBuffer(sizeBytes)
     const target = { buffer, offset: 0, salt: segment.salt, sequence }
     records.writeAppendRecord(target, { entries, hardState })
     const offset = segment.end
@@ -143,8 +146,8 @@ export class FileLogStore implements LogStore {
     if (first === undefined) return
     const last = first + entries.length - 1
     this.#spans = spansBefore(this.#spans, first)
-    const place = { segment: segment.number, salt: segment.salt, offset, sizeBytes }
-    this.#spans.push({ ...place, first, last })
+    const location = { segment: segment.number, salt: segment.salt, offset, sizeBytes }
+    this.#spans.push({ ...location, first, last })
     this.#state = { ...this.#state, lastIndex: last }
   }
 
@@ -157,7 +160,7 @@ export class FileLogStore implements LogStore {
 
   async compact(base: LogContents['base']): Promise<void> {
     const { hardState, lastIndex } = this.#state
-    assert(base.index <= lastIndex, 'compaction beyond the end is a reset')
+    assert(base.index <= lastIndex, 'compaction must not go beyond the end of the log; use reset')
     if (base.index <= this.#state.base.index) return
     await this.#writeState('compact', { hardState, base, lastIndex })
     this.#spans = this.#spans.filter((span) => span.last > base.index)
@@ -182,7 +185,7 @@ export class FileLogStore implements LogStore {
     }
   }
 
-  /** Last of all: from here on another process may write. */
+  /** Releases the lock. This must come last, because another process may write from then on. */
   async #release(): Promise<void> {
     const lock = this.#lock
     this.#lock = undefined
@@ -192,15 +195,15 @@ export class FileLogStore implements LogStore {
   async #writeState(type: 'compact' | 'reset', state: records.LogState): Promise<void> {
     this.#usable()
     const sizeBytes = records.encodeStateRecord(type, state, { salt: 0, sequence: 0 }).length
-    const { salt } = await this.#roomFor(sizeBytes)
+    const { salt } = await this.#segmentFor(sizeBytes)
     const sequence = this.#sequence + 1
     const record = records.encodeStateRecord(type, state, { salt, sequence })
     await this.#write(this.#usable(), record, sequence)
     this.#state = state
   }
 
-  /** The segment that the next record of `sizeBytes` goes to. */
-  async #roomFor(sizeBytes: number): Promise<Segment> {
+  /** Returns the segment for the next record, rotating if `sizeBytes` does not fit. */
+  async #segmentFor(sizeBytes: number): Promise<Segment> {
     const segment = this.#usable()
     const { segmentBytes } = this.#options
     if (segment.end + sizeBytes > segmentBytes) {
@@ -210,9 +213,9 @@ export class FileLogStore implements LogStore {
     return this.#usable()
   }
 
-  /** Begins segment `number` with the present state. */
+  /** Starts segment `number` with the current state. */
   async #rotate(number: number): Promise<void> {
-    const salt = this.#options.random.integer(SALTS)
+    const salt = this.#options.random.integer(SALT_LIMIT)
     const sequence = this.#sequence + 1
     const head = Buffer.concat([
       records.encodeSegmentHeader({ salt, number }),
@@ -240,7 +243,7 @@ export class FileLogStore implements LogStore {
     this.#oldest = needed
   }
 
-  /** Runs what writes; its failure is the end of the store. */
+  /** Runs a write operation. If it fails, the store becomes unusable. */
   async #guarded(run: () => Promise<void>): Promise<void> {
     try {
       await run()
@@ -251,7 +254,7 @@ export class FileLogStore implements LogStore {
     }
   }
 
-  #bufferOf(sizeBytes: number): Buffer {
+  #recordBuffer(sizeBytes: number): Buffer {
     if (this.#buffer.length >= sizeBytes) return this.#buffer
     const buffer = Buffer.allocUnsafeSlow(Math.max(sizeBytes, 2 * this.#buffer.length))
     if (buffer.length <= BUFFER_BYTES_KEPT) this.#buffer = buffer

@@ -1,4 +1,4 @@
-/** The two ways in which `FileSnapshotStore` takes bytes: a new snapshot, and one in parts. */
+/** The sinks of `FileSnapshotStore`: one for a new snapshot and one for a resumable transfer. */
 import { createHash } from 'node:crypto'
 import type { FileHandle } from 'node:fs/promises'
 import { crc32 } from 'node:zlib'
@@ -8,9 +8,9 @@ import type { PartialSink, SnapshotSink, StoredSnapshot } from './ports.ts'
 import { encodeFooter } from './snapshot-file.ts'
 import { asStorageError } from '../base/storage-error.ts'
 
-/** What becomes of a file that is written. */
+/** Callbacks that publish or discard the file. */
 interface FileSinkActions {
-  /** Gives the whole, durable file its name. */
+  /** Renames the complete, synced file to its final name. */
   readonly publish: (sizeBytes: number, digest: string) => Promise<StoredSnapshot>
   readonly discard: () => Promise<void>
 }
@@ -29,7 +29,7 @@ export class FileSink implements SnapshotSink {
     this.#actions = actions
   }
 
-  /** Writes what precedes the content; leaves nothing behind when it fails. */
+  /** Writes the header. Removes the file if that fails. */
   async begin(header: Uint8Array): Promise<void> {
     try {
       await this.#file.writeFile(header)
@@ -66,11 +66,11 @@ export class FileSink implements SnapshotSink {
   }
 }
 
-/** What becomes of a partial snapshot. */
+/** Callbacks from a partial snapshot to its store. */
 interface FilePartialActions {
-  /** Gives the whole, durable file its name. */
+  /** Renames the complete, synced file to its final name. */
   readonly publish: () => Promise<StoredSnapshot>
-  /** Nobody writes to it any more. */
+  /** Called once the sink has stopped writing. */
   readonly released: () => Promise<void>
 }
 

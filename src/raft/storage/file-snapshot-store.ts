@@ -1,10 +1,10 @@
 /**
- * Snapshots as files: `<term>-<index>-<serial>.snap` in one directory. Nothing is visible before
- * it is whole: write `….tmp`, fsync, rename, fsync the directory (hashicorp/raft
- * `file_snapshot.go` does the same). Two generations stay, and those that someone reads or has
- * pinned, so that a transfer is not cut short by a newer snapshot (`snapshot-race`).
- * Beside them at most one partial snapshot lies there (`partial-snapshot-file.ts`), until it is
- * whole, another is received, or this member has a snapshot that is not older.
+ * Stores snapshots as files named `<term>-<index>-<serial>.snap` in one directory. A snapshot is
+ * not visible until it is complete: write `….tmp`, fsync, rename, fsync the directory (as in
+ * hashicorp/raft's `file_snapshot.go`). The store keeps two generations, plus any snapshot that is
+ * pinned or being read, so that a newer snapshot cannot interrupt a transfer (`snapshot-race`). It
+ * also keeps at most one partial snapshot (`partial-snapshot-file.ts`) until that one is complete,
+ * another transfer starts, or this member has a snapshot that is at least as new.
  */
 import { createHash } from 'node:crypto'
 import { mkdir, open, readdir, rename, rm } from 'node:fs/promises'
@@ -30,24 +30,24 @@ import { SnapshotPins, newestFirst, serialOf } from './snapshot-generations.ts'
 const SUFFIX = '.snap'
 const UNFINISHED_SUFFIX = '.tmp'
 
-/** Where the snapshots live. */
+/** Options for `FileSnapshotStore`. */
 interface FileSnapshotStoreOptions {
-  /** A directory of the snapshots' own; made when missing. */
+  /** A directory used only for snapshots. It is created if it is missing. */
   readonly directory: string
   readonly log?: Logger
 }
 
-/** `SnapshotStore` on files. */
+/** A `SnapshotStore` backed by files. */
 export class FileSnapshotStore implements SnapshotStore {
   readonly #directory: string
   readonly #log: Logger
   #snapshots: readonly StoredSnapshot[] = []
   #serial = 0
-  /** Those that are read or pinned are not deleted. */
+  /** Snapshots that are pinned or being read are not deleted. */
   readonly #pins = new SnapshotPins()
   /** Name of the partial snapshot that is being written. */
   #receiving: string | undefined
-  /** Who writes to it, or wrote last. */
+  /** The current or most recent sink of a partial snapshot. */
   #partial: PartialSink | undefined
 
   constructor({ directory, log = silentLogger }: FileSnapshotStoreOptions) {
@@ -63,7 +63,7 @@ export class FileSnapshotStore implements SnapshotStore {
         await rm(join(this.#directory, name))
       }
       await this.#load(names.filter((each) => each.endsWith(SUFFIX)))
-      await this.#dropPartials((name) => indexOf(name) <= this.#newestIndex)
+      await this.#dropPartials((name) => parseIndex(name) <= this.#newestIndex)
     } catch (error) {
       throw asStorageError('snapshots', error)
     }
@@ -80,7 +80,9 @@ export class FileSnapshotStore implements SnapshotStore {
     this.#snapshots = found.toSorted(newestFirst)
   }
 
-  /** `undefined` when the file is damaged: an older generation may do, the caller decides. */
+  /**
+   * Returns `undefined` if the file is damaged. The caller decides whether an older one will do.
+   */
   async #describe(id: string): Promise<StoredSnapshot | undefined> {
     const file = await open(this.#path(id), 'r')
     try {
@@ -196,13 +198,13 @@ export class FileSnapshotStore implements SnapshotStore {
 
   async #released(): Promise<void> {
     this.#receiving = undefined
-    await this.#dropPartials((name) => indexOf(name) <= this.#newestIndex)
+    await this.#dropPartials((name) => parseIndex(name) <= this.#newestIndex)
   }
 
-  /** Deletes the partial snapshots that `isUnwanted` names, but not one that is being written. */
+  /** Deletes the partial snapshots that match `isUnwanted`, except the one being written. */
   async #dropPartials(isUnwanted: (name: string) => boolean): Promise<void> {
     for (const each of await readdir(this.#directory)) {
-      const suffix = [PARTIAL_SUFFIX, MARKS_SUFFIX].find((one) => each.endsWith(one))
+      const suffix = [PARTIAL_SUFFIX, MARKS_SUFFIX].find((candidate) => each.endsWith(candidate))
       if (suffix === undefined) continue
       const name = each.slice(0, -suffix.length)
       if (name === this.#receiving || !isUnwanted(name)) continue
@@ -214,7 +216,7 @@ export class FileSnapshotStore implements SnapshotStore {
     const surplus = this.#pins.surplus(this.#snapshots)
     this.#snapshots = this.#snapshots.filter((each) => !surplus.includes(each))
     for (const { id } of surplus) await rm(this.#path(id), { force: true })
-    await this.#dropPartials((name) => indexOf(name) <= this.#newestIndex)
+    await this.#dropPartials((name) => parseIndex(name) <= this.#newestIndex)
   }
 
   #path(id: string): string {
@@ -222,8 +224,8 @@ export class FileSnapshotStore implements SnapshotStore {
   }
 }
 
-/** The position in the name of a partial snapshot; 0 when the name is none. */
-function indexOf(name: string): number {
+/** Parses the log index from the name of a partial snapshot. Returns 0 for any other name. */
+function parseIndex(name: string): number {
   return Number(name.split('-')[1]) || 0
 }
 

@@ -1,12 +1,14 @@
 /**
- * The durable log on `level` (LevelDB through classic-level). Invariants:
- * - a write (entries, truncation, hard state, last index) is ONE atomic batch, and every batch is
- *   synced: mixing synced and unsynced writes loses data at a log switch (leveldb 193);
- * - one value holds all entries of one append (a third faster than a value each);
- * - the state record names the last index, so a missing tail is noticed; `WriteMark` notices when
- *   LevelDB lost whole acknowledged writes;
- * - after a failed write the store refuses everything: never guess (`failed-write`).
- * The bytes of a record: `log-records.ts`.
+ * A durable log on `level` (LevelDB through classic-level). Invariants:
+ * - A write (entries, truncation, hard state, last index) is a single atomic batch. Every batch is
+ *   synced, because mixing synced and unsynced writes loses data when LevelDB switches logs
+ *   (leveldb 193).
+ * - One value holds all entries of an append, which is a third faster than one value per entry.
+ * - The state record holds the last index, so a missing tail is detected. `WriteMark` detects when
+ *   LevelDB has lost entire acknowledged writes.
+ * - After a failed write, the store rejects every call rather than guess (`failed-write`).
+ *
+ * See `log-records.ts` for the record format.
  */
 import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -23,32 +25,32 @@ import type { AppendBatch, LogContents, LogStore } from './ports.ts'
 import { asStorageError } from '../base/storage-error.ts'
 import { WriteMark } from './write-mark.ts'
 
-/** LevelDB's memtable; two may be alive. Small: boards have little memory. */
+/** Size of LevelDB's memtable, of which two may exist at once. Kept small for low-memory boards. */
 const WRITE_BUFFER_BYTES = 4 * 1024 * 1024
-/** The log is read once, at start: caching blocks is of no use. */
+/** The log is read only once, at start-up, so a block cache does not help. */
 const CACHE_BYTES = 512 * 1024
 
 type Database = Level<Uint8Array, Uint8Array>
-/** Behind all keys. */
+/** Sorts after every other key. */
 const LAST_KEY = Uint8Array.of(0xff)
 
 type Operation =
   | { readonly type: 'put'; readonly key: Uint8Array; readonly value: Uint8Array }
   | { readonly type: 'del'; readonly key: Uint8Array }
 
-/** What LevelDB has beyond the interface that `level` shares with browsers. */
-interface Merging {
+/** A LevelDB method that is missing from the browser-compatible interface of `level`. */
+interface Compactable {
   compactRange(start: Uint8Array, end: Uint8Array): Promise<void>
 }
 
-/** Where the log lives. */
+/** Options for `LevelLogStore`. */
 interface LevelLogStoreOptions {
-  /** A directory of the log's own; made when missing. */
+  /** A directory used only by this log. It is created if it is missing. */
   readonly location: string
   readonly log?: Logger
 }
 
-/** `LogStore` on a LevelDB directory. */
+/** A `LogStore` backed by LevelDB. */
 export class LevelLogStore implements LogStore {
   readonly #location: string
   readonly #log: Logger
@@ -61,7 +63,7 @@ export class LevelLogStore implements LogStore {
   #hardState: HardState = EMPTY_HARD_STATE
   #lastIndex: Index = 0
   #sequence = 0
-  /** Set by a failed write; from then on nothing is accepted. */
+  /** Set when a write fails. Every later call is rejected with this error. */
   #failure: RaftError | undefined
 
   constructor({ location, log = silentLogger }: LevelLogStoreOptions) {
@@ -71,7 +73,7 @@ export class LevelLogStore implements LogStore {
   }
 
   async open(): Promise<LogContents> {
-    assert(this.#database === undefined, 'the log is open already')
+    assert(this.#database === undefined, 'the log is already open')
     await mkdir(this.#location, { recursive: true })
     this.#unclaim = claimDirectory(this.#location, 'raft log')
     const database = newDatabase(join(this.#location, 'level'))
@@ -79,14 +81,14 @@ export class LevelLogStore implements LogStore {
       await database.open()
       this.#database = database
       const acknowledged = await this.#mark.open()
-      return await this.#adopt(database, acknowledged)
+      return await this.#recover(database, acknowledged)
     } catch (error) {
       await this.close()
       throw asStorageError('raft log', error)
     }
   }
 
-  async #adopt(database: Database, acknowledged: number): Promise<LogContents> {
+  async #recover(database: Database, acknowledged: number): Promise<LogContents> {
     const found = await readLogRecords(database)
     if (found.sequence < acknowledged) {
       throw records.corrupt(
@@ -101,7 +103,7 @@ export class LevelLogStore implements LogStore {
     this.#failure = undefined
     const { hardState, base, lastIndex, tornEntries } = found
     if (found.tornKeys.length > 0) {
-      this.#log.warn({ tornEntries, lastIndex }, 'cut the torn end of the raft log')
+      this.#log.warn({ tornEntries, lastIndex }, 'truncated torn raft log')
       await this.#write(found.tornKeys.map((key) => ({ type: 'del', key })))
     }
     return { hardState, base, lastIndex, tornEntries }
@@ -110,7 +112,7 @@ export class LevelLogStore implements LogStore {
   async read(low: Index, high: Index): Promise<readonly Entry[]> {
     const database = this.#usable()
     if (low >= high) return []
-    assert(low > this.#base.index && high <= this.#lastIndex + 1, `[${low}, ${high}) is no range`)
+    assert(low > this.#base.index && high <= this.#lastIndex + 1, `invalid range [${low}, ${high})`)
     const spans = this.#spans.filter((span) => span.last >= low && span.first < high)
     const values = await database.getMany(spans.map((span) => records.batchKey(span.first)))
     const entries = values.flatMap((value, position) => {
@@ -139,14 +141,14 @@ export class LevelLogStore implements LogStore {
     this.#spans = spans
   }
 
-  /** Spans that stay when the log is truncated to before `first`, with the operations for it. */
+  /** Returns the spans left after truncating from `first` on, and adds the required operations. */
   async #keepBefore(first: Index, operations: Operation[]): Promise<readonly BatchSpan[]> {
     const last = this.#spans.at(-1)
     if (last === undefined || last.last < first) return this.#spans
     const kept = this.#spans.filter((span) => span.last < first)
     for (const span of this.#spans.slice(kept.length)) {
       if (span.first < first) {
-        const head = await this.#headOf(span, first)
+        const head = await this.#readBefore(span, first)
         operations.push(put(records.batchKey(span.first), records.encodeBatch(head)))
         kept.push({ first: span.first, last: first - 1 })
       } else if (span.first !== first) {
@@ -156,7 +158,7 @@ export class LevelLogStore implements LogStore {
     return kept
   }
 
-  async #headOf(span: BatchSpan, end: Index): Promise<readonly Entry[]> {
+  async #readBefore(span: BatchSpan, end: Index): Promise<readonly Entry[]> {
     const value = await this.#usable().get(records.batchKey(span.first))
     const batch = decodeIfPresent(value)
     if (batch === undefined) throw records.corrupt(`the batch at ${span.first} is damaged`)
@@ -164,7 +166,10 @@ export class LevelLogStore implements LogStore {
   }
 
   async compact(base: LogContents['base']): Promise<void> {
-    assert(base.index <= this.#lastIndex, 'compaction beyond the end is a reset')
+    assert(
+      base.index <= this.#lastIndex,
+      'compaction must not go beyond the end of the log; use reset',
+    )
     if (base.index <= this.#base.index) return
     const kept = this.#spans.filter((span) => span.last > base.index)
     const dropped = this.#spans.slice(0, this.#spans.length - kept.length)
@@ -183,9 +188,9 @@ export class LevelLogStore implements LogStore {
     this.#base = base
   }
 
-  /** LevelDB keeps what was deleted until it merges its files. */
+  /** Forces a compaction, because LevelDB keeps deleted data on disk until it merges its files. */
   async purge(): Promise<void> {
-    const database = this.#usable() as Database & Merging
+    const database = this.#usable() as Database & Compactable
     try {
       await database.compactRange(new Uint8Array(), LAST_KEY)
     } catch (error) {
@@ -205,7 +210,7 @@ export class LevelLogStore implements LogStore {
     }
   }
 
-  /** Writes `operations` and the new state record; the store's view follows when it is durable. */
+  /** Writes `operations` and a new state record, then updates the in-memory state. */
   async #commit(
     operations: readonly Operation[],
     state: { readonly hardState: HardState; readonly lastIndex: Index },

@@ -1,11 +1,11 @@
 /**
- * Reads the whole log once, at start, and decides what it can vouch for:
- * - every batch passes its CRC-32, the sequence from base to last index has no gap and no overlap,
- *   terms never fall;
- * - what lies beyond the last index of the state record was never acknowledged: it is cut;
- * - anything missing or damaged up to that index may have been acknowledged: STORAGE_CORRUPT.
- * Source: "Protocol-Aware Recovery" (FAST '18) on telling the two
- * apart.
+ * Reads and validates the entire log once, at start-up:
+ * - Every batch must pass its CRC-32, the entries from the base to the last index must have no gaps
+ *   or overlaps, and terms must never decrease.
+ * - Anything beyond the last index in the state record was never acknowledged and is truncated.
+ * - Anything missing or damaged up to that index may have been acknowledged: STORAGE_CORRUPT.
+ *
+ * Source: "Protocol-Aware Recovery" (FAST '18), on distinguishing the last two cases.
  */
 import type { Level } from 'level'
 import type { Entry, Index } from '../core/log/entry.ts'
@@ -19,12 +19,12 @@ export interface BatchSpan {
   readonly last: Index
 }
 
-/** What the records say. */
-interface LogFindings extends LogContents {
+/** The state of the log as recovered from the records. */
+interface RecoveredLog extends LogContents {
   readonly spans: readonly BatchSpan[]
-  /** Number of the newest write found. */
+  /** Sequence number of the newest write found. */
   readonly sequence: number
-  /** Keys of unacknowledged batches that must go. */
+  /** Keys of unacknowledged batches, which must be deleted. */
   readonly tornKeys: readonly Uint8Array[]
 }
 
@@ -38,12 +38,12 @@ interface Scan {
 /** @throws STORAGE_CORRUPT */
 export async function readLogRecords(
   database: Level<Uint8Array, Uint8Array>,
-): Promise<LogFindings> {
+): Promise<RecoveredLog> {
   const { state, base } = await readHead(database)
   const scan: Scan = { spans: [], tornKeys: [], tornEntries: 0, lastTerm: base.term }
   const { lastIndex, sequence, hardState } = state
   for await (const [key, value] of database.iterator({ gte: records.batchKey(0) })) {
-    const first = records.firstIndexOf(key)
+    const first = records.parseBatchKey(key)
     if (first === undefined) throw records.corrupt('a record has an unknown key')
     addBatch(scan, { first, value, base: base.index, lastIndex })
   }
@@ -52,12 +52,13 @@ export async function readLogRecords(
   }
   const end = scan.spans.at(-1)?.last ?? base.index
   if (end !== lastIndex) throw records.corrupt(`entries ${end + 1} to ${lastIndex} are missing`)
-  if (hardState.commit > lastIndex) throw records.corrupt('the commit index is beyond the end')
+  if (hardState.commit > lastIndex)
+    throw records.corrupt('the commit index is beyond the end of the log')
   const { spans, tornKeys, tornEntries } = scan
   return { hardState, base, lastIndex, spans, sequence, tornKeys, tornEntries }
 }
 
-/** The state and base records; those of a new log when there are none. */
+/** Reads the state and base records. Returns those of an empty log if neither exists. */
 async function readHead(
   database: Level<Uint8Array, Uint8Array>,
 ): Promise<{ readonly state: records.StateRecord; readonly base: LogContents['base'] }> {
@@ -89,7 +90,7 @@ function addBatch(scan: Scan, { first, value, base, lastIndex }: FoundBatch): vo
   if (!fits) throw records.corrupt(`expected entry ${expected}, found ${first}`)
   const last = first + entries.length - 1
   if (entries.length === 0 || entries[0]?.index !== first || last > lastIndex || last <= base) {
-    throw records.corrupt(`the batch at ${first} does not hold what its key says`)
+    throw records.corrupt(`the batch at ${first} does not match its key`)
   }
   checkTerms(scan, entries, base)
   scan.spans.push({ first, last })
@@ -98,7 +99,7 @@ function addBatch(scan: Scan, { first, value, base, lastIndex }: FoundBatch): vo
 function checkTerms(scan: Scan, entries: readonly Entry[], base: Index): void {
   for (const { index, term } of entries) {
     if (index <= base) continue
-    if (term < scan.lastTerm) throw records.corrupt(`the term falls at entry ${index}`)
+    if (term < scan.lastTerm) throw records.corrupt(`the term decreases at entry ${index}`)
     scan.lastTerm = term
   }
 }

@@ -1,7 +1,7 @@
 /**
- * The bytes of the durable log: three kinds of record, each with its own CRC-32 in front, because
- * LevelDB 1.20 skips damage in its own log silently and exposes no paranoid checks
- * (`silent-loss`).
+ * The record format of the LevelDB log. There are three kinds of record. Each is prefixed with its
+ * own CRC-32, because LevelDB 1.20 silently skips damage in its own log and does not expose
+ * paranoid checks (`silent-loss`).
  *
  * - batch: entries that were appended together; key `1 <first index, 8 bytes big-endian>`
  * - state: hard state, last index and the number of the write; key `0 s`; rewritten by every write
@@ -16,27 +16,28 @@ import { RaftError } from '../base/errors.ts'
 import type { Entry, EntryType, HardState, Index } from '../core/log/entry.ts'
 import type { LogContents } from './ports.ts'
 
-/** Version of the record layout; another one is refused. */
+/** Version of the record layout. Any other version is rejected. */
 const LAYOUT_VERSION = 1
 
 const CRC_BYTES = 4
 const KEY_BYTES = 9
 const ENTRY_TYPES: readonly EntryType[] = ['normal', 'confChange', 'confChangeV2', 'restore']
 
-/** Key of the state record. */
 export const STATE_KEY: Uint8Array = Uint8Array.of(0, 's'.charCodeAt(0))
-/** Key of the base record. */
 export const BASE_KEY: Uint8Array = Uint8Array.of(0, 'b'.charCodeAt(0))
 
-/** What every write renews. */
+/** The record that every write updates. */
 export interface StateRecord {
   readonly hardState: HardState
   readonly lastIndex: Index
-  /** Counts writes; never goes back. Tells a lost acknowledged write from one that never was. */
+  /**
+   * Increases with every write. Distinguishes a lost acknowledged write from one that never
+   * happened.
+   */
   readonly sequence: number
 }
 
-// Rows as packed; typed, not checked again: the CRC-32 in front vouches for the bytes.
+// The packed rows. They are not validated after decoding, because the CRC-32 covers them.
 type BatchRow = readonly [number, readonly (readonly [number, number, Uint8Array])[]]
 type StateRow = readonly [number, number, number, number, number, number]
 type BaseRow = readonly [number, number, number, ConfStateRow]
@@ -53,12 +54,12 @@ export function batchKey(first: Index): Uint8Array {
 }
 
 /** The first index in a batch key, or `undefined` when `key` is another key. */
-export function firstIndexOf(key: Uint8Array): Index | undefined {
+export function parseBatchKey(key: Uint8Array): Index | undefined {
   if (key.length !== KEY_BYTES || key[0] !== 1) return undefined
   return Number(new DataView(key.buffer, key.byteOffset, KEY_BYTES).getBigUint64(1))
 }
 
-/** `payload` behind its CRC-32. */
+/** Prefixes `payload` with its CRC-32. */
 export function seal(payload: Uint8Array): Uint8Array {
   const record = new Uint8Array(CRC_BYTES + payload.length)
   new DataView(record.buffer).setUint32(0, crc32(payload))
@@ -78,13 +79,13 @@ export function unseal(record: Uint8Array): Uint8Array | undefined {
   return crc32(payload) === expected ? payload : undefined
 }
 
-/** A batch of contiguous entries, at least one. */
+/** Encodes a non-empty batch of contiguous entries. */
 export function encodeBatch(entries: readonly Entry[]): Uint8Array {
   const rows = entries.map(({ term, type, data }) => [term, ENTRY_TYPES.indexOf(type), data])
   return seal(packr.pack([entries[0]?.index ?? 0, rows]))
 }
 
-/** The entries of a batch record; `undefined` when it is damaged. */
+/** Decodes a batch record. Returns `undefined` if it is damaged. */
 export function decodeBatch(record: Uint8Array): readonly Entry[] | undefined {
   const payload = unseal(record)
   if (payload === undefined) return undefined
@@ -110,7 +111,7 @@ export function encodeState({ hardState, lastIndex, sequence }: StateRecord): Ui
 
 /** @throws STORAGE_CORRUPT */
 export function decodeState(record: Uint8Array): StateRecord {
-  const fields: StateRow = packr.unpack(payloadOf(record, 'state record'))
+  const fields: StateRow = packr.unpack(verifiedPayload(record, 'state record'))
   const [layout, term, vote, commit, lastIndex, sequence] = fields
   checkLayout(layout)
   return { hardState: { term, vote, commit }, lastIndex, sequence }
@@ -124,14 +125,14 @@ export function encodeBase({ index, term, conf }: LogContents['base']): Uint8Arr
 
 /** @throws STORAGE_CORRUPT */
 export function decodeBase(record: Uint8Array): LogContents['base'] {
-  const fields: BaseRow = packr.unpack(payloadOf(record, 'base record'))
+  const fields: BaseRow = packr.unpack(verifiedPayload(record, 'base record'))
   const [layout, index, term, lists] = fields
   checkLayout(layout)
   const [voters, votersOutgoing, learners, learnersNext, autoLeave] = lists
   return { index, term, conf: { voters, votersOutgoing, learners, learnersNext, autoLeave } }
 }
 
-function payloadOf(record: Uint8Array, name: string): Uint8Array {
+function verifiedPayload(record: Uint8Array, name: string): Uint8Array {
   const payload = unseal(record)
   if (payload === undefined) throw corrupt(`${name} fails its checksum`)
   return payload
@@ -141,7 +142,7 @@ function checkLayout(layout: number): void {
   if (layout !== LAYOUT_VERSION) throw corrupt(`layout ${layout} is unknown to this version`)
 }
 
-/** Durable data that cannot be trusted. */
-export function corrupt(what: string, cause?: unknown): RaftError {
-  return new RaftError('STORAGE_CORRUPT', `raft log: ${what}`, { cause })
+/** Creates the error for stored data that cannot be trusted. */
+export function corrupt(problem: string, cause?: unknown): RaftError {
+  return new RaftError('STORAGE_CORRUPT', `raft log: ${problem}`, { cause })
 }

@@ -1,7 +1,7 @@
 /**
- * A log in memory: for tests and simulations. It keeps its contents over `close` and `open`, so
- * that a "restart" finds what was acknowledged. Passes the same conformance suite as the durable
- * one.
+ * An in-memory log for tests and simulations. It keeps its contents across `close` and `open`, so a
+ * simulated restart finds everything that was acknowledged. It passes the same conformance suite as
+ * the durable stores.
  */
 import { assert, at } from '../base/assert.ts'
 import { RaftError } from '../base/errors.ts'
@@ -9,7 +9,7 @@ import type { Entry, HardState, Index } from '../core/log/entry.ts'
 import { EMPTY_BASE, EMPTY_HARD_STATE } from './empty-log.ts'
 import type { AppendBatch, LogContents, LogStore } from './ports.ts'
 
-/** `LogStore` without a disk. */
+/** An in-memory `LogStore`. */
 export class MemoryLogStore implements LogStore {
   readonly #entries: Entry[] = []
   #base: LogContents['base'] = EMPTY_BASE
@@ -17,11 +17,11 @@ export class MemoryLogStore implements LogStore {
   #open = false
   /** Set by `failWith`: the next write throws it, as a broken disk would. */
   #failure: Error | undefined
-  /** Writes so far; tests check with it that an idle cluster writes nothing. */
+  /** Number of writes so far. Tests use it to check that an idle cluster writes nothing. */
   writes = 0
 
   async open(): Promise<LogContents> {
-    assert(!this.#open, 'the log is open already')
+    assert(!this.#open, 'the log is already open')
     this.#open = true
     const lastIndex = this.#lastIndex()
     return { hardState: this.#hardState, base: this.#base, lastIndex, tornEntries: 0 }
@@ -30,7 +30,10 @@ export class MemoryLogStore implements LogStore {
   async read(low: Index, high: Index): Promise<readonly Entry[]> {
     this.#assertUsable()
     if (low >= high) return []
-    assert(low > this.#base.index && high <= this.#lastIndex() + 1, `[${low}, ${high}) is no range`)
+    assert(
+      low > this.#base.index && high <= this.#lastIndex() + 1,
+      `invalid range [${low}, ${high})`,
+    )
     return this.#entries.slice(low - this.#base.index - 1, high - this.#base.index - 1)
   }
 
@@ -47,7 +50,10 @@ export class MemoryLogStore implements LogStore {
   }
 
   async compact(base: LogContents['base']): Promise<void> {
-    assert(base.index <= this.#lastIndex(), 'compaction beyond the end is a reset')
+    assert(
+      base.index <= this.#lastIndex(),
+      'compaction must not go beyond the end of the log; use reset',
+    )
     if (base.index <= this.#base.index) return
     this.#beforeWrite()
     this.#entries.splice(0, base.index - this.#base.index)
@@ -65,7 +71,7 @@ export class MemoryLogStore implements LogStore {
     this.#open = false
   }
 
-  /** The next write fails with `error`. */
+  /** Makes the next write fail with `error`. */
   failWith(error: Error): void {
     this.#failure = error
   }

@@ -1,4 +1,4 @@
-/** Snapshots in memory: for tests and simulations. Keeps its contents over `close` and `open`. */
+/** In-memory snapshots for tests and simulations. They are kept across `close` and `open`. */
 import { RaftError } from '../base/errors.ts'
 import type { SnapshotMetadata } from '../core/log/entry.ts'
 import type {
@@ -18,7 +18,7 @@ import {
   skipBytes,
 } from './snapshot-generations.ts'
 
-interface Held {
+interface MemorySnapshot {
   readonly id: string
   readonly stored: StoredSnapshot
   readonly chunks: readonly Uint8Array[]
@@ -29,17 +29,17 @@ interface Partial {
   readonly chunks: Uint8Array[]
 }
 
-/** `SnapshotStore` without a disk. */
+/** An in-memory `SnapshotStore`. */
 export class MemorySnapshotStore implements SnapshotStore {
-  #held: readonly Held[] = []
-  #made = 0
+  #snapshots: readonly MemorySnapshot[] = []
+  #serial = 0
   readonly #pins = new SnapshotPins()
   #partial: Partial | undefined
-  /** Whether somebody writes to `#partial`. */
+  /** Whether a sink is writing to `#partial`. */
   #receiving = false
 
   async open(): Promise<void> {
-    this.#receiving = false // Whoever wrote was of a process that is gone.
+    this.#receiving = false // Any earlier writer belonged to the previous process.
   }
 
   async create(metadata: SnapshotMetadata, membership: Uint8Array): Promise<SnapshotSink> {
@@ -69,11 +69,11 @@ export class MemorySnapshotStore implements SnapshotStore {
     const isKnown = known !== undefined && isSameSnapshot(known.identity, identity)
     const partial = isKnown ? known : { identity, chunks: [] }
     this.#partial = partial
-    return this.#sinkOf(partial)
+    return this.#createSink(partial)
   }
 
   async list(): Promise<readonly StoredSnapshot[]> {
-    return this.#held.map(({ stored }) => stored)
+    return this.#snapshots.map(({ stored }) => stored)
   }
 
   pin(id: string): SnapshotPin {
@@ -100,13 +100,13 @@ export class MemorySnapshotStore implements SnapshotStore {
 
   async close(): Promise<void> {}
 
-  #find(id: string): Held {
-    const held = this.#held.find((each) => each.id === id)
-    if (held !== undefined) return held
+  #find(id: string): MemorySnapshot {
+    const snapshot = this.#snapshots.find((each) => each.id === id)
+    if (snapshot !== undefined) return snapshot
     throw new RaftError('NOT_FOUND', `snapshot ${id}: does not exist`)
   }
 
-  #sinkOf({ identity, chunks }: Partial): PartialSink {
+  #createSink({ identity, chunks }: Partial): PartialSink {
     let status: 'open' | 'ended' = 'open'
     const checkOpen = (): void => {
       if (status !== 'open') throw new RaftError('ABORTED', 'snapshot: was suspended')
@@ -127,8 +127,8 @@ export class MemorySnapshotStore implements SnapshotStore {
         checkOpen()
         end()
         this.#partial = undefined
-        const isWhole = sizeOf(chunks) === identity.sizeBytes
-        if (!isWhole || digestOf(chunks) !== identity.digest) throw notAsAnnounced(identity)
+        const isComplete = sizeOf(chunks) === identity.sizeBytes
+        if (!isComplete || digestOf(chunks) !== identity.digest) throw notAsAnnounced(identity)
         return this.#keep(identity, chunks)
       },
       suspend: async () => {
@@ -140,20 +140,20 @@ export class MemorySnapshotStore implements SnapshotStore {
   }
 
   #keep(identity: SnapshotIdentity, chunks: readonly Uint8Array[]): StoredSnapshot {
-    this.#made += 1
+    this.#serial += 1
     const { metadata, membership, sizeBytes, digest } = identity
-    const id = `${metadata.term}-${metadata.index}-${this.#made}`
+    const id = `${metadata.term}-${metadata.index}-${this.#serial}`
     const stored = { id, metadata, membership, sizeBytes, digest }
-    const all = [{ id, stored, chunks }, ...this.#held]
-    this.#held = all.toSorted((a, b) => newestFirst(a.stored, b.stored))
+    const all = [{ id, stored, chunks }, ...this.#snapshots]
+    this.#snapshots = all.toSorted((a, b) => newestFirst(a.stored, b.stored))
     this.#reap()
     return stored
   }
 
   #reap(): void {
-    const surplus = this.#pins.surplus(this.#held)
-    this.#held = this.#held.filter((each) => !surplus.includes(each))
-    const newest = this.#held[0]?.stored.metadata.index ?? 0
+    const surplus = this.#pins.surplus(this.#snapshots)
+    this.#snapshots = this.#snapshots.filter((each) => !surplus.includes(each))
+    const newest = this.#snapshots[0]?.stored.metadata.index ?? 0
     const isStale = (this.#partial?.identity.metadata.index ?? 0) <= newest
     if (isStale && !this.#receiving) this.#partial = undefined
   }

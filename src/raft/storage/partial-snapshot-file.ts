@@ -1,14 +1,14 @@
 /**
- * A snapshot that is being received, as two files:
+ * A snapshot that is being received is stored in two files:
  *
- *   <term>-<index>-<digest>.part    what the snapshot's file will be, as far as it came
+ *   <term>-<index>-<digest>.part    the part of the snapshot file received so far
  *   <term>-<index>-<digest>.marks   for each chunk written: length (4) · CRC-32 (4)
  *
- * Nothing is synced before the end, and no order of writes is assumed. What counts is proven when
- * the files are opened: the header must be that of the wanted snapshot, and each mark must fit the
- * bytes that it stands for; from the first that does not, both files are cut. At the end size and
- * SHA-256 must be what the sender announced, else both files go. A footer that a crash left behind
- * lies beyond the last mark and is cut too.
+ * Nothing is synced until the end, and no write ordering is assumed. Instead, the files are
+ * verified when they are opened: the header must match the requested snapshot, and each mark must
+ * match its chunk. Both files are truncated at the first mismatch. At the end, the size and SHA-256
+ * must match what the sender announced, or both files are deleted. A footer left by a crash lies
+ * beyond the last mark, so it is truncated too.
  */
 import { createHash } from 'node:crypto'
 import { constants, open, rm, type FileHandle } from 'node:fs/promises'
@@ -17,18 +17,18 @@ import type { SnapshotIdentity } from './ports.ts'
 import { encodeFooter, encodeHeader, readExactly } from './snapshot-file.ts'
 import { notAsAnnounced } from './snapshot-generations.ts'
 
-/** Endings of the two files. */
+/** Suffixes of the two files. */
 export const PARTIAL_SUFFIX = '.part'
 export const MARKS_SUFFIX = '.marks'
 
 const CRC_OFFSET = 4
 const MARK_BYTES = 8
-/** Marks that are read at once. */
+/** Number of marks to read at a time. */
 const MARKS_AT_ONCE = 4096
-/** Largest chunk that is believed of a mark; those of transfers are far smaller. */
+/** Largest chunk length accepted in a mark. Real transfers use far smaller chunks. */
 const CHUNK_BYTES_MAX = 64 * 1024 * 1024
 
-/** The two files of one partial snapshot, open. */
+/** The two open files of a partial snapshot. */
 export class PartialSnapshotFile {
   readonly #path: string
   readonly #identity: SnapshotIdentity
@@ -38,7 +38,7 @@ export class PartialSnapshotFile {
   readonly #hash = createHash('sha256')
   #checksum = 0
   #markCount = 0
-  /** Bytes of content that are there. */
+  /** Number of content bytes stored so far. */
   sizeBytes = 0
 
   private constructor(
@@ -53,7 +53,9 @@ export class PartialSnapshotFile {
     this.#header = encodeHeader(identity.metadata, identity.membership)
   }
 
-  /** Opens or begins the files at `path` (without an ending), cut to what is proven. */
+  /**
+   * Opens or creates the files at `path` (without suffix) and truncates them to the verified part.
+   */
   static async open(path: string, identity: SnapshotIdentity): Promise<PartialSnapshotFile> {
     const flags = constants.O_RDWR | constants.O_CREAT
     const content = await open(path + PARTIAL_SUFFIX, flags, 0o644)
@@ -80,7 +82,10 @@ export class PartialSnapshotFile {
     this.#count(chunk)
   }
 
-  /** Makes the content whole and durable, and closes it. @throws UNAVAILABLE when it is another */
+  /**
+   * Writes the footer, syncs the content and closes the files.
+   * @throws UNAVAILABLE if the content is not the announced snapshot
+   */
   async finish(): Promise<void> {
     const { sizeBytes, digest } = this.#identity
     const found = this.#hash.digest('hex')
@@ -108,14 +113,15 @@ export class PartialSnapshotFile {
 
   async #verify(): Promise<void> {
     const header = await readExactly(this.#content, 0, this.#header.length)
-    if (header !== undefined && Buffer.compare(header, this.#header) === 0) await this.#prove()
+    if (header !== undefined && Buffer.compare(header, this.#header) === 0)
+      await this.#verifyChunks()
     else await writeAt(this.#content, this.#header, 0)
     await this.#content.truncate(this.#header.length + this.sizeBytes)
     await this.#marks.truncate(this.#markCount * MARK_BYTES)
   }
 
-  /** Takes over chunk after chunk, as long as each fits its mark. */
-  async #prove(): Promise<void> {
+  /** Accepts chunks in order until one does not match its mark. */
+  async #verifyChunks(): Promise<void> {
     const count = Math.floor((await this.#marks.stat()).size / MARK_BYTES)
     while (this.#markCount < count) {
       const from = this.#markCount
@@ -124,16 +130,16 @@ export class PartialSnapshotFile {
       if (marks === undefined) return
       const view = new DataView(marks.buffer, marks.byteOffset)
       for (let at = 0; at < marks.length; at += MARK_BYTES) {
-        const chunk = await this.#chunkOf(view.getUint32(at), view.getUint32(at + CRC_OFFSET))
+        const chunk = await this.#readChunk(view.getUint32(at), view.getUint32(at + CRC_OFFSET))
         if (chunk === undefined) return
         this.#count(chunk)
       }
     }
   }
 
-  async #chunkOf(length: number, checksum: number): Promise<Uint8Array | undefined> {
-    const isPossible = length > 0 && length <= CHUNK_BYTES_MAX
-    if (!isPossible || this.sizeBytes + length > this.#identity.sizeBytes) return undefined
+  async #readChunk(length: number, checksum: number): Promise<Uint8Array | undefined> {
+    const isPlausible = length > 0 && length <= CHUNK_BYTES_MAX
+    if (!isPlausible || this.sizeBytes + length > this.#identity.sizeBytes) return undefined
     const chunk = await readExactly(this.#content, this.#header.length + this.sizeBytes, length)
     return chunk !== undefined && crc32(chunk) === checksum ? chunk : undefined
   }
