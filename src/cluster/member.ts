@@ -13,7 +13,7 @@ import type { Clock } from '../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import type { Random } from '../base/random.ts'
-import { hostPortText, multiaddrOf, parseHostPort } from '../mesh/addresses.ts'
+import { hostPortText, buildMultiaddr, parseHostPort } from '../mesh/addresses.ts'
 import type { MeshHost } from '../mesh/mesh.ts'
 import { servePathProbes } from '../mesh/links/path-probe.ts'
 import { RaftTransport } from '../mesh/raft/raft-transport.ts'
@@ -242,7 +242,7 @@ export class SwarmMember {
    */
   async reach(nodeId: string, address: string): Promise<boolean> {
     const endpoint = parseHostPort(address)
-    const found = await this.mesh.identify(multiaddrOf(endpoint)).catch((error: unknown) => {
+    const found = await this.mesh.identify(buildMultiaddr(endpoint)).catch((error: unknown) => {
       if (isSwarmError(error)) return undefined
       throw error
     })
@@ -252,7 +252,7 @@ export class SwarmMember {
       const message = `${hostPortText(endpoint)}: the peer there ${actual}, not node ${nodeId}`
       throw new SwarmError('INVALID_ARGUMENT', message)
     }
-    this.#connections?.links.saveAddress(nodeId, multiaddrOf(endpoint))
+    this.#connections?.links.saveAddress(nodeId, buildMultiaddr(endpoint))
     return found !== undefined
   }
 

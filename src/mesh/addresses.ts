@@ -60,7 +60,7 @@ export function hostPortText({ host, port }: HostPort): string {
  * as a DNS name, because libp2p would drop the interface but passes names to the system resolver,
  * which understands it.
  */
-export function multiaddrOf({ host, port }: HostPort): string {
+export function buildMultiaddr({ host, port }: HostPort): string {
   if (host.includes('%')) return `/dns6/${host}/tcp/${port}`
   const version = isIP(host)
   return `/${version === 0 ? 'dns' : `ip${version}`}/${host}/tcp/${port}`
@@ -81,7 +81,7 @@ export function parseMultiaddr(text: string): HostPort {
 /** Returns the multiaddrs to listen on. A wildcard covers both IPv4 and IPv6. */
 export function listenMultiaddrs({ host, port }: HostPort): readonly string[] {
   const hosts = isWildcard(host) ? ['0.0.0.0', '::'] : [host]
-  return hosts.map((listenHost) => multiaddrOf({ host: listenHost, port }))
+  return hosts.map((listenHost) => buildMultiaddr({ host: listenHost, port }))
 }
 
 /** Whether `host` is a wildcard address. */

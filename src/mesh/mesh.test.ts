@@ -1,4 +1,4 @@
-/* Requests, streams and links between real meshes on loopback. */
+/* Tests requests, streams and links between real meshes on loopback. */
 import test from 'ava'
 import { timeoutSignal, until } from '../base/testing/until.ts'
 import { SwarmError } from '../base/errors.ts'
@@ -14,7 +14,7 @@ import { JOIN_PROTOCOL } from './join/join-message.ts'
 import { components, connectAll, connected, failure, loopbackMesh, pause } from './testing/swarm.ts'
 import { TWINS_NAMED_MS, TwinWatch } from './links/duplicate-identity.ts'
 
-test.serial('three members answer each other, and the caller is proven', async (t) => {
+test.serial('three members answer each other, and the caller is authenticated', async (t) => {
   await using a = await loopbackMesh()
   await using b = await loopbackMesh()
   await using c = await loopbackMesh()
@@ -26,8 +26,8 @@ test.serial('three members answer each other, and the caller is proven', async (
   await connected(meshes)
   for (const from of meshes) {
     for (const to of meshes.filter((mesh) => mesh !== from)) {
-      const answer = await from.request(to.self.nodeId, 'who', { x: [1, 'two', true] })
-      t.deepEqual(answer, {
+      const response = await from.request(to.self.nodeId, 'who', { x: [1, 'two', true] })
+      t.deepEqual(response, {
         body: { x: [1, 'two', true] },
         from: from.self.nodeId,
         me: to.self.nodeId,
@@ -36,25 +36,28 @@ test.serial('three members answer each other, and the caller is proven', async (
   }
 })
 
-test.serial('members say which formats they read; the first release said none', async (t) => {
-  await using a = await loopbackMesh({ format: 7 })
-  await using b = await loopbackMesh()
-  connectAll([a, b])
-  await connected([a, b])
-  t.is(b.peers()[0]?.format, 7)
-  t.is(b.peers()[0]?.address, '127.0.0.1')
-  t.is(b.raft.formatOf(a.self.nodeId), 7)
-  t.is(a.raft.formatOf(b.self.nodeId), 1)
-  await a.close()
-  await until(() => b.peers()[0]?.reachable === false)
-  t.is(b.raft.formatOf(a.self.nodeId), undefined)
-  t.is(b.peers()[0]?.format, 7, 'is remembered')
-  const hello = { type: 'hello', version: MESH_PROTOCOL_VERSION, nodeId: 'n', incarnation: 'i' }
-  t.deepEqual(decodeControl(encodeControl(hello as Hello)), { ...hello, format: 1 })
-})
+test.serial(
+  'members advertise the formats they can read, which the first release did not',
+  async (t) => {
+    await using a = await loopbackMesh({ format: 7 })
+    await using b = await loopbackMesh()
+    connectAll([a, b])
+    await connected([a, b])
+    t.is(b.peers()[0]?.format, 7)
+    t.is(b.peers()[0]?.address, '127.0.0.1')
+    t.is(b.raft.formatOf(a.self.nodeId), 7)
+    t.is(a.raft.formatOf(b.self.nodeId), 1)
+    await a.close()
+    await until(() => b.peers()[0]?.reachable === false)
+    t.is(b.raft.formatOf(a.self.nodeId), undefined)
+    t.is(b.peers()[0]?.format, 7, 'the format is remembered')
+    const hello = { type: 'hello', version: MESH_PROTOCOL_VERSION, nodeId: 'n', incarnation: 'i' }
+    t.deepEqual(decodeControl(encodeControl(hello as Hello)), { ...hello, format: 1 })
+  },
+)
 
 test.serial(
-  'a member that speaks another version of the mesh is told apart from a dead one',
+  'a member with another mesh protocol version is distinguished from a dead one',
   async (t) => {
     await using a = await loopbackMesh()
     await using b = await loopbackMesh({ version: MESH_PROTOCOL_VERSION + 1 })
@@ -83,53 +86,50 @@ test.serial('a handler’s error arrives with its code, any other error as INTER
   t.is((await failure(a.request(to, 'stale', tooLarge))).code, 'INVALID_ARGUMENT')
 })
 
-test.serial(
-  'a request ends at its deadline or when it is withdrawn, and the link goes on',
-  async (t) => {
-    await using a = await loopbackMesh()
-    await using b = await loopbackMesh()
-    b.handle('never', () => new Promise(() => {}))
-    b.handle('now', () => Promise.resolve('now'))
-    connectAll([a, b])
-    await connected([a, b])
-    const to = b.self.nodeId
-    t.is((await failure(a.request(to, 'never', null, { timeoutMs: 50 }))).code, 'TIMED_OUT')
-    const controller = new AbortController()
-    const withdrawn = failure(a.request(to, 'never', null, { signal: controller.signal }))
-    controller.abort()
-    t.is((await withdrawn).code, 'ABORTED')
-    t.is(await a.request(to, 'now', null), 'now')
-  },
-)
+test.serial('a request ends at its deadline or when aborted, and the link survives', async (t) => {
+  await using a = await loopbackMesh()
+  await using b = await loopbackMesh()
+  b.handle('never', () => new Promise(() => {}))
+  b.handle('now', () => Promise.resolve('now'))
+  connectAll([a, b])
+  await connected([a, b])
+  const to = b.self.nodeId
+  t.is((await failure(a.request(to, 'never', null, { timeoutMs: 50 }))).code, 'TIMED_OUT')
+  const controller = new AbortController()
+  const aborted = failure(a.request(to, 'never', null, { signal: controller.signal }))
+  controller.abort()
+  t.is((await aborted).code, 'ABORTED')
+  t.is(await a.request(to, 'now', null), 'now')
+})
 
-test.serial('a thousand requests at once are all answered, each with its own answer', async (t) => {
+test.serial('hundreds of concurrent requests each get their own response', async (t) => {
   await using a = await loopbackMesh()
   await using b = await loopbackMesh()
   b.handle('double', (body) => Promise.resolve(Number(body) * 2))
   connectAll([a, b])
   await connected([a, b])
   const numbers = Array.from({ length: 500 }, (_, index) => index)
-  const answers = await Promise.all(
+  const responses = await Promise.all(
     numbers.map((number) => a.request(b.self.nodeId, 'double', number)),
   )
   t.deepEqual(
-    answers,
+    responses,
     numbers.map((number) => number * 2),
   )
 })
 
-test.serial('a large answer does not hold up a small one of another peer', async (t) => {
+test.serial('a response of one megabyte arrives intact', async (t) => {
   await using a = await loopbackMesh()
   await using b = await loopbackMesh()
   const large = systemRandom.bytes(1024 * 1024)
   b.handle('large', () => Promise.resolve(large))
   connectAll([a, b])
   await connected([a, b])
-  const answer = await a.request(b.self.nodeId, 'large', null)
-  t.true(answer instanceof Uint8Array && Buffer.from(large).equals(answer))
+  const response = await a.request(b.self.nodeId, 'large', null)
+  t.true(response instanceof Uint8Array && Buffer.from(large).equals(response))
 })
 
-test.serial('both sides dial at once and end with one connection', async (t) => {
+test.serial('simultaneous dials from both sides result in one connection', async (t) => {
   let doubled = 0
   for (let round = 0; round < 4; round += 1) {
     await using a = await loopbackMesh({ timers: { dialYieldMs: 0 } })
@@ -147,28 +147,28 @@ test.serial('both sides dial at once and end with one connection', async (t) => 
   t.log(`${doubled} of 4 rounds had two connections at first`)
 })
 
-test.serial('a stranger’s dial may resolve, yet it reaches nothing', async (t) => {
+test.serial('a non-member’s dial may succeed, but it can open no protocol', async (t) => {
   await using member = await loopbackMesh()
   await using other = await loopbackMesh()
   connectAll([member, other])
   await connected([member, other])
-  const stranger = await startHost(
+  const nonMember = await startHost(
     components,
     { privateKeySeed: systemRandom.bytes(32), listenAddresses: [] },
     { isMember: () => false, admitsStrangers: () => false },
   )
-  t.teardown(() => stranger.stop())
+  t.teardown(() => nonMember.stop())
   const { peerId, addresses } = member.self
   for (const protocol of [CONTROL_PROTOCOL, RAFT_PROTOCOL, STREAM_PROTOCOL, JOIN_PROTOCOL]) {
     await t.throwsAsync(async () => {
       const signal = timeoutSignal()
-      const connection = await stranger.dial(addresses[0] ?? '', peerId, signal)
+      const connection = await nonMember.dial(addresses[0] ?? '', peerId, signal)
       await connection.newStream(protocol, { signal })
     })
   }
 })
 
-test.serial('with the join lane open, a stranger reaches the join protocol alone', async (t) => {
+test.serial('with the join lane open, a non-member can reach only the join protocol', async (t) => {
   await using member = await loopbackMesh()
   member.serveJoins({
     rootPublicKey: () => new Uint8Array(32),
@@ -176,14 +176,14 @@ test.serial('with the join lane open, a stranger reaches the join protocol alone
     secrets: () => ({ worker: 'w', manager: 'm', once: [] }),
     admit: () => Promise.resolve(null),
   })
-  const stranger = await startHost(
+  const nonMember = await startHost(
     components,
     { privateKeySeed: systemRandom.bytes(32), listenAddresses: [] },
     { isMember: () => false, admitsStrangers: () => false },
   )
-  t.teardown(() => stranger.stop())
+  t.teardown(() => nonMember.stop())
   const signal = timeoutSignal()
-  const connection = await stranger.dial(member.self.addresses[0] ?? '', undefined, signal)
+  const connection = await nonMember.dial(member.self.addresses[0] ?? '', undefined, signal)
   for (const protocol of [CONTROL_PROTOCOL, RAFT_PROTOCOL, STREAM_PROTOCOL]) {
     const stream = await connection.newStream(protocol, { signal })
     if (stream.status === 'open') {
@@ -195,7 +195,7 @@ test.serial('with the join lane open, a stranger reaches the join protocol alone
   t.is(join.status, 'open')
 })
 
-test.serial('a stranger has one join stream at a time', async (t) => {
+test.serial('a non-member is limited to one join stream at a time', async (t) => {
   await using member = await loopbackMesh()
   member.serveJoins({
     rootPublicKey: () => new Uint8Array(32),
@@ -203,14 +203,14 @@ test.serial('a stranger has one join stream at a time', async (t) => {
     secrets: () => ({ worker: 'w', manager: 'm', once: [] }),
     admit: () => Promise.resolve(null),
   })
-  const stranger = await startHost(
+  const nonMember = await startHost(
     components,
     { privateKeySeed: systemRandom.bytes(32), listenAddresses: [] },
     { isMember: () => false, admitsStrangers: () => false },
   )
-  t.teardown(() => stranger.stop())
+  t.teardown(() => nonMember.stop())
   const signal = timeoutSignal()
-  const connection = await stranger.dial(member.self.addresses[0] ?? '', undefined, signal)
+  const connection = await nonMember.dial(member.self.addresses[0] ?? '', undefined, signal)
   const joins = await Promise.allSettled(
     Array.from({ length: 3 }, () => connection.newStream(JOIN_PROTOCOL, { signal })),
   )
@@ -222,7 +222,7 @@ function isOpen(result: PromiseSettledResult<{ readonly status: string }>): bool
   return result.status === 'fulfilled' && result.value.status === 'open'
 }
 
-test.serial('a removed member is cut at once and stays out', async (t) => {
+test.serial('a removed member is disconnected immediately and cannot reconnect', async (t) => {
   await using a = await loopbackMesh()
   await using b = await loopbackMesh()
   a.handle('x', () => Promise.resolve('x'))
@@ -239,7 +239,7 @@ test.serial('a removed member is cut at once and stays out', async (t) => {
 })
 
 test.serial(
-  'a peer that stops is unreachable at once, and reachable soon after it is back',
+  'a stopped peer is unreachable immediately, and reachable soon after it restarts',
   async (t) => {
     const privateKeySeed = systemRandom.bytes(32)
     await using a = await loopbackMesh()
@@ -248,17 +248,17 @@ test.serial(
     connectAll([a, first])
     await connected([a, first])
     const changes: boolean[] = []
-    const undo = a.onPeer((peer) => changes.push(peer.reachable))
+    const unsubscribe = a.onPeer((peer) => changes.push(peer.reachable))
     const reasons: LossReason[] = []
     a.raft.setReceiver({ onFrame: () => {}, onLost: (_peer, reason) => reasons.push(reason) })
     await first.close()
     await until(() => a.peers()[0]?.reachable === false)
-    t.deepEqual(reasons, ['closed'], 'it was not waited for')
+    t.deepEqual(reasons, ['closed'], 'the loss was detected without a timeout')
     await using second = await loopbackMesh({ privateKeySeed, listenAddresses: b.addresses })
     connectAll([a, second])
     await connected([a, second])
     t.deepEqual(changes.slice(0, 2), [false, true])
-    undo()
+    unsubscribe()
   },
 )
 
@@ -293,7 +293,7 @@ test.serial('a member is reached at its second address when the first is dead', 
   t.pass()
 })
 
-test.serial('when one peer comes back, the others are tried soon', async (t) => {
+test.serial('when one peer returns, the others are redialled soon', async (t) => {
   const timers = { backoffMinMs: 100, backoffMaxMs: 600_000 }
   const clock = new SimulatedClock()
   await using a = await loopbackMesh({ timers }, clock)
@@ -302,7 +302,7 @@ test.serial('when one peer comes back, the others are tried soon', async (t) => 
   const members = first.map((mesh) => mesh.self)
   for (const mesh of first) await mesh.close()
   a.setMembers(members)
-  // Ten minutes of dials that fail: the next ones are minutes away.
+  // After ten minutes of failed dials, the next attempts are minutes away.
   for (let steps = 0; steps < 60; steps += 1) {
     await clock.advance(10_000)
     await pause(2)
@@ -325,24 +325,24 @@ test.serial('when one peer comes back, the others are tried soon', async (t) => 
   t.pass()
 })
 
-test.serial('an address that is announced replaces the one listened at', async (t) => {
+test.serial('an announced address replaces the listen address', async (t) => {
   await using a = await loopbackMesh({ announceAddresses: ['/ip4/192.0.2.1/tcp/2377'] })
   t.deepEqual(a.self.addresses, ['/ip4/192.0.2.1/tcp/2377'])
 })
 
-test.serial('a node that is no member may ask one thing, and its key is proven', async (t) => {
-  await using asker = await loopbackMesh()
+test.serial('a non-member can make an inquiry, and its key is authenticated', async (t) => {
+  await using requester = await loopbackMesh()
   await using mesh = await loopbackMesh()
-  const ask = (body: unknown): Promise<unknown> =>
-    asker.inquire(mesh.self, { body, signal: timeoutSignal() })
-  t.is((await failure(ask(1))).code, 'UNAVAILABLE')
+  const inquire = (body: unknown): Promise<unknown> =>
+    requester.inquire(mesh.self, { body, signal: timeoutSignal() })
+  t.is((await failure(inquire(1))).code, 'UNAVAILABLE')
   const authority = { secrets: () => ({ worker: '', manager: '', once: [] }) }
   mesh.serveJoins(authority as never)
   mesh.serveInquiries((body, nodeId) => Promise.resolve([body, nodeId]))
-  t.deepEqual(await ask('why'), ['why', asker.self.nodeId])
+  t.deepEqual(await inquire('why'), ['why', requester.self.nodeId])
 })
 
-test.serial('two machines that run as one node are told apart from one that restarts', (t) => {
+test.serial('two machines with the same identity are distinguished from one that restarts', (t) => {
   const watch = new TwinWatch()
   const starts = ['first', 'second', 'first', 'second', 'third', 'fourth']
   const found = starts.map((incarnation, at) => watch.note(incarnation, incarnation, at))

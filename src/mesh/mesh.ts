@@ -1,9 +1,9 @@
 /**
- * The mesh of one node: a libp2p host, a link to every member, and what travels on them: requests,
- * byte streams, Raft's frames, and the join lane for strangers.
+ * One node's mesh: a libp2p host, a link to every member, and the traffic on those links (requests,
+ * byte streams and Raft frames), plus the join lane for non-members.
  *
- * Initialisation: `createMesh` listens at once, but only members get past the gate and there are
- * none before `setMembers`; so handlers are registered between the two and miss nothing.
+ * `createMesh` starts listening immediately, but only members get past the gate and there are none
+ * until `setMembers` is called. Handlers registered between those two calls therefore miss nothing.
  */
 import { assert } from '../base/assert.ts'
 import type { Clock, Timer } from '../base/clock.ts'
@@ -18,7 +18,7 @@ import { nodeKey } from '../identity/node-key.ts'
 import { DuplexStream, type StreamHeader } from './streams/duplex-stream.ts'
 import { startHost, UPGRADE_TIMEOUT_MS, type Host, type StreamHandler } from './transport/host.ts'
 import { INQUIRY_PROTOCOL, InquiryServer, inquire } from './join/inquiry.ts'
-import type { InquiryHandler, Question } from './join/inquiry.ts'
+import type { InquiryHandler, Inquiry } from './join/inquiry.ts'
 import { JOIN_PROTOCOL } from './join/join-message.ts'
 import { JoinServer, type JoinAuthority } from './join/join-server.ts'
 import { Link } from './links/link.ts'
@@ -38,86 +38,99 @@ import { measureLine, type LineMeasure } from './transport/tcp-options.ts'
 import { type TunnelGround, Tunnels } from './tunnel/tunnels.ts'
 import { peerSupports } from './links/peer-features.ts'
 
-/** Digits that tell one start of a node from another. */
+/** Size of the random value that distinguishes one start of a node from the next. */
 const INCARNATION_BYTES = 8
-/** How often links are looked at, as a part of the time after which a silent peer is dead. */
+/** Number of link checks within the time after which a silent peer is declared dead. */
 const TICKS_PER_DEADLINE = 6
 
 /**
- * Dials at the same time, so that a site that comes back after a power cut does not spend its
- * processors on handshakes that time out.
+ * Maximum number of concurrent dials. Without a limit, a site that returns from a power cut would
+ * spend its CPU on handshakes that time out.
  */
 const PARALLEL_DIALS_MAX = 8
 
-/** More unreachable members than this wait for their own timers: else this node would only dial. */
+/**
+ * With more unreachable members than this, each waits for its own backoff timer. Otherwise this
+ * node would do nothing but dial.
+ */
 const NUDGED_LINKS_MAX = 32
 
-/** A line with such a round trip, milliseconds, is worth the processor time of compressing. */
-const FAR_RTT_MS = 50
+/** Round-trip time above which compression is worth its CPU cost. */
+const COMPRESSION_RTT_MS = 50
 
-/** What a mesh is built from. */
 interface MeshComponents {
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
 }
 
-/** What a mesh is built with. */
 export interface MeshOptions {
   /** The node's Ed25519 seed, 32 bytes. */
   readonly privateKeySeed: Uint8Array
-  /** Multiaddrs; port 0 takes a free one. */
+  /** Multiaddrs to listen on. Port 0 picks a free port. */
   readonly listenAddresses: readonly string[]
-  /** What peers are told instead of where this node listens. */
+  /** Addresses to advertise to peers instead of the listen addresses. */
   readonly announceAddresses?: readonly string[]
   readonly timers?: Partial<LinkTimers>
-  /** The newest format of the log that this node reads, which peers are told; 1 when absent. */
+  /** The newest log format that this node can read, which is advertised to peers. Defaults to 1. */
   readonly format?: number
-  /** The version of the mesh's protocol that is said; a test gives another one than ours. */
+  /** The mesh protocol version to advertise. Only tests override it. */
   readonly version?: number
 }
 
-/** Takes Raft's frames and learns of lost peers. */
+/** Receives Raft frames and notifications of lost peers. */
 interface RaftReceiver {
   onFrame(nodeId: string, body: Uint8Array): void
   onLost(nodeId: string, reason: LossReason): void
 }
 
-/** The mesh's own stream for Raft; used by `RaftTransport` alone. */
+/** The mesh's dedicated stream for Raft. Only `RaftTransport` uses it. */
 export interface RaftLane {
   setReceiver(receiver: RaftReceiver | undefined): void
-  /** False when the frame was dropped: no link, or a full queue. */
+  /** Returns false if the frame was dropped because there is no link or the queue is full. */
   send(nodeId: string, body: Uint8Array): boolean
-  /** As `send`, but replaces a frame of the same `key` that still waits. */
+  /** Like `send`, but replaces a queued frame with the same `key`. */
   sendLatest(nodeId: string, key: string, body: Uint8Array): boolean
-  /** How the member is reached, for timeouts; undefined when it is no member. */
+  /** Returns the link's timing, for choosing timeouts, or undefined for a non-member. */
   lineOf(nodeId: string): Link['line'] | undefined
-  /** The newest format that the member at the other end of the link reads; undefined: no link. */
+  /** Returns the newest log format that the member can read, or undefined if there is no link. */
   formatOf(nodeId: string): number | undefined
-  /** Whether frames to the member are best compressed, and it can read them so. */
-  takesPacked(nodeId: string): boolean
+  /** Whether frames to the member are worth compressing and it can decompress them. */
+  shouldCompress(nodeId: string): boolean
 }
 
-/** A running mesh with what only the composition root needs. */
+/** A running mesh, including the parts that only the composition root needs. */
 export interface MeshHost extends Mesh, AsyncDisposable {
   readonly raft: RaftLane
-  /** What the kernel knows of the link to a member; undefined when none is direct. */
+  /**
+   * Returns the kernel's statistics for the link to a member, or undefined if there is no direct
+   * link.
+   */
   measure(nodeId: string): LineMeasure | undefined
-  /** Connections that are open now; about one a reachable peer. */
+  /** Returns the number of open connections, roughly one per reachable peer. */
   connectionCount(): number
-  /** Answers strangers on the join lane, as a manager or by saying that this node is none. */
+  /** Serves non-members on the join lane. A node that is not a manager replies with an error. */
   serveJoins(authority: JoinAuthority): void
-  /** Answers members that the mesh does not know as such (any more), while it serves joins. */
+  /** Serves inquiries from nodes that are not, or no longer, members. Requires `serveJoins`. */
   serveInquiries(handler: InquiryHandler): void
-  /** Asks a node that may not count this one as a member. @throws UNAVAILABLE */
-  inquire(member: Member, question: Question): Promise<unknown>
-  /** The peer id of whoever answers at a multiaddr. @throws UNAVAILABLE, TIMED_OUT */
+  /**
+   * Queries a node that may not consider this one a member.
+   * @throws UNAVAILABLE
+   */
+  inquire(member: Member, question: Inquiry): Promise<unknown>
+  /**
+   * Returns the peer ID of the node that answers at a multiaddr.
+   * @throws UNAVAILABLE, TIMED_OUT
+   */
   identify(address: string, signal?: AbortSignal): Promise<string>
-  /** Cuts every link and stops libp2p; no timer and no socket is left. */
+  /** Closes every link and stops libp2p, leaving no timers or sockets. */
   close(): Promise<void>
 }
 
-/** Starts a mesh that listens and has no members yet. @throws UNAVAILABLE when it cannot listen */
+/**
+ * Starts a mesh that is listening and has no members yet.
+ * @throws UNAVAILABLE if it cannot listen
+ */
 export async function createMesh(
   components: MeshComponents,
   options: MeshOptions,
@@ -137,7 +150,7 @@ class NodeMesh implements MeshHost {
   readonly #handlers = new Map<string, Parameters<Mesh['handle']>[1]>()
   readonly #streamHandlers = new Map<string, Parameters<Mesh['handleStream']>[1]>()
   readonly #listeners = new Set<(peer: PeerState) => void>()
-  /** Links by node id, and the same by peer id. */
+  /** Links by node ID, and the same links by peer ID. */
   readonly #links = new Map<string, Link>()
   readonly #linksByPeerId = new Map<string, Link>()
   readonly #slots = new Semaphore(PARALLEL_DIALS_MAX)
@@ -148,7 +161,7 @@ class NodeMesh implements MeshHost {
   #joins: JoinServer | undefined
   #inquiries: InquiryServer | undefined
   #tickTimer: Timer | undefined
-  /** Each byte costs this node something, whoever it is for. */
+  /** Whether this node's own connection is metered, which makes all of its links metered. */
   #isMetered = false
   #status: 'running' | 'closed' = 'running'
 
@@ -167,7 +180,7 @@ class NodeMesh implements MeshHost {
       sendLatest: (to, key, body) => this.#links.get(to)?.raft?.writeLatest(key, body) ?? false,
       lineOf: (id) => this.#links.get(id)?.line,
       formatOf: (id) => this.#links.get(id)?.session?.format,
-      takesPacked: (id) => isFar(this.#links.get(id)?.session),
+      shouldCompress: (id) => isWorthCompressing(this.#links.get(id)?.session),
     }
   }
 
@@ -204,21 +217,21 @@ class NodeMesh implements MeshHost {
     }
     await host.handle(INQUIRY_PROTOCOL, onInquiry, 1)
     const { clock } = this.#components
-    const onNews = (): void => this.#unreachableLinks().forEach((link) => link.nudgeTunnel())
-    const parts = { clock, log: this.#log, ground: this.#tunnelGround(), host, onNews }
+    const onUpdate = (): void => this.#unreachableLinks().forEach((link) => link.nudgeTunnel())
+    const parts = { clock, log: this.#log, ground: this.#tunnelTransport(), host, onNews: onUpdate }
     this.#tunnels = new Tunnels(this.#self, parts)
-    this.#log.info({ ...this.self }, 'mesh listens')
+    this.#log.info({ ...this.self }, 'mesh is listening')
   }
 
   setMembers(members: readonly Member[]): void {
     if (this.#status === 'closed') return
-    const wanted = new Map(members.map((member) => [member.nodeId, member]))
-    this.#isMetered = wanted.get(this.#self.nodeId)?.isMetered === true
-    wanted.delete(this.#self.nodeId)
+    const desired = new Map(members.map((member) => [member.nodeId, member]))
+    this.#isMetered = desired.get(this.#self.nodeId)?.isMetered === true
+    desired.delete(this.#self.nodeId)
     for (const [nodeId, link] of this.#links) {
-      if (wanted.get(nodeId)?.peerId !== link.member.peerId) this.#removeLink(link)
+      if (desired.get(nodeId)?.peerId !== link.member.peerId) this.#removeLink(link)
     }
-    for (const member of wanted.values()) {
+    for (const member of desired.values()) {
       const link = this.#links.get(member.nodeId)
       if (link === undefined) this.#addLink(member)
       else link.update(member)
@@ -248,7 +261,7 @@ class NodeMesh implements MeshHost {
   }
 
   handle(method: string, handler: (body: unknown, nodeId: string) => Promise<unknown>): void {
-    assert(!this.#handlers.has(method), `method "${method}" has a handler already`)
+    assert(!this.#handlers.has(method), `method "${method}" already has a handler`)
     this.#handlers.set(method, handler)
   }
 
@@ -291,7 +304,7 @@ class NodeMesh implements MeshHost {
   }
 
   handleStream(method: string, handler: (header: unknown, stream: Duplex) => Promise<void>): void {
-    assert(!this.#streamHandlers.has(method), `stream "${method}" has a handler already`)
+    assert(!this.#streamHandlers.has(method), `stream "${method}" already has a handler`)
     this.#streamHandlers.set(method, handler)
   }
 
@@ -314,7 +327,7 @@ class NodeMesh implements MeshHost {
     this.#inquiries = new InquiryServer(this.#components.clock, handler)
   }
 
-  async inquire(member: Member, question: Question): Promise<unknown> {
+  async inquire(member: Member, question: Inquiry): Promise<unknown> {
     const host = this.#host
     if (host === undefined || this.#status === 'closed') throw this.#unreachable(member.nodeId)
     return inquire({ host, clock: this.#components.clock }, member, question)
@@ -322,13 +335,15 @@ class NodeMesh implements MeshHost {
 
   async identify(address: string, caller?: AbortSignal): Promise<string> {
     const host = this.#host
-    assert(host !== undefined, 'mesh dials before it has started')
+    assert(host !== undefined, 'the mesh must be started before it dials')
     const { clock } = this.#components
     using limit = deadline(clock, UPGRADE_TIMEOUT_MS, `dial ${address}`, caller)
     const { signal } = limit
     try {
       const connection = await host.dial(address, undefined, signal)
-      connection.abort(new SwarmError('ABORTED', 'the caller only wanted to know who is there'))
+      connection.abort(
+        new SwarmError('ABORTED', 'the connection was only opened to identify the peer'),
+      )
       return connection.remotePeer.toString()
     } catch (error) {
       if (signal.aborted) throw signal.reason
@@ -345,7 +360,7 @@ class NodeMesh implements MeshHost {
     this.#tunnels?.close()
     this.#joins = undefined
     this.#inquiries = undefined
-    for (const link of this.#links.values()) this.#removeLink(link, 'this node stops')
+    for (const link of this.#links.values()) this.#removeLink(link, 'this node is stopping')
     await this.#host?.stop()
     this.#log.info({}, 'mesh stopped')
   }
@@ -356,7 +371,7 @@ class NodeMesh implements MeshHost {
 
   #addLink(member: Member): void {
     const host = this.#host
-    assert(host !== undefined, 'mesh has members before it has started')
+    assert(host !== undefined, 'the mesh must be started before it gets members')
     const components = {
       ...this.#components,
       log: this.#log,
@@ -374,7 +389,7 @@ class NodeMesh implements MeshHost {
       timers: this.#timers,
       events: {
         onReachable: (state, reason) => this.#onReachable(state, reason),
-        onWay: (state) => this.#onWay(state),
+        onWay: (state) => this.#onPathChange(state),
         onRaftFrame: (nodeId, body) => this.#raftReceiver?.onFrame(nodeId, body),
         onBusy: () => this.#scheduleTick(),
       },
@@ -394,13 +409,13 @@ class NodeMesh implements MeshHost {
     if (state.reachable) this.#nudgeOthers()
   }
 
-  #onWay(state: PeerState): void {
+  #onPathChange(state: PeerState): void {
     this.#tunnels?.changed()
     for (const listener of this.#listeners) listener(state)
   }
 
-  /** What tunnels run on: links to members that need no tunnel themselves. */
-  #tunnelGround(): TunnelGround {
+  /** Returns the transport that tunnels run on: the direct links to members. */
+  #tunnelTransport(): TunnelGround {
     const direct = (nodeId: string): Session => {
       const session = this.#links.get(nodeId)?.direct
       if (session === undefined) throw this.#unreachable(nodeId)
@@ -419,7 +434,7 @@ class NodeMesh implements MeshHost {
     }
   }
 
-  /** Where one peer came back, others of the same line may be back too. */
+  /** When one peer returns, others behind the same uplink may have returned too. */
   #nudgeOthers(): void {
     const links = [...this.#links.values()].filter((link) => link.direct === undefined)
     if (links.length > NUDGED_LINKS_MAX) return
@@ -430,7 +445,7 @@ class NodeMesh implements MeshHost {
     return [...this.#links.values()].filter((link) => link.session === undefined)
   }
 
-  /** The caller's session; aborts streams of non-members. */
+  /** Returns the caller's session, or aborts the stream if the caller is not a member. */
   #memberSession(
     stream: Parameters<Session['attachRaft']>[0],
     connection: Session['connection'],
@@ -443,7 +458,7 @@ class NodeMesh implements MeshHost {
 
   #onStream(session: Session, stream: Parameters<Session['attachRaft']>[0]): void {
     const duplex = this.#duplex(session, stream)
-    // Owned: it ends with the stream, and every operating error in it goes to the far side.
+    // This promise settles when the stream ends, and every operating error is sent to the peer.
     void serveStream(duplex, this.#streamHandlers, this.#log)
   }
 
@@ -457,7 +472,7 @@ class NodeMesh implements MeshHost {
     return duplex
   }
 
-  /** While there are connections that are not quiet. */
+  /** Keeps ticking for as long as any connection is not idle. */
   #scheduleTick(): void {
     if (this.#tickTimer !== undefined || this.#status === 'closed') return
     const { clock } = this.#components
@@ -473,14 +488,20 @@ class NodeMesh implements MeshHost {
   }
 
   #unreachable(nodeId: string): SwarmError {
-    const why = this.#links.has(nodeId) ? 'cannot be reached now' : 'is not a member'
-    return new SwarmError('UNAVAILABLE', `node ${nodeId}: ${why}`)
+    const reason = this.#links.has(nodeId) ? 'cannot be reached now' : 'is not a member'
+    return new SwarmError('UNAVAILABLE', `node ${nodeId}: ${reason}`)
   }
 }
 
-/** Far members mostly have thin lines. How far a new one is, is not known yet. */
-function isFar({ format, rttMs = FAR_RTT_MS }: Partial<Session> = {}): boolean {
-  return peerSupports(format, 'compressedFrames') && rttMs >= FAR_RTT_MS
+/**
+ * Distant members usually have low-bandwidth links. A link whose RTT is not known yet counts as
+ * distant.
+ */
+function isWorthCompressing({
+  format,
+  rttMs = COMPRESSION_RTT_MS,
+}: Partial<Session> = {}): boolean {
+  return peerSupports(format, 'compressedFrames') && rttMs >= COMPRESSION_RTT_MS
 }
 
 function notMember(): SwarmError {

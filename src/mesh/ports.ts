@@ -1,78 +1,80 @@
 /**
- * What the rest of Skein needs of the mesh: authenticated requests and byte streams between
- * members, and whether a member can be reached. Nodes are named by node id; which connection
- * carries a message is the mesh's business. Raft's transport is separate (`raft-transport.ts`).
+ * The mesh's interface to the rest of Skein: authenticated requests and byte streams between
+ * members, and their reachability. Callers address nodes by ID, and the mesh chooses the
+ * connection. Raft has a separate transport (`raft-transport.ts`).
  */
 
-/** A member as the mesh must know it; comes from the replicated nodes. */
+/** The mesh's view of a member, derived from the replicated node record. */
 export interface Member {
   readonly nodeId: string
   readonly peerId: string
   /** Multiaddrs without the `/p2p/` part, best first. */
   readonly addresses: readonly string[]
-  /** Each byte to or from it costs; absent = no. */
+  /** Whether traffic to or from the member is metered. Defaults to false. */
   readonly isMetered?: boolean
 }
 
-/** Whether a member can be reached now, and since when (monotonic milliseconds). */
+/** Whether a member is reachable, and since when (monotonic milliseconds). */
 export interface PeerState {
   readonly nodeId: string
   readonly reachable: boolean
   readonly sinceMs: number
-  /** Smoothed round-trip time of the link's pings, milliseconds. */
+  /** Smoothed round-trip time of the link's pings. */
   readonly rttMs?: number | undefined
-  /** The member through which it is reached; absent when the link is direct or there is none. */
+  /** The member that relays the link. Undefined if the link is direct or down. */
   readonly via?: string | undefined
   /** The IP address at the other end of a direct link. */
   readonly address?: string | undefined
-  /** Time between two messages of an idle link where each costs; 0 where none does. */
+  /** Heartbeat interval of an idle metered link, or 0 if the link is not metered. */
   readonly meteredMs?: number
-  /** The multiaddr at which this node dialled it; absent when the member did. */
+  /** The multiaddr that this node dialled. Undefined if the member opened the connection. */
   readonly dialled?: string | undefined
   /**
-   * The newest format of the log that the member reads, as it said when it was reached last; absent
-   * when it was not since this process began.
+   * The newest log format that the member can read, as of its last connection. Undefined if it has
+   * not connected since this process started.
    */
   readonly format?: number | undefined
   /**
-   * The version of the mesh's protocol that the member spoke last, when it is not this node's:
-   * the member lives, and no link to it is possible.
+   * The mesh protocol version that the member last used, if it differs from this node's. Such a
+   * member is alive, but no link to it is possible.
    */
   readonly foreignVersion?: number | undefined
   /**
-   * Where the two machines are that run as this member; absent: it is one
+   * The addresses of two machines that are both running as this member, if that has been detected
    * (`duplicate-identity.ts`).
    */
   readonly twins?: readonly string[] | undefined
 }
 
-/** Options of one request. */
 export interface RequestOptions {
   readonly signal?: AbortSignal
-  /** Default `REQUEST_TIMEOUT_MS`. */
+  /** Defaults to `REQUEST_TIMEOUT_MS`. */
   readonly timeoutMs?: number
 }
 
-/** Deadline of a request when none is named. */
+/** Default timeout of a request. */
 export const REQUEST_TIMEOUT_MS = 10_000
 
-/** Most bytes of one request or answer on the control stream. */
+/** Maximum size of one request or response on the control stream. */
 export const CONTROL_MESSAGE_BYTES_MAX = 2 * 1024 * 1024
 
 /** A duplex byte stream to a member, with back-pressure in both directions. */
 export interface Duplex {
   readonly nodeId: string
-  /** Bytes from the other side; ends at its end of stream, throws when the stream is reset. */
+  /** Bytes from the peer. Ends when the peer closes its side, and throws if the stream is reset. */
   readonly source: AsyncIterable<Uint8Array>
-  /** Resolves when the bytes are accepted and more may be given. @throws UNAVAILABLE when reset */
+  /**
+   * Resolves once the bytes are accepted and more can be written.
+   * @throws UNAVAILABLE if the stream is reset
+   */
   write(chunk: Uint8Array): Promise<void>
-  /** Half-close: no more bytes from here. */
+  /** Half-closes the stream, so that this side sends no more bytes. */
   end(): Promise<void>
-  /** Drops the stream at once in both directions. */
+  /** Resets the stream immediately in both directions. */
   abort(reason: Error): void
   /**
-   * Resolves when the stream is gone: with the reason, unless both directions had ended. A reader
-   * that is paused or has reached the end learns of a loss only this way. Never rejects.
+   * Resolves when the stream is closed, with the reason unless both directions ended normally. This
+   * is the only way for a reader that is paused or finished to learn of a reset. Never rejects.
    */
   closed(): Promise<Error | undefined>
 }
@@ -80,23 +82,30 @@ export interface Duplex {
 /** The running mesh. Implemented by `mesh/mesh.ts`. */
 export interface Mesh {
   readonly self: Member
-  /** Replaces the set of members: opens links to new ones, closes links of those removed. */
+  /** Replaces the set of members, opening links to new ones and closing links to removed ones. */
   setMembers(members: readonly Member[]): void
-  /** State of every known member but this node. */
+  /** Returns the state of every member except this node. */
   peers(): readonly PeerState[]
   /**
-   * Calls `listener` when a member becomes reachable or unreachable, or is reached another way;
-   * returns the undo.
+   * Calls `listener` when a member becomes reachable or unreachable, or its path changes. Returns a
+   * function that unsubscribes.
    */
   onPeer(listener: (peer: PeerState) => void): () => void
   /**
-   * Asks one member. Errors of the far handler arrive as the SwarmError that it threw.
-   * @throws UNAVAILABLE (no link), TIMED_OUT, ABORTED, or the far handler's code
+   * Sends a request to one member. An error thrown by the remote handler arrives as the same
+   * SwarmError.
+   * @throws UNAVAILABLE (no link), TIMED_OUT, ABORTED, or the remote handler's code
    */
   request(nodeId: string, method: string, body: unknown, options?: RequestOptions): Promise<unknown>
-  /** Answers `method`. One handler per method. The caller is a member; `nodeId` is proven. */
+  /**
+   * Registers the only handler for `method`. The caller is always a member, and `nodeId` is
+   * authenticated.
+   */
   handle(method: string, handler: (body: unknown, nodeId: string) => Promise<unknown>): void
-  /** Opens a byte stream to a member's `handleStream` of the same name; `header` is sent first. */
+  /**
+   * Opens a byte stream to the member's `handleStream` handler for `method`, sending `header`
+   * first.
+   */
   openStream(
     nodeId: string,
     method: string,

@@ -14,7 +14,7 @@ import { networkInterfaces } from 'node:os'
 import { SwarmError } from '../../base/errors.ts'
 import { globalAddresses, isLinkLocal } from '../../host/host-addresses.ts'
 import type { HostAddress, Interfaces } from '../../host/host-addresses.ts'
-import { isWildcard, multiaddrOf, parseHostPort } from '../../mesh/addresses.ts'
+import { isWildcard, buildMultiaddr, parseHostPort } from '../../mesh/addresses.ts'
 import type { HostPort } from '../../mesh/addresses.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 
@@ -142,7 +142,10 @@ export function publishedAddresses(
   const listensOnAll = isWildcard(listen.host) && !advertised.host.startsWith('127.')
   const others = listensOnAll ? globalAddresses(interfaces).map(({ address }) => address) : []
   const hosts = others.toSorted().map((host) => ({ host, port: listen.port }))
-  const addresses = [...new Set([advertised, ...hosts].map(multiaddrOf))].slice(0, ADVERTISED_MAX)
+  const addresses = [...new Set([advertised, ...hosts].map(buildMultiaddr))].slice(
+    0,
+    ADVERTISED_MAX,
+  )
   return { advertiseHost: advertised.host, addresses }
 }
 

@@ -15,9 +15,9 @@ import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
 import { RetryLoop } from '../../base/retry-loop.ts'
 import { rootDigest } from '../../identity/cluster-root.ts'
-import { multiaddrOf, parseHostPort } from '../../mesh/addresses.ts'
+import { buildMultiaddr, parseHostPort } from '../../mesh/addresses.ts'
 import type { HostPort } from '../../mesh/addresses.ts'
-import { BeaconEar, BeaconVoice, speakingAddresses } from '../../mesh/discovery/beacon.ts'
+import { BeaconListener, BeaconAnnouncer, announceSources } from '../../mesh/discovery/beacon.ts'
 import type { Sender } from '../../mesh/discovery/beacon.ts'
 import {
   BEACON_NONCE_BYTES,
@@ -70,7 +70,7 @@ export class Discovery {
   readonly #stop = new AbortController()
   readonly #unsubscribers: readonly (() => void)[]
   /** Resolves once announcements can be received. Undefined if local discovery is not in use. */
-  readonly #listener: Promise<BeaconEar> | undefined
+  readonly #listener: Promise<BeaconListener> | undefined
   /** The times at which hints for each member were accepted, oldest first. */
   readonly #hints = new Map<string, readonly number[]>()
   /** The member that responded at each seed address. */
@@ -84,7 +84,7 @@ export class Discovery {
     const isLoopback = /^(127\.|::1$)/.test(options.listen.host)
     this.#listener =
       options.search.isOnLink && !isLoopback
-        ? BeaconEar.open(components, (bytes, from) => this.#onDatagram(bytes, from))
+        ? BeaconListener.open(components, (bytes, from) => this.#onDatagram(bytes, from))
         : undefined
     this.#loop = new RetryLoop(components, TIMERS, {
       isNeeded: () => mesh.peers().some(({ reachable }) => !reachable),
@@ -119,7 +119,7 @@ export class Discovery {
   async #announce(): Promise<void> {
     const { log, random } = this.#components
     const { nodeId, listen } = this.#options
-    using announcer = await BeaconVoice.open(log, speakingAddresses(listen.host))
+    using announcer = await BeaconAnnouncer.open(log, announceSources(listen.host))
     const nonce = random.bytes(BEACON_NONCE_BYTES)
     await announcer.send(
       encodeBeacon({ type: 'here', port: listen.port, nonce, nodeId }, this.#key),
@@ -130,7 +130,7 @@ export class Discovery {
     const { mesh, links, log } = this.#components
     const { signal } = this.#stop
     if (signal.aborted || links.hasDirectLink(this.#seedOwners.get(seed))) return
-    const address = multiaddrOf(parseHostPort(seed))
+    const address = buildMultiaddr(parseHostPort(seed))
     try {
       const nodeId = links.memberWith(await mesh.identify(address, signal))
       if (nodeId === undefined) {
@@ -153,7 +153,7 @@ export class Discovery {
     if (message === undefined || message.nodeId === this.#options.nodeId) return
     if (message.type === 'seek' && seek !== undefined) this.#answer(message.nonce, seek, from)
     if (message.type !== 'here' || links.hasDirectLink(message.nodeId)) return
-    const address = multiaddrOf({ host: from.address, port: message.port })
+    const address = buildMultiaddr({ host: from.address, port: message.port })
     if (links.isDiscovered(message.nodeId, address) || !this.#acceptHint(message.nodeId)) return
     links.addDiscovered(message.nodeId, address)
   }

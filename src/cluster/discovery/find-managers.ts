@@ -10,7 +10,7 @@ import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
 import { parseJoinToken } from '../../identity/join-token.ts'
 import { hostPortText } from '../../mesh/addresses.ts'
-import { BeaconVoice, speakingAddresses } from '../../mesh/discovery/beacon.ts'
+import { BeaconAnnouncer, announceSources } from '../../mesh/discovery/beacon.ts'
 import {
   BEACON_NONCE_BYTES,
   beaconKey,
@@ -41,8 +41,8 @@ export async function findManagers(
   const key = beaconKey('joiners', parseJoinToken(request.token).rootDigest)
   const nonce = random.bytes(BEACON_NONCE_BYTES)
   const found = new Set<string>()
-  const addresses = speakingAddresses(request.listenHost)
-  using announcer = await BeaconVoice.open(log, addresses, (bytes, { address }) => {
+  const addresses = announceSources(request.listenHost)
+  using announcer = await BeaconAnnouncer.open(log, addresses, (bytes, { address }) => {
     const answer = decodeBeacon(bytes, { here: undefined, seek: undefined, answer: key })
     if (answer === undefined || !Buffer.from(answer.nonce).equals(nonce)) return
     if (found.size < FOUND_MAX) found.add(hostPortText({ host: address, port: answer.port }))

@@ -9,7 +9,7 @@ import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { JoinSecrets } from '../../identity/join-proof.ts'
 import { isUsedBy } from '../../identity/one-time-secrets.ts'
 import type { Member } from '../../mesh/ports.ts'
-import type { JoinAuthority, Joiner } from '../../mesh/join/join-server.ts'
+import type { JoinAuthority, JoiningNode } from '../../mesh/join/join-server.ts'
 import type { Node, NodeDescription } from '../../store/tables/nodes.ts'
 import { onBehalf } from '../../store/transactions/transaction.ts'
 import type { Action, Draft, Proposer } from '../../store/transactions/transaction.ts'
@@ -85,7 +85,7 @@ function certifiedNodeIds(store: StoreView): readonly string[] {
   return store.list('nodes').flatMap(({ id, certificate }) => (certificate === undefined ? [] : id))
 }
 
-async function admit(components: Components, joining: Joiner): Promise<Admission> {
+async function admit(components: Components, joining: JoiningNode): Promise<Admission> {
   const { store, keys } = components
   assertCanReadLog(store, joining.details as JoinDetails)
   await recordJoin(components, joining)
@@ -104,7 +104,7 @@ async function admit(components: Components, joining: Joiner): Promise<Admission
 }
 
 /** Writes the node record and consumes the one-time token in a single transaction. */
-async function recordJoin(components: Components, joining: Joiner): Promise<void> {
+async function recordJoin(components: Components, joining: JoiningNode): Promise<void> {
   const { store, proposer } = components
   await proposeContended(
     proposer,
@@ -113,7 +113,7 @@ async function recordJoin(components: Components, joining: Joiner): Promise<void
   )
 }
 
-function recordActions({ store, keys }: Components, joining: Joiner): readonly Action[] {
+function recordActions({ store, keys }: Components, joining: JoiningNode): readonly Action[] {
   const details = joining.details as JoinDetails
   const existing = store.get('nodes', joining.nodeId)
   if (existing === undefined) {
@@ -133,7 +133,7 @@ function recordActions({ store, keys }: Components, joining: Joiner): readonly A
  * A member may rejoin with the one-time token that it used. A removed node may not, because the
  * token has already admitted it once.
  */
-function tokenUseActions({ store, keys }: Components, joining: Joiner): readonly Action[] {
+function tokenUseActions({ store, keys }: Components, joining: JoiningNode): readonly Action[] {
   const { once, nodeId, peerId } = joining
   if (once === undefined) return []
   const isMember = store.get('nodes', nodeId) !== undefined
@@ -145,7 +145,7 @@ function tokenUseActions({ store, keys }: Components, joining: Joiner): readonly
  * Whether the node's record was created by a concurrent join or removed in the meantime. The
  * actions must then be derived again.
  */
-function recordChanged(error: unknown, store: StoreView, { nodeId }: Joiner): boolean {
+function recordChanged(error: unknown, store: StoreView, { nodeId }: JoiningNode): boolean {
   const exists = store.get('nodes', nodeId) !== undefined
   return isSwarmError(error, exists ? 'ALREADY_EXISTS' : 'NOT_FOUND')
 }

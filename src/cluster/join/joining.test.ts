@@ -11,7 +11,7 @@ import type { JoinRole } from '../../identity/join-token.ts'
 import { parseJoinToken } from '../../identity/join-token.ts'
 import { nodeKey } from '../../identity/node-key.ts'
 import { ONE_TIME_TOKENS_MAX } from '../../identity/one-time-secrets.ts'
-import type { JoinAuthority, Joiner } from '../../mesh/join/join-server.ts'
+import type { JoinAuthority, JoiningNode } from '../../mesh/join/join-server.ts'
 import { Store } from '../../store/store.ts'
 import { clusterDraft, FIXTURE_TIME, nodeDraft } from '../../store/testing/fixtures.ts'
 import type { Action, Proposer } from '../../store/transactions/transaction.ts'
@@ -90,12 +90,12 @@ class TestCluster implements Proposer {
       ?.usedBy
   }
 
-  admit(node: Joiner): Promise<Admission> {
+  admit(node: JoiningNode): Promise<Admission> {
     return this.authority.admit(node) as Promise<Admission>
   }
 }
 
-function newNode(role: JoinRole, once?: string, addresses = ['/ip4/127.0.0.1/tcp/1']): Joiner {
+function newNode(role: JoinRole, once?: string, addresses = ['/ip4/127.0.0.1/tcp/1']): JoiningNode {
   const { nodeId, peerId } = nodeKey(systemRandom.bytes(32))
   const { description, advertiseHost } = nodeDraft(nodeId)
   const details = { addresses, advertiseHost, availability: 'active', description }

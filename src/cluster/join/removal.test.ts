@@ -5,7 +5,7 @@ import { silentLogger } from '../../base/log.ts'
 import { seededRandom } from '../../base/random.ts'
 import { issueCertificate } from '../../identity/certificate.ts'
 import { signingKey } from '../../identity/ed25519.ts'
-import type { InquiryHandler, Question } from '../../mesh/join/inquiry.ts'
+import type { InquiryHandler, Inquiry } from '../../mesh/join/inquiry.ts'
 import type { Member, PeerState } from '../../mesh/ports.ts'
 import { SimulatedClock } from '../../raft/index.ts'
 import { Store } from '../../store/store.ts'
@@ -48,7 +48,7 @@ class TestNetwork {
         return () => this.listeners.delete(listener)
       },
       serveInquiries: (handler: InquiryHandler) => void this.handlers.set(id, handler),
-      inquire: async ({ nodeId }: Member, { body }: Question) => {
+      inquire: async ({ nodeId }: Member, { body }: Inquiry) => {
         const handler = this.handlers.get(nodeId)
         if (handler === undefined) throw new SwarmError('UNAVAILABLE', 'no answer')
         return handler(body, id)

@@ -11,7 +11,7 @@ import {
   hostPortText,
   isWildcard,
   listenMultiaddrs,
-  multiaddrOf,
+  buildMultiaddr,
   parseHostPort,
 } from '../../mesh/addresses.ts'
 import { createMesh } from '../../mesh/mesh.ts'
@@ -67,7 +67,7 @@ export async function openStart(
     {
       privateKeySeed: key.seed,
       listenAddresses: listenMultiaddrs(addresses.listen),
-      announceAddresses: [multiaddrOf(addresses.advertised)],
+      announceAddresses: [buildMultiaddr(addresses.advertised)],
       format: FORMAT_NEWEST,
     },
   )

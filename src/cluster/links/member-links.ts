@@ -6,7 +6,7 @@
 import { errorText } from '../../base/errors.ts'
 import { isLinkLocal } from '../../host/host-addresses.ts'
 import type { Logger } from '../../base/log.ts'
-import { parseMultiaddr, multiaddrOf } from '../../mesh/addresses.ts'
+import { parseMultiaddr, buildMultiaddr } from '../../mesh/addresses.ts'
 import type { Member, Mesh, PeerState } from '../../mesh/ports.ts'
 import { formatOf } from '../../store/format.ts'
 import { isMetered } from '../../store/specs/node-labels.ts'
@@ -130,7 +130,7 @@ export class MemberLinks {
     const [first] = advertised
     const isUsable = address !== undefined && first !== undefined && !isLinkLocal(address)
     const seen = isUsable
-      ? multiaddrOf({ host: address, port: parseMultiaddr(first).port })
+      ? buildMultiaddr({ host: address, port: parseMultiaddr(first).port })
       : undefined
     const reachedAt = dialled ?? seen
     if (reachedAt === undefined || advertised.includes(reachedAt)) return

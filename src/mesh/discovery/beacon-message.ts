@@ -1,63 +1,69 @@
 /**
- * What nodes say on their link to be found: 64 bytes in one datagram. Who hears it takes the
- * address that it came from as a hint where a node may be, and believes only the key that answers
- * there.
+ * The 64-byte datagram that nodes broadcast on their local networks to discover each other. A
+ * receiver treats the source address only as a hint, and trusts only the key that answers there.
  *
- *    0  4  `skb1`
+ * |   0  4  `skb1`
  *    4  1  type: 1 `here`, 2 `seek`, 3 `answer`
  *    5  2  TCP port of the sender's mesh, big-endian; 0 in `seek`
- *    7 16  nonce; an answer repeats that of the question
- *   23 25  id of the sender
- *   48 16  HMAC-SHA256 of all before it, its first half
+ *    7 16  nonce; an `answer` echoes that of the `seek`
+ *   23 25  ID of the sender
+ *   48 16  first half of the HMAC-SHA256 of all preceding bytes
  *
- * The tag keeps strangers from being heard. Its key follows from what only some know: the id of the
- * swarm, for members; the digest of the root key, for whoever has a join token.
+ * The tag filters out messages from outsiders. Its key is derived from a shared secret: the swarm
+ * ID for members, and the root key's digest for holders of a join token.
  */
 import { createHmac, timingSafeEqual } from 'node:crypto'
 import { IDENTIFIER_DIGITS } from '../../base/identifiers.ts'
 import { lengthPrefixed } from '../../identity/fields.ts'
 
-/** Bytes of each message. */
+/** Size of every message. */
 export const BEACON_BYTES = 64
-/** Bytes that tell questions apart. */
+/** Size of the nonce that matches an `answer` to its `seek`. */
 export const BEACON_NONCE_BYTES = 16
 
 const MAGIC = 'skb1'
 const TYPES = ['here', 'seek', 'answer'] as const
-const PORT_AT = 5
-const NONCE_AT = 7
-const ID_AT = NONCE_AT + BEACON_NONCE_BYTES
-const TAG_AT = ID_AT + IDENTIFIER_DIGITS
+const PORT_OFFSET = 5
+const NONCE_OFFSET = 7
+const ID_OFFSET = NONCE_OFFSET + BEACON_NONCE_BYTES
+const TAG_OFFSET = ID_OFFSET + IDENTIFIER_DIGITS
 
-/** One message. */
 interface BeaconMessage {
-  /** A member that misses others; a machine that wants to join; a manager that it may ask. */
+  /**
+   * `here` comes from a member that has lost contact with others, `seek` from a machine that wants
+   * to join, and `answer` from a manager that it can join through.
+   */
   readonly type: (typeof TYPES)[number]
   readonly port: number
   readonly nonce: Uint8Array
   readonly nodeId: string
 }
 
-/** The key of `members`, who know the swarm's id, or of `joiners`, who know its root's digest. */
-export function beaconKey(whose: 'members' | 'joiners', secret: string): Uint8Array {
+/**
+ * Derives the key for `members`, from the swarm ID, or for `joiners`, from the root key's digest.
+ */
+export function beaconKey(audience: 'members' | 'joiners', secret: string): Uint8Array {
   return createHmac('sha256', secret)
-    .update(lengthPrefixed(['skein beacon', whose]))
+    .update(lengthPrefixed(['skein beacon', audience]))
     .digest()
 }
 
-/** The datagram. */
+/** Encodes and authenticates a message. */
 export function encodeBeacon(message: BeaconMessage, key: Uint8Array): Uint8Array {
   const bytes = Buffer.alloc(BEACON_BYTES)
   bytes.write(MAGIC, 'latin1')
   bytes[MAGIC.length] = TYPES.indexOf(message.type) + 1
-  bytes.writeUInt16BE(message.port, PORT_AT)
-  bytes.set(message.nonce, NONCE_AT)
-  bytes.write(message.nodeId, ID_AT, IDENTIFIER_DIGITS, 'latin1')
-  bytes.set(tagOf(bytes, key), TAG_AT)
+  bytes.writeUInt16BE(message.port, PORT_OFFSET)
+  bytes.set(message.nonce, NONCE_OFFSET)
+  bytes.write(message.nodeId, ID_OFFSET, IDENTIFIER_DIGITS, 'latin1')
+  bytes.set(computeTag(bytes, key), TAG_OFFSET)
   return bytes
 }
 
-/** The message in a datagram; undefined when it is none, or made without the key of its type. */
+/**
+ * Decodes a datagram. Returns undefined if it is malformed or was not tagged with the key for its
+ * type.
+ */
 export function decodeBeacon(
   datagram: Uint8Array,
   keys: Readonly<Record<BeaconMessage['type'], Uint8Array | undefined>>,
@@ -68,16 +74,16 @@ export function decodeBeacon(
   const type = TYPES[(bytes[MAGIC.length] ?? 0) - 1]
   const key = type === undefined ? undefined : keys[type]
   if (type === undefined || key === undefined) return undefined
-  if (!timingSafeEqual(bytes.subarray(TAG_AT), tagOf(bytes, key))) return undefined
+  if (!timingSafeEqual(bytes.subarray(TAG_OFFSET), computeTag(bytes, key))) return undefined
   return {
     type,
-    port: bytes.readUInt16BE(PORT_AT),
-    nonce: Uint8Array.from(bytes.subarray(NONCE_AT, ID_AT)),
-    nodeId: bytes.toString('latin1', ID_AT, TAG_AT),
+    port: bytes.readUInt16BE(PORT_OFFSET),
+    nonce: Uint8Array.from(bytes.subarray(NONCE_OFFSET, ID_OFFSET)),
+    nodeId: bytes.toString('latin1', ID_OFFSET, TAG_OFFSET),
   }
 }
 
-function tagOf(bytes: Uint8Array, key: Uint8Array): Uint8Array {
-  const digest = createHmac('sha256', key).update(bytes.subarray(0, TAG_AT)).digest()
-  return digest.subarray(0, BEACON_BYTES - TAG_AT)
+function computeTag(bytes: Uint8Array, key: Uint8Array): Uint8Array {
+  const digest = createHmac('sha256', key).update(bytes.subarray(0, TAG_OFFSET)).digest()
+  return digest.subarray(0, BEACON_BYTES - TAG_OFFSET)
 }

@@ -1,8 +1,8 @@
-/* What nodes say on their link: only those with the key are heard, and nothing damaged is. */
+/* Tests that discovery accepts only intact datagrams that are tagged with the right key. */
 import test from 'ava'
 import { assert, integer, nat, property, uint8Array } from 'fast-check'
 import { BEACON_BYTES, beaconKey, decodeBeacon, encodeBeacon } from './beacon-message.ts'
-import { speakingAddresses } from './beacon.ts'
+import { announceSources } from './beacon.ts'
 
 const KEY = beaconKey('members', 'swarm')
 const KEYS = { here: KEY, seek: beaconKey('joiners', 'swarm'), answer: undefined }
@@ -13,7 +13,7 @@ const MESSAGE = {
   nodeId: 'abcdefghijklmnopqrstuvwxy',
 } as const
 
-test('a message is read as it was written, with the key of its type alone', (t) => {
+test('a message round-trips, but only with the key for its type', (t) => {
   const bytes = encodeBeacon(MESSAGE, KEY)
   t.is(bytes.length, BEACON_BYTES)
   t.deepEqual(decodeBeacon(bytes, KEYS), MESSAGE)
@@ -22,23 +22,23 @@ test('a message is read as it was written, with the key of its type alone', (t) 
   t.is(decodeBeacon(encodeBeacon({ ...MESSAGE, type: 'answer' }, KEY), KEYS), undefined)
 })
 
-test('damaged and foreign datagrams are not heard', (t) => {
-  const whole = encodeBeacon(MESSAGE, KEY)
+test('corrupted and foreign datagrams are rejected', (t) => {
+  const intact = encodeBeacon(MESSAGE, KEY)
   assert(
-    property(nat(BEACON_BYTES - 1), integer({ min: 1, max: 255 }), (at, change) => {
-      const damaged = Uint8Array.from(whole)
-      damaged[at] = (damaged[at] ?? 0) ^ change
+    property(nat(BEACON_BYTES - 1), integer({ min: 1, max: 255 }), (offset, change) => {
+      const damaged = Uint8Array.from(intact)
+      damaged[offset] = (damaged[offset] ?? 0) ^ change
       return decodeBeacon(damaged, KEYS) === undefined
     }),
   )
   assert(property(uint8Array(), (bytes) => decodeBeacon(bytes, KEYS) === undefined))
   for (const length of [0, BEACON_BYTES - 1]) {
-    t.is(decodeBeacon(whole.subarray(0, length), KEYS), undefined)
+    t.is(decodeBeacon(intact.subarray(0, length), KEYS), undefined)
   }
-  t.is(decodeBeacon(Uint8Array.from([...whole, 0]), KEYS), undefined)
+  t.is(decodeBeacon(Uint8Array.from([...intact, 0]), KEYS), undefined)
 })
 
-test('a node speaks once on each link and family, and on none from a loopback address', (t) => {
+test('a node announces once per interface and family, and never from a loopback address', (t) => {
   const named = {
     lo: [{ address: '127.0.0.1', internal: true }],
     eth0: ['10.0.0.1', '10.0.0.2', 'fd00::1', 'fe80::1'].map((address) => {
@@ -47,7 +47,7 @@ test('a node speaks once on each link and family, and on none from a loopback ad
     docker0: [{ address: '172.17.0.1', internal: false }],
   }
   const from = (host: string): string[] =>
-    speakingAddresses(host, named).map(({ address }) => address)
+    announceSources(host, named).map(({ address }) => address)
   t.deepEqual(from('0.0.0.0'), ['10.0.0.1', 'fd00::1', 'fe80::1'])
   t.deepEqual(from('10.0.0.2'), ['10.0.0.2'])
   t.deepEqual(from('127.0.0.1'), [])

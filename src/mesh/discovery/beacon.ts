@@ -1,9 +1,10 @@
 /**
- * Datagrams to whatever machines are on this machine's links, and from them.
+ * Sends and receives discovery datagrams on this machine's local networks.
  *
- * Broadcast in IPv4 and all nodes' group in IPv6: every machine is in both without having joined,
- * and no switch keeps them back. Each leaves from one address of the machine, which chooses the
- * link: so it works without a default route, too, and who hears it knows where the sender is.
+ * IPv4 uses broadcast and IPv6 the all-nodes group, because every machine receives both without
+ * joining a group and switches do not filter them. Each datagram is sent from one specific address,
+ * which selects the interface. Discovery therefore works without a default route, and the receiver
+ * learns a usable address of the sender.
  */
 import { createSocket } from 'node:dgram'
 import type { RemoteInfo, Socket } from 'node:dgram'
@@ -17,19 +18,19 @@ import type { HostAddress, Interfaces } from '../../host/host-addresses.ts'
 import type { Logger } from '../../base/log.ts'
 import { DEFAULT_MESH_PORT, isWildcard } from '../addresses.ts'
 
-/** UDP port on which all nodes listen, whatever the port of their mesh. */
+/** UDP port on which all nodes listen, regardless of their mesh port. */
 const BEACON_PORT = DEFAULT_MESH_PORT
 
-/** Datagrams of a second that are looked at; all others of that second are dropped. */
+/** Maximum number of datagrams processed per second. The rest are dropped. */
 const DATAGRAMS_PER_SECOND_MAX = 300
 
-const EVERYBODY_IPV4 = '255.255.255.255'
-const EVERYBODY_IPV6 = 'ff02::1'
+const BROADCAST_IPV4 = '255.255.255.255'
+const ALL_NODES_IPV6 = 'ff02::1'
 
-/** Where a datagram came from. */
+/** The source of a datagram. */
 export type Sender = Pick<RemoteInfo, 'address' | 'port'>
 
-/** Takes what was heard. */
+/** Handles a received datagram. */
 type OnDatagram = (bytes: Uint8Array, from: Sender) => void
 
 interface Components {
@@ -38,10 +39,11 @@ interface Components {
 }
 
 /**
- * The addresses from which a node that listens on `listenHost` speaks: for each link the first one
- * of either family, and that of IPv6 which works whatever networks the machines think they are in.
+ * Returns the source addresses for a node that listens on `listenHost`. For each interface these
+ * are the first IPv4 address, the first IPv6 address and the IPv6 link-local address, which works
+ * even if the machines are configured for different subnets.
  */
-export function speakingAddresses(
+export function announceSources(
   listenHost: string,
   interfaces?: Interfaces,
 ): readonly HostAddress[] {
@@ -53,8 +55,8 @@ export function speakingAddresses(
   return [...kinds.values()].flatMap(([first]) => first ?? [])
 }
 
-/** Speaks to all links, and hears answers to itself. Dispose it. */
-export class BeaconVoice implements Disposable {
+/** Broadcasts on all interfaces and receives the unicast replies. Must be disposed. */
+export class BeaconAnnouncer implements Disposable {
   readonly #sockets: { readonly socket: Socket; readonly target: string }[] = []
   readonly #log: Logger
 
@@ -62,15 +64,15 @@ export class BeaconVoice implements Disposable {
     this.#log = log
   }
 
-  /** A link that cannot be spoken to is left out. */
+  /** Opens a socket for each address, skipping any that cannot be bound. */
   static async open(
     log: Logger,
     addresses: readonly HostAddress[],
     onAnswer: OnDatagram = () => {},
-  ): Promise<BeaconVoice> {
-    const voice = new BeaconVoice(log)
-    for (const from of addresses) await voice.#add(from, onAnswer)
-    return voice
+  ): Promise<BeaconAnnouncer> {
+    const announcer = new BeaconAnnouncer(log)
+    for (const from of addresses) await announcer.#add(from, onAnswer)
+    return announcer
   }
 
   async send(bytes: Uint8Array): Promise<void> {
@@ -84,45 +86,45 @@ export class BeaconVoice implements Disposable {
   }
 
   async #add({ name, address }: HostAddress, onAnswer: OnDatagram): Promise<void> {
-    const isOld = isIPv4(address)
-    const socket = createSocket({ type: isOld ? 'udp4' : 'udp6' })
+    const isV4 = isIPv4(address)
+    const socket = createSocket({ type: isV4 ? 'udp4' : 'udp6' })
     try {
-      socket.bind({ address: isOld || !isLinkLocal(address) ? address : `${address}%${name}` })
+      socket.bind({ address: isV4 || !isLinkLocal(address) ? address : `${address}%${name}` })
       await once(socket, 'listening')
-      if (isOld) socket.setBroadcast(true)
+      if (isV4) socket.setBroadcast(true)
     } catch (error) {
-      this.#log.debug({ address, err: errorText(error) }, 'cannot speak from this address')
+      this.#log.debug({ address, err: errorText(error) }, 'cannot send beacons from this address')
       socket.close()
       return
     }
     socket.on('error', (error) => this.#log.debug({ address, err: errorText(error) }, 'beacon'))
     socket.on('message', onAnswer)
-    this.#sockets.push({ socket, target: isOld ? EVERYBODY_IPV4 : `${EVERYBODY_IPV6}%${name}` })
+    this.#sockets.push({ socket, target: isV4 ? BROADCAST_IPV4 : `${ALL_NODES_IPV6}%${name}` })
   }
 }
 
-/** Hears what others say to everybody. Dispose it. */
-export class BeaconEar implements Disposable {
+/** Receives other nodes' broadcasts. Must be disposed. */
+export class BeaconListener implements Disposable {
   readonly #components: Components
   readonly #onDatagram: OnDatagram
   readonly #sockets = new Map<'udp4' | 'udp6', Socket>()
-  #sinceMs = 0
-  #heard = 0
+  #windowStartMs = 0
+  #received = 0
 
   private constructor(components: Components, onDatagram: OnDatagram) {
     this.#components = components
     this.#onDatagram = onDatagram
   }
 
-  /** What cannot be listened on is left out, and the log says so. */
-  static async open(components: Components, onDatagram: OnDatagram): Promise<BeaconEar> {
-    const ear = new BeaconEar(components, onDatagram)
-    await ear.#listen('udp4')
-    await ear.#listen('udp6')
-    return ear
+  /** Listens on IPv4 and IPv6. A family that cannot be bound is logged and skipped. */
+  static async open(components: Components, onDatagram: OnDatagram): Promise<BeaconListener> {
+    const listener = new BeaconListener(components, onDatagram)
+    await listener.#listen('udp4')
+    await listener.#listen('udp6')
+    return listener
   }
 
-  /** Answers one machine alone. */
+  /** Sends a unicast reply. */
   async answer(bytes: Uint8Array, to: Sender): Promise<void> {
     const socket = this.#sockets.get(isIPv4(to.address) ? 'udp4' : 'udp6')
     const { log } = this.#components
@@ -137,7 +139,7 @@ export class BeaconEar implements Disposable {
 
   async #listen(type: 'udp4' | 'udp6'): Promise<void> {
     const { log } = this.#components
-    // Several nodes of one machine hear everything.
+    // `reuseAddr` lets several nodes on one machine receive every broadcast.
     const socket = createSocket({ type, reuseAddr: true, ipv6Only: type === 'udp6' })
     try {
       socket.bind(BEACON_PORT)
@@ -146,28 +148,28 @@ export class BeaconEar implements Disposable {
       socket.close()
       const err = errorText(error)
       if (err.includes('EAFNOSUPPORT')) return
-      log.warn({ port: BEACON_PORT, err }, 'cannot hear nodes that look for this one on its link')
+      log.warn({ port: BEACON_PORT, err }, 'cannot listen for discovery beacons')
       return
     }
     socket.on('error', (error) => log.debug({ err: errorText(error) }, 'beacon'))
     socket.on('message', (bytes, from) => {
-      if (this.#mayHear()) this.#onDatagram(bytes, from)
+      if (this.#isWithinRateLimit()) this.#onDatagram(bytes, from)
     })
     this.#sockets.set(type, socket)
   }
 
-  #mayHear(): boolean {
+  #isWithinRateLimit(): boolean {
     const nowMs = this.#components.clock.monotonicMs()
-    if (nowMs - this.#sinceMs >= 1_000) {
-      this.#sinceMs = nowMs
-      this.#heard = 0
+    if (nowMs - this.#windowStartMs >= 1_000) {
+      this.#windowStartMs = nowMs
+      this.#received = 0
     }
-    this.#heard += 1
-    return this.#heard <= DATAGRAMS_PER_SECOND_MAX
+    this.#received += 1
+    return this.#received <= DATAGRAMS_PER_SECOND_MAX
   }
 }
 
-/** A link that is down is no fault: the next call may reach it. */
+/** Ignores send errors, because an interface that is down may be up by the next announcement. */
 function sendTo(
   socket: Socket,
   bytes: Uint8Array,

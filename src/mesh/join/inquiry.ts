@@ -1,6 +1,7 @@
 /**
- * One question of a node that is no member, and one answer. It is how a node that was removed
- * learns of it: members talk on links, which it no longer gets. Its key is proven as everywhere.
+ * A single request and response for a node that is not a member. This is how a removed node learns
+ * of its removal, since it no longer gets the links that members use. Its key is authenticated as
+ * on any connection.
  */
 import type { Connection } from '@libp2p/interface'
 import type { Clock } from '../../base/clock.ts'
@@ -13,20 +14,23 @@ import { callerOf, expectType } from './join-server.ts'
 import type { MuxedStream } from '../transport/muxed-stream.ts'
 import type { Member } from '../ports.ts'
 
-/** Besides joining, all that strangers reach. */
+/** The only protocol besides joining that non-members can reach. */
 export const INQUIRY_PROTOCOL = '/skein/inquiry/1'
 
-/** Time for the question and the answer, which may wait for Raft. */
+/** Timeout for the whole exchange, which may wait for Raft. */
 const INQUIRY_TIMEOUT_MS = 5_000
 
-/** Questions at the same time; more are refused, and who asks tries again later. */
+/**
+ * Maximum number of concurrent inquiries. Further ones are rejected, and the requester retries
+ * later.
+ */
 const INQUIRIES_MAX = 4
 
-/** Answers the node `nodeId`, which is no member as far as the mesh knows. */
+/** Answers an inquiry from `nodeId`, which the mesh does not know as a member. */
 export type InquiryHandler = (body: unknown, nodeId: string) => Promise<unknown>
 
-/** What is asked, and for how long. */
-export interface Question {
+/** The body of an inquiry and the signal that aborts it. */
+export interface Inquiry {
   readonly body: unknown
   readonly signal: AbortSignal
 }
@@ -42,7 +46,7 @@ export class InquiryServer {
     this.#handler = handler
   }
 
-  /** Takes a stream of the protocol. Never rejects: an error ends the stream. */
+  /** Serves one inquiry stream. Never rejects: an error aborts the stream. */
   async onStream(stream: MuxedStream, connection: Connection): Promise<void> {
     const exchange = new JoinExchange(stream, JOIN_MESSAGE_BYTES_MAX)
     this.#running += 1
@@ -64,23 +68,23 @@ export class InquiryServer {
 }
 
 /**
- * What `member` answers, on a connection of its own.
- * @throws UNAVAILABLE it cannot be reached, or does not answer · the signal's reason
+ * Sends an inquiry to `member` over a dedicated connection and returns the response.
+ * @throws UNAVAILABLE if the member is unreachable or does not respond, or the signal's reason
  */
 export async function inquire(
   parts: { readonly host: Host; readonly clock: Clock },
   member: Member,
-  question: Question,
+  inquiry: Inquiry,
 ): Promise<unknown> {
   const subject = `inquiry at node ${member.nodeId}`
   let cause: unknown
   for (const address of member.addresses) {
-    using limit = deadline(parts.clock, INQUIRY_TIMEOUT_MS, subject, question.signal)
+    using limit = deadline(parts.clock, INQUIRY_TIMEOUT_MS, subject, inquiry.signal)
     try {
       const connection = await parts.host.dial(address, member.peerId, limit.signal)
-      return await inquireOn(connection, question.body, limit.signal)
+      return await inquireOn(connection, inquiry.body, limit.signal)
     } catch (error) {
-      if (isSwarmError(question.signal.reason)) throw question.signal.reason
+      if (isSwarmError(inquiry.signal.reason)) throw inquiry.signal.reason
       cause = error
     }
   }

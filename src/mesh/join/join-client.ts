@@ -1,7 +1,8 @@
 /**
- * The joiner's side: reaches a manager with the node's own key, checks that the cluster's root key
- * attests it, and proves that it knows the token's secret. Until the admission is here nothing has
- * changed on this node; the libp2p host that it uses listens nowhere and is stopped in any case.
+ * The joining node's side of the join protocol. It connects to a manager with its own key, checks
+ * that the cluster's root key certifies that manager, and proves that it knows the token's secret.
+ * Nothing changes on this node until it is admitted. The temporary libp2p host does not listen and
+ * is always stopped.
  */
 import type { Connection } from '@libp2p/interface'
 import type { Clock } from '../../base/clock.ts'
@@ -19,7 +20,7 @@ import {
 } from '../../identity/join-proof.ts'
 import { parseJoinToken, type JoinToken } from '../../identity/join-token.ts'
 import { nodeKey } from '../../identity/node-key.ts'
-import { multiaddrOf, parseHostPort } from '../addresses.ts'
+import { buildMultiaddr, parseHostPort } from '../addresses.ts'
 import { deadline, type Deadline } from '../../base/deadline.ts'
 import { startHost, type Host } from '../transport/host.ts'
 import { JoinExchange } from './join-exchange.ts'
@@ -33,83 +34,87 @@ import {
 import { expectType, JOIN_ADMIT_TIMEOUT_MS, JOIN_PROOF_TIMEOUT_MS } from './join-server.ts'
 import { fromWireError } from '../streams/wire-errors.ts'
 
-/** What a join is made with. */
 interface JoinOptions {
-  /** The node's Ed25519 seed, 32 bytes; the member will have the same key. */
+  /** The node's Ed25519 seed, 32 bytes. The node keeps this key as a member. */
   readonly privateKeySeed: Uint8Array
-  /** Managers to ask, in turn: `host:port` or multiaddrs. */
+  /** Managers to try in order, as `host:port` or multiaddrs. */
   readonly addresses: readonly string[]
-  /** Nobody named the addresses: one that proves nothing does not end the attempt. */
+  /**
+   * Whether the addresses were discovered and not given by the user. If so, one that fails
+   * authentication does not end the attempt.
+   */
   readonly areHints?: boolean
   /** `SWMTKN-1-…`. */
   readonly token: string
-  /** What this node says of itself to the authority; goes as msgpack. */
+  /** The node's description of itself, sent to the authority as msgpack. */
   readonly details: unknown
   readonly signal?: AbortSignal
 }
 
-/** What joining needs. */
 interface JoinComponents {
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
 }
 
-/** How a join ended. */
-interface Joined {
-  /** What the authority's `admit` returned. */
+/** The result of a successful join. */
+interface JoinResult {
+  /** The value that the authority's `admit` returned. */
   readonly admission: unknown
   /** The root key that the token pinned. */
   readonly rootPublicKey: Uint8Array
-  /** The multiaddr that answered, and who it was. */
+  /** The multiaddr and peer ID of the manager that admitted the node. */
   readonly address: string
   readonly managerPeerId: string
 }
 
 /**
- * Joins through the first address that admits.
- * @throws INVALID_ARGUMENT the token or an address is malformed · UNAUTHENTICATED wrong cluster, no
- *   manager's certificate, or wrong secret · UNAVAILABLE no address answers · FAILED_PRECONDITION
- *   only
- *   workers answer · or what the authority threw
+ * Joins through the first address that admits this node.
+ * @throws INVALID_ARGUMENT if the token or an address is malformed
+ * @throws UNAUTHENTICATED for the wrong cluster, an invalid manager certificate or a wrong secret
+ * @throws UNAVAILABLE if no address answers
+ * @throws FAILED_PRECONDITION if only workers answer
+ * @throws any error that the authority threw
  */
-export async function join(components: JoinComponents, options: JoinOptions): Promise<Joined> {
+export async function join(components: JoinComponents, options: JoinOptions): Promise<JoinResult> {
   const token = parseJoinToken(options.token)
   if (options.addresses.length === 0) {
-    throw new SwarmError('INVALID_ARGUMENT', 'join: needs the address of a manager')
+    throw new SwarmError('INVALID_ARGUMENT', 'join: the address of a manager is required')
   }
-  const addresses = options.addresses.map(toMultiaddr)
+  const addresses = options.addresses.map(normaliseAddress)
   const gate = { isMember: () => false, admitsStrangers: () => false }
   const { privateKeySeed } = options
   const host = await startHost(components, { privateKeySeed, listenAddresses: [] }, gate)
   try {
-    const joining = new Joining(components, host, token, options)
-    return await firstAdmission(joining, addresses, options.areHints === true)
+    const attempt = new JoinAttempt(components, host, token, options)
+    return await firstAdmission(attempt, addresses, options.areHints === true)
   } finally {
     await host.stop()
   }
 }
 
-/** Asks each address in turn; another address can only help where this one was unable. */
+/**
+ * Tries each address in turn, but moves on only after an error that another manager might not have.
+ */
 async function firstAdmission(
-  joining: Joining,
+  attempt: JoinAttempt,
   addresses: readonly string[],
   areHints: boolean,
-): Promise<Joined> {
+): Promise<JoinResult> {
   const errors: SwarmError[] = []
   for (const address of addresses) {
     try {
-      return await joining.through(address)
+      return await attempt.joinVia(address)
     } catch (error) {
       if (!isSwarmError(error)) throw error
-      if (!areHints && !MAY_HELP_ELSEWHERE.has(error.code)) throw error
+      if (!areHints && !RETRY_ELSEWHERE_CODES.has(error.code)) throw error
       errors.push(error)
     }
   }
-  throw mostTelling(errors)
+  throw combineErrors(errors)
 }
 
-const MAY_HELP_ELSEWHERE: ReadonlySet<string> = new Set([
+const RETRY_ELSEWHERE_CODES: ReadonlySet<string> = new Set([
   'UNAVAILABLE',
   'TIMED_OUT',
   'FAILED_PRECONDITION',
@@ -118,15 +123,15 @@ const MAY_HELP_ELSEWHERE: ReadonlySet<string> = new Set([
   'SHUTTING_DOWN',
 ])
 
-function mostTelling(errors: readonly SwarmError[]): SwarmError {
-  const telling = errors.find((error) => error.code !== 'UNAVAILABLE') ?? errors[0]
-  if (telling === undefined || errors.length === 1) {
-    return telling ?? new SwarmError('INTERNAL', 'join: no address was tried')
+function combineErrors(errors: readonly SwarmError[]): SwarmError {
+  const primary = errors.find((error) => error.code !== 'UNAVAILABLE') ?? errors[0]
+  if (primary === undefined || errors.length === 1) {
+    return primary ?? new SwarmError('INTERNAL', 'join: no address was tried')
   }
-  return new SwarmError(telling.code, errors.map((error) => errorText(error)).join('; '))
+  return new SwarmError(primary.code, errors.map((error) => errorText(error)).join('; '))
 }
 
-class Joining {
+class JoinAttempt {
   readonly #components: JoinComponents
   readonly #host: Host
   readonly #token: JoinToken
@@ -141,11 +146,11 @@ class Joining {
     this.#peerId = nodeKey(options.privateKeySeed).peerId
   }
 
-  async through(address: string): Promise<Joined> {
+  async joinVia(address: string): Promise<JoinResult> {
     const { clock } = this.#components
-    // For each step: a thin line needs seconds for every one of them.
+    // The deadline is extended for each step, because each can take seconds on a slow link.
     using limit = deadline(clock, JOIN_PROOF_TIMEOUT_MS, `join ${address}`, this.#options.signal)
-    const connection = await this.#reach(address, limit)
+    const connection = await this.#connect(address, limit)
     try {
       limit.extend()
       const stream = await connection.newStream(JOIN_PROTOCOL, { signal: limit.signal })
@@ -164,7 +169,7 @@ class Joining {
     }
   }
 
-  async #reach(address: string, { signal, extend }: Deadline): Promise<Connection> {
+  async #connect(address: string, { signal, extend }: Deadline): Promise<Connection> {
     try {
       return await this.#host.dial(address, undefined, signal, extend)
     } catch (error) {
@@ -173,7 +178,7 @@ class Joining {
     }
   }
 
-  /** Checks the manager, then proves to it. Returns the root key that both believe. */
+  /** Authenticates the manager, then sends this node's proof. Returns the cluster's root key. */
   async #prove(
     exchange: JoinExchange,
     connection: Connection,
@@ -182,7 +187,7 @@ class Joining {
     const joinerNonce = this.#components.random.bytes(JOIN_NONCE_BYTES)
     const token = tokenName(this.#token.secret)
     await exchange.send({ type: 'hello', version: JOIN_VERSION, nonce: joinerNonce, token })
-    const challenge = expectType(refusedThrows(await exchange.receive(signal)), 'challenge')
+    const challenge = expectType(throwIfRefused(await exchange.receive(signal)), 'challenge')
     const context: ProofContext = {
       managerPeerId: connection.remotePeer.toString(),
       joinerPeerId: this.#peerId,
@@ -219,12 +224,12 @@ class Joining {
     const { clock } = this.#components
     const { signal } = this.#options
     using limit = deadline(clock, JOIN_ADMIT_TIMEOUT_MS, `join ${address}: admission`, signal)
-    const message = refusedThrows(await exchange.receive(limit.signal))
+    const message = throwIfRefused(await exchange.receive(limit.signal))
     return expectType(message, 'admitted').admission
   }
 }
 
-function refusedThrows(message: JoinMessage): JoinMessage {
+function throwIfRefused(message: JoinMessage): JoinMessage {
   if (message.type === 'refused') throw fromWireError(message.code, message.message)
   return message
 }
@@ -233,6 +238,6 @@ function unreachable(address: string, cause: unknown): SwarmError {
   return new SwarmError('UNAVAILABLE', `manager ${address}: cannot be reached`, { cause })
 }
 
-function toMultiaddr(address: string): string {
-  return address.startsWith('/') ? address : multiaddrOf(parseHostPort(address))
+function normaliseAddress(address: string): string {
+  return address.startsWith('/') ? address : buildMultiaddr(parseHostPort(address))
 }

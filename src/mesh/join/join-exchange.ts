@@ -1,6 +1,6 @@
 /**
- * One exchange of join messages over a stream: send, then wait for exactly one answer. A message
- * that nobody waits for ends the exchange, and so does one above the limit.
+ * A lockstep exchange of join messages over a stream: each side sends one message and waits for one
+ * reply. An unexpected or oversized message ends the exchange.
  */
 import { errorText, SwarmError } from '../../base/errors.ts'
 import { within } from '../../base/deadline.ts'
@@ -8,7 +8,7 @@ import { encodeFrame, FrameReader } from '../streams/frames.ts'
 import { decodeJoin, encodeJoin, type JoinMessage } from './join-message.ts'
 import { type MuxedStream, type StreamBytes, writable } from '../transport/muxed-stream.ts'
 
-/** Answers that may have come before they are asked for. */
+/** Maximum number of messages that may arrive before `receive` is called. */
 const EARLY_MESSAGES_MAX = 1
 
 /** A stream of join messages. */
@@ -42,7 +42,10 @@ export class JoinExchange {
     await writable(this.#stream)
   }
 
-  /** The next message. @throws UNAVAILABLE, UNAUTHENTICATED malformed, or the signal's reason */
+  /**
+   * Receives the next message.
+   * @throws UNAVAILABLE, UNAUTHENTICATED if it is malformed, or the signal's reason
+   */
   receive(signal: AbortSignal): Promise<JoinMessage> {
     const early = this.#early.shift()
     if (early !== undefined) return Promise.resolve(early)
@@ -51,7 +54,7 @@ export class JoinExchange {
     return within(signal, this.#waiting.promise)
   }
 
-  /** Ends the exchange well: what was sent arrives. */
+  /** Closes the exchange gracefully, so that everything sent is delivered. */
   async close(signal: AbortSignal): Promise<void> {
     await this.#stream.close({ signal })
   }

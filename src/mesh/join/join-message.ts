@@ -1,27 +1,27 @@
 /**
  * The join protocol's messages:
  *
- *   joiner → manager  hello      version, nonce, name of the token
+ * |  joiner → manager  hello      version, nonce, name of the token
  *   manager → joiner  challenge  root public key, certificate, nonce, proof of the token's secret
- *   joiner → manager  proof      proof, what the joiner says of itself
- *   manager → joiner  admitted   what a member must know
- *   at any time the manager may answer `refused` and end.
+ *   joiner → manager  proof      proof, the joining node's details
+ *   manager → joiner  admitted   the state that a new member needs
+ *   The manager may reply `refused` at any point, which ends the exchange.
  *
- * The manager proves first, and before the joiner has said anything that is worth something; so a
- * stranger in a manager's place learns nothing that it could use elsewhere.
+ * The manager sends its proof before the joining node has revealed anything of value, so an
+ * impostor learns nothing that it could reuse elsewhere.
  */
 import { decode, encode } from 'msgpackr'
 import { errorText, isSwarmError, SwarmError } from '../../base/errors.ts'
 import { ONE_TIME_TOKENS_MAX } from '../../identity/one-time-secrets.ts'
 import { asFields, binary, integer, text } from '../streams/control-message.ts'
 
-/** Strangers reach this protocol, `inquiry.ts`, and no other. */
+/** Non-members can reach only this protocol and the one in `inquiry.ts`. */
 export const JOIN_PROTOCOL = '/skein/join/1'
-/** Version that both ends must speak. */
+/** The protocol version, which must match on both sides. */
 export const JOIN_VERSION = 1
-/** Each message before the admission. */
+/** Maximum size of each message before the admission. */
 export const JOIN_MESSAGE_BYTES_MAX = 64 * 1024
-/** The admission lists all members: 1,000 of them need about 300 KiB. */
+/** Maximum size of the admission, which lists all members. 1,000 members need about 300 KiB. */
 export const ADMISSION_BYTES_MAX = 4 * 1024 * 1024
 
 /** Any message of the join protocol. */
@@ -31,41 +31,42 @@ export type JoinMessage =
   | { readonly type: 'proof'; readonly proof: Uint8Array; readonly details: unknown }
   | { readonly type: 'admitted'; readonly admission: unknown }
   | { readonly type: 'refused'; readonly code: string; readonly message: string }
-  /** Of another protocol with the same manners (`inquiry.ts`). */
+  /** These two belong to the inquiry protocol, which shares the framing (`inquiry.ts`). */
   | { readonly type: 'inquiry'; readonly body: unknown }
   | { readonly type: 'finding'; readonly body: unknown }
 
-/** How a joiner begins. */
+/** The joining node's first message. */
 export interface JoinHello {
   readonly type: 'hello'
   readonly version: number
   readonly nonce: Uint8Array
-  /** `tokenName` of its secret; the first release says none. */
+  /** The `tokenName` of the node's secret. The first release omits it. */
   readonly token?: Uint8Array
 }
 
-/** What a manager says of itself. */
+/** The manager's credentials and proofs. */
 export interface JoinChallenge {
   readonly type: 'challenge'
   readonly rootPublicKey: Uint8Array
   readonly certificate: Uint8Array
   readonly nonce: Uint8Array
-  /** Both are for the token that the joiner has named, if it has named one. */
+  /** If the hello named a token, both proofs are for that token. */
   readonly workerProof: Uint8Array
   readonly managerProof: Uint8Array
   /**
-   * To a joiner that named none, for the one-time tokens' secrets; at most `ONE_TIME_TOKENS_MAX`.
+   * Proofs for the one-time tokens (at most `ONE_TIME_TOKENS_MAX`), sent if the hello named no
+   * token.
    */
   readonly onceProofs: readonly Uint8Array[]
 }
 
-/** The bytes of `message`. */
 export function encodeJoin(message: JoinMessage): Uint8Array {
   return encode(message)
 }
 
 /**
- * Reads a message. @throws UNAUTHENTICATED malformed: the other side does not speak the protocol
+ * Decodes a message.
+ * @throws UNAUTHENTICATED if it is malformed, meaning that the peer does not speak the protocol
  */
 export function decodeJoin(bytes: Uint8Array): JoinMessage {
   try {
@@ -109,7 +110,7 @@ function decodeFields(fields: Readonly<Record<string, unknown>>): JoinMessage {
   }
 }
 
-/** A manager that knows of no one-time tokens sends none. */
+/** The field is missing if the manager does not support one-time tokens. */
 function onceProofs(value: unknown): readonly Uint8Array[] {
   if (value === undefined) return []
   if (!Array.isArray(value) || value.length > ONE_TIME_TOKENS_MAX) {

@@ -1,8 +1,8 @@
 /**
- * The manager's side of joining. Strangers get this far and no further: few at a time, ten seconds
- * to prove that they know a secret, small messages, and a growing wait for an address that fails.
- * Before the proof nothing changes and nothing costly is done: who names no token that there is
- * costs no more than a random number. Then the authority proposes the node record.
+ * The manager's side of the join protocol. Non-members are tightly limited: only a few at a time,
+ * ten seconds to prove that they know a secret, small messages, and a growing backoff for addresses
+ * that fail. Nothing changes and nothing expensive happens before the proof, so an unknown token
+ * costs only a random number. After the proof, the authority proposes the node record.
  */
 import { randomBytes } from 'node:crypto'
 import type { Connection } from '@libp2p/interface'
@@ -36,51 +36,51 @@ import {
 import type { MuxedStream } from '../transport/muxed-stream.ts'
 import { toWireError } from '../streams/wire-errors.ts'
 
-/** Time for each of the two messages with which a stranger proves that it knows a secret. */
+/** Timeout for each of the two messages with which a non-member proves that it knows a secret. */
 export const JOIN_PROOF_TIMEOUT_MS = 5_000
-/** Time for the admission, which waits for Raft, and for its way to the joiner. */
+/** Timeout for committing the admission through Raft and delivering it to the joining node. */
 export const JOIN_ADMIT_TIMEOUT_MS = 30_000
-/** Admissions at the same time, which contend for the log; more wait for their turn. */
+/** Maximum number of concurrent admissions, which contend for the log. Further ones are queued. */
 const JOIN_ADMISSIONS_MAX = 16
 /**
- * Pause between joiners that do not name their token, as those of the first release: up to 258
- * secrets are tried for each, twice. Those beyond have to wait, and soon for too long.
+ * Minimum interval between joins that do not name their token, as in the first release. Each one
+ * requires trying up to 258 secrets twice. Further joins wait, and are rejected once the wait gets
+ * too long.
  */
 const UNNAMED_PAUSE_MS = 100
 
-/** A node that proved a secret. */
-export interface Joiner {
+/** A node that has proved that it knows a secret. */
+export interface JoiningNode {
   readonly nodeId: string
   readonly peerId: string
-  /** What its secret stands for. */
+  /** The role that the secret grants. */
   readonly role: JoinRole
-  /** The one-time secret that it proved; absent when it proved the role's own. */
+  /** The one-time secret that the node proved. Undefined if it proved the role's regular secret. */
   readonly once?: string
-  /** What it says of itself; not checked. */
+  /** The node's description of itself, unverified. */
   readonly details: unknown
 }
 
-/** What came of the proofs. */
-type Proven = ProvenSecret & { readonly details: unknown }
+/** The result of a successful proof. */
+type ProofResult = ProvenSecret & { readonly details: unknown }
 
-/** What joining means to the cluster. Each call may be answered differently than the one before. */
+/** The cluster's side of a join. Results may change from one call to the next. */
 export interface JoinAuthority {
   rootPublicKey(): Uint8Array
-  /** This manager's certificate; undefined on other nodes. */
+  /** Returns this manager's certificate, or undefined if the node is not a manager. */
   certificate(): Uint8Array | undefined
   secrets(): JoinSecrets
-  /** Makes the joiner a member; what it returns goes to the joiner as msgpack. */
-  admit(joiner: Joiner): Promise<unknown>
+  /** Makes the node a member. The return value is sent to it as msgpack. */
+  admit(joiner: JoiningNode): Promise<unknown>
 }
 
-/** What a join server is built from. */
 interface JoinServerComponents {
   readonly clock: Clock
   readonly log: Logger
   readonly authority: JoinAuthority
 }
 
-/** Answers the join protocol. */
+/** Serves the join protocol. */
 export class JoinServer {
   readonly #clock: Clock
   readonly #log: Logger
@@ -89,7 +89,7 @@ export class JoinServer {
   readonly #backoff: FailureBackoff
   readonly #admissions = new Semaphore(JOIN_ADMISSIONS_MAX)
   readonly #named = new NamedSecrets()
-  /** When the next joiner that names no token has its turn. */
+  /** Earliest time at which the next join without a token name may proceed. */
   #unnamedAtMs = 0
 
   constructor(components: JoinServerComponents, self: { readonly peerId: string }) {
@@ -100,10 +100,10 @@ export class JoinServer {
     this.#backoff = new FailureBackoff(components.clock)
   }
 
-  /** Takes a stream of the join protocol. */
+  /** Serves one join stream. */
   onStream(stream: MuxedStream, connection: Connection): void {
     const exchange = new JoinExchange(stream, JOIN_MESSAGE_BYTES_MAX)
-    // Owned: it ends within its deadlines, and every operating error in it goes to the joiner.
+    // This promise settles within the deadlines, and every operating error is sent to the peer.
     void this.#serve(exchange, connection)
   }
 
@@ -135,8 +135,11 @@ export class JoinServer {
     }
   }
 
-  /** Both proofs. @throws UNAUTHENTICATED, FAILED_PRECONDITION, TIMED_OUT, UNAVAILABLE */
-  async #prove(exchange: JoinExchange, joinerPeerId: string): Promise<Proven> {
+  /**
+   * Exchanges proofs with the joining node.
+   * @throws UNAUTHENTICATED, FAILED_PRECONDITION, TIMED_OUT, UNAVAILABLE
+   */
+  async #prove(exchange: JoinExchange, joinerPeerId: string): Promise<ProofResult> {
     using limit = deadline(this.#clock, JOIN_PROOF_TIMEOUT_MS, 'join')
     const hello = expectType(await exchange.receive(limit.signal), 'hello')
     if (hello.version !== JOIN_VERSION) {
@@ -165,7 +168,10 @@ export class JoinServer {
     return { ...proven, details }
   }
 
-  /** The secrets that the joiner may have. @throws NOT_MANAGER, RESOURCE_EXHAUSTED */
+  /**
+   * Returns the secrets that the joining node might hold.
+   * @throws NOT_MANAGER, RESOURCE_EXHAUSTED
+   */
   async #candidates(hello: JoinHello, signal: AbortSignal): Promise<readonly JoinCandidate[]> {
     const secrets = this.#authority.secrets()
     if (hello.token !== undefined) return this.#named.find(secrets, hello.token)
@@ -182,7 +188,10 @@ export class JoinServer {
     return joinCandidates(secrets)
   }
 
-  /** Without a candidate its proofs are random: the joiner checks the swarm's root key first. */
+  /**
+   * Builds the challenge. With no candidates the proofs are random, so that the joining node still
+   * gets to check the root key first.
+   */
   #challenge(context: ProofContext, candidates: readonly JoinCandidate[]): JoinMessage {
     const certificate = this.#authority.certificate()
     if (certificate === undefined) {
@@ -204,7 +213,7 @@ export class JoinServer {
     }
   }
 
-  async #admit(exchange: JoinExchange, connection: Connection, proven: Proven): Promise<void> {
+  async #admit(exchange: JoinExchange, connection: Connection, proven: ProofResult): Promise<void> {
     using limit = deadline(this.#clock, JOIN_ADMIT_TIMEOUT_MS, 'join')
     const caller = callerOf(connection)
     const { nodeId } = caller
@@ -215,20 +224,20 @@ export class JoinServer {
     await this.#close(exchange, limit.signal)
   }
 
-  /** Tells the joiner why, if it still listens. */
+  /** Sends the reason for the rejection, if the peer is still connected. */
   async #refuse(exchange: JoinExchange, error: unknown): Promise<void> {
-    const wire = toWireError(notManagerIsPrecondition(error))
+    const wire = toWireError(mapNotManager(error))
     using limit = deadline(this.#clock, JOIN_PROOF_TIMEOUT_MS, 'join')
     try {
       await exchange.send({ type: 'refused', ...wire })
-    } catch (sending) {
-      if (!isSwarmError(sending, 'UNAVAILABLE')) throw sending
+    } catch (sendError) {
+      if (!isSwarmError(sendError, 'UNAVAILABLE')) throw sendError
       return
     }
     await this.#close(exchange, limit.signal)
   }
 
-  /** Waits until what was sent has left; the joiner may hang up before. */
+  /** Flushes and closes the exchange. The peer may disconnect first. */
   async #close(exchange: JoinExchange, signal: AbortSignal): Promise<void> {
     try {
       await exchange.close(signal)
@@ -238,16 +247,18 @@ export class JoinServer {
   }
 }
 
-/** The secrets by the names of their tokens, computed once for as long as they stay. */
+/** Indexes the secrets by token name, and rebuilds the index only when they change. */
 class NamedSecrets {
   #secrets: JoinSecrets | undefined
   #byName: ReadonlyMap<string, JoinCandidate> = new Map()
 
-  /** The one that is meant; none when there is no such token. */
+  /** Returns the secret with this name, or an empty list if there is no such token. */
   find(secrets: JoinSecrets, name: Uint8Array): readonly JoinCandidate[] {
     const { worker, manager, once } = this.#secrets ?? {}
     if (worker !== secrets.worker || manager !== secrets.manager || once !== secrets.once) {
-      const named = joinCandidates(secrets).map((one) => [hex(tokenName(one.secret)), one] as const)
+      const named = joinCandidates(secrets).map(
+        (candidate) => [hex(tokenName(candidate.secret)), candidate] as const,
+      )
       this.#byName = new Map(named)
       this.#secrets = secrets
     }
@@ -260,8 +271,11 @@ function hex(bytes: Uint8Array): string {
   return Buffer.from(bytes).toString('hex')
 }
 
-/** Who calls, as its key says. @throws UNAUTHENTICATED */
-export function callerOf({ remotePeer }: Connection): Pick<Joiner, 'nodeId' | 'peerId'> {
+/**
+ * Returns the caller's identity, derived from its key.
+ * @throws UNAUTHENTICATED
+ */
+export function callerOf({ remotePeer }: Connection): Pick<JoiningNode, 'nodeId' | 'peerId'> {
   const publicKey = remotePeer.publicKey?.raw
   if (publicKey === undefined) {
     throw new SwarmError('UNAUTHENTICATED', 'join: the peer id contains no Ed25519 key')
@@ -269,7 +283,10 @@ export function callerOf({ remotePeer }: Connection): Pick<Joiner, 'nodeId' | 'p
   return { nodeId: nodeIdOf(publicKey), peerId: remotePeer.toString() }
 }
 
-/** The message if it is of `type`. @throws UNAUTHENTICATED the other side is out of turn */
+/**
+ * Returns the message, narrowed to `type`.
+ * @throws UNAUTHENTICATED if it has another type
+ */
 export function expectType<T extends JoinMessage['type']>(
   message: JoinMessage,
   type: T,
@@ -280,8 +297,8 @@ export function expectType<T extends JoinMessage['type']>(
   return message as Extract<JoinMessage, { readonly type: T }>
 }
 
-/** An authority that cannot open its secrets belongs to a node that is not a manager. */
-function notManagerIsPrecondition(error: unknown): unknown {
+/** An authority that cannot decrypt its secrets belongs to a node that is not a manager. */
+function mapNotManager(error: unknown): unknown {
   if (!isSwarmError(error, 'NOT_MANAGER')) return error
   return new SwarmError(
     'FAILED_PRECONDITION',
@@ -289,7 +306,9 @@ function notManagerIsPrecondition(error: unknown): unknown {
   )
 }
 
-/** What a stranger can cause: a wrong proof, silence, a broken exchange. */
+/**
+ * Whether a non-member can cause this error, through a wrong proof, silence or a broken exchange.
+ */
 function countsAsFailure(error: unknown): boolean {
   return (
     isSwarmError(error, 'UNAUTHENTICATED') ||

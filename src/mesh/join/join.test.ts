@@ -28,14 +28,14 @@ import {
   JOIN_VERSION,
   type JoinChallenge,
 } from './join-message.ts'
-import { expectType, type JoinAuthority, JoinServer, type Joiner } from './join-server.ts'
+import { expectType, type JoinAuthority, JoinServer, type JoiningNode } from './join-server.ts'
 import type { MeshHost } from '../mesh.ts'
 import type { MuxedStream } from '../transport/muxed-stream.ts'
 import { components, connectAll, connected, failure, loopbackMesh } from '../testing/swarm.ts'
 
 interface Cluster {
   readonly root: SigningKey
-  readonly joiners: Joiner[]
+  readonly joiners: JoiningNode[]
   secrets: JoinSecrets
 }
 

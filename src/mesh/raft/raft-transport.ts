@@ -153,7 +153,7 @@ export class RaftTransport implements Transport {
 
   #sendBatch(to: string, messages: readonly Message[]): void {
     const plain = encodeMessages(messages)
-    const frame = this.#mesh.raft.takesPacked(to) ? packed(plain) : plain
+    const frame = this.#mesh.raft.shouldCompress(to) ? packed(plain) : plain
     if (frame.length > RAFT_FRAME_BYTES_MAX) {
       this.#log.error({ to, sizeBytes: frame.length }, 'raft message is too large and was dropped')
       return

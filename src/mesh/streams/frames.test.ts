@@ -10,7 +10,13 @@ import { systemRandom } from '../../base/random.ts'
 import { Semaphore } from '../../base/semaphore.ts'
 import { nodeKey } from '../../identity/node-key.ts'
 import { SimulatedClock } from '../../raft/index.ts'
-import { parseMultiaddr, hostPortText, multiaddrOf, parseHostPort, sourceOf } from '../addresses.ts'
+import {
+  parseMultiaddr,
+  hostPortText,
+  buildMultiaddr,
+  parseHostPort,
+  sourceOf,
+} from '../addresses.ts'
 import { decodeControl, encodeControl } from './control-message.ts'
 import {
   FailureBackoff,
@@ -177,11 +183,11 @@ test('host:port and multiaddrs turn into each other', (t) => {
     ['node-1.example.org:80', '/dns/node-1.example.org/tcp/80', 'node-1.example.org:80'],
   ]
   for (const [text, address, back] of cases) {
-    t.is(multiaddrOf(parseHostPort(text)), address)
+    t.is(buildMultiaddr(parseHostPort(text)), address)
     t.is(multiaddr(address).toString(), address)
     t.is(hostPortText(parseMultiaddr(`${address}/p2p/12D3KooWx`)), back)
   }
-  t.is(multiaddrOf(parseHostPort('fe80::1%eth0')), '/dns6/fe80::1%eth0/tcp/2377')
+  t.is(buildMultiaddr(parseHostPort('fe80::1%eth0')), '/dns6/fe80::1%eth0/tcp/2377')
   for (const bad of [
     '',
     ':80',
