@@ -5,7 +5,7 @@
 import { globSync, readFileSync, readdirSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
 import test from 'ava'
-import { ON_PURPOSE } from './cluster-tests/docker-answers/differences.ts'
+import { INTENTIONAL_DIFFERENCES } from './cluster-tests/docker-answers/differences.ts'
 import { CI_TESTS } from './cluster-tests/runner/extended.ts'
 import { RETRIED_FILES } from './cluster-tests/runner/retried-files.ts'
 import { TABLES, tableNames } from './src/store/tables.ts'
@@ -343,7 +343,7 @@ test('the package carries its dependencies, all but the one with prebuilt parts'
 
 test('what differs from dockerd on purpose stands with its reason in docs/reference/docker-compatibility.md', (t) => {
   const docs = readFileSync('docs/reference/docker-compatibility.md', 'utf8')
-  const silent = ON_PURPOSE.filter(({ why }) => !docs.includes(`- ${why}\n`))
+  const silent = INTENTIONAL_DIFFERENCES.filter(({ why }) => !docs.includes(`- ${why}\n`))
   t.deepEqual(silent, [])
 })
 

@@ -1,7 +1,7 @@
 /**
- * Programs that people run on Docker's socket. Each test makes the calls of one, in its order, and
- * checks the fields that it reads. Sources: Traefik `pkg/provider/docker`, Portainer `pkg/snapshot`
- * and its agent's `docker/docker.go`, the script of containrrr/shepherd.
+ * Checks third-party tools that use the Docker socket. Each test makes one tool's calls in the same
+ * order and checks the fields that the tool reads. Sources: Traefik `pkg/provider/docker`,
+ * Portainer `pkg/snapshot` and its agent's `docker/docker.go`, and the containrrr/shepherd script.
  */
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -41,9 +41,9 @@ volumes: { data: {} }
 const swarm = new TestSwarm(1, 117)
 const node = swarm.node(0)
 
-async function ok(...words: readonly string[]): Promise<string> {
-  const { code, stdout, stderr } = await docker(node, ...words)
-  if (code !== 0) throw new Error(`docker ${words.join(' ')}: exit ${code}\n${stdout}${stderr}`)
+async function ok(...args: readonly string[]): Promise<string> {
+  const { code, stdout, stderr } = await docker(node, ...args)
+  if (code !== 0) throw new Error(`docker ${args.join(' ')}: exit ${code}\n${stdout}${stderr}`)
   return stdout.trim()
 }
 
@@ -52,14 +52,17 @@ function get(path: string, filters?: object): Promise<unknown> {
   return api(node.socket, 'GET', `/v1.44${path}${query ?? ''}`)
 }
 
-/** The value at `path` of an answer, as text. @throws when it is absent or empty */
-function field(answer: unknown, path: string): string {
-  const value = path.split('.').reduce((inner, name) => Reflect.get(Object(inner), name), answer)
+/**
+ * Returns the value at `path` in a response, as a string.
+ * @throws if the value is missing or empty
+ */
+function field(response: unknown, path: string): string {
+  const value = path.split('.').reduce((inner, name) => Reflect.get(Object(inner), name), response)
   if (typeof value === 'number' || (typeof value === 'string' && value !== '')) return String(value)
-  throw new Error(`no ${path} in ${JSON.stringify(answer)}`)
+  throw new Error(`no ${path} in ${JSON.stringify(response)}`)
 }
 
-function saved(name: string, text: string): string {
+function writeFixture(name: string, text: string): string {
   const path = join(swarm.directory, name)
   writeFileSync(path, text)
   return path
@@ -67,10 +70,10 @@ function saved(name: string, text: string): string {
 
 function untilServed(client: string, address: string): Promise<string> {
   const url = `http://${at(address.split('/'), 0)}`
-  return until(`an answer of ${url}`, () => ok('exec', client, 'wget', '-qO-', url))
+  return until(`a response from ${url}`, () => ok('exec', client, 'wget', '-qO-', url))
 }
 
-async function actionsOf(container: string): Promise<readonly string[]> {
+async function fetchActions(container: string): Promise<readonly string[]> {
   const filters = encodeURIComponent(
     JSON.stringify({ type: ['container'], container: [container] }),
   )
@@ -84,12 +87,19 @@ test.before(async () => {
   await swarm.start()
   await swarm.form(1)
   await swarm.loadImage()
-  await ok('stack', 'deploy', '--detach', '--compose-file', saved('stack.yml', STACK), 'shop')
+  await ok(
+    'stack',
+    'deploy',
+    '--detach',
+    '--compose-file',
+    writeFixture('stack.yml', STACK),
+    'shop',
+  )
   await swarm.untilRunning(node, 1)
 })
 test.after.always(() => swarm[Symbol.asyncDispose]())
 
-toolTest('Traefik finds a service and its tasks, at addresses that answer', async (t) => {
+toolTest('Traefik discovers a service and its tasks at reachable addresses', async (t) => {
   const services = await get('/services')
   t.like(services, [
     { Spec: { Labels: { 'traefik.enable': 'true' }, EndpointSpec: { Mode: 'vip' } } },
@@ -108,39 +118,36 @@ toolTest('Traefik finds a service and its tasks, at addresses that answer', asyn
   t.regex(await untilServed('shop_web.1', address), /^replica /)
 })
 
-toolTest(
-  "Portainer's agent finds itself by its host name, and a snapshot is complete",
-  async (t) => {
-    const info = await get('/info')
-    t.like(info, { Name: 'n1', Swarm: { ControlAvailable: true } })
-    const own = await get(`/nodes/${field(info, 'Swarm.NodeID')}`)
-    t.like(own, { ManagerStatus: { Leader: true } })
-    const self = await get(`/containers/${await ok('exec', 'shop_web.1', 'hostname')}/json`)
-    t.like(self, { Config: { Labels: { 'com.docker.swarm.service.name': 'shop_web' } } })
-    const network = field(self, 'NetworkSettings.Networks.shop_default.NetworkID')
-    t.like(await get(`/networks/${network}`), { Scope: 'swarm', Ingress: false })
+toolTest("Portainer's agent finds itself by host name and takes a complete snapshot", async (t) => {
+  const info = await get('/info')
+  t.like(info, { Name: 'n1', Swarm: { ControlAvailable: true } })
+  const ownNode = await get(`/nodes/${field(info, 'Swarm.NodeID')}`)
+  t.like(ownNode, { ManagerStatus: { Leader: true } })
+  const self = await get(`/containers/${await ok('exec', 'shop_web.1', 'hostname')}/json`)
+  t.like(self, { Config: { Labels: { 'com.docker.swarm.service.name': 'shop_web' } } })
+  const network = field(self, 'NetworkSettings.Networks.shop_default.NetworkID')
+  t.like(await get(`/networks/${network}`), { Scope: 'swarm', Ingress: false })
 
-    const Resources = {
-      NanoCPUs: Number(field(info, 'NCPU')) * 1e9,
-      MemoryBytes: Number(field(info, 'MemTotal')),
-    }
-    t.like(await get('/nodes'), [{ Description: { Resources } }])
-    t.like(await get('/services'), [{ Spec: { Labels: { 'com.docker.stack.namespace': 'shop' } } }])
-    const ImageID = field(await get('/images/json'), '0.Id')
-    const Mounts = [{ Destination: '/var/run/docker.sock' }, { Name: 'shop_data' }]
-    const listed = { State: 'running', Command: '/bin/serve', ImageID, Mounts }
-    t.like(await get('/containers/json?all=1'), [listed])
-    t.like(self, { Image: ImageID, Path: '/bin/serve' })
-    t.regex(field(self, 'Config.Env.0'), /^PATH=/)
-    t.like(await get('/volumes'), { Volumes: [{ Mountpoint: field(self, 'Mounts.1.Source') }] })
-    t.deepEqual(await get('/plugins'), [])
-  },
-)
+  const Resources = {
+    NanoCPUs: Number(field(info, 'NCPU')) * 1e9,
+    MemoryBytes: Number(field(info, 'MemTotal')),
+  }
+  t.like(await get('/nodes'), [{ Description: { Resources } }])
+  t.like(await get('/services'), [{ Spec: { Labels: { 'com.docker.stack.namespace': 'shop' } } }])
+  const ImageID = field(await get('/images/json'), '0.Id')
+  const Mounts = [{ Destination: '/var/run/docker.sock' }, { Name: 'shop_data' }]
+  const listed = { State: 'running', Command: '/bin/serve', ImageID, Mounts }
+  t.like(await get('/containers/json?all=1'), [listed])
+  t.like(self, { Image: ImageID, Path: '/bin/serve' })
+  t.regex(field(self, 'Config.Env.0'), /^PATH=/)
+  t.like(await get('/volumes'), { Volumes: [{ Mountpoint: field(self, 'Mounts.1.Source') }] })
+  t.deepEqual(await get('/plugins'), [])
+})
 
 toolTest(
-  'Traefik and Prometheus learn of containers of both kinds, with their ports',
+  'Traefik and Prometheus discover task and standalone containers with their ports',
   async (t) => {
-    // As Compose 2 and later ask for it.
+    // This is the request that Compose 2 and later send.
     const Labels = { 'com.docker.compose.project': 'own' }
     await api(node.socket, 'POST', '/networks/create', { Name: 'own', Driver: '', Labels })
     await ok('run', '--detach', '--network', 'own', IMAGE)
@@ -148,27 +155,30 @@ toolTest(
       const listed = await get('/containers/json', { network: [network] })
       t.like(listed, [{ Ports: [{ PrivatePort: 80, Type: 'tcp' }] }])
       const id = field(listed, '0.Id')
-      const shown = await get(`/containers/${id}/json`)
-      t.like(shown, { State: { Running: true }, NetworkSettings: { Ports: { '80/tcp': null } } })
-      await untilServed(id, field(shown, `NetworkSettings.Networks.${network}.IPAddress`))
-      t.deepEqual(await actionsOf(id), ['create', 'start'])
+      const inspected = await get(`/containers/${id}/json`)
+      t.like(inspected, {
+        State: { Running: true },
+        NetworkSettings: { Ports: { '80/tcp': null } },
+      })
+      await untilServed(id, field(inspected, `NetworkSettings.Networks.${network}.IPAddress`))
+      t.deepEqual(await fetchActions(id), ['create', 'start'])
       await ok('kill', id)
-      await until('its end to be told', async () => (await actionsOf(id)).includes('die'))
+      await until('the die event', async () => (await fetchActions(id)).includes('die'))
     }
   },
 )
 
-toolTest('shepherd tells an update that changed the image from one that did not', async (t) => {
+toolTest('shepherd can detect whether an update changed the image', async (t) => {
   t.true((await ok('version', '-f', '{{.Server.Version}}')) > '17.05')
   await ok('tag', IMAGE, 'app:1')
   await ok('service', 'create', '--detach', '--replicas', '0', '--name', 'app', 'app:1')
-  const imageOf = (spec: string): Promise<string> =>
+  const inspectImage = (spec: string): Promise<string> =>
     ok('service', 'inspect', 'app', '-f', `{{.${spec}.TaskTemplate.ContainerSpec.Image}}`)
   const isUpdated = async (): Promise<boolean> => {
     await ok('service', 'update', 'app', '--detach', '--image=app:1')
-    return (await imageOf('PreviousSpec')) !== (await imageOf('Spec'))
+    return (await inspectImage('PreviousSpec')) !== (await inspectImage('Spec'))
   }
-  const first = await imageOf('Spec')
+  const first = await inspectImage('Spec')
   t.false(await isUpdated())
   const tar = join(swarm.directory, 'app.tar')
   await ok('export', '--output', tar, await ok('create', IMAGE))
@@ -176,17 +186,17 @@ toolTest('shepherd tells an update that changed the image from one that did not'
   t.true(await isUpdated())
   t.false(await isUpdated())
   await ok('service', 'rollback', '--detach', 'app')
-  t.is(await imageOf('Spec'), first)
+  t.is(await inspectImage('Spec'), first)
 })
 
 toolTest(
-  'files go into a container before its start, as with testcontainers, and out after its end',
+  'files can be copied into a created container, as testcontainers does, and out of an exited one',
   async (t) => {
     const script = 'cat /data/in >/out; echo kept >/data/out; echo done; exit 3'
     await ok('create', '--name', 'job', '-v', '/data', '-v', 'fixed:/fixed:ro', IMAGE, 'sh', '/job')
     await Promise.all([
-      ok('cp', saved('job', script), 'job:/job'),
-      ok('cp', saved('in', 'given\n'), 'job:/data'),
+      ok('cp', writeFixture('job', script), 'job:/job'),
+      ok('cp', writeFixture('in', 'given\n'), 'job:/data'),
     ])
     t.is(await ok('inspect', '-f', '{{.State.Status}}', 'job'), 'created')
     t.like(await docker(node, 'start', '--attach', 'job'), { code: 3, stdout: 'done\n' })
@@ -209,10 +219,10 @@ needing(...NEEDS, 'docker-compose').serial(
   'docker-compose runs a project on a manager',
   async (t) => {
     mkdirSync(join(swarm.directory, 'ship'))
-    const file = saved('ship/docker-compose.yml', PROJECT)
-    const compose = async (...words: readonly string[]): Promise<string> => {
+    const file = writeFixture('ship/docker-compose.yml', PROJECT)
+    const compose = async (...args: readonly string[]): Promise<string> => {
       const env = { DOCKER_HOST: `unix://${node.socket}` }
-      const { code, stdout, stderr } = await run('docker-compose', ['-f', file, ...words], { env })
+      const { code, stdout, stderr } = await run('docker-compose', ['-f', file, ...args], { env })
       t.is(code, 0, stderr)
       return stdout.trim()
     }

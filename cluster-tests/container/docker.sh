@@ -1,6 +1,6 @@
 #!/bin/bash
-# The part of run.sh that has namespaces of its own: starts a Docker daemon and runs the command in a container.
-# Usage: docker.sh [OPTIONS OF docker run] -- COMMAND...
+# The part of run.sh that runs in private namespaces. It starts a Docker daemon and runs the
+# command in a container. Usage: docker.sh [DOCKER RUN OPTIONS] -- COMMAND...
 set -euo pipefail
 place=$SKEIN_CONTAINER_PLACE
 options=()

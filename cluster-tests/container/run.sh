@@ -1,20 +1,20 @@
 #!/bin/bash
-# The README's commands in a container with Docker's default rights, on the files of HEAD: as people try a program
-# in CI, in cloud workspaces and on a Mac. The container has no network but its loopback interface: what it would
-# download is prepared here.
+# Runs the README's commands on HEAD in a container with Docker's default capabilities, as users do
+# in CI, in cloud workspaces and on a Mac. The container has only a loopback interface, so this
+# script downloads everything beforehand.
 set -euo pipefail
 
 usage() {
   cat <<'TEXT'
 Usage: cluster-tests/container/run.sh [OPTIONS] [-- COMMAND...]
 
-Runs COMMAND (default: npm run quickstart) on a fresh clone in a default container of Debian's docker.io. Needs
-root and amd64 or arm64; starts a Docker daemon of its own and ends it.
+Run COMMAND (default: npm run quickstart) on a fresh clone in a default container of Debian's docker.io. Requires
+root and amd64 or arm64; a temporary Docker daemon is started for the run.
 
-  --user           as an ordinary user
-  --cap-add NAME   one right more than Docker's default; may be repeated
-  --npm VERSION    the container's npm (default: latest)
-  --help           this text
+  --user           Run as an ordinary user
+  --cap-add NAME   Add a capability to Docker's default set (repeatable)
+  --npm VERSION    Version of npm in the container (default: latest)
+  --help           Show this help
 TEXT
 }
 
@@ -36,7 +36,7 @@ done
 
 cd "$(dirname "$0")/../.."
 if [ "$(id -u)" -ne 0 ]; then
-  echo 'this needs root, to start a Docker daemon' >&2
+  echo 'root is required to start a Docker daemon' >&2
   exit 1
 fi
 if ! command -v dockerd >/dev/null || ! command -v debootstrap >/dev/null; then
@@ -48,7 +48,7 @@ if ! command -v dockerd >/dev/null || ! command -v debootstrap >/dev/null; then
   [ -z "$(trap)" ] || { rm $policy; trap - EXIT; }
 fi
 
-# Images and packages stay here: a second run downloads nothing.
+# Images and packages are cached here, so a second run downloads nothing.
 place=${SKEIN_CONTAINER_PLACE:-/var/tmp/skein-container}
 mkdir -p "$place"
 exec 9>"$place/lock"
@@ -60,12 +60,12 @@ mkdir "$place/work"
 
 . cluster-tests/container/npm.sh
 
-# No registry is asked: Debian with Node 24 stands for the image `node:24`.
+# To avoid a registry, Debian with Node 24 substitutes for the `node:24` image.
 if [ ! -f "$place/debian.tar" ]; then
-  echo 'making the image'
+  echo 'building the image'
   root=$place/work/root
   system=ca-certificates,git,libatomic1,crun,conmon,iproute2,nftables,busybox-static,proot,gcc,libc6-dev
-  # Its mounts end with the namespace.
+  # The mount namespace ensures that debootstrap leaves no mounts behind.
   unshare --mount debootstrap --variant=minbase --include=$system bookworm "$root" >"$place/log.debootstrap" \
     || { tail -5 "$place/log.debootstrap" >&2; exit 1; }
   chroot "$root" useradd --create-home ann
@@ -73,10 +73,10 @@ if [ ! -f "$place/debian.tar" ]; then
   mv "$place/work/debian.tar" "$place/debian.tar"
 fi
 
-# Not a clone: the one that this is run in may be shallow.
+# Use an archive instead of a clone, because this repository may be shallow.
 git archive --output="$place/work/source.tar" HEAD
 echo "in a container${rights[*]:+ with ${rights[*]}}${user:+ as an ordinary user}: $*"
-# The Docker daemon has processes, mounts and a network of its own, and ends with the command.
+# The Docker daemon runs in its own PID, mount and network namespaces, and exits with the command.
 export SKEIN_CONTAINER_PLACE=$place SKEIN_CONTAINER_TOOLS=$tools SKEIN_CONTAINER_PACKAGES=$packages
 unshare --mount --net --pid --fork --kill-child --mount-proc \
   cluster-tests/container/docker.sh "${rights[@]}" ${user:+--user "$user"} -- "$@"

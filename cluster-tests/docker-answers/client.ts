@@ -1,4 +1,4 @@
-/** One request as the recordings have it, and the whole answer. */
+/** Sends a recorded request and reads the whole response. */
 import { request as httpRequest } from 'node:http'
 import type { IncomingMessage } from 'node:http'
 import type { Readable } from 'node:stream'
@@ -8,23 +8,23 @@ import { open, send } from '../../src/api/testing/client.ts'
 import { readRecords } from '../../src/cli/client/log-stream.ts'
 import type { Exchange } from './recordings.ts'
 
-/** How long an answer that does not end by itself is read. */
+/** How long to read from a streaming response that never ends. */
 const STREAM_MS = 1_500
 const UPGRADED = 101
 
-/** What an answer is compared by: its status, and its body in the form that the recording has. */
-export interface Answer {
+/** The parts of a response that are compared. The body is in the same form as in the recording. */
+export interface ApiResponse {
   readonly status: number
   readonly type: string
   readonly body: unknown
 }
 
 /** Sends a translated exchange's request. */
-export async function ask(
+export async function sendRequest(
   socketPath: string,
   { exchange, path }: { readonly exchange: Exchange; readonly path: string },
-): Promise<Answer> {
-  if (exchange.status === UPGRADED) return await askUpgraded(socketPath, { exchange, path })
+): Promise<ApiResponse> {
+  if (exchange.status === UPGRADED) return await sendUpgradeRequest(socketPath, { exchange, path })
   const { method, body } = exchange
   const isText = typeof body === 'string'
   const headers = body === undefined ? {} : { 'content-type': 'application/json' }
@@ -41,42 +41,44 @@ export async function ask(
   return {
     status: message.statusCode ?? 0,
     type: message.headers['content-type'] ?? '',
-    body: await read(Buffer.concat(chunks), exchange, message.statusCode ?? 0),
+    body: await parseBody(Buffer.concat(chunks), exchange, message.statusCode ?? 0),
   }
 }
 
-/** Asks for the raw stream, sends the input, closes that half, and reads to the end. */
-async function askUpgraded(
+/**
+ * Upgrades the connection to a raw stream, sends the input, half-closes it and reads to the end.
+ */
+async function sendUpgradeRequest(
   socketPath: string,
   { exchange, path }: { readonly exchange: Exchange; readonly path: string },
-): Promise<Answer> {
+): Promise<ApiResponse> {
   const { method, body, input = '' } = exchange
   const headers = { connection: 'Upgrade', upgrade: 'tcp', 'content-type': 'application/json' }
   const [message, output] = await new Promise<[IncomingMessage, Readable]>((resolve, reject) => {
-    httpRequest({ socketPath, method, path, headers }, (refusal) => resolve([refusal, refusal]))
-      .once('upgrade', (answer, socket, head) => {
+    httpRequest({ socketPath, method, path, headers }, (rejected) => resolve([rejected, rejected]))
+      .once('upgrade', (response, socket, head) => {
         socket.unshift(head)
-        resolve([answer, socket.end(input)])
+        resolve([response, socket.end(input)])
       })
       .once('error', reject)
       .end(JSON.stringify(body))
   })
   const status = message.statusCode ?? 0
   const type = message.headers['content-type'] ?? ''
-  return { status, type, body: await read(await buffer(output), exchange, status) }
+  return { status, type, body: await parseBody(await buffer(output), exchange, status) }
 }
 
-/** A service as `docker service create` makes one of two words. */
+/** Creates a service with the spec that `docker service create` sends when given no options. */
 export async function createService(socketPath: string, name: string): Promise<void> {
   const ContainerSpec = { Image: 'bb:1', Args: ['sleep', '1000'], Init: false, DNSConfig: {} }
   const Resources = { Limits: {}, Reservations: {} }
   const TaskTemplate = { ContainerSpec, Resources, Placement: {}, ForceUpdate: 0 }
   const body = { Name: name, TaskTemplate, EndpointSpec: { Mode: 'vip' } }
-  const answer = await send(socketPath, { method: 'POST', path: '/services/create', body })
-  if (answer.status !== 201) throw new Error(`service ${name}: ${answer.text}`)
+  const response = await send(socketPath, { method: 'POST', path: '/services/create', body })
+  if (response.status !== 201) throw new Error(`service ${name}: ${response.text}`)
 }
 
-async function read(bytes: Buffer, exchange: Exchange, status: number): Promise<unknown> {
+async function parseBody(bytes: Buffer, exchange: Exchange, status: number): Promise<unknown> {
   if (exchange.stream !== undefined && status <= 200) {
     const records: unknown[] = []
     for await (const { stream, text } of readRecords(oneChunk(bytes))) {

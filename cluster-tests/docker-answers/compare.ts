@@ -1,33 +1,32 @@
 /**
- * Two answers side by side: members, values, and which id of one swarm stands for which of the
- * other. Lists of objects have no order: each element meets the one that is most like it.
+ * Compares two responses field by field, and works out which IDs in one swarm correspond to which
+ * in the other. Lists of objects are unordered, so each element is paired with its closest match.
  */
-import { idsIn, isFact, masked } from './masks.ts'
+import { findIds, isVolatile, masked } from './masks.ts'
 
-/** One place where the answers differ; `absent` where one has nothing there. */
+/** One difference between the responses. A missing value is {@link ABSENT}. */
 interface Difference {
-  /** `.Spec.TaskTemplate.Runtime`, `[].Status.State` */
+  /** Path of the field, such as `.Spec.TaskTemplate.Runtime` or `[].Status.State`. */
   readonly at: string
   readonly recorded: unknown
   readonly ours: unknown
 }
 
-/** Stands in a difference for what is not there. */
+/** Marks a missing value in a difference. */
 export const ABSENT = Symbol('absent')
 
-/** What comes of a comparison. */
 export interface Comparison {
   readonly differences: readonly Difference[]
-  /** Ids and versions that stand in the same place: recorded and ours. */
+  /** Pairs of IDs or versions that appear at the same path in both responses. */
   readonly pairs: readonly (readonly [recorded: string, ours: string])[]
 }
 
-/** Ids that are known to stand for each other. */
+/** Maps recorded IDs to the corresponding IDs in our swarm. */
 export type KnownIds = ReadonlyMap<string, string>
 
 const SAME: Comparison = { differences: [], pairs: [] }
 
-/** Compares anything that JSON can say. */
+/** Compares two JSON values. */
 export function compare(
   recorded: unknown,
   ours: unknown,
@@ -36,28 +35,33 @@ export function compare(
 ): Comparison {
   if (isEmpty(recorded) && isEmpty(ours) && (recorded === null || ours !== null)) return SAME
   if (Array.isArray(recorded) && Array.isArray(ours)) {
-    const isOfObjects = [...recorded, ...ours].every((one) => kindOf(one) === 'object')
+    const isOfObjects = [...recorded, ...ours].every((item) => kindOf(item) === 'object')
     if (isOfObjects) return compareSets(recorded, ours, known, at)
-    if (recorded.length !== ours.length) return differing(at, recorded, ours)
-    return joined(recorded.map((one, index) => compare(one, ours[index], known, `${at}[]`)))
+    if (recorded.length !== ours.length) return mismatch(at, recorded, ours)
+    return merge(recorded.map((item, index) => compare(item, ours[index], known, `${at}[]`)))
   }
-  if (kindOf(recorded) !== kindOf(ours)) return differing(at, recorded, ours)
+  if (kindOf(recorded) !== kindOf(ours)) return mismatch(at, recorded, ours)
   if (kindOf(recorded) === 'object') {
-    return compareObjects(recorded as Members, ours as Members, known, at)
+    return compareObjects(recorded as JsonObject, ours as JsonObject, known, at)
   }
   return compareValues(recorded, ours, at)
 }
 
-type Members = Readonly<Record<string, unknown>>
+type JsonObject = Readonly<Record<string, unknown>>
 
-function compareObjects(recorded: Members, ours: Members, known: KnownIds, at: string): Comparison {
+function compareObjects(
+  recorded: JsonObject,
+  ours: JsonObject,
+  known: KnownIds,
+  at: string,
+): Comparison {
   const names = new Set([...Object.keys(recorded), ...Object.keys(ours)])
-  return joined(
+  return merge(
     [...names].map((name) => {
-      const place = `${at}.${name}`
-      if (!(name in ours)) return differing(place, recorded[name], ABSENT)
-      if (!(name in recorded)) return differing(place, ABSENT, ours[name])
-      return compare(recorded[name], ours[name], known, place)
+      const path = `${at}.${name}`
+      if (!(name in ours)) return mismatch(path, recorded[name], ABSENT)
+      if (!(name in recorded)) return mismatch(path, ABSENT, ours[name])
+      return compare(recorded[name], ours[name], known, path)
     }),
   )
 }
@@ -66,48 +70,50 @@ function compareValues(recorded: unknown, ours: unknown, at: string): Comparison
   if (at.endsWith('.Version.Index')) {
     return { differences: [], pairs: [[`version ${String(recorded)}`, String(ours)]] }
   }
-  if (isFact(at)) return SAME
+  if (isVolatile(at)) return SAME
   if (typeof recorded !== 'string' || typeof ours !== 'string') {
-    return recorded === ours ? SAME : differing(at, recorded, ours)
+    return recorded === ours ? SAME : mismatch(at, recorded, ours)
   }
-  const [theirs, own] = [idsIn(recorded), idsIn(ours)]
+  const [theirs, own] = [findIds(recorded), findIds(ours)]
   if (masked(recorded) !== masked(ours)) {
-    // An id may stand for a name, as that of the network `host` does.
+    // A recorded ID may correspond to a name, as with the `host` network.
     const isId = theirs[0] === recorded
-    return { ...differing(at, recorded, ours), pairs: isId ? [[recorded, ours]] : [] }
+    return { ...mismatch(at, recorded, ours), pairs: isId ? [[recorded, ours]] : [] }
   }
   return { differences: [], pairs: theirs.map((id, index) => [id, own[index] ?? id]) }
 }
 
-/** Each recorded element with the most similar one that is left; none has another name. */
+/** Pairs each recorded element with the most similar unpaired element that has the same name. */
 function compareSets(
   recorded: readonly unknown[],
   ours: readonly unknown[],
   known: KnownIds,
   at: string,
 ): Comparison {
-  const left = new Set(ours)
+  const unpaired = new Set(ours)
   const found: Comparison[] = []
-  for (const one of recorded) {
-    let best: { readonly of: unknown; readonly is: Comparison; readonly cost: number } | undefined
-    for (const other of left) {
-      if (nameOf(one) !== nameOf(other)) continue
-      const is = compare(one, other, known, `${at}[]`)
-      const strangers = is.pairs.filter(([theirs, own]) => (known.get(theirs) ?? own) !== own)
-      const cost = is.differences.length + strangers.length
-      if (best === undefined || cost < best.cost) best = { of: other, is, cost }
+  for (const item of recorded) {
+    let best:
+      | { readonly element: unknown; readonly is: Comparison; readonly cost: number }
+      | undefined
+    for (const other of unpaired) {
+      if (matchKey(item) !== matchKey(other)) continue
+      const is = compare(item, other, known, `${at}[]`)
+      const conflicts = is.pairs.filter(([theirs, own]) => (known.get(theirs) ?? own) !== own)
+      const cost = is.differences.length + conflicts.length
+      if (best === undefined || cost < best.cost) best = { element: other, is, cost }
     }
-    if (best === undefined) found.push(differing(`${at}[]`, one, ABSENT))
+    if (best === undefined) found.push(mismatch(`${at}[]`, item, ABSENT))
     else {
-      left.delete(best.of)
+      unpaired.delete(best.element)
       found.push(best.is)
     }
   }
-  return joined([...found, ...[...left].map((other) => differing(`${at}[]`, ABSENT, other))])
+  return merge([...found, ...[...unpaired].map((other) => mismatch(`${at}[]`, ABSENT, other))])
 }
 
-/** What people call an element; empty for those without a name. */
-function nameOf(element: unknown): string {
+/** Returns a key made of an element's type, name and slot. It is blank if the element has none. */
+function matchKey(element: unknown): string {
   const { Name, Type, Spec, Slot } = element as {
     readonly Name?: string
     readonly Type?: string
@@ -117,18 +123,18 @@ function nameOf(element: unknown): string {
   return masked([Type, Name ?? Spec?.Name, Slot].join(' '))
 }
 
-function differing(at: string, recorded: unknown, ours: unknown): Comparison {
+function mismatch(at: string, recorded: unknown, ours: unknown): Comparison {
   return { differences: [{ at, recorded, ours }], pairs: [] }
 }
 
-function joined(all: readonly Comparison[]): Comparison {
+function merge(all: readonly Comparison[]): Comparison {
   return {
-    differences: all.flatMap((one) => one.differences),
-    pairs: all.flatMap((one) => one.pairs),
+    differences: all.flatMap((item) => item.differences),
+    pairs: all.flatMap((item) => item.pairs),
   }
 }
 
-/** Go sends null for an empty list or map; who reads null there also reads an empty one. */
+/** Go encodes an empty list or map as null. Clients that accept null also accept an empty value. */
 function isEmpty(value: unknown): boolean {
   return value === null || (typeof value === 'object' && Object.keys(value).length === 0)
 }

@@ -3,17 +3,19 @@
  * `docs/reference/docker-compatibility.md`. A missing feature is not a valid reason.
  */
 
-interface Purpose {
-  /** Compared with `GET /info .Swarm.NodeAddr: "" → "127.0.0.1"`, ids masked. */
+interface IntentionalDifference {
+  /**
+   * Matched against text such as `GET /info .Swarm.NodeAddr: "" → "127.0.0.1"`, with IDs masked.
+   */
   readonly where: RegExp
-  /** Only in these commands, by number. */
+  /** Limits the rule to the commands with these numbers. */
   readonly asked?: readonly string[]
-  /** Only where the client speaks this version of the API. */
-  readonly spoken?: string
+  /** Limits the rule to clients that use this API version. */
+  readonly apiVersion?: string
   readonly why: string
 }
 
-export const ON_PURPOSE: readonly Purpose[] = [
+export const INTENTIONAL_DIFFERENCES: readonly IntentionalDifference[] = [
   {
     where:
       /^GET \/version \.(?:Platform|Components\[\]|Version|SkeinVersion)|^GET \/info \.(?:ID|Driver|DriverStatus|Runtimes|DefaultRuntime|InitBinary|ContainerdCommit|RuncCommit|InitCommit|Labels|SkeinVersion)\b|\.Description\.Engine\.Labels/,
@@ -30,7 +32,7 @@ export const ON_PURPOSE: readonly Purpose[] = [
   {
     where:
       /^GET \/info \.(?:KernelMemory|BridgeNf\w+|RegistryConfig\.AllowNondistributable\w+): |\.VirtualSize: /,
-    spoken: '1.50',
+    apiVersion: '1.50',
     why: 'Fields that API 1.50 removed are absent from responses in that version.',
   },
   {

@@ -1,4 +1,4 @@
-/** A part of `npm run compare`: commands about containers, a new swarm and its nodes. */
+/** Runs the part of `npm run compare` that covers containers, a new swarm and its nodes. */
 import test from 'ava'
 import { needing } from '../../src/base/testing/needs.ts'
 import { Lab } from './lab.ts'
@@ -15,12 +15,15 @@ async function differencesIn(...sequences: readonly string[]): Promise<readonly 
   return differing
 }
 
-test.serial('daemons answer docker as dockerd did, but for what differs on purpose', async (t) => {
-  t.deepEqual(await differencesIn('alone', 'swarm', 'nodes'), [])
-})
+test.serial(
+  'swarm responses match those of dockerd, apart from intentional differences',
+  async (t) => {
+    t.deepEqual(await differencesIn('alone', 'swarm', 'nodes'), [])
+  },
+)
 
 needing('root', 'mounts', 'nftables').serial(
-  'answers about containers are those of dockerd',
+  'container responses match those of dockerd',
   async (t) => {
     t.deepEqual(await differencesIn('containers'), [])
   },

@@ -1,7 +1,10 @@
-/** What happened to the recorded swarm between commands, by the number of the next one. */
+/**
+ * Events that happened to the recorded swarm between commands, keyed by the number of the next
+ * command.
+ */
 import type { Lab } from './lab.ts'
 
-/** Places of the managers among the daemons. */
+/** Indexes of the managers in the list of daemons. */
 const [FIRST, SECOND] = [0, 2]
 
 export const HISTORY: ReadonlyMap<number, (lab: Lab) => Promise<void>> = new Map([
@@ -21,7 +24,7 @@ export const HISTORY: ReadonlyMap<number, (lab: Lab) => Promise<void>> = new Map
     async (lab: Lab) => {
       await lab.swarm.node(SECOND).start()
       await lab.unlock(SECOND)
-      await lab.untilLed()
+      await lab.untilLeaderElected()
     },
   ],
   [461, (lab: Lab) => lab.swarm.node(SECOND).kill()],

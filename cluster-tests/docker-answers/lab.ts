@@ -1,4 +1,4 @@
-/** The daemons that answer, and how the swarm comes to be as a sequence needs it. */
+/** Runs the daemons under test and brings the swarm into the state that each sequence requires. */
 import { execFileSync } from 'node:child_process'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -7,14 +7,14 @@ import { SKEIN, api, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { TestSwarm } from '../harness/swarm.ts'
 import type { NodeJson } from '../harness/swarm.ts'
 import type { Responder } from './replay.ts'
-import { daemonOf } from './sequences.ts'
+import { daemonIndex } from './sequences.ts'
 import { createService } from './client.ts'
 import { Translation } from './translation.ts'
 
 /** All recorded nodes had this host name. */
 const HOSTNAME = 'vm'
 const SUBNET = 34
-/** Node ids of the recording, by role: the first manager, the worker, the second manager. */
+/** Node IDs in the recording: the first manager, the worker and the second manager. */
 const RECORDED_NODES = [
   'jrphqiknfzpkn6apfff3rsvvx',
   '2hbhe1kiy48fclomehg0lnbz5',
@@ -24,9 +24,9 @@ const RECORDED_NODES = [
 const RECORDED_KEY = 'SWMKEY-1-13r28dn15kn9wjvj3wywaak3z0nhi9pez1a2dbie554'
 
 const IMAGES = ['bb:1', 'bb:2', 'imp:1']
-/** Those that also had a name with a registry in it, once there was a swarm. */
+/** Images that were also tagged with a registry name once the swarm existed. */
 const REGISTRY_IMAGES = ['bb:1', 'bb:2']
-/** A volume that was there before. */
+/** A volume that existed before the recording started. */
 const VOLUME = 'vol1'
 const REGISTRY = '127.0.0.1:5000/lab'
 
@@ -42,11 +42,16 @@ export class Lab implements Responder, AsyncDisposable {
     this.swarm = new TestSwarm(3, SUBNET, [{ program }, { program }, { program }])
     const hosts = this.swarm.daemons.map((daemon) => daemon.host)
     this.translation = new Translation(
-      new Map(['127.0.0.1', '127.0.0.3', '127.0.0.4'].map((one, at) => [one, hosts[at] ?? one])),
+      new Map(
+        ['127.0.0.1', '127.0.0.3', '127.0.0.4'].map((address, at) => [
+          address,
+          hosts[at] ?? address,
+        ]),
+      ),
     )
   }
 
-  /** Starts the daemons and gives the first one the images of the recording. */
+  /** Starts the daemons and imports the recording's images into the first one. */
   async start(): Promise<void> {
     await this.swarm.start()
     const rootfs = join(this.swarm.directory, 'rootfs')
@@ -59,36 +64,36 @@ export class Lab implements Responder, AsyncDisposable {
     }
   }
 
-  /** The volume that other programs of the recorded machine had made. */
+  /** Creates the volume that already existed on the recorded machine. */
   async createVolume(): Promise<void> {
     await skeinOk(this.swarm.node(0), 'volume', 'create', VOLUME)
   }
 
-  /** What an earlier command had set, of nodes that joined anew since. */
+  /** Reapplies the settings of an earlier command to nodes that have rejoined since. */
   async labelNodes(): Promise<void> {
     const update = ['node', 'update', '--availability', 'active']
     await skeinOk(this.swarm.node(0), ...update, '--label-add', 'q=1', await this.#nodeId(1))
     await skeinOk(this.swarm.node(0), ...update, await this.#nodeId(2))
   }
 
-  /** Starts a daemon again; after `swarm update --autolock` it is locked then. */
+  /** Restarts a daemon. After `swarm update --autolock` it comes back locked. */
   async restart(index: number): Promise<void> {
     const daemon = this.swarm.node(index)
     await daemon.kill('SIGTERM')
     await daemon.start()
   }
 
-  /** Gives a locked daemon the key that `swarm unlock-key --rotate` showed. */
+  /** Unlocks a daemon with the key that `swarm unlock-key --rotate` printed. */
   async unlock(index: number): Promise<void> {
     const body = { UnlockKey: this.translation.text(RECORDED_KEY) }
     await api(this.swarm.node(index).socket, 'POST', '/swarm/unlock', body)
   }
 
-  async untilLed(): Promise<void> {
+  async untilLeaderElected(): Promise<void> {
     await this.swarm.leader([this.swarm.node(0), this.swarm.node(2)])
   }
 
-  /** Makes the swarm that a sequence begins with; resolves to whether there was none. */
+  /** Sets up the swarm that a sequence starts with. Returns true if it had to create a new one. */
   async ensure(nodes: number): Promise<boolean> {
     const first = this.swarm.node(0)
     const isNew = nodes > 0 && !(await this.#isMember(0))
@@ -101,8 +106,8 @@ export class Lab implements Responder, AsyncDisposable {
     }
     if (nodes === 0) return false
     for (const name of REGISTRY_IMAGES) {
-      const own = this.translation.text(`${REGISTRY}/${name}`)
-      await skeinOk(first, 'image', 'tag', name, own)
+      const tag = this.translation.text(`${REGISTRY}/${name}`)
+      await skeinOk(first, 'image', 'tag', name, tag)
     }
     await until(`${nodes} nodes`, async () => {
       const all = (await api(first.socket, 'GET', '/nodes')) as NodeJson[]
@@ -115,14 +120,14 @@ export class Lab implements Responder, AsyncDisposable {
   }
 
   socketOf(name: string): string {
-    return this.swarm.node(daemonOf(name)).socket
+    return this.swarm.node(daemonIndex(name)).socket
   }
 
   async joinToken(name: string): Promise<string> {
     const { JoinTokens: tokens } = (await api(this.swarm.node(0).socket, 'GET', '/swarm')) as {
       readonly JoinTokens: { readonly Worker: string; readonly Manager: string }
     }
-    return daemonOf(name) === 1 ? tokens.Worker : tokens.Manager
+    return daemonIndex(name) === 1 ? tokens.Worker : tokens.Manager
   }
 
   async #remove(index: number): Promise<void> {

@@ -1,4 +1,7 @@
-/** What no two swarms have in common: ids, times, addresses, digests, and facts of the machine. */
+/**
+ * Masks the values that differ between any two swarms: IDs, times, addresses, digests and machine
+ * details.
+ */
 
 const MASKS: readonly (readonly [RegExp, string])[] = [
   [/\b(?!0001)\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?(?:Z|[+-]\d\d:\d\d)/g, '<time>'],
@@ -11,23 +14,23 @@ const MASKS: readonly (readonly [RegExp, string])[] = [
   [/\b\d{1,3}(?:\.\d{1,3}){3}\b/g, '<address>'],
   [/\b[0-9a-f]{2}(?::[0-9a-f]{2}){5}\b/g, '<mac>'],
   [/^Up .*(?:second|minute)s?$/, 'Up <time>'],
-  // Public keys and names of a certificate's issuer.
+  // Public keys and certificate issuer names.
   [/^(?!\/containers\/|\/images\/)[A-Za-z0-9+/]{20,}={0,2}$/, '<base64>'],
-  // dockerd passes on how its parts call each other; that is no news for a user.
+  // dockerd leaks its internal gRPC error prefix, which means nothing to users.
   [/rpc error: code = \w+ desc = /, ''],
 ]
 
-/** The text without what is another one in each swarm. */
+/** Replaces swarm-specific values in the text with placeholders. */
 export function masked(text: string): string {
-  return MASKS.reduce((rest, [what, name]) => rest.replaceAll(globally(what), name), text)
+  return MASKS.reduce((rest, [pattern, name]) => rest.replaceAll(globally(pattern), name), text)
 }
 
 function globally(pattern: RegExp): RegExp {
   return pattern.global ? pattern : new RegExp(pattern, `${pattern.flags}g`)
 }
 
-/** Members that say something about the machine or the moment, where only the type is compared. */
-const FACTS = new RegExp(
+/** Fields whose values depend on the machine or the time. */
+const VOLATILE_FIELDS = new RegExp(
   String.raw`(?:\.Version\.Index|\.Description\.Resources\.\w+|\.(?:${[
     ...[
       'NCPU',
@@ -58,15 +61,15 @@ const FACTS = new RegExp(
   ].join('|')}))$`,
 )
 
-/** True where only the type counts. */
-export function isFact(at: string): boolean {
-  return FACTS.test(at)
+/** Whether only the type of this field is compared. */
+export function isVolatile(at: string): boolean {
+  return VOLATILE_FIELDS.test(at)
 }
 
-/** Ids of objects, and keys that unlock a swarm. */
+/** Matches object IDs and swarm unlock keys. */
 export const ID = /\b(?:[0-9a-f]{64}|(?=[a-z]*\d)[0-9a-z]{25}|SWMKEY-1-[\w+/]{43})\b/g
 
-/** Ids in a text, in order. */
-export function idsIn(text: string): readonly string[] {
+/** Returns the IDs in a text, in order. */
+export function findIds(text: string): readonly string[] {
   return text.match(ID) ?? []
 }

@@ -1,16 +1,18 @@
-/** Plays sequences of recordings, each in the swarm that it needs. */
+/** Replays sequences of recordings, setting up the swarm that each one requires. */
 import { createService } from './client.ts'
 import { HISTORY } from './history.ts'
 import type { Lab } from './lab.ts'
 import { readRecordings } from './recordings.ts'
 import { replay } from './replay.ts'
 import type { Outcome } from './replay.ts'
-import { SEQUENCES, isIn, numberOf } from './sequences.ts'
+import { SEQUENCES, isInSequence, recordingNumber } from './sequences.ts'
 
-/** Gave the recorded swarm the settings that it had from then on. */
+/** The command that configured the recorded swarm for the rest of the recording. */
 const SETTINGS = '207-swarm-update'
 
-/** @yields what became of each command of the sequences with these names; without names, of all */
+/**
+ * @yields the outcome of each command in the named sequences, or in all of them if `names` is empty
+ */
 export async function* play(lab: Lab, names: readonly string[]): AsyncGenerator<Outcome> {
   const recordings = readRecordings()
   for (const sequence of SEQUENCES) {
@@ -19,8 +21,8 @@ export async function* play(lab: Lab, names: readonly string[]): AsyncGenerator<
     const settings = recordings.find(({ name }) => name === SETTINGS)
     if (isNew && settings !== undefined) await replay(lab, settings)
     if (sequence.service !== undefined) await createService(lab.socketOf(''), sequence.service)
-    for (const recording of recordings.filter(({ name }) => isIn(sequence, name))) {
-      await HISTORY.get(numberOf(recording.name))?.(lab)
+    for (const recording of recordings.filter(({ name }) => isInSequence(sequence, name))) {
+      await HISTORY.get(recordingNumber(recording.name))?.(lab)
       yield await replay(lab, recording)
     }
   }

@@ -1,17 +1,18 @@
 /**
- * What the docker CLI asked dockerd, asked of this server, as `npm run compare` asks daemons: the
- * commands whose answers do not depend on tasks, nodes that come and go, or images' files.
+ * Replays recorded docker CLI requests against an in-process API server, as `npm run compare` does
+ * against daemons. It covers only the commands whose responses do not depend on tasks, membership
+ * changes or image contents.
  */
 import test from 'ava'
 import { createService } from './client.ts'
 import { readRecordings } from './recordings.ts'
 import { replay } from './replay.ts'
-import { numberOf } from './sequences.ts'
+import { recordingNumber } from './sequences.ts'
 import { Translation } from './translation.ts'
 import { send } from '../../src/api/testing/client.ts'
 import { DESCRIPTION, startFixture } from '../../src/api/testing/fixture.ts'
 
-/** What the recorded nodes said of themselves. */
+/** The description that the recorded nodes reported. */
 const NODE = {
   ...DESCRIPTION,
   hostname: 'vm',
@@ -26,7 +27,7 @@ const numbers = (first: number, last: number) =>
 const PLAYED = new Set([
   ...numbers(0, 6),
   ...numbers(93, 95),
-  // Without a node's own networks.
+  // Skips the commands that involve node-local networks.
   ...[98, 99, 102, 103],
   ...numbers(200, 213),
   ...numbers(231, 240),
@@ -37,10 +38,10 @@ const PLAYED = new Set([
   ...[600, 601, 602, ...numbers(604, 618)],
 ])
 
-test('recorded commands have the same answers here, but for what differs on purpose', async (t) => {
+test('recorded commands get the same responses, apart from intentional differences', async (t) => {
   const fixture = await startFixture({ describe: () => NODE })
   t.teardown(() => fixture.close())
-  for (const name of ['bb:1', 'bb:2'].flatMap((one) => [one, `127.0.0.1:5000/lab/${one}`])) {
+  for (const name of ['bb:1', 'bb:2'].flatMap((tag) => [tag, `127.0.0.1:5000/lab/${tag}`])) {
     fixture.images.add(name)
   }
   const translation = new Translation(new Map())
@@ -57,7 +58,7 @@ test('recorded commands have the same answers here, but for what differs on purp
   }
   const differing: string[] = []
   for (const recording of readRecordings()) {
-    const number = numberOf(recording.name)
+    const number = recordingNumber(recording.name)
     if (!PLAYED.has(number)) continue
     if (number === 231) {
       const worker = { role: 'worker', host: '127.0.0.3', hostname: 'vm' } as const

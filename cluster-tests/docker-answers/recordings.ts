@@ -1,39 +1,42 @@
-/** What docker asked dockerd and what that answered, as `recorded.jsonl.gz` has it (README.md). */
+/**
+ * Reads the recorded docker CLI requests and dockerd responses from `recorded.jsonl.gz` (see
+ * README.md).
+ */
 import { readFileSync } from 'node:fs'
 import { gunzipSync } from 'node:zlib'
 
-/** One request and its answer. */
+/** One request and its response. */
 export interface Exchange {
   readonly method: string
-  /** Of the API; absent: the request names none. */
+  /** The API version; undefined if the request did not specify one. */
   readonly version?: string
   readonly path: string
   readonly query?: Readonly<Record<string, unknown>>
-  /** JSON, or text that is none. */
+  /** A JSON value, or text that is not valid JSON. */
   readonly body?: unknown
-  /** What was sent after the connection was upgraded. */
+  /** The data sent after the connection was upgraded. */
   readonly input?: string
   readonly status: number
   /** Content type. */
   readonly type?: string
-  /** One of these, where there was a body: JSON, lines of JSON, text, or frames of a log. */
+  /** A response body is in one of the next four fields: JSON, JSON lines, text or log frames. */
   readonly answer?: unknown
   readonly lines?: readonly unknown[]
   readonly text?: string
   readonly stream?: readonly unknown[]
-  /** docker asked again and again; this is what it got in the end. */
+  /** True if docker polled this endpoint. Only the final response was kept. */
   readonly polled?: boolean
 }
 
-/** One command of the docker CLI (or of curl, where no command asks for it). */
+/** One docker CLI command, or a curl command for a request that the CLI never sends. */
 export interface Recording {
-  /** Its number in the order of the subjects, and what it shows. */
+  /** A number that groups recordings by subject, followed by a short description. */
   readonly name: string
   readonly command: string
   readonly exchanges: readonly Exchange[]
 }
 
-/** All of them, in the order in which they were recorded. */
+/** Returns all recordings in the order in which they were made. */
 export function readRecordings(): readonly Recording[] {
   const packed = readFileSync(new URL('recorded.jsonl.gz', import.meta.url))
   const lines = gunzipSync(packed).toString('utf8').trim().split('\n')

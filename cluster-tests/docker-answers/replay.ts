@@ -1,49 +1,51 @@
-/** Plays recordings against the daemons of a lab, and says where the answers differ. */
+/** Replays recordings against the daemons under test and reports where the responses differ. */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { ask } from './client.ts'
-import type { Answer } from './client.ts'
+import { sendRequest } from './client.ts'
+import type { ApiResponse } from './client.ts'
 import { ABSENT, compare } from './compare.ts'
 import type { Comparison } from './compare.ts'
-import { ON_PURPOSE } from './differences.ts'
+import { INTENTIONAL_DIFFERENCES } from './differences.ts'
 import { masked } from './masks.ts'
 import type { Exchange, Recording } from './recordings.ts'
-import { isDisturbed } from './sequences.ts'
+import { isUnreliable } from './sequences.ts'
 import type { Translation } from './translation.ts'
 
-/** How long tasks and nodes get to be where they were in the recording. */
+/** How long tasks and nodes may take to reach their recorded state. */
 const SETTLE_MS = 15_000
 const POLLED_SETTLE_MS = 45_000
-/** Nothing has changed for so long: nothing will. */
+/** A response that has not changed for this long is considered final. */
 const QUIET_MS = 2_500
 const POLLED_QUIET_MS = 12_000
 const RETRY_MS = 100
 
-/** What tasks and nodes change by themselves. */
-const MOVING = /State|Status|Endpoint|Containers|\[\]:|stream|\[\]\.(?:Networks|Slot|NodeID)/
+/** Matches the fields that change on their own as tasks and nodes converge. */
+const CONVERGING = /State|Status|Endpoint|Containers|\[\]:|stream|\[\]\.(?:Networks|Slot|NodeID)/
 
-/** Tasks on their way; nothing may happen for seconds, until a health check passes. */
-const UNDER_WAY = /"State":"(?:assigned|accepted|preparing|ready|starting)"/
+/**
+ * Matches tasks that are still starting. They may not change for seconds while a health check runs.
+ */
+const STARTING = /"State":"(?:assigned|accepted|preparing|ready|starting)"/
 
-/** Who answers in the place of dockerd. */
+/** The server that responds in place of dockerd. */
 export interface Responder {
   readonly translation: Translation
-  /** The socket of the node that a recording asks. */
+  /** Returns the socket of the node that a recording is addressed to. */
   socketOf(name: string): string
-  /** What lets that node join. */
+  /** Returns the join token for that node. */
   joinToken(name: string): Promise<string>
-  /** Does what happened while somebody recorded the events of the swarm. */
+  /** Repeats the operations that took place while the swarm's events were being recorded. */
   makeEvents(): Promise<void>
 }
 
-/** One place where an answer is another one. */
+/** One difference between a response and its recording. */
 interface Finding {
-  /** `GET /services/<id> .Spec.TaskTemplate.Runtime: "container" → absent` */
+  /** For example, `GET /services/<id> .Spec.TaskTemplate.Runtime: "container" → absent`. */
   readonly text: string
-  /** Why it should be so; undefined: it should not. */
+  /** The reason if the difference is intentional; otherwise undefined. */
   readonly why: string | undefined
 }
 
-/** What became of one command. */
+/** The result of replaying one command. */
 export interface Outcome {
   readonly recording: Recording
   readonly findings: readonly Finding[]
@@ -64,28 +66,30 @@ async function replayExchange(
 ): Promise<readonly Finding[]> {
   const socket = responder.socketOf(name)
   const { translation } = responder
-  const request = { exchange: await translated(responder, name, exchange), path: '' }
-  const path = pathOf(request.exchange)
+  const request = { exchange: await translateExchange(responder, name, exchange), path: '' }
+  const path = buildPath(request.exchange)
   const startMs = Date.now()
   let changedMs = startMs
   let before = ''
   for (;;) {
-    const answer = await ask(socket, { ...request, path })
-    const comparison = compareAnswers(exchange, answer, responder)
+    const response = await sendRequest(socket, { ...request, path })
+    const comparison = compareResponses(exchange, response, responder)
     const findings = comparison.differences
-      .filter(({ at }) => !isDisturbed(name, `${exchange.path} ${at}`))
-      .map((one) => findingOf(name, exchange, one))
-    const isMoving = findings.some((one) => one.why === undefined && MOVING.test(one.text))
+      .filter(({ at }) => !isUnreliable(name, `${exchange.path} ${at}`))
+      .map((difference) => toFinding(name, exchange, difference))
+    const isConverging = findings.some(
+      (difference) => difference.why === undefined && CONVERGING.test(difference.text),
+    )
     const nowMs = Date.now()
-    const text = masked(JSON.stringify(answer.body))
+    const text = masked(JSON.stringify(response.body))
     if (text !== before) changedMs = nowMs
     before = text
     const [settleMs, quietMs] = exchange.polled
       ? [POLLED_SETTLE_MS, POLLED_QUIET_MS]
       : [SETTLE_MS, QUIET_MS]
-    const isQuiet = nowMs - changedMs > quietMs && !UNDER_WAY.test(text)
-    const isOver = nowMs - startMs > settleMs || isQuiet
-    if (exchange.method !== 'GET' || !isMoving || isOver) {
+    const isQuiet = nowMs - changedMs > quietMs && !STARTING.test(text)
+    const isDone = nowMs - startMs > settleMs || isQuiet
+    if (exchange.method !== 'GET' || !isConverging || isDone) {
       translation.learn(comparison)
       return findings
     }
@@ -93,44 +97,50 @@ async function replayExchange(
   }
 }
 
-function compareAnswers(exchange: Exchange, answer: Answer, responder: Responder): Comparison {
+function compareResponses(
+  exchange: Exchange,
+  response: ApiResponse,
+  responder: Responder,
+): Comparison {
   const { status, answer: json, lines, text, stream } = exchange
-  const recorded = json ?? lines ?? text ?? (stream && differentLines(stream))
-  const ours = stream && Array.isArray(answer.body) ? differentLines(answer.body) : answer.body
-  if (status !== answer.status) {
-    const own = `${answer.status} ${JSON.stringify(answer.body)}`
+  const recorded = json ?? lines ?? text ?? (stream && distinctLines(stream))
+  const ours = stream && Array.isArray(response.body) ? distinctLines(response.body) : response.body
+  if (status !== response.status) {
+    const own = `${response.status} ${JSON.stringify(response.body)}`
     const theirs = `${status} ${status < 400 ? '' : JSON.stringify(recorded)}`
     return { differences: [{ at: 'status', recorded: theirs, ours: own }], pairs: [] }
   }
-  const type = compare(exchange.type ?? '', answer.type, undefined, 'content type')
+  const type = compare(exchange.type ?? '', response.type, undefined, 'content type')
   const body = compare(recorded ?? '', ours ?? '', responder.translation.known)
   return { differences: [...type.differences, ...body.differences], pairs: body.pairs }
 }
 
-/** How often a program said the same while it was listened to is chance. */
-function differentLines(stream: readonly unknown[]): readonly unknown[] {
+/** Removes duplicate lines, since the number of repeats depends on timing. */
+function distinctLines(stream: readonly unknown[]): readonly unknown[] {
   return [...new Map(stream.map((line) => [masked(JSON.stringify(line)), line])).values()]
 }
 
-function findingOf(
+function toFinding(
   name: string,
   exchange: Exchange,
   { at, recorded, ours }: Comparison['differences'][number],
 ): Finding {
-  const what = `${exchange.method} ${masked(exchange.path)} ${at}`
-  const text = `${what}: ${shown(recorded)} → ${shown(ours)}`
-  const purpose = ON_PURPOSE.find(({ where, asked, spoken = exchange.version }) => {
-    const isAsked = asked === undefined || asked.includes(name.slice(0, 3))
-    return isAsked && spoken === exchange.version && where.test(text)
-  })
-  return { text, why: purpose?.why }
+  const subject = `${exchange.method} ${masked(exchange.path)} ${at}`
+  const text = `${subject}: ${formatValue(recorded)} → ${formatValue(ours)}`
+  const rule = INTENTIONAL_DIFFERENCES.find(
+    ({ where, asked: commands, apiVersion = exchange.version }) => {
+      const isListed = commands === undefined || commands.includes(name.slice(0, 3))
+      return isListed && apiVersion === exchange.version && where.test(text)
+    },
+  )
+  return { text, why: rule?.why }
 }
 
-function shown(value: unknown): string {
+function formatValue(value: unknown): string {
   return value === ABSENT ? 'absent' : masked(JSON.stringify(value))
 }
 
-async function translated(
+async function translateExchange(
   responder: Responder,
   name: string,
   exchange: Exchange,
@@ -151,7 +161,7 @@ async function translated(
 
 const WHOLE_TOKEN = /^SWMTKN-1-(\w{50})-(\w{25})$/
 
-/** With a token of our swarm, or one that is wrong in the same place. */
+/** Substitutes our swarm's join token, keeping any part that was deliberately wrong. */
 async function joinBody(responder: Responder, name: string, body: unknown): Promise<unknown> {
   const { JoinToken: recorded } = body as { readonly JoinToken: string }
   const [, root = '', secret = ''] = WHOLE_TOKEN.exec(recorded) ?? []
@@ -165,19 +175,19 @@ async function joinBody(responder: Responder, name: string, body: unknown): Prom
   return { ...(body as object), JoinToken: `SWMTKN-1-${parts.join('-')}` }
 }
 
-/** For a version that no recorded answer has: what the object has now. */
+/** Fetches an object's current version, for when no recorded response contains the version. */
 async function currentVersion(responder: Responder, path: string): Promise<string> {
   const exchange = { method: 'GET', path: path.replace(/\/update$/, ''), status: 200 }
-  const { body } = await ask(responder.socketOf(''), { exchange, path: exchange.path })
+  const { body } = await sendRequest(responder.socketOf(''), { exchange, path: exchange.path })
   return String((body as { readonly Version?: { readonly Index: number } }).Version?.Index)
 }
 
-function pathOf({ version, path, query = {} }: Exchange): string {
-  const words = Object.entries(query).map(([name, value]) => [
+function buildPath({ version, path, query = {} }: Exchange): string {
+  const parameters = Object.entries(query).map(([name, value]) => [
     name,
     typeof value === 'string' ? value : JSON.stringify(value),
   ])
   const prefix = version === undefined ? '' : `/v${version}`
-  const search = new URLSearchParams(words).toString()
+  const search = new URLSearchParams(parameters).toString()
   return `${prefix}${path}${search === '' ? '' : `?${search}`}`
 }

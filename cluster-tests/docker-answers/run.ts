@@ -1,6 +1,6 @@
 /**
- * `npm run compare`: what the docker CLI asked dockerd, asked of daemons of this checkout, and where
- * the answers differ.
+ * `npm run compare` replays recorded docker CLI requests against daemons from this checkout and
+ * reports where their responses differ from dockerd's.
  */
 import { HELP, endWithUsage, parseCommandLine } from '../../scripts/usage.ts'
 import { Lab } from './lab.ts'
@@ -11,16 +11,16 @@ import { NOT_PLAYED, SEQUENCES } from './sequences.ts'
 
 const USAGE = `Usage: npm run compare [-- [OPTIONS] [SEQUENCE...]]
 
-Asks daemons of this checkout what the docker CLI asked dockerd in ${readRecordings().length} recorded commands, and
-compares status, members and values. Ends with 1 when something differs that is not in the list of
-what differs on purpose (docs/reference/docker-compatibility.md).
+Replay ${readRecordings().length} recorded docker commands against daemons from this checkout, and
+compare each response with dockerd's. Exits with status 1 if a difference is not listed as
+intentional (see docs/reference/docker-compatibility.md).
 
 Sequences: ${SEQUENCES.map(({ name }) => name).join(', ')} (default: all)
 
-  --all        every difference at every command, also those on purpose
-               (default: each at the first command that has it)
-  --grep TEXT  show only commands that contain this
-  -h, --help   this text
+  --all        Show every difference for every command, including intentional ones
+               (default: show each difference once)
+  --grep TEXT  Show only commands that contain TEXT
+  -h, --help   Show this help
 `
 
 const { values, positionals } = parseCommandLine(USAGE, {
@@ -31,20 +31,20 @@ const { values, positionals } = parseCommandLine(USAGE, {
     help: HELP,
   },
 })
-const unknown = positionals.find((name) => !SEQUENCES.some((one) => one.name === name))
-if (unknown !== undefined) endWithUsage(USAGE, `there is no sequence ${unknown}`)
+const unknown = positionals.find((name) => !SEQUENCES.some((sequence) => sequence.name === name))
+if (unknown !== undefined) endWithUsage(USAGE, `unknown sequence: ${unknown}`)
 
 const COLUMNS = 76
 const shown = new Set<string>()
 const counts = { same: 0, 'differs on purpose': 0, differs: 0 }
 
 function report({ recording, findings }: Outcome): void {
-  const isFaulty = findings.some(({ why }) => why === undefined)
-  const word = findings.length === 0 ? 'same' : isFaulty ? 'differs' : 'differs on purpose'
-  counts[word] += 1
+  const isUnexplained = findings.some(({ why }) => why === undefined)
+  const verdict = findings.length === 0 ? 'same' : isUnexplained ? 'differs' : 'differs on purpose'
+  counts[verdict] += 1
   const command = recording.command.slice(0, COLUMNS)
   if (!recording.command.includes(values.grep)) return
-  process.stdout.write(`${recording.name.slice(0, 3)} ${command.padEnd(COLUMNS)} ${word}\n`)
+  process.stdout.write(`${recording.name.slice(0, 3)} ${command.padEnd(COLUMNS)} ${verdict}\n`)
   for (const { text, why } of findings) {
     if (!values.all && (why !== undefined || shown.has(text))) continue
     shown.add(text)
@@ -57,7 +57,7 @@ function report({ recording, findings }: Outcome): void {
   await lab.start()
   for await (const outcome of play(lab, positionals)) report(outcome)
 }
-const all = Object.entries(counts).map(([word, count]) => `${count} ${word}`)
+const all = Object.entries(counts).map(([verdict, count]) => `${count} ${verdict}`)
 process.stdout.write(`${all.join(', ')}\n`)
-process.stdout.write(`Not played: ${NOT_PLAYED.join('; ')}\n`)
+process.stdout.write(`Not replayed: ${NOT_PLAYED.join('; ')}\n`)
 process.exitCode = counts.differs > 0 ? 1 : 0

@@ -1,16 +1,16 @@
 /**
- * The recordings in sequences that can be played alone: each says how many nodes it needs, and the
- * lab brings the swarm there first.
+ * Groups the recordings into sequences that can be replayed independently. Each one states how many
+ * nodes it needs, and the lab sets up the swarm accordingly.
  */
 
-/** Numbers of recordings, first and last. */
+/** An inclusive range of recording numbers. */
 type Range = readonly [first: number, last: number]
 
 interface Sequence {
   readonly name: string
-  /** Nodes in the swarm when it begins; 0: there is no swarm. */
+  /** Number of nodes in the swarm at the start; 0 means no swarm. */
   readonly nodes: 0 | 1 | 2 | 3
-  /** A service that was there before. */
+  /** A service that must already exist. */
   readonly service?: string
   readonly recordings: readonly Range[]
 }
@@ -57,7 +57,7 @@ export const SEQUENCES: readonly Sequence[] = [
   { name: 'versions', nodes: 2, recordings: [[500, 532]] },
   { name: 'raw', nodes: 2, service: 'rw', recordings: [[600, 629]] },
   { name: 'joins', nodes: 2, recordings: [[630, 634]] },
-  // Last, since the swarm has other keys and settings then.
+  // This one runs last because it changes the swarm's keys and settings.
   {
     name: 'keys',
     nodes: 3,
@@ -68,15 +68,15 @@ export const SEQUENCES: readonly Sequence[] = [
   },
 ]
 
-/** Recorded commands that no sequence plays: what they need is not there. */
+/** Recorded commands that are not replayed because a prerequisite is missing. */
 export const NOT_PLAYED = [
   'swarm init --force-new-cluster of a locked manager, which dockerd cannot finish (454 to 457)',
-  'sizes of containers (53, 57)',
-  'all members of containers in `system df` (421)',
+  'container sizes (53, 57)',
+  'the full container details in `system df` (421)',
 ]
 
-/** Recordings that another daemon than the first one answered: its place among the nodes. */
-const ELSEWHERE: ReadonlyMap<number, number> = new Map([
+/** Maps the recordings that were not sent to the first daemon to the index of their daemon. */
+const DAEMON_INDEXES: ReadonlyMap<number, number> = new Map([
   ...[220, 222, 223, 281, 282].map((number) => [number, 1] as const),
   ...[221, 224, 225, 284, 440, 441, 442, 443, 630, 632, 633, 634].map(
     (number) => [number, 2] as const,
@@ -84,29 +84,30 @@ const ELSEWHERE: ReadonlyMap<number, number> = new Map([
 ])
 
 /**
- * The recorded nodes shared one kernel, in which the networks of stacks failed at times, and docker
- * asked 261 and 509 in the middle of an update. What became of tasks there says nothing about dockerd.
+ * Recordings whose task data is unreliable. The recorded nodes shared one kernel, where stack
+ * networks sometimes failed, and commands 261 and 509 ran in the middle of an update. Their task
+ * states say nothing about dockerd's behaviour.
  */
-const DISTURBED: ReadonlySet<number> = new Set([
+const UNRELIABLE: ReadonlySet<number> = new Set([
   261, 402, 403, 405, 406, 408, 409, 410, 415, 416, 509,
 ])
 
-/** Whether what is at this place of a recording came from a fault of that kind. */
-export function isDisturbed(name: string, at: string): boolean {
-  return DISTURBED.has(numberOf(name)) && /^\/tasks |ServiceStatus|UpdateStatus/.test(at)
+/** Whether this field of a recording was affected by those problems. */
+export function isUnreliable(name: string, at: string): boolean {
+  return UNRELIABLE.has(recordingNumber(name)) && /^\/tasks |ServiceStatus|UpdateStatus/.test(at)
 }
 
-/** The number at the head of a recording's name. */
-export function numberOf(name: string): number {
+/** Parses the number at the start of a recording's name. */
+export function recordingNumber(name: string): number {
   return Number(name.slice(0, 3))
 }
 
-/** Which daemon answers. */
-export function daemonOf(name: string): number {
-  return ELSEWHERE.get(numberOf(name)) ?? 0
+/** Returns the index of the daemon that a recording is sent to. */
+export function daemonIndex(name: string): number {
+  return DAEMON_INDEXES.get(recordingNumber(name)) ?? 0
 }
 
-export function isIn(sequence: Sequence, name: string): boolean {
-  const number = numberOf(name)
+export function isInSequence(sequence: Sequence, name: string): boolean {
+  const number = recordingNumber(name)
   return sequence.recordings.some(([first, last]) => number >= first && number <= last)
 }

@@ -1,4 +1,6 @@
-/** What the API acknowledged survives a power cut. `on-demand/` has the cases for all other calls. */
+/**
+ * Checks that acknowledged API calls survive a power cut. `on-demand/` covers the remaining calls.
+ */
 import { testPowerCuts } from './acknowledged/cases.ts'
 
 testPowerCuts([

@@ -1,4 +1,4 @@
-/** What one swarm defines runs in another, on a new machine. */
+/** Backs up one swarm and restores it into a new swarm on another machine. */
 import { spawnSync } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -7,7 +7,7 @@ import { needing } from '../../src/base/testing/needs.ts'
 import { SKEIN, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
-/** Serves only with what it was promised. */
+/** Serves only if its secret, config and environment are all correct. */
 const SCRIPT = `
   test "$(cat /run/secrets/password)" = battery-staple || exit 4
   test "$(cat /etc/app.conf)" = blue || exit 5
@@ -15,7 +15,7 @@ const SCRIPT = `
   exec serve`
 
 test.serial(
-  'a backup has services with all that they name, and only its key opens it',
+  'a backup holds services and their dependencies, and only its key decrypts it',
   async (t) => {
     await using swarm = new TestSwarm(2, 99, [{}, {}])
     await swarm.start()
@@ -51,13 +51,13 @@ test.serial(
     t.is(stdout, 'network inner\nsecret password\nservice app\n')
     t.regex(stderr, /config colors: already exists/)
     await swarm.untilRunning(fresh, 1)
-    t.is(restore(key).stdout, '', 'a second time there is nothing left to make')
+    t.is(restore(key).stdout, '', 'a second restore must create nothing')
     t.regex((await skein(fresh, 'service', 'ls')).stdout, /app +replicated +1\/1/)
   },
 )
 
 needing('root', 'mounts').serial(
-  'after the loss of all managers, services get their data back and jobs stay done',
+  'after all managers are lost, services recover their data and completed jobs do not rerun',
   async (t) => {
     await using swarm = new TestSwarm(3, 99)
     await swarm.start()
@@ -104,17 +104,17 @@ needing('root', 'mounts').serial(
       'node.hostname==n2',
       'cache',
     )
-    const logOf = async (name: string): Promise<string> =>
+    const readLog = async (name: string): Promise<string> =>
       (await skein(lost, 'exec', `${name}.1`, 'cat', '/data/log')).stdout
-    const before = { db: await logOf('db'), cache: await logOf('cache') }
+    const before = { db: await readLog('db'), cache: await readLog('cache') }
     await skeinOk(lost, 'volume', 'backup', '--output', file('db.tar'), 'db')
     const input = await skeinOk(lost, 'swarm', 'backup', '--quiet', file('swarm.backup'))
     await swarm.cutPower(lost)
 
     await skeinOk(fresh, 'swarm', 'init')
     await swarm.loadImage(fresh)
-    const words = ['--host', `unix://${fresh.socket}`, 'swarm', 'restore', file('swarm.backup')]
-    const { status, stderr } = spawnSync(SKEIN, words, { input, encoding: 'utf8' })
+    const args = ['--host', `unix://${fresh.socket}`, 'swarm', 'restore', file('swarm.backup')]
+    const { status, stderr } = spawnSync(SKEIN, args, { input, encoding: 'utf8' })
     t.is(status, 0, stderr)
     t.regex(stderr, /service db: restored from a backup and waiting for volume db on n1; /)
     t.regex(stderr, /service migrate: this job is not run again/)
@@ -131,7 +131,7 @@ needing('root', 'mounts').serial(
     await skeinOk(fresh, 'service', 'resume', 'cache')
     await untilLog(fresh, 'db', `${before.db}start\n`)
     await untilLog(fresh, 'cache', `${before.cache}start\n`)
-    t.is((await swarm.tasks(fresh)).length, 2, 'the job has no task')
+    t.is((await swarm.tasks(fresh)).length, 2, 'the job must not have a task')
     t.regex(await skeinOk(fresh, 'service', 'ls'), /migrate .*1\/1 completed/)
   },
 )

@@ -1,4 +1,4 @@
-/** What containers, and those who use them, notice of a daemon that is restarted: nothing. */
+/** Checks that a daemon restart is invisible to containers and their clients. */
 import { spawn } from 'node:child_process'
 import { existsSync, readFileSync, readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
@@ -22,36 +22,36 @@ const kernelTest = needing('namespaces', 'nftables').serial
 const PREFIX = 'skt-a'
 const NETWORK = '172.31.85'
 const MANY = 60
-const ASK_PAUSE_MS = 50
-/** Containers that end as soon as they are told. */
+const LOOKUP_INTERVAL_MS = 50
+/** Flags that make containers stop immediately. */
 const QUICK = ['--no-healthcheck', '--stop-signal', 'KILL']
 
-/** Asks for a name from a task, again and again; how often, and how often in vain. */
-class Asking {
+/** Repeats a DNS lookup until it is stopped, counting attempts and failures. */
+class LookupLoop {
   readonly #done: Promise<void>
-  #isOver = false
-  asked = 0
+  #isStopped = false
+  attempts = 0
   failed = 0
 
-  constructor(ask: () => boolean) {
-    this.#done = this.#run(ask)
+  constructor(lookup: () => boolean) {
+    this.#done = this.#run(lookup)
   }
 
   async stop(): Promise<void> {
-    this.#isOver = true
+    this.#isStopped = true
     await this.#done
   }
 
-  async #run(ask: () => boolean): Promise<void> {
-    while (!this.#isOver) {
-      this.asked += 1
-      if (!ask()) this.failed += 1
-      await sleep(ASK_PAUSE_MS)
+  async #run(lookup: () => boolean): Promise<void> {
+    while (!this.#isStopped) {
+      this.attempts += 1
+      if (!lookup()) this.failed += 1
+      await sleep(LOOKUP_INTERVAL_MS)
     }
   }
 }
 
-kernelTest('while a daemon is away names are answered, and its socket stays', async (t) => {
+kernelTest('DNS and the API socket stay available while the daemon is down', async (t) => {
   using hosts = new TestHosts(PREFIX, NETWORK, 1)
   await using swarm = await HostSwarm.formed(hosts, 1)
   await swarm.tolerateSlowStarts()
@@ -63,82 +63,88 @@ kernelTest('while a daemon is away names are answered, and its socket stays', as
   const web = defined(before[0], 'a task')
   const { ino: inode } = statSync(first.socket)
   const known = () => ['web', 'tasks.web', 'web.front'].map((name) => resolve(web, name).length)
-  await until('its name', () => Promise.resolve(known().every((count) => count === 1)))
+  await until('the service names to resolve', () =>
+    Promise.resolve(known().every((count) => count === 1)),
+  )
   const [host = ''] = hosts.names
-  const [enter, ...words] = [...TestHosts.inside(host), 'stdbuf', '-oL', 'nft', 'monitor']
-  const monitor = spawn(enter, words, { env: { PATH: SYSTEM_PATH } })
+  const [enter, ...args] = [...TestHosts.inside(host), 'stdbuf', '-oL', 'nft', 'monitor']
+  const monitor = spawn(enter, args, { env: { PATH: SYSTEM_PATH } })
   const changes = text(monitor.stdout)
   t.teardown(() => void monitor.kill())
-  const asking = new Asking(() => resolve(web, 'web').length === 1)
+  const lookups = new LookupLoop(() => resolve(web, 'web').length === 1)
   for (const signal of ['SIGTERM', 'SIGKILL'] as const) {
     await first.kill(signal)
     t.deepEqual(known(), [1, 1, 1], signal)
     t.deepEqual(resolve(web, 'nobody'), [])
     const early = skeinOk(first, 'node', 'ls', '--quiet')
     await first.start()
-    t.is(await early, web.NodeID, 'who asks early waits for the daemon')
-    t.is(statSync(first.socket).ino, inode, 'containers that mounted it reach the new daemon')
+    t.is(await early, web.NodeID, 'an early request must wait for the daemon')
+    t.is(
+      statSync(first.socket).ino,
+      inode,
+      'containers that mount the socket must reach the new daemon',
+    )
   }
-  await asking.stop()
+  await lookups.stop()
   monitor.kill()
-  t.notRegex(await changes, /^delete element/m, 'the kernel never forgets the task')
+  t.notRegex(await changes, /^delete element/m, 'the task must stay in the nftables sets')
   await first.kill()
   const refused = await skein(first, 'node', 'ls')
   t.regex(refused.stderr, /the Skein daemon on this node is not running/)
   await first.start()
-  t.log(`${asking.asked} look-ups, ${asking.failed} failed`)
-  t.true(asking.asked > 10)
-  t.is(asking.failed, 0)
+  t.log(`${lookups.attempts} lookups, ${lookups.failed} failed`)
+  t.true(lookups.attempts > 10)
+  t.is(lookups.failed, 0)
   t.deepEqual(pids(await swarm.untilRunning(first, 1)), pids(before))
 })
 
 kernelTest(
-  'answers that flow through published ports flow on while daemons restart (long)',
+  'streaming responses through published ports survive daemon restarts (long)',
   async (t) => {
-    const world = await World.start()
-    using _hosts = world.hosts
-    await using swarm = world.swarm
+    const cluster = await World.start()
+    using _hosts = cluster.hosts
+    await using swarm = cluster.swarm
     await swarm.tolerateSlowStarts()
     const first = swarm.node(0)
     await skeinOk(first, 'network', 'create', 'front')
-    await world.createService('web', { network: 'front', replicas: HOSTS, port: PORT })
+    await cluster.createService('web', { network: 'front', replicas: HOSTS, port: PORT })
     await swarm.untilRunning(first, HOSTS)
-    await untilSpread(world, HOSTS)
-    // Each host leads to every replica, its own too.
+    await untilSpread(cluster, HOSTS)
+    // Each host routes to every replica, including its own.
     const streams = Array.from({ length: HOSTS * HOSTS }, (_, index) => {
-      return new Stream(world.client, world.published(index % HOSTS, 'ticks'))
+      return new Stream(cluster.client, cluster.published(index % HOSTS, 'ticks'))
     })
-    const flowOn = (): Promise<unknown> => {
+    const untilProgress = (): Promise<unknown> => {
       const before = streams.map(({ lines }) => lines)
-      return until('all answers to flow', () => {
+      return until('all streams to make progress', () => {
         return Promise.resolve(
           streams.every(({ lines }, index) => lines > (before[index] ?? 0) + 4),
         )
       })
     }
-    await flowOn()
+    await untilProgress()
     await Promise.all([swarm.node(1).kill('SIGTERM'), swarm.node(2).kill('SIGKILL')])
     await Promise.all([swarm.node(1).start(), swarm.node(2).start()])
     await swarm.untilReady(first, HOSTS)
-    await flowOn()
+    await untilProgress()
     t.true(streams.every(({ isOpen }) => isOpen))
     for (const stream of streams) stream.close()
   },
 )
 
-/** Milliseconds until a restarted daemon knows of so many running containers. */
+/** Restarts a daemon and returns the milliseconds until it reports this many running containers. */
 async function restartMs(daemon: Daemon, containers: number): Promise<number> {
   await daemon.kill('SIGTERM')
-  const begunMs = performance.now()
+  const startedMs = performance.now()
   await daemon.start()
-  await until(`${containers} containers taken up`, async () => {
+  await until(`${containers} containers to be adopted`, async () => {
     const info = (await api(daemon.socket, 'GET', '/info')) as InfoJson
     return info.Swarm.LocalNodeState === 'active' && info.ContainersRunning === containers
   })
-  return Math.round(performance.now() - begunMs)
+  return Math.round(performance.now() - startedMs)
 }
 
-/** Resident memory of a daemon's keeper. */
+/** Returns the resident memory of a daemon's keeper. */
 function keeperKilobytes({ dataDirectory }: Daemon): number {
   const socket = join(dataDirectory, 'keeper.sock')
   const pid = readdirSync('/proc').find((name) => {
@@ -154,22 +160,22 @@ interface InfoJson {
   readonly Swarm: { readonly LocalNodeState: string }
 }
 
-kernelTest(`a daemon takes up ${MANY} running containers (long)`, async (t) => {
+kernelTest(`a restarted daemon adopts ${MANY} running containers (long)`, async (t) => {
   using hosts = new TestHosts(PREFIX, NETWORK, 1)
   await using swarm = await HostSwarm.formed(hosts, 1)
   await swarm.tolerateSlowStarts()
   const first = swarm.node(0)
-  const alone = await restartMs(first, 0)
+  const emptyMs = await restartMs(first, 0)
   const create = ['service', 'create', '--detach', '--replicas', String(MANY), '--name', 'many']
   await skeinOk(first, ...create, ...QUICK, '--entrypoint', 'sleep', IMAGE, '1000000')
   const before = pids(await swarm.untilRunning(first, MANY, 200_000))
-  const together = await restartMs(first, MANY)
-  t.log(`a start takes ${alone} ms without containers, ${together} ms with ${MANY}`)
-  t.log(`the keeper takes ${keeperKilobytes(first)} kB`)
+  const loadedMs = await restartMs(first, MANY)
+  t.log(`startup takes ${emptyMs} ms without containers and ${loadedMs} ms with ${MANY}`)
+  t.log(`the keeper uses ${keeperKilobytes(first)} kB`)
   t.deepEqual(pids(await swarm.untilRunning(first, MANY)), before)
   await skeinOk(first, 'service', 'rm', 'many')
   await until(
-    'no container to be left',
+    'all containers to be removed',
     async () => (await swarm.tasks(first)).length === 0,
     100_000,
   )

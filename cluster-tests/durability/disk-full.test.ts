@@ -1,6 +1,6 @@
 /**
- * A disk without a free byte: said clearly, nothing acknowledged is lost, the swarm goes on. When
- * there is space again the node takes part again, in the same process.
+ * Checks a completely full disk: the error is clear, no acknowledged write is lost, and the swarm
+ * keeps running. Once space is freed, the node resumes without a restart.
  */
 import { randomBytes } from 'node:crypto'
 import { rmSync } from 'node:fs'
@@ -19,40 +19,40 @@ import { createWeb, nodeIdOf, pids } from '../harness/web.ts'
 const DISK_MIB = 24
 const diskTest = needing('mounts').serial
 
-/** Writes until one is refused; how many were acknowledged, and the refusal. */
+/** Writes until a write is rejected. Returns the number of acknowledged writes and the error. */
 async function writeUntilRefused(
   daemon: Daemon,
-): Promise<{ readonly acknowledged: number; readonly refusal: string }> {
+): Promise<{ readonly acknowledged: number; readonly error: string }> {
   const id = await nodeIdOf(daemon)
   for (let count = 0; count < 200; count += 1) {
     const label = `n${count}=${'x'.repeat(4_000)}`
     const result = await skein(daemon, 'node', 'update', '--label-add', label, id)
-    if (result.code !== 0) return { acknowledged: count, refusal: result.stderr }
+    if (result.code !== 0) return { acknowledged: count, error: result.stderr }
   }
   throw new Error('200 writes on a full disk were acknowledged')
 }
 
-/** Resolves when `daemon` is a member again. */
+/** Waits until `daemon` is an active member again. */
 async function untilActive(t: ExecutionContext, daemon: Daemon): Promise<void> {
   const startedAt = performance.now()
-  // One pause between two attempts lasts up to 30 s.
+  // The delay between attempts can reach 30 s.
   await until(
-    'the node to take part again',
+    'the node to become active again',
     async () => (await skeinOk(daemon, 'info')).includes('Swarm: active'),
     40_000,
   )
-  t.log(`takes part again after ${(performance.now() - startedAt).toFixed(0)} ms`)
+  t.log(`active again after ${(performance.now() - startedAt).toFixed(0)} ms`)
 }
 
-/** How often the log says that the node takes no part, and why. */
-function outagesSaid(daemon: Daemon): number {
+/** Counts the log lines that report that the node is not participating. */
+function countLoggedOutages(daemon: Daemon): number {
   const lines = daemon.log().split('\n')
   return lines.filter((line) =>
     line.includes('"msg":"this node is not participating in the swarm"'),
   ).length
 }
 
-diskTest('a lone manager says that its disk is full and loses nothing it said', async (t) => {
+diskTest('a single manager reports a full disk and loses no acknowledged write', async (t) => {
   using disk = new SmallDisk(DISK_MIB)
   await using swarm = new TestSwarm(1, 41, [{ dataDirectory: join(disk.path, 'n1') }])
   await swarm.start()
@@ -60,15 +60,15 @@ diskTest('a lone manager says that its disk is full and loses nothing it said', 
   const daemon = swarm.node(0)
   const before = pids(await createWeb(swarm, 2, 8041))
   disk.fill()
-  const { acknowledged, refusal } = await writeUntilRefused(daemon)
-  t.log(`${acknowledged} writes acknowledged; then: ${refusal.trim()}`)
-  t.regex(refusal, /disk is full/)
-  await until('the log to say so', async () => {
+  const { acknowledged, error } = await writeUntilRefused(daemon)
+  t.log(`${acknowledged} writes acknowledged; then: ${error.trim()}`)
+  t.regex(error, /disk is full/)
+  await until('the error to be logged', async () => {
     const log = await Promise.resolve(daemon.log())
     return log.includes('STORAGE_FULL') && log.includes('is not participating in the swarm')
   })
 
-  const info = await until('the node to say so', async () => {
+  const info = await until('the node to report the error', async () => {
     const text = await skeinOk(daemon, 'info')
     return text.includes('Swarm: error') && text
   })
@@ -77,16 +77,17 @@ diskTest('a lone manager says that its disk is full and loses nothing it said', 
   t.not(nodes.code, 0)
   t.regex(nodes.stderr, /disk is full/)
   t.regex((await skein(daemon, 'service', 'scale', '--detach', 'web=9')).stderr, /disk is full/)
-  for (const pid of before) t.notThrows(() => process.kill(pid, 0), 'the container goes on')
-  t.regex(await until('an answer', () => fetchText(daemon.host, 8041)), /^replica/)
+  for (const pid of before)
+    t.notThrows(() => process.kill(pid, 0), 'the container must keep running')
+  t.regex(await until('a response', () => fetchText(daemon.host, 8041)), /^replica/)
 
   const { pid } = daemon
   disk.free()
   await untilActive(t, daemon)
   t.is(daemon.pid, pid)
-  t.is(outagesSaid(daemon), 1, 'not at each attempt')
+  t.is(countLoggedOutages(daemon), 1, 'the outage must be logged once, not on every attempt')
   t.deepEqual(pids(await swarm.untilRunning(daemon, 2)), before)
-  t.regex(await until('an answer', () => fetchText(daemon.host, 8041)), /^replica/)
+  t.regex(await until('a response', () => fetchText(daemon.host, 8041)), /^replica/)
   const id = await nodeIdOf(daemon)
   const labels = Object.keys(
     (JSON.parse(await skeinOk(daemon, 'node', 'inspect', id)) as LabelledJson[])[0]?.Spec.Labels ??
@@ -101,7 +102,7 @@ interface LabelledJson {
   readonly Spec: { readonly Labels: Readonly<Record<string, string>> }
 }
 
-diskTest('a node whose disk stays full can leave, and its daemon ends', async (t) => {
+diskTest('a node whose disk stays full can leave the swarm and shut down', async (t) => {
   using disk = new SmallDisk(DISK_MIB)
   await using swarm = new TestSwarm(1, 41, [{ dataDirectory: join(disk.path, 'n1') }])
   await swarm.start()
@@ -125,7 +126,7 @@ diskTest('a node whose disk stays full can leave, and its daemon ends', async (t
   t.regex(daemon.log(), /"msg":"stopped"\}\n$/)
 })
 
-/** Largest file that the daemon may write, bytes: a stand-in for a disk that refuses for a while. */
+/** Limits the size of the daemon's files, to simulate a disk that temporarily rejects writes. */
 async function limitFiles(daemon: Daemon, sizeBytes: number | 'unlimited'): Promise<void> {
   const limit = `--fsize=${sizeBytes}:unlimited`
   const { code, stderr } = await run('prlimit', ['--pid', String(daemon.pid), limit])
@@ -133,7 +134,7 @@ async function limitFiles(daemon: Daemon, sizeBytes: number | 'unlimited'): Prom
 }
 
 test.serial(
-  'a disk that refuses writes for a while costs nothing acknowledged (long)',
+  'a disk that temporarily rejects writes loses no acknowledged write (long)',
   async (t) => {
     await using swarm = new TestSwarm(1, 41, [{ wrapper: ['env', '--ignore-signal=XFSZ'] }])
     await swarm.start()
@@ -146,10 +147,10 @@ test.serial(
     for (const name of ['a', 'b', 'c', 'd']) t.is((await write(name)).code, 0)
     await limitFiles(daemon, 300_000)
     t.regex((await write('e')).stderr, /File too large/)
-    const isInVain = async (): Promise<boolean> => {
+    const hasFailed = async (): Promise<boolean> => {
       return (await skeinOk(daemon, 'info')).includes('could not resume the swarm membership')
     }
-    await until('an attempt to fail', isInVain)
+    await until('an attempt to fail', hasFailed)
     await limitFiles(daemon, 'unlimited')
     await untilActive(t, daemon)
     const text = await skeinOk(daemon, 'node', 'inspect', id)
@@ -159,7 +160,7 @@ test.serial(
     t.not((await write('f')).code, 0)
     rmSync(join(daemon.dataDirectory, 'swarm', 'raft'), { recursive: true })
     await limitFiles(daemon, 'unlimited')
-    const info = await until('it to refuse a log that begins anew', async () => {
+    const info = await until('the daemon to report the missing log', async () => {
       const now = await skeinOk(daemon, 'info')
       return now.includes('is missing') && now
     })
@@ -168,7 +169,7 @@ test.serial(
 )
 
 diskTest(
-  'a daemon that starts on a full disk refuses clearly, and starts later (long)',
+  'a daemon fails clearly on a full disk and starts once space is freed (long)',
   async (t) => {
     using disk = new SmallDisk(DISK_MIB)
     await using swarm = new TestSwarm(1, 42, [{ dataDirectory: join(disk.path, 'n1') }])
@@ -181,87 +182,95 @@ diskTest(
     const failure = await t.throwsAsync(daemon.start())
     t.log(daemon.log().trim().split('\n').at(-1))
     t.regex(failure.message, /disk is full/)
-    for (const pid of before) t.notThrows(() => process.kill(pid, 0), 'the container goes on')
+    for (const pid of before)
+      t.notThrows(() => process.kill(pid, 0), 'the container must keep running')
     disk.free()
     await daemon.start()
     t.deepEqual(pids(await swarm.untilRunning(daemon, 1)), before)
   },
 )
 
-diskTest('an image that does not fit is refused clearly and leaves room', async (t) => {
-  using disk = new SmallDisk(DISK_MIB)
-  await using swarm = new TestSwarm(1, 42, [{ dataDirectory: join(disk.path, 'n1') }])
-  await swarm.start()
-  await swarm.form(1)
-  disk.fill()
-  const refused = await t.throwsAsync(swarm.loadImage())
-  t.log(refused.message.trim())
-  t.regex(refused.message, /exit 1\n.*the disk is full/)
-  disk.free()
-  await swarm.loadImage()
-  await skeinOk(swarm.node(0), 'service', 'create', '--detach', '--name', 'w', 'hello:1')
-  await swarm.untilRunning(swarm.node(0), 1)
-})
+diskTest(
+  'an image that does not fit is rejected clearly and loads once space is freed',
+  async (t) => {
+    using disk = new SmallDisk(DISK_MIB)
+    await using swarm = new TestSwarm(1, 42, [{ dataDirectory: join(disk.path, 'n1') }])
+    await swarm.start()
+    await swarm.form(1)
+    disk.fill()
+    const refused = await t.throwsAsync(swarm.loadImage())
+    t.log(refused.message.trim())
+    t.regex(refused.message, /exit 1\n.*the disk is full/)
+    disk.free()
+    await swarm.loadImage()
+    await skeinOk(swarm.node(0), 'service', 'create', '--detach', '--name', 'w', 'hello:1')
+    await swarm.untilRunning(swarm.node(0), 1)
+  },
+)
 
-for (const [who, full] of [
+for (const [role, full] of [
   ['the leader', 0],
   ['a follower', 2],
 ] as const) {
-  diskTest(`${who} of three managers has a full disk: the others go on (long)`, async (t) => {
-    using disk = new SmallDisk(DISK_MIB)
-    const small = { dataDirectory: join(disk.path, `n${full + 1}`) }
-    const settings = [{}, {}, {}].map((none, index) => (index === full ? small : none))
-    await using swarm = new TestSwarm(3, 43 + full, settings)
-    await swarm.start()
-    await swarm.form(3)
-    const tasks = await createWeb(swarm, 3, 8043)
-    const victim = swarm.node(full)
-    const victimId = await nodeIdOf(victim)
-    const own = pids(tasks.filter((task) => task.NodeID === victimId))
-    t.is(own.length, 1)
-    const others = swarm.daemons.filter((daemon) => daemon !== victim)
-    disk.fill()
-    const { refusal } = await writeUntilRefused(victim)
-    t.regex(refusal, /disk is full/)
-    t.regex(await skeinOk(victim, 'info'), /Swarm: error[^]* Error: .*disk is full/)
-    const startedAt = performance.now()
-    const next = await swarm.leader(others)
-    await skeinOk(next, 'service', 'scale', '--detach', 'web=4')
-    t.log(`writes go on ${(performance.now() - startedAt).toFixed(0)} ms after the refusal`)
-    for (const pid of own) t.notThrows(() => process.kill(pid, 0), 'the container goes on')
-    t.regex(await fetchText(victim.host, 8043), /^replica/)
-    await until('four replicas on the others', async () => {
-      const running = await swarm.running(next)
-      return running.filter((task) => task.NodeID !== victimId).length === 4
-    })
-    t.regex(await skeinOk(next, 'node', 'ls'), /Down/)
-    t.regex(
-      await skeinOk(next, 'node', 'inspect', victimId),
-      /"Message": "raft log: the disk is full/,
-    )
+  diskTest(
+    `the swarm keeps running when ${role} among three managers has a full disk (long)`,
+    async (t) => {
+      using disk = new SmallDisk(DISK_MIB)
+      const small = { dataDirectory: join(disk.path, `n${full + 1}`) }
+      const settings = [{}, {}, {}].map((none, index) => (index === full ? small : none))
+      await using swarm = new TestSwarm(3, 43 + full, settings)
+      await swarm.start()
+      await swarm.form(3)
+      const tasks = await createWeb(swarm, 3, 8043)
+      const victim = swarm.node(full)
+      const victimId = await nodeIdOf(victim)
+      const victimPids = pids(tasks.filter((task) => task.NodeID === victimId))
+      t.is(victimPids.length, 1)
+      const others = swarm.daemons.filter((daemon) => daemon !== victim)
+      disk.fill()
+      const { error } = await writeUntilRefused(victim)
+      t.regex(error, /disk is full/)
+      t.regex(await skeinOk(victim, 'info'), /Swarm: error[^]* Error: .*disk is full/)
+      const startedAt = performance.now()
+      const next = await swarm.leader(others)
+      await skeinOk(next, 'service', 'scale', '--detach', 'web=4')
+      t.log(`writes resumed ${(performance.now() - startedAt).toFixed(0)} ms after the error`)
+      for (const pid of victimPids)
+        t.notThrows(() => process.kill(pid, 0), 'the container must keep running')
+      t.regex(await fetchText(victim.host, 8043), /^replica/)
+      await until('four replicas on the others', async () => {
+        const running = await swarm.running(next)
+        return running.filter((task) => task.NodeID !== victimId).length === 4
+      })
+      t.regex(await skeinOk(next, 'node', 'ls'), /Down/)
+      t.regex(
+        await skeinOk(next, 'node', 'inspect', victimId),
+        /"Message": "raft log: the disk is full/,
+      )
 
-    disk.free()
-    await untilActive(t, victim)
-    await swarm.untilReady(next, 3)
-    await swarm.untilRunning(victim, 4)
-    await skeinOk(victim, 'service', 'scale', '--detach', 'web=2')
-    await swarm.untilRunning(next, 2)
-    await until('the containers of two replicas only', async () => {
-      return Promise.resolve(swarm.containerPids().length === 2)
-    })
-  })
+      disk.free()
+      await untilActive(t, victim)
+      await swarm.untilReady(next, 3)
+      await swarm.untilRunning(victim, 4)
+      await skeinOk(victim, 'service', 'scale', '--detach', 'web=2')
+      await swarm.untilRunning(next, 2)
+      await until('only two containers to remain', async () => {
+        return Promise.resolve(swarm.containerPids().length === 2)
+      })
+    },
+  )
 }
 
 diskTest(
-  'an image that fills the disks of most managers is refused there, not the swarm (long)',
+  'managers reject an image that would fill their disks, and the swarm keeps running (long)',
   async (t) => {
     using small = new SmallDisk(64)
     using other = new SmallDisk(64)
-    const places = [
+    const settings = [
       {},
       ...[small, other].map(({ path }) => ({ dataDirectory: join(path, 'node') })),
     ]
-    await using swarm = new TestSwarm(3, 42, places)
+    await using swarm = new TestSwarm(3, 42, settings)
     await swarm.start()
     await swarm.form(3)
     const first = swarm.node(0)
@@ -280,7 +289,7 @@ diskTest(
       'large:1',
     )
     const told = await until(
-      'both to say why',
+      'both nodes to report the reason',
       async () => {
         const text = await skeinOk(first, 'service', 'ps', '--no-trunc', 'all')
         return (text.match(/reserved for the swarm's log/g) ?? []).length >= 2 && text

@@ -1,15 +1,19 @@
-/** Disks that are copies: of an earlier day, or of a machine that runs. */
+/**
+ * Checks nodes whose disk is a copy: either restored from an old backup or cloned from a running
+ * machine.
+ */
 import { cpSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { needing } from '../../src/base/testing/needs.ts'
 import { api, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 
-/** A machine that was only met through another node has no address. */
-const NAMED = /runs on two machines, at (172.31.98.3 and 172.31.98.4|.* and an unknown address)/
+/** A machine that is only known through another node has no address. */
+const DUPLICATE_WARNING =
+  /runs on two machines, at (172.31.98.3 and 172.31.98.4|.* and an unknown address)/
 
 needing('namespaces').serial(
-  'a restored disk does not vote and can rejoin; a cloned one is named by managers and workers',
+  'a node with a restored disk does not vote but can rejoin, and all nodes report a cloned disk',
   async (t) => {
     t.timeout(240_000)
     using hosts = new TestHosts('skt-2', '172.31.98', 4)
@@ -21,23 +25,23 @@ needing('namespaces').serial(
     await swarm.join(second, 'manager')
     await swarm.join(third, 'manager')
     await swarm.untilReady(first, 3)
-    const own = join(second.dataDirectory, 'swarm')
+    const swarmDirectory = join(second.dataDirectory, 'swarm')
     const backup = join(swarm.directory, 'backup')
     await second.kill('SIGTERM')
-    cpSync(own, backup, { recursive: true })
+    cpSync(swarmDirectory, backup, { recursive: true })
     await second.start()
     await swarm.untilReady(first, 3)
     for (const name of ['a', 'b', 'c']) await skeinOk(first, 'network', 'create', name)
-    await until('the second to know', async () => {
+    await until('the second node to see the networks', async () => {
       return (await skeinOk(second, 'network', 'ls')).includes(' c ')
     })
 
     await second.kill('SIGTERM')
-    rmSync(own, { recursive: true })
-    cpSync(backup, own, { recursive: true })
+    rmSync(swarmDirectory, { recursive: true })
+    cpSync(backup, swarmDirectory, { recursive: true })
     for (const start of ['first', 'second']) {
       await second.start()
-      await until(`what it found, at the ${start} start`, async () => {
+      await until(`the restored disk to be reported on the ${start} start`, async () => {
         const { stdout } = await skein(second, 'info')
         return /Swarm: error[^]*its disk was restored from a backup, cloned/.test(stdout)
       })
@@ -52,18 +56,18 @@ needing('namespaces').serial(
       recursive: true,
     })
     await third.start()
-    // Of three managers one is gone: nothing is written without the third.
-    await until('the third to be back', async () => {
+    // One of the three managers has left, so no write commits without the third.
+    await until('the third node to catch up', async () => {
       await skein(first, 'network', 'create', 'd')
       return (await skein(third, 'network', 'ls')).stdout.includes(' d ')
     })
     await clone.start()
     for (const witness of [first, second]) {
-      await until(`${witness.options.name} to name both machines`, async () => {
+      await until(`${witness.options.name} to report both machines`, async () => {
         const { stdout, stderr } = await skein(witness, 'info')
-        return NAMED.test(stdout + stderr)
+        return DUPLICATE_WARNING.test(stdout + stderr)
       })
     }
-    t.regex(JSON.stringify(await api(first.socket, 'GET', '/nodes')), NAMED)
+    t.regex(JSON.stringify(await api(first.socket, 'GET', '/nodes')), DUPLICATE_WARNING)
   },
 )
