@@ -158,7 +158,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
       names,
       lookup: this.#lookup,
       naming: () => this.#naming(),
-      publish: (named, fetchOptions) => publishNames(names, named, fetchOptions),
+      publish: (named, requester) => publishNames(names, named, requester),
       costs: transfer && ((...args) => transfer.costs(...args)),
       collect: () => this.#collector.collect(),
     }
@@ -171,9 +171,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
       closing: this.#closing.signal,
       retryIfDiskFull: (work) => this.#retryIfDiskFull(work),
     })
-    transfer?.serve({ local, lookup: this.#lookup }, (digest) =>
-      this.#retention.onPeerRequest(digest),
-    )
+    transfer?.serve(shared, (digest) => this.#retention.onPeerRequest(digest))
   }
 
   /**
@@ -390,16 +388,12 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     throw new SwarmError('UNIMPLEMENTED', 'images: registry access is not enabled for this store')
   }
 
-  async #prepare(
-    reference: string,
-    target: Target,
-    fetchOptions: FetchOptions,
-  ): Promise<ReadyImage> {
+  async #prepare(reference: string, target: Target, options: FetchOptions): Promise<ReadyImage> {
     const { digest } = target
-    const isFetched = await this.#maybeFetch(reference, digest, fetchOptions)
+    const isFetched = await this.#maybeFetch(reference, digest, options)
     const image = imageForHost(await this.#local.tree(digest), this.#parts.host)
     if (image === undefined) throw noPlatform(`image "${reference}"`, this.#parts.host)
-    await this.#unpack(reference, image, fetchOptions)
+    await this.#unpack(reference, image, options)
     if (isFetched) {
       await this.#learn(reference, target)
       await this.#collector.unfinished.end(digest)
@@ -411,11 +405,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
   }
 
   /** Fetches the content that this host is missing. Returns whether anything was missing. */
-  async #maybeFetch(
-    reference: string,
-    digest: Digest,
-    fetchOptions: FetchOptions,
-  ): Promise<boolean> {
+  async #maybeFetch(reference: string, digest: Digest, options: FetchOptions): Promise<boolean> {
     const subject = `image "${reference}"`
     const { content, host } = this.#parts
     const tree = content.has(digest) ? await this.#local.maybeTree(digest) : undefined
@@ -426,20 +416,16 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
       throw tree === undefined ? notFound(subject) : noPlatform(subject, host)
     }
     await this.#collector.unfinished.begin(digest)
-    await this.#services.fetch(reference, digest, { content, host, subject, ...fetchOptions })
+    await this.#services.fetch(reference, digest, { content, host, subject, ...options })
     this.#local.clearCache()
     return true
   }
 
   /** Unpacks an image. A blob that is corrupted on disk is fetched again, once. */
-  async #unpack(
-    reference: string,
-    image: PlatformImage,
-    fetchOptions: FetchOptions,
-  ): Promise<void> {
+  async #unpack(reference: string, image: PlatformImage, options: FetchOptions): Promise<void> {
     const { content, host } = this.#parts
     try {
-      await unpackImage(this.#parts, image, { signal: fetchOptions.signal })
+      await unpackImage(this.#parts, image, { signal: options.signal })
     } catch (error) {
       if (!isSwarmError(error, 'STORAGE_CORRUPT') || this.#fetcher === undefined) throw error
       this.#log.warn({ image: image.digest, err: error }, 'refetching damaged layer')
@@ -449,13 +435,8 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
         await content.delete(layer.digest)
       }
       const subject = `image "${reference}"`
-      await this.#services.fetch(reference, image.digest, {
-        content,
-        host,
-        subject,
-        ...fetchOptions,
-      })
-      await unpackImage(this.#parts, image, { signal: fetchOptions.signal })
+      await this.#services.fetch(reference, image.digest, { content, host, subject, ...options })
+      await unpackImage(this.#parts, image, { signal: options.signal })
     }
   }
 

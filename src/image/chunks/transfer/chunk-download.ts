@@ -255,7 +255,11 @@ export class ChunkDownload {
     }
   }
 
-  /** Makes one request. A failure counts against the peer and ends the request without throwing. */
+  /**
+   * Makes one request. A failure counts against the peer and ends the request without throwing.
+   * @yields the verified chunks
+   * @throws ABORTED
+   */
   async *#receive(peer: Peer, wanted: ChunkSet, signal: AbortSignal): AsyncGenerator<VerifiedRun> {
     const { clock, peers, access, log } = this.#parts
     const { diffId, partial } = this.#task
