@@ -47,7 +47,7 @@ interface Peer {
   /**
    * A key for everything that the tunnel depends on. When it changes, the tunnel is probed again.
    */
-  way: string
+  pathKey: string
 }
 
 /** The paths to all other nodes. */
@@ -132,11 +132,11 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
       const link = links.linkTo(nodeId)
       const canProbe = underlayAddress !== undefined && links.answersEcho(nodeId)
       const ends = [desired.vxlan.underlayAddress, underlayAddress, nextHop, mtu]
-      const way = link === 'none' || !canProbe ? '' : [link, tunnelAddress, ...ends].join(' ')
+      const pathKey = link === 'none' || !canProbe ? '' : [link, tunnelAddress, ...ends].join(' ')
       const peer = this.#peers.get(nodeId) ?? this.#addPeer(nodeId, tunnelAddress)
-      if (way === peer.way) continue
-      Object.assign(peer, { way, tunnelAddress })
-      if (way === '') peer.trial.pause()
+      if (pathKey === peer.pathKey) continue
+      Object.assign(peer, { pathKey, tunnelAddress })
+      if (pathKey === '') peer.trial.pause()
       else void this.#startProbing(peer, desired.tunnelAddress, mtu)
     }
   }
@@ -144,7 +144,7 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
   #forget(nodeId: string): void {
     const peer = this.#peers.get(nodeId)
     if (peer === undefined) return
-    peer.way = ''
+    peer.pathKey = ''
     peer.trial.pause()
     this.#peers.delete(nodeId)
   }
@@ -156,20 +156,20 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
       changed: () => this.#onPassing(nodeId),
       restMs: () => METERED_PROBE_INTERVALS * this.#components.links.meteredMs(nodeId),
     })
-    const peer: Peer = { trial, tunnelAddress, way: '' }
+    const peer: Peer = { trial, tunnelAddress, pathKey: '' }
     this.#peers.set(nodeId, peer)
     return peer
   }
 
   /** Never rejects. A node that cannot send probes assumes that its tunnels work. */
   async #startProbing(peer: Peer, address: string, mtu: number): Promise<void> {
-    const { way } = peer
+    const { pathKey } = peer
     if (this.#echo?.address !== address) {
       this.#closeEcho()
       this.#echo = { address, opened: this.#open(address) }
     }
     this.#openedEcho = await this.#echo.opened
-    if (this.#openedEcho !== undefined && peer.way === way) peer.trial.begin(mtu)
+    if (this.#openedEcho !== undefined && peer.pathKey === pathKey) peer.trial.begin(mtu)
   }
 
   async #open(address: string): Promise<Echo | undefined> {
@@ -191,8 +191,8 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
   }
 
   #onAnswer(from: string, bytes: number): void {
-    for (const { tunnelAddress, trial, way } of this.#peers.values()) {
-      if (tunnelAddress === from && way !== '') trial.onAnswer(bytes)
+    for (const { tunnelAddress, trial, pathKey } of this.#peers.values()) {
+      if (tunnelAddress === from && pathKey !== '') trial.onAnswer(bytes)
     }
   }
 
