@@ -226,7 +226,7 @@ class Campaign implements AsyncDisposable {
       leaders: this.#load.termsWithWrites.size,
       snapshotIndex: this.#snapshotIndex,
       installedSnapshots: this.#countInOutputs('"installed a snapshot"'),
-      tornTails: this.#countInOutputs('"cut the torn end of the raft log"'),
+      tornTails: this.#countInOutputs('"truncated torn raft log"'),
       slowestRecoveryMs: Math.round(this.#slowestRecoveryMs),
       violations: this.#history.violations,
     }

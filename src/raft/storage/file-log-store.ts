@@ -223,7 +223,7 @@ export class FileLogStore implements LogStore {
     ])
     this.#segment = await this.#directory.create(number, salt, head)
     this.#sequence = sequence
-    this.#mark.note(sequence)
+    this.#mark.record(sequence)
   }
 
   async #write(segment: Segment, bytes: Buffer, sequence: number): Promise<void> {
@@ -232,7 +232,7 @@ export class FileLogStore implements LogStore {
       await segment.write(bytes)
     })
     this.#sequence = sequence
-    this.#mark.note(sequence)
+    this.#mark.record(sequence)
   }
 
   async #dropOldSegments(): Promise<void> {

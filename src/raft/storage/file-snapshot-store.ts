@@ -25,7 +25,7 @@ import type {
   StoredSnapshot,
 } from './ports.ts'
 import { encodeHeader, readContent, readFrame } from './snapshot-file.ts'
-import { SnapshotPins, newestFirst, serialOf } from './snapshot-generations.ts'
+import { SnapshotPins, newestFirst, parseSerial } from './snapshot-generations.ts'
 
 const SUFFIX = '.snap'
 const UNFINISHED_SUFFIX = '.tmp'
@@ -73,7 +73,7 @@ export class FileSnapshotStore implements SnapshotStore {
     const found: StoredSnapshot[] = []
     for (const name of names) {
       const id = name.slice(0, -SUFFIX.length)
-      this.#serial = Math.max(this.#serial, serialOf(id) || 0)
+      this.#serial = Math.max(this.#serial, parseSerial(id) || 0)
       const stored = await this.#describe(id)
       if (stored !== undefined) found.push(stored)
     }

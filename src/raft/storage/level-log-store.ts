@@ -25,7 +25,7 @@ import type { AppendBatch, LogContents, LogStore } from './ports.ts'
 import { asStorageError } from '../base/storage-error.ts'
 import { WriteMark } from './write-mark.ts'
 
-/** Size of LevelDB's memtable, of which two may exist at once. Kept small for low-memory boards. */
+/** Size of LevelDB's memtable; there may be two in memory. Kept small for low-memory boards. */
 const WRITE_BUFFER_BYTES = 4 * 1024 * 1024
 /** The log is read only once, at start-up, so a block cache does not help. */
 const CACHE_BYTES = 512 * 1024
@@ -223,7 +223,7 @@ export class LevelLogStore implements LogStore {
     this.#sequence = sequence
     this.#hardState = state.hardState
     this.#lastIndex = state.lastIndex
-    this.#mark.note(sequence)
+    this.#mark.record(sequence)
   }
 
   async #write(operations: readonly Operation[]): Promise<void> {

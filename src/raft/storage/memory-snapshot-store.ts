@@ -11,10 +11,10 @@ import type {
 } from './ports.ts'
 import {
   SnapshotPins,
-  digestOf,
+  computeDigest,
   isSameSnapshot,
   newestFirst,
-  notAsAnnounced,
+  snapshotMismatch,
   skipBytes,
 } from './snapshot-generations.ts'
 
@@ -52,7 +52,10 @@ export class MemorySnapshotStore implements SnapshotStore {
       commit: async () => {
         if (cancelled) throw new RaftError('ABORTED', 'snapshot: was cancelled')
         const sizeBytes = sizeOf(chunks)
-        return this.#keep({ metadata, membership, sizeBytes, digest: digestOf(chunks) }, chunks)
+        return this.#keep(
+          { metadata, membership, sizeBytes, digest: computeDigest(chunks) },
+          chunks,
+        )
       },
       cancel: async () => {
         cancelled = true
@@ -128,7 +131,8 @@ export class MemorySnapshotStore implements SnapshotStore {
         end()
         this.#partial = undefined
         const isComplete = sizeOf(chunks) === identity.sizeBytes
-        if (!isComplete || digestOf(chunks) !== identity.digest) throw notAsAnnounced(identity)
+        if (!isComplete || computeDigest(chunks) !== identity.digest)
+          throw snapshotMismatch(identity)
         return this.#keep(identity, chunks)
       },
       suspend: async () => {

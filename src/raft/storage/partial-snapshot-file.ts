@@ -15,7 +15,7 @@ import { constants, open, rm, type FileHandle } from 'node:fs/promises'
 import { crc32 } from 'node:zlib'
 import type { SnapshotIdentity } from './ports.ts'
 import { encodeFooter, encodeHeader, readExactly } from './snapshot-file.ts'
-import { notAsAnnounced } from './snapshot-generations.ts'
+import { snapshotMismatch } from './snapshot-generations.ts'
 
 /** Suffixes of the two files. */
 export const PARTIAL_SUFFIX = '.part'
@@ -92,7 +92,7 @@ export class PartialSnapshotFile {
     if (this.sizeBytes !== sizeBytes || found !== digest) {
       await this.close()
       await this.remove()
-      throw notAsAnnounced(this.#identity)
+      throw snapshotMismatch(this.#identity)
     }
     const footer = encodeFooter(sizeBytes, this.#checksum, digest)
     await writeAt(this.#content, footer, this.#header.length + sizeBytes)

@@ -1,8 +1,8 @@
 /**
- * Storage ports of raft-ts. One write is one atomic, durable batch (`torn-vote`,
- * `unsynced-promise`): entries, truncation and hard state together. A failed write is fatal to the
- * node: never guess (`failed-write`). Own room, so that a log on files or in memory can stand in.
- * Source: hashicorp/raft `LogStore`, `SnapshotStore`.
+ * The storage interfaces of raft-ts. Each write is one atomic, durable batch of entries, truncation
+ * and hard state (`torn-vote`, `unsynced-promise`). A failed write is fatal, because the node must
+ * not guess what was stored (`failed-write`). Storage has its own folder so that file-based and
+ * in-memory logs are interchangeable. Source: hashicorp/raft `LogStore`, `SnapshotStore`.
  */
 import type {
   ConfState,
@@ -15,46 +15,52 @@ import type {
 
 /** One atomic durable write. */
 export interface AppendBatch {
-  /** Contiguous; replaces whatever the log holds from `entries[0].index` on. */
+  /** Contiguous entries that replace everything in the log from `entries[0].index` on. */
   readonly entries: readonly Entry[]
   readonly hardState?: HardState
 }
 
-/** What `open` found. */
+/** The state of the log when it was opened. */
 export interface LogContents {
-  /** The last hard state written; zeros when new. */
+  /** The last hard state written, or zeros for a new log. */
   readonly hardState: HardState
-  /** Snapshot position that the log starts after; index 0 when it starts at the beginning. */
+  /** The snapshot position after which the log starts. The index is 0 if nothing was compacted. */
   readonly base: { readonly index: Index; readonly term: Term; readonly conf: ConfState }
   readonly lastIndex: Index
-  /** Entries that were cut away because the last write was torn; 0 normally. */
+  /** Number of entries discarded because the last write was torn. Normally 0. */
   readonly tornEntries: number
 }
 
-/** The durable log. Calls do not overlap: the runtime has one write in flight. */
+/** The durable log. Calls never overlap, because the runtime has at most one write in flight. */
 export interface LogStore {
   /**
-   * Opens, checks every record's checksum and the sequence for gaps, cuts a torn tail.
-   * @throws STORAGE_CORRUPT when damage may hide acknowledged entries
+   * Opens the log, verifies every checksum, checks for gaps and truncates a torn tail.
+   * @throws STORAGE_CORRUPT if acknowledged entries may have been lost
    */
   open(): Promise<LogContents>
-  /** Entries [low, high). @throws STORAGE_CORRUPT */
+  /** Returns the entries in [low, high). @throws STORAGE_CORRUPT */
   read(low: Index, high: Index): Promise<readonly Entry[]>
-  /** Resolves when the batch is durable. @throws STORAGE_FULL or others: the node must stop */
+  /**
+   * Resolves once the batch is durable.
+   * @throws STORAGE_FULL or another error, after which the node must stop
+   */
   append(batch: AppendBatch): Promise<void>
   /** Drops entries up to and including `base.index`, which a snapshot covers. */
   compact(base: LogContents['base']): Promise<void>
-  /** Drops everything and starts after `base`: a snapshot was installed. One atomic write. */
+  /** Atomically drops all entries and restarts the log after `base`, an installed snapshot. */
   reset(base: LogContents['base'], hardState: HardState): Promise<void>
-  /** Removes the bytes of dropped entries from the disk. Absent: that takes as long as it takes. */
+  /**
+   * Erases the bytes of dropped entries from the disk. If a store does not implement this, there is
+   * no bound on how long they remain.
+   */
   purge?(): Promise<void>
   close(): Promise<void>
 }
 
-/** What a snapshot is, whoever made it: two members may make the same one. */
+/** Identifies a snapshot by its content. Two members may produce identical snapshots. */
 export interface SnapshotIdentity {
   readonly metadata: SnapshotMetadata
-  /** Members with their names and addresses; opaque bytes of the runtime. */
+  /** The members' names and addresses, encoded by the runtime and opaque to the store. */
   readonly membership: Uint8Array
   readonly sizeBytes: number
   /** SHA-256 of the content, 64 hexadecimal digits. */
@@ -66,25 +72,26 @@ export interface StoredSnapshot extends SnapshotIdentity {
   readonly id: string
 }
 
-/** Receives a snapshot; nothing of it is visible before `commit`. */
+/** Receives a snapshot, which stays invisible until `commit`. */
 export interface SnapshotSink {
   write(chunk: Uint8Array): Promise<void>
-  /** Durable and listed after this (write, fsync, rename, fsync directory). */
+  /** Makes the snapshot durable and listed (write, fsync, rename, fsync the directory). */
   commit(): Promise<StoredSnapshot>
   cancel(): Promise<void>
 }
 
-/** Receives a snapshot that is known beforehand; may be left and taken up again. */
+/** Receives a snapshot whose identity is known in advance. Can be suspended and resumed. */
 export interface PartialSink {
-  /** Bytes of content that are there and proven; `write` goes on from here. */
+  /** Number of content bytes that are stored and verified. `write` continues from here. */
   readonly offset: number
   write(chunk: Uint8Array): Promise<void>
   /**
-   * As of `SnapshotSink`. What was announced is compared with what came, size and digest; what
-   * differs is dropped. @throws UNAVAILABLE when it differs
+   * Like `SnapshotSink.commit`, but first compares the size and digest with the announced ones and
+   * discards the snapshot if they differ.
+   * @throws UNAVAILABLE if they differ
    */
   commit(): Promise<StoredSnapshot>
-  /** Ends writing; what is there stays for the next `resume`. Nothing after `commit`. */
+  /** Stops writing and keeps the data for the next `resume`. Does nothing after `commit`. */
   suspend(): Promise<void>
 }
 
@@ -93,21 +100,22 @@ export interface SnapshotPin {
   release(): Promise<void>
 }
 
-/** Snapshots, newest first; keeps two generations and those that are pinned or being read. */
+/** Stores snapshots, newest first. Keeps two generations plus any that are pinned or being read. */
 export interface SnapshotStore {
   open(): Promise<void>
   create(metadata: SnapshotMetadata, membership: Uint8Array): Promise<SnapshotSink>
   /**
-   * Takes up what is there of this very snapshot, or begins. There is one partial snapshot: one of
-   * another identity is dropped. It outlives the process, as far as it can be proven.
-   * @throws FAILED_PRECONDITION while a partial is being written
+   * Resumes receiving this snapshot, or starts from the beginning. A store holds one partial
+   * snapshot, so one with a different identity is dropped. The part that can be verified survives a
+   * restart.
+   * @throws FAILED_PRECONDITION while a partial snapshot is being written
    */
   resume(identity: SnapshotIdentity): Promise<PartialSink>
   list(): Promise<readonly StoredSnapshot[]>
-  /** Until it is released, the snapshot stays, however many newer ones come. @throws NOT_FOUND */
+  /** Keeps the snapshot until the pin is released, even if newer ones arrive. @throws NOT_FOUND */
   pin(id: string): SnapshotPin
   /**
-   * Bytes from `offset`; from the beginning on, the checksum is compared at the end.
+   * Reads the content from `offset`. A read from offset 0 verifies the checksum at the end.
    * @throws STORAGE_CORRUPT, NOT_FOUND
    */
   read(id: string, offset?: number): AsyncIterable<Uint8Array>

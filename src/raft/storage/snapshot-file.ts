@@ -1,12 +1,12 @@
 /**
- * The bytes of one snapshot file. Source: own format.
+ * The format of a snapshot file, which is specific to this library.
  *
  *   magic (8) · header length (4) · header (sealed msgpack) · content …
  *   · SHA-256 of the content (32) · size (8) · CRC-32 (4) · magic (8)
  *
- * A file without its end is no snapshot; a header or a content that fails its CRC-32 never passes.
- * The digest says which snapshot it is (`SnapshotIdentity`). The first layout had none; its files
- * are read, and their digest is made from the content.
+ * A file without a footer is not a snapshot, and a header or content that fails its CRC-32 is
+ * always rejected. The digest identifies the snapshot (`SnapshotIdentity`). Files in the first
+ * layout have no digest. They can still be read, and their digest is computed from the content.
  */
 import { crc32 } from 'node:zlib'
 import type { FileHandle } from 'node:fs/promises'
@@ -22,18 +22,18 @@ const SIZE_BYTES = 8
 const PREFIX_BYTES = MAGIC.length + LENGTH_BYTES
 const DIGEST_BYTES = 32
 const TAIL_BYTES = SIZE_BYTES + LENGTH_BYTES + MAGIC.length
-/** Most bytes of a header; membership of thousands of servers is far below. */
+/** Maximum header size. The membership of thousands of servers is far smaller. */
 const HEADER_BYTES_MAX = 16 * 1024 * 1024
-/** Bytes of one read. */
+/** Size of each read. */
 const CHUNK_BYTES = 256 * 1024
 
 const packr = new Packr({ useRecords: false })
 
-/** What stands at both ends of the file. */
+/** The decoded header and footer of a snapshot file. */
 interface SnapshotFrame {
   readonly metadata: SnapshotMetadata
   readonly membership: Uint8Array
-  /** Where the content begins. */
+  /** File offset of the content. */
   readonly contentStart: number
   readonly sizeBytes: number
   readonly checksum: number
@@ -41,7 +41,7 @@ interface SnapshotFrame {
   readonly digest: string | undefined
 }
 
-/** The bytes before the content. */
+/** Encodes the bytes before the content. */
 export function encodeHeader(metadata: SnapshotMetadata, membership: Uint8Array): Uint8Array {
   const { voters, votersOutgoing, learners, learnersNext, autoLeave } = metadata.conf
   const conf = [voters, votersOutgoing, learners, learnersNext, autoLeave]
@@ -53,7 +53,7 @@ export function encodeHeader(metadata: SnapshotMetadata, membership: Uint8Array)
   return bytes
 }
 
-/** The bytes after the content. */
+/** Encodes the bytes after the content. */
 export function encodeFooter(sizeBytes: number, checksum: number, digest: string): Uint8Array {
   const bytes = new Uint8Array(DIGEST_BYTES + TAIL_BYTES)
   const view = new DataView(bytes.buffer, DIGEST_BYTES)
@@ -64,7 +64,7 @@ export function encodeFooter(sizeBytes: number, checksum: number, digest: string
   return bytes
 }
 
-/** Reads both ends. @throws STORAGE_CORRUPT when they are not those of a finished snapshot */
+/** Reads the header and footer. @throws STORAGE_CORRUPT if the file is not a complete snapshot */
 export async function readFrame(file: FileHandle, name: string): Promise<SnapshotFrame> {
   const fileBytes = (await file.stat()).size
   const prefix = await readExactly(file, 0, PREFIX_BYTES)
@@ -82,16 +82,17 @@ export async function readFrame(file: FileHandle, name: string): Promise<Snapsho
   const contentStart = PREFIX_BYTES + headerBytes
   const sizeBytes = Number(viewOf(tail).getBigUint64(0))
   const contentEnd = contentStart + sizeBytes
-  if (contentEnd + digestBytes + TAIL_BYTES !== fileBytes) throw damaged(name, 'has another size')
+  if (contentEnd + digestBytes + TAIL_BYTES !== fileBytes)
+    throw damaged(name, 'size does not match its footer')
   const checksum = viewOf(tail).getUint32(SIZE_BYTES)
   const bytes = await readExactly(file, contentEnd, digestBytes)
-  const digest = digestBytes === 0 || bytes === undefined ? undefined : hexOf(bytes)
+  const digest = digestBytes === 0 || bytes === undefined ? undefined : toHex(bytes)
   return { ...decodeHeader(payload), contentStart, sizeBytes, checksum, digest }
 }
 
 /**
- * The content from `offset` on. From the beginning on, its checksum is compared before the last
- * chunk is given.
+ * Reads the content from `offset`. A read from offset 0 verifies the checksum before yielding the
+ * last chunk.
  * @yields chunks in order
  * @throws STORAGE_CORRUPT
  */
@@ -105,7 +106,7 @@ export async function* readContent(
   let checksum = 0
   while (remaining > 0) {
     const chunk = await readExactly(file, position, Math.min(CHUNK_BYTES, remaining))
-    if (chunk === undefined) throw damaged(name, 'ends too early')
+    if (chunk === undefined) throw damaged(name, 'is truncated')
     checksum = crc32(chunk, checksum)
     position += chunk.length
     remaining -= chunk.length
@@ -134,11 +135,11 @@ function isFramed(
   return magic.every((byte, position) => prefix?.[position] === byte && end?.[position] === byte)
 }
 
-function hexOf(bytes: Uint8Array): string {
+function toHex(bytes: Uint8Array): string {
   return Buffer.from(bytes).toString('hex')
 }
 
-/** `undefined` when the file has no such bytes. */
+/** Reads `length` bytes at `position`. Returns `undefined` if that range is outside the file. */
 export async function readExactly(
   file: FileHandle,
   position: number,
@@ -159,6 +160,6 @@ function viewOf(bytes: Uint8Array): DataView {
   return new DataView(bytes.buffer, bytes.byteOffset, bytes.length)
 }
 
-function damaged(name: string, what: string): RaftError {
-  return new RaftError('STORAGE_CORRUPT', `snapshot ${name}: ${what}`)
+function damaged(name: string, problem: string): RaftError {
+  return new RaftError('STORAGE_CORRUPT', `snapshot ${name}: ${problem}`)
 }

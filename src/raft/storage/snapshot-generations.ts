@@ -1,23 +1,23 @@
 /**
- * What all snapshot stores share: how many are kept, which are pinned, what "newest" means, which
- * two are the same, reading from an offset.
+ * Logic shared by all snapshot stores: retention, pinning, ordering, equality and reading from an
+ * offset.
  */
 import { createHash } from 'node:crypto'
 import { RaftError } from '../base/errors.ts'
 import type { SnapshotIdentity, StoredSnapshot } from './ports.ts'
 
-/** Snapshots that are kept: the newest, and one to fall back to when the newest is damaged. */
+/** Number of snapshots to keep: the newest, and a fallback in case the newest is damaged. */
 export const SNAPSHOT_GENERATIONS = 2
 
 /**
- * Sorts by position, then by the number in the id: the later made of two at one position is newer.
+ * Orders by log index, then by serial number, so the later of two at the same index comes first.
  */
 export function newestFirst(a: StoredSnapshot, b: StoredSnapshot): number {
-  return b.metadata.index - a.metadata.index || serialOf(b.id) - serialOf(a.id)
+  return b.metadata.index - a.metadata.index || parseSerial(b.id) - parseSerial(a.id)
 }
 
-/** The last number of `<term>-<index>-<serial>`. */
-export function serialOf(id: string): number {
+/** Parses the serial number from `<term>-<index>-<serial>`. */
+export function parseSerial(id: string): number {
   return Number(id.slice(id.lastIndexOf('-') + 1))
 }
 
@@ -32,20 +32,20 @@ export function isSameSnapshot(a: SnapshotIdentity, b: SnapshotIdentity): boolea
   )
 }
 
-/** Digest of a content that lies in memory. */
-export function digestOf(chunks: readonly Uint8Array[]): string {
+/** Computes the digest of in-memory content. */
+export function computeDigest(chunks: readonly Uint8Array[]): string {
   const hash = createHash('sha256')
   for (const chunk of chunks) hash.update(chunk)
   return hash.digest('hex')
 }
 
-/** What came is not what was announced. */
-export function notAsAnnounced({ metadata: { term, index } }: SnapshotIdentity): RaftError {
-  const message = `snapshot ${term}-${index}: what came is not what was announced; dropped`
+/** Creates the error for a received snapshot that differs from the announced one. */
+export function snapshotMismatch({ metadata: { term, index } }: SnapshotIdentity): RaftError {
+  const message = `snapshot ${term}-${index}: discarded because its size or digest is wrong`
   return new RaftError('UNAVAILABLE', message)
 }
 
-/** Counts who needs which snapshot. */
+/** Reference counts of pinned snapshots. */
 export class SnapshotPins {
   readonly #counts = new Map<string, number>()
 
@@ -57,7 +57,7 @@ export class SnapshotPins {
     this.#counts.set(id, (this.#counts.get(id) ?? 0) + 1)
   }
 
-  /** Returns whether nobody needs it any more. */
+  /** Removes one pin. Returns true if it was the last. */
   remove(id: string): boolean {
     const left = (this.#counts.get(id) ?? 1) - 1
     if (left > 0) this.#counts.set(id, left)
@@ -65,15 +65,15 @@ export class SnapshotPins {
     return left <= 0
   }
 
-  /** Of `sorted`, newest first: those beyond the generations that nobody needs. */
+  /** Returns the unpinned snapshots beyond the retained generations. `sorted` is newest first. */
   surplus<T extends { readonly id: string }>(sorted: readonly T[]): readonly T[] {
     return sorted.slice(SNAPSHOT_GENERATIONS).filter(({ id }) => !this.has(id))
   }
 }
 
 /**
- * The bytes of `chunks` from `offset` on.
- * @yields what is left of each chunk
+ * Skips the first `offset` bytes of `chunks`.
+ * @yields the remaining part of each chunk
  */
 export async function* skipBytes(
   chunks: Iterable<Uint8Array> | AsyncIterable<Uint8Array>,

@@ -1,6 +1,6 @@
-/** Where a conformance suite opens a store again and again, on disk or in memory. */
+/** The storage location, on disk or in memory, that a conformance suite opens repeatedly. */
 
-/** Somewhere to store; `store()` gives a store on it, each time for a new "process". */
+/** A storage location. Each call to `store()` returns a store on it, as a new process would get. */
 export interface StoragePlace<T> {
   store(): T
   dispose(): Promise<void>

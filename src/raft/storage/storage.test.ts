@@ -20,14 +20,14 @@ import { STATE_KEY, batchKey, encodeBatch, encodeState } from './log-records.ts'
 import { MemoryLogStore } from './memory-log-store.ts'
 import { MemorySnapshotStore } from './memory-snapshot-store.ts'
 import { encodeHeader } from './snapshot-file.ts'
-import { digestOf } from './snapshot-generations.ts'
+import { computeDigest } from './snapshot-generations.ts'
 import { asStorageError } from '../base/storage-error.ts'
 
 const crashWriter = new URL('conformance/crash-writer.ts', import.meta.url).pathname
 
 const newDirectory = (): Promise<string> => mkdtemp(join(tmpdir(), 'skein-raft-storage-'))
 
-async function temporary(t: ExecutionContext): Promise<string> {
+async function temporaryDirectory(t: ExecutionContext): Promise<string> {
   const directory = await newDirectory()
   t.teardown(() => rm(directory, { recursive: true, force: true }))
   return directory
@@ -67,12 +67,14 @@ async function openingCode(location: string): Promise<string> {
   }
 }
 
-/** A log of three batches, 1–3, 4–6 and 7–9, with commit 6; then `change` on the raw database. */
+/**
+ * Writes a log of three batches (1–3, 4–6, 7–9; commit 6) and runs `change` on the raw database.
+ */
 async function tampered(
   t: ExecutionContext,
   change: (database: Level<Uint8Array, Uint8Array>) => Promise<unknown>,
 ): Promise<string> {
-  const location = await temporary(t)
+  const location = await temporaryDirectory(t)
   const store = new LevelLogStore({ location })
   await store.open()
   for (const first of [1, 4, 7]) {
@@ -101,7 +103,7 @@ test('an untouched log opens', async (t) => {
   t.is(await openingCode(await tampered(t, async () => {})), 'ok')
 })
 
-test('a damaged batch is corruption, wherever it is: it was acknowledged', async (t) => {
+test('any damaged batch is reported as corruption, because it was acknowledged', async (t) => {
   for (const first of [1, 4, 7]) {
     const location = await tampered(t, async (database) => {
       const value = await database.get(batchKey(first))
@@ -111,14 +113,14 @@ test('a damaged batch is corruption, wherever it is: it was acknowledged', async
   }
 })
 
-test('a gap and a missing tail are corruption', async (t) => {
+test('a gap or a missing tail is reported as corruption', async (t) => {
   for (const first of [1, 4, 7]) {
     const location = await tampered(t, (database) => database.del(batchKey(first)))
     t.is(await openingCode(location), 'STORAGE_CORRUPT')
   }
 })
 
-test('a damaged or missing state record is corruption: the vote is unknown', async (t) => {
+test('a damaged or missing state record is corruption, because the vote is lost', async (t) => {
   const missing = await tampered(t, (database) => database.del(STATE_KEY))
   t.is(await openingCode(missing), 'STORAGE_CORRUPT')
   const damaged = await tampered(t, async (database) => {
@@ -128,7 +130,7 @@ test('a damaged or missing state record is corruption: the vote is unknown', asy
   t.is(await openingCode(damaged), 'STORAGE_CORRUPT')
 })
 
-test('a batch under the wrong key, an overlap and a falling term are corruption', async (t) => {
+test('a misplaced batch, an overlap or a decreasing term is reported as corruption', async (t) => {
   const misplaced = await tampered(t, (database) => {
     return database.put(batchKey(4), encodeBatch(entriesFrom(5, 2, 1)))
   })
@@ -137,13 +139,13 @@ test('a batch under the wrong key, an overlap and a falling term are corruption'
     return database.put(batchKey(4), encodeBatch(entriesFrom(4, 4, 1)))
   })
   t.is(await openingCode(overlapping), 'STORAGE_CORRUPT')
-  const falling = await tampered(t, (database) => {
+  const decreasing = await tampered(t, (database) => {
     return database.put(batchKey(4), encodeBatch(entriesFrom(4, 3, 0)))
   })
-  t.is(await openingCode(falling), 'STORAGE_CORRUPT')
+  t.is(await openingCode(decreasing), 'STORAGE_CORRUPT')
 })
 
-test('entries beyond the last index were never acknowledged: cut and reported', async (t) => {
+test('unacknowledged entries beyond the last index are truncated and reported', async (t) => {
   const location = await tampered(t, async (database) => {
     await database.put(batchKey(10), encodeBatch(entriesFrom(10, 4, 1)))
     await database.put(batchKey(14), flipped(encodeBatch(entriesFrom(14, 1, 1))))
@@ -154,13 +156,13 @@ test('entries beyond the last index were never acknowledged: cut and reported', 
   t.is(found.lastIndex, 9)
   await store.append({ entries: entriesFrom(10, 1, 2) })
   await store.close()
-  const again = new LevelLogStore({ location })
-  t.like(await again.open(), { tornEntries: 0, lastIndex: 10 })
-  await again.close()
+  const reopened = new LevelLogStore({ location })
+  t.like(await reopened.open(), { tornEntries: 0, lastIndex: 10 })
+  await reopened.close()
 })
 
-test('an older state of the database betrays that acknowledged writes are lost', async (t) => {
-  const location = await temporary(t)
+test('restoring an older database is detected as a loss of acknowledged writes', async (t) => {
+  const location = await temporaryDirectory(t)
   const older = join(location, 'older')
   const level = join(location, 'level')
   const store = new LevelLogStore({ location })
@@ -168,17 +170,17 @@ test('an older state of the database betrays that acknowledged writes are lost',
   await store.append({ entries: entriesFrom(1, 3, 1) })
   await store.close()
   await cp(level, older, { recursive: true })
-  const again = new LevelLogStore({ location })
-  await again.open()
-  await again.append({ entries: [], hardState: { term: 2, vote: 1, commit: 0 } })
-  await again.close()
+  const reopened = new LevelLogStore({ location })
+  await reopened.open()
+  await reopened.append({ entries: [], hardState: { term: 2, vote: 1, commit: 0 } })
+  await reopened.close()
   await rm(level, { recursive: true })
   await cp(older, level, { recursive: true })
   t.is(await openingCode(location), 'STORAGE_CORRUPT')
 })
 
-test("a cut in LevelDB's own log loses acknowledged writes and is noticed", async (t) => {
-  const location = await temporary(t)
+test("writes lost by truncating LevelDB's own log are detected", async (t) => {
+  const location = await temporaryDirectory(t)
   const store = new LevelLogStore({ location })
   await store.open()
   for (let index = 1; index <= 20; index += 1) {
@@ -194,8 +196,8 @@ test("a cut in LevelDB's own log loses acknowledged writes and is noticed", asyn
   t.is(await openingCode(location), 'STORAGE_CORRUPT')
 })
 
-test("damage in the middle of LevelDB's own log is noticed", async (t) => {
-  const location = await temporary(t)
+test("damage in the middle of LevelDB's own log is detected", async (t) => {
+  const location = await temporaryDirectory(t)
   const store = new LevelLogStore({ location })
   await store.open()
   for (let index = 1; index <= 100; index += 1) {
@@ -211,15 +213,15 @@ test("damage in the middle of LevelDB's own log is noticed", async (t) => {
   t.is(await openingCode(location), 'STORAGE_CORRUPT')
 })
 
-test('a log that another process holds is not opened', async (t) => {
-  const location = await temporary(t)
+test('a log that is already in use cannot be opened', async (t) => {
+  const location = await temporaryDirectory(t)
   const store = new LevelLogStore({ location })
   await store.open()
   t.is(await openingCode(location), 'FAILED_PRECONDITION')
   await store.close()
 })
 
-test('a state record of another layout is refused', async (t) => {
+test('a state record in an unknown layout is rejected', async (t) => {
   const record = encodeState({
     hardState: { term: 1, vote: 1, commit: 0 },
     lastIndex: 9,
@@ -229,7 +231,7 @@ test('a state record of another layout is refused', async (t) => {
   t.is(await openingCode(location), 'STORAGE_CORRUPT')
 })
 
-test('a full disk is told apart from other failures', (t) => {
+test('a full disk is distinguished from other failures', (t) => {
   const text = 'IO error: /data/000005.log: No space left on device'
   const level = Object.assign(new Error(text), { code: 'LEVEL_IO_ERROR' })
   t.is(asStorageError('raft log', level).code, 'STORAGE_FULL')
@@ -240,8 +242,8 @@ test('a full disk is told apart from other failures', (t) => {
   t.is(asStorageError('snapshot', new Error('other')).code, 'INTERNAL')
 })
 
-test('damaged and unfinished snapshot files are not listed, the older generation is', async (t) => {
-  const directory = await temporary(t)
+test('damaged and unfinished snapshots are skipped in favour of the older one', async (t) => {
+  const directory = await temporaryDirectory(t)
   const first = new FileSnapshotStore({ directory })
   await first.open()
   const conf = { voters: [1], votersOutgoing: [], learners: [], learnersNext: [], autoLeave: false }
@@ -264,8 +266,8 @@ test('damaged and unfinished snapshot files are not listed, the older generation
   t.false((await readdir(directory)).some((name) => name.endsWith('.tmp')))
 })
 
-test('a flipped bit in a snapshot is noticed before its last bytes are given', async (t) => {
-  const directory = await temporary(t)
+test('a flipped bit in a snapshot is detected before the last chunk is returned', async (t) => {
+  const directory = await temporaryDirectory(t)
   const store = new FileSnapshotStore({ directory })
   await store.open()
   const conf = { voters: [1], votersOutgoing: [], learners: [], learnersNext: [], autoLeave: false }
@@ -281,11 +283,11 @@ test('a flipped bit in a snapshot is noticed before its last bytes are given', a
   t.true(isRaftError(failure, 'STORAGE_CORRUPT'))
 })
 
-test('of a damaged or torn partial snapshot, what is proven is kept', async (t) => {
+test('the verified part of a damaged or torn partial snapshot is kept', async (t) => {
   const conf = { voters: [1], votersOutgoing: [], learners: [], learnersNext: [], autoLeave: false }
   const chunks = [1, 2, 3, 4].map((fill) => new Uint8Array(1000).fill(fill))
   const [metadata, membership] = [{ index: 5, term: 1, conf }, new Uint8Array(3)]
-  const identity = { metadata, membership, sizeBytes: 4000, digest: digestOf(chunks) }
+  const identity = { metadata, membership, sizeBytes: 4000, digest: computeDigest(chunks) }
   const headerBytes = encodeHeader(metadata, membership).length
   const damages: readonly (readonly [string, number, (file: FileHandle) => Promise<unknown>])[] = [
     ['.part', 2, (file) => file.write(Uint8Array.of(9), 0, 1, headerBytes + 2500)],
@@ -296,8 +298,8 @@ test('of a damaged or torn partial snapshot, what is proven is kept', async (t) 
     ['.marks', 1, (file) => file.write(new Uint8Array(8), 0, 8, 8)],
     ['.marks', 3, (file) => file.write(new Uint8Array(8).fill(255), 0, 8, 24)],
   ]
-  for (const [suffix, proven, damage] of damages) {
-    const directory = await temporary(t)
+  for (const [suffix, verified, damage] of damages) {
+    const directory = await temporaryDirectory(t)
     const first = new FileSnapshotStore({ directory })
     await first.open()
     const sink = await first.resume(identity)
@@ -309,23 +311,23 @@ test('of a damaged or torn partial snapshot, what is proven is kept', async (t) 
     await file.close()
     const store = new FileSnapshotStore({ directory })
     await store.open()
-    const again = await store.resume(identity)
-    t.is(again.offset, proven * 1000, `${suffix} ${proven}`)
-    for (const chunk of chunks.slice(proven)) await again.write(chunk)
-    const { id } = await again.commit()
+    const reopened = await store.resume(identity)
+    t.is(reopened.offset, verified * 1000, `${suffix} ${verified}`)
+    for (const chunk of chunks.slice(verified)) await reopened.write(chunk)
+    const { id } = await reopened.commit()
     t.deepEqual(await readdir(directory), [`${id}.snap`])
   }
 })
 
 test('a snapshot file of the first layout, without a digest, is still read', async (t) => {
-  const directory = await temporary(t)
+  const directory = await temporaryDirectory(t)
   const first = new FileSnapshotStore({ directory })
   await first.open()
   const conf = { voters: [1], votersOutgoing: [], learners: [], learnersNext: [], autoLeave: false }
   const sink = await first.create({ index: 5, term: 1, conf }, new Uint8Array())
   await sink.write(new Uint8Array(1000).fill(7))
-  const made = await sink.commit()
-  const path = join(directory, `${made.id}.snap`)
+  const stored = await sink.commit()
+  const path = join(directory, `${stored.id}.snap`)
   const bytes = await readFile(path)
   const tail = bytes.subarray(-20)
   const old = Buffer.concat([bytes.subarray(0, -52), tail])
@@ -333,23 +335,26 @@ test('a snapshot file of the first layout, without a digest, is still read', asy
   await writeFile(path, old)
   const store = new FileSnapshotStore({ directory })
   await store.open()
-  t.deepEqual(await store.list(), [made])
+  t.deepEqual(await store.list(), [stored])
 })
 
 const diskTest = needing('mounts')
 
-diskTest('a really full disk stops the log with a clear code, and space revives it', async (t) => {
-  const disk = await temporary(t)
-  const writer = `"${process.execPath}" "${crashWriter}" "$1/log"`
-  const commands = [
-    'mount -t tmpfs -o size=2m tmpfs "$1"',
-    writer,
-    'mount -o remount,size=20m "$1"',
-    `${writer} look`,
-  ]
-  const shell = ['-m', 'sh', '-ec', commands.join(' && '), 'sh', disk]
-  const lines = execFileSync('unshare', shell, { encoding: 'utf8' }).trim().split('\n')
-  const refusal = lines.indexOf('STORAGE_FULL')
-  t.true(refusal > 10, 'some writes were acknowledged before')
-  t.true(Number(lines.at(-1)) >= Number(lines[refusal - 1]), 'and are there afterwards')
-})
+diskTest(
+  'a full disk fails with STORAGE_FULL, and the log reopens once there is space',
+  async (t) => {
+    const disk = await temporaryDirectory(t)
+    const writer = `"${process.execPath}" "${crashWriter}" "$1/log"`
+    const commands = [
+      'mount -t tmpfs -o size=2m tmpfs "$1"',
+      writer,
+      'mount -o remount,size=20m "$1"',
+      `${writer} look`,
+    ]
+    const shell = ['-m', 'sh', '-ec', commands.join(' && '), 'sh', disk]
+    const lines = execFileSync('unshare', shell, { encoding: 'utf8' }).trim().split('\n')
+    const failureLine = lines.indexOf('STORAGE_FULL')
+    t.true(failureLine > 10, 'some writes are acknowledged before the disk fills')
+    t.true(Number(lines.at(-1)) >= Number(lines[failureLine - 1]), 'acknowledged writes survive')
+  },
+)

@@ -1,5 +1,5 @@
 /**
- * What reaches the disk, and how: one synced, atomic write for everything that belongs together
+ * Checks that everything in one write reaches the disk in a single synced, atomic operation
  * (`torn-vote`, `silent-loss`).
  */
 import { constants } from 'node:fs'
@@ -28,52 +28,49 @@ const BASE = {
   conf: { voters: [1], votersOutgoing: [], learners: [], learnersNext: [], autoLeave: false },
 }
 
-async function directory(work: (location: string) => Promise<void>): Promise<void> {
+async function withDirectory(run: (location: string) => Promise<void>): Promise<void> {
   const location = await mkdtemp(join(tmpdir(), 'raft-synced-'))
   try {
-    await work(location)
+    await run(location)
   } finally {
     await rm(location, { recursive: true })
   }
 }
 
-test.serial(
-  'LevelDB is asked for one synced batch a write, with term and vote in it',
-  async (t) => {
-    const batches: Batch[] = []
-    const original: unknown = Reflect.get(Level.prototype, 'batch')
-    const call = original as (...args: unknown[]) => unknown
-    Level.prototype.batch = function spy(this: unknown, ...args: unknown[]): never {
-      const [operations, options] = args as [{ key: Uint8Array }[], { sync?: boolean } | undefined]
-      batches.push({ keys: operations.map(({ key }) => hex(key)), sync: options?.sync })
-      return Reflect.apply(call, this, args) as never
-    } as never
-    try {
-      await directory(async (location) => {
-        const store = new LevelLogStore({ location })
-        await store.open()
-        const hardState = { term: 1, vote: 1, commit: 0 }
-        await store.append({ entries: [entry(1), entry(2), entry(3)], hardState })
-        // Truncation, entries, vote.
-        await store.append({ entries: [entry(2)], hardState: { ...hardState, term: 2, vote: 3 } })
-        await store.compact(BASE)
-        await store.reset({ ...BASE, index: 9 }, hardState)
-        await store.close()
-      })
-    } finally {
-      Level.prototype.batch = original as never
-    }
-    t.is(batches.length, 4)
-    for (const { keys, sync } of batches) {
-      t.true(sync === true)
-      t.true(keys.includes(hex(STATE_KEY)))
-    }
-    t.true((batches[1]?.keys.length ?? 0) > 1)
-  },
-)
+test.serial('each write is one synced LevelDB batch that includes the term and vote', async (t) => {
+  const batches: Batch[] = []
+  const original: unknown = Reflect.get(Level.prototype, 'batch')
+  const call = original as (...args: unknown[]) => unknown
+  Level.prototype.batch = function spy(this: unknown, ...args: unknown[]): never {
+    const [operations, options] = args as [{ key: Uint8Array }[], { sync?: boolean } | undefined]
+    batches.push({ keys: operations.map(({ key }) => hex(key)), sync: options?.sync })
+    return Reflect.apply(call, this, args) as never
+  } as never
+  try {
+    await withDirectory(async (location) => {
+      const store = new LevelLogStore({ location })
+      await store.open()
+      const hardState = { term: 1, vote: 1, commit: 0 }
+      await store.append({ entries: [entry(1), entry(2), entry(3)], hardState })
+      // This write truncates, appends and changes the vote.
+      await store.append({ entries: [entry(2)], hardState: { ...hardState, term: 2, vote: 3 } })
+      await store.compact(BASE)
+      await store.reset({ ...BASE, index: 9 }, hardState)
+      await store.close()
+    })
+  } finally {
+    Level.prototype.batch = original as never
+  }
+  t.is(batches.length, 4)
+  for (const { keys, sync } of batches) {
+    t.true(sync === true)
+    t.true(keys.includes(hex(STATE_KEY)))
+  }
+  t.true((batches[1]?.keys.length ?? 0) > 1)
+})
 
 needing('procfs')('segments of the file log are open for synchronous writes', async (t) => {
-  await directory(async (location) => {
+  await withDirectory(async (location) => {
     const store = new FileLogStore({ location, random: seededRandom(1) })
     await store.open()
     await store.append({ entries: [entry(1)], hardState: { term: 1, vote: 1, commit: 0 } })

@@ -1,43 +1,45 @@
 /**
- * A small file beside the log that remembers the number of the newest acknowledged write, so that a
- * log whose acknowledged tail vanished is noticed. LevelDB cuts a damaged tail of its own log
- * without a word, whether the tail was torn in flight (harmless) or acknowledged and then lost (a
- * vote or a committed entry is forgotten: the node must not take part any more).
+ * A small file next to the log that records the sequence number of the newest acknowledged write,
+ * so that the loss of an acknowledged tail can be detected. LevelDB silently truncates a damaged
+ * tail of its own log. That is harmless if the tail was torn in flight. If it had been
+ * acknowledged, the node has forgotten a vote or a committed entry and must no longer participate.
  *
- * The mark is written after the log's write is durable and is not synced: it may lag behind the log
- * (then less is noticed), never run ahead of it (so it raises no false alarm). It is written
- * `REST_MS` after the write that asks for it, so that writing it neither delays the answers that
- * wait for that write nor doubles the work of many small writes. Two slots are written in turn, so
- * a torn mark leaves the one before.
+ * The mark is written after the log write is durable, and is not synced. It may lag behind the log,
+ * in which case it detects less, but it never runs ahead, so it raises no false alarms. It is
+ * written `DELAY_MS` after the log write, so that it neither delays the responses waiting for that
+ * write nor doubles the cost of many small writes. Writes alternate between two slots, so the
+ * previous mark survives a torn write.
  */
 import { constants, write } from 'node:fs'
 import { open } from 'node:fs/promises'
 import type { FileHandle } from 'node:fs/promises'
 import { crc32 } from 'node:zlib'
 
-/** Bytes of one slot: sequence (8), CRC-32 of it (4), padding. */
+/** Size of a slot: sequence number (8), its CRC-32 (4) and padding. */
 const SLOT_BYTES = 16
 const SLOTS = 2
 const SEQUENCE_BYTES = 8
-/** How long the mark may lag behind the log, milliseconds. */
-const REST_MS = 10
+/** How long the mark may lag behind the log. */
+const DELAY_MS = 10
 
-/** The newest acknowledged write. One file write in flight, the latest value wins. */
+/**
+ * Records the newest acknowledged write. One file write is in flight, and the latest value wins.
+ */
 export class WriteMark {
   readonly #path: string
   #file: FileHandle | undefined
   #slot = 0
   #writing: Promise<void> | undefined
   #timer: NodeJS.Timeout | undefined
-  #wanted: number | undefined
-  /** Why the mark cannot be written any more; the log must not go on without it. */
+  #pending: number | undefined
+  /** Set once the mark can no longer be written. The log must not continue without it. */
   failure: Error | undefined
 
   constructor(path: string) {
     this.#path = path
   }
 
-  /** Opens the file and returns the newest number in it; 0 when there is none. */
+  /** Opens the file and returns the highest sequence number in it, or 0 if there is none. */
   async open(): Promise<number> {
     const file = await open(this.#path, constants.O_RDWR | constants.O_CREAT)
     this.#file = file
@@ -49,13 +51,13 @@ export class WriteMark {
     return Math.max(first, second)
   }
 
-  /** Notes that write `sequence` is durable; returns at once. */
-  note(sequence: number): void {
-    this.#wanted = sequence
+  /** Records that write `sequence` is durable. Returns immediately. */
+  record(sequence: number): void {
+    this.#pending = sequence
     if (this.#timer === undefined && this.#writing === undefined) this.#arm()
   }
 
-  /** Waits for the last mark. */
+  /** Flushes the last mark and closes the file. */
   async close(): Promise<void> {
     clearTimeout(this.#timer)
     await this.#writing
@@ -71,15 +73,15 @@ export class WriteMark {
       this.#timer = undefined
       this.#writing = this.#drain().finally(() => {
         this.#writing = undefined
-        if (this.#wanted !== undefined && this.failure === undefined) this.#arm()
+        if (this.#pending !== undefined && this.failure === undefined) this.#arm()
       })
-    }, REST_MS)
+    }, DELAY_MS)
   }
 
   async #drain(): Promise<void> {
-    if (this.#wanted === undefined || this.failure !== undefined) return
-    const bytes = slotBytes(this.#wanted)
-    this.#wanted = undefined
+    if (this.#pending === undefined || this.failure !== undefined) return
+    const bytes = slotBytes(this.#pending)
+    this.#pending = undefined
     try {
       if (this.#file !== undefined) await writeAt(this.#file, bytes, this.#slot * SLOT_BYTES)
       this.#slot = (this.#slot + 1) % SLOTS
@@ -89,7 +91,7 @@ export class WriteMark {
   }
 }
 
-/** By the callback: the handle's own method costs more, and this is done 100 times a second. */
+/** Uses the callback API, which is cheaper than the file handle's. This runs 100 times a second. */
 function writeAt(file: FileHandle, bytes: Uint8Array, position: number): Promise<void> {
   return new Promise((resolve, reject) => {
     write(file.fd, bytes, 0, bytes.length, position, (error) => {
@@ -107,7 +109,7 @@ function slotBytes(sequence: number): Uint8Array {
   return bytes
 }
 
-/** The number in `slot`; 0 when it was never written or was torn. */
+/** Returns the sequence number in `slot`, or 0 if the slot is unwritten or torn. */
 function readSlot(bytes: Uint8Array, slot: number): number {
   const part = bytes.subarray(slot * SLOT_BYTES, (slot + 1) * SLOT_BYTES)
   if (part.length < SLOT_BYTES) return 0

@@ -1,7 +1,7 @@
 /** A snapshot to send in tests of transports, and what a receiver of it does at least. */
 import type { SnapshotTransfer } from '../runtime/ports.ts'
 import { decodeChunks, encodeChunks } from '../runtime/snapshots/snapshot-chunks.ts'
-import { digestOf, skipBytes } from '../storage/snapshot-generations.ts'
+import { computeDigest, skipBytes } from '../storage/snapshot-generations.ts'
 
 const CONFIGURATION = {
   voters: [1, 2],
@@ -22,7 +22,7 @@ export function sampleTransfer(
     metadata,
     membership: Buffer.from('members'),
     sizeBytes,
-    digest: digestOf(chunks),
+    digest: computeDigest(chunks),
     read: (offset) => encodeChunks(skipBytes(chunks, offset), offset),
   }
 }

@@ -1,4 +1,4 @@
-/* Whole members as `Raft.start` makes them: files, TCP, with and without TLS. */
+/* Tests complete members created by `Raft.start`, using files and TCP, with and without TLS. */
 import { execFileSync, spawnSync } from 'node:child_process'
 import { mkdtemp, readFile, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -19,26 +19,29 @@ function newCounter(): Counter {
   return new JsonMachine({ value: 0 }, (state, add) => (state.value += add))
 }
 
-async function folder(t: ExecutionContext): Promise<string> {
+async function temporaryDirectory(t: ExecutionContext): Promise<string> {
   const path = await mkdtemp(join(tmpdir(), 'raft-group-'))
   t.teardown(() => rm(path, { recursive: true, force: true }))
   return path
 }
 
-type Rest = Partial<StartSettings<number>>
+type Overrides = Partial<StartSettings<number>>
 
-test.serial('a member joins, is staged, takes commands, and starts again by itself', async (t) => {
-  await grow(t, await folder(t), () => ({}))
-})
+test.serial(
+  'a member joins, is staged, accepts commands and restarts from its own state',
+  async (t) => {
+    await growGroup(t, await temporaryDirectory(t), () => ({}))
+  },
+)
 
 const hasOpenssl = spawnSync('openssl', ['version']).status === 0
 
 testUnless(hasOpenssl ? undefined : { need: 'openssl', reason: 'it is not installed' }).serial(
-  'members with certificates form a group, and nobody else talks to them',
+  'members with certificates form a group that rejects other peers',
   async (t) => {
-    const directory = await folder(t)
-    const ssl = (...words: string[]): void =>
-      void execFileSync('openssl', words, { cwd: directory, stdio: 'pipe' })
+    const directory = await temporaryDirectory(t)
+    const ssl = (...args: string[]): void =>
+      void execFileSync('openssl', args, { cwd: directory, stdio: 'pipe' })
     const newKey = ['-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:P-256', '-nodes', '-days', '2']
     ssl('req', '-x509', ...newKey, '-subj', '/CN=the group', '-keyout', 'ca.key', '-out', 'ca.pem')
     for (const id of ['a', 'b', 'c']) {
@@ -64,7 +67,7 @@ testUnless(hasOpenssl ? undefined : { need: 'openssl', reason: 'it is not instal
       ca,
     })
     const identities = { a: await identity('a'), b: await identity('b') }
-    await grow(t, directory, (id) => ({ tls: identities[id] }))
+    await growGroup(t, directory, (id) => ({ tls: identities[id] }))
 
     const settings = { id: 'a', listen: members.a, bootstrap: { a: members.a } }
     const machine = newCounter()
@@ -78,11 +81,11 @@ testUnless(hasOpenssl ? undefined : { need: 'openssl', reason: 'it is not instal
     })
     await a.submit(machine.encode(1))
     const other = { id: 'b', listen: members.b, stateMachine: newCounter(), join: true }
-    const strangers = [{}, { tls: await identity('c') }]
-    for (const [number, stranger] of strangers.entries()) {
+    const untrustedPeers = [{}, { tls: await identity('c') }]
+    for (const [number, untrusted] of untrustedPeers.entries()) {
       await using b = await Raft.start({
         ...other,
-        ...stranger,
+        ...untrusted,
         directory: join(directory, `s${number}`),
       })
       const added = a.addVoter('b', members.b, { staging: true, timeoutMs: 700 })
@@ -93,19 +96,23 @@ testUnless(hasOpenssl ? undefined : { need: 'openssl', reason: 'it is not instal
   },
 )
 
-async function grow(
+async function growGroup(
   t: ExecutionContext,
   directory: string,
-  rest: (id: 'a' | 'b') => Rest,
+  overrides: (id: 'a' | 'b') => Overrides,
 ): Promise<void> {
-  const start = (id: 'a' | 'b', stateMachine: Counter, how: Rest): Promise<Raft<number>> =>
+  const start = (
+    id: 'a' | 'b',
+    stateMachine: Counter,
+    settings: Overrides,
+  ): Promise<Raft<number>> =>
     Raft.start({
       id,
       listen: members[id],
       directory: join(directory, id),
       stateMachine,
-      ...how,
-      ...rest(id),
+      ...settings,
+      ...overrides(id),
     })
   const machine = newCounter()
   await t.throwsAsync(start('a', machine, {}), { message: /is empty; give `bootstrap`/ })
@@ -121,13 +128,13 @@ async function grow(
   t.deepEqual(isRaftError(error) ? error.leader : undefined, { id: 'a', address: members.a })
   await b.shutdown()
   const second = newCounter()
-  await using again = await start('b', second, {})
-  t.is((await again.submit(machine.encode(100))).response, 111)
+  await using restarted = await start('b', second, {})
+  t.is((await restarted.submit(machine.encode(100))).response, 111)
   t.is(second.state.value, 111)
   await a.shutdown({ transfer: true })
 }
 
-test('hellos of the first release are understood, and those without a common format refused', (t) => {
+test('a first-release hello is accepted, and one with no common format is rejected', (t) => {
   const hello = { from: 'a', to: 'b', lane: 'bulk', address: undefined } as const
   const pack = (...fields: unknown[]): Uint8Array => new Packr({ useRecords: false }).pack(fields)
   t.deepEqual(decodeHello(pack(1, 'a', 'b', 'bulk')), hello)

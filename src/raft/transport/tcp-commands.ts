@@ -1,7 +1,7 @@
 /**
- * Commands that members forward to the leader, on connections of their own. Requests are numbered
- * and answered in any order. The side that is called says first that it takes commands: a member of
- * the first release hangs up instead, and then nothing was sent.
+ * Forwards commands to the leader over a dedicated connection. Requests are numbered and may be
+ * answered in any order. The leader first confirms that it accepts commands. A member running the
+ * first release closes the connection instead, before any command has been sent.
  */
 import { Packr } from 'msgpackr'
 import { RAFT_ERROR_CODES, RaftError, errorText, isRaftError } from '../base/errors.ts'
@@ -13,13 +13,13 @@ import { FRAME, type FrameKind } from './tcp-frames.ts'
 const packr = new Packr({ useRecords: false })
 
 type CommandRow = readonly [number: number, command: Uint8Array]
-type AnswerRow =
+type ResponseRow =
   | readonly [number: number, index: number, term: number]
   | readonly [number: number, code: string, message: string]
 
 type Opener = (events: ConnectionEvents, signal: AbortSignal) => Promise<Connection>
 
-/** The caller's side: one connection, made when it is needed. */
+/** The client side. Opens its one connection on first use. */
 export class OutgoingCommands {
   readonly #open: Opener
   readonly #closing = new AbortController()
@@ -34,22 +34,22 @@ export class OutgoingCommands {
 
   /** @throws as `Transport.forward` */
   async forward(command: Uint8Array, signal: AbortSignal): Promise<EntryId> {
-    const withdrawn = Promise.withResolvers<never>()
-    withdrawn.promise.catch(() => {}) // Perhaps nobody waits any more.
-    const onAbort = (): void => withdrawn.reject(signal.reason as Error)
+    const aborted = Promise.withResolvers<never>()
+    aborted.promise.catch(() => {}) // There may be no waiter left.
+    const onAbort = (): void => aborted.reject(signal.reason as Error)
     signal.addEventListener('abort', onAbort, { once: true })
     if (signal.aborted) onAbort()
     this.#number += 1
     const number = this.#number
     try {
-      const connection = await this.#reach(withdrawn.promise)
+      const connection = await this.#awaitConnection(aborted.promise)
       const answer = Promise.withResolvers<EntryId>()
       const row: CommandRow = [number, command]
       if (!connection.send(FRAME.command, packr.pack(row))) {
-        throw new RaftError('UNAVAILABLE', 'raft: too many commands are on their way to the leader')
+        throw new RaftError('UNAVAILABLE', 'raft: too many commands are queued for the leader')
       }
       this.#waiting.set(number, answer)
-      return await Promise.race([answer.promise, withdrawn.promise])
+      return await Promise.race([answer.promise, aborted.promise])
     } finally {
       this.#waiting.delete(number)
       signal.removeEventListener('abort', onAbort)
@@ -61,18 +61,18 @@ export class OutgoingCommands {
   }
 
   close(): void {
-    this.#closing.abort(new RaftError('UNAVAILABLE', 'raft: the leader is not called any more'))
-    this.#connection?.close('closed', 'not called any more')
+    this.#closing.abort(new RaftError('UNAVAILABLE', 'raft: the connection to the leader closed'))
+    this.#connection?.close('closed', 'no longer needed')
   }
 
-  /** Until the connection stands, nothing has happened over there, whatever ends the wait. */
-  async #reach(withdrawn: Promise<never>): Promise<Connection> {
+  /** Waits for the connection. Nothing has been sent yet, so a failure here has no effect. */
+  async #awaitConnection(aborted: Promise<never>): Promise<Connection> {
     try {
       this.#ready ??= this.#connect()
-      return await Promise.race([this.#ready, withdrawn])
+      return await Promise.race([this.#ready, aborted])
     } catch (error) {
       if (!isRaftError(error, 'TIMED_OUT')) throw error
-      const message = 'raft: the leader was not reached in time; nothing happened'
+      const message = 'raft: timed out connecting to the leader; the command was not sent'
       throw new RaftError('UNAVAILABLE', message, { cause: error })
     }
   }
@@ -84,10 +84,10 @@ export class OutgoingCommands {
       const events: ConnectionEvents = {
         onFrame: (kind, body) => {
           if (kind === FRAME.ready) accepted.resolve()
-          else this.#onAnswer(kind, body)
+          else this.#onResponse(kind, body)
         },
         onClose: () => {
-          accepted.reject(new RaftError('UNAVAILABLE', 'raft: the leader takes no commands'))
+          accepted.reject(new RaftError('UNAVAILABLE', 'raft: the leader does not accept commands'))
           this.#onClose()
         },
       }
@@ -103,11 +103,11 @@ export class OutgoingCommands {
     }
   }
 
-  #onAnswer(kind: FrameKind, body: Uint8Array): void {
+  #onResponse(kind: FrameKind, body: Uint8Array): void {
     if (kind !== FRAME.answer) {
-      throw new RaftError('INVALID_ARGUMENT', 'raft connection: unexpected answer')
+      throw new RaftError('INVALID_ARGUMENT', 'raft connection: unexpected response')
     }
-    const [number, first, second] = packr.unpack(new Uint8Array(body)) as AnswerRow
+    const [number, first, second] = packr.unpack(new Uint8Array(body)) as ResponseRow
     const call = this.#waiting.get(number)
     if (typeof first === 'number') call?.resolve({ index: first, term: Number(second) })
     else call?.reject(new RaftError(isCode(first) ? first : 'INTERNAL', String(second)))
@@ -116,20 +116,20 @@ export class OutgoingCommands {
   #onClose(): void {
     this.#connection = undefined
     this.#ready = undefined
-    const message = 'raft: the way to the leader broke; the command may still take effect'
+    const message = 'raft: lost the connection to the leader; the command may still take effect'
     for (const call of this.#waiting.values()) call.reject(new RaftError('TIMED_OUT', message))
   }
 }
 
-/** The leader's side: says that it takes commands, then answers each. */
-export function takeCommands(
+/** The leader side. Confirms that it accepts commands, then responds to each one. */
+export function serveCommands(
   connection: Connection,
   run: (command: Uint8Array) => Promise<EntryId>,
 ): (kind: FrameKind, body: Uint8Array) => void {
   const answer = async (number: number, command: Uint8Array): Promise<void> => {
     const row = await run(command).then(
-      ({ index, term }): AnswerRow => [number, index, term],
-      (error: unknown): AnswerRow => [
+      ({ index, term }): ResponseRow => [number, index, term],
+      (error: unknown): ResponseRow => [
         number,
         isRaftError(error) ? error.code : 'INTERNAL',
         errorText(error),
@@ -142,7 +142,7 @@ export function takeCommands(
     if (kind !== FRAME.command) {
       throw new RaftError('INVALID_ARGUMENT', 'raft connection: unexpected frame')
     }
-    // The command lives on in the log: a copy keeps the socket's buffers from living on with it.
+    // The log retains the command, so copy it to avoid retaining the socket's buffers too.
     const [number, command] = packr.unpack(new Uint8Array(body)) as CommandRow
     void answer(number, command)
   }

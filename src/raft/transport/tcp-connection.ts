@@ -1,36 +1,37 @@
 /**
- * One socket as frames in both directions. What one turn of the event loop sends leaves in one
- * system call. Both sides say something at every tick of their owner; who says nothing for
- * `SILENT_TICKS_MAX` of this side's ticks is gone (a stall of this process counts as one tick).
+ * Sends and receives frames on one socket. Everything sent in one turn of the event loop goes out
+ * in a single system call. Each side sends at least one frame per tick. A peer that stays silent
+ * for `SILENT_TICKS_MAX` local ticks is considered dead; a stall of this process counts as only one
+ * tick.
  */
 import type { Socket } from 'node:net'
 import { RaftError, errorText } from '../base/errors.ts'
 import { COMMAND_BYTES_MAX, INFLIGHT_BYTES_MAX, MESSAGE_BYTES_MAX } from '../runtime/options.ts'
-import { FRAME, FrameReader, frameHead, type FrameKind } from './tcp-frames.ts'
+import { FRAME, FrameReader, frameHeader, type FrameKind } from './tcp-frames.ts'
 
-/** Time between two ticks, milliseconds. */
+/** Interval between ticks. */
 export const TICK_MS = 500
-/** Ticks of silence after which the other side is taken for dead. */
+/** Number of silent ticks after which the peer is considered dead. */
 const SILENT_TICKS_MAX = 6
-/** A batch of entries or one command, and what is around it. */
+/** Maximum frame size: a batch of entries or one command, plus overhead. */
 const FRAME_BYTES_MAX = COMMAND_BYTES_MAX + MESSAGE_BYTES_MAX + 64 * 1024
-/** Bytes that wait for a slow peer; more are dropped: Raft repeats what is not acknowledged. */
+/** Maximum bytes queued for a slow peer. The excess is dropped, and Raft resends it. */
 const QUEUE_BYTES_MAX = INFLIGHT_BYTES_MAX + FRAME_BYTES_MAX
 
-/** Why a connection ended: the other side ended it, or fell silent. */
+/** Why a connection ended: it was closed, or the peer fell silent. */
 export type CloseReason = 'closed' | 'timeout'
 
-/** What the owner of a connection is told. */
+/** Callbacks to the owner of a connection. */
 export interface ConnectionEvents {
-  /** A RaftError thrown here ends the connection. */
+  /** Throwing a RaftError here closes the connection. */
   onFrame(kind: FrameKind, body: Uint8Array): void
-  /** Once; nothing follows. */
+  /** Called once. No events follow it. */
   onClose(reason: CloseReason, cause: string): void
 }
 
 const EMPTY = new Uint8Array()
 
-/** Frames over one socket. */
+/** A framed connection over one socket. */
 export class Connection {
   readonly #socket: Socket
   readonly #events: ConnectionEvents
@@ -38,7 +39,7 @@ export class Connection {
   #corked = false
   #silentTicks = 0
   #paused = false
-  /** Frames since the last tick. */
+  /** Number of frames sent since the last tick. */
   #sends = 0
 
   constructor(socket: Socket, events: ConnectionEvents) {
@@ -50,16 +51,19 @@ export class Connection {
     socket.setNoDelay(true)
     socket.on('data', (chunk: Buffer) => this.#onData(reader, chunk))
     socket.on('error', (error) => this.#onClose(closeReason(error), errorText(error)))
-    socket.on('end', () => this.close('closed', 'ended by the other side'))
+    socket.on('end', () => this.close('closed', 'closed by the peer'))
     socket.on('close', () => this.#onClose('closed', 'closed'))
   }
 
-  /** Bytes that wait in this process. */
+  /** Number of bytes queued in this process. */
   get queuedBytes(): number {
     return this.#socket.writableLength
   }
 
-  /** Queues a frame; false when it is dropped: the queue is full, or the connection closed. */
+  /**
+   * Queues a frame. Returns false if it was dropped because the queue is full or the connection is
+   * closed.
+   */
   send(kind: FrameKind, body: Uint8Array, queueBytesMax = QUEUE_BYTES_MAX): boolean {
     if (this.#closed || this.#socket.writableLength + body.length > queueBytesMax) return false
     if (!this.#corked) {
@@ -70,29 +74,29 @@ export class Connection {
         this.#socket.uncork()
       })
     }
-    this.#socket.write(frameHead(kind, body.length))
+    this.#socket.write(frameHeader(kind, body.length))
     if (body.length > 0) this.#socket.write(body)
     this.#sends += 1
     return true
   }
 
-  /** Resolves when the queue is short again. @throws UNAVAILABLE when the connection closes */
+  /** Resolves once the queue has drained. @throws UNAVAILABLE if the connection closes */
   async drained(): Promise<void> {
     while (!this.#closed && this.#socket.writableNeedDrain) {
       await new Promise<void>((resolve) => {
-        const go = (): void => {
-          this.#socket.off('drain', go)
-          this.#socket.off('close', go)
+        const wake = (): void => {
+          this.#socket.off('drain', wake)
+          this.#socket.off('close', wake)
           resolve()
         }
-        this.#socket.once('drain', go)
-        this.#socket.once('close', go)
+        this.#socket.once('drain', wake)
+        this.#socket.once('close', wake)
       })
     }
     if (this.#closed) throw new RaftError('UNAVAILABLE', 'raft connection: closed')
   }
 
-  /** Stops or goes on reading. */
+  /** Pauses or resumes reading. */
   pause(paused: boolean): void {
     if (paused === this.#paused) return
     this.#paused = paused
@@ -101,7 +105,7 @@ export class Connection {
     else this.#socket.resume()
   }
 
-  /** Says "alive" if nothing else was said, and notices silence. */
+  /** Sends a ping if nothing else was sent, and closes the connection if the peer is silent. */
   tick(): void {
     if (this.#closed) return
     if (!this.#paused) this.#silentTicks += 1
@@ -113,14 +117,14 @@ export class Connection {
     this.#sends = 0
   }
 
-  /** Drops the connection at once. */
+  /** Closes the connection immediately. */
   close(reason: CloseReason, cause: string): void {
     if (this.#closed) return
     this.#socket.destroy()
     this.#onClose(reason, cause)
   }
 
-  /** Lets what is queued leave, then closes. */
+  /** Closes the connection after flushing the queue. */
   end(): void {
     if (!this.#closed) this.#socket.destroySoon()
   }
@@ -143,7 +147,7 @@ export class Connection {
   }
 }
 
-/** The kernel's own give-up is silence; everything else is an end that somebody made. */
+/** Errors that mean the kernel gave up, which count as timeouts. Any other counts as a close. */
 const SILENCE_CODES: ReadonlySet<unknown> = new Set(['ETIMEDOUT', 'EHOSTUNREACH', 'ENETUNREACH'])
 
 function closeReason(error: Error): CloseReason {

@@ -1,4 +1,4 @@
-/** Makes connections; addresses are `host:port`. */
+/** Opens outgoing connections. Addresses have the form `host:port`. */
 import { connect, type Socket } from 'node:net'
 import type { Clock } from '../base/clock.ts'
 import { RaftError } from '../base/errors.ts'
@@ -8,20 +8,20 @@ import { FRAME } from './tcp-frames.ts'
 import { encodeHello, type Lane } from './tcp-hello.ts'
 import { connectSecurely, type TlsSettings } from './tcp-tls.ts'
 
-/** Time in which a peer must accept, milliseconds. */
+/** How long a peer has to accept a connection. */
 const CONNECT_TIMEOUT_MS = 2_000
 
-/** Who calls. */
-export interface Caller {
+/** The local side of an outgoing connection. */
+export interface Dialer {
   readonly clock: Clock
   readonly id: ServerId
-  /** Where the other side can call back. */
+  /** The address at which the peer can connect back. */
   readonly address: string
   readonly tls?: TlsSettings
 }
 
-/** Who is called, and for what. */
-interface Called {
+/** The peer to connect to, and the lane to open. */
+interface DialTarget {
   readonly id: ServerId
   readonly address: string
   readonly lane: Lane
@@ -29,12 +29,12 @@ interface Called {
 
 const ADDRESS = /^(?:\[(?<v6>[^\]]+)\]|(?<name>[^:@]+)):(?<port>\d{1,5})$/
 
-/** Whether it is `host:port`. */
+/** Whether `address` has the form `host:port`. */
 export function isAddress(address: string): boolean {
   return ADDRESS.test(address)
 }
 
-/** `host:port`, the host of IPv6 in brackets. @throws INVALID_ARGUMENT */
+/** Parses `host:port`, with an IPv6 host in brackets. @throws INVALID_ARGUMENT */
 export function parseAddress(address: string): { readonly host: string; readonly port: number } {
   const found = ADDRESS.exec(address)?.groups
   const host = found?.['v6'] ?? found?.['name']
@@ -44,8 +44,11 @@ export function parseAddress(address: string): { readonly host: string; readonly
   return { host, port: Number(found?.['port']) }
 }
 
-/** Where to call back who says that it listens at `address`: on all of its own, perhaps. */
-export function callBackAddress(address: string | undefined, socket: Socket): string | undefined {
+/**
+ * Returns the address at which to connect back to a peer that advertises `address`. A wildcard host
+ * is replaced with the socket's remote address.
+ */
+export function returnAddress(address: string | undefined, socket: Socket): string | undefined {
   if (address === undefined || !isAddress(address)) return undefined
   const { host, port } = parseAddress(address)
   const { remoteAddress } = socket
@@ -53,30 +56,32 @@ export function callBackAddress(address: string | undefined, socket: Socket): st
   return remoteAddress.includes(':') ? `[${remoteAddress}]:${port}` : `${remoteAddress}:${port}`
 }
 
-/** A connection on which `caller` has said who it is. @throws UNAVAILABLE, ABORTED */
-export async function call(
-  caller: Caller,
-  { id, address, lane }: Called,
+/** Connects to a peer and sends the hello frame. @throws UNAVAILABLE, ABORTED */
+export async function connectTo(
+  caller: Dialer,
+  { id, address, lane }: DialTarget,
   events: ConnectionEvents,
   signal: AbortSignal,
 ): Promise<Connection> {
   const socket = await dial(caller, { id, address }, signal)
   const connection = new Connection(socket, events)
-  const { id: from, address: back } = caller
-  connection.send(FRAME.hello, encodeHello({ from, to: id, lane, address: back }))
+  const { id: from, address: listenAddress } = caller
+  connection.send(FRAME.hello, encodeHello({ from, to: id, lane, address: listenAddress }))
   return connection
 }
 
-/** An open socket. @throws UNAVAILABLE, ABORTED */
+/** Opens a socket to the peer. @throws UNAVAILABLE, ABORTED */
 function dial(
-  { clock, tls }: Caller,
-  { id, address }: Omit<Called, 'lane'>,
+  { clock, tls }: Dialer,
+  { id, address }: Omit<DialTarget, 'lane'>,
   signal: AbortSignal,
 ): Promise<Socket> {
-  const place = parseAddress(address)
+  const endpoint = parseAddress(address)
   return new Promise((resolve, reject) => {
     const socket =
-      tls === undefined ? connect({ ...place, noDelay: true }) : connectSecurely(tls, id, place)
+      tls === undefined
+        ? connect({ ...endpoint, noDelay: true })
+        : connectSecurely(tls, id, endpoint)
     const settle = (): void => {
       timer.cancel()
       signal.removeEventListener('abort', onAbort)
@@ -84,15 +89,15 @@ function dial(
     }
     const fail = (error: RaftError): void => {
       settle()
-      socket.on('error', () => {}) // It is destroyed; its owner has been told already.
+      socket.on('error', () => {}) // The failure is reported below, so ignore later errors.
       socket.destroy()
       reject(error)
     }
     const onError = (cause: Error): void =>
       fail(new RaftError('UNAVAILABLE', `server at ${address}: cannot be reached`, { cause }))
-    const onAbort = (): void => fail(new RaftError('ABORTED', 'raft connection: withdrawn'))
+    const onAbort = (): void => fail(new RaftError('ABORTED', 'raft connection: aborted'))
     const timer = clock.after(CONNECT_TIMEOUT_MS, () => {
-      fail(new RaftError('UNAVAILABLE', `server at ${address}: does not answer`))
+      fail(new RaftError('UNAVAILABLE', `server at ${address}: connection timed out`))
     })
     socket.once('error', onError)
     signal.addEventListener('abort', onAbort, { once: true })

@@ -3,21 +3,21 @@
  */
 import { RaftError } from '../base/errors.ts'
 
-/** What a frame carries. */
+/** Frame kinds. */
 export const FRAME = {
   hello: 1,
   messages: 2,
-  /** Empty: "I am alive". */
+  /** An empty keepalive. */
   ping: 3,
   snapshotHeader: 4,
   snapshotChunk: 5,
   snapshotEnd: 6,
-  /** The answer to a snapshot: stored, or the reason why not (text). */
+  /** The result of a snapshot transfer: success, or failure with the reason as text. */
   snapshotStored: 7,
   snapshotFailed: 8,
-  /** From the receiver, before any content: where it wants that to begin (u64, big-endian). */
+  /** Sent by the receiver before any content: the offset to start from (u64, big-endian). */
   snapshotOffset: 9,
-  /** Commands for the leader: it takes some, one with its number, and what became of it. */
+  /** Command forwarding: the leader's readiness, a numbered command, and its result. */
   ready: 10,
   command: 11,
   answer: 12,
@@ -27,25 +27,25 @@ export const FRAME = {
 export type FrameKind = number
 
 const LENGTH_BYTES = 4
-const HEAD_BYTES = LENGTH_BYTES + 1
+const HEADER_BYTES = LENGTH_BYTES + 1
 
-/** What precedes a body of `length` bytes. */
-export function frameHead(kind: FrameKind, length: number): Uint8Array {
-  const head = Buffer.allocUnsafe(HEAD_BYTES)
-  head.writeUInt32BE(length)
-  head[LENGTH_BYTES] = kind
-  return head
+/** Encodes the frame header for a body of `length` bytes. */
+export function frameHeader(kind: FrameKind, length: number): Uint8Array {
+  const header = Buffer.allocUnsafe(HEADER_BYTES)
+  header.writeUInt32BE(length)
+  header[LENGTH_BYTES] = kind
+  return header
 }
 
-/** Cuts a byte stream into frames. Holds at most one unfinished frame, within the limit. */
+/** Splits a byte stream into frames. Buffers at most one incomplete frame, up to the size limit. */
 export class FrameReader {
   readonly #limitBytes: number
   readonly #onFrame: (kind: FrameKind, body: Uint8Array) => void
-  /** Chunks of the unfinished frame; `#size` is the sum of their lengths. */
+  /** Chunks of the incomplete frame. `#size` is their total length. */
   #chunks: Buffer[] = []
   #size = 0
-  /** Bytes after which the unfinished frame is whole, as far as its head is known. */
-  #wanted = HEAD_BYTES
+  /** Bytes needed to complete the current frame, or its header if the length is not yet known. */
+  #needed = HEADER_BYTES
 
   constructor(limitBytes: number, onFrame: (kind: FrameKind, body: Uint8Array) => void) {
     this.#limitBytes = limitBytes
@@ -53,35 +53,36 @@ export class FrameReader {
   }
 
   /**
-   * Takes bytes; calls `onFrame` for each frame that they complete. Bodies share memory with the
-   * chunks. @throws RESOURCE_EXHAUSTED above the limit, before anything of the body is held
+   * Consumes a chunk and calls `onFrame` for each frame it completes. Bodies share memory with the
+   * chunks.
+   * @throws RESOURCE_EXHAUSTED if a frame exceeds the limit, before its body is buffered
    */
   push(chunk: Buffer): void {
     this.#chunks.push(chunk)
     this.#size += chunk.length
-    if (this.#size < this.#wanted) return
+    if (this.#size < this.#needed) return
     let rest = this.#chunks.length === 1 ? chunk : Buffer.concat(this.#chunks, this.#size)
     this.#chunks = []
-    this.#wanted = this.#frameBytes(rest)
-    while (rest.length >= this.#wanted) {
-      const frame = rest.subarray(0, this.#wanted)
-      rest = rest.subarray(this.#wanted)
-      this.#wanted = HEAD_BYTES
-      this.#onFrame(frame[LENGTH_BYTES] ?? 0, frame.subarray(HEAD_BYTES))
-      this.#wanted = this.#frameBytes(rest)
+    this.#needed = this.#frameBytes(rest)
+    while (rest.length >= this.#needed) {
+      const frame = rest.subarray(0, this.#needed)
+      rest = rest.subarray(this.#needed)
+      this.#needed = HEADER_BYTES
+      this.#onFrame(frame[LENGTH_BYTES] ?? 0, frame.subarray(HEADER_BYTES))
+      this.#needed = this.#frameBytes(rest)
     }
     if (rest.length > 0) this.#chunks.push(rest)
     this.#size = rest.length
   }
 
-  /** Bytes of the frame that `bytes` begin with; of its head when that is not whole. */
+  /** Returns the size of the first frame in `bytes`, or of a header if that is incomplete. */
   #frameBytes(bytes: Buffer): number {
-    if (bytes.length < HEAD_BYTES) return HEAD_BYTES
+    if (bytes.length < HEADER_BYTES) return HEADER_BYTES
     const length = bytes.readUInt32BE(0)
     if (length > this.#limitBytes) {
-      const message = `raft frame: ${length} bytes announced, ${this.#limitBytes} allowed`
+      const message = `raft frame: size of ${length} bytes exceeds the limit of ${this.#limitBytes}`
       throw new RaftError('RESOURCE_EXHAUSTED', message)
     }
-    return HEAD_BYTES + length
+    return HEADER_BYTES + length
   }
 }

@@ -1,7 +1,8 @@
 /**
- * The first frame of every connection: who calls whom, for what, where the caller can be called,
- * and which formats of messages it reads. Later releases add fields and change none, so the version
- * of the hello stays; a new format is written only to who has said that it reads it.
+ * The hello is the first frame on every connection. It names the sender, the recipient, the lane,
+ * the sender's listen address and the message formats that the sender can read. Later releases only
+ * add fields, so the hello's version never changes. A new message format is sent only to peers that
+ * have announced support for it.
  */
 import { Packr } from 'msgpackr'
 import { RaftError } from '../base/errors.ts'
@@ -10,22 +11,22 @@ import type { ServerId } from '../runtime/ports.ts'
 
 const HELLO_VERSION = 1
 const LANES = ['bulk', 'urgent', 'snapshot', 'commands'] as const
-/** The oldest and the newest format of messages that this release reads. */
+/** The oldest and newest message formats that this release can read. */
 const FORMATS = [CODEC_VERSION, CODEC_VERSION] as const
 const packr = new Packr({ useRecords: false })
 
 /**
- * What a connection carries: entries and their answers, what must not wait, one snapshot, or
+ * The traffic on a connection: entries and their responses, urgent messages, one snapshot, or
  * commands for the leader.
  */
 export type Lane = (typeof LANES)[number]
 
-/** Who calls, whom, and for what. */
+/** Identifies the sender, the recipient and the lane of a connection. */
 export interface Hello {
   readonly from: ServerId
   readonly to: ServerId
   readonly lane: Lane
-  /** Where the caller listens, `host:port`; the first release does not say. */
+  /** The sender's listen address (`host:port`). The first release does not send it. */
   readonly address: string | undefined
 }
 
@@ -41,19 +42,19 @@ export function decodeHello(bytes: Uint8Array): Hello {
     : []
   const lane = LANES.find((known) => known === name)
   if (version !== HELLO_VERSION || typeof from !== 'string' || typeof to !== 'string') {
-    throw new RaftError('INVALID_ARGUMENT', 'raft hello: is malformed or of another version')
+    throw new RaftError('INVALID_ARGUMENT', 'raft hello: is malformed or has an unknown version')
   }
   if (lane === undefined) throw new RaftError('INVALID_ARGUMENT', 'raft hello: unknown lane')
   assertCommonFormat(from, formats)
   return { from, to, lane, address: typeof address === 'string' ? address : undefined }
 }
 
-/** The first release says nothing; it reads format 1. */
+/** The first release sends no formats and reads only format 1. */
 function assertCommonFormat(from: ServerId, formats: unknown): void {
   const [oldest, newest] = Array.isArray(formats) ? (formats as unknown[]) : [1, 1]
   if (Number(oldest) <= FORMATS[1] && Number(newest) >= FORMATS[0]) return
   const message =
-    `server ${from}: reads formats ${String(oldest)} to ${String(newest)}, this one ` +
+    `server ${from}: reads formats ${String(oldest)} to ${String(newest)}, but this server reads ` +
     `${FORMATS[0]} to ${FORMATS[1]}; upgrade one major version at a time`
   throw new RaftError('INVALID_ARGUMENT', message)
 }

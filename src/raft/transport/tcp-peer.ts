@@ -1,7 +1,8 @@
 /**
- * The way to one peer: two connections that this side makes, `bulk` for entries and their answers,
- * `urgent` for heartbeats and votes, so that these never wait behind entries. Both live and die
- * together; after a loss they are made again, at growing intervals, at once when the peer calls.
+ * The outgoing connections to one peer. `bulk` carries entries and their responses, and `urgent`
+ * carries heartbeats and votes, so that these never queue behind entries. The two are opened and
+ * closed together. After a failure they reconnect with backoff, or immediately if the peer connects
+ * to us.
  */
 import type { Clock, Timer } from '../base/clock.ts'
 import { RaftError } from '../base/errors.ts'
@@ -12,15 +13,15 @@ import { encodeMessages } from '../runtime/wire/codec.ts'
 import type { ServerId } from '../runtime/ports.ts'
 import { OutgoingCommands } from './tcp-commands.ts'
 import type { CloseReason, Connection, ConnectionEvents } from './tcp-connection.ts'
-import { call, type Caller } from './tcp-dial.ts'
+import { connectTo, type Dialer } from './tcp-dial.ts'
 import { FRAME } from './tcp-frames.ts'
 
-/** Rest before the connections are made again, doubled each time, plus a random part. */
+/** Delay before reconnecting. It doubles after each failure, and jitter is added. */
 const BACKOFF_MIN_MS = 20
 const BACKOFF_MAX_MS = 1_000
-/** Bytes of heartbeats and votes that wait; newer ones are dropped, the next will tell the same. */
+/** Maximum bytes of queued heartbeats and votes. Newer ones are dropped; they will be repeated. */
 const URGENT_QUEUE_BYTES_MAX = 64 * 1024
-/** Entries of several messages share a frame up to about this size. */
+/** Several messages are batched into one frame, up to roughly this size. */
 const BATCH_BYTES_MAX = 256 * 1024
 const MESSAGE_OVERHEAD_BYTES = 128
 const ENTRY_OVERHEAD_BYTES = 24
@@ -35,15 +36,15 @@ const URGENT: ReadonlySet<MessageType> = new Set<MessageType>([
   'timeoutNow',
 ])
 
-/** What a peer works with. */
+/** Dependencies of a `TcpPeer`. */
 export interface PeerComponents {
   readonly clock: Clock
   readonly random: Random
 }
 
-/** Who is connected, and who is told when that ends. */
+/** The two ends of the connection, and the callback for when it is lost. */
 interface PeerSettings {
-  readonly caller: Caller
+  readonly caller: Dialer
   readonly id: ServerId
   readonly address: string
   readonly onUnreachable: (reason: CloseReason) => void
@@ -65,7 +66,7 @@ export class TcpPeer {
     this.#settings = settings
     const { caller, id, address } = settings
     this.#commands = new OutgoingCommands((events, signal) =>
-      call(caller, { id, address, lane: 'commands' }, events, signal),
+      connectTo(caller, { id, address, lane: 'commands' }, events, signal),
     )
     this.#dial()
   }
@@ -74,7 +75,7 @@ export class TcpPeer {
     return this.#settings.address
   }
 
-  /** Sends what one turn has; what does not fit the queue is lost. */
+  /** Sends one turn's messages. Any that do not fit in the queue are dropped. */
   send(messages: readonly Message[]): void {
     const lanes = this.#lanes
     if (lanes === undefined) return
@@ -97,13 +98,13 @@ export class TcpPeer {
     if (batch.length > 0) lanes.bulk.send(FRAME.messages, encodeMessages(batch))
   }
 
-  /** Brings a command to the peer, which leads. @throws as `Transport.forward` */
+  /** Forwards a command to this peer, the leader. @throws as `Transport.forward` */
   forward(command: Uint8Array, signal: AbortSignal): Promise<EntryId> {
     return this.#commands.forward(command, signal)
   }
 
-  /** The peer called: it is up, so need not be waited for. */
-  nudge(): void {
+  /** Skips the backoff. Called when the peer connects to us, which shows that it is up. */
+  resetBackoff(): void {
     this.#backoffMs = BACKOFF_MIN_MS
     if (this.#timer !== undefined) this.#dial()
   }
@@ -144,7 +145,7 @@ export class TcpPeer {
       this.#lanes = { bulk, urgent }
       dialling.signal.throwIfAborted()
     } catch (error) {
-      bulk.close('closed', 'the other lane is not there')
+      bulk.close('closed', 'the other lane failed to connect')
       throw error
     }
   }
@@ -153,14 +154,14 @@ export class TcpPeer {
     const { caller, id, address } = this.#settings
     const events: ConnectionEvents = {
       onFrame: () => {
-        throw new RaftError('INVALID_ARGUMENT', 'raft connection: unexpected answer')
+        throw new RaftError('INVALID_ARGUMENT', 'raft connection: unexpected response')
       },
       onClose: (reason) => {
-        dialling.abort(new RaftError('UNAVAILABLE', 'raft connection: a lane is lost'))
+        dialling.abort(new RaftError('UNAVAILABLE', 'raft connection: lost a lane'))
         this.#onLost(reason)
       },
     }
-    return call(caller, { id, address, lane }, events, dialling.signal)
+    return connectTo(caller, { id, address, lane }, events, dialling.signal)
   }
 
   #onLost(reason: CloseReason): void {
@@ -168,11 +169,11 @@ export class TcpPeer {
     this.#lanes = undefined
     if (this.#closed || this.#timer !== undefined) return
     const { clock, random } = this.#components
-    const restMs = this.#backoffMs + random.integer(this.#backoffMs)
+    const delayMs = this.#backoffMs + random.integer(this.#backoffMs)
     this.#backoffMs = Math.min(2 * this.#backoffMs, BACKOFF_MAX_MS)
-    this.#timer = clock.after(restMs, () => this.#dial())
-    lanes?.bulk.close(reason, 'the other lane is lost')
-    lanes?.urgent.close(reason, 'the other lane is lost')
+    this.#timer = clock.after(delayMs, () => this.#dial())
+    lanes?.bulk.close(reason, 'the other lane closed')
+    lanes?.urgent.close(reason, 'the other lane closed')
     this.#settings.onUnreachable(reason)
   }
 }

@@ -1,28 +1,29 @@
 /**
- * Whom this member calls: the members of the configuration, or those whom its owner names instead;
- * and strangers that called. One of these may be a leader that is about to add this member, and who
- * left the configuration still has to learn of it; they are forgotten when they hang up.
+ * The set of peers that this member connects to. It holds the members of the configuration (or an
+ * explicit list from the transport's owner), plus non-members that have connected to us. A
+ * non-member may be a leader that is about to add this member, or a removed member that has yet to
+ * learn of its removal. Non-members are forgotten when they disconnect.
  */
 import { NON_MEMBERS_MAX } from '../runtime/options.ts'
 import type { ServerId } from '../runtime/ports.ts'
 import type { CloseReason } from './tcp-connection.ts'
-import type { Caller } from './tcp-dial.ts'
+import type { Dialer } from './tcp-dial.ts'
 import { TcpPeer, type PeerComponents } from './tcp-peer.ts'
 
-/** Who calls, and who is told when a connection is lost. */
+/** The local identity, and the callback for lost connections. */
 interface PeersSettings {
-  readonly caller: Caller
+  readonly caller: Dialer
   readonly onUnreachable: (id: ServerId, reason: CloseReason) => void
 }
 
-/** Connections to others, by their ids. */
+/** Outgoing connections, by server ID. */
 export class TcpPeers {
   readonly #components: PeerComponents
   readonly #settings: PeersSettings
   #members = new Map<ServerId, TcpPeer>()
-  readonly #strangers = new Map<ServerId, TcpPeer>()
-  /** The owner has named whom to call. */
-  #isNamed = false
+  readonly #nonMembers = new Map<ServerId, TcpPeer>()
+  /** Whether the owner has set the peers explicitly. */
+  #isExplicit = false
 
   constructor(components: PeerComponents, settings: PeersSettings) {
     this.#components = components
@@ -30,29 +31,30 @@ export class TcpPeers {
   }
 
   get(id: ServerId): TcpPeer | undefined {
-    return this.#members.get(id) ?? this.#strangers.get(id)
+    return this.#members.get(id) ?? this.#nonMembers.get(id)
   }
 
-  /** The owner names whom to call; from then on the configuration does not. */
-  name(addresses: ReadonlyMap<ServerId, string>): void {
-    this.#isNamed = true
+  /** Sets the peers explicitly. From then on, the configuration is ignored. */
+  setExplicit(addresses: ReadonlyMap<ServerId, string>): void {
+    this.#isExplicit = true
     for (const [id, peer] of this.#replace(addresses)) this.#drop(id, peer)
   }
 
-  /** The configuration names whom to call. */
+  /** Updates the peers from the configuration, unless they were set explicitly. */
   follow(addresses: ReadonlyMap<ServerId, string>): void {
-    if (this.#isNamed) return
+    if (this.#isExplicit) return
     for (const [id, peer] of this.#replace(addresses)) {
       if (addresses.has(id)) peer.close()
-      else this.#keep(id, peer)
+      else this.#addNonMember(id, peer)
     }
   }
 
-  /** `id` called, and says where it can be called. */
-  onCall(id: ServerId, address: string | undefined): void {
+  /** Handles an incoming connection from `id`, which listens on `address`. */
+  onIncoming(id: ServerId, address: string | undefined): void {
     const known = this.get(id)
-    known?.nudge()
-    if (known === undefined && address !== undefined) this.#keep(id, this.#call(id, address))
+    known?.resetBackoff()
+    if (known === undefined && address !== undefined)
+      this.#addNonMember(id, this.#connect(id, address))
   }
 
   tick(): void {
@@ -62,54 +64,54 @@ export class TcpPeers {
   close(): void {
     for (const peer of this.#all()) peer.close()
     this.#members.clear()
-    this.#strangers.clear()
+    this.#nonMembers.clear()
   }
 
   #all(): readonly TcpPeer[] {
-    return [...this.#members.values(), ...this.#strangers.values()]
+    return [...this.#members.values(), ...this.#nonMembers.values()]
   }
 
-  /** Calls those at `addresses`; returns who was called before and is not any more. */
+  /** Connects to `addresses` and returns the previous peers that are no longer in use. */
   #replace(addresses: ReadonlyMap<ServerId, string>): ReadonlyMap<ServerId, TcpPeer> {
     const before = this.#members
     this.#members = new Map()
     for (const [id, address] of addresses) {
       if (id === this.#settings.caller.id) continue
-      const known = before.get(id) ?? this.#strangers.get(id)
+      const known = before.get(id) ?? this.#nonMembers.get(id)
       if (known?.address === address) {
         this.#members.set(id, known)
         before.delete(id)
       } else {
-        this.#strangers.get(id)?.close()
-        this.#members.set(id, this.#call(id, address))
+        this.#nonMembers.get(id)?.close()
+        this.#members.set(id, this.#connect(id, address))
       }
-      this.#strangers.delete(id)
+      this.#nonMembers.delete(id)
     }
     return before
   }
 
-  #call(id: ServerId, address: string): TcpPeer {
+  #connect(id: ServerId, address: string): TcpPeer {
     const { caller, onUnreachable } = this.#settings
     return new TcpPeer(this.#components, {
       caller,
       id,
       address,
       onUnreachable: (reason) => {
-        const stranger = this.#strangers.get(id)
-        if (stranger !== undefined) this.#drop(id, stranger)
+        const nonMember = this.#nonMembers.get(id)
+        if (nonMember !== undefined) this.#drop(id, nonMember)
         onUnreachable(id, reason)
       },
     })
   }
 
-  #keep(id: ServerId, peer: TcpPeer): void {
-    const [oldest] = this.#strangers
-    if (oldest !== undefined && this.#strangers.size >= NON_MEMBERS_MAX) this.#drop(...oldest)
-    this.#strangers.set(id, peer)
+  #addNonMember(id: ServerId, peer: TcpPeer): void {
+    const [oldest] = this.#nonMembers
+    if (oldest !== undefined && this.#nonMembers.size >= NON_MEMBERS_MAX) this.#drop(...oldest)
+    this.#nonMembers.set(id, peer)
   }
 
   #drop(id: ServerId, peer: TcpPeer): void {
     peer.close()
-    this.#strangers.delete(id)
+    this.#nonMembers.delete(id)
   }
 }

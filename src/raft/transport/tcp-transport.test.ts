@@ -11,7 +11,7 @@ import { until } from '../../base/testing/until.ts'
 import { MemoryLogStore, MemorySnapshotStore, Raft } from '../index.ts'
 import type { CommittedEntry, SnapshotTransfer, StateMachine } from '../runtime/ports.ts'
 import { parseAddress } from './tcp-dial.ts'
-import { FRAME, FrameReader, frameHead } from './tcp-frames.ts'
+import { FRAME, FrameReader, frameHeader } from './tcp-frames.ts'
 import { TcpTransport } from './tcp-transport.ts'
 import { contentOf, sampleTransfer } from '../testing/sample-transfer.ts'
 
@@ -71,7 +71,7 @@ function heartbeat(commit: number): HeartbeatRequest {
 
 test('frames of every size come whole through any cuts of the stream', (t) => {
   const bodies = [0, 1, 5, 300, 70_000].map((size) => systemRandom.bytes(size))
-  const stream = Buffer.concat(bodies.flatMap((body) => [frameHead(2, body.length), body]))
+  const stream = Buffer.concat(bodies.flatMap((body) => [frameHeader(2, body.length), body]))
   for (const step of [1, 3, 64, 4096, stream.length]) {
     const got: Uint8Array[] = []
     const reader = new FrameReader(70_000, (kind, body) => {
@@ -91,7 +91,7 @@ test('frames of every size come whole through any cuts of the stream', (t) => {
   const small = new FrameReader(10, () => t.fail())
   t.true(
     isRaftError(
-      t.throws(() => small.push(Buffer.from(frameHead(2, 11)))),
+      t.throws(() => small.push(Buffer.from(frameHeader(2, 11)))),
       'RESOURCE_EXHAUSTED',
     ),
   )
@@ -301,9 +301,9 @@ test('strangers that send nonsense are cut off', async (t) => {
   const { host, port } = parseAddress(b.transport.address)
   const hello = Buffer.from([0x93, 1, 0xa1, 0x61, 0xa1])
   for (const bytes of [
-    frameHead(FRAME.hello, 0xffff_ffff),
-    frameHead(FRAME.messages, 0),
-    Buffer.concat([frameHead(FRAME.hello, 5), hello]),
+    frameHeader(FRAME.hello, 0xffff_ffff),
+    frameHeader(FRAME.messages, 0),
+    Buffer.concat([frameHeader(FRAME.hello, 5), hello]),
   ]) {
     const socket = connect({ host, port })
     socket.on('error', () => {})

@@ -21,9 +21,9 @@ import type { Message } from '../core/message.ts'
 import { decodeMessages } from '../runtime/wire/codec.ts'
 import type { Server, ServerId, SnapshotTransfer } from '../runtime/ports.ts'
 import type { Transport, TransportHandler } from '../runtime/ports.ts'
-import { takeCommands } from './tcp-commands.ts'
+import { serveCommands } from './tcp-commands.ts'
 import { Connection, TICK_MS, type ConnectionEvents } from './tcp-connection.ts'
-import { call, callBackAddress, isAddress, parseAddress, type Caller } from './tcp-dial.ts'
+import { connectTo, returnAddress, isAddress, parseAddress, type Dialer } from './tcp-dial.ts'
 import { FRAME, type FrameKind } from './tcp-frames.ts'
 import { decodeHello, type Hello } from './tcp-hello.ts'
 import type { TcpPeer } from './tcp-peer.ts'
@@ -102,7 +102,7 @@ export class TcpTransport implements Transport {
    * the configuration are not those to call: without it, they are.
    */
   setPeers(addresses: ReadonlyMap<ServerId, string>): void {
-    this.#peers?.name(addresses)
+    this.#peers?.setExplicit(addresses)
   }
 
   setMembers(servers: readonly Server[]): void {
@@ -134,7 +134,7 @@ export class TcpTransport implements Transport {
       onClose: (_reason, cause) => snapshot.onClose(cause),
     }
     const called = { id: to, address, lane: 'snapshot' } as const
-    const connection = await call(this.#caller, called, events, signal)
+    const connection = await connectTo(this.#caller, called, events, signal)
     const onAbort = (): void => connection.close('closed', 'withdrawn')
     this.#connections.add(connection)
     signal.addEventListener('abort', onAbort, { once: true })
@@ -173,7 +173,7 @@ export class TcpTransport implements Transport {
     return peer
   }
 
-  get #caller(): Caller {
+  get #caller(): Dialer {
     const { id, tls } = this.#options
     const caller = { clock: this.#components.clock, id, address: this.advertised }
     return tls === undefined ? caller : { ...caller, tls }
@@ -217,7 +217,7 @@ export class TcpTransport implements Transport {
           snapshot = incoming
           receive = (next, content) => incoming.onFrame(next, content)
         } else if (lane === 'commands') {
-          receive = takeCommands(connection, (command) => this.#onCommand(from, command))
+          receive = serveCommands(connection, (command) => this.#onCommand(from, command))
         } else receive = (next, content) => this.#onMessages(from, next, content)
       },
       onClose: (_reason, cause) => {
@@ -236,7 +236,7 @@ export class TcpTransport implements Transport {
       throw new RaftError('INVALID_ARGUMENT', `raft hello: is for ${hello.to}`)
     }
     assertIdentity(socket, hello.from)
-    this.#peers?.onCall(hello.from, callBackAddress(hello.address, socket))
+    this.#peers?.onIncoming(hello.from, returnAddress(hello.address, socket))
     return hello
   }
 

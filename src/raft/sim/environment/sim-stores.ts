@@ -13,7 +13,7 @@ import type {
   SnapshotStore,
   StoredSnapshot,
 } from '../../storage/ports.ts'
-import { digestOf, notAsAnnounced, skipBytes } from '../../storage/snapshot-generations.ts'
+import { computeDigest, snapshotMismatch, skipBytes } from '../../storage/snapshot-generations.ts'
 import type { HeldSnapshot, SimDisk } from './sim-disk.ts'
 import type { Host } from '../event.ts'
 
@@ -35,7 +35,7 @@ export class SimLogStore implements LogStore {
   async read(low: Index, high: Index): Promise<readonly Entry[]> {
     const { base, entries, lastIndex } = this.#disk
     if (low >= high) return []
-    assert(low > base.index && high <= lastIndex + 1, `[${low}, ${high}) is no range`)
+    assert(low > base.index && high <= lastIndex + 1, `invalid range [${low}, ${high})`)
     return entries.slice(low - base.index - 1, high - base.index - 1)
   }
 
@@ -77,7 +77,7 @@ export class SimSnapshotStore implements SnapshotStore {
       commit: async () => {
         if (cancelled) throw new RaftError('ABORTED', 'snapshot: was cancelled')
         const sizeBytes = chunks.reduce((sum, { length }) => sum + length, 0)
-        const identity = { metadata, membership, sizeBytes, digest: digestOf(chunks) }
+        const identity = { metadata, membership, sizeBytes, digest: computeDigest(chunks) }
         return this.#disk.keepSnapshot(this.#host, identity, chunks)
       },
       cancel: async () => {
@@ -106,7 +106,7 @@ export class SimSnapshotStore implements SnapshotStore {
       commit: async () => {
         disk.dropPartial()
         end()
-        if (digestOf(chunks) !== identity.digest) throw notAsAnnounced(identity)
+        if (computeDigest(chunks) !== identity.digest) throw snapshotMismatch(identity)
         return disk.keepSnapshot(this.#host, identity, chunks)
       },
       suspend: async () => end(),

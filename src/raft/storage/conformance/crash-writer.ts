@@ -1,8 +1,8 @@
 /**
- * The victim of the crash tests: appends to the log at `process.argv[2]` for ever, in batches of
- * changing size, and prints the last index of each acknowledged write; a refused write ends it,
- * with the code of the refusal as its last line. The second argument `look` only prints what the
- * log holds; the third, `file`, takes the log on files.
+ * The process that the crash tests kill. It appends batches of varying size to the log at
+ * `process.argv[2]` forever and prints the last index of each acknowledged write. If a write fails,
+ * it prints the error code and exits. With `look` as the second argument, it only prints the log's
+ * last index. With `file` as the third, it uses the file log.
  */
 import { argv, stdout } from 'node:process'
 import { isRaftError } from '../../base/errors.ts'

@@ -1,6 +1,6 @@
 /**
- * Part of the suite of `LogStore` for those on disk: a log belongs to one process, and what that
- * has acknowledged outlives it.
+ * `LogStore` conformance tests for on-disk stores: only one process can use a log at a time, and
+ * acknowledged writes survive that process.
  */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -13,7 +13,7 @@ import type { LogStore } from '../ports.ts'
 
 const writer = new URL('crash-writer.ts', import.meta.url).pathname
 
-/** The code of opening; closes what was opened. */
+/** Opens and closes the store. Returns 'opened' or the error code. */
 async function openingCode(store: LogStore): Promise<string> {
   try {
     await store.open()
@@ -27,8 +27,8 @@ async function openingCode(store: LogStore): Promise<string> {
 }
 
 /**
- * What must hold of a log on disk when processes meet or die; `store` and `kind` (of
- * `crash-writer.ts`) agree.
+ * Registers tests for processes that compete for a log or are killed while writing it. `kind` is
+ * passed to `crash-writer.ts` and must match the store that `store` creates.
  */
 export function logLockConformance(
   test: TestFn,
@@ -38,16 +38,16 @@ export function logLockConformance(
     readonly store: (location: string) => LogStore
   },
 ): void {
-  test(`${kind}: a log that is open is refused to others until it is closed`, async (t) => {
+  test(`${kind}: an open log cannot be opened by anyone else until it is closed`, async (t) => {
     const location = await parts.location(t)
     const first = parts.store(location)
     await first.open()
     t.is(await openingCode(parts.store(location)), 'FAILED_PRECONDITION')
     await first.append({ entries: entriesFrom(1, 3, 1) })
-    const stranger = spawn(process.execPath, [writer, location, 'look', kind], {
+    const competitor = spawn(process.execPath, [writer, location, 'look', kind], {
       stdio: ['ignore', 'pipe', 'inherit'],
     })
-    t.is(String((await once(stranger.stdout, 'data'))[0]).trim(), 'FAILED_PRECONDITION')
+    t.is(String((await once(competitor.stdout, 'data'))[0]).trim(), 'FAILED_PRECONDITION')
     await first.close()
     t.is(await openingCode(parts.store(location)), 'opened')
   })
@@ -71,7 +71,10 @@ export function logLockConformance(
       await exited
       const store = parts.store(location)
       const { lastIndex, hardState } = await store.open()
-      t.true(lastIndex >= acknowledged, `${acknowledged} were acknowledged, ${lastIndex} are there`)
+      t.true(
+        lastIndex >= acknowledged,
+        `${acknowledged} entries were acknowledged, ${lastIndex} were found`,
+      )
       const entries = await store.read(1, lastIndex + 1)
       t.true(entries.every(({ data, index }) => data[0] === index % 256))
       t.is(hardState.commit, lastIndex)

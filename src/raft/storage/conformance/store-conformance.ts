@@ -1,6 +1,7 @@
 /**
- * What every implementation of the storage ports must do, as ava tests: call with a maker of fresh
- * places. "Reopen" makes a second store on the same place, as a restarted process would.
+ * Conformance tests for implementations of the storage interfaces, written for ava. Each suite
+ * takes a function that creates a fresh storage location. To "reopen" is to create a second store
+ * on the same location, as a restarted process would.
  */
 import type { ExecutionContext, TestFn } from 'ava'
 import { AssertionError, at } from '../../base/assert.ts'
@@ -11,7 +12,7 @@ import { PARTIAL_SCENARIOS } from './partial-conformance.ts'
 import type { LogContents, LogStore, SnapshotStore } from '../ports.ts'
 import type { StoragePlace } from '../storage-place.ts'
 
-/** Every kind of entry comes up. */
+/** Covers every entry type. */
 const TYPES: readonly EntryType[] = [
   ...Array<EntryType>(4).fill('normal'),
   'confChange',
@@ -19,7 +20,7 @@ const TYPES: readonly EntryType[] = [
   'restore',
 ]
 
-/** Entries `first` … `first + count - 1` of `term`, each with its own data. */
+/** Builds `count` entries of `term` starting at index `first`, each with distinct data. */
 export function entriesFrom(first: Index, count: number, term: Term): Entry[] {
   return Array.from({ length: count }, (_, offset) => ({
     index: first + offset,
@@ -36,7 +37,7 @@ async function collect(source: AsyncIterable<Uint8Array>): Promise<string> {
   return text
 }
 
-/** Plain arrays, so that kinds of byte array do not matter. */
+/** Converts entry data to plain arrays, so that the type of byte array does not matter. */
 function plain(entries: readonly Entry[]): unknown[] {
   return entries.map((entry) => ({ ...entry, data: [...entry.data] }))
 }
@@ -49,7 +50,7 @@ interface Opened {
   readonly found: LogContents
 }
 
-/** Opens the place anew; closes `from` first. */
+/** Closes `from`, if given, and opens a new store on the same location. */
 type Reopen = (from?: LogStore) => Promise<Opened>
 type LogScenario = readonly [string, (t: ExecutionContext, reopen: Reopen) => Promise<void>]
 
@@ -82,7 +83,7 @@ const LOG_SCENARIOS: readonly LogScenario[] = [
   ],
 
   [
-    'hard state alone is stored, entries alone keep it',
+    'hard state can be written alone, and survives an append without it',
     async (t, reopen) => {
       const first = await reopen()
       await first.store.append({ entries: entriesFrom(1, 8, 2) })
@@ -118,7 +119,7 @@ const LOG_SCENARIOS: readonly LogScenario[] = [
   ],
 
   [
-    'compaction drops the beginning, durably',
+    'compaction durably drops the start of the log',
     async (t, reopen) => {
       const first = await reopen()
       for (let index = 1; index <= 10; index += 5) {
@@ -141,7 +142,7 @@ const LOG_SCENARIOS: readonly LogScenario[] = [
   ],
 
   [
-    'a reset leaves nothing but the new start',
+    'a reset leaves only the new base and hard state',
     async (t, reopen) => {
       const first = await reopen()
       await first.store.append({ entries: entriesFrom(1, 5, 1) })
@@ -155,7 +156,7 @@ const LOG_SCENARIOS: readonly LogScenario[] = [
   ],
 
   [
-    'a gap, a range outside and use before opening are mistakes',
+    'a gap, an out-of-range read and use of a closed store are errors',
     async (t, reopen) => {
       const { store } = await reopen()
       await store.append({ entries: entriesFrom(1, 3, 1) })
@@ -197,7 +198,7 @@ const LOG_SCENARIOS: readonly LogScenario[] = [
   ],
 ]
 
-/** The suite of `LogStore`. */
+/** Registers the conformance tests for a `LogStore`. */
 export function logStoreConformance(
   test: TestFn,
   name: string,
@@ -205,11 +206,11 @@ export function logStoreConformance(
 ): void {
   for (const [title, run] of LOG_SCENARIOS) {
     test(`${name}: ${title}`, async (t) => {
-      const place = await makePlace()
-      t.teardown(() => place.dispose())
+      const storage = await makePlace()
+      t.teardown(() => storage.dispose())
       await run(t, async (from) => {
         await from?.close()
-        const store = place.store()
+        const store = storage.store()
         return { store, found: await store.open() }
       })
     })
@@ -226,17 +227,17 @@ async function write(store: SnapshotStore, index: Index, parts: string[]): Promi
   return (await sink.commit()).id
 }
 
-type SnapshotPlace = StoragePlace<SnapshotStore>
+type SnapshotStorage = StoragePlace<SnapshotStore>
 type SnapshotScenario = readonly [
   string,
-  (t: ExecutionContext, place: SnapshotPlace) => Promise<void>,
+  (t: ExecutionContext, storage: SnapshotStorage) => Promise<void>,
 ]
 
 const SNAPSHOT_SCENARIOS: readonly SnapshotScenario[] = [
   [
-    'a snapshot is listed when it is whole, and reads back',
-    async (t, place) => {
-      const first = place.store()
+    'a snapshot is listed once it is complete, and can be read back',
+    async (t, storage) => {
+      const first = storage.store()
       await first.open()
       t.deepEqual(await first.list(), [])
       const sink = await first.create(metadataAt(5), membership)
@@ -245,7 +246,7 @@ const SNAPSHOT_SCENARIOS: readonly SnapshotScenario[] = [
       await sink.write(new TextEncoder().encode('world'))
       const stored = await sink.commit()
       await first.close()
-      const store = place.store()
+      const store = storage.store()
       await store.open()
       const listed = at(await store.list(), 0)
       t.is(listed.id, stored.id)
@@ -260,9 +261,9 @@ const SNAPSHOT_SCENARIOS: readonly SnapshotScenario[] = [
   ],
 
   [
-    'an empty snapshot is a snapshot',
-    async (t, place) => {
-      const store = place.store()
+    'an empty snapshot can be stored and read',
+    async (t, storage) => {
+      const store = storage.store()
       await store.open()
       const id = await write(store, 3, [])
       t.is(await collect(store.read(id)), '')
@@ -271,9 +272,9 @@ const SNAPSHOT_SCENARIOS: readonly SnapshotScenario[] = [
   ],
 
   [
-    'two generations stay, newest first, whatever the order of making',
-    async (t, place) => {
-      const store = place.store()
+    'the two newest snapshots are kept, regardless of creation order',
+    async (t, storage) => {
+      const store = storage.store()
       await store.open()
       for (const index of [5, 9, 7, 12]) await write(store, index, [`at ${index}`])
       const listed = await store.list()
@@ -288,9 +289,9 @@ const SNAPSHOT_SCENARIOS: readonly SnapshotScenario[] = [
   ],
 
   [
-    'a cancelled snapshot leaves nothing',
-    async (t, place) => {
-      const store = place.store()
+    'a cancelled snapshot leaves nothing behind',
+    async (t, storage) => {
+      const store = storage.store()
       await store.open()
       const sink = await store.create(metadataAt(5), membership)
       await sink.write(new Uint8Array(10))
@@ -303,8 +304,8 @@ const SNAPSHOT_SCENARIOS: readonly SnapshotScenario[] = [
 
   [
     'a snapshot that is being read outlives newer ones',
-    async (t, place) => {
-      const store = place.store()
+    async (t, storage) => {
+      const store = storage.store()
       await store.open()
       const part = 'x'.repeat(300_000)
       const id = await write(store, 5, [part, part])
@@ -324,17 +325,17 @@ const SNAPSHOT_SCENARIOS: readonly SnapshotScenario[] = [
   ],
 ]
 
-/** The suite of `SnapshotStore`. */
+/** Registers the conformance tests for a `SnapshotStore`. */
 export function snapshotStoreConformance(
   test: TestFn,
   name: string,
-  makePlace: () => Promise<SnapshotPlace>,
+  makePlace: () => Promise<SnapshotStorage>,
 ): void {
   for (const [title, run] of [...SNAPSHOT_SCENARIOS, ...PARTIAL_SCENARIOS]) {
     test(`${name}: ${title}`, async (t) => {
-      const place = await makePlace()
-      t.teardown(() => place.dispose())
-      await run(t, place)
+      const storage = await makePlace()
+      t.teardown(() => storage.dispose())
+      await run(t, storage)
     })
   }
 }
