@@ -290,7 +290,7 @@ export class Driver<R> implements TransportHandler {
       this.#components.log.warn({ peer: from, type: message.type }, 'rejected a raft message')
       return
     }
-    this.announcer.contacts.heard(from)
+    this.announcer.contacts.recordContact(from)
     const loss = lossToldBy(message, this.core)
     if (loss !== undefined) {
       this.fail(loss)

@@ -15,7 +15,7 @@ import {
   agree,
   bytes,
   codeOf,
-  fateOf,
+  settledCode,
   follower,
   numbered,
   others,
@@ -107,7 +107,7 @@ test('a call fails at its deadline, regardless of what happens to its entry', as
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   cluster.network.latencyMs = 500
-  t.is(await fateOf(cluster, leader.apply(bytes('x'), { timeoutMs: 1 })), 'TIMED_OUT')
+  t.is(await settledCode(cluster, leader.apply(bytes('x'), { timeoutMs: 1 })), 'TIMED_OUT')
 })
 
 test('a follower that was cut off catches up with thousands of entries', async (t) => {
@@ -227,14 +227,14 @@ test('adding an existing voter again is harmless', async (t) => {
   const known = follower(cluster, leader).id
   await cluster.settled(leader.addVoter(known, `at-${known}`))
   t.is(leader.configuration.servers.length, 3)
-  t.is(await fateOf(cluster, leader.addLearner(known, 'x')), 'FAILED_PRECONDITION')
+  t.is(await settledCode(cluster, leader.addLearner(known, 'x')), 'FAILED_PRECONDITION')
 })
 
 test('an unknown server cannot be removed or demoted', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
-  t.is(await fateOf(cluster, leader.removeServer('n9')), 'NOT_FOUND')
-  t.is(await fateOf(cluster, leader.demoteVoter('n9')), 'NOT_FOUND')
+  t.is(await settledCode(cluster, leader.removeServer('n9')), 'NOT_FOUND')
+  t.is(await settledCode(cluster, leader.demoteVoter('n9')), 'NOT_FOUND')
 })
 
 test('a demoted voter keeps replicating, never campaigns and is not needed for quorum', async (t) => {

@@ -3,7 +3,7 @@ import { at } from '../base/assert.ts'
 import {
   bytes,
   codeOf,
-  fateOf,
+  settledCode,
   follower,
   numbered,
   others,
@@ -49,7 +49,7 @@ test('campaign does not depose a live leader, but wins if there is none', async 
   const leader = await cluster.leader()
   const { term } = leader
   const member = follower(cluster, leader)
-  t.is(await fateOf(cluster, member.campaign()), 'TIMED_OUT')
+  t.is(await settledCode(cluster, member.campaign()), 'TIMED_OUT')
   t.is(leader.role, 'leader')
   t.is(leader.term, term)
   await cluster.settled(leader.campaign())
@@ -70,8 +70,8 @@ test('writes and further transfers are rejected during a leadership transfer', a
   cluster.network.drop((_from, _to, { type }) => type === 'timeoutNow')
   const transfer = codeOf(leader.transferLeadership(first))
   t.is(await codeOf(leader.transferLeadership(second)), 'FAILED_PRECONDITION')
-  t.is(await fateOf(cluster, leader.apply(bytes('x'))), 'UNAVAILABLE')
-  t.is(await fateOf(cluster, leader.addLearner('n4', 'at-n4')), 'UNAVAILABLE')
+  t.is(await settledCode(cluster, leader.apply(bytes('x'))), 'UNAVAILABLE')
+  t.is(await settledCode(cluster, leader.addLearner('n4', 'at-n4')), 'UNAVAILABLE')
   t.is(await cluster.settled(transfer), 'TIMED_OUT')
   await cluster.apply(leader, ['a'])
 })

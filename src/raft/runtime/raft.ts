@@ -38,7 +38,7 @@ import { resolveRaftOptions, type OpenComponents, type RaftComponents } from './
 import type { RaftOptions, ResolvedRaftOptions } from './options.ts'
 import type { CallOptions } from './log/pending-calls.ts'
 import type { Configuration, ServerId } from './ports.ts'
-import { assertCommand, assertTaken, BARRIER, changePending } from './log/proposals.ts'
+import { assertCommand, assertAccepted, BARRIER, changePending } from './log/proposals.ts'
 import { restoreRunning } from './log/proposals.ts'
 import type { Applied } from './log/proposals.ts'
 import { recover, type Recovered } from './recovery/recovery.ts'
@@ -46,8 +46,8 @@ import { pickReloadable, applyReload, type ReloadableConfig } from './reloadable
 import { Restore, type RestoreOptions } from './recovery/restore.ts'
 import { notCaughtUp, Staging } from './membership/staging.ts'
 import { prepareStart, type StartSettings } from './start.ts'
-import { submit, takeForwarded } from './log/submission.ts'
-import { isLastOne, type MemberProgress } from './leadership/succession.ts'
+import { submit, applyForwarded } from './log/submission.ts'
+import { hasNoReachableSuccessor, type MemberProgress } from './leadership/succession.ts'
 import { hasExistingState, readConfiguration, recoverCluster } from './stored-state.ts'
 import { markFree, markInUse } from './stores-in-use.ts'
 
@@ -275,7 +275,7 @@ export class Raft<R> implements AsyncDisposable {
    */
   async apply(data: Uint8Array, options: CallOptions = {}): Promise<Applied<R>> {
     assertCommand(data)
-    assertTaken(this.#components.stateMachine, data)
+    assertAccepted(this.#components.stateMachine, data)
     const { index, term, response } = await this.#propose(data, options)
     // Only entries without data have no response.
     return { index, term, response: response as R }
@@ -542,7 +542,7 @@ export class Raft<R> implements AsyncDisposable {
       onApplied: () => this.#appliedWaiters.onApplied(this.appliedIndex),
       onTick: () => this.#metrics?.onTick(() => this.#driver.stats()),
       onObservation: (observation) => this.#emit(observation),
-      onCommand: (command) => takeForwarded(this, command),
+      onCommand: (command) => applyForwarded(this, command),
       onFatal: (error) => this.#fail(error),
     }
   }
@@ -571,7 +571,7 @@ export class Raft<R> implements AsyncDisposable {
   }
 
   async #handOver(signal: AbortSignal | undefined): Promise<void> {
-    if (isLastOne(this, this.#driver.announcer.contacts)) return
+    if (hasNoReachableSuccessor(this, this.#driver.announcer.contacts)) return
     try {
       await this.transferLeadership(undefined, { signal })
     } catch (error) {

@@ -115,7 +115,7 @@ async function growGroup(
       ...overrides(id),
     })
   const machine = newCounter()
-  await t.throwsAsync(start('a', machine, {}), { message: /is empty; give `bootstrap`/ })
+  await t.throwsAsync(start('a', machine, {}), { message: /is empty; pass `bootstrap`/ })
   await t.throwsAsync(start('a', machine, { bootstrap: { b: members.b } }), {
     message: /server a: is missing/,
   })

@@ -3,7 +3,7 @@
  * creation, and all work triggered by one timer runs before the next fires. With a `pace`,
  * simulated time takes that fraction of real time, for tests that use real disks.
  */
-import { setImmediate as turn, setTimeout as rest } from 'node:timers/promises'
+import { setImmediate as turn, setTimeout as sleep } from 'node:timers/promises'
 import type { Clock, Timer } from '../../base/clock.ts'
 
 interface Pending {
@@ -80,7 +80,7 @@ export class SimulatedClock implements Clock {
 
   async #pass(untilMs: number): Promise<void> {
     const durationMs = Math.max(0, untilMs - this.#nowMs)
-    if (this.#pace > 0 && durationMs > 0) await rest(durationMs * this.#pace)
+    if (this.#pace > 0 && durationMs > 0) await sleep(durationMs * this.#pace)
     this.#nowMs += durationMs
   }
 

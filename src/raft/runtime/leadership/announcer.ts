@@ -28,7 +28,7 @@ export class Announcer {
 
   /** Checks for peers that have been silent too long. Has no effect unless leading. */
   checkContacts(limits: SilenceLimits): void {
-    this.contacts.look(this.#members.others, limits)
+    this.contacts.check(this.#members.others, limits)
   }
 
   softState(before: SoftState, { role, lead }: SoftState, term: Term): void {
@@ -44,7 +44,7 @@ export class Announcer {
   }
 
   membersChanged(): void {
-    this.contacts.keep(this.#members.others)
+    this.contacts.retain(this.#members.others)
     const { configuration } = this.#members.membership
     this.#emit({ type: 'configuration', configuration })
     const [before, now] = [this.#servers, configuration.servers]

@@ -1,11 +1,14 @@
-/* Behaviours of hashicorp/raft's suite (see hashicorp-behaviours.test.ts): leases, proofs, transfers. */
+/*
+ * Leadership behaviours from hashicorp/raft's suite: leases, verification and transfers. See
+ * hashicorp-behaviours.test.ts.
+ */
 import test from 'ava'
 import { at } from '../../base/assert.ts'
 import {
   agree,
   bytes,
   codeOf,
-  fateOf,
+  settledCode,
   follower,
   numbered,
   others,
@@ -14,7 +17,7 @@ import {
 import { MemoryCluster } from '../in-memory/memory-cluster.ts'
 import type { Leadership } from './handover.ts'
 
-test('a leader that hears no quorum leads no more, within two election timeouts', async (t) => {
+test('a leader that loses its quorum steps down within two election timeouts', async (t) => {
   await using cluster = await MemoryCluster.start(2)
   const leader = await cluster.leader()
   const startMs = cluster.clock.monotonicMs()
@@ -24,9 +27,9 @@ test('a leader that hears no quorum leads no more, within two election timeouts'
   t.is(leader.leader, undefined)
 })
 
-test('leadership is proved alone, with all, with a part, and not without a quorum', async (t) => {
-  await using lonely = await MemoryCluster.start(1)
-  await lonely.settled((await lonely.leader()).verifyLeader())
+test('verifyLeader succeeds with any quorum and fails without one', async (t) => {
+  await using isolated = await MemoryCluster.start(1)
+  await isolated.settled((await isolated.leader()).verifyLeader())
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   await cluster.settled(leader.verifyLeader())
@@ -34,16 +37,16 @@ test('leadership is proved alone, with all, with a part, and not without a quoru
   cluster.network.cut([leader.id], [one])
   await cluster.settled(leader.verifyLeader())
   cluster.network.cut([leader.id], [one, two])
-  const fate = await fateOf(cluster, leader.verifyLeader({ timeoutMs: 3000 }))
-  t.true(['TIMED_OUT', 'NOT_LEADER'].includes(fate))
+  const outcome = await settledCode(cluster, leader.verifyLeader({ timeoutMs: 3000 }))
+  t.true(['TIMED_OUT', 'NOT_LEADER'].includes(outcome))
   t.is(await codeOf(cluster.raft(one).verifyLeader()), 'NOT_LEADER')
 })
 
-test('the loss and the return of leadership are told', async (t) => {
+test('listeners are notified when leadership is lost', async (t) => {
   await using cluster = await MemoryCluster.start(1)
   const leader = await cluster.leader()
-  const told: Leadership[] = []
-  leader.onLeadership((one) => told.push(one))
+  const changes: Leadership[] = []
+  leader.onLeadership((one) => changes.push(one))
   await using group = await MemoryCluster.start(3)
   const first = await group.leader()
   const seen: boolean[] = []
@@ -53,17 +56,17 @@ test('the loss and the return of leadership are told', async (t) => {
   group.network.heal()
   await group.leader()
   t.is(seen[0], false)
-  t.deepEqual(told, [])
+  t.deepEqual(changes, [])
 })
 
-test('everybody knows the leader by its id', async (t) => {
+test("every member knows the leader's ID", async (t) => {
   await using cluster = await MemoryCluster.start(5)
   const leader = await cluster.leader()
   t.true(cluster.running.every((raft) => raft.leader === leader.id))
   t.is(leader.configuration.servers.find(({ id }) => id === leader.id)?.address, `at-${leader.id}`)
 })
 
-test('no vote is given while a leader is heard', async (t) => {
+test('no vote is granted while the leader is alive', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   const { term } = leader
@@ -76,21 +79,21 @@ test('no vote is given while a leader is heard', async (t) => {
   t.is(leader.term, term)
 })
 
-test('a member that was partitioned for long costs no election when it returns', async (t) => {
+test('members that rejoin after a long partition do not trigger an election', async (t) => {
   await using cluster = await MemoryCluster.start(5)
   const leader = await cluster.leader()
   const { term } = leader
-  const lonely = others(cluster, leader.id).slice(0, 2)
-  cluster.network.cut(lonely, [leader.id, ...others(cluster, leader.id).slice(2)])
+  const isolated = others(cluster, leader.id).slice(0, 2)
+  cluster.network.cut(isolated, [leader.id, ...others(cluster, leader.id).slice(2)])
   await cluster.clock.advance(60_000)
-  for (const id of lonely) t.is(cluster.raft(id).term, term)
+  for (const id of isolated) t.is(cluster.raft(id).term, term)
   cluster.network.heal()
   await cluster.clock.advance(5000)
   t.is(leader.term, term)
   t.is(leader.role, 'leader')
 })
 
-test('a member that can send but not hear never deposes the leader', async (t) => {
+test('a member that can send but not receive never deposes the leader', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   const { term } = leader
@@ -123,7 +126,7 @@ test('a transfer picks the most current voter and never a learner', async (t) =>
   t.is(leader.leader, current)
 })
 
-test('a transfer in a group of one has nobody to go to', async (t) => {
+test('a transfer fails in a single-member cluster', async (t) => {
   await using cluster = await MemoryCluster.start(1)
   t.is(await codeOf((await cluster.leader()).transferLeadership()), 'FAILED_PRECONDITION')
 })
@@ -136,14 +139,14 @@ test('a transfer in a group of seven succeeds', async (t) => {
   t.is((await cluster.leader()).id, target)
 })
 
-test('transfers under writes lose nothing that was acknowledged', async (t) => {
+test('transfers under write load lose no acknowledged writes', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const done: string[] = []
   for (let turn = 0; turn < 5; turn += 1) {
     const leader = await cluster.leader()
     writeAll(leader, numbered(turn * 100, 50), done)
     await cluster.clock.advance(1)
-    await fateOf(cluster, leader.transferLeadership())
+    await settledCode(cluster, leader.transferLeadership())
     writeAll(leader, numbered(turn * 100 + 50, 10), done)
   }
   await cluster.clock.advance(30_000)
@@ -151,7 +154,7 @@ test('transfers under writes lose nothing that was acknowledged', async (t) => {
   t.true(done.length > 100)
 })
 
-test('a transfer to who is no member, or is a learner, is refused', async (t) => {
+test('a transfer to a non-member or a learner is rejected', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   t.is(await codeOf(leader.transferLeadership('n9')), 'NOT_FOUND')
@@ -160,14 +163,14 @@ test('a transfer to who is no member, or is a learner, is refused', async (t) =>
   await cluster.apply(leader, ['a'])
 })
 
-test('a transfer to itself has come true already', async (t) => {
+test('a transfer to the current leader succeeds immediately', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   await leader.transferLeadership(leader.id)
   t.is(leader.role, 'leader')
 })
 
-test('a transfer waits until its target has everything', async (t) => {
+test('a transfer waits until its target has caught up', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   const target = at(others(cluster, leader.id), 0)
@@ -179,19 +182,19 @@ test('a transfer waits until its target has everything', async (t) => {
   t.true(await agree(cluster, numbered(0, 500)))
 })
 
-test('a transfer to who cannot be reached is given up, and the leader writes again', async (t) => {
+test('a transfer to an unreachable member is aborted, and writes resume', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   const target = at(others(cluster, leader.id), 0)
   cluster.network.cut([target], others(cluster, target))
   await cluster.apply(leader, ['a'])
   const transfer = codeOf(leader.transferLeadership(target))
-  t.is(await fateOf(cluster, leader.apply(bytes('x'))), 'UNAVAILABLE')
+  t.is(await settledCode(cluster, leader.apply(bytes('x'))), 'UNAVAILABLE')
   t.is(await cluster.settled(transfer), 'TIMED_OUT')
   await cluster.apply(leader, ['b'])
 })
 
-test('a member that stops right after it asked for a transfer stops', async (t) => {
+test('a member can shut down right after requesting a transfer', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   const transfer = codeOf(leader.transferLeadership())

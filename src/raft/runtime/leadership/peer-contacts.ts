@@ -1,11 +1,12 @@
 /**
- * When each member was last heard, and, on the leader, who was not heard for an election timeout.
- * Source: hashicorp/raft `LastContact`, `FailedHeartbeatObservation`.
+ * Tracks the last contact with each member and, on the leader, detects members that have been
+ * silent for an election timeout. Source: hashicorp/raft `LastContact`,
+ * `FailedHeartbeatObservation`.
  */
 import type { Clock } from '../../base/clock.ts'
 import type { ServerId } from '../ports.ts'
 
-/** What is told of a member's silence. */
+/** Callbacks for when contact with a member is lost and regained. */
 interface ContactHooks {
   readonly onLost: (peer: ServerId, lastContactMs: number) => void
   readonly onBack: (peer: ServerId) => void
@@ -14,22 +15,22 @@ interface ContactHooks {
 /** How long a member may be silent. */
 export interface SilenceLimits {
   readonly limitMs: number
-  /** How much longer this one may. */
+  /** Returns the extra time allowed for a peer. */
   readonly allowanceMs: (peer: ServerId) => number
-  /** When the transport heard anything of it, where it watches that. */
+  /** Returns when the transport last received traffic from a peer, if it monitors that. */
   readonly heardMs: (peer: ServerId) => number | undefined
 }
 
-/** Contacts of one member. */
+/** One member's record of contact with its peers. */
 export class PeerContacts {
   readonly #clock: Clock
   readonly #hooks: ContactHooks
-  /** Monotonic milliseconds by member. */
+  /** Monotonic time of the last contact with each peer. */
   readonly #heardMs = new Map<ServerId, number>()
   readonly #lost = new Set<ServerId>()
-  /** Whose connection broke, and from whom nothing came since. */
+  /** Peers whose connection broke and that have not been heard from since. */
   readonly #cutOff = new Set<ServerId>()
-  /** Since when this member leads; silence counts from then on. */
+  /** When this member became leader. Silence is only counted from then on. */
   #sinceMs: number | undefined
 
   constructor(clock: Clock, hooks: ContactHooks) {
@@ -37,37 +38,37 @@ export class PeerContacts {
     this.#hooks = hooks
   }
 
-  /** Something came from `peer`. */
-  heard(peer: ServerId): void {
+  /** Records that a message arrived from `peer`. */
+  recordContact(peer: ServerId): void {
     this.#heardMs.set(peer, this.#clock.monotonicMs())
     if (this.#cutOff.size > 0) this.#cutOff.delete(peer)
     if (this.#lost.size > 0 && this.#lost.delete(peer)) this.#hooks.onBack(peer)
   }
 
-  /** The way to `peer` broke. */
+  /** Records that the connection to `peer` broke. */
   onUnreachable(peer: ServerId): void {
     this.#cutOff.add(peer)
   }
 
-  /** Whether the way to `peer` broke and nothing came from there since. */
+  /** Reports whether the connection to `peer` broke and nothing has arrived since. */
   isCutOff(peer: ServerId): boolean {
     return this.#cutOff.has(peer)
   }
 
-  /** When `peer` was last heard, monotonic milliseconds. */
+  /** Returns the monotonic time of the last contact with `peer`. */
   lastMs(peer: ServerId): number | undefined {
     return this.#heardMs.get(peer)
   }
 
-  /** This member begins to lead, or does so no more. */
+  /** Records whether this member is the leader. */
   onRole(leads: boolean): void {
     if (leads === (this.#sinceMs !== undefined)) return
     this.#sinceMs = leads ? this.#clock.monotonicMs() : undefined
     this.#lost.clear()
   }
 
-  /** The leader looks who of `others` was silent for `limitMs` and what its line allows. */
-  look(others: readonly ServerId[], { limitMs, allowanceMs, heardMs }: SilenceLimits): void {
+  /** On the leader, reports peers that have been silent for `limitMs` plus their allowance. */
+  check(others: readonly ServerId[], { limitMs, allowanceMs, heardMs }: SilenceLimits): void {
     const sinceMs = this.#sinceMs
     if (sinceMs === undefined) return
     const nowMs = this.#clock.monotonicMs()
@@ -80,8 +81,8 @@ export class PeerContacts {
     }
   }
 
-  /** Forgets who is no member any more. */
-  keep(members: readonly ServerId[]): void {
+  /** Forgets all peers that are not in `members`. */
+  retain(members: readonly ServerId[]): void {
     const kept = new Set(members)
     for (const peer of this.#heardMs.keys()) if (!kept.has(peer)) this.#heardMs.delete(peer)
     for (const peer of this.#lost) if (!kept.has(peer)) this.#lost.delete(peer)

@@ -1,57 +1,54 @@
-/**
- * To whom a leader hands over when the caller names nobody: the voter that is reachable and
- * furthest.
- */
+/** Picks the default target of a leadership transfer: the most up-to-date reachable voter. */
 import { RaftError } from '../../base/errors.ts'
 import type { Index } from '../../core/log/entry.ts'
 import type { PeerContacts } from './peer-contacts.ts'
 import type { Configuration, ServerId } from '../ports.ts'
 
-/** What a leader knows of a member. */
+/** The leader's view of a member's replication progress. */
 export interface MemberProgress {
-  /** Last index known to be durable there. */
+  /** Last index known to be durable on the member. */
   readonly match: Index
-  /** Entries it lacks. */
+  /** Number of entries that the member is missing. */
   readonly behind: number
-  /** Heard from within the last election timeout. */
+  /** Whether the member was heard from within the last election timeout. */
   readonly recentActive: boolean
   readonly mode: 'probe' | 'replicate' | 'snapshot'
 }
 
-/** A member that leads, as far as its succession is concerned. */
+/** The subset of `Raft` needed to choose a successor. */
 export interface Leader {
   readonly id: ServerId
   readonly configuration: Configuration
   progressOf(id: ServerId): MemberProgress | undefined
 }
 
-/** What tells who cannot be reached, before an election timeout does. */
+/** Identifies unreachable peers sooner than an election timeout would. */
 type Contacts = Pick<PeerContacts, 'isCutOff'>
 
-/** Voters that could lead in place of `leader`. */
-function heirs({ id: self, configuration }: Leader): readonly ServerId[] {
+/** Returns the voters other than the leader. */
+function otherVoters({ id: self, configuration }: Leader): readonly ServerId[] {
   return configuration.servers
     .filter(({ id, suffrage }) => suffrage === 'voter' && id !== self)
     .map(({ id }) => id)
 }
 
-/** Whether there is no use in a hand-over: no other voter can be reached. */
-export function isLastOne(leader: Leader, contacts: Contacts): boolean {
-  return heirs(leader).every((id) => contacts.isCutOff(id))
+/** Reports whether a transfer is pointless because no other voter is reachable. */
+export function hasNoReachableSuccessor(leader: Leader, contacts: Contacts): boolean {
+  return otherVoters(leader).every((id) => contacts.isCutOff(id))
 }
 
 /** @throws FAILED_PRECONDITION when there is no other voter */
 export function bestSuccessor(leader: Leader, contacts: Contacts): ServerId {
   const rankOf = (id: ServerId): number =>
     contacts.isCutOff(id) ? -1 : rank(leader.progressOf(id))
-  const [best] = heirs(leader)
+  const [best] = otherVoters(leader)
     .map((id) => ({ id, rank: rankOf(id) }))
     .toSorted((a, b) => b.rank - a.rank)
   if (best !== undefined) return best.id
-  throw new RaftError('FAILED_PRECONDITION', 'raft: there is no other voter to lead')
+  throw new RaftError('FAILED_PRECONDITION', 'raft: there is no other voter to take over')
 }
 
-/** Reachable members before others, then by how far they are. */
+/** Ranks active members above inactive ones, and then by match index. */
 function rank(progress: MemberProgress | undefined): number {
   if (progress === undefined) return -1
   return progress.recentActive ? progress.match + 1 : 0

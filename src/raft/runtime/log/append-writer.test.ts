@@ -42,7 +42,7 @@ const hardState: HardState = { term: 1, vote: 1, commit: 0 }
 
 function write(entries: readonly Entry[], hard?: HardState): StorageAppend {
   const last = entries.at(-1)
-  const answer: Message = {
+  const response: Message = {
     type: 'storageAppendResp',
     from: APPEND_THREAD,
     to: 1,
@@ -51,11 +51,11 @@ function write(entries: readonly Entry[], hard?: HardState): StorageAppend {
     index: last?.index ?? 0,
   }
   const envelope = { from: 1, to: APPEND_THREAD, term: 1, logTerm: 0, index: 0 }
-  const message = { type: 'storageAppend' as const, ...envelope, entries, responses: [answer] }
+  const message = { type: 'storageAppend' as const, ...envelope, entries, responses: [response] }
   return hard === undefined ? message : { ...message, hardState: hard }
 }
 
-interface Bench {
+interface Fixture {
   readonly store: GatedLogStore
   readonly cache: LogCache
   readonly clock: SimulatedClock
@@ -64,7 +64,7 @@ interface Bench {
   readonly failures: unknown[]
 }
 
-async function bench(): Promise<Bench> {
+async function setUp(): Promise<Fixture> {
   const store = new GatedLogStore()
   await store.open()
   const clock = new SimulatedClock()
@@ -92,13 +92,13 @@ async function bench(): Promise<Bench> {
 const termsOf = (entries: readonly Entry[] | undefined): Term[] =>
   (entries ?? []).map(({ term }) => term)
 
-test('one write is in flight, and what gathers meanwhile is the next one', async (t) => {
-  const { store, cache, clock, writer, answered } = await bench()
+test('appends that arrive during a write are batched into the next one', async (t) => {
+  const { store, cache, clock, writer, answered } = await setUp()
   for (let index = 1; index <= 5; index += 1) writer.enqueue(write(entriesFrom(index, 1, 1)))
   await clock.advance(0)
   t.is(store.batches.length, 1)
-  t.deepEqual(answered, [], 'nothing is answered before it is durable')
-  t.is(cache.lastIndex(), 0, 'the core does not see what is not durable')
+  t.deepEqual(answered, [], 'no response should be sent before the write is durable')
+  t.is(cache.lastIndex(), 0, 'the core should only see durable entries')
   store.release()
   await clock.advance(0)
   t.deepEqual(answered, [1])
@@ -110,8 +110,8 @@ test('one write is in flight, and what gathers meanwhile is the next one', async
   t.is(cache.lastIndex(), 5)
 })
 
-test('a later write replaces the gathered entries from its first index on', async (t) => {
-  const { store, cache, clock, writer } = await bench()
+test('a later append replaces batched entries from its first index onwards', async (t) => {
+  const { store, cache, clock, writer } = await setUp()
   writer.enqueue(write(entriesFrom(1, 1, 1)))
   writer.enqueue(write(entriesFrom(2, 5, 1)))
   writer.enqueue(write(entriesFrom(4, 2, 2)))
@@ -124,8 +124,8 @@ test('a later write replaces the gathered entries from its first index on', asyn
   t.is(cache.term(5), 3)
 })
 
-test('a commit index alone waits for the next write or for a rest', async (t) => {
-  const { store, clock, writer, answered } = await bench()
+test('a commit index alone is written with the next write or after a delay', async (t) => {
+  const { store, clock, writer, answered } = await setUp()
   store.releaseAll()
   writer.enqueue(write([], { ...hardState, commit: 7 }))
   await clock.advance(0)
@@ -137,8 +137,8 @@ test('a commit index alone waits for the next write or for a rest', async (t) =>
   t.is(store.batches.length, 1)
 })
 
-test('a vote is written before its answer leaves', async (t) => {
-  const { store, clock, writer, answered } = await bench()
+test('a vote is written before its response is sent', async (t) => {
+  const { store, clock, writer, answered } = await setUp()
   writer.enqueue(write([], { term: 2, vote: 3, commit: 0 }))
   await clock.advance(0)
   t.deepEqual(answered, [])
@@ -148,8 +148,8 @@ test('a vote is written before its answer leaves', async (t) => {
   t.is(store.batches.length, 1)
 })
 
-test('a vote without a new term is written before its answer leaves, too', async (t) => {
-  const { store, clock, writer, answered } = await bench()
+test('a vote in the same term is also written before its response is sent', async (t) => {
+  const { store, clock, writer, answered } = await setUp()
   writer.enqueue(write([], { ...hardState, vote: 3 }))
   await clock.advance(0)
   t.deepEqual(answered, [])
@@ -159,8 +159,8 @@ test('a vote without a new term is written before its answer leaves, too', async
   t.is(store.batches[0]?.hardState?.vote, 3)
 })
 
-test('after a failed write nothing is answered and nothing is written any more', async (t) => {
-  const { store, clock, writer, answered, failures } = await bench()
+test('after a failed write, there are no more responses or writes', async (t) => {
+  const { store, clock, writer, answered, failures } = await setUp()
   store.failWith(new RaftError('STORAGE_FULL', 'disk: full'))
   store.releaseAll()
   writer.enqueue(write(entriesFrom(1, 1, 1)))
@@ -173,8 +173,8 @@ test('after a failed write nothing is answered and nothing is written any more',
   t.is(store.batches.length, 1)
 })
 
-test('stopping writes what is queued, and the commit index', async (t) => {
-  const { store, writer } = await bench()
+test('stopping flushes the queue and the commit index', async (t) => {
+  const { store, writer } = await setUp()
   store.releaseAll()
   writer.enqueue(write(entriesFrom(1, 2, 1)))
   writer.enqueue(write([], { ...hardState, commit: 2 }))
@@ -183,7 +183,7 @@ test('stopping writes what is queued, and the commit index', async (t) => {
   t.is(hard?.commit, 2)
 })
 
-test('the cache answers with bounds, sizes and terms like the log that it mirrors', (t) => {
+test('the cache reports the same bounds, sizes and terms as the log it mirrors', (t) => {
   const entries = entriesFrom(5, 10, 2)
   const base = { index: 4, term: 1 }
   const start = { hardState, conf: EMPTY_CONFIGURATION, base, entries }
@@ -196,7 +196,7 @@ test('the cache answers with bounds, sizes and terms like the log that it mirror
   t.is(cache.term(15), 'unavailable')
   t.is(cache.entries(4, 6, 1000), 'compacted')
   t.is(cache.entries(14, 16, 1000), 'unavailable')
-  t.is(cache.entries(5, 15, 0).length, 1, 'one entry always')
+  t.is(cache.entries(5, 15, 0).length, 1, 'at least one entry should be returned')
   t.is(cache.entries(5, 15, 45).length, 2)
   t.is(cache.snapshot(), 'unavailable')
   const size = cache.sizeBytes
@@ -213,14 +213,14 @@ test('the cache answers with bounds, sizes and terms like the log that it mirror
   t.is(cache.sizeBytes, 0)
 })
 
-test('however late the clock is, it is one tick', async (t) => {
+test('a late timer counts as one tick, however late it is', async (t) => {
   const clock = new SimulatedClock()
   let ticks = 0
-  let rests = 0
+  let idleTicks = 0
   const ticker = new Ticker(clock, 100, {
     onTick: () => (ticks += 1),
     onIdleTicks: (count) => (ticks += count),
-    idleTicks: () => rests,
+    idleTicks: () => idleTicks,
   })
   ticker.start()
   await clock.advance(1000)
@@ -231,8 +231,8 @@ test('however late the clock is, it is one tick', async (t) => {
   await clock.advance(1)
   t.is(ticks, 12)
 
-  // The same while ticks without work pass together.
-  rests = 3
+  // The same holds when idle ticks are skipped.
+  idleTicks = 3
   await clock.advance(100)
   t.is(ticks, 13)
   await clock.advance(250)
@@ -243,22 +243,22 @@ test('however late the clock is, it is one tick', async (t) => {
   t.is(ticks, 17)
   clock.stall(5000)
   await clock.advance(99)
-  t.is(ticks, 20, 'what was to be done in the fourth waits until everything is read')
-  rests = 0
+  t.is(ticks, 20, 'the fourth tick should wait until pending input has been read')
+  idleTicks = 0
   await clock.advance(1)
   t.is(ticks, 21)
   ticker.stop()
   t.is(clock.pendingTimers, 0)
 })
 
-test('limits of bytes can be smaller than those of every day, not larger', (t) => {
-  const place = { id: 'a', address: 'at-a' }
-  t.is(resolveRaftOptions(place).writeBytes, WRITE_BYTES_MAX)
-  t.is(resolveRaftOptions({ ...place, messageBytes: 1 }).messageBytes, 1)
+test('byte limits can be lowered from their defaults but not raised', (t) => {
+  const required = { id: 'a', address: 'at-a' }
+  t.is(resolveRaftOptions(required).writeBytes, WRITE_BYTES_MAX)
+  t.is(resolveRaftOptions({ ...required, messageBytes: 1 }).messageBytes, 1)
   for (const over of [
     { messageBytes: MESSAGE_BYTES_MAX + 1 },
     { writeBytes: WRITE_BYTES_MAX + 1 },
   ]) {
-    t.throws(() => resolveRaftOptions({ ...place, ...over }), { code: 'INVALID_ARGUMENT' })
+    t.throws(() => resolveRaftOptions({ ...required, ...over }), { code: 'INVALID_ARGUMENT' })
   }
 })

@@ -1,12 +1,12 @@
 /**
- * The append thread of the core: one durable write in flight and one forming. Everything that
- * gathers during a write goes into the next one (group commit), and the answers that depend on
- * durability leave when their write is done, in order. A failed write is fatal: never guess
+ * The core's append thread. One durable write is in flight at a time, and everything that arrives
+ * meanwhile goes into the next (group commit). Responses that depend on a write are released in
+ * order once it completes. A failed write is fatal, because the state of the disk is then unknown
  * (`failed-write`).
  *
- * A commit index alone does not need its own write (Raft recovers it): it rides with the next one,
- * or goes alone after `COMMIT_WRITE_DELAY_MS` of rest, so that a lone node after a cold boot knows
- * it.
+ * A change to the commit index alone needs no write of its own, since Raft can recover it. It is
+ * included in the next write, or written after `COMMIT_WRITE_DELAY_MS` of inactivity, so that a
+ * node that cold-boots alone still knows it.
  */
 import type { Clock, Timer } from '../../base/clock.ts'
 import type { Entry, HardState, SnapshotMetadata } from '../../core/log/entry.ts'
@@ -19,19 +19,18 @@ interface WriterComponents {
   readonly logStore: LogStore
   readonly cache: LogCache
   readonly clock: Clock
-  /** Bytes of entries that one write holds. */
+  /** Maximum entry bytes per write. */
   readonly writeBytes: number
 }
 
-/** What the writer tells its owner. */
 interface WriterHooks {
-  /** These may leave now. */
+  /** Called with the responses that can now be sent. */
   readonly onDurable: (responses: readonly Message[]) => void
-  /** Puts a received snapshot in force: log, state machine. */
+  /** Installs a received snapshot in the log and the state machine. */
   readonly install: (metadata: SnapshotMetadata, hardState: HardState) => Promise<void>
-  /** No write is in flight any more. */
+  /** Called when no write is in flight any more. */
   readonly onIdle: () => void
-  /** The node must stop. */
+  /** Called on a fatal error. The node must stop. */
   readonly onFailure: (error: unknown) => void
 }
 
@@ -39,7 +38,7 @@ type Job =
   | { readonly type: 'append'; readonly message: StorageAppend }
   | { readonly type: 'task'; readonly run: () => Promise<void> }
 
-/** Writes to the durable log, one at a time. */
+/** Serialises writes to the durable log. */
 export class AppendWriter {
   readonly #components: WriterComponents
   readonly #hooks: WriterHooks
@@ -47,16 +46,16 @@ export class AppendWriter {
   #running: Promise<void> | undefined
   #stopped = false
   #installs = 0
-  /** Newest hard state seen. */
-  #wanted: HardState
-  /** Newest hard state on disk. */
+  /** The latest hard state, which may not be on disk yet. */
+  #latest: HardState
+  /** The latest hard state on disk. */
   #written: HardState
   #commitTimer: Timer | undefined
 
   constructor(components: WriterComponents, hardState: HardState, hooks: WriterHooks) {
     this.#components = components
     this.#hooks = hooks
-    this.#wanted = hardState
+    this.#latest = hardState
     this.#written = hardState
   }
 
@@ -65,7 +64,7 @@ export class AppendWriter {
     return this.#running !== undefined
   }
 
-  /** Whether a received snapshot waits to be put in force. */
+  /** Whether a received snapshot is waiting to be installed. */
   get installing(): boolean {
     return this.#installs > 0
   }
@@ -75,21 +74,21 @@ export class AppendWriter {
     this.#push({ type: 'append', message })
   }
 
-  /** Runs `run` alone between two writes: for compaction. */
+  /** Runs `run` between two writes, with exclusive access to the log. Used for compaction. */
   exclusive(run: () => Promise<void>): void {
     this.#push({ type: 'task', run })
   }
 
-  /** Finishes what is queued, writes the commit index, and stops. */
+  /** Flushes the queue, writes the commit index, and stops. */
   async stop(): Promise<void> {
     this.#commitTimer?.cancel()
     await this.#running
-    if (!this.#stopped && this.#wanted !== this.#written) this.#writeCommit()
+    if (!this.#stopped && this.#latest !== this.#written) this.#writeCommit()
     await this.#running
     this.#stopped = true
   }
 
-  /** Drops everything: the node has failed. */
+  /** Discards all queued writes after the node has failed. */
   abort(): void {
     this.#stopped = true
     this.#jobs = []
@@ -133,7 +132,7 @@ export class AppendWriter {
     this.#hooks.onDurable(group.flatMap(({ responses }) => responses))
   }
 
-  /** The longest run of plain writes at the front that fits in one. */
+  /** Dequeues as many consecutive appends as fit in one write. */
   #takeGroup(): readonly StorageAppend[] {
     const group: StorageAppend[] = []
     let bytes = 0
@@ -149,36 +148,36 @@ export class AppendWriter {
 
   async #write(group: readonly StorageAppend[]): Promise<void> {
     const entries = mergeEntries(group)
-    for (const { hardState } of group) this.#wanted = hardState ?? this.#wanted
+    for (const { hardState } of group) this.#latest = hardState ?? this.#latest
     if (entries.length === 0 && !this.#mustWriteHardState()) return
-    const hardState = this.#wanted
+    const hardState = this.#latest
     await this.#components.logStore.append({ entries, hardState })
     this.#written = hardState
     this.#components.cache.append(entries)
   }
 
   async #install(message: StorageAppend, metadata: SnapshotMetadata): Promise<void> {
-    const wanted = message.hardState ?? this.#wanted
-    // What lies beyond the snapshot is not in the log yet, so it is not committed there either.
-    const hardState = { ...wanted, commit: metadata.index }
+    const latest = message.hardState ?? this.#latest
+    // Entries after the snapshot are not in the log yet, so the stored commit must not cover them.
+    const hardState = { ...latest, commit: metadata.index }
     await this.#hooks.install(metadata, hardState)
     this.#installs -= 1
     this.#written = hardState
-    this.#wanted = { ...wanted, commit: Math.max(wanted.commit, metadata.index) }
+    this.#latest = { ...latest, commit: Math.max(latest.commit, metadata.index) }
     if (message.entries.length > 0) await this.#write([message])
     this.#hooks.onDurable(message.responses)
   }
 
   #mustWriteHardState(): boolean {
-    return this.#wanted.term !== this.#written.term || this.#wanted.vote !== this.#written.vote
+    return this.#latest.term !== this.#written.term || this.#latest.vote !== this.#written.vote
   }
 
   #armCommitTimer(): void {
     if (this.#commitTimer !== undefined) return
-    if (this.#wanted.commit === this.#written.commit) return
+    if (this.#latest.commit === this.#written.commit) return
     this.#commitTimer = this.#components.clock.after(COMMIT_WRITE_DELAY_MS, () => {
       this.#commitTimer = undefined
-      if (this.#wanted.commit !== this.#written.commit) this.#writeCommit()
+      if (this.#latest.commit !== this.#written.commit) this.#writeCommit()
     })
   }
 
@@ -186,7 +185,7 @@ export class AppendWriter {
     this.#push({
       type: 'task',
       run: async () => {
-        const hardState = this.#wanted
+        const hardState = this.#latest
         await this.#components.logStore.append({ entries: [], hardState })
         this.#written = hardState
       },
@@ -194,7 +193,7 @@ export class AppendWriter {
   }
 }
 
-/** Later writes replace earlier entries from their first index on. */
+/** Merges the entries of several writes. A later write replaces entries from its first index. */
 function mergeEntries(group: readonly StorageAppend[]): readonly Entry[] {
   let merged: Entry[] = []
   for (const { entries } of group) {

@@ -1,4 +1,4 @@
-/** Calls that wait until an index is applied here. */
+/** Calls that wait for an index to be applied locally. */
 import type { Index } from '../../core/log/entry.ts'
 import type { CallOptions, PendingCall, PendingCalls } from './pending-calls.ts'
 
@@ -7,7 +7,6 @@ interface Waiting {
   readonly call: PendingCall<void>
 }
 
-/** Those who wait for the state machine to get somewhere. */
 export class AppliedWaiters {
   readonly #calls: PendingCalls
   #waiting: Waiting[] = []
@@ -16,9 +15,9 @@ export class AppliedWaiters {
     this.#calls = calls
   }
 
-  /** Resolves when `onApplied` was told `index` or more. */
+  /** Resolves once `onApplied` is called with `index` or higher. */
   add(index: Index, options: CallOptions): Promise<void> {
-    const message = `raft: entry ${index} was not applied within the time`
+    const message = `raft: timed out waiting for entry ${index} to be applied`
     const call = this.#calls.start<void>(options, message)
     this.#waiting.push({ index, call })
     return call.promise

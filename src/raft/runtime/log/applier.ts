@@ -1,8 +1,8 @@
 /**
- * The apply thread of the core: hands committed entries to the state machine in order, in slices
- * of at most `APPLY_SLICE_MS` a turn, so that heartbeats and votes never wait for a long replay.
- * Empty entries (a new leader's first one, barriers) and configuration changes do not reach the
- * user; the entries of a restore do at its end, as a new state (`restore-entries.ts`).
+ * The core's apply thread. It passes committed entries to the state machine in order, for at most
+ * `APPLY_SLICE_MS` per turn, so that a long replay never delays heartbeats or votes. Empty entries
+ * (barriers and a new leader's first entry) and configuration changes are not passed on. The
+ * entries of a restore are passed on as one new state when it ends (`restore-entries.ts`).
  */
 import { AssertionError, assert, at } from '../../base/assert.ts'
 import type { Clock, Timer } from '../../base/clock.ts'
@@ -13,17 +13,16 @@ import { APPLY_CHUNK_ENTRIES, APPLY_SLICE_MS } from '../options.ts'
 import type { StateMachine } from '../ports.ts'
 import { contentOf, RestoreAssembler, type RestoredState } from '../recovery/restore-entries.ts'
 
-/** What the applier tells its owner. */
 interface ApplierHooks<R> {
-  /** One entry took effect. */
+  /** Called after each entry is applied. */
   readonly onEntry: (entry: Entry, response: R | undefined) => void
-  /** A committed configuration change takes effect now. */
+  /** Called to apply a committed configuration change. */
   readonly onConfChange: (entry: Entry) => void
-  /** A whole chunk of `sizeBytes` of data is applied; `appliedIndex` is renewed. */
+  /** Called after a chunk with `sizeBytes` of data is applied and `appliedIndex` is updated. */
   readonly onProgress: (sizeBytes: number) => void
-  /** A restore put a new state in force here. */
+  /** Called after a restore has replaced the local state. */
   readonly onRestored: (entry: Entry, sizeBytes: number) => void
-  /** All entries of one request are applied: its answers go back to the core. */
+  /** Called with the responses for the core once all entries of a request are applied. */
   readonly onDone: (responses: readonly Message[]) => void
   readonly onFailure: (error: unknown) => void
 }
@@ -34,13 +33,12 @@ export class Applier<R> {
   readonly #clock: Clock
   readonly #hooks: ApplierHooks<R>
   readonly #queue: StorageApply[] = []
-  /** Entries of `#queue[0]` that are applied. */
+  /** Number of entries in `#queue[0]` that have been applied. */
   #offset = 0
   #timer: Timer | undefined
   #stopped = false
-  /** In the middle of a slice. */
+  /** Whether a slice is running. */
   #busy = false
-  /** The state machine is being replaced. */
   #isRestoring = false
   readonly #restores = new RestoreAssembler()
   #idle: PromiseWithResolvers<void> | undefined
@@ -66,29 +64,29 @@ export class Applier<R> {
     if (this.#timer === undefined && !this.#busy && !this.#isRestoring) this.#slice()
   }
 
-  /** Whether the state machine is being replaced just now. */
+  /** Whether the state machine is being replaced by a restore. */
   get restoring(): boolean {
     return this.#isRestoring
   }
 
   /**
-   * Where a snapshot of the present state stands: before the restore that has begun, if one has,
-   * since it would not hold the pieces.
+   * The log position for a snapshot of the current state. If a restore has begun, this is the entry
+   * before it, because the snapshot would not contain the chunks received so far.
    */
   get snapshotPosition(): EntryId {
     return this.#restores.before ?? { index: this.appliedIndex, term: this.appliedTerm }
   }
 
-  /** Resolves when nothing waits to be applied. */
+  /** Resolves once the queue is empty. */
   async drained(): Promise<void> {
     if (this.#queue.length === 0 || this.#stopped) return
     this.#idle ??= Promise.withResolvers<void>()
     await this.#idle.promise
   }
 
-  /** The state machine was replaced by a snapshot at this position. */
+  /** Records that the state machine was replaced by a snapshot at this position. */
   restored(index: Index, term: Term): void {
-    assert(this.#queue.length === 0, 'a snapshot is installed when nothing waits to be applied')
+    assert(this.#queue.length === 0, 'the queue must be empty to install a snapshot')
     this.#restores.reset()
     this.appliedIndex = index
     this.appliedTerm = term
@@ -164,13 +162,13 @@ export class Applier<R> {
     this.#hooks.onEntry(entry, undefined)
   }
 
-  /** Replaces the state, then goes on. */
+  /** Replaces the state, then resumes applying. */
   async #restore(entry: Entry, state: RestoredState): Promise<void> {
     try {
       await this.#stateMachine.restore(contentOf(state), entry.index)
     } catch (error) {
       this.stop()
-      const message = `raft: the state machine took no restore at entry ${entry.index}`
+      const message = `raft: the state machine failed to restore at entry ${entry.index}`
       this.#hooks.onFailure(new RaftError('INTERNAL', message, { cause: error }))
       return
     }
@@ -205,7 +203,7 @@ export class Applier<R> {
   #run(commands: readonly Entry[]): readonly R[] {
     try {
       const responses = this.#stateMachine.apply(commands)
-      assert(responses.length === commands.length, 'the state machine gives one result an entry')
+      assert(responses.length === commands.length, 'apply must return one result per entry')
       return responses
     } catch (error) {
       if (error instanceof AssertionError) throw error

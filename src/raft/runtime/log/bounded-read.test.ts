@@ -16,19 +16,23 @@ function bounded(
   return raft.read((index) => index, { consistency: 'bounded', maxStalenessMs, ...wait })
 }
 
-test('a bounded read is refused without proof, and answered at once when there is one', async (t) => {
+test('a bounded read fails until freshness is confirmed, then returns immediately', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   await cluster.apply(leader, ['a'])
   await cluster.converged()
   for (const raft of cluster.running) {
-    t.is(await codeOf(bounded(raft)), 'UNAVAILABLE', 'nothing was asked yet')
+    t.is(await codeOf(bounded(raft)), 'UNAVAILABLE', 'no read index has been requested yet')
     await cluster.clock.advance(100)
-    t.is(await bounded(raft), raft.appliedIndex, 'the refusal asked for the proof')
+    t.is(
+      await bounded(raft),
+      raft.appliedIndex,
+      'the failed read should have requested a read index',
+    )
   }
 })
 
-test('a bounded read with time to wait asks for its proof', async (t) => {
+test('a bounded read with a timeout waits for freshness to be confirmed', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   const { index } = await cluster.settled(leader.apply(bytes('a')))
@@ -37,7 +41,7 @@ test('a bounded read with time to wait asks for its proof', async (t) => {
   }
 })
 
-test('proofs are renewed while bounded reads are made, and nothing is asked at rest', async (t) => {
+test('freshness is renewed while bounded reads continue, and not when idle', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   const reader = follower(cluster, leader)
@@ -50,7 +54,7 @@ test('proofs are renewed while bounded reads are made, and nothing is asked at r
   t.is(await codeOf(bounded(reader)), 'UNAVAILABLE')
 })
 
-test('a member that is cut off answers bounded reads until their bound, and no longer', async (t) => {
+test('a partitioned member serves bounded reads only until the bound expires', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   const reader = follower(cluster, leader)
@@ -66,7 +70,7 @@ test('a member that is cut off answers bounded reads until their bound, and no l
   t.deepEqual(cluster.commands(reader.id), ['unseen'])
 })
 
-test('a leader that hears heartbeats answered by nobody cannot prove its age either', async (t) => {
+test('a leader whose heartbeats go unanswered cannot serve bounded reads either', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   await cluster.settled(bounded(leader, BOUND_MS, 1000))
@@ -76,7 +80,7 @@ test('a leader that hears heartbeats answered by nobody cannot prove its age eit
   t.is(await codeOf(bounded(leader)), 'UNAVAILABLE')
 })
 
-test('a leader with a lease answers bounded reads alone', async (t) => {
+test('a leader with a lease serves bounded reads locally', async (t) => {
   await using cluster = await MemoryCluster.start(3, { raft: { leaseReads: true } })
   const leader = await cluster.leader()
   await cluster.apply(leader, ['a'])
@@ -84,7 +88,7 @@ test('a leader with a lease answers bounded reads alone', async (t) => {
   await t.notThrowsAsync(bounded(leader))
 })
 
-test('a bound must be given, and positive', async (t) => {
+test('the staleness bound is required and must be positive', async (t) => {
   await using cluster = await MemoryCluster.start(1)
   const raft = await cluster.leader()
   for (const bound of [0, -1, Number.NaN]) {
@@ -93,7 +97,7 @@ test('a bound must be given, and positive', async (t) => {
   t.is(await codeOf(raft.read((index) => index, { consistency: 'bounded' })), 'INVALID_ARGUMENT')
 })
 
-test('an answer proves the age of a state that has applied it, counted from its question', async (t) => {
+test("once a read index is applied, the state's age counts from when it was requested", async (t) => {
   const clock = new SimulatedClock()
   const freshness = new Freshness(clock)
   const startMs = clock.monotonicMs()
@@ -101,13 +105,13 @@ test('an answer proves the age of a state that has applied it, counted from its 
   await clock.advance(50)
   freshness.note(startMs, 7)
   t.is(freshness.ageMs(6), Number.POSITIVE_INFINITY, 'not applied yet')
-  t.is(freshness.ageMs(7), 50, 'the answer took so long')
+  t.is(freshness.ageMs(7), 50, 'the age should include the response time')
   freshness.note(startMs + 40, 9)
   freshness.note(startMs + 10, 8)
   t.is(freshness.ageMs(8), 40)
   freshness.note(startMs + 20, 9)
-  t.is(freshness.ageMs(9), 10, 'a late answer to an older question takes nothing away')
+  t.is(freshness.ageMs(9), 10, 'a late response to an older request should not increase the age')
   freshness.note(startMs + 45, 12)
   freshness.note(startMs + 48, 11)
-  t.is(freshness.ageMs(11), 2, 'a later question with a smaller answer')
+  t.is(freshness.ageMs(11), 2, 'a later request with a lower index should count')
 })

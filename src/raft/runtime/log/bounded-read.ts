@@ -1,6 +1,6 @@
 /**
- * Reads of this member's own state with a bound on its age (`consistency: 'bounded'`): local while
- * the age is proved (`freshness.ts`), refused when it is not.
+ * Local reads with bounded staleness (`consistency: 'bounded'`). A read is served if the local
+ * state is known to be fresh enough (`freshness.ts`), and rejected otherwise.
  */
 import { RaftError } from '../../base/errors.ts'
 import type { Clock } from '../../base/clock.ts'
@@ -8,7 +8,6 @@ import type { Index } from '../../core/log/entry.ts'
 import type { Driver } from '../driver.ts'
 import type { CallOptions } from './pending-calls.ts'
 
-/** The member that reads. */
 interface BoundedReader {
   readonly clock: Clock
   readonly driver: Pick<
@@ -17,20 +16,20 @@ interface BoundedReader {
   > & {
     readonly core: { readonly commitIndex: Index }
   }
-  /** Resolves when a question that is asked now is answered, and the answer applied. */
+  /** Requests a new read index and resolves once it has been applied. */
   refresh(options: CallOptions): Promise<void>
 }
 
-/** How old the state may be, and how long to wait for the proof; not at all when unsaid. */
+/** The staleness bound, and how long to wait for it to be met. By default there is no wait. */
 interface BoundedReadOptions extends CallOptions {
   readonly maxStalenessMs: number | undefined
 }
 
 /**
- * `read()` in the moment in which the state is proved to be at most `maxStalenessMs` old: it holds
- * every write that was acknowledged to anybody longer ago.
- * @throws INVALID_ARGUMENT, UNAVAILABLE (no proof, and no `timeoutMs` to wait for one), TIMED_OUT,
- * ABORTED, SHUTTING_DOWN
+ * Calls `read` as soon as the state is known to be at most `maxStalenessMs` old, meaning that it
+ * includes every write acknowledged before then.
+ * @throws UNAVAILABLE if freshness is unconfirmed and there is no `timeoutMs`
+ * @throws INVALID_ARGUMENT, TIMED_OUT, ABORTED, SHUTTING_DOWN
  */
 export async function boundedRead<T>(
   reader: BoundedReader,
@@ -39,16 +38,16 @@ export async function boundedRead<T>(
 ): Promise<T> {
   const { maxStalenessMs: boundMs = 0, signal, timeoutMs } = options
   if (!(boundMs > 0)) {
-    throw new RaftError('INVALID_ARGUMENT', 'raft read: maxStalenessMs is not a positive number')
+    throw new RaftError('INVALID_ARGUMENT', 'raft read: maxStalenessMs must be a positive number')
   }
   const { clock, driver } = reader
   driver.reads.freshness.want(boundMs)
   driver.ticker.reschedule()
   const deadlineMs = clock.monotonicMs() + (timeoutMs ?? 0)
   while (!isFresh(driver, boundMs)) {
-    const restMs = deadlineMs - clock.monotonicMs()
-    if (restMs <= 0) throw unproved(reader, timeoutMs)
-    await reader.refresh({ signal, timeoutMs: restMs })
+    const remainingMs = deadlineMs - clock.monotonicMs()
+    if (remainingMs <= 0) throw staleReadError(reader, timeoutMs)
+    await reader.refresh({ signal, timeoutMs: remainingMs })
   }
   return read()
 }
@@ -59,10 +58,10 @@ function isFresh(driver: BoundedReader['driver'], boundMs: number): boolean {
   return driver.holdsLease() && appliedIndex >= core.commitIndex
 }
 
-/** The next read may find its proof: it is asked for. */
-function unproved({ driver }: BoundedReader, timeoutMs: number | undefined): RaftError {
+/** Builds the error for a stale read, and requests a read index so that a retry can succeed. */
+function staleReadError({ driver }: BoundedReader, timeoutMs: number | undefined): RaftError {
   driver.reads.renew()
   driver.schedule()
   const code = timeoutMs === undefined ? 'UNAVAILABLE' : 'TIMED_OUT'
-  return new RaftError(code, 'raft read: the state cannot be proved to be so new')
+  return new RaftError(code, 'raft read: cannot confirm that the state is fresh enough')
 }

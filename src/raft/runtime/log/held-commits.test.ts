@@ -21,7 +21,7 @@ function holder() {
   return { clock, sent, held: new HeldCommits(clock, (to, messages) => sent.push([to, messages])) }
 }
 
-test('entries that follow at once tell the commit index, too', async (t) => {
+test('an empty append is dropped when entries follow immediately', async (t) => {
   const { clock, held, sent } = holder()
   held.send(2, [append(10, 0, 9)])
   held.send(2, [append(10, 0, 10)])
@@ -30,7 +30,7 @@ test('entries that follow at once tell the commit index, too', async (t) => {
   t.deepEqual(sent, [[2, [append(10, 2, 10)]]])
 })
 
-test('a commit index alone goes after a moment, to each peer', async (t) => {
+test('an empty append is sent to each peer after a short delay', async (t) => {
   const { clock, held, sent } = holder()
   held.send(2, [append(10, 0, 9)])
   held.send(3, [append(11, 0, 9)])
@@ -42,21 +42,25 @@ test('a commit index alone goes after a moment, to each peer', async (t) => {
   ])
 })
 
-test('each waits its own time, whatever waited before it', async (t) => {
+test('each message is held for the full delay, regardless of earlier ones', async (t) => {
   const { clock, held, sent } = holder()
   held.send(2, [append(10, 0, 9)])
   held.send(2, [append(10, 1, 9)])
   await clock.advance(1)
   held.send(2, [append(11, 0, 11)])
   await clock.advance(1)
-  t.deepEqual(sent, [[2, [append(10, 1, 9)]]], 'the first timer is over, this one is young')
+  t.deepEqual(sent, [[2, [append(10, 1, 9)]]], 'the first timer should not flush a newer message')
   await clock.advance(0.5)
   held.send(2, [append(11, 0, 12)])
   await clock.advance(0.5)
-  t.deepEqual(sent.slice(1), [[2, [append(11, 0, 12)]]], 'newer news do not make it wait longer')
+  t.deepEqual(
+    sent.slice(1),
+    [[2, [append(11, 0, 12)]]],
+    'a newer commit index should not extend the delay',
+  )
 })
 
-test('what the next message does not repeat is sent before it', (t) => {
+test('a held message is sent first if the next one does not supersede it', (t) => {
   for (const next of [append(8, 3, 9), append(10, 1, 8), append(10, 1, 9, 4), append(8, 0, 9)]) {
     const { held, sent } = holder()
     held.send(2, [append(10, 0, 9)])
@@ -69,7 +73,7 @@ test('what the next message does not repeat is sent before it', (t) => {
   t.deepEqual(sent, [[2, [append(10, 0, 9), heartbeat]]])
 })
 
-test('nothing leaves a node that stops', async (t) => {
+test('nothing is sent after stop', async (t) => {
   const { clock, held, sent } = holder()
   held.send(2, [append(10, 0, 9)])
   held.stop()

@@ -1,29 +1,29 @@
 /**
- * An append without entries only tells a follower that the commit index moved, or asks whether it
- * is still there. It may wait a moment: mostly the next entries follow at once and tell the same,
- * and then it need not be sent, nor answered. With one write at a time that is half of all traffic.
+ * Briefly delays appends that have no entries. Such a message only advances a follower's commit
+ * index or probes it, and new entries that carry the same information usually follow immediately,
+ * which saves the message and its response. With one write at a time, that is half of all traffic.
  *
- * Safe: it is as if the network had delayed or lost the message, and only one that the next message
- * repeats is lost: same term, no smaller commit index, entries that begin no earlier.
- * What is held leaves `HOLD_MS` after it came (and half a millisecond, as timers are), not when
- * a timer of an earlier one happens to fire: in a closed loop that would be every few writes.
+ * This is safe because it looks like a delayed or lost message, and a message is only dropped if
+ * the next one supersedes it: same term, no lower commit index, and entries that start no earlier.
+ * Each message is held for its own `HOLD_MS` (within the timer's half millisecond). Flushing it on
+ * an earlier message's timer would send one every few writes under closed-loop load.
  */
 import type { Clock, Timer } from '../../base/clock.ts'
 import type { PeerId } from '../../core/log/entry.ts'
 import type { AppendRequest, Message } from '../../core/message.ts'
 
-/** How long the commit index may wait for entries, milliseconds. */
+/** How long a commit index may wait for entries to carry it. */
 const HOLD_MS = 2
-/** What is so near its time goes now: no timer is finer. */
+/** Timer resolution. A message that is due within this time is sent now. */
 const TIMER_STEP_MS = 0.5
 
 interface Held {
   readonly message: AppendRequest
-  /** Since when this peer has waited for the news; monotonic. */
+  /** Monotonic time since which the peer's update has been held. */
   readonly sinceMs: number
 }
 
-/** Holds appends without entries back; one for each peer. */
+/** Holds back at most one empty append per peer. */
 export class HeldCommits {
   readonly #clock: Clock
   readonly #send: (to: PeerId, messages: readonly Message[]) => void
@@ -35,25 +35,27 @@ export class HeldCommits {
     this.#send = send
   }
 
-  /** Sends `messages`, all to one peer, or keeps them if they are one append without entries. */
+  /** Sends `messages` to one peer, or holds them back if they are a single empty append. */
   send(to: PeerId, messages: readonly Message[]): void {
     const waiting = this.#held.get(to)
     const held = waiting?.message
     const [first] = messages
-    const isBare = messages.length === 1 && first?.type === 'app' && first.entries.length === 0
-    if (isBare && (held === undefined || repeats(first, held))) {
+    const isEmptyAppend =
+      messages.length === 1 && first?.type === 'app' && first.entries.length === 0
+    if (isEmptyAppend && (held === undefined || supersedes(first, held))) {
       const sinceMs = waiting?.sinceMs ?? this.#clock.monotonicMs()
       this.#held.set(to, { message: first, sinceMs })
       this.#arm(HOLD_MS)
       return
     }
     this.#held.delete(to)
-    const isRepeated =
-      held === undefined || messages.some((one) => one.type === 'app' && repeats(one, held))
-    this.#send(to, isRepeated ? messages : [held, ...messages])
+    const isSuperseded =
+      held === undefined ||
+      messages.some((message) => message.type === 'app' && supersedes(message, held))
+    this.#send(to, isSuperseded ? messages : [held, ...messages])
   }
 
-  /** Forgets what is held: this node stops. */
+  /** Discards the held messages on shutdown. */
   stop(): void {
     this.#timer?.cancel()
     this.#timer = undefined
@@ -67,21 +69,21 @@ export class HeldCommits {
   #flush(): void {
     this.#timer = undefined
     const now = this.#clock.monotonicMs()
-    let restMs = Number.POSITIVE_INFINITY
+    let nextDueMs = Number.POSITIVE_INFINITY
     for (const [to, { message, sinceMs }] of this.#held) {
       const leftMs = sinceMs + HOLD_MS - now
       if (leftMs > TIMER_STEP_MS) {
-        restMs = Math.min(restMs, leftMs)
+        nextDueMs = Math.min(nextDueMs, leftMs)
         continue
       }
       this.#held.delete(to)
       this.#send(to, [message])
     }
-    if (this.#held.size > 0) this.#arm(restMs)
+    if (this.#held.size > 0) this.#arm(nextDueMs)
   }
 }
 
-/** Whether `next` tells everything that `held` does. */
-function repeats(next: AppendRequest, held: AppendRequest): boolean {
+/** Reports whether `next` carries all the information in `held`. */
+function supersedes(next: AppendRequest, held: AppendRequest): boolean {
   return next.term === held.term && next.commit >= held.commit && next.index >= held.index
 }

@@ -1,7 +1,7 @@
 /**
- * The durable log in memory, as the core reads it: synchronously. It holds exactly the entries
- * that are in the `LogStore` and learns of a write only when that is durable, so the core never
- * sees what a crash could take back. Compaction bounds it (`snapshotThreshold`,
+ * An in-memory copy of the durable log, which the core reads synchronously. It holds exactly the
+ * entries in the `LogStore` and is only updated once a write is durable, so the core never sees
+ * anything that a crash could undo. Compaction bounds its size (`snapshotThreshold`,
  * `snapshotThresholdBytes`).
  */
 import { assert, at } from '../../base/assert.ts'
@@ -15,28 +15,28 @@ import type {
 } from '../../core/log/entry.ts'
 import type { LogView } from '../../core/ready.ts'
 
-/** Where a log starts. */
+/** The position after which a log starts. */
 interface Position {
   readonly index: Index
   readonly term: Term
 }
 
-/** What the cache is filled with at start. */
+/** The initial contents of the cache. */
 interface CachedLog {
   readonly hardState: HardState
-  /** In force at the state machine's position. */
+  /** The configuration at the state machine's position. */
   readonly conf: ConfState
   readonly base: Position
   readonly entries: readonly Entry[]
 }
 
-/** `LogView` over memory. */
+/** An in-memory `LogView`. */
 export class LogCache implements LogView {
   readonly #initial: { readonly hard: HardState; readonly conf: ConfState }
   #base: Position
   #entries: Entry[]
   #sizeBytes: number
-  /** The newest snapshot that may be sent; see `offer`. */
+  /** Returns the latest snapshot that may be sent. */
   readonly #newestSnapshot: () => SnapshotMetadata | undefined
 
   constructor(log: CachedLog, newestSnapshot: () => SnapshotMetadata | undefined) {
@@ -92,7 +92,7 @@ export class LogCache implements LogView {
     return metadata === undefined ? 'unavailable' : { metadata }
   }
 
-  /** `entries` are durable; they replace what was held from the first of them on. */
+  /** Adds durable entries, replacing any cached entries from their first index onwards. */
   append(entries: readonly Entry[]): void {
     const first = entries[0]?.index
     if (first === undefined) return
@@ -103,7 +103,7 @@ export class LogCache implements LogView {
     for (const entry of entries) this.#entries.push(entry)
   }
 
-  /** Entries up to and including `index` are gone from the store. */
+  /** Drops entries up to and including `index`, after the store has compacted them. */
   compact(index: Index): void {
     if (index <= this.#base.index) return
     const term = this.term(index)
@@ -114,14 +114,14 @@ export class LogCache implements LogView {
     this.#base = { index, term }
   }
 
-  /** A snapshot was installed: the log is empty and starts after it. */
+  /** Empties the cache so that it starts after an installed snapshot. */
   reset(base: Position): void {
     this.#base = { index: base.index, term: base.term }
     this.#entries = []
     this.#sizeBytes = 0
   }
 
-  /** The highest index to compact to so that at least the newest `trailingBytes` stay. */
+  /** Returns the compaction index that keeps about the latest `trailingBytes` of entries. */
   indexBeforeBytes(trailingBytes: number): Index {
     let bytes = 0
     for (let position = this.#entries.length - 1; position >= 0; position -= 1) {

@@ -1,20 +1,19 @@
 /**
- * How far the log must stay for those who receive a snapshot: from its position until they have
- * caught up. Without this a busy leader compacts past them meanwhile and must send the next
- * snapshot, and the next (NuRaft 118; `snapshot-race`). A receiver that makes no
- * progress holds nothing.
+ * Keeps the log from being compacted past a snapshot's position until its receiver has caught up.
+ * Otherwise a busy leader would compact during the transfer and have to send one snapshot after
+ * another (NuRaft 118; `snapshot-race`). A receiver that makes no progress loses its hold.
  */
 import type { Clock } from '../../base/clock.ts'
 import type { Index, PeerId } from '../../core/log/entry.ts'
 import type { CoreStatus } from '../../core/status.ts'
 
-/** A receiver that was sent its snapshot and acknowledges nothing for so long holds no log. */
-const CATCH_UP_REST_MS = 10_000
+/** After its snapshot arrives, a receiver loses its hold if it makes no progress for this long. */
+const CATCH_UP_STALL_MS = 10_000
 
 interface Hold {
-  /** Where the receiver is known to be, at least. */
+  /** The lowest index that the receiver is known to have reached. */
   index: Index
-  /** Last progress, monotonic milliseconds; `undefined` while the transfer runs. */
+  /** Monotonic time of the last progress; `undefined` during the transfer. */
   sinceMs: number | undefined
 }
 
@@ -27,12 +26,12 @@ export class LogHolds {
     this.#clock = clock
   }
 
-  /** A snapshot at `index` is on its way to `peer`. */
+  /** Records that a snapshot at `index` is being sent to `peer`. */
   begin(peer: PeerId, index: Index): void {
     this.#holds.set(peer, { index, sinceMs: undefined })
   }
 
-  /** It arrived; what follows it is needed now. */
+  /** Records that the snapshot arrived, and that `peer` now needs the entries after it. */
   transferred(peer: PeerId): void {
     const hold = this.#holds.get(peer)
     if (hold !== undefined) hold.sinceMs = this.#clock.monotonicMs()
@@ -42,7 +41,7 @@ export class LogHolds {
     this.#holds.delete(peer)
   }
 
-  /** The lowest index held. Who is within `trailing` entries of the end holds nothing any more. */
+  /** Returns the lowest held index. Releases peers within `trailing` entries of the log's end. */
   lowest(
     { progress, lastIndex }: Pick<CoreStatus, 'progress' | 'lastIndex'>,
     trailing: number,
@@ -64,6 +63,6 @@ export class LogHolds {
       hold.index = match
       hold.sinceMs = nowMs
     }
-    return nowMs - hold.sinceMs < CATCH_UP_REST_MS
+    return nowMs - hold.sinceMs < CATCH_UP_STALL_MS
   }
 }

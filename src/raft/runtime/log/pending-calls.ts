@@ -1,19 +1,18 @@
 /**
- * Calls that wait for something to happen. Each has a deadline and perhaps a signal; deadlines are
- * looked at once a tick, so that a waiting call needs no timer of its own. Invariant: a call
- * settles exactly once, and a settled one is no longer held here.
+ * Tracks calls that are waiting for something. Each has a deadline and an optional signal.
+ * Deadlines are checked once per tick, so a call needs no timer of its own. Invariant: a call
+ * settles exactly once, and is then no longer tracked.
  */
 import type { Clock } from '../../base/clock.ts'
 import { RaftError, isRaftError } from '../../base/errors.ts'
 
-/** Options of every waiting call. */
+/** Options accepted by every call that waits. */
 export interface CallOptions {
   readonly signal?: AbortSignal | undefined
-  /** Default: `RaftOptions.timeoutMs`. */
+  /** Defaults to `RaftOptions.timeoutMs`. */
   readonly timeoutMs?: number | undefined
 }
 
-/** One waiting call. */
 export interface PendingCall<T> {
   readonly promise: Promise<T>
   readonly settled: boolean
@@ -21,22 +20,22 @@ export interface PendingCall<T> {
   reject(error: Error): void
 }
 
-interface Held {
+interface TrackedCall {
   readonly deadlineMs: number
   readonly timedOut: string
   readonly reject: (error: Error) => void
 }
 
-/** All waiting calls of one `Raft`. */
+/** All pending calls of one `Raft`. */
 export class PendingCalls {
   readonly #clock: Clock
   readonly #defaultTimeoutMs: number
-  readonly #held = new Set<Held>()
+  readonly #tracked = new Set<TrackedCall>()
   readonly #onStart: () => void
-  /** Set when the component has stopped; later calls fail with it at once. */
+  /** Set once closed. Later calls fail immediately with this error. */
   #closed: Error | undefined
 
-  /** `onStart`: a call waits, and wants ticks. */
+  /** `onStart` is called for each new call, since its deadline needs ticks to be running. */
   constructor(clock: Clock, defaultTimeoutMs: number, onStart = (): void => {}) {
     this.#onStart = onStart
     this.#clock = clock
@@ -44,10 +43,10 @@ export class PendingCalls {
   }
 
   get isEmpty(): boolean {
-    return this.#held.size === 0
+    return this.#tracked.size === 0
   }
 
-  /** Starts a call; `timedOut` is the message of TIMED_OUT. */
+  /** Starts a call. `timedOut` is the message for its TIMED_OUT error. */
   start<T>(options: CallOptions, timedOut: string): PendingCall<T> {
     const { promise, resolve, reject } = Promise.withResolvers<T>()
     const { signal, timeoutMs = this.#defaultTimeoutMs } = options
@@ -55,22 +54,22 @@ export class PendingCalls {
     const settle = (): boolean => {
       if (settled) return false
       settled = true
-      this.#held.delete(held)
+      this.#tracked.delete(tracked)
       signal?.removeEventListener('abort', onAbort)
       return true
     }
-    const held: Held = {
+    const tracked: TrackedCall = {
       deadlineMs: this.#clock.monotonicMs() + timeoutMs,
       timedOut,
       reject: (error) => {
         if (settle()) reject(error)
       },
     }
-    const onAbort = (): void => held.reject(abortError(signal))
-    this.#held.add(held)
+    const onAbort = (): void => tracked.reject(abortError(signal))
+    this.#tracked.add(tracked)
     this.#onStart()
     signal?.addEventListener('abort', onAbort, { once: true })
-    if (this.#closed !== undefined) held.reject(this.#closed)
+    if (this.#closed !== undefined) tracked.reject(this.#closed)
     else if (signal?.aborted === true) onAbort()
     return {
       promise,
@@ -80,28 +79,28 @@ export class PendingCalls {
       resolve: (value) => {
         if (settle()) resolve(value)
       },
-      reject: (error) => held.reject(error),
+      reject: (error) => tracked.reject(error),
     }
   }
 
-  /** Rejects what is overdue. To be called every tick. */
+  /** Rejects overdue calls. Must be called on every tick. */
   sweep(): void {
     const nowMs = this.#clock.monotonicMs()
-    for (const held of this.#held) {
-      if (held.deadlineMs <= nowMs) held.reject(new RaftError('TIMED_OUT', held.timedOut))
+    for (const tracked of this.#tracked) {
+      if (tracked.deadlineMs <= nowMs) tracked.reject(new RaftError('TIMED_OUT', tracked.timedOut))
     }
   }
 
-  /** Rejects everything, now and from now on. */
+  /** Rejects all current and future calls. */
   close(error: Error): void {
     this.#closed ??= error
-    for (const held of this.#held) held.reject(error)
+    for (const tracked of this.#tracked) tracked.reject(error)
   }
 }
 
-/** Why a signal ended a call, as one of our errors. */
+/** Converts a signal's abort reason to a `RaftError`. */
 export function abortError(signal: AbortSignal | undefined): RaftError {
   const reason: unknown = signal?.reason
   if (isRaftError(reason)) return reason
-  return new RaftError('ABORTED', 'raft: the caller withdrew the call', { cause: reason })
+  return new RaftError('ABORTED', 'raft: the call was aborted', { cause: reason })
 }

@@ -6,8 +6,8 @@ import { PendingCalls } from './pending-calls.ts'
 import { Proposals } from './proposals.ts'
 import { SimulatedClock } from '../in-memory/simulated-clock.ts'
 
-/** A core that takes what it is given, at the place that the test says. */
-class TakingCore {
+/** A fake core that appends proposals at the term and index that the test sets. */
+class FakeCore {
   term = 1
   lastIndex = 0
   role: CoreStatus['role'] = 'leader'
@@ -15,7 +15,7 @@ class TakingCore {
 
   propose(entries: readonly unknown[]): 'ok' | 'dropped' {
     if (this.role !== 'leader' || this.transferee !== 0) return 'dropped'
-    if (entries.length === 0) throw new Error('a proposal has entries')
+    if (entries.length === 0) throw new Error('a proposal must have entries')
     this.lastIndex += entries.length
     return 'ok'
   }
@@ -34,25 +34,25 @@ class TakingCore {
   }
 }
 
-const one = Uint8Array.of(1)
+const command = Uint8Array.of(1)
 
-interface Bench {
+interface Fixture {
   readonly clock: SimulatedClock
   readonly calls: PendingCalls
   readonly proposals: Proposals<string>
-  readonly core: TakingCore
-  /** Proposes one command; its fate as a text. */
-  readonly fate: () => Promise<string>
+  readonly core: FakeCore
+  /** Proposes one command and returns its outcome as a string. */
+  readonly propose: () => Promise<string>
 }
 
-function bench(): Bench {
+function setUp(): Fixture {
   const clock = new SimulatedClock()
   const calls = new PendingCalls(clock, 1000)
   const proposals = new Proposals<string>(calls)
-  const core = new TakingCore()
-  const fate = async (): Promise<string> => {
+  const core = new FakeCore()
+  const propose = async (): Promise<string> => {
     try {
-      const promise = proposals.add(one, {})
+      const promise = proposals.add(command, {})
       proposals.flush(core)
       const { index, term, response } = await promise
       return `${term}/${index}: ${response}`
@@ -60,12 +60,12 @@ function bench(): Bench {
       return isRaftError(error) ? error.code : String(error)
     }
   }
-  return { clock, calls, proposals, core, fate }
+  return { clock, calls, proposals, core, propose }
 }
 
-test('a result goes to the proposal of its index and term', async (t) => {
-  const { proposals, fate } = bench()
-  const [first, second] = [fate(), fate()]
+test('a result goes to the proposal with the same index and term', async (t) => {
+  const { proposals, propose } = setUp()
+  const [first, second] = [propose(), propose()]
   proposals.onApplied(1, 1, 'one')
   proposals.onApplied(2, 1, 'two')
   t.is(await first, '1/1: one')
@@ -73,12 +73,12 @@ test('a result goes to the proposal of its index and term', async (t) => {
   t.is(proposals.waitingCount, 0)
 })
 
-test('of two proposals for one place, the committed term decides which took effect', async (t) => {
-  const { proposals, core, fate } = bench()
-  const older = fate()
+test('when two proposals share an index, the committed term decides between them', async (t) => {
+  const { proposals, core, propose } = setUp()
+  const older = propose()
   core.term = 3
   core.lastIndex = 0
-  const newer = fate()
+  const newer = propose()
   t.is(proposals.waitingCount, 2)
   proposals.onApplied(1, 1, 'the older survived')
   t.is(await older, '1/1: the older survived')
@@ -86,16 +86,16 @@ test('of two proposals for one place, the committed term decides which took effe
   t.is(await newer, 'NOT_LEADER')
 })
 
-test('an entry of a later term ends every proposal of earlier terms', async (t) => {
-  const { proposals, fate } = bench()
-  const fates = [fate(), fate(), fate()]
+test('an entry of a later term fails all proposals from earlier terms', async (t) => {
+  const { proposals, propose } = setUp()
+  const outcomes = [propose(), propose(), propose()]
   proposals.onApplied(1, 2, undefined)
-  t.deepEqual(await Promise.all(fates), ['NOT_LEADER', 'NOT_LEADER', 'NOT_LEADER'])
+  t.deepEqual(await Promise.all(outcomes), ['NOT_LEADER', 'NOT_LEADER', 'NOT_LEADER'])
 })
 
-test('what has timed out before it was handed over is not proposed', async (t) => {
-  const { clock, calls, proposals, core } = bench()
-  const promise = proposals.add(one, { timeoutMs: 10 })
+test('a command that times out while queued is never proposed', async (t) => {
+  const { clock, calls, proposals, core } = setUp()
+  const promise = proposals.add(command, { timeoutMs: 10 })
   clock.stall(20)
   calls.sweep()
   t.notThrows(() => proposals.flush(core))
@@ -103,32 +103,32 @@ test('what has timed out before it was handed over is not proposed', async (t) =
   t.is(core.lastIndex, 0)
 })
 
-test('what a snapshot skipped has an unknown outcome', async (t) => {
-  const { proposals, fate } = bench()
-  const skipped = fate()
-  const later = fate()
+test('a proposal covered by an installed snapshot has an unknown outcome', async (t) => {
+  const { proposals, propose } = setUp()
+  const skipped = propose()
+  const later = propose()
   proposals.onRestored(1)
   t.is(await skipped, 'TIMED_OUT')
   proposals.onApplied(2, 1, 'later')
   t.is(await later, '1/2: later')
 })
 
-test('a refusal says why: no leader, a transfer, too much, another change', async (t) => {
-  const { proposals, core, fate } = bench()
+test('each reason for rejecting a proposal has its own error code', async (t) => {
+  const { proposals, core, propose } = setUp()
   core.transferee = 2
-  t.is(await fate(), 'UNAVAILABLE')
+  t.is(await propose(), 'UNAVAILABLE')
   core.transferee = 0
   core.propose = () => 'dropped'
-  t.is(await fate(), 'RESOURCE_EXHAUSTED')
+  t.is(await propose(), 'RESOURCE_EXHAUSTED')
   core.role = 'follower'
-  t.is(await fate(), 'NOT_LEADER')
+  t.is(await propose(), 'NOT_LEADER')
   const change = proposals.proposeChange(core, { transition: 'auto', changes: [] }, {})
   const failure = await t.throwsAsync(change.promise)
   t.true(isRaftError(failure, 'FAILED_PRECONDITION'))
 })
 
-test('a call ends once: in time, overdue, withdrawn, or with the component', async (t) => {
-  const { clock, calls } = bench()
+test('a call settles once: by result, timeout, abort or shutdown', async (t) => {
+  const { clock, calls } = setUp()
   const code = async (promise: Promise<unknown>): Promise<string> => {
     const failure = await t.throwsAsync(promise)
     return isRaftError(failure) ? failure.code : String(failure)
@@ -136,7 +136,7 @@ test('a call ends once: in time, overdue, withdrawn, or with the component', asy
   const overdue = calls.start<void>({ timeoutMs: 50 }, 'too late')
   const inTime = calls.start<string>({}, 'too late')
   const stop = new AbortController()
-  const withdrawn = calls.start<void>({ signal: stop.signal }, 'too late')
+  const aborted = calls.start<void>({ signal: stop.signal }, 'too late')
   const ended = calls.start<void>({}, 'too late')
   await clock.advance(49)
   calls.sweep()
@@ -148,7 +148,7 @@ test('a call ends once: in time, overdue, withdrawn, or with the component', asy
   calls.close(new Error('over'))
   t.is(await code(overdue.promise), 'TIMED_OUT')
   t.is(await inTime.promise, 'answer')
-  t.is(await code(withdrawn.promise), 'ABORTED')
+  t.is(await code(aborted.promise), 'ABORTED')
   t.is(await code(ended.promise), 'Error: over')
   t.is(await code(calls.start<void>({}, 'too late').promise), 'Error: over')
 })

@@ -1,8 +1,8 @@
 /**
- * Commands on their way into the state machine. They gather while a durable write is in flight
- * (group commit) and enter the core together; each then waits under its index until an entry is
- * applied: there (its own result), or one of a later term (then it can never be committed).
- * A leader that lost its office keeps waiting: the next leader decides what becomes of the entry.
+ * Tracks commands from proposal to application. Commands queue up while a write is in flight (group
+ * commit) and enter the core together. Each then waits until either its own entry is applied, or an
+ * entry of a later term is, in which case it can never commit. A deposed leader keeps waiting,
+ * because the next leader decides the entry's outcome.
  */
 import { isUint8Array } from 'node:util/types'
 import { RaftError } from '../../base/errors.ts'
@@ -13,22 +13,21 @@ import type { CallOptions, PendingCall, PendingCalls } from './pending-calls.ts'
 import { COMMAND_BYTES_MAX, WRITE_BYTES_MAX } from '../options.ts'
 import type { StateMachine } from '../ports.ts'
 
-/** An applied proposal. */
+/** The result of an applied command: its log position and the state machine's response. */
 export interface Applied<R> {
   readonly index: Index
   readonly term: Term
   readonly response: R
 }
 
-/** What the state machine answered; barriers and configuration changes have no response. */
+/** The result of any proposal. Barriers and configuration changes have no response. */
 type Outcome<R> = Applied<R | undefined>
 
-interface Forming<R> {
+interface QueuedProposal<R> {
   readonly data: Uint8Array
   readonly call: PendingCall<Outcome<R>>
 }
 
-/** What proposals need of the core. */
 type ProposalCore = Pick<
   RaftCore,
   'propose' | 'proposeConfChange' | 'term' | 'lastIndex' | 'role' | 'transferee'
@@ -36,19 +35,18 @@ type ProposalCore = Pick<
 type Calls<R> = Map<Index, PendingCall<Outcome<R>>>
 
 const TIMED_OUT =
-  'raft proposal: not applied within the time; it may still take effect, ' +
-  'repeat it with the same request id'
-const LOST = 'raft proposal: leadership was lost and the entry was replaced; it took no effect'
+  'raft proposal: timed out; it may still take effect, ' + 'so retry with the same request ID'
+const LOST = 'raft proposal: leadership was lost and the entry was replaced; it had no effect'
 
 const NO_DATA = new Uint8Array()
 
-/** Proposals of this node. */
+/** The pending proposals of this node. */
 export class Proposals<R> {
   readonly #calls: PendingCalls
-  #forming: Forming<R>[] = []
+  #queued: QueuedProposal<R>[] = []
   /**
-   * By term and index. One index may be waited for in two terms: a deposed and re-elected leader
-   * put a new entry where an old one was, and which of them will be committed is open until then.
+   * Pending calls by term and index. One index can be pending in two terms if a deposed and
+   * re-elected leader has overwritten its own entry, since either may still be committed.
    */
   readonly #waiting = new Map<Term, Calls<R>>()
 
@@ -56,33 +54,33 @@ export class Proposals<R> {
     this.#calls = calls
   }
 
-  /** Queues a command that was checked; empty `data` is a barrier. */
+  /** Queues a validated command. Empty `data` is a barrier. */
   add(data: Uint8Array, options: CallOptions): Promise<Outcome<R>> {
     const call = this.#calls.start<Outcome<R>>(options, TIMED_OUT)
-    if (!call.settled) this.#forming.push({ data, call })
+    if (!call.settled) this.#queued.push({ data, call })
     return call.promise
   }
 
-  get hasForming(): boolean {
-    return this.#forming.length > 0
+  get hasQueued(): boolean {
+    return this.#queued.length > 0
   }
 
-  /** Proposals in the log whose fate is open. */
+  /** Number of proposals in the log whose outcome is not known yet. */
   get waitingCount(): number {
     let count = 0
     for (const calls of this.#waiting.values()) count += calls.size
     return count
   }
 
-  /** Hands what has gathered to the core, in slices of one write. */
+  /** Passes the queued commands to the core, in batches that each fit in one write. */
   flush(core: ProposalCore): void {
-    while (this.#forming.length > 0) {
+    while (this.#queued.length > 0) {
       const batch = this.#takeBatch()
-      // All were withdrawn or timed out while they waited.
+      // Every call in the batch was aborted or timed out while queued.
       if (batch.length === 0) continue
       const result = core.propose(batch.map(({ data }) => ({ type: 'normal', data })))
       if (result !== 'ok') {
-        const error = refusal(core)
+        const error = rejectionError(core)
         for (const { call } of batch) call.reject(error)
         continue
       }
@@ -92,7 +90,7 @@ export class Proposals<R> {
     }
   }
 
-  /** Proposes a configuration change; resolves when it, or what the core made of it, is applied. */
+  /** Proposes a configuration change. Resolves once its entry is applied. */
   proposeChange(
     core: ProposalCore,
     change: ConfChange,
@@ -102,7 +100,7 @@ export class Proposals<R> {
     if (call.settled) return { index: 0, promise: call.promise }
     const result = core.proposeConfChange(change)
     if (result !== 'ok') {
-      call.reject(result === 'refused' ? changePending() : refusal(core))
+      call.reject(result === 'refused' ? changePending() : rejectionError(core))
       return { index: 0, promise: call.promise }
     }
     const { lastIndex, term } = core
@@ -110,7 +108,7 @@ export class Proposals<R> {
     return { index: lastIndex, promise: call.promise }
   }
 
-  /** Proposes one entry of the runtime's own, at once; resolves when it is applied. */
+  /** Proposes an internal entry without queueing. Resolves once it is applied. */
   proposeEntry(
     core: ProposalCore,
     entry: ProposedEntry,
@@ -119,22 +117,22 @@ export class Proposals<R> {
     const call = this.#calls.start<Outcome<R>>(options, TIMED_OUT)
     if (call.settled) return call.promise
     if (core.propose([entry]) === 'ok') this.#callsOf(core.term).set(core.lastIndex, call)
-    else call.reject(refusal(core))
+    else call.reject(rejectionError(core))
     return call.promise
   }
 
-  /** Nobody waits any more: what becomes of these proposals has no meaning now. */
+  /** Rejects all pending proposals, whose outcome no longer matters. */
   abort(error: RaftError): void {
-    const withdrawn = this.#forming
-    this.#forming = []
-    for (const { call } of withdrawn) call.reject(error)
+    const queued = this.#queued
+    this.#queued = []
+    for (const { call } of queued) call.reject(error)
     for (const calls of this.#waiting.values()) {
       for (const call of calls.values()) call.reject(error)
     }
     this.#waiting.clear()
   }
 
-  /** The entry at `index` was applied, with `response`. */
+  /** Settles the proposal at `index` with `response`. */
   onApplied(index: Index, term: Term, response: R | undefined): void {
     const calls = this.#waiting.get(term)
     calls?.get(index)?.resolve({ index, term, response })
@@ -143,7 +141,7 @@ export class Proposals<R> {
     this.#dropOlderTerms(term)
   }
 
-  /** Nothing of a lower term can be committed behind an entry of `term`. */
+  /** Rejects proposals from earlier terms, which cannot commit after an entry of `term`. */
   #dropOlderTerms(term: Term): void {
     for (const [older, calls] of this.#waiting) {
       if (older >= term) continue
@@ -152,7 +150,7 @@ export class Proposals<R> {
     }
   }
 
-  /** A snapshot replaced the log up to `index`: what became of proposals there is unknown. */
+  /** Rejects proposals up to `index`, whose outcome is unknown once a snapshot replaces them. */
   onRestored(index: Index): void {
     for (const calls of this.#waiting.values()) {
       for (const [at, call] of calls) {
@@ -171,79 +169,79 @@ export class Proposals<R> {
     return calls
   }
 
-  /** This node no longer leads: what has not entered the log takes no effect. */
+  /** Rejects the queued proposals, which never reached the log. */
   onLeadershipLost(): void {
-    const forming = this.#forming
-    this.#forming = []
-    const error = new RaftError('NOT_LEADER', 'raft proposal: this node no longer leads')
-    for (const { call } of forming) call.reject(error)
+    const queued = this.#queued
+    this.#queued = []
+    const error = new RaftError('NOT_LEADER', 'raft proposal: this node is no longer the leader')
+    for (const { call } of queued) call.reject(error)
   }
 
-  #takeBatch(): readonly Forming<R>[] {
+  #takeBatch(): readonly QueuedProposal<R>[] {
     let bytes = 0
     let count = 0
-    for (const { data } of this.#forming) {
+    for (const { data } of this.#queued) {
       bytes += data.length
       if (count > 0 && bytes > WRITE_BYTES_MAX) break
       count += 1
     }
-    const batch = this.#forming.slice(0, count)
-    this.#forming = this.#forming.slice(count)
+    const batch = this.#queued.slice(0, count)
+    this.#queued = this.#queued.slice(count)
     return batch.filter(({ call }) => !call.settled)
   }
 }
 
-/** @throws INVALID_ARGUMENT when `data` can be no command: text, an object, nothing, too much */
+/** @throws INVALID_ARGUMENT if `data` is not a Uint8Array, is empty, or is too large */
 export function assertCommand(data: unknown): asserts data is Uint8Array {
-  // Whatever else has a length would enter the log as other bytes than it was applied as.
-  if (!isUint8Array(data)) throw notACommand('text and objects must be encoded as a Uint8Array')
-  if (data.length === 0) throw notACommand('an empty command')
+  // Any other value with a length would be logged as different bytes from those applied.
+  if (!isUint8Array(data)) throw invalidCommand('text and objects must be encoded as a Uint8Array')
+  if (data.length === 0) throw invalidCommand('the command is empty')
   if (data.length <= COMMAND_BYTES_MAX) return
-  throw notACommand(`${data.length} bytes, the limit is ${COMMAND_BYTES_MAX}`)
+  throw invalidCommand(`${data.length} bytes exceeds the limit of ${COMMAND_BYTES_MAX}`)
 }
 
-/** Asks the state machine. @throws INVALID_ARGUMENT when it does not take `command` */
-export function assertTaken(
+/** Runs the state machine's `check`. @throws INVALID_ARGUMENT if it rejects `command` */
+export function assertAccepted(
   stateMachine: Pick<StateMachine<unknown>, 'check'>,
   command: Uint8Array,
 ): void {
   try {
     stateMachine.check?.(command)
   } catch (error) {
-    const message = 'raft proposal: the state machine does not take this command'
+    const message = 'raft proposal: the state machine rejected this command'
     throw new RaftError('INVALID_ARGUMENT', message, { cause: error })
   }
 }
 
-function notACommand(why: string): RaftError {
-  return new RaftError('INVALID_ARGUMENT', `raft proposal: ${why}`)
+function invalidCommand(reason: string): RaftError {
+  return new RaftError('INVALID_ARGUMENT', `raft proposal: ${reason}`)
 }
 
-/** The command of a barrier: none. */
+/** A barrier is an empty command. */
 export const BARRIER: Uint8Array = NO_DATA
 
-/** Only one change of membership at a time. */
+/** Builds the error for a membership change made while another is pending. */
 export function changePending(): RaftError {
-  const message = 'membership: another change is under way; repeat when it is in force'
+  const message = 'membership: another change is in progress; retry when it completes'
   return new RaftError('FAILED_PRECONDITION', message)
 }
 
-/** While a restore runs on this leader. */
+/** Builds the error for a call made while this leader is running a restore. */
 export function restoreRunning(code: 'FAILED_PRECONDITION' | 'UNAVAILABLE'): RaftError {
-  return new RaftError(code, 'raft: a restore is under way; repeat when it has ended')
+  return new RaftError(code, 'raft: a restore is in progress; retry when it completes')
 }
 
-/** Nothing enters the log of a leader that is on its way out: it took no effect. */
-function handingOver(): RaftError {
-  const message = 'raft proposal: leadership is being handed over; nothing happened, repeat it'
+/** Builds the error for a proposal made during a leadership transfer. */
+function transferInProgress(): RaftError {
+  const message = 'raft proposal: leadership is being transferred; it had no effect, so retry it'
   return new RaftError('UNAVAILABLE', message)
 }
 
-function refusal(core: ProposalCore): RaftError {
+function rejectionError(core: ProposalCore): RaftError {
   if (core.role !== 'leader') {
-    return new RaftError('NOT_LEADER', 'raft proposal: this node leads no more')
+    return new RaftError('NOT_LEADER', 'raft proposal: this node is no longer the leader')
   }
-  if (core.transferee !== NO_PEER) return handingOver()
-  const message = 'raft proposal: too many bytes wait for commit; repeat later'
+  if (core.transferee !== NO_PEER) return transferInProgress()
+  const message = 'raft proposal: too many bytes are waiting to be committed; retry later'
   return new RaftError('RESOURCE_EXHAUSTED', message)
 }

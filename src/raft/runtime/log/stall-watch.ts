@@ -1,14 +1,14 @@
-/** Notices that nothing moves any more: an abort signal that follows another, and silence. */
+/** An abort signal that follows a parent signal and also fires when an operation stalls. */
 import type { Clock, Timer } from '../../base/clock.ts'
 import type { RaftError } from '../../base/errors.ts'
 
-/** When, and with what, a watch aborts by itself. */
+/** The stall timeout, and the error to abort with. */
 interface StallWatchOptions {
   readonly limitMs: number
   readonly stalled: () => RaftError
 }
 
-/** Watches one piece of work. Aborts with the reason of `parent`, or when it stalls. */
+/** Watches one operation. Aborts when `parent` does, or when the operation stalls. */
 export class StallWatch {
   readonly #clock: Clock
   readonly #options: StallWatchOptions
@@ -17,14 +17,14 @@ export class StallWatch {
   readonly #failed = Promise.withResolvers<never>()
   readonly #onAbort = (): void => this.#abort(this.#parent.reason)
   #timer: Timer
-  #movedMs: number
+  #lastProgressMs: number
 
   constructor(clock: Clock, parent: AbortSignal, options: StallWatchOptions) {
     this.#clock = clock
     this.#options = options
     this.#parent = parent
-    this.#movedMs = clock.monotonicMs()
-    this.#failed.promise.catch(() => {}) // Nobody need wait in `orFails` when it happens.
+    this.#lastProgressMs = clock.monotonicMs()
+    this.#failed.promise.catch(() => {}) // There may be no `race` waiting when it rejects.
     this.#timer = this.#arm(options.limitMs)
     parent.addEventListener('abort', this.#onAbort, { once: true })
     if (parent.aborted) this.#onAbort()
@@ -34,17 +34,17 @@ export class StallWatch {
     return this.#controller.signal
   }
 
-  /** Something moved. */
-  moved(): void {
-    this.#movedMs = this.#clock.monotonicMs()
+  /** Records progress. */
+  recordProgress(): void {
+    this.#lastProgressMs = this.#clock.monotonicMs()
   }
 
-  /** `work`, given up when the watch aborts. @throws the reason */
-  orFails<T>(work: Promise<T>): Promise<T> {
+  /** Waits for `work`, but rejects with the abort reason if the watch aborts first. */
+  race<T>(work: Promise<T>): Promise<T> {
     return Promise.race([work, this.#failed.promise])
   }
 
-  /** The work is over. */
+  /** Stops watching. */
   stop(): void {
     this.#timer.cancel()
     this.#parent.removeEventListener('abort', this.#onAbort)
@@ -52,8 +52,8 @@ export class StallWatch {
 
   #arm(delayMs: number): Timer {
     return this.#clock.after(delayMs, () => {
-      const restMs = this.#movedMs + this.#options.limitMs - this.#clock.monotonicMs()
-      if (restMs > 0) this.#timer = this.#arm(restMs)
+      const remainingMs = this.#lastProgressMs + this.#options.limitMs - this.#clock.monotonicMs()
+      if (remainingMs > 0) this.#timer = this.#arm(remainingMs)
       else this.#abort(this.#options.stalled())
     })
   }

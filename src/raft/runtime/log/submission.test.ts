@@ -1,17 +1,17 @@
-/* Commands that any member takes, and what is refused before it enters the log. */
+/* Submitting commands on any member, and validation before they enter the log. */
 import test from 'ava'
 import { at } from '../../base/assert.ts'
 import { isRaftError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import { silentLogger } from '../../base/log.ts'
-import { bytes, codeOf, fateOf, follower, others } from '../membership/cluster-steps.ts'
+import { bytes, codeOf, settledCode, follower, others } from '../membership/cluster-steps.ts'
 import { JsonMachine } from '../in-memory/json-machine.ts'
 import { MemoryCluster } from '../in-memory/memory-cluster.ts'
 import { MemoryLogStore } from '../../storage/memory-log-store.ts'
 import { MemorySnapshotStore } from '../../storage/memory-snapshot-store.ts'
 import { Raft } from '../raft.ts'
 
-test('what is no Uint8Array is refused and changes nothing', async (t) => {
+test('a command that is not a Uint8Array is rejected and changes nothing', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   const { lastIndex } = leader
@@ -35,7 +35,7 @@ test('what is no Uint8Array is refused and changes nothing', async (t) => {
   t.is((await cluster.settled(leader.apply(Buffer.from('a')))).response, 1)
 })
 
-test('every member takes commands, and has the answer of its own state machine', async (t) => {
+test('every member accepts commands and responds from its own state machine', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   const [one, two] = others(cluster, leader.id).map((id) => cluster.raft(id))
@@ -47,13 +47,13 @@ test('every member takes commands, and has the answer of its own state machine',
   const all = [leader, one, two].flatMap((raft) =>
     raft === undefined ? [] : [raft.submit(bytes('b'))],
   )
-  const answers = await cluster.settled(Promise.all(all))
-  t.deepEqual(new Set(answers.map(({ response }) => response)), new Set([2, 3, 4]))
+  const results = await cluster.settled(Promise.all(all))
+  t.deepEqual(new Set(results.map(({ response }) => response)), new Set([2, 3, 4]))
   await cluster.converged()
   for (const id of cluster.nodes.keys()) t.deepEqual(cluster.commands(id), ['a', 'b', 'b', 'b'])
 })
 
-test('a submitted command waits for the next leader, and fails without effect when none comes', async (t) => {
+test('a submitted command waits for a leader, and has no effect if none is elected', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   const member = follower(cluster, leader)
@@ -62,11 +62,11 @@ test('a submitted command waits for the next leader, and fails without effect wh
   const [last] = others(cluster, member.id).filter((id) => id !== leader.id)
   await cluster.down(last ?? '')
   await cluster.clock.advance(5000)
-  t.is(await fateOf(cluster, member.submit(bytes('b'), { timeoutMs: 3000 })), 'UNAVAILABLE')
+  t.is(await settledCode(cluster, member.submit(bytes('b'), { timeoutMs: 3000 })), 'UNAVAILABLE')
   t.deepEqual(cluster.commands(member.id), ['a'])
 })
 
-test('a refusal names the leader and its address', async (t) => {
+test('a NOT_LEADER error includes the leader and its address', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   const error = await t.throwsAsync(follower(cluster, leader).apply(bytes('a')))
@@ -77,7 +77,7 @@ test('a refusal names the leader and its address', async (t) => {
   })
 })
 
-test('a leader that stops hands over to who lives, and the last one does not wait', async (t) => {
+test('on shutdown, a leader transfers to a live voter, and the last one does not wait', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   for (const expected of ['follower', 'follower', 'leader']) {
     const leader = await cluster.leader()
@@ -100,16 +100,16 @@ test('a leader that stops hands over to who lives, and the last one does not wai
   t.true(cluster.clock.monotonicMs() - startMs < 500)
 })
 
-test('a JSON machine counts, refuses what is no JSON, and starts again from a snapshot', async (t) => {
+test('a JsonMachine applies commands, rejects invalid JSON and restores a snapshot', async (t) => {
   await using cluster = new MemoryCluster()
   const { clock } = cluster
   const stores = { logStore: new MemoryLogStore(), snapshotStore: new MemorySnapshotStore() }
   const newMachine = (): JsonMachine<{ value: number }, number, number> =>
     new JsonMachine({ value: 0 }, (state, add) => (state.value += add))
   await Raft.bootstrap(stores, [{ id: 'a', address: 'at-a', suffrage: 'voter' }])
-  const told: string[] = []
-  const note = (fields: object): void => void told.push(String(Object.entries(fields)[0]))
-  const log: Logger = { ...silentLogger, debug: note }
+  const logged: string[] = []
+  const record = (fields: object): void => void logged.push(String(Object.entries(fields)[0]))
+  const log: Logger = { ...silentLogger, debug: record }
   const open = (
     stateMachine: JsonMachine<{ value: number }, number, number>,
   ): Promise<Raft<number>> =>
@@ -120,7 +120,7 @@ test('a JSON machine counts, refuses what is no JSON, and starts again from a sn
   const machine = newMachine()
   const raft = await cluster.settled(open(machine))
   t.is((await cluster.settled(raft.submit(machine.encode(2)))).response, 2)
-  t.true(told.includes('event,electionStarted'), told.join(' '))
+  t.true(logged.includes('event,electionStarted'), logged.join(' '))
   t.is(await codeOf(raft.apply(bytes('{'))), 'INVALID_ARGUMENT')
   t.throws(() => machine.encode(undefined as never), { code: 'INVALID_ARGUMENT' })
   await cluster.settled(raft.snapshot())

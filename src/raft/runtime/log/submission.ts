@@ -1,8 +1,8 @@
 /**
- * Commands that any member takes: the leader applies them, the others forward them to it. Whatever
- * certainly took no effect is tried again until the caller's time is over; what may have taken
- * effect never is. The answer is that of this member's own state machine, which applies the same
- * entry: so answers need not travel.
+ * Submits commands from any member: the leader applies them, and the others forward them to it. An
+ * attempt that certainly had no effect is retried until the caller's timeout, but one that may have
+ * taken effect never is. The response comes from the local state machine, which applies the same
+ * entry, so responses never cross the network.
  */
 import { delay, type Clock } from '../../base/clock.ts'
 import { isRaftError, RaftError, type RaftErrorCode } from '../../base/errors.ts'
@@ -13,26 +13,25 @@ import { abortError, type CallOptions } from './pending-calls.ts'
 import type { ServerId, Transport } from '../ports.ts'
 import { assertCommand, type Applied } from './proposals.ts'
 
-/** Rest between two tries, milliseconds: an election takes longer. */
+/** Delay between attempts. An election takes longer than this. */
 const RETRY_MS = 50
 
-/** The member that was asked. */
-interface Asked<R> {
+/** The subset of `Raft` that submission uses. */
+interface Submitter<R> {
   readonly role: Role
   readonly leader: ServerId | undefined
   apply(data: Uint8Array, options: CallOptions): Promise<Applied<R>>
   waitApplied(index: Index, options: CallOptions): Promise<void>
 }
 
-/** What commands are submitted with. */
 interface SubmissionParts<R> {
-  readonly raft: Asked<R>
+  readonly raft: Submitter<R>
   readonly driver: Pick<Driver<R>, 'isRunning' | 'options' | 'responses'>
   readonly clock: Clock
   readonly transport: Pick<Transport, 'forward'>
 }
 
-/** Brings `data` to whoever leads. @throws as `Raft.submit` */
+/** Delivers `data` to the current leader. Throws like `Raft.submit`. */
 export async function submit<R>(
   parts: SubmissionParts<R>,
   data: Uint8Array,
@@ -42,23 +41,22 @@ export async function submit<R>(
   const { clock, driver } = parts
   const endMs = clock.monotonicMs() + timeoutMs
   const leftMs = (): number => Math.max(0, endMs - clock.monotonicMs())
-  const left = (): CallOptions => ({ signal, timeoutMs: leftMs() })
+  const remaining = (): CallOptions => ({ signal, timeoutMs: leftMs() })
   return driver.responses.during(async () => {
     for (;;) {
       try {
-        return await attempt(parts, data, left)
+        return await attempt(parts, data, remaining)
       } catch (error) {
-        const isWithoutEffect =
-          isRaftError(error, 'NOT_LEADER') || isRaftError(error, 'UNAVAILABLE')
-        if (!isWithoutEffect || leftMs() <= RETRY_MS) throw error
+        const hadNoEffect = isRaftError(error, 'NOT_LEADER') || isRaftError(error, 'UNAVAILABLE')
+        if (!hadNoEffect || leftMs() <= RETRY_MS) throw error
       }
-      await rest(clock, signal)
+      await waitToRetry(clock, signal)
     }
   })
 }
 
-/** Codes that say the same to who forwarded a command as to who gave it to the leader. */
-const PASSED: ReadonlySet<string> = new Set<RaftErrorCode>([
+/** Error codes that mean the same to a forwarding member as to a local caller. */
+const PASS_THROUGH_CODES: ReadonlySet<string> = new Set<RaftErrorCode>([
   'NOT_LEADER',
   'UNAVAILABLE',
   'FAILED_PRECONDITION',
@@ -66,16 +64,16 @@ const PASSED: ReadonlySet<string> = new Set<RaftErrorCode>([
   'RESOURCE_EXHAUSTED',
 ])
 
-/** The leader's side. A leader that stops or fails leaves open what becomes of the command. */
-export async function takeForwarded(
-  raft: Pick<Asked<unknown>, 'apply'>,
+/** Applies a forwarded command. If the leader stops or fails, the outcome is unknown. */
+export async function applyForwarded(
+  raft: Pick<Submitter<unknown>, 'apply'>,
   command: Uint8Array,
 ): Promise<EntryId> {
   try {
     const { index, term } = await raft.apply(command, {})
     return { index, term }
   } catch (error) {
-    if (!isRaftError(error) || PASSED.has(error.code)) throw error
+    if (!isRaftError(error) || PASS_THROUGH_CODES.has(error.code)) throw error
     const message = 'raft: the leader could not finish; the command may still take effect'
     throw new RaftError('TIMED_OUT', message, { cause: error })
   }
@@ -84,16 +82,16 @@ export async function takeForwarded(
 async function attempt<R>(
   parts: SubmissionParts<R>,
   data: Uint8Array,
-  left: () => CallOptions,
+  remaining: () => CallOptions,
 ): Promise<Applied<R>> {
   const { raft, driver } = parts
-  // One that has stopped says so there.
-  if (raft.role === 'leader' || !driver.isRunning) return raft.apply(data, left())
-  const place = await forward(parts, data, left())
-  await raft.waitApplied(place.index, left())
-  const noted = driver.responses.of(place)
-  if (noted !== undefined) return { ...place, response: noted.response as R }
-  const message = 'raft: the command took effect, but a snapshot has replaced its answer here'
+  // On a stopped member, `apply` throws the appropriate error.
+  if (raft.role === 'leader' || !driver.isRunning) return raft.apply(data, remaining())
+  const entryId = await forward(parts, data, remaining())
+  await raft.waitApplied(entryId.index, remaining())
+  const recorded = driver.responses.of(entryId)
+  if (recorded !== undefined) return { ...entryId, response: recorded.response as R }
+  const message = 'raft: the command took effect, but its response was lost to a snapshot'
   throw new RaftError('TIMED_OUT', message)
 }
 
@@ -105,26 +103,26 @@ async function forward<R>(
   const { leader } = raft
   if (leader === undefined) throw new RaftError('UNAVAILABLE', 'raft: no leader is known')
   if (transport.forward === undefined) {
-    const message = `raft: this transport forwards no commands; ask ${leader}`
+    const message = `raft: this transport cannot forward commands; retry on ${leader}`
     throw new RaftError('FAILED_PRECONDITION', message)
   }
-  const ending = new AbortController()
-  const onAbort = (): void => ending.abort(abortError(signal))
+  const controller = new AbortController()
+  const onAbort = (): void => controller.abort(abortError(signal))
   const timer = clock.after(timeoutMs, () => {
-    const message = 'raft: the leader did not answer in time; the command may still take effect'
-    ending.abort(new RaftError('TIMED_OUT', message))
+    const message = 'raft: the leader did not respond in time; the command may still take effect'
+    controller.abort(new RaftError('TIMED_OUT', message))
   })
   signal?.addEventListener('abort', onAbort, { once: true })
   if (signal?.aborted === true) onAbort()
   try {
-    return await transport.forward(leader, data, { signal: ending.signal })
+    return await transport.forward(leader, data, { signal: controller.signal })
   } finally {
     timer.cancel()
     signal?.removeEventListener('abort', onAbort)
   }
 }
 
-async function rest(clock: Clock, signal: AbortSignal | undefined): Promise<void> {
+async function waitToRetry(clock: Clock, signal: AbortSignal | undefined): Promise<void> {
   try {
     await delay(clock, RETRY_MS, signal)
   } catch {

@@ -1,7 +1,7 @@
 /**
- * The first members of a new group. Each becomes one committed configuration entry at the
- * beginning of the log (etcd-io/raft `bootstrap.go`), so that a member that joins later learns
- * them by replaying the log like everything else. Every first member must be given the same list.
+ * Bootstraps a new cluster. Each initial member becomes one committed configuration entry at the
+ * start of the log (etcd-io/raft `bootstrap.go`), so members that join later learn of them through
+ * normal replay. Every initial member must be given the same list.
  */
 import { RaftError } from '../../base/errors.ts'
 import { encodeConfChange } from '../../core/membership/conf-change-codec.ts'
@@ -12,19 +12,19 @@ import { encodeContext } from './membership.ts'
 import type { Server } from '../ports.ts'
 import { assertNotInUse } from '../stores-in-use.ts'
 
-/** Term of the first entries. */
+/** Term of the bootstrap entries. */
 const FIRST_TERM = 1
 
 /**
- * Writes the first configuration into empty stores; opens and closes them.
- * @throws FAILED_PRECONDITION when there is state already, or a `Raft` uses the stores;
- * INVALID_ARGUMENT when no server may vote
+ * Opens empty stores, writes the initial configuration, and closes them.
+ * @throws FAILED_PRECONDITION if the stores contain state or are in use
+ * @throws INVALID_ARGUMENT if there is no voter
  */
 export async function bootstrap(
   stores: { readonly logStore: LogStore; readonly snapshotStore: SnapshotStore },
   servers: readonly Server[],
 ): Promise<void> {
-  const entries = firstEntries(servers)
+  const entries = bootstrapEntries(servers)
   const { logStore, snapshotStore } = stores
   assertNotInUse(logStore)
   try {
@@ -32,7 +32,7 @@ export async function bootstrap(
     await snapshotStore.open()
     const snapshots = await snapshotStore.list()
     if (hardState.term > 0 || lastIndex > 0 || snapshots.length > 0) {
-      throw new RaftError('FAILED_PRECONDITION', 'raft: there is state already, no bootstrap')
+      throw new RaftError('FAILED_PRECONDITION', 'raft: cannot bootstrap; state already exists')
     }
     await logStore.append({
       entries,
@@ -44,21 +44,21 @@ export async function bootstrap(
   }
 }
 
-function firstEntries(servers: readonly Server[]): readonly Entry[] {
+function bootstrapEntries(servers: readonly Server[]): readonly Entry[] {
   if (!servers.some(({ suffrage }) => suffrage === 'voter')) {
-    throw new RaftError('INVALID_ARGUMENT', 'raft: no server of the first ones may vote')
+    throw new RaftError('INVALID_ARGUMENT', 'raft: the initial configuration has no voter')
   }
   const numbers = new Set(servers.map(({ id }) => memberNumber(id)))
   if (numbers.size !== servers.length) {
-    throw new RaftError('INVALID_ARGUMENT', 'raft: two servers have the same id or number')
+    throw new RaftError('INVALID_ARGUMENT', 'raft: two servers have the same ID or member number')
   }
-  // A voter comes first: a group of learners alone is refused. The order is the same everywhere.
+  // Voters go first, as a learner-only group is invalid. Every member sorts the same way.
   const ordered = servers.toSorted((a, b) => rank(a) - rank(b) || (a.id < b.id ? -1 : 1))
   return ordered.map((server, position) => ({
     index: position + 1,
     term: FIRST_TERM,
     type: 'confChange',
-    data: encodeConfChange(introduction(server)),
+    data: encodeConfChange(addServerChange(server)),
   }))
 }
 
@@ -66,7 +66,7 @@ function rank({ suffrage }: Server): number {
   return suffrage === 'voter' ? 0 : 1
 }
 
-function introduction({ id, address, suffrage }: Server): ConfChange {
+function addServerChange({ id, address, suffrage }: Server): ConfChange {
   const type = suffrage === 'voter' ? 'addVoter' : 'addLearner'
   return {
     transition: 'auto',

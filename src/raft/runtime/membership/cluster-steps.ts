@@ -1,4 +1,4 @@
-/** Small words for tests of a `MemoryCluster`. */
+/** Helpers for tests that use a `MemoryCluster`. */
 import { at } from '../../base/assert.ts'
 import { isRaftError } from '../../base/errors.ts'
 import type { Entry } from '../../core/log/entry.ts'
@@ -7,30 +7,30 @@ import type { Observation } from '../observability/observations.ts'
 import type { ServerId } from '../ports.ts'
 import type { Raft } from '../raft.ts'
 
-/** Snapshots soon and with little log behind them. */
+/** Options for frequent snapshots with a short trailing log. */
 export const SMALL_SNAPSHOTS = { snapshotThreshold: 50, trailingEntries: 10 }
 
-/** A command, or a chunk of a state. */
+/** Encodes a command or a chunk of state. */
 export function bytes(text: string): Uint8Array {
   return new TextEncoder().encode(text)
 }
 
-/** `c<from>` … , `count` of them. */
+/** Returns `count` commands, starting with `c<from>`. */
 export function numbered(from: number, count: number): string[] {
   return Array.from({ length: count }, (_, position) => `c${from + position}`)
 }
 
-/** Everybody but `id`. */
+/** Returns the IDs of all members except `id`. */
 export function others(cluster: MemoryCluster, id: ServerId): ServerId[] {
   return [...cluster.nodes.keys()].filter((each) => each !== id)
 }
 
-/** A member that does not lead. */
+/** Returns a member other than the leader. */
 export function follower(cluster: MemoryCluster, leader: { readonly id: ServerId }): Raft<number> {
   return cluster.raft(at(others(cluster, leader.id), 0))
 }
 
-/** The code that `promise` fails with; `ok` when it does not. */
+/** Returns the error code that `promise` rejects with, or `ok` if it resolves. */
 export async function codeOf(promise: Promise<unknown>): Promise<string> {
   try {
     await promise
@@ -40,19 +40,19 @@ export async function codeOf(promise: Promise<unknown>): Promise<string> {
   }
 }
 
-/** The same, letting time pass. */
-export function fateOf(cluster: MemoryCluster, promise: Promise<unknown>): Promise<string> {
+/** Like `codeOf`, but advances the clock while waiting. */
+export function settledCode(cluster: MemoryCluster, promise: Promise<unknown>): Promise<string> {
   return cluster.settled(codeOf(promise))
 }
 
-/** The entries that all running members have, by member. */
+/** Returns each running member's entries in the committed range that all of them have. */
 async function logs(cluster: MemoryCluster): Promise<readonly (readonly Entry[])[]> {
   const from = Math.max(...cluster.running.map((raft) => raft.stats().firstIndex))
   const to = Math.min(...cluster.running.map(({ commitIndex }) => commitIndex))
   return Promise.all(cluster.running.map(({ id }) => cluster.node(id).logStore.read(from, to + 1)))
 }
 
-/** The checks at the end of each of hashicorp's fuzzy tests. */
+/** Runs the checks that end each of hashicorp's fuzzy tests. */
 export async function agree(
   cluster: MemoryCluster,
   acknowledged: readonly string[],
@@ -62,11 +62,11 @@ export async function agree(
   const [first, ...rest] = (await logs(cluster)).map((entries) => JSON.stringify(entries))
   const machines = cluster.running.map(({ id }) => cluster.commands(id).join())
   const applied = new Set(cluster.commands(at(cluster.running, 0).id))
-  const isSame = rest.every((one) => one === first) && new Set(machines).size === 1
+  const isSame = rest.every((item) => item === first) && new Set(machines).size === 1
   return isSame && acknowledged.every((command) => applied.has(command))
 }
 
-/** Writes `commands` somewhere, and notes which were acknowledged. */
+/** Applies `commands` in the background, and adds the acknowledged ones to `into`. */
 export function writeAll(raft: Raft<number>, commands: readonly string[], into: string[]): void {
   for (const command of commands) {
     raft.apply(bytes(command), { timeoutMs: 20_000 }).then(
@@ -77,9 +77,9 @@ export function writeAll(raft: Raft<number>, commands: readonly string[], into: 
 }
 
 /**
- * A state that comes in these pieces.
+ * Streams a state for `restore`.
  *
- * @yields them, encoded
+ * @yields the encoded chunks
  */
 export async function* source(...chunks: readonly string[]): AsyncGenerator<Uint8Array> {
   for (const chunk of chunks) yield bytes(chunk)
@@ -90,6 +90,6 @@ export async function collect(
   stream: AsyncIterable<Observation>,
   into: Observation[],
 ): Promise<readonly Observation[]> {
-  for await (const one of stream) into.push(one)
+  for await (const item of stream) into.push(item)
   return into
 }

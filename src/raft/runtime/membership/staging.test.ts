@@ -1,6 +1,6 @@
 /** Servers that join as learners and become voters, as their callers see it. */
 import test from 'ava'
-import { codeOf, collect, fateOf, numbered, others } from './cluster-steps.ts'
+import { codeOf, collect, settledCode, numbered, others } from './cluster-steps.ts'
 import { MemoryCluster } from '../in-memory/memory-cluster.ts'
 import type { Observation } from '../observability/observations.ts'
 
@@ -56,7 +56,7 @@ test('a server that never answers stays a learner, and staging says so', async (
   const first = leader.addVoter('n9', 'nowhere', { staging: true })
   const second = codeOf(leader.addVoter('n9', 'nowhere', { staging: true }))
   t.is(await second, 'FAILED_PRECONDITION')
-  t.is(await fateOf(cluster, first), 'TIMED_OUT')
+  t.is(await settledCode(cluster, first), 'TIMED_OUT')
   const server = leader.configuration.servers.find(({ id }) => id === 'n9')
   t.is(server?.suffrage, 'learner')
   await cluster.settled(leader.removeServer('n9'))

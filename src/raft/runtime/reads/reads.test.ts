@@ -1,7 +1,14 @@
 /* Reads at each consistency, and leases. */
 import test from 'ava'
 import { at } from '../../base/assert.ts'
-import { bytes, codeOf, fateOf, follower, numbered, others } from '../membership/cluster-steps.ts'
+import {
+  bytes,
+  codeOf,
+  settledCode,
+  follower,
+  numbered,
+  others,
+} from '../membership/cluster-steps.ts'
 import { MemoryCluster } from '../in-memory/memory-cluster.ts'
 
 test('a linearizable read on any member sees what was acknowledged before', async (t) => {
@@ -28,7 +35,7 @@ test('a stale read answers at once, also where nobody leads', async (t) => {
   const alone = cluster.raft(leader.id)
   t.deepEqual(await alone.read(() => cluster.commands(leader.id), { consistency: 'stale' }), ['a'])
   t.is(
-    await fateOf(
+    await settledCode(
       cluster,
       alone.read(() => 0),
     ),
@@ -121,6 +128,6 @@ test('with leases nobody campaigns while it hears a leader, nor soon after a sta
   await cluster.clock.advance(500)
   const member = follower(cluster, leader)
   cluster.network.closeLink(member.id, leader.id)
-  t.is(await fateOf(cluster, member.campaign()), 'TIMED_OUT')
+  t.is(await settledCode(cluster, member.campaign()), 'TIMED_OUT')
   t.is(leader.role, 'leader')
 })

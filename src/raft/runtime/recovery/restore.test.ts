@@ -4,7 +4,7 @@ import { at } from '../../base/assert.ts'
 import {
   bytes,
   codeOf,
-  fateOf,
+  settledCode,
   follower,
   numbered,
   others,
@@ -67,8 +67,11 @@ test('a restore that breaks off, or is not whole, changes nothing', async (t) =>
     yield bytes('x\n')
     throw new Error('tape torn')
   }
-  t.is(await fateOf(cluster, leader.restore(broken())), 'Error: tape torn')
-  t.is(await fateOf(cluster, leader.restore(source('x\n'), { sizeBytes: 3 })), 'INVALID_ARGUMENT')
+  t.is(await settledCode(cluster, leader.restore(broken())), 'Error: tape torn')
+  t.is(
+    await settledCode(cluster, leader.restore(source('x\n'), { sizeBytes: 3 })),
+    'INVALID_ARGUMENT',
+  )
   await cluster.apply(leader, ['more'])
   await cluster.converged()
   for (const id of cluster.nodes.keys()) t.deepEqual(cluster.commands(id), ['kept', 'more'])

@@ -8,7 +8,7 @@ import {
   agree,
   bytes,
   codeOf,
-  fateOf,
+  settledCode,
   follower,
   numbered,
   others,
@@ -120,7 +120,7 @@ test('a snapshot that does not name its receiver, or comes from nobody, changes 
     { ...evil, message, metadata },
     { signal: new AbortController().signal },
   )
-  await fateOf(cluster, sent)
+  await settledCode(cluster, sent)
   await cluster.clock.advance(1000)
   t.deepEqual(cluster.commands('n1'), ['kept'])
   t.is(cluster.raft('n1').configuration.servers.length, 3)

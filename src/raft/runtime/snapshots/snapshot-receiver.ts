@@ -85,9 +85,9 @@ export class SnapshotReceiver {
     const content = decodeChunks(transfer.read(offset), { offset, end: sizeBytes })
     try {
       for (;;) {
-        const step = await watch.orFails(content.next())
+        const step = await watch.race(content.next())
         if (step.done === true) break
-        watch.moved()
+        watch.recordProgress()
         await sink.write(step.value)
       }
     } finally {

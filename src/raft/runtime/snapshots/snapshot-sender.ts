@@ -105,7 +105,7 @@ export class SnapshotSender {
     })
     this.#attempts += 1
     try {
-      await watch.orFails(this.#attempt(watch))
+      await watch.race(this.#attempt(watch))
       return true
     } catch (error) {
       if (!this.#mayTryAgain()) throw error
@@ -140,7 +140,7 @@ export class SnapshotSender {
     onProgress(this.#attempts > 1 || offset > 0 ? 'resumed' : 'started', this.progress)
     for await (const chunk of encodeChunks(this.#read(offset), offset)) {
       if (watch.signal.aborted) return
-      watch.moved()
+      watch.recordProgress()
       this.#movedMs = this.#components.clock.monotonicMs()
       this.#retryMs = RETRY_MIN_MS
       this.#sentBytes += contentBytes(chunk)
