@@ -1,7 +1,10 @@
-/** All of Skein for the single executable, which has no files to import it from. */
+/**
+ * Entry point of the bundle that is embedded in the single executable, which has no source files to
+ * import.
+ */
 import { run } from './cli/run.ts'
 
-/** CommonJS, which this becomes, has no `await` outside of functions. */
+/** This file is compiled to CommonJS, which has no top-level `await`. */
 async function main(): Promise<void> {
   process.exitCode = await run(process.argv.slice(2))
 }

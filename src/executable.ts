@@ -1,7 +1,7 @@
 /**
- * Where the single executable begins (`scripts/executable.ts`): it is `skein`, and also the child
- * that `skein` starts to unpack a layer. The child does without the program, which would take more
- * memory than the unpacking.
+ * Entry point of the single executable (`scripts/executable.ts`). It runs either `skein` itself or
+ * the child process that unpacks an image layer. The child does not load the main bundle, which
+ * would use more memory than the unpacking does.
  */
 import { createRequire } from 'node:module'
 import { getAsset } from 'node:sea'
@@ -11,7 +11,7 @@ import { UNPACK_COMMAND } from './image/unpack/protocol.ts'
 const [, , command] = process.argv
 if (command === UNPACK_COMMAND) await import('./image/unpack/child.ts')
 else if (command === 'daemon' && process.env['MALLOC_ARENA_MAX'] === undefined) {
-  // As `./skein` does; the allocator reads it only when a process begins.
+  // Same as `./skein`: the allocator reads this variable only at process start.
   const environment = { ...process.env, MALLOC_ARENA_MAX: '2' }
   process.execve?.(process.execPath, [process.execPath, ...process.argv.slice(2)], environment)
 } else {

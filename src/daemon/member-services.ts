@@ -22,7 +22,7 @@ import { PACKETS_METHOD } from '../network/carrier/packet-carrier.ts'
 import { DrainBarrier } from '../network/drain/drain-barrier.ts'
 import { PROGRAMMED_METHOD, ProgrammedServer } from '../network/drain/drain-request.ts'
 import { DIAL_METHOD, DialServer, StreamDialer } from '../network/remote-dial.ts'
-import type { OverlayWay } from '../network/underlay.ts'
+import type { OverlayPath } from '../network/underlay.ts'
 import { KEYS_METHOD } from '../network/wireguard/wireguard-paths.ts'
 import type { NodeLocalNetworks } from '../network/local/local-networks.ts'
 import type { NodeAttachableNetworks } from './adapters/network/attachable-networks.ts'
@@ -189,7 +189,7 @@ export class MemberServices implements AttachedServices {
   }
 
   /** How this node's containers reach those of another, and why so; undefined: not known. */
-  overlayPathTo(nodeId: string): OverlayWay | undefined {
+  overlayPathTo(nodeId: string): OverlayPath | undefined {
     return this.#network?.wayTo(nodeId)
   }
 

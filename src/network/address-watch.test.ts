@@ -1,4 +1,4 @@
-/* When a change of the host's addresses is told: by events of our making, and by the kernel's. */
+/* Tests when address changes are reported, using both simulated and real kernel events. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { until } from '../base/testing/until.ts'
@@ -8,71 +8,78 @@ import { ManualClock } from '../control/testing/manual-clock.ts'
 import { kernelTest } from './netlink/testing/sandbox.ts'
 import { AddressWatch, CHANGES_MAX, COALESCE_MS, WINDOW_MS } from './address-watch.ts'
 
-/** A host with one address that the test sets. */
-function scene() {
+/** Creates a watch on a fake host whose addresses the test controls. */
+function createFixture() {
   const clock = new ManualClock()
-  const host = { addresses: ['192.0.2.1'], looks: 0 }
+  const host = { addresses: ['192.0.2.1'], reads: 0 }
   const read = (): readonly string[] => {
-    host.looks += 1
+    host.reads += 1
     return host.addresses
   }
   const watch = new AddressWatch({ clock, log: silentLogger, read })
-  const told: string[] = []
-  const undo = watch.onChange(() => told.push(host.addresses.join(' ')))
-  const become = (...addresses: string[]): void => {
+  const reported: string[] = []
+  const unsubscribe = watch.onChange(() => reported.push(host.addresses.join(' ')))
+  const setAddresses = (...addresses: string[]): void => {
     host.addresses = addresses
     watch.noteEvent()
   }
-  return { clock, host, watch, told, undo, become }
+  return { clock, host, watch, told: reported, undo: unsubscribe, become: setAddresses }
 }
 
-test('events that come together are one look, and only another address is told', async (t) => {
-  const { clock, host, watch, told, undo, become } = scene()
+test('a burst of events causes one check, and only real changes are reported', async (t) => {
+  const {
+    clock,
+    host,
+    watch,
+    told: reported,
+    undo: unsubscribe,
+    become: setAddresses,
+  } = createFixture()
   for (let count = 0; count < 100; count += 1) watch.noteEvent()
   await clock.advance(COALESCE_MS)
-  t.deepEqual([host.looks, told], [2, []])
-  become('192.0.2.1', '2001:db8::1')
-  become('192.0.2.1')
+  t.deepEqual([host.reads, reported], [2, []])
+  setAddresses('192.0.2.1', '2001:db8::1')
+  setAddresses('192.0.2.1')
   await clock.advance(COALESCE_MS)
-  t.deepEqual(told, [], 'it went before anybody looked')
-  become('192.0.2.2')
+  t.deepEqual(reported, [], 'an address removed before the check is not reported')
+  setAddresses('192.0.2.2')
   await clock.advance(COALESCE_MS)
-  t.deepEqual(told, ['192.0.2.2'])
-  undo()
-  become('192.0.2.3')
+  t.deepEqual(reported, ['192.0.2.2'])
+  unsubscribe()
+  setAddresses('192.0.2.3')
   await clock.advance(COALESCE_MS)
-  t.deepEqual(told, ['192.0.2.2'])
-  t.is(clock.pending, 0, 'nothing is left')
+  t.deepEqual(reported, ['192.0.2.2'])
+  t.is(clock.pending, 0, 'no timer remains')
 })
 
-test('an address that flaps is told a few times, and in the end as it is', async (t) => {
-  const { clock, told, become } = scene()
-  const beganMs = clock.monotonicMs()
+test('a flapping address is rate-limited, and its final state is reported', async (t) => {
+  const { clock, told: reported, become: setAddresses } = createFixture()
+  const startMs = clock.monotonicMs()
   for (let count = 0; count < 50; count += 1) {
-    become(...(count % 2 === 0 ? [] : ['192.0.2.1']))
+    setAddresses(...(count % 2 === 0 ? [] : ['192.0.2.1']))
     await clock.advance(1_000)
   }
-  t.is(told.length, CHANGES_MAX)
-  become('192.0.2.9')
-  await clock.advance(WINDOW_MS - (clock.monotonicMs() - beganMs) + COALESCE_MS)
-  t.deepEqual(told.slice(CHANGES_MAX), ['192.0.2.9'])
+  t.is(reported.length, CHANGES_MAX)
+  setAddresses('192.0.2.9')
+  await clock.advance(WINDOW_MS - (clock.monotonicMs() - startMs) + COALESCE_MS)
+  t.deepEqual(reported.slice(CHANGES_MAX), ['192.0.2.9'])
   await clock.advance(WINDOW_MS)
-  become('192.0.2.10')
+  setAddresses('192.0.2.10')
   await clock.advance(COALESCE_MS)
-  t.is(told.at(-1), '192.0.2.10', 'after a quiet time, at once again')
+  t.is(reported.at(-1), '192.0.2.10', 'reports are immediate again after a quiet period')
   t.is(clock.pending, 0)
 })
 
-test('a watch that is closed leaves no timer and tells nothing', async (t) => {
-  const { clock, watch, told, become } = scene()
-  become('192.0.2.2')
+test('a disposed watch leaves no timer and reports nothing', async (t) => {
+  const { clock, watch, told: reported, become: setAddresses } = createFixture()
+  setAddresses('192.0.2.2')
   watch[Symbol.dispose]()
   t.is(clock.pending, 0)
   await clock.advance(COALESCE_MS)
-  t.deepEqual(told, [])
+  t.deepEqual(reported, [])
 })
 
-kernelTest('the kernel’s events tell of addresses and cables', async (t, sandbox) => {
+kernelTest('address and link events from the kernel trigger reports', async (t, sandbox) => {
   const read = (): readonly string[] => {
     const listed = sandbox.run('ip -o addr show up scope global')
     return [...listed.matchAll(/inet6? ([^/]+)\//g)].map((match) => match[1] ?? '').toSorted()
@@ -81,28 +88,28 @@ kernelTest('the kernel’s events tell of addresses and cables', async (t, sandb
   const load = { type: 'loaded', native: sandbox.native } as const
   const components = { clock: systemClock, log: silentLogger, read }
   using watch = await AddressWatch.open(components, load, sandbox.netns)
-  const told: string[] = []
-  watch.onChange(() => told.push(read().join(' ')))
+  const reported: string[] = []
+  watch.onChange(() => reported.push(read().join(' ')))
   sandbox.run('ip addr add 192.0.2.2/24 dev e0; ip addr add 2001:db8::2/64 dev e0 nodad')
   const all = '192.0.2.1 192.0.2.2 2001:db8::2'
-  await until(() => told.at(-1) === all, 'new addresses are told')
+  await until(() => reported.at(-1) === all, 'new addresses are reported')
   sandbox.run('ip link set e0 down')
-  await until(() => told.at(-1) === '', 'an interface that is down is told')
-  const { length } = told
+  await until(() => reported.at(-1) === '', 'an interface going down is reported')
+  const { length } = reported
   sandbox.run('ip link add e1 type bridge; ip link set e1 up; ip link del e1')
   await sleep(2 * COALESCE_MS)
-  t.is(told.length, length, 'interfaces without addresses are nobody’s business')
+  t.is(reported.length, length, 'interfaces without addresses are ignored')
 })
 
 kernelTest(
-  'where events cannot be had nothing is told, and the log says why',
+  'the watch logs a warning and reports nothing when it cannot subscribe',
   async (t, sandbox) => {
     const { native } = sandbox
     const warnings: string[] = []
     const log = { ...silentLogger, warn: (_fields: object, text: string) => warnings.push(text) }
     const components = { clock: systemClock, log, read: () => [] }
     using watch = await AddressWatch.open(components, { type: 'loaded', native }, '/no/namespace')
-    t.deepEqual(warnings, ['cannot watch for address changes; they are reported late'])
+    t.deepEqual(warnings, ['cannot watch for address changes; they will be reported late'])
     t.notThrows(() => watch.onChange(() => t.fail())())
   },
 )

@@ -1,12 +1,12 @@
 /**
- * Reports changes of this host's addresses, so that other nodes learn of a new one at once instead
- * of at this node's next periodic look (`cluster/self-report.ts`).
+ * Reports changes to this host's addresses, so that other nodes learn of a new address immediately
+ * rather than at this node's next periodic report (`cluster/self-report.ts`).
  *
- * Events of rtnetlink only say when to look. Addresses are always read as a whole, so lost events
- * (ENOBUFS) and those of containers' interfaces cost one look at most. Events within {@link
- * COALESCE_MS} share one look. Each change is a write to the cluster's store, so an address that
- * flaps is reported {@link CHANGES_MAX} times per {@link WINDOW_MS}, and then once when that time
- * is over. Without the netlink addon nothing is reported.
+ * An rtnetlink event only triggers a check, which always reads the full address list. Lost events
+ * (ENOBUFS) and events from container interfaces therefore cost at most one check. Events within
+ * {@link COALESCE_MS} share a check. Each change is a write to the cluster store, so a flapping
+ * address is reported at most {@link CHANGES_MAX} times per {@link WINDOW_MS}, and once more when
+ * the window ends. Without the netlink addon, nothing is reported.
  */
 import type { Clock, Timer } from '../base/clock.ts'
 import { errorText } from '../base/errors.ts'
@@ -16,36 +16,35 @@ import type { Native, NativeLoad } from '../host/addon.ts'
 import { isNetlinkError } from './netlink/netlink-error.ts'
 import { RTNLGRP } from './netlink/rtnetlink/route-layout.ts'
 
-/** From an event to the look: an interface that comes up brings several. */
+/** Delay between an event and the check. An interface coming up produces several events. */
 export const COALESCE_MS = 200
 
-/** Changes that are reported at once within {@link WINDOW_MS}. */
+/** Maximum number of changes reported without delay within {@link WINDOW_MS}. */
 export const CHANGES_MAX = 4
 
-/** Milliseconds over which changes are counted. */
+/** Length of the rate-limiting window. */
 export const WINDOW_MS = 60_000
 
-/** A cable that is pulled takes its interface's addresses out of use without an event of theirs. */
+/** Includes link events: unplugging a cable disables addresses without an address event. */
 const GROUPS = [RTNLGRP.link, RTNLGRP.ipv4Address, RTNLGRP.ipv6Address]
 
-/** What the watch needs. */
 interface AddressWatchComponents {
   readonly clock: Clock
   readonly log: Logger
-  /** The addresses as they are now, in an order that depends on nothing else. */
+  /** Returns the current addresses in a stable order. */
   readonly read: () => readonly string[]
 }
 
-/** Watches the host. Close it, or use `using`. */
+/** Watches the host's addresses until it is disposed. */
 export class AddressWatch implements Disposable {
   readonly #components: AddressWatchComponents
   readonly #listeners = new Set<() => void>()
   #monitor: NetlinkMonitor | undefined
-  /** The addresses that were reported last. */
+  /** The most recently reported addresses. */
   #known: string
-  /** Monotonic times of the last reports, oldest first; at most {@link CHANGES_MAX}. */
-  readonly #toldMs: number[] = []
-  /** Until the next look. */
+  /** Monotonic times of recent reports, oldest first; at most {@link CHANGES_MAX}. */
+  readonly #reportedAtMs: number[] = []
+  /** Timer for the next check. */
   #timer: Timer | undefined
 
   constructor(components: AddressWatchComponents) {
@@ -54,8 +53,8 @@ export class AddressWatch implements Disposable {
   }
 
   /**
-   * Watches by netlink, in this process's namespace or another. Where that cannot be, nothing is
-   * told, and the log says why.
+   * Subscribes to netlink events in `netns`, or in this process's namespace by default. If the
+   * subscription fails, it logs the reason and the watch never reports a change.
    */
   static async open(
     components: AddressWatchComponents,
@@ -70,21 +69,21 @@ export class AddressWatch implements Disposable {
       if (!isNetlinkError(error)) throw error
       components.log.warn(
         { err: errorText(error) },
-        'cannot watch for address changes; they are reported late',
+        'cannot watch for address changes; they will be reported late',
       )
     }
     return watch
   }
 
-  /** Calls `told` after each change, until the returned function is called. */
-  onChange(told: () => void): () => void {
-    this.#listeners.add(told)
-    return () => this.#listeners.delete(told)
+  /** Calls `listener` after each change. Returns a function that unsubscribes. */
+  onChange(listener: () => void): () => void {
+    this.#listeners.add(listener)
+    return () => this.#listeners.delete(listener)
   }
 
-  /** Something of an interface changed, or may have. */
+  /** Schedules a check because an interface may have changed. */
   noteEvent(): void {
-    this.#timer ??= this.#components.clock.after(COALESCE_MS, () => this.#look())
+    this.#timer ??= this.#components.clock.after(COALESCE_MS, () => this.#check())
   }
 
   [Symbol.dispose](): void {
@@ -99,41 +98,41 @@ export class AddressWatch implements Disposable {
     this.#monitor = await NetlinkMonitor.open(native, options, {
       onMessage: () => this.noteEvent(),
       onLost: (error) => {
-        const isOver = error.errno !== 'ENOBUFS' && error.errno !== 'EMSGSIZE'
-        if (isOver)
+        const isFatal = error.errno !== 'ENOBUFS' && error.errno !== 'EMSGSIZE'
+        if (isFatal)
           log.warn(
             { err: errorText(error) },
-            'no longer watching for address changes; they are reported late',
+            'stopped watching for address changes; they will be reported late',
           )
         this.noteEvent()
       },
     })
-    // What changed between the first reading and the subscription.
+    // Catch any change between the first read and the subscription.
     this.noteEvent()
   }
 
-  #look(): void {
+  #check(): void {
     const { clock, read } = this.#components
     this.#timer = undefined
-    const now = read().join(' ')
-    if (now === this.#known) return
+    const current = read().join(' ')
+    if (current === this.#known) return
     const nowMs = clock.monotonicMs()
     const waitMs = this.#waitMs(nowMs)
     if (waitMs > 0) {
-      this.#timer = clock.after(waitMs, () => this.#look())
+      this.#timer = clock.after(waitMs, () => this.#check())
       return
     }
-    this.#known = now
-    this.#toldMs.push(nowMs)
-    for (const told of this.#listeners) told()
+    this.#known = current
+    this.#reportedAtMs.push(nowMs)
+    for (const listener of this.#listeners) listener()
   }
 
-  /** How long a change must wait; forgets reports outside the window. */
+  /** Returns how long to delay the next report, and forgets reports outside the window. */
   #waitMs(nowMs: number): number {
-    const [oldest] = this.#toldMs
-    if (oldest === undefined || this.#toldMs.length < CHANGES_MAX) return 0
-    const leftMs = oldest + WINDOW_MS - nowMs
-    if (leftMs <= 0) this.#toldMs.shift()
-    return leftMs
+    const [oldest] = this.#reportedAtMs
+    if (oldest === undefined || this.#reportedAtMs.length < CHANGES_MAX) return 0
+    const remainingMs = oldest + WINDOW_MS - nowMs
+    if (remainingMs <= 0) this.#reportedAtMs.shift()
+    return remainingMs
   }
 }

@@ -1,6 +1,7 @@
 /**
- * What is derived by difference is what the whole store says, whatever happens, also during the
- * derivation's own pauses; and of what is gone nothing is kept.
+ * Checks that incremental derivations match a full derivation from the store after any history,
+ * including changes made while a derivation is paused, and that they retain nothing for deleted
+ * objects.
  */
 import { deepEqual, equal } from 'node:assert/strict'
 import test from 'ava'
@@ -36,27 +37,26 @@ const OPTIONS = {
   routed: true,
 }
 
-/** Never pauses. */
 const NO_PAUSES = new TimeSlices({ monotonicMs: () => 0 })
 
-/** Something that follows a world. */
+/** A derivation under test. */
 interface Derivation {
-  /** Brings it up to date. */
+  /** Brings the derivation up to date. */
   refresh(): Promise<void>
-  /** Compares it with what a fresh one says. */
+  /** Compares the result with that of a fresh derivation. */
   compare(): Promise<void>
-  /** How many entries it keeps. */
+  /** Returns the number of entries retained. */
   size(): number
 }
 
-/** Pauses in which something happens. */
+/** Applies cluster changes whenever the derivation offers to yield. */
 class Pauses {
-  readonly #world: ChangingWorld
-  /** After each step; undefined: it has no pause. */
+  readonly #cluster: ChangingWorld
+  /** The changes to apply after each step; undefined means no pause after that step. */
   #moments: readonly (Moment | undefined)[] = []
 
-  constructor(world: ChangingWorld) {
-    this.#world = world
+  constructor(cluster: ChangingWorld) {
+    this.#cluster = cluster
   }
 
   plan(moments: readonly (Moment | undefined)[]): void {
@@ -66,7 +66,7 @@ class Pauses {
   maybeYield(): Promise<void> | undefined {
     const [moment, ...later] = this.#moments
     this.#moments = later
-    return moment && Promise.resolve().then(() => this.#world.happen(moment))
+    return moment && Promise.resolve().then(() => this.#cluster.happen(moment))
   }
 }
 
@@ -78,30 +78,32 @@ const anyHistory = fc.array(
   { maxLength: 8 },
 )
 
-/** Whether what `follow` makes is right after any history; fast-check prints the seed of another. */
-async function follows(
-  follow: (world: ChangingWorld, slices: Pauses) => Derivation,
+/**
+ * Asserts that the derivation is correct after any history. On failure, fast-check prints the seed.
+ */
+async function assertFollows(
+  follow: (cluster: ChangingWorld, slices: Pauses) => Derivation,
 ): Promise<void> {
   const property = fc.asyncProperty(anyHistory, async (history) => {
-    const world = new ChangingWorld()
-    const pauses = new Pauses(world)
-    const derivation = follow(world, pauses)
+    const cluster = new ChangingWorld()
+    const pauses = new Pauses(cluster)
+    const derivation = follow(cluster, pauses)
     for (const { before, during } of history) {
-      for (const moment of before) world.happen(moment)
+      for (const moment of before) cluster.happen(moment)
       pauses.plan(during)
       await derivation.refresh()
       await derivation.compare()
     }
     pauses.plan([])
-    world.end()
+    cluster.end()
     await derivation.refresh()
-    equal(derivation.size(), 0, 'entries kept of what is gone')
+    equal(derivation.size(), 0, 'no entries remain for deleted objects')
   })
   await fc.assert(property, { numRuns: 400 })
 }
 
-/** Virtual servers, and what both kinds of kernels are to have of them. */
-class Balanced {
+/** Virtual servers, and the desired nftables and IPVS state derived from them. */
+class BalancerState {
   readonly #servers = new Map<string, VirtualServer>()
   readonly #frontends = new DesiredFrontends(NO_PAUSES, { hasSctp: () => true })
   readonly #placements = new WantedPlacements(NO_PAUSES)
@@ -124,21 +126,21 @@ class Balanced {
   }
 }
 
-test('virtual servers, whatever happens while they are derived', async (t) => {
-  await follows((world, slices) => {
-    const { store } = world
-    const linkTo = (id: string): LinkState => world.linkTo(id)
-    const sources = { store, slices, linkTo, ownTasks: () => world.own }
+test('virtual servers stay correct under concurrent changes', async (t) => {
+  await assertFollows((cluster, slices) => {
+    const { store } = cluster
+    const linkTo = (id: string): LinkState => cluster.linkTo(id)
+    const sources = { store, slices, linkTo, ownTasks: () => cluster.own }
     const derivation = new ServerDerivation(sources, OPTIONS)
-    world.follow(derivation)
-    const balanced = new Balanced()
+    cluster.follow(derivation)
+    const balanced = new BalancerState()
     return {
       refresh: async () => {
-        while (world.takeNews()) await balanced.change(await derivation.refresh())
+        while (cluster.takeNews()) await balanced.change(await derivation.refresh())
       },
       compare: async () => {
-        const fresh = new Balanced()
-        const set = wantedServers({ ...OPTIONS, store, linkTo, own: world.own }, OPTIONS)
+        const fresh = new BalancerState()
+        const set = wantedServers({ ...OPTIONS, store, linkTo, own: cluster.own }, OPTIONS)
         await fresh.change({ set, removed: [] })
         deepEqual(balanced.state(), fresh.state())
       },
@@ -148,22 +150,25 @@ test('virtual servers, whatever happens while they are derived', async (t) => {
   t.pass()
 })
 
-/** The plane with members as sets. */
-function plain(wanted: DesiredPlane | undefined): unknown {
-  const networks = wanted?.networks.map((one) => ({ ...one, members: new Set(one.members) }))
-  return { ...wanted, networks, encrypted: new Set(wanted?.encrypted) }
+/** Converts the plane's member lists to sets, so that order does not affect comparisons. */
+function withMemberSets(desired: DesiredPlane | undefined): unknown {
+  const networks = desired?.networks.map((network) => ({
+    ...network,
+    members: new Set(network.members),
+  }))
+  return { ...desired, networks, encrypted: new Set(desired?.encrypted) }
 }
 
-/** Elements of the large sets as a table has them that is told what was touched, while that suffices. */
+/** Models the large nftables sets, updating only the touched elements whenever that is enough. */
 class MemberTable {
   texts = new Set<string>()
   #reach: string | undefined
 
-  apply(wanted: DesiredPlane, touched: ReadonlyMap<string, ReadonlySet<string>>): void {
-    const reach = reachKey(wanted, 'ipv4')
-    if (reach !== this.#reach) this.texts = memberTexts(wanted)
+  apply(desired: DesiredPlane, touched: ReadonlyMap<string, ReadonlySet<string>>): void {
+    const reach = reachKey(desired, 'ipv4')
+    if (reach !== this.#reach) this.texts = memberTexts(desired)
     this.#reach = reach
-    for (const { set, element, isDesired } of touchedElements(wanted, 'ipv4', touched)) {
+    for (const { set, element, isDesired } of touchedElements(desired, 'ipv4', touched)) {
       const text = `${set} ${elementText(element)}`
       if (isDesired) this.texts.add(text)
       else this.texts.delete(text)
@@ -171,39 +176,39 @@ class MemberTable {
   }
 }
 
-function memberTexts(wanted: DesiredPlane): Set<string> {
-  const members = [...memberElements(wanted, 'ipv4')].map(elementText)
-  const encrypted = [...encryptedElements(wanted, 'ipv4')].map(elementText)
+function memberTexts(desired: DesiredPlane): Set<string> {
+  const members = [...memberElements(desired, 'ipv4')].map(elementText)
+  const encrypted = [...encryptedElements(desired, 'ipv4')].map(elementText)
   return new Set([
     ...members.map((text) => `members ${text}`),
     ...encrypted.map((text) => `encrypted ${text}`),
   ])
 }
 
-test('the plane, whatever happens while it is derived', async (t) => {
-  await follows((world, slices) => {
-    const { store } = world
-    const relayTo = (id: string): string | undefined => world.relayTo(id)
+test('the data plane stays correct under concurrent changes', async (t) => {
+  await assertFollows((cluster, slices) => {
+    const { store } = cluster
+    const relayTo = (id: string): string | undefined => cluster.relayTo(id)
     const sources = { store, nodeId: HERE, relayTo }
-    const derivation = new PlaneDerivation({ ...sources, slices, ownTasks: () => world.own })
-    world.follow({
+    const derivation = new PlaneDerivation({ ...sources, slices, ownTasks: () => cluster.own })
+    cluster.follow({
       noteCommit: (commit) => derivation.noteCommit(commit),
       noteOwnTasks: () => derivation.noteOwnTasks(),
       noteLinks: () => derivation.noteLinks(),
     })
     const table = new MemberTable()
-    let wanted: DesiredPlane | undefined
+    let desired: DesiredPlane | undefined
     return {
       refresh: async () => {
-        while (world.takeNews()) {
+        while (cluster.takeNews()) {
           const derived = await derivation.derive()
-          wanted = derived?.desired
+          desired = derived?.desired
           if (derived !== undefined) table.apply(derived.desired, derived.touched)
         }
       },
       compare: async () => {
-        const expected = buildDesiredPlane({ ...sources, own: world.own })
-        deepEqual(plain(wanted), plain(expected))
+        const expected = buildDesiredPlane({ ...sources, own: cluster.own })
+        deepEqual(withMemberSets(desired), withMemberSets(expected))
         if (expected !== undefined) deepEqual(table.texts, memberTexts(expected))
         return Promise.resolve()
       },
@@ -213,35 +218,38 @@ test('the plane, whatever happens while it is derived', async (t) => {
   t.pass()
 })
 
-/** All that can be asked, and what is answered. */
-function answersOf(names: Names, { store }: ChangingWorld): unknown {
+/** Returns the answer to every possible query. */
+function collectAnswers(names: Names, { store }: ChangingWorld): unknown {
   const tasks = store.list('tasks')
   const services = store
     .list('services')
     .flatMap(({ endpoint }) => endpoint?.virtualAddresses ?? [])
   const addresses = [...tasks, ...services].map(({ address = '' }) => address)
-  const words = [
+  const baseNames = [
     ...[...SERVICES, ...ALIASES].flatMap((name) => [name, `tasks.${name}`]),
     ...tasks.flatMap(({ id, slot, serviceName }) => [id, `${serviceName}.${slot}.${id}`]),
   ]
-  const asked = [...words, ...words.flatMap((word) => NETWORKS.map((id) => `${word}.${id}`))]
+  const queries = [
+    ...baseNames,
+    ...baseNames.flatMap((name) => NETWORKS.map((id) => `${name}.${id}`)),
+  ]
   const callers = [NETWORKS, ...NETWORKS.map((id) => [id])].map((networkIds) => {
     return { taskId: '', networkIds, outside: true }
   })
   return [
     addresses.map((address) => names.callerAt(address)),
     callers.map((caller) => [
-      asked.map((word) => names.lookup(caller, word)),
+      queries.map((name) => names.lookup(caller, name)),
       addresses.map((address) => names.reverse(caller, address)),
     ]),
   ]
 }
 
-test('names, whatever happens while they are derived', async (t) => {
-  await follows((world, slices) => {
-    const sources = { store: world.store, ownTasks: () => world.own }
+test('DNS names stay correct under concurrent changes', async (t) => {
+  await assertFollows((cluster, slices) => {
+    const sources = { store: cluster.store, ownTasks: () => cluster.own }
     const names = new Names({ ...sources, slices }, OPTIONS)
-    world.follow({
+    cluster.follow({
       noteCommit: (commit) => (names.noteCommit(commit), true),
       noteOwnTasks: () => names.noteOwnTasks(),
     })
@@ -250,7 +258,7 @@ test('names, whatever happens while they are derived', async (t) => {
       compare: async () => {
         const fresh = new Names({ ...sources, slices: NO_PAUSES }, OPTIONS)
         await fresh.refresh()
-        deepEqual(answersOf(names, world), answersOf(fresh, world))
+        deepEqual(collectAnswers(names, cluster), collectAnswers(fresh, cluster))
       },
       size: () => names.size,
     }

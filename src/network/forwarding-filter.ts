@@ -1,9 +1,10 @@
 /**
- * Keeps a host on which we turned forwarding on from becoming a router between its own networks.
+ * Prevents a host on which we enabled IP forwarding from routing between its own networks.
  *
- * Still forwarded is what comes from or goes to a bridge or a device of ours, what somebody's rule
- * has redirected, and what comes in by a device of the set `routed`: at first those that forwarded
- * before. So engines of containers and virtual machines that start later work as without us.
+ * The filter still forwards traffic to or from a bridge or one of our devices, traffic redirected
+ * by any DNAT rule, and traffic arriving on a device in the `routed` set, which initially holds the
+ * devices that were already forwarding. Container engines and hypervisors that start later are
+ * therefore unaffected.
  */
 import { runNft } from '../host/run-nft.ts'
 import type { Native } from '../host/addon.ts'
@@ -13,11 +14,11 @@ import { removalScript, setRules } from './nft/table-rules.ts'
 import type { SetRules } from './nft/table-rules.ts'
 import type { AddressFamily } from './ports.ts'
 
-/** The fence of one network namespace. Both calls throw UNAVAILABLE where there is no `nft`. */
-export interface ForwardFence {
-  /** Puts it up unless it stands. @throws NetlinkError, RUNTIME_FAILED */
-  raise(family: AddressFamily, routed: readonly string[]): Promise<void>
-  /** Removes it, if it is there. @throws RUNTIME_FAILED */
+/** The filter of one network namespace. Both methods throw UNAVAILABLE if `nft` is missing. */
+export interface ForwardingFilter {
+  /** Installs the filter unless it is already in place. @throws NetlinkError, RUNTIME_FAILED */
+  install(family: AddressFamily, routed: readonly string[]): Promise<void>
+  /** Removes the filter if it exists. @throws RUNTIME_FAILED */
   remove(family: AddressFamily): Promise<void>
 }
 
@@ -34,11 +35,14 @@ const CHAINS = `  chain forward {
     iifname != @routed counter drop
   }`
 
-/** The fence in a namespace; without the addon in this process's, made anew each time. */
-export function forwardFence(native?: Native, netns?: string): ForwardFence {
+/**
+ * Returns the filter for a namespace. Without the addon, it applies to this process's namespace and
+ * is recreated on every install.
+ */
+export function forwardingFilter(native?: Native, netns?: string): ForwardingFilter {
   return {
-    async raise(family, routed) {
-      const rules = rulesOf(family)
+    async install(family, routed) {
+      const rules = buildRules(family)
       if (native !== undefined) {
         await using socket = await NetlinkSocket.open(native, { protocol: 'netfilter', netns })
         if (await new KernelRules({ socket, netns }, rules).areCurrent()) return
@@ -49,11 +53,11 @@ export function forwardFence(native?: Native, netns?: string): ForwardFence {
         netns,
       )
     },
-    remove: (family) => runNft(removalScript(rulesOf(family).table), netns),
+    remove: (family) => runNft(removalScript(buildRules(family).table), netns),
   }
 }
 
-function rulesOf(family: AddressFamily): SetRules<'routed'> {
+function buildRules(family: AddressFamily): SetRules<'routed'> {
   const sets = { routed: { key: ['ifname'] } } as const
   return setRules({ family, name: 'skein_forward' }, { sets, chains: CHAINS })
 }

@@ -1,14 +1,15 @@
 /**
- * Settings of the host that this node changes, and how they go back when it leaves its swarm.
+ * Tracks the host settings that this node changes, and restores them when it leaves the swarm.
  *
- * - What a setting was is recorded, durably, before it is changed for the first time. So a crash at
- *   any moment leaves a record of everything that may have been changed.
- * - Back goes only what still has the value that we gave it: what somebody else set since stays.
- * - We override later resets, and go back to the value of the last one.
- * - Some settings change others with them (`net/ipv4/devinet.c`, `inet_forward_change`;
- *   `net/ipv6/addrconf.c`, `addrconf_fixup_forwarding`): forwarding of the host becomes that of
- *   every device, and on this way back, too. Those that would come back wrong are recorded as well.
- * - A record of another boot or another network namespace says nothing about this one.
+ * - A setting's original value is recorded durably before it is first changed, so a crash at any
+ *   point leaves a record of everything that may have changed.
+ * - A setting is restored only if it still has the value we set. Later changes by others are kept.
+ * - If someone resets a setting, we override it again and eventually restore the value they set.
+ * - Some settings have side effects (`net/ipv4/devinet.c`, `inet_forward_change`;
+ *   `net/ipv6/addrconf.c`, `addrconf_fixup_forwarding`): setting the host's forwarding flag also
+ *   sets that of every device, and so does restoring it. Dependent settings that would end up with
+ *   the wrong value are recorded too.
+ * - A record from another boot or network namespace does not apply to this one.
  */
 import { errorText, isSwarmError } from '../base/errors.ts'
 import { SerialQueue } from '../base/serial-queue.ts'
@@ -18,30 +19,30 @@ import type { SettingAccess } from './setting-access.ts'
 /** A setting that we changed. */
 export interface ChangedSetting {
   readonly name: string
-  /** What it goes back to. */
+  /** The original value, to be restored. */
   readonly was: string
-  /** What we gave it, or what it got with another one. */
+  /** The value we set, directly or as a side effect of another setting. */
   readonly made: string
 }
 
-/** What is on record. */
+/** The persistent record of our changes to the host. */
 export interface HostRecord {
-  /** The node that changed the host; its devices and tables have names of it. */
+  /** The node that changed the host. Device and table names are derived from this ID. */
   readonly nodeId: string
-  /** Which boot and namespace the settings belong to. */
+  /** Identifies the boot and network namespace that the settings belong to. */
   readonly kernel: string
-  /** In the order in which they were changed. */
+  /** The changed settings, oldest change first. */
   readonly changed: readonly ChangedSetting[]
 }
 
-/** Where the record is kept. Writes are durable when they resolve. */
+/** Storage for the record. A write is durable once it resolves. */
 export interface HostRecordStore {
   read(): Promise<HostRecord | undefined>
   write(record: HostRecord): Promise<void>
   remove(): Promise<void>
 }
 
-/** A record that ends with the process: for tests and trials. */
+/** Returns an in-memory record store, for tests and probes. */
 export function memoryRecord(): HostRecordStore {
   let kept: HostRecord | undefined
   return {
@@ -51,41 +52,41 @@ export function memoryRecord(): HostRecordStore {
   }
 }
 
-/** Whether the host forwards packets. */
+/** The sysctls that enable IP forwarding. */
 export const FORWARDING = {
   ipv4: 'net/ipv4/ip_forward',
   ipv6: 'net/ipv6/conf/all/forwarding',
 } as const
 const FAMILIES = ['ipv4', 'ipv6'] as const
 
-/** Reads and sets the host's settings, and puts them back. One call at a time. */
+/** Reads, changes and restores host settings. Changes are serialised. */
 export class HostSettings {
   readonly #access: SettingAccess
   readonly #store: HostRecordStore
   readonly #queue = new SerialQueue()
-  readonly #unfenced = new Map<AddressFamily, string>()
+  readonly #unfiltered = new Map<AddressFamily, string>()
 
   constructor(access: SettingAccess, store: HostRecordStore = memoryRecord()) {
     this.#access = access
     this.#store = store
   }
 
-  /** Why this host forwards more than containers need, for people. */
+  /** Warnings for address families in which the host forwards more than containers need. */
   get faults(): readonly string[] {
-    return [...this.#unfenced.values()]
+    return [...this.#unfiltered.values()]
   }
 
-  /** The value, or undefined: this kernel has no such setting. @throws NetlinkError */
+  /** Returns the value, or undefined if this kernel has no such setting. @throws NetlinkError */
   read(name: string): Promise<string | undefined> {
     return this.#access.read(name)
   }
 
-  /** Names of all devices. @throws NetlinkError */
+  /** Returns the names of all network devices. @throws NetlinkError */
   devices(): Promise<readonly string[]> {
     return this.#access.devices()
   }
 
-  /** Sets a setting that stays ours alone and goes with its device: nothing is recorded. */
+  /** Changes a setting without recording it, for settings that disappear with a device we own. */
   async setOwn(name: string, value: string): Promise<boolean> {
     if ((await this.#access.read(name)) === value) return false
     await this.#access.write(name, value)
@@ -93,8 +94,9 @@ export class HostSettings {
   }
 
   /**
-   * Sets a setting of the host; whether it had another value. One that does not exist is ignored:
-   * false. @throws NetlinkError, STORAGE_FULL when it cannot be recorded
+   * Changes a host setting and returns whether its value was different. Returns false if the
+   * setting does not exist.
+   * @throws NetlinkError, or STORAGE_FULL if the change cannot be recorded
    */
   set(name: string, value: string): Promise<boolean> {
     return this.#queue.run(async () => {
@@ -105,33 +107,35 @@ export class HostSettings {
   }
 
   /**
-   * Makes the host forward for containers, and for nobody else unless it did so before; whether it
-   * was off. Without a fence containers work all the same: see {@link faults}. @throws as `set`
+   * Enables forwarding for containers only, unless the host was already forwarding, and returns
+   * whether it was off. Containers still work if the filter cannot be installed; see
+   * {@link faults}.
+   * @throws the same errors as `set`
    */
   forward(family: AddressFamily): Promise<boolean> {
     return this.#queue.run(async () => {
       const wasOff = await this.#maybeRecord(FORWARDING[family], '1')
-      await this.#fence(family)
+      await this.#installFilter(family)
       if (wasOff) await this.#access.write(FORWARDING[family], '1')
       return wasOff
     })
   }
 
-  /** Puts one setting back, if we changed it. @throws NetlinkError, STORAGE_FULL */
-  putBack(name: string): Promise<void> {
+  /** Restores one setting if we changed it. @throws NetlinkError, STORAGE_FULL */
+  restoreSetting(name: string): Promise<void> {
     return this.#queue.run(async () => {
       const record = await this.#record()
-      const setting = record?.changed.find((one) => one.name === name)
+      const setting = record?.changed.find((entry) => entry.name === name)
       if (record === undefined || setting === undefined) return
       if ((await this.#access.read(name)) === setting.made) await this.setOwn(name, setting.was)
       await this.#store.write({
         ...record,
-        changed: record.changed.filter((one) => one !== setting),
+        changed: record.changed.filter((entry) => entry !== setting),
       })
     })
   }
 
-  /** Records whose names this host's devices and tables will have: before any is made. */
+  /** Records the node ID that devices and tables are named after. Call it before creating any. */
   claim(nodeId: string): Promise<void> {
     return this.#queue.run(async () => {
       const record = await this.#record()
@@ -140,44 +144,47 @@ export class HostSettings {
     })
   }
 
-  /** The node on record, of whichever boot; undefined: nothing of a node is here. */
+  /** Returns the recorded node ID, even from an earlier boot, or undefined if there is none. */
   claimant(): Promise<string | undefined> {
     return this.#queue.run(async () => (await this.#store.read())?.nodeId || undefined)
   }
 
-  /** Whether this setting is on record as changed by us. */
+  /** Whether the record says that we changed this setting. */
   hasChanged(name: string): Promise<boolean> {
     return this.#queue.run(async () => {
-      return (await this.#record())?.changed.some((one) => one.name === name) ?? false
+      return (await this.#record())?.changed.some((entry) => entry.name === name) ?? false
     })
   }
 
-  /** Puts everything back and forgets the record. @throws NetlinkError, INTERNAL */
+  /** Restores all settings and deletes the record. @throws NetlinkError, INTERNAL */
   restore(): Promise<void> {
     return this.#queue.run(async () => {
       const changed = (await this.#record())?.changed ?? []
       const targets: { readonly name: string; readonly value: string }[] = []
       for (const { name, was, made } of changed.toReversed()) {
-        const now = await this.#access.read(name)
-        if (now !== undefined) targets.push({ name, value: now === made ? was : now })
+        const current = await this.#access.read(name)
+        if (current !== undefined) targets.push({ name, value: current === made ? was : current })
       }
-      // Twice: what went back first may have been changed by what came after it.
+      // Two passes, because restoring one setting can change another that was already restored.
       for (const { name, value } of [...targets, ...targets]) await this.setOwn(name, value)
       for (const family of FAMILIES) {
-        if (changed.some(({ name }) => name === FORWARDING[family])) await this.#unfence(family)
+        if (changed.some(({ name }) => name === FORWARDING[family]))
+          await this.#removeFilter(family)
       }
       await this.#store.remove()
     })
   }
 
-  /** Records a change that is about to be made; false when there is none to make. */
+  /** Records an upcoming change. Returns false if there is nothing to change. */
   async #maybeRecord(name: string, value: string): Promise<boolean> {
     const was = await this.#access.read(name)
     if (was === undefined || was === value) return false
     const record = (await this.#record()) ?? (await this.#emptyRecord(''))
-    const followers = await this.#followersOf(name, { was, value })
-    const others = record.changed.filter((one) => one.name !== name && !followers.has(one.name))
-    const kept = [...followers.values()].filter((one) => one !== undefined)
+    const dependents = await this.#dependentChanges(name, { was, value })
+    const others = record.changed.filter(
+      (entry) => entry.name !== name && !dependents.has(entry.name),
+    )
+    const kept = [...dependents.values()].filter((entry) => entry !== undefined)
     await this.#store.write({
       ...record,
       changed: [...others, { name, was, made: value }, ...kept],
@@ -185,31 +192,34 @@ export class HostSettings {
     return true
   }
 
-  /** Raises the fence where forwarding is on record as ours. */
-  async #fence(family: AddressFamily): Promise<void> {
+  /** Installs the forwarding filter if we were the ones to enable forwarding. */
+  async #installFilter(family: AddressFamily): Promise<void> {
     const changed = (await this.#record())?.changed ?? []
     if (!changed.some(({ name }) => name === FORWARDING[family])) return
     try {
-      await this.#access.fence.raise(family, family === 'ipv4' ? routedBefore(changed) : [])
-      this.#unfenced.delete(family)
+      await this.#access.filter.install(family, family === 'ipv4' ? routedBefore(changed) : [])
+      this.#unfiltered.delete(family)
     } catch (error) {
       if (!isSwarmError(error)) throw error
-      const what = `this host now routes ${family} between all its networks`
-      this.#unfenced.set(family, `${what}; limit that in its firewall: ${errorText(error)}`)
+      const problem = `this host now routes ${family} between all of its networks`
+      this.#unfiltered.set(
+        family,
+        `${problem}; restrict this in the host firewall: ${errorText(error)}`,
+      )
     }
   }
 
-  async #unfence(family: AddressFamily): Promise<void> {
-    const wasUp = !this.#unfenced.delete(family)
+  async #removeFilter(family: AddressFamily): Promise<void> {
+    const wasInstalled = !this.#unfiltered.delete(family)
     try {
-      await this.#access.fence.remove(family)
+      await this.#access.filter.remove(family)
     } catch (error) {
-      // Without nftables there is no fence either.
-      if (wasUp && !isSwarmError(error, 'UNAVAILABLE')) throw error
+      // Without nftables there is no filter to remove.
+      if (wasInstalled && !isSwarmError(error, 'UNAVAILABLE')) throw error
     }
   }
 
-  /** The record of this boot and namespace. */
+  /** Returns the record, without any changes made in another boot or namespace. */
   async #record(): Promise<HostRecord | undefined> {
     const record = await this.#store.read()
     if (record === undefined) return undefined
@@ -222,27 +232,27 @@ export class HostSettings {
   }
 
   /**
-   * Settings that change with `name`: those that would be wrong after it went back, to be recorded;
-   * undefined for those that come back right.
+   * Returns the settings that change along with `name`. Each maps to the entry to record if
+   * restoring `name` would leave it with the wrong value, and to undefined otherwise.
    */
-  async #followersOf(
+  async #dependentChanges(
     name: string,
     change: { readonly was: string; readonly value: string },
   ): Promise<ReadonlyMap<string, ChangedSetting | undefined>> {
-    const followers = new Map<string, ChangedSetting | undefined>()
-    for (const follower of await this.#followerNames(name)) {
-      const isRedirects = follower.endsWith('accept_redirects')
+    const dependents = new Map<string, ChangedSetting | undefined>()
+    for (const dependent of await this.#dependentNames(name)) {
+      const isRedirects = dependent.endsWith('accept_redirects')
       const forced = (value: string): string => (isRedirects ? inverse(value) : value)
-      const was = await this.#access.read(follower)
+      const was = await this.#access.read(dependent)
       const isWrong = was !== undefined && was !== forced(change.was)
       const made = forced(change.value)
-      followers.set(follower, isWrong ? { name: follower, was, made } : undefined)
+      dependents.set(dependent, isWrong ? { name: dependent, was, made } : undefined)
     }
-    return followers
+    return dependents
   }
 
-  async #followerNames(name: string): Promise<readonly string[]> {
-    const family = FAMILIES.find((one) => FORWARDING[one] === name)
+  async #dependentNames(name: string): Promise<readonly string[]> {
+    const family = FAMILIES.find((entry) => FORWARDING[entry] === name)
     if (family === undefined) return []
     const devices = ['default', ...(await this.#access.devices())]
     const forwarding = devices.map((device) => `net/${family}/conf/${device}/forwarding`)
@@ -250,7 +260,7 @@ export class HostSettings {
   }
 }
 
-/** Devices that forwarded IPv4 while the host as a whole did not. */
+/** Returns the devices that were forwarding IPv4 while host-wide forwarding was off. */
 function routedBefore(changed: readonly ChangedSetting[]): readonly string[] {
   return changed.flatMap(({ name, was }) => {
     const [, device] = /^net\/ipv4\/conf\/([^/"]+)\/forwarding$/.exec(name) ?? []

@@ -16,14 +16,17 @@ const ROUTED = {
 const TUNNELLED = { ...ROUTED, taskId: 'b', routed: false, address: '10.32.1.1' }
 const LOOPBACK = { ...ROUTED, taskId: 'c', local: true, address: '127.0.0.1' }
 
-function server(backends: readonly Backend[], more: Partial<VirtualServer> = {}): VirtualServer {
-  return { id: 's/tcp', protocol: 'tcp', address: '0.0.0.0', port: 80, backends, ...more }
+function server(
+  backends: readonly Backend[],
+  overrides: Partial<VirtualServer> = {},
+): VirtualServer {
+  return { id: 's/tcp', protocol: 'tcp', address: '0.0.0.0', port: 80, backends, ...overrides }
 }
 
 const serving = (backend: Omit<Backend, 'weight'>): Backend => ({ ...backend, weight: 4 })
 const draining = (backend: Omit<Backend, 'weight'>): Backend => ({ ...backend, weight: 0 })
 
-/** A driver that records what it is given and has the faults that it is told. */
+/** A fake driver that records its servers and fails on demand. */
 class Recorder implements LoadBalancer {
   readonly name: LoadBalancer['name']
   readonly reason = 'test'
@@ -41,8 +44,8 @@ class Recorder implements LoadBalancer {
     return [...this.#given.values()]
   }
 
-  apply(wanted: readonly VirtualServer[]): Promise<readonly BalancerFault[]> {
-    return this.change(changeTo(this.#given, wanted))
+  apply(desired: readonly VirtualServer[]): Promise<readonly BalancerFault[]> {
+    return this.change(changeTo(this.#given, desired))
   }
 
   change(change: ServerChange): Promise<readonly BalancerFault[]> {
@@ -64,7 +67,7 @@ function layers(): { kernel: Recorder; userspace: Recorder; layered: LayeredBala
   }
 }
 
-test('the kernel is given the backends that its packets reach', (t) => {
+test('the kernel gets only the backends it can route to', (t) => {
   const all = [serving(ROUTED), serving(TUNNELLED), serving(LOOPBACK)]
   t.deepEqual(kernelPart(server(all))?.backends, [serving(ROUTED)])
   t.is(kernelPart(server([serving(TUNNELLED), serving(LOOPBACK)])), undefined)
@@ -81,18 +84,18 @@ test('a port whose only serving backend the kernel cannot reach stays in userspa
   ])
 })
 
-test('a port with the PROXY protocol is userspace alone: no kernel writes headers', (t) => {
+test('a port with the PROXY protocol stays in userspace, which writes the header', (t) => {
   const backends = [serving(ROUTED)]
   t.is(kernelPart(server(backends, { proxyProtocol: 'v2' })), undefined)
   t.not(kernelPart(server(backends)), undefined)
 })
 
-test('a virtual address is the kernel’s also when nobody serves it', (t) => {
+test('the kernel handles a virtual address even if it has no backends', (t) => {
   const virtual = server([serving(TUNNELLED)], { protocol: 'any', address: '10.96.0.2', port: 0 })
   t.deepEqual(kernelPart(virtual), { ...virtual, backends: [] })
 })
 
-test('userspace has every published port, and no virtual address', async (t) => {
+test('userspace gets every published port but no virtual addresses', async (t) => {
   const { kernel, userspace, layered } = layers()
   const virtual = server([], { id: 's/net', protocol: 'any', address: '10.96.0.2', port: 0 })
   const port = server([serving(ROUTED), serving(TUNNELLED)])
@@ -106,7 +109,7 @@ test('userspace has every published port, and no virtual address', async (t) => 
   t.deepEqual([layered.name, layered.hasVirtualAddresses], ['ipvs', true])
 })
 
-test('a fault of the kernel is one only where userspace cannot stand in', async (t) => {
+test('a kernel failure is reported only if userspace cannot take over', async (t) => {
   const { kernel, layered } = layers()
   const virtual = server([], { id: 's/net', protocol: 'any', address: '10.96.0.2', port: 0 })
   const port = server([serving(ROUTED)])
@@ -118,7 +121,7 @@ test('a fault of the kernel is one only where userspace cannot stand in', async 
   await t.throwsAsync(layered.apply([port]), { instanceOf: TypeError })
 })
 
-test('a port that another program has is not taken from it by the kernel', async (t) => {
+test('the kernel does not intercept a port that another program is using', async (t) => {
   const { kernel, userspace, layered } = layers()
   userspace.faults = [{ id: 's/tcp', message: 'port 80/tcp: EADDRINUSE' }]
   const other = server([serving(ROUTED)], { id: 'o/tcp', port: 81 })
@@ -126,7 +129,7 @@ test('a port that another program has is not taken from it by the kernel', async
   t.deepEqual(kernel.given, [other])
 })
 
-test('a change reaches each driver as what it is to that driver', async (t) => {
+test('each driver receives only its part of a change', async (t) => {
   const { kernel, userspace, layered } = layers()
   const ids = (driver: Recorder): string[] => driver.given.map(({ id }) => id)
   await layered.apply([server([serving(ROUTED)]), server([serving(ROUTED)], { id: 'o', port: 81 })])
@@ -137,10 +140,10 @@ test('a change reaches each driver as what it is to that driver', async (t) => {
       ['s/tcp', 'o'],
     ],
   )
-  // Only userspace reaches the one that serves now.
+  // Only userspace can reach the backend that is now serving.
   await layered.change({ set: [server([serving(TUNNELLED)])], removed: [] })
   t.deepEqual([ids(userspace), ids(kernel)], [['s/tcp', 'o'], ['o']])
-  // Another program took the port, and gives it back.
+  // Another program takes the port and then releases it.
   userspace.faults = [{ id: 'o', message: 'port 81/tcp: EADDRINUSE' }]
   t.deepEqual(await layered.change({ set: [], removed: [] }), userspace.faults)
   t.deepEqual(ids(kernel), [])

@@ -1,12 +1,15 @@
 /**
- * A kernel driver above the userspace one (decision 0006, layer 4). Userspace always listens on
- * every published port; packets that the kernel takes never reach it. So a port is reserved, it
- * works on 127.0.0.1, and it works when the kernel could not be programmed.
+ * Layers a kernel driver over the userspace driver (decision 0006, layer 4). Userspace always
+ * listens on every published port, but never sees the packets that the kernel handles. This
+ * reserves the port, makes it work on 127.0.0.1, and keeps it working if the kernel cannot be
+ * programmed.
  *
- * Invariants: the kernel is given only backends that its packets reach, and only servers where
- * these suffice: where connections can only go to backends that userspace alone reaches, userspace
- * has them all. A port that userspace could not open belongs to another program, which the kernel
- * must not cut off. A fault of the kernel is a fault only where userspace cannot stand in.
+ * Invariants:
+ * - The kernel gets only the backends it can route to, and only servers for which those are enough.
+ *   If only userspace can reach the serving backends, it handles all of the server's connections.
+ * - A port that userspace could not open belongs to another program, so the kernel must not
+ *   intercept it.
+ * - A kernel failure is reported only if userspace cannot take over.
  */
 import { errorText, isSwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
@@ -14,26 +17,25 @@ import { addressFamily, isLoopbackAddress } from './ports.ts'
 import type { Backend, BalancerFault, LoadBalancer, ServerChange, VirtualServer } from './ports.ts'
 import { changeTo, takeOver } from './servers/server-change.ts'
 
-/** The drivers, from below. */
 interface LayeredComponents {
   readonly kernel: LoadBalancer
   readonly userspace: LoadBalancer
   readonly log: Logger
 }
 
-/** A kernel driver with the userspace driver below it. */
+/** A kernel driver with the userspace driver as its fallback. */
 export class LayeredBalancer implements LoadBalancer {
   readonly name: LoadBalancer['name']
   readonly reason: string
   readonly hasVirtualAddresses: boolean
   readonly #components: LayeredComponents
-  /** By id, as told last; of them what userspace and what the kernel were given. */
-  readonly #wanted = new Map<string, VirtualServer>()
-  readonly #below = new Map<string, VirtualServer>()
-  readonly #above = new Map<string, VirtualServer>()
-  /** Ids of servers that userspace could not open. */
+  /** The desired servers by ID, and the subsets given to userspace and to the kernel. */
+  readonly #desired = new Map<string, VirtualServer>()
+  readonly #inUserspace = new Map<string, VirtualServer>()
+  readonly #inKernel = new Map<string, VirtualServer>()
+  /** IDs of servers that userspace could not open. */
   #faulty: ReadonlySet<string> = new Set()
-  /** Faults of the kernel that userspace stands in for, as logged last. */
+  /** The most recently logged kernel failures that userspace is covering for. */
   #hidden = ''
 
   constructor(components: LayeredComponents) {
@@ -44,21 +46,21 @@ export class LayeredBalancer implements LoadBalancer {
     this.hasVirtualAddresses = hasVirtualAddresses
   }
 
-  apply(wanted: readonly VirtualServer[]): Promise<readonly BalancerFault[]> {
-    return this.change(changeTo(this.#wanted, wanted))
+  apply(desired: readonly VirtualServer[]): Promise<readonly BalancerFault[]> {
+    return this.change(changeTo(this.#desired, desired))
   }
 
   async change(change: ServerChange): Promise<readonly BalancerFault[]> {
-    const touched = new Set(takeOver(this.#wanted, change).keys())
+    const touched = new Set(takeOver(this.#desired, change).keys())
     const faults = await this.#changeUserspace(touched)
     const faulty = new Set(faults.map((fault) => fault.id))
-    // A port that another program has, or has no longer.
+    // Revisit ports that another program has just taken or released.
     for (const id of faulty.symmetricDifference(this.#faulty)) touched.add(id)
     this.#faulty = faulty
     const kernelFaults = await this.#changeKernel(touched)
-    const isBelow = ({ id }: BalancerFault): boolean => this.#below.has(id)
-    this.#reportHidden(kernelFaults.filter((fault) => isBelow(fault)))
-    return [...faults, ...kernelFaults.filter((fault) => !isBelow(fault))]
+    const isInUserspace = ({ id }: BalancerFault): boolean => this.#inUserspace.has(id)
+    this.#reportHidden(kernelFaults.filter((fault) => isInUserspace(fault)))
+    return [...faults, ...kernelFaults.filter((fault) => !isInUserspace(fault))]
   }
 
   async close(): Promise<void> {
@@ -67,54 +69,56 @@ export class LayeredBalancer implements LoadBalancer {
   }
 
   #changeUserspace(touched: ReadonlySet<string>): Promise<readonly BalancerFault[]> {
-    const part = this.#partOf(touched, (server) => (isForUserspace(server) ? server : undefined))
-    const change = changeOf(this.#below, part)
+    const part = this.#selectParts(touched, (server) =>
+      isForUserspace(server) ? server : undefined,
+    )
+    const change = applyPart(this.#inUserspace, part)
     return this.#components.userspace.change(change)
   }
 
-  /** A kernel driver that fails as a whole has a fault in every server. */
+  /** If the whole kernel driver fails, the failure is reported for each of its servers. */
   async #changeKernel(touched: ReadonlySet<string>): Promise<readonly BalancerFault[]> {
-    const part = this.#partOf(touched, (server) =>
+    const part = this.#selectParts(touched, (server) =>
       this.#faulty.has(server.id) ? undefined : kernelPart(server),
     )
-    const change = changeOf(this.#above, part)
+    const change = applyPart(this.#inKernel, part)
     try {
       return await this.#components.kernel.change(change)
     } catch (error) {
       if (!isSwarmError(error)) throw error
-      return [...this.#above.keys()].map((id) => ({ id, message: errorText(error) }))
+      return [...this.#inKernel.keys()].map((id) => ({ id, message: errorText(error) }))
     }
   }
 
-  #partOf(
+  #selectParts(
     touched: ReadonlySet<string>,
-    partOf: (server: VirtualServer) => VirtualServer | undefined,
+    select: (server: VirtualServer) => VirtualServer | undefined,
   ): Map<string, VirtualServer | undefined> {
     const part = new Map<string, VirtualServer | undefined>()
     for (const id of touched) {
-      const server = this.#wanted.get(id)
-      part.set(id, server && partOf(server))
+      const server = this.#desired.get(id)
+      part.set(id, server && select(server))
     }
     return part
   }
 
-  /** Logs what changed; a fault that stays is silent. */
+  /** Logs only when the set of failures changes. */
   #reportHidden(hidden: readonly BalancerFault[]): void {
     const text = hidden.map(({ id, message }) => `${id}: ${message}`).join('\n')
     if (text === this.#hidden) return
     this.#hidden = text
     const { log } = this.#components
-    if (text === '') log.info({ driver: this.name }, 'kernel balances again')
+    if (text === '') log.info({ driver: this.name }, 'kernel load balancing restored')
     else
       log.warn(
         { driver: this.name, faults: hidden },
-        'balancing in userspace what the kernel refuses',
+        'kernel rejected virtual servers; falling back to userspace',
       )
   }
 }
 
-/** Makes `known` have `part`, where undefined is nothing; what differs. */
-function changeOf(
+/** Applies `part` to `known` and returns the change. An undefined value removes the server. */
+function applyPart(
   known: Map<string, VirtualServer>,
   part: ReadonlyMap<string, VirtualServer | undefined>,
 ): ServerChange {
@@ -129,7 +133,7 @@ function changeOf(
   return change
 }
 
-/** What the kernel is given of a server; undefined = nothing. */
+/** Returns the part of a server that the kernel should handle, or undefined if there is none. */
 export function kernelPart(server: VirtualServer): VirtualServer | undefined {
   if (server.proxyProtocol !== undefined) return undefined
   const family = addressFamily(server.address)
@@ -137,9 +141,9 @@ export function kernelPart(server: VirtualServer): VirtualServer | undefined {
     (backend) => isForKernel(backend) && addressFamily(backend.address) === family,
   )
   if (isForUserspace(server)) {
-    const isServed = backends.some(takesNew)
+    const isServed = backends.some(acceptsConnections)
     if (backends.length === 0) return undefined
-    if (!isServed && server.backends.some(takesNew)) return undefined
+    if (!isServed && server.backends.some(acceptsConnections)) return undefined
   }
   return backends.length === server.backends.length ? server : { ...server, backends }
 }
@@ -148,11 +152,11 @@ function isForUserspace({ protocol }: VirtualServer): boolean {
   return protocol === 'tcp' || protocol === 'udp'
 }
 
-function takesNew({ weight }: Backend): boolean {
+function acceptsConnections({ weight }: Backend): boolean {
   return weight > 0
 }
 
-/** A process that shares the host's network answers on loopback, where no packet is sent on. */
+/** A process on the host network listens on loopback, which the kernel does not forward to. */
 function isForKernel({ local, routed, address }: Backend): boolean {
   return (local || routed === true) && !isLoopbackAddress(address)
 }

@@ -1,4 +1,4 @@
-/** The reconciler, on the real store and the real userspace driver. */
+/** Tests the reconciler against the real store and the real userspace driver. */
 import test from 'ava'
 import { until } from '../base/testing/until.ts'
 import { systemClock } from '../base/clock.ts'
@@ -18,10 +18,10 @@ import type { BalancerFault, LoadBalancer, ServerChange, VirtualServer } from '.
 import { changeTo, takeOver } from './servers/server-change.ts'
 import { OPTIONS, ServiceScene, port, running, ended, userspace } from './testing/service-scene.ts'
 
-test('commits move traffic at once: a new replica, a stopped one, a removed service', async (t) => {
-  const scene = new ServiceScene()
+test('traffic follows commits: a new replica, a stopped one, a removed service', async (t) => {
+  const fixture = new ServiceScene()
   const balancer = userspace()
-  const components = { store: scene.store, balancer, log: silentLogger, clock: systemClock }
+  const components = { store: fixture.store, balancer, log: silentLogger, clock: systemClock }
   const reconciler = new NetworkReconciler(components, OPTIONS)
   const peers = await Promise.all(['a', 'b'].map((name) => TestBackend.start(name)))
   t.teardown(async () => {
@@ -30,40 +30,40 @@ test('commits move traffic at once: a new replica, a stopped one, a removed serv
     for (const peer of peers) peer.stop()
   })
   const published = await freePort()
-  scene.node('here')
-  scene.service([port(published)])
-  for (const peer of peers) scene.process(peer, published)
+  fixture.node('here')
+  fixture.service([port(published)])
+  for (const peer of peers) fixture.process(peer, published)
   reconciler.start()
-  await until(() => reconciler.status().servers === 1, 'it listens')
+  await until(() => reconciler.status().servers === 1, 'the port is listening')
   t.deepEqual([...(await census(published, 4)).values()], [2, 2])
   const old = await TestClient.open(published)
   const name = await old.ask()
-  scene.update(name, { status: ended() })
-  await until(() => old.closed, 'the connection to the dead is closed')
+  fixture.update(name, { status: ended() })
+  await until(() => old.closed, 'the connection to the stopped task is closed')
   const other = name === 'a' ? 'b' : 'a'
   t.deepEqual(await census(published, 4), new Map([[other, 4]]))
-  scene.write({ type: 'remove', table: 'services', id: 'web' })
-  await until(() => reconciler.status().servers === 0, 'nothing is wanted')
+  fixture.write({ type: 'remove', table: 'services', id: 'web' })
+  await until(() => reconciler.status().servers === 0, 'no servers remain')
   await t.throwsAsync(ask(published))
 })
 
-/** Records what it is told; fails as told. */
+/** A fake driver that records its servers and fails on demand. */
 class RecordingBalancer implements LoadBalancer {
   readonly name = 'userspace'
   readonly hasVirtualAddresses = false
   readonly reason = 'test'
-  /** What was wanted after each call. */
+  /** The desired servers after each call. */
   readonly applied: (readonly VirtualServer[])[] = []
-  readonly #wanted = new Map<string, VirtualServer>()
+  readonly #desired = new Map<string, VirtualServer>()
   faults: readonly BalancerFault[] = []
 
-  apply(wanted: readonly VirtualServer[]): Promise<readonly BalancerFault[]> {
-    return this.change(changeTo(this.#wanted, wanted))
+  apply(desired: readonly VirtualServer[]): Promise<readonly BalancerFault[]> {
+    return this.change(changeTo(this.#desired, desired))
   }
 
   change(change: ServerChange): Promise<readonly BalancerFault[]> {
-    takeOver(this.#wanted, change)
-    this.applied.push([...this.#wanted.values()])
+    takeOver(this.#desired, change)
+    this.applied.push([...this.#desired.values()])
     return Promise.resolve(this.faults)
   }
 
@@ -72,29 +72,29 @@ class RecordingBalancer implements LoadBalancer {
   }
 }
 
-test('commits in quick succession are one apply, and no commit is none', async (t) => {
-  const scene = new ServiceScene()
+test('rapid commits are applied together, and irrelevant commits are skipped', async (t) => {
+  const fixture = new ServiceScene()
   const balancer = new RecordingBalancer()
-  const components = { store: scene.store, balancer, log: silentLogger, clock: systemClock }
+  const components = { store: fixture.store, balancer, log: silentLogger, clock: systemClock }
   const reconciler = new NetworkReconciler(components, OPTIONS)
   reconciler.start()
   await until(() => balancer.applied.length === 1, 'the first apply')
-  scene.node('here')
-  scene.service([port(8080)])
-  for (let i = 0; i < 50; i += 1) scene.task(`task${i}`)
+  fixture.node('here')
+  fixture.service([port(8080)])
+  for (let i = 0; i < 50; i += 1) fixture.task(`task${i}`)
   await until(() => balancer.applied.length === 2, 'the second apply')
   t.is(balancer.applied[1]?.[0]?.backends.length, 50)
-  scene.write({ type: 'create', table: 'networks', object: { id: 'n', spec: { Name: 'n' } } })
-  scene.update('task7', { status: { ...running(), message: 'said again' } })
+  fixture.write({ type: 'create', table: 'networks', object: { id: 'n', spec: { Name: 'n' } } })
+  fixture.update('task7', { status: { ...running(), message: 'said again' } })
   await pause(50)
   t.is(balancer.applied.length, 2)
   await reconciler.stop()
-  scene.task('late')
+  fixture.task('late')
   await pause(30)
   t.is(balancer.applied.length, 2)
 })
 
-test('a fault is shown, and tried again by timer until it is gone', async (t) => {
+test('a failure is reported and retried until it clears', async (t) => {
   const balancer = new RecordingBalancer()
   const due: { delayMs: number; callback: () => void }[] = []
   const clock = {
@@ -115,12 +115,12 @@ test('a fault is shown, and tried again by timer until it is gone', async (t) =>
   balancer.faults = [{ id: 'web/tcp/8080', message: 'port 8080: is taken' }]
   reconciler.start()
   fire(10)
-  await until(() => due.some((entry) => entry.delayMs === FAULT_RETRY_MS), 'the retry is planned')
+  await until(() => due.some((entry) => entry.delayMs === FAULT_RETRY_MS), 'the retry is scheduled')
   t.deepEqual(reconciler.status().faults, balancer.faults)
   balancer.faults = []
   fire(FAULT_RETRY_MS)
   fire(10)
-  await until(() => reconciler.status().faults.length === 0, 'it is gone')
+  await until(() => reconciler.status().faults.length === 0, 'the failure has cleared')
   t.deepEqual(due, [])
   await reconciler.stop()
 })

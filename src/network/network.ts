@@ -1,6 +1,6 @@
 /**
- * Keeps the load balancer as the store wants it: applies the whole wanted state once, then what
- * commits, this node's tasks and links change in it (`server-derivation.ts`).
+ * Reconciles the load balancer with the store. It applies the full desired state once, then the
+ * incremental changes caused by commits, local tasks and links (`server-derivation.ts`).
  */
 import type { Clock } from '../base/clock.ts'
 import { isSwarmError } from '../base/errors.ts'
@@ -15,30 +15,29 @@ import { TimeSlices } from './time-slices.ts'
 import type { Passing } from './paths/tunnel-trial.ts'
 import type { LinkState, NetworkOptions } from './servers/desired-servers.ts'
 
-/** How other nodes can be reached. */
+/** Reports the reachability of other nodes. */
 export interface PeerLinks {
   linkTo(nodeId: string): LinkState
-  /** What the overlay's tunnel to a node lets through; absent: all. */
+  /** Returns which packets get through the overlay tunnel to a node. Defaults to all. */
   passingTo?(nodeId: string): Passing
-  /** Calls `listener` after each change; returns the undo. */
+  /** Calls `listener` after each change. Returns a function that unsubscribes. */
   onChange(listener: () => void): () => void
 }
 
-/** What the reconciler needs. */
 interface NetworkComponents {
   readonly store: StoreView
   readonly balancer: LoadBalancer
   readonly log: Logger
   readonly clock: Clock
-  /** Absent: this node's tasks are as the store says. */
+  /** If omitted, the state of this node's tasks is read from the store. */
   readonly ownTasks?: OwnTasks
-  /** Absent: every node has a link. */
+  /** If omitted, every node is assumed to be reachable. */
   readonly links?: PeerLinks
 }
 
-/** {@link NetworkOptions}, and what the kernel does. */
+/** {@link NetworkOptions} plus the kernel's capabilities. */
 interface ReconcilerOptions extends NetworkOptions {
-  /** Whether other nodes' tasks are reached by the kernel's routes. */
+  /** Whether the kernel has routes to the tasks on other nodes. */
   readonly routed?: boolean
 }
 
@@ -50,12 +49,12 @@ interface NetworkStatus {
   readonly faults: readonly BalancerFault[]
 }
 
-/** Keeps a load balancer as the store wants it. */
+/** Keeps a load balancer in sync with the store. */
 export class NetworkReconciler {
   readonly #components: NetworkComponents
   readonly #derivation: ServerDerivation
   readonly #follower: StoreFollower
-  /** Whether the balancer was told everything. */
+  /** Whether the full desired state has been applied once. */
   #hasApplied = false
   #faults: readonly BalancerFault[] = []
 
@@ -78,37 +77,37 @@ export class NetworkReconciler {
     this.#follower = new StoreFollower({ store, clock, ownTasks, links, derivation, pass })
   }
 
-  /** Up to where the balancer has what the store says. */
+  /** Tracks how much of the store's state has been applied to the balancer. */
   get progress(): Programmed {
     return this.#follower.progress
   }
 
-  /** Applies what the store says now and follows it from here on. */
+  /** Applies the store's current state and starts following changes. */
   start(): void {
     this.#follower.start()
   }
 
-  /** Stops following; the balancer stays as it is until its owner closes it. */
+  /** Stops following changes. The balancer keeps its state until its owner closes it. */
   stop(): Promise<void> {
     return this.#follower.stop()
   }
 
-  /** What the balancer does and what it cannot do. */
+  /** Returns the active driver, the number of servers and any failures. */
   status(): NetworkStatus {
     const { name, reason } = this.#components.balancer
     return { driver: name, reason, servers: this.#derivation.servers.size, faults: this.#faults }
   }
 
-  /** Whether no fault is left. */
+  /** Runs one pass and returns whether it ended without failures. */
   async #apply(): Promise<boolean> {
     const change = await this.#derivation.refresh()
-    const isNothing = change.set.length + change.removed.length === 0
-    if (isNothing && this.#hasApplied && this.#faults.length === 0) return true
+    const isEmpty = change.set.length + change.removed.length === 0
+    if (isEmpty && this.#hasApplied && this.#faults.length === 0) return true
     this.#report(await this.#applyNow(change))
     return this.#faults.length === 0
   }
 
-  /** A driver that fails as a whole is a fault of every server. */
+  /** If the whole driver fails, the failure is reported for every server. */
   async #applyNow(change: ServerChange): Promise<readonly BalancerFault[]> {
     const { balancer } = this.#components
     const { servers } = this.#derivation
@@ -122,16 +121,17 @@ export class NetworkReconciler {
     }
   }
 
-  /** Logs what began and what ended; a fault that stays is silent. */
+  /** Logs failures only when they appear or clear. */
   #report(faults: readonly BalancerFault[]): void {
     const { log } = this.#components
     const before = new Set(this.#faults.map((fault) => fault.message))
-    const now = new Set(faults.map((fault) => fault.message))
+    const current = new Set(faults.map((fault) => fault.message))
     for (const fault of faults) {
-      if (!before.has(fault.message)) log.warn({ ...fault }, 'published port does not work')
+      if (!before.has(fault.message)) log.warn({ ...fault }, 'published port is not working')
     }
     for (const fault of this.#faults) {
-      if (!now.has(fault.message)) log.info({ server: fault.id }, 'published port works again')
+      if (!current.has(fault.message))
+        log.info({ server: fault.id }, 'published port is working again')
     }
     this.#faults = faults
   }

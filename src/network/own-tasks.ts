@@ -1,19 +1,19 @@
 /**
- * What this node itself knows of its tasks, which the store learns later, or never without a
- * leader; and which of them changed since the last look.
+ * Tracks changes to this node's own view of its tasks. The store learns of these changes later, or
+ * not at all while there is no leader.
  */
 import { isDeepStrictEqual } from 'node:util'
 import type { Task } from '../store/tables/tasks.ts'
 
-/** This node's tasks as it knows them itself. */
+/** This node's local view of its tasks. */
 export interface OwnTasks {
-  /** Each with the status observed last; also those that the store does not know yet. */
+  /** Returns the tasks with their latest observed status, including any not yet in the store. */
   tasks(): readonly Task[]
-  /** Calls `listener` after each change of a status; returns the undo. */
+  /** Calls `listener` after each status change. Returns a function that unsubscribes. */
   onChange(listener: () => void): () => void
 }
 
-/** The tasks as seen last. */
+/** A snapshot of this node's tasks, used to find out which ones changed. */
 export class SeenTasks {
   readonly #read: () => readonly Task[]
   #tasks: ReadonlyMap<string, Task> = new Map()
@@ -24,7 +24,7 @@ export class SeenTasks {
     this.#read = read
   }
 
-  /** Whether something was noted since the last look. */
+  /** Whether the snapshot needs a refresh. */
   get isDue(): boolean {
     return this.#isDue
   }
@@ -41,12 +41,15 @@ export class SeenTasks {
     return this.#byService.get(id) ?? []
   }
 
-  /** They may have changed. */
+  /** Marks the snapshot as stale. */
   note(): void {
     this.#isDue = true
   }
 
-  /** Looks again; those that came, went or changed. Undefined: nothing was noted. */
+  /**
+   * Re-reads the tasks and returns those that were added, removed or changed, or undefined if the
+   * snapshot was not stale.
+   */
   refresh(): readonly Task[] | undefined {
     if (!this.#isDue) return undefined
     this.#isDue = false
@@ -59,7 +62,7 @@ export class SeenTasks {
   }
 }
 
-/** Whether nothing differs that the network depends on. */
+/** Whether two tasks are equal in every field that networking depends on. */
 export function isSameTask(a: Task | undefined, b: Task | undefined): boolean {
   return (
     a !== undefined &&

@@ -1,128 +1,131 @@
 /**
- * The load balancer port. Three drivers implement it: IPVS (kernel), nftables (kernel), userspace
- * proxy; all pass one conformance suite. A driver is told the whole wanted state, then what changes
- * in it, and makes it so.
+ * The load balancer interface. Three drivers implement it and pass the same conformance suite: IPVS
+ * and nftables in the kernel, and a userspace proxy. A driver receives the full desired state once,
+ * then incremental changes.
  *
- * A server is of one address family, that of its address. What answers in both is two servers.
+ * A virtual server belongs to the address family of its address. A dual-stack port or service needs
+ * two servers.
  */
 import { isIPv6 } from 'node:net'
 import type { SCHEDULERS } from '../store/specs/service-labels.ts'
 
-/** A family of addresses. */
 export type AddressFamily = 'ipv4' | 'ipv6'
 
-/** All of this node's addresses, in each family. */
+/** The wildcard address of each family. */
 export const ANY_ADDRESS = { ipv4: '0.0.0.0', ipv6: '::' } as const
 
-/** The family of an address. */
 export function addressFamily(address: string): AddressFamily {
   return isIPv6(address) ? 'ipv6' : 'ipv4'
 }
 
-/** Whether the address is of loopback, where no kernel sends packets on. */
+/** Whether this is a loopback address, which the kernel does not forward packets to. */
 export function isLoopbackAddress(address: string): boolean {
   return address.startsWith('127.') || address === '::1'
 }
 
-/** One address that connections are spread to. */
+/** One of the endpoints that a virtual server distributes connections to. */
 export interface Backend {
   readonly taskId: string
   readonly nodeId: string
   /** Whether the task runs on this node. */
   readonly local: boolean
   /**
-   * Address and port on the task's node; see `local` and `routed`. Of the other family than its
-   * server's: no kernel goes there, userspace does.
+   * Address and port on the task's node; see `local` and `routed`. If its family differs from the
+   * server's, only the userspace driver can reach it.
    */
   readonly address: string
   readonly port: number
-  /** Whether this node's kernel reaches `address`: local, or over the overlay. */
+  /** Whether this node's kernel can reach `address`, locally or over the overlay. */
   readonly routed?: boolean
-  /** 0 = draining: existing connections go on, no new ones. Below 65,536. */
+  /**
+   * Less than 65,536. Zero means draining: existing connections continue, but there are no new
+   * ones.
+   */
   readonly weight: number
   /**
-   * The weight is 0 because the link to its node is dead while another backend serves. What it has
-   * not answered finds another when it asks again; what it has answered stays, for the link may
-   * come back. One that drains otherwise lives, and may have an answer on its way.
+   * Set if the weight is 0 because the link to the backend's node is down and another backend is
+   * serving. Unanswered flows move to another backend when the client retries. Answered flows stay,
+   * because the link may recover. A backend that drains for any other reason is alive and may still
+   * have a reply in flight.
    */
   readonly lost?: boolean
 }
 
-/** How a kernel driver picks a backend; others than IPVS take `wrr` for all but `mh`. */
+/** How a kernel driver picks a backend. Drivers other than IPVS use `wrr` for all but `mh`. */
 export type Scheduler = (typeof SCHEDULERS)[number]
 
 /** A published port, or a service's virtual address, and the replicas behind it. */
 export interface VirtualServer {
   /**
-   * `<service id>/<protocol>/<published port>` or `<service id>/<network id>`; of IPv6 with `/ipv6`
-   * behind it.
+   * `<service id>/<protocol>/<published port>` or `<service id>/<network id>`, with the suffix
+   * `/ipv6` for IPv6.
    */
   readonly id: string
-  /** `any`: a virtual address answers for every port of tcp, udp and sctp. */
+  /** `any` is for virtual addresses, which accept TCP, UDP and SCTP on every port. */
   readonly protocol: 'tcp' | 'udp' | 'sctp' | 'any'
-  /** Address to answer on; `0.0.0.0` or `::` = all of this node's, of that family alone. */
+  /** Address to listen on. `0.0.0.0` or `::` means all of this node's addresses in that family. */
   readonly address: string
-  /** 0 with protocol `any`: backends are given the client's port, their `port` is 0, too. */
+  /**
+   * 0 if the protocol is `any`. The destination port is then preserved, and each backend's `port`
+   * is also 0.
+   */
   readonly port: number
-  /** Default `wrr`. `mh` sends a client address to the same backend, on every node. */
+  /** Defaults to `wrr`. `mh` maps a client address to the same backend on every node. */
   readonly scheduler?: Scheduler
-  /** Connections to backends begin with a header that names the client: by userspace alone. */
+  /** Prefixes backend connections with a header that identifies the client. Userspace only. */
   readonly proxyProtocol?: 'v2'
   readonly backends: readonly Backend[]
 }
 
-/** A virtual server that could not be made as wanted. */
+/** A virtual server that could not be configured. */
 export interface BalancerFault {
   readonly id: string
   readonly message: string
 }
 
-/** What differs from the servers that were wanted before. Each id is there once, in one list. */
+/** An incremental change to the desired servers. Each ID appears at most once across both lists. */
 export interface ServerChange {
-  /** New ones, and those that differ from the one of their id. */
+  /** Servers that are new or have changed. */
   readonly set: readonly VirtualServer[]
-  /** Ids of those that are wanted no more. */
+  /** IDs of servers to remove. */
   readonly removed: readonly string[]
 }
 
-/** Spreads connections. Implemented by `userspace/`, later `ipvs/` and `nftables/`. */
+/** Distributes connections to backends. Implemented in `userspace/`, `ipvs/` and `nftables/`. */
 export interface LoadBalancer {
   readonly name: 'ipvs' | 'nftables' | 'userspace'
-  /** Why this driver and not a better one, for `info`. */
+  /** Why this driver was chosen over a better one, for `info`. */
   readonly reason: string
-  /** Whether it can answer on virtual addresses (protocol `any`); else it is given none. */
+  /** Whether the driver supports virtual addresses (protocol `any`). If not, it is given none. */
   readonly hasVirtualAddresses: boolean
   /**
-   * Makes `wanted` so. A backend that is gone gets no new connection from the moment this is
-   * called, and its connections are closed. Faults are per server; the others still work.
+   * Applies the full desired state. From the moment of the call, a removed backend gets no new
+   * connections, and its existing ones are closed. Failures are per server and do not affect the
+   * other servers.
    */
-  apply(wanted: readonly VirtualServer[]): Promise<readonly BalancerFault[]>
+  apply(desired: readonly VirtualServer[]): Promise<readonly BalancerFault[]>
   /**
-   * The same as `apply` of what was wanted last (at first nothing) with this change, at a cost that
-   * does not depend on what did not change; an empty one tries again what failed. The faults of all
-   * servers. A call that rejected has changed what is wanted all the same.
+   * Applies a change on top of the last desired state, which is initially empty. The cost does not
+   * depend on the unchanged servers. An empty change retries earlier failures. Returns the failures
+   * of all servers. The desired state is updated even if the call rejects.
    */
   change(change: ServerChange): Promise<readonly BalancerFault[]>
   close(): Promise<void>
 }
 
-/** Options of {@link RemoteDialer.dial}. */
 export interface DialOptions {
   readonly signal: AbortSignal
-  /** Default `tcp`. With `udp` the connection carries frames of datagrams, in both directions. */
+  /** Defaults to `tcp`. With `udp`, the connection carries framed datagrams in both directions. */
   readonly protocol?: 'tcp' | 'udp'
 }
 
-/**
- * How the userspace driver reaches a task on another node; `daemon/` builds it from the
- * mesh.
- */
+/** Connects the userspace driver to a task on another node. `daemon/` builds it on the mesh. */
 export interface RemoteDialer {
   /** Opens a connection to `port` of the task on its node. */
   dial(backend: Backend, options: DialOptions): Promise<RemoteConnection>
 }
 
-/** A byte connection to a remote task; same shape as the mesh's duplex stream. */
+/** A byte stream to a remote task, with the same shape as the mesh's duplex stream. */
 export interface RemoteConnection {
   readonly source: AsyncIterable<Uint8Array>
   write(chunk: Uint8Array): Promise<void>

@@ -1,4 +1,4 @@
-/** Connections and datagrams that reach tasks of other nodes over streams, on real sockets. */
+/** Tests TCP and UDP traffic to tasks on other nodes, using streams and real sockets. */
 import { Readable } from 'node:stream'
 import test from 'ava'
 import { unlimitedClock, until } from '../base/testing/until.ts'
@@ -16,28 +16,28 @@ import { DialServer, StreamDialer, decodeDialRequest } from './remote-dial.ts'
 import { frameOf, unframed } from './userspace/datagram-frame.ts'
 import { ServiceScene, port, running, ended, userspace } from './testing/service-scene.ts'
 
-/** A far node with one task, and a dialer that reaches it. */
-async function farNode(t: { teardown(fn: () => void): void }) {
-  const scene = new ServiceScene()
+/** Creates a remote node with one task, and a dialer that reaches it. */
+async function remoteNode(t: { teardown(fn: () => void): void }) {
+  const fixture = new ServiceScene()
   const peer = await TestBackend.start('far')
-  scene.process(peer, 8080, 'there')
-  const { store } = scene
+  fixture.process(peer, 8080, 'there')
+  const { store } = fixture
   const server = new DialServer({ store, clock: unlimitedClock }, { nodeId: 'there' })
   const serving: Promise<void>[] = []
   const dialer = new StreamDialer((_nodeId, request) => {
-    const [near, far] = connectionPair()
-    serving.push(server.serve(request, far))
-    return Promise.resolve(near)
+    const [clientEnd, serverEnd] = connectionPair()
+    serving.push(server.serve(request, serverEnd))
+    return Promise.resolve(clientEnd)
   })
   t.teardown(() => {
     server.close()
     peer.stop()
   })
-  return { scene, peer, server, serving, dialer }
+  return { scene: fixture, peer, server, serving, dialer }
 }
 
-test('a published port reaches a task of another node over a stream', async (t) => {
-  const { peer, serving, dialer } = await farNode(t)
+test('a published port reaches a task on another node over a stream', async (t) => {
+  const { peer, serving, dialer } = await remoteNode(t)
   const balancer = userspace(dialer)
   t.teardown(() => balancer.close())
   const published = await freePort()
@@ -52,42 +52,42 @@ test('a published port reaches a task of another node over a stream', async (t) 
   const client = await TestClient.open(published)
   for (let i = 0; i < 3; i += 1) t.is(await client.ask(), 'far')
   client.socket.end()
-  await until(() => client.ended, 'the end came back')
+  await until(() => client.ended, 'the client sees the end of the stream')
   await until(() => balancer.connections === 0 && peer.sockets.size === 0, 'both ends are closed')
   await Promise.all(serving)
 })
 
 test('a node connects only to its own running tasks and published ports', async (t) => {
-  const { scene, peer, dialer } = await farNode(t)
+  const { scene: fixture, peer, dialer } = await remoteNode(t)
   const other = await TestBackend.start('private')
   t.teardown(() => other.stop())
   const { signal } = new AbortController()
   const dial = (taskId: string, dialled: number) =>
     dialer.dial({ ...peer.backend(), taskId, port: dialled }, { signal })
-  scene.task('elsewhere', { nodeId: 'here' })
+  fixture.task('elsewhere', { nodeId: 'here' })
   await t.throwsAsync(dial('elsewhere', 80), { message: /is not on this node/ })
   await t.throwsAsync(dial('missing', 80), { message: /is not on this node/ })
   await t.throwsAsync(dial('far', other.port), { message: /does not publish port/ })
   await t.throwsAsync(dial('far', Number.NaN), { message: /does not publish port/ })
-  scene.update('far', { desiredState: 'shutdown' })
+  fixture.update('far', { desiredState: 'shutdown' })
   await t.throwsAsync(dial('far', peer.port), { message: /is not running/, code: 'UNAVAILABLE' })
   t.is(decodeDialRequest({ taskId: 1, port: 2 }), undefined)
   t.is(decodeDialRequest(null), undefined)
 })
 
-test('a task that refuses is told to the dialling node, so that it can try another', async (t) => {
-  const { peer, dialer } = await farNode(t)
+test('a refused connection is reported to the dialling node, so it can try another task', async (t) => {
+  const { peer, dialer } = await remoteNode(t)
   peer.stop()
   const { signal } = new AbortController()
   await t.throwsAsync(dialer.dial(peer.backend(), { signal }), { message: /ECONNREFUSED/ })
 })
 
-test('the far node drops its connections to a task that ended', async (t) => {
-  const { scene, peer, serving, dialer } = await farNode(t)
+test('the remote node drops its connections to a task that has stopped', async (t) => {
+  const { scene: fixture, peer, serving, dialer } = await remoteNode(t)
   const { signal } = new AbortController()
   const connection = await dialer.dial(peer.backend(), { signal })
-  await until(() => peer.sockets.size === 1, 'it is connected')
-  scene.update('far', { status: ended() })
+  await until(() => peer.sockets.size === 1, 'the task has a connection')
+  fixture.update('far', { status: ended() })
   await Promise.all(serving)
   await until(() => peer.sockets.size === 0, 'the task side is closed')
   await t.throwsAsync(async () => {
@@ -95,11 +95,11 @@ test('the far node drops its connections to a task that ended', async (t) => {
   })
 })
 
-test('a draining node refuses new connections and lets present ones end', async (t) => {
-  const { peer, server, serving, dialer } = await farNode(t)
+test('a draining node refuses new connections and lets existing ones finish', async (t) => {
+  const { peer, server, serving, dialer } = await remoteNode(t)
   const { signal } = new AbortController()
   const connection = await dialer.dial(peer.backend(), { signal })
-  await until(() => peer.sockets.size === 1, 'it is connected')
+  await until(() => peer.sockets.size === 1, 'the task has a connection')
   const drained = server.drain(60_000)
   await t.throwsAsync(dialer.dial(peer.backend(), { signal }), { message: /this node is stopping/ })
   t.is(peer.sockets.size, 1)
@@ -111,30 +111,30 @@ test('a draining node refuses new connections and lets present ones end', async 
   t.is(peer.sockets.size, 0)
 })
 
-test('what does not end in time is dropped by a draining node', async (t) => {
-  const { peer, server, serving, dialer } = await farNode(t)
+test('a draining node drops connections that do not finish in time', async (t) => {
+  const { peer, server, serving, dialer } = await remoteNode(t)
   const { signal } = new AbortController()
   await dialer.dial(peer.backend(), { signal })
-  await until(() => peer.sockets.size === 1, 'it is connected')
+  await until(() => peer.sockets.size === 1, 'the task has a connection')
   t.deepEqual(await server.drain(20), { open: 1, cut: 1 })
   await Promise.all(serving)
   await until(() => peer.sockets.size === 0, 'the task side is closed')
   t.pass()
 })
 
-test('datagrams reach a task of another node and its answers come back', async (t) => {
-  const scene = new ServiceScene()
+test('datagrams reach a task on another node and its replies come back', async (t) => {
+  const fixture = new ServiceScene()
   const peer = await udpBackend('far')
   const ports = [port(8053, { protocol: 'udp' })]
   const status = running([{ targetPort: 80, hostPort: peer.backend.port }])
-  scene.task('far', { nodeId: 'there', ports, status })
-  const { store } = scene
+  fixture.task('far', { nodeId: 'there', ports, status })
+  const { store } = fixture
   const server = new DialServer({ store, clock: unlimitedClock }, { nodeId: 'there' })
   const serving: Promise<void>[] = []
   const dialer = new StreamDialer((_nodeId, request) => {
-    const [near, far] = connectionPair()
-    serving.push(server.serve(request, far))
-    return Promise.resolve(near)
+    const [clientEnd, serverEnd] = connectionPair()
+    serving.push(server.serve(request, serverEnd))
+    return Promise.resolve(clientEnd)
   })
   const balancer = userspace(dialer)
   t.teardown(async () => {
@@ -148,12 +148,12 @@ test('datagrams reach a task of another node and its answers come back', async (
   const client = await datagramClient(published)
   t.teardown(() => client.close())
   for (const text of ['1', '2', 'x'.repeat(9_000)]) t.is(await client.ask(text), `far ${text}`)
-  scene.update('far', { status: ended() })
+  fixture.update('far', { status: ended() })
   await Promise.all(serving)
   t.is(serving.length, 1)
 })
 
-test('datagrams that were cut and joined on the way are whole again', async (t) => {
+test('datagrams are reassembled however the stream splits or joins them', async (t) => {
   const datagrams = [0, 1, 255, 256, 65_535].map((length) => Buffer.alloc(length, length % 251))
   const bytes = Buffer.concat(datagrams.map((datagram) => frameOf(datagram)))
   for (const size of [1, 7, 1_000, bytes.length]) {

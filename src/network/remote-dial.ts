@@ -1,11 +1,11 @@
 /**
- * How one node reaches a task of another: both ends of the byte stream that the mesh opens for
- * `DIAL_METHOD`. The far end checks against its own replica that the task runs here and publishes
- * that port (the mesh proves only that the caller is a member), connects, and answers with one byte
- * before any data, so that the near end can tell a task that refuses from one that is silent, and
- * try another.
+ * Connects one node to a task on another node. This module implements both ends of the mesh stream
+ * for `DIAL_METHOD`. The mesh only proves that the caller is a member, so the server checks in its
+ * own store that the task runs there and publishes the port. It then connects and sends one status
+ * byte before any data, which lets the client distinguish a refused connection from a silent task
+ * and try another backend.
  *
- * Independent of the mesh's types: `daemon/` hands in how a stream is opened.
+ * It does not depend on the mesh's types: `daemon/` supplies the function that opens a stream.
  */
 import type { Clock } from '../base/clock.ts'
 import { SwarmError, errorText } from '../base/errors.ts'
@@ -22,40 +22,42 @@ import { relay } from './userspace/relay.ts'
 import { streamOfConnection } from './userspace/remote-stream.ts'
 import { taskAddress } from './servers/desired-servers.ts'
 
-/** Name of the mesh's stream. */
+/** Name of the mesh stream. */
 export const DIAL_METHOD = 'network.dial'
 
-/** The stream's header. `port` as in {@link Backend}. */
+/** The stream's header. `port` has the same meaning as in {@link Backend}. */
 interface DialRequest {
   readonly taskId: string
   readonly port: number
   readonly protocol: 'tcp' | 'udp'
 }
 
-/** First byte from the far end. */
+/** Values of the status byte that the server sends first. */
 const CONNECTED = 0
 const REFUSED = 1
 
-/** Milliseconds for the local task to answer; below the near end's own patience. */
+/** Timeout for connecting to the local task. It is shorter than the client's own timeout. */
 const DIAL_TIMEOUT_MS = 2_500
 
-/** Milliseconds that the near end may take to read the rest of an answer whose task has ended. */
+/** How long the client has to read the rest of a response after the task has closed. */
 const FLUSH_MS = 10_000
 
-/** Datagrams held for a task or for the stream back; more are dropped, as UDP may. */
+/**
+ * Maximum number of datagrams queued in each direction. Further ones are dropped, as UDP allows.
+ */
 const DATAGRAMS_PENDING_MAX = 16
 
-/** Most bytes of a refusal's text; the rest is cut. */
+/** Maximum size of a rejection message. Longer messages are truncated. */
 const REFUSAL_BYTES_MAX = 1_024
 
-/** Opens the mesh's stream of `DIAL_METHOD` to a node. */
+/** Opens a `DIAL_METHOD` mesh stream to a node. */
 type OpenDialStream = (
   nodeId: string,
   request: DialRequest,
   options: { readonly signal: AbortSignal },
 ) => Promise<RemoteConnection>
 
-/** The near end: a {@link RemoteDialer} over streams of the mesh. */
+/** The client end: a {@link RemoteDialer} that uses mesh streams. */
 export class StreamDialer implements RemoteDialer {
   readonly #open: OpenDialStream
 
@@ -63,7 +65,7 @@ export class StreamDialer implements RemoteDialer {
     this.#open = open
   }
 
-  /** @throws UNAVAILABLE when the far node refuses, and what opening the stream throws */
+  /** @throws UNAVAILABLE if the remote node refuses, or any error from opening the stream */
   async dial(backend: Backend, options: DialOptions): Promise<RemoteConnection> {
     const { signal, protocol = 'tcp' } = options
     const request = { taskId: backend.taskId, port: backend.port, protocol }
@@ -72,9 +74,9 @@ export class StreamDialer implements RemoteDialer {
     if (signal.aborted) onAbort()
     signal.addEventListener('abort', onAbort, { once: true })
     try {
-      return { ...forwarding(stream), source: await answered(stream, backend) }
+      return { ...forwarding(stream), source: await readStatus(stream, backend) }
     } catch (error) {
-      stream.abort(new Error('dial: not connected', { cause: error }))
+      stream.abort(new Error('dial: connection failed', { cause: error }))
       throw signal.aborted ? abortReason(signal) : error
     } finally {
       signal.removeEventListener('abort', onAbort)
@@ -84,13 +86,13 @@ export class StreamDialer implements RemoteDialer {
 
 interface DialTarget extends SocketAddress, Pick<DialRequest, 'taskId' | 'protocol'> {}
 
-/** The far end: connects streams of the mesh to this node's tasks. */
+/** The server end: connects mesh streams to this node's tasks. */
 export class DialServer {
   readonly #components: { readonly store: StoreView; readonly clock: Clock }
   readonly #options: { readonly nodeId: string }
-  /** What uses a task now, by its id. */
+  /** Abort controllers of the open streams, by task ID. */
   readonly #users = new Map<string, Set<AbortController>>()
-  /** TCP connections under way; they never reject. */
+  /** Open TCP connections. These promises never reject. */
   readonly #connections = new Set<Promise<void>>()
   readonly #unsubscribe: () => void
   #draining = false
@@ -104,11 +106,11 @@ export class DialServer {
     this.#unsubscribe = components.store.onCommit((commit) => this.#onCommit(commit))
   }
 
-  /** Serves one stream until it is closed; a refusal is told to the caller, not thrown. */
+  /** Serves one stream until it closes. A rejection is sent to the client rather than thrown. */
   async serve(header: unknown, stream: RemoteConnection): Promise<void> {
     const target = this.#target(header)
-    if ('refusal' in target) {
-      await refuse(stream, target.refusal)
+    if ('rejection' in target) {
+      await refuse(stream, target.rejection)
       return
     }
     const user = new AbortController()
@@ -116,7 +118,7 @@ export class DialServer {
     this.#users.set(target.taskId, users.add(user))
     try {
       if (target.protocol === 'udp') await connectDatagrams(target, stream, user.signal)
-      else await this.#counted(this.#connect(target, stream, user.signal))
+      else await this.#track(this.#connect(target, stream, user.signal))
     } finally {
       users.delete(user)
       if (users.size === 0) this.#users.delete(target.taskId)
@@ -124,8 +126,8 @@ export class DialServer {
   }
 
   /**
-   * Refuses new connections, so that callers try another replica; drops those that are under way
-   * when they have not ended by themselves after `limitMs`. Datagrams have no end to wait for.
+   * Refuses new connections, so that clients try another replica, and drops any that are still open
+   * after `limitMs`. It does not wait for UDP flows, which have no end.
    */
   async drain(limitMs: number): Promise<Drained> {
     this.#draining = true
@@ -137,7 +139,7 @@ export class DialServer {
     return result
   }
 
-  async #counted(connection: Promise<void>): Promise<void> {
+  async #track(connection: Promise<void>): Promise<void> {
     this.#connections.add(connection)
     try {
       await connection
@@ -146,25 +148,25 @@ export class DialServer {
     }
   }
 
-  /** Drops every connection and follows the store no more. */
+  /** Drops every connection and stops following the store. */
   close(): void {
     this.#unsubscribe()
-    for (const taskId of this.#users.keys()) this.#drop(taskId, 'this node stops')
+    for (const taskId of this.#users.keys()) this.#drop(taskId, 'this node is stopping')
   }
 
-  /** Keeps no connection to the dead: a task's addresses may be another's soon. */
+  /** Drops connections to tasks that stopped running, since their addresses may soon be reused. */
   #onCommit(commit: Commit): void {
     if (this.#users.size === 0) return
     for (const taskId of this.#users.keys()) {
       if (commit.type === 'changes' && !commit.changes.some((change) => change.id === taskId))
         continue
       const task = this.#components.store.get('tasks', taskId)
-      if (task?.status.state !== 'running') this.#drop(taskId, 'has ended')
+      if (task?.status.state !== 'running') this.#drop(taskId, 'is no longer running')
     }
   }
 
-  #drop(taskId: string, why: string): void {
-    const reason = new SwarmError('ABORTED', `task ${taskId}: ${why}`)
+  #drop(taskId: string, detail: string): void {
+    const reason = new SwarmError('ABORTED', `task ${taskId}: ${detail}`)
     for (const user of this.#users.get(taskId) ?? []) user.abort(reason)
   }
 
@@ -186,29 +188,29 @@ export class DialServer {
     await relay(streamOfConnection(stream), socket, { clock, signal, flushMs: FLUSH_MS })
   }
 
-  /** Where the request leads, or why it may not. */
-  #target(header: unknown): DialTarget | { readonly refusal: string } {
-    if (this.#draining) return { refusal: 'this node is stopping' }
+  /** Resolves a request to a local address, or returns the reason for rejecting it. */
+  #target(header: unknown): DialTarget | { readonly rejection: string } {
+    if (this.#draining) return { rejection: 'this node is stopping' }
     const request = decodeDialRequest(header)
-    if (request === undefined) return { refusal: 'dial request: is malformed' }
+    if (request === undefined) return { rejection: 'dial request: malformed header' }
     const task = this.#components.store.get('tasks', request.taskId)
     const subject = `task ${request.taskId}`
     if (task === undefined || task.nodeId !== this.#options.nodeId) {
-      return { refusal: `${subject}: is not on this node` }
+      return { rejection: `${subject}: is not on this node` }
     }
     if (task.status.state !== 'running' || task.desiredState !== 'running') {
-      return { refusal: `${subject}: is not running` }
+      return { rejection: `${subject}: is not running` }
     }
     const target = publishedAddresses(task, request.protocol).find(
-      (where) => where.port === request.port,
+      (address) => address.port === request.port,
     )
     return target === undefined
-      ? { refusal: `${subject}: does not publish port ${request.port}` }
+      ? { rejection: `${subject}: does not publish port ${request.port}` }
       : { ...request, ...target }
   }
 }
 
-/** A dial request as it came over the wire; undefined when it is none. */
+/** Decodes a dial request from the wire. Returns undefined if it is malformed. */
 export function decodeDialRequest(header: unknown): DialRequest | undefined {
   if (typeof header !== 'object' || header === null) return undefined
   if (!('taskId' in header) || !('port' in header)) return undefined
@@ -218,11 +220,11 @@ export function decodeDialRequest(header: unknown): DialRequest | undefined {
   return protocol === 'tcp' || protocol === 'udp' ? { taskId, port, protocol } : undefined
 }
 
-/** Where the task's published ports of a protocol answer on this node. */
+/** Returns the local addresses behind the task's published ports for a protocol. */
 function publishedAddresses(task: Task, protocol: 'tcp' | 'udp'): SocketAddress[] {
   return task.ports.flatMap((port) => {
-    const where = port.protocol === protocol ? taskAddress(task, port.targetPort) : undefined
-    return where === undefined ? [] : [where]
+    const address = port.protocol === protocol ? taskAddress(task, port.targetPort) : undefined
+    return address === undefined ? [] : [address]
   })
 }
 
@@ -234,7 +236,7 @@ async function connectDatagrams(
   try {
     await stream.write(Uint8Array.of(CONNECTED))
   } catch (error) {
-    stream.abort(new Error('dial: not answered', { cause: error }))
+    stream.abort(new Error('dial: could not send the reply', { cause: error }))
     return
   }
   await relayDatagrams(stream, target, { signal, pendingMax: DATAGRAMS_PENDING_MAX })
@@ -250,8 +252,8 @@ async function refuse(stream: RemoteConnection, text: string): Promise<void> {
   }
 }
 
-/** Waits for the far end's first byte; gives what follows it. @throws UNAVAILABLE on a refusal */
-async function answered(
+/** Waits for the status byte and returns the data after it. @throws UNAVAILABLE if refused */
+async function readStatus(
   stream: RemoteConnection,
   backend: Backend,
 ): Promise<AsyncIterable<Uint8Array>> {
@@ -262,7 +264,7 @@ async function answered(
     if (next.done === true) throw unavailable(backend, 'the stream ended')
     first = Uint8Array.from(next.value)
   }
-  if (first[0] === CONNECTED) return continued(first.subarray(1), chunks)
+  if (first[0] === CONNECTED) return prependChunk(first.subarray(1), chunks)
   const rest: Uint8Array[] = [first.subarray(1)]
   let size = first.length
   while (size < REFUSAL_BYTES_MAX) {
@@ -278,7 +280,7 @@ function unavailable(backend: Backend, text: string): SwarmError {
   return new SwarmError('UNAVAILABLE', `node ${backend.nodeId}: ${text}`)
 }
 
-async function* continued(
+async function* prependChunk(
   first: Uint8Array,
   chunks: AsyncIterator<Uint8Array>,
 ): AsyncGenerator<Uint8Array> {

@@ -1,13 +1,14 @@
 /**
- * How settings of a network namespace are read and written: files below `/proc/sys`, and the idle
- * times of IPVS, which are not a file, as the setting `ipvs/timeouts` (`900 120 300`: TCP, TCP
- * after FIN, UDP, seconds). Without the addon: this process's own namespace, and no IPVS.
+ * Reads and writes the settings of a network namespace. Most are files under `/proc/sys`. The IPVS
+ * idle timeouts are not, and appear as the setting `ipvs/timeouts` (`900 120 300`: seconds for TCP,
+ * TCP after FIN, and UDP). Without the addon, only this process's namespace is accessible, and the
+ * IPVS timeouts are not.
  */
 import { statSync } from 'node:fs'
 import { readFile, readdir, writeFile } from 'node:fs/promises'
 import { errorText } from '../base/errors.ts'
-import { forwardFence } from './forwarding-filter.ts'
-import type { ForwardFence } from './forwarding-filter.ts'
+import { forwardingFilter } from './forwarding-filter.ts'
+import type { ForwardingFilter } from './forwarding-filter.ts'
 import { resolveFamily } from './netlink/generic/generic.ts'
 import { IPVS_FAMILY } from './netlink/generic/ipvs-layout.ts'
 import { decodeTimeouts } from './netlink/generic/ipvs-reply.ts'
@@ -19,25 +20,25 @@ import { NetlinkError, isNetlinkError } from './netlink/netlink-error.ts'
 import { NetlinkSocket } from './netlink/socket.ts'
 import { readSysctl, writeSysctl } from './netlink/sysctl.ts'
 
-/** Settings of one network namespace by name. */
+/** Accesses the settings of one network namespace by name. */
 export interface SettingAccess {
-  /** The value; undefined: there is no such setting. @throws NetlinkError */
+  /** Returns the value, or undefined if there is no such setting. @throws NetlinkError */
   read(name: string): Promise<string | undefined>
   /** @throws NetlinkError */
   write(name: string, value: string): Promise<void>
-  /** Names of the namespace's devices. @throws NetlinkError */
+  /** Returns the names of the namespace's devices. @throws NetlinkError */
   devices(): Promise<readonly string[]>
-  /** Names the boot and the namespace: another text, other settings. */
+  /** Returns a string that identifies the boot and namespace that the settings belong to. */
   kernel(): Promise<string>
-  readonly fence: ForwardFence
+  readonly filter: ForwardingFilter
 }
 
-/** Idle times of IPVS's connections. */
+/** Name of the setting for the IPVS connection idle timeouts. */
 export const IPVS_TIMEOUTS_NAME = 'ipvs/timeouts'
 
 const BOOT_ID = '/proc/sys/kernel/random/boot_id'
 
-/** Through the addon, in any namespace. */
+/** Accesses the settings of any namespace through the addon. */
 export function nativeSettings(native: Native, netns?: string): SettingAccess {
   return {
     read: (name) =>
@@ -54,12 +55,12 @@ export function nativeSettings(native: Native, netns?: string): SettingAccess {
       await using socket = await NetlinkSocket.open(native, { protocol: 'route', netns })
       return (await socket.dump(dumpLinks())).map((message) => decodeLink(message).name)
     },
-    fence: forwardFence(native, netns),
-    kernel: () => kernelText(netns ?? '/proc/self/ns/net'),
+    filter: forwardingFilter(native, netns),
+    kernel: () => kernelIdentity(netns ?? '/proc/self/ns/net'),
   }
 }
 
-/** Through the file system, in this process's namespace. */
+/** Accesses the settings of this process's namespace through the file system. */
 export function plainSettings(): SettingAccess {
   return {
     async read(name) {
@@ -80,8 +81,8 @@ export function plainSettings(): SettingAccess {
       const all = await readdir(path('net/ipv4/conf'))
       return all.filter((name) => name !== 'all' && name !== 'default')
     },
-    fence: forwardFence(),
-    kernel: () => kernelText('/proc/self/ns/net'),
+    filter: forwardingFilter(),
+    kernel: () => kernelIdentity('/proc/self/ns/net'),
   }
 }
 
@@ -89,7 +90,7 @@ function path(name: string): string {
   return `/proc/sys/${name}`
 }
 
-async function kernelText(netns: string): Promise<string> {
+async function kernelIdentity(netns: string): Promise<string> {
   return `${(await readFile(BOOT_ID, 'utf8')).trim()} ${statSync(netns).ino}`
 }
 

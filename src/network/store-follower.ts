@@ -1,7 +1,7 @@
 /**
- * Follows the store and what this node itself knows: one pass brings all that is wanted into the
- * kernel, then one more whenever something changed. Changes in quick succession are one pass; one
- * that left faults is repeated by timer until there are none.
+ * Follows the store and this node's local state. The first pass programs the full desired state
+ * into the kernel, and another pass runs after every change. Rapid changes share one pass. A pass
+ * that ends with failures is retried on a timer until they clear.
  */
 import type { Clock, Timer } from '../base/clock.ts'
 import type { Commit, StoreView } from '../store/view.ts'
@@ -9,60 +9,59 @@ import { Progress } from './drain/progress.ts'
 import type { Programmed } from './drain/progress.ts'
 import type { OwnTasks } from './own-tasks.ts'
 
-/** Milliseconds in which changes are gathered into one pass. */
+/** How long changes are collected before a pass starts. */
 export const COALESCE_MS = 10
 
-/** Milliseconds after which a pass that left faults is repeated. */
+/** Delay before retrying a pass that ended with failures. */
 export const FAULT_RETRY_MS = 5_000
 
-/** What is told of changes and derives from them what is wanted. */
+/** Receives change notifications and derives the desired state from them. */
 interface Derivation {
-  /** Whether anything of the commit matters. */
+  /** Returns whether the commit affects the desired state. */
   noteCommit(commit: Commit): boolean
   noteOwnTasks(): void
-  /** Other nodes are reached otherwise. */
+  /** Called when the reachability of other nodes changes. */
   noteLinks(): void
 }
 
-/** What a follower works with. */
-interface FollowerParts {
+interface FollowerComponents {
   readonly store: StoreView
   readonly clock: Clock
   readonly ownTasks?: Pick<OwnTasks, 'onChange'> | undefined
   readonly links?: Pick<OwnTasks, 'onChange'> | undefined
   readonly derivation: Derivation
-  /** Derives and applies; whether no fault is left. */
+  /** Derives and applies the desired state. Returns true if there were no failures. */
   readonly pass: () => Promise<boolean>
 }
 
 /** Runs passes, one at a time. */
 export class StoreFollower {
-  readonly #parts: FollowerParts
+  readonly #components: FollowerComponents
   readonly #progress: Progress
   #status: 'new' | 'started' | 'stopped' = 'new'
-  #undo: readonly ((() => void) | undefined)[] = []
-  /** To the next pass: soon if one is due, else to repeat the last one. */
+  #unsubscribes: readonly ((() => void) | undefined)[] = []
+  /** Timer for the next pass, either after a change or as a retry. */
   #timer: Timer | undefined
   #running: Promise<void> | undefined
   /** Whether something changed since the last pass began. */
   #isDue = false
 
-  constructor(parts: FollowerParts) {
-    this.#parts = parts
-    this.#progress = new Progress(parts.store)
+  constructor(components: FollowerComponents) {
+    this.#components = components
+    this.#progress = new Progress(components.store)
   }
 
-  /** Up to where the kernel is as the store says. */
+  /** Tracks how much of the store's state has been applied to the kernel. */
   get progress(): Programmed {
     return this.#progress
   }
 
-  /** Begins the first pass, and follows from here on. */
+  /** Runs the first pass and starts following changes. */
   start(): void {
     if (this.#status !== 'new') return
     this.#status = 'started'
-    const { store, ownTasks, links, derivation } = this.#parts
-    this.#undo = [
+    const { store, ownTasks, links, derivation } = this.#components
+    this.#unsubscribes = [
       store.onCommit((commit) => {
         if (derivation.noteCommit(commit)) this.note()
       }),
@@ -78,36 +77,36 @@ export class StoreFollower {
     this.#begin()
   }
 
-  /** Something changed: a pass is due. */
+  /** Schedules a pass because something changed. */
   note(): void {
     this.#progress.note()
-    const isPlanned = this.#isDue
+    const isScheduled = this.#isDue
     this.#isDue = true
-    if (!isPlanned && this.#running === undefined) this.#plan(COALESCE_MS)
+    if (!isScheduled && this.#running === undefined) this.#schedule(COALESCE_MS)
   }
 
-  /** Resolves when all that the store and the tasks say now is applied. */
+  /** Resolves once the current state of the store and the local tasks has been applied. */
   async ensure(): Promise<void> {
-    // What runs now may have read before; what begins after it has not.
+    // A pass in progress may have read stale state, so wait for it and then run another.
     await this.#running
     this.#isDue = true
     this.#begin()
     await this.#running
   }
 
-  /** Stops following; the kernel stays as it is. */
+  /** Stops following changes and leaves the kernel state in place. */
   async stop(): Promise<void> {
     this.#status = 'stopped'
-    for (const undo of this.#undo) undo?.()
+    for (const unsubscribe of this.#unsubscribes) unsubscribe?.()
     this.#timer?.cancel()
     this.#progress.stop()
     await this.#running
   }
 
-  #plan(delayMs: number): void {
+  #schedule(delayMs: number): void {
     if (this.#status !== 'started') return
     this.#timer?.cancel()
-    this.#timer = this.#parts.clock.after(delayMs, () => this.#begin())
+    this.#timer = this.#components.clock.after(delayMs, () => this.#begin())
   }
 
   #begin(): void {
@@ -121,12 +120,12 @@ export class StoreFollower {
   async #run(): Promise<void> {
     let isDone = false
     try {
-      isDone = await this.#parts.pass()
+      isDone = await this.#components.pass()
     } finally {
       this.#running = undefined
       this.#progress.end()
-      if (this.#isDue) this.#plan(COALESCE_MS)
-      else if (!isDone) this.#plan(FAULT_RETRY_MS)
+      if (this.#isDue) this.#schedule(COALESCE_MS)
+      else if (!isDone) this.#schedule(FAULT_RETRY_MS)
     }
   }
 }

@@ -1,51 +1,48 @@
-/**
- * Long work in the event loop, cut into slices: between two of them everything else that waits gets
- * its turn.
- */
+/** Splits long-running work into time slices, so that the event loop can run between them. */
 import { setImmediate } from 'node:timers/promises'
 import type { Clock } from '../base/clock.ts'
 
-/** Milliseconds of work at a stretch: far below what a heartbeat or a request notices. */
+/** Length of a slice. It is far too short to delay a heartbeat or request noticeably. */
 const SLICE_MS = 4
-/** Steps between two looks at the clock, which is not free on every machine. */
-const STEPS_PER_LOOK = 16
+/** Number of steps between clock reads, which are expensive on some machines. */
+const STEPS_PER_CLOCK_READ = 16
 
-/** Tells long work when to pause. */
+/** Decides when long-running work should yield, based on elapsed time. */
 export class TimeSlices {
   readonly #clock: Pick<Clock, 'monotonicMs'>
-  #beganMs = -Infinity
+  #startedMs = -Infinity
   #steps = 0
 
   constructor(clock: Pick<Clock, 'monotonicMs'>) {
     this.#clock = clock
   }
 
-  /** After each step: something to wait for when the slice is over. A step may count for more. */
+  /** Call after each step or batch of steps. Returns a promise to await if the slice is used up. */
   maybeYield(steps = 1): Promise<void> | undefined {
     this.#steps += steps
-    if (this.#steps < STEPS_PER_LOOK) return undefined
+    if (this.#steps < STEPS_PER_CLOCK_READ) return undefined
     this.#steps = 0
-    if (this.#clock.monotonicMs() - this.#beganMs < SLICE_MS) return undefined
+    if (this.#clock.monotonicMs() - this.#startedMs < SLICE_MS) return undefined
     return this.#yield()
   }
 
   async #yield(): Promise<void> {
     await setImmediate()
-    this.#beganMs = this.#clock.monotonicMs()
+    this.#startedMs = this.#clock.monotonicMs()
   }
 }
 
-/** Pauses after a number of steps, where there is no clock. */
+/** Yields after a fixed number of steps, for code that has no clock. */
 export class StepSlices {
   readonly #stepsMax: number
   #steps = 0
 
-  /** @param stepsMax steps at a stretch: so many that they take a millisecond or two */
+  /** @param stepsMax steps per slice; choose enough to take a millisecond or two */
   constructor(stepsMax: number) {
     this.#stepsMax = stepsMax
   }
 
-  /** After each step, or several: something to wait for when there were enough. */
+  /** Call after each step or batch of steps. Returns a promise to await if the slice is used up. */
   maybeYield(steps = 1): Promise<void> | undefined {
     this.#steps += steps
     if (this.#steps < this.#stepsMax) return undefined

@@ -71,7 +71,7 @@ interface SessionEvents {
   onRoundTrip(rttMs: number): void
   /** The peer speaks another version of the mesh's protocol: there will be no link. */
   onForeign(version: number): void
-  /** Once. `wasUp` tells a lost session from one that never came to be. */
+  /** Once. `wasInstalled` tells a lost session from one that never came to be. */
   onClosed(session: Session, reason: LossReason, cause: string): void
 }
 

@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
 import { ipv4Range, isDefaultRoute } from '../../base/ipv4.ts'
 import { NAMESPACE_DIRECTORY, bridgeMac, taskMac, namespaceName } from '../../host/kernel-names.ts'
-import { makeNamespace, removeNamespace } from '../namespaces.ts'
+import { createNamespace, removeNamespace } from '../namespaces.ts'
 import { decodeLink } from '../netlink/rtnetlink/link-reply.ts'
 import { dumpLinks, newLink, setBridgePort, setLink } from '../netlink/rtnetlink/link.ts'
 import type { Native } from '../../host/addon.ts'
@@ -139,7 +139,7 @@ export class LocalLinks implements AsyncDisposable {
   /** Makes a container's namespace, with loopback; its path. @throws NetlinkError */
   async makeNamespace(containerId: string): Promise<string> {
     const path = this.namespacePath(containerId)
-    await makeNamespace(this.#native, path)
+    await createNamespace(this.#native, path)
     await this.#inside(containerId, (inside) => inside.request(setLink('lo', { up: true })))
     return path
   }

@@ -50,7 +50,7 @@ export async function ensurePorts(
 
 /** Re-enables the host's bridge filter if release 0.1.0 disabled it. @throws NetlinkError */
 export async function restoreBridgeFilter(settings: HostSettings): Promise<void> {
-  for (const name of [IPV4_FILTER, IPV6_FILTER]) await settings.putBack(name)
+  for (const name of [IPV4_FILTER, IPV6_FILTER]) await settings.restoreSetting(name)
 }
 
 /** Returns a warning if isolated ports break service traffic on this host. @throws NetlinkError */

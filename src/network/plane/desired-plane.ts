@@ -18,7 +18,7 @@ import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { ipv6PrefixOf } from '../../store/ipv6.ts'
-import { hasPlane, isTunnelEnd, overlayWay, tunnelRefusal } from '../underlay.ts'
+import { hasPlane, isTunnelEndpoint, overlayPath, tunnelBlocker } from '../underlay.ts'
 import type { TunnelPassing } from '../underlay.ts'
 import { baseOf, gatewayOf, ipv4Number } from '../../base/ipv4.ts'
 import { nodeMac, taskMac, clusterVxlanId } from '../../host/kernel-names.ts'
@@ -199,7 +199,7 @@ export function buildPlaneBase(inputs: PlaneInputs): PlaneBase | undefined {
   const networks = networksById(store)
   const virtualRanges = listVirtualRanges(networks)
   const { peers, notes } = buildPeers(inputs, node)
-  const underlayAddress = isTunnelEnd(node.advertiseHost) ? node.advertiseHost : undefined
+  const underlayAddress = isTunnelEndpoint(node.advertiseHost) ? node.advertiseHost : undefined
   return {
     nodeId,
     subnet,
@@ -356,8 +356,8 @@ function buildPeers(
   for (const node of inputs.store.list('nodes')) {
     const { id, subnet } = node
     if (id === self.id || subnet === undefined) continue
-    const obstacle = tunnelRefusal(node, self)
-    const { way, why } = overlayWay(node, self, inputs.passingTo)
+    const obstacle = tunnelBlocker(node, self)
+    const { way, why } = overlayPath(node, self, inputs.passingTo)
     const isCarried = way === 'mesh'
     if (isCarried) notes.push(`node ${id}: ${CARRIED_NOTE}: ${why}`)
     else if (obstacle !== undefined || (way === 'none' && hasPlane(node))) {
@@ -383,14 +383,14 @@ function buildPeer(
   const { id: nodeId, subnet, advertiseHost, description } = node
   const tunnelAddress = baseOf(subnet)
   const relay = store.get('nodes', relayTo?.(nodeId) ?? nodeId)
-  const isUsable = relay?.subnet !== undefined && tunnelRefusal(relay, self) === undefined
+  const isUsable = relay?.subnet !== undefined && tunnelBlocker(relay, self) === undefined
   const addresses = [advertiseHost, ...(description.addresses ?? [])]
   return {
     nodeId,
     subnet,
     tunnelAddress,
     nextHop: isUsable ? baseOf(relay.subnet) : tunnelAddress,
-    addresses: [...new Set(addresses)].filter(isTunnelEnd),
+    addresses: [...new Set(addresses)].filter(isTunnelEndpoint),
     macAddress: nodeMac(nodeId),
     mark: ipv4Number(tunnelAddress),
   }

@@ -12,7 +12,7 @@
 import { closeSync, openSync } from 'node:fs'
 import { join } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
-import { makeNamespace, removeNamespace } from '../namespaces.ts'
+import { createNamespace, removeNamespace } from '../namespaces.ts'
 import { newLink, setBridgePort, setLink } from '../netlink/rtnetlink/link.ts'
 import type { LinkKind } from '../netlink/rtnetlink/link.ts'
 import type { Native } from '../../host/addon.ts'
@@ -113,7 +113,7 @@ export class TaskLinks implements AsyncDisposable {
     const path = this.namespacePath(taskId)
     try {
       await this.detach(taskId)
-      await makeNamespace(this.#native, path)
+      await createNamespace(this.#native, path)
       await this.#connect(taskId, link, DEFAULT_VETH_END)
       await this.#configure(taskId, link, DEFAULT_VETH_END)
       return path

@@ -28,7 +28,7 @@ import type { StoreView } from '../../store/view.ts'
 import type { Backend, Scheduler, VirtualServer } from '../ports.ts'
 import { publishedInIpv6, virtualInIpv6 } from './ipv6-servers.ts'
 import type { TwinScene } from './ipv6-servers.ts'
-import { overlayWay } from '../underlay.ts'
+import { overlayPath } from '../underlay.ts'
 import type { TunnelPassing } from '../underlay.ts'
 import { ANY_ADDRESS } from '../ports.ts'
 
@@ -182,7 +182,7 @@ function backendsOf(
 function isRouted(scene: NetworkScene, node: Node, options: NetworkOptions): boolean {
   if (scene.routed !== true) return false
   const self = scene.store.get('nodes', options.nodeId)
-  return self === undefined || overlayWay(node, self, scene.passingTo).way !== 'none'
+  return self === undefined || overlayPath(node, self, scene.passingTo).way !== 'none'
 }
 
 /** Dead links serve only when nothing else does. */

@@ -135,7 +135,7 @@ kernelTest(
     const name = 'net/ipv6/conf/d0/accept_ra'
     await settings.set(name, '2')
     for (const family of ['ipv4', 'ipv6'] as const) t.true(await settings.forward(family))
-    await settings.putBack(name)
+    await settings.restoreSetting(name)
     t.is(await settings.read(name), '1')
     t.false(await settings.hasChanged(name))
     t.is(sandbox.run('nft list tables'), 'table ip skein_forward\ntable ip6 skein_forward\n')

@@ -24,8 +24,8 @@ import type { Plane } from '../../../network/plane/plane.ts'
 import { PlaneReconciler } from '../../../network/plane/plane-reconciler.ts'
 import type { AppliedPlane } from '../../../network/plane/plane-reconciler.ts'
 import type { LoadBalancer, RemoteConnection, RemoteDialer } from '../../../network/ports.ts'
-import { overlayWay, withWireguard } from '../../../network/underlay.ts'
-import type { OverlayWay } from '../../../network/underlay.ts'
+import { overlayPath, withWireguard } from '../../../network/underlay.ts'
+import type { OverlayPath } from '../../../network/underlay.ts'
 import { UserspaceBalancer } from '../../../network/userspace/balancer.ts'
 import { OverlayPaths } from '../../../network/paths/overlay-paths.ts'
 import type { PathLinks } from '../../../network/paths/overlay-paths.ts'
@@ -156,13 +156,13 @@ export class MembershipNetwork {
   }
 
   /** How this node's containers reach those of another, and why so; undefined: no such node. */
-  wayTo(nodeId: string): OverlayWay | undefined {
+  wayTo(nodeId: string): OverlayPath | undefined {
     const { store } = this.#components
     const [self, node] = [this.#options.nodeId, nodeId].map((id) => store.get('nodes', id))
     if (self === undefined || node === undefined) return undefined
     const { ways, wireguard } = this.#kernel ?? {}
     if (ways === undefined) return { way: 'none', why: 'this node balances in userspace' }
-    const way = overlayWay(node, self, (id) => ways.passingTo(id))
+    const way = overlayPath(node, self, (id) => ways.passingTo(id))
     return wireguard?.isOpen(nodeId) === true ? withWireguard(way) : way
   }
 
