@@ -40,8 +40,8 @@ export function findConflicts(
         (entry.isRoute !== true || entry.range.prefix >= ours.prefix),
     )
     if (overlap === undefined) return []
-    const fault =
-      `range ${range}: overlaps with ${overlap.prefix} on ${overlap.device}; ` + 'choose another'
+    const { prefix, device } = overlap
+    const fault = `range ${range}: overlaps with ${prefix} on ${device}; choose another`
     return [{ range, fault }]
   })
 }

@@ -5,9 +5,7 @@
  * whom. The plane therefore needs the peers (one route each), the virtual address ranges, this
  * node's tasks with their networks, and the address of every member of those networks. A network
  * that has no task on this node costs nothing here. For its own tasks, a node trusts its local
- * state over the store.
- *
- * Source: decision 0006.
+ * state over the store. See decision 0006.
  */
 import { isTerminal } from '../../store/tables/tasks.ts'
 import { isEncrypted } from '../../store/tables/networks.ts'
@@ -33,9 +31,7 @@ const NO_NETWORK = 'none'
 
 const CARRIED_NOTE = 'its containers are reached through the mesh or WireGuard, which is slower'
 
-/**
- * A pseudo-network that contains every task on an encrypted network. No real network has this ID.
- */
+/** A pseudo-network of all tasks on encrypted networks. No real network has this ID. */
 export const ENCRYPTED = '*encrypted'
 
 /** The inputs from which the plane is derived. */
@@ -44,15 +40,10 @@ export interface PlaneInputs {
   readonly nodeId: string
   /** This node's own view of its tasks. Defaults to the tasks in the store. */
   readonly own?: readonly Task[] | undefined
-  /**
-   * Returns the node that relays packets to `nodeId`, or undefined for a direct path. By default
-   * every path is direct.
-   */
+  /** Returns the relay node for `nodeId`, or undefined for a direct path, which is the default. */
   readonly relayTo?: ((nodeId: string) => string | undefined) | undefined
   readonly passingTo?: TunnelPassing
-  /**
-   * Whether to keep the mesh packet carrier running even when no peer needs it. Defaults to false.
-   */
+  /** Whether to run the mesh packet carrier even when no peer needs it. Defaults to false. */
   readonly carries?: () => boolean
 }
 
@@ -105,7 +96,6 @@ export interface PlaneNetwork {
   readonly id: string
   /** Addresses of the network's tasks and services. */
   readonly members: Members
-  /** Whether members also have IPv6 addresses. */
   readonly hasIpv6: boolean
 }
 
@@ -126,30 +116,22 @@ export interface DesiredPlane {
     readonly id: number
     readonly port: number
     readonly macAddress: string
-    /**
-     * This node's underlay address; undefined if it has none that other nodes can be reached from.
-     */
+    /** This node's underlay address; undefined if it cannot be used as a tunnel endpoint. */
     readonly underlayAddress?: string
   }
   readonly peers: readonly PlanePeer[]
-  /** Ranges of virtual addresses. */
   readonly virtualRanges: readonly string[]
   /** All of the cluster's ranges: node subnets and virtual address ranges. */
   readonly insideRanges: readonly string[]
   readonly tasks: readonly PlaneTask[]
   readonly networks: readonly PlaneNetwork[]
-  /**
-   * Whether the mesh carries packets, either for encrypted networks or because a tunnel is blocked.
-   */
+  /** Whether the mesh carries packets, for encrypted networks or because a tunnel is blocked. */
   readonly encrypts: boolean
   /** Addresses of tasks on encrypted networks, on all nodes. */
   readonly encrypted: Members
   /** Undefined if WireGuard is not in use. */
   readonly wireguard?: WireguardPeers
-  /**
-   * The prefix that turns an IPv4 address into its IPv6 counterpart; undefined if no network
-   * enables IPv6.
-   */
+  /** The prefix that maps IPv4 addresses to IPv6; undefined if no network enables IPv6. */
   readonly ipv6Prefix?: string
   /** Human-readable explanations of why some nodes are not reached over the overlay. */
   readonly notes: readonly string[]
@@ -186,10 +168,7 @@ export function buildDesiredPlane(inputs: PlaneInputs): DesiredPlane | undefined
   }
 }
 
-/**
- * Derives the part that depends only on nodes and networks. Returns undefined until the node has a
- * subnet.
- */
+/** Derives the part that depends only on nodes and networks; undefined without a subnet. */
 export function buildPlaneBase(inputs: PlaneInputs): PlaneBase | undefined {
   const { store, nodeId } = inputs
   const cluster = store.cluster()
@@ -233,10 +212,7 @@ export function networksById(store: StoreView): Networks {
 /** The task fields that the plane uses. */
 export type PlacedTask = Pick<Task, 'id' | 'nodeId' | 'address' | 'networks'>
 
-/**
- * Converts an attached container to a task for the plane. Returns undefined if its networks no
- * longer exist.
- */
+/** Converts an attached container to a task. Returns undefined if its networks are gone. */
 export function toPlacedTask(
   attachment: ContainerEndpoint,
   known: Networks,

@@ -35,7 +35,7 @@ import type { DesiredPlane, WireguardPeers } from '../plane/desired-plane.ts'
 import { wireguardAddress, innerVxlanId, wireguardPort } from './layout.ts'
 import { wireguardRules, wireguardTable } from './rules.ts'
 
-/** How many more bytes of overhead WireGuard has than VXLAN. */
+/** WireGuard's encapsulation overhead beyond that of VXLAN. */
 const EXTRA_OVERHEAD_BYTES = 10
 /** IPv6 requires at least this MTU (RFC 8200). */
 const MTU_MIN = 1_280

@@ -38,7 +38,7 @@ import { TaskLinks } from '../task-links.ts'
 import { buildDesiredPlane } from '../desired-plane.ts'
 import type { DesiredPlane } from '../desired-plane.ts'
 
-/** How long to wait for a reply before a packet counts as lost. */
+/** Timeout after which an unanswered packet counts as lost. */
 const ANSWER_SECONDS = 3
 export const CLIENT_ADDRESS = '192.168.50.100'
 export const CLIENT_ADDRESS_6 = 'fd50::100'
