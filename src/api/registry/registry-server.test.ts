@@ -271,7 +271,7 @@ test.serial('a node with 10,000 images rejects further pushes', async (t) => {
   const { layout, manifest } = image('amd64')
   const body = layout.blobs.get(manifest.digest) ?? ''
   const response = await registry.request('PUT', 'app/manifests/1', { body })
-  t.regex(await response.text(), /reached the limit of reached the limit of 10000; remove some/)
+  t.regex(await response.text(), /this node has reached the limit of 10000; remove some/)
 })
 
 test.serial('abandoned uploads are evicted for new ones', async (t) => {
