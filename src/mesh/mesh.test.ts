@@ -12,7 +12,7 @@ import { CONTROL_PROTOCOL, RAFT_PROTOCOL, type LossReason } from './links/sessio
 import { STREAM_PROTOCOL } from './streams/stream-lane.ts'
 import { JOIN_PROTOCOL } from './join/join-message.ts'
 import { components, connectAll, connected, failure, loopbackMesh, pause } from './testing/swarm.ts'
-import { TWINS_NAMED_MS, TwinWatch } from './links/duplicate-identity.ts'
+import { DUPLICATE_REPORT_MS, DuplicateDetector } from './links/duplicate-identity.ts'
 
 test.serial('three members answer each other, and the caller is authenticated', async (t) => {
   await using a = await loopbackMesh()
@@ -343,10 +343,10 @@ test.serial('a non-member can make an inquiry, and its key is authenticated', as
 })
 
 test.serial('two machines with the same identity are distinguished from one that restarts', (t) => {
-  const watch = new TwinWatch()
+  const watch = new DuplicateDetector()
   const starts = ['first', 'second', 'first', 'second', 'third', 'fourth']
-  const found = starts.map((incarnation, at) => watch.note(incarnation, incarnation, at))
+  const found = starts.map((incarnation, at) => watch.record(incarnation, incarnation, at))
   t.deepEqual(found, [false, false, true, false, false, false])
-  t.deepEqual(watch.places(10), ['first', 'second'])
-  t.is(watch.places(TWINS_NAMED_MS + 10), undefined)
+  t.deepEqual(watch.duplicateAddresses(10), ['first', 'second'])
+  t.is(watch.duplicateAddresses(DUPLICATE_REPORT_MS + 10), undefined)
 })

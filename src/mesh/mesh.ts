@@ -236,7 +236,7 @@ class NodeMesh implements MeshHost {
       if (link === undefined) this.#addLink(member)
       else link.update(member)
     }
-    for (const link of this.#links.values()) link.reprice()
+    for (const link of this.#links.values()) link.updateHeartbeatInterval()
     this.#tunnels?.changed()
   }
 
@@ -389,7 +389,7 @@ class NodeMesh implements MeshHost {
       timers: this.#timers,
       events: {
         onReachable: (state, reason) => this.#onReachable(state, reason),
-        onWay: (state) => this.#onPathChange(state),
+        onPathChange: (state) => this.#onPathChange(state),
         onRaftFrame: (nodeId, body) => this.#raftReceiver?.onFrame(nodeId, body),
         onBusy: () => this.#scheduleTick(),
       },
@@ -466,7 +466,7 @@ class NodeMesh implements MeshHost {
     const duplex = new DuplexStream(session.nodeId, stream, {
       clock: this.#components.clock,
       window: session.congestionWindow,
-      onBytes: () => session.heard(),
+      onBytes: () => session.recordFrame(),
     })
     void session.trackDuplex(duplex.closed())
     return duplex
@@ -483,7 +483,7 @@ class NodeMesh implements MeshHost {
       const stalledMs = Math.max(0, clock.monotonicMs() - dueMs)
       const links = [...this.#links.values()]
       for (const link of links) link.tick(stalledMs)
-      if (links.some((link) => !link.isAtRest)) this.#scheduleTick()
+      if (links.some((link) => !link.isIdle)) this.#scheduleTick()
     })
   }
 

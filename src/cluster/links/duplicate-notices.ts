@@ -7,7 +7,7 @@
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { Mesh, PeerState } from '../../mesh/ports.ts'
-import { TWINS_NAMED_MS } from '../../mesh/links/duplicate-identity.ts'
+import { DUPLICATE_REPORT_MS } from '../../mesh/links/duplicate-identity.ts'
 import { Row } from '../../raft/runtime/wire/row-reader.ts'
 import type { StoreView } from '../../store/view.ts'
 
@@ -42,7 +42,7 @@ export class DuplicateNotices {
   /** Returns where a manager recently saw the node's two machines, or undefined if none did. */
   locationsOf(nodeId: string): readonly string[] | undefined {
     const { locations, atMs = 0 } = this.#received.get(nodeId) ?? {}
-    return this.#components.clock.monotonicMs() - atMs > TWINS_NAMED_MS ? undefined : locations
+    return this.#components.clock.monotonicMs() - atMs > DUPLICATE_REPORT_MS ? undefined : locations
   }
 
   /** Never rejects. */

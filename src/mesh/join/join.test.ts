@@ -1,7 +1,4 @@
-/**
- * Joining over real libp2p: the good case, everything that must be refused, and what is on the
- * wire.
- */
+/** Tests joining over real libp2p: successful joins, rejections, and the bytes on the wire. */
 import type { Stream } from '@libp2p/interface'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
@@ -48,7 +45,7 @@ function newCluster(): Cluster {
   return { root: newClusterRoot(systemRandom), joiners: [], secrets }
 }
 
-function authorityOf(cluster: Cluster, certifiedPeerId: string): JoinAuthority {
+function createAuthority(cluster: Cluster, certifiedPeerId: string): JoinAuthority {
   const certificate = { peerId: certifiedPeerId, role: 'manager', serial: 1 } as const
   return {
     rootPublicKey: () => cluster.root.publicKey,
@@ -63,7 +60,7 @@ function authorityOf(cluster: Cluster, certifiedPeerId: string): JoinAuthority {
 
 async function manager(cluster: Cluster): Promise<MeshHost> {
   const mesh = await loopbackMesh()
-  mesh.serveJoins(authorityOf(cluster, mesh.self.peerId))
+  mesh.serveJoins(createAuthority(cluster, mesh.self.peerId))
   return mesh
 }
 
@@ -81,7 +78,7 @@ function attempt(
 }
 
 test.serial(
-  'the token’s secret decides the role, and the joiner’s identity is proven',
+  'the token’s secret determines the role, and the joining node is authenticated',
   async (t) => {
     const cluster = newCluster()
     await using mesh = await manager(cluster)
@@ -96,7 +93,7 @@ test.serial(
   },
 )
 
-test.serial('host:port is as good as a multiaddr, and a dead address is passed over', async (t) => {
+test.serial('host:port works like a multiaddr, and a dead address is skipped', async (t) => {
   const cluster = newCluster()
   await using mesh = await manager(cluster)
   const { host, port } = parseMultiaddr(mesh.self.addresses[0] ?? '')
@@ -114,7 +111,7 @@ needing('ipv6')('a manager is found by name and over IPv6', async (t) => {
   await using mesh = await loopbackMesh({
     listenAddresses: ['/ip6/::1/tcp/0', '/ip4/0.0.0.0/tcp/0'],
   })
-  mesh.serveJoins(authorityOf(cluster, mesh.self.peerId))
+  mesh.serveJoins(createAuthority(cluster, mesh.self.peerId))
   const ports = mesh.self.addresses.map((address) => parseMultiaddr(address))
   const v6 = ports.find(({ host }) => host === '::1')
   const v4 = ports.find(({ host }) => host === '127.0.0.1')
@@ -129,7 +126,7 @@ needing('ipv6')('a manager is found by name and over IPv6', async (t) => {
   }
 })
 
-test.serial('who was admitted becomes a member with the same key', async (t) => {
+test.serial('an admitted node becomes a member with the same key', async (t) => {
   const cluster = newCluster()
   await using mesh = await manager(cluster)
   mesh.handle('hello', (_body, from) => Promise.resolve(from))
@@ -141,7 +138,7 @@ test.serial('who was admitted becomes a member with the same key', async (t) => 
   t.is(await joiner.request(mesh.self.nodeId, 'hello', null), cluster.joiners[0]?.nodeId)
 })
 
-test.serial('a wrong or rotated secret is refused and nobody is admitted', async (t) => {
+test.serial('a wrong or rotated secret is rejected and no node is admitted', async (t) => {
   const cluster = newCluster()
   await using mesh = await manager(cluster)
   const old = token(cluster)
@@ -156,7 +153,7 @@ test.serial('a wrong or rotated secret is refused and nobody is admitted', async
   t.is(cluster.joiners.length, 1)
 })
 
-test.serial('a one-time token is proven as such, among as many as there may be', async (t) => {
+test.serial('a one-time token is recognised among the maximum number of them', async (t) => {
   const cluster = newCluster()
   await using mesh = await manager(cluster)
   const once = Array.from({ length: ONE_TIME_TOKENS_MAX }, (_, n): OneTimeSecret => {
@@ -178,8 +175,11 @@ test.serial('a one-time token is proven as such, among as many as there may be',
   t.regex(late.message, /^join token: the secret is wrong or was rotated/)
 })
 
-/** What a manager answers to a joiner that has the token of `secret`; `name` is that which it says. */
-async function challengeOf(
+/**
+ * Starts a join with `secret`, naming the token `name` if given, and returns the manager's
+ * challenge.
+ */
+async function requestChallenge(
   t: ExecutionContext,
   { self }: MeshHost,
   { secret, name }: { readonly secret: string; readonly name?: Uint8Array },
@@ -220,55 +220,52 @@ async function challengeOf(
 }
 
 test.serial(
-  'a manager proves the token that is named, and all of them to the first release',
+  'a manager proves only the named token, or every token if the hello names none',
   async (t) => {
     const cluster = newCluster()
     await using mesh = await manager(cluster)
     const once = [{ role: 'worker', secret: newJoinSecret(systemRandom) }] as const
     cluster.secrets = { ...cluster.secrets, once }
     const { secret } = once[0]
-    const named = await challengeOf(t, mesh, { secret, name: tokenName(secret) })
+    const named = await requestChallenge(t, mesh, { secret, name: tokenName(secret) })
     t.true(named.isProven)
     t.deepEqual(named.challenge.onceProofs, [])
     t.is(await named.admitted(), 'admitted')
     const unknown = newJoinSecret(systemRandom)
-    const wrong = await challengeOf(t, mesh, { secret: unknown, name: tokenName(unknown) })
+    const wrong = await requestChallenge(t, mesh, { secret: unknown, name: tokenName(unknown) })
     t.false(wrong.isProven)
     t.is(await wrong.admitted(), 'refused')
-    const old = await challengeOf(t, mesh, { secret })
+    const old = await requestChallenge(t, mesh, { secret })
     t.true(old.isProven)
     t.is(old.challenge.onceProofs.length, 1)
     t.is(await old.admitted(), 'admitted')
   },
 )
 
-test.serial(
-  'a challenge is bounded, and may come from a manager that knows no one-time tokens',
-  (t) => {
-    const proof = systemRandom.bytes(32)
-    const { onceProofs: _, ...plain }: JoinChallenge = {
-      type: 'challenge',
-      rootPublicKey: proof,
-      certificate: systemRandom.bytes(1024),
-      nonce: proof,
-      workerProof: proof,
-      managerProof: proof,
-      onceProofs: [],
-    }
-    const challenge = (proofs: unknown) => {
-      return encodeJoin({ ...plain, onceProofs: proofs } as JoinChallenge)
-    }
-    const largest = challenge(Array.from({ length: ONE_TIME_TOKENS_MAX }, () => proof))
-    t.true(largest.length < JOIN_MESSAGE_BYTES_MAX)
-    t.deepEqual(decodeJoin(encodeJoin(plain as JoinChallenge)), { ...plain, onceProofs: [] })
-    for (const wrong of [7, ['x'], Array.from({ length: ONE_TIME_TOKENS_MAX + 1 }, () => proof)]) {
-      t.throws(() => decodeJoin(challenge(wrong)), { code: 'UNAUTHENTICATED' })
-    }
-  },
-)
+test.serial('a challenge is bounded in size and may omit the one-time proofs', (t) => {
+  const proof = systemRandom.bytes(32)
+  const { onceProofs: _, ...plain }: JoinChallenge = {
+    type: 'challenge',
+    rootPublicKey: proof,
+    certificate: systemRandom.bytes(1024),
+    nonce: proof,
+    workerProof: proof,
+    managerProof: proof,
+    onceProofs: [],
+  }
+  const challenge = (proofs: unknown) => {
+    return encodeJoin({ ...plain, onceProofs: proofs } as JoinChallenge)
+  }
+  const largest = challenge(Array.from({ length: ONE_TIME_TOKENS_MAX }, () => proof))
+  t.true(largest.length < JOIN_MESSAGE_BYTES_MAX)
+  t.deepEqual(decodeJoin(encodeJoin(plain as JoinChallenge)), { ...plain, onceProofs: [] })
+  for (const wrong of [7, ['x'], Array.from({ length: ONE_TIME_TOKENS_MAX + 1 }, () => proof)]) {
+    t.throws(() => decodeJoin(challenge(wrong)), { code: 'UNAUTHENTICATED' })
+  }
+})
 
 test.serial(
-  'a token of another cluster is refused by the joiner, who names both digests',
+  'the joining node rejects another cluster’s token and names both digests',
   async (t) => {
     const cluster = newCluster()
     await using mesh = await manager(cluster)
@@ -281,22 +278,22 @@ test.serial(
   },
 )
 
-test.serial('a certificate that belongs to another node is refused', async (t) => {
+test.serial('a certificate that belongs to another node is rejected', async (t) => {
   const cluster = newCluster()
   await using real = await manager(cluster)
   await using thief = await loopbackMesh()
-  thief.serveJoins(authorityOf(cluster, real.self.peerId))
+  thief.serveJoins(createAuthority(cluster, real.self.peerId))
   const error = await failure(attempt(thief, token(cluster)))
   t.is(error.code, 'UNAUTHENTICATED')
   t.regex(error.message, /belongs to another node/)
 })
 
-test.serial('a certificate of another root is refused', async (t) => {
+test.serial('a certificate from another root is rejected', async (t) => {
   const cluster = newCluster()
   const impostor = newCluster()
   await using mesh = await loopbackMesh()
   mesh.serveJoins({
-    ...authorityOf(impostor, mesh.self.peerId),
+    ...createAuthority(impostor, mesh.self.peerId),
     rootPublicKey: () => cluster.root.publicKey,
   })
   const error = await failure(attempt(mesh, token(cluster)))
@@ -307,26 +304,26 @@ test.serial('a certificate of another root is refused', async (t) => {
 test.serial('a manager that does not know the secret gets no proof', async (t) => {
   const cluster = newCluster()
   await using mesh = await loopbackMesh()
-  const ignorant = newCluster()
+  const unrelated = newCluster()
   mesh.serveJoins({
-    ...authorityOf(cluster, mesh.self.peerId),
-    secrets: () => ignorant.secrets,
+    ...createAuthority(cluster, mesh.self.peerId),
+    secrets: () => unrelated.secrets,
   })
   t.is((await failure(attempt(mesh, token(cluster)))).code, 'UNAUTHENTICATED')
   t.deepEqual(cluster.joiners, [])
 })
 
-test.serial('a worker says that it is no manager', async (t) => {
+test.serial('a worker replies that it is not a manager', async (t) => {
   const cluster = newCluster()
   await using worker = await loopbackMesh()
   worker.serveJoins({
-    ...authorityOf(cluster, worker.self.peerId),
+    ...createAuthority(cluster, worker.self.peerId),
     certificate: () => undefined,
   })
   const error = await failure(attempt(worker, token(cluster)))
   t.is(error.code, 'FAILED_PRECONDITION')
   worker.serveJoins({
-    ...authorityOf(cluster, worker.self.peerId),
+    ...createAuthority(cluster, worker.self.peerId),
     secrets: () => {
       throw new SwarmError('NOT_MANAGER', 'no data key')
     },
@@ -334,16 +331,16 @@ test.serial('a worker says that it is no manager', async (t) => {
   t.is((await failure(attempt(worker, token(cluster)))).code, 'FAILED_PRECONDITION')
 })
 
-test.serial('an address where nobody answers is named with the cause', async (t) => {
+test.serial('the error for an unreachable address names the address and the cause', async (t) => {
   const cluster = newCluster()
-  const nobody = { self: { nodeId: '', peerId: '', addresses: ['/ip4/127.0.0.1/tcp/1'] } }
-  const error = await failure(attempt(nobody, token(cluster)))
+  const unreachable = { self: { nodeId: '', peerId: '', addresses: ['/ip4/127.0.0.1/tcp/1'] } }
+  const error = await failure(attempt(unreachable, token(cluster)))
   t.is(error.code, 'UNAVAILABLE')
   t.regex(error.message, /127\.0\.0\.1\/tcp\/1/)
   t.regex(String(error.cause), /ECONNREFUSED/)
 })
 
-test.serial('a malformed token is refused before anything is dialled', async (t) => {
+test.serial('a malformed token is rejected before any dial', async (t) => {
   const cluster = newCluster()
   await using mesh = await manager(cluster)
   t.is((await failure(attempt(mesh, 'SWMTKN-1-abc-def'))).code, 'INVALID_ARGUMENT')
@@ -353,33 +350,33 @@ test.serial('an admission that fails is reported with its own code', async (t) =
   const cluster = newCluster()
   await using mesh = await loopbackMesh()
   mesh.serveJoins({
-    ...authorityOf(cluster, mesh.self.peerId),
+    ...createAuthority(cluster, mesh.self.peerId),
     admit: () => Promise.reject(new SwarmError('NO_LEADER', 'swarm: no leader')),
   })
   t.is((await failure(attempt(mesh, token(cluster)))).code, 'NO_LEADER')
 })
 
-test.serial('a connection lost during the admission fails the join and nothing else', async (t) => {
+test.serial('losing the connection during admission fails only the join', async (t) => {
   for (const outcome of ['resolve', 'reject'] as const) {
     const cluster = newCluster()
     await using mesh = await loopbackMesh()
-    const [begun, admission] = [Promise.withResolvers<void>(), Promise.withResolvers<unknown>()]
+    const [started, admission] = [Promise.withResolvers<void>(), Promise.withResolvers<unknown>()]
     mesh.serveJoins({
-      ...authorityOf(cluster, mesh.self.peerId),
+      ...createAuthority(cluster, mesh.self.peerId),
       admit: () => {
-        begun.resolve()
+        started.resolve()
         return admission.promise
       },
     })
     const joining = failure(attempt(mesh, token(cluster)))
-    await begun.promise
+    await started.promise
     await mesh.close()
     admission[outcome](new SwarmError('NO_LEADER', 'swarm: no leader'))
     t.is((await joining).code, 'UNAVAILABLE')
   }
 })
 
-test.serial('after many failures an address has to wait', async (t) => {
+test.serial('an address is throttled after many failures', async (t) => {
   const cluster = newCluster()
   await using mesh = await manager(cluster)
   const wrong = formatJoinToken(cluster.root.publicKey, newJoinSecret(systemRandom))
@@ -394,7 +391,7 @@ test.serial('neither secret nor role is on the wire before the admission', async
   const seed = systemRandom.bytes(32)
   const { peerId } = nodeKey(seed)
   const server = new JoinServer(
-    { ...components, authority: authorityOf(cluster, peerId) },
+    { ...components, authority: createAuthority(cluster, peerId) },
     { peerId },
   )
   const host = await startHost(
@@ -421,7 +418,7 @@ test.serial('neither secret nor role is on the wire before the admission', async
   t.true(bytes.includes('admitted'))
 })
 
-/** `stream`, with every byte that passes appended to `wire`. */
+/** Wraps `stream` so that every byte sent or received is appended to `wire`. */
 function recorded(stream: Stream, wire: Uint8Array[]): MuxedStream {
   stream.addEventListener('message', (event) => wire.push(Uint8Array.from(event.data.subarray())))
   return new Proxy(stream, {

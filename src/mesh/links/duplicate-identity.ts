@@ -1,40 +1,40 @@
 /**
- * Two machines that run as one node, as after a disk was cloned. Each start of a node has an
- * incarnation of its own. One that comes back after another one was not restarted: both live, and
- * take the link from each other in turn. Only answers to pings count, since a hello may arrive
- * after its process has ended.
+ * Detects two machines that run as the same node, for example after a disk was cloned. Each start
+ * of a node has its own incarnation. If an incarnation reappears after a different one was seen,
+ * the node has not restarted: both are alive and take the link from each other in turn. Only ping
+ * responses count, because a hello can arrive after its process has exited.
  */
 import { BoundedMap } from '../../base/bounded-map.ts'
 
-/** Incarnations that are remembered of one node. */
-const REMEMBERED_MAX = 4
+/** Maximum number of incarnations remembered per node. */
+const INCARNATIONS_MAX = 4
 
-/** How long after the last sign of it two machines are named, milliseconds. */
-export const TWINS_NAMED_MS = 10 * 60_000
+/** How long a duplicate identity is reported after it was last observed. */
+export const DUPLICATE_REPORT_MS = 10 * 60_000
 
-/** What one link knows of the incarnations of its member. */
-export class TwinWatch {
-  /** Incarnation → where it was, the latest last. */
-  readonly #places = new BoundedMap<string, string>(REMEMBERED_MAX)
+/** Tracks the incarnations seen on one link. */
+export class DuplicateDetector {
+  /** Incarnation → its address, most recent last. */
+  readonly #addresses = new BoundedMap<string, string>(INCARNATIONS_MAX)
   #last = ''
-  #twins: readonly string[] | undefined
+  #duplicates: readonly string[] | undefined
   #returnedMs = 0
 
-  /** Takes in an answer to a ping; whether it shows for the first time that there are two. */
-  note(incarnation: string, address: string | undefined, nowMs: number): boolean {
-    const place = address ?? this.#places.get(incarnation) ?? 'an unknown address'
-    const isBack = this.#places.has(incarnation) && incarnation !== this.#last
+  /** Records a ping response. Returns true if it newly reveals a duplicate identity. */
+  record(incarnation: string, address: string | undefined, nowMs: number): boolean {
+    const location = address ?? this.#addresses.get(incarnation) ?? 'an unknown address'
+    const hasReappeared = this.#addresses.has(incarnation) && incarnation !== this.#last
     this.#last = incarnation
-    this.#places.set(incarnation, place)
-    if (!isBack) return false
-    const isNews = this.places(nowMs) === undefined
-    this.#twins = [...this.#places.values()].slice(-2).toSorted()
+    this.#addresses.set(incarnation, location)
+    if (!hasReappeared) return false
+    const isNew = this.duplicateAddresses(nowMs) === undefined
+    this.#duplicates = [...this.#addresses.values()].slice(-2).toSorted()
     this.#returnedMs = nowMs
-    return isNews
+    return isNew
   }
 
-  /** Where the two machines are; undefined: there is one, as far as is known. */
-  places(nowMs: number): readonly string[] | undefined {
-    return nowMs - this.#returnedMs > TWINS_NAMED_MS ? undefined : this.#twins
+  /** Returns the addresses of the two machines, or undefined if no duplicate was seen recently. */
+  duplicateAddresses(nowMs: number): readonly string[] | undefined {
+    return nowMs - this.#returnedMs > DUPLICATE_REPORT_MS ? undefined : this.#duplicates
   }
 }

@@ -1,19 +1,19 @@
 /**
- * Makes an address that keeps failing wait longer each time. A few failures are free, since people
- * mistype tokens; what is remembered is bounded and forgotten after a while.
+ * Exponential backoff for source addresses that keep failing. The first few failures are free,
+ * because people mistype tokens. The number of tracked addresses is bounded, and entries expire.
  */
 import { backoffMs } from '../../base/backoff.ts'
 import { BoundedMap } from '../../base/bounded-map.ts'
 import type { Clock } from '../../base/clock.ts'
 
-/** Failures before any wait. */
+/** Number of failures allowed before backoff starts. */
 export const FREE_FAILURES = 10
-/** The first wait, which doubles with each further failure up to `WAIT_MAX_MS`. */
+/** The initial delay, which doubles with each further failure up to `WAIT_MAX_MS`. */
 const WAIT_MIN_MS = 1_000
 export const WAIT_MAX_MS = 60_000
-/** An address without a failure for so long is forgotten. */
+/** An address is forgotten after this long without a failure. */
 const FORGET_AFTER_MS = 120_000
-/** Addresses remembered; the one that failed longest ago makes room. */
+/** Maximum number of tracked addresses. The one with the oldest failure is evicted first. */
 export const SOURCES_MAX = 1_024
 
 /** Counts failures by source address. */
@@ -28,7 +28,7 @@ export class FailureBackoff {
     this.#clock = clock
   }
 
-  /** How long `source` has to wait from now on; 0 = it may try. */
+  /** Returns how long `source` must still wait, or 0 if it may try now. */
   waitMs(source: string): number {
     const failure = this.#failures.get(source)
     if (failure === undefined || failure.count <= FREE_FAILURES) return 0

@@ -1,81 +1,84 @@
 /**
- * How often something is said on a link, and how long the peer may be silent: often on fast lines,
- * longer where answers are late, rarely where each byte costs.
+ * Computes how often a link sends heartbeats and how long its peer may stay silent. Heartbeats are
+ * frequent on fast links and rare on metered ones, and the timeout grows when responses are slow.
  *
- * On a metered link an idle pair of nodes exchanges one question and its answer (about 290 bytes
- * with everything below them) in `beatMs`. A node with few links has them more often, so that all
- * of them together take half of 1 kbit/s; the overlay tries its tunnels with the rest.
+ * On a metered link, an idle pair of nodes exchanges one request and response (about 290 bytes
+ * including all headers) every `beatMs`. A node with fewer links sends them more often, so that all
+ * its links together use half of 1 kbit/s. The overlay uses the other half to probe its tunnels.
  */
 
 import type { QuietPace } from '../transport/idle-keepalive.ts'
 
-/** Raft's heartbeats where links themselves show that members live. */
+/** Raft's heartbeat interval when the link itself monitors the peer's liveness. */
 export const WATCHED_BEAT_MS = 20_000
-/** The same on metered links, in beats of the link. */
+/** The same interval on metered links, as a multiple of the link's heartbeat interval. */
 export const WATCHED_BEATS = 10
-/** On a quiet connection something comes in this part of the time after which there are pings. */
-const QUIET_BEAT = 0.8
-/** Silence of this part of what is left until a silent peer is dead ends the quiet. */
-const QUIET_SILENCE = 0.4
-/** What each link of a node adds to the time between two beats. */
-const BEAT_EACH_MS = 5_000
-/** Bounds of that time. */
+/** Keepalive interval of an idle connection, as a fraction of the ping interval. */
+const KEEPALIVE_FRACTION = 0.8
+/**
+ * Idle mode ends after a silence of one ping interval plus this fraction of the time left until the
+ * peer is declared dead.
+ */
+const IDLE_SILENCE_FRACTION = 0.4
+/** Each of a node's links lengthens its metered heartbeat interval by this much. */
+const BEAT_PER_LINK_MS = 5_000
+/** Bounds of the metered heartbeat interval. */
 const BEAT_MIN_MS = 10_000
 const BEAT_MAX_MS = 300_000
-/** Pings wait for Raft's heartbeats, which say the same, by this factor. */
+/** Pings are this much less frequent than Raft's heartbeats, which already show liveness. */
 const PING_FACTOR = 1.25
-/** How long an answer may take on a metered link, beyond what is usual on its line. */
-const METERED_ANSWER_MS = 10_000
-/** How late a peer may be of which no answer has come yet. */
+/** Time allowed for a response on a metered link, on top of the link's usual latency. */
+const METERED_RESPONSE_MS = 10_000
+/** Latency allowance for a peer that has not responded yet. */
 const UNKNOWN_LATE_MS = 5_000
-/** Round trips are measured this often even when the peer is never silent. */
+/** Interval between RTT measurements, even if the peer is never silent. */
 const RTT_INTERVAL_MS = 10_000
-/** The same, while answers differ. */
+/** Interval between RTT measurements while the samples still vary. */
 const RTT_UNSETTLED_MS = 1_000
 
-/** What a link knows of its line. */
-interface LineKnowledge {
-  /** Undefined before the first answer. */
+/** The measured properties of a link. */
+interface LinkMeasurements {
+  /** The latency allowance. Undefined before the first response. */
   readonly lateMs: number | undefined
   readonly isSettled: boolean
   /** 0 on links that are not metered. */
   readonly beatMs: number
 }
 
-/** Limits of one link at this moment, milliseconds. */
-export interface LinkPace {
-  /** After so long without a word from either side there is a ping. */
+/** The current heartbeat intervals and timeout of one link. */
+export interface HeartbeatIntervals {
+  /** A ping is sent after either side has been silent for this long. */
   readonly pingIntervalMs: number
   readonly deadAfterMs: number
-  /** After so long there is one in any case. */
+  /** A ping is sent after this long regardless, to measure the RTT. */
   readonly measureAfterMs: number
 }
 
-/** Time between two beats on a metered link of a node with `links` links. */
+/** Returns the heartbeat interval on a metered link of a node with `links` links. */
 export function meteredBeatMs(links: number): number {
-  return Math.min(BEAT_MAX_MS, Math.max(BEAT_MIN_MS, links * BEAT_EACH_MS))
+  return Math.min(BEAT_MAX_MS, Math.max(BEAT_MIN_MS, links * BEAT_PER_LINK_MS))
 }
 
-/** The limits that follow from those of a fast line, and this one. */
-export function linkPace(
-  timers: Pick<LinkPace, 'pingIntervalMs' | 'deadAfterMs'>,
-  { lateMs = UNKNOWN_LATE_MS, isSettled, beatMs }: LineKnowledge,
-): LinkPace {
+/** Derives a link's intervals from the defaults for a fast link and its own measurements. */
+export function heartbeatIntervals(
+  timers: Pick<HeartbeatIntervals, 'pingIntervalMs' | 'deadAfterMs'>,
+  { lateMs = UNKNOWN_LATE_MS, isSettled, beatMs }: LinkMeasurements,
+): HeartbeatIntervals {
   const measureAfterMs = isSettled ? RTT_INTERVAL_MS : RTT_UNSETTLED_MS
   const { pingIntervalMs, deadAfterMs } = timers
   if (beatMs === 0) return { pingIntervalMs, deadAfterMs: deadAfterMs + lateMs, measureAfterMs }
-  const rareMs = PING_FACTOR * beatMs
+  const meteredPingMs = PING_FACTOR * beatMs
   return {
-    pingIntervalMs: rareMs,
-    deadAfterMs: rareMs + METERED_ANSWER_MS + lateMs,
-    measureAfterMs: isSettled ? Number.POSITIVE_INFINITY : rareMs,
+    pingIntervalMs: meteredPingMs,
+    deadAfterMs: meteredPingMs + METERED_RESPONSE_MS + lateMs,
+    measureAfterMs: isSettled ? Number.POSITIVE_INFINITY : meteredPingMs,
   }
 }
 
-/** How a connection is kept while nobody has anything to say. */
-export function quietPace({ pingIntervalMs, deadAfterMs }: LinkPace): QuietPace {
+/** Derives the keepalive intervals for an idle connection. */
+export function keepaliveIntervals({ pingIntervalMs, deadAfterMs }: HeartbeatIntervals): QuietPace {
   return {
-    beatMs: Math.round(QUIET_BEAT * pingIntervalMs),
-    silentMs: Math.round(pingIntervalMs + QUIET_SILENCE * (deadAfterMs - pingIntervalMs)),
+    beatMs: Math.round(KEEPALIVE_FRACTION * pingIntervalMs),
+    silentMs: Math.round(pingIntervalMs + IDLE_SILENCE_FRACTION * (deadAfterMs - pingIntervalMs)),
   }
 }

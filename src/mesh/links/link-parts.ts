@@ -1,4 +1,4 @@
-/** What the mesh gives each of its links (`link.ts`), and what they tell it. */
+/** The interfaces between the mesh and its links (`link.ts`). */
 import type { Connection } from '@libp2p/interface'
 import type { Deadline } from '../../base/deadline.ts'
 import type { Logger } from '../../base/log.ts'
@@ -10,27 +10,30 @@ import type { RequestHandlers } from '../streams/control-lane.ts'
 import type { Member, PeerState } from '../ports.ts'
 import type { LossReason } from './session.ts'
 
-/** When a link does what. */
+/** A link's intervals and timeouts. */
 export interface LinkTimers {
   /**
-   * When one side was silent for so long, it sends a ping: to ask for a sign of life, or to give
-   * one to a peer whose own pings wait behind a long upload.
+   * A ping is sent after either side has been silent for this long. It asks the peer for a sign of
+   * life, or gives one to a peer whose own pings are queued behind a long upload.
    */
   readonly pingIntervalMs: number
-  /** A peer that was silent for so long is dead. */
+  /** A peer that has been silent for this long is considered dead. */
   readonly deadAfterMs: number
-  /**
-   * For an address to answer, and for each step of the handshake; up to four times as long when
-   * that was too short.
-   */
+  /** Timeout for connecting and for each handshake step. It grows up to fourfold after failures. */
   readonly dialTimeoutMs: number
-  /** Bounds of the random wait between dials; the upper one doubles up to `backoffMaxMs`. */
+  /** Bounds of the random delay between dials. The upper bound doubles up to `backoffMaxMs`. */
   readonly backoffMinMs: number
   readonly backoffMaxMs: number
-  /** The larger peer id lets the smaller one dial first, so that two sessions are rare. */
+  /**
+   * The node with the larger peer ID waits this long before dialling, to make duplicate sessions
+   * rare.
+   */
   readonly dialYieldMs: number
-  /** A connection that has carried so many messages one way is replaced: Noise ends it at 2^32. */
-  readonly wornAfterMessages: number
+  /**
+   * A connection is replaced after this many messages in one direction, because Noise stops at
+   * 2^32.
+   */
+  readonly renewAfterMessages: number
 }
 
 /** Safe on a LAN with event-loop stalls up to 0.1 s. */
@@ -41,38 +44,40 @@ export const DEFAULT_LINK_TIMERS: LinkTimers = {
   backoffMinMs: 250,
   backoffMaxMs: 5_000,
   dialYieldMs: 100,
-  wornAfterMessages: 2 ** 31,
+  renewAfterMessages: 2 ** 31,
 }
 
-/** What a link is built from. */
+/** Dependencies of a link. */
 export interface LinkComponents {
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
   readonly handlers: RequestHandlers
   readonly slots: Semaphore
-  /** Makes a connection to `address` whose far end proves to be `peerId`. */
+  /** Connects to `address` and verifies that the remote peer is `peerId`. */
   dial(peerId: string, address: string, limit: Deadline): Promise<Connection>
-  /** Makes a connection through others; undefined when nobody is known to reach the member. */
+  /** Connects through other members. Resolves to undefined if none is known to reach the member. */
   tunnel(nodeId: string): Promise<Connection | undefined>
   readonly tunnelSlots: Semaphore
-  /** Time between two beats to this member where they cost something; else 0. */
+  /** Returns the heartbeat interval for this member if the link is metered, otherwise 0. */
   beatMs(member: Member): number
   /** Aborts every connection to `peerId`. */
   hangUp(peerId: string): void
 }
 
-/** Which node this is, and what it says of itself. */
+/** This node's identity, as sent in its hello. */
 export type LinkSelf = Pick<Hello, 'version' | 'nodeId' | 'incarnation' | 'format'> &
   Pick<Member, 'peerId'>
 
-/** What the mesh is told. */
+/** The events that a link reports to the mesh. */
 export interface LinkEvents {
-  /** `reason` when the member became unreachable. */
+  /** `reason` is set when the member became unreachable. */
   onReachable(state: PeerState, reason?: LossReason): void
-  /** The member is reached another way, its direct sessions came or went, or it is two machines. */
-  onWay(state: PeerState): void
+  /**
+   * The path to the member or its direct sessions changed, or a duplicate identity was detected.
+   */
+  onPathChange(state: PeerState): void
   onRaftFrame(nodeId: string, body: Uint8Array): void
-  /** `tick` is needed again. */
+  /** The link is no longer idle and needs `tick` again. */
   onBusy(): void
 }

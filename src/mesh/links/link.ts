@@ -1,19 +1,22 @@
 /**
- * The link to one member: dials until there is a session, keeps one session when both sides
- * dialled, notices a peer that fell silent, and begins again. For ever, until the member is
- * removed. While no dial succeeds it goes through other members (`tunnel/`), and comes back.
+ * The link to one member. It dials until there is a session, keeps only one if both sides dialled,
+ * detects a silent peer, and reconnects until the member is removed. While direct dials fail, it
+ * tunnels through other members (`tunnel/`), and it returns to a direct session when it can.
  *
- * Invariants: requests and Raft messages leave on `#current` alone, while every open session is
- * read; `#current` is a direct session when there is one, and of two of a kind the one dialled by
- * the smaller peer id, so that both sides choose the same one. A session that was superseded stays
- * until nobody waits for anything on it: the way changes and no request is lost. A worn session
- * is superseded in the same way, by a new one of its kind.
- * Why own liveness: without it a peer behind a cut cable is noticed after minutes, and libp2p's
- * monitor resets connections that are merely busy: its ping waits behind the data. A late timer of
- * our own is not the peer's fault: a stall that has just ended does not count as silence, and a
- * peer is declared dead only after this process has listened for longer than a living peer is ever
- * silent. Earlier stalls do count, since what arrived in them has been read: so a busy process
- * notices a death, too.
+ * Invariants:
+ * - Requests and Raft messages are sent only on `#current`, but every open session is read.
+ * - `#current` is a direct session if there is one. Between two of the same kind, it is the one
+ *   dialled by the smaller peer ID, so both sides choose the same.
+ * - A superseded session stays open until nothing is in flight on it, so a path change loses no
+ *   request. A session near its message limit is superseded in the same way by a new one of its
+ *   kind.
+ *
+ * The link checks liveness itself because a cut cable would otherwise go unnoticed for minutes, and
+ * because libp2p's monitor resets connections that are merely busy when its ping is queued behind
+ * data. A stall of this process is not the peer's fault, so a stall that has just ended does not
+ * count as silence, and a peer is declared dead only after this process has listened for longer
+ * than a live peer is ever silent. Earlier stalls do count, since whatever arrived during them has
+ * been read. This lets a busy process detect a dead peer too.
  */
 import type { Connection } from '@libp2p/interface'
 import { errorText, SwarmError } from '../../base/errors.ts'
@@ -22,7 +25,11 @@ import { RetryLoop } from '../../base/retry-loop.ts'
 import type { ControlLane } from '../streams/control-lane.ts'
 import { deadline } from '../../base/deadline.ts'
 import type { FrameChannel } from '../streams/frame-channel.ts'
-import { linkPace, type LinkPace, quietPace } from './heartbeat-intervals.ts'
+import {
+  heartbeatIntervals,
+  type HeartbeatIntervals,
+  keepaliveIntervals,
+} from './heartbeat-intervals.ts'
 import { WATCHED_BEAT_MS, WATCHED_BEATS } from './heartbeat-intervals.ts'
 import type { LinkComponents, LinkEvents, LinkSelf, LinkTimers } from './link-parts.ts'
 import type { Member, PeerState } from '../ports.ts'
@@ -30,33 +37,46 @@ import type { Line } from '../../raft/runtime/ports.ts'
 import { RoundTrips } from './round-trips.ts'
 import { HELLO_TIMEOUT_MS, Session, type LossReason } from './session.ts'
 import type { Neighbour } from '../tunnel/link-states.ts'
-import { TwinWatch } from './duplicate-identity.ts'
+import { DuplicateDetector } from './duplicate-identity.ts'
 import { peerSupports } from './peer-features.ts'
 
-/** A session that lasted so long ended for another reason than the one before. */
+/** A session that lasted this long counts as stable, so its loss resets the backoff. */
 const STABLE_SESSION_MS = 2_000
-/** How often a dial's timeout is lengthened for slow boards, busy hosts and long lines. */
-const DIAL_PATIENCE_MAX = 3
-/** Addresses tried before others have their turn to dial; the next turn goes on with the rest. */
+/**
+ * Maximum number of times that the dial timeout is extended, for slow hardware, busy hosts and long
+ * links.
+ */
+const DIAL_TIMEOUT_EXTENSIONS_MAX = 3
+/** Addresses tried before other links get a turn to dial. The next turn continues with the rest. */
 const DIALS_PER_TURN = 2
-/** After so long without a frame a connection is quiet. */
-const QUIET_AFTER_MS = 1_000
-/** What ends a quiet that lasted so long is mostly one heartbeat: the next begins at once. */
-const LONG_QUIET_MS = 10_000
-/** Round trips of such a link are measured this often; one that has become slow ends its quiet. */
+/** A connection goes idle after this long without a frame. */
+const IDLE_AFTER_MS = 1_000
+/**
+ * An idle period this long is usually ended by a single heartbeat, so the next one starts
+ * immediately.
+ */
+const LONG_IDLE_MS = 10_000
+/**
+ * Interval between RTT measurements on such a link. A link that has become slow leaves idle mode.
+ */
 const IDLE_MEASURE_MS = 120_000
-/** How long the second session stays, so that answers on their way arrive. */
+/** How long a duplicate session stays open, so that responses in flight can arrive. */
 const DUPLICATE_GRACE_MS = 2_000
-/** What a direct dial has before a way through others is sought; the larger peer id waits twice. */
+/**
+ * Head start that a direct dial gets before a tunnel is tried. The larger peer ID waits twice as
+ * long.
+ */
 const TUNNEL_YIELD_MS = 300
-/** How much less often a tunnel is sought that nobody can carry: news of others' links hurry it. */
-const TUNNEL_PATIENCE = 3
-/** Bound of what a slow relay adds to the time after which a silent member is dead. */
+/**
+ * Tunnel attempts back off this many times further than dials, because link updates from other
+ * members trigger a retry anyway.
+ */
+const TUNNEL_BACKOFF_FACTOR = 3
+/** Maximum time that a slow relay adds to the liveness timeout. */
 const RELAYED_ALLOWANCE_MAX_MS = 500
-/** Time for a tunnel and its streams; each part of it has a shorter one of its own. */
+/** Overall timeout for opening a tunnel and its streams. Each step also has a shorter one. */
 const TUNNEL_STREAMS_TIMEOUT_MS = 8_000
 
-/** The link to one member. */
 export class Link {
   readonly #components: LinkComponents
   readonly #self: LinkSelf
@@ -65,31 +85,31 @@ export class Link {
   readonly #log: Logger
   #member: Member
   #closed = false
-  /** Open sessions by connection id: opening or up. */
+  /** Sessions that are opening or up, by connection ID. */
   readonly #sessions = new Map<string, Session>()
   #current: Session | undefined
-  /** The last session for which a successor was sought. */
-  #worn: Session | undefined
-  /** What the member said last of the formats that it reads. */
+  /** The last session for which a replacement was started. */
+  #renewing: Session | undefined
+  /** The newest format that the member last said it can read. */
   #format: number | undefined
-  /** The version that the member speaks, while it is not ours. */
+  /** The member's protocol version, while it differs from ours. */
   #foreignVersion: number | undefined
-  readonly #twins = new TwinWatch()
+  readonly #duplicates = new DuplicateDetector()
   #sinceMs: number
   #lastPingMs = 0
-  /** `meteredMs` when the connection became quiet last. */
-  #quietMeteredMs = 0
-  /** When the quiet began, until the first look after it. */
-  #restedMs = Number.POSITIVE_INFINITY
-  /** When anything came on the session that was the last one. */
-  #heardMs: number
-  /** Outlives sessions: the next one is mostly on the same line. */
+  /** The value of `meteredMs` when the connection last went idle. */
+  #idleMeteredMs = 0
+  /** When the connection went idle. Reset by the first liveness check afterwards. */
+  #idleSinceMs = Number.POSITIVE_INFINITY
+  /** When the most recently closed session last received anything. */
+  #lastReceivedMs: number
+  /** Kept across sessions, because the next one usually takes the same network path. */
   readonly #roundTrips = new RoundTrips()
   /** Dials the member's addresses while there is no direct session. */
   readonly #dials: RetryLoop
-  /** Addresses that had their turn. */
+  /** Addresses already tried in this round. */
   readonly #dialled = new Set<string>()
-  /** Seeks a way through others while there is no session. */
+  /** Tries to open a tunnel through other members while there is no session. */
   readonly #tunnels: RetryLoop
 
   constructor(
@@ -105,14 +125,14 @@ export class Link {
     this.#events = options.events
     this.#log = components.log.child({ peer: member.nodeId })
     this.#sinceMs = components.clock.monotonicMs()
-    this.#heardMs = this.#sinceMs
+    this.#lastReceivedMs = this.#sinceMs
     this.#dials = new RetryLoop(components, this.#timers, {
       isNeeded: () => !this.#freshSessions().some((session) => session.via === undefined),
       attempt: (failures) => this.#dialAddresses(failures),
     })
     const tunnelComponents = { ...components, slots: components.tunnelSlots }
     const { backoffMinMs, backoffMaxMs } = this.#timers
-    const tunnelTimers = { backoffMinMs, backoffMaxMs: TUNNEL_PATIENCE * backoffMaxMs }
+    const tunnelTimers = { backoffMinMs, backoffMaxMs: TUNNEL_BACKOFF_FACTOR * backoffMaxMs }
     this.#tunnels = new RetryLoop(tunnelComponents, tunnelTimers, {
       isNeeded: () =>
         this.direct === undefined && this.#freshSessions().every(({ via }) => via === undefined),
@@ -135,7 +155,7 @@ export class Link {
       meteredMs: this.meteredMs,
       format: this.#format,
       foreignVersion: this.#foreignVersion,
-      twins: this.#twins.places(this.#components.clock.monotonicMs()),
+      twins: this.#duplicates.duplicateAddresses(this.#components.clock.monotonicMs()),
     }
   }
 
@@ -143,27 +163,27 @@ export class Link {
     return this.#member
   }
 
-  /** The control lane to use now; undefined while unreachable. */
+  /** The current control lane, or undefined while the member is unreachable. */
   get control(): ControlLane | undefined {
     return this.#current?.control
   }
 
-  /** The raft channel to use now; undefined while unreachable. */
+  /** The current Raft channel, or undefined while the member is unreachable. */
   get raft(): FrameChannel | undefined {
     return this.#current?.raft
   }
 
-  /** The session to open streams on; undefined while unreachable. */
+  /** The session to open streams on, or undefined while the member is unreachable. */
   get session(): Session | undefined {
     return this.#current
   }
 
-  /** As `session`, when it needs no other member. */
+  /** The current session if it is direct. */
   get direct(): Session | undefined {
     return this.#current?.via === undefined ? this.#current : undefined
   }
 
-  /** The member as one who may carry tunnels; undefined when it needs one itself. */
+  /** The member as a possible relay for tunnels, or undefined if it is not directly connected. */
   get neighbour(): Neighbour | undefined {
     const session = this.direct
     if (session === undefined) return undefined
@@ -171,44 +191,46 @@ export class Link {
     return { nodeId: this.#member.nodeId, incarnation, rttMs }
   }
 
-  /** What Raft's timeouts follow. */
+  /** The link timing from which Raft derives its timeouts. */
   get line(): Line {
     const lateMs = this.#roundTrips.lateMs ?? 0
     const { meteredMs } = this
-    if (!this.isPaced) return { lateMs, beatMs: 0 }
+    if (!this.supportsPacing) return { lateMs, beatMs: 0 }
     const beatMs = Math.max(WATCHED_BEAT_MS, WATCHED_BEATS * meteredMs)
-    const usualMs = this.#pace.deadAfterMs - lateMs - this.#timers.deadAfterMs
+    const usualMs = this.#intervals.deadAfterMs - lateMs - this.#timers.deadAfterMs
     const silentMs = Math.max(0, this.#silentMs - (meteredMs === 0 ? 0 : usualMs))
-    const isSpared = this.#current?.mayBeQuiet === true
-    return { lateMs, beatMs: isSpared ? beatMs : meteredMs, watched: { silentMs, beatMs } }
+    const canIdle = this.#current?.mayBeQuiet === true
+    return { lateMs, beatMs: canIdle ? beatMs : meteredMs, watched: { silentMs, beatMs } }
   }
 
-  /** Whether the member expects few beats where it need not have more. */
-  get isPaced(): boolean {
+  /** Whether the member supports reduced heartbeat rates. */
+  get supportsPacing(): boolean {
     return peerSupports(this.#format, 'pacedHeartbeats')
   }
 
-  /** Time between two beats where they cost something; else 0. */
+  /** The heartbeat interval if the link is metered, otherwise 0. */
   get meteredMs(): number {
-    return this.isPaced ? this.#components.beatMs(this.#member) : 0
+    return this.supportsPacing ? this.#components.beatMs(this.#member) : 0
   }
 
-  /** Whether `tick` has nothing to look at before `onBusy`. */
-  get isAtRest(): boolean {
-    return this.#sessionList().every(({ isQuiet }) => isQuiet)
+  /** Whether `tick` has nothing to do until the next `onBusy`. */
+  get isIdle(): boolean {
+    return this.#sessionList().every(({ isQuiet: needsPing }) => needsPing)
   }
 
-  get #pace(): LinkPace {
+  get #intervals(): HeartbeatIntervals {
     const { lateMs, isSettled } = this.#roundTrips
-    return linkPace(this.#timers, { lateMs, isSettled, beatMs: this.meteredMs })
+    return heartbeatIntervals(this.#timers, { lateMs, isSettled, beatMs: this.meteredMs })
   }
 
   get #silentMs(): number {
     const nowMs = this.#components.clock.monotonicMs()
-    return this.#current?.silence(0).silentMs ?? nowMs - this.#heardMs
+    return this.#current?.silence(0).silentMs ?? nowMs - this.#lastReceivedMs
   }
 
-  /** New addresses; dials them soon when there is no direct session and they changed. */
+  /**
+   * Updates the member. If its addresses changed and there is no direct session, dials them soon.
+   */
   update(member: Member): void {
     const changed = member.addresses.join() !== this.#member.addresses.join()
     this.#member = member
@@ -217,24 +239,24 @@ export class Link {
     this.#dials.schedule(this.#yieldMs())
   }
 
-  /** Links have come or gone, or what they cost has changed: so has the time between beats. */
-  reprice(): void {
-    if (this.meteredMs === this.#quietMeteredMs) return
-    for (const session of this.#sessions.values()) session.stir()
+  /** Applies a new heartbeat interval after the number of links or their metering has changed. */
+  updateHeartbeatInterval(): void {
+    if (this.meteredMs === this.#idleMeteredMs) return
+    for (const session of this.#sessions.values()) session.endIdle()
   }
 
-  /** The network seems to be back: dials soon, whatever failed before. */
+  /** Dials soon regardless of backoff, because the network seems to be back. */
   nudge(): void {
     this.#dials.nudge()
     this.#tunnels.nudge()
   }
 
-  /** Others have new links: seeks a way through them soon. */
+  /** Tries a tunnel soon, because other members have new links. */
   nudgeTunnel(): void {
     this.#tunnels.nudge()
   }
 
-  /** The session of `connection`, made when this is its first stream. */
+  /** Returns the session of `connection`, creating it for the connection's first stream. */
   sessionOf(connection: Connection): Session {
     const known = this.#sessions.get(connection.id)
     if (known !== undefined) return known
@@ -244,21 +266,21 @@ export class Link {
       { nodeId, peerId, self: this.#self },
       this.#components,
       {
-        onUp: (which) => this.#onUp(which),
+        onUp: (source) => this.#onUp(source),
         onRaftFrame: (body) => this.#events.onRaftFrame(nodeId, body),
         onRoundTrip: (rttMs) => {
-          this.#roundTrips.note(rttMs)
-          this.#watchTwins(session)
+          this.#roundTrips.record(rttMs)
+          this.#checkDuplicate(session)
         },
-        onForeign: (version) => this.#onForeign(version),
-        onClosed: (which, reason, cause) => this.#onClosed(which, reason, cause),
+        onVersionMismatch: (version) => this.#onVersionMismatch(version),
+        onClosed: (source, reason, cause) => this.#onClosed(source, reason, cause),
       },
     )
     if (session.status !== 'closed') this.#sessions.set(connection.id, session)
     return session
   }
 
-  /** Called a few times a second; `stalledMs` is how late the caller's timer was. */
+  /** Called a few times a second. `stalledMs` is how late the caller's timer fired. */
   tick(stalledMs: number): void {
     for (const session of this.#sessions.values()) {
       if (session.status === 'up') this.#checkLiveness(session, stalledMs)
@@ -267,7 +289,7 @@ export class Link {
     this.#dropDuplicates()
   }
 
-  /** Ends the link for good and cuts every connection to the peer. */
+  /** Closes the link permanently and aborts every connection to the peer. */
   close(cause: string): void {
     this.#closed = true
     this.#dials.stop()
@@ -279,45 +301,55 @@ export class Link {
   #checkLiveness(session: Session, stalledMs: number): void {
     if (session.isQuiet) return
     const { silentMs, listenedMs } = session.silence(stalledMs)
-    const pace = this.#pace
-    const { pingIntervalMs } = pace
-    const deadAfterMs = pace.deadAfterMs + relayedAllowanceMs(session)
+    const intervals = this.#intervals
+    const { pingIntervalMs } = intervals
+    const deadAfterMs = intervals.deadAfterMs + relayedAllowanceMs(session)
     if (silentMs >= deadAfterMs && listenedMs >= pingIntervalMs) {
       session.close('timeout', `silent for ${Math.round(silentMs)} ms`)
       return
     }
-    // Between nodes of this release both ends show that they live, where that costs nothing.
-    const isShown = this.isPaced && this.meteredMs === 0
-    if (this.#restAgain(session, pace, silentMs)) return
+    // On unmetered links between peers that support it, both ends send keepalives.
+    const sendsKeepalives = this.supportsPacing && this.meteredMs === 0
+    if (this.#maybeResumeIdle(session, intervals, silentMs)) return
     const sinceMs = this.#components.clock.monotonicMs() - this.#lastPingMs
-    const isUnmeasured = session === this.#current && sinceMs >= pace.measureAfterMs
-    if (!isUnmeasured && this.#rest(session, pace, silentMs, QUIET_AFTER_MS)) return
-    if (isShown) session.show(pingIntervalMs / 2)
-    const isQuiet = silentMs >= pingIntervalMs || (!isShown && session.quietMs() >= pingIntervalMs)
-    // A question that is under way on a slow line is not asked again at once.
-    if ((isQuiet && sinceMs >= pingIntervalMs / 2) || isUnmeasured) this.#ping(session)
+    const isUnmeasured = session === this.#current && sinceMs >= intervals.measureAfterMs
+    if (!isUnmeasured && this.#maybeBeginIdle(session, intervals, silentMs, IDLE_AFTER_MS)) return
+    if (sendsKeepalives) session.sendKeepalive(pingIntervalMs / 2)
+    const needsPing =
+      silentMs >= pingIntervalMs ||
+      (!sendsKeepalives && session.sinceLastSendMs() >= pingIntervalMs)
+    // Avoid repeating a ping that may still be in flight on a slow link.
+    if ((needsPing && sinceMs >= pingIntervalMs / 2) || isUnmeasured) this.#ping(session)
   }
 
-  /** At the first look after a long quiet, begins the next one if it can. */
-  #restAgain(session: Session, pace: LinkPace, silentMs: number): boolean {
+  /** On the first check after a long idle period, returns to idle mode if possible. */
+  #maybeResumeIdle(session: Session, intervals: HeartbeatIntervals, silentMs: number): boolean {
     const nowMs = this.#components.clock.monotonicMs()
-    const wasLong = nowMs - this.#restedMs >= LONG_QUIET_MS
-    this.#restedMs = Number.POSITIVE_INFINITY
+    const wasLong = nowMs - this.#idleSinceMs >= LONG_IDLE_MS
+    this.#idleSinceMs = Number.POSITIVE_INFINITY
     const isMeasured = this.#roundTrips.isSettled && nowMs - this.#lastPingMs < IDLE_MEASURE_MS
     if (!wasLong || !isMeasured || this.meteredMs > 0) return false
-    // The addon's first beat may be half a second away.
-    session.show(0)
-    return this.#rest(session, pace, silentMs, 0)
+    // The addon's first keepalive may be half a second away, so send one now.
+    session.sendKeepalive(0)
+    return this.#maybeBeginIdle(session, intervals, silentMs, 0)
   }
 
-  /** Lets the only session be quiet if it can, and has had no frame for `afterMs`. */
-  #rest(session: Session, pace: LinkPace, silentMs: number, afterMs: number): boolean {
-    if (!this.isPaced || session !== this.#current || this.#sessions.size > 1) return false
-    // Who ended the quiet by being silent must answer before there is another.
-    if (silentMs >= pace.pingIntervalMs) return false
-    this.#quietMeteredMs = this.meteredMs
-    if (!session.rest(quietPace(pace), afterMs, () => this.#events.onBusy())) return false
-    this.#restedMs = this.#components.clock.monotonicMs()
+  /**
+   * Puts the only session into idle mode if that is possible and it has had no frame for `afterMs`.
+   */
+  #maybeBeginIdle(
+    session: Session,
+    intervals: HeartbeatIntervals,
+    silentMs: number,
+    afterMs: number,
+  ): boolean {
+    if (!this.supportsPacing || session !== this.#current || this.#sessions.size > 1) return false
+    // A peer whose silence ended idle mode must respond before idle mode resumes.
+    if (silentMs >= intervals.pingIntervalMs) return false
+    this.#idleMeteredMs = this.meteredMs
+    if (!session.beginIdle(keepaliveIntervals(intervals), afterMs, () => this.#events.onBusy()))
+      return false
+    this.#idleSinceMs = this.#components.clock.monotonicMs()
     return true
   }
 
@@ -326,28 +358,30 @@ export class Link {
     this.#lastPingMs = this.#components.clock.monotonicMs()
   }
 
-  /** Both ends seek a successor for a worn session, since only one of them may be able to dial. */
+  /**
+   * Both ends try to replace a session near its message limit, since only one may be able to dial.
+   */
   #renew(): void {
     const current = this.#current
-    if (current === undefined || current === this.#worn || !this.#isWorn(current)) return
-    this.#worn = current
+    if (current === undefined || current === this.#renewing || !this.#needsRenewal(current)) return
+    this.#renewing = current
     this.#choose()
     const attempts = current.via === undefined ? this.#dials : this.#tunnels
     attempts.restart(this.#yieldMs())
   }
 
-  /** Release 0.1.0 would keep the old session and close the new one. */
-  #isWorn({ messageCount }: Session): boolean {
-    return this.isPaced && messageCount >= this.#timers.wornAfterMessages
+  /** Never true for a 0.1.0 peer, which would keep the old session and close the new one. */
+  #needsRenewal({ messageCount }: Session): boolean {
+    return this.supportsPacing && messageCount >= this.#timers.renewAfterMessages
   }
 
   #freshSessions(): Session[] {
-    return this.#sessionList().filter((session) => !this.#isWorn(session))
+    return this.#sessionList().filter((session) => !this.#needsRenewal(session))
   }
 
   #dropDuplicates(): void {
     const current = this.#current
-    // Until it has answered there, the peer may still give up waiting for our hello.
+    // Until the peer has responded on the new session, it may still time out waiting for our hello.
     if (current?.rttMs === undefined) return
     const now = this.#components.clock.monotonicMs()
     for (const session of this.#sessions.values()) {
@@ -363,44 +397,47 @@ export class Link {
     }
   }
 
-  /** It calls again and again: the first time is news. */
-  #onForeign(version: number): void {
+  /** The peer keeps reconnecting, so log each version only once. */
+  #onVersionMismatch(version: number): void {
     if (version === this.#foreignVersion) return
     this.#foreignVersion = version
     const own = this.#self.version
-    this.#log.warn({ version, own }, 'peer speaks another version of the mesh: no link to it')
+    this.#log.warn({ version, own }, 'peer uses a different mesh protocol version; cannot connect')
   }
 
   #onUp(session: Session): void {
     this.#foreignVersion = undefined
     for (const other of this.#sessions.values()) {
       const stale = other.incarnation !== undefined && other.incarnation !== session.incarnation
-      if (stale) other.close('closed', 'the peer was started anew')
+      if (stale) other.close('closed', 'the peer restarted')
     }
     this.#tunnels.pause()
     if (session.via === undefined) this.#dials.pause()
     this.#choose()
-    // How patient to be is known as soon as this is answered.
+    // The response provides the first RTT sample, which sets the liveness timeout.
     this.#ping(session)
     this.#events.onBusy()
   }
 
-  #watchTwins({ incarnation = '', address }: Session): void {
+  #checkDuplicate({ incarnation = '', address }: Session): void {
     const now = this.#components.clock.monotonicMs()
-    if (!this.#twins.note(incarnation, address, now)) return
-    const places = this.#twins.places(now)
-    this.#log.warn({ places }, 'two machines run as this peer: one disk is a copy of the other')
-    this.#events.onWay(this.state)
+    if (!this.#duplicates.record(incarnation, address, now)) return
+    const places = this.#duplicates.duplicateAddresses(now)
+    this.#log.warn(
+      { places },
+      'two machines are running as this peer; one disk is a copy of the other',
+    )
+    this.#events.onPathChange(this.state)
   }
 
   #onClosed(session: Session, reason: LossReason, cause: string): void {
     this.#sessions.delete(session.connection.id)
     const nowMs = this.#components.clock.monotonicMs()
-    if (session.upSinceMs > 0) this.#heardMs = nowMs - session.silence(0).silentMs
+    if (session.upSinceMs > 0) this.#lastReceivedMs = nowMs - session.silence(0).silentMs
     const livedMs = nowMs - session.upSinceMs
     const lasted = session.upSinceMs > 0 && livedMs >= STABLE_SESSION_MS
     this.#log.debug({ reason, cause, dialled: session.dialled }, 'session closed')
-    // How a relay ended says nothing of the member behind it.
+    // The way a relayed session ended says nothing about the member behind the relay.
     this.#choose(session.via === undefined ? reason : 'timeout')
     if (session.via === undefined) {
       if (lasted) this.#dials.restart(this.#yieldMs())
@@ -410,20 +447,24 @@ export class Link {
     else this.#tunnels.failed()
   }
 
-  /** Assigns `#current`, the only place that does, and tells what changed. */
+  /** Selects `#current` and reports any change. No other method assigns it. */
   #choose(reason?: LossReason): void {
     const before = this.#current
     const now = this.#best()
     this.#current = now
     this.#format = now?.format ?? this.#format
     const reachable = now !== undefined
-    const turned = reachable !== (before !== undefined)
-    if (turned) this.#sinceMs = this.#components.clock.monotonicMs()
-    if (turned || now?.via !== before?.via || now?.incarnation !== before?.incarnation) {
+    const reachabilityChanged = reachable !== (before !== undefined)
+    if (reachabilityChanged) this.#sinceMs = this.#components.clock.monotonicMs()
+    if (
+      reachabilityChanged ||
+      now?.via !== before?.via ||
+      now?.incarnation !== before?.incarnation
+    ) {
       this.#log.info({ reachable, via: now?.via, reason }, 'peer reachability changed')
-      this.#events.onWay(this.state)
+      this.#events.onPathChange(this.state)
     }
-    if (turned) this.#events.onReachable(this.state, reason)
+    if (reachabilityChanged) this.#events.onReachable(this.state, reason)
   }
 
   #best(): Session | undefined {
@@ -431,7 +472,7 @@ export class Link {
     const direct = up.filter((session) => session.via === undefined)
     const kind = direct.length > 0 ? direct : up
     const preferDialled = this.#self.peerId < this.#member.peerId
-    const fresh = kind.filter((session) => !this.#isWorn(session))
+    const fresh = kind.filter((session) => !this.#needsRenewal(session))
     return fresh.find((session) => session.dialled === preferDialled) ?? fresh[0] ?? kind.at(-1)
   }
 
@@ -443,29 +484,30 @@ export class Link {
     return this.#self.peerId < this.#member.peerId ? 0 : this.#timers.dialYieldMs
   }
 
-  /** The smaller peer id asks first, so that one tunnel is made. */
+  /** The smaller peer ID goes first, so that only one tunnel is opened. */
   #tunnelYieldMs(): number {
     return this.#self.peerId < this.#member.peerId ? TUNNEL_YIELD_MS : 2 * TUNNEL_YIELD_MS
   }
 
   async #dialAddresses(failures: number): Promise<void> {
-    const patience = 1 + Math.min(failures, DIAL_PATIENCE_MAX)
-    const timeoutMs = this.#timers.dialTimeoutMs * patience
+    const factor = 1 + Math.min(failures, DIAL_TIMEOUT_EXTENSIONS_MAX)
+    const timeoutMs = this.#timers.dialTimeoutMs * factor
     for (let dials = 0; dials < DIALS_PER_TURN; dials += 1) {
-      // Read anew each time: what is learnt meanwhile comes first.
-      const address = this.#member.addresses.find((one) => !this.#dialled.has(one))
+      // Reread the list each time, so that newly learnt addresses come first.
+      const address = this.#member.addresses.find((candidate) => !this.#dialled.has(candidate))
       if (address === undefined) break
       this.#dialled.add(address)
-      if (this.#closed || (this.direct !== undefined && !this.#isWorn(this.direct))) return
+      if (this.#closed || (this.direct !== undefined && !this.#needsRenewal(this.direct))) return
       using limit = deadline(this.#components.clock, timeoutMs, `dial ${address}`)
       const { peerId } = this.#member
       const dial = (): Promise<Connection> => this.#components.dial(peerId, address, limit)
-      if (await this.#begin(dial, address)) {
+      if (await this.#connect(dial, address)) {
         this.#dialled.clear()
         return
       }
     }
-    if (this.#member.addresses.every((one) => this.#dialled.has(one))) this.#dialled.clear()
+    if (this.#member.addresses.every((candidate) => this.#dialled.has(candidate)))
+      this.#dialled.clear()
   }
 
   async #openTunnel(): Promise<void> {
@@ -473,14 +515,15 @@ export class Link {
     const connect = (): Promise<Connection | undefined> =>
       this.#components.tunnel(this.#member.nodeId)
     using limit = deadline(clock, TUNNEL_STREAMS_TIMEOUT_MS, 'tunnel')
-    await this.#begin(connect, 'tunnel', limit.signal)
+    await this.#connect(connect, 'tunnel', limit.signal)
   }
 
   /**
-   * Makes a connection and a session on it; false when that failed. An address that has answered is
-   * given the time that a slow line takes, or both sides would drop each other's dial in turn.
+   * Opens a connection and a session on it, and returns false on failure. Once an address has
+   * answered, it gets enough time for a slow link. Otherwise the two sides would keep dropping each
+   * other's dials.
    */
-  async #begin(
+  async #connect(
     connect: () => Promise<Connection | undefined>,
     how: string,
     signal?: AbortSignal,
@@ -506,7 +549,8 @@ export class Link {
 }
 
 /**
- * A busy relay delays what the member sends: allows two round trips more, half a second at most.
+ * Allows two more round trips, up to half a second, because a busy relay delays the member's
+ * frames.
  */
 function relayedAllowanceMs({ via, rttMs = 0 }: Session): number {
   return via === undefined ? 0 : Math.min(RELAYED_ALLOWANCE_MAX_MS, 2 * rttMs)

@@ -1,4 +1,4 @@
-/* What a link notices when the other process dies, stops, or when this one was busy. */
+/* Tests what a link detects when the peer process dies or hangs, or when this process stalls. */
 import { spawn, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
@@ -24,19 +24,19 @@ interface Peer {
   readonly self: Member
 }
 
-interface Scene {
+interface Fixture {
   readonly mesh: MeshHost
   readonly lost: { peer: string; reason: LossReason }[]
-  /** Starts the peer, which dials this mesh at `address`; the same key each time. */
+  /** Starts the peer, always with the same key. It dials this mesh at `address`. */
   readonly start: (port: string, address?: string) => Promise<Peer>
 }
 
-async function scene(
+async function createFixture(
   t: ExecutionContext,
   peerDeadAfterMs = 1_500,
   clock: Clock = systemClock,
   timers: Partial<LinkTimers> = {},
-): Promise<Scene> {
+): Promise<Fixture> {
   const [seed, peerSeed] = [systemRandom.bytes(32), systemRandom.bytes(32)]
   const mesh = await loopbackMesh({ privateKeySeed: seed, timers }, clock)
   const lost: { peer: string; reason: LossReason }[] = []
@@ -45,10 +45,10 @@ async function scene(
     onLost: (peer, reason) => lost.push({ peer, reason }),
   })
   t.teardown(() => mesh.close())
-  const [own = ''] = mesh.self.addresses
-  const start = async (port: string, address = own): Promise<Peer> => {
-    const texts = [SCRIPT, hex(peerSeed), port, hex(seed), address, String(peerDeadAfterMs)]
-    const child = spawn(process.execPath, texts, { stdio: ['ignore', 'pipe', 'inherit'] })
+  const [ownAddress = ''] = mesh.self.addresses
+  const start = async (port: string, address = ownAddress): Promise<Peer> => {
+    const args = [SCRIPT, hex(peerSeed), port, hex(seed), address, String(peerDeadAfterMs)]
+    const child = spawn(process.execPath, args, { stdio: ['ignore', 'pipe', 'inherit'] })
     t.teardown(() => child.kill('SIGKILL'))
     const [line] = await once(createInterface(child.stdout), 'line')
     return { process: child, self: JSON.parse(String(line)) as Member }
@@ -69,9 +69,9 @@ function portOf(member: Member): string {
 }
 
 test.serial(
-  'a killed process is unreachable by the end of its connection, and reachable after its restart',
+  'a killed peer is unreachable when its connection closes, and reachable after a restart',
   async (t) => {
-    const { mesh, lost, start } = await scene(t)
+    const { mesh, lost, start } = await createFixture(t)
     const first = await start('0')
     mesh.setMembers([first.self])
     await until(() => reachable(mesh))
@@ -85,21 +85,24 @@ test.serial(
   },
 )
 
-/** In so long there is a ping. */
+/** An interval that is certain to contain a ping. */
 const BEAT_MS = 2 * DEFAULT_LINK_TIMERS.pingIntervalMs
 
-/** A peer that answers, and a mesh whose time passes only when the test lets it. */
-interface Timed extends Omit<Scene, 'start'> {
+/** A live peer and a mesh with a simulated clock. */
+interface TimedFixture extends Omit<Fixture, 'start'> {
   readonly clock: SimulatedClock
   readonly peer: Peer
-  /** Lets time pass in which there must be pings, until something came back. */
+  /** Advances the clock far enough to send a ping, then waits for a response. */
   readonly beat: () => Promise<void>
 }
 
-async function timedScene(t: ExecutionContext, timers: Partial<LinkTimers> = {}): Promise<Timed> {
+async function createTimedFixture(
+  t: ExecutionContext,
+  timers: Partial<LinkTimers> = {},
+): Promise<TimedFixture> {
   const clock = new SimulatedClock()
-  const { mesh, lost, start } = await scene(t, 600_000, clock, timers)
-  // It finds nobody there, so that there is one connection.
+  const { mesh, lost, start } = await createFixture(t, 600_000, clock, timers)
+  // The peer dials a dead address, so that there is only one connection.
   const peer = await start('0', '/ip4/127.0.0.1/tcp/1')
   mesh.setMembers([peer.self])
   await until(async () => {
@@ -115,13 +118,13 @@ async function timedScene(t: ExecutionContext, timers: Partial<LinkTimers> = {})
   return { mesh, lost, clock, peer, beat }
 }
 
-/** After so long a silent peer is dead, on the line as it was measured. */
-function silenceMs({ mesh, peer }: Timed): number {
+/** Returns the liveness timeout of the link, given its measured latency. */
+function silenceMs({ mesh, peer }: TimedFixture): number {
   return DEFAULT_LINK_TIMERS.deadAfterMs + (mesh.raft.lineOf(peer.self.nodeId)?.lateMs ?? 0)
 }
 
-/** Stops the process and reads what it has sent. */
-async function halt({ peer, clock }: Timed): Promise<void> {
+/** Suspends the peer process and reads whatever it has already sent. */
+async function suspend({ peer, clock }: TimedFixture): Promise<void> {
   peer.process.kill('SIGSTOP')
   const state = (): string => readFileSync(`/proc/${peer.process.pid}/stat`, 'utf8')
   await until(() => state().includes(') T '))
@@ -131,13 +134,13 @@ async function halt({ peer, clock }: Timed): Promise<void> {
 const timedTest = testUnless(missingAddon)
 
 timedTest.serial(
-  'a process that hangs is dead after its silence, and back when it goes on',
+  'a hung peer is declared dead after the timeout, and returns when it resumes',
   async (t) => {
-    const all = await timedScene(t)
-    const { mesh, lost, clock, peer, beat } = all
+    const fixture = await createTimedFixture(t)
+    const { mesh, lost, clock, peer, beat } = fixture
     await beat()
-    await halt(all)
-    const [stoppedMs, limitMs] = [clock.monotonicMs(), silenceMs(all)]
+    await suspend(fixture)
+    const [stoppedMs, limitMs] = [clock.monotonicMs(), silenceMs(fixture)]
     t.true(await clock.advanceUntil(() => !reachable(mesh), 2 * limitMs))
     const noticedMs = clock.monotonicMs() - stoppedMs
     t.true(noticedMs > limitMs / 3 && noticedMs < limitMs + 500, `${noticedMs} of ${limitMs} ms`)
@@ -151,7 +154,7 @@ timedTest.serial(
   },
 )
 
-test.serial('a process that closes its mesh ends by itself', async (t) => {
+test.serial('a process exits on its own after closing its mesh', async (t) => {
   const script = fileURLToPath(new URL('../testing/closing-process.ts', import.meta.url))
   const child = spawn(process.execPath, [script], { stdio: 'inherit' })
   t.teardown(() => child.kill('SIGKILL'))
@@ -159,40 +162,41 @@ test.serial('a process that closes its mesh ends by itself', async (t) => {
   t.is(code, 0)
 })
 
-timedTest.serial('an idle link stays up on pings, and they measure the round trip', async (t) => {
-  // What ends a wait may be an answer to the last but one ping: it is never older than two beats.
+timedTest.serial('pings keep an idle link up and measure its round-trip time', async (t) => {
+  // A wait may be ended by the response to the previous ping, which is at most two intervals old.
   const deadAfterMs = 3 * BEAT_MS
-  const { mesh, lost, beat } = await timedScene(t, { deadAfterMs })
+  const { mesh, lost, beat } = await createTimedFixture(t, { deadAfterMs })
   for (let beats = 0; beats < 20; beats += 1) await beat()
   t.deepEqual(lost, [])
   t.is(typeof mesh.peers()[0]?.rttMs, 'number')
 })
 
-/** Holds this process up for a second, again and again, until the end of the test. */
+/** Repeatedly stalls this process for a second until the test ends. */
 function stallOften(t: ExecutionContext): void {
   const word = new Int32Array(new SharedArrayBuffer(4))
   const timer = setInterval(() => Atomics.wait(word, 0, 0, 1_000), 50)
   t.teardown(() => clearInterval(timer))
 }
 
-timedTest.serial('a process that is held up again and again still notices a death', async (t) => {
-  const all = await timedScene(t)
-  const { mesh, lost, clock, peer, beat } = all
+timedTest.serial('a process that stalls repeatedly still detects a dead peer', async (t) => {
+  const fixture = await createTimedFixture(t)
+  const { mesh, lost, clock, peer, beat } = fixture
   await beat()
-  await halt(all)
-  const [stoppedMs, limitMs] = [clock.monotonicMs(), silenceMs(all)]
+  await suspend(fixture)
+  const [stoppedMs, limitMs] = [clock.monotonicMs(), silenceMs(fixture)]
   while (reachable(mesh) && clock.monotonicMs() < stoppedMs + 10 * limitMs) {
     clock.stall(1_000)
     await clock.advance(50)
   }
   const noticedMs = clock.monotonicMs() - stoppedMs
-  // Of each stall 0.8 s pass after a timer was due. If they never counted, it took four times as long.
+  // Each stall delays a timer by 0.8 s. If stalls never counted, detection would take four times as
+  // long.
   t.true(noticedMs < limitMs + 2_500, `${noticedMs} of ${limitMs} ms`)
   t.deepEqual(lost, [{ peer: peer.self.nodeId, reason: 'timeout' }])
 })
 
-test.serial('a process that is held up again and again still hears the living', async (t) => {
-  const { mesh, lost, start } = await scene(t, 60_000)
+test.serial('a process that stalls repeatedly keeps its link to a live peer', async (t) => {
+  const { mesh, lost, start } = await createFixture(t, 60_000)
   const peer = await start('0')
   mesh.setMembers([peer.self])
   await until(() => reachable(mesh))
@@ -201,8 +205,8 @@ test.serial('a process that is held up again and again still hears the living', 
   t.deepEqual(lost, [])
 })
 
-test.serial('a stall of this process is not held against the peer', async (t) => {
-  const { mesh, lost, start } = await scene(t, 20_000)
+test.serial('a stall of this process does not count as the peer’s silence', async (t) => {
+  const { mesh, lost, start } = await createFixture(t, 20_000)
   const peer = await start('0')
   mesh.setMembers([peer.self])
   await until(() => reachable(mesh))

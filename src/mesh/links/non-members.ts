@@ -1,8 +1,8 @@
 /**
- * Connections of non-members. They exist for the join protocol only, so they are few and short, and
- * may have few streams: a stream can make this process hold a window of 256 KiB that nobody
- * reads, and libp2p's own limit on streams is the same for members and strangers. Who comes from
- * many places at once shares these with those who come from one: nobody keeps the others out.
+ * Limits the connections of non-members. They exist only for the join protocol, so they must be
+ * few, short and limited in streams: each stream can make this process buffer an unread window of
+ * 256 KiB, and libp2p's own stream limit is the same for members and non-members. Slots are shared
+ * fairly between source addresses, so that no source can lock the others out.
  */
 import type { Connection, MultiaddrConnection } from '@libp2p/interface'
 import type { Clock, Timer } from '../../base/clock.ts'
@@ -10,82 +10,91 @@ import { SwarmError } from '../../base/errors.ts'
 import { sourceOf } from '../addresses.ts'
 
 /**
- * Strangers connected at the same time. One more takes the place of the oldest from the source that
- * has most, unless its own has as many.
+ * Maximum number of connected non-members. A further one evicts the oldest connection of the source
+ * that has the most, unless its own source has as many.
  */
-export const STRANGERS_MAX = 64
-/** Handshakes under way from one source; the host has room for four such. */
+export const NON_MEMBERS_MAX = 64
+/**
+ * Maximum number of concurrent handshakes from one source. The host allows four times this in
+ * total.
+ */
 export const HANDSHAKES_PER_SOURCE_MAX = 64
-/** One to join, one in negotiation, and room for streams that are just being closed. */
-export const STRANGER_STREAMS_MAX = 6
-/** How often a stranger is looked at. */
-export const STRANGER_CHECK_MS = 250
-/** A stranger without a stream by then is cut. */
-export const STRANGER_IDLE_MS = 5_000
-/** Longer than any join takes; a stranger that is still one by then is cut. */
-export const STRANGER_MAX_MS = 60_000
+/**
+ * Maximum streams per non-member: one to join, one being negotiated, and slack for closing streams.
+ */
+export const NON_MEMBER_STREAMS_MAX = 6
+/** Interval between checks of a non-member's connection. */
+export const NON_MEMBER_CHECK_MS = 250
+/** A non-member that has no stream after this long is disconnected. */
+export const NON_MEMBER_IDLE_MS = 5_000
+/** A peer that is still not a member after this long is disconnected. No join takes longer. */
+export const NON_MEMBER_MAX_MS = 60_000
 
-/** What becomes a connection when its handshake is done. */
-type Wire = Pick<MultiaddrConnection, 'remoteAddr' | 'addEventListener'>
+/** A raw connection whose handshake has not finished. */
+type RawConnection = Pick<MultiaddrConnection, 'remoteAddr' | 'addEventListener'>
 
-/** Tells members from strangers. */
+/** Distinguishes members from non-members. */
 export interface Membership {
   isMember(peerId: string): boolean
 }
 
-interface Stranger {
+interface NonMember {
   readonly connection: Connection
   readonly source: string
-  /** Of the next look. */
+  /** Timer for the next check. */
   timer: Timer | undefined
 }
 
-/** The strangers of one host. */
-export class Strangers {
+/** Tracks the non-members connected to one host. */
+export class NonMembers {
   readonly #clock: Clock
   readonly #membership: Membership
-  /** By connection id, oldest first. */
-  readonly #strangers = new Map<string, Stranger>()
+  /** By connection ID, oldest first. */
+  readonly #nonMembers = new Map<string, NonMember>()
 
   constructor(clock: Clock, membership: Membership) {
     this.#clock = clock
     this.#membership = membership
   }
 
-  /** Whether one more from `source` is let in, if need be in the place of another. */
+  /**
+   * Whether another connection from `source` is allowed. May evict an existing one to make space.
+   */
   admits(source: string): boolean {
-    if (this.#strangers.size < STRANGERS_MAX) return true
-    const bySource = Map.groupBy(this.#strangers.values(), (stranger) => stranger.source)
-    const [most] = [...bySource.values()].toSorted((a, b) => b.length - a.length)
-    const oldest = most?.[0]
-    if (oldest === undefined || most === undefined) return false
-    if (most.length <= (bySource.get(source)?.length ?? 0) + 1) return false
+    if (this.#nonMembers.size < NON_MEMBERS_MAX) return true
+    const bySource = Map.groupBy(this.#nonMembers.values(), (nonMember) => nonMember.source)
+    const [largest] = [...bySource.values()].toSorted((a, b) => b.length - a.length)
+    const oldest = largest?.[0]
+    if (oldest === undefined || largest === undefined) return false
+    if (largest.length <= (bySource.get(source)?.length ?? 0) + 1) return false
     this.closed(oldest.connection)
-    cut(oldest.connection, 'others wait for its place')
+    disconnect(oldest.connection, 'evicted for another connection')
     return true
   }
 
   opened(connection: Connection): void {
     if (connection.direction === 'outbound' || this.#isMember(connection)) return
     const source = sourceOf(connection.remoteAddr.toString())
-    const stranger: Stranger = { connection, source, timer: undefined }
-    this.#strangers.set(connection.id, stranger)
-    this.#watch(stranger, this.#clock.monotonicMs())
+    const nonMember: NonMember = { connection, source, timer: undefined }
+    this.#nonMembers.set(connection.id, nonMember)
+    this.#watch(nonMember, this.#clock.monotonicMs())
   }
 
   closed(connection: Connection): void {
-    this.#strangers.get(connection.id)?.timer?.cancel()
-    this.#strangers.delete(connection.id)
+    this.#nonMembers.get(connection.id)?.timer?.cancel()
+    this.#nonMembers.delete(connection.id)
   }
 
-  #watch(stranger: Stranger, sinceMs: number): void {
-    const { connection } = stranger
-    stranger.timer = this.#clock.after(STRANGER_CHECK_MS, () => {
+  #watch(nonMember: NonMember, sinceMs: number): void {
+    const { connection } = nonMember
+    nonMember.timer = this.#clock.after(NON_MEMBER_CHECK_MS, () => {
       const isMember = this.#isMember(connection)
-      const reason = isMember ? undefined : excess(connection, this.#clock.monotonicMs() - sinceMs)
-      if (isMember || reason !== undefined) this.#strangers.delete(connection.id)
-      else this.#watch(stranger, sinceMs)
-      if (reason !== undefined) cut(connection, reason)
+      const reason = isMember
+        ? undefined
+        : limitExceeded(connection, this.#clock.monotonicMs() - sinceMs)
+      if (isMember || reason !== undefined) this.#nonMembers.delete(connection.id)
+      else this.#watch(nonMember, sinceMs)
+      if (reason !== undefined) disconnect(connection, reason)
     })
   }
 
@@ -94,37 +103,41 @@ export class Strangers {
   }
 }
 
-function cut(connection: Connection, reason: string): void {
-  connection.abort(new SwarmError('PERMISSION_DENIED', `stranger: ${reason}`))
+function disconnect(connection: Connection, reason: string): void {
+  connection.abort(new SwarmError('PERMISSION_DENIED', `non-member: ${reason}`))
 }
 
-/** Handshakes under way, by source: a wire that says nothing has its place for seconds. */
+/**
+ * Counts handshakes in progress by source, because a silent connection holds its slot for seconds.
+ */
 export class Handshakes {
-  readonly #wires = new Map<string, Set<Wire>>()
+  readonly #bySource = new Map<string, Set<RawConnection>>()
 
-  /** Whether there is room for one more, which is counted until `end` or its close. */
-  begin(wire: Wire): boolean {
-    const source = sourceOf(wire.remoteAddr.toString())
-    const wires = this.#wires.get(source) ?? new Set()
-    if (source !== '' && wires.size >= HANDSHAKES_PER_SOURCE_MAX) return false
-    this.#wires.set(source, wires.add(wire))
-    wire.addEventListener('close', () => this.end(wire), { once: true })
+  /**
+   * Counts a handshake until `end` or until it closes. Returns false if its source is at the limit.
+   */
+  begin(raw: RawConnection): boolean {
+    const source = sourceOf(raw.remoteAddr.toString())
+    const pending = this.#bySource.get(source) ?? new Set()
+    if (source !== '' && pending.size >= HANDSHAKES_PER_SOURCE_MAX) return false
+    this.#bySource.set(source, pending.add(raw))
+    raw.addEventListener('close', () => this.end(raw), { once: true })
     return true
   }
 
-  /** The key at the other end is proven. */
-  end(wire: Wire): void {
-    const source = sourceOf(wire.remoteAddr.toString())
-    const wires = this.#wires.get(source)
-    wires?.delete(wire)
-    if (wires?.size === 0) this.#wires.delete(source)
+  /** Call once the peer's key is authenticated. */
+  end(raw: RawConnection): void {
+    const source = sourceOf(raw.remoteAddr.toString())
+    const pending = this.#bySource.get(source)
+    pending?.delete(raw)
+    if (pending?.size === 0) this.#bySource.delete(source)
   }
 }
 
-/** Why a stranger is cut now. */
-function excess(connection: Connection, ageMs: number): string | undefined {
+/** Returns the reason to disconnect a non-member, if it has exceeded a limit. */
+function limitExceeded(connection: Connection, ageMs: number): string | undefined {
   const { length } = connection.streams
-  if (length > STRANGER_STREAMS_MAX) return `has ${length} streams open`
-  if (length === 0 && ageMs >= STRANGER_IDLE_MS) return 'opened no stream'
-  return ageMs >= STRANGER_MAX_MS ? 'stayed too long' : undefined
+  if (length > NON_MEMBER_STREAMS_MAX) return `has ${length} streams open`
+  if (length === 0 && ageMs >= NON_MEMBER_IDLE_MS) return 'opened no stream'
+  return ageMs >= NON_MEMBER_MAX_MS ? 'stayed too long' : undefined
 }

@@ -1,11 +1,12 @@
 /**
- * How large a packet may be on the way between two members. The kernel learns that from routers
- * that say what they drop; many say nothing. So the other member sends a datagram that no router
- * may cut up, and when it does not come, smaller ones: few, since thin lines are asked about most.
+ * Discovers the path MTU between two members. The kernel learns it from routers that report the
+ * packets they drop, but many routers stay silent. So the other member sends a datagram that must
+ * not be fragmented and, if that does not arrive, smaller ones. Only a few sizes are tried, because
+ * low-bandwidth links are the ones probed most.
  *
- * - `mesh.packet` (request): send one of so many bytes to this port of mine. It goes to the address
- *   at the other end of the link alone. The answer says how many bytes it had: never more than the
- *   sender's own interface takes.
+ * The `mesh.packet` request asks the peer to send a datagram of a given size to a given port. The
+ * datagram only ever goes to the address at the other end of the link. The response is its actual
+ * size, which never exceeds the MTU of the sender's interface.
  */
 import { createSocket } from 'node:dgram'
 import type { Socket } from 'node:dgram'
@@ -17,36 +18,36 @@ import { asFields, integer } from '../streams/control-message.ts'
 import type { MeshHost } from '../mesh.ts'
 
 const METHOD = 'mesh.packet'
-/** IP's header included, as in an MTU: what IPv6 demands of every line, and Ethernet. */
-const LEAST_BYTES = 1280
+/** IPv6's minimum MTU and Ethernet's MTU. Both include the IP header. */
+const MIN_MTU_BYTES = 1280
 const ETHERNET_BYTES = 1500
-/** What tunnels and PPPoE leave between these. */
-const USUAL_BYTES = [1400, 1420, 1450, 1480, 1492]
+/** Common MTUs in between, as left by tunnels and PPPoE. */
+const COMMON_MTU_BYTES = [1400, 1420, 1450, 1480, 1492]
 const PACKET_BYTES_MAX = 65_535
-/** A packet may be lost for another reason than its size. */
+/** Attempts per size, because a packet can be lost for reasons other than its size. */
 const TRIES = 2
-/** For a datagram that is slower than the answer, which was sent after it. */
+/** How long to wait for a datagram that the response has overtaken. */
 const LATE_MS = 150
-const QUESTION_MS = 10_000
-/** Headers of IP and UDP. */
+const PROBE_TIMEOUT_MS = 10_000
+/** Combined size of the IP and UDP headers. */
 const HEADER_BYTES = { ipv4: 28, ipv6: 48 } as const
 const PORT_MAX = 65_535
 
-type Parts = Pick<MeshHost, 'handle' | 'peers' | 'request' | 'measure'>
+type ProbeMesh = Pick<MeshHost, 'handle' | 'peers' | 'request' | 'measure'>
 
-/** Sends packets to members that ask for them, from now on. */
-export function servePathProbes(mesh: Parts): void {
+/** Registers the handler that sends probe packets to members on request. */
+export function servePathProbes(mesh: ProbeMesh): void {
   mesh.handle(METHOD, async (body, nodeId) => {
     const fields = asFields(body)
     const port = integer(fields, 'port')
     const address = addressOf(mesh, nodeId)
     if (address === undefined || port === 0 || port > PORT_MAX) {
-      throw new SwarmError('FAILED_PRECONDITION', 'packet: there is no direct link to send it by')
+      throw new SwarmError('FAILED_PRECONDITION', 'packet: there is no direct link to send it on')
     }
-    const mostBytes = mesh.measure(nodeId)?.packetBytes ?? ETHERNET_BYTES
-    const bytes = Math.min(mostBytes, Math.max(LEAST_BYTES, integer(fields, 'bytes')))
+    const maxBytes = mesh.measure(nodeId)?.packetBytes ?? ETHERNET_BYTES
+    const bytes = Math.min(maxBytes, Math.max(MIN_MTU_BYTES, integer(fields, 'bytes')))
     await using socket = await openSocket(address)
-    // What the kernel refuses does not pass.
+    // A packet that the kernel rejects simply counts as lost.
     await new Promise((resolve) => {
       socket.udp.send(Buffer.alloc(bytes - headerBytesOf(address)), port, address, resolve)
     })
@@ -55,11 +56,12 @@ export function servePathProbes(mesh: Parts): void {
 }
 
 /**
- * The largest packet that comes here from a member, in bytes with IP's header; undefined when none
- * comes: the link is not direct, UDP does not pass, or the member has an older release.
+ * Returns the size of the largest packet that arrives from a member, including the IP header.
+ * Returns undefined if none arrives because the link is not direct, UDP is blocked or the member
+ * runs an older release.
  */
 export async function probePath(
-  mesh: Parts,
+  mesh: ProbeMesh,
   clock: Clock,
   nodeId: string,
 ): Promise<number | undefined> {
@@ -71,37 +73,42 @@ export async function probePath(
     if (sender.address === address) arrived = content.length + headerBytesOf(address)
   })
   const { port } = socket.udp.address()
-  /** What came when `bytes` were asked for; undefined: nothing. */
-  const ask = async (bytes: number): Promise<number | undefined> => {
+  /** Requests a packet of `bytes` and returns the size that arrived, or undefined if none did. */
+  const probe = async (bytes: number): Promise<number | undefined> => {
     for (let tries = 0; tries < TRIES; tries++) {
-      const sent = await mesh.request(nodeId, METHOD, { port, bytes }, { timeoutMs: QUESTION_MS })
+      const sent = await mesh.request(
+        nodeId,
+        METHOD,
+        { port, bytes },
+        { timeoutMs: PROBE_TIMEOUT_MS },
+      )
       if (arrived !== sent) await delay(clock, LATE_MS)
       if (arrived === sent) return arrived
     }
     return undefined
   }
   try {
-    return (await ask(PACKET_BYTES_MAX)) ?? (await largestOf(ask))
+    return (await probe(PACKET_BYTES_MAX)) ?? (await findLargest(probe))
   } catch (error) {
     if (!isSwarmError(error)) throw error
     return undefined
   }
 }
 
-async function largestOf(
-  ask: (bytes: number) => Promise<number | undefined>,
+async function findLargest(
+  probe: (bytes: number) => Promise<number | undefined>,
 ): Promise<number | undefined> {
-  let largest = await ask(LEAST_BYTES)
+  let largest = await probe(MIN_MTU_BYTES)
   if (largest === undefined) return undefined
-  for (const bytes of [...USUAL_BYTES, ETHERNET_BYTES]) {
-    const found = await ask(bytes)
+  for (const bytes of [...COMMON_MTU_BYTES, ETHERNET_BYTES]) {
+    const found = await probe(bytes)
     if (found === undefined) return largest
     largest = found
   }
   return largest
 }
 
-function addressOf(mesh: Parts, nodeId: string): string | undefined {
+function addressOf(mesh: ProbeMesh, nodeId: string): string | undefined {
   const { address } = mesh.peers().find((peer) => peer.nodeId === nodeId) ?? {}
   return address?.replace(/^::ffff:(?=\d+\.)/, '')
 }
@@ -113,7 +120,7 @@ function headerBytesOf(address: string): number {
 async function openSocket(address: string): Promise<{ readonly udp: Socket } & AsyncDisposable> {
   const udp = createSocket(isIPv6(address) ? 'udp6' : 'udp4')
   await new Promise<void>((resolve, reject) => udp.once('error', reject).bind(0, resolve))
-  // A message that an earlier packet did not arrive; the next ones may.
+  // Errors only report that an earlier packet did not arrive. Later ones still may.
   udp.removeAllListeners('error').on('error', () => undefined)
   return {
     udp,

@@ -1,39 +1,39 @@
 /**
- * How late something may come over a link, from the answers to its pings. What a line loses is sent
- * again after a round trip or two, and again when that is lost too: so a peer lives until it was
- * silent for ten round trips, and for no shorter than on a fast network. Of the last answers one of
- * the slowest counts: on a line that loses packets many answers are late, on a fast one with busy
- * machines few are.
+ * Estimates a link's latency allowance from its ping responses. A lost packet is retransmitted
+ * after a round trip or two, and may be lost again, so a peer counts as alive until it has been
+ * silent for ten round trips, and never for less time than on a fast network. The estimate uses a
+ * high percentile of the recent samples, because many responses are late on a lossy link but only a
+ * few on a fast link between busy machines.
  */
 
-/** Answers that are remembered. */
+/** Number of samples kept. */
 const SAMPLES = 8
-/** Which of them counts: one quarter may be later. */
+/** The percentile used, so that a quarter of the samples may be slower. */
 const RANK = 0.75
-/** Answers after which they need not follow each other quickly. */
+/** Number of samples after which a fast link needs no more frequent measurements. */
 const SETTLED_SAMPLES = 4
-/** Up to this round trip a line is a fast one: ten of them are less than any timeout. */
+/** A link with an RTT up to this is fast: ten round trips take less than any timeout. */
 const FAST_MS = 100
-/** Round trips that something may be late: it may be lost three times in a row. */
+/** The allowance in round trips, which covers losing a packet three times in a row. */
 const LATE_ROUND_TRIPS = 10
-/** Where a line is still slower, something else is wrong with it. */
+/** Maximum allowance. A link that is slower than this has some other problem. */
 export const LATE_MAX_MS = 15_000
 
-/** The last answers over one link. */
+/** The recent RTT samples of one link. */
 export class RoundTrips {
   #samples: readonly number[] = []
-  /** The one of them that counts. */
+  /** The sample at the `RANK` percentile. */
   #typicalMs = 0
 
-  note(sampleMs: number): void {
+  record(sampleMs: number): void {
     this.#samples = [...this.#samples, sampleMs].slice(-SAMPLES)
     const ascending = this.#samples.toSorted((a, b) => a - b)
     this.#typicalMs = ascending[Math.ceil(RANK * ascending.length) - 1] ?? 0
   }
 
   /**
-   * Whether the last answers say the same, so that the next one can wait. A slow line is believed
-   * later: the first answers are late where a machine is busy with its start.
+   * Whether the recent samples agree, so that the next measurement can wait. A slow link needs more
+   * samples, because a machine that is still starting up also responds late.
    */
   get isSettled(): boolean {
     const last = this.#samples.at(-1) ?? 0
@@ -42,7 +42,7 @@ export class RoundTrips {
     return length >= SETTLED_SAMPLES && last <= FAST_MS
   }
 
-  /** How much later than on a fast network something may come; undefined before any answer. */
+  /** The extra delay to allow compared with a fast network. Undefined before the first sample. */
   get lateMs(): number | undefined {
     if (this.#samples.length === 0) return undefined
     const lateMs = LATE_ROUND_TRIPS * Math.max(0, this.#typicalMs - FAST_MS)

@@ -1,7 +1,7 @@
 /**
- * A session: one libp2p connection to a member with its two long-lived streams. The side that
- * dialled opens them, raft first (Yamux lets streams write in the order of their creation), and
- * both sides say hello on the control stream. Only then does the session count as up.
+ * A session is one libp2p connection to a member, with its two long-lived streams. The side that
+ * dialled opens them, the Raft stream first because Yamux gives write priority in order of
+ * creation. The session is up once both sides have sent a hello on the control stream.
  *
  *   opening ──streams and hello──► up ──connection, a stream, or liveness lost──► closed
  *      └───────────────deadline, refusal──────────────────────────────────────────┘
@@ -21,76 +21,75 @@ import { type QuietLine, type QuietPace, quietLineOf } from '../transport/idle-k
 import { measureLine, socketOf } from '../transport/tcp-options.ts'
 import { relayOf } from '../tunnel/tunnel-wire.ts'
 
-/** Protocol of Raft's messages. */
+/** Protocol ID of the Raft stream. */
 export const RAFT_PROTOCOL = '/skein/raft/1'
-/** Protocol of requests, answers and pings. */
+/** Protocol ID of the stream for requests, responses and pings. */
 export const CONTROL_PROTOCOL = '/skein/control/1'
 
-/** Time for streams and hello after the connection is made. */
+/** Timeout for opening the streams and exchanging hellos on a new connection. */
 export const HELLO_TIMEOUT_MS = 5_000
-/** Largest frame of Raft's stream: one command with its envelope. */
+/** Maximum frame size on the Raft stream: one command plus its envelope. */
 export const RAFT_FRAME_BYTES_MAX = COMMAND_BYTES_MAX + 64 * 1024
 /**
- * Bytes of Raft messages that wait for a slow peer: what Raft lets be under way, and one command
- * more. What exceeds them is dropped; Raft repeats it.
+ * Maximum size of the Raft messages queued for a slow peer: Raft's in-flight limit plus one
+ * command. Further messages are dropped, and Raft resends them.
  */
 const RAFT_QUEUE_BYTES_MAX = INFLIGHT_BYTES_MAX + RAFT_FRAME_BYTES_MAX
 
 /** Weight of a new sample in the smoothed round-trip time (RFC 6298: 1/8). */
 const RTT_GAIN = 1 / 8
 
-/** Why a session ended: its process or its connection went away, or it fell silent. */
+/** Why a session ended: its process or connection went away, or the peer stopped responding. */
 export type LossReason = 'closed' | 'timeout'
 
-/** For how long nothing was heard of a peer. */
+/** How long a peer has been silent. */
 interface Silence {
-  /** Up to the moment at which this process began not to listen, or to now. */
+  /** The silence up to now, or up to the start of this process's current stall. */
   readonly silentMs: number
-  /** How much of it this process listened. */
+  /** The part of the silence during which this process was not stalled. */
   readonly listenedMs: number
 }
 
-/** What a session needs. */
 interface SessionComponents {
   readonly clock: Clock
   readonly handlers: RequestHandlers
 }
 
-/** Who talks: fixed for the life of a session. */
+/** The two ends of a session, which never change. */
 interface SessionPeers {
   readonly nodeId: string
   readonly peerId: string
   readonly self: Pick<Hello, 'version' | 'nodeId' | 'incarnation' | 'format'>
 }
 
-/** What the link is told. */
+/** The events that a session reports to its link. */
 interface SessionEvents {
   onUp(session: Session): void
   onRaftFrame(body: Uint8Array): void
-  /** A ping was answered after so long. */
+  /** A ping response arrived after `rttMs`. */
   onRoundTrip(rttMs: number): void
-  /** The peer speaks another version of the mesh's protocol: there will be no link. */
-  onForeign(version: number): void
-  /** Once. `wasInstalled` tells a lost session from one that never came to be. */
+  /** The peer uses a different mesh protocol version, so the session cannot come up. */
+  onVersionMismatch(version: number): void
+  /** Called exactly once, whether or not the session was ever up. */
   onClosed(session: Session, reason: LossReason, cause: string): void
 }
 
 /** One connection and its streams. */
 export class Session {
   readonly connection: Connection
-  /** This side dialled. */
+  /** Whether this side dialled. */
   readonly dialled: boolean
-  /** The member beside this node through which the connection runs; undefined = direct. */
+  /** The neighbour that relays the connection. Undefined if it is direct. */
   readonly via: string | undefined
-  /** The IP address of the far end; undefined when the connection runs through another member. */
+  /** The peer's IP address. Undefined if the connection is relayed. */
   readonly address: string | undefined
-  /** Where this side dialled; undefined when the far end did, or through another member. */
+  /** The address that this side dialled. Undefined for an inbound or relayed connection. */
   readonly dialledAddress: string | undefined
-  /** Under the connection; undefined when it runs through another member. */
+  /** The underlying socket. Undefined if the connection is relayed. */
   readonly socket: Socket | undefined
-  /** Undefined when this connection cannot be quiet. */
-  readonly #line: QuietLine | undefined
-  /** Shared by the byte streams that leave on this connection. */
+  /** Undefined if this connection does not support idle mode. */
+  readonly #keepalive: QuietLine | undefined
+  /** Shared by all byte streams sent on this connection. */
   readonly congestionWindow: CongestionWindow
   readonly #components: SessionComponents
   readonly #peers: SessionPeers
@@ -100,20 +99,20 @@ export class Session {
   #control: ControlLane | undefined
   #raft: FrameChannel | undefined
   #peerHello: Hello | undefined
-  /** When anything was heard last; monotonic. */
-  #heardMs: number
-  /** When there was a frame last; the rest only shows that the peer lives. */
+  /** Monotonic time at which anything was last received. */
+  #receivedMs: number
+  /** When the last frame was received. Other bytes only show that the peer is alive. */
   #frameMs: number
-  /** What had come by then, decrypted or not. */
-  #heardBytes = 0
-  /** For how long this process has not listened since then, as far as it was told. */
+  /** Bytes read from the socket when anything was last received, whether decrypted yet or not. */
+  #receivedBytes = 0
+  /** Total reported stall time of this process since anything was last received. */
   #stalledMs = 0
   #upSinceMs = 0
   #rttMs: number | undefined
-  /** Sends that were counted when `#sentMs` was set last. */
+  /** The send count when `#sentMs` was last set. */
   #sends = 0
   #sentMs: number
-  /** Open duplex streams on this connection. */
+  /** Number of open duplex streams on this connection. */
   #duplexes = 0
 
   constructor(
@@ -127,8 +126,8 @@ export class Session {
     this.via = relayOf(connection)
     const remote = connection.remoteAddr.toString()
     this.address = ipOf(remote)
-    const isOwn = this.dialled && this.via === undefined
-    this.dialledAddress = isOwn ? withoutPeerId(remote) : undefined
+    const isDirectDial = this.dialled && this.via === undefined
+    this.dialledAddress = isDirectDial ? withoutPeerId(remote) : undefined
     const socket = socketOf(connection)
     this.socket = socket
     this.congestionWindow = new CongestionWindow(
@@ -138,10 +137,10 @@ export class Session {
     this.#components = components
     this.#peers = peers
     this.#events = events
-    this.#heardMs = components.clock.monotonicMs()
-    this.#frameMs = this.#heardMs
-    this.#sentMs = this.#heardMs
-    this.#line = quietLineOf(connection)
+    this.#receivedMs = components.clock.monotonicMs()
+    this.#frameMs = this.#receivedMs
+    this.#sentMs = this.#receivedMs
+    this.#keepalive = quietLineOf(connection)
     this.#helloTimer = components.clock.after(HELLO_TIMEOUT_MS, () => {
       this.close('timeout', 'no hello in time')
     })
@@ -160,12 +159,12 @@ export class Session {
     return this.#status
   }
 
-  /** Tells starts of the same node apart; undefined before its hello. */
+  /** Distinguishes different starts of the same node. Undefined before its hello. */
   get incarnation(): string | undefined {
     return this.#peerHello?.incarnation
   }
 
-  /** The newest format that the peer reads; undefined before its hello. */
+  /** The newest format that the peer can read. Undefined before its hello. */
   get format(): number | undefined {
     return this.#peerHello?.format
   }
@@ -178,27 +177,27 @@ export class Session {
     return this.#upSinceMs
   }
 
-  /** Messages of Noise so far, in the direction that has had more. */
+  /** Number of Noise messages so far in the busier direction. */
   get messageCount(): number {
-    return this.#line?.messageCount ?? 0
+    return this.#keepalive?.messageCount ?? 0
   }
 
-  /** The control lane of a session that is up. */
+  /** The control lane, while the session is up. */
   get control(): ControlLane | undefined {
     return this.#status === 'up' ? this.#control : undefined
   }
 
-  /** The raft channel of a session that is up. */
+  /** The Raft channel, while the session is up. */
   get raft(): FrameChannel | undefined {
     return this.#status === 'up' ? this.#raft : undefined
   }
 
-  /** Whether nobody waits for anything on this session. */
+  /** Whether the session has no open streams and no requests in flight. */
   get idle(): boolean {
     return this.#duplexes === 0 && (this.#control?.inFlight ?? 0) === 0
   }
 
-  /** Dialling side: opens both streams and says hello. Rejects when that fails. */
+  /** Opens both streams and sends the hello. Only the dialling side calls this. */
   async openStreams(signal: AbortSignal): Promise<void> {
     const [raft, control] = await Promise.all([
       this.connection.newStream(RAFT_PROTOCOL, { signal }),
@@ -206,10 +205,9 @@ export class Session {
     ])
     this.attachRaft(raft)
     this.attachControl(control)
-    this.#sayHello()
+    this.#sendHello()
   }
 
-  /** Takes the raft stream. */
   attachRaft(stream: MuxedStream): void {
     if (this.#raft !== undefined || this.#status === 'closed') {
       stream.abort(new SwarmError('FAILED_PRECONDITION', 'raft stream: a session has only one'))
@@ -217,14 +215,13 @@ export class Session {
     }
     const options = { frameBytesMax: RAFT_FRAME_BYTES_MAX, queueBytesMax: RAFT_QUEUE_BYTES_MAX }
     this.#raft = new FrameChannel(stream, options, {
-      onBytes: () => this.heard(),
+      onBytes: () => this.recordFrame(),
       onFrame: (body) => this.#events.onRaftFrame(body),
       onClose: (reason) => this.close('closed', `raft stream: ${reason}`),
     })
     this.#maybeUp()
   }
 
-  /** Takes the control stream. */
   attachControl(stream: MuxedStream): void {
     if (this.#control !== undefined || this.#status === 'closed') {
       stream.abort(new SwarmError('FAILED_PRECONDITION', 'control stream: a session has only one'))
@@ -233,7 +230,7 @@ export class Session {
     const { clock, handlers } = this.#components
     const components = { clock, handlers, stream }
     this.#control = new ControlLane(this.#peers.nodeId, components, {
-      onBytes: () => this.heard(),
+      onBytes: () => this.recordFrame(),
       onHello: (hello) => this.#onHello(hello),
       onRoundTrip: (rttMs) => this.#onRoundTrip(rttMs),
       onClose: (reason) => this.close('closed', `control stream: ${reason}`),
@@ -248,62 +245,66 @@ export class Session {
     this.#duplexes -= 1
   }
 
-  /** Whether both ends only show that they live, and nothing need be looked at. */
+  /**
+   * Whether the connection is in idle mode, where only keepalives flow and no checks are needed.
+   */
   get isQuiet(): boolean {
-    return this.#line?.isQuiet === true
+    return this.#keepalive?.isQuiet === true
   }
 
-  /** Whether `rest` will be possible once there is nothing to say. */
+  /** Whether `beginIdle` can succeed once the traffic stops. */
   get mayBeQuiet(): boolean {
-    return this.#line?.mayBeQuiet === true
+    return this.#keepalive?.mayBeQuiet === true
   }
 
   /**
-   * Lets the connection be quiet when there has been no frame for `afterMs`; `onEnd` is called when
-   * it is so no more.
+   * Enters idle mode if there has been no frame for `afterMs`. `onEnd` is called when idle mode
+   * ends.
    */
-  rest(pace: QuietPace, afterMs: number, onEnd: () => void): boolean {
+  beginIdle(intervals: QuietPace, afterMs: number, onEnd: () => void): boolean {
     const nowMs = this.#components.clock.monotonicMs()
-    const isTalking = nowMs - this.#frameMs < afterMs || this.quietMs() < afterMs
-    if (isTalking || this.#line === undefined) return false
-    return this.#line.begin(pace, !this.dialled, (silentMs) => {
-      this.#heardMs = this.#components.clock.monotonicMs() - silentMs
+    const isActive = nowMs - this.#frameMs < afterMs || this.sinceLastSendMs() < afterMs
+    if (isActive || this.#keepalive === undefined) return false
+    return this.#keepalive.begin(intervals, !this.dialled, (silentMs) => {
+      this.#receivedMs = this.#components.clock.monotonicMs() - silentMs
       this.#stalledMs = 0
       onEnd()
     })
   }
 
-  /** Ends the quiet, if there is one. */
-  stir(): void {
-    this.#line?.end()
+  /** Leaves idle mode, if the connection is in it. */
+  endIdle(): void {
+    this.#keepalive?.end()
   }
 
-  /** Shows the peer that this end lives, if it had no frame for `afterMs`. */
-  show(afterMs: number): void {
-    if (this.quietMs() >= afterMs) this.#line?.say()
+  /** Sends a keepalive if no frame has been sent for `afterMs`. */
+  sendKeepalive(afterMs: number): void {
+    if (this.sinceLastSendMs() >= afterMs) this.#keepalive?.say()
   }
 
-  /** A frame, or a part of one, came from the peer. */
-  heard(): void {
+  /** Records that all or part of a frame arrived from the peer. */
+  recordFrame(): void {
     this.#frameMs = this.#components.clock.monotonicMs()
     this.#onBytes()
   }
 
   #onBytes(): void {
-    this.#heardMs = this.#components.clock.monotonicMs()
-    this.#heardBytes = this.socket?.bytesRead ?? 0
+    this.#receivedMs = this.#components.clock.monotonicMs()
+    this.#receivedBytes = this.socket?.bytesRead ?? 0
     this.#stalledMs = 0
   }
 
   /**
-   * How long the peer has been silent; this process did not listen in the last `stalledMs`. What
-   * came in these is read after this call, what came in earlier stalls has been read.
+   * Returns how long the peer has been silent, given that this process was stalled for the last
+   * `stalledMs`. Data that arrived during that stall is read after this call, whereas data from
+   * earlier stalls has already been read.
    */
   silence(stalledMs: number): Silence {
     if (this.isQuiet) return { silentMs: 0, listenedMs: 0 }
-    // On a thin line a message takes seconds, and can be read only when all of it is here.
-    if ((this.socket?.bytesRead ?? 0) > this.#heardBytes) this.#onBytes()
-    const sinceMs = this.#components.clock.monotonicMs() - this.#heardMs
+    // On a slow link a message takes seconds to arrive and cannot be decrypted until it is
+    // complete.
+    if ((this.socket?.bytesRead ?? 0) > this.#receivedBytes) this.#onBytes()
+    const sinceMs = this.#components.clock.monotonicMs() - this.#receivedMs
     this.#stalledMs += Math.min(stalledMs, sinceMs)
     return {
       silentMs: Math.max(0, sinceMs - stalledMs),
@@ -311,8 +312,10 @@ export class Session {
     }
   }
 
-  /** For how long the peer has had no frame from here, as far as earlier calls can tell. */
-  quietMs(): number {
+  /**
+   * Returns the time since a frame was last sent, with the resolution of the calls to this method.
+   */
+  sinceLastSendMs(): number {
     const now = this.#components.clock.monotonicMs()
     const sends = (this.#control?.sends ?? 0) + (this.#raft?.sends ?? 0)
     if (sends !== this.#sends) this.#sentMs = now
@@ -320,21 +323,21 @@ export class Session {
     return now - this.#sentMs
   }
 
-  /** Drops the connection at once. */
+  /** Aborts the connection immediately. */
   close(reason: LossReason, cause: string): void {
     if (this.#status === 'closed') return
     this.#onClosed(reason, cause)
     this.connection.abort(new SwarmError('UNAVAILABLE', `session: ${cause}`))
   }
 
-  #sayHello(): void {
+  #sendHello(): void {
     const { version, nodeId, incarnation, format } = this.#peers.self
     this.#control?.hello({ type: 'hello', version, nodeId, incarnation, format })
   }
 
   #onHello(hello: Hello): void {
     if (hello.version !== this.#peers.self.version) {
-      this.#events.onForeign(hello.version)
+      this.#events.onVersionMismatch(hello.version)
       throw new SwarmError(
         'FAILED_PRECONDITION',
         `node ${this.#peers.nodeId}: speaks version ${hello.version} of the mesh's protocol`,
@@ -353,7 +356,7 @@ export class Session {
     this.#status = 'up'
     this.#upSinceMs = this.#components.clock.monotonicMs()
     this.#helloTimer.cancel()
-    if (!this.dialled) this.#sayHello()
+    if (!this.dialled) this.#sendHello()
     this.#events.onUp(this)
   }
 
@@ -371,7 +374,9 @@ export class Session {
   }
 }
 
-/** The kernel's own give-up is silence; everything else is an end that somebody made. */
+/**
+ * Errors with which the kernel gives up on a silent peer. Any other error means a deliberate close.
+ */
 const SILENCE_CODES: ReadonlySet<unknown> = new Set(['ETIMEDOUT', 'EHOSTUNREACH', 'ENETUNREACH'])
 
 function lossReason(error: Error | undefined): LossReason {

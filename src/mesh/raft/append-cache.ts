@@ -1,32 +1,32 @@
-/** Appends that were sent or received lately, by their digest (`site-relay.ts`). */
+/** Caches recently sent or received appends by their digest (`site-relay.ts`). */
 import { createHash } from 'node:crypto'
 import { within } from '../../base/deadline.ts'
 import { INFLIGHT_BYTES_MAX } from '../../raft/runtime/options.ts'
 
-/** What an append costs besides its bytes, generously. */
+/** A generous estimate of the memory overhead per cached append. */
 const OVERHEAD_BYTES = 1_024
 
-/** One append, without what differs from receiver to receiver. */
-interface ShelvedAppend {
+/** One append, without the fields that differ between receivers. */
+interface CachedAppend {
   readonly digest: string
   readonly bytes: Uint8Array
-  /** Members to whom this node has sent the bytes. */
+  /** Members to which this node has sent the bytes. */
   readonly holders: Set<string>
 }
 
-/** SHA-256, as text. */
+/** Returns the SHA-256 digest in base64url. */
 export function digestOf(bytes: Uint8Array): string {
   return createHash('sha256').update(bytes).digest('base64url')
 }
 
-/** Holds as much as Raft lets be under way to one member; then the oldest goes. */
-export class AppendShelf {
-  readonly #appends = new Map<string, ShelvedAppend>()
-  readonly #waiters = new Set<(append: ShelvedAppend) => void>()
+/** Holds up to Raft's in-flight limit for one member, and evicts the oldest appends beyond that. */
+export class AppendCache {
+  readonly #appends = new Map<string, CachedAppend>()
+  readonly #waiters = new Set<(append: CachedAppend) => void>()
   #sizeBytes = 0
 
-  /** Keeps a copy, unless there is one. */
-  put(bytes: Uint8Array): ShelvedAppend {
+  /** Caches a copy of `bytes`, unless it is already cached. */
+  put(bytes: Uint8Array): CachedAppend {
     const digest = digestOf(bytes)
     const known = this.#appends.get(digest)
     if (known !== undefined) return known
@@ -42,14 +42,17 @@ export class AppendShelf {
     return append
   }
 
-  get(digest: string): ShelvedAppend | undefined {
+  get(digest: string): CachedAppend | undefined {
     return this.#appends.get(digest)
   }
 
-  /** Resolves when that append is put here. @throws the signal's reason */
-  arrival(digest: string, signal: AbortSignal): Promise<ShelvedAppend> {
-    const { promise, resolve } = Promise.withResolvers<ShelvedAppend>()
-    const waiter = (append: ShelvedAppend): void => {
+  /**
+   * Resolves when the append with this digest is cached.
+   * @throws the signal's reason
+   */
+  waitFor(digest: string, signal: AbortSignal): Promise<CachedAppend> {
+    const { promise, resolve } = Promise.withResolvers<CachedAppend>()
+    const waiter = (append: CachedAppend): void => {
       if (append.digest === digest) resolve(append)
     }
     this.#waiters.add(waiter)

@@ -1,5 +1,6 @@
 /**
- * raft-ts on real meshes: replication, a command of the largest size, a lost leader, a late member.
+ * Tests raft-ts over real meshes: replication, a maximum-size command, a lost leader and a late
+ * member.
  */
 import test, { type ExecutionContext } from 'ava'
 import { until } from '../../base/testing/until.ts'
@@ -11,7 +12,7 @@ import type { MeshHost } from '../mesh.ts'
 import { RaftTransport } from './raft-transport.ts'
 import { components, connectAll, connected, loopbackMesh } from '../testing/swarm.ts'
 
-/** Remembers the lengths of all commands. */
+/** A state machine that records the length of every command. */
 class Lengths implements StateMachine<number> {
   lengths: number[] = []
   restores = 0
@@ -77,11 +78,11 @@ test.serial('a group replicates commands of every size over the mesh', async (t)
   t.is(leaderOf(members), leader)
 })
 
-test.serial('when the leader’s process goes, another leads soon and nothing is lost', async (t) => {
+test.serial('when the leader stops, another is elected quickly and nothing is lost', async (t) => {
   const members = await group(t, 3)
   const leader = leaderOf(members)
   await leader?.raft.apply(new Uint8Array(1))
-  const rest = members.filter((one) => one !== leader)
+  const rest = members.filter((other) => other !== leader)
   const startMs = systemClock.monotonicMs()
   await leader?.mesh.close()
   await until(() => leaderOf(rest) !== undefined)

@@ -5,7 +5,7 @@ import { until } from '../../base/testing/until.ts'
 import type { AppendRequest, Message } from '../../raft/core/message.ts'
 import { encodeMessages } from '../../raft/runtime/wire/codec.ts'
 import { INFLIGHT_BYTES_MAX } from '../../raft/runtime/options.ts'
-import { AppendShelf } from './append-cache.ts'
+import { AppendCache } from './append-cache.ts'
 import type { MeshHost } from '../mesh.ts'
 import { RaftTransport } from './raft-transport.ts'
 import { FEED_METHOD, SiteFeed } from './site-relay.ts'
@@ -89,9 +89,9 @@ test('a worker cannot make another one fetch entries, or send any as the leader'
 
 test('a shelf hands over what comes later, and forgets the oldest when it is full', async (t) => {
   const bytes = Uint8Array.of(1)
-  const { digest } = new AppendShelf().put(bytes)
-  const shelf = new AppendShelf()
-  const arrival = shelf.arrival(digest, new AbortController().signal)
+  const { digest } = new AppendCache().put(bytes)
+  const shelf = new AppendCache()
+  const arrival = shelf.waitFor(digest, new AbortController().signal)
   shelf.put(Uint8Array.of(2))
   shelf.put(bytes)
   t.deepEqual((await arrival).bytes, bytes)

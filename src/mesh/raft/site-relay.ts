@@ -20,7 +20,7 @@ import { SerialQueue } from '../../base/serial-queue.ts'
 import type { AppendRequest, Message } from '../../raft/core/message.ts'
 import { decodeMessages, encodeMessages } from '../../raft/runtime/wire/codec.ts'
 import { Row } from '../../raft/runtime/wire/row-reader.ts'
-import { AppendShelf, digestOf } from './append-cache.ts'
+import { AppendCache, digestOf } from './append-cache.ts'
 import { decodeMessagePack } from '../streams/control-message.ts'
 import { CONTROL_MESSAGE_BYTES_MAX, type Mesh } from '../ports.ts'
 
@@ -57,7 +57,7 @@ interface SiteFeedComponents {
 /** All three parts: the leader's, a feeder's, and that of a worker that is fed. */
 export class SiteFeed {
   readonly #components: SiteFeedComponents
-  readonly #shelf = new AppendShelf()
+  readonly #shelf = new AppendCache()
   /** Until when, by worker and feeder; monotonic milliseconds. */
   readonly #shunned = new Map<string, number>()
   /** By sender: Raft would refuse an append that overtakes another. */
@@ -169,7 +169,7 @@ export class SiteFeed {
     // A signal of its own: hundreds may wait, and Node warns of so many listeners.
     const stop = AbortSignal.any([this.#stop.signal])
     using limit = deadline(this.#components.clock, FEEDER_TIMEOUT_MS, 'fed append', stop)
-    return (this.#shelf.get(digest) ?? (await this.#shelf.arrival(digest, limit.signal))).bytes
+    return (this.#shelf.get(digest) ?? (await this.#shelf.waitFor(digest, limit.signal))).bytes
   }
 
   /** A complaint changes only how the one who makes it is fed. */

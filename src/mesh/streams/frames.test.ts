@@ -29,12 +29,12 @@ import { encodeFrame, encodeParts, FrameReader, SEND_BYTES_MAX } from './frames.
 import {
   HANDSHAKES_PER_SOURCE_MAX,
   Handshakes,
-  STRANGERS_MAX,
-  STRANGER_CHECK_MS,
-  STRANGER_IDLE_MS,
-  STRANGER_MAX_MS,
-  STRANGER_STREAMS_MAX,
-  Strangers,
+  NON_MEMBERS_MAX,
+  NON_MEMBER_CHECK_MS,
+  NON_MEMBER_IDLE_MS,
+  NON_MEMBER_MAX_MS,
+  NON_MEMBER_STREAMS_MAX,
+  NonMembers,
 } from '../links/non-members.ts'
 import type { MuxedStream } from '../transport/muxed-stream.ts'
 
@@ -241,7 +241,7 @@ test('a stranger is cut for many streams, for none, and for staying', (t) => {
       return { cancel: () => (due = due.filter((other) => other !== timer)) }
     },
   }
-  const strangers = new Strangers(clock, { isMember: (peerId) => peerId === 'member' })
+  const strangers = new NonMembers(clock, { isMember: (peerId) => peerId === 'member' })
   const cutAfterMs = (peerId: string, streams: number): number | undefined => {
     const startMs = now
     const cutsMs: number[] = []
@@ -254,22 +254,26 @@ test('a stranger is cut for many streams, for none, and for staying', (t) => {
       abort: () => cutsMs.push(now - startMs),
     } as unknown as Connection
     strangers.opened(connection)
-    for (; cutsMs.length === 0 && now - startMs < 2 * STRANGER_MAX_MS; now += STRANGER_CHECK_MS) {
+    for (
+      ;
+      cutsMs.length === 0 && now - startMs < 2 * NON_MEMBER_MAX_MS;
+      now += NON_MEMBER_CHECK_MS
+    ) {
       const ready = due.filter(({ atMs }) => atMs <= now)
       due = due.filter(({ atMs }) => atMs > now)
       for (const { run } of ready) run()
     }
     return cutsMs[0]
   }
-  t.is(cutAfterMs('stranger', STRANGER_STREAMS_MAX + 1), STRANGER_CHECK_MS)
-  t.is(cutAfterMs('stranger', 0), STRANGER_IDLE_MS)
-  t.is(cutAfterMs('stranger', 1), STRANGER_MAX_MS)
+  t.is(cutAfterMs('stranger', NON_MEMBER_STREAMS_MAX + 1), NON_MEMBER_CHECK_MS)
+  t.is(cutAfterMs('stranger', 0), NON_MEMBER_IDLE_MS)
+  t.is(cutAfterMs('stranger', 1), NON_MEMBER_MAX_MS)
   t.is(cutAfterMs('member', 50), undefined)
   t.deepEqual(due, [])
 })
 
 test('strangers share their places by where they come from', (t) => {
-  const strangers = new Strangers(new SimulatedClock(), { isMember: () => false })
+  const strangers = new NonMembers(new SimulatedClock(), { isMember: () => false })
   const cut: string[] = []
   let serial = 0
   const come = (host: string): boolean => {
@@ -283,7 +287,7 @@ test('strangers share their places by where they come from', (t) => {
   }
   const fill = (host: string, count: number): number =>
     Array.from({ length: count }, () => come(host)).filter(Boolean).length
-  t.is(fill('10.0.0.1', 70), STRANGERS_MAX)
+  t.is(fill('10.0.0.1', 70), NON_MEMBERS_MAX)
   t.is(fill('10.0.0.2', 16), 16, 'a site that joins sixteen nodes at once')
   t.deepEqual(cut.slice(0, 2), ['10.0.0.1 1', '10.0.0.1 2'], 'the oldest have made room')
   t.is(fill('10.0.0.3', 70), 24, 'no more than others have')

@@ -29,7 +29,7 @@ import { withLinkLocal } from './link-local.ts'
 import { noDatastore } from './no-datastore.ts'
 import { QuietLines, quietNoise } from './idle-keepalive.ts'
 import { quietLogger } from './silent-logger.ts'
-import { HANDSHAKES_PER_SOURCE_MAX, Handshakes, Strangers } from '../links/non-members.ts'
+import { HANDSHAKES_PER_SOURCE_MAX, Handshakes, NonMembers } from '../links/non-members.ts'
 import type { Membership } from '../links/non-members.ts'
 import { coalesceWrites } from './coalesced-writes.ts'
 import { withSmallSegments } from './tcp-options.ts'
@@ -114,7 +114,7 @@ export async function startHost(
   const privateKey = await generateKeyPairFromSeed('Ed25519', options.privateKeySeed)
   const lines = new QuietLines()
   try {
-    const strangers = new Strangers(components.clock, gate)
+    const strangers = new NonMembers(components.clock, gate)
     const gater = gateHooks(gate, strangers)
     const node = await createNode(options, { privateKey, gater, lines })
     node.addEventListener('connection:open', ({ detail }) => strangers.opened(detail))
@@ -200,7 +200,7 @@ type GateHooks = Required<
 >
 
 /** Asked when a connection comes, and when the key at its other end is proven. */
-function gateHooks(gate: Gate, strangers: Strangers): GateHooks {
+function gateHooks(gate: Gate, strangers: NonMembers): GateHooks {
   const handshakes = new Handshakes()
   return {
     denyInboundConnection: (wire) => !handshakes.begin(wire),

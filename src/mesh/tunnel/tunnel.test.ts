@@ -260,7 +260,7 @@ for (const [kind, cut] of [
   ['relayed', [[A, C]]],
 ] as const) {
   test(`a worn ${kind} connection is replaced while the link stays up`, async (t) => {
-    const timers = { wornAfterMessages: 50, deadAfterMs: 6_000 }
+    const timers = { renewAfterMessages: 50, deadAfterMs: 6_000 }
     // Connections to B, a node of the first release, are not replaced.
     await using net = await FaultyLinks.make(3, cut, (at) => ({ format: at === B ? 1 : 2, timers }))
     answerWho(net.meshes)
