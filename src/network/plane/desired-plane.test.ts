@@ -162,7 +162,7 @@ test('the mesh carries packets when the tunnel is blocked', (t) => {
   t.true(desired?.encrypts)
   t.regex(
     desired?.notes.join('\n') ?? '',
-    /cut: .*mesh.*no answer[^]*old: not reached.*no answer[^]*six: .*family[^]*twin: .*another site/,
+    /cut: .*mesh.*no reply[^]*old: not reached.*no reply[^]*six: .*family[^]*twin: .*another site/,
   )
 })
 
@@ -392,7 +392,7 @@ test('the reconciler follows the store but ignores task status updates', async (
   t.is(plane.applied.length, stopped)
 })
 
-test('progress advances after an apply, even a failed one, and at once for irrelevant entries', async (t) => {
+test('progress advances after an apply, even a failed one, and immediately for irrelevant entries', async (t) => {
   const fixture = new Fixture()
   const { store } = fixture
   const clock = new ManualClock()

@@ -60,8 +60,8 @@ type PlaneElements = Readonly<Record<SmallSet, readonly SetElement[]>>
 export function planeElements(desired: DesiredPlane, family: PlaneFamily): PlaneElements {
   const { tasks } = desired
   const address = addressConverter(desired, family)
-  const ranges = (texts: readonly string[]): SetElement[] =>
-    mergedRanges(texts).map(({ first, last }) => ({
+  const ranges = (prefixes: readonly string[]): SetElement[] =>
+    mergedRanges(prefixes).map(({ first, last }) => ({
       key: [`${address(ipv4Text(first))}-${address(ipv4Text(last))}`],
     }))
   const profiles = assignProfiles(tasks)

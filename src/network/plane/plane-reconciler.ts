@@ -81,7 +81,7 @@ export class PlaneReconciler {
     return [...this.#faults, ...(this.#desired?.notes ?? [])]
   }
 
-  /** How far the plane has caught up with the store. */
+  /** The store index that the plane has caught up with. */
   get progress(): Programmed {
     return this.#follower.progress
   }

@@ -44,7 +44,7 @@ export async function hostFirewallFaults(
   const chains = (await socket.dump(dumpChains())).flatMap(
     (message) => decodeBaseChain(message) ?? [],
   )
-  const texts = new Map<string, string>()
+  const listings = new Map<string, string>()
   const faults: string[] = []
   // Skip our own tables. They can be large, and listing them would run `nft` every minute.
   for (const chain of chains.filter(({ table }) => !table.name.startsWith('skein_'))) {
@@ -53,8 +53,8 @@ export async function hostFirewallFaults(
     if (table.family !== 'inet' && table.family !== 'ipv4' && !isIpv6(chain, options)) continue
     const name = `${FAMILY_KEYWORDS[table.family] ?? table.family} ${table.name}`
     const rules =
-      texts.get(name) ?? (await readNft(['list', 'table', ...name.split(' ')], options.netns))
-    texts.set(name, rules)
+      listings.get(name) ?? (await readNft(['list', 'table', ...name.split(' ')], options.netns))
+    listings.set(name, rules)
     if (namesDevice(rules, options.bridge)) continue
     if (policy !== 'drop' && !endsWithCatchAll(rules, chain.name)) continue
     const behaviour = policy === 'drop' ? 'drops by default' : 'blocks all unmatched packets'
