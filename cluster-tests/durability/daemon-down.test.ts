@@ -13,7 +13,7 @@ import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 import { IMAGE } from '../harness/swarm.ts'
 import { resolve } from '../harness/task-dns.ts'
 import { pids } from '../harness/web.ts'
-import { untilSpread } from '../ipvs-daemons/in-world.ts'
+import { untilSpread } from '../ipvs-daemons/cluster-case.ts'
 import { Stream } from '../ipvs-daemons/requests.ts'
 import { HOSTS, PORT, World } from '../ipvs-daemons/world.ts'
 

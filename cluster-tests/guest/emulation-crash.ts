@@ -1,16 +1,20 @@
 /**
- * On an emulated processor Node may crash before it has done anything: what V8 writes is code that is being run. The
- * guest is booted again then. What runs there also runs in User Mode Linux, where a crash is a failure.
+ * On an emulated processor Node sometimes crashes at startup, because V8 writes to code that is
+ * being executed. In that case the guest is booted again. The same tests also run in User Mode
+ * Linux, where a crash counts as a failure.
  */
 import { errorText } from '../../src/base/errors.ts'
 import type { GuestTier } from './guest-run.ts'
 
-/** As a shell tells it, and as ava tells it of its first test file. */
+/** Matches a crash as reported by a shell, or by ava for its first test file. */
 const CRASH = /guest: status 139\n|^not ok 1 - .* exited due to SIG/m
 const CRASHES_MAX = 3
 
-/** What `run` gives, which boots a guest and fails when nothing came of it. */
-export async function pastCrashes<T>(tier: GuestTier, run: () => Promise<T>): Promise<T> {
+/**
+ * Calls `run`, which boots a guest and throws if it produced nothing, and retries after emulation
+ * crashes.
+ */
+export async function retryOnCrash<T>(tier: GuestTier, run: () => Promise<T>): Promise<T> {
   for (let crashes = 1; ; crashes += 1) {
     try {
       return await run()

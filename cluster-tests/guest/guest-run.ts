@@ -1,53 +1,53 @@
 /**
- * What a guest is told and what it gives back, and the folder through which host and guest talk:
- * `command`, `modules`, `writable`, `system` and the scripts go in, `status` comes out.
+ * A guest's inputs and results, and the folder through which the host and guest communicate. The
+ * host writes `command`, `modules`, `writable`, `system` and the scripts; the guest writes
+ * `status`.
  */
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 
-/** Kernels to choose from: `uml` is quick and has IPVS, `qemu` has nftables too. */
+/** The available kernels. `uml` is fast and has IPVS; `qemu` also has nftables. */
 export type GuestTier = 'uml' | 'qemu'
 
-/** A command to run in a throw-away kernel. */
+/** A command to run in a disposable kernel. */
 export interface GuestRun {
   readonly tier: GuestTier
   readonly command: readonly string[]
-  /** Default this process's. */
+  /** Defaults to this process's working directory. */
   readonly cwd?: string
-  /** Default {@link TIMEOUT_MS}. */
+  /** Defaults to {@link TIMEOUT_MS}. */
   readonly timeoutMs?: number
-  /** Default {@link MEMORY_MIB}. */
+  /** Defaults to {@link MEMORY_MIB}. */
   readonly memoryMib?: number
-  /** Loaded before the command; what the kernel can ask for itself need not be named. */
+  /**
+   * Kernel modules to load before the command runs. Modules that load on demand need not be listed.
+   */
   readonly modules?: readonly string[]
-  /** Folders of the host that the guest really writes. All others it changes for itself alone. */
+  /** Host folders that the guest can modify. Changes anywhere else are private to the guest. */
   readonly writable?: readonly string[]
   readonly environment?: Readonly<Record<string, string>>
-  /**
-   * Folder of a Debian that the guest boots, with systemd, in place of this machine's files. Only
-   * `qemu`.
-   */
+  /** A Debian root folder to boot with systemd instead of this machine's files. Requires `qemu`. */
   readonly system?: string
 }
 
-/** How a command ended. */
+/** The command's exit status and output. */
 export interface GuestResult {
   readonly status: number
   readonly stdout: string
   readonly stderr: string
 }
 
-/** Under load a guest runs ten times slower than it can. */
+/** A guest can run ten times slower when the host is busy. */
 export const TIMEOUT_MS = 300_000
 export const MEMORY_MIB = 1_024
 
-/** The guest did not come to an end by itself: it hung, panicked or never started. */
+/** The guest hung, panicked or failed to start. */
 export class GuestError extends Error {
   override readonly name = 'GuestError'
 }
 
-/** The folder between host and guest; removed on disposal. */
+/** The folder shared between host and guest. It is removed on disposal. */
 export class ControlFolder implements Disposable {
   readonly path = mkdtempSync(join(tmpdir(), 'skein-guest-'))
 
@@ -57,7 +57,8 @@ export class ControlFolder implements Disposable {
     this.write('writable', lines(run.writable ?? []))
     this.write('system', run.system ?? '')
     for (const script of scripts) {
-      // Written, not copied: the kernel starts it whatever mode it has in the checkout.
+      // Write the script instead of copying it, so that it is executable whatever its mode in the
+      // checkout.
       this.write(script, readFileSync(join(import.meta.dirname, script), 'utf8'))
     }
   }
@@ -70,12 +71,12 @@ export class ControlFolder implements Disposable {
     writeFileSync(this.file(name), text, { mode: 0o755 })
   }
 
-  /** The text of a file; empty when there is none. */
+  /** Returns a file's contents, or '' if it does not exist. */
   read(name: string): string {
     return existsSync(this.file(name)) ? readFileSync(this.file(name), 'utf8') : ''
   }
 
-  /** The command's exit status; undefined when the guest did not get so far. */
+  /** The command's exit status, or undefined if the guest did not get that far. */
   get status(): number | undefined {
     const text = this.read('status').trim()
     return text === '' ? undefined : Number(text)
@@ -99,7 +100,7 @@ function commandScript(run: GuestRun): string {
   return lines([`cd ${quoted(cwd)} || exit 125`, ...exports, `exec ${command}`])
 }
 
-/** A word of the shell. */
+/** Quotes an argument for the shell. */
 function quoted(word: string): string {
   return `'${word.replaceAll("'", `'\\''`)}'`
 }

@@ -1,10 +1,10 @@
-/** Tests that boot guests. */
+/** Declares tests that boot guests. */
 import { testUnless } from '../../src/base/testing/needs.ts'
 import type { ConditionalTest } from '../../src/base/testing/needs.ts'
 import type { GuestTier } from './guest-run.ts'
 import { missingGuest } from './run-in-guest.ts'
 
-/** Declares tests, one at a time, of what runs in such a guest. */
+/** Returns a serial test function that skips its tests if this tier is unavailable. */
 export function guestTest(tier: GuestTier): ConditionalTest['serial'] {
   const reason = missingGuest(tier)
   return testUnless(reason === undefined ? undefined : { need: tier, reason }).serial

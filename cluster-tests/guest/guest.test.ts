@@ -1,4 +1,4 @@
-/** The harness of throw-away kernels: what a guest may do, and that the host comes out unharmed. */
+/** Tests the guest harness itself: what a guest can do, and that the host is unaffected. */
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -10,9 +10,9 @@ import { runInGuest } from './run-in-guest.ts'
 
 const TIERS: readonly GuestTier[] = ['uml', 'qemu']
 const TEST_TIMEOUT_MS = 240_000
-/** Long enough that the guest is up and has spoken, also on a busy machine. */
+/** Long enough for the guest to boot and print its output, even on a busy machine. */
 const HANGING_MS: Readonly<Record<GuestTier, number>> = { uml: 20_000, qemu: 60_000 }
-/** As much as pipes hold, many times over. */
+/** Many times the capacity of a pipe. */
 const LINES = 60_000
 
 for (const tier of TIERS) {
@@ -26,26 +26,29 @@ for (const tier of TIERS) {
   const run = (script: string, more: Partial<GuestRun> = {}): Promise<GuestResult> =>
     runInGuest({ tier, command: ['sh', '-c', script], timeoutMs: TEST_TIMEOUT_MS, ...more })
 
-  declare('status and output arrive whole, the host’s files stay, IPVS is there', async (t) => {
-    const folder = mkdtempSync(join(tmpdir(), 'skein-guest-test-'))
-    const [own, shared] = [join(folder, 'own'), join(folder, 'shared')]
-    mkdirSync(shared)
-    writeFileSync(own, 'host')
-    t.teardown(() => rmSync(folder, { recursive: true }))
-    const script = `seq ${LINES}; echo "$WORD" >&2; echo guest >${own}; cat ${own} >&2
+  declare(
+    'status and output arrive intact, host files are protected, and IPVS is available',
+    async (t) => {
+      const folder = mkdtempSync(join(tmpdir(), 'skein-guest-test-'))
+      const [own, shared] = [join(folder, 'own'), join(folder, 'shared')]
+      mkdirSync(shared)
+      writeFileSync(own, 'host')
+      t.teardown(() => rmSync(folder, { recursive: true }))
+      const script = `seq ${LINES}; echo "$WORD" >&2; echo guest >${own}; cat ${own} >&2
       echo guest >${shared}/file; ipvsadm -A -f 1 -s rr && ipvsadm -Sn >&2; sleep 1000 & exit 42`
-    const { status, stdout, stderr } = await run(script, {
-      writable: [shared],
-      environment: { WORD: "it's" },
-    })
-    t.is(status, 42)
-    t.is(stdout, Array.from({ length: LINES }, (_unused, index) => `${index + 1}\n`).join(''))
-    t.is(stderr, "it's\nguest\n-A -f 1 -s rr\n")
-    t.is(readFileSync(own, 'utf8'), 'host')
-    t.is(readFileSync(join(shared, 'file'), 'utf8'), 'guest\n')
-  })
+      const { status, stdout, stderr } = await run(script, {
+        writable: [shared],
+        environment: { WORD: "it's" },
+      })
+      t.is(status, 42)
+      t.is(stdout, Array.from({ length: LINES }, (_unused, index) => `${index + 1}\n`).join(''))
+      t.is(stderr, "it's\nguest\n-A -f 1 -s rr\n")
+      t.is(readFileSync(own, 'utf8'), 'host')
+      t.is(readFileSync(join(shared, 'file'), 'utf8'), 'guest\n')
+    },
+  )
 
-  declare('a guest that hangs is ended, one that panics is an error', async (t) => {
+  declare('a guest that hangs is killed, and one that panics raises an error', async (t) => {
     const [late, panicked] = await Promise.all([
       t.throwsAsync(run('echo before; sleep 1000', { timeoutMs: HANGING_MS[tier] }), {
         instanceOf: GuestError,

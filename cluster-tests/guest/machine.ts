@@ -1,14 +1,16 @@
 /**
- * A virtual machine's process. It dies with this process, however that ends, and takes everything
- * it started along: it runs in a process namespace whose first process is a shell. User Mode Linux
- * must not be that first process itself: it ends a panic by aborting itself, which process 1
- * ignores.
+ * Runs a virtual machine's process so that it and all its children die with this process, however
+ * this process exits. It runs in a PID namespace with a shell as init. User Mode Linux cannot be
+ * the init process itself, because it ends a panic by aborting and PID 1 ignores that signal.
  */
 import { spawn, spawnSync } from 'node:child_process'
 import type { ChildProcess, StdioOptions } from 'node:child_process'
 import type { Readable } from 'node:stream'
 
-/** A program to start. Descriptor 1 and 2 are its own words, from 3 on `pipes` to read. */
+/**
+ * The program to start. Descriptors 1 and 2 carry its own output, and `pipes` more are opened from
+ * 3 up.
+ */
 interface MachineOptions {
   readonly command: readonly string[]
   readonly environment: Readonly<Record<string, string>>
@@ -16,12 +18,12 @@ interface MachineOptions {
   readonly timeoutMs: number
 }
 
-/** What a machine's process said. */
-interface MachineEnd {
+/** The outcome and output of the process. */
+interface MachineResult {
   readonly isTimedOut: boolean
   /** Standard output and error of the process itself. */
-  readonly words: string
-  /** What came through each pipe. */
+  readonly output: string
+  /** The data received on each pipe. */
   readonly pipes: readonly string[]
 }
 
@@ -37,23 +39,23 @@ const IN_NAMESPACE = [
 ]
 const FIRST_PIPE = 3
 
-/** Runs the program to its end. */
-export async function runMachine(options: MachineOptions): Promise<MachineEnd> {
-  const around = ['--pdeathsig', 'KILL', ...(hasNamespaces() ? IN_NAMESPACE : [])]
+/** Runs the program until it exits. */
+export async function runMachine(options: MachineOptions): Promise<MachineResult> {
+  const setprivArgs = ['--pdeathsig', 'KILL', ...(hasNamespaces() ? IN_NAMESPACE : [])]
   const stdio: StdioOptions = [
     'ignore',
     'pipe',
     'pipe',
     ...Array<'pipe'>(options.pipes).fill('pipe'),
   ]
-  const child = spawn('setpriv', [...around, ...options.command], {
+  const child = spawn('setpriv', [...setprivArgs, ...options.command], {
     stdio,
     detached: true,
     env: options.environment,
   })
-  const words = Promise.all([textOf(child, 1), textOf(child, 2)])
+  const output = Promise.all([readStream(child, 1), readStream(child, 2)])
   const pipes = Array.from({ length: options.pipes }, (_, index) =>
-    textOf(child, FIRST_PIPE + index),
+    readStream(child, FIRST_PIPE + index),
   )
   let isTimedOut = false
   const timer = setTimeout(() => {
@@ -61,33 +63,36 @@ export async function runMachine(options: MachineOptions): Promise<MachineEnd> {
     killGroup(child)
   }, options.timeoutMs)
   try {
-    await ended(child)
-    return { isTimedOut, words: (await words).join(''), pipes: await Promise.all(pipes) }
+    await untilExit(child)
+    return { isTimedOut, output: (await output).join(''), pipes: await Promise.all(pipes) }
   } finally {
     clearTimeout(timer)
   }
 }
 
-/** Ordinary users may make none, nor may root in most containers: there the process group is ended. */
+/**
+ * Ordinary users cannot create PID namespaces, nor can root in most containers. There we kill the
+ * process group instead.
+ */
 function hasNamespaces(): boolean {
   return spawnSync('unshare', ['--pid', '--fork', 'true']).status === 0
 }
 
-function ended(child: ChildProcess): Promise<void> {
+function untilExit(child: ChildProcess): Promise<void> {
   return new Promise((resolve, reject) => {
     child.once('error', reject)
     child.once('exit', () => resolve())
   })
 }
 
-/** Everything that one of the child's outputs says. */
-async function textOf(child: ChildProcess, descriptor: number): Promise<string> {
+/** Reads one of the child's output streams to the end. */
+async function readStream(child: ChildProcess, descriptor: number): Promise<string> {
   const stream = child.stdio[descriptor] as Readable
   const chunks: Buffer[] = []
   stream.on('data', (chunk: Buffer) => chunks.push(chunk))
   await new Promise((resolve) => {
     stream.once('close', resolve)
-    // A guest that dies resets the connection; what came before counts.
+    // A dying guest resets the connection. Keep the data received so far.
     stream.on('error', () => {})
   })
   return Buffer.concat(chunks).toString('utf8')
@@ -98,7 +103,7 @@ function killGroup(child: ChildProcess): void {
   try {
     process.kill(-child.pid, 'SIGKILL')
   } catch (error) {
-    // It ended meanwhile.
+    // The group may have exited already.
     if (!(error instanceof Error && 'code' in error && error.code === 'ESRCH')) throw error
   }
 }

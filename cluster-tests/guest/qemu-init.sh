@@ -1,7 +1,8 @@
 #!/bin/busybox sh
-# PID 1 of a QEMU guest, in its initial RAM disk: loads the modules that lead to the host's files over 9p,
-# lays an overlay in memory on them (as `uml-init.sh` does) and goes there. The second folder that the host
-# shares is the control folder; its file `system` names the folder of another Debian to boot with systemd.
+# PID 1 of a QEMU guest, running in its initial RAM disk. It loads the modules needed to reach the
+# host's files over 9p, mounts an in-memory overlay on them (like `uml-init.sh`) and switches to
+# it. The host's second share is the control folder, whose `system` file may name another Debian
+# root to boot with systemd.
 box=/bin/busybox
 $box mkdir -p /proc /layers /control
 $box mount -t proc proc /proc
@@ -36,7 +37,7 @@ modules=lib/modules/$($box uname -r)
 $box mkdir -p "$modules"
 $box mount --bind "/layers/host$($box cat run/skein-guest/module-folder)" "$modules"
 
-# Ports of the virtual serial device, by name.
+# Find the virtio serial ports by name.
 for port in sys/class/virtio-ports/*; do
   case $($box cat "$port/name") in
     stdout) out=/dev/${port##*/} ;;

@@ -1,8 +1,8 @@
 /**
- * The `qemu` tier: a stock Debian kernel in QEMU, two processors, IPVS and nftables. Both programs
- * are unpacked into a cache folder, nothing is installed. Where /dev/kvm brings up a guest, which is
- * tried once and remembered with the packages, it is used; else QEMU emulates: a boot takes 10 s,
- * programs run three to ten times slower.
+ * The `qemu` tier runs a stock Debian kernel in QEMU with two processors, IPVS and nftables. QEMU
+ * and the kernel are unpacked into a cache folder; nothing is installed. KVM is used if a trial
+ * guest boots with it, and that result is cached with the packages. Otherwise QEMU emulates the
+ * processor: a boot takes 10 s and programs run three to ten times slower.
  */
 import { execFileSync } from 'node:child_process'
 import {
@@ -27,11 +27,14 @@ const CACHE = join(PROJECT, 'node_modules/.cache/skein-guest')
 const ROOT = join(CACHE, 'root')
 const BUSYBOX = '/bin/busybox'
 const FETCH_TIMEOUT_MS = 240_000
-/** What the initial RAM disk needs to reach the host's files; each brings what it depends on. */
+/**
+ * Modules that the initial RAM disk needs to reach the host's files. Dependencies are added
+ * automatically.
+ */
 const BOOT_MODULES = ['virtio_pci', 'virtio_console', '9pnet_virtio', '9p', 'overlay']
 const SYSTEM_PATH = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
 
-/** What runs the guest's instructions. */
+/** QEMU's accelerator and CPU model. */
 interface Processor {
   readonly accelerator: string
   readonly model: string
@@ -39,13 +42,17 @@ interface Processor {
 
 const KVM: Processor = { accelerator: 'kvm', model: 'host' }
 /**
- * Without protection keys, which V8 changes so often that little else is emulated. One thread plays
- * both processors: with two, Node crashes now and then, since one runs code that the other writes.
+ * Protection keys are disabled because V8 changes them so often that they dominate emulation time.
+ * One thread emulates both processors. With two, Node occasionally crashes when one executes code
+ * that the other is writing.
  */
 const EMULATED: Processor = { accelerator: 'tcg,thread=single', model: 'max,pku=off' }
 const KVM_TRIAL_MS = 30_000
 
-/** Why there is no such guest here; undefined when there is. Fetches the packages if need be. */
+/**
+ * Returns the reason why QEMU guests are unavailable, or undefined if they work. Fetches the
+ * packages if necessary.
+ */
 export function missingQemu(): string | undefined {
   if (process.arch !== 'x64') return `the qemu tier has no kernel for ${process.arch}`
   if (!existsSync(BUSYBOX)) return `${BUSYBOX} is missing: install the package busybox-static`
@@ -61,28 +68,34 @@ export function missingQemu(): string | undefined {
   }
 }
 
-/** Runs a command in a new QEMU guest. @throws GuestError */
+/**
+ * Runs a command in a new QEMU guest.
+ * @throws GuestError
+ */
 export async function runInQemu(run: GuestRun): Promise<GuestResult> {
-  return runWith(await processorHere(), run)
+  return runWith(await selectProcessor(), run)
 }
 
-async function processorHere(): Promise<Processor> {
+async function selectProcessor(): Promise<Processor> {
   const { SKEIN_GUEST_ACCEL: accelerator, SKEIN_GUEST_CPU: model } = process.env
   const known = join(CACHE, 'processor')
-  const isAsked = accelerator !== undefined || model !== undefined
-  if (!isAsked && !existsSync(known)) writeFileSync(known, (await hasKvm()) ? 'kvm' : 'emulated')
-  const usual = !isAsked && readFileSync(known, 'utf8') === 'kvm' ? KVM : EMULATED
+  const isOverridden = accelerator !== undefined || model !== undefined
+  if (!isOverridden && !existsSync(known))
+    writeFileSync(known, (await hasKvm()) ? 'kvm' : 'emulated')
+  const usual = !isOverridden && readFileSync(known, 'utf8') === 'kvm' ? KVM : EMULATED
   return { accelerator: accelerator ?? usual.accelerator, model: model ?? usual.model }
 }
 
-/** Whether a guest comes up with KVM. Some machines have the device, and guests die at once. */
+/**
+ * Whether a guest boots with KVM. On some machines the device exists but guests die immediately.
+ */
 async function hasKvm(): Promise<boolean> {
   try {
     accessSync('/dev/kvm', constants.R_OK | constants.W_OK)
     const trial = { tier: 'qemu', command: ['true'], timeoutMs: KVM_TRIAL_MS } as const
     return (await runWith(KVM, trial)).status === 0
   } catch {
-    // No device, or no guest: emulation it is.
+    // The device is missing or the guest failed, so fall back to emulation.
     return false
   }
 }
@@ -93,7 +106,7 @@ async function runWith(processor: Processor, run: GuestRun): Promise<GuestResult
   using control = new ControlFolder(run, ['session.sh'])
   control.write('module-folder', `${moduleFolder(release)}\n`)
   const { timeoutMs = TIMEOUT_MS } = run
-  const { isTimedOut, words } = await runMachine({
+  const { isTimedOut, output } = await runMachine({
     command: [
       ...program(),
       ...machine(run, control, processor),
@@ -109,9 +122,9 @@ async function runWith(processor: Processor, run: GuestRun): Promise<GuestResult
   const [stdout, stderr] = [control.read('stdout'), control.read('stderr')]
   const { status } = control
   if (status !== undefined) return { status, stdout, stderr }
-  const what = isTimedOut ? `did not end within ${timeoutMs} ms` : 'ended without a status'
+  const problem = isTimedOut ? `did not end within ${timeoutMs} ms` : 'ended without a status'
   const console = control.read('console')
-  throw new GuestError(`qemu guest: ${what}\n${words}\n${console}\n${stdout}\n${stderr}`)
+  throw new GuestError(`qemu guest: ${problem}\n${output}\n${console}\n${stdout}\n${stderr}`)
 }
 
 function program(): string[] {
@@ -147,7 +160,7 @@ function share(tag: string, path: string, more = ''): string[] {
 function kernel(release: string, initrd: string, control: ControlFolder): string[] {
   const words = [
     'console=ttyS0 quiet panic=-1 mitigations=off tsc=reliable no_timer_check',
-    // Where there is a systemd: no caches to build, and nobody to log in.
+    // If systemd boots, skip its cache updates and the login prompt.
     'systemd.condition-needs-update=0 systemd.mask=serial-getty@ttyS0.service',
   ].join(' ')
   const image = join(ROOT, 'boot', `vmlinuz-${release}`)
@@ -160,7 +173,10 @@ function moduleFolder(release: string): string {
   return existsSync(usual) ? usual : join(ROOT, 'usr/lib/modules', release)
 }
 
-/** A RAM disk of busybox, a few modules and the init script; made once per kernel and script. */
+/**
+ * Builds a RAM disk with busybox, a few modules and the init script. It is cached per kernel and
+ * script.
+ */
 function initialRamDisk(release: string): string {
   const path = join(CACHE, `initrd-${release}.gz`)
   const script = join(import.meta.dirname, 'qemu-init.sh')
@@ -187,7 +203,7 @@ function initialRamDisk(release: string): string {
       maxBuffer: 64 << 20,
       stdio: ['ignore', 'pipe', 'ignore'],
     })
-    // Under another name first: another process may be reading it.
+    // Write to a temporary name first, because another process may be reading the file.
     writeFileSync(`${path}.${process.pid}`, bytes)
     renameSync(`${path}.${process.pid}`, path)
     copyFileSync(script, known)
@@ -197,7 +213,7 @@ function initialRamDisk(release: string): string {
   }
 }
 
-/** Paths of the modules, each after those that it depends on. */
+/** Returns the module paths in dependency order. */
 function bootModules(release: string): string[] {
   const base = moduleFolder(release).replace(/\/lib\/modules\/.*$/, '')
   const found = BOOT_MODULES.flatMap((module) =>

@@ -1,18 +1,21 @@
 /**
- * Runs a command in a throw-away kernel that sees this machine's files and can change none of them.
- * The kernels come from Debian's packages; where one is missing and cannot be had, `missingGuest`
- * says why, and a test skips itself with that reason.
+ * Runs a command in a disposable kernel that can read this machine's files but not change them. The
+ * kernels come from Debian packages. If one is unavailable, `missingGuest` returns the reason and
+ * tests are skipped with it.
  */
 import type { GuestResult, GuestRun, GuestTier } from './guest-run.ts'
 import { missingQemu, runInQemu } from './qemu.ts'
 import { missingUml, runInUml } from './uml.ts'
 
-/** Why a tier cannot run here; undefined when it can. May fetch packages. */
+/** Returns the reason why a tier cannot run here, or undefined if it can. May fetch packages. */
 export function missingGuest(tier: GuestTier): string | undefined {
   return tier === 'uml' ? missingUml() : missingQemu()
 }
 
-/** Boots, runs, powers off. The guest's command may fail: see `status`. @throws GuestError */
+/**
+ * Boots a guest, runs the command and powers off. Check `status` to see whether the command failed.
+ * @throws GuestError
+ */
 export function runInGuest(run: GuestRun): Promise<GuestResult> {
   return run.tier === 'uml' ? runInUml(run) : runInQemu(run)
 }

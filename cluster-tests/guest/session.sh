@@ -1,8 +1,9 @@
 #!/bin/sh
-# Last stage of a guest's init, the same for every tier: runs the command, reports its status, powers off.
-# Usage: session.sh CONTROL STDOUT STDERR, the last two being devices that lead to the host.
+# The last stage of a guest's init, shared by all tiers. It runs the command, reports its status
+# and powers off. Usage: session.sh CONTROL STDOUT STDERR, where the last two are devices connected
+# to the host.
 #
-# The command writes into pipes, not to the devices: it must not believe that it has a terminal.
+# The command writes to pipes instead of the devices, so that it does not think it has a terminal.
 control=$1 out=$2 err=$3
 export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin HOME=/root
 exec </dev/null
@@ -20,7 +21,7 @@ mkfifo /run/guest-out /run/guest-err
 setsid sh "$control/command" >/run/guest-out 2>/run/guest-err
 status=$?
 
-# What the command left behind may hold the pipes: it is ended, then the copiers come to their end.
+# Leftover processes may hold the pipes open. Kill them so that the copiers can finish.
 kill -TERM -1 2>/dev/null
 waited=0
 while kill -0 $copier_out 2>/dev/null || kill -0 $copier_err 2>/dev/null; do

@@ -1,8 +1,9 @@
 #!/bin/sh
-# PID 1 of a User Mode Linux guest. The host's files are below an overlay in memory: the guest sees them and
-# changes only its own copy, except in the folders that the harness names in `writable`. The new root is
-# pivoted to, not chrooted: the kernel starts modprobe in it, too. `skein_control=` on the kernel's command
-# line names the control folder; the kernel hands what it does not know to init's environment.
+# PID 1 of a User Mode Linux guest. It mounts an in-memory overlay on the host's files, so the
+# guest changes only its own copy, except in the folders listed in `writable`. It uses pivot_root
+# instead of chroot so that the kernel also starts modprobe in the new root. The kernel parameter
+# `skein_control=` names the control folder; the kernel passes unknown parameters to init as
+# environment variables.
 export PATH=/usr/sbin:/usr/bin:/sbin:/bin
 control=$skein_control
 give_up() {

@@ -1,7 +1,7 @@
 /**
- * The `uml` tier: Debian's User Mode Linux. One processor, a boot of two seconds, real IPVS, network
- * namespaces and devices; no nftables for IP. Needs ptrace and as much of /dev/shm as the guest has
- * memory, no privileges.
+ * The `uml` tier runs Debian's User Mode Linux. It has one processor, boots in two seconds, and
+ * provides real IPVS, network namespaces and devices, but no nftables for IP. It needs ptrace and
+ * as much space in /dev/shm as the guest has memory, but no privileges.
  */
 import { accessSync, constants } from 'node:fs'
 import { ControlFolder, GuestError, MEMORY_MIB, TIMEOUT_MS } from './guest-run.ts'
@@ -9,12 +9,12 @@ import type { GuestResult, GuestRun } from './guest-run.ts'
 import { runMachine } from './machine.ts'
 
 const KERNEL = '/usr/bin/linux.uml'
-/** Spares the kernel measuring how fast it counts, which differs under load anyhow. */
+/** Skips the kernel's delay-loop calibration, which is unreliable under load anyway. */
 const LOOPS_PER_JIFFY = 12_000_000
-/** Descriptors of standard output and error of the guest's command, and of its console. */
+/** File descriptors for the command's standard output and error, and for the console. */
 const [OUT, ERR, CONSOLE] = [3, 4, 5] as const
 
-/** Why there is no such guest here; undefined when there is. */
+/** Returns the reason why User Mode Linux is unavailable, or undefined if it works. */
 export function missingUml(): string | undefined {
   try {
     accessSync(KERNEL, constants.X_OK)
@@ -24,11 +24,14 @@ export function missingUml(): string | undefined {
   }
 }
 
-/** Runs a command in a new User Mode Linux. @throws GuestError */
+/**
+ * Runs a command in a new User Mode Linux guest.
+ * @throws GuestError
+ */
 export async function runInUml(run: GuestRun): Promise<GuestResult> {
   using control = new ControlFolder(run, ['uml-init.sh', 'session.sh'])
   const { timeoutMs = TIMEOUT_MS } = run
-  const { isTimedOut, words, pipes } = await runMachine({
+  const { isTimedOut, output, pipes } = await runMachine({
     command: [KERNEL, ...kernelArguments(run, control)],
     environment: { PATH: '/usr/bin:/bin', HOME: '/root', TERM: 'dumb' },
     pipes: 3,
@@ -37,8 +40,8 @@ export async function runInUml(run: GuestRun): Promise<GuestResult> {
   const [stdout = '', stderr = '', console = ''] = pipes
   const { status } = control
   if (status !== undefined) return { status, stdout, stderr }
-  const what = isTimedOut ? `did not end within ${timeoutMs} ms` : 'ended without a status'
-  throw new GuestError(`uml guest: ${what}\n${words}\n${console}\n${stdout}\n${stderr}`)
+  const problem = isTimedOut ? `did not end within ${timeoutMs} ms` : 'ended without a status'
+  throw new GuestError(`uml guest: ${problem}\n${output}\n${console}\n${stdout}\n${stderr}`)
 }
 
 function kernelArguments(run: GuestRun, control: ControlFolder): string[] {

@@ -1,12 +1,12 @@
 #!/bin/sh
-# Fetches these Debian packages, and no others, and unpacks them; nothing is installed.
-# Usage: unpack-packages.sh FOLDER PACKAGE...; their files are then in FOLDER/root.
+# Downloads exactly these Debian packages and unpacks them into FOLDER/root without installing
+# them. Usage: unpack-packages.sh FOLDER PACKAGE...
 set -eu
 target=$1
 shift
 rm -rf "$target/packages" "$target/root"
 mkdir -p "$target/packages" "$target/root"
-# _apt, which fetches, may not write here: apt then fetches as root and says so.
+# The _apt user cannot write here, so apt downloads as root and prints a warning.
 (cd "$target/packages" && apt-get download -qq "$@" 2>"$target/fetch.log") || {
   cat "$target/fetch.log" >&2
   exit 1

@@ -7,7 +7,7 @@ import { ROOT } from '../../scripts/daemon-process.ts'
 export const NODES: readonly string[] = ['node1', 'node2', 'node3']
 export const WORKSTATION = 'workstation'
 
-/** One thing that the reader does. */
+/** One step that the reader performs. */
 export type Step =
   | { readonly type: 'command'; readonly machine: string; readonly line: string }
   | { readonly type: 'file'; readonly name: string; readonly content: string }

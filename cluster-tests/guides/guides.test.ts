@@ -110,8 +110,8 @@ class Site extends TestSwarm {
     }
     const token = /--token (\S+)/.exec(this.outputs('join-token').at(-1) ?? '')?.[1] ?? ''
     const shell = ['bash', '-c', line.replace(' TOKEN ', ` ${token} `)]
-    const words = ['--chdir', this.#home(machine), ...this.#inside(machine), ...shell]
-    const { code, stdout, stderr } = await run('env', words, { env: this.#environment(machine) })
+    const args = ['--chdir', this.#home(machine), ...this.#inside(machine), ...shell]
+    const { code, stdout, stderr } = await run('env', args, { env: this.#environment(machine) })
     if (code !== 0) throw new Error(`${machine}: ${line}: exit ${code}\n${stdout}${stderr}`)
     this.#transcript.push({ line, output: stdout })
   }

@@ -1,4 +1,4 @@
-/** What a service needs does not end with the only node that had its image. */
+/** Checks that a service survives the loss of the only node that its image was loaded on. */
 import { rmSync, statfsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
@@ -10,14 +10,14 @@ import { SmallDisk } from '../harness/small-disk.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
 test.serial(
-  'the only node that had an image is lost for good, and its service runs on',
+  'a service keeps running after the node that its image was loaded on is lost',
   async (t) => {
     await using swarm = new TestSwarm(3, 98)
     const [first, second, third] = [swarm.node(0), swarm.node(1), swarm.node(2)]
     await swarm.start()
     await swarm.form(3)
     await swarm.loadImage(first)
-    // No task brings the image to the others.
+    // Drain the other nodes, so that no task pulls the image there.
     for (const name of ['n2', 'n3']) {
       await skeinOk(first, 'node', 'update', '--availability', 'drain', name)
     }
@@ -42,9 +42,9 @@ test.serial(
   },
 )
 
-/** Resolves when nodes have of the image what is `expected`, as `daemon` knows. */
+/** Waits until `daemon` reports the `expected` state of the image on each node. */
 function untilCopies(daemon: Daemon, expected: Readonly<Record<string, string>>): Promise<true> {
-  const isThere = async (): Promise<true> => {
+  const matches = async (): Promise<true> => {
     const image = (await api(daemon.socket, 'GET', `/images/${IMAGE}/json`)) as {
       readonly Copies: readonly { readonly Hostname: string; readonly State: string }[]
     }
@@ -52,18 +52,19 @@ function untilCopies(daemon: Daemon, expected: Readonly<Record<string, string>>)
     if (isDeepStrictEqual(found, expected)) return true
     throw new Error(JSON.stringify(found))
   }
-  return until(`copies ${JSON.stringify(expected)}`, isThere, 60_000)
+  return until(`copies ${JSON.stringify(expected)}`, matches, 60_000)
 }
 
 needing('mounts').serial(
-  'a node without room is passed over, and counts when it has room (long)',
+  'a full node is skipped and receives its copy once it has space (long)',
   async (t) => {
     using disk = new SmallDisk(64)
     await using swarm = new TestSwarm(4, 98, [{}, { dataDirectory: join(disk.path, 'n2') }])
     const first = swarm.node(0)
     await swarm.start()
     await swarm.form(2)
-    // An eighth of the disk is kept for the log, so that 9 MiB are too few for an image of 2.
+    // An eighth of the disk is reserved for the log, so 9 MiB of free space is too little for a 2
+    // MiB image.
     const { bavail, bsize } = statfsSync(disk.path)
     const ballast = join(disk.path, 'ballast')
     writeFileSync(ballast, Buffer.alloc(bavail * bsize - 9 * 1024 ** 2, 1))

@@ -1,4 +1,7 @@
-/** Nodes as registries: skopeo and the docker CLI push to them, and the swarm runs what they brought. */
+/**
+ * Uses nodes as registries: skopeo and the docker CLI push images to them, and the swarm runs those
+ * images.
+ */
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -10,14 +13,14 @@ import type { CommandResult, Daemon } from '../../scripts/daemon-process.ts'
 import { TestSwarm, demoImage } from '../harness/swarm.ts'
 
 const SUBNET = 99
-const PLACES = [1, 2, 3].map((host) => `127.${SUBNET}.0.${host}:5000`)
-const [FIRST = '', SECOND = '', WORKER = ''] = PLACES
+const ADDRESSES = [1, 2, 3].map((host) => `127.${SUBNET}.0.${host}:5000`)
+const [FIRST = '', SECOND = '', WORKER = ''] = ADDRESSES
 
-/** `skopeo copy`, with a password for where the image goes. */
+/** Runs `skopeo copy` with an optional password for the destination. */
 function copy(from: string, to: string, password?: string): Promise<CommandResult> {
-  const account = password === undefined ? [] : [`--dest-creds=any:${password}`]
+  const credentials = password === undefined ? [] : [`--dest-creds=any:${password}`]
   const plain = ['--src-tls-verify=false', '--dest-tls-verify=false']
-  return run('skopeo', ['copy', ...plain, ...account, from, to])
+  return run('skopeo', ['copy', ...plain, ...credentials, from, to])
 }
 
 needing('docker', 'skopeo').serial(
@@ -25,13 +28,13 @@ needing('docker', 'skopeo').serial(
   async (t) => {
     const directory = mkdtempSync(join(tmpdir(), 'skein-endpoint-'))
     t.teardown(() => rmSync(directory, { recursive: true }))
-    const settings = PLACES.map((place) => ({ env: { SKEIN_REGISTRY_LISTEN: place } }))
+    const settings = ADDRESSES.map((address) => ({ env: { SKEIN_REGISTRY_LISTEN: address } }))
     await using swarm = new TestSwarm(3, SUBNET, settings)
     const [first, second, worker] = [swarm.node(0), swarm.node(1), swarm.node(2)]
     await swarm.start()
     await swarm.form(2)
-    const ok = async (work: Promise<CommandResult>): Promise<string> => {
-      const { code, stdout, stderr } = await work
+    const ok = async (command: Promise<CommandResult>): Promise<string> => {
+      const { code, stdout, stderr } = await command
       t.is(code, 0, `${stdout}${stderr}`)
       return stdout
     }
@@ -45,10 +48,11 @@ needing('docker', 'skopeo').serial(
     await skeinOk(first, ...create, 'web', 'shop/app:1')
     await swarm.untilRunning(first, 3)
 
-    // The others got its files, not the compressed layers that were pushed.
+    // The other nodes received the image's files, not the compressed layers that were pushed.
     await ok(copy(`docker://${SECOND}/shop/app:1`, `oci:${directory}/layout:0`))
 
-    // Only the first node has it: the second fetches it, the worker may not.
+    // Only the first node has this image. The second manager fetches it, but the worker is not
+    // allowed to.
     const other = join(directory, 'other.tar')
     writeFileSync(other, dockerArchive(['alone:1'], [tarOf([{ path: 'other', content: 'x' }])]))
     await skeinOk(first, 'image', 'load', '--input', other)
@@ -56,10 +60,10 @@ needing('docker', 'skopeo').serial(
     const denied = await copy(`docker://${WORKER}/alone:1`, `oci:${directory}/layout:2`)
     t.regex(denied.stderr, /a worker may only fetch the images of its own tasks/)
 
-    // The docker CLI has one node push to another.
+    // Use the docker CLI to push from one node to another.
     await skeinOk(second, 'service', 'rm', 'web')
-    const docker = (on: Daemon, ...words: string[]): Promise<CommandResult> =>
-      run('docker', ['--config', directory, '--host', `unix://${on.socket}`, ...words])
+    const docker = (daemon: Daemon, ...args: string[]): Promise<CommandResult> =>
+      run('docker', ['--config', directory, '--host', `unix://${daemon.socket}`, ...args])
     const name = `${FIRST}/shop/other:2`
     await ok(docker(second, 'tag', 'shop/app:1', name))
     t.regex((await docker(second, 'push', name)).stderr, /pushing requires a password/)
@@ -68,7 +72,7 @@ needing('docker', 'skopeo').serial(
     await skeinOk(second, ...create, 'other', 'shop/other:2')
     await swarm.untilRunning(first, 3)
 
-    // A blob that has arrived outlives a kill; its image can go on.
+    // An uploaded blob survives a kill, so an interrupted push can resume.
     const blob = Buffer.from('a layer of an image whose push was interrupted')
     const headers = { Authorization: `Bearer ${password}` }
     const path = `http://${FIRST}/v2/late/blobs`

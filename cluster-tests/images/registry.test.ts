@@ -1,4 +1,6 @@
-/** A registry of Debian's package `docker-registry`, the docker CLI, and a swarm between them. */
+/**
+ * Tests a swarm and the docker CLI against the registry from Debian's `docker-registry` package.
+ */
 import { spawn } from 'node:child_process'
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -13,11 +15,11 @@ import { TestSwarm } from '../harness/swarm.ts'
 const HOST = '127.97.0.9:5000'
 const IMAGE = `${HOST}/shop/hello:1`
 const USER = 'ann'
-/** With its bcrypt hash, a test vector of crypt_blowfish. */
+/** This password and its bcrypt hash are a crypt_blowfish test vector. */
 const PASSWORD = '0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789'
 const HASH = '$2a$05$abcdefghijklmnopqrstuu5s2v8.iXieOjg/.AySBTTZIIVFJeBui'
 
-/** Starts a registry that knows one user. */
+/** Starts a registry with a single user. */
 async function startRegistry(directory: string): Promise<AsyncDisposable> {
   mkdirSync(directory, { recursive: true })
   writeFileSync(join(directory, 'users'), `${USER}:${HASH}\n`)
@@ -27,19 +29,19 @@ async function startRegistry(directory: string): Promise<AsyncDisposable> {
     http: { addr: HOST, secret: 'of a test' },
     auth: { htpasswd: { realm: 'test', path: join(directory, 'users') } },
   }
-  // JSON is YAML, too.
+  // JSON is valid YAML.
   const path = join(directory, 'config.yml')
   writeFileSync(path, JSON.stringify(configuration))
   const child = spawn('docker-registry', ['serve', path], { stdio: 'ignore' })
-  const ended = new Promise<void>((resolve) => child.once('exit', () => resolve()))
-  await until('the registry to answer', async () => {
-    const answer = await fetch(`http://${HOST}/v2/`).catch(() => undefined)
-    return answer?.status === 401
+  const exited = new Promise<void>((resolve) => child.once('exit', () => resolve()))
+  await until('the registry to respond', async () => {
+    const response = await fetch(`http://${HOST}/v2/`).catch(() => undefined)
+    return response?.status === 401
   })
   return {
     async [Symbol.asyncDispose]() {
       child.kill()
-      await ended
+      await exited
     },
   }
 }
@@ -54,21 +56,21 @@ needing('docker', 'docker-registry').serial(
     const [first, second, worker] = [swarm.node(0), swarm.node(1), swarm.node(2)]
     await swarm.start()
     await swarm.form(2)
-    const account = ['--config', join(directory, 'docker')]
-    const docker = (on: Daemon, ...words: string[]): Promise<CommandResult> =>
-      run('docker', [...account, '--host', `unix://${on.socket}`, ...words])
-    const ok = async (on: Daemon, ...words: string[]): Promise<string> => {
-      const { code, stdout, stderr } = await docker(on, ...words)
-      t.is(code, 0, `docker ${words.join(' ')}\n${stdout}${stderr}`)
+    const configFlags = ['--config', join(directory, 'docker')]
+    const docker = (daemon: Daemon, ...args: string[]): Promise<CommandResult> =>
+      run('docker', [...configFlags, '--host', `unix://${daemon.socket}`, ...args])
+    const ok = async (daemon: Daemon, ...args: string[]): Promise<string> => {
+      const { code, stdout, stderr } = await docker(daemon, ...args)
+      t.is(code, 0, `docker ${args.join(' ')}\n${stdout}${stderr}`)
       return stdout
     }
 
     const output = join(directory, 'hello.tar')
     await makeDemoImage({ output, tag: IMAGE })
     await ok(first, 'load', '--input', output)
-    const stranger = await docker(first, 'push', IMAGE)
-    t.is(stranger.code, 1)
-    t.regex(stranger.stderr, /denied access.*; log in with: docker login 127\.97\.0\.9:5000/)
+    const anonymous = await docker(first, 'push', IMAGE)
+    t.is(anonymous.code, 1)
+    t.regex(anonymous.stderr, /denied access.*; log in with: docker login 127\.97\.0\.9:5000/)
     const login = ['login', '--username', USER, HOST, '--password']
     t.is((await docker(first, ...login, 'guess')).code, 1)
     t.regex(await ok(first, ...login, PASSWORD), /Login Succeeded/)
@@ -81,7 +83,8 @@ needing('docker', 'docker-registry').serial(
       /^1: Pulling from shop\/hello\n[^]*: Pull complete\n[^]*Status: Downloaded newer image for /,
     )
     t.regex((await docker(first, 'pull', `${HOST}/shop/none`)).stderr, /does not have this image/)
-    // Neither the first manager nor the worker has an account: they fetch it from the second.
+    // The first manager and the worker have no credentials, so they fetch the image from the second
+    // manager.
     await ok(first, 'service', 'create', '--detach', '--mode', 'global', '--name', 'web', IMAGE)
     await swarm.untilRunning(first, 3)
     t.regex(await skeinOk(worker, 'image', 'ls'), /127\.97\.0\.9:5000\/shop\/hello +1 /)
@@ -91,11 +94,11 @@ needing('docker', 'docker-registry').serial(
   },
 )
 
-/** The password as it is, and wherever it may begin in a text in base64. */
+/** The password in plaintext, and in base64 at each possible alignment. */
 const TRACES = [PASSWORD, ...[0, 1, 2].map((start) => btoa(PASSWORD.slice(start, start + 48)))]
 
 needing('docker', 'docker-registry').serial(
-  'a worker pulls with the account of the service, also when it boots alone',
+  "a worker pulls with the service's credentials, even when it boots alone",
   async (t) => {
     const directory = mkdtempSync(join(tmpdir(), 'skein-registry-'))
     t.teardown(() => rmSync(directory, { recursive: true }))
@@ -104,13 +107,13 @@ needing('docker', 'docker-registry').serial(
     await swarm.start()
     await swarm.form(1)
     const env = { DOCKER_CONFIG: join(directory, 'docker') }
-    const ok = async (command: string, ...words: string[]): Promise<string> => {
+    const ok = async (command: string, ...args: string[]): Promise<string> => {
       const host = ['--host', `unix://${manager.socket}`]
-      const { code, stdout, stderr } = await run(command, [...host, ...words], { env })
-      t.is(code, 0, `${words.join(' ')}\n${stdout}${stderr}`)
+      const { code, stdout, stderr } = await run(command, [...host, ...args], { env })
+      t.is(code, 0, `${args.join(' ')}\n${stdout}${stderr}`)
       return stdout + stderr
     }
-    const place = ['--detach', '--name', 'web', '--constraint', 'node.role==worker']
+    const serviceFlags = ['--detach', '--name', 'web', '--constraint', 'node.role==worker']
     let pinned = ''
     {
       await using _registry = await startRegistry(join(directory, 'registry'))
@@ -122,31 +125,31 @@ needing('docker', 'docker-registry').serial(
       pinned = `${IMAGE}@${/sha256:\w{64}/.exec(pushed.slice(pushed.indexOf('digest: ')))?.[0]}`
       await ok('docker', 'rmi', IMAGE)
 
-      t.regex(await ok(SKEIN, 'service', 'create', ...place, IMAGE), /--with-registry-auth/)
-      await until('a task that may not pull', async () => {
+      t.regex(await ok(SKEIN, 'service', 'create', ...serviceFlags, IMAGE), /--with-registry-auth/)
+      await until('a task to be denied access', async () => {
         const errors = (await swarm.tasks(manager)).map((task) => task.Status.Err ?? '')
         return errors.some((error) => error.includes('denied access'))
       })
       await ok(SKEIN, 'service', 'update', '--detach', '--with-registry-auth', 'web')
       await swarm.untilRunning(manager, 1)
-      const shown = ['service inspect web', 'service ps web', 'audit'].map((line) =>
+      const commands = ['service inspect web', 'service ps web', 'audit'].map((line) =>
         line.split(' '),
       )
-      for (const words of shown) {
-        const text = await ok(SKEIN, ...words)
+      for (const args of commands) {
+        const text = await ok(SKEIN, ...args)
         t.false(TRACES.some((trace) => text.includes(trace)))
       }
-      const found = (below: string) => TRACES.flatMap((trace) => filesWith(trace, below))
+      const found = (root: string) => TRACES.flatMap((trace) => filesWith(trace, root))
       t.deepEqual(found(swarm.directory), [])
-      t.is(found(env.DOCKER_CONFIG).length, 1, 'the client has it')
+      t.is(found(env.DOCKER_CONFIG).length, 1, 'only the client may store the password')
       await ok('docker', 'service', 'rm', 'web')
-      await until('no task', async () => (await swarm.tasks(manager)).length === 0)
+      await until('all tasks to be removed', async () => (await swarm.tasks(manager)).length === 0)
       for (const node of [manager, worker])
         await skeinOk(node, 'image', 'prune', '--all', '--force')
       t.notRegex(await skeinOk(worker, 'image', 'ls'), /hello/)
     }
 
-    await ok('docker', 'service', 'create', ...place, '--with-registry-auth', pinned)
+    await ok('docker', 'service', 'create', ...serviceFlags, '--with-registry-auth', pinned)
     await until('a task that waits for the registry', async () => {
       const [task] = await swarm.tasks(manager)
       return task?.Status.State === 'preparing'
@@ -155,6 +158,6 @@ needing('docker', 'docker-registry').serial(
     await using _registry = await startRegistry(join(directory, 'registry'))
     await worker.start()
     const isRunning = () => Promise.resolve(swarm.containerPids([worker]).length > 0)
-    await until('the container on the lonely worker', isRunning)
+    await until('the container to start on the isolated worker', isRunning)
   },
 )

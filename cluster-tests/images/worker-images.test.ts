@@ -1,4 +1,4 @@
-/** What a worker can do with the swarm's images, and what not. */
+/** Checks what a worker may and may not do with the swarm's images. */
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -23,7 +23,7 @@ import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 const directory = mkdtempSync(join(tmpdir(), 'skein-other-'))
 test.after.always(() => rmSync(directory, { recursive: true }))
 
-/** Loads another image than the demonstration's under its name. */
+/** Loads a different image under the demo image's name. */
 async function loadOther(daemon: Daemon, name = IMAGE): Promise<string> {
   const path = join(directory, 'other.tar')
   writeFileSync(path, dockerArchive([name], [tarOf([{ path: 'other', content: 'x' }])]))
@@ -37,7 +37,7 @@ async function digestOn(daemon: Daemon, name = IMAGE): Promise<string> {
   return found.RepoDigests[0]?.split('@')[1] ?? ''
 }
 
-async function imageOf(daemon: Daemon, service: string): Promise<string> {
+async function serviceImage(daemon: Daemon, service: string): Promise<string> {
   const found = (await api(daemon.socket, 'GET', `/services/${service}`)) as {
     readonly Spec: { readonly TaskTemplate: { readonly ContainerSpec: { readonly Image: string } } }
   }
@@ -47,7 +47,7 @@ async function imageOf(daemon: Daemon, service: string): Promise<string> {
 const CREATE = ['service', 'create', '--detach', '--mode', 'global', '--name']
 
 needing('docker').serial(
-  'a manager decides what a name means, not the worker that has it',
+  "a manager's image takes precedence over a worker's image with the same name",
   async (t) => {
     await using swarm = new TestSwarm(3, 93)
     const [first, second, worker] = [swarm.node(0), swarm.node(1), swarm.node(2)]
@@ -65,14 +65,14 @@ needing('docker').serial(
         early.stderr,
         /image hello:1 comes from node n3: no manager has an image with this name/,
       )
-      t.is(await imageOf(second, name), `${IMAGE}@${await digestOn(worker)}`)
+      t.is(await serviceImage(second, name), `${IMAGE}@${await digestOn(worker)}`)
     }
 
     await swarm.loadImage(first)
     t.regex(await loadOther(worker), /^hello:1: a manager has a different image with this name/)
     const created = await docker(second, ...CREATE, 'web', IMAGE)
     t.is(created.stderr, '')
-    t.is(await imageOf(second, 'web'), `${IMAGE}@${await digestOn(first)}`)
+    t.is(await serviceImage(second, 'web'), `${IMAGE}@${await digestOn(first)}`)
     await swarm.untilRunning(second, 3)
 
     await skeinOk(second, 'node', 'promote', 'n3')
@@ -82,18 +82,18 @@ needing('docker').serial(
     )
     const changed = await skein(worker, 'service', 'update', '--detach', '--image', IMAGE, 'a')
     t.is(changed.stderr, '')
-    t.is(await imageOf(first, 'a'), `${IMAGE}@${await digestOn(first)}`)
+    t.is(await serviceImage(first, 'a'), `${IMAGE}@${await digestOn(first)}`)
   },
 )
 
-/** The images of a node whose daemon has ended, asked for under its identity. */
+/** Opens an image store that connects to the swarm with the identity of a stopped daemon. */
 async function openAs(daemon: Daemon, closing: AsyncDisposableStack): Promise<ImageStore> {
-  const place = join(daemon.dataDirectory, 'swarm')
-  const record = await readMembership(place)
-  if (record === undefined) throw new Error(`${place}: no membership`)
+  const swarmDirectory = join(daemon.dataDirectory, 'swarm')
+  const record = await readMembership(swarmDirectory)
+  if (record === undefined) throw new Error(`${swarmDirectory}: no membership`)
   const system = { clock: systemClock, random: systemRandom, log: silentLogger }
   const { description } = nodeDraft(daemon.options.name)
-  const start = await openStart({ ...system, describe: () => description }, place, {
+  const start = await openStart({ ...system, describe: () => description }, swarmDirectory, {
     addresses: addressesIn(record),
   })
   const member = await openMember(start, record, { bootstrap: false })
@@ -107,7 +107,7 @@ async function openAs(daemon: Daemon, closing: AsyncDisposableStack): Promise<Im
   )
 }
 
-test.serial('a worker gets the images that its tasks run, and no others', async (t) => {
+test.serial('a worker can fetch only the images of its own tasks', async (t) => {
   await using swarm = new TestSwarm(2, 94)
   const [first, worker] = [swarm.node(0), swarm.node(1)]
   await swarm.start()
@@ -128,8 +128,8 @@ test.serial('a worker gets the images that its tasks run, and no others', async 
   )
 })
 
-test.serial('an image takes no more of a link than the node was told', async (t) => {
-  // Who is dialled on loopback sees 127.0.0.1.
+test.serial("image transfers respect the node's bandwidth limit", async (t) => {
+  // On loopback, the node that accepts a connection sees 127.0.0.1 as its source.
   const env = { SKEIN_IMAGE_RATE: '127.0.0.0/8=200k,registry=1M' }
   await using swarm = new TestSwarm(2, 94, [{}, { env }])
   const [first, worker] = [swarm.node(0), swarm.node(1)]
@@ -140,6 +140,6 @@ test.serial('an image takes no more of a link than the node was told', async (t)
   const startMs = performance.now()
   await skeinOk(first, ...CREATE, 'web', IMAGE)
   await swarm.untilRunning(first, 2)
-  const tookMs = performance.now() - startMs
-  t.true(tookMs > 2_500, `${Math.round(tookMs)} ms for 2 MB that may be compressed`)
+  const elapsedMs = performance.now() - startMs
+  t.true(elapsedMs > 2_500, `${Math.round(elapsedMs)} ms for 2 MB that may be compressed`)
 })

@@ -1,7 +1,7 @@
-/** Boots the Debian in the folder that is given, with systemd, and runs `booted.sh` there. */
+/** Boots the Debian root in the given folder with systemd and runs `booted.sh` in it. */
 import { runInGuest } from '../guest/run-in-guest.ts'
 
-/** The package and its successor are written to the guest's memory. */
+/** The package and its upgrade are installed into the guest's memory. */
 const MEMORY_MIB = 2_048
 const TIMEOUT_MS = 900_000
 

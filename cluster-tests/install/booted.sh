@@ -1,20 +1,20 @@
-# Runs where systemd has booted the minimal Debian with Skein's package installed: what happens to the daemon and to the
-# package leaves the containers' processes alone, until the package is purged.
+# Runs in a minimal Debian booted with systemd and with the Skein package installed. It checks that
+# restarts, upgrades and package removal leave the containers running until the package is purged.
 set -euo pipefail
 cd /root
 socket=/run/skein/skein.sock
 
 say() { echo "$(cut -d. -f1 /proc/uptime) s: $*"; }
-# Processes of all tasks, monitors included.
+# Lists the processes of all tasks, including their monitors.
 processes() { cat /sys/fs/cgroup/skein.slice/*.scope/*/cgroup.procs | sort -n | tr '\n' ' '; }
 undisturbed() {
-  [ "$(processes)" = "$first" ] || { echo "$1: other processes than $first: $(processes)" >&2; exit 1; }
-  say "$1: the same processes"
+  [ "$(processes)" = "$first" ] || { echo "$1: expected processes $first, found $(processes)" >&2; exit 1; }
+  say "$1: processes unchanged"
 }
 serves() { curl -sf --max-time 60 --retry 10 --retry-connrefused http://127.0.0.1:8080/ >/dev/null; }
 trap 'status=$?; [ $status = 0 ] || journalctl --no-pager --unit skein | tail -40 >&2; exit $status' EXIT
 
-# Started by the boot already; this returns when it is ready.
+# The boot has already started the unit. This waits until it is ready.
 systemctl start skein
 say "ready: $(skein --version)"
 skein swarm init >/dev/null
@@ -44,6 +44,6 @@ dpkg --remove skein
 undisturbed removal
 dpkg --purge skein >/dev/null
 for path in /var/lib/skein /etc/default/skein /sys/fs/cgroup/skein.slice /var/run/docker.sock; do
-  [ ! -e $path ] && [ ! -L $path ] || { echo "purged, but $path is left" >&2; exit 1; }
+  [ ! -e $path ] && [ ! -L $path ] || { echo "purged, but $path still exists" >&2; exit 1; }
 done
 say 'purged'

@@ -15,7 +15,7 @@ trap 'rm -rf "$work"' EXIT
 git clone -q --bare . "$work/skein.git"
 cd "$work"
 
-# Without this checkout's tools and npm settings, which a user does not have.
+# Drop this checkout's tools and npm settings, which a user would not have.
 unset $(compgen -e | grep -E '^npm_(package|lifecycle|config_(ignore_scripts|local_prefix))')
 PATH=$node:$(tr ':' '\n' <<<"$PATH" | grep -v node_modules | paste -sd:)
 export npm_config_loglevel=error npm_config_prefer_offline=true

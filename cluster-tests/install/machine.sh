@@ -1,6 +1,6 @@
 #!/bin/bash
-# The part of run.sh that has namespaces of its own: makes a machine of the minimal Debian and runs try.sh there, or boots
-# it for booted.sh.
+# The part of run.sh that runs in private namespaces. It builds a machine from the minimal Debian
+# and runs try.sh in it, or boots it to run booted.sh.
 set -euo pipefail
 place=$SKEIN_INSTALL_PLACE
 here=$(readlink -f "$(dirname "$0")")
@@ -9,7 +9,7 @@ cp "$here/try.sh" "$here/booted.sh" "$place/work/given/"
 ip link set lo up
 machine=$place/work/machine
 mkdir -p "$machine"
-# What is installed is written to memory.
+# Installed files are written to memory.
 mount -t tmpfs tmpfs "$machine"
 mkdir "$machine"/{changes,work,root}
 mount -t overlay overlay "$machine/root" \

@@ -1,20 +1,21 @@
 #!/bin/bash
-# Installs Skein on a minimal Debian by each way that the README names, runs a service there, and removes it again.
-# Each has processes, mounts and a network of its own, without a way out: what it would download is prepared here.
+# Installs Skein on a minimal Debian by each method in the README, runs a service and uninstalls
+# it. Each method runs in its own PID, mount and network namespaces without network access, so this
+# script downloads everything beforehand.
 set -euo pipefail
 
 usage() {
   cat <<'TEXT'
-Usage: cluster-tests/install/run.sh [WAY...]
+Usage: cluster-tests/install/run.sh [METHOD...]
 
-Installs this checkout's HEAD by each WAY (default: all) and runs a service with it. Needs root and amd64 or arm64.
+Install this checkout's HEAD by each METHOD (default: all) and run a service. Requires root and amd64 or arm64.
 
-  npm         the package that `npm run package` makes
-  git         npm from a git URL
-  executable  the one file that `npm run executable` makes
-  debian      the Debian package of that file
-  systemd     the same package under systemd, in an emulated machine: restarts, an upgrade; amd64 only
-  --help      this text
+  npm         The package built by `npm run package`
+  git         npm install from a git URL
+  executable  The single executable built by `npm run executable`
+  debian      The Debian package of that executable
+  systemd     The Debian package under systemd in an emulated machine, with restarts and an upgrade (amd64 only)
+  --help      Show this help
 TEXT
 }
 
@@ -24,19 +25,20 @@ for way in "$@"; do
   case $way in
     npm | git | executable | debian | systemd) ;;
     --help) usage; exit 0 ;;
-    *) echo "unknown way: $way" >&2; usage >&2; exit 2 ;;
+    *) echo "unknown method: $way" >&2; usage >&2; exit 2 ;;
   esac
 done
 [ $# -eq 0 ] || ways=("$@")
 
 cd "$(dirname "$0")/../.."
 if [ "$(id -u)" -ne 0 ]; then
-  echo 'this needs root, to make namespaces' >&2
+  echo 'root is required to create namespaces' >&2
   exit 1
 fi
 sh scripts/prepare.sh --extended
 
-# Debian and packages stay here, beside those of the container's proof: a second run downloads nothing.
+# Debian and the packages are cached here, next to those of the container test, so a second run
+# downloads nothing.
 place=${SKEIN_CONTAINER_PLACE:-/var/tmp/skein-container}
 mkdir -p "$place"
 exec 9>"$place/lock"
@@ -47,9 +49,9 @@ mkdir -p "$place/work/given"
 
 system=ca-certificates,curl,git,libatomic1,crun,conmon,iproute2,nftables,systemd,apparmor,kmod,busybox-static
 if [ "$(cat "$place/minimal/packages" 2>/dev/null)" != "$system" ]; then
-  echo 'making the minimal Debian'
+  echo 'building the minimal Debian'
   rm -rf --one-file-system "$place/minimal"
-  # Its mounts end with the namespace.
+  # The mount namespace ensures that debootstrap leaves no mounts behind.
   unshare --mount debootstrap --variant=minbase --include=$system bookworm "$place/work/minimal" \
     >"$place/log.debootstrap" || { tail -5 "$place/log.debootstrap" >&2; exit 1; }
   echo "$system" >"$place/work/minimal/packages"
@@ -58,7 +60,7 @@ fi
 
 npm=latest
 . cluster-tests/container/npm.sh
-# The one package that is not inside ours; `npm ci` leaves no list of its versions in the cache.
+# koffi is the only dependency that is not bundled, and `npm ci` does not cache its version list.
 koffi=koffi@$(node -p 'require("./package.json").dependencies.koffi')
 npm install --loglevel=error --ignore-scripts --prefix "$place/work/koffi" --cache "$packages" "$koffi" >/dev/null
 
@@ -66,7 +68,8 @@ node_modules/.bin/node scripts/make-image.ts "$place/work/given/web.tar" web:1 >
 git clone -q --bare . "$place/work/given/skein.git"
 case " ${ways[*]} " in *' npm '*) npm run -s package -- --pack-destination "$place/work/given" >/dev/null ;; esac
 case " ${ways[*]} " in *' executable '* | *' debian '* | *' systemd '*)
-  # It ends with the paths of both; others may lie beside them.
+  # The last two lines of output are the paths of both files. Their folder may contain other
+  # builds.
   made=$(npm run -s executable -- --debian | tail -n 2)
   cp "$(head -n 1 <<<"$made")" "$place/work/given/skein"
   cp "$(tail -n 1 <<<"$made")" "$place/work/given/skein.deb" ;;

@@ -1,4 +1,5 @@
-# Runs on the minimal Debian: installs Skein by the way $1, uses it, removes it and says what is left.
+# Runs on the minimal Debian. It installs Skein by the method $1, uses it, removes it and lists any
+# leftover files.
 set -euo pipefail
 cd /root
 touch /installed
@@ -12,7 +13,7 @@ case $1 in
     ;;
   git) npm install --global --prefix /opt/skein --allow-git=all git+file:///given/skein.git ;;
   executable)
-    # It runs without what Node itself needs.
+    # The executable must run without the libraries that Node itself needs.
     dpkg --purge libatomic1 >/dev/null
     mkdir -p /opt/skein/bin
     cp /given/skein /opt/skein/bin/skein
@@ -25,7 +26,7 @@ case $1 in
     COMP_WORDS=(skein service cr) COMP_CWORD=2
     _skein
     [ "${COMPREPLY[*]}" = create ]
-    # In place of systemd, which waits for this.
+    # Record the readiness notification that systemd would wait for.
     cat >/usr/bin/systemd-notify <<'SCRIPT'
 #!/bin/sh
 echo "$NOTIFY_SOCKET $*" >/run/notified
@@ -61,6 +62,6 @@ case $1 in
 esac
 wait "$daemon" || true
 echo 'left on the machine:'
-# Not what npm itself keeps.
+# Ignore npm's own files.
 find / -xdev -newer /installed -not -type d -not -path '/npm/*' -not -path '/tmp/node-compile-cache/*' |
   sed 's#\(/skein/compiled/\).*#\1#' | uniq

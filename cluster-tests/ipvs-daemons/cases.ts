@@ -1,4 +1,4 @@
-/** All cases, in the order of their running: the last one ends a host. */
+/** All cases in the order in which they run. The last one kills a host. */
 import type { Case } from '../ipvs/case.ts'
 import { CHANGE_CASES } from './change-cases.ts'
 import { FAULT_CASES } from './fault-cases.ts'

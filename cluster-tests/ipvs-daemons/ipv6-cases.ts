@@ -2,7 +2,14 @@
 import assert from 'node:assert/strict'
 import type { Case } from '../ipvs/case.ts'
 import { until } from '../../scripts/daemon-process.ts'
-import { askEvenly, counts, inWorld, names, sources, untilCounted } from './in-world.ts'
+import {
+  requestUntilEven,
+  summarize,
+  clusterCase,
+  names,
+  sources,
+  untilCounted,
+} from './cluster-case.ts'
 import { ask } from './requests.ts'
 import { REPLICAS } from './the-world.ts'
 import { namespaceOf, resolve } from '../harness/task-dns.ts'
@@ -11,7 +18,7 @@ import { CLIENT, HOSTS } from './world.ts'
 const PER_HOST = 12
 
 export const IPV6_CASES: readonly Case[] = [
-  inWorld(
+  clusterCase(
     'published ports answer in IPv6 on every host, and replicas see the client',
     async (own, note) => {
       await until('all replicas to answer in IPv6', async () => {
@@ -19,8 +26,8 @@ export const IPV6_CASES: readonly Case[] = [
         return seen.failed === 0 && names(seen).length === REPLICAS
       })
       for (let host = 0; host < HOSTS; host += 1) {
-        const result = await askEvenly(own.client, own.published6(host), PER_HOST)
-        note(`outside to host ${host + 1} in IPv6: ${counts(result)}`)
+        const result = await requestUntilEven(own.client, own.published6(host), PER_HOST)
+        note(`outside to host ${host + 1} in IPv6: ${summarize(result)}`)
         assert.deepEqual(
           sources(result),
           [own.hosts.addresses6[CLIENT]],
@@ -31,13 +38,13 @@ export const IPV6_CASES: readonly Case[] = [
       const [task] = await own.tasksOf('web')
       assert.ok(task)
       for (const from of [own.hosts.names[0] ?? '', namespaceOf(task)]) {
-        const result = await askEvenly(from, own.published6(1), PER_HOST)
-        note(`${from} to host 2 in IPv6: ${counts(result)}`)
+        const result = await requestUntilEven(from, own.published6(1), PER_HOST)
+        note(`${from} to host 2 in IPv6: ${summarize(result)}`)
       }
     },
   ),
 
-  inWorld(
+  clusterCase(
     'a container finds a service in IPv6 by name, and all of its replicas',
     async (own, note) => {
       const [[web], [db]] = await Promise.all([own.tasksOf('web'), own.tasksOf('db')])
@@ -48,8 +55,8 @@ export const IPV6_CASES: readonly Case[] = [
       const addresses = resolve(web, 'tasks.web', 'AAAA')
       assert.equal(new Set(addresses).size, REPLICAS)
       const url = `http://[${vip}]/cgi-bin/who`
-      const result = await askEvenly(namespaceOf(web), url, PER_HOST)
-      note(`container to its own service's IPv6 address: ${counts(result)}`)
+      const result = await requestUntilEven(namespaceOf(web), url, PER_HOST)
+      note(`container to its own service's IPv6 address: ${summarize(result)}`)
       const others = sources(result).filter((source) => addresses.includes(source))
       assert.equal(others.length, 1, 'others see the container’s own address')
       assert.deepEqual(resolve(db, 'db', 'AAAA'), [], 'its network has no IPv6')

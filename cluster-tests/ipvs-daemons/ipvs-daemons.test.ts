@@ -5,7 +5,7 @@
  */
 import { join } from 'node:path'
 import { DAEMON_GUEST_MS, runWithDaemons } from '../guest/daemon-guest.ts'
-import { pastCrashes } from '../guest/emulation-crash.ts'
+import { retryOnCrash } from '../guest/emulation-crash.ts'
 import { guestTest } from '../guest/guest-test.ts'
 import { DAEMON_CASES } from './cases.ts'
 import type { CaseResult } from '../ipvs/run.ts'
@@ -35,7 +35,7 @@ let running: Promise<GuestRecord> | undefined
 for (const { title } of DAEMON_CASES) {
   daemonTest(title, async (t) => {
     t.timeout(DAEMON_GUEST_MS)
-    running ??= pastCrashes('qemu', runCases)
+    running ??= retryOnCrash('qemu', runCases)
     const { results, rest } = await running
     const result = results.get(title)
     if (result === undefined) {

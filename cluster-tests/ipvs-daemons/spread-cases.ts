@@ -6,14 +6,14 @@ import { api, until } from '../../scripts/daemon-process.ts'
 import { runInside } from '../harness/hosts.ts'
 import { Peer } from '../ipvs/topology.ts'
 import {
-  askEvenly,
-  counts,
-  inWorld,
+  requestUntilEven,
+  summarize,
+  clusterCase,
   names,
   sources,
   untilSpread,
   untilCounted,
-} from './in-world.ts'
+} from './cluster-case.ts'
 import { ask } from './requests.ts'
 import type { Answers } from './requests.ts'
 import { REPLICAS } from './the-world.ts'
@@ -37,29 +37,32 @@ function askFrom(own: World, host: number, port: number): Promise<Answers> {
 }
 
 export const SPREAD_CASES: readonly Case[] = [
-  inWorld('published ports of every host reach all replicas from every side', async (own, note) => {
-    for (let host = 0; host < HOSTS; host += 1) assert.equal(await own.driverOf(host), 'ipvs')
-    note('driver: ipvs on every host')
-    await untilSpread(own)
-    const [task] = await own.tasksOf('web')
-    assert.ok(task)
-    const sides = {
-      outside: own.client,
-      'host 1': own.hosts.names[0] ?? '',
-      container: namespaceOf(task),
-    }
-    for (let host = 0; host < HOSTS; host += 1) {
-      for (const [side, namespace] of Object.entries(sides)) {
-        const result = await askEvenly(namespace, own.published(host), PER_HOST)
-        note(`${side} to host ${host + 1}: ${counts(result)}`)
-        if (side !== 'outside') continue
-        assert.deepEqual(sources(result), [own.hosts.addresses[3]], 'the client itself is seen')
+  clusterCase(
+    'published ports of every host reach all replicas from every side',
+    async (own, note) => {
+      for (let host = 0; host < HOSTS; host += 1) assert.equal(await own.driverOf(host), 'ipvs')
+      note('driver: ipvs on every host')
+      await untilSpread(own)
+      const [task] = await own.tasksOf('web')
+      assert.ok(task)
+      const sides = {
+        outside: own.client,
+        'host 1': own.hosts.names[0] ?? '',
+        container: namespaceOf(task),
       }
-      await untilCounted(own, host, { least: PER_HOST })
-    }
-  }),
+      for (let host = 0; host < HOSTS; host += 1) {
+        for (const [side, namespace] of Object.entries(sides)) {
+          const result = await requestUntilEven(namespace, own.published(host), PER_HOST)
+          note(`${side} to host ${host + 1}: ${summarize(result)}`)
+          if (side !== 'outside') continue
+          assert.deepEqual(sources(result), [own.hosts.addresses[3]], 'the client itself is seen')
+        }
+        await untilCounted(own, host, { least: PER_HOST })
+      }
+    },
+  ),
 
-  inWorld('a client may ask every host from one port', async (own, note) => {
+  clusterCase('a client may ask every host from one port', async (own, note) => {
     // Where the client closes first, its port would else be taken for a minute.
     runInside(own.client, 'sh', '-c', 'echo 0 >/proc/sys/net/ipv4/tcp_max_tw_buckets')
     let slowestMs = 0
@@ -67,45 +70,48 @@ export const SPREAD_CASES: readonly Case[] = [
       for (let host = 0; host < HOSTS; host += 1) {
         const result = await askFrom(own, host, port)
         assert.equal(result.asked, 1)
-        assert.equal(result.failed, 0, `from port ${port}: ${counts(result)}`)
+        assert.equal(result.failed, 0, `from port ${port}: ${summarize(result)}`)
         slowestMs = Math.max(slowestMs, result.slowestMs)
       }
     }
     note(`${SHARED_PORTS.length} ports, slowest ${slowestMs} ms`)
   }),
 
-  inWorld('names and virtual addresses are those of the networks of a task', async (own, note) => {
-    const [[web], [db]] = await Promise.all([own.tasksOf('web'), own.tasksOf('db')])
-    assert.ok(web !== undefined && db !== undefined)
-    const [vip = ''] = resolve(web, 'web')
-    const [dbVip = ''] = resolve(db, 'db')
-    const [dbAddress = ''] = resolve(db, 'tasks.db')
-    assert.equal(resolve(web, 'tasks.web').length, REPLICAS)
-    assert.deepEqual(resolve(web, 'db'), [])
-    for (const task of await own.tasksOf('web')) {
-      const itself = await askEvenly(namespaceOf(task), scriptAt(vip), PER_HOST)
-      note(`container to its own service's address: ${counts(itself)}`)
-    }
-    const refused: [string, string][] = [
-      ...[dbVip, dbAddress, vip.replace(/\d+$/, '200'), `${vip}:2377`].map(
-        (address): [string, string] => [namespaceOf(web), address],
-      ),
-      [namespaceOf(db), vip],
-    ]
-    for (const address of [vip, dbVip, dbAddress]) {
-      const via = own.hosts.addresses[0] ?? ''
-      own.hosts.run(3, 'ip', 'route', 'replace', `${address}/32`, 'via', via)
-      refused.push([own.client, address])
-    }
-    for (const [from, address] of refused) {
-      const { asked, failed } = await ask(from, scriptAt(address), 1)
-      assert.equal(asked, 1)
-      assert.equal(failed, 1, `${address} answers ${from}`)
-    }
-    note(`${refused.length} forbidden addresses: silent`)
-  }),
+  clusterCase(
+    'names and virtual addresses are those of the networks of a task',
+    async (own, note) => {
+      const [[web], [db]] = await Promise.all([own.tasksOf('web'), own.tasksOf('db')])
+      assert.ok(web !== undefined && db !== undefined)
+      const [vip = ''] = resolve(web, 'web')
+      const [dbVip = ''] = resolve(db, 'db')
+      const [dbAddress = ''] = resolve(db, 'tasks.db')
+      assert.equal(resolve(web, 'tasks.web').length, REPLICAS)
+      assert.deepEqual(resolve(web, 'db'), [])
+      for (const task of await own.tasksOf('web')) {
+        const itself = await requestUntilEven(namespaceOf(task), scriptAt(vip), PER_HOST)
+        note(`container to its own service's address: ${summarize(itself)}`)
+      }
+      const refused: [string, string][] = [
+        ...[dbVip, dbAddress, vip.replace(/\d+$/, '200'), `${vip}:2377`].map(
+          (address): [string, string] => [namespaceOf(web), address],
+        ),
+        [namespaceOf(db), vip],
+      ]
+      for (const address of [vip, dbVip, dbAddress]) {
+        const via = own.hosts.addresses[0] ?? ''
+        own.hosts.run(3, 'ip', 'route', 'replace', `${address}/32`, 'via', via)
+        refused.push([own.client, address])
+      }
+      for (const [from, address] of refused) {
+        const { asked, failed } = await ask(from, scriptAt(address), 1)
+        assert.equal(asked, 1)
+        assert.equal(failed, 1, `${address} answers ${from}`)
+      }
+      note(`${refused.length} forbidden addresses: silent`)
+    },
+  ),
 
-  inWorld('an encrypted network takes WireGuard between all hosts', async (own, note) => {
+  clusterCase('an encrypted network takes WireGuard between all hosts', async (own, note) => {
     const [db] = await own.tasksOf('db')
     assert.ok(db)
     const [vip = ''] = resolve(db, 'db')
@@ -115,12 +121,12 @@ export const SPREAD_CASES: readonly Case[] = [
         return links.match(/wireguard/gi)?.length === HOSTS - 1
       })
       const result = await ask(own.hosts.names[host] ?? '', scriptAt(vip), 2)
-      note(`host ${host + 1} to the service: ${counts(result)}`)
+      note(`host ${host + 1} to the service: ${summarize(result)}`)
       assert.equal(result.failed, 0)
     }
   }),
 
-  inWorld('affinity sends a client to one replica through every host', async (own, note) => {
+  clusterCase('affinity sends a client to one replica through every host', async (own, note) => {
     for (const address of CLIENT_ADDRESSES) {
       own.hosts.run(3, 'ip', 'addr', 'replace', `${address}/24`, 'dev', 'eth0')
     }
@@ -139,7 +145,7 @@ export const SPREAD_CASES: readonly Case[] = [
     await untilSpread(own)
   }),
 
-  inWorld(
+  clusterCase(
     'a published UDP port reaches all replicas through every host, in both families',
     async (own, note) => {
       const tasks = await own.tasksOf('web')
@@ -160,7 +166,7 @@ export const SPREAD_CASES: readonly Case[] = [
       for (const address of [...addresses.slice(0, HOSTS), ...addresses6.slice(0, HOSTS)]) {
         await until(`${address} to answer by UDP`, async () => (await send(address)) !== 'silence')
         const answers: string[] = []
-        // In rounds, for the reason that `askEvenly` gives.
+        // In rounds, for the reason that `requestUntilEven` gives.
         await until(`${address} to reach all replicas`, async () => {
           for (let count = 0; count < PER_HOST; count += 1) answers.push(await send(address))
           return new Set(answers).size >= REPLICAS

@@ -1,7 +1,7 @@
 /** Runs this folder's cases in a guest. */
 import { join } from 'node:path'
 import { TEST_SEED } from '../../src/base/testing/seed.ts'
-import { pastCrashes } from '../guest/emulation-crash.ts'
+import { retryOnCrash } from '../guest/emulation-crash.ts'
 import type { GuestTier } from '../guest/guest-run.ts'
 import { runInGuest } from '../guest/run-in-guest.ts'
 import type { CaseResult } from './run.ts'
@@ -20,7 +20,7 @@ export interface GuestCases {
 
 /** Boots a guest, runs the cases there, and gives their results by title. */
 export function runCasesInGuest(cases: GuestCases): Promise<ReadonlyMap<string, CaseResult>> {
-  return pastCrashes(cases.tier, () => runOnce(cases))
+  return retryOnCrash(cases.tier, () => runOnce(cases))
 }
 
 async function runOnce({

@@ -5,7 +5,7 @@
  */
 import { join } from 'node:path'
 import { conformanceTitles } from '../../src/network/conformance/conformance.ts'
-import { pastCrashes } from '../guest/emulation-crash.ts'
+import { retryOnCrash } from '../guest/emulation-crash.ts'
 import type { GuestTier } from '../guest/guest-run.ts'
 import { guestTest } from '../guest/guest-test.ts'
 import { runInGuest } from '../guest/run-in-guest.ts'
@@ -58,7 +58,7 @@ for (const tier of TIERS) {
   for (const title of TITLES) {
     tierTest(`${tier}: ${title}`, async (t) => {
       t.timeout(GUEST_TIMEOUT_MS)
-      running ??= pastCrashes(tier, () => runSuite(tier))
+      running ??= retryOnCrash(tier, () => runSuite(tier))
       t.is((await running).get(title), '')
     })
   }

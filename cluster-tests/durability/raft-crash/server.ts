@@ -1,7 +1,7 @@
 /**
- * One member of the crash test: raft-ts on a real disk and real sockets, and a port for the client
- * outside. Ends only when it is killed, when Raft says that it must (exit code 1), or when the test
- * itself is gone (standard input ends).
+ * One member of the crash test: raft-ts on a real disk and real sockets, with a port for the
+ * external client. It runs until it is killed, Raft reports a fatal error (exit code 1), or the
+ * test exits and closes its standard input.
  */
 import { createServer, type Socket } from 'node:net'
 import { join } from 'node:path'
@@ -17,14 +17,17 @@ import { addressOf, identityOf, openLinks, peerOf } from './links.ts'
 import { lineParser, toLine } from './protocol.ts'
 import type { Answer, Change, Peer, Numbered, Request, ServerSettings } from './protocol.ts'
 
-/** Small, so that every run goes through many segments, snapshots and installations. */
+/**
+ * These limits are small so that every run covers many segments, snapshots and snapshot
+ * installations.
+ */
 const SEGMENT_BYTES = 512 * 1024
 const SNAPSHOT_ENTRIES = 250
 const TRAILING_ENTRIES = 30
 const TICK_MS = 50
-/** How long a write or read waits before its outcome is called unknown. */
+/** How long a write or read waits before its outcome is reported as unknown. */
 const TIMEOUT_MS = 5000
-/** How long a change of membership waits. */
+/** Timeout for a membership change. */
 const CHANGE_MS = 2000
 
 const settings = JSON.parse(process.argv[2] ?? '') as ServerSettings
@@ -66,19 +69,19 @@ const raft = await Raft.open(
   },
 )
 
-/** Those the test named at the start, and all whom the configuration names. */
-function meetPeers(): void {
+/** Updates the transport with the initial peers and every server in the configuration. */
+function updatePeers(): void {
   const peers = new Map(settings.peers.map((peer) => [peer.name, peer]))
   for (const peer of raft.configuration.servers.map(peerOf)) peers.set(peer.name, peer)
   links.setPeers([...peers.values()])
 }
 
-meetPeers()
-raft.onConfiguration(meetPeers)
+updatePeers()
+raft.onConfiguration(updatePeers)
 raft.onFatal(() => process.exit(1))
 process.stdin.on('end', () => process.exit(0)).resume()
 
-async function answerTo(request: Request): Promise<Answer> {
+async function handle(request: Request): Promise<Answer> {
   switch (request.type) {
     case 'write': {
       const applied = await raft.apply(encodeWrite(request.value, request.sizeBytes))
@@ -97,7 +100,9 @@ async function answerTo(request: Request): Promise<Answer> {
       await raft.waitApplied(await raft.readIndex())
       const { servers } = raft.configuration
       const named = (suffrage: 'voter' | 'learner'): readonly string[] =>
-        servers.filter((one) => one.suffrage === suffrage).map((one) => peerOf(one).name)
+        servers
+          .filter((server) => server.suffrage === suffrage)
+          .map((server) => peerOf(server).name)
       return { type: 'configuration', voters: named('voter'), learners: named('learner') }
     }
     case 'change':
@@ -133,8 +138,8 @@ function failure(error: unknown): Answer {
 }
 
 async function serve(socket: Socket, request: Numbered<Request>): Promise<void> {
-  const answer = await answerTo(request).catch(failure)
-  if (!socket.destroyed) socket.write(toLine({ id: request.id, ...answer }))
+  const reply = await handle(request).catch(failure)
+  if (!socket.destroyed) socket.write(toLine({ id: request.id, ...reply }))
 }
 
 createServer({ noDelay: true }, (socket) => {

@@ -1,4 +1,4 @@
-/** Cases in the one swarm of the guest, and what they have in common. */
+/** Helpers for the cases that share the guest's swarm. */
 import assert from 'node:assert/strict'
 import type { Case } from '../ipvs/case.ts'
 import { until } from '../../scripts/daemon-process.ts'
@@ -11,23 +11,23 @@ import type { World } from './world.ts'
 const FAILURES_SHOWN = 5
 const COUNTED_WITHIN_MS = 5_000
 
-/** A case that prints the state of each host's kernel and daemon when it fails. */
-export function inWorld(
+/** Defines a case that prints the state of each host's kernel and daemon if it fails. */
+export function clusterCase(
   title: string,
   run: (world: World, note: (text: string) => void) => Promise<void>,
 ): Case {
   return {
     title,
     run: async ({ note }) => {
-      const own = await theWorld()
+      const cluster = await theWorld()
       try {
-        await run(own, (text) => {
+        await run(cluster, (text) => {
           note(text)
           progress(text)
         })
       } catch (error) {
         for (let host = 0; host < HOSTS; host += 1) {
-          progress(`host ${host + 1}:\n${own.diagnosis(host)}`)
+          progress(`host ${host + 1}:\n${cluster.diagnosis(host)}`)
         }
         throw error
       }
@@ -35,32 +35,38 @@ export function inWorld(
   }
 }
 
-/** Host names of the replicas that answered. */
+/** Returns the host names of the replicas that responded. */
 export function names({ answers }: Answers): string[] {
   return [...new Set([...answers.keys()].map((answer) => answer.split(' ')[1] ?? ''))]
 }
 
-/** Addresses that the replicas saw. */
+/** Returns the client addresses that the replicas saw. */
 export function sources({ answers }: Answers): string[] {
   const seen = [...answers.keys()].map((answer) => answer.split(' ')[0] ?? '')
   return [...new Set(seen.map((address) => address.replace(/^\[(?:::ffff:)?(.*)\]$/, '$1')))]
 }
 
 /**
- * Asks in rounds until one is spread evenly over all replicas; no request of any round may fail. A
- * host that the emulated machine has kept silent for a moment rightly gets nothing new meanwhile.
+ * Sends rounds of requests until one round is spread evenly over all replicas. No request may fail.
+ * A round can be uneven when emulation stalls a host, which then correctly gets no new connections.
  */
-export async function askEvenly(namespace: string, url: string, total: number): Promise<Answers> {
+export async function requestUntilEven(
+  namespace: string,
+  url: string,
+  total: number,
+): Promise<Answers> {
   const result = await until(`${url} to spread evenly`, async () => {
     const seen = await ask(namespace, url, total)
     if (seen.failed > 0 || isEven(seen)) return seen
-    throw new Error(counts(seen))
+    throw new Error(summarize(seen))
   })
-  assert.equal(result.failed, 0, counts(result))
+  assert.equal(result.failed, 0, summarize(result))
   return result
 }
 
-/** As round robin over replicas of one weight spreads. */
+/**
+ * Whether the responses are spread as evenly as round robin with equal weights would spread them.
+ */
 function isEven({ answers, asked }: Answers): boolean {
   const byReplica = [...Map.groupBy(answers, ([answer]) => answer.split(' ')[1]).values()]
   const times = byReplica.map((seen) => seen.reduce((sum, [, count]) => sum + count, 0))
@@ -68,11 +74,11 @@ function isEven({ answers, asked }: Answers): boolean {
 }
 
 /**
- * Resolves when IPVS has counted so many connections at one of a host's services by mark. Its counts
- * come every two seconds.
+ * Waits until IPVS has counted at least `least` connections on one of a host's firewall-mark
+ * services. IPVS updates its counters every two seconds.
  */
 export async function untilCounted(
-  own: World,
+  cluster: World,
   host: number,
   { least, family = 'ipv4' }: { readonly least: number; readonly family?: 'ipv4' | 'ipv6' },
 ): Promise<void> {
@@ -80,29 +86,29 @@ export async function untilCounted(
   await until(
     `IPVS of host ${host + 1} to count ${least} connections`,
     () => {
-      const table = own.hosts.run(host, 'ipvsadm', '-Ln', '--stats', '--exact')
+      const table = cluster.hosts.run(host, 'ipvsadm', '-Ln', '--stats', '--exact')
       const connections = [...table.matchAll(line)].map((match) => Number(match[1]))
       if (Math.max(...connections) >= least) return Promise.resolve(true)
-      return Promise.reject(new Error(`it counts ${connections.join(' ')}`))
+      return Promise.reject(new Error(`counted ${connections.join(' ')}`))
     },
     COUNTED_WITHIN_MS,
   )
 }
 
-/** An answer in numbers. */
-export function counts({ answers, asked, failed, failures, slowestMs }: Answers): string {
+/** Summarises the results in one line. */
+export function summarize({ answers, asked, failed, failures, slowestMs }: Answers): string {
   const spread = [...answers.values()].join('/')
-  const why = failures.slice(0, FAILURES_SHOWN).map((failure) => ` (${failure})`)
-  return `${asked} requests, ${failed} failed${why.join('')}, slowest ${slowestMs} ms, spread ${spread}`
+  const reasons = failures.slice(0, FAILURES_SHOWN).map((failure) => ` (${failure})`)
+  return `${asked} requests, ${failed} failed${reasons.join('')}, slowest ${slowestMs} ms, spread ${spread}`
 }
 
-/** Resolves when every host's published port reaches so many replicas, and nothing fails. */
-export async function untilSpread(own: World, replicas = REPLICAS): Promise<void> {
+/** Waits until every host's published port reaches this many replicas without a failure. */
+export async function untilSpread(cluster: World, replicas = REPLICAS): Promise<void> {
   await until('every host to reach all replicas', async () => {
     const hosts = Array.from({ length: HOSTS }, (_, host) => host)
     const seen = await Promise.all(
-      hosts.map((host) => ask(own.client, own.published(host), 2 * replicas)),
+      hosts.map((host) => ask(cluster.client, cluster.published(host), 2 * replicas)),
     )
-    return seen.every((each) => each.failed === 0 && names(each).length === replicas)
+    return seen.every((result) => result.failed === 0 && names(result).length === replicas)
   })
 }
