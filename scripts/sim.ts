@@ -193,7 +193,7 @@ async function main(): Promise<void> {
     const mutant = mutantNamed(values.mutation)
     if (mutant !== undefined) plant(mutant)
   }
-  const { scriptOf } = await import('../src/raft/sim/simulation.ts')
+  const { scriptOf: buildScript } = await import('../src/raft/sim/simulation.ts')
   const { readTrace } = await import('../src/raft/sim/trace-file.ts')
   if (values.trace === undefined) return one(scriptOf(Number(values.seed)))
   return one(readTrace(readFileSync(values.trace, 'utf8')))

@@ -1,6 +1,7 @@
 /**
- * raft-ts as others get it: built, packed, unpacked into an empty folder, and used by what its README
- * says, on three processes. Its dependencies are those of this checkout, so no registry is asked.
+ * Tests raft-ts as its users get it. The package is built, packed and unpacked into an empty
+ * folder, and the README's example runs on three processes. Dependencies come from this checkout,
+ * so no registry is needed.
  */
 import { execFile, spawn, type ChildProcessWithoutNullStreams } from 'node:child_process'
 import { once } from 'node:events'
@@ -13,12 +14,12 @@ import test, { type ExecutionContext } from 'ava'
 
 const run = promisify(execFile)
 const root = join(import.meta.dirname, '../..')
-/** It compiles, packs and starts four processes, perhaps on a busy machine. */
+/** The test compiles, packs and starts four processes, possibly on a busy machine. */
 const TIMEOUT_MS = 240_000
-/** Others may test here at the same time. */
+/** A loopback address derived from the PID, so that concurrent test runs do not collide. */
 const host = `127.${process.pid >> 16}.${(process.pid >> 8) & 255}.${process.pid & 255}`
 
-/** An empty folder with the package, as `npm install raft-ts-….tgz` leaves it. */
+/** Installs the package into an empty folder, as `npm install raft-ts-….tgz` would. */
 async function install(folder: string): Promise<void> {
   const built = join(folder, 'built')
   await run(process.execPath, [join(root, 'scripts/build-package.ts'), import.meta.dirname, built])
@@ -45,8 +46,8 @@ test.after.always(() => rm(folder, { recursive: true, force: true }))
 
 interface Member {
   readonly process: ChildProcessWithoutNullStreams
-  /** Says a line, gives the answer. */
-  ask(line: string): Promise<string>
+  /** Sends a line and returns the response. */
+  request(line: string): Promise<string>
 }
 
 function start(t: ExecutionContext, id: string): Member {
@@ -57,11 +58,11 @@ function start(t: ExecutionContext, id: string): Member {
   const lines = createInterface({ input: child.stdout })
   return {
     process: child,
-    ask: async (line) => {
-      const answer = once(lines, 'line')
+    request: async (line) => {
+      const response = once(lines, 'line')
       const end = once(child, 'exit').then(() => Promise.reject(new Error(`${id}: ${errors}`)))
       child.stdin.write(`${line}\n`)
-      const [text] = (await Promise.race([answer, end])) as [string]
+      const [text] = (await Promise.race([response, end])) as [string]
       return text
     },
   }
@@ -74,23 +75,23 @@ test.serial(
     const program = /```js\n(.*?)```/s.exec(readme)?.[1] ?? ''
     await writeFile(join(folder, 'counter.mjs'), program.replaceAll('127.0.0.1', host))
     const [a, b, c] = ['a', 'b', 'c'].map((id) => start(t, id))
-    t.is(await a?.ask('1'), 'the counter is 1')
-    t.is(await b?.ask('10'), 'the counter is 11')
-    t.is(await c?.ask('100'), 'the counter is 111')
+    t.is(await a?.request('1'), 'the counter is 1')
+    t.is(await b?.request('10'), 'the counter is 11')
+    t.is(await c?.request('100'), 'the counter is 111')
     a?.process.kill('SIGKILL')
-    // The first command may have been on its way to the killed leader: then nobody knows its fate.
-    while ((await b?.ask('0')) !== 'the counter is 111') t.log('not yet')
-    t.is(await b?.ask('1000'), 'the counter is 1111')
-    const again = start(t, 'a')
-    t.is(await again.ask('1'), 'the counter is 1112')
-    for (const member of [again, b, c]) {
+    // The first command may have been sent to the killed leader, leaving its outcome unknown.
+    while ((await b?.request('0')) !== 'the counter is 111') t.log('not yet')
+    t.is(await b?.request('1000'), 'the counter is 1111')
+    const restarted = start(t, 'a')
+    t.is(await restarted.request('1'), 'the counter is 1112')
+    for (const member of [restarted, b, c]) {
       member?.process.stdin.end()
       if (member !== undefined) t.deepEqual(await once(member.process, 'exit'), [0, null])
     }
   },
 )
 
-test.serial('the typings of all entry points are of use', async (t) => {
+test.serial('the type declarations of all entry points compile', async (t) => {
   t.timeout(TIMEOUT_MS)
   const use = `import { JsonMachine, Raft, type Applied } from 'raft-ts'
 import { logStoreConformance, type LogStore } from 'raft-ts/storage'

@@ -1,4 +1,4 @@
-/** All nodes of a simulation, present and gone, and who leads them. */
+/** Tracks all nodes of a simulation, including those that are gone, and the current leader. */
 import { AssertionError } from '../base/assert.ts'
 import type { PeerId } from '../core/log/entry.ts'
 import type { Server } from '../runtime/ports.ts'
@@ -9,44 +9,43 @@ import type { SimNetwork } from './environment/sim-network.ts'
 import { SimNode, type NodeWorld } from './environment/sim-node.ts'
 import type { Who } from './scenarios/actions.ts'
 
-/** Nodes that a run may come to have, gone ones included. */
+/** Maximum number of nodes in a run, including those that are gone. */
 const NODES_MAX = 14
 
-interface ClusterParts {
-  readonly world: NodeWorld
-  readonly diskManners: DiskManners
+interface ClusterComponents {
+  readonly environment: NodeWorld
+  readonly diskProfile: DiskManners
   readonly diskWatch: DiskWatch
 }
 
-/** The nodes. */
 export class Cluster {
-  readonly #parts: ClusterParts
+  readonly #components: ClusterComponents
   readonly #nodes: SimNode[] = []
   readonly #byNumber = new Map<PeerId, SimNode>()
   readonly #byId = new Map<string, SimNode>()
 
-  constructor(parts: ClusterParts) {
-    this.#parts = parts
+  constructor(components: ClusterComponents) {
+    this.#components = components
   }
 
   get loop(): EventLoop {
-    return this.#parts.world.loop
+    return this.#components.environment.loop
   }
 
   get network(): SimNetwork {
-    return this.#parts.world.network
+    return this.#components.environment.network
   }
 
   get all(): readonly SimNode[] {
     return this.#nodes
   }
 
-  /** Nodes that are not gone for ever. */
+  /** Nodes that are not permanently gone. */
   get present(): readonly SimNode[] {
     return this.#nodes.filter(({ isGone }) => !isGone)
   }
 
-  /** The leader of the highest term. */
+  /** The leader with the highest term. */
   get leader(): SimNode | undefined {
     let leader: SimNode | undefined
     for (const node of this.#nodes) {
@@ -74,24 +73,24 @@ export class Cluster {
     return this.#byId.get(id)
   }
 
-  /** A new node with an empty disk, under an id that nobody had. */
+  /** Creates a node with an empty disk and an unused ID. */
   create(): SimNode {
     const id = `n${this.#nodes.length + 1}`
-    const { world, diskManners, diskWatch } = this.#parts
+    const { environment, diskProfile, diskWatch } = this.#components
     const disk = new SimDisk(id, {
-      loop: world.loop,
-      dice: new Dice(world.seed, `disk ${id}`),
-      manners: diskManners,
+      loop: environment.loop,
+      dice: new Dice(environment.seed, `disk ${id}`),
+      manners: diskProfile,
       watch: diskWatch,
     })
-    const node = new SimNode(id, disk, world)
+    const node = new SimNode(id, disk, environment)
     this.#nodes.push(node)
     this.#byNumber.set(node.number, node)
     this.#byId.set(id, node)
     return node
   }
 
-  /** Makes the first members and starts them. */
+  /** Creates and starts the initial members. */
   async bootstrap(voters: number, learners: number): Promise<void> {
     const nodes = Array.from({ length: voters + learners }, () => this.create())
     const servers = nodes.map(({ id }, position): Server => {
@@ -101,19 +100,19 @@ export class Cluster {
     for (const node of nodes) node.start()
   }
 
-  /** Does `run` later, from outside. */
+  /** Schedules `run` outside of any simulated process. */
   later(delayMs: number, run: () => void): void {
     this.loop.after(delayMs, 'script', { run })
   }
 
-  /** The disk of a member as the invariants count it. */
+  /** Returns a member's disk for the invariant checks, or 'lost' if the member is gone. */
   diskOf(peer: PeerId): SimDisk | 'lost' | undefined {
     const node = this.#byNumber.get(peer)
     return node?.isGone === true ? 'lost' : node?.disk
   }
 
-  /** @throws AssertionError when there is none */
-  some(who: number): SimNode {
+  /** Like `find`, for a node that must exist. @throws AssertionError if there are no nodes */
+  require(who: number): SimNode {
     const node = this.find(who)
     if (node === undefined) throw new AssertionError('there is no node')
     return node

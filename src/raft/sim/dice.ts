@@ -1,16 +1,16 @@
 /**
- * Everything that a simulation draws. Each user of chance (a link, a disk, a node) has dice of its
- * own, made from the seed and a name, so that taking one fault out of a run disturbs the rest of
- * it as little as can be: that is what makes shrinking work.
+ * The simulation's source of randomness. Each consumer (a link, a disk, a node) has its own dice,
+ * derived from the seed and a name. Removing one fault therefore disturbs the rest of a run as
+ * little as possible, which is what makes shrinking work.
  */
 import { at } from '../base/assert.ts'
 import { seededRandom, type Random } from '../base/random.ts'
 
-const PARTS = 0x1_0000_0000
+const FRACTION_STEPS = 0x1_0000_0000
 const FNV_OFFSET = 0x811c9dc5
 const FNV_PRIME = 0x01000193
 
-/** Chance, reproducible. */
+/** A reproducible random number generator. */
 export class Dice {
   readonly random: Random
 
@@ -24,7 +24,7 @@ export class Dice {
 
   /** A number in [0, 1). */
   fraction(): number {
-    return this.random.integer(PARTS) / PARTS
+    return this.random.integer(FRACTION_STEPS) / FRACTION_STEPS
   }
 
   chance(probability: number): boolean {
@@ -41,7 +41,7 @@ export class Dice {
     return low + this.fraction() * (high - low)
   }
 
-  /** Exponentially distributed, so that now and then one is far longer than the rest. */
+  /** An exponentially distributed number, so an occasional value is far larger than the rest. */
   exponential(mean: number): number {
     return mean <= 0 ? 0 : -Math.log(1 - this.fraction()) * mean
   }

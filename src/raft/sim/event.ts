@@ -1,13 +1,13 @@
-/** What happens in a simulation, and to whom. */
+/** Simulation events and the processes that they run on. */
 
-/** One life of a process. */
+/** One incarnation of a process, from start to crash. */
 export interface Host {
   alive: boolean
-  /** Stopped or busy until then, virtual milliseconds. */
+  /** The virtual time until which the process is paused or busy. */
   busyUntilMs: number
 }
 
-/** Kinds of events; timers may overtake others after a stall. */
+/** Kinds of event. Timers may overtake other events after a stall. */
 export type EventKind = 'timer' | 'network' | 'disk' | 'script'
 
 /** An event in the queue. */

@@ -1,7 +1,7 @@
 /**
- * What a run is like, drawn from its seed: not only which faults happen, but which can happen at
- * all and how often (swarm testing: Groce et al., ISSTA 2012; TigerBeetle's `vopr.zig`). Plain
- * data, so that a trace file can hold it.
+ * The parameters of a run, drawn from its seed. The seed decides not only which faults happen, but
+ * which kinds can happen at all and how often (swarm testing: Groce et al., ISSTA 2012;
+ * TigerBeetle's `vopr.zig`). A plan is plain data so that it can be saved in a trace file.
  */
 import type { Dice } from './dice.ts'
 import type { DiskManners } from './environment/sim-disk.ts'
@@ -10,9 +10,9 @@ import type { Focus } from './scenarios/foci.ts'
 
 export type OperationKind = 'leaseRead' | 'cutLeader' | 'stage' | 'restore' | 'reload' | 'leave'
 
-/** What a run has beside its faults. */
+/** Parameters of the operator actions that run alongside the faults. */
 export interface OperationsPlan {
-  /** Whether members give leases. */
+  /** Whether lease reads are enabled. */
   readonly leases: boolean
   readonly heartbeatTicks: number
   /** Mean time between two operations, in election timeouts. */
@@ -20,7 +20,7 @@ export interface OperationsPlan {
   readonly weights: Readonly<Record<OperationKind, number>>
 }
 
-/** Kinds of things that a run is made of, and how often each is drawn. */
+/** The relative frequency of each kind of fault. */
 export interface Weights {
   crash: number
   blackout: number
@@ -38,13 +38,13 @@ export interface Weights {
   resetLink: number
 }
 
-/** What lines are like beside their delay. */
-interface SlowLines {
-  /** Least time between two heartbeats on some of the lines, milliseconds. */
+/** Properties of slow links, in addition to their delay. */
+interface SlowLinks {
+  /** Minimum interval between heartbeats on some of the links. */
   readonly beatMs: number
 }
 
-/** One run. */
+/** The parameters of one run. */
 export interface Plan {
   readonly voters: number
   readonly learners: number
@@ -54,13 +54,13 @@ export interface Plan {
   readonly trailingEntries: number
   /** Length of the safety phase, in election timeouts. */
   readonly timeouts: number
-  /** Mean time between client calls and between faults, in election timeouts. */
+  /** Mean time between client calls (and, below, between faults), in election timeouts. */
   readonly callGap: number
   readonly faultGap: number
   readonly reads: number
   readonly keys: number
   readonly padding: number
-  /** Time that one command takes to apply, milliseconds. */
+  /** Time to apply one command. */
   readonly applyMs: number
   /** Clocks run at 1 +/- this. */
   readonly drift: number
@@ -68,30 +68,29 @@ export interface Plan {
   readonly weights: Weights
   readonly network: NetworkManners
   readonly disk: DiskManners
-  /** What is done beside the faults, in a part of the runs. */
+  /** Operator actions. Only some runs have them. */
   readonly operations?: OperationsPlan
-  /** What the run is about, if about anything. */
+  /** The area that this run concentrates on, if any. */
   readonly focus?: Focus
-  /** Time that a call may take, in election timeouts. */
+  /** Timeout of a client call, in election timeouts. */
   readonly callTimeouts?: number
-  /** Whether timeouts follow slow lines. */
-  readonly slowLines?: SlowLines
-  /** Limits other than those of every day. */
+  /** Set if timeouts adapt to slow links. */
+  readonly slowLines?: SlowLinks
+  /** Overrides for the default size limits. */
   readonly limits?: { readonly messageBytes: number; readonly writeBytes: number }
 }
 
-/** Election timeout of a plan, milliseconds. */
+/** Returns the plan's election timeout. */
 export function electionMs({ tickMs, electionTicks }: Plan): number {
   return tickMs * electionTicks
 }
 
-/** So large that a few dozen do not fit in one message. */
+/** Large enough that a few dozen commands do not fit in one message. */
 const LARGE_BYTES = 60_000
 
-/** Chance that a kind of fault is left out of a run altogether. */
-const ABSENT = 0.45
+/** Probability that a kind of fault is disabled for an entire run. */
+const DISABLED_CHANCE = 0.45
 
-/** Draws a plan. */
 export function drawPlan(dice: Dice): Plan {
   const tickMs = dice.integer(5, 50)
   const electionTicks = dice.integer(4, 10)
@@ -123,7 +122,7 @@ export function drawPlan(dice: Dice): Plan {
 }
 
 function drawWeights(dice: Dice): Weights {
-  const weight = (most: number): number => (dice.chance(ABSENT) ? 0 : dice.between(0, most))
+  const weight = (max: number): number => (dice.chance(DISABLED_CHANCE) ? 0 : dice.between(0, max))
   return {
     crash: weight(4),
     blackout: weight(1),

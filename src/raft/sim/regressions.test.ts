@@ -1,13 +1,13 @@
 /**
- * Runs that once failed are run for ever; and the means to find, shrink and keep them work: mistakes
- * that are planted are found.
+ * Replays every run that has failed in the past. Also tests the tools that find, shrink and save
+ * such runs, including that the simulator detects injected bugs.
  */
 import { readFileSync, readdirSync } from 'node:fs'
 import { Worker } from 'node:worker_threads'
 import test from 'ava'
 import { shrink } from './shrink.ts'
 import type { SeedOutcome, WorkerTask } from './sim-worker.ts'
-import { scriptOf, simulate } from './simulation.ts'
+import { buildScript, simulate } from './simulation.ts'
 import { readTrace, writeTrace } from './trace-file.ts'
 import type { Invariant } from './checks/verdict.ts'
 
@@ -15,13 +15,13 @@ const DIRECTORY = new URL('regressions/', import.meta.url)
 
 for (const file of readdirSync(DIRECTORY).toSorted()) {
   const trace = readTrace(readFileSync(new URL(file, DIRECTORY), 'utf8'))
-  test.serial(`${file} fails no more: ${trace.why.slice(0, 80)}`, async (t) => {
+  test.serial(`${file} passes: ${trace.why.slice(0, 80)}`, async (t) => {
     t.is((await simulate(trace)).failure, undefined)
   })
 }
 
-/** Runs seeds with a mistake planted until one fails; the invariant that it breaks. */
-async function hunt(mutation: string): Promise<Invariant | undefined> {
+/** Runs seeds with a mutant until one fails. Returns the violated invariant. */
+async function findViolation(mutation: string): Promise<Invariant | undefined> {
   const workerData: WorkerTask = { from: 1, step: 1, end: 4, mutation, firstOnly: true }
   const worker = new Worker(new URL('sim-worker.ts', import.meta.url), { workerData })
   const { promise, resolve, reject } = Promise.withResolvers<Invariant | undefined>()
@@ -34,13 +34,13 @@ async function hunt(mutation: string): Promise<Invariant | undefined> {
   return promise
 }
 
-test('planted mistakes are found', async (t) => {
-  t.is(await hunt('vote-forgotten'), 'vote-durability')
-  t.is(await hunt('snapshot-acknowledged-early'), 'ack-before-sync')
+test('injected bugs are detected', async (t) => {
+  t.is(await findViolation('vote-forgotten'), 'vote-durability')
+  t.is(await findViolation('snapshot-acknowledged-early'), 'ack-before-sync')
 })
 
-test('a failing run is shrunk to what makes it fail', async (t) => {
-  const script = scriptOf(7)
+test('a failing run is shrunk to the actions that cause the failure', async (t) => {
+  const script = buildScript(7)
   const [first, second] = [script.actions[10], script.actions.at(-10)]
   const smallest = await shrink(script, async ({ actions }) => {
     const both = [first, second].every((each) => actions.some((action) => action === each))
@@ -50,8 +50,8 @@ test('a failing run is shrunk to what makes it fail', async (t) => {
   t.false(smallest.plan.network.reorders)
 })
 
-test('a trace file holds a whole run', async (t) => {
-  const script = scriptOf(11)
+test('a trace file reproduces a run exactly', async (t) => {
+  const script = buildScript(11)
   const read = readTrace(writeTrace(script, 'a test'))
   t.is(read.why, 'a test')
   t.is((await simulate(read)).hash, (await simulate(script)).hash)

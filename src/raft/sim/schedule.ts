@@ -1,8 +1,8 @@
 /**
- * What is done to a run from outside: calls of clients and faults, each at its time, drawn before
- * the run begins. The list is all that shrinking needs to take away from. Whom an action concerns
- * is said relative to the moment (`leader`, or the n-th node modulo those there are), so that the
- * rest of a list keeps its meaning when a part is taken out.
+ * The external inputs of a run: timed client calls and faults, all drawn before the run starts.
+ * Shrinking only has to remove items from this list. An action names its target relative to the
+ * moment it runs (`leader`, or the n-th node modulo the number of nodes), so the remaining actions
+ * stay meaningful when some are removed.
  */
 import type { Dice } from './dice.ts'
 import { WRITE_KINDS } from './environment/sim-disk.ts'
@@ -12,12 +12,12 @@ import type { Who, Action } from './scenarios/actions.ts'
 
 type FaultKind = keyof Weights
 
-/** Node numbers are drawn from this many; a multiple of every small number of nodes. */
-export const NUMBERS = 840
-/** Sides of nodes, and links in a storm, are drawn as so many bits. */
-export const SIDES = 1 << 12
+/** Range of random node numbers. It is a multiple of every small cluster size. */
+export const NODE_NUMBERS = 840
+/** Range of the bit masks that assign nodes to sides and select the links in a storm. */
+export const SIDE_MASKS = 1 << 12
 
-/** Draws all that happens before everything heals. */
+/** Draws all actions that happen before the cluster is healed. */
 export function drawSchedule(dice: Dice, plan: Plan): readonly Action[] {
   const unitMs = electionMs(plan)
   const endMs = unitMs * plan.timeouts
@@ -54,7 +54,7 @@ function drawCall(dice: Dice, plan: Plan, atMs: number): Action {
 }
 
 function drawWho(dice: Dice, leader: number): Who {
-  return dice.chance(leader) ? 'leader' : dice.integer(0, NUMBERS - 1)
+  return dice.chance(leader) ? 'leader' : dice.integer(0, NODE_NUMBERS - 1)
 }
 
 function drawFault(
@@ -89,7 +89,12 @@ function drawFault(
     case 'snapshot':
       return { atMs, type: kind, who: drawWho(dice, 0.1) }
     case 'member':
-      return { atMs, type: kind, change: dice.pick(CHANGES), who: dice.integer(0, NUMBERS - 1) }
+      return {
+        atMs,
+        type: kind,
+        change: dice.pick(CHANGES),
+        who: dice.integer(0, NODE_NUMBERS - 1),
+      }
     default:
       return kind satisfies never
   }
@@ -102,7 +107,7 @@ function drawLinkFault(
 ): Action {
   const { atMs, who, forMs } = start
   if (kind !== 'partition') return { atMs, type: kind, from: who, to: drawWho(dice, 0.3), forMs }
-  return { ...start, type: kind, shape: dice.pick(SHAPES), sides: dice.integer(0, SIDES) }
+  return { ...start, type: kind, shape: dice.pick(SHAPES), sides: dice.integer(0, SIDE_MASKS) }
 }
 
 function drawLeap(dice: Dice, unitMs: number): number {

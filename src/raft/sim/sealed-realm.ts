@@ -1,7 +1,6 @@
 /**
- * While a simulation runs, nothing may know the real time, draw real chance or start a real timer:
- * such calls throw. Events of a simulation run without a break between `sealRealm` and its undo, so
- * nobody else's code meets the seal.
+ * Makes real time, real randomness and real timers throw while a simulation runs. Simulation events
+ * run without interruption between `sealRealm` and its undo function, so no other code is affected.
  */
 
 type Holder = Record<string, unknown>
@@ -15,14 +14,14 @@ const FORBIDDEN: readonly (readonly [Holder, string])[] = [
   [globalThis, 'setImmediate'],
 ]
 
-/** Seals; returns the undo. */
+/** Blocks the forbidden globals. Returns a function that restores them. */
 export function sealRealm(): () => void {
   const own = FORBIDDEN.map(([holder, name]) => Object.getOwnPropertyDescriptor(holder, name))
   for (const [holder, name] of FORBIDDEN) {
     Object.defineProperty(holder, name, {
       configurable: true,
       value: () => {
-        throw new Error(`simulation: ${name} is real, and nothing here is`)
+        throw new Error(`simulation: ${name} is not deterministic and must not be called`)
       },
     })
   }

@@ -1,35 +1,39 @@
 /**
- * Makes a failing run small: takes actions out, in large pieces first, and simplifies the plan, as
- * long as the same invariant is broken. Source: Zeller and Hildebrandt 2002 (delta debugging).
+ * Minimises a failing run. It removes actions, in large chunks first, and simplifies the plan for
+ * as long as the same invariant is violated. Source: Zeller and Hildebrandt 2002 (delta debugging).
  */
 import type { Plan } from './plan.ts'
 import type { Script } from './simulation.ts'
 import type { Invariant } from './checks/verdict.ts'
 
-/** Runs a script; says which invariant it breaks. */
-type Try = (script: Script) => Promise<Invariant | undefined>
+/** Runs a script and returns the invariant that it violates, if any. */
+type RunScript = (script: Script) => Promise<Invariant | undefined>
 
-/** Runs that shrinking may take. */
+/** Maximum number of runs spent on shrinking. */
 const TRIES_MAX = 600
 
-/** The smallest script found that breaks the same invariant. */
-export async function shrink(script: Script, run: Try, triesMax = TRIES_MAX): Promise<Script> {
+/** Returns the smallest script found that violates the same invariant. */
+export async function shrink(
+  script: Script,
+  run: RunScript,
+  triesMax = TRIES_MAX,
+): Promise<Script> {
   return new Shrinker(run, triesMax).shrink(script)
 }
 
 class Shrinker {
-  readonly #run: Try
+  readonly #run: RunScript
   #triesLeft: number
-  #wanted: Invariant | undefined
+  #invariant: Invariant | undefined
 
-  constructor(run: Try, triesMax: number) {
+  constructor(run: RunScript, triesMax: number) {
     this.#run = run
     this.#triesLeft = triesMax
   }
 
   async shrink(script: Script): Promise<Script> {
-    this.#wanted = await this.#run(script)
-    if (this.#wanted === undefined) return script
+    this.#invariant = await this.#run(script)
+    if (this.#invariant === undefined) return script
     let smallest = await this.#shorten(script)
     smallest = await this.#withoutActions(smallest)
     smallest = await this.#simplify(smallest)
@@ -39,7 +43,7 @@ class Shrinker {
   async #stillFails(script: Script): Promise<boolean> {
     if (this.#triesLeft === 0) return false
     this.#triesLeft -= 1
-    return (await this.#run(script)) === this.#wanted
+    return (await this.#run(script)) === this.#invariant
   }
 
   /** Ends the run earlier. */
@@ -70,16 +74,16 @@ class Shrinker {
 
   async #simplify(script: Script): Promise<Script> {
     let smallest = script
-    for (const simpler of SIMPLER) {
-      const tried = { ...smallest, plan: { ...smallest.plan, ...simpler(smallest.plan) } }
-      if (await this.#stillFails(tried)) smallest = tried
+    for (const simplify of SIMPLIFICATIONS) {
+      const candidate = { ...smallest, plan: { ...smallest.plan, ...simplify(smallest.plan) } }
+      if (await this.#stillFails(candidate)) smallest = candidate
     }
     return smallest
   }
 }
 
-/** Simpler plans, each in one respect. */
-const SIMPLER: readonly ((plan: Plan) => Partial<Plan>)[] = [
+/** Each function simplifies one aspect of a plan. */
+const SIMPLIFICATIONS: readonly ((plan: Plan) => Partial<Plan>)[] = [
   ({ network }) => ({ network: { ...network, loss: 0 } }),
   ({ network }) => ({ network: { ...network, duplication: 0 } }),
   ({ network }) => ({ network: { ...network, reorders: false } }),

@@ -1,6 +1,5 @@
 /**
- * Runs seeds in a thread of its own, with a mistake planted if one is named. The thread asks for
- * seeds and tells what became of each.
+ * A worker thread that runs a range of seeds, optionally with a mutant, and reports each outcome.
  */
 import { parentPort, workerData } from 'node:worker_threads'
 import { defined } from '../base/assert.ts'
@@ -8,9 +7,9 @@ import { plant } from './mutants/mutation-loader.ts'
 import { mutantNamed } from './mutants/mutants.ts'
 import type { Outcome } from './simulation.ts'
 
-/** What a worker is made with. */
+/** The input of a worker. */
 export interface WorkerTask {
-  /** Seeds from, from + step, ... below end. */
+  /** The worker runs the seeds `from`, `from + step`, … up to but excluding `end`. */
   readonly from: number
   readonly step: number
   readonly end: number
@@ -19,7 +18,7 @@ export interface WorkerTask {
   readonly firstOnly: boolean
 }
 
-/** What a worker tells. */
+/** The message that a worker posts for each seed. */
 export interface SeedOutcome {
   readonly seed: number
   readonly outcome: Outcome
@@ -28,8 +27,8 @@ export interface SeedOutcome {
 const port = defined(parentPort ?? undefined, 'the port of a worker')
 const task = workerData as WorkerTask
 if (task.mutation !== undefined) plant(defined(mutantNamed(task.mutation), task.mutation))
-// Imported now, since the mistake must be planted first.
-const { scriptOf, simulate } = await import('./simulation.ts')
+// Imported dynamically because the mutant must be installed first.
+const { scriptOf: buildScript, simulate } = await import('./simulation.ts')
 for (let seed = task.from; seed < task.end; seed += task.step) {
   const outcome = await simulate(scriptOf(seed))
   port.postMessage({ seed, outcome } satisfies SeedOutcome)

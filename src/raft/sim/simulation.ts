@@ -1,7 +1,7 @@
 /**
- * One run: the production runtime, unchanged, over simulated time, network and disk, with what must
- * hold checked after every event. A plan, a seed and a list of actions give one course, always.
- * Source: FoundationDB's simulator; TigerBeetle's `vopr.zig`, in own words.
+ * Runs the unmodified production runtime on simulated time, network and disk, and checks the
+ * invariants after every event. The same plan, seed and actions always produce the same run.
+ * Modelled on FoundationDB's simulator and TigerBeetle's `vopr.zig`.
  */
 import { assert } from '../base/assert.ts'
 import { errorText } from '../base/errors.ts'
@@ -34,21 +34,21 @@ import { WireChecks } from './checks/wire-checks.ts'
 import type { Host } from './event.ts'
 import type { Action } from './scenarios/actions.ts'
 
-/** All that a run depends on. */
+/** Everything that determines a run. */
 export interface Script {
   readonly seed: number
   readonly plan: Plan
   readonly actions: readonly Action[]
 }
 
-/** What a run came to. */
+/** The result of a run. */
 export interface Outcome {
   readonly failure: Failure | undefined
-  /** Of the whole course. */
+  /** A hash of everything that happened in the run. */
   readonly hash: string
   readonly events: number
   readonly virtualMs: number
-  /** Entries committed, leaders elected, membership changed: what happened at all. */
+  /** Activity counters: entries committed, leaders elected, membership changes and so on. */
   readonly committed: number
   readonly leaders: number
   readonly changes: number
@@ -56,32 +56,32 @@ export interface Outcome {
   readonly reads: number
   readonly boundedReads: number
   readonly snapshots: number
-  /** Groups of which one member went on alone. */
+  /** Number of disaster recoveries from a single surviving member. */
   readonly recoveries: number
-  /** Registers whose history was searched for an order, and searches that became too long. */
+  /** Number of registers checked for linearizability, and of checks that ran out of steps. */
   readonly searched: number
   readonly gaveUp: number
 }
 
-/** Election timeouts in which a healed group must have shown that it goes on. */
+/** Election timeouts within which a healed group must make progress. */
 const LIVENESS_TIMEOUTS = 60
-/** Election timeouts in which the disks must have taken the first configuration. */
+/** Election timeouts within which the initial configuration must be on disk. */
 const START_TIMEOUTS = 20
-/** Election timeouts for which those that come back are watched at least. */
-const REUNION_TIMEOUTS = 5
-/** Election timeouts that a message may be on its way. */
-const ECHO_TIMEOUTS = 10
-/** Election timeouts between two rounds of the operators. */
+/** Minimum number of election timeouts to keep running after isolated nodes rejoin. */
+const REJOIN_TIMEOUTS = 5
+/** Maximum time that a message can be in flight, in election timeouts. */
+const IN_FLIGHT_TIMEOUTS = 10
+/** Interval between housekeeping rounds, in election timeouts. */
 const ROUND_TIMEOUTS = 2
-/** Time that a call may take, in election timeouts. */
+/** Default timeout of a client call, in election timeouts. */
 const CALL_TIMEOUTS = 3
-/** One register in so many is searched for an order of its operations ... */
+/** One in this many registers is checked for linearizability by search. */
 const SEARCHED_ONE_IN = 3
-/** ... if it has not more operations than this. */
+/** Registers with more operations than this are not searched. */
 const SEARCHED_OPERATIONS_MAX = 400
 
-/** The run of a seed. */
-export function scriptOf(seed: number): Script {
+/** Builds the script for a seed. */
+export function buildScript(seed: number): Script {
   const drawn = withFocus(drawPlan(new Dice(seed, 'plan')), new Dice(seed, 'focus'))
   const operated = withOperations(drawn, new Dice(seed, 'what operators do'))
   const plan = withSlowLines(operated, new Dice(seed, 'slow lines'))
@@ -91,7 +91,7 @@ export function scriptOf(seed: number): Script {
   return { seed, plan, actions: addBoundedReads(all, plan, new Dice(seed, 'bounded reads')) }
 }
 
-/** Runs a script. Runs of one process must not overlap. */
+/** Runs a script. Runs in the same process must not overlap. */
 export function simulate(script: Script): Promise<Outcome> {
   return new Simulation(script).run()
 }
@@ -129,15 +129,15 @@ class Simulation {
     const parts = { loop: this.#loop, watch: this.#wire }
     this.#network = new SimNetwork(parts, seed, { ...plan.network })
     this.#cluster = this.#newCluster()
-    const echoMs = ECHO_TIMEOUTS * electionMs(plan)
-    this.#housekeeping = new Housekeeping(this.#cluster, new Dice(seed, 'operators'), echoMs)
-    const own = {
+    const inFlightMs = IN_FLIGHT_TIMEOUTS * electionMs(plan)
+    this.#housekeeping = new Housekeeping(this.#cluster, new Dice(seed, 'operators'), inFlightMs)
+    const shared = {
       cluster: this.#cluster,
       clients: this.#clients,
       housekeeping: this.#housekeeping,
       verdict: this.#verdict,
     }
-    this.#nemesis = new Nemesis({ ...own, operators: new Operators({ ...own, plan }) })
+    this.#nemesis = new Nemesis({ ...shared, operators: new Operators({ ...shared, plan }) })
   }
 
   async run(): Promise<Outcome> {
@@ -150,7 +150,7 @@ class Simulation {
     try {
       await this.#start()
       for (const action of actions) this.#at(action.atMs, () => this.#nemesis.perform(action))
-      this.#keepHouse(unitMs)
+      this.#scheduleHousekeeping(unitMs)
       const endMs = plan.timeouts * unitMs
       await this.#runUntil(endMs, () => false)
       if (this.#verdict.failure === undefined) await this.#proveLiveness(endMs)
@@ -169,7 +169,7 @@ class Simulation {
     const { tickMs, electionTicks, snapshotThreshold, trailingEntries, operations } = plan
     const diskOf: Cluster['diskOf'] = (peer) => this.#cluster.diskOf(peer)
     return new Cluster({
-      world: {
+      environment: {
         loop: this.#loop,
         network: this.#network,
         verdict: this.#verdict,
@@ -188,10 +188,10 @@ class Simulation {
         },
         applyMs: () => (this.#liveness === undefined ? plan.applyMs : 0),
         drift: plan.drift,
-        lineOf: (...way) => believedLine(plan, { seed, manners: this.#network.manners }, way),
+        lineOf: (...link) => believedLine(plan, { seed, manners: this.#network.manners }, link),
         onCrash: (life) => this.#clients.onCrash(life),
       },
-      diskManners: { ...plan.disk },
+      diskProfile: { ...plan.disk },
       diskWatch: new DiskChecks(this.#verdict, this.#log, {
         durableIndex: ({ id }) => this.#cluster.byId(id)?.driver?.core.durableIndex ?? 0,
         isElsewhere: (disk, index, term) => this.#isElsewhere(disk, index, term),
@@ -199,11 +199,11 @@ class Simulation {
     })
   }
 
-  #isElsewhere(but: SimDisk, index: Index, term: Term): boolean {
+  #isElsewhere(excluded: SimDisk, index: Index, term: Term): boolean {
     const conf = this.#confs.get(Math.max(...this.#confs.keys()))
     const holds = (peer: PeerId): boolean => {
       const disk = this.#cluster.diskOf(peer)
-      return disk === 'lost' || (disk !== but && disk?.holds(index, term) === true)
+      return disk === 'lost' || (disk !== excluded && disk?.holds(index, term) === true)
     }
     return conf !== undefined && quorumHas(conf, holds)
   }
@@ -215,18 +215,18 @@ class Simulation {
     this.#cluster.later(0, () => {
       this.#cluster.bootstrap(voters, learners).catch(onError)
     })
-    const isMade = (): boolean => {
+    const isStarted = (): boolean => {
       return this.#loop.count > 1 && this.#cluster.present.every(({ isUp }) => isUp)
     }
-    await this.#runUntil(START_TIMEOUTS * electionMs(plan), isMade)
-    assert(isMade(), 'the simulated group was made in time')
+    await this.#runUntil(START_TIMEOUTS * electionMs(plan), isStarted)
+    assert(isStarted(), 'the simulated group starts in time')
   }
 
   #at(atMs: number, run: () => void): void {
     this.#cluster.later(atMs - this.#loop.nowMs, run)
   }
 
-  #keepHouse(unitMs: number): void {
+  #scheduleHousekeeping(unitMs: number): void {
     const round = (): void => {
       if (this.#liveness !== undefined) return
       this.#housekeeping.round()
@@ -243,7 +243,7 @@ class Simulation {
     })
   }
 
-  /** Checks whom the last event touched; who is outside of every process may have touched all. */
+  /** Checks the node that the last event ran on, or all nodes if it ran outside any process. */
   #observe(host: Host | undefined): void {
     this.#verdict.note(this.#loop.nowMs * 1000)
     for (const node of this.#cluster.all) {
@@ -270,11 +270,11 @@ class Simulation {
     liveness.begin(this.#confs)
     await this.#runUntil(fromMs + LIVENESS_TIMEOUTS * timeoutMs, () => liveness.isProven)
     if (!this.#verify(liveness.isProven, 'liveness', liveness)) return
-    // What was cut off comes back.
+    // Reconnect the nodes that were left isolated.
     liveness.reunite()
-    const backMs = this.#loop.nowMs
-    await this.#runUntil(backMs + REUNION_TIMEOUTS * timeoutMs, () => false)
-    await this.#runUntil(backMs + LIVENESS_TIMEOUTS * timeoutMs, () => liveness.isProven)
+    const rejoinMs = this.#loop.nowMs
+    await this.#runUntil(rejoinMs + REJOIN_TIMEOUTS * timeoutMs, () => false)
+    await this.#runUntil(rejoinMs + LIVENESS_TIMEOUTS * timeoutMs, () => liveness.isProven)
     if (!this.#verify(liveness.isProven, 'liveness', liveness)) return
     if (!this.#verify(liveness.isStable, 'stability', liveness)) return
     liveness.drill()
@@ -312,7 +312,7 @@ class Simulation {
   #searched = 0
   #gaveUp = 0
 
-  /** Searches some histories for an order without regard to indexes. */
+  /** Checks some histories for linearizability by search, without using log indexes. */
   #search(): void {
     const { seed, plan } = this.#script
     for (let key = 1; key <= plan.keys; key += 1) {
@@ -323,7 +323,7 @@ class Simulation {
       const result = checkRegister(operations)
       if (result === 'gaveUp') this.#gaveUp += 1
       if (result === 'violation') {
-        this.#verdict.fail('linearizability', `no order explains what register ${key} answered`)
+        this.#verdict.fail('linearizability', `the history of register ${key} is not linearizable`)
       }
     }
   }

@@ -1,6 +1,6 @@
 /**
- * A run as a file, to be kept and replayed: JSON lines, the first the plan and why the run is
- * kept, each further one an action.
+ * Saves a run for replay as JSON lines. The first line holds the plan and the reason for keeping
+ * the run, and each further line holds one action.
  */
 import { RaftError } from '../base/errors.ts'
 import type { Plan } from './plan.ts'
@@ -8,30 +8,30 @@ import type { Script } from './simulation.ts'
 import type { Failure } from './checks/verdict.ts'
 import type { Action } from './scenarios/actions.ts'
 
-interface Head {
+interface Header {
   readonly seed: number
-  /** The defect that this run once showed. */
+  /** The bug that this run exposed. */
   readonly why: string
   readonly plan: Plan
 }
 
-/** The text of a trace file. */
+/** Serialises a script as a trace file. */
 export function writeTrace({ seed, plan, actions }: Script, why: string): string {
-  const head: Head = { seed, why, plan }
-  return `${[head, ...actions].map((line) => JSON.stringify(line)).join('\n')}\n`
+  const header: Header = { seed, why, plan }
+  return `${[header, ...actions].map((line) => JSON.stringify(line)).join('\n')}\n`
 }
 
-/** What a trace file holds. @throws INVALID_ARGUMENT */
+/** Parses a trace file. @throws INVALID_ARGUMENT */
 export function readTrace(text: string): Script & { readonly why: string } {
-  const [head, ...lines] = text.trimEnd().split('\n')
-  if (head === undefined || head === '') {
+  const [header, ...lines] = text.trimEnd().split('\n')
+  if (header === undefined || header === '') {
     throw new RaftError('INVALID_ARGUMENT', 'trace file: is empty')
   }
-  const { seed, why, plan } = JSON.parse(head) as Head
+  const { seed, why, plan } = JSON.parse(header) as Header
   return { seed, why, plan, actions: lines.map((line) => JSON.parse(line) as Action) }
 }
 
-/** Why a failed run is kept. */
+/** Formats a failure, for use as the reason in a trace file. */
 export function describeFailure({ invariant, detail, atMs }: Failure): string {
   return `${invariant} at ${Math.round(atMs)} ms: ${detail}`
 }

@@ -186,14 +186,16 @@ const NOTICED: Readonly<Record<string, Readonly<Record<string, readonly string[]
     ],
   },
   'storage/storage.test.ts': {
-    'a damaged batch is corruption, wherever it is: it was acknowledged': ['checksum-not-compared'],
-    'a gap and a missing tail are corruption': ['gap-not-noticed'],
-    'an older state of the database betrays that acknowledged writes are lost': [
+    'any damaged batch is reported as corruption, because it was acknowledged': [
+      'checksum-not-compared',
+    ],
+    'a gap or a missing tail is reported as corruption': ['gap-not-noticed'],
+    'restoring an older database is detected as a loss of acknowledged writes': [
       'lost-tail-not-noticed',
     ],
   },
   'storage/synced-writes.test.ts': {
-    'LevelDB is asked for one synced batch a write, with term and vote in it': [
+    'each write is one synced LevelDB batch that includes the term and vote': [
       'vote-in-a-second-write',
       'written-without-sync',
     ],

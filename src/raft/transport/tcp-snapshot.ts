@@ -1,7 +1,8 @@
 /**
- * A snapshot on a connection of its own. The sender offers it; the receiver says from which byte on
- * it wants the content, or at once that it has all; then content and end; then the answer. Both
- * sides hold a few chunks at most.
+ * Transfers a snapshot over a dedicated connection. The sender offers the snapshot, and the
+ * receiver replies with the offset to start from, or says that it already has all of it. The sender
+ * then streams the content and an end frame, and the receiver reports the result. Each side buffers
+ * only a few chunks.
  */
 import { RaftError, errorText } from '../base/errors.ts'
 import { decodeTransferHeader, encodeTransferHeader } from '../runtime/wire/codec.ts'
@@ -9,54 +10,54 @@ import type { SnapshotOffer, SnapshotTransfer } from '../runtime/ports.ts'
 import type { Connection } from './tcp-connection.ts'
 import { FRAME, type FrameKind } from './tcp-frames.ts'
 
-/** Bytes of one frame of content: a whole chunk of the runtime. */
+/** Maximum content per frame, which fits one of the runtime's chunks. */
 const CHUNK_BYTES_MAX = 512 * 1024
 const OFFSET_BYTES = 8
-/** Received bytes that wait for the disk; then the sender is made to wait. */
+/** Maximum received bytes waiting for the disk before back-pressure is applied. */
 const RECEIVED_BYTES_MAX = 1024 * 1024
 
-/** Sends the content of `transfer`; resolves when the far side has stored it. */
+/** The sending side of a transfer. `send` resolves once the receiver has stored the snapshot. */
 export class OutgoingSnapshot {
-  readonly #answer = Promise.withResolvers<void>()
-  /** Where the receiver wants the content to begin; `stored` when it wants none. */
-  readonly #begin = Promise.withResolvers<number | 'stored'>()
+  readonly #result = Promise.withResolvers<void>()
+  /** The offset that the receiver requested, or `stored` if it needs no content. */
+  readonly #startOffset = Promise.withResolvers<number | 'stored'>()
 
   constructor() {
-    this.#answer.promise.catch(() => {}) // Awaited in `send`, perhaps later than it fails.
-    this.#begin.promise.catch(() => {})
+    this.#result.promise.catch(() => {}) // It may reject before `send` awaits it.
+    this.#startOffset.promise.catch(() => {})
   }
 
   onFrame(kind: FrameKind, body: Uint8Array): void {
-    if (kind === FRAME.snapshotOffset) this.#begin.resolve(decodeOffset(body))
+    if (kind === FRAME.snapshotOffset) this.#startOffset.resolve(decodeOffset(body))
     else if (kind === FRAME.snapshotStored) {
-      this.#begin.resolve('stored')
-      this.#answer.resolve()
+      this.#startOffset.resolve('stored')
+      this.#result.resolve()
     } else this.onClose(Buffer.from(body).toString())
   }
 
   onClose(cause: string): void {
     const error = new RaftError('UNAVAILABLE', `snapshot: not stored: ${cause}`)
-    this.#begin.reject(error)
-    this.#answer.reject(error)
+    this.#startOffset.reject(error)
+    this.#result.reject(error)
   }
 
   async send(connection: Connection, transfer: SnapshotTransfer): Promise<void> {
     connection.send(FRAME.snapshotHeader, encodeTransferHeader(transfer))
-    const offset = await this.#begin.promise
+    const offset = await this.#startOffset.promise
     if (offset === 'stored') return
     for await (const chunk of transfer.read(offset)) {
       for (let start = 0; start < chunk.length; start += CHUNK_BYTES_MAX) {
         const part = chunk.subarray(start, start + CHUNK_BYTES_MAX)
-        await Promise.race([connection.drained(), this.#answer.promise])
+        await Promise.race([connection.drained(), this.#result.promise])
         connection.send(FRAME.snapshotChunk, part)
       }
     }
     connection.send(FRAME.snapshotEnd, new Uint8Array())
-    await this.#answer.promise
+    await this.#result.promise
   }
 }
 
-/** Receives one snapshot and hands it on. */
+/** The receiving side of a transfer. Streams the snapshot to `store`. */
 export class IncomingSnapshot {
   readonly #connection: Connection
   readonly #store: (transfer: SnapshotTransfer) => Promise<void>
@@ -70,7 +71,7 @@ export class IncomingSnapshot {
     this.#store = store
   }
 
-  /** @throws INVALID_ARGUMENT when the frame has no place here */
+  /** @throws INVALID_ARGUMENT if the frame is not valid in the current state */
   onFrame(kind: FrameKind, body: Uint8Array): void {
     if (kind === FRAME.snapshotHeader && this.#status === 'new') {
       this.#status = 'offered'
@@ -116,7 +117,7 @@ export class IncomingSnapshot {
       } else break
     }
     if (this.#status === 'ended') return
-    throw new RaftError('UNAVAILABLE', 'snapshot: the connection broke')
+    throw new RaftError('UNAVAILABLE', 'snapshot: connection lost')
   }
 }
 

@@ -1,54 +1,56 @@
 /**
- * Mutual TLS: each member shows a certificate of the group's own authority, whose common name is
- * the member's id. So a connection proves who is at its other end, and nobody outside can listen.
+ * Mutual TLS. Each member presents a certificate from the group's own CA, with the member's ID as
+ * its common name. This authenticates both ends of a connection and prevents eavesdropping.
  */
 import type { Socket } from 'node:net'
 import { connect, TLSSocket, type PeerCertificate } from 'node:tls'
 import { RaftError } from '../base/errors.ts'
 import type { ServerId } from '../runtime/ports.ts'
 
-/** One member's identity; all in PEM. */
+/** A member's TLS identity. All values are PEM-encoded. */
 export interface TlsSettings {
   readonly key: string | Buffer
-  /** Its common name is the member's id. */
+  /** The member's certificate. Its common name must be the member's ID. */
   readonly cert: string | Buffer
-  /** Who signs the members' certificates, and nothing else. */
+  /** The CA certificate. This CA must sign only the members' certificates. */
   readonly ca: string | Buffer
 }
 
-/** The least version: members are programs of one owner. */
+/** One operator runs all members, so older versions need not be supported. */
 const MIN_VERSION = 'TLSv1.3'
 
-/** What both ends say. */
+/** Builds the TLS options that client and server share. */
 export function tlsOptions(
   settings: TlsSettings,
 ): TlsSettings & { readonly minVersion: typeof MIN_VERSION } {
   return { ...settings, minVersion: MIN_VERSION }
 }
 
-/** A socket to the member `id` alone; it emits `secureConnect` when that is proved. */
+/**
+ * Connects to member `id`. The socket emits `secureConnect` once the peer's identity is verified.
+ */
 export function connectSecurely(
   settings: TlsSettings,
   id: ServerId,
-  place: { readonly host: string; readonly port: number },
+  endpoint: { readonly host: string; readonly port: number },
 ): Socket {
   const checkServerIdentity = (_host: string, certificate: PeerCertificate): Error | undefined =>
-    nameOf(certificate) === id ? undefined : strange(id, certificate)
-  return connect({ ...tlsOptions(settings), ...place, checkServerIdentity })
+    commonName(certificate) === id ? undefined : identityMismatch(id, certificate)
+  return connect({ ...tlsOptions(settings), ...endpoint, checkServerIdentity })
 }
 
-/** @throws INVALID_ARGUMENT when the certificate behind a secured `socket` is not that of `id` */
+/** @throws INVALID_ARGUMENT if `socket` uses TLS and the peer's certificate is not for `id` */
 export function assertIdentity(socket: Socket, id: ServerId): void {
   if (!(socket instanceof TLSSocket)) return
   const certificate = socket.getPeerCertificate()
-  if (nameOf(certificate) !== id) throw strange(id, certificate)
+  if (commonName(certificate) !== id) throw identityMismatch(id, certificate)
 }
 
-function nameOf(certificate: PeerCertificate): unknown {
+function commonName(certificate: PeerCertificate): unknown {
   return certificate.subject.CN
 }
 
-function strange(id: ServerId, certificate: PeerCertificate): RaftError {
-  const message = `server ${id}: shows the certificate of ${String(nameOf(certificate))}`
+function identityMismatch(id: ServerId, certificate: PeerCertificate): RaftError {
+  const message = `server ${id}: presented the certificate of ${String(commonName(certificate))}`
   return new RaftError('INVALID_ARGUMENT', message)
 }

@@ -1,4 +1,4 @@
-/* The TCP transport between real sockets, and raft-ts over it. */
+/* Tests the TCP transport on real sockets, alone and with raft-ts on top. */
 import { once } from 'node:events'
 import { connect, createServer, type Server, type Socket } from 'node:net'
 import test, { type ExecutionContext } from 'ava'
@@ -17,34 +17,43 @@ import { contentOf, sampleTransfer } from '../testing/sample-transfer.ts'
 
 const components = { clock: systemClock, random: systemRandom, log: silentLogger }
 
-interface End {
+interface Endpoint {
   readonly transport: TcpTransport
   readonly messages: { readonly from: string; readonly message: Message }[]
   readonly lost: { readonly peer: string; readonly reason: string }[]
   onSnapshot: (from: string, transfer: SnapshotTransfer) => Promise<void>
 }
 
-async function end(t: ExecutionContext, id: string, listen = '127.0.0.1:0'): Promise<End> {
+async function startEndpoint(
+  t: ExecutionContext,
+  id: string,
+  listen = '127.0.0.1:0',
+): Promise<Endpoint> {
   const transport = await TcpTransport.listen(components, { id, listen })
   t.teardown(() => transport.close())
-  const made: End = { transport, messages: [], lost: [], onSnapshot: () => Promise.resolve() }
+  const endpoint: Endpoint = {
+    transport,
+    messages: [],
+    lost: [],
+    onSnapshot: () => Promise.resolve(),
+  }
   transport.start({
-    onMessage: (from, message) => made.messages.push({ from, message }),
-    onSnapshot: (from, transfer) => made.onSnapshot(from, transfer),
-    onUnreachable: (peer, reason) => made.lost.push({ peer, reason }),
+    onMessage: (from, message) => endpoint.messages.push({ from, message }),
+    onSnapshot: (from, transfer) => endpoint.onSnapshot(from, transfer),
+    onUnreachable: (peer, reason) => endpoint.lost.push({ peer, reason }),
   })
-  return made
+  return endpoint
 }
 
-/** Two ends that know each other; `a` reaches `b`. */
-async function pair(t: ExecutionContext): Promise<[End, End]> {
-  const [a, b] = [await end(t, 'a'), await end(t, 'b')]
+/** Creates two endpoints that know each other and waits until `a` can reach `b`. */
+async function pair(t: ExecutionContext): Promise<[Endpoint, Endpoint]> {
+  const [a, b] = [await startEndpoint(t, 'a'), await startEndpoint(t, 'b')]
   connectAll([a, b], ['a', 'b'])
-  await reaching(a, b)
+  await waitUntilReachable(a, b)
   return [a, b]
 }
 
-async function reaching(a: End, b: End): Promise<void> {
+async function waitUntilReachable(a: Endpoint, b: Endpoint): Promise<void> {
   await until(() => {
     a.transport.send('b', [append(0, 1), heartbeat(0)])
     return b.messages.length >= 2
@@ -53,7 +62,7 @@ async function reaching(a: End, b: End): Promise<void> {
   b.messages.length = 0
 }
 
-function connectAll(ends: readonly Pick<End, 'transport'>[], ids: readonly string[]): void {
+function connectAll(ends: readonly Pick<Endpoint, 'transport'>[], ids: readonly string[]): void {
   const addresses = new Map(ends.map(({ transport }, n) => [ids[n] ?? '', transport.address]))
   for (const { transport } of ends) transport.setPeers(addresses)
 }
@@ -69,14 +78,14 @@ function heartbeat(commit: number): HeartbeatRequest {
   return { type: 'heartbeat', from: 1, to: 2, term: 3, commit, context: 0 }
 }
 
-test('frames of every size come whole through any cuts of the stream', (t) => {
+test('frames of any size are reassembled however the stream is split', (t) => {
   const bodies = [0, 1, 5, 300, 70_000].map((size) => systemRandom.bytes(size))
   const stream = Buffer.concat(bodies.flatMap((body) => [frameHeader(2, body.length), body]))
   for (const step of [1, 3, 64, 4096, stream.length]) {
-    const got: Uint8Array[] = []
+    const received: Uint8Array[] = []
     const reader = new FrameReader(70_000, (kind, body) => {
       t.is(kind, 2)
-      got.push(Uint8Array.from(body))
+      received.push(Uint8Array.from(body))
     })
     const cut = step === 1 ? 64 : step
     for (let offset = 0; offset < 700; offset += step) {
@@ -85,8 +94,8 @@ test('frames of every size come whole through any cuts of the stream', (t) => {
     for (let offset = 700; offset < stream.length; offset += cut) {
       reader.push(stream.subarray(offset, offset + cut))
     }
-    t.is(Buffer.compare(Buffer.concat(got), Buffer.concat(bodies)), 0)
-    t.is(got.length, bodies.length)
+    t.is(Buffer.compare(Buffer.concat(received), Buffer.concat(bodies)), 0)
+    t.is(received.length, bodies.length)
   }
   const small = new FrameReader(10, () => t.fail())
   t.true(
@@ -116,16 +125,16 @@ test('messages arrive in order and unchanged, large ones too', async (t) => {
   }
 })
 
-test('a peer that is not there loses messages, and is reached when it comes', async (t) => {
-  const a = await end(t, 'a')
-  const place = await end(t, 'place')
-  const { address } = place.transport
-  await place.transport.close()
+test('messages to an absent peer are dropped, and it is reached once it starts', async (t) => {
+  const a = await startEndpoint(t, 'a')
+  const placeholder = await startEndpoint(t, 'place')
+  const { address } = placeholder.transport
+  await placeholder.transport.close()
   a.transport.setPeers(new Map([['b', address]]))
   a.transport.send('b', [append(1, 10)])
   await until(() => a.lost.length >= 2)
   t.deepEqual(a.lost[0], { peer: 'b', reason: 'timeout' })
-  const b = await end(t, 'b', address)
+  const b = await startEndpoint(t, 'b', address)
   await until(() => {
     a.transport.send('b', [append(7, 10)])
     return b.messages.length > 0
@@ -133,28 +142,28 @@ test('a peer that is not there loses messages, and is reached when it comes', as
   t.like(b.messages[0], { from: 'a', message: { index: 7 } })
 })
 
-test('a peer whose process ends is reported as closed, once, and is found again', async (t) => {
+test('a peer that exits is reported as closed once, and is reconnected later', async (t) => {
   const [a, b] = await pair(t)
   const { address } = b.transport
   await b.transport.close()
   await until(() => a.lost.length > 0)
   t.deepEqual(a.lost[0], { peer: 'b', reason: 'closed' })
   t.is(a.lost.filter(({ reason }) => reason === 'closed').length, 1)
-  const again = await end(t, 'b', address)
-  await reaching(a, again)
+  const restarted = await startEndpoint(t, 'b', address)
+  await waitUntilReachable(a, restarted)
   t.pass()
 })
 
-/** Passes connections on to `target` until it is told to hold everything back. */
+/** A TCP proxy to `target` that can hold back all traffic. */
 async function relay(t: ExecutionContext, target: string) {
   const sockets: Socket[] = []
   const { host, port } = parseAddress(target)
-  const server: Server = createServer((near) => {
-    const far = connect({ host, port })
-    for (const socket of [near, far]) socket.on('error', () => {})
-    near.pipe(far)
-    far.pipe(near)
-    sockets.push(near, far)
+  const server: Server = createServer((client) => {
+    const upstream = connect({ host, port })
+    for (const socket of [client, upstream]) socket.on('error', () => {})
+    client.pipe(upstream)
+    upstream.pipe(client)
+    sockets.push(client, upstream)
   })
   server.listen(0, '127.0.0.1')
   await once(server, 'listening')
@@ -180,20 +189,20 @@ async function relay(t: ExecutionContext, target: string) {
 }
 
 test('a peer that falls silent is reported as timed out', async (t) => {
-  const [a, b] = [await end(t, 'a'), await end(t, 'b')]
+  const [a, b] = [await startEndpoint(t, 'a'), await startEndpoint(t, 'b')]
   const { address, hold } = await relay(t, b.transport.address)
   a.transport.setPeers(new Map([['b', address]]))
-  await reaching(a, b)
+  await waitUntilReachable(a, b)
   hold()
   await until(() => a.lost.length > 0)
   t.is(a.lost[0]?.reason, 'timeout')
 })
 
-test('what a clogged peer does not take is bounded, and heartbeats do not wait behind it', async (t) => {
-  const [a, b] = [await end(t, 'a'), await end(t, 'b')]
+test('the queue to a stalled peer is bounded, and heartbeats bypass it', async (t) => {
+  const [a, b] = [await startEndpoint(t, 'a'), await startEndpoint(t, 'b')]
   const { address, hold, release } = await relay(t, b.transport.address)
   a.transport.setPeers(new Map([['b', address]]))
-  await reaching(a, b)
+  await waitUntilReachable(a, b)
   hold()
   for (let n = 0; n < 200; n += 1) a.transport.send('b', [append(n, 500_000)])
   release()
@@ -210,7 +219,7 @@ test('what a clogged peer does not take is bounded, and heartbeats do not wait b
   t.not(d.messages.at(-1)?.message.type, 'heartbeat')
 })
 
-test('a snapshot arrives whole, slowly read, and resolves when it is stored', async (t) => {
+test('a slowly read snapshot arrives intact, and sending resolves once it is stored', async (t) => {
   const [a, b] = await pair(t)
   const content = Buffer.from(systemRandom.bytes(6_000_000))
   const sent = sampleTransfer([content.subarray(0, 1), content.subarray(1)], content.length)
@@ -230,30 +239,30 @@ test('a snapshot arrives whole, slowly read, and resolves when it is stored', as
   t.true(stored)
 })
 
-test('content begins where the receiver wants it, and one that wants none gets none', async (t) => {
+test('the receiver chooses the start offset, or declines the content', async (t) => {
   const [a, b] = await pair(t)
   const content = Buffer.from(systemRandom.bytes(700_000))
   const sent = sampleTransfer([content])
-  const asked: number[] = []
+  const requestedOffsets: number[] = []
   const read = (offset: number) => {
-    asked.push(offset)
+    requestedOffsets.push(offset)
     return sent.read(offset)
   }
-  let wanted: number | undefined
+  let startOffset: number | undefined
   b.onSnapshot = async (_from, transfer) => {
-    if (wanted === undefined) return
+    if (startOffset === undefined) return
     const chunks: Uint8Array[] = []
-    for await (const chunk of contentOf(transfer, wanted)) chunks.push(chunk)
-    t.true(Buffer.concat(chunks).equals(content.subarray(wanted)))
+    for await (const chunk of contentOf(transfer, startOffset)) chunks.push(chunk)
+    t.true(Buffer.concat(chunks).equals(content.subarray(startOffset)))
   }
   const { signal } = new AbortController()
-  for (wanted of [600_001, 700_000, undefined]) {
+  for (startOffset of [600_001, 700_000, undefined]) {
     await a.transport.sendSnapshot('b', { ...sent, read }, { signal })
   }
-  t.deepEqual(asked, [600_001, 700_000])
+  t.deepEqual(requestedOffsets, [600_001, 700_000])
 })
 
-test('a snapshot that is cut short, refused, withdrawn or to nobody rejects', async (t) => {
+test('sending a snapshot fails if it is cut short, rejected, aborted or to an unknown peer', async (t) => {
   const [a, b] = await pair(t)
   const drain = async (_from: string, transfer: SnapshotTransfer): Promise<void> => {
     for await (const _chunk of contentOf(transfer));
@@ -273,31 +282,31 @@ test('a snapshot that is cut short, refused, withdrawn or to nobody rejects', as
   t.regex((await send(sampleTransfer([new Uint8Array(10)], 10))).message, /disk: full/)
   b.onSnapshot = () => new Promise(() => {})
   const controller = new AbortController()
-  const withdrawn = send(sampleTransfer([new Uint8Array(10)], 10), controller.signal)
+  const aborted = send(sampleTransfer([new Uint8Array(10)], 10), controller.signal)
   setImmediate(() => controller.abort())
-  await withdrawn
+  await aborted
   let ended: unknown
-  const begun = Promise.withResolvers<void>()
+  const started = Promise.withResolvers<void>()
   b.onSnapshot = async (from, transfer) => {
-    begun.resolve()
+    started.resolve()
     await drain(from, transfer).catch((error: unknown) => (ended = error))
     throw new RaftError('UNAVAILABLE', 'broken off')
   }
   const broken = sampleTransfer([], 10)
   const breaking = async function* breaking() {
     yield new Uint8Array(5)
-    await begun.promise
+    await started.promise
     await b.transport.close()
     yield new Uint8Array(5)
   }
   await send({ ...broken, read: breaking })
   await until(() => ended !== undefined)
-  const nobody = a.transport.sendSnapshot('x', broken, { signal: controller.signal })
-  t.true(isRaftError(await t.throwsAsync(nobody), 'UNAVAILABLE'))
+  const toUnknownPeer = a.transport.sendSnapshot('x', broken, { signal: controller.signal })
+  t.true(isRaftError(await t.throwsAsync(toUnknownPeer), 'UNAVAILABLE'))
 })
 
-test('strangers that send nonsense are cut off', async (t) => {
-  const b = await end(t, 'b')
+test('clients that send malformed frames are disconnected', async (t) => {
+  const b = await startEndpoint(t, 'b')
   const { host, port } = parseAddress(b.transport.address)
   const hello = Buffer.from([0x93, 1, 0xa1, 0x61, 0xa1])
   for (const bytes of [
@@ -362,7 +371,7 @@ test('a group replicates over TCP, a late member gets a snapshot, a lost leader 
   await until(() => members.every(({ stateMachine }) => stateMachine.lengths.length === 100))
   const startMs = systemClock.monotonicMs()
   await leader?.raft.shutdown()
-  const rest = members.filter((one) => one !== leader)
+  const rest = members.filter((member) => member !== leader)
   const next = () => rest.find(({ raft }) => raft.role === 'leader')
   await until(() => next() !== undefined)
   t.log(`a new leader after ${Math.round(systemClock.monotonicMs() - startMs)} ms`)

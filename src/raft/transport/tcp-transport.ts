@@ -1,14 +1,14 @@
 /**
- * Raft's transport over TCP. Without `tls` nobody is authenticated and nothing is encrypted: for
- * networks that are trusted. Each member calls every other, so each direction has connections of
- * its own:
+ * The Raft transport over TCP. Without `tls`, traffic is neither authenticated nor encrypted, so
+ * use that mode only on trusted networks. Every member connects to every other, so each direction
+ * has its own connections:
  *
- *   bulk     entries and their answers; one frame holds what one turn has
- *   urgent   heartbeats and votes: never behind entries
- *   snapshot one for each snapshot, with back-pressure
- *   commands for the leader, when there are any (`Raft.submit`)
+ *   bulk     entries and their responses; one frame holds one turn's messages
+ *   urgent   heartbeats and votes, which never queue behind entries
+ *   snapshot one connection per snapshot, with back-pressure
+ *   commands commands forwarded to the leader, opened on demand (`Raft.submit`)
  *
- * A message to a member that cannot be reached, or whose queue is full, is lost: Raft repeats it.
+ * A message is dropped if its recipient is unreachable or its queue is full. Raft resends it.
  */
 import { createServer, type Server as NetServer, type Socket } from 'node:net'
 import { createServer as createTlsServer } from 'node:tls'
@@ -33,33 +33,33 @@ import { assertIdentity, tlsOptions, type TlsSettings } from './tcp-tls.ts'
 
 type Receiver = (kind: FrameKind, body: Uint8Array) => void
 
-/** What the transport is built from; all have defaults. */
+/** Dependencies of the transport. All have defaults. */
 export type TcpTransportComponents = Partial<Environment>
 
-/** What the transport is built with. */
+/** Options for `TcpTransport`. */
 export interface TcpTransportOptions {
   readonly id: ServerId
-  /** `host:port` to listen on; port 0 takes a free one. */
+  /** The `host:port` to listen on. Port 0 picks a free port. */
   readonly listen: string
-  /** Where others reach this member, `host:port`; default: where it listens. */
+  /** The `host:port` at which peers reach this member. Defaults to the listen address. */
   readonly address?: string
   readonly tls?: TlsSettings
 }
 
-/** Moves Raft's messages over TCP. */
+/** Carries Raft messages over TCP. */
 export class TcpTransport implements Transport {
   readonly #components: Environment
   readonly #options: TcpTransportOptions
   readonly #server: NetServer
-  /** Whom this member calls; made when it listens. */
+  /** Outgoing connections to peers. Created once the transport is listening. */
   #peers: TcpPeers | undefined
-  /** Connections that others made, and those of outgoing snapshots. */
+  /** Incoming connections, and the connections of outgoing snapshots. */
   readonly #connections = new Set<Connection>()
   #handler: TransportHandler | undefined
   #timer: Timer | undefined
   #status: 'new' | 'started' | 'closed' = 'new'
 
-  /** Binds the address at once; takes messages after `start`. @throws UNAVAILABLE */
+  /** Binds the address immediately. Messages are delivered after `start`. @throws UNAVAILABLE */
   static async listen(
     components: TcpTransportComponents,
     options: TcpTransportOptions,
@@ -79,40 +79,40 @@ export class TcpTransport implements Transport {
       const settings = { ...tlsOptions(tls), requestCert: true, rejectUnauthorized: true }
       this.#server = createTlsServer(settings, onSocket)
       this.#server.on('tlsClientError', (error: Error) => {
-        this.#components.log.warn({ err: errorText(error) }, 'refused a raft connection')
+        this.#components.log.warn({ err: errorText(error) }, 'rejected a raft connection')
       })
     }
   }
 
-  /** Where this member can be reached from here: `host:port`. */
+  /** The `host:port` that the transport is bound to. */
   get address(): string {
     const { host } = parseAddress(this.#options.listen)
     const bound = this.#server.address()
-    assert(bound !== null && typeof bound === 'object', 'the transport listens')
+    assert(bound !== null && typeof bound === 'object', 'the transport is listening')
     return `${host.includes(':') ? `[${host}]` : host}:${bound.port}`
   }
 
-  /** What others are told: `host:port`. */
+  /** The `host:port` that is advertised to peers. */
   get advertised(): string {
     return this.#options.address ?? this.address
   }
 
   /**
-   * Who is called, and where; replaces what was given before. Needed only where the addresses of
-   * the configuration are not those to call: without it, they are.
+   * Sets the peers to connect to, replacing any previous list. This is only needed when the
+   * addresses in the configuration, which are used by default, are not the ones to dial.
    */
   setPeers(addresses: ReadonlyMap<ServerId, string>): void {
     this.#peers?.setExplicit(addresses)
   }
 
   setMembers(servers: readonly Server[]): void {
-    // Where addresses mean something else, their owner calls `setPeers`.
-    const callable = servers.filter(({ address }) => isAddress(address))
-    this.#peers?.follow(new Map(callable.map(({ id, address }) => [id, address])))
+    // If the addresses are not `host:port`, the owner is expected to call `setPeers`.
+    const dialable = servers.filter(({ address }) => isAddress(address))
+    this.#peers?.follow(new Map(dialable.map(({ id, address }) => [id, address])))
   }
 
   start(handler: TransportHandler): void {
-    assert(this.#status === 'new', 'a raft transport starts once')
+    assert(this.#status === 'new', 'a raft transport is started only once')
     this.#status = 'started'
     this.#handler = handler
     this.#arm()
@@ -127,14 +127,14 @@ export class TcpTransport implements Transport {
     transfer: SnapshotTransfer,
     { signal }: { readonly signal: AbortSignal },
   ): Promise<void> {
-    const { address } = this.#peerOf(to)
+    const { address } = this.#requirePeer(to)
     const snapshot = new OutgoingSnapshot()
     const events: ConnectionEvents = {
       onFrame: (kind, body) => snapshot.onFrame(kind, body),
       onClose: (_reason, cause) => snapshot.onClose(cause),
     }
-    const called = { id: to, address, lane: 'snapshot' } as const
-    const connection = await connectTo(this.#caller, called, events, signal)
+    const target = { id: to, address, lane: 'snapshot' } as const
+    const connection = await connectTo(this.#caller, target, events, signal)
     const onAbort = (): void => connection.close('closed', 'withdrawn')
     this.#connections.add(connection)
     signal.addEventListener('abort', onAbort, { once: true })
@@ -152,7 +152,7 @@ export class TcpTransport implements Transport {
     command: Uint8Array,
     { signal }: { readonly signal: AbortSignal },
   ): Promise<EntryId> {
-    return this.#peerOf(to).forward(command, signal)
+    return this.#requirePeer(to).forward(command, signal)
   }
 
   async close(): Promise<void> {
@@ -162,12 +162,12 @@ export class TcpTransport implements Transport {
     this.#timer?.cancel()
     this.#peers?.close()
     this.#peers = undefined
-    for (const connection of this.#connections) connection.close('closed', 'this member stops')
+    for (const connection of this.#connections) connection.close('closed', 'shutting down')
     await new Promise<void>((resolve) => this.#server.close(() => resolve()))
   }
 
   /** @throws UNAVAILABLE */
-  #peerOf(id: ServerId): TcpPeer {
+  #requirePeer(id: ServerId): TcpPeer {
     const peer = this.#peers?.get(id)
     if (peer === undefined) throw new RaftError('UNAVAILABLE', `server ${id}: is unknown`)
     return peer
@@ -211,7 +211,7 @@ export class TcpTransport implements Transport {
           receive(kind, body)
           return
         }
-        const { from, lane } = this.#greet(socket, kind, body)
+        const { from, lane } = this.#onHello(socket, kind, body)
         if (lane === 'snapshot') {
           const incoming = this.#newSnapshot(from, connection)
           snapshot = incoming
@@ -222,18 +222,18 @@ export class TcpTransport implements Transport {
       },
       onClose: (_reason, cause) => {
         this.#connections.delete(connection)
-        this.#components.log.debug({ cause }, 'a raft connection ended')
+        this.#components.log.debug({ cause }, 'raft connection closed')
         snapshot?.onClose()
       },
     })
     this.#connections.add(connection)
   }
 
-  #greet(socket: Socket, kind: FrameKind, body: Uint8Array): Hello {
+  #onHello(socket: Socket, kind: FrameKind, body: Uint8Array): Hello {
     if (kind !== FRAME.hello) throw new RaftError('INVALID_ARGUMENT', 'raft hello: is missing')
     const hello = decodeHello(body)
     if (hello.to !== this.#options.id) {
-      throw new RaftError('INVALID_ARGUMENT', `raft hello: is for ${hello.to}`)
+      throw new RaftError('INVALID_ARGUMENT', `raft hello: is addressed to ${hello.to}`)
     }
     assertIdentity(socket, hello.from)
     this.#peers?.onIncoming(hello.from, returnAddress(hello.address, socket))
@@ -243,23 +243,23 @@ export class TcpTransport implements Transport {
   #newSnapshot(from: ServerId, connection: Connection): IncomingSnapshot {
     return new IncomingSnapshot(connection, async (transfer) => {
       if (this.#handler === undefined) {
-        throw new RaftError('SHUTTING_DOWN', 'raft: this member takes no snapshot now')
+        throw new RaftError('SHUTTING_DOWN', 'raft: this member is not accepting snapshots')
       }
       await this.#handler.onSnapshot(from, transfer)
     })
   }
 
   async #onCommand(from: ServerId, command: Uint8Array): Promise<EntryId> {
-    const place = this.#handler?.onCommand?.(from, command)
-    if (place !== undefined) return place
-    throw new RaftError('UNAVAILABLE', 'raft: this member takes no commands now')
+    const entryId = this.#handler?.onCommand?.(from, command)
+    if (entryId !== undefined) return entryId
+    throw new RaftError('UNAVAILABLE', 'raft: this member is not accepting commands')
   }
 
   #onMessages(from: ServerId, kind: FrameKind, body: Uint8Array): void {
     if (kind !== FRAME.messages) {
       throw new RaftError('INVALID_ARGUMENT', 'raft connection: unexpected frame')
     }
-    // Entries live on in the log: a copy keeps the socket's buffers from living on with them.
+    // The log retains entries, so copy them to avoid retaining the socket's buffers too.
     for (const message of decodeMessages(new Uint8Array(body))) {
       this.#handler?.onMessage(from, message)
     }

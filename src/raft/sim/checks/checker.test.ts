@@ -2,7 +2,7 @@ import test from 'ava'
 import * as fc from 'fast-check'
 import { checkRegister, type Operation } from './checker.ts'
 
-/** `at` is [call, return]; a return of `undefined` never came. */
+/** `at` is [call, return]. An `undefined` return time means that the call never returned. */
 function write(id: number, at: readonly [number, number?], output?: number): Operation {
   return operation({ kind: 'write', id, output }, at)
 }
@@ -15,13 +15,13 @@ function read(output: number, at: readonly [number, number?]): Operation {
   return operation({ kind: 'read', output }, at)
 }
 
-function operation(what: Partial<Operation>, at: readonly [number, number?]): Operation {
+function operation(fields: Partial<Operation>, at: readonly [number, number?]): Operation {
   const [invokedAt, returnedAt = Number.POSITIVE_INFINITY] = at
   const base = { kind: 'read' as const, key: 1, id: 0, expected: undefined, output: undefined }
-  return { ...base, ...what, invokedAt, returnedAt }
+  return { ...base, ...fields, invokedAt, returnedAt }
 }
 
-test('operations one after the other are explained by their order', (t) => {
+test('sequential operations are linearizable', (t) => {
   t.is(checkRegister([]), 'linearizable')
   const history = [write(1, [1, 2], 0), read(1, [3, 4]), write(2, [5, 6], 1), read(2, [7, 8])]
   t.is(checkRegister(history), 'linearizable')
@@ -31,12 +31,12 @@ test('a read that began after a write ended must see it', (t) => {
   t.is(checkRegister([write(1, [1, 2], 0), read(0, [3, 4])]), 'violation')
 })
 
-test('operations at the same time may take either order', (t) => {
+test('concurrent operations may take effect in either order', (t) => {
   t.is(checkRegister([write(1, [1, 4], 0), read(0, [2, 3])]), 'linearizable')
   t.is(checkRegister([write(1, [1, 4], 0), read(1, [2, 3])]), 'linearizable')
 })
 
-test('a value that was seen is not unseen by a later read', (t) => {
+test('a later read cannot return an older value than an earlier read', (t) => {
   const history = [write(1, [1, 10], 0), read(1, [2, 3]), read(0, [4, 5])]
   t.is(checkRegister(history), 'violation')
 })
@@ -69,8 +69,8 @@ test('a value that nobody wrote is never read', (t) => {
   t.is(checkRegister([write(1, [1]), read(9, [2, 3])]), 'violation')
 })
 
-test('an answer that needs one of two unknown writes first is found', (t) => {
-  // 2 is seen, then 1: the unknown writes happened in this order, and the swap between them failed.
+test('the search finds the required order of two writes of unknown outcome', (t) => {
+  // The reads see 2 and then 1, so the writes took effect in that order and the swap failed.
   const history = [
     write(1, [1]),
     write(2, [2]),
@@ -82,14 +82,18 @@ test('an answer that needs one of two unknown writes first is found', (t) => {
   t.is(checkRegister([...history, read(2, [11, 12])]), 'violation')
 })
 
-test('a search that becomes too long says so', (t) => {
+test('a search gives up at its step limit', (t) => {
   const many = Array.from({ length: 40 }, (_, position) => write(position + 1, [position]))
   const seen = many.map(({ id }) => read(id, [60, 99]))
-  t.is(checkRegister([...many, read(99, [50, 51])], 1000), 'violation', 'nobody saw those')
+  t.is(
+    checkRegister([...many, read(99, [50, 51])], 1000),
+    'violation',
+    'unobserved writes are not searched',
+  )
   t.is(checkRegister([...many, read(99, [50, 51]), ...seen], 1000), 'gaveUp')
 })
 
-/** Runs calls against a register that takes each at a moment between its call and its return. */
+/** Generates histories of a register that applies each call between its call and its return. */
 const validHistory = fc
   .array(
     fc.record({
@@ -117,12 +121,12 @@ const validHistory = fc
       })
   })
 
-test('whatever a real register did is explained', (t) => {
+test('every history of a real register is linearizable', (t) => {
   fc.assert(fc.property(validHistory, (history) => checkRegister(history) === 'linearizable'))
   t.pass()
 })
 
-/** All orders tried, without any cleverness. */
+/** A brute-force oracle that tries every order. */
 function explains(operations: readonly Operation[], value = 0): boolean {
   if (operations.every(({ returnedAt }) => !Number.isFinite(returnedAt))) return true
   const firstReturn = Math.min(...operations.map(({ returnedAt }) => returnedAt))
@@ -135,14 +139,14 @@ function explains(operations: readonly Operation[], value = 0): boolean {
   })
 }
 
-test('the search and a plain enumeration of all orders agree', (t) => {
+test('the search agrees with a brute-force enumeration of all orders', (t) => {
   const damaged = fc
     .tuple(validHistory, fc.nat(), fc.integer({ min: 0, max: 12 }))
     .filter(([history]) => history.length > 0 && history.length <= 7)
-    .map(([history, place, output]) =>
+    .map(([history, target, output]) =>
       history.map((each, position) => {
         const isKnown = Number.isFinite(each.returnedAt)
-        return position === place % history.length && isKnown ? { ...each, output } : each
+        return position === target % history.length && isKnown ? { ...each, output } : each
       }),
     )
   let violations = 0
@@ -157,8 +161,8 @@ test('the search and a plain enumeration of all orders agree', (t) => {
   t.true(violations > 20)
 })
 
-test('a write that nobody saw is no excuse for what others answer', (t) => {
-  // 2 was never seen; leaving it out must not change what the others mean.
+test('an unobserved write does not excuse a stale read', (t) => {
+  // Write 2 is never observed. Removing it must not change the result.
   t.is(checkRegister([write(1, [1, 2], 0), write(2, [3]), read(1, [4, 5])]), 'linearizable')
   t.is(checkRegister([write(1, [1, 2], 0), write(2, [3]), read(0, [4, 5])]), 'violation')
 })
@@ -167,7 +171,7 @@ test('a swap of unknown outcome may follow a write that was called later', (t) =
   t.is(checkRegister([swap(2, 1, [10]), write(2, [11]), read(1, [11, 12])]), 'linearizable')
 })
 
-test('many writes of unknown outcome that nobody saw cost no search', (t) => {
+test('unobserved writes of unknown outcome do not slow the search', (t) => {
   const unseen = Array.from({ length: 40 }, (_, position) => write(100 + position, [1]))
   const history = [...unseen, write(1, [2, 3], 0), read(1, [4, 5]), read(0, [6, 7])]
   t.is(checkRegister(history, 1000), 'violation')

@@ -1,21 +1,22 @@
 /**
- * Whether a history of one register is linearizable, by search and without any knowledge of the
- * log: some order of the operations must respect real time and give every answer. An operation of
- * unknown outcome may stand anywhere after its call, or nowhere.
+ * Checks whether the history of one register is linearizable, by search and without using the log.
+ * Some order of the operations must respect real time and explain every result. An operation with
+ * an unknown outcome may take effect at any time after its call, or never.
  *
- * The search takes any operation whose call comes before the first return that is left, tries it,
- * and goes back when a return cannot be passed; what was tried before (the same operations done,
- * the same value) is not tried again. Source: Wing and Gong 1993; Lowe 2017 (memo).
+ * The search tries any operation whose call precedes the earliest remaining return, and backtracks
+ * when it reaches a return that it cannot pass. It skips states that it has already visited (the
+ * same completed operations and the same value). Source: Wing and Gong 1993; Lowe 2017
+ * (memoisation).
  */
 import { at } from '../../base/assert.ts'
 
-/** One operation on a register. Values are numbers of writes; 0 is the empty register. */
+/** One operation on a register. Values are write IDs, and 0 is the empty register. */
 export interface Operation {
   readonly kind: 'read' | 'write'
   readonly key: number
-  /** What a write puts there. */
+  /** The value that a write stores. */
   readonly id: number
-  /** A write happens only if this is there; always when `undefined`. */
+  /** A write only takes effect if the register holds this value. `undefined` means always. */
   readonly expected: number | undefined
   readonly invokedAt: number
   /** Infinite when the outcome is unknown. */
@@ -24,22 +25,22 @@ export interface Operation {
   readonly output: number | undefined
 }
 
-/** `gaveUp`: the search became too long. */
+/** `gaveUp` means that the search exceeded its step limit. */
 type Linearizability = 'linearizable' | 'violation' | 'gaveUp'
 
-/** Steps of a search that are affordable. */
+/** Default step limit of a search. */
 const STEPS_MAX = 200_000
 
 interface Event {
   readonly operation: number
   readonly isCall: boolean
-  /** Position of the return of a call. */
-  twin: number
+  /** For a call, the position of its return event. */
+  returnEvent: number
   previous: number
   next: number
 }
 
-/** Searches for an order. */
+/** Searches for a valid linearization of `operations`. */
 export function checkRegister(
   operations: readonly Operation[],
   stepsMax = STEPS_MAX,
@@ -48,18 +49,18 @@ export function checkRegister(
 }
 
 /**
- * All but operations of unknown outcome whose value nobody saw or expected. An order with such a
- * write in it remains one without it: what follows next either overwrites it unseen, or is a swap
- * of unknown outcome that fails, and may be left out as well.
+ * Removes writes of unknown outcome whose value was never observed or expected. A valid order stays
+ * valid without such a write: the next operation either overwrites it unobserved, or is a failed
+ * swap of unknown outcome, which can be removed too.
  */
 function withoutUnseen(operations: readonly Operation[]): readonly Operation[] {
-  const isBlindlyKnown = (operation: Operation): boolean => {
+  const isSwapWithoutOutput = (operation: Operation): boolean => {
     const { expected, output } = operation
     return isKnown(operation) && expected !== undefined && output === undefined
   }
-  if (operations.some(isBlindlyKnown)) return operations
+  if (operations.some(isSwapWithoutOutput)) return operations
   const seen = new Set(operations.map(({ output }) => output))
-  // What only unseen swaps expect is unseen as well.
+  // A value that only unobserved swaps expect counts as unobserved too.
   for (;;) {
     const kept = operations.filter((operation) => {
       return isKnown(operation) || operation.kind === 'read' || seen.has(operation.id)
@@ -75,12 +76,12 @@ class Search {
   /** A linked list; 0 is its head. */
   readonly #events: Event[]
   readonly #done: Uint32Array
-  /** The same in pieces of one character each: short keys. */
+  /** A 16-bit view of `#done`. Each element becomes one character, which keeps keys short. */
   readonly #halves: Uint16Array
   readonly #tried = new Set<string>()
   readonly #path: { readonly call: number; readonly value: number }[] = []
   #value = 0
-  /** Known outcomes that are not in the order yet. */
+  /** Number of operations with a known outcome that are not yet linearized. */
   #missing: number
 
   constructor(operations: readonly Operation[]) {
@@ -92,26 +93,28 @@ class Search {
   }
 
   run(stepsMax: number): Linearizability {
-    let place = this.#event(0).next
+    let position = this.#event(0).next
     for (let step = 0; this.#missing > 0; step += 1) {
       if (step > stepsMax) return 'gaveUp'
-      const event = place === 0 ? undefined : this.#event(place)
+      const event = position === 0 ? undefined : this.#event(position)
       if (event?.isCall === true) {
-        place = this.#take(place) ? this.#event(0).next : event.next
+        position = this.#tryLinearize(position) ? this.#event(0).next : event.next
         continue
       }
-      // A return that cannot be passed, or the end: the last choice was wrong.
+      // We reached a return that cannot be passed, or the end, so backtrack.
       const last = this.#path.pop()
       if (last === undefined) return 'violation'
       this.#undo(last)
-      place = this.#event(last.call).next
+      position = this.#event(last.call).next
     }
     return 'linearizable'
   }
 
-  /** Puts the operation called at `place` next in the order, if it fits and leads somewhere new. */
-  #take(place: number): boolean {
-    const { operation } = this.#event(place)
+  /**
+   * Linearizes the operation called at `position` next, if it is valid and leads to a new state.
+   */
+  #tryLinearize(position: number): boolean {
+    const { operation } = this.#event(position)
     const after = outcome(at(this.#operations, operation), this.#value)
     if (after === undefined) return false
     this.#flip(operation)
@@ -121,9 +124,9 @@ class Search {
       return false
     }
     this.#tried.add(state)
-    this.#path.push({ call: place, value: this.#value })
+    this.#path.push({ call: position, value: this.#value })
     this.#value = after
-    this.#unlink(place)
+    this.#unlink(position)
     if (isKnown(at(this.#operations, operation))) this.#missing -= 1
     return true
   }
@@ -141,29 +144,29 @@ class Search {
     this.#done[word] = (this.#done[word] ?? 0) ^ (1 << (operation & 31))
   }
 
-  /** Takes call and return out of the list. */
+  /** Removes a call and its return from the list. */
   #unlink(call: number): void {
-    for (const place of [call, this.#event(call).twin]) {
-      const { previous, next } = this.#event(place)
+    for (const position of [call, this.#event(call).returnEvent]) {
+      const { previous, next } = this.#event(position)
       this.#event(previous).next = next
       this.#event(next).previous = previous
     }
   }
 
   #relink(call: number): void {
-    for (const place of [this.#event(call).twin, call]) {
-      const { previous, next } = this.#event(place)
-      this.#event(previous).next = place
-      this.#event(next).previous = place
+    for (const position of [this.#event(call).returnEvent, call]) {
+      const { previous, next } = this.#event(position)
+      this.#event(previous).next = position
+      this.#event(next).previous = position
     }
   }
 
-  #event(place: number): Event {
-    return at(this.#events, place)
+  #event(position: number): Event {
+    return at(this.#events, position)
   }
 }
 
-/** The register after `operation`, or `undefined` when it cannot have answered so. */
+/** Returns the value after `operation`, or `undefined` if its output is impossible. */
 function outcome({ kind, id, expected, output }: Operation, value: number): number | undefined {
   if (output !== undefined && output !== value) return undefined
   if (kind === 'read' || (expected !== undefined && expected !== value)) return value
@@ -181,14 +184,14 @@ function toEvents(operations: readonly Operation[]): Event[] {
       { operation, isCall: false, time: returnedAt },
     ])
     .toSorted((a, b) => (a.time === b.time ? 0 : a.time - b.time))
-  const events: Event[] = [{ operation: -1, isCall: false, twin: 0, previous: 0, next: 0 }]
+  const events: Event[] = [{ operation: -1, isCall: false, returnEvent: 0, previous: 0, next: 0 }]
   const calls = new Map<number, number>()
   for (const { operation, isCall } of order) {
-    const place = events.length
-    events.push({ operation, isCall, twin: 0, previous: place - 1, next: 0 })
-    at(events, place - 1).next = place
-    if (isCall) calls.set(operation, place)
-    else at(events, calls.get(operation) ?? 0).twin = place
+    const position = events.length
+    events.push({ operation, isCall, returnEvent: 0, previous: position - 1, next: 0 })
+    at(events, position - 1).next = position
+    if (isCall) calls.set(operation, position)
+    else at(events, calls.get(operation) ?? 0).returnEvent = position
   }
   at(events, 0).previous = events.length - 1
   return events

@@ -5,9 +5,9 @@
 import type { Dice } from '../dice.ts'
 import { OPERATED_EPISODES } from './operated-episodes.ts'
 import { electionMs, type Plan } from '../plan.ts'
-import { SIDES } from '../schedule.ts'
-import { Scene } from '../scene.ts'
-import type { Episode } from '../scene.ts'
+import { SIDE_MASKS } from '../schedule.ts'
+import { EpisodeBuilder } from '../episode-builder.ts'
+import type { Episode } from '../episode-builder.ts'
 import type { Action, Shape } from './actions.ts'
 import type { Focus } from './foci.ts'
 
@@ -21,7 +21,7 @@ export function addEpisodes(actions: readonly Action[], plan: Plan, dice: Dice):
   const { focus, timeouts } = plan
   if (focus === undefined) return actions
   const added: Action[] = []
-  const play = (at: number): void => EPISODES[focus](new Scene(dice, plan, { at, added }))
+  const play = (at: number): void => EPISODES[focus](new EpisodeBuilder(dice, plan, { at, added }))
   const gap = dice.between(0.7, 1.5) * EPISODE_GAP
   for (let at = 2; at < timeouts; at += LENGTHS[focus] + dice.exponential(gap)) play(at)
   if (dice.chance(FINALE)) play(timeouts - dice.between(0.2, 1) * LENGTHS[focus])
@@ -63,12 +63,12 @@ const EPISODES: { readonly [focus in Focus]: Episode } = {
   flapping(scene) {
     const { dice } = scene
     if (dice.chance(0.6)) return goRound(scene)
-    scene.slowDisk(0, dice.chance(0.5) ? 'leader' : scene.someone(), dice.between(2, 8), 10)
+    scene.slowDisk(0, dice.chance(0.5) ? 'leader' : scene.anyNode(), dice.between(2, 8), 10)
     scene.write(0.01, 'leader', dice.integer(1, 3))
     scene.add({
       atMs: scene.atMs(0.02),
       type: 'storm',
-      machines: dice.integer(0, SIDES - 1),
+      machines: dice.integer(0, SIDE_MASKS - 1),
       loss: dice.pick([0, 0.3, 0.7]),
       blackHole: dice.chance(0.7),
       forMs: dice.between(3, 9) * scene.unitMs,
@@ -113,16 +113,20 @@ const EPISODES: { readonly [focus in Focus]: Episode } = {
       }
     } else {
       const shape = dice.pick<Shape>(['generations', 'generations', 'isolate', 'mute', 'split'])
-      scene.partition(after, { shape, who: 'leader', sides: dice.integer(0, SIDES - 1) }, length)
+      scene.partition(
+        after,
+        { shape, who: 'leader', sides: dice.integer(0, SIDE_MASKS - 1) },
+        length,
+      )
     }
     for (let write = after; write < after + 4; write += dice.exponential(0.3)) {
-      scene.write(write, dice.chance(0.5) ? 'leader' : scene.someone(), 1)
+      scene.write(write, dice.chance(0.5) ? 'leader' : scene.anyNode(), 1)
     }
   },
 
   lateAnswers(scene) {
     const { dice } = scene
-    const reader = scene.someone()
+    const reader = scene.anyNode()
     for (let life = 0; life < 3; life += 1) {
       const start = 2 * life
       for (let after = start; after < start + 1.9; after += dice.exponential(0.1)) {
@@ -135,10 +139,10 @@ const EPISODES: { readonly [focus in Focus]: Episode } = {
 
   slowWinner(scene) {
     const { dice } = scene
-    const winner = scene.someone()
+    const winner = scene.anyNode()
     scene.slowDisk(0, winner, dice.between(1, 6), 3)
     // Votes pass, entries do not.
-    if (dice.chance(0.6)) scene.blackHole(0, SIDES - 1, 3)
+    if (dice.chance(0.6)) scene.blackHole(0, SIDE_MASKS - 1, 3)
     scene.add({ atMs: scene.atMs(0.001), type: 'transfer', who: winner })
     scene.crash(dice.between(0.02, 1), winner, dice.between(0, 0.1))
     scene.write(dice.between(0.1, 1), 'leader', 2)
@@ -151,7 +155,7 @@ const EPISODES: { readonly [focus in Focus]: Episode } = {
     scene.add({
       atMs: scene.atMs(0.02),
       type: 'storm',
-      machines: SIDES - 1,
+      machines: SIDE_MASKS - 1,
       loss: dice.between(0.4, 0.8),
       blackHole: false,
       forMs: 12 * scene.unitMs,
@@ -165,7 +169,7 @@ const EPISODES: { readonly [focus in Focus]: Episode } = {
     scene.change(1, dice.pick(['promote', 'learner']))
     scene.change(2, dice.pick(['demote', 'demote', 'remove']))
     // Its proposal is on its way; nothing else that is sent to the others arrives, answers do.
-    const machines = SIDES - 1 - (1 << dice.integer(0, scene.voters))
+    const machines = SIDE_MASKS - 1 - (1 << dice.integer(0, scene.voters))
     const forMs = dice.between(0.3, 2) * scene.unitMs
     scene.add({
       atMs: scene.atMs(2.001),
@@ -185,13 +189,13 @@ const EPISODES: { readonly [focus in Focus]: Episode } = {
  * Two sites, the tunnel into one of them broken for what is large: leadership goes from a member
  * with a slow disk to one that reaches nobody but it, and on to one that has what the first wrote.
  */
-function goRound(scene: Scene): void {
+function goRound(scene: EpisodeBuilder): void {
   const { dice } = scene
   const [slow, second] = dice.pair(GO_ROUND_VOTERS)
   const near = (1 << slow) | (1 << second)
   scene.add({ atMs: scene.atMs(0), type: 'transfer', who: slow })
   scene.slowDisk(0.6, slow, dice.between(3, 10), 9)
-  scene.blackHole(0.61, ~near & (SIDES - 1), dice.between(6, 9))
+  scene.blackHole(0.61, ~near & (SIDE_MASKS - 1), dice.between(6, 9))
   scene.partition(0.62, { shape: 'split', who: slow, sides: near }, 4)
   scene.write(0.63, slow, dice.integer(1, 3))
   const turn = dice.between(2.2, 3.5)

@@ -91,7 +91,7 @@ export class Operators {
     const { cluster, clients } = this.#parts
     const leaders = cluster.all.filter(({ leads }) => leads)
     leaders.sort((a, b) => (a.raft?.term ?? 0) - (b.raft?.term ?? 0))
-    const node = leaders[0] ?? cluster.some(who)
+    const node = leaders[0] ?? cluster.require(who)
     clients.leaseRead(node, key)
   }
 

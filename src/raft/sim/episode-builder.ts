@@ -1,14 +1,14 @@
-/** The stage of one episode: the time, the dice, and the actions that it adds. */
+/** Helpers for writing an episode: its start time, its dice and the actions that it adds. */
 import type { Dice } from './dice.ts'
 import { electionMs, type Plan } from './plan.ts'
-import { NUMBERS } from './schedule.ts'
+import { NODE_NUMBERS } from './schedule.ts'
 import type { Action, Change, Shape, Who } from './scenarios/actions.ts'
 
-/** Draws actions of one episode. */
-export type Episode = (scene: Scene) => void
+/** Generates the actions of one episode. */
+export type Episode = (episode: EpisodeBuilder) => void
 
-/** One episode in the making. */
-export class Scene {
+/** Builds one episode. Offsets and lengths are in election timeouts. */
+export class EpisodeBuilder {
   readonly dice: Dice
   readonly unitMs: number
   readonly #plan: Plan
@@ -27,8 +27,8 @@ export class Scene {
     this.#added = added
   }
 
-  someone(): number {
-    return this.dice.integer(0, NUMBERS - 1)
+  anyNode(): number {
+    return this.dice.integer(0, NODE_NUMBERS - 1)
   }
 
   /** Mean delay of a message, in election timeouts. */
@@ -66,10 +66,10 @@ export class Scene {
   }
 
   change(after: number, change: Change): void {
-    this.add({ atMs: this.atMs(after), type: 'member', change, who: this.someone() })
+    this.add({ atMs: this.atMs(after), type: 'member', change, who: this.anyNode() })
   }
 
-  /** A key of the run. */
+  /** Picks a random key. */
   key(): number {
     return this.dice.integer(1, this.#plan.keys)
   }
@@ -87,7 +87,7 @@ export class Scene {
     this.add({ atMs: this.atMs(after), type: 'partition', ...cut, forMs: length * this.unitMs })
   }
 
-  /** What carries entries does not reach `machines`; votes and heartbeats do. */
+  /** Drops messages that carry entries to `machines`. Votes and heartbeats still arrive. */
   blackHole(after: number, machines: number, length: number): void {
     const [atMs, forMs] = [this.atMs(after), length * this.unitMs]
     this.add({ atMs, type: 'storm', machines, loss: 0, blackHole: true, forMs })
