@@ -1,8 +1,9 @@
 #!/bin/sh
-# Builds the netlink addon (docs/internals/decisions/0005-netlink-addon.md) and the keeper (native/keeper/), each by one compiler
-# command. They are optional: where there is no compiler this says so in one sentence and succeeds, and Skein balances
-# in userspace.
-#   build-native.sh [MACHINE]   for this machine, or by a cross compiler for another one, as `uname -m` names it
+# Builds the netlink addon (docs/internals/decisions/0005-netlink-addon.md) and the keeper
+# (native/keeper/), with one compiler command each. Both are optional. Without a compiler, the
+# script prints a notice and succeeds, and Skein uses its userspace load balancer.
+#
+#   build-native.sh [MACHINE]   cross-compile for MACHINE, as named by `uname -m` (default: this one)
 set -eu
 cd "$(dirname "$0")/.."
 
@@ -10,9 +11,9 @@ machine=${1:-$(uname -m)}
 target=build/native/netlink-$machine.node
 keeper=build/native/skein-keeper-$machine
 headers=node_modules/node-api-headers/include
-without='Skein runs without it and balances in userspace.'
+without='Skein will use its userspace load balancer instead.'
 
-[ "$(uname -s)" = Linux ] || { echo "skein: the netlink addon is for Linux. $without"; exit 0; }
+[ "$(uname -s)" = Linux ] || { echo "skein: the netlink addon requires Linux. $without"; exit 0; }
 if [ -f "$target" ] && [ -z "$(find native scripts/build-native.sh -newer "$target" -type f)" ]; then
   exit 0
 fi
@@ -25,27 +26,28 @@ else
   done
 fi
 if [ -z "$compiler" ]; then
-  echo "skein: no C compiler (package gcc and libc6-dev), so the netlink addon is not built. $without"
+  echo "skein: cannot build the netlink addon: no C compiler found (install gcc and libc6-dev). $without"
   exit 0
 fi
 if [ ! -f "$headers/node_api.h" ]; then
-  echo "skein: node-api-headers is missing (npm ci), so the netlink addon is not built. $without"
+  echo "skein: cannot build the netlink addon: node-api-headers is missing (run npm ci). $without"
   exit 0
 fi
 
 if ! mkdir -p build/native 2>/dev/null || [ ! -w build/native ]; then
-  echo "skein: $PWD/build/native is not writable, so the netlink addon is not built. $without"
+  echo "skein: cannot build the netlink addon: $PWD/build/native is not writable. $without"
   exit 0
 fi
-# Under another name first: a process that has the old one loaded keeps it.
+# Compile to a temporary file and rename it, so that running processes keep the addon they loaded.
 part=$target.$$
 if ! "$compiler" -std=gnu11 -O2 -Wall -Wextra -Werror=implicit-function-declaration -fPIC -shared \
   -fvisibility=hidden -pthread -I"$headers" -o "$part" native/*.c; then
   rm -f "$part"
-  echo "skein: the netlink addon did not compile (see above). $without"
+  echo "skein: the netlink addon failed to compile (see above). $without"
   exit 0
 fi
-# Static where there is a C library for that: it runs on older systems, too, and takes less memory.
+# Link statically if a static libc is available. The keeper then runs on older systems too, and
+# uses less memory.
 compile_keeper() {
   "$compiler" -std=gnu11 -Os -s -Wall -Wextra "$@" -o "$keeper.$$" native/keeper/*.c
 }
@@ -53,7 +55,7 @@ if compile_keeper -static 2>/dev/null || compile_keeper; then
   mv -f "$keeper.$$" "$keeper"
 else
   rm -f "$keeper.$$" "$keeper"
-  echo "skein: the keeper did not compile (see above): containers resolve no names while their daemon is away."
+  echo "skein: the keeper failed to compile (see above). Containers will have no DNS while the daemon is down."
 fi
 mv -f "$part" "$target"
 echo "skein: built the netlink addon"

@@ -1,6 +1,7 @@
 /**
- * Makes a package that Node runs from `node_modules`, where it strips no types: JavaScript with
- * typings and source maps. What the entries import comes along, so tests stay out by themselves.
+ * Builds a package of JavaScript with type declarations and source maps, because Node does not
+ * strip types under `node_modules`. Only the entry points and their imports are compiled, which
+ * leaves out the tests.
  */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -11,21 +12,24 @@ import { HELP, endWithUsage, parseCommandLine } from './usage.ts'
 
 const ROOT = dirname(import.meta.dirname)
 
-/** What to compile. Paths are absolute or as seen from the working directory. */
+/** Paths are absolute or relative to the working directory. */
 interface Compilation {
-  /** The folder that all sources are in; `target` gets the same layout. */
+  /** The directory that contains all sources. Its layout is reproduced in `target`. */
   readonly source: string
   readonly target: string
-  /** Files in `source` that are run or imported from outside, programs of their own included. */
+  /** Entry points, relative to `source`. Include files that are started as separate programs. */
   readonly entries: readonly string[]
 }
 
-/** A program or worker beside its caller: the compiler renames only what is imported. */
-const PROGRAM = /new URL\((['"])([^'"]+)\.ts\1, import\.meta\.url\)/g
+/** Matches a reference to a program or worker file. The compiler only rewrites import paths. */
+const PROGRAM_URL = /new URL\((['"])([^'"]+)\.ts\1, import\.meta\.url\)/g
 
-/** Compiles `entries` and all that they import. @throws when the compiler refuses */
+/**
+ * Compiles `entries` and everything they import.
+ * @throws if compilation fails
+ */
 export async function compile({ source, target, entries }: Compilation): Promise<void> {
-  // The compiler looks for `@types` upwards from its settings.
+  // The compiler searches for `@types` upwards from the directory of its tsconfig.json.
   await mkdir(join(ROOT, 'build'), { recursive: true })
   const directory = await mkdtemp(join(ROOT, 'build/compile-'))
   const settings = {
@@ -49,18 +53,21 @@ export async function compile({ source, target, entries }: Compilation): Promise
     const compiler = join(ROOT, 'node_modules/typescript/bin/tsc')
     const child = spawn(process.execPath, [compiler, '-p', path], { stdio: 'inherit' })
     const [code] = (await once(child, 'exit')) as [number | null]
-    if (code !== 0) throw new Error(`${source}: the compiler refuses it`)
+    if (code !== 0) throw new Error(`${source}: compilation failed`)
   } finally {
     await rm(directory, { recursive: true })
   }
-  for (const name of globSync('**/*.js', { cwd: target })) await renamePrograms(join(target, name))
+  for (const name of globSync('**/*.js', { cwd: target }))
+    await rewriteProgramPaths(join(target, name))
 }
 
-async function renamePrograms(path: string): Promise<void> {
+async function rewriteProgramPaths(path: string): Promise<void> {
   const text = await readFile(path, 'utf8')
-  const renamed = text.replaceAll(PROGRAM, (_, quote: string, name: string) => {
+  const renamed = text.replaceAll(PROGRAM_URL, (_, quote: string, name: string) => {
     if (!existsSync(resolve(dirname(path), `${name}.js`))) {
-      throw new Error(`${path}: starts ${name}.ts, which is no entry; name it as one`)
+      throw new Error(
+        `${path}: starts ${name}.ts, which is not an entry point; add it to the entries`,
+      )
     }
     return `new URL(${quote}${name}.js${quote}, import.meta.url)`
   })
@@ -69,12 +76,12 @@ async function renamePrograms(path: string): Promise<void> {
 
 interface Manifest {
   readonly exports: Readonly<Record<string, string>>
-  /** What is packed beside the code. */
+  /** Additional files to include in the package. */
   readonly files: readonly string[]
 }
 
 /**
- * Builds the package of a folder whose `package.json` exports `.ts` files; `target` can then be
+ * Builds a package from a directory whose `package.json` exports `.ts` files. `target` can then be
  * packed, installed or published.
  */
 export async function buildPackage(source: string, target: string): Promise<void> {
@@ -83,25 +90,25 @@ export async function buildPackage(source: string, target: string): Promise<void
   const modules = Object.entries(manifest.exports).filter(([, path]) => path.endsWith('.ts'))
   await rm(target, { recursive: true, force: true })
   await compile({ source, target, entries: modules.map(([, path]) => path) })
-  for (const name of manifest.files) await cp(join(source, name), join(target, name), COPY)
+  for (const name of manifest.files) await cp(join(source, name), join(target, name), COPY_OPTIONS)
   const compiled = modules.map(([name, path]) => {
     const stem = path.slice(0, -'.ts'.length)
     return [name, { types: `${stem}.d.ts`, default: `${stem}.js` }]
   })
   const exports = { ...manifest.exports, ...Object.fromEntries(compiled) }
-  // Without `files` all that is in `target` is packed.
+  // Without a `files` field, npm packs everything in `target`.
   const packed = { ...manifest, exports, files: undefined }
   await writeFile(join(target, 'package.json'), `${JSON.stringify(packed, undefined, 2)}\n`)
 }
 
-const COPY = { recursive: true, dereference: true }
+const COPY_OPTIONS = { recursive: true, dereference: true }
 
 const USAGE = `Usage: node scripts/build-package.ts FOLDER TARGET
 
-Builds the package in FOLDER, whose package.json exports .ts files, as JavaScript in TARGET, which is
-replaced. Then: npm pack ./TARGET
+Compile the package in FOLDER, whose package.json exports .ts files, to JavaScript. TARGET is
+replaced with the result, which you can pack with "npm pack ./TARGET".
 
-  -h, --help  this text
+  -h, --help  Show this help
 `
 
 if (import.meta.main) {
@@ -111,7 +118,7 @@ if (import.meta.main) {
   })
   const [source, target, ...others] = positionals
   if (source === undefined || target === undefined || others.length > 0) {
-    endWithUsage(USAGE, 'a folder and a target are needed')
+    endWithUsage(USAGE, 'expected exactly two arguments, FOLDER and TARGET')
   }
   await buildPackage(source, target)
 }

@@ -1,6 +1,7 @@
 /**
- * All of Skein and its packages as one file of JavaScript, for the single executable: it starts
- * in about half the time of many files. Native addons come from the executable, by `loadAddon`.
+ * Bundles Skein and its dependencies into one JavaScript file for the single executable. The bundle
+ * starts in about half the time that separate files take. `loadAddon` loads native addons from the
+ * executable's assets.
  */
 import { join } from 'node:path'
 import { build } from 'esbuild'
@@ -9,8 +10,8 @@ import type { BuildOptions, Plugin } from 'esbuild'
 const ROOT = join(import.meta.dirname, '..')
 const PROGRAM_FILES = join(ROOT, 'src/host/program-files.ts')
 
-/** What packages with native parts look for on the disk, and what they get instead. */
-const REPLACED: readonly { readonly file: RegExp; readonly code: string }[] = [
+/** Modules that search the disk for a native addon, and the code that replaces them. */
+const REPLACEMENTS: readonly { readonly file: RegExp; readonly code: string }[] = [
   {
     file: /\/classic-level\/binding\.js$/,
     code: `module.exports = require('${PROGRAM_FILES}').loadAddon('classic-level.node')`,
@@ -19,44 +20,47 @@ const REPLACED: readonly { readonly file: RegExp; readonly code: string }[] = [
     file: /\/koffi\/src\/koffi\/src\/static\.cjs$/,
     code: `exports.loadStatic = () => require('${PROGRAM_FILES}').loadAddon('koffi.node')`,
   },
-  // msgpackr does without; it saves little.
-  { file: /\/msgpackr-extract\/index\.js$/, code: `throw new Error('left out')` },
+  // msgpackr works without its addon, which gives only a small speed-up.
+  { file: /\/msgpackr-extract\/index\.js$/, code: "throw new Error('not bundled')" },
 ]
 
-const nativeParts: Plugin = {
-  name: 'native parts',
+const nativeAddons: Plugin = {
+  name: 'native addons',
   setup(builder) {
-    // Its other form finds its addon by `createRequire`, which no bundler follows.
+    // koffi's ES module build loads its addon with `createRequire`, which bundlers cannot follow.
     builder.onResolve({ filter: /^koffi$/ }, () => ({
       path: join(ROOT, 'node_modules/koffi/src/koffi/index.cjs'),
     }))
-    for (const { file, code } of REPLACED) {
+    for (const { file, code } of REPLACEMENTS) {
       builder.onLoad({ filter: file }, () => ({ contents: code, resolveDir: ROOT }))
     }
   },
 }
 
-/** The files of the single executable. */
+/** Output paths for the two JavaScript files in the single executable. */
 interface Bundle {
-  /** Begins the executable; an ES module. */
+  /** The executable's entry point, an ES module. */
   readonly main: string
-  /** All of Skein, which `main` reads as an asset; CommonJS, which can be run without a file. */
+  /** All of Skein, which `main` reads as an asset. It is CommonJS, which can run without a file. */
   readonly program: string
 }
 
-/** Writes both files. @throws when something cannot be resolved */
+/**
+ * Writes both files.
+ * @throws if an import cannot be resolved
+ */
 export async function bundle({ main, program }: Bundle): Promise<void> {
   const common = {
     bundle: true,
     platform: 'node',
     target: 'node26',
-    // Names stay: stack traces of users are to be read.
+    // Identifiers are not minified, so that users' stack traces stay readable.
     minifyWhitespace: true,
     minifySyntax: true,
     legalComments: 'none',
-    plugins: [nativeParts],
+    plugins: [nativeAddons],
     logLevel: 'warning',
-    // What CommonJS packages expect to be there; the last is read only where there are files.
+    // CommonJS packages expect these. `import.meta.url` is only read outside the executable.
     define: { __filename: '"/skein"', __dirname: '"/"', 'import.meta.url': '"file:///"' },
   } satisfies BuildOptions
   await build({
@@ -74,7 +78,7 @@ export async function bundle({ main, program }: Bundle): Promise<void> {
   })
 }
 
-/** CommonJS packages in an ES module ask for Node's own modules by it. */
+/** Defines `require`, which CommonJS packages bundled into an ES module need for Node built-ins. */
 const BANNER = `
 import { createRequire as createRequireOfBundle } from 'node:module'
 const require = createRequireOfBundle('file:///')

@@ -1,6 +1,7 @@
 /**
- * Compiles Skein to `dist/`, for packages: Node strips no types below `node_modules`. npm runs this
- * by the script `prepare` before it packs a checkout or installs from a git URL.
+ * Compiles Skein to `dist/` for the npm package, because Node does not strip types under
+ * `node_modules`. npm runs this from the `prepare` script before it packs a checkout or installs
+ * from a git URL.
  */
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'

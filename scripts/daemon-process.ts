@@ -1,6 +1,6 @@
 /**
- * Real daemons for tests, benchmarks and the quickstart: each a `./skein daemon` process of its own with
- * its own data directory, address and socket. Everything started here is ended here.
+ * Runs real daemons for tests, benchmarks and the quickstart. Each is a separate `./skein daemon`
+ * process with its own data directory, address and socket.
  */
 import { spawn } from 'node:child_process'
 import type { ChildProcess } from 'node:child_process'
@@ -10,38 +10,37 @@ import { request } from 'node:http'
 import { join, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 
-/** The checkout. */
+/** Root of the repository. */
 export const ROOT = resolve(import.meta.dirname, '..')
 
 /** The binary under test. */
 export const SKEIN = process.env['SKEIN_TEST_PROGRAM'] ?? join(ROOT, 'skein')
 
-/** How many times slower than usual this machine may be: in an emulated one all times are longer. */
+/** Slowdown factor of this machine. Everything takes longer under emulation. */
 const SLOWNESS = Number(process.env['SKEIN_TEST_PATIENCE'] ?? 1)
-/** Only what fails waits to its limit, and a busy machine takes several times as long. */
-const PATIENCE = Math.max(3, SLOWNESS)
-const START_LIMIT_MS = 120_000
-const COMMAND_LIMIT_MS = 60_000
+/** Timeouts are generous because a busy machine is several times slower, and only failures wait. */
+const TIMEOUT_FACTOR = Math.max(3, SLOWNESS)
+const START_TIMEOUT_MS = 120_000
+const COMMAND_TIMEOUT_MS = 60_000
 const PING_INTERVAL_MS = 50
 const PROBE_INTERVAL_MS = 50
 
-/** What is run as a daemon. */
+/** The command that runs a daemon. */
 export interface Program {
   readonly command: readonly string[]
-  /** Besides those that say where it lives. */
+  /** Flags in addition to those for the data directory, socket, address and hostname. */
   readonly flags: readonly string[]
 }
 
-/** Tests and the quickstart run everywhere, also where nothing can be mounted. */
+/** `--isolation copy` lets tests and the quickstart run even where mounts are not permitted. */
 const THIS_RELEASE: Program = { command: [SKEIN], flags: ['--isolation', 'copy'] }
 
-/** Where one daemon lives. */
 export interface DaemonOptions {
   readonly name: string
   readonly directory: string
   /** `host:port` */
   readonly listenAddress: string
-  /** Put before the command, e.g. `['ip', 'netns', 'exec', 'a']`. */
+  /** Prefix for the command, such as `['ip', 'netns', 'exec', 'a']`. */
   readonly wrapper?: readonly string[]
   readonly env?: Readonly<Record<string, string>>
   /** Default: `<directory>/<name>`. */
@@ -50,7 +49,6 @@ export interface DaemonOptions {
   readonly program?: Program
 }
 
-/** One daemon process. */
 export class Daemon {
   readonly options: DaemonOptions
   #program: Program
@@ -71,19 +69,22 @@ export class Daemon {
 
   get pid(): number {
     const pid = this.#child?.pid
-    if (pid === undefined) throw new Error(`daemon ${this.options.name}: is not running`)
+    if (pid === undefined) throw new Error(`daemon ${this.options.name}: not running`)
     return pid
   }
 
   get running(): boolean {
-    return this.#child !== undefined && endOf(this.#child) === null && !this.#child.killed
+    return this.#child !== undefined && exitStatus(this.#child) === null && !this.#child.killed
   }
 
   get logPath(): string {
     return join(this.options.directory, `${this.options.name}.log`)
   }
 
-  /** Starts the process and resolves when its API answers. @throws when the process ends before */
+  /**
+   * Starts the process and waits until its API responds.
+   * @throws if the process exits first
+   */
   async start(): Promise<void> {
     mkdirSync(this.dataDirectory, { recursive: true })
     const { command, flags } = this.#program
@@ -92,10 +93,10 @@ export class Daemon {
       ...['--listen-addr', this.options.listenAddress, '--hostname', this.options.name],
       ...flags,
     ]
-    const words = [...(this.options.wrapper ?? []), ...command, ...arguments_]
-    const [file = '', ...rest] = words
+    const argv = [...(this.options.wrapper ?? []), ...command, ...arguments_]
+    const [file = '', ...rest] = argv
     const log = openSync(this.logPath, 'a')
-    // All daemons of a machine would want the same address.
+    // Otherwise all daemons on this machine would compete for the same registry address.
     const env = { SKEIN_REGISTRY_LISTEN: 'off', ...process.env, ...this.options.env }
     const child = spawn(file, rest, {
       stdio: ['ignore', log, log],
@@ -104,24 +105,24 @@ export class Daemon {
     })
     this.#child = child
     closeSync(log)
-    await this.#untilAnswering(child)
+    await this.#waitUntilReady(child)
   }
 
-  /** Ends it as a package manager would, and starts another release on what it left. */
+  /** Stops the daemon as a package manager would, then starts another release on the same data. */
   async replaceBy(program: Program = THIS_RELEASE): Promise<void> {
     await this.kill('SIGTERM')
     this.#program = program
     await this.start()
   }
 
-  /** Ends the process with `signal` and waits for its end. */
+  /** Sends `signal` and waits for the process to exit. */
   async kill(signal: NodeJS.Signals = 'SIGKILL'): Promise<void> {
     const child = this.#child
     this.#child = undefined
-    if (child === undefined || endOf(child) !== null) return
-    const ended = new Promise((done) => child.once('exit', done))
+    if (child === undefined || exitStatus(child) !== null) return
+    const exited = new Promise((done) => child.once('exit', done))
     child.kill(signal)
-    await ended
+    await exited
   }
 
   /** Sends a signal without waiting, e.g. SIGSTOP. */
@@ -129,27 +130,29 @@ export class Daemon {
     process.kill(this.pid, signal)
   }
 
-  /** What the daemon wrote. */
+  /** Returns the contents of the daemon's log file. */
   log(): string {
     return readFileSync(this.logPath, 'utf8')
   }
 
-  async #untilAnswering(child: ChildProcess): Promise<void> {
-    const deadline = Date.now() + START_LIMIT_MS * PATIENCE
+  async #waitUntilReady(child: ChildProcess): Promise<void> {
+    const deadline = Date.now() + START_TIMEOUT_MS * TIMEOUT_FACTOR
     while (Date.now() < deadline) {
-      const end = endOf(child)
-      if (end !== null) {
-        throw new Error(`daemon ${this.options.name}: ended at its start (${end}):\n${this.log()}`)
+      const status = exitStatus(child)
+      if (status !== null) {
+        throw new Error(
+          `daemon ${this.options.name}: exited during startup (${status}):\n${this.log()}`,
+        )
       }
-      if (await this.#answers()) return
+      if (await this.#ping()) return
       await sleep(PING_INTERVAL_MS * SLOWNESS)
     }
     throw new Error(
-      `daemon ${this.options.name}: does not answer after ${START_LIMIT_MS * PATIENCE} ms:\n${this.log()}`,
+      `daemon ${this.options.name}: no response after ${START_TIMEOUT_MS * TIMEOUT_FACTOR} ms:\n${this.log()}`,
     )
   }
 
-  #answers(): Promise<boolean> {
+  #ping(): Promise<boolean> {
     return new Promise((done) => {
       const ping = request({ socketPath: this.socket, path: '/_ping' }, (response) => {
         response.resume()
@@ -161,19 +164,18 @@ export class Daemon {
   }
 }
 
-/** The exit code, or the signal that ended the process; null while it runs. */
-function endOf({ exitCode, signalCode }: ChildProcess): number | NodeJS.Signals | null {
+/** Returns the exit code or the terminating signal, or null while the process is running. */
+function exitStatus({ exitCode, signalCode }: ChildProcess): number | NodeJS.Signals | null {
   return exitCode ?? signalCode
 }
 
-/** Result of one command. */
 export interface CommandResult {
   readonly code: number
   readonly stdout: string
   readonly stderr: string
 }
 
-/** Runs a command to its end. */
+/** Runs a command to completion and collects its output. */
 export function run(
   command: string,
   arguments_: readonly string[],
@@ -183,7 +185,7 @@ export function run(
     const child = spawn(command, arguments_, {
       env: { ...process.env, ...options.env },
       stdio: ['ignore', 'pipe', 'pipe'],
-      timeout: (options.timeoutMs ?? COMMAND_LIMIT_MS) * PATIENCE,
+      timeout: (options.timeoutMs ?? COMMAND_TIMEOUT_MS) * TIMEOUT_FACTOR,
     })
     const output = { stdout: '', stderr: '' }
     child.stdout.on('data', (chunk: Buffer) => (output.stdout += chunk.toString()))
@@ -195,28 +197,28 @@ export function run(
   })
 }
 
-/** `./skein ARGUMENTS` against a daemon. */
+/** Runs `./skein ARGUMENTS` against a daemon. */
 export function skein(daemon: Daemon, ...arguments_: readonly string[]): Promise<CommandResult> {
   return run(SKEIN, ['--host', `unix://${daemon.socket}`, ...arguments_])
 }
 
-/** Like {@link skein}, trimmed standard output; throws unless the command exits with 0. */
+/** Like {@link skein}, but returns the trimmed standard output and throws on a non-zero exit. */
 export async function skeinOk(daemon: Daemon, ...arguments_: readonly string[]): Promise<string> {
   const result = await skein(daemon, ...arguments_)
   if (result.code !== 0) {
-    const what = `skein ${arguments_.join(' ')}: exit ${result.code}`
-    throw new Error(`${what}\n${result.stdout}${result.stderr}`)
+    const description = `skein ${arguments_.join(' ')}: exit ${result.code}`
+    throw new Error(`${description}\n${result.stdout}${result.stderr}`)
   }
   return result.stdout.trim()
 }
 
-/** Polls `probe` until it gives something other than undefined or false. */
+/** Polls `probe` until it returns something other than undefined or false. */
 export async function until<T>(
-  what: string,
+  description: string,
   probe: () => Promise<T | undefined | false>,
   timeoutMs = 30_000,
 ): Promise<T> {
-  const deadline = Date.now() + timeoutMs * PATIENCE
+  const deadline = Date.now() + timeoutMs * TIMEOUT_FACTOR
   let failure: unknown
   while (Date.now() < deadline) {
     try {
@@ -228,12 +230,18 @@ export async function until<T>(
     await sleep(PROBE_INTERVAL_MS * SLOWNESS)
   }
   const last = failure === undefined ? '' : `; last: ${errorText(failure)}`
-  throw new Error(`timed out after ${timeoutMs * PATIENCE} ms waiting for: ${what}${last}`, {
-    cause: failure,
-  })
+  throw new Error(
+    `timed out after ${timeoutMs * TIMEOUT_FACTOR} ms waiting for: ${description}${last}`,
+    {
+      cause: failure,
+    },
+  )
 }
 
-/** One API call; the parsed JSON answer, or undefined when there is no body. Throws from 400 on. */
+/**
+ * Sends an API request and returns the parsed JSON response, or undefined if it has no body.
+ * @throws if the status is 400 or above
+ */
 export function api(
   socketPath: string,
   method: string,
@@ -244,13 +252,13 @@ export function api(
     const text = body === undefined ? undefined : JSON.stringify(body)
     const headers = text === undefined ? {} : { 'content-type': 'application/json' }
     const call = request({ socketPath, method, path, headers }, (response) => {
-      let answer = ''
+      let responseBody = ''
       response.setEncoding('utf8')
-      response.on('data', (chunk: string) => (answer += chunk))
+      response.on('data', (chunk: string) => (responseBody += chunk))
       response.on('end', () => {
         const status = response.statusCode ?? 0
-        if (status >= 400) fail(new Error(`${method} ${path}: ${status} ${answer.trim()}`))
-        else done(answer === '' ? undefined : (JSON.parse(answer) as unknown))
+        if (status >= 400) fail(new Error(`${method} ${path}: ${status} ${responseBody.trim()}`))
+        else done(responseBody === '' ? undefined : (JSON.parse(responseBody) as unknown))
       })
       response.on('error', fail)
     })

@@ -1,4 +1,4 @@
-/** The Debian package of the single executable. */
+/** Builds the Debian package that installs the single executable. */
 import { execFileSync } from 'node:child_process'
 import { copyFileSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -9,11 +9,12 @@ import { allPages, manPage, settingsFile } from './manual.ts'
 const ROOT = join(import.meta.dirname, '..')
 
 /**
- * Tasks have units of their own; what else the daemon leaves behind outlives it by `KillMode`. It
- * waits for no network: a machine that is cut off runs its tasks all the same.
+ * Tasks run in their own units, and `KillMode=process` lets the daemon's other child processes
+ * outlive it. The unit does not wait for the network to be online, because a disconnected machine
+ * must still run its tasks.
  */
 const UNIT = `[Unit]
-Description=Skein, a decentralised swarm orchestrator
+Description=Skein container orchestrator
 Documentation=man:skein(1)
 After=network.target
 RequiresMountsFor=/var/lib/skein
@@ -35,12 +36,12 @@ OOMScoreAdjust=-500
 WantedBy=multi-user.target
 `
 
-/** An upgrade leaves alone a daemon that the administrator has disabled. */
-const AFTER_INSTALL = `#!/bin/sh
+/** The postinst script. An upgrade does not re-enable a daemon that the administrator disabled. */
+const POSTINST = `#!/bin/sh
 set -e
 if [ "$1" = configure ]; then
   rm -rf /var/lib/skein/for-purge
-  # Who may use the API: docs/reference/access.md.
+  # These groups control access to the API. See docs/reference/access.md.
   for group in skein skein-readers; do
     getent group $group >/dev/null || groupadd --system $group
   done
@@ -54,8 +55,8 @@ if [ "$1" = configure ]; then
 fi
 `
 
-/** A purge needs the program and its settings, which are gone by then. */
-const BEFORE_REMOVAL = `#!/bin/sh
+/** The prerm script. It saves the executable and its settings, because a later purge needs them. */
+const PRERM = `#!/bin/sh
 set -e
 if [ "$1" = remove ]; then
   if [ -d /run/systemd/system ]; then deb-systemd-invoke stop skein.service; fi
@@ -63,15 +64,15 @@ if [ "$1" = remove ]; then
   mkdir -p $kept
   cp --link --force /usr/bin/skein $kept/skein 2>/dev/null || cp /usr/bin/skein $kept/skein
   if [ -e /etc/default/skein ]; then cp /etc/default/skein $kept/settings; fi
-  echo 'skein: containers go on running, and /var/lib/skein stays; "apt purge skein" removes both'
+  echo 'skein: containers keep running and /var/lib/skein is kept; run "apt purge skein" to remove them'
 fi
 `
 
-const AFTER_REMOVAL = `#!/bin/sh
+const POSTRM = `#!/bin/sh
 set -e
 if [ "$1" = purge ]; then
   end_tasks() { if [ -d /run/systemd/system ]; then systemctl stop skein.slice; fi; }
-  # Each within its grace period; the program would kill them.
+  # Stop the tasks first so that each gets its grace period; --purge would kill them.
   end_tasks
   kept=/var/lib/skein/for-purge
   if [ -x $kept/skein ]; then
@@ -82,7 +83,7 @@ if [ "$1" = purge ]; then
       done <$kept/settings
     fi
     $kept/skein daemon --purge
-    # It tried how tasks run here.
+    # The purge probes how tasks can run on this machine, so stop the slice again.
     end_tasks
   fi
   mountpoint -q /var/lib/skein || rm -rf /var/lib/skein
@@ -94,7 +95,7 @@ fi
 if [ -d /run/systemd/system ]; then systemctl daemon-reload; fi
 `
 
-/** Packs `program` for Debian's processor `architecture` as the file `target`. */
+/** Packages `program` for the Debian `architecture` and writes the result to `target`. */
 export async function makeDebianPackage(
   program: string,
   {
@@ -110,7 +111,7 @@ export async function makeDebianPackage(
   }
   try {
     const pages = await allPages()
-    // Not of `program`, which may be for another processor.
+    // Use the checkout's help text, because `program` may be built for another architecture.
     const overview = execFileSync(join(ROOT, 'skein'), ['--help'], { encoding: 'utf8' })
     write('usr/share/man/man1/skein.1.gz', gzipSync(manPage(pages, overview, version)))
     write('usr/share/bash-completion/completions/skein', completionScript('bash'))
@@ -134,15 +135,17 @@ Section: admin
 Priority: optional
 Depends: libc6 (>= 2.28), libstdc++6, passwd, crun, conmon, iproute2, nftables, mount
 Recommends: apparmor
-Description: decentralised swarm orchestrator
- Runs containers as replicated services on a group of machines that nobody
- operates. Every machine runs the same program.
+Description: container orchestrator for unattended machines
+ Skein runs containers as replicated services on a cluster of Linux machines,
+ such as those at edge sites or on offline networks. Every machine runs the
+ same program. Skein implements the Docker Engine API, including swarm mode,
+ so it works with the docker CLI and existing stack files.
 `,
     )
     write('DEBIAN/conffiles', '/etc/default/skein\n')
-    write('DEBIAN/postinst', AFTER_INSTALL, 0o755)
-    write('DEBIAN/prerm', BEFORE_REMOVAL, 0o755)
-    write('DEBIAN/postrm', AFTER_REMOVAL, 0o755)
+    write('DEBIAN/postinst', POSTINST, 0o755)
+    write('DEBIAN/prerm', PRERM, 0o755)
+    write('DEBIAN/postrm', POSTRM, 0o755)
     execFileSync('chmod', ['755', root])
     execFileSync('dpkg-deb', ['--root-owner-group', '-Zxz', '-z1', '--build', root, target])
   } finally {

@@ -1,6 +1,7 @@
 /**
- * Makes the single executable: a Node whose code is Skein
- * (https://nodejs.org/api/single-executable-applications.html). `src/executable.ts` begins it.
+ * Builds the single executable, a Node binary with Skein embedded in it
+ * (https://nodejs.org/api/single-executable-applications.html). Its entry point is
+ * `src/executable.ts`.
  */
 import { execFileSync } from 'node:child_process'
 import { copyFileSync, existsSync, mkdirSync, mkdtempSync } from 'node:fs'
@@ -16,48 +17,48 @@ import { removeLibatomic } from './without-libatomic.ts'
 
 const ROOT = join(import.meta.dirname, '..')
 
-/** As `./skein` starts Node, which says why. */
+/** The flags that `./skein` passes to Node. That script explains them. */
 const NODE_FLAGS = [
   '--max-semi-space-size=4',
   '--heap-growing-percent=100',
   '--external-memory-accounted-in-global-limit',
-  // Of how the program is loaded: nothing that its users could change.
+  // The warning is about how the bundle is loaded, which users cannot change.
   '--disable-warning=ExperimentalWarning',
 ]
 
-/** As the package names them. */
+/** File names of the prebuilt addons in the classic-level package. */
 const LEVEL_ADDONS: Readonly<Record<Processor, string>> = {
   x64: 'classic-level.node',
   arm64: 'classic-level.armv8.node',
 }
 
-/** Where the files go, and for which processor they are. */
-interface ExecutableOrder {
+/** The target architecture and the output directory. */
+interface BuildTarget {
   readonly processor: Processor
   readonly directory: string
 }
 
 /**
- * Makes `skein-VERSION-linux-PROCESSOR` in the directory. Returns its path.
- * Ends the process where there is no compiler for it, with what to install.
+ * Builds `skein-VERSION-linux-ARCH` in the output directory and returns its path. If there is no
+ * compiler for the architecture, prints which packages to install and exits.
  */
-export async function makeExecutable({ processor, directory }: ExecutableOrder): Promise<string> {
+export async function buildExecutable({ processor, directory }: BuildTarget): Promise<string> {
   const platform = `linux-${processor}`
   const target = join(directory, `skein-${packageVersion()}-${platform}`)
-  const addon = netlinkAddon(processor)
+  const addon = buildNetlinkAddon(processor)
   const keeper = join(ROOT, 'build/native', `skein-keeper-${PROCESSORS[processor].machine}`)
   const modules = modulesFor(processor)
-  const work = mkdtempSync(join(ROOT, 'build/executable-'))
+  const scratch = mkdtempSync(join(ROOT, 'build/executable-'))
   try {
-    const [code, program] = [join(work, 'main.mjs'), join(work, 'program.cjs')]
+    const [code, program] = [join(scratch, 'main.mjs'), join(scratch, 'program.cjs')]
     await bundle({ main: code, program })
-    const node = join(work, 'node')
+    const node = join(scratch, 'node')
     copyFileSync(join(modules, `node-${platform}/bin/node`), node)
-    // Half of it is for debuggers.
+    // Half of the binary is debug information.
     execFileSync(`${toolPrefix(processor)}strip`, [node])
     const level = `classic-level/prebuilds/${platform}/${LEVEL_ADDONS[processor]}`
     const koffi = `@koromix/koffi-${platform}/linux_${processor}/koffi.node`
-    const settings = join(work, 'settings.json')
+    const settings = join(scratch, 'settings.json')
     writeFileSync(
       settings,
       JSON.stringify({
@@ -85,25 +86,25 @@ export async function makeExecutable({ processor, directory }: ExecutableOrder):
     writeFileSync(target, elf)
     return target
   } finally {
-    rmSync(work, { recursive: true })
+    rmSync(scratch, { recursive: true })
   }
 }
 
-/** Makes `skein_VERSION_PROCESSOR.deb` of the executable `program`. Returns its path. */
-export async function makeDebian(program: string, order: ExecutableOrder): Promise<string> {
+/** Packages the executable `program` as `skein_VERSION_ARCH.deb` and returns the path. */
+export async function makeDebian(program: string, buildTarget: BuildTarget): Promise<string> {
   const version = packageVersion()
-  const architecture = PROCESSORS[order.processor].debian
-  const target = join(order.directory, `skein_${version}_${architecture}.deb`)
+  const architecture = PROCESSORS[buildTarget.processor].debian
+  const target = join(buildTarget.directory, `skein_${version}_${architecture}.deb`)
   await makeDebianPackage(program, { version, architecture, target })
   return target
 }
 
-/** Compilers and their like for other processors have their names before their own. */
+/** Returns the prefix of the cross-compilation tools, or '' for this machine's architecture. */
 function toolPrefix(processor: Processor): string {
   return processor === process.arch ? '' : `${PROCESSORS[processor].machine}-linux-gnu-`
 }
 
-function netlinkAddon(processor: Processor): string {
+function buildNetlinkAddon(processor: Processor): string {
   const { machine } = PROCESSORS[processor]
   const addon = join(ROOT, 'build/native', `netlink-${machine}.node`)
   const script = join(ROOT, 'scripts/build-native.sh')
@@ -114,17 +115,17 @@ function netlinkAddon(processor: Processor): string {
       ? 'gcc libc6-dev'
       : `gcc-${machine.replace('_', '-')}-linux-gnu libc6-dev-${PROCESSORS[processor].debian}-cross`
   return refuse(
-    `the netlink addon for ${processor} was not built; on Debian: apt install ${packages}`,
+    `cannot build the netlink addon for ${processor}; on Debian, run: apt install ${packages}`,
   )
 }
 
 const USAGE = `Usage: npm run executable [-- --arch x64|arm64] [--debian]
 
-Makes build/skein-VERSION-linux-PROCESSOR: Skein in one file.
+Build Skein as a single executable, build/skein-VERSION-linux-ARCH.
 
-  --arch      the processor that it is for (default: this machine's)
-  --debian    also a Debian package of it, build/skein_VERSION_PROCESSOR.deb
-  -h, --help  this text
+  --arch      Target architecture (default: this machine's)
+  --debian    Also build a Debian package, build/skein_VERSION_ARCH.deb
+  -h, --help  Show this help
 `
 
 async function main(): Promise<void> {
@@ -136,11 +137,11 @@ async function main(): Promise<void> {
     },
   }).values
   if (!isProcessor(arch)) return endWithUsage(USAGE, `--arch ${arch}: must be x64 or arm64`)
-  const order = { processor: arch, directory: join(ROOT, 'build') }
-  mkdirSync(order.directory, { recursive: true })
-  const program = await makeExecutable(order)
+  const buildTarget = { processor: arch, directory: join(ROOT, 'build') }
+  mkdirSync(buildTarget.directory, { recursive: true })
+  const program = await buildExecutable(buildTarget)
   process.stdout.write(`${program}\n`)
-  if (debian) process.stdout.write(`${await makeDebian(program, order)}\n`)
+  if (debian) process.stdout.write(`${await makeDebian(program, buildTarget)}\n`)
 }
 
 if (import.meta.main) await main()

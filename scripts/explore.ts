@@ -1,4 +1,7 @@
-/** `npm run explore`: looks for faults with seeds that `npm test` does not use. */
+/**
+ * `npm run explore`: searches for bugs by running randomised tests with seeds that `npm test` does
+ * not use.
+ */
 import { spawnSync } from 'node:child_process'
 import { randomInt } from 'node:crypto'
 import { globSync, readFileSync } from 'node:fs'
@@ -7,16 +10,17 @@ import { HELP, endWithUsage, parseCommandLine } from './usage.ts'
 const MINUTES = 10
 const USAGE = `Usage: npm run explore [-- --minutes N] [FILE...]
 
-Runs the unit tests that draw their input, or these files, again and again, each time with a new
-seed. Stops at the first failure, and prints the command that repeats it.
+Run the randomised unit tests, or the given files, repeatedly with a new seed each time. Stop at
+the first failure and print the command that reproduces it.
 
-  --minutes N  when no further round begins (default: ${MINUTES})
-  -h, --help   this text
+  --minutes N  Do not start another round after N minutes (default: ${MINUTES})
+  -h, --help   Show this help
 `
 
-function filesThatDraw(): string[] {
-  const draws = (path: string): boolean => /fast-check|TEST_SEED/.test(readFileSync(path, 'utf8'))
-  return globSync('src/**/*.test.ts').filter(draws).toSorted()
+function randomisedTestFiles(): string[] {
+  const isRandomised = (path: string): boolean =>
+    /fast-check|TEST_SEED/.test(readFileSync(path, 'utf8'))
+  return globSync('src/**/*.test.ts').filter(isRandomised).toSorted()
 }
 
 const { values, positionals } = parseCommandLine(USAGE, {
@@ -25,7 +29,7 @@ const { values, positionals } = parseCommandLine(USAGE, {
 })
 if (!/^\d{1,6}$/.test(values.minutes)) endWithUsage(USAGE, '--minutes must be a whole number')
 
-const files = positionals.length > 0 ? positionals : filesThatDraw()
+const files = positionals.length > 0 ? positionals : randomisedTestFiles()
 const endMs = performance.now() + Number(values.minutes) * 60_000
 do {
   const seed = randomInt(2 ** 31)
@@ -35,7 +39,7 @@ do {
   if (run.status !== 0) {
     const command = `SKEIN_TEST_SEED=${seed} npx ava ${files.join(' ')}`
     process.stdout.write(
-      `${run.stdout}${run.stderr}\nseed ${seed} failed. Repeat it:\n${command}\n`,
+      `${run.stdout}${run.stderr}\nseed ${seed} failed. To reproduce it, run:\n${command}\n`,
     )
     process.exit(1)
   }

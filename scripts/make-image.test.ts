@@ -7,15 +7,15 @@ import { open } from '../src/image/testing/store-steps.ts'
 import { makeDemoImage } from './make-image.ts'
 
 for (const from of ['busybox', 'node'] as const) {
-  test(`the demo image made from ${from} loads`, async (t) => {
+  test(`the demo image built from ${from} can be loaded`, async (t) => {
     await using directory = await temporaryDirectory()
     const { path } = directory
     const output = `${path}/demo.tar`
-    const made = await makeDemoImage({ output, tag: 'web:1', from })
+    const image = await makeDemoImage({ output, tag: 'web:1', from })
     await using store = await open(`${path}/store`)
     t.deepEqual(await collected(store.load(createReadStream(output))), ['Loaded image: web:1'])
     const ready = await store.ensure('web:1')
-    t.is(ready.digest, made.digest)
+    t.is(ready.digest, image.digest)
     t.true(existsSync(`${ready.layerDirectories[0] ?? ''}/bin/serve`))
   })
 }

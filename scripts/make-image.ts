@@ -1,12 +1,13 @@
 /**
- * Makes a small image tar from what the machine has, without any registry: `node
- * scripts/make-image.ts OUTPUT [TAG [BUSYBOX PROCESSOR]]`, the last two for another machine.
+ * Builds a small demo image from programs on this machine, without a registry: `node
+ * scripts/make-image.ts OUTPUT [TAG [BUSYBOX ARCH]]`. The last two arguments build it for another
+ * architecture.
  *
- * The tar is an OCI layout and a docker-archive at once. Its files come, in this order, from a
- * static busybox; from a dynamic busybox with its libraries; from this Node and `sh` with their
- * libraries. By default a container answers HTTP on port 80 (or `$PORT`) with `replica <hostname>
- * on <$NODE>`; `sleep 1000`, `sh -c …` and so on work as commands of the same image. PID 1 ends at
- * once on SIGTERM. The same files give the same digest.
+ * The archive is both an OCI layout and a docker-archive. Its programs come from the first
+ * available of: a static BusyBox, a dynamic BusyBox with its libraries, or this Node and `sh` with
+ * their libraries. By default, a container serves `replica <hostname> on <$NODE>` over HTTP on port
+ * 80 (or `$PORT`). The image can also run commands such as `sleep 1000` and `sh -c …`. PID 1 exits
+ * immediately on SIGTERM. The same input files always produce the same digest.
  */
 import { execFile } from 'node:child_process'
 import { access, mkdir, readFile, realpath, writeFile } from 'node:fs/promises'
@@ -23,30 +24,29 @@ import { canonicalTag, familiar, parseReference } from '../src/image/oci/referen
 import { tarEnd, tarMember } from '../src/formats/tar/tar-writer.ts'
 import type { TarMember } from '../src/formats/tar/tar-writer.ts'
 
-/** What was made. */
 interface DemoImage {
   /** Absolute path of the tar. */
   readonly output: string
-  /** `web:1` */
+  /** For example, `web:1`. */
   readonly tag: string
   /** Digest of the manifest. */
   readonly digest: string
   readonly sizeBytes: number
-  /** Where its programs come from. */
+  /** Where the image's programs came from. */
   readonly source: 'static busybox' | 'busybox' | 'node'
 }
 
-/** Files of the image by path without leading slash. */
+/** The image's files, keyed by path without a leading slash. */
 type Files = Map<string, { readonly member: TarMember; readonly content?: Uint8Array }>
 
 interface Programs {
   readonly source: DemoImage['source']
   readonly files: Files
-  /** Program that `/bin/serve` is. */
+  /** Contents of `/bin/serve`. */
   readonly serve: string
 }
 
-interface Foreign {
+interface CrossTarget {
   readonly busybox: string
   readonly platform: Platform
 }
@@ -60,8 +60,8 @@ const STICKY = 0o1777
 const CREATED = '1970-01-01T00:00:00Z'
 
 /**
- * The shell stays PID 1 because busybox' httpd ignores SIGTERM there (the kernel drops signals that
- * PID 1 does not handle). `wait` is what lets the trap run at once.
+ * The shell remains PID 1 because BusyBox's httpd would ignore SIGTERM there: the kernel drops
+ * signals that PID 1 does not handle. Using `wait` lets the trap run immediately.
  */
 const BUSYBOX_SERVE = `#!/bin/sh
 for directory in /run/www /tmp/www /dev/shm/www; do
@@ -89,22 +89,25 @@ setTimeout(() => {}, Number(process.argv[2] ?? 0) * 1000)
 for (const name of ['SIGTERM', 'SIGINT']) process.on(name, () => process.exit(0))
 `
 
-/** Makes the image and writes its tar. @throws FAILED_PRECONDITION when nothing here can serve */
+/**
+ * Builds the image and writes its archive.
+ * @throws FAILED_PRECONDITION if `ldd` cannot list a program's libraries
+ */
 export async function makeDemoImage(options: {
   readonly output: string
   readonly tag?: string
-  /** Takes the programs from there instead of from the first that is found. */
+  /** Source of the programs. Default: BusyBox if it is available, otherwise Node. */
   readonly from?: 'busybox' | 'node'
-  /** What `/content` has: another image for each. */
+  /** Contents of `/content`. Different contents produce different images. */
   readonly content?: Uint8Array
-  /** For another machine than this one, from its static busybox. */
-  readonly foreign?: Foreign
+  /** Builds the image for another platform, from a static BusyBox for that platform. */
+  readonly foreign?: CrossTarget
 }): Promise<DemoImage> {
   const name = canonicalTag(parseReference(options.tag ?? DEFAULT_TAG))
   const { foreign } = options
   const busybox = options.from === 'node' ? undefined : await busyboxPrograms(foreign?.busybox)
   const programs = busybox ?? (await nodePrograms())
-  addSkeleton(programs)
+  addBaseFiles(programs)
   if (options.content !== undefined) {
     addMember(programs.files, { path: 'content' }, options.content)
   }
@@ -118,14 +121,14 @@ export async function makeDemoImage(options: {
 }
 
 async function busyboxPrograms(foreign?: string): Promise<Programs | undefined> {
-  const own = await firstExisting(BUSYBOX_PATHS)
-  if (own === undefined) return undefined
-  const { stdout } = await promisify(execFile)(own, ['--list'])
-  const path = foreign ?? own
+  const hostBusybox = await firstExisting(BUSYBOX_PATHS)
+  if (hostBusybox === undefined) return undefined
+  const { stdout } = await promisify(execFile)(hostBusybox, ['--list'])
+  const path = foreign ?? hostBusybox
   const applets = stdout.split('\n').filter((applet) => /^[a-z0-9_[-]+$/.test(applet))
   if (!applets.includes('httpd') || !applets.includes('sh')) return undefined
   const files: Files = new Map()
-  const libraries = await librariesOf(path)
+  const libraries = await sharedLibraries(path)
   await addFile(files, path, 'bin/busybox')
   for (const library of libraries) await addFile(files, library, library.slice(1))
   for (const applet of applets.filter((candidate) => candidate !== 'busybox')) {
@@ -142,20 +145,21 @@ async function nodePrograms(): Promise<Programs> {
     [SHELL_PATH, 'bin/sh'],
   ] as const) {
     await addFile(files, path, target)
-    for (const library of await librariesOf(path)) await addFile(files, library, library.slice(1))
+    for (const library of await sharedLibraries(path))
+      await addFile(files, library, library.slice(1))
   }
   addMember(files, { path: 'bin/sleep', mode: EXECUTABLE }, Buffer.from(NODE_SLEEP))
   return { source: 'node', files, serve: NODE_SERVE }
 }
 
-/** Shared libraries and the loader, as `ldd` finds them; empty for a static program. */
-async function librariesOf(path: string): Promise<string[]> {
+/** Returns the shared libraries and loader that `ldd` lists; none for a static program. */
+async function sharedLibraries(path: string): Promise<string[]> {
   let text: string
   try {
     text = (await promisify(execFile)('ldd', [path])).stdout
   } catch (error) {
-    const words = errorText(error)
-    if (/not a dynamic executable|not a valid dynamic program/i.test(words)) return []
+    const message = errorText(error)
+    if (/not a dynamic executable|not a valid dynamic program/i.test(message)) return []
     throw new SwarmError('FAILED_PRECONDITION', `ldd ${path}: failed`, { cause: error })
   }
   return [...text.matchAll(/(?:=>\s+|^\s+)(\/\S+)/gm)].map((match) => match[1] ?? '')
@@ -170,10 +174,10 @@ function addMember(files: Files, member: TarMember, content?: Uint8Array): void 
   files.set(member.path, content === undefined ? { member } : { member, content })
 }
 
-function addSkeleton({ files, serve }: Programs): void {
+function addBaseFiles({ files, serve }: Programs): void {
   addMember(files, { path: 'bin/serve', mode: EXECUTABLE }, Buffer.from(serve))
-  const accounts = 'root:x:0:0:root:/root:/bin/sh\nnobody:x:65534:65534:nobody:/:/bin/false\n'
-  addMember(files, { path: 'etc/passwd' }, Buffer.from(accounts))
+  const passwd = 'root:x:0:0:root:/root:/bin/sh\nnobody:x:65534:65534:nobody:/:/bin/false\n'
+  addMember(files, { path: 'etc/passwd' }, Buffer.from(passwd))
   addMember(files, { path: 'etc/group' }, Buffer.from('root:x:0:\nnogroup:x:65534:\n'))
   for (const path of ['dev', 'proc', 'root', 'run', 'sys', 'var']) {
     addMember(files, { path, type: 'directory' })
@@ -181,7 +185,7 @@ function addSkeleton({ files, serve }: Programs): void {
   addMember(files, { path: 'tmp', type: 'directory', mode: STICKY })
 }
 
-/** Parents before children, sorted, all times zero. */
+/** Builds a reproducible layer: sorted, parents before children, with all timestamps zero. */
 function layerTar(files: Files): Buffer {
   const all: Files = new Map(files)
   for (const path of files.keys()) {
@@ -262,10 +266,10 @@ async function firstExisting(paths: readonly string[]): Promise<string | undefin
 if (import.meta.main) {
   const [output, tag, busybox, architecture] = process.argv.slice(2)
   if (output === undefined) {
-    process.stderr.write('usage: node scripts/make-image.ts OUTPUT [TAG [BUSYBOX PROCESSOR]]\n')
+    process.stderr.write('usage: node scripts/make-image.ts OUTPUT [TAG [BUSYBOX ARCH]]\n')
     process.exitCode = 2
   } else {
-    const made = await makeDemoImage({
+    const image = await makeDemoImage({
       output,
       ...(tag !== undefined && { tag }),
       ...(busybox !== undefined &&
@@ -273,6 +277,6 @@ if (import.meta.main) {
           foreign: { busybox, platform: normalisePlatform({ os: 'linux', architecture }) },
         }),
     })
-    process.stdout.write(`${JSON.stringify(made)}\n`)
+    process.stdout.write(`${JSON.stringify(image)}\n`)
   }
 }

@@ -1,28 +1,31 @@
-/** What `man` and administrators read, made from the commands that `skein --help` shows. */
+/** Generates the manual page and `/etc/default/skein` from the CLI's command definitions. */
 import type { Command } from '../src/cli/parser/command.ts'
 import { COMMANDS, GROUPS } from '../src/cli/commands.ts'
 import { daemon } from '../src/cli/daemon.ts'
 import { commandHelp } from '../src/cli/parser/help.ts'
 
 interface Page {
-  /** `service create` */
+  /** For example, `service create`. */
   readonly path: string
   readonly command: Command
 }
 
-/** All commands in order of their names. */
+/** Returns all commands, sorted by name. */
 export async function allPages(): Promise<readonly Page[]> {
   const grouped = Object.entries(GROUPS).flatMap(([group, { entries }]) =>
     Object.entries(entries).map(([name, entry]) => [`${group} ${name}`, entry] as const),
   )
-  const alone = Object.entries(COMMANDS).filter(([, entry]) => entry.isHidden !== true)
-  const loaded = [...alone, ...grouped].map(async ([path, { load }]) => {
+  const topLevel = Object.entries(COMMANDS).filter(([, entry]) => entry.isHidden !== true)
+  const loaded = [...topLevel, ...grouped].map(async ([path, { load }]) => {
     return { path, command: await load() }
   })
   return (await Promise.all(loaded)).toSorted((a, b) => (a.path < b.path ? -1 : 1))
 }
 
-/** A page for `man`. @param overview what `skein --help` prints */
+/**
+ * Renders the manual page in roff format.
+ * @param overview the output of `skein --help`
+ */
 export function manPage(pages: readonly Page[], overview: string, version: string): string {
   const verbatim = (text: string): string => {
     const escaped = text.trimEnd().replaceAll('\\', '\\e').replaceAll('-', '\\-')
@@ -32,17 +35,17 @@ export function manPage(pages: readonly Page[], overview: string, version: strin
     ({ path, command }) => `.SS skein ${path}\n${verbatim(commandHelp(`skein ${path}`, command))}`,
   )
   return [
-    `.TH SKEIN 1 "" "Skein ${version}"\n.SH NAME\nskein \\- run containers on a group of machines\n`,
+    `.TH SKEIN 1 "" "Skein ${version}"\n.SH NAME\nskein \\- container orchestrator for unattended machines\n`,
     `.SH DESCRIPTION\n${verbatim(overview)}.SH COMMANDS\n${commands.join('')}`,
-    '.SH FILES\n/etc/default/skein: options of the daemon\n.br\n/var/lib/skein: its data\n',
+    '.SH FILES\n/etc/default/skein: daemon options\n.br\n/var/lib/skein: daemon data directory\n',
   ].join('')
 }
 
-/** Options of the daemon as a file of variables, none of them set. */
+/** Renders the daemon's options as a file of commented-out environment variables. */
 export function settingsFile(): string {
   const options = daemon.flags.filter(({ name }) => name !== 'purge')
   const variables = options.map(
     ({ name, help }) => `# ${help}\n#SKEIN_${name.toUpperCase().replaceAll('-', '_')}=\n`,
   )
-  return `# Options of the Skein daemon. After a change: systemctl restart skein\n\n${variables.join('\n')}`
+  return `# Skein daemon options. To apply changes, run: systemctl restart skein\n\n${variables.join('\n')}`
 }

@@ -1,20 +1,19 @@
-/** The processors that packages are made for, and the parts for each that others have built. */
+/** The CPU architectures that Skein is packaged for, and the prebuilt dependencies for each. */
 import { execFileSync } from 'node:child_process'
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 
 const ROOT = join(import.meta.dirname, '..')
 
-/** By Node's name of a processor: the kernel's name (`uname -m`) and Debian's. */
+/** Maps Node's name for an architecture to the kernel's (`uname -m`) and Debian's. */
 export const PROCESSORS = {
   x64: { machine: 'x86_64', debian: 'amd64' },
   arm64: { machine: 'aarch64', debian: 'arm64' },
 } as const
 
-/** A processor by Node's name of it. */
+/** An architecture, named as in `process.arch`. */
 export type Processor = keyof typeof PROCESSORS
 
-/** Says whether packages are made for `name`. */
 export function isProcessor(name: string): name is Processor {
   return Object.hasOwn(PROCESSORS, name)
 }
@@ -26,8 +25,8 @@ interface Lock {
 }
 
 /**
- * The folder `node_modules` that has Node and koffi for `processor`, in the versions of the lock
- * file. For another processor than this machine's npm fetches them.
+ * Returns a `node_modules` directory that contains Node and koffi for `processor`, at the versions
+ * in the lock file. For an architecture other than this machine's, npm downloads them.
  */
 export function modulesFor(processor: Processor): string {
   if (processor === process.arch) return join(ROOT, 'node_modules')
@@ -36,7 +35,7 @@ export function modulesFor(processor: Processor): string {
   const locked = names.map((name) => {
     const path = `node_modules/${name}`
     const entry = lock.packages[path]
-    // Without its processor, which npm would compare with this machine's.
+    // Leave out the `cpu` field, which npm would check against this machine.
     return [path, { version: entry?.version, integrity: entry?.integrity }] as const
   })
   const dependencies = Object.fromEntries(names.map((name) => [name, '*']))

@@ -2,7 +2,7 @@
 import type { WriteStream } from 'node:tty'
 import { errorText } from '../src/base/errors.ts'
 
-/** Prints steps, the commands in them, and what the commands said. */
+/** Prints steps, their commands and the commands' output. */
 export class Progress {
   readonly #out: NodeJS.WritableStream & { readonly isTTY?: boolean }
   readonly #colour: boolean
@@ -13,7 +13,7 @@ export class Progress {
     this.#colour = 'isTTY' in out && out.isTTY && process.env['NO_COLOR'] === undefined
   }
 
-  /** Runs one step under a headline, and prints how long it took. */
+  /** Runs a step under a heading and prints how long it took. */
   async step<T>(title: string, work: () => Promise<T>): Promise<T> {
     const seconds = this.#seconds(this.#started)
     this.#line(this.#paint('1;36', `\n== ${title}`) + this.#paint('2', `   (at ${seconds} s)`))
@@ -23,22 +23,22 @@ export class Progress {
     return value
   }
 
-  /** A command, as the reader would type it. */
+  /** Prints a command as the user would type it. */
   command(text: string): void {
     this.#line(`${this.#paint('2', '$')} ${this.#paint('1', text)}`)
   }
 
-  /** What a command printed. */
+  /** Prints a command's output, indented. */
   output(text: string): void {
     for (const line of text.split('\n')) this.#line(`  ${line}`)
   }
 
-  /** A remark. */
+  /** Prints an explanatory note. */
   note(text: string): void {
     this.#line(this.#paint('2', `  (${text})`))
   }
 
-  /** The end, when a step failed. */
+  /** Prints the error that ended the script. */
   failed(error: unknown): void {
     this.#line(this.#paint('1;31', `failed: ${errorText(error)}`))
   }

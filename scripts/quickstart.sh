@@ -1,21 +1,22 @@
 #!/bin/sh
-# The first command on a fresh clone: sets up what is missing, then shows the main job (quickstart.ts).
+# The first command to run in a fresh clone. Installs anything missing, then runs the demo
+# (quickstart.ts).
 set -eu
 cd "$(dirname "$0")/.."
 
 if [ "$(uname -s)" != Linux ]; then
-  echo "skein: Skein runs on Linux. With Docker, here:" >&2
+  echo "skein: the quickstart requires Linux. To run it in Docker, run this in the repository:" >&2
   echo '  docker run -it -v "$PWD":/skein -w /skein node:24 npm run quickstart' >&2
   exit 1
 fi
 
-# First, since the Node that npm installs needs one of the packages.
+# System packages come first, because the Node that npm installs needs one of them.
 sh scripts/prepare.sh
 
-# npm writes a copy of the lock file's content when it has installed it; a newer lock file means work.
+# npm writes .package-lock.json after each install, so a newer lock file means we must reinstall.
 if [ ! -x node_modules/.bin/node ] || [ package-lock.json -nt node_modules/.package-lock.json ]; then
-  echo "skein: installing npm dependencies (Node 26 among them)"
-  # `npm run` puts the Node that is about to be replaced before the one that npm came with.
+  echo "skein: installing npm dependencies (including Node 26)"
+  # Drop node_modules from PATH, or npm would run on the Node binary that it is about to replace.
   PATH=$(printf '%s' "$PATH" | tr ':' '\n' | grep -v node_modules | paste -sd:) npm ci
   touch node_modules/.package-lock.json
 fi

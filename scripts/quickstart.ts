@@ -1,10 +1,11 @@
 /**
- * Shows the main job on one machine: three nodes as three processes, a cluster, one service with three
- * replicas behind a published port, the leader killed and everything back. Every step is a command
- * that the reader can type; the script prints it before it runs it. `--keep` leaves the swarm up.
+ * Demonstrates Skein on one machine. It starts three nodes as separate processes, forms a swarm,
+ * deploys a service with three replicas behind a published port, kills the leader and shows the
+ * recovery. The script prints each command before running it, so that users can repeat the steps.
+ * `--keep` leaves the swarm running.
  *
- * What it starts lives under one directory in the temporary directory and on 127.0.0.1–127.0.0.3;
- * it ends exactly that, and leaves no process, mount or interface behind.
+ * The nodes keep their files in one temporary directory and listen on 127.0.0.1–127.0.0.3. The
+ * cleanup removes only those nodes, and leaves no process, mount or interface behind.
  */
 import { mkdir, rm, stat } from 'node:fs/promises'
 import { get } from 'node:http'
@@ -23,20 +24,19 @@ const HOSTS = ['127.0.0.1', '127.0.0.2', '127.0.0.3']
 const SWARM_PORT = 2377
 const IMAGE = 'hello:1'
 
-/** Longest wait for one step, and how often a node is asked for an answer of its replicas. */
 const STEP_TIMEOUT_MS = 60_000
 const REQUESTS_PER_NODE = 6
 
-/** States in which a replica of a service does not stay, and how much of their logs is shown. */
+/** Matches the state of a replica that has stopped or could not start. */
 const ENDED = /^(?:Failed|Rejected|Complete) /
 const LOG_LINES = 5
 
-interface Choices {
+interface Options {
   readonly keep: boolean
   readonly port: number
 }
 
-function readChoices(): Choices | undefined {
+function parseOptions(): Options | undefined {
   const { values } = parseArgs({
     options: {
       keep: { type: 'boolean', default: false },
@@ -48,10 +48,10 @@ function readChoices(): Choices | undefined {
   if (values.help) {
     process.stdout.write(
       'Usage: npm run quickstart -- [OPTIONS]\n\n' +
-        'Starts three nodes, a service with three replicas, and kills the leader.\n\n' +
-        '  --keep        leave the swarm running afterwards\n' +
-        '  --stop        end a swarm that was kept, and remove what it left\n' +
-        '  --port PORT   published port (default 8080)\n',
+        'Start a three-node swarm, deploy a service, kill the leader and show the recovery.\n\n' +
+        '  --keep        Leave the swarm running afterwards\n' +
+        '  --stop        Stop a swarm started with --keep and delete its data\n' +
+        '  --port PORT   Publish the service on this port (default 8080)\n',
     )
     return undefined
   }
@@ -60,8 +60,8 @@ function readChoices(): Choices | undefined {
 
 const progress = new Progress(process.stdout)
 
-/** Prints a command as the reader would type it, and runs it. */
-async function show(daemon: Daemon, ...arguments_: readonly string[]): Promise<string> {
+/** Prints a command as the user would type it, then runs it. */
+async function runAndPrint(daemon: Daemon, ...arguments_: readonly string[]): Promise<string> {
   progress.command(`./skein -H ${daemon.socket} ${arguments_.map(quoted).join(' ')}`)
   return skeinOk(daemon, ...arguments_)
 }
@@ -72,7 +72,7 @@ function quoted(text: string): string {
 
 async function assertPortsFree(port: number): Promise<void> {
   for (const host of HOSTS) {
-    for (const wanted of [SWARM_PORT, port]) await assertFree(host, wanted)
+    for (const required of [SWARM_PORT, port]) await assertFree(host, required)
   }
 }
 
@@ -82,15 +82,15 @@ function assertFree(host: string, port: number): Promise<void> {
     server.once('error', (cause: NodeJS.ErrnoException) => {
       const hint =
         port === SWARM_PORT
-          ? 'is a kept quickstart still running? `npm run quickstart -- --stop` ends it'
-          : 'choose another with `npm run quickstart -- --port PORT`'
-      fail(new Error(`${host}:${port} cannot be used (${cause.code ?? cause.message}); ${hint}`))
+          ? 'if an earlier quickstart is still running, stop it with `npm run quickstart -- --stop`'
+          : 'choose another port with `npm run quickstart -- --port PORT`'
+      fail(new Error(`cannot listen on ${host}:${port} (${cause.code ?? cause.message}); ${hint}`))
     })
     server.listen(port, host, () => server.close(() => done()))
   })
 }
 
-/** The body of one HTTP GET on a connection of its own. */
+/** Sends a GET request on a new connection and returns the response body. */
 function fetchOnce(host: string, port: number): Promise<string> {
   return new Promise((done, fail) => {
     const call = get({ host, port, agent: false, timeout: 5_000 }, (response) => {
@@ -100,7 +100,7 @@ function fetchOnce(host: string, port: number): Promise<string> {
       response.on('end', () => done(body.trim()))
       response.on('error', fail)
     })
-    call.on('timeout', () => call.destroy(new Error(`${host}:${port}: no answer within 5 s`)))
+    call.on('timeout', () => call.destroy(new Error(`${host}:${port}: no response within 5 s`)))
     call.on('error', fail)
   })
 }
@@ -122,46 +122,50 @@ async function startNodes(): Promise<Daemon[]> {
   await Promise.all(daemons.map((daemon) => daemon.start()))
   const [first] = daemons
   if (first !== undefined && !/Executor: .*\(container\)/.test(await skeinOk(first, 'info'))) {
-    progress.note('containers do not work here, which needs root and the right to make namespaces:')
-    progress.note('--isolation copy lets tasks run as plain processes, with files of their own')
+    progress.note(
+      'containers are unavailable here: they require root and permission to create namespaces',
+    )
+    progress.note(
+      'with --isolation copy, each task runs as a plain process in its own copy of the image',
+    )
   }
   return daemons
 }
 
 async function formCluster([first, ...others]: Daemon[]): Promise<void> {
   if (first === undefined) return
-  await show(first, 'swarm', 'init')
-  const token = await show(first, 'swarm', 'join-token', '--quiet', 'manager')
+  await runAndPrint(first, 'swarm', 'init')
+  const token = await runAndPrint(first, 'swarm', 'join-token', '--quiet', 'manager')
   for (const daemon of others) {
-    await show(daemon, 'swarm', 'join', '--token', token, `${first.host}:${SWARM_PORT}`)
+    await runAndPrint(daemon, 'swarm', 'join', '--token', token, `${first.host}:${SWARM_PORT}`)
   }
-  progress.output(await show(first, 'node', 'ls'))
+  progress.output(await runAndPrint(first, 'node', 'ls'))
 }
 
 async function createService(first: Daemon, port: number): Promise<void> {
   const tar = join(DIRECTORY, 'hello.tar')
   progress.command(`node_modules/.bin/node scripts/make-image.ts ${tar} ${IMAGE}`)
   await makeDemoImage({ output: tar, tag: IMAGE })
-  progress.output(await show(first, 'image', 'load', '--input', tar))
-  await show(
+  progress.output(await runAndPrint(first, 'image', 'load', '--input', tar))
+  await runAndPrint(
     first,
     ...['service', 'create', '--name', 'web', '--replicas', '3', '--detach'],
     ...['--publish', `${port}:80`, '--restart-delay', '1s'],
     ...['--env', 'NODE={{.Node.Hostname}}', IMAGE],
   )
   await untilRunning(first, 3)
-  progress.output(await show(first, 'service', 'ps', 'web'))
+  progress.output(await runAndPrint(first, 'service', 'ps', 'web'))
 }
 
-/** Waits until the service has `replicas` tasks running; when they end instead, says why. */
+/** Waits until `replicas` tasks are running. If they fail, prints their errors and logs. */
 async function untilRunning(daemon: Daemon, replicas: number): Promise<void> {
-  const wanted = `${replicas}/${replicas}`
+  const desired = `${replicas}/${replicas}`
   const outcome = await until(
-    `service web at ${wanted}`,
+    `service web to reach ${desired} replicas`,
     async () => {
-      if ((await skein(daemon, 'service', 'ls')).stdout.includes(wanted)) return 'running'
+      if ((await skein(daemon, 'service', 'ls')).stdout.includes(desired)) return 'running'
       const ended = (await taskLines(daemon)).filter((task) => ENDED.test(task.CurrentState))
-      return ended.length >= replicas ? 'the replicas of service web do not stay up' : undefined
+      return ended.length >= replicas ? 'the replicas of service web keep failing' : undefined
     },
     STEP_TIMEOUT_MS,
   ).catch(errorText)
@@ -187,14 +191,18 @@ async function taskLines(daemon: Daemon): Promise<TaskLine[]> {
 
 async function requestThroughEach(daemons: readonly Daemon[], port: number): Promise<void> {
   for (const daemon of daemons) {
-    const ask = `curl -s http://${daemon.host}:${port}/`
-    progress.command(`for i in $(seq ${REQUESTS_PER_NODE}); do ${ask}; done`)
+    const curl = `curl -s http://${daemon.host}:${port}/`
+    progress.command(`for i in $(seq ${REQUESTS_PER_NODE}); do ${curl}; done`)
     const counts = new Map<string, number>()
     for (let index = 0; index < REQUESTS_PER_NODE; index += 1) {
-      const answer = await until('an answer', () => fetchOnce(daemon.host, port), STEP_TIMEOUT_MS)
-      counts.set(answer, (counts.get(answer) ?? 0) + 1)
+      const body = await until(
+        'an HTTP response',
+        () => fetchOnce(daemon.host, port),
+        STEP_TIMEOUT_MS,
+      )
+      counts.set(body, (counts.get(body) ?? 0) + 1)
     }
-    const lines = [...counts].map(([answer, count]) => `${count} × ${answer}`).toSorted()
+    const lines = [...counts].map(([body, count]) => `${count} × ${body}`).toSorted()
     progress.output(lines.join('\n'))
   }
 }
@@ -211,7 +219,7 @@ async function nodeLines(daemon: Daemon): Promise<NodeLine[]> {
   return jsonLines(await skeinOk(daemon, 'node', 'ls', '--format', 'json'))
 }
 
-/** What `--format json` prints: an object a line. */
+/** Parses the output of `--format json`, which is one object per line. */
 function jsonLines<T>(text: string): T[] {
   return text
     .split('\n')
@@ -219,52 +227,54 @@ function jsonLines<T>(text: string): T[] {
     .map((line) => JSON.parse(line) as T)
 }
 
-async function leaderOf(daemons: readonly Daemon[]): Promise<Daemon> {
+async function waitForLeader(daemons: readonly Daemon[]): Promise<Daemon> {
   return until('a leader', async () => {
     for (const daemon of daemons) {
-      const own = (await nodeLines(daemon)).find((line) => String(line.Self) === 'true')
-      if (own?.ManagerStatus === 'Leader') return daemon
+      const self = (await nodeLines(daemon)).find((line) => String(line.Self) === 'true')
+      if (self?.ManagerStatus === 'Leader') return daemon
     }
     return undefined
   })
 }
 
 async function killLeader(daemons: readonly Daemon[], port: number): Promise<void> {
-  const leader = await leaderOf(daemons)
-  progress.note(`the leader is ${leader.options.name}, whose daemon has this number`)
+  const leader = await waitForLeader(daemons)
+  progress.note(`the leader is ${leader.options.name}; the next command kills its daemon`)
   progress.command(`kill -KILL ${leader.pid}`)
   await leader.kill('SIGKILL')
   const survivors = daemons.filter((daemon) => daemon !== leader)
   const started = performance.now()
-  const next = await leaderOf(survivors)
+  const next = await waitForLeader(survivors)
   const seconds = ((performance.now() - started) / 1000).toFixed(1)
   progress.output(`new leader: ${next.options.name}, after ${seconds} s`)
-  progress.note('its replica is replaced on the survivors once it has been away for 10 s')
+  progress.note(
+    'once the old leader has been down for 10 s, its replica is replaced on another node',
+  )
   await until(
-    'the dead node to be noticed',
+    'the killed node to be marked as down',
     async () => (await nodeLines(next)).some((line) => line.Status === 'Down'),
     STEP_TIMEOUT_MS,
   )
   await untilRunning(next, 3)
-  progress.output(await show(next, 'service', 'ps', 'web'))
+  progress.output(await runAndPrint(next, 'service', 'ps', 'web'))
   await requestThroughEach(survivors, port)
 }
 
-async function sayHowToGoOn(first: Daemon, port: number): Promise<void> {
+async function printNextSteps(first: Daemon, port: number): Promise<void> {
   process.stdout.write(`
-The swarm goes on. Try:
+The swarm is still running. Try these commands:
   export SKEIN_HOST=unix://${first.socket}
   ${SKEIN} status
   ${SKEIN} ps
   ${SKEIN} service scale web=6
   curl http://${first.host}:${port}/
   DOCKER_HOST=$SKEIN_HOST docker service ps web
-End it with:
+To stop it, run:
   npm run quickstart -- --stop
 `)
 }
 
-/** Ends the daemons and everything of theirs: `skein daemon --purge` knows what that is. */
+/** Stops the daemons and removes their tasks and data, using `skein daemon --purge`. */
 async function cleanUp(): Promise<void> {
   const exists = await stat(DIRECTORY).catch(() => undefined)
   if (exists === undefined) return
@@ -275,44 +285,46 @@ async function cleanUp(): Promise<void> {
       join(DIRECTORY, `node-${index + 1}`),
       '--purge',
     ])
-    if (result.code !== 0) throw new Error(`node-${index + 1} was not removed: ${result.stderr}`)
+    if (result.code !== 0) throw new Error(`cannot remove node-${index + 1}: ${result.stderr}`)
   }
   await rm(DIRECTORY, { recursive: true, force: true })
 }
 
 async function main(): Promise<number> {
-  const choices = readChoices()
-  if (choices === undefined) return 0
-  if (choices.port === 0) {
-    await progress.step('Stopping the nodes and removing what they left', cleanUp)
+  const options = parseOptions()
+  if (options === undefined) return 0
+  if (options.port === 0) {
+    await progress.step('Stopping the nodes and cleaning up', cleanUp)
     return 0
   }
-  await assertPortsFree(choices.port)
+  await assertPortsFree(options.port)
   await cleanUp()
   await mkdir(DIRECTORY, { recursive: true })
   let finished = false
-  const interrupted = (): void => {
+  const onInterrupt = (): void => {
     void cleanUp().then(() => process.exit(130))
   }
-  process.once('SIGINT', interrupted)
+  process.once('SIGINT', onInterrupt)
   try {
-    const daemons = await progress.step('Starting three nodes, one process each', startNodes)
+    const daemons = await progress.step('Starting three nodes as local processes', startNodes)
     const [first] = daemons
     if (first === undefined) return 1
-    await progress.step('Forming the cluster', () => formCluster(daemons))
-    await progress.step('A service with three replicas', () => createService(first, choices.port))
-    await progress.step('Asking through every node', () =>
-      requestThroughEach(daemons, choices.port),
+    await progress.step('Creating the swarm', () => formCluster(daemons))
+    await progress.step('Deploying a service with three replicas', () =>
+      createService(first, options.port),
     )
-    await progress.step('Killing the leader', () => killLeader(daemons, choices.port))
+    await progress.step('Sending requests through each node', () =>
+      requestThroughEach(daemons, options.port),
+    )
+    await progress.step('Killing the leader', () => killLeader(daemons, options.port))
     const dead = daemons.find((daemon) => !daemon.running)
-    if (choices.keep) await dead?.start()
+    if (options.keep) await dead?.start()
     finished = true
-    if (choices.keep) await sayHowToGoOn(first, choices.port)
+    if (options.keep) await printNextSteps(first, options.port)
   } finally {
-    process.off('SIGINT', interrupted)
-    if (!choices.keep || !finished) {
-      await progress.step('Stopping the nodes and removing what they left', cleanUp)
+    process.off('SIGINT', onInterrupt)
+    if (!options.keep || !finished) {
+      await progress.step('Stopping the nodes and cleaning up', cleanUp)
     }
   }
   return 0

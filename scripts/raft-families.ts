@@ -1,11 +1,11 @@
 /**
- * Proves that every family of bugs has a test that fails when the mistake is made: plants each
- * mistake of `src/raft/testing/families.ts`, one at a time, and runs the test that must notice it.
+ * Checks that every bug family is covered by a test. The script injects each mutation from
+ * `src/raft/testing/families.ts` in turn and runs the test that should detect it.
  *
  *   node scripts/raft-families.ts [--only NAME,NAME] [--write]
  *
- * Each file of tests is run once without a mistake first: there they must pass. `--write` makes
- * `docs/internals/raft-bug-families.md`. Exits with 1 when a mistake was not noticed.
+ * Each test file first runs without a mutation, and must pass. `--write` regenerates
+ * `docs/internals/raft-bug-families.md`. The exit code is 1 if any mutation goes undetected.
  */
 import { spawnSync } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
@@ -18,7 +18,7 @@ const AVA = fileURLToPath(new URL('../node_modules/.bin/ava', import.meta.url))
 const PRELOAD = new URL('../src/raft/testing/plant-mistake.ts', import.meta.url).href
 const PAGE = new URL('../docs/internals/raft-bug-families.md', import.meta.url)
 
-/** Titles of the tests that passed and failed. */
+/** Numbers of tests that passed and failed. */
 interface Outcome {
   readonly passed: number
   readonly failed: number
@@ -31,42 +31,42 @@ const { values } = parseCommandLine(USAGE, {
 
 function runTests(file: string, titles: readonly string[], mistake?: string): Outcome {
   const matches = titles.flatMap((title) => ['--match', title])
-  const planted = { RAFT_MISTAKE: mistake, NODE_OPTIONS: `--import ${PRELOAD}` }
+  const injected = { RAFT_MISTAKE: mistake, NODE_OPTIONS: `--import ${PRELOAD}` }
   const { stdout } = spawnSync(AVA, ['--tap', `src/raft/${file}`, ...matches], {
     cwd: ROOT,
     encoding: 'utf8',
-    env: { ...process.env, ...(mistake === undefined ? {} : planted) },
+    env: { ...process.env, ...(mistake === undefined ? {} : injected) },
   })
   const count = (pattern: RegExp): number => stdout.match(pattern)?.length ?? 0
   return { passed: count(/^ok \d+ - (?!.*# SKIP)/gm), failed: count(/^not ok \d+ - /gm) }
 }
 
-/** Whether every test passes while nothing is wrong. */
-function controlPasses(proofs: readonly Proof[]): boolean {
+/** Returns whether all the tests pass without any mutation. */
+function baselinePasses(proofs: readonly Proof[]): boolean {
   const byFile = Map.groupBy(proofs, ({ file }) => file)
   for (const [file, tests] of byFile) {
     const titles = [...new Set(tests.map(({ title }) => title))]
     const { passed, failed } = runTests(file, titles)
     if (failed === 0 && passed === titles.length) continue
-    process.stdout.write(`${file}: ${passed} of ${titles.length} pass without any mistake\n`)
+    process.stdout.write(`${file}: ${passed} of ${titles.length} tests pass without a mutation\n`)
     return false
   }
   return true
 }
 
-function isNoticed(proof: Proof): boolean {
+function isDetected(proof: Proof): boolean {
   const { mistake, file, title } = proof
   const { passed, failed } = runTests(file, [title], mistake)
-  const noticed = failed > 0 && passed === 0
+  const detected = failed > 0 && passed === 0
   process.stdout.write(
-    `${mistakeOf(proof).family} ${mistake}: ${noticed ? 'noticed' : 'NOT NOTICED'}\n`,
+    `${mistakeOf(proof).family} ${mistake}: ${detected ? 'detected' : 'NOT DETECTED'}\n`,
   )
-  return noticed
+  return detected
 }
 
 const names = values.only?.split(',')
 const proofs = PROOFS.filter(({ mistake }) => names?.includes(mistake) ?? true)
-const noticed = controlPasses(proofs) ? proofs.filter(isNoticed) : []
-process.stdout.write(`${noticed.length} of ${proofs.length} mistakes are noticed\n`)
-if (noticed.length < proofs.length || proofs.length === 0) process.exitCode = 1
+const detected = baselinePasses(proofs) ? proofs.filter(isDetected) : []
+process.stdout.write(`${detected.length} of ${proofs.length} mutations detected\n`)
+if (detected.length < proofs.length || proofs.length === 0) process.exitCode = 1
 else if (values.write && names === undefined) writeFileSync(PAGE, familiesPage())

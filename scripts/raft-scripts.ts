@@ -1,7 +1,7 @@
 /**
- * Replays data-driven Raft scripts: `node scripts/raft-scripts.ts DIRECTORY`. Every `*.txt` below the
- * directory is run; its first command tells its kind. Prints each difference, and last
- * `N passed, M failed` over all cases. Exits with 1 if any failed.
+ * Replays data-driven Raft scripts: `node scripts/raft-scripts.ts DIRECTORY`. Runs every `*.txt`
+ * file under the directory; a script's first command determines its kind. Prints each difference,
+ * then `N passed, M failed` for all cases. The exit code is 1 if any case failed.
  */
 import { readdirSync, readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
@@ -26,7 +26,10 @@ const { positionals } = parseCommandLine(USAGE, {
 })
 const [directory] = positionals
 if (directory === undefined || !statSync(directory, { throwIfNoEntry: false })?.isDirectory()) {
-  endWithUsage(USAGE, directory === undefined ? 'no directory' : `${directory}: no directory`)
+  endWithUsage(
+    USAGE,
+    directory === undefined ? 'missing DIRECTORY' : `${directory}: not a directory`,
+  )
 }
 
 const files = readdirSync(directory, { recursive: true, encoding: 'utf8' })

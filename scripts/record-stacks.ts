@@ -1,8 +1,8 @@
 /**
- * Records what `docker stack deploy` and `docker stack config` make of the stack files in
- * `src/compose/testdata/stacks/`: the docker CLI talks to a server here that notes the bodies of its requests.
- * `node scripts/record-stacks.ts [NAME...]` writes `NAME.json` beside `NAME.yml`; a second file
- * `NAME.more.yml` is given after the first.
+ * Records how `docker stack deploy` and `docker stack config` interpret the stack files in
+ * `src/compose/testdata/stacks/`. The docker CLI talks to a fake server that records its request
+ * bodies. `node scripts/record-stacks.ts [NAME...]` writes `NAME.json` next to `NAME.yml`. If
+ * `NAME.more.yml` exists, it is passed as a second stack file.
  */
 import { spawn } from 'node:child_process'
 import { existsSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
@@ -13,20 +13,20 @@ import { join, resolve } from 'node:path'
 import { ENVIRONMENT } from '../src/compose/testdata/environment.ts'
 
 const FOLDER = resolve('src/compose/testdata/stacks')
-/** What stands in the records for the folder above. */
-const FOLDER_MARK = '/stacks'
+/** Replaces `FOLDER` in the recordings. */
+const FOLDER_PLACEHOLDER = '/stacks'
 
-/** What was sent to create an object. */
-interface Creation {
+/** A recorded create request. */
+interface CreateRequest {
   readonly path: string
   readonly body: unknown
 }
 
-/** Objects of a kind, by name. */
+/** Created objects, keyed by kind and name. */
 const objects = new Map<string, { ID: string; Spec: object }>()
-const creations: Creation[] = []
+const creations: CreateRequest[] = []
 
-function answer(method: string, url: URL, body: { Name?: string } | undefined): [number, unknown] {
+function route(method: string, url: URL, body: { Name?: string } | undefined): [number, unknown] {
   const path = url.pathname.replace(/^\/v[\d.]+/, '')
   const [, kind = '', name = ''] = path.split('/')
   if (path === '/info') return [200, { Swarm: { ControlAvailable: true, NodeID: 'n' } }]
@@ -37,22 +37,24 @@ function answer(method: string, url: URL, body: { Name?: string } | undefined): 
     return [201, { ID: id, Id: id }]
   }
   if (kind === 'networks' && name !== '') return [200, { Name: name, Id: name, Scope: 'swarm' }]
-  if (kind === 'secrets' || kind === 'configs') return objectAnswer(url, kind, name)
+  if (kind === 'secrets' || kind === 'configs') return lookUpObject(url, kind, name)
   if (kind === 'distribution') return [404, { message: 'no such image' }]
   return [200, []]
 }
 
-/** Names that begin with `outer` exist before any stack. */
-function objectAnswer(url: URL, kind: string, name: string): [number, unknown] {
-  const find = (one: string): object | undefined =>
-    objects.get(`${kind} ${one}`) ??
-    (one.startsWith('outer') ? { ID: `id-of-${one}`, Spec: { Name: one } } : undefined)
+/** Looks up secrets and configs. Names that start with `outer` are treated as already existing. */
+function lookUpObject(url: URL, kind: string, name: string): [number, unknown] {
+  const find = (objectName: string): object | undefined =>
+    objects.get(`${kind} ${objectName}`) ??
+    (objectName.startsWith('outer')
+      ? { ID: `id-of-${objectName}`, Spec: { Name: objectName } }
+      : undefined)
   if (name !== '') {
     const found = find(name)
     return found === undefined ? [404, { message: 'not found' }] : [200, found]
   }
   const filters = JSON.parse(url.searchParams.get('filters') ?? '{}') as { name?: object }
-  return [200, Object.keys(filters.name ?? {}).flatMap((one) => find(one) ?? [])]
+  return [200, Object.keys(filters.name ?? {}).flatMap((objectName) => find(objectName) ?? [])]
 }
 
 async function listen(path: string): Promise<Server> {
@@ -65,7 +67,7 @@ async function respond(request: IncomingMessage, response: ServerResponse): Prom
   const text = await readBody(request)
   const body = text === '' ? undefined : (JSON.parse(text) as { Name?: string })
   const url = new URL(request.url ?? '/', 'http://here')
-  const [status, value] = answer(request.method ?? '', url, body)
+  const [status, value] = route(request.method ?? '', url, body)
   response.writeHead(status, { 'Api-Version': '1.50', 'Content-Type': 'application/json' })
   response.end(JSON.stringify(value))
 }
@@ -102,13 +104,13 @@ async function record(socket: string, name: string): Promise<void> {
   const files = ['-c', `${name}.yml`, ...more]
   const config = await docker(socket, ['stack', 'config', ...files])
   const deploy = await docker(socket, ['stack', 'deploy', '--detach=true', ...files, 'st'])
-  const sorted = creations.toSorted((a, b) => (keyOf(a) < keyOf(b) ? -1 : 1))
+  const sorted = creations.toSorted((a, b) => (sortKey(a) < sortKey(b) ? -1 : 1))
   const text = JSON.stringify({ config, messages: deploy.stderr, creations: sorted }, undefined, 2)
-  writeFileSync(join(FOLDER, `${name}.json`), `${text.replaceAll(FOLDER, FOLDER_MARK)}\n`)
+  writeFileSync(join(FOLDER, `${name}.json`), `${text.replaceAll(FOLDER, FOLDER_PLACEHOLDER)}\n`)
   process.stdout.write(`${name}: ${creations.length} objects, exit code ${deploy.exitCode}\n`)
 }
 
-function keyOf({ path, body }: Creation): string {
+function sortKey({ path, body }: CreateRequest): string {
   return `${path} ${(body as { Name: string }).Name}`
 }
 

@@ -1,6 +1,6 @@
 /**
- * Makes a release: packages and executables for all processors, with checksums and their signature,
- * in one folder. It publishes nothing, and prints what would go where.
+ * Builds a release in one directory: packages and executables for every architecture, with signed
+ * checksums. It does not publish anything, but prints the steps to do so.
  */
 import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
@@ -9,43 +9,45 @@ import { homedir } from 'node:os'
 import { join, relative } from 'node:path'
 import { packageVersion } from '../src/host/program-files.ts'
 import { buildPackage } from './build-package.ts'
-import { makeDebian, makeExecutable } from './executable.ts'
+import { makeDebian, buildExecutable } from './executable.ts'
 import { PROCESSORS, isProcessor } from './processors.ts'
-import { CHANGELOGS, changesOf, git, obstacles } from './release-obstacles.ts'
+import { CHANGELOGS, changelogSection, git, releaseProblems } from './release-checks.ts'
 import { HELP, parseCommandLine, refuse } from './usage.ts'
 
 const ROOT = join(import.meta.dirname, '..')
 
 const USAGE = `Usage: npm run release [-- --key FILE]
 
-Makes build/release-VERSION from what is committed: packages and executables for all processors, the changes,
-checksums and their signature. Takes about two minutes. Nothing is published; what would go where is printed.
+Build a release from the current commit in build/release-VERSION: packages and executables for
+every architecture, release notes and signed checksums. This takes about two minutes. It does not
+publish anything, but prints the steps to do so.
 
-  --key FILE  the key that signs, made by ssh-keygen (default: ~/.ssh/skein-release)
-  -h, --help  this text
+  --key FILE  Signing key, created with ssh-keygen (default: ~/.ssh/skein-release)
+  -h, --help  Show this help
 `
 
 const CHECKSUMS = 'SHA256SUMS'
-/** Who signs, in the form that ssh-keygen reads. */
+/** Name of the allowed-signers file for `ssh-keygen -Y verify`. */
 const SIGNERS = 'signers'
 
-const HOW_TO_CHECK = `ssh-keygen -Y verify -f ${SIGNERS} -I skein -n file -s ${CHECKSUMS}.sig <${CHECKSUMS}
+const VERIFY_COMMANDS = `ssh-keygen -Y verify -f ${SIGNERS} -I skein -n file -s ${CHECKSUMS}.sig <${CHECKSUMS}
 sha256sum --check --ignore-missing ${CHECKSUMS}
 `
 
 interface Release {
   readonly version: string
   readonly commit: string
-  /** The private key; the public one is beside it. */
+  /** Path of the private key. The public key has the same path plus `.pub`. */
   readonly key: string
 }
 
-async function makeFiles(directory: string, { version, commit, key }: Release): Promise<void> {
-  // First: the npm package takes the addons for all processors along.
+async function buildArtifacts(directory: string, { version, commit, key }: Release): Promise<void> {
+  // Build the executables first, because the npm package includes the addons for every
+  // architecture.
   rmSync(join(ROOT, 'build/native'), { recursive: true, force: true })
   for (const processor of Object.keys(PROCESSORS).filter(isProcessor)) {
-    const order = { processor, directory }
-    await makeDebian(await makeExecutable(order), order)
+    const buildTarget = { processor, directory }
+    await makeDebian(await buildExecutable(buildTarget), buildTarget)
   }
   const raft = join(ROOT, 'build/raft-ts')
   await buildPackage(join(ROOT, 'src/raft'), raft)
@@ -55,12 +57,12 @@ async function makeFiles(directory: string, { version, commit, key }: Release): 
     join(directory, 'RELEASE.md'),
     `# Skein ${version}\n\nCommit ${commit}.
 
-${changesOf(version)?.trim()}
+${changelogSection(version)?.trim()}
 
-## Check what you downloaded
-\`${SIGNERS}\` is to be the file that you know from an earlier release or from its makers.
+## Verify your download
+Use a \`${SIGNERS}\` file that you already trust, from an earlier release or from the maintainers.
 
-\`\`\`sh\n${HOW_TO_CHECK}\`\`\`\n`,
+\`\`\`sh\n${VERIFY_COMMANDS}\`\`\`\n`,
   )
   writeFileSync(join(directory, SIGNERS), `skein ${readFileSync(`${key}.pub`, 'utf8')}`)
 }
@@ -78,30 +80,32 @@ function sign(directory: string, key: string): void {
   const path = join(directory, CHECKSUMS)
   writeFileSync(path, sums.join(''))
   try {
-    // It may ask for a passphrase.
+    // ssh-keygen may prompt for a passphrase.
     execFileSync('ssh-keygen', ['-q', '-Y', 'sign', '-f', key, '-n', 'file', path], {
       stdio: 'inherit',
     })
   } catch {
-    refuse(`${key} did not sign the checksums: see above`)
+    refuse(`failed to sign the checksums with ${key} (see above)`)
   }
 }
 
-/** What is to be done by hand, with the commands. */
-function publication(directory: string, { version, commit }: Release): string {
+/** Returns the manual steps for publishing the release. */
+function publishingSteps(directory: string, { version, commit }: Release): string {
   const folder = `./${relative(ROOT, directory)}`
   const origin = git('remote').includes('origin') ? git('remote', 'get-url', 'origin') : 'ORIGIN'
   const registry = execFileSync('npm', ['config', 'get', 'registry'], { encoding: 'utf8' }).trim()
-  const undated = CHANGELOGS.filter((path) => changesOf(version, path)?.includes('(unreleased)'))
-  const first = `First write the date for "(unreleased)" in ${undated.join(' and ')}, commit, and make it again.\n`
-  return `Nothing is published. What would go where:
-${undated.length === 0 ? '' : first}
-to ${origin}
+  const undated = CHANGELOGS.filter((path) =>
+    changelogSection(version, path)?.includes('(unreleased)'),
+  )
+  const reminder = `First replace "(unreleased)" with the date in ${undated.join(' and ')}, commit, and rebuild the release.\n`
+  return `Nothing has been published. To publish this release:
+${undated.length === 0 ? '' : reminder}
+Push the tag to ${origin}:
   git tag v${version} ${commit}
   git push ${origin} v${version}
-to the page of that release
-  all files of ${folder}
-to ${registry}
+Upload these files to the release page:
+  ${folder}/*
+Publish the Raft library to ${registry}:
   npm publish ${folder}/raft-ts-${version}.tgz
 `
 }
@@ -114,20 +118,21 @@ async function main(): Promise<void> {
     },
   }).values
   const version = packageVersion()
-  const found = obstacles(version, key)
-  if (found.length > 0) refuse(`Skein ${version} cannot be released yet:\n- ${found.join('\n- ')}`)
+  const problems = releaseProblems(version, key)
+  if (problems.length > 0)
+    refuse(`Skein ${version} cannot be released yet:\n- ${problems.join('\n- ')}`)
 
   const release = { version, commit: git('rev-parse', 'HEAD'), key }
   const directory = join(ROOT, `build/release-${version}`)
   const unfinished = `${directory}.unfinished`
   rmSync(unfinished, { recursive: true, force: true })
   mkdirSync(unfinished, { recursive: true })
-  await makeFiles(unfinished, release)
+  await buildArtifacts(unfinished, release)
   sign(unfinished, key)
   rmSync(directory, { recursive: true, force: true })
   renameSync(unfinished, directory)
   process.stdout.write(`\n${directory}\n${readdirSync(directory).join('\n')}\n\n`)
-  process.stdout.write(publication(directory, release))
+  process.stdout.write(publishingSteps(directory, release))
 }
 
 await main()

@@ -1,7 +1,7 @@
 /** Runs a program in a QEMU guest, where it can start real daemons with the harness. */
 import { mkdtempDisposableSync } from 'node:fs'
 import { join } from 'node:path'
-import { makeExecutable } from '../../scripts/executable.ts'
+import { buildExecutable } from '../../scripts/executable.ts'
 import { ROOT } from '../../scripts/daemon-process.ts'
 import type { GuestResult } from './guest-run.ts'
 import { runInGuest } from './run-in-guest.ts'
@@ -23,7 +23,7 @@ export const DAEMON_GUEST_MS = TIMEOUT_MS + 300_000
  */
 export async function runWithDaemons(args: readonly string[]): Promise<GuestResult> {
   using folder = mkdtempDisposableSync(join(ROOT, 'build/guest-'))
-  const program = await makeExecutable({ processor: 'x64', directory: folder.path })
+  const program = await buildExecutable({ processor: 'x64', directory: folder.path })
   return await runInGuest({
     tier: 'qemu',
     command: [process.execPath, ...args],

@@ -14,7 +14,7 @@ for (const [end, status] of [
     const wrapper = ['sh', '-c', `echo no room; ${end}`]
     const daemon = new Daemon({ name: 'n1', directory, listenAddress: '127.0.0.1:1', wrapper })
     const error = await t.throwsAsync(daemon.start())
-    t.is(error.message, `daemon n1: ended at its start (${status}):\nno room\n`)
+    t.is(error.message, `daemon n1: exited during startup (${status}):\nno room\n`)
     t.false(daemon.running)
   })
 }
