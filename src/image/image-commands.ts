@@ -44,7 +44,7 @@ export interface CommandParts {
   /** Publishes newly assigned names to the swarm and returns warnings for the user. */
   readonly publish: (
     named: ReadonlyMap<string, Digest>,
-    asker: Requester | undefined,
+    requester: Requester | undefined,
   ) => Promise<readonly string[]>
   /** Queries other nodes for the cost of transferring layers; undefined without peers. */
   readonly costs: PeerTransfer['costs'] | undefined
@@ -95,7 +95,7 @@ export class LocalImageCommands implements ImageCommands {
       changes = [],
       platform,
       signal,
-      asker,
+      requester,
     }: Parameters<ImageCommands['import']>[1],
   ): Promise<{ readonly id: string; readonly notes: readonly string[] }> {
     const { clock, log, parts, local, lock, naming, publish, collect } = this.#store
@@ -111,14 +111,14 @@ export class LocalImageCommands implements ImageCommands {
     try {
       const { id, named } = await lock.shared(() => importFiles(parts, local, tar, namingOptions))
       log.info({ id, name: namingOptions.name }, 'image imported')
-      return { id, notes: await publish(named, asker) }
+      return { id, notes: await publish(named, requester) }
     } catch (error) {
       await collect()
       throw error
     }
   }
 
-  async tag(reference: string, name: string, asker?: Requester): Promise<readonly string[]> {
+  async tag(reference: string, name: string, requester?: Requester): Promise<readonly string[]> {
     const { parts, local, lock, naming, publish } = this.#store
     const tag = parseNewName(name)
     const namingOptions = naming()
@@ -129,7 +129,7 @@ export class LocalImageCommands implements ImageCommands {
       const image = { tree: await local.tree(found.digest), tags: [tag] }
       return await nameImages(parts, local, [image], namingOptions)
     })
-    return await publish(named, asker)
+    return await publish(named, requester)
   }
 
   async costs(
@@ -173,7 +173,7 @@ export class LocalImageCommands implements ImageCommands {
     await parts.tags.write(() => ({ removeTags: names, removeImages: digests }))
     for (const digest of digests) retention.onRemoval(await local.tree(digest))
     const freedBytes = await collect()
-    await this.#unpublish(names, options.asker)
+    await this.#unpublish(names, options.requester)
     return {
       untagged: names.map(familiar),
       deleted: [...pruned.values()].map(({ id }) => id),
@@ -187,7 +187,7 @@ export class LocalImageCommands implements ImageCommands {
   ): Promise<{ readonly untagged: readonly string[]; readonly deleted: readonly string[] }> {
     const { parts, local, lookup, retention, collect } = this.#store
     const found = await local.lookup(reference)
-    if (found === undefined) return await this.#removeStaleName(reference, options.asker)
+    if (found === undefined) return await this.#removeStaleName(reference, options.requester)
     const tree = (await local.maybeTree(found.digest)) ?? unreadableTree(found.digest)
     const { force = false, inUse = [] } = options
     const isInUse = (await local.matching(lookup.withDigests(inUse))).has(found.digest)
@@ -201,7 +201,7 @@ export class LocalImageCommands implements ImageCommands {
       retention.onRemoval(tree)
       await collect()
     }
-    await this.#unpublish(plan.names, options.asker)
+    await this.#unpublish(plan.names, options.requester)
     return {
       untagged: plan.names.map(familiar),
       deleted: deleted.filter((id) => id !== undefined),
@@ -243,21 +243,21 @@ export class LocalImageCommands implements ImageCommands {
    */
   async #removeStaleName(
     reference: string,
-    asker: Requester | undefined,
+    requester: Requester | undefined,
   ): Promise<{ readonly untagged: readonly string[]; readonly deleted: readonly string[] }> {
     const parsed = maybeReference(reference)
     const name = parsed?.digest === undefined ? parsed && canonicalTag(parsed) : undefined
-    if (name !== undefined && (await this.#store.names.clear([name], asker))) {
+    if (name !== undefined && (await this.#store.names.clear([name], requester))) {
       return { untagged: [familiar(name)], deleted: [] }
     }
     throw noSuchImage(reference)
   }
 
   /** Notifies the swarm that names were removed on this node. */
-  async #unpublish(names: readonly string[], asker: Requester | undefined): Promise<void> {
+  async #unpublish(names: readonly string[], requester: Requester | undefined): Promise<void> {
     try {
-      await this.#store.names.publish(asker)
-      await this.#store.names.clear(names, asker)
+      await this.#store.names.publish(requester)
+      await this.#store.names.clear(names, requester)
     } catch (error) {
       if (!isSwarmError(error)) throw error
       this.#store.log.warn(

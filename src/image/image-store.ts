@@ -268,7 +268,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
 
   async *load(
     tar: AsyncIterable<Uint8Array>,
-    options: { readonly signal?: AbortSignal; readonly asker?: Requester } = {},
+    options: { readonly signal?: AbortSignal; readonly requester?: Requester } = {},
   ): AsyncGenerator<string, void> {
     const settings = this.#naming()
     const signal = this.#untilClosed(options.signal)
@@ -278,7 +278,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
       )
       this.#log.info({ lines }, 'images loaded')
       await this.#collector.dropRedundantBlobs()
-      yield* await publishNames(this.#names, named, options.asker)
+      yield* await publishNames(this.#names, named, options.requester)
       yield* lines
     } catch (error) {
       await this.#collector.collect({ isDiskFull: isSwarmError(error, 'STORAGE_FULL') })
@@ -301,7 +301,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     )
     this.#log.info({ image: reference, digest: found.manifest.digest }, 'image pulled')
     await this.#collector.dropRedundantBlobs()
-    return await publishNames(this.#names, named, options.asker)
+    return await publishNames(this.#names, named, options.requester)
   }
 
   login(address: string, options: RegistryOptions): Promise<void> {

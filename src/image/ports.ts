@@ -146,7 +146,7 @@ export interface RegistryOptions {
 /** Options for a pull or push. */
 export interface TransferOptions extends RegistryOptions {
   readonly onStep: OnStep
-  readonly asker?: Requester
+  readonly requester?: Requester
 }
 
 /** Registry operations. Implemented by `image/image-store.ts`. */
@@ -241,7 +241,7 @@ export interface ImageCommands {
       /** Defaults to this machine's platform. */
       readonly platform?: string | undefined
       readonly signal?: AbortSignal
-      readonly asker?: Requester
+      readonly requester?: Requester
     },
   ): Promise<{ readonly id: string; readonly notes: readonly string[] }>
   /**
@@ -266,14 +266,14 @@ export interface ImageCommands {
     readonly isChosen: (image: ImageSummary) => boolean
     /** References to keep in addition to those that services use. */
     readonly inUse: ReadonlySet<string>
-    readonly asker?: Requester
+    readonly requester?: Requester
   }): Promise<PrunedImages>
   /**
    * Adds a name to a local image and returns warnings for the user. On a manager, the name then
    * refers to this image throughout the swarm.
    * @throws NOT_FOUND, INVALID_ARGUMENT, RESOURCE_EXHAUSTED
    */
-  tag(reference: string, name: string, asker?: Requester): Promise<readonly string[]>
+  tag(reference: string, name: string, requester?: Requester): Promise<readonly string[]>
 }
 
 /** The image operations that the agent and the API use. Implemented by `image/image-store.ts`. */
@@ -298,7 +298,7 @@ export interface Images {
    */
   load(
     tar: AsyncIterable<Uint8Array>,
-    options?: { readonly signal?: AbortSignal; readonly asker?: Requester },
+    options?: { readonly signal?: AbortSignal; readonly requester?: Requester },
   ): AsyncIterable<string>
   /**
    * Removes a tag, and the image with its last tag. Returns Docker's `Untagged`/`Deleted` lines.
@@ -308,7 +308,7 @@ export interface Images {
     options?: {
       readonly force?: boolean
       readonly inUse?: ReadonlySet<string>
-      readonly asker?: Requester
+      readonly requester?: Requester
     },
   ): Promise<{ readonly untagged: readonly string[]; readonly deleted: readonly string[] }>
 }

@@ -11,9 +11,9 @@ import { familiar } from './oci/reference.ts'
 export async function publishNames(
   names: SwarmNames,
   named: ReadonlyMap<string, Digest>,
-  asker: Requester | undefined,
+  requester: Requester | undefined,
 ): Promise<readonly string[]> {
-  const isPublished = await names.publish(asker)
+  const isPublished = await names.publish(requester)
   const conflicts = [...named].filter(([name, digest]) => {
     const found = names.get(name)
     return found !== undefined && found.digest !== digest

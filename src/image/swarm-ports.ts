@@ -24,13 +24,13 @@ export interface SwarmNames {
    * updated, in which case they are published as soon as possible. The argument identifies the user
    * who added or removed names.
    */
-  publish(asker?: Requester): Promise<boolean>
+  publish(requester?: Requester): Promise<boolean>
   /**
    * Removes the entries that former managers left under `names`, and returns whether there were
    * any.
    * @throws NO_LEADER, TIMED_OUT
    */
-  clear(names: readonly string[], asker?: Requester): Promise<boolean>
+  clear(names: readonly string[], requester?: Requester): Promise<boolean>
 }
 
 /** The implementation for a node outside a swarm. */

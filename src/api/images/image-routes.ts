@@ -97,7 +97,7 @@ async function load(components: ApiComponents, request: ApiRequest): Promise<Rep
   const tar = request.body
   const lines = components.images.load(tar, {
     signal: request.signal,
-    asker: request.requester,
+    requester: request.requester,
   })
   const iterator = lines[Symbol.asyncIterator]()
   const first = await iterator.next()
@@ -196,7 +196,7 @@ export async function importImage(components: ApiComponents, request: ApiRequest
       changes: query.getAll('changes'),
       platform: platformText(query.get('platform') ?? ''),
       signal,
-      asker: requester,
+      requester,
     })
     for (const status of [...notes, id]) onStep({ status })
   })
@@ -211,7 +211,7 @@ async function remove(components: ApiComponents, request: ApiRequest): Promise<R
   const name = parameter(request, 'name')
   const removed = await removeImage(components, name, {
     force: flag(request, 'force'),
-    asker: request.requester,
+    requester: request.requester,
   })
   if ('type' in removed) return removed
   return json(removalJson(removed))
@@ -226,7 +226,7 @@ async function prune(components: ApiComponents, request: ApiRequest): Promise<Re
       filters.has('dangling') && filters.some('dangling', (value) => /^(?:false|0)$/.test(value)),
     isChosen: prunePredicate(filters, components.clock.wallMs()),
     inUse: imagesInUse(components),
-    asker: request.requester,
+    requester: request.requester,
   })
   const lines = removalJson({ untagged, deleted })
   return json({ ImagesDeleted: lines.length === 0 ? null : lines, SpaceReclaimed: freedBytes })
@@ -243,7 +243,7 @@ function removalJson(removed: Removed): object[] {
 async function removeImage(
   components: ApiComponents,
   name: string,
-  options: { readonly force: boolean; readonly asker: Requester },
+  options: { readonly force: boolean; readonly requester: Requester },
 ): Promise<Reply | Removed> {
   try {
     return await components.images.remove(name, { ...options, inUse: imagesInUse(components) })

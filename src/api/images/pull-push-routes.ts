@@ -32,7 +32,7 @@ async function pull(components: ApiComponents, request: ApiRequest): Promise<Rep
   const platform = query.get('platform') || undefined
   const registries = requireRegistries(components)
   return await stepStream(async (onStep) => {
-    const options = { onStep, signal, asker: requester, credentials, platform }
+    const options = { onStep, signal, requester, credentials, platform }
     for (const status of await registries.pull(reference, options)) onStep({ status })
   })
 }
@@ -52,7 +52,7 @@ async function push(components: ApiComponents, request: ApiRequest): Promise<Rep
   const credentials = decodeRegistryAuth(request.registryAuth)
   const registries = requireRegistries(components)
   return await stepStream((onStep) =>
-    registries.push(reference, { onStep, signal, asker: requester, credentials }),
+    registries.push(reference, { onStep, signal, requester, credentials }),
   )
 }
 

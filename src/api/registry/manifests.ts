@@ -56,7 +56,7 @@ async function accept({ endpoint }: RegistryComponents, request: RegistryRequest
   const { requester, parameters, body } = request
   const reference = referenceOf(request)
   const bytes = await readBody(body)
-  const { digest, notes } = await endpoint.accept({ bytes, reference, asker: requester })
+  const { digest, notes } = await endpoint.accept({ bytes, reference, requester })
   return emptyReply(201, {
     Location: `/v2/${parameters['name'] ?? ''}/manifests/${digest}`,
     'Docker-Content-Digest': digest,
@@ -76,8 +76,7 @@ async function remove(components: RegistryComponents, request: RegistryRequest):
   const names = image?.tags.length === 0 ? [image.digest] : named
   const all = digest === undefined ? [reference] : names
   if (all.length === 0) throw notFound(`image ${reference}: not found on this node`)
-  for (const entry of all)
-    await images.remove(entry, { asker: requester, inUse: imagesInUse(components) })
+  for (const entry of all) await images.remove(entry, { requester, inUse: imagesInUse(components) })
   return emptyReply(202)
 }
 

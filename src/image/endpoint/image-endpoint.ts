@@ -121,7 +121,7 @@ export class ImageEndpoint implements EndpointImages {
     }
     try {
       const named = await lock.shared(() => this.#commitImage(digest, pushed))
-      const notes = await publish(named, pushed.asker)
+      const notes = await publish(named, pushed.requester)
       log.info({ image: pushed.reference, digest, notes }, 'image pushed by another engine')
       return { digest, notes }
     } catch (error) {

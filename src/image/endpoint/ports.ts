@@ -16,7 +16,7 @@ export interface PushedManifest {
   readonly bytes: Uint8Array
   /** `shop/app:1`, or `shop/app@sha256:…` for an untagged image. */
   readonly reference: string
-  readonly asker: Requester
+  readonly requester: Requester
 }
 
 /** Blob uploads. An interrupted upload can be resumed. */

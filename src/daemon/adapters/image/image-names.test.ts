@@ -183,12 +183,12 @@ test('what a stolen manager says of names is over when it is revoked', async (t)
 test('who gives a name to an image, or takes it away, is noted', async (t) => {
   await using world = await ImageWorld.make(2)
   const [m1, w1] = [await world.node('m1'), await world.node('w1')]
-  const asker = { user: 'ann', command: 'image load' }
-  await load(m1, imageOf('good', 'web:1'), { asker })
-  await load(m1, imageOf('good', 'web:1'), { asker: { ...asker, user: 'nobody' } })
-  await load(w1, imageOf('bad', 'web:1'), { asker: { ...asker, user: 'nobody' } })
-  await load(m1, imageOf('better', 'web:1'), { asker: { ...asker, user: 'bob' } })
-  await m1.remove('web:1', { asker: { ...asker, command: 'image rm' } })
+  const requester = { user: 'ann', command: 'image load' }
+  await load(m1, imageOf('good', 'web:1'), { requester })
+  await load(m1, imageOf('good', 'web:1'), { requester: { ...requester, user: 'nobody' } })
+  await load(w1, imageOf('bad', 'web:1'), { requester: { ...requester, user: 'nobody' } })
+  await load(m1, imageOf('better', 'web:1'), { requester: { ...requester, user: 'bob' } })
+  await m1.remove('web:1', { requester: { ...requester, command: 'image rm' } })
   const notes = world.store.audit().map(({ user, nodeId, command, changes }) => {
     return [user, nodeId, command, ...changes.map(({ action, name }) => `${action} ${name}`)]
   })

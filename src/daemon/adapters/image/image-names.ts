@@ -58,7 +58,7 @@ export class SwarmImageNames implements SwarmNames {
   /** What was loaded here before this node came into its swarm does not replace what is there. */
   #isFresh = false
   /** Who changed names here that the swarm is to be told of. */
-  #asker: Requester | undefined
+  #requester: Requester | undefined
 
   constructor({ clock, log }: { readonly clock: Clock; readonly log: Logger }) {
     this.#clock = clock
@@ -116,9 +116,9 @@ export class SwarmImageNames implements SwarmNames {
     if (fresh.length > 0 && total + fresh.length > IMAGE_NAMES_MAX) throw tooManyNames()
   }
 
-  async publish(asker?: Requester): Promise<boolean> {
+  async publish(requester?: Requester): Promise<boolean> {
     if (this.#member === undefined) return true
-    this.#asker = asker ?? this.#asker
+    this.#requester = requester ?? this.#requester
     this.#task.request('publish')
     if (this.#member.raft.leader !== undefined) {
       using limit = deadline(this.#clock, PUBLISH_MS, 'image names')
@@ -129,7 +129,7 @@ export class SwarmImageNames implements SwarmNames {
     return (await this.#due()).length === 0
   }
 
-  async clear(names: readonly string[], asker?: Requester): Promise<boolean> {
+  async clear(names: readonly string[], requester?: Requester): Promise<boolean> {
     const member = this.#member
     if (member === undefined || this.#own() === undefined) return false
     const { store, proposer, nodeId: ownId } = member
@@ -139,7 +139,7 @@ export class SwarmImageNames implements SwarmNames {
       .slice(0, TRANSACTION_ACTIONS_MAX)
     if (left.length === 0) return false
     const { signal } = this.#detached
-    await onBehalf(proposer, asker, ownId).propose(left.map(removal), { signal })
+    await onBehalf(proposer, requester, ownId).propose(left.map(removal), { signal })
     return true
   }
 
@@ -154,7 +154,7 @@ export class SwarmImageNames implements SwarmNames {
 
   async #follow(): Promise<void> {
     const { signal } = this.#detached
-    const asked = this.#asker
+    const asked = this.#requester
     if (this.#isFresh) {
       await this.#images?.resetGenerations([...this.#images.assignedTags().keys()])
       this.#isFresh = false
@@ -165,7 +165,7 @@ export class SwarmImageNames implements SwarmNames {
       const member = this.#member
       if (actions.length === 0 || signal.aborted || member === undefined) break
       try {
-        await onBehalf(member.proposer, this.#asker, member.nodeId).propose(actions, { signal })
+        await onBehalf(member.proposer, this.#requester, member.nodeId).propose(actions, { signal })
       } catch (error) {
         if (!isSwarmError(error)) throw error
         this.#log.debug({ err: errorText(error) }, 'the swarm cannot be told of image names yet')
@@ -173,7 +173,7 @@ export class SwarmImageNames implements SwarmNames {
       }
     }
     // Who came meanwhile has the next turn.
-    if (this.#asker === asked) this.#asker = undefined
+    if (this.#requester === asked) this.#requester = undefined
   }
 
   /** What makes the swarm know this manager's names. */
