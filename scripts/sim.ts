@@ -193,9 +193,9 @@ async function main(): Promise<void> {
     const mutant = mutantNamed(values.mutation)
     if (mutant !== undefined) plant(mutant)
   }
-  const { scriptOf: buildScript } = await import('../src/raft/sim/simulation.ts')
+  const { buildScript } = await import('../src/raft/sim/simulation.ts')
   const { readTrace } = await import('../src/raft/sim/trace-file.ts')
-  if (values.trace === undefined) return one(scriptOf(Number(values.seed)))
+  if (values.trace === undefined) return one(buildScript(Number(values.seed)))
   return one(readTrace(readFileSync(values.trace, 'utf8')))
 }
 

@@ -28,9 +28,9 @@ const port = defined(parentPort ?? undefined, 'the port of a worker')
 const task = workerData as WorkerTask
 if (task.mutation !== undefined) plant(defined(mutantNamed(task.mutation), task.mutation))
 // Imported dynamically because the mutant must be installed first.
-const { scriptOf: buildScript, simulate } = await import('./simulation.ts')
+const { buildScript, simulate } = await import('./simulation.ts')
 for (let seed = task.from; seed < task.end; seed += task.step) {
-  const outcome = await simulate(scriptOf(seed))
+  const outcome = await simulate(buildScript(seed))
   port.postMessage({ seed, outcome } satisfies SeedOutcome)
   if (task.firstOnly && outcome.failure !== undefined) break
 }
