@@ -122,7 +122,7 @@ const BANNED: readonly Ban[] = [
   {
     // Only the code that defines, encodes or raises formats may compare them.
     where:
-      /^src\/(?!raft\/|store\/(?:format|features|snapshot|state-machine|tables\/cluster|transactions\/(?:actions|codec))\.ts|cluster\/(?:upgrade\/|membership-file\.ts)|mesh\/links\/peer-features\.ts|.*\.test\.ts|.*\/testing\/)/,
+      /^src\/(?!raft\/|store\/(?:codec|format|features|snapshot|state-machine|tables\/cluster|transactions\/actions)\.ts|cluster\/(?:upgrade\/|membership-file\.ts)|mesh\/links\/peer-features\.ts|.*\.test\.ts|.*\/testing\/)/,
     what: /(?:[fF]ormat(?:Of\([\w.#]*\)| \?\? \w+\))?|FORMAT_[A-Z]+) (?:[<>]=? |[!=]== \d)| (?:[<>]=?|[!=]==) (?:formatOf\(|requiredFormat\(|FORMAT_[A-Z])|\b(?:since|minimumFormat): \d/,
     instead: 'do not compare formats; ask for a named feature of store/features.ts',
   },

@@ -147,7 +147,8 @@ function lossFinding(link: LinkJson): readonly Finding[] {
   if (sent === 0) return []
   const check = 'packets'
   const bytes = `${sizeText(SentBytes)} sent, ${sizeText(ReceivedBytes)} received`
-  const message = `${retransmittedPercent(link).toFixed(1)}% of ${sent} were retransmitted; ${bytes}`
+  const percent = retransmittedPercent(link).toFixed(1)
+  const message = `${percent}% of ${sent} were retransmitted; ${bytes}`
   if (sent < LOSS_PACKETS_MIN || retransmittedPercent(link) < LOSS_WARNING_PERCENT) {
     return [{ check, level: 'pass', message }]
   }
@@ -171,7 +172,7 @@ function packetFinding(link: LinkJson): readonly Finding[] {
   }
   if (bytes >= interfaceMtu)
     return [{ check, level: 'pass', message: `the path MTU is ${bytes} bytes` }]
-  const message = `the path MTU is ${bytes} bytes, but this node's interface has an MTU of ${interfaceMtu}`
+  const message = `the path MTU is ${bytes} bytes, but the interface MTU is ${interfaceMtu}`
   const advice =
     'Skein uses smaller packets and relays container traffic through the daemons. To restore the faster ' +
     'path, or if other programs hang after connecting, set the interface MTU to ' +

@@ -108,7 +108,7 @@ export const reach: Command = {
     console.write(
       isReachable
         ? `Node ${reference} is reachable at ${Address}. The address has been saved.\n`
-        : `No response from ${Address} yet. This node has saved the address and will keep trying.\n`,
+        : `No response from ${Address} yet. The address is saved, and this node keeps trying.\n`,
     )
     return 0
   },
