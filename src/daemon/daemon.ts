@@ -40,7 +40,10 @@ export async function runDaemon(options: DaemonOptions): Promise<void> {
   log.info({}, 'stopped')
 
   const forceExit = (): void => {
-    log.warn({ left: process.getActiveResourcesInfo() }, 'ended with something open')
+    log.warn(
+      { left: process.getActiveResourcesInfo() },
+      'handles still open after shutdown; forcing exit',
+    )
     process.exit()
   }
   setTimeout(forceExit, EXIT_TIMEOUT_MS).unref()

@@ -1,7 +1,7 @@
 /**
- * What a member does besides being one: runs its tasks, gives out their
- * logs, answers published ports, and shares images.
- * Started when the node is in the swarm, stopped before it leaves or the daemon ends.
+ * The services that run while this node is a swarm member: running tasks, serving their logs,
+ * serving published ports and sharing images. They start when the node is in the swarm, and stop
+ * before it leaves or the daemon exits.
  */
 import type { Clock } from '../base/clock.ts'
 import type { Logger } from '../base/log.ts'
@@ -41,12 +41,12 @@ import type { MeshImagePeers } from './adapters/image/mesh-image-peers.ts'
 import { MeshPeerLinks } from './adapters/network/peer-links.ts'
 
 /**
- * Milliseconds that connections through this process may take to end when it stops, clients' and
- * other nodes': an upgrade breaks no short one, and a long one does not hold it up.
+ * Grace period at shutdown for proxied connections from clients and other nodes. An upgrade does
+ * not break short connections, and long ones do not hold it up.
  */
 const DRAIN_MS = 1_000
 
-/** Milliseconds for a stream to open that packets wait for: older ones are sent again anyway. */
+/** Timeout for opening a packet stream. Packets that wait longer are retransmitted anyway. */
 const PACKETS_TIMEOUT_MS = 2_000
 
 export interface MemberServicesComponents {
@@ -67,7 +67,7 @@ export interface MemberServicesComponents {
   readonly overlays: NodeAttachableNetworks
 }
 
-/** Agent, network, logs and image exchange of one membership. */
+/** The agent, network, logs and image exchange of one membership. */
 export class MemberServices implements AttachedServices {
   readonly agent: Agent
   readonly logs: SwarmLogReader
@@ -133,12 +133,15 @@ export class MemberServices implements AttachedServices {
     this.#startNetwork = () => MembershipNetwork.start(parts, { nodeId, listenAddress, hasIpv6 })
   }
 
-  /** Answers the networks of other nodes, and gives the same calls to them. */
+  /**
+   * Registers the handlers for network calls from other nodes, and returns the matching clients.
+   */
   #networkCalls(
     mesh: SwarmMember['mesh'],
   ): Pick<MembershipNetworkComponents, 'openPackets' | 'swapKeys'> {
     mesh.handleStream(PACKETS_METHOD, async (_header, stream) => {
-      if (this.#network === undefined) throw new SwarmError('UNAVAILABLE', 'packets: not yet')
+      if (this.#network === undefined)
+        throw new SwarmError('UNAVAILABLE', 'packets: the network has not started yet')
       await this.#network.accept(stream.nodeId, stream)
     })
     mesh.handle(KEYS_METHOD, (key, from) =>
@@ -183,21 +186,21 @@ export class MemberServices implements AttachedServices {
     }
   }
 
-  /** What of the network does not work on this node, for people. */
+  /** Returns human-readable descriptions of this node's network problems. */
   networkProblems(): readonly string[] {
     return this.#network?.faults() ?? []
   }
 
-  /** How this node's containers reach those of another, and why so; undefined: not known. */
+  /** Returns the path from this node's containers to another node's, or undefined if unknown. */
   overlayPathTo(nodeId: string): OverlayPath | undefined {
-    return this.#network?.wayTo(nodeId)
+    return this.#network?.pathTo(nodeId)
   }
 
   async stop(options: { readonly purge: boolean }): Promise<void> {
     const { kernel, log, overlays, localNetworks, imagePeers, imageNames } = this.#components
     this.#logServer.close()
     this.logs.close()
-    // First, so that no task begins without its network.
+    // Stop the agent first, so that no task starts without its network.
     if (!options.purge) await this.agent.stop()
     await overlays.stop()
     if (options.purge) await localNetworks.leaveSwarm()
@@ -206,11 +209,11 @@ export class MemberServices implements AttachedServices {
       this.#dialServer.drain(DRAIN_MS),
     ])
     if (clients.open + nodes.open > 0) {
-      log.info({ clients, nodes }, 'connections through this daemon have ended')
+      log.info({ clients, nodes }, 'drained proxied connections')
     }
     if (options.purge) {
       await this.agent.removeAll()
-      await kernel.leaveOrSay()
+      await kernel.leaveOrWarn()
     }
     this.#drainBarrier.close()
     await this.#copies.stop()
@@ -221,8 +224,8 @@ export class MemberServices implements AttachedServices {
 }
 
 /**
- * Where published ports answer: on all addresses of the host, as Docker's do. A node that listens
- * on a loopback address is one of several on this host, and keeps to its own.
+ * Returns the address for published ports. Like Docker, we use all of the host's addresses. A node
+ * that listens on loopback is one of several on this host, so it uses only its own address.
  */
 function publishedOn(listenHost: string): string {
   const isLoopback = listenHost.startsWith('127.') || listenHost === '::1'

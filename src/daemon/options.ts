@@ -2,85 +2,91 @@
 
 import type { GenericResource } from '../store/specs/generic-resources.ts'
 
-/** Log levels. */
 export const LOG_LEVELS = ['debug', 'info', 'warn', 'error'] as const
 
-/** Load balancers; `auto` is the best one that the kernel supports and that passed its test. */
+/**
+ * Load balancer drivers. `auto` picks the best one that the kernel supports and that passes its
+ * probe.
+ */
 export const BALANCERS = ['auto', 'ipvs', 'nftables', 'userspace'] as const
 
-/** Levels of isolation of tasks from their host, strongest first. */
+/** Levels of task isolation from the host, strongest first. */
 export const ISOLATION_LEVELS = ['container', 'chroot', 'copy'] as const
 
-/** The network of which registries count as a part, wherever they are. */
+/** The pseudo-network that `--image-rate` uses for all registries, whatever their address. */
 export const REGISTRY_NETWORK = 'registry'
 
-/** Bytes a second; below it, downloads would look as if they stood still. */
+/** Minimum rate in bytes per second. Any slower, and downloads would appear to have stalled. */
 export const IMAGE_RATE_MIN = 1_000
 
-/** How fast images may travel to and from a network. */
+/** Bandwidth limit for image transfers to and from a network. */
 export interface NetworkRate {
-  /** `10.0.0.0/8`, an address, {@link REGISTRY_NETWORK}; empty: all that no other rate names. */
+  /**
+   * A CIDR such as `10.0.0.0/8`, an address, or {@link REGISTRY_NETWORK}. Empty for the default.
+   */
   readonly network: string
-  /** Infinity: no limit. */
+  /** Infinity means unlimited. */
   readonly bytesPerSecond: number
-  /** The option as it was given. */
+  /** The option as the user typed it. */
   readonly text: string
 }
 
-/** Options of the daemon, all with a value. */
+/** The daemon's parsed options. */
 export interface DaemonOptions {
   readonly dataDirectory: string
-  /** `host:port` on which peers are accepted. */
+  /** The `host:port` to accept peer connections on. */
   readonly listenAddress: string
-  /** `host[:port]` at which peers reach this node; empty = derived from the listen address. */
+  /**
+   * The `host[:port]` at which peers reach this node. If empty, derived from the listen address.
+   */
   readonly advertiseAddress: string
-  /** Whether other nodes are looked for, and answered, on this machine's links; default true. */
+  /** Whether to take part in node discovery on the local network. Defaults to true. */
   readonly discovery?: boolean
-  /** `host[:port]` where some node of the swarm is found when those that are known are not. */
+  /** `host[:port]` addresses to try when none of the known nodes can be reached. */
   readonly seeds?: readonly string[]
-  /** Unix socket of the API. */
+  /** Path of the API's Unix socket. */
   readonly socketPath: string
-  /** Whether it is found under Docker's path, too, where this host has no Docker. */
+  /** Whether to also link the socket at Docker's path, if Docker is not installed. */
   readonly dockerSocket?: boolean
   readonly logLevel: (typeof LOG_LEVELS)[number]
-  /** The name that the swarm shows for this node; empty = the machine's. */
+  /** The name that the swarm shows for this node. If empty, the machine's hostname is used. */
   readonly hostname: string
-  /** No better one than this is used, and a lesser one where it cannot be. Default `auto`. */
+  /** The best driver to try. If it is unavailable, the next one is used. Defaults to `auto`. */
   readonly balancer?: (typeof BALANCERS)[number]
-  /** Tasks are refused where nothing as strong as this works. Absent: see `choose-executor.ts`. */
+  /** Minimum isolation. Tasks are rejected if it is unavailable. Default: `choose-executor.ts`. */
   readonly isolation?: (typeof ISOLATION_LEVELS)[number] | undefined
-  /** Programs in containers cannot gain rights, as by setuid, unless their service says so. */
+  /** Stops container processes from gaining privileges (setuid) unless their service allows it. */
   readonly noNewPrivileges?: boolean
-  /** What the node has besides processors and memory. */
+  /** Resources that the node offers besides CPU and memory. */
   readonly genericResources?: readonly GenericResource[]
-  /** A file with the key that unlocks this manager; absent: people unlock it. */
+  /** File containing this manager's unlock key. Without it, an operator must unlock the manager. */
   readonly unlockKeyFile?: string | undefined
-  /** Registries that may be asked without encryption: `host` or `host:port`. */
+  /** Registries that may be contacted without TLS, as `host` or `host:port`. */
   readonly insecureRegistries?: readonly string[]
-  /** URLs of registries that are asked before Docker Hub. */
+  /** URLs of mirrors to try before Docker Hub. */
   readonly registryMirrors?: readonly string[]
-  /** Where other engines push and pull images: a loopback address. Absent: nowhere. */
+  /** Loopback address at which other engines can push and pull images. Disabled if undefined. */
   readonly registryListen?: { readonly host: string; readonly port: number } | undefined
-  /** Limits for the traffic of images. */
+  /** Bandwidth limits for image transfers. */
   readonly imageRates?: readonly NetworkRate[]
-  /** `text`: short lines for people; `json`: one object a line. */
+  /** `text` writes short human-readable lines; `json` writes one object per line. */
   readonly logFormat: 'text' | 'json'
 }
 
 /** Docker Swarm's port on all addresses. */
 export const LISTEN_ADDRESS_DEFAULT = '0.0.0.0:2377'
 
-/** Where docker and others expect a registry of this machine. */
+/** The conventional address of a local registry. */
 export const REGISTRY_LISTEN_DEFAULT = '127.0.0.1:5000'
 
 /** Default data directory of a daemon that runs as root. */
 export const DATA_DIRECTORY_DEFAULT = '/var/lib/skein'
 
 /**
- * Where a client looks for a daemon, and a daemon of root with the default data directory
- * listens.
+ * The socket that clients use by default, and that a root daemon with the default data directory
+ * listens on.
  */
 export const SOCKET_PATH_DEFAULT = '/run/skein/skein.sock'
 
-/** The socket's name where it is in the data directory. */
+/** Name of the socket when it is inside the data directory. */
 export const SOCKET_NAME = 'skein.sock'

@@ -1,4 +1,4 @@
-/** What `--purge` leaves of a data directory. */
+/** Tests what `--purge` leaves of a data directory. */
 import { execFileSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { mkdir, mkdtemp, readdir, rm, symlink, writeFile } from 'node:fs/promises'
@@ -9,7 +9,7 @@ import type { ExecutionContext } from 'ava'
 import { needing } from '../base/testing/needs.ts'
 import { removeDataDirectory } from './purge.ts'
 
-async function place(t: ExecutionContext): Promise<string> {
+async function createBaseDirectory(t: ExecutionContext): Promise<string> {
   const base = await mkdtemp(join(tmpdir(), 'skein-purge-'))
   t.teardown(() => rm(base, { recursive: true }))
   await mkdir(join(base, 'data'))
@@ -21,8 +21,8 @@ async function fill(directory: string): Promise<void> {
   await writeFile(join(directory, 'images/blob'), 'content')
 }
 
-test('a purged data directory goes; a link to it stays, and leads to an empty one', async (t) => {
-  const base = await place(t)
+test('purge removes a data directory, but only empties it when given a symlink', async (t) => {
+  const base = await createBaseDirectory(t)
   const [data, link] = [join(base, 'data'), join(base, 'link')]
   await fill(data)
   await symlink(data, link)
@@ -33,17 +33,14 @@ test('a purged data directory goes; a link to it stays, and leads to an empty on
   t.false(existsSync(data))
 })
 
-needing('root', 'mounts')(
-  'a purged data directory that is a mount point stays, empty',
-  async (t) => {
-    const data = join(await place(t), 'data')
-    execFileSync('mount', ['-t', 'tmpfs', 'tmpfs', data])
-    try {
-      await fill(data)
-      await removeDataDirectory(data)
-      t.deepEqual(await readdir(data), [])
-    } finally {
-      execFileSync('umount', [data])
-    }
-  },
-)
+needing('root', 'mounts')('purge empties a data directory that is a mount point', async (t) => {
+  const data = join(await createBaseDirectory(t), 'data')
+  execFileSync('mount', ['-t', 'tmpfs', 'tmpfs', data])
+  try {
+    await fill(data)
+    await removeDataDirectory(data)
+    t.deepEqual(await readdir(data), [])
+  } finally {
+    execFileSync('umount', [data])
+  }
+})

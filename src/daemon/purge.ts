@@ -1,7 +1,7 @@
 /**
- * `skein daemon --purge`: ends the daemon of a data directory and removes what it left on this
- * machine: containers, mounts, interfaces, firewall table, and the directory. For the end of a
- * trial, and for a node whose durable data is damaged beyond use.
+ * Implements `skein daemon --purge`, which kills the daemon that owns a data directory and removes
+ * everything it left on this machine: containers, mounts, interfaces, the firewall table and the
+ * directory itself. Use it after trying Skein out, or on a node whose stored data is beyond repair.
  */
 import { mkdir, readFile, readdir, realpath, rm, rmdir } from 'node:fs/promises'
 import { basename, join } from 'node:path'
@@ -25,7 +25,7 @@ import { purgeLocalNetworks } from './adapters/network/local-networks.ts'
 import { LatestMembership } from './adapters/latest-membership.ts'
 import { createOptionsCipher } from '../volumes/option-encryption.ts'
 
-/** How long the daemon may take to end after SIGKILL: it frees its memory first, on any machine. */
+/** How long to wait for the daemon to exit after SIGKILL. Freeing its memory can take a while. */
 const KILL_TIMEOUT_MS = 30_000
 
 const POLL_MS = 20
@@ -36,38 +36,35 @@ interface Components {
   readonly log: Logger
 }
 
-/** Whose daemon it is. */
+/** Identifies the daemon to purge. */
 interface PurgeOptions {
   readonly dataDirectory: string
   readonly listenAddress: string
   readonly socketPath: string
 }
 
-/**
- * Removes everything of the daemon of `dataDirectory`. @throws FAILED_PRECONDITION,
- * RUNTIME_FAILED
- */
+/** Removes the daemon's state and all its traces. @throws FAILED_PRECONDITION, RUNTIME_FAILED */
 export async function purgeNode(components: Components, options: PurgeOptions): Promise<void> {
   const { dataDirectory } = options
-  await endDaemon(components.clock, dataDirectory)
+  await killDaemon(components.clock, dataDirectory)
   await stopKeeper(dataDirectory)
   const lock = await lockDataDirectory(dataDirectory)
   try {
-    let nodeId = await nodeIdOf(join(dataDirectory, 'swarm'))
+    let nodeId = await readNodeId(join(dataDirectory, 'swarm'))
     const swarm = { nodeId: () => nodeId, addressPools: () => [] }
-    // On a full disk no executor works: first what no container stands on.
+    // No executor works on a full disk, so first delete the data that no container depends on.
     for (const name of ['swarm', 'images/blobs']) await remove(join(dataDirectory, name))
     await using kernel = await HostKernel.probe({ ...components, swarm }, options)
-    // An earlier purge that was cut short, or a damaged membership.
+    // The membership is damaged, or an earlier purge was interrupted.
     if (nodeId === '') nodeId = (await kernel.claimant()) ?? ''
     const parts = { ...components, networks: kernel.taskNetworks, copyLayers }
     const executor = await chooseExecutor(parts, { dataDirectory, swarm, isolation: 'chroot' })
-    // Not left to the executor: what ran the containers may have been uninstalled before.
+    // Do not rely on the executor for this: the container runtime may have been uninstalled.
     for (const directory of await directoriesIn(dataDirectory, 'tasks')) {
       await kernel.taskNetworks.detach(basename(directory))
     }
     await removeTasks(executor, dataDirectory, ['containers', 'tasks'])
-    // Nobody uses any: what they have mounted is unmounted.
+    // No volume is in use any more, so opening the store unmounts them all.
     const seal = createOptionsCipher(components, dataDirectory)
     await VolumeStore.open({ ...components, seal }, dataDirectory)
     const membership = new LatestMembership()
@@ -82,7 +79,7 @@ export async function purgeNode(components: Components, options: PurgeOptions): 
   await unlinkDockerSocket(options.socketPath)
 }
 
-/** One that is a mount point or a link stays, empty: whoever made it so may want it again. */
+/** Removes the directory. A mount point or symlink is only emptied, as its owner may reuse it. */
 export async function removeDataDirectory(path: string): Promise<void> {
   for (const name of await readdir(path)) await remove(join(path, name))
   try {
@@ -93,8 +90,9 @@ export async function removeDataDirectory(path: string): Promise<void> {
 }
 
 /**
- * Removes all tasks, whatever is known of them, and what they shared. Containers of the node alone
- * are among `kinds` when the node itself goes. @throws RUNTIME_FAILED
+ * Removes all tasks, whatever their recorded state, and the resources they shared. `kinds` includes
+ * standalone containers when the whole node is being removed.
+ * @throws RUNTIME_FAILED
  */
 export async function removeTasks(
   executor: Executor,
@@ -113,8 +111,10 @@ function remove(path: string): Promise<void> {
   return rm(path, { recursive: true, force: true })
 }
 
-/** Empty when the membership cannot be read any more: that may be why somebody purges. */
-async function nodeIdOf(swarmDirectory: string): Promise<string> {
+/**
+ * Returns an empty string if the membership is unreadable, which may be the reason for the purge.
+ */
+async function readNodeId(swarmDirectory: string): Promise<string> {
   try {
     return (await readMembership(swarmDirectory))?.nodeId ?? ''
   } catch (error) {
@@ -123,7 +123,7 @@ async function nodeIdOf(swarmDirectory: string): Promise<string> {
   }
 }
 
-async function endDaemon(clock: Clock, dataDirectory: string): Promise<void> {
+async function killDaemon(clock: Clock, dataDirectory: string): Promise<void> {
   const holder = await lockHolder(dataDirectory)
   if (holder === undefined) return
   process.kill(holder.pid, 'SIGKILL')
@@ -132,18 +132,18 @@ async function endDaemon(clock: Clock, dataDirectory: string): Promise<void> {
     if ((await lockHolder(dataDirectory)) === undefined) return
     await delay(clock, POLL_MS)
   }
-  const what = `data directory ${dataDirectory}: process ${holder.pid} could not be stopped`
-  throw new SwarmError('FAILED_PRECONDITION', what)
+  const message = `data directory ${dataDirectory}: process ${holder.pid} could not be stopped`
+  throw new SwarmError('FAILED_PRECONDITION', message)
 }
 
-/** Every entry counts, also one that the agent could not read. */
+/** Lists every entry, including any that the agent could not read. */
 async function directoriesIn(dataDirectory: string, kind: string): Promise<string[]> {
   const parent = join(dataDirectory, kind)
   await mkdir(parent, { recursive: true })
   return (await readdir(parent)).map((name) => join(parent, name))
 }
 
-/** Removing a directory with a mount in it would reach into the mounted files. */
+/** Removing a directory that contains a mount would delete the mounted files too. */
 async function assertNothingMounted(dataDirectory: string): Promise<void> {
   const root = await realpath(dataDirectory)
   const mounts = await readFile('/proc/self/mounts', 'utf8')
@@ -152,6 +152,6 @@ async function assertNothingMounted(dataDirectory: string): Promise<void> {
     .map((line) => line.split(' ')[1] ?? '')
     .find((path) => path.startsWith(`${root}/`))
   if (inside === undefined) return
-  const hint = `stop what uses it, run \`umount ${inside}\`, and purge again`
-  throw new SwarmError('FAILED_PRECONDITION', `${inside}: is still mounted; ${hint}`)
+  const hint = `stop any process that is using it, run \`umount ${inside}\`, and purge again`
+  throw new SwarmError('FAILED_PRECONDITION', `${inside}: still mounted; ${hint}`)
 }

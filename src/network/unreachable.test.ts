@@ -1,4 +1,4 @@
-/** Datagrams that cannot be sent, as on a host without a route. */
+/** Tests datagrams that cannot be sent, as happens on a host without a route. */
 import { createSocket } from 'node:dgram'
 import test from 'ava'
 import { systemClock } from '../base/clock.ts'
@@ -7,10 +7,10 @@ import { seededRandom } from '../base/random.ts'
 import { Upstream } from './dns/upstream.ts'
 import { SocketLink } from './userspace/datagram-link.ts'
 
-/** Loopback's broadcast address: only sockets that ask for it may connect there. */
+/** The loopback broadcast address. A socket can connect to it only with SO_BROADCAST. */
 const REFUSED = '127.255.255.255'
 
-test('a name server that cannot be reached fails the question, not the process', async (t) => {
+test('an unreachable name server fails the query without crashing the process', async (t) => {
   const servers = () => Promise.resolve([REFUSED])
   const upstream = new Upstream({ clock: systemClock, random: seededRandom(1), servers })
   const question = { type: 'A', name: 'example.org' } as const
@@ -20,14 +20,14 @@ test('a name server that cannot be reached fails the question, not the process',
   })
 })
 
-test('a replica that cannot be reached ends the flow, not the process', async (t) => {
+test('an unreachable replica ends the flow without crashing the process', async (t) => {
   const ended = Promise.withResolvers<void>()
   const events = { onDatagram: () => t.fail(), onEnd: () => ended.resolve() }
   new SocketLink({ address: REFUSED, port: 9 }, 1, events).send(Uint8Array.of(1))
   await t.notThrowsAsync(ended.promise)
 })
 
-test('an answer to a sender without a port fails, not the process', async (t) => {
+test('a reply to source port 0 fails without crashing the process', async (t) => {
   await using socket = createSocket('udp4')
   const sent = Promise.withResolvers<Error | null>()
   sendDatagram(socket, Uint8Array.of(1), { address: '127.0.0.1', port: 0 }, sent.resolve)

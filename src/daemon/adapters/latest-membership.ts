@@ -10,12 +10,14 @@ export class LatestMembership implements SwarmSettings {
   #member: SwarmMember | undefined
   #abandonedNodeId = ''
 
-  /** The node has created, joined or resumed a membership. */
+  /** Called when the node creates, joins or resumes a membership. */
   onAttach(member: SwarmMember): void {
     this.#member = member
   }
 
-  /** The node gives up a membership that it could not resume. Its leftovers still carry this ID. */
+  /**
+   * Called when the node abandons a membership it could not resume. Its leftovers carry this ID.
+   */
   onAbandon(nodeId: string): void {
     this.#abandonedNodeId = nodeId
   }

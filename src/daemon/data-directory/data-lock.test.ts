@@ -15,14 +15,14 @@ test('a data directory has one daemon at a time', async (t) => {
   await (await lockDataDirectory(directory)).release()
 })
 
-test('a data directory that cannot be made is named, with what to do', async (t) => {
+test('the error for a data directory that cannot be created names it and suggests a fix', async (t) => {
   await t.throwsAsync(lockDataDirectory('/dev/null/skein'), {
     code: 'FAILED_PRECONDITION',
     message: /^data directory \/dev\/null\/skein: .*--data-dir/,
   })
 })
 
-test('of several daemons that start at once after a crash, one gets the directory', async (t) => {
+test('exactly one of several daemons starting together after a crash gets the lock', async (t) => {
   const directory = await mkdtemp(join(tmpdir(), 'skein-lock-'))
   t.teardown(() => rm(directory, { recursive: true }))
   const program = join(import.meta.dirname, '../testing/take-lock.ts')
@@ -34,13 +34,13 @@ test('of several daemons that start at once after a crash, one gets the director
     t.teardown(() => stdin.end())
     return { stdin, lines: createInterface({ input: stdout })[Symbol.asyncIterator]() }
   })
-  const said = (): Promise<string[]> =>
+  const readLines = (): Promise<string[]> =>
     Promise.all(daemons.map(async ({ lines }) => String((await lines.next()).value)))
-  await said()
+  await readLines()
   for (let round = 0; round < 50; round += 1) {
     await symlink('1.0', join(directory, 'daemon.lock'))
     for (const { stdin } of daemons) stdin.write('\n')
-    const answers = await said()
+    const answers = await readLines()
     t.deepEqual(answers.toSorted(), ['held', 'refused', 'refused', 'refused'], `round ${round}`)
     const holder = daemons[answers.indexOf('held')]
     holder?.stdin.write('\n')

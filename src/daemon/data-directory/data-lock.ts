@@ -1,12 +1,12 @@
 /**
- * One daemon per data directory. The lock names the process that holds the directory and when that
- * process started, so that a reused process id after a power cut is not mistaken for a daemon. It
- * is a dangling symbolic link: created atomically, even on a full disk.
+ * Ensures one daemon per data directory. The lock records the holder's PID and start time, so that
+ * a PID reused after a power cut is not mistaken for a daemon. It is a dangling symlink, which can
+ * be created atomically even on a full disk.
  *
- * A lock whose process has ended is free, and several may want it at once. Each first makes a claim
- * of its own, `daemon.lock.PID`, and takes the lock while no other claim of a living process is
- * there; of several the lowest process id stays. Claims are read before the lock: who finds no
- * claim finds the lock of the one that had it.
+ * A lock whose process has exited is free, and several daemons may race for it. Each first creates
+ * its own claim, `daemon.lock.PID`, and takes the lock once no other live process has a claim.
+ * Among competing claims, the lowest PID wins. Claims are read before the lock, so a daemon that
+ * misses the winner's claim will see its lock.
  */
 import { mkdir, readFile, readdir, readlink, rm, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -16,8 +16,8 @@ import { SwarmError, isSwarmError } from '../../base/errors.ts'
 const FILE = 'daemon.lock'
 const CLAIM = `${FILE}.`
 
-/** Between looks at claims that others are about to give up. */
-const LOOK_EVERY_MS = 5
+/** Polling interval while waiting for other processes to withdraw their claims. */
+const POLL_MS = 5
 
 /** A process that holds a data directory. */
 interface LockHolder {
@@ -26,17 +26,16 @@ interface LockHolder {
   readonly startTime: string
 }
 
-/** The held lock. */
 export interface DataLock {
   release(): Promise<void>
 }
 
-/** The daemon that holds `directory` now, if any. */
+/** Returns the daemon that currently holds `directory`, if any. */
 export function lockHolder(directory: string): Promise<LockHolder | undefined> {
-  return holderIn(join(directory, FILE))
+  return readHolder(join(directory, FILE))
 }
 
-async function holderIn(path: string): Promise<LockHolder | undefined> {
+async function readHolder(path: string): Promise<LockHolder | undefined> {
   let text: string
   try {
     text = await readlink(path)
@@ -49,16 +48,16 @@ async function holderIn(path: string): Promise<LockHolder | undefined> {
 }
 
 /**
- * Takes `directory` for this process.
- * @throws FAILED_PRECONDITION when another daemon has it, or this user may not write there
+ * Locks `directory` for this process.
+ * @throws FAILED_PRECONDITION if another daemon holds it, or it is not writable
  */
 export async function lockDataDirectory(directory: string): Promise<DataLock> {
   try {
     return await lock(directory)
   } catch (error) {
     if (isSwarmError(error)) throw error
-    const what = `data directory ${directory}: cannot be used, choose another with --data-dir`
-    throw new SwarmError('FAILED_PRECONDITION', what, { cause: error })
+    const message = `data directory ${directory}: cannot be used; choose another with --data-dir`
+    throw new SwarmError('FAILED_PRECONDITION', message, { cause: error })
   }
 }
 
@@ -69,10 +68,10 @@ async function lock(directory: string): Promise<DataLock> {
   await rm(claim, { force: true })
   await symlink(own, claim)
   try {
-    const rival = await rivalIn(directory)
-    if (rival !== undefined) {
-      const what = `data directory ${directory}: is in use by process ${rival.pid}`
-      throw new SwarmError('FAILED_PRECONDITION', `${what}; choose another with --data-dir`)
+    const competitor = await findCompetitor(directory)
+    if (competitor !== undefined) {
+      const message = `data directory ${directory}: is in use by process ${competitor.pid}`
+      throw new SwarmError('FAILED_PRECONDITION', `${message}; choose another with --data-dir`)
     }
     const path = join(directory, FILE)
     await rm(path, { force: true })
@@ -83,17 +82,19 @@ async function lock(directory: string): Promise<DataLock> {
   }
 }
 
-/** Who has the directory, or is about to; undefined: it is this process's. */
-async function rivalIn(directory: string): Promise<LockHolder | undefined> {
+/** Returns the process that holds or is about to take the lock, or undefined if we may take it. */
+async function findCompetitor(directory: string): Promise<LockHolder | undefined> {
   for (;;) {
     const claims = (await readdir(directory)).filter((name) => name.startsWith(CLAIM))
-    const claimants = await Promise.all(claims.map((name) => holderIn(join(directory, name))))
-    const others = claimants.filter((one) => one !== undefined && one.pid !== process.pid)
-    const rival =
+    const claimants = await Promise.all(claims.map((name) => readHolder(join(directory, name))))
+    const others = claimants.filter(
+      (claimant) => claimant !== undefined && claimant.pid !== process.pid,
+    )
+    const competitor =
       (await lockHolder(directory)) ??
-      others.find((one) => one !== undefined && one.pid < process.pid)
-    if (rival !== undefined || others.length === 0) return rival
-    await sleep(LOOK_EVERY_MS)
+      others.find((claimant) => claimant !== undefined && claimant.pid < process.pid)
+    if (competitor !== undefined || others.length === 0) return competitor
+    await sleep(POLL_MS)
   }
 }
 

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import test from 'ava'
 import { DATA_VERSION, DATA_VERSION_FILE, assertReadable } from './data-version.ts'
 
-test('a data directory of a later release is left alone, and names it', async (t) => {
+test('a data directory from a later release is rejected, and the error names that release', async (t) => {
   const directory = await mkdtemp(join(tmpdir(), 'skein-data-'))
   t.teardown(() => rm(directory, { recursive: true }))
   const write = (text: string): Promise<void> => writeFile(join(directory, DATA_VERSION_FILE), text)

@@ -1,21 +1,21 @@
 /**
- * Whether this release can read a data directory. A release that changes the layout of any file in
- * it raises {@link DATA_VERSION} and writes it down, with its own name, before it changes anything;
- * directories of the first version have no such file. An older daemon then does not start: it would
- * take what it cannot read for damage, and end containers and remove layers that are in use.
+ * Checks whether this release can read a data directory. A release that changes the layout of any
+ * file must raise {@link DATA_VERSION} and record it, with its own release number, before changing
+ * anything. Version 1 directories have no version file. An older daemon then refuses to start,
+ * because it would mistake unreadable data for corruption, stop containers and remove layers that
+ * are in use.
  */
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { SwarmError, errorText } from '../../base/errors.ts'
 import { newerFormat } from '../../store/format.ts'
 
-/** Its name in the data directory. */
 export const DATA_VERSION_FILE = 'version.json'
 
-/** The newest version that this release reads. */
+/** The newest version that this release can read. */
 export const DATA_VERSION = 1
 
-/** @throws NEWER_FORMAT naming the release that it takes, STORAGE_CORRUPT */
+/** @throws NEWER_FORMAT naming the required release, or STORAGE_CORRUPT */
 export async function assertReadable(dataDirectory: string): Promise<void> {
   const path = join(dataDirectory, DATA_VERSION_FILE)
   let text: string

@@ -9,8 +9,8 @@ import { AllContainers, taskContainers } from '../../containers/all-containers.t
 import { NodeContainerOperations } from '../../containers/container-operations.ts'
 import { ContainerRelay } from '../../containers/container-relay.ts'
 import { NodeVolumeFiles } from '../../containers/volume-archives.ts'
-import { callersOf, openToGroups } from '../adapters/access/callers.ts'
-import { localCallersOf } from '../adapters/access/local-callers.ts'
+import { createCallers, openToGroups } from '../adapters/access/callers.ts'
+import { createLocalCallers } from '../adapters/access/local-callers.ts'
 import type { DaemonOptions } from '../options.ts'
 import { DOCKER_SOCKET, linkDockerSocket } from '../system/docker-socket.ts'
 import type { Engine } from './engine.ts'
@@ -29,7 +29,7 @@ interface Node extends Cluster {
 export async function openApi(startup: Startup, node: Node): Promise<void> {
   const { options, base, started, refs } = startup
   const { host, engine, relayListener } = node
-  const callers = callersOf(host.native, options.socketPath)
+  const callers = createCallers(host.native, options.socketPath)
   const shared = { ...buildApiComponents(startup, node), callers, keeper: host.keeperStatus }
 
   const registryEndpoint = await openRegistry(shared, options, node)
@@ -53,7 +53,7 @@ async function openRegistry(
 ): Promise<RegistryServer | undefined> {
   if (registryListen === undefined) return undefined
   const { endpoint } = engine.images
-  const localCallers = localCallersOf(host.native, socketPath)
+  const localCallers = createLocalCallers(host.native, socketPath)
   return await startRegistryServer({ ...components, endpoint, localCallers }, registryListen)
 }
 

@@ -41,7 +41,7 @@ export async function openSwarm(startup: Startup, host: Host, engine: Engine): P
         await removeTasks(engine.executor, dataDirectory)
         await engine.localNetworks.leaveSwarm()
         await engine.volumes.unmountUnused()
-        await kernel.leaveOrSay()
+        await kernel.leaveOrWarn()
       },
       isHostStopping,
       assertSpace: () => assertFreeSpace(dataDirectory),
@@ -61,7 +61,7 @@ async function removeSwarmLeftovers({ kernel, keeper }: Host, engine: Engine): P
   keeper?.clearNames()
   await engine.localNetworks.leaveSwarm()
   engine.imageNames.onOutside()
-  if ((await kernel.claimant()) !== undefined) await kernel.leaveOrSay()
+  if ((await kernel.claimant()) !== undefined) await kernel.leaveOrWarn()
 }
 
 /** Returns a function, because the executor and the host's addresses can change at run time. */

@@ -1,4 +1,6 @@
-/** Who may do what over the API's socket; each caller is a process with users and groups of its own. */
+/**
+ * Tests access control on the API socket. Each caller is a process with its own user and groups.
+ */
 import { execFile } from 'node:child_process'
 import { chmod, chown, mkdtemp, rm, stat, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -13,24 +15,24 @@ import { send } from '../../../api/testing/client.ts'
 import { manager } from '../../../api/testing/manager-steps.ts'
 import { firstMissing, testUnless } from '../../../base/testing/needs.ts'
 import { loadNative } from '../../../host/addon.ts'
-import { callersOf, openToGroups } from './callers.ts'
+import { createCallers, openToGroups } from './callers.ts'
 
 const native = loadNative()
-const addonLack = native.type === 'absent' ? { need: 'addon', reason: native.reason } : undefined
-const rootTest = testUnless(firstMissing('root') ?? addonLack)
+const missingAddon = native.type === 'absent' ? { need: 'addon', reason: native.reason } : undefined
+const rootTest = testUnless(firstMissing('root') ?? missingAddon)
 
 const [SKEIN, READERS, OLD, ANN] = [12_001, 12_002, 12_003, 12_010]
 const MARKER = 'correct-horse'
 
-/** Asks as a user with these groups; gives status and body. */
-const ASK = `
+/** A client script that sends one request and prints the status and body. */
+const CLIENT_SCRIPT = `
 const [socketPath, method, path, body] = process.argv.slice(1)
 require('http').request({ socketPath, method, path }, async (answer) => {
   process.stdout.write(answer.statusCode + ' ')
   for await (const chunk of answer) process.stdout.write(chunk)
 }).end(body)`
 
-interface Scene {
+interface Fixture {
   readonly socketPath: string
   readonly as: (
     groups: readonly number[],
@@ -40,20 +42,20 @@ interface Scene {
   ) => Promise<string>
 }
 
-/** A manager with a service that has a secret; the machine's groups are those above. */
-async function scene(t: ExecutionContext): Promise<Scene> {
-  const fixture = await manager()
+/** Starts a manager with the groups above and a service that has a secret environment variable. */
+async function createFixture(t: ExecutionContext): Promise<Fixture> {
+  const node = await manager()
   const directory = await mkdtemp(join(tmpdir(), 'skein-callers-'))
   const files = { passwd: join(directory, 'passwd'), group: join(directory, 'group') }
   await writeFile(files.passwd, `ann:x:${ANN}:${ANN}::/:/bin/sh\n`)
   await writeFile(files.group, `skein:x:${SKEIN}:\nskein-readers:x:${READERS}:\n`)
   await chmod(directory, 0o755)
   const socketPath = join(directory, 'skein.sock')
-  const callers = callersOf(native, socketPath, files)
-  const server = await createApiServer({ ...fixture.components, callers }, { socketPath })
+  const callers = createCallers(native, socketPath, files)
+  const server = await createApiServer({ ...node.components, callers }, { socketPath })
   t.teardown(async () => {
     await server.close()
-    await fixture.close()
+    await node.close()
     await rm(directory, { recursive: true })
   })
   t.is((await stat(socketPath)).mode & 0o777, 0o660)
@@ -61,15 +63,15 @@ async function scene(t: ExecutionContext): Promise<Scene> {
   t.is((await stat(socketPath)).mode & 0o777, 0o666)
   const ContainerSpec = { Image: 'web:1', Env: [`PASSWORD=${MARKER}`, 'PLAIN'] }
   const body = { Name: 'web', TaskTemplate: { ContainerSpec } }
-  const made = await send(socketPath, { method: 'POST', path: '/services/create', body })
-  t.is(made.status, 201, made.text)
+  const created = await send(socketPath, { method: 'POST', path: '/services/create', body })
+  t.is(created.status, 201, created.text)
   return {
     socketPath,
-    async as(groups, method, path, asked) {
+    async as(groups, method, path, requestBody) {
       const identity = [`--reuid=${ANN}`, `--regid=${ANN}`, `--groups=${[ANN, ...groups].join()}`]
-      const words = [process.execPath, '-e', ASK, socketPath, method, path]
-      if (asked !== undefined) words.push(JSON.stringify(asked))
-      const { stdout } = await promisify(execFile)('setpriv', [...identity, ...words])
+      const args = [process.execPath, '-e', CLIENT_SCRIPT, socketPath, method, path]
+      if (requestBody !== undefined) args.push(JSON.stringify(requestBody))
+      const { stdout } = await promisify(execFile)('setpriv', [...identity, ...args])
       return stdout
     },
   }
@@ -77,22 +79,19 @@ async function scene(t: ExecutionContext): Promise<Scene> {
 
 const network = { Name: 'back' }
 
-plainTest(
-  'readers see how the layers of an image were made without the values of variables',
-  (t) => {
-    const body = [{ CreatedBy: `ENV PASSWORD=${MARKER}` }, { CreatedBy: 'COPY app /' }]
-    t.deepEqual(
-      replyFor({ user: 'ann', access: 'read' }, json(body)),
-      json([{ CreatedBy: 'ENV PASSWORD=******' }, { CreatedBy: 'COPY app /' }]),
-    )
-  },
-)
+plainTest('readers see image history with the values of variables redacted', (t) => {
+  const body = [{ CreatedBy: `ENV PASSWORD=${MARKER}` }, { CreatedBy: 'COPY app /' }]
+  t.deepEqual(
+    replyFor({ user: 'ann', access: 'read' }, json(body)),
+    json([{ CreatedBy: 'ENV PASSWORD=******' }, { CreatedBy: 'COPY app /' }]),
+  )
+})
 
-rootTest('members of skein-readers look, and see neither secrets nor variables', async (t) => {
-  const { as, socketPath } = await scene(t)
+rootTest('members of skein-readers can read, but secrets and variables are redacted', async (t) => {
+  const { as, socketPath } = await createFixture(t)
   for (const path of ['/services/web', '/services', '/tasks']) {
-    const whole = await send(socketPath, { path })
-    t.true(whole.text.includes(MARKER), `root sees it in ${path}`)
+    const unredacted = await send(socketPath, { path })
+    t.true(unredacted.text.includes(MARKER), `root sees it in ${path}`)
     const seen = await as([READERS], 'GET', path)
     t.regex(seen, /^200 .*"PASSWORD=\*\*\*\*\*\*","PLAIN"/)
     t.false(seen.includes(MARKER))
@@ -100,14 +99,18 @@ rootTest('members of skein-readers look, and see neither secrets nor variables',
   const swarm = await as([READERS], 'GET', '/swarm')
   t.regex(swarm, /"JoinTokens":{"Worker":"\*\*\*\*\*\*","Manager":"\*\*\*\*\*\*"}/)
   t.false(/SWMTKN/.test(swarm))
-  t.regex(await as([READERS], 'GET', '/images/get?names=web:1'), /^403 /, 'files may be secrets')
+  t.regex(
+    await as([READERS], 'GET', '/images/get?names=web:1'),
+    /^403 /,
+    'image files may contain secrets',
+  )
   const refused = await as([READERS], 'POST', '/networks/create', network)
   t.regex(refused, /^403 .*ann has read-only access: changes require root or the group skein /)
   t.regex(refused, /usermod --append --groups skein ann/)
 })
 
-rootTest('members of skein change, and so does the group that the socket belongs to', async (t) => {
-  const { as, socketPath } = await scene(t)
+rootTest('members of skein and of the group that owns the socket can make changes', async (t) => {
+  const { as, socketPath } = await createFixture(t)
   t.regex(await as([SKEIN], 'POST', '/networks/create', network), /^201 /)
   t.true((await as([SKEIN], 'GET', '/services/web')).includes(MARKER))
   const other = { Name: 'front' }
@@ -116,8 +119,8 @@ rootTest('members of skein change, and so does the group that the socket belongs
   t.regex(await as([OLD], 'POST', '/networks/create', other), /^201 /)
 })
 
-rootTest('strangers are told which group it takes, whatever they ask', async (t) => {
-  const { as } = await scene(t)
+rootTest('every request from any other user is rejected with the required groups', async (t) => {
+  const { as } = await createFixture(t)
   const message =
     /^403 .*user ann may not use this node: changes require the group skein, reading requires skein-readers/
   for (const path of ['/info', '/_ping', '/events', '/nonsense']) {
@@ -126,8 +129,8 @@ rootTest('strangers are told which group it takes, whatever they ask', async (t)
   t.regex(await as([], 'POST', '/networks/create', network), message)
 })
 
-rootTest('where nobody made the groups, the socket stays as it was', async (t) => {
-  const { socketPath } = await scene(t)
+rootTest('the socket mode is unchanged if the groups do not exist', async (t) => {
+  const { socketPath } = await createFixture(t)
   const none = join(dirname(socketPath), 'none')
   await openToGroups(socketPath, { passwd: none, group: none })
   t.is((await stat(socketPath)).mode & 0o777, 0o660)

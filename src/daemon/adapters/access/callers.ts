@@ -1,7 +1,7 @@
 /**
- * Who connects to the API's socket, asked of the kernel. Root, the daemon's own user and members of
- * the group `skein` may do everything, and so may the group that the socket's file belongs to, as
- * in release 0.1.0; members of `skein-readers` may look.
+ * Identifies clients of the API socket by their peer credentials. Root, the daemon's own user and
+ * members of the `skein` group have full access. So does the group that owns the socket file, as in
+ * release 0.1.0. Members of `skein-readers` have read-only access.
  */
 import { readFileSync, statSync } from 'node:fs'
 import { chmod } from 'node:fs/promises'
@@ -14,13 +14,13 @@ import { parseGroups, parsePasswd } from '../../../formats/user-database.ts'
 import { SOCKET_PATH_DEFAULT } from '../../options.ts'
 import type { Native, NativeLoad } from '../../../host/addon.ts'
 
-/** What a process has for its login's user when nobody logged in. */
+/** The `loginuid` of a process that does not belong to a login session. */
 const NO_LOGIN = 2 ** 32 - 1
 
-/** Nobody knows who it is. */
-export const STRANGER: Caller = { user: 'unknown', access: 'none' }
+/** A caller that could not be identified. */
+export const UNKNOWN_CALLER: Caller = { user: 'unknown', access: 'none' }
 
-/** Files that say who is who; tests have others. */
+/** Paths of the user and group databases. Tests override them. */
 export interface UserFiles {
   readonly passwd: string
   readonly group: string
@@ -28,8 +28,8 @@ export interface UserFiles {
 
 const HOST_FILES: UserFiles = { passwd: '/etc/passwd', group: '/etc/group' }
 
-/** Asks the kernel who calls; undefined without the addon. */
-export function callersOf(
+/** Returns an object that identifies socket clients, or undefined without the addon. */
+export function createCallers(
   load: NativeLoad,
   socketPath: string,
   files: UserFiles = HOST_FILES,
@@ -39,33 +39,36 @@ export function callersOf(
 }
 
 /**
- * Lets members of both groups connect: a file has one group, so everybody may, and is told who may
- * do what. Where there are no such groups, or nobody knows who calls, the file's mode stays the
- * guard; a user's own daemon is that user's alone.
+ * Lets members of both groups connect. A file has only one group, so the socket is opened to
+ * everyone and the daemon checks each caller itself. If neither group exists or callers cannot be
+ * identified, the file mode remains the access control. A rootless daemon stays private to its
+ * user.
  */
 export async function openToGroups(
   socketPath: string,
   files: UserFiles = HOST_FILES,
 ): Promise<void> {
-  const hasGroups = [CHANGE_GROUP, READER_GROUP].some((name) => gidOf(name, files) !== undefined)
+  const hasGroups = [CHANGE_GROUP, READER_GROUP].some(
+    (name) => lookUpGid(name, files) !== undefined,
+  )
   const isShared = hasGroups && process.getuid?.() === 0
   await chmod(socketPath, isShared ? 0o666 : 0o660)
-  // Runtimes make it for root alone; it holds their state, too, which stays theirs.
+  // Container runtimes create this directory for root only. Their state in it stays private.
   if (isShared && socketPath === SOCKET_PATH_DEFAULT) await chmod(dirname(socketPath), 0o711)
 }
 
-function gidOf(name: string, files: UserFiles): number | undefined {
-  return parseGroups(textOf(files.group)).find((group) => group.name === name)?.gid
+function lookUpGid(name: string, files: UserFiles): number | undefined {
+  return parseGroups(readTextOrEmpty(files.group)).find((group) => group.name === name)?.gid
 }
 
-/** Who a process is, and what it may do. */
-export interface ProcessIdentity {
+/** The credentials of a process. */
+export interface ProcessCredentials {
   readonly pid: number
   readonly uid: number
   readonly gids: readonly number[]
 }
 
-/** Says what processes may do. */
+/** Maps process credentials to an access level. */
 export class CallerRights {
   readonly #socketPath: string
   readonly #files: UserFiles
@@ -75,7 +78,7 @@ export class CallerRights {
     this.#files = files
   }
 
-  callerOf({ pid, uid, gids }: ProcessIdentity): Caller {
+  callerOf({ pid, uid, gids }: ProcessCredentials): Caller {
     return { user: this.#userText(pid, uid), access: this.#accessOf(uid, gids) }
   }
 
@@ -83,20 +86,20 @@ export class CallerRights {
     if (uid === 0 || uid === process.getuid?.()) return 'change'
     const socket = statSync(this.#socketPath, { throwIfNoEntry: false })
     if (
-      [socket?.gid, gidOf(CHANGE_GROUP, this.#files)].some(
+      [socket?.gid, lookUpGid(CHANGE_GROUP, this.#files)].some(
         (gid) => gid !== undefined && gids.includes(gid),
       )
     )
       return 'change'
-    const readers = gidOf(READER_GROUP, this.#files)
+    const readers = lookUpGid(READER_GROUP, this.#files)
     return readers !== undefined && gids.includes(readers) ? 'read' : 'none'
   }
 
-  /** Behind a sudo or su is who logged in. */
+  /** Returns the user name, along with the login user if the process runs under sudo or su. */
   #userText(pid: number, uid: number): string {
-    const users = parsePasswd(textOf(this.#files.passwd))
+    const users = parsePasswd(readTextOrEmpty(this.#files.passwd))
     const nameOf = (id: number): string => users.find((user) => user.uid === id)?.name ?? String(id)
-    const login = Number(textOf(`/proc/${pid}/loginuid`) || NO_LOGIN)
+    const login = Number(readTextOrEmpty(`/proc/${pid}/loginuid`) || NO_LOGIN)
     return login === NO_LOGIN || login === uid ? nameOf(uid) : `${nameOf(login)} as ${nameOf(uid)}`
   }
 }
@@ -104,7 +107,7 @@ export class CallerRights {
 class PeerCallers implements Callers {
   readonly #native: Native
   readonly #rights: CallerRights
-  /** A connection stays who it is. */
+  /** The identity of a connection never changes, so it is cached. */
   readonly #known = new WeakMap<Socket, Caller>()
 
   constructor(native: Native, rights: CallerRights) {
@@ -115,27 +118,27 @@ class PeerCallers implements Callers {
   identify(connection: Socket): Caller {
     const known = this.#known.get(connection)
     if (known !== undefined) return known
-    const caller = this.#ask(connection)
+    const caller = this.#lookUp(connection)
     this.#known.set(connection, caller)
     return caller
   }
 
-  #ask(connection: Socket): Caller {
+  #lookUp(connection: Socket): Caller {
     const fd = descriptorOf(connection)
-    if (fd === undefined) return STRANGER
+    if (fd === undefined) return UNKNOWN_CALLER
     try {
       const [pid = 0, uid = NO_LOGIN, ...gids] = this.#native.peer(fd)
       return this.#rights.callerOf({ pid, uid, gids })
     } catch (error) {
-      // It has hung up.
-      if (error instanceof Error && 'errno' in error) return STRANGER
+      // The client has disconnected.
+      if (error instanceof Error && 'errno' in error) return UNKNOWN_CALLER
       throw error
     }
   }
 }
 
-/** Empty when there is no such file: processes of other namespaces have none here. */
-function textOf(path: string): string {
+/** Returns an empty string if the file is missing, as it is for processes in other namespaces. */
+function readTextOrEmpty(path: string): string {
   try {
     return readFileSync(path, 'utf8')
   } catch {

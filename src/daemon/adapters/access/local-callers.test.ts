@@ -1,4 +1,6 @@
-/** Who connects by TCP: each caller is a process with a user, groups and a root directory of its own. */
+/**
+ * Tests identifying TCP clients. Each is a process with its own user, groups and root directory.
+ */
 import { execFile } from 'node:child_process'
 import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { createServer } from 'node:net'
@@ -11,30 +13,33 @@ import type { LocalCallers } from '../../../api/access/callers.ts'
 import { firstMissing, testUnless } from '../../../base/testing/needs.ts'
 import { missingAddon } from '../../../network/netlink/testing/sandbox.ts'
 import { loadNative } from '../../../host/addon.ts'
-import { localCallersOf } from './local-callers.ts'
+import { createLocalCallers } from './local-callers.ts'
 
 const [SKEIN, ANN] = [12_001, 12_010]
 type Found = Awaited<ReturnType<LocalCallers['identify']>>
 
-/** A server that tells who came; callers are busybox, which takes no files of its own. */
-async function scene(
+/**
+ * Returns a function that connects and identifies a client. It uses busybox, which needs no other
+ * files.
+ */
+async function createFixture(
   t: ExecutionContext,
 ): Promise<(host: string, ...wrapper: readonly string[]) => Promise<Found>> {
   const directory = await mkdtemp(join(tmpdir(), 'skein-local-'))
   const files = { passwd: join(directory, 'passwd'), group: join(directory, 'group') }
   await writeFile(files.passwd, `root:x:0:0::/:/bin/sh\nann:x:${ANN}:${ANN}::/:/bin/sh\n`)
   await writeFile(files.group, `skein:x:${SKEIN}:\n`)
-  const callers = localCallersOf(loadNative(), join(directory, 'skein.sock'), files)
+  const callers = createLocalCallers(loadNative(), join(directory, 'skein.sock'), files)
   if (callers === undefined) throw new Error('no addon')
   t.teardown(() => rm(directory, { recursive: true }))
   return async (host, ...wrapper) => {
-    const came = Promise.withResolvers<Socket>()
-    const server = createServer((socket) => came.resolve(socket))
+    const accepted = Promise.withResolvers<Socket>()
+    const server = createServer((socket) => accepted.resolve(socket))
     await new Promise<void>((done) => server.listen(0, host, () => done()))
     const { port } = server.address() as AddressInfo
-    const words = [...wrapper, '/bin/busybox', 'nc', host, String(port)]
-    const caller = promisify(execFile)('env', words)
-    const socket = await came.promise
+    const args = [...wrapper, '/bin/busybox', 'nc', host, String(port)]
+    const caller = promisify(execFile)('env', args)
+    const socket = await accepted.promise
     const found = await callers.identify(socket)
     t.is(await callers.identify(socket), found)
     socket.end()
@@ -46,9 +51,9 @@ async function scene(
 }
 
 testUnless(missingAddon ?? firstMissing('root', 'busybox', 'ptrace'))(
-  'the kernel says who connects; a container on the host’s network is a stranger',
+  'clients are identified by the kernel, and a container on the host network is unknown',
   async (t) => {
-    const from = await scene(t)
+    const from = await createFixture(t)
     const as = (...groups: readonly number[]): string[] => {
       const all = [ANN, ...groups].join()
       return ['setpriv', `--reuid=${ANN}`, `--regid=${ANN}`, `--groups=${all}`]
@@ -67,9 +72,9 @@ testUnless(missingAddon ?? firstMissing('root', 'busybox', 'ptrace'))(
 )
 
 testUnless(missingAddon)(
-  'the daemon knows itself, and nobody behind a closed connection',
+  'the daemon recognises itself, and treats a closed connection as unknown',
   async (t) => {
-    const callers = localCallersOf(loadNative(), '/none')
+    const callers = createLocalCallers(loadNative(), '/none')
     const sockets: Socket[] = []
     const server = createServer({ allowHalfOpen: true }, (socket) => sockets.push(socket))
     await new Promise<void>((done) => server.listen(0, '127.0.0.1', () => done()))
@@ -81,11 +86,11 @@ testUnless(missingAddon)(
       await new Promise((done) => server.once('connection', done))
       return { own, other: sockets.at(-1) as Socket }
     }
-    const living = await connect()
-    t.true((await callers?.identify(living.other))?.isSelf)
-    living.own.destroy()
-    living.other.destroy()
-    // Closed by its process, and not yet by us: the kernel calls such a socket root's.
+    const live = await connect()
+    t.true((await callers?.identify(live.other))?.isSelf)
+    live.own.destroy()
+    live.other.destroy()
+    // The client has closed its end but we have not. The kernel reports such a socket as root's.
     const closed = await connect()
     const ended = new Promise((done) => closed.other.resume().once('end', done))
     closed.own.destroy()

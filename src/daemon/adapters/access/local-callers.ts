@@ -1,10 +1,10 @@
 /**
- * Who connects by TCP from this machine: the kernel knows the user of the other end and its socket,
- * `/proc` the process that has it, and with it the groups.
+ * Identifies local TCP clients. The kernel reports the user and inode of the client's socket, and
+ * `/proc` gives the process that holds it and that process's groups.
  *
- * Invariants: a process that does not see this machine's files as the daemon does (a container on
- * the host's network, a task in a directory of its own) is a stranger, whatever its user is called;
- * so is whoever cannot be found.
+ * Invariant: a process with a different root directory from the daemon's (a container on the host
+ * network, or a chrooted task) is treated as unknown, whatever its user. So is any client whose
+ * process cannot be found.
  */
 import { readFile, stat } from 'node:fs/promises'
 import type { Socket } from 'node:net'
@@ -14,14 +14,14 @@ import type { Native, NativeLoad } from '../../../host/addon.ts'
 import { getConnectionOwner, decodeConnection } from '../../../network/netlink/sock-diag.ts'
 import type { ConnectionOwner } from '../../../network/netlink/sock-diag.ts'
 import { NetlinkSocket } from '../../../network/netlink/socket.ts'
-import { CallerRights, STRANGER } from './callers.ts'
-import type { ProcessIdentity, UserFiles } from './callers.ts'
+import { CallerRights, UNKNOWN_CALLER } from './callers.ts'
+import type { ProcessCredentials, UserFiles } from './callers.ts'
 import { ignoreProcErrors, processWithSocket } from '../../../host/socket-process.ts'
 
 type LocalCaller = Awaited<ReturnType<LocalCallers['identify']>>
 
-/** Asks the kernel who connects; undefined without the addon. */
-export function localCallersOf(
+/** Returns an object that identifies local TCP clients, or undefined without the addon. */
+export function createLocalCallers(
   load: NativeLoad,
   socketPath: string,
   files?: UserFiles,
@@ -33,9 +33,9 @@ export function localCallersOf(
 class ConnectionCallers implements LocalCallers {
   readonly #native: Native
   readonly #rights: CallerRights
-  /** A connection stays who it is. */
+  /** The identity of a connection never changes, so it is cached. */
   readonly #known = new WeakMap<Socket, Promise<LocalCaller>>()
-  /** The process that was found last: engines open many connections. */
+  /** The most recent client process. It is checked first because engines open many connections. */
   #lastPid = 0
 
   constructor(native: Native, rights: CallerRights) {
@@ -44,23 +44,23 @@ class ConnectionCallers implements LocalCallers {
   }
 
   identify(connection: Socket): Promise<LocalCaller> {
-    const known = this.#known.get(connection) ?? this.#ask(connection)
+    const known = this.#known.get(connection) ?? this.#lookUp(connection)
     this.#known.set(connection, known)
     return known
   }
 
-  async #ask(connection: Socket): Promise<LocalCaller> {
-    const owner = await this.#ownerOf(connection)
+  async #lookUp(connection: Socket): Promise<LocalCaller> {
+    const owner = await this.#findOwner(connection)
     const pid = owner && (await processWithSocket(owner.inode, this.#lastPid))
     this.#lastPid = pid ?? this.#lastPid
-    const identity = pid === undefined ? undefined : await identityOf(pid)
-    const isHere = identity !== undefined && identity.uid === owner?.uid
-    const caller: Caller = isHere ? this.#rights.callerOf(identity) : STRANGER
+    const credentials = pid === undefined ? undefined : await readCredentials(pid)
+    const isVerified = credentials !== undefined && credentials.uid === owner?.uid
+    const caller: Caller = isVerified ? this.#rights.callerOf(credentials) : UNKNOWN_CALLER
     return { ...caller, isSelf: pid === process.pid }
   }
 
-  /** Undefined when the other end is closed, or on another machine. */
-  async #ownerOf(connection: Socket): Promise<ConnectionOwner | undefined> {
+  /** Returns undefined if the client's socket is closed or on another machine. */
+  async #findOwner(connection: Socket): Promise<ConnectionOwner | undefined> {
     const { localAddress, localPort, remoteAddress, remotePort } = connection
     if (localAddress === undefined || localPort === undefined) return undefined
     if (remoteAddress === undefined || remotePort === undefined) return undefined
@@ -68,8 +68,8 @@ class ConnectionCallers implements LocalCallers {
     const other = { address: localAddress, port: localPort }
     try {
       await using socket = await NetlinkSocket.open(this.#native, { protocol: 'diag' })
-      const [answer] = await socket.request(getConnectionOwner({ own, other }))
-      return answer && decodeConnection(answer)
+      const [response] = await socket.request(getConnectionOwner({ own, other }))
+      return response && decodeConnection(response)
     } catch (error) {
       if (isNetlinkError(error)) return undefined
       throw error
@@ -77,8 +77,8 @@ class ConnectionCallers implements LocalCallers {
   }
 }
 
-/** Undefined when the process is gone, or has a root directory of its own. */
-async function identityOf(pid: number): Promise<ProcessIdentity | undefined> {
+/** Returns undefined if the process has exited or has a different root directory. */
+async function readCredentials(pid: number): Promise<ProcessCredentials | undefined> {
   const [root, own] = await Promise.all([ignoreProcErrors(stat(`/proc/${pid}/root/`)), stat('/')])
   if (root === undefined || root.ino !== own.ino || root.dev !== own.dev) return undefined
   const status = (await ignoreProcErrors(readFile(`/proc/${pid}/status`, 'utf8'))) ?? ''
@@ -86,7 +86,7 @@ async function identityOf(pid: number): Promise<ProcessIdentity | undefined> {
     const line = new RegExp(`^${name}:.*$`, 'm').exec(status)?.[0] ?? ''
     return (line.match(/\d+/g) ?? []).map(Number)
   }
-  // Real, effective, saved, of the file system.
+  // The fields are the real, effective, saved and file system IDs.
   const [, uid] = numbers('Uid')
   const [, gid] = numbers('Gid')
   if (uid === undefined || gid === undefined) return undefined

@@ -9,18 +9,18 @@ import { writeTo } from '../../../store/testing/fixtures.ts'
 import type { Action } from '../../../store/transactions/transaction.ts'
 import { CopyFetcher } from './copy-fetcher.ts'
 
-/** A node with a disk and links that a test rules. */
+/** A fake node whose disk and network the test controls. */
 class Node implements AsyncDisposable {
   readonly store = new Store()
   readonly clock = new ManualClock()
   readonly here = new Set<string>()
-  /** Images that were asked for, in order. */
-  readonly asked: string[] = []
+  /** The images that were requested, in order. */
+  readonly requested: string[] = []
   reports = 0
   freeBytes = 0
-  refusal: SwarmError | undefined
+  error: SwarmError | undefined
   hasLeader = true
-  /** Fetching takes until the test says. */
+  /** If set, fetches block until this promise resolves. */
   slow: Promise<void> | undefined
   readonly #fetcher = new CopyFetcher(
     {
@@ -41,7 +41,7 @@ class Node implements AsyncDisposable {
     this.#fetcher.start()
   }
 
-  want(image: string, nodeId = 'n1'): void {
+  assign(image: string, nodeId = 'n1'): void {
     const object = { id: image, nodeId, image, state: 'wanted', message: '' } as const
     writeTo(this.store, { type: 'create', table: 'imageCopies', object })
   }
@@ -62,12 +62,12 @@ class Node implements AsyncDisposable {
   }
 
   async #ensure(image: string, signal?: AbortSignal): Promise<ReadyImage> {
-    this.asked.push(image)
+    this.requested.push(image)
     await Promise.race([
       this.slow,
       new Promise((_, fail) => signal?.addEventListener('abort', fail)),
     ])
-    if (this.refusal !== undefined) throw this.refusal
+    if (this.error !== undefined) throw this.error
     this.here.add(image)
     return {} as never
   }
@@ -75,51 +75,51 @@ class Node implements AsyncDisposable {
 
 const MINUTE_MS = 60_000
 
-test('a node fetches what it is to have, once, and brings back what was removed', async (t) => {
+test('a node fetches each assigned image once, and again if it is removed', async (t) => {
   await using node = new Node()
-  node.want('a')
-  node.want('b')
-  node.want('c', 'n2')
+  node.assign('a')
+  node.assign('b')
+  node.assign('c', 'n2')
   await node.clock.advance(0)
-  t.deepEqual(node.asked, ['a', 'b'])
+  t.deepEqual(node.requested, ['a', 'b'])
   t.is(node.copy('a')?.state, 'present')
   await node.clock.advance(60 * MINUTE_MS)
-  t.is(node.asked.length, 2)
+  t.is(node.requested.length, 2)
   node.here.delete('a')
   await node.clock.advance(MINUTE_MS)
-  t.deepEqual(node.asked, ['a', 'b', 'a'])
-  t.is(node.reports, 2, 'nothing changed for the swarm')
+  t.deepEqual(node.requested, ['a', 'b', 'a'])
+  t.is(node.reports, 2, 'the second fetch needs no new report')
 })
 
-test('a node without room says so, and fetches nothing more before it has', async (t) => {
+test('a node reports a full disk and does not retry until space is freed', async (t) => {
   await using node = new Node()
-  node.refusal = new SwarmError('STORAGE_FULL', 'images: the disk is full')
-  node.want('a')
+  node.error = new SwarmError('STORAGE_FULL', 'images: the disk is full')
+  node.assign('a')
   await node.clock.advance(60 * MINUTE_MS)
   t.like(node.copy('a'), { state: 'full', message: 'images: the disk is full' })
-  t.is(node.asked.length, 1)
-  node.refusal = undefined
+  t.is(node.requested.length, 1)
+  node.error = undefined
   node.freeBytes += 100 * 1024 ** 2
   await node.clock.advance(MINUTE_MS)
   t.like(node.copy('a'), { state: 'present', message: '' })
 })
 
-test('while no node has an image, it is asked for ever less often, and the reason is told once', async (t) => {
+test('a missing image is retried with backoff, and the error is reported once', async (t) => {
   await using node = new Node()
-  node.want('a')
+  node.assign('a')
   for (const attempt of [1, 2, 3]) {
-    node.refusal = new SwarmError('NOT_FOUND', `nobody has it (${attempt})`)
+    node.error = new SwarmError('NOT_FOUND', `nobody has it (${attempt})`)
     await node.clock.advance(60 * MINUTE_MS)
   }
   t.like(node.copy('a'), { state: 'wanted', message: 'nobody has it (1)' })
   t.is(node.reports, 1)
-  t.true(node.asked.length < 30)
+  t.true(node.requested.length < 30)
 })
 
-test('what the swarm could not be told is told later, without fetching again', async (t) => {
+test('a failed report is retried without fetching the image again', async (t) => {
   await using node = new Node()
   node.hasLeader = false
-  node.want('a')
+  node.assign('a')
   await node.clock.advance(MINUTE_MS)
   t.is(node.copy('a')?.state, 'wanted')
   node.hasLeader = true
@@ -127,14 +127,14 @@ test('what the swarm could not be told is told later, without fetching again', a
   t.is(node.copy('a')?.state, 'present')
 })
 
-test('fetching ends when the copy is not wanted any more', async (t) => {
+test('a fetch is aborted when the copy is no longer needed', async (t) => {
   await using node = new Node()
   node.slow = new Promise(() => {})
-  node.want('a')
+  node.assign('a')
   await node.clock.advance(0)
   writeTo(node.store, { type: 'remove', table: 'imageCopies', id: 'a' })
   node.slow = undefined
-  node.want('b')
+  node.assign('b')
   await node.clock.advance(0)
   t.is(node.copy('b')?.state, 'present')
   t.is(node.reports, 1)

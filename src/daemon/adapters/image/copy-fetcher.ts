@@ -1,9 +1,9 @@
 /**
- * Brings the copies of images that this node is to have (`store/tables/image-copies.ts`), one at a
- * time and after another, and tells the swarm what became of them.
+ * Fetches the image copies assigned to this node (`store/tables/image-copies.ts`), one at a time,
+ * and reports their state to the swarm.
  *
- *   wanted ──► fetched ──► present ──(looked after now and then: a user may have removed it)
- *      └─ no room ──► full ──► tried again when the disk has more room than it had then
+ *   wanted ──► fetched ──► present ──(checked periodically: a user may have removed it)
+ *      └─ no space ──► full ──► retried once the disk has more free space
  */
 import { backoffMs } from '../../../base/backoff.ts'
 import type { Clock, Timer } from '../../../base/clock.ts'
@@ -16,32 +16,32 @@ import type { ImageCopy } from '../../../store/tables/image-copies.ts'
 import type { Proposer } from '../../../store/transactions/transaction.ts'
 import type { StoreView } from '../../../store/view.ts'
 
-/** First and longest pause after an image could not be fetched, milliseconds; doubles between. */
-const RETRY_FIRST_MS = 5_000
-const RETRY_LONGEST_MS = 10 * 60_000
+/** Bounds of the exponential backoff after a failed fetch. */
+const RETRY_MIN_MS = 5_000
+const RETRY_MAX_MS = 10 * 60_000
 
-/** Pause before the swarm is told again that could not be. */
-const TELL_MS = 5_000
+/** Delay before retrying a report that could not be delivered. */
+const REPORT_RETRY_MS = 5_000
 
-/** Between two looks at an image that is there: what a user removed comes back. */
+/** Interval between checks that an image is still present, in case a user removed it. */
 const CHECK_MS = 60_000
 
-/** Between two looks at a disk without room. */
-const ROOM_MS = 30_000
+/** Interval between checks of a full disk. */
+const DISK_CHECK_MS = 30_000
 
 /**
- * How much more room a disk must have than when an image did not fit. Trying costs what is fetched
- * in vain, over links that may be dear.
+ * How much space must be freed before retrying an image that did not fit. A failed attempt wastes a
+ * download, possibly over an expensive link.
  */
-const ROOM_GAINED_BYTES = 16 * 1024 ** 2
+const SPACE_FREED_BYTES_MIN = 16 * 1024 ** 2
 
-const UNWANTED = new SwarmError('ABORTED', 'image: its copy is not wanted here any more')
+const NO_LONGER_NEEDED = new SwarmError('ABORTED', 'image: this node no longer needs a copy')
 
 interface Components {
   readonly store: StoreView
   readonly proposer: Proposer
   readonly images: Pick<Images, 'ensure' | 'find'>
-  /** Of the disk that images are on. */
+  /** Returns the free space on the disk that holds the images. */
   readonly freeBytes: () => Promise<number>
   readonly clock: Clock
   readonly log: Logger
@@ -49,134 +49,135 @@ interface Components {
 
 type Outcome = Pick<ImageCopy, 'state' | 'message'>
 
-/** What is remembered of a copy. */
-interface Visit {
-  /** When to look at it next; monotonic. */
+/** The result of the most recent check of a copy. */
+interface CheckResult {
+  /** Monotonic time of the next check. */
   readonly dueMs: number
   readonly outcome: Outcome
-  /** In a row. */
+  /** Number of consecutive failures. */
   readonly failures: number
-  /** That were free then. */
+  /** Free disk space when this outcome first occurred. */
   readonly freeBytes: number
 }
 
-/** Follows this node's copies. */
 export class CopyFetcher {
   readonly #components: Components
   readonly #nodeId: string
   readonly #stop = new AbortController()
-  readonly #task: LatestTask<'look'>
-  readonly #visits = new Map<string, Visit>()
-  /** The copy that is being fetched; ended when it is not wanted any more. */
+  readonly #task: LatestTask<'reconcile'>
+  readonly #results = new Map<string, CheckResult>()
+  /** The fetch in progress. It is aborted if the copy is no longer needed. */
   #fetching: { readonly id: string; readonly controller: AbortController } | undefined
-  #undo: () => void = () => {}
+  #unsubscribe: () => void = () => {}
   #timer: Timer | undefined
 
   constructor(components: Components, nodeId: string) {
     this.#components = components
     this.#nodeId = nodeId
-    this.#task = new LatestTask<'look'>(
-      () => this.#look(),
+    this.#task = new LatestTask<'reconcile'>(
+      () => this.#reconcile(),
       (error) => {
         if (this.#stop.signal.aborted) return
-        components.log.error({ err: errorText(error) }, 'copies of images are not looked after')
-        this.#lookIn(RETRY_LONGEST_MS)
+        components.log.error({ err: errorText(error) }, 'failed to maintain image copies')
+        this.#reconcileIn(RETRY_MAX_MS)
       },
     )
   }
 
   start(): void {
     const { store } = this.#components
-    this.#undo = store.onCommit((commit) => {
-      const concerns =
+    this.#unsubscribe = store.onCommit((commit) => {
+      const isRelevant =
         commit.type === 'restored' || commit.changes.some(({ table }) => table === 'imageCopies')
-      if (!concerns) return
+      if (!isRelevant) return
       const { id = '', controller } = this.#fetching ?? {}
-      if (store.get('imageCopies', id) === undefined) controller?.abort(UNWANTED)
-      this.#task.request('look')
+      if (store.get('imageCopies', id) === undefined) controller?.abort(NO_LONGER_NEEDED)
+      this.#task.request('reconcile')
     })
-    this.#task.request('look')
+    this.#task.request('reconcile')
   }
 
   async stop(): Promise<void> {
-    this.#undo()
+    this.#unsubscribe()
     this.#stop.abort(new SwarmError('SHUTTING_DOWN', 'images: node is stopping'))
     await this.#task.settled()
     this.#timer?.cancel()
   }
 
-  #lookIn(waitMs: number): void {
+  #reconcileIn(waitMs: number): void {
     this.#timer?.cancel()
-    this.#timer = this.#components.clock.after(waitMs, () => this.#task.request('look'))
+    this.#timer = this.#components.clock.after(waitMs, () => this.#task.request('reconcile'))
   }
 
-  async #look(): Promise<void> {
+  async #reconcile(): Promise<void> {
     while (!this.#stop.signal.aborted) {
-      const [next] = this.#own().toSorted((a, b) => this.#dueMs(a) - this.#dueMs(b))
+      const [next] = this.#ownCopies().toSorted((a, b) => this.#dueMs(a) - this.#dueMs(b))
       if (next === undefined) return
       const waitMs = this.#dueMs(next) - this.#components.clock.monotonicMs()
       if (waitMs > 0) {
-        this.#lookIn(waitMs)
+        this.#reconcileIn(waitMs)
         return
       }
-      await this.#attend(next)
+      await this.#check(next)
     }
   }
 
-  /** This node's copies; others are forgotten. */
-  #own(): readonly ImageCopy[] {
+  /** Returns this node's copies, and forgets the results for any others. */
+  #ownCopies(): readonly ImageCopy[] {
     const copies = this.#components.store.find('imageCopies', 'nodeId', this.#nodeId)
     const ids = new Set(copies.map(({ id }) => id))
-    for (const id of this.#visits.keys()) if (!ids.has(id)) this.#visits.delete(id)
+    for (const id of this.#results.keys()) if (!ids.has(id)) this.#results.delete(id)
     return copies
   }
 
   #dueMs({ id }: ImageCopy): number {
-    return this.#visits.get(id)?.dueMs ?? 0
+    return this.#results.get(id)?.dueMs ?? 0
   }
 
-  async #attend(copy: ImageCopy): Promise<void> {
+  async #check(copy: ImageCopy): Promise<void> {
     const { clock, store, freeBytes } = this.#components
-    const known = this.#visits.get(copy.id)
-    const outcome = (await this.#sameAsBefore(known)) ?? (await this.#bring(copy))
+    const previous = this.#results.get(copy.id)
+    const outcome = (await this.#outcomeIfStillFull(previous)) ?? (await this.#fetch(copy))
     if (store.get('imageCopies', copy.id) === undefined) return
-    const isTold = await this.#tell(copy, outcome)
-    const failures = outcome.state === 'wanted' ? (known?.failures ?? 0) + 1 : 0
+    const isReported = await this.#report(copy, outcome)
+    const failures = outcome.state === 'wanted' ? (previous?.failures ?? 0) + 1 : 0
     const pauseMs = {
-      present: isTold ? CHECK_MS : TELL_MS,
-      full: isTold ? ROOM_MS : TELL_MS,
-      wanted: backoffMs(failures - 1, { minMs: RETRY_FIRST_MS, maxMs: RETRY_LONGEST_MS }),
+      present: isReported ? CHECK_MS : REPORT_RETRY_MS,
+      full: isReported ? DISK_CHECK_MS : REPORT_RETRY_MS,
+      wanted: backoffMs(failures - 1, { minMs: RETRY_MIN_MS, maxMs: RETRY_MAX_MS }),
     }[outcome.state]
-    const visit = { outcome, failures, dueMs: clock.monotonicMs() + pauseMs }
-    const isSame = outcome === known?.outcome
-    this.#visits.set(copy.id, {
-      ...visit,
-      freeBytes: isSame ? known.freeBytes : await freeBytes(),
+    const result = { outcome, failures, dueMs: clock.monotonicMs() + pauseMs }
+    const isSame = outcome === previous?.outcome
+    this.#results.set(copy.id, {
+      ...result,
+      freeBytes: isSame ? previous.freeBytes : await freeBytes(),
     })
   }
 
-  /** The outcome of the last visit, if that was that there is no room, and there is no more. */
-  async #sameAsBefore(known: Visit | undefined): Promise<Outcome | undefined> {
-    if (known?.outcome.state !== 'full') return undefined
-    const gained = (await this.#components.freeBytes()) - known.freeBytes
-    return gained < ROOM_GAINED_BYTES ? known.outcome : undefined
+  /**
+   * Returns the previous outcome if the disk was full and not enough space has been freed since.
+   */
+  async #outcomeIfStillFull(previous: CheckResult | undefined): Promise<Outcome | undefined> {
+    if (previous?.outcome.state !== 'full') return undefined
+    const freed = (await this.#components.freeBytes()) - previous.freeBytes
+    return freed < SPACE_FREED_BYTES_MIN ? previous.outcome : undefined
   }
 
-  async #bring({ id, image, state }: ImageCopy): Promise<Outcome> {
+  async #fetch({ id, image, state }: ImageCopy): Promise<Outcome> {
     const { images, log } = this.#components
     const controller = new AbortController()
     this.#fetching = { id, controller }
     const signal = AbortSignal.any([this.#stop.signal, controller.signal])
     try {
-      const isThere = state === 'present' && (await images.find(image)) !== undefined
-      if (!isThere) {
+      const isPresent = state === 'present' && (await images.find(image)) !== undefined
+      if (!isPresent) {
         await images.ensure(image, { signal })
-        log.info({ image }, 'copy of an image is here')
+        log.info({ image }, 'fetched image copy')
       }
       return { state: 'present', message: '' }
     } catch (error) {
       this.#stop.signal.throwIfAborted()
-      log.debug({ image, err: errorText(error) }, 'copy of an image cannot be had yet')
+      log.debug({ image, err: errorText(error) }, 'cannot fetch image copy yet')
       const isFull = isSwarmError(error, 'STORAGE_FULL')
       return { state: isFull ? 'full' : 'wanted', message: reportText(errorText(error)) }
     } finally {
@@ -184,8 +185,8 @@ export class CopyFetcher {
     }
   }
 
-  /** Returns whether the swarm knows. Of reasons that vary it learns the first. */
-  async #tell(copy: ImageCopy, { state, message }: Outcome): Promise<boolean> {
+  /** Reports an outcome and returns whether the swarm has it. Only the first error is reported. */
+  async #report(copy: ImageCopy, { state, message }: Outcome): Promise<boolean> {
     const { id, nodeId } = copy
     if (copy.state === state && (copy.message === '') === (message === '')) return true
     try {
@@ -195,7 +196,7 @@ export class CopyFetcher {
       return true
     } catch (error) {
       if (!isSwarmError(error)) throw error
-      this.#components.log.debug({ err: errorText(error) }, 'cannot report on copies yet')
+      this.#components.log.debug({ err: errorText(error) }, 'cannot report image copy state yet')
       return false
     }
   }

@@ -1,12 +1,10 @@
 /**
- * What image names mean in the swarm: the image store, which opens before this node is in one,
- * reads it here. On a manager the swarm is told of each name that was given to an image here,
- * whenever that was: before the swarm was founded, by an older release, or while there was no
- * leader. On a worker such names give way to those of managers, also if the node becomes a manager
- * later.
+ * Gives the image store, which opens before this node is in a swarm, access to the swarm's image
+ * names. A manager publishes every name assigned locally, including names assigned before the swarm
+ * was created, by an older release, or while there was no leader. On a worker, local names yield to
+ * the managers' names, even if the node is later promoted.
  *
- * The replicated table follows from what the image store has, so nothing is written while both are
- * the same.
+ * The replicated table is derived from the image store, so nothing is written while they agree.
  */
 import type { Requester } from '../../../identity/requester.ts'
 import type { Clock } from '../../../base/clock.ts'
@@ -31,7 +29,7 @@ import { TRANSACTION_ACTIONS_MAX, onBehalf } from '../../../store/transactions/t
 import type { Action, Proposer } from '../../../store/transactions/transaction.ts'
 import type { Commit } from '../../../store/view.ts'
 
-/** A membership, as far as names need it. */
+/** The part of a membership that image names depend on. */
 type NamesMember = Pick<SwarmMember, 'nodeId' | 'store'> & {
   readonly proposer: Proposer
   readonly raft: Pick<SwarmMember['raft'], 'leader'>
@@ -40,13 +38,13 @@ type NamesMember = Pick<SwarmMember, 'nodeId' | 'store'> & {
 /** The part of the image store that holds this node's own image names. */
 export type NamedImages = Pick<ImageStore, 'assignedTags' | 'platformsOf' | 'resetGenerations'>
 
-/** Milliseconds that a user waits for the swarm to know a name; it is told later all the same. */
+/** How long a user waits for a name to be published. Publishing continues after the timeout. */
 const PUBLISH_MS = 5_000
 
-/** Pause before a refused or unanswered proposal is made again. */
+/** Delay before retrying a proposal that was rejected or got no response. */
 const RETRY_MS = 1_000
 
-/** Follows the image store and whatever swarm this node is in. */
+/** Keeps the image store's names in sync with this node's current swarm. */
 export class SwarmImageNames implements SwarmNames {
   readonly #clock: Clock
   readonly #log: Logger
@@ -54,20 +52,20 @@ export class SwarmImageNames implements SwarmNames {
   #images: NamedImages | undefined
   #member: NamesMember | undefined
   #detached = new AbortController()
-  #undo: (() => void) | undefined
-  /** What was loaded here before this node came into its swarm does not replace what is there. */
+  #unsubscribe: (() => void) | undefined
+  /** Set until the node joins, so that images loaded earlier do not override the swarm's names. */
   #isFresh = false
-  /** Who changed names here that the swarm is to be told of. */
+  /** The user whose name changes are waiting to be published. */
   #requester: Requester | undefined
 
   constructor({ clock, log }: { readonly clock: Clock; readonly log: Logger }) {
     this.#clock = clock
     this.#log = log
     this.#task = new LatestTask(
-      () => this.#follow(),
+      () => this.#sync(),
       (error) => {
         if (this.#detached.signal.aborted) return
-        log.error({ err: errorText(error) }, 'the swarm could not be told of image names')
+        log.error({ err: errorText(error) }, 'failed to publish image names')
       },
     )
   }
@@ -77,20 +75,20 @@ export class SwarmImageNames implements SwarmNames {
     this.#images = images
     this.#member = member
     this.#detached = new AbortController()
-    this.#undo = member.store.onCommit((commit) => {
-      if (concerns(commit, member.nodeId)) this.#task.request('publish')
+    this.#unsubscribe = member.store.onCommit((commit) => {
+      if (affectsNames(commit, member.nodeId)) this.#task.request('publish')
     })
     this.#task.request('publish')
   }
 
-  /** This node is in no swarm: the next one that it is in is another. */
+  /** Called when this node is not in a swarm, so the next swarm will be a different one. */
   onOutside(): void {
     this.#isFresh = true
   }
 
-  /** This node leaves its swarm, or stops. */
+  /** Stops syncing because this node is leaving its swarm or shutting down. */
   async detach(): Promise<void> {
-    this.#undo?.()
+    this.#unsubscribe?.()
     this.#member = undefined
     this.#detached.abort()
     await this.#task.settled()
@@ -109,7 +107,7 @@ export class SwarmImageNames implements SwarmNames {
   }
 
   assertCapacity(names: Iterable<string>): void {
-    const own = this.#own()
+    const own = this.#ownEntries()
     if (own === undefined) return
     const fresh = [...names].filter((name) => !own.has(name))
     const total = this.#member?.store.list('imageNames').length ?? 0
@@ -126,70 +124,70 @@ export class SwarmImageNames implements SwarmNames {
         if (!isSwarmError(error, 'TIMED_OUT')) throw error
       })
     }
-    return (await this.#due()).length === 0
+    return (await this.#pendingActions()).length === 0
   }
 
   async clear(names: readonly string[], requester?: Requester): Promise<boolean> {
     const member = this.#member
-    if (member === undefined || this.#own() === undefined) return false
+    if (member === undefined || this.#ownEntries() === undefined) return false
     const { store, proposer, nodeId: ownId } = member
-    const left = names
+    const orphaned = names
       .flatMap((name) => store.find('imageNames', 'name', name))
       .filter(({ nodeId }) => store.get('nodes', nodeId)?.spec.Role !== 'manager')
       .slice(0, TRANSACTION_ACTIONS_MAX)
-    if (left.length === 0) return false
+    if (orphaned.length === 0) return false
     const { signal } = this.#detached
-    await onBehalf(proposer, requester, ownId).propose(left.map(removal), { signal })
+    await onBehalf(proposer, requester, ownId).propose(orphaned.map(removal), { signal })
     return true
   }
 
-  /** This manager's objects by name; undefined: it is none, or names are not the managers' yet. */
-  #own(): Map<string, ImageName> | undefined {
+  /** Returns this manager's entries by name. Undefined on a worker, or if the feature is off. */
+  #ownEntries(): Map<string, ImageName> | undefined {
     const member = this.#member
     if (member === undefined || !this.inForce) return undefined
     const { store, nodeId } = member
     if (store.get('nodes', nodeId)?.spec.Role !== 'manager') return undefined
-    return new Map(store.find('imageNames', 'nodeId', nodeId).map((one) => [one.name, one]))
+    return new Map(store.find('imageNames', 'nodeId', nodeId).map((entry) => [entry.name, entry]))
   }
 
-  async #follow(): Promise<void> {
+  async #sync(): Promise<void> {
     const { signal } = this.#detached
-    const asked = this.#requester
+    const requester = this.#requester
     if (this.#isFresh) {
       await this.#images?.resetGenerations([...this.#images.assignedTags().keys()])
       this.#isFresh = false
     }
-    if (this.inForce && this.#own() === undefined) await this.#giveWay()
+    if (this.inForce && this.#ownEntries() === undefined) await this.#yieldToManagers()
     for (;;) {
-      const actions = await this.#due()
+      const actions = await this.#pendingActions()
       const member = this.#member
       if (actions.length === 0 || signal.aborted || member === undefined) break
       try {
         await onBehalf(member.proposer, this.#requester, member.nodeId).propose(actions, { signal })
       } catch (error) {
         if (!isSwarmError(error)) throw error
-        this.#log.debug({ err: errorText(error) }, 'the swarm cannot be told of image names yet')
+        this.#log.debug({ err: errorText(error) }, 'cannot publish image names yet')
         await delay(this.#clock, RETRY_MS, signal)
       }
     }
-    // Who came meanwhile has the next turn.
-    if (this.#requester === asked) this.#requester = undefined
+    // Keep a requester who arrived in the meantime for the next run.
+    if (this.#requester === requester) this.#requester = undefined
   }
 
-  /** What makes the swarm know this manager's names. */
-  async #due(): Promise<readonly Action[]> {
+  /** Returns the actions that bring the swarm up to date with this manager's names. */
+  async #pendingActions(): Promise<readonly Action[]> {
     const images = this.#images
-    const known = this.#own()
+    const known = this.#ownEntries()
     const member = this.#member
     if (known === undefined || member === undefined || images === undefined) return []
     const { nodeId, store } = member
     const actions: Action[] = []
-    let room = IMAGE_NAMES_MAX - store.list('imageNames').length
+    let capacity = IMAGE_NAMES_MAX - store.list('imageNames').length
     for (const [name, { digest, generation }] of images.assignedTags()) {
       const before = known.get(name)
       known.delete(name)
       if (before?.digest === digest && before.generation === generation) continue
-      if (before === undefined && room-- <= 0) continue
+      if (before === undefined && capacity-- <= 0) continue
       const platforms = await images.platformsOf(digest)
       const id = imageNameId(nodeId, name)
       const object = { id, name, nodeId, digest, platforms, generation }
@@ -203,9 +201,9 @@ export class SwarmImageNames implements SwarmNames {
     return [...[...known.values()].map(removal), ...actions].slice(0, TRANSACTION_ACTIONS_MAX)
   }
 
-  async #giveWay(): Promise<void> {
-    const given = [...(this.#images?.assignedTags() ?? [])]
-    const names = given
+  async #yieldToManagers(): Promise<void> {
+    const assigned = [...(this.#images?.assignedTags() ?? [])]
+    const names = assigned
       .filter(([name, tag]) => tag.generation > 0 && this.get(name) !== undefined)
       .map(([name]) => name)
     if (names.length > 0) await this.#images?.resetGenerations(names)
@@ -216,8 +214,8 @@ function removal({ id, meta }: ImageName): Action {
   return { type: 'remove', table: 'imageNames', id, version: meta.version }
 }
 
-/** Whether a commit may change names, or who defines them. */
-function concerns(commit: Commit, nodeId: string): boolean {
+/** Whether a commit may change image names or which nodes define them. */
+function affectsNames(commit: Commit, nodeId: string): boolean {
   if (commit.type === 'restored') return true
   return commit.changes.some(
     ({ table, id }) => table === 'imageNames' || table === 'cluster' || id === nodeId,

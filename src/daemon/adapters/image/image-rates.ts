@@ -1,6 +1,7 @@
 /**
- * How fast images may travel, by network (`--image-rate`): a radio link is to have room for what
- * cannot wait. All links into one network share its rate, in both directions together.
+ * Per-network bandwidth limits for image transfers (`--image-rate`), which leave capacity for
+ * urgent traffic on a slow link such as radio. All links to a network share its limit, across both
+ * directions.
  */
 import { BlockList, isIP } from 'node:net'
 import type { Clock } from '../../../base/clock.ts'
@@ -9,22 +10,21 @@ import { IMAGE_RATE_MIN, REGISTRY_NETWORK } from '../../options.ts'
 import type { NetworkRate } from '../../options.ts'
 import type { Fetcher } from '../../../image/registry/registry-client.ts'
 
-/** Undefined: no limit. */
+/** Undefined means unlimited. */
 type Limit = RateLimit | undefined
 
 interface Network {
   readonly addresses: BlockList
-  /** Bits that its addresses share. */
+  /** Prefix length in bits. */
   readonly prefix: number
   readonly limit: Limit
 }
 
-/** The limits of one node. */
 export class ImageRates {
   readonly #clock: Clock
-  /** What other nodes ask for, by their ids. */
-  readonly #asked = new Map<string, RateLimit>()
-  /** The most exact first. */
+  /** The limits that other nodes have requested, by node ID. */
+  readonly #requested = new Map<string, RateLimit>()
+  /** Sorted with the most specific network first. */
   readonly #networks: readonly Network[]
   readonly #others: Limit
   readonly #registries: Limit
@@ -42,35 +42,35 @@ export class ImageRates {
       .flatMap(([network, limit]) =>
         isIP(network.split('/')[0] ?? '') ? [{ network, limit }] : [],
       )
-      .map(({ network, limit }) => networkOf(network, limit))
+      .map(({ network, limit }) => parseNetwork(network, limit))
       .toSorted((a, b) => b.prefix - a.prefix)
   }
 
-  /** For links whose other end is there. */
+  /** Returns the limit for a link to `address`. */
   to(address: string | undefined): Limit {
     if (address === undefined || isIP(address) === 0) return this.#others
     const found = this.#networks.find(({ addresses }) => addresses.check(address, family(address)))
     return found === undefined ? this.#others : found.limit
   }
 
-  /** For all that one node downloads here and wants at that rate. */
-  askedBy(nodeId: string, rate: unknown): Limit {
+  /** Returns the limit shared by all downloads of a node that requested `rate`. */
+  requestedBy(nodeId: string, rate: unknown): Limit {
     if (typeof rate !== 'number' || !(rate >= IMAGE_RATE_MIN)) return undefined
-    const known = this.#asked.get(nodeId)
+    const known = this.#requested.get(nodeId)
     if (known?.bytesPerSecond === rate) return known
     const limit = new RateLimit(this.#clock, rate)
-    this.#asked.set(nodeId, limit)
+    this.#requested.set(nodeId, limit)
     return limit
   }
 
-  /** `fetch` as registries are asked by it. */
+  /** Wraps `fetch` with the rate limit for registries. */
   paced(fetch: Fetcher): Fetcher {
     const limit = this.#registries
     return limit === undefined ? fetch : (url, init) => pacedFetch(fetch, limit, { url, init })
   }
 }
 
-function networkOf(network: string, limit: Limit): Network {
+function parseNetwork(network: string, limit: Limit): Network {
   const [address = '', bits] = network.split('/')
   const prefix = Number(bits ?? (isIP(address) === 4 ? 32 : 128))
   const addresses = new BlockList()
@@ -88,13 +88,13 @@ async function pacedFetch(
   { url, init }: { readonly url: string; readonly init: RequestInit },
 ): Promise<Response> {
   const signal = init.signal ?? undefined
-  const answer = await fetch(url, { ...init, ...pacedBody(limit, init) })
-  if (answer.body === null) return answer
-  const paced = new Response(ReadableStream.from(limit.paced(answer.body, signal)), answer)
-  return Object.defineProperty(paced, 'url', { value: answer.url })
+  const response = await fetch(url, { ...init, ...pacedBody(limit, init) })
+  if (response.body === null) return response
+  const paced = new Response(ReadableStream.from(limit.paced(response.body, signal)), response)
+  return Object.defineProperty(paced, 'url', { value: response.url })
 }
 
-/** Only pieces of blobs and manifests are bytes; all else is short. */
+/** Only blob chunks and manifests are sent as bytes. Any other body is too small to matter. */
 function pacedBody(limit: RateLimit, { body, headers, signal }: RequestInit): RequestInit {
   if (!(body instanceof Uint8Array)) return {}
   const length = { 'Content-Length': String(body.length) }

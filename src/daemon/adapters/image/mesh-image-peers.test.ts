@@ -1,4 +1,4 @@
-/** How fast images travel between real meshes, and which limit counts for which link. */
+/** Tests image transfer rates between real meshes, and which limit applies to which link. */
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import test from 'ava'
@@ -14,7 +14,7 @@ function rate(network: string, bytesPerSecond: number): NetworkRate {
   return { network, bytesPerSecond, text: '' }
 }
 
-/** Lets time pass until `work` is done; how long that was. */
+/** Advances the clock until `work` is done. Returns its result and the elapsed time. */
 async function timed<T>(clock: SimulatedClock, work: Promise<T>): Promise<readonly [T, number]> {
   const startMs = clock.monotonicMs()
   const progress = { isDone: false }
@@ -29,14 +29,16 @@ async function size(source: AsyncIterable<Uint8Array> | Iterable<Uint8Array>): P
   return bytes
 }
 
-/** Two nodes; the second one sends 100 kB when asked. */
+/** Connects two nodes and returns a function that downloads 100 kB from the second. */
 async function pair(
   t: ExecutionContext,
   clock: SimulatedClock,
   rates: readonly [readonly NetworkRate[], readonly NetworkRate[]],
 ): Promise<() => Promise<number>> {
   const meshes = [await loopbackMesh(), await loopbackMesh()] as const
-  const [first, second] = rates.map((one) => new MeshImagePeers(new ImageRates(clock, one)))
+  const [first, second] = rates.map(
+    (nodeRates) => new MeshImagePeers(new ImageRates(clock, nodeRates)),
+  )
   t.teardown(() => Promise.all(meshes.map((mesh) => mesh.close())))
   second?.handleDownload('blob', async function* () {
     await Promise.resolve()
@@ -50,7 +52,7 @@ async function pair(
   return () => size(first?.download(meshes[1].self.nodeId, 'blob', {}, { signal }) ?? [])
 }
 
-test('the limit of either end holds, for all downloads together', async (t) => {
+test('a limit at either end applies to all downloads together', async (t) => {
   for (const limited of [0, 1]) {
     const clock = new SimulatedClock()
     const rates = [[], []] as [NetworkRate[], NetworkRate[]]
@@ -65,7 +67,7 @@ test('the limit of either end holds, for all downloads together', async (t) => {
   t.is(await download(), 100_000, 'no time passes without a limit')
 })
 
-test('the most exact network counts, and of a relayed link the way to the relay', async (t) => {
+test('the most specific network applies, and a relayed link uses the relay’s address', async (t) => {
   const clock = new SimulatedClock()
   const rates = new ImageRates(clock, [
     rate('', 1_000),
@@ -88,9 +90,9 @@ test('the most exact network counts, and of a relayed link the way to the relay'
     { ...up, nodeId: 'far', via: 'relay' },
     { ...up, nodeId: 'relay', address: '10.1.2.3' },
   ]
-  const asked: unknown[] = []
+  const headers: unknown[] = []
   const openStream = (nodeId: string, _: string, header: unknown): Promise<Duplex> => {
-    asked.push(header)
+    headers.push(header)
     const end = (): Promise<void> => Promise.resolve()
     const closed = (): Promise<undefined> => Promise.resolve(undefined)
     return Promise.resolve({ nodeId, source: [] as never, write: end, end, abort() {}, closed })
@@ -99,10 +101,10 @@ test('the most exact network counts, and of a relayed link the way to the relay'
   peers.attach({ peers: () => states, openStream } as Partial<Mesh> as Mesh)
   const { signal } = new AbortController()
   await size(peers.download('far', 'blob', { offset: 7 }, { signal }))
-  t.deepEqual(asked, [{ offset: 7, bytesPerSecond: 3_000 }])
+  t.deepEqual(headers, [{ offset: 7, bytesPerSecond: 3_000 }])
 })
 
-test('registries are asked at the rate of their own, with whole answers and whole bodies', async (t) => {
+test('registry traffic has its own limit, and requests and responses arrive intact', async (t) => {
   const sent: unknown[] = []
   const server = createServer((request, response) => {
     let bytes = 0
@@ -120,9 +122,9 @@ test('registries are asked at the rate of their own, with whole answers and whol
   const rates = new ImageRates(clock, [rate('', Infinity), rate('registry', 50_000)])
   const fetch = rates.paced(globalThis.fetch)
   const get = async (): Promise<number> => {
-    const answer = await fetch(url, {})
-    t.deepEqual([answer.status, answer.url, answer.headers.get('x-kind')], [206, url, 'blob'])
-    return size(answer.body ?? [])
+    const response = await fetch(url, {})
+    t.deepEqual([response.status, response.url, response.headers.get('x-kind')], [206, url, 'blob'])
+    return size(response.body ?? [])
   }
   const [bytes, tookMs] = await timed(clock, get())
   t.is(bytes, 100_000)

@@ -1,9 +1,9 @@
 /**
- * How `image/` reaches other nodes: its port on top of whatever mesh this node has now, if any, and
- * as fast as the operator lets it.
+ * Implements the peer interface of `image/` on this node's current mesh, if any, within the
+ * configured bandwidth limits.
  *
- * Whoever downloads says how fast it may, since what is on its way to a slow reader fills the link
- * first; releases that do not know this ignore it.
+ * The downloader tells the sender its limit, because data sent to a slow reader would otherwise
+ * fill the link. Releases without this feature ignore the limit.
  */
 import type { RateLimit } from '../../../base/rate-limit.ts'
 import { SwarmError } from '../../../base/errors.ts'
@@ -16,10 +16,10 @@ import type { ImageRates } from './image-rates.ts'
 type RequestHandler = Parameters<ImagePeers['handle']>[1]
 type DownloadHandler = Parameters<ImagePeers['handleDownload']>[1]
 
-/** Member of a question for a download: the bytes a second that the node wants at most. */
-const RATE = 'bytesPerSecond'
+/** Field of a download request that holds the downloader's limit. */
+const RATE_FIELD = 'bytesPerSecond'
 
-/** Peers of the image store; empty while this node is in no swarm. */
+/** The image store's peers. There are none while this node is not in a swarm. */
 export class MeshImagePeers implements ImagePeers {
   readonly #requests = new Map<string, RequestHandler>()
   readonly #downloads = new Map<string, DownloadHandler>()
@@ -31,7 +31,7 @@ export class MeshImagePeers implements ImagePeers {
     this.#rates = rates
   }
 
-  /** From now on peers are those of `mesh`. */
+  /** Starts using the peers of `mesh`. */
   attach(mesh: Mesh): void {
     this.#mesh = mesh
     for (const [method, handler] of this.#requests) mesh.handle(method, handler)
@@ -60,7 +60,7 @@ export class MeshImagePeers implements ImagePeers {
     body: unknown,
     options: { readonly signal: AbortSignal },
   ): Promise<unknown> {
-    return this.#required().request(nodeId, method, body, options)
+    return this.#requireMesh().request(nodeId, method, body, options)
   }
 
   async *download(
@@ -70,10 +70,10 @@ export class MeshImagePeers implements ImagePeers {
     options: { readonly signal: AbortSignal },
   ): AsyncIterable<Uint8Array> {
     const limit = this.#limitTo(nodeId)
-    // What is under way to others has its turn first.
+    // Let transfers that are already in progress go first.
     await limit?.take(0, options.signal)
     const header = withRate(body, limit)
-    const stream = await this.#required().openStream(nodeId, method, header, options)
+    const stream = await this.#requireMesh().openStream(nodeId, method, header, options)
     const onAbort = (): void => stream.abort(new Error('download: cancelled'))
     options.signal.addEventListener('abort', onAbort, { once: true })
     let complete = false
@@ -99,15 +99,18 @@ export class MeshImagePeers implements ImagePeers {
   }
 
   /**
-   * The mesh resets the stream when the handler throws, so a cut download is never taken for whole.
+   * The mesh resets the stream if the handler throws, so a truncated download cannot look complete.
    */
   #serve(mesh: Mesh, method: string, handler: DownloadHandler): void {
     const { signal } = this.#detached
     mesh.handleStream(method, async (header, stream) => {
       const { nodeId } = stream
       let source = handler(header, nodeId)
-      const asked = this.#rates.askedBy(nodeId, isRecord(header) ? header[RATE] : undefined)
-      for (const limit of [asked, this.#limitTo(nodeId)]) {
+      const requested = this.#rates.requestedBy(
+        nodeId,
+        isRecord(header) ? header[RATE_FIELD] : undefined,
+      )
+      for (const limit of [requested, this.#limitTo(nodeId)]) {
         if (limit !== undefined) source = limit.paced(source, signal)
       }
       for await (const chunk of source) await stream.write(chunk)
@@ -115,7 +118,7 @@ export class MeshImagePeers implements ImagePeers {
     })
   }
 
-  /** Of the link that leads to a node: of a relayed one, that to the relay. */
+  /** Returns the limit of the link to a node, or of the link to its relay if it has one. */
   #limitTo(nodeId: string): RateLimit | undefined {
     const peer = this.#peer(nodeId)
     return this.#rates.to((peer?.via === undefined ? peer : this.#peer(peer.via))?.address)
@@ -125,18 +128,18 @@ export class MeshImagePeers implements ImagePeers {
     return this.#mesh?.peers().find((peer) => peer.nodeId === nodeId)
   }
 
-  #required(): Mesh {
+  #requireMesh(): Mesh {
     if (this.#mesh === undefined) {
       throw new SwarmError(
         'NOT_SWARM_MEMBER',
-        'image: this node is in no swarm, so it has no peers',
+        'image: this node is not part of a swarm, so it has no peers',
       )
     }
     return this.#mesh
   }
 }
 
-function withRate(question: unknown, limit: RateLimit | undefined): unknown {
-  if (limit === undefined || !isRecord(question)) return question
-  return { ...question, [RATE]: limit.bytesPerSecond }
+function withRate(body: unknown, limit: RateLimit | undefined): unknown {
+  if (limit === undefined || !isRecord(body)) return body
+  return { ...body, [RATE_FIELD]: limit.bytesPerSecond }
 }

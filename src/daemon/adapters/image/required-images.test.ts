@@ -6,13 +6,13 @@ import type { Task } from '../../../store/tables/tasks.ts'
 import type { ServiceSpec } from '../../../store/specs/spec.ts'
 import type { Action, Draft } from '../../../store/transactions/transaction.ts'
 import { ImageWorld, imageOf } from '../../testing/image-world.ts'
-import { wantedImages } from './required-images.ts'
+import { requiredImages } from './required-images.ts'
 
-function specOf(image: string): ServiceSpec {
+function specWithImage(image: string): ServiceSpec {
   return serviceSpec('web', 1, { TaskTemplate: { ContainerSpec: { Image: image } } })
 }
 
-function taskOf(
+function createTask(
   id: string,
   state: Task['status']['state'],
   desiredState: Task['desiredState'],
@@ -21,30 +21,34 @@ function taskOf(
   return taskDraft(id, { status, desiredState, spec: { ContainerSpec: { Image: `${id}:1` } } })
 }
 
-test('services want their image and the one before, tasks theirs until they are over', (t) => {
+test('services require their current and previous image, and tasks theirs until they finish', (t) => {
   const store = new Store()
   const tasks = [
-    taskOf('runs', 'running', 'running'),
-    taskOf('stops', 'running', 'shutdown'),
-    taskOf('crashed', 'failed', 'running'),
-    taskOf('over', 'failed', 'shutdown'),
-    taskOf('waits', 'pending', 'running'),
+    createTask('runs', 'running', 'running'),
+    createTask('stops', 'running', 'shutdown'),
+    createTask('crashed', 'failed', 'running'),
+    createTask('over', 'failed', 'shutdown'),
+    createTask('waits', 'pending', 'running'),
   ]
-  writeTo(store, { type: 'create', table: 'services', object: serviceDraft('s', specOf('web:1')) })
+  writeTo(store, {
+    type: 'create',
+    table: 'services',
+    object: serviceDraft('s', specWithImage('web:1')),
+  })
   for (const image of ['web:2', 'web:3']) {
     const service = store.get('services', 's')
     if (service === undefined) throw new Error('no service')
     const { version } = service.meta
-    const object = { ...service, spec: specOf(image) }
+    const object = { ...service, spec: specWithImage(image) }
     writeTo(store, { type: 'update', table: 'services', object, version })
   }
   writeTo(store, ...tasks.map((object) => ({ type: 'create', table: 'tasks', object }) as const))
-  const wanted = wantedImages(store, [taskOf('untold', 'running', 'running')])
+  const required = requiredImages(store, [createTask('untold', 'running', 'running')])
   const images = ['crashed:1', 'runs:1', 'stops:1', 'untold:1', 'waits:1', 'web:2', 'web:3']
-  t.deepEqual([...wanted].toSorted(), images)
+  t.deepEqual([...required].toSorted(), images)
 })
 
-function runs(id: string, nodeId: string, Image: string): Action {
+function assignTask(id: string, nodeId: string, Image: string): Action {
   const object = taskDraft(id, { nodeId, spec: { ContainerSpec: { Image } } })
   return { type: 'create', table: 'tasks', object }
 }
@@ -52,43 +56,43 @@ function runs(id: string, nodeId: string, Image: string): Action {
 const REFUSED =
   /^image "[^"]+": denied by another node: a worker may only fetch the images of its own tasks/
 
-test('a worker may fetch what its tasks run, a manager everything', async (t) => {
-  await using world = await ImageWorld.make(2)
-  const [m1, m2] = [await world.node('m1'), await world.node('m2')]
-  const [w1, w2] = [await world.node('w1'), await world.node('w2')]
+test('a worker may fetch only the images of its tasks, and a manager may fetch any', async (t) => {
+  await using cluster = await ImageWorld.make(2)
+  const [m1, m2] = [await cluster.node('m1'), await cluster.node('m2')]
+  const [w1, w2] = [await cluster.node('w1'), await cluster.node('w2')]
   await load(m1, imageOf('web', 'web:1'))
   await load(m1, imageOf('secret', 'secret:1'))
   const digest = (await m1.find('web:1'))?.digest ?? ''
   const refused = await rejectionOf(w1.ensure('web:1'))
-  t.is(refused.code, 'UNAVAILABLE', 'it may be tried again')
+  t.is(refused.code, 'UNAVAILABLE', 'the error is retryable')
   t.regex(refused.message, REFUSED)
 
-  world.write(runs('new', 'w1', `web:1@${digest}`))
+  cluster.write(assignTask('new', 'w1', `web:1@${digest}`))
   t.is((await w1.ensure(`web:1@${digest}`)).digest, digest)
   t.regex((await rejectionOf(w1.ensure('secret:1'))).message, REFUSED)
   t.regex((await rejectionOf(w2.ensure('web:1'))).message, REFUSED)
   t.truthy(await m2.ensure('secret:1'))
 
   await load(w1, imageOf('its own', 'own:1'))
-  world.write(runs('other', 'w2', 'own:1'))
-  t.truthy(await w2.ensure('own:1'), 'a name that only a worker has')
+  cluster.write(assignTask('other', 'w2', 'own:1'))
+  t.truthy(await w2.ensure('own:1'), 'a name that only a worker has can be fetched')
 })
 
-test('a worker may fetch what the swarm wants a copy of there, not what it wishes itself', async (t) => {
-  await using world = await ImageWorld.make(2)
-  const m1 = await world.node('m1')
-  const [w1, w2] = [await world.node('w1'), await world.node('w2')]
+test('a worker may fetch the copies assigned to it, but cannot assign itself one', async (t) => {
+  await using cluster = await ImageWorld.make(2)
+  const m1 = await cluster.node('m1')
+  const [w1, w2] = [await cluster.node('w1'), await cluster.node('w2')]
   await load(m1, imageOf('web', 'web:1'))
   const object = { id: 'copy', nodeId: 'w1', image: 'web:1', state: 'wanted', message: '' } as const
-  world.write({ type: 'create', table: 'imageCopies', object })
+  cluster.write({ type: 'create', table: 'imageCopies', object })
   t.truthy(await w1.ensure('web:1'))
-  world.write({ type: 'observeCopy', id: 'none', nodeId: 'w2', state: 'wanted', message: '' })
+  cluster.write({ type: 'observeCopy', id: 'none', nodeId: 'w2', state: 'wanted', message: '' })
   t.regex((await rejectionOf(w2.ensure('web:1'))).message, REFUSED)
 })
 
-test('an image is refused when its last task on the worker is over, not while one may run again', async (t) => {
-  await using world = await ImageWorld.make(2)
-  const [m1, w1] = [await world.node('m1'), await world.node('w1')]
+test('an image is denied once the worker’s last task has finished and cannot run again', async (t) => {
+  await using cluster = await ImageWorld.make(2)
+  const [m1, w1] = [await cluster.node('m1'), await cluster.node('w1')]
   for (const name of ['ended:1', 'again:1']) await load(m1, imageOf(name, name))
   const status = { state: 'failed', timestamp: '', message: '' } as const
   for (const [name, desiredState] of [
@@ -97,27 +101,27 @@ test('an image is refused when its last task on the worker is over, not while on
   ] as const) {
     const spec = { ContainerSpec: { Image: `${name}:1` } }
     const object = taskDraft(name, { nodeId: 'w1', spec, status, desiredState })
-    world.write({ type: 'create', table: 'tasks', object })
+    cluster.write({ type: 'create', table: 'tasks', object })
   }
   t.regex((await rejectionOf(w1.ensure('ended:1'))).message, REFUSED)
   t.truthy(await w1.ensure('again:1'))
 })
 
-test('a node that does not know of a task yet waits until it does', async (t) => {
-  await using world = await ImageWorld.make(2)
+test('a node that has not seen a task yet waits for it before responding', async (t) => {
+  await using cluster = await ImageWorld.make(2)
   const late = new Store()
-  const m1 = await world.node('m1', { replica: late })
-  const w1 = await world.node('w1')
+  const m1 = await cluster.node('m1', { replica: late })
+  const w1 = await cluster.node('w1')
   await load(m1, imageOf('web', 'web:1'))
-  world.write(runs('new', 'w1', 'web:1'))
+  cluster.write(assignTask('new', 'w1', 'web:1'))
   const work = w1.ensure('web:1')
-  setTimeout(() => late.load(world.store.image()), 100)
+  setTimeout(() => late.load(cluster.store.image()), 100)
   t.truthy(await work)
 })
 
 test('while an older release is in the swarm, workers may fetch everything', async (t) => {
-  await using world = await ImageWorld.make(1)
-  const [m1, w1] = [await world.node('m1'), await world.node('w1')]
+  await using cluster = await ImageWorld.make(1)
+  const [m1, w1] = [await cluster.node('m1'), await cluster.node('w1')]
   await load(m1, imageOf('web', 'web:1'))
   t.truthy(await w1.ensure('web:1'))
 })

@@ -1,12 +1,12 @@
 /**
- * Tells the image store, which opens before this node is in a swarm, which images are needed.
- * - The swarm needs those of all services, of their previous specs (for a rollback), and of all
- *   tasks that have not ended. A replica that may be stale is not used: deleting by an old list
+ * Tells the image store, which opens before this node is in a swarm, which images are required.
+ * - The swarm requires the images of all services, of their previous specs (for rollback), and of
+ *   all unfinished tasks. A possibly stale replica is never used, because pruning from an old list
  *   could remove the only copy of an image that a new service needs.
- * - A worker needs those of its tasks that have not ended, and those that the swarm wants a copy
- *   of there (`store/tables/image-copies.ts`), and may fetch no others. Releases that do not say
- *   how far their replica is could be refused what they need; while one of them is in the swarm,
- *   workers may fetch all.
+ * - A worker requires the images of its unfinished tasks and the copies assigned to it
+ *   (`store/tables/image-copies.ts`), and may not fetch any others. Older releases do not send
+ *   their store index and could be denied an image they need, so workers may fetch anything while
+ *   such a node is in the swarm.
  */
 import { isSwarmError } from '../../../base/errors.ts'
 import type { SwarmMember } from '../../../cluster/member.ts'
@@ -19,13 +19,13 @@ import { compareTaskStates, isTerminal } from '../../../store/tables/tasks.ts'
 import type { Task } from '../../../store/tables/tasks.ts'
 import type { StoreView } from '../../../store/view.ts'
 
-/** Milliseconds that the leader may take to confirm that this replica is not behind. */
+/** Timeout for the leader to confirm that this replica is up to date. */
 const CONFIRM_MS = 2_000
 
-/** Milliseconds that a question waits for this replica to catch up; its peer gives up after 3 s. */
-const REACH_MS = 2_000
+/** How long a request waits for this replica to catch up. The peer gives up after 3 s. */
+const CATCH_UP_MS = 2_000
 
-/** A membership, as far as images need it. */
+/** The part of the swarm that image retention depends on. */
 export interface ImageSwarm {
   readonly member:
     | {
@@ -65,7 +65,7 @@ export class RequiredImages implements ImageAccess {
     return this.#swarm()?.member?.store.index ?? 0
   }
 
-  /** Outside a swarm it is not known yet who will be in it. */
+  /** True outside a swarm, because the releases of future members are unknown. */
   get needsBlobs(): boolean {
     const store = this.#swarm()?.member?.store
     return store === undefined || !features(store).layerTransfer
@@ -73,7 +73,7 @@ export class RequiredImages implements ImageAccess {
 
   neededBy(nodeId: string): ReadonlySet<string> | undefined {
     const store = this.#swarm()?.member?.store
-    // The first questions may come while this node takes up its membership.
+    // Requests can arrive while this node is still resuming its membership.
     if (store === undefined) return new Set()
     if (!features(store).restrictedImageAccess) return undefined
     if (store.get('nodes', nodeId)?.spec.Role === 'manager') return undefined
@@ -81,7 +81,7 @@ export class RequiredImages implements ImageAccess {
   }
 
   async reach(index: number): Promise<void> {
-    using limit = deadline(this.#clock, REACH_MS, 'replica')
+    using limit = deadline(this.#clock, CATCH_UP_MS, 'replica')
     try {
       await this.#swarm()?.member?.store.waitForIndex(index, { signal: limit.signal })
     } catch (error) {
@@ -89,19 +89,19 @@ export class RequiredImages implements ImageAccess {
     }
   }
 
-  /** Undefined outside a swarm, and while no leader confirms anything. */
+  /** Returns undefined outside a swarm, or if no leader confirms the read. */
   readonly read: RequiredReferences = async () => {
     const { member, attachment } = this.#swarm() ?? {}
     if (member?.raft.leader === undefined || attachment === undefined) return undefined
     try {
       const { store, nodeId } = member
       return await member.raft.read(
-        // What runs here may be unknown to the swarm still.
+        // The swarm may not know about everything that runs on this node yet.
         () => {
-          const wanted = wantedImages(store, attachment.agent.tasks())
+          const required = requiredImages(store, attachment.agent.tasks())
           const containers = this.#standaloneContainers()?.list() ?? []
           const own = containers.map(({ local }) => local.imageId)
-          return new Set([...wanted, ...copiesOf(store, nodeId), ...own])
+          return new Set([...required, ...copiesOf(store, nodeId), ...own])
         },
         { timeoutMs: CONFIRM_MS },
       )
@@ -112,13 +112,13 @@ export class RequiredImages implements ImageAccess {
   }
 }
 
-/** References to images that the swarm wants a copy of on that node. */
+/** Returns the references of the image copies assigned to a node. */
 function copiesOf(store: StoreView, nodeId: string): readonly string[] {
   return store.find('imageCopies', 'nodeId', nodeId).map(({ image }) => image)
 }
 
-/** References to images that services or tasks need. */
-export function wantedImages(
+/** Returns the references of the images that services or tasks require. */
+export function requiredImages(
   store: Pick<StoreView, 'list'>,
   ownTasks: readonly Pick<Task, 'spec' | 'status' | 'desiredState'>[],
 ): Set<string> {
@@ -132,12 +132,12 @@ export function wantedImages(
   return new Set([...references, ...imagesOf([...store.list('tasks'), ...ownTasks])])
 }
 
-/** References of the tasks that run or may run again. */
+/** Returns the image references of the tasks that are running or may run again. */
 function imagesOf(
   tasks: readonly Pick<Task, 'spec' | 'status' | 'desiredState'>[],
 ): ReadonlySet<string> {
-  const isOver = ({ status, desiredState }: (typeof tasks)[number]): boolean =>
+  const isFinished = ({ status, desiredState }: (typeof tasks)[number]): boolean =>
     isTerminal(status.state) && compareTaskStates(desiredState, 'running') > 0
-  const living = tasks.filter((task) => !isOver(task))
-  return new Set(living.map(({ spec }) => spec.ContainerSpec.Image))
+  const unfinished = tasks.filter((task) => !isFinished(task))
+  return new Set(unfinished.map(({ spec }) => spec.ContainerSpec.Image))
 }

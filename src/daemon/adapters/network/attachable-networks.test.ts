@@ -1,4 +1,4 @@
-/** What the swarm accepts of containers on its networks, and what it makes of them. */
+/** Tests how the swarm validates and stores the network attachments of standalone containers. */
 import test from 'ava'
 import { at } from '../../../base/assert.ts'
 import { systemClock } from '../../../base/clock.ts'
@@ -29,12 +29,15 @@ import type { ReporterComponents } from './attachment-reporter.ts'
 
 const on = (networkId: string, ...aliases: string[]) => ({ networkId, aliases })
 
-/** A worker with a task of `db` at 10.0.1.2, which is known on `closed` and also is on `open`. */
+/**
+ * Creates a worker with a `db` task at 10.0.1.2. It is named on `closed` and also attached to
+ * `open`.
+ */
 function swarm(format = 2): Store {
   const store = new Store()
   const spec = { ...nodeDraft('w').spec, Role: 'worker' } as const
   const endpoint = { ports: [], allocatedFor: 0, networks: [on('closed')] }
-  const place = { nodeId: 'w', address: '10.0.1.2', networks: [on('open'), on('closed')] }
+  const placement = { nodeId: 'w', address: '10.0.1.2', networks: [on('open'), on('closed')] }
   writeTo(
     store,
     { type: 'create', table: 'cluster', object: clusterDraft({ format }) },
@@ -51,17 +54,23 @@ function swarm(format = 2): Store {
       table: 'services',
       object: { ...serviceDraft('db', serviceSpec('db')), endpoint },
     },
-    create.task(taskDraft('t', { serviceId: 'db', ...place })),
+    create.task(taskDraft('t', { serviceId: 'db', ...placement })),
   )
   return store
 }
 
 function attach(changes: Partial<ContainerEndpoint> = {}): Action {
-  const box = { nodeId: 'w', containerId: 'c1', name: 'box', address: '10.0.1.3', nameservers: [] }
-  return { type: 'attachContainer', ...box, networks: [on('open')], ...changes }
+  const container = {
+    nodeId: 'w',
+    containerId: 'c1',
+    name: 'box',
+    address: '10.0.1.3',
+    nameservers: [],
+  }
+  return { type: 'attachContainer', ...container, networks: [on('open')], ...changes }
 }
 
-/** The worker's parts; `before` is called ahead of each of its proposals. */
+/** Creates the worker's components. `before` is called before each of its proposals. */
 function worker(store: Store, before = (): void => {}): ReporterComponents {
   const propose = (actions: readonly Action[]) => {
     before()
@@ -88,21 +97,21 @@ function worker(store: Store, before = (): void => {}): ReporterComponents {
 test('a worker attaches only its own containers, to attachable networks, at free addresses', (t) => {
   const store = swarm()
   t.throws(() => authorize(store, 'w', [attach({ nodeId: 'm' })]), { code: 'PERMISSION_DENIED' })
-  const refuses = (action: Action, message: RegExp) =>
+  const assertRejected = (action: Action, message: RegExp) =>
     t.throws(() => writeTo(store, action), { message })
-  refuses(attach({ networks: [on('closed')] }), /not manually attachable/)
+  assertRejected(attach({ networks: [on('closed')] }), /not manually attachable/)
   for (const address of ['10.0.0.3', '10.0.1.1', '10.0.1.255', '10.0.1.02']) {
-    refuses(attach({ address }), /not for containers of node w/)
+    assertRejected(attach({ address }), /not for containers of node w/)
   }
-  refuses(attach({ address: '10.0.1.2' }), /taken/)
+  assertRejected(attach({ address: '10.0.1.2' }), /taken/)
   const aliases = Array.from({ length: 500 }, (_, number) => `alias-${number}`)
-  refuses(attach({ networks: [on('open', ...aliases)] }), /too many aliases/)
+  assertRejected(attach({ networks: [on('open', ...aliases)] }), /too many aliases/)
   writeTo(store, attach())
-  refuses(attach({ containerId: 'c2' }), /taken/)
-  refuses(create.task(taskDraft('late', { nodeId: 'w', address: '10.0.1.3' })), /taken/)
+  assertRejected(attach({ containerId: 'c2' }), /taken/)
+  assertRejected(create.task(taskDraft('late', { nodeId: 'w', address: '10.0.1.3' })), /taken/)
 })
 
-test('an attachment holds its network, and goes with its node', (t) => {
+test('an attachment prevents removing its network, and is removed with its node', (t) => {
   const store = swarm()
   writeTo(store, attach())
   t.throws(() => removeNetwork(store, at(store.find('networks', 'name', 'open'), 0)), {
@@ -114,33 +123,35 @@ test('an attachment holds its network, and goes with its node', (t) => {
 
 test('a container cannot take the name of a service, not even from another network', async (t) => {
   const store = swarm()
-  const wanted = ['db', 'DB.closed', 'tasks.db']
-  writeTo(store, attach({ networks: [on('open', ...wanted)] }))
+  const serviceNames = ['db', 'DB.closed', 'tasks.db']
+  writeTo(store, attach({ networks: [on('open', ...serviceNames)] }))
   const options = { nodeId: 'w', hasVirtualAddresses: true, routed: true }
   const names = new Names({ store, slices: new TimeSlices(systemClock) }, options)
   await names.refresh()
   const caller = names.callerAt('10.0.1.2')
   const lookup = (name: string) => caller && names.lookup(caller, name)?.addresses
-  for (const name of wanted) t.deepEqual(lookup(name), ['10.0.1.2'], name)
+  for (const name of serviceNames) t.deepEqual(lookup(name), ['10.0.1.2'], name)
   t.deepEqual(lookup('box.open'), ['10.0.1.3'])
 })
 
-test('a container gets another address when a task was faster', async (t) => {
+test('a container gets another address if a task takes the first one', async (t) => {
   const store = swarm()
-  const rivals = [create.task(taskDraft('fast', { nodeId: 'w', address: '10.0.1.3' }))]
-  const reporter = new AttachmentReporter(worker(store, () => writeTo(store, ...rivals.splice(0))))
+  const competing = [create.task(taskDraft('fast', { nodeId: 'w', address: '10.0.1.3' }))]
+  const reporter = new AttachmentReporter(
+    worker(store, () => writeTo(store, ...competing.splice(0))),
+  )
   t.teardown(() => reporter.stop())
-  const box = { id: 'c1', name: 'box', endpoints: [{ network: 'open' }] }
+  const container = { id: 'c1', name: 'box', endpoints: [{ network: 'open' }] }
   t.like(
     await reporter.claim(
-      () => box,
+      () => container,
       () => Promise.resolve(reporter.stored('c1')),
     ),
     { address: '10.0.1.4' },
   )
 })
 
-test('the end of a container is reported when there is a leader again', async (t) => {
+test('a stopped container is reported once there is a leader again', async (t) => {
   const store = swarm()
   writeTo(store, attach(), attach({ containerId: 'c2', address: '10.0.1.4' }))
   let attempts = 0
@@ -152,10 +163,10 @@ test('the end of a container is reported when there is a leader again', async (t
   )
   t.teardown(() => reporter.stop())
   await until(() => reporter.stored('c2') === undefined)
-  t.truthy(reporter.stored('c1'), 'one that will run again keeps its address')
+  t.truthy(reporter.stored('c1'), 'a container that will restart keeps its address')
 })
 
-test('nodes of the first release, and a node without an overlay, are named as the reason', async (t) => {
+test('the error names the cause: nodes of the first release, or a node without an overlay', async (t) => {
   const network = {
     names: () => Promise.resolve(undefined),
     resolver: () => Promise.resolve(undefined),

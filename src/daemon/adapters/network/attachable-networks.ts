@@ -1,6 +1,6 @@
 /**
- * The swarm's attachable networks, for containers of this node alone. These containers outlive
- * memberships and start before one is taken up, so this stands between the two.
+ * Connects standalone containers to the swarm's attachable networks. These containers outlive
+ * memberships and can start before one is resumed, so this class mediates between the two.
  */
 import { taskNetworking } from '../../../agent/task-plan.ts'
 import { SwarmError } from '../../../base/errors.ts'
@@ -25,7 +25,7 @@ import type { ReporterComponents } from './attachment-reporter.ts'
 import type { MembershipNetwork } from './membership-network.ts'
 import type { PlaneTaskNetworks } from './plane-task-networks.ts'
 
-/** What a membership brings. */
+/** The components that a membership provides. */
 interface OverlayMembership extends Omit<ReporterComponents, 'held'> {
   readonly network: Pick<MembershipNetwork, 'names' | 'resolver'>
   readonly cables: PlaneTaskNetworks | undefined
@@ -35,24 +35,23 @@ interface Membership extends OverlayMembership {
   readonly reporter: AttachmentReporter
 }
 
-/** See the module. */
 export class NodeAttachableNetworks implements AttachableNetworks, OverlayPlane {
   readonly #held = new Set<string>()
   readonly #opened = Promise.withResolvers<void>()
   #membership: Membership | undefined
 
-  /** The daemon has taken up its membership, or knows that it cannot now. */
+  /** Called once the daemon has resumed its membership, or has found that it cannot. */
   onOpened(): void {
     this.#opened.resolve()
   }
 
-  /** A membership's network runs. */
+  /** Called when a membership's network is running. */
   start(membership: OverlayMembership): void {
     const reporter = new AttachmentReporter({ ...membership, held: this.#held })
     this.#membership = { ...membership, reporter }
   }
 
-  /** Containers stay connected. */
+  /** Detaches from the membership. Containers stay connected. */
   async stop(): Promise<void> {
     const { reporter } = this.#membership ?? {}
     this.#membership = undefined
@@ -64,15 +63,16 @@ export class NodeAttachableNetworks implements AttachableNetworks, OverlayPlane 
   }
 
   checked(request: EndpointRequest): EndpointRequest {
-    const { id, spec } = this.#usable(request.network).found
+    const { id, spec } = this.#resolveUsable(request.network).found
     if (request.address === undefined) return { ...request, network: id }
-    const why = "containers get an address of their node's subnet; use a name or an alias"
-    throw new SwarmError('UNIMPLEMENTED', `network ${spec.Name}: --ip is not supported: ${why}`)
+    const reason =
+      "containers get an address from their node's subnet; use a name or an alias instead"
+    throw new SwarmError('UNIMPLEMENTED', `network ${spec.Name}: --ip is not supported: ${reason}`)
   }
 
   async join<T>(read: () => JoiningContainer, connect: () => Promise<T>): Promise<T> {
     await this.#opened.promise
-    for (const { network } of read().endpoints.filter(isOfSwarm)) this.#usable(network)
+    for (const { network } of read().endpoints.filter(isOfSwarm)) this.#resolveUsable(network)
     return await (this.#membership?.reporter.claim(read, connect) ?? connect())
   }
 
@@ -97,17 +97,17 @@ export class NodeAttachableNetworks implements AttachableNetworks, OverlayPlane 
     containerId: string,
     { network, device }: Pick<Place, 'network' | 'device'>,
   ): Promise<Endpoint> {
-    const { found, cables, membership } = this.#usable(network)
+    const { found, cables, membership } = this.#resolveUsable(network)
     const { store, nodeId, reporter } = membership
     const stored = reporter.stored(containerId)
-    const about = { nameservers: [], networkOf: (id: string) => store.get('networks', id) }
-    const networking = taskNetworking({ ...stored, ports: [] }, store.get('nodes', nodeId), about)
+    const context = { nameservers: [], networkOf: (id: string) => store.get('networks', id) }
+    const networking = taskNetworking({ ...stored, ports: [] }, store.get('nodes', nodeId), context)
     if (stored === undefined || networking === undefined) {
-      throw new SwarmError('UNAVAILABLE', `network ${found.spec.Name}: is not ready; try again`)
+      throw new SwarmError('UNAVAILABLE', `network ${found.spec.Name}: not ready yet; try again`)
     }
-    // Any other range is cut from the pools, perhaps only in a moment.
+    // Any other subnet is allocated from the address pools, though possibly not yet.
     const range = found.subnet ?? found.spec.IPAM?.Config?.[0]?.Subnet ?? ''
-    const ranges = [...(store.cluster()?.addressPools ?? []), range].filter((one) => one !== '')
+    const ranges = [...(store.cluster()?.addressPools ?? []), range].filter((cidr) => cidr !== '')
     await membership.network.resolver()
     await cables.plug(containerId, networking, { device, ranges })
     return {
@@ -120,7 +120,7 @@ export class NodeAttachableNetworks implements AttachableNetworks, OverlayPlane 
   }
 
   /** @throws NOT_FOUND, PERMISSION_DENIED, FAILED_PRECONDITION */
-  #usable(reference: string): {
+  #resolveUsable(reference: string): {
     readonly found: Network
     readonly cables: PlaneTaskNetworks
     readonly membership: Membership
@@ -135,12 +135,12 @@ export class NodeAttachableNetworks implements AttachableNetworks, OverlayPlane 
     const subject = `network ${found.spec.Name}: containers cannot attach`
     if (!features(store).attachableNetworks) {
       const release = releaseWithout('attachableNetworks')
-      const advice = 'upgrade them, or go on without them by skein swarm upgrade --force'
+      const advice = 'upgrade them, or run skein swarm upgrade --force to continue without them'
       const message = `${subject} while the swarm has nodes of Skein ${release}; ${advice}`
       throw new SwarmError('FAILED_PRECONDITION', message)
     }
     if (cables?.plane !== undefined) return { found, cables, membership }
-    const why = 'it balances in userspace and has no overlay; skein info says why'
-    throw new SwarmError('FAILED_PRECONDITION', `${subject} on this node: ${why}`)
+    const reason = 'it balances in userspace and has no overlay; run skein info to see why'
+    throw new SwarmError('FAILED_PRECONDITION', `${subject} on this node: ${reason}`)
   }
 }

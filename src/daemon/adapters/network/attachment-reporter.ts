@@ -1,12 +1,12 @@
 /**
- * Keeps this node's attachments in the store (`store/tables/attachments.ts`) equal to what its
- * containers have. A container is connected only after the store has its address; all other news
- * are reported afterwards, and again until a leader takes them.
+ * Keeps this node's attachments in the store (`store/tables/attachments.ts`) in sync with its
+ * containers. A container is connected only after its address is stored. All other changes are
+ * reported after the fact, and retried until a leader accepts them.
  *
- * A container keeps its attachment between runs of its restart policy. So a crash loop writes
- * nothing, and after a reboot it starts without a leader.
+ * A container keeps its attachment across restarts by its restart policy. A crash loop therefore
+ * writes nothing, and after a reboot the container can start without a leader.
  *
- * Invariant: one change at a time for each container.
+ * Invariant: each container has at most one change in progress.
  */
 import { isDeepStrictEqual } from 'node:util'
 import type { Clock } from '../../../base/clock.ts'
@@ -26,10 +26,9 @@ import type { StoreView } from '../../../store/view.ts'
 
 const RETRIES = { backoffMinMs: 500, backoffMaxMs: 10_000 }
 
-/** How long `docker stop` waits for the swarm to know, so that `network rm` can follow it. */
+/** How long `docker stop` waits for the report, so that a following `network rm` succeeds. */
 const REPORT_WAIT_MS = 2_000
 
-/** What a reporter is built from. */
 export interface ReporterComponents {
   readonly nodeId: string
   readonly store: StoreView
@@ -37,20 +36,19 @@ export interface ReporterComponents {
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
-  /** Containers that are on networks now, by id. */
+  /** The containers that are currently connected to networks, by ID. */
   readonly placed: ReadonlyMap<string, PlacedContainer>
-  /** Ids of containers that run, or will run again. */
+  /** IDs of containers that are running or will restart. */
   readonly held: ReadonlySet<string>
 }
 
-/** See the module. */
 export class AttachmentReporter {
   readonly #components: ReporterComponents
   readonly #stopping = new AbortController()
   readonly #loop: RetryLoop
-  readonly #unfollow: () => void
-  /** The last change of each container that has one under way; never rejects. */
-  readonly #turns = new Map<string, Promise<unknown>>()
+  readonly #unsubscribe: () => void
+  /** The last queued change of each container that has one. These promises never reject. */
+  readonly #queues = new Map<string, Promise<unknown>>()
   #lastAddress: string | undefined
 
   constructor(components: ReporterComponents) {
@@ -58,57 +56,60 @@ export class AttachmentReporter {
     this.#loop = new RetryLoop(components, RETRIES, {
       isNeeded: () => this.#outdated().length > 0,
       attempt: async () => {
-        await Promise.all(this.#outdated().map((id) => this.#tell(id)))
+        await Promise.all(this.#outdated().map((id) => this.#sendUpdate(id)))
       },
     })
-    this.#unfollow = components.store.onCommit((commit) => {
-      const concerns =
+    this.#unsubscribe = components.store.onCommit((commit) => {
+      const isRelevant =
         commit.type === 'restored' ||
         commit.changes.some(({ table }) => table === 'attachments' || table === 'networks')
-      if (concerns) this.#loop.nudge()
+      if (isRelevant) this.#loop.nudge()
     })
     this.#loop.nudge()
   }
 
   async stop(): Promise<void> {
-    this.#unfollow()
+    this.#unsubscribe()
     this.#loop.stop()
     this.#stopping.abort(new SwarmError('SHUTTING_DOWN', 'networks: the node is stopping'))
-    await Promise.all(this.#turns.values())
+    await Promise.all(this.#queues.values())
   }
 
-  /** What the store has of a container. */
+  /** Returns the container's attachment from the store. */
   stored(containerId: string): ContainerEndpoint | undefined {
     const { store, nodeId } = this.#components
     const found = store.get('attachments', attachmentId({ nodeId, containerId }))
     if (found === undefined) return undefined
-    const { id: _id, meta: _meta, ...place } = found
-    return place
+    const { id: _id, meta: _meta, ...endpoint } = found
+    return endpoint
   }
 
-  /** Stores the container's place, then calls `connect`. @throws NO_LEADER, RESOURCE_EXHAUSTED … */
+  /**
+   * Stores the container's attachment, then calls `connect`.
+   * @throws NO_LEADER or RESOURCE_EXHAUSTED, among others
+   */
   claim<T>(read: () => JoiningContainer, connect: () => Promise<T>): Promise<T> {
-    return this.#inTurn(read().id, async () => {
+    return this.#enqueue(read().id, async () => {
       await this.#claim(read())
       return await connect()
     })
   }
 
-  /** Reports what changed of a container; resolves when the store has it, or after a short wait. */
+  /** Reports any change to a container. Resolves once it is stored, or after a short timeout. */
   async report(containerId: string): Promise<void> {
-    if (this.#newsOf(containerId) === undefined) return
-    const late = Promise.withResolvers<void>()
-    const timer = this.#components.clock.after(REPORT_WAIT_MS, late.resolve)
-    await Promise.race([this.#tell(containerId), late.promise])
+    if (this.#pendingUpdate(containerId) === undefined) return
+    const timeout = Promise.withResolvers<void>()
+    const timer = this.#components.clock.after(REPORT_WAIT_MS, timeout.resolve)
+    await Promise.race([this.#sendUpdate(containerId), timeout.promise])
     timer.cancel()
   }
 
   async #claim(container: JoiningContainer): Promise<void> {
     const stored = this.stored(container.id)
-    if (isDeepStrictEqual(this.#placeOf(container, stored?.address ?? ''), stored)) return
+    if (isDeepStrictEqual(this.#buildEndpoint(container, stored?.address ?? ''), stored)) return
     await proposeContended({ propose: (actions) => this.#propose(actions) }, () => {
       const address = this.stored(container.id)?.address ?? this.#freeAddress()
-      return [{ type: 'attachContainer', ...this.#placeOf(container, address) }]
+      return [{ type: 'attachContainer', ...this.#buildEndpoint(container, address) }]
     })
   }
 
@@ -120,11 +121,11 @@ export class AttachmentReporter {
     for (const { address } of store.find('attachments', 'nodeId', nodeId)) usage?.hold(address)
     this.#lastAddress = usage?.freeAddress(this.#lastAddress)
     if (this.#lastAddress !== undefined) return this.#lastAddress
-    const message = `node ${nodeId}: has no free address for a container; stop some, or move tasks`
+    const message = `node ${nodeId}: no free address for a container; stop containers or move tasks`
     throw new SwarmError('RESOURCE_EXHAUSTED', message)
   }
 
-  #placeOf(container: JoiningContainer, address: string): ContainerEndpoint {
+  #buildEndpoint(container: JoiningContainer, address: string): ContainerEndpoint {
     const { store, nodeId } = this.#components
     const { id: containerId, name, endpoints, nameservers = [] } = container
     const networks = endpoints
@@ -135,32 +136,34 @@ export class AttachmentReporter {
 
   #outdated(): string[] {
     const { store, nodeId, placed } = this.#components
-    const stored = store.find('attachments', 'nodeId', nodeId).map((one) => one.containerId)
+    const stored = store
+      .find('attachments', 'nodeId', nodeId)
+      .map((attachment) => attachment.containerId)
     const ids = new Set([...stored, ...placed.keys()])
-    return [...ids].filter((id) => this.#newsOf(id) !== undefined)
+    return [...ids].filter((id) => this.#pendingUpdate(id) !== undefined)
   }
 
-  /** What the store should have of a container; undefined: it has that. */
-  #newsOf(id: string): ContainerEndpoint | undefined {
+  /** Returns the attachment to write for a container, or undefined if the store is up to date. */
+  #pendingUpdate(id: string): ContainerEndpoint | undefined {
     const { placed, held } = this.#components
     const [container, stored] = [placed.get(id), this.stored(id)]
-    const gone = stored && { ...stored, networks: [] }
-    if (container === undefined) return held.has(id) ? undefined : gone
+    const detached = stored && { ...stored, networks: [] }
+    if (container === undefined) return held.has(id) ? undefined : detached
     const endpoints = container.places.filter(isOfSwarm)
-    const place = this.#placeOf({ ...container, endpoints }, endpoints[0]?.address ?? '')
-    if (place.networks.length === 0) return gone
-    return isDeepStrictEqual(place, stored) ? undefined : place
+    const endpoint = this.#buildEndpoint({ ...container, endpoints }, endpoints[0]?.address ?? '')
+    if (endpoint.networks.length === 0) return detached
+    return isDeepStrictEqual(endpoint, stored) ? undefined : endpoint
   }
 
-  #tell(id: string): Promise<void> {
-    return this.#inTurn(id, async () => {
-      const news = this.#newsOf(id)
+  #sendUpdate(id: string): Promise<void> {
+    return this.#enqueue(id, async () => {
+      const update = this.#pendingUpdate(id)
       try {
-        if (news !== undefined) await this.#propose([{ type: 'attachContainer', ...news }])
+        if (update !== undefined) await this.#propose([{ type: 'attachContainer', ...update }])
       } catch (error) {
         if (!isSwarmError(error)) throw error
         const fields = { container: id, err: errorText(error) }
-        this.#components.log.debug(fields, 'cannot report the networks of a container yet')
+        this.#components.log.debug(fields, 'cannot report container networks yet')
       }
     })
   }
@@ -169,12 +172,12 @@ export class AttachmentReporter {
     return this.#components.proposer.propose(actions, { signal: this.#stopping.signal })
   }
 
-  async #inTurn<T>(id: string, change: () => Promise<T>): Promise<T> {
-    const result = Promise.resolve(this.#turns.get(id)).then(change)
-    const turn = Promise.allSettled([result])
-    this.#turns.set(id, turn)
-    await turn
-    if (this.#turns.get(id) === turn) this.#turns.delete(id)
+  async #enqueue<T>(id: string, change: () => Promise<T>): Promise<T> {
+    const result = Promise.resolve(this.#queues.get(id)).then(change)
+    const queued = Promise.allSettled([result])
+    this.#queues.set(id, queued)
+    await queued
+    if (this.#queues.get(id) === queued) this.#queues.delete(id)
     this.#loop.nudge()
     return await result
   }

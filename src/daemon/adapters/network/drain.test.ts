@@ -1,6 +1,6 @@
 /**
- * A task that is to stop, and three nodes that lead connections to it: real meshes, real balancers,
- * a real agent with real processes, and a replica of the store for each node.
+ * Tests stopping a task while three nodes route connections to it. It uses real meshes, real
+ * balancers, a real agent with real processes, and one store replica per node.
  */
 import { mkdir, mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -45,19 +45,19 @@ const SUBNET = '10.213.47.0/24'
 const SERVICE = 'published'
 const base = await mkdtemp(join(tmpdir(), 'skein-drain-'))
 const rootfs = join(base, 'rootfs')
-const lack = firstMissing('busybox')
-if (lack === undefined) {
+const missing = firstMissing('busybox')
+if (missing === undefined) {
   await mkdir(rootfs)
   await makeRootfs(rootfs)
 }
-const real = testUnless(lack).serial
+const real = testUnless(missing).serial
 
 test.after.always(() => rm(base, { recursive: true, force: true }))
 
-/** Serves its port, and ends at its stop signal at once. */
+/** Serves its port and exits as soon as it gets the stop signal. */
 const SCRIPT = 'httpd -f -p 127.0.0.1:$PORT & trap "kill $!; exit 0" TERM; wait'
 
-/** One store that decides, and a replica for each other node. */
+/** A cluster with one authoritative store and a replica for each other node. */
 class ReplicatedCluster extends TestCluster {
   readonly replicas = [new Store(), new Store()]
 
@@ -73,15 +73,15 @@ class ReplicatedCluster extends TestCluster {
   }
 }
 
-/** A balancer whose host starves: each change takes longer. */
+/** A balancer whose changes can be held up, as on an overloaded host. */
 class SlowBalancer implements LoadBalancer {
   readonly name: LoadBalancer['name']
   readonly reason: string
   readonly hasVirtualAddresses: boolean
   readonly #inner: LoadBalancer
-  /** What the next change waits for. */
+  /** Changes block until this promise resolves. */
   hold: Promise<void> = Promise.resolve()
-  /** When the last change had ended. */
+  /** When the last change finished. */
   endedMs = 0
 
   constructor(inner: LoadBalancer) {
@@ -91,8 +91,8 @@ class SlowBalancer implements LoadBalancer {
     this.hasVirtualAddresses = inner.hasVirtualAddresses
   }
 
-  apply(wanted: readonly VirtualServer[]): Promise<readonly BalancerFault[]> {
-    return this.#slowly(() => this.#inner.apply(wanted))
+  apply(desired: readonly VirtualServer[]): Promise<readonly BalancerFault[]> {
+    return this.#slowly(() => this.#inner.apply(desired))
   }
 
   change(change: ServerChange): Promise<readonly BalancerFault[]> {
@@ -111,20 +111,20 @@ class SlowBalancer implements LoadBalancer {
   }
 }
 
-interface Scene {
+interface Fixture {
   readonly meshes: readonly MeshHost[]
-  /** The other nodes'. */
+  /** The balancers of the other nodes. */
   readonly others: readonly SlowBalancer[]
-  /** Questions that other nodes were asked. */
-  readonly questions: () => number
-  /** A running task of the published service. */
+  /** Returns the number of drain requests that nodes have received. */
+  readonly requests: () => number
+  /** Starts a task of the published service and returns its ID. */
   readonly run: () => Promise<string>
-  /** Lets a task stop; when that was wanted, and when it had ended. */
-  readonly stop: (id: string) => Promise<{ readonly wantedMs: number; readonly endedMs: number }>
+  /** Stops a task. Returns when the stop was requested and when the task ended. */
+  readonly stop: (id: string) => Promise<{ readonly requestedMs: number; readonly endedMs: number }>
 }
 
-/** A node's balancer, which follows a replica and says how far when it is asked. */
-function balancing(mesh: MeshHost, store: Store, onAsked: () => void) {
+/** Starts a balancer that follows a replica and answers drain requests with its progress. */
+function startBalancer(mesh: MeshHost, store: Store, onRequest: () => void) {
   const dialer = new StreamDialer(() => Promise.reject(new Error('nothing connects here')))
   const balancer = new SlowBalancer(UserspaceBalancer.create({ ...components, dialer }))
   const { nodeId } = mesh.self
@@ -134,7 +134,7 @@ function balancing(mesh: MeshHost, store: Store, onAsked: () => void) {
   const own = () => network.progress
   const server = new ProgrammedServer({ ...components, own })
   mesh.handle(PROGRAMMED_METHOD, (body) => {
-    onAsked()
+    onRequest()
     return server.answer(body)
   })
   network.start()
@@ -162,8 +162,8 @@ async function startAgent(cluster: TestCluster, nodeId: string, balancers: Drain
   return agent
 }
 
-/** Three nodes; the agent is the first one's. */
-async function scene(t: ExecutionContext, clock = unlimitedClock): Promise<Scene> {
+/** Creates three nodes, with an agent on the first. */
+async function createFixture(t: ExecutionContext, clock = unlimitedClock): Promise<Fixture> {
   const [first, ...others] = [await loopbackMesh(), await loopbackMesh(), await loopbackMesh()]
   const meshes = [first, ...others]
   const { nodeId } = first.self
@@ -174,26 +174,28 @@ async function scene(t: ExecutionContext, clock = unlimitedClock): Promise<Scene
   const endpoint = { ports, allocatedFor: 0 }
   const object = { ...serviceDraft(SERVICE, serviceSpec(SERVICE)), endpoint }
   await cluster.propose([{ type: 'create', table: 'services', object }])
-  let asked = 0
-  const onAsked = (): void => void (asked += 1)
+  let requestCount = 0
+  const onRequest = (): void => void (requestCount += 1)
   const { store, replicas } = cluster
-  const here = balancing(first, store, onAsked)
-  const there = others.map((mesh, index) => balancing(mesh, replicas[index] ?? store, onAsked))
+  const local = startBalancer(first, store, onRequest)
+  const remote = others.map((mesh, index) =>
+    startBalancer(mesh, replicas[index] ?? store, onRequest),
+  )
   connectAll(meshes)
   await connected(meshes)
   const peers = new MeshPeerLinks(first)
-  const barrier = new DrainBarrier({ ...components, clock, store, peers, own: here.own })
+  const barrier = new DrainBarrier({ ...components, clock, store, peers, own: local.own })
   const agent = await startAgent(cluster, nodeId, barrier)
   t.teardown(async () => {
-    for (const one of [here, ...there]) await one.close()
+    for (const node of [local, ...remote]) await node.close()
     await agent.removeAll()
     barrier.close()
     for (const mesh of meshes) await mesh.close()
   })
   return {
     meshes,
-    others: there.map(({ balancer }) => balancer),
-    questions: () => asked,
+    others: remote.map(({ balancer }) => balancer),
+    requests: () => requestCount,
     async run() {
       const container = { Image: 'busybox:1', Command: ['sh', '-c', SCRIPT] }
       const fields = { serviceId: SERVICE, ports }
@@ -202,18 +204,18 @@ async function scene(t: ExecutionContext, clock = unlimitedClock): Promise<Scene
       return id
     },
     async stop(id) {
-      const wantedMs = performance.now()
+      const requestedMs = performance.now()
       await cluster.desire(id, 'shutdown')
       await cluster.untilState(id, 'shutdown')
-      return { wantedMs, endedMs: performance.now() }
+      return { requestedMs, endedMs: performance.now() }
     },
   }
 }
 
 real(
-  'a task gets its stop signal when the slowest node has let go of it, and not before',
+  'a task gets its stop signal only after the slowest node has stopped routing to it',
   async (t) => {
-    const { others, run, stop } = await scene(t)
+    const { others, run, stop } = await createFixture(t)
     const id = await run()
     const [starved] = others
     if (starved === undefined) throw new Error('no balancer')
@@ -226,29 +228,29 @@ real(
     gate.resolve()
     const { endedMs } = await stopped
     t.true(starved.endedMs >= openedMs)
-    t.true(endedMs >= starved.endedMs, 'it lived as long as connections were led to it')
+    t.true(endedMs >= starved.endedMs, 'the task ran for as long as connections were routed to it')
   },
 )
 
-real('a task is stopped after a while whatever a node does', async (t) => {
-  const { others, run, stop } = await scene(t, systemClock)
+real('a task is stopped after a timeout even if a node never acknowledges', async (t) => {
+  const { others, run, stop } = await createFixture(t, systemClock)
   const id = await run()
   await pause(50)
   const gate = Promise.withResolvers<void>()
   for (const balancer of others) balancer.hold = gate.promise
-  const { wantedMs, endedMs } = await stop(id)
+  const { requestedMs, endedMs } = await stop(id)
   gate.resolve()
-  t.true(endedMs - wantedMs >= ACKNOWLEDGE_MS_MAX, `${endedMs - wantedMs} ms`)
+  t.true(endedMs - requestedMs >= ACKNOWLEDGE_MS_MAX, `${endedMs - requestedMs} ms`)
 })
 
-real('nodes that are gone hold nothing up and are not asked', async (t) => {
-  const { meshes, questions, run, stop } = await scene(t)
+real('unreachable nodes are not queried and do not delay the stop', async (t) => {
+  const { meshes, requests, run, stop } = await createFixture(t)
   const ids = await Promise.all([1, 2, 3, 4, 5, 6].map(() => run()))
   await Promise.all(ids.slice(0, 5).map((id) => stop(id)))
-  const before = questions()
+  const before = requests()
   await Promise.all(meshes.slice(1).map((mesh) => mesh.close()))
   await until(() => meshes[0]?.peers().every(({ reachable }) => !reachable) ?? false)
-  // It would wait for ever for an answer.
+  // With this clock, waiting for a response would block forever.
   await stop(ids[5] ?? '')
-  t.is(questions(), before)
+  t.is(requests(), before)
 })

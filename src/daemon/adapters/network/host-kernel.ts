@@ -1,10 +1,10 @@
 /**
- * What the kernel of this host does for the network, decided once when the daemon starts: balancing
- * by IPVS or nftables on top of Skein's own data plane, or nothing, and the reason. Tasks are
- * connected through the data plane where there is one.
+ * Decides once, at daemon start-up, which networking the host's kernel provides: IPVS or nftables
+ * load balancing on top of Skein's data plane, or none, along with the reason. Tasks are connected
+ * through the data plane if there is one.
  *
- * A node that listens on a loopback address is one of several on this host (a trial, a test). They
- * share one kernel, whose ports and marks can only belong to one node, so such a node balances in
+ * A node that listens on a loopback address is one of several on this host, as in a demo or a test.
+ * Such nodes share a kernel, whose ports and marks can belong to only one node, so they balance in
  * userspace.
  */
 import type { SwarmSettings } from '../../../runtime/choose-executor.ts'
@@ -36,43 +36,41 @@ import type { Echo, EchoAnswer } from '../../../network/paths/echo-socket.ts'
 import { hostRecordFile } from './host-record.ts'
 import { PlaneTaskNetworks } from './plane-task-networks.ts'
 
-/** What choosing needs. */
 interface KernelComponents {
   readonly clock: Clock
   readonly log: Logger
-  /** What the swarm says when it is asked; the node id is empty outside a swarm. */
+  /** The current swarm settings. The node ID is empty outside a swarm. */
   readonly swarm: SwarmSettings
   /** Called after the host's settings are restored: node-local networks may still need them. */
   readonly onRestored?: () => Promise<void>
 }
 
-/** Where the daemon is, and what was asked for. */
 interface KernelOptions {
   readonly dataDirectory: string
   readonly listenAddress: string
-  /** No better one than this is taken. */
+  /** The best driver to try. */
   readonly balancer?: 'auto' | DriverChoice['driver']
 }
 
-/** A kernel driver that can also take everything of its own out of the kernel. */
+/** A kernel driver that can also remove all of its state from the kernel. */
 export interface KernelBalancer extends LoadBalancer {
   remove(): Promise<void>
 }
 
 interface Parts {
   readonly choice: DriverChoice
-  /** Whether the kernel can check what tasks send. */
+  /** Whether the kernel can filter the packets that tasks send. */
   readonly guardsPorts: boolean
-  /** Whether there can be a device whose packets this process encrypts. */
+  /** Whether this process can create the device whose packets it encrypts. */
   readonly encrypts: boolean
   readonly missingSchedulers: readonly Scheduler[]
   readonly settings: HostSettings
-  /** Connects tasks where there is no plane. */
+  /** Connects tasks when there is no data plane. */
   readonly simple: BridgeTaskNetworks
   readonly kernel?: { readonly native: Native; readonly networks: PlaneTaskNetworks }
 }
 
-/** The kernel as this node uses it. */
+/** This node's access to the kernel's networking features. */
 export class HostKernel {
   readonly #components: KernelComponents
   readonly #parts: Parts
@@ -82,37 +80,37 @@ export class HostKernel {
     this.#parts = parts
   }
 
-  /** Which driver, and why no better one. */
+  /** The chosen driver, and why no better one was available. */
   get choice(): DriverChoice {
     return this.#parts.choice
   }
 
-  /** What is wrong with the host's settings, for people. */
+  /** Human-readable warnings about the host's settings. */
   get faults(): readonly string[] {
     return this.#parts.settings.faults
   }
 
-  /** Whether this host can be on encrypted networks. */
+  /** Whether this host supports encrypted networks. */
   get encrypts(): boolean {
     return this.#parts.encrypts
   }
 
-  /** How tasks are connected through the plane; undefined: there is none. */
+  /** Connects tasks through the data plane; undefined if there is none. */
   get networks(): PlaneTaskNetworks | undefined {
     return this.#parts.kernel?.networks
   }
 
-  /** How tasks are connected. */
+  /** Connects tasks through the data plane, or through a simple bridge as a fallback. */
   get taskNetworks(): TaskNetworks {
     return this.networks ?? this.#parts.simple
   }
 
-  /** Makes this host forward packets until {@link leave}. @throws NetlinkError, STORAGE_FULL */
+  /** Enables IP forwarding until {@link leave}. @throws NetlinkError, STORAGE_FULL */
   async enableForwarding(): Promise<void> {
     await this.#parts.settings.forward('ipv4')
   }
 
-  /** Tries what the kernel can do. Never rejects for what it cannot. */
+  /** Probes the kernel's capabilities. A missing capability is not an error. */
   static async probe(components: KernelComponents, options: KernelOptions): Promise<HostKernel> {
     const { log, swarm } = components
     const load = loadNative()
@@ -140,8 +138,8 @@ export class HostKernel {
   }
 
   /**
-   * What carries packets of encrypted networks to other nodes, by such streams; undefined without a
-   * kernel.
+   * Creates the carrier that sends the packets of encrypted networks to other nodes over streams.
+   * Returns undefined in userspace mode.
    */
   openCarrier(openStream: CarrierComponents['openStream']): PacketCarrier | undefined {
     const { kernel } = this.#parts
@@ -149,21 +147,21 @@ export class HostKernel {
     return kernel && new PacketCarrier({ native: kernel.native, clock, log, openStream })
   }
 
-  /** Opens what asks other nodes' kernels whether the overlay gets there. @throws NetlinkError */
+  /** Opens the echo socket that tests overlay reachability of other nodes. @throws NetlinkError */
   openEcho(address: string, onAnswer: (answer: EchoAnswer) => void): Promise<Echo> {
     const { kernel } = this.#parts
     if (kernel !== undefined) return openEcho(kernel.native, { address }, onAnswer)
     throw new SwarmError('FAILED_PRECONDITION', 'overlay: this node balances in userspace')
   }
 
-  /** Opens the plane of a node; undefined without a kernel. @throws NetlinkError */
+  /** Opens a node's data plane; undefined in userspace mode. @throws NetlinkError */
   async openPlane(nodeId: string, carrier?: PacketCarrier): Promise<Plane | undefined> {
     const { kernel, settings, guardsPorts } = this.#parts
     if (kernel === undefined) return undefined
     return await Plane.open(kernel.native, { nodeId, settings, guardsPorts, carrier })
   }
 
-  /** Opens the balancer of a node; undefined without a kernel. @throws SwarmError */
+  /** Opens a node's kernel balancer; undefined in userspace mode. @throws SwarmError */
   async openBalancer(nodeId: string): Promise<KernelBalancer | undefined> {
     const { kernel, choice } = this.#parts
     if (kernel === undefined) return undefined
@@ -175,50 +173,51 @@ export class HostKernel {
   }
 
   /**
-   * Records durably, before anything is created, whose devices and tables this host will have.
+   * Durably records which node will own this host's devices and tables, before any are created.
    * @throws STORAGE_FULL, INTERNAL
    */
   claim(nodeId: string): Promise<void> {
     return this.#parts.settings.claim(nodeId)
   }
 
-  /** The node whose devices and tables this host may have; undefined: none. */
+  /** Returns the ID of the node that may have devices and tables on this host, if any. */
   claimant(): Promise<string | undefined> {
     return this.#parts.settings.claimant()
   }
 
   /**
-   * Takes everything of this node out of the kernel, also what an earlier daemon left, and puts the
-   * host's settings back. Its tasks must be gone. @throws RUNTIME_FAILED with what stayed
+   * Removes all of this node's kernel state, including any left by an earlier daemon, and restores
+   * the host's settings. The node's tasks must already be gone.
+   * @throws RUNTIME_FAILED listing what could not be removed
    */
   async leave(): Promise<void> {
     const { kernel, settings } = this.#parts
     const nodeId = this.#components.swarm.nodeId() || (await settings.claimant())
-    const faults: string[] = []
+    const errors: string[] = []
     const attempt = async (step: () => Promise<unknown>): Promise<void> => {
       try {
         await step()
       } catch (error) {
         if (!isSwarmError(error)) throw error
-        faults.push(errorText(error))
+        errors.push(errorText(error))
       }
     }
     if (kernel !== undefined && nodeId !== undefined) {
       await attempt(() => this.#removeBalancers(kernel.native, nodeId))
       await using plane = await Plane.open(kernel.native, { nodeId, settings })
-      faults.push(...(await plane.remove()))
+      errors.push(...(await plane.remove()))
     }
     await attempt(() => settings.restore())
     await attempt(async () => await this.#components.onRestored?.())
-    if (faults.length === 0) return
+    if (errors.length === 0) return
     throw new SwarmError(
       'RUNTIME_FAILED',
-      `this host: some changes could not be undone: ${faults.join('; ')}`,
+      `this host: some changes could not be undone: ${errors.join('; ')}`,
     )
   }
 
-  /** {@link leave} for a node that continues anyway: what could not be undone is logged. */
-  async leaveOrSay(): Promise<void> {
+  /** Like {@link leave}, but logs failures instead of throwing. */
+  async leaveOrWarn(): Promise<void> {
     try {
       await this.leave()
     } catch (error) {
@@ -234,7 +233,7 @@ export class HostKernel {
     await this.networks?.[Symbol.asyncDispose]()
   }
 
-  /** The one that is used, and IPVS where an earlier daemon used it. */
+  /** Removes the current balancer's state, and IPVS state if an earlier daemon used IPVS. */
   async #removeBalancers(native: Native, nodeId: string): Promise<void> {
     const { choice, settings } = this.#parts
     const hadIpvs = choice.driver !== 'ipvs' && (await settings.hasChanged(IPVS_TIMEOUTS_NAME))
@@ -263,7 +262,7 @@ export class HostKernel {
   }
 }
 
-/** The driver that this host and these options allow, and what it lacks besides. */
+/** Chooses the best driver that the host and options allow, and reports the missing features. */
 async function chooseFor(
   load: NativeLoad,
   options: KernelOptions,

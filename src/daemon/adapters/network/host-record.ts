@@ -1,7 +1,7 @@
 /**
- * What this node changed of its host, in one JSON file of the data directory: written whole and
- * synced before anything is changed, removed when everything is back. A damaged file says that
- * something was changed, but not what: it is an error until somebody looks at it.
+ * Stores this node's changes to the host in one JSON file in the data directory. The file is
+ * written in full and synced before each change, and removed once everything is restored. A damaged
+ * file means that unknown settings were changed, so it is an error until an operator deals with it.
  */
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -11,11 +11,12 @@ import { isRecord } from '../../../identity/fields.ts'
 import { readPrivateFile } from '../../../identity/key-file.ts'
 import type { ChangedSetting, HostRecord, HostRecordStore } from '../../../network/host-settings.ts'
 
-/** Its name in the data directory. */
 const FILE = 'host.json'
 const VERSION = 1
 
-/** The record of a data directory, which must be there when it is written. */
+/**
+ * Returns the record store of a data directory. The directory must exist before the first write.
+ */
 export function hostRecordFile(dataDirectory: string): HostRecordStore {
   const path = join(dataDirectory, FILE)
   return {
@@ -42,16 +43,20 @@ function decode(value: unknown): HostRecord {
   const { changed } = value
   if (!Array.isArray(changed)) throw new Error('"changed" is not a list')
   return {
-    nodeId: textOf(value, 'nodeId'),
-    kernel: textOf(value, 'kernel'),
-    changed: changed.map((one): ChangedSetting => {
-      if (!isRecord(one)) throw new Error('a setting is not an object')
-      return { name: textOf(one, 'name'), was: textOf(one, 'was'), made: textOf(one, 'made') }
+    nodeId: stringField(value, 'nodeId'),
+    kernel: stringField(value, 'kernel'),
+    changed: changed.map((entry): ChangedSetting => {
+      if (!isRecord(entry)) throw new Error('a setting is not an object')
+      return {
+        name: stringField(entry, 'name'),
+        was: stringField(entry, 'was'),
+        made: stringField(entry, 'made'),
+      }
     }),
   }
 }
 
-function textOf(value: Readonly<Record<string, unknown>>, name: string): string {
+function stringField(value: Readonly<Record<string, unknown>>, name: string): string {
   const found = value[name]
   if (typeof found !== 'string') throw new Error(`${name} is not a string`)
   return found

@@ -39,24 +39,24 @@ const BLOCK = new Uint8Array(64 * 1024)
 interface Ends {
   readonly near: MeshHost
   readonly far: MeshHost
-  /** Node id of `far`. */
+  /** Node ID of the `far` end. */
   readonly to: string
 }
 
-/** Gets some traffic under way, and returns the check to make after the loss. */
+/** Starts some traffic and returns the check to run after the link is lost. */
 type Traffic = (t: ExecutionContext, ends: Ends) => Promise<() => Promise<void>>
 
-/** Proposals, drain questions, key exchanges and notices all travel as such requests. */
+/** Proposals, drain requests, key exchanges and notices all use this kind of request. */
 const requests: Traffic = async (t, { near, far, to }) => {
-  const [begun, answer] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+  const [started, answer] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
   far.handle('echo', (body) => Promise.resolve(body))
   far.handle('slow', () => {
-    begun.resolve()
+    started.resolve()
     return answer.promise
   })
   t.is(await near.request(to, 'echo', 1), 1)
   const pending = failure(near.request(to, 'slow', null, { timeoutMs: 300_000 }))
-  await begun.promise
+  await started.promise
   return async () => {
     t.is((await pending).code, 'UNAVAILABLE')
     answer.reject(new Error('fails after the caller is gone'))
@@ -88,7 +88,7 @@ const imageDownloads: Traffic = async (t, { near, far, to }) => {
 }
 
 const snapshots: Traffic = async (t, { near, far, to }) => {
-  const [begun, lost] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+  const [started, lost] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
   const received = Promise.withResolvers<unknown>()
   const [sender] = [near, far].map((mesh) => {
     const transport = new RaftTransport({ mesh, log: silentLogger })
@@ -98,7 +98,7 @@ const snapshots: Traffic = async (t, { near, far, to }) => {
       async onSnapshot(_from, transfer) {
         const content = contentOf(transfer)
         await content[Symbol.asyncIterator]().next()
-        begun.resolve()
+        started.resolve()
         await lost.promise
         received.resolve(buffer(content))
         await received.promise
@@ -108,7 +108,7 @@ const snapshots: Traffic = async (t, { near, far, to }) => {
   }) as [RaftTransport, RaftTransport]
   const transfer = sampleTransfer(Array.from({ length: 20 }, () => BLOCK))
   const sent = failure(sender.sendSnapshot(to, transfer, { signal }))
-  await begun.promise
+  await started.promise
   return async () => {
     t.is((await sent).code, 'UNAVAILABLE')
     lost.resolve()
@@ -133,8 +133,8 @@ const serviceLogs: Traffic = async (t, { near, far, to }) => {
     },
   })
   far.handleStream(LOGS_METHOD, (header, stream) => server.serve(header, stream))
-  const question = { taskId: 'a'.repeat(25), stdout: true, stderr: true, follow: true }
-  const followed = failure(buffer((await near.openStream(to, LOGS_METHOD, question)).source))
+  const request = { taskId: 'a'.repeat(25), stdout: true, stderr: true, follow: true }
+  const followed = failure(buffer((await near.openStream(to, LOGS_METHOD, request)).source))
   await until(() => reading === 1)
   return async () => {
     t.is((await followed).code, 'UNAVAILABLE')
@@ -143,12 +143,12 @@ const serviceLogs: Traffic = async (t, { near, far, to }) => {
 }
 
 const balancedFlows: Traffic = async (t, { near, far, to }) => {
-  const scene = new ServiceScene()
+  const fixture = new ServiceScene()
   const [tcp, udp] = [await TestBackend.start('tcp'), await udpBackend('udp')]
-  scene.process(tcp, 8080, to)
+  fixture.process(tcp, 8080, to)
   const status = running([{ targetPort: 80, hostPort: udp.backend.port }])
-  scene.task('udp', { nodeId: to, ports: [port(8053, { protocol: 'udp' })], status })
-  const server = new DialServer({ store: scene.store, clock: unlimitedClock }, { nodeId: to })
+  fixture.task('udp', { nodeId: to, ports: [port(8053, { protocol: 'udp' })], status })
+  const server = new DialServer({ store: fixture.store, clock: unlimitedClock }, { nodeId: to })
   let serving = 0
   far.handleStream(DIAL_METHOD, async (header, stream) => {
     serving += 1
@@ -181,7 +181,7 @@ const balancedFlows: Traffic = async (t, { near, far, to }) => {
 }
 
 const packets: Traffic = async (t, { near, far, to }) => {
-  const [begun, received] = [Promise.withResolvers<void>(), Promise.withResolvers<unknown>()]
+  const [started, received] = [Promise.withResolvers<void>(), Promise.withResolvers<unknown>()]
   let opened = 0
   far.handleStream('packets', async (_header, { source }) => {
     received.resolve(buffer(source))
@@ -191,12 +191,12 @@ const packets: Traffic = async (t, { near, far, to }) => {
   const lane = new PacketLane(systemClock, async (closing) => {
     opened += 1
     const stream = await near.openStream(to, 'packets', {}, { signal: closing })
-    begun.resolve()
+    started.resolve()
     return stream
   })
   t.teardown(() => lane.close())
   lane.send(BLOCK)
-  await begun.promise
+  await started.promise
   return async () => {
     t.is((await broken).code, 'UNAVAILABLE')
     await until(() => {

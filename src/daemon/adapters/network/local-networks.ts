@@ -1,4 +1,4 @@
-/** The networks of this node alone, put together: what they need of the host and of the swarm. */
+/** Wires the node-local networks to the host and the swarm. */
 import type { Clock } from '../../../base/clock.ts'
 import type { Logger } from '../../../base/log.ts'
 import type { Random } from '../../../base/random.ts'
@@ -15,7 +15,6 @@ import { ignoreProcErrors, processWithSocket } from '../../../host/socket-proces
 import type { LatestMembership } from '../latest-membership.ts'
 import { readFile } from 'node:fs/promises'
 
-/** What they are built from. */
 interface LocalNetworksParts extends Pick<LocalNetworksComponents, 'overlays'> {
   readonly clock: Clock
   readonly random: Random
@@ -25,23 +24,23 @@ interface LocalNetworksParts extends Pick<LocalNetworksComponents, 'overlays'> {
   readonly membership: LatestMembership
 }
 
-/** Opens them; they stay usable when the node leaves a swarm. @throws STORAGE_FULL */
+/** Opens the networks. They stay usable when the node leaves a swarm. @throws STORAGE_FULL */
 export async function openLocalNetworks(
   parts: LocalNetworksParts,
   dataDirectory: string,
 ): Promise<NodeLocalNetworks> {
-  return await NodeLocalNetworks.open(componentsOf(parts), { dataDirectory })
+  return await NodeLocalNetworks.open(buildComponents(parts), { dataDirectory })
 }
 
-/** Removes what they left in the kernel. Their containers must have ended. */
+/** Removes the networks' kernel state. Their containers must have stopped. */
 export async function purgeLocalNetworks(
   parts: LocalNetworksParts,
   dataDirectory: string,
 ): Promise<void> {
-  await NodeLocalNetworks.purge(componentsOf(parts), { dataDirectory })
+  await NodeLocalNetworks.purge(buildComponents(parts), { dataDirectory })
 }
 
-function componentsOf({
+function buildComponents({
   kernel,
   membership,
   native,
@@ -53,34 +52,34 @@ function componentsOf({
     enableForwarding: () => kernel.enableForwarding(),
     swarmRanges: membership.addressPools,
     holderOf: async (port) => {
-      const service = serviceWith(membership.store, port)
+      const service = describeService(membership.store, port)
       if (service !== undefined || native.type === 'absent') return service
-      return await programWith(native.native, port)
+      return await describeListener(native.native, port)
     },
   }
 }
 
-/** The service whose published port it is. */
-function serviceWith(store: StoreView | undefined, port: HostPort): string | undefined {
+/** Describes the service that publishes the port, if any. */
+function describeService(store: StoreView | undefined, port: HostPort): string | undefined {
   const found = store
     ?.list('services')
     .find(({ endpoint }) =>
       endpoint?.ports.some(
-        (one) => one.publishedPort === port.hostPort && one.protocol === port.protocol,
+        (entry) => entry.publishedPort === port.hostPort && entry.protocol === port.protocol,
       ),
     )
   return found && `service ${found.spec.Name}`
 }
 
-/** The program that listens there, as far as this process may look. */
-async function programWith(native: Native, port: HostPort): Promise<string | undefined> {
+/** Describes the process that is listening on the port, if this process is allowed to see it. */
+async function describeListener(native: Native, port: HostPort): Promise<string | undefined> {
   const { protocol, hostPort } = port
   if (protocol === 'sctp') return undefined
   try {
     await using socket = await NetlinkSocket.open(native, { protocol: 'diag' })
     for (const family of ['ipv4', 'ipv6'] as const) {
       const open = (await socket.dump(dumpOpenSockets({ protocol, family }))).map(decodeOpenSocket)
-      const found = open.find((one) => one.port === hostPort)
+      const found = open.find((entry) => entry.port === hostPort)
       const pid = found && (await processWithSocket(found.inode))
       if (pid === undefined) continue
       const name =
@@ -89,7 +88,7 @@ async function programWith(native: Native, port: HostPort): Promise<string | und
     }
   } catch (error) {
     if (!isNetlinkError(error)) throw error
-    // The kernel cannot say.
+    // The kernel could not report the socket's owner.
   }
   return undefined
 }

@@ -1,9 +1,10 @@
 /**
- * The network of one membership: data plane, balancers and resolver, each of which follows the
- * store. Kernel features are optional: published ports always work in userspace.
+ * The network of one membership: the data plane, balancers and resolver, each of which follows the
+ * store. Kernel features are optional, since published ports always work in userspace.
  *
- * Nothing in the kernel changes until the agent has read its tasks, and the kernel's state stays
- * when this stops: an upgrade of the daemon loses no packet. It is removed when the node leaves.
+ * Nothing in the kernel changes until the agent has loaded its tasks, and the kernel state stays in
+ * place on shutdown, so upgrading the daemon drops no packets. The state is removed when the node
+ * leaves the swarm.
  */
 import type { Agent } from '../../../agent/agent.ts'
 import type { Clock } from '../../../base/clock.ts'
@@ -37,29 +38,27 @@ import type { Keeper } from '../../../host/keeper/keeper.ts'
 import type { KernelBalancer, HostKernel } from './host-kernel.ts'
 import type { TaskPlane } from './plane-task-networks.ts'
 
-/** What the network of a membership is built from. */
 export interface MembershipNetworkComponents {
   readonly store: StoreView
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
   readonly kernel: HostKernel
-  /** This node's tasks as it knows them itself. */
+  /** This node's local view of its tasks. */
   readonly ownTasks: Pick<Agent, 'tasks' | 'onChange'>
   readonly dialer: RemoteDialer
   readonly links: PathLinks
-  /** Opens a stream to {@link MembershipNetwork.accept} of another node. @throws UNAVAILABLE */
+  /** Opens a stream to another node's {@link MembershipNetwork.accept}. @throws UNAVAILABLE */
   readonly openPackets: CarrierComponents['openStream']
   readonly swapKeys: WireguardComponents['swapKeys']
-  /** Absent: containers resolve no names while this daemon is away. */
+  /** Without a keeper, containers cannot resolve names while the daemon is down. */
   readonly keeper?: Keeper | undefined
 }
 
-/** Whose network, and where it listens. */
 interface MembershipNetworkOptions {
   readonly nodeId: string
   readonly listenAddress: string
-  /** Whether published ports answer in IPv6, too. */
+  /** Whether published ports also listen on IPv6. */
   readonly hasIpv6: boolean
 }
 
@@ -81,12 +80,14 @@ export class MembershipNetwork {
   readonly #kernel: KernelParts | undefined
   readonly #network: NetworkReconciler
   readonly #dns: DnsService | undefined
-  /** What the resolver was moved to last; settles when it is there. Never rejects. */
+  /**
+   * The subnet that the resolver last moved to. `done` resolves after the move and never rejects.
+   */
   #resolving: { readonly subnet: string | undefined; readonly done: Promise<unknown> } = {
     subnet: undefined,
     done: Promise.resolve(),
   }
-  #unfollow: (() => void) | undefined
+  #unsubscribe: (() => void) | undefined
 
   private constructor(
     components: MembershipNetworkComponents,
@@ -109,10 +110,10 @@ export class MembershipNetwork {
       { ...shared, balancer: this.#balancer, links: kernel?.ways ?? components.links },
       { ...options, routed },
     )
-    this.#dns = kernel === undefined ? undefined : this.#makeDns(kernel)
+    this.#dns = kernel === undefined ? undefined : this.#createDns(kernel)
   }
 
-  /** Opens what the kernel allows, the rest in userspace; see {@link startServing}. */
+  /** Opens the kernel's parts, falling back to userspace. See also {@link startServing}. */
   static async start(
     components: MembershipNetworkComponents,
     options: MembershipNetworkOptions,
@@ -121,69 +122,69 @@ export class MembershipNetwork {
   }
 
   /**
-   * Programs the kernel, balances, and answers names. Call it once this node's tasks are known:
-   * any other container is cut off.
+   * Starts programming the kernel, load balancing and serving DNS. Call it only once this node's
+   * tasks are known, because any unknown container is cut off.
    */
   startServing(): void {
     this.#kernel?.reconciler.start()
     this.#network.start()
-    this.#unfollow = this.#components.store.onCommit(() => this.#maybeResolve())
+    this.#unsubscribe = this.#components.store.onCommit(() => this.#maybeResolve())
     this.#maybeResolve()
   }
 
-  /** @throws RUNTIME_FAILED when a port that the task publishes in host mode is taken */
+  /** @throws RUNTIME_FAILED if a port that the task publishes in host mode is in use */
   async checkHostPorts({ ports }: Pick<Task, 'ports'>): Promise<void> {
     const { listenAddress: address } = this.#options
     for (const { publishMode, protocol, publishedPort: port } of ports) {
       if (publishMode !== 'host' || port === 0) continue
-      const fault = await this.#userspace.tryPort({ protocol, address, port })
-      if (fault === undefined) continue
-      throw new SwarmError('RUNTIME_FAILED', `${fault}; free it, or publish another port`)
+      const problem = await this.#userspace.tryPort({ protocol, address, port })
+      if (problem === undefined) continue
+      throw new SwarmError('RUNTIME_FAILED', `${problem}; free the port or publish a different one`)
     }
   }
 
-  /** Takes packets that another node sends by the mesh. @throws UNAVAILABLE */
+  /** Accepts packets that another node sends over the mesh. @throws UNAVAILABLE */
   async accept(nodeId: string, stream: Pick<RemoteConnection, 'source'>): Promise<void> {
     const { carrier, ways } = this.#kernel ?? {}
     ways?.carryFrom(nodeId)
     if (carrier !== undefined) return carrier.accept(nodeId, stream)
-    throw new SwarmError('UNAVAILABLE', 'packets: this node takes none by the mesh')
+    throw new SwarmError('UNAVAILABLE', 'packets: this node does not accept packets over the mesh')
   }
 
-  /** Takes another node's key of WireGuard and gives ours; empty: there is none. */
+  /** Accepts another node's WireGuard key and returns ours, or an empty string if we have none. */
   swapKeys(nodeId: string, key: unknown): string {
     return this.#kernel?.wireguard.answer(nodeId, key) ?? ''
   }
 
-  /** How this node's containers reach those of another, and why so; undefined: no such node. */
-  wayTo(nodeId: string): OverlayPath | undefined {
+  /** Returns the path from this node's containers to another node's, if that node exists. */
+  pathTo(nodeId: string): OverlayPath | undefined {
     const { store } = this.#components
     const [self, node] = [this.#options.nodeId, nodeId].map((id) => store.get('nodes', id))
     if (self === undefined || node === undefined) return undefined
     const { ways, wireguard } = this.#kernel ?? {}
     if (ways === undefined) return { way: 'none', why: 'this node balances in userspace' }
-    const way = overlayPath(node, self, (id) => ways.passingTo(id))
-    return wireguard?.isOpen(nodeId) === true ? withWireguard(way) : way
+    const path = overlayPath(node, self, (id) => ways.passingTo(id))
+    return wireguard?.isOpen(nodeId) === true ? withWireguard(path) : path
   }
 
-  /** What does not work on this node, for people. */
+  /** Returns human-readable descriptions of this node's network problems. */
   faults(): readonly string[] {
     const ports = this.#network.status().faults.map(({ message }) => message)
     return [...(this.#kernel?.reconciler.faults ?? []), ...new Set(ports)]
   }
 
-  /** Up to which entry of the store plane and balancers have everything. */
+  /** Tracks the store index up to which the data plane and balancers are fully programmed. */
   get programmed(): Programmed {
     const plane = this.#kernel === undefined ? [] : [this.#kernel.reconciler.progress]
     return programmedByAll([this.#network.progress, ...plane])
   }
 
-  /** The swarm's names; undefined: this node answers none. */
+  /** Returns the swarm's DNS names, or undefined if this node does not serve DNS. */
   async names(): Promise<KnownNames | undefined> {
     return await this.#dns?.currentNames()
   }
 
-  /** The resolver for containers that start from now on; undefined: the host's servers. */
+  /** Returns the resolver address for new containers, or undefined to use the host's servers. */
   async resolver(): Promise<string | undefined> {
     const subnet = this.#components.store.get('nodes', this.#options.nodeId)?.subnet
     if (this.#dns === undefined || subnet === undefined) return undefined
@@ -193,11 +194,11 @@ export class MembershipNetwork {
   }
 
   /**
-   * Stops following; with `remove` the kernel forgets this node, too. Gives what became of the
-   * connections through this process.
+   * Stops following the store. With `remove`, it also removes this node's kernel state. Returns the
+   * outcome of draining the proxied connections.
    */
   async stop(options: { readonly remove: boolean; readonly drainMs: number }): Promise<Drained> {
-    this.#unfollow?.()
+    this.#unsubscribe?.()
     await this.#resolving.done
     await Promise.all([this.#network.stop(), this.#dns?.close({ forGood: options.remove })])
     const drained = await this.#userspace.drain(options.drainMs)
@@ -218,7 +219,7 @@ export class MembershipNetwork {
     this.#resolving = { subnet, done: this.resolver() }
   }
 
-  #makeDns(kernel: KernelParts): DnsService {
+  #createDns(kernel: KernelParts): DnsService {
     const { store, ownTasks, clock, random, log, keeper } = this.#components
     const { nodeId } = this.#options
     return new DnsService(
@@ -239,7 +240,7 @@ export class MembershipNetwork {
   }
 }
 
-/** The kernel's parts; undefined where there are none, or when they cannot be opened. */
+/** Opens the kernel's parts. Returns undefined in userspace mode or if they cannot be opened. */
 async function openKernel(
   components: MembershipNetworkComponents,
   { nodeId }: MembershipNetworkOptions,
@@ -256,7 +257,14 @@ async function openKernel(
     const changed = (): void => reconciler.note()
     const wireguard = new WireguardPaths({ clock, log, links, openEcho, swapKeys, changed })
     const reconciler = new PlaneReconciler(
-      { store, plane: followedBy({ ways, wireguard }, plane), clock, log, ownTasks, relays: ways },
+      {
+        store,
+        plane: withPathUpdates({ ways, wireguard }, plane),
+        clock,
+        log,
+        ownTasks,
+        relays: ways,
+      },
       { nodeId },
     )
     if (kernel.networks !== undefined) kernel.networks.plane = taskPlane(plane, reconciler)
@@ -269,23 +277,23 @@ async function openKernel(
   }
 }
 
-/** The plane, each state of which the ways are told when the kernel has it. */
-function followedBy(
+/** Wraps the plane so that path selection is notified of each state once it is applied. */
+function withPathUpdates(
   { ways, wireguard }: Pick<KernelParts, 'ways' | 'wireguard'>,
   plane: Plane,
 ): AppliedPlane {
   return {
-    apply: async (wanted, touched) => {
-      const report = await plane.apply({ ...wanted, wireguard: wireguard.peers }, touched)
-      if (plane.mtu !== undefined) ways.follow(wanted, plane.mtu)
-      await wireguard.follow(wanted, plane.tunnels)
+    apply: async (desired, touched) => {
+      const report = await plane.apply({ ...desired, wireguard: wireguard.peers }, touched)
+      if (plane.mtu !== undefined) ways.follow(desired, plane.mtu)
+      await wireguard.follow(desired, plane.tunnels)
       return report
     },
     forget: () => plane.forget(),
   }
 }
 
-/** The plane as tasks that are connected need it. */
+/** Adapts the plane to the interface used for connecting tasks. */
 function taskPlane(plane: Plane, reconciler: PlaneReconciler): TaskPlane {
   return {
     ensure: () => reconciler.ensure(),

@@ -1,4 +1,4 @@
-/** Open ports as the kernel tells them by netlink, and as its files do. */
+/** Tests listing open ports, both through netlink and through `/proc`. */
 import { spawn } from 'node:child_process'
 import { createSocket } from 'node:dgram'
 import { createServer } from 'node:net'
@@ -12,11 +12,11 @@ import { firstMissing, testUnless } from '../../../base/testing/needs.ts'
 import { loadNative } from '../../../host/addon.ts'
 import { openPortReader } from './open-ports.ts'
 
-/** No process has it. */
+/** A PID above the kernel's maximum. */
 const NO_PID = 2 ** 22 + 1
 
-function condition(...asked: readonly string[]): ListenCondition {
-  const ports = asked.map((text): ServedPort => {
+function condition(...requested: readonly string[]): ListenCondition {
+  const ports = requested.map((text): ServedPort => {
     const [port, protocol] = text.split('/')
     return { protocol: protocol === 'udp' ? 'udp' : 'tcp', port: Number(port) }
   })
@@ -32,7 +32,7 @@ test('without the addon there is no reader', (t) => {
 })
 
 testUnless(missingAddon ?? firstMissing('ipv6'))(
-  'sockets of both families are told from connections, by either way',
+  'both methods distinguish listeners from connections in both address families',
   async (t) => {
     const { openPorts } = openPortReader(loadNative())
     const listen = async (host: string): Promise<number> => {
@@ -46,20 +46,20 @@ testUnless(missingAddon ?? firstMissing('ipv6'))(
       await new Promise<void>((resolve) => socket.bind(0, () => resolve()))
       t.teardown(() => socket.close())
       const { port } = socket.address()
-      const there = type === 'udp4' ? '127.0.0.1' : '::1'
-      if (isConnected) await new Promise<void>((resolve) => socket.connect(9, there, resolve))
+      const peer = type === 'udp4' ? '127.0.0.1' : '::1'
+      if (isConnected) await new Promise<void>((resolve) => socket.connect(9, peer, resolve))
       return port
     }
     const all = await Promise.all([listen('0.0.0.0'), listen('::')])
     const loopback = await Promise.all(['127.0.0.1', '::1', '::ffff:127.0.0.1'].map(listen))
     const datagrams = await Promise.all([bind('udp4', false), bind('udp6', false)])
     const connected = await Promise.all([bind('udp4', true), bind('udp6', true)])
-    const asked = condition(
+    const requested = condition(
       ...[...all, ...loopback].map((port) => `${port}/tcp`),
       ...[...datagrams, ...connected].map((port) => `${port}/udp`),
     )
     for (const reader of [openPorts, undefined]) {
-      const query = { pid: process.pid, condition: asked, byLoopback: true }
+      const query = { pid: process.pid, condition: requested, byLoopback: true }
       const busy = connected.map((port) => `${port}/udp`)
       t.deepEqual(texts(await missingPorts(query, reader)), busy)
       t.deepEqual(texts(await missingPorts({ ...query, byLoopback: false }, reader)), [
@@ -71,14 +71,17 @@ testUnless(missingAddon ?? firstMissing('ipv6'))(
   },
 )
 
-kernelTest('ports are those of the process’s own namespace', async (t, { native, netns, run }) => {
+kernelTest('ports are read from the process’s own namespace', async (t, { native, netns, run }) => {
   const { openPorts } = openPortReader({ type: 'loaded', native })
   run('ip link set lo up')
-  const words = [`--net=${netns}`, 'busybox', 'httpd', '-f', '-p', '0.0.0.0:8079']
-  const child = spawn('nsenter', words, { stdio: 'ignore' })
+  const args = [`--net=${netns}`, 'busybox', 'httpd', '-f', '-p', '0.0.0.0:8079']
+  const child = spawn('nsenter', args, { stdio: 'ignore' })
   t.teardown(() => child.kill('SIGKILL'))
   const query = { pid: child.pid ?? 0, condition: condition('8079/tcp'), byLoopback: false }
-  await until(async () => (await missingPorts(query, openPorts)).length === 0, 'it listens')
+  await until(
+    async () => (await missingPorts(query, openPorts)).length === 0,
+    'the server is listening',
+  )
   t.deepEqual(await openPorts?.(query.pid, 'tcp'), [{ port: 8_079, isLoopback: false }])
   t.deepEqual(await openPorts?.(query.pid, 'udp'), [])
   t.deepEqual(texts(await missingPorts({ ...query, pid: process.pid }, openPorts)), ['8079/tcp'])

@@ -1,6 +1,6 @@
 /**
- * Which ports are open in a process's network namespace, asked of the kernel by netlink
- * (sock_diag): it gives listeners alone, where its files make it walk all connections.
+ * Lists the open ports in a process's network namespace using netlink (sock_diag). This returns
+ * only the listeners, whereas reading `/proc` makes the kernel walk every connection.
  */
 import type { OpenPort, OpenPortReader } from '../../../agent/health/listening.ts'
 import { netnsOfProcess } from '../../../host/addon.ts'
@@ -10,17 +10,17 @@ import { decodeOpenSocket, dumpOpenSockets } from '../../../network/netlink/sock
 import type { OpenSocket } from '../../../network/netlink/sock-diag.ts'
 import { NetlinkSocket } from '../../../network/netlink/socket.ts'
 
-/** `::ffff:127.0.0.0/104` as it is printed. */
+/** Matches the text form of addresses in `::ffff:127.0.0.0/104`. */
 const MAPPED_LOOPBACK = /^::ffff:7f[0-9a-f]{2}:/
 
-/** A reader, for the agent's components; none without the addon. */
+/** Returns the reader as a component for the agent, or nothing without the addon. */
 export function openPortReader(load: NativeLoad): { readonly openPorts?: OpenPortReader } {
   if (load.type === 'absent') return {}
   const { native } = load
   const openPorts: OpenPortReader = async (pid, protocol) => {
     try {
-      const place = { protocol: 'diag', netns: netnsOfProcess(pid) } as const
-      await using socket = await NetlinkSocket.open(native, place)
+      const options = { protocol: 'diag', netns: netnsOfProcess(pid) } as const
+      await using socket = await NetlinkSocket.open(native, options)
       const ports: OpenPort[] = []
       for (const family of ['ipv4', 'ipv6'] as const) {
         const found = await socket.dump(dumpOpenSockets({ protocol, family }))

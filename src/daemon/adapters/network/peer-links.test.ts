@@ -1,17 +1,17 @@
-/* The load balancer's view of real meshes whose wires are cut and mended. */
+/* Tests the load balancer's view of real meshes whose links are cut and restored. */
 import test from 'ava'
 import { until } from '../../../base/testing/until.ts'
 import { FaultyLinks } from '../../../mesh/testing/faulty-links.ts'
 import { MeshPeerLinks } from './peer-links.ts'
 
-test('a node’s link is direct, relayed, or none, and each change is told', async (t) => {
+test('a node’s link is direct, relayed or none, and each change is reported', async (t) => {
   await using net = await FaultyLinks.make(3)
   const links = new MeshPeerLinks(net.mesh(0))
   const [b, c] = [net.id(1), net.id(2)]
   const seen: string[] = []
-  const undo = links.onChange(() => {
-    const now = links.linkTo(c)
-    if (seen.at(-1) !== now) seen.push(now)
+  const unsubscribe = links.onChange(() => {
+    const state = links.linkTo(c)
+    if (seen.at(-1) !== state) seen.push(state)
   })
   t.is(links.linkTo(c), 'none')
   net.join()
@@ -24,8 +24,8 @@ test('a node’s link is direct, relayed, or none, and each change is told', asy
   t.is(links.linkTo(b), 'direct')
   net.setNode(2, 'whole')
   await until(() => seen.at(-1) === 'direct')
-  undo()
-  // A tunnel may come and go on the way.
+  unsubscribe()
+  // A relayed link may appear briefly during the transitions.
   t.regex(
     seen.join(' '),
     /^(?:(?:none|relayed) )*direct .*relayed none (?:(?:relayed|none) )*direct$/,

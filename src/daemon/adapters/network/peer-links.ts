@@ -1,4 +1,4 @@
-/** How the load balancer sees other nodes: the mesh's links, as `network/` names their states. */
+/** Exposes the state of the mesh's links in the terms that `network/` uses. */
 import type { Mesh, RequestOptions } from '../../../mesh/ports.ts'
 import type { AskedPeers } from '../../../network/drain/peer-lanes.ts'
 import { PROGRAMMED_METHOD } from '../../../network/drain/drain-request.ts'
@@ -6,7 +6,6 @@ import type { PathLinks } from '../../../network/paths/overlay-paths.ts'
 import type { LinkState } from '../../../network/servers/desired-servers.ts'
 import { featuresAt } from '../../../store/features.ts'
 
-/** Links of a mesh. */
 export class MeshPeerLinks implements PathLinks, AskedPeers {
   readonly #mesh: Pick<Mesh, 'peers' | 'onPeer' | 'request'>
 
@@ -22,23 +21,23 @@ export class MeshPeerLinks implements PathLinks, AskedPeers {
     return this.#mesh.request(nodeId, PROGRAMMED_METHOD, body, options)
   }
 
-  /** `none` from the moment at which the link counts as dead, and for non-members. */
+  /** Returns `none` for non-members, and as soon as a link is considered dead. */
   linkTo(nodeId: string): LinkState {
-    const peer = this.#mesh.peers().find((one) => one.nodeId === nodeId)
+    const peer = this.#mesh.peers().find((state) => state.nodeId === nodeId)
     if (peer?.reachable !== true) return 'none'
     return peer.via === undefined ? 'direct' : 'relayed'
   }
 
   relayTo(nodeId: string): string | undefined {
-    return this.#mesh.peers().find((one) => one.nodeId === nodeId)?.via
+    return this.#mesh.peers().find((state) => state.nodeId === nodeId)?.via
   }
 
   meteredMs(nodeId: string): number {
-    return this.#mesh.peers().find((one) => one.nodeId === nodeId)?.meteredMs ?? 0
+    return this.#mesh.peers().find((state) => state.nodeId === nodeId)?.meteredMs ?? 0
   }
 
   answersEcho(nodeId: string): boolean {
-    const format = this.#mesh.peers().find((one) => one.nodeId === nodeId)?.format
+    const format = this.#mesh.peers().find((state) => state.nodeId === nodeId)?.format
     return format !== undefined && featuresAt(format).meshPackets
   }
 

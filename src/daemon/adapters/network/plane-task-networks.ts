@@ -1,7 +1,7 @@
 /**
- * Connects tasks by netlink to the kernel's data plane, while this node has one; else as
- * `runtime/bridge-task-networks.ts` does. Disconnecting and removing are the same for both: names
- * are.
+ * Connects tasks to the kernel data plane using netlink while this node has one, and otherwise
+ * falls back to `runtime/bridge-task-networks.ts`. Both use the same device names, so disconnecting
+ * and removing work the same way for either.
  */
 import type { TaskNetworking, TaskNetworks } from '../../../runtime/executor.ts'
 import { cannotEncrypt } from '../../../runtime/cannot-encrypt.ts'
@@ -11,32 +11,31 @@ import { ipv6Of } from '../../../store/ipv6.ts'
 import { TaskLinks } from '../../../network/plane/task-links.ts'
 import type { VethEnd, TaskLink } from '../../../network/plane/task-links.ts'
 
-/** The plane of a membership, as tasks need it. */
+/** The part of a membership's data plane that is needed to connect tasks. */
 export interface TaskPlane {
-  /** Resolves when the plane knows all tasks that this node knows. */
+  /** Resolves once the plane includes every task that this node knows about. */
   ensure(): Promise<void>
-  /** Whether what the task sends on its port is checked. */
+  /** Whether the packets that the task sends on its bridge port are filtered. */
   guards(taskId: string): boolean
-  /** MTU of the overlay; undefined while it has no devices. */
+  /** MTU of the overlay; undefined until its devices exist. */
   readonly mtu: number | undefined
   /** Whether tasks on encrypted networks can run here. */
   readonly encrypts: boolean
-  /** Undefined: no network wants IPv6. */
+  /** Undefined if no network has IPv6 enabled. */
   readonly ipv6Prefix: string | undefined
 }
 
-/** What it is built from. */
 interface PlaneTaskNetworksComponents {
   readonly native: Native
-  /** For a node without a plane. */
+  /** The fallback for a node without a data plane. */
   readonly simple: Pick<TaskNetworks, 'attach'>
 }
 
-/** Tasks' networks on a host with the netlink addon. Close it, or use `await using`. */
+/** Task networking on a host with the netlink addon. It must be disposed. */
 export class PlaneTaskNetworks implements TaskNetworks, AsyncDisposable {
   readonly #simple: Pick<TaskNetworks, 'attach'>
   readonly #links: TaskLinks
-  /** Set by the attachment of a membership whose node uses the kernel. */
+  /** Set by the membership's network while the node uses the kernel data plane. */
   plane: TaskPlane | undefined
 
   private constructor(components: PlaneTaskNetworksComponents, links: TaskLinks) {
@@ -55,11 +54,11 @@ export class PlaneTaskNetworks implements TaskNetworks, AsyncDisposable {
     return this.#links.attach(taskId, await readyLink(taskId, networking, plane))
   }
 
-  /** Connects a container of this node alone, which has a namespace. @throws SwarmError */
+  /** Connects a standalone container whose namespace already exists. @throws SwarmError */
   async plug(id: string, networking: TaskNetworking, end: VethEnd): Promise<void> {
     const { plane } = this
     if (plane === undefined)
-      throw new SwarmError('UNAVAILABLE', 'overlay: has stopped on this node')
+      throw new SwarmError('UNAVAILABLE', 'overlay: no longer running on this node')
     await this.#links.plug(id, await readyLink(id, networking, plane), end)
   }
 
@@ -71,7 +70,7 @@ export class PlaneTaskNetworks implements TaskNetworks, AsyncDisposable {
     return this.#links.probe(id)
   }
 
-  /** What tasks share is the node's: `HostKernel.leave` removes it. */
+  /** Does nothing: shared devices belong to the node, and `HostKernel.leave` removes them. */
   dispose(): Promise<void> {
     return Promise.resolve()
   }
@@ -88,10 +87,10 @@ async function readyLink(
 ): Promise<TaskLink> {
   await plane.ensure()
   if (networking.isEncrypted === true && !plane.encrypts) throw cannotEncrypt(id)
-  return { ...linkOf(networking, plane), isGuarded: plane.guards(id) }
+  return { ...buildLink(networking, plane), isGuarded: plane.guards(id) }
 }
 
-function linkOf(networking: TaskNetworking, plane: TaskPlane): TaskLink {
+function buildLink(networking: TaskNetworking, plane: TaskPlane): TaskLink {
   const { cidr, gateway, bridge, extras, hasIpv6 } = networking
   const [address = ''] = cidr.split('/')
   const mtus = [networking.mtu, plane.mtu].filter((mtu) => mtu !== undefined)
