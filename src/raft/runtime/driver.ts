@@ -26,14 +26,14 @@ import { Applier } from './log/applier.ts'
 import type { DriverHooks } from './driver-hooks.ts'
 import { EventReporter } from './observability/event-reporter.ts'
 import { Failover } from './leadership/failover.ts'
-import { farewells } from './membership/removal-notice.ts'
-import { figuresOf, type DriverFigures } from './observability/stats.ts'
+import { removalNotices } from './membership/removal-notice.ts'
+import { collectStats, type DriverStats } from './observability/stats.ts'
 import { HeldCommits } from './log/held-commits.ts'
 import { LogCache } from './log/log-cache.ts'
 import { install } from './snapshots/install.ts'
 import { LeaderLease } from './reads/lease.ts'
 import { Lines } from './wire/lines.ts'
-import { lossToldBy } from './recovery/lost-entries.ts'
+import { detectLostEntries } from './recovery/lost-entries.ts'
 import { memberNumber } from './membership/member-numbers.ts'
 import { Members } from './membership/members.ts'
 import { decodeContext, type Membership } from './membership/membership.ts'
@@ -216,9 +216,9 @@ export class Driver<R> implements TransportHandler {
   }
 
   /** Returns statistics for display and metrics. */
-  stats(): DriverFigures {
+  stats(): DriverStats {
     const { role, core, proposals, snapshots, appliedIndex } = this
-    return figuresOf({ role, core, proposals, snapshots, appliedIndex, cache: this.#cache })
+    return collectStats({ role, core, proposals, snapshots, appliedIndex, cache: this.#cache })
   }
 
   start(): void {
@@ -291,7 +291,7 @@ export class Driver<R> implements TransportHandler {
       return
     }
     this.announcer.contacts.recordContact(from)
-    const loss = lossToldBy(message, this.core)
+    const loss = detectLostEntries(message, this.core)
     if (loss !== undefined) {
       this.fail(loss)
       return
@@ -310,7 +310,7 @@ export class Driver<R> implements TransportHandler {
 
   /** Reports whether `message` names its real sender and is addressed to this member. */
   #isValidEnvelope(from: ServerId, message: Message): boolean {
-    return message.from === this.#members.meet(from) && message.to === this.#members.self
+    return message.from === this.#members.recordSender(from) && message.to === this.#members.self
   }
 
   async onSnapshot(from: ServerId, transfer: SnapshotTransfer): Promise<void> {
@@ -436,7 +436,7 @@ export class Driver<R> implements TransportHandler {
 
   #onConfChange(entry: Entry): void {
     const change = decodeConfChange(entry.data)
-    this.#deliver(farewells(this.core.status(), change, entry.index))
+    this.#deliver(removalNotices(this.core.status(), change, entry.index))
     this.ticker.catchUp()
     const conf = this.core.applyConfChange(change)
     this.#members.change(conf, decodeContext(change.context), entry.index)

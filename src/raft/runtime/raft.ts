@@ -22,7 +22,7 @@ import { bootstrap } from './membership/bootstrap.ts'
 import { boundedRead } from './log/bounded-read.ts'
 import { Driver } from './driver.ts'
 import type { DriverHooks } from './driver-hooks.ts'
-import type { DriverFigures } from './observability/stats.ts'
+import type { DriverStats } from './observability/stats.ts'
 import * as handover from './leadership/handover.ts'
 import type { Leadership } from './leadership/handover.ts'
 import { LatestValue } from './observability/latest-value.ts'
@@ -30,7 +30,7 @@ import { Listeners } from './observability/listeners.ts'
 import { memberNumber } from './membership/member-numbers.ts'
 import { assertUnchanged, toConfChange } from './membership/membership-changes.ts'
 import type { MembershipChange, MembershipOptions } from './membership/membership-changes.ts'
-import { MetricsReporter, measured } from './observability/metrics.ts'
+import { MetricsReporter, withMetrics } from './observability/metrics.ts'
 import { Observers } from './observability/observations.ts'
 import type { Observation, ObservationFilter } from './observability/observations.ts'
 import type { ObservationStream, ObserveOptions } from './observability/observations.ts'
@@ -52,7 +52,7 @@ import { hasExistingState, readConfiguration, recoverCluster } from './stored-st
 import { markFree, markInUse } from './stores-in-use.ts'
 
 /** Statistics about a member, for display and metrics. */
-export interface RaftStats extends DriverFigures {
+export interface RaftStats extends DriverStats {
   readonly id: ServerId
   readonly leader: ServerId | undefined
 }
@@ -152,7 +152,7 @@ export class Raft<R> implements AsyncDisposable {
     const { clock, metrics, logStore, stateMachine } = components
     this.#components = components
     this.#metrics = metrics && new MetricsReporter(metrics, clock)
-    const store = metrics === undefined ? logStore : measured(logStore, metrics, clock)
+    const store = metrics === undefined ? logStore : withMetrics(logStore, metrics, clock)
     const hooks = this.#driverHooks()
     this.#driver = new Driver<R>({ ...components, logStore: store }, options, { recovered, hooks })
     this.#appliedWaiters = new AppliedWaiters(this.#driver.calls)
@@ -161,7 +161,7 @@ export class Raft<R> implements AsyncDisposable {
       clock,
       options: () => this.#driver.options,
       isChangePending: () => this.#isChangePending(),
-      tell: (observation) => this.#emit(observation),
+      emit: (observation) => this.#emit(observation),
       stopped: this.#stopped.signal,
     })
     if (this.configuration.index > 0) stateMachine.configurationChanged?.(this.configuration)
@@ -532,12 +532,12 @@ export class Raft<R> implements AsyncDisposable {
 
   #driverHooks(): DriverHooks {
     return {
-      onLeadership: () => this.#onLeadership.tell(this.#leadership()),
+      onLeadership: () => this.#onLeadership.notify(this.#leadership()),
       onConfiguration: () => {
         const { stateMachine, transport } = this.#components
         stateMachine.configurationChanged?.(this.configuration)
         transport.setMembers?.(this.configuration.servers)
-        this.#onConfiguration.tell(this.configuration)
+        this.#onConfiguration.notify(this.configuration)
       },
       onApplied: () => this.#appliedWaiters.onApplied(this.appliedIndex),
       onTick: () => this.#metrics?.onTick(() => this.#driver.stats()),
@@ -548,7 +548,7 @@ export class Raft<R> implements AsyncDisposable {
   }
 
   #emit(observation: Observation): void {
-    this.#observers.tell(observation)
+    this.#observers.notify(observation)
     this.#metrics?.onObservation(observation)
   }
 
@@ -566,7 +566,7 @@ export class Raft<R> implements AsyncDisposable {
   #fail(error: RaftError): void {
     this.#failure = error
     this.#emit({ type: 'fatal', error })
-    this.#onFatal.tell(error)
+    this.#onFatal.notify(error)
     this.#end(error)
   }
 

@@ -1,6 +1,6 @@
 import test from 'ava'
 import { bytes, codeOf, follower, others } from '../membership/cluster-steps.ts'
-import { BOUNDED_READS_REST_MS, Freshness } from '../reads/freshness.ts'
+import { BOUNDED_READS_IDLE_MS, Freshness } from '../reads/freshness.ts'
 import { MemoryCluster } from '../in-memory/memory-cluster.ts'
 import type { Raft } from '../raft.ts'
 import { SimulatedClock } from '../in-memory/simulated-clock.ts'
@@ -50,7 +50,7 @@ test('freshness is renewed while bounded reads continue, and not when idle', asy
     await cluster.clock.advance(BOUND_MS / 2)
     await t.notThrowsAsync(bounded(reader), `turn ${turn}`)
   }
-  await cluster.clock.advance(BOUNDED_READS_REST_MS + 2 * BOUND_MS)
+  await cluster.clock.advance(BOUNDED_READS_IDLE_MS + 2 * BOUND_MS)
   t.is(await codeOf(bounded(reader)), 'UNAVAILABLE')
 })
 
@@ -103,15 +103,15 @@ test("once a read index is applied, the state's age counts from when it was requ
   const startMs = clock.monotonicMs()
   t.is(freshness.ageMs(100), Number.POSITIVE_INFINITY)
   await clock.advance(50)
-  freshness.note(startMs, 7)
+  freshness.record(startMs, 7)
   t.is(freshness.ageMs(6), Number.POSITIVE_INFINITY, 'not applied yet')
   t.is(freshness.ageMs(7), 50, 'the age should include the response time')
-  freshness.note(startMs + 40, 9)
-  freshness.note(startMs + 10, 8)
+  freshness.record(startMs + 40, 9)
+  freshness.record(startMs + 10, 8)
   t.is(freshness.ageMs(8), 40)
-  freshness.note(startMs + 20, 9)
+  freshness.record(startMs + 20, 9)
   t.is(freshness.ageMs(9), 10, 'a late response to an older request should not increase the age')
-  freshness.note(startMs + 45, 12)
-  freshness.note(startMs + 48, 11)
+  freshness.record(startMs + 45, 12)
+  freshness.record(startMs + 48, 11)
   t.is(freshness.ageMs(11), 2, 'a later request with a lower index should count')
 })

@@ -41,7 +41,7 @@ export async function boundedRead<T>(
     throw new RaftError('INVALID_ARGUMENT', 'raft read: maxStalenessMs must be a positive number')
   }
   const { clock, driver } = reader
-  driver.reads.freshness.want(boundMs)
+  driver.reads.freshness.requireBound(boundMs)
   driver.ticker.reschedule()
   const deadlineMs = clock.monotonicMs() + (timeoutMs ?? 0)
   while (!isFresh(driver, boundMs)) {

@@ -1,37 +1,37 @@
 /**
- * Members have names outside and numbers inside the core. The number is a hash of the name, so
- * every node gives the same one without agreeing on it first, and a message from a stranger (the
- * leader of a group that this node is about to join) can be answered.
- * Limits: 53 bits, the whole numbers of JavaScript. Two names with one number are refused when the
- * second is added (chance with 1,000 members: 1 in 10^10).
+ * Members have string IDs in the API and numbers in the core. The number is a hash of the ID, so
+ * all nodes derive the same one without coordination, and a node can respond to a non-member, such
+ * as the leader of a cluster that it is about to join. Numbers have 53 bits to fit JavaScript's
+ * safe integers. An ID that collides with an existing member's is rejected when it is added (about
+ * 1 in 10^10 with 1,000 members).
  */
 import { createHash } from 'node:crypto'
 import type { PeerId } from '../../core/log/entry.ts'
 import type { ServerId } from '../ports.ts'
 
-/** 2^21: the upper of the two words keeps 21 bits, the lower all 32. */
+/** 2^21. The upper word contributes 21 bits, and the lower word all 32. */
 const UPPER_WORD_BOUND = 0x20_0000
 const LOWER_WORD_BOUND = 0x1_0000_0000
 
-/** The core's number of a member: deterministic, never 0, below 2^53. */
+/** Returns the core's number for a server ID: deterministic, non-zero and below 2^53. */
 export function memberNumber(id: ServerId): PeerId {
   const hash = createHash('sha256').update(id).digest()
   const number = (hash.readUInt32BE(0) % UPPER_WORD_BOUND) * LOWER_WORD_BOUND + hash.readUInt32BE(4)
   return number === 0 ? 1 : number
 }
 
-/** Names by number: the members, and a few strangers that wrote to us lately. */
+/** Maps numbers back to server IDs, for the members and a few recent non-member senders. */
 export class MemberNames {
-  readonly #strangersMax: number
+  readonly #nonMembersMax: number
   readonly #members = new Map<PeerId, ServerId>()
-  readonly #strangers = new Map<PeerId, ServerId>()
+  readonly #nonMembers = new Map<PeerId, ServerId>()
 
-  constructor(strangersMax: number) {
-    this.#strangersMax = strangersMax
+  constructor(nonMembersMax: number) {
+    this.#nonMembersMax = nonMembersMax
   }
 
   nameOf(number: PeerId): ServerId | undefined {
-    return this.#members.get(number) ?? this.#strangers.get(number)
+    return this.#members.get(number) ?? this.#nonMembers.get(number)
   }
 
   /** Replaces the members. */
@@ -40,18 +40,16 @@ export class MemberNames {
     for (const id of ids) this.#members.set(memberNumber(id), id)
   }
 
-  /**
-   * Notes who wrote; returns the number. The oldest stranger is forgotten when there are too many.
-   */
-  meet(id: ServerId): PeerId {
+  /** Records a sender and returns its number. Evicts the oldest non-member when at the limit. */
+  recordSender(id: ServerId): PeerId {
     const known = this.#numbers.get(id)
     const number = known ?? memberNumber(id)
     if (known === undefined) this.#remember(id, number)
-    if (!this.#members.has(number)) this.#addStranger(id, number)
+    if (!this.#members.has(number)) this.#addNonMember(id, number)
     return number
   }
 
-  /** Numbers of recent names: hashing is not free, and every message asks. */
+  /** Caches recent hashes, because every message needs one. */
   readonly #numbers = new Map<ServerId, PeerId>()
 
   #remember(id: ServerId, number: PeerId): void {
@@ -59,15 +57,15 @@ export class MemberNames {
     this.#numbers.set(id, number)
   }
 
-  #addStranger(id: ServerId, number: PeerId): void {
-    if (this.#strangers.has(number)) return
-    if (this.#strangers.size >= this.#strangersMax) {
-      const oldest = this.#strangers.keys().next().value
-      if (oldest !== undefined) this.#strangers.delete(oldest)
+  #addNonMember(id: ServerId, number: PeerId): void {
+    if (this.#nonMembers.has(number)) return
+    if (this.#nonMembers.size >= this.#nonMembersMax) {
+      const oldest = this.#nonMembers.keys().next().value
+      if (oldest !== undefined) this.#nonMembers.delete(oldest)
     }
-    this.#strangers.set(number, id)
+    this.#nonMembers.set(number, id)
   }
 }
 
-/** Names whose number is remembered; all are forgotten at once when there are more. */
+/** Size of the hash cache, which is cleared when it is full. */
 const NUMBERS_MAX = 4096

@@ -1,6 +1,6 @@
 /**
- * The membership in force here, and the names of those who are in it or wrote to us: kept together,
- * so that a change of one is always a change of both.
+ * Keeps the current membership together with the IDs of members and recent senders, so that the two
+ * are always updated together.
  */
 import type { ConfState, Index, PeerId } from '../../core/log/entry.ts'
 import { MemberNames, memberNumber } from './member-numbers.ts'
@@ -8,7 +8,6 @@ import type { Membership, NamedAddress } from './membership.ts'
 import { NON_MEMBERS_MAX } from '../options.ts'
 import type { ServerId } from '../ports.ts'
 
-/** Who is who. */
 export class Members {
   readonly self: PeerId
   readonly #selfId: ServerId
@@ -26,7 +25,7 @@ export class Members {
     return this.#membership
   }
 
-  /** The ids of all members but this one. */
+  /** IDs of all other members. */
   get others(): readonly ServerId[] {
     return this.#membership.ids.filter((id) => id !== this.#selfId)
   }
@@ -36,7 +35,7 @@ export class Members {
     return this.#membership.conf.voters.includes(this.self)
   }
 
-  /** Whether this member is the only voter, not on the way to another configuration. */
+  /** Whether this member is the only voter and no joint change is in progress. */
   get isOnlyVoter(): boolean {
     const { voters, votersOutgoing } = this.#membership.conf
     return votersOutgoing.length === 0 && voters.length === 1 && voters[0] === this.self
@@ -46,12 +45,12 @@ export class Members {
     return this.#names.nameOf(peer)
   }
 
-  /** The number of who wrote to us; a stranger's name is remembered for the answer. */
-  meet(id: ServerId): PeerId {
-    return this.#names.meet(id)
+  /** Returns a sender's number, and remembers a non-member's ID in order to respond to it. */
+  recordSender(id: ServerId): PeerId {
+    return this.#names.recordSender(id)
   }
 
-  /** The entry at `index` put `conf` in force and named `servers`. */
+  /** Applies the configuration change at `index`, which yields `conf` and lists `servers`. */
   change(conf: ConfState, servers: readonly NamedAddress[], index: Index): void {
     this.replace(this.#membership.changed(conf, servers, index))
   }

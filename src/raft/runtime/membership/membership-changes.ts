@@ -1,7 +1,7 @@
 /**
- * Changes of membership as the caller says them, checked, and as the core takes them. One change is
- * simple; several at once (a swap of voters) go through joint consensus, which the leader leaves by
- * itself (Ongaro §4.3; etcd `confchange`).
+ * Validates the caller's membership changes and converts them for the core. A single change is
+ * applied directly. Several at once, such as swapping voters, use joint consensus, which the leader
+ * leaves automatically (Ongaro §4.3; etcd `confchange`).
  */
 import { RaftError } from '../../base/errors.ts'
 import type { ConfChange, ConfChangeSingle, Index, PeerId } from '../../core/log/entry.ts'
@@ -10,20 +10,20 @@ import { encodeContext, type Membership, type NamedAddress } from './membership.
 import type { CallOptions } from '../log/pending-calls.ts'
 import type { ServerId } from '../ports.ts'
 
-/** One change of one member. */
+/** A change to a single member. */
 export type MembershipChange =
-  /** Adds a voter, promotes a learner, or renews a voter's address. */
+  /** Adds a voter, promotes a learner, or updates a voter's address. */
   | { readonly type: 'addVoter'; readonly id: ServerId; readonly address: string }
-  /** Adds a learner or renews its address. */
+  /** Adds a learner or updates its address. */
   | { readonly type: 'addLearner'; readonly id: ServerId; readonly address: string }
   | { readonly type: 'demoteVoter'; readonly id: ServerId }
   | { readonly type: 'removeServer'; readonly id: ServerId }
 
-/** Options of calls that change the membership. */
+/** Options for calls that change the membership. */
 export interface MembershipOptions extends CallOptions {
   /**
-   * The change is made only if the configuration is still that of this index
-   * (`configuration.index`): so two operators cannot undo each other's work unseen.
+   * Makes the change only if `configuration.index` still has this value, so that concurrent
+   * operators cannot silently undo each other's changes.
    */
   readonly prevIndex?: Index | undefined
 }
@@ -31,13 +31,13 @@ export interface MembershipOptions extends CallOptions {
 /** @throws FAILED_PRECONDITION when the configuration has changed since `prevIndex` */
 export function assertUnchanged(index: Index, { prevIndex }: MembershipOptions): void {
   if (prevIndex === undefined || prevIndex === index) return
-  const message = `membership: the configuration is that of entry ${index}, not ${prevIndex}`
+  const message = `membership: the configuration index is ${index}, not ${prevIndex}`
   throw new RaftError('FAILED_PRECONDITION', message)
 }
 
 /**
- * The core's form of `changes`.
- * @throws INVALID_ARGUMENT, NOT_FOUND, or FAILED_PRECONDITION when no voter would be left
+ * Validates `changes` and converts them to a `ConfChange`.
+ * @throws INVALID_ARGUMENT, NOT_FOUND, or FAILED_PRECONDITION if no voter would remain
  */
 export function toConfChange(
   membership: Membership,
@@ -72,12 +72,12 @@ function checkIds(membership: Membership, changes: readonly MembershipChange[]):
   if (changes.length === 0) throw new RaftError('INVALID_ARGUMENT', 'membership: nothing to change')
   const numbers = new Set(changes.map(({ id }) => memberNumber(id)))
   if (numbers.size !== changes.length) {
-    throw new RaftError('INVALID_ARGUMENT', 'membership: a server is named twice')
+    throw new RaftError('INVALID_ARGUMENT', 'membership: a server is listed twice')
   }
   for (const { type, id } of changes) {
     if (type === 'addVoter' || type === 'addLearner') membership.assertDistinct(id)
     else if (!membership.has(id)) {
-      throw new RaftError('NOT_FOUND', `server ${id}: is no member`)
+      throw new RaftError('NOT_FOUND', `server ${id}: is not a member`)
     }
     if (type === 'addLearner' && membership.suffrageOf(id) === 'voter') {
       throw new RaftError('FAILED_PRECONDITION', `server ${id}: is a voter; demote it instead`)
@@ -92,6 +92,6 @@ function checkVotersLeft(membership: Membership, singles: readonly ConfChangeSin
     else voters.delete(peer)
   }
   if (voters.size === 0) {
-    throw new RaftError('FAILED_PRECONDITION', 'membership: the last voter cannot go')
+    throw new RaftError('FAILED_PRECONDITION', 'membership: cannot remove or demote the last voter')
   }
 }

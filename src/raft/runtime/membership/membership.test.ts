@@ -1,10 +1,10 @@
-/* Members that come, go and change their part. */
+/* Adding, removing, promoting and demoting members. */
 import test from 'ava'
 import { at } from '../../base/assert.ts'
 import { codeOf, others } from './cluster-steps.ts'
 import { MemoryCluster } from '../in-memory/memory-cluster.ts'
 
-test('a learner joins with nothing, is promoted, demoted and removed', async (t) => {
+test('an empty learner joins and is promoted, demoted and removed', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   await cluster.apply(leader, ['a'])
@@ -30,12 +30,12 @@ test('a learner joins with nothing, is promoted, demoted and removed', async (t)
   await cluster.until(() => suffrage() === undefined, 'the removed member knows it')
   const { term } = leader
   await cluster.clock.advance(20_000)
-  t.is(learner.role, 'follower', 'who is no member never campaigns')
+  t.is(learner.role, 'follower', 'a non-member should never campaign')
   t.is(leader.term, term)
   t.is(leader.configuration.servers.length, 3)
 })
 
-test('changes of membership are checked, and one at a time', async (t) => {
+test('membership changes are validated and made one at a time', async (t) => {
   await using cluster = await MemoryCluster.start(1)
   const leader = await cluster.leader()
   t.is(await codeOf(leader.removeServer('n1')), 'FAILED_PRECONDITION')
@@ -57,24 +57,24 @@ test('two voters are swapped in one change through joint consensus', async (t) =
   const leader = await cluster.leader()
   await cluster.up('n4')
   await cluster.settled(leader.addLearner('n4', 'at-n4'))
-  const gone = at(others(cluster, leader.id), 0)
+  const removed = at(others(cluster, leader.id), 0)
   await cluster.settled(
     leader.changeMembership([
       { type: 'addVoter', id: 'n4', address: 'at-n4' },
-      { type: 'removeServer', id: gone },
+      { type: 'removeServer', id: removed },
     ]),
   )
   t.false(leader.configuration.joint)
   const voters = leader.configuration.servers.filter(({ suffrage }) => suffrage === 'voter')
   t.deepEqual(voters.map(({ id }) => id).includes('n4'), true)
   t.is(voters.length, 3)
-  await cluster.down(gone)
+  await cluster.down(removed)
   await cluster.apply(leader, ['a'])
   await cluster.converged()
   t.deepEqual(cluster.commands('n4'), ['a'])
 })
 
-test('a leader that removes itself makes room for another', async (t) => {
+test('a leader that removes itself steps down and is replaced', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   await cluster.settled(leader.removeServer(leader.id))

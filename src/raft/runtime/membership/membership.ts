@@ -1,7 +1,8 @@
 /**
- * Names and addresses of the members. The core knows numbers and suffrage (`ConfState`); the names
- * ride in the `context` of configuration changes and in the membership bytes of snapshots, so every
- * replica that applied the same log knows the same servers. Suffrage is always the core's word.
+ * Server IDs and addresses. The core only knows numbers and suffrage (`ConfState`). IDs and
+ * addresses are stored in the `context` of configuration changes and in the membership bytes of
+ * snapshots, so replicas that have applied the same log know the same servers. The core is always
+ * the authority on suffrage.
  */
 import { Packr } from 'msgpackr'
 import { RaftError } from '../../base/errors.ts'
@@ -12,7 +13,7 @@ import type { Configuration, Server, ServerId } from '../ports.ts'
 
 const packr = new Packr({ useRecords: false })
 
-/** A member's name and address, as a change introduces or renews it. */
+/** A server's ID and address, as added or updated by a change. */
 export interface NamedAddress {
   readonly id: ServerId
   readonly address: string
@@ -21,24 +22,24 @@ export interface NamedAddress {
 type AddressRow = readonly [ServerId, string]
 type MembershipRow = readonly [Index, readonly AddressRow[]]
 
-/** The `context` of a configuration change. */
+/** Encodes the `context` of a configuration change. */
 export function encodeContext(servers: readonly NamedAddress[]): Uint8Array {
   return packr.pack(servers.map(({ id, address }) => [id, address]))
 }
 
-/** Names and addresses in a context; none when the change brought none. */
+/** Decodes the servers in a `context`. Returns an empty list if there are none. */
 export function decodeContext(context: Uint8Array | undefined): readonly NamedAddress[] {
   if (context === undefined || context.length === 0) return []
   const rows: readonly AddressRow[] = packr.unpack(context)
   return rows.map(([id, address]) => ({ id, address }))
 }
 
-/** Who is a member, as of the last applied configuration change. Immutable. */
+/** The membership as of the last applied configuration change. Immutable. */
 export class Membership {
   static readonly none = new Membership(EMPTY_CONFIGURATION, new Map(), 0)
 
   readonly conf: ConfState
-  /** Index of the entry that made it. */
+  /** Index of the entry that produced this membership. */
   readonly index: Index
   readonly #names: ReadonlyMap<PeerId, NamedAddress>
 
@@ -48,7 +49,7 @@ export class Membership {
     this.index = index
   }
 
-  /** What a snapshot says. */
+  /** Decodes the membership stored in a snapshot. */
   static decode(conf: ConfState, bytes: Uint8Array): Membership {
     if (bytes.length === 0) return Membership.none.changed(conf, [], 0)
     const [index, rows]: MembershipRow = packr.unpack(bytes)
@@ -64,7 +65,9 @@ export class Membership {
     return packr.pack([this.index, rows])
   }
 
-  /** After the entry at `index` put `conf` in force and named `servers`. */
+  /**
+   * Returns the membership after the change at `index`, which yields `conf` and lists `servers`.
+   */
   changed(conf: ConfState, servers: readonly NamedAddress[], index: Index): Membership {
     const names = new Map(this.#names)
     for (const server of servers) names.set(memberNumber(server.id), server)
@@ -97,11 +100,11 @@ export class Membership {
     return isVoter(this.conf, memberNumber(id)) ? 'voter' : 'learner'
   }
 
-  /** @throws INVALID_ARGUMENT when another member has the number of `id` */
+  /** @throws INVALID_ARGUMENT if `id` hashes to the same number as another member */
   assertDistinct(id: ServerId): void {
     const holder = this.#names.get(memberNumber(id))
     if (holder !== undefined && holder.id !== id) {
-      const message = `server ${id}: has the number of server ${holder.id}; choose another id`
+      const message = `server ${id}: ID collides with server ${holder.id}; choose another ID`
       throw new RaftError('INVALID_ARGUMENT', message)
     }
   }
@@ -111,7 +114,7 @@ function isVoter(conf: ConfState, number: PeerId): boolean {
   return conf.voters.includes(number)
 }
 
-/** Every member's number, once. */
+/** Returns the distinct numbers of all members. */
 function peersOf(conf: ConfState): readonly PeerId[] {
   const { voters, votersOutgoing, learners, learnersNext } = conf
   return [...new Set([...voters, ...votersOutgoing, ...learners, ...learnersNext])]

@@ -1,14 +1,14 @@
 /**
- * A leader that applies the removal of a member stops sending to it, so the member would not learn
- * that its removal is committed. A last heartbeat with the commit index tells it, if it has the
- * entry.
+ * A leader stops sending to a member once it applies that member's removal, so the member would
+ * never learn that the removal is committed. A final heartbeat with the commit index notifies it,
+ * provided that it has the entry.
  */
 import type { ConfChange, Index } from '../../core/log/entry.ts'
 import type { HeartbeatRequest } from '../../core/message.ts'
 import type { CoreStatus } from '../../core/status.ts'
 
-/** The last heartbeats to those whom `change`, the entry at `index`, removes. */
-export function farewells(
+/** Builds the final heartbeats for the members removed by `change`, the entry at `index`. */
+export function removalNotices(
   { id, role, hard, progress }: CoreStatus,
   change: ConfChange,
   index: Index,

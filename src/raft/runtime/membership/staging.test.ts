@@ -1,10 +1,10 @@
-/** Servers that join as learners and become voters, as their callers see it. */
+/** Staging of new voters, tested through the public API. */
 import test from 'ava'
 import { codeOf, collect, settledCode, numbered, others } from './cluster-steps.ts'
 import { MemoryCluster } from '../in-memory/memory-cluster.ts'
 import type { Observation } from '../observability/observations.ts'
 
-test('a staged server becomes a voter when it has caught up, and the stream tells how', async (t) => {
+test('a staged server is promoted once it has caught up, and progress is observable', async (t) => {
   await using cluster = await MemoryCluster.start(3, {
     raft: { snapshotThreshold: 50, trailingEntries: 10 },
   })
@@ -20,13 +20,15 @@ test('a staged server becomes a voter when it has caught up, and the stream tell
   t.true(cluster.raft('n4').lastIndex >= 200)
   stop.abort()
   await reading
-  const phases = seen.map((one) => (one.type === 'staging' ? one.phase : ''))
+  const phases = seen.map((observation) =>
+    observation.type === 'staging' ? observation.phase : '',
+  )
   t.is(phases[0], 'started')
   t.true(phases.includes('caughtUpRound'))
   t.is(phases.at(-1), 'promoted')
 })
 
-test('staging under load takes further rounds until one is short', async (t) => {
+test('under load, staging runs more rounds until one is short enough', async (t) => {
   await using cluster = await MemoryCluster.start(3, {
     raft: { snapshotThreshold: 50, trailingEntries: 10 },
   })
@@ -49,7 +51,7 @@ test('staging under load takes further rounds until one is short', async (t) => 
   t.true(last?.type === 'staging' && last.phase === 'promoted' && last.rounds >= 2)
 })
 
-test('a server that never answers stays a learner, and staging says so', async (t) => {
+test('an unresponsive server stays a learner, and staging reports the failure', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   const stream = leader.observe(['staging'])
@@ -65,7 +67,7 @@ test('a server that never answers stays a learner, and staging says so', async (
   t.true(last?.type === 'staging' && last.phase === 'abandoned' && last.error?.code === 'TIMED_OUT')
 })
 
-test('staging ends with its leadership, its signal, and its member', async (t) => {
+test('staging ends on loss of leadership, abort and shutdown', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   const lost = codeOf(leader.addVoter('n9', 'nowhere', { staging: true }))
@@ -74,23 +76,27 @@ test('staging ends with its leadership, its signal, and its member', async (t) =
   t.is(await cluster.settled(lost), 'NOT_LEADER')
   const next = await cluster.leader()
   const stop = new AbortController()
-  const withdrawn = codeOf(next.addVoter('n9', 'nowhere', { staging: true, signal: stop.signal }))
+  const aborted = codeOf(next.addVoter('n9', 'nowhere', { staging: true, signal: stop.signal }))
   await cluster.clock.advance(300)
   stop.abort()
-  t.is(await withdrawn, 'ABORTED')
+  t.is(await aborted, 'ABORTED')
   const ended = codeOf(next.addVoter('n9', 'nowhere', { staging: true }))
   await cluster.clock.advance(300)
   await cluster.down(next.id)
   t.is(await ended, 'SHUTTING_DOWN')
 })
 
-test('who would cost the quorum is added as a voter only by force', async (t) => {
+test('adding a voter that has not caught up requires force', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   t.is(await codeOf(leader.addVoter('n4', 'at-n4')), 'FAILED_PRECONDITION')
   await cluster.settled(leader.addLearner('n4', 'at-n4'))
   await cluster.clock.advance(2000)
-  t.is(await codeOf(leader.addVoter('n4', 'at-n4')), 'FAILED_PRECONDITION', 'it never answered')
+  t.is(
+    await codeOf(leader.addVoter('n4', 'at-n4')),
+    'FAILED_PRECONDITION',
+    'it has never responded',
+  )
   await cluster.up('n4')
   await cluster.converged()
   await cluster.clock.advance(300)
@@ -99,10 +105,14 @@ test('who would cost the quorum is added as a voter only by force', async (t) =>
   await cluster.settled(leader.addVoter('n5', 'at-n5', { force: true }))
   t.is(leader.configuration.servers.length, 5)
   await cluster.settled(leader.addVoter('n5', 'elsewhere'))
-  t.is(leader.configuration.servers.at(-1)?.address, 'elsewhere', 'a voter is only renamed')
+  t.is(
+    leader.configuration.servers.at(-1)?.address,
+    'elsewhere',
+    'an existing voter should only have its address updated',
+  )
 })
 
-test('a change for a configuration that is past is refused, staged ones too', async (t) => {
+test('a change with a stale prevIndex is rejected, with or without staging', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   const [first = '', second = ''] = others(cluster, leader.id)

@@ -1,13 +1,14 @@
 /**
- * A new voter that lacks the log costs availability: it counts in every quorum and helps none until
- * it has caught up. So a server is staged: it becomes a learner, catches up in rounds, and is
- * promoted when a round, all that the leader had at its beginning, took no longer than an election
- * timeout: what it lacks then it gets in no time.
+ * Stages new voters. A voter that lacks the log reduces availability, because it raises the quorum
+ * but cannot contribute until it has caught up. A staged server therefore joins as a learner and
+ * catches up in rounds, each of which replicates everything that the leader had when the round
+ * began. It is promoted once a round takes at most an election timeout, since the remaining gap is
+ * then small.
  *
  *   not a member ─► learner ─► round ─► … ─► round within an election timeout ─► voter
  *                                 └─► no progress, time over, leader lost: stays a learner
  *
- * Source: Ongaro §4.2.1; LogCabin's staging; etcd refuses to promote who is behind.
+ * Source: Ongaro §4.2.1; LogCabin's staging; etcd, which refuses to promote a lagging learner.
  */
 import { delay, type Clock } from '../../base/clock.ts'
 import { RaftError, isRaftError } from '../../base/errors.ts'
@@ -25,7 +26,7 @@ import type { CallOptions } from '../log/pending-calls.ts'
 import type { Configuration, ServerId } from '../ports.ts'
 import type { MemberProgress } from '../leadership/succession.ts'
 
-/** The member that stages. */
+/** The subset of `Raft` that staging uses. */
 interface StagingMember {
   readonly role: Role
   readonly term: Term
@@ -33,40 +34,39 @@ interface StagingMember {
   readonly configuration: Configuration
   progressOf(id: ServerId): MemberProgress | undefined
   lastContactMs(id: ServerId): number | undefined
-  /** Resolves when the changes are in force. @throws as `Raft.changeMembership` */
+  /** Resolves once the changes have taken effect. Throws like `Raft.changeMembership`. */
   changeMembership(
     changes: readonly MembershipChange[],
     options?: MembershipOptions,
   ): Promise<Index>
 }
 
-/** What staging works with. */
 interface StagingParts {
   readonly raft: StagingMember
   readonly clock: Clock
   readonly options: () => ResolvedRaftOptions
-  /** Whether another change of membership is under way. */
+  /** Reports whether another membership change is in progress. */
   readonly isChangePending: () => boolean
-  readonly tell: (observation: Observation) => void
+  readonly emit: (observation: Observation) => void
   /** Aborts when the member stops. */
   readonly stopped: AbortSignal
 }
 
-/** One server on its way. */
+/** A server that is being staged. */
 interface Candidate {
   readonly id: ServerId
   readonly address: string
-  /** The leader's term: it does not outlive that. */
+  /** The leader's term. Staging is abandoned when it ends. */
   readonly term: Term
   readonly endMs: number
   readonly signal: AbortSignal
   rounds: number
-  /** Last known position, and since when. */
+  /** The last known match index. `sinceMs` is when it last advanced. */
   match: Index
   sinceMs: number
 }
 
-/** Servers that are being made voters by this leader. */
+/** Tracks the servers that this leader is staging. */
 export class Staging {
   readonly #parts: StagingParts
   readonly #candidates = new Set<ServerId>()
@@ -76,36 +76,35 @@ export class Staging {
   }
 
   /**
-   * Makes `id` a voter when it has caught up; gives the index of its promotion.
-   * @throws FAILED_PRECONDITION (it is being staged already), NOT_LEADER, TIMED_OUT, NOT_FOUND (it
-   * was removed meanwhile), ABORTED
+   * Promotes `id` to voter once it has caught up, and returns the index of the promotion.
+   * @throws FAILED_PRECONDITION if it is already being staged, NOT_FOUND if it is removed
+   * @throws NOT_LEADER, TIMED_OUT, ABORTED
    */
   async run(id: ServerId, address: string, options: CallOptions): Promise<Index> {
     if (this.#candidates.has(id)) {
-      throw new RaftError('FAILED_PRECONDITION', `server ${id}: is being staged already`)
+      throw new RaftError('FAILED_PRECONDITION', `server ${id}: is already being staged`)
     }
     const candidate = this.#begin(id, address, options)
     this.#candidates.add(id)
-    this.#tell(candidate, 'started')
+    this.#emit(candidate, 'started')
     try {
       const index = await this.#stage(candidate)
-      this.#tell(candidate, 'promoted')
+      this.#emit(candidate, 'promoted')
       return index
     } catch (error) {
-      if (isRaftError(error)) this.#tell(candidate, 'abandoned', error)
+      if (isRaftError(error)) this.#emit(candidate, 'abandoned', error)
       throw error
     } finally {
       this.#candidates.delete(id)
     }
   }
 
-  /**
-   * Whether `id` was heard within an election timeout and lacks next to nothing.
-   */
+  /** Reports whether `id` was heard from within an election timeout and is nearly up to date. */
   isCaughtUp(id: ServerId): boolean {
     const { raft } = this.#parts
     const progress = raft.progressOf(id)
-    if (progress === undefined || progress.mode === 'snapshot' || !this.#isHeard(id)) return false
+    if (progress === undefined || progress.mode === 'snapshot' || !this.#hasRecentContact(id))
+      return false
     return progress.behind <= CAUGHT_UP_ENTRIES
   }
 
@@ -133,12 +132,12 @@ export class Staging {
       await this.#change(candidate, 'addLearner')
     }
     for (;;) {
-      // First its turn, then the round: what it had before a long wait is no proof.
+      // Wait before timing the round, because progress made before a long wait proves nothing.
       await this.#whenSettled(candidate)
       const startMs = clock.monotonicMs()
       await this.#reach(candidate, raft.lastIndex)
       candidate.rounds += 1
-      this.#tell(candidate, 'caughtUpRound')
+      this.#emit(candidate, 'caughtUpRound')
       if (this.#parts.isChangePending()) continue
       if (clock.monotonicMs() - startMs <= this.#electionMs) break
     }
@@ -149,7 +148,7 @@ export class Staging {
     return this.#parts.raft.configuration.servers.some((server) => server.id === id)
   }
 
-  /** Waits its turn: one change of membership at a time. */
+  /** Waits until no other membership change is pending. */
   async #whenSettled(candidate: Candidate): Promise<void> {
     while (this.#parts.isChangePending()) await this.#pause(candidate)
   }
@@ -162,13 +161,13 @@ export class Staging {
     return this.#parts.raft.changeMembership([{ type, id, address }], { signal, timeoutMs })
   }
 
-  /** One round: until the candidate has everything up to `target`. */
+  /** Runs one round: waits until the candidate has all entries up to `target`. */
   async #reach(candidate: Candidate, target: Index): Promise<void> {
     for (;;) {
-      if (!this.#isMember(candidate.id)) throw removed(candidate)
+      if (!this.#isMember(candidate.id)) throw removedError(candidate)
       const progress = this.#parts.raft.progressOf(candidate.id)
       const match = progress?.match ?? 0
-      if (match >= target && this.#isHeard(candidate.id)) return
+      if (match >= target && this.#hasRecentContact(candidate.id)) return
       if (match > candidate.match || progress?.mode === 'snapshot') {
         candidate.match = match
         candidate.sinceMs = this.#parts.clock.monotonicMs()
@@ -183,25 +182,25 @@ export class Staging {
     try {
       await delay(this.#parts.clock, tickMs, candidate.signal)
     } catch (error) {
-      throw withdrawal(candidate, error)
+      throw abortedError(candidate, error)
     }
   }
 
   #check(candidate: Candidate): void {
     const { raft, clock } = this.#parts
     const { id, term, endMs, sinceMs, signal } = candidate
-    if (signal.aborted) throw withdrawal(candidate, signal.reason)
+    if (signal.aborted) throw abortedError(candidate, signal.reason)
     if (raft.role !== 'leader' || raft.term !== term) {
-      throw new RaftError('NOT_LEADER', `server ${id}: leadership was lost while it was staged`)
+      throw new RaftError('NOT_LEADER', `server ${id}: leadership was lost during staging`)
     }
     const nowMs = clock.monotonicMs()
     if (nowMs >= endMs) throw new RaftError('TIMED_OUT', `server ${id}: did not catch up in time`)
     if (nowMs - sinceMs >= STAGING_STALL_ELECTIONS * this.#electionMs) {
-      throw new RaftError('TIMED_OUT', `server ${id}: makes no progress; it remains a learner`)
+      throw new RaftError('TIMED_OUT', `server ${id}: is not making progress; it remains a learner`)
     }
   }
 
-  #isHeard(id: ServerId): boolean {
+  #hasRecentContact(id: ServerId): boolean {
     const lastMs = this.#parts.raft.lastContactMs(id)
     return lastMs !== undefined && this.#parts.clock.monotonicMs() - lastMs <= this.#electionMs
   }
@@ -211,27 +210,27 @@ export class Staging {
     return tickMs * electionTicks
   }
 
-  #tell({ id, rounds }: Candidate, phase: StagingPhase, error?: RaftError): void {
+  #emit({ id, rounds }: Candidate, phase: StagingPhase, error?: RaftError): void {
     const behind = this.#parts.raft.progressOf(id)?.behind
     const base = { type: 'staging', id, phase, rounds, behind } as const
-    this.#parts.tell(error === undefined ? base : { ...base, error })
+    this.#parts.emit(error === undefined ? base : { ...base, error })
   }
 }
 
-/** Why a plain addition is refused. */
+/** Builds the error for adding a lagging voter without `staging` or `force`. */
 export function notCaughtUp(id: ServerId): RaftError {
   const message =
-    `server ${id}: is not reachable or lacks much of the log, and would cost the group its ` +
-    'quorum; add it with staging, or with force'
+    `server ${id}: is unreachable or far behind, so adding it could cost the cluster its ` +
+    'quorum; use staging or force'
   return new RaftError('FAILED_PRECONDITION', message)
 }
 
-/** Who removed it does not want it as a voter. */
-function removed({ id }: Candidate): RaftError {
-  return new RaftError('NOT_FOUND', `server ${id}: was removed while it was staged`)
+/** A server that was removed during staging must not be re-added as a voter. */
+function removedError({ id }: Candidate): RaftError {
+  return new RaftError('NOT_FOUND', `server ${id}: was removed during staging`)
 }
 
-function withdrawal({ id }: Candidate, reason: unknown): RaftError {
+function abortedError({ id }: Candidate, reason: unknown): RaftError {
   if (isRaftError(reason)) return reason
-  return new RaftError('ABORTED', `server ${id}: staging was withdrawn`, { cause: reason })
+  return new RaftError('ABORTED', `server ${id}: staging was aborted`, { cause: reason })
 }

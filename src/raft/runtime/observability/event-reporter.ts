@@ -1,6 +1,6 @@
 /**
- * Brings what the core finds worth telling to the log and the metrics. Changes of role are logged
- * by the driver; all this is `debug`, except what an operator should know of.
+ * Reports the core's events to the log and metrics. The driver logs role changes itself. Events are
+ * logged at `debug` level unless an operator needs to know about them.
  */
 import type { Logger } from '../../base/log.ts'
 import type { CoreEvent } from '../../core/core-event.ts'
@@ -18,16 +18,15 @@ const COUNTED: Partial<Record<CoreEvent['type'], CounterName>> = {
   peerUnreachable: 'raft_peers_unreachable_total',
 }
 
-/** Events that somebody should look at. */
+/** Events that are logged as warnings. */
 const WARNINGS: Partial<Record<CoreEvent['type'], string>> = {
-  quorumLost: 'raft leader steps down: it does not hear a majority of the voters',
-  snapshotRefused: 'raft refused a snapshot',
+  quorumLost: 'raft leader stepped down after losing contact with a majority of voters',
+  snapshotRefused: 'raft rejected a snapshot',
 }
 
 /** Fields of events that hold a member's number. */
 const PEER_FIELDS = ['from', 'to', 'peer', 'leader', 'candidate', 'vote'] as const
 
-/** Tells log and metrics of one member. */
 export class EventReporter {
   readonly #log: Logger
   readonly #metrics: MetricsSink | undefined
@@ -50,12 +49,12 @@ export class EventReporter {
     else this.#log.warn(this.#fields(event), warning)
   }
 
-  /** The event with names instead of numbers. */
+  /** Returns the event's log fields, with member numbers replaced by server IDs. */
   #fields({ type, ...details }: CoreEvent): object {
     const fields: Record<string, unknown> = { event: type, ...details }
     for (const key of PEER_FIELDS) {
       const value = fields[key]
-      // In some events `from` is a place in the log, which has no name.
+      // In some events `from` is a log index, which stays as it is.
       if (typeof value === 'number') fields[key] = this.#nameOf(value) ?? value
     }
     return fields

@@ -1,8 +1,6 @@
-/**
- * A value that changes, read as a stream: a slow reader misses intermediate values, never the last.
- */
+/** A changing value, read as a stream. A slow reader skips values but always gets the latest. */
 export class LatestValue<T> {
-  /** The value that the reader has not had yet. */
+  /** The latest value, if the reader has not seen it yet. */
   #unread: { readonly value: T } | undefined
   #wake: (() => void) | undefined
 
@@ -16,7 +14,7 @@ export class LatestValue<T> {
   }
 
   /**
-   * For one reader: the value now and after each change, until `signal` aborts.
+   * Iterates over the current value and its changes until `signal` aborts. Supports one reader.
    * @yields the latest value
    */
   async *iterate(release: () => void, signal?: AbortSignal): AsyncGenerator<T> {

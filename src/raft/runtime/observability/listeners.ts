@@ -1,16 +1,14 @@
-/** Functions to call when something happens; each is called once for each event. */
-
-/** Those who listen to one kind of event. */
+/** A set of listeners for one kind of event. Each is called once per event. */
 export class Listeners<T> {
   readonly #listeners = new Set<(value: T) => void>()
 
-  /** Returns the undo. */
+  /** Adds a listener and returns a function that removes it. */
   add(listener: (value: T) => void): () => void {
     this.#listeners.add(listener)
     return () => this.#listeners.delete(listener)
   }
 
-  tell(value: T): void {
+  notify(value: T): void {
     for (const listener of this.#listeners) listener(value)
   }
 }

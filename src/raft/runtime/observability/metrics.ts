@@ -1,15 +1,14 @@
 /**
- * Where a member's figures go, if somebody wants them: Prometheus, statsd, a test. Counters grow,
- * gauges are set about once a second, timings are single durations in seconds. The names are fixed
- * and carry their unit. Without a sink nothing is measured.
- * Source: hashicorp/raft's metrics, in shape.
+ * Optional metrics, for Prometheus, statsd or tests. Counters only increase, gauges are set about
+ * once a second, and timings are individual durations in seconds. Metric names are stable and
+ * include their unit. Nothing is measured without a sink. Modelled on hashicorp/raft's metrics.
  */
 import type { Clock } from '../../base/clock.ts'
 import type { LogStore } from '../../storage/ports.ts'
-import type { DriverFigures } from './stats.ts'
+import type { DriverStats } from './stats.ts'
 import type { Observation } from './observations.ts'
 
-/** Counters: what each counts. */
+/** Counter names and their descriptions. */
 export const COUNTERS = {
   raft_log_writes_total: 'durable writes to the log',
   raft_log_write_entries_total: 'entries in those writes',
@@ -34,7 +33,7 @@ export const COUNTERS = {
   raft_snapshots_installed_bytes_total: 'their size',
 } as const
 
-/** Gauges: what each is. */
+/** Gauge names and their descriptions. */
 export const GAUGES = {
   raft_term: 'the term',
   raft_is_leader: '1 on the leader, else 0',
@@ -47,40 +46,39 @@ export const GAUGES = {
   raft_proposals_waiting: 'proposals in the log whose fate is open',
 } as const
 
-/** Durations: what each measures. */
+/** Timing names and their descriptions. */
 export const TIMINGS = { raft_log_write_seconds: 'one durable write' } as const
 
 export type CounterName = keyof typeof COUNTERS
 export type GaugeName = keyof typeof GAUGES
 export type TimingName = keyof typeof TIMINGS
 
-/** Takes figures; called synchronously, must be quick and not throw. */
+/** Receives metrics. Its methods are called synchronously, so they must be fast and not throw. */
 export interface MetricsSink {
   /** Adds to a counter. */
   count(name: CounterName, value: number): void
   /** Sets a gauge. */
   gauge(name: GaugeName, value: number): void
-  /** Records one duration, seconds. */
+  /** Records one duration. */
   timing(name: TimingName, seconds: number): void
 }
 
-/** How often gauges are set, milliseconds. */
 const GAUGE_INTERVAL_MS = 1000
 
 /** Sets every gauge. */
-function setGauges(sink: MetricsSink, figures: DriverFigures): void {
-  sink.gauge('raft_term', figures.term)
-  sink.gauge('raft_is_leader', figures.role === 'leader' ? 1 : 0)
-  sink.gauge('raft_first_index', figures.firstIndex)
-  sink.gauge('raft_last_index', figures.lastIndex)
-  sink.gauge('raft_commit_index', figures.commitIndex)
-  sink.gauge('raft_applied_index', figures.appliedIndex)
-  sink.gauge('raft_snapshot_index', figures.snapshotIndex)
-  sink.gauge('raft_log_bytes', figures.logBytes)
-  sink.gauge('raft_proposals_waiting', figures.proposalsWaiting)
+function setGauges(sink: MetricsSink, stats: DriverStats): void {
+  sink.gauge('raft_term', stats.term)
+  sink.gauge('raft_is_leader', stats.role === 'leader' ? 1 : 0)
+  sink.gauge('raft_first_index', stats.firstIndex)
+  sink.gauge('raft_last_index', stats.lastIndex)
+  sink.gauge('raft_commit_index', stats.commitIndex)
+  sink.gauge('raft_applied_index', stats.appliedIndex)
+  sink.gauge('raft_snapshot_index', stats.snapshotIndex)
+  sink.gauge('raft_log_bytes', stats.logBytes)
+  sink.gauge('raft_proposals_waiting', stats.proposalsWaiting)
 }
 
-/** Counts what an observation stands for. */
+/** Updates the counters for an observation. */
 function countObservation(sink: MetricsSink, observation: Observation): void {
   switch (observation.type) {
     case 'role':
@@ -135,7 +133,7 @@ function countTransfer(
   else if (phase === 'failed') sink.count('raft_snapshot_sends_failed_total', 1)
 }
 
-/** Brings a member's figures to its sink. */
+/** Reports a member's metrics to its sink. */
 export class MetricsReporter {
   readonly #sink: MetricsSink
   readonly #clock: Clock
@@ -150,17 +148,17 @@ export class MetricsReporter {
     countObservation(this.#sink, observation)
   }
 
-  /** Sets the gauges when it is time. */
-  onTick(figures: () => DriverFigures): void {
+  /** Updates the gauges if they are due. */
+  onTick(stats: () => DriverStats): void {
     const nowMs = this.#clock.monotonicMs()
     if (nowMs < this.#dueMs) return
     this.#dueMs = nowMs + GAUGE_INTERVAL_MS
-    setGauges(this.#sink, figures())
+    setGauges(this.#sink, stats())
   }
 }
 
-/** `store`, with every write counted and timed. */
-export function measured(store: LogStore, sink: MetricsSink, clock: Clock): LogStore {
+/** Wraps `store` so that every write is counted and timed. */
+export function withMetrics(store: LogStore, sink: MetricsSink, clock: Clock): LogStore {
   return {
     open: () => store.open(),
     read: (low, high) => store.read(low, high),

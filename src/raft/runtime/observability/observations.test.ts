@@ -1,11 +1,11 @@
-/** What a member tells who listens: observations, failures, figures. */
+/** Observations, failure notifications and metrics. */
 import test from 'ava'
 import { RaftError } from '../../base/errors.ts'
 import { MemoryLogStore } from '../../storage/memory-log-store.ts'
 import { bytes, codeOf, collect, others } from '../membership/cluster-steps.ts'
 import { MemoryCluster } from '../in-memory/memory-cluster.ts'
 
-test('observations tell of leaders, roles, members, silence and snapshots', async (t) => {
+test('observations report leaders, roles, members, lost contact and snapshots', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   const [quiet = '', other = ''] = others(cluster, leader.id)
@@ -43,7 +43,7 @@ test('observations tell of leaders, roles, members, silence and snapshots', asyn
   t.is(stream.dropped, 0)
 })
 
-test('a listener that does not read loses the oldest, counted, and holds nobody up', async (t) => {
+test('a slow observer loses the oldest observations and does not block the member', async (t) => {
   await using cluster = await MemoryCluster.start(1)
   const leader = await cluster.leader()
   const stream = leader.observe(['configuration'], { limit: 3 })
@@ -53,13 +53,13 @@ test('a listener that does not read loses the oldest, counted, and holds nobody 
   t.is(stream.dropped, 7)
   await cluster.down('n1')
   const seen = await collect(stream, [])
-  const sizes = seen.map((one) =>
-    one.type === 'configuration' ? one.configuration.servers.length : 0,
+  const sizes = seen.map((event) =>
+    event.type === 'configuration' ? event.configuration.servers.length : 0,
   )
   t.deepEqual(sizes, [9, 10, 11])
 })
 
-test('a stream ends with its signal, with its loop, and with the member', async (t) => {
+test('a stream ends on abort, when its loop exits, and on shutdown', async (t) => {
   const cluster = await MemoryCluster.start(1)
   const leader = await cluster.leader()
   const stop = new AbortController()
@@ -73,7 +73,7 @@ test('a stream ends with its signal, with its loop, and with the member', async 
     break
   }
   await cluster.settled(leader.addLearner('n3', 'nowhere'))
-  t.deepEqual(await collect(left, []), [], 'it collects no more')
+  t.deepEqual(await collect(left, []), [], 'the stream should have stopped collecting')
   const ended = collect(leader.observe(), [])
   const leadership = (async () => {
     let count = 0
@@ -86,7 +86,7 @@ test('a stream ends with its signal, with its loop, and with the member', async 
   t.deepEqual(await collect(leader.observe(), []), [])
 })
 
-test('a failure is the last that a member tells', async (t) => {
+test('a fatal error is the last observation', async (t) => {
   await using cluster = await MemoryCluster.start(1)
   const leader = await cluster.leader()
   const stream = leader.observe(['fatal'])
@@ -98,7 +98,7 @@ test('a failure is the last that a member tells', async (t) => {
   t.true(last?.type === 'fatal' && last.error.code === 'STORAGE_FULL')
 })
 
-test('figures go to the sink under names with units', async (t) => {
+test('metrics are reported to the sink', async (t) => {
   const counted = new Map<string, number>()
   const gauges = new Map<string, number>()
   const timings: number[] = []
@@ -122,18 +122,20 @@ test('figures go to the sink under names with units', async (t) => {
   t.is(timings.length, counted.get('raft_log_writes_total') ?? 0)
 })
 
-test('observers are told who comes and who goes', async (t) => {
+test('observers are notified of added and removed peers', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
-  const [gone = ''] = others(cluster, leader.id)
+  const [removed = ''] = others(cluster, leader.id)
   const stream = leader.observe(['peerAdded', 'peerRemoved'])
   await cluster.settled(leader.addLearner('n4', 'at-n4'))
-  await cluster.settled(leader.demoteVoter(gone))
-  await cluster.settled(leader.removeServer(gone))
+  await cluster.settled(leader.demoteVoter(removed))
+  await cluster.settled(leader.removeServer(removed))
   await leader.shutdown()
   const seen = await collect(stream, [])
-  const told = seen.map((one) => ('peer' in one && typeof one.peer === 'object' ? one.peer.id : ''))
-  t.deepEqual(told, ['n4', gone])
+  const ids = seen.map((event) =>
+    'peer' in event && typeof event.peer === 'object' ? event.peer.id : '',
+  )
+  t.deepEqual(ids, ['n4', removed])
   t.deepEqual(
     seen.map(({ type }) => type),
     ['peerAdded', 'peerRemoved'],
@@ -141,20 +143,20 @@ test('observers are told who comes and who goes', async (t) => {
   cluster.node(leader.id).raft = undefined
 })
 
-test('a state machine knows the members at its place, by log, snapshot and restart', async (t) => {
+test('the state machine learns the membership from the log, a snapshot or a restart', async (t) => {
   await using cluster = await MemoryCluster.start(3, { raft: { trailingEntries: 0 } })
   const leader = await cluster.leader()
-  const told = (id: string): readonly string[] => cluster.node(id).machine.members
-  t.deepEqual(told(leader.id), ['n1', 'n2', 'n3'])
+  const ids = (id: string): readonly string[] => cluster.node(id).machine.members
+  t.deepEqual(ids(leader.id), ['n1', 'n2', 'n3'])
   await cluster.settled(leader.addLearner('n4', 'at-n4'))
   await cluster.apply(leader, ['a'])
-  t.deepEqual(told(leader.id), ['n1', 'n2', 'n3', 'n4'])
+  t.deepEqual(ids(leader.id), ['n1', 'n2', 'n3', 'n4'])
   await cluster.settled(leader.snapshot())
   await cluster.settled(cluster.up('n4'))
   await cluster.converged()
-  t.deepEqual(told('n4'), ['n1', 'n2', 'n3', 'n4'], 'a snapshot brought it')
+  t.deepEqual(ids('n4'), ['n1', 'n2', 'n3', 'n4'], "from the leader's snapshot")
   await cluster.settled(cluster.raft('n4').snapshot())
   await cluster.down('n4')
   await cluster.settled(cluster.up('n4'))
-  t.deepEqual(told('n4'), ['n1', 'n2', 'n3', 'n4'], 'its own snapshot did')
+  t.deepEqual(ids('n4'), ['n1', 'n2', 'n3', 'n4'], 'from its own snapshot')
 })

@@ -1,27 +1,27 @@
 /**
- * What a member has to tell about itself, as a stream for each who listens. Every listener has its
- * own bounded queue: one that does not read loses the oldest observations, counted, and never slows
- * the member down. Source: hashicorp/raft `observer.go` (there the newest are lost).
+ * Streams of observations about a member. Each observer has its own bounded queue. A slow observer
+ * loses the oldest observations, which are counted, and never slows the member down. Source:
+ * hashicorp/raft `observer.go`, which drops the newest instead.
  */
 import type { RaftError } from '../../base/errors.ts'
 import type { Index, Term } from '../../core/log/entry.ts'
 import type { Role } from '../../core/ready.ts'
 import type { Configuration, Server, ServerId } from '../ports.ts'
 
-/** How staging a server goes; `abandoned` leaves it a learner, if it has become one. */
+/** A phase of staging. After `abandoned`, a server that was added as a learner remains one. */
 export type StagingPhase = 'started' | 'caughtUpRound' | 'promoted' | 'abandoned'
 
-/** How the transfer of a snapshot goes; `resumed` = not from the beginning, or once more. */
+/** A phase of a snapshot transfer. `resumed` means a retry or a start from a non-zero offset. */
 export type TransferPhase = 'started' | 'resumed' | 'moved' | 'finished' | 'failed'
 
-/** One thing that happened. */
+/** An event reported by `Raft.observe`. */
 export type Observation =
   | { readonly type: 'leader'; readonly leader: ServerId | undefined; readonly term: Term }
   | { readonly type: 'role'; readonly role: Role; readonly term: Term }
   | { readonly type: 'configuration'; readonly configuration: Configuration }
-  /** A server became a member, or is none any more; after `configuration`. */
+  /** A server joined or left the cluster. Follows the `configuration` observation. */
   | { readonly type: 'peerAdded' | 'peerRemoved'; readonly peer: Server }
-  /** The leader has not heard `peer` for an election timeout; `lastContactMs` is monotonic. */
+  /** The leader has not heard from `peer` for an election timeout. `lastContactMs` is monotonic. */
   | {
       readonly type: 'failedHeartbeat'
       readonly peer: ServerId
@@ -34,17 +34,17 @@ export type Observation =
       readonly term: Term
       readonly sizeBytes: number
     }
-  /** This leader sends a snapshot to `peer`; `moved` comes about once a second. */
+  /** This leader is sending a snapshot to `peer`. `moved` is reported about once a second. */
   | {
       readonly type: 'snapshotTransfer'
       readonly peer: ServerId
       readonly index: Index
       readonly term: Term
       readonly phase: TransferPhase
-      /** Content sent by all attempts; `newBytes` of them since the last observation. */
+      /** Bytes sent in all attempts, of which `newBytes` were sent since the last observation. */
       readonly sentBytes: number
       readonly newBytes: number
-      /** Up to where it has been sent. */
+      /** The offset that the transfer has reached. */
       readonly offset: number
       readonly sizeBytes: number
       readonly attempts: number
@@ -53,11 +53,11 @@ export type Observation =
       readonly type: 'staging'
       readonly id: ServerId
       readonly phase: StagingPhase
-      /** Rounds of catching up that have ended. */
+      /** Number of completed catch-up rounds. */
       readonly rounds: number
-      /** Entries that the server lacks; `undefined` while the leader does not know. */
+      /** Number of entries that the server is missing; `undefined` until the leader knows. */
       readonly behind: number | undefined
-      /** Why it was abandoned. */
+      /** The reason why staging was abandoned. */
       readonly error?: RaftError
     }
   /** The state was replaced by `Raft.restore`. */
@@ -66,23 +66,23 @@ export type Observation =
 
 export type ObservationType = Observation['type']
 
-/** Which observations are wanted: types, or a question to each. Default: all. */
+/** Selects observations by a list of types or a predicate. By default, all are selected. */
 export type ObservationFilter = readonly ObservationType[] | ((observation: Observation) => boolean)
 
 /** Options of `Raft.observe`. */
 export interface ObserveOptions {
   /** Ends the stream. */
   readonly signal?: AbortSignal
-  /** Observations that wait to be read; default {@link OBSERVATIONS_MAX}. */
+  /** Maximum unread observations. Defaults to {@link OBSERVATIONS_MAX}. */
   readonly limit?: number
 }
 
-/** Observations that wait for one listener unless it says otherwise; the oldest are lost. */
+/** Default limit on an observer's unread observations. The oldest are dropped beyond it. */
 export const OBSERVATIONS_MAX = 256
 
 /**
- * The stream of one listener. It collects from the moment it is made; `for await` takes out, once.
- * It ends when its signal aborts, when the loop is left, and after the member's last word.
+ * One observer's stream. It buffers observations from the moment it is created, and can be consumed
+ * once with `for await`. It ends when its signal aborts, the loop exits or the member stops.
  */
 export class ObservationStream implements AsyncIterable<Observation> {
   readonly #limit: number
@@ -102,7 +102,7 @@ export class ObservationStream implements AsyncIterable<Observation> {
     else options.signal?.addEventListener('abort', this.#onAbort, { once: true })
   }
 
-  /** Observations that were lost because nobody read in time. */
+  /** Number of observations dropped because they were not read in time. */
   get dropped(): number {
     return this.#dropped
   }
@@ -117,7 +117,7 @@ export class ObservationStream implements AsyncIterable<Observation> {
     this.#wake?.()
   }
 
-  /** Nothing more comes; what waits can still be read. */
+  /** Ends the stream. Buffered observations can still be read. */
   close(): void {
     if (this.#closed) return
     this.#closed = true
@@ -147,31 +147,32 @@ export class ObservationStream implements AsyncIterable<Observation> {
   }
 }
 
-/** Everyone who listens to one member. */
+/** All observers of one member. */
 export class Observers {
   readonly #streams = new Map<ObservationStream, (observation: Observation) => boolean>()
   #closed = false
 
-  /** A new listener. After `close` its stream is at its end at once. */
+  /** Adds an observer. After `close`, the returned stream has already ended. */
   add(filter: ObservationFilter | undefined, options: ObserveOptions): ObservationStream {
-    const stream = new ObservationStream(options, (one) => this.#streams.delete(one))
+    const stream = new ObservationStream(options, (item) => this.#streams.delete(item))
     if (this.#closed) stream.close()
-    else if (options.signal?.aborted !== true) this.#streams.set(stream, predicateOf(filter))
+    else if (options.signal?.aborted !== true) this.#streams.set(stream, toPredicate(filter))
     return stream
   }
 
-  tell(observation: Observation): void {
-    for (const [stream, wants] of this.#streams) if (wants(observation)) stream.push(observation)
+  notify(observation: Observation): void {
+    for (const [stream, accepts] of this.#streams)
+      if (accepts(observation)) stream.push(observation)
   }
 
-  /** The member has stopped. */
+  /** Ends all streams when the member stops. */
   close(): void {
     this.#closed = true
     for (const stream of this.#streams.keys()) stream.close()
   }
 }
 
-function predicateOf(filter: ObservationFilter | undefined): (one: Observation) => boolean {
+function toPredicate(filter: ObservationFilter | undefined): (item: Observation) => boolean {
   if (filter === undefined) return () => true
   return typeof filter === 'function' ? filter : ({ type }) => filter.includes(type)
 }

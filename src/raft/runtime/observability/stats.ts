@@ -1,12 +1,11 @@
-/** Figures of one member for people and metrics. */
+/** Statistics about one member, for display and metrics. */
 import type { Index, Term } from '../../core/log/entry.ts'
 import type { RaftCore } from '../../core/raft-core.ts'
 import type { Role } from '../../core/ready.ts'
 import type { StoredSnapshot } from '../../storage/ports.ts'
 import type { LogCache } from '../log/log-cache.ts'
 
-/** What the driver counts. */
-export interface DriverFigures {
+export interface DriverStats {
   readonly role: Role
   readonly term: Term
   readonly firstIndex: Index
@@ -14,9 +13,9 @@ export interface DriverFigures {
   readonly commitIndex: Index
   readonly appliedIndex: Index
   readonly snapshotIndex: Index
-  /** Entry data held in the log. */
+  /** Bytes of entry data in the log. */
   readonly logBytes: number
-  /** Proposals in the log whose fate is open. */
+  /** Number of proposals in the log whose outcome is not known yet. */
   readonly proposalsWaiting: number
 }
 
@@ -29,8 +28,7 @@ interface Sources {
   readonly proposals: { readonly waitingCount: number }
 }
 
-/** The figures of now. */
-export function figuresOf(sources: Sources): DriverFigures {
+export function collectStats(sources: Sources): DriverStats {
   const { role, core, cache, appliedIndex, snapshots, proposals } = sources
   return {
     role,

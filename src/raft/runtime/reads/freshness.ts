@@ -1,82 +1,86 @@
 /**
- * How old the state of this member may be, proved and not guessed, for bounded reads.
+ * Tracks a proven upper bound on the age of the local state, for bounded reads.
  *
- * A question for a read index that was asked at `t` and answered `i` proves that every write
- * acknowledged to anybody before `t` stands at `i` or before (Ongaro §6.4: the leader proves with a
- * quorum, after it was asked, that it leads). So a state that has applied `i` is at most `now - t`
- * old, however long the answer took.
+ * If a read index requested at time `t` returns `i`, then every write acknowledged before `t` has
+ * an index of at most `i`, because the leader confirms its leadership with a quorum after receiving
+ * the request (Ongaro §6.4). A state that has applied `i` is therefore at most `now - t` old,
+ * however long the response took.
  *
- * - Both times are read from this member's monotonic clock, before the question left: nothing is
- *   assumed of other clocks, of delays, or of leases.
- * - To have heard a leader lately is no proof: its message may be late, its leader deposed, and a
- *   heartbeat names no more than its receiver is known to hold.
- * - Limit: where the monotonic clock stands still while the machine sleeps, or runs slow, the state
- *   is older by so much.
+ * - Both times come from this member's monotonic clock, and `t` is read before the request is sent.
+ *   Nothing is assumed about other clocks, delays or leases.
+ * - Recent contact with a leader proves nothing: the message may have been delayed, the leader may
+ *   have been deposed, and a heartbeat's commit index is capped at what its receiver is known to
+ *   have.
+ * - Limitation: if the monotonic clock runs slow or stops while the machine sleeps, the state is
+ *   older than reported by that amount.
  *
- * While bounded reads are made, questions are renewed in the background (`isDue`), so that they are
- * answered locally; a member that makes none asks nothing.
+ * While bounded reads are being made, read indexes are renewed in the background (`isDue`) so that
+ * the reads can be served locally. A member with no bounded reads sends no requests.
  */
 import type { Clock } from '../../base/clock.ts'
 import type { Index } from '../../core/log/entry.ts'
 
-/** Answers that wait to be applied; later ones are passed over until one of these is. */
+/** Maximum read indexes waiting to be applied. Further ones are ignored until there is space. */
 const WAITING_MAX = 64
-/** A question is renewed when the last proof has used up this part of the bound. */
-const RENEWAL_PART = 0.5
-/** For so long after the last bounded read proofs are renewed, milliseconds. */
-export const BOUNDED_READS_REST_MS = 10_000
+/** A new read index is requested once the state's age exceeds this fraction of the bound. */
+const RENEWAL_FRACTION = 0.5
+/** How long background renewal continues after the last bounded read. */
+export const BOUNDED_READS_IDLE_MS = 10_000
 
-interface Answer {
-  readonly askedAtMs: number
+interface ReadIndexResult {
+  readonly requestedAtMs: number
   readonly index: Index
 }
 
-/** What this member can prove of its age. */
 export class Freshness {
   readonly #clock: Clock
-  /** None is both older than another and of no smaller index. */
-  #waiting: Answer[] = []
-  /** All that was acknowledged before this moment is applied here. */
+  /** Unapplied read indexes. One is dropped if a later request returned the same or a lower one. */
+  #waiting: ReadIndexResult[] = []
+  /** Every write acknowledged before this time has been applied locally. */
   #provenMs = Number.NEGATIVE_INFINITY
-  #wanted = { boundMs: 0, untilMs: Number.NEGATIVE_INFINITY }
+  #demand = { boundMs: 0, untilMs: Number.NEGATIVE_INFINITY }
 
   constructor(clock: Clock) {
     this.#clock = clock
   }
 
-  /** A question asked at `askedAtMs` was answered `index`. */
-  note(askedAtMs: number, index: Index): void {
-    const isUseless = this.#waiting.some((one) => one.askedAtMs >= askedAtMs && one.index <= index)
-    if (isUseless) return
-    this.#waiting = this.#waiting.filter((one) => one.askedAtMs > askedAtMs || one.index < index)
-    if (this.#waiting.length < WAITING_MAX) this.#waiting.push({ askedAtMs, index })
+  /** Records that a request made at `requestedAtMs` returned `index`. */
+  record(requestedAtMs: number, index: Index): void {
+    const isRedundant = this.#waiting.some(
+      (other) => other.requestedAtMs >= requestedAtMs && other.index <= index,
+    )
+    if (isRedundant) return
+    this.#waiting = this.#waiting.filter(
+      (other) => other.requestedAtMs > requestedAtMs || other.index < index,
+    )
+    if (this.#waiting.length < WAITING_MAX) this.#waiting.push({ requestedAtMs, index })
   }
 
-  /** How old the state may be that has applied `appliedIndex`, milliseconds; perhaps infinite. */
+  /** Returns the maximum age of a state that has applied `appliedIndex`. May be infinite. */
   ageMs(appliedIndex: Index): number {
-    const isApplied = ({ index }: Answer): boolean => index <= appliedIndex
-    for (const answer of this.#waiting) {
-      if (isApplied(answer)) this.#provenMs = Math.max(this.#provenMs, answer.askedAtMs)
+    const isApplied = ({ index }: ReadIndexResult): boolean => index <= appliedIndex
+    for (const result of this.#waiting) {
+      if (isApplied(result)) this.#provenMs = Math.max(this.#provenMs, result.requestedAtMs)
     }
-    this.#waiting = this.#waiting.filter((answer) => !isApplied(answer))
+    this.#waiting = this.#waiting.filter((result) => !isApplied(result))
     return this.#clock.monotonicMs() - this.#provenMs
   }
 
-  /** Somebody reads with this bound. */
-  want(boundMs: number): void {
+  /** Records a read with this staleness bound. */
+  requireBound(boundMs: number): void {
     const nowMs = this.#clock.monotonicMs()
-    const least = this.isWanted ? Math.min(boundMs, this.#wanted.boundMs) : boundMs
-    this.#wanted = { boundMs: least, untilMs: nowMs + BOUNDED_READS_REST_MS }
+    const least = this.isInDemand ? Math.min(boundMs, this.#demand.boundMs) : boundMs
+    this.#demand = { boundMs: least, untilMs: nowMs + BOUNDED_READS_IDLE_MS }
   }
 
-  /** Whether somebody read with a bound lately. */
-  get isWanted(): boolean {
-    return this.#clock.monotonicMs() < this.#wanted.untilMs
+  /** Whether there was a bounded read recently. */
+  get isInDemand(): boolean {
+    return this.#clock.monotonicMs() < this.#demand.untilMs
   }
 
-  /** Whether a question should be asked now. */
+  /** Reports whether a new read index should be requested now. */
   isDue(appliedIndex: Index): boolean {
-    if (!this.isWanted) return false
-    return this.ageMs(appliedIndex) > this.#wanted.boundMs * RENEWAL_PART
+    if (!this.isInDemand) return false
+    return this.ageMs(appliedIndex) > this.#demand.boundMs * RENEWAL_FRACTION
   }
 }

@@ -4,7 +4,7 @@ import { LeaderLease } from './lease.ts'
 
 const options = { leaseReads: true, tickMs: 100, electionTicks: 10 }
 
-/** A lease whose newest round, 3, is confirmed; `openedRound` was the newest before a tick. */
+/** Checks a lease whose latest round, 3, is confirmed. `openedRound` predates the tick. */
 function isHeldAfterTick(openedRound: number): boolean {
   const clock = { ...systemClock, monotonicMs: () => 5000 }
   const core = { term: 1, leaseRounds: { openedRound: 3, confirmedRound: 3 } }
@@ -13,10 +13,10 @@ function isHeldAfterTick(openedRound: number): boolean {
   return lease.isHeld(options, false)
 }
 
-test('a lease counts from a round that a tick has sent', (t) => {
+test('a lease starts from a round that a tick sent', (t) => {
   t.true(isHeldAfterTick(2))
 })
 
-test('a tick without heartbeats gives no later date to a round that a read has sent', (t) => {
+test('a tick without heartbeats does not timestamp a round that a read sent earlier', (t) => {
   t.false(isHeldAfterTick(3))
 })

@@ -1,19 +1,21 @@
 /**
- * A leader's lease in real time. Who answered a round of heartbeats votes for nobody else within an
- * election timeout of hearing it; so from the *sending* of a round that a quorum answered, no other
- * leader can exist for nearly that long, and this one may answer reads alone.
+ * A leader's lease, measured in real time. A member that responds to a round of heartbeats votes
+ * for no one else within an election timeout of receiving it. No other leader can therefore exist
+ * for almost that long after a round that a quorum acknowledged was *sent*, and this leader may
+ * serve reads locally.
  *
- * - Measured on the monotonic clock at the moment of the read: a leader that was stopped for a
- *   while finds its lease over, whatever its ticks say (sofa-jraft 25, 34).
- * - A round is dated before it is sent, or earlier.
- * - Two ticks less than the election timeout, since ticks have begun on either side; and less again
- *   for clocks that run at different speeds.
- * - Over when a transfer begins, for the rest of the term: its target is voted for regardless (the
- *   core gives no rounds then). Over when the configuration changes, until a round of the new one
- *   is confirmed.
- * Limit: where the monotonic clock stands still while the machine sleeps (a suspended laptop, a
- * paused virtual machine), a lease outlives its time. Do not use it there.
- * Source: Ongaro §6.4.1; etcd-io/raft `ReadOnlyLeaseBased`.
+ * - The lease is checked against the monotonic clock at the time of the read, so a leader that was
+ *   suspended finds it expired regardless of its tick count (sofa-jraft 25, 34).
+ * - A round's timestamp is never later than the moment it was sent.
+ * - The lease is two ticks shorter than the election timeout, because each side may be partway
+ *   through a tick, and is shortened further to allow for clock drift.
+ * - A transfer ends the lease for the rest of the term, because voters ignore leases for its target
+ *   (the core then exposes no rounds). A configuration change ends it until the new voters confirm
+ *   a round.
+ *
+ * Limitation: if the monotonic clock stops while the machine sleeps (a suspended laptop, a paused
+ * virtual machine), a lease lasts too long. Do not use leases there. Source: Ongaro §6.4.1;
+ * etcd-io/raft `ReadOnlyLeaseBased`.
  */
 import type { Clock } from '../../base/clock.ts'
 import type { Term } from '../../core/log/entry.ts'
@@ -21,35 +23,35 @@ import type { RaftCore } from '../../core/raft-core.ts'
 import type { LeaseRounds } from '../../core/reads/reads.ts'
 import type { ResolvedRaftOptions } from '../options.ts'
 
-/** Ticks that may be shorter than they are long: one here, one at the follower. */
+/** Ticks that may be partly over already: one on the leader and one on the follower. */
 const EDGE_TICKS = 2
-/** Part of the lease given away for clocks that differ in speed. */
-const DRIFT_PART = 0.1
-/** Rounds that wait for confirmation; forgetting the oldest makes the lease start later. */
+/** Fraction of the lease given up to allow for clock drift. */
+const DRIFT_FRACTION = 0.1
+/** Maximum unconfirmed rounds. Dropping the oldest only delays the start of the lease. */
 const ROUNDS_MAX = 64
 
 interface Sent {
   readonly round: number
-  /** Not later than its sending, monotonic milliseconds. */
+  /** A monotonic time no later than when the round was sent. */
   readonly atMs: number
 }
 
-/** Dates rounds of heartbeats, and says whether the lease holds. */
+/** Timestamps heartbeat rounds and decides whether the lease is valid. */
 class Lease {
   #term: Term = 0
-  /** Ascending by round. */
+  /** Sorted by round. */
   #sent: Sent[] = []
 
-  /** All rounds above the last noted, up to `rounds.openedRound`, were sent at `atMs` or later. */
-  note(term: Term, rounds: LeaseRounds, atMs: number): void {
+  /** Records that all new rounds up to `rounds.openedRound` were sent at or after `atMs`. */
+  record(term: Term, rounds: LeaseRounds, atMs: number): void {
     this.#enter(term)
     const round = rounds.openedRound
     if (round <= (this.#sent.at(-1)?.round ?? 0)) return
     this.#sent.push({ round, atMs })
-    this.#dropUseless(rounds.confirmedRound)
+    this.#prune(rounds.confirmedRound)
   }
 
-  /** The voters changed: what the old ones confirmed counts no more. */
+  /** Discards all rounds, because confirmations by the previous voters no longer count. */
   forget(): void {
     this.#sent = []
   }
@@ -71,15 +73,14 @@ class Lease {
     this.#sent = []
   }
 
-  /** Of the confirmed rounds only the newest matters. */
-  #dropUseless(confirmed: number): void {
+  /** Only the latest confirmed round needs to be kept. */
+  #prune(confirmed: number): void {
     const newest = this.#sent.findLastIndex(({ round }) => round <= confirmed)
     if (newest > 0) this.#sent.splice(0, newest)
     if (this.#sent.length > ROUNDS_MAX) this.#sent.shift()
   }
 }
 
-/** What a lease is measured with. */
 interface LeaseComponents {
   readonly clock: Clock
   readonly core: Pick<RaftCore, 'term' | 'leaseRounds'>
@@ -97,9 +98,9 @@ export class LeaderLease {
   }
 
   /**
-   * After a tick that began at `startMs`: its heartbeats were sent since. `openedRound` was the
-   * newest round before it: a round for a read may have been sent long ago, if this process was
-   * stopped since, and gets no date.
+   * Timestamps the heartbeats sent by a tick that began at `startMs`. `openedRound` is the latest
+   * round from before the tick. It gets no timestamp, because a read may have sent it long ago if
+   * the process was suspended since.
    */
   onTick(
     { leaseReads }: LeaseOptions,
@@ -111,15 +112,15 @@ export class LeaderLease {
     if (!leaseReads) return
     const { term, leaseRounds } = this.#components.core
     if (leaseRounds === undefined || openedRound === undefined) return
-    if (leaseRounds.openedRound > openedRound) this.#lease.note(term, leaseRounds, startMs)
+    if (leaseRounds.openedRound > openedRound) this.#lease.record(term, leaseRounds, startMs)
   }
 
-  /** The voters changed. */
+  /** Invalidates the lease after the voters have changed. */
   forget(): void {
     this.#lease.forget()
   }
 
-  /** Whether the lease holds at this moment; that of an only voter always does. */
+  /** Reports whether the lease is valid now. A sole voter's lease always is. */
   isHeld({ leaseReads, tickMs, electionTicks }: LeaseOptions, isOnlyVoter: boolean): boolean {
     const { term, leaseRounds } = this.#components.core
     if (!leaseReads || leaseRounds === undefined) return false
@@ -130,7 +131,7 @@ export class LeaderLease {
   }
 }
 
-/** How long a lease lasts from the sending of its round, milliseconds. */
+/** Returns how long a lease lasts after its round was sent. */
 function leaseDurationMs(tickMs: number, electionTicks: number): number {
-  return Math.max(0, electionTicks - EDGE_TICKS) * tickMs * (1 - DRIFT_PART)
+  return Math.max(0, electionTicks - EDGE_TICKS) * tickMs * (1 - DRIFT_FRACTION)
 }

@@ -1,4 +1,4 @@
-/* Reads at each consistency, and leases. */
+/* Reads at each consistency level, and leases. */
 import test from 'ava'
 import { at } from '../../base/assert.ts'
 import {
@@ -11,7 +11,7 @@ import {
 } from '../membership/cluster-steps.ts'
 import { MemoryCluster } from '../in-memory/memory-cluster.ts'
 
-test('a linearizable read on any member sees what was acknowledged before', async (t) => {
+test('a linearizable read on any member sees all previously acknowledged writes', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   for (let turn = 0; turn < 5; turn += 1) {
@@ -26,7 +26,7 @@ test('a linearizable read on any member sees what was acknowledged before', asyn
   }
 })
 
-test('a stale read answers at once, also where nobody leads', async (t) => {
+test('a stale read returns immediately, even without a leader', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   await cluster.apply(leader, ['a'])
@@ -45,18 +45,18 @@ test('a stale read answers at once, also where nobody leads', async (t) => {
 
 const leases = { raft: { leaseReads: true } }
 
-test('a leader whose lease holds answers a read without a message', async (t) => {
+test('a leader with a valid lease serves a read without sending messages', async (t) => {
   await using cluster = await MemoryCluster.start(3, leases)
   const leader = await cluster.leader()
   await cluster.apply(leader, ['a'])
   await cluster.clock.advance(500)
   const before = cluster.network.delivered
   const read = leader.read(() => cluster.commands(leader.id), { consistency: 'lease' })
-  t.deepEqual(await read, ['a'], 'no time passed')
+  t.deepEqual(await read, ['a'], 'the read should not need the clock to advance')
   t.is(cluster.network.delivered, before)
 })
 
-test('without the option a lease read costs a round, on every member', async (t) => {
+test('without leaseReads, a lease read costs a round trip on every member', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   await cluster.apply(leader, ['a'])
@@ -68,19 +68,19 @@ test('without the option a lease read costs a round, on every member', async (t)
   }
 })
 
-test('a leader that was stopped for longer than its lease finds it over at the read', async (t) => {
+test('a leader that was suspended for longer than its lease does not serve a read', async (t) => {
   await using cluster = await MemoryCluster.start(3, leases)
   const leader = await cluster.leader()
   await cluster.apply(leader, ['a'])
   await cluster.clock.advance(500)
   cluster.network.cut([leader.id], others(cluster, leader.id))
   cluster.clock.stall(5000)
-  t.is(leader.role, 'leader', 'its ticks do not know of the stall')
+  t.is(leader.role, 'leader', 'its tick count should not reflect the stall')
   const read = codeOf(leader.read(() => 1, { consistency: 'lease', timeoutMs: 3000 }))
   t.is(await cluster.settled(read), 'TIMED_OUT')
 })
 
-test('a cut-off leader has no lease when another is elected', async (t) => {
+test("a partitioned leader's lease expires before another leader is elected", async (t) => {
   for (let seed = 1; seed <= 10; seed += 1) {
     await using cluster = await MemoryCluster.start(3, { ...leases, seed: seed * 7 })
     const leader = await cluster.leader()
@@ -100,7 +100,7 @@ test('a cut-off leader has no lease when another is elected', async (t) => {
     }
     t.true(answers.includes('answered'))
     const after = codeOf(leader.read(() => 1, { consistency: 'lease', timeoutMs: 100 }))
-    t.not(await cluster.settled(after), 'ok', `seed ${seed}: two leaders answer`)
+    t.not(await cluster.settled(after), 'ok', `seed ${seed}: the old leader should not serve reads`)
   }
 })
 
@@ -115,14 +115,17 @@ test('a lease ends when a transfer begins', async (t) => {
   await Promise.resolve()
   const before = cluster.network.delivered
   t.is(await cluster.settled(leader.read(() => 1, { consistency: 'lease' })), 1)
-  t.true(cluster.network.delivered > before, 'it asked the others')
+  t.true(cluster.network.delivered > before, 'the read should contact the other members')
   t.is(await cluster.settled(transfer), 'TIMED_OUT')
   const later = cluster.network.delivered
   await cluster.settled(leader.read(() => 1, { consistency: 'lease' }))
-  t.true(cluster.network.delivered > later, 'for the rest of the term')
+  t.true(
+    cluster.network.delivered > later,
+    'the lease should stay disabled for the rest of the term',
+  )
 })
 
-test('with leases nobody campaigns while it hears a leader, nor soon after a start', async (t) => {
+test('with leases, a member does not campaign while it hears from a leader', async (t) => {
   await using cluster = await MemoryCluster.start(3, leases)
   const leader = await cluster.leader()
   await cluster.clock.advance(500)

@@ -1,10 +1,9 @@
 /**
- * Linearizable reads: the leader names an index and proves with a round of heartbeats that it still
- * leads; a read at that index or later sees everything that was acknowledged before it was asked
- * for. A question or its answer may be lost, so it is asked again, each time under a new number: a
- * number that is used twice lets the answers of an old round confirm a new one (etcd 20418,
- * `reused-read-number`). Numbers begin at a random place, so that those of an earlier life of this
- * node are not used again.
+ * Linearizable reads. The leader picks an index and confirms its leadership with a round of
+ * heartbeats; a read at or after that index sees every write acknowledged before the request.
+ * Requests and responses can be lost, so they are retried, each time with a new ID: reusing one
+ * would let responses to an old round confirm a new one (etcd 20418, `reused-read-number`). IDs
+ * start at a random offset, so that those from before a restart are not reused.
  */
 import type { Clock } from '../../base/clock.ts'
 import type { Random } from '../../base/random.ts'
@@ -13,29 +12,29 @@ import type { ReadState } from '../../core/ready.ts'
 import { Freshness } from './freshness.ts'
 import type { CallOptions, PendingCall, PendingCalls } from '../log/pending-calls.ts'
 
-/** Room for the random part and for the numbers of one life: 2^32 * 2^20 is below 2^53. */
-const NUMBERS_PER_LIFE = 0x10_0000
-const LIVES = 0x1_0000_0000
+/** IDs per run, and the number of random offsets. 2^32 * 2^20 is below 2^53. */
+const IDS_PER_EPOCH = 0x10_0000
+const EPOCHS = 0x1_0000_0000
 
-interface Asked {
+interface ReadRequest {
   readonly calls: readonly PendingCall<Index>[]
-  readonly askedAtMs: number
-  /** Its calls were put into a later question, too; a late answer is still good. */
+  readonly requestedAtMs: number
+  /** Whether its calls were also added to a later request. A late response is still valid. */
   repeated: boolean
 }
 
-/** Read indexes that this node waits for. */
+/** The pending read index requests of this node. */
 export class Reads {
   readonly #calls: PendingCalls
   readonly #clock: Clock
   readonly #retryMs: number
-  /** Calls that are not yet in a question. */
-  #forming: PendingCall<Index>[] = []
-  readonly #asked = new Map<number, Asked>()
+  /** Calls that are not part of a request yet. */
+  #queued: PendingCall<Index>[] = []
+  readonly #requests = new Map<number, ReadRequest>()
   #number: number
-  /** Whether a question is to be asked for nobody in particular. */
+  /** Whether to send a request even if no call is waiting. */
   #isRenewing = false
-  /** What the answers prove of this member's state. */
+  /** The bound on the local state's age that the responses establish. */
   readonly freshness: Freshness
 
   constructor(
@@ -46,59 +45,65 @@ export class Reads {
     this.#clock = components.clock
     this.#retryMs = retryMs
     this.freshness = new Freshness(components.clock)
-    this.#number = components.random.integer(LIVES) * NUMBERS_PER_LIFE
+    this.#number = components.random.integer(EPOCHS) * IDS_PER_EPOCH
   }
 
-  /** Whether nothing is asked, nor to be asked soon. */
+  /** Whether no request is pending or expected soon. */
   get isIdle(): boolean {
-    return this.#asked.size === 0 && !this.#isRenewing && !this.freshness.isWanted
+    return this.#requests.size === 0 && !this.#isRenewing && !this.freshness.isInDemand
   }
 
   add(options: CallOptions): Promise<Index> {
     const message = 'raft read: no leader confirmed the read in time'
     const call = this.#calls.start<Index>(options, message)
-    this.#forming.push(call)
+    this.#queued.push(call)
     return call.promise
   }
 
-  /** Lets a question be asked for the sake of its proof, unless one is under way. */
+  /** Schedules a request to refresh `freshness`, unless one is already in flight. */
   renew(): void {
     const sinceMs = this.#clock.monotonicMs() - this.#retryMs
-    const isAsked = [...this.#asked.values()].some(({ askedAtMs }) => askedAtMs > sinceMs)
-    if (!isAsked) this.#isRenewing = true
+    const isInFlight = [...this.#requests.values()].some(
+      ({ requestedAtMs }) => requestedAtMs > sinceMs,
+    )
+    if (!isInFlight) this.#isRenewing = true
   }
 
-  /** Asks one question for everything that gathered. */
-  flush(ask: (context: number) => void): void {
-    const calls = this.#forming.filter((call) => !call.settled)
-    this.#forming = []
+  /** Sends one request for all queued calls. */
+  flush(send: (context: number) => void): void {
+    const calls = this.#queued.filter((call) => !call.settled)
+    this.#queued = []
     if (calls.length === 0 && !this.#isRenewing) return
     this.#isRenewing = false
     this.#number += 1
-    this.#asked.set(this.#number, { calls, askedAtMs: this.#clock.monotonicMs(), repeated: false })
-    ask(this.#number)
+    this.#requests.set(this.#number, {
+      calls,
+      requestedAtMs: this.#clock.monotonicMs(),
+      repeated: false,
+    })
+    send(this.#number)
   }
 
   onReadStates(states: readonly ReadState[]): void {
     for (const { context, index } of states) {
-      const asked = this.#asked.get(context)
-      this.#asked.delete(context)
-      if (asked !== undefined) this.freshness.note(asked.askedAtMs, index)
-      for (const call of asked?.calls ?? []) call.resolve(index)
+      const request = this.#requests.get(context)
+      this.#requests.delete(context)
+      if (request !== undefined) this.freshness.record(request.requestedAtMs, index)
+      for (const call of request?.calls ?? []) call.resolve(index)
     }
   }
 
-  /** Queues unanswered questions again; returns whether there are any. To be called every tick. */
+  /** Requeues unanswered requests and returns whether any calls are queued. Call on every tick. */
   retry(): boolean {
     const overdueMs = this.#clock.monotonicMs() - this.#retryMs
-    for (const [number, asked] of this.#asked) {
-      if (asked.askedAtMs > overdueMs) continue
-      if (asked.calls.every((call) => call.settled)) this.#asked.delete(number)
-      else if (!asked.repeated) {
-        asked.repeated = true
-        this.#forming.push(...asked.calls)
+    for (const [number, request] of this.#requests) {
+      if (request.requestedAtMs > overdueMs) continue
+      if (request.calls.every((call) => call.settled)) this.#requests.delete(number)
+      else if (!request.repeated) {
+        request.repeated = true
+        this.#queued.push(...request.calls)
       }
     }
-    return this.#forming.length > 0
+    return this.#queued.length > 0
   }
 }

@@ -1,12 +1,13 @@
 /**
  * Starts a new history on one survivor of a lost quorum. Unlike `recoverCluster`, it does not
- * continue the log: other members may hold different entries under the next indexes and terms, and
- * Raft would take those for the survivor's. The survivor's state becomes a snapshot whose index and
- * term are far above those of any other member. Each member that returns is therefore behind, and
- * replaces its whole log and state with that snapshot under Raft's ordinary rules.
+ * continue the log: other members may hold different entries at the next indexes and terms, and
+ * Raft would mistake those for the survivor's. The survivor's state becomes a snapshot whose index
+ * and term are far above those of any other member. Each member that returns is therefore behind,
+ * and replaces its whole log and state with that snapshot under Raft's ordinary rules.
  *
- * Terms are divided into ranges, one per history, so every message tells which history it is from.
- * Storing the snapshot is the only step that matters after a crash: a start resets the log to it.
+ * Terms are divided into ranges, one per history, so a message's term identifies its history.
+ * Storing the snapshot is the only step that matters after a crash, because startup resets the log
+ * to it.
  */
 import { RaftError } from '../../base/errors.ts'
 import { silentLogger } from '../../base/log.ts'
@@ -28,7 +29,7 @@ const HISTORY_SPAN = 2 ** 32
  */
 const HISTORY_STEP_MAX = 4_096
 
-/** The number of the history that a term belongs to; 0 until a group is forked. */
+/** Returns the number of the history that a term belongs to. It is 0 until a cluster is forked. */
 export function historyOf(term: Term): number {
   return Math.floor(term / HISTORY_SPAN)
 }
@@ -40,16 +41,17 @@ export interface ForkOptions {
   /** An empty state machine, into which the stores are replayed. */
   readonly stateMachine: StateMachine<unknown>
   readonly random: Random
-  /** Drops the entries that the survivor does not know to be committed; by default they count. */
+  /** Drops entries that the survivor does not know to be committed. By default they are kept. */
   readonly committedOnly?: boolean
   /** May change the replayed state before it is stored at `index`, or throw to store nothing. */
   readonly amend?: (index: Index) => void
 }
 
 /**
- * Forks a stopped member's stores. Whatever only other members had is lost, acknowledged or not.
- * @throws FAILED_PRECONDITION while a `Raft` uses the stores or when `id` is not a member,
- * RESOURCE_EXHAUSTED after hundreds of forks, STORAGE_CORRUPT, STORAGE_FULL
+ * Forks a stopped member's stores. Entries that only other members had are lost, even if they were
+ * acknowledged.
+ * @throws FAILED_PRECONDITION if the stores are in use or `id` is not a member
+ * @throws RESOURCE_EXHAUSTED after hundreds of forks, STORAGE_CORRUPT, STORAGE_FULL
  */
 export function forkCluster(stores: Stores, options: ForkOptions): Promise<void> {
   const { id, stateMachine, random, committedOnly = false } = options
@@ -64,7 +66,10 @@ export function forkCluster(stores: Stores, options: ForkOptions): Promise<void>
     const membership = withOnlyVoter(membershipAfter(found.membership, entries), id, start)
     options.amend?.(start)
     const metadata = { index: start, term: start, conf: membership.conf }
-    await fill(await stores.snapshotStore.create(metadata, membership.encode()), stateMachine)
+    await writeSnapshot(
+      await stores.snapshotStore.create(metadata, membership.encode()),
+      stateMachine,
+    )
     await stores.logStore.reset(metadata, { term: start, vote: 0, commit: start })
   })
 }
@@ -82,7 +87,7 @@ async function replay(machine: StateMachine<unknown>, entries: readonly Entry[])
   }
 }
 
-/** The first term and index of a history above `highest`. */
+/** Returns the first term and index of a new history above `highest`. */
 function nextHistoryStart(highest: number, random: Random): number {
   const history = historyOf(highest) + 1 + random.integer(HISTORY_STEP_MAX)
   if (Number.isSafeInteger((history + 1) * HISTORY_SPAN)) return history * HISTORY_SPAN
@@ -104,7 +109,7 @@ function withOnlyVoter(membership: Membership, id: ServerId, index: Index): Memb
   return membership.changed(conf, [], index)
 }
 
-async function fill(sink: SnapshotSink, machine: StateMachine<unknown>): Promise<void> {
+async function writeSnapshot(sink: SnapshotSink, machine: StateMachine<unknown>): Promise<void> {
   try {
     for await (const chunk of machine.snapshot()) await sink.write(chunk)
     await sink.commit()

@@ -1,11 +1,12 @@
 /**
- * A member whose disk is an old copy, restored from a backup or cloned, has forgotten what it
- * acknowledged, and perhaps whom it voted for. It cannot know that, but its leader can: a heartbeat
- * names the last committed entry for which the leader has this member's word. A member that lacks
- * it must not vote again, nor be fed anew as if it had only been slow.
+ * Detects lost log entries. A member whose disk was cloned or restored from a backup has forgotten
+ * entries that it acknowledged, and possibly its vote. It cannot tell by itself, but a heartbeat
+ * carries the last committed index that the member has acknowledged to the leader. A member that
+ * lacks that entry must neither vote again nor be caught up as if it were merely slow.
  *
- * The opposite happens after `recoverCluster`: the leader lacks entries that this member has
- * committed. Raft would acknowledge the leader's entries in their place without storing them.
+ * The opposite can happen after `recoverCluster`: the leader lacks entries that this member has
+ * committed. Raft would then acknowledge the leader's entries at those indexes without storing
+ * them.
  */
 import { RaftError } from '../../base/errors.ts'
 import type { EntryId } from '../../core/log/entry.ts'
@@ -14,18 +15,18 @@ import type { RaftCore } from '../../core/raft-core.ts'
 
 type OwnLog = Pick<RaftCore, 'term' | 'lastIndex' | 'commitIndex' | 'termAt'>
 
-/** Why this member must take no part any more, if `message` proves it. */
-export function lossToldBy(message: Message, log: OwnLog): RaftError | undefined {
+/** Returns a fatal error if `message` proves that entries were lost. */
+export function detectLostEntries(message: Message, log: OwnLog): RaftError | undefined {
   const { term, lastIndex } = log
   if (message.term < term) return undefined
-  if (message.type === 'app') return conflictIn(message, log)
+  if (message.type === 'app') return detectConflict(message, log)
   if (message.type !== 'heartbeat' || message.commit <= lastIndex) return undefined
   const facts = `it ends at entry ${lastIndex}, and this member has acknowledged ${message.commit}`
   const cause = 'its disk was restored from a backup, cloned, or lost writes'
   return new RaftError('STORAGE_CORRUPT', `raft log: ${facts}: ${cause}`)
 }
 
-function conflictIn(append: AppendRequest, log: OwnLog): RaftError | undefined {
+function detectConflict(append: AppendRequest, log: OwnLog): RaftError | undefined {
   if (append.index > log.commitIndex) return undefined
   const conflicts = ({ index, term }: EntryId): boolean => {
     const own = index <= log.commitIndex ? log.termAt(index) : 0

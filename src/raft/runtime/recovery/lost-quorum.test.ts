@@ -1,4 +1,4 @@
-/* What stores hold, and going on after the loss of a quorum. */
+/* Inspecting stores offline, and recovering from a lost quorum. */
 import test from 'ava'
 import { seededRandom } from '../../base/random.ts'
 import { MemoryLogStore } from '../../storage/memory-log-store.ts'
@@ -8,37 +8,41 @@ import { forkCluster, historyOf } from './fork.ts'
 import { ListMachine, MemoryCluster } from '../in-memory/memory-cluster.ts'
 import { Raft } from '../raft.ts'
 
-test('stores tell whether they hold anything and who the members are', async (t) => {
+test('stopped stores report whether they have state, and their configuration', async (t) => {
   const cluster = new MemoryCluster()
-  const place = cluster.node('n1')
-  t.false(await Raft.hasExistingState(place))
-  t.is(await Raft.readConfiguration(place), undefined)
-  await Raft.bootstrap(place, [{ id: 'n1', address: 'at-n1', suffrage: 'voter' }])
-  t.true(await Raft.hasExistingState(place))
+  const node = cluster.node('n1')
+  t.false(await Raft.hasExistingState(node))
+  t.is(await Raft.readConfiguration(node), undefined)
+  await Raft.bootstrap(node, [{ id: 'n1', address: 'at-n1', suffrage: 'voter' }])
+  t.true(await Raft.hasExistingState(node))
   await cluster.up('n1')
   const leader = await cluster.leader()
   await cluster.settled(leader.addLearner('n2', 'at-n2'))
   await cluster.settled(leader.snapshot())
   await cluster.settled(leader.addLearner('n3', 'at-n3'))
   const { configuration } = leader
-  t.is(await codeOf(Raft.hasExistingState(place)), 'FAILED_PRECONDITION', 'in use')
+  t.is(await codeOf(Raft.hasExistingState(node)), 'FAILED_PRECONDITION', 'in use')
   await cluster.down('n1')
-  t.deepEqual(await Raft.readConfiguration(place), configuration)
+  t.deepEqual(await Raft.readConfiguration(node), configuration)
 })
 
-test('after the loss of a quorum one survivor goes on with what it has', async (t) => {
+test('after quorum is lost, one survivor continues from its own state', async (t) => {
   for (const withSnapshot of [false, true]) {
     await using cluster = await MemoryCluster.start(3)
     const leader = await cluster.leader()
     await cluster.apply(leader, ['a', 'b'])
     await cluster.converged()
     if (withSnapshot) await cluster.settled(leader.snapshot())
-    const place = cluster.node(leader.id)
+    const node = cluster.node(leader.id)
     const servers = [{ id: leader.id, address: 'new', suffrage: 'voter' }] as const
-    t.is(await codeOf(Raft.recover(place, servers)), 'FAILED_PRECONDITION', 'it runs')
+    t.is(
+      await codeOf(Raft.recover(node, servers)),
+      'FAILED_PRECONDITION',
+      'the member is still running',
+    )
     for (const id of cluster.nodes.keys()) await cluster.down(id)
-    t.is(await codeOf(Raft.recover(place, [])), 'INVALID_ARGUMENT')
-    await Raft.recover(place, servers)
+    t.is(await codeOf(Raft.recover(node, [])), 'INVALID_ARGUMENT')
+    await Raft.recover(node, servers)
     const survivor = await cluster.up(leader.id)
     await cluster.leader()
     t.deepEqual(survivor.configuration.servers, servers)
@@ -51,7 +55,7 @@ test('after the loss of a quorum one survivor goes on with what it has', async (
   }
 })
 
-test('a survivor that never knew of a commit takes what is in its log for committed', async (t) => {
+test("recovery treats every entry in the survivor's log as committed", async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   cluster.network.cut([leader.id], others(cluster, leader.id))
@@ -98,7 +102,7 @@ test('a recovery leaves a joint configuration and can keep several members', asy
   await cluster.converged()
 })
 
-/** A stopped group whose `survivor` has 'a', and whose other members have committed `lost`, too. */
+/** Returns a stopped cluster in which `survivor` has only 'a' and the others also have `lost`. */
 async function diverged(lost: readonly string[]) {
   const cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
@@ -116,61 +120,61 @@ async function diverged(lost: readonly string[]) {
 
 test('members that are ahead of a forked survivor replace their state with its own', async (t) => {
   for (const count of [1, 4, 60]) {
-    const scene = await diverged(numbered(0, count))
-    await using cluster = scene.cluster
+    const fixture = await diverged(numbered(0, count))
+    await using cluster = fixture.cluster
     // Among themselves, the others also reach a higher term.
     for (let round = 0; round < 3; round += 1) {
-      for (const id of scene.returning) await cluster.up(id)
+      for (const id of fixture.returning) await cluster.up(id)
       await cluster.leader()
-      for (const id of scene.returning) await cluster.down(id)
+      for (const id of fixture.returning) await cluster.down(id)
     }
-    await forkCluster(cluster.node(scene.survivor), scene.options())
-    const survivor = await cluster.up(scene.survivor)
+    await forkCluster(cluster.node(fixture.survivor), fixture.options())
+    const survivor = await cluster.up(fixture.survivor)
     await cluster.apply(await cluster.leader(), ['b'])
-    for (const id of scene.returning) await cluster.up(id)
+    for (const id of fixture.returning) await cluster.up(id)
     await cluster.apply(survivor, ['c'])
     await cluster.converged()
-    for (const id of scene.returning) t.deepEqual(cluster.commands(id), ['a', 'b', 'c'])
+    for (const id of fixture.returning) t.deepEqual(cluster.commands(id), ['a', 'b', 'c'])
     t.true(historyOf(survivor.term) > 0)
   }
 })
 
-test('a fork that is interrupted leaves the old history or the whole new one', async (t) => {
-  const scene = await diverged(['lost'])
-  await using cluster = scene.cluster
-  const place = cluster.node(scene.survivor)
+test('an interrupted fork leaves either the old history or the complete new one', async (t) => {
+  const fixture = await diverged(['lost'])
+  await using cluster = fixture.cluster
+  const node = cluster.node(fixture.survivor)
   const crash = (): never => {
     throw new Error('power cut')
   }
   const voters = async (): Promise<number> => {
-    const { configuration } = await cluster.up(scene.survivor)
-    await cluster.down(scene.survivor)
+    const { configuration } = await cluster.up(fixture.survivor)
+    await cluster.down(fixture.survivor)
     return configuration.servers.filter(({ suffrage }) => suffrage === 'voter').length
   }
-  const before = await Raft.readConfiguration(place)
-  await t.throwsAsync(forkCluster(place, { ...scene.options(), amend: crash }))
-  t.deepEqual(await Raft.readConfiguration(place), before)
+  const before = await Raft.readConfiguration(node)
+  await t.throwsAsync(forkCluster(node, { ...fixture.options(), amend: crash }))
+  t.deepEqual(await Raft.readConfiguration(node), before)
 
-  const reset = place.logStore.reset.bind(place.logStore)
-  place.logStore.reset = crash
-  await t.throwsAsync(forkCluster(place, scene.options()), { message: 'power cut' })
-  place.logStore.reset = reset
+  const reset = node.logStore.reset.bind(node.logStore)
+  node.logStore.reset = crash
+  await t.throwsAsync(forkCluster(node, fixture.options()), { message: 'power cut' })
+  node.logStore.reset = reset
   t.is(await voters(), 1)
-  for (const id of [scene.survivor, ...scene.returning]) await cluster.up(id)
-  await cluster.apply(await cluster.leader([scene.survivor]), ['b'])
+  for (const id of [fixture.survivor, ...fixture.returning]) await cluster.up(id)
+  await cluster.apply(await cluster.leader([fixture.survivor]), ['b'])
   await cluster.converged()
-  for (const id of scene.returning) t.deepEqual(cluster.commands(id), ['a', 'b'])
+  for (const id of fixture.returning) t.deepEqual(cluster.commands(id), ['a', 'b'])
 })
 
 test('a member stops when a recovered leader lacks entries that it has committed', async (t) => {
-  const scene = await diverged(numbered(0, 12))
-  await using cluster = scene.cluster
-  const [back = ''] = scene.returning
-  await Raft.recover(cluster.node(scene.survivor), [
-    { id: scene.survivor, address: 'x', suffrage: 'voter' },
+  const fixture = await diverged(numbered(0, 12))
+  await using cluster = fixture.cluster
+  const [back = ''] = fixture.returning
+  await Raft.recover(cluster.node(fixture.survivor), [
+    { id: fixture.survivor, address: 'x', suffrage: 'voter' },
     { id: back, address: 'y', suffrage: 'learner' },
   ])
-  await cluster.up(scene.survivor)
+  await cluster.up(fixture.survivor)
   await cluster.leader()
   const failure = Promise.withResolvers<Error>()
   ;(await cluster.up(back)).onFatal(failure.resolve)
@@ -184,7 +188,7 @@ test('empty stores cannot be recovered', async (t) => {
   t.is(await codeOf(Raft.recover(stores, servers)), 'FAILED_PRECONDITION')
 })
 
-test('a member whose disk is an old copy takes no part any more, and says why', async (t) => {
+test('a member whose disk is an outdated copy stops and reports why', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   await cluster.apply(leader, ['a', 'b'])

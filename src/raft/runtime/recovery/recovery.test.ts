@@ -134,7 +134,7 @@ test('a member number is stable, positive and a safe integer', (t) => {
 test('names of members stay, those of strangers are bounded', (t) => {
   const names = new MemberNames(3)
   names.setMembers(['m'])
-  for (const id of ['s1', 's2', 's3', 's4', 'm']) t.is(names.meet(id), memberNumber(id))
+  for (const id of ['s1', 's2', 's3', 's4', 'm']) t.is(names.recordSender(id), memberNumber(id))
   t.is(names.nameOf(memberNumber('m')), 'm')
   t.is(names.nameOf(memberNumber('s1')), undefined)
   t.is(names.nameOf(memberNumber('s4')), 's4')

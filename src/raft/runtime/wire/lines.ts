@@ -17,7 +17,7 @@ const LOOK_MS = 100
 interface LinesComponents {
   readonly clock: Clock
   readonly transport: Transport
-  readonly members: Pick<Members, 'others' | 'meet'>
+  readonly members: Pick<Members, 'others' | 'recordSender'>
   readonly core: Pick<RaftCore, 'setPaces'>
 }
 
@@ -42,7 +42,7 @@ export class Lines {
     for (const peer of members.others) {
       const line = this.#line(peer)
       if (line.lateMs === 0 && line.beatMs === 0 && line.watched === undefined) continue
-      paces.set(members.meet(peer), paceOf(line, tickMs))
+      paces.set(members.recordSender(peer), paceOf(line, tickMs))
     }
     if (paces.size > 0 || this.#isPaced) core.setPaces(paces)
     this.#isPaced = paces.size > 0
