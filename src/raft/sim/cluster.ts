@@ -4,7 +4,7 @@ import type { PeerId } from '../core/log/entry.ts'
 import type { Server } from '../runtime/ports.ts'
 import { Dice } from './dice.ts'
 import type { EventLoop } from './environment/event-loop.ts'
-import { SimDisk, type DiskManners, type DiskWatch } from './environment/sim-disk.ts'
+import { SimDisk, type DiskProfile, type DiskWatch } from './environment/sim-disk.ts'
 import type { SimNetwork } from './environment/sim-network.ts'
 import { SimNode, type NodeWorld } from './environment/sim-node.ts'
 import type { Who } from './scenarios/actions.ts'
@@ -14,7 +14,7 @@ const NODES_MAX = 14
 
 interface ClusterComponents {
   readonly environment: NodeWorld
-  readonly diskProfile: DiskManners
+  readonly diskProfile: DiskProfile
   readonly diskWatch: DiskWatch
 }
 
@@ -80,7 +80,7 @@ export class Cluster {
     const disk = new SimDisk(id, {
       loop: environment.loop,
       dice: new Dice(environment.seed, `disk ${id}`),
-      manners: diskProfile,
+      profile: diskProfile,
       watch: diskWatch,
     })
     const node = new SimNode(id, disk, environment)

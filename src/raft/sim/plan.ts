@@ -4,8 +4,8 @@
  * TigerBeetle's `vopr.zig`). A plan is plain data so that it can be saved in a trace file.
  */
 import type { Dice } from './dice.ts'
-import type { DiskManners } from './environment/sim-disk.ts'
-import type { NetworkManners } from './environment/sim-network.ts'
+import type { DiskProfile } from './environment/sim-disk.ts'
+import type { NetworkProfile } from './environment/sim-network.ts'
 import type { Focus } from './scenarios/foci.ts'
 
 export type OperationKind = 'leaseRead' | 'cutLeader' | 'stage' | 'restore' | 'reload' | 'leave'
@@ -66,8 +66,8 @@ export interface Plan {
   readonly drift: number
   readonly timersFirst: boolean
   readonly weights: Weights
-  readonly network: NetworkManners
-  readonly disk: DiskManners
+  readonly network: NetworkProfile
+  readonly disk: DiskProfile
   /** Operator actions. Only some runs have them. */
   readonly operations?: OperationsPlan
   /** The area that this run concentrates on, if any. */
@@ -141,7 +141,7 @@ function drawWeights(dice: Dice): Weights {
   }
 }
 
-function drawNetwork(dice: Dice, timeoutMs: number): NetworkManners {
+function drawNetwork(dice: Dice, timeoutMs: number): NetworkProfile {
   const isCalm = dice.chance(0.3)
   return {
     minDelayMs: dice.between(0, timeoutMs / 40),

@@ -124,7 +124,7 @@ class Simulation {
     this.#wire = new WireChecks(this.#verdict, this.#log, {
       disk: (id) => this.#cluster.byId(id)?.disk,
       lastIndex: (id) => this.#cluster.byId(id)?.raft?.lastIndex ?? 0,
-      life: (id) => this.#cluster.byId(id)?.lifeName ?? id,
+      instance: (id) => this.#cluster.byId(id)?.lifeName ?? id,
     })
     const parts = { loop: this.#loop, watch: this.#wire }
     this.#network = new SimNetwork(parts, seed, { ...plan.network })
@@ -188,7 +188,7 @@ class Simulation {
         },
         applyMs: () => (this.#liveness === undefined ? plan.applyMs : 0),
         drift: plan.drift,
-        lineOf: (...link) => believedLine(plan, { seed, manners: this.#network.manners }, link),
+        lineOf: (...link) => believedLine(plan, { seed, profile: this.#network.profile }, link),
         onCrash: (life) => this.#clients.onCrash(life),
       },
       diskProfile: { ...plan.disk },
@@ -245,7 +245,7 @@ class Simulation {
 
   /** Checks the node that the last event ran on, or all nodes if it ran outside any process. */
   #observe(host: Host | undefined): void {
-    this.#verdict.note(this.#loop.nowMs * 1000)
+    this.#verdict.mix(this.#loop.nowMs * 1000)
     for (const node of this.#cluster.all) {
       if (node.host === undefined || (host !== undefined && node.host !== host)) continue
       node.observe()
@@ -271,7 +271,7 @@ class Simulation {
     await this.#runUntil(fromMs + LIVENESS_TIMEOUTS * timeoutMs, () => liveness.isProven)
     if (!this.#verify(liveness.isProven, 'liveness', liveness)) return
     // Reconnect the nodes that were left isolated.
-    liveness.reunite()
+    liveness.rejoin()
     const rejoinMs = this.#loop.nowMs
     await this.#runUntil(rejoinMs + REJOIN_TIMEOUTS * timeoutMs, () => false)
     await this.#runUntil(rejoinMs + LIVENESS_TIMEOUTS * timeoutMs, () => liveness.isProven)
@@ -294,7 +294,7 @@ class Simulation {
     disaster.begin()
     for (const act of [() => {}, () => disaster.aftermath()]) {
       act()
-      liveness.again()
+      liveness.reset()
       const endMs = this.#loop.nowMs + LIVENESS_TIMEOUTS * timeoutMs
       await this.#runUntil(endMs, () => disaster.isRepaired && liveness.isProven)
       const isDone = disaster.isRepaired && liveness.isProven
@@ -330,7 +330,7 @@ class Simulation {
 
   #outcome(): Outcome {
     const { failure, hash } = this.#verdict
-    const { writes, reads, bounded } = this.#history.answered
+    const { writes, reads, bounded } = this.#history.counts
     return {
       failure,
       hash,

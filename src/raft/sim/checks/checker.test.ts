@@ -65,7 +65,7 @@ test('a write of unknown outcome happens at most once', (t) => {
   t.is(checkRegister(history), 'violation')
 })
 
-test('a value that nobody wrote is never read', (t) => {
+test('a value that was never written cannot be read', (t) => {
   t.is(checkRegister([write(1, [1]), read(9, [2, 3])]), 'violation')
 })
 

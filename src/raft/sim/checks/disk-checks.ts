@@ -1,19 +1,18 @@
-/** What must hold for each change of what a disk holds for good. */
+/** Invariants that are checked on every change to a disk's durable state. */
 import type { HardState, Index, Term } from '../../core/log/entry.ts'
 import type { AppendBatch, LogContents } from '../../storage/ports.ts'
 import type { GlobalLog } from './global-log.ts'
 import type { DiskWatch, SimDisk } from '../environment/sim-disk.ts'
 import type { Verdict } from './verdict.ts'
 
-/** What the disks belong to. */
+/** Access to the nodes that own the disks. */
 interface DiskView {
-  /** Entries up to here are durable by the word of the process; 0 when it has none. */
+  /** The highest index that the disk's process considers durable, or 0 if it is not running. */
   readonly durableIndex: (disk: SimDisk) => Index
-  /** Whether a quorum of the newest configuration holds an entry on other disks. */
+  /** Whether a quorum of the newest configuration holds an entry, not counting this disk. */
   readonly isElsewhere: (disk: SimDisk, index: Index, term: Term) => boolean
 }
 
-/** Invariants of disks. */
 export class DiskChecks implements DiskWatch {
   readonly #verdict: Verdict
   readonly #log: GlobalLog
@@ -28,7 +27,7 @@ export class DiskChecks implements DiskWatch {
   beforeAppend(disk: SimDisk, { entries, hardState }: AppendBatch): void {
     const [first] = entries
     const { id, base, lastIndex } = disk
-    this.#verdict.note(disk.lastIndex * 31 + entries.length)
+    this.#verdict.mix(disk.lastIndex * 31 + entries.length)
     if (disk.hardState.term === 0 && this.#log.last === 0) this.#log.bootstrap(entries)
     if (first !== undefined) {
       const inside = first.index > base.index && first.index <= lastIndex + 1
@@ -37,7 +36,7 @@ export class DiskChecks implements DiskWatch {
       this.#checkNothingLost(disk, first.index, (index) => entries[index - first.index]?.term)
       let previous = disk.term(first.index - 1)
       for (const entry of entries) {
-        this.#log.see(entry, previous)
+        this.#log.recordEntry(entry, previous)
         previous = entry.term
       }
     }
@@ -50,8 +49,11 @@ export class DiskChecks implements DiskWatch {
   beforeCompact(disk: SimDisk, base: LogContents['base']): void {
     const { id, newestSnapshotIndex } = disk
     const covered = newestSnapshotIndex >= base.index
-    this.#check(covered, `${id} compacts to ${base.index}, its snapshot is ${newestSnapshotIndex}`)
-    this.#check(disk.term(base.index) === base.term, `${id} compacts to a wrong term`)
+    this.#check(
+      covered,
+      `${id} compacts to ${base.index}, but its snapshot is at ${newestSnapshotIndex}`,
+    )
+    this.#check(disk.term(base.index) === base.term, `${id} compacts with the wrong term`)
     const committed = this.#log.committed(base.index)?.term === base.term
     this.#check(committed, `${id} compacts to ${base.index}, which is not committed`)
   }
@@ -68,8 +70,8 @@ export class DiskChecks implements DiskWatch {
     this.#checkHardState(disk, hardState, base.index)
   }
 
-  broken(what: string): void {
-    this.#verdict.fail('storage-contract', what)
+  onViolation(detail: string): void {
+    this.#verdict.fail('storage-contract', detail)
   }
 
   #check(condition: boolean, detail: string): void {
@@ -77,19 +79,20 @@ export class DiskChecks implements DiskWatch {
   }
 
   /**
-   * What is written now was not taken for durable before: of several writes to one place the last
-   * decides (`overtaken-write`).
+   * Entries being written must not already count as durable, because the last of several writes to
+   * one index wins (`overtaken-write`).
    */
   #checkNotYetDurable(disk: SimDisk, first: Index): void {
     const durable = this.#view.durableIndex(disk)
     if (first > durable) return
-    const detail = `${disk.id} takes entries up to ${durable} for durable and writes entry ${first}`
+    const detail = `${disk.id} considers entries up to ${durable} durable but writes entry ${first}`
     this.#verdict.fail('ack-before-sync', detail)
   }
 
   /**
-   * Committed entries from `from` on stay, or are replaced by themselves; unless they are not
-   * needed here: a write that was on its way when a later leader came may be done after others.
+   * Committed entries from `from` on must be kept or rewritten unchanged, unless a quorum holds
+   * them elsewhere. The exception covers a write that was in flight when a later leader took over
+   * and that completes after other nodes' writes.
    */
   #checkNothingLost(
     disk: SimDisk,
@@ -108,7 +111,7 @@ export class DiskChecks implements DiskWatch {
 
   #checkHardState(disk: SimDisk, next: HardState, lastIndex: number): void {
     const { id, hardState: old } = disk
-    this.#verdict.note(next.term * 7 + next.commit)
+    this.#verdict.mix(next.term * 7 + next.commit)
     if (next.term < old.term) {
       this.#verdict.fail('vote-durability', `${id}: term ${old.term} became ${next.term} on disk`)
     }
@@ -121,7 +124,7 @@ export class DiskChecks implements DiskWatch {
       this.#verdict.fail('index-order', detail)
     }
     if (next.commit > this.#log.last) {
-      const detail = `${id} wrote commit ${next.commit}, only ${this.#log.last} is committed`
+      const detail = `${id} wrote commit ${next.commit}, but only ${this.#log.last} is committed`
       this.#verdict.fail('commit-durability', detail)
     }
   }

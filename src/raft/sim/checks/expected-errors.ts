@@ -1,8 +1,8 @@
-/** Errors that a simulated caller must put up with. */
+/** Errors that a simulated caller has to tolerate. */
 import type { RaftError } from '../../base/errors.ts'
 import { isRaftError } from '../../base/errors.ts'
 
-/** Faults make calls fail, with codes. @throws what is no operating error */
+/** Returns `error` if it is a `RaftError`, which faults can cause. Rethrows anything else. */
 export function expectRaftError(error: unknown): RaftError {
   if (isRaftError(error)) return error
   throw error

@@ -1,7 +1,7 @@
 /**
- * The one log that all members must agree on, as the simulation sees it from outside, and every
- * entry that was ever seen. Log matching is checked inductively: an entry at one place and term is
- * always the same, and so is the term before it (Ongaro §3.5).
+ * The simulation's outside view of the one log that all members must agree on, plus every entry
+ * ever seen. Log matching is checked inductively: the entry at a given index and term never
+ * changes, and neither does the term before it (Ongaro §3.5).
  */
 import {
   isConfChange,
@@ -32,13 +32,13 @@ interface Seen {
   previousTerm: Term | undefined
 }
 
-/** Places and terms in one number: terms of a run stay far below this. */
-const TERMS = 0x10_0000
-/** Entries differ within so many bytes, if they do. */
+/** Multiplier that packs an index and a term into one key. Terms in a run stay far below it. */
+const TERM_LIMIT = 0x10_0000
+/** Number of leading bytes to hash. Entries that differ do so within this prefix. */
 const HASHED_BYTES = 256
 const PRIME = 0x01000193
 
-/** What is committed, and all that was ever in a log. */
+/** The committed log, and every entry that has been in any log. */
 export class GlobalLog {
   readonly #verdict: Verdict
   readonly #seen = new Map<number, Seen>()
@@ -59,13 +59,13 @@ export class GlobalLog {
     return this.#committed[index - 1]
   }
 
-  /** The first configuration is committed from the beginning. */
+  /** Records the initial configuration, which is committed from the start. */
   bootstrap(entries: readonly Entry[]): void {
     for (const entry of entries) {
       const { term } = entry
       this.#committed.push({
         term,
-        hash: hashOf(entry),
+        hash: hashEntry(entry),
         isCommand: false,
         isChange: false,
         inTerm: term,
@@ -73,7 +73,7 @@ export class GlobalLog {
     }
   }
 
-  /** The last entry that was committed by a leader of a term before `term`. */
+  /** Returns the index of the last entry committed by a leader of a term before `term`. */
   lastBefore(term: Term): Index {
     for (let index = this.last; index > 0; index -= 1) {
       const record = this.committed(index)
@@ -82,8 +82,8 @@ export class GlobalLog {
     return 0
   }
 
-  /** `leader` acts as leader of `term`. */
-  leads(term: Term, leader: string): void {
+  /** Records that `leader` is acting as the leader of `term`. */
+  recordLeader(term: Term, leader: string): void {
     const known = this.#leaders.get(term)
     if (known === undefined) this.#leaders.set(term, leader)
     else if (known !== leader) {
@@ -99,74 +99,74 @@ export class GlobalLog {
     return this.#leaders.size
   }
 
-  /** An entry was seen behind one of `previousTerm`. */
-  see(entry: Entry, previousTerm: Term | undefined): void {
-    const key = entry.index * TERMS + entry.term
-    const hash = hashOf(entry)
+  /** Records an entry that was seen after an entry of `previousTerm`. */
+  recordEntry(entry: Entry, previousTerm: Term | undefined): void {
+    const key = entry.index * TERM_LIMIT + entry.term
+    const hash = hashEntry(entry)
     const known = this.#seen.get(key)
     if (known === undefined) {
       const isCommand = entry.type === 'normal' && entry.data.length > 0
       this.#seen.set(key, { hash, isCommand, isChange: isConfChange(entry.type), previousTerm })
       return
     }
-    const place = `entry ${entry.index} of term ${entry.term}`
-    if (known.hash !== hash) this.#verdict.fail('log-matching', `${place} exists twice`)
+    const label = `entry ${entry.index} of term ${entry.term}`
+    if (known.hash !== hash) this.#verdict.fail('log-matching', `${label} has two different values`)
     if (known.previousTerm === undefined) known.previousTerm = previousTerm
     else if (previousTerm !== undefined && previousTerm !== known.previousTerm) {
       const terms = `${known.previousTerm} and ${previousTerm}`
-      this.#verdict.fail('log-matching', `${place} follows entries of terms ${terms}`)
+      this.#verdict.fail('log-matching', `${label} follows entries of terms ${terms}`)
     }
   }
 
-  /** The leader of `term` has, at `index`, an entry of `entryTerm`. */
-  leaderHas(term: Term, index: Index, entryTerm: Term): void {
-    const key = index * TERMS + term
+  /** Records that the leader of `term` has an entry of `entryTerm` at `index`. */
+  recordLeaderEntry(term: Term, index: Index, entryTerm: Term): void {
+    const key = index * TERM_LIMIT + term
     const known = this.#leaderEntries.get(key)
     if (known === entryTerm) return
     if (known !== undefined) {
-      const detail = `the leader of term ${term} had entry ${index} of term ${known}, then of`
+      const detail = `the leader of term ${term} changed the term of entry ${index} from ${known} to`
       this.#verdict.fail('leader-append-only', `${detail} ${entryTerm}`)
       return
     }
     this.#leaderEntries.set(key, entryTerm)
     const record = this.committed(index)
     if (record !== undefined && record.inTerm < term && record.term !== entryTerm) {
-      const detail = `the leader of term ${term} has, for the committed entry ${index} of term`
-      this.#verdict.fail('leader-completeness', `${detail} ${record.term}, one of ${entryTerm}`)
+      const detail = `the leader of term ${term} replaced the committed entry ${index} of term`
+      this.#verdict.fail('leader-completeness', `${detail} ${record.term} with term ${entryTerm}`)
     }
   }
 
-  /** Term of what the leader of `term` has at `index`, as far as it was ever sent. */
+  /** Returns the term of the entry that the leader of `term` sent for `index`, if any. */
   leaderEntry(term: Term, index: Index): Term | undefined {
-    return this.#leaderEntries.get(index * TERMS + term)
+    return this.#leaderEntries.get(index * TERM_LIMIT + term)
   }
 
-  /** Everything up to `index` on `disk` is committed by the leader of `term`. */
+  /** Records that the leader of `inTerm` committed everything on `disk` up to `index`. */
   commit(disk: SimDisk, index: Index, inTerm: Term): void {
     for (let next = this.last + 1; next <= index; next += 1) {
       const term = disk.term(next)
-      const seen = term === undefined ? undefined : this.#seen.get(next * TERMS + term)
+      const seen = term === undefined ? undefined : this.#seen.get(next * TERM_LIMIT + term)
       if (term === undefined || seen === undefined) return
       const { hash, isCommand, isChange } = seen
       this.#committed.push({ term, hash, isCommand, isChange, inTerm })
     }
   }
 
-  /** An operator has decided that all on `disk`, and `entries` behind it, is what was committed. */
+  /** Records that an operator declared everything on `disk`, followed by `entries`, committed. */
   force(disk: SimDisk, entries: readonly Entry[], inTerm: Term): void {
     this.commit(disk, disk.lastIndex, inTerm)
     for (const entry of entries) {
       if (entry.index !== this.last + 1) continue
       const isChange = isConfChange(entry.type)
       const { term } = entry
-      this.#committed.push({ term, hash: hashOf(entry), isCommand: false, isChange, inTerm })
+      this.#committed.push({ term, hash: hashEntry(entry), isCommand: false, isChange, inTerm })
     }
   }
 
-  /** Hash of the committed entry and whether `entry` is it. */
+  /** Whether `entry` is the committed entry at its index. */
   isCommitted(entry: Entry): boolean {
     const record = this.committed(entry.index)
-    return record !== undefined && record.term === entry.term && record.hash === hashOf(entry)
+    return record !== undefined && record.term === entry.term && record.hash === hashEntry(entry)
   }
 
   /** Whether the entry at `index` that `disk` holds is the committed one. */
@@ -183,7 +183,7 @@ export function quorumHas(conf: ConfState, has: (peer: PeerId) => boolean): bool
   )
 }
 
-function hashOf({ type, data }: Entry): number {
+function hashEntry({ type, data }: Entry): number {
   let hash = type === 'normal' ? 1 : 2
   hash = Math.imul(hash ^ data.length, PRIME)
   const end = Math.min(data.length, HASHED_BYTES)

@@ -1,31 +1,31 @@
 /**
- * What clients did and what they were told, and whether that can be: every answer names its place
- * in the log, so real time and the places must agree (the log is the witness), and
- * values must be those at the place. Source: Herlihy and Wing 1990, with a given order.
+ * Records client calls and their results, and checks that they are consistent. Every result names
+ * its log index, so the log acts as a witness: index order must agree with real time, and each
+ * value must match the state at its index. Source: Herlihy and Wing 1990, with the order given.
  */
 import type { Index } from '../../core/log/entry.ts'
 import type { Operation } from './checker.ts'
 import type { MachineChecks } from './machine-checks.ts'
-import type { Answer } from '../environment/register-machine.ts'
-import type { OutsideState } from './restore-checks.ts'
+import type { CommandResult } from '../environment/register-machine.ts'
+import type { ExternalState } from './restore-checks.ts'
 import type { Verdict } from './verdict.ts'
 
-/** A call that was made and has not ended, or never will. */
+/** A call that has started and not yet returned. It may never return. */
 export interface OpenCall {
   /** A restore writes all registers. */
   readonly kind: 'read' | 'write' | 'restore'
   readonly key: number
-  /** The number of the command or the state; 0 for reads. */
+  /** ID of the command or restored state. 0 for reads. */
   readonly id: number
   readonly expected: number | undefined
-  /** What a restore puts into the registers. */
+  /** The register values that a restore writes. */
   readonly values?: ReadonlyMap<number, number>
   readonly invokedAt: number
-  /** Everything up to here was answered to somebody before this was asked. */
+  /** The highest index that any client had seen when this call started. */
   readonly floor: Index
 }
 
-/** Milliseconds that the slowest clock of a simulation counts in a true one (`schedule.ts`). */
+/** Rate of the slowest simulated clock relative to true time (`schedule.ts`). */
 const SLOWEST_CLOCK = 0.7
 
 /** All calls of a run. */
@@ -35,15 +35,15 @@ export class History {
   readonly #operations: Operation[] = []
   readonly #open = new Set<OpenCall>()
   readonly #nowMs: () => number
-  /** When what was known rose how far; ascending. */
+  /** Each increase of the highest index seen by a client, with its time, in ascending order. */
   readonly #marks: { readonly atMs: number; readonly highest: Index }[] = []
   #highest: Index = 0
   #clock = 0
   readonly #lastValues = new Map<number, number>()
   #ids = 0
-  answered = { reads: 0, bounded: 0, writes: 0, restores: 0, refused: 0, unknown: 0 }
+  counts = { reads: 0, bounded: 0, writes: 0, restores: 0, refused: 0, unknown: 0 }
 
-  /** `nowMs`: the true time, which no node knows. */
+  /** `nowMs` returns the true time, which is hidden from the nodes. */
   constructor(verdict: Verdict, machines: MachineChecks, nowMs: () => number) {
     this.#nowMs = nowMs
     this.#verdict = verdict
@@ -55,7 +55,7 @@ export class History {
     return this.#ids
   }
 
-  /** The value that somebody saw last in a register. */
+  /** Returns the value that a client last saw in a register. */
   lastValue(key: number): number {
     return this.#lastValues.get(key) ?? 0
   }
@@ -67,76 +67,82 @@ export class History {
     return open
   }
 
-  onWritten(call: OpenCall, index: Index, answer: Answer): void {
-    this.answered.writes += 1
-    this.#end(call, index, answer.before)
-    this.#lastValues.set(call.key, answer.wrote ? call.id : answer.before)
-    if (this.#machines.placeOf(call.id) !== index) {
-      const detail = `command ${call.id} was answered at ${index}, and stands at`
-      this.#verdict.fail('client-truth', `${detail} ${this.#machines.placeOf(call.id)}`)
+  onWritten(call: OpenCall, index: Index, result: CommandResult): void {
+    this.counts.writes += 1
+    this.#end(call, index, result.before)
+    this.#lastValues.set(call.key, result.wrote ? call.id : result.before)
+    if (this.#machines.indexOf(call.id) !== index) {
+      const detail = `command ${call.id} returned index ${index}, but was applied at`
+      this.#verdict.fail('client-truth', `${detail} ${this.#machines.indexOf(call.id)}`)
     }
     const before = this.#machines.valueAt(call.key, index - 1)
-    if (answer.before !== before) {
-      this.#verdict.fail('client-truth', `command ${call.id} was answered ${answer.before}`)
+    if (result.before !== before) {
+      this.#verdict.fail(
+        'client-truth',
+        `command ${call.id} returned the wrong value ${result.before}`,
+      )
     }
   }
 
   onRead(call: OpenCall, index: Index, value: number): void {
-    this.answered.reads += 1
+    this.counts.reads += 1
     this.#lastValues.set(call.key, value)
     this.#end(call, index, value)
     const expected = this.#machines.valueAt(call.key, index)
     if (value !== expected) {
-      const detail = `a read of ${call.key} at ${index} gave ${value}, not ${expected}`
+      const detail = `a read of ${call.key} at ${index} returned ${value}, not ${expected}`
       this.#verdict.fail('linearizability', detail)
     }
   }
 
-  /** A read of what a node had, which was to be at most `boundMs` old by its own clock. */
+  /** Checks a local read that was allowed to be at most `boundMs` stale by the node's own clock. */
   onBoundedRead(
     call: OpenCall,
     { index, boundMs }: { readonly index: Index; readonly boundMs: number },
     value: number,
   ): void {
-    this.answered.bounded += 1
+    this.counts.bounded += 1
     this.#open.delete(call)
     const sinceMs = this.#nowMs() - boundMs / SLOWEST_CLOCK
     const floor = this.#marks.findLast(({ atMs }) => atMs < sinceMs)?.highest ?? 0
     const expected = this.#machines.valueAt(call.key, index)
     if (index >= floor && value === expected) return
-    const detail = `a bounded read of ${call.key} at ${index} gave ${value}`
+    const detail = `a bounded read of ${call.key} at ${index} returned ${value}`
     this.#verdict.fail(
       'staleness',
-      `${detail}; ${floor} was known long before, ${expected} stood there`,
+      `${detail}; expected index ${floor} or later and value ${expected}`,
     )
   }
 
-  /** An operator begins to bring a state from outside. */
-  onRestoreBegun(state: OutsideState): void {
+  /** Records that an operator has started restoring an external state. */
+  onRestoreStarted(state: ExternalState): void {
     this.#machines.restores.begin(state)
   }
 
-  /** A state from outside took the place of everything, so the operator was told. */
+  /** Records that a restore was reported as successful. */
   onRestored(call: OpenCall, index: Index): void {
-    this.answered.restores += 1
+    this.counts.restores += 1
     this.#end(call, index, undefined)
     for (const [key, value] of call.values ?? []) this.#lastValues.set(key, value)
-    const place = this.#machines.restores.placeOf(call.id)
-    if (place === index) return
-    this.#verdict.fail('client-truth', `restore ${call.id} was answered at ${index}, not ${place}`)
+    const appliedAt = this.#machines.restores.indexOf(call.id)
+    if (appliedAt === index) return
+    this.#verdict.fail(
+      'client-truth',
+      `restore ${call.id} returned index ${index}, not ${appliedAt}`,
+    )
   }
 
-  /** It certainly had no effect. */
+  /** Records a call that definitely had no effect. */
   onRefused(call: OpenCall): void {
-    this.answered.refused += 1
+    this.counts.refused += 1
     this.#open.delete(call)
     if (call.kind === 'write') this.#machines.onRefused(call.id)
     if (call.kind === 'restore') this.#machines.restores.onRefused(call.id)
   }
 
-  /** Nobody knows what became of it. */
+  /** Records a call whose outcome is unknown. */
   onUnknown(call: OpenCall): void {
-    this.answered.unknown += 1
+    this.counts.unknown += 1
     if (!this.#open.delete(call) || call.kind === 'read') return
     this.#operations.push(...toOperations(call, Number.POSITIVE_INFINITY, undefined))
   }
@@ -146,7 +152,7 @@ export class History {
     return [...this.#open]
   }
 
-  /** What happened to one register, for a search without knowledge of places. */
+  /** Returns the operations on one register, for a search that does not use log indexes. */
   operations(key: number): readonly Operation[] {
     const open = [...this.#open].filter((call) => call.kind !== 'read')
     const unknown = open.flatMap((call) => toOperations(call, Number.POSITIVE_INFINITY, undefined))
@@ -159,7 +165,7 @@ export class History {
     this.#operations.push(...toOperations(call, this.#clock, output))
     const inOrder = call.kind === 'read' ? index >= call.floor : index > call.floor
     if (!inOrder) {
-      const detail = `a ${call.kind} took place at ${index}, but ${call.floor} was known before`
+      const detail = `a ${call.kind} took effect at ${index}, but ${call.floor} was already known`
       this.#verdict.fail('linearizability', detail)
     }
     if (index <= this.#highest) return
@@ -168,7 +174,7 @@ export class History {
   }
 }
 
-/** One for each register that it concerns. */
+/** Converts a call into one operation for each register that it touches. */
 function toOperations(
   call: OpenCall,
   returnedAt: number,

@@ -1,7 +1,7 @@
 /**
- * The second phase of a run: all faults end, but for some nodes that stay down or cut off for ever.
- * What is left holds a majority of every configuration that can still matter, so it must elect a
- * leader, take writes and reads, and bring all its members up to date.
+ * The second phase of a run. All faults end, except that some nodes (the victims) stay down or
+ * isolated. The other nodes form a majority of every configuration that can still matter, so they
+ * must elect a leader, serve writes and reads, and bring all their members up to date.
  */
 import { errorText } from '../../base/errors.ts'
 import type { ConfState, Index, Term } from '../../core/log/entry.ts'
@@ -16,18 +16,18 @@ import { expectRaftError } from './expected-errors.ts'
 
 /** Time between two probes, in election timeouts. */
 const PROBE_TIMEOUTS = 0.5
-/** Chance that a node which is not needed stays broken. */
-const VICTIM = 0.5
-/** Chance that a victim is down, not only cut off. */
-const DOWN = 0.4
-/** Chance that the victims reach one of the others. */
-const BRIDGE = 0.5
-/** What operators do in peace. */
+/** Probability that a node which is not needed for quorum becomes a victim. */
+const VICTIM_CHANCE = 0.5
+/** Probability that a victim is down rather than just isolated. */
+const DOWN_CHANCE = 0.4
+/** Probability that the victims can still reach one of the other nodes. */
+const BRIDGE_CHANCE = 0.5
+/** Operator actions that must succeed in a healthy cluster. */
 const DRILLS = ['nothing', 'transfer', 'remove', 'demote'] as const
 /** The register of the probes, which no client uses. */
 const PROBE_KEY = 0
 
-interface LivenessParts {
+interface LivenessComponents {
   readonly cluster: Cluster
   readonly clients: Clients
   readonly housekeeping: Housekeeping
@@ -36,31 +36,31 @@ interface LivenessParts {
   readonly newId: () => number
 }
 
-/** Whether the group goes on. */
+/** Checks that the group makes progress. */
 export class Liveness {
-  readonly #parts: LivenessParts
+  readonly #components: LivenessComponents
   readonly #victims = new Set<SimNode>()
-  /** A needed node that the victims reach, too (`partial-partition`). */
+  /** A healthy node that the victims can also reach (`partial-partition`). */
   #bridge: string | undefined
-  /** Highest term of a victim when it was cut off. */
+  /** The highest term of any victim when it was isolated. */
   #victimTerm: Term = 0
-  /** Who led when the victims came back. */
-  #reunion: { readonly leader: SimNode; readonly term: Term } | undefined
+  /** The leader at the time the victims rejoined. */
+  #leaderAtRejoin: { readonly leader: SimNode; readonly term: Term } | undefined
   #drilling = false
   #drillError = ''
   #written: Index = 0
   #readable = false
   #probing = false
 
-  constructor(parts: LivenessParts) {
-    this.#parts = parts
+  constructor(components: LivenessComponents) {
+    this.#components = components
   }
 
-  /** Ends all faults. `confs` are all configurations that were ever in force, by index. */
+  /** Ends all faults. `confs` holds every configuration that has been in effect, by index. */
   begin(confs: ReadonlyMap<Index, ConfState>): void {
-    const { cluster } = this.#parts
+    const { cluster } = this.#components
     this.#chooseVictims(confs)
-    cluster.network.manners = {
+    cluster.network.profile = {
       minDelayMs: 0.1,
       meanDelayMs: 0.2,
       loss: 0,
@@ -70,17 +70,17 @@ export class Liveness {
       closeNotice: 0,
     }
     cluster.network.unclog()
-    const cut = new Set([...this.#victims].map(({ id }) => id))
+    const isolated = new Set([...this.#victims].map(({ id }) => id))
     cluster.network.block((from, to) => {
-      return cut.has(from) !== cut.has(to) && from !== this.#bridge && to !== this.#bridge
+      return isolated.has(from) !== isolated.has(to) && from !== this.#bridge && to !== this.#bridge
     })
     for (const node of cluster.present) this.#heal(node)
     this.#probe()
   }
 
-  /** Whether all that was to be shown has been shown. */
+  /** Whether the group has served a write and a read, and all reachable members have caught up. */
   get isProven(): boolean {
-    const { cluster, clients } = this.#parts
+    const { cluster, clients } = this.#components
     if (this.#drilling || this.#written === 0 || !this.#readable || clients.waiting.length > 0)
       return false
     const configuration = cluster.leader?.raft?.configuration
@@ -92,15 +92,15 @@ export class Liveness {
     })
   }
 
-  /** The victims come back; from now on they count like all others. */
-  reunite(): void {
-    const { cluster } = this.#parts
+  /** Reconnects the victims. From then on they are treated like any other node. */
+  rejoin(): void {
+    const { cluster } = this.#components
     const { leader } = cluster
     const term = leader?.raft?.term
-    // A hand-over that it began in this term may still arrive late, and is rightly obeyed.
+    // A leadership transfer started in this term may arrive late and is rightly obeyed.
     const mayHandOver = leader?.driver?.core.leaseRounds === undefined || leader.leaving
     if (leader !== undefined && term !== undefined && !mayHandOver && !leader.isStopped) {
-      this.#reunion = { leader, term }
+      this.#leaderAtRejoin = { leader, term }
     }
     this.#victims.clear()
     cluster.network.block(() => false)
@@ -108,30 +108,31 @@ export class Liveness {
   }
 
   /**
-   * Whether the leader is still the one that led when the victims came back. With pre-votes those
-   * cannot have raised their terms meanwhile (`returning-member`).
+   * Whether the leader has stayed the same since the victims rejoined. With pre-vote, they cannot
+   * have raised their terms while they were isolated (`returning-member`).
    */
   get isStable(): boolean {
-    if (this.#reunion === undefined || this.#victimTerm > this.#reunion.term) return true
-    const { leader, term } = this.#reunion
+    if (this.#leaderAtRejoin === undefined || this.#victimTerm > this.#leaderAtRejoin.term)
+      return true
+    const { leader, term } = this.#leaderAtRejoin
     return leader.leads && leader.raft?.term === term
   }
 
   /**
-   * Operators do one thing in peace, which must succeed: hand over, or take the leader out. Then
-   * all is to be shown again.
+   * Performs one operator action, which must succeed: a leadership transfer, or removing or
+   * demoting the leader. The group must then demonstrate progress again.
    */
   drill(): void {
-    const { cluster, dice } = this.#parts
+    const { cluster, dice } = this.#components
     const leader = cluster.leader?.raft
     const others = leader?.configuration.servers.filter(({ id, suffrage }) => {
       return id !== leader.id && suffrage === 'voter' && !isGone(cluster, id)
     })
     const kind = dice.pick(DRILLS)
     if (leader === undefined || others === undefined || others.length === 0) return
-    // A leader is not taken out while another voter is lost for ever.
-    const isWhole = leader.configuration.servers.every(({ id }) => !isGone(cluster, id))
-    if (kind === 'nothing' || (kind !== 'transfer' && !isWhole)) return
+    // Do not remove or demote the leader while another voter is permanently lost.
+    const isComplete = leader.configuration.servers.every(({ id }) => !isGone(cluster, id))
+    if (kind === 'nothing' || (kind !== 'transfer' && !isComplete)) return
     this.#drilling = true
     const act = async (): Promise<void> => {
       if (kind === 'transfer') await leader.transferLeadership(dice.pick(others).id)
@@ -146,16 +147,16 @@ export class Liveness {
     })
   }
 
-  /** All is to be shown again. */
-  again(): void {
+  /** Requires the group to demonstrate progress again. */
+  reset(): void {
     this.#drilling = false
     this.#written = 0
     this.#readable = false
   }
 
-  /** Where everything stands, for people. */
+  /** Describes the state of the cluster for a failure report. */
   describe(): string {
-    const { cluster, clients } = this.#parts
+    const { cluster, clients } = this.#components
     const nodes = cluster.present.map((node) => {
       const { raft, id, disk } = node
       const state = raft === undefined ? 'down' : `${raft.role} ${raft.term}`
@@ -163,12 +164,12 @@ export class Liveness {
       const members = raft?.configuration.servers.map((server) => server.id).join('+') ?? ''
       return `${id}${this.#victims.has(node) ? ' (cut)' : ''}: ${state} ${indexes} [${members}]`
     })
-    const waiting = `${this.#drillError} ${clients.waiting.length} calls wait`
+    const waiting = `${this.#drillError} ${clients.waiting.length} calls waiting`
     return `written ${this.#written}, read ${this.#readable}, ${waiting}; ${nodes.join('; ')}`
   }
 
   #heal(node: SimNode): void {
-    node.disk.calm()
+    node.disk.heal()
     node.setClock(1, 0)
     if (!this.#victims.has(node)) {
       if (!node.isUp) node.start()
@@ -176,12 +177,12 @@ export class Liveness {
     }
     const term = Math.max(node.disk.hardState.term, node.raft?.term ?? 0)
     this.#victimTerm = Math.max(this.#victimTerm, term)
-    if (this.#parts.dice.chance(DOWN)) node.crash()
+    if (this.#components.dice.chance(DOWN_CHANCE)) node.crash()
   }
 
-  /** Writes and reads until both worked once. */
+  /** Periodically writes and reads through the leader. */
   #probe(): void {
-    const { cluster, timeoutMs } = this.#parts
+    const { cluster, timeoutMs } = this.#components
     cluster.later(PROBE_TIMEOUTS * timeoutMs, () => this.#probe())
     const { leader } = cluster
     if (leader?.raft === undefined || this.#probing) return
@@ -195,7 +196,12 @@ export class Liveness {
   async #check({ raft }: SimNode): Promise<void> {
     if (raft === undefined) return
     try {
-      const command = { id: this.#parts.newId(), key: PROBE_KEY, expected: undefined, padding: 0 }
+      const command = {
+        id: this.#components.newId(),
+        key: PROBE_KEY,
+        expected: undefined,
+        padding: 0,
+      }
       const { index } = await raft.apply(encodeCommand(command))
       this.#written = index
       await raft.waitApplied(await raft.readIndex())
@@ -206,13 +212,13 @@ export class Liveness {
   }
 
   #chooseVictims(confs: ReadonlyMap<Index, ConfState>): void {
-    const { cluster, dice, housekeeping } = this.#parts
+    const { cluster, dice, housekeeping } = this.#components
     const newest = Math.max(...confs.keys())
-    // A change that is still to come may need whoever is chosen here.
+    // A pending membership change might need whichever node we would choose here.
     if (!housekeeping.isQuiet() || hasChangesBehind(cluster, newest)) return
-    const needed = this.#confsThatMatter(confs)
+    const needed = this.#relevantConfs(confs)
     for (const node of cluster.present) {
-      if (!dice.chance(VICTIM)) continue
+      if (!dice.chance(VICTIM_CHANCE)) continue
       this.#victims.add(node)
       const remains = (peer: number): boolean => {
         const member = cluster.byNumber(peer)
@@ -223,11 +229,13 @@ export class Liveness {
     this.#chooseBridge(needed)
   }
 
-  /** The victims and the bridge must not be a quorum: then they could lead, rightly. */
+  /**
+   * The victims and the bridge must not form a quorum, or they could legitimately elect a leader.
+   */
   #chooseBridge(needed: readonly ConfState[]): void {
-    const { cluster, dice } = this.#parts
+    const { cluster, dice } = this.#components
     const core = cluster.present.filter((node) => !this.#victims.has(node))
-    if (core.length === 0 || !dice.chance(BRIDGE)) return
+    if (core.length === 0 || !dice.chance(BRIDGE_CHANCE)) return
     const bridge = dice.pick(core)
     const reaches = (peer: number): boolean => {
       const node = cluster.byNumber(peer)
@@ -236,9 +244,9 @@ export class Liveness {
     if (!needed.some((conf) => quorumHas(conf, reaches))) this.#bridge = bridge.id
   }
 
-  /** Configurations that some member may still be in. */
-  #confsThatMatter(confs: ReadonlyMap<Index, ConfState>): readonly ConfState[] {
-    const commits = this.#parts.cluster.present.map(({ disk }) => disk.hardState.commit)
+  /** Returns the configurations that some member may still be using. */
+  #relevantConfs(confs: ReadonlyMap<Index, ConfState>): readonly ConfState[] {
+    const commits = this.#components.cluster.present.map(({ disk }) => disk.hardState.commit)
     const oldest = Math.min(...commits)
     const indexes = [...confs.keys()].toSorted((a, b) => a - b)
     const first = indexes.findLast((index) => index <= oldest) ?? 0

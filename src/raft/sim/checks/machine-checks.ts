@@ -1,4 +1,4 @@
-/** What must hold for each command that a state machine applies, and for each snapshot restored. */
+/** Invariants that are checked for every applied command and every restored snapshot. */
 import type { Index } from '../../core/log/entry.ts'
 import type { CommittedEntry } from '../../runtime/ports.ts'
 import type { GlobalLog } from './global-log.ts'
@@ -11,20 +11,20 @@ interface Version {
   readonly value: number
 }
 
-/** Invariants of state machines. The first to apply an entry says what all must come to. */
+/** The first state machine to apply an entry sets the state that all others must reach. */
 export class MachineChecks {
   readonly #verdict: Verdict
   readonly #log: GlobalLog
   readonly restores: RestoreChecks
-  /** Places where a state from outside took the place of everything. */
+  /** Indexes at which an external state was restored. */
   readonly #replaced = new Set<Index>()
   /** State hash after each command. */
   readonly #hashes = new Map<Index, number>()
   readonly #versions = new Map<number, Version[]>()
-  /** Where each command stands. */
-  readonly #places = new Map<number, Index>()
-  /** Commands of which a client was told that they have no effect. */
-  readonly #refused = new Set<number>()
+  /** Log index of each command, by ID. */
+  readonly #indexes = new Map<number, Index>()
+  /** Commands that were reported to a client as having had no effect. */
+  readonly #rejected = new Set<number>()
 
   constructor(verdict: Verdict, log: GlobalLog) {
     this.#verdict = verdict
@@ -34,14 +34,17 @@ export class MachineChecks {
 
   onApply(node: string, entry: CommittedEntry, command: Command, machine: RegisterMachine): void {
     const { index } = entry
-    this.#verdict.note(index * 3 + command.id)
+    this.#verdict.mix(index * 3 + command.id)
     if (!this.#log.isCommitted({ ...entry, type: 'normal' })) {
-      this.#verdict.fail('state-machine-safety', `${node} applied entry ${index}, not committed so`)
+      this.#verdict.fail('state-machine-safety', `${node} applied an uncommitted entry at ${index}`)
     }
     const known = this.#hashes.get(index)
-    if (known === undefined) this.#first(index, command, machine)
+    if (known === undefined) this.#onFirstApply(index, command, machine)
     else if (known !== machine.hash) {
-      this.#verdict.fail('state-machine-safety', `${node} has another state after entry ${index}`)
+      this.#verdict.fail(
+        'state-machine-safety',
+        `${node} has a different state after entry ${index}`,
+      )
     }
   }
 
@@ -49,24 +52,24 @@ export class MachineChecks {
     const last = this.lastCommand(index)
     const expected = last === 0 ? 0 : this.#hashes.get(last)
     if (expected === machine.hash) return
-    const detail = `${node} restored a snapshot at ${index} with a state that was never there`
+    const detail = `${node} restored a snapshot at ${index} with a state that never existed`
     this.#verdict.fail('state-machine-safety', detail)
   }
 
-  /** A state from outside is in force on `node`: like a command that writes every register. */
+  /** Checks an external state restored on `node`. It acts like a write to every register. */
   onReplaced(node: string, index: Index, machine: RegisterMachine): void {
-    this.#verdict.note(index * 5 + machine.hash)
+    this.#verdict.mix(index * 5 + machine.hash)
     this.restores.onReplaced(node, index, machine)
     const known = this.#hashes.get(index)
     if (known !== undefined) {
       if (known === machine.hash) return
-      this.#verdict.fail('state-machine-safety', `${node} has another state from entry ${index} on`)
+      this.#verdict.fail('state-machine-safety', `${node} has a different state at entry ${index}`)
       return
     }
     if (this.#log.committed(index)?.isCommand !== false) {
       this.#verdict.fail(
         'state-machine-safety',
-        `${node} was restored at ${index}, not committed so`,
+        `${node} was restored at ${index}, which is not a committed restore`,
       )
     }
     this.#hashes.set(index, machine.hash)
@@ -76,7 +79,7 @@ export class MachineChecks {
     }
   }
 
-  /** Index of the last command, or restore, up to `index`. */
+  /** Returns the index of the last command or restore at or before `index`. */
   lastCommand(index: Index): Index {
     let last = index
     while (last > 0 && !this.#replaced.has(last)) {
@@ -86,34 +89,34 @@ export class MachineChecks {
     return last
   }
 
-  /** What a register holds after entry `index`. */
+  /** Returns the value of a register after entry `index`. */
   valueAt(key: number, index: Index): number {
     return this.#versions.get(key)?.findLast((version) => version.index <= index)?.value ?? 0
   }
 
-  /** Where a command stands, if it was ever applied. */
-  placeOf(id: number): Index | undefined {
-    return this.#places.get(id)
+  /** Returns the log index of a command, if it has been applied. */
+  indexOf(id: number): Index | undefined {
+    return this.#indexes.get(id)
   }
 
-  /** A client was told that command `id` took no effect. */
+  /** Records that a client was told that command `id` had no effect. */
   onRefused(id: number): void {
-    this.#refused.add(id)
-    if (this.#places.has(id)) this.#haunt(id)
+    this.#rejected.add(id)
+    if (this.#indexes.has(id)) this.#failRejectedButApplied(id)
   }
 
   get applied(): number {
-    return this.#places.size
+    return this.#indexes.size
   }
 
-  #first(index: Index, command: Command, machine: RegisterMachine): void {
+  #onFirstApply(index: Index, command: Command, machine: RegisterMachine): void {
     this.#hashes.set(index, machine.hash)
-    if (this.#places.has(command.id)) {
-      const places = `${this.#places.get(command.id)} and ${index}`
-      this.#verdict.fail('client-truth', `command ${command.id} stands at ${places}`)
+    if (this.#indexes.has(command.id)) {
+      const indexes = `${this.#indexes.get(command.id)} and ${index}`
+      this.#verdict.fail('client-truth', `command ${command.id} was applied at ${indexes}`)
     }
-    this.#places.set(command.id, index)
-    if (this.#refused.has(command.id)) this.#haunt(command.id)
+    this.#indexes.set(command.id, index)
+    if (this.#rejected.has(command.id)) this.#failRejectedButApplied(command.id)
     const skipped = this.lastCommand(index - 1)
     if (skipped > 0 && !this.#hashes.has(skipped)) {
       this.#verdict.fail('state-machine-safety', `entry ${skipped} was skipped before ${index}`)
@@ -127,7 +130,7 @@ export class MachineChecks {
     if (versions.at(-1)?.value !== value) versions.push({ index, value })
   }
 
-  #haunt(id: number): void {
-    this.#verdict.fail('client-truth', `command ${id} was said to have no effect, but has one`)
+  #failRejectedButApplied(id: number): void {
+    this.#verdict.fail('client-truth', `command ${id} was reported as rejected but took effect`)
   }
 }

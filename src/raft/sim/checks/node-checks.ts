@@ -1,4 +1,4 @@
-/** What must hold for the state of a node after each event that touched it. */
+/** Invariants that are checked on a node's state after every event that touches it. */
 import type { ConfState, Index, PeerId, Term } from '../../core/log/entry.ts'
 import type { Role } from '../../core/ready.ts'
 import type { RaftCore } from '../../core/raft-core.ts'
@@ -8,7 +8,7 @@ import { quorumHas, type GlobalLog } from './global-log.ts'
 import type { SimDisk } from '../environment/sim-disk.ts'
 import type { Verdict } from './verdict.ts'
 
-/** What a life of a node looked like after the event before. */
+/** The state of a node instance after the previous event. */
 export interface NodeView {
   readonly role: Role
   readonly term: Term
@@ -19,88 +19,87 @@ export interface NodeView {
   readonly membership: object
 }
 
-/** A node to look at. */
-interface NodeGlance {
-  readonly life: string
+/** The node to check. */
+interface ObservedNode {
+  readonly instance: string
   readonly disk: SimDisk
   readonly core: RaftCore
-  /** Another one when it changes. */
+  /** Compared by identity. The object is replaced when the membership changes. */
   readonly membership: object
-  /** The state machine stands here. */
+  /** The index that the state machine has reached. */
   readonly appliedIndex: Index
   readonly before: NodeView | undefined
 }
 
-/** A node as it is now. */
-interface NodeNow extends NodeGlance {
+/** The node to check, with its current status. */
+interface ObservedStatus extends ObservedNode {
   readonly status: CoreStatus
 }
 
-/** The disk of a member, or `lost` when it is gone. */
-type DiskOf = (peer: PeerId) => SimDisk | 'lost' | undefined
+/** Returns a member's disk, or `lost` if the member is gone. */
+type DiskLookup = (peer: PeerId) => SimDisk | 'lost' | undefined
 
-/** Invariants of nodes. */
 export class NodeChecks {
   readonly #verdict: Verdict
   readonly #log: GlobalLog
-  readonly #diskOf: DiskOf
+  readonly #diskOf: DiskLookup
 
-  constructor(verdict: Verdict, log: GlobalLog, diskOf: DiskOf) {
+  constructor(verdict: Verdict, log: GlobalLog, diskOf: DiskLookup) {
     this.#verdict = verdict
     this.#log = log
     this.#diskOf = diskOf
   }
 
-  /** Checks a node; returns what to compare with next time. */
-  observe(glance: NodeGlance): NodeView {
-    const { core, before, life } = glance
-    if (before !== undefined && isAsBefore(glance, before)) {
-      if (before.role === 'leader') this.#checkWindows(life, core.progress())
+  /** Checks a node and returns the view to compare against next time. */
+  observe(node: ObservedNode): NodeView {
+    const { core, before, instance } = node
+    if (before !== undefined && isUnchanged(node, before)) {
+      if (before.role === 'leader') this.#checkWindows(instance, core.progress())
       return before
     }
-    return this.#examine({ ...glance, status: core.status() })
+    return this.#examine({ ...node, status: core.status() })
   }
 
-  #examine(now: NodeNow): NodeView {
-    const { status, before, life, appliedIndex, membership } = now
+  #examine(node: ObservedStatus): NodeView {
+    const { status, before, instance, appliedIndex, membership } = node
     const { hard, role, conf } = status
-    const isNews = before === undefined || before.commit !== hard.commit
-    if (isNews) this.#verdict.note(hard.commit)
-    this.#checkOrder(now)
-    if (hard.commit > this.#log.last) this.#checkCommit(now)
+    const commitChanged = before === undefined || before.commit !== hard.commit
+    if (commitChanged) this.#verdict.mix(hard.commit)
+    this.#checkOrder(node)
+    if (hard.commit > this.#log.last) this.#checkCommit(node)
     const campaigns = role === 'preCandidate' || role === 'candidate'
-    if (campaigns && before?.role !== role) this.#checkConfiguration(now)
+    if (campaigns && before?.role !== role) this.#checkConfiguration(node)
     if (role === 'leader') {
-      this.#log.leads(hard.term, life)
-      this.#checkWindows(life, status.progress)
-      if (before?.role !== 'leader' || before.term !== hard.term) this.#checkNewLeader(now)
+      this.#log.recordLeader(hard.term, instance)
+      this.#checkWindows(instance, status.progress)
+      if (before?.role !== 'leader' || before.term !== hard.term) this.#checkNewLeader(node)
     }
     const { term, commit } = hard
     const { lastIndex } = status
     return { role, term, commit, conf, lastIndex, appliedIndex, membership }
   }
 
-  #checkOrder({ life, status, appliedIndex, disk, before }: NodeNow): void {
+  #checkOrder({ instance, status, appliedIndex, disk, before }: ObservedStatus): void {
     const { hard, lastIndex, applied } = status
     const ordered =
       applied <= appliedIndex && appliedIndex <= hard.commit && hard.commit <= lastIndex
     if (!ordered) {
       const indexes = `applied ${applied}/${appliedIndex}, commit ${hard.commit}, last ${lastIndex}`
-      this.#verdict.fail('index-order', `${life}: ${indexes}`)
+      this.#verdict.fail('index-order', `${instance}: ${indexes}`)
     }
     if (before !== undefined && (hard.commit < before.commit || hard.term < before.term)) {
-      this.#verdict.fail('index-order', `${life}: its commit index or term went back`)
+      this.#verdict.fail('index-order', `${instance}: commit index or term decreased`)
     }
     if (disk.hardState.term > hard.term) {
-      this.#verdict.fail('vote-durability', `${life}: the term on disk is ahead of the core`)
+      this.#verdict.fail('vote-durability', `${instance}: the term on disk is ahead of the core`)
     }
   }
 
-  /** Something is committed for the first time: by a leader, by counting entries of its term. */
-  #checkCommit({ life, status, before }: NodeNow): void {
+  /** A new commit must come from a leader and be an entry of its term that a quorum holds. */
+  #checkCommit({ instance, status, before }: ObservedStatus): void {
     const { commit } = status.hard
     if (before?.role !== 'leader') {
-      const detail = `${life} takes entry ${commit} for committed, only ${this.#log.last} is`
+      const detail = `${instance} considers entry ${commit} committed, but only ${this.#log.last} is`
       this.#verdict.fail('commit-durability', detail)
       return
     }
@@ -110,7 +109,7 @@ export class NodeChecks {
     }
     const isSafe = quorumHas(before.conf, holds) || quorumHas(status.conf, holds)
     if (!isSafe) {
-      const detail = `${life} commits entry ${commit} in term ${before.term}; no quorum holds it`
+      const detail = `${instance} commits entry ${commit} in term ${before.term}; no quorum holds it`
       this.#verdict.fail('commit-durability', detail)
       return
     }
@@ -121,20 +120,20 @@ export class NodeChecks {
       this.#log.commit(disk, commit, before.term)
       if (this.#log.last >= commit) return
     }
-    this.#verdict.fail('commit-durability', `${life}: nobody holds entry ${commit} any more`)
+    this.#verdict.fail('commit-durability', `${instance}: no disk holds entry ${commit}`)
   }
 
-  /** Who campaigns has put in force every change that it knows to be committed (Ongaro §4.1). */
-  #checkConfiguration({ life, status }: NodeNow): void {
+  /** A candidate must have applied every change that it knows to be committed (Ongaro §4.1). */
+  #checkConfiguration({ instance, status }: ObservedStatus): void {
     const { applied, hard } = status
     for (let index = applied + 1; index <= hard.commit; index += 1) {
       if (this.#log.committed(index)?.isChange !== true) continue
-      const detail = `${life} campaigns though it knows the change at ${index} to be committed`
+      const detail = `${instance} campaigns without applying the committed change at ${index}`
       this.#verdict.fail('configuration', detail)
     }
   }
 
-  #checkNewLeader({ life, status }: NodeNow): void {
+  #checkNewLeader({ instance, status }: ObservedStatus): void {
     const { hard, lastIndex, conf, id } = status
     const voted = (peer: PeerId): boolean => {
       const disk = this.#diskOf(peer)
@@ -143,27 +142,27 @@ export class NodeChecks {
       return term > hard.term || (term === hard.term && vote === id)
     }
     if (!quorumHas(conf, voted)) {
-      this.#verdict.fail('election-safety', `${life} leads term ${hard.term} without a quorum`)
+      this.#verdict.fail('election-safety', `${instance} leads term ${hard.term} without a quorum`)
     }
     const needed = this.#log.lastBefore(hard.term)
     if (lastIndex >= needed) return
-    const detail = `${life} leads term ${hard.term} with ${lastIndex} entries, ${needed}`
+    const detail = `${instance} leads term ${hard.term} with ${lastIndex} entries, ${needed}`
     this.#verdict.fail('leader-completeness', `${detail} are committed`)
   }
 
-  #checkWindows(life: string, members: CoreStatus['progress']): void {
+  #checkWindows(instance: string, members: CoreStatus['progress']): void {
     for (const [peer, progress] of members) {
       if (progress.inflight > INFLIGHT_MESSAGES_MAX || progress.match >= progress.next) {
         const detail = `${progress.inflight} in flight, match ${progress.match}`
-        this.#verdict.fail('bounds', `${life}: ${peer} has ${detail}, next ${progress.next}`)
+        this.#verdict.fail('bounds', `${instance}: ${peer} has ${detail}, next ${progress.next}`)
       }
     }
   }
 }
 
-/** Whether nothing has changed but perhaps what a leader knows of others. */
-function isAsBefore(now: NodeGlance, before: NodeView): boolean {
-  const { core, appliedIndex, membership, disk } = now
+/** Whether nothing has changed, except possibly a leader's view of its followers. */
+function isUnchanged(node: ObservedNode, before: NodeView): boolean {
+  const { core, appliedIndex, membership, disk } = node
   return (
     core.commitIndex === before.commit &&
     core.lastIndex === before.lastIndex &&

@@ -1,63 +1,63 @@
 /**
- * What must hold for states that operators bring from outside (`Raft.restore`): each is in force
- * whole, at one place, on every member; and at none, when its operator was told so.
+ * Invariants for external states that operators restore (`Raft.restore`). Each state must take
+ * effect in full, at the same index on every member. If the restore was reported as rejected, it
+ * must not take effect anywhere.
  */
 import type { Index } from '../../core/log/entry.ts'
 import type { RegisterMachine } from '../environment/register-machine.ts'
 import type { Verdict } from './verdict.ts'
 
-/** A state from outside: what each register is to hold. Its number is never used twice. */
-export interface OutsideState {
+/** An external state: the value of each register. IDs are never reused. */
+export interface ExternalState {
   readonly id: number
   readonly values: ReadonlyMap<number, number>
 }
 
-/** Invariants of restores. */
 export class RestoreChecks {
   readonly #verdict: Verdict
-  readonly #states = new Map<number, OutsideState>()
-  /** Where each took the place of all that was before. */
-  readonly #places = new Map<number, Index>()
-  readonly #refused = new Set<number>()
+  readonly #states = new Map<number, ExternalState>()
+  /** The index at which each state was restored, by ID. */
+  readonly #indexes = new Map<number, Index>()
+  readonly #rejected = new Set<number>()
 
   constructor(verdict: Verdict) {
     this.#verdict = verdict
   }
 
-  /** An operator begins to bring `state`. */
-  begin(state: OutsideState): void {
+  /** Records that an operator has started restoring `state`. */
+  begin(state: ExternalState): void {
     this.#states.set(state.id, state)
   }
 
-  /** The machine of `node` was given a state at `index`. */
+  /** Checks a state that was restored on `node` at `index`. */
   onReplaced(node: string, index: Index, machine: RegisterMachine): void {
     const id = machine.hash
-    const place = this.#places.get(id) ?? index
-    this.#places.set(id, place)
-    if (place !== index) {
-      const detail = `${node} restores state ${id} at ${index}, others did at ${place}`
+    const firstIndex = this.#indexes.get(id) ?? index
+    this.#indexes.set(id, firstIndex)
+    if (firstIndex !== index) {
+      const detail = `${node} restores state ${id} at ${index}, others did at ${firstIndex}`
       this.#verdict.fail('state-machine-safety', detail)
     }
-    if (this.#refused.has(id)) this.#haunt(id)
+    if (this.#rejected.has(id)) this.#failRejectedButApplied(id)
     const values = this.#states.get(id)?.values
-    const isWhole = values !== undefined && machine.holds(values)
-    if (!isWhole) {
-      this.#verdict.fail('state-machine-safety', `${node} restored a part of state ${id}`)
+    const isComplete = values !== undefined && machine.holds(values)
+    if (!isComplete) {
+      this.#verdict.fail('state-machine-safety', `${node} restored only part of state ${id}`)
     }
   }
 
-  /** Where a state was put in force, if it was. */
-  placeOf(id: number): Index | undefined {
-    return this.#places.get(id)
+  /** Returns the index at which a state was restored, if it was. */
+  indexOf(id: number): Index | undefined {
+    return this.#indexes.get(id)
   }
 
-  /** An operator was told that nothing happened. */
+  /** Records that the restore was reported as having had no effect. */
   onRefused(id: number): void {
-    this.#refused.add(id)
-    if (this.#places.has(id)) this.#haunt(id)
+    this.#rejected.add(id)
+    if (this.#indexes.has(id)) this.#failRejectedButApplied(id)
   }
 
-  #haunt(id: number): void {
-    this.#verdict.fail('client-truth', `restore ${id} was said to have no effect, but has one`)
+  #failRejectedButApplied(id: number): void {
+    this.#verdict.fail('client-truth', `restore ${id} was reported as rejected but took effect`)
   }
 }

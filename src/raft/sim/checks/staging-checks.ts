@@ -1,20 +1,20 @@
 /**
- * What must hold for one server that is being staged: it becomes a voter only when it has what the
- * leader had an election timeout before, once, and not when it was removed meanwhile. Looked at
- * from outside: at the leader's log and configuration and at the server's disk.
+ * Invariants for a server that is being staged. It may become a voter only once, only when it has
+ * the entries that the leader had an election timeout earlier, and not after it has been removed.
+ * The checks look from the outside, at the leader's log and configuration and at the server's disk.
  */
 import type { Index } from '../../core/log/entry.ts'
 import type { Configuration } from '../../runtime/ports.ts'
 import type { Raft } from '../../runtime/raft.ts'
-import type { Answer } from '../environment/register-machine.ts'
+import type { CommandResult } from '../environment/register-machine.ts'
 import type { SimNode } from '../environment/sim-node.ts'
 import type { Verdict } from './verdict.ts'
 
-/** Election timeouts that a round may have taken, by any clock, and the answer of its end. */
+/** Election timeouts allowed for a catch-up round, on any clock, including its final response. */
 const ROUND_TIMEOUTS = 2
 
-interface WatchParts {
-  readonly raft: Raft<Answer>
+interface StagingWatchComponents {
+  readonly raft: Raft<CommandResult>
   readonly server: SimNode
   readonly verdict: Verdict
   readonly nowMs: () => number
@@ -23,34 +23,36 @@ interface WatchParts {
 
 /** Watches one leader while it stages one server. */
 export class StagingWatch {
-  readonly #parts: WatchParts
-  readonly #undo: () => void
-  /** How long the leader's log was, in the course of time. */
+  readonly #components: StagingWatchComponents
+  readonly #unsubscribe: () => void
+  /** The leader's last index over time. */
   readonly #samples: { readonly atMs: number; readonly lastIndex: Index }[] = []
   #wasMember: boolean
   #isVoter = false
-  /** It was removed while it was staged. */
+  /** Whether the server was removed while it was being staged. */
   #removed = false
 
-  constructor(parts: WatchParts) {
-    this.#parts = parts
-    this.#wasMember = this.#suffrageIn(parts.raft.configuration) !== undefined
-    this.#undo = parts.raft.onConfiguration((configuration) => this.#onConfiguration(configuration))
+  constructor(components: StagingWatchComponents) {
+    this.#components = components
+    this.#wasMember = this.#suffrageIn(components.raft.configuration) !== undefined
+    this.#unsubscribe = components.raft.onConfiguration((configuration) =>
+      this.#onConfiguration(configuration),
+    )
     this.sample()
   }
 
-  /** To be called every tick. */
+  /** Must be called on every tick. */
   sample(): void {
-    const { raft, nowMs } = this.#parts
+    const { raft, nowMs } = this.#components
     if (raft.role === 'leader') this.#samples.push({ atMs: nowMs(), lastIndex: raft.lastIndex })
   }
 
-  /** Every attempt of this leader has ended; so many were told that they made it a voter. */
+  /** Called once all of this leader's attempts have ended, `promotions` of them successfully. */
   end(promotions: number): void {
-    this.#undo()
-    const { server } = this.#parts
+    this.#unsubscribe()
+    const { server } = this.#components
     if (promotions > 1) this.#fail(`${server.id} was promoted ${promotions} times`)
-    if (promotions > 0 && !this.#isVoter) this.#fail(`${server.id} was promoted, and is no voter`)
+    if (promotions > 0 && !this.#isVoter) this.#fail(`${server.id} was promoted but is not a voter`)
   }
 
   #onConfiguration(configuration: Configuration): void {
@@ -62,7 +64,7 @@ export class StagingWatch {
     this.#wasMember = true
     if (suffrage !== 'voter' || this.#isVoter) return
     this.#isVoter = true
-    const { server } = this.#parts
+    const { server } = this.#components
     if (this.#removed) this.#fail(`${server.id} was removed, then promoted`)
     const needed = this.#neededAt(configuration.index)
     const { lastIndex } = server.disk
@@ -70,22 +72,22 @@ export class StagingWatch {
     this.#fail(`${server.id} was promoted with ${lastIndex} of ${needed} entries`)
   }
 
-  /** What the leader had a round before it proposed the entry at `index`. */
+  /** Returns the leader's last index one round before it proposed the entry at `index`. */
   #neededAt(index: Index): Index {
-    const { timeoutMs } = this.#parts
+    const { timeoutMs } = this.#components
     const before = this.#samples.findLast(({ lastIndex }) => lastIndex < index)
     if (before === undefined) return 0
     const roundMs = before.atMs - ROUND_TIMEOUTS * timeoutMs
     const first = this.#samples[0]
-    const then = this.#samples.findLast(({ atMs }) => atMs <= roundMs) ?? first
-    return then?.lastIndex ?? 0
+    const sample = this.#samples.findLast(({ atMs }) => atMs <= roundMs) ?? first
+    return sample?.lastIndex ?? 0
   }
 
   #suffrageIn({ servers }: Configuration): 'voter' | 'learner' | undefined {
-    return servers.find(({ id }) => id === this.#parts.server.id)?.suffrage
+    return servers.find(({ id }) => id === this.#components.server.id)?.suffrage
   }
 
   #fail(detail: string): void {
-    this.#parts.verdict.fail('staging', detail)
+    this.#components.verdict.fail('staging', detail)
   }
 }

@@ -1,58 +1,58 @@
-/** What a run comes to: the first invariant that was broken, if any, and a hash of its course. */
+/** The result of a run: the first invariant violated, if any, and a hash of what happened. */
 
-/** A broken promise. */
+/** An invariant violation. */
 export interface Failure {
-  /** Which one; stable, used to compare runs. */
+  /** The name is stable and is used to compare runs. */
   readonly invariant: Invariant
   readonly detail: string
   readonly atMs: number
 }
 
-/** Everything that a run checks. */
+/** The invariants that a run checks. Each comment describes a violation. */
 export type Invariant =
   /** Two leaders in one term. */
   | 'election-safety'
-  /** A vote or term on disk went back, or a vote changed within a term. */
+  /** The term on disk decreased, or a vote was lost or changed within a term. */
   | 'vote-durability'
-  /** Two entries with one place and term differ, or what precedes them does. */
+  /** Two entries with the same index and term differ, or their predecessors do. */
   | 'log-matching'
   /** A leader changed or dropped entries of its own log. */
   | 'leader-append-only'
-  /** A leader lacks what was committed in an earlier term. */
+  /** A leader lacks an entry that was committed in an earlier term. */
   | 'leader-completeness'
-  /** Something counts as committed that a quorum does not hold on disk. */
+  /** An entry counts as committed although no quorum holds it on disk. */
   | 'commit-durability'
   /** A committed entry was removed from a disk. */
   | 'committed-entry-lost'
-  /** State machines went different ways. */
+  /** State machines diverged. */
   | 'state-machine-safety'
-  /** A message promised a write that is not on disk. */
+  /** A message acknowledged a write that is not on disk. */
   | 'ack-before-sync'
-  /** applied <= commit <= last was broken. */
+  /** `applied <= commit <= last` does not hold. */
   | 'index-order'
-  /** A member campaigns in a configuration that it knows to be past. */
+  /** A member campaigned in a configuration that it knows to be outdated. */
   | 'configuration'
-  /** Leadership is handed to a member that cannot take it. */
+  /** Leadership was transferred to a member that cannot take over. */
   | 'hand-over'
-  /** A member that came back disturbed a leader that all others heard. */
+  /** A returning member disrupted a leader that all others could reach. */
   | 'stability'
   /** A staged server became a voter too early, twice, or after its removal. */
   | 'staging'
   /** Something grew beyond its limit. */
   | 'bounds'
-  /** The storage port was used against its rules. */
+  /** A caller violated the contract of the storage interface. */
   | 'storage-contract'
-  /** A client was told something untrue. */
+  /** A client received a wrong result. */
   | 'client-truth'
-  /** A read or write contradicts the order of real time. */
+  /** A read or write contradicts real-time order. */
   | 'linearizability'
-  /** A read with a bound gave what was older. */
+  /** A bounded read returned data older than its bound. */
   | 'staleness'
-  /** A call never ended. */
+  /** A call never returned. */
   | 'lost-call'
-  /** After all faults ended the group did not go on. */
+  /** The group made no progress after all faults ended. */
   | 'liveness'
-  /** A node could not start, stopped without reason, or an assertion failed. */
+  /** A node failed to start or stopped unexpectedly, or an assertion failed. */
   | 'crash'
 
 const PRIME = 0x01000193
@@ -77,7 +77,7 @@ export class Verdict {
     return this.#failure
   }
 
-  /** The first failure counts. */
+  /** Records a failure. Only the first one is kept. */
   fail(invariant: Invariant, detail: string): void {
     this.#failure ??= { invariant, detail, atMs: this.#nowMs() }
   }
@@ -87,8 +87,8 @@ export class Verdict {
     if (!condition) this.fail(invariant, detail())
   }
 
-  /** Makes `value` part of the hash of the run. */
-  note(value: number): void {
+  /** Mixes `value` into the hash of the run. */
+  mix(value: number): void {
     this.#low = Math.imul(this.#low ^ value, PRIME)
     this.#high = Math.imul(this.#high ^ (value + (this.#low >>> 7)), SECOND_PRIME)
   }

@@ -1,6 +1,6 @@
 /**
- * What must hold for each message that leaves a node: above all, that it does not promise more than
- * is synced.
+ * Invariants that are checked on every message a node sends. Above all, a message must not
+ * acknowledge anything that is not synced.
  */
 import type {
   AppendRequest,
@@ -17,31 +17,30 @@ import type { WireWatch } from '../environment/sim-network.ts'
 import type { Verdict } from './verdict.ts'
 
 /** Only the leader of a term sends these. */
-const LEADERS: ReadonlySet<Message['type']> = new Set([
+const LEADER_MESSAGES: ReadonlySet<Message['type']> = new Set([
   'app',
   'heartbeat',
   'snap',
   'timeoutNow',
 ] as const)
 
-/** Steps back for one follower in one term, besides one for each term of its tail. */
+/** Back-off steps allowed per follower and term, plus one for each term in its uncommitted tail. */
 const BACK_OFFS_MAX = 5
 
-/** Where the checks look. */
+/** Access to the nodes being checked. */
 interface WireView {
   readonly disk: (id: ServerId) => SimDisk | undefined
   /** The last entry in a node's log, durable or not. */
   readonly lastIndex: (id: ServerId) => Index
-  /** The node's present life, by name. */
-  readonly life: (id: ServerId) => string
+  /** The name of the node's current instance. */
+  readonly instance: (id: ServerId) => string
 }
 
-/** Invariants of messages. */
 export class WireChecks implements WireWatch {
   readonly #verdict: Verdict
   readonly #log: GlobalLog
   readonly #view: WireView
-  /** The lowest index refused, and how many steps are left, by follower and term. */
+  /** The lowest rejected index and the remaining steps, by follower and term. */
   readonly #backOffs = new Map<string, { readonly lowest: Index; readonly left: number }>()
   /** Messages by type, for statistics. */
   readonly sent = new Map<Message['type'], number>()
@@ -54,11 +53,11 @@ export class WireChecks implements WireWatch {
 
   onSend(from: ServerId, to: ServerId, message: Message): void {
     this.sent.set(message.type, (this.sent.get(message.type) ?? 0) + 1)
-    this.#verdict.note(message.term * 64 + message.type.length)
+    this.#verdict.mix(message.term * 64 + message.type.length)
     const disk = this.#view.disk(from)
     if (disk === undefined) return
     const { type, term } = message
-    if (LEADERS.has(type)) this.#log.leads(term, this.#view.life(from))
+    if (LEADER_MESSAGES.has(type)) this.#log.recordLeader(term, this.#view.instance(from))
     if (type === 'appResp' && message.reject) this.#checkBackOff(disk, message)
     else if (type === 'appResp') this.#checkAcceptance(disk, message)
     else if (type === 'voteResp') this.#checkVote(disk, to, message)
@@ -68,13 +67,13 @@ export class WireChecks implements WireWatch {
   }
 
   onDeliver(_from: ServerId, _to: ServerId, messages: readonly Message[]): void {
-    this.#verdict.note(messages.length)
+    this.#verdict.mix(messages.length)
   }
 
-  /** The term and the entries that are acknowledged are on disk. */
+  /** The acknowledged term and entries must be on disk. */
   #checkAcceptance(disk: SimDisk, { term, index }: AppendResponse): void {
     this.#checkSynced(disk, disk.hardState.term >= term, `term ${term}`)
-    // In a later term what was accepted may have been replaced, before or after its write.
+    // In a later term, the accepted entries may have been replaced, before or after being written.
     if (index === 0 || disk.hardState.term > term) return
     this.#checkSynced(disk, disk.lastIndex >= index, `entry ${index}`)
     if (index <= disk.base.index) return
@@ -84,16 +83,17 @@ export class WireChecks implements WireWatch {
   }
 
   /**
-   * A vote that was given is on disk, or a later term is; and it stays given, unless the candidate
-   * has lost what it had not synced and asks once more with a shorter log.
+   * A granted vote, or a later term, must be on disk. The voter must also grant the vote again,
+   * unless the candidate has lost unsynced entries and is asking with a shorter log.
    */
   #checkVote(disk: SimDisk, candidate: ServerId, { term, to, reject }: VoteResponse): void {
     const { hardState, id } = disk
-    const isGiven = hardState.term === term && hardState.vote === to
+    const isGranted = hardState.term === term && hardState.vote === to
     if (reject && this.#isBehind(candidate, disk)) return
-    if (!reject) this.#checkSynced(disk, hardState.term > term || isGiven, `its vote of ${term}`)
-    else if (isGiven && !this.#log.hasLeader(term)) {
-      this.#verdict.fail('vote-durability', `${id} denies the vote that it gave in term ${term}`)
+    if (!reject)
+      this.#checkSynced(disk, hardState.term > term || isGranted, `its vote in term ${term}`)
+    else if (isGranted && !this.#log.hasLeader(term)) {
+      this.#verdict.fail('vote-durability', `${id} denies the vote that it granted in term ${term}`)
     }
   }
 
@@ -103,7 +103,7 @@ export class WireChecks implements WireWatch {
     return this.#view.lastIndex(candidate) < this.#view.lastIndex(voter.id)
   }
 
-  /** Who is told to campaign has all that the leader has. */
+  /** The target of a leadership transfer must have all of the leader's entries. */
   #checkHandOver(from: ServerId, to: ServerId, term: Term): void {
     const target = this.#view.disk(to)
     const lastIndex = this.#view.lastIndex(from)
@@ -113,7 +113,10 @@ export class WireChecks implements WireWatch {
     this.#verdict.fail('hand-over', `${detail} entries`)
   }
 
-  /** A leader finds where a follower's log agrees in one step a term, not one an entry. */
+  /**
+   * A leader must find the point where a follower's log matches in one step per term, not per
+   * entry.
+   */
   #checkBackOff(disk: SimDisk, { term, index }: AppendResponse): void {
     const key = `${disk.id} ${term}`
     const known = this.#backOffs.get(key)
@@ -121,24 +124,24 @@ export class WireChecks implements WireWatch {
     const left = known === undefined ? BACK_OFFS_MAX + tailTerms(disk) : known.left - 1
     this.#backOffs.set(key, { lowest: index, left })
     if (left > 0) return
-    const detail = `the leader of term ${term} goes back step by step for ${disk.id}`
+    const detail = `the leader of term ${term} backs off one entry at a time for ${disk.id}`
     this.#verdict.fail('bounds', detail)
   }
 
-  #checkSynced(disk: SimDisk, condition: boolean, what: string): void {
+  #checkSynced(disk: SimDisk, condition: boolean, subject: string): void {
     if (condition) return
     this.#verdict.fail(
       'ack-before-sync',
-      `${disk.id} vouches for ${what}, which is not on its disk`,
+      `${disk.id} acknowledges ${subject}, which is not on its disk`,
     )
   }
 
   #checkAppend({ term, index, logTerm, entries }: AppendRequest): void {
-    if (index > 0) this.#log.leaderHas(term, index, logTerm)
+    if (index > 0) this.#log.recordLeaderEntry(term, index, logTerm)
     let previous = logTerm
     for (const entry of entries) {
-      this.#log.see(entry, previous)
-      this.#log.leaderHas(term, entry.index, entry.term)
+      this.#log.recordEntry(entry, previous)
+      this.#log.recordLeaderEntry(term, entry.index, entry.term)
       previous = entry.term
     }
   }
@@ -151,13 +154,13 @@ export class WireChecks implements WireWatch {
   }
 }
 
-/** How many terms the uncommitted tail of a log has. */
+/** Counts the terms in the uncommitted tail of a log. */
 function tailTerms({ entries, hardState }: SimDisk): number {
   return new Set(entries.flatMap(({ index, term }) => (index > hardState.commit ? [term] : [])))
     .size
 }
 
-/** Term of the last entry that is synced. */
+/** Returns the term of the last synced entry. */
 function lastTerm(disk: SimDisk | undefined): Term {
   return disk?.term(disk.lastIndex) ?? 0
 }

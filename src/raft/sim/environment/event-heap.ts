@@ -2,7 +2,7 @@
 import { at } from '../../base/assert.ts'
 import type { SimEvent } from '../event.ts'
 
-/** A priority queue by (time, order). */
+/** A priority queue ordered by (time, order). */
 export class EventHeap {
   readonly #events: SimEvent[] = []
 
@@ -12,16 +12,16 @@ export class EventHeap {
 
   push(event: SimEvent): void {
     const events = this.#events
-    let place = events.length
+    let position = events.length
     events.push(event)
-    while (place > 0) {
-      const parent = (place - 1) >> 1
+    while (position > 0) {
+      const parent = (position - 1) >> 1
       const other = at(events, parent)
       if (!isBefore(event, other)) break
-      events[place] = other
-      place = parent
+      events[position] = other
+      position = parent
     }
-    events[place] = event
+    events[position] = event
   }
 
   pop(): SimEvent | undefined {
@@ -35,18 +35,18 @@ export class EventHeap {
 
   #sink(event: SimEvent): void {
     const events = this.#events
-    let place = 0
+    let position = 0
     for (;;) {
-      let child = 2 * place + 1
+      let child = 2 * position + 1
       if (child >= events.length) break
       const right = events[child + 1]
       if (right !== undefined && isBefore(right, at(events, child))) child += 1
       const other = at(events, child)
       if (!isBefore(other, event)) break
-      events[place] = other
-      place = child
+      events[position] = other
+      position = child
     }
-    events[place] = event
+    events[position] = event
   }
 }
 

@@ -1,11 +1,11 @@
 /**
- * The one queue of a simulation: events in order of virtual time, then of their making. After each
- * event all promise jobs that it set off have run before the next one is taken, so there is
- * exactly one order. Events belong to a process (`Host`): those of a dead one are dropped, those of
- * one that is stopped or busy wait.
+ * The simulation's single event queue, ordered by virtual time and then by creation. All promise
+ * jobs that an event triggers run before the next event, so there is exactly one possible order.
+ * Events belong to a process (`Host`). They are dropped if it is dead, and deferred while it is
+ * paused or busy.
  *
- * Draining without real I/O: node runs `process.nextTick` callbacks only after the promise queue is
- * empty, so a promise job that asks for the next tick is a barrier behind all jobs.
+ * Promise jobs are drained without real I/O. Node runs `process.nextTick` callbacks only once the
+ * promise queue is empty, so calling `nextTick` from a promise job waits for all other jobs.
  */
 import { nextTick } from 'node:process'
 import { setImmediate } from 'node:timers'
@@ -13,22 +13,22 @@ import { EventHeap } from './event-heap.ts'
 import { sealRealm } from '../sealed-realm.ts'
 import type { Host, EventKind, SimEvent } from '../event.ts'
 
-/** A planned event that can be called off. */
-interface Planned {
+/** A scheduled event that can be cancelled. */
+interface ScheduledEvent {
   cancel(): void
 }
 
-/** Events between two looks at the real world, where rejected promises are told of. */
+/** Events to run before yielding to the real event loop, which reports unhandled rejections. */
 const EVENTS_PER_TURN = 512
 
-/** Virtual time and what happens in it. */
+/** Runs events in virtual time. */
 export class EventLoop {
   readonly #heap = new EventHeap()
   #order = 0
-  /** After a stall, timers run before what came over the network, as in libuv. */
+  /** Whether timers run before network events after a stall, as in libuv. */
   readonly #timersFirst: boolean
   nowMs = 0
-  /** Whose process the present event runs in. */
+  /** The process that the current event runs in. */
   touched: Host | undefined
   /** Events run so far. */
   count = 0
@@ -37,14 +37,14 @@ export class EventLoop {
     this.#timersFirst = options.timersFirst
   }
 
-  /** Plans `run` on `host`, or outside of every process. */
+  /** Schedules `run` on `host`, or outside any process if there is no host. */
   after(
     delayMs: number,
     kind: EventKind,
     event: { readonly host?: Host | undefined; readonly run: () => void },
-  ): Planned {
+  ): ScheduledEvent {
     this.#order += 1
-    const planned: SimEvent = {
+    const scheduled: SimEvent = {
       timeMs: this.nowMs + Math.max(0, delayMs),
       order: this.#order,
       kind,
@@ -52,10 +52,10 @@ export class EventLoop {
       run: event.run,
       cancelled: false,
     }
-    this.#heap.push(planned)
+    this.#heap.push(scheduled)
     return {
       cancel: () => {
-        planned.cancelled = true
+        scheduled.cancelled = true
       },
     }
   }
@@ -119,7 +119,7 @@ export class EventLoop {
 
   #defer(event: SimEvent, untilMs: number): void {
     event.timeMs = untilMs
-    // Timers keep their old place in the order, which is before everything planned since.
+    // Timers keep their original order, which puts them before everything scheduled since.
     if (!(this.#timersFirst && event.kind === 'timer')) {
       this.#order += 1
       event.order = this.#order

@@ -1,12 +1,12 @@
 /**
- * The monotonic clock of one process: it may run fast or slow and may leap forward, and it goes on
- * while the process is stopped or busy.
+ * The monotonic clock of one process. It may run fast or slow or jump forward, and it keeps running
+ * while the process is paused or busy.
  */
 import type { Clock, Timer } from '../../base/clock.ts'
 import type { EventLoop } from './event-loop.ts'
 import type { Host } from '../event.ts'
 
-/** `Clock` of a host. */
+/** The `Clock` of a host. */
 export class NodeClock implements Clock {
   readonly #loop: EventLoop
   readonly #host: Host
@@ -14,7 +14,7 @@ export class NodeClock implements Clock {
   #rate: number
   #sinceMs: number
   #baseMs: number
-  /** The wall clock leaps alone. */
+  /** Offset of the wall clock, which can jump independently. */
   #wallAheadMs = 0
 
   constructor(
@@ -44,20 +44,20 @@ export class NodeClock implements Clock {
     return this.#loop.after(waitMs, 'timer', { host: this.#host, run: callback })
   }
 
-  /** From now on the clock runs at `rate`. */
+  /** Changes the rate of the clock from this moment on. */
   setRate(rate: number): void {
     this.#baseMs = this.monotonicMs()
     this.#sinceMs = Math.max(this.#loop.nowMs, this.#host.busyUntilMs)
     this.#rate = rate
   }
 
-  /** The wall clock is set, forward or back. */
-  leapWall(durationMs: number): void {
+  /** Moves the wall clock forward or back. */
+  jumpWall(durationMs: number): void {
     this.#wallAheadMs += durationMs
   }
 
-  /** The clock leaps; timers that are set keep their distance. */
-  leap(durationMs: number): void {
+  /** Jumps the clock forward. Pending timers keep their remaining delay. */
+  jump(durationMs: number): void {
     this.#baseMs += durationMs
   }
 }

@@ -1,24 +1,24 @@
 /**
- * The replicated state machine of a simulation: registers that can be written and compared and
- * swapped. Commands carry a number of their own, never used twice, so that one that is applied
- * twice, or was said to have no effect, is found. Its state knows a hash of all commands in order.
+ * The simulation's replicated state machine: registers that support write and compare-and-swap.
+ * Every command has a unique ID, which exposes commands that are applied twice or despite being
+ * reported as rejected. The state includes a hash of all commands in order.
  */
 import { AssertionError } from '../../base/assert.ts'
 import type { Index } from '../../core/log/entry.ts'
 import type { CommittedEntry, StateMachine } from '../../runtime/ports.ts'
 
-/** What a client asks of a register. Values are command numbers; 0 is nothing. */
+/** A write to a register. Values are command IDs, and 0 means empty. */
 export interface Command {
   readonly id: number
   readonly key: number
-  /** Write only if the register holds this; always, when `undefined`. */
+  /** Write only if the register holds this value. `undefined` means always. */
   readonly expected: number | undefined
-  /** Bytes that the entry has beyond what it needs. */
+  /** Extra bytes to add to the entry. */
   readonly padding: number
 }
 
-/** What a command answers: the value before, and whether it wrote. */
-export interface Answer {
+/** The result of a command: the previous value, and whether the write happened. */
+export interface CommandResult {
   readonly before: number
   readonly wrote: boolean
 }
@@ -26,10 +26,9 @@ export interface Answer {
 const HEADER_BYTES = 16
 const ALWAYS = 0xffff_ffff
 const HASH_PRIME = 0x01000193
-/** Stands in the place of the index in a state from outside. */
-const OUTSIDE = 0xffff_ffff
+/** Takes the place of the index in an external state. */
+const EXTERNAL = 0xffff_ffff
 
-/** The command as bytes. */
 export function encodeCommand({ id, key, expected, padding }: Command): Uint8Array {
   const bytes = new Uint8Array(HEADER_BYTES + padding)
   const view = new DataView(bytes.buffer)
@@ -40,7 +39,6 @@ export function encodeCommand({ id, key, expected, padding }: Command): Uint8Arr
   return bytes
 }
 
-/** The command that `bytes` hold. */
 function decodeCommand(bytes: Uint8Array): Command {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length)
   const expected = view.getUint32(8)
@@ -52,37 +50,37 @@ function decodeCommand(bytes: Uint8Array): Command {
   }
 }
 
-/** The pieces of a state from outside; it is known by `id` until the next command. */
-export function outsideState(id: number, values: ReadonlyMap<number, number>): Uint8Array[] {
-  return piecesOf([id, OUTSIDE, ...[...values].flat()])
+/** Encodes an external state as chunks. `id` serves as its hash until the next command. */
+export function encodeExternalState(id: number, values: ReadonlyMap<number, number>): Uint8Array[] {
+  return toChunks([id, EXTERNAL, ...[...values].flat()])
 }
 
-function piecesOf(words: readonly number[]): Uint8Array[] {
+function toChunks(words: readonly number[]): Uint8Array[] {
   const all = new Uint32Array(words)
-  const pieces: Uint8Array[] = []
+  const chunks: Uint8Array[] = []
   for (let start = 0; start < all.length; start += 4) {
-    pieces.push(new Uint8Array(all.slice(start, start + 4).buffer))
+    chunks.push(new Uint8Array(all.slice(start, start + 4).buffer))
   }
-  return pieces
+  return chunks
 }
 
-/** Told of all that happens to a machine. */
+/** Observes everything that happens to a machine. */
 interface MachineWatch {
   onApply(entry: CommittedEntry, command: Command, machine: RegisterMachine): void
   onRestore(index: Index, machine: RegisterMachine): void
-  /** A state from outside took the place of everything. */
+  /** Called when an external state has replaced the whole state. */
   onReplaced(index: Index, machine: RegisterMachine): void
-  /** Time that applying takes. */
+  /** Called after each batch, so that applying can take simulated time. */
   onApplied(count: number): void
 }
 
-/** Registers. */
-export class RegisterMachine implements StateMachine<Answer> {
+/** A state machine of numbered registers. */
+export class RegisterMachine implements StateMachine<CommandResult> {
   readonly #watch: MachineWatch
   readonly #registers = new Map<number, number>()
   /** Hash of every command applied, in order. */
   hash = 0
-  /** The last command applied, or the snapshot. */
+  /** Index of the last applied command or restored snapshot. */
   index: Index = 0
 
   constructor(watch: MachineWatch) {
@@ -99,18 +97,18 @@ export class RegisterMachine implements StateMachine<Answer> {
 
   /** Whether the registers hold `values` and nothing else. */
   holds(values: ReadonlyMap<number, number>): boolean {
-    const isEach = [...values].every(([key, value]) => this.get(key) === value)
-    return isEach && this.#registers.size === values.size
+    const allMatch = [...values].every(([key, value]) => this.get(key) === value)
+    return allMatch && this.#registers.size === values.size
   }
 
-  apply(entries: readonly CommittedEntry[]): readonly Answer[] {
-    const answers = entries.map((entry) => this.#apply(entry))
+  apply(entries: readonly CommittedEntry[]): readonly CommandResult[] {
+    const results = entries.map((entry) => this.#apply(entry))
     this.#watch.onApplied(entries.length)
-    return answers
+    return results
   }
 
   async *snapshot(): AsyncGenerator<Uint8Array> {
-    yield* piecesOf([this.hash, this.index, ...[...this.#registers].flat()])
+    yield* toChunks([this.hash, this.index, ...[...this.#registers].flat()])
   }
 
   async restore(source: AsyncIterable<Uint8Array>, index: Index): Promise<void> {
@@ -119,18 +117,18 @@ export class RegisterMachine implements StateMachine<Answer> {
       words.push(...new Uint32Array(chunk.slice().buffer))
     }
     const [hash = 0, at = 0, ...rest] = words
-    if (rest.length % 2 !== 0) throw new AssertionError('a snapshot arrived in part')
+    if (rest.length % 2 !== 0) throw new AssertionError('a snapshot arrived incomplete')
     this.hash = hash
-    this.index = at === OUTSIDE ? index : Math.max(at, index)
+    this.index = at === EXTERNAL ? index : Math.max(at, index)
     this.#registers.clear()
     for (let position = 0; position < rest.length; position += 2) {
       this.#registers.set(rest[position] ?? 0, rest[position + 1] ?? 0)
     }
-    if (at === OUTSIDE) this.#watch.onReplaced(index, this)
+    if (at === EXTERNAL) this.#watch.onReplaced(index, this)
     else this.#watch.onRestore(index, this)
   }
 
-  #apply(entry: CommittedEntry): Answer {
+  #apply(entry: CommittedEntry): CommandResult {
     const command = decodeCommand(entry.data)
     const before = this.get(command.key)
     const wrote = command.expected === undefined || command.expected === before

@@ -1,8 +1,8 @@
 /**
- * The disk of one node, which outlives its processes. Two layers: what is synced, and the one
- * write that is on its way (the runtime must never have two). A crash keeps the synced part; the
- * write on its way is lost, kept, or torn, and a torn one is found and cut when the log is opened.
- * A failed write fails for good: whether it reached the disk is open.
+ * The disk of one node, which outlives its processes. It has two layers: the synced state, and the
+ * one write in flight (the runtime must never have two). A crash keeps the synced state, while the
+ * write in flight is lost, kept or torn. A torn write is detected and truncated when the log is
+ * opened. A write failure is permanent, and the write may or may not have reached the disk.
  */
 import { RaftError } from '../../base/errors.ts'
 import type { Entry, HardState, Index, Term } from '../../core/log/entry.ts'
@@ -20,93 +20,92 @@ import type { EventLoop } from './event-loop.ts'
 import type { Host } from '../event.ts'
 
 /** How a disk behaves. */
-export interface DiskManners {
-  /** Mean time of a durable write, milliseconds. */
+export interface DiskProfile {
+  /** Mean duration of a durable write. */
   meanWriteMs: number
-  /** Chance that an unsynced write is there after a crash. */
+  /** Probability that an unsynced write survives a crash. */
   keepUnsynced: number
-  /** Chance that one that is not there left a torn record. */
+  /** Probability that a lost write leaves a torn record. */
   torn: number
 }
 
-/** What the invariants look at before each change of what is synced. */
+/** Hooks that check the invariants before each change to the synced state. */
 export interface DiskWatch {
   beforeAppend(disk: SimDisk, batch: AppendBatch): void
   beforeCompact(disk: SimDisk, base: LogContents['base']): void
   beforeReset(disk: SimDisk, base: LogContents['base'], hardState: HardState): void
-  broken(what: string): void
+  onViolation(detail: string): void
 }
 
-/** What is written. */
 export const WRITE_KINDS = ['append', 'compact', 'reset', 'snapshot'] as const
 export type WriteKind = (typeof WRITE_KINDS)[number]
 
 /** A snapshot on disk. */
-export interface HeldSnapshot {
+export interface DiskSnapshot {
   readonly id: string
   readonly stored: StoredSnapshot
   readonly chunks: readonly Uint8Array[]
 }
 
-/** No write takes longer than so many times the mean. */
-const MEANS_MAX = 4
+/** Upper bound on the duration of a write, as a multiple of the mean. */
+const WRITE_TIME_FACTOR_MAX = 4
 
-/** How much faster a calm disk is. */
-const CALM = 0.01
+/** Factor applied to write times once the disk is healed. */
+const HEALED_FACTOR = 0.01
 
 interface Write {
   readonly host: Host
   readonly kind: WriteKind
-  readonly take: () => void
+  readonly apply: () => void
   readonly entries: number
 }
 
-interface DiskParts {
+interface DiskComponents {
   readonly loop: EventLoop
   readonly dice: Dice
-  readonly manners: DiskManners
+  readonly profile: DiskProfile
   readonly watch: DiskWatch
 }
 
 /** Durable state of one node. */
 export class SimDisk {
   readonly id: string
-  readonly #parts: DiskParts
+  readonly #components: DiskComponents
   readonly #writes = new Set<Write>()
   /** Synced entries after `base`. */
   entries: Entry[] = []
   base: LogContents['base'] = EMPTY_BASE
   hardState: HardState = EMPTY_HARD_STATE
-  snapshots: readonly HeldSnapshot[] = []
+  snapshots: readonly DiskSnapshot[] = []
   /** Entries that the last crash left torn. */
   tornEntries = 0
-  /** Mean time of a write while the disk is slow; 0 while it is not. */
+  /** Mean duration of a write while the disk is slow, otherwise 0. */
   slowMeanMs = 0
-  #isCalm = false
-  /** Called when the next write of a kind has begun. */
-  trap: { readonly kind: WriteKind; readonly spring: () => void } | undefined
-  /** An operator forces what is here to be what is committed. */
+  #isHealed = false
+  /** Triggered when the next write of the given kind starts. */
+  trap: { readonly kind: WriteKind; readonly trigger: () => void } | undefined
+  /** Set while an operator forces this disk's contents to count as committed. */
   isForced = false
-  /** The next write to the log fails. */
+  /** Makes the next log write fail. */
   failNext = false
-  #madeSnapshots = 0
-  /** Those that the process needs; forgotten with it. */
+  #snapshotSerial = 0
+  /** Snapshots pinned by the current process. Cleared when it crashes. */
   #pins = new SnapshotPins()
-  /** The snapshot that was received in part, and what is there of it. */
+  /** The partially received snapshot and its chunks so far. */
   #partial: { readonly identity: SnapshotIdentity; readonly chunks: Uint8Array[] } | undefined
-  /** The host whose write failed: it must not write again. */
+  /** The host whose write failed. It must not write again. */
   #failedHost: Host | undefined
 
-  constructor(id: string, parts: DiskParts) {
+  constructor(id: string, components: DiskComponents) {
     this.id = id
-    this.#parts = parts
+    this.#components = components
   }
 
   get lastIndex(): Index {
     return this.base.index + this.entries.length
   }
 
-  /** Term of a synced entry, `undefined` where there is none any more or yet. */
+  /** Returns the term of a synced entry, or `undefined` if it is compacted or not yet written. */
   term(index: Index): Term | undefined {
     if (index === this.base.index) return this.base.term
     return this.entries[index - this.base.index - 1]?.term
@@ -125,8 +124,8 @@ export class SimDisk {
     return this.#write(host, {
       kind: 'append',
       entries: batch.entries.length,
-      take: () => {
-        this.#parts.watch.beforeAppend(this, batch)
+      apply: () => {
+        this.#components.watch.beforeAppend(this, batch)
         const first = batch.entries[0]
         if (first !== undefined) {
           this.entries.length = Math.max(0, first.index - this.base.index - 1)
@@ -141,9 +140,9 @@ export class SimDisk {
     return this.#write(host, {
       kind: 'compact',
       entries: 0,
-      take: () => {
+      apply: () => {
         if (base.index <= this.base.index) return
-        this.#parts.watch.beforeCompact(this, base)
+        this.#components.watch.beforeCompact(this, base)
         this.entries.splice(0, base.index - this.base.index)
         this.base = base
       },
@@ -154,8 +153,8 @@ export class SimDisk {
     return this.#write(host, {
       kind: 'reset',
       entries: 0,
-      take: () => {
-        this.#parts.watch.beforeReset(this, base, hardState)
+      apply: () => {
+        this.#components.watch.beforeReset(this, base, hardState)
         this.entries = []
         this.base = base
         this.hardState = hardState
@@ -163,22 +162,22 @@ export class SimDisk {
     })
   }
 
-  /** Puts a finished snapshot where `list` finds it; keeps two generations. */
+  /** Stores a finished snapshot so that `list` returns it. Keeps two generations. */
   keepSnapshot(
     host: Host,
     content: SnapshotIdentity,
     chunks: readonly Uint8Array[],
   ): Promise<StoredSnapshot> {
-    this.#madeSnapshots += 1
+    this.#snapshotSerial += 1
     const { index, term } = content.metadata
-    const id = `${term}-${index}-${this.#madeSnapshots}`
+    const id = `${term}-${index}-${this.#snapshotSerial}`
     const stored = { ...content, id }
-    const take = (): void => {
+    const apply = (): void => {
       const all = [{ id, stored, chunks }, ...this.snapshots]
       this.snapshots = all.toSorted((a, b) => newestFirst(a.stored, b.stored))
       this.#reap()
     }
-    return this.#later({ host, kind: 'snapshot', entries: 0, take }).then(() => stored)
+    return this.#startWrite({ host, kind: 'snapshot', entries: 0, apply }).then(() => stored)
   }
 
   /** Keeps a snapshot until it is released, or the process ends. */
@@ -195,8 +194,8 @@ export class SimDisk {
     }
   }
 
-  /** What is there of a snapshot, to be added to; another's part is gone with it. */
-  takeUpPartial(identity: SnapshotIdentity): Uint8Array[] {
+  /** Returns the chunks received so far, to append to. Drops any other partial snapshot. */
+  resumePartial(identity: SnapshotIdentity): Uint8Array[] {
     const known = this.#partial
     if (known !== undefined && isSameSnapshot(known.identity, identity)) return known.chunks
     const chunks: Uint8Array[] = []
@@ -208,10 +207,10 @@ export class SimDisk {
     this.#partial = undefined
   }
 
-  /** From now on the disk is fast and whole. */
-  calm(): void {
+  /** Ends all disk faults and makes the disk fast. */
+  heal(): void {
     this.slowMeanMs = 0
-    this.#isCalm = true
+    this.#isHealed = true
     this.trap = undefined
     this.failNext = false
   }
@@ -221,13 +220,13 @@ export class SimDisk {
     return this.#failedHost === host
   }
 
-  /** The process has ended; what was on its way to the disk is settled by chance. */
+  /** Handles a crash of the process. The fate of writes in flight is decided at random. */
   crash(): void {
-    const { dice, manners } = this.#parts
+    const { dice, profile } = this.#components
     this.tornEntries = 0
     for (const write of this.#writes) {
-      if (dice.chance(manners.keepUnsynced)) write.take()
-      else if (dice.chance(manners.torn)) this.tornEntries += write.entries
+      if (dice.chance(profile.keepUnsynced)) write.apply()
+      else if (dice.chance(profile.torn)) this.tornEntries += write.entries
     }
     this.#writes.clear()
     this.#crashPartial()
@@ -235,9 +234,9 @@ export class SimDisk {
     this.#failedHost = undefined
   }
 
-  /** Nothing of a partial snapshot was synced: any beginning of it may be there. */
+  /** A partial snapshot is never synced, so any prefix of it may survive. */
   #crashPartial(): void {
-    const { dice } = this.#parts
+    const { dice } = this.#components
     this.#pins = new SnapshotPins()
     this.#reap()
     const partial = this.#partial
@@ -252,44 +251,44 @@ export class SimDisk {
   }
 
   #write(host: Host, write: Omit<Write, 'host'>): Promise<void> {
-    const { watch, dice } = this.#parts
+    const { watch, dice } = this.#components
     if ([...this.#writes].some(({ kind }) => kind !== 'snapshot')) {
-      watch.broken(`${this.id} writes to its log while another write is on its way`)
+      watch.onViolation(`${this.id} writes to its log while another write is in flight`)
     }
-    if (this.#failedHost === host) watch.broken(`${this.id} writes after a failed write`)
+    if (this.#failedHost === host) watch.onViolation(`${this.id} writes after a failed write`)
     if (this.failNext) {
       this.failNext = false
       this.#failedHost = host
-      return this.#fail(host, dice.chance(0.5) ? write.take : undefined)
+      return this.#fail(host, dice.chance(0.5) ? write.apply : undefined)
     }
-    return this.#later({ host, ...write })
+    return this.#startWrite({ host, ...write })
   }
 
-  /** The write may be there all the same. */
-  async #fail(host: Host, take?: () => void): Promise<void> {
-    await this.#rest(host, take)
+  /** Fails a write, which may still reach the disk. */
+  async #fail(host: Host, apply?: () => void): Promise<void> {
+    await this.#delay(host, apply)
     throw new RaftError('INTERNAL', 'raft log: the simulated disk failed')
   }
 
-  async #later(write: Write): Promise<void> {
+  async #startWrite(write: Write): Promise<void> {
     this.#writes.add(write)
     if (this.trap?.kind === write.kind) {
-      const { spring } = this.trap
+      const { trigger } = this.trap
       this.trap = undefined
-      spring()
+      trigger()
     }
-    await this.#rest(write.host, () => {
+    await this.#delay(write.host, () => {
       this.#writes.delete(write)
-      write.take()
+      write.apply()
     })
   }
 
-  /** Resolves after the time of a write; never, when the host dies before. */
-  #rest(host: Host, done = (): void => {}): Promise<void> {
-    const { loop, dice, manners } = this.#parts
-    const usualMs = this.#isCalm ? manners.meanWriteMs * CALM : manners.meanWriteMs
+  /** Resolves after the duration of a write, or never if the host dies first. */
+  #delay(host: Host, done = (): void => {}): Promise<void> {
+    const { loop, dice, profile } = this.#components
+    const usualMs = this.#isHealed ? profile.meanWriteMs * HEALED_FACTOR : profile.meanWriteMs
     const meanMs = Math.max(usualMs, this.slowMeanMs)
-    const delayMs = Math.min(dice.exponential(meanMs), MEANS_MAX * meanMs)
+    const delayMs = Math.min(dice.exponential(meanMs), WRITE_TIME_FACTOR_MAX * meanMs)
     const { promise, resolve } = Promise.withResolvers<void>()
     loop.after(delayMs, 'disk', {
       host,

@@ -1,8 +1,8 @@
 /**
- * The network of a simulation. Each direction of each pair of nodes is a link with its own chance:
- * frames are lost, come twice, come late, overtake each other, wait in a clogged link or find its
- * queue full. Links are blocked by partitions; what is on the way then is lost too.
- * Source: TigerBeetle's `packet_simulator.zig`, in own words.
+ * The simulated network. Each direction between two nodes is a link with its own dice. Frames can
+ * be lost, duplicated, delayed or reordered, held in a clogged link, or dropped because its queue
+ * is full. Partitions block links, which also loses the frames in flight. Modelled on TigerBeetle's
+ * `packet_simulator.zig`.
  */
 import type { Message } from '../../core/message.ts'
 import { decodeMessages, encodeMessages } from '../../runtime/wire/codec.ts'
@@ -14,34 +14,34 @@ import type { Host } from '../event.ts'
 import type { Station } from './station.ts'
 
 /** How the network behaves. */
-export interface NetworkManners {
+export interface NetworkProfile {
   minDelayMs: number
   meanDelayMs: number
   loss: number
   duplication: number
   /** Whether frames of one link may overtake each other. */
   reorders: boolean
-  /** Frames on the way on one link; more are lost. */
+  /** Maximum frames in flight on one link. Further frames are dropped. */
   capacity: number
-  /** Chance that the others see it when a process ends. */
+  /** Probability that a peer sees the connection close when a process exits. */
   closeNotice: number
-  /** Chance that a frame comes once more, much later; 0 when absent. */
+  /** Probability that a frame is delivered again much later. Defaults to 0. */
   straggling?: number
-  /** Until when such a frame comes at most, milliseconds after the first. */
+  /** Maximum delay of such a late duplicate. */
   stragglesMs?: number
 }
 
-/** Bad weather. */
+/** A period of heavy packet loss. */
 interface Storm {
-  /** Whether it hits what is sent to this member. */
+  /** Whether the storm affects frames sent to this member. */
   readonly hits: (to: ServerId) => boolean
-  /** Chance that a frame is lost. */
+  /** Probability that a frame is lost. */
   readonly loss: number
   /** Frames with entries never arrive, as on a path that loses all large packets. */
   readonly blackHole: boolean
 }
 
-/** Sees everything that leaves and arrives. */
+/** Observes every message that is sent or delivered. */
 export interface WireWatch {
   onSend(from: ServerId, to: ServerId, message: Message): void
   onDeliver(from: ServerId, to: ServerId, messages: readonly Message[]): void
@@ -60,10 +60,10 @@ interface Frame {
   readonly frame: Uint8Array
 }
 
-/** Time after which a broken stream is noticed, in mean delays. */
+/** Time until a broken stream is detected, in multiples of the mean delay. */
 const STREAM_TIMEOUT_DELAYS = 20
 
-/** All links. */
+/** The links between all nodes. */
 export class SimNetwork {
   readonly #loop: EventLoop
   readonly #seed: number
@@ -72,17 +72,17 @@ export class SimNetwork {
   readonly #links = new Map<string, Link>()
   #storm: Storm | undefined
   #isBlocked: (from: ServerId, to: ServerId) => boolean = () => false
-  manners: NetworkManners
+  profile: NetworkProfile
 
   constructor(
-    parts: { readonly loop: EventLoop; readonly watch: WireWatch },
+    components: { readonly loop: EventLoop; readonly watch: WireWatch },
     seed: number,
-    manners: NetworkManners,
+    profile: NetworkProfile,
   ) {
-    this.#loop = parts.loop
-    this.#watch = parts.watch
+    this.#loop = components.loop
+    this.#watch = components.watch
     this.#seed = seed
-    this.manners = manners
+    this.profile = profile
   }
 
   attach(station: Station): void {
@@ -95,18 +95,18 @@ export class SimNetwork {
     }
   }
 
-  /** From now on nothing passes where `rule` says so. */
+  /** Blocks every link for which `rule` returns true, replacing the previous rule. */
   block(rule: (from: ServerId, to: ServerId) => boolean): void {
     this.#isBlocked = rule
   }
 
-  /** Everything that is sent on a link waits there until then. */
+  /** Holds back everything sent on a link until `untilMs`. */
   clog(from: ServerId, to: ServerId, untilMs: number): void {
     this.#link(from, to).cloggedUntilMs = untilMs
   }
 
-  /** From now on there is this weather. */
-  weather(storm: Storm | undefined): void {
+  /** Starts a storm, or ends it if `storm` is `undefined`. */
+  setStorm(storm: Storm | undefined): void {
     this.#storm = storm
   }
 
@@ -114,12 +114,12 @@ export class SimNetwork {
     for (const link of this.#links.values()) link.cloggedUntilMs = 0
   }
 
-  /** The process of `id` has ended; others may see its connections close. */
-  announceEnd(id: ServerId): void {
+  /** Reports that the process of `id` has exited. Peers may see its connections close. */
+  announceExit(id: ServerId): void {
     for (const station of this.#stations.values()) {
       if (station.id === id || this.#isBlocked(id, station.id)) continue
       const { dice } = this.#link(id, station.id)
-      if (!dice.chance(this.manners.closeNotice)) continue
+      if (!dice.chance(this.profile.closeNotice)) continue
       this.#loop.after(this.#delayMs(dice), 'network', {
         host: station.host,
         run: () => station.handler.onUnreachable(id, 'closed'),
@@ -128,8 +128,8 @@ export class SimNetwork {
   }
 
   /**
-   * The connection between two nodes breaks; both live on. Where nothing passes, no end is told:
-   * the other is given up for its silence.
+   * Breaks the connection between two running nodes. On a blocked or clogged link the close is not
+   * delivered, so the peer sees a timeout instead.
    */
   reset(a: ServerId, b: ServerId): void {
     for (const [from, to] of [
@@ -150,26 +150,26 @@ export class SimNetwork {
     for (const message of messages) this.#watch.onSend(from, to, message)
     const link = this.#link(from, to)
     const { dice } = link
-    const { loss, duplication, capacity } = this.manners
+    const { loss, duplication, capacity } = this.profile
     if (dice.chance(loss) || link.queued >= capacity || this.#isBlocked(from, to)) return
     const frame = encodeMessages(messages)
-    if (this.#isBlownAway(dice, to, messages)) return
+    if (this.#isLostInStorm(dice, to, messages)) return
     const copies = dice.chance(duplication) ? 2 : 1
-    for (let copy = 0; copy < copies; copy += 1) this.#carry(link, { from, to, frame })
-    const { straggling = 0, stragglesMs = 0 } = this.manners
+    for (let copy = 0; copy < copies; copy += 1) this.#transmit(link, { from, to, frame })
+    const { straggling = 0, stragglesMs = 0 } = this.profile
     if (!dice.chance(straggling)) return
     this.#loop.after(dice.between(0, stragglesMs), 'network', {
       run: () => this.#arrive({ from, to, frame }),
     })
   }
 
-  #isBlownAway(dice: Dice, to: ServerId, messages: readonly Message[]): boolean {
+  #isLostInStorm(dice: Dice, to: ServerId, messages: readonly Message[]): boolean {
     if (this.#storm?.hits(to) !== true) return false
     const { loss, blackHole } = this.#storm
     return (blackHole && messages.some(hasEntries)) || dice.chance(loss)
   }
 
-  /** Streams a snapshot; both ends see it break. */
+  /** Streams a snapshot. If the stream breaks, both ends see an error. */
   sendSnapshot(
     from: Station,
     to: ServerId,
@@ -180,18 +180,18 @@ export class SimNetwork {
       from,
       to: this.#stations.get(to),
       isBlocked: () => this.#isBlocked(from.id, to) || this.#isBlocked(to, from.id),
-      breaks: () => this.#link(from.id, to).dice.chance(this.manners.loss / 2),
-      repeats: () => this.#link(from.id, to).dice.chance(this.manners.duplication),
+      breaks: () => this.#link(from.id, to).dice.chance(this.profile.loss / 2),
+      repeats: () => this.#link(from.id, to).dice.chance(this.profile.duplication),
       delayMs: () => this.#delayMs(this.#link(from.id, to).dice),
-      timeoutMs: STREAM_TIMEOUT_DELAYS * this.manners.meanDelayMs + 1,
-      stragglesMs: this.manners.stragglesMs ?? 0,
+      timeoutMs: STREAM_TIMEOUT_DELAYS * this.profile.meanDelayMs + 1,
+      stragglesMs: this.profile.stragglesMs ?? 0,
     })
   }
 
-  #carry(link: Link, frame: Frame): void {
+  #transmit(link: Link, frame: Frame): void {
     let arrivalMs = this.#loop.nowMs + this.#delayMs(link.dice)
     arrivalMs = Math.max(arrivalMs, link.cloggedUntilMs)
-    if (!this.manners.reorders) arrivalMs = Math.max(arrivalMs, link.lastArrivalMs)
+    if (!this.profile.reorders) arrivalMs = Math.max(arrivalMs, link.lastArrivalMs)
     link.lastArrivalMs = Math.max(link.lastArrivalMs, arrivalMs)
     link.queued += 1
     this.#loop.after(arrivalMs - this.#loop.nowMs, 'network', {
@@ -204,14 +204,15 @@ export class SimNetwork {
 
   #arrive(frame: Frame): void {
     const station = this.#stations.get(frame.to)
-    if (station !== undefined && !this.#isBlocked(frame.from, frame.to)) this.#hand(station, frame)
+    if (station !== undefined && !this.#isBlocked(frame.from, frame.to))
+      this.#deliver(station, frame)
   }
 
-  /** A frame reaches the process when that has time for it. */
-  #hand(station: Station, arrived: Frame): void {
+  /** Delivers a frame once the process is no longer busy. */
+  #deliver(station: Station, arrived: Frame): void {
     const { host, handler } = station
     if (host.busyUntilMs > this.#loop.nowMs) {
-      this.#loop.after(0, 'network', { host, run: () => this.#hand(station, arrived) })
+      this.#loop.after(0, 'network', { host, run: () => this.#deliver(station, arrived) })
       return
     }
     this.#loop.touched = host
@@ -221,7 +222,7 @@ export class SimNetwork {
   }
 
   #delayMs(dice: Dice): number {
-    return this.manners.minDelayMs + dice.exponential(this.manners.meanDelayMs)
+    return this.profile.minDelayMs + dice.exponential(this.profile.meanDelayMs)
   }
 
   #link(from: ServerId, to: ServerId): Link {

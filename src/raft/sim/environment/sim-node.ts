@@ -15,7 +15,7 @@ import type { EventLoop } from './event-loop.ts'
 import type { MachineChecks } from '../checks/machine-checks.ts'
 import { NodeClock } from './node-clock.ts'
 import type { NodeChecks, NodeView } from '../checks/node-checks.ts'
-import { RegisterMachine, type Answer } from './register-machine.ts'
+import { RegisterMachine, type CommandResult } from './register-machine.ts'
 import type { SimDisk } from './sim-disk.ts'
 import type { SimNetwork } from './sim-network.ts'
 import { SimLogStore, SimSnapshotStore } from './sim-stores.ts'
@@ -47,7 +47,7 @@ interface Life {
   readonly machine: RegisterMachine
   readonly name: string
   driver: Driver<unknown> | undefined
-  raft: Raft<Answer> | undefined
+  raft: Raft<CommandResult> | undefined
   view: NodeView | undefined
 }
 
@@ -85,7 +85,7 @@ export class SimNode {
     return this.lost || this.retired
   }
 
-  get raft(): Raft<Answer> | undefined {
+  get raft(): Raft<CommandResult> | undefined {
     return this.#life?.raft
   }
 
@@ -173,7 +173,11 @@ export class SimNode {
       log: silentLogger,
     }
     const open = async (): Promise<void> => {
-      const raft = await Raft.open<Answer>(components, { id, address: `at-${id}`, ...options })
+      const raft = await Raft.open<CommandResult>(components, {
+        id,
+        address: `at-${id}`,
+        ...options,
+      })
       life.raft = raft
       raft.onFatal((error) => this.#onFatal(life, error))
     }
@@ -189,7 +193,7 @@ export class SimNode {
     const { network } = this.#world
     network.detach(life.host)
     this.disk.crash()
-    network.announceEnd(this.id)
+    network.announceExit(this.id)
     this.#world.onCrash(life.name)
   }
 
@@ -209,12 +213,12 @@ export class SimNode {
   setClock(rate: number, leapMs: number): void {
     this.#rate = rate
     this.#life?.clock.setRate(rate)
-    if (leapMs > 0) this.#life?.clock.leap(leapMs)
+    if (leapMs > 0) this.#life?.clock.jump(leapMs)
   }
 
   /** The wall clock is set. */
   setWallClock(leapMs: number): void {
-    this.#life?.clock.leapWall(leapMs)
+    this.#life?.clock.jumpWall(leapMs)
   }
 
   /** Does `run` in the process, as soon as it has time; never, if it ends before. */
@@ -239,7 +243,7 @@ export class SimNode {
     const life = this.#life
     if (life?.driver === undefined || !life.driver.isRunning) return
     life.view = this.#world.nodeChecks.observe({
-      life: life.name,
+      instance: life.name,
       disk: this.disk,
       core: life.driver.core,
       membership: life.driver.membership,

@@ -14,7 +14,7 @@ import type {
   StoredSnapshot,
 } from '../../storage/ports.ts'
 import { computeDigest, snapshotMismatch, skipBytes } from '../../storage/snapshot-generations.ts'
-import type { HeldSnapshot, SimDisk } from './sim-disk.ts'
+import type { DiskSnapshot, SimDisk } from './sim-disk.ts'
 import type { Host } from '../event.ts'
 
 /** `LogStore` of one process. */
@@ -92,7 +92,7 @@ export class SimSnapshotStore implements SnapshotStore {
     }
     this.#receiving = true
     const disk = this.#disk
-    const chunks = disk.takeUpPartial(identity)
+    const chunks = disk.resumePartial(identity)
     const end = (): void => {
       this.#receiving = false
     }
@@ -133,7 +133,7 @@ export class SimSnapshotStore implements SnapshotStore {
 
   async close(): Promise<void> {}
 
-  #find(id: string): HeldSnapshot {
+  #find(id: string): DiskSnapshot {
     const held = this.#disk.snapshots.find(({ stored }) => stored.id === id)
     if (held !== undefined) return held
     throw new RaftError('NOT_FOUND', `snapshot ${id}: does not exist`)

@@ -6,7 +6,7 @@
 import type { Line, ServerId } from '../../runtime/ports.ts'
 import { Dice } from '../dice.ts'
 import { electionMs, type Plan } from '../plan.ts'
-import type { NetworkManners } from './sim-network.ts'
+import type { NetworkProfile } from './sim-network.ts'
 
 /** Part of the seeds that are about slow lines. */
 const SEEDS = 0.15
@@ -33,11 +33,11 @@ export function withSlowLines(plan: Plan, dice: Dice): Plan {
 /** What `from` believes of its line to `to`, in the weather of the moment. */
 export function believedLine(
   { slowLines }: Plan,
-  { seed, manners }: { readonly seed: number; readonly manners: NetworkManners },
+  { seed, profile }: { readonly seed: number; readonly profile: NetworkProfile },
   [from, to]: readonly [from: ServerId, to: ServerId],
 ): Line | undefined {
   if (slowLines === undefined) return undefined
-  const roundTripMs = 2 * (manners.minDelayMs + manners.meanDelayMs)
+  const roundTripMs = 2 * (profile.minDelayMs + profile.meanDelayMs)
   const belief = new Dice(seed, `belief ${from}>${to}`).between(...BELIEF)
   const isCostly = new Dice(seed, `price ${[from, to].toSorted().join('-')}`).chance(0.3)
   return {

@@ -7,7 +7,7 @@ import type { Index } from '../../core/log/entry.ts'
 import type { History, OpenCall } from '../checks/history.ts'
 import {
   encodeCommand,
-  outsideState,
+  encodeExternalState,
   type RegisterMachine,
 } from '../environment/register-machine.ts'
 import type { SimNode } from '../environment/sim-node.ts'
@@ -100,9 +100,9 @@ export class Clients {
     const values = new Map<number, number>()
     for (let key = 1; key <= keys; key += 1) values.set(key, this.#history.newId())
     const id = this.#history.newId()
-    this.#verdict.note(id)
+    this.#verdict.mix(id)
     const call = this.#begin(node, { kind: 'restore', key: 0, id, expected: undefined, values })
-    const pieces = outsideState(id, values)
+    const pieces = encodeExternalState(id, values)
     const sizeBytes = pieces.reduce((sum, { length }) => sum + length, 0)
     const restore = async (): Promise<void> => {
       const announced = fate === 'wrongSize' ? sizeBytes + 1 : sizeBytes
@@ -111,7 +111,7 @@ export class Clients {
       if (fate !== 'whole') this.#verdict.fail('client-truth', `a ${fate} restore was taken`)
       this.#ended(call, () => this.#history.onRestored(call, index))
     }
-    this.#history.onRestoreBegun({ id, values })
+    this.#history.onRestoreStarted({ id, values })
     this.#settle(call, restore())
   }
 

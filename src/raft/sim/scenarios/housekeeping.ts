@@ -13,7 +13,7 @@ import type { Configuration, Server } from '../../runtime/ports.ts'
 import type { Raft } from '../../runtime/raft.ts'
 import type { Cluster } from '../cluster.ts'
 import type { Dice } from '../dice.ts'
-import type { Answer } from '../environment/register-machine.ts'
+import type { CommandResult } from '../environment/register-machine.ts'
 import type { SimNode } from '../environment/sim-node.ts'
 import { expectRaftError } from '../checks/expected-errors.ts'
 import type { Change } from './actions.ts'
@@ -190,7 +190,7 @@ export class Housekeeping {
     return new Set([...this.#pending].flatMap(({ server }) => server ?? []))
   }
 
-  #propose(leader: Raft<Answer>, changes: readonly MembershipChange[]): void {
+  #propose(leader: Raft<CommandResult>, changes: readonly MembershipChange[]): void {
     const node = this.#cluster.byId(leader.id)
     if (node === undefined) return
     const change = { node, life: node.lifeName }

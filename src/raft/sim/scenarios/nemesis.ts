@@ -35,12 +35,12 @@ export class Nemesis {
   end(): void {
     this.#isOver = true
     this.#parts.operators.end()
-    this.#parts.cluster.network.weather(undefined)
+    this.#parts.cluster.network.setStorm(undefined)
   }
 
   perform(action: Action): void {
     const { cluster, clients, housekeeping, operators, verdict } = this.#parts
-    verdict.note(action.type.length)
+    verdict.mix(action.type.length)
     if (isOperation(action)) {
       operators.perform(action)
       return
@@ -82,7 +82,7 @@ export class Nemesis {
         case 'crashAtWrite':
           node.disk.trap = {
             kind: action.write,
-            spring: () => cluster.later(0, () => this.#crash(node, action.forMs)),
+            trigger: () => cluster.later(0, () => this.#crash(node, action.forMs)),
           }
           break
         case 'failWrite':
@@ -166,11 +166,11 @@ export class Nemesis {
     const { machines, loss, blackHole } = action
     const places = new Map(cluster.all.map(({ id }, place) => [id, place]))
     const hits = (to: string): boolean => ((machines >> (places.get(to) ?? 0)) & 1) === 1
-    cluster.network.weather({ hits, loss, blackHole })
+    cluster.network.setStorm({ hits, loss, blackHole })
     this.#storms += 1
     const mine = this.#storms
     cluster.later(action.forMs, () => {
-      if (this.#storms === mine) cluster.network.weather(undefined)
+      if (this.#storms === mine) cluster.network.setStorm(undefined)
     })
   }
 
