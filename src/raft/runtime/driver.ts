@@ -32,7 +32,7 @@ import { HeldCommits } from './log/held-commits.ts'
 import { LogCache } from './log/log-cache.ts'
 import { install } from './snapshots/install.ts'
 import { LeaderLease } from './reads/lease.ts'
-import { Lines } from './wire/lines.ts'
+import { LinkTimings } from './wire/link-timings.ts'
 import { detectLostEntries } from './recovery/lost-entries.ts'
 import { memberNumber } from './membership/member-numbers.ts'
 import { Members } from './membership/members.ts'
@@ -72,7 +72,7 @@ export class Driver<R> implements TransportHandler {
   readonly ticker: Ticker
   readonly #held: HeldCommits
   readonly #lease: LeaderLease
-  readonly lines: Lines
+  readonly lines: LinkTimings
   readonly announcer: Announcer
   #options: limits.ResolvedRaftOptions
   #soft: SoftState = { lead: NO_PEER, role: 'follower' }
@@ -109,7 +109,7 @@ export class Driver<R> implements TransportHandler {
     this.#transfers = new SnapshotTransfers(components, {
       status: () => this.core.status(),
       onEnd: (peer, ok) => this.#onSnapshotSent(peer, ok),
-      tell: hooks.onObservation,
+      emit: hooks.onObservation,
     })
     this.snapshots = this.#newKeeper(options, recovered)
     const identity = { id: this.#members.self, applied: recovered.applied.index }
@@ -118,7 +118,7 @@ export class Driver<R> implements TransportHandler {
     const onEvent = (event: CoreEvent): void => events.report(event)
     const settings = { ...coreOptions(options), ...identity, random, onEvent }
     this.core = RaftCore.restore(settings, this.#cache)
-    this.lines = new Lines({ ...components, members: this.#members, core: this.core })
+    this.lines = new LinkTimings({ ...components, members: this.#members, core: this.core })
     this.#failover = new Failover(components, {
       lateMs: () => this.lines.lateMs,
       isLeaderless: () => this.#soft.lead === NO_PEER,
@@ -296,7 +296,7 @@ export class Driver<R> implements TransportHandler {
       this.fail(loss)
       return
     }
-    if (message.type === 'preVote' || message.type === 'vote') this.lines.look(this.#options)
+    if (message.type === 'preVote' || message.type === 'vote') this.lines.poll(this.#options)
     if (message.type === 'timeoutNow') void this.#campaignSoon(message)
     else this.act(() => this.core.step(message))
   }
@@ -345,7 +345,7 @@ export class Driver<R> implements TransportHandler {
   }
 
   #tick(): void {
-    this.lines.look(this.#options)
+    this.lines.poll(this.#options)
     const startMs = this.#components.clock.monotonicMs()
     const openedRound = this.core.leaseRounds?.openedRound
     this.act(() => (this.#canCampaignAlone() ? this.core.campaign() : this.core.tick()))

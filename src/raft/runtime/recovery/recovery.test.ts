@@ -46,29 +46,29 @@ class Stores {
   }
 }
 
-test('without anything stored there is nothing to recover', async (t) => {
-  const found = await new Stores().recover()
-  t.like(found, { applied: { index: 0, term: 0 }, entries: [], snapshot: undefined })
+test('empty stores recover to an empty state', async (t) => {
+  const recovered = await new Stores().recover()
+  t.like(recovered, { applied: { index: 0, term: 0 }, entries: [], snapshot: undefined })
 })
 
-test('a log that reaches the snapshot is kept, with the entries before it', async (t) => {
+test('a log that matches the snapshot is kept, including earlier entries', async (t) => {
   const stores = await (await new Stores().withLog(10, 2, 8)).withSnapshot(6, 2)
-  const found = await stores.recover()
-  t.deepEqual(found.applied, { index: 6, term: 2 })
-  t.is(found.entries.length, 10)
-  t.is(found.hardState.commit, 8)
-  t.deepEqual(found.membership.configuration.servers, [
+  const recovered = await stores.recover()
+  t.deepEqual(recovered.applied, { index: 6, term: 2 })
+  t.is(recovered.entries.length, 10)
+  t.is(recovered.hardState.commit, 8)
+  t.deepEqual(recovered.membership.configuration.servers, [
     { id: 'a', address: 'here', suffrage: 'voter' },
   ])
   t.deepEqual(stores.stateMachine.commands, ['state at 6'])
 })
 
-test('a snapshot beyond the log or of another term replaces the log', async (t) => {
+test('a snapshot beyond the log or with a different term replaces the log', async (t) => {
   const beyond = await (await new Stores().withLog(5, 2, 5)).withSnapshot(9, 3)
-  const found = await beyond.recover()
-  t.deepEqual(found.entries, [])
-  t.like(found.base, { index: 9, term: 3 })
-  t.deepEqual(found.hardState, { term: 3, vote: 0, commit: 9 })
+  const recovered = await beyond.recover()
+  t.deepEqual(recovered.entries, [])
+  t.like(recovered.base, { index: 9, term: 3 })
+  t.deepEqual(recovered.hardState, { term: 3, vote: 0, commit: 9 })
   const other = await (await new Stores().withLog(12, 2, 5)).withSnapshot(9, 3)
   t.deepEqual((await other.recover()).entries, [])
   await other.logStore.close()
@@ -80,7 +80,7 @@ test('a vote of the same term is kept when a snapshot replaces the log', async (
   t.deepEqual((await stores.recover()).hardState, { term: 3, vote: 1, commit: 9 })
 })
 
-test('an older snapshot stands in for a damaged one if the log reaches back to it', async (t) => {
+test('an older snapshot replaces a damaged one if the log reaches back to it', async (t) => {
   const damageNewest = (stores: Stores): void => {
     const { snapshotStore } = stores
     const read = snapshotStore.read.bind(snapshotStore)
@@ -99,7 +99,7 @@ test('an older snapshot stands in for a damaged one if the log reaches back to i
   t.true(isRaftError(failure, 'STORAGE_CORRUPT'))
 })
 
-test('a log without its beginning and without a snapshot is corrupt', async (t) => {
+test('a compacted log without a snapshot is corrupt', async (t) => {
   const stores = await new Stores().withLog(10, 2, 8)
   await stores.logStore.open()
   await stores.logStore.compact({ index: 5, term: 2, conf })
@@ -108,14 +108,18 @@ test('a log without its beginning and without a snapshot is corrupt', async (t) 
   t.true(isRaftError(failure, 'STORAGE_CORRUPT'))
 })
 
-test('membership survives its encoding, and a context names servers', (t) => {
+test('memberships and change contexts round-trip through their encodings', (t) => {
   const learners = [memberNumber('b')]
   const changed = membership.changed({ ...conf, learners }, [{ id: 'b', address: 'there' }], 9)
   const decoded = Membership.decode(changed.conf, changed.encode())
   t.deepEqual(decoded.configuration, changed.configuration)
   t.is(decoded.suffrageOf('b'), 'learner')
   t.is(decoded.suffrageOf('c'), undefined)
-  t.is(changed.changed(conf, [], 10).suffrageOf('b'), undefined, 'who is removed is forgotten')
+  t.is(
+    changed.changed(conf, [], 10).suffrageOf('b'),
+    undefined,
+    'a removed server should be forgotten',
+  )
   t.deepEqual(decodeContext(encodeContext([{ id: 'x', address: 'y' }])), [
     { id: 'x', address: 'y' },
   ])
@@ -131,7 +135,7 @@ test('a member number is stable, positive and a safe integer', (t) => {
   }
 })
 
-test('names of members stay, those of strangers are bounded', (t) => {
+test('member IDs are kept, while non-member IDs are evicted at a limit', (t) => {
   const names = new MemberNames(3)
   names.setMembers(['m'])
   for (const id of ['s1', 's2', 's3', 's4', 'm']) t.is(names.recordSender(id), memberNumber(id))
@@ -140,7 +144,7 @@ test('names of members stay, those of strangers are bounded', (t) => {
   t.is(names.nameOf(memberNumber('s4')), 's4')
 })
 
-test('several changes are one joint change, with the addresses in its context', (t) => {
+test('several changes become one joint change with the addresses in its context', (t) => {
   const change = toConfChange(membership, [
     { type: 'addVoter', id: 'b', address: 'there' },
     { type: 'demoteVoter', id: 'a' },

@@ -1,10 +1,10 @@
 /**
- * What a starting node does with its durable state: the newest snapshot that can be read is
- * restored, the log is brought in line with it, the rest of the log is applied again by the core.
+ * Recovers a node's durable state at startup. It restores the latest readable snapshot and aligns
+ * the log with it; the core then reapplies the rest of the log.
  *
- * A crash may have come between storing a received snapshot and resetting the log to it: then the
- * log ends before the snapshot, or holds another term at its place; it is reset now (`other-log`).
- * A snapshot that is older than the start of the log leaves a gap: the node refuses to start
+ * After a crash between storing a received snapshot and resetting the log, the log ends before the
+ * snapshot or has a different term at its index, so it is reset here (`other-log`). If the snapshot
+ * is older than the start of the log, there is a gap and the node refuses to start
  * (`lost-beginning`).
  */
 import { RaftError, errorText, isRaftError } from '../../base/errors.ts'
@@ -27,7 +27,7 @@ export interface Recovered {
   readonly hardState: HardState
   readonly base: { readonly index: Index; readonly term: Term }
   readonly entries: readonly Entry[]
-  /** The state machine stands here. */
+  /** The state machine's position. */
   readonly applied: { readonly index: Index; readonly term: Term }
   readonly conf: ConfState
   readonly membership: Membership
@@ -42,7 +42,7 @@ export async function recover(components: RecoveryComponents): Promise<Recovered
   return restoreStored(components, contents)
 }
 
-/** As {@link recover}, on stores that are open already. */
+/** Like {@link recover}, for stores that are already open. */
 export async function restoreStored(
   components: RecoveryComponents,
   contents: LogContents,
@@ -69,7 +69,7 @@ async function withoutSnapshot(logStore: LogStore, contents: LogContents): Promi
   if (base.index > 0) {
     throw new RaftError(
       'STORAGE_CORRUPT',
-      `raft: the log starts after entry ${base.index}, but no snapshot reaches that far`,
+      `raft: the log starts after entry ${base.index}, but no snapshot covers it`,
     )
   }
   return {
@@ -83,7 +83,7 @@ async function withoutSnapshot(logStore: LogStore, contents: LogContents): Promi
   }
 }
 
-/** The newest snapshot that is whole and not older than the log's start. */
+/** Restores the latest intact snapshot that is not older than the start of the log. */
 async function restoreNewest(
   { snapshotStore, stateMachine, log }: RecoveryComponents,
   { base }: LogContents,
@@ -95,22 +95,28 @@ async function restoreNewest(
       return stored
     } catch (error) {
       if (!isRaftError(error, 'STORAGE_CORRUPT')) throw error
-      log.error({ snapshot: stored.id, err: errorText(error) }, 'snapshot is damaged, trying older')
+      log.error(
+        { snapshot: stored.id, err: errorText(error) },
+        'snapshot is damaged, trying an older one',
+      )
     }
   }
   return undefined
 }
 
-/** Makes the log continue `snapshot`. */
+/** Ensures that the log continues from the snapshot, resetting it if necessary. */
 export async function align(
   { logStore, log }: Pick<RecoveryComponents, 'logStore' | 'log'>,
   contents: LogContents,
   { metadata }: StoredSnapshot,
 ): Promise<LogContents> {
   const { index, term } = metadata
-  const hardState = raised(contents.hardState, index, term)
+  const hardState = raiseToSnapshot(contents.hardState, index, term)
   if ((await termAt(logStore, contents, index)) === term) return { ...contents, hardState }
-  log.warn({ index, term, lastIndex: contents.lastIndex }, 'log does not reach the snapshot, reset')
+  log.warn(
+    { index, term, lastIndex: contents.lastIndex },
+    'log does not match the snapshot, resetting it',
+  )
   await logStore.reset(metadata, hardState)
   return { base: metadata, lastIndex: index, hardState, tornEntries: contents.tornEntries }
 }
@@ -126,8 +132,8 @@ async function termAt(
   return entry?.term
 }
 
-/** A snapshot proves that its position is committed and that its term was reached. */
-function raised(hardState: HardState, index: Index, term: Term): HardState {
+/** Raises the commit index and term to those of a snapshot, which proves both were reached. */
+function raiseToSnapshot(hardState: HardState, index: Index, term: Term): HardState {
   const commit = Math.max(hardState.commit, index)
   return hardState.term >= term ? { ...hardState, commit } : { term, vote: 0, commit }
 }

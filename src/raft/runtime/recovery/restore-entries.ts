@@ -1,29 +1,28 @@
 /**
- * A state that replaces the present one travels through the log like everything else, in pieces:
+ * A restored state is replicated through the log like any other write, split into pieces:
  *
  *   begin ─► piece ─► piece ─► … ─► end       every member restores its state machine at `end`
  *                              └──► cancel    nothing happens
  *
- * So a restore is an ordinary committed entry: it happens on all members at the same place or on
- * none, survives the loss of its leader or any restart like a write does, and no member can hold a
- * state that the others do not come to. (hashicorp/raft's `Restore` puts a snapshot in force on the
- * leader alone first; a leader that is lost then leaves a member that has diverged.) The price: the
- * bytes lie in the log until the next snapshot.
+ * A restore is therefore an ordinary committed entry. It takes effect on all members at the same
+ * index or on none, it survives leader failures and restarts like any write, and no member can
+ * diverge from the others. (hashicorp/raft's `Restore` first installs a snapshot on the leader
+ * alone, which diverges if it then loses leadership.) The cost is that the data stays in the log
+ * until the next snapshot.
  *
- * All entries of one restore are of one term and follow each other: any other entry between them
- * abandons it, and every member sees that at the same entry. So while one is unfinished the state
- * is still that before its `begin`, and a snapshot taken meanwhile stands there: it would not hold
- * the pieces. (No snapshot at all would be worse: a voter that needs one may be just the voter
- * that the next piece needs; found by the simulator.)
+ * The entries of one restore are consecutive and share a term. Any other entry between them
+ * abandons it, at the same index on every member. While a restore is unfinished, the state is still
+ * the one before its `begin`, and a snapshot taken in that time uses that position, because it does
+ * not contain the pieces. (Refusing to snapshot would be worse: the voter that needs a snapshot may
+ * be the one needed to commit the next piece. The simulator found this.)
  */
 import type { Entry, EntryId, Term } from '../../core/log/entry.ts'
 
 const KINDS = ['begin', 'piece', 'end', 'cancel'] as const
 
-/** What an entry of a restore is. */
 export type RestoreKind = (typeof KINDS)[number]
 
-/** The data of an entry of type `restore`. */
+/** Encodes the data of a `restore` entry. */
 export function encodeRestore(kind: RestoreKind, content: Uint8Array = NOTHING): Uint8Array {
   const data = new Uint8Array(1 + content.length)
   data[0] = KINDS.indexOf(kind)
@@ -33,7 +32,7 @@ export function encodeRestore(kind: RestoreKind, content: Uint8Array = NOTHING):
 
 const NOTHING = new Uint8Array()
 
-/** A whole state. */
+/** A fully assembled state. */
 export interface RestoredState {
   readonly pieces: readonly Uint8Array[]
   readonly sizeBytes: number
@@ -45,23 +44,23 @@ interface OpenRestore {
   readonly pieces: Uint8Array[]
 }
 
-/** Puts the pieces of one restore together. */
+/** Assembles the pieces of a restore. */
 export class RestoreAssembler {
   #open: OpenRestore | undefined
 
-  /** Where the log stood before the restore that has neither ended nor been abandoned, if any. */
+  /** The log position before the restore in progress, if there is one. */
   get before(): EntryId | undefined {
     return this.#open?.before
   }
 
-  /** Another kind of entry is applied: what has begun is abandoned. */
+  /** Abandons any restore in progress, because an entry of another type was applied. */
   onOther(): void {
     this.#open = undefined
   }
 
   /**
-   * Takes one entry of type `restore`, which follows the one at `before`; returns the state when it
-   * is the end of a whole one.
+   * Consumes a `restore` entry that follows the entry at `before`. Returns the state if this entry
+   * completes a restore.
    */
   take({ term, data }: Pick<Entry, 'term' | 'data'>, before: EntryId): RestoredState | undefined {
     if (this.#open !== undefined && term !== this.#open.term) this.#open = undefined
@@ -81,19 +80,19 @@ export class RestoreAssembler {
       case 'cancel':
       case undefined:
       default:
-        // A kind of a later version must not be guessed: nothing happens.
+        // A kind from a later version is treated as a cancellation rather than guessed at.
         this.#open = undefined
         return undefined
     }
   }
 
-  /** A snapshot took the place of everything. */
+  /** Discards any restore in progress, after a snapshot was installed. */
   reset(): void {
     this.#open = undefined
   }
 }
 
-/** @yields the pieces, as a state machine reads them */
+/** @yields the pieces, for `StateMachine.restore` */
 export async function* contentOf({ pieces }: RestoredState): AsyncGenerator<Uint8Array> {
   for (const piece of pieces) yield piece
 }

@@ -1,4 +1,4 @@
-/** Restoring a state from outside, into a group that runs. */
+/** Restoring an external state into a running cluster. */
 import test from 'ava'
 import { at } from '../../base/assert.ts'
 import {
@@ -12,7 +12,7 @@ import {
 } from '../membership/cluster-steps.ts'
 import { MemoryCluster } from '../in-memory/memory-cluster.ts'
 
-test('a restored state replaces everything on every member, and writes go on behind it', async (t) => {
+test('a restore replaces the state on every member, and writes continue after it', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   await cluster.apply(leader, numbered(0, 20))
@@ -34,7 +34,7 @@ test('a restored state replaces everything on every member, and writes go on beh
   }
 })
 
-test('a restore aborts what waits, refuses writes meanwhile, and runs once', async (t) => {
+test('a restore aborts pending proposals and rejects writes and other restores', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   const gate = Promise.withResolvers<void>()
@@ -53,13 +53,13 @@ test('a restore aborts what waits, refuses writes meanwhile, and runs once', asy
   const { metadata } = await cluster.settled(leader.snapshot())
   gate.resolve()
   const index = await cluster.settled(restore)
-  // Begin, two pieces, end: the snapshot stands before them, since it would not hold the pieces.
+  // The snapshot must predate all four entries (begin, two pieces, end), as it lacks the pieces.
   t.true(metadata.index <= index - 4)
   t.deepEqual(cluster.commands(leader.id), ['x', 'y'])
   t.is(await codeOf(follower(cluster, leader).restore(source('q'))), 'NOT_LEADER')
 })
 
-test('a restore that breaks off, or is not whole, changes nothing', async (t) => {
+test('a failed or incomplete restore changes nothing', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   await cluster.apply(leader, ['kept'])
@@ -78,7 +78,7 @@ test('a restore that breaks off, or is not whole, changes nothing', async (t) =>
   await cluster.settled(leader.snapshot())
 })
 
-test('a restore whose leader is lost is abandoned by all, and snapshots are taken again', async (t) => {
+test('all members abandon a restore when its leader is lost, and snapshots resume', async (t) => {
   await using cluster = await MemoryCluster.start(3, {
     raft: { snapshotThreshold: 20, trailingEntries: 5 },
   })
@@ -102,14 +102,14 @@ test('a restore whose leader is lost is abandoned by all, and snapshots are take
   t.true(next.stats().snapshotIndex > 20)
 })
 
-test('a member that was away gets a restored state like any other', async (t) => {
+test('a member that was offline receives the restored state when it returns', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
-  const away = at(others(cluster, leader.id), 0)
-  await cluster.down(away)
+  const offline = at(others(cluster, leader.id), 0)
+  await cluster.down(offline)
   await cluster.settled(leader.restore(source('x\n')))
   await cluster.apply(leader, ['after'])
-  await cluster.up(away)
+  await cluster.up(offline)
   await cluster.converged()
-  t.deepEqual(cluster.commands(away), ['x', 'after'])
+  t.deepEqual(cluster.commands(offline), ['x', 'after'])
 })

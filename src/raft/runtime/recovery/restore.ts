@@ -1,6 +1,6 @@
 /**
- * The leader's side of a restore: brings a state from outside into the log, piece by piece
- * (`restore-entries.ts`). Source: hashicorp/raft `Restore`, in its purpose.
+ * The leader's side of a restore: appends an external state to the log, piece by piece
+ * (`restore-entries.ts`). Serves the same purpose as hashicorp/raft's `Restore`.
  */
 import { RaftError } from '../../base/errors.ts'
 import type { Index, Term } from '../../core/log/entry.ts'
@@ -11,18 +11,18 @@ import { encodeRestore, type RestoreKind } from './restore-entries.ts'
 
 /** Options of `Raft.restore`. */
 export interface RestoreOptions extends CallOptions {
-  /** Size of the state, if known: a source that gives another one changes nothing. */
+  /** Expected size of the state. If the source has a different size, nothing is restored. */
   readonly sizeBytes?: number
 }
 
-/** Pieces on their way through the log at once. */
+/** Maximum pieces in flight. */
 const WINDOW_PIECES = 8
 
-/** One restore of a leader. */
+/** One restore operation on the leader. */
 export class Restore {
   readonly #driver: Pick<Driver<unknown>, 'core' | 'proposals' | 'schedule' | 'isRunning'>
   readonly #options: RestoreOptions
-  /** Term of all its entries. */
+  /** The term that all of its entries must have. */
   #term: Term = 0
   #sizeBytes = 0
   #pieces = 0
@@ -36,16 +36,16 @@ export class Restore {
     this.#options = options
   }
 
-  /** @throws as `Raft.restore` */
+  /** Runs the restore. Throws like `Raft.restore`. */
   async run(source: AsyncIterable<Uint8Array>): Promise<Index> {
-    const message = 'raft proposal: a restore replaces the whole state'
+    const message = 'raft proposal: aborted by a restore that replaces the whole state'
     this.#driver.proposals.abort(new RaftError('ABORTED', message))
     const begin = await this.#propose('begin')
     this.#term = begin.term
     try {
       for await (const chunk of source) await this.#add(chunk)
       await this.#settle()
-      this.#assertWhole()
+      this.#assertComplete()
     } catch (error) {
       await this.#cancel()
       throw error
@@ -53,7 +53,7 @@ export class Restore {
     const { index, term } = await this.#propose('end')
     this.#assertTerm(term)
     if (index === begin.index + this.#pieces + 1) return index
-    const interrupted = 'restore: another entry came in between; nothing happened, repeat it'
+    const interrupted = 'restore: interrupted by another entry; it had no effect, so retry it'
     throw new RaftError('UNAVAILABLE', interrupted)
   }
 
@@ -79,22 +79,24 @@ export class Restore {
     for (const term of await Promise.all(window)) this.#assertTerm(term)
   }
 
-  /** A restore that spans two terms is abandoned by all. */
+  /** Every member abandons a restore that spans two terms. */
   #assertTerm(term: Term): void {
     if (term === this.#term) return
-    throw new RaftError('NOT_LEADER', 'restore: leadership changed meanwhile; nothing happened')
+    throw new RaftError('NOT_LEADER', 'restore: leadership changed; it had no effect')
   }
 
-  #assertWhole(): void {
+  #assertComplete(): void {
     const { sizeBytes } = this.#options
     if (sizeBytes === undefined || sizeBytes === this.#sizeBytes) return
-    const message = `restore: ${this.#sizeBytes} bytes came, ${sizeBytes} were announced`
+    const message = `restore: received ${this.#sizeBytes} bytes, expected ${sizeBytes}`
     throw new RaftError('INVALID_ARGUMENT', message)
   }
 
-  /** Ends it for all members. If even that fails, the next leader's first entry does. */
+  /**
+   * Cancels the restore on all members. If this fails, the next leader's first entry cancels it.
+   */
   async #cancel(): Promise<void> {
-    const { signal: _withdrawn, ...options } = this.#options
+    const { signal: _signal, ...options } = this.#options
     const { core, proposals } = this.#driver
     if (!this.#driver.isRunning || core.term !== this.#term) return
     const entry = { type: 'restore', data: encodeRestore('cancel') } as const

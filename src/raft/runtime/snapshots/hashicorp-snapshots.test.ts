@@ -1,4 +1,4 @@
-/* Behaviours of hashicorp/raft's suite (see hashicorp-behaviours.test.ts): snapshots. */
+/* Snapshot behaviours from hashicorp/raft's suite. See hashicorp-behaviours.test.ts. */
 import test from 'ava'
 import { at } from '../../base/assert.ts'
 import { silentLogger } from '../../base/log.ts'
@@ -19,7 +19,7 @@ import { memberNumber } from '../membership/member-numbers.ts'
 import { Raft } from '../raft.ts'
 import { sampleTransfer } from '../../testing/sample-transfer.ts'
 
-test('a member restarts from its snapshot and the log behind it, also with other peers', async (t) => {
+test('a member restarts from its snapshot and later entries, including peer changes', async (t) => {
   await using cluster = await MemoryCluster.start(3, { raft: small })
   const leader = await cluster.leader()
   for (let turn = 0; turn < 8; turn += 1) await cluster.apply(leader, numbered(turn * 20, 20))
@@ -34,7 +34,7 @@ test('a member restarts from its snapshot and the log behind it, also with other
   t.deepEqual(cluster.commands('n2'), numbered(0, 160))
 })
 
-test('a snapshot that was asked for is taken once and then named again', async (t) => {
+test('requesting a snapshot of an unchanged state returns the existing one', async (t) => {
   await using cluster = await MemoryCluster.start(1)
   const leader = await cluster.leader()
   await cluster.apply(leader, ['a'])
@@ -44,13 +44,13 @@ test('a snapshot that was asked for is taken once and then named again', async (
   t.is(first.metadata.index, leader.appliedIndex)
 })
 
-test('a snapshot of nothing is refused', async (t) => {
+test('a snapshot is rejected when nothing has been applied', async (t) => {
   await using cluster = new MemoryCluster()
   const raft = await cluster.up('n1')
   t.is(await codeOf(raft.snapshot()), 'FAILED_PRECONDITION')
 })
 
-test('snapshots are taken by themselves', async (t) => {
+test('snapshots are taken automatically', async (t) => {
   await using cluster = await MemoryCluster.start(1, { raft: small })
   const leader = await cluster.leader()
   for (let turn = 0; turn < 6; turn += 1) await cluster.apply(leader, numbered(turn * 10, 10))
@@ -59,7 +59,7 @@ test('snapshots are taken by themselves', async (t) => {
 })
 
 for (const withLogs of [false, true]) {
-  const what = withLogs ? 'a snapshot and the log behind it' : 'a snapshot'
+  const what = withLogs ? 'a snapshot and the entries after it' : 'a snapshot'
   test(`a follower that is far behind is sent ${what}`, async (t) => {
     await using cluster = await MemoryCluster.start(3)
     const leader = await cluster.leader()
@@ -76,7 +76,7 @@ for (const withLogs of [false, true]) {
   })
 }
 
-test('a user restores old states again and again, between and after writes', async (t) => {
+test('old states can be restored repeatedly, between and after writes', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   for (const offset of [0, 1, 2, 100]) {
@@ -98,7 +98,7 @@ test('a user restores old states again and again, between and after writes', asy
   t.deepEqual(cluster.commands(last), ['old', 'state', 'new'])
 })
 
-test('a snapshot that does not name its receiver, or comes from nobody, changes nothing', async (t) => {
+test('a snapshot from a non-member that excludes its receiver changes nothing', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   await cluster.apply(leader, ['kept'])
@@ -127,7 +127,7 @@ test('a snapshot that does not name its receiver, or comes from nobody, changes 
   await transport.close()
 })
 
-test('stores that do not fit together are refused at the start', async (t) => {
+test('mismatched stores are rejected at startup', async (t) => {
   await using cluster = await MemoryCluster.start(1, { raft: small })
   const leader = await cluster.leader()
   for (let turn = 0; turn < 6; turn += 1) await cluster.apply(leader, numbered(turn * 20, 20))

@@ -1,4 +1,4 @@
-/** Puts a received snapshot, stored already, in the place of log and state machine. */
+/** Replaces the log and state machine with a received snapshot that is already stored. */
 import type { HardState, SnapshotMetadata } from '../../core/log/entry.ts'
 import type { StoredSnapshot } from '../../storage/ports.ts'
 import type { Applier } from '../log/applier.ts'
@@ -10,7 +10,6 @@ import type { Proposals } from '../log/proposals.ts'
 import type { SnapshotKeeper } from './snapshot-keeper.ts'
 import type { SnapshotTransfers } from './snapshot-transfers.ts'
 
-/** What a snapshot replaces. */
 interface InstallParts<R> {
   readonly components: RaftComponents<R>
   readonly transfers: SnapshotTransfers
@@ -21,7 +20,7 @@ interface InstallParts<R> {
   readonly proposals: Proposals<R>
 }
 
-/** Runs between two writes to the log. The log goes first: see `recovery.ts` for a crash then. */
+/** Runs between two log writes. The log is reset first; `recovery.ts` handles a crash here. */
 export async function install<R>(
   parts: InstallParts<R>,
   metadata: SnapshotMetadata,

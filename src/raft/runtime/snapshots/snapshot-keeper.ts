@@ -1,9 +1,10 @@
 /**
- * Takes snapshots of the state machine and compacts the log behind them.
- * - A snapshot stands at the applied index of the moment it was asked for and is written while
- *   later entries are applied; one at a time.
- * - The log is compacted only to a durable snapshot, and never past what a transfer under way still
- *   needs (else the receiver would need the next snapshot at once; NuRaft 118, `snapshot-race`).
+ * Takes snapshots of the state machine and compacts the log.
+ * - A snapshot captures the applied index at the time of the request, and is written while later
+ *   entries are applied. Only one is taken at a time.
+ * - The log is only compacted up to a durable snapshot, and never past what a running transfer
+ *   needs. Otherwise the receiver would immediately need another snapshot (NuRaft 118,
+ *   `snapshot-race`).
  */
 import type { Clock } from '../../base/clock.ts'
 import { RaftError, errorText } from '../../base/errors.ts'
@@ -25,39 +26,38 @@ interface KeeperComponents {
   readonly log: Logger
 }
 
-/** What the keeper asks of its owner. */
 interface KeeperHooks {
-  /** The state machine's position and who is a member there. */
+  /** Returns the state machine's position and the membership at that position. */
   readonly position: () => Pick<SnapshotMetadata, 'index' | 'term'> & {
     readonly membership: Membership
   }
   /** Runs a task between two writes to the log. */
   readonly exclusive: (run: () => Promise<void>) => void
-  /** The lowest index that a transfer still needs; `undefined` when none runs. */
+  /** Returns the lowest index that a transfer still needs, or `undefined` if there is none. */
   readonly heldIndex: () => Index | undefined
-  /** Whether the state machine's position is one that a snapshot can stand at. */
+  /** Reports whether a snapshot can be taken at the state machine's current position. */
   readonly mayTake: () => boolean
   readonly onTaken: (stored: StoredSnapshot) => void
 }
 
-/** When snapshots are taken, and what stays of the log behind them. */
+/** When to take snapshots, and how much of the log to keep afterwards. */
 type SnapshotLimits = Pick<
   ResolvedRaftOptions,
   'snapshotThreshold' | 'snapshotThresholdBytes' | 'trailingEntries' | 'trailingBytes'
 >
 
-/** Snapshots of this node's state machine. */
+/** Manages the snapshots of this node's state machine. */
 export class SnapshotKeeper {
   readonly #components: KeeperComponents
   #limits: SnapshotLimits
   readonly #hooks: KeeperHooks
-  /** Newest durable snapshot. */
+  /** The latest durable snapshot. */
   #newest: StoredSnapshot | undefined
-  /** The one being taken. */
+  /** The snapshot in progress. */
   #taking: Promise<StoredSnapshot> | undefined
-  /** Bytes of entries applied since the last snapshot was begun. */
+  /** Entry bytes applied since the last snapshot was started. */
   #bytesSince = 0
-  /** After a failure: when the next one may be tried, monotonic milliseconds. */
+  /** Earliest monotonic time for a retry after a failure. */
   #retryAtMs = 0
   #stopped = false
 
@@ -76,15 +76,14 @@ export class SnapshotKeeper {
     return this.#newest
   }
 
-  /** Other limits from now on. */
   setLimits(limits: SnapshotLimits): void {
     this.#limits = limits
   }
 
   /**
-   * The newest snapshot if it may be sent to any member: one from before the last configuration
-   * change may not name its receiver, who would refuse it. Then a new one is begun, and there is
-   * none yet.
+   * Returns the latest snapshot if any member can accept it. One that predates the last
+   * configuration change may not include its receiver, which would reject it. In that case this
+   * starts a new snapshot and returns `undefined`.
    */
   sendable(): SnapshotMetadata | undefined {
     const newest = this.#newest?.metadata
@@ -94,7 +93,7 @@ export class SnapshotKeeper {
     return undefined
   }
 
-  /** Entries of `bytes` were applied; takes a snapshot when it is time. */
+  /** Records `bytes` of applied entries, and takes a snapshot if a threshold is reached. */
   onApplied(bytes: number): void {
     this.#bytesSince += bytes
     const since = this.#hooks.position().index - (this.#newest?.metadata.index ?? 0)
@@ -105,33 +104,34 @@ export class SnapshotKeeper {
   }
 
   /**
-   * Takes a snapshot now, or waits for the one under way; `isAnother`: even if there is one of this
-   * state. @throws what storing it throws
+   * Takes a snapshot, or waits for the one in progress. With `force`, takes one even if the current
+   * state already has a snapshot.
+   * @throws any error from the snapshot store
    */
-  async take({ isAnother = false } = {}): Promise<StoredSnapshot> {
-    if (this.#stopped) throw new RaftError('SHUTTING_DOWN', 'raft: is stopping')
+  async take({ force = false } = {}): Promise<StoredSnapshot> {
+    if (this.#stopped) throw new RaftError('SHUTTING_DOWN', 'raft: shutting down')
     if (!this.#hooks.mayTake()) {
-      throw new RaftError('UNAVAILABLE', 'snapshot: a restore is under way; repeat later')
+      throw new RaftError('UNAVAILABLE', 'snapshot: a restore is in progress; retry later')
     }
-    this.#taking ??= this.#take(isAnother).finally(() => {
+    this.#taking ??= this.#take(force).finally(() => {
       this.#taking = undefined
     })
     return this.#taking
   }
 
   /**
-   * Leaves nothing on disk of what was before the present state: neither older snapshots nor
-   * entries. @throws as `take`; UNAVAILABLE while a transfer needs them
+   * Deletes all snapshots and entries older than the current state from the disk.
+   * @throws UNAVAILABLE while a transfer needs them, or any error from `take`
    */
   async eraseHistory(): Promise<void> {
     for (let generation = 0; generation < SNAPSHOT_GENERATIONS; generation += 1) {
       await this.#taking
-      this.#newest = await this.take({ isAnother: true })
+      this.#newest = await this.take({ force: true })
     }
     if (this.#hooks.heldIndex() !== undefined) {
-      throw new RaftError('UNAVAILABLE', 'raft log: a transfer needs it')
+      throw new RaftError('UNAVAILABLE', 'raft log: is still needed by a snapshot transfer')
     }
-    this.compact({ isWhole: true })
+    this.compact({ all: true })
     const erased = Promise.withResolvers<void>()
     this.#hooks.exclusive(async () => {
       await this.#components.logStore.purge?.()
@@ -140,31 +140,31 @@ export class SnapshotKeeper {
     await erased.promise
   }
 
-  /** A restore replaced the state: the log is full of it, and a snapshot makes room. */
+  /** Takes a snapshot after a restore, so that the restored data can be compacted from the log. */
   onRestored(): void {
     this.#takeInBackground()
   }
 
-  /** A snapshot from the leader is in force. */
+  /** Records that a snapshot from the leader was installed. */
   installed(stored: StoredSnapshot): void {
     this.#newest = stored
     this.#bytesSince = 0
   }
 
-  /** Waits for the snapshot under way, whatever becomes of it. */
+  /** Stops taking snapshots, and waits for the one in progress to succeed or fail. */
   async stop(): Promise<void> {
     this.#stopped = true
     await Promise.allSettled([this.#taking])
   }
 
   /**
-   * Drops log entries that a snapshot covers, `isComplete`: all of them. To be called when a
-   * transfer has ended, too.
+   * Drops log entries that a snapshot covers; with `all`, keeps no trailing entries. Also call this
+   * when a transfer ends.
    */
-  compact({ isWhole = false } = {}): void {
+  compact({ all = false } = {}): void {
     const newest = this.#newest?.metadata
     if (newest === undefined || this.#stopped) return
-    const index = isWhole ? newest.index : this.#compactionIndex(newest.index)
+    const index = all ? newest.index : this.#compactionIndex(newest.index)
     const { cache, logStore } = this.#components
     if (index < cache.firstIndex()) return
     this.#hooks.exclusive(async () => {
@@ -178,8 +178,8 @@ export class SnapshotKeeper {
   #compactionIndex(snapshotIndex: Index): Index {
     const { cache } = this.#components
     const { trailingEntries, trailingBytes } = this.#limits
-    const wanted = Math.max(snapshotIndex - trailingEntries, cache.indexBeforeBytes(trailingBytes))
-    const index = Math.min(snapshotIndex, wanted)
+    const target = Math.max(snapshotIndex - trailingEntries, cache.indexBeforeBytes(trailingBytes))
+    const index = Math.min(snapshotIndex, target)
     const held = this.#hooks.heldIndex()
     return held === undefined || cache.sizeBytes > LOG_BYTES_MAX ? index : Math.min(index, held)
   }
@@ -194,15 +194,16 @@ export class SnapshotKeeper {
     })
   }
 
-  async #take(isAnother: boolean): Promise<StoredSnapshot> {
+  async #take(force: boolean): Promise<StoredSnapshot> {
     const { index, term, membership } = this.#hooks.position()
-    if (index === 0) throw new RaftError('FAILED_PRECONDITION', 'snapshot: nothing is applied yet')
-    if (!isAnother && this.#newest?.metadata.index === index) return this.#newest
+    if (index === 0)
+      throw new RaftError('FAILED_PRECONDITION', 'snapshot: nothing has been applied yet')
+    if (!force && this.#newest?.metadata.index === index) return this.#newest
     this.#bytesSince = 0
     const chunks = this.#components.stateMachine.snapshot()[Symbol.asyncIterator]()
-    // The first step is taken now, so that a view that is captured lazily is still one of now.
+    // Start the iterator now, so that a lazily captured view still reflects the current state.
     const first = chunks.next()
-    first.catch(() => {}) // Awaited in #write; must not count as unhandled until then.
+    first.catch(() => {}) // Awaited in #write. Avoids an unhandled rejection until then.
     const metadata = { index, term, conf: membership.conf }
     const sink = await this.#components.snapshotStore.create(metadata, membership.encode())
     const stored = await this.#write(sink, chunks, first)

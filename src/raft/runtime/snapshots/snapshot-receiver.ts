@@ -1,8 +1,8 @@
 /**
- * Takes snapshots that arrive, one at a time: the newest offer wins, since the one before is of a
- * sender that has given up or leads no more. What came of a snapshot stays in the store when its
- * transfer breaks, and the next transfer of the same snapshot (position, members, size, SHA-256 of
- * the content), from whomever, goes on behind it.
+ * Receives snapshots, one at a time. The latest offer wins, because an earlier sender has either
+ * given up or lost leadership. A partial snapshot stays in the store when its transfer breaks, and
+ * the next transfer of the same snapshot (same position, members, size and SHA-256) resumes from
+ * there, even from a different sender.
  */
 import type { Clock } from '../../base/clock.ts'
 import { RaftError } from '../../base/errors.ts'
@@ -23,7 +23,6 @@ interface Reception {
   readonly ended: Promise<unknown>
 }
 
-/** Receives snapshots. */
 export class SnapshotReceiver {
   readonly #components: ReceiverComponents
   #running: Reception | undefined
@@ -33,12 +32,15 @@ export class SnapshotReceiver {
     this.#components = components
   }
 
-  /** Stores a snapshot that arrives. @throws UNAVAILABLE, or what storing it throws */
+  /** Stores an incoming snapshot. @throws UNAVAILABLE, or any error from the store */
   async receive(transfer: SnapshotTransfer): Promise<void> {
     while (this.#running !== undefined) {
-      await this.#end(this.#running, new RaftError('UNAVAILABLE', 'snapshot: another one came'))
+      await this.#end(
+        this.#running,
+        new RaftError('UNAVAILABLE', 'snapshot: superseded by another transfer'),
+      )
     }
-    if (this.#stopped) throw new RaftError('SHUTTING_DOWN', 'raft: is stopping')
+    if (this.#stopped) throw new RaftError('SHUTTING_DOWN', 'raft: shutting down')
     const abort = new AbortController()
     const work = this.#store(transfer, abort.signal)
     const running = { abort, ended: Promise.allSettled([work]) }
@@ -48,11 +50,11 @@ export class SnapshotReceiver {
     })
   }
 
-  /** Ends what is being received. */
+  /** Aborts the transfer in progress. */
   async stop(): Promise<void> {
     this.#stopped = true
     if (this.#running === undefined) return
-    await this.#end(this.#running, new RaftError('SHUTTING_DOWN', 'raft: is stopping'))
+    await this.#end(this.#running, new RaftError('SHUTTING_DOWN', 'raft: shutting down'))
   }
 
   async #end({ abort, ended }: Reception, reason: RaftError): Promise<void> {
@@ -78,7 +80,7 @@ export class SnapshotReceiver {
   async #fill(sink: PartialSink, transfer: SnapshotTransfer, signal: AbortSignal): Promise<void> {
     const watch = new StallWatch(this.#components.clock, signal, {
       limitMs: STALL_MS,
-      stalled: () => new RaftError('TIMED_OUT', 'snapshot: nothing arrives'),
+      stalled: () => new RaftError('TIMED_OUT', 'snapshot: the transfer has stalled'),
     })
     const { sizeBytes } = transfer
     const { offset } = sink
@@ -92,11 +94,11 @@ export class SnapshotReceiver {
       }
     } finally {
       watch.stop()
-      // It may wait for what never comes: its transport ends it when it hears of the failure.
+      // Do not await this: the stream may be blocked until the transport learns of the failure.
       content.return(undefined).catch(() => {})
     }
     if (sink.offset < sizeBytes) {
-      const message = `snapshot: ${sink.offset} of ${sizeBytes} bytes arrived`
+      const message = `snapshot: received only ${sink.offset} of ${sizeBytes} bytes`
       throw new RaftError('UNAVAILABLE', message)
     }
   }

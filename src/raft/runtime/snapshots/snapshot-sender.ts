@@ -1,9 +1,9 @@
 /**
- * One snapshot on its way to one member, attempt after attempt: each goes on where the receiver
- * says that its part ends. The snapshot is pinned from the first byte to the end of the last
- * attempt, so that a busy leader's newer snapshots do not restart the transfer (NuRaft 118,
- * `snapshot-race`). It ends when it has arrived, when nobody wants it any more, or when
- * nothing has moved for `RESUME_WINDOW_MS`; an attempt ends when nothing moves for `STALL_MS`.
+ * Sends one snapshot to one member, retrying from the offset that the receiver reports. The
+ * snapshot is pinned until the last attempt ends, so that a busy leader's newer snapshots do not
+ * restart the transfer (NuRaft 118, `snapshot-race`). The transfer ends when it completes, is no
+ * longer needed, or has made no progress for `RESUME_WINDOW_MS`. A single attempt ends after
+ * `STALL_MS` without progress.
  */
 import { delay, type Clock } from '../../base/clock.ts'
 import { RaftError, errorText } from '../../base/errors.ts'
@@ -14,19 +14,18 @@ import type { ServerId, SnapshotTransfer, Transport } from '../ports.ts'
 import { contentBytes, encodeChunks } from './snapshot-chunks.ts'
 import { StallWatch } from '../log/stall-watch.ts'
 
-/** How long a broken transfer is tried again without any progress; then its snapshot is let go. */
+/** How long a transfer is retried without progress before its snapshot is unpinned. */
 export const RESUME_WINDOW_MS = 60_000
-/** An attempt in which nothing moves for so long is given up. */
+/** An attempt is aborted after this long without progress. */
 export const STALL_MS = 30_000
-/** Rest before the next attempt; doubled each time, back to the least after progress. */
+/** Delay before the next attempt. It doubles each time, and resets after progress. */
 const RETRY_MIN_MS = 100
 export const RETRY_MAX_MS = 5_000
 
-/** How far a transfer is. */
 export interface TransferProgress {
-  /** Content sent by all attempts, whether it arrived or not. */
+  /** Bytes sent in all attempts, whether or not they arrived. */
   readonly sentBytes: number
-  /** Up to where the receiver has it, as far as is known. */
+  /** The offset that the receiver is believed to have reached. */
   readonly offset: number
   readonly sizeBytes: number
   readonly attempts: number
@@ -39,13 +38,13 @@ interface SenderComponents {
   readonly log: Logger
 }
 
-/** What is sent to whom, and who is told. */
-interface SendingSettings {
+/** The snapshot to send, its receiver, and callbacks. */
+interface SenderSettings {
   readonly to: ServerId
   readonly message: SnapshotRequest
   readonly stored: StoredSnapshot
   readonly signal: AbortSignal
-  /** Whether the receiver still needs this very snapshot from this member. */
+  /** Reports whether the receiver still needs this snapshot from this member. */
   readonly isWanted: () => boolean
   readonly onProgress: (phase: 'started' | 'resumed' | 'moved', progress: TransferProgress) => void
 }
@@ -53,19 +52,19 @@ interface SendingSettings {
 /** Sends one snapshot. */
 export class SnapshotSender {
   readonly #components: SenderComponents
-  readonly #settings: SendingSettings
+  readonly #settings: SenderSettings
   #sentBytes = 0
   #offset = 0
   #attempts = 0
-  #movedMs: number
+  #lastProgressMs: number
   #retryMs = RETRY_MIN_MS
-  /** Set when this member's own snapshot cannot be read: no attempt will do better. */
+  /** Set if the local snapshot cannot be read, in which case retrying is pointless. */
   #isUnreadable = false
 
-  constructor(components: SenderComponents, settings: SendingSettings) {
+  constructor(components: SenderComponents, settings: SenderSettings) {
     this.#components = components
     this.#settings = settings
-    this.#movedMs = components.clock.monotonicMs()
+    this.#lastProgressMs = components.clock.monotonicMs()
   }
 
   get progress(): TransferProgress {
@@ -84,24 +83,25 @@ export class SnapshotSender {
     const { stored, signal, to, isWanted } = this.#settings
     const pin = snapshotStore.pin(stored.id)
     try {
-      while (!(await this.#arrives())) {
-        log.info({ peer: to, ...this.progress }, 'snapshot transfer broke, will go on')
+      while (!(await this.#trySend())) {
+        log.info({ peer: to, ...this.progress }, 'snapshot transfer was interrupted, will resume')
         await delay(clock, this.#retryMs, signal)
         this.#retryMs = Math.min(2 * this.#retryMs, RETRY_MAX_MS)
-        if (!isWanted()) throw new RaftError('ABORTED', 'snapshot: is not wanted any more')
+        if (!isWanted()) throw new RaftError('ABORTED', 'snapshot: is no longer needed')
       }
     } finally {
       await pin.release()
     }
   }
 
-  /** One attempt; false when another may do better. */
-  async #arrives(): Promise<boolean> {
+  /** Makes one attempt. Returns false if it failed and should be retried. */
+  async #trySend(): Promise<boolean> {
     const { clock } = this.#components
     const { signal, to } = this.#settings
     const watch = new StallWatch(clock, signal, {
       limitMs: STALL_MS,
-      stalled: () => new RaftError('TIMED_OUT', `snapshot to server ${to}: nothing moves`),
+      stalled: () =>
+        new RaftError('TIMED_OUT', `snapshot to server ${to}: the transfer has stalled`),
     })
     this.#attempts += 1
     try {
@@ -126,22 +126,22 @@ export class SnapshotSender {
 
   #mayTryAgain(): boolean {
     const { signal, isWanted } = this.#settings
-    const restedMs = this.#components.clock.monotonicMs() - this.#movedMs
-    const isOver = this.#isUnreadable || signal.aborted || restedMs >= RESUME_WINDOW_MS
+    const stalledMs = this.#components.clock.monotonicMs() - this.#lastProgressMs
+    const isOver = this.#isUnreadable || signal.aborted || stalledMs >= RESUME_WINDOW_MS
     return !isOver && isWanted()
   }
 
   async *#content(offset: number, watch: StallWatch): AsyncGenerator<Uint8Array> {
     const { stored, onProgress } = this.#settings
     if (offset > stored.sizeBytes) {
-      throw new RaftError('INVALID_ARGUMENT', `snapshot: ${offset} is beyond its end`)
+      throw new RaftError('INVALID_ARGUMENT', `snapshot: offset ${offset} is beyond its end`)
     }
     this.#offset = offset
     onProgress(this.#attempts > 1 || offset > 0 ? 'resumed' : 'started', this.progress)
     for await (const chunk of encodeChunks(this.#read(offset), offset)) {
       if (watch.signal.aborted) return
       watch.recordProgress()
-      this.#movedMs = this.#components.clock.monotonicMs()
+      this.#lastProgressMs = this.#components.clock.monotonicMs()
       this.#retryMs = RETRY_MIN_MS
       this.#sentBytes += contentBytes(chunk)
       this.#offset += contentBytes(chunk)

@@ -1,4 +1,4 @@
-/* Transfers of snapshots that break: over TCP on real files, in memory, in a whole group. */
+/* Interrupted snapshot transfers: over TCP with real files, in memory, and in a whole cluster. */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtemp, rm } from 'node:fs/promises'
@@ -29,14 +29,14 @@ import { RESUME_WINDOW_MS, RETRY_MAX_MS, SnapshotSender, STALL_MS } from './snap
 const taker = new URL('../../testing/snapshot-taker.ts', import.meta.url).pathname
 const CONTENT_BYTES = 8 * 1024 * 1024
 
-async function temporary(t: ExecutionContext): Promise<string> {
+async function tempDirectory(t: ExecutionContext): Promise<string> {
   const directory = await mkdtemp(join(tmpdir(), 'skein-snapshots-'))
   t.teardown(() => rm(directory, { recursive: true, force: true }))
   return directory
 }
 
 /** Puts a snapshot of `content` into `store`. */
-async function stored(store: SnapshotStore, content: Uint8Array, index = 7) {
+async function storeSnapshot(store: SnapshotStore, content: Uint8Array, index = 7) {
   const { metadata, membership } = sampleTransfer([])
   const sink = await store.create({ ...metadata, index }, membership)
   await sink.write(content)
@@ -49,28 +49,28 @@ async function contentOf(store: SnapshotStore, id: string): Promise<Buffer> {
   return Buffer.concat(chunks)
 }
 
-/** The machine's clock, on which nobody rests between two attempts. */
-const restless: Clock = {
+/** The system clock, with the delays between attempts removed. */
+const noBackoffClock: Clock = {
   ...systemClock,
   after: (delayMs, callback) => systemClock.after(delayMs > RETRY_MAX_MS ? delayMs : 0, callback),
 }
 
-/** Bytes that have arrived, for who waits for them. */
+/** Counts received bytes, and lets a test wait for a given total. */
 class Arrivals {
   bytes = 0
   readonly #waiting: (() => void)[] = []
 
   add(count: number): void {
     this.bytes += count
-    for (const look of this.#waiting.splice(0)) look()
+    for (const wake of this.#waiting.splice(0)) wake()
   }
 
   async reach(bytes: number): Promise<void> {
-    while (this.bytes < bytes) await new Promise<void>((look) => this.#waiting.push(look))
+    while (this.bytes < bytes) await new Promise<void>((wake) => this.#waiting.push(wake))
   }
 }
 
-interface Sending {
+interface SenderSetup {
   readonly clock?: SimulatedClock
   readonly store: SnapshotStore
   readonly transport: Transport
@@ -78,11 +78,11 @@ interface Sending {
   readonly isWanted?: () => boolean
 }
 
-function senderOf({ clock, store, transport, snapshot, isWanted = () => true }: Sending) {
+function createSender({ clock, store, transport, snapshot, isWanted = () => true }: SenderSetup) {
   const { message } = sampleTransfer([])
-  if (message.type !== 'snap') throw new AssertionError('it is a snapshot')
+  if (message.type !== 'snap') throw new AssertionError('expected a snapshot message')
   const phases: string[] = []
-  const components = { clock: clock ?? restless, snapshotStore: store, transport }
+  const components = { clock: clock ?? noBackoffClock, snapshotStore: store, transport }
   const sender = new SnapshotSender(
     { ...components, log: silentLogger },
     {
@@ -97,8 +97,8 @@ function senderOf({ clock, store, transport, snapshot, isWanted = () => true }: 
   return { sender, phases }
 }
 
-/** `transport`, whose streams of content pass through `change`. */
-function changed(
+/** Wraps `transport` so that its snapshot streams pass through `change`. */
+function intercept(
   transport: Transport,
   change: (chunks: AsyncIterable<Uint8Array>) => AsyncIterable<Uint8Array>,
 ): Transport {
@@ -113,22 +113,25 @@ function changed(
   }
 }
 
-/** Two TCP ends with stores on files; `b` takes what comes. */
+/** Creates two TCP transports with file stores, of which `b` is the receiver. */
 async function tcpPair(t: ExecutionContext) {
   const components = { clock: systemClock, random: systemRandom, log: silentLogger }
   const listen = '127.0.0.1:0'
   const a = await TcpTransport.listen(components, { id: 'a', listen })
   const b = await TcpTransport.listen(components, { id: 'b', listen })
   t.teardown(() => Promise.all([a.close(), b.close()]))
-  const [near, far] = await Promise.all([openStore(t), openStore(t)])
-  const receiver = new SnapshotReceiver({ clock: systemClock, snapshotStore: far })
+  const [senderStore, receiverStore] = await Promise.all([openStore(t), openStore(t)])
+  const receiver = new SnapshotReceiver({ clock: systemClock, snapshotStore: receiverStore })
   const quiet = { onMessage: () => {}, onUnreachable: () => {} }
-  const taken = new Arrivals()
-  a.start({ ...quiet, onSnapshot: () => Promise.reject(new AssertionError('not to a')) })
+  const received = new Arrivals()
+  a.start({
+    ...quiet,
+    onSnapshot: () => Promise.reject(new AssertionError('a should not receive a snapshot')),
+  })
   const onSnapshot = (_from: string, transfer: SnapshotTransfer): Promise<void> => {
     const read = async function* read(offset: number): AsyncGenerator<Uint8Array> {
       for await (const chunk of transfer.read(offset)) {
-        taken.add(chunk.length)
+        received.add(chunk.length)
         yield chunk
       }
     }
@@ -136,32 +139,32 @@ async function tcpPair(t: ExecutionContext) {
   }
   b.start({ ...quiet, onSnapshot })
   a.setPeers(new Map([['b', b.address]]))
-  return { a, near, far, taken }
+  return { a, near: senderStore, far: receiverStore, taken: received }
 }
 
 async function openStore(t: ExecutionContext): Promise<FileSnapshotStore> {
-  const store = new FileSnapshotStore({ directory: await temporary(t) })
+  const store = new FileSnapshotStore({ directory: await tempDirectory(t) })
   await store.open()
   return store
 }
 
-test('a snapshot whose stream breaks at random places does not start anew', async (t) => {
-  const { a, near, far, taken } = await tcpPair(t)
+test('a transfer that breaks at random offsets resumes instead of restarting', async (t) => {
+  const { a, near: senderStore, far: receiverStore, taken: received } = await tcpPair(t)
   const content = Buffer.from(systemRandom.bytes(CONTENT_BYTES))
-  const snapshot = await stored(near, content)
+  const snapshot = await storeSnapshot(senderStore, content)
   const random = seededRandom(7)
   const breaks = 7
   let broken = 0
-  const transport = changed(a, async function* change(chunks) {
+  const transport = intercept(a, async function* change(chunks) {
     const end = broken < breaks ? 1 + random.integer(6) : Number.POSITIVE_INFINITY
-    let sentBytes = taken.bytes
+    let sentBytes = received.bytes
     let count = 0
     for await (const chunk of chunks) {
       if (count === end) {
         broken += 1
         const part = chunk.subarray(0, random.integer(chunk.length))
         yield part
-        await taken.reach(sentBytes + part.length)
+        await received.reach(sentBytes + part.length)
         throw new RaftError('UNAVAILABLE', 'the cable is cut')
       }
       count += 1
@@ -169,7 +172,7 @@ test('a snapshot whose stream breaks at random places does not start anew', asyn
       yield chunk
     }
   })
-  const { sender, phases } = senderOf({ store: near, transport, snapshot })
+  const { sender, phases } = createSender({ store: senderStore, transport, snapshot })
   await sender.run()
   t.is(broken, breaks)
   const { sentBytes, attempts } = sender.progress
@@ -177,17 +180,17 @@ test('a snapshot whose stream breaks at random places does not start anew', asyn
   const lostBytes = sentBytes - CONTENT_BYTES
   t.true(lostBytes <= breaks * SNAPSHOT_CHUNK_BYTES_MAX, `${lostBytes} bytes were sent again`)
   t.true(phases.filter((phase) => phase === 'resumed').length >= breaks)
-  const arrived = at(await far.list(), 0)
-  t.true((await contentOf(far, arrived.id)).equals(content))
+  const arrived = at(await receiverStore.list(), 0)
+  t.true((await contentOf(receiverStore, arrived.id)).equals(content))
   t.is(arrived.digest, snapshot.digest)
 })
 
-test('chunks that are damaged on their way are refused and fetched again', async (t) => {
-  const { a, near, far } = await tcpPair(t)
+test('chunks damaged in transit are rejected and fetched again', async (t) => {
+  const { a, near: senderStore, far: receiverStore } = await tcpPair(t)
   const content = Buffer.from(systemRandom.bytes(CONTENT_BYTES))
-  const snapshot = await stored(near, content)
+  const snapshot = await storeSnapshot(senderStore, content)
   const damagedAt = [5, 20_000, 15]
-  const transport = changed(a, async function* change(chunks) {
+  const transport = intercept(a, async function* change(chunks) {
     const position = damagedAt.pop()
     let count = 0
     for await (const chunk of chunks) {
@@ -197,63 +200,70 @@ test('chunks that are damaged on their way are refused and fetched again', async
       yield copy
     }
   })
-  const { sender } = senderOf({ store: near, transport, snapshot })
+  const { sender } = createSender({ store: senderStore, transport, snapshot })
   await sender.run()
   t.is(sender.progress.attempts, 4)
-  t.true((await contentOf(far, at(await far.list(), 0).id)).equals(content))
+  t.true((await contentOf(receiverStore, at(await receiverStore.list(), 0).id)).equals(content))
 })
 
-test('who has a snapshot already is sent none of it', async (t) => {
-  const { a, near, far } = await tcpPair(t)
+test('nothing is sent to a receiver that already has the snapshot', async (t) => {
+  const { a, near: senderStore, far: receiverStore } = await tcpPair(t)
   const content = Buffer.from(systemRandom.bytes(1000))
-  const snapshot = await stored(near, content)
-  await stored(far, content)
-  const { sender } = senderOf({ store: near, transport: a, snapshot })
+  const snapshot = await storeSnapshot(senderStore, content)
+  await storeSnapshot(receiverStore, content)
+  const { sender } = createSender({ store: senderStore, transport: a, snapshot })
   await sender.run()
   t.is(sender.progress.sentBytes, 0)
-  t.is((await far.list()).length, 1)
+  t.is((await receiverStore.list()).length, 1)
 })
 
-test('another leader goes on with the same bytes, and starts anew with others', async (t) => {
+test('a new leader resumes a transfer only if its snapshot is identical', async (t) => {
   const content = Buffer.from(systemRandom.bytes(4 * SNAPSHOT_CHUNK_BYTES_MAX))
   for (const isSame of [true, false]) {
-    const { a, near, far, taken } = await tcpPair(t)
-    const snapshot = await stored(near, content)
+    const { a, near: senderStore, far: receiverStore, taken: received } = await tcpPair(t)
+    const snapshot = await storeSnapshot(senderStore, content)
     let sentBytes = 0
-    const cut = changed(a, async function* change(chunks) {
+    const cut = intercept(a, async function* change(chunks) {
       for await (const chunk of chunks) {
         yield chunk
         sentBytes += chunk.length
       }
-      await taken.reach(sentBytes)
+      await received.reach(sentBytes)
       throw new RaftError('UNAVAILABLE', 'the leader died')
     })
-    const first = senderOf({ store: near, transport: cut, snapshot, isWanted: () => false })
+    const first = createSender({
+      store: senderStore,
+      transport: cut,
+      snapshot,
+      isWanted: () => false,
+    })
     await t.throwsAsync(first.sender.run())
     const other = await openStore(t)
     const otherContent = Buffer.from(content)
     if (!isSame) otherContent[5] = (otherContent[5] ?? 0) ^ 1
-    const second = await stored(other, otherContent)
-    const { sender } = senderOf({ store: other, transport: a, snapshot: second })
+    const second = await storeSnapshot(other, otherContent)
+    const { sender } = createSender({ store: other, transport: a, snapshot: second })
     await sender.run()
     t.is(sender.progress.sentBytes, isSame ? 0 : content.length)
-    t.true((await contentOf(far, at(await far.list(), 0).id)).equals(otherContent))
+    t.true(
+      (await contentOf(receiverStore, at(await receiverStore.list(), 0).id)).equals(otherContent),
+    )
   }
 })
 
-test('a receiver that is killed with SIGKILL goes on where it was', async (t) => {
+test('a receiver that is killed with SIGKILL resumes where it stopped', async (t) => {
   const components = { clock: systemClock, random: systemRandom, log: silentLogger }
   const a = await TcpTransport.listen(components, { id: 'a', listen: '127.0.0.1:0' })
   t.teardown(() => a.close())
-  const near = await openStore(t)
+  const senderStore = await openStore(t)
   const content = Buffer.from(systemRandom.bytes(CONTENT_BYTES))
-  const snapshot = await stored(near, content)
-  const directory = await temporary(t)
-  const { sender } = senderOf({ store: near, transport: a, snapshot })
+  const snapshot = await storeSnapshot(senderStore, content)
+  const directory = await tempDirectory(t)
+  const { sender } = createSender({ store: senderStore, transport: a, snapshot })
   const kills = 3
   let sending: Promise<void> | undefined
-  let takenBytes = 0
-  for (let life = 0; life <= kills; life += 1) {
+  let receivedBytes = 0
+  for (let run = 0; run <= kills; run += 1) {
     const child = spawn(process.execPath, [taker, directory], {
       stdio: ['ignore', 'pipe', 'inherit'],
     })
@@ -266,32 +276,35 @@ test('a receiver that is killed with SIGKILL goes on where it was', async (t) =>
       } else if (line === 'stored') void sending?.finally(() => child.kill('SIGKILL'))
       else {
         took += 1
-        takenBytes += Number(line.slice('took '.length))
+        receivedBytes += Number(line.slice('took '.length))
       }
-      if (life < kills && took === 6) child.kill('SIGKILL')
+      if (run < kills && took === 6) child.kill('SIGKILL')
     }
     await exited
   }
   await sending
-  const far = new FileSnapshotStore({ directory })
-  await far.open()
-  t.true((await contentOf(far, at(await far.list(), 0).id)).equals(content))
+  const receiverStore = new FileSnapshotStore({ directory })
+  await receiverStore.open()
+  t.true((await contentOf(receiverStore, at(await receiverStore.list(), 0).id)).equals(content))
   t.true(sender.progress.attempts > kills)
-  // What the sockets held died with the process; of what it took, two chunks a life at most.
-  const lostBytes = takenBytes - CONTENT_BYTES
-  t.true(lostBytes < (2 * kills + 1) * SNAPSHOT_CHUNK_BYTES_MAX, `${lostBytes} came again`)
+  // Data in socket buffers is lost. Of the data already read, each kill loses two chunks at most.
+  const lostBytes = receivedBytes - CONTENT_BYTES
+  t.true(
+    lostBytes < (2 * kills + 1) * SNAPSHOT_CHUNK_BYTES_MAX,
+    `${lostBytes} bytes were received again`,
+  )
 })
 
-test('a transfer that nobody takes ends with its window, and its snapshot is let go', async (t) => {
+test('an unanswered transfer ends after the resume window and unpins its snapshot', async (t) => {
   const clock = new SimulatedClock({ pace: 0 })
   const network = new MemoryNetwork(clock)
   const store = new MemorySnapshotStore()
-  const snapshot = await stored(store, new Uint8Array(10), 1)
-  const { sender } = senderOf({ clock, store, transport: network.transport('a'), snapshot })
+  const snapshot = await storeSnapshot(store, new Uint8Array(10), 1)
+  const { sender } = createSender({ clock, store, transport: network.transport('a'), snapshot })
   let ended: unknown
   sender.run().catch((error: unknown) => (ended = error))
   await clock.advance(RESUME_WINDOW_MS - 1000)
-  for (const index of [2, 3, 4]) await stored(store, new Uint8Array(10), index)
+  for (const index of [2, 3, 4]) await storeSnapshot(store, new Uint8Array(10), index)
   t.is((await store.list()).length, 3)
   t.is(ended, undefined)
   await clock.advance(10_000)
@@ -299,10 +312,10 @@ test('a transfer that nobody takes ends with its window, and its snapshot is let
   t.is((await store.list()).length, 2)
 })
 
-test('an attempt in which nothing moves is given up, at both ends', async (t) => {
+test('a stalled attempt is aborted at both ends', async (t) => {
   const clock = new SimulatedClock({ pace: 0 })
   const store = new MemorySnapshotStore()
-  const snapshot = await stored(store, new Uint8Array(10))
+  const snapshot = await storeSnapshot(store, new Uint8Array(10))
   const silent: Transport = {
     start: () => {},
     send: () => {},
@@ -310,7 +323,7 @@ test('an attempt in which nothing moves is given up, at both ends', async (t) =>
     close: () => Promise.resolve(),
   }
   const isWanted = (): boolean => false
-  const { sender } = senderOf({ clock, store, transport: silent, snapshot, isWanted })
+  const { sender } = createSender({ clock, store, transport: silent, snapshot, isWanted })
   const receiver = new SnapshotReceiver({ clock, snapshotStore: new MemorySnapshotStore() })
   const transfer = sampleTransfer([new Uint8Array(10)])
   const never = { [Symbol.asyncIterator]: () => ({ next: () => new Promise<never>(() => {}) }) }
@@ -322,10 +335,10 @@ test('an attempt in which nothing moves is given up, at both ends', async (t) =>
   await clock.advance(2000)
   t.true(ends.length === 2 && ends.every((error) => isRaftError(error, 'TIMED_OUT')))
   await receiver.receive(transfer)
-  t.pass('the next one is taken')
+  t.pass('the next transfer is accepted')
 })
 
-test('the newest offer wins over one whose sender is gone', async (t) => {
+test('a new offer supersedes one whose sender is gone', async (t) => {
   const clock = new SimulatedClock({ pace: 0 })
   const store = new MemorySnapshotStore()
   const receiver = new SnapshotReceiver({ clock, snapshotStore: store })
@@ -339,14 +352,14 @@ test('the newest offer wins over one whose sender is gone', async (t) => {
   const first = receiver.receive({ ...transfer, read: half })
   const refused = t.throwsAsync(first)
   await clock.advance(10)
-  const asked: number[] = []
+  const offsets: number[] = []
   const read = (offset: number): AsyncIterable<Uint8Array> => {
-    asked.push(offset)
+    offsets.push(offset)
     return transfer.read(offset)
   }
   await receiver.receive({ ...transfer, read })
   t.true(isRaftError(await refused, 'UNAVAILABLE'))
-  t.deepEqual(asked, [10])
+  t.deepEqual(offsets, [10])
   t.is((await store.list()).length, 1)
 })
 
@@ -354,7 +367,7 @@ const small = { snapshotThreshold: 30, trailingEntries: 5 }
 const numbered = (first: number, count: number): string[] =>
   Array.from({ length: count }, (_, position) => `c${first + position}`)
 
-test('a busy leader finishes the snapshot that it began, through breaks and damage', async (t) => {
+test('a busy leader completes its original snapshot despite breaks and corruption', async (t) => {
   await using cluster = await MemoryCluster.start(3, { raft: small })
   const leader = await cluster.leader()
   const behind = at(
@@ -369,21 +382,22 @@ test('a busy leader finishes the snapshot that it began, through breaks and dama
   network.snapshotChunkMs = 5
   network.breakSnapshots(4, () => 10 + random.integer(40))
   network.damageChunks(2)
-  const news = leader.observe(['snapshotTransfer'])
+  const stream = leader.observe(['snapshotTransfer'])
   await cluster.up(behind)
   for (let turn = 10; turn < 40; turn += 1) {
     await cluster.apply(leader, numbered(turn * 20, 20))
     await cluster.clock.advance(50)
   }
-  t.true(leader.stats().snapshotIndex > before + 300, 'newer ones were taken meanwhile')
+  t.true(leader.stats().snapshotIndex > before + 300, 'newer snapshots should have been taken')
   await cluster.converged()
   t.is(cluster.node(behind).machine.restores, 1)
   t.deepEqual(cluster.commands(behind), numbered(0, 800))
-  news.close()
-  const told = []
-  for await (const one of news) if (one.type === 'snapshotTransfer') told.push(one)
-  t.is(told.filter(({ phase }) => phase === 'finished').length, 1)
-  const last = at(told, told.length - 1)
+  stream.close()
+  const observations = []
+  for await (const observation of stream)
+    if (observation.type === 'snapshotTransfer') observations.push(observation)
+  t.is(observations.filter(({ phase }) => phase === 'finished').length, 1)
+  const last = at(observations, observations.length - 1)
   t.like(last, { phase: 'finished', index: before, peer: behind })
   t.true(last.attempts >= 5 && last.offset === last.sizeBytes)
   t.true(last.sentBytes < 1.2 * last.sizeBytes, `${last.sentBytes} of ${last.sizeBytes}`)

@@ -1,9 +1,9 @@
 /**
- * Snapshots on their way between members. The core says to whom (`snap` messages); the bytes go
- * over a stream of the transport (`snapshot-sender.ts`, `snapshot-receiver.ts`), and the core is
- * told how it ended. The receiver stores the snapshot durably before its core sees the message, so
- * installing it needs nothing from the network any more. While a transfer runs, its snapshot is
- * pinned and the log behind it is held.
+ * Snapshot transfers between members. The core requests one with a `snap` message, the content goes
+ * over a transport stream (`snapshot-sender.ts`, `snapshot-receiver.ts`), and the outcome is
+ * reported back to the core. The receiver stores the snapshot durably before its core sees the
+ * message, so installing it does not depend on the network. During a transfer, the snapshot is
+ * pinned and the log after it is retained.
  */
 import { RaftError, errorText } from '../../base/errors.ts'
 import type { Clock } from '../../base/clock.ts'
@@ -17,7 +17,7 @@ import type { Observation } from '../observability/observations.ts'
 import type { ServerId, SnapshotTransfer, Transport } from '../ports.ts'
 import { SnapshotReceiver } from './snapshot-receiver.ts'
 import { SnapshotSender } from './snapshot-sender.ts'
-import { TransferNews } from './transfer-progress.ts'
+import { TransferReporter } from './transfer-progress.ts'
 
 interface TransferComponents {
   readonly clock: Clock
@@ -26,12 +26,11 @@ interface TransferComponents {
   readonly log: Logger
 }
 
-/** What transfers ask of their owner, and tell it. */
 interface TransferHooks {
   readonly status: () => CoreStatus
-  /** The transfer to `peer` has ended. */
+  /** Called when the transfer to `peer` has ended. */
   readonly onEnd: (peer: PeerId, ok: boolean) => void
-  readonly tell: (observation: Observation) => void
+  readonly emit: (observation: Observation) => void
 }
 
 /** Sends and receives snapshots. */
@@ -39,7 +38,7 @@ export class SnapshotTransfers {
   readonly #components: TransferComponents
   readonly #hooks: TransferHooks
   readonly #receiver: SnapshotReceiver
-  /** Receivers of running transfers. */
+  /** Peers with a transfer in progress. */
   readonly #sending = new Set<PeerId>()
   readonly #holds: LogHolds
   readonly #running = new Set<Promise<void>>()
@@ -52,12 +51,12 @@ export class SnapshotTransfers {
     this.#holds = new LogHolds(components.clock)
   }
 
-  /** The lowest index that a receiver needs the log from; `undefined` when none does. */
+  /** Returns the lowest log index that a receiver still needs, or `undefined` if there is none. */
   heldIndex(trailing: number): Index | undefined {
     return this.#holds.lowest(this.#hooks.status(), trailing)
   }
 
-  /** Starts a transfer; a second one to the same member is refused. */
+  /** Starts a transfer, unless one to the same member is already running. */
   send(to: ServerId, message: SnapshotRequest): void {
     const peer = message.to
     if (this.#abort.signal.aborted || this.#sending.has(peer)) return
@@ -76,51 +75,51 @@ export class SnapshotTransfers {
     void transfer.finally(() => this.#running.delete(transfer))
   }
 
-  /** Stores a snapshot that arrives. @throws UNAVAILABLE, or what storing it throws */
+  /** Stores an incoming snapshot. @throws UNAVAILABLE, or any error from the store */
   receive(transfer: SnapshotTransfer): Promise<void> {
     return this.#receiver.receive(transfer)
   }
 
-  /** Ends every transfer. */
+  /** Aborts all transfers. */
   async stop(): Promise<void> {
-    this.#abort.abort(new RaftError('SHUTTING_DOWN', 'raft: is stopping'))
+    this.#abort.abort(new RaftError('SHUTTING_DOWN', 'raft: shutting down'))
     await Promise.allSettled([...this.#running, this.#receiver.stop()])
   }
 
   async #send(to: ServerId, message: SnapshotRequest): Promise<void> {
     const stored = await this.find(message.snapshot.metadata)
     const { clock } = this.#components
-    const news = new TransferNews(clock, { peer: to, stored }, this.#hooks.tell)
+    const reporter = new TransferReporter(clock, { peer: to, stored }, this.#hooks.emit)
     const sender = new SnapshotSender(this.#components, {
       to,
       message,
       stored,
       signal: this.#abort.signal,
       isWanted: () => this.#isWanted(message),
-      onProgress: (phase, progress) => news.onProgress(phase, progress),
+      onProgress: (phase, progress) => reporter.onProgress(phase, progress),
     })
     try {
       await sender.run()
-      news.tell('finished', sender.progress)
+      reporter.report('finished', sender.progress)
     } catch (error) {
-      news.tell('failed', sender.progress)
+      reporter.report('failed', sender.progress)
       throw error
     }
   }
 
-  /** Whether this member leads in the message's term and waits for this snapshot to arrive. */
+  /** Reports whether this member still leads in the message's term and awaits this snapshot. */
   #isWanted({ to, term, snapshot }: SnapshotRequest): boolean {
     const { hard, progress } = this.#hooks.status()
     const waitsFor = progress.get(to)?.pendingSnapshot
     return hard.term === term && waitsFor === snapshot.metadata.index
   }
 
-  /** The stored snapshot at a position. @throws NOT_FOUND */
+  /** Returns the stored snapshot at a position. @throws NOT_FOUND */
   async find({ index, term }: SnapshotMetadata): Promise<StoredSnapshot> {
     const all = await this.#components.snapshotStore.list()
     const stored = all.find(({ metadata }) => metadata.index === index && metadata.term === term)
     if (stored !== undefined) return stored
-    throw new RaftError('NOT_FOUND', `snapshot ${term}-${index}: is gone`)
+    throw new RaftError('NOT_FOUND', `snapshot ${term}-${index}: no longer exists`)
   }
 
   #ended(peer: PeerId, ok: boolean): void {

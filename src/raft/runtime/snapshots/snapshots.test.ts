@@ -1,4 +1,4 @@
-/* Snapshots: the log behind them, and members that need one. */
+/* Log compaction, and catching members up with snapshots. */
 import test from 'ava'
 import { at } from '../../base/assert.ts'
 import { seededRandom } from '../../base/random.ts'
@@ -8,7 +8,7 @@ import { SMALL_SNAPSHOTS as small, numbered, others } from '../membership/cluste
 import { MemoryCluster } from '../in-memory/memory-cluster.ts'
 import { SlowLogStore } from '../in-memory/slow-log-store.ts'
 
-test('the log is compacted behind snapshots, and a restart begins with the newest', async (t) => {
+test('the log is compacted after snapshots, and a restart uses the latest one', async (t) => {
   await using cluster = await MemoryCluster.start(1, { raft: small })
   let raft = await cluster.leader()
   for (let turn = 0; turn < 10; turn += 1) await cluster.apply(raft, numbered(turn * 20, 20))
@@ -45,7 +45,7 @@ test('a follower and a new learner that are far behind get a snapshot', async (t
   t.deepEqual(cluster.commands('n4'), [...numbered(0, 200), 'last'])
 })
 
-test('a slow transfer is not overtaken by newer snapshots: one is enough', async (t) => {
+test('newer snapshots do not restart a slow transfer', async (t) => {
   await using cluster = await MemoryCluster.start(3, { raft: small })
   const leader = await cluster.leader()
   const behind = at(others(cluster, leader.id), 0)
@@ -58,7 +58,7 @@ test('a slow transfer is not overtaken by newer snapshots: one is enough', async
     await cluster.apply(leader, numbered(turn * 20, 20))
     await cluster.clock.advance(50)
   }
-  t.true(leader.stats().snapshotIndex > before + 300, 'newer ones were taken meanwhile')
+  t.true(leader.stats().snapshotIndex > before + 300, 'newer snapshots should have been taken')
   await cluster.converged()
   t.is(cluster.node(behind).machine.restores, 1)
   t.deepEqual(cluster.commands(behind), numbered(0, 800))
@@ -66,7 +66,7 @@ test('a slow transfer is not overtaken by newer snapshots: one is enough', async
   t.true(leader.stats().firstIndex > 700, 'the log is no longer held')
 })
 
-test('after a cold boot alone a member applies all that it knew to be committed', async (t) => {
+test('a member that cold-boots alone applies everything it knew to be committed', async (t) => {
   await using cluster = await MemoryCluster.start(3, {
     stores: (_id, clock) => ({
       logStore: new SlowLogStore({ disk: new MemoryLogStore(), clock, random: seededRandom(1) }, 5),
@@ -82,14 +82,14 @@ test('after a cold boot alone a member applies all that it knew to be committed'
     if (logStore instanceof SlowLogStore) logStore.crash()
   }
   for (const id of [...cluster.nodes.keys()]) await cluster.settled(cluster.down(id))
-  const lonely = await cluster.settled(cluster.up('n2'))
+  const restarted = await cluster.settled(cluster.up('n2'))
   await cluster.clock.advance(5000)
   t.deepEqual(cluster.commands('n2'), ['a', 'b'])
-  t.is(lonely.configuration.servers.length, 3)
-  t.is(lonely.leader, undefined)
+  t.is(restarted.configuration.servers.length, 3)
+  t.is(restarted.leader, undefined)
 })
 
-test('a snapshot transfer that breaks is tried again', async (t) => {
+test('a broken snapshot transfer is retried', async (t) => {
   await using cluster = await MemoryCluster.start(3, { raft: small })
   const leader = await cluster.leader()
   const behind = at(others(cluster, leader.id), 0)
@@ -101,7 +101,7 @@ test('a snapshot transfer that breaks is tried again', async (t) => {
   t.deepEqual(cluster.commands(behind), numbered(0, 200))
 })
 
-test('history is erased: what was replaced lies in no snapshot and in no entry', async (t) => {
+test('eraseHistory leaves no older snapshots or log entries', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   await cluster.apply(leader, numbered(0, 20))

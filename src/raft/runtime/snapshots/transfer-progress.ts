@@ -1,47 +1,46 @@
-/** Tells how the transfer of a snapshot goes, not more often than anybody wants to know. */
+/** Reports the progress of a snapshot transfer as rate-limited observations. */
 import type { Clock } from '../../base/clock.ts'
 import type { StoredSnapshot } from '../../storage/ports.ts'
 import type { Observation, TransferPhase } from '../observability/observations.ts'
 import type { ServerId } from '../ports.ts'
 import type { TransferProgress } from './snapshot-sender.ts'
 
-/** Time between two observations that something moved. */
-const NEWS_INTERVAL_MS = 1_000
+/** Minimum interval between `moved` observations. */
+const REPORT_INTERVAL_MS = 1_000
 
-/** News of one transfer. */
-export class TransferNews {
+export class TransferReporter {
   readonly #clock: Clock
-  readonly #what: { readonly peer: ServerId; readonly stored: StoredSnapshot }
-  readonly #tell: (observation: Observation) => void
-  #toldMs: number
-  /** Bytes that observations have told of. */
-  #toldBytes = 0
+  readonly #transfer: { readonly peer: ServerId; readonly stored: StoredSnapshot }
+  readonly #emit: (observation: Observation) => void
+  #reportedMs: number
+  /** Bytes covered by earlier observations. */
+  #reportedBytes = 0
 
   constructor(
     clock: Clock,
-    what: { readonly peer: ServerId; readonly stored: StoredSnapshot },
-    tell: (observation: Observation) => void,
+    transfer: { readonly peer: ServerId; readonly stored: StoredSnapshot },
+    emit: (observation: Observation) => void,
   ) {
     this.#clock = clock
-    this.#what = what
-    this.#tell = tell
-    this.#toldMs = clock.monotonicMs()
+    this.#transfer = transfer
+    this.#emit = emit
+    this.#reportedMs = clock.monotonicMs()
   }
 
   onProgress(phase: 'started' | 'resumed' | 'moved', progress: TransferProgress): void {
     const nowMs = this.#clock.monotonicMs()
-    if (phase === 'moved' && nowMs - this.#toldMs < NEWS_INTERVAL_MS) return
-    this.#toldMs = nowMs
-    this.tell(phase, progress)
+    if (phase === 'moved' && nowMs - this.#reportedMs < REPORT_INTERVAL_MS) return
+    this.#reportedMs = nowMs
+    this.report(phase, progress)
   }
 
-  /** Told in any case. */
-  tell(phase: TransferPhase, { sentBytes, offset, sizeBytes, attempts }: TransferProgress): void {
-    const { peer, stored } = this.#what
+  /** Emits an observation, regardless of the rate limit. */
+  report(phase: TransferPhase, { sentBytes, offset, sizeBytes, attempts }: TransferProgress): void {
+    const { peer, stored } = this.#transfer
     const { index, term } = stored.metadata
-    const newBytes = sentBytes - this.#toldBytes
-    this.#toldBytes = sentBytes
-    const figures = { sentBytes, newBytes, offset, sizeBytes, attempts }
-    this.#tell({ type: 'snapshotTransfer', peer, index, term, phase, ...figures })
+    const newBytes = sentBytes - this.#reportedBytes
+    this.#reportedBytes = sentBytes
+    const stats = { sentBytes, newBytes, offset, sizeBytes, attempts }
+    this.#emit({ type: 'snapshotTransfer', peer, index, term, phase, ...stats })
   }
 }

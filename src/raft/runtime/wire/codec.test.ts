@@ -100,14 +100,14 @@ const message: fc.Arbitrary<Message> = fc.oneof(
   }),
 )
 
-test('every batch of messages between members reads back as it was', (t) => {
+test('every batch of wire messages round-trips', (t) => {
   const property = fc.property(fc.array(message, { maxLength: 6 }), (messages) => {
     t.deepEqual(decodeMessages(encodeMessages(messages)), messages)
   })
   fc.assert(property, { numRuns: 300, seed: 1 })
 })
 
-test('the header of a snapshot transfer reads back as it was', (t) => {
+test('a snapshot transfer header round-trips', (t) => {
   const conf3 = {
     voters: [1, 2 ** 52 + 3],
     votersOutgoing: [],
@@ -135,32 +135,32 @@ test('the header of a snapshot transfer reads back as it was', (t) => {
   }
 })
 
-test('what is only for this node is never encoded', (t) => {
+test('local messages cannot be encoded', (t) => {
   const hup: Message = { type: 'hup', from: 1, to: 1, term: 0 }
   t.throws(() => encodeMessages([hup]), { instanceOf: AssertionError })
 })
 
-test('bytes that are no frame are refused with a code, never with another error', (t) => {
-  const refused = (bytes: Uint8Array): void => {
+test('malformed frames only ever throw INVALID_ARGUMENT', (t) => {
+  const checkDecode = (bytes: Uint8Array): void => {
     try {
       decodeMessages(bytes)
     } catch (error) {
       t.true(isRaftError(error, 'INVALID_ARGUMENT'), String(error))
     }
   }
-  refused(new Uint8Array())
-  refused(Uint8Array.of(CODEC_VERSION + 1, 0x90))
+  checkDecode(new Uint8Array())
+  checkDecode(Uint8Array.of(CODEC_VERSION + 1, 0x90))
   const heartbeat: Message = { type: 'heartbeat', from: 1, to: 2, term: 3, commit: 4, context: 5 }
   const frame = encodeMessages([heartbeat, heartbeat])
-  for (let length = 0; length < frame.length; length += 1) refused(frame.subarray(0, length))
+  for (let length = 0; length < frame.length; length += 1) checkDecode(frame.subarray(0, length))
   const noise = fc.property(fc.uint8Array({ maxLength: 60 }), (bytes) => {
-    refused(Uint8Array.of(CODEC_VERSION, ...bytes))
+    checkDecode(Uint8Array.of(CODEC_VERSION, ...bytes))
   })
   fc.assert(noise, { numRuns: 500, seed: 1 })
   const flips = fc.property(fc.nat(frame.length - 1), fc.nat(255), (position, value) => {
     const copy = frame.slice()
     copy[position] = value
-    refused(copy)
+    checkDecode(copy)
   })
   fc.assert(flips, { numRuns: 500, seed: 1 })
 })

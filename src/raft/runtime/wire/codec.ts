@@ -1,6 +1,6 @@
 /**
- * Batches of messages as bytes, for transports: one version byte, then a msgpack array of rows
- * (`message-rows.ts`). One frame holds everything that one turn has for one peer.
+ * Encodes message batches for transports: a version byte, then a msgpack array of rows
+ * (`message-rows.ts`). One frame holds all of a turn's messages for one peer.
  */
 import { Packr } from 'msgpackr'
 import { RaftError } from '../../base/errors.ts'
@@ -10,29 +10,29 @@ import { confFrom, confRow, fromRow, toRow, type WireMessage } from './message-r
 import type { SnapshotOffer } from '../ports.ts'
 import { Row } from './row-reader.ts'
 
-/** First byte of every frame. A node refuses frames of a version that it does not know. */
+/** First byte of every frame. A node rejects frames with an unknown version. */
 export const CODEC_VERSION = 1
 
-/** First byte of what precedes a snapshot. */
+/** First byte of a snapshot transfer header. */
 const TRANSFER_VERSION = 2
-/** SHA-256; it becomes part of a file's name. */
+/** A SHA-256 digest. It is validated because it becomes part of a file name. */
 const DIGEST = /^[0-9a-f]{64}$/
 
 const packr = new Packr({ useRecords: false })
 
-/** `messages`, all between members, as one frame. */
+/** Encodes `messages` as one frame. Local messages cannot be encoded. */
 export function encodeMessages(messages: readonly Message[]): Uint8Array {
   return frame(messages.map(toRow))
 }
 
-/** The messages of a frame. Entry data are views into `bytes`. @throws INVALID_ARGUMENT */
+/** Decodes a frame. The entries' data are views into `bytes`. @throws INVALID_ARGUMENT */
 export function decodeMessages(bytes: Uint8Array): WireMessage[] {
   const value = unframe(bytes)
-  if (!Array.isArray(value)) throw new RaftError('INVALID_ARGUMENT', 'raft frame: is no list')
+  if (!Array.isArray(value)) throw new RaftError('INVALID_ARGUMENT', 'raft frame: expected a list')
   return value.map(fromRow)
 }
 
-/** What precedes the content of a snapshot on its way. */
+/** Encodes the header that precedes a snapshot's content. */
 export function encodeTransferHeader(offer: SnapshotOffer): Uint8Array {
   const { message, metadata, membership, sizeBytes, digest } = offer
   const { index, term, conf } = metadata
@@ -40,16 +40,16 @@ export function encodeTransferHeader(offer: SnapshotOffer): Uint8Array {
   return frame(row, TRANSFER_VERSION)
 }
 
-/** @throws INVALID_ARGUMENT */
+/** Decodes a header from `encodeTransferHeader`. @throws INVALID_ARGUMENT */
 export function decodeTransferHeader(bytes: Uint8Array): SnapshotOffer {
   const value = unframe(bytes, TRANSFER_VERSION)
-  if (!Array.isArray(value)) throw new RaftError('INVALID_ARGUMENT', 'raft frame: is no list')
+  if (!Array.isArray(value)) throw new RaftError('INVALID_ARGUMENT', 'raft frame: expected a list')
   const message = fromRow(value[0])
   const row = new Row(value.slice(1))
   const [index, term] = [row.count(), row.count()]
   const metadata: SnapshotMetadata = { index, term, conf: confFrom(row.nested()) }
   const [membership, sizeBytes, digest] = [row.bytes(), row.count(), row.text()]
-  if (!DIGEST.test(digest)) throw new RaftError('INVALID_ARGUMENT', 'raft frame: is no digest')
+  if (!DIGEST.test(digest)) throw new RaftError('INVALID_ARGUMENT', 'raft frame: invalid digest')
   return { message, metadata, membership, sizeBytes, digest }
 }
 

@@ -1,6 +1,6 @@
 /**
- * Timeouts that follow the lines: what the transport knows of the way to each member, in the core's
- * ticks. Every member reckons for itself, by the same rule, from what it measures at its own end.
+ * Adapts timeouts to link quality, by converting the transport's timing for each peer into the
+ * core's ticks. Every member applies the same rule to its own local measurements.
  */
 import type { Clock } from '../../base/clock.ts'
 import type { PeerId } from '../../core/log/entry.ts'
@@ -10,57 +10,56 @@ import type { Members } from '../membership/members.ts'
 import type { ResolvedRaftOptions } from '../options.ts'
 import type { Line, ServerId, Transport } from '../ports.ts'
 
-/** How often lines are looked at, at most. */
-const LOOK_MS = 100
+/** Minimum interval between polls of the transport. */
+const POLL_INTERVAL_MS = 100
 
-/** What lines are followed with. */
-interface LinesComponents {
+interface LinkTimingsComponents {
   readonly clock: Clock
   readonly transport: Transport
   readonly members: Pick<Members, 'others' | 'recordSender'>
   readonly core: Pick<RaftCore, 'setPaces'>
 }
 
-/** Keeps the core's paces equal to what the transport says. */
-export class Lines {
-  readonly #components: LinesComponents
-  #lookedMs = Number.NEGATIVE_INFINITY
-  /** Whether the core knows of any pace. */
+/** Keeps the core's paces in sync with the transport's link timings. */
+export class LinkTimings {
+  readonly #components: LinkTimingsComponents
+  #polledMs = Number.NEGATIVE_INFINITY
+  /** Whether the core currently has a pace for any peer. */
   #isPaced = false
 
-  constructor(components: LinesComponents) {
+  constructor(components: LinkTimingsComponents) {
     this.#components = components
   }
 
-  /** To be called before each tick, and before a vote. */
-  look({ tickMs }: Pick<ResolvedRaftOptions, 'tickMs'>): void {
+  /** Polls the transport. Call before each tick and before handling a vote request. */
+  poll({ tickMs }: Pick<ResolvedRaftOptions, 'tickMs'>): void {
     const { clock, transport, members, core } = this.#components
     const nowMs = clock.monotonicMs()
-    if (transport.line === undefined || nowMs - this.#lookedMs < LOOK_MS) return
-    this.#lookedMs = nowMs
+    if (transport.line === undefined || nowMs - this.#polledMs < POLL_INTERVAL_MS) return
+    this.#polledMs = nowMs
     const paces = new Map<PeerId, Pace>()
     for (const peer of members.others) {
       const line = this.#line(peer)
       if (line.lateMs === 0 && line.beatMs === 0 && line.watched === undefined) continue
-      paces.set(members.recordSender(peer), paceOf(line, tickMs))
+      paces.set(members.recordSender(peer), toPace(line, tickMs))
     }
     if (paces.size > 0 || this.#isPaced) core.setPaces(paces)
     this.#isPaced = paces.size > 0
   }
 
-  /** How much longer than others `peer` may be silent, milliseconds. */
+  /** Returns the extra time for which `peer` may be silent. */
   allowanceMs(peer: ServerId): number {
     const { lateMs, beatMs, watched } = this.#line(peer)
     return watched === undefined ? lateMs + MISSED_HEARTBEATS_MAX * beatMs : lateMs
   }
 
-  /** When anything came from `peer`, monotonic milliseconds; undefined where nobody watches. */
+  /** Returns the monotonic time of the last traffic from `peer`; `undefined` if not monitored. */
   heardMs(peer: ServerId): number | undefined {
     const { watched } = this.#line(peer)
     return watched && this.#components.clock.monotonicMs() - watched.silentMs
   }
 
-  /** The latest that any member may be, milliseconds. */
+  /** The largest delay allowance of any peer. */
   get lateMs(): number {
     return Math.max(0, ...this.#components.members.others.map((peer) => this.#line(peer).lateMs))
   }
@@ -72,7 +71,7 @@ export class Lines {
 
 const FAST: Line = { lateMs: 0, beatMs: 0 }
 
-function paceOf({ lateMs, beatMs, watched }: Line, tickMs: number): Pace {
+function toPace({ lateMs, beatMs, watched }: Line, tickMs: number): Pace {
   const pace = { lateTicks: Math.ceil(lateMs / tickMs), beatTicks: Math.ceil(beatMs / tickMs) }
   if (watched === undefined) return pace
   const silentTicks = Math.floor(watched.silentMs / tickMs)
