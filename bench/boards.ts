@@ -1,13 +1,13 @@
 /**
- * Three managers, each with the memory and the share of a processor that a small board has: the time
- * until they answer, until three replicas run, and until a large image is loaded. The daemons are in
- * control groups of version 1; commands are given from outside of them.
+ * Runs three managers, each limited to the memory and CPU share of a small board. Measures the time
+ * until they respond, until three replicas are running, and until a large image is loaded. The
+ * daemons run in v1 cgroups, and the commands run outside them.
  */
 import { randomBytes } from 'node:crypto'
 import { existsSync, mkdirSync, readFileSync, rmdirSync, writeFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { makeDemoImage } from '../scripts/make-image.ts'
-import { HELP, parseCommandLine, refuse } from '../scripts/usage.ts'
+import { HELP, parseCommandLine, exitWithError } from '../scripts/usage.ts'
 import { SKEIN, api, skeinOk } from '../scripts/daemon-process.ts'
 import { IMAGE, TestSwarm } from '../cluster-tests/harness/swarm.ts'
 
@@ -16,21 +16,21 @@ const SUBNET = 61
 const PERIOD_US = 100_000
 const MEBIBYTE = 1024 ** 2
 const CGROUPS = '/sys/fs/cgroup'
-/** Long enough to see by how much a limit is missed. */
-const PATIENCE_MS = 300_000
+/** Generous, so that a slow run still produces a measurement. */
+const TIMEOUT_MS = 300_000
 
 const USAGE = `Usage: node bench/boards.ts [OPTION...]
 
-Times three managers on small boards. Needs root and control groups of version 1.
+Time three managers on simulated small boards. Requires root and cgroup v1.
 
-  --program FILE   what runs: ./skein (default) or an executable of it
-  --memory MIB     of a board (default: 128)
-  --percent N      of one processor's time that a board has (default: 15)
-  --image MIB      size of the image that is loaded (default: 100)
-  -h, --help       this text
+  --program FILE   Program to run: ./skein (default) or a single executable
+  --memory MIB     Memory per board (default: 128)
+  --percent N      CPU per board, as a percentage of one core (default: 15)
+  --image MIB      Size of the image to load (default: 100)
+  -h, --help       Show this help
 `
 
-/** A control group with the limits of a board. */
+/** A cgroup with the resource limits of a board. */
 class Board implements Disposable {
   readonly #folders: readonly string[]
 
@@ -42,13 +42,13 @@ class Board implements Disposable {
     this.#write('cpu.cfs_quota_us', (PERIOD_US * percent) / 100)
   }
 
-  /** What starts a program on the board. */
+  /** Command prefix that runs a program in this cgroup. */
   get wrapper(): readonly string[] {
     const enter = this.#folders.map((folder) => `echo $$ >${folder}/cgroup.procs`).join('; ')
     return ['sh', '-c', `${enter}; exec "$@"`, 'sh']
   }
 
-  /** Memory that cannot be given back, and how often a process was ended for want of more. */
+  /** Unreclaimable memory in use, and the number of OOM kills. */
   get memory(): { readonly usedMib: number; readonly killed: number } {
     const value = (file: string, name: string): number =>
       Number(new RegExp(`^${name} (\\d+)`, 'm').exec(this.#read(file))?.[1] ?? 0)
@@ -65,7 +65,7 @@ class Board implements Disposable {
 
   #path(file: string): string {
     const found = this.#folders.map((folder) => join(folder, file)).find((path) => existsSync(path))
-    return found ?? refuse(`control groups: there is no ${file}`)
+    return found ?? exitWithError(`cgroup: ${file} not found`)
   }
 
   #write(file: string, value: number): void {
@@ -77,29 +77,29 @@ class Board implements Disposable {
   }
 }
 
-async function timed(what: string, work: () => Promise<unknown>): Promise<void> {
-  const began = performance.now()
+async function timed(label: string, work: () => Promise<unknown>): Promise<void> {
+  const startMs = performance.now()
   await work()
-  process.stdout.write(`${what}: ${((performance.now() - began) / 1_000).toFixed(1)} s\n`)
+  process.stdout.write(`${label}: ${((performance.now() - startMs) / 1_000).toFixed(1)} s\n`)
 }
 
 async function measure(swarm: TestSwarm, boards: readonly Board[], mib: number): Promise<void> {
   const first = swarm.node(0)
-  await timed(`${BOARDS} daemons answer`, () => swarm.start())
-  await timed(`${BOARDS} managers`, () => swarm.form(BOARDS))
-  await timed('a small image', () => swarm.loadImage())
-  await timed(`${BOARDS} replicas`, async () => {
+  await timed(`start ${BOARDS} daemons`, () => swarm.start())
+  await timed(`form a swarm of ${BOARDS} managers`, () => swarm.form(BOARDS))
+  await timed('load a small image', () => swarm.loadImage())
+  await timed(`start ${BOARDS} replicas`, async () => {
     const specification = {
       Name: 'web',
       TaskTemplate: { ContainerSpec: { Image: IMAGE }, Placement: { MaxReplicas: 1 } },
       Mode: { Replicated: { Replicas: BOARDS } },
     }
     await api(first.socket, 'POST', '/services/create', specification)
-    await swarm.untilRunning(first, BOARDS, PATIENCE_MS)
+    await swarm.untilRunning(first, BOARDS, TIMEOUT_MS)
   })
   const output = join(swarm.directory, 'large.tar')
   await makeDemoImage({ output, tag: 'large:1', content: randomBytes(mib * MEBIBYTE) })
-  await timed(`an image of ${mib} MiB`, () => skeinOk(first, 'image', 'load', '--input', output))
+  await timed(`load a ${mib} MiB image`, () => skeinOk(first, 'image', 'load', '--input', output))
   process.stdout.write(`memory: ${JSON.stringify(boards.map(({ memory }) => memory))}\n`)
 }
 
@@ -114,7 +114,7 @@ async function main(): Promise<void> {
     },
   })
   if (!existsSync(join(CGROUPS, 'memory/memory.limit_in_bytes'))) {
-    refuse(`${CGROUPS}/memory has no control groups of version 1`)
+    exitWithError(`${CGROUPS}/memory is not a cgroup v1 hierarchy`)
   }
   const size = { memoryMib: Number(values.memory), percent: Number(values.percent) }
   using groups = new DisposableStack()

@@ -1,22 +1,22 @@
-/** A comparison of peers: the options of its command line, its results, and their table. */
+/** Command-line options and result tables for the benchmarks that compare Skein with Docker. */
 import { parseArgs } from 'node:util'
 import type { PeerName } from './peer.ts'
 import { markdownTable, rangeText, summarise } from './statistics.ts'
 
-/** What was given on the command line. */
 interface ComparisonOptions<K extends string> {
   readonly peers: readonly PeerName[]
-  /** All numbers of an option. */
+  /** Returns all values of an option. */
   readonly numbers: (name: K) => readonly number[]
-  /** The first number of an option. */
+  /** Returns the first value of an option. */
   readonly count: (name: K) => number
 }
 
 /**
- * Reads `--peers skein,docker` and options of positive integers, `--tasks 1,10`, from the command
- * line; `defaults` are what they are if not given. @throws on other options and other values
+ * Parses `--peers skein,docker` and the options named in `defaults`, each of which takes a list of
+ * positive integers, such as `--tasks 1,10`.
+ * @throws on an unknown option or an invalid value
  */
-export function readComparison<K extends string>(
+export function parseComparisonOptions<K extends string>(
   defaults: Readonly<Record<K, string>>,
 ): ComparisonOptions<K> {
   const texts: Readonly<Record<string, string>> = { peers: 'skein,docker', ...defaults }
@@ -34,27 +34,30 @@ export function readComparison<K extends string>(
 }
 
 function peerName(name: string): PeerName {
-  if (name !== 'skein' && name !== 'docker') throw new Error(`peer "${name}": is unknown`)
+  if (name !== 'skein' && name !== 'docker')
+    throw new Error(`peer "${name}": must be skein or docker`)
   return name
 }
 
 function positiveInteger(text: string): number {
   const value = Number(text)
-  if (!Number.isInteger(value) || value < 1) throw new Error(`"${text}": is no positive integer`)
+  if (!Number.isInteger(value) || value < 1) throw new Error(`"${text}": not a positive integer`)
   return value
 }
 
-/** What was measured, by name, then by peer. */
+/** Measurements, grouped by label and then by peer. */
 export class Results {
   readonly #values = new Map<string, Map<PeerName, number[]>>()
 
-  add(what: string, peer: PeerName, value: number): void {
-    const byPeer = this.#values.get(what) ?? new Map<PeerName, number[]>()
-    this.#values.set(what, byPeer)
+  add(label: string, peer: PeerName, value: number): void {
+    const byPeer = this.#values.get(label) ?? new Map<PeerName, number[]>()
+    this.#values.set(label, byPeer)
     byPeer.set(peer, [...(byPeer.get(peer) ?? []), value])
   }
 
-  /** Medians and ranges, shown as so many parts of a unit; of both peers their ratio, too. */
+  /**
+   * Renders medians and ranges, divided by `divisor`, and the ratio if both peers were measured.
+   */
   table(peers: readonly PeerName[], { divisor = 1, unit = '' } = {}): string {
     const both = peers.includes('skein') && peers.includes('docker')
     const heading = [
@@ -62,13 +65,13 @@ export class Results {
       ...peers.map((peer) => `${peer}: median (min–max)`),
       ...(both ? ['ratio'] : []),
     ]
-    const rows = [...this.#values].map(([what, byPeer]) => {
+    const rows = [...this.#values].map(([label, byPeer]) => {
       const summaryOf = (peer: PeerName): ReturnType<typeof summarise> =>
         summarise(byPeer.get(peer) ?? [])
       const cells = peers.map((peer) => rangeText(summaryOf(peer), divisor, unit))
-      if (!both) return [what, ...cells]
+      if (!both) return [label, ...cells]
       const [ours, theirs] = [summaryOf('skein').median, summaryOf('docker').median]
-      return [what, ...cells, theirs === 0 ? '–' : `${(ours / theirs).toFixed(2)}×`]
+      return [label, ...cells, theirs === 0 ? '–' : `${(ours / theirs).toFixed(2)}×`]
     })
     return markdownTable([heading, ...rows])
   }

@@ -1,6 +1,6 @@
 /**
- * One daemon process of a peer: start until its API answers, stop, and clean up what is left. Only
- * processes whose command line names the peer's own directory are ever touched.
+ * Starts, stops and cleans up after a peer's daemon. It only ever touches processes whose command
+ * line contains the peer's own directory.
  */
 import { spawn } from 'node:child_process'
 import type { ChildProcess } from 'node:child_process'
@@ -12,17 +12,16 @@ import { processesOf, removeCgroups, unmountBelow } from './process-table.ts'
 
 const START_DEADLINE_MS = 60_000
 const STOP_DEADLINE_MS = 60_000
-/** How often a starting daemon is asked; the resolution of start-up times. */
+/** Polling interval during startup, and therefore the resolution of startup times. */
 const START_POLL_MS = 5
 
-/** How a daemon is started. */
 interface DaemonCommand {
   readonly file: string
   readonly args: readonly string[]
   readonly env?: Readonly<Record<string, string>>
 }
 
-/** A daemon that answers on a unix socket. */
+/** A daemon that serves the Engine API on a Unix socket. */
 export class Daemon {
   readonly client: EngineClient
   readonly #directory: string
@@ -36,15 +35,15 @@ export class Daemon {
     this.client = new EngineClient(socketPath)
   }
 
-  /** Milliseconds of the last start. */
+  /** Duration of the most recent startup. */
   get startupMs(): number {
     return this.#startupMs
   }
 
-  /** @throws with the end of the daemon's log when it ends or does not answer */
+  /** @throws if the daemon exits or does not respond; the message includes the tail of its log */
   async start(): Promise<void> {
     const log = openSync(this.#logPath, 'a')
-    const beganMs = performance.now()
+    const startMs = performance.now()
     const child = spawn(this.#command.file, this.#command.args, {
       stdio: ['ignore', log, log],
       env: { ...process.env, ...this.#command.env },
@@ -54,34 +53,36 @@ export class Daemon {
     await once(child, 'spawn')
     try {
       const timing = { everyMs: START_POLL_MS, deadlineMs: START_DEADLINE_MS }
-      await poll('start of the daemon', timing, async () => {
-        if (hasEnded(child)) throw new Error('the daemon ended at once')
+      await poll('daemon startup', timing, async () => {
+        if (hasExited(child)) throw new Error('the daemon exited during startup')
         return (await this.client.ping()) || undefined
       })
     } catch (error) {
-      throw new Error(`${this.#command.file}: does not start:\n${this.#logEnd()}`, { cause: error })
+      throw new Error(`${this.#command.file}: failed to start:\n${this.#logTail()}`, {
+        cause: error,
+      })
     }
-    this.#startupMs = performance.now() - beganMs
+    this.#startupMs = performance.now() - startMs
   }
 
-  /** SIGTERM and, after the deadline, SIGKILL. */
+  /** Sends SIGTERM, then SIGKILL if the daemon is still running at the deadline. */
   async stop(): Promise<void> {
     const child = this.#child
     this.#child = undefined
-    if (child === undefined || hasEnded(child)) return
+    if (child === undefined || hasExited(child)) return
     child.kill('SIGTERM')
-    const overdue = setTimeout(() => child.kill('SIGKILL'), STOP_DEADLINE_MS)
+    const killTimer = setTimeout(() => child.kill('SIGKILL'), STOP_DEADLINE_MS)
     await once(child, 'exit')
-    clearTimeout(overdue)
+    clearTimeout(killTimer)
   }
 
-  /** Stops the daemon, ends what it left, unmounts, deletes the directory. */
+  /** Stops the daemon, then removes its leftover processes, mounts, cgroups and directory. */
   async remove(): Promise<void> {
     await this.stop()
     this.client.close()
-    const left = processesOf(this.#directory)
-    for (const { pid } of left) killIfThere(pid)
-    await poll('end of what is left', { everyMs: 50, deadlineMs: 10_000 }, () =>
+    const leftovers = processesOf(this.#directory)
+    for (const { pid } of leftovers) killIfRunning(pid)
+    await poll('exit of leftover processes', { everyMs: 50, deadlineMs: 10_000 }, () =>
       Promise.resolve(processesOf(this.#directory).length === 0 || undefined),
     )
     unmountBelow(this.#directory)
@@ -93,13 +94,13 @@ export class Daemon {
     return join(this.#directory, 'daemon.log')
   }
 
-  #logEnd(): string {
+  #logTail(): string {
     return readFileSync(this.#logPath, 'utf8').split('\n').slice(-20).join('\n')
   }
 }
 
-/** SIGKILL to a process that may be gone already. */
-export function killIfThere(pid: number): void {
+/** Sends SIGKILL to a process that may already have exited. */
+export function killIfRunning(pid: number): void {
   try {
     process.kill(pid, 'SIGKILL')
   } catch (error) {
@@ -107,6 +108,6 @@ export function killIfThere(pid: number): void {
   }
 }
 
-function hasEnded(child: ChildProcess): boolean {
+function hasExited(child: ChildProcess): boolean {
   return child.exitCode !== null || child.signalCode !== null
 }

@@ -1,8 +1,8 @@
 /**
- * dockerd (Debian's `docker.io`) as a peer: its own network and mount
- * namespaces, data, sockets, cgroups and containerd, so
- * that it meets no other Docker of the machine. `DOCKER_SERVICE_PREFER_OFFLINE_IMAGE` keeps it from
- * asking a registry that it cannot reach before each task: its best case.
+ * Runs dockerd (Debian's `docker.io`) as a peer. It gets its own network and mount namespaces,
+ * data, sockets, cgroups and containerd, so it cannot interfere with any other Docker on the
+ * machine. `DOCKER_SERVICE_PREFER_OFFLINE_IMAGE` stops it from querying an unreachable registry
+ * before each task, which is its best case.
  */
 import { mkdirSync, mkdtempSync, writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
@@ -12,18 +12,17 @@ import type { Peer } from './peer.ts'
 
 const DOCKERD = '/usr/sbin/dockerd'
 
-/**
- * dockerd writes a key to `/etc/docker` whatever its options say; here that is a directory of ours.
- */
+/** dockerd always writes a key to `/etc/docker`, so a private directory is mounted there. */
 const SCRIPT = `etc=$1; shift
   ip link set lo up && mkdir -p /etc/docker && mount --bind "$etc" /etc/docker &&
   exec ${DOCKERD} "$@"`
 
-/** Where the swarm listens, inside the namespace. */
+/** The swarm's listen address inside the namespace. */
 const LISTEN_ADDRESS = '127.0.0.1:2377'
 
 /**
- * Starts dockerd below `parent` and makes it a manager. @throws when `docker.io` is not installed
+ * Starts dockerd in a directory under `parent` and makes it a manager.
+ * @throws if `docker.io` is not installed
  */
 export async function startDocker(parent: string): Promise<Peer> {
   const directory = mkdtempSync(join(parent, 'docker-'))

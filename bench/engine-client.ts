@@ -1,21 +1,22 @@
 /**
- * The client that drives every peer: Docker Engine API over a unix socket, a connection for
- * each request (a kept one may be closed by the peer in the moment of its next use). One client for
- * all, so that what differs is the peer.
+ * A Docker Engine API client over a Unix socket. Every peer is driven by this same client, so that
+ * differences come from the peers. Each request opens a new connection, because a peer may close an
+ * idle one just as it is reused.
  */
 import { Agent, request } from 'node:http'
 import type { IncomingMessage } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { z } from 'zod'
 
-/** Version of the API that all peers speak; below it dockerd asks a registry for each create. */
+/**
+ * An API version that all peers support. With older ones, dockerd queries a registry per create.
+ */
 const API_VERSION = 'v1.41'
 
-/** Longest wait for one answer, milliseconds. */
-const ANSWER_TIMEOUT_MS = 60_000
+const RESPONSE_TIMEOUT_MS = 60_000
 
-/** Most bytes of an answer that is kept; `GET /tasks` of 50 tasks takes about 100 KiB. */
-const ANSWER_BYTES_MAX = 32 * 1024 * 1024
+/** Maximum response size. `GET /tasks` returns about 100 KiB for 50 tasks. */
+const RESPONSE_BYTES_MAX = 32 * 1024 * 1024
 
 const taskSchema = z.object({
   ID: z.string(),
@@ -27,17 +28,15 @@ const taskSchema = z.object({
   }),
 })
 
-/** A task as `GET /tasks` lists it, as far as the benchmarks look. */
+/** The fields of a task in `GET /tasks` that the benchmarks use. */
 export type EngineTask = z.infer<typeof taskSchema>
 
-/** A service to create. */
 interface ServiceRequest {
   readonly name: string
   readonly image: string
   readonly replicas: number
 }
 
-/** Docker's Engine API on one socket. */
 export class EngineClient {
   readonly #socketPath: string
   readonly #agent = new Agent({ keepAlive: false })
@@ -46,13 +45,13 @@ export class EngineClient {
     this.#socketPath = socketPath
   }
 
-  /** Whether the API answers. */
+  /** Returns whether the API responds. */
   async ping(): Promise<boolean> {
     try {
       await this.#send('GET', '/_ping')
       return true
     } catch {
-      // Any failure means the same while a daemon starts: not yet.
+      // While a daemon is starting, any failure means that it is not ready yet.
       return false
     }
   }
@@ -63,20 +62,21 @@ export class EngineClient {
     await this.#send('POST', '/swarm/init', JSON.stringify(body))
   }
 
-  /** Leaves the swarm and ends its tasks. */
+  /** Leaves the swarm, which stops its tasks. */
   async leaveSwarm(): Promise<void> {
     await this.#send('POST', '/swarm/leave?force=1')
   }
 
-  /** Loads a docker-archive tar. @throws when the peer's stream says an error */
+  /**
+   * Loads a docker-archive tar.
+   * @throws if the progress stream reports an error
+   */
   async loadImage(tar: Buffer): Promise<void> {
-    const answer = await this.#send('POST', '/images/load?quiet=1', tar, 'application/x-tar')
-    if (answer.includes('"errorDetail"')) throw new Error(`image load: ${answer}`)
+    const response = await this.#send('POST', '/images/load?quiet=1', tar, 'application/x-tar')
+    if (response.includes('"errorDetail"')) throw new Error(`image load: ${response}`)
   }
 
-  /**
-   * Creates a service whose tasks sleep; a task that dies is replaced without delay. Gives its id.
-   */
+  /** Creates a service whose tasks sleep and are restarted without delay. Returns its ID. */
   async createService(service: ServiceRequest): Promise<string> {
     const body = {
       Name: service.name,
@@ -90,15 +90,15 @@ export class EngineClient {
       },
       Mode: { Replicated: { Replicas: service.replicas } },
     }
-    const answer = await this.#send('POST', '/services/create', JSON.stringify(body))
-    return z.object({ ID: z.string() }).parse(JSON.parse(answer)).ID
+    const response = await this.#send('POST', '/services/create', JSON.stringify(body))
+    return z.object({ ID: z.string() }).parse(JSON.parse(response)).ID
   }
 
   async removeService(id: string): Promise<void> {
     await this.#send('DELETE', `/services/${id}`)
   }
 
-  /** All tasks of a service, old ones too. */
+  /** Returns all tasks of a service, including finished ones. */
   async tasks(serviceId: string): Promise<readonly EngineTask[]> {
     const filters = encodeURIComponent(JSON.stringify({ service: [serviceId] }))
     return z
@@ -106,10 +106,10 @@ export class EngineClient {
       .parse(JSON.parse(await this.#send('GET', `/tasks?filters=${filters}`)))
   }
 
-  /** The peer's own name for its version. */
+  /** Returns the version that the peer reports. */
   async version(): Promise<string> {
-    const answer = await this.#send('GET', '/version')
-    return z.object({ Version: z.string() }).parse(JSON.parse(answer)).Version
+    const response = await this.#send('GET', '/version')
+    return z.object({ Version: z.string() }).parse(JSON.parse(response)).Version
   }
 
   close(): void {
@@ -130,10 +130,12 @@ export class EngineClient {
           : { 'content-type': type, 'content-length': Buffer.byteLength(body) }
       const outgoing = request(
         { socketPath: this.#socketPath, agent: this.#agent, method, path: prefix + path, headers },
-        (answer) => resolve(collect(answer, `${method} ${path}`)),
+        (response) => resolve(readBody(response, `${method} ${path}`)),
       )
-      outgoing.setTimeout(ANSWER_TIMEOUT_MS, () =>
-        outgoing.destroy(new Error(`${method} ${path}: no answer in ${ANSWER_TIMEOUT_MS} ms`)),
+      outgoing.setTimeout(RESPONSE_TIMEOUT_MS, () =>
+        outgoing.destroy(
+          new Error(`${method} ${path}: no response within ${RESPONSE_TIMEOUT_MS} ms`),
+        ),
       )
       outgoing.once('error', (cause) => reject(new Error(`${method} ${path}: failed`, { cause })))
       outgoing.end(body)
@@ -141,21 +143,24 @@ export class EngineClient {
   }
 }
 
-async function collect(answer: IncomingMessage, what: string): Promise<string> {
+async function readBody(response: IncomingMessage, description: string): Promise<string> {
   let text = ''
-  answer.setEncoding('utf8')
-  for await (const chunk of answer) {
+  response.setEncoding('utf8')
+  for await (const chunk of response) {
     text += String(chunk)
-    if (text.length > ANSWER_BYTES_MAX) throw new Error(`${what}: the answer is too long`)
+    if (text.length > RESPONSE_BYTES_MAX) throw new Error(`${description}: response too large`)
   }
-  const status = answer.statusCode ?? 0
-  if (status >= 400) throw new Error(`${what}: ${status} ${text.trim()}`)
+  const status = response.statusCode ?? 0
+  if (status >= 400) throw new Error(`${description}: ${status} ${text.trim()}`)
   return text
 }
 
-/** Calls `probe` every `everyMs` until it gives a value. @throws when none comes in time */
+/**
+ * Calls `probe` every `everyMs` until it returns a value.
+ * @throws if the deadline passes first
+ */
 export async function poll<T>(
-  what: string,
+  description: string,
   timing: { readonly everyMs: number; readonly deadlineMs: number },
   probe: () => Promise<T | undefined>,
 ): Promise<T> {
@@ -163,7 +168,8 @@ export async function poll<T>(
   for (;;) {
     const value = await probe()
     if (value !== undefined) return value
-    if (performance.now() > endMs) throw new Error(`${what}: not within ${timing.deadlineMs} ms`)
+    if (performance.now() > endMs)
+      throw new Error(`${description}: timed out after ${timing.deadlineMs} ms`)
     await sleep(timing.everyMs)
   }
 }

@@ -1,18 +1,18 @@
 /**
- * What one idle manager node costs: resident memory (RSS) and proportional memory (PSS, which
- * counts a shared page once) of all of a peer's processes with no and with some tasks, CPU time
- * while idle, and the time from the start of the daemon until its API answers. The containers' own
- * processes do not count; what holds them (conmon, containerd-shim) does.
+ * Measures the footprint of one idle manager, with and without tasks: resident memory (RSS),
+ * proportional memory (PSS, which counts a shared page once) and CPU time across all of a peer's
+ * processes. It also measures the time from starting the daemon until its API responds. Container
+ * monitors (conmon, containerd-shim) are included, but the containers' own processes are not.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { Results, readComparison } from './comparison.ts'
+import { Results, parseComparisonOptions } from './comparison.ts'
 import { poll } from './engine-client.ts'
 import { BENCH_IMAGE } from './image.ts'
 import type { Peer, PeerName } from './peer.ts'
 import { cpuSecondsOf, memoryOf, processesOf } from './process-table.ts'
-import { progress, record, recordSetting, withPeers } from './session.ts'
+import { progress, record, recordEnvironment, withPeers } from './session.ts'
 
-/** Quiet time before memory is read, milliseconds. */
+/** Idle time before memory is read. */
 const SETTLE_MS = 10_000
 const TIMING = { everyMs: 100, deadlineMs: 120_000 }
 
@@ -24,7 +24,11 @@ interface Options {
 }
 
 function readOptions(): Options {
-  const { peers, numbers, count } = readComparison({ tasks: '10', rounds: '3', starts: '3' })
+  const { peers, numbers, count } = parseComparisonOptions({
+    tasks: '10',
+    rounds: '3',
+    starts: '3',
+  })
   return { peers, tasks: numbers('tasks'), rounds: count('rounds'), starts: count('starts') }
 }
 
@@ -33,9 +37,9 @@ async function run(options: Options): Promise<void> {
   await withPeers(async (start) => {
     for (let round = 1; round <= options.rounds; round += 1) {
       for (const name of round % 2 === 1 ? options.peers : options.peers.toReversed()) {
-        // Alone on the machine: a second peer would share pages and take CPU time.
+        // Run one peer at a time, because a second one would share pages and use CPU time.
         const peer = await start(name)
-        if (round === 1) await recordSetting([peer])
+        if (round === 1) await recordEnvironment([peer])
         progress(`round ${round}: ${name}`)
         await measure(peer, options, results)
         await peer.stop()
@@ -46,7 +50,7 @@ async function run(options: Options): Promise<void> {
 }
 
 async function measure(peer: Peer, options: Options, results: Results): Promise<void> {
-  add(results, peer, { 'first start, s': peer.startupMs() / 1_000 })
+  add(results, peer, { 'First start (s)': peer.startupMs() / 1_000 })
   await measureMemory(peer, 0, results)
   for (const count of options.tasks) {
     const id = await peer.client.createService({
@@ -60,14 +64,14 @@ async function measure(peer: Peer, options: Options, results: Results): Promise<
     })
     await measureMemory(peer, count, results)
     await peer.client.removeService(id)
-    await poll(`end of ${count} tasks`, TIMING, async () => {
-      const left = processesOf(peer.directory).filter(holdsContainer).length
-      return left === 0 || undefined
+    await poll(`removal of ${count} tasks`, TIMING, async () => {
+      const remaining = processesOf(peer.directory).filter(isContainerMonitor).length
+      return remaining === 0 || undefined
     })
   }
   for (let i = 0; i < options.starts; i += 1) {
     await peer.restart()
-    add(results, peer, { 'start again, s': peer.startupMs() / 1_000 })
+    add(results, peer, { 'Restart as a manager (s)': peer.startupMs() / 1_000 })
   }
 }
 
@@ -90,9 +94,9 @@ async function measureMemory(peer: Peer, tasks: number, results: Results): Promi
   }
   record({ peer: peer.name, what: 'programs', tasks, programs })
   add(results, peer, {
-    [`RSS with ${tasks} tasks, MiB`]: rssMiB,
-    [`PSS with ${tasks} tasks, MiB`]: pssMiB,
-    [`CPU with ${tasks} tasks, ms per s`]: cpu,
+    [`RSS, ${tasks} tasks (MiB)`]: rssMiB,
+    [`PSS, ${tasks} tasks (MiB)`]: pssMiB,
+    [`CPU, ${tasks} tasks (ms/s)`]: cpu,
   })
 }
 
@@ -100,9 +104,9 @@ function cpuSeconds(peer: Peer): number {
   return processesOf(peer.directory).reduce((sum, { pid }) => sum + (cpuSecondsOf(pid) ?? 0), 0)
 }
 
-/** Whether a process stands for a container that is not wholly gone. */
-function holdsContainer(one: { readonly program: string }): boolean {
-  return one.program === 'conmon' || one.program.startsWith('containerd-shim')
+/** Returns whether a process is a container monitor, which runs until its container is gone. */
+function isContainerMonitor(entry: { readonly program: string }): boolean {
+  return entry.program === 'conmon' || entry.program.startsWith('containerd-shim')
 }
 
 function add(results: Results, peer: Peer, values: Readonly<Record<string, number>>): void {

@@ -1,17 +1,17 @@
 /**
- * The image that all peers run, made on the spot: one layer with a static busybox and its applets'
- * links, as a docker-archive tar. About 2 MB, so that what is measured is the orchestrator.
+ * Builds the image that all peers run: a docker-archive with one layer that contains a static
+ * BusyBox and links to its applets. It is only about 2 MB, so the benchmarks measure the
+ * orchestrator rather than image handling.
  */
 import { createHash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 
-/** The image's name in the peers. */
 export const BENCH_IMAGE = 'skein-bench:1'
 
 const BUSYBOX_PATHS = ['/bin/busybox', '/usr/bin/busybox']
 const APPLETS = ['sh', 'sleep', 'true']
 const BLOCK_BYTES = 512
-/** ELF program header type of the dynamic loader's path: what a static program lacks. */
+/** ELF program header type for the dynamic loader's path. Static programs do not have one. */
 const PT_INTERP = 3
 
 interface TarEntry {
@@ -23,7 +23,10 @@ interface TarEntry {
   readonly target?: string
 }
 
-/** The image as a docker-archive tar. @throws when the machine has no static busybox */
+/**
+ * Returns the image as a docker-archive tar.
+ * @throws if this machine has no static BusyBox
+ */
 export function benchImage(): Buffer {
   const layer = tar([
     { name: 'bin/', mode: 0o755, kind: '5' },
@@ -73,7 +76,7 @@ function readOptional(path: string): Buffer | undefined {
   }
 }
 
-/** Whether a little-endian ELF64 program asks for no dynamic loader. */
+/** Returns whether a little-endian ELF64 program runs without a dynamic loader. */
 function isStatic(elf: Buffer): boolean {
   const tableAt = Number(elf.readBigUInt64LE(32))
   const entryBytes = elf.readUInt16LE(54)
@@ -91,7 +94,7 @@ function sha256(data: Buffer): string {
   return createHash('sha256').update(data).digest('hex')
 }
 
-/** A ustar archive. */
+/** Builds a ustar archive. */
 function tar(entries: readonly TarEntry[]): Buffer {
   const parts = entries.flatMap((entry) => {
     const data = entry.data ?? Buffer.alloc(0)

@@ -1,18 +1,19 @@
-/** A daemon as a peer: started, manager of its own swarm, with the image; or cleaned up. */
+/**
+ * Turns a daemon into a peer: the only manager of its own swarm, with the benchmark image loaded.
+ */
 import type { Daemon } from './daemon.ts'
 import { benchImage } from './image.ts'
 import type { Peer, PeerName } from './peer.ts'
 
-/** What a peer is made of. */
 interface ManagerOptions {
   readonly name: PeerName
   readonly directory: string
   readonly daemon: Daemon
-  /** `127.0.0.1:2377`; also what the manager advertises. */
+  /** For example, `127.0.0.1:2377`. The manager also advertises this address. */
   readonly listenAddress: string
 }
 
-/** Starts the daemon and makes it a manager with the image. */
+/** Starts the daemon, creates a swarm and loads the image. Cleans up if any step fails. */
 export async function startManager(options: ManagerOptions): Promise<Peer> {
   const { name, directory, daemon, listenAddress } = options
   try {
@@ -34,7 +35,7 @@ export async function startManager(options: ManagerOptions): Promise<Peer> {
     },
     async stop() {
       try {
-        // Takes containers, devices and namespaces away, which outlive a daemon that only stops.
+        // Leaving removes containers, devices and namespaces, which would outlive the daemon.
         await daemon.client.leaveSwarm()
       } finally {
         await daemon.remove()

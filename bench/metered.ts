@@ -1,8 +1,9 @@
 /**
- * Bytes on metered links, headers included, with real daemons in network namespaces; run it as root.
+ * Measures traffic on metered links, including headers, with real daemons in network namespaces.
+ * Requires root.
  *
- * `node bench/metered.ts idle [--nodes 20] [--seconds 760]`: of one idle metered worker.
- * `node bench/metered.ts site [--nodes 6]`: of a leader whose workers are all behind one line.
+ * `node bench/metered.ts idle [--nodes 20] [--seconds 760]` measures one idle metered worker. `node
+ * bench/metered.ts site [--nodes 6]` measures a leader whose workers all share one link.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
@@ -10,8 +11,8 @@ import { skeinOk } from '../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../cluster-tests/harness/hosts.ts'
 import { IMAGE } from '../cluster-tests/harness/swarm.ts'
 
-/** After a change, until nothing more comes of it. */
-const REST_MS = 30_000
+/** Time for the traffic caused by a change to die down. */
+const SETTLE_MS = 30_000
 const REPLICAS = 12
 
 const { values, positionals } = parseArgs({
@@ -27,36 +28,36 @@ await swarm.form(isSite ? 1 : 3)
 const first = swarm.node(0)
 const bytesOf = (index: number): number => hosts.bytes(index, 'tx') + hosts.bytes(index, 'rx')
 
-/** Labels the nodes from this index on. */
+/** Adds a label to every node from index `from` onwards. */
 async function label(from: number, text: string): Promise<void> {
   for (const { options } of swarm.daemons.slice(from)) {
     await skeinOk(first, 'node', 'update', '--label-add', text, options.name)
   }
-  await sleep(REST_MS)
+  await sleep(SETTLE_MS)
 }
 
-/** Bytes for a service whose tasks run on the leader. */
+/** Deploys a service whose tasks run on the leader, and returns the leader's traffic in bytes. */
 async function deploy(name: string): Promise<number> {
   const before = bytesOf(0)
-  const where = ['--replicas', String(REPLICAS), '--constraint', 'node.role==manager']
+  const placement = ['--replicas', String(REPLICAS), '--constraint', 'node.role==manager']
   const running = (await swarm.running(first)).length
-  await skeinOk(first, 'service', 'create', '--detach', '--name', name, ...where, IMAGE)
+  await skeinOk(first, 'service', 'create', '--detach', '--name', name, ...placement, IMAGE)
   await swarm.untilRunning(first, running + REPLICAS, 120_000)
   return bytesOf(0) - before
 }
 
 if (isSite) {
   await swarm.loadImage()
-  // The first service has copies of its image made.
+  // The first service also triggers image replication, so it is not measured.
   await deploy('first')
   await label(1, 'skein.link=metered')
-  process.stdout.write(`each by itself: ${await deploy('second')} bytes\n`)
+  process.stdout.write(`separate metered workers: ${await deploy('second')} bytes\n`)
   await label(1, 'skein.site=buoy')
-  process.stdout.write(`as one site: ${await deploy('third')} bytes\n`)
+  process.stdout.write(`workers labelled as one site: ${await deploy('third')} bytes\n`)
 } else {
   await label(size - 1, 'skein.link=metered')
   const [before, seconds] = [bytesOf(size - 1), Number(values.seconds)]
   await sleep(1_000 * seconds)
   const bits = (8 * (bytesOf(size - 1) - before)) / seconds
-  process.stdout.write(`one metered worker of ${size} nodes: ${bits.toFixed(0)} bit/s\n`)
+  process.stdout.write(`one idle metered worker in a swarm of ${size}: ${bits.toFixed(0)} bit/s\n`)
 }

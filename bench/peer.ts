@@ -1,18 +1,17 @@
-/** What the benchmarks need of an orchestrator that they measure. */
+/** The interface between the benchmarks and a peer, which is an orchestrator being measured. */
 import type { EngineClient } from './engine-client.ts'
 
-/** Names of the peers; `skein` is ours. */
 export type PeerName = 'skein' | 'docker'
 
-/** An orchestrator, started by the benchmark in a directory of its own, one manager node. */
+/** A single-manager orchestrator that the benchmark runs in a dedicated directory. */
 export interface Peer {
   readonly name: PeerName
-  /** Everything the peer writes is below; its processes have the path in their command lines. */
+  /** Contains all of the peer's files. This path appears in the command lines of its processes. */
   readonly directory: string
   readonly client: EngineClient
-  /** Milliseconds from the last start of the daemon's process until its API answered. */
+  /** Time from the daemon's most recent start until its API responded. */
   readonly startupMs: () => number
-  /** Stops the daemon, waits for its end and starts it on the same data. */
+  /** Stops the daemon, waits for it to exit, and starts it again with the same data. */
   restart(): Promise<void>
   /** Stops everything and deletes the directory. */
   stop(): Promise<void>

@@ -1,37 +1,35 @@
-/** What `/proc` says: processes of a peer, their memory, mounts below a directory. */
+/** Finds a peer's processes, resource usage and mounts through `/proc`. */
 import { execFileSync } from 'node:child_process'
 import { existsSync, readFileSync, readdirSync, rmdirSync } from 'node:fs'
 import { basename } from 'node:path'
 
 const CGROUPS = '/sys/fs/cgroup'
 
-/** A process of a peer. */
 interface PeerProcess {
   readonly pid: number
   /** Base name of the program. */
   readonly program: string
 }
 
-/** Memory of some processes, KiB. */
 interface Memory {
   readonly rssKiB: number
   readonly pssKiB: number
 }
 
-/** Processes whose command line names `directory`: a peer's own, not its containers' processes. */
+/** Returns processes whose command line contains `directory`. This excludes container processes. */
 export function processesOf(directory: string): PeerProcess[] {
   const found: PeerProcess[] = []
   for (const name of readdirSync('/proc')) {
     const pid = Number(name)
     if (!Number.isInteger(pid) || pid === process.pid) continue
-    const words = (readProc(`/proc/${name}/cmdline`) ?? '').split('\0')
-    if (!words.some((word) => word.includes(directory))) continue
-    found.push({ pid, program: basename(words[0] ?? '') })
+    const argv = (readProc(`/proc/${name}/cmdline`) ?? '').split('\0')
+    if (!argv.some((argument) => argument.includes(directory))) continue
+    found.push({ pid, program: basename(argv[0] ?? '') })
   }
   return found
 }
 
-/** RSS and PSS of a process; undefined when it is gone. */
+/** Returns the RSS and PSS of a process, or undefined if it has exited. */
 export function memoryOf(pid: number): Memory | undefined {
   const text = readProc(`/proc/${pid}/smaps_rollup`)
   if (text === undefined || text === '') return undefined
@@ -40,7 +38,7 @@ export function memoryOf(pid: number): Memory | undefined {
   return { rssKiB: field('Rss'), pssKiB: field('Pss') }
 }
 
-/** Whether the process runs (a zombie does not). */
+/** Returns whether the process exists and is not a zombie. */
 export function isAlive(pid: number): boolean {
   const stat = readProc(`/proc/${pid}/stat`)
   return stat !== undefined && !/\) Z /.test(stat)
@@ -64,7 +62,7 @@ export function removeCgroups(name: string): void {
   }
 }
 
-/** A file of `/proc`; undefined when the process is gone. */
+/** Reads a file in `/proc`. Returns undefined if the process has exited. */
 function readProc(path: string): string | undefined {
   try {
     return readFileSync(path, 'utf8')
@@ -76,10 +74,10 @@ function readProc(path: string): string | undefined {
   }
 }
 
-/** Clock ticks of `/proc/PID/stat` per second; Linux has fixed them at 100 for user space. */
+/** Clock ticks per second in `/proc/PID/stat`. Linux fixes this at 100 for user space. */
 const TICKS_PER_SECOND = 100
 
-/** CPU seconds that a process has used; undefined when it is gone. */
+/** Returns the CPU time that a process has used, or undefined if it has exited. */
 export function cpuSecondsOf(pid: number): number | undefined {
   const stat = readProc(`/proc/${pid}/stat`)
   if (stat === undefined) return undefined

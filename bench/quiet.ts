@@ -1,10 +1,10 @@
 /**
- * What idle swarms cost: the processor time of one daemon alone and of three in a swarm, how often
- * they wake up, and the bytes that each of the three sends and receives, headers included. Daemons
- * run in network namespaces; run it as root.
+ * Measures the cost of idle swarms of one and three nodes: each daemon's CPU time, wake-ups, and
+ * bytes sent and received, including headers. The daemons run in network namespaces, so this
+ * requires root.
  *
- * `node bench/quiet.ts [--rest 300] [--seconds 180] [--tasks 12] [--profile DIRECTORY]`. With
- * `--three` only three managers on a fast network; with `--first` those of the first release, too.
+ * `node bench/quiet.ts [--rest 300] [--seconds 180] [--tasks 12] [--profile DIRECTORY]`. `--three`
+ * measures only three managers on a fast network. `--first` also measures release 0.1.0.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
@@ -18,7 +18,7 @@ import { markdownTable } from './statistics.ts'
 
 const { values } = parseArgs({
   options: {
-    // V8 gives memory back in the first minutes after work; some work is done once a minute.
+    // V8 releases memory in the first minutes of idleness, and some work runs once a minute.
     rest: { type: 'string', default: '300' },
     seconds: { type: 'string', default: '180' },
     three: { type: 'boolean', default: false },
@@ -30,8 +30,8 @@ const { values } = parseArgs({
 const seconds = Number(values.seconds)
 const rows: string[][] = []
 
-/** Figures of the daemons that run, as rows of the table. */
-async function measure(what: string, hosts: TestHosts, swarm: HostSwarm): Promise<void> {
+/** Measures the running daemons and adds a table row for each. */
+async function measure(label: string, hosts: TestHosts, swarm: HostSwarm): Promise<void> {
   await sleep(1_000 * Number(values.rest))
   const leader = await swarm.leader()
   const read = (): readonly (readonly number[])[] =>
@@ -46,7 +46,7 @@ async function measure(what: string, hosts: TestHosts, swarm: HostSwarm): Promis
       return (value - (before[index]?.[at] ?? 0)) / seconds
     })
     const role = swarm.daemons[index] === leader ? 'leader' : 'follower'
-    const row = [what, role, (100 * cpu).toFixed(2), ...rest.map((value) => value.toFixed(0))]
+    const row = [label, role, (100 * cpu).toFixed(2), ...rest.map((value) => value.toFixed(0))]
     process.stderr.write(`${row.join(', ')}\n`)
     rows.push(row)
   }
@@ -57,7 +57,7 @@ const profiled =
 const env = { NODE_OPTIONS: [process.env['NODE_OPTIONS'] ?? '', ...profiled].join(' ').trim() }
 const settings = [0, 1, 2].map(() => ({ env }))
 
-/** Three managers with tasks; gives the first one. */
+/** Starts three managers with running tasks, and returns the first. */
 async function formThree(swarm: HostSwarm): Promise<Daemon> {
   await swarm.start()
   await swarm.form(3)
@@ -74,7 +74,7 @@ if (!values.three) {
   await using swarm = new HostSwarm(hosts, 1, settings)
   await swarm.start()
   await swarm.form(1)
-  await measure('one node', hosts, swarm)
+  await measure('single node', hosts, swarm)
   await swarm.node(0).kill('SIGTERM')
 }
 {
@@ -88,7 +88,7 @@ if (!values.three) {
     }
     await measure('three managers, metered', hosts, swarm)
   }
-  await Promise.all(swarm.daemons.map((one) => one.kill('SIGTERM')))
+  await Promise.all(swarm.daemons.map((item) => item.kill('SIGTERM')))
 }
 if (values.first) {
   const program = earlierRelease('0.1.0')
@@ -97,11 +97,11 @@ if (values.first) {
   await using swarm = new HostSwarm(
     hosts,
     3,
-    settings.map((one) => ({ ...one, program })),
+    settings.map((item) => ({ ...item, program })),
   )
   await formThree(swarm)
-  await measure('three managers of the first release', hosts, swarm)
-  await Promise.all(swarm.daemons.map((one) => one.kill('SIGTERM')))
+  await measure('three managers, release 0.1.0', hosts, swarm)
+  await Promise.all(swarm.daemons.map((item) => item.kill('SIGTERM')))
 }
-const heading = ['swarm', 'node', 'processor, %', 'wakes/s', 'sent, bytes/s', 'received, bytes/s']
+const heading = ['Swarm', 'Node', 'CPU (%)', 'Wake-ups/s', 'Sent (bytes/s)', 'Received (bytes/s)']
 process.stdout.write(`${markdownTable([heading, ...rows])}\n`)

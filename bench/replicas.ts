@@ -1,22 +1,22 @@
 /**
- * How fast replicas come: from `service create` until all run, and from the death of a container
- * until its replacement runs, for each peer in interleaved rounds of the same run, with the same
- * image. Death is SIGKILL of the container's main process. Both are seen through `GET /tasks`,
- * asked every `POLL_MS`.
+ * Measures the time from `service create` until all replicas are running, and from killing a
+ * container's main process with SIGKILL until its replacement is running. The peers use the same
+ * image and run in interleaved rounds. Both events are detected by polling `GET /tasks` every
+ * `POLL_MS`.
  */
-import { killIfThere } from './daemon.ts'
-import { Results, readComparison } from './comparison.ts'
+import { killIfRunning } from './daemon.ts'
+import { Results, parseComparisonOptions } from './comparison.ts'
 import { poll } from './engine-client.ts'
 import type { EngineTask } from './engine-client.ts'
 import { BENCH_IMAGE } from './image.ts'
 import type { Peer, PeerName } from './peer.ts'
 import { isAlive } from './process-table.ts'
-import { progress, record, recordSetting, withPeers } from './session.ts'
+import { progress, record, recordEnvironment, withPeers } from './session.ts'
 
 const POLL_MS = 20
 const DEADLINE_MS = 180_000
 const TIMING = { everyMs: POLL_MS, deadlineMs: DEADLINE_MS }
-/** Quiet time before each measurement, so that what the last one left is over. */
+/** Idle time before each measurement, so that the previous one does not affect it. */
 const SETTLE_MS = 1_000
 
 interface Options {
@@ -27,7 +27,7 @@ interface Options {
 }
 
 function readOptions(): Options {
-  const { peers, numbers, count } = readComparison({
+  const { peers, numbers, count } = parseComparisonOptions({
     replicas: '1,10,50',
     rounds: '5',
     deaths: '5',
@@ -39,10 +39,10 @@ async function run(options: Options): Promise<void> {
   await withPeers(async (start) => {
     const peers: Peer[] = []
     for (const name of options.peers) peers.push(await start(name))
-    await recordSetting(peers)
+    await recordEnvironment(peers)
     const results = new Results()
     for (let round = 1; round <= options.rounds; round += 1) {
-      // Every second round in the other order, so that neither always follows the other.
+      // Reverse the order every other round, so that neither peer always goes first.
       const order = round % 2 === 1 ? peers : peers.toReversed()
       for (const replicas of options.replicas) {
         for (const peer of order) {
@@ -51,8 +51,8 @@ async function run(options: Options): Promise<void> {
         }
       }
       for (const peer of order) {
-        progress(`round ${round}: ${peer.name}: ${options.deaths} deaths`)
-        await measureDeaths(peer, options.deaths, results)
+        progress(`round ${round}: ${peer.name}: killing ${options.deaths} containers`)
+        await measureReplacements(peer, options.deaths, results)
       }
     }
     process.stdout.write(`\n${results.table(options.peers, { divisor: 1_000, unit: 's' })}\n`)
@@ -63,7 +63,7 @@ async function measureReplicas(peer: Peer, replicas: number, results: Results): 
   await withService(peer, replicas, (createdMs, runningMs) => {
     add(results, {
       peer: peer.name,
-      what: `create ${replicas}`,
+      what: `Start ${replicas} replica(s)`,
       ms: runningMs,
       createMs: createdMs,
     })
@@ -71,26 +71,28 @@ async function measureReplicas(peer: Peer, replicas: number, results: Results): 
   })
 }
 
-async function measureDeaths(peer: Peer, deaths: number, results: Results): Promise<void> {
+async function measureReplacements(peer: Peer, deaths: number, results: Results): Promise<void> {
   await withService(peer, 1, async (_createdMs, _runningMs, serviceId) => {
     for (let i = 0; i < deaths; i += 1) {
       await settle()
       const [victim] = runningTasks(await peer.client.tasks(serviceId))
       if (victim === undefined) throw new Error('no running task to kill')
-      const beganMs = performance.now()
-      killIfThere(mainPid(victim))
+      const startMs = performance.now()
+      killIfRunning(mainPid(victim))
       await poll('the replacement', TIMING, async () => {
         const running = runningTasks(await peer.client.tasks(serviceId))
         return running.some((task) => task.ID !== victim.ID) || undefined
       })
-      add(results, { peer: peer.name, what: 'death', ms: performance.now() - beganMs })
+      add(results, {
+        peer: peer.name,
+        what: 'Replace a killed container',
+        ms: performance.now() - startMs,
+      })
     }
   })
 }
 
-/**
- * Creates a service, waits until all replicas run, calls `work`, removes it and waits for the end.
- */
+/** Creates a service, calls `work` once all replicas run, then removes it and waits for cleanup. */
 async function withService(
   peer: Peer,
   replicas: number,
@@ -98,31 +100,29 @@ async function withService(
 ): Promise<void> {
   await settle()
   const name = `bench-${replicas}-${Math.round(performance.now())}`
-  const beganMs = performance.now()
+  const startMs = performance.now()
   const id = await peer.client.createService({ name, image: BENCH_IMAGE, replicas })
-  const createdMs = performance.now() - beganMs
+  const createdMs = performance.now() - startMs
   const pids = new Set<number>()
   try {
     await poll(`${replicas} replicas of ${peer.name}`, TIMING, async () => {
       const running = runningTasks(await peer.client.tasks(id))
       return running.length >= replicas || undefined
     })
-    await work(createdMs, performance.now() - beganMs, id)
+    await work(createdMs, performance.now() - startMs, id)
     for (const task of runningTasks(await peer.client.tasks(id))) pids.add(mainPid(task))
   } finally {
     await peer.client.removeService(id)
   }
-  await poll(`end of the replicas of ${peer.name}`, TIMING, async () => {
+  await poll(`removal of the replicas of ${peer.name}`, TIMING, async () => {
     if ([...pids].some((pid) => isAlive(pid))) return undefined
-    const left = await tasksOrNone(peer, id)
-    return left === 0 || undefined
+    const remaining = await countRemainingTasks(peer, id)
+    return remaining === 0 || undefined
   })
 }
 
-/**
- * Tasks of a removed service that are listed still; a peer may say that there is no such service.
- */
-async function tasksOrNone(peer: Peer, serviceId: string): Promise<number> {
+/** Counts the tasks still listed for a removed service. A peer may respond with 404 instead. */
+async function countRemainingTasks(peer: Peer, serviceId: string): Promise<number> {
   try {
     return (await peer.client.tasks(serviceId)).length
   } catch (error) {
@@ -137,7 +137,7 @@ function runningTasks(tasks: readonly EngineTask[]): EngineTask[] {
 
 function mainPid(task: EngineTask): number {
   const pid = task.Status.ContainerStatus?.PID ?? 0
-  if (pid <= 1) throw new Error(`task ${task.ID}: its process id is not known`)
+  if (pid <= 1) throw new Error(`task ${task.ID}: PID is unknown`)
   return pid
 }
 

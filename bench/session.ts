@@ -1,7 +1,7 @@
 /**
- * One run of a benchmark: its options, its peers (started once, measured in interleaved rounds),
- * and its output. JSON lines of every measurement and the table go to standard output, progress to
- * standard error. Peers are stopped and cleaned up however the run ends.
+ * Manages the peers and output of a benchmark run. Peers are started once and measured in
+ * interleaved rounds. Measurements (as JSON lines) and the table go to standard output, and
+ * progress goes to standard error. Peers are stopped and cleaned up however the run ends.
  */
 import { execFileSync } from 'node:child_process'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -16,7 +16,7 @@ const STARTERS: Readonly<Record<PeerName, (parent: string) => Promise<Peer>>> = 
   docker: startDocker,
 }
 
-/** Runs `work` with a directory for peers, and with the peers that it starts stopped afterwards. */
+/** Runs `work` with a function that starts peers in a temporary directory, then stops them all. */
 export async function withPeers(
   work: (start: (name: PeerName) => Promise<Peer>) => Promise<void>,
 ): Promise<void> {
@@ -62,8 +62,8 @@ export function record(measurement: object): void {
   process.stdout.write(`${JSON.stringify(measurement)}\n`)
 }
 
-/** What a reader needs to judge the figures: machine, versions, commit, date. */
-export async function recordSetting(peers: readonly Peer[]): Promise<void> {
+/** Records the context needed to interpret the results: machine, versions, commit and date. */
+export async function recordEnvironment(peers: readonly Peer[]): Promise<void> {
   const versions: Record<string, string> = {}
   for (const peer of peers) versions[peer.name] = await peer.client.version()
   record({

@@ -1,4 +1,4 @@
-/** Skein as a peer: one daemon of this checkout, on loopback, a manager of its own swarm. */
+/** Runs this checkout's daemon as a peer, on loopback, as the only manager of its own swarm. */
 import { once } from 'node:events'
 import { mkdtempSync } from 'node:fs'
 import { createServer } from 'node:net'
@@ -9,7 +9,7 @@ import type { Peer } from './peer.ts'
 
 const SKEIN = join(import.meta.dirname, '..', 'skein')
 
-/** Starts a daemon below `parent` and makes it a manager. */
+/** Starts a daemon in a directory under `parent` and makes it a manager. */
 export async function startSkein(parent: string): Promise<Peer> {
   const directory = mkdtempSync(join(parent, 'skein-'))
   const socketPath = join(directory, 'skein.sock')

@@ -1,6 +1,5 @@
-/** Medians, ranges and tables of what was measured. */
+/** Summary statistics and table formatting for measurements. */
 
-/** Summary of some measurements. */
 interface Summary {
   readonly runs: number
   readonly median: number
@@ -8,7 +7,7 @@ interface Summary {
   readonly max: number
 }
 
-/** @throws when there are no values */
+/** @throws if `values` is empty */
 export function summarise(values: readonly number[]): Summary {
   const sorted = values.toSorted((a, b) => a - b)
   const [min] = sorted
@@ -16,7 +15,7 @@ export function summarise(values: readonly number[]): Summary {
   const low = sorted[Math.floor((sorted.length - 1) / 2)]
   const high = sorted[Math.ceil((sorted.length - 1) / 2)]
   if (min === undefined || max === undefined || low === undefined || high === undefined) {
-    throw new Error('summary: there are no values')
+    throw new Error('cannot summarise an empty list')
   }
   return { runs: sorted.length, median: (low + high) / 2, min, max }
 }
@@ -25,14 +24,14 @@ function tableLine(cells: readonly string[]): string {
   return `| ${cells.join(' | ')} |`
 }
 
-/** A Markdown table; the first row is the heading. */
+/** Renders a Markdown table. The first row is the header. */
 export function markdownTable(rows: readonly (readonly string[])[]): string {
   const [heading, ...body] = rows
   const rule = tableLine((heading ?? []).map(() => '---'))
   return [tableLine(heading ?? []), rule, ...body.map((cells) => tableLine(cells))].join('\n')
 }
 
-/** `median unit (min–max)`, values divided by `scale`. */
+/** Formats a summary as `median unit (min–max)`, with the values divided by `scale`. */
 export function rangeText(summary: Summary, scale: number, unit: string): string {
   const text = (value: number): string => (value / scale).toFixed(2)
   const median = [text(summary.median), unit].filter((word) => word !== '').join(' ')

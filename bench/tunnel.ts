@@ -1,8 +1,8 @@
 /**
- * How much a relay costs: the same bytes from one member to another over a wire of their own and
- * through a third member, each in a process of its own, in turn. Prints one JSON line.
+ * Measures the cost of relaying. It alternately sends the same data between two members over a
+ * direct link and through a third member. Each member is a separate process. Prints one JSON line.
  *
- *   node bench/tunnel.ts [MiB a round, default 64] [rounds, default 5]
+ *   node bench/tunnel.ts [MiB per round, default 64] [rounds, default 5]
  */
 import { type ChildProcess, fork } from 'node:child_process'
 import { once } from 'node:events'
@@ -14,8 +14,8 @@ import { loopbackMesh } from '../src/mesh/testing/swarm.ts'
 
 const SCRIPT = fileURLToPath(import.meta.url)
 const MIB = 1024 * 1024
-/** Nobody listens there. */
-const NOWHERE = '/ip4/127.0.0.9/tcp/9'
+/** An address that nothing listens on. */
+const UNREACHABLE_ADDRESS = '/ip4/127.0.0.9/tcp/9'
 
 interface CpuMs {
   readonly cpuMs: number
@@ -32,7 +32,7 @@ function cpuMs(): number {
   return (user + system) / 1_000
 }
 
-/** A member in a process of its own: takes bytes, answers, and does what its parent says. */
+/** Runs a member in a child process. It receives data and follows its parent's instructions. */
 async function serve(): Promise<void> {
   const mesh = await loopbackMesh()
   mesh.handle('echo', (body) => Promise.resolve(body))
@@ -49,8 +49,8 @@ async function serve(): Promise<void> {
   process.send?.(mesh.self)
 }
 
-/** The three of one arrangement, this process the first of them. */
-class Trio implements AsyncDisposable {
+/** A sender (this process), a relay and a receiver. */
+class Topology implements AsyncDisposable {
   readonly mesh: MeshHost
   readonly children: readonly ChildProcess[]
   readonly target: string
@@ -61,36 +61,40 @@ class Trio implements AsyncDisposable {
     this.target = target
   }
 
-  static async start(relayed: boolean): Promise<Trio> {
+  static async start(relayed: boolean): Promise<Topology> {
     const mesh = await loopbackMesh()
     const children = [fork(SCRIPT, ['member']), fork(SCRIPT, ['member'])]
-    const selves = await Promise.all(
+    const members = await Promise.all(
       children.map(async (child) => (await once(child, 'message'))[0] as Member),
     )
-    const [relay, target] = selves
-    if (relay === undefined || target === undefined) throw new Error('two members are missing')
+    const [relay, target] = members
+    if (relay === undefined || target === undefined)
+      throw new Error('the two child members did not start')
     const hidden = (member: Member): Member =>
-      relayed ? { ...member, addresses: [NOWHERE] } : member
+      relayed ? { ...member, addresses: [UNREACHABLE_ADDRESS] } : member
     children[0]?.send([mesh.self, target])
     children[1]?.send([hidden(mesh.self), relay])
     mesh.setMembers([relay, hidden(target)])
     const via = relayed ? relay.nodeId : undefined
     await until(() =>
-      mesh.peers().some((one) => one.nodeId === target.nodeId && one.reachable && one.via === via),
+      mesh
+        .peers()
+        .some((peer) => peer.nodeId === target.nodeId && peer.reachable && peer.via === via),
     )
-    return new Trio(mesh, children, target.nodeId)
+    return new Topology(mesh, children, target.nodeId)
   }
 
   async round(mib: number): Promise<Round> {
     const startCpuMs = await this.#cpuMs()
     const startMs = performance.now()
     const stream = await this.mesh.openStream(this.target, 'take', null)
-    const piece = Buffer.alloc(MIB, 7)
-    for (let index = 0; index < mib; index += 1) await stream.write(piece)
+    const block = Buffer.alloc(MIB, 7)
+    for (let index = 0; index < mib; index += 1) await stream.write(block)
     await stream.end()
-    let answer = ''
-    for await (const chunk of stream.source) answer += Buffer.from(chunk).toString()
-    if (Number(answer) !== mib * MIB) throw new Error(`${answer} bytes arrived`)
+    let response = ''
+    for await (const chunk of stream.source) response += Buffer.from(chunk).toString()
+    if (Number(response) !== mib * MIB)
+      throw new Error(`incomplete transfer: ${response} bytes received`)
     const seconds = (performance.now() - startMs) / 1_000
     const usedMs = (await this.#cpuMs()) - startCpuMs
     const roundTripMs = await this.#roundTripMs()
@@ -115,12 +119,12 @@ class Trio implements AsyncDisposable {
   async #cpuMs(): Promise<number> {
     const others = await Promise.all(
       this.children.map(async (child) => {
-        const answer = once(child, 'message')
+        const response = once(child, 'message')
         child.send('cpu')
-        return ((await answer)[0] as CpuMs).cpuMs
+        return ((await response)[0] as CpuMs).cpuMs
       }),
     )
-    return others.reduce((sum, one) => sum + one, cpuMs())
+    return others.reduce((sum, ms) => sum + ms, cpuMs())
   }
 }
 
@@ -137,8 +141,8 @@ function medians(rounds: readonly Round[]): Round {
 }
 
 async function compare(mib: number, rounds: number): Promise<void> {
-  await using direct = await Trio.start(false)
-  await using relayed = await Trio.start(true)
+  await using direct = await Topology.start(false)
+  await using relayed = await Topology.start(true)
   const results: { direct: Round[]; relayed: Round[] } = { direct: [], relayed: [] }
   await direct.round(mib)
   await relayed.round(mib)
@@ -146,13 +150,15 @@ async function compare(mib: number, rounds: number): Promise<void> {
     results.direct.push(await direct.round(mib))
     results.relayed.push(await relayed.round(mib))
   }
-  const [one, other] = [medians(results.direct), medians(results.relayed)]
+  const [directMedians, relayedMedians] = [medians(results.direct), medians(results.relayed)]
   const ratios = {
-    throughput: other.mibPerSecond / one.mibPerSecond,
-    cpu: other.cpuMsPerMib / one.cpuMsPerMib,
-    roundTrip: other.roundTripMs / one.roundTripMs,
+    throughput: relayedMedians.mibPerSecond / directMedians.mibPerSecond,
+    cpu: relayedMedians.cpuMsPerMib / directMedians.cpuMsPerMib,
+    roundTrip: relayedMedians.roundTripMs / directMedians.roundTripMs,
   }
-  process.stdout.write(`${JSON.stringify({ direct: one, relayed: other, ratios })}\n`)
+  process.stdout.write(
+    `${JSON.stringify({ direct: directMedians, relayed: relayedMedians, ratios })}\n`,
+  )
 }
 
 if (process.argv[2] === 'member') await serve()

@@ -8,7 +8,7 @@ import { once } from 'node:events'
 import { cp, mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
 import { existsSync, globSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
-import { HELP, endWithUsage, parseCommandLine } from './usage.ts'
+import { HELP, exitWithUsage, parseCommandLine } from './usage.ts'
 
 const ROOT = dirname(import.meta.dirname)
 
@@ -118,7 +118,7 @@ if (import.meta.main) {
   })
   const [source, target, ...others] = positionals
   if (source === undefined || target === undefined || others.length > 0) {
-    endWithUsage(USAGE, 'expected exactly two arguments, FOLDER and TARGET')
+    exitWithUsage(USAGE, 'expected exactly two arguments, FOLDER and TARGET')
   }
   await buildPackage(source, target)
 }

@@ -12,7 +12,7 @@ import { bundle } from './bundle.ts'
 import { makeDebianPackage } from './debian.ts'
 import { PROCESSORS, isProcessor, modulesFor } from './processors.ts'
 import type { Processor } from './processors.ts'
-import { HELP, endWithUsage, parseCommandLine, refuse } from './usage.ts'
+import { HELP, exitWithUsage, parseCommandLine, exitWithError } from './usage.ts'
 import { removeLibatomic } from './without-libatomic.ts'
 
 const ROOT = join(import.meta.dirname, '..')
@@ -114,7 +114,7 @@ function buildNetlinkAddon(processor: Processor): string {
     processor === process.arch
       ? 'gcc libc6-dev'
       : `gcc-${machine.replace('_', '-')}-linux-gnu libc6-dev-${PROCESSORS[processor].debian}-cross`
-  return refuse(
+  return exitWithError(
     `cannot build the netlink addon for ${processor}; on Debian, run: apt install ${packages}`,
   )
 }
@@ -136,7 +136,7 @@ async function main(): Promise<void> {
       help: HELP,
     },
   }).values
-  if (!isProcessor(arch)) return endWithUsage(USAGE, `--arch ${arch}: must be x64 or arm64`)
+  if (!isProcessor(arch)) return exitWithUsage(USAGE, `--arch ${arch}: must be x64 or arm64`)
   const buildTarget = { processor: arch, directory: join(ROOT, 'build') }
   mkdirSync(buildTarget.directory, { recursive: true })
   const program = await buildExecutable(buildTarget)

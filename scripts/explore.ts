@@ -5,7 +5,7 @@
 import { spawnSync } from 'node:child_process'
 import { randomInt } from 'node:crypto'
 import { globSync, readFileSync } from 'node:fs'
-import { HELP, endWithUsage, parseCommandLine } from './usage.ts'
+import { HELP, exitWithUsage, parseCommandLine } from './usage.ts'
 
 const MINUTES = 10
 const USAGE = `Usage: npm run explore [-- --minutes N] [FILE...]
@@ -27,7 +27,7 @@ const { values, positionals } = parseCommandLine(USAGE, {
   options: { minutes: { type: 'string', default: String(MINUTES) }, help: HELP },
   allowPositionals: true,
 })
-if (!/^\d{1,6}$/.test(values.minutes)) endWithUsage(USAGE, '--minutes must be a whole number')
+if (!/^\d{1,6}$/.test(values.minutes)) exitWithUsage(USAGE, '--minutes must be a whole number')
 
 const files = positionals.length > 0 ? positionals : randomisedTestFiles()
 const endMs = performance.now() + Number(values.minutes) * 60_000

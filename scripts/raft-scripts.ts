@@ -6,7 +6,7 @@
 import { readdirSync, readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { replayScript, type CaseResult } from '../src/raft/testing/replay.ts'
-import { endWithUsage, HELP, parseCommandLine } from './usage.ts'
+import { exitWithUsage, HELP, parseCommandLine } from './usage.ts'
 
 function report(file: string, { test, actual }: CaseResult): string {
   return [
@@ -26,7 +26,7 @@ const { positionals } = parseCommandLine(USAGE, {
 })
 const [directory] = positionals
 if (directory === undefined || !statSync(directory, { throwIfNoEntry: false })?.isDirectory()) {
-  endWithUsage(
+  exitWithUsage(
     USAGE,
     directory === undefined ? 'missing DIRECTORY' : `${directory}: not a directory`,
   )

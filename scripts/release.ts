@@ -12,7 +12,7 @@ import { buildPackage } from './build-package.ts'
 import { makeDebian, buildExecutable } from './executable.ts'
 import { PROCESSORS, isProcessor } from './processors.ts'
 import { CHANGELOGS, changelogSection, git, releaseProblems } from './release-checks.ts'
-import { HELP, parseCommandLine, refuse } from './usage.ts'
+import { HELP, parseCommandLine, exitWithError } from './usage.ts'
 
 const ROOT = join(import.meta.dirname, '..')
 
@@ -85,7 +85,7 @@ function sign(directory: string, key: string): void {
       stdio: 'inherit',
     })
   } catch {
-    refuse(`failed to sign the checksums with ${key} (see above)`)
+    exitWithError(`failed to sign the checksums with ${key} (see above)`)
   }
 }
 
@@ -120,7 +120,7 @@ async function main(): Promise<void> {
   const version = packageVersion()
   const problems = releaseProblems(version, key)
   if (problems.length > 0)
-    refuse(`Skein ${version} cannot be released yet:\n- ${problems.join('\n- ')}`)
+    exitWithError(`Skein ${version} cannot be released yet:\n- ${problems.join('\n- ')}`)
 
   const release = { version, commit: git('rev-parse', 'HEAD'), key }
   const directory = join(ROOT, `build/release-${version}`)

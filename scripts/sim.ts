@@ -1,14 +1,14 @@
 /**
- * The Raft simulator from the command line.
+ * Command-line front end for the Raft simulator.
  *
- *   node scripts/sim.ts [--seeds 1000] [--from 1] [--workers 2]  many seeds
- *   node scripts/sim.ts --seed 42                                one; shrinks and saves a failure
- *   node scripts/sim.ts --trace FILE                             a saved run
- *   node scripts/sim.ts --mutation NAME [--seeds 2000]           with a mistake planted
- *   node scripts/sim.ts --seed 42 --mutation NAME --save         ... and its failure kept
- *   node scripts/sim.ts --mutations [--only A,B] [--seeds 2000]               all mistakes, as a table
+ *   node scripts/sim.ts [--seeds 1000] [--from 1] [--workers 2]  run many seeds
+ *   node scripts/sim.ts --seed 42                                run one; shrink and save a failure
+ *   node scripts/sim.ts --trace FILE                             replay a saved run
+ *   node scripts/sim.ts --mutation NAME [--seeds 2000]           inject a known bug
+ *   node scripts/sim.ts --seed 42 --mutation NAME --save         ... and save the failure
+ *   node scripts/sim.ts --mutations [--only A,B] [--seeds 2000]  try all mutations; print a table
  *
- * Exits with 1 when a run failed (with `--mutations`: when a mistake was not found).
+ * The exit code is 1 if a run failed or, with `--mutations`, if a mutation survived.
  */
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { availableParallelism } from 'node:os'
@@ -18,23 +18,23 @@ import { MUTANTS, mutantNamed } from '../src/raft/sim/mutants/mutants.ts'
 import { plant } from '../src/raft/sim/mutants/mutation-loader.ts'
 import type { SeedOutcome, WorkerTask } from '../src/raft/sim/sim-worker.ts'
 import type { Script } from '../src/raft/sim/simulation.ts'
-import { endWithUsage, HELP, parseCommandLine } from './usage.ts'
+import { exitWithUsage, HELP, parseCommandLine } from './usage.ts'
 import type { Mutant } from '../src/raft/sim/mutants/mutant.ts'
 
 const WORKER = new URL('../src/raft/sim/sim-worker.ts', import.meta.url)
 const REGRESSIONS = new URL('../src/raft/sim/regressions/', import.meta.url)
-/** Seeds that a mistake is looked for in, unless said otherwise. */
+/** Default number of seeds to try for each mutation. */
 const MUTATION_SEEDS = 2000
 const PROGRESS_MS = 5000
 const SEEDS = 1000
-const USAGE = `usage: npm run sim -- [--seeds N] [--from N] [--workers N] [--mutation NAME]
+const USAGE = `Usage: npm run sim -- [--seeds N] [--from N] [--workers N] [--mutation NAME]
        npm run sim -- --seed N [--mutation NAME [--save]]
        npm run sim -- --trace FILE [--mutation NAME]
        npm run sim -- --mutations [--only NAME,NAME] [--seeds N] [--from N] [--workers N]
 
-Simulates Raft groups under faults: ${SEEDS} seeds unless told otherwise, which takes about 2 minutes
-on two cores. Prints each seed that fails; --seed repeats it, makes it small and saves it.
---mutations plants known mistakes, one at a time, and looks for a seed that notices each (6 minutes).
+Simulate Raft groups with injected faults, and print each seed that fails. The default of ${SEEDS}
+seeds takes about 2 minutes on two cores. --seed reruns one seed, then shrinks and saves a failure.
+--mutations injects known bugs one at a time and searches for a seed that detects each (6 minutes).
 `
 
 const { values } = parseCommandLine(USAGE, {
@@ -83,12 +83,12 @@ async function runSeeds(
   )
 }
 
-async function many(): Promise<void> {
+async function runManySeeds(): Promise<void> {
   const from = Number(values.from)
   const seeds = Number(values.seeds ?? SEEDS)
   const startMs = performance.now()
-  let [done, events, failed, toldMs] = [0, 0, 0, startMs]
-  const rate = (): string => {
+  let [done, events, failed, reportedMs] = [0, 0, 0, startMs]
+  const summary = (): string => {
     const seconds = (performance.now() - startMs) / 1000
     return `${done} of ${seeds} seeds, ${Math.round(events / seconds)} events/s, ${failed} failed`
   }
@@ -99,24 +99,24 @@ async function many(): Promise<void> {
     if (outcome.failure !== undefined) {
       failed += 1
       const { invariant, detail } = outcome.failure
-      print(`seed ${seed}: ${invariant}: ${detail}\n  npm run sim -- ${repeat(seed)}`)
+      print(`seed ${seed}: ${invariant}: ${detail}\n  npm run sim -- ${reproduceFlags(seed)}`)
     }
-    if (performance.now() - toldMs > PROGRESS_MS) {
-      toldMs = performance.now()
-      print(rate())
+    if (performance.now() - reportedMs > PROGRESS_MS) {
+      reportedMs = performance.now()
+      print(summary())
     }
     return true
   })
-  print(rate())
+  print(summary())
   process.exitCode = failed > 0 ? 1 : 0
 }
 
-function repeat(seed: number): string {
+function reproduceFlags(seed: number): string {
   return `--seed ${seed}${values.mutation === undefined ? '' : ` --mutation ${values.mutation}`}`
 }
 
-/** Runs one script; a failure is shrunk and saved. */
-async function one(script: Script): Promise<void> {
+/** Runs one script. If it fails, shrinks it and saves the result. */
+async function runScript(script: Script): Promise<void> {
   const { simulate } = await import('../src/raft/sim/simulation.ts')
   const { shrink } = await import('../src/raft/sim/shrink.ts')
   const { describeFailure, writeTrace } = await import('../src/raft/sim/trace-file.ts')
@@ -125,27 +125,30 @@ async function one(script: Script): Promise<void> {
   if (outcome.failure === undefined) return
   process.exitCode = 1
   print(`shrinking ${script.actions.length} actions ...`)
-  const smallest = await shrink(script, async (tried) => (await simulate(tried)).failure?.invariant)
+  const smallest = await shrink(
+    script,
+    async (candidate) => (await simulate(candidate)).failure?.invariant,
+  )
   const { failure } = await simulate(smallest)
   if (failure === undefined) return
-  print(`${smallest.actions.length} actions are left: ${describeFailure(failure)}`)
-  const planted = values.mutation === undefined ? '' : `${values.mutation}-`
-  const file = new URL(`${planted}${failure.invariant}-${script.seed}.jsonl`, REGRESSIONS)
-  if (planted === '' || values.save) {
+  print(`shrunk to ${smallest.actions.length} actions: ${describeFailure(failure)}`)
+  const prefix = values.mutation === undefined ? '' : `${values.mutation}-`
+  const file = new URL(`${prefix}${failure.invariant}-${script.seed}.jsonl`, REGRESSIONS)
+  if (prefix === '' || values.save) {
     mkdirSync(REGRESSIONS, { recursive: true })
     writeFileSync(file, writeTrace(smallest, describeFailure(failure)))
     print(`saved as ${file.pathname}`)
   } else print(writeTrace(smallest, describeFailure(failure)))
 }
 
-interface Kill {
+interface MutantResult {
   readonly mutant: Mutant
   readonly seeds: number
-  /** `undefined`: it survived. */
+  /** The invariant that detected the mutant, or undefined if it survived. */
   readonly invariant: string | undefined
 }
 
-async function hunt(mutant: Mutant): Promise<Kill> {
+async function testMutant(mutant: Mutant): Promise<MutantResult> {
   const from = Number(values.from)
   const end = from + Number(values.seeds ?? MUTATION_SEEDS)
   let seeds = 0
@@ -160,43 +163,43 @@ async function hunt(mutant: Mutant): Promise<Kill> {
   return { mutant, seeds, invariant }
 }
 
-async function mutations(): Promise<void> {
+async function runMutations(): Promise<void> {
   const names = values.only?.split(',')
-  print('| mistake | family | killed after seeds | by |\n| --- | --- | --- | --- |')
+  print('| mutation | family | seeds until killed | invariant |\n| --- | --- | --- | --- |')
   let survivors = 0
   for (const mutant of MUTANTS) {
     if (names?.includes(mutant.name) === false) continue
-    const { seeds, invariant } = await hunt(mutant)
+    const { seeds, invariant } = await testMutant(mutant)
     if (invariant === undefined) survivors += 1
     const { name, family, mistake } = mutant
-    const killed = invariant === undefined ? `alive after ${seeds}` : String(seeds)
+    const killed = invariant === undefined ? `survived ${seeds}` : String(seeds)
     print(`| \`${name}\`: ${mistake} | ${family} | ${killed} | ${invariant ?? '–'} |`)
   }
   print(`\n${survivors} survived`)
   process.exitCode = survivors > 0 ? 1 : 0
 }
 
-function wantNumber(name: 'seeds' | 'from' | 'seed' | 'workers'): void {
+function checkPositiveInteger(name: 'seeds' | 'from' | 'seed' | 'workers'): void {
   const value = values[name]
   if (value === undefined || /^[1-9][0-9]{0,9}$/.test(value)) return
-  endWithUsage(USAGE, `--${name} wants a number from 1`)
+  exitWithUsage(USAGE, `--${name} must be a positive integer`)
 }
 
 async function main(): Promise<void> {
-  for (const name of ['seeds', 'from', 'seed', 'workers'] as const) wantNumber(name)
+  for (const name of ['seeds', 'from', 'seed', 'workers'] as const) checkPositiveInteger(name)
   for (const name of [values.mutation ?? [], values.only?.split(',') ?? []].flat()) {
-    if (mutantNamed(name) === undefined) endWithUsage(USAGE, `no mutation is called ${name}`)
+    if (mutantNamed(name) === undefined) exitWithUsage(USAGE, `unknown mutation: ${name}`)
   }
-  if (values.mutations) return mutations()
-  if (values.trace === undefined && values.seed === undefined) return many()
+  if (values.mutations) return runMutations()
+  if (values.trace === undefined && values.seed === undefined) return runManySeeds()
   if (values.mutation !== undefined) {
     const mutant = mutantNamed(values.mutation)
     if (mutant !== undefined) plant(mutant)
   }
   const { buildScript } = await import('../src/raft/sim/simulation.ts')
   const { readTrace } = await import('../src/raft/sim/trace-file.ts')
-  if (values.trace === undefined) return one(buildScript(Number(values.seed)))
-  return one(readTrace(readFileSync(values.trace, 'utf8')))
+  if (values.trace === undefined) return runScript(buildScript(Number(values.seed)))
+  return runScript(readTrace(readFileSync(values.trace, 'utf8')))
 }
 
 await main()

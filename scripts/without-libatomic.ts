@@ -1,21 +1,21 @@
 /**
- * Node is linked against libatomic, which few systems have, for one function:
- * `__atomic_compare_exchange`, always called for 8 bytes. Such a program gets the function inside,
- * into the unused end of its last page of code, and needs the library no more.
+ * Removes the Node binary's dependency on libatomic, which few systems have installed. Node uses
+ * only one of its functions, `__atomic_compare_exchange`, and always on 8 bytes. This module
+ * patches an implementation into the unused end of the binary's last code page.
  */
 const [LOAD, DYNAMIC] = [1, 2]
 const EXECUTABLE = 1
-/** Entries of the dynamic section. */
+/** Tags of entries in the dynamic section. */
 const [NEEDED, STRTAB, SYMTAB, JMPREL, JMPREL_SIZE, VERNEED] = [1, 5, 6, 23, 2, 0x6ffffffe]
 
-interface Processor {
-  /** The relocation that adds a number to the program's own address. */
+interface Architecture {
+  /** The RELATIVE relocation type, which adds a constant to the program's load address. */
   readonly relative: bigint
   readonly code: Buffer
 }
 
-/** By ELF's number of the processor. */
-const PROCESSORS: Readonly<Record<number, Processor | undefined>> = {
+/** Keyed by the ELF header's `e_machine`. */
+const ARCHITECTURES: Readonly<Record<number, Architecture | undefined>> = {
   // x64
   62: {
     relative: 8n,
@@ -52,61 +52,77 @@ interface Segment {
   readonly size: number
 }
 
-/** Changes the program in `elf`. @throws when it is not built as this file says */
+/**
+ * Patches the binary in `elf` in place.
+ * @throws if it does not have the expected layout
+ */
 export function removeLibatomic(elf: Buffer): void {
-  const { relative, code: body } = found(PROCESSORS[elf.readUInt16LE(18)], 'the processor')
-  const long = (at: number): number => Number(elf.readBigUInt64LE(at))
+  const { relative, code: body } = required(
+    ARCHITECTURES[elf.readUInt16LE(18)],
+    'supported architecture',
+  )
+  const readU64 = (at: number): number => Number(elf.readBigUInt64LE(at))
   const segments = Array.from({ length: elf.readUInt16LE(56) }, (_, index): Segment => {
-    const at = long(32) + index * elf.readUInt16LE(54)
+    const at = readU64(32) + index * elf.readUInt16LE(54)
     const [type, flags] = [elf.readUInt32LE(at), elf.readUInt32LE(at + 4)]
-    return { type, flags, offset: long(at + 8), address: long(at + 16), size: long(at + 32) }
+    return {
+      type,
+      flags,
+      offset: readU64(at + 8),
+      address: readU64(at + 16),
+      size: readU64(at + 32),
+    }
   })
-  const place = (address: number): number => {
-    const of = found(
-      segments.find((one) => one.type === LOAD && isIn(address, one)),
+  const fileOffset = (address: number): number => {
+    const segment = required(
+      segments.find((item) => item.type === LOAD && isInSegment(address, item)),
       `address ${address}`,
     )
-    return of.offset + address - of.address
+    return segment.offset + address - segment.address
   }
-  const dynamic = found(
+  const dynamic = required(
     segments.find(({ type }) => type === DYNAMIC),
     'dynamic section',
   )
   const entries = Array.from({ length: dynamic.size / 16 }, (_, index) => {
     const at = dynamic.offset + index * 16
-    return { at, tag: long(at), value: long(at + 8) }
+    return { at, tag: readU64(at), value: readU64(at + 8) }
   })
   const value = (tag: number): number =>
-    found(
-      entries.find((one) => one.tag === tag),
+    required(
+      entries.find((item) => item.tag === tag),
       `entry ${tag}`,
     ).value
   const text = (offset: number): string => {
-    const from = place(value(STRTAB)) + offset
+    const from = fileOffset(value(STRTAB)) + offset
     return elf.toString('latin1', from, elf.indexOf(0, from))
   }
   const library = (name: string): (typeof entries)[number] =>
-    found(
-      entries.find((one) => one.tag === NEEDED && text(one.value) === name),
+    required(
+      entries.find((item) => item.tag === NEEDED && text(item.value) === name),
       name,
     )
 
-  // The function.
-  const code = found(
-    segments.find((one) => one.type === LOAD && (one.flags & EXECUTABLE) !== 0),
+  // Write the function into the padding after the code segment.
+  const code = required(
+    segments.find((item) => item.type === LOAD && (item.flags & EXECUTABLE) !== 0),
     'code',
   )
   const free = Math.ceil((code.offset + code.size) / 16) * 16
   const isFree = elf.subarray(free, free + body.length).every((byte) => byte === 0)
-  if (!isFree || (free % 4096) + body.length > 4096) throw new Error('no room for code')
+  if (!isFree || (free % 4096) + body.length > 4096)
+    throw new Error('no space for the function after the code segment')
   body.copy(elf, free)
 
-  // Its address, instead of a search for its name.
-  const first = place(value(JMPREL))
-  const all = Array.from({ length: value(JMPREL_SIZE) / 24 }, (_, index) => first + index * 24)
-  const call = found(
-    all.find((at) => {
-      const symbol = place(value(SYMTAB)) + elf.readUInt32LE(at + 12) * 24
+  // Replace the symbol lookup with a relocation to the function's address.
+  const first = fileOffset(value(JMPREL))
+  const relocations = Array.from(
+    { length: value(JMPREL_SIZE) / 24 },
+    (_, index) => first + index * 24,
+  )
+  const call = required(
+    relocations.find((at) => {
+      const symbol = fileOffset(value(SYMTAB)) + elf.readUInt32LE(at + 12) * 24
       return text(elf.readUInt32LE(symbol)) === '__atomic_compare_exchange'
     }),
     '__atomic_compare_exchange',
@@ -114,11 +130,11 @@ export function removeLibatomic(elf: Buffer): void {
   elf.writeBigUInt64LE(relative, call + 8)
   elf.writeBigUInt64LE(BigInt(free - code.offset + code.address), call + 16)
 
-  // The library and its version become some that are needed anyway.
+  // Point the library entry and its version requirement at libc, which is needed anyway.
   const atomic = library('libatomic.so.1')
   elf.writeBigUInt64LE(BigInt(library('libc.so.6').value), atomic.at + 8)
-  const versions = (name: string): number => {
-    let at = place(value(VERNEED))
+  const findVersionNeed = (name: string): number => {
+    let at = fileOffset(value(VERNEED))
     while (text(elf.readUInt32LE(at + 4)) !== name) {
       const next = elf.readUInt32LE(at + 12)
       if (next === 0) throw new Error(`versions of ${name}: not found`)
@@ -126,19 +142,22 @@ export function removeLibatomic(elf: Buffer): void {
     }
     return at
   }
-  const [from, to] = [versions('libc.so.6'), versions('libatomic.so.1')]
+  const [from, to] = [findVersionNeed('libc.so.6'), findVersionNeed('libatomic.so.1')]
   elf.copy(elf, to + 4, from + 4, from + 8)
-  const [known, unknown] = [from, to].map((at) => at + elf.readUInt32LE(at + 8)) as [number, number]
-  // Hash and name; flags and the symbols' number for it stay.
-  elf.copy(elf, unknown, known, known + 4)
-  elf.copy(elf, unknown + 8, known + 8, known + 12)
+  const [libcVersion, atomicVersion] = [from, to].map((at) => at + elf.readUInt32LE(at + 8)) as [
+    number,
+    number,
+  ]
+  // Copy the version's hash and name. Its flags and version index are unchanged.
+  elf.copy(elf, atomicVersion, libcVersion, libcVersion + 4)
+  elf.copy(elf, atomicVersion + 8, libcVersion + 8, libcVersion + 12)
 }
 
-function isIn(address: number, segment: Segment): boolean {
+function isInSegment(address: number, segment: Segment): boolean {
   return address >= segment.address && address < segment.address + segment.size
 }
 
-function found<T>(what: T | undefined, name: string): T {
-  if (what === undefined) throw new Error(`${name}: not found`)
-  return what
+function required<T>(value: T | undefined, name: string): T {
+  if (value === undefined) throw new Error(`${name}: not found`)
+  return value
 }

@@ -1,4 +1,4 @@
-/** The images that are measured, as archives: layers of `layers.sh`, and one of random bytes. */
+/** Builds the benchmark's image archives, from the layers of `layers.sh` or from random bytes. */
 import { execFileSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { readFileSync, writeFileSync } from 'node:fs'
@@ -12,31 +12,30 @@ import { buildConfig } from '../../src/image/testing/image-fixtures.ts'
 import type { Blob } from '../../src/image/testing/image-fixtures.ts'
 import { tarEnd, tarMember } from '../../src/formats/tar/tar-writer.ts'
 
-/** What `layers.sh` builds. */
+/** The layers that `layers.sh` builds. */
 type LayerName = 'minbase' | 'minbase-updated' | 'node' | 'app' | 'app-changed'
 
-/** An image in a file. */
 export interface Archive {
   readonly path: string
   readonly tag: string
-  /** Of its layers as the archive has them, lowest first. */
+  /** Size of each layer as stored in the archive, base layer first. */
   readonly layerBytes: readonly number[]
 }
 
-/** Layers in a folder, and archives of them in another. */
+/** Builds archives in one directory from the layers in another. */
 export class Archives {
   readonly #layers: string
   readonly #output: string
 
-  /** Builds the layers if `layers` does not have them. */
+  /** Builds the layers first, unless they are already cached in `layers`. */
   constructor(layers: string, output: string) {
     execFileSync(join(import.meta.dirname, 'layers.sh'), [layers], { stdio: 'inherit' })
     this.#layers = layers
     this.#output = output
   }
 
-  /** An image of gzip layers, as registries have them. */
-  of(tag: string, names: readonly LayerName[]): Archive {
+  /** Builds an image with gzip layers, as a registry would serve it. */
+  fromLayers(tag: string, names: readonly LayerName[]): Archive {
     const blobs = new Map<string, Uint8Array>()
     const add = (mediaType: string, content: Uint8Array): Blob => {
       const digest = sha256(content)
@@ -56,7 +55,7 @@ export class Archives {
     return { path, tag, layerBytes: layers.map(({ size }) => size) }
   }
 
-  /** An image of so many bytes that nothing makes smaller. */
+  /** Builds an image with `sizeBytes` of incompressible data. */
   async random(tag: string, sizeBytes: number): Promise<Archive> {
     const path = this.#pathOf(tag)
     await makeDemoImage({ output: path, tag, content: randomBytes(sizeBytes) })

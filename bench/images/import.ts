@@ -1,4 +1,4 @@
-/** How long an archive takes until its files are on the disk: here, and with Debian's own tools. */
+/** Compares how long Skein and Debian's image tools take to unpack an archive to disk. */
 import { execFileSync } from 'node:child_process'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -10,37 +10,40 @@ import type { Archive } from './archives.ts'
 
 const SUBNET = 62
 
-/** `skein image load` into a new node. */
-async function withSkein({ path }: Archive): Promise<number> {
+/** Times `skein image load` on a new node. */
+async function timeSkein({ path }: Archive): Promise<number> {
   await using swarm = new TestSwarm(1, SUBNET)
   await swarm.start()
-  const beganMs = performance.now()
+  const startMs = performance.now()
   await skeinOk(swarm.node(0), 'image', 'load', '--input', path)
-  return performance.now() - beganMs
+  return performance.now() - startMs
 }
 
-/** `skopeo copy` into an OCI layout, then `umoci unpack` of it. */
-function withTools({ path }: Archive): number {
+/** Times `skopeo copy` to an OCI layout, followed by `umoci unpack`. */
+function timeTools({ path }: Archive): number {
   const directory = mkdtempSync(join(tmpdir(), 'skein-bench-tools-'))
   try {
     const layout = join(directory, 'layout:image')
-    const beganMs = performance.now()
+    const startMs = performance.now()
     execFileSync('skopeo', ['copy', '--quiet', `oci-archive:${path}`, `oci:${layout}`])
     execFileSync('umoci', ['unpack', '--image', layout, join(directory, 'bundle')])
-    return performance.now() - beganMs
+    return performance.now() - startMs
   } finally {
     rmSync(directory, { recursive: true })
   }
 }
 
-/** Ours as a part of theirs, a round each; the order alternates, the first round does not count. */
+/**
+ * Returns the ratio of Skein's time to the tools' time per round. The order alternates, and the
+ * first round is an uncounted warm-up.
+ */
 export async function measureImport(archive: Archive, rounds: number): Promise<readonly number[]> {
   const ratios: number[] = []
   for (let round = 0; round <= rounds; round += 1) {
     progress(`import, round ${round} of ${rounds}`)
-    const early = round % 2 === 0 ? await withSkein(archive) : undefined
-    const toolsMs = withTools(archive)
-    const skeinMs = early ?? (await withSkein(archive))
+    const skeinFirstMs = round % 2 === 0 ? await timeSkein(archive) : undefined
+    const toolsMs = timeTools(archive)
+    const skeinMs = skeinFirstMs ?? (await timeSkein(archive))
     if (round === 0) continue
     record({ what: 'import', round, skeinMs, toolsMs })
     ratios.push(skeinMs / toolsMs)

@@ -1,28 +1,31 @@
 #!/bin/bash
-# Builds the layers that are measured, once: layers.sh FOLDER. Needs root, debootstrap, npm, and apt sources with
-# Debian 12 and its security updates.
+# Usage: layers.sh FOLDER
+#
+# Builds the benchmark's layers in FOLDER, unless they are already there. Requires root,
+# debootstrap, npm, and apt sources for Debian 12 and its security updates. Each layer is written
+# as NAME.tar and NAME.tar.gz.
+#
 #   minbase           Debian 12 without updates
-#   minbase-updated   the same after six packages were updated
-#   node              Debian's Node.js and what it needs, on minbase
-#   app               a bundle and the packages beside it, on node
-#   app-changed       the same after a line of its source and one package changed
-# Each is NAME.tar and, as registries have it, NAME.tar.gz.
+#   minbase-updated   the same, with six packages updated
+#   node              Debian's Node.js and its dependencies, on top of minbase
+#   app               a bundled application and its packages, on top of node
+#   app-changed       the same, with one source line and one package changed
 set -euo pipefail
 export LC_ALL=C DEBIAN_FRONTEND=noninteractive
 self=$(realpath "$0")
 project=$(realpath "$(dirname "$0")/../..")
 
-mkdir -p "${1:?where to}"
-place=$(realpath "$1")
-work=$place/work
+mkdir -p "${1:?usage: layers.sh FOLDER}"
+output=$(realpath "$1")
+work=$output/work
 if [ -z "${SKEIN_LAYERS_MOUNTS:-}" ]; then
-  exec 9>"$place/lock"
+  exec 9>"$output/lock"
   flock 9
-  [ ! -e "$place/complete" ] || exit 0
-  # Its mounts end with the namespace, however it ends.
-  SKEIN_LAYERS_MOUNTS=own unshare --mount --pid --fork --kill-child "$self" "$place"
+  [ ! -e "$output/complete" ] || exit 0
+  # A private mount namespace ensures that the mounts go away however the build ends.
+  SKEIN_LAYERS_MOUNTS=own unshare --mount --pid --fork --kill-child "$self" "$output"
   rm -rf --one-file-system "$work"
-  touch "$place/complete"
+  touch "$output/complete"
   exit
 fi
 rm -rf --one-file-system "$work"
@@ -35,23 +38,23 @@ quietly() { # quietly COMMAND...: shows the output only if it fails
   "$@" >"$work/log" 2>&1 || { tail -n 20 "$work/log" >&2; return 1; }
 }
 
-clean() { # clean ROOT: what is no part of an image
+clean() { # clean ROOT: removes files that do not belong in an image
   rm -rf "$1"/var/lib/apt/lists/* "$1"/var/cache/{apt,ldconfig}/* "$1"/var/lib/dpkg/*-old "$1"/var/log/{*.log,apt/*} \
     "$1"/tmp/* "$1"/etc/{resolv.conf,hostname}
 }
 
-begin() { # begin CHANGES: from here on $work/root is minbase, and what changes there goes to CHANGES
+begin() { # begin CHANGES: mounts minbase at $work/root as an overlay that writes its changes to CHANGES
   mkdir -p "$1" overlay root
   mount -t overlay overlay -o "lowerdir=minbase,upperdir=$1,workdir=overlay" root
   mount -t proc proc root/proc
   began=$(date +%s)
 }
 
-pack() { # pack NAME ROOT: what its build wrote is all of one time, as in images that are built to be reproducible
+pack() { # pack NAME ROOT: clamps the timestamps of new files, as reproducible image builds do
   say "packing $1"
-  tar --create --file "$place/$1.tar" --directory "$2" --sort=name --numeric-owner --format=gnu \
+  tar --create --file "$output/$1.tar" --directory "$2" --sort=name --numeric-owner --format=gnu \
     --mtime="@$began" --clamp-mtime .
-  gzip -6 --no-name --keep --force "$place/$1.tar"
+  gzip -6 --no-name --keep --force "$output/$1.tar"
 }
 
 say 'building a minimal Debian'
@@ -71,7 +74,7 @@ cp -r debs root/tmp
 quietly chroot root sh -c 'dpkg --install /tmp/debs/*.deb'
 changed=$(versions root | comm -13 before - | wc -l)
 if [ "$changed" -ne ${#updates[@]} ]; then
-  say "apt's sources update $changed of: ${updates[*]}"
+  say "apt's sources have updates for only $changed of these packages: ${updates[*]}"
   exit 1
 fi
 umount root/proc
@@ -87,8 +90,8 @@ quietly chroot root apt-get install -y --no-install-recommends nodejs
 umount root/proc
 clean root
 umount root
-# An empty folder where the lower one has files hides them: such a layer would need whiteouts.
-[ -z "$(find node -type c)" ] || { say 'the layer of Node.js deletes files'; exit 1; }
+# overlayfs records deletions as character devices. A layer with any would need whiteout files.
+[ -z "$(find node -type c)" ] || { say 'the Node.js layer deletes files'; exit 1; }
 pack node node
 
 packages=(express@4.21.2 lodash@4.17.21 date-fns@4.1.0)
@@ -98,7 +101,7 @@ build_app() { # build_app NAME GREETING PACKAGE...
   mkdir -p "$1/srv/app"
   cd "$1/srv/app"
   echo '{"name":"app","version":"1.0.0","private":true}' >package.json
-  # Packages that these need are of one day, too.
+  # --before pins the transitive dependencies to a fixed date.
   quietly npm install --ignore-scripts --no-audit --no-fund --save-exact --before=2025-06-01 "${@:3}"
   cat >app.js <<JAVASCRIPT
 const express = require('express')

@@ -36,9 +36,9 @@ interface UpdateBytes {
 /** One node gets three images, one after another, from the other. */
 export async function measureUpdates(archives: Archives): Promise<UpdateBytes> {
   const images = [
-    archives.of('app:1', ['minbase', 'node', 'app']),
-    archives.of('app:2', ['minbase', 'node', 'app-changed']),
-    archives.of('debian:2', ['minbase-updated']),
+    archives.fromLayers('app:1', ['minbase', 'node', 'app']),
+    archives.fromLayers('app:2', ['minbase', 'node', 'app-changed']),
+    archives.fromLayers('debian:2', ['minbase-updated']),
   ]
   using hosts = new TestHosts('bimg', NETWORK, 2)
   await using swarm = new HostSwarm(hosts)

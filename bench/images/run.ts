@@ -2,8 +2,8 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { tmpdir } from 'node:os'
-import { HELP, endWithUsage, parseCommandLine, refuse } from '../../scripts/usage.ts'
-import { recordSetting } from '../session.ts'
+import { HELP, exitWithUsage, parseCommandLine, exitWithError } from '../../scripts/usage.ts'
+import { recordEnvironment } from '../session.ts'
 import { markdownTable, summarise } from '../statistics.ts'
 import { Archives } from './archives.ts'
 import { measureImport } from './import.ts'
@@ -53,8 +53,8 @@ async function main(): Promise<void> {
     allowPositionals: true,
   })
   const unknown = positionals.filter((name) => PARTS.every((part) => part !== name))
-  if (unknown.length > 0) endWithUsage(USAGE, `no such part: ${unknown.join(', ')}`)
-  if (process.geteuid?.() !== 0) refuse('this needs root, to make layers and networks')
+  if (unknown.length > 0) exitWithUsage(USAGE, `no such part: ${unknown.join(', ')}`)
+  if (process.geteuid?.() !== 0) exitWithError('this needs root, to make layers and networks')
   const has = (part: (typeof PARTS)[number]): boolean =>
     positionals.length === 0 || positionals.includes(part)
 
@@ -62,7 +62,7 @@ async function main(): Promise<void> {
   const rows: string[][] = [['', 'must', 'aim', 'measured']]
   try {
     const archives = new Archives(resolve(values.layers), output)
-    await recordSetting([])
+    await recordEnvironment([])
     if (has('updates')) {
       const { whole, app, packages } = await measureUpdates(archives)
       rows.push(
@@ -72,7 +72,7 @@ async function main(): Promise<void> {
       )
     }
     if (has('import')) {
-      const image = archives.of('app:1', ['minbase', 'node', 'app'])
+      const image = archives.fromLayers('app:1', ['minbase', 'node', 'app'])
       const ratios = await measureImport(image, Number(values.rounds))
       rows.push(cells(['import, against skopeo and umoci', 1.5, 0.8, ratios], factor))
     }

@@ -9,7 +9,7 @@
 import { spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 import { fileURLToPath } from 'node:url'
-import { HELP, endWithUsage, parseCommandLine } from '../../scripts/usage.ts'
+import { HELP, exitWithUsage, parseCommandLine } from '../../scripts/usage.ts'
 import { TEST_SEED } from '../../src/base/testing/seed.ts'
 import { SANDBOX } from '../harness/sandbox.ts'
 import { ROUNDS_MIN } from './growth.ts'
@@ -29,9 +29,9 @@ const { values } = parseCommandLine(USAGE, {
   },
 })
 const { seed, rounds } = values
-if (!/^\d{1,9}$/.test(seed)) endWithUsage(USAGE, `--seed ${seed}: must be a number`)
+if (!/^\d{1,9}$/.test(seed)) exitWithUsage(USAGE, `--seed ${seed}: must be a number`)
 if (!/^\d{1,9}$/.test(rounds) || Number(rounds) < ROUNDS_MIN) {
-  endWithUsage(USAGE, `--rounds ${rounds}: must be a number no less than ${ROUNDS_MIN}`)
+  exitWithUsage(USAGE, `--rounds ${rounds}: must be a number no less than ${ROUNDS_MIN}`)
 }
 
 const [unshare, ...args] = SANDBOX

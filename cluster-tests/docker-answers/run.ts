@@ -2,7 +2,7 @@
  * `npm run compare` replays recorded docker CLI requests against daemons from this checkout and
  * reports where their responses differ from dockerd's.
  */
-import { HELP, endWithUsage, parseCommandLine } from '../../scripts/usage.ts'
+import { HELP, exitWithUsage, parseCommandLine } from '../../scripts/usage.ts'
 import { Lab } from './lab.ts'
 import { play } from './play.ts'
 import { readRecordings } from './recordings.ts'
@@ -32,7 +32,7 @@ const { values, positionals } = parseCommandLine(USAGE, {
   },
 })
 const unknown = positionals.find((name) => !SEQUENCES.some((sequence) => sequence.name === name))
-if (unknown !== undefined) endWithUsage(USAGE, `unknown sequence: ${unknown}`)
+if (unknown !== undefined) exitWithUsage(USAGE, `unknown sequence: ${unknown}`)
 
 const COLUMNS = 76
 const shown = new Set<string>()

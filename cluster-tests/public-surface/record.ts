@@ -2,7 +2,7 @@
 import { mkdtempDisposableSync, readFileSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
-import { HELP, endWithUsage, parseCommandLine } from '../../scripts/usage.ts'
+import { HELP, exitWithUsage, parseCommandLine } from '../../scripts/usage.ts'
 import { describeRaft } from './raft-exports.ts'
 import { readRouteTable } from './routes.ts'
 import { RECORDS, observeProgram } from './surface.ts'
@@ -18,7 +18,7 @@ installed. The record is named after the version in the checkout's package.json.
 
 const { positionals } = parseCommandLine(USAGE, { options: { help: HELP }, allowPositionals: true })
 const [checkout] = positionals
-if (checkout === undefined || positionals.length > 1) endWithUsage(USAGE, 'expected one checkout')
+if (checkout === undefined || positionals.length > 1) exitWithUsage(USAGE, 'expected one checkout')
 
 const root = resolve(checkout)
 using scratch = mkdtempDisposableSync(join(tmpdir(), 'skein-surface-'))

@@ -8,7 +8,7 @@ import { createInterface } from 'node:readline'
 import { setTimeout } from 'node:timers/promises'
 import { pathToFileURL } from 'node:url'
 import { stripVTControlCharacters } from 'node:util'
-import { HELP, endWithUsage, parseCommandLine } from '../../scripts/usage.ts'
+import { HELP, exitWithUsage, parseCommandLine } from '../../scripts/usage.ts'
 
 interface ExtendedTest {
   readonly name: string
@@ -160,7 +160,7 @@ async function run({ name, minutes, command }: ExtendedTest): Promise<Result> {
 
 function selectTests(names: readonly string[], isOnDemand: boolean): readonly ExtendedTest[] {
   const unknown = names.filter((name) => ALL_TESTS.every((test) => test.name !== name))
-  if (unknown.length > 0) endWithUsage(USAGE, `unknown extended test: ${unknown.join(', ')}`)
+  if (unknown.length > 0) exitWithUsage(USAGE, `unknown extended test: ${unknown.join(', ')}`)
   if (names.length > 0) return ALL_TESTS.filter(({ name }) => names.includes(name))
   return isOnDemand ? ON_DEMAND_TESTS : CI_TESTS
 }

@@ -5,7 +5,7 @@
  * files run one at a time. A configuration with `serial: false` does not need namespaces.
  */
 import { spawnSync } from 'node:child_process'
-import { HELP, endWithUsage, parseCommandLine } from '../../scripts/usage.ts'
+import { HELP, exitWithUsage, parseCommandLine } from '../../scripts/usage.ts'
 import { SANDBOX } from '../harness/sandbox.ts'
 import { listFiles, retryFailures, runFile, loadSettings } from './test-files.ts'
 
@@ -33,7 +33,7 @@ async function main(): Promise<void> {
   })
   const [config] = positionals
   if (config === undefined || positionals.length > 1)
-    endWithUsage(USAGE, 'expected exactly one configuration file')
+    exitWithUsage(USAGE, 'expected exactly one configuration file')
   const settings = await loadSettings(config)
   const prefix = settings.serial ? isolationPrefix() : []
   const queue = listFiles(settings)

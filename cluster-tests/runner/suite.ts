@@ -6,7 +6,7 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { stripVTControlCharacters } from 'node:util'
-import { HELP, endWithUsage, parseCommandLine } from '../../scripts/usage.ts'
+import { HELP, exitWithUsage, parseCommandLine } from '../../scripts/usage.ts'
 import { failuresIn } from './extended.ts'
 import { listFiles, retryFailures, loadSettings } from './test-files.ts'
 
@@ -59,5 +59,5 @@ async function passes(config: string): Promise<boolean> {
 const { positionals } = parseCommandLine(USAGE, { options: { help: HELP }, allowPositionals: true })
 const [config] = positionals
 if (config === undefined || positionals.length > 1)
-  endWithUsage(USAGE, 'expected exactly one configuration file')
+  exitWithUsage(USAGE, 'expected exactly one configuration file')
 process.exitCode = Number(!(await passes(config)))
