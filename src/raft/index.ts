@@ -1,7 +1,9 @@
 /**
- * raft-ts: consensus as a library of its own. The folder's public face. Deprecated, since nobody
- * needs them to use it: `resolveRaftOptions`, `OBSERVATIONS_MAX`, `CODEC_VERSION` and, here, the
- * functions to encode and decode, which are in `transport.ts`.
+ * The main entry point of raft-ts, a standalone Raft consensus library.
+ *
+ * These exports are deprecated because applications do not need them: `resolveRaftOptions`,
+ * `OBSERVATIONS_MAX`, `CODEC_VERSION`, and the encode and decode functions, which should be
+ * imported from `transport.ts` instead.
  */
 export { Raft } from './runtime/raft.ts'
 export type { StartSettings } from './runtime/start.ts'

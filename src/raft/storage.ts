@@ -1,4 +1,4 @@
-/** raft-ts for who writes a store: the ports, and the suites that every store must pass. */
+/** Entry point for custom stores: the interfaces, and the conformance suites they must pass. */
 export {
   logStoreConformance,
   snapshotStoreConformance,

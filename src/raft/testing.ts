@@ -1,4 +1,4 @@
-/** raft-ts for tests: groups inside one process, on a clock that the test moves. */
+/** Entry point for tests: in-process clusters on a simulated clock. */
 export { MemoryNetwork } from './runtime/in-memory/memory-transport.ts'
 export { SimulatedClock } from './runtime/in-memory/simulated-clock.ts'
 export { MemoryLogStore } from './storage/memory-log-store.ts'

@@ -1,4 +1,4 @@
-/** raft-ts for who writes a transport: the port, and the bytes that travel. */
+/** Entry point for custom transports: the interfaces and the wire codec. */
 export {
   decodeMessages,
   decodeTransferHeader,

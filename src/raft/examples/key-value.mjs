@@ -1,11 +1,12 @@
 /**
- * A replicated key-value store with HTTP. Three members, each in a terminal of its own:
+ * A replicated key-value store with an HTTP API. Start three members in separate terminals:
  *
  *   node key-value.mjs a 127.0.0.1:7001 8001 a=127.0.0.1:7001 b=127.0.0.1:7002 c=127.0.0.1:7003
  *   …                                                   (b with 7002 8002, c with 7003 8003)
  *   curl -X PUT -d red localhost:8001/colour; curl localhost:8003/colour
  *
- * A fourth, without the list, joins when the leader is told: curl -X POST -d 127.0.0.1:7004 localhost:8001/members/d
+ * To add a fourth, start it without the member list and send its address to the leader:
+ *   curl -X POST -d 127.0.0.1:7004 localhost:8001/members/d
  */
 import { createServer } from 'node:http'
 import { text } from 'node:stream/consumers'

@@ -147,7 +147,7 @@ export class Driver<R> implements TransportHandler {
     return new Applier(this.#components, applied, {
       onEntry: ({ index, term }, response) => {
         this.proposals.onApplied(index, term, response)
-        this.responses.note({ index, term }, response)
+        this.responses.record({ index, term }, response)
       },
       onConfChange: (entry) => this.#onConfChange(entry),
       onRestored: ({ index }, sizeBytes) => {

@@ -277,7 +277,10 @@ test('sending a snapshot fails if it is cut short, rejected, aborted or to an un
   const read = async function* read(offset: number) {
     for await (const chunk of whole.read(offset)) yield chunk.subarray(1)
   }
-  t.regex((await send({ ...whole, read })).message, /ends within a chunk|not wanted/)
+  t.regex(
+    (await send({ ...whole, read })).message,
+    /ends in the middle of a chunk|unexpected chunk/,
+  )
   b.onSnapshot = () => Promise.reject(new RaftError('STORAGE_FULL', 'disk: full'))
   t.regex((await send(sampleTransfer([new Uint8Array(10)], 10))).message, /disk: full/)
   b.onSnapshot = () => new Promise(() => {})

@@ -89,7 +89,7 @@ async function attempt<R>(
   if (raft.role === 'leader' || !driver.isRunning) return raft.apply(data, remaining())
   const entryId = await forward(parts, data, remaining())
   await raft.waitApplied(entryId.index, remaining())
-  const recorded = driver.responses.of(entryId)
+  const recorded = driver.responses.get(entryId)
   if (recorded !== undefined) return { ...entryId, response: recorded.response as R }
   const message = 'raft: the command took effect, but its response was lost to a snapshot'
   throw new RaftError('TIMED_OUT', message)

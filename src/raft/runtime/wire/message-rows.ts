@@ -1,7 +1,7 @@
 /**
- * One message as an array of plain values, and back: the layout on the wire, version 1. A row
- * begins with the number of its type. Types stand in `TYPES`; a new one is appended, none is
- * reused.
+ * Converts messages to and from arrays of plain values, which is version 1 of the wire format. A
+ * row starts with its type's index in `TYPES`. Append new types to that list, and never reuse an
+ * index.
  */
 import { assert } from '../../base/assert.ts'
 import type { ConfState, Entry, EntryId, EntryType, Snapshot } from '../../core/log/entry.ts'
@@ -25,7 +25,7 @@ const TYPES = [
   'readIndexResp',
 ] as const
 
-/** Messages that travel between members. */
+/** The messages that are sent between members. */
 export type WireMessage = Extract<Message, { readonly type: (typeof TYPES)[number] }>
 
 const TYPE_NUMBERS: ReadonlyMap<MessageType, number> = new Map(
@@ -34,19 +34,18 @@ const TYPE_NUMBERS: ReadonlyMap<MessageType, number> = new Map(
 
 const ENTRY_TYPES: readonly EntryType[] = ['normal', 'confChange', 'confChangeV2', 'restore']
 
-/** Whether `message` may go to another member; the others are for this node alone. */
+/** Reports whether `message` can be sent to another member, as opposed to being local. */
 export function isWireMessage(message: Message): message is WireMessage {
   return TYPE_NUMBERS.has(message.type)
 }
 
-/** `message` as an array. */
 export function toRow(message: Message): unknown[] {
-  assert(isWireMessage(message), `${message.type} never leaves its node`)
+  assert(isWireMessage(message), `${message.type} is a local message`)
   const type = TYPE_NUMBERS.get(message.type)
-  return [type, message.from, message.to, message.term, ...fieldsOf(message)]
+  return [type, message.from, message.to, message.term, ...encodeFields(message)]
 }
 
-function fieldsOf(message: WireMessage): unknown[] {
+function encodeFields(message: WireMessage): unknown[] {
   switch (message.type) {
     case 'vote':
     case 'preVote':
@@ -82,7 +81,7 @@ function fieldsOf(message: WireMessage): unknown[] {
   }
 }
 
-/** The message in an array. @throws INVALID_ARGUMENT when it is none */
+/** Decodes a row. @throws INVALID_ARGUMENT if it is malformed */
 export function fromRow(value: unknown): WireMessage {
   const row = new Row(value)
   const type = row.oneOf(TYPES)
@@ -100,7 +99,7 @@ export function fromRow(value: unknown): WireMessage {
     case 'app':
       return appendFrom(row, envelope)
     case 'appResp':
-      return appendAnswerFrom(row, envelope)
+      return appendResponseFrom(row, envelope)
     case 'snap':
       return { type, ...envelope, snapshot: snapshotFrom(row) }
     case 'prop':
@@ -118,7 +117,7 @@ export function fromRow(value: unknown): WireMessage {
   }
 }
 
-/** What a vote tells of the sender's commit index; 0 when it tells nothing. */
+/** Encodes the last committed entry that a vote message carries, or zeros if it has none. */
 function committedRow({ committed }: { readonly committed?: EntryId }): unknown[] {
   return [committed?.index ?? 0, committed?.term ?? 0]
 }
@@ -131,7 +130,7 @@ function committedFrom(row: Row): { readonly committed?: EntryId } {
 type Envelope = Pick<WireMessage, 'from' | 'to' | 'term'>
 type RoundType = 'heartbeat' | 'heartbeatResp' | 'readIndex' | 'readIndexResp'
 
-/** Messages that carry the number of a read. */
+/** Decodes the messages that carry a read `context`. */
 function roundFrom(type: RoundType, envelope: Envelope, row: Row): WireMessage {
   switch (type) {
     case 'heartbeat':
@@ -153,13 +152,13 @@ function appendFrom(row: Row, envelope: Envelope): WireMessage {
     const [term, type, data] = [item.count(), item.oneOf(ENTRY_TYPES), item.bytes()]
     entries.push({ index: position.index + 1 + entries.length, term, type, data })
   })
-  // Written out, as below: a spread costs more than all the rest of making a message.
+  // No spread here or below: it would cost more than the rest of building the message.
   const { from, to, term } = envelope
   const { logTerm, index, commit } = position
   return { type: 'app', from, to, term, logTerm, index, commit, entries }
 }
 
-function appendAnswerFrom(row: Row, envelope: Envelope): WireMessage {
+function appendResponseFrom(row: Row, envelope: Envelope): WireMessage {
   return {
     type: 'appResp',
     from: envelope.from,
@@ -173,7 +172,7 @@ function appendAnswerFrom(row: Row, envelope: Envelope): WireMessage {
   }
 }
 
-/** The index is not sent: entries of one message are contiguous. */
+/** The index is omitted, because the entries in a message are contiguous. */
 function entryRow({ term, type, data }: Entry): unknown[] {
   return [term, ENTRY_TYPES.indexOf(type), data]
 }
@@ -195,7 +194,7 @@ function snapshotFrom(row: Row): Snapshot {
   return data === undefined ? { metadata } : { metadata, data }
 }
 
-/** A configuration as an array; also used for the header of a snapshot transfer. */
+/** Encodes a configuration. Snapshot transfer headers use this too. */
 export function confRow(conf: ConfState): unknown[] {
   return [conf.voters, conf.votersOutgoing, conf.learners, conf.learnersNext, conf.autoLeave]
 }

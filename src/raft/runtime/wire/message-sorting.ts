@@ -1,4 +1,4 @@
-/** Where each message of the core goes. Order is kept within every destination. */
+/** Groups the core's outgoing messages by destination, preserving their order within each group. */
 import type { PeerId } from '../../core/log/entry.ts'
 import type { Message, SnapshotRequest, StorageAppend, StorageApply } from '../../core/message.ts'
 
@@ -7,12 +7,11 @@ interface SortedMessages {
   readonly toWrite: readonly StorageAppend[]
   readonly toApply: readonly StorageApply[]
   readonly toSelf: readonly Message[]
-  /** They travel with the bytes of a snapshot. */
+  /** These are sent together with a snapshot's content. */
   readonly snapshots: readonly SnapshotRequest[]
   readonly toOthers: ReadonlyMap<PeerId, readonly Message[]>
 }
 
-/** Sorts what the core of `self` gave out. */
 export function sortMessages(messages: readonly Message[], self: PeerId): SortedMessages {
   const toWrite: StorageAppend[] = []
   const toApply: StorageApply[] = []
@@ -33,7 +32,10 @@ export function sortMessages(messages: readonly Message[], self: PeerId): Sorted
   return { toWrite, toApply, toSelf, snapshots, toOthers }
 }
 
-/** Members do not forward proposals or transfers: the runtime refuses them where they are made. */
+/**
+ * Message types that are rejected if they arrive as ordinary messages. The runtime never forwards
+ * proposals or transfers through the core, and `snap` only arrives with a snapshot transfer.
+ */
 export const LOCAL_ONLY: ReadonlySet<Message['type']> = new Set([
   'prop',
   'transferLeader',

@@ -1,46 +1,46 @@
 /**
- * What the state machine answered lately, for commands that were forwarded to the leader: they
- * take effect here like everywhere, perhaps before the leader's word arrives where they stand.
- * Nothing is kept while nobody waits.
+ * Buffers the state machine's recent responses for commands that were forwarded to the leader. Such
+ * a command may be applied locally before the leader reports its index. Nothing is buffered while
+ * no call is waiting.
  */
 import type { EntryId, Index, Term } from '../../core/log/entry.ts'
 
-/** Answers that are kept; beyond, the oldest are forgotten. */
+/** Maximum buffered responses. The oldest are dropped beyond this. */
 const RESPONSES_MAX = 65_536
 
-interface Noted<R> {
+interface Recorded<R> {
   readonly term: Term
   readonly response: R | undefined
 }
 
-/** Answers by entry. */
+/** Recent responses, keyed by log entry. */
 export class RecentResponses<R> {
-  readonly #noted = new Map<Index, Noted<R>>()
+  readonly #recorded = new Map<Index, Recorded<R>>()
   #waiting = 0
 
-  /** Keeps what is noted until the promise that `use` gives is settled. */
+  /** Buffers responses while `use` runs. */
   async during<T>(use: () => Promise<T>): Promise<T> {
     this.#waiting += 1
     try {
       return await use()
     } finally {
       this.#waiting -= 1
-      if (this.#waiting === 0) this.#noted.clear()
+      if (this.#waiting === 0) this.#recorded.clear()
     }
   }
 
-  /** The entry was applied here. */
-  note({ index, term }: EntryId, response: R | undefined): void {
+  /** Records the response of a locally applied entry. */
+  record({ index, term }: EntryId, response: R | undefined): void {
     if (this.#waiting === 0) return
-    this.#noted.set(index, { term, response })
-    if (this.#noted.size <= RESPONSES_MAX) return
-    const oldest = this.#noted.keys().next().value
-    if (oldest !== undefined) this.#noted.delete(oldest)
+    this.#recorded.set(index, { term, response })
+    if (this.#recorded.size <= RESPONSES_MAX) return
+    const oldest = this.#recorded.keys().next().value
+    if (oldest !== undefined) this.#recorded.delete(oldest)
   }
 
-  /** The answer to an entry; `undefined` when it is not known, or another took the place. */
-  of({ index, term }: EntryId): Noted<R> | undefined {
-    const noted = this.#noted.get(index)
-    return noted?.term === term ? noted : undefined
+  /** Returns an entry's response, or `undefined` if it is unknown or the entry was replaced. */
+  get({ index, term }: EntryId): Recorded<R> | undefined {
+    const recorded = this.#recorded.get(index)
+    return recorded?.term === term ? recorded : undefined
   }
 }

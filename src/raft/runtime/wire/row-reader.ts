@@ -1,6 +1,4 @@
-/**
- * Reads an array from the network field by field; whatever is not as expected is INVALID_ARGUMENT.
- */
+/** Reads an untrusted array field by field. Unexpected values throw INVALID_ARGUMENT. */
 import { RaftError } from '../../base/errors.ts'
 
 /** A cursor over one untrusted array. */
@@ -9,15 +7,15 @@ export class Row {
   #next = 0
 
   constructor(value: unknown) {
-    if (!Array.isArray(value)) throw malformed('array')
+    if (!Array.isArray(value)) throw malformed('an array')
     this.#fields = value
   }
 
-  /** A whole number from 0 to 2^53 - 1. */
+  /** Reads an integer from 0 to 2^53 - 1. */
   count(): number {
     const value = this.#take()
     if (typeof value !== 'number' || !Number.isSafeInteger(value) || value < 0) {
-      throw malformed('whole number')
+      throw malformed('a non-negative integer')
     }
     return value
   }
@@ -29,13 +27,13 @@ export class Row {
 
   flag(): boolean {
     const value = this.#take()
-    if (typeof value !== 'boolean') throw malformed('flag')
+    if (typeof value !== 'boolean') throw malformed('a boolean')
     return value
   }
 
   bytes(): Uint8Array {
     const value = this.#take()
-    if (!(value instanceof Uint8Array)) throw malformed('byte string')
+    if (!(value instanceof Uint8Array)) throw malformed('a byte string')
     return value
   }
 
@@ -48,14 +46,14 @@ export class Row {
 
   text(): string {
     const value = this.#take()
-    if (typeof value !== 'string') throw malformed('text')
+    if (typeof value !== 'string') throw malformed('a string')
     return value
   }
 
-  /** The element of `choices` that the number here names. */
+  /** Reads an index and returns that element of `choices`. */
   oneOf<T>(choices: readonly T[]): T {
     const choice = choices[this.count()]
-    if (choice === undefined) throw malformed('known number')
+    if (choice === undefined) throw malformed('a known type')
     return choice
   }
 
@@ -76,5 +74,5 @@ export class Row {
 }
 
 function malformed(expected: string): RaftError {
-  return new RaftError('INVALID_ARGUMENT', `raft message: expected a ${expected}`)
+  return new RaftError('INVALID_ARGUMENT', `raft message: expected ${expected}`)
 }
