@@ -36,11 +36,12 @@ if (unknown !== undefined) exitWithUsage(USAGE, `unknown sequence: ${unknown}`)
 
 const COLUMNS = 76
 const shown = new Set<string>()
-const counts = { same: 0, 'differs on purpose': 0, differs: 0 }
+const counts = { same: 0, 'differs intentionally': 0, differs: 0 }
 
 function report({ recording, findings }: Outcome): void {
   const isUnexplained = findings.some(({ why }) => why === undefined)
-  const verdict = findings.length === 0 ? 'same' : isUnexplained ? 'differs' : 'differs on purpose'
+  const verdict =
+    findings.length === 0 ? 'same' : isUnexplained ? 'differs' : 'differs intentionally'
   counts[verdict] += 1
   const command = recording.command.slice(0, COLUMNS)
   if (!recording.command.includes(values.grep)) return

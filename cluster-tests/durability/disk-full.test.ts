@@ -288,7 +288,7 @@ diskTest(
       'global',
       'large:1',
     )
-    const told = await until(
+    const taskList = await until(
       'both nodes to report the reason',
       async () => {
         const text = await skeinOk(first, 'service', 'ps', '--no-trunc', 'all')
@@ -296,7 +296,7 @@ diskTest(
       },
       180_000,
     )
-    t.regex(told, /n1 +Running +Running/)
+    t.regex(taskList, /n1 +Running +Running/)
     for (const daemon of swarm.daemons) {
       t.regex(await skeinOk(daemon, 'info'), /Swarm: active/)
       await skeinOk(daemon, 'node', 'update', '--label-add', `note=${'x'.repeat(4_000)}`, 'n1')

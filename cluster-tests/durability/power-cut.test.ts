@@ -1,6 +1,6 @@
 /**
- * The power of a whole swarm is cut, and only one worker comes back: it runs its tasks again with their
- * secrets, configs and volumes, and had nothing secret on its disk in clear text.
+ * Cuts the power to a whole swarm and brings back only one worker. The worker must restart its
+ * tasks with their secrets, configs and volumes, and must not have stored any secret in plaintext.
  */
 import { createHash } from 'node:crypto'
 import { readFileSync, writeFileSync } from 'node:fs'
@@ -15,14 +15,14 @@ const kernelTest = needing('namespaces', 'nftables').serial
 
 const DISK_MIB = 512
 const MARKER = 'marker-of-the-secret'
-/** Serves only with what it was promised, and says in its volume that it started. */
+/** Serves only if its secret and config are correct, and records each start in its volume. */
 const SCRIPT = `
   test "$(md5sum </run/secrets/password)" = '${createHash('md5').update(MARKER).digest('hex')}  -' || exit 4
   test "$(cat /etc/app.conf)" = 'color=blue' || exit 5
   echo started >>/data/starts && sync
   exec serve`
 
-kernelTest('one worker of three nodes starts alone with all that its tasks need', async (t) => {
+kernelTest('a worker that boots alone restarts its tasks with everything they need', async (t) => {
   using disk = new PowerDisk(DISK_MIB)
   using hosts = new TestHosts('skt-p', '172.31.99', 3)
   await using swarm = new HostSwarm(hosts, 3, [{}, { dataDirectory: disk.path }])
@@ -45,14 +45,15 @@ kernelTest('one worker of three nodes starts alone with all that its tasks need'
 
   for (const daemon of swarm.daemons) await swarm.cutPower(daemon)
   await disk.cutPower()
-  // 1: none has it. Raft's log, the replica, task directories and the daemon's log are all there.
+  // grep exits with 1 if nothing matches. It searches the Raft log, the replica, the task
+  // directories and the daemon's log.
   const options = ['--recursive', '--text', '--files-with-matches']
   const { code, stdout } = await run('grep', [...options, MARKER, disk.path, worker.logPath])
   t.is(code, 1, stdout)
 
   await worker.start()
   const starts = await until(
-    'the task to have started alone',
+    'the task to restart without a manager',
     () => {
       const [pid] = swarm.containerPids([worker])
       const text = readFileSync(`/proc/${pid}/root/data/starts`, 'utf8')

@@ -1,12 +1,12 @@
-/** Machines go down and come back as often as they like: services do not run out of restarts. */
+/** Checks that reboots do not use up a service's restart attempts. */
 import test from 'ava'
 import { skeinOk, until } from '../../scripts/daemon-process.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
-/** Ends with 0 when it is told to stop, as many programs do. */
-const OBEDIENT = 'trap "exit 0" TERM; while :; do sleep 1 & wait $!; done'
+/** Exits with 0 on SIGTERM, as many programs do. */
+const EXITS_CLEANLY = 'trap "exit 0" TERM; while :; do sleep 1 & wait $!; done'
 
-test.serial('what its node did to a task is neither its failure nor its end', async (t) => {
+test.serial('a reboot counts as neither a task failure nor a completion', async (t) => {
   t.timeout(240_000)
   await using swarm = new TestSwarm(1, 97)
   await swarm.start()
@@ -19,13 +19,17 @@ test.serial('what its node did to a task is neither its failure nor its end', as
     ['--name', 'worker', '--restart-condition', 'on-failure'],
   ]
   await skeinOk(node, ...create, ...once, IMAGE)
-  await skeinOk(node, ...create, ...worker, IMAGE, 'sh', '-c', OBEDIENT)
+  await skeinOk(node, ...create, ...worker, IMAGE, 'sh', '-c', EXITS_CLEANLY)
   await swarm.untilRunning(node, 2)
-  for (const goDown of ['cutPower', 'shutDown'] as const) {
-    await swarm[goDown](node)
+  for (const method of ['cutPower', 'shutDown'] as const) {
+    await swarm[method](node)
     await node.start()
-    // What the API says at first is from before.
-    await until('both to run', () => Promise.resolve(swarm.containerPids().length === 2), 60_000)
+    // Count processes, because the API reports stale state at first.
+    await until(
+      'both containers to run',
+      () => Promise.resolve(swarm.containerPids().length === 2),
+      60_000,
+    )
   }
   t.regex(
     await skeinOk(node, 'service', 'ps', '--no-trunc', 'worker'),

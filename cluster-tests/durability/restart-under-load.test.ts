@@ -1,4 +1,7 @@
-/** A daemon is replaced, as by an upgrade, while clients ask another node: nobody notices. */
+/**
+ * Restarts a daemon, as an upgrade does, while clients send requests through another node. No
+ * request may fail.
+ */
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import type { Daemon } from '../../scripts/daemon-process.ts'
@@ -8,7 +11,7 @@ import type { LoadReport } from '../harness/load.ts'
 import { TestSwarm } from '../harness/swarm.ts'
 import { createWeb, nodeIdOf, pids } from '../harness/web.ts'
 
-/** Requests through the first node while `daemon` is replaced; enough before, during, and after. */
+/** Sends requests through the first node before, during and after a restart of `daemon`. */
 async function loadDuringRestart(swarm: TestSwarm, daemon: Daemon, port: number) {
   const load = new Load(swarm.node(0).host, port)
   try {
@@ -31,16 +34,16 @@ async function moreRequests(load: Load): Promise<void> {
   await until('200 more requests', async () => Promise.resolve(load.requests >= goal))
 }
 
-function tell(t: ExecutionContext, report: LoadReport & { readonly awayMs: number }): void {
+function logReport(t: ExecutionContext, report: LoadReport & { readonly awayMs: number }): void {
   const { requests, failures, slowest, awayMs } = report
   const slowestMs = Math.round(slowest?.durationMs ?? 0)
   t.log(
-    `${requests} requests, ${failures.length} failed, slowest ${slowestMs} ms; away ${awayMs} ms`,
+    `${requests} requests, ${failures.length} failed, slowest ${slowestMs} ms; down ${awayMs} ms`,
   )
   for (const failure of failures) t.log(describeFailure(failure))
 }
 
-test.serial('replicas elsewhere: not one request fails, whoever is replaced (long)', async (t) => {
+test.serial('no request fails while a node without replicas restarts (long)', async (t) => {
   await using swarm = new TestSwarm(3, 41)
   await swarm.start()
   await swarm.form(3)
@@ -50,13 +53,13 @@ test.serial('replicas elsewhere: not one request fails, whoever is replaced (lon
   const tasks = await createWeb(swarm, 3, 8045, '--constraint', elsewhere)
   const before = pids(tasks)
   const report = await loadDuringRestart(swarm, last, 8045)
-  tell(t, report)
+  logReport(t, report)
   t.deepEqual(report.failures, [])
   t.deepEqual(pids(await swarm.untilRunning(swarm.node(0), 3)), before)
 })
 
 test.serial(
-  'a replica on the replaced node too: it keeps its process, the others answer',
+  'a replica keeps its process and no request fails while its node restarts',
   async (t) => {
     await using swarm = new TestSwarm(3, 42)
     await swarm.start()
@@ -65,7 +68,7 @@ test.serial(
     const before = pids(await createWeb(swarm, 3, 8046))
     for (const daemon of [swarm.node(2), swarm.node(1)]) {
       const report = await loadDuringRestart(swarm, daemon, 8046)
-      tell(t, report)
+      logReport(t, report)
       t.deepEqual(report.failures, [])
       t.is(report.answers.length, 3)
     }

@@ -1,4 +1,7 @@
-/** A service stays with its data, and both CLIs say so when it cannot: real daemons and containers. */
+/**
+ * Checks with real daemons and containers that a service stays on the node that has its data, and
+ * that both CLIs report when it cannot.
+ */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { needing } from '../../src/base/testing/needs.ts'
@@ -34,12 +37,12 @@ dataTest('a service keeps its volume, waits for it when pinned, and reports a mo
   await swarm.start()
   await swarm.form(1)
   await swarm.loadImage()
-  const ok = (...words: readonly string[]): Promise<string> => skeinOk(manager, ...words)
+  const ok = (...args: readonly string[]): Promise<string> => skeinOk(manager, ...args)
   const update = (...flags: readonly string[]) => ok('service', 'update', '-d', ...flags, 's_db')
   const setAvailability = (node: string, value: string) =>
     ok('node', 'update', '--availability', value, node)
   const untilTask = (pattern: RegExp): Promise<boolean> =>
-    until(`a task like ${pattern}`, async () => {
+    until(`a task matching ${pattern}`, async () => {
       const format = '{{.Node}} {{.CurrentState}} {{.Error}}'
       const filter = ['--filter', 'desired-state=running', '--no-trunc', '--format', format]
       return pattern.test((await docker(manager, 'service', 'ps', ...filter, 's_db')).stdout)
@@ -87,7 +90,7 @@ dataTest('a service keeps its volume, waits for it when pinned, and reports a mo
   await update('--label-add', 'skein.volumes=pin')
   const status = await ok('status')
   t.regex(status, /s_db moved: started on a different volume; the old data is on node n2/)
-  // Its options are sealed, and say that its volume is in memory.
+  // Its volume options are encrypted, and they specify an in-memory volume.
   t.notRegex(status, /s_scratch/)
 
   await setAvailability(worker.options.name, 'active')

@@ -1,6 +1,7 @@
 /**
- * Damage to a killed manager's log: what was torn in flight is cut and said, what may have been
- * acknowledged makes the node refuse, and `docs/guides/troubleshooting.md` brings it back. Never silently.
+ * Corrupts the log of a killed manager. A torn write is truncated and reported. If acknowledged
+ * data may be lost, the node refuses to participate until it is recovered as described in
+ * `docs/guides/troubleshooting.md`. Corruption is never ignored silently.
  */
 import { appendFileSync } from 'node:fs'
 import test from 'ava'
@@ -11,17 +12,17 @@ import { damage, newestLogFile, truncateWithin } from '../harness/raft-log-files
 import { TestSwarm } from '../harness/swarm.ts'
 import { createWeb, nodeIdOf, pids } from '../harness/web.ts'
 
-/** Label of the last write that was acknowledged. */
-const LAST_WORD = 'acknowledged'
+/** The label value of the last acknowledged write. */
+const LAST_LABEL = 'acknowledged'
 
-/** Three managers with a service; the last one is dead after an acknowledged write. */
+/** Starts three managers with a service, and kills the last one after an acknowledged write. */
 async function killedManager(swarm: TestSwarm, port: number): Promise<Daemon> {
   await swarm.start()
   await swarm.form(3)
   await createWeb(swarm, 3, port)
   const victim = swarm.node(2)
   const id = await nodeIdOf(victim)
-  await skeinOk(victim, 'node', 'update', '--label-add', `last=${LAST_WORD}`, id)
+  await skeinOk(victim, 'node', 'update', '--label-add', `last=${LAST_LABEL}`, id)
   await victim.kill('SIGKILL')
   return victim
 }
@@ -35,44 +36,47 @@ async function assertRefused(t: { regex(text: string, pattern: RegExp): void }, 
   t.regex(refused.stderr, /damaged|STORAGE_CORRUPT/)
 }
 
-test.serial('a half-written record after the last is cut, and the node catches up', async (t) => {
-  await using swarm = new TestSwarm(3, 46)
-  const victim = await killedManager(swarm, 8046)
-  const first = swarm.node(0)
-  // The header of a 200-byte record, and five of its bytes: what a cut in flight leaves.
-  appendFileSync(newestLogFile(victim), Buffer.from('a1b2c3d4c80001ffffffffff', 'hex'))
-  await skeinOk(first, 'service', 'scale', '--detach', 'web=4')
-  await victim.start()
-  await swarm.untilReady(first, 3)
-  await swarm.untilRunning(victim, 4)
-  t.regex(await skeinOk(victim, 'info'), /Swarm: active/)
-  await skeinOk(victim, 'service', 'scale', '--detach', 'web=3')
-  await swarm.untilRunning(first, 3)
-})
+test.serial(
+  'a torn record at the end of the log is truncated and the node catches up',
+  async (t) => {
+    await using swarm = new TestSwarm(3, 46)
+    const victim = await killedManager(swarm, 8046)
+    const first = swarm.node(0)
+    // Simulate an interrupted write: the header of a 200-byte record and its first five bytes.
+    appendFileSync(newestLogFile(victim), Buffer.from('a1b2c3d4c80001ffffffffff', 'hex'))
+    await skeinOk(first, 'service', 'scale', '--detach', 'web=4')
+    await victim.start()
+    await swarm.untilReady(first, 3)
+    await swarm.untilRunning(victim, 4)
+    t.regex(await skeinOk(victim, 'info'), /Swarm: active/)
+    await skeinOk(victim, 'service', 'scale', '--detach', 'web=3')
+    await swarm.untilRunning(first, 3)
+  },
+)
 
 test.serial(
-  'an acknowledged end that is torn off makes the node refuse; it leaves and joins anew',
+  'a node that lost an acknowledged write refuses to participate, but can leave and rejoin',
   async (t) => {
     await using swarm = new TestSwarm(3, 46)
     const victim = await killedManager(swarm, 8046)
     const first = swarm.node(0)
     const oldId = (await swarm.nodes(first)).find((node) => node.Status.Addr === victim.host)?.ID
-    // Behind it may be a commit index, which nobody was promised.
-    truncateWithin(newestLogFile(victim), LAST_WORD)
+    // A commit index may follow the write, but that was never promised to anyone.
+    truncateWithin(newestLogFile(victim), LAST_LABEL)
     await victim.start()
     await assertRefused(t, victim)
 
-    t.not((await skein(victim, 'swarm', 'leave')).code, 0, 'not without --force')
+    t.not((await skein(victim, 'swarm', 'leave')).code, 0, 'leaving must require --force')
     await skeinOk(victim, 'swarm', 'leave', '--force')
     t.regex(await skeinOk(victim, 'info'), /Swarm: inactive/)
-    t.deepEqual(swarm.containerPids([victim]), [], 'its container is gone with its membership')
+    t.deepEqual(swarm.containerPids([victim]), [], 'leaving must remove its container')
     await replace(swarm, victim, { id: oldId ?? '', port: 8046 })
     t.pass()
   },
 )
 
 test.serial(
-  'damage in the middle makes the node refuse; purged, it joins anew (long)',
+  'a node with mid-log corruption refuses to participate, but can rejoin after a purge (long)',
   async (t) => {
     await using swarm = new TestSwarm(3, 47)
     const victim = await killedManager(swarm, 8047)
@@ -92,7 +96,7 @@ test.serial(
 )
 
 test.serial(
-  'a lone manager whose log is damaged refuses too, and its containers go on',
+  'a single manager with a corrupt log refuses to participate but keeps its containers running',
   async (t) => {
     await using swarm = new TestSwarm(1, 48)
     await swarm.start()
@@ -103,22 +107,26 @@ test.serial(
     damage(newestLogFile(daemon), 0.5)
     await daemon.start()
     await assertRefused(t, daemon)
-    for (const pid of before) t.notThrows(() => process.kill(pid, 0), 'the container goes on')
+    for (const pid of before)
+      t.notThrows(() => process.kill(pid, 0), 'the container must keep running')
   },
 )
 
-/** The name that a damaged node had, and the port of its service. */
-interface Old {
+/** The corrupted node's old ID and its service's published port. */
+interface OldNode {
   readonly id: string
   readonly port: number
 }
 
-/** As docs/guides/troubleshooting.md says: the old name goes, a new one comes, and it does its share. */
-async function replace(swarm: TestSwarm, victim: Daemon, old: Old): Promise<void> {
+/**
+ * Follows docs/guides/troubleshooting.md: removes the old node ID, rejoins under a new one, and
+ * checks that the node gets tasks.
+ */
+async function replace(swarm: TestSwarm, victim: Daemon, old: OldNode): Promise<void> {
   const { id: oldId, port } = old
   const first = swarm.node(0)
   await skeinOk(first, 'node', 'demote', oldId)
-  await until('the old name to be removed', async () => {
+  await until('the old node to be removed', async () => {
     return (await skein(first, 'node', 'rm', '--force', oldId)).code === 0
   })
   await swarm.join(victim, 'manager')
@@ -126,10 +134,10 @@ async function replace(swarm: TestSwarm, victim: Daemon, old: Old): Promise<void
   await skeinOk(first, 'service', 'scale', '--detach', 'web=6')
   const tasks = await swarm.untilRunning(first, 6)
   const newId = await nodeIdOf(victim)
-  if (newId === oldId) throw new Error('the node came back under its old name')
+  if (newId === oldId) throw new Error('the node rejoined with its old ID')
   await until('a task on the new node', async () => {
     return Promise.resolve(tasks.some((task) => task.NodeID === newId))
   })
   await until('six containers', async () => Promise.resolve(swarm.containerPids().length === 6))
-  await until('an answer', () => fetchText(victim.host, port))
+  await until('a response', () => fetchText(victim.host, port))
 }

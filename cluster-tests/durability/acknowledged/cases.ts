@@ -16,7 +16,7 @@ import { PowerNode, REGISTRIES, transfer } from './power-node.ts'
 
 type Case = (t: ExecutionContext, node: PowerNode) => Promise<void>
 
-const archiveOf = (content: string): Uint8Array => tarOf([{ path: 'file', content }])
+const buildArchive = (content: string): Uint8Array => tarOf([{ path: 'file', content }])
 const restart = (Name: string): object => ({ RestartPolicy: { Name } })
 
 const VOLUME_CASES = {
@@ -33,16 +33,18 @@ const VOLUME_CASES = {
     t.like(await node.call('GET', '/volumes/ram'), { Options })
   },
   'volume restore over old files': async (t, node) => {
-    await node.transfer('POST', '/skein/volumes/db/files', archiveOf('old'))
-    await node.cutAfter(() => node.transfer('POST', '/skein/volumes/db/files', archiveOf('new')))
+    await node.transfer('POST', '/skein/volumes/db/files', buildArchive('old'))
+    await node.cutAfter(() => node.transfer('POST', '/skein/volumes/db/files', buildArchive('new')))
     t.is(readFileSync(node.path('volumes/db/file'), 'utf8'), 'new')
   },
   'volume restore to a new volume': async (t, node) => {
-    await node.cutAfter(() => node.transfer('POST', '/skein/volumes/copy/files', archiveOf('new')))
+    await node.cutAfter(() =>
+      node.transfer('POST', '/skein/volumes/copy/files', buildArchive('new')),
+    )
     t.is(readFileSync(node.path('volumes/copy/file'), 'utf8'), 'new')
   },
   'the file that volume backup wrote': async (t, node) => {
-    await node.transfer('POST', '/skein/volumes/saved/files', archiveOf('some rows'))
+    await node.transfer('POST', '/skein/volumes/saved/files', buildArchive('some rows'))
     const file = node.path('../backup.tar')
     await node.cutAfter(() => node.skein('volume', 'backup', '--output', file, 'saved'))
     t.regex(readFileSync(file, 'utf8'), /some rows/)
@@ -125,7 +127,7 @@ const CONTAINER_CASES = {
     await node.create('app')
     await node.call('POST', '/containers/app/start')
     await node.cutAfter(() =>
-      node.transfer('PUT', '/containers/app/archive?path=/', archiveOf('copied')),
+      node.transfer('PUT', '/containers/app/archive?path=/', buildArchive('copied')),
     )
     const archive = await until('the daemon to notice that the container is gone', () =>
       node.transfer('GET', '/containers/app/archive?path=/file'),
@@ -140,18 +142,20 @@ const CONTAINER_CASES = {
     const HostConfig = { Binds: [`${node.path('volumes/bound')}:/data`] }
     await api(other.socket, 'POST', '/containers/create?name=app', { Image: IMAGE, HostConfig })
     await node.cutAfter(() =>
-      transfer(other, 'PUT', '/containers/app/archive?path=/data', { body: archiveOf('copied') }),
+      transfer(other, 'PUT', '/containers/app/archive?path=/data', {
+        body: buildArchive('copied'),
+      }),
     )
     t.is(readFileSync(node.path('volumes/bound/file'), 'utf8'), 'copied')
   },
   'cp into the volume of a stopped container': async (t, node) => {
     await node.create('app', { Binds: ['target:/data'] })
     await node.cutAfter(() =>
-      node.transfer('PUT', '/containers/app/archive?path=/data', archiveOf('copied')),
+      node.transfer('PUT', '/containers/app/archive?path=/data', buildArchive('copied')),
     )
     t.is(readFileSync(node.path('volumes/target/file'), 'utf8'), 'copied')
     await until('the volume to be free for a restore', () =>
-      node.transfer('POST', '/skein/volumes/target/files', archiveOf('restored')),
+      node.transfer('POST', '/skein/volumes/target/files', buildArchive('restored')),
     )
   },
 } satisfies Record<string, Case>
@@ -184,15 +188,15 @@ const NETWORK_CASES = {
 } satisfies Record<string, Case>
 
 function load(daemon: Daemon, name: string): Promise<string> {
-  const body = dockerArchive([name], [archiveOf(`in ${name}`)])
+  const body = dockerArchive([name], [buildArchive(`in ${name}`)])
   return transfer(daemon, 'POST', '/images/load', { body })
 }
 
-/** The header with which a daemon logs in to the registry of `owner`. */
+/** Returns the header that authenticates to the registry of `owner`. */
 async function loginTo(owner: Daemon): Promise<Record<string, string>> {
   const password = await skeinOk(owner, 'registry', 'password')
-  const account = JSON.stringify({ username: 'skein', password })
-  return { 'X-Registry-Auth': Buffer.from(account).toString('base64url') }
+  const credentials = JSON.stringify({ username: 'skein', password })
+  return { 'X-Registry-Auth': Buffer.from(credentials).toString('base64url') }
 }
 
 const IMAGE_CASES = {
@@ -202,7 +206,7 @@ const IMAGE_CASES = {
   },
   'image import': async (t, node) => {
     const path = '/images/create?fromSrc=-&repo=imported&tag=1'
-    await node.cutAfter(() => node.transfer('POST', path, archiveOf('some files')))
+    await node.cutAfter(() => node.transfer('POST', path, buildArchive('some files')))
     await node.call('POST', '/containers/create?name=app', { Image: 'imported:1', Cmd: ['/file'] })
     t.regex(await node.transfer('GET', '/containers/app/archive?path=/file'), /some files/)
   },
@@ -277,7 +281,9 @@ const SWARM_CASES = {
     await node.swarm.join(other, 'manager')
     await until('two voters', async () => {
       const nodes = await node.swarm.nodes(node.daemon)
-      return nodes.filter((one) => one.ManagerStatus?.Reachability === 'reachable').length === 2
+      return (
+        nodes.filter((member) => member.ManagerStatus?.Reachability === 'reachable').length === 2
+      )
     })
     await other.kill()
     await node.cutAfter(() => node.call('POST', '/swarm/init', { ForceNewCluster: true }))
@@ -322,7 +328,7 @@ const SWARM_CASES = {
     await node.cutAfter(async () => {
       await node.daemon.kill()
       node.hostFile('go', '')
-      await until('the job to end', () => Promise.resolve(monitor && !isAlive(monitor)))
+      await until('the job to exit', () => Promise.resolve(monitor && !isAlive(monitor)))
     })
     await untilTask('complete')
     t.is(readFileSync(ledger, 'utf8'), 'paid\n')
@@ -339,12 +345,12 @@ const CASES = {
 
 /** Declares the named cases, or all of them, as tests that share one node. */
 export function testPowerCuts(names?: readonly (keyof typeof CASES)[]): void {
-  const lack = firstMissing('root', 'mounts', 'namespaces', 'nftables')
+  const missing = firstMissing('root', 'mounts', 'namespaces', 'nftables')
   let node: PowerNode | undefined
   test.after.always(() => node?.[Symbol.asyncDispose]())
   for (const [name, body] of Object.entries(CASES)) {
-    if (names !== undefined && !names.some((wanted) => wanted === name)) continue
-    testUnless(lack).serial(`${name} survives a power cut`, async (t) => {
+    if (names !== undefined && !names.some((selected) => selected === name)) continue
+    testUnless(missing).serial(`${name} survives a power cut`, async (t) => {
       node ??= new PowerNode()
       await node.reset()
       await body(t, node)

@@ -15,7 +15,7 @@ import { IMAGE, TestSwarm, simulateReboot } from '../../harness/swarm.ts'
 const DISK_MIB = 512
 const SUBNET = 71
 
-/** Where the two nodes serve their images. */
+/** The registry addresses of the two nodes. */
 export const REGISTRIES = { own: `127.${SUBNET}.0.1:5000`, other: `127.${SUBNET}.0.2:5000` }
 
 /** The parts of `GET /containers/{name}/json` that tests read. */
@@ -98,8 +98,8 @@ export class PowerNode implements AsyncDisposable {
     }
   }
 
-  skein(...words: readonly string[]): Promise<string> {
-    return skeinOk(this.daemon, ...words)
+  skein(...args: readonly string[]): Promise<string> {
+    return skeinOk(this.daemon, ...args)
   }
 
   async create(name: string, HostConfig: object = {}, script = 'sleep 1000'): Promise<void> {
@@ -118,7 +118,10 @@ export class PowerNode implements AsyncDisposable {
     })
   }
 
-  /** Waits until a container has a process. Its status also says `running` while a run ends. */
+  /**
+   * Waits until a container has a process. The status alone is not enough, because it still says
+   * `running` while a container is exiting.
+   */
   untilProcess(name: string): Promise<ContainerJson> {
     return until(`container ${name} to have a process`, async () => {
       const container = await this.inspect(name)
@@ -131,7 +134,9 @@ export class PowerNode implements AsyncDisposable {
     return info.Swarm.LocalNodeState
   }
 
-  /** Makes the daemon run with the test image, without containers and outside any swarm. */
+  /**
+   * Returns the node to a clean state: running, with the test image, no containers and no swarm.
+   */
   async reset(): Promise<void> {
     if (!this.daemon.running) await this.daemon.start()
     if (!(await this.exists(`/images/${IMAGE}/json`))) await this.swarm.loadImage()
@@ -145,7 +150,10 @@ export class PowerNode implements AsyncDisposable {
   }
 }
 
-/** Sends raw bytes and returns the raw response. @throws from status 400 on */
+/**
+ * Sends raw bytes and returns the raw response.
+ * @throws if the status is 400 or higher
+ */
 export async function transfer(
   daemon: Daemon,
   method: string,
@@ -160,8 +168,8 @@ export async function transfer(
       .on('error', reject)
       .end(body)
   })
-  const answer = await text(response)
+  const responseBody = await text(response)
   const { statusCode: status = 0 } = response
-  if (status >= 400) throw new Error(`${method} ${path}: ${status} ${answer}`)
-  return answer
+  if (status >= 400) throw new Error(`${method} ${path}: ${status} ${responseBody}`)
+  return responseBody
 }

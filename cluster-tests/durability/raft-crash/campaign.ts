@@ -1,62 +1,67 @@
 /**
- * The crash test: three server processes, a client outside, and somebody who kills and freezes
- * processes at random. After each round the group must acknowledge writes again; every few rounds,
- * and at the end, everything that was acknowledged must be there, and all members must be equal.
+ * The crash test runs three server processes and an external client, and kills or freezes processes
+ * at random. After each round the group must acknowledge writes again. Every few rounds and at the
+ * end, all acknowledged writes must be present and all members must agree.
  */
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { seededRandom } from '../../../src/base/random.ts'
-import { dealBlow, type Blows } from './faults.ts'
+import { injectFault, type FaultCounts } from './faults.ts'
 import { History } from './history.ts'
 import { Load } from './load.ts'
 import { replaceMember } from './replacement.ts'
-import { CLIENT_PORT, Member, PEER_PORT, ask } from './member.ts'
+import { CLIENT_PORT, Member, PEER_PORT, requestWithTimeout } from './member.ts'
 import type { MemberStatus, Peer } from './protocol.ts'
 
 const MEMBERS = 3
-/** Time in which a whole group must work again, also on a busy machine. */
+/** Deadline for the group to recover, allowing for a busy machine. */
 const RECOVERY_MS_MAX = 30_000
 const CHECK_EVERY_ROUNDS = 10
 const POLL_MS = 25
 
-/** What to do. */
 interface CampaignOptions {
   readonly rounds: number
   readonly seed: number
   readonly log: 'level' | 'file'
   readonly transport: 'tcp' | 'mesh'
-  /** Empty or missing; removed when all went well. */
+  /** Must be empty or missing. It is removed if the test passes. */
   readonly directory: string
-  /** An address of 127/8 that nobody else uses. */
+  /** An otherwise unused address in 127/8. */
   readonly host: string
   readonly say?: (text: string) => void
 }
 
-/** What was done and seen. */
-interface CampaignReport extends Blows {
+/** Statistics and violations from one run. */
+interface CampaignReport extends FaultCounts {
   readonly rounds: number
   readonly writes: number
   readonly acknowledgedWrites: number
-  /** Values in the ledger at the end: the acknowledged ones and some of unknown outcome. */
+  /**
+   * Final number of values in the ledger: all acknowledged writes plus some with an unknown
+   * outcome.
+   */
   readonly ledgerLength: number
-  /** Writes that were refused with the promise of no effect, by code. */
+  /** Number of writes that were rejected as having no effect, by error code. */
   readonly refused: Readonly<Record<string, number>>
   readonly reads: number
-  /** Terms that were begun, and those in which a write was acknowledged. */
+  /** Number of terms started. `leaders` counts the terms in which a write was acknowledged. */
   readonly elections: number
   readonly leaders: number
-  /** Newest entry that a snapshot covers. */
+  /** The highest index that a snapshot covers. */
   readonly snapshotIndex: number
-  /** Snapshots that a member took over from the leader, and log ends that were cut at a start. */
+  /** Number of snapshots installed from a leader. `tornTails` counts logs truncated at startup. */
   readonly installedSnapshots: number
   readonly tornTails: number
-  /** Longest wait for an acknowledged write after all members were started, milliseconds. */
+  /** The longest wait for an acknowledged write after all members had been started. */
   readonly slowestRecoveryMs: number
   readonly violations: readonly string[]
 }
 
-/** Runs the whole test. @throws Error when the group does not come back or a member gives up */
+/**
+ * Runs the crash test.
+ * @throws Error if the group does not recover or a member exits on its own
+ */
 export async function runCampaign(options: CampaignOptions): Promise<CampaignReport> {
   await using campaign = new Campaign(options)
   return await campaign.run()
@@ -65,32 +70,40 @@ export async function runCampaign(options: CampaignOptions): Promise<CampaignRep
 class Campaign implements AsyncDisposable {
   readonly #options: CampaignOptions
   readonly #members: Member[]
-  /** All that ever were, also the removed ones. */
-  readonly #everyone: Member[] = []
-  /** Being added: not a member yet, or beside the one whose place it takes. */
+  /** Every member created so far, including removed ones. */
+  readonly #allMembers: Member[] = []
+  /** The member that is being added. It may briefly run alongside the one that it replaces. */
   #joining: Member | undefined
-  /** The transport and client port that no member has now. */
-  #freePlace = MEMBERS
+  /** The port offset that no member is using. */
+  #freePortOffset = MEMBERS
   readonly #history = new History()
   readonly #load: Load
-  readonly #blows: Blows = { kills: 0, freezes: 0, cuts: 0, transfers: 0, replacements: 0 }
+  readonly #faultCounts: FaultCounts = {
+    kills: 0,
+    freezes: 0,
+    cuts: 0,
+    transfers: 0,
+    replacements: 0,
+  }
   #slowestRecoveryMs = 0
   #snapshotIndex = 0
   #term = 0
 
   constructor(options: CampaignOptions) {
     this.#options = options
-    this.#members = Array.from({ length: MEMBERS }, (_none, place) => this.#make(place, true))
+    this.#members = Array.from({ length: MEMBERS }, (_none, portOffset) =>
+      this.#createMember(portOffset, true),
+    )
     const random = seededRandom(options.seed ^ 0x10ad)
     this.#load = new Load({ members: this.#members, history: this.#history, random })
   }
 
   async run(): Promise<CampaignReport> {
     const { rounds, seed, say = () => {}, directory } = this.#options
-    const arena = {
+    const context = {
       members: this.#members,
       random: seededRandom(seed),
-      blows: this.#blows,
+      blows: this.#faultCounts,
       leader: () => this.#load.leader,
       replace: (position: number, disturb: () => Promise<void>) => this.#replace(position, disturb),
     }
@@ -99,7 +112,7 @@ class Campaign implements AsyncDisposable {
     this.#load.start()
     await this.#untilWriting()
     for (let round = 1; round <= rounds && this.#history.violations.length === 0; round += 1) {
-      const fault = await dealBlow(arena)
+      const fault = await injectFault(context)
       await this.#untilWriting()
       const { acknowledgedWrites } = this.#history
       say(`round ${round}: ${fault}, ${acknowledgedWrites} acknowledged writes`)
@@ -116,20 +129,20 @@ class Campaign implements AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     await this.#load.stop()
-    for (const member of this.#everyone) await member.kill()
+    for (const member of this.#allMembers) await member.kill()
   }
 
-  /** A member that has never been, on the ports of `place`. */
-  #make(place: number, isFirst: boolean): Member {
+  /** Creates a new member that listens on the ports at `portOffset`. */
+  #createMember(portOffset: number, isFirst: boolean): Member {
     const { host, log, transport, directory } = this.#options
-    const name = `member-${this.#everyone.length}`
+    const name = `member-${this.#allMembers.length}`
     const settings = {
-      self: { name, address: `${host}:${PEER_PORT + place}` },
-      ...{ host, log, transport, clientPort: CLIENT_PORT + place },
+      self: { name, address: `${host}:${PEER_PORT + portOffset}` },
+      ...{ host, log, transport, clientPort: CLIENT_PORT + portOffset },
       directory: join(directory, name),
     }
     const member = new Member(settings, { isFirst, peers: () => this.#peers() })
-    this.#everyone.push(member)
+    this.#allMembers.push(member)
     return member
   }
 
@@ -141,22 +154,22 @@ class Campaign implements AsyncDisposable {
   async #replace(position: number, disturb: () => Promise<void>): Promise<void> {
     const old = this.#members[position]
     if (old === undefined) return
-    const joining = this.#make(this.#freePlace, false)
+    const joining = this.#createMember(this.#freePortOffset, false)
     this.#joining = joining
     await replaceMember({
       old,
       joining,
       disturb,
       members: this.#members,
-      until: (what, condition) => this.#until(what, condition),
+      until: (description, condition) => this.#until(description, condition),
     })
-    this.#freePlace = old.place
+    this.#freePortOffset = old.portOffset
     this.#members[position] = joining
     this.#joining = undefined
     await old.kill()
   }
 
-  /** Until a write is acknowledged that began now. */
+  /** Waits until another write is acknowledged. */
   async #untilWriting(): Promise<void> {
     const before = this.#history.acknowledgedWrites
     const start = performance.now()
@@ -166,15 +179,15 @@ class Campaign implements AsyncDisposable {
     this.#slowestRecoveryMs = Math.max(this.#slowestRecoveryMs, performance.now() - start)
   }
 
-  /** Stops the load, waits until all members are equal, and checks every value. */
+  /** Stops the load, waits until all members agree, and checks every value. */
   async #check(): Promise<void> {
     await this.#load.stop()
     let statuses: readonly MemberStatus[] = []
-    await this.#until('all members are equal', async () => {
-      const answers = await Promise.all(
-        this.#members.map((member) => ask(member, { type: 'status' })),
+    await this.#until('all members agree', async () => {
+      const responses = await Promise.all(
+        this.#members.map((member) => requestWithTimeout(member, { type: 'status' })),
       )
-      statuses = answers.filter((answer) => answer?.type === 'status')
+      statuses = responses.filter((response) => response?.type === 'status')
       const [first] = statuses
       return statuses.length === MEMBERS && statuses.every((status) => isEqual(status, first))
     })
@@ -182,12 +195,15 @@ class Campaign implements AsyncDisposable {
       this.#term = Math.max(this.#term, term)
       this.#snapshotIndex = Math.max(this.#snapshotIndex, snapshotIndex)
     }
-    const began = this.#history.begin()
+    const invocation = this.#history.begin()
     const from = this.#history.checkedLength
     await this.#until('the ledger is read', async () => {
-      const answer = await ask(this.#members[this.#load.leader], { type: 'tail', from })
-      if (answer?.type !== 'tail') return false
-      this.#history.onTail(answer.values, answer.digest, began)
+      const response = await requestWithTimeout(this.#members[this.#load.leader], {
+        type: 'tail',
+        from,
+      })
+      if (response?.type !== 'tail') return false
+      this.#history.onTail(response.values, response.digest, invocation)
       return true
     })
     const [status] = statuses
@@ -196,26 +212,28 @@ class Campaign implements AsyncDisposable {
     }
   }
 
-  async #until(what: string, condition: () => Promise<boolean>): Promise<void> {
+  async #until(description: string, condition: () => Promise<boolean>): Promise<void> {
     const deadline = performance.now() + RECOVERY_MS_MAX
     while (!(await condition())) {
-      const died = this.#everyone.find((member) => member.died !== undefined)?.died
+      const died = this.#allMembers.find((member) => member.died !== undefined)?.died
       if (died !== undefined) throw new Error(died)
       if (performance.now() > deadline) {
-        throw new Error(`not within ${RECOVERY_MS_MAX} ms: ${what}; see ${this.#options.directory}`)
+        throw new Error(
+          `timed out after ${RECOVERY_MS_MAX} ms waiting until ${description}; see ${this.#options.directory}`,
+        )
       }
       await sleep(POLL_MS)
     }
   }
 
   #countInOutputs(text: string): number {
-    const counts = this.#everyone.map((member) => member.output().split(text).length - 1)
+    const counts = this.#allMembers.map((member) => member.output().split(text).length - 1)
     return counts.reduce((sum, count) => sum + count, 0)
   }
 
   #report(): CampaignReport {
     return {
-      ...this.#blows,
+      ...this.#faultCounts,
       rounds: this.#options.rounds,
       writes: this.#load.writes,
       acknowledgedWrites: this.#history.acknowledgedWrites,

@@ -1,13 +1,14 @@
 /**
- * A transport whose links can be cut while the process lives and its clients reach it: the one
- * fault that signals cannot make. Everything that would be sent or is received is lost.
+ * A transport that can be partitioned while its process stays alive and reachable by clients, which
+ * is the one fault that signals cannot produce. While it is cut, all messages in both directions
+ * are dropped.
  */
 import { SwarmError } from '../../../src/base/errors.ts'
 import type { Transport, TransportHandler } from '../../../src/raft/index.ts'
 
 type SendSnapshot = Transport['sendSnapshot']
 
-/** Another transport behind a switch. */
+/** Wraps another transport and drops its traffic while `isCut` is set. */
 export class CutTransport implements Transport {
   readonly #inner: Transport
   isCut = false
@@ -22,7 +23,7 @@ export class CutTransport implements Transport {
         if (!this.isCut) handler.onMessage(from, message)
       },
       onSnapshot: async (from, transfer) => {
-        this.#assertWhole()
+        this.#assertConnected()
         await handler.onSnapshot(from, transfer)
       },
       onUnreachable: (peer, reason) => handler.onUnreachable(peer, reason),
@@ -34,7 +35,7 @@ export class CutTransport implements Transport {
   }
 
   async sendSnapshot(...[to, transfer, options]: Parameters<SendSnapshot>): Promise<void> {
-    this.#assertWhole()
+    this.#assertConnected()
     await this.#inner.sendSnapshot(to, transfer, options)
   }
 
@@ -42,7 +43,7 @@ export class CutTransport implements Transport {
     return this.#inner.close()
   }
 
-  #assertWhole(): void {
+  #assertConnected(): void {
     if (this.isCut) throw new SwarmError('UNAVAILABLE', 'raft: the links are cut by the test')
   }
 }

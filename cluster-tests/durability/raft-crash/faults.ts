@@ -1,6 +1,6 @@
 /**
- * What one round of the crash test does to the members. All of it is drawn from the seed; when the
- * blows fall relative to the members' own work is the machine's chance, which is the point.
+ * The faults that the crash test injects, one per round. The seed determines every choice. Their
+ * timing relative to the members' work is deliberately left to the machine.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Random } from '../../../src/base/random.ts'
@@ -8,35 +8,35 @@ import type { Member } from './member.ts'
 
 const CALM_MS_MAX = 500
 const DOWN_MS_MAX = 700
-/** From less than one election timeout to several. */
+/** Freezes last from less than one election timeout to several. */
 const FROZEN_MS_MAX = 2500
 const TRANSFER_MS_MAX = 50
 const TRANSFERS = 4
 
-/** Counts of what was done. */
-export interface Blows {
+/** Counts of the injected faults. */
+export interface FaultCounts {
   kills: number
   freezes: number
   cuts: number
   transfers: number
-  /** Members that were replaced by new ones: learner, voter, the old one removed. */
+  /** Each replacement adds a learner, promotes it and removes the old member. */
   replacements: number
 }
 
-/** What a blow is dealt with. */
-interface Arena {
+/** The dependencies of a fault. */
+interface FaultContext {
   readonly members: readonly Member[]
-  /** Replaces the member at this position by a new one; calls `disturb` between the steps. */
+  /** Replaces the member at this position with a new one, calling `disturb` between the steps. */
   readonly replace: (position: number, disturb: () => Promise<void>) => Promise<void>
   readonly random: Random
-  readonly blows: Blows
-  /** Position of the member that seems to lead. */
+  readonly blows: FaultCounts
+  /** Returns the position of the presumed leader. */
   readonly leader: () => number
 }
 
-type Fault = (arena: Arena) => Promise<void>
+type Fault = (context: FaultContext) => Promise<void>
 
-/** Each kills at least one process; how often it comes is how often it is listed. */
+/** Each fault kills at least one process. Repeated entries are chosen more often. */
 const FAULTS: readonly Fault[] = [
   killOne,
   killOne,
@@ -58,142 +58,151 @@ const FAULTS: readonly Fault[] = [
   replaceLeader,
 ]
 
-/** One round: calm, a fault, and everybody back. */
-export async function dealBlow(arena: Arena): Promise<string> {
-  const { members, random } = arena
-  await pause(arena, CALM_MS_MAX)
+/**
+ * Runs one round: waits, injects a random fault and restarts all members. Returns the fault's name.
+ */
+export async function injectFault(context: FaultContext): Promise<string> {
+  const { members, random } = context
+  await pause(context, CALM_MS_MAX)
   const fault = FAULTS[random.integer(FAULTS.length)] ?? killOne
-  await fault(arena)
+  await fault(context)
   for (const member of shuffled(members, random)) {
     if (member.isFrozen) member.thaw()
     if (member.isRunning) continue
-    await pause(arena, DOWN_MS_MAX)
+    await pause(context, DOWN_MS_MAX)
     member.start()
   }
   return fault.name
 }
 
-async function killOne(arena: Arena): Promise<void> {
-  await kill(arena, anyOf(arena))
+async function killOne(context: FaultContext): Promise<void> {
+  await kill(context, randomMember(context))
 }
 
-async function killLeader(arena: Arena): Promise<void> {
-  await kill(arena, leaderOf(arena))
+async function killLeader(context: FaultContext): Promise<void> {
+  await kill(context, presumedLeader(context))
 }
 
-async function killTwo(arena: Arena): Promise<void> {
-  const [first, second] = shuffled(arena.members, arena.random)
-  await Promise.all([kill(arena, first), kill(arena, second)])
+async function killTwo(context: FaultContext): Promise<void> {
+  const [first, second] = shuffled(context.members, context.random)
+  await Promise.all([kill(context, first), kill(context, second)])
 }
 
-/** As when the power fails, but that the kernel's memory survives. */
-async function killAll(arena: Arena): Promise<void> {
-  await Promise.all(arena.members.map((member) => kill(arena, member)))
+/** Like a power failure, except that the page cache survives. */
+async function killAll(context: FaultContext): Promise<void> {
+  await Promise.all(context.members.map((member) => kill(context, member)))
 }
 
-/** Killed, started, and killed while it reads its log or catches up. */
-async function killWhileStarting(arena: Arena): Promise<void> {
-  const victim = anyOf(arena)
-  await kill(arena, victim)
+/** Kills a member, restarts it, and kills it again while it reads its log or catches up. */
+async function killWhileStarting(context: FaultContext): Promise<void> {
+  const victim = randomMember(context)
+  await kill(context, victim)
   victim?.start()
-  await pause(arena, DOWN_MS_MAX)
-  await kill(arena, victim)
+  await pause(context, DOWN_MS_MAX)
+  await kill(context, victim)
 }
 
-/** The leader sleeps, perhaps through an election, and wakes up believing that it leads. */
-async function freezeLeaderThenKillOther(arena: Arena): Promise<void> {
-  const leader = leaderOf(arena)
-  freeze(arena, leader)
-  await pause(arena, FROZEN_MS_MAX)
+/**
+ * Freezes the leader, possibly across an election, so that it wakes up believing that it still
+ * leads.
+ */
+async function freezeLeaderThenKillOther(context: FaultContext): Promise<void> {
+  const leader = presumedLeader(context)
+  freeze(context, leader)
+  await pause(context, FROZEN_MS_MAX)
   leader?.thaw()
-  await pause(arena, CALM_MS_MAX)
-  await kill(arena, anyOf(arena))
+  await pause(context, CALM_MS_MAX)
+  await kill(context, randomMember(context))
 }
 
-async function freezeThenKill(arena: Arena): Promise<void> {
-  const victim = anyOf(arena)
-  freeze(arena, victim)
-  await pause(arena, FROZEN_MS_MAX)
-  await kill(arena, victim)
+async function freezeThenKill(context: FaultContext): Promise<void> {
+  const victim = randomMember(context)
+  freeze(context, victim)
+  await pause(context, FROZEN_MS_MAX)
+  await kill(context, victim)
 }
 
-async function transferThenKill(arena: Arena): Promise<void> {
-  const leader = leaderOf(arena)
-  arena.blows.transfers += 1
+async function transferThenKill(context: FaultContext): Promise<void> {
+  const leader = presumedLeader(context)
+  context.blows.transfers += 1
   void leader?.request({ type: 'transfer' })
-  await pause(arena, 50)
-  await kill(arena, leader)
+  await pause(context, 50)
+  await kill(context, leader)
 }
 
-/** The leader still answers clients, if it is wrong, while the others have elected another. */
-async function cutLeaderThenKill(arena: Arena): Promise<void> {
-  const leader = leaderOf(arena)
-  arena.blows.cuts += 1
+/**
+ * Partitions the leader. A buggy leader would keep serving clients after the others elect a new
+ * one.
+ */
+async function cutLeaderThenKill(context: FaultContext): Promise<void> {
+  const leader = presumedLeader(context)
+  context.blows.cuts += 1
   void leader?.request({ type: 'cut', isCut: true })
-  await pause(arena, FROZEN_MS_MAX)
+  await pause(context, FROZEN_MS_MAX)
   void leader?.request({ type: 'cut', isCut: false })
-  await pause(arena, CALM_MS_MAX)
-  await kill(arena, anyOf(arena))
+  await pause(context, CALM_MS_MAX)
+  await kill(context, randomMember(context))
 }
 
-/** Leadership goes round while members sleep and wake; then one is killed. */
-async function transferWhilePausing(arena: Arena): Promise<void> {
+/** Transfers leadership repeatedly while freezing and thawing members, then kills one. */
+async function transferWhilePausing(context: FaultContext): Promise<void> {
   for (let turn = 0; turn < TRANSFERS; turn += 1) {
-    const sleeper = arena.random.integer(2) === 0 ? anyOf(arena) : leaderOf(arena)
-    arena.blows.transfers += 1
-    void leaderOf(arena)?.request({ type: 'transfer' })
-    await pause(arena, TRANSFER_MS_MAX)
-    freeze(arena, sleeper)
-    await pause(arena, CALM_MS_MAX)
+    const sleeper =
+      context.random.integer(2) === 0 ? randomMember(context) : presumedLeader(context)
+    context.blows.transfers += 1
+    void presumedLeader(context)?.request({ type: 'transfer' })
+    await pause(context, TRANSFER_MS_MAX)
+    freeze(context, sleeper)
+    await pause(context, CALM_MS_MAX)
     sleeper?.thaw()
   }
-  await kill(arena, anyOf(arena))
+  await kill(context, randomMember(context))
 }
 
-/** A new member is added, caught up and promoted, an old one removed, and some are killed meanwhile. */
-async function replaceOne(arena: Arena): Promise<void> {
-  await replace(arena, arena.random.integer(arena.members.length))
+/** Adds and promotes a new member and removes an old one, killing members along the way. */
+async function replaceOne(context: FaultContext): Promise<void> {
+  await replace(context, context.random.integer(context.members.length))
 }
 
-async function replaceLeader(arena: Arena): Promise<void> {
-  await replace(arena, arena.leader())
+async function replaceLeader(context: FaultContext): Promise<void> {
+  await replace(context, context.leader())
 }
 
-async function replace(arena: Arena, position: number): Promise<void> {
-  arena.blows.replacements += 1
-  await arena.replace(position, async () => {
-    await pause(arena, CALM_MS_MAX)
-    const victim = arena.random.integer(2) === 0 ? leaderOf(arena) : anyOf(arena)
-    const kind = arena.random.integer(4)
-    if (kind === 0) freeze(arena, victim)
-    else if (kind < 3) await kill(arena, victim)
-    await pause(arena, CALM_MS_MAX)
+async function replace(context: FaultContext, position: number): Promise<void> {
+  context.blows.replacements += 1
+  await context.replace(position, async () => {
+    await pause(context, CALM_MS_MAX)
+    const victim = context.random.integer(2) === 0 ? presumedLeader(context) : randomMember(context)
+    const kind = context.random.integer(4)
+    if (kind === 0) freeze(context, victim)
+    else if (kind < 3) await kill(context, victim)
+    await pause(context, CALM_MS_MAX)
     if (victim?.isFrozen === true) victim.thaw()
     victim?.start()
   })
-  await kill(arena, anyOf(arena))
+  await kill(context, randomMember(context))
 }
 
-async function kill({ blows }: Arena, member: Member | undefined): Promise<void> {
+async function kill({ blows }: FaultContext, member: Member | undefined): Promise<void> {
   if (member?.isRunning !== true) return
   blows.kills += 1
   await member.kill()
 }
 
-function freeze({ blows }: Arena, member: Member | undefined): void {
+function freeze({ blows }: FaultContext, member: Member | undefined): void {
   blows.freezes += 1
   member?.freeze()
 }
 
-function anyOf({ members, random }: Arena): Member | undefined {
+function randomMember({ members, random }: FaultContext): Member | undefined {
   return members[random.integer(members.length)]
 }
 
-function leaderOf({ members, leader }: Arena): Member | undefined {
+function presumedLeader({ members, leader }: FaultContext): Member | undefined {
   return members[leader()]
 }
 
-function pause({ random }: Arena, limitMs: number): Promise<void> {
+function pause({ random }: FaultContext, limitMs: number): Promise<void> {
   return sleep(random.integer(limitMs))
 }
 

@@ -1,28 +1,28 @@
 /**
- * What the client outside saw, and whether a correct group could have shown it. The ledger's own
- * order is the witness: given it, linearizability is a simple matter for each operation.
+ * Records what the client observed and checks that a correct group could have produced it. Given
+ * the ledger's order, linearizability can be checked for each operation separately:
  *
- * - an acknowledged write is at the position that was acknowledged, for ever (none lost, none
- *   moved); no value is there twice; a refused one (NOT_LEADER) is nowhere;
- * - an operation that began after another one ended sees at least what that one saw (`floor`): no
- *   stale read, no write before an earlier one;
- * - nothing is seen before somebody began to write it;
- * - a read's value is the newest of its key at its place in the order.
+ * - An acknowledged write stays at its acknowledged position forever. No value appears twice, and a
+ *   rejected write (NOT_LEADER) never appears.
+ * - An operation that starts after another has finished sees at least what that one saw (`floor`),
+ *   so there are no stale reads or reordered writes.
+ * - No value is seen before its write has started.
+ * - A read returns the latest value of its key at its position in the order.
  *
- * Time is a count of events in this one process, so "before" is exact.
+ * Time is an event counter in this process, so the order of events is exact.
  */
 import { digestWith } from './ledger.ts'
 import { KEYS } from './protocol.ts'
 
-/** When an operation began, and what it must see at least. */
-interface Began {
+/** When an operation started, and the minimum that it must observe. */
+interface Invocation {
   readonly at: number
-  /** Length of the ledger that some operation had seen by then. */
+  /** The greatest ledger length that any operation had seen by then. */
   readonly floor: number
 }
 
 interface Write {
-  readonly beganAt: number
+  readonly startedAt: number
   position: number | undefined
   refused: boolean
 }
@@ -33,22 +33,24 @@ interface Read {
   readonly endedAt: number
 }
 
-/** Operations and their check. */
+/** Records operations and checks them for linearizability. */
 export class History {
-  /** What is wrong, in words; empty is good. */
+  /** Descriptions of the violations found so far. */
   readonly violations: string[] = []
   readonly #writes = new Map<number, Write>()
-  /** Position to value, for acknowledged writes. */
+  /** Maps the position of each acknowledged write to its value. */
   readonly #acknowledged = new Map<number, number>()
-  /** Reads (and writes) by the length that they saw, until the order is known so far. */
+  /**
+   * Reads that cannot be checked until more of the order is known, keyed by the length they saw.
+   */
   readonly #unchecked = new Map<number, Read[]>()
-  /** The order as far as it was read. */
+  /** The prefix of the ledger that has been read so far. */
   readonly #order: number[] = []
-  readonly #placed = new Set<number>()
+  readonly #appended = new Set<number>()
   readonly #last = new Map<number, number>()
   #digest = 0
-  /** Newest beginning among the writes in `#order`. */
-  #newestBegan = 0
+  /** The latest start time of any write in `#order`. */
+  #latestStart = 0
   #now = 0
   #floor = 0
   #reads = 0
@@ -61,24 +63,24 @@ export class History {
     return this.#reads
   }
 
-  /** Length of the order as checked. */
+  /** Number of ledger values checked so far. */
   get checkedLength(): number {
     return this.#order.length
   }
 
-  /** A read begins. */
-  begin(): Began {
+  /** Records the start of a read. */
+  begin(): Invocation {
     this.#now += 1
     return { at: this.#now, floor: this.#floor }
   }
 
-  beginWrite(value: number): Began {
-    const began = this.begin()
-    this.#writes.set(value, { beganAt: began.at, position: undefined, refused: false })
-    return began
+  beginWrite(value: number): Invocation {
+    const invocation = this.begin()
+    this.#writes.set(value, { startedAt: invocation.at, position: undefined, refused: false })
+    return invocation
   }
 
-  onWritten(value: number, position: number, { floor }: Began): void {
+  onWritten(value: number, position: number, { floor }: Invocation): void {
     const write = this.#writes.get(value)
     const other = this.#acknowledged.get(position)
     if (write === undefined) return this.#violation(`value ${value} is acknowledged, not written`)
@@ -92,14 +94,14 @@ export class History {
     this.#seen(position + 1)
   }
 
-  /** The group said that the write takes no effect. */
+  /** Records that the group rejected a write as having no effect. */
   onRefused(value: number): void {
     const write = this.#writes.get(value)
     if (write !== undefined) write.refused = true
-    if (this.#placed.has(value)) this.#violation(`value ${value} was refused, but took effect`)
+    if (this.#appended.has(value)) this.#violation(`value ${value} was refused, but took effect`)
   }
 
-  onRead(read: Pick<Read, 'key' | 'last'>, length: number, { floor }: Began): void {
+  onRead(read: Pick<Read, 'key' | 'last'>, length: number, { floor }: Invocation): void {
     this.#reads += 1
     this.#now += 1
     if (length < floor) {
@@ -115,49 +117,51 @@ export class History {
   }
 
   /**
-   * The values behind `checkedLength`, from a linearizable read, and the checksum of the whole
-   * ledger.
+   * Records the values after `checkedLength` and the checksum of the whole ledger, both from a
+   * linearizable read.
    */
-  onTail(values: readonly number[], digest: number, { floor }: Began): void {
+  onTail(values: readonly number[], digest: number, { floor }: Invocation): void {
     this.#now += 1
-    for (const value of values) this.#place(value)
+    for (const value of values) this.#append(value)
     const length = this.#order.length
     if (length < floor) this.#violation(`the ledger has ${length} values, ${floor} were seen`)
     if (this.#digest !== digest) this.#violation(`values before ${length} have changed`)
     this.#seen(length)
   }
 
-  #place(value: number): void {
+  #append(value: number): void {
     const position = this.#order.push(value) - 1
     const write = this.#writes.get(value)
     if (write === undefined) this.#violation(`value ${value} was never written`)
     if (write?.refused === true) this.#violation(`value ${value} was refused, but took effect`)
-    if (this.#placed.has(value)) this.#violation(`value ${value} took effect twice`)
+    if (this.#appended.has(value)) this.#violation(`value ${value} took effect twice`)
     if (write?.position !== undefined && write.position !== position) {
       this.#violation(`value ${value} moved from position ${write.position} to ${position}`)
     }
     if ((this.#acknowledged.get(position) ?? value) !== value) this.#lost(position)
-    this.#placed.add(value)
+    this.#appended.add(value)
     this.#last.set(value % KEYS, value)
     this.#digest = digestWith(this.#digest, value)
-    this.#newestBegan = Math.max(this.#newestBegan, write?.beganAt ?? 0)
+    this.#latestStart = Math.max(this.#latestStart, write?.startedAt ?? 0)
     for (const read of this.#unchecked.get(position + 1) ?? []) this.#checkRead(read)
     this.#unchecked.delete(position + 1)
   }
 
-  /** A read that saw just `#order`. */
+  /** Checks a read that saw exactly `#order`. */
   #checkRead({ key, last, endedAt }: Read): void {
     const expected = this.#last.get(key) ?? 0
     const length = this.#order.length
     if (last !== expected) {
       this.#violation(`key ${key} had ${expected} at ${length}, a read said ${last}`)
     }
-    if (this.#newestBegan > endedAt) {
+    if (this.#latestStart > endedAt) {
       this.#violation(`a read of key ${key} saw ${length} values before all were written`)
     }
   }
 
-  /** A read whose place in the order was known when it ended; its writes had begun by then. */
+  /**
+   * Checks a read whose position was already known when it finished, so its writes had all started.
+   */
   #checkOldRead({ key, last }: Pick<Read, 'key' | 'last'>, length: number): void {
     const expected = this.#order.slice(0, length).findLast((value) => value % KEYS === key) ?? 0
     if (last === expected) return

@@ -1,40 +1,40 @@
 /**
- * The crash test's state machine: every value ever written, in order. So a lost, repeated or moved
- * write cannot hide behind a later one.
+ * The crash test's state machine keeps every value ever written, in order, so that a later write
+ * cannot hide a lost, duplicated or moved one.
  */
 import { crc32 } from 'node:zlib'
 import type { CommittedEntry, StateMachine } from '../../../src/raft/index.ts'
 import { KEYS } from './protocol.ts'
 
 const VALUE_BYTES = 4
-/** Values in one piece of a snapshot. */
+/** Number of values per snapshot chunk. */
 const CHUNK_VALUES = 8192
 
-/** The command that writes `value`: the value, and padding that depends on it. */
+/** Encodes a write command: the value followed by padding derived from it. */
 export function encodeWrite(value: number, sizeBytes: number): Uint8Array {
   const bytes = Buffer.alloc(Math.max(VALUE_BYTES, sizeBytes), value & 0xff)
   bytes.writeUInt32BE(value)
   return bytes
 }
 
-/** @throws Error when a byte of it is not what `encodeWrite` wrote */
+/** @throws Error if any byte differs from what `encodeWrite` produces */
 function decodeWrite(data: Uint8Array): number {
   const bytes = Buffer.from(data.buffer, data.byteOffset, data.length)
   const value = bytes.readUInt32BE(0)
   if (!bytes.equals(encodeWrite(value, bytes.length))) {
-    throw new Error(`the command of value ${value} is damaged`)
+    throw new Error(`the command for value ${value} is corrupt`)
   }
   return value
 }
 
-/** The checksum of a ledger, continued by one value. */
+/** Extends a ledger's checksum with one value. */
 export function digestWith(digest: number, value: number): number {
   const bytes = Buffer.allocUnsafe(VALUE_BYTES)
   bytes.writeUInt32BE(value)
   return crc32(bytes, digest)
 }
 
-/** Values in order; a command's response is its position. */
+/** An ordered list of values. The response to a command is its position. */
 export class Ledger implements StateMachine<number> {
   #values: number[] = []
   #last = new Map<number, number>()
@@ -44,7 +44,7 @@ export class Ledger implements StateMachine<number> {
     return this.#values.length
   }
 
-  /** The newest value of `key`, 0 when there is none. */
+  /** Returns the latest value of `key`, or 0 if there is none. */
   lastOf(key: number): number {
     return this.#last.get(key) ?? 0
   }

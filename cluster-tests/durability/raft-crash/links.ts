@@ -1,7 +1,8 @@
 /**
- * A member's name, identity and transport. The name says who; over the mesh the identity is the
- * node id of a key that is made from the name, over TCP it is the name itself. A server's address in
- * the configuration is `name@host:port`, so whoever knows the configuration can call everybody.
+ * Derives a member's identity and transport from its name. Over the mesh, the identity is the node
+ * ID of a key derived from the name; over TCP it is the name itself. Server addresses in the
+ * configuration have the form `name@host:port`, so the configuration is enough to dial every
+ * member.
  */
 import { createHash } from 'node:crypto'
 import type { Clock } from '../../../src/base/clock.ts'
@@ -19,29 +20,29 @@ interface Components {
   readonly log: Logger
 }
 
-/** A transport, and the way to tell it who is there. */
+/** A transport and a function that updates its peers. */
 interface Links {
   readonly transport: Transport
   setPeers(peers: readonly Peer[]): void
 }
 
-/** The server id of a name. */
-export function identityOf(name: string, transport: ServerSettings['transport']): string {
-  return transport === 'mesh' ? nodeKey(seedOf(name)).nodeId : name
+/** Returns the server ID for a name. */
+export function serverId(name: string, transport: ServerSettings['transport']): string {
+  return transport === 'mesh' ? nodeKey(deriveSeed(name)).nodeId : name
 }
 
-/** What stands in the configuration for a peer. */
-export function addressOf({ name, address }: Peer): string {
+/** Formats a peer as a server address for the configuration. */
+export function formatAddress({ name, address }: Peer): string {
   return `${name}@${address}`
 }
 
-/** The peer behind a server of the configuration. */
-export function peerOf({ address }: Server): Peer {
-  const [name = '', place = ''] = address.split('@')
-  return { name, address: place }
+/** Parses a server's address into a peer. */
+export function parsePeer({ address }: Server): Peer {
+  const [name = '', hostAndPort = ''] = address.split('@')
+  return { name, address: hostAndPort }
 }
 
-/** Listens; calls those it is told of. */
+/** Starts listening. The transport dials the peers passed to `setPeers`. */
 export function openLinks(components: Components, settings: ServerSettings): Promise<Links> {
   return settings.transport === 'mesh'
     ? openMesh(components, settings)
@@ -58,14 +59,14 @@ async function openTcp(components: Components, { self }: ServerSettings): Promis
 
 async function openMesh(components: Components, { self }: ServerSettings): Promise<Links> {
   const mesh = await createMesh(components, {
-    privateKeySeed: seedOf(self.name),
+    privateKeySeed: deriveSeed(self.name),
     listenAddresses: [multiaddr(self.address)],
   })
   const transport = new RaftTransport({ mesh, log: components.log })
   const setPeers = (peers: readonly Peer[]): void => {
     mesh.setMembers(
       peers.map(({ name, address }) => {
-        const { nodeId, peerId } = nodeKey(seedOf(name))
+        const { nodeId, peerId } = nodeKey(deriveSeed(name))
         return { nodeId, peerId, addresses: [multiaddr(address)] }
       }),
     )
@@ -73,7 +74,7 @@ async function openMesh(components: Components, { self }: ServerSettings): Promi
   return { transport, setPeers }
 }
 
-function seedOf(name: string): Uint8Array {
+function deriveSeed(name: string): Uint8Array {
   return createHash('sha256').update(`crash test, ${name}`).digest()
 }
 

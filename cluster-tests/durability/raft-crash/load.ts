@@ -1,30 +1,31 @@
-/** The client outside: a few workers that write and read without pause and record what they see. */
+/** The external client: several workers that write and read continuously and record the results. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Random } from '../../../src/base/random.ts'
 import type { History } from './history.ts'
 import type { Lost, Member } from './member.ts'
-import { KEYS, type Answer } from './protocol.ts'
+import { KEYS, type Reply } from './protocol.ts'
 
 const WORKERS = 16
-/** How long a worker waits for an answer; one that comes later is recorded all the same. */
-const PATIENCE_MS = 1000
-/** Rest between two operations of a worker: the load is steady, not the heaviest. */
-const REST_MS = 12
+/** How long a worker waits for a response. A late response is still recorded. */
+const RESPONSE_TIMEOUT_MS = 1000
+/** Average pause between a worker's operations. The load should be steady, not maximal. */
+const PAUSE_MS = 12
 const WRITES_PERCENT = 70
 const COMMAND_BYTES_MAX = 2048
-/** One command in so many is a large one: it fills a good part of a log segment. */
+/** One in this many commands is large enough to fill much of a log segment. */
 const LARGE_ONE_IN = 150
 const LARGE_BYTES = 200_000
 
-/** Refusals that promise that a write took no effect. */
+/** Error codes that guarantee that a write had no effect. */
 const WITHOUT_EFFECT: ReadonlySet<string> = new Set([
   'NOT_LEADER',
   'RESOURCE_EXHAUSTED',
-  // Leadership is on its way to another: refused before it entered the log (runtime/log/proposals.ts).
+  // During a leadership transfer, writes are rejected before they enter the log
+  // (runtime/log/proposals.ts).
   'UNAVAILABLE',
 ])
 
-interface Parts {
+interface Components {
   readonly members: readonly Member[]
   readonly history: History
   readonly random: Random
@@ -32,25 +33,25 @@ interface Parts {
 
 /** Writes and reads until it is stopped. */
 export class Load {
-  readonly #parts: Parts
+  readonly #components: Components
   #value = 0
   #leader = 0
   #workers: Promise<void>[] = []
   #stopped = false
   /** Terms whose leaders acknowledged a write. */
   readonly termsWithWrites: Set<number> = new Set()
-  /** Writes without effect, by code. */
+  /** Number of rejected writes by error code. */
   readonly refused: Record<string, number> = {}
-  /** Writes that were begun. */
+  /** Number of writes started. */
   get writes(): number {
     return this.#value
   }
 
-  constructor(parts: Parts) {
-    this.#parts = parts
+  constructor(components: Components) {
+    this.#components = components
   }
 
-  /** Position of the member that is believed to lead. */
+  /** Position of the presumed leader. */
   get leader(): number {
     return this.#leader
   }
@@ -66,49 +67,50 @@ export class Load {
   }
 
   async #work(): Promise<void> {
-    const { random } = this.#parts
+    const { random } = this.#components
     while (!this.#stopped) {
       const operation = random.integer(100) < WRITES_PERCENT ? this.#write() : this.#read()
-      await Promise.race([operation, sleep(PATIENCE_MS)])
-      await sleep(random.integer(2 * REST_MS))
+      await Promise.race([operation, sleep(RESPONSE_TIMEOUT_MS)])
+      await sleep(random.integer(2 * PAUSE_MS))
     }
   }
 
   async #write(): Promise<void> {
-    const { members, history, random } = this.#parts
+    const { members, history, random } = this.#components
     this.#value += 1
     const value = this.#value
     const target = this.#leader
     const isLarge = random.integer(LARGE_ONE_IN) === 0
     const sizeBytes = isLarge ? LARGE_BYTES : random.integer(COMMAND_BYTES_MAX)
-    const began = history.beginWrite(value)
-    const answer = await members[target]?.request({ type: 'write', value, sizeBytes })
-    if (answer?.type === 'written') {
-      history.onWritten(value, answer.position, began)
-      this.termsWithWrites.add(answer.term)
+    const invocation = history.beginWrite(value)
+    const response = await members[target]?.request({ type: 'write', value, sizeBytes })
+    if (response?.type === 'written') {
+      history.onWritten(value, response.position, invocation)
+      this.termsWithWrites.add(response.term)
       return
     }
-    if (answer?.type === 'failed' && WITHOUT_EFFECT.has(answer.code)) {
+    if (response?.type === 'failed' && WITHOUT_EFFECT.has(response.code)) {
       history.onRefused(value)
-      this.refused[answer.code] = (this.refused[answer.code] ?? 0) + 1
+      this.refused[response.code] = (this.refused[response.code] ?? 0) + 1
     }
-    this.#lookElsewhere(target, answer)
+    this.#updateLeader(target, response)
   }
 
-  /** Any member answers reads: most of them do not lead. */
+  /** Reads go to a random member, which is usually not the leader. */
   async #read(): Promise<void> {
-    const { members, history, random } = this.#parts
+    const { members, history, random } = this.#components
     const key = random.integer(KEYS)
-    const began = history.begin()
+    const invocation = history.begin()
     const member = members[random.integer(members.length)]
-    const answer = await member?.request({ type: 'read', key })
-    if (answer?.type === 'value') history.onRead({ key, last: answer.last }, answer.length, began)
+    const response = await member?.request({ type: 'read', key })
+    if (response?.type === 'value')
+      history.onRead({ key, last: response.last }, response.length, invocation)
   }
 
-  #lookElsewhere(target: number, answer: Answer | Lost | undefined): void {
+  #updateLeader(target: number, response: Reply | Lost | undefined): void {
     if (this.#leader !== target) return
-    const { members } = this.#parts
-    const name = answer?.type === 'failed' ? answer.leader : ''
+    const { members } = this.#components
+    const name = response?.type === 'failed' ? response.leader : ''
     const hint = members.findIndex((member) => member.name === name)
     this.#leader = hint >= 0 && hint !== target ? hint : (target + 1) % members.length
   }

@@ -5,43 +5,42 @@ import { connect, type Socket } from 'node:net'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { lineParser, toLine } from './protocol.ts'
-import type { Answer, Numbered, Peer, Request, ServerSettings } from './protocol.ts'
+import type { Reply, Numbered, Peer, Request, ServerSettings } from './protocol.ts'
 
-/** Below the ports that the kernel gives to outgoing connections. */
+/** Both ports are below the kernel's ephemeral port range. */
 export const PEER_PORT = 7100
 export const CLIENT_PORT = 7200
 
 const SERVER = join(import.meta.dirname, 'server.ts')
-/** Bytes of a member's output that a failure shows. */
+/** Number of bytes of a member's output to show on failure. */
 const OUTPUT_SHOWN = 4000
 
-/** Time for one answer to a question of the test's own. */
-const ANSWER_MS_MAX = 2000
+/** Timeout for the test's own control requests. */
+const CONTROL_TIMEOUT_MS = 2000
 
-/** Nobody answered: the outcome is unknown. */
+/** No response arrived, so the outcome is unknown. */
 export interface Lost {
   readonly type: 'lost'
 }
 
-/** What a member keeps over all its starts. */
+/** The settings that stay the same across restarts. */
 type MemberSettings = Omit<ServerSettings, 'bootstrap' | 'peers'>
 
-/** A process and a connection. */
 export class Member {
   readonly #settings: MemberSettings
-  /** Who is there at a start. */
+  /** Returns the peers to pass to the process when it starts. */
   readonly #peers: () => readonly Peer[]
   #child: ChildProcess | undefined
   #socket: Socket | undefined
   #isBootstrapped: boolean
   #next = 0
-  readonly #waiting = new Map<number, (answer: Answer | Lost) => void>()
-  /** Set when the process ended without being killed. */
+  readonly #waiting = new Map<number, (response: Reply | Lost) => void>()
+  /** Set if the process exited without being killed. */
   died: string | undefined
   /** Whether the process is stopped by SIGSTOP. */
   isFrozen = false
 
-  /** A first member bootstraps; another one waits to be added. */
+  /** An initial member bootstraps the group. Any other waits to be added. */
   constructor(
     settings: MemberSettings,
     parts: { readonly isFirst: boolean; readonly peers: () => readonly Peer[] },
@@ -55,8 +54,8 @@ export class Member {
     return this.#settings.self
   }
 
-  /** Number of its ports. */
-  get place(): number {
+  /** Offset of this member's ports from the base ports. */
+  get portOffset(): number {
     return this.#settings.clientPort - CLIENT_PORT
   }
 
@@ -68,7 +67,7 @@ export class Member {
     return this.#child !== undefined
   }
 
-  /** Starts the process; does not wait for it. */
+  /** Starts the process without waiting for it to be ready. */
   start(): void {
     if (this.#child !== undefined) return
     const { directory } = this.#settings
@@ -86,14 +85,14 @@ export class Member {
     this.#child = child
     this.isFrozen = false
     child.once('exit', (code, signal) => {
-      // Killed by the test.
+      // The test killed it.
       if (this.#child !== child) return
       const text = this.output().slice(-OUTPUT_SHOWN)
-      this.died = `${this.name} ended by itself (${code ?? signal}):\n${text}`
+      this.died = `${this.name} exited unexpectedly (${code ?? signal}):\n${text}`
     })
   }
 
-  /** Waits until it has been up once: from then on it has state. */
+  /** Waits for the first successful start. From then on the member has state on disk. */
   async untilBootstrapped(): Promise<void> {
     while ((await this.request({ type: 'status' })).type !== 'status') {
       if (this.died !== undefined) throw new Error(this.died)
@@ -102,15 +101,15 @@ export class Member {
     this.#isBootstrapped = true
   }
 
-  /** SIGKILL; resolves when the process is gone. */
+  /** Sends SIGKILL and waits for the process to exit. */
   async kill(): Promise<void> {
     const child = this.#child
     this.#child = undefined
     if (child === undefined) return
-    const isOver = child.exitCode !== null || child.signalCode !== null
-    const ended = new Promise((done) => child.once('exit', done))
+    const hasExited = child.exitCode !== null || child.signalCode !== null
+    const exited = new Promise((done) => child.once('exit', done))
     child.kill('SIGKILL')
-    if (!isOver) await ended
+    if (!hasExited) await exited
     this.#disconnect()
   }
 
@@ -123,8 +122,11 @@ export class Member {
     this.isFrozen = false
   }
 
-  /** Asks; an answer may come late, but the promise always ends when the connection does. */
-  request(request: Request): Promise<Answer | Lost> {
+  /**
+   * Sends a request. The response may be late, but the promise always settles when the connection
+   * closes.
+   */
+  request(request: Request): Promise<Reply | Lost> {
     if (this.#child === undefined) return Promise.resolve({ type: 'lost' })
     this.#socket ??= this.#connect()
     const socket = this.#socket
@@ -136,7 +138,7 @@ export class Member {
     })
   }
 
-  /** What the process and its predecessors have said. */
+  /** Returns the output of all of this member's processes so far. */
   output(): string {
     return readFileSync(this.#outputPath, 'utf8')
   }
@@ -148,11 +150,11 @@ export class Member {
   #connect(): Socket {
     const { host, clientPort } = this.#settings
     const socket = connect({ host, port: clientPort, noDelay: true })
-    const onAnswer = ({ id, ...answer }: Numbered<Answer>): void => {
-      this.#waiting.get(id)?.(answer)
+    const onResponse = ({ id, ...response }: Numbered<Reply>): void => {
+      this.#waiting.get(id)?.(response)
       this.#waiting.delete(id)
     }
-    socket.on('data', lineParser(onAnswer))
+    socket.on('data', lineParser(onResponse))
     socket.on('error', () => socket.destroy())
     socket.on('close', () => {
       if (this.#socket === socket) this.#disconnect()
@@ -169,11 +171,11 @@ export class Member {
   }
 }
 
-/** A question of the test's own; `undefined` when there is no answer in time. */
-export async function ask(
+/** Sends a control request. Returns undefined if it times out. */
+export async function requestWithTimeout(
   member: Member | undefined,
   request: Request,
-): Promise<Answer | Lost | undefined> {
-  const unanswered = sleep(ANSWER_MS_MAX).then(() => undefined)
-  return await Promise.race([member?.request(request), unanswered])
+): Promise<Reply | Lost | undefined> {
+  const timeout = sleep(CONTROL_TIMEOUT_MS).then(() => undefined)
+  return await Promise.race([member?.request(request), timeout])
 }

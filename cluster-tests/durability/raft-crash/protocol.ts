@@ -1,37 +1,37 @@
-/** What the crash test's client and its servers say to each other: one JSON text a line. */
+/** The protocol between the crash test's client and servers: one JSON message per line. */
 
 /** Values are unique numbers; the key of a value is `value % KEYS`. */
 export const KEYS = 61
 
-/** A server process: its name is never used again after its removal. */
+/** A server process. Its name is never reused after it is removed. */
 export interface Peer {
   readonly name: string
   /** `host:port` of its transport. */
   readonly address: string
 }
 
-/** A change of membership. */
+/** A membership change. */
 export type Change = 'addLearner' | 'addVoter' | 'removeServer'
 
-/** A request, without the number that its answer repeats. */
+/** A request, without the ID that its response echoes. */
 export type Request =
-  /** Puts `value` at the end of the ledger; the command is padded to `sizeBytes`. */
+  /** Appends `value` to the ledger. The command is padded to `sizeBytes`. */
   | { readonly type: 'write'; readonly value: number; readonly sizeBytes: number }
-  /** Linearizable: the newest value of `key`. */
+  /** A linearizable read of the latest value of `key`. */
   | { readonly type: 'read'; readonly key: number }
-  /** Linearizable: all values from position `from` on. */
+  /** A linearizable read of all values from position `from`. */
   | { readonly type: 'tail'; readonly from: number }
-  /** What this member holds now, however old. */
+  /** Reads this member's local state, which may be stale. */
   | { readonly type: 'status' }
   | { readonly type: 'transfer' }
-  /** Linearizable: who is a member. */
+  /** A linearizable read of the membership. */
   | { readonly type: 'configuration' }
   /** Makes `peer` a learner or a voter, or removes it. */
   | { readonly type: 'change'; readonly change: Change; readonly peer: Peer }
-  /** Cuts or mends this member's links to the others. */
+  /** Cuts or restores this member's links to the others. */
   | { readonly type: 'cut'; readonly isCut: boolean }
 
-/** What a member holds. */
+/** A member's local state. */
 export interface MemberStatus {
   readonly type: 'status'
   readonly role: string
@@ -42,41 +42,44 @@ export interface MemberStatus {
   readonly snapshotIndex: number
 }
 
-/** An answer, without its request's number. */
-export type Answer =
+/** A response, without its request ID. */
+export type Reply =
   | { readonly type: 'written'; readonly position: number; readonly term: number }
-  /** `last` is 0 when the key has no value; `length` is the ledger's at that moment. */
+  /** `last` is 0 if the key has no value. `length` is the ledger's length at that moment. */
   | { readonly type: 'value'; readonly length: number; readonly last: number }
   | { readonly type: 'tail'; readonly values: readonly number[]; readonly digest: number }
   | { readonly type: 'done' }
-  /** Names by suffrage. */
+  /** The names of the voters and learners. */
   | {
       readonly type: 'configuration'
       readonly voters: readonly string[]
       readonly learners: readonly string[]
     }
   | MemberStatus
-  /** `leader` is the name of the member that leads, empty when unknown. */
+  /** `leader` is the leader's name, or empty if it is unknown. */
   | { readonly type: 'failed'; readonly code: string; readonly leader: string }
 
-/** A request or answer with its number. */
+/** A request or response with its ID. */
 export type Numbered<T> = T & { readonly id: number }
 
-/** What a server process is told, as its first argument. */
+/** The settings that a server process receives as its first argument. */
 export interface ServerSettings {
   readonly self: Peer
-  /** Who the test knows to be there now, this member among them. */
+  /** The current members according to the test, including this one. */
   readonly peers: readonly Peer[]
   readonly host: string
   readonly clientPort: number
   readonly directory: string
   readonly log: 'level' | 'file'
   readonly transport: 'tcp' | 'mesh'
-  /** Writes the first configuration, all of `peers`, before the start. */
+  /** Whether to write an initial configuration that contains all of `peers` before starting. */
   readonly bootstrap: boolean
 }
 
-/** Calls `onLine` with each whole line of a stream, decoded. The peer is this test's own. */
+/**
+ * Calls `onLine` with each complete line of a stream, parsed as JSON. The input is trusted, because
+ * it comes from the test itself.
+ */
 export function lineParser<T>(onLine: (value: T) => void): (chunk: Buffer) => void {
   const decoder = new TextDecoder()
   let rest = ''
@@ -87,6 +90,6 @@ export function lineParser<T>(onLine: (value: T) => void): (chunk: Buffer) => vo
   }
 }
 
-export function toLine(value: Numbered<Request> | Numbered<Answer>): string {
+export function toLine(value: Numbered<Request> | Numbered<Reply>): string {
   return `${JSON.stringify(value)}\n`
 }

@@ -1,6 +1,7 @@
 /**
- * raft-ts under SIGKILL and SIGSTOP: real processes, disks and sockets. `run.ts` is the long form.
- * The seed of a failure is in its message; the moment of each blow is not reproducible.
+ * Tests raft-ts under SIGKILL and SIGSTOP with real processes, disks and sockets. `run.ts` runs a
+ * longer version. A failure reports its seed, but the exact timing of the faults is not
+ * reproducible.
  */
 import { mkdtempSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -8,14 +9,14 @@ import { join } from 'node:path'
 import test from 'ava'
 import { TEST_SEED } from '../../../src/base/testing/seed.ts'
 import { runCampaign } from './campaign.ts'
-import { ownHost } from './own-host.ts'
+import { privateHost } from './private-host.ts'
 
 const ROUNDS = 12
 
 const SETTINGS = [
   { transport: 'tcp', log: 'level', tag: ' (long)' },
   { transport: 'tcp', log: 'file', tag: ' (long)' },
-  // What the daemon uses.
+  // The daemon uses this combination.
   { transport: 'mesh', log: 'level', tag: '' },
 ] as const
 
@@ -27,7 +28,7 @@ for (const { transport, log, tag } of SETTINGS) {
     t.log(`seed ${TEST_SEED}`)
     const report = await runCampaign({
       ...{ rounds: ROUNDS, seed: TEST_SEED, log, transport, directory },
-      host: ownHost(),
+      host: privateHost(),
     })
     t.log(JSON.stringify(report))
     t.deepEqual(report.violations, [], `seed ${TEST_SEED}, see ${directory}`)

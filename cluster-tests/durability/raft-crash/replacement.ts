@@ -1,56 +1,59 @@
 /**
- * A member is replaced by one that has never been: the new one starts with empty stores, becomes a
- * learner, is promoted when it has caught up, and then the old one is removed. Each step is repeated
- * until a linearizable read shows that it is done: a call that failed may have taken effect.
+ * Replaces a member with a new one. The new member starts with empty stores, joins as a learner and
+ * is promoted once it has caught up; then the old one is removed. Each step is retried until a
+ * linearizable read confirms it, because a failed call may still have taken effect.
  */
-import { ask, type Member } from './member.ts'
-import type { Answer, Change } from './protocol.ts'
+import { requestWithTimeout, type Member } from './member.ts'
+import type { Reply, Change } from './protocol.ts'
 
-type Configuration = Extract<Answer, { readonly type: 'configuration' }>
+type Configuration = Extract<Reply, { readonly type: 'configuration' }>
 
-/** What a replacement is made with. */
-interface ReplacementParts {
+interface Replacement {
   readonly old: Member
   readonly joining: Member
-  /** The members before it; `old` among them. */
+  /** The members before the replacement, including `old`. */
   readonly members: readonly Member[]
-  /** Hurts somebody and leaves all running. */
+  /** Injects a fault and leaves all members running afterwards. */
   readonly disturb: () => Promise<void>
-  /** Polls until the condition holds. @throws Error after the deadline */
-  readonly until: (what: string, condition: () => Promise<boolean>) => Promise<void>
+  /**
+   * Polls until the condition holds.
+   * @throws Error after the deadline
+   */
+  readonly until: (description: string, condition: () => Promise<boolean>) => Promise<void>
 }
 
-/** Resolves when `joining` is a voter and `old` is no member. */
-export async function replaceMember(parts: ReplacementParts): Promise<void> {
-  const { old, joining, disturb } = parts
+/** Resolves once `joining` is a voter and `old` has been removed. */
+export async function replaceMember(replacement: Replacement): Promise<void> {
+  const { old, joining, disturb } = replacement
   joining.start()
-  await step(parts, 'addLearner', ({ learners, voters }) =>
+  await step(replacement, 'addLearner', ({ learners, voters }) =>
     [...learners, ...voters].includes(joining.name),
   )
   await disturb()
-  await step(parts, 'addVoter', ({ voters }) => voters.includes(joining.name))
+  await step(replacement, 'addVoter', ({ voters }) => voters.includes(joining.name))
   await disturb()
-  await step(parts, 'removeServer', ({ voters }) => !voters.includes(old.name))
+  await step(replacement, 'removeServer', ({ voters }) => !voters.includes(old.name))
 }
 
 async function step(
-  parts: ReplacementParts,
+  replacement: Replacement,
   change: Change,
   isDone: (configuration: Configuration) => boolean,
 ): Promise<void> {
-  const { old, joining, until, members } = parts
+  const { old, joining, until, members } = replacement
   const { self } = change === 'removeServer' ? old : joining
   await until(`${change} ${self.name}`, async () => {
     for (const member of [...members, joining]) {
-      const known = await ask(member, { type: 'configuration' })
+      const known = await requestWithTimeout(member, { type: 'configuration' })
       if (known?.type !== 'configuration') continue
       if (isDone(known)) return true
       break
     }
-    // Whoever leads takes it, also the new member; the others refuse at once.
+    // Only the leader accepts the change, and it may be the new member. The others reject it
+    // immediately.
     for (const member of [...members, joining]) {
-      const answer = await ask(member, { type: 'change', change, peer: self })
-      if (answer?.type === 'done') break
+      const response = await requestWithTimeout(member, { type: 'change', change, peer: self })
+      if (response?.type === 'done') break
     }
     return false
   })

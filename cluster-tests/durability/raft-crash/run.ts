@@ -1,13 +1,14 @@
 /**
- * `node cluster-tests/durability/raft-crash/run.ts --rounds 200 --seed 7 --log level`: kills members of a
- * raft-ts group and checks that nothing acknowledged is lost. Ends with 1 when something is wrong.
+ * Kills members of a raft-ts group and checks that no acknowledged write is lost. Exits with status
+ * 1 if it finds a violation. For example:
+ * `node cluster-tests/durability/raft-crash/run.ts --rounds 200 --seed 7 --log level`
  */
 import { mkdtempSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { runCampaign } from './campaign.ts'
-import { ownHost } from './own-host.ts'
+import { privateHost } from './private-host.ts'
 
 const { values } = parseArgs({
   options: {
@@ -18,21 +19,23 @@ const { values } = parseArgs({
     directory: { type: 'string' },
   },
 })
-const say = (text: string): void => void process.stdout.write(`${text}\n`)
+const print = (text: string): void => void process.stdout.write(`${text}\n`)
 const seed = Number(values.seed)
 const rounds = Number(values.rounds)
 const log = values.log === 'file' ? 'file' : 'level'
 const transport = values.transport === 'mesh' ? 'mesh' : 'tcp'
 const directory = values.directory ?? mkdtempSync(join(tmpdir(), 'raft-crash-'))
 
-say(`raft-crash --rounds ${rounds} --seed ${seed} --log ${log} --transport ${transport}`)
-say(`in ${directory}`)
+print(`raft-crash --rounds ${rounds} --seed ${seed} --log ${log} --transport ${transport}`)
+print(`in ${directory}`)
 const report = await runCampaign({
-  ...{ rounds, seed, log, transport, directory, say },
-  host: ownHost(),
+  ...{ rounds, seed, log, transport, directory, say: print },
+  host: privateHost(),
 })
-const { violations, ...figures } = report
-for (const [name, value] of Object.entries(figures)) say(`${name}: ${JSON.stringify(value)}`)
-for (const violation of violations) say(`WRONG: ${violation}`)
-say(violations.length === 0 ? 'nothing acknowledged was lost' : `${violations.length} violations`)
+const { violations, ...statistics } = report
+for (const [name, value] of Object.entries(statistics)) print(`${name}: ${JSON.stringify(value)}`)
+for (const violation of violations) print(`VIOLATION: ${violation}`)
+print(
+  violations.length === 0 ? 'no acknowledged write was lost' : `${violations.length} violations`,
+)
 process.exitCode = violations.length === 0 ? 0 : 1

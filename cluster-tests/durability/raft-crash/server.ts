@@ -13,9 +13,9 @@ import type { LogStore } from '../../../src/raft/index.ts'
 import { FileLogStore, FileSnapshotStore, LevelLogStore, Raft } from '../../../src/raft/index.ts'
 import { CutTransport } from './cut-transport.ts'
 import { Ledger, encodeWrite } from './ledger.ts'
-import { addressOf, identityOf, openLinks, peerOf } from './links.ts'
+import { formatAddress, serverId, openLinks, parsePeer } from './links.ts'
 import { lineParser, toLine } from './protocol.ts'
-import type { Answer, Change, Peer, Numbered, Request, ServerSettings } from './protocol.ts'
+import type { Reply, Change, Peer, Numbered, Request, ServerSettings } from './protocol.ts'
 
 /**
  * These limits are small so that every run covers many segments, snapshots and snapshot
@@ -31,7 +31,7 @@ const TIMEOUT_MS = 5000
 const CHANGE_MS = 2000
 
 const settings = JSON.parse(process.argv[2] ?? '') as ServerSettings
-const identity = ({ name }: Peer): string => identityOf(name, settings.transport)
+const identity = ({ name }: Peer): string => serverId(name, settings.transport)
 const log = pino(
   { base: { member: settings.self.name } },
   pino.destination({ dest: 2, sync: true }),
@@ -51,7 +51,7 @@ const stores = {
 }
 if (settings.bootstrap) {
   const servers = settings.peers.map((peer) => {
-    return { id: identity(peer), address: addressOf(peer), suffrage: 'voter' as const }
+    return { id: identity(peer), address: formatAddress(peer), suffrage: 'voter' as const }
   })
   await Raft.bootstrap(stores, servers)
 }
@@ -61,7 +61,7 @@ const raft = await Raft.open(
   { ...components, ...stores, stateMachine: ledger, transport },
   {
     id: identity(settings.self),
-    address: addressOf(settings.self),
+    address: formatAddress(settings.self),
     tickMs: TICK_MS,
     snapshotThreshold: SNAPSHOT_ENTRIES,
     trailingEntries: TRAILING_ENTRIES,
@@ -72,7 +72,7 @@ const raft = await Raft.open(
 /** Updates the transport with the initial peers and every server in the configuration. */
 function updatePeers(): void {
   const peers = new Map(settings.peers.map((peer) => [peer.name, peer]))
-  for (const peer of raft.configuration.servers.map(peerOf)) peers.set(peer.name, peer)
+  for (const peer of raft.configuration.servers.map(parsePeer)) peers.set(peer.name, peer)
   links.setPeers([...peers.values()])
 }
 
@@ -81,7 +81,7 @@ raft.onConfiguration(updatePeers)
 raft.onFatal(() => process.exit(1))
 process.stdin.on('end', () => process.exit(0)).resume()
 
-async function handle(request: Request): Promise<Answer> {
+async function handle(request: Request): Promise<Reply> {
   switch (request.type) {
     case 'write': {
       const applied = await raft.apply(encodeWrite(request.value, request.sizeBytes))
@@ -102,7 +102,7 @@ async function handle(request: Request): Promise<Answer> {
       const named = (suffrage: 'voter' | 'learner'): readonly string[] =>
         servers
           .filter((server) => server.suffrage === suffrage)
-          .map((server) => peerOf(server).name)
+          .map((server) => parsePeer(server).name)
       return { type: 'configuration', voters: named('voter'), learners: named('learner') }
     }
     case 'change':
@@ -123,17 +123,17 @@ async function handle(request: Request): Promise<Answer> {
 }
 
 async function change(type: Change, peer: Peer): Promise<void> {
-  const [id, address] = [identity(peer), addressOf(peer)]
+  const [id, address] = [identity(peer), formatAddress(peer)]
   const options = { timeoutMs: CHANGE_MS }
   if (type === 'addLearner') await raft.addLearner(id, address, options)
   else if (type === 'addVoter') await raft.addVoter(id, address, options)
   else await raft.removeServer(id, options)
 }
 
-function failure(error: unknown): Answer {
+function failure(error: unknown): Reply {
   if (!isSwarmError(error)) throw error
   const server = raft.configuration.servers.find(({ id }) => id === raft.leader)
-  const leader = server === undefined ? '' : peerOf(server).name
+  const leader = server === undefined ? '' : parsePeer(server).name
   return { type: 'failed', code: error.code, leader }
 }
 
