@@ -15,7 +15,7 @@ import { resolve } from '../harness/task-dns.ts'
 import { pids } from '../harness/web.ts'
 import { untilSpread } from '../ipvs-daemons/cluster-case.ts'
 import { Stream } from '../ipvs-daemons/requests.ts'
-import { HOSTS, PORT, World } from '../ipvs-daemons/world.ts'
+import { HOSTS, PORT, TestCluster } from '../ipvs-daemons/test-cluster.ts'
 
 const kernelTest = needing('namespaces', 'nftables').serial
 
@@ -101,7 +101,7 @@ kernelTest('DNS and the API socket stay available while the daemon is down', asy
 kernelTest(
   'streaming responses through published ports survive daemon restarts (long)',
   async (t) => {
-    const cluster = await World.start()
+    const cluster = await TestCluster.start()
     using _hosts = cluster.hosts
     await using swarm = cluster.swarm
     await swarm.tolerateSlowStarts()

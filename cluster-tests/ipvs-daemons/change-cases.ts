@@ -8,9 +8,9 @@ import { until } from '../../scripts/daemon-process.ts'
 import { nodeIdOf } from '../harness/web.ts'
 import { summarize, clusterCase, untilSpread } from './cluster-case.ts'
 import { Stream, load } from './requests.ts'
-import { REPLICAS } from './the-world.ts'
-import { HOSTS, RUNNING_LIMIT_MS, progress } from './world.ts'
-import type { World } from './world.ts'
+import { REPLICAS } from './shared-cluster.ts'
+import { HOSTS, RUNNING_LIMIT_MS, progress } from './test-cluster.ts'
+import type { TestCluster } from './test-cluster.ts'
 
 const REQUESTS_MIN = 10
 /** How long the load continues after the last change. */
@@ -83,7 +83,7 @@ export const CHANGE_CASES: readonly Case[] = [
 
 /** Applies a change while sending requests through every host. */
 async function underLoad(
-  cluster: World,
+  cluster: TestCluster,
   note: (text: string) => void,
   change: () => Promise<void>,
 ): Promise<void> {
@@ -97,14 +97,17 @@ async function underLoad(
     for (const [host, result] of results.entries()) {
       note(`host ${host + 1} under load: ${summarize(result)}`)
     }
-    for (const { asked, failed } of results) {
-      assert.ok(asked > REQUESTS_MIN)
+    for (const { sent, failed } of results) {
+      assert.ok(sent > REQUESTS_MIN)
       assert.equal(failed, 0, 'no request may fail')
     }
   }
 }
 
-async function untilReplicas(cluster: World, isDesired: (id: string) => boolean): Promise<void> {
+async function untilReplicas(
+  cluster: TestCluster,
+  isDesired: (id: string) => boolean,
+): Promise<void> {
   await until(
     'exactly the desired replicas',
     async () => {
@@ -115,6 +118,10 @@ async function untilReplicas(cluster: World, isDesired: (id: string) => boolean)
   )
 }
 
-async function setAvailability(cluster: World, node: string, availability: string): Promise<void> {
+async function setAvailability(
+  cluster: TestCluster,
+  node: string,
+  availability: string,
+): Promise<void> {
   await cluster.update(`/nodes/${node}`, () => ({ Availability: availability }))
 }

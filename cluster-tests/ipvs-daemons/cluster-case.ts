@@ -2,11 +2,11 @@
 import assert from 'node:assert/strict'
 import type { Case } from '../ipvs/case.ts'
 import { until } from '../../scripts/daemon-process.ts'
-import { ask } from './requests.ts'
-import type { Answers } from './requests.ts'
-import { REPLICAS, theWorld } from './the-world.ts'
-import { HOSTS, progress } from './world.ts'
-import type { World } from './world.ts'
+import { sendRequests } from './requests.ts'
+import type { RequestResults } from './requests.ts'
+import { REPLICAS, sharedCluster } from './shared-cluster.ts'
+import { HOSTS, progress } from './test-cluster.ts'
+import type { TestCluster } from './test-cluster.ts'
 
 const FAILURES_SHOWN = 5
 const COUNTED_WITHIN_MS = 5_000
@@ -14,12 +14,12 @@ const COUNTED_WITHIN_MS = 5_000
 /** Defines a case that prints the state of each host's kernel and daemon if it fails. */
 export function clusterCase(
   title: string,
-  run: (world: World, note: (text: string) => void) => Promise<void>,
+  run: (world: TestCluster, note: (text: string) => void) => Promise<void>,
 ): Case {
   return {
     title,
     run: async ({ note }) => {
-      const cluster = await theWorld()
+      const cluster = await sharedCluster()
       try {
         await run(cluster, (text) => {
           note(text)
@@ -36,13 +36,13 @@ export function clusterCase(
 }
 
 /** Returns the host names of the replicas that responded. */
-export function names({ answers }: Answers): string[] {
-  return [...new Set([...answers.keys()].map((answer) => answer.split(' ')[1] ?? ''))]
+export function names({ responses }: RequestResults): string[] {
+  return [...new Set([...responses.keys()].map((answer) => answer.split(' ')[1] ?? ''))]
 }
 
 /** Returns the client addresses that the replicas saw. */
-export function sources({ answers }: Answers): string[] {
-  const seen = [...answers.keys()].map((answer) => answer.split(' ')[0] ?? '')
+export function sources({ responses }: RequestResults): string[] {
+  const seen = [...responses.keys()].map((answer) => answer.split(' ')[0] ?? '')
   return [...new Set(seen.map((address) => address.replace(/^\[(?:::ffff:)?(.*)\]$/, '$1')))]
 }
 
@@ -54,9 +54,9 @@ export async function requestUntilEven(
   namespace: string,
   url: string,
   total: number,
-): Promise<Answers> {
+): Promise<RequestResults> {
   const result = await until(`${url} to spread evenly`, async () => {
-    const seen = await ask(namespace, url, total)
+    const seen = await sendRequests(namespace, url, total)
     if (seen.failed > 0 || isEven(seen)) return seen
     throw new Error(summarize(seen))
   })
@@ -67,10 +67,10 @@ export async function requestUntilEven(
 /**
  * Whether the responses are spread as evenly as round robin with equal weights would spread them.
  */
-function isEven({ answers, asked }: Answers): boolean {
-  const byReplica = [...Map.groupBy(answers, ([answer]) => answer.split(' ')[1]).values()]
+function isEven({ responses, sent }: RequestResults): boolean {
+  const byReplica = [...Map.groupBy(responses, ([answer]) => answer.split(' ')[1]).values()]
   const times = byReplica.map((seen) => seen.reduce((sum, [, count]) => sum + count, 0))
-  return times.length === REPLICAS && times.every((count) => count >= asked / REPLICAS - 1)
+  return times.length === REPLICAS && times.every((count) => count >= sent / REPLICAS - 1)
 }
 
 /**
@@ -78,7 +78,7 @@ function isEven({ answers, asked }: Answers): boolean {
  * services. IPVS updates its counters every two seconds.
  */
 export async function untilCounted(
-  cluster: World,
+  cluster: TestCluster,
   host: number,
   { least, family = 'ipv4' }: { readonly least: number; readonly family?: 'ipv4' | 'ipv6' },
 ): Promise<void> {
@@ -96,18 +96,24 @@ export async function untilCounted(
 }
 
 /** Summarises the results in one line. */
-export function summarize({ answers, asked, failed, failures, slowestMs }: Answers): string {
-  const spread = [...answers.values()].join('/')
+export function summarize({
+  responses,
+  sent,
+  failed,
+  failures,
+  slowestMs,
+}: RequestResults): string {
+  const spread = [...responses.values()].join('/')
   const reasons = failures.slice(0, FAILURES_SHOWN).map((failure) => ` (${failure})`)
-  return `${asked} requests, ${failed} failed${reasons.join('')}, slowest ${slowestMs} ms, spread ${spread}`
+  return `${sent} requests, ${failed} failed${reasons.join('')}, slowest ${slowestMs} ms, spread ${spread}`
 }
 
 /** Waits until every host's published port reaches this many replicas without a failure. */
-export async function untilSpread(cluster: World, replicas = REPLICAS): Promise<void> {
+export async function untilSpread(cluster: TestCluster, replicas = REPLICAS): Promise<void> {
   await until('every host to reach all replicas', async () => {
     const hosts = Array.from({ length: HOSTS }, (_, host) => host)
     const seen = await Promise.all(
-      hosts.map((host) => ask(cluster.client, cluster.published(host), 2 * replicas)),
+      hosts.map((host) => sendRequests(cluster.client, cluster.published(host), 2 * replicas)),
     )
     return seen.every((result) => result.failed === 0 && names(result).length === replicas)
   })

@@ -4,10 +4,10 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { Case } from '../ipvs/case.ts'
 import { until } from '../../scripts/daemon-process.ts'
 import { summarize, clusterCase, names, untilSpread } from './cluster-case.ts'
-import { ask, load } from './requests.ts'
-import { REPLICAS } from './the-world.ts'
-import { HOSTS } from './world.ts'
-import type { World } from './world.ts'
+import { sendRequests, load } from './requests.ts'
+import { REPLICAS } from './shared-cluster.ts'
+import { HOSTS } from './test-cluster.ts'
+import type { TestCluster } from './test-cluster.ts'
 
 const REQUESTS = 20
 /** Allows for lost packets to be retransmitted after one, two and four seconds. */
@@ -36,7 +36,9 @@ export const FAULT_CASES: readonly Case[] = [
           cluster.hosts.run(host, 'tc', ...qdisc('add'), 'netem', 'delay', '50ms', 'loss', '5%')
         }
         const results = await Promise.all(
-          hosts.map((host) => ask(cluster.client, cluster.published(host), REQUESTS, LONG_TIMEOUT)),
+          hosts.map((host) =>
+            sendRequests(cluster.client, cluster.published(host), REQUESTS, LONG_TIMEOUT),
+          ),
         )
         for (const [host, result] of results.entries()) {
           note(`host ${host + 1}, 50 ms and 5 %: ${summarize(result)}`)
@@ -68,7 +70,7 @@ export const FAULT_CASES: readonly Case[] = [
         await sleep(CUT_MS)
         await until('hosts 1 and 3 to respond', async () => {
           const seen = await Promise.all(
-            [0, 2].map((host) => ask(cluster.client, cluster.published(host), REQUESTS)),
+            [0, 2].map((host) => sendRequests(cluster.client, cluster.published(host), REQUESTS)),
           )
           for (const each of seen) note(`link 1–3 is cut: ${summarize(each)}`)
           return seen.every(({ failed }) => failed === 0)
@@ -78,7 +80,9 @@ export const FAULT_CASES: readonly Case[] = [
         restoreLink(cluster, 0)
         for (const [host, each] of loads.entries()) {
           const result = await each.stop()
-          note(`host ${host + 1} meanwhile: ${summarize(result)}, within ${result.failingMs} ms`)
+          note(
+            `host ${host + 1} during the cut: ${summarize(result)}, within ${result.failingMs} ms`,
+          )
         }
       }
       await untilSpread(cluster)
@@ -97,13 +101,13 @@ export const FAULT_CASES: readonly Case[] = [
     await cluster.swarm.cutPower(cluster.swarm.node(2))
     await sleep(DEATH_MS)
     const results = await Promise.all(loads.map((each) => each.stop()))
-    const asked = results.reduce((sum, each) => sum + each.asked, 0)
+    const asked = results.reduce((sum, each) => sum + each.sent, 0)
     const failed = results.reduce((sum, each) => sum + each.failed, 0)
     const failingMs = Math.max(...results.map((each) => each.failingMs))
     note(`host 3 died under load: ${asked} requests, ${failed} failed, within ${failingMs} ms`)
     assert.ok(failingMs < FAILING_MAX_MS, 'the other hosts must take over quickly')
     const after = await Promise.all(
-      [0, 1].map((host) => ask(cluster.client, cluster.published(host), REQUESTS)),
+      [0, 1].map((host) => sendRequests(cluster.client, cluster.published(host), REQUESTS)),
     )
     for (const [host, result] of after.entries()) {
       note(`host ${host + 1} afterwards: ${summarize(result)}`)
@@ -117,7 +121,7 @@ function qdisc(action: 'add' | 'del'): string[] {
 }
 
 /** Drops all traffic between two hosts in both directions. */
-function cutLink(cluster: World, host: number, other: number): void {
+function cutLink(cluster: TestCluster, host: number, other: number): void {
   const address = cluster.hosts.addresses[other]
   cluster.hosts.run(
     host,
@@ -135,6 +139,6 @@ function cutLink(cluster: World, host: number, other: number): void {
   cluster.hosts.run(host, 'nft', `add rule ip wire out ip daddr ${address} drop`)
 }
 
-function restoreLink(cluster: World, host: number): void {
+function restoreLink(cluster: TestCluster, host: number): void {
   cluster.hosts.run(host, 'nft', 'delete table ip wire')
 }

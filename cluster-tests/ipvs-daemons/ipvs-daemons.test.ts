@@ -1,7 +1,8 @@
 /**
- * Real daemons and real containers on a kernel with IPVS and nftables: one QEMU guest, in it three
- * hosts and a client outside. Each case is a test here, and the first test waits for all of them.
- * Under emulation that takes too long for CI: `npm run test:extended -- emulated`.
+ * Runs real daemons and containers on a kernel with IPVS and nftables: one QEMU guest with three
+ * hosts and an external client. Each case is reported as a test, and the first test waits for all
+ * of them. This is too slow for CI under emulation; run it with `npm run test:extended --
+ * emulated`.
  */
 import { join } from 'node:path'
 import { DAEMON_GUEST_MS, runWithDaemons } from '../guest/daemon-guest.ts'
@@ -12,11 +13,11 @@ import type { CaseResult } from '../ipvs/run.ts'
 
 interface GuestRecord {
   readonly results: ReadonlyMap<string, CaseResult>
-  /** What else the guest said; for a failed case. */
+  /** The guest's other output, which is shown when a case fails. */
   readonly rest: string
 }
 
-/** Boots the guest and runs all cases, one after another. */
+/** Boots the guest and runs all cases in sequence. */
 async function runCases(): Promise<GuestRecord> {
   const { stdout, stderr, status } = await runWithDaemons([
     join(import.meta.dirname, 'run-daemons.ts'),

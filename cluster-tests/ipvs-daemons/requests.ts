@@ -1,6 +1,6 @@
 /**
- * Requests from a namespace. An emulated processor is slow to start programs, so one `curl` makes
- * many, each by a connection of its own.
+ * Sends HTTP requests from a namespace. Starting a process is slow under emulation, so a single
+ * `curl` sends many requests, each on a new connection.
  */
 import { spawn } from 'node:child_process'
 import type { ChildProcessByStdio } from 'node:child_process'
@@ -9,64 +9,63 @@ import { createInterface } from 'node:readline'
 import type { Readable } from 'node:stream'
 import { TestHosts } from '../harness/hosts.ts'
 
-/** A request that takes longer has failed; under load an emulated machine takes seconds. */
+/** Request timeout. A loaded emulated machine can take seconds to respond. */
 const REQUEST_LIMIT_S = 15
-/** Of one load. */
+/** The rate of each load generator. */
 const REQUESTS_PER_SECOND = 3
 const ENDLESS = 1_000_000
 
-/** What came back. */
-export interface Answers {
-  /** How often each answer. */
-  readonly answers: ReadonlyMap<string, number>
-  readonly asked: number
+/** The results of a series of requests. */
+export interface RequestResults {
+  /** Number of times that each response was received. */
+  readonly responses: ReadonlyMap<string, number>
+  readonly sent: number
   readonly failed: number
-  /** What went wrong, and when after the first request; in order. */
+  /** The failures in order, each with its time since the first request. */
   readonly failures: readonly string[]
-  /** From the first failure to the last, in milliseconds. */
+  /** Time between the first and the last failure. */
   readonly failingMs: number
   readonly slowestMs: number
 }
 
-/** How to ask. */
-interface AskOptions {
-  /** Address to ask from. */
+interface RequestOptions {
+  /** Source address. */
   readonly from?: string
-  /** Default {@link REQUEST_LIMIT_S}. */
+  /** Defaults to {@link REQUEST_LIMIT_S}. */
   readonly limitS?: number
-  /** Port to ask from. */
+  /** Source port. */
   readonly port?: number
 }
 
-/** Asks `url` from a namespace `times` times, one after another. */
-export async function ask(
+/** Requests `url` from a namespace `times` times in sequence. */
+export async function sendRequests(
   namespace: string,
   url: string,
   times: number,
-  options: AskOptions = {},
-): Promise<Answers> {
-  const record = new Asking(curl(namespace, [...words(options), `${url}?[1-${times}]`]))
-  return record.end()
+  options: RequestOptions = {},
+): Promise<RequestResults> {
+  const recorder = new CurlRecorder(curl(namespace, [...curlFlags(options), `${url}?[1-${times}]`]))
+  return recorder.end()
 }
 
-/** Asks from now on until it is stopped. */
+/** Sends requests until it is stopped. */
 export function load(
   namespace: string,
   url: string,
-  options: AskOptions = {},
-): { stop(): Promise<Answers> } {
+  options: RequestOptions = {},
+): { stop(): Promise<RequestResults> } {
   const rate = ['--rate', `${REQUESTS_PER_SECOND}/s`]
-  const child = curl(namespace, [...rate, ...words(options), `${url}?[1-${ENDLESS}]`])
-  const record = new Asking(child)
+  const child = curl(namespace, [...rate, ...curlFlags(options), `${url}?[1-${ENDLESS}]`])
+  const recorder = new CurlRecorder(child)
   return {
     stop() {
       child.kill('SIGTERM')
-      return record.end()
+      return recorder.end()
     },
   }
 }
 
-/** One request whose answer never ends. */
+/** A request with an endless streaming response. */
 export class Stream {
   readonly #child: ChildProcessByStdio<null, Readable, null>
   #lines = 0
@@ -78,7 +77,7 @@ export class Stream {
     })
   }
 
-  /** Lines that came so far. */
+  /** Number of lines received so far. */
   get lines(): number {
     return this.#lines
   }
@@ -92,7 +91,7 @@ export class Stream {
   }
 }
 
-function words({ from, limitS = REQUEST_LIMIT_S, port }: AskOptions): string[] {
+function curlFlags({ from, limitS = REQUEST_LIMIT_S, port }: RequestOptions): string[] {
   const format = String.raw`status %{exitcode} %{http_code} %{time_total}\n`
   const source = from === undefined ? [] : ['--interface', from]
   if (port !== undefined) source.push('--local-port', String(port))
@@ -107,29 +106,29 @@ function curl(
   return spawn('nsenter', command, { stdio: ['ignore', 'pipe', 'ignore'] })
 }
 
-/** Reads what a `curl` with the format of {@link words} prints. */
-class Asking {
-  readonly #answers = new Map<string, number>()
+/** Parses the output of a `curl` that was started with {@link curlFlags}. */
+class CurlRecorder {
+  readonly #responses = new Map<string, number>()
   readonly #failuresMs: number[] = []
   readonly #failures: string[] = []
-  readonly #beganMs = performance.now()
-  readonly #ended: Promise<unknown>
-  #answer = ''
-  #asked = 0
+  readonly #startedMs = performance.now()
+  readonly #exited: Promise<unknown>
+  #response = ''
+  #sent = 0
   #slowestMs = 0
 
   constructor(child: ChildProcessByStdio<null, Readable, null>) {
     const lines = createInterface(child.stdout)
     lines.on('line', (line) => this.#read(line))
-    this.#ended = Promise.all([once(child, 'exit'), once(lines, 'close')])
+    this.#exited = Promise.all([once(child, 'exit'), once(lines, 'close')])
   }
 
-  async end(): Promise<Answers> {
-    await this.#ended
+  async end(): Promise<RequestResults> {
+    await this.#exited
     const failures = this.#failuresMs
     return {
-      answers: this.#answers,
-      asked: this.#asked,
+      responses: this.#responses,
+      sent: this.#sent,
       failed: failures.length,
       failures: this.#failures,
       failingMs: Math.round((failures.at(-1) ?? 0) - (failures[0] ?? 0)),
@@ -137,24 +136,24 @@ class Asking {
     }
   }
 
-  #fail(what: string): void {
+  #fail(reason: string): void {
     const nowMs = performance.now()
     this.#failuresMs.push(nowMs)
-    this.#failures.push(`after ${Math.round(nowMs - this.#beganMs)} ms: ${what}`)
+    this.#failures.push(`after ${Math.round(nowMs - this.#startedMs)} ms: ${reason}`)
   }
 
   #read(line: string): void {
     const status = /^status (\d+) (\d+) ([\d.]+)$/.exec(line)
     if (status === null) {
-      this.#answer = line.trim()
+      this.#response = line.trim()
       return
     }
     const [, exit, code, seconds] = status
-    this.#asked += 1
+    this.#sent += 1
     this.#slowestMs = Math.max(this.#slowestMs, Number(seconds) * 1_000)
     if (exit === '0' && code === '200') {
-      this.#answers.set(this.#answer, (this.#answers.get(this.#answer) ?? 0) + 1)
+      this.#responses.set(this.#response, (this.#responses.get(this.#response) ?? 0) + 1)
     } else this.#fail(`curl ${exit}, status ${code}, ${seconds} s`)
-    this.#answer = ''
+    this.#response = ''
   }
 }

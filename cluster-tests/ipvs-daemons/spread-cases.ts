@@ -1,4 +1,4 @@
-/** Who reaches what, and as whom it is seen. */
+/** Cases for reachability and source addresses. */
 import assert from 'node:assert/strict'
 import { isIPv6 } from 'node:net'
 import type { Case } from '../ipvs/case.ts'
@@ -14,62 +14,72 @@ import {
   untilSpread,
   untilCounted,
 } from './cluster-case.ts'
-import { ask } from './requests.ts'
-import type { Answers } from './requests.ts'
-import { REPLICAS } from './the-world.ts'
+import { sendRequests } from './requests.ts'
+import type { RequestResults } from './requests.ts'
+import { REPLICAS } from './shared-cluster.ts'
 import { namespaceOf, resolve } from '../harness/task-dns.ts'
-import { CLIENT, HOSTS, PORT, UDP_TARGET_PORT } from './world.ts'
-import type { World } from './world.ts'
+import { CLIENT, HOSTS, PORT, UDP_TARGET_PORT } from './test-cluster.ts'
+import type { TestCluster } from './test-cluster.ts'
 
 const PER_HOST = 12
-/** Ports of a client that asks every host from each: below those that the kernel gives away. */
+/** Source ports from which the client contacts every host. They are below the ephemeral range. */
 const SHARED_PORTS = Array.from({ length: 12 }, (_, index) => 25_000 + index)
-/** As a failure names curl's exit code for a port that it cannot have. */
+/** How a failure reports that curl could not bind its source port. */
 const CANNOT_BIND = 'curl 45'
 const CLIENT_ADDRESSES = Array.from({ length: 6 }, (_, index) => `172.31.78.${101 + index}`)
 
-/** Asks from a port as soon as the client has it: its last connection may still be closing. */
-function askFrom(own: World, host: number, port: number): Promise<Answers> {
+/**
+ * Sends a request from a port once the port is free. Its previous connection may still be closing.
+ */
+function requestFromPort(
+  cluster: TestCluster,
+  host: number,
+  port: number,
+): Promise<RequestResults> {
   return until(`port ${port} to be free`, async () => {
-    const result = await ask(own.client, own.published(host), 1, { port })
+    const result = await sendRequests(cluster.client, cluster.published(host), 1, { port })
     return !result.failures.some((failure) => failure.includes(CANNOT_BIND)) && result
   })
 }
 
 export const SPREAD_CASES: readonly Case[] = [
   clusterCase(
-    'published ports of every host reach all replicas from every side',
-    async (own, note) => {
-      for (let host = 0; host < HOSTS; host += 1) assert.equal(await own.driverOf(host), 'ipvs')
+    "every host's published port reaches all replicas from outside, a host and a container",
+    async (cluster, note) => {
+      for (let host = 0; host < HOSTS; host += 1) assert.equal(await cluster.driverOf(host), 'ipvs')
       note('driver: ipvs on every host')
-      await untilSpread(own)
-      const [task] = await own.tasksOf('web')
+      await untilSpread(cluster)
+      const [task] = await cluster.tasksOf('web')
       assert.ok(task)
       const sides = {
-        outside: own.client,
-        'host 1': own.hosts.names[0] ?? '',
+        outside: cluster.client,
+        'host 1': cluster.hosts.names[0] ?? '',
         container: namespaceOf(task),
       }
       for (let host = 0; host < HOSTS; host += 1) {
         for (const [side, namespace] of Object.entries(sides)) {
-          const result = await requestUntilEven(namespace, own.published(host), PER_HOST)
+          const result = await requestUntilEven(namespace, cluster.published(host), PER_HOST)
           note(`${side} to host ${host + 1}: ${summarize(result)}`)
           if (side !== 'outside') continue
-          assert.deepEqual(sources(result), [own.hosts.addresses[3]], 'the client itself is seen')
+          assert.deepEqual(
+            sources(result),
+            [cluster.hosts.addresses[3]],
+            "replicas must see the client's address",
+          )
         }
-        await untilCounted(own, host, { least: PER_HOST })
+        await untilCounted(cluster, host, { least: PER_HOST })
       }
     },
   ),
 
-  clusterCase('a client may ask every host from one port', async (own, note) => {
-    // Where the client closes first, its port would else be taken for a minute.
-    runInside(own.client, 'sh', '-c', 'echo 0 >/proc/sys/net/ipv4/tcp_max_tw_buckets')
+  clusterCase('a client can reach every host from the same source port', async (cluster, note) => {
+    // Disable TIME_WAIT, which would block the port for a minute whenever the client closes first.
+    runInside(cluster.client, 'sh', '-c', 'echo 0 >/proc/sys/net/ipv4/tcp_max_tw_buckets')
     let slowestMs = 0
     for (const port of SHARED_PORTS) {
       for (let host = 0; host < HOSTS; host += 1) {
-        const result = await askFrom(own, host, port)
-        assert.equal(result.asked, 1)
+        const result = await requestFromPort(cluster, host, port)
+        assert.equal(result.sent, 1)
         assert.equal(result.failed, 0, `from port ${port}: ${summarize(result)}`)
         slowestMs = Math.max(slowestMs, result.slowestMs)
       }
@@ -78,17 +88,17 @@ export const SPREAD_CASES: readonly Case[] = [
   }),
 
   clusterCase(
-    'names and virtual addresses are those of the networks of a task',
-    async (own, note) => {
-      const [[web], [db]] = await Promise.all([own.tasksOf('web'), own.tasksOf('db')])
+    'a task can resolve and reach only the services on its own networks',
+    async (cluster, note) => {
+      const [[web], [db]] = await Promise.all([cluster.tasksOf('web'), cluster.tasksOf('db')])
       assert.ok(web !== undefined && db !== undefined)
       const [vip = ''] = resolve(web, 'web')
       const [dbVip = ''] = resolve(db, 'db')
       const [dbAddress = ''] = resolve(db, 'tasks.db')
       assert.equal(resolve(web, 'tasks.web').length, REPLICAS)
       assert.deepEqual(resolve(web, 'db'), [])
-      for (const task of await own.tasksOf('web')) {
-        const itself = await requestUntilEven(namespaceOf(task), scriptAt(vip), PER_HOST)
+      for (const task of await cluster.tasksOf('web')) {
+        const itself = await requestUntilEven(namespaceOf(task), scriptUrl(vip), PER_HOST)
         note(`container to its own service's address: ${summarize(itself)}`)
       }
       const refused: [string, string][] = [
@@ -98,88 +108,94 @@ export const SPREAD_CASES: readonly Case[] = [
         [namespaceOf(db), vip],
       ]
       for (const address of [vip, dbVip, dbAddress]) {
-        const via = own.hosts.addresses[0] ?? ''
-        own.hosts.run(3, 'ip', 'route', 'replace', `${address}/32`, 'via', via)
-        refused.push([own.client, address])
+        const via = cluster.hosts.addresses[0] ?? ''
+        cluster.hosts.run(3, 'ip', 'route', 'replace', `${address}/32`, 'via', via)
+        refused.push([cluster.client, address])
       }
       for (const [from, address] of refused) {
-        const { asked, failed } = await ask(from, scriptAt(address), 1)
-        assert.equal(asked, 1)
-        assert.equal(failed, 1, `${address} answers ${from}`)
+        const { sent, failed } = await sendRequests(from, scriptUrl(address), 1)
+        assert.equal(sent, 1)
+        assert.equal(failed, 1, `${address} must not respond to ${from}`)
       }
-      note(`${refused.length} forbidden addresses: silent`)
+      note(`${refused.length} forbidden addresses: no response`)
     },
   ),
 
-  clusterCase('an encrypted network takes WireGuard between all hosts', async (own, note) => {
-    const [db] = await own.tasksOf('db')
+  clusterCase('an encrypted network uses WireGuard between all hosts', async (cluster, note) => {
+    const [db] = await cluster.tasksOf('db')
     assert.ok(db)
     const [vip = ''] = resolve(db, 'db')
-    for (const [host, { socket }] of own.swarm.daemons.entries()) {
+    for (const [host, { socket }] of cluster.swarm.daemons.entries()) {
       await until(`the tunnels of host ${host + 1}`, async () => {
         const links = JSON.stringify(await api(socket, 'GET', '/skein/links'))
         return links.match(/wireguard/gi)?.length === HOSTS - 1
       })
-      const result = await ask(own.hosts.names[host] ?? '', scriptAt(vip), 2)
+      const result = await sendRequests(cluster.hosts.names[host] ?? '', scriptUrl(vip), 2)
       note(`host ${host + 1} to the service: ${summarize(result)}`)
       assert.equal(result.failed, 0)
     }
   }),
 
-  clusterCase('affinity sends a client to one replica through every host', async (own, note) => {
-    for (const address of CLIENT_ADDRESSES) {
-      own.hosts.run(3, 'ip', 'addr', 'replace', `${address}/24`, 'dev', 'eth0')
-    }
-    const anyHost = `http://{${own.hosts.addresses.slice(0, HOSTS).join(',')}}:${PORT}/cgi-bin/who`
-    await own.update('/services/web', () => ({ Labels: { 'skein.affinity': 'client-ip' } }))
-    const chosen = await until('every client to have one replica', async () => {
-      const seen = await Promise.all(
-        CLIENT_ADDRESSES.map((from) => ask(own.client, anyHost, 2, { from })),
-      )
-      return seen.every((each) => each.failed === 0 && names(each).length === 1) && seen
-    })
-    const replicas = new Set(chosen.flatMap(names))
-    note(`${chosen.length} clients × ${HOSTS} hosts: one replica each, ${replicas.size} in use`)
-    assert.ok(replicas.size > 1, 'not one for all')
-    await own.update('/services/web', () => ({ Labels: {} }))
-    await untilSpread(own)
-  }),
+  clusterCase(
+    'affinity sends a client to one replica through every host',
+    async (cluster, note) => {
+      for (const address of CLIENT_ADDRESSES) {
+        cluster.hosts.run(3, 'ip', 'addr', 'replace', `${address}/24`, 'dev', 'eth0')
+      }
+      const anyHost = `http://{${cluster.hosts.addresses.slice(0, HOSTS).join(',')}}:${PORT}/cgi-bin/who`
+      await cluster.update('/services/web', () => ({ Labels: { 'skein.affinity': 'client-ip' } }))
+      const chosen = await until('every client to stick to one replica', async () => {
+        const seen = await Promise.all(
+          CLIENT_ADDRESSES.map((from) => sendRequests(cluster.client, anyHost, 2, { from })),
+        )
+        return seen.every((each) => each.failed === 0 && names(each).length === 1) && seen
+      })
+      const replicas = new Set(chosen.flatMap(names))
+      note(`${chosen.length} clients × ${HOSTS} hosts: one replica each, ${replicas.size} in use`)
+      assert.ok(replicas.size > 1, 'clients must be spread over several replicas')
+      await cluster.update('/services/web', () => ({ Labels: {} }))
+      await untilSpread(cluster)
+    },
+  ),
 
   clusterCase(
-    'a published UDP port reaches all replicas through every host, in both families',
-    async (own, note) => {
-      const tasks = await own.tasksOf('web')
+    'a published UDP port reaches all replicas through every host over IPv4 and IPv6',
+    async (cluster, note) => {
+      const tasks = await cluster.tasksOf('web')
       const servers = tasks.map((task) => new Peer(`/run/netns/${namespaceOf(task)}`))
-      const client = new Peer(`/run/netns/${own.client}`)
+      const client = new Peer(`/run/netns/${cluster.client}`)
       await Promise.all([client, ...servers].map((peer) => peer.ready()))
       await Promise.all(
         servers.map((peer, index) =>
-          peer.ask({ type: 'serve', name: `r${index}`, port: UDP_TARGET_PORT }),
+          peer.request({ type: 'serve', name: `r${index}`, port: UDP_TARGET_PORT }),
         ),
       )
       let socket = 0
       const send = (host: string): Promise<string> => {
         socket += 1
-        return client.ask({ type: 'datagram', host, port: PORT, connection: `${socket}` })
+        return client.request({ type: 'datagram', host, port: PORT, connection: `${socket}` })
       }
-      const { addresses, addresses6 } = own.hosts
+      const { addresses, addresses6 } = cluster.hosts
       for (const address of [...addresses.slice(0, HOSTS), ...addresses6.slice(0, HOSTS)]) {
-        await until(`${address} to answer by UDP`, async () => (await send(address)) !== 'silence')
-        const answers: string[] = []
-        // In rounds, for the reason that `requestUntilEven` gives.
+        await until(
+          `${address} to respond over UDP`,
+          async () => (await send(address)) !== 'silence',
+        )
+        const replies: string[] = []
+        // Send in rounds, for the reason given at `requestUntilEven`.
         await until(`${address} to reach all replicas`, async () => {
-          for (let count = 0; count < PER_HOST; count += 1) answers.push(await send(address))
-          return new Set(answers).size >= REPLICAS
+          for (let count = 0; count < PER_HOST; count += 1) replies.push(await send(address))
+          return new Set(replies).size >= REPLICAS
         })
-        const spread = Map.groupBy(answers, (answer) => answer)
+        const spread = Map.groupBy(replies, (answer) => answer)
         note(
-          `UDP, ${address}: ${[...spread].map(([who, all]) => `${who} × ${all.length}`).join(', ')}`,
+          `UDP, ${address}: ${[...spread].map(([reply, all]) => `${reply} × ${all.length}`).join(', ')}`,
         )
         assert.equal(spread.size, REPLICAS)
         const itself = (isIPv6(address) ? addresses6 : addresses)[CLIENT]
         assert.ok(
-          answers.every((answer) => answer.endsWith(` ${itself}`)),
-          'the client is seen',
+          replies.every((answer) => answer.endsWith(` ${itself}`)),
+          "replicas must see the client's address",
         )
       }
       for (const peer of [client, ...servers]) peer.end()
@@ -187,6 +203,6 @@ export const SPREAD_CASES: readonly Case[] = [
   ),
 ]
 
-function scriptAt(address: string): string {
+function scriptUrl(address: string): string {
   return `http://${address}/cgi-bin/who`
 }

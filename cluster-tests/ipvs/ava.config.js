@@ -1,4 +1,4 @@
-// The conformance suite inside a guest; `ipvs-conformance.test.ts` reads what it prints.
+// Runs the conformance suite inside a guest. `ipvs-conformance.test.ts` parses its output.
 export default {
   extensions: ['ts'],
   files: ['cluster-tests/ipvs/conformance-suite.ts'],

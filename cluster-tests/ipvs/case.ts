@@ -1,4 +1,4 @@
-/** What a case of the IPVS suite is, and what it gets. Cases run inside a guest, one after another. */
+/** Types and helpers for the IPVS test cases, which run sequentially inside a guest. */
 import { execFileSync } from 'node:child_process'
 import { systemClock } from '../../src/base/clock.ts'
 import { silentLogger } from '../../src/base/log.ts'
@@ -9,20 +9,19 @@ import { KernelTable } from '../../src/network/ipvs/kernel-table.ts'
 import type { PacketMarks } from '../../src/network/ipvs/packet-marks.ts'
 import { TimeSlices } from '../../src/network/time-slices.ts'
 
-/** What a case works with. */
 export interface CaseContext {
   readonly native: Native
-  /** Shown with the result. */
+  /** Adds a note to the case's result. */
   readonly note: (text: string) => void
 }
 
-/** A behaviour to prove in a kernel that has IPVS. */
+/** A behaviour to check on a kernel with IPVS. */
 export interface Case {
   readonly title: string
   readonly run: (context: CaseContext) => Promise<void>
 }
 
-/** A service table needs no marks to be programmed. */
+/** A no-op implementation, since programming the service table does not require marks. */
 export const NO_MARKS: PacketMarks = {
   apply: () => Promise.resolve(),
   change: () => Promise.resolve(),
@@ -31,12 +30,12 @@ export const NO_MARKS: PacketMarks = {
   close: () => undefined,
 }
 
-/** Runs a program and gives its output. */
+/** Runs a shell command and returns its output. */
 export function sh(command: string): string {
   return execFileSync('sh', ['-c', command], { encoding: 'utf8' })
 }
 
-/** A fresh network namespace; its path. Named ones live until the guest ends. */
+/** Number of namespaces created so far. They exist until the guest powers off. */
 let namespaces = 0
 export function freshNamespace(): string {
   namespaces += 1
@@ -45,17 +44,17 @@ export function freshNamespace(): string {
   return `/run/netns/${name}`
 }
 
-/** A program's output inside a namespace. */
+/** Runs a shell command inside a namespace and returns its output. */
 export function within(netns: string, command: string): string {
   return execFileSync('nsenter', [`--net=${netns}`, 'sh', '-c', command], { encoding: 'utf8' })
 }
 
-/** The kernel's table of a namespace. */
+/** Opens a namespace's IPVS table. */
 export function openTable(native: Native, netns: string): Promise<KernelTable> {
   return KernelTable.open({ native, slices: new TimeSlices(systemClock) }, { netns })
 }
 
-/** A driver without marks in a namespace. */
+/** Opens an IPVS driver without packet marks in a namespace. */
 export function openBalancer(
   native: Native,
   netns: string,

@@ -1,6 +1,5 @@
 /**
- * Guest program, run by ava: the load balancer port's conformance suite against the IPVS driver, in
- * namespaces of a kernel that has IPVS.
+ * Guest program, run by ava. It runs the load balancer conformance suite against the IPVS driver.
  */
 import test from 'ava'
 import { at } from '../../src/base/assert.ts'
@@ -13,7 +12,7 @@ import type { Native } from '../../src/host/addon.ts'
 import { makeKernelStage } from '../../src/network/testing/kernel-stage.ts'
 import type { KernelStage } from '../../src/network/testing/kernel-stage.ts'
 import { sh } from './case.ts'
-import { marksIn } from './marks.ts'
+import { openMarks } from './marks.ts'
 
 const IN_IPV6 = ', in IPv6'
 const stages: KernelStage[] = []
@@ -27,13 +26,13 @@ function native(): Native {
 
 async function open(): Promise<IpvsBalancer> {
   const { netns } = stage()
-  const marks = await marksIn(native(), netns)
+  const marks = await openMarks(native(), netns)
   const components = { native: native(), clock: systemClock, log: silentLogger, marks }
   return IpvsBalancer.open(components, { netns })
 }
 
 test.before(async () => {
-  // A module of some kernels, which nothing asks for before its settings are written.
+  // On some kernels IPv6 is a module, and nothing loads it before its settings are written.
   sh('modprobe -q ipv6 || true')
   stages.push(await makeKernelStage(native(), 2))
 })

@@ -6,19 +6,19 @@ import type { GuestTier } from '../guest/guest-run.ts'
 import { runInGuest } from '../guest/run-in-guest.ts'
 import type { CaseResult } from './run.ts'
 
-/** The random sequences take two minutes on a machine that does nothing else. */
+/** The random sequences take two minutes on an idle machine. */
 export const GUEST_TIMEOUT_MS = 900_000
 
-/** Cases, and where they run. */
+/** The cases to run and the guest to run them in. */
 export interface GuestCases {
   readonly tier: GuestTier
-  /** A file of this folder. */
+  /** The name of a file in this folder. */
   readonly program: string
-  /** All of the program's cases when there are none. */
+  /** Defaults to all of the program's cases. */
   readonly titles?: readonly string[]
 }
 
-/** Boots a guest, runs the cases there, and gives their results by title. */
+/** Boots a guest, runs the cases and returns their results by title. */
 export function runCasesInGuest(cases: GuestCases): Promise<ReadonlyMap<string, CaseResult>> {
   return retryOnCrash(cases.tier, () => runOnce(cases))
 }

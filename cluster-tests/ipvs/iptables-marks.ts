@@ -1,27 +1,26 @@
 /**
- * Marks for kernels without nftables, User Mode Linux's: the rules of `mark-rules.ts` said to
- * iptables-legacy, so that traffic can be proven there. For tests alone.
+ * Sets packet marks on kernels without nftables, such as User Mode Linux, so that traffic can be
+ * tested there. It translates the rules of `mark-rules.ts` for iptables-legacy. For tests only.
  */
 import type { MarkChange, PacketMarks } from '../../src/network/ipvs/packet-marks.ts'
 import type { PacketMark } from '../../src/network/ipvs/placement.ts'
 import { within } from './case.ts'
 
-/** nftables' skeleton has such a rule, too: connections are tracked from the start on. */
+/** Enables connection tracking from the start, as the nftables base ruleset does. */
 const ALWAYS_TRACKED = '-A PREROUTING -m conntrack --ctstate INVALID'
 
-/** Marks with iptables. */
 export class IptablesMarks implements PacketMarks {
   readonly #netns: string
-  #wanted: readonly PacketMark[] = []
+  #desired: readonly PacketMark[] = []
 
   constructor(netns: string) {
     this.#netns = netns
   }
 
-  apply(wanted: readonly PacketMark[]): Promise<void> {
-    this.#wanted = wanted
+  apply(desired: readonly PacketMark[]): Promise<void> {
+    this.#desired = desired
     for (const family of ['iptables-legacy', 'ip6tables-legacy']) {
-      const rules = wanted.flatMap((mark) => ruleOf(mark, family))
+      const rules = desired.flatMap((mark) => buildRules(mark, family))
       const chains = ['PREROUTING', 'OUTPUT'].flatMap((chain) =>
         rules.map((rule) => `-A ${chain} ${rule}`),
       )
@@ -32,8 +31,8 @@ export class IptablesMarks implements PacketMarks {
   }
 
   change({ given, taken }: MarkChange): Promise<void> {
-    const gone = new Set(taken.map((mark) => JSON.stringify(mark)))
-    const kept = this.#wanted.filter((mark) => !gone.has(JSON.stringify(mark)))
+    const removed = new Set(taken.map((mark) => JSON.stringify(mark)))
+    const kept = this.#desired.filter((mark) => !removed.has(JSON.stringify(mark)))
     return this.apply([...kept, ...given])
   }
 
@@ -48,7 +47,7 @@ export class IptablesMarks implements PacketMarks {
   close(): void {}
 }
 
-function ruleOf({ mark, packets }: PacketMark, family: string): string[] {
+function buildRules({ mark, packets }: PacketMark, family: string): string[] {
   const set = `-j MARK --set-mark ${mark}`
   const isIpv6 = family.startsWith('ip6')
   if (packets.type === 'address') {
@@ -56,8 +55,8 @@ function ruleOf({ mark, packets }: PacketMark, family: string): string[] {
   }
   const { protocol, port } = packets
   if ((packets.family === 'ipv6') !== isIpv6) return []
-  const own = '-m addrtype --dst-type LOCAL -m conntrack ! --ctstate ESTABLISHED,RELATED'
+  const newLocal = '-m addrtype --dst-type LOCAL -m conntrack ! --ctstate ESTABLISHED,RELATED'
   const notLoopback = isIpv6 ? '' : '! -d 127.0.0.0/8'
-  // Marked by address before: the address counts.
-  return [`${notLoopback} -p ${protocol} --dport ${port} ${own} -m mark --mark 0 ${set}`]
+  // A mark that was already set by an address rule takes precedence.
+  return [`${notLoopback} -p ${protocol} --dport ${port} ${newLocal} -m mark --mark 0 ${set}`]
 }

@@ -1,7 +1,7 @@
 /**
- * The load balancer port's conformance suite against the IPVS driver, on kernels that have IPVS: in
- * User Mode Linux, and in QEMU where nftables gives the marks. One boot a kernel, in which ava runs
- * the suite; each of its cases is a test here.
+ * Runs the load balancer conformance suite against the IPVS driver in User Mode Linux, and in QEMU
+ * where nftables sets the marks. Each kernel boots once and runs the suite with ava. Each case is
+ * reported as a test here.
  */
 import { join } from 'node:path'
 import { conformanceTitles } from '../../src/network/conformance/conformance.ts'
@@ -12,19 +12,19 @@ import { runInGuest } from '../guest/run-in-guest.ts'
 
 const PROJECT = join(import.meta.dirname, '../..')
 const AVA = join(PROJECT, 'node_modules/ava/entrypoints/cli.js')
-/** Two minutes on a machine that does nothing else. */
+/** The suite takes two minutes on an idle machine. */
 const GUEST_TIMEOUT_MS = 900_000
 const TIERS: readonly GuestTier[] = ['uml', 'qemu']
 
-/** As `ipvs/conformance-suite.ts` registers them. */
+/** The titles that `ipvs/conformance-suite.ts` registers. */
 const TITLES: readonly string[] = ['', ', in IPv6'].flatMap((suffix) =>
   conformanceTitles({ driver: 'kernel', suffix }),
 )
 
-/** What ava said of a case: nothing where it passed. */
+/** Maps each title to ava's failure output, which is empty if the case passed. */
 type Results = ReadonlyMap<string, string>
 
-/** Boots the guest; the results by title. */
+/** Boots the guest and returns the results by title. */
 async function runSuite(tier: GuestTier): Promise<Results> {
   const { stdout, stderr, status } = await runInGuest({
     tier,
@@ -34,14 +34,14 @@ async function runSuite(tier: GuestTier): Promise<Results> {
     environment: { SKEIN_GUEST_TIER: tier },
   })
   const results = readTap(stdout)
-  // Without its words a suite that ended early would say nothing of the reason.
+  // If the suite ended early, only its output can explain why.
   if (!TITLES.every((title) => results.has(title))) {
     throw new Error(`${tier} guest: status ${status}\n${stdout}\n${stderr}`)
   }
   return results
 }
 
-/** Titles and the lines behind each that failed. */
+/** Parses TAP output into titles and the diagnostic lines of each failure. */
 function readTap(text: string): Results {
   const results = new Map<string, string>()
   for (const part of text.split(/^(?=(?:not )?ok \d)/m)) {

@@ -13,7 +13,7 @@ import { TRAFFIC_CASES } from './traffic-cases.ts'
 testCasesInGuest({ tier: 'uml', program: 'run-table.ts' }, TABLE_CASES)
 testCasesInGuest({ tier: 'uml', program: 'run-traffic.ts' }, TRAFFIC_CASES)
 
-guestTest('uml')('uml: tasks of two hosts meet on an ipvlan', async (t) => {
+guestTest('uml')('uml: tasks on two hosts can communicate over an ipvlan', async (t) => {
   t.timeout(GUEST_TIMEOUT_MS)
   const program = join(import.meta.dirname, 'run-ipvlan.ts')
   const command = [process.execPath, program]

@@ -1,4 +1,4 @@
-/** A table as `ipvsadm -Sn` prints it: the second opinion on what the kernel has. */
+/** Formats a table as `ipvsadm -Sn` prints it, for an independent check of the kernel's state. */
 import type { ServiceKey, ServiceOptions } from '../../src/network/netlink/generic/ipvs.ts'
 import { endpointText } from '../../src/network/netlink/generic/ipvs.ts'
 import type { IpvsTable, TableDestination, TableService } from '../../src/network/ipvs/table.ts'
@@ -7,12 +7,12 @@ import { within } from './case.ts'
 const PROTOCOL_OPTION = { tcp: '-t', udp: '-u', sctp: '--sctp-service' } as const
 const FORWARDING_OPTION = { masquerade: '-m', direct: '-g', tunnel: '-i', local: '-l' } as const
 
-/** The lines of a table, sorted. */
+/** Returns the sorted lines for a table. */
 export function tableLines(table: IpvsTable): string[] {
   return [...table.values()].flatMap(serviceLines).toSorted()
 }
 
-/** What ipvsadm says that a namespace has, sorted. */
+/** Returns the sorted lines that ipvsadm prints for a namespace. */
 export function ipvsadmLines(netns: string): string[] {
   return within(netns, 'ipvsadm -Sn')
     .split('\n')
@@ -22,36 +22,36 @@ export function ipvsadmLines(netns: string): string[] {
 }
 
 function serviceLines(service: TableService): string[] {
-  const key = keyText(service.key)
+  const key = formatKey(service.key)
   const destinations = [...service.destinations.values()]
   return [
-    [`-A ${key} -s ${service.options.scheduler}`, ...optionTexts(service)].join(' '),
+    [`-A ${key} -s ${service.options.scheduler}`, ...formatOptions(service)].join(' '),
     ...destinations.map((destination) => destinationLine(key, destination)),
   ]
 }
 
-function keyText(key: ServiceKey): string {
-  // It prints marks as signed numbers.
+function formatKey(key: ServiceKey): string {
+  // ipvsadm prints marks as signed numbers.
   if (key.type === 'mark') return `-f ${key.mark | 0}${key.family === 'ipv6' ? ' -6' : ''}`
   return `${PROTOCOL_OPTION[key.protocol]} ${endpointText(key.address, key.port)}`
 }
 
-function optionTexts({ key, options }: TableService): string[] {
-  const texts: string[] = []
+function formatOptions({ key, options }: TableService): string[] {
+  const parts: string[] = []
   const { persistence } = options
   if (persistence !== undefined) {
-    texts.push(`-p ${persistence.timeoutSeconds}`)
+    parts.push(`-p ${persistence.timeoutSeconds}`)
     const isIpv6 = key.type === 'mark' ? key.family === 'ipv6' : key.address.includes(':')
     if (persistence.prefixBits < (isIpv6 ? 128 : 32)) {
-      texts.push(`-M ${isIpv6 ? persistence.prefixBits : maskText(persistence.prefixBits)}`)
+      parts.push(`-M ${isIpv6 ? persistence.prefixBits : formatMask(persistence.prefixBits)}`)
     }
   }
-  if (options.onePacket) texts.push('-o')
+  if (options.onePacket) parts.push('-o')
   const flags = schedulerFlags(options)
-  return flags.length === 0 ? texts : [...texts, `-b ${flags.join(',')}`]
+  return flags.length === 0 ? parts : [...parts, `-b ${flags.join(',')}`]
 }
 
-/** ipvsadm knows the flags' names of sh and mh, and numbers those of the others. */
+/** ipvsadm names the flags of the sh and mh schedulers, and numbers those of the others. */
 function schedulerFlags({ scheduler, schedulerFallback, schedulerPort }: ServiceOptions): string[] {
   const isNamed = scheduler === 'sh' || scheduler === 'mh'
   const name = (named: string, number: string): string =>
@@ -62,7 +62,7 @@ function schedulerFlags({ scheduler, schedulerFallback, schedulerPort }: Service
   ]
 }
 
-function maskText(bits: number): string {
+function formatMask(bits: number): string {
   const mask = (0xffff_ffff << (32 - bits)) >>> 0
   return [mask >>> 24, mask >>> 16, mask >>> 8, mask].map((part) => part & 0xff).join('.')
 }
@@ -70,16 +70,16 @@ function maskText(bits: number): string {
 function destinationLine(key: string, { key: destination, options }: TableDestination): string {
   const { address, port } = destination
   const { forwarding, weight, tunnel } = options
-  const words = [FORWARDING_OPTION[forwarding], `-w ${weight}`]
+  const flags = [FORWARDING_OPTION[forwarding], `-w ${weight}`]
   if (tunnel !== undefined) {
-    words.push(`--tun-type ${tunnel.type}`)
-    if (tunnel.type === 'gue') words.push(`--tun-port ${tunnel.port}`)
-    if (tunnel.type !== 'ipip') words.push('--tun-nocsum')
+    flags.push(`--tun-type ${tunnel.type}`)
+    if (tunnel.type === 'gue') flags.push(`--tun-port ${tunnel.port}`)
+    if (tunnel.type !== 'ipip') flags.push('--tun-nocsum')
   }
-  return `-a ${key} -r ${endpointText(address, port)} ${words.join(' ')}`
+  return `-a ${key} -r ${endpointText(address, port)} ${flags.join(' ')}`
 }
 
-/** Thresholds of a table's destinations, which `-Sn` leaves out, sorted. */
+/** Returns the sorted thresholds of a table's destinations, which `-Sn` omits. */
 export function thresholdLines(table: IpvsTable): string[] {
   const destinations = [...table.values()].flatMap((service) => [...service.destinations.values()])
   return destinations
@@ -90,7 +90,7 @@ export function thresholdLines(table: IpvsTable): string[] {
     .toSorted()
 }
 
-/** What ipvsadm says of thresholds in a namespace, sorted. */
+/** Returns the sorted thresholds that ipvsadm prints for a namespace. */
 export function ipvsadmThresholds(netns: string): string[] {
   return within(netns, 'ipvsadm -Ln --thresholds')
     .split('\n')

@@ -1,20 +1,20 @@
 /**
- * A program in a namespace of its own that the suite tells what to do, over Node's channel between
- * processes: it serves HTTP and UDP under a name, and it is a client.
+ * A helper process that runs in its own namespace and takes commands from the suite over IPC. It
+ * can serve HTTP and UDP under a name, and can act as a client.
  */
 import { createSocket } from 'node:dgram'
 import type { Socket } from 'node:dgram'
 import { Agent, createServer, get } from 'node:http'
 import { setTimeout } from 'node:timers/promises'
 
-/** What a peer can be asked. `connection` names one that is kept open. */
+/** A command for a peer. `connection` names a connection that is kept open. */
 export type PeerRequest =
   | { readonly type: 'serve'; readonly name: string; readonly port: number; readonly host?: string }
   | {
       readonly type: 'get'
       readonly host: string
       readonly port: number
-      /** Absent: one of its own. */
+      /** If omitted, the request uses a new connection. */
       readonly connection?: string
       readonly from?: string
     }
@@ -25,43 +25,45 @@ export type PeerRequest =
       readonly connection: string
     }
 
-/** How long a client waits; then the answer is `silence`. A busy host stalls a guest for seconds. */
-const PATIENCE_MS = 60_000
-/** The same for a datagram, which may be lost and is sent again. */
-const DATAGRAM_PATIENCE_MS = 4_000
+/**
+ * Request timeout, after which the result is `silence`. A busy host can stall a guest for seconds.
+ */
+const TIMEOUT_MS = 60_000
+/** The timeout for datagrams is shorter, because they may be lost and are then resent. */
+const DATAGRAM_TIMEOUT_MS = 4_000
 
 const agents = new Map<string, Agent>()
 const sockets = new Map<string, Socket>()
 
 process.on('message', ({ id, request }: { id: number; request: PeerRequest }) => {
-  void answer(request).then((text) => process.send?.({ id, text }))
+  void handle(request).then((text) => process.send?.({ id, text }))
 })
 process.on('disconnect', () => process.exit())
 process.send?.({ id: 0, text: 'ready' })
 
-function answer(request: PeerRequest): Promise<string> {
+function handle(request: PeerRequest): Promise<string> {
   switch (request.type) {
     case 'serve':
       return serve(request.name, request.port, request.host ?? '::')
     case 'get':
-      return ask(request)
+      return sendGet(request)
     case 'datagram':
-      return askDatagram(request)
+      return sendDatagram(request)
     default:
       return request satisfies never
   }
 }
 
-/** HTTP and UDP answer with the name and the address that asked. */
+/** Serves HTTP and UDP, replying with the peer's name and the client's address. */
 async function serve(name: string, port: number, host: string): Promise<string> {
   const server = createServer((incoming, response) => {
-    response.end(`${name} ${plain(incoming.socket.remoteAddress ?? '')}`)
+    response.end(`${name} ${unmapIpv4(incoming.socket.remoteAddress ?? '')}`)
   })
   server.keepAliveTimeout = 0
   const isIpv6 = host.includes(':')
   const socket = createSocket(isIpv6 ? 'udp6' : 'udp4')
   socket.on('message', (_text, from) => {
-    socket.send(`${name} ${plain(from.address)}`, from.port, from.address)
+    socket.send(`${name} ${unmapIpv4(from.address)}`, from.port, from.address)
   })
   socket.bind(port, host)
   await new Promise<void>((resolve) => {
@@ -70,17 +72,17 @@ async function serve(name: string, port: number, host: string): Promise<string> 
   return 'serving'
 }
 
-function plain(address: string): string {
+function unmapIpv4(address: string): string {
   return address.replace(/^::ffff:/, '')
 }
 
-/** The answer, or `error CODE`, or `silence`. */
-function ask(request: Extract<PeerRequest, { type: 'get' }>): Promise<string> {
+/** Returns the response body, `error CODE` or `silence`. */
+function sendGet(request: Extract<PeerRequest, { type: 'get' }>): Promise<string> {
   const { host, port, connection, from } = request
-  const agent = connection === undefined ? new Agent() : kept(connection)
+  const agent = connection === undefined ? new Agent() : keepAliveAgent(connection)
   return new Promise((resolve) => {
-    const where = { host, port, agent, localAddress: from }
-    const asking = get({ ...where, timeout: PATIENCE_MS }, (response) => {
+    const target = { host, port, agent, localAddress: from }
+    const outgoing = get({ ...target, timeout: TIMEOUT_MS }, (response) => {
       let text = ''
       response.setEncoding('utf8')
       response.on('data', (chunk) => {
@@ -88,15 +90,15 @@ function ask(request: Extract<PeerRequest, { type: 'get' }>): Promise<string> {
       })
       response.on('end', () => resolve(text))
     })
-    asking.on('timeout', () => {
+    outgoing.on('timeout', () => {
       resolve('silence')
-      asking.destroy()
+      outgoing.destroy()
     })
-    asking.on('error', (error: NodeJS.ErrnoException) => resolve(`error ${error.code ?? ''}`))
+    outgoing.on('error', (error: NodeJS.ErrnoException) => resolve(`error ${error.code ?? ''}`))
   })
 }
 
-function kept(connection: string): Agent {
+function keepAliveAgent(connection: string): Agent {
   const known = agents.get(connection)
   if (known !== undefined) return known
   const agent = new Agent({ keepAlive: true, maxSockets: 1 })
@@ -104,14 +106,14 @@ function kept(connection: string): Agent {
   return agent
 }
 
-async function askDatagram(request: Extract<PeerRequest, { type: 'datagram' }>): Promise<string> {
+async function sendDatagram(request: Extract<PeerRequest, { type: 'datagram' }>): Promise<string> {
   const { host, port, connection } = request
   const socket = sockets.get(connection) ?? createSocket(host.includes(':') ? 'udp6' : 'udp4')
   sockets.set(connection, socket)
-  const answered = new Promise<string>((resolve) => {
+  const reply = new Promise<string>((resolve) => {
     socket.once('message', (text) => resolve(String(text)))
     socket.once('error', (error: NodeJS.ErrnoException) => resolve(`error ${error.code ?? ''}`))
   })
   socket.send('who', port, host)
-  return Promise.race([answered, setTimeout(DATAGRAM_PATIENCE_MS, 'silence')])
+  return Promise.race([reply, setTimeout(DATAGRAM_TIMEOUT_MS, 'silence')])
 }

@@ -1,4 +1,4 @@
-/** Random tables over a small universe, so that successive tables share much. */
+/** Generates random tables from a small set of values, so that successive tables overlap a lot. */
 import { at } from '../../src/base/assert.ts'
 import type { Random } from '../../src/base/random.ts'
 import type { ServiceKey, ServiceOptions } from '../../src/network/netlink/generic/ipvs.ts'
@@ -7,7 +7,7 @@ import type { VirtualServer } from '../../src/network/ports.ts'
 import { tableService } from '../../src/network/ipvs/table.ts'
 import type { TableDestination, TableService } from '../../src/network/ipvs/table.ts'
 
-/** Keys of every kind; two marks are equal in both families. */
+/** Keys of every kind, including one mark that is used in both address families. */
 export const SERVICE_KEYS: readonly ServiceKey[] = [
   { type: 'mark', mark: 7, family: 'ipv4' },
   { type: 'mark', mark: 7, family: 'ipv6' },
@@ -19,14 +19,14 @@ export const SERVICE_KEYS: readonly ServiceKey[] = [
   { type: 'address', protocol: 'udp', address: 'fd00::1', port: 53 },
 ]
 
-/** One of a list. */
+/** Picks a random element. */
 export function pick<T>(random: Random, list: readonly T[]): T {
   return at(list, random.integer(list.length))
 }
 
-/** True once in `one`. */
-export function chance(random: Random, one: number): boolean {
-  return random.integer(one) === 0
+/** Returns true with a probability of 1 in `odds`. */
+export function chance(random: Random, odds: number): boolean {
+  return random.integer(odds) === 0
 }
 
 /** A service with random options and up to four destinations. */
@@ -99,7 +99,7 @@ function randomDestination(random: Random, key: ServiceKey): TableDestination {
   return { key: { address, port }, options }
 }
 
-/** Virtual servers over a small universe: virtual addresses and published ports. */
+/** Generates random virtual servers from a small set of virtual addresses and published ports. */
 export function randomServers(random: Random): VirtualServer[] {
   const servers: VirtualServer[] = []
   for (let index = 0; index < 6; index += 1) {
@@ -128,8 +128,8 @@ function randomServer(random: Random, index: number): VirtualServer {
 }
 
 /**
- * What the driver should make of servers, in ipvsadm's words; written from the rules, not from the
- * code.
+ * Returns the ipvsadm lines that the driver should produce. This is written from the rules,
+ * independently of the driver's code.
  */
 export function expectedLines(servers: readonly VirtualServer[], hasIpv6: boolean): string[] {
   const families = hasIpv6 ? (['', ' -6'] as const) : ([''] as const)
@@ -146,8 +146,8 @@ function expectedService(server: VirtualServer, family: '' | ' -6'): string[] {
   const mark = `-f ${expectedMark(server, family)}${family}`
   const destinations = kept.map(({ address, port, weight }) => {
     const last = Number(address.split('.')[3]).toString(16)
-    const where = family === '' ? `${address}:${port}` : `[fd12:3456::a20:${last}]:${port}`
-    return `-a ${mark} -r ${where} -m -w ${weight}`
+    const endpoint = family === '' ? `${address}:${port}` : `[fd12:3456::a20:${last}]:${port}`
+    return `-a ${mark} -r ${endpoint} -m -w ${weight}`
   })
   return [`-A ${mark} -s ${scheduler}${flags}`, ...destinations]
 }

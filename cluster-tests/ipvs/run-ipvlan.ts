@@ -1,6 +1,7 @@
 /**
- * Guest program: two hosts on one switch, a task on each by an ipvlan over its uplink. Says what the
- * one hears of the other, and what device it has. Not every kernel has ipvlan; the guest's has.
+ * Guest program: two hosts on one switch, each with a task on an ipvlan over its uplink. It pings
+ * one task from the other and prints the task's device. Not every kernel has ipvlan, but the
+ * guest's does.
  */
 import { execFileSync } from 'node:child_process'
 import { mkdirSync, writeSync } from 'node:fs'

@@ -1,4 +1,4 @@
-/** Guest program: the table's cases. */
+/** Guest program that runs the table cases. */
 import { runCases } from './run.ts'
 import { TABLE_CASES } from './table-cases.ts'
 

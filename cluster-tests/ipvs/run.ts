@@ -1,6 +1,6 @@
 /**
- * Runs cases inside a guest; a line of JSON for each. `node run.ts TITLE…` runs those alone; without
- * one it runs all.
+ * Runs cases inside a guest and prints one line of JSON for each. If titles are given as arguments,
+ * only those cases run.
  */
 import { writeSync } from 'node:fs'
 import { setTimeout } from 'node:timers/promises'
@@ -8,11 +8,10 @@ import { errorText } from '../../src/base/errors.ts'
 import { loadNative } from '../../src/host/addon.ts'
 import type { Case } from './case.ts'
 
-/** The longest takes a minute; a guest under load is several times slower. */
+/** The longest case takes a minute, and a guest is several times slower under load. */
 const CASE_TIMEOUT_MS = 360_000
 const ERROR_TEXT_MAX = 3_000
 
-/** How a case ended. */
 export interface CaseResult {
   readonly title: string
   readonly isPassed: boolean
@@ -23,13 +22,13 @@ export interface CaseResult {
 
 /** Options for {@link runCases}. */
 interface RunOptions {
-  /** Time limit of each case; default {@link CASE_TIMEOUT_MS}. */
+  /** Timeout for each case. Defaults to {@link CASE_TIMEOUT_MS}. */
   readonly limitMs?: number
   /** Whether to stop at the first failure, for cases that build on each other. */
   readonly failFast?: boolean
 }
 
-/** Runs the cases one after another, then ends the process. */
+/** Runs the cases in sequence, then exits. */
 export async function runCases(
   cases: readonly Case[],
   { limitMs = CASE_TIMEOUT_MS, failFast = false }: RunOptions = {},
@@ -41,28 +40,28 @@ export async function runCases(
   const chosen = cases.filter((each) => titles.length === 0 || titles.includes(each.title))
   for (const { title, run } of chosen) {
     const notes: string[] = []
-    const beganMs = performance.now()
+    const startedMs = performance.now()
     const running = run({ native, note: (text) => notes.push(text) })
-    const result = await Promise.race([running, late(limitMs)]).then(
+    const result = await Promise.race([running, rejectAfter(limitMs)]).then(
       () => ({ isPassed: true }),
-      (error: unknown) => ({ isPassed: false, error: stackText(error) }),
+      (error: unknown) => ({ isPassed: false, error: formatStack(error) }),
     )
-    const durationMs = Math.round(performance.now() - beganMs)
+    const durationMs = Math.round(performance.now() - startedMs)
     const line: CaseResult = { title, ...result, notes, durationMs }
     writeSync(1, `${JSON.stringify(line)}\n`)
     if (failFast && !line.isPassed) break
   }
-  // A case that failed may have left something running.
+  // A failed case may have left something running.
   process.exit()
 }
 
-/** Rejects when a case takes too long. */
-async function late(limitMs: number): Promise<never> {
+/** Rejects after the timeout. */
+async function rejectAfter(limitMs: number): Promise<never> {
   await setTimeout(limitMs, undefined, { ref: false })
-  throw new Error(`did not end within ${limitMs} ms`)
+  throw new Error(`timed out after ${limitMs} ms`)
 }
 
-function stackText(error: unknown): string {
+function formatStack(error: unknown): string {
   const text = error instanceof Error ? (error.stack ?? error.message) : errorText(error)
   return text.slice(0, ERROR_TEXT_MAX)
 }

@@ -1,4 +1,7 @@
-/** The table: what is programmed, what is left alone, what happens after failures. */
+/**
+ * Cases for the IPVS table: what the driver programs, what it leaves alone, and how it recovers
+ * from failures.
+ */
 import assert from 'node:assert/strict'
 import { constants } from 'node:os'
 import { seededRandom } from '../../src/base/random.ts'
@@ -27,14 +30,14 @@ import {
 } from './random-table.ts'
 import { bothFamilies } from './topology.ts'
 
-/** Both kinds together are 10,000. */
+/** The two kinds add up to 10,000 sequences. */
 const SEQUENCES_OF_EACH_KIND = 5_000
-/** ipvsadm is asked after every so many. */
+/** How often the table is cross-checked with ipvsadm. */
 const SEQUENCES_PER_IPVSADM = 250
 
 const everything = (): boolean => true
 
-/** Servers of `count`, each with `width` backends. */
+/** Builds `count` servers with `width` backends each. */
 function plainServers(count: number, width: number, weight = 4): VirtualServer[] {
   return Array.from({ length: count }, (_, index) => ({
     id: `service${index}/tcp`,
@@ -60,17 +63,17 @@ async function everyOperation({ native, note }: CaseContext): Promise<void> {
   let operations = 0
   let known: IpvsTable = new Map()
   for (let round = 0; round < 40; round += 1) {
-    const wanted = tableOf(
+    const desired = tableOf(
       SERVICE_KEYS.filter(() => !chance(random, 5)).map((key) => randomService(random, key)),
     )
-    const steps = tableDifference(known, wanted)
+    const steps = tableDifference(known, desired)
     operations += steps.length
     assert.deepEqual(await table.write(steps), [])
-    assert.deepEqual(ipvsadmLines(netns), tableLines(wanted))
-    assert.deepEqual(ipvsadmThresholds(netns), thresholdLines(wanted))
-    assert.deepEqual(tableLines(await table.read(everything)), tableLines(wanted))
-    assert.deepEqual(tableDifference(await table.read(everything), wanted), [])
-    known = wanted
+    assert.deepEqual(ipvsadmLines(netns), tableLines(desired))
+    assert.deepEqual(ipvsadmThresholds(netns), thresholdLines(desired))
+    assert.deepEqual(tableLines(await table.read(everything)), tableLines(desired))
+    assert.deepEqual(tableDifference(await table.read(everything), desired), [])
+    known = desired
   }
   note(`${operations} operations in 40 tables, each compared with ipvsadm -Sn`)
 }
@@ -79,29 +82,29 @@ async function randomTables({ native, note }: CaseContext): Promise<void> {
   const random = seededRandom(TEST_SEED)
   const netns = freshNamespace()
   await using table = await openTable(native, netns)
-  const wanted = new Map<string, TableService>()
+  const desired = new Map<string, TableService>()
   let operations = 0
   for (let round = 1; round <= SEQUENCES_OF_EACH_KIND; round += 1) {
-    // Somebody else writes, too: what is wanted must come out of any state.
+    // Simulate another writer. The desired table must be reachable from any state.
     if (chance(random, 10))
       await table.write(tableDifference(await table.read(everything), new Map()))
     for (let change = random.integer(4); change >= 0; change -= 1) {
       const key = pick(random, SERVICE_KEYS)
       const text = serviceText(key)
-      const service = wanted.get(text)
-      if (service === undefined) wanted.set(text, randomService(random, key))
-      else if (chance(random, 4)) wanted.delete(text)
-      else wanted.set(text, mutatedService(random, service))
+      const service = desired.get(text)
+      if (service === undefined) desired.set(text, randomService(random, key))
+      else if (chance(random, 4)) desired.delete(text)
+      else desired.set(text, mutatedService(random, service))
     }
-    const steps = tableDifference(await table.read(everything), wanted)
+    const steps = tableDifference(await table.read(everything), desired)
     operations += steps.length
     assert.deepEqual(await table.write(steps), [], `seed ${TEST_SEED}, sequence ${round}`)
-    const lines = tableLines(wanted)
-    const there = await table.read(everything)
-    assert.deepEqual(tableLines(there), lines, `seed ${TEST_SEED}, sequence ${round}`)
+    const lines = tableLines(desired)
+    const actual = await table.read(everything)
+    assert.deepEqual(tableLines(actual), lines, `seed ${TEST_SEED}, sequence ${round}`)
     assert.deepEqual(
-      thresholdLines(there),
-      thresholdLines(wanted),
+      thresholdLines(actual),
+      thresholdLines(desired),
       `seed ${TEST_SEED}, sequence ${round}`,
     )
     if (round % SEQUENCES_PER_IPVSADM === 0)
@@ -115,9 +118,9 @@ async function randomServersThroughDriver({ native, note }: CaseContext): Promis
   const netns = freshNamespace()
   await using table = await openTable(native, netns)
   let balancer = await openBalancer(native, netns)
-  let faults = 0
+  let failures = 0
   for (let round = 1; round <= SEQUENCES_OF_EACH_KIND; round += 1) {
-    const where = `seed ${TEST_SEED}, sequence ${round}`
+    const context = `seed ${TEST_SEED}, sequence ${round}`
     const servers = randomServers(random)
     const isDisturbed = chance(random, 20)
     if (isDisturbed) await disturb(table, random.integer(3))
@@ -125,26 +128,26 @@ async function randomServersThroughDriver({ native, note }: CaseContext): Promis
       await balancer.close()
       balancer = await openBalancer(native, netns)
     }
-    assert.deepEqual(await balancer.apply(servers.flatMap(bothFamilies)), [], where)
+    assert.deepEqual(await balancer.apply(servers.flatMap(bothFamilies)), [], context)
     if (isDisturbed) {
-      faults += 1
+      failures += 1
       await balancer.check()
     }
     const lines = expectedLines(servers, true)
-    assert.deepEqual(tableLines(await table.read(everything)), lines, where)
-    if (round % SEQUENCES_PER_IPVSADM === 0) assert.deepEqual(ipvsadmLines(netns), lines, where)
+    assert.deepEqual(tableLines(await table.read(everything)), lines, context)
+    if (round % SEQUENCES_PER_IPVSADM === 0) assert.deepEqual(ipvsadmLines(netns), lines, context)
   }
   await balancer.close()
   note(
-    `seed ${TEST_SEED}: ${SEQUENCES_OF_EACH_KIND} sequences, ${faults} of them disturbed from outside`,
+    `seed ${TEST_SEED}: ${SEQUENCES_OF_EACH_KIND} sequences, ${failures} with outside interference`,
   )
 }
 
 /** Deletes some of the kernel's services behind the driver's back. */
 async function disturb(table: Awaited<ReturnType<typeof openTable>>, keep: number): Promise<void> {
-  const there = await table.read(everything)
-  const kept = new Map([...there].slice(0, keep))
-  assert.deepEqual(await table.write(tableDifference(there, kept)), [])
+  const actual = await table.read(everything)
+  const kept = new Map([...actual].slice(0, keep))
+  assert.deepEqual(await table.write(tableDifference(actual, kept)), [])
 }
 
 async function foreignServices({ native }: CaseContext): Promise<void> {
@@ -171,13 +174,14 @@ async function restartAdopts({ native, note }: CaseContext): Promise<void> {
   const servers = plainServers(20, 5)
   await first.apply(servers)
   await first.close()
-  const wanted = [...servers.slice(0, 10), ...plainServers(25, 3).slice(20)]
+  const desired = [...servers.slice(0, 10), ...plainServers(25, 3).slice(20)]
   const sent: number[] = []
-  const second = await openBalancer(counted(native, sent), netns)
+  const second = await openBalancer(countingNative(native, sent), netns)
   const beforeApply = sent.length
-  assert.deepEqual(await second.apply(wanted), [])
-  assert.deepEqual(ipvsadmLines(netns), expectedLines(wanted, false))
-  // What is the same is not written again: reading is one exchange a service and one for the list.
+  assert.deepEqual(await second.apply(desired), [])
+  assert.deepEqual(ipvsadmLines(netns), expectedLines(desired, false))
+  // Unchanged services are not rewritten. Reading takes one exchange per service and one for the
+  // list.
   const exchanges = sent.length - beforeApply
   assert.equal(exchanges, 1 + 20 + 1)
   await second.close()
@@ -193,44 +197,44 @@ async function partialFailure({ native }: CaseContext): Promise<void> {
     ...bad,
     backends: bad.backends.map((each) => ({ ...each, address: '224.0.0.1' })),
   }
-  const faults = await balancer.apply([good, multicast, other])
+  const failures = await balancer.apply([good, multicast, other])
   assert.deepEqual(
-    faults.map(({ id }) => id),
+    failures.map(({ id }) => id),
     [bad.id],
   )
-  assert.match(faults[0]?.message ?? '', /EINVAL/)
-  const standing = ipvsadmLines(netns)
-  for (const line of expectedLines([good, other], false)) assert.ok(standing.includes(line), line)
+  assert.match(failures[0]?.message ?? '', /EINVAL/)
+  const programmed = ipvsadmLines(netns)
+  for (const line of expectedLines([good, other], false)) assert.ok(programmed.includes(line), line)
   assert.deepEqual(await balancer.apply([good, bad, other]), [])
   assert.deepEqual(ipvsadmLines(netns), expectedLines([good, bad, other], false))
   await balancer.close()
 }
 
-async function lostAnswers({ native, note }: CaseContext): Promise<void> {
+async function lostReplies({ native, note }: CaseContext): Promise<void> {
   const netns = freshNamespace()
   const overruns: unknown[] = []
-  const narrow: Native = {
+  const tinyBuffer: Native = {
     ...native,
-    // The smallest buffer for answers that the kernel grants.
+    // Request the smallest receive buffer that the kernel allows.
     open: (protocol, path, _receiveBytes, sendBytes) => native.open(protocol, path, 1, sendBytes),
-    exchange: async (...words) => {
+    exchange: async (...args) => {
       try {
-        return await native.exchange(...words)
+        return await native.exchange(...args)
       } catch (error) {
         if (isOverrun(error)) overruns.push(error)
         throw error
       }
     },
   }
-  const balancer = await openBalancer(narrow, netns)
+  const balancer = await openBalancer(tinyBuffer, netns)
   assert.deepEqual(await balancer.apply(plainServers(40, 10)), [])
   assert.deepEqual(overruns, [])
-  // Now every change fails, and the answers that say so do not fit.
+  // Now every change fails, and the error replies overflow the buffer.
   within(netns, 'ipvsadm -C')
-  const wanted = plainServers(40, 10, 9)
-  assert.deepEqual(await balancer.apply(wanted), [])
-  assert.notEqual(overruns.length, 0, 'no answer was lost')
-  assert.deepEqual(ipvsadmLines(netns), expectedLines(wanted, false))
+  const desired = plainServers(40, 10, 9)
+  assert.deepEqual(await balancer.apply(desired), [])
+  assert.notEqual(overruns.length, 0, 'some replies must have been lost')
+  assert.deepEqual(ipvsadmLines(netns), expectedLines(desired, false))
   await balancer.close()
   note(`${overruns.length} overruns of the receive buffer`)
 }
@@ -260,7 +264,7 @@ async function restored({ native }: CaseContext): Promise<void> {
   const netns = freshNamespace()
   const state = (): string =>
     within(netns, 'grep -H . /proc/sys/net/ipv4/vs/* 2>/dev/null; ipvsadm -L --timeout')
-  // Loads the module.
+  // This loads the module.
   within(netns, 'ipvsadm -Ln')
   const before = state()
   const hostSettings = new HostSettings(nativeSettings(native, netns))
@@ -278,8 +282,8 @@ async function schedulers({ native, note }: CaseContext): Promise<void> {
   const found = await missingSchedulers(socket, [...SCHEDULERS, 'pigeon'])
   note(`missing: ${found.join(', ')}`)
   assert.equal(found.at(-1), 'pigeon')
-  const lacking = SCHEDULERS.filter((name) => name === 'mh' || found.includes(name))
-  const balancer = await openBalancer(native, netns, { missingSchedulers: lacking })
+  const missing = SCHEDULERS.filter((name) => name === 'mh' || found.includes(name))
+  const balancer = await openBalancer(native, netns, { missingSchedulers: missing })
   const [server] = plainServers(1, 2)
   assert.ok(server !== undefined)
   assert.deepEqual(await balancer.apply([{ ...server, scheduler: 'mh' }]), [])
@@ -287,7 +291,7 @@ async function schedulers({ native, note }: CaseContext): Promise<void> {
   await balancer.close()
 }
 
-function counted(native: Native, sent: number[]): Native {
+function countingNative(native: Native, sent: number[]): Native {
   return {
     ...native,
     exchange: (socket, request, ...rest) => {
@@ -297,25 +301,30 @@ function counted(native: Native, sent: number[]): Native {
   }
 }
 
-/** The cases of this file. */
 export const TABLE_CASES: readonly Case[] = [
-  { title: 'every operation gives what ipvsadm shows', run: everyOperation },
-  { title: 'settings and idle times of the namespace are set at start', run: settings },
-  { title: 'settings and idle times go back as they were', run: restored },
-  { title: 'a scheduler that the kernel lacks is found, and another stands in', run: schedulers },
-  { title: 'what others made stays, also when all of ours is removed', run: foreignServices },
+  { title: 'the result of every operation matches ipvsadm', run: everyOperation },
+  { title: "the namespace's settings and idle timeouts are set at startup", run: settings },
+  { title: 'settings and idle timeouts are restored', run: restored },
+  { title: 'a missing scheduler is detected and replaced by a fallback', run: schedulers },
   {
-    title: 'a restarted driver adopts its services and sends differences alone',
+    title: 'foreign services are preserved, even when all of ours are removed',
+    run: foreignServices,
+  },
+  {
+    title: 'a restarted driver adopts its services and sends only the differences',
     run: restartAdopts,
   },
-  { title: 'a refused backend is a fault of its server alone, and heals', run: partialFailure },
-  { title: 'lost answers (ENOBUFS) end in the wanted table', run: lostAnswers },
   {
-    title: '5,000 random sequences of all options leave the kernel as the model',
+    title: 'a rejected backend fails only its own server, which later recovers',
+    run: partialFailure,
+  },
+  { title: 'the table converges despite lost replies (ENOBUFS)', run: lostReplies },
+  {
+    title: 'the kernel matches the model after 5,000 random sequences of all options',
     run: randomTables,
   },
   {
-    title: '5,000 random sequences through the driver leave the kernel as the model',
+    title: 'the kernel matches the model after 5,000 random sequences through the driver',
     run: randomServersThroughDriver,
   },
 ]

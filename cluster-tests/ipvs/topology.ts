@@ -1,7 +1,7 @@
 /**
- * A node with three replicas and a client outside, each in a network namespace: the node routes
- * between them, so IPVS sees both directions. Addresses are the same in every topology, so two of
- * them are two nodes of one cluster with the same replicas.
+ * A node with three replicas and an external client, each in its own network namespace. The node
+ * routes between them, so IPVS sees both directions. Every topology uses the same addresses, so two
+ * topologies act as two nodes of one cluster with the same replicas.
  */
 import { spawn } from 'node:child_process'
 import type { ChildProcess } from 'node:child_process'
@@ -12,34 +12,33 @@ import type { Backend, VirtualServer } from '../../src/network/ports.ts'
 import { freshNamespace, within } from './case.ts'
 import type { PeerRequest } from './peer.ts'
 
-/** First bytes of all IPv6 addresses. */
 const IPV6_PREFIX = 'fd12:3456::'
-/** Where the node answers for the client. */
+/** The node's address on the client's network. */
 export const NODE_ADDRESS = '10.1.0.1'
-/** Range of virtual addresses. */
+/** The range of virtual addresses. */
 const VIRTUAL_RANGE = '10.96.0.0'
-/** Where replicas serve. */
+/** The port that replicas listen on. */
 const TARGET_PORT = 8_080
-/** Addresses of the client, one after another. */
+/** The client's consecutive addresses. */
 export const CLIENT_ADDRESSES: readonly string[] = Array.from(
   { length: 24 },
   (_unused, index) => `10.1.0.${10 + index}`,
 )
 
-/** The IPv6 address that goes with an IPv4 address. */
+/** Returns the IPv6 address that corresponds to an IPv4 address. */
 export function v6(address: string): string {
   return ipv6Of(IPV6_PREFIX, address)
 }
 
-/** The server, and the same in IPv6. */
+/** Returns the server and its IPv6 equivalent. */
 export function bothFamilies(server: VirtualServer): VirtualServer[] {
   const { id, protocol, backends } = server
   const address = protocol === 'any' ? v6(server.address) : '::'
-  const six = backends.map((each) => ({ ...each, address: v6(each.address) }))
-  return [server, { ...server, id: `${id}/ipv6`, address, backends: six }]
+  const ipv6Backends = backends.map((each) => ({ ...each, address: v6(each.address) }))
+  return [server, { ...server, id: `${id}/ipv6`, address, backends: ipv6Backends }]
 }
 
-/** A namespace with a {@link PeerRequest} program in it. */
+/** Controls a `peer.ts` process that runs in a namespace. */
 export class Peer {
   readonly netns: string
   readonly #process: ChildProcess
@@ -47,8 +46,8 @@ export class Peer {
 
   constructor(netns: string) {
     this.netns = netns
-    const words = [`--net=${netns}`, process.execPath, join(import.meta.dirname, 'peer.ts')]
-    this.#process = spawn('nsenter', words, { stdio: ['ignore', 'inherit', 'inherit', 'ipc'] })
+    const args = [`--net=${netns}`, process.execPath, join(import.meta.dirname, 'peer.ts')]
+    this.#process = spawn('nsenter', args, { stdio: ['ignore', 'inherit', 'inherit', 'ipc'] })
     this.#process.setMaxListeners(100)
   }
 
@@ -56,21 +55,21 @@ export class Peer {
     await once(this.#process, 'message')
   }
 
-  /** Ends the program. */
+  /** Stops the process. */
   end(): void {
     this.#process.kill()
   }
 
-  /** What the peer answers. */
-  ask(request: PeerRequest): Promise<string> {
+  /** Sends a command and returns the peer's reply. */
+  request(request: PeerRequest): Promise<string> {
     this.#requests += 1
     const id = this.#requests
     return new Promise((resolve) => {
       const onMessage = (message: unknown): void => {
-        const answer = message as { id: number; text: string }
-        if (answer.id !== id) return
+        const reply = message as { id: number; text: string }
+        if (reply.id !== id) return
         this.#process.off('message', onMessage)
-        resolve(answer.text)
+        resolve(reply.text)
       }
       this.#process.on('message', onMessage)
       this.#process.send({ id, request })
@@ -82,19 +81,19 @@ export class Peer {
 export class Topology {
   /** The node's namespace. */
   readonly node: string
-  /** A program on the node itself. */
+  /** A peer in the node's own namespace. */
   readonly self: Peer
   readonly client: Peer
   readonly replicas: readonly Peer[]
 
   private constructor(node: string) {
     this.node = node
-    layOutNode(node)
+    configureNode(node)
     this.replicas = ['a', 'b', 'c'].map((name) => {
       const netns = freshNamespace()
       connect(node, netns, `to-${name}`)
       within(node, `ip link set to-${name} master br0`)
-      giveAddress(netns, replicaAddress(name), '10.32.0.1')
+      assignAddress(netns, replicaAddress(name), '10.32.0.1')
       return new Peer(netns)
     })
     const outside = freshNamespace()
@@ -104,26 +103,26 @@ export class Topology {
       `ip addr add 10.1.0.1/24 dev to-client; ip addr add ${v6('10.1.0.1')}/120 dev to-client nodad`,
     )
     within(outside, CLIENT_ADDRESSES.map((each) => `ip addr add ${each}/24 dev eth0`).join('\n'))
-    giveAddress(outside, '10.1.0.2', '10.1.0.1')
+    assignAddress(outside, '10.1.0.2', '10.1.0.1')
     this.client = new Peer(outside)
     this.self = new Peer(node)
   }
 
-  /** Lays the wires and starts the programs; `node` is a namespace's path. */
+  /** Builds the network and starts the peers. `node` is the path of a namespace. */
   static async start(node = freshNamespace()): Promise<Topology> {
     const topology = new Topology(node)
     const { replicas, client, self } = topology
     await Promise.all([...replicas, client, self].map((peer) => peer.ready()))
     await Promise.all(
       replicas.map((peer, index) =>
-        peer.ask({ type: 'serve', name: 'abc'.charAt(index), port: TARGET_PORT }),
+        peer.request({ type: 'serve', name: 'abc'.charAt(index), port: TARGET_PORT }),
       ),
     )
     return topology
   }
 }
 
-/** A replica as a backend; port 0 is for virtual addresses. */
+/** Describes a replica as a backend. Use port 0 for virtual addresses. */
 export function backend(name: string, weight = 1, port = TARGET_PORT): Backend {
   return { taskId: name, nodeId: 'n', local: true, address: replicaAddress(name), port, weight }
 }
@@ -132,7 +131,7 @@ function replicaAddress(name: string): string {
   return `10.32.0.${11 + 'abc'.indexOf(name)}`
 }
 
-function layOutNode(node: string): void {
+function configureNode(node: string): void {
   within(
     node,
     `sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1 net.ipv4.conf.all.rp_filter=0 \
@@ -144,7 +143,7 @@ function layOutNode(node: string): void {
   )
 }
 
-/** A wire from the node's device `name` to `eth0` in another namespace. */
+/** Creates a veth pair from the node's device `name` to `eth0` in another namespace. */
 function connect(node: string, netns: string, name: string): void {
   const inside = netns.split('/').at(-1) ?? ''
   within(
@@ -156,11 +155,11 @@ function connect(node: string, netns: string, name: string): void {
   within(netns, 'sysctl -qw net.ipv6.conf.eth0.accept_dad=0; ip link set eth0 up')
 }
 
-/** Gives `eth0` an address of both families and a way out. */
-function giveAddress(netns: string, own: string, gateway: string): void {
+/** Gives `eth0` an address and a default route for both IPv4 and IPv6. */
+function assignAddress(netns: string, address: string, gateway: string): void {
   within(
     netns,
-    `ip addr add ${own}/24 dev eth0 2>/dev/null; ip addr add ${v6(own)}/120 dev eth0 nodad
+    `ip addr add ${address}/24 dev eth0 2>/dev/null; ip addr add ${v6(address)}/120 dev eth0 nodad
      ip route add default via ${gateway}; ip -6 route add default via ${v6(gateway)}`,
   )
 }

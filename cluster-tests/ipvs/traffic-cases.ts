@@ -1,4 +1,7 @@
-/** Real connections through marks and IPVS: from outside and from the node itself to replicas. */
+/**
+ * Sends real connections through packet marks and IPVS to the replicas, from outside and from the
+ * node itself.
+ */
 import assert from 'node:assert/strict'
 import { setTimeout } from 'node:timers/promises'
 import { systemClock } from '../../src/base/clock.ts'
@@ -11,7 +14,7 @@ import type { Native } from '../../src/host/addon.ts'
 import type { Backend, VirtualServer } from '../../src/network/ports.ts'
 import { within } from './case.ts'
 import type { Case, CaseContext } from './case.ts'
-import { marksIn } from './marks.ts'
+import { openMarks } from './marks.ts'
 import type { Peer } from './topology.ts'
 import { CLIENT_ADDRESSES, NODE_ADDRESS, Topology, backend, bothFamilies, v6 } from './topology.ts'
 
@@ -19,8 +22,8 @@ const VIP = '10.96.0.2'
 const PUBLISHED_PORT = 9_000
 const OWN_NAMESPACE = '/proc/self/ns/net'
 
-async function balancerOn(native: Native, netns: string): Promise<IpvsBalancer> {
-  const marks = await marksIn(native, netns)
+async function openNodeBalancer(native: Native, netns: string): Promise<IpvsBalancer> {
+  const marks = await openMarks(native, netns)
   const components = { native, clock: systemClock, log: silentLogger, marks }
   return IpvsBalancer.open(components, { netns })
 }
@@ -39,7 +42,7 @@ function published(
   return { id, protocol, address: '0.0.0.0', port: PUBLISHED_PORT, backends, ...more }
 }
 
-/** All replicas are on the node. */
+/** All replicas are local, so the dialer is never needed. */
 const USERSPACE = {
   clock: systemClock,
   random: systemRandom,
@@ -49,13 +52,13 @@ const USERSPACE = {
 
 const ALL = ['a', 'b', 'c'].map((name) => backend(name))
 
-/** Answers to `count` requests, each on a connection of its own, in the order of their text. */
+/** Sends `count` requests, each on a new connection, and returns the sorted responses. */
 async function census(peer: Peer, host: string, port: number, count: number): Promise<string[]> {
-  const answers: string[] = []
+  const responses: string[] = []
   for (let index = 0; index < count; index += 1) {
-    answers.push(await peer.ask({ type: 'get', host, port }))
+    responses.push(await peer.request({ type: 'get', host, port }))
   }
-  return answers.toSorted()
+  return responses.toSorted()
 }
 
 function times(count: number, texts: readonly string[]): string[] {
@@ -63,8 +66,8 @@ function times(count: number, texts: readonly string[]): string[] {
 }
 
 /**
- * Two nodes that all cases use: laying one takes longer than most cases. The first is where this
- * process is, so the userspace balancer can be there, too.
+ * The two nodes that all cases share, because building one takes longer than most cases. The first
+ * is this process's namespace, so that the userspace balancer can run on it too.
  */
 const nodes: Promise<Topology>[] = []
 
@@ -72,13 +75,13 @@ function nodeNumber(number: 0 | 1): Promise<Topology> {
   return (nodes[number] ??= Topology.start(number === 0 ? OWN_NAMESPACE : undefined))
 }
 
-/** Runs on a node without servers, and leaves it so. */
+/** Runs a case on a node that has no servers, and removes them afterwards. */
 async function onNode(
   { native }: CaseContext,
   run: (node: Topology, balancer: IpvsBalancer) => Promise<void>,
 ): Promise<void> {
   const node = await nodeNumber(0)
-  const balancer = await balancerOn(native, node.node)
+  const balancer = await openNodeBalancer(native, node.node)
   try {
     await run(node, balancer)
   } finally {
@@ -91,20 +94,25 @@ async function evenSpread(context: CaseContext): Promise<void> {
   await onNode(context, async (node, balancer) => {
     assert.deepEqual(await balancer.apply([virtual(ALL), published(ALL)]), [])
     const seen = times(4, ['a 10.1.0.2', 'b 10.1.0.2', 'c 10.1.0.2'])
-    assert.deepEqual(await census(node.client, NODE_ADDRESS, PUBLISHED_PORT, 12), sourced(seen))
-    assert.deepEqual(await census(node.client, VIP, 8_080, 12), sourced(seen))
-    const own = times(4, ['a', 'b', 'c'])
-    assert.deepEqual(names(await census(node.self, VIP, 8_080, 12)), own)
-    assert.deepEqual(names(await census(node.self, NODE_ADDRESS, PUBLISHED_PORT, 12)), own)
+    assert.deepEqual(
+      await census(node.client, NODE_ADDRESS, PUBLISHED_PORT, 12),
+      withClientSource(seen),
+    )
+    assert.deepEqual(await census(node.client, VIP, 8_080, 12), withClientSource(seen))
+    const expected = times(4, ['a', 'b', 'c'])
+    assert.deepEqual(names(await census(node.self, VIP, 8_080, 12)), expected)
+    assert.deepEqual(names(await census(node.self, NODE_ADDRESS, PUBLISHED_PORT, 12)), expected)
     assert.equal(
-      await node.client.ask({ type: 'get', host: VIP, port: 8_081 }),
+      await node.client.request({ type: 'get', host: VIP, port: 8_081 }),
       'error ECONNREFUSED',
     )
     await checkStatistics(node, balancer)
   })
 }
 
-/** The kernel sums up every two seconds; then the driver and ipvsadm must say the same. */
+/**
+ * The kernel updates its totals every two seconds. After that, the driver and ipvsadm must agree.
+ */
 async function checkStatistics({ node }: Topology, balancer: IpvsBalancer): Promise<void> {
   const deadlineMs = performance.now() + 20_000
   let statistics = await balancer.statistics()
@@ -113,58 +121,58 @@ async function checkStatistics({ node }: Topology, balancer: IpvsBalancer): Prom
     await setTimeout(200)
     statistics = await balancer.statistics()
   }
-  const shown = within(node, 'ipvsadm -Ln --stats --exact')
+  const output = within(node, 'ipvsadm -Ln --stats --exact')
   for (const { totals } of statistics) {
     const { connections, inPackets, outPackets, inBytes, outBytes } = totals
     const line = [connections, inPackets, outPackets, inBytes, outBytes].join(' +')
-    assert.match(shown, new RegExp(` ${line}`), shown)
+    assert.match(output, new RegExp(` ${line}`), output)
   }
 }
 
-/** The client has many addresses: the kernel takes the first for what it sends. */
-function sourced(texts: readonly string[]): string[] {
+/** Substitutes the client's first address, which the kernel picks as the source. */
+function withClientSource(texts: readonly string[]): string[] {
   return texts.map((text) => text.replace('10.1.0.2', CLIENT_ADDRESSES[0] ?? ''))
 }
 
-function names(answers: readonly string[]): string[] {
-  return answers.map((answer) => answer.charAt(0))
+function names(responses: readonly string[]): string[] {
+  return responses.map((response) => response.charAt(0))
 }
 
 async function drain(context: CaseContext): Promise<void> {
   await onNode(context, async (node, balancer) => {
-    const ask = (connection: string): Promise<string> =>
-      node.client.ask({ type: 'get', host: NODE_ADDRESS, port: PUBLISHED_PORT, connection })
+    const send = (connection: string): Promise<string> =>
+      node.client.request({ type: 'get', host: NODE_ADDRESS, port: PUBLISHED_PORT, connection })
     await balancer.apply([published(ALL)])
-    const first = names(await Promise.all(['1', '2', '3'].map(ask)))
+    const first = names(await Promise.all(['1', '2', '3'].map(send)))
     assert.deepEqual(first.toSorted(), ['a', 'b', 'c'])
     await balancer.apply([
       published(ALL.map((each) => (each.taskId === 'a' ? { ...each, weight: 0 } : each))),
     ])
-    assert.deepEqual(names(await Promise.all(['1', '2', '3'].map(ask))), first)
+    assert.deepEqual(names(await Promise.all(['1', '2', '3'].map(send))), first)
     const fresh = names(await census(node.client, NODE_ADDRESS, PUBLISHED_PORT, 10))
     assert.deepEqual(fresh, times(5, ['b', 'c']))
-    // Now it is deleted: its client is told at once, the others notice nothing.
+    // Delete the replica. Its client is reset immediately and the others are unaffected.
     await balancer.apply([published(ALL.slice(1))])
-    const after = await Promise.all(['1', '2', '3'].map(ask))
-    for (const [index, answer] of after.entries()) {
-      if (first[index] === 'a') assert.equal(answer, 'error ECONNRESET')
-      else assert.equal(answer.charAt(0), first[index])
+    const after = await Promise.all(['1', '2', '3'].map(send))
+    for (const [index, response] of after.entries()) {
+      if (first[index] === 'a') assert.equal(response, 'error ECONNRESET')
+      else assert.equal(response.charAt(0), first[index])
     }
   })
 }
 
 async function restartKeepsConnections({ native }: CaseContext): Promise<void> {
   const node = await nodeNumber(0)
-  const ask = (): Promise<string> =>
-    node.client.ask({ type: 'get', host: VIP, port: 8_080, connection: 'kept' })
-  const first = await balancerOn(native, node.node)
+  const send = (): Promise<string> =>
+    node.client.request({ type: 'get', host: VIP, port: 8_080, connection: 'kept' })
+  const first = await openNodeBalancer(native, node.node)
   await first.apply([virtual(ALL)])
-  const before = await ask()
+  const before = await send()
   await first.close()
-  assert.equal(await ask(), before)
-  const second = await balancerOn(native, node.node)
+  assert.equal(await send(), before)
+  const second = await openNodeBalancer(native, node.node)
   await second.apply([virtual(ALL)])
-  assert.equal(await ask(), before)
+  assert.equal(await send(), before)
   assert.equal((await census(node.client, VIP, 8_080, 3)).length, 3)
   await second.remove()
   await second.close()
@@ -173,27 +181,32 @@ async function restartKeepsConnections({ native }: CaseContext): Promise<void> {
 
 async function datagramsMove(context: CaseContext): Promise<void> {
   await onNode(context, async (node, balancer) => {
-    const ask = (connection: string): Promise<string> =>
-      node.client.ask({ type: 'datagram', host: NODE_ADDRESS, port: PUBLISHED_PORT, connection })
+    const send = (connection: string): Promise<string> =>
+      node.client.request({
+        type: 'datagram',
+        host: NODE_ADDRESS,
+        port: PUBLISHED_PORT,
+        connection,
+      })
     await balancer.apply([published(ALL, 'udp')])
-    const first = names(await Promise.all(['1', '2', '3'].map(ask)))
+    const first = names(await Promise.all(['1', '2', '3'].map(send)))
     assert.deepEqual(first.toSorted(), ['a', 'b', 'c'])
-    assert.deepEqual(names(await Promise.all(['1', '2', '3'].map(ask))), first)
-    // Draining: the flow moves, it would never end.
+    assert.deepEqual(names(await Promise.all(['1', '2', '3'].map(send))), first)
+    // A UDP flow never ends, so it must move off a draining replica.
     const draining = ALL.map((each) => (each.taskId === 'a' ? { ...each, weight: 0 } : each))
     await balancer.apply([published(draining, 'udp')])
-    const moved = await Promise.all(['1', '2', '3'].map((each) => persistently(() => ask(each))))
-    for (const [index, answer] of moved.entries()) {
-      if (first[index] === 'a') assert.match(answer, /^[bc] /)
-      else assert.equal(answer.charAt(0), first[index])
+    const moved = await Promise.all(['1', '2', '3'].map((each) => retryOnce(() => send(each))))
+    for (const [index, response] of moved.entries()) {
+      if (first[index] === 'a') assert.match(response, /^[bc] /)
+      else assert.equal(response.charAt(0), first[index])
     }
   })
 }
 
-/** A flow whose entry goes may lose a datagram; the next one must arrive. */
-async function persistently(ask: () => Promise<string>): Promise<string> {
-  const answer = await ask()
-  return answer === 'silence' ? ask() : answer
+/** Retries once, because a flow may lose a datagram when its entry is removed. */
+async function retryOnce(send: () => Promise<string>): Promise<string> {
+  const response = await send()
+  return response === 'silence' ? send() : response
 }
 
 async function affinity({ native, note }: CaseContext): Promise<void> {
@@ -203,23 +216,23 @@ async function affinity({ native, note }: CaseContext): Promise<void> {
     [first, 'abc'],
     [second, 'cab'],
   ] as const) {
-    const balancer = await balancerOn(native, node.node)
+    const balancer = await openNodeBalancer(native, node.node)
     const backends = order.split('').map((name) => backend(name))
     assert.deepEqual(await balancer.apply([published(backends, 'tcp', { scheduler: 'mh' })]), [])
-    const answers: string[] = []
+    const responses: string[] = []
     for (const from of CLIENT_ADDRESSES) {
-      answers.push(
-        await node.client.ask({ type: 'get', host: NODE_ADDRESS, port: PUBLISHED_PORT, from }),
+      responses.push(
+        await node.client.request({ type: 'get', host: NODE_ADDRESS, port: PUBLISHED_PORT, from }),
       )
     }
-    const again = await node.client.ask({
+    const again = await node.client.request({
       type: 'get',
       host: NODE_ADDRESS,
       port: PUBLISHED_PORT,
       from: CLIENT_ADDRESSES[0] ?? '',
     })
-    assert.equal(again, answers[0])
-    choices.push(answers)
+    assert.equal(again, responses[0])
+    choices.push(responses)
     await balancer.remove()
     await balancer.close()
   }
@@ -231,19 +244,22 @@ async function affinity({ native, note }: CaseContext): Promise<void> {
     counts.every((count) => count > 0),
     counts.join(' '),
   )
-  note(`24 clients alike on both nodes: ${counts.join(', ')}`)
+  note(`24 clients mapped identically on both nodes: ${counts.join(', ')}`)
 }
 
 async function ipv6(context: CaseContext): Promise<void> {
   await onNode(context, async (node, balancer) => {
     const servers = [virtual(ALL), published(ALL)].flatMap(bothFamilies)
     assert.deepEqual(await balancer.apply(servers), [])
-    const own = times(2, ['a', 'b', 'c'])
-    assert.deepEqual(names(await census(node.client, v6(VIP), 8_080, 6)), own)
-    assert.deepEqual(names(await census(node.client, v6(NODE_ADDRESS), PUBLISHED_PORT, 6)), own)
+    const expected = times(2, ['a', 'b', 'c'])
+    assert.deepEqual(names(await census(node.client, v6(VIP), 8_080, 6)), expected)
+    assert.deepEqual(
+      names(await census(node.client, v6(NODE_ADDRESS), PUBLISHED_PORT, 6)),
+      expected,
+    )
     const flows = await Promise.all(
       ['4', '5', '6'].map((connection) =>
-        node.client.ask({ type: 'datagram', host: v6(VIP), port: 8_080, connection }),
+        node.client.request({ type: 'datagram', host: v6(VIP), port: 8_080, connection }),
       ),
     )
     assert.deepEqual(names(flows).toSorted(), ['a', 'b', 'c'])
@@ -254,31 +270,37 @@ async function layers(context: CaseContext): Promise<void> {
   await onNode(context, async (node, kernel) => {
     const userspace = UserspaceBalancer.create(USERSPACE, { dialTimeoutMs: 500 })
     const layered = new LayeredBalancer({ kernel, userspace, log: silentLogger })
-    const ask = (peer: Peer, host: string): Promise<string> =>
-      peer.ask({ type: 'get', host, port: PUBLISHED_PORT })
+    const send = (peer: Peer, host: string): Promise<string> =>
+      peer.request({ type: 'get', host, port: PUBLISHED_PORT })
     assert.deepEqual(await layered.apply([published(ALL), virtual([])]), [])
-    // The kernel keeps the client's address, userspace shows the node's.
-    assert.match(await ask(node.client, NODE_ADDRESS), /^[abc] 10\.1\.0\./)
-    assert.match(await ask(node.self, '127.0.0.1'), /^[abc] 10\.32\.0\.1$/)
-    // A virtual address without replicas refuses: the node's own sockets are not behind it.
-    assert.equal(await ask(node.client, VIP), 'error ECONNREFUSED')
+    // The kernel preserves the client's address, whereas the userspace proxy shows the node's.
+    assert.match(await send(node.client, NODE_ADDRESS), /^[abc] 10\.1\.0\./)
+    assert.match(await send(node.self, '127.0.0.1'), /^[abc] 10\.32\.0\.1$/)
+    // A virtual address without replicas refuses connections instead of exposing the node's own
+    // sockets.
+    assert.equal(await send(node.client, VIP), 'error ECONNREFUSED')
     const kept = (): Promise<string> =>
-      node.client.ask({ type: 'get', host: NODE_ADDRESS, port: PUBLISHED_PORT, connection: 'u' })
-    // What the kernel refuses keeps no mark: userspace has the port, and it is no fault.
+      node.client.request({
+        type: 'get',
+        host: NODE_ADDRESS,
+        port: PUBLISHED_PORT,
+        connection: 'u',
+      })
+    // A server that the kernel rejects gets no mark. Userspace serves the port, and no error is
+    // reported.
     const broken = [...ALL, { ...backend('a'), taskId: 'x', address: '224.0.0.1' }]
     assert.deepEqual(await layered.apply([published(broken), virtual([])]), [])
     assert.match(await kept(), /^[abc] 10\.32\.0\.1$/)
-    // The kernel takes new connections again, and leaves userspace the one that it has.
+    // The kernel takes new connections again, while the existing one stays in userspace.
     assert.deepEqual(await layered.apply([published(ALL)]), [])
-    assert.match(await ask(node.client, NODE_ADDRESS), /^[abc] 10\.1\.0\./)
+    assert.match(await send(node.client, NODE_ADDRESS), /^[abc] 10\.1\.0\./)
     assert.match(await kept(), /^[abc] 10\.32\.0\.1$/)
     await layered.apply([])
-    assert.equal(await ask(node.client, NODE_ADDRESS), 'error ECONNREFUSED')
+    assert.equal(await send(node.client, NODE_ADDRESS), 'error ECONNREFUSED')
     await userspace.close()
   })
 }
 
-/** The cases of this file. */
 export const TRAFFIC_CASES: readonly Case[] = [
   {
     title: 'connections from outside and from the node are spread evenly, with their source',
@@ -286,17 +308,17 @@ export const TRAFFIC_CASES: readonly Case[] = [
   },
   { title: 'a draining replica keeps its connections, a deleted one resets them', run: drain },
   {
-    title: 'a restart of the driver keeps connections, removal leaves nothing',
+    title: 'a driver restart keeps connections open, and removal leaves nothing behind',
     run: restartKeepsConnections,
   },
-  { title: 'flows of datagrams move away from a draining replica', run: datagramsMove },
+  { title: 'UDP flows move away from a draining replica', run: datagramsMove },
   {
-    title: 'with mh a client has the same replica on two nodes, in whatever order they were told',
+    title: 'mh maps a client to the same replica on two nodes, regardless of backend order',
     run: affinity,
   },
-  { title: 'IPv6 has the same virtual addresses and ports', run: ipv6 },
+  { title: 'virtual addresses and published ports work over IPv6', run: ipv6 },
   {
-    title: 'userspace has loopback and what the kernel refuses, and keeps its connections',
+    title: 'userspace serves loopback and whatever the kernel rejects, and keeps its connections',
     run: layers,
   },
 ]

@@ -14,8 +14,8 @@ import { SKEIN, api, run, skeinOk, until } from '../../scripts/daemon-process.ts
 import { fetchText } from '../harness/http.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 import { createWeb, pids } from '../harness/web.ts'
-import { REQUESTS, STACKS, many } from './excesses.ts'
-import type { Call } from './excesses.ts'
+import { REQUESTS, STACKS, many } from './oversized-inputs.ts'
+import type { Call } from './oversized-inputs.ts'
 
 const SUBNET = 118
 const PORT = 8118

@@ -1,6 +1,6 @@
 /**
- * Three hosts with daemons, and a client outside, in a guest kernel; set up once for all cases. An
- * emulated processor is slow to start programs: the API is called directly.
+ * Three hosts with daemons and an external client in a guest kernel, set up once for all cases. It
+ * calls the API directly, because starting the CLI is slow under emulation.
  */
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join as joinPath } from 'node:path'
@@ -12,39 +12,45 @@ import type { TaskJson } from '../harness/swarm.ts'
 
 /** Published on every host, for TCP and UDP. */
 export const PORT = 8_079
-/** What the UDP port leads to. */
+/** The target of the published UDP port. */
 export const UDP_TARGET_PORT = 5_353
-/** The namespace that is no host of the swarm. */
+/** Index of the client's namespace, which is not part of the swarm. */
 export const CLIENT = 3
 export const HOSTS = 3
 export const RUNNING_LIMIT_MS = 60_000
 
-/** A daemon's restart takes an emulated machine minutes; its node shall not count as down meanwhile. */
+/**
+ * Restarting a daemon takes minutes under emulation, and its node must not be marked down in that
+ * time.
+ */
 const HEARTBEAT_PERIOD_NS = 600_000_000_000
 
-/** Scripts that every container serves: `who` prints who asks and its own name, `ticks` never ends. */
+/**
+ * CGI scripts that every container serves. `who` prints the client's address and the host name;
+ * `ticks` streams forever.
+ */
 const SCRIPTS = {
   who: '#!/bin/sh\necho; echo $REMOTE_ADDR $(hostname)\n',
   ticks: '#!/bin/sh\necho; while echo tick; do sleep 0.5; done\n',
 } as const
 /**
- * Told to stop it goes on for a while, as servers do that end well: connections that were under way
- * are slow to arrive on an emulated machine.
+ * After SIGTERM the server keeps running for a while, like one that shuts down gracefully, because
+ * in-flight connections arrive slowly under emulation.
  */
 const SERVE = "httpd -p 80 -h /www; trap 'sleep 5; exit 0' TERM; sleep 1000000 & wait"
 
-/** The swarm and what stands around it. */
-export class World {
+/** The swarm, its hosts and the client. */
+export class TestCluster {
   readonly hosts = new TestHosts('skt-i', '172.31.78', HOSTS + 1)
   readonly swarm = new HostSwarm(this.hosts, HOSTS)
-  /** What containers serve. */
+  /** The document root that the containers serve. */
   readonly #www = joinPath(this.swarm.directory, 'www')
 
-  /** A manager and workers that joined, with the image. */
-  static async start(): Promise<World> {
-    const world = new World()
-    const { swarm } = world
-    world.#writeScripts()
+  /** Starts a manager and its workers, and loads the image. */
+  static async start(): Promise<TestCluster> {
+    const cluster = new TestCluster()
+    const { swarm } = cluster
+    cluster.#writeScripts()
     progress('hosts')
     await swarm.start()
     progress('daemons')
@@ -62,24 +68,24 @@ export class World {
     progress('swarm')
     await swarm.loadImage(first)
     progress('image')
-    return world
+    return cluster
   }
 
   get client(): string {
     return this.hosts.names[CLIENT] ?? ''
   }
 
-  /** A script at a host's published port. */
+  /** Returns the URL of a script on a host's published port. */
   published(host: number, script = 'who'): string {
     return `http://${this.hosts.addresses[host]}:${PORT}/cgi-bin/${script}`
   }
 
-  /** The same by the host's IPv6 address. */
+  /** Like {@link published}, but uses the host's IPv6 address. */
   published6(host: number, script = 'who'): string {
     return `http://[${this.hosts.addresses6[host]}]:${PORT}/cgi-bin/${script}`
   }
 
-  /** Creates a service of {@link SERVE}; `port` is published for TCP and UDP. */
+  /** Creates a service that runs {@link SERVE}. `port` is published for both TCP and UDP. */
   async createService(
     name: string,
     options: { readonly network: string; readonly replicas: number; readonly port?: number },
@@ -106,18 +112,18 @@ export class World {
     })
   }
 
-  /** Wants something else of a service or a node: its specification with `change` in it. */
+  /** Updates a service or node by merging the result of `change` into its spec. */
   async update(path: string, change: (spec: Spec) => object): Promise<void> {
     const { socket } = this.swarm.node(0)
-    const known = (await api(socket, 'GET', path)) as {
+    const current = (await api(socket, 'GET', path)) as {
       readonly Version: { readonly Index: number }
       readonly Spec: Spec
     }
-    const spec = { ...known.Spec, ...change(known.Spec) }
-    await api(socket, 'POST', `${path}/update?version=${known.Version.Index}`, spec)
+    const spec = { ...current.Spec, ...change(current.Spec) }
+    await api(socket, 'POST', `${path}/update?version=${current.Version.Index}`, spec)
   }
 
-  /** Wants so many replicas from now on. */
+  /** Sets the desired number of replicas. */
   async scale(name: string, replicas: number): Promise<void> {
     await this.update(`/services/${name}`, () => ({ Mode: { Replicated: { Replicas: replicas } } }))
   }
@@ -132,7 +138,7 @@ export class World {
     )
   }
 
-  /** What a host's daemon says that balances. */
+  /** Returns the load balancer driver that a host's daemon reports. */
   async driverOf(host: number): Promise<string> {
     const info = (await api(this.swarm.node(host).socket, 'GET', '/info')) as {
       readonly DriverStatus: readonly (readonly [string, string])[]
@@ -148,7 +154,7 @@ export class World {
     }
   }
 
-  /** What a host's kernel and daemon know; for a failed case. */
+  /** Dumps a host's kernel state and daemon log, for diagnosing a failed case. */
   diagnosis(host: number): string {
     const script =
       'ipvsadm -Ln --stats; ip -br a; ip r; ip rule; ip -6 r; ip -6 rule; nft list ruleset'
@@ -156,10 +162,10 @@ export class World {
   }
 }
 
-/** A specification as the API gives it. */
+/** A spec as the API returns it. */
 type Spec = Readonly<Record<string, unknown>>
 
-/** Joins as a worker, again while nobody answers in time: all start up on the same processors. */
+/** Joins as a worker. It retries on timeouts, because all daemons start on the same processors. */
 async function join(daemon: Daemon, first: Daemon, token: string): Promise<void> {
   const body = {
     ListenAddr: daemon.options.listenAddress,
@@ -176,7 +182,7 @@ async function join(daemon: Daemon, first: Daemon, token: string): Promise<void>
   })
 }
 
-/** For whoever looks at a guest that did not come to its end. */
+/** Logs a step, to help debug a guest that never finishes. */
 export function progress(step: string): void {
   process.stderr.write(`${Math.round(performance.now())} ms: ${step}\n`)
 }

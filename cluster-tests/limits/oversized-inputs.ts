@@ -1,4 +1,7 @@
-/** Something past each limit of `docs/reference/limits.md` that is cheap to reach, and the refusal it gets. */
+/**
+ * An input that exceeds each cheaply reachable limit in `docs/reference/limits.md`, and the error
+ * that it should produce.
+ */
 import { gzipSync } from 'node:zlib'
 import { MEDIA_TYPES } from '../../src/image/oci/oci-document.ts'
 import { sha256 } from '../../src/image/oci/digest.ts'
@@ -9,13 +12,15 @@ import { IMAGE } from '../harness/swarm.ts'
 const MIB = 2 ** 20
 const DAY_NS = 24 * 3600 * 1e9
 
-/** Method and path, and the body: bytes, or a value to send as JSON. */
+/**
+ * A request line (method and path) and a body, which is either bytes or a value to send as JSON.
+ */
 export type Call = readonly [line: string, body: object]
 
-/** By title: what to send, and what the answer says. */
-type Excesses<T> = Readonly<Record<string, readonly [make: () => T, refusal: RegExp]>>
+/** Maps a title to a function that builds the input, and the expected error. */
+type LimitCases<T> = Readonly<Record<string, readonly [make: () => T, error: RegExp]>>
 
-/** A list of `length` things. */
+/** Builds a list of `length` elements. */
 export function many<T>(length: number, make: (index: number) => T): T[] {
   return Array.from({ length }, (_, index) => make(index))
 }
@@ -30,7 +35,7 @@ function service(spec: object, task: object = {}): Call {
   return ['POST /services/create', { Name: 'large', TaskTemplate, ...spec }]
 }
 
-function checked(check: object): Call {
+function serviceWithHealthCheck(check: object): Call {
   const Healthcheck = { Test: ['CMD', 'true'], ...check }
   return service({}, { ContainerSpec: { Image: IMAGE, Healthcheck } })
 }
@@ -44,12 +49,12 @@ function layout(root: (blobs: Layout) => object): Call {
   return load(blobs.tar([root(blobs)]))
 }
 
-function manifestOf(index: number): object {
+function manifestDescriptor(index: number): object {
   return { mediaType: MEDIA_TYPES.manifest, digest: sha256(json(index)), size: 1 }
 }
 
-/** Requests to the API. */
-export const REQUESTS: Excesses<Call> = {
+/** Oversized API requests. */
+export const REQUESTS: LimitCases<Call> = {
   'a body of 100 MB': [() => service({ Labels: { a: text(100e6) } }), /larger than 4194304 bytes/],
   '60,000 labels': [() => service({ Labels: labels(60_000) }), /more than 20000 values/],
   'a million empty objects': [() => service({ a: many(1e6, () => ({})) }), /than 20000 values/],
@@ -75,9 +80,15 @@ export const REQUESTS: Excesses<Call> = {
     () => service({}, { Placement: { Constraints: [`node.id==${text(1_024)}`] } }),
     /the limit is 1024 characters/,
   ],
-  'a long health check': [() => checked({ Test: ['CMD', text(32_769)] }), /than 32768 characters/],
-  '10,001 retries': [() => checked({ Retries: 10_001 }), /more than 10000\b/],
-  'an interval of 15 days': [() => checked({ Interval: 15 * DAY_NS }), /more than 336h/],
+  'a long health check': [
+    () => serviceWithHealthCheck({ Test: ['CMD', text(32_769)] }),
+    /than 32768 characters/,
+  ],
+  '10,001 retries': [() => serviceWithHealthCheck({ Retries: 10_001 }), /more than 10000\b/],
+  'an interval of 15 days': [
+    () => serviceWithHealthCheck({ Interval: 15 * DAY_NS }),
+    /more than 336h/,
+  ],
   'a large backup': [() => ['POST /skein/backup', Buffer.alloc(65 * MIB)], /than 67108864 bytes/],
   '5,001 image names': [
     () =>
@@ -127,24 +138,24 @@ export const REQUESTS: Excesses<Call> = {
     /the limit is 4194304/,
   ],
   '257 manifests': [
-    () => layout((blobs) => blobs.index(many(257, manifestOf))),
+    () => layout((blobs) => blobs.index(many(257, manifestDescriptor))),
     /more than 256 manifests/,
   ],
   'an archive of 30,000 entries': [
     () => load(tarOf(many(30_000, (index) => ({ path: `d${index}`, type: 'directory' })))),
     /more than 20000 entries/,
   ],
-  '20 MB that are no archive': [
+  '20 MB of data that is not an archive': [
     () => load(gzipSync(text(20e6), { level: 0 })),
     /image archive: tar/,
   ],
 }
 
-/** Stack files: their text, or the size of one that is all zeros. */
-export const STACKS: Excesses<string | number> = {
+/** Oversized stack files. A number stands for a file of that many zero bytes. */
+export const STACKS: LimitCases<string | number> = {
   'a gigabyte': [() => 2 ** 30, /the limit is 16777216/],
   'three million values': [() => `x-list:\n${'- a\n'.repeat(3e6)}`, /more than 200000 values/],
-  'three million values in a line': [
+  'three million values on one line': [
     () => `x-list: [${'a,'.repeat(3e6)}]`,
     /more than 200000 values/,
   ],

@@ -1,27 +1,27 @@
 /**
- * The one swarm of this guest, with a service on each of two networks, one with IPv6, one
- * encrypted; started by whoever asks first.
+ * The swarm that all cases in this guest share, started on first use. It has two networks, one with
+ * IPv6 and one encrypted, and a service on each.
  */
 import { api } from '../../scripts/daemon-process.ts'
-import { HOSTS, PORT, RUNNING_LIMIT_MS, World, progress } from './world.ts'
+import { HOSTS, PORT, RUNNING_LIMIT_MS, TestCluster, progress } from './test-cluster.ts'
 
 export const REPLICAS = 3
 
-let world: Promise<World> | undefined
+let shared: Promise<TestCluster> | undefined
 
-/** The swarm; started once. */
-export function theWorld(): Promise<World> {
-  world ??= startWorld()
-  return world
+/** Returns the shared swarm, starting it if necessary. */
+export function sharedCluster(): Promise<TestCluster> {
+  shared ??= startCluster()
+  return shared
 }
 
-async function startWorld(): Promise<World> {
-  const started = await World.start()
-  moveIn(started)
+async function startCluster(): Promise<TestCluster> {
+  const started = await TestCluster.start()
+  addForeignRules(started)
   const { socket } = started.swarm.node(0)
   const networks = { front: { EnableIPv6: true }, back: { Options: { encrypted: '' } } }
-  for (const [name, wishes] of Object.entries(networks)) {
-    const network = { Name: name, Driver: 'overlay', ...wishes }
+  for (const [name, options] of Object.entries(networks)) {
+    const network = { Name: name, Driver: 'overlay', ...options }
     await api(socket, 'POST', '/networks/create', network)
   }
   await started.createService('web', { network: 'front', replicas: REPLICAS, port: PORT })
@@ -31,8 +31,11 @@ async function startWorld(): Promise<World> {
   return started
 }
 
-/** Other tenants of the hosts: two filter bridged packets, and all drop marks that are not theirs. */
-function moveIn({ hosts }: World): void {
+/**
+ * Simulates other software on the hosts: two hosts filter bridged packets, and all of them drop
+ * packets with unknown marks.
+ */
+function addForeignRules({ hosts }: TestCluster): void {
   hosts.run(
     0,
     'sh',
