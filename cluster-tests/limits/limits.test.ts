@@ -1,6 +1,7 @@
 /**
- * The limits of `docs/reference/limits.md`, on a daemon and a CLI that the kernel ends when they take too much
- * memory or processor time. Each refusal names its limit, and the daemon's service goes on.
+ * Checks the limits in `docs/reference/limits.md` against a daemon and a CLI that the kernel kills
+ * if they use too much memory or CPU time. Each error must name its limit, and the daemon's service
+ * must keep running.
  */
 import { execFileSync } from 'node:child_process'
 import { readFileSync, truncateSync, writeFileSync } from 'node:fs'
@@ -20,10 +21,15 @@ import type { Call } from './oversized-inputs.ts'
 const SUBNET = 118
 const PORT = 8118
 const REGISTRY = `127.${SUBNET}.0.1:5000`
-/** Writable memory beyond what an idle Node reserves, most of which it never touches. */
+/**
+ * Writable memory allowed on top of what an idle Node process reserves (and mostly never touches).
+ */
 const MEMORY_MIB = 512
-/** Processor time for one refusal, for a whole command, and for the requests that fill a limit up. */
-const REFUSAL_S = 10
+/**
+ * CPU time allowed for one rejected request, for a CLI command, and for the requests needed to
+ * reach a limit.
+ */
+const REJECTION_S = 10
 const COMMAND_S = 20
 const FILLING_S = 60
 const TICKS_PER_S = 100
@@ -39,22 +45,22 @@ function usedSeconds(): number {
   return (Number(fields[11]) + Number(fields[12])) / TICKS_PER_S
 }
 
-/** Caps the daemon's memory, and its processor time from now on. */
+/** Caps the daemon's memory, and allows it `seconds` more CPU time. */
 function cap(seconds: number): void {
   const time = `--cpu=${Math.ceil(usedSeconds()) + seconds}:`
   execFileSync('prlimit', [`--pid=${daemon.pid}`, '--core=0', MEMORY_CAP, time])
 }
 
-/** What the CLI says when it fails under the caps. */
-async function complaint(...words: readonly string[]): Promise<string> {
+/** Runs a CLI command that should fail under the caps, and returns its standard error. */
+async function cliError(...args: readonly string[]): Promise<string> {
   const caps = ['--core=0', MEMORY_CAP, `--cpu=${COMMAND_S}`]
-  const { code, stderr } = await run('prlimit', [...caps, SKEIN, ...words])
+  const { code, stderr } = await run('prlimit', [...caps, SKEIN, ...args])
   if (code !== 1) throw new Error(`exit ${code}: ${stderr}`)
   return stderr
 }
 
-/** The answer for a client that sends everything before it reads, as those in Python do. */
-async function answerTo([line, content]: Call): Promise<string> {
+/** Sends the whole request before reading the response, as Python clients do. */
+async function sendRaw([line, content]: Call): Promise<string> {
   const body = content instanceof Uint8Array ? content : json(content)
   const socket = connect(daemon.socket).pause()
   await new Promise((sent, fail) => {
@@ -66,7 +72,7 @@ async function answerTo([line, content]: Call): Promise<string> {
   return text(socket)
 }
 
-async function holdings(): Promise<unknown> {
+async function captureState(): Promise<unknown> {
   const paths = ['/services', '/secrets', '/configs', '/networks', '/images/json']
   const lists = await Promise.all(paths.map((path) => api(daemon.socket, 'GET', path)))
   return {
@@ -76,73 +82,76 @@ async function holdings(): Promise<unknown> {
   }
 }
 
-function refuses(title: string, refusal: RegExp, ask: () => Promise<string>): void {
-  test.serial(`the daemon refuses ${title}`, async (t) => {
+function testRejection(title: string, expected: RegExp, send: () => Promise<string>): void {
+  test.serial(`the daemon rejects ${title}`, async (t) => {
     const start = usedSeconds()
-    cap(REFUSAL_S)
-    t.regex(await ask(), refusal)
-    t.log(`${(usedSeconds() - start).toFixed(2)} s of processor time`)
+    cap(REJECTION_S)
+    t.regex(await send(), expected)
+    t.log(`${(usedSeconds() - start).toFixed(2)} s of CPU time`)
   })
 }
 
-/** Takes all of `limit` places, and gives the answer to one more. */
-async function oneMore(limit: number, take: (index: number) => Promise<string>): Promise<string> {
+/** Makes `limit` successful requests and returns the response to one more. */
+async function exceedLimit(
+  limit: number,
+  request: (index: number) => Promise<string>,
+): Promise<string> {
   cap(FILLING_S)
   for (let index = 0; index < limit; index += 1) {
-    const answer = await take(index)
-    if (!/^(HTTP\S+ )?20\d /.test(answer)) throw new Error(`number ${index + 1}: ${answer}`)
+    const response = await request(index)
+    if (!/^(HTTP\S+ )?20\d /.test(response)) throw new Error(`number ${index + 1}: ${response}`)
   }
-  cap(REFUSAL_S)
-  return take(limit)
+  cap(REJECTION_S)
+  return request(limit)
 }
 
 test.before(async () => {
   await swarm.start()
   await swarm.form(1)
   await createWeb(swarm, 1, PORT)
-  before = await holdings()
+  before = await captureState()
 })
 
 test.after.always(() => swarm[Symbol.asyncDispose]())
 
-for (const [title, [make, refusal]] of Object.entries(REQUESTS)) {
-  refuses(title, refusal, () => answerTo(make()))
+for (const [title, [make, expected]] of Object.entries(REQUESTS)) {
+  testRejection(title, expected, () => sendRaw(make()))
 }
 
-refuses('the 257th one-time token', /the limit of 256 unused/, () =>
-  oneMore(256, () => answerTo(['POST /skein/swarm/join-tokens', { Role: 'worker' }])),
+testRejection('the 257th one-time token', /the limit of 256 unused/, () =>
+  exceedLimit(256, () => sendRaw(['POST /skein/swarm/join-tokens', { Role: 'worker' }])),
 )
 
-refuses('the 1,001st blob without a manifest', /1000 blobs wait/, async () => {
+testRejection('the 1,001st blob without a manifest', /1000 blobs wait/, async () => {
   const headers = { Authorization: `Bearer ${await skeinOk(daemon, 'registry', 'password')}` }
-  return oneMore(1_000, async (index) => {
+  return exceedLimit(1_000, async (index) => {
     const body = json(index)
     const url = `http://${REGISTRY}/v2/large/blobs/uploads/?digest=${sha256(body)}`
-    const answer = await fetch(url, { method: 'POST', headers, body })
-    return `${answer.status} ${await answer.text()}`
+    const response = await fetch(url, { method: 'POST', headers, body })
+    return `${response.status} ${await response.text()}`
   })
 })
 
-// The user of the test before has a password already.
-refuses('the 1,001st user of its registry', /at most 1000 users are allowed/, () =>
-  oneMore(999, (index) => answerTo(['POST /skein/registry/password', { User: `u${index}` }])),
+// The previous test has already created one user.
+testRejection('the 1,001st user of its registry', /at most 1000 users are allowed/, () =>
+  exceedLimit(999, (index) => sendRaw(['POST /skein/registry/password', { User: `u${index}` }])),
 )
 
-/** Starts a program in the container of `web`; the last answer. */
-async function exec(wishes: object): Promise<string> {
-  const made = await answerTo(['POST /containers/web.1/exec', wishes])
-  const id = /"Id":"(\w+)"/.exec(made)?.[1]
-  return id === undefined ? made : answerTo([`POST /exec/${id}/start`, { Detach: true }])
+/** Starts an exec process in the `web` container and returns the last response. */
+async function exec(options: object): Promise<string> {
+  const created = await sendRaw(['POST /containers/web.1/exec', options])
+  const id = /"Id":"(\w+)"/.exec(created)?.[1]
+  return id === undefined ? created : sendRaw([`POST /exec/${id}/start`, { Detach: true }])
 }
 
-// The user is looked up at the start: a program that fails there must not keep its place.
-refuses('the 1,001st program of exec (long)', /1000 programs run/, async () => {
+// The user is looked up at start. An exec that fails then must not count towards the limit.
+testRejection('the 1,001st exec process (long)', /1000 programs run/, async () => {
   const Cmd = ['sleep', '3600']
   const failed = await exec({ Cmd, User: 'unknown' })
-  return failed.includes(' 200 ') ? failed : oneMore(1_000, () => exec({ Cmd }))
+  return failed.includes(' 200 ') ? failed : exceedLimit(1_000, () => exec({ Cmd }))
 })
 
-test.serial('a --tail beyond the length of the log gives every line', async (t) => {
+test.serial('a --tail larger than the log returns every line', async (t) => {
   cap(FILLING_S)
   const create = ['service', 'create', '--detach', '--name=long', '--restart-condition=none']
   await skeinOk(daemon, ...create, IMAGE, 'seq', '100500')
@@ -154,8 +163,8 @@ test.serial('a --tail beyond the length of the log gives every line', async (t) 
   await skeinOk(daemon, 'service', 'rm', 'long')
 })
 
-// Without the daemon, which would first write a million files for minutes.
-test.serial('the reader of cp refuses the 1,000,001st entry (long)', async (t) => {
+// This bypasses the daemon, which would spend minutes writing a million files first.
+test.serial('the cp archive reader rejects the 1,000,001st entry (long)', async (t) => {
   const program = [process.execPath, join(import.meta.dirname, 'many-entries.ts')]
   const caps = ['--core=0', MEMORY_CAP, `--cpu=${FILLING_S}`]
   const { stdout, stderr } = await run('prlimit', [...caps, ...program], { timeoutMs: 300_000 })
@@ -163,26 +172,29 @@ test.serial('the reader of cp refuses the 1,000,001st entry (long)', async (t) =
   t.is(stdout, '1000000')
 })
 
-for (const [title, [make, refusal]] of Object.entries(STACKS)) {
-  test.serial(`the CLI refuses a stack file with ${title}`, async (t) => {
+for (const [title, [make, expected]] of Object.entries(STACKS)) {
+  test.serial(`the CLI rejects a stack file with ${title}`, async (t) => {
     const [path, content] = [join(swarm.directory, 'stack.yml'), make()]
     writeFileSync(path, typeof content === 'string' ? content : '')
     if (typeof content === 'number') truncateSync(path, content)
     const host = `unix://${daemon.socket}`
-    t.regex(await complaint('--host', host, 'stack', 'deploy', '-c', path, 'large'), refusal)
+    t.regex(await cliError('--host', host, 'stack', 'deploy', '-c', path, 'large'), expected)
   })
 }
 
-test.serial('a daemon refuses a long path for its socket', async (t) => {
+test.serial('the daemon rejects a socket path that is too long', async (t) => {
   const data = join(swarm.directory, 'other')
-  const places = ['--data-dir', data, '--socket', join(data, 'x'.repeat(108))]
+  const paths = ['--data-dir', data, '--socket', join(data, 'x'.repeat(108))]
   const addresses = ['--listen-addr', `127.${SUBNET}.0.2:2377`, '--registry-listen', 'off']
-  t.regex(await complaint('daemon', ...places, ...addresses), /longer than 107 bytes/)
+  t.regex(await cliError('daemon', ...paths, ...addresses), /longer than 107 bytes/)
 })
 
-test.serial('after all refusals nothing has changed, and the daemon takes changes', async (t) => {
-  cap(FILLING_S)
-  t.deepEqual(await holdings(), before)
-  await skeinOk(daemon, 'service', 'scale', '--detach', 'web=2')
-  await swarm.untilRunning(daemon, 2)
-})
+test.serial(
+  'the rejected requests changed nothing, and the daemon still accepts changes',
+  async (t) => {
+    cap(FILLING_S)
+    t.deepEqual(await captureState(), before)
+    await skeinOk(daemon, 'service', 'scale', '--detach', 'web=2')
+    await swarm.untilRunning(daemon, 2)
+  },
+)

@@ -1,4 +1,4 @@
-/** Gives the reader of `cp` more entries than it takes, and prints how many it took. */
+/** Feeds the `cp` archive reader more entries than it allows, and prints how many it accepted. */
 import { BLOCK_BYTES } from '../../src/formats/tar/tar-header.ts'
 import { tarOf } from '../../src/image/testing/image-fixtures.ts'
 import { copyReader } from '../../src/containers/tar-in.ts'

@@ -1,6 +1,7 @@
 /**
- * A machine that gets its address after its daemon has started, as by a slow DHCP server after a
- * power cut. Two hosts as network namespaces; the second one's address is taken and given back.
+ * Simulates a machine that gets its address after the daemon has started, as with a slow DHCP
+ * server after a power cut. The hosts are two network namespaces, and the test removes and restores
+ * one address.
  */
 import { needing } from '../../src/base/testing/needs.ts'
 import { skein, skeinOk, until } from '../../scripts/daemon-process.ts'
@@ -10,7 +11,7 @@ import { pids } from '../harness/web.ts'
 
 const hostTest = needing('namespaces').serial
 
-hostTest('a node whose address comes late takes part when it is there', async (t) => {
+hostTest('a node whose address arrives late becomes active once it does', async (t) => {
   using hosts = new TestHosts('skt-l', '10.78.4', 2)
   await using swarm = await HostSwarm.formed(hosts, 2, { managers: 1 })
   const [manager, late] = [swarm.node(0), swarm.node(1)]
@@ -28,42 +29,46 @@ hostTest('a node whose address comes late takes part when it is there', async (t
   t.regex(info, /Swarm: error[^]* Error: .*keeps trying.*does not have that address now/)
   const inspected = await skein(late, 'node', 'inspect', 'self')
   t.regex(inspected.stderr, /does not have that address now/)
-  for (const one of before) t.notThrows(() => process.kill(one, 0), 'the container goes on')
+  for (const containerPid of before)
+    t.notThrows(() => process.kill(containerPid, 0), 'the container must keep running')
 
   hosts.run(1, 'ip', 'addr', 'add', ...address)
   const startedAt = performance.now()
-  await until('the node to take part', async () => {
+  await until('the node to become active', async () => {
     return (await skeinOk(late, 'info')).includes('Swarm: active')
   })
-  t.log(`takes part ${(performance.now() - startedAt).toFixed(0)} ms after its address came`)
+  t.log(`active ${(performance.now() - startedAt).toFixed(0)} ms after the address was added`)
   await swarm.untilReady(manager, 2)
   t.is(late.pid, pid)
   t.deepEqual(pids(await swarm.untilRunning(manager, 2)), before)
   await skeinOk(manager, 'service', 'update', '--detach', '--env-add', 'NEW=1', 'web')
-  await until('new containers on both', async () => {
+  await until('new containers on both nodes', async () => {
     const now = pids(await swarm.running(manager))
-    return now.length === 2 && now.every((one) => !before.includes(one))
+    return now.length === 2 && now.every((containerPid) => !before.includes(containerPid))
   })
 })
 
-hostTest('a swarm founded without an address tells others the one that comes', async (t) => {
-  using hosts = new TestHosts('skt-l', '10.78.5', 2)
-  await using swarm = new HostSwarm(hosts)
-  const first = swarm.node(0)
-  const [host = ''] = hosts.addresses
-  hosts.run(0, 'ip', 'addr', 'flush', 'dev', 'eth0')
-  await swarm.start()
-  const founded = await skeinOk(first, 'swarm', 'init', '--listen-addr', '0.0.0.0:2378')
-  t.regex(founded, / 127\.0\.0\.1:2378/)
-  hosts.run(0, 'ip', 'addr', 'add', `${host}/24`, 'dev', 'eth0')
-  const command = await until('the join command to name it', async () => {
-    const text = await skeinOk(first, 'swarm', 'join-token', 'worker')
-    return text.includes(` ${host}:2378`) && text
-  })
-  const [, ...words] = /skein (swarm join .*)/.exec(command)?.[1]?.split(' ') ?? []
-  await skeinOk(swarm.node(1), 'swarm', ...words)
-  await swarm.untilReady(first, 2)
-  t.deepEqual((await swarm.nodes(first)).map(({ Status }) => Status.Addr).toSorted(), [
-    ...hosts.addresses,
-  ])
-})
+hostTest(
+  'a swarm initialised without an address advertises the one that arrives later',
+  async (t) => {
+    using hosts = new TestHosts('skt-l', '10.78.5', 2)
+    await using swarm = new HostSwarm(hosts)
+    const first = swarm.node(0)
+    const [host = ''] = hosts.addresses
+    hosts.run(0, 'ip', 'addr', 'flush', 'dev', 'eth0')
+    await swarm.start()
+    const output = await skeinOk(first, 'swarm', 'init', '--listen-addr', '0.0.0.0:2378')
+    t.regex(output, / 127\.0\.0\.1:2378/)
+    hosts.run(0, 'ip', 'addr', 'add', `${host}/24`, 'dev', 'eth0')
+    const command = await until('the join command to show the new address', async () => {
+      const text = await skeinOk(first, 'swarm', 'join-token', 'worker')
+      return text.includes(` ${host}:2378`) && text
+    })
+    const [, ...args] = /skein (swarm join .*)/.exec(command)?.[1]?.split(' ') ?? []
+    await skeinOk(swarm.node(1), 'swarm', ...args)
+    await swarm.untilReady(first, 2)
+    t.deepEqual((await swarm.nodes(first)).map(({ Status }) => Status.Addr).toSorted(), [
+      ...hosts.addresses,
+    ])
+  },
+)

@@ -1,8 +1,7 @@
 /**
- * A node that leaves its swarm leaves its host as it was: rules, devices, routes, settings, files
- * of namespaces, mounts and control groups, compared as text before and after. Also when the
- * daemon was killed in between, and when it is purged. Real daemons and containers in hosts of
- * their own.
+ * Checks that a node that leaves its swarm restores its host: rules, devices, routes, sysctls,
+ * namespace files, mounts and cgroups are compared before and after. This must also hold after a
+ * daemon crash and after a purge. The daemons and containers are real and run on simulated hosts.
  */
 import { existsSync, readFileSync, readdirSync } from 'node:fs'
 import { needing } from '../../src/base/testing/needs.ts'
@@ -13,7 +12,9 @@ import { IMAGE } from '../harness/swarm.ts'
 
 const kernelTest = needing('namespaces', 'nftables').serial
 
-/** What a host has of each kind; entries that the kernel learns and forgets by itself left out. */
+/**
+ * Commands that dump each kind of host state, omitting entries that the kernel manages dynamically.
+ */
 const COMMANDS: Readonly<Record<string, string>> = {
   rules: 'nft list ruleset',
   devices: 'ip -details link',
@@ -25,8 +26,8 @@ const COMMANDS: Readonly<Record<string, string>> = {
   settings: 'sysctl -a -r "^net\\." 2>/dev/null | grep -v nf_conntrack_count',
 }
 
-/** The host as text, by kind. */
-function stateOf(hosts: TestHosts, index: number, daemon: Daemon): Record<string, string> {
+/** Captures a host's state as text, by kind. */
+function captureState(hosts: TestHosts, index: number, daemon: Daemon): Record<string, string> {
   const entries = Object.entries(COMMANDS).map(([kind, command]) => {
     return [kind, hosts.run(index, 'sh', '-c', command)] as const
   })
@@ -38,28 +39,30 @@ function stateOf(hosts: TestHosts, index: number, daemon: Daemon): Record<string
   }
 }
 
-/** Lines that only one of two states has: `-` was there before, `+` is there now. */
+/** Returns the lines that differ between two states, marked `-` if removed and `+` if added. */
 function difference(before: Record<string, string>, now: Record<string, string>): string[] {
   return Object.keys(before).flatMap((kind) => {
-    const [had, has] = [before[kind]?.split('\n') ?? [], now[kind]?.split('\n') ?? []]
+    const [oldLines, newLines] = [before[kind]?.split('\n') ?? [], now[kind]?.split('\n') ?? []]
     return [
-      ...had.filter((line) => !has.includes(line)).map((line) => `${kind} - ${line}`),
-      ...has.filter((line) => !had.includes(line)).map((line) => `${kind} + ${line}`),
+      ...oldLines.filter((line) => !newLines.includes(line)).map((line) => `${kind} - ${line}`),
+      ...newLines.filter((line) => !oldLines.includes(line)).map((line) => `${kind} + ${line}`),
     ]
   })
 }
 
-/** Namespaces and control groups of tasks on this machine, which all hosts share. */
-function sharedTraces(tasks: readonly string[]): string[] {
-  const places = ['/run/netns', '/sys/fs/cgroup', '/sys/fs/cgroup/skein']
-  const names = places.flatMap((place) => (existsSync(place) ? readdirSync(place) : []))
+/** Lists these tasks' namespaces and cgroups, which are shared by all simulated hosts. */
+function taskResources(tasks: readonly string[]): string[] {
+  const directories = ['/run/netns', '/sys/fs/cgroup', '/sys/fs/cgroup/skein']
+  const names = directories.flatMap((location) =>
+    existsSync(location) ? readdirSync(location) : [],
+  )
   return names.filter((name) => tasks.some((task) => name.includes(task)))
 }
 
-kernelTest('a node that leaves leaves its host as it was, also after a crash', async (t) => {
+kernelTest("leaving the swarm restores the host's state, even after a crash", async (t) => {
   using hosts = new TestHosts('skt-l', '172.31.83', 2)
   for (const index of [0, 1]) {
-    // Settings that go back wrong when forwarding alone is switched off again.
+    // Simply turning forwarding off again would not restore these settings.
     hosts.run(index, 'sh', '-c', 'echo 0 >/proc/sys/net/ipv4/ip_forward')
     hosts.run(index, 'sh', '-c', 'echo 1 >/proc/sys/net/ipv4/conf/eth0/forwarding')
     hosts.run(index, 'sh', '-c', 'echo 0 >/proc/sys/net/ipv4/conf/all/accept_redirects')
@@ -69,10 +72,10 @@ kernelTest('a node that leaves leaves its host as it was, also after a crash', a
   }
   await using swarm = new HostSwarm(hosts)
   const [first, second] = [swarm.node(0), swarm.node(1)]
-  const before = [stateOf(hosts, 0, first), stateOf(hosts, 1, second)]
+  const before = [captureState(hosts, 0, first), captureState(hosts, 1, second)]
   const changes = (index: 0 | 1): string[] => {
     const daemon = swarm.node(index)
-    return difference(before[index] ?? {}, stateOf(hosts, index, daemon))
+    return difference(before[index] ?? {}, captureState(hosts, index, daemon))
   }
   await swarm.start()
   await swarm.form(1)
@@ -82,7 +85,7 @@ kernelTest('a node that leaves leaves its host as it was, also after a crash', a
   await skeinOk(first, ...create, '--name', 'web', '--publish', '8079:80', IMAGE)
   const tasks = await swarm.untilRunning(first, 2, 60_000)
   const ids = tasks.map((task) => task.ID)
-  t.is(sharedTraces(ids).length > 0, true, 'a task leaves traces while it runs')
+  t.is(taskResources(ids).length > 0, true, 'a running task must have a namespace or cgroup')
   t.true(changes(1).includes('settings + net.ipv4.ip_forward = 1'))
 
   await skeinOk(second, 'swarm', 'leave')
@@ -100,15 +103,17 @@ kernelTest('a node that leaves leaves its host as it was, also after a crash', a
   await second.kill()
   const { listenAddress } = second.options
   const { dataDirectory } = second
-  const place = ['--data-dir', dataDirectory, '--listen-addr', listenAddress]
-  const [file, ...words] = [...TestHosts.inside(hosts.names[1] ?? ''), SKEIN]
-  const purged = await run(file, [...words, 'daemon', '--purge', ...place])
+  const location = ['--data-dir', dataDirectory, '--listen-addr', listenAddress]
+  const [file, ...args] = [...TestHosts.inside(hosts.names[1] ?? ''), SKEIN]
+  const purged = await run(file, [...args, 'daemon', '--purge', ...location])
   t.is(purged.code, 0, purged.stderr)
   t.deepEqual(changes(1), [], 'after a crash and a purge')
 
   const last = await swarm.running(first)
   await skeinOk(first, 'swarm', 'leave', '--force')
-  t.deepEqual(changes(0), [], 'after the last one left')
+  t.deepEqual(changes(0), [], 'after the last node left')
   const all = [...ids, ...last.map((task) => task.ID)]
-  await until('no traces', () => Promise.resolve(sharedTraces(all).length === 0))
+  await until('the namespaces and cgroups to be removed', () =>
+    Promise.resolve(taskResources(all).length === 0),
+  )
 })

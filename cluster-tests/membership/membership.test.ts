@@ -1,4 +1,7 @@
-/** Membership with real daemons: init, join, promote, demote, leave, and every wrong token. */
+/**
+ * Tests membership with real daemons: init, join, promote, demote, leave, and every kind of invalid
+ * token.
+ */
 import { cpSync, readdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'ava'
@@ -27,7 +30,7 @@ test.serial('three nodes form a swarm; roles follow promote and demote', async (
   await skeinOk(first, 'node', 'promote', ...workers.map((node) => node.ID))
   await until('three managers', async () => (await roles(swarm)) === 'manager manager manager')
   for (const daemon of swarm.daemons) {
-    await until(`${daemon.options.name} accepts commands`, async () => {
+    await until(`${daemon.options.name} to accept commands`, async () => {
       return (await skein(daemon, 'node', 'ls')).code === 0
     })
   }
@@ -35,7 +38,7 @@ test.serial('three nodes form a swarm; roles follow promote and demote', async (
   await until('two managers', async () => (await roles(swarm)) === 'manager manager worker')
 })
 
-test.serial('a worker refuses commands for managers, as docker does (long)', async (t) => {
+test.serial('a worker rejects manager commands, as Docker does (long)', async (t) => {
   await using swarm = new TestSwarm(2, 12)
   await swarm.start()
   await swarm.form(1)
@@ -52,7 +55,11 @@ test.serial('wrong, foreign, rotated and malformed tokens change nothing', async
   await skeinOk(foreign, 'swarm', 'init')
   const token = await skeinOk(first, 'swarm', 'join-token', '--quiet', 'worker')
   const foreignToken = await skeinOk(foreign, 'swarm', 'join-token', '--quiet', 'worker')
-  const refuse = async (wrong: string, address: string, expected: RegExp): Promise<void> => {
+  const assertRejected = async (
+    wrong: string,
+    address: string,
+    expected: RegExp,
+  ): Promise<void> => {
     const result = await skein(second, 'swarm', 'join', '--token', wrong, address)
     t.not(result.code, 0)
     t.regex(result.stderr, expected)
@@ -63,19 +70,19 @@ test.serial('wrong, foreign, rotated and malformed tokens change nothing', async
   const address = first.options.listenAddress
   const [prefix, version, digest, secret = ''] = token.split('-')
   const swapped = secret.startsWith('0') ? `1${secret.slice(1)}` : `0${secret.slice(1)}`
-  await refuse('nonsense', address, /token/)
-  await refuse(`${prefix}-${version}-${digest}-${swapped}`, address, /token/)
-  await refuse(foreignToken, address, /is for cluster/)
-  await refuse(token, '127.13.0.9:2377', /127\.13\.0\.9/)
+  await assertRejected('nonsense', address, /token/)
+  await assertRejected(`${prefix}-${version}-${digest}-${swapped}`, address, /token/)
+  await assertRejected(foreignToken, address, /is for cluster/)
+  await assertRejected(token, '127.13.0.9:2377', /127\.13\.0\.9/)
   await skeinOk(first, 'swarm', 'join-token', '--rotate', '--quiet', 'worker')
-  await refuse(token, address, /token/)
+  await assertRejected(token, address, /token/)
   const fresh = await skeinOk(first, 'swarm', 'join-token', '--quiet', 'worker')
   t.not(fresh, token)
   await skeinOk(second, 'swarm', 'join', '--token', fresh, address)
   await swarm.untilReady(first, 2)
 })
 
-test.serial('a one-time token admits one node and no second (long)', async (t) => {
+test.serial('a one-time token admits exactly one node (long)', async (t) => {
   await using swarm = new TestSwarm(4, 16)
   await swarm.start()
   const [first, second] = [swarm.node(0), swarm.node(1)]
@@ -84,7 +91,7 @@ test.serial('a one-time token admits one node and no second (long)', async (t) =
   const once = (daemon: Daemon, role: string): Promise<string> => {
     return skeinOk(daemon, 'swarm', 'join-token', '--once', '--quiet', role)
   }
-  const refuse = async (token: string, expected: RegExp): Promise<void> => {
+  const assertRejected = async (token: string, expected: RegExp): Promise<void> => {
     const refused = await skein(third, 'swarm', 'join', '--token', token, address)
     t.not(refused.code, 0)
     t.regex(refused.stderr, expected)
@@ -96,16 +103,16 @@ test.serial('a one-time token admits one node and no second (long)', async (t) =
   t.regex(token, /^SWMTKN-1-[0-9a-z]{50}-[0-9a-z]{25}$/)
   await skeinOk(second, 'swarm', 'join', '--token', token, address)
   await swarm.untilReady(first, 2)
-  await refuse(token, /join token: has already been used; ask a manager for a new one/)
+  await assertRejected(token, /join token: has already been used; ask a manager for a new one/)
   t.is((await swarm.nodes(first)).length, 2)
   t.is(await roles(swarm), 'manager manager')
 
   const voided = await once(second, 'worker')
   const kept = await once(first, 'manager')
   await skeinOk(first, 'swarm', 'join-token', '--rotate', '--quiet', 'worker')
-  await refuse(voided, /join token: the secret is wrong or was rotated/)
+  await assertRejected(voided, /join token: the secret is wrong or was rotated/)
 
-  // Both at once, with one token: one of them is in, the other is told why not.
+  // Two nodes race with the same token. One joins and the other gets an error.
   const results = await Promise.all(
     [third, fourth].map((daemon) => skein(daemon, 'swarm', 'join', '--token', kept, address)),
   )
@@ -115,7 +122,7 @@ test.serial('a one-time token admits one node and no second (long)', async (t) =
   t.is((await swarm.nodes(first)).length, 3)
 })
 
-test.serial('a worker leaves, shows as down, is removed, and joins anew', async (t) => {
+test.serial('a worker leaves, shows as down, is removed and rejoins', async (t) => {
   await using swarm = new TestSwarm(2, 14)
   await swarm.start()
   await swarm.form(1)
@@ -123,7 +130,7 @@ test.serial('a worker leaves, shows as down, is removed, and joins anew', async 
   const before =
     (await swarm.nodes(first)).find((node) => node.ManagerStatus === undefined)?.ID ?? ''
   await skeinOk(second, 'swarm', 'leave')
-  await until('the leaver to be down', async () => {
+  await until('the node that left to be down', async () => {
     return (await swarm.nodes(first)).some((node) => node.Status.State === 'down')
   })
   await skeinOk(first, 'node', 'rm', before)
@@ -133,17 +140,17 @@ test.serial('a worker leaves, shows as down, is removed, and joins anew', async 
 })
 
 test.serial(
-  'a node that slept through a change of all managers follows the new one (long)',
+  'a node that was offline while all managers changed follows the new manager (long)',
   async (t) => {
     await using swarm = new TestSwarm(3, 19)
     await swarm.start()
     await swarm.form(1)
-    const [first, second, asleep] = [swarm.node(0), swarm.node(1), swarm.node(2)]
-    await asleep.kill()
+    const [first, second, offline] = [swarm.node(0), swarm.node(1), swarm.node(2)]
+    await offline.kill()
     await skeinOk(first, 'node', 'promote', 'n2')
     await until('n2 to be a manager', async () => (await skein(second, 'node', 'ls')).code === 0)
     await skeinOk(second, 'node', 'demote', 'n1')
-    await until('n1 to vote no more', async () => {
+    await until('n1 to be demoted', async () => {
       const managers = (await swarm.nodes(second)).filter(
         (node) => node.ManagerStatus !== undefined,
       )
@@ -151,84 +158,90 @@ test.serial(
     })
     await first.kill()
     await skeinOk(second, 'node', 'update', '--label-add', 'seen=late', 'n3')
-    await asleep.start()
+    await offline.start()
     await until('n3 to follow', async () => {
       const nodes = await swarm.nodes(second)
       return nodes.filter((node) => node.Status.State === 'ready').length === 2
     })
     await skeinOk(second, 'node', 'promote', 'n3')
-    await until('n3 to have caught up', async () => (await skein(asleep, 'node', 'ls')).code === 0)
-    t.regex(await skeinOk(asleep, 'node', 'inspect', 'n3'), /"seen": "late"/)
+    await until('n3 to have caught up', async () => (await skein(offline, 'node', 'ls')).code === 0)
+    t.regex(await skeinOk(offline, 'node', 'inspect', 'n3'), /"seen": "late"/)
   },
 )
 
-/** What a node says that is in no swarm any more, or that no manager knows. */
-function untilTold(daemon: Daemon, pattern: RegExp): Promise<string> {
-  return until(`${daemon.options.name} to say ${pattern}`, async () => {
+/** Waits until `skein info` matches the pattern, and returns its output. */
+function untilInfoMatches(daemon: Daemon, pattern: RegExp): Promise<string> {
+  return until(`${daemon.options.name} to report ${pattern}`, async () => {
     const info = await skeinOk(daemon, 'info')
     return pattern.test(info) && info
   })
 }
 
-test.serial('a removed node is told, ends its tasks and forgets the swarm (long)', async (t) => {
-  await using swarm = new TestSwarm(3, 17)
-  await swarm.start()
-  await swarm.form(1)
-  await swarm.loadImage()
-  const [first, present, away] = [swarm.node(0), swarm.node(1), swarm.node(2)]
-  await skeinOk(first, 'service', 'create', '--detach', '--name', 'w', '--mode', 'global', IMAGE)
-  await swarm.untilRunning(first, 3)
-  await away.kill()
-  t.is(swarm.containerPids([present, away]).length, 2)
-  for (const name of ['n2', 'n3']) await skeinOk(first, 'node', 'rm', '--force', name)
-  await away.start()
-  for (const daemon of [present, away]) {
-    const removed = /Swarm: inactive\n.*Error: manager n1 reports that this node was removed/
-    await untilTold(daemon, removed)
-    t.deepEqual(swarm.containerPids([daemon]), [])
-    t.deepEqual(readdirSync(join(daemon.dataDirectory, 'swarm')), ['removal.txt'])
-    t.regex(daemon.log(), /this node was removed from the swarm/)
-    await daemon.replaceBy()
-    t.regex(await skeinOk(daemon, 'info'), removed, 'also after a restart')
-  }
-  await swarm.join(present, 'worker')
-  t.notRegex(await skeinOk(present, 'info'), /Error/)
-  await swarm.untilRunning(first, 2)
-})
+test.serial(
+  'a removed node is notified, stops its tasks and forgets the swarm (long)',
+  async (t) => {
+    await using swarm = new TestSwarm(3, 17)
+    await swarm.start()
+    await swarm.form(1)
+    await swarm.loadImage()
+    const [first, online, offline] = [swarm.node(0), swarm.node(1), swarm.node(2)]
+    await skeinOk(first, 'service', 'create', '--detach', '--name', 'w', '--mode', 'global', IMAGE)
+    await swarm.untilRunning(first, 3)
+    await offline.kill()
+    t.is(swarm.containerPids([online, offline]).length, 2)
+    for (const name of ['n2', 'n3']) await skeinOk(first, 'node', 'rm', '--force', name)
+    await offline.start()
+    for (const daemon of [online, offline]) {
+      const removed = /Swarm: inactive\n.*Error: manager n1 reports that this node was removed/
+      await untilInfoMatches(daemon, removed)
+      t.deepEqual(swarm.containerPids([daemon]), [])
+      t.deepEqual(readdirSync(join(daemon.dataDirectory, 'swarm')), ['removal.txt'])
+      t.regex(daemon.log(), /this node was removed from the swarm/)
+      await daemon.replaceBy()
+      t.regex(await skeinOk(daemon, 'info'), removed, 'the message must survive a restart')
+    }
+    await swarm.join(online, 'worker')
+    t.notRegex(await skeinOk(online, 'info'), /Error/)
+    await swarm.untilRunning(first, 2)
+  },
+)
 
-test.serial('a swarm that was restored from a backup removes nobody (long)', async (t) => {
-  await using swarm = new TestSwarm(2, 18)
-  await swarm.start()
-  const [first, second] = [swarm.node(0), swarm.node(1)]
-  await skeinOk(first, 'swarm', 'init')
-  await swarm.loadImage()
-  await first.kill('SIGTERM')
-  const backup = join(swarm.directory, 'backup')
-  const data = join(first.dataDirectory, 'swarm')
-  cpSync(data, backup, { recursive: true })
-  await first.start()
-  await swarm.join(second, 'manager')
-  await swarm.untilReady(first, 2)
-  await skeinOk(first, 'service', 'create', '--detach', '--name', 'w', '--mode', 'global', IMAGE)
-  await swarm.untilRunning(first, 2)
-  await swarm.cutPower(first)
-  const kept = swarm.containerPids([second])
+test.serial(
+  'a swarm restored from a backup does not remove nodes that it does not know (long)',
+  async (t) => {
+    await using swarm = new TestSwarm(2, 18)
+    await swarm.start()
+    const [first, second] = [swarm.node(0), swarm.node(1)]
+    await skeinOk(first, 'swarm', 'init')
+    await swarm.loadImage()
+    await first.kill('SIGTERM')
+    const backup = join(swarm.directory, 'backup')
+    const data = join(first.dataDirectory, 'swarm')
+    cpSync(data, backup, { recursive: true })
+    await first.start()
+    await swarm.join(second, 'manager')
+    await swarm.untilReady(first, 2)
+    await skeinOk(first, 'service', 'create', '--detach', '--name', 'w', '--mode', 'global', IMAGE)
+    await swarm.untilRunning(first, 2)
+    await swarm.cutPower(first)
+    const kept = swarm.containerPids([second])
 
-  rmSync(data, { recursive: true })
-  cpSync(backup, data, { recursive: true })
-  await first.start()
-  const restored = /Swarm: active\n[^]*Error: manager n1 does not know this node/
-  await untilTold(second, restored)
-  // Its log becomes longer than that of the other, and is still not the same.
-  for (let label = 0; label < 60; label += 1) {
-    await skeinOk(first, 'node', 'update', '--label-add', `l=${label}`, 'n1')
-  }
-  await second.replaceBy()
-  await untilTold(second, restored)
-  t.deepEqual(swarm.containerPids([second]), kept)
-})
+    rmSync(data, { recursive: true })
+    cpSync(backup, data, { recursive: true })
+    await first.start()
+    const restored = /Swarm: active\n[^]*Error: manager n1 does not know this node/
+    await untilInfoMatches(second, restored)
+    // Make the restored manager's log longer than the other's. The logs still diverge.
+    for (let label = 0; label < 60; label += 1) {
+      await skeinOk(first, 'node', 'update', '--label-add', `l=${label}`, 'n1')
+    }
+    await second.replaceBy()
+    await untilInfoMatches(second, restored)
+    t.deepEqual(swarm.containerPids([second]), kept)
+  },
+)
 
-test.serial('a manager does not leave by accident', async (t) => {
+test.serial('a manager cannot leave without --force', async (t) => {
   await using swarm = new TestSwarm(1, 15)
   await swarm.start()
   await swarm.form(1)

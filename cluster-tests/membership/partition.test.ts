@@ -1,6 +1,7 @@
 /**
- * A real partition: three hosts as network namespaces on one bridge, one of them cut off. The majority
- * goes on, the minority refuses writes and keeps its containers, and after healing all agree.
+ * Creates a real partition: three hosts are network namespaces on one bridge, and one is
+ * disconnected. The majority keeps working, the minority rejects writes but keeps its containers,
+ * and all nodes agree once the partition heals.
  */
 import { needing } from '../../src/base/testing/needs.ts'
 import { skein, skeinOk, until } from '../../scripts/daemon-process.ts'
@@ -8,7 +9,7 @@ import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 import { IMAGE } from '../harness/swarm.ts'
 
 needing('namespaces').serial(
-  'a minority refuses writes and keeps its replicas; all agree after healing',
+  'a minority rejects writes but keeps its replicas, and all nodes agree after healing',
   async (t) => {
     using hosts = new TestHosts('skt-b', '172.31.77', 3)
     await using swarm = new HostSwarm(hosts)
@@ -31,14 +32,14 @@ needing('namespaces').serial(
     const refused = await skein(leader, 'service', 'scale', '--detach', 'web=9')
     t.not(refused.code, 0)
     t.regex(refused.stderr, /does not have a leader|no answer from the leader/)
-    await until('the majority to run four', async () => {
+    await until('the majority to run four replicas', async () => {
       const down = (await swarm.nodes(next)).find((node) => node.Status.State === 'down')
       const running = await swarm.running(next)
       return down !== undefined && running.filter((task) => task.NodeID !== down.ID).length === 4
     })
     const kept = await swarm.running(leader)
-    const own = kept.filter((task) => task.Status.ContainerStatus !== undefined)
-    t.true(own.length > 0, 'the node that is cut off keeps what it runs')
+    const started = kept.filter((task) => task.Status.ContainerStatus !== undefined)
+    t.true(started.length > 0, 'the partitioned node must keep its tasks')
 
     hosts.setLink(index, 'up')
     await swarm.untilReady(next, 3)

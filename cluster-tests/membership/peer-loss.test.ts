@@ -1,4 +1,7 @@
-/** A manager outlives the worker that it relays container requests to, however the worker goes. */
+/**
+ * Checks that a manager survives losing the worker that it relays container requests to, however
+ * the worker fails.
+ */
 import { needing } from '../../src/base/testing/needs.ts'
 import { api, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
@@ -6,37 +9,40 @@ import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 /** SIGSTOP leaves the sockets open and silent, like a pulled cable. */
 const SIGNALS = ['SIGKILL', 'SIGTERM', 'SIGSTOP'] as const
 
-needing('root').serial('losing a worker fails its sessions and spares the manager', async (t) => {
-  t.timeout(300_000)
-  await using swarm = new TestSwarm(2, 171)
-  await swarm.start()
-  await swarm.form(1)
-  await swarm.tolerateSlowStarts()
-  await swarm.loadImage()
-  const [manager, worker] = [swarm.node(0), swarm.node(1)]
-  const place = ['--name', 'web', '--constraint', 'node.role==worker']
-  await skeinOk(manager, 'service', 'create', '--detach', ...place, IMAGE)
-  await swarm.untilRunning(manager, 1)
-  const exec = ['exec', 'web.1', 'sh', '-c']
-  const untilWorks = (script: string): Promise<boolean> =>
-    until(script, async () => (await skein(manager, ...exec, script)).code === 0)
+needing('root').serial(
+  'losing a worker fails its exec sessions but does not crash the manager',
+  async (t) => {
+    t.timeout(300_000)
+    await using swarm = new TestSwarm(2, 171)
+    await swarm.start()
+    await swarm.form(1)
+    await swarm.tolerateSlowStarts()
+    await swarm.loadImage()
+    const [manager, worker] = [swarm.node(0), swarm.node(1)]
+    const flags = ['--name', 'web', '--constraint', 'node.role==worker']
+    await skeinOk(manager, 'service', 'create', '--detach', ...flags, IMAGE)
+    await swarm.untilRunning(manager, 1)
+    const exec = ['exec', 'web.1', 'sh', '-c']
+    const untilWorks = (script: string): Promise<boolean> =>
+      until(script, async () => (await skein(manager, ...exec, script)).code === 0)
 
-  for (const signal of SIGNALS) {
-    // Requests that have finished must leave nothing behind that the loss could break.
+    for (const signal of SIGNALS) {
+      // Requests that have finished must leave nothing behind that the loss could break.
+      await untilWorks('true')
+      await api(manager.socket, 'GET', '/containers/web.1/stats?stream=0&one-shot=1')
+      const session = skein(manager, ...exec, `echo up; : >/tmp/${signal}; exec sleep 300`)
+      await untilWorks(`test -e /tmp/${signal}`)
+
+      if (signal === 'SIGSTOP') worker.signal(signal)
+      else await worker.kill(signal)
+      const { code, stdout, stderr } = await session
+      t.deepEqual({ code, stdout }, { code: 1, stdout: 'up\n' }, signal)
+      t.regex(stderr, /lost the connection to node \w+, which runs this container/, signal)
+      t.is((await swarm.nodes(manager)).length, 2, signal)
+
+      if (signal === 'SIGSTOP') worker.signal('SIGCONT')
+      else await worker.start()
+    }
     await untilWorks('true')
-    await api(manager.socket, 'GET', '/containers/web.1/stats?stream=0&one-shot=1')
-    const session = skein(manager, ...exec, `echo up; : >/tmp/${signal}; exec sleep 300`)
-    await untilWorks(`test -e /tmp/${signal}`)
-
-    if (signal === 'SIGSTOP') worker.signal(signal)
-    else await worker.kill(signal)
-    const { code, stdout, stderr } = await session
-    t.deepEqual({ code, stdout }, { code: 1, stdout: 'up\n' }, signal)
-    t.regex(stderr, /lost the connection to node \w+, which runs this container/, signal)
-    t.is((await swarm.nodes(manager)).length, 2, signal)
-
-    if (signal === 'SIGSTOP') worker.signal('SIGCONT')
-    else await worker.start()
-  }
-  await untilWorks('true')
-})
+  },
+)

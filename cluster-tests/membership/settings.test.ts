@@ -1,6 +1,6 @@
 /**
- * What users set of a swarm, its ingress and its nodes, as it shows on two hosts: on the cable, in
- * containers and on disks.
+ * Checks the effects of swarm, ingress and node settings on two hosts: on the network, in
+ * containers and on disk.
  */
 import { readFileSync, readdirSync } from 'node:fs'
 import { at } from '../../src/base/assert.ts'
@@ -14,7 +14,7 @@ import { runningTasks } from '../harness/running-tasks.ts'
 
 const kernelTest = needing('namespaces', 'nftables').serial
 
-/** More than the swarm's interval between snapshots. */
+/** More than the swarm's snapshot interval. */
 const ENTRIES = 60
 
 function hasSnapshot({ dataDirectory }: Daemon): boolean {
@@ -22,7 +22,7 @@ function hasSnapshot({ dataDirectory }: Daemon): boolean {
   return files.some((name) => name.endsWith('.snap'))
 }
 
-kernelTest('settings of a swarm, an ingress and a node do what they say', async (t) => {
+kernelTest('swarm, ingress and node settings take effect', async (t) => {
   using hosts = new TestHosts('skt-w', '172.31.88', 2)
   const env = { SKEIN_NODE_GENERIC_RESOURCE: 'gpu=one,gpu=two' }
   await using swarm = new HostSwarm(hosts, 2, [{}, { env }])
@@ -33,31 +33,31 @@ kernelTest('settings of a swarm, an ingress and a node do what they say', async 
   await swarm.untilReady(first, 2)
   await swarm.loadImage()
 
-  const create = (...words: readonly string[]): Promise<string> =>
-    skeinOk(first, 'service', 'create', '--detach', ...words, IMAGE)
+  const create = (...args: readonly string[]): Promise<string> =>
+    skeinOk(first, 'service', 'create', '--detach', ...args, IMAGE)
   await create('--name', 'card', '--replicas', '3', '--generic-resource', 'gpu=1')
-  const cards = await until('both tasks with a card', async () => {
-    // Before its program begins, a container's process has no environment.
+  const gpus = await until('both tasks to be assigned a GPU', async () => {
+    // A container's process has no environment until it has executed its program.
     const environments = swarm.containerPids([second]).flatMap((pid) => {
       const text = readFileSync(`/proc/${pid}/environ`, 'utf8')
       return /DOCKER_RESOURCE_GPU=(\w+)/.exec(text)?.[1] ?? []
     })
     const [waiting] = (await swarm.tasks(first)).filter(({ Status }) => Status.State === 'pending')
-    const isSaid = waiting?.Status.Err?.includes('insufficient resources on 2 nodes') === true
-    return environments.length === 2 && isSaid && environments
+    const isReported = waiting?.Status.Err?.includes('insufficient resources on 2 nodes') === true
+    return environments.length === 2 && isReported && environments
   })
-  t.deepEqual(cards.toSorted(), ['one', 'two'])
+  t.deepEqual(gpus.toSorted(), ['one', 'two'])
   t.regex(await skeinOk(first, 'node', 'inspect', 'n2'), /"Kind": "gpu",\s+"Value": "one"/)
 
   await skeinOk(first, 'network', 'create', '--driver', 'overlay', 'front')
   const web = ['--name', 'web', '--mode', 'global', '--network', 'front', '--publish', '8080:80']
   await create(...web)
-  const refusal = await skein(first, 'network', 'rm', 'ingress')
-  t.regex(refusal.stderr, /cannot be removed because service \w+ depends on it/)
+  const rejected = await skein(first, 'network', 'rm', 'ingress')
+  t.regex(rejected.stderr, /cannot be removed because service \w+ depends on it/)
   await skeinOk(first, 'service', 'rm', 'web')
   await skeinOk(first, 'network', 'rm', 'ingress')
   await create(...web)
-  await until('a reason to wait', async () => {
+  await until('a task to report the missing ingress network', async () => {
     const tasks = await swarm.tasks(first)
     return tasks.some(({ Status }) => Status.Err?.includes('there is no ingress network') === true)
   })
@@ -70,19 +70,21 @@ kernelTest('settings of a swarm, an ingress and a node do what they say', async 
   })
   const [one, two] = [namespaceOf(at(tasks, 0)), namespaceOf(at(tasks, 1))]
   t.regex(runInside(one, 'ip', 'link', 'show', 'eth0'), /mtu 1300/)
-  const shown = runInside(two, 'ip', '-4', '-o', 'addr', 'show', 'dev', 'eth0')
-  const address = /inet ([^/]+)\//.exec(shown)?.[1] ?? ''
-  const ask = (from: string, url: string): boolean => {
+  const output = runInside(two, 'ip', '-4', '-o', 'addr', 'show', 'dev', 'eth0')
+  const address = /inet ([^/]+)\//.exec(output)?.[1] ?? ''
+  const responds = (from: string, url: string): boolean => {
     try {
       return runInside(from, 'curl', '-s', '-m', '3', '-o', '/dev/null', '-w', 'ok', url) === 'ok'
     } catch {
       return false
     }
   }
-  await until('an answer through the tunnel', () => Promise.resolve(ask(one, `http://${address}/`)))
+  await until('a response through the tunnel', () =>
+    Promise.resolve(responds(one, `http://${address}/`)),
+  )
   const [from = ''] = hosts.names
   const port = `http://${hosts.addresses[1]}:8080/`
-  await until('an answer on the published port', () => Promise.resolve(ask(from, port)))
+  await until('a response on the published port', () => Promise.resolve(responds(from, port)))
   t.regex(hosts.run(0, 'ip', '-d', 'link', 'show', 'type', 'vxlan'), /dstport 5789/)
 
   for (let number = 0; number < ENTRIES; number += 1) {

@@ -1,6 +1,7 @@
 /**
- * The last node standing: no leader, no peer. Its containers are restarted, come back after a power
- * cut, and answer; when the others return, all agree and nothing runs twice.
+ * Tests a node that has lost its leader and all its peers. Its containers are restarted, come back
+ * after a power cut and keep serving. When the other nodes return, they all agree and no task runs
+ * twice.
  */
 import { join } from 'node:path'
 import { readdirSync } from 'node:fs'
@@ -11,7 +12,10 @@ import { distinctResponses, fetchText } from '../harness/http.ts'
 import { TestSwarm } from '../harness/swarm.ts'
 import { createWeb, nodeIdOf } from '../harness/web.ts'
 
-/** The containers that run on a daemon's node; no API tells, because a worker has no leader to ask. */
+/**
+ * Returns the container PIDs on a daemon's node. The API cannot report them while a worker has no
+ * leader.
+ */
 function containers(swarm: TestSwarm, daemon: Daemon): number[] {
   return swarm.containerPids([daemon]).toSorted((a, b) => a - b)
 }
@@ -32,87 +36,94 @@ function since(startedAt: number): string {
   return `${((performance.now() - startedAt) / 1000).toFixed(2)} s`
 }
 
-test.serial('a worker without any peer keeps, restarts and boots its tasks', async (t) => {
-  await using swarm = new TestSwarm(3, 49)
-  await swarm.start()
-  await swarm.form(1)
-  await createWeb(swarm, 3, 8049)
-  const [manager, other, lonely] = [swarm.node(0), swarm.node(1), swarm.node(2)]
-  const lonelyId = await nodeIdOf(lonely)
-  await Promise.all([manager.kill('SIGKILL'), other.kill('SIGKILL')])
+test.serial(
+  'an isolated worker keeps its tasks running and restarts them after a crash or reboot',
+  async (t) => {
+    await using swarm = new TestSwarm(3, 49)
+    await swarm.start()
+    await swarm.form(1)
+    await createWeb(swarm, 3, 8049)
+    const [manager, other, isolated] = [swarm.node(0), swarm.node(1), swarm.node(2)]
+    const isolatedId = await nodeIdOf(isolated)
+    await Promise.all([manager.kill('SIGKILL'), other.kill('SIGKILL')])
 
-  const first = containers(swarm, lonely)
-  t.is(first.length, 1)
-  let startedAt = performance.now()
-  process.kill(first[0] ?? 0, 'SIGKILL')
-  const second = await untilOtherContainers(swarm, lonely, { than: first, count: 1 })
-  t.log(`restarted without a leader after ${since(startedAt)}`)
-  await until('its own replica to answer', () => fetchText(lonely.host, 8049))
+    const first = containers(swarm, isolated)
+    t.is(first.length, 1)
+    let startedAt = performance.now()
+    process.kill(first[0] ?? 0, 'SIGKILL')
+    const second = await untilOtherContainers(swarm, isolated, { than: first, count: 1 })
+    t.log(`restarted without a leader after ${since(startedAt)}`)
+    await until('its own replica to respond', () => fetchText(isolated.host, 8049))
 
-  await swarm.cutPower(lonely)
-  startedAt = performance.now()
-  await lonely.start()
-  const third = await untilOtherContainers(swarm, lonely, { than: second, count: 1 })
-  await until('its own replica to answer', () => fetchText(lonely.host, 8049))
-  t.log(`back ${since(startedAt)} after the power, without a peer`)
-  t.is((await distinctResponses(lonely.host, 8049, 4)).size, 1)
-  t.regex(await skeinOk(lonely, 'info'), /Containers: /)
+    await swarm.cutPower(isolated)
+    startedAt = performance.now()
+    await isolated.start()
+    const third = await untilOtherContainers(swarm, isolated, { than: second, count: 1 })
+    await until('its own replica to respond', () => fetchText(isolated.host, 8049))
+    t.log(`serving ${since(startedAt)} after the power cut, without a peer`)
+    t.is((await distinctResponses(isolated.host, 8049, 4)).size, 1)
+    t.regex(await skeinOk(isolated, 'info'), /Containers: /)
 
-  await manager.start()
-  await other.start()
-  startedAt = performance.now()
-  await swarm.untilReady(manager, 3)
-  const running = await until('every replica once', async () => {
-    const now = await swarm.running(manager)
-    return now.length === 3 && swarm.containerPids().length === 3 && now
-  })
-  t.log(`agreed ${since(startedAt)} after the others returned`)
-  t.is(new Set(running.map((task) => task.Slot)).size, 3)
-  const own = running.find((task) => task.NodeID === lonelyId)
-  t.deepEqual([own?.Status.ContainerStatus?.PID], third, 'what ran alone goes on')
-  const history = (await swarm.tasks(manager)).filter((task) => task.Slot === own?.Slot)
-  const states = history.map((task) => task.Status.State).toSorted()
-  t.deepEqual(states, ['failed', 'running', 'shutdown'], 'each end was reported')
-  const told = await skeinOk(manager, 'service', 'ps', '--no-trunc', 'web')
-  t.regex(told, /Shutdown .*its node was restarted or switched off[^]*Failed/)
-  await until('three replicas through every node', async () => {
-    for (const daemon of swarm.daemons) {
-      if ((await distinctResponses(daemon.host, 8049, 6)).size !== 3) return false
-    }
-    return true
-  })
-  t.true(readdirSync(join(lonely.dataDirectory, 'tasks')).length >= 1)
-})
+    await manager.start()
+    await other.start()
+    startedAt = performance.now()
+    await swarm.untilReady(manager, 3)
+    const running = await until('every replica to run exactly once', async () => {
+      const now = await swarm.running(manager)
+      return now.length === 3 && swarm.containerPids().length === 3 && now
+    })
+    t.log(`converged ${since(startedAt)} after the other nodes returned`)
+    t.is(new Set(running.map((task) => task.Slot)).size, 3)
+    const onIsolated = running.find((task) => task.NodeID === isolatedId)
+    t.deepEqual(
+      [onIsolated?.Status.ContainerStatus?.PID],
+      third,
+      'the container that started in isolation must keep running',
+    )
+    const history = (await swarm.tasks(manager)).filter((task) => task.Slot === onIsolated?.Slot)
+    const states = history.map((task) => task.Status.State).toSorted()
+    t.deepEqual(states, ['failed', 'running', 'shutdown'], 'each exit must be reported')
+    const reported = await skeinOk(manager, 'service', 'ps', '--no-trunc', 'web')
+    t.regex(reported, /Shutdown .*its node was restarted or switched off[^]*Failed/)
+    await until('three replicas through every node', async () => {
+      for (const daemon of swarm.daemons) {
+        if ((await distinctResponses(daemon.host, 8049, 6)).size !== 3) return false
+      }
+      return true
+    })
+    t.true(readdirSync(join(isolated.dataDirectory, 'tasks')).length >= 1)
+  },
+)
 
 test.serial(
-  'all of several lonely crashes are told, and the cluster may still decide otherwise',
+  'every crash on an isolated node is reported later, and the swarm can still stop its tasks',
   async (t) => {
     await using swarm = new TestSwarm(2, 48)
     await swarm.start()
     await swarm.form(1)
     await createWeb(swarm, 4, 8048)
-    const [manager, lonely] = [swarm.node(0), swarm.node(1)]
-    const lonelyId = await nodeIdOf(lonely)
+    const [manager, isolated] = [swarm.node(0), swarm.node(1)]
+    const isolatedId = await nodeIdOf(isolated)
     await manager.kill('SIGKILL')
-    let known = containers(swarm, lonely)
+    let known = containers(swarm, isolated)
     t.is(known.length, 2)
     for (let round = 0; round < 2; round += 1) {
       for (const pid of known) process.kill(pid, 'SIGKILL')
-      known = await untilOtherContainers(swarm, lonely, { than: known, count: 2 })
+      known = await untilOtherContainers(swarm, isolated, { than: known, count: 2 })
     }
     await manager.start()
     await swarm.untilReady(manager, 2)
-    await until('what runs to be known', async () => {
-      const own = (await swarm.running(manager)).filter((task) => task.NodeID === lonelyId)
-      const told = own.map((task) => task.Status.ContainerStatus?.PID ?? 0)
-      return told.toSorted((a, b) => a - b).join() === known.join()
+    await until('the manager to learn of the running containers', async () => {
+      const onIsolated = (await swarm.running(manager)).filter((task) => task.NodeID === isolatedId)
+      const reported = onIsolated.map((task) => task.Status.ContainerStatus?.PID ?? 0)
+      return reported.toSorted((a, b) => a - b).join() === known.join()
     })
     const failed = (await swarm.tasks(manager)).filter(
-      (task) => task.NodeID === lonelyId && task.Status.State === 'failed',
+      (task) => task.NodeID === isolatedId && task.Status.State === 'failed',
     )
     t.is(failed.length, 4, 'two replicas, two crashes each')
     await skeinOk(manager, 'service', 'scale', '--detach', 'web=1')
-    await until('one container in all', async () => {
+    await until('only one container to remain', async () => {
       return Promise.resolve(swarm.containerPids().length === 1)
     })
     t.pass()

@@ -1,6 +1,6 @@
 /**
- * Containers of `docker run` on the swarm's attachable networks, by the docker CLI: a manager and a
- * worker on two hosts, and a client on a third. The cases build on each other.
+ * Tests standalone containers on attachable swarm networks with the docker CLI. A manager and a
+ * worker run on two hosts and a client on a third. The steps build on each other.
  */
 import { at } from '../../src/base/assert.ts'
 import { kernelNames, namespaceName } from '../../src/host/kernel-names.ts'
@@ -14,7 +14,7 @@ import { IMAGE } from '../harness/swarm.ts'
 import { nodeIdOf } from '../harness/web.ts'
 import { WireSearch } from '../harness/wire-search.ts'
 
-interface Scene {
+interface Fixture {
   readonly t: ExecutionContext
   readonly hosts: TestHosts
   readonly swarm: HostSwarm
@@ -22,7 +22,10 @@ interface Scene {
   readonly worker: Daemon
 }
 
-/** What a docker command prints. @throws with its complaint */
+/**
+ * Runs a docker command and returns its output.
+ * @throws if the command fails
+ */
 async function ok(node: Daemon, line: string): Promise<string> {
   const { code, stdout, stderr } = await docker(node, ...line.split(' '))
   if (code !== 0) throw new Error(`docker ${line}: ${stdout}${stderr}`)
@@ -37,33 +40,38 @@ function addressOf(node: Daemon, name: string, network: string): Promise<string>
   return ok(node, `inspect -f {{.NetworkSettings.Networks.${network}.IPAddress}} ${name}`)
 }
 
-function ask(node: Daemon, from: string, host: string): Promise<string> {
+function fetchFrom(node: Daemon, from: string, host: string): Promise<string> {
   return ok(node, `exec ${from} timeout 5 wget -qO- http://${host}/`)
 }
 
-/** Waits until the container with the host name `who` answers at `host`. */
-async function reaches(node: Daemon, from: string, host: string, who = host): Promise<void> {
-  await until(`${from} to reach ${who} at ${host}`, async () =>
-    (await ask(node, from, host)).includes(`replica ${who} `),
+/** Waits until the container with the host name `expected` responds at `host`. */
+async function untilReachable(
+  node: Daemon,
+  from: string,
+  host: string,
+  expected = host,
+): Promise<void> {
+  await until(`${from} to reach ${expected} at ${host}`, async () =>
+    (await fetchFrom(node, from, host)).includes(`replica ${expected} `),
   )
 }
 
-/** Waits until a name is unknown, or an address refuses. */
-async function misses(node: Daemon, from: string, host: string): Promise<void> {
-  await until(`${from} to miss ${host}`, async () =>
-    /bad address|refused|unreachable/.test(await ask(node, from, host).catch(String)),
+/** Waits until a name no longer resolves or an address rejects connections. */
+async function untilUnreachable(node: Daemon, from: string, host: string): Promise<void> {
+  await until(`${from} to be unable to reach ${host}`, async () =>
+    /bad address|refused|unreachable/.test(await fetchFrom(node, from, host).catch(String)),
   )
 }
 
-async function publishes({ hosts }: Scene): Promise<void> {
+async function untilPublished({ hosts }: Fixture): Promise<void> {
   const curl = ['curl', '-sm', '3', `http://${hosts.addresses[1]}:8080/`]
   await until('the published port', () =>
     Promise.resolve(hosts.run(2, ...curl).includes('replica box ')),
   )
 }
 
-async function meet(scene: Scene): Promise<void> {
-  const { t, swarm, manager, worker } = scene
+async function checkConnectivity(fixture: Fixture): Promise<void> {
+  const { t, swarm, manager, worker } = fixture
   await ok(manager, 'network create -d overlay closed')
   await ok(
     manager,
@@ -71,11 +79,11 @@ async function meet(scene: Scene): Promise<void> {
   )
   await ok(manager, 'network create -d overlay --attachable --opt encrypted vault')
   await ok(manager, 'network create -d overlay --attachable front')
-  const where = '--network front --network back --constraint node.role==manager'
-  await ok(manager, `service create -d --name web --hostname task ${where} ${IMAGE}`)
+  const flags = '--network front --network back --constraint node.role==manager'
+  await ok(manager, `service create -d --name web --hostname task ${flags} ${IMAGE}`)
   await swarm.untilRunning(manager, 1)
   const task = await ok(manager, 'ps -q')
-  await until('the worker to know the networks', () => ok(worker, 'network inspect front'))
+  await until('the worker to see the networks', () => ok(worker, 'network inspect front'))
   await t.throwsAsync(start(worker, 'no', '--network closed'), {
     message: /network closed not manually attachable/,
   })
@@ -86,105 +94,120 @@ async function meet(scene: Scene): Promise<void> {
     message: /network typo not found: see/,
   })
   await start(worker, 'box', '--network front --network-alias store -p 8080:80 --restart always')
-  for (const name of ['web', 'tasks.web']) await reaches(worker, 'box', name, 'task')
-  for (const name of ['box', 'store.front']) await reaches(manager, task, name, 'box')
-  await publishes(scene)
+  for (const name of ['web', 'tasks.web']) await untilReachable(worker, 'box', name, 'task')
+  for (const name of ['box', 'store.front']) await untilReachable(manager, task, name, 'box')
+  await untilPublished(fixture)
   const address = await addressOf(worker, 'box', 'front')
   t.true((await ok(worker, 'network inspect front')).includes(`"IPv4Address": "${address}/`))
   await t.throwsAsync(ok(manager, 'network rm front'), { message: /container box on node / })
 }
 
-async function isolate({ hosts, manager, worker }: Scene): Promise<void> {
+async function checkIsolation({ hosts, manager, worker }: Fixture): Promise<void> {
   await start(manager, 'inner', '--network back')
-  await reaches(manager, 'inner', 'web', 'task')
+  await untilReachable(manager, 'inner', 'web', 'task')
   const others = ['box', await addressOf(worker, 'box', 'front'), `${hosts.addresses[1]}:8080`]
-  for (const host of others) await misses(manager, 'inner', host)
+  for (const host of others) await untilUnreachable(manager, 'inner', host)
   await ok(manager, 'network connect front inner')
-  for (const host of others) await reaches(manager, 'inner', host, 'box')
+  for (const host of others) await untilReachable(manager, 'inner', host, 'box')
   await ok(manager, 'network disconnect front inner')
-  for (const host of others) await misses(manager, 'inner', host)
+  for (const host of others) await untilUnreachable(manager, 'inner', host)
   await ok(manager, 'rm -f inner')
 }
 
-/** As compose does it: a network of the project's own, and an external one. */
-async function mix({ worker }: Scene): Promise<void> {
+/** Combines a node-local project network with an external one, as Compose does. */
+async function checkMixedNetworks({ worker }: Fixture): Promise<void> {
   await ok(worker, 'network create own')
   await start(worker, 'app', '--network own')
   await ok(worker, 'network connect back app')
-  await reaches(worker, 'app', 'web', 'task')
+  await untilReachable(worker, 'app', 'web', 'task')
   await ok(worker, 'network connect own box')
-  await reaches(worker, 'box', 'app')
-  await reaches(worker, 'box', 'web', 'task')
+  await untilReachable(worker, 'box', 'app')
+  await untilReachable(worker, 'box', 'web', 'task')
   await ok(worker, 'network disconnect own box')
 }
 
-async function encrypt({ t, hosts, manager, worker }: Scene): Promise<void> {
+async function checkEncryption({ t, hosts, manager, worker }: Fixture): Promise<void> {
   using wire = new WireSearch(`${hosts.names[0]}-0`, ['replica task', 'replica safe'])
   await start(manager, 'safe', '--network vault')
   await ok(worker, 'network connect vault app')
-  await reaches(worker, 'app', 'safe')
+  await untilReachable(worker, 'app', 'safe')
   await ok(manager, 'rename safe renamed')
-  await reaches(worker, 'app', 'renamed', 'safe')
-  await reaches(worker, 'box', 'web', 'task')
-  t.true(wire.count('replica task') > 0, 'a plain network can be read')
+  await untilReachable(worker, 'app', 'renamed', 'safe')
+  await untilReachable(worker, 'box', 'web', 'task')
+  t.true(wire.count('replica task') > 0, 'traffic on an unencrypted network must be readable')
   t.is(wire.count('replica safe'), 0)
   await ok(manager, 'rm -f renamed')
-  await misses(worker, 'app', 'renamed')
+  await untilUnreachable(worker, 'app', 'renamed')
 }
 
-async function outlast(scene: Scene): Promise<void> {
-  const { t, hosts, swarm, manager, worker } = scene
+async function checkRestarts(fixture: Fixture): Promise<void> {
+  const { t, hosts, swarm, manager, worker } = fixture
   const address = await addressOf(worker, 'box', 'front')
   const resolver = await ok(worker, 'inspect -f {{.NetworkSettings.Networks.front.Gateway}} box')
   const namespaces = (await ok(worker, 'inspect -f {{.Id}} box app')).split('\n').map(namespaceName)
   const { bridge, vxlan } = kernelNames(await nodeIdOf(worker))
   await worker.kill('SIGTERM')
   const lookup = ['busybox', 'nslookup', '-type=A', 'store.', resolver]
-  t.true(runInside(at(namespaces, 0), ...lookup).includes(address), 'the keeper answers')
+  t.true(
+    runInside(at(namespaces, 0), ...lookup).includes(address),
+    'the keeper must answer DNS queries',
+  )
   await worker.start()
-  await reaches(worker, 'app', 'web', 'task')
-  await publishes(scene)
+  await untilReachable(worker, 'app', 'web', 'task')
+  await untilPublished(fixture)
 
   await manager.kill('SIGTERM')
   await swarm.cutPower(worker)
   for (const name of namespaces) t.like(await run('ip', ['netns', 'delete', name]), { code: 0 })
   for (const name of [bridge, vxlan]) hosts.run(1, 'ip', 'link', 'delete', name)
   await worker.start()
-  await reaches(worker, 'box', 'store', 'box')
-  t.is(await addressOf(worker, 'box', 'front'), address, 'without a leader')
-  await publishes(scene)
+  await untilReachable(worker, 'box', 'store', 'box')
+  t.is(
+    await addressOf(worker, 'box', 'front'),
+    address,
+    'the address must be kept without a leader',
+  )
+  await untilPublished(fixture)
   await manager.start()
-  await reaches(worker, 'box', 'web', 'task')
+  await untilReachable(worker, 'box', 'web', 'task')
   await until(
-    'the container that ended to free its network',
+    'the exited container to release its network',
     () => ok(manager, 'network rm vault'),
     60_000,
   )
 }
 
-async function leave({ t, hosts, manager, worker }: Scene): Promise<void> {
+async function checkLeave({ t, hosts, manager, worker }: Fixture): Promise<void> {
   const front = await ok(worker, 'network inspect -f {{.Id}} front')
   const nodeId = await nodeIdOf(worker)
   await ok(worker, 'network connect own box')
   await ok(worker, 'swarm leave')
   t.notRegex(hosts.run(1, 'ip', 'link'), /: skv/)
-  await reaches(worker, 'box', `${hosts.addresses[1]}:8080`, 'box')
+  await untilReachable(worker, 'box', `${hosts.addresses[1]}:8080`, 'box')
   await ok(worker, `network disconnect ${front} box`)
   await ok(worker, 'restart -t 0 box')
   await ok(manager, `node rm --force ${nodeId}`)
-  await misses(manager, await ok(manager, 'ps -q'), 'box')
+  await untilUnreachable(manager, await ok(manager, 'ps -q'), 'box')
 }
 
 needing('docker', 'root', 'namespaces', 'nftables').serial(
-  'containers of any node meet services and each other on attachable networks',
+  'standalone containers on any node reach services and each other on attachable networks',
   async (t) => {
     using hosts = new TestHosts('skt-j', '172.31.117', 3)
     await using swarm = await HostSwarm.formed(hosts, 2, { managers: 1 })
     await swarm.tolerateSlowStarts()
     await swarm.loadImage(swarm.node(1))
-    const scene = { t, hosts, swarm, manager: swarm.node(0), worker: swarm.node(1) }
+    const fixture = { t, hosts, swarm, manager: swarm.node(0), worker: swarm.node(1) }
     try {
-      for (const step of [meet, isolate, mix, encrypt, outlast, leave]) await step(scene)
+      for (const step of [
+        checkConnectivity,
+        checkIsolation,
+        checkMixedNetworks,
+        checkEncryption,
+        checkRestarts,
+        checkLeave,
+      ])
+        await step(fixture)
     } catch (error) {
       t.log(swarm.logs())
       throw error

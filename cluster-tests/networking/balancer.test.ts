@@ -1,4 +1,4 @@
-/** One short case of the kernel's load balancer, on a kernel that has it; `ipvs.test.ts` has all. */
+/** Runs one short IPVS case in a guest kernel. `ipvs.test.ts` runs all of them. */
 import { guestTest } from '../guest/guest-test.ts'
 import { GUEST_TIMEOUT_MS, runCasesInGuest } from '../ipvs/in-guest.ts'
 

@@ -1,8 +1,8 @@
 /**
- * The kernel's data plane with real daemons and real containers: three hosts as network namespaces
- * and a client outside. What the kernel offers is used (IPVS, else nftables); everything is asked
- * from where users ask: outside, a host, a container of the same and of another network, and a
- * replica that reaches itself.
+ * Tests the kernel data plane with real daemons and containers, using three simulated hosts and an
+ * external client. It uses IPVS if the kernel has it, and nftables otherwise. Requests come from
+ * everywhere that real ones do: outside, a host, containers on the same and on another network, and
+ * a replica that reaches itself.
  */
 import { execFile } from 'node:child_process'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -18,27 +18,27 @@ import { nodeIdOf } from '../harness/web.ts'
 const PORT = 8079
 const CLIENT = 3
 const REPLICAS = 6
-/** So many connections miss one of the replicas once in six million runs. */
-const ANSWERS = 16 * REPLICAS
+/** With this many connections, a replica is missed by chance once in six million runs. */
+const REQUESTS = 16 * REPLICAS
 
-/** Prints who asks, then its own host name. */
+/** Serves a script that prints the client's address and the replica's host name. */
 const WHO = `mkdir -p /tmp/w/cgi-bin; printf '#!/bin/sh\\necho; echo $REMOTE_ADDR $(hostname)\\n' > /tmp/w/cgi-bin/who; chmod +x /tmp/w/cgi-bin/who; httpd -f -p 80 -h /tmp/w & trap 'exit 0' TERM; wait`
 
 const kernelTest = needing('namespaces', 'nftables').serial
 
-interface Answers {
+interface Results {
   readonly ok: Map<string, number>
   readonly failed: number
 }
 
-/** Asks `url` from a namespace `times` times, each by a connection of its own. */
-async function ask(namespace: string, url: string, times: number): Promise<Answers> {
+/** Requests `url` from a namespace `times` times, each on a new connection. */
+async function sendRequests(namespace: string, url: string, times: number): Promise<Results> {
   const ok = new Map<string, number>()
   let failed = 0
   for (let i = 0; i < times; i += 1) {
-    const words = [...TestHosts.inside(namespace).slice(1), 'curl', '-s', '-m', '3', url]
+    const args = [...TestHosts.inside(namespace).slice(1), 'curl', '-s', '-m', '3', url]
     try {
-      const { stdout } = await promisify(execFile)('nsenter', words)
+      const { stdout } = await promisify(execFile)('nsenter', args)
       ok.set(stdout.trim(), (ok.get(stdout.trim()) ?? 0) + 1)
     } catch {
       failed += 1
@@ -47,18 +47,18 @@ async function ask(namespace: string, url: string, times: number): Promise<Answe
   return { ok, failed }
 }
 
-/** Requests without pause from outside to a host until `stop`. */
+/** Sends requests from the external client to a host until it is stopped. */
 function load(
   hosts: TestHosts,
   host: number,
 ): { stop(): Promise<{ asked: number; failed: number }> } {
-  const over = new AbortController()
+  const stopped = new AbortController()
   const url = `http://${hosts.addresses[host]}:${PORT}/`
   const loop = (async () => {
     let asked = 0
     let failed = 0
-    while (!over.signal.aborted) {
-      const { failed: missed } = await ask(hosts.names[CLIENT] ?? '', url, 1)
+    while (!stopped.signal.aborted) {
+      const { failed: missed } = await sendRequests(hosts.names[CLIENT] ?? '', url, 1)
       asked += 1
       failed += missed
     }
@@ -66,16 +66,16 @@ function load(
   })()
   return {
     stop() {
-      over.abort()
+      stopped.abort()
       return loop
     },
   }
 }
 
-/** Fails when anything answers. */
+/** Asserts that a request from the task gets no response. */
 async function assertSilent(t: ExecutionContext, task: TaskJson, url: string): Promise<void> {
-  const { ok } = await ask(namespaceOf(task), url, 1)
-  t.is(ok.size, 0, `${url} answers ${task.ID}`)
+  const { ok } = await sendRequests(namespaceOf(task), url, 1)
+  t.is(ok.size, 0, `${url} must not respond to ${task.ID}`)
 }
 
 async function tasksOf(swarm: HostSwarm, service: string): Promise<TaskJson[]> {
@@ -84,45 +84,49 @@ async function tasksOf(swarm: HostSwarm, service: string): Promise<TaskJson[]> {
   return tasks.filter((task) => task.Status.State === 'running' && task.DesiredState === 'running')
 }
 
-interface Places {
-  readonly ownWeb: TaskJson
-  readonly ownDb: TaskJson
-  readonly ownGate: TaskJson
+interface SampleTasks {
+  readonly webTask: TaskJson
+  readonly dbTask: TaskJson
+  readonly apiTask: TaskJson
 }
 
-async function checkNames(t: ExecutionContext, { ownWeb, ownGate }: Places): Promise<void> {
-  const [vip = ''] = resolve(ownWeb, 'web')
-  const itself = await ask(namespaceOf(ownWeb), `http://${vip}/`, 6 * REPLICAS)
-  t.is(itself.failed, 0, 'a replica reaches its service, and itself')
+async function checkNames(t: ExecutionContext, { webTask, apiTask }: SampleTasks): Promise<void> {
+  const [vip = ''] = resolve(webTask, 'web')
+  const itself = await sendRequests(namespaceOf(webTask), `http://${vip}/`, 6 * REPLICAS)
+  t.is(itself.failed, 0, 'a replica must reach its service, including itself')
   t.is(itself.ok.size, REPLICAS)
-  t.is(resolve(ownWeb, 'tasks.web').length, REPLICAS)
-  t.deepEqual(resolve(ownWeb, 'db'), [], 'a name of another network')
-  t.is(resolve(ownGate, 'db').length, 1)
-  const [dbVip = ''] = resolve(ownGate, 'db')
-  t.is((await ask(namespaceOf(ownGate), `http://${dbVip}/`, 4)).failed, 0)
+  t.is(resolve(webTask, 'tasks.web').length, REPLICAS)
+  t.deepEqual(resolve(webTask, 'db'), [], 'a name on another network must not resolve')
+  t.is(resolve(apiTask, 'db').length, 1)
+  const [dbVip = ''] = resolve(apiTask, 'db')
+  t.is((await sendRequests(namespaceOf(apiTask), `http://${dbVip}/`, 4)).failed, 0)
 }
 
 async function checkIsolation(
   t: ExecutionContext,
   hosts: TestHosts,
-  { ownWeb, ownDb, ownGate }: Places,
+  { webTask, dbTask, apiTask }: SampleTasks,
 ): Promise<void> {
   const client = hosts.names[CLIENT] ?? ''
-  const [vip = ''] = resolve(ownWeb, 'web')
-  const [dbVip = ''] = resolve(ownGate, 'db')
-  const [dbAddress = ''] = resolve(ownDb, 'tasks.db')
-  await assertSilent(t, ownWeb, `http://${dbVip}/`)
-  await assertSilent(t, ownWeb, `http://${dbAddress}/`)
-  await assertSilent(t, ownDb, `http://${vip}/`)
-  await assertSilent(t, ownWeb, `http://${vip}:2377/`)
-  await assertSilent(t, ownWeb, `http://${vip.replace(/\d+$/, '200')}/`)
+  const [vip = ''] = resolve(webTask, 'web')
+  const [dbVip = ''] = resolve(apiTask, 'db')
+  const [dbAddress = ''] = resolve(dbTask, 'tasks.db')
+  await assertSilent(t, webTask, `http://${dbVip}/`)
+  await assertSilent(t, webTask, `http://${dbAddress}/`)
+  await assertSilent(t, dbTask, `http://${vip}/`)
+  await assertSilent(t, webTask, `http://${vip}:2377/`)
+  await assertSilent(t, webTask, `http://${vip.replace(/\d+$/, '200')}/`)
   for (const address of [vip, dbVip, dbAddress]) {
     hosts.run(CLIENT, 'ip', 'route', 'replace', `${address}/32`, 'via', hosts.addresses[0] ?? '')
-    t.is((await ask(client, `http://${address}/`, 1)).ok.size, 0, `${address} from outside`)
+    t.is(
+      (await sendRequests(client, `http://${address}/`, 1)).ok.size,
+      0,
+      `${address} from outside`,
+    )
   }
 }
 
-kernelTest('containers, hosts and clients outside reach services, and nothing else', async (t) => {
+kernelTest('containers, hosts and external clients reach services and nothing else', async (t) => {
   using hosts = new TestHosts('skt-d', '172.31.79', 4)
   await using swarm = await HostSwarm.formed(hosts, 3)
   const first = swarm.node(0)
@@ -138,24 +142,25 @@ kernelTest('containers, hosts and clients outside reach services, and nothing el
   const both = ['--name', 'api', '--network', 'front', '--network', 'back', '--replicas', '1']
   await skeinOk(first, ...create, ...both, IMAGE)
   await swarm.untilRunning(first, REPLICAS + 3, 60_000)
-  const [web, db, gate] = await Promise.all(
+  const [web, db, apiTasks] = await Promise.all(
     ['web', 'db', 'api'].map((name) => tasksOf(swarm, name)),
   )
-  const [ownWeb, ownDb, ownGate] = [web?.[0], db?.[0], gate?.[0]]
-  if (ownWeb === undefined || ownDb === undefined || ownGate === undefined) throw new Error('tasks')
+  const [webTask, dbTask, apiTask] = [web?.[0], db?.[0], apiTasks?.[0]]
+  if (webTask === undefined || dbTask === undefined || apiTask === undefined)
+    throw new Error('tasks')
   const client = hosts.names[CLIENT] ?? ''
   for (const address of hosts.addresses.slice(0, 3)) {
     const url = `http://${address}:${PORT}/`
-    const { ok, failed } = await ask(client, url, ANSWERS)
+    const { ok, failed } = await sendRequests(client, url, REQUESTS)
     t.is(failed, 0, url)
-    t.is(ok.size, REPLICAS, 'every replica answers through every host')
-    t.is((await ask(hosts.names[0] ?? '', url, 10)).failed, 0, `from a host: ${url}`)
-    t.is((await ask(namespaceOf(ownWeb), url, 10)).failed, 0, `from a container: ${url}`)
+    t.is(ok.size, REPLICAS, 'every replica must respond through every host')
+    t.is((await sendRequests(hosts.names[0] ?? '', url, 10)).failed, 0, `from a host: ${url}`)
+    t.is((await sendRequests(namespaceOf(webTask), url, 10)).failed, 0, `from a container: ${url}`)
   }
-  t.is((await ask(hosts.names[0] ?? '', `http://127.0.0.1:${PORT}/`, 5)).failed, 0)
+  t.is((await sendRequests(hosts.names[0] ?? '', `http://127.0.0.1:${PORT}/`, 5)).failed, 0)
 
-  await checkNames(t, { ownWeb, ownDb, ownGate })
-  await checkIsolation(t, hosts, { ownWeb, ownDb, ownGate })
+  await checkNames(t, { webTask, dbTask, apiTask })
+  await checkIsolation(t, hosts, { webTask, dbTask, apiTask })
 
   for (const daemon of swarm.daemons.slice(1)) await skeinOk(daemon, 'swarm', 'leave', '--force')
   const left = hosts.run(
@@ -164,54 +169,59 @@ kernelTest('containers, hosts and clients outside reach services, and nothing el
     '-c',
     'ip -br link; ip rule; ip route show table all; nft list tables',
   )
-  t.notRegex(left, /\bs[kv][0-9a-z]{8}\b|skein_|proto 83/, 'nothing stays when a node leaves')
+  t.notRegex(
+    left,
+    /\bs[kv][0-9a-z]{8}\b|skein_|proto 83/,
+    'a node that leaves must remove its network state',
+  )
 })
 
-kernelTest(
-  'no request fails while replicas come, go and change, and daemons restart',
-  async (t) => {
-    using hosts = new TestHosts('skt-d', '172.31.79', 4)
-    await using swarm = await HostSwarm.formed(hosts, 3)
-    const first = swarm.node(0)
-    const create = ['service', 'create', '--detach', '--restart-delay', '0s', '--name', 'web']
-    const paced = ['--update-delay', '1s', '--update-order', 'start-first']
-    const publish = ['--publish', `${PORT}:80`, '--replicas', '3', ...paced]
-    const grace = ['--stop-grace-period', '5s']
-    await skeinOk(first, ...create, ...publish, ...grace, '--entrypoint', 'sh', IMAGE, '-c', WHO)
-    await swarm.untilRunning(first, 3, 60_000)
-    const who = `http://${hosts.addresses[1]}:${PORT}/cgi-bin/who`
-    await until('the replicas to serve', async () => {
-      const { ok, failed } = await ask(hosts.names[CLIENT] ?? '', who, 12)
-      const sources = new Set([...ok.keys()].map((answer) => /[\d.]+\.\d+/.exec(answer)?.[0]))
-      if (failed > 0 || ok.size !== 3) return false
-      t.deepEqual([...sources], [hosts.addresses[CLIENT]], 'each replica sees the client itself')
-      return true
-    })
+kernelTest('no request fails during scaling, updates, drains and daemon restarts', async (t) => {
+  using hosts = new TestHosts('skt-d', '172.31.79', 4)
+  await using swarm = await HostSwarm.formed(hosts, 3)
+  const first = swarm.node(0)
+  const create = ['service', 'create', '--detach', '--restart-delay', '0s', '--name', 'web']
+  const paced = ['--update-delay', '1s', '--update-order', 'start-first']
+  const publish = ['--publish', `${PORT}:80`, '--replicas', '3', ...paced]
+  const grace = ['--stop-grace-period', '5s']
+  await skeinOk(first, ...create, ...publish, ...grace, '--entrypoint', 'sh', IMAGE, '-c', WHO)
+  await swarm.untilRunning(first, 3, 60_000)
+  const who = `http://${hosts.addresses[1]}:${PORT}/cgi-bin/who`
+  await until('the replicas to serve', async () => {
+    const { ok, failed } = await sendRequests(hosts.names[CLIENT] ?? '', who, 12)
+    const sources = new Set([...ok.keys()].map((response) => /[\d.]+\.\d+/.exec(response)?.[0]))
+    if (failed > 0 || ok.size !== 3) return false
+    t.deepEqual(
+      [...sources],
+      [hosts.addresses[CLIENT]],
+      "each replica must see the client's address",
+    )
+    return true
+  })
 
-    const clients = [0, 1, 2].map((host) => load(hosts, host))
-    await skeinOk(first, 'service', 'scale', '--detach', 'web=6')
-    await swarm.untilRunning(first, 6, 60_000)
-    await skeinOk(first, 'service', 'scale', '--detach', 'web=3')
-    await until('three to be left', async () => (await tasksOf(swarm, 'web')).length === 3)
-    await replaceAll(swarm)
-    await emptyHost(swarm, 2)
-    await sleep(1_000)
-    for (const daemon of swarm.daemons) {
-      await daemon.kill('SIGTERM')
-      await sleep(500)
-      await daemon.start()
-      await sleep(1_500)
-    }
-    const results = await Promise.all(clients.map((client) => client.stop()))
-    for (const [host, { asked, failed }] of results.entries()) {
-      t.log(`host ${host + 1}: ${asked} requests, ${failed} failed`)
-      t.true(asked > 20)
-      t.is(failed, 0)
-    }
-  },
-)
+  const clients = [0, 1, 2].map((host) => load(hosts, host))
+  await skeinOk(first, 'service', 'scale', '--detach', 'web=6')
+  await swarm.untilRunning(first, 6, 60_000)
+  await skeinOk(first, 'service', 'scale', '--detach', 'web=3')
+  await until('three replicas to remain', async () => (await tasksOf(swarm, 'web')).length === 3)
+  await replaceAll(swarm)
+  await drainHost(swarm, 2)
+  await sleep(1_000)
+  for (const daemon of swarm.daemons) {
+    await daemon.kill('SIGTERM')
+    await sleep(500)
+    await daemon.start()
+    await sleep(1_500)
+  }
+  const results = await Promise.all(clients.map((client) => client.stop()))
+  for (const [host, { asked, failed }] of results.entries()) {
+    t.log(`host ${host + 1}: ${asked} requests, ${failed} failed`)
+    t.true(asked > 20)
+    t.is(failed, 0)
+  }
+})
 
-/** Replaces all replicas, one after the other. */
+/** Forces a rolling update of all replicas. */
 async function replaceAll(swarm: HostSwarm): Promise<void> {
   const { socket } = swarm.node(0)
   const before = new Set((await tasksOf(swarm, 'web')).map((task) => task.ID))
@@ -229,8 +239,8 @@ async function replaceAll(swarm: HostSwarm): Promise<void> {
   await until('three new replicas', isDone, 90_000)
 }
 
-/** Drains a host and waits until nothing is left there. */
-async function emptyHost(swarm: HostSwarm, host: number): Promise<void> {
+/** Drains a host and waits until it has no tasks. */
+async function drainHost(swarm: HostSwarm, host: number): Promise<void> {
   const id = await nodeIdOf(swarm.node(host))
   await skeinOk(swarm.node(0), 'node', 'update', '--availability', 'drain', id)
   await until('the drained host to be empty', async () => {

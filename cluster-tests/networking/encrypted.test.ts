@@ -1,7 +1,7 @@
 /**
- * Encrypted networks with real daemons and containers on two hosts, and somebody who reads all that
- * passes the cable between them: by name, virtual address, replica address and UDP, and while a
- * daemon starts again and the cable is cut.
+ * Tests encrypted networks with real daemons and containers on two hosts while capturing all
+ * traffic between them. It covers names, virtual addresses, replica addresses and UDP, as well as a
+ * daemon restart and a link failure.
  */
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
@@ -19,15 +19,18 @@ import { WireSearch } from '../harness/wire-search.ts'
 
 const kernelTest = needing('namespaces', 'nftables').serial
 
-/** What is said on each network. */
-const SAID = { safe: 'MARKER-OF-THE-SAFE-ONE', open: 'MARKER-OF-THE-OPEN-ONE' } as const
-/** Milliseconds for a datagram to arrive. */
+/** The marker text that is sent on each network. */
+const MARKERS = { safe: 'MARKER-OF-THE-SAFE-ONE', open: 'MARKER-OF-THE-OPEN-ONE' } as const
+/** How long to wait for a datagram. */
 const DATAGRAM_MS = 5_000
-/** Enough for a balancer to choose each of two replicas. */
+/** Enough requests for the balancer to pick both replicas. */
 const TRIES = 6
 
 /** The two tasks of a service, which are on different hosts. */
-async function pairOf(swarm: HostSwarm, service: string): Promise<readonly [TaskJson, TaskJson]> {
+async function untilTaskPair(
+  swarm: HostSwarm,
+  service: string,
+): Promise<readonly [TaskJson, TaskJson]> {
   const tasks = await until(`both tasks of ${service}`, async () => {
     const running = await runningTasks(swarm.node(0), service)
     return running.length === 2 && running
@@ -35,8 +38,8 @@ async function pairOf(swarm: HostSwarm, service: string): Promise<readonly [Task
   return [at(tasks, 0), at(tasks, 1)]
 }
 
-/** Whether a web server hears the text and answers. */
-function says(from: TaskJson, address: string, text: string): boolean {
+/** Sends the text to a web server and returns whether it responded. */
+function sendText(from: TaskJson, address: string, text: string): boolean {
   try {
     const url = `http://${address}/${text}`
     runInside(namespaceOf(from), 'curl', '-s', '-m', '3', '-o', '/dev/null', url)
@@ -51,7 +54,7 @@ function addressOf(task: TaskJson): string {
   return /inet ([^/]+)\//.exec(text)?.[1] ?? ''
 }
 
-/** What arrives when `from` sends a datagram to `to`. */
+/** Sends a datagram between two tasks and returns the text that arrived. */
 async function datagram(from: TaskJson, to: TaskJson, text: string): Promise<string> {
   const [client, server] = [createSocket('udp4'), createSocket('udp4')]
   try {
@@ -67,47 +70,49 @@ async function datagram(from: TaskJson, to: TaskJson, text: string): Promise<str
   }
 }
 
-/** Has the tasks of a network speak in every way. */
-async function converse(t: ExecutionContext, swarm: HostSwarm, name: 'safe' | 'open') {
-  const [one, other] = await pairOf(swarm, `on-${name}`)
-  const [virtual = ''] = resolve(one, `on-${name}`)
-  t.is(resolve(one, `tasks.on-${name}`).length, 2)
-  for (let count = 0; count < TRIES; count += 1) t.true(says(one, virtual, SAID[name]), virtual)
-  t.true(says(other, addressOf(one), SAID[name]))
-  t.is(await datagram(one, other, SAID[name]), SAID[name])
+/** Sends the network's marker between its tasks over every kind of path. */
+async function exchangeMarkers(t: ExecutionContext, swarm: HostSwarm, name: 'safe' | 'open') {
+  const [task, other] = await untilTaskPair(swarm, `on-${name}`)
+  const [virtual = ''] = resolve(task, `on-${name}`)
+  t.is(resolve(task, `tasks.on-${name}`).length, 2)
+  for (let count = 0; count < TRIES; count += 1)
+    t.true(sendText(task, virtual, MARKERS[name]), virtual)
+  t.true(sendText(other, addressOf(task), MARKERS[name]))
+  t.is(await datagram(task, other, MARKERS[name]), MARKERS[name])
 }
 
-kernelTest('what tasks say on an encrypted network cannot be read between hosts', async (t) => {
+kernelTest('traffic on an encrypted network is unreadable between hosts', async (t) => {
   using hosts = new TestHosts('skt-e', '172.31.85', 2)
   await using swarm = await HostSwarm.formed(hosts, 2)
   const [first, second] = [swarm.node(0), swarm.node(1)]
   await skeinOk(first, 'network', 'create', '--opt', 'encrypted', 'safe')
   await skeinOk(first, 'network', 'create', 'open')
   for (const name of ['safe', 'open']) {
-    const wishes = ['--mode', 'global', '--network', name, '--name', `on-${name}`]
-    const made = await skein(first, 'service', 'create', '--detach', ...wishes, IMAGE)
-    t.is(made.code, 0, made.stderr)
-    t.notRegex(made.stderr, /cannot encrypt/)
+    const flags = ['--mode', 'global', '--network', name, '--name', `on-${name}`]
+    const created = await skein(first, 'service', 'create', '--detach', ...flags, IMAGE)
+    t.is(created.code, 0, created.stderr)
+    t.notRegex(created.stderr, /cannot encrypt/)
   }
-  using wire = new WireSearch(`${hosts.names[0]}-0`, Object.values(SAID))
-  await converse(t, swarm, 'open')
-  t.true(wire.count(SAID.open) > TRIES / 2, 'a plain network can be read')
-  await converse(t, swarm, 'safe')
-  t.is(wire.count(SAID.safe), 0)
+  using wire = new WireSearch(`${hosts.names[0]}-0`, Object.values(MARKERS))
+  await exchangeMarkers(t, swarm, 'open')
+  t.true(wire.count(MARKERS.open) > TRIES / 2, 'traffic on an unencrypted network must be readable')
+  await exchangeMarkers(t, swarm, 'safe')
+  t.is(wire.count(MARKERS.safe), 0)
 
-  const [one, other] = await pairOf(swarm, 'on-safe')
-  const answers = (): Promise<boolean> =>
+  const [task, other] = await untilTaskPair(swarm, 'on-safe')
+  const isConnected = (): Promise<boolean> =>
     Promise.resolve(
-      says(one, addressOf(other), SAID.safe) && says(other, addressOf(one), SAID.safe),
+      sendText(task, addressOf(other), MARKERS.safe) &&
+        sendText(other, addressOf(task), MARKERS.safe),
     )
   await second.kill('SIGTERM')
-  t.false(await answers(), 'nothing carries it while the daemon is away')
+  t.false(await isConnected(), 'no traffic may pass while the daemon is down')
   await second.start()
-  await until('the tasks to hear each other again', answers)
+  await until('the tasks to reach each other again', isConnected)
   hosts.setLink(1, 'down')
-  t.false(await answers())
+  t.false(await isConnected())
   hosts.setLink(1, 'up')
-  await until('the tasks to hear each other over the mended cable', answers)
-  await converse(t, swarm, 'safe')
-  t.is(wire.count(SAID.safe), 0)
+  await until('the tasks to reach each other over the restored link', isConnected)
+  await exchangeMarkers(t, swarm, 'safe')
+  t.is(wire.count(MARKERS.safe), 0)
 })

@@ -1,4 +1,4 @@
-/** Published ports at their edges: taken by other programs of the host, or with many clients. */
+/** Edge cases of published ports: ports that another program holds, and many concurrent clients. */
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { connect, createServer } from 'node:net'
@@ -10,41 +10,44 @@ import { nodeIdOf } from '../harness/web.ts'
 
 const PORT = 8_071
 
-test.serial('a task whose port is taken fails with the reason, until it is free', async (t) => {
-  await using swarm = new TestSwarm(1, 119)
-  const node = swarm.node(0)
-  await swarm.start()
-  await skeinOk(node, 'swarm', 'init')
-  await swarm.loadImage()
-  const [host = ''] = node.options.listenAddress.split(':')
-  const holders = {
-    tcp: createServer().listen(PORT, host),
-    udp: createSocket('udp4').bind(PORT, host),
-  }
-  await Promise.all(Object.values(holders).map((holder) => once(holder.unref(), 'listening')))
-  const ports = Object.keys(holders).map((protocol) => {
-    return `--publish=mode=host,published=${PORT},target=80,protocol=${protocol}`
-  })
-  const quick = ['--restart-delay=200ms', '--health-cmd=true', '--health-interval=100ms']
-  await skeinOk(node, 'service', 'create', '--detach', '--name=web', ...quick, ...ports, IMAGE)
-  for (const [protocol, holder] of Object.entries(holders)) {
-    const reason = `starting container failed: port ${PORT}/${protocol} on ${host}: is already in use`
-    await until(reason, async () => {
-      return (await skeinOk(node, 'service', 'ps', '--no-trunc', 'web')).includes(reason)
+test.serial(
+  'a task fails with a clear error while its port is in use, and starts once it is free',
+  async (t) => {
+    await using swarm = new TestSwarm(1, 119)
+    const node = swarm.node(0)
+    await swarm.start()
+    await skeinOk(node, 'swarm', 'init')
+    await swarm.loadImage()
+    const [host = ''] = node.options.listenAddress.split(':')
+    const holders = {
+      tcp: createServer().listen(PORT, host),
+      udp: createSocket('udp4').bind(PORT, host),
+    }
+    await Promise.all(Object.values(holders).map((holder) => once(holder.unref(), 'listening')))
+    const ports = Object.keys(holders).map((protocol) => {
+      return `--publish=mode=host,published=${PORT},target=80,protocol=${protocol}`
     })
-    t.deepEqual(await swarm.running(node), [])
-    holder.close()
-  }
-  const [first] = await swarm.untilRunning(node, 1)
+    const quick = ['--restart-delay=200ms', '--health-cmd=true', '--health-interval=100ms']
+    await skeinOk(node, 'service', 'create', '--detach', '--name=web', ...quick, ...ports, IMAGE)
+    for (const [protocol, holder] of Object.entries(holders)) {
+      const reason = `starting container failed: port ${PORT}/${protocol} on ${host}: is already in use`
+      await until(reason, async () => {
+        return (await skeinOk(node, 'service', 'ps', '--no-trunc', 'web')).includes(reason)
+      })
+      t.deepEqual(await swarm.running(node), [])
+      holder.close()
+    }
+    const [first] = await swarm.untilRunning(node, 1)
 
-  await skeinOk(node, 'service', 'update', '--detach', '--force', 'web')
-  await until('the port to pass to a successor', async () => {
-    return (await swarm.running(node)).some(({ ID }) => ID !== first?.ID)
-  })
-  t.true((await fetch(`http://${host}:${PORT}/`)).ok)
-})
+    await skeinOk(node, 'service', 'update', '--detach', '--force', 'web')
+    await until('the replacement task to take over the port', async () => {
+      return (await swarm.running(node)).some(({ ID }) => ID !== first?.ID)
+    })
+    t.true((await fetch(`http://${host}:${PORT}/`)).ok)
+  },
+)
 
-/** Sends a byte; what comes back, or nothing when the connection ends. */
+/** Sends a byte and returns the echo, or '' if the connection closes. */
 function echo(socket: Socket): Promise<string> {
   return new Promise((resolve, reject) => {
     socket.once('data', (bytes) => resolve(String(bytes))).once('close', () => resolve(''))
@@ -58,13 +61,13 @@ test.serial('600 connections stay open through a node without the replica (long)
   await swarm.start()
   await swarm.form(1)
   await swarm.loadImage()
-  const place = [`--constraint=node.id==${await nodeIdOf(manager)}`, `--publish=${PORT}:80`]
+  const flags = [`--constraint=node.id==${await nodeIdOf(manager)}`, `--publish=${PORT}:80`]
   const server = ['sh', '-c', 'exec nc -ll -p "${PORT:-80}" -e cat']
-  await skeinOk(manager, 'service', 'create', '--detach', ...place, IMAGE, ...server)
+  await skeinOk(manager, 'service', 'create', '--detach', ...flags, IMAGE, ...server)
   await swarm.untilRunning(manager, 1)
   using closing = new DisposableStack()
   const open = () => closing.adopt(connect(PORT, other.host), (socket) => socket.destroy())
-  await until('the port to answer', async () => (await echo(open())) === 'x')
+  await until('the port to respond', async () => (await echo(open())) === 'x')
   const sockets: Socket[] = []
   while (sockets.length < 600) {
     const socket = open()

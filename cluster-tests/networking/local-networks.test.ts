@@ -1,4 +1,4 @@
-/** Networks of one node, as users of the docker CLI make them, without a swarm and in one. */
+/** Tests node-local networks created with the docker CLI, both outside and inside a swarm. */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { needing } from '../../src/base/testing/needs.ts'
@@ -6,31 +6,31 @@ import { until } from '../../scripts/daemon-process.ts'
 import { docker } from '../harness/docker.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
-/** Serves what it is told under the name `store`. */
+/** Fetches the page from the host `store` and serves it. */
 const RELAY = `mkdir /tmp/w; until wget -qO /tmp/w/index.html http://store/; do sleep 0.1; done; exec httpd -f -p 80 -h /tmp/w`
 
 needing('docker', 'root', 'namespaces', 'nftables').serial(
-  'containers of one node find each other by name and answer on the host, also after a crash',
+  'containers on a node-local network resolve each other and publish ports, even after a crash',
   async (t) => {
     t.timeout(300_000)
     await using swarm = new TestSwarm(1, 96)
     await swarm.start()
     await swarm.loadImage()
     const node = swarm.node(0)
-    const ok = async (...words: readonly string[]): Promise<string> => {
-      const { code, stdout, stderr } = await docker(node, ...words)
-      t.is(code, 0, `docker ${words.join(' ')}\n${stdout}${stderr}\n${swarm.logs()}`)
+    const ok = async (...args: readonly string[]): Promise<string> => {
+      const { code, stdout, stderr } = await docker(node, ...args)
+      t.is(code, 0, `docker ${args.join(' ')}\n${stdout}${stderr}\n${swarm.logs()}`)
       return stdout.trim()
     }
-    const refusal = async (...words: readonly string[]): Promise<string> => {
-      const { code, stderr } = await docker(node, ...words)
-      t.not(code, 0, words.join(' '))
+    const failing = async (...args: readonly string[]): Promise<string> => {
+      const { code, stderr } = await docker(node, ...args)
+      t.not(code, 0, args.join(' '))
       return stderr
     }
-    const untilAnswer = (address: string, answer: string): Promise<unknown> => {
-      return until(`${address} says ${answer}`, async () => {
+    const untilResponse = (address: string, expected: string): Promise<unknown> => {
+      return until(`${address} to respond with ${expected}`, async () => {
         const reply = await fetch(`http://${address}/`).catch(() => undefined)
-        return (await reply?.text()) === answer
+        return (await reply?.text()) === expected
       })
     }
     await ok('network', 'create', '--label', 'a=b', 'front')
@@ -51,22 +51,22 @@ needing('docker', 'root', 'namespaces', 'nftables').serial(
       RELAY,
     )
     const port = (await ok('port', 'web', '80')).split('\n')[0]?.split(':').at(-1) ?? ''
-    await untilAnswer(`127.0.0.1:${port}`, 'replica db on unknown\n')
+    await untilResponse(`127.0.0.1:${port}`, 'replica db on unknown\n')
 
     const names = '{{range .Containers}}{{.Name}} {{end}}'
     t.deepEqual((await ok('network', 'inspect', '-f', names, 'front')).split(' ').toSorted(), [
       'db',
       'web',
     ])
-    t.regex(await refusal('network', 'rm', 'front'), /network front has active endpoints/)
+    t.regex(await failing('network', 'rm', 'front'), /network front has active endpoints/)
     t.regex(
-      await refusal('run', '-d', '--name', 'late', '-p', `${port}:80`, IMAGE),
+      await failing('run', '-d', '--name', 'late', '-p', `${port}:80`, IMAGE),
       /port is already allocated, by container web/,
     )
 
     await node.kill('SIGKILL')
     await node.start()
-    await untilAnswer(`127.0.0.1:${port}`, 'replica db on unknown\n')
+    await untilResponse(`127.0.0.1:${port}`, 'replica db on unknown\n')
 
     await ok('network', 'create', 'back')
     await ok('network', 'connect', '--alias', 'store', 'back', 'db')
@@ -84,7 +84,7 @@ needing('docker', 'root', 'namespaces', 'nftables').serial(
       '-c',
       RELAY,
     )
-    await untilAnswer(await ok('port', 'other', '80'), 'replica db on unknown\n')
+    await untilResponse(await ok('port', 'other', '80'), 'replica db on unknown\n')
     await ok('network', 'disconnect', 'back', 'db')
     t.is(await ok('network', 'inspect', '-f', names, 'back'), 'other')
     await ok('rm', '-f', 'web', 'other', 'db', 'late')
@@ -96,7 +96,7 @@ needing('docker', 'root', 'namespaces', 'nftables').serial(
 )
 
 needing('docker', 'root', 'namespaces', 'nftables').serial(
-  'a plain network takes services from any manager, as in 0.1.0, or containers, also without quorum',
+  'an unscoped network serves services from any manager, as in 0.1.0, or containers without a quorum',
   async (t) => {
     t.timeout(300_000)
     await using swarm = new TestSwarm(2, 96)
@@ -106,50 +106,51 @@ needing('docker', 'root', 'namespaces', 'nftables').serial(
       if (code !== 0) throw new Error(`${line}: ${stderr}`)
       return stdout.trim()
     }
-    const [here, there] = [on(0), on(1)]
-    await here('network create --label a=b early')
+    const [onFirst, onSecond] = [on(0), on(1)]
+    await onFirst('network create --label a=b early')
     await swarm.form(2)
     await swarm.loadImage()
-    for (const name of ['served', 'outer', 'spare', 'joined']) await here(`network create ${name}`)
-    const id = await here('network create taken')
-    await until('the other manager to know', () => there('network inspect taken'))
+    for (const name of ['served', 'outer', 'spare', 'joined'])
+      await onFirst(`network create ${name}`)
+    const id = await onFirst('network create taken')
+    await until('the other manager to see the network', () => onSecond('network inspect taken'))
 
     const stack = join(swarm.directory, 'stack.yml')
     const services = { web: { image: IMAGE, networks: ['outer'] } }
     writeFileSync(stack, JSON.stringify({ services, networks: { outer: { external: true } } }))
-    await there(`service create --detach --name web --network served ${IMAGE}`)
-    await here(`run --rm --network outer ${IMAGE} true`)
-    await here(`stack deploy -c ${stack} one`)
-    await there(`stack deploy -c ${stack} two`)
+    await onSecond(`service create --detach --name web --network served ${IMAGE}`)
+    await onFirst(`run --rm --network outer ${IMAGE} true`)
+    await onFirst(`stack deploy -c ${stack} one`)
+    await onSecond(`stack deploy -c ${stack} two`)
     await swarm.untilRunning(swarm.node(0), 3)
-    await here('service update --detach --network-add early web')
-    t.is(await here('network inspect -f {{.Scope}}{{.Labels.a}} early'), 'swarmb')
+    await onFirst('service update --detach --network-add early web')
+    t.is(await onFirst('network inspect -f {{.Scope}}{{.Labels.a}} early'), 'swarmb')
 
-    await here(`run -d --name db --network ${id} ${IMAGE}`)
-    await here('network connect joined db')
-    await t.throwsAsync(here(`create --network served ${IMAGE}`), {
+    await onFirst(`run -d --name db --network ${id} ${IMAGE}`)
+    await onFirst('network connect joined db')
+    await t.throwsAsync(onFirst(`create --network served ${IMAGE}`), {
       message: /already used by services/,
     })
-    await t.throwsAsync(here(`service create --detach --network taken ${IMAGE}`), {
+    await t.throwsAsync(onFirst(`service create --detach --network taken ${IMAGE}`), {
       message: /already used by containers/,
     })
-    await t.throwsAsync(here('network rm taken'), { message: /active endpoints/ })
+    await t.throwsAsync(onFirst('network rm taken'), { message: /active endpoints/ })
     t.is(
-      await here('network ls -f name=taken --format {{.ID}}{{.Scope}}'),
+      await onFirst('network ls -f name=taken --format {{.ID}}{{.Scope}}'),
       `${id.slice(0, 12)}swarm`,
     )
-    await here('rm -f db')
-    await here('network rm taken')
-    t.is(await here('network ls -q -f name=taken'), '')
+    await onFirst('rm -f db')
+    await onFirst('network rm taken')
+    t.is(await onFirst('network ls -q -f name=taken'), '')
 
     await swarm.node(1).kill('SIGKILL')
-    await here('network create alone')
+    await onFirst('network create alone')
     for (const name of ['spare', 'alone']) {
-      await here(`run -d --name on-${name} --network ${name} ${IMAGE}`)
-      const ask = `run --rm --network ${name} ${IMAGE} wget -qO- http://on-${name}/`
-      t.regex(await until('an answer', () => here(ask)), /^replica /)
+      await onFirst(`run -d --name on-${name} --network ${name} ${IMAGE}`)
+      const command = `run --rm --network ${name} ${IMAGE} wget -qO- http://on-${name}/`
+      t.regex(await until('a response', () => onFirst(command)), /^replica /)
     }
-    await here('rm -f on-alone')
-    await here('network rm alone')
+    await onFirst('rm -f on-alone')
+    await onFirst('network rm alone')
   },
 )
