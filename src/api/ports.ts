@@ -188,7 +188,7 @@ export interface LinkState {
    * Addresses of two machines that share the node's identity because one has a copy of the other's
    * disk.
    */
-  readonly twins?: readonly string[] | undefined
+  readonly duplicateAddresses?: readonly string[] | undefined
 }
 
 /** Controls this node's membership. The requester of a change is recorded in the audit log. */

@@ -17,7 +17,7 @@ import { hostPortText, buildMultiaddr, parseHostPort } from '../mesh/addresses.t
 import type { MeshHost } from '../mesh/mesh.ts'
 import { servePathProbes } from '../mesh/links/path-probe.ts'
 import { RaftTransport } from '../mesh/raft/raft-transport.ts'
-import { SiteFeed } from '../mesh/raft/site-relay.ts'
+import { SiteRelay } from '../mesh/raft/site-relay.ts'
 import { Raft } from '../raft/index.ts'
 import { StoreStateMachine } from '../store/state-machine.ts'
 import type { Origin } from '../store/audit/audit-event.ts'
@@ -197,11 +197,11 @@ export class SwarmMember {
     const proofs = new ManagerProofs({ store, mesh, clock, log }, options.record)
     const siteOf = relayedSites({ store, formats }, nodeId)
     const mayLead = (id: string) => !proofs.isRequired || proofs.isManager(id)
-    const siteRelay = new SiteFeed({ mesh, clock, log, siteOf, mayLead })
+    const siteRelay = new SiteRelay({ mesh, clock, log, siteOf, mayLead })
     const term = (): number => raft.term
     const histories = new HistoryWatch({ store, formats, clock, term })
     const transport = new AuthorityGate({
-      transport: new FormatGate(new RaftTransport({ mesh, log, feed: siteRelay }), formats),
+      transport: new FormatGate(new RaftTransport({ mesh, log, relay: siteRelay }), formats),
       proofs,
       formats,
       histories,

@@ -247,7 +247,12 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
 
   linkState(nodeId: string): PeerState | undefined {
     const peer = this.member?.mesh.peers().find((candidate) => candidate.nodeId === nodeId)
-    return peer && { ...peer, twins: peer.twins ?? this.member?.duplicates.locationsOf(nodeId) }
+    return (
+      peer && {
+        ...peer,
+        duplicateAddresses: peer.duplicateAddresses ?? this.member?.duplicates.locationsOf(nodeId),
+      }
+    )
   }
 
   /** Stops everything except the containers, for daemon shutdown. */

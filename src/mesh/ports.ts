@@ -43,7 +43,7 @@ export interface PeerState {
    * The addresses of two machines that are both running as this member, if that has been detected
    * (`duplicate-identity.ts`).
    */
-  readonly twins?: readonly string[] | undefined
+  readonly duplicateAddresses?: readonly string[] | undefined
 }
 
 export interface RequestOptions {

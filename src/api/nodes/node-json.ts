@@ -44,9 +44,11 @@ export function nodeJson(node: Node, context: NodeJsonContext): object {
 }
 
 /** Explains why a live node has no link, or no stable one, and what to do about it. */
-export function linkProblem({ foreignVersion, twins }: LinkState = {}): string | undefined {
+export function linkProblem({ foreignVersion, duplicateAddresses }: LinkState = {}):
+  | string
+  | undefined {
   return foreignVersion === undefined
-    ? twins && duplicateIdentityText(twins)
+    ? duplicateAddresses && duplicateIdentityText(duplicateAddresses)
     : protocolMismatchText(foreignVersion)
 }
 

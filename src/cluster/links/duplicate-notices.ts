@@ -46,7 +46,7 @@ export class DuplicateNotices {
   }
 
   /** Never rejects. */
-  async #broadcast({ nodeId, twins: duplicates }: PeerState): Promise<void> {
+  async #broadcast({ nodeId, duplicateAddresses: duplicates }: PeerState): Promise<void> {
     const { mesh, clock } = this.#components
     if (duplicates === undefined || !this.#isManager(mesh.self.nodeId)) return
     const nowMs = clock.monotonicMs()

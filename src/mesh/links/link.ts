@@ -155,7 +155,7 @@ export class Link {
       meteredMs: this.meteredMs,
       format: this.#format,
       foreignVersion: this.#foreignVersion,
-      twins: this.#duplicates.duplicateAddresses(this.#components.clock.monotonicMs()),
+      duplicateAddresses: this.#duplicates.duplicateAddresses(this.#components.clock.monotonicMs()),
     }
   }
 

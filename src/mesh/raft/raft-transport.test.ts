@@ -1,4 +1,4 @@
-/* Raft's transport between real meshes. */
+/* Tests Raft's transport between real meshes. */
 import test from 'ava'
 import { until } from '../../base/testing/until.ts'
 import { SwarmError } from '../../base/errors.ts'
@@ -41,7 +41,7 @@ async function pair(format = 1): Promise<[MeshHost, MeshHost]> {
   return meshes
 }
 
-function plain(bytes: Uint8Array | undefined): string | undefined {
+function toBase64(bytes: Uint8Array | undefined): string | undefined {
   return bytes === undefined ? undefined : Buffer.from(bytes).toString('base64')
 }
 
@@ -54,82 +54,84 @@ function heartbeat(commit: number): HeartbeatRequest {
 }
 
 test.serial(
-  'messages arrive in order and unchanged, large appends and compressed ones too',
+  'messages arrive in order and unchanged, including large and compressed appends',
   async (t) => {
     const [a, b] = await pair(2)
     await using _a = a
     await using _b = b
-    const far = receiver()
-    transport(b).start(far.handler)
-    const near = transport(a)
-    near.start(receiver().handler)
+    const remote = receiver()
+    transport(b).start(remote.handler)
+    const local = transport(a)
+    local.start(receiver().handler)
     const messages = Array.from({ length: 200 }, (_, index) => {
       const size = index % 50 === 0 ? 200_000 : 3_000
       const data = index % 3 === 0 ? new Uint8Array(size).fill(index) : systemRandom.bytes(size)
       return append(index, [{ index: index + 1, term: 3, type: 'normal', data }])
     })
-    near.send(b.self.nodeId, messages)
-    await until(() => far.messages.length === messages.length)
-    for (const [index, { from, message }] of far.messages.entries()) {
+    local.send(b.self.nodeId, messages)
+    await until(() => remote.messages.length === messages.length)
+    for (const [index, { from, message }] of remote.messages.entries()) {
       t.is(from, a.self.nodeId)
       const sent = messages[index]
       const got = message.type === 'app' ? message : undefined
       t.is(got?.index, sent?.index)
-      t.deepEqual(plain(got?.entries[0]?.data), plain(sent?.entries[0]?.data))
+      t.deepEqual(toBase64(got?.entries[0]?.data), toBase64(sent?.entries[0]?.data))
     }
   },
 )
 
-test.serial('heartbeats that wait are replaced by the newest', async (t) => {
+test.serial('queued heartbeats are replaced by the newest', async (t) => {
   const [a, b] = await pair()
   await using _a = a
   await using _b = b
-  const far = receiver()
-  transport(b).start(far.handler)
-  const near = transport(a)
-  near.start(receiver().handler)
-  for (let commit = 0; commit < 100; commit += 1) near.send(b.self.nodeId, [heartbeat(commit)])
-  await until(() => far.messages.length > 0)
+  const remote = receiver()
+  transport(b).start(remote.handler)
+  const local = transport(a)
+  local.start(receiver().handler)
+  for (let commit = 0; commit < 100; commit += 1) local.send(b.self.nodeId, [heartbeat(commit)])
+  await until(() => remote.messages.length > 0)
   t.deepEqual(
-    far.messages.map(({ message }) => message),
+    remote.messages.map(({ message }) => message),
     [heartbeat(99)],
   )
 })
 
-test.serial('a heartbeat is not behind a snapshot that goes at the same time', async (t) => {
+test.serial('a heartbeat is not blocked by a concurrent snapshot', async (t) => {
   const [a, b] = await pair()
   await using _a = a
   await using _b = b
-  const far = receiver()
+  const remote = receiver()
   const gate = Promise.withResolvers<void>()
-  far.onSnapshot = async (transfer) => {
+  remote.onSnapshot = async (transfer) => {
     await gate.promise
     for await (const _chunk of contentOf(transfer));
   }
-  transport(b).start(far.handler)
-  const near = transport(a)
-  near.start(receiver().handler)
+  transport(b).start(remote.handler)
+  const local = transport(a)
+  local.start(receiver().handler)
   const chunks = Array.from({ length: 128 }, () => new Uint8Array(65_536))
   const { signal } = new AbortController()
-  const sending = near.sendSnapshot(b.self.nodeId, sampleTransfer(chunks, 128 * 65_536), { signal })
-  near.send(b.self.nodeId, [heartbeat(5)])
-  await until(() => far.messages.length === 1)
+  const sending = local.sendSnapshot(b.self.nodeId, sampleTransfer(chunks, 128 * 65_536), {
+    signal,
+  })
+  local.send(b.self.nodeId, [heartbeat(5)])
+  await until(() => remote.messages.length === 1)
   gate.resolve()
   await sending
   t.pass()
 })
 
 test.serial(
-  'a snapshot arrives whole with its description, and resolves when it is stored',
+  'a snapshot arrives intact with its metadata, and the send resolves once it is stored',
   async (t) => {
     const [a, b] = await pair()
     await using _a = a
     await using _b = b
-    const far = receiver()
+    const remote = receiver()
     const content = Buffer.from(systemRandom.bytes(300_000))
     const sent = sampleTransfer([content.subarray(0, 1), content.subarray(1)], content.length)
     let stored = false
-    far.onSnapshot = async (transfer) => {
+    remote.onSnapshot = async (transfer) => {
       const chunks: Uint8Array[] = []
       for await (const chunk of contentOf(transfer)) chunks.push(chunk)
       t.true(Buffer.concat(chunks).equals(content))
@@ -138,90 +140,90 @@ test.serial(
       t.is(Buffer.from(transfer.membership).toString(), 'members')
       stored = true
     }
-    transport(b).start(far.handler)
-    const near = transport(a)
-    near.start(receiver().handler)
-    await near.sendSnapshot(b.self.nodeId, sent, { signal: new AbortController().signal })
+    transport(b).start(remote.handler)
+    const local = transport(a)
+    local.start(receiver().handler)
+    await local.sendSnapshot(b.self.nodeId, sent, { signal: new AbortController().signal })
     t.true(stored)
   },
 )
 
 test.serial(
-  'content begins where the receiver wants it, and one that wants none gets none',
+  'the content starts at the receiver’s offset, and is skipped if none is requested',
   async (t) => {
     const [a, b] = await pair()
     await using _a = a
     await using _b = b
-    const far = receiver()
+    const remote = receiver()
     const content = Buffer.from(systemRandom.bytes(700_000))
     const sent = sampleTransfer([content])
-    const asked: number[] = []
+    const offsets: number[] = []
     const read = (offset: number) => {
-      asked.push(offset)
+      offsets.push(offset)
       return sent.read(offset)
     }
-    let wanted: number | undefined = 600_001
-    far.onSnapshot = async (transfer) => {
-      if (wanted === undefined) return
+    let startOffset: number | undefined = 600_001
+    remote.onSnapshot = async (transfer) => {
+      if (startOffset === undefined) return
       const chunks: Uint8Array[] = []
-      for await (const chunk of contentOf(transfer, wanted)) chunks.push(chunk)
-      t.true(Buffer.concat(chunks).equals(content.subarray(wanted)))
+      for await (const chunk of contentOf(transfer, startOffset)) chunks.push(chunk)
+      t.true(Buffer.concat(chunks).equals(content.subarray(startOffset)))
     }
-    transport(b).start(far.handler)
-    const near = transport(a)
-    near.start(receiver().handler)
+    transport(b).start(remote.handler)
+    const local = transport(a)
+    local.start(receiver().handler)
     const { signal } = new AbortController()
-    for (wanted of [600_001, 700_000, undefined]) {
-      await near.sendSnapshot(b.self.nodeId, { ...sent, read }, { signal })
+    for (startOffset of [600_001, 700_000, undefined]) {
+      await local.sendSnapshot(b.self.nodeId, { ...sent, read }, { signal })
     }
-    t.deepEqual(asked, [600_001, 700_000])
+    t.deepEqual(offsets, [600_001, 700_000])
   },
 )
 
-test.serial('a snapshot that is cut short, refused or withdrawn rejects', async (t) => {
+test.serial('sending a snapshot fails if it is truncated, rejected or aborted', async (t) => {
   const [a, b] = await pair()
   await using _a = a
   await using _b = b
-  const far = receiver()
-  far.onSnapshot = async (transfer) => {
+  const remote = receiver()
+  remote.onSnapshot = async (transfer) => {
     for await (const _chunk of contentOf(transfer));
   }
-  transport(b).start(far.handler)
-  const near = transport(a)
-  near.start(receiver().handler)
+  transport(b).start(remote.handler)
+  const local = transport(a)
+  local.start(receiver().handler)
   const send = (transfer: SnapshotTransfer, signal = new AbortController().signal) =>
-    failure(near.sendSnapshot(b.self.nodeId, transfer, { signal }))
-  const cut = sampleTransfer([new Uint8Array(10)])
+    failure(local.sendSnapshot(b.self.nodeId, transfer, { signal }))
+  const truncated = sampleTransfer([new Uint8Array(10)])
   const read = async function* read(offset: number) {
-    for await (const chunk of cut.read(offset)) yield chunk.subarray(1)
+    for await (const chunk of truncated.read(offset)) yield chunk.subarray(1)
   }
-  t.is((await send({ ...cut, read })).code, 'UNAVAILABLE')
-  far.onSnapshot = () => Promise.reject(new SwarmError('STORAGE_FULL', 'disk: full'))
+  t.is((await send({ ...truncated, read })).code, 'UNAVAILABLE')
+  remote.onSnapshot = () => Promise.reject(new SwarmError('STORAGE_FULL', 'disk: full'))
   t.is((await send(sampleTransfer([new Uint8Array(10)], 10))).code, 'STORAGE_FULL')
-  far.onSnapshot = () => new Promise(() => {})
+  remote.onSnapshot = () => new Promise(() => {})
   const controller = new AbortController()
-  const withdrawn = send(sampleTransfer([new Uint8Array(10)], 10), controller.signal)
+  const aborted = send(sampleTransfer([new Uint8Array(10)], 10), controller.signal)
   setImmediate(() => controller.abort())
-  t.truthy((await withdrawn).code)
+  t.truthy((await aborted).code)
 })
 
-test.serial('a peer whose process ends is reported as closed', async (t) => {
+test.serial('a peer whose process exits is reported as closed', async (t) => {
   const [a, b] = await pair()
   await using _a = a
-  const near = receiver()
-  transport(a).start(near.handler)
+  const local = receiver()
+  transport(a).start(local.handler)
   await b.close()
-  // More than once when it is dialled again before it has stopped listening.
-  await until(() => near.lost.length > 0)
-  t.deepEqual(near.lost[0], { peer: b.self.nodeId, reason: 'closed' })
+  // The loss is reported more than once if the peer is redialled before it stops listening.
+  await until(() => local.lost.length > 0)
+  t.deepEqual(local.lost[0], { peer: b.self.nodeId, reason: 'closed' })
 })
 
-test.serial('what is sent to an unreachable peer is dropped without an error', async (t) => {
+test.serial('messages to an unreachable peer are dropped without an error', async (t) => {
   await using a = await loopbackMesh()
-  const near = transport(a)
-  near.start(receiver().handler)
-  near.send('nobody', [heartbeat(1), append(0, [])])
-  await near.close()
-  near.send('nobody', [heartbeat(1)])
+  const local = transport(a)
+  local.start(receiver().handler)
+  local.send('nobody', [heartbeat(1), append(0, [])])
+  await local.close()
+  local.send('nobody', [heartbeat(1)])
   t.pass()
 })

@@ -1,12 +1,10 @@
 /**
- * Raft's transport over the mesh. Messages go on the raft stream, which carries nothing else; a
- * snapshot goes on a stream of its own, so that no heartbeat waits behind it. Server ids are node
- * ids.
+ * Raft's transport over the mesh. Messages use the dedicated Raft stream. Each snapshot gets its
+ * own stream, so that no heartbeat is queued behind it. Server IDs are node IDs.
  *
- * What one turn has for one peer is packed into frames of at most 64 KiB; heartbeats that wait for
- * a clogged stream are replaced by newer ones. To members far away, who mostly have thin lines,
- * frames go compressed. A dropped frame is what Raft expects of a network:
- * it repeats what is not acknowledged.
+ * The messages for one peer are batched into frames of at most 64 KiB, and a heartbeat queued on a
+ * congested stream is replaced by a newer one. Frames to distant members, which usually have low
+ * bandwidth, are compressed. Dropping a frame is safe because Raft resends anything unacknowledged.
  */
 import { zstdCompressSync, zstdDecompressSync } from 'node:zlib'
 import { assert } from '../../base/assert.ts'
@@ -24,57 +22,57 @@ import type { TransportHandler } from '../../raft/runtime/ports.ts'
 import type { RaftLane } from '../mesh.ts'
 import type { Duplex, Mesh } from '../ports.ts'
 import { RAFT_FRAME_BYTES_MAX } from '../links/session.ts'
-import { FEED_FIRST_BYTE, type SiteFeed } from './site-relay.ts'
+import { RELAY_FIRST_BYTE, type SiteRelay } from './site-relay.ts'
 
 /** Name of the stream that carries a snapshot. */
 const SNAPSHOT_STREAM = 'raft.snapshot'
-/** Entries of several messages share a frame up to this size. */
+/** Maximum size of a frame that batches several messages. */
 const RAFT_BATCH_BYTES_MAX = 64 * 1024
 /**
- * Time in which a peer must begin to take a snapshot; how long the whole takes is the caller's
- * signal.
+ * Timeout for a peer to accept a snapshot stream. The caller's signal limits the whole transfer.
  */
 const SNAPSHOT_OPEN_TIMEOUT_MS = 5_000
 
-/** Frames that are worth compressing for a long line. */
-const PACKED_BYTES_MIN = 512
-/** Of zstd's magic number; no frame of Raft's begins so (`raft/runtime/wire/codec.ts`). */
-const PACKED_FIRST_BYTE = 0x28
+/** Minimum size of a frame that is worth compressing. */
+const COMPRESS_BYTES_MIN = 512
+/**
+ * First byte of zstd's magic number. No Raft frame starts with it (`raft/runtime/wire/codec.ts`).
+ */
+const ZSTD_FIRST_BYTE = 0x28
 
-/** The receiver's first bytes on a snapshot's stream: an offset, big-endian. */
+/** Size of the big-endian offset that the receiver sends first on a snapshot stream. */
 const OFFSET_BYTES = 8
 
-/** What is counted for a message besides its entries, generously. */
+/** Generous estimates of the encoding overhead of a message and of an entry. */
 const MESSAGE_OVERHEAD_BYTES = 128
 const ENTRY_OVERHEAD_BYTES = 24
 
-/** What the transport is built from. */
 interface RaftTransportComponents {
   readonly mesh: Pick<Mesh, 'openStream' | 'handleStream'> & { readonly raft: RaftLane }
   readonly log: Logger
-  /** Absent: every member is sent everything. */
-  readonly feed?: SiteFeed
+  /** Without a site relay, every member is sent every append directly. */
+  readonly relay?: SiteRelay
 }
 
-/** Moves Raft's messages between the members of the mesh. */
+/** Carries Raft's messages between the members of the mesh. */
 export class RaftTransport implements Transport {
   readonly #mesh: RaftTransportComponents['mesh']
   readonly #log: Logger
-  readonly #feed: SiteFeed | undefined
+  readonly #relay: SiteRelay | undefined
   #handler: TransportHandler | undefined
   #status: 'new' | 'started' | 'closed' = 'new'
 
   constructor(components: RaftTransportComponents) {
     this.#mesh = components.mesh
-    this.#feed = components.feed
+    this.#relay = components.relay
     this.#log = components.log.child({ component: 'raft-transport' })
   }
 
   start(handler: TransportHandler): void {
-    assert(this.#status === 'new', 'a raft transport starts once')
+    assert(this.#status === 'new', 'a raft transport can only be started once')
     this.#status = 'started'
     this.#handler = handler
-    this.#feed?.start((from, message) => this.#handler?.onMessage(from, message))
+    this.#relay?.start((from, message) => this.#handler?.onMessage(from, message))
     this.#mesh.raft.setReceiver({
       onFrame: (from, body) => this.#onFrame(from, body),
       onLost: (peer, reason) => handler.onUnreachable(peer, reason),
@@ -87,19 +85,22 @@ export class RaftTransport implements Transport {
     let batch: Message[] = []
     let batchBytes = 0
     for (const message of messages) {
-      const bytes = sizeOf(message)
+      const bytes = estimateSize(message)
       if (isHeartbeat(message)) {
         this.#mesh.raft.sendLatest(to, message.type, encodeMessages([message]))
         continue
       }
-      const fed = this.#feed?.frameFor(to, message)
-      if (batch.length > 0 && (fed !== undefined || batchBytes + bytes > RAFT_BATCH_BYTES_MAX)) {
+      const relayFrame = this.#relay?.frameFor(to, message)
+      if (
+        batch.length > 0 &&
+        (relayFrame !== undefined || batchBytes + bytes > RAFT_BATCH_BYTES_MAX)
+      ) {
         this.#sendBatch(to, batch)
         batch = []
         batchBytes = 0
       }
-      if (fed !== undefined) {
-        this.#mesh.raft.send(to, packed(fed))
+      if (relayFrame !== undefined) {
+        this.#mesh.raft.send(to, compress(relayFrame))
         continue
       }
       batch.push(message)
@@ -119,18 +120,18 @@ export class RaftTransport implements Transport {
       signal: options.signal,
     })
     const onAbort = (): void => {
-      stream.abort(new SwarmError('ABORTED', `snapshot to node ${to}: withdrawn`))
+      stream.abort(new SwarmError('ABORTED', `snapshot to node ${to}: aborted`))
     }
     options.signal.addEventListener('abort', onAbort, { once: true })
     if (options.signal.aborted) onAbort()
     try {
-      const answers = stream.source[Symbol.asyncIterator]()
-      const offset = await wantedOffset(answers)
+      const responses = stream.source[Symbol.asyncIterator]()
+      const offset = await readOffset(responses)
       if (offset !== undefined) {
         for await (const chunk of transfer.read(offset)) await stream.write(chunk)
       }
       await stream.end()
-      if (offset !== undefined) await untilStored(answers)
+      if (offset !== undefined) await waitUntilStored(responses)
     } catch (error) {
       stream.abort(error instanceof Error ? error : new Error(errorText(error)))
       throw error
@@ -146,14 +147,14 @@ export class RaftTransport implements Transport {
   close(): Promise<void> {
     if (this.#status === 'started') this.#mesh.raft.setReceiver(undefined)
     this.#status = 'closed'
-    this.#feed?.close()
+    this.#relay?.close()
     this.#handler = undefined
     return Promise.resolve()
   }
 
   #sendBatch(to: string, messages: readonly Message[]): void {
     const plain = encodeMessages(messages)
-    const frame = this.#mesh.raft.shouldCompress(to) ? packed(plain) : plain
+    const frame = this.#mesh.raft.shouldCompress(to) ? compress(plain) : plain
     if (frame.length > RAFT_FRAME_BYTES_MAX) {
       this.#log.error({ to, sizeBytes: frame.length }, 'raft message is too large and was dropped')
       return
@@ -162,13 +163,13 @@ export class RaftTransport implements Transport {
   }
 
   #onFrame(from: string, body: Uint8Array): void {
-    // Entries live on in the log: a copy keeps the socket's buffers from living on with them.
-    const frame = unpacked(body)
-    if (this.#feed !== undefined && frame[0] === FEED_FIRST_BYTE) {
-      this.#feed.onFrame(from, frame)
+    // Entries stay in the log, so copy the frame to avoid keeping the socket's buffers alive.
+    const frame = decompress(body)
+    if (this.#relay !== undefined && frame[0] === RELAY_FIRST_BYTE) {
+      this.#relay.onFrame(from, frame)
       return
     }
-    const receiver = this.#feed ?? this.#handler
+    const receiver = this.#relay ?? this.#handler
     for (const message of decodeMessages(frame)) receiver?.onMessage(from, message)
   }
 
@@ -181,18 +182,21 @@ export class RaftTransport implements Transport {
       throw new SwarmError('INVALID_ARGUMENT', 'snapshot: malformed header')
     }
     const offer = decodeTransferHeader(header)
-    await handler.onSnapshot(stream.nodeId, { ...offer, read: (offset) => content(stream, offset) })
+    await handler.onSnapshot(stream.nodeId, {
+      ...offer,
+      read: (offset) => readContent(stream, offset),
+    })
   }
 }
 
 /**
- * The first that comes back: where the receiver wants the content to begin. `undefined` when it
- * ends its half at once, because it needs nothing.
+ * Reads the offset at which the receiver wants the content to start. Returns undefined if the
+ * receiver closes its side immediately because it needs nothing.
  */
-async function wantedOffset(answers: AsyncIterator<Uint8Array>): Promise<number | undefined> {
+async function readOffset(responses: AsyncIterator<Uint8Array>): Promise<number | undefined> {
   let bytes = new Uint8Array()
   while (bytes.length < OFFSET_BYTES) {
-    const step = await answers.next()
+    const step = await responses.next()
     if (step.done === true) break
     bytes = Buffer.concat([bytes, step.value])
   }
@@ -201,38 +205,44 @@ async function wantedOffset(answers: AsyncIterator<Uint8Array>): Promise<number 
   return Number(new DataView(bytes.buffer, bytes.byteOffset).getBigUint64(0))
 }
 
-/** The far side ends its half when the snapshot is stored, and fails the stream when it is not. */
-async function untilStored(answers: AsyncIterator<Uint8Array>): Promise<void> {
-  const step = await answers.next()
+/**
+ * Waits for the receiver to close its side, which means stored. On failure it resets the stream.
+ */
+async function waitUntilStored(responses: AsyncIterator<Uint8Array>): Promise<void> {
+  const step = await responses.next()
   if (step.done === true) return
-  throw new SwarmError('INTERNAL', `snapshot: ${step.value.length} bytes came back`)
+  throw new SwarmError('INTERNAL', `snapshot: received ${step.value.length} unexpected bytes`)
 }
 
 /**
- * Asks for the content from `offset` on.
- * @yields what comes
+ * Requests the snapshot's content from `offset` onwards.
+ * @yields the chunks as they arrive
  */
-async function* content(stream: Duplex, offset: number): AsyncGenerator<Uint8Array> {
+async function* readContent(stream: Duplex, offset: number): AsyncGenerator<Uint8Array> {
   const body = new Uint8Array(OFFSET_BYTES)
   new DataView(body.buffer).setBigUint64(0, BigInt(offset))
   await stream.write(body)
   yield* stream.source
 }
 
-/** As it is when that is no longer. */
-function packed(frame: Uint8Array): Uint8Array {
-  if (frame.length < PACKED_BYTES_MIN) return frame
-  const shorter = zstdCompressSync(frame)
-  return shorter.length < frame.length ? shorter : frame
+/** Compresses the frame, unless that would not make it smaller. */
+function compress(frame: Uint8Array): Uint8Array {
+  if (frame.length < COMPRESS_BYTES_MIN) return frame
+  const compressed = zstdCompressSync(frame)
+  return compressed.length < frame.length ? compressed : frame
 }
 
-/** A copy: zlib, too, gives a part of a larger buffer. @throws INVALID_ARGUMENT */
-function unpacked(body: Uint8Array): Uint8Array {
-  if (body[0] !== PACKED_FIRST_BYTE) return new Uint8Array(body)
+/**
+ * Decompresses the frame if necessary. Always copies, because zlib also returns a view of a larger
+ * buffer.
+ * @throws INVALID_ARGUMENT
+ */
+function decompress(body: Uint8Array): Uint8Array {
+  if (body[0] !== ZSTD_FIRST_BYTE) return new Uint8Array(body)
   try {
     return new Uint8Array(zstdDecompressSync(body, { maxOutputLength: RAFT_FRAME_BYTES_MAX }))
   } catch (cause) {
-    throw new SwarmError('INVALID_ARGUMENT', 'raft frame: is damaged', { cause })
+    throw new SwarmError('INVALID_ARGUMENT', 'raft frame: corrupt compressed data', { cause })
   }
 }
 
@@ -240,7 +250,7 @@ function isHeartbeat(message: Message): boolean {
   return message.type === 'heartbeat' || message.type === 'heartbeatResp'
 }
 
-function sizeOf(message: Message): number {
+function estimateSize(message: Message): number {
   if (message.type !== 'app' && message.type !== 'prop') return MESSAGE_OVERHEAD_BYTES
   let size = MESSAGE_OVERHEAD_BYTES
   for (const entry of message.entries) size += ENTRY_OVERHEAD_BYTES + entry.data.length

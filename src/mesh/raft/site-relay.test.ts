@@ -1,4 +1,7 @@
-/* A leader and three workers of one site, on real meshes. The first worker is due each append first. */
+/*
+ * Tests a leader and three workers of one site over real meshes. Each append is sent to the first
+ * worker first.
+ */
 import test, { type ExecutionContext } from 'ava'
 import { systemRandom } from '../../base/random.ts'
 import { until } from '../../base/testing/until.ts'
@@ -8,7 +11,7 @@ import { INFLIGHT_BYTES_MAX } from '../../raft/runtime/options.ts'
 import { AppendCache } from './append-cache.ts'
 import type { MeshHost } from '../mesh.ts'
 import { RaftTransport } from './raft-transport.ts'
-import { FEED_METHOD, SiteFeed } from './site-relay.ts'
+import { RELAY_FETCH_METHOD, SiteRelay } from './site-relay.ts'
 import { components, connectAll, connected, loopbackMesh } from '../testing/swarm.ts'
 
 function append(index: number, sizeBytes = 1_000): AppendRequest {
@@ -17,11 +20,11 @@ function append(index: number, sizeBytes = 1_000): AppendRequest {
   return { type: 'app', from: 1, to: 2, term: 3, logTerm: 3, index, commit: index, entries }
 }
 
-/** A mesh with a feed, and what Raft would be given there. */
+/** Adds a site relay to a mesh and records the messages that Raft would receive. */
 function member(mesh: MeshHost, leader: MeshHost) {
   const mayLead = (nodeId: string) => nodeId === leader.self.nodeId
-  const feed = new SiteFeed({ ...components, mesh, siteOf: () => 'buoy', mayLead })
-  const transport = new RaftTransport({ ...components, mesh, feed })
+  const siteRelay = new SiteRelay({ ...components, mesh, siteOf: () => 'buoy', mayLead })
+  const transport = new RaftTransport({ ...components, mesh, relay: siteRelay })
   const got: (readonly [from: string, Message])[] = []
   transport.start({
     onMessage: (from, message) => got.push([from, message]),
@@ -37,64 +40,68 @@ async function site(t: ExecutionContext) {
   t.teardown(() => Promise.all(meshes.map((mesh) => mesh.close())))
   connectAll(meshes)
   await connected(meshes)
-  const [head, feeder, second, third] = meshes
-  const leader = member(head, head)
-  const workers = [member(second, head), member(third, head)] as const
-  /** Sends to all, and checks what the second and third worker get. */
+  const [leaderMesh, relay, second, third] = meshes
+  const leader = member(leaderMesh, leaderMesh)
+  const workers = [member(second, leaderMesh), member(third, leaderMesh)] as const
+  /** Sends to all workers and checks what the second and third receive. */
   const replicate = async (...messages: readonly Message[]): Promise<void> => {
     for (const { self } of meshes.slice(1)) leader.transport.send(self.nodeId, messages)
     await until(() => workers.every(({ got }) => got.length >= messages.length))
-    const wanted = messages.map((message) => [leader.id, message])
-    for (const { got } of workers) t.deepEqual(got.splice(0), wanted)
+    const expected = messages.map((message) => [leader.id, message])
+    for (const { got } of workers) t.deepEqual(got.splice(0), expected)
   }
-  return { head, feeder, workers, replicate }
+  return { head: leaderMesh, relay, workers, replicate }
 }
 
-test('fed appends come as the leader sent them, and small ones do not overtake', async (t) => {
-  const { head, feeder, replicate } = await site(t)
-  member(feeder, head)
+test('relayed appends arrive as the leader sent them, and small ones do not overtake them', async (t) => {
+  const { head: leaderMesh, relay, replicate } = await site(t)
+  member(relay, leaderMesh)
   await replicate(append(1), append(2, 5), append(3), { ...append(4), entries: [] })
 })
 
-const MISDEEDS: Readonly<Record<string, (feeder: MeshHost) => Promise<unknown>>> = {
+const FAILURES: Readonly<Record<string, (relay: MeshHost) => Promise<unknown>>> = {
   'forges entries': () => Promise.resolve(encodeMessages([append(1)])),
   'never answers': () => new Promise(() => {}),
-  dies: (feeder) => feeder.close(),
+  dies: (relay) => relay.close(),
 }
 
-for (const [misdeed, answer] of Object.entries(MISDEEDS)) {
-  test(`the leader stands in for a feeder that ${misdeed}, and names another`, async (t) => {
-    const { feeder, replicate } = await site(t)
-    const asked = new Set<string>()
-    feeder.handle(FEED_METHOD, (body) => {
-      asked.add(JSON.stringify(body))
-      return answer(feeder)
+for (const [failure, respond] of Object.entries(FAILURES)) {
+  test(`the leader takes over from a relay that ${failure}, and picks another`, async (t) => {
+    const { relay, replicate } = await site(t)
+    const requests = new Set<string>()
+    relay.handle(RELAY_FETCH_METHOD, (body) => {
+      requests.add(JSON.stringify(body))
+      return respond(relay)
     })
     await replicate(append(1), append(2, 5))
     await replicate(append(3))
-    t.is(asked.size, 1, 'it is asked for the first append alone')
+    t.is(requests.size, 1, 'the faulty relay is asked only for the first append')
   })
 }
 
 test('a worker cannot make another one fetch entries, or send any as the leader', async (t) => {
-  const { head, feeder, workers } = await site(t)
-  const captured = member(feeder, head)
+  const { head: leaderMesh, relay, workers } = await site(t)
+  const rogue = member(relay, leaderMesh)
   const [large, small] = [append(1), append(2, 5)]
-  for (const { id } of workers) captured.transport.send(id, [large, small])
+  for (const { id } of workers) rogue.transport.send(id, [large, small])
   const [whole, referred] = workers
   await until(() => whole.got.length === 2 && referred.got.length > 0)
-  t.deepEqual(whole.got[0], [captured.id, large], 'under its own name, which the gate refuses')
-  t.deepEqual(referred.got, [[captured.id, small]])
+  t.deepEqual(
+    whole.got[0],
+    [rogue.id, large],
+    'attributed to the worker itself, which the gate rejects',
+  )
+  t.deepEqual(referred.got, [[rogue.id, small]])
 })
 
-test('a shelf hands over what comes later, and forgets the oldest when it is full', async (t) => {
+test('the cache delivers a later append to its waiter, and evicts the oldest when full', async (t) => {
   const bytes = Uint8Array.of(1)
   const { digest } = new AppendCache().put(bytes)
-  const shelf = new AppendCache()
-  const arrival = shelf.waitFor(digest, new AbortController().signal)
-  shelf.put(Uint8Array.of(2))
-  shelf.put(bytes)
+  const cache = new AppendCache()
+  const arrival = cache.waitFor(digest, new AbortController().signal)
+  cache.put(Uint8Array.of(2))
+  cache.put(bytes)
   t.deepEqual((await arrival).bytes, bytes)
-  for (const fill of [1, 2]) shelf.put(new Uint8Array(INFLIGHT_BYTES_MAX / 2).fill(fill))
-  t.is(shelf.get(digest), undefined)
+  for (const fill of [1, 2]) cache.put(new Uint8Array(INFLIGHT_BYTES_MAX / 2).fill(fill))
+  t.is(cache.get(digest), undefined)
 })

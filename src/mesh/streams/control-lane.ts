@@ -1,6 +1,6 @@
 /**
- * Requests and answers on one session's control stream, with correlation ids, and the pings that
- * prove liveness. A lane ends with its session: what is pending then fails at once.
+ * Requests and responses on one session's control stream, matched by correlation ID, and the pings
+ * that check liveness. A lane ends with its session, and pending requests then fail immediately.
  */
 import type { Clock, Timer } from '../../base/clock.ts'
 import { cancelled, timedOut } from '../../base/deadline.ts'
@@ -17,30 +17,29 @@ import type { MuxedStream } from '../transport/muxed-stream.ts'
 import { CONTROL_MESSAGE_BYTES_MAX, REQUEST_TIMEOUT_MS, type RequestOptions } from '../ports.ts'
 import { fromWireError, toWireError } from './wire-errors.ts'
 
-/** Bytes that wait for a peer that reads slowly; requests beyond are refused. */
+/** Maximum bytes queued for a slow peer. Further requests are rejected. */
 const CONTROL_QUEUE_BYTES_MAX = 8 * 1024 * 1024
-/** Requests of one peer that may be answered at the same time; more are refused. */
+/** Maximum number of concurrent requests from one peer. Further ones are rejected. */
 const INBOUND_REQUESTS_MAX = 512
-/** Requests to one peer that may wait for an answer; more are refused. */
+/** Maximum number of pending requests to one peer. Further ones are rejected. */
 const OUTBOUND_REQUESTS_MAX = 2048
 
-/** Pings without an answer that are remembered; on a slow line several are under way. */
+/** Maximum number of unanswered pings tracked. A slow link has several in flight. */
 const PINGS_MAX = 64
 
-/** Answers requests, by method. Shared by all links. */
+/** Request handlers by method, shared by all links. */
 export type RequestHandlers = ReadonlyMap<
   string,
   (body: unknown, nodeId: string) => Promise<unknown>
 >
 
-/** What a lane is built from. */
 interface ControlLaneComponents {
   readonly clock: Clock
   readonly stream: MuxedStream
   readonly handlers: RequestHandlers
 }
 
-/** What the session is told. */
+/** The events that a lane reports to its session. */
 interface ControlLaneEvents {
   onBytes(): void
   onHello(hello: Hello): void
@@ -48,7 +47,7 @@ interface ControlLaneEvents {
   onClose(reason: string): void
 }
 
-interface Pending {
+interface PendingRequest {
   readonly settle: (message: ControlMessage | SwarmError) => void
 }
 
@@ -60,12 +59,12 @@ export class ControlLane {
   readonly #events: ControlLaneEvents
   readonly #channel: FrameChannel
   readonly #stream: MuxedStream
-  /** Requests sent and not answered, by correlation id. */
-  readonly #pending = new Map<number, Pending>()
+  /** Pending outbound requests, by correlation ID. */
+  readonly #pending = new Map<number, PendingRequest>()
   #nextId = 1
-  /** Handlers that run now. */
-  #answering = 0
-  /** Pings under way, oldest first, and when they were sent. */
+  /** Number of handlers that are running. */
+  #handling = 0
+  /** Unanswered pings and their send times, oldest first. */
   #pings: readonly { readonly id: number; readonly sentMs: number }[] = []
   #closed = false
 
@@ -86,12 +85,12 @@ export class ControlLane {
     })
   }
 
-  /** Requests that wait for answers here or there. */
+  /** Number of pending requests in both directions. */
   get inFlight(): number {
-    return this.#pending.size + this.#answering
+    return this.#pending.size + this.#handling
   }
 
-  /** Sends on the control stream so far. */
+  /** Number of sends on the control stream so far. */
   get sends(): number {
     return this.#channel.sends
   }
@@ -109,13 +108,14 @@ export class ControlLane {
 
   /**
    * @throws UNAVAILABLE, TIMED_OUT, ABORTED, RESOURCE_EXHAUSTED, INVALID_ARGUMENT, or the handler's
+   * error
    */
   async request(method: string, body: unknown, options: RequestOptions = {}): Promise<unknown> {
     const subject = `request ${method} to node ${this.#nodeId}`
     const id = this.#nextId++
     const frame = encodeControl({ type: 'request', id, method, body })
     if (frame.length > CONTROL_MESSAGE_BYTES_MAX) {
-      throw new SwarmError('INVALID_ARGUMENT', `${subject}: ${frame.length} bytes are too large`)
+      throw new SwarmError('INVALID_ARGUMENT', `${subject}: ${frame.length} bytes is too large`)
     }
     if (this.#closed) throw new SwarmError('UNAVAILABLE', `${subject}: the link is closed`)
     if (options.signal?.aborted === true) throw cancelled(subject, options.signal)
@@ -125,12 +125,12 @@ export class ControlLane {
         `${subject}: too many messages are waiting for this node`,
       )
     }
-    const message = await this.#answer(id, subject, options)
+    const message = await this.#awaitResponse(id, subject, options)
     if (message.type === 'failure') throw fromWireError(message.code, message.message)
     return message.type === 'answer' ? message.body : undefined
   }
 
-  #answer(id: number, subject: string, options: RequestOptions): Promise<ControlMessage> {
+  #awaitResponse(id: number, subject: string, options: RequestOptions): Promise<ControlMessage> {
     const { promise, resolve, reject } = Promise.withResolvers<ControlMessage>()
     const timeoutMs = options.timeoutMs ?? REQUEST_TIMEOUT_MS
     const onAbort = (): void => settle(cancelled(subject, options.signal))
@@ -173,30 +173,30 @@ export class ControlLane {
   }
 
   #onPong(id: number): void {
-    const ping = this.#pings.find((one) => one.id === id)
+    const ping = this.#pings.find((entry) => entry.id === id)
     if (ping === undefined) return
     this.#events.onRoundTrip(this.#clock.monotonicMs() - ping.sentMs)
-    // Those before it were replaced while they waited, and will have no answer.
-    this.#pings = this.#pings.filter((one) => one.id > id)
+    // Earlier pings were replaced while queued, so they will never be answered.
+    this.#pings = this.#pings.filter((entry) => entry.id > id)
   }
 
   #onRequest(request: Request): void {
-    if (this.#answering >= INBOUND_REQUESTS_MAX) {
+    if (this.#handling >= INBOUND_REQUESTS_MAX) {
       const error = new SwarmError(
         'RESOURCE_EXHAUSTED',
-        `node: is already answering ${this.#answering} requests`,
+        `node: already handling ${this.#handling} requests`,
       )
       this.#reply({ type: 'failure', id: request.id, ...toWireError(error) })
       return
     }
-    // Owned by this lane: it settles by itself, and a failed assertion inside stays uncaught.
+    // This promise always settles. A failed assertion inside it is deliberately left uncaught.
     void this.#serve(request)
   }
 
   async #serve(request: Request): Promise<void> {
-    this.#answering += 1
+    this.#handling += 1
     const reply = await this.#handle(request)
-    this.#answering -= 1
+    this.#handling -= 1
     this.#reply(reply)
   }
 
@@ -216,9 +216,10 @@ export class ControlLane {
   #reply(message: ControlMessage): void {
     if (this.#closed) return
     if (this.#channel.write(this.#encodeReply(message))) return
-    // The peer asks and does not read what it is told. Nothing may grow without bound here.
+    // The peer sends requests but does not read the responses. Abort, so that the queue stays
+    // bounded.
     this.#stream.abort(
-      new SwarmError('RESOURCE_EXHAUSTED', 'control stream: the peer does not read its answers'),
+      new SwarmError('RESOURCE_EXHAUSTED', 'control stream: the peer is not reading its responses'),
     )
   }
 
@@ -227,7 +228,7 @@ export class ControlLane {
     if (frame.length <= CONTROL_MESSAGE_BYTES_MAX || message.type !== 'answer') return frame
     const error = new SwarmError(
       'RESOURCE_EXHAUSTED',
-      `answer: ${frame.length} bytes are too large`,
+      `response: ${frame.length} bytes is too large`,
     )
     return encodeControl({ type: 'failure', id: message.id, ...toWireError(error) })
   }

@@ -1,23 +1,21 @@
 /**
- * What travels on the control stream, and its decoding. Anything unknown or malformed ends the
- * session: a member that speaks differently is a member of another version.
+ * The messages of the control stream and their decoding. An unknown or malformed message ends the
+ * session, because it means that the member runs an incompatible version.
  */
 import { decode, encode } from 'msgpackr'
 import { errorText, SwarmError } from '../../base/errors.ts'
 
-/** Version of everything that the mesh speaks; peers of another version get no link. */
+/** Version of the whole mesh protocol. Peers with a different version get no link. */
 export const MESH_PROTOCOL_VERSION = 1
 
-/** First message in each direction; the link counts as up when both have come. */
+/** The first message in each direction. The link is up once both have arrived. */
 export interface Hello {
   readonly type: 'hello'
   readonly version: number
   readonly nodeId: string
-  /**
-   * Differs from start to start of the same node, so that sessions of a dead process are dropped.
-   */
+  /** Differs for each start of a node, so that the sessions of a dead process can be dropped. */
   readonly incarnation: string
-  /** The newest format that this node reads (`store/format.ts`); the first release says none. */
+  /** The newest format that this node can read (`store/format.ts`). The first release omits it. */
   readonly format: number
 }
 
@@ -27,7 +25,7 @@ interface Ping {
   readonly id: number
 }
 
-/** A question to a handler. */
+/** A request to a handler. */
 export interface Request {
   readonly type: 'request'
   readonly id: number
@@ -35,14 +33,14 @@ export interface Request {
   readonly body: unknown
 }
 
-/** What the handler returned. */
+/** The handler's return value. */
 interface Answer {
   readonly type: 'answer'
   readonly id: number
   readonly body: unknown
 }
 
-/** What the handler threw. */
+/** The error that the handler threw. */
 interface Failure {
   readonly type: 'failure'
   readonly id: number
@@ -53,12 +51,14 @@ interface Failure {
 /** Any message of the control stream. */
 export type ControlMessage = Hello | Ping | Request | Answer | Failure
 
-/** The bytes of `message`. */
 export function encodeControl(message: ControlMessage): Uint8Array {
   return encode(message)
 }
 
-/** Reads a message. Its byte fields do not share memory with `bytes`. @throws INVALID_ARGUMENT */
+/**
+ * Decodes a message. Its binary fields do not share memory with `bytes`.
+ * @throws INVALID_ARGUMENT
+ */
 export function decodeControl(bytes: Uint8Array): ControlMessage {
   const value = decodeMessagePack(Uint8Array.from(bytes), 'control message')
   const message = asFields(value)
@@ -98,20 +98,29 @@ export function decodeMessagePack(bytes: Uint8Array, subject: string): unknown {
   }
 }
 
-/** The fields of a decoded object. @throws INVALID_ARGUMENT when it is none */
+/**
+ * Returns the fields of a decoded object.
+ * @throws INVALID_ARGUMENT if it is not an object
+ */
 export function asFields(value: unknown): Readonly<Record<string, unknown>> {
   if (typeof value !== 'object' || value === null) throw malformed('not an object')
   return value as Readonly<Record<string, unknown>>
 }
 
-/** A text field. @throws INVALID_ARGUMENT */
+/**
+ * Reads a string field.
+ * @throws INVALID_ARGUMENT
+ */
 export function text(fields: Readonly<Record<string, unknown>>, name: string): string {
   const value = fields[name]
   if (typeof value !== 'string') throw malformed(`field ${name} is not a string`)
   return value
 }
 
-/** A non-negative integer field. @throws INVALID_ARGUMENT */
+/**
+ * Reads a non-negative integer field.
+ * @throws INVALID_ARGUMENT
+ */
 export function integer(fields: Readonly<Record<string, unknown>>, name: string): number {
   const value = fields[name]
   if (typeof value !== 'number' || !Number.isSafeInteger(value) || value < 0) {
@@ -120,7 +129,10 @@ export function integer(fields: Readonly<Record<string, unknown>>, name: string)
   return value
 }
 
-/** A field of bytes. @throws INVALID_ARGUMENT */
+/**
+ * Reads a binary field.
+ * @throws INVALID_ARGUMENT
+ */
 export function binary(fields: Readonly<Record<string, unknown>>, name: string): Uint8Array {
   const value = fields[name]
   if (!(value instanceof Uint8Array)) throw malformed(`field ${name} is not bytes`)

@@ -1,37 +1,37 @@
-/** What travels on a byte stream: a kind, and a body that depends on it. */
+/** The frames of a byte stream: a kind byte, followed by a body that depends on the kind. */
 import { SwarmError } from '../../base/errors.ts'
 import { encodeFrame, SEND_BYTES_MAX } from './frames.ts'
 
 /** First byte of each frame's body. */
 export const FRAME_KIND = {
-  /** Bytes of the user. */
+  /** Application data. */
   data: 0,
-  /** No more data from here. */
+  /** The sender has no more data. */
   end: 1,
-  /** The handler failed: msgpack of a wire error. */
+  /** The handler failed. The body is a wire error in msgpack. */
   failure: 2,
-  /** First from the opener: msgpack of `StreamHeader`. */
+  /** The opener's first frame. The body is a `StreamHeader` in msgpack. */
   header: 3,
-  /** First from the acceptor: a handler has the stream. */
+  /** The acceptor's first frame, which confirms that a handler has taken the stream. */
   accepted: 4,
-  /** How many bytes of data arrived and were consumed since the last of these. */
+  /** The number of data bytes received and consumed since the previous acknowledgement. */
   acknowledgement: 5,
 } as const
 
-/** Most bytes of data in one frame. */
+/** Maximum data in one frame. */
 export const DATA_BYTES_MAX = SEND_BYTES_MAX - 8
-/** Largest frame of any kind. */
+/** Maximum size of a frame of any kind. */
 export const DUPLEX_FRAME_BYTES_MAX = SEND_BYTES_MAX
 
 const ACKNOWLEDGEMENT_BYTES = 8
 
-/** Counts since the acknowledgement before. */
+/** Byte counts since the previous acknowledgement. */
 export interface Acknowledgement {
   readonly arrivedBytes: number
   readonly consumedBytes: number
 }
 
-/** A frame of `kind`, with its length before it. */
+/** Encodes a length-prefixed frame of `kind`. */
 export function encodeDuplexFrame(kind: number, body: Uint8Array): Uint8Array {
   const tagged = new Uint8Array(1 + body.length)
   tagged[0] = kind

@@ -1,11 +1,11 @@
 /**
- * A `Duplex` over its own libp2p stream. Frames with a kind carry data, the end, and errors, so
- * that a lost connection is never mistaken for an end (libp2p closes a stream of a lost connection
- * like one that ended well).
+ * A `Duplex` over a dedicated libp2p stream. Data, end of stream and errors are sent as explicit
+ * frames, so that a lost connection is never mistaken for a normal end. libp2p closes the stream in
+ * the same way in both cases.
  *
  * Memory is bounded by credit: the writer never sends more than `STREAM_CREDIT_BYTES` beyond what
- * the reader has consumed; a writer that does is cut off. libp2p's own `pause()` is not used: Yamux
- * forgets it when it happens inside `resume()`, and then resets the stream.
+ * the reader has consumed, and the stream is reset if it does. libp2p's own `pause()` is not used
+ * because Yamux ignores a call made inside `resume()` and then resets the stream.
  */
 import { encode } from 'msgpackr'
 import { errorText, isSwarmError, SwarmError } from '../../base/errors.ts'
@@ -23,14 +23,14 @@ import type { MuxedStream, StreamBytes } from '../transport/muxed-stream.ts'
 import type { Duplex } from '../ports.ts'
 import { fromWireError, toWireError } from './wire-errors.ts'
 
-/** Most bytes of a header. */
+/** Maximum size of a header. */
 const STREAM_HEADER_BYTES_MAX = DUPLEX_FRAME_BYTES_MAX - 1
-/** What the reader consumes before it says so, when nothing else is to be acknowledged. */
+/** The reader acknowledges after consuming this much, even if nothing new has arrived. */
 const CONSUMED_STEP_BYTES = STREAM_CREDIT_BYTES / 4
 
 const NO_BODY = new Uint8Array(0)
 
-/** What the stream's first frame says. */
+/** The contents of a stream's first frame. */
 export interface StreamHeader {
   readonly method: string
   readonly header: unknown
@@ -45,22 +45,22 @@ export class DuplexStream implements Duplex {
   readonly #reader = new FrameReader(DUPLEX_FRAME_BYTES_MAX)
   readonly #opening = Promise.withResolvers<StreamHeader | 'accepted'>()
   readonly #closed = Promise.withResolvers<Error | undefined>()
-  /** Data not yet consumed; its bytes are `#inboxBytes`. */
+  /** Data not yet consumed. `#inboxBytes` is its total size. */
   #inbox: Uint8Array[] = []
   #inboxBytes = 0
-  /** What the far side has not been told yet. */
+  /** Byte counts that have not been acknowledged yet. */
   #arrivedBytes = 0
   #consumedBytes = 0
-  /** Set once: how reading ended. */
+  /** How reading ended. Set only once. */
   #outcome: 'ended' | SwarmError | undefined
-  /** Incoming data has no reader any more. */
+  /** Whether incoming data is dropped because there is no longer a reader. */
   #discarding = false
   #wake: (() => void) | undefined
 
   constructor(
     nodeId: string,
     stream: MuxedStream,
-    /** `onBytes` is called when anything comes: the peer lives. */
+    /** `onBytes` is called whenever anything arrives, which shows that the peer is alive. */
     components: DuplexComponents & { readonly onBytes: () => void },
   ) {
     this.nodeId = nodeId
@@ -70,16 +70,19 @@ export class DuplexStream implements Duplex {
     this.#opening.promise.catch(() => {})
     stream.addEventListener('message', (event) => this.#onMessage(event.data))
     stream.addEventListener('close', (event) => {
-      this.#onLost(lost(nodeId, event.error === undefined ? 'closed' : errorText(event.error)))
+      this.#onLost(lostError(nodeId, event.error === undefined ? 'closed' : errorText(event.error)))
     })
-    if (stream.status !== 'open') queueMicrotask(() => this.#onLost(lost(nodeId, 'closed')))
+    if (stream.status !== 'open') queueMicrotask(() => this.#onLost(lostError(nodeId, 'closed')))
   }
 
   closed(): Promise<Error | undefined> {
     return this.#closed.promise
   }
 
-  /** Opener: names the method. Resolves when the far side has a handler. @throws its error */
+  /**
+   * Sends the header on the opening side. Resolves once the peer has found a handler.
+   * @throws the peer's error
+   */
   async requestOpening(opening: StreamHeader): Promise<void> {
     const body = encode(opening)
     if (body.length > STREAM_HEADER_BYTES_MAX) {
@@ -89,14 +92,17 @@ export class DuplexStream implements Duplex {
     await this.#opening.promise
   }
 
-  /** Acceptor: the first frame. @throws UNAVAILABLE, INVALID_ARGUMENT */
+  /**
+   * Receives the header on the accepting side.
+   * @throws UNAVAILABLE, INVALID_ARGUMENT
+   */
   async opening(): Promise<StreamHeader> {
     const opening = await this.#opening.promise
     if (opening === 'accepted') throw new SwarmError('INVALID_ARGUMENT', 'stream: has no header')
     return opening
   }
 
-  /** Acceptor: tells the opener that a handler has the stream. */
+  /** Confirms to the opener that a handler has taken the stream. */
   accept(): void {
     this.#writer.send(encodeDuplexFrame(FRAME_KIND.accepted, NO_BODY))
   }
@@ -116,13 +122,14 @@ export class DuplexStream implements Duplex {
   }
 
   abort(reason: Error): void {
-    this.#onLost(isSwarmError(reason) ? reason : lost(this.nodeId, errorText(reason)))
+    this.#onLost(isSwarmError(reason) ? reason : lostError(this.nodeId, errorText(reason)))
     this.#stream.abort(reason)
   }
 
   /**
-   * Ends the stream with an error that the far reader gets after the data sent so far. If the error
-   * cannot be sent, the stream is reset instead. Rejects only when `error` is a failed assertion.
+   * Ends the stream with an error, which the remote reader receives after the data sent so far. If
+   * the error cannot be sent, the stream is reset instead. Rejects only if `error` is a failed
+   * assertion.
    */
   async fail(error: unknown): Promise<void> {
     const wire = toWireError(error)
@@ -133,13 +140,13 @@ export class DuplexStream implements Duplex {
     try {
       this.discard()
       await this.#writer.finish(FRAME_KIND.failure, encode(wire))
-    } catch (sending) {
-      if (!isSwarmError(sending)) throw sending
-      this.abort(sending)
+    } catch (sendError) {
+      if (!isSwarmError(sendError)) throw sendError
+      this.abort(sendError)
     }
   }
 
-  /** Drops what still comes in, so that the far writer is not held up. */
+  /** Drops all further incoming data, so that the remote writer is not blocked. */
   discard(): void {
     this.#discarding = true
     this.#consumedBytes += this.#inboxBytes
@@ -228,7 +235,7 @@ export class DuplexStream implements Duplex {
     if (this.#arrivedBytes > 0) this.#acknowledge()
   }
 
-  /** Nobody waits for it after the far side's end, nor when the stream is gone. */
+  /** No acknowledgement is needed once the peer has ended its side or the stream is gone. */
   #acknowledge(): void {
     if (this.#outcome !== undefined || this.#stream.writeStatus !== 'writable') return
     const counts = { arrivedBytes: this.#arrivedBytes, consumedBytes: this.#consumedBytes }
@@ -259,15 +266,15 @@ export class DuplexStream implements Duplex {
     this.#wake = undefined
   }
 
-  /** Both directions are done: close under them. */
+  /** Closes the underlying stream once both directions have ended. */
   #maybeFinish(): void {
     if (!this.#isFinished) return
     this.#stream.close().catch((error: unknown) => {
-      this.#stream.abort(lost(this.nodeId, errorText(error)))
+      this.#stream.abort(lostError(this.nodeId, errorText(error)))
     })
   }
 }
 
-function lost(nodeId: string, reason: string): SwarmError {
+function lostError(nodeId: string, reason: string): SwarmError {
   return new SwarmError('UNAVAILABLE', `stream to node ${nodeId}: lost (${reason})`)
 }

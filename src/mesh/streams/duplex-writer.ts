@@ -1,7 +1,7 @@
 /**
- * The sending half of a byte stream. A piece leaves when the far reader has room for it (credit),
- * when the connection's congestion window has room, and when libp2p's stream takes it: in this
- * order, so that a stream with a slow reader holds nothing that others could use.
+ * The sending half of a byte stream. A chunk waits first for credit from the remote reader, then
+ * for space in the connection's congestion window, and then for libp2p's stream. This order ensures
+ * that a stream with a slow reader holds nothing that other streams could use.
  */
 import { assert } from '../../base/assert.ts'
 import type { Clock } from '../../base/clock.ts'
@@ -15,15 +15,15 @@ import {
 } from './duplex-frame.ts'
 import { type MuxedStream, writable } from '../transport/muxed-stream.ts'
 
-/** Bytes that may be sent before the far side has consumed them; it holds no more for a stream. */
+/** Maximum bytes sent but not yet consumed, which is the most that the peer buffers per stream. */
 export const STREAM_CREDIT_BYTES = 256 * 1024
-/** What a stream shares with the others on its connection. */
+/** The state that a stream shares with the others on its connection. */
 export interface DuplexComponents {
   readonly clock: Clock
   readonly window: CongestionWindow
 }
 
-/** Sends frames of one stream. */
+/** Sends the frames of one stream. */
 export class DuplexWriter {
   readonly #stream: MuxedStream
   readonly #clock: Clock
@@ -31,12 +31,12 @@ export class DuplexWriter {
   #sentBytes = 0
   #arrivedBytes = 0
   #consumedBytes = 0
-  /** Pieces under way, oldest first: where each ends in the stream, and when it left. */
-  readonly #pieces: { readonly endBytes: number; readonly sentMs: number }[] = []
+  /** Chunks in flight, oldest first, with their end offset in the stream and their send time. */
+  readonly #chunks: { readonly endBytes: number; readonly sentMs: number }[] = []
   #ended = false
-  /** Set when the stream is gone: writing is over. */
+  /** Set once the stream is gone and nothing more can be written. */
   #lost: SwarmError | undefined
-  /** Writes that wait for credit. */
+  /** Writes that are waiting for credit. */
   readonly #waiting: (() => void)[] = []
 
   constructor(stream: MuxedStream, components: DuplexComponents) {
@@ -45,7 +45,7 @@ export class DuplexWriter {
     this.#window = components.window
   }
 
-  /** The end or a failure was sent. */
+  /** Whether the end or a failure has been sent. */
   get ended(): boolean {
     return this.#ended
   }
@@ -59,10 +59,10 @@ export class DuplexWriter {
     assert(!this.#ended, 'write after end of a mesh stream')
     let offset = 0
     while (offset < chunk.length) {
-      const pieceBytes = Math.min(DATA_BYTES_MAX, this.#window.pieceBytes)
-      const piece = chunk.subarray(offset, offset + pieceBytes)
-      await this.#sendPiece(piece)
-      offset += piece.length
+      const sliceBytes = Math.min(DATA_BYTES_MAX, this.#window.chunkBytes)
+      const slice = chunk.subarray(offset, offset + sliceBytes)
+      await this.#sendChunk(slice)
+      offset += slice.length
     }
     if (this.#lost !== undefined) throw this.#lost
   }
@@ -84,18 +84,21 @@ export class DuplexWriter {
     }
   }
 
-  /** @throws INVALID_ARGUMENT when the far side acknowledges what was never sent */
+  /** @throws INVALID_ARGUMENT if the peer acknowledges bytes that were never sent */
   onAcknowledgement({ arrivedBytes, consumedBytes }: Acknowledgement): void {
     this.#arrivedBytes += arrivedBytes
     this.#consumedBytes += consumedBytes
     if (this.#arrivedBytes > this.#sentBytes || this.#consumedBytes > this.#arrivedBytes) {
-      throw new SwarmError('INVALID_ARGUMENT', 'stream: acknowledges what was not sent')
+      throw new SwarmError(
+        'INVALID_ARGUMENT',
+        'stream: the peer acknowledged bytes that were not sent',
+      )
     }
-    if (arrivedBytes > 0) this.#window.arrived(arrivedBytes, this.#delayOfArrived())
+    if (arrivedBytes > 0) this.#window.onAcknowledged(arrivedBytes, this.#acknowledgedDelayMs())
     this.#wakeWriter()
   }
 
-  /** The stream is gone: every write fails from now on. */
+  /** Marks the stream as gone, so that every further write fails. */
   lose(error: SwarmError): void {
     if (this.#lost !== undefined) return
     this.#lost = error
@@ -103,18 +106,18 @@ export class DuplexWriter {
     this.#wakeWriter()
   }
 
-  async #sendPiece(piece: Uint8Array): Promise<void> {
-    while (this.#lost === undefined && this.#creditBytes() < piece.length) {
+  async #sendChunk(slice: Uint8Array): Promise<void> {
+    while (this.#lost === undefined && this.#creditBytes() < slice.length) {
       await new Promise<void>((resolve) => this.#waiting.push(resolve))
     }
-    await this.#window.acquire(piece.length)
+    await this.#window.acquire(slice.length)
     if (this.#lost !== undefined) {
-      this.#window.release(piece.length)
+      this.#window.release(slice.length)
       throw this.#lost
     }
-    this.#sentBytes += piece.length
-    this.#pieces.push({ endBytes: this.#sentBytes, sentMs: this.#clock.monotonicMs() })
-    this.send(encodeDuplexFrame(FRAME_KIND.data, piece))
+    this.#sentBytes += slice.length
+    this.#chunks.push({ endBytes: this.#sentBytes, sentMs: this.#clock.monotonicMs() })
+    this.send(encodeDuplexFrame(FRAME_KIND.data, slice))
     await writable(this.#stream)
   }
 
@@ -122,14 +125,14 @@ export class DuplexWriter {
     return STREAM_CREDIT_BYTES - (this.#sentBytes - this.#consumedBytes)
   }
 
-  #delayOfArrived(): number {
+  #acknowledgedDelayMs(): number {
     const now = this.#clock.monotonicMs()
     let delayMs = 0
-    let [oldest] = this.#pieces
+    let [oldest] = this.#chunks
     while (oldest !== undefined && oldest.endBytes <= this.#arrivedBytes) {
       delayMs = now - oldest.sentMs
-      this.#pieces.shift()
-      oldest = this.#pieces[0]
+      this.#chunks.shift()
+      oldest = this.#chunks[0]
     }
     return delayMs
   }

@@ -1,24 +1,26 @@
 /**
- * A long-lived stream as frames in both directions. It never pauses its reader: the far side's
- * writer is bounded and so are the frames, and what is read is handled at once.
+ * Sends and receives frames on a long-lived stream. The reader is never paused, because the peer's
+ * writer and the frame size are both bounded, and every frame is handled immediately.
  */
 import { errorText, isSwarmError, SwarmError } from '../../base/errors.ts'
 import { FrameReader } from './frames.ts'
 import { FrameWriter } from './frame-writer.ts'
 import type { MuxedStream, StreamBytes } from '../transport/muxed-stream.ts'
 
-/** Limits of a channel. */
 interface FrameChannelOptions {
   readonly frameBytesMax: number
   readonly queueBytesMax: number
 }
 
-/** What the owner of a channel is told. A SwarmError thrown by `onFrame` aborts the stream. */
+/**
+ * The events that a channel reports to its owner. A SwarmError thrown by `onFrame` aborts the
+ * stream.
+ */
 interface FrameChannelEvents {
-  /** Bytes came, perhaps not yet a whole frame: the peer lives. */
+  /** Bytes arrived, though perhaps not a whole frame, which shows that the peer is alive. */
   onBytes(): void
   onFrame(body: Uint8Array): void
-  /** Once, when the stream is closed or reset; nothing follows. */
+  /** Called once, when the stream is closed or reset. No other event follows. */
   onClose(reason: string): void
 }
 
@@ -43,17 +45,20 @@ export class FrameChannel {
     if (stream.status !== 'open') queueMicrotask(() => this.#onClose('closed'))
   }
 
-  /** Sends so far. */
+  /** Number of sends so far. */
   get sends(): number {
     return this.#writer.sends
   }
 
-  /** Queues a frame; false when it is dropped because the queue is full or the stream closed. */
+  /**
+   * Queues a frame. Returns false if it is dropped because the queue is full or the stream is
+   * closed.
+   */
   write(body: Uint8Array): boolean {
     return this.#writer.write(body)
   }
 
-  /** Queues a frame that replaces a waiting one of the same key. */
+  /** Queues a frame, replacing any queued one with the same key. */
   writeLatest(key: string, body: Uint8Array): boolean {
     return this.#writer.writeLatest(key, body)
   }

@@ -1,19 +1,20 @@
 /**
- * Writes frames to one stream: collects what is given within one turn of the event loop into sends
- * of at most 64 KiB, keeps what the stream does not take in a bounded queue, and goes on at its
- * `drain`.
+ * Writes frames to one stream. Frames written in one turn of the event loop are coalesced into
+ * sends of at most 64 KiB. Whatever the stream cannot take stays in a bounded queue until its
+ * `drain` event. Coalescing matters because a message sent alone costs 60 µs in Noise and Yamux,
+ * but only 6–11 µs in a batch.
  *
- * Invariants: at most one send beyond what the stream takes is in the stream's own buffer; the
- * queue never exceeds `queueBytesMax`; a keyed frame that waits is replaced by a newer one of the
- * same key (heartbeats: only the latest matters) and goes before what waits with it.
- * Why coalesce: a message sent alone costs 60 µs in Noise and Yamux, one sent with others 6–11 µs.
+ * Invariants:
+ * - The stream's own buffer holds at most one send beyond what the stream accepts.
+ * - The queue never exceeds `queueBytesMax`.
+ * - A queued keyed frame is replaced by a newer one with the same key, since only the latest
+ *   heartbeat matters, and is sent before other queued frames.
  */
 import { encodeFrame, encodeParts, SEND_BYTES_MAX } from './frames.ts'
 import { isClogged, type MuxedStream } from '../transport/muxed-stream.ts'
 
-/** Limits of a writer. */
 interface FrameWriterOptions {
-  /** Most bytes that wait; what would exceed it is refused. */
+  /** Maximum size of the queue. A frame that would exceed it is rejected. */
   readonly queueBytesMax: number
 }
 
@@ -21,10 +22,10 @@ interface FrameWriterOptions {
 export class FrameWriter {
   readonly #stream: MuxedStream
   readonly #queueBytesMax: number
-  /** Waiting frames in order, header included. */
+  /** Queued frames in order, including their headers. */
   #queue: Uint8Array[] = []
   #queuedBytes = 0
-  /** Waiting keyed frames; sent before `#queue`. */
+  /** Queued keyed frames, which are sent before `#queue`. */
   readonly #latest = new Map<string, Uint8Array>()
   #flushScheduled = false
   #closed = false
@@ -38,17 +39,20 @@ export class FrameWriter {
     stream.addEventListener('close', this.#onClose)
   }
 
-  /** Bytes that wait in this writer. */
+  /** Number of bytes queued in this writer. */
   get queuedBytes(): number {
     return this.#queuedBytes
   }
 
-  /** Sends so far; unchanged = nothing left this side. */
+  /** Number of sends so far. If it has not changed, nothing was sent. */
   get sends(): number {
     return this.#sends
   }
 
-  /** Queues a frame. False when the queue is full or the stream is closed: the frame is dropped. */
+  /**
+   * Queues a frame. Returns false, and drops the frame, if the queue is full or the stream is
+   * closed.
+   */
   write(body: Uint8Array): boolean {
     if (this.#closed || this.#queuedBytes + body.length > this.#queueBytesMax) return false
     for (const frame of encodeParts(body)) {
@@ -60,7 +64,8 @@ export class FrameWriter {
   }
 
   /**
-   * Queues a frame that replaces a waiting one of the same `key`. False when the stream is closed.
+   * Queues a frame, replacing any queued one with the same `key`. Returns false if the stream is
+   * closed.
    */
   writeLatest(key: string, body: Uint8Array): boolean {
     if (this.#closed) return false
@@ -100,13 +105,13 @@ export class FrameWriter {
       this.#stream.send(batch)
       this.#sends += 1
     } catch (error) {
-      // The stream began to close under us; its `close` event tells the owner.
+      // The stream has started closing. Its `close` event will notify the owner.
       this.#onClose()
       this.#stream.abort(error instanceof Error ? error : new Error(String(error)))
     }
   }
 
-  /** Waiting frames of `SEND_BYTES_MAX` together at most, keyed ones first. */
+  /** Takes up to `SEND_BYTES_MAX` of queued frames, keyed ones first. */
   #nextBatch(): Uint8Array | undefined {
     const frames = [...this.#latest.values()]
     this.#latest.clear()

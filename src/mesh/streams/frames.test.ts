@@ -1,4 +1,4 @@
-/* Frames, addresses, backoff and slots: the mesh's parts that need no network. */
+/* Tests the parts of the mesh that need no network: frames, addresses, backoff and limits. */
 import test from 'ava'
 import * as fc from 'fast-check'
 import type { Connection, MultiaddrConnection } from '@libp2p/interface'
@@ -38,7 +38,7 @@ import {
 } from '../links/non-members.ts'
 import type { MuxedStream } from '../transport/muxed-stream.ts'
 
-test('frames come out as they went in, however the bytes are cut', (t) => {
+test('frames round-trip however the bytes are split', (t) => {
   const bodies = fc.array(fc.uint8Array({ maxLength: 300 }), { maxLength: 12 })
   fc.assert(
     fc.property(
@@ -64,18 +64,18 @@ test('frames come out as they went in, however the bytes are cut', (t) => {
   )
 })
 
-test('a frame above the limit is refused by its length, before its body', (t) => {
+test('an oversized frame is rejected by its header, before its body arrives', (t) => {
   const reader = new FrameReader(10)
   t.deepEqual(reader.push(encodeFrame(new Uint8Array(10))).length, 1)
   t.throws(() => reader.push(Uint8Array.of(0, 0, 0, 11)), { code: 'RESOURCE_EXHAUSTED' })
 })
 
-/** A stream that is clogged while `writableNeedsDrain`, until `drain`. */
-class ClogStream extends EventTarget {
+/** A stream that is congested while `writableNeedsDrain` is set, until `drain` is called. */
+class CongestedStream extends EventTarget {
   readonly sent: Uint8Array[] = []
   writableNeedsDrain = false
   writeBufferLength = 0
-  /** Every send clogs it. */
+  /** Whether every send congests the stream. */
   narrow = false
   send(data: Uint8Array): boolean {
     this.sent.push(Uint8Array.from(data))
@@ -88,15 +88,15 @@ class ClogStream extends EventTarget {
   }
 }
 
-function clogStream(): { readonly fake: ClogStream; readonly stream: MuxedStream } {
-  const fake = new ClogStream()
+function congestedStream(): { readonly fake: CongestedStream; readonly stream: MuxedStream } {
+  const fake = new CongestedStream()
   return { fake, stream: fake as unknown as MuxedStream }
 }
 
 const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve))
 
-test('what is written within one turn leaves in one send', async (t) => {
-  const { fake, stream } = clogStream()
+test('frames written in one turn are coalesced into one send', async (t) => {
+  const { fake, stream } = congestedStream()
   const writer = new FrameWriter(stream, { queueBytesMax: 1_000 })
   for (let n = 0; n < 5; n += 1) t.true(writer.write(Uint8Array.of(n)))
   await turn()
@@ -104,8 +104,8 @@ test('what is written within one turn leaves in one send', async (t) => {
   t.is(new FrameReader(10).push(fake.sent[0] ?? new Uint8Array(0)).length, 5)
 })
 
-test('a clogged stream is left alone, and the latest heartbeat goes first', async (t) => {
-  const { fake, stream } = clogStream()
+test('nothing is sent on a congested stream, and the latest heartbeat then goes first', async (t) => {
+  const { fake, stream } = congestedStream()
   const writer = new FrameWriter(stream, { queueBytesMax: 100 })
   fake.writableNeedsDrain = true
   t.true(writer.write(new Uint8Array(80).fill(1)))
@@ -126,8 +126,8 @@ test('a clogged stream is left alone, and the latest heartbeat goes first', asyn
   t.is(writer.queuedBytes, 0)
 })
 
-test('a long body leaves in parts, and a heartbeat passes between them', async (t) => {
-  const { fake, stream } = clogStream()
+test('a long body is sent in parts, and a heartbeat can pass between them', async (t) => {
+  const { fake, stream } = congestedStream()
   const writer = new FrameWriter(stream, { queueBytesMax: 10 * SEND_BYTES_MAX })
   const body = systemRandom.bytes(4 * SEND_BYTES_MAX)
   fake.narrow = true
@@ -149,14 +149,14 @@ test('a long body leaves in parts, and a heartbeat passes between them', async (
   t.is(reader.bufferedBytes, 0)
 })
 
-test('a long body above the limit is refused before it is whole', (t) => {
+test('an oversized long body is rejected before it is complete', (t) => {
   const parts = encodeParts(new Uint8Array(3 * SEND_BYTES_MAX))
   const reader = new FrameReader(2 * SEND_BYTES_MAX)
   t.throws(() => parts.flatMap((part) => reader.push(part)), { code: 'RESOURCE_EXHAUSTED' })
   t.true(reader.bufferedBytes <= 3 * SEND_BYTES_MAX)
 })
 
-test('control messages are read back, and anything else is refused', (t) => {
+test('control messages round-trip, and random bytes are rejected', (t) => {
   const request = { type: 'request', id: 4, method: 'm', body: { a: [1, null] } } as const
   t.deepEqual<unknown, unknown>(decodeControl(encodeControl(request)), request)
   fc.assert(
@@ -166,7 +166,7 @@ test('control messages are read back, and anything else is refused', (t) => {
   )
 })
 
-test('peer ids are those of libp2p', async (t) => {
+test('peer IDs match those of libp2p', async (t) => {
   for (let n = 0; n < 20; n += 1) {
     const seed = systemRandom.bytes(32)
     const key = await generateKeyPairFromSeed('Ed25519', seed)
@@ -174,7 +174,7 @@ test('peer ids are those of libp2p', async (t) => {
   }
 })
 
-test('host:port and multiaddrs turn into each other', (t) => {
+test('host:port and multiaddrs convert in both directions', (t) => {
   const cases: readonly [string, string, string][] = [
     ['127.0.0.1:2377', '/ip4/127.0.0.1/tcp/2377', '127.0.0.1:2377'],
     ['10.0.0.1', '/ip4/10.0.0.1/tcp/2377', '10.0.0.1:2377'],
@@ -229,7 +229,7 @@ test('an address that keeps failing waits longer and longer', (t) => {
   t.is(backoff.waitMs('a'), 0)
 })
 
-test('a stranger is cut for many streams, for none, and for staying', (t) => {
+test('a non-member is disconnected for too many streams, for none, or for staying too long', (t) => {
   let now = 0
   let due: { readonly atMs: number; readonly run: () => void }[] = []
   const clock: Clock = {
@@ -241,78 +241,82 @@ test('a stranger is cut for many streams, for none, and for staying', (t) => {
       return { cancel: () => (due = due.filter((other) => other !== timer)) }
     },
   }
-  const strangers = new NonMembers(clock, { isMember: (peerId) => peerId === 'member' })
-  const cutAfterMs = (peerId: string, streams: number): number | undefined => {
+  const nonMembers = new NonMembers(clock, { isMember: (peerId) => peerId === 'member' })
+  const disconnectAfterMs = (peerId: string, streams: number): number | undefined => {
     const startMs = now
-    const cutsMs: number[] = []
+    const disconnectsMs: number[] = []
     const connection = {
       id: `${peerId}${streams}`,
       remoteAddr: multiaddr('/ip4/127.0.0.1/tcp/1'),
       direction: 'inbound',
       remotePeer: { toString: () => peerId },
       streams: Array.from({ length: streams }),
-      abort: () => cutsMs.push(now - startMs),
+      abort: () => disconnectsMs.push(now - startMs),
     } as unknown as Connection
-    strangers.opened(connection)
+    nonMembers.opened(connection)
     for (
       ;
-      cutsMs.length === 0 && now - startMs < 2 * NON_MEMBER_MAX_MS;
+      disconnectsMs.length === 0 && now - startMs < 2 * NON_MEMBER_MAX_MS;
       now += NON_MEMBER_CHECK_MS
     ) {
       const ready = due.filter(({ atMs }) => atMs <= now)
       due = due.filter(({ atMs }) => atMs > now)
       for (const { run } of ready) run()
     }
-    return cutsMs[0]
+    return disconnectsMs[0]
   }
-  t.is(cutAfterMs('stranger', NON_MEMBER_STREAMS_MAX + 1), NON_MEMBER_CHECK_MS)
-  t.is(cutAfterMs('stranger', 0), NON_MEMBER_IDLE_MS)
-  t.is(cutAfterMs('stranger', 1), NON_MEMBER_MAX_MS)
-  t.is(cutAfterMs('member', 50), undefined)
+  t.is(disconnectAfterMs('stranger', NON_MEMBER_STREAMS_MAX + 1), NON_MEMBER_CHECK_MS)
+  t.is(disconnectAfterMs('stranger', 0), NON_MEMBER_IDLE_MS)
+  t.is(disconnectAfterMs('stranger', 1), NON_MEMBER_MAX_MS)
+  t.is(disconnectAfterMs('member', 50), undefined)
   t.deepEqual(due, [])
 })
 
-test('strangers share their places by where they come from', (t) => {
-  const strangers = new NonMembers(new SimulatedClock(), { isMember: () => false })
-  const cut: string[] = []
+test('connection slots for non-members are shared fairly between sources', (t) => {
+  const nonMembers = new NonMembers(new SimulatedClock(), { isMember: () => false })
+  const evicted: string[] = []
   let serial = 0
-  const come = (host: string): boolean => {
+  const connect = (host: string): boolean => {
     const remoteAddr = multiaddr(`/ip4/${host}/tcp/1`)
-    if (!strangers.admits(sourceOf(remoteAddr.toString()))) return false
+    if (!nonMembers.admits(sourceOf(remoteAddr.toString()))) return false
     serial += 1
-    const [id, abort] = [`${host} ${serial}`, () => cut.push(id)]
+    const [id, abort] = [`${host} ${serial}`, () => evicted.push(id)]
     const remotePeer = { toString: () => id }
-    strangers.opened({ id, remoteAddr, remotePeer, streams: [], abort } as unknown as Connection)
+    nonMembers.opened({ id, remoteAddr, remotePeer, streams: [], abort } as unknown as Connection)
     return true
   }
   const fill = (host: string, count: number): number =>
-    Array.from({ length: count }, () => come(host)).filter(Boolean).length
+    Array.from({ length: count }, () => connect(host)).filter(Boolean).length
   t.is(fill('10.0.0.1', 70), NON_MEMBERS_MAX)
   t.is(fill('10.0.0.2', 16), 16, 'a site that joins sixteen nodes at once')
-  t.deepEqual(cut.slice(0, 2), ['10.0.0.1 1', '10.0.0.1 2'], 'the oldest have made room')
-  t.is(fill('10.0.0.3', 70), 24, 'no more than others have')
-  t.is(cut.filter((id) => id.startsWith('10.0.0.2')).length, 0)
+  t.deepEqual(
+    evicted.slice(0, 2),
+    ['10.0.0.1 1', '10.0.0.1 2'],
+    'the oldest connections were evicted',
+  )
+  t.is(fill('10.0.0.3', 70), 24, 'a source gets no more than its fair share')
+  t.is(evicted.filter((id) => id.startsWith('10.0.0.2')).length, 0)
 })
 
-test('handshakes of one source leave room for others, and IPv6 counts by network', (t) => {
+test('handshakes are limited per source, and an IPv6 /64 counts as one source', (t) => {
   const handshakes = new Handshakes()
-  const wire = (address: string): MultiaddrConnection =>
+  const rawConnection = (address: string): MultiaddrConnection =>
     Object.assign(new EventTarget(), { remoteAddr: multiaddr(address) }) as MultiaddrConnection
-  const begun = Array.from({ length: HANDSHAKES_PER_SOURCE_MAX }, (_, index) => {
-    const one = wire(`/ip6/fd00::1:${index + 1}/tcp/1`)
-    t.true(handshakes.begin(one))
-    return one
+  const started = Array.from({ length: HANDSHAKES_PER_SOURCE_MAX }, (_, index) => {
+    const raw = rawConnection(`/ip6/fd00::1:${index + 1}/tcp/1`)
+    t.true(handshakes.begin(raw))
+    return raw
   })
-  t.false(handshakes.begin(wire('/ip6/fd00:0:0:0:5::/tcp/1')))
-  t.true(handshakes.begin(wire('/ip6/fd00:0:0:1::/tcp/1')))
-  t.true(handshakes.begin(wire('/ip4/10.0.0.1/tcp/1')))
-  begun[0]?.dispatchEvent(new Event('close'))
-  t.true(handshakes.begin(wire('/ip6/fd00::2/tcp/1')))
+  t.false(handshakes.begin(rawConnection('/ip6/fd00:0:0:0:5::/tcp/1')))
+  t.true(handshakes.begin(rawConnection('/ip6/fd00:0:0:1::/tcp/1')))
+  t.true(handshakes.begin(rawConnection('/ip4/10.0.0.1/tcp/1')))
+  started[0]?.dispatchEvent(new Event('close'))
+  t.true(handshakes.begin(rawConnection('/ip6/fd00::2/tcp/1')))
   t.is(sourceOf('/ip6/1::2:3:4:5:6:7/tcp/1'), '1:0:2:3::/64')
   t.is(sourceOf('/ip6/fe80::7/tcp/1'), 'fe80::7')
 })
 
-test('a semaphore admits in order, and closing lets all go', async (t) => {
+test('a semaphore grants in order, and closing it releases all waiters', async (t) => {
   const slots = new Semaphore(1)
   const first = await slots.take()
   const order: string[] = []

@@ -1,44 +1,46 @@
 /**
- * Frames: u32 big-endian, then the body. libp2p keeps no message boundaries (one send of 1 MiB
- * arrives in pieces), so every protocol of the mesh is framed. A length above the limit of the
- * protocol is refused when its four bytes are there, before anything of the body is stored.
+ * A frame is a big-endian u32 header followed by the body. Every mesh protocol is framed because
+ * libp2p does not preserve message boundaries (a send of 1 MiB arrives in pieces). A length above
+ * the protocol's limit is rejected as soon as the header has arrived, before any of the body is
+ * buffered.
  *
- * The u32: bit 31 = this is a part of a long body, bit 30 = its last part, below = the length.
- * Parts of one body are in order, and whole frames may come between them: so a heartbeat need not
- * wait until eight megabytes have gone over a slow line.
+ * In the header, bit 31 marks a part of a long body, bit 30 marks its last part, and the remaining
+ * bits are the length. The parts of one body are sent in order, but whole frames may come between
+ * them, so a heartbeat need not wait for eight megabytes to cross a slow link.
  */
 import { SwarmError } from '../../base/errors.ts'
 
-/** Bytes before each body. */
 const FRAME_HEADER_BYTES = 4
 
-/** One `send` never takes more, so that other streams get their turn between. */
+/** Maximum size of one `send`, so that other streams get a turn in between. */
 export const SEND_BYTES_MAX = 64 * 1024
 
-/** Most bytes of one part of a long body. */
+/** Maximum size of one part of a long body. */
 const PART_BYTES_MAX = SEND_BYTES_MAX - FRAME_HEADER_BYTES
 
 const PART = 0x8000_0000
 const LAST = 0x4000_0000
 const LENGTH_MASK = 0x3fff_ffff
 
-/** `body` as one frame. */
+/** Encodes `body` as one frame. */
 export function encodeFrame(body: Uint8Array): Uint8Array {
-  return frameOf(body, 0)
+  return buildFrame(body, 0)
 }
 
-/** `body` as one frame, or as several parts when it is long. */
+/** Encodes `body` as one frame, or as several parts if it is long. */
 export function encodeParts(body: Uint8Array): Uint8Array[] {
   if (body.length <= PART_BYTES_MAX) return [encodeFrame(body)]
   const parts: Uint8Array[] = []
   for (let offset = 0; offset < body.length; offset += PART_BYTES_MAX) {
     const last = offset + PART_BYTES_MAX >= body.length
-    parts.push(frameOf(body.subarray(offset, offset + PART_BYTES_MAX), last ? PART | LAST : PART))
+    parts.push(
+      buildFrame(body.subarray(offset, offset + PART_BYTES_MAX), last ? PART | LAST : PART),
+    )
   }
   return parts
 }
 
-function frameOf(body: Uint8Array, flags: number): Uint8Array {
+function buildFrame(body: Uint8Array, flags: number): Uint8Array {
   const frame = new Uint8Array(FRAME_HEADER_BYTES + body.length)
   new DataView(frame.buffer).setUint32(0, (flags | body.length) >>> 0)
   frame.set(body, FRAME_HEADER_BYTES)
@@ -46,16 +48,16 @@ function frameOf(body: Uint8Array, flags: number): Uint8Array {
 }
 
 /**
- * Cuts a byte stream into frames. Holds at most one unfinished frame and one unfinished long body,
- * each within the limit. Bodies may share memory with
- * the chunks they came in: who keeps one for long copies it.
+ * Splits a byte stream into frames. Buffers at most one incomplete frame and one incomplete long
+ * body, each within the limit. Bodies may share memory with the input chunks, so a caller that
+ * keeps one for long should copy it.
  */
 export class FrameReader {
   readonly #limitBytes: number
   /** Chunks not yet consumed, in order; `#size` is the sum of their lengths. */
   #chunks: Uint8Array[] = []
   #size = 0
-  /** Parts of a long body that has not ended; `#partsBytes` is the sum of their lengths. */
+  /** Parts of an incomplete long body. `#partsBytes` is the sum of their lengths. */
   #parts: Uint8Array[] = []
   #partsBytes = 0
 
@@ -64,7 +66,8 @@ export class FrameReader {
   }
 
   /**
-   * Takes bytes; returns the frames that they complete. @throws RESOURCE_EXHAUSTED above the limit
+   * Adds bytes and returns the frames that they complete.
+   * @throws RESOURCE_EXHAUSTED if a frame exceeds the limit
    */
   push(chunk: Uint8Array): Uint8Array[] {
     if (chunk.length > 0) this.#chunks.push(chunk)
@@ -80,7 +83,7 @@ export class FrameReader {
     }
   }
 
-  /** Bytes of what is unfinished. */
+  /** Number of buffered bytes that belong to incomplete frames. */
   get bufferedBytes(): number {
     return this.#size + this.#partsBytes
   }
@@ -101,7 +104,7 @@ export class FrameReader {
     return { length, isPart, isLast: (word & LAST) !== 0 }
   }
 
-  /** Keeps a part; returns the whole body after its last one. */
+  /** Buffers a part, and returns the whole body after the last one. */
   #append(part: Uint8Array, isLast: boolean): Uint8Array | undefined {
     this.#parts.push(part)
     this.#partsBytes += part.length

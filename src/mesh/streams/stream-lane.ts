@@ -1,14 +1,14 @@
 /**
- * The answering side of byte streams: finds the handler, and ties the stream's life to the
- * handler's promise. Resolved: our side ends, and what still comes in is dropped. Rejected: the far
- * reader gets the error after the data sent so far.
+ * The accepting side of byte streams. It finds the handler and ties the stream's lifetime to the
+ * handler's promise. If that resolves, this side ends and further incoming data is dropped. If it
+ * rejects, the remote reader receives the error after the data sent so far.
  */
 import { errorText, SwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { DuplexStream } from './duplex-stream.ts'
 import type { Duplex } from '../ports.ts'
 
-/** Protocol of byte streams between members. */
+/** Protocol ID of byte streams between members. */
 export const STREAM_PROTOCOL = '/skein/stream/1'
 
 /** Handlers by method. */
