@@ -29,74 +29,74 @@ export function mistakeNamed(name: string): Mutant | undefined {
 /** Test titles by file, and by title the mistakes that it must notice. */
 const NOTICED: Readonly<Record<string, Readonly<Record<string, readonly string[]>>>> = {
   'core/roles/paper-elections.test.ts': {
-    '§5.2: a member votes once a term, for who asks first, and again for the same': [
+    '§5.2: a member votes for the first candidate in a term, and only for that one': [
       'any-vote',
       'vote-not-loaded',
       'repeated-vote-refused',
     ],
   },
   'core/roles/paper-replication.test.ts': {
-    '§5.4.1: a voter with a newer log refuses': ['log-not-compared'],
-    '§5.4.2: only entries of its own term does a leader commit by counting': [
+    '§5.4.1: a voter with a more up-to-date log rejects the candidate': ['log-not-compared'],
+    '§5.4.2: a leader commits by counting replicas only for entries of its term': [
       'commits-older-terms',
     ],
-    '§5.3: a follower replaces what conflicts, and keeps what an old message lacks': [
+    '§5.3: a follower overwrites conflicts but is not truncated by a stale append': [
       'conflict-kept',
     ],
-    '§5.3: a follower without the entry before refuses, and says where its log may match': [
+    '§5.3: a follower that lacks the previous entry rejects the append with a hint': [
       'any-predecessor',
     ],
   },
   'core/families.test.ts': {
-    'a pre-vote of an earlier term is refused in the later one, which its sender adopts': [
+    'a stale pre-vote is rejected with the current term, which the sender adopts': [
       'old-pre-vote-unanswered',
     ],
-    'who asks for pre-votes has forgotten its leader, and grants those of others': [
+    'a pre-candidate forgets its leader and grants pre-votes to others': [
       'pre-candidate-keeps-leader',
     ],
-    'a member with a higher term is freed by its answer to the leader of the lower one': [
+    'a member stuck in a higher term recovers by responding to the stale leader': [
       'old-leader-unanswered',
     ],
-    'a leader whose only follower is needed by the others lets it go': ['no-step-down'],
-    'who loses an election keeps its vote for the rest of the term': ['vote-forgotten'],
-    'a snapshot from before the start of the log changes nothing': ['old-snapshot-installed'],
-    'behind a change that enlarges the quorum the old one commits nothing more': [
+    'a leader with one follower steps down so that the others can form a quorum': ['no-step-down'],
+    'a candidate that loses an election keeps its vote for the rest of the term': ['vote-forgotten'],
+    'a snapshot older than the start of the log is ignored': ['old-snapshot-installed'],
+    'after a change enlarges the quorum, the old quorum can no longer commit': [
       'new-voters-not-counted',
     ],
-    'the answers of a minority prove no read': ['read-without-quorum'],
-    'the votes of others elect nobody whose own vote is not on disk': ['leads-before-own-vote'],
+    'responses from a minority do not confirm a read': ['read-without-quorum'],
+    'a candidate does not become leader until its own vote is on disk': ['leads-before-own-vote'],
   },
   'core/raft-core.test.ts': {
-    'a long divergent tail costs one refusal a term, not one an entry': ['one-step-back'],
-    'a follower whose window was lost is found by the next heartbeat': ['full-window-is-silent'],
-    'what is on its way to a follower is limited in messages and in bytes': ['window-unlimited'],
+    'a long divergent tail costs one rejection per term, not one per entry': ['one-step-back'],
+    'a follower whose in-flight appends were lost catches up after a heartbeat': ['full-window-is-silent'],
+    'in-flight appends to a follower are limited by count and by bytes': ['window-unlimited'],
     'a follower commits no entry that the leader has not confirmed': ['commits-beyond-match'],
   },
   'core/membership/conf-changes.test.ts': {
-    'a learner gets everything, counts for nothing, and does not campaign': ['learner-campaigns'],
-    'one configuration change at a time, and none before a new leader has caught up': [
+    'a learner replicates the log but neither counts towards quorum nor campaigns': ['learner-campaigns'],
+    'a configuration change is rejected while another may still be pending': [
       'change-before-own-commit',
       'changes-overlap',
     ],
-    'a joint configuration needs both majorities, to commit and to elect': [
+    'a joint configuration needs both majorities to commit and to elect': [
       'joint-commit-by-one-half',
       'joint-vote-by-one-half',
     ],
-    'several changes at once enter a joint configuration, and it is left again': [
+    'a multi-step change enters a joint configuration and leaves it automatically': [
       'joint-never-left',
     ],
-    'nobody campaigns with a committed configuration change that is not applied': [
+    'a member does not campaign while a committed configuration change is unapplied': [
       'campaign-with-unapplied-change',
     ],
   },
   'core/reads/reads.test.ts': {
-    'a read waits for the first commit of its leader': [
+    "a read waits for the leader's first commit": [
       'reads-before-first-commit',
       'only-voter-reads-at-once',
       'no-empty-entry',
     ],
-    'a late answer to one read confirms no later one': ['read-round-reused'],
-    'a follower passes reads on, and takes no answer of an earlier life': [
+    'a late response for one read does not confirm a later one': ['read-round-reused'],
+    'a follower forwards reads and ignores responses from before a restart': [
       'forwarded-read-numbers-reused',
     ],
     'a transfer ends the lease for the rest of the term, even if it fails': [
@@ -104,26 +104,26 @@ const NOTICED: Readonly<Record<string, Readonly<Record<string, readonly string[]
     ],
   },
   'core/log/storage.test.ts': {
-    'a follower behind the log gets a snapshot, then the rest; a lost one is sent again': [
+    'a lagging follower gets a snapshot, resent if lost, and then the rest': [
       'no-snapshot-when-compacted',
       'snapshot-failure-ignored',
     ],
-    'a completion of a write that was overtaken makes nothing durable': ['completion-of-old-term'],
-    'within a term, too, a completion counts only for the entry that was written': [
+    'the acknowledgement of a superseded write does not mark anything durable': ['completion-of-old-term'],
+    'within a term, an acknowledgement only counts for the entry that was written': [
       'completion-of-replaced-entries',
     ],
-    'a log with another term at the snapshot is dropped as a whole': ['snapshot-over-other-log'],
-    'votes and acknowledgements wait for the write that they promise': ['vote-before-sync'],
+    'a log that conflicts with the snapshot is discarded entirely': ['snapshot-over-other-log'],
+    'votes and acknowledgements are not sent until their write completes': ['vote-before-sync'],
   },
   'core/roles/transfer.test.ts': {
-    'a transfer that fails is given up after an election timeout': ['transfer-never-given-up'],
-    'the target is brought up to date first, also when a follower asks': ['transfer-to-one-behind'],
-    'leadership is handed over at once, and the old leader follows': ['writes-during-transfer'],
+    'a failed transfer is aborted after an election timeout': ['transfer-never-given-up'],
+    'the target catches up first, even when a follower requests the transfer': ['transfer-to-one-behind'],
+    'leadership is transferred immediately and the old leader becomes a follower': ['writes-during-transfer'],
   },
   'core/properties.test.ts': {
-    'the committed index is the highest that more than half of each half has': ['half-is-a-quorum'],
-    'an election is decided when no vote that is missing can change it': ['half-elects'],
-    'old and new configuration of a change always have a member in common quorums': [
+    'the committed index is the highest that a majority of both configurations has': ['half-is-a-quorum'],
+    'an election is decided once the outstanding votes cannot change the result': ['half-elects'],
+    'the quorums before and after a configuration change always overlap': [
       'simple-change-of-many',
     ],
   },
@@ -138,50 +138,50 @@ const NOTICED: Readonly<Record<string, Readonly<Record<string, readonly string[]
     ],
   },
   'runtime/log/append-writer.test.ts': {
-    'a vote without a new term is written before its answer leaves, too': ['vote-not-written'],
-    'after a failed write nothing is answered and nothing is written any more': [
+    'a vote in the same term is also written before its response is sent': ['vote-not-written'],
+    'after a failed write, there are no more responses or writes': [
       'goes-on-after-failed-write',
     ],
-    'one write is in flight, and what gathers meanwhile is the next one': [
+    'appends that arrive during a write are batched into the next one': [
       'acknowledged-before-sync',
       'two-writes-at-once',
     ],
   },
   'runtime/recovery/recovery.test.ts': {
-    'a snapshot beyond the log or of another term replaces the log': ['log-not-aligned'],
-    'a log without its beginning and without a snapshot is corrupt': [
+    'a snapshot beyond the log or with a different term replaces the log': ['log-not-aligned'],
+    'a compacted log without a snapshot is corrupt': [
       'log-without-beginning-opened',
     ],
   },
   'runtime/log/proposals.test.ts': {
-    'what has timed out before it was handed over is not proposed': ['withdrawn-batch-proposed'],
+    'a command that times out while queued is never proposed': ['withdrawn-batch-proposed'],
   },
   'runtime/raft.test.ts': {
-    'a member that was cut off does not disturb the leader when it returns': ['no-pre-vote'],
-    'a proposal that another leader replaced is reported as without effect': [
+    'a partitioned member does not disrupt the leader when it rejoins': ['no-pre-vote'],
+    'a proposal overwritten by another leader fails with NOT_LEADER': [
       'answer-of-another-entry',
     ],
-    'a proposal whose entry outlived its leader is answered with its result': [
+    'a proposal committed by the next leader still returns its result': [
       'refused-though-in-the-log',
     ],
   },
   'runtime/membership/membership.test.ts': {
-    'a leader that removes itself makes room for another': ['removed-leader-stays'],
+    'a leader that removes itself steps down and is replaced': ['removed-leader-stays'],
   },
   'runtime/snapshots/snapshots.test.ts': {
     'a follower and a new learner that are far behind get a snapshot': ['empty-log-not-aligned'],
-    'a slow transfer is not overtaken by newer snapshots: one is enough': ['snapshot-not-pinned'],
-    'after a cold boot alone a member applies all that it knew to be committed': [
+    'newer snapshots do not restart a slow transfer': ['snapshot-not-pinned'],
+    'a member that cold-boots alone applies everything it knew to be committed': [
       'commit-never-written',
     ],
   },
   'runtime/reads/reads.test.ts': {
-    'a leader that was stopped for longer than its lease finds it over at the read': [
+    'a leader that was suspended for longer than its lease does not serve a read': [
       'lease-not-looked-at',
     ],
   },
   'runtime/raft-calls.test.ts': {
-    'a hand-over that a lost quorum interrupts is forgotten with its term': [
+    'a transfer interrupted by quorum loss does not outlive its term': [
       'transfer-outlives-its-term',
     ],
   },

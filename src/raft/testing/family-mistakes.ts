@@ -60,7 +60,7 @@ export const familyMistakes: readonly Mutant[] = [
     patches: [
       {
         file: 'core/step.ts',
-        find: "if (message.index !== 0) tellIgnored(raft, 'staleAppendIgnored', message)",
+        find: "if (message.index !== 0) emitIgnored(raft, 'staleAppendIgnored', message)",
         replace: 'if (message.index !== 0) CODE(raft, message)',
         code: ({ log }: Raft, { index, logTerm }: StorageAppendResponse) =>
           log.unstable.stableTo({ index, term: logTerm }),

@@ -34,7 +34,7 @@ export const coreMutants: readonly Mutant[] = [
         file: 'core/step.ts',
         find: `
           type === 'preVote') {
-            refuseOldPreVote(raft, message)`,
+            rejectStalePreVote(raft, message)`,
         replace: "type === 'preVote') {",
       },
     ],
@@ -245,7 +245,7 @@ export const coreMutants: readonly Mutant[] = [
       },
       {
         file: 'core/step.ts',
-        find: "if (message.index !== 0) tellIgnored(raft, 'staleAppendIgnored', message)",
+        find: "if (message.index !== 0) emitIgnored(raft, 'staleAppendIgnored', message)",
         replace: 'if (message.index !== 0) CODE(raft, message)',
         code: ({ log }: Raft, { index, logTerm }: StorageAppendResponse) =>
           log.unstable.stableTo({ index, term: logTerm }),
@@ -371,8 +371,8 @@ export const coreMutants: readonly Mutant[] = [
     patches: [
       {
         file: 'core/ticking.ts',
-        find: 'return transferee !== NO_PEER && raft.now',
-        replace: 'return transferee < NO_PEER && raft.now',
+        find: 'transferee !== NO_PEER && raft.now',
+        replace: 'transferee < NO_PEER && raft.now',
       },
     ],
   },

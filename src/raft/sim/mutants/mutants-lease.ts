@@ -63,8 +63,8 @@ export const leaseMutants: readonly Mutant[] = [
     patches: [
       {
         file: 'runtime/reads/lease.ts',
-        find: 'return Math.max(0, electionTicks - EDGE_TICKS) * tickMs * (1 - DRIFT_PART)',
-        replace: 'return (2 * electionTicks - EDGE_TICKS) * tickMs * (1 - DRIFT_PART)',
+        find: 'return Math.max(0, electionTicks - EDGE_TICKS) * tickMs * (1 - DRIFT_FRACTION)',
+        replace: 'return (2 * electionTicks - EDGE_TICKS) * tickMs * (1 - DRIFT_FRACTION)',
       },
     ],
   },
@@ -75,9 +75,9 @@ export const leaseMutants: readonly Mutant[] = [
     patches: [
       {
         file: 'runtime/reads/lease.ts',
-        find: 'return Math.max(0, electionTicks - EDGE_TICKS) * tickMs * (1 - DRIFT_PART)',
+        find: 'return Math.max(0, electionTicks - EDGE_TICKS) * tickMs * (1 - DRIFT_FRACTION)',
         replace:
-          'return Math.max(0, electionTicks - 0 * EDGE_TICKS) * tickMs * (1 - 0 * DRIFT_PART)',
+          'return Math.max(0, electionTicks - 0 * EDGE_TICKS) * tickMs * (1 - 0 * DRIFT_FRACTION)',
       },
     ],
   },
@@ -91,12 +91,12 @@ export const leaseMutants: readonly Mutant[] = [
         find: `
           this.#clock = clock
           }
-          note(askedAtMs: number, index: Index): void {`,
+          record(requestedAtMs: number, index: Index): void {`,
         replace: `
           this.#clock = clock
           }
-          note(askedAtMs: number, index: Index): void {
-            askedAtMs = CODE(this.#clock)`,
+          record(requestedAtMs: number, index: Index): void {
+            requestedAtMs = CODE(this.#clock)`,
         code: (clock: Clock) => clock.monotonicMs(),
       },
     ],
@@ -139,8 +139,8 @@ export const leaseMutants: readonly Mutant[] = [
     patches: [
       {
         file: 'core/raft.ts',
-        find: 'this.#silentUntil = this.options.electionTicks',
-        replace: 'this.#silentUntil = 0',
+        find: 'this.#noVotesUntil = this.options.electionTicks',
+        replace: 'this.#noVotesUntil = 0',
       },
     ],
   },
@@ -153,7 +153,7 @@ export const leaseMutants: readonly Mutant[] = [
         file: 'core/roles/follower.ts',
         find: `
           if (raft.options.readOnly === 'lease') {
-            raft.tell({ type: 'forgetLeaderRefused' })
+            raft.emit({ type: 'forgetLeaderRefused' })
             return
           }
           if (raft.lead === NO_PEER) return`,

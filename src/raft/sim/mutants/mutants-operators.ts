@@ -11,9 +11,9 @@ export const operatorMutants: readonly Mutant[] = [
     patches: [
       {
         file: 'runtime/stored-state.ts',
-        find: "...gone.map((id) => single({ type: 'remove', peer: memberNumber(id) })),",
+        find: "...removed.map((id) => single({ type: 'remove', peer: memberNumber(id) })),",
         replace:
-          "...gone.slice(1).map((id) => single({ type: 'remove', peer: memberNumber(id) })),",
+          "...removed.slice(1).map((id) => single({ type: 'remove', peer: memberNumber(id) })),",
       },
     ],
   },
@@ -65,7 +65,7 @@ export const operatorMutants: readonly Mutant[] = [
     patches: [
       {
         file: 'runtime/membership/staging.ts',
-        find: 'if (match >= target && this.#isHeard(candidate.id)) return',
+        find: 'if (match >= target && this.#hasRecentContact(candidate.id)) return',
         replace: 'if (match >= 0 * target) return',
       },
     ],
@@ -89,7 +89,7 @@ export const operatorMutants: readonly Mutant[] = [
     patches: [
       {
         file: 'runtime/membership/staging.ts',
-        find: 'if (!this.#isMember(candidate.id)) throw removed(candidate)',
+        find: 'if (!this.#isMember(candidate.id)) throw removedError(candidate)',
         replace: 'if (!this.#isMember(candidate.id)) return',
       },
     ],
@@ -138,7 +138,7 @@ export const operatorMutants: readonly Mutant[] = [
           const { index, term } = await this.#propose('end')
           this.#assertTerm(term)
           if (index === begin.index + this.#pieces + 1) return index
-          const interrupted = 'restore: another entry came in between; nothing happened, repeat it'
+          const interrupted = 'restore: interrupted by another entry; it had no effect, so retry it'
           throw new RaftError('UNAVAILABLE', interrupted)`,
         replace: `
           const { index, term } = await this.#propose('end').catch((reason) => {
@@ -146,7 +146,7 @@ export const operatorMutants: readonly Mutant[] = [
           })
           this.#assertTerm(term)
           if (index === begin.index + this.#pieces + 1) return index
-          const interrupted = 'restore: another entry came in between; nothing happened, repeat it'
+          const interrupted = 'restore: interrupted by another entry; it had no effect, so retry it'
           throw new RaftError('UNAVAILABLE', interrupted)`,
       },
     ],

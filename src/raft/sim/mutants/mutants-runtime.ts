@@ -14,8 +14,8 @@ export const runtimeMutants: readonly Mutant[] = [
     patches: [
       {
         file: 'runtime/log/append-writer.ts',
-        find: 'return this.#wanted.term !== this.#written.term || this.#wanted.vote !== this.#written.vote',
-        replace: 'return this.#wanted.term !== this.#written.term',
+        find: 'return this.#latest.term !== this.#written.term || this.#latest.vote !== this.#written.vote',
+        replace: 'return this.#latest.term !== this.#written.term',
       },
     ],
   },
@@ -70,14 +70,14 @@ export const runtimeMutants: readonly Mutant[] = [
       {
         file: 'runtime/snapshots/snapshot-keeper.ts',
         find: `
-          const wanted = Math.max(
+          const target = Math.max(
             snapshotIndex - trailingEntries, cache.indexBeforeBytes(trailingBytes))
-          const index = Math.min(snapshotIndex, wanted)`,
+          const index = Math.min(snapshotIndex, target)`,
         replace: `
-          const wanted = Math.max(
+          const target = Math.max(
             snapshotIndex - trailingEntries, cache.indexBeforeBytes(trailingBytes))
-          const index = CODE(cache, wanted)`,
-        code: (cache: LogCache, wanted: Index) => Math.min(wanted + 1, cache.lastIndex()),
+          const index = CODE(cache, target)`,
+        code: (cache: LogCache, target: Index) => Math.min(target + 1, cache.lastIndex()),
       },
     ],
   },
@@ -116,7 +116,7 @@ export const runtimeMutants: readonly Mutant[] = [
           await this.#hooks.install(metadata, hardState)
           this.#installs -= 1
           this.#written = hardState
-          this.#wanted = { ...wanted, commit: Math.max(wanted.commit, metadata.index) }
+          this.#latest = { ...latest, commit: Math.max(latest.commit, metadata.index) }
           if (message.entries.length > 0) await this.#write([message])
           this.#hooks.onDurable(message.responses)`,
         replace: `
@@ -124,7 +124,7 @@ export const runtimeMutants: readonly Mutant[] = [
           await this.#hooks.install(metadata, hardState)
           this.#installs -= 1
           this.#written = hardState
-          this.#wanted = { ...wanted, commit: Math.max(wanted.commit, metadata.index) }
+          this.#latest = { ...latest, commit: Math.max(latest.commit, metadata.index) }
           if (message.entries.length > 0) await this.#write([message])
           this.#hooks.onDurable(message.responses)`,
       },
@@ -154,8 +154,8 @@ export const runtimeMutants: readonly Mutant[] = [
       },
       {
         file: 'runtime/reads/reads.ts',
-        find: 'components.random.integer(LIVES) * NUMBERS_PER_LIFE',
-        replace: '0 * components.random.integer(LIVES) * NUMBERS_PER_LIFE',
+        find: 'components.random.integer(EPOCHS) * IDS_PER_EPOCH',
+        replace: '0 * components.random.integer(EPOCHS) * IDS_PER_EPOCH',
       },
     ],
   },
@@ -212,11 +212,11 @@ export const runtimeMutants: readonly Mutant[] = [
       {
         file: 'runtime/log/proposals.ts',
         find: `
-          const error = new RaftError('NOT_LEADER', 'raft proposal: this node no longer leads')
-          for (const { call } of forming) call.reject(error)`,
+          const error = new RaftError('NOT_LEADER', 'raft proposal: this node is no longer the leader')
+          for (const { call } of queued) call.reject(error)`,
         replace: `
-          const error = new RaftError('NOT_LEADER', 'raft proposal: this node no longer leads')
-          for (const { call } of forming) call.reject(error)
+          const error = new RaftError('NOT_LEADER', 'raft proposal: this node is no longer the leader')
+          for (const { call } of queued) call.reject(error)
           void CODE(this, error)`,
         code: (proposals: Proposals<unknown>, error: RaftError) => proposals.abort(error),
       },
