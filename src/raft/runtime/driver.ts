@@ -72,7 +72,7 @@ export class Driver<R> implements TransportHandler {
   readonly ticker: Ticker
   readonly #held: HeldCommits
   readonly #lease: LeaderLease
-  readonly lines: LinkTimings
+  readonly links: LinkTimings
   readonly announcer: Announcer
   #options: limits.ResolvedRaftOptions
   #soft: SoftState = { lead: NO_PEER, role: 'follower' }
@@ -118,9 +118,9 @@ export class Driver<R> implements TransportHandler {
     const onEvent = (event: CoreEvent): void => events.report(event)
     const settings = { ...coreOptions(options), ...identity, random, onEvent }
     this.core = RaftCore.restore(settings, this.#cache)
-    this.lines = new LinkTimings({ ...components, members: this.#members, core: this.core })
+    this.links = new LinkTimings({ ...components, members: this.#members, core: this.core })
     this.#failover = new Failover(components, {
-      lateMs: () => this.lines.lateMs,
+      lateMs: () => this.links.lateMs,
       isLeaderless: () => this.#soft.lead === NO_PEER,
       campaign: () => this.act(() => this.core.campaign()),
     })
@@ -296,7 +296,7 @@ export class Driver<R> implements TransportHandler {
       this.fail(loss)
       return
     }
-    if (message.type === 'preVote' || message.type === 'vote') this.lines.poll(this.#options)
+    if (message.type === 'preVote' || message.type === 'vote') this.links.poll(this.#options)
     if (message.type === 'timeoutNow') void this.#campaignSoon(message)
     else this.act(() => this.core.step(message))
   }
@@ -345,7 +345,7 @@ export class Driver<R> implements TransportHandler {
   }
 
   #tick(): void {
-    this.lines.poll(this.#options)
+    this.links.poll(this.#options)
     const startMs = this.#components.clock.monotonicMs()
     const openedRound = this.core.leaseRounds?.openedRound
     this.act(() => (this.#canCampaignAlone() ? this.core.campaign() : this.core.tick()))
@@ -353,8 +353,8 @@ export class Driver<R> implements TransportHandler {
     const limitMs = this.#options.tickMs * this.#options.electionTicks
     this.announcer.checkContacts({
       limitMs,
-      allowanceMs: (peer) => this.lines.allowanceMs(peer),
-      heardMs: (peer) => this.lines.heardMs(peer),
+      allowanceMs: (peer) => this.links.allowanceMs(peer),
+      heardMs: (peer) => this.links.heardMs(peer),
     })
     if (this.reads.freshness.isDue(this.appliedIndex)) this.reads.renew()
     this.reads.retry()

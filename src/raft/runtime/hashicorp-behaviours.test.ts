@@ -259,7 +259,7 @@ test('a non-member that requests votes does not become leader', async (t) => {
   await cluster.down(leader.id)
   const request: Message = {
     type: 'vote',
-    from: memberNumber('stranger'),
+    from: memberNumber('outsider'),
     to: memberNumber('n1'),
     term: 50,
     index: 1000,
@@ -267,17 +267,17 @@ test('a non-member that requests votes does not become leader', async (t) => {
     transfer: false,
   }
   const responses: Message[] = []
-  const transport = cluster.network.transport('stranger')
+  const transport = cluster.network.transport('outsider')
   transport.start({
     onMessage: (_from, message) => void responses.push(message),
-    onSnapshot: () => Promise.reject(new RaftError('UNAVAILABLE', 'a stranger')),
+    onSnapshot: () => Promise.reject(new RaftError('UNAVAILABLE', 'not a member')),
     onUnreachable: () => undefined,
   })
   for (const { id } of cluster.running) transport.send(id, [{ ...request, to: memberNumber(id) }])
   await cluster.clock.advance(100)
   await cluster.leader()
   t.true(responses.length <= 2, 'each running member should respond at most once')
-  t.false(cluster.running.some((raft) => raft.leader === 'stranger'))
+  t.false(cluster.running.some((raft) => raft.leader === 'outsider'))
   await transport.close()
 })
 

@@ -202,9 +202,9 @@ export class Raft<R> implements AsyncDisposable {
 
   /** Returns the monotonic time of the last contact with `id`, like hashicorp's `LastContact`. */
   lastContactMs(id: ServerId): number | undefined {
-    const { announcer, lines } = this.#driver
+    const { announcer, links } = this.#driver
     const lastMs = announcer.contacts.lastMs(id)
-    return lastMs && Math.max(lastMs, lines.heardMs(id) ?? lastMs)
+    return lastMs && Math.max(lastMs, links.heardMs(id) ?? lastMs)
   }
 
   get reloadableConfig(): ReloadableConfig {

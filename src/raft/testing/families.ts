@@ -58,7 +58,9 @@ const NOTICED: Readonly<Record<string, Readonly<Record<string, readonly string[]
       'old-leader-unanswered',
     ],
     'a leader with one follower steps down so that the others can form a quorum': ['no-step-down'],
-    'a candidate that loses an election keeps its vote for the rest of the term': ['vote-forgotten'],
+    'a candidate that loses an election keeps its vote for the rest of the term': [
+      'vote-forgotten',
+    ],
     'a snapshot older than the start of the log is ignored': ['old-snapshot-installed'],
     'after a change enlarges the quorum, the old quorum can no longer commit': [
       'new-voters-not-counted',
@@ -68,12 +70,16 @@ const NOTICED: Readonly<Record<string, Readonly<Record<string, readonly string[]
   },
   'core/raft-core.test.ts': {
     'a long divergent tail costs one rejection per term, not one per entry': ['one-step-back'],
-    'a follower whose in-flight appends were lost catches up after a heartbeat': ['full-window-is-silent'],
+    'a follower whose in-flight appends were lost catches up after a heartbeat': [
+      'full-window-is-silent',
+    ],
     'in-flight appends to a follower are limited by count and by bytes': ['window-unlimited'],
     'a follower commits no entry that the leader has not confirmed': ['commits-beyond-match'],
   },
   'core/membership/conf-changes.test.ts': {
-    'a learner replicates the log but neither counts towards quorum nor campaigns': ['learner-campaigns'],
+    'a learner replicates the log but neither counts towards quorum nor campaigns': [
+      'learner-campaigns',
+    ],
     'a configuration change is rejected while another may still be pending': [
       'change-before-own-commit',
       'changes-overlap',
@@ -108,7 +114,9 @@ const NOTICED: Readonly<Record<string, Readonly<Record<string, readonly string[]
       'no-snapshot-when-compacted',
       'snapshot-failure-ignored',
     ],
-    'the acknowledgement of a superseded write does not mark anything durable': ['completion-of-old-term'],
+    'the acknowledgement of a superseded write does not mark anything durable': [
+      'completion-of-old-term',
+    ],
     'within a term, an acknowledgement only counts for the entry that was written': [
       'completion-of-replaced-entries',
     ],
@@ -117,15 +125,19 @@ const NOTICED: Readonly<Record<string, Readonly<Record<string, readonly string[]
   },
   'core/roles/transfer.test.ts': {
     'a failed transfer is aborted after an election timeout': ['transfer-never-given-up'],
-    'the target catches up first, even when a follower requests the transfer': ['transfer-to-one-behind'],
-    'leadership is transferred immediately and the old leader becomes a follower': ['writes-during-transfer'],
+    'the target catches up first, even when a follower requests the transfer': [
+      'transfer-to-one-behind',
+    ],
+    'leadership is transferred immediately and the old leader becomes a follower': [
+      'writes-during-transfer',
+    ],
   },
   'core/properties.test.ts': {
-    'the committed index is the highest that a majority of both configurations has': ['half-is-a-quorum'],
-    'an election is decided once the outstanding votes cannot change the result': ['half-elects'],
-    'the quorums before and after a configuration change always overlap': [
-      'simple-change-of-many',
+    'the committed index is the highest that a majority of both configurations has': [
+      'half-is-a-quorum',
     ],
+    'an election is decided once the outstanding votes cannot change the result': ['half-elects'],
+    'the quorums before and after a configuration change always overlap': ['simple-change-of-many'],
   },
   'testing/scripts.test.ts': {
     "etcd's 383 cases in testdata pass byte for byte": [
@@ -139,9 +151,7 @@ const NOTICED: Readonly<Record<string, Readonly<Record<string, readonly string[]
   },
   'runtime/log/append-writer.test.ts': {
     'a vote in the same term is also written before its response is sent': ['vote-not-written'],
-    'after a failed write, there are no more responses or writes': [
-      'goes-on-after-failed-write',
-    ],
+    'after a failed write, there are no more responses or writes': ['goes-on-after-failed-write'],
     'appends that arrive during a write are batched into the next one': [
       'acknowledged-before-sync',
       'two-writes-at-once',
@@ -149,18 +159,14 @@ const NOTICED: Readonly<Record<string, Readonly<Record<string, readonly string[]
   },
   'runtime/recovery/recovery.test.ts': {
     'a snapshot beyond the log or with a different term replaces the log': ['log-not-aligned'],
-    'a compacted log without a snapshot is corrupt': [
-      'log-without-beginning-opened',
-    ],
+    'a compacted log without a snapshot is corrupt': ['log-without-beginning-opened'],
   },
   'runtime/log/proposals.test.ts': {
     'a command that times out while queued is never proposed': ['withdrawn-batch-proposed'],
   },
   'runtime/raft.test.ts': {
     'a partitioned member does not disrupt the leader when it rejoins': ['no-pre-vote'],
-    'a proposal overwritten by another leader fails with NOT_LEADER': [
-      'answer-of-another-entry',
-    ],
+    'a proposal overwritten by another leader fails with NOT_LEADER': ['answer-of-another-entry'],
     'a proposal committed by the next leader still returns its result': [
       'refused-though-in-the-log',
     ],

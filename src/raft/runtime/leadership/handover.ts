@@ -29,7 +29,7 @@ export interface HandoverParts {
   readonly raft: HandoverMember
   readonly driver: Pick<
     Driver<unknown>,
-    'announcer' | 'calls' | 'act' | 'core' | 'lines' | 'membership' | 'options' | 'isRunning'
+    'announcer' | 'calls' | 'act' | 'core' | 'links' | 'membership' | 'options' | 'isRunning'
   >
 }
 
@@ -100,6 +100,6 @@ export async function campaign(
   }
 }
 
-function electionMs({ options, lines }: HandoverParts['driver']): number {
-  return options.tickMs * options.electionTicks + lines.lateMs
+function electionMs({ options, links }: HandoverParts['driver']): number {
+  return options.tickMs * options.electionTicks + links.lateMs
 }

@@ -102,9 +102,9 @@ test('a snapshot from a non-member that excludes its receiver changes nothing', 
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   await cluster.apply(leader, ['kept'])
-  const transport = cluster.network.transport('stranger')
+  const transport = cluster.network.transport('outsider')
   const conf = {
-    voters: [memberNumber('stranger')],
+    voters: [memberNumber('outsider')],
     votersOutgoing: [],
     learners: [],
     learnersNext: [],
@@ -112,7 +112,7 @@ test('a snapshot from a non-member that excludes its receiver changes nothing', 
   }
   const metadata = { index: 1000, term: leader.term, conf }
   const to = memberNumber('n1')
-  const head = { from: memberNumber('stranger'), to, term: leader.term }
+  const head = { from: memberNumber('outsider'), to, term: leader.term }
   const message = { type: 'snap', ...head, snapshot: { metadata } } as const
   const evil = { ...sampleTransfer([bytes('evil\n')]), membership: new Uint8Array() }
   const sent = transport.sendSnapshot(

@@ -26,7 +26,7 @@ import { SNAPSHOT_CHUNK_BYTES_MAX } from './snapshot-chunks.ts'
 import { SnapshotReceiver } from './snapshot-receiver.ts'
 import { RESUME_WINDOW_MS, RETRY_MAX_MS, SnapshotSender, STALL_MS } from './snapshot-sender.ts'
 
-const taker = new URL('../../testing/snapshot-taker.ts', import.meta.url).pathname
+const receiverScript = new URL('../../testing/snapshot-taker.ts', import.meta.url).pathname
 const CONTENT_BYTES = 8 * 1024 * 1024
 
 async function tempDirectory(t: ExecutionContext): Promise<string> {
@@ -264,7 +264,7 @@ test('a receiver that is killed with SIGKILL resumes where it stopped', async (t
   let sending: Promise<void> | undefined
   let receivedBytes = 0
   for (let run = 0; run <= kills; run += 1) {
-    const child = spawn(process.execPath, [taker, directory], {
+    const child = spawn(process.execPath, [receiverScript, directory], {
       stdio: ['ignore', 'pipe', 'inherit'],
     })
     const exited = once(child, 'exit')

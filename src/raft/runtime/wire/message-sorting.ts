@@ -7,7 +7,7 @@ interface SortedMessages {
   readonly toWrite: readonly StorageAppend[]
   readonly toApply: readonly StorageApply[]
   readonly toSelf: readonly Message[]
-  /** These are sent together with a snapshot's content. */
+  /** Snapshot requests, which are sent together with the content. */
   readonly snapshots: readonly SnapshotRequest[]
   readonly toOthers: ReadonlyMap<PeerId, readonly Message[]>
 }
