@@ -6,14 +6,14 @@ import { Dice } from './dice.ts'
 import type { EventLoop } from './environment/event-loop.ts'
 import { SimDisk, type DiskProfile, type DiskWatch } from './environment/sim-disk.ts'
 import type { SimNetwork } from './environment/sim-network.ts'
-import { SimNode, type NodeWorld } from './environment/sim-node.ts'
+import { SimNode, type NodeEnvironment } from './environment/sim-node.ts'
 import type { Who } from './scenarios/actions.ts'
 
 /** Maximum number of nodes in a run, including those that are gone. */
 const NODES_MAX = 14
 
 interface ClusterComponents {
-  readonly environment: NodeWorld
+  readonly environment: NodeEnvironment
   readonly diskProfile: DiskProfile
   readonly diskWatch: DiskWatch
 }

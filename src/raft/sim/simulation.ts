@@ -27,7 +27,7 @@ import { Operators } from './scenarios/operators.ts'
 import { drawPlan, electionMs, type Plan } from './plan.ts'
 import { drawSchedule } from './schedule.ts'
 import type { SimDisk } from './environment/sim-disk.ts'
-import { believedLine, withSlowLines } from './environment/slow-links.ts'
+import { estimateLink, withSlowLinks } from './environment/slow-links.ts'
 import { SimNetwork } from './environment/sim-network.ts'
 import { Verdict, type Failure, type Invariant } from './checks/verdict.ts'
 import { WireChecks } from './checks/wire-checks.ts'
@@ -84,7 +84,7 @@ const SEARCHED_OPERATIONS_MAX = 400
 export function buildScript(seed: number): Script {
   const drawn = withFocus(drawPlan(new Dice(seed, 'plan')), new Dice(seed, 'focus'))
   const operated = withOperations(drawn, new Dice(seed, 'what operators do'))
-  const plan = withSlowLines(operated, new Dice(seed, 'slow lines'))
+  const plan = withSlowLinks(operated, new Dice(seed, 'slow lines'))
   const faults = drawSchedule(new Dice(seed, 'schedule'), plan)
   const actions = addEpisodes(faults, plan, new Dice(seed, 'episodes'))
   const all = addOperations(actions, plan, new Dice(seed, 'operations'))
@@ -124,7 +124,7 @@ class Simulation {
     this.#wire = new WireChecks(this.#verdict, this.#log, {
       disk: (id) => this.#cluster.byId(id)?.disk,
       lastIndex: (id) => this.#cluster.byId(id)?.raft?.lastIndex ?? 0,
-      instance: (id) => this.#cluster.byId(id)?.lifeName ?? id,
+      instance: (id) => this.#cluster.byId(id)?.instanceName ?? id,
     })
     const parts = { loop: this.#loop, watch: this.#wire }
     this.#network = new SimNetwork(parts, seed, { ...plan.network })
@@ -188,7 +188,8 @@ class Simulation {
         },
         applyMs: () => (this.#liveness === undefined ? plan.applyMs : 0),
         drift: plan.drift,
-        lineOf: (...link) => believedLine(plan, { seed, profile: this.#network.profile }, link),
+        linkEstimate: (...link) =>
+          estimateLink(plan, { seed, profile: this.#network.profile }, link),
         onCrash: (life) => this.#clients.onCrash(life),
       },
       diskProfile: { ...plan.disk },

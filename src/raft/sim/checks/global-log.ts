@@ -124,7 +124,7 @@ export class GlobalLog {
     const known = this.#leaderEntries.get(key)
     if (known === entryTerm) return
     if (known !== undefined) {
-      const detail = `the leader of term ${term} changed the term of entry ${index} from ${known} to`
+      const detail = `the leader of term ${term} changed entry ${index} from term ${known} to`
       this.#verdict.fail('leader-append-only', `${detail} ${entryTerm}`)
       return
     }

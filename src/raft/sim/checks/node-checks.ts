@@ -99,7 +99,7 @@ export class NodeChecks {
   #checkCommit({ instance, status, before }: ObservedStatus): void {
     const { commit } = status.hard
     if (before?.role !== 'leader') {
-      const detail = `${instance} considers entry ${commit} committed, but only ${this.#log.last} is`
+      const detail = `${instance} considers entry ${commit} committed; only ${this.#log.last} is`
       this.#verdict.fail('commit-durability', detail)
       return
     }
@@ -109,7 +109,7 @@ export class NodeChecks {
     }
     const isSafe = quorumHas(before.conf, holds) || quorumHas(status.conf, holds)
     if (!isSafe) {
-      const detail = `${instance} commits entry ${commit} in term ${before.term}; no quorum holds it`
+      const detail = `${instance} commits entry ${commit} in term ${before.term} without a quorum`
       this.#verdict.fail('commit-durability', detail)
       return
     }

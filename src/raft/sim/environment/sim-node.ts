@@ -1,6 +1,6 @@
 /**
- * One node of a simulation: a disk that lasts, and the production runtime, life after life. A crash
- * is what SIGKILL or a power cut is: the process does nothing any more, not even clean up.
+ * One simulated node: a persistent disk, and successive instances of the production runtime. A
+ * crash is like SIGKILL or a power cut: the process stops without any clean-up.
  */
 import { assert, AssertionError } from '../../base/assert.ts'
 import { errorText } from '../../base/errors.ts'
@@ -22,8 +22,8 @@ import { SimLogStore, SimSnapshotStore } from './sim-stores.ts'
 import type { Verdict } from '../checks/verdict.ts'
 import type { Host } from '../event.ts'
 
-/** What nodes share. */
-export interface NodeWorld {
+/** The environment that all nodes share. */
+export interface NodeEnvironment {
   readonly loop: EventLoop
   readonly network: SimNetwork
   readonly verdict: Verdict
@@ -31,17 +31,17 @@ export interface NodeWorld {
   readonly machineChecks: MachineChecks
   readonly seed: number
   readonly options: Omit<RaftOptions, 'id' | 'address'>
-  /** Time that one command takes to apply, milliseconds. */
+  /** Time to apply one command. */
   readonly applyMs: () => number
   readonly drift: number
-  /** What the first believes of its line to the second. */
-  readonly lineOf: (from: ServerId, to: ServerId) => Line | undefined
-  /** A process has ended, named by its life. */
-  readonly onCrash: (life: string) => void
+  /** Returns the link estimate that `from` has for its link to `to`. */
+  readonly linkEstimate: (from: ServerId, to: ServerId) => Line | undefined
+  /** Called with the name of an instance that has crashed. */
+  readonly onCrash: (instance: string) => void
 }
 
-/** One process. */
-interface Life {
+/** One process of a node, from start to crash. */
+interface Instance {
   readonly host: Host
   readonly clock: NodeClock
   readonly machine: RegisterMachine
@@ -56,29 +56,29 @@ export class SimNode {
   readonly id: string
   readonly number: number
   readonly disk: SimDisk
-  readonly #world: NodeWorld
+  readonly #environment: NodeEnvironment
   readonly #dice: Dice
-  #life: Life | undefined
-  #lives = 0
+  #instance: Instance | undefined
+  #instanceCount = 0
   #rate = 1
-  /** Its disk is gone: it never comes back. */
+  /** The disk is lost, so the node never comes back. */
   lost = false
-  /** It was removed, and its machine is gone. */
+  /** The node was removed from the cluster and its machine is gone. */
   retired = false
-  /** Its process stops as planned. */
+  /** The process is shutting down gracefully. */
   leaving = false
 
-  constructor(id: string, disk: SimDisk, world: NodeWorld) {
+  constructor(id: string, disk: SimDisk, environment: NodeEnvironment) {
     this.id = id
     this.number = memberNumber(id)
     this.disk = disk
-    this.#world = world
-    this.#dice = new Dice(world.seed, `node ${id}`)
-    this.#rate = 1 + this.#dice.between(-world.drift, world.drift)
+    this.#environment = environment
+    this.#dice = new Dice(environment.seed, `node ${id}`)
+    this.#rate = 1 + this.#dice.between(-environment.drift, environment.drift)
   }
 
   get isUp(): boolean {
-    return this.#life !== undefined
+    return this.#instance !== undefined
   }
 
   get isGone(): boolean {
@@ -86,32 +86,32 @@ export class SimNode {
   }
 
   get raft(): Raft<CommandResult> | undefined {
-    return this.#life?.raft
+    return this.#instance?.raft
   }
 
   get machine(): RegisterMachine | undefined {
-    return this.#life?.machine
+    return this.#instance?.machine
   }
 
   get host(): Host | undefined {
-    return this.#life?.host
+    return this.#instance?.host
   }
 
   get driver(): Driver<unknown> | undefined {
-    return this.#life?.driver
+    return this.#instance?.driver
   }
 
-  /** Names the present life, for messages. */
-  get lifeName(): string {
-    return this.#life?.name ?? this.id
+  /** The name of the current instance, for messages. */
+  get instanceName(): string {
+    return this.#instance?.name ?? this.id
   }
 
-  /** Whether this node runs, leads by its own word, and has not failed. */
+  /** Whether this node is running, has not failed and considers itself the leader. */
   get leads(): boolean {
     return this.driver?.isRunning === true && this.raft?.role === 'leader'
   }
 
-  /** Writes the first configuration. */
+  /** Writes the initial configuration. */
   async bootstrap(servers: readonly Server[]): Promise<void> {
     const host = { alive: true, busyUntilMs: 0 }
     const logStore = new SimLogStore(this.disk, host)
@@ -121,10 +121,10 @@ export class SimNode {
     )
   }
 
-  /** Forces a configuration on the disk, as an operator does; `die` ends that in the middle. */
+  /** Forces a configuration onto the disk, as an operator would. `die` interrupts the recovery. */
   recover(servers: readonly Server[]): { readonly done: Promise<void>; readonly die: () => void } {
     assert(!this.isUp && !this.isGone, `${this.id} cannot be recovered`)
-    const host = { alive: true, busyUntilMs: this.#world.loop.nowMs }
+    const host = { alive: true, busyUntilMs: this.#environment.loop.nowMs }
     const logStore = new SimLogStore(this.disk, host)
     const snapshotStore = new SimSnapshotStore(this.disk, host)
     this.disk.isForced = true
@@ -141,19 +141,19 @@ export class SimNode {
     }
   }
 
-  /** Starts a process on what is on the disk. */
+  /** Starts a process from the state on disk. */
   start(): void {
     assert(!this.isUp && !this.isGone, `${this.id} cannot start`)
-    this.#lives += 1
+    this.#instanceCount += 1
     this.leaving = false
     const { id } = this
-    const { loop, seed, options } = this.#world
+    const { loop, seed, options } = this.#environment
     const host = { alive: true, busyUntilMs: loop.nowMs }
     const start = { rate: this.#rate, atMs: this.#dice.integer(0, 1_000_000) }
     const clock = new NodeClock(loop, host, start)
     const machine = this.#newMachine(host)
-    const name = `${this.id}#${this.#lives}`
-    const life: Life = {
+    const name = `${this.id}#${this.#instanceCount}`
+    const instance: Instance = {
       host,
       clock,
       machine,
@@ -162,11 +162,11 @@ export class SimNode {
       raft: undefined,
       view: undefined,
     }
-    this.#life = life
+    this.#instance = instance
     const components = {
       logStore: new SimLogStore(this.disk, host),
       snapshotStore: new SimSnapshotStore(this.disk, host),
-      transport: this.#newTransport(life),
+      transport: this.#newTransport(instance),
       stateMachine: machine,
       clock,
       random: new Dice(seed, name).random,
@@ -178,85 +178,86 @@ export class SimNode {
         address: `at-${id}`,
         ...options,
       })
-      life.raft = raft
-      raft.onFatal((error) => this.#onFatal(life, error))
+      instance.raft = raft
+      raft.onFatal((error) => this.#onFatal(instance, error))
     }
-    open().catch((error: unknown) => this.#onFatal(life, error))
+    open().catch((error: unknown) => this.#onFatal(instance, error))
   }
 
-  /** The process ends without a word, and its disk keeps what it keeps. */
+  /** Kills the process without warning. Unsynced writes may be lost. */
   crash(): void {
-    const life = this.#life
-    if (life === undefined) return
-    this.#life = undefined
-    life.host.alive = false
-    const { network } = this.#world
-    network.detach(life.host)
+    const instance = this.#instance
+    if (instance === undefined) return
+    this.#instance = undefined
+    instance.host.alive = false
+    const { network } = this.#environment
+    network.detach(instance.host)
     this.disk.crash()
     network.announceExit(this.id)
-    this.#world.onCrash(life.name)
+    this.#environment.onCrash(instance.name)
   }
 
-  /** The process does nothing for so long; its clock goes on. */
+  /** Pauses the process for `durationMs`. Its clock keeps running. */
   pause(durationMs: number): void {
-    const { loop } = this.#world
+    const { loop } = this.#environment
     if (this.host === undefined) return
     this.host.busyUntilMs = Math.max(this.host.busyUntilMs, loop.nowMs + durationMs)
   }
 
-  /** Whether its process is paused, or busy. */
+  /** Whether the process is paused or busy. */
   get isStopped(): boolean {
-    return (this.host?.busyUntilMs ?? 0) > this.#world.loop.nowMs
+    return (this.host?.busyUntilMs ?? 0) > this.#environment.loop.nowMs
   }
 
-  /** Its clocks run at `rate`, and leap now. */
+  /** Sets the rate of the node's clocks and jumps them forward by `leapMs`. */
   setClock(rate: number, leapMs: number): void {
     this.#rate = rate
-    this.#life?.clock.setRate(rate)
-    if (leapMs > 0) this.#life?.clock.jump(leapMs)
+    this.#instance?.clock.setRate(rate)
+    if (leapMs > 0) this.#instance?.clock.jump(leapMs)
   }
 
-  /** The wall clock is set. */
+  /** Moves the wall clock by `leapMs`. */
   setWallClock(leapMs: number): void {
-    this.#life?.clock.jumpWall(leapMs)
+    this.#instance?.clock.jumpWall(leapMs)
   }
 
-  /** Does `run` in the process, as soon as it has time; never, if it ends before. */
-  soon(run: () => void): void {
+  /** Runs `run` in the process as soon as it is not busy, unless it crashes first. */
+  runWhenFree(run: () => void): void {
     const { host } = this
-    const { loop } = this.#world
+    const { loop } = this.#environment
     if (host === undefined) return
     if (!this.isStopped) run()
     else loop.after(0, 'network', { host, run })
   }
 
-  /** Resolves in the process after so long; never, if it ends before. */
-  rest(durationMs: number): Promise<void> {
+  /** Resolves in the process after `durationMs`, or never if it crashes first. */
+  sleep(durationMs: number): Promise<void> {
     const { host } = this
     return new Promise((resolve) => {
-      if (host !== undefined) this.#world.loop.after(durationMs, 'timer', { host, run: resolve })
+      if (host !== undefined)
+        this.#environment.loop.after(durationMs, 'timer', { host, run: resolve })
     })
   }
 
-  /** Checks the state that the last event left. */
+  /** Checks the node's state after an event. */
   observe(): void {
-    const life = this.#life
-    if (life?.driver === undefined || !life.driver.isRunning) return
-    life.view = this.#world.nodeChecks.observe({
-      instance: life.name,
+    const instance = this.#instance
+    if (instance?.driver === undefined || !instance.driver.isRunning) return
+    instance.view = this.#environment.nodeChecks.observe({
+      instance: instance.name,
       disk: this.disk,
-      core: life.driver.core,
-      membership: life.driver.membership,
-      appliedIndex: life.driver.appliedIndex,
-      before: life.view,
+      core: instance.driver.core,
+      membership: instance.driver.membership,
+      appliedIndex: instance.driver.appliedIndex,
+      before: instance.view,
     })
   }
 
   #newMachine(host: Host): RegisterMachine {
-    const { machineChecks, applyMs, loop } = this.#world
+    const { machineChecks, applyMs, loop } = this.#environment
     return new RegisterMachine({
       onApply: (entry, command, machine) => {
-        // What commits it may have happened in this same event.
+        // The entry may have been committed in this same event.
         this.observe()
         machineChecks.onApply(this.id, entry, command, machine)
       },
@@ -272,36 +273,36 @@ export class SimNode {
     })
   }
 
-  #newTransport(life: Life): Transport {
-    const { network } = this.#world
-    const { host } = life
+  #newTransport(instance: Instance): Transport {
+    const { network } = this.#environment
+    const { host } = instance
     return {
       start: (handler) => {
         if (!(handler instanceof Driver)) throw new AssertionError('the handler is the driver')
-        life.driver = handler
+        instance.driver = handler
         network.attach({ id: this.id, host, handler })
       },
       send: (to, messages) => {
         if (host.alive) network.send(this.id, to, messages)
       },
       sendSnapshot: (to, transfer, { signal }) => {
-        const station = { id: this.id, host, handler: life.driver ?? notStarted() }
+        const station = { id: this.id, host, handler: instance.driver ?? notStarted() }
         return network.sendSnapshot(station, to, { transfer, signal })
       },
-      line: (peer) => this.#world.lineOf(this.id, peer),
+      line: (peer) => this.#environment.linkEstimate(this.id, peer),
       close: async () => network.detach(host),
     }
   }
 
-  /** A node whose disk failed stops, and its supervisor starts it again. */
-  #onFatal(life: Life, error: unknown): void {
-    const { loop, verdict } = this.#world
-    if (!this.disk.hasFailed(life.host)) {
-      verdict.fail('crash', `${life.name} failed: ${errorText(error)}`)
+  /** A node stops when its disk fails, and its supervisor restarts it. */
+  #onFatal(instance: Instance, error: unknown): void {
+    const { loop, verdict } = this.#environment
+    if (!this.disk.hasFailed(instance.host)) {
+      verdict.fail('crash', `${instance.name} failed: ${errorText(error)}`)
     }
     loop.after(RESTART_MS, 'script', {
       run: () => {
-        if (this.#life !== life) return
+        if (this.#instance !== instance) return
         this.crash()
         this.start()
       },
@@ -309,7 +310,7 @@ export class SimNode {
   }
 }
 
-/** Time until a supervisor starts a failed process again, milliseconds. */
+/** Delay before the supervisor restarts a failed process. */
 const RESTART_MS = 200
 
 function notStarted(): never {

@@ -1,4 +1,4 @@
-/** The storage ports over a `SimDisk`, as one process sees them. */
+/** The storage interfaces on top of a `SimDisk`, as seen by one process. */
 import { assert } from '../../base/assert.ts'
 import { RaftError } from '../../base/errors.ts'
 import type { Entry, HardState, Index, SnapshotMetadata } from '../../core/log/entry.ts'
@@ -17,7 +17,7 @@ import { computeDigest, snapshotMismatch, skipBytes } from '../../storage/snapsh
 import type { DiskSnapshot, SimDisk } from './sim-disk.ts'
 import type { Host } from '../event.ts'
 
-/** `LogStore` of one process. */
+/** The `LogStore` of one process. */
 export class SimLogStore implements LogStore {
   readonly #disk: SimDisk
   readonly #host: Host
@@ -54,7 +54,7 @@ export class SimLogStore implements LogStore {
   async close(): Promise<void> {}
 }
 
-/** `SnapshotStore` of one process. */
+/** The `SnapshotStore` of one process. */
 export class SimSnapshotStore implements SnapshotStore {
   readonly #disk: SimDisk
   readonly #host: Host
@@ -134,8 +134,8 @@ export class SimSnapshotStore implements SnapshotStore {
   async close(): Promise<void> {}
 
   #find(id: string): DiskSnapshot {
-    const held = this.#disk.snapshots.find(({ stored }) => stored.id === id)
-    if (held !== undefined) return held
+    const snapshot = this.#disk.snapshots.find(({ stored }) => stored.id === id)
+    if (snapshot !== undefined) return snapshot
     throw new RaftError('NOT_FOUND', `snapshot ${id}: does not exist`)
   }
 }

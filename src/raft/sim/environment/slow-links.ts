@@ -1,23 +1,23 @@
 /**
- * Runs over slow lines: satellites between all members, and lines where each heartbeat costs. Every
- * member reckons its timeouts from what it believes of its lines, and no two believe the same:
- * leases and votes must be safe all the same.
+ * Runs with slow links: satellite latency between all members, and metered links where every
+ * heartbeat costs money. Each member derives its timeouts from its own link estimates, and no two
+ * members agree. Leases and votes must be safe regardless.
  */
 import type { Line, ServerId } from '../../runtime/ports.ts'
 import { Dice } from '../dice.ts'
 import { electionMs, type Plan } from '../plan.ts'
 import type { NetworkProfile } from './sim-network.ts'
 
-/** Part of the seeds that are about slow lines. */
-const SEEDS = 0.15
-/** Round trips that something may be late, as a mesh reckons (`mesh/links/round-trips.ts`). */
+/** Fraction of seeds that use slow links. */
+const SLOW_LINKS_CHANCE = 0.15
+/** How many round trips late a message may be, as in the mesh (`mesh/links/round-trips.ts`). */
 const LATE_ROUND_TRIPS = 10
-/** How much of that a member believes, at least and at most. */
-const BELIEF = [0.2, 1.5] as const
+/** Range of the factor by which a member's estimate differs from that value. */
+const ESTIMATE_FACTOR_RANGE = [0.2, 1.5] as const
 
-/** `plan` over slow lines, perhaps. */
-export function withSlowLines(plan: Plan, dice: Dice): Plan {
-  if (plan.focus !== undefined || !dice.chance(SEEDS)) return plan
+/** Returns `plan`, with slow links for some seeds. */
+export function withSlowLinks(plan: Plan, dice: Dice): Plan {
+  if (plan.focus !== undefined || !dice.chance(SLOW_LINKS_CHANCE)) return plan
   const unitMs = electionMs(plan)
   const delayMs = unitMs * dice.between(0.1, 0.6)
   const network = {
@@ -30,18 +30,18 @@ export function withSlowLines(plan: Plan, dice: Dice): Plan {
   return { ...plan, network, slowLines: { beatMs: dice.pick([0, 0.5, 1]) * unitMs } }
 }
 
-/** What `from` believes of its line to `to`, in the weather of the moment. */
-export function believedLine(
+/** Returns the estimate that `from` has for its link to `to` under the current network profile. */
+export function estimateLink(
   { slowLines }: Plan,
   { seed, profile }: { readonly seed: number; readonly profile: NetworkProfile },
   [from, to]: readonly [from: ServerId, to: ServerId],
 ): Line | undefined {
   if (slowLines === undefined) return undefined
   const roundTripMs = 2 * (profile.minDelayMs + profile.meanDelayMs)
-  const belief = new Dice(seed, `belief ${from}>${to}`).between(...BELIEF)
-  const isCostly = new Dice(seed, `price ${[from, to].toSorted().join('-')}`).chance(0.3)
+  const factor = new Dice(seed, `belief ${from}>${to}`).between(...ESTIMATE_FACTOR_RANGE)
+  const isMetered = new Dice(seed, `price ${[from, to].toSorted().join('-')}`).chance(0.3)
   return {
-    lateMs: belief * LATE_ROUND_TRIPS * roundTripMs,
-    beatMs: isCostly ? slowLines.beatMs : 0,
+    lateMs: factor * LATE_ROUND_TRIPS * roundTripMs,
+    beatMs: isMetered ? slowLines.beatMs : 0,
   }
 }

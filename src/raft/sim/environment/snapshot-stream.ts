@@ -1,6 +1,6 @@
 /**
- * One snapshot on its way: a reliable stream that arrives chunk by chunk, or breaks, which each end
- * notices in its own time. What happens at an end happens in events of its process.
+ * A snapshot in transit. The stream is reliable: it either arrives chunk by chunk or breaks, and
+ * each end detects the break independently. Each end runs in the events of its own process.
  */
 import { RaftError } from '../../base/errors.ts'
 import { decodeMessages, encodeMessages } from '../../runtime/wire/codec.ts'
@@ -9,19 +9,19 @@ import type { EventLoop } from './event-loop.ts'
 import type { Host } from '../event.ts'
 import type { Station } from './station.ts'
 
-/** The way between the two ends. */
+/** The path between the two ends. */
 interface StreamPath {
   readonly from: Station
-  /** `undefined` when nobody is there. */
+  /** `undefined` if the receiver is down. */
   readonly to: Station | undefined
   readonly isBlocked: () => boolean
-  /** Whether the stream breaks now. */
+  /** Decides whether the stream breaks at this point. */
   readonly breaks: () => boolean
-  /** Whether it comes again, as after a sender that gave up too early. */
+  /** Decides whether the snapshot is delivered twice, as when a sender gives up too early. */
   readonly repeats: () => boolean
   readonly delayMs: () => number
   readonly timeoutMs: number
-  /** How much later still it may come again. */
+  /** Additional delay of the second delivery. */
   readonly stragglesMs: number
 }
 
@@ -30,7 +30,7 @@ interface Content {
   readonly signal: AbortSignal
 }
 
-/** Resolves at the sender when the receiver has stored it. */
+/** Resolves at the sender once the receiver has stored the snapshot. */
 export async function streamSnapshot(
   loop: EventLoop,
   { transfer, signal }: Content,
@@ -39,21 +39,21 @@ export async function streamSnapshot(
   const { from, to } = path
   const ended = Promise.withResolvers<void>()
   let open = true
-  const isBegun = to !== undefined && !path.isBlocked()
+  const isStarted = to !== undefined && !path.isBlocked()
   const end = (run: () => void): void => {
     loop.after(path.delayMs(), 'network', { host: from.host, run })
   }
-  const look = (): void => {
+  const poll = (): void => {
     if (!open) return
-    if (!isBegun || !to.host.alive || path.isBlocked()) ended.reject(broken())
-    else loop.after(path.timeoutMs, 'network', { host: from.host, run: look })
+    if (!isStarted || !to.host.alive || path.isBlocked()) ended.reject(streamError())
+    else loop.after(path.timeoutMs, 'network', { host: from.host, run: poll })
   }
-  loop.after(path.timeoutMs, 'network', { host: from.host, run: look })
-  if (isBegun) {
+  loop.after(path.timeoutMs, 'network', { host: from.host, run: poll })
+  if (isStarted) {
     const arrive = (): void => {
       const [message = transfer.message] = decodeMessages(encodeMessages([transfer.message]))
       const read = (offset: number): AsyncIterable<Uint8Array> =>
-        arriving(loop, { source: transfer.read(offset), signal }, { ...path, to })
+        receiveChunks(loop, { source: transfer.read(offset), signal }, { ...path, to })
       to.handler.onSnapshot(from.id, { ...transfer, message, read }).then(
         () => end(ended.resolve),
         (error: unknown) => end(() => ended.reject(error)),
@@ -61,8 +61,8 @@ export async function streamSnapshot(
     }
     loop.after(path.delayMs(), 'network', { host: to.host, run: arrive })
     if (path.repeats()) {
-      const againMs = path.timeoutMs + path.stragglesMs
-      loop.after(againMs, 'network', { host: to.host, run: arrive })
+      const repeatMs = path.timeoutMs + path.stragglesMs
+      loop.after(repeatMs, 'network', { host: to.host, run: arrive })
     }
   }
   try {
@@ -72,28 +72,28 @@ export async function streamSnapshot(
   }
 }
 
-async function* arriving(
+async function* receiveChunks(
   loop: EventLoop,
   { source, signal }: { readonly source: AsyncIterable<Uint8Array>; readonly signal: AbortSignal },
   path: StreamPath & { readonly to: Station },
 ): AsyncGenerator<Uint8Array> {
   const { from, to } = path
   for await (const chunk of source) {
-    await rest(loop, to.host, path.delayMs())
+    await sleep(loop, to.host, path.delayMs())
     if (signal.aborted || !from.host.alive || path.isBlocked() || path.breaks()) {
-      await rest(loop, to.host, path.timeoutMs)
-      throw broken()
+      await sleep(loop, to.host, path.timeoutMs)
+      throw streamError()
     }
     yield new Uint8Array(chunk)
   }
 }
 
-function rest(loop: EventLoop, host: Host, delayMs: number): Promise<void> {
+function sleep(loop: EventLoop, host: Host, delayMs: number): Promise<void> {
   const { promise, resolve } = Promise.withResolvers<void>()
   loop.after(delayMs, 'network', { host, run: resolve })
   return promise
 }
 
-function broken(): RaftError {
+function streamError(): RaftError {
   return new RaftError('UNAVAILABLE', 'snapshot: the simulated stream broke')
 }

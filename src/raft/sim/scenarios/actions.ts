@@ -1,16 +1,16 @@
-/** What a schedule is made of: faults, and what operators do. */
+/** The actions that make up a schedule: client calls, faults and operator actions. */
 import { type WriteKind } from '../environment/sim-disk.ts'
 
 /** What happens to a leader just before it is cut off. */
 export const PRELUDES = ['nothing', 'transfer', 'stall', 'reset', 'restart'] as const
 
-/** `restartHearing`: of the others, those restart who still hear it. */
+/** `restartHearing` restarts the other members that can still hear the leader. */
 export type Prelude = (typeof PRELUDES)[number] | 'restartHearing'
 
-/** How the source of a restore fails, if it does. */
+/** Outcomes of reading the source of a restore. Repeated values are more likely. */
 export const RESTORE_FATES = ['whole', 'whole', 'whole', 'broken', 'wrongSize'] as const
 
-/** One operation. Times are virtual milliseconds; `who` is as in a schedule. */
+/** An operator action. Times are virtual milliseconds, and `who` is as in a schedule. */
 export type Operation = { readonly atMs: number } & (
   | { readonly type: 'leaseRead'; readonly who: number; readonly key: number }
   | {
@@ -18,25 +18,25 @@ export type Operation = { readonly atMs: number } & (
       readonly prelude: Prelude
       readonly who: number
       readonly key: number
-      /** From the prelude to the cut. */
+      /** Delay between the prelude and the partition. */
       readonly delayMs: number
       readonly forMs: number
-      /** By how much its wall clock is set back before. */
+      /** How far the leader's wall clock is set back beforehand. */
       readonly wallBackMs: number
     }
   | { readonly type: 'wallClock'; readonly who: Who; readonly leapMs: number }
   | {
       readonly type: 'stage'
       readonly who: number
-      /** Asked for twice at once. */
+      /** Whether staging is requested twice concurrently. */
       readonly twice: boolean
-      /** The server is removed so long after; 0 = never. */
+      /** Delay after which the server is removed. 0 means never. */
       readonly removeMs: number
     }
   | {
       readonly type: 'restore'
       readonly fate: (typeof RESTORE_FATES)[number]
-      /** Between two pieces of the source. */
+      /** Delay between chunks of the source. */
       readonly gapMs: number
     }
   | {
@@ -52,29 +52,29 @@ export type Operation = { readonly atMs: number } & (
       readonly who: Who
       readonly key: number
       readonly boundMs: number
-      /** How long it waits for its proof; 0 = not at all. */
+      /** How long the read waits for proof of freshness. 0 means that it does not wait. */
       readonly waitMs: number
     }
 )
 
-/** The leader of the moment, or a node by number. */
+/** The current leader, or a node by number. */
 export type Who = number | 'leader'
 
 /** Shapes of partitions; see `partitions.ts`. */
 export const SHAPES = ['split', 'oneWay', 'isolate', 'mute', 'deaf', 'bridge', 'ring'] as const
 
 /**
- * `generations`: the old machines apart from the new ones and the one in the middle; `pair`: the
- * one in the middle and one other reach each other and nobody else.
+ * `generations` separates the old machines from the new ones and the node in the middle. With
+ * `pair`, the node in the middle and one other node can reach only each other.
  */
 export type Shape = (typeof SHAPES)[number] | 'generations' | 'pair'
 
-/** Ways in which the membership changes. */
+/** Kinds of membership change. */
 export const CHANGES = ['learner', 'voter', 'promote', 'demote', 'remove', 'swap'] as const
 
 export type Change = (typeof CHANGES)[number]
 
-/** One thing done from outside. */
+/** One external input to a run. */
 export type Action = Operation | Fault
 
 /** A call or a fault. `atMs` and `forMs` are virtual milliseconds. */
@@ -104,12 +104,12 @@ type Fault = { readonly atMs: number } & (
       readonly forMs: number
     }
   | {
-      /** Much of what is sent to some machines is lost. */
+      /** Heavy loss of frames sent to some machines. */
       readonly type: 'storm'
-      /** Bit n: whether it hits what is sent to the n-th node. */
+      /** Bit n is set if the storm affects frames sent to the n-th node. */
       readonly machines: number
       readonly loss: number
-      /** What carries entries is lost: stands for a path that loses all large packets. */
+      /** Drops all frames with entries, like a path that loses all large packets. */
       readonly blackHole: boolean
       readonly forMs: number
     }
@@ -118,7 +118,7 @@ type Fault = { readonly atMs: number } & (
   | {
       readonly type: 'slowDisk'
       readonly who: Who
-      /** Mean time of a write meanwhile. */
+      /** Mean duration of a write while the disk is slow. */
       readonly meanMs: number
       readonly forMs: number
     }

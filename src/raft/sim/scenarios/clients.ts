@@ -1,6 +1,7 @@
 /**
- * The clients of a simulation: they call the API of whatever node they are sent to. A write that
- * is refused with a code that promises no effect is held to it; every other end leaves it open.
+ * The simulated clients. They call the API of whichever node an action names. If a write fails with
+ * a code that guarantees no effect, that guarantee is checked. After any other failure, the outcome
+ * counts as unknown.
  */
 import { RaftError, isRaftError, type RaftErrorCode } from '../../base/errors.ts'
 import type { Index } from '../../core/log/entry.ts'
@@ -14,7 +15,7 @@ import type { SimNode } from '../environment/sim-node.ts'
 import type { Verdict } from '../checks/verdict.ts'
 import type { Action, Operation } from './actions.ts'
 
-/** With these a write or a restore took no effect. */
+/** Error codes that guarantee that a write or restore had no effect. */
 const WITHOUT_EFFECT: readonly RaftErrorCode[] = [
   'NOT_LEADER',
   'UNAVAILABLE',
@@ -24,11 +25,11 @@ const WITHOUT_EFFECT: readonly RaftErrorCode[] = [
 
 type RestoreAction = Operation & { readonly type: 'restore' }
 
-/** Calls and their outcomes. */
+/** Makes calls and records their outcomes. */
 export class Clients {
   readonly #history: History
   readonly #verdict: Verdict
-  /** Calls by the life of the node that was asked: they end with it. */
+  /** Open calls, with the node instance that serves each. A call ends if its instance crashes. */
   readonly #calls = new Map<OpenCall, string>()
 
   constructor(history: History, verdict: Verdict) {
@@ -36,45 +37,45 @@ export class Clients {
     this.#verdict = verdict
   }
 
-  /** Writes at `node`; several go together. */
+  /** Sends `action.count` concurrent writes to `node`. */
   write(node: SimNode, action: Action & { readonly type: 'write' }): void {
     for (let count = 0; count < action.count; count += 1) this.#write(node, action)
   }
 
-  /** Reads at `node`, follower or leader. */
+  /** Reads from `node`, which may be a follower or the leader. */
   read(node: SimNode, key: number): void {
     const { raft, machine } = node
     if (raft === undefined || machine === undefined) return
     const call = this.#begin(node, { kind: 'read', key, id: 0, expected: undefined })
     const read = async (): Promise<void> => {
       await raft.waitApplied(await raft.readIndex())
-      this.#ended(call, () =>
-        this.#history.onRead(call, placeOf(machine, raft.appliedIndex), machine.get(key)),
+      this.#finish(call, () =>
+        this.#history.onRead(call, stateIndex(machine, raft.appliedIndex), machine.get(key)),
       )
     }
-    node.soon(() => this.#settle(call, read()))
+    node.runWhenFree(() => this.#settle(call, read()))
   }
 
   /**
-   * Reads by lease at `node`, which thinks that it leads, as soon as its process has time: so a
-   * leader that was stopped is asked before anything else happens to it.
+   * Performs a lease read on `node`, which believes that it is the leader. The read runs as soon as
+   * the process is free, so a paused leader handles it before anything else.
    */
   leaseRead(node: SimNode, key: number): void {
     if (node.raft === undefined) return
     const call = this.#begin(node, { kind: 'read', key, id: 0, expected: undefined })
-    node.soon(() => this.#settle(call, this.#leaseRead(node, call)))
+    node.runWhenFree(() => this.#settle(call, this.#leaseRead(node, call)))
   }
 
   async #leaseRead({ raft, machine }: SimNode, call: OpenCall): Promise<void> {
     if (raft === undefined || machine === undefined) return
-    const look = (index: Index): [Index, number] => {
-      return [placeOf(machine, index), machine.get(call.key)]
+    const readState = (index: Index): [Index, number] => {
+      return [stateIndex(machine, index), machine.get(call.key)]
     }
-    const [index, value] = await raft.read(look, { consistency: 'lease' })
-    this.#ended(call, () => this.#history.onRead(call, index, value))
+    const [index, value] = await raft.read(readState, { consistency: 'lease' })
+    this.#finish(call, () => this.#history.onRead(call, index, value))
   }
 
-  /** Reads what `node` has, if that is proved to be at most `boundMs` old. */
+  /** Reads the local state of `node` if it is provably at most `boundMs` old. */
   boundedRead(
     node: SimNode,
     { key, boundMs, waitMs }: { readonly key: number; boundMs: number; waitMs: number },
@@ -82,18 +83,18 @@ export class Clients {
     const { raft, machine } = node
     if (raft === undefined || machine === undefined) return
     const call = this.#begin(node, { kind: 'read', key, id: 0, expected: undefined })
-    const look = (applied: Index): void => {
-      const index = placeOf(machine, applied)
-      this.#ended(call, () =>
+    const readState = (applied: Index): void => {
+      const index = stateIndex(machine, applied)
+      this.#finish(call, () =>
         this.#history.onBoundedRead(call, { index, boundMs }, machine.get(key)),
       )
     }
     const wait = waitMs > 0 ? { timeoutMs: waitMs } : {}
     const options = { consistency: 'bounded', maxStalenessMs: boundMs, ...wait } as const
-    node.soon(() => this.#settle(call, raft.read(look, options)))
+    node.runWhenFree(() => this.#settle(call, raft.read(readState, options)))
   }
 
-  /** Replaces the whole state at `node`. */
+  /** Replaces the entire state through `node`. */
   restore(node: SimNode, { fate, gapMs }: RestoreAction, keys: number): void {
     const { raft } = node
     if (raft === undefined) return
@@ -102,27 +103,27 @@ export class Clients {
     const id = this.#history.newId()
     this.#verdict.mix(id)
     const call = this.#begin(node, { kind: 'restore', key: 0, id, expected: undefined, values })
-    const pieces = encodeExternalState(id, values)
-    const sizeBytes = pieces.reduce((sum, { length }) => sum + length, 0)
+    const chunks = encodeExternalState(id, values)
+    const sizeBytes = chunks.reduce((sum, { length }) => sum + length, 0)
     const restore = async (): Promise<void> => {
       const announced = fate === 'wrongSize' ? sizeBytes + 1 : sizeBytes
-      const source = slowly(node, pieces, { fate, gapMs })
+      const source = slowSource(node, chunks, { fate, gapMs })
       const index = await raft.restore(source, { sizeBytes: announced })
-      if (fate !== 'whole') this.#verdict.fail('client-truth', `a ${fate} restore was taken`)
-      this.#ended(call, () => this.#history.onRestored(call, index))
+      if (fate !== 'whole') this.#verdict.fail('client-truth', `a ${fate} restore was accepted`)
+      this.#finish(call, () => this.#history.onRestored(call, index))
     }
     this.#history.onRestoreStarted({ id, values })
     this.#settle(call, restore())
   }
 
-  /** A process has ended: who waits for it will never know. */
-  onCrash(life: string): void {
+  /** Marks the open calls of a crashed instance as having an unknown outcome. */
+  onCrash(instance: string): void {
     for (const [call, owner] of this.#calls) {
-      if (owner === life) this.#ended(call, () => this.#history.onUnknown(call))
+      if (owner === instance) this.#finish(call, () => this.#history.onUnknown(call))
     }
   }
 
-  /** Calls that have not ended. */
+  /** Calls that have not returned. */
   get waiting(): readonly OpenCall[] {
     return [...this.#calls.keys()]
   }
@@ -135,14 +136,14 @@ export class Clients {
     const call = this.#begin(node, { kind: 'write', key, id, expected })
     const write = async (): Promise<void> => {
       const { index, response } = await raft.apply(encodeCommand({ id, key, expected, padding }))
-      this.#ended(call, () => this.#history.onWritten(call, index, response))
+      this.#finish(call, () => this.#history.onWritten(call, index, response))
     }
     this.#settle(call, write())
   }
 
   #begin(node: SimNode, call: Omit<OpenCall, 'invokedAt' | 'floor'>): OpenCall {
     const open = this.#history.begin(call)
-    this.#calls.set(open, node.lifeName)
+    this.#calls.set(open, node.instanceName)
     return open
   }
 
@@ -151,33 +152,35 @@ export class Clients {
       if (!isRaftError(error)) {
         this.#verdict.fail('crash', `a ${call.kind} threw ${String(error)}`)
       } else if (WITHOUT_EFFECT.includes(error.code)) {
-        this.#ended(call, () => this.#history.onRefused(call))
-      } else this.#ended(call, () => this.#history.onUnknown(call))
+        this.#finish(call, () => this.#history.onRefused(call))
+      } else this.#finish(call, () => this.#history.onUnknown(call))
     })
   }
 
-  #ended(call: OpenCall, tell: () => void): void {
-    if (this.#calls.delete(call)) tell()
+  #finish(call: OpenCall, record: () => void): void {
+    if (this.#calls.delete(call)) record()
   }
 }
 
-/** Where the state stands: at the end of a restore it is there a moment before its index is. */
-function placeOf(machine: RegisterMachine, appliedIndex: Index): Index {
+/**
+ * Returns the index of the state. At the end of a restore, it is briefly ahead of `appliedIndex`.
+ */
+function stateIndex(machine: RegisterMachine, appliedIndex: Index): Index {
   return Math.max(machine.index, appliedIndex)
 }
 
-/** @yields the pieces as a slow source gives them; a broken one ends in the middle */
-async function* slowly(
+/** @yields the chunks at the pace of a slow source; a broken source fails partway through */
+async function* slowSource(
   node: SimNode,
-  pieces: readonly Uint8Array[],
+  chunks: readonly Uint8Array[],
   { fate, gapMs }: Pick<RestoreAction, 'fate' | 'gapMs'>,
 ): AsyncGenerator<Uint8Array> {
-  for (const [position, piece] of pieces.entries()) {
+  for (const [position, chunk] of chunks.entries()) {
     if (fate === 'broken' && position > 0) {
-      throw new RaftError('INVALID_ARGUMENT', 'the source of a restore broke')
+      throw new RaftError('INVALID_ARGUMENT', 'the restore source failed')
     }
-    if (gapMs > 0) await node.rest(gapMs)
-    yield piece
+    if (gapMs > 0) await node.sleep(gapMs)
+    yield chunk
   }
-  if (fate === 'broken') throw new RaftError('INVALID_ARGUMENT', 'the source of a restore broke')
+  if (fate === 'broken') throw new RaftError('INVALID_ARGUMENT', 'the restore source failed')
 }

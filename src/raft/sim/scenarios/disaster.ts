@@ -1,13 +1,13 @@
 /**
- * The last act of some runs: everything stops in the middle of writes, all disks but one are gone
- * for good, and the operators force the survivor to go on alone (`Raft.recover`), perhaps twice,
- * since their machine dies in the middle of it. Then a new machine joins.
+ * The final phase of some runs. All nodes crash in the middle of writes, and all disks but one are
+ * lost. The operators force the survivor to continue alone (`Raft.recover`), possibly more than
+ * once, because the machine may die during recovery. Then a new machine joins.
  *
- * The survivor is the member whose log ends last, by term and then by index, as operators are told
- * to choose. Of all members it is the one whom every other would have voted for, so it holds all
- * that was ever committed (leader completeness), and the invariants stay what they are: no
- * acknowledged write is lost, none that was refused appears, no read is stale. What only its log
- * held counts as committed from now on.
+ * The survivor is the member with the most up-to-date log (by term, then by index), as operators
+ * are instructed to choose. Every other member would have voted for it, so it holds everything that
+ * was ever committed (leader completeness) and the usual invariants apply: no acknowledged write is
+ * lost, no rejected write appears and no read is stale. Entries that only its log held count as
+ * committed from then on.
  */
 import { errorText } from '../../base/errors.ts'
 import type { Server } from '../../runtime/ports.ts'
@@ -17,14 +17,14 @@ import type { Dice } from '../dice.ts'
 import type { SimNode } from '../environment/sim-node.ts'
 import type { Verdict } from '../checks/verdict.ts'
 
-/** Part of the runs that end so. */
-const DISASTERS = 0.25
-/** Chance that the machine dies in the middle of the recovery. */
-const DIES = 0.4
-/** Writes on their way when everything stops, at most. */
+/** Fraction of runs that end in a disaster. */
+const DISASTER_CHANCE = 0.25
+/** Probability that the machine dies during recovery. */
+const DIE_CHANCE = 0.4
+/** Maximum number of write actions started around the time of the crash. */
 const WRITES_MAX = 8
 
-interface DisasterParts {
+interface DisasterComponents {
   readonly cluster: Cluster
   readonly clients: Clients
   readonly dice: Dice
@@ -33,37 +33,37 @@ interface DisasterParts {
   readonly timeoutMs: number
 }
 
-/** A disaster and its repair. */
+/** A disaster and the recovery from it. */
 export class Disaster {
-  readonly #parts: DisasterParts
+  readonly #components: DisasterComponents
   #isRepaired = false
 
-  constructor(parts: DisasterParts) {
-    this.#parts = parts
+  constructor(components: DisasterComponents) {
+    this.#components = components
   }
 
-  /** Whether there is one in this run. */
+  /** Decides whether this run has a disaster. */
   static strikes(dice: Dice): boolean {
-    return dice.chance(DISASTERS)
+    return dice.chance(DISASTER_CHANCE)
   }
 
-  /** Whether the survivor has been forced, and runs. */
+  /** Whether the survivor has been recovered and is running. */
   get isRepaired(): boolean {
     return this.#isRepaired
   }
 
-  /** Everything stops, soon. */
+  /** Schedules some writes and the crash of all nodes. */
   begin(): void {
-    const { cluster, dice, timeoutMs } = this.#parts
+    const { cluster, dice, timeoutMs } = this.#components
     for (let count = dice.integer(0, WRITES_MAX); count > 0; count -= 1) {
       cluster.later(dice.between(0, 0.1) * timeoutMs, () => this.#write())
     }
     cluster.later(dice.between(0, 0.15) * timeoutMs, () => this.#strike())
   }
 
-  /** Somebody asks the survivor for everything, and a new machine comes in. */
+  /** Reads every register from the survivor and adds a new machine. */
   aftermath(): void {
-    const { cluster, clients, keys } = this.#parts
+    const { cluster, clients, keys } = this.#components
     const { leader } = cluster
     if (leader?.raft === undefined) return
     for (let key = 1; key <= keys; key += 1) clients.read(leader, key)
@@ -71,12 +71,15 @@ export class Disaster {
     const node = cluster.create()
     node.start()
     leader.raft.addLearner(node.id, `at-${node.id}`).catch((error: unknown) => {
-      this.#parts.verdict.fail('liveness', `nobody joins the survivor: ${errorText(error)}`)
+      this.#components.verdict.fail(
+        'liveness',
+        `cannot add a member to the survivor: ${errorText(error)}`,
+      )
     })
   }
 
   #write(): void {
-    const { cluster, clients, dice, keys } = this.#parts
+    const { cluster, clients, dice, keys } = this.#components
     const { leader } = cluster
     if (leader === undefined) return
     const key = dice.integer(1, keys)
@@ -85,17 +88,17 @@ export class Disaster {
   }
 
   #strike(): void {
-    const { cluster } = this.#parts
+    const { cluster } = this.#components
     const members = new Set(cluster.leader?.raft?.configuration.servers.map(({ id }) => id))
     for (const node of cluster.present) node.crash()
     const candidates = cluster.present.filter(({ id }) => members.size === 0 || members.has(id))
-    const [survivor] = candidates.toSorted(logEndsLater)
+    const [survivor] = candidates.toSorted(byMostUpToDate)
     for (const node of cluster.present) node.lost = node !== survivor
     if (survivor !== undefined) this.#recover(survivor)
   }
 
   #recover(survivor: SimNode): void {
-    const { cluster, dice, verdict, timeoutMs } = this.#parts
+    const { cluster, dice, verdict, timeoutMs } = this.#components
     const { id } = survivor
     const servers: readonly Server[] = [{ id, address: `at-${id}`, suffrage: 'voter' }]
     const attempt = survivor.recover(servers)
@@ -107,7 +110,7 @@ export class Disaster {
     wait().catch((error: unknown) => {
       verdict.fail('crash', `the recovery of ${id} failed: ${errorText(error)}`)
     })
-    if (dice.chance(DIES)) {
+    if (dice.chance(DIE_CHANCE)) {
       cluster.later(dice.exponential(0.002 * timeoutMs), () => {
         if (survivor.isUp) return
         attempt.die()
@@ -117,8 +120,8 @@ export class Disaster {
   }
 }
 
-/** The later end of a log first. */
-function logEndsLater({ disk: a }: SimNode, { disk: b }: SimNode): number {
+/** Sorts nodes with the most up-to-date log first. */
+function byMostUpToDate({ disk: a }: SimNode, { disk: b }: SimNode): number {
   const [termA, termB] = [a.term(a.lastIndex) ?? 0, b.term(b.lastIndex) ?? 0]
   return termA === termB ? b.lastIndex - a.lastIndex : termB - termA
 }

@@ -1,41 +1,41 @@
-/** The situations that a run can be about. */
-/** Situations. */
+/** The scenarios that a run can focus on. */
+/** Scenarios that need only faults and ordinary client calls. */
 export const FOCI = [
-  /** A leader is cut off while its clients go on writing; messages are small. */
+  /** A leader is isolated while its clients keep writing. Messages are small. */
   'stranded',
-  /** A slow disk, links that lose what is large, and leaders that do not last. */
+  /** A slow disk, links that drop large packets, and short-lived leaders. */
   'flapping',
-  /** Applying takes long, and everything restarts in the middle of it. */
+  /** Applying is slow, and nodes restart in the middle of it. */
   'slowMachine',
-  /** Disks are slower than the patience of callers. */
+  /** Disk writes take longer than client timeouts. */
   'impatient',
-  /** Members are replaced, and the network parts between old and new ones. */
+  /** Members are replaced while the network is partitioned between old and new ones. */
   'reshaping',
-  /** Readers restart while answers to them are still on their way, some of them twice. */
+  /** Readers restart while responses to them are in flight, some of them duplicated. */
   'lateAnswers',
-  /** Leadership goes to a member with a slow disk, which then crashes. */
+  /** Leadership moves to a member with a slow disk, which then crashes. */
   'slowWinner',
-  /** Elections fail in bad weather, an old leader holds a long tail, a voter never returns. */
+  /** Elections fail in a storm, an old leader has a long tail, and a voter never returns. */
   'standoff',
 ] as const
 
-/** Situations that operators and sharp-eyed clients are part of: they bring their operations. */
-export const OPERATED_FOCI = [
-  /** A leader is cut off; its clock and those of the others are as far apart as leases allow. */
+/** Scenarios that need operator actions or lease reads, and add those to the plan. */
+export const OPERATOR_FOCI = [
+  /** A leader is isolated, and its clock and the others' drift as far apart as leases allow. */
   'clocksApart',
-  /** Some voters have lost the leader and want another; those who still hear it restart. */
+  /** Some voters lose contact with the leader and campaign, while those in contact restart. */
   'halfHeard',
-  /** A state is brought from outside while members change or leadership moves. */
+  /** An external state is restored during membership or leadership changes. */
   'broughtState',
 ] as const
 
-/** What happens to a group that its leader leaves. */
-export const PARTING_FOCI = [
-  /** A leader takes itself out, and what it says last reaches nobody. */
+/** Scenarios in which the leader leaves the group. */
+export const LEADER_EXIT_FOCI = [
+  /** A leader removes itself, and its last messages are lost. */
   'lastWord',
 ] as const
 
 export type Focus =
   | (typeof FOCI)[number]
-  | (typeof OPERATED_FOCI)[number]
-  | (typeof PARTING_FOCI)[number]
+  | (typeof OPERATOR_FOCI)[number]
+  | (typeof LEADER_EXIT_FOCI)[number]

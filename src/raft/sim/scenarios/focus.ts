@@ -8,7 +8,7 @@
 import type { Dice } from '../dice.ts'
 import { electionMs, type Plan, type Weights } from '../plan.ts'
 import type { OperationsPlan } from '../plan.ts'
-import { FOCI, OPERATED_FOCI, PARTING_FOCI } from './foci.ts'
+import { FOCI, OPERATOR_FOCI, LEADER_EXIT_FOCI } from './foci.ts'
 import type { Focus } from './foci.ts'
 
 /** Chance that a run is about none of the first, then of the second, then of the third. */
@@ -37,8 +37,8 @@ export function withFocus(plan: Plan, dice: Dice): Plan {
 
 function drawFocus(dice: Dice): Focus | undefined {
   if (!dice.chance(UNFOCUSED)) return dice.pick(FOCI)
-  if (!dice.chance(UNOPERATED)) return dice.pick(OPERATED_FOCI)
-  return dice.chance(UNPARTED) ? undefined : dice.pick(PARTING_FOCI)
+  if (!dice.chance(UNOPERATED)) return dice.pick(OPERATOR_FOCI)
+  return dice.chance(UNPARTED) ? undefined : dice.pick(LEADER_EXIT_FOCI)
 }
 
 type Leaning = (

@@ -109,7 +109,7 @@ export class Housekeeping {
   isQuiet(): boolean {
     const { nowMs } = this.#cluster.loop
     for (const change of this.#pending) {
-      if (change.node.isUp && change.node.lifeName === change.life) continue
+      if (change.node.isUp && change.node.instanceName === change.life) continue
       // It ended before it answered.
       this.#pending.delete(change)
       this.#quietFromMs = nowMs + this.#echoMs
@@ -193,7 +193,7 @@ export class Housekeeping {
   #propose(leader: Raft<CommandResult>, changes: readonly MembershipChange[]): void {
     const node = this.#cluster.byId(leader.id)
     if (node === undefined) return
-    const change = { node, life: node.lifeName }
+    const change = { node, life: node.instanceName }
     this.#pending.add(change)
     const made = async (): Promise<void> => {
       try {

@@ -2,13 +2,13 @@
 import { LEASE_DRIFT } from './operations.ts'
 import type { EpisodeBuilder, Episode } from '../episode-builder.ts'
 import type { Shape, Prelude } from './actions.ts'
-import type { OPERATED_FOCI } from './foci.ts'
+import type { OPERATOR_FOCI } from './foci.ts'
 
 /** How long the voters who lost the leader do without it, in election timeouts. */
 const LOST = 6
 
-/** Episodes of `OPERATED_FOCI`. */
-export const OPERATED_EPISODES: { readonly [focus in (typeof OPERATED_FOCI)[number]]: Episode } = {
+/** Episodes of `OPERATOR_FOCI`. */
+export const OPERATED_EPISODES: { readonly [focus in (typeof OPERATOR_FOCI)[number]]: Episode } = {
   clocksApart(scene) {
     const { dice } = scene
     for (let node = 0; node < scene.voters; node += 1) runAt(scene, node, 1 + LEASE_DRIFT)

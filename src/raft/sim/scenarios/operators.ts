@@ -102,9 +102,9 @@ export class Operators {
     if (leader === undefined) return
     leader.setWallClock(-cut.wallBackMs)
     this.#prelude(leader, cut)
-    const life = leader.lifeName
+    const life = leader.instanceName
     cluster.later(cut.delayMs, () => {
-      if (this.#isOver || !leader.isUp || leader.lifeName !== life) return
+      if (this.#isOver || !leader.isUp || leader.instanceName !== life) return
       const endMs = cluster.loop.nowMs + cut.forMs
       for (const { id } of cluster.present) {
         if (id === leader.id) continue
@@ -159,7 +159,11 @@ export class Operators {
   #chase(hunt: { leader: SimNode; life: string; key: number; endMs: number }): void {
     const { cluster, clients } = this.#parts
     const { leader, life, key, endMs } = hunt
-    if (cluster.loop.nowMs > endMs + this.#timeoutMs || leader.lifeName !== life || !leader.leads) {
+    if (
+      cluster.loop.nowMs > endMs + this.#timeoutMs ||
+      leader.instanceName !== life ||
+      !leader.leads
+    ) {
       return
     }
     const other = cluster.leader
@@ -204,7 +208,7 @@ export class Operators {
       open = false
       watch.end(promoted.length)
     }
-    housekeeping.track({ node: leader, life: leader.lifeName, server: server.id }, stage())
+    housekeeping.track({ node: leader, life: leader.instanceName, server: server.id }, stage())
     const sample = (): void => {
       if (!open || leader.raft !== raft) return
       watch.sample()
@@ -250,9 +254,9 @@ export class Operators {
     const node = cluster.find(who)
     const raft = node?.raft
     if (node === undefined || raft === undefined) return
-    const life = node.lifeName
+    const life = node.instanceName
     node.leaving = true
-    const isSame = (): boolean => node.isUp && node.lifeName === life
+    const isSame = (): boolean => node.isUp && node.instanceName === life
     const leave = async (): Promise<void> => {
       await raft.shutdown({ transfer: true })
       if (isSame()) node.crash()
