@@ -35,7 +35,7 @@ type RelayFixture = Awaited<ReturnType<typeof startRelayFixture>>
 /** Starts a manager, and a worker that runs the two tasks of the service `web`. */
 async function startRelayFixture(overrides: Partial<ContainerOperations> = {}) {
   const owned = new AsyncDisposableStack()
-  const net = owned.use(await FaultyLinks.make(2))
+  const net = owned.use(await FaultyLinks.create(2))
   const host = owned.use(new HostOperations(overrides))
   const state = { isManager: true, opened: 0, open: 0, served: 0 }
   const headers: unknown[] = []
@@ -199,7 +199,7 @@ test.serial(
     t.is(fixture.state.opened, 7)
     await fixture.idle()
     fixture.net.set([0, 1], 'cut')
-    await until(() => fixture.net.way(0, 1) === 'none')
+    await until(() => fixture.net.path(0, 1) === 'none')
     await t.throwsAsync(client.get('/containers/web.1/top'), { message: /cannot be reached now/ })
   },
 )
@@ -408,7 +408,7 @@ test.serial('an exec whose last output was lost fails even when the link is back
   net.set([0, 1], 'cut')
   t.regex(await text(session), /^\s*skein: lost the connection/)
   net.set([0, 1], 'whole')
-  await until(() => net.way(0, 1) !== 'none')
+  await until(() => net.path(0, 1) !== 'none')
   await t.throwsAsync(client.get(`/exec/${Id}/json`), { message: /session was interrupted/ })
 })
 

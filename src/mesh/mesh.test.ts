@@ -155,7 +155,7 @@ test.serial('a non-member’s dial may succeed, but it can open no protocol', as
   const nonMember = await startHost(
     components,
     { privateKeySeed: systemRandom.bytes(32), listenAddresses: [] },
-    { isMember: () => false, admitsStrangers: () => false },
+    { isMember: () => false, admitsNonMembers: () => false },
   )
   t.teardown(() => nonMember.stop())
   const { peerId, addresses } = member.self
@@ -179,7 +179,7 @@ test.serial('with the join lane open, a non-member can reach only the join proto
   const nonMember = await startHost(
     components,
     { privateKeySeed: systemRandom.bytes(32), listenAddresses: [] },
-    { isMember: () => false, admitsStrangers: () => false },
+    { isMember: () => false, admitsNonMembers: () => false },
   )
   t.teardown(() => nonMember.stop())
   const signal = timeoutSignal()
@@ -206,7 +206,7 @@ test.serial('a non-member is limited to one join stream at a time', async (t) =>
   const nonMember = await startHost(
     components,
     { privateKeySeed: systemRandom.bytes(32), listenAddresses: [] },
-    { isMember: () => false, admitsStrangers: () => false },
+    { isMember: () => false, admitsNonMembers: () => false },
   )
   t.teardown(() => nonMember.stop())
   const signal = timeoutSignal()

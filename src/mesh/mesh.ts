@@ -34,7 +34,7 @@ import {
 } from './ports.ts'
 import { CONTROL_PROTOCOL, type LossReason, RAFT_PROTOCOL, type Session } from './links/session.ts'
 import { serveStream, STREAM_PROTOCOL } from './streams/stream-lane.ts'
-import { measureLine, type LineMeasure } from './transport/tcp-options.ts'
+import { readTcpStats, type TcpStats } from './transport/tcp-options.ts'
 import { type TunnelGround, Tunnels } from './tunnel/tunnels.ts'
 import { peerSupports } from './links/peer-features.ts'
 
@@ -106,7 +106,7 @@ export interface MeshHost extends Mesh, AsyncDisposable {
    * Returns the kernel's statistics for the link to a member, or undefined if there is no direct
    * link.
    */
-  measure(nodeId: string): LineMeasure | undefined
+  measure(nodeId: string): TcpStats | undefined
   /** Returns the number of open connections, roughly one per reachable peer. */
   connectionCount(): number
   /** Serves non-members on the join lane. A node that is not a manager replies with an error. */
@@ -193,7 +193,7 @@ class NodeMesh implements MeshHost {
   async start(): Promise<void> {
     const host = await startHost(this.#components, this.#options, {
       isMember: (peerId) => this.#linksByPeerId.has(peerId),
-      admitsStrangers: () => this.#joins !== undefined,
+      admitsNonMembers: () => this.#joins !== undefined,
     })
     this.#host = host
     await host.handle(RAFT_PROTOCOL, (stream, connection) => {
@@ -308,9 +308,9 @@ class NodeMesh implements MeshHost {
     this.#streamHandlers.set(method, handler)
   }
 
-  measure(nodeId: string): LineMeasure | undefined {
+  measure(nodeId: string): TcpStats | undefined {
     const socket = this.#links.get(nodeId)?.direct?.socket
-    return socket && measureLine(socket)
+    return socket && readTcpStats(socket)
   }
 
   connectionCount(): number {

@@ -10,7 +10,7 @@ import { SwarmError } from '../../base/errors.ts'
 import { join } from '../../mesh/join/join-client.ts'
 import { findManagers } from '../discovery/find-managers.ts'
 import type { MeshHost } from '../../mesh/mesh.ts'
-import type { LineMeasure } from '../../mesh/transport/tcp-options.ts'
+import type { TcpStats } from '../../mesh/transport/tcp-options.ts'
 import type { Admission } from './join-authority.ts'
 import { JOIN_CATCH_UP_TIMEOUT_MS, JOIN_SLOW_LINK_TIMEOUT_MS } from '../limits.ts'
 import type { SwarmMember } from '../member.ts'
@@ -114,7 +114,7 @@ function onSlowLinkProgress(mesh: MeshHost, clock: Clock, onProgress: () => void
   return () => timer?.cancel()
 }
 
-function receivedBytes(mesh: MeshHost, isCounted: (link: LineMeasure) => boolean): number {
+function receivedBytes(mesh: MeshHost, isCounted: (link: TcpStats) => boolean): number {
   const links = mesh.peers().flatMap(({ nodeId }) => mesh.measure(nodeId) ?? [])
   return links.filter(isCounted).reduce((sum, { receivedBytes: bytes }) => sum + bytes, 0)
 }

@@ -82,7 +82,7 @@ export async function join(components: JoinComponents, options: JoinOptions): Pr
     throw new SwarmError('INVALID_ARGUMENT', 'join: the address of a manager is required')
   }
   const addresses = options.addresses.map(normaliseAddress)
-  const gate = { isMember: () => false, admitsStrangers: () => false }
+  const gate = { isMember: () => false, admitsNonMembers: () => false }
   const { privateKeySeed } = options
   const host = await startHost(components, { privateKeySeed, listenAddresses: [] }, gate)
   try {

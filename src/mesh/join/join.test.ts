@@ -189,7 +189,7 @@ async function requestChallenge(
   admitted(): Promise<string>
 }> {
   const seed = systemRandom.bytes(32)
-  const gate = { isMember: () => false, admitsStrangers: () => false }
+  const gate = { isMember: () => false, admitsNonMembers: () => false }
   const host = await startHost(components, { privateKeySeed: seed, listenAddresses: [] }, gate)
   t.teardown(() => host.stop())
   const signal = timeoutSignal()
@@ -397,7 +397,7 @@ test.serial('neither secret nor role is on the wire before the admission', async
   const host = await startHost(
     components,
     { privateKeySeed: seed, listenAddresses: ['/ip4/127.0.0.1/tcp/0'] },
-    { isMember: () => false, admitsStrangers: () => true },
+    { isMember: () => false, admitsNonMembers: () => true },
   )
   t.teardown(() => host.stop())
   const wire: Uint8Array[] = []

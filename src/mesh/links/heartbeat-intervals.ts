@@ -7,7 +7,7 @@
  * its links together use half of 1 kbit/s. The overlay uses the other half to probe its tunnels.
  */
 
-import type { QuietPace } from '../transport/idle-keepalive.ts'
+import type { KeepaliveIntervals } from '../transport/idle-keepalive.ts'
 
 /** Raft's heartbeat interval when the link itself monitors the peer's liveness. */
 export const WATCHED_BEAT_MS = 20_000
@@ -76,7 +76,10 @@ export function heartbeatIntervals(
 }
 
 /** Derives the keepalive intervals for an idle connection. */
-export function keepaliveIntervals({ pingIntervalMs, deadAfterMs }: HeartbeatIntervals): QuietPace {
+export function keepaliveIntervals({
+  pingIntervalMs,
+  deadAfterMs,
+}: HeartbeatIntervals): KeepaliveIntervals {
   return {
     beatMs: Math.round(KEEPALIVE_FRACTION * pingIntervalMs),
     silentMs: Math.round(pingIntervalMs + IDLE_SILENCE_FRACTION * (deadAfterMs - pingIntervalMs)),

@@ -199,7 +199,7 @@ export class Link {
     const beatMs = Math.max(WATCHED_BEAT_MS, WATCHED_BEATS * meteredMs)
     const usualMs = this.#intervals.deadAfterMs - lateMs - this.#timers.deadAfterMs
     const silentMs = Math.max(0, this.#silentMs - (meteredMs === 0 ? 0 : usualMs))
-    const canIdle = this.#current?.mayBeQuiet === true
+    const canIdle = this.#current?.supportsIdleMode === true
     return { lateMs, beatMs: canIdle ? beatMs : meteredMs, watched: { silentMs, beatMs } }
   }
 
@@ -215,7 +215,7 @@ export class Link {
 
   /** Whether `tick` has nothing to do until the next `onBusy`. */
   get isIdle(): boolean {
-    return this.#sessionList().every(({ isQuiet: needsPing }) => needsPing)
+    return this.#sessionList().every(({ inIdleMode: needsPing }) => needsPing)
   }
 
   get #intervals(): HeartbeatIntervals {
@@ -299,7 +299,7 @@ export class Link {
   }
 
   #checkLiveness(session: Session, stalledMs: number): void {
-    if (session.isQuiet) return
+    if (session.inIdleMode) return
     const { silentMs, listenedMs } = session.silence(stalledMs)
     const intervals = this.#intervals
     const { pingIntervalMs } = intervals

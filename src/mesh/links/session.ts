@@ -17,8 +17,12 @@ import { ControlLane, type RequestHandlers } from '../streams/control-lane.ts'
 import type { Hello } from '../streams/control-message.ts'
 import { FrameChannel } from '../streams/frame-channel.ts'
 import type { MuxedStream } from '../transport/muxed-stream.ts'
-import { type QuietLine, type QuietPace, quietLineOf } from '../transport/idle-keepalive.ts'
-import { measureLine, socketOf } from '../transport/tcp-options.ts'
+import {
+  type IdleKeepalive,
+  type KeepaliveIntervals,
+  keepaliveOf,
+} from '../transport/idle-keepalive.ts'
+import { readTcpStats, socketOf } from '../transport/tcp-options.ts'
 import { relayOf } from '../tunnel/tunnel-wire.ts'
 
 /** Protocol ID of the Raft stream. */
@@ -88,7 +92,7 @@ export class Session {
   /** The underlying socket. Undefined if the connection is relayed. */
   readonly socket: Socket | undefined
   /** Undefined if this connection does not support idle mode. */
-  readonly #keepalive: QuietLine | undefined
+  readonly #keepalive: IdleKeepalive | undefined
   /** Shared by all byte streams sent on this connection. */
   readonly congestionWindow: CongestionWindow
   readonly #components: SessionComponents
@@ -132,7 +136,7 @@ export class Session {
     this.socket = socket
     this.congestionWindow = new CongestionWindow(
       components.clock,
-      () => socket && measureLine(socket)?.queueMs,
+      () => socket && readTcpStats(socket)?.queueMs,
     )
     this.#components = components
     this.#peers = peers
@@ -140,7 +144,7 @@ export class Session {
     this.#receivedMs = components.clock.monotonicMs()
     this.#frameMs = this.#receivedMs
     this.#sentMs = this.#receivedMs
-    this.#keepalive = quietLineOf(connection)
+    this.#keepalive = keepaliveOf(connection)
     this.#helloTimer = components.clock.after(HELLO_TIMEOUT_MS, () => {
       this.close('timeout', 'no hello in time')
     })
@@ -248,20 +252,20 @@ export class Session {
   /**
    * Whether the connection is in idle mode, where only keepalives flow and no checks are needed.
    */
-  get isQuiet(): boolean {
-    return this.#keepalive?.isQuiet === true
+  get inIdleMode(): boolean {
+    return this.#keepalive?.inIdleMode === true
   }
 
   /** Whether `beginIdle` can succeed once the traffic stops. */
-  get mayBeQuiet(): boolean {
-    return this.#keepalive?.mayBeQuiet === true
+  get supportsIdleMode(): boolean {
+    return this.#keepalive?.supportsIdleMode === true
   }
 
   /**
    * Enters idle mode if there has been no frame for `afterMs`. `onEnd` is called when idle mode
    * ends.
    */
-  beginIdle(intervals: QuietPace, afterMs: number, onEnd: () => void): boolean {
+  beginIdle(intervals: KeepaliveIntervals, afterMs: number, onEnd: () => void): boolean {
     const nowMs = this.#components.clock.monotonicMs()
     const isActive = nowMs - this.#frameMs < afterMs || this.sinceLastSendMs() < afterMs
     if (isActive || this.#keepalive === undefined) return false
@@ -279,7 +283,7 @@ export class Session {
 
   /** Sends a keepalive if no frame has been sent for `afterMs`. */
   sendKeepalive(afterMs: number): void {
-    if (this.sinceLastSendMs() >= afterMs) this.#keepalive?.say()
+    if (this.sinceLastSendMs() >= afterMs) this.#keepalive?.sendKeepalive()
   }
 
   /** Records that all or part of a frame arrived from the peer. */
@@ -300,7 +304,7 @@ export class Session {
    * earlier stalls has already been read.
    */
   silence(stalledMs: number): Silence {
-    if (this.isQuiet) return { silentMs: 0, listenedMs: 0 }
+    if (this.inIdleMode) return { silentMs: 0, listenedMs: 0 }
     // On a slow link a message takes seconds to arrive and cannot be decrypted until it is
     // complete.
     if ((this.socket?.bytesRead ?? 0) > this.#receivedBytes) this.#onBytes()

@@ -11,7 +11,7 @@
  *   heartbeat matters, and is sent before other queued frames.
  */
 import { encodeFrame, encodeParts, SEND_BYTES_MAX } from './frames.ts'
-import { isClogged, type MuxedStream } from '../transport/muxed-stream.ts'
+import { isCongested, type MuxedStream } from '../transport/muxed-stream.ts'
 
 interface FrameWriterOptions {
   /** Maximum size of the queue. A frame that would exceed it is rejected. */
@@ -93,7 +93,7 @@ export class FrameWriter {
   }
 
   #flush(): void {
-    while (!this.#closed && !isClogged(this.#stream)) {
+    while (!this.#closed && !isCongested(this.#stream)) {
       const batch = this.#nextBatch()
       if (batch === undefined) return
       this.#send(batch)

@@ -1,4 +1,6 @@
-/* Byte streams between real meshes: content, ends, errors, back-pressure, bounded memory. */
+/*
+ * Tests byte streams between real meshes: content, ends, errors, back-pressure and bounded memory.
+ */
 import { createHash } from 'node:crypto'
 import test from 'ava'
 import { encode } from 'msgpackr'
@@ -37,7 +39,7 @@ async function collect(source: AsyncIterable<Uint8Array>): Promise<Buffer> {
   return Buffer.concat(chunks)
 }
 
-test.serial('bytes pass both ways, and each side sees the other’s end', async (t) => {
+test.serial('bytes flow both ways, and each side sees the other’s end of stream', async (t) => {
   const [a, b] = await pair()
   await using _a = a
   await using _b = b
@@ -59,7 +61,7 @@ test.serial('bytes pass both ways, and each side sees the other’s end', async 
   t.true(Buffer.from(sent).equals(body))
 })
 
-test.serial('a stream without a handler is refused with UNIMPLEMENTED', async (t) => {
+test.serial('a stream without a handler is rejected with UNIMPLEMENTED', async (t) => {
   const [a, b] = await pair()
   await using _a = a
   await using _b = b
@@ -93,18 +95,18 @@ test.serial('an aborted stream throws on both sides', async (t) => {
   const [a, b] = await pair()
   await using _a = a
   await using _b = b
-  const far = Promise.withResolvers<Error & { readonly code?: string }>()
+  const remoteError = Promise.withResolvers<Error & { readonly code?: string }>()
   b.handleStream('sink', async (_header, stream) => {
-    far.resolve(await failure(collect(stream.source)))
+    remoteError.resolve(await failure(collect(stream.source)))
   })
   const stream = await a.openStream(b.self.nodeId, 'sink', null)
   await stream.write(new Uint8Array(10))
   stream.abort(new Error('enough'))
-  t.is((await far.promise).code, 'UNAVAILABLE')
+  t.is((await remoteError.promise).code, 'UNAVAILABLE')
   t.is((await failure(stream.write(new Uint8Array(1)))).code, 'UNAVAILABLE')
 })
 
-test.serial('a lost connection is never taken for an end', async (t) => {
+test.serial('a lost connection is never mistaken for the end of a stream', async (t) => {
   const [a, b] = await pair()
   await using _a = a
   b.handleStream('source', async (_header, stream) => {
@@ -119,7 +121,7 @@ test.serial('a lost connection is never taken for an end', async (t) => {
 })
 
 test.serial(
-  'a slow reader holds the writer up, memory stays bounded, and nothing is lost',
+  'a slow reader blocks the writer, memory stays bounded, and nothing is lost',
   async (t) => {
     const [a, b] = await pair()
     await using _a = a
@@ -149,7 +151,7 @@ test.serial(
       await stream.end()
     })()
     await pause(500)
-    t.true(accepted < 2 * MIB, `${accepted} bytes were accepted while nobody read`)
+    t.true(accepted < 2 * MIB, `${accepted} bytes were accepted while the reader was paused`)
     t.is(await a.request(b.self.nodeId, 'ping', null), 'pong')
     t.is(a.peers()[0]?.reachable, true)
     gate.resolve()
@@ -158,7 +160,7 @@ test.serial(
   },
 )
 
-test.serial('a thousand streams to one node are open at once', async (t) => {
+test.serial('a thousand streams to one node can be open at the same time', async (t) => {
   const [a, b] = await pair()
   await using _a = a
   await using _b = b
@@ -178,7 +180,7 @@ test.serial('a thousand streams to one node are open at once', async (t) => {
   for (const stream of streams) stream.abort(new Error('done'))
 })
 
-test.serial('one slow stream does not hold up others, nor requests', async (t) => {
+test.serial('a slow stream blocks neither other streams nor requests', async (t) => {
   const [a, b] = await pair()
   await using _a = a
   await using _b = b
@@ -202,11 +204,11 @@ test.serial('one slow stream does not hold up others, nor requests', async (t) =
   await stream.end()
   t.is((await collect(stream.source)).toString(), String(5 * MIB))
   t.is(await a.request(b.self.nodeId, 'ping', null), 'pong')
-  for (const one of clogged) one.abort(new Error('done'))
+  for (const blocked of clogged) blocked.abort(new Error('done'))
   await Promise.all(writes)
 })
 
-test.serial('a reader that pauses again and again gets everything', async (t) => {
+test.serial('a reader that pauses repeatedly receives everything', async (t) => {
   const [a, b] = await pair()
   await using _a = a
   await using _b = b
@@ -225,7 +227,7 @@ test.serial('a reader that pauses again and again gets everything', async (t) =>
   t.is(bytes, 8 * MIB)
 })
 
-test.serial('a handler that returns early does not hold its writer up', async (t) => {
+test.serial('a handler that returns early does not block its writer', async (t) => {
   const [a, b] = await pair()
   await using _a = a
   await using _b = b
@@ -238,7 +240,7 @@ test.serial('a handler that returns early does not hold its writer up', async (t
   t.is((await collect(stream.source)).toString(), 'enough')
 })
 
-test.serial('opening a stream is given up at its deadline', async (t) => {
+test.serial('opening a stream fails if its signal is aborted', async (t) => {
   const [a, b] = await pair()
   await using _a = a
   await using _b = b
@@ -249,22 +251,25 @@ test.serial('opening a stream is given up at its deadline', async (t) => {
   t.is((await failure(opening)).code, 'ABORTED')
 })
 
-test.serial('closed() tells a loss from a normal end, even after the last read', async (t) => {
-  const [a, b] = await pair()
-  await using _a = a
-  await using _b = b
-  b.handleStream('empty', () => Promise.resolve())
-  const [whole, cut] = [
-    await a.openStream(b.self.nodeId, 'empty', null),
-    await a.openStream(b.self.nodeId, 'empty', null),
-  ]
-  await Promise.all([collect(whole.source), collect(cut.source), whole.end()])
-  t.is(await whole.closed(), undefined)
-  await b.close()
-  t.like(await cut.closed(), { code: 'UNAVAILABLE' })
-})
+test.serial(
+  'closed() distinguishes a loss from a normal end, even after the last read',
+  async (t) => {
+    const [a, b] = await pair()
+    await using _a = a
+    await using _b = b
+    b.handleStream('empty', () => Promise.resolve())
+    const [completed, interrupted] = [
+      await a.openStream(b.self.nodeId, 'empty', null),
+      await a.openStream(b.self.nodeId, 'empty', null),
+    ]
+    await Promise.all([collect(completed.source), collect(interrupted.source), completed.end()])
+    t.is(await completed.closed(), undefined)
+    await b.close()
+    t.like(await interrupted.closed(), { code: 'UNAVAILABLE' })
+  },
+)
 
-test.serial('a handler that fails on a closing connection rejects nothing', async (t) => {
+test.serial('a handler that fails on a closing connection causes no rejection', async (t) => {
   // libp2p refuses to send before it reports that the stream is closed.
   const aborts: Error[] = []
   const closing = Object.assign(new EventTarget(), {
@@ -287,7 +292,7 @@ test.serial('a handler that fails on a closing connection rejects nothing', asyn
   t.like(await stream.closed(), { code: 'UNAVAILABLE' })
 })
 
-test.serial('the stream’s limits fit each other', (t) => {
+test.serial('the stream’s buffer limits are consistent with its window', (t) => {
   t.true(STREAM_WINDOW_BYTES * 2 <= READ_BUFFER_BYTES_MAX)
   t.true(STREAM_WINDOW_BYTES < WRITE_BUFFER_BYTES_MAX)
 })

@@ -1,6 +1,7 @@
 /**
- * Errors across the wire: a code that both sides know and a text. Anything but an operating error
- * becomes INTERNAL there; a failed assertion is never answered, it stops this process.
+ * Errors on the wire consist of a code that both sides know and a message. Anything other than an
+ * operating error becomes INTERNAL. A failed assertion is never sent, and crashes this process
+ * instead.
  */
 import { AssertionError } from '../../base/assert.ts'
 import {
@@ -11,23 +12,22 @@ import {
   type ErrorCode,
 } from '../../base/errors.ts'
 
-/** An error as it travels. */
 interface WireError {
   readonly code: ErrorCode
   readonly message: string
 }
 
-/** Longest text that travels, in characters. */
+/** Maximum length of a message on the wire, in characters. */
 const MESSAGE_LENGTH_MAX = 4096
 
-/** `error` for the other side. Throws a failed assertion on. */
+/** Converts `error` for sending. Rethrows a failed assertion. */
 export function toWireError(error: unknown): WireError {
   if (error instanceof AssertionError) throw error
   const code = isSwarmError(error) ? error.code : 'INTERNAL'
   return { code, message: errorText(error).slice(0, MESSAGE_LENGTH_MAX) }
 }
 
-/** The error that the other side described; an unknown code becomes INTERNAL. */
+/** Rebuilds the peer's error. An unknown code becomes INTERNAL. */
 export function fromWireError(code: string, message: string): SwarmError {
   return new SwarmError(isErrorCode(code) ? code : 'INTERNAL', message)
 }

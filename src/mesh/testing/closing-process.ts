@@ -1,4 +1,4 @@
-/** Two meshes that talk and are closed; then nothing keeps this process alive. */
+/** Connects two meshes and closes them, after which nothing should keep this process alive. */
 import { connectAll, connected, loopbackMesh } from './swarm.ts'
 
 const meshes = [await loopbackMesh(), await loopbackMesh()]

@@ -1,7 +1,7 @@
 /**
- * Meshes whose every pair is joined by wires of its own, which a test cuts, silences and mends.
- * Each node dials each other one through a small TCP forwarder on 127.x.y.z and knows no other
- * address, so what happens to the forwarder is what a firewall, a cable or a route would do.
+ * Meshes in which each pair has its own connections, which a test can cut, silence and restore.
+ * Each node dials each other node through a small TCP forwarder on 127.x.y.z and knows no other
+ * address, so a fault in the forwarder acts like a firewall, a broken cable or a lost route.
  */
 import { createServer, connect, type Server, type Socket } from 'node:net'
 import { once } from 'node:events'
@@ -11,7 +11,7 @@ import { loopbackMesh } from './swarm.ts'
 
 type Pair = readonly [number, number]
 
-/** How a wire treats what goes through it. */
+/** How a wire treats its traffic: forward it, reset it, or silently drop it. */
 type WireState = 'whole' | 'cut' | 'silent'
 
 class Forwarder {
@@ -48,18 +48,18 @@ class Forwarder {
   }
 
   #onConnection(socket: Socket, target: { host: string; port: number }): void {
-    this.#keep(socket)
+    this.#track(socket)
     if (this.#state === 'cut') socket.destroy()
     if (this.#state !== 'whole') return
     const onward = connect(target)
-    this.#keep(onward)
+    this.#track(onward)
     socket.pipe(onward)
     onward.pipe(socket)
     socket.on('close', () => onward.destroy())
     onward.on('close', () => socket.destroy())
   }
 
-  #keep(socket: Socket): void {
+  #track(socket: Socket): void {
     this.#sockets.add(socket)
     socket.on('error', () => socket.destroy())
     socket.on('close', () => this.#sockets.delete(socket))
@@ -69,7 +69,7 @@ class Forwarder {
 /** Meshes and the wires between them. */
 export class FaultyLinks implements AsyncDisposable {
   readonly meshes: readonly MeshHost[]
-  /** By `from-to`, indexes of meshes. */
+  /** Forwarders keyed by `from-to`, using the meshes' indexes. */
   readonly #wires: ReadonlyMap<string, Forwarder>
 
   private constructor(meshes: readonly MeshHost[], wires: ReadonlyMap<string, Forwarder>) {
@@ -78,10 +78,10 @@ export class FaultyLinks implements AsyncDisposable {
   }
 
   /**
-   * `size` meshes, each with the options of its index; the pairs in `cut` have no wire that works.
-   * They are not members yet.
+   * Creates `size` meshes with per-index options. The pairs in `cut` start disconnected. Call
+   * `join` to make the meshes members of each other.
    */
-  static async make(
+  static async create(
     size: number,
     cut: readonly Pair[] = [],
     options: (index: number) => Partial<MeshOptions> = () => ({}),
@@ -89,11 +89,11 @@ export class FaultyLinks implements AsyncDisposable {
     const meshes: MeshHost[] = []
     for (let index = 0; index < size; index += 1) {
       const listenAddresses = [`/ip4/127.70.0.${index + 1}/tcp/0`]
-      const { timers, ...more } = options(index)
-      // A silent wire swallows dials, which must not wait for long.
+      const { timers, ...rest } = options(index)
+      // A silent wire swallows dials, so they need a short timeout.
       const { dialTimeoutMs } = DEFAULT_LINK_TIMERS
-      const own = { ...more, listenAddresses, timers: { dialTimeoutMs, ...timers } }
-      meshes.push(await loopbackMesh(own))
+      const meshOptions = { ...rest, listenAddresses, timers: { dialTimeoutMs, ...timers } }
+      meshes.push(await loopbackMesh(meshOptions))
     }
     const wires = new Map<string, Forwarder>()
     for (const from of meshes.keys()) {
@@ -109,7 +109,7 @@ export class FaultyLinks implements AsyncDisposable {
     return net
   }
 
-  /** Makes all of them members of each other. */
+  /** Makes all the meshes members of each other. */
   join(): void {
     for (const [from, mesh] of this.meshes.entries()) {
       const others = this.meshes.flatMap((other, to) => {
@@ -120,13 +120,13 @@ export class FaultyLinks implements AsyncDisposable {
     }
   }
 
-  /** Both wires of a pair. */
-  set([one, other]: Pair, state: WireState): void {
-    this.#wires.get(`${one}-${other}`)?.set(state)
-    this.#wires.get(`${other}-${one}`)?.set(state)
+  /** Sets the state of both wires of a pair. */
+  set([a, other]: Pair, state: WireState): void {
+    this.#wires.get(`${a}-${other}`)?.set(state)
+    this.#wires.get(`${other}-${a}`)?.set(state)
   }
 
-  /** All wires of one node. */
+  /** Sets the state of all wires of one node. */
   setNode(index: number, state: WireState): void {
     for (const other of this.meshes.keys()) if (other !== index) this.set([index, other], state)
   }
@@ -141,8 +141,8 @@ export class FaultyLinks implements AsyncDisposable {
     return this.mesh(index).self.nodeId
   }
 
-  /** How one sees another: `direct`, the index of the member through which it goes, or `none`. */
-  way(from: number, to: number): 'direct' | 'none' | number {
+  /** Returns the path between two meshes: `direct`, the index of the relay, or `none`. */
+  path(from: number, to: number): 'direct' | 'none' | number {
     const peer = this.mesh(from)
       .peers()
       .find(({ nodeId }) => nodeId === this.id(to))

@@ -1,5 +1,5 @@
 /**
- * Real meshes on loopback for tests: real libp2p, real sockets, ports chosen by the kernel.
+ * Real meshes on loopback for tests, with real libp2p and sockets on ports that the kernel picks.
  */
 import { systemClock, type Clock } from '../../base/clock.ts'
 import { silentLogger } from '../../base/log.ts'
@@ -7,13 +7,13 @@ import { systemRandom } from '../../base/random.ts'
 import { until } from '../../base/testing/until.ts'
 import { createMesh, type MeshHost, type MeshOptions } from '../mesh.ts'
 
-/** The system's time and randomness, and no log. */
+/** The system clock and random source, with logging disabled. */
 export const components = { clock: systemClock, random: systemRandom, log: silentLogger }
 
-/** On loopback nothing is lost: a dial that takes long is one of a busy machine. */
+/** Generous, because loopback loses nothing and a slow dial only means a busy machine. */
 const DIAL_TIMEOUT_MS = 30_000
 
-/** A mesh on 127.0.0.1 with a new key. */
+/** Starts a mesh on 127.0.0.1 with a new key. */
 export function loopbackMesh(
   options: Partial<MeshOptions> = {},
   clock: Clock = systemClock,
@@ -29,7 +29,7 @@ export function loopbackMesh(
   )
 }
 
-/** Makes all of them members of each other. */
+/** Makes all the meshes members of each other. */
 export function connectAll(meshes: readonly MeshHost[]): void {
   const members = meshes.map((mesh) => mesh.self)
   for (const mesh of meshes) mesh.setMembers(members)
@@ -45,18 +45,20 @@ export async function connected(meshes: readonly MeshHost[]): Promise<void> {
   )
 }
 
-/** Waits `delayMs`; for tests that show that something does not happen. */
+/** Waits for `delayMs`. Intended for tests that check that something does not happen. */
 export function pause(delayMs: number): Promise<void> {
   return new Promise((resolve) => systemClock.after(delayMs, resolve))
 }
 
-/** The error that `work` rejects with. Rejects when it does not. */
-export async function failure(work: Promise<unknown>): Promise<Error & { readonly code?: string }> {
+/** Returns the error that `promise` rejects with. Rejects if it resolves. */
+export async function failure(
+  promise: Promise<unknown>,
+): Promise<Error & { readonly code?: string }> {
   try {
-    await work
+    await promise
   } catch (error) {
     if (error instanceof Error) return error
-    throw new Error('something else than an Error was thrown', { cause: error })
+    throw new Error('a value other than an Error was thrown', { cause: error })
   }
   throw new Error('expected a rejection')
 }

@@ -1,38 +1,40 @@
 /**
- * Fewer and larger writes on a libp2p connection, on both sides of the encrypter:
- * - below it, what it gives at once leaves in one system call. libp2p hands the pieces of an
- *   encrypted message (length, cipher text, tag) to the socket one by one, and each becomes a call
- *   and a packet; joining them costs a copy of 64 KiB at most;
- * - above it, the multiplexer's window updates wait for the next frame
+ * Makes a libp2p connection write less often, on both sides of the encrypter:
+ * - Below it, each encrypted message is sent in one system call. libp2p would pass its pieces
+ *   (length, ciphertext, tag) to the socket separately, costing a call and a packet each. Joining
+ *   them costs a copy of at most 64 KiB.
+ * - Above it, the multiplexer's window updates wait for the next frame
  *   (`delayed-window-updates.ts`).
- * Two costs of every message are taken away besides: Noise's decoder throws and catches an error
- * after each message, when no further one follows (15 µs, most of it the stack trace); and events
- * that nobody listens to are not made.
- * With 16 small writes of raft-ts in flight, this halves the processor time of each.
+ *
+ * Two other per-message costs are also removed: the error that Noise's decoder throws and catches
+ * whenever no further message follows (15 µs, mostly for the stack trace), and events that have no
+ * listeners. With 16 small raft-ts writes in flight, these changes halve the CPU time per write.
  */
 import type { MessageStream } from '@libp2p/interface'
-import { aroundSecuring, type MakeEncrypter } from './handshake-hooks.ts'
+import { withHandshakeHooks, type EncrypterFactory } from './handshake-hooks.ts'
 import { DelayedWindowUpdates } from './delayed-window-updates.ts'
 
-/** Bytes of the length that precedes each message of Noise. */
+/** Size of the length prefix of each Noise message. */
 const LENGTH_BYTES = 2
-/** No message of Noise is so long: a decoder that is told of one waits for more bytes. */
-const MORE_THAN_ANY_BYTES = 0x1_0000
+/**
+ * Longer than any Noise message, so reporting this length makes the decoder wait for more bytes.
+ */
+const INCOMPLETE_LENGTH = 0x1_0000
 
-/** The same encrypter, writing less often. `windowBytes`: the least window of a stream above. */
+/** Wraps an encrypter so that it writes less often. `windowBytes` is the smallest stream window. */
 export function coalesceWrites<C, E>(
-  make: MakeEncrypter<C, E>,
+  make: EncrypterFactory<C, E>,
   windowBytes: number,
-): MakeEncrypter<C, E> {
-  return aroundSecuring(make, {
+): EncrypterFactory<C, E> {
+  return withHandshakeHooks(make, {
     before: (connection) => {
       joinWrites(connection)
-      skipUnheardEvents(connection)
+      skipEventsWithoutListeners(connection)
     },
     after: (secured) => {
       delayWindowUpdates(secured, windowBytes)
-      waitWithoutErrors(secured)
-      skipUnheardEvents(secured)
+      avoidDecoderErrors(secured)
+      skipEventsWithoutListeners(secured)
     },
   })
 }
@@ -47,21 +49,24 @@ function delayWindowUpdates(connection: MessageStream, windowBytes: number): voi
   connection.send = (data) => updates.send(data) ?? !connection.writableNeedsDrain
 }
 
-/** What is read of a buffer that may hold the next message's length. */
-interface Lengths {
+/** The part of a buffer's interface that is needed to read a length prefix. */
+interface ByteBuffer {
   readonly byteLength: number
   get(index: number): number
 }
 
-/** Replaces how the length is read; a Noise of another make than this one stays as it is. */
-function waitWithoutErrors(connection: MessageStream): void {
+/**
+ * Replaces the decoder's length parser. Does nothing if Noise's internals differ from those
+ * expected.
+ */
+function avoidDecoderErrors(connection: MessageStream): void {
   const decoder: unknown = 'decoder' in connection ? connection.decoder : undefined
   if (typeof decoder !== 'object' || decoder === null || !('lengthDecoder' in decoder)) return
-  decoder.lengthDecoder = (buffer: Lengths): number =>
-    buffer.byteLength < LENGTH_BYTES ? MORE_THAN_ANY_BYTES : buffer.get(0) * 0x100 + buffer.get(1)
+  decoder.lengthDecoder = (buffer: ByteBuffer): number =>
+    buffer.byteLength < LENGTH_BYTES ? INCOMPLETE_LENGTH : buffer.get(0) * 0x100 + buffer.get(1)
 }
 
-function skipUnheardEvents(connection: MessageStream): void {
+function skipEventsWithoutListeners(connection: MessageStream): void {
   const dispatch = connection.safeDispatchEvent.bind(connection)
   connection.safeDispatchEvent = (type, detail) =>
     connection.listenerCount(type) === 0 || dispatch(type, detail)

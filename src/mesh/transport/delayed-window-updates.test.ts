@@ -13,7 +13,7 @@ function update(stream: number, length: number, flags = 0): Uint8Array {
   return frame
 }
 
-function holder() {
+function setUp() {
   const sent: string[] = []
   const credit = new DelayedWindowUpdates(WINDOW_BYTES, (bytes) => {
     sent.push(Buffer.from(bytes).toString('hex'))
@@ -24,8 +24,8 @@ function holder() {
 
 const hex = (...frames: readonly Uint8Array[]): string => Buffer.concat(frames).toString('hex')
 
-test('window updates wait for the next frame, those of one stream added up', (t) => {
-  const { credit, sent } = holder()
+test('window updates wait for the next frame and are summed per stream', (t) => {
+  const { credit, sent } = setUp()
   t.is(credit.send(update(1, 10)), undefined)
   t.is(credit.send(update(3, 5)), undefined)
   t.is(credit.send(update(1, 20)), undefined)
@@ -37,15 +37,15 @@ test('window updates wait for the next frame, those of one stream added up', (t)
   t.is(sent[1], hex(data))
 })
 
-test('a quarter of a window is never held', (t) => {
-  const { credit, sent } = holder()
+test('updates are sent once they reach a quarter of a window', (t) => {
+  const { credit, sent } = setUp()
   t.is(credit.send(update(1, 249)), undefined)
   t.true(credit.send(update(2, 1)))
   t.deepEqual(sent, [hex(update(1, 249), update(2, 1))])
 })
 
-test('opening and closing a stream, pings and farewells are not held', (t) => {
-  const { credit, sent } = holder()
+test('stream opens and closes, pings and go-aways are not delayed', (t) => {
+  const { credit, sent } = setUp()
   for (const flags of [1, 2, 4, 8]) credit.send(update(1, 0, flags))
   credit.send(Uint8Array.from([0, 2, 0, 1, 0, 0, 0, 0, 0, 0, 0, 9]))
   credit.send(Uint8Array.from([0, 3, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]))

@@ -1,21 +1,22 @@
 /**
- * Yamux tells the sender of a stream after every chunk how much more it may send. Each of these
- * twelve bytes is encrypted, written and read on its own: half of all frames under small requests.
- * Here they wait for the next frame that goes the same way, those of one stream added up.
+ * Yamux sends a window update after every chunk that it receives. Each of these twelve-byte frames
+ * is encrypted, written and read separately, and they make up half of all frames when requests are
+ * small. This module holds them until the next frame in the same direction, summing the updates of
+ * each stream.
  *
- * Invariant: what is held is less than a quarter of a stream's window, so every sender always has
- * three quarters of its window or what it has not used of it; nothing needs a timer.
- * Source: Yamux specification, window updates.
+ * Invariant: less than a quarter of a stream's window is ever held back, so every sender keeps
+ * three quarters of its window, less what it has used, and no timer is needed. Source: Yamux
+ * specification, window updates.
  */
 
-/** Frame of Yamux: version 0, type, flags (2), stream (4), length (4). */
-const FRAME_HEAD_BYTES = 12
+/** Yamux frame header: version 0, type, flags (2 bytes), stream ID (4), length (4). */
+const FRAME_HEADER_BYTES = 12
 const WINDOW_UPDATE = 1
-const FLAGS_AT = 2
-const STREAM_AT = 4
-const LENGTH_AT = 8
+const FLAGS_OFFSET = 2
+const STREAM_OFFSET = 4
+const LENGTH_OFFSET = 8
 
-/** Bytes as libp2p passes them; a list has `subarray` to become one piece. */
+/** A list of buffers as libp2p passes it. `subarray` joins them into one. */
 interface Bytes {
   readonly byteLength: number
   subarray(): Uint8Array
@@ -25,7 +26,7 @@ interface Bytes {
 export class DelayedWindowUpdates {
   readonly #limitBytes: number
   readonly #send: (bytes: Uint8Array) => boolean
-  /** Credit by stream; their sum is below the limit. */
+  /** Held credit by stream ID. The total is always below the limit. */
   readonly #credit = new Map<number, number>()
   #heldBytes = 0
 
@@ -34,15 +35,15 @@ export class DelayedWindowUpdates {
     this.#send = send
   }
 
-  /** Sends what Yamux gave at once, or keeps it. `undefined` = kept. */
+  /** Sends a Yamux frame, or holds it back and returns undefined. */
   send(data: Uint8Array | Bytes): boolean | undefined {
     const bytes = data instanceof Uint8Array ? data : data.subarray()
     if (!isPlainUpdate(bytes)) {
       return this.#send(this.#credit.size === 0 ? bytes : Buffer.concat([...this.#take(), bytes]))
     }
-    const view = new DataView(bytes.buffer, bytes.byteOffset, FRAME_HEAD_BYTES)
-    const stream = view.getUint32(STREAM_AT)
-    const length = view.getUint32(LENGTH_AT)
+    const view = new DataView(bytes.buffer, bytes.byteOffset, FRAME_HEADER_BYTES)
+    const stream = view.getUint32(STREAM_OFFSET)
+    const length = view.getUint32(LENGTH_OFFSET)
     this.#credit.set(stream, (this.#credit.get(stream) ?? 0) + length)
     this.#heldBytes += length
     return this.#heldBytes < this.#limitBytes ? undefined : this.#send(Buffer.concat(this.#take()))
@@ -56,18 +57,18 @@ export class DelayedWindowUpdates {
   }
 }
 
-/** A window update that does nothing else: opening and closing of streams are flags of it. */
+/** Whether the frame is a window update without flags. The flags open and close streams. */
 function isPlainUpdate(bytes: Uint8Array): boolean {
   const [version, type] = bytes
-  if (bytes.length !== FRAME_HEAD_BYTES || version !== 0 || type !== WINDOW_UPDATE) return false
-  return bytes[FLAGS_AT] === 0 && bytes[FLAGS_AT + 1] === 0
+  if (bytes.length !== FRAME_HEADER_BYTES || version !== 0 || type !== WINDOW_UPDATE) return false
+  return bytes[FLAGS_OFFSET] === 0 && bytes[FLAGS_OFFSET + 1] === 0
 }
 
 function updateFrame(stream: number, length: number): Uint8Array {
-  const frame = new Uint8Array(FRAME_HEAD_BYTES)
+  const frame = new Uint8Array(FRAME_HEADER_BYTES)
   const view = new DataView(frame.buffer)
   frame[1] = WINDOW_UPDATE
-  view.setUint32(STREAM_AT, stream)
-  view.setUint32(LENGTH_AT, length)
+  view.setUint32(STREAM_OFFSET, stream)
+  view.setUint32(LENGTH_OFFSET, length)
   return frame
 }

@@ -1,21 +1,20 @@
-/** Changes to connections where libp2p's encrypter secures them, in either direction. */
+/** Hooks that run before and after libp2p's encrypter secures an inbound or outbound connection. */
 import type { ConnectionEncrypter, MessageStream } from '@libp2p/interface'
 
-/** Makes an encrypter, as libp2p asks for it. */
-export type MakeEncrypter<C, E> = (components: C) => ConnectionEncrypter<E>
+/** An encrypter factory, in the form that libp2p takes. */
+export type EncrypterFactory<C, E> = (components: C) => ConnectionEncrypter<E>
 
-/** What is done to a connection. */
-interface SecuringSteps {
+interface HandshakeHooks {
   readonly before?: (connection: MessageStream) => void
-  /** `secured` is what the multiplexer gets, `connection` what is below. */
+  /** `secured` is the stream that the multiplexer gets, and `connection` is the one beneath it. */
   readonly after: (secured: MessageStream, connection: MessageStream) => void
 }
 
-/** The same encrypter, with these steps around its own. */
-export function aroundSecuring<C, E>(
-  make: MakeEncrypter<C, E>,
-  { before, after }: SecuringSteps,
-): MakeEncrypter<C, E> {
+/** Wraps an encrypter so that these hooks run around each handshake. */
+export function withHandshakeHooks<C, E>(
+  make: EncrypterFactory<C, E>,
+  { before, after }: HandshakeHooks,
+): EncrypterFactory<C, E> {
   return (components) => {
     const encrypter = make(components)
     const secureInbound = encrypter.secureInbound.bind(encrypter)

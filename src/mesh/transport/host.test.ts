@@ -11,24 +11,24 @@ import { components } from '../testing/swarm.ts'
 
 const PEERS = 50
 
-test('nothing is kept of peers that are gone', async (t) => {
-  const gate = { isMember: () => true, admitsStrangers: () => false }
+test('no memory is retained for peers that are gone', async (t) => {
+  const gate = { isMember: () => true, admitsNonMembers: () => false }
   const options = { privateKeySeed: systemRandom.bytes(32), listenAddresses: [] }
   const host = await startHost(components, options, gate)
   t.teardown(() => host.stop())
-  // Peers that hang up at once.
+  // Simulate peers that disconnect immediately.
   const server = createServer((socket) => socket.destroy()).listen(0, '127.0.0.1')
   t.teardown(() => server.close())
   await once(server, 'listening')
   const { port } = server.address() as AddressInfo
-  const meet = async (): Promise<void> => {
+  const dialNewPeer = async (): Promise<void> => {
     const { peerId } = nodeKey(systemRandom.bytes(32))
     const signal = timeoutSignal()
     await t.throwsAsync(host.dial(`/ip4/127.0.0.1/tcp/${port}`, peerId, signal))
   }
   const count = (): number => queryObjects(Uint8Array, { format: 'count' })
-  for (let i = 0; i < 5; i += 1) await meet()
+  for (let i = 0; i < 5; i += 1) await dialNewPeer()
   const before = count()
-  for (let i = 0; i < PEERS; i += 1) await meet()
+  for (let i = 0; i < PEERS; i += 1) await dialNewPeer()
   t.true(count() - before < PEERS / 2)
 })

@@ -1,11 +1,11 @@
 /**
- * The only file that builds libp2p: TCP, Noise and Yamux. Liveness, reconnection, discovery and
- * limits are the mesh's own: libp2p's monitor resets busy connections, it gives a lost peer up
- * after half a minute, and its limits are made for an open network.
+ * The only file that configures libp2p: TCP, Noise and Yamux. The mesh implements liveness,
+ * reconnection, discovery and limits itself, because libp2p's monitor resets busy connections, it
+ * gives up on a lost peer after half a minute, and its limits are designed for an open network.
  *
- * The gate: a connection from a non-member's key is refused as soon as Noise has proven the
- * key, unless the join lane is open and has room. A refused stranger's own dial still succeeds on
- * its side, so every handler asks again who is calling.
+ * The gate rejects a non-member's connection as soon as Noise has authenticated its key, unless the
+ * join lane is open and has capacity. The dial still succeeds on the rejected side, so every
+ * handler checks the caller again.
  */
 import { generateKeyPairFromSeed } from '@libp2p/crypto/keys'
 import type {
@@ -27,65 +27,73 @@ import { SwarmError, errorText } from '../../base/errors.ts'
 import { parseMultiaddr, hostPortText, sourceOf, withoutPeerId } from '../addresses.ts'
 import { withLinkLocal } from './link-local.ts'
 import { noDatastore } from './no-datastore.ts'
-import { QuietLines, quietNoise } from './idle-keepalive.ts'
-import { quietLogger } from './silent-logger.ts'
+import { IdleKeepalives, keepaliveNoise } from './idle-keepalive.ts'
+import { silentComponentLogger } from './silent-logger.ts'
 import { HANDSHAKES_PER_SOURCE_MAX, Handshakes, NonMembers } from '../links/non-members.ts'
 import type { Membership } from '../links/non-members.ts'
 import { coalesceWrites } from './coalesced-writes.ts'
 import { withSmallSegments } from './tcp-options.ts'
 import { UnreadBytes } from './unread-bytes.ts'
 
-/** Yamux window of each stream, fixed: what an unread stream may hold of this process's memory. */
+/** The fixed Yamux window of each stream, which bounds the memory that an unread stream can use. */
 export const STREAM_WINDOW_BYTES = 256 * 1024
-/** Above the window, so that a paused stream is never reset for what was under way. */
+/** Larger than the window, so that data in flight never resets a paused stream. */
 export const READ_BUFFER_BYTES_MAX = 4 * 1024 * 1024
-/** Above every writer's own limit; a stream beyond it is a bug and is reset. */
+/** Larger than every writer's own limit. A stream that exceeds it has a bug and is reset. */
 export const WRITE_BUFFER_BYTES_MAX = 8 * 1024 * 1024
-/** Streams that one peer may have open, each a client's connection, say: see `unread-bytes.ts`. */
+/**
+ * Maximum open streams per peer, such as one per proxied client connection. See `unread-bytes.ts`.
+ */
 const STREAMS_PER_CONNECTION_MAX = 16_384
-/** Room for 1,000 members dialled from both sides, and strangers. */
+/** Enough for 1,000 members dialled from both sides, plus non-members. */
 const CONNECTIONS_MAX = 2_100
 /**
- * New connections a second from one address: many nodes may share one behind NAT or on a test host.
+ * Maximum new connections per second from one address. Many nodes may share one behind NAT or on a
+ * test host.
  */
 const CONNECTIONS_PER_SECOND_PER_ADDRESS_MAX = 64
-/** Connections in their handshake, from all sources. */
+/** Maximum number of connections in their handshake, from all sources. */
 const PENDING_CONNECTIONS_MAX = 4 * HANDSHAKES_PER_SOURCE_MAX
-/** Handshake and stream negotiation: a kilobyte each way, which some lines carry in seconds. */
+/**
+ * Timeout for the handshake and stream negotiation. Their kilobyte each way takes seconds on some
+ * links.
+ */
 export const UPGRADE_TIMEOUT_MS = 10_000
-/** Above what callers wait, who know whether something comes. */
+/** Longer than the callers' own timeouts, which can follow the handshake's progress. */
 const DIAL_TIMEOUT_MS = 60_000
 
-/** What the host is made of. */
 interface HostOptions {
   /** Ed25519 seed, 32 bytes. */
   readonly privateKeySeed: Uint8Array
-  /** Multiaddrs; empty = only dials. */
+  /** Multiaddrs to listen on. If empty, the host only dials. */
   readonly listenAddresses: readonly string[]
 }
 
-/** Who may connect. Asked at each connection, so answers may change. */
+/** Decides who may connect. It is consulted for each connection, so its answers may change. */
 interface Gate extends Membership {
-  /** Whether strangers may come as far as the join protocol. */
-  admitsStrangers(): boolean
+  /** Whether non-members may connect to use the join protocol. */
+  admitsNonMembers(): boolean
 }
 
-/** Takes a stream that a peer opened. The connection's `remotePeer` is proven. */
+/** Handles a stream that a peer opened. The connection's `remotePeer` is authenticated. */
 export type StreamHandler = (stream: Stream, connection: Connection) => void
 
-/** A running libp2p. */
+/** A running libp2p node. */
 export interface Host {
-  /** Where it listens, without `/p2p/…`, wildcard addresses resolved. */
+  /** Returns the listen addresses, with wildcards resolved and without `/p2p/…`. */
   addresses(): readonly string[]
-  /** Connections that are open now, in both directions. */
+  /** Returns the number of open connections, both inbound and outbound. */
   connectionCount(): number
-  /** To be told of streams that are opened here. */
+  /** Must be notified of streams that this side opens. */
   readonly unread: Pick<UnreadBytes, 'note'>
-  /** `streamsMax`: how many of this protocol one connection may have; all when absent. */
+  /**
+   * `streamsMax` limits the inbound streams of this protocol per connection. It defaults to the
+   * overall limit.
+   */
   handle(protocol: string, handler: StreamHandler, streamsMax?: number): Promise<void>
   /**
-   * A new connection; `peerId` undefined: whichever peer answers. `onProgress` is called when
-   * somebody has answered, and after each step of the handshake.
+   * Opens a new connection. If `peerId` is undefined, any peer is accepted. `onProgress` is called
+   * once the address has answered, and after each handshake step.
    */
   dial(
     address: string,
@@ -94,75 +102,77 @@ export interface Host {
     onProgress?: () => void,
   ): Promise<Connection>
   /**
-   * Makes a connection of a wire that is not a socket, with the handshake and the multiplexer of
-   * every other one. The far end must prove to be who the wire's address names.
+   * Runs the usual handshake and multiplexer over a transport that is not a socket. The peer must
+   * authenticate as the one named in the transport's address.
    */
-  upgradeOutbound(wire: MultiaddrConnection, signal: AbortSignal): Promise<Connection>
-  /** The answering side of `upgradeOutbound`; its handlers are called as for any connection. */
-  upgradeInbound(wire: MultiaddrConnection, signal: AbortSignal): Promise<void>
+  upgradeOutbound(raw: MultiaddrConnection, signal: AbortSignal): Promise<Connection>
+  /** The inbound side of `upgradeOutbound`. Stream handlers are called as for any connection. */
+  upgradeInbound(raw: MultiaddrConnection, signal: AbortSignal): Promise<void>
   /** Aborts every connection to `peerId`. */
   hangUp(peerId: string, cause: string): void
   stop(): Promise<void>
 }
 
-/** Builds and starts libp2p. @throws UNAVAILABLE when it cannot listen */
+/**
+ * Builds and starts libp2p.
+ * @throws UNAVAILABLE if it cannot listen
+ */
 export async function startHost(
   components: { readonly clock: Clock },
   options: HostOptions,
   gate: Gate,
 ): Promise<Host> {
   const privateKey = await generateKeyPairFromSeed('Ed25519', options.privateKeySeed)
-  const lines = new QuietLines()
+  const keepalives = new IdleKeepalives()
   try {
-    const strangers = new NonMembers(components.clock, gate)
-    const gater = gateHooks(gate, strangers)
-    const node = await createNode(options, { privateKey, gater, lines })
-    node.addEventListener('connection:open', ({ detail }) => strangers.opened(detail))
-    node.addEventListener('connection:close', ({ detail }) => strangers.closed(detail))
-    return hostOver(node, { lines, unread: new UnreadBytes(components.clock) })
+    const nonMembers = new NonMembers(components.clock, gate)
+    const gater = gateHooks(gate, nonMembers)
+    const node = await createNode(options, { privateKey, gater, keepalives })
+    node.addEventListener('connection:open', ({ detail }) => nonMembers.opened(detail))
+    node.addEventListener('connection:close', ({ detail }) => nonMembers.closed(detail))
+    return wrapNode(node, { keepalives, unread: new UnreadBytes(components.clock) })
   } catch (error) {
-    lines.close()
-    throw notListening(options.listenAddresses, error)
+    keepalives.close()
+    throw listenError(options.listenAddresses, error)
   }
 }
 
-/** What the user can do about the commonest reasons. */
-const LISTEN_FAULTS: Readonly<Record<string, string>> = {
+/** Explanations of the most common listen errors. */
+const LISTEN_ERRORS: Readonly<Record<string, string>> = {
   EADDRNOTAVAIL: 'this machine does not have that address now',
   EADDRINUSE: 'another program has that port',
   EACCES: 'this user may not use that port',
 }
 
-/** libp2p gives the reason as a text only, with stacks in it: its code is recognised here. */
-function notListening(addresses: readonly string[], cause: unknown): SwarmError {
-  const where = addresses.map((address) => hostPortText(parseMultiaddr(address))).join(', ')
+/** Extracts the error code from libp2p's message, which has it only as text among stack traces. */
+function listenError(addresses: readonly string[], cause: unknown): SwarmError {
+  const addressList = addresses.map((address) => hostPortText(parseMultiaddr(address))).join(', ')
   const code = /\bE[A-Z]{3,}\b/.exec(errorText(cause))?.[0] ?? ''
-  const reason = LISTEN_FAULTS[code]
-  const message = `mesh: cannot listen on ${where}`
+  const reason = LISTEN_ERRORS[code]
+  const message = `mesh: cannot listen on ${addressList}`
   if (reason === undefined) return new SwarmError('UNAVAILABLE', message, { cause })
   return new SwarmError('UNAVAILABLE', `${message}: ${reason} (${code})`)
 }
 
-/** libp2p, and what makes connections of its wires. */
+/** A libp2p node that exposes its connection upgrader. */
 type SkeinNode = Libp2p<{ readonly wires: { readonly upgrader: Upgrader } }>
 
-/** What a libp2p is made of besides its options. */
 interface NodeParts {
   readonly privateKey: PrivateKey
   readonly gater: GateHooks
-  readonly lines: QuietLines
+  readonly keepalives: IdleKeepalives
 }
 
 function createNode(
   options: HostOptions,
-  { privateKey, gater, lines }: NodeParts,
+  { privateKey, gater, keepalives }: NodeParts,
 ): Promise<SkeinNode> {
   return createLibp2p({
     privateKey,
-    logger: quietLogger,
+    logger: silentComponentLogger,
     addresses: { listen: [...options.listenAddresses] },
     transports: [withSmallSegments(withLinkLocal(tcp({ maxConnections: CONNECTIONS_MAX })))],
-    connectionEncrypters: [coalesceWrites(quietNoise(lines), STREAM_WINDOW_BYTES)],
+    connectionEncrypters: [coalesceWrites(keepaliveNoise(keepalives), STREAM_WINDOW_BYTES)],
     streamMuxers: [muxer()],
     connectionGater: gater,
     connectionMonitor: { enabled: false },
@@ -199,33 +209,33 @@ type GateHooks = Required<
   Pick<ConnectionGater, 'denyInboundConnection' | 'denyInboundEncryptedConnection'>
 >
 
-/** Asked when a connection comes, and when the key at its other end is proven. */
-function gateHooks(gate: Gate, strangers: NonMembers): GateHooks {
+/** Builds the hooks that run when a connection arrives and when its peer's key is authenticated. */
+function gateHooks(gate: Gate, nonMembers: NonMembers): GateHooks {
   const handshakes = new Handshakes()
   return {
-    denyInboundConnection: (wire) => !handshakes.begin(wire),
-    denyInboundEncryptedConnection: (peerId, wire) => {
-      handshakes.end(wire)
+    denyInboundConnection: (raw) => !handshakes.begin(raw),
+    denyInboundEncryptedConnection: (peerId, raw) => {
+      handshakes.end(raw)
       if (gate.isMember(peerId.toString())) return false
-      return !gate.admitsStrangers() || !strangers.admits(sourceOf(wire.remoteAddr.toString()))
+      return !gate.admitsNonMembers() || !nonMembers.admits(sourceOf(raw.remoteAddr.toString()))
     },
   }
 }
 
-/** What a host looks after besides libp2p. */
+/** The state that a host manages besides libp2p. */
 interface HostParts {
-  readonly lines: QuietLines
+  readonly keepalives: IdleKeepalives
   readonly unread: UnreadBytes
 }
 
-function hostOver(node: SkeinNode, { lines, unread }: HostParts): Host {
+function wrapNode(node: SkeinNode, { keepalives, unread }: HostParts): Host {
   const { upgrader } = node.services.wires
   return {
     addresses: () => node.getMultiaddrs().map((address) => withoutPeerId(address.toString())),
     connectionCount: () => node.getConnections().length,
     unread,
     handle: (protocol, handler, streamsMax = STREAMS_PER_CONNECTION_MAX) => {
-      const take: StreamHandler = (stream, connection) => {
+      const onStream: StreamHandler = (stream, connection) => {
         unread.note(connection)
         handler(stream, connection)
       }
@@ -233,7 +243,7 @@ function hostOver(node: SkeinNode, { lines, unread }: HostParts): Host {
         maxInboundStreams: streamsMax,
         maxOutboundStreams: STREAMS_PER_CONNECTION_MAX,
       }
-      return node.handle(protocol, take, limits)
+      return node.handle(protocol, onStream, limits)
     },
     dial: (address, peerId, signal, onProgress) =>
       node.dial(multiaddr(peerId === undefined ? address : `${address}/p2p/${peerId}`), {
@@ -243,8 +253,8 @@ function hostOver(node: SkeinNode, { lines, unread }: HostParts): Host {
           if (type.startsWith('upgrader:')) onProgress?.()
         },
       }),
-    upgradeOutbound: (wire, signal) => upgrader.upgradeOutbound(wire, { signal }),
-    upgradeInbound: (wire, signal) => upgrader.upgradeInbound(wire, { signal }),
+    upgradeOutbound: (raw, signal) => upgrader.upgradeOutbound(raw, { signal }),
+    upgradeInbound: (raw, signal) => upgrader.upgradeInbound(raw, { signal }),
     hangUp: (peerId, cause) => {
       for (const connection of node.getConnections(peerIdFromString(peerId))) {
         connection.abort(new SwarmError('ABORTED', `connection: ${cause}`))
@@ -255,7 +265,7 @@ function hostOver(node: SkeinNode, { lines, unread }: HostParts): Host {
         connection.abort(new SwarmError('SHUTTING_DOWN', 'connection: this node is stopping'))
       }
       await node.stop()
-      lines.close()
+      keepalives.close()
     },
   }
 }

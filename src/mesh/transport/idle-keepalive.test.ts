@@ -1,108 +1,118 @@
-/* Connections on which only the addon speaks: real ones, on loopback. */
+/* Tests idle mode on real loopback connections. */
 import type { Connection, MessageStream } from '@libp2p/interface'
 import { noise } from '@libp2p/noise'
 import test from 'ava'
 import { systemRandom } from '../../base/random.ts'
 import { nodeKey } from '../../identity/node-key.ts'
 import { startHost, type Host } from './host.ts'
-import { quietLineOf, QuietLine, QuietLines, quietNoise } from './idle-keepalive.ts'
-import { secured } from '../testing/secured.ts'
+import { keepaliveOf, IdleKeepalive, IdleKeepalives, keepaliveNoise } from './idle-keepalive.ts'
+import { securedPair } from '../testing/secured-pair.ts'
 import { components } from '../testing/swarm.ts'
 
 const PROTOCOL = '/skein/echo/1'
 
-interface Ends {
-  readonly lines: readonly [QuietLine, QuietLine]
-  /** Sends a text and gives what comes back. */
-  readonly ask: (text: string) => Promise<string>
+interface Fixture {
+  readonly keepalives: readonly [IdleKeepalive, IdleKeepalive]
+  /** Sends a string and returns the echo. */
+  readonly echo: (text: string) => Promise<string>
   readonly hosts: readonly [Host, Host]
 }
 
-async function ends(): Promise<Ends> {
-  const gate = { isMember: () => true, admitsStrangers: () => false }
+async function createFixture(): Promise<Fixture> {
+  const gate = { isMember: () => true, admitsNonMembers: () => false }
   const seeds = [systemRandom.bytes(32), systemRandom.bytes(32)] as const
   const listenAddresses = ['/ip4/127.0.0.1/tcp/0']
   const from = await startHost(components, { privateKeySeed: seeds[0], listenAddresses }, gate)
   const to = await startHost(components, { privateKeySeed: seeds[1], listenAddresses }, gate)
-  const answered = Promise.withResolvers<Connection>()
+  const accepted = Promise.withResolvers<Connection>()
   await to.handle(PROTOCOL, (stream, connection) => {
     stream.addEventListener('message', ({ data }) => stream.send(data))
-    answered.resolve(connection)
+    accepted.resolve(connection)
   })
   const { peerId } = nodeKey(seeds[1])
   const signal = AbortSignal.timeout(10_000)
   const connection = await from.dial(to.addresses()[0] ?? '', peerId, signal)
   const stream = await connection.newStream(PROTOCOL, { signal })
-  const [near, far] = [quietLineOf(connection), quietLineOf(await answered.promise)]
-  if (near === undefined || far === undefined) throw new Error('connections have lines')
-  return { lines: [near, far], ask: (text) => passes(stream, stream, text), hosts: [from, to] }
+  const [local, remote] = [keepaliveOf(connection), keepaliveOf(await accepted.promise)]
+  if (local === undefined || remote === undefined)
+    throw new Error('both connections should support idle mode')
+  return {
+    keepalives: [local, remote],
+    echo: (text) => transfer(stream, stream, text),
+    hosts: [from, to],
+  }
 }
 
-/** Resolves when the quiet ends, with the time for which nothing had come. */
-function quiet(line: QuietLine, isSecond: boolean): Promise<number> {
-  const pace = { beatMs: 10, silentMs: 60_000 }
+/** Enters idle mode and resolves when it ends, with the time for which the peer had been silent. */
+function runIdle(keepalive: IdleKeepalive, isSecond: boolean): Promise<number> {
+  const intervals = { beatMs: 10, silentMs: 60_000 }
   return new Promise((resolve, reject) => {
-    if (!line.begin(pace, isSecond, resolve)) reject(new Error('the line cannot be quiet'))
+    if (!keepalive.begin(intervals, isSecond, resolve))
+      reject(new Error('could not enter idle mode'))
   })
 }
 
-test('both ends hear each other without JavaScript, and nothing that is said then is lost', async (t) => {
-  const { lines, ask, hosts } = await ends()
+test('keepalives flow without JavaScript, and no data sent meanwhile is lost', async (t) => {
+  const { keepalives, echo, hosts } = await createFixture()
   t.teardown(() => Promise.all(hosts.map((host) => host.stop())))
-  t.is(await ask('before'), 'before')
+  t.is(await echo('before'), 'before')
   const startMs = components.clock.monotonicMs()
-  // They end by themselves when all messages that were made for them have come.
-  const silences = await Promise.all(lines.map((line, index) => quiet(line, index === 1)))
+  // Idle mode ends on its own once all the prepared keepalives have arrived.
+  const silences = await Promise.all(
+    keepalives.map((keepalive, index) => runIdle(keepalive, index === 1)),
+  )
   const tookMs = components.clock.monotonicMs() - startMs
-  t.true(Math.max(...silences) < tookMs, 'something came')
-  t.is(await ask('after all'), 'after all')
-  const [near, far] = [quiet(lines[0], false), quiet(lines[1], true)]
-  t.is(await ask('in between'), 'in between')
-  await Promise.all([near, far])
+  t.true(Math.max(...silences) < tookMs, 'keepalives were received')
+  t.is(await echo('after all'), 'after all')
+  const [local, remote] = [runIdle(keepalives[0], false), runIdle(keepalives[1], true)]
+  t.is(await echo('in between'), 'in between')
+  await Promise.all([local, remote])
   t.deepEqual(
-    lines.map(({ isQuiet }) => isQuiet),
+    keepalives.map(({ inIdleMode }) => inIdleMode),
     [false, false],
   )
-  lines[0].say()
-  lines[1].say()
-  t.is(await ask('and by itself'), 'and by itself')
+  keepalives[0].sendKeepalive()
+  keepalives[1].sendKeepalive()
+  t.is(await echo('and by itself'), 'and by itself')
 })
 
-test('an end that is alone in its quiet hears of the other one’s death', async (t) => {
-  const { lines, ask, hosts } = await ends()
+test('an end that is in idle mode on its own detects that its peer has stopped', async (t) => {
+  const { keepalives, echo, hosts } = await createFixture()
   t.teardown(() => hosts[0].stop())
-  await ask('hello')
-  const ended = quiet(lines[0], false)
+  await echo('hello')
+  const ended = runIdle(keepalives[0], false)
   await hosts[1].stop()
   await ended
-  t.false(lines[0].isQuiet)
+  t.false(keepalives[0].inIdleMode)
 })
 
-test('a peer with libp2p’s own Noise reads all, and passes over what says nothing', async (t) => {
-  const lines = new QuietLines()
-  t.teardown(() => lines.close())
+test('a peer with libp2p’s own Noise reads all data and ignores keepalives', async (t) => {
+  const keepalives = new IdleKeepalives()
+  t.teardown(() => keepalives.close())
   for (const isDialled of [true, false]) {
     const pair = isDialled
-      ? await secured(quietNoise(lines), noise())
-      : await secured(noise(), quietNoise(lines))
+      ? await securedPair(keepaliveNoise(keepalives), noise())
+      : await securedPair(noise(), keepaliveNoise(keepalives))
     const [own, other] = isDialled ? pair : [pair[1], pair[0]]
-    const line = 'stream' in own ? (own.stream as { readonly quietLine?: unknown }).quietLine : 0
-    if (!(line instanceof QuietLine)) throw new Error('the connection has a line')
-    t.is(await passes(own, other, 'one'), 'one')
-    line.say()
-    line.say()
-    t.is(await passes(own, other, 'two'), 'two')
-    t.is(await passes(other, own, 'three'), 'three')
+    const keepalive =
+      'stream' in own ? (own.stream as { readonly idleKeepalive?: unknown }).idleKeepalive : 0
+    if (!(keepalive instanceof IdleKeepalive))
+      throw new Error('the connection should support idle mode')
+    t.is(await transfer(own, other, 'one'), 'one')
+    keepalive.sendKeepalive()
+    keepalive.sendKeepalive()
+    t.is(await transfer(own, other, 'two'), 'two')
+    t.is(await transfer(other, own, 'three'), 'three')
   }
 })
 
-/** Sends a text and gives what comes then. */
-function passes(from: MessageStream, to: MessageStream, text: string): Promise<string> {
+/** Sends a string on `from` and returns the next message received on `to`. */
+function transfer(from: MessageStream, to: MessageStream, text: string): Promise<string> {
   return new Promise((resolve) => {
-    const heard = ({ data }: { readonly data: { subarray(): Uint8Array } }): void => {
+    const onMessage = ({ data }: { readonly data: { subarray(): Uint8Array } }): void => {
       resolve(Buffer.from(data.subarray()).toString())
     }
-    to.addEventListener('message', heard, { once: true })
+    to.addEventListener('message', onMessage, { once: true })
     from.send(Buffer.from(text))
   })
 }

@@ -1,38 +1,38 @@
 /**
- * A connection on which nobody has anything to say. Both ends then only show that they live, by
- * messages without content that are made beforehand, for each direction: the addon
- * (`native/quiet.c`) writes ours and compares what comes with the peer's, and JavaScript rests.
- * What else arrives stays in the socket until it is read as ever; what is to be sent ends the quiet
- * first. To libp2p these messages are ordinary ones, so either end may be quiet alone.
+ * Idle mode for a connection that has no traffic. Both ends send only keepalives, which are empty
+ * messages encrypted in advance for each direction. The addon (`native/quiet.c`) writes ours and
+ * compares incoming bytes with the peer's, so no JavaScript runs. Anything else that arrives stays
+ * in the socket to be read normally, and sending anything ends idle mode first. To libp2p the
+ * keepalives are ordinary messages, so either end can be in idle mode independently.
  */
 import { Socket } from 'node:net'
 import type { Connection, MessageStream } from '@libp2p/interface'
 import { noise } from '@libp2p/noise'
 import { ADDON_PATH, loadAddon } from '../../host/program-files.ts'
 import { descriptorOf, setReading } from '../../host/socket-descriptor.ts'
-import { aroundSecuring } from './handshake-hooks.ts'
-import { WatchedCrypto, type TransportCiphers } from './transport-cipher.ts'
+import { withHandshakeHooks } from './handshake-hooks.ts'
+import { CapturingCrypto, type TransportCiphers } from './transport-cipher.ts'
 
-/** Messages that are made at a time: half a minute on a fast line. */
+/** Number of keepalives prepared at a time, enough for half a minute on a fast link. */
 const MESSAGES = 64
-/** The same after a quiet that used up all of them: nothing may be said there for days. */
+/** Number prepared after an idle period used them all, since such a link may stay idle for days. */
 const MESSAGES_MAX = 512
 /**
- * Where beats are rare since they cost something, the second end speaks a little later, so that its
- * message acknowledges the first one. Elsewhere all speak at once, and wake up once.
+ * On a metered link, the second end sends slightly later so that its keepalive also acknowledges
+ * the first. On other links all keepalives are sent together, so the process wakes only once.
  */
 const SECOND_AFTER_MS = 30
-const RARE_BEAT_MS = 5_000
+const METERED_BEAT_MS = 5_000
 
-/** How a quiet line is kept, milliseconds. */
-export interface QuietPace {
-  /** Each end says something so often. */
+/** The timing of idle mode. */
+export interface KeepaliveIntervals {
+  /** Interval at which each end sends a keepalive. */
   readonly beatMs: number
-  /** After so long without a word from the peer the quiet ends. */
+  /** Idle mode ends after this long without a keepalive from the peer. */
   readonly silentMs: number
 }
 
-interface QuietAddon {
+interface KeepaliveAddon {
   quietOpen(onEnd: (id: number) => void): object
   quietClose(handle: object): void
   quietBegin(
@@ -46,151 +46,163 @@ interface QuietAddon {
   quietEnd(handle: object, id: number): [sent: number, received: number, silentMs: number]
 }
 
-/** All quiet lines of a host. Without the addon there are none. */
-export class QuietLines {
-  readonly #addon: QuietAddon | undefined
+/** Manages the idle connections of a host. Without the addon, idle mode is unavailable. */
+export class IdleKeepalives {
+  readonly #addon: KeepaliveAddon | undefined
   #handle: object | undefined
-  readonly #lines = new Map<number, () => void>()
+  readonly #keepalives = new Map<number, () => void>()
 
   constructor() {
     try {
-      this.#addon = loadAddon(ADDON_PATH) as QuietAddon
-      this.#handle = this.#addon.quietOpen((id) => this.#lines.get(id)?.())
+      this.#addon = loadAddon(ADDON_PATH) as KeepaliveAddon
+      this.#handle = this.#addon.quietOpen((id) => this.#keepalives.get(id)?.())
     } catch {
-      // Not built, or made for a Node without libuv: links stay as they are.
+      // The addon is not built, or was built for a Node without libuv. Links work without idle
+      // mode.
     }
   }
 
-  /** Whether lines can be quiet here. */
-  get isAble(): boolean {
+  /** Whether idle mode is available. */
+  get isAvailable(): boolean {
     return this.#handle !== undefined
   }
 
-  /** Undefined when the line cannot be quiet. `onEnd`: it must be ended now. */
+  /**
+   * Hands a socket to the addon and returns an ID, or undefined if that fails. `onEnd` is called
+   * when the caller must call `end`.
+   */
   begin(
     fd: number,
     messages: Uint8Array,
-    { beatMs, silentMs, afterMs }: QuietPace & { readonly afterMs: number },
+    { beatMs, silentMs, afterMs }: KeepaliveIntervals & { readonly afterMs: number },
     onEnd: () => void,
   ): number | undefined {
     if (this.#addon === undefined || this.#handle === undefined) return undefined
-    const pace = [beatMs, afterMs, silentMs] as const
+    const intervals = [beatMs, afterMs, silentMs] as const
     try {
-      const id = this.#addon.quietBegin(this.#handle, fd, messages, ...pace)
-      this.#lines.set(id, onEnd)
+      const id = this.#addon.quietBegin(this.#handle, fd, messages, ...intervals)
+      this.#keepalives.set(id, onEnd)
       return id
     } catch {
-      // No descriptor or memory left: this process goes on showing by itself that it lives.
+      // The addon is out of descriptors or memory, so JavaScript keeps sending the keepalives.
       return undefined
     }
   }
 
   end(id: number): readonly [sent: number, received: number, silentMs: number] {
-    this.#lines.delete(id)
+    this.#keepalives.delete(id)
     if (this.#addon === undefined || this.#handle === undefined) return [0, 0, 0]
     return this.#addon.quietEnd(this.#handle, id)
   }
 
-  /** Ends what is quiet; nothing will be any more. */
+  /** Ends idle mode on all connections and disables it. */
   close(): void {
-    for (const end of this.#lines.values()) end()
+    for (const end of this.#keepalives.values()) end()
     const handle = this.#handle
     this.#handle = undefined
     if (handle !== undefined) this.#addon?.quietClose(handle)
   }
 }
 
-/** Noise, on whose connections lines can be quiet. */
-export function quietNoise(lines: QuietLines): ReturnType<typeof noise> {
-  const watched = new WatchedCrypto()
-  return aroundSecuring(noise({ crypto: watched.crypto }), {
+/** Returns a Noise encrypter whose connections support idle mode. */
+export function keepaliveNoise(keepalives: IdleKeepalives): ReturnType<typeof noise> {
+  const capturing = new CapturingCrypto()
+  return withHandshakeHooks(noise({ crypto: capturing.crypto }), {
     after: (secured, wire) => {
-      const ciphers = watched.takeOver(secured, () => quietLine?.end())
-      const quietLine = ciphers && new QuietLine(lines, { secured, wire, ciphers })
-      Object.assign(wire, { quietLine })
+      const ciphers = capturing.takeOver(secured, () => idleKeepalive?.end())
+      const idleKeepalive = ciphers && new IdleKeepalive(keepalives, { secured, wire, ciphers })
+      Object.assign(wire, { idleKeepalive })
     },
   })
 }
 
-/** The line under a connection; undefined when it cannot be quiet. */
-export function quietLineOf(connection: Connection): QuietLine | undefined {
+/** Returns a connection's keepalive controller, or undefined if it does not support idle mode. */
+export function keepaliveOf(connection: Connection): IdleKeepalive | undefined {
   const wire = 'maConn' in connection ? connection.maConn : undefined
-  const isKnown = typeof wire === 'object' && wire !== null && 'quietLine' in wire
-  return isKnown && wire.quietLine instanceof QuietLine ? wire.quietLine : undefined
+  const isKnown = typeof wire === 'object' && wire !== null && 'idleKeepalive' in wire
+  return isKnown && wire.idleKeepalive instanceof IdleKeepalive ? wire.idleKeepalive : undefined
 }
 
-/** What a line consists of. */
-interface LineParts {
-  /** What the multiplexer writes to. */
+/** The layers of one connection. */
+interface ConnectionLayers {
+  /** The stream that the multiplexer writes to. */
   readonly secured: MessageStream
-  /** What is below: a socket, or a way through another member. */
+  /** The underlying transport: a socket or a tunnel through another member. */
   readonly wire: MessageStream
   readonly ciphers: TransportCiphers
 }
 
-/** One connection that may be quiet. */
-export class QuietLine {
-  readonly #lines: QuietLines
-  readonly #parts: LineParts
+/** Controls idle mode on one connection. */
+export class IdleKeepalive {
+  readonly #keepalives: IdleKeepalives
+  readonly #parts: ConnectionLayers
   readonly #socket: Socket | undefined
   #id: number | undefined
-  /** Messages that are made for a quiet, each way. */
+  /** Number of keepalives to prepare in each direction for the next idle period. */
   #count = MESSAGES
   #onEnd: ((silentMs: number) => void) | undefined
 
-  constructor(lines: QuietLines, parts: LineParts) {
-    this.#lines = lines
+  constructor(keepalives: IdleKeepalives, parts: ConnectionLayers) {
+    this.#keepalives = keepalives
     this.#parts = parts
     const socket = 'socket' in parts.wire ? parts.wire.socket : undefined
     this.#socket = socket instanceof Socket ? socket : undefined
     this.#socket?.once('close', () => this.end())
   }
 
-  get isQuiet(): boolean {
+  get inIdleMode(): boolean {
     return this.#id !== undefined
   }
 
-  /** Messages so far, in the direction that has had more. */
+  /** Number of messages so far in the busier direction. */
   get messageCount(): number {
     const { sending, receiving } = this.#parts.ciphers
     return Math.max(sending.count, receiving.count)
   }
 
-  /** Whether it is quiet when there is nothing to say. */
-  get mayBeQuiet(): boolean {
-    return this.#socket !== undefined && this.#lines.isAble
+  /** Whether this connection can enter idle mode. */
+  get supportsIdleMode(): boolean {
+    return this.#socket !== undefined && this.#keepalives.isAvailable
   }
 
   /**
-   * Lets the line be quiet, if nothing is under way on it. `isSecond`: the peer speaks first where
-   * that matters. `onEnd` is told for how long the peer has been silent by then.
+   * Enters idle mode, unless data is waiting to be sent. `isSecond` means that the peer sends first
+   * where the order matters. `onEnd` receives how long the peer has been silent by then.
    */
-  begin(pace: QuietPace, isSecond: boolean, onEnd: (silentMs: number) => void): boolean {
+  begin(
+    intervals: KeepaliveIntervals,
+    isSecond: boolean,
+    onEnd: (silentMs: number) => void,
+  ): boolean {
     const { secured, ciphers } = this.#parts
     const socket = this.#socket
-    if (socket === undefined || this.isQuiet || !this.#lines.isAble) return false
+    if (socket === undefined || this.inIdleMode || !this.#keepalives.isAvailable) return false
     const fd = descriptorOf(socket)
     if (fd === undefined) return false
     if (socket.writableLength > 0 || secured.writableNeedsDrain) return false
     if (!setReading(socket, false)) return false
     const { sending, receiving } = ciphers
-    const messages = Buffer.concat([sending.blanks(this.#count), receiving.blanks(this.#count)])
-    const afterMs = isSecond && pace.beatMs >= RARE_BEAT_MS ? SECOND_AFTER_MS : 0
-    const id = this.#lines.begin(fd, messages, { ...pace, afterMs }, () => this.end())
+    const messages = Buffer.concat([
+      sending.emptyMessages(this.#count),
+      receiving.emptyMessages(this.#count),
+    ])
+    const afterMs = isSecond && intervals.beatMs >= METERED_BEAT_MS ? SECOND_AFTER_MS : 0
+    const id = this.#keepalives.begin(fd, messages, { ...intervals, afterMs }, () => this.end())
     if (id === undefined) return !setReading(socket, true)
     this.#id = id
     this.#onEnd = onEnd
-    // libp2p would end a connection on which this process has said nothing for minutes.
+    // libp2p would otherwise close a connection on which this process has sent nothing for minutes.
     socket.setTimeout(0)
     return true
   }
 
-  /** The line is as any other again. */
+  /** Leaves idle mode. */
   end(): void {
     if (this.#id === undefined) return
-    const [sent, received, silentMs] = this.#lines.end(this.#id)
+    const [sent, received, silentMs] = this.#keepalives.end(this.#id)
     this.#id = undefined
-    // Both ends count from about the same moment, so the peer's may be the first to run out.
+    // Both ends start at about the same time, so the peer's keepalives may run out just before
+    // ours.
     this.#count = sent >= MESSAGES - 4 ? MESSAGES_MAX : MESSAGES
     this.#parts.ciphers.sending.skip(sent)
     this.#parts.ciphers.receiving.skip(received)
@@ -198,11 +210,11 @@ export class QuietLine {
     this.#onEnd?.(silentMs)
   }
 
-  /** Shows the peer once that this end lives: the cheapest message there is. */
-  say(): void {
+  /** Sends a single keepalive, which is the cheapest possible message. */
+  sendKeepalive(): void {
     const { wire, ciphers } = this.#parts
-    if (this.isQuiet || wire.status !== 'open' || wire.writableNeedsDrain) return
-    const message = ciphers.sending.blanks(1)
+    if (this.inIdleMode || wire.status !== 'open' || wire.writableNeedsDrain) return
+    const message = ciphers.sending.emptyMessages(1)
     ciphers.sending.skip(1)
     wire.send(message)
   }

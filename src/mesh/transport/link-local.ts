@@ -1,12 +1,12 @@
 /**
- * Takes connections from addresses that are valid on one link only (`fe80::1%eth0`). Node names
- * their interface, which libp2p does not understand: it would hang up, and the caller would be told
- * that the encryption failed.
+ * Accepts connections from link-local addresses (`fe80::1%eth0`). Node includes the interface in
+ * the remote address, which libp2p cannot parse. It would close the connection, and the caller
+ * would see an encryption failure.
  */
 import type { Socket, Server } from 'node:net'
 import type { Transport } from '@libp2p/interface'
 
-/** The same transport, whose listeners see such addresses without their interface. */
+/** Wraps a transport so that its listeners see link-local addresses without the interface. */
 export function withLinkLocal<C>(
   create: (components: C) => Transport,
 ): (components: C) => Transport {

@@ -1,11 +1,10 @@
 /**
- * The part of a libp2p stream that the mesh uses, and how to wait for it. Left out on purpose:
- * `onDrain()` waits only the first time, and `for await` over a stream buffers without limit; the
- * `drain` event and bounded readers take their place.
+ * The part of a libp2p stream that the mesh uses, and helpers to wait on it. Two features are left
+ * out on purpose: `onDrain()` waits only the first time, and `for await` on a stream buffers
+ * without limit. The mesh uses the `drain` event and bounded readers instead.
  */
 import type { Stream } from '@libp2p/interface'
 
-/** What is used of a libp2p stream. */
 export type MuxedStream = Pick<
   Stream,
   | 'status'
@@ -22,17 +21,17 @@ export type MuxedStream = Pick<
   | 'removeEventListener'
 >
 
-/** Bytes as they come: whole, or a list of parts that `subarray` joins. */
+/** Incoming bytes: a single buffer, or a list of buffers that `subarray` joins. */
 export type StreamBytes = Uint8Array | { subarray(): Uint8Array }
 
 /** Whether another `send` would only grow the stream's own buffer. */
-export function isClogged(stream: MuxedStream): boolean {
+export function isCongested(stream: MuxedStream): boolean {
   return stream.writableNeedsDrain || stream.writeBufferLength > 0
 }
 
-/** Resolves when the stream takes bytes again, or is closed. Never rejects. */
+/** Resolves when the stream accepts more bytes or is closed. Never rejects. */
 export async function writable(stream: MuxedStream): Promise<void> {
-  while (stream.writeStatus === 'writable' && isClogged(stream)) {
+  while (stream.writeStatus === 'writable' && isCongested(stream)) {
     await nextEvent(stream)
   }
 }

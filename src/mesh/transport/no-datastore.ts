@@ -1,14 +1,14 @@
 /**
- * libp2p writes down every peer that it ever met, and forgets none: a node that was replaced, or a
- * stranger at the door, would cost 64 KiB for ever, since such a note keeps the whole buffer that
- * it was cut from. Nothing of ours asks for these notes, and libp2p does without.
+ * libp2p stores a record of every peer it has ever met and never deletes one. Each replaced node or
+ * non-member would cost 64 KiB for ever, because the record retains the whole buffer that it was
+ * sliced from. The mesh never reads these records, and libp2p works without them.
  */
 import { NotFoundError } from '@libp2p/interface'
 import type { Libp2pOptions } from 'libp2p'
 
 function* nothing(): Generator<never> {}
 
-/** Keeps nothing. */
+/** A datastore that stores nothing. */
 export const noDatastore: NonNullable<Libp2pOptions['datastore']> = {
   has: () => false,
   get: () => {

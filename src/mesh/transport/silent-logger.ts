@@ -1,13 +1,11 @@
-/** libp2p's logging port, silent: it traces every frame, and the mesh logs what matters itself. */
+/** A silent logger for libp2p, which would trace every frame. The mesh logs what matters itself. */
 import type { ComponentLogger, Logger } from '@libp2p/interface'
 
-/** Says nothing. */
-export const quietLog: Logger = Object.assign(() => {}, {
+export const silentLog: Logger = Object.assign(() => {}, {
   error: () => {},
   trace: () => {},
   enabled: false,
-  newScope: (): Logger => quietLog,
+  newScope: (): Logger => silentLog,
 })
 
-/** Says nothing, for any component. */
-export const quietLogger: ComponentLogger = { forComponent: () => quietLog }
+export const silentComponentLogger: ComponentLogger = { forComponent: () => silentLog }

@@ -1,27 +1,26 @@
 /**
- * What the mesh needs of its TCP sockets and Node does not offer, by the addon (`native/tcp.c`).
+ * TCP socket features that the mesh needs and Node does not offer, provided by the addon
+ * (`native/tcp.c`).
  *
- * - **Small segments.** A router that drops what is too large for the next line and does not say so
- *   lets the first small packets pass and then nothing. So both ends send segments that fit the
- *   least MTU that IPv6 allows. Either end can ask for that for both directions, when it connects
- *   or listens: one of this release is enough. It changes nothing for other programs, as the
- *   system's `tcp_mtu_probing` would.
- * - **What the kernel measures** of a connection: delay, repeated packets, bytes.
+ * - **Small segments.** A router that silently drops oversized packets lets the first small packets
+ *   through and then nothing. So both ends send segments that fit IPv6's minimum MTU. Either end
+ *   can request this for both directions when it connects or listens, so only one of them needs to
+ *   support it. Unlike the system's `tcp_mtu_probing`, it does not affect other programs.
+ * - **Kernel statistics** of a connection: delay, retransmissions and byte counts.
  *
- * Without the addon, and for names that are still to be resolved, connections are as Node makes
- * them.
+ * Without the addon, or when dialling a DNS name, connections use Node's defaults.
  */
 import { Server, Socket } from 'node:net'
 import type { Connection, Transport } from '@libp2p/interface'
 import { ADDON_PATH, loadAddon } from '../../host/program-files.ts'
 import { descriptorOf } from '../../host/socket-descriptor.ts'
 
-/** 1280 bytes less the headers of IPv6 and TCP. */
+/** 1280 bytes less the IPv6 and TCP headers. */
 const SEGMENT_BYTES = 1220
 /** `TCP_MAXSEG` */
 const MAX_SEGMENT = 2
 
-/** Places in `struct tcp_info` (`include/uapi/linux/tcp.h`). */
+/** Offsets in `struct tcp_info` (`include/uapi/linux/tcp.h`). */
 const INFO = {
   packetBytes: 60,
   rttUs: 68,
@@ -38,22 +37,22 @@ interface TcpAddon {
   tcpInfo(fd: number): Buffer
 }
 
-/** What the kernel knows of a connection. */
-export interface LineMeasure {
-  /** Smoothed round trip of packets, without the time that programs take; milliseconds. */
+/** The kernel's statistics for a connection. */
+export interface TcpStats {
+  /** Smoothed packet round-trip time, which excludes application delays. */
   readonly rttMs: number
-  /** How long bytes wait now before they are on the line, and in its queues; milliseconds. */
+  /** Current queueing delay, in the send buffer and on the network. */
   readonly queueMs: number
-  /** Packets with content that were sent, and how many of them for another time. */
+  /** Data packets sent, and how many of them were retransmissions. */
   readonly sentPackets: number
   readonly repeatedPackets: number
   readonly sentBytes: number
   readonly receivedBytes: number
-  /** Largest packet that the kernel would send: its interface's MTU, or less if it was told. */
+  /** The largest packet that the kernel would send: the interface's MTU, or a smaller path MTU. */
   readonly packetBytes: number
 }
 
-/** libp2p's TCP transport, with small segments in both directions. */
+/** Wraps libp2p's TCP transport to use small segments in both directions. */
 export function withSmallSegments<C, T extends Transport>(
   make: (components: C) => T,
 ): (components: C) => T {
@@ -64,8 +63,8 @@ export function withSmallSegments<C, T extends Transport>(
     transport.dial = (address, options) => {
       const isIPv6 = address.getComponents()[0]?.name === 'ip6'
       const isName = !isIPv6 && address.getComponents()[0]?.name !== 'ip4'
-      // libp2p gives Node's `connect` all that it is given.
-      const fd = isName || options.signal.aborted ? undefined : smallSocket(isIPv6)
+      // libp2p passes all its options on to Node's `connect`.
+      const fd = isName || options.signal.aborted ? undefined : smallSegmentSocket(isIPv6)
       const withSocket = { ...options, fd }
       return dial(address, fd === undefined ? options : withSocket)
     }
@@ -74,7 +73,7 @@ export function withSmallSegments<C, T extends Transport>(
       listener.addEventListener('listening', () => {
         const server = 'server' in listener ? listener.server : undefined
         const fd = server instanceof Server ? descriptorOf(server) : undefined
-        // Connections have what their listener had.
+        // Accepted connections inherit the option from their listener.
         if (fd !== undefined) addon()?.setTcpOption(fd, MAX_SEGMENT, SEGMENT_BYTES)
       })
       return listener
@@ -83,15 +82,15 @@ export function withSmallSegments<C, T extends Transport>(
   }
 }
 
-/** The socket under a libp2p connection; undefined when it runs through another member. */
+/** Returns the socket under a libp2p connection, or undefined if the connection is relayed. */
 export function socketOf(connection: Connection): Socket | undefined {
-  const wire = 'maConn' in connection ? connection.maConn : undefined
-  const isWire = typeof wire === 'object' && wire !== null && 'socket' in wire
-  return isWire && wire.socket instanceof Socket ? wire.socket : undefined
+  const raw = 'maConn' in connection ? connection.maConn : undefined
+  const hasSocket = typeof raw === 'object' && raw !== null && 'socket' in raw
+  return hasSocket && raw.socket instanceof Socket ? raw.socket : undefined
 }
 
-/** Asks the kernel; undefined when it cannot say. */
-export function measureLine(socket: Socket): LineMeasure | undefined {
+/** Reads the kernel's statistics for a socket. Returns undefined if they are unavailable. */
+export function readTcpStats(socket: Socket): TcpStats | undefined {
   const fd = descriptorOf(socket)
   const info = fd === undefined ? undefined : addon()?.tcpInfo(fd)
   if (info === undefined) return undefined
@@ -109,14 +108,14 @@ export function measureLine(socket: Socket): LineMeasure | undefined {
   }
 }
 
-function smallSocket(isIPv6: boolean): number | undefined {
+function smallSegmentSocket(isIPv6: boolean): number | undefined {
   const native = addon()
   const fd = native?.tcpSocket(isIPv6)
   if (fd !== undefined) native?.setTcpOption(fd, MAX_SEGMENT, SEGMENT_BYTES)
   return fd
 }
 
-/** Undefined where it is not built. */
+/** Returns undefined if the addon is not built. */
 function addon(): TcpAddon | undefined {
   try {
     return loadAddon(ADDON_PATH) as TcpAddon

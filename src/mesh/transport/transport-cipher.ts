@@ -1,29 +1,29 @@
 /**
- * One direction of a Noise connection after its handshake, as libp2p's Noise does it, but with a
- * counter that can be read and moved: so messages that say nothing can be made before they are due,
- * and those that were not needed are forgotten (`idle-keepalive.ts`).
+ * One direction of a Noise connection after its handshake. It behaves like libp2p's Noise, but its
+ * counter can be read and advanced, so that keepalives can be encrypted in advance and the unused
+ * ones discarded (`idle-keepalive.ts`).
  *
- * Invariant: of all messages made with one value of the counter at most one leaves this process.
+ * Invariant: at most one message encrypted with any given counter value leaves this process.
  * Source: Noise Protocol Framework §5.1, §12.3.
  */
 import type { MessageStream } from '@libp2p/interface'
 import { defaultCrypto } from '@libp2p/noise/crypto'
 import { SwarmError } from '../../base/errors.ts'
 
-/** Bytes of a message without content: its length in two bytes, and the proof of its sender. */
-const BLANK_BYTES = 18
+/** Size of an empty message: a two-byte length and the authentication tag. */
+const EMPTY_MESSAGE_BYTES = 18
 const TAG_BYTES = 16
 const NONCE_BYTES = 12
-const COUNTER_AT = 4
-/** The counter has 32 bits in libp2p; links dial again long before it ends (`link.ts`). */
+const COUNTER_OFFSET = 4
+/** libp2p's counter has 32 bits. Links reconnect long before it runs out (`link.ts`). */
 const COUNTER_MAX = 0xffff_ffff
-const NOTHING = new Uint8Array()
+const EMPTY = new Uint8Array()
 
-/** What libp2p's Noise encrypts with. */
+/** The crypto provider of libp2p's Noise. */
 type Crypto = typeof defaultCrypto
 type Bytes = Parameters<Crypto['chaCha20Poly1305Encrypt']>[0]
 
-/** Encrypts or decrypts what goes one way. */
+/** Encrypts or decrypts one direction of a connection. */
 class TransportCipher {
   readonly #key: Uint8Array
   readonly #nonce = new Uint8Array(NONCE_BYTES)
@@ -35,51 +35,62 @@ class TransportCipher {
     this.#counter = counter
   }
 
-  /** How many messages have gone this way. */
+  /** Number of messages so far. */
   get count(): number {
     return this.#counter
   }
 
-  encrypt(plain: Bytes): Bytes {
-    const sealed = defaultCrypto.chaCha20Poly1305Encrypt(plain, this.#at(0), NOTHING, this.#key)
+  encrypt(plaintext: Bytes): Bytes {
+    const ciphertext = defaultCrypto.chaCha20Poly1305Encrypt(
+      plaintext,
+      this.#nonceAt(0),
+      EMPTY,
+      this.#key,
+    )
     this.#counter += 1
-    return sealed
+    return ciphertext
   }
 
-  decrypt(sealed: Bytes, room?: Uint8Array): Bytes {
-    const nonce = this.#at(0)
-    const plain = defaultCrypto.chaCha20Poly1305Decrypt(sealed, nonce, NOTHING, this.#key, room)
+  decrypt(ciphertext: Bytes, output?: Uint8Array): Bytes {
+    const nonce = this.#nonceAt(0)
+    const plaintext = defaultCrypto.chaCha20Poly1305Decrypt(
+      ciphertext,
+      nonce,
+      EMPTY,
+      this.#key,
+      output,
+    )
     this.#counter += 1
-    return plain
+    return plaintext
   }
 
-  /** The next `count` messages, if none of them says anything. */
-  blanks(count: number): Uint8Array {
-    const bytes = new Uint8Array(count * BLANK_BYTES)
+  /** Encrypts the next `count` messages as empty ones, without advancing the counter. */
+  emptyMessages(count: number): Uint8Array {
+    const bytes = new Uint8Array(count * EMPTY_MESSAGE_BYTES)
     for (let index = 0; index < count; index += 1) {
       const tag = defaultCrypto.chaCha20Poly1305Encrypt(
-        NOTHING,
-        this.#at(index),
-        NOTHING,
+        EMPTY,
+        this.#nonceAt(index),
+        EMPTY,
         this.#key,
       )
-      bytes[index * BLANK_BYTES + 1] = TAG_BYTES
-      bytes.set(tag.subarray(), index * BLANK_BYTES + 2)
+      bytes[index * EMPTY_MESSAGE_BYTES + 1] = TAG_BYTES
+      bytes.set(tag.subarray(), index * EMPTY_MESSAGE_BYTES + 2)
     }
     return bytes
   }
 
-  /** So many of `blanks` have gone this way. */
+  /** Advances the counter after `count` messages from `emptyMessages` were sent or received. */
   skip(count: number): void {
     this.#counter += count
   }
 
-  #at(offset: number): Uint8Array {
+  #nonceAt(offset: number): Uint8Array {
     const counter = this.#counter + offset
     if (counter > COUNTER_MAX) {
-      throw new SwarmError('RESOURCE_EXHAUSTED', 'connection: has carried all that it can')
+      throw new SwarmError('RESOURCE_EXHAUSTED', 'connection: message limit reached')
     }
-    this.#view.setUint32(COUNTER_AT, counter, true)
+    this.#view.setUint32(COUNTER_OFFSET, counter, true)
     return this.#nonce
   }
 }
@@ -90,66 +101,70 @@ export interface TransportCiphers {
   readonly receiving: TransportCipher
 }
 
-/** Crypto for libp2p's Noise that tells where its connections stand after the handshake. */
-export class WatchedCrypto {
-  #caught: TransportCipher | undefined
-  #isCatching = false
+/**
+ * A crypto provider for libp2p's Noise that can capture a connection's keys and counters after the
+ * handshake.
+ */
+export class CapturingCrypto {
+  #captured: TransportCipher | undefined
+  #isCapturing = false
 
-  /** To be given to Noise. */
+  /** Pass this to Noise. */
   readonly crypto: Crypto = {
     ...defaultCrypto,
     chaCha20Poly1305Encrypt: (...parameters) =>
-      this.#catch(parameters) ?? defaultCrypto.chaCha20Poly1305Encrypt(...parameters),
+      this.#capture(parameters) ?? defaultCrypto.chaCha20Poly1305Encrypt(...parameters),
     chaCha20Poly1305Decrypt: (...parameters) =>
-      this.#catch(parameters) ?? defaultCrypto.chaCha20Poly1305Decrypt(...parameters),
+      this.#capture(parameters) ?? defaultCrypto.chaCha20Poly1305Decrypt(...parameters),
   }
 
   /**
-   * Takes over the ciphers of a connection that has just been secured; `onSend` is called before
-   * anything is encrypted. Undefined for a Noise of another make than this one.
+   * Takes over the ciphers of a connection that has just been secured. `onSend` is called before
+   * anything is encrypted. Returns undefined if Noise's internals differ from those expected.
    */
   takeOver(connection: MessageStream, onSend: () => void): TransportCiphers | undefined {
     if (!('handshake' in connection) || !isHandshake(connection.handshake)) return undefined
     const { handshake } = connection
-    const sending = this.#catchFrom(() => handshake.encrypt(NOTHING))
-    const receiving = this.#catchFrom(() => handshake.decrypt(new Uint8Array(TAG_BYTES)))
+    const sending = this.#captureFrom(() => handshake.encrypt(EMPTY))
+    const receiving = this.#captureFrom(() => handshake.decrypt(new Uint8Array(TAG_BYTES)))
     if (sending === undefined || receiving === undefined) return undefined
     connection.handshake = {
       ...handshake,
-      encrypt: (plain: Bytes): Bytes => {
+      encrypt: (plaintext: Bytes): Bytes => {
         onSend()
-        return sending.encrypt(plain)
+        return sending.encrypt(plaintext)
       },
-      decrypt: (sealed: Bytes, room?: Uint8Array): Bytes => receiving.decrypt(sealed, room),
+      decrypt: (ciphertext: Bytes, output?: Uint8Array): Bytes =>
+        receiving.decrypt(ciphertext, output),
     }
     return { sending, receiving }
   }
 
-  #catchFrom(use: () => unknown): TransportCipher | undefined {
-    this.#caught = undefined
-    this.#isCatching = true
+  #captureFrom(use: () => unknown): TransportCipher | undefined {
+    this.#captured = undefined
+    this.#isCapturing = true
     try {
       use()
     } finally {
-      this.#isCatching = false
+      this.#isCapturing = false
     }
-    return this.#caught
+    return this.#captured
   }
 
-  /** Undefined when this is the use that it seems to be. */
-  #catch([, nonce, , key]: readonly [Bytes, Uint8Array, Uint8Array, Uint8Array, ...unknown[]]):
+  /** Captures the key and counter during a probe call. Returns undefined for a normal call. */
+  #capture([, nonce, , key]: readonly [Bytes, Uint8Array, Uint8Array, Uint8Array, ...unknown[]]):
     | Uint8Array
     | undefined {
-    if (!this.#isCatching) return undefined
+    if (!this.#isCapturing) return undefined
     const view = new DataView(nonce.buffer, nonce.byteOffset)
-    this.#caught = new TransportCipher(key, view.getUint32(COUNTER_AT, true))
-    return NOTHING
+    this.#captured = new TransportCipher(key, view.getUint32(COUNTER_OFFSET, true))
+    return EMPTY
   }
 }
 
 interface Handshake {
-  encrypt(plain: Uint8Array): unknown
-  decrypt(sealed: Uint8Array): unknown
+  encrypt(plaintext: Uint8Array): unknown
+  decrypt(ciphertext: Uint8Array): unknown
 }
 
 function isHandshake(value: unknown): value is Handshake {

@@ -3,7 +3,7 @@ import type { Connection } from '@libp2p/interface'
 import { ManualClock } from '../../control/testing/manual-clock.ts'
 import { STREAMS_UNWATCHED, UNREAD_BYTES_MAX, UnreadBytes } from './unread-bytes.ts'
 
-test('of many streams that nobody reads the fullest go, and idle ones stay', async (t) => {
+test('the fullest of many unread streams are reset, and idle ones stay', async (t) => {
   const clock = new ManualClock()
   const unread = new UnreadBytes(clock)
   const streams: { readBufferLength: number; abort(): void }[] = []
@@ -28,5 +28,5 @@ test('of many streams that nobody reads the fullest go, and idle ones stay', asy
   )
   streams.length = 0
   await clock.advance(1_000)
-  t.is(clock.pending, 0, 'nobody looks any more')
+  t.is(clock.pending, 0, 'the periodic check has stopped')
 })

@@ -1,19 +1,20 @@
 /**
- * What streams of one connection hold in memory since nobody reads them. Each may hold a window's
- * worth; few streams do no harm, and of many most are idle, as thousands of clients' connections
- * through this node are. So where there are many, their sum is looked at, and who holds most goes.
+ * Limits the memory that unread streams use on one connection. Each stream can buffer a full
+ * window. That is harmless for a few streams, and when there are thousands, such as proxied client
+ * connections, most are idle. So the total is checked only on connections with many streams, and
+ * the streams with the largest buffers are reset first.
  */
 import type { Connection } from '@libp2p/interface'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 
-/** So many may be full at once. */
+/** A connection with up to this many streams is not checked, even if all of them are full. */
 export const STREAMS_UNWATCHED = 512
-/** Bytes that all streams of a connection may hold: as many as these. */
+/** Maximum unread bytes per connection, equal to `STREAMS_UNWATCHED` full windows. */
 export const UNREAD_BYTES_MAX = 128 << 20
-const LOOK_EVERY_MS = 500
+const CHECK_INTERVAL_MS = 500
 
-/** Looks at connections with many streams. */
+/** Monitors connections that have many streams. */
 export class UnreadBytes {
   readonly #clock: Clock
   readonly #watched = new Set<Pick<Connection, 'streams'>>()
@@ -22,32 +23,32 @@ export class UnreadBytes {
     this.#clock = clock
   }
 
-  /** The connection has got a stream. */
+  /** Call when a stream is opened on the connection. */
   note(connection: Pick<Connection, 'streams'>): void {
     if (connection.streams.length <= STREAMS_UNWATCHED || this.#watched.has(connection)) return
     this.#watched.add(connection)
-    this.#lookSoon(connection)
+    this.#scheduleCheck(connection)
   }
 
-  #lookSoon(connection: Pick<Connection, 'streams'>): void {
-    this.#clock.after(LOOK_EVERY_MS, () => {
+  #scheduleCheck(connection: Pick<Connection, 'streams'>): void {
+    this.#clock.after(CHECK_INTERVAL_MS, () => {
       if (connection.streams.length <= STREAMS_UNWATCHED) {
         this.#watched.delete(connection)
         return
       }
-      endFullest(connection.streams)
-      this.#lookSoon(connection)
+      resetFullest(connection.streams)
+      this.#scheduleCheck(connection)
     })
   }
 }
 
-function endFullest(streams: Connection['streams']): void {
+function resetFullest(streams: Connection['streams']): void {
   let unread = streams.reduce((sum, { readBufferLength }) => sum + readBufferLength, 0)
   if (unread <= UNREAD_BYTES_MAX) return
-  const byNeed = streams.toSorted((a, b) => b.readBufferLength - a.readBufferLength)
-  for (const stream of byNeed) {
+  const largestFirst = streams.toSorted((a, b) => b.readBufferLength - a.readBufferLength)
+  for (const stream of largestFirst) {
     if (unread <= UNREAD_BYTES_MAX) return
     unread -= stream.readBufferLength
-    stream.abort(new SwarmError('RESOURCE_EXHAUSTED', 'stream: too much is unread'))
+    stream.abort(new SwarmError('RESOURCE_EXHAUSTED', 'stream: too much unread data'))
   }
 }

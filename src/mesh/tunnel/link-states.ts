@@ -1,11 +1,12 @@
 /**
- * Which members have links to each other, as this node's neighbours say. Each node tells its
- * neighbours, when it changes, which members it has no link of its own to (or, when it has few,
- * which it has): in a whole mesh that is an empty list, and a death among a thousand nodes is one
- * id to each.
+ * Tracks which members are linked to each other, as announced by this node's neighbours. Whenever
+ * its links change, a node sends its neighbours the members to which it has no direct link or, if
+ * that list is shorter, those to which it has one. In a full mesh the list is empty, and one dead
+ * node among a thousand costs one ID per neighbour.
  *
- * Freshness: an announcement lives as long as the direct session with who made it, and that session
- * proves itself several times a second. It is a hint: a tunnel that fails says what was wrong.
+ * An announcement is valid for as long as the direct session with its sender, whose liveness is
+ * checked several times a second. It is only a hint: a wrong one just makes a tunnel fail with an
+ * error.
  */
 import type { Clock, Timer } from '../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
@@ -15,28 +16,30 @@ import { asFields, integer, text } from '../streams/control-message.ts'
 /** A member with a direct session. */
 export interface Neighbour {
   readonly nodeId: string
-  /** Tells its runs apart. */
+  /** Distinguishes different starts of the member. */
   readonly incarnation: string
   readonly rttMs: number | undefined
 }
 
-/** Changes in quick succession are one announcement. */
+/** Changes within this time are combined into one announcement. */
 const ANNOUNCE_COALESCE_MS = 50
-/** An announcement that did not arrive is repeated. */
+/** Delay before a failed announcement is resent. */
 const ANNOUNCE_RETRY_MS = 2_000
-/** Ids in one announcement: a node with links to more members leaves the rest out. */
+/** Maximum number of IDs in one announcement. A node with more links omits the rest. */
 export const ANNOUNCED_IDS_MAX = 2_048
 
-/** Sends one announcement to a neighbour. @throws operating errors */
+/**
+ * Sends one announcement to a neighbour.
+ * @throws operating errors
+ */
 type SendAnnouncement = (nodeId: string, body: unknown) => Promise<unknown>
 
-/** What link states are built from. */
 interface LinkStatesComponents {
   readonly clock: Clock
   readonly log: Logger
-  /** Members with a direct session, now. */
+  /** Returns the members that currently have a direct session. */
   neighbours(): readonly Pick<Neighbour, 'nodeId' | 'incarnation'>[]
-  /** Ids of all members but this node. */
+  /** Returns the IDs of all members except this node. */
   members(): readonly string[]
   readonly send: SendAnnouncement
 }
@@ -44,7 +47,7 @@ interface LinkStatesComponents {
 interface Claim {
   readonly epoch: string
   readonly sequence: number
-  /** `only`: linked to these; `allBut`: linked to all members but these. */
+  /** `only` means linked to these members, and `allBut` linked to all members except these. */
   readonly kind: 'only' | 'allBut'
   readonly ids: ReadonlySet<string>
 }
@@ -52,11 +55,14 @@ interface Claim {
 /** This node's announcements and its neighbours' claims. */
 export class LinkStates {
   readonly #components: LinkStatesComponents
-  /** Tells runs of this node apart. */
+  /** Distinguishes different starts of this node. */
   readonly #epoch: string
   readonly #claims = new Map<string, Claim>()
-  /** What each neighbour was told last, and which run of it. */
-  readonly #told = new Map<string, { readonly incarnation: string; readonly sequence: number }>()
+  /** The last announcement sent to each neighbour, and the incarnation that it was sent to. */
+  readonly #lastSent = new Map<
+    string,
+    { readonly incarnation: string; readonly sequence: number }
+  >()
   #sequence = 0
   #announced = ''
   #timer: Timer | undefined
@@ -67,16 +73,19 @@ export class LinkStates {
     this.#components = components
   }
 
-  /** Links or members changed. */
+  /** Call when links or members have changed. */
   changed(): void {
     const neighbours = this.#neighbourIds()
     for (const id of this.#claims.keys()) if (!neighbours.has(id)) this.#claims.delete(id)
-    for (const id of this.#told.keys()) if (!neighbours.has(id)) this.#told.delete(id)
+    for (const id of this.#lastSent.keys()) if (!neighbours.has(id)) this.#lastSent.delete(id)
     this.#schedule(ANNOUNCE_COALESCE_MS)
   }
 
-  /** Takes an announcement; false when a newer one came first. @throws INVALID_ARGUMENT */
-  take(nodeId: string, body: unknown): boolean {
+  /**
+   * Records an announcement. Returns false if a newer one has already arrived.
+   * @throws INVALID_ARGUMENT
+   */
+  record(nodeId: string, body: unknown): boolean {
     const claim = decodeClaim(body)
     const before = this.#claims.get(nodeId)
     const stale = before?.epoch === claim.epoch && before.sequence >= claim.sequence
@@ -84,7 +93,7 @@ export class LinkStates {
     return !stale
   }
 
-  /** Whether `neighbour` says that it has a link of its own to `target`. */
+  /** Whether `neighbour` has announced a direct link to `target`. */
   claims(neighbour: string, target: string): boolean {
     const claim = this.#claims.get(neighbour)
     if (claim === undefined || neighbour === target) return false
@@ -111,23 +120,24 @@ export class LinkStates {
     this.#announced = content
     const body = { epoch: this.#epoch, sequence: this.#sequence, ...links }
     for (const { nodeId, incarnation } of this.#components.neighbours()) {
-      const told = this.#told.get(nodeId)
-      if (told?.sequence === this.#sequence && told.incarnation === incarnation) continue
-      this.#told.set(nodeId, { incarnation, sequence: this.#sequence })
-      // Owned: it settles with the request's deadline and handles every operating error.
-      void this.#tell(nodeId, body)
+      const lastSent = this.#lastSent.get(nodeId)
+      if (lastSent?.sequence === this.#sequence && lastSent.incarnation === incarnation) continue
+      this.#lastSent.set(nodeId, { incarnation, sequence: this.#sequence })
+      // This promise settles by the request's deadline and handles every operating error.
+      void this.#send(nodeId, body)
     }
   }
 
-  async #tell(id: string, body: { readonly sequence: number }): Promise<void> {
+  async #send(id: string, body: { readonly sequence: number }): Promise<void> {
     try {
       await this.#components.send(id, body)
     } catch (error) {
       if (!isSwarmError(error)) throw error
-      this.#components.log.debug({ peer: id, err: errorText(error) }, 'links were not announced')
-      // A neighbour of an older version never will understand; all others are told again.
-      if (error.code === 'UNIMPLEMENTED' || this.#told.get(id)?.sequence !== body.sequence) return
-      this.#told.delete(id)
+      this.#components.log.debug({ peer: id, err: errorText(error) }, 'could not announce links')
+      // An older neighbour will never support the method. Any other is retried.
+      if (error.code === 'UNIMPLEMENTED' || this.#lastSent.get(id)?.sequence !== body.sequence)
+        return
+      this.#lastSent.delete(id)
       this.#schedule(ANNOUNCE_RETRY_MS)
     }
   }
@@ -153,7 +163,7 @@ function decodeClaim(body: unknown): Claim {
   if (!Array.isArray(ids) || ids.length > ANNOUNCED_IDS_MAX) {
     throw new SwarmError('INVALID_ARGUMENT', 'announcement: not a list of nodes, or too long')
   }
-  const known = new Set<string>()
-  for (const id of ids) if (typeof id === 'string') known.add(id)
-  return { epoch: text(fields, 'epoch'), sequence: integer(fields, 'sequence'), kind, ids: known }
+  const nodeIds = new Set<string>()
+  for (const id of ids) if (typeof id === 'string') nodeIds.add(id)
+  return { epoch: text(fields, 'epoch'), sequence: integer(fields, 'sequence'), kind, ids: nodeIds }
 }

@@ -1,36 +1,35 @@
 /**
- * The way of a tunnel, as every hop of it is told: all nodes from the one that asked to the one
- * that is wanted. A node takes part only in a path that it can check: it stands where the path
- * says, the caller before it is who the path says (its key is proven), and nobody stands in it
- * twice.
+ * A tunnel's path, which is sent to every hop, lists all nodes from the requester to the target. A
+ * node takes part only if it can verify the path: the node is at the stated position, the previous
+ * entry is its authenticated caller, and no node appears twice.
  */
 import { SwarmError } from '../../base/errors.ts'
 import { asFields, integer } from '../streams/control-message.ts'
 
-/** Nodes that may stand between the ends. Each costs two links, its processor and its memory. */
+/** Maximum number of relays in a path. Each costs two links, plus CPU and memory. */
 const RELAYS_MAX = 2
 
-/** Where this node stands in a tunnel's path. */
-export interface TunnelPlace {
-  /** Node ids, from the caller to the target. */
+/** This node's position in a tunnel's path. */
+export interface TunnelPosition {
+  /** Node IDs, from the requester to the target. */
   readonly path: readonly string[]
-  /** This node's index in it; 1 at the first relay. */
+  /** This node's index in `path`. The first relay is at 1. */
   readonly at: number
 }
 
-/** Who this node is and who called it; both proven. */
+/** The authenticated IDs of this node and its caller. */
 interface Hop {
   readonly self: string
   readonly caller: string
 }
 
 /**
- * Reads the header of a tunnel's stream.
- * @throws INVALID_ARGUMENT (malformed, too long, a loop), PERMISSION_DENIED (another caller)
+ * Parses and validates the header of a tunnel's stream.
+ * @throws INVALID_ARGUMENT (malformed, too long, a loop), PERMISSION_DENIED (wrong caller)
  */
-export function checkedPlace(header: unknown, { self, caller }: Hop): TunnelPlace {
+export function parsePosition(header: unknown, { self, caller }: Hop): TunnelPosition {
   const fields = asFields(header)
-  const path = idsOf(fields['path'])
+  const path = parseIds(fields['path'])
   const at = integer(fields, 'at')
   if (path.length > RELAYS_MAX + 2) {
     throw new SwarmError('INVALID_ARGUMENT', `tunnel: more than ${RELAYS_MAX} relays`)
@@ -47,7 +46,7 @@ export function checkedPlace(header: unknown, { self, caller }: Hop): TunnelPlac
   return { path, at }
 }
 
-function idsOf(value: unknown): readonly string[] {
+function parseIds(value: unknown): readonly string[] {
   if (Array.isArray(value) && value.every((id): id is string => typeof id === 'string')) {
     return value
   }

@@ -71,7 +71,7 @@ interface Party {
 
 async function party(t: ExecutionContext): Promise<Party> {
   const privateKeySeed = systemRandom.bytes(32)
-  const gate = { isMember: () => true, admitsStrangers: () => false }
+  const gate = { isMember: () => true, admitsNonMembers: () => false }
   const host = await startHost(components, { privateKeySeed, listenAddresses: [] }, gate)
   t.teardown(() => host.stop())
   return { host, peerId: nodeKey(privateKeySeed).peerId }

@@ -14,7 +14,7 @@ import { SwarmError, errorText } from '../../base/errors.ts'
 import { nodeIdOf } from '../../identity/peer-id.ts'
 import { SEND_BYTES_MAX } from '../streams/frames.ts'
 import type { Duplex } from '../ports.ts'
-import { quietLog } from '../transport/silent-logger.ts'
+import { silentLog } from '../transport/silent-logger.ts'
 
 /** Bytes that wait for the stream before the multiplexer is told to stop. */
 export const WIRE_QUEUE_BYTES = 128 * 1024
@@ -47,7 +47,7 @@ export class TunnelWire extends AbstractMultiaddrConnection {
 
   constructor(duplex: Duplex, { peerId, relayPeerId, direction }: WireEnds) {
     const remoteAddr = multiaddr(`/p2p/${relayPeerId}/p2p-circuit/p2p/${peerId}`)
-    super({ remoteAddr, direction, log: quietLog })
+    super({ remoteAddr, direction, log: silentLog })
     this.#duplex = duplex
     this.addEventListener('close', () => this.#closed.resolve())
     // Owned by the wire: it ends with the stream, and its errors end the wire.

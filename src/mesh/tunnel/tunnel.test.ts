@@ -20,11 +20,11 @@ function answerWho(meshes: readonly MeshHost[]): void {
 }
 
 test.serial('a member behind another one is reached through it, and knows who asks', async (t) => {
-  await using net = await FaultyLinks.make(3, [[A, C]])
+  await using net = await FaultyLinks.create(3, [[A, C]])
   answerWho(net.meshes)
   net.join()
-  await until(() => net.way(A, C) === B && net.way(C, A) === B)
-  t.is(net.way(A, B), 'direct')
+  await until(() => net.path(A, C) === B && net.path(C, A) === B)
+  t.is(net.path(A, B), 'direct')
   for (const [from, to] of [
     [A, C],
     [C, A],
@@ -35,21 +35,21 @@ test.serial('a member behind another one is reached through it, and knows who as
 })
 
 test.serial('Raft frames go through a tunnel', async (t) => {
-  await using net = await FaultyLinks.make(3, [[A, C]])
+  await using net = await FaultyLinks.create(3, [[A, C]])
   const frames: string[] = []
   net.mesh(C).raft.setReceiver({
     onFrame: (from, body) => frames.push(`${from} ${Buffer.from(body).toString()}`),
     onLost: () => {},
   })
   net.join()
-  await until(() => net.way(A, C) === B)
+  await until(() => net.path(A, C) === B)
   t.true(net.mesh(A).raft.send(net.id(C), Buffer.from('vote')))
   await until(() => frames.length > 0)
   t.deepEqual(frames, [`${net.id(A)} vote`])
 })
 
 test.serial('20 MB arrive whole at a slow reader, and the writer waits for it', async (t) => {
-  await using net = await FaultyLinks.make(3, [[A, C]])
+  await using net = await FaultyLinks.create(3, [[A, C]])
   const received = Promise.withResolvers<string>()
   let readBytes = 0
   const gate = Promise.withResolvers<void>()
@@ -63,7 +63,7 @@ test.serial('20 MB arrive whole at a slow reader, and the writer waits for it', 
     received.resolve(hash.digest('hex'))
   })
   net.join()
-  await until(() => net.way(A, C) === B)
+  await until(() => net.path(A, C) === B)
   const stream = await net.mesh(A).openStream(net.id(C), 'take', null)
   const piece = Buffer.from(systemRandom.bytes(MIB))
   const hash = createHash('sha256')
@@ -85,29 +85,29 @@ test.serial('20 MB arrive whole at a slow reader, and the writer waits for it', 
 })
 
 test.serial('a relay that dies silently is replaced by another', async (t) => {
-  await using net = await FaultyLinks.make(4, [[A, C]])
+  await using net = await FaultyLinks.create(4, [[A, C]])
   answerWho(net.meshes)
   net.join()
-  await until(() => net.way(A, C) !== 'none' && net.way(C, A) !== 'none')
-  await until(() => net.way(A, B) === 'direct' && net.way(A, D) === 'direct')
-  await until(() => net.way(C, B) === 'direct' && net.way(C, D) === 'direct')
-  const relay = net.way(A, C) as number
+  await until(() => net.path(A, C) !== 'none' && net.path(C, A) !== 'none')
+  await until(() => net.path(A, B) === 'direct' && net.path(A, D) === 'direct')
+  await until(() => net.path(C, B) === 'direct' && net.path(C, D) === 'direct')
+  const relay = net.path(A, C) as number
   const other = relay === B ? D : B
   net.setNode(relay, 'silent')
   // Until C has noticed too, it may close the new tunnel as one too many.
-  await until(() => net.way(A, C) === other && net.way(C, A) === other)
+  await until(() => net.path(A, C) === other && net.path(C, A) === other)
   const answer = await net.mesh(A).request(net.id(C), 'who', 1)
   t.deepEqual(answer, { body: 1, from: net.id(A), me: net.id(C) })
 })
 
 test.serial('a mended wire takes over, and no request is lost on the way', async (t) => {
-  await using net = await FaultyLinks.make(3, [[A, C]])
+  await using net = await FaultyLinks.create(3, [[A, C]])
   net.mesh(C).handle('slow', async (body) => {
     await pause(40)
     return body
   })
   net.join()
-  await until(() => net.way(A, C) === B && net.way(C, A) === B)
+  await until(() => net.path(A, C) === B && net.path(C, A) === B)
   const lost: boolean[] = []
   net.mesh(A).onPeer(({ nodeId, reachable }) => nodeId === net.id(C) && lost.push(!reachable))
   let asked = 0
@@ -126,7 +126,7 @@ test.serial('a mended wire takes over, and no request is lost on the way', async
   }
   const clients = Promise.all(Array.from({ length: 8 }, client))
   net.set([A, C], 'whole')
-  await until(() => net.way(A, C) === 'direct' && net.way(C, A) === 'direct')
+  await until(() => net.path(A, C) === 'direct' && net.path(C, A) === 'direct')
   const before = asked
   await until(() => asked > before + 100)
   // The tunnel stays while anybody waits, and is dropped when nobody does.
@@ -139,52 +139,52 @@ test.serial('a mended wire takes over, and no request is lost on the way', async
 })
 
 test.serial('a cut wire is replaced by a tunnel, and both ends see it', async (t) => {
-  await using net = await FaultyLinks.make(3)
+  await using net = await FaultyLinks.create(3)
   answerWho(net.meshes)
   net.join()
-  await until(() => net.way(A, C) === 'direct' && net.way(B, C) === 'direct')
-  await until(() => net.way(A, B) === 'direct')
+  await until(() => net.path(A, C) === 'direct' && net.path(B, C) === 'direct')
+  await until(() => net.path(A, B) === 'direct')
   net.set([A, C], 'cut')
-  await until(() => net.way(A, C) === B && net.way(C, A) === B)
+  await until(() => net.path(A, C) === B && net.path(C, A) === B)
   t.like(await net.mesh(A).request(net.id(C), 'who', 1), { me: net.id(C) })
 })
 
 test.serial('a dead member is not reached through one that has not noticed', async (t) => {
   const late = { timers: { deadAfterMs: 60_000 } }
   // C as well: what it says when it gives up passes these wires, as it would no cable.
-  await using net = await FaultyLinks.make(3, [], (index) => (index === A ? {} : late))
+  await using net = await FaultyLinks.create(3, [], (index) => (index === A ? {} : late))
   net.join()
-  await until(() => net.way(A, C) === 'direct' && net.way(B, C) === 'direct')
-  await until(() => net.way(A, B) === 'direct')
+  await until(() => net.path(A, C) === 'direct' && net.path(B, C) === 'direct')
+  await until(() => net.path(A, B) === 'direct')
   const ways: unknown[] = []
   net.mesh(A).onPeer(({ nodeId, reachable, via }) => {
     if (nodeId === net.id(C)) ways.push(reachable ? (via ?? 'direct') : 'none')
   })
   net.setNode(C, 'silent')
-  await until(() => net.way(A, C) === 'none')
+  await until(() => net.path(A, C) === 'none')
   // The way through B fails, is left out for a while, and is tried again.
   await pause(TUNNEL_TIMEOUT_MS + AVOID_MS + 2_000)
-  t.is(net.way(B, C), 'direct', 'so it claims')
+  t.is(net.path(B, C), 'direct', 'so it claims')
   t.deepEqual(ways, ['none'])
   net.set([B, C], 'whole')
-  await until(() => net.way(A, C) === B)
+  await until(() => net.path(A, C) === B)
 })
 
 test.serial('two relays in a row carry a tunnel', async (t) => {
-  await using net = await FaultyLinks.make(4, [
+  await using net = await FaultyLinks.create(4, [
     [A, C],
     [A, D],
     [B, D],
   ])
   answerWho(net.meshes)
   net.join()
-  await until(() => net.way(A, D) === B && net.way(D, A) === C)
+  await until(() => net.path(A, D) === B && net.path(D, A) === C)
   t.like(await net.mesh(A).request(net.id(D), 'who', 1), { from: net.id(A), me: net.id(D) })
   t.like(await net.mesh(D).request(net.id(A), 'who', 1), { from: net.id(D), me: net.id(A) })
 })
 
 test.serial('who is no member cannot use a relay, nor be reached through one', async (t) => {
-  await using net = await FaultyLinks.make(4, [[A, C]])
+  await using net = await FaultyLinks.create(4, [[A, C]])
   const members = net.meshes.slice(0, 3)
   net.join()
   // D knows everybody; the others do not know D.
@@ -192,9 +192,9 @@ test.serial('who is no member cannot use a relay, nor be reached through one', a
     mesh.setMembers(members.filter((_, other) => other !== index).map((other) => other.self))
   }
   await pause(300)
-  t.deepEqual([net.way(D, A), net.way(D, B), net.way(D, C)], ['none', 'none', 'none'])
+  t.deepEqual([net.path(D, A), net.path(D, B), net.path(D, C)], ['none', 'none', 'none'])
   const [a, b, c, d] = [net.id(A), net.id(B), net.id(C), net.id(D)]
-  await until(() => net.way(A, B) === 'direct')
+  await until(() => net.path(A, B) === 'direct')
   for (const [path, code] of [
     [[a, b, d], 'PERMISSION_DENIED'],
     [[c, b, a], 'PERMISSION_DENIED'],
@@ -210,11 +210,11 @@ test.serial('who is no member cannot use a relay, nor be reached through one', a
 })
 
 test.serial('a relay cannot pose as one of the ends', async (t) => {
-  await using net = await FaultyLinks.make(3, [[A, C]])
+  await using net = await FaultyLinks.create(3, [[A, C]])
   net.join()
-  await until(() => net.way(B, C) === 'direct' && net.way(A, C) === B)
+  await until(() => net.path(B, C) === 'direct' && net.path(A, C) === B)
   net.mesh(A).setMembers([])
-  await until(() => net.way(C, A) === 'none')
+  await until(() => net.path(C, A) === 'none')
   const path = [net.id(A), net.id(B), net.id(C)]
   const stream = await net.mesh(B).openStream(net.id(C), TUNNEL_STREAM, { path, at: 2 })
   // B plays A's part of the protocol up to the proof of the key, which it does not have.
@@ -228,13 +228,13 @@ test.serial('a relay cannot pose as one of the ends', async (t) => {
     })(),
   )
   t.not(error.message, 'the stream ended well')
-  t.is(net.way(C, A), 'none')
+  t.is(net.path(C, A), 'none')
 })
 
 test.serial('a relay carries a limited number of tunnels for one neighbour', async (t) => {
-  await using net = await FaultyLinks.make(3, [[A, C]])
+  await using net = await FaultyLinks.create(3, [[A, C]])
   net.join()
-  await until(() => net.way(A, C) === B && net.way(B, C) === 'direct')
+  await until(() => net.path(A, C) === B && net.path(B, C) === 'direct')
   const place = { path: [net.id(A), net.id(B), net.id(C)], at: 1 }
   const ends: Promise<string>[] = []
   for (let index = 0; index <= TUNNELS_PER_PEER_MAX; index += 1) {
@@ -243,16 +243,16 @@ test.serial('a relay carries a limited number of tunnels for one neighbour', asy
   }
   const first = await Promise.race(ends)
   t.regex(first, /carries the most it may/)
-  t.is(net.way(A, C), B, 'those that run go on')
+  t.is(net.path(A, C), B, 'those that run go on')
 })
 
 test.serial('a member that is removed loses its tunnels', async (t) => {
-  await using net = await FaultyLinks.make(3, [[A, C]])
+  await using net = await FaultyLinks.create(3, [[A, C]])
   net.join()
-  await until(() => net.way(A, C) === B && net.way(C, A) === B)
+  await until(() => net.path(A, C) === B && net.path(C, A) === B)
   net.mesh(B).setMembers([net.mesh(C).self])
-  await until(() => net.way(A, C) === 'none' && net.way(C, A) === 'none')
-  t.is(net.way(C, B), 'direct')
+  await until(() => net.path(A, C) === 'none' && net.path(C, A) === 'none')
+  t.is(net.path(C, B), 'direct')
 })
 
 for (const [kind, cut] of [
@@ -262,14 +262,17 @@ for (const [kind, cut] of [
   test(`a worn ${kind} connection is replaced while the link stays up`, async (t) => {
     const timers = { renewAfterMessages: 50, deadAfterMs: 6_000 }
     // Connections to B, a node of the first release, are not replaced.
-    await using net = await FaultyLinks.make(3, cut, (at) => ({ format: at === B ? 1 : 2, timers }))
+    await using net = await FaultyLinks.create(3, cut, (at) => ({
+      format: at === B ? 1 : 2,
+      timers,
+    }))
     answerWho(net.meshes)
     net.join()
     // B dials nobody: a second connection to it would stay as long as it carries the tunnel.
     net.mesh(B).setMembers(net.meshes.map(({ self }) => ({ ...self, addresses: [] })))
     const [near, way] = [net.mesh(A), kind === 'direct' ? kind : B]
     const isSettled = () => net.meshes.every((mesh) => mesh.connectionCount() === 2)
-    await until(() => net.way(A, C) === way && net.way(C, A) === way && isSettled())
+    await until(() => net.path(A, C) === way && net.path(C, A) === way && isSettled())
     const lost: string[] = []
     near.onPeer(({ nodeId, reachable }) => reachable || lost.push(nodeId))
     await near.request(net.id(C), 'who', new Uint8Array(MIB / 16))
@@ -282,7 +285,7 @@ for (const [kind, cut] of [
     await until(isSettled)
     await near.request(net.id(C), 'who', null)
     t.deepEqual(lost, [])
-    t.is(net.way(A, C), way)
+    t.is(net.path(A, C), way)
     if (kind === 'direct') t.true(isOnNew(), 'the new one is kept')
   })
 }

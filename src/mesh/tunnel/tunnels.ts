@@ -20,9 +20,9 @@ import { deadline } from '../../base/deadline.ts'
 import { UPGRADE_TIMEOUT_MS } from '../transport/host.ts'
 import type { Duplex, Mesh, RequestOptions } from '../ports.ts'
 import { LinkStates } from './link-states.ts'
-import { checkedPlace, type TunnelPlace } from './path.ts'
+import { parsePosition, type TunnelPosition } from './path.ts'
 import { Relay } from './relay.ts'
-import { ASK_TIMEOUT_MS, NAMED_RELAYS_MAX, RouteFinder } from './route-finder.ts'
+import { QUERY_TIMEOUT_MS, NAMED_RELAYS_MAX, RouteFinder } from './route-finder.ts'
 import { TunnelWire } from './tunnel-wire.ts'
 import type { Neighbour } from './link-states.ts'
 
@@ -97,7 +97,7 @@ export class Tunnels {
       log,
       links: this.#links,
       neighbours: () => ground.neighbours(),
-      ask: (neighbour, target) => this.#ask(neighbour, target),
+      queryRelays: (neighbour, target) => this.#ask(neighbour, target),
     })
     this.relay = new Relay({
       log,
@@ -132,7 +132,7 @@ export class Tunnels {
   #register(): void {
     const { ground } = this.#components
     ground.handle(LINKS_METHOD, (body, from) => {
-      if (this.#links.take(from, body)) this.#components.onNews()
+      if (this.#links.record(from, body)) this.#components.onNews()
       return Promise.resolve(null)
     })
     ground.handle(RELAYS_METHOD, (body, from) => {
@@ -144,13 +144,13 @@ export class Tunnels {
   }
 
   async #onStream(header: unknown, stream: Duplex): Promise<void> {
-    const place = checkedPlace(header, { self: this.#self, caller: stream.nodeId })
+    const place = parsePosition(header, { self: this.#self, caller: stream.nodeId })
     if (place.at < place.path.length - 1) await this.relay.carry(place, stream)
     else await this.#accept(place, stream)
   }
 
   /** The far end: the caller is who is named first in the path, or the handshake fails. */
-  async #accept(place: TunnelPlace, stream: Duplex): Promise<void> {
+  async #accept(place: TunnelPosition, stream: Duplex): Promise<void> {
     const ends = {
       peerId: this.#peerIdOf(place.path[0]),
       relayPeerId: this.#peerIdOf(stream.nodeId),
@@ -174,7 +174,7 @@ export class Tunnels {
     using limit = deadline(clock, TUNNEL_TIMEOUT_MS, `tunnel to node ${target}`)
     const { signal } = limit
     const ends = { peerId: this.#peerIdOf(target), relayPeerId: this.#peerIdOf(path[1]) }
-    const place: TunnelPlace = { path, at: 1 }
+    const place: TunnelPosition = { path, at: 1 }
     const stream = await ground.openStream(path[1] ?? '', TUNNEL_STREAM, place, { signal })
     const wire = new TunnelWire(stream, { ...ends, direction: 'outbound' })
     try {
@@ -188,7 +188,7 @@ export class Tunnels {
 
   async #ask(neighbour: string, target: string): Promise<readonly string[]> {
     const { ground } = this.#components
-    const options = { timeoutMs: ASK_TIMEOUT_MS }
+    const options = { timeoutMs: QUERY_TIMEOUT_MS }
     const answer = await ground.request(neighbour, RELAYS_METHOD, { target }, options)
     if (!Array.isArray(answer)) return []
     return answer

@@ -226,7 +226,7 @@ async function lose(t: ExecutionContext, net: FaultyLinks, inject: () => unknown
 
 for (const [name, inject] of Object.entries(FAULTS)) {
   test.serial(`all traffic fails and is released on both nodes when ${name}`, async (t) => {
-    await using net = await FaultyLinks.make(2)
+    await using net = await FaultyLinks.create(2)
     await lose(t, net, () => inject(net))
   })
 }
@@ -234,7 +234,7 @@ for (const [name, inject] of Object.entries(FAULTS)) {
 test.serial(
   'all traffic in a tunnel fails and is released when its relay is cut off',
   async (t) => {
-    await using net = await FaultyLinks.make(3, [[0, 1]])
+    await using net = await FaultyLinks.create(3, [[0, 1]])
     await lose(t, net, () => net.setNode(2, 'cut'))
   },
 )

@@ -5,7 +5,7 @@ import { FaultyLinks } from '../../../mesh/testing/faulty-links.ts'
 import { MeshPeerLinks } from './peer-links.ts'
 
 test('a node’s link is direct, relayed or none, and each change is reported', async (t) => {
-  await using net = await FaultyLinks.make(3)
+  await using net = await FaultyLinks.create(3)
   const links = new MeshPeerLinks(net.mesh(0))
   const [b, c] = [net.id(1), net.id(2)]
   const seen: string[] = []
@@ -16,7 +16,7 @@ test('a node’s link is direct, relayed or none, and each change is reported', 
   t.is(links.linkTo(c), 'none')
   net.join()
   await until(() => seen.at(-1) === 'direct' && links.linkTo(b) === 'direct')
-  await until(() => net.way(1, 2) === 'direct')
+  await until(() => net.path(1, 2) === 'direct')
   net.set([0, 2], 'cut')
   await until(() => seen.at(-1) === 'relayed')
   net.setNode(2, 'cut')
