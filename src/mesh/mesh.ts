@@ -35,7 +35,7 @@ import {
 import { CONTROL_PROTOCOL, type LossReason, RAFT_PROTOCOL, type Session } from './links/session.ts'
 import { serveStream, STREAM_PROTOCOL } from './streams/stream-lane.ts'
 import { readTcpStats, type TcpStats } from './transport/tcp-options.ts'
-import { type TunnelGround, Tunnels } from './tunnel/tunnels.ts'
+import { type TunnelTransport, Tunnels } from './tunnel/tunnels.ts'
 import { peerSupports } from './links/peer-features.ts'
 
 /** Size of the random value that distinguishes one start of a node from the next. */
@@ -218,7 +218,13 @@ class NodeMesh implements MeshHost {
     await host.handle(INQUIRY_PROTOCOL, onInquiry, 1)
     const { clock } = this.#components
     const onUpdate = (): void => this.#unreachableLinks().forEach((link) => link.nudgeTunnel())
-    const parts = { clock, log: this.#log, ground: this.#tunnelTransport(), host, onNews: onUpdate }
+    const parts = {
+      clock,
+      log: this.#log,
+      ground: this.#tunnelTransport(),
+      host,
+      onLinksChanged: onUpdate,
+    }
     this.#tunnels = new Tunnels(this.#self, parts)
     this.#log.info({ ...this.self }, 'mesh is listening')
   }
@@ -415,7 +421,7 @@ class NodeMesh implements MeshHost {
   }
 
   /** Returns the transport that tunnels run on: the direct links to members. */
-  #tunnelTransport(): TunnelGround {
+  #tunnelTransport(): TunnelTransport {
     const direct = (nodeId: string): Session => {
       const session = this.#links.get(nodeId)?.direct
       if (session === undefined) throw this.#unreachable(nodeId)

@@ -1,4 +1,4 @@
-/* Wires between two real libp2p hosts, with a relay in the middle that writes down what it sees. */
+/* Tests tunnel wires between two real libp2p hosts, through a relay that records what it sees. */
 import type { Connection } from '@libp2p/interface'
 import test, { type ExecutionContext } from 'ava'
 import { timeoutSignal, until } from '../../base/testing/until.ts'
@@ -12,39 +12,39 @@ import { TunnelWire, WIRE_QUEUE_BYTES, relayOf } from './tunnel-wire.ts'
 
 const PROTOCOL = '/skein/test/1'
 
-/** One direction: a queue of one piece, and a record of all that passed. */
+/** One direction of a stream, with a queue of one chunk and a record of everything sent. */
 class Pipe {
   readonly passed: Uint8Array[] = []
-  #piece: Uint8Array | undefined
-  #over: 'ended' | Error | undefined
+  #chunk: Uint8Array | undefined
+  #outcome: 'ended' | Error | undefined
   readonly #wake: (() => void)[] = []
 
-  async write(piece: Uint8Array): Promise<void> {
-    while (this.#piece !== undefined && this.#over === undefined) await this.#change()
-    if (this.#over instanceof Error) throw this.#over
-    this.passed.push(Uint8Array.from(piece))
-    this.#piece = Uint8Array.from(piece)
+  async write(data: Uint8Array): Promise<void> {
+    while (this.#chunk !== undefined && this.#outcome === undefined) await this.#nextChange()
+    if (this.#outcome instanceof Error) throw this.#outcome
+    this.passed.push(Uint8Array.from(data))
+    this.#chunk = Uint8Array.from(data)
     this.#changed()
   }
 
   async *read(): AsyncGenerator<Uint8Array> {
     for (;;) {
-      const piece = this.#piece
-      this.#piece = undefined
+      const data = this.#chunk
+      this.#chunk = undefined
       this.#changed()
-      if (piece !== undefined) yield piece
-      else if (this.#over === 'ended') return
-      else if (this.#over !== undefined) throw this.#over
-      else await this.#change()
+      if (data !== undefined) yield data
+      else if (this.#outcome === 'ended') return
+      else if (this.#outcome !== undefined) throw this.#outcome
+      else await this.#nextChange()
     }
   }
 
-  finish(over: 'ended' | Error): void {
-    this.#over ??= over
+  finish(outcome: 'ended' | Error): void {
+    this.#outcome ??= outcome
     this.#changed()
   }
 
-  #change(): Promise<void> {
+  #nextChange(): Promise<void> {
     return new Promise((resolve) => this.#wake.push(resolve))
   }
 
@@ -77,19 +77,19 @@ async function party(t: ExecutionContext): Promise<Party> {
   return { host, peerId: nodeKey(privateKeySeed).peerId }
 }
 
-interface Scene {
+interface Fixture {
   readonly there: Pipe
-  /** The caller's connection; rejects when the handshake fails. */
+  /** The caller's connection. Rejects if the handshake fails. */
   readonly connection: Promise<Connection>
   readonly answered: Promise<void>
 }
 
-/** `caller` asks for `expected`; `answerer` answers and expects `claimed`. */
-function meet(
+/** Connects `caller`, which expects `expected`, to `acceptor`, which expects `claimed`. */
+function connect(
   caller: Party,
-  answerer: Party,
+  acceptor: Party,
   { expected, claimed }: { readonly expected: Party; readonly claimed: Party },
-): Scene {
+): Fixture {
   const [there, back] = [new Pipe(), new Pipe()]
   const relayPeerId = nodeKey(systemRandom.bytes(32)).peerId
   const out = new TunnelWire(duplexOver(there, back), {
@@ -112,66 +112,66 @@ function meet(
   return {
     there,
     connection: caller.host.upgradeOutbound(out, signal).catch(abortOn(out)),
-    answered: answerer.host.upgradeInbound(into, signal).catch(abortOn(into)),
+    answered: acceptor.host.upgradeInbound(into, signal).catch(abortOn(into)),
   }
 }
 
-test.serial('who carries the bytes reads none of them', async (t) => {
+test.serial('the relay cannot read the bytes that it carries', async (t) => {
   const [a, c] = [await party(t), await party(t)]
   const received: Uint8Array[] = []
   await c.host.handle(PROTOCOL, (stream) => {
     stream.addEventListener('message', ({ data }) => received.push(data.subarray()))
   })
-  const scene = meet(a, c, { expected: c, claimed: a })
-  const connection = await scene.connection
-  await scene.answered
+  const fixture = connect(a, c, { expected: c, claimed: a })
+  const connection = await fixture.connection
+  await fixture.answered
   t.is(connection.remotePeer.toString(), c.peerId)
   t.not(relayOf(connection), undefined)
   const stream = await connection.newStream(PROTOCOL)
   const secret = 'the password of the database'
   stream.send(Buffer.from(secret))
   await until(() => Buffer.concat(received).toString() === secret)
-  const seen = Buffer.concat(scene.there.passed)
+  const seen = Buffer.concat(fixture.there.passed)
   t.true(seen.length > secret.length)
   t.false(seen.includes(secret))
-  t.false(seen.includes(PROTOCOL), 'not even what is talked about')
+  t.false(seen.includes(PROTOCOL), 'even the protocol ID is hidden')
 })
 
-test.serial('a caller that expects somebody else hangs up', async (t) => {
+test.serial('a caller disconnects if the wrong peer answers', async (t) => {
   const [a, b, c] = [await party(t), await party(t), await party(t)]
-  const scene = meet(a, b, { expected: c, claimed: a })
-  scene.answered.catch(() => {})
-  await failure(scene.connection)
+  const fixture = connect(a, b, { expected: c, claimed: a })
+  fixture.answered.catch(() => {})
+  await failure(fixture.connection)
   t.is(a.host.connectionCount(), 0)
 })
 
-test.serial('a caller that is not who it claims to be is refused', async (t) => {
+test.serial('a caller with a false identity is rejected', async (t) => {
   const [a, b, c] = [await party(t), await party(t), await party(t)]
-  const scene = meet(b, c, { expected: c, claimed: a })
-  scene.connection.catch(() => {})
-  await failure(scene.answered)
+  const fixture = connect(b, c, { expected: c, claimed: a })
+  fixture.connection.catch(() => {})
+  await failure(fixture.answered)
   t.is(c.host.connectionCount(), 0)
 })
 
-test.serial('more than a wire’s queue passes while the far side reads slowly', async (t) => {
+test.serial('more data than a wire’s queue holds reaches a slow reader', async (t) => {
   const [there, back] = [new Pipe(), new Pipe()]
   const peerId = nodeKey(systemRandom.bytes(32)).peerId
   const ends = { peerId, relayPeerId: peerId, direction: 'outbound' } as const
   const wire = new TunnelWire(duplexOver(there, back), ends)
-  const far = there.read()
+  const reader = there.read()
   let drains = 0
   wire.addEventListener('drain', () => (drains += 1))
-  const piece = systemRandom.bytes(48 * 1024)
-  const pieces = 4 * Math.ceil(WIRE_QUEUE_BYTES / piece.length)
+  const data = systemRandom.bytes(48 * 1024)
+  const count = 4 * Math.ceil(WIRE_QUEUE_BYTES / data.length)
   let readBytes = 0
-  let refused = 0
-  for (let sent = 0; sent < pieces; sent += 1) {
-    if (!wire.send(piece)) refused += 1
-    readBytes += (await far.next()).value?.length ?? 0
-    wire.send(piece)
+  let blocked = 0
+  for (let sent = 0; sent < count; sent += 1) {
+    if (!wire.send(data)) blocked += 1
+    readBytes += (await reader.next()).value?.length ?? 0
+    wire.send(data)
   }
-  while (readBytes < 2 * pieces * piece.length) readBytes += (await far.next()).value?.length ?? 0
-  t.true(refused > 0, 'the writer was told to wait')
-  t.true(drains > 0, 'and to go on')
-  t.is(readBytes, 2 * pieces * piece.length)
+  while (readBytes < 2 * count * data.length) readBytes += (await reader.next()).value?.length ?? 0
+  t.true(blocked > 0, 'the writer was told to wait')
+  t.true(drains > 0, 'the writer was told to resume')
+  t.is(readBytes, 2 * count * data.length)
 })

@@ -1,10 +1,10 @@
 /**
- * A byte stream of the mesh as the wire under a libp2p connection, in place of a TCP socket. What
- * runs over it is the same Noise handshake and multiplexer as on a socket: the relays see cipher
- * text, and the far end proves its key to this one.
+ * Uses a mesh byte stream as the transport of a libp2p connection, in place of a TCP socket. The
+ * same Noise handshake and multiplexer run over it as over a socket, so relays see only ciphertext
+ * and the two ends authenticate each other.
  *
- * Invariant: at most `WIRE_QUEUE_BYTES` and one send of the multiplexer wait here; reading stops
- * while the connection above is paused, and then the stream's own credit stops the far side.
+ * Invariant: at most `WIRE_QUEUE_BYTES` plus one send of the multiplexer are queued here. Reading
+ * stops while the connection above is paused, and the stream's credit then stops the peer.
  */
 import type { AbortOptions, MessageStreamDirection, Connection } from '@libp2p/interface'
 import { peerIdFromString } from '@libp2p/peer-id'
@@ -16,14 +16,14 @@ import { SEND_BYTES_MAX } from '../streams/frames.ts'
 import type { Duplex } from '../ports.ts'
 import { silentLog } from '../transport/silent-logger.ts'
 
-/** Bytes that wait for the stream before the multiplexer is told to stop. */
+/** Queue size at which the multiplexer is told to stop sending. */
 export const WIRE_QUEUE_BYTES = 128 * 1024
 
-/** Both ends of a wire as this end names them. */
+/** Identifies the two ends of a wire. */
 interface WireEnds {
-  /** Who must prove to be at the far end. */
+  /** The peer ID that the remote end must authenticate as. */
   readonly peerId: string
-  /** The node beside this one that carries the bytes. */
+  /** The neighbour that relays the bytes. */
   readonly relayPeerId: string
   readonly direction: MessageStreamDirection
 }
@@ -33,13 +33,13 @@ interface Bytes {
   subarray(): Uint8Array
 }
 
-/** The wire of one tunnel. */
+/** The transport of one tunnel. */
 export class TunnelWire extends AbstractMultiaddrConnection {
   readonly #duplex: Duplex
   readonly #closed = Promise.withResolvers<void>()
   readonly #queue: Uint8Array[] = []
   #queuedBytes = 0
-  /** The multiplexer was told to stop and waits for `drain`. */
+  /** Whether the multiplexer was told to stop and is waiting for `drain`. */
   #full = false
   #pumping: Promise<void> | undefined
   #resumed: (() => void) | undefined
@@ -50,11 +50,11 @@ export class TunnelWire extends AbstractMultiaddrConnection {
     super({ remoteAddr, direction, log: silentLog })
     this.#duplex = duplex
     this.addEventListener('close', () => this.#closed.resolve())
-    // Owned by the wire: it ends with the stream, and its errors end the wire.
+    // The read loop ends with the stream, and its errors abort the wire.
     void this.#read()
   }
 
-  /** Resolves when the wire is closed, however. */
+  /** Resolves when the wire is closed, for whatever reason. */
   get closed(): Promise<void> {
     return this.#closed.promise
   }
@@ -109,7 +109,7 @@ export class TunnelWire extends AbstractMultiaddrConnection {
     this.safeDispatchEvent('drain')
   }
 
-  /** Small writes of one turn share a frame. */
+  /** Combines the small writes of one turn into one frame. */
   #nextBatch(): Uint8Array {
     const parts: Uint8Array[] = []
     let bytes = 0
@@ -142,7 +142,7 @@ export class TunnelWire extends AbstractMultiaddrConnection {
   }
 }
 
-/** The node beside this one that carries `connection`; undefined when it is direct. */
+/** Returns the neighbour that relays `connection`, or undefined if it is direct. */
 export function relayOf(connection: Pick<Connection, 'remoteAddr'>): string | undefined {
   const parts = connection.remoteAddr.getComponents()
   const circuit = parts.findIndex((part) => part.code === CODE_P2P_CIRCUIT)

@@ -1,4 +1,4 @@
-/* Tunnels between real meshes whose wires are cut, silenced and mended. */
+/* Tests tunnels between real meshes whose connections are cut, silenced and restored. */
 import { createHash } from 'node:crypto'
 import test from 'ava'
 import { until } from '../../base/testing/until.ts'
@@ -19,20 +19,23 @@ function answerWho(meshes: readonly MeshHost[]): void {
   }
 }
 
-test.serial('a member behind another one is reached through it, and knows who asks', async (t) => {
-  await using net = await FaultyLinks.create(3, [[A, C]])
-  answerWho(net.meshes)
-  net.join()
-  await until(() => net.path(A, C) === B && net.path(C, A) === B)
-  t.is(net.path(A, B), 'direct')
-  for (const [from, to] of [
-    [A, C],
-    [C, A],
-  ] as const) {
-    const answer = await net.mesh(from).request(net.id(to), 'who', from)
-    t.deepEqual(answer, { body: from, from: net.id(from), me: net.id(to) })
-  }
-})
+test.serial(
+  'a member behind another is reached through it, and sees the real caller',
+  async (t) => {
+    await using net = await FaultyLinks.create(3, [[A, C]])
+    answerWho(net.meshes)
+    net.join()
+    await until(() => net.path(A, C) === B && net.path(C, A) === B)
+    t.is(net.path(A, B), 'direct')
+    for (const [from, to] of [
+      [A, C],
+      [C, A],
+    ] as const) {
+      const response = await net.mesh(from).request(net.id(to), 'who', from)
+      t.deepEqual(response, { body: from, from: net.id(from), me: net.id(to) })
+    }
+  },
+)
 
 test.serial('Raft frames go through a tunnel', async (t) => {
   await using net = await FaultyLinks.create(3, [[A, C]])
@@ -48,7 +51,7 @@ test.serial('Raft frames go through a tunnel', async (t) => {
   t.deepEqual(frames, [`${net.id(A)} vote`])
 })
 
-test.serial('20 MB arrive whole at a slow reader, and the writer waits for it', async (t) => {
+test.serial('20 MB reach a slow reader intact, and the writer waits for it', async (t) => {
   await using net = await FaultyLinks.create(3, [[A, C]])
   const received = Promise.withResolvers<string>()
   let readBytes = 0
@@ -65,19 +68,23 @@ test.serial('20 MB arrive whole at a slow reader, and the writer waits for it', 
   net.join()
   await until(() => net.path(A, C) === B)
   const stream = await net.mesh(A).openStream(net.id(C), 'take', null)
-  const piece = Buffer.from(systemRandom.bytes(MIB))
+  const block = Buffer.from(systemRandom.bytes(MIB))
   const hash = createHash('sha256')
   let writtenBytes = 0
   const writing = (async () => {
     for (let index = 0; index < 20; index += 1) {
-      await stream.write(piece)
-      hash.update(piece)
-      writtenBytes += piece.length
+      await stream.write(block)
+      hash.update(block)
+      writtenBytes += block.length
     }
     await stream.end()
   })()
   await pause(500)
-  t.is(writtenBytes, 0, 'no MiB is accepted while nobody reads: the credit is a quarter of it')
+  t.is(
+    writtenBytes,
+    0,
+    'no 1 MiB write completes while the reader is paused, as the credit is 256 KiB',
+  )
   gate.resolve()
   await writing
   t.is(await received.promise, hash.digest('hex'))
@@ -94,51 +101,54 @@ test.serial('a relay that dies silently is replaced by another', async (t) => {
   const relay = net.path(A, C) as number
   const other = relay === B ? D : B
   net.setNode(relay, 'silent')
-  // Until C has noticed too, it may close the new tunnel as one too many.
+  // Until C has noticed too, it may close the new tunnel as a duplicate.
   await until(() => net.path(A, C) === other && net.path(C, A) === other)
-  const answer = await net.mesh(A).request(net.id(C), 'who', 1)
-  t.deepEqual(answer, { body: 1, from: net.id(A), me: net.id(C) })
+  const response = await net.mesh(A).request(net.id(C), 'who', 1)
+  t.deepEqual(response, { body: 1, from: net.id(A), me: net.id(C) })
 })
 
-test.serial('a mended wire takes over, and no request is lost on the way', async (t) => {
-  await using net = await FaultyLinks.create(3, [[A, C]])
-  net.mesh(C).handle('slow', async (body) => {
-    await pause(40)
-    return body
-  })
-  net.join()
-  await until(() => net.path(A, C) === B && net.path(C, A) === B)
-  const lost: boolean[] = []
-  net.mesh(A).onPeer(({ nodeId, reachable }) => nodeId === net.id(C) && lost.push(!reachable))
-  let asked = 0
-  const work = new AbortController()
-  const failures: Error[] = []
-  const client = async (): Promise<void> => {
-    while (!work.signal.aborted) {
-      asked += 1
-      const number = asked
-      const answer = await net
-        .mesh(A)
-        .request(net.id(C), 'slow', number)
-        .catch((error: Error) => error)
-      if (answer !== number) failures.push(answer as Error)
+test.serial(
+  'a restored direct link takes over from the tunnel without losing a request',
+  async (t) => {
+    await using net = await FaultyLinks.create(3, [[A, C]])
+    net.mesh(C).handle('slow', async (body) => {
+      await pause(40)
+      return body
+    })
+    net.join()
+    await until(() => net.path(A, C) === B && net.path(C, A) === B)
+    const lost: boolean[] = []
+    net.mesh(A).onPeer(({ nodeId, reachable }) => nodeId === net.id(C) && lost.push(!reachable))
+    let requests = 0
+    const stop = new AbortController()
+    const failures: Error[] = []
+    const client = async (): Promise<void> => {
+      while (!stop.signal.aborted) {
+        requests += 1
+        const number = requests
+        const response = await net
+          .mesh(A)
+          .request(net.id(C), 'slow', number)
+          .catch((error: Error) => error)
+        if (response !== number) failures.push(response as Error)
+      }
     }
-  }
-  const clients = Promise.all(Array.from({ length: 8 }, client))
-  net.set([A, C], 'whole')
-  await until(() => net.path(A, C) === 'direct' && net.path(C, A) === 'direct')
-  const before = asked
-  await until(() => asked > before + 100)
-  // The tunnel stays while anybody waits, and is dropped when nobody does.
-  await pause(2_500)
-  work.abort()
-  await clients
-  t.deepEqual(failures, [])
-  t.deepEqual(lost, [false], 'one change of the way, and never out of reach')
-  await until(() => net.mesh(A).connectionCount() === 2)
-})
+    const clients = Promise.all(Array.from({ length: 8 }, client))
+    net.set([A, C], 'whole')
+    await until(() => net.path(A, C) === 'direct' && net.path(C, A) === 'direct')
+    const before = requests
+    await until(() => requests > before + 100)
+    // The tunnel stays while requests are in flight on it, and is dropped afterwards.
+    await pause(2_500)
+    stop.abort()
+    await clients
+    t.deepEqual(failures, [])
+    t.deepEqual(lost, [false], 'the path changed once and the peer stayed reachable')
+    await until(() => net.mesh(A).connectionCount() === 2)
+  },
+)
 
-test.serial('a cut wire is replaced by a tunnel, and both ends see it', async (t) => {
+test.serial('a cut link is replaced by a tunnel on both ends', async (t) => {
   await using net = await FaultyLinks.create(3)
   answerWho(net.meshes)
   net.join()
@@ -149,26 +159,30 @@ test.serial('a cut wire is replaced by a tunnel, and both ends see it', async (t
   t.like(await net.mesh(A).request(net.id(C), 'who', 1), { me: net.id(C) })
 })
 
-test.serial('a dead member is not reached through one that has not noticed', async (t) => {
-  const late = { timers: { deadAfterMs: 60_000 } }
-  // C as well: what it says when it gives up passes these wires, as it would no cable.
-  await using net = await FaultyLinks.create(3, [], (index) => (index === A ? {} : late))
-  net.join()
-  await until(() => net.path(A, C) === 'direct' && net.path(B, C) === 'direct')
-  await until(() => net.path(A, B) === 'direct')
-  const ways: unknown[] = []
-  net.mesh(A).onPeer(({ nodeId, reachable, via }) => {
-    if (nodeId === net.id(C)) ways.push(reachable ? (via ?? 'direct') : 'none')
-  })
-  net.setNode(C, 'silent')
-  await until(() => net.path(A, C) === 'none')
-  // The way through B fails, is left out for a while, and is tried again.
-  await pause(TUNNEL_TIMEOUT_MS + AVOID_MS + 2_000)
-  t.is(net.path(B, C), 'direct', 'so it claims')
-  t.deepEqual(ways, ['none'])
-  net.set([B, C], 'whole')
-  await until(() => net.path(A, C) === B)
-})
+test.serial(
+  'a dead member is not reported reachable through a relay that has not noticed',
+  async (t) => {
+    const late = { timers: { deadAfterMs: 60_000 } }
+    // C is slow to notice too, because its close would pass through a silent forwarder, unlike a cut
+    // cable.
+    await using net = await FaultyLinks.create(3, [], (index) => (index === A ? {} : late))
+    net.join()
+    await until(() => net.path(A, C) === 'direct' && net.path(B, C) === 'direct')
+    await until(() => net.path(A, B) === 'direct')
+    const paths: unknown[] = []
+    net.mesh(A).onPeer(({ nodeId, reachable, via }) => {
+      if (nodeId === net.id(C)) paths.push(reachable ? (via ?? 'direct') : 'none')
+    })
+    net.setNode(C, 'silent')
+    await until(() => net.path(A, C) === 'none')
+    // The path through B fails, is avoided for a while, and is then retried.
+    await pause(TUNNEL_TIMEOUT_MS + AVOID_MS + 2_000)
+    t.is(net.path(B, C), 'direct', 'B still claims a link to C')
+    t.deepEqual(paths, ['none'])
+    net.set([B, C], 'whole')
+    await until(() => net.path(A, C) === B)
+  },
+)
 
 test.serial('two relays in a row carry a tunnel', async (t) => {
   await using net = await FaultyLinks.create(4, [
@@ -183,11 +197,11 @@ test.serial('two relays in a row carry a tunnel', async (t) => {
   t.like(await net.mesh(D).request(net.id(A), 'who', 1), { from: net.id(D), me: net.id(A) })
 })
 
-test.serial('who is no member cannot use a relay, nor be reached through one', async (t) => {
+test.serial('a non-member can neither use a relay nor be reached through one', async (t) => {
   await using net = await FaultyLinks.create(4, [[A, C]])
   const members = net.meshes.slice(0, 3)
   net.join()
-  // D knows everybody; the others do not know D.
+  // D knows all the others, but they do not know D.
   for (const [index, mesh] of members.entries()) {
     mesh.setMembers(members.filter((_, other) => other !== index).map((other) => other.self))
   }
@@ -217,17 +231,17 @@ test.serial('a relay cannot pose as one of the ends', async (t) => {
   await until(() => net.path(C, A) === 'none')
   const path = [net.id(A), net.id(B), net.id(C)]
   const stream = await net.mesh(B).openStream(net.id(C), TUNNEL_STREAM, { path, at: 2 })
-  // B plays A's part of the protocol up to the proof of the key, which it does not have.
+  // B impersonates A in the handshake, up to the point where it needs A's key.
   await stream.write(Buffer.from('\u0013/multistream/1.0.0\n\u0007/noise\n'))
   await stream.write(Buffer.concat([Buffer.from([0, 32]), Buffer.from(systemRandom.bytes(32))]))
   await stream.write(Buffer.concat([Buffer.from([0, 200]), Buffer.from(systemRandom.bytes(200))]))
   const error = await failure(
     (async () => {
       for await (const chunk of stream.source) t.true(chunk.length > 0)
-      throw new Error('the stream ended well')
+      throw new Error('the stream ended normally')
     })(),
   )
-  t.not(error.message, 'the stream ended well')
+  t.not(error.message, 'the stream ended normally')
   t.is(net.path(C, A), 'none')
 })
 
@@ -235,18 +249,18 @@ test.serial('a relay carries a limited number of tunnels for one neighbour', asy
   await using net = await FaultyLinks.create(3, [[A, C]])
   net.join()
   await until(() => net.path(A, C) === B && net.path(B, C) === 'direct')
-  const place = { path: [net.id(A), net.id(B), net.id(C)], at: 1 }
+  const position = { path: [net.id(A), net.id(B), net.id(C)], at: 1 }
   const ends: Promise<string>[] = []
   for (let index = 0; index <= TUNNELS_PER_PEER_MAX; index += 1) {
-    const stream = await net.mesh(A).openStream(net.id(B), TUNNEL_STREAM, place)
+    const stream = await net.mesh(A).openStream(net.id(B), TUNNEL_STREAM, position)
     ends.push(failure(stream.source[Symbol.asyncIterator]().next()).then((e) => e.message))
   }
   const first = await Promise.race(ends)
-  t.regex(first, /carries the most it may/)
-  t.is(net.path(A, C), B, 'those that run go on')
+  t.regex(first, /reached its tunnel limit/)
+  t.is(net.path(A, C), B, 'existing tunnels keep working')
 })
 
-test.serial('a member that is removed loses its tunnels', async (t) => {
+test.serial('a removed member loses its tunnels', async (t) => {
   await using net = await FaultyLinks.create(3, [[A, C]])
   net.join()
   await until(() => net.path(A, C) === B && net.path(C, A) === B)
@@ -259,33 +273,37 @@ for (const [kind, cut] of [
   ['direct', []],
   ['relayed', [[A, C]]],
 ] as const) {
-  test(`a worn ${kind} connection is replaced while the link stays up`, async (t) => {
+  test(`a ${kind} connection at its message limit is replaced while the link stays up`, async (t) => {
     const timers = { renewAfterMessages: 50, deadAfterMs: 6_000 }
-    // Connections to B, a node of the first release, are not replaced.
-    await using net = await FaultyLinks.create(3, cut, (at) => ({
-      format: at === B ? 1 : 2,
+    // Connections to B, which has the first release's format, are not replaced.
+    await using net = await FaultyLinks.create(3, cut, (index) => ({
+      format: index === B ? 1 : 2,
       timers,
     }))
     answerWho(net.meshes)
     net.join()
-    // B dials nobody: a second connection to it would stay as long as it carries the tunnel.
+    // B does not dial, because a second connection to it would stay for as long as it carried the
+    // tunnel.
     net.mesh(B).setMembers(net.meshes.map(({ self }) => ({ ...self, addresses: [] })))
-    const [near, way] = [net.mesh(A), kind === 'direct' ? kind : B]
+    const [local, expectedPath] = [net.mesh(A), kind === 'direct' ? kind : B]
     const isSettled = () => net.meshes.every((mesh) => mesh.connectionCount() === 2)
-    await until(() => net.path(A, C) === way && net.path(C, A) === way && isSettled())
+    await until(
+      () => net.path(A, C) === expectedPath && net.path(C, A) === expectedPath && isSettled(),
+    )
     const lost: string[] = []
-    near.onPeer(({ nodeId, reachable }) => reachable || lost.push(nodeId))
-    await near.request(net.id(C), 'who', new Uint8Array(MIB / 16))
-    // Only direct connections are measured; a third one may also be a late dial from the start.
-    const isOnNew = () => (near.measure(net.id(C))?.sentBytes ?? MIB) < MIB / 16
+    local.onPeer(({ nodeId, reachable }) => reachable || lost.push(nodeId))
+    await local.request(net.id(C), 'who', new Uint8Array(MIB / 16))
+    // Only direct connections have statistics. A third connection could also be a late initial
+    // dial.
+    const isOnNew = () => (local.measure(net.id(C))?.sentBytes ?? MIB) < MIB / 16
     await until(async () => {
-      await near.request(net.id(C), 'who', null)
-      return kind === 'direct' ? isOnNew() : near.connectionCount() > 2
+      await local.request(net.id(C), 'who', null)
+      return kind === 'direct' ? isOnNew() : local.connectionCount() > 2
     })
     await until(isSettled)
-    await near.request(net.id(C), 'who', null)
+    await local.request(net.id(C), 'who', null)
     t.deepEqual(lost, [])
-    t.is(net.path(A, C), way)
-    if (kind === 'direct') t.true(isOnNew(), 'the new one is kept')
+    t.is(net.path(A, C), expectedPath)
+    if (kind === 'direct') t.true(isOnNew(), 'the new connection is kept')
   })
 }

@@ -1,14 +1,14 @@
 /**
- * Source-routed tunnels: a connection to a member that no link of this node reaches, through one or
- * two members that have one. Over the tunnel runs the same handshake, multiplexer and session as
- * over a socket, so requests, Raft and byte streams do not know of it.
+ * Source-routed tunnels connect this node to a member that it cannot reach directly, through one or
+ * two members that can. The same handshake, multiplexer and session run over a tunnel as over a
+ * socket, so it is transparent to requests, Raft and byte streams.
  *
  *   A ── stream {A,B,C} ──► B ── stream {A,B,C} ──► C     joined in B (`relay.ts`)
  *   A ◄═══════ Noise, Yamux, control and Raft streams ═══════► C
  *
- * Initialisation: the three handlers are registered before the mesh has members. Known weakness: a
- * tunnel of two relays stays when a shorter way appears, until it breaks or a direct link comes up.
- * Why not libp2p's circuit relay: it passes one relay at most, and keeps what it has relayed in
+ * The three handlers are registered before the mesh has members. One known weakness is that a
+ * two-relay tunnel is kept when a shorter path appears, until it breaks or a direct link comes up.
+ * libp2p's circuit relay is not used because it supports only one relay and keeps relayed data in
  * memory.
  */
 import type { Connection, MultiaddrConnection } from '@libp2p/interface'
@@ -26,24 +26,27 @@ import { QUERY_TIMEOUT_MS, NAMED_RELAYS_MAX, RouteFinder } from './route-finder.
 import { TunnelWire } from './tunnel-wire.ts'
 import type { Neighbour } from './link-states.ts'
 
-/** Stream between two hops of a tunnel. */
+/** Method of the stream between two hops of a tunnel. */
 export const TUNNEL_STREAM = 'mesh.tunnel'
-/** Request: which links the caller has. */
+/** Method that announces the caller's links. */
 const LINKS_METHOD = 'mesh.links'
-/** Request: which neighbours have a link to somebody. */
+/** Method that asks which neighbours have a link to a given member. */
 const RELAYS_METHOD = 'mesh.relays'
-/** Time for a tunnel's handshake, all hops together. */
+/** Timeout for a tunnel's handshake, across all hops. */
 export const TUNNEL_TIMEOUT_MS = 4_000
 
-/** What tunnels need of the mesh. Nodes are named by node id. */
-export interface TunnelGround extends Pick<Mesh, 'handle' | 'handleStream'> {
-  /** All members but this node. */
+/** The mesh operations that tunnels depend on. Nodes are addressed by ID. */
+export interface TunnelTransport extends Pick<Mesh, 'handle' | 'handleStream'> {
+  /** Returns all members except this node. */
   members(): readonly string[]
-  /** Undefined when it is not another member. */
+  /** Returns undefined unless `nodeId` is another member. */
   peerIdOf(nodeId: string): string | undefined
-  /** Members with a direct session. */
+  /** Returns the members that have a direct session. */
   neighbours(): readonly Neighbour[]
-  /** As the mesh's own, on the direct session. @throws UNAVAILABLE when there is none */
+  /**
+   * Like the mesh's method, but uses only a direct session.
+   * @throws UNAVAILABLE if there is none
+   */
   request(nodeId: string, method: string, body: unknown, options: RequestOptions): Promise<unknown>
   openStream(
     nodeId: string,
@@ -53,23 +56,22 @@ export interface TunnelGround extends Pick<Mesh, 'handle' | 'handleStream'> {
   ): Promise<Duplex>
 }
 
-/** Makes connections of wires. */
+/** Upgrades tunnel wires to libp2p connections. */
 interface WireHost {
   upgradeOutbound(wire: MultiaddrConnection, signal: AbortSignal): Promise<Connection>
   upgradeInbound(wire: MultiaddrConnection, signal: AbortSignal): Promise<void>
 }
 
-/** What tunnels are built from. */
 interface TunnelsComponents {
   readonly clock: Clock
   readonly log: Logger
-  readonly ground: TunnelGround
+  readonly ground: TunnelTransport
   readonly host: WireHost
-  /** A neighbour has other links than before: members that were out of reach may be reachable. */
-  onNews(): void
+  /** Called when a neighbour's links have changed, which may make more members reachable. */
+  onLinksChanged(): void
 }
 
-/** The tunnels of one node: those that it uses and those that it carries. */
+/** The tunnels of one node: those that it uses and those that it relays. */
 export class Tunnels {
   readonly relay: Relay
   readonly #self: string
@@ -77,7 +79,7 @@ export class Tunnels {
   readonly #links: LinkStates
   readonly #routes: RouteFinder
 
-  /** `epoch` tells runs of this node apart. */
+  /** `incarnation` distinguishes different starts of this node. */
   constructor(
     self: { readonly nodeId: string; readonly incarnation: string },
     parts: TunnelsComponents,
@@ -97,23 +99,23 @@ export class Tunnels {
       log,
       links: this.#links,
       neighbours: () => ground.neighbours(),
-      queryRelays: (neighbour, target) => this.#ask(neighbour, target),
+      queryRelays: (neighbour, target) => this.#queryRelays(neighbour, target),
     })
     this.relay = new Relay({
       log,
-      openHop: (to, place, options) => ground.openStream(to, TUNNEL_STREAM, place, options),
+      openHop: (to, position, options) => ground.openStream(to, TUNNEL_STREAM, position, options),
       isMember: (nodeId) => nodeId === self.nodeId || ground.peerIdOf(nodeId) !== undefined,
     })
     this.#register()
   }
 
-  /** Links or members changed. */
+  /** Call when links or members have changed. */
   changed(): void {
     this.#links.changed()
     this.relay.prune()
   }
 
-  /** A connection to `target` through others; undefined when nobody is known to reach it. */
+  /** Connects to `target` through other members. Returns undefined if no path is known. */
   async open(target: string): Promise<Connection | undefined> {
     const path = await this.#routes.find(target)
     if (path === undefined) return undefined
@@ -132,7 +134,7 @@ export class Tunnels {
   #register(): void {
     const { ground } = this.#components
     ground.handle(LINKS_METHOD, (body, from) => {
-      if (this.#links.record(from, body)) this.#components.onNews()
+      if (this.#links.record(from, body)) this.#components.onLinksChanged()
       return Promise.resolve(null)
     })
     ground.handle(RELAYS_METHOD, (body, from) => {
@@ -144,15 +146,17 @@ export class Tunnels {
   }
 
   async #onStream(header: unknown, stream: Duplex): Promise<void> {
-    const place = parsePosition(header, { self: this.#self, caller: stream.nodeId })
-    if (place.at < place.path.length - 1) await this.relay.carry(place, stream)
-    else await this.#accept(place, stream)
+    const position = parsePosition(header, { self: this.#self, caller: stream.nodeId })
+    if (position.at < position.path.length - 1) await this.relay.carry(position, stream)
+    else await this.#accept(position, stream)
   }
 
-  /** The far end: the caller is who is named first in the path, or the handshake fails. */
-  async #accept(place: TunnelPosition, stream: Duplex): Promise<void> {
+  /**
+   * Accepts a tunnel at its target. The handshake fails unless the peer is the path's first node.
+   */
+  async #accept(position: TunnelPosition, stream: Duplex): Promise<void> {
     const ends = {
-      peerId: this.#peerIdOf(place.path[0]),
+      peerId: this.#peerIdOf(position.path[0]),
       relayPeerId: this.#peerIdOf(stream.nodeId),
     }
     const wire = new TunnelWire(stream, { ...ends, direction: 'inbound' })
@@ -174,8 +178,8 @@ export class Tunnels {
     using limit = deadline(clock, TUNNEL_TIMEOUT_MS, `tunnel to node ${target}`)
     const { signal } = limit
     const ends = { peerId: this.#peerIdOf(target), relayPeerId: this.#peerIdOf(path[1]) }
-    const place: TunnelPosition = { path, at: 1 }
-    const stream = await ground.openStream(path[1] ?? '', TUNNEL_STREAM, place, { signal })
+    const position: TunnelPosition = { path, at: 1 }
+    const stream = await ground.openStream(path[1] ?? '', TUNNEL_STREAM, position, { signal })
     const wire = new TunnelWire(stream, { ...ends, direction: 'outbound' })
     try {
       return await host.upgradeOutbound(wire, signal)
@@ -186,12 +190,12 @@ export class Tunnels {
     }
   }
 
-  async #ask(neighbour: string, target: string): Promise<readonly string[]> {
+  async #queryRelays(neighbour: string, target: string): Promise<readonly string[]> {
     const { ground } = this.#components
     const options = { timeoutMs: QUERY_TIMEOUT_MS }
-    const answer = await ground.request(neighbour, RELAYS_METHOD, { target }, options)
-    if (!Array.isArray(answer)) return []
-    return answer
+    const response = await ground.request(neighbour, RELAYS_METHOD, { target }, options)
+    if (!Array.isArray(response)) return []
+    return response
       .slice(0, NAMED_RELAYS_MAX)
       .filter((id) => typeof id === 'string' && ground.peerIdOf(id) !== undefined)
   }
