@@ -1,7 +1,7 @@
 /**
- * Networks that are not the overlay, with real daemons, containers and traffic: macvlan and ipvlan
- * over a device that two hosts share, a bridge of each node, the host's own stack, none; and a
- * parent that is not there. Two hosts as network namespaces.
+ * Tests the network drivers other than overlay with real daemons, containers and traffic on two
+ * simulated hosts: macvlan and ipvlan on a shared parent device, per-node bridges, `host`, `none`,
+ * and a missing parent device.
  */
 import { spawn } from 'node:child_process'
 import { needing } from '../../src/base/testing/needs.ts'
@@ -17,8 +17,8 @@ const kernelTest = needing('namespaces', 'nftables').serial
 const PREFIX = 'skt-n'
 const CREATE = ['service', 'create', '--detach', '--mode', 'global', '--restart-condition', 'none']
 
-/** Tasks of a service in the order of their nodes, when so many run. */
-async function tasksOf(daemon: Daemon, service: string, count = 2): Promise<TaskJson[]> {
+/** Waits for `count` running tasks of a service and returns them sorted by node. */
+async function untilTasks(daemon: Daemon, service: string, count = 2): Promise<TaskJson[]> {
   const filters = encodeURIComponent(JSON.stringify({ service: [service] }))
   return until(`${count} tasks of ${service}`, async () => {
     const tasks = (await api(daemon.socket, 'GET', `/tasks?filters=${filters}`)) as TaskJson[]
@@ -31,14 +31,14 @@ function inside(task: TaskJson | undefined, ...command: readonly string[]): stri
   return runInside(`skein-${task?.ID}`, ...command)
 }
 
-/** Addresses of a device of a task. */
+/** Returns the IPv4 address of a task's device. */
 function addressOn(task: TaskJson | undefined, device: string): string {
   const text = inside(task, 'ip', '-4', '-o', 'addr', 'show', 'dev', device)
   return /inet (\S+)\//.exec(text)?.[1] ?? ''
 }
 
-/** Whether a web server answers there, from a task. */
-function answers(task: TaskJson | undefined, address: string): boolean {
+/** Whether a web server at this address responds to the task. */
+function responds(task: TaskJson | undefined, address: string): boolean {
   try {
     inside(task, 'curl', '-s', '-m', '3', '-o', '/dev/null', `http://${address}/`)
     return true
@@ -51,12 +51,12 @@ function resolved(task: TaskJson | undefined, name: string): string[] {
   return resolve(defined(task, 'the task'), name).toSorted()
 }
 
-/** One manager, and as many workers as there are further hosts. */
+/** Forms a swarm with one manager and a worker on each remaining host. */
 function start(hosts: TestHosts): Promise<HostSwarm> {
   return HostSwarm.formed(hosts, hosts.names.length, { managers: 1 })
 }
 
-kernelTest('tasks of two hosts meet on the network of a shared parent', async (t) => {
+kernelTest('tasks on two hosts communicate over a shared parent device', async (t) => {
   using hosts = new TestHosts(PREFIX, '172.31.84', 2)
   await using swarm = await start(hosts)
   const first = swarm.node(0)
@@ -67,11 +67,20 @@ kernelTest('tasks of two hosts meet on the network of a shared parent', async (t
   for (const [name, driver, subnet, mode] of kinds) {
     const range = ['--subnet', subnet, '--gateway', subnet.replace('0/24', '1')]
     const options = ['-o', 'parent=eth0', '-o', mode, '-o', 'com.docker.network.driver.mtu=1300']
-    const made = await skein(first, 'network', 'create', '-d', driver, ...range, ...options, name)
-    t.is(made.code, 0, made.stderr)
+    const created = await skein(
+      first,
+      'network',
+      'create',
+      '-d',
+      driver,
+      ...range,
+      ...options,
+      name,
+    )
+    t.is(created.code, 0, created.stderr)
     await skeinOk(first, ...CREATE, '--name', `on-${name}`, '--network', name, IMAGE)
     const filters = encodeURIComponent(JSON.stringify({ service: [`on-${name}`] }))
-    const states = await until('tasks that run or failed', async () => {
+    const states = await until('the tasks to start or fail', async () => {
       const tasks = (await api(first.socket, 'GET', `/tasks?filters=${filters}`)) as TaskJson[]
       const settled = tasks.filter(({ Status: { State: state } }) =>
         ['running', 'rejected', 'failed'].includes(state),
@@ -81,16 +90,16 @@ kernelTest('tasks of two hosts meet on the network of a shared parent', async (t
     const failure = states.find(({ Status: { State: state } }) => state !== 'running')
     const error = String(failure?.Status.Err)
     if (failure !== undefined && /UNIMPLEMENTED|EOPNOTSUPP|no .*vlan/.test(error)) {
-      // This kernel cannot; that it says so is all that can be seen here.
-      t.log(`${driver}: not on this kernel: ${error}`)
+      // This kernel lacks the driver, so all we can check is that the error is reported.
+      t.log(`${driver}: not supported by this kernel: ${error}`)
       await skeinOk(first, 'service', 'rm', `on-${name}`)
       continue
     }
-    const [one, two] = await tasksOf(first, `on-${name}`)
+    const [one, two] = await untilTasks(first, `on-${name}`)
     const [here, there] = [addressOn(one, 'eth1'), addressOn(two, 'eth1')]
     t.true(here.startsWith(subnet.slice(0, 11)) && there !== here, `${here} ${there}`)
-    t.true(answers(one, there), `${driver}: ${here} → ${there}`)
-    t.true(answers(two, here), `${driver}: ${there} → ${here}`)
+    t.true(responds(one, there), `${driver}: ${here} → ${there}`)
+    t.true(responds(two, here), `${driver}: ${there} → ${here}`)
     t.deepEqual(resolved(one, `tasks.on-${name}`), [here, there].toSorted())
     t.regex(inside(one, 'ip', 'link', 'show', 'eth1'), /mtu 1300/)
     t.notRegex(inside(one, 'ip', 'link', 'show', 'eth0'), /mtu 1300/)
@@ -99,7 +108,7 @@ kernelTest('tasks of two hosts meet on the network of a shared parent', async (t
 })
 
 kernelTest(
-  'bridge, host and none are what their names say, and several are all of them',
+  'bridge, host and none networks work, and a task can join several networks',
   async (t) => {
     using hosts = new TestHosts(PREFIX, '172.31.84', 2)
     await using swarm = await start(hosts)
@@ -115,25 +124,25 @@ kernelTest(
     await skeinOk(first, ...CREATE, '--name', 'b', ...near, '--network', 'wide', IMAGE)
     await skeinOk(first, ...CREATE, '--name', 'alone', '--network', 'none', IMAGE)
     await skeinOk(first, ...CREATE, '--name', 'bare', '--network', 'host', IMAGE)
-    const [a, b] = [await tasksOf(first, 'a'), await tasksOf(first, 'b')]
-    const [ownB, farB] = [addressOn(b[0], 'eth0'), addressOn(b[1], 'eth0')]
-    t.deepEqual(resolved(a[0], 'b'), [ownB], 'a bridge is of one node')
-    t.true(answers(a[0], ownB))
-    t.false(answers(a[0], farB))
-    t.deepEqual(resolved(b[0], 'tasks.b.wide'), [ownB, farB].toSorted())
-    t.true(answers(b[0], farB), 'its other network spans the nodes')
+    const [a, b] = [await untilTasks(first, 'a'), await untilTasks(first, 'b')]
+    const [localB, remoteB] = [addressOn(b[0], 'eth0'), addressOn(b[1], 'eth0')]
+    t.deepEqual(resolved(a[0], 'b'), [localB], 'a bridge network must be local to its node')
+    t.true(responds(a[0], localB))
+    t.false(responds(a[0], remoteB))
+    t.deepEqual(resolved(b[0], 'tasks.b.wide'), [localB, remoteB].toSorted())
+    t.true(responds(b[0], remoteB), 'the overlay network must span both nodes')
     t.is(resolved(b[0], 'b.wide').length, 1)
-    t.deepEqual(resolved(a[0], 'b.wide'), [], 'a name of a network that it is not on')
+    t.deepEqual(resolved(a[0], 'b.wide'), [], 'a name on another network must not resolve')
 
-    const [alone] = await tasksOf(first, 'alone')
+    const [alone] = await untilTasks(first, 'alone')
     const pid = String(alone?.Status.ContainerStatus?.PID)
     const devices = (await run('nsenter', ['-t', pid, '-n', 'ip', '-br', 'link'])).stdout
-    t.regex(devices, /^lo +\S+.*\n$/, 'loopback and nothing else')
-    await tasksOf(first, 'bare')
+    t.regex(devices, /^lo +\S+.*\n$/, 'the task must have only a loopback device')
+    await untilTasks(first, 'bare')
     const url = `http://${hosts.addresses[1]}/`
     t.notThrows(
       () => hosts.run(0, 'curl', '-s', '-m', '3', '-o', '/dev/null', url),
-      'the node itself',
+      "the task must listen on the node's own address",
     )
 
     const busy = await skein(first, 'network', 'rm', 'near')
@@ -141,40 +150,43 @@ kernelTest(
   },
 )
 
-kernelTest('where some nodes have no plane, ports answer everywhere, and it is said', async (t) => {
-  using hosts = new TestHosts(PREFIX, '172.31.84', 2)
-  await using swarm = new HostSwarm(hosts, 2, [{}, { env: { SKEIN_BALANCER: 'userspace' } }])
-  await swarm.start()
-  await swarm.form(1)
-  const first = swarm.node(0)
-  await swarm.loadImage(first)
-  await skeinOk(first, 'network', 'create', 'front')
-  const wishes = ['--constraint', 'node.hostname==n2', '--publish', '7171:80']
-  const made = await skein(
-    first,
-    ...CREATE,
-    '--name',
-    'web',
-    ...wishes,
-    '--network',
-    'front',
-    IMAGE,
-  )
-  t.regex(made.stderr, /networks: tasks on n2, .*front/)
-  await tasksOf(first, 'web', 1)
-  for (const address of hosts.addresses) {
-    const url = `http://${address}:7171/`
-    const ask = (): string => hosts.run(0, 'curl', '-s', '-m', '3', url)
-    t.regex(await until(url, async () => Promise.resolve(ask())), /^replica /)
-  }
-})
+kernelTest(
+  'ports respond everywhere when a node has no data plane, and a warning is shown',
+  async (t) => {
+    using hosts = new TestHosts(PREFIX, '172.31.84', 2)
+    await using swarm = new HostSwarm(hosts, 2, [{}, { env: { SKEIN_BALANCER: 'userspace' } }])
+    await swarm.start()
+    await swarm.form(1)
+    const first = swarm.node(0)
+    await swarm.loadImage(first)
+    await skeinOk(first, 'network', 'create', 'front')
+    const flags = ['--constraint', 'node.hostname==n2', '--publish', '7171:80']
+    const created = await skein(
+      first,
+      ...CREATE,
+      '--name',
+      'web',
+      ...flags,
+      '--network',
+      'front',
+      IMAGE,
+    )
+    t.regex(created.stderr, /networks: tasks on n2, .*front/)
+    await untilTasks(first, 'web', 1)
+    for (const address of hosts.addresses) {
+      const url = `http://${address}:7171/`
+      const fetchPage = (): string => hosts.run(0, 'curl', '-s', '-m', '3', url)
+      t.regex(await until(url, async () => Promise.resolve(fetchPage())), /^replica /)
+    }
+  },
+)
 
-kernelTest('what stops the network of a host is said by its daemon (long)', async (t) => {
+kernelTest('the daemon warns about host conditions that break networking (long)', async (t) => {
   using hosts = new TestHosts(PREFIX, '172.31.84', 1)
   await using swarm = await start(hosts)
   const first = swarm.node(0)
-  const warned = (text: RegExp | undefined): Promise<boolean> =>
-    until(`a warning of ${String(text)}`, async () => {
+  const untilWarning = (text: RegExp | undefined): Promise<boolean> =>
+    until(`a warning matching ${String(text)}`, async () => {
       const { Warnings: found } = (await api(first.socket, 'GET', '/info')) as {
         readonly Warnings: readonly string[] | null
       }
@@ -185,22 +197,22 @@ kernelTest('what stops the network of a host is said by its daemon (long)', asyn
   ])
   try {
     await skeinOk(first, ...CREATE, '--name', 'web', '--publish', '7070:80', IMAGE)
-    await tasksOf(first, 'web', 1)
-    t.true(await warned(/^WARNING: network: port 7070.tcp on 0.0.0.0: is already in use/))
+    await untilTasks(first, 'web', 1)
+    t.true(await untilWarning(/^WARNING: network: port 7070.tcp on 0.0.0.0: is already in use/))
   } finally {
     rival.kill()
   }
   await skeinOk(first, 'service', 'rm', 'web')
-  t.true(await warned(undefined), 'it ends with its cause')
+  t.true(await untilWarning(undefined), 'the warning must clear once its cause is gone')
   hosts.run(0, 'nft', 'add table ip filter')
   const chain = '{ type filter hook forward priority 0; policy drop; }'
   hosts.run(0, 'nft', `add chain ip filter FORWARD ${chain}`)
   await first.kill('SIGTERM')
   await first.start()
-  t.true(await warned(/chain FORWARD of the host's table ip filter drops by default/))
+  t.true(await untilWarning(/chain FORWARD of the host's table ip filter drops by default/))
 })
 
-kernelTest('a parent that is not there is said in the state of the task (long)', async (t) => {
+kernelTest("a missing parent device is reported in the task's status (long)", async (t) => {
   using hosts = new TestHosts(PREFIX, '172.31.84', 1)
   await using swarm = await start(hosts)
   const first = swarm.node(0)
@@ -208,7 +220,7 @@ kernelTest('a parent that is not there is said in the state of the task (long)',
   await skeinOk(first, 'network', 'create', '-d', 'macvlan', ...range, 'lost')
   await skeinOk(first, ...CREATE, '--name', 'web', '--network', 'lost', IMAGE)
   const filters = encodeURIComponent(JSON.stringify({ service: ['web'] }))
-  const error = await until('a refused task', async () => {
+  const error = await until('a rejected task', async () => {
     const [task] = (await api(first.socket, 'GET', `/tasks?filters=${filters}`)) as TaskJson[]
     return task?.Status.Err
   })

@@ -1,8 +1,8 @@
 /**
- * Services over IPv6, UDP and SCTP, and affinity, with real daemons and containers: three hosts as
- * network namespaces and clients outside, the kernel's driver (nftables, or IPVS); and the same of
- * UDP and affinity for nodes that balance in userspace. Every answer says who answered and whom it
- * saw.
+ * Tests IPv6, UDP, SCTP and client affinity with real daemons and containers, using three simulated
+ * hosts, external clients and the kernel balancer (nftables or IPVS). UDP and affinity are also
+ * tested with the userspace balancer. Every response names the replica and the client address that
+ * it saw.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
@@ -26,23 +26,26 @@ import { nodeIdOf } from '../harness/web.ts'
 const NODES = 3
 const CLIENT = 3
 const REPLICAS = 6
-/** So many connections miss one of the replicas once in six million runs. */
-const ANSWERS = 16 * REPLICAS
+/** With this many connections, a replica is missed by chance once in six million runs. */
+const REQUESTS = 16 * REPLICAS
 const CLIENTS = 12
-/** Of the nodes that share a kernel: 127.86.0.1, … */
+/** The subnet of the nodes that share a network stack: 127.86.0.1, … */
 const LOOPBACK_SUBNET = 86
 const PORT = { web: 8081, old: 8082, sticky: 8083, udp: 8053, sctp: 9000 } as const
-/** Milliseconds for an answer: more than this process itself may be kept from reading it. */
-const PATIENT_MS = 3_000
-/** Milliseconds after which the next datagram is sent where losses are expected. */
-const EAGER_MS = 300
-/** For an announcement to be everywhere: below a second, and more on a machine that is busy. */
-const HEARD_MS = 10_000
-/** Digits of a task's id that are its host name. */
+/** Response timeout. It must exceed the time for which this process itself may be stalled. */
+const LONG_TIMEOUT_MS = 3_000
+/** A shorter timeout, after which the next datagram is sent, for phases that expect losses. */
+const SHORT_TIMEOUT_MS = 300
+/**
+ * Time for an address announcement to reach all nodes. It takes under a second unless the machine
+ * is busy.
+ */
+const PROPAGATION_MS = 10_000
+/** A task's host name is this many characters of its ID. */
 const ID_DIGITS = 12
 
-const hostsLack = firstMissing('namespaces', 'nftables')
-const kernelTest = testUnless(hostsLack).serial
+const missing = firstMissing('namespaces', 'nftables')
+const kernelTest = testUnless(missing).serial
 
 interface Site {
   readonly hosts: TestHosts
@@ -52,12 +55,12 @@ interface Site {
 const sites: Site[] = []
 
 function site(): Site {
-  const [made] = sites
-  if (made === undefined) throw new Error('the swarm was not made')
-  return made
+  const [first] = sites
+  if (first === undefined) throw new Error('the swarm was not created')
+  return first
 }
 
-if (hostsLack === undefined) {
+if (missing === undefined) {
   test.before(async () => {
     const hosts = new TestHosts('skt-p', '172.31.83', NODES + 1)
     const swarm = new HostSwarm(hosts, NODES)
@@ -94,7 +97,7 @@ function tasksOf(service: string): Promise<TaskJson[]> {
   return runningTasks(site().swarm.node(0), service)
 }
 
-/** A task of the service on this host. */
+/** Returns a task of the service on this host. */
 async function taskOn(service: string, host: number): Promise<TaskJson> {
   const nodeId = await nodeIdOf(site().swarm.node(host))
   const found = (await tasksOf(service)).find((task) => task.NodeID === nodeId)
@@ -103,18 +106,18 @@ async function taskOn(service: string, host: number): Promise<TaskJson> {
 }
 
 kernelTest(
-  'published ports answer in IPv6 on every host, and replicas see the client',
+  'published ports respond over IPv6 on every host and preserve the client address',
   async (t) => {
     const { hosts } = site()
-    await until('all replicas to answer', async () => {
+    await until('all replicas to respond', async () => {
       const { names } = await census(clientPlace(), hosts.addresses6[0] ?? '', PORT.web, 24)
       return names.size === REPLICAS
     })
     for (const host of hosts.addresses6.slice(0, NODES)) {
-      const { names, seen, failed } = await census(clientPlace(), host, PORT.web, ANSWERS)
+      const { names, seen, failed } = await census(clientPlace(), host, PORT.web, REQUESTS)
       t.is(failed, 0, host)
-      t.is(names.size, REPLICAS, `every replica answers through ${host}`)
-      t.deepEqual(seen, [hosts.addresses6[CLIENT]], 'the client’s own address')
+      t.is(names.size, REPLICAS, `every replica must respond through ${host}`)
+      t.deepEqual(seen, [hosts.addresses6[CLIENT]], "replicas must see the client's address")
       t.log(`${host}: ${[...names.values()].join(' ')}`)
       const self = netnsPlace(`/run/netns/${hosts.names[0]}`, hosts.addresses6[0] ?? '')
       t.is((await census(self, host, PORT.web, 18)).failed, 0, `from a host: ${host}`)
@@ -122,67 +125,82 @@ kernelTest(
   },
 )
 
-kernelTest('containers find services by name in IPv6, and reach them and themselves', async (t) => {
-  const { hosts } = site()
-  const own = await taskOn('web', 0)
-  const place = taskPlace(own)
-  const [virtual = '', ...more] = resolve(own, 'web', 'AAAA')
-  t.regex(virtual, /^fd/)
-  t.deepEqual(more, [])
-  t.is(resolve(own, 'tasks.web', 'AAAA').length, REPLICAS)
-  const { names, seen, failed } = await census(place, virtual, 80, ANSWERS)
-  t.deepEqual([failed, names.size], [0, REPLICAS])
-  t.true(names.has(own.ID.slice(0, ID_DIGITS)), 'itself, too')
-  t.true(seen.includes(place.address), 'others see its own address')
-  for (const host of hosts.addresses6.slice(0, NODES)) {
-    t.is((await census(place, host, PORT.web, 18)).failed, 0, `${host} from a container`)
-  }
-  t.is((await census(place, virtual, 2377, 1)).failed, 1, 'a port that nobody serves')
-  hosts.run(CLIENT, 'ip', '-6', 'route', 'replace', virtual, 'via', hosts.addresses6[0] ?? '')
-  t.is((await census(clientPlace(), virtual, 80, 1)).failed, 1, 'from outside')
-})
+kernelTest(
+  'containers resolve services over IPv6 and reach every replica, including themselves',
+  async (t) => {
+    const { hosts } = site()
+    const own = await taskOn('web', 0)
+    const place = taskPlace(own)
+    const [virtual = '', ...more] = resolve(own, 'web', 'AAAA')
+    t.regex(virtual, /^fd/)
+    t.deepEqual(more, [])
+    t.is(resolve(own, 'tasks.web', 'AAAA').length, REPLICAS)
+    const { names, seen, failed } = await census(place, virtual, 80, REQUESTS)
+    t.deepEqual([failed, names.size], [0, REPLICAS])
+    t.true(names.has(own.ID.slice(0, ID_DIGITS)), 'the container must reach itself')
+    t.true(seen.includes(place.address), "other replicas must see the container's address")
+    for (const host of hosts.addresses6.slice(0, NODES)) {
+      t.is((await census(place, host, PORT.web, 18)).failed, 0, `${host} from a container`)
+    }
+    t.is(
+      (await census(place, virtual, 2377, 1)).failed,
+      1,
+      'a port without a listener must not respond',
+    )
+    hosts.run(CLIENT, 'ip', '-6', 'route', 'replace', virtual, 'via', hosts.addresses6[0] ?? '')
+    t.is(
+      (await census(clientPlace(), virtual, 80, 1)).failed,
+      1,
+      'the virtual address must be unreachable from outside',
+    )
+  },
+)
 
-kernelTest('no connection fails in IPv6 while replicas come and go', async (t) => {
+kernelTest('no IPv6 connection fails during scaling', async (t) => {
   const { hosts, swarm } = site()
-  const over = new AbortController()
-  let [asked, failed] = [0, 0]
+  const stopped = new AbortController()
+  let [attempts, failed] = [0, 0]
   const loops = hosts.addresses6.slice(0, NODES).map(async (host) => {
-    while (!over.signal.aborted) {
-      asked += 1
+    while (!stopped.signal.aborted) {
+      attempts += 1
       if ((await querySpeaker(clientPlace(), { host, port: PORT.web })) === undefined) failed += 1
     }
   })
   for (const replicas of [2, REPLICAS]) {
     await skeinOk(swarm.node(0), 'service', 'scale', '--detach', `web=${replicas}`)
-    await until('it is so', async () => (await tasksOf('web')).length === replicas, 60_000)
+    await until(
+      'the service to be scaled',
+      async () => (await tasksOf('web')).length === replicas,
+      60_000,
+    )
     await sleep(3_000)
   }
-  over.abort()
+  stopped.abort()
   await Promise.all(loops)
-  t.log(`${failed} of ${asked} connections failed`)
+  t.log(`${failed} of ${attempts} connections failed`)
   t.is(failed, 0)
-  t.true(asked > 100)
+  t.true(attempts > 100)
 })
 
-kernelTest('a program that knows no IPv6 is reached in it through every host', async (t) => {
+kernelTest('an IPv4-only program is reachable over IPv6 through every host', async (t) => {
   const { hosts, swarm } = site()
   const create = ['service', 'create', '--detach', '--restart-delay', '0s', '--name', 'old']
   const flags = ['-p', `${PORT.old}:80`, '-p', '8054:53/udp', '--replicas', '3']
   await skeinOk(swarm.node(0), ...create, ...flags, ...speakerCommand('ipv4'))
   for (const host of hosts.addresses6.slice(0, NODES)) {
-    await until(`all to answer through ${host}`, async () => {
+    await until(`all replicas to respond through ${host}`, async () => {
       const { names, failed } = await census(clientPlace(), host, PORT.old, 12)
       return names.size === 3 && failed === 0
     })
-    using asker = await UdpClient.open(clientPlace(), { host, port: 8_054 })
-    t.truthy(await asker.query(), 'datagrams, too')
+    using client = await UdpClient.open(clientPlace(), { host, port: 8_054 })
+    t.truthy(await client.query(), 'UDP must work too')
   }
   await skeinOk(swarm.node(0), 'service', 'rm', 'old')
 })
 
 for (const family of ['ipv4', 'ipv6'] as const) {
   kernelTest(
-    `datagrams are spread, and move at once from replicas that go (${family})`,
+    `UDP flows are balanced and move promptly off stopping replicas (${family})`,
     async (t) => {
       const { hosts, swarm } = site()
       const addresses = family === 'ipv4' ? hosts.addresses : hosts.addresses6
@@ -193,24 +211,24 @@ for (const family of ['ipv4', 'ipv6'] as const) {
       t.teardown(() => flows.forEach((flow) => flow[Symbol.dispose]()))
       const first = await Promise.all(flows.map((flow) => flow.query()))
       const again = await Promise.all(flows.map((flow) => flow.query()))
-      t.deepEqual(again, first, 'a flow stays with its replica')
+      t.deepEqual(again, first, 'a flow must stay with its replica')
       t.false(first.includes(undefined))
       const names = new Set(first.map((answer) => answer?.split(' ')[0]))
       t.true(names.size >= REPLICAS - 2, `${names.size} replicas have ${flows.length} flows`)
       const seen = new Set(first.map((answer) => answer?.split(' ')[1]))
       t.deepEqual([...seen], [addresses[CLIENT]])
 
-      const asking = pollFlows(flows, PATIENT_MS)
+      const polling = pollFlows(flows, LONG_TIMEOUT_MS)
       await skeinOk(swarm.node(0), 'service', 'scale', '--detach', 'web=3')
       await until('three', async () => (await tasksOf('web')).length === 3, 60_000)
       await sleep(1_000)
-      const { sent, lost } = await asking.report()
-      t.log(`scaled down: ${lost} of ${sent} datagrams without an answer`)
-      t.is(lost, 0, 'flows move before their replica stops')
+      const { sent, lost } = await polling.report()
+      t.log(`scaled down: ${lost} of ${sent} datagrams unanswered`)
+      t.is(lost, 0, 'flows must move before their replica stops')
       await untilServed(flows, 'web')
 
       const [victim] = await tasksOf('web')
-      const killed = pollFlows(flows, EAGER_MS)
+      const killed = pollFlows(flows, SHORT_TIMEOUT_MS)
       process.kill(victim?.Status.ContainerStatus?.PID ?? fail('no process'), 'SIGKILL')
       await sleep(3_000)
       await untilServed(flows, 'web')
@@ -220,17 +238,17 @@ for (const family of ['ipv4', 'ipv6'] as const) {
   )
 }
 
-function fail(what: string): never {
-  throw new Error(what)
+function fail(message: string): never {
+  throw new Error(message)
 }
 
-/** Waits until every flow is answered by a replica that is to run. */
+/** Waits until every flow is served by a running replica. */
 async function untilServed(flows: readonly UdpClient[], service: string): Promise<void> {
   await until('flows to have moved', async () => {
     const running = new Set((await tasksOf(service)).map((task) => task.ID.slice(0, ID_DIGITS)))
     for (const flow of flows) {
       const [name = ''] = (await flow.query())?.split(' ') ?? []
-      if (!running.has(name)) throw new Error(`${name} answers`)
+      if (!running.has(name)) throw new Error(`${name} is still responding`)
     }
     return true
   })
@@ -262,7 +280,7 @@ kernelTest('affinity sends a client to one replica through every host', async (t
         t.is(failed, 0)
         for (const name of names.keys()) own.add(name)
       }
-      t.is(own.size, 1, `${client.address} has one replica`)
+      t.is(own.size, 1, `${client.address} must stick to one replica`)
       for (const name of own) replicas.add(name)
     }
     t.log(`${family}: ${CLIENTS} clients have ${replicas.size} of 4 replicas`)
@@ -272,43 +290,43 @@ kernelTest('affinity sends a client to one replica through every host', async (t
 })
 
 kernelTest(
-  'other nodes hear of a host’s new address long before they are told by the minute',
+  "other nodes learn a host's new address without waiting for the periodic announcement",
   async (t) => {
     const { hosts } = site()
     const others = [1, 2]
-    // Each routes answers to connections of that address back through its host.
+    // Each of them routes replies for that address back through its host.
     const known = (address: string): boolean =>
       others.every((host) => hosts.run(host, 'nft', 'list', 'ruleset').includes(address))
     for (const cidr of ['172.31.83.77/24', 'fd00:172:31:83::77/64']) {
       const [address = ''] = cidr.split('/')
       t.false(known(address))
       const nodad = cidr.includes(':') ? ['nodad'] : []
-      const beganMs = performance.now()
+      const startedMs = performance.now()
       hosts.run(0, 'ip', 'addr', 'add', cidr, 'dev', 'eth0', ...nodad)
-      await until(`all to know ${address}`, async () => known(address), HEARD_MS)
-      t.log(`${address} is in all kernels after ${Math.round(performance.now() - beganMs)} ms`)
+      await until(`all nodes to learn ${address}`, async () => known(address), PROPAGATION_MS)
+      t.log(`${address} is in all kernels after ${Math.round(performance.now() - startedMs)} ms`)
       hosts.run(0, 'ip', 'addr', 'del', cidr, 'dev', 'eth0')
-      await until(`all to forget ${address}`, async () => !known(address), HEARD_MS)
+      await until(`all nodes to forget ${address}`, async () => !known(address), PROPAGATION_MS)
     }
   },
 )
 
-/** By the docker CLI where there is one. */
-async function createByDocker(daemon: Daemon, words: readonly string[]): Promise<void> {
+/** Runs the command with the docker CLI if it is installed, and with `skein` otherwise. */
+async function createWithDocker(daemon: Daemon, args: readonly string[]): Promise<void> {
   if (firstMissing('docker') !== undefined) {
-    await skeinOk(daemon, ...words)
+    await skeinOk(daemon, ...args)
     return
   }
-  const { code, stderr } = await docker(daemon, ...words)
-  if (code !== 0) throw new Error(`docker ${words.join(' ')}: ${stderr}`)
+  const { code, stderr } = await docker(daemon, ...args)
+  if (code !== 0) throw new Error(`docker ${args.join(' ')}: ${stderr}`)
 }
 
-kernelTest('SCTP passes published ports of every host, in both families', async (t) => {
+kernelTest("SCTP works through every host's published port over IPv4 and IPv6", async (t) => {
   const { hosts, swarm } = site()
   await swarm.loadImage(swarm.node(0))
   const create = ['service', 'create', '--detach', '--restart-delay', '0s', '--name', 'signal']
   const flags = ['--network', 'six', '-p', `${PORT.sctp}:9100/sctp`, '--replicas', '3']
-  await createByDocker(swarm.node(0), [...create, ...flags, IMAGE])
+  await createWithDocker(swarm.node(0), [...create, ...flags, IMAGE])
   await until('three', async () => (await tasksOf('signal')).length === 3, 60_000)
   const tasks = await tasksOf('signal')
   for (const task of tasks) {
@@ -343,51 +361,48 @@ kernelTest('SCTP passes published ports of every host, in both families', async 
   await skeinOk(swarm.node(0), 'service', 'rm', 'signal')
 })
 
-kernelTest(
-  'nodes that balance in userspace do the same with datagrams and affinity (long)',
-  async (t) => {
-    await using swarm = new TestSwarm(NODES, LOOPBACK_SUBNET)
-    await swarm.start()
-    await swarm.form(NODES)
-    const first = swarm.node(0)
-    await loadSpeaker(first)
-    const create = ['service', 'create', '--detach', '--restart-delay', '0s', '--replicas', '4']
-    const ports = ['-p', `${PORT.web}:80`, '-p', `${PORT.udp}:53/udp`]
-    const free = ['--name', 'free', '--stop-grace-period', '5s', ...ports]
-    const sticky = ['--name', 'sticky', '-p', `${PORT.sticky}:80`]
-    await skeinOk(first, ...create, ...free, ...speakerCommand('ipv4'))
-    const label = ['--label', 'skein.affinity=client-ip']
-    await skeinOk(first, ...create, ...sticky, ...label, ...speakerCommand('ipv4'))
-    await swarm.untilRunning(first, 8, 120_000)
-    await sleep(1_000)
-    const hosts = swarm.daemons.map((daemon) => daemon.host)
+kernelTest('UDP and affinity also work with the userspace balancer (long)', async (t) => {
+  await using swarm = new TestSwarm(NODES, LOOPBACK_SUBNET)
+  await swarm.start()
+  await swarm.form(NODES)
+  const first = swarm.node(0)
+  await loadSpeaker(first)
+  const create = ['service', 'create', '--detach', '--restart-delay', '0s', '--replicas', '4']
+  const ports = ['-p', `${PORT.web}:80`, '-p', `${PORT.udp}:53/udp`]
+  const free = ['--name', 'free', '--stop-grace-period', '5s', ...ports]
+  const sticky = ['--name', 'sticky', '-p', `${PORT.sticky}:80`]
+  await skeinOk(first, ...create, ...free, ...speakerCommand('ipv4'))
+  const label = ['--label', 'skein.affinity=client-ip']
+  await skeinOk(first, ...create, ...sticky, ...label, ...speakerCommand('ipv4'))
+  await swarm.untilRunning(first, 8, 120_000)
+  await sleep(1_000)
+  const hosts = swarm.daemons.map((daemon) => daemon.host)
 
-    const replicas = new Set<string>()
-    for (const client of LOOPBACK_STAGE.neighbours) {
-      const own = new Set<string>()
-      for (const host of hosts) {
-        const { names, failed } = await census(client, host, PORT.sticky, 4)
-        t.is(failed, 0)
-        for (const name of names.keys()) own.add(name)
-      }
-      t.is(own.size, 1, `${client.address} has one replica through every node`)
-      for (const name of own) replicas.add(name)
+  const replicas = new Set<string>()
+  for (const client of LOOPBACK_STAGE.neighbours) {
+    const own = new Set<string>()
+    for (const host of hosts) {
+      const { names, failed } = await census(client, host, PORT.sticky, 4)
+      t.is(failed, 0)
+      for (const name of names.keys()) own.add(name)
     }
-    t.log(`${LOOPBACK_STAGE.neighbours.length} clients have ${replicas.size} of 4 replicas`)
-    t.true(replicas.size >= 3)
+    t.is(own.size, 1, `${client.address} must stick to one replica through every node`)
+    for (const name of own) replicas.add(name)
+  }
+  t.log(`${LOOPBACK_STAGE.neighbours.length} clients have ${replicas.size} of 4 replicas`)
+  t.true(replicas.size >= 3)
 
-    const flows = await openFlows(hosts, LOOPBACK_STAGE.clients, PORT.udp)
-    t.teardown(() => flows.forEach((flow) => flow[Symbol.dispose]()))
-    const answers = await Promise.all(flows.map((flow) => flow.query()))
-    t.is(new Set(answers.map((answer) => answer?.split(' ')[0])).size, 4)
-    const asking = pollFlows(flows, PATIENT_MS)
-    await skeinOk(first, 'service', 'scale', '--detach', 'free=2')
-    await sleep(6_000)
-    const { sent, lost } = await asking.report()
-    t.log(`scaled down: ${lost} of ${sent} datagrams without an answer`)
-    t.true(lost <= flows.length, 'at most what was on its way to a node that had not heard')
-    const signal = [...create, '--name', 'signal', '-p', `${PORT.sctp}:9100/sctp`]
-    const refusal = await t.throwsAsync(skeinOk(first, ...signal, ...speakerCommand('ipv4')))
-    t.regex(refusal.message, /port 9000\/sctp: no node uses a kernel balancer/)
-  },
-)
+  const flows = await openFlows(hosts, LOOPBACK_STAGE.clients, PORT.udp)
+  t.teardown(() => flows.forEach((flow) => flow[Symbol.dispose]()))
+  const answers = await Promise.all(flows.map((flow) => flow.query()))
+  t.is(new Set(answers.map((answer) => answer?.split(' ')[0])).size, 4)
+  const polling = pollFlows(flows, LONG_TIMEOUT_MS)
+  await skeinOk(first, 'service', 'scale', '--detach', 'free=2')
+  await sleep(6_000)
+  const { sent, lost } = await polling.report()
+  t.log(`scaled down: ${lost} of ${sent} datagrams unanswered`)
+  t.true(lost <= flows.length, 'only datagrams in flight to an outdated node may be lost')
+  const signal = [...create, '--name', 'signal', '-p', `${PORT.sctp}:9100/sctp`]
+  const error = await t.throwsAsync(skeinOk(first, ...signal, ...speakerCommand('ipv4')))
+  t.regex(error.message, /port 9000\/sctp: no node uses a kernel balancer/)
+})

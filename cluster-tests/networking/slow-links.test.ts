@@ -1,4 +1,6 @@
-/** Lines that carry little, pause, or swallow large packets: real daemons on hosts of their own. */
+/**
+ * Tests links that are slow, stall, or drop large packets, with real daemons on simulated hosts.
+ */
 import { randomBytes } from 'node:crypto'
 import { join } from 'node:path'
 import { makeDemoImage } from '../../scripts/make-image.ts'
@@ -9,23 +11,23 @@ import { ReachabilityCheck } from '../harness/reachability.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 import { IMAGE } from '../harness/swarm.ts'
 
-/** 32 kB a second. */
+/** 32 kB per second. */
 const MEGABITS = 0.256
 const CONTENT_BYTES = 500_000
 const PAUSE_MS = 4_000
 
-/** How often a daemon lost another. */
+/** Counts how often a daemon lost contact with a peer. */
 function losses(daemon: Daemon): number {
   return daemon.log().split('"reachable":false').length - 1
 }
 
 needing('namespaces', 'nftables').serial(
-  'beats pass beside an image over 32 kB/s, which goes on where it was after a pause (long)',
+  'an image transfer at 32 kB/s does not starve heartbeats and resumes after a stall (long)',
   async (t) => {
     using hosts = new TestHosts('thin', '10.67.8', 2)
     await using swarm = await HostSwarm.formed(hosts, 2, { managers: 1 })
     const [manager, worker] = [swarm.node(0), swarm.node(1)]
-    // Its programs are there already: what is to come is the content alone.
+    // Distribute the base files first, so that only the new content has to be transferred.
     await skeinOk(manager, 'service', 'create', '--detach', '--mode', 'global', IMAGE)
     await swarm.untilRunning(manager, 2)
     const output = join(swarm.directory, 'image.tar')
@@ -36,8 +38,14 @@ needing('namespaces', 'nftables').serial(
     const received = (): number => hosts.bytes(1, 'rx') - before.bytes
     const service = ['service', 'create', '--detach', '--name', 'app']
     await skeinOk(manager, ...service, '--constraint', 'node.hostname==n2', 'app:1')
-    await until('half of it to be there', () => Promise.resolve(received() > CONTENT_BYTES / 2))
-    t.is(losses(manager) + losses(worker), before.losses, 'beats pass beside an image')
+    await until('half of the image to arrive', () =>
+      Promise.resolve(received() > CONTENT_BYTES / 2),
+    )
+    t.is(
+      losses(manager) + losses(worker),
+      before.losses,
+      'heartbeats must get through during the transfer',
+    )
     hosts.run(1, 'nft', 'add table inet wall')
     hosts.run(
       1,
@@ -53,18 +61,20 @@ needing('namespaces', 'nftables').serial(
 )
 
 needing('namespaces', 'nftables').serial(
-  'a node joins where large packets vanish, containers reach each other, and the doctor names it',
+  'a node joins over a path that drops large packets, containers connect, and doctor reports it',
   async (t) => {
     using hosts = new TestHosts('thin', '10.67.9', 2)
     hosts.limitMtu(1, 1280)
     await using swarm = await HostSwarm.formed(hosts, 2, { managers: 2 })
     const manager = swarm.node(0)
-    const everywhere = await ReachabilityCheck.create(swarm, hosts.names)
-    t.log(`pages of 20 kB after ${await everywhere.untilReached(60_000)} ms`)
+    const reachability = await ReachabilityCheck.create(swarm, hosts.names)
+    t.log(`pages of 20 kB after ${await reachability.untilReached(60_000)} ms`)
     const host = ['--host', `unix://${manager.socket}`]
-    const stdout = await until('the doctor to name the cause', async () => {
-      const said = await run(SKEIN, [...host, 'doctor', 'n2'])
-      return said.code === 0 && said.stdout.includes('large packets of the overlay') && said.stdout
+    const stdout = await until('doctor to report the cause', async () => {
+      const result = await run(SKEIN, [...host, 'doctor', 'n2'])
+      return (
+        result.code === 0 && result.stdout.includes('large packets of the overlay') && result.stdout
+      )
     })
     t.log(stdout)
     t.regex(stdout, /link: n2 is reachable at 10\.67\.9\.2, /)
@@ -78,7 +88,7 @@ needing('namespaces', 'nftables').serial(
 )
 
 needing('namespaces').serial(
-  'a node joins over a line of 1 kB/s, says how far it is, and stays',
+  'a node joins over a 1 kB/s link, reports its progress and stays connected',
   async (t) => {
     using hosts = new TestHosts('thin', '10.67.10', 2)
     await using swarm = new HostSwarm(hosts)
@@ -87,8 +97,8 @@ needing('namespaces').serial(
     await skeinOk(first, 'swarm', 'init')
     const token = await skeinOk(first, 'swarm', 'join-token', '--quiet', 'worker')
     hosts.limit(0.008)
-    const words = ['swarm', 'join', '--token', token, first.options.listenAddress]
-    const command = ['--host', `unix://${second.socket}`, ...words]
+    const args = ['swarm', 'join', '--token', token, first.options.listenAddress]
+    const command = ['--host', `unix://${second.socket}`, ...args]
     const { code, stderr } = await run(SKEIN, command, { timeoutMs: 200_000 })
     t.log(stderr, `${hosts.bytes(1, 'rx')} bytes`)
     t.is(code, 0)

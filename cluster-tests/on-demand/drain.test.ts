@@ -1,7 +1,8 @@
 /**
- * Replicas are replaced under load while a daemon stands still for moments, as on a host that
- * starves: its kernel goes on sending connections to replicas that are to stop, so these must live
- * until it has heard. Three hosts as network namespaces, and a client outside that asks all of them.
+ * Replaces replicas under load while one daemon is repeatedly frozen, as on a starved host. That
+ * host's kernel keeps sending connections to stopping replicas, so they must stay up until its
+ * daemon has caught up. It uses three simulated hosts and an external client that sends requests to
+ * all of them.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { needing } from '../../src/base/testing/needs.ts'
@@ -17,33 +18,33 @@ const PORT = 8079
 const HOSTS = 3
 const CLIENT = HOSTS
 const REPLICAS = 6
-/** Shorter than the life of a silent link, and four times what was once waited blindly. */
+/** Shorter than the timeout of a silent link, but too long for a brief fixed delay to cover. */
 const FROZEN_MS = 1_000
 const THAWED_MS = 700
-/** A quick machine replaces all replicas within one freeze. */
+/** A fast machine can replace all replicas within one freeze. */
 const FREEZES_MIN = 3
 
-/** Refuses new connections from its stop signal on, and ends those that it has. */
+/** A server that refuses new connections after its stop signal and finishes the open ones. */
 const GRACEFUL = `mkdir /tmp/w; hostname > /tmp/w/index.html; httpd -f -p 80 -h /tmp/w & h=$!; trap 'kill $h; sleep 1; exit 0' TERM; wait`
 
 const kernelTest = needing('namespaces', 'nftables').serial
 
-/** Lets a daemon stand still again and again until `over`, and notes how long each time. */
-async function freezeAgainAndAgain(daemon: Daemon, over: AbortSignal, freezesMs: number[]) {
-  while (!over.aborted) {
-    const beganMs = performance.now()
+/** Freezes a daemon repeatedly until `stop` aborts, recording the length of each freeze. */
+async function freezeRepeatedly(daemon: Daemon, stop: AbortSignal, freezesMs: number[]) {
+  while (!stop.aborted) {
+    const startedMs = performance.now()
     daemon.signal('SIGSTOP')
     try {
       await sleep(FROZEN_MS)
     } finally {
       daemon.signal('SIGCONT')
     }
-    freezesMs.push(performance.now() - beganMs)
+    freezesMs.push(performance.now() - startedMs)
     await sleep(THAWED_MS)
   }
 }
 
-/** Replaces all replicas, one after the other. */
+/** Forces a rolling update of all replicas. */
 async function replaceAll(swarm: HostSwarm): Promise<void> {
   const first = swarm.node(0)
   const before = new Set((await swarm.running(first)).map((task) => task.ID))
@@ -55,11 +56,11 @@ async function replaceAll(swarm: HostSwarm): Promise<void> {
   await until('new replicas', isDone, 120_000)
 }
 
-kernelTest('no request fails through a host that stands still while replicas stop', async (t) => {
+kernelTest('no request fails through a frozen host while replicas stop', async (t) => {
   using hosts = new TestHosts('skt-g', '172.31.86', HOSTS + 1)
   await using swarm = new HostSwarm(hosts, HOSTS)
   await swarm.start()
-  // The host that stands still has no vote: it is the balancer that must not matter.
+  // The frozen host is a worker, so the test exercises only its balancer and not Raft.
   await swarm.form(1)
   const [first, frozen] = [swarm.node(0), swarm.node(HOSTS - 1)]
   await swarm.loadImage(first)
@@ -71,7 +72,7 @@ kernelTest('no request fails through a host that stands still while replicas sto
   await swarm.untilRunning(first, REPLICAS, 60_000)
   const wrapper = TestHosts.inside(at(hosts.names, CLIENT))
   const options = { clients: 3, limitMs: 5_000, pauseMs: 5 }
-  await until('all hosts to answer', () => {
+  await until('all hosts to respond', () => {
     for (const host of hosts.addresses.slice(0, HOSTS)) {
       hosts.run(CLIENT, 'curl', '-sf', '-m', '3', '-o', '/dev/null', `http://${host}:${PORT}/`)
     }
@@ -81,20 +82,20 @@ kernelTest('no request fails through a host that stands still while replicas sto
     return startLoad({ wrapper, host, port: PORT, options })
   })
   await Promise.all(loads.map(({ started }) => started))
-  const over = new AbortController()
+  const stop = new AbortController()
   const freezesMs: number[] = []
-  const freezing = freezeAgainAndAgain(frozen, over.signal, freezesMs)
+  const freezing = freezeRepeatedly(frozen, stop.signal, freezesMs)
   try {
     while (freezesMs.length < FREEZES_MIN) await replaceAll(swarm)
   } finally {
-    over.abort()
+    stop.abort()
   }
   await freezing
   await sleep(500)
   const reports = await Promise.all(loads.map((load) => load.stop()))
   const info = (await api(first.socket, 'GET', '/info')) as { readonly DriverStatus: unknown }
   t.log(JSON.stringify(info.DriverStatus))
-  t.log(`stood still ${freezesMs.length} times, ${Math.round(Math.max(...freezesMs))} ms at most`)
+  t.log(`frozen ${freezesMs.length} times, for at most ${Math.round(Math.max(...freezesMs))} ms`)
   for (const [host, { requests, failures }] of reports.entries()) {
     t.log(`host ${host + 1}: ${requests} requests, ${failures.length} failed`)
     t.true(requests > 100)

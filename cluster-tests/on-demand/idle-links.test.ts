@@ -1,7 +1,7 @@
 /**
- * How much an idle swarm says: bytes that a host sends and receives, headers included, as its kernel
- * counts them, and how often daemons wake up. On metered links next to nothing, and the nodes stay
- * ready all the same.
+ * Measures the cost of an idle swarm: the bytes that each host sends and receives (including
+ * headers, as counted by the kernel) and how often daemons wake up. On metered links the traffic
+ * must be minimal while the nodes stay ready.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { needing } from '../../src/base/testing/needs.ts'
@@ -9,30 +9,33 @@ import { skeinOk, until } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 import { countWakeups } from '../harness/wakeups.ts'
 
-/** Two beats on a metered link of three nodes. */
+/** Two heartbeat intervals on a metered link with three nodes. */
 const WINDOW_MS = 20_000
-/** Of both directions together; half of what a follower of release 0.1.0 takes. */
+/** Limit for both directions combined. It is half of what a follower uses in release 0.1.0. */
 const FAST_BYTES_PER_S = 2_500
-/** Of a daemon's main thread: a few for all links together, and what else it does. */
+/** Limit for a daemon's main thread: a few wake-ups for all links together, plus its other work. */
 const WAKES_PER_S = 15
-/** About 100 are usual; a window may hold a beat more than its share. */
+/** About 100 is typical, but a window may contain one extra heartbeat. */
 const METERED_BYTES_PER_S = 200
 
 needing('namespaces').serial(
-  'an idle swarm says little, and next to nothing where it costs',
+  'an idle swarm sends little traffic, and almost none on metered links',
   async (t) => {
     using hosts = new TestHosts('skt-i', '172.31.88', 3)
     await using swarm = await HostSwarm.formed(hosts, 3)
     const first = swarm.node(0)
-    /** Bytes and wake-ups of each host so far. */
+    /** Returns each host's bytes and wake-ups so far. */
     const total = (): readonly (readonly number[])[] =>
       swarm.daemons.map(({ pid }, index) => {
         return [hosts.bytes(index, 'tx') + hosts.bytes(index, 'rx'), countWakeups(pid)]
       })
-    /** Waits for a window in which no host exceeds the limits: what was changed has settled then. */
+    /**
+     * Waits for a window in which no host exceeds the limits, which means that any change has
+     * settled.
+     */
     const untilQuiet = (bytesPerS: number): Promise<boolean> =>
       until(
-        `every host to take less than ${bytesPerS} bytes, and wake up ${WAKES_PER_S} times, a second`,
+        `every host to stay below ${bytesPerS} bytes and ${WAKES_PER_S} wake-ups per second`,
         async () => {
           const before = total()
           await sleep(WINDOW_MS)

@@ -1,4 +1,4 @@
-/** Images over thin links that break: real daemons, each with a network of its own. */
+/** Transfers images over slow, unreliable links between real daemons on simulated hosts. */
 import { randomBytes } from 'node:crypto'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -13,47 +13,50 @@ const MEGABITS = 10
 
 const onHosts = needing('namespaces', 'nftables')
 
-onHosts.serial('an image comes over links that break, and its update takes a part', async (t) => {
-  using hosts = new TestHosts('ilink', '10.67.1', 3)
-  await using swarm = await HostSwarm.formed(hosts, 3, { managers: 1 })
-  hosts.limit(MEGABITS)
-  const content = randomBytes(CONTENT_BYTES)
-  const load = async (tag: string): Promise<void> => {
-    const output = join(swarm.directory, 'image.tar')
-    await makeDemoImage({ output, tag, content })
-    await skeinOk(swarm.node(0), 'image', 'load', '--input', output)
-  }
-  await load('app:1')
-  const before = hosts.bytes(1, 'rx')
-  const service = ['service', 'create', '--detach', '--mode', 'global', '--name', 'app']
-  await skeinOk(swarm.node(0), ...service, 'app:1')
-  for (let cut = 0; cut < 3; cut++) {
-    await sleep(2_000)
-    hosts.setLink(1, 'down')
-    await sleep(1_000)
-    hosts.setLink(1, 'up')
-  }
-  await swarm.untilRunning(swarm.node(0), 3, 90_000)
-  const whole = hosts.bytes(1, 'rx') - before
-  t.log({ whole, of: CONTENT_BYTES })
-  t.true(whole < 1.6 * CONTENT_BYTES, `${whole} bytes`)
+onHosts.serial(
+  'an image transfer survives link failures, and an update transfers only the changes',
+  async (t) => {
+    using hosts = new TestHosts('ilink', '10.67.1', 3)
+    await using swarm = await HostSwarm.formed(hosts, 3, { managers: 1 })
+    hosts.limit(MEGABITS)
+    const content = randomBytes(CONTENT_BYTES)
+    const load = async (tag: string): Promise<void> => {
+      const output = join(swarm.directory, 'image.tar')
+      await makeDemoImage({ output, tag, content })
+      await skeinOk(swarm.node(0), 'image', 'load', '--input', output)
+    }
+    await load('app:1')
+    const before = hosts.bytes(1, 'rx')
+    const service = ['service', 'create', '--detach', '--mode', 'global', '--name', 'app']
+    await skeinOk(swarm.node(0), ...service, 'app:1')
+    for (let cut = 0; cut < 3; cut++) {
+      await sleep(2_000)
+      hosts.setLink(1, 'down')
+      await sleep(1_000)
+      hosts.setLink(1, 'up')
+    }
+    await swarm.untilRunning(swarm.node(0), 3, 90_000)
+    const whole = hosts.bytes(1, 'rx') - before
+    t.log({ whole, of: CONTENT_BYTES })
+    t.true(whole < 1.6 * CONTENT_BYTES, `${whole} bytes`)
 
-  randomBytes(CHANGED_BYTES).copy(content, CONTENT_BYTES / 2)
-  await load('app:2')
-  const plan = await run(SKEIN, [
-    ...['--host', `unix://${swarm.node(0).socket}`, 'image', 'plan'],
-    ...['--constraint', 'node.hostname==n2', '--format', 'json', 'app:2'],
-  ])
-  t.is(plan.code, 0, plan.stderr)
-  const { Bytes, From } = JSON.parse(plan.stdout) as {
-    readonly Bytes: string
-    readonly From: string
-  }
-  t.regex(From, /^n[13]$/)
-  const between = hosts.bytes(1, 'rx')
-  await skeinOk(swarm.node(0), 'service', 'update', '--image', 'app:2', 'app')
-  const update = hosts.bytes(1, 'rx') - between
-  t.log({ planned: Number(Bytes), update })
-  t.true(update < 0.1 * CONTENT_BYTES, `${update} bytes`)
-  t.true(Number(Bytes) > CHANGED_BYTES && Number(Bytes) < 4 * CHANGED_BYTES, Bytes)
-})
+    randomBytes(CHANGED_BYTES).copy(content, CONTENT_BYTES / 2)
+    await load('app:2')
+    const plan = await run(SKEIN, [
+      ...['--host', `unix://${swarm.node(0).socket}`, 'image', 'plan'],
+      ...['--constraint', 'node.hostname==n2', '--format', 'json', 'app:2'],
+    ])
+    t.is(plan.code, 0, plan.stderr)
+    const { Bytes, From } = JSON.parse(plan.stdout) as {
+      readonly Bytes: string
+      readonly From: string
+    }
+    t.regex(From, /^n[13]$/)
+    const between = hosts.bytes(1, 'rx')
+    await skeinOk(swarm.node(0), 'service', 'update', '--image', 'app:2', 'app')
+    const update = hosts.bytes(1, 'rx') - between
+    t.log({ planned: Number(Bytes), update })
+    t.true(update < 0.1 * CONTENT_BYTES, `${update} bytes`)
+    t.true(Number(Bytes) > CHANGED_BYTES && Number(Bytes) < 4 * CHANGED_BYTES, Bytes)
+  },
+)

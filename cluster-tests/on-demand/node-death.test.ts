@@ -1,10 +1,10 @@
 /**
- * The end of a host under load, on the kernel's data plane: three hosts as network namespaces, and
- * clients outside that ask the two that stay, all the time until the lost replica has a successor.
- * Two kinds of client: one gives up after three seconds, as many do, one after eight.
+ * Kills a host under load on the kernel data plane. There are three simulated hosts, and external
+ * clients send requests to the two survivors until the lost replica has been replaced. One kind of
+ * client times out after three seconds, as many real ones do, and the other after eight.
  *
- * What happens when is logged in milliseconds after the cable was pulled; of what failed the
- * beginning, the length, and where the asked host's kernel had sent it.
+ * The test logs a timeline in milliseconds since the link was cut. For each failed request it logs
+ * the start time, the duration, and where the host's kernel sent it.
  */
 import type { ExecutionContext } from 'ava'
 import { needing } from '../../src/base/testing/needs.ts'
@@ -31,37 +31,37 @@ import { nodeIdOf } from '../harness/web.ts'
 const PORT = 8079
 const CLIENT = 3
 const DEAD = 2
-const ASKED = [0, 1]
+const TARGETS = [0, 1]
 const REPLICAS = 3
-/** A connection that is begun later than this finds a living replica. */
-const TAKEN_MAX_MS = 2_000
+/** A connection that starts later than this after the failure must reach a live replica. */
+const FAILOVER_MS_MAX = 2_000
 const IMPATIENT = { name: 'impatient', limitMs: 3_000 } as const
-/** The first packet is repeated after 1, 3 and 7 s, by newer kernels each second. */
+/** The SYN is retransmitted after 1, 3 and 7 s, or every second on newer kernels. */
 const PATIENT = { name: 'patient', limitMs: 8_000 } as const
-const PATIENCES = [IMPATIENT, PATIENT]
+const CLIENT_KINDS = [IMPATIENT, PATIENT]
 const CLIENTS = 3
 const PAUSE_MS = 40
-/** How long there is load when the successor runs. */
+/** Duration of the load after the replacement task has started. */
 const AFTERWARDS_MS = 4_000
-const LOOK_INTERVAL_MS = 500
-/** A busy machine delivers packets for so long that were under way when the cable was pulled. */
-const UNDER_WAY_MS = 100
+const POLL_INTERVAL_MS = 500
+/** On a busy machine, packets in flight can still arrive this long after the link is cut. */
+const IN_FLIGHT_MS = 100
 
 const kernelTest = needing('namespaces', 'nftables').serial
 
-/** Clients of one kind that ask one host. */
-interface Asking {
+/** A group of clients of one kind that send requests to one host. */
+interface ClientGroup {
   readonly host: number
-  readonly patience: (typeof PATIENCES)[number]
+  readonly patience: (typeof CLIENT_KINDS)[number]
   readonly load: LoadProcess
 }
 
 interface Report extends LoadReport {
   readonly host: number
-  readonly patience: (typeof PATIENCES)[number]
+  readonly patience: (typeof CLIENT_KINDS)[number]
 }
 
-kernelTest('a host that dies takes new connections for two seconds at most', async (t) => {
+kernelTest('a dead host receives new connections for at most two seconds', async (t) => {
   using hosts = new TestHosts('skt-k', '172.31.79', CLIENT + 1)
   await using swarm = await HostSwarm.formed(hosts, CLIENT)
   const first = swarm.node(0)
@@ -73,34 +73,36 @@ kernelTest('a host that dies takes new connections for two seconds at most', asy
   const before = await swarm.untilRunning(first, REPLICAS, 60_000)
   const deadId = await nodeIdOf(swarm.node(DEAD))
   t.is(before.filter((task) => task.NodeID === deadId).length, 1)
-  await untilAllAnswer(hosts)
+  await untilAllRespond(hosts)
 
   const clients = startClients(hosts)
   await Promise.all(clients.map(({ load }) => load.started))
   await pause(1_000)
   hosts.setLink(DEAD, 'down')
   const deathMs = nowMs()
-  const story = new Story(deathMs)
-  const fates = new Fates(hosts)
-  await untilReplaced(swarm, { deadId, before, story })
+  const timeline = new Timeline(deathMs)
+  const tracker = new ConnectionTracker(hosts)
+  await untilReplaced(swarm, { deadId, before, timeline })
   await pause(AFTERWARDS_MS)
-  await fates.stop()
+  await tracker.stop()
   const reports = await Promise.all(
     clients.map(async ({ host, patience, load }) => ({ host, patience, ...(await load.stop()) })),
   )
-  for (const index of ASKED) story.addReachability(swarm.node(index), deadId)
-  for (const line of story.lines()) t.log(line)
-  for (const report of reports) tell(t, { report, deathMs, fates })
+  for (const index of TARGETS) timeline.addReachability(swarm.node(index), deadId)
+  for (const line of timeline.lines()) t.log(line)
+  for (const report of reports) logReport(t, { report, deathMs, tracker })
   const texts = (failures: readonly LoadRequest[]): string[] =>
     failures.map((failure) => describeFailure(failure, deathMs))
   const failures = reports.flatMap((report) => report.failures)
-  t.deepEqual(texts(failures.filter(({ startedMs }) => startedMs - deathMs > TAKEN_MAX_MS)), [])
-  // What the lost replica had accepted and not answered ends with it.
+  t.deepEqual(texts(failures.filter(({ startedMs }) => startedMs - deathMs > FAILOVER_MS_MAX)), [])
+  // Requests that the lost replica had accepted but not answered are lost with it.
   const wasOpen = ({ startedMs, connectedAfterMs }: LoadRequest): boolean =>
-    connectedAfterMs !== undefined && startedMs < deathMs + UNDER_WAY_MS
+    connectedAfterMs !== undefined && startedMs < deathMs + IN_FLIGHT_MS
   const patient = reports.filter(({ patience }) => patience === PATIENT)
-  const unmoved = patient.flatMap((report) => report.failures.filter((one) => !wasOpen(one)))
-  t.deepEqual(texts(unmoved), [], 'who waits for an answer finds another replica')
+  const unmoved = patient.flatMap((report) =>
+    report.failures.filter((failure) => !wasOpen(failure)),
+  )
+  t.deepEqual(texts(unmoved), [], 'clients that wait long enough must reach another replica')
   for (const { requests } of reports) t.true(requests > 100)
   hosts.setLink(DEAD, 'up')
   await swarm.untilReady(first, CLIENT)
@@ -112,10 +114,10 @@ function pause(ms: number): Promise<void> {
   })
 }
 
-function startClients(hosts: TestHosts): Asking[] {
+function startClients(hosts: TestHosts): ClientGroup[] {
   const wrapper = TestHosts.inside(at(hosts.names, CLIENT))
-  return ASKED.flatMap((host) =>
-    PATIENCES.map((patience) => {
+  return TARGETS.flatMap((host) =>
+    CLIENT_KINDS.map((patience) => {
       const options = { clients: CLIENTS, limitMs: patience.limitMs, pauseMs: PAUSE_MS }
       const load = startLoad({ wrapper, host: at(hosts.addresses, host), port: PORT, options })
       return { host, patience, load }
@@ -123,10 +125,10 @@ function startClients(hosts: TestHosts): Asking[] {
   )
 }
 
-/** Resolves when every replica answers through every host that is asked. */
-async function untilAllAnswer(hosts: TestHosts): Promise<void> {
-  await until('all replicas to answer through every host', () => {
-    const seen = ASKED.map((host) => {
+/** Waits until every replica responds through every target host. */
+async function untilAllRespond(hosts: TestHosts): Promise<void> {
+  await until('all replicas to respond through every host', () => {
+    const seen = TARGETS.map((host) => {
       const url = `http://${at(hosts.addresses, host)}:${PORT}/?[1-${4 * REPLICAS}]`
       const text = hosts.run(CLIENT, 'curl', '-s', '-m', '3', '-w', String.raw`\n`, url)
       return new Set(text.split('\n').filter((line) => line.trim() !== ''))
@@ -135,54 +137,58 @@ async function untilAllAnswer(hosts: TestHosts): Promise<void> {
   })
 }
 
-/** Waits for the successor of the lost replica, and notes what is seen on the way. */
+/** Waits for the lost replica's replacement and records the events along the way. */
 async function untilReplaced(
   swarm: HostSwarm,
-  about: { readonly deadId: string; readonly before: readonly TaskJson[]; readonly story: Story },
+  options: {
+    readonly deadId: string
+    readonly before: readonly TaskJson[]
+    readonly timeline: Timeline
+  },
 ): Promise<void> {
-  const { deadId, before, story } = about
+  const { deadId, before, timeline } = options
   const old = new Set(before.map((task) => task.ID))
-  await until('the host to count as down', async () => {
+  await until('the host to be marked down', async () => {
     const nodes = await swarm.nodes(swarm.node(0))
     return nodes.find((node) => node.ID === deadId)?.Status.State === 'down'
   })
-  story.add(nowMs(), 'the host counts as down')
-  const successor = await until('a successor to run', async () => {
+  timeline.add(nowMs(), 'the host is marked down')
+  const successor = await until('a replacement task to run', async () => {
     const running = await swarm.running(swarm.node(0))
     return running.find((task) => !old.has(task.ID) && task.NodeID !== deadId)
   })
-  story.add(nowMs(), `a successor runs on node ${successor.NodeID}`)
+  timeline.add(nowMs(), `a replacement task is running on node ${successor.NodeID}`)
 }
 
-/** What happened when. */
-class Story {
-  readonly #beganMs: number
+/** Collects events and prints them relative to a start time. */
+class Timeline {
+  readonly #startedMs: number
   readonly #events: { readonly ms: number; readonly text: string }[] = []
 
-  constructor(beganMs: number) {
-    this.#beganMs = beganMs
+  constructor(startedMs: number) {
+    this.#startedMs = startedMs
   }
 
   add(ms: number, text: string): void {
     this.#events.push({ ms, text })
   }
 
-  /** What the daemon wrote in its log of its links to a node. */
+  /** Adds the reachability changes from a daemon's log. */
   addReachability(daemon: Daemon, nodeId: string): void {
     for (const line of daemon.log().split('\n')) {
       if (!line.includes('peer reachability changed')) continue
       const { time, peer, reachable, via } = JSON.parse(line) as ReachabilityLine
       const ms = new Date(time).getTime()
-      const way = via === undefined ? '' : `, through ${via}`
-      const what = peer === nodeId ? 'the host' : `node ${peer}`
-      const text = `${daemon.options.name}: ${what} is ${reachable ? '' : 'un'}reachable${way}`
-      if (ms >= this.#beganMs) this.add(ms, text)
+      const route = via === undefined ? '' : `, through ${via}`
+      const subject = peer === nodeId ? 'the host' : `node ${peer}`
+      const text = `${daemon.options.name}: ${subject} is ${reachable ? '' : 'un'}reachable${route}`
+      if (ms >= this.#startedMs) this.add(ms, text)
     }
   }
 
   lines(): string[] {
     const inOrder = this.#events.toSorted((a, b) => a.ms - b.ms)
-    return inOrder.map(({ ms, text }) => `${Math.round(ms - this.#beganMs)} ms: ${text}`)
+    return inOrder.map(({ ms, text }) => `${Math.round(ms - this.#startedMs)} ms: ${text}`)
   }
 }
 
@@ -193,68 +199,72 @@ interface ReachabilityLine {
   readonly via?: string
 }
 
-/** Logs what clients went through. */
-function tell(
+/** Logs the results of one group of clients. */
+function logReport(
   t: ExecutionContext,
-  about: { readonly report: Report; readonly deathMs: number; readonly fates: Fates },
+  options: {
+    readonly report: Report
+    readonly deathMs: number
+    readonly tracker: ConnectionTracker
+  },
 ): void {
-  const { report, deathMs, fates } = about
+  const { report, deathMs, tracker } = options
   const { host, patience, requests, failures, slowest, answers } = report
   const slowestMs = Math.round(slowest?.durationMs ?? 0)
   const slowestAt = Math.round((slowest?.startedMs ?? 0) - deathMs)
   const counts = `${requests} requests, ${failures.length} failed`
   t.log(
-    `host ${host + 1}, ${patience.name}: ${counts}, longest ${slowestMs} ms, begun at ${slowestAt} ms`,
+    `host ${host + 1}, ${patience.name}: ${counts}, longest ${slowestMs} ms, started at ${slowestAt} ms`,
   )
   for (const { answer, count, firstMs, lastMs } of answers) {
     const [from, to] = [firstMs - deathMs, lastMs - deathMs].map((ms) => Math.round(ms))
     t.log(`  ${count} × ${answer}, from ${from} to ${to} ms`)
   }
   for (const failure of failures) {
-    t.log(`  ${describeFailure(failure, deathMs)}; ${fates.of(host, failure)}`)
+    t.log(`  ${describeFailure(failure, deathMs)}; ${tracker.describe(host, failure)}`)
   }
 }
 
-/** Where the kernels of the hosts that are asked sent connections, looked at every so often. */
-class Fates {
+/** Polls the target hosts' conntrack tables to record where each connection was sent. */
+class ConnectionTracker {
   readonly #seen = new Map<string, string>()
-  readonly #looking: Promise<void>
+  readonly #polling: Promise<void>
   #isStopped = false
 
   constructor(hosts: TestHosts) {
-    this.#looking = this.#look(ASKED.map((host) => [host, at(hosts.names, host)] as const))
+    this.#polling = this.#poll(TARGETS.map((host) => [host, at(hosts.names, host)] as const))
   }
 
-  /** Of a request to a host. */
-  of(host: number, { port }: LoadRequest): string {
+  /** Describes where a request to a host was sent. */
+  describe(host: number, { port }: LoadRequest): string {
     return this.#seen.get(`${host} ${port}`) ?? 'never seen in the kernel'
   }
 
   async stop(): Promise<void> {
     this.#isStopped = true
-    await this.#looking
+    await this.#polling
   }
 
-  async #look(hosts: readonly (readonly [number, string])[]): Promise<void> {
+  async #poll(hosts: readonly (readonly [number, string])[]): Promise<void> {
     const load = loadNative()
     if (load.type === 'absent') throw new Error(load.reason)
     while (!this.#isStopped) {
       for (const [host, name] of hosts) {
-        const place = { protocol: 'netfilter', netns: `/run/netns/${name}` } as const
-        await using socket = await NetlinkSocket.open(load.native, place)
+        const target = { protocol: 'netfilter', netns: `/run/netns/${name}` } as const
+        await using socket = await NetlinkSocket.open(load.native, target)
         const messages = await socket.dump(dumpConnections({ family: 'ipv4' }))
-        for (const message of messages) this.#note(host, decodeConnection(message))
+        for (const message of messages) this.#record(host, decodeConnection(message))
       }
-      await pause(LOOK_INTERVAL_MS)
+      await pause(POLL_INTERVAL_MS)
     }
   }
 
-  #note(host: number, { original, reply, status }: Connection): void {
+  #record(host: number, { original, reply, status }: Connection): void {
     if (original.destinationPort !== PORT) return
-    const way = `sent to ${reply.source}${isAnswered({ status }) ? ', which answered' : ''}`
+    const route = `sent to ${reply.source}${isAnswered({ status }) ? ', which answered' : ''}`
     const key = `${host} ${original.sourcePort}`
     const before = this.#seen.get(key)
-    if (before === undefined) this.#seen.set(key, way)
-    else if (!before.endsWith(way)) this.#seen.set(key, `${before}, then ${way}`)
+    if (before === undefined) this.#seen.set(key, route)
+    else if (!before.endsWith(route)) this.#seen.set(key, `${before}, then ${route}`)
   }
 }

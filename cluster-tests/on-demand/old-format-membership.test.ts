@@ -1,4 +1,4 @@
-/** Forced recovery and revocation in swarms that nodes of earlier releases keep in an old format. */
+/** Tests forced recovery and revocation in swarms that older nodes keep on an old format. */
 import { testUnless } from '../../src/base/testing/needs.ts'
 import { skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { earlierRelease } from '../harness/releases.ts'
@@ -8,7 +8,7 @@ for (const release of ['0.1.0', '0.2.0'] as const) {
   const found = earlierRelease(release)
   const oldTest = testUnless('need' in found ? found : undefined).serial
 
-  oldTest(`nodes of ${release} that are ahead adopt a forced cluster`, async (t) => {
+  oldTest(`${release} nodes with longer logs adopt a forced new cluster`, async (t) => {
     if ('need' in found) return
     const old = { program: found }
     await using swarm = new TestSwarm(4, 151, [old, {}, old, {}])
@@ -49,26 +49,32 @@ for (const release of ['0.1.0', '0.2.0'] as const) {
     await skeinOk(survivor, 'node', 'promote', 'n1')
     await first.kill('SIGKILL')
     await first.start()
-    await until('the old node to manage the new history', async () => {
+    await until('the old node to be a manager of the new cluster', async () => {
       return (await skein(first, 'service', 'ls')).stdout.includes('later')
     })
   })
 
-  oldTest(`a leader of ${release} is revoked`, async (t) => {
+  oldTest(`a leader running ${release} can be revoked`, async (t) => {
     if ('need' in found) return
     const old = { program: found }
     await using swarm = new TestSwarm(4, 151, [old, {}, old, old])
     await swarm.start()
     await swarm.form(3)
-    const [own, third] = [swarm.node(1), swarm.node(2)]
-    const token = (): Promise<string> => skeinOk(own, 'swarm', 'join-token', '-q', 'manager')
+    const [current, third] = [swarm.node(1), swarm.node(2)]
+    const token = (): Promise<string> => skeinOk(current, 'swarm', 'join-token', '-q', 'manager')
     const before = await token()
     await third.kill('SIGKILL')
-    t.regex((await skein(own, 'node', 'revoke', 'n1')).stderr, /managers are down: n3\..*--force/)
-    const said = await skeinOk(own, 'node', 'revoke', '--force', 'n1')
-    t.regex(said, release === '0.1.0' ? /the node still has the root key/ : /Replaced the root key/)
+    t.regex(
+      (await skein(current, 'node', 'revoke', 'n1')).stderr,
+      /managers are down: n3\..*--force/,
+    )
+    const output = await skeinOk(current, 'node', 'revoke', '--force', 'n1')
+    t.regex(
+      output,
+      release === '0.1.0' ? /the node still has the root key/ : /Replaced the root key/,
+    )
     t.not(await token(), before)
-    await skeinOk(own, 'node', 'update', '--label-add', 'seen=alone', 'n2')
+    await skeinOk(current, 'node', 'update', '--label-add', 'seen=alone', 'n2')
     await third.start()
     await until('the third manager to catch up', async () => {
       return (await skein(third, 'node', 'inspect', 'n2')).stdout.includes('"seen": "alone"')

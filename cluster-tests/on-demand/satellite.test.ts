@@ -1,6 +1,6 @@
 /**
- * Three managers at sites that only a satellite joins: 600 ms there and back, one packet in twenty
- * lost. They keep their leader, and every write succeeds, whichever site it is made at.
+ * Three managers connected only by satellite, with a 600 ms round trip and 5 % packet loss. They
+ * must keep their leader, and every write must succeed at every site.
  */
 import { needing } from '../../src/base/testing/needs.ts'
 import { skein } from '../../scripts/daemon-process.ts'
@@ -11,13 +11,13 @@ import { SlowNetwork } from '../harness/slow-network.ts'
 const DELAY_MS = 300
 const ROUNDS = 10
 
-/** How often a daemon has become the leader. */
+/** Counts how often a daemon has become the leader. */
 function elections(daemon: Daemon): number {
   return daemon.log().match(/"role":"leader"[^\n]*"raft role changed"/g)?.length ?? 0
 }
 
 needing('namespaces').serial(
-  'three sites by satellite keep their leader and take every write',
+  'three sites on satellite links keep their leader and accept every write',
   async (t) => {
     using hosts = new TestHosts('skt-s', '172.31.86', 3)
     using network = await SlowNetwork.create(hosts, { delayMs: DELAY_MS, loss: 0 })
@@ -38,7 +38,7 @@ needing('namespaces').serial(
       await Promise.all(swarm.daemons.map(write))
     }
     t.deepEqual(refused, [])
-    t.deepEqual(swarm.daemons.map(elections), before, 'nobody else was elected')
+    t.deepEqual(swarm.daemons.map(elections), before, 'there must be no new election')
     t.is(await swarm.leader(), leader)
   },
 )

@@ -1,7 +1,7 @@
 /**
- * Twelve stacks (`../testdata/stacks/`), which together use what public stack files do: deployed, scaled, updated and
- * removed by the docker CLI. Each service looks for itself whether it got what its file promises, and
- * serves only then, so a stack that runs is right.
+ * Deploys, scales, updates and removes twelve stacks (`../testdata/stacks/`) with the docker CLI.
+ * Together they cover the features that public stack files use. Each service checks its own
+ * configuration and serves only if it is correct, so a running stack is a correct one.
  */
 import { mkdirSync, readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -13,10 +13,12 @@ import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 import { nodeIdOf } from '../harness/web.ts'
 
 const FILES = join(import.meta.dirname, '../testdata/stacks')
-/** Of all services together, on a machine that does nothing else. */
-const PATIENCE_MS = 120_000
+/** Timeout for all services together on an idle machine. */
+const TIMEOUT_MS = 120_000
 
-/** Each stack, and what it is scaled to; its files are its name and those behind it. */
+/**
+ * Each stack's scale argument and optional override file. The main file is named after the stack.
+ */
 const STACKS: Readonly<Record<string, { readonly scaled: string; readonly more?: string }>> = {
   agent: { scaled: 'page=2' },
   blog: { scaled: 'site=3' },
@@ -43,37 +45,37 @@ interface ServiceJson {
   readonly ServiceStatus: { readonly RunningTasks: number; readonly DesiredTasks: number }
 }
 
-interface TaskOfService {
+interface ServiceTask {
   readonly ServiceID: string
   readonly DesiredState: string
   readonly Spec: ServiceJson['Spec']['TaskTemplate']
 }
 
-/** Somebody with a docker CLI, in the folder of the stacks. */
+/** Runs the docker CLI as a user who deploys these stacks. */
 class User {
   readonly #daemon: Daemon
-  readonly #place: string
+  readonly #directory: string
 
-  constructor(daemon: Daemon, place: string) {
+  constructor(daemon: Daemon, directory: string) {
     this.#daemon = daemon
-    this.#place = place
+    this.#directory = directory
   }
 
-  async docker(t: ExecutionContext, ...words: readonly string[]): Promise<string> {
-    const { code, stdout, stderr } = await this.#run(words, {})
-    t.is(code, 0, `docker ${words.join(' ')}\n${stdout}${stderr}`)
+  async docker(t: ExecutionContext, ...args: readonly string[]): Promise<string> {
+    const { code, stdout, stderr } = await this.#run(args, {})
+    t.is(code, 0, `docker ${args.join(' ')}\n${stdout}${stderr}`)
     return stdout.trim()
   }
 
   async deploy(t: ExecutionContext, name: string, version: string): Promise<void> {
     const files = [`${name}.yml`, STACKS[name]?.more ?? []].flat()
-    const words = files.flatMap((file) => ['--compose-file', join(FILES, file)])
-    const values = { VERSION: version, PLACE: this.#place }
-    const { code, stderr } = await this.#run(['stack', 'deploy', ...words, name], values)
+    const args = files.flatMap((file) => ['--compose-file', join(FILES, file)])
+    const values = { VERSION: version, PLACE: this.#directory }
+    const { code, stderr } = await this.#run(['stack', 'deploy', ...args, name], values)
     t.is(code, 0, `docker stack deploy ${name}: ${stderr}`)
   }
 
-  /** Waits until all replicas of all stacks run, with this version where they have one. */
+  /** Waits until all replicas of all stacks are running, at this version if they have one. */
   async untilRunning(version: string): Promise<void> {
     const { socket } = this.#daemon
     try {
@@ -81,20 +83,20 @@ class User {
         `all stacks to run version ${version}`,
         async () => {
           const services = (await api(socket, 'GET', '/services?status=true')) as ServiceJson[]
-          const tasks = (await api(socket, 'GET', '/tasks')) as TaskOfService[]
-          const late = services.filter((service) => !isThere(service, tasks, version))
-          if (late.length === 0) return true
-          throw new Error(late.map(({ Spec }) => Spec.Name).join(', '))
+          const tasks = (await api(socket, 'GET', '/tasks')) as ServiceTask[]
+          const pending = services.filter((service) => !isConverged(service, tasks, version))
+          if (pending.length === 0) return true
+          throw new Error(pending.map(({ Spec }) => Spec.Name).join(', '))
         },
-        PATIENCE_MS,
+        TIMEOUT_MS,
       )
     } catch (error) {
-      throw new Error(await this.#account(), { cause: error })
+      throw new Error(await this.#describeFailures(), { cause: error })
     }
   }
 
-  /** What tasks say that do not run. */
-  async #account(): Promise<string> {
+  /** Lists the tasks that are not running, with their errors. */
+  async #describeFailures(): Promise<string> {
     const lists = await Promise.all(
       NAMES.map((name) => this.#run(['stack', 'ps', '--no-trunc', name], {})),
     )
@@ -102,12 +104,12 @@ class User {
     return lines.filter((line) => !/Running +Running|^ID /.test(line)).join('\n')
   }
 
-  #run(words: readonly string[], env: Readonly<Record<string, string>>): Promise<CommandResult> {
-    return run('docker', ['--host', `unix://${this.#daemon.socket}`, ...words], { env })
+  #run(args: readonly string[], env: Readonly<Record<string, string>>): Promise<CommandResult> {
+    return run('docker', ['--host', `unix://${this.#daemon.socket}`, ...args], { env })
   }
 }
 
-function isThere(service: ServiceJson, all: readonly TaskOfService[], version: string): boolean {
+function isConverged(service: ServiceJson, all: readonly ServiceTask[], version: string): boolean {
   const { RunningTasks, DesiredTasks } = service.ServiceStatus
   const tasks = all.filter(({ ServiceID, DesiredState }) => {
     return ServiceID === service.ID && DesiredState === 'running'
@@ -120,10 +122,10 @@ function isThere(service: ServiceJson, all: readonly TaskOfService[], version: s
   return isCurrent && !isUpdating && RunningTasks === DesiredTasks && DesiredTasks > 0
 }
 
-const lack = firstMissing('docker', 'namespaces', 'nftables')
+const missing = firstMissing('docker', 'namespaces', 'nftables')
 
-testUnless(lack).serial(
-  'docker runs twelve stacks from the first deployment to the removal',
+testUnless(missing).serial(
+  'the docker CLI manages twelve stacks from first deployment to removal',
   async (t) => {
     t.timeout(900_000)
     t.deepEqual(
@@ -133,12 +135,12 @@ testUnless(lack).serial(
     using hosts = new TestHosts('skt-k', '172.31.98', 2)
     await using swarm = await HostSwarm.formed(hosts, 2, { managers: 1 })
     const first = swarm.node(0)
-    const place = join(swarm.directory, 'place')
-    mkdirSync(place)
-    writeFileSync(join(place, 'marker'), '')
+    const directory = join(swarm.directory, 'place')
+    mkdirSync(directory)
+    writeFileSync(join(directory, 'marker'), '')
     const text = join(swarm.directory, 'text')
     writeFileSync(text, 'of all stacks')
-    const user = new User(first, place)
+    const user = new User(first, directory)
 
     await user.docker(t, 'node', 'update', '--label-add', 'disk=fast', await nodeIdOf(first))
     await user.docker(t, 'network', 'create', '--driver', 'overlay', 'front')
@@ -155,19 +157,19 @@ testUnless(lack).serial(
     for (const name of NAMES) await user.deploy(t, name, '2')
     await user.untilRunning('2')
 
-    // Its name is free at once, although tasks are stopping still.
+    // The stack's name is free immediately, even though its tasks are still stopping.
     await user.docker(t, 'stack', 'rm', 'blog')
     await user.deploy(t, 'blog', '2')
     await user.untilRunning('2')
 
     await user.docker(t, 'stack', 'rm', ...NAMES)
-    const left = async (kind: string): Promise<string[]> => {
+    const remaining = async (kind: string): Promise<string[]> => {
       const names = (await user.docker(t, kind, 'ls', '--format', '{{.Name}}')).split('\n')
       return names.filter((name) => NAMES.some((stack) => name.startsWith(`${stack}_`)))
     }
     for (const kind of ['service', 'secret', 'config', 'stack'])
-      t.deepEqual(await left(kind), [], kind)
-    await until('the networks to be gone', async () => (await left('network')).length === 0)
-    t.true((await left('volume')).includes('blog_data'))
+      t.deepEqual(await remaining(kind), [], kind)
+    await until('the networks to be gone', async () => (await remaining('network')).length === 0)
+    t.true((await remaining('volume')).includes('blog_data'))
   },
 )

@@ -48,7 +48,7 @@ const RESPONSES = [
 /** Fields whose contents depend on the host or on timing. Only their names are recorded. */
 const VARIABLE_FIELDS = /\.(?:Warnings|SecurityOptions|DriverStatus|Runtimes|Problems)$/
 
-/** Keys that are generated ids. */
+/** Matches keys that are generated IDs. */
 const ID = /^[\da-z]{25,}$/
 
 interface Target {
