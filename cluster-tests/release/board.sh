@@ -1,5 +1,6 @@
 #!/bin/sh
-# The first process of an emulated board: runs a service with the Skein that is installed there, and ends the board.
+# The init process of an emulated board. It runs a service with the installed Skein, then powers
+# off.
 export PATH=/usr/sbin:/usr/bin HOME=/root
 mount -t proc proc /proc
 mount -t sysfs sys /sys

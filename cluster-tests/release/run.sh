@@ -1,14 +1,14 @@
 #!/bin/bash
-# Boots Debian's arm64 kernel on an emulated board, with the files of minimal Debian and Skein's Debian package,
-# and runs a service there (`board.sh`).
+# Boots Debian's arm64 kernel on an emulated board with a minimal Debian and the Skein package, and
+# runs a service there (`board.sh`).
 set -euo pipefail
 
 if [ $# -ne 1 ] || [ "$1" = --help ]; then
   cat <<'TEXT'
 Usage: cluster-tests/release/run.sh PACKAGE
 
-Runs a service on an emulated arm64 board with PACKAGE, which `npm run executable -- --arch arm64 --debian` makes.
-Needs root on amd64 or arm64; takes two minutes of processor time, and the first time some more.
+Run a service on an emulated arm64 board. Build PACKAGE with `npm run executable -- --arch arm64 --debian`.
+Requires root on amd64 or arm64. Takes about two minutes of CPU time, and longer on the first run.
 TEXT
   [ "${1:-}" = --help ] && exit 0 || exit 2
 fi
@@ -24,7 +24,7 @@ if [ -n "$missing" ]; then
   DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends $missing >/dev/null
 fi
 
-# Debian's files stay here: a second run downloads nothing.
+# The Debian files are cached here, so a second run downloads nothing.
 place=${SKEIN_BOARD_PLACE:-/var/tmp/skein-board}
 mkdir -p "$place"
 exec 9>"$place/lock"
@@ -39,9 +39,10 @@ unpack() { # unpack PACKAGE FOLDER
 }
 
 if [ ! -d "$place/debian" ]; then
-  echo 'making the minimal Debian'
+  echo 'building the minimal Debian'
   system=ca-certificates,curl,crun,conmon,iproute2,nftables,busybox-static,kmod,linux-image-cloud-arm64
-  # Its first stage only: nothing of arm64 runs here, so packages are unpacked and not configured.
+  # Run only the first stage. arm64 programs cannot run here, so packages are unpacked but not
+  # configured.
   unshare --mount debootstrap --arch=arm64 --foreign --variant=minbase --include=$system bookworm "$work/debian" \
     >"$place/log" || { tail -5 "$place/log" >&2; exit 1; }
   for part in "$work"/debian/var/cache/apt/archives/*.deb; do unpack "$part" "$work/debian"; done
@@ -54,7 +55,7 @@ if [ ! -d "$place/debian" ]; then
 fi
 release=$(ls "$place/debian/usr/lib/modules")
 
-# The kernel reaches its disk with modules of the initial RAM disk.
+# The kernel needs modules from the initial RAM disk to access its disk.
 mkdir -p "$work"/ram/{bin,modules,root}
 cp "$place/debian/bin/busybox" "$work/ram/bin/"
 number=10

@@ -34,7 +34,7 @@ const MOUNTS = VOLUME_OPTIONS.map((Options, index) => ({
   VolumeOptions: { DriverConfig: { Name: 'local', Options } },
 }))
 
-/** Requests as a member of `skein-readers`, in one process; returns the status and body of each. */
+/** A client that requests several paths in one process and prints the status and body of each. */
 const CLIENT = `
 const [socketPath, ...paths] = process.argv.slice(1)
 const get = (path) => new Promise((done) => require('http').get({ socketPath, path }, done))
@@ -44,17 +44,17 @@ const read = async (path) => {
 }
 Promise.all(paths.map(read)).then((all) => console.log(JSON.stringify(all)))`
 
-type Answer = readonly [path: string, status: number, body: string]
+type Reply = readonly [path: string, status: number, body: string]
 
-async function getAs(who: 'reader' | 'root', daemon: Daemon, paths: string[]): Promise<Answer[]> {
+async function getAs(user: 'reader' | 'root', daemon: Daemon, paths: string[]): Promise<Reply[]> {
   const identity = [`--reuid=${READER_UID}`, `--regid=${READER_UID}`, `--groups=${READERS_GID}`]
   const client = [process.execPath, '-e', CLIENT, daemon.socket, ...paths]
-  const { stdout } = await run('setpriv', [...(who === 'reader' ? identity : []), ...client])
-  return JSON.parse(stdout) as Answer[]
+  const { stdout } = await run('setpriv', [...(user === 'reader' ? identity : []), ...client])
+  return JSON.parse(stdout) as Reply[]
 }
 
-function secretsIn(answers: readonly Answer[]): string[] {
-  const found = answers.flatMap(([path, , body]) => {
+function findSecrets(replies: readonly Reply[]): string[] {
+  const found = replies.flatMap(([path, , body]) => {
     return [...body.matchAll(SECRETS)].map(([secret]) => `${secret} in ${path.split('?')[0]}`)
   })
   return [...new Set(found)]
@@ -97,7 +97,7 @@ async function plantOnNode(daemon: Daemon, directory: string): Promise<void> {
   await skeinOk(daemon, 'swarm', 'update', '--autolock')
 }
 
-/** Every reader route, once for each object that it can be asked about. */
+/** Returns every read-only route, once for each object that it applies to. */
 async function readerPaths(swarm: TestSwarm, daemon: Daemon): Promise<string[]> {
   const tasks = await swarm.tasks(daemon)
   const exec = { Cmd: ['true'], Env: [`PASSWORD=${MARKER}exec`] }
@@ -123,7 +123,7 @@ async function readerPaths(swarm: TestSwarm, daemon: Daemon): Promise<string[]> 
   return READER_ROUTES.flatMap((pattern) => {
     if (!pattern.includes('{')) return [`${pattern}?${query}`]
     const objects = names[pattern.split('/')[1] ?? '']
-    if (objects === undefined) throw new Error(`${pattern}: add an object to ask about`)
+    if (objects === undefined) throw new Error(`${pattern}: add an object to request`)
     return objects.map((name) => `${pattern.replace(/\{.*\}/, name)}?${query}`)
   })
 }
@@ -145,20 +145,20 @@ rootTest('no route shows a secret to a read-only user', async (t) => {
   await plantOnNode(daemon, directory)
   await plantInServices(swarm, daemon)
 
-  const top = (words: string): string => `/containers/web.1/top?ps_args=${encodeURI(words)}`
+  const top = (psArgs: string): string => `/containers/web.1/top?ps_args=${encodeURI(psArgs)}`
   const revealing = ['axeww', 'e -A', '-ef -o pid,args', '-exww'].map(top)
   const paths = [...(await readerPaths(swarm, daemon)), ...revealing, top('aux')]
-  const seenByRoot = secretsIn(await getAs('root', daemon, paths)).join('\n')
+  const seenByRoot = findSecrets(await getAs('root', daemon, paths)).join('\n')
   const planted = 'plain comma space upper percent ceph url health previous current local image'
   for (const name of planted.split(' ')) t.regex(seenByRoot, new RegExp(`${MARKER}${name} in`))
   t.regex(seenByRoot, /current in \/containers\/web\.1\/top/)
 
-  const answers = await getAs('reader', daemon, paths)
-  t.deepEqual(secretsIn(answers), [])
-  const refused = answers.filter(([, status]) => status === 403).map(([path]) => path)
+  const replies = await getAs('reader', daemon, paths)
+  t.deepEqual(findSecrets(replies), [])
+  const refused = replies.filter(([, status]) => status === 403).map(([path]) => path)
   t.deepEqual(refused, revealing)
-  t.false(answers.some(([, , body]) => body.includes(btoa(`${MARKER}secret`))))
-  // Errors of tasks are stored in clear text on every node.
+  t.false(replies.some(([, , body]) => body.includes(btoa(`${MARKER}secret`))))
+  // Task errors are stored in plaintext on every node.
   const errors = (await swarm.tasks(daemon)).map(({ Status }) => Status.Err).join('\n')
   t.notRegex(errors, new RegExp(`${MARKER}(?:template|url)`))
 })

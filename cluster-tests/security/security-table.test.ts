@@ -1,4 +1,7 @@
-/** Tries each cell of the table in docs/reference/security.md, by commands and by reading disks. */
+/**
+ * Verifies each cell of the table in docs/reference/security.md by running commands and reading
+ * disks.
+ */
 import { execFile } from 'node:child_process'
 import { chmodSync, existsSync, readFileSync, readdirSync } from 'node:fs'
 import { join } from 'node:path'
@@ -12,17 +15,17 @@ import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
 const LABEL = 'label-of-a-service'
 const PASSWORD = 'correct-horse-battery-staple'
-/** Where the first node is a registry. */
+/** The first node's registry address. */
 const REGISTRY = '127.96.0.1:5000'
 const NOBODY = ['--reuid', '65534', '--regid', '65534', '--clear-groups']
 
-/** What somebody can do; each of these tries it. */
+/** A party in the table. Each method attempts an action and returns whether it succeeded. */
 interface Actor {
-  /** Finds a text by a command or on a disk. */
+  /** Searches for text through the CLI or on disk. */
   reads(text: string): Promise<boolean>
   joinTokens(): Promise<boolean>
   changesServices(): Promise<boolean>
-  /** Loads another image under a name that the swarm uses. */
+  /** Loads a different image under a name that the swarm uses. */
   namesImages(): Promise<boolean>
   promotes(): Promise<boolean>
 }
@@ -36,7 +39,7 @@ const ROWS: readonly (readonly [string, (actor: Actor) => Promise<boolean>])[] =
   ['Promote a node to manager', (actor) => actor.promotes()],
 ]
 
-/** Whoever has a node, with its client and its disk. */
+/** Someone who controls a node, including its CLI and its disk. */
 class NodeActor implements Actor {
   readonly #daemon: Daemon
   readonly #swarm: TestSwarm
@@ -68,21 +71,21 @@ class NodeActor implements Actor {
     const manager = this.#swarm.node(0)
     const create = ['service', 'create', '--detach', '--replicas', '0', '--name', 'probe', IMAGE]
     await skeinOk(manager, ...create)
-    const made = await skeinOk(manager, 'service', 'inspect', 'probe')
+    const inspected = await skeinOk(manager, 'service', 'inspect', 'probe')
     await skeinOk(manager, 'service', 'rm', 'probe')
-    return made.includes(digest)
+    return inspected.includes(digest)
   }
 
   promotes(): Promise<boolean> {
     return this.#can('node', 'promote', 'n3')
   }
 
-  async #can(...words: readonly string[]): Promise<boolean> {
-    return (await skein(this.#daemon, ...words)).code === 0
+  async #can(...args: readonly string[]): Promise<boolean> {
+    return (await skein(this.#daemon, ...args)).code === 0
   }
 }
 
-/** A user of a manager's machine who may do nothing in particular. */
+/** An unprivileged user on a manager's machine. */
 class UserActor implements Actor {
   readonly #daemon: Daemon
 
@@ -93,38 +96,41 @@ class UserActor implements Actor {
   async reads(text: string): Promise<boolean> {
     const images = `http://${REGISTRY}/v2/hello/manifests/1`
     const token = ['--header', 'Authorization: Bearer local']
-    const answer =
-      (await this.#ask('GET', '/services')) +
+    const response =
+      (await this.#request('GET', '/services')) +
       (await asNobody('curl', '--silent', '--fail', ...token, images))
     const found = await asNobody('grep', '-rlsF', text, this.#daemon.dataDirectory)
-    return answer.includes(text) || /sha256/.test(answer) || found !== ''
+    return response.includes(text) || /sha256/.test(response) || found !== ''
   }
 
   async joinTokens(): Promise<boolean> {
-    return (await this.#ask('GET', '/swarm')).includes('SWMTKN')
+    return (await this.#request('GET', '/swarm')).includes('SWMTKN')
   }
 
   async changesServices(): Promise<boolean> {
-    await this.#ask('DELETE', '/services/secretive')
+    await this.#request('DELETE', '/services/secretive')
     return (await skein(this.#daemon, 'service', 'inspect', 'secretive')).code !== 0
   }
 
   async namesImages(): Promise<boolean> {
-    await this.#ask('DELETE', `/images/${IMAGE}`)
+    await this.#request('DELETE', `/images/${IMAGE}`)
     return !(await skeinOk(this.#daemon, 'image', 'ls')).includes('hello')
   }
 
   async promotes(): Promise<boolean> {
-    return (await this.#ask('POST', '/skein/nodes/n3/revoke')).includes('WasManager')
+    return (await this.#request('POST', '/skein/nodes/n3/revoke')).includes('WasManager')
   }
 
-  #ask(method: string, path: string): Promise<string> {
+  #request(method: string, path: string): Promise<string> {
     const { socket } = this.#daemon
     return asNobody('curl', '-s', '-X', method, '--unix-socket', socket, `http://skein${path}`)
   }
 }
 
-/** The program in a container: what it sees of its node's files, the API's socket among them. */
+/**
+ * A process in a container. The checks look at which of the node's files it can see, including the
+ * API socket.
+ */
 class ContainerActor implements Actor {
   readonly #root: string
   readonly #socket: string
@@ -135,9 +141,9 @@ class ContainerActor implements Actor {
   }
 
   reads(text: string): Promise<boolean> {
-    const own = readdirSync(this.#root).filter((name) => !['proc', 'sys', 'dev'].includes(name))
-    const places = own.map((name) => join(this.#root, name))
-    return Promise.resolve(places.some((place) => filesWith(text, place).length > 0))
+    const entries = readdirSync(this.#root).filter((name) => !['proc', 'sys', 'dev'].includes(name))
+    const paths = entries.map((name) => join(this.#root, name))
+    return Promise.resolve(paths.some((directory) => filesWith(text, directory).length > 0))
   }
 
   joinTokens = (): Promise<boolean> => this.#hasSocket()
@@ -146,22 +152,25 @@ class ContainerActor implements Actor {
   promotes = (): Promise<boolean> => this.#hasSocket()
 
   #hasSocket(): Promise<boolean> {
-    const places = [this.#socket, '/run/skein/skein.sock', '/var/run/docker.sock']
-    return Promise.resolve(places.some((path) => existsSync(join(this.#root, path))))
+    const paths = [this.#socket, '/run/skein/skein.sock', '/var/run/docker.sock']
+    return Promise.resolve(paths.some((path) => existsSync(join(this.#root, path))))
   }
 }
 
-/** What a command prints, whatever comes of it. */
-async function asNobody(...words: readonly string[]): Promise<string> {
+/** Runs a command as `nobody` and returns its output, even if it fails. */
+async function asNobody(...args: readonly string[]): Promise<string> {
   try {
-    return (await promisify(execFile)('setpriv', [...NOBODY, ...words])).stdout
+    return (await promisify(execFile)('setpriv', [...NOBODY, ...args])).stdout
   } catch (error) {
     return error instanceof Error && 'stdout' in error ? String(error.stdout) : ''
   }
 }
 
-/** The documented table: its columns, and each row's cells. */
-function documented(): { readonly columns: string[]; readonly rows: Map<string, string[]> } {
+/** Parses the documented table into its columns and the cells of each row. */
+function readDocumentedTable(): {
+  readonly columns: string[]
+  readonly rows: Map<string, string[]>
+} {
   const text = readFileSync(join(import.meta.dirname, '../../docs/reference/security.md'), 'utf8')
   const table = text.slice(text.indexOf('| Action | Non-member')).split('\n\n')[0] ?? ''
   const [head = [], _line, ...rows] = table.split('\n').map((line) => {
@@ -176,57 +185,60 @@ function documented(): { readonly columns: string[]; readonly rows: Map<string, 
   }
 }
 
-needing('root', 'namespaces').serial('who can read and change what is as documented', async (t) => {
-  await using swarm = new TestSwarm(6, 96, [{ env: { SKEIN_REGISTRY_LISTEN: REGISTRY } }])
-  const [first, second, worker, demoted, removed, stranger] = [0, 1, 2, 3, 4, 5].map((index) => {
-    return swarm.node(index)
-  }) as [Daemon, Daemon, Daemon, Daemon, Daemon, Daemon]
-  await swarm.start()
-  await skeinOk(first, 'swarm', 'init')
-  for (const node of [second, demoted]) await swarm.join(node, 'manager')
-  for (const node of [worker, removed]) await swarm.join(node, 'worker')
-  await swarm.loadImage()
-  const on = (name: string): string[] => ['--constraint', `node.hostname==${name}`]
-  const create = ['service', 'create', '--detach', '--name']
-  await skeinOk(first, ...create, 'own', ...on('n3'), '--env', 'A=1', IMAGE)
-  await skeinOk(first, 'node', 'demote', 'n4')
-  await skeinOk(first, 'node', 'rm', '--force', 'n5')
-  await until('the removed node to know', async () => {
-    return (await skeinOk(removed, 'info')).includes('Swarm: inactive')
-  })
-  const secret = ['--label', `note=${LABEL}`, '--env', `PASSWORD=${PASSWORD}`]
-  await skeinOk(first, ...create, 'secretive', ...on('n1'), ...secret, IMAGE)
-  await swarm.untilRunning(first, 2)
-  const [pid = 0] = swarm.containerPids([worker])
-  for (const place of [swarm.directory, first.dataDirectory]) chmodSync(place, 0o755)
-  await until('all members to have it', async () => {
-    return Promise.resolve(
-      [worker, demoted].every((node) => filesWith(LABEL, node.dataDirectory).length > 0),
-    )
-  })
+needing('root', 'namespaces').serial(
+  'read and write access matches the documented table',
+  async (t) => {
+    await using swarm = new TestSwarm(6, 96, [{ env: { SKEIN_REGISTRY_LISTEN: REGISTRY } }])
+    const [first, second, worker, demoted, removed, nonMember] = [0, 1, 2, 3, 4, 5].map((index) => {
+      return swarm.node(index)
+    }) as [Daemon, Daemon, Daemon, Daemon, Daemon, Daemon]
+    await swarm.start()
+    await skeinOk(first, 'swarm', 'init')
+    for (const node of [second, demoted]) await swarm.join(node, 'manager')
+    for (const node of [worker, removed]) await swarm.join(node, 'worker')
+    await swarm.loadImage()
+    const on = (name: string): string[] => ['--constraint', `node.hostname==${name}`]
+    const create = ['service', 'create', '--detach', '--name']
+    await skeinOk(first, ...create, 'own', ...on('n3'), '--env', 'A=1', IMAGE)
+    await skeinOk(first, 'node', 'demote', 'n4')
+    await skeinOk(first, 'node', 'rm', '--force', 'n5')
+    await until('the removed node to leave', async () => {
+      return (await skeinOk(removed, 'info')).includes('Swarm: inactive')
+    })
+    const secret = ['--label', `note=${LABEL}`, '--env', `PASSWORD=${PASSWORD}`]
+    await skeinOk(first, ...create, 'secretive', ...on('n1'), ...secret, IMAGE)
+    await swarm.untilRunning(first, 2)
+    const [pid = 0] = swarm.containerPids([worker])
+    for (const directory of [swarm.directory, first.dataDirectory]) chmodSync(directory, 0o755)
+    await until('all members to replicate the service', async () => {
+      return Promise.resolve(
+        [worker, demoted].every((node) => filesWith(LABEL, node.dataDirectory).length > 0),
+      )
+    })
 
-  const { columns, rows } = documented()
-  const actors = new Map<string, Actor>([
-    ['Non-member', new NodeActor(stranger, swarm)],
-    ['Removed node', new NodeActor(removed, swarm)],
-    ['Worker', new NodeActor(worker, swarm)],
-    ['Demoted manager', new NodeActor(demoted, swarm)],
-    ['Other local user', new UserActor(first)],
-    ['Container', new ContainerActor(pid, worker)],
-    // Last: it can change what the others are tried on.
-    ['Manager', new NodeActor(second, swarm)],
-  ])
-  t.deepEqual(
-    [...rows.keys()],
-    ROWS.map(([name]) => name),
-  )
-  for (const [who, actor] of actors) {
-    const expected = ROWS.map(([row]) => rows.get(row)?.[columns.indexOf(who)])
-    const found: string[] = []
-    for (const [, can] of ROWS) found.push((await can(actor)) ? 'yes' : 'no')
-    t.deepEqual(found, expected, who)
-  }
-  t.is(actors.size, columns.length)
-  const nodes = (await api(first.socket, 'GET', '/nodes')) as readonly object[]
-  t.is(nodes.length, 4)
-})
+    const { columns, rows } = readDocumentedTable()
+    const actors = new Map<string, Actor>([
+      ['Non-member', new NodeActor(nonMember, swarm)],
+      ['Removed node', new NodeActor(removed, swarm)],
+      ['Worker', new NodeActor(worker, swarm)],
+      ['Demoted manager', new NodeActor(demoted, swarm)],
+      ['Other local user', new UserActor(first)],
+      ['Container', new ContainerActor(pid, worker)],
+      // The manager goes last, because it changes the objects that the others are tested on.
+      ['Manager', new NodeActor(second, swarm)],
+    ])
+    t.deepEqual(
+      [...rows.keys()],
+      ROWS.map(([name]) => name),
+    )
+    for (const [column, actor] of actors) {
+      const expected = ROWS.map(([row]) => rows.get(row)?.[columns.indexOf(column)])
+      const found: string[] = []
+      for (const [, can] of ROWS) found.push((await can(actor)) ? 'yes' : 'no')
+      t.deepEqual(found, expected, column)
+    }
+    t.is(actors.size, columns.length)
+    const nodes = (await api(first.socket, 'GET', '/nodes')) as readonly object[]
+    t.is(nodes.length, 4)
+  },
+)

@@ -1,4 +1,4 @@
-/** Who can read and change what (docs/reference/security.md), with real daemons and clients. */
+/** Tests the access rules of docs/reference/security.md with real daemons and clients. */
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -10,7 +10,7 @@ import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 const PASSWORD = 'correct-horse-battery-staple'
 const SECRET = 'content-of-a-secret'
 
-test.serial('a password or secret of a service is on no disk', async (t) => {
+test.serial("a service's passwords and secrets are never stored in plaintext", async (t) => {
   await using swarm = new TestSwarm(4, 95)
   await swarm.start()
   await swarm.form(2)
@@ -24,8 +24,8 @@ test.serial('a password or secret of a service is on no disk', async (t) => {
   await skeinOk(second, ...create, 'node.hostname==n3', ...env, IMAGE)
   await swarm.untilRunning(first, 1)
   const [pid] = swarm.containerPids([third])
-  t.true(environmentOf(pid).includes(`PASSWORD=${PASSWORD}`))
-  // Its task may fail where nothing can be mounted; its node has been told of it.
+  t.true(readEnvironment(pid).includes(`PASSWORD=${PASSWORD}`))
+  // The task may fail if mounts are unavailable here, but its node has still received the spec.
   const volume = `type=volume,src=nas,dst=/nas,volume-opt=type=tmpfs,volume-opt=device=${PASSWORD}`
   const once = ['--restart-condition', 'none', '--mount', volume]
   const onThird = ['--constraint', 'node.hostname==n3']
@@ -41,18 +41,18 @@ test.serial('a password or secret of a service is on no disk', async (t) => {
     IMAGE,
   )
   await skeinOk(third, 'volume', 'create', '-o', 'type=tmpfs', '-o', `device=${PASSWORD}`, 'own')
-  await until('its node to have begun', async () => {
-    const begun = (await swarm.tasks(first)).filter(({ Status }) => {
+  await until('both tasks to reach their node', async () => {
+    const started = (await swarm.tasks(first)).filter(({ Status }) => {
       return !['new', 'pending', 'assigned', 'accepted'].includes(Status.State)
     })
-    return begun.length === 2
+    return started.length === 2
   })
   for (const manager of [first, second]) {
     t.true((await skeinOk(manager, 'service', 'inspect', 'web')).includes(PASSWORD))
     t.true((await skeinOk(manager, 'service', 'inspect', 'nas')).includes(PASSWORD))
-    const shown = JSON.parse(await skeinOk(manager, 'secret', 'inspect', 'db')) as object[]
+    const inspected = JSON.parse(await skeinOk(manager, 'secret', 'inspect', 'db')) as object[]
     t.deepEqual(
-      shown.map((one) => 'Spec' in one && one.Spec),
+      inspected.map((item) => 'Spec' in item && item.Spec),
       [{ Name: 'db', Labels: {} }],
     )
   }
@@ -64,7 +64,7 @@ test.serial('a password or secret of a service is on no disk', async (t) => {
     }
   }
 
-  // A former manager has no key for what comes later; the others go on.
+  // A demoted manager has no key for later data, while the other nodes keep working.
   await skeinOk(first, 'node', 'demote', 'n2')
   await until('the new data key', async () => {
     const { stderr } = await skein(second, 'service', 'inspect', 'web')
@@ -72,15 +72,15 @@ test.serial('a password or secret of a service is on no disk', async (t) => {
   })
   const hasLater = async (): Promise<boolean> => {
     await Promise.resolve()
-    return swarm.containerPids([third]).some((one) => environmentOf(one).includes('LATER='))
+    return swarm.containerPids([third]).some((item) => readEnvironment(item).includes('LATER='))
   }
   await skeinOk(first, 'service', 'update', '--detach', '--env-add', `LATER=${PASSWORD}-2`, 'web')
-  const shown = await skeinOk(first, 'service', 'inspect', 'web')
-  t.true(shown.includes(`LATER=${PASSWORD}-2`) && shown.includes(`PASSWORD=${PASSWORD}`))
+  const inspected = await skeinOk(first, 'service', 'inspect', 'web')
+  t.true(inspected.includes(`LATER=${PASSWORD}-2`) && inspected.includes(`PASSWORD=${PASSWORD}`))
   await until('the new task', hasLater)
   t.deepEqual(filesWith(PASSWORD, second.dataDirectory), [])
 
-  // After a power cut a worker alone has what its tasks need.
+  // After a power cut, a worker can restart its tasks without a manager.
   await swarm.cutPower(third)
   await first.kill('SIGKILL')
   await third.start()
@@ -88,27 +88,27 @@ test.serial('a password or secret of a service is on no disk', async (t) => {
 })
 
 test.serial(
-  'a stolen manager is out in one step, and who was away meanwhile comes back',
+  'a stolen manager is revoked in one step, and a node that was offline can reconnect',
   async (t) => {
     await using swarm = new TestSwarm(5, 95)
     await swarm.start()
     await swarm.form(3)
-    const [first, second, stolen, away, late] = [0, 1, 2, 3, 4].map((index) => swarm.node(index))
-    if (!first || !second || !stolen || !away || !late) throw new Error('five nodes')
+    const [first, second, stolen, offline, late] = [0, 1, 2, 3, 4].map((index) => swarm.node(index))
+    if (!first || !second || !stolen || !offline || !late) throw new Error('expected five nodes')
     await skeinOk(late, 'swarm', 'leave')
     await skeinOk(first, 'service', 'create', '--detach', '--name', 'web', '--env', 'KEY=1', IMAGE)
     const root = await skeinOk(first, 'swarm', 'ca')
     const token = await skeinOk(first, 'swarm', 'join-token', '--quiet', 'worker')
-    await away.kill()
+    await offline.kill()
 
     const itself = await skein(first, 'node', 'revoke', 'n1')
     t.regex(itself.stderr, /is this node itself/)
-    const said = await skeinOk(second, 'node', 'revoke', 'n3')
+    const output = await skeinOk(second, 'node', 'revoke', 'n3')
     t.regex(
-      said,
+      output,
       /n3 was removed from the swarm\. Replaced the root key.*\n.*variables.*\n +web: KEY/,
     )
-    await until('the stolen node to know', async () => {
+    await until('the stolen node to leave', async () => {
       return (await skeinOk(stolen, 'info')).includes('Swarm: inactive')
     })
     t.not(await skeinOk(first, 'swarm', 'ca'), root)
@@ -120,8 +120,8 @@ test.serial(
 
     const again = await skeinOk(first, 'swarm', 'ca', '--rotate')
     t.regex(again, /BEGIN PUBLIC KEY/)
-    await away.start()
-    await until('all to be ready', async () => {
+    await offline.start()
+    await until('all nodes to be ready', async () => {
       const nodes = await swarm.nodes(late)
       const ready = nodes.filter((node) => node.Status.State === 'ready')
       return ready.length === 4 && ready.some((node) => node.Status.Addr === '127.95.0.4')
@@ -130,12 +130,12 @@ test.serial(
 )
 
 test.serial(
-  'a locked manager needs its key after a restart, and its containers do not',
+  'a locked manager needs its key after a restart, while its containers keep running',
   async (t) => {
-    const place = mkdtempSync(join(tmpdir(), 'skein-stick-'))
-    t.teardown(() => rmSync(place, { recursive: true }))
-    const stick = join(place, 'key.txt')
-    await using swarm = new TestSwarm(2, 95, [{}, { env: { SKEIN_UNLOCK_KEY_FILE: stick } }])
+    const directory = mkdtempSync(join(tmpdir(), 'skein-stick-'))
+    t.teardown(() => rmSync(directory, { recursive: true }))
+    const keyFile = join(directory, 'key.txt')
+    await using swarm = new TestSwarm(2, 95, [{}, { env: { SKEIN_UNLOCK_KEY_FILE: keyFile } }])
     const [first, second] = [swarm.node(0), swarm.node(1)]
     await swarm.start()
     await swarm.form(2)
@@ -154,14 +154,16 @@ test.serial(
     await swarm.untilRunning(first, 2)
     const pids = swarm.containerPids()
     const file = (node = first): Buffer => readFileSync(join(node.dataDirectory, 'swarm/node.key'))
-    const open = file()
-    const told = await skeinOk(first, 'swarm', 'update', '--autolock')
+    const plaintextKey = file()
+    const output = await skeinOk(first, 'swarm', 'update', '--autolock')
     const key = await skeinOk(second, 'swarm', 'unlock-key', '--quiet')
-    t.true(told.includes(key))
-    await until('both to lock themselves', async () => {
-      return Promise.resolve([first, second].every((node) => file(node).length > open.length))
+    t.true(output.includes(key))
+    await until('both managers to encrypt their keys', async () => {
+      return Promise.resolve(
+        [first, second].every((node) => file(node).length > plaintextKey.length),
+      )
     })
-    t.false(file().includes(open))
+    t.false(file().includes(plaintextKey))
 
     await Promise.all([first, second].map((node) => node.kill()))
     await Promise.all([first, second].map((node) => node.start()))
@@ -170,7 +172,7 @@ test.serial(
       (await skein(first, 'service', 'ls')).stderr,
       /needs to be unlocked before it can be used/,
     )
-    t.deepEqual(swarm.containerPids(), pids, 'they run on')
+    t.deepEqual(swarm.containerPids(), pids, 'the containers must keep running')
     const unlock = (text: string) => {
       return run('sh', [
         '-c',
@@ -183,18 +185,21 @@ test.serial(
     t.regex((await unlock('SWMKEY-1-x')).stderr, /must have the form/)
     t.regex((await unlock(key.replace(/.{4}$/, 'AAAA'))).stderr, /invalid key provided/)
     t.is((await unlock(key)).code, 0)
-    // The other one finds its key as soon as somebody puts it there, from whatever editor.
-    writeFileSync(stick, Buffer.from(`\uFEFF${key}\r\n`, 'utf16le'))
+    // The other manager reads its key file as soon as it appears, whatever encoding the editor
+    // used.
+    writeFileSync(keyFile, Buffer.from(`\uFEFF${key}\r\n`, 'utf16le'))
     await swarm.untilReady(first, 2)
     await swarm.untilRunning(second, 2)
     t.deepEqual(swarm.containerPids(), pids)
     await skeinOk(first, 'swarm', 'update', '--autolock=false')
-    await until('the key to be open again', () => Promise.resolve(file().equals(open)))
+    await until('the node key to be decrypted again', () =>
+      Promise.resolve(file().equals(plaintextKey)),
+    )
   },
 )
 
-/** What a process was started with; nothing when it is gone. */
-function environmentOf(pid: number | undefined): string {
+/** Returns a process's environment, or '' if it has exited. */
+function readEnvironment(pid: number | undefined): string {
   try {
     return readFileSync(`/proc/${pid}/environ`, 'utf8')
   } catch {

@@ -1,6 +1,6 @@
 /**
- * Volumes on a real NFS server and a real CIFS server. Tasks are processes here: the kernel has no
- * nftables, which containers need for their network.
+ * Tests volumes on real NFS and CIFS servers. Tasks run as plain processes, because this kernel
+ * lacks the nftables support that container networking needs.
  */
 import { deepEqual, equal, match, rejects } from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
@@ -19,35 +19,37 @@ import { systemRandom } from '../../src/base/random.ts'
 import { copyLayers } from '../../src/image/storage/layer-copy.ts'
 import type { Case } from '../ipvs/case.ts'
 
-/** In memory: the guest's other files are on an overlay, which cannot have another on top. */
-const PLACE = { dataDirectory: '/run/data', rootfs: '/run/rootfs' }
-const VOLUMES = `${PLACE.dataDirectory}/volumes`
-/** Of a server that does not answer; a guest under load is slow. */
-const PATIENCE_MS = 20_000
+/**
+ * These are on a tmpfs. The guest's other files are on an overlay, and overlays cannot be stacked.
+ */
+const PATHS = { dataDirectory: '/run/data', rootfs: '/run/rootfs' }
+const VOLUMES = `${PATHS.dataDirectory}/volumes`
+/** Mount timeout for an unresponsive server. A guest is slow under load. */
+const MOUNT_TIMEOUT_MS = 20_000
 const SILENT_PORT = 20_490
 
 const ON_NFS = { type: 'nfs', device: ':/site', o: 'addr=nas,nfsvers=4' }
 
 const components = { clock: systemClock, random: systemRandom, log: silentLogger, copyLayers }
 
-interface Scene {
+interface Fixture {
   readonly volumes: VolumeStore
   readonly executor: Executor
 }
 
-let made: Promise<Scene> | undefined
+let shared: Promise<Fixture> | undefined
 
-/** One node for all cases. */
-function scene(): Promise<Scene> {
-  made ??= makeScene()
-  return made
+/** Returns the node that all cases share. */
+function fixture(): Promise<Fixture> {
+  shared ??= createFixture()
+  return shared
 }
 
-async function makeScene(): Promise<Scene> {
-  const { dataDirectory, rootfs } = PLACE
+async function createFixture(): Promise<Fixture> {
+  const { dataDirectory, rootfs } = PATHS
   for (const path of [dataDirectory, rootfs]) await mkdir(path)
   await makeRootfs(rootfs)
-  const mounter = new VolumeMounter(systemClock, PATIENCE_MS)
+  const mounter = new VolumeMounter(systemClock, MOUNT_TIMEOUT_MS)
   const executor = await chooseExecutor(components, {
     dataDirectory,
     wanted: 'process',
@@ -59,17 +61,17 @@ async function makeScene(): Promise<Scene> {
   return { executor, volumes }
 }
 
-function planOf(name: string, options: object, script = 'true'): Promise<TaskPlan> {
+function buildPlan(name: string, options: object, script = 'true'): Promise<TaskPlan> {
   const VolumeOptions = { NoCopy: true, DriverConfig: { Name: 'local', Options: { ...options } } }
   const mount = { Type: 'volume' as const, Source: name, Target: '/x', VolumeOptions }
-  return testPlan(PLACE, { script, container: { Mounts: [mount] } })
+  return testPlan(PATHS, { script, container: { Mounts: [mount] } })
 }
 
-/** A whole task that reads a file of its volume and writes another. */
+/** Runs a task that reads one file from its volume and writes another. */
 async function runTask(name: string, options: object): Promise<string> {
-  const { volumes, executor } = await scene()
+  const { volumes, executor } = await fixture()
   const { signal } = new AbortController()
-  const plan = await planOf(name, options, 'cat /x/file; echo new >/x/new')
+  const plan = await buildPlan(name, options, 'cat /x/file; echo new >/x/new')
   await volumes.prepare(plan)
   await executor.prepare(plan, { signal })
   await executor.start(plan)
@@ -82,7 +84,7 @@ async function runTask(name: string, options: object): Promise<string> {
 }
 
 const onNfs: Case = {
-  title: 'a task reads and writes a volume on an NFS server, which is named by its host name',
+  title: 'a task reads and writes a volume on an NFS server addressed by host name',
   run: async () => {
     equal(await runTask('site', ON_NFS), 'served\n')
     equal(await readFile('/srv/site/new', 'utf8'), 'new\n')
@@ -91,13 +93,13 @@ const onNfs: Case = {
 }
 
 const onCifs: Case = {
-  title: 'a task reads and writes a volume on a CIFS server; a wrong password is not shown',
+  title: 'a task reads and writes a volume on a CIFS server, and errors do not reveal the password',
   run: async () => {
     const options = { type: 'cifs', device: '//nas/share' }
     equal(await runTask('share', { ...options, o: 'username=root,password=secret' }), 'shared\n')
     equal(await readFile('/srv/share/new', 'utf8'), 'new\n')
-    const { volumes } = await scene()
-    const wrong = await planOf('wrong', { ...options, o: 'username=root,password=guessed' })
+    const { volumes } = await fixture()
+    const wrong = await buildPlan('wrong', { ...options, o: 'username=root,password=guessed' })
     await rejects(volumes.prepare(wrong), (error: Error) => {
       match(error.message, /^volume "wrong": cifs \/\/nas\/share: .*[Pp]ermission denied/)
       return !error.message.includes('guessed')
@@ -106,34 +108,34 @@ const onCifs: Case = {
 }
 
 const silent: Case = {
-  title: 'a server that accepts and says nothing fails its task in time, and holds up no other',
+  title: 'an unresponsive server times out its own task without blocking others',
   run: async () => {
-    const { volumes } = await scene()
+    const { volumes } = await fixture()
     const server = createServer(() => {}).listen(SILENT_PORT, '127.0.0.1')
     const o = `addr=127.0.0.1,nfsvers=4,port=${SILENT_PORT}`
-    const stuck = volumes.prepare(await planOf('stuck', { type: 'nfs', device: ':/x', o }))
+    const stuck = volumes.prepare(await buildPlan('stuck', { type: 'nfs', device: ':/x', o }))
     let isStuck = true
-    const late = (async () => {
+    const timedOut = (async () => {
       await rejects(stuck, { code: 'RUNTIME_FAILED', message: /no answer within/ })
       isStuck = false
     })()
-    const other = await planOf('site', ON_NFS)
+    const other = await buildPlan('site', ON_NFS)
     await volumes.prepare(other)
     equal(isStuck, true)
     await volumes.release(other.task.id)
-    await late
+    await timedOut
     server.close()
   },
 }
 
 const dying: Case = {
-  title: 'a server that dies under a container neither blocks the next one nor the end of both',
+  title: 'a server that dies while mounted blocks neither the next task nor clean-up',
   run: async () => {
-    const { volumes } = await scene()
-    const first = await planOf('site', ON_NFS)
+    const { volumes } = await fixture()
+    const first = await buildPlan('site', ON_NFS)
     await volumes.prepare(first)
     execFileSync('rpc.nfsd', ['0'])
-    const second = await planOf('site', ON_NFS)
+    const second = await buildPlan('site', ON_NFS)
     await rejects(volumes.prepare(second), { message: /no answer within/ })
     for (const { task } of [first, second]) await volumes.release(task.id)
     deepEqual(await mountsIn(VOLUMES), [])
@@ -144,5 +146,5 @@ const dying: Case = {
   },
 }
 
-/** The last one ends the NFS server. */
+/** The last case stops the NFS server. */
 export const SHARE_CASES: readonly Case[] = [onNfs, onCifs, silent, dying]

@@ -1,4 +1,4 @@
-/** Guest program: servers, and a node that has volumes on them. */
+/** Guest program that starts the servers and runs the volume cases against them. */
 import { execFileSync } from 'node:child_process'
 import { join } from 'node:path'
 import { runCases } from '../ipvs/run.ts'

@@ -1,8 +1,8 @@
 #!/bin/sh
-# In a guest, whose files are its own: starts the kernel's NFS server and Samba on loopback.
-# Usage: serve.sh ROOT, the folder with their unpacked packages.
+# Starts the kernel's NFS server and Samba on loopback. Run it only in a guest, because it modifies
+# system files. Usage: serve.sh ROOT, where ROOT holds the unpacked packages.
 #
-# NFS gives out /srv as `:/`, with /srv/site in it; Samba gives out /srv/share as `share`.
+# NFS exports /srv as `:/`, which contains /srv/site. Samba exports /srv/share as `share`.
 set -eu
 root=$1
 for folder in usr etc var; do cp -a "$root/$folder/." "/$folder/"; done
@@ -21,7 +21,7 @@ mount -t nfsd nfsd /proc/fs/nfsd
 exportfs -o rw,fsid=0,no_root_squash,insecure,no_subtree_check 127.0.0.1:/srv
 rpc.mountd --no-nfs-version 2 --no-nfs-version 3
 rpc.nfsd --no-nfs-version 3 --grace-time 10 2
-# No client had files open before: there is nothing to wait for.
+# End the grace period early, since no client has state to reclaim.
 echo Y >/proc/fs/nfsd/v4_end_grace
 
 mkdir -p /run/samba /var/log/samba /var/lib/samba/private

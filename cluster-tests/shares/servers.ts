@@ -1,14 +1,17 @@
-/** The servers' packages, unpacked into a cache folder. */
+/** Unpacks the NFS and Samba packages into a cache folder. */
 import { execFileSync } from 'node:child_process'
 import { join } from 'node:path'
 import { toolEnvironment } from '../../src/host/run-command.ts'
 
 const FETCH_TIMEOUT_MS = 120_000
 
-/** Where they are. */
+/** The cache folder. */
 export const SERVERS = join(import.meta.dirname, '../../node_modules/.cache/skein-servers')
 
-/** Why there are none; undefined when they are there. Fetches them if need be. */
+/**
+ * Returns the reason why the servers are unavailable, or undefined if they are ready. Fetches them
+ * if necessary.
+ */
 export function missingServers(): string | undefined {
   try {
     execFileSync('sh', [join(import.meta.dirname, 'fetch.sh'), SERVERS], {

@@ -1,4 +1,4 @@
-/** Volumes on NFS and CIFS servers, in User Mode Linux: few machines that run tests have both. */
+/** Tests NFS and CIFS volumes in User Mode Linux, because few test machines support both. */
 import { testUnless } from '../../src/base/testing/needs.ts'
 import { missingGuest } from '../guest/run-in-guest.ts'
 import { GUEST_TIMEOUT_MS, runCasesInGuest } from '../ipvs/in-guest.ts'

@@ -1,10 +1,11 @@
 #!/bin/bash
-# Makes the images of examples/debian-images and runs their programs as services (cluster-tests/software/software.test.ts).
+# Builds the images in examples/debian-images and runs them as services
+# (cluster-tests/software/software.test.ts).
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 sh scripts/prepare.sh --extended
 
-# The images stay here, beside what the other proofs keep: a second run makes nothing.
+# The images are cached here with the other extended tests' files, so a second run builds nothing.
 place=${SKEIN_CONTAINER_PLACE:-/var/tmp/skein-container}
 export SKEIN_SOFTWARE_IMAGES=$place/software.tar
 [ -f "$SKEIN_SOFTWARE_IMAGES" ] || examples/debian-images/make.sh "$SKEIN_SOFTWARE_IMAGES"

@@ -1,7 +1,8 @@
 /**
- * Programs that people run, from Debian's packages (`examples/debian-images`): PostgreSQL, Redis, nginx
- * and a Java program as the stack `examples/shop`, with volumes, secrets and configs. What was acknowledged is there after a power cut, an update and
- * a drain, and no request to nginx fails during the last two.
+ * Runs real software from Debian packages (`examples/debian-images`): PostgreSQL, Redis, nginx and
+ * a Java program, deployed as the stack `examples/shop` with volumes, secrets and configs.
+ * Acknowledged writes must survive a power cut, an update and a drain, and no request to nginx may
+ * fail during the update or the drain.
  */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -23,66 +24,70 @@ const HOSTS = 2
 const CLIENT = HOSTS
 const PORT = 8098
 const REPLICAS = 3
-/** Those of nginx, three that keep data, and the client. */
+/** The nginx replicas, three stateful services and the client. */
 const TASKS = REPLICAS + 4
-/** Images once as they came and once unpacked, and volumes. */
+/** Enough for the images, both packed and unpacked, and the volumes. */
 const DISK_MIB = 4096
-const PATIENCE_MS = 120_000
-/** Between two writes. */
+const TIMEOUT_MS = 120_000
+/** Delay between writes. */
 const PAUSE_MS = 50
 
-const lackOfImages =
+const missingImages =
   IMAGES === undefined
-    ? { need: 'images', reason: 'run cluster-tests/software/run.sh, which makes them' }
+    ? { need: 'images', reason: 'run cluster-tests/software/run.sh to build them' }
     : undefined
-const kernelTest = testUnless(lackOfImages ?? firstMissing('namespaces', 'nftables')).serial
+const kernelTest = testUnless(missingImages ?? firstMissing('namespaces', 'nftables')).serial
 
-/** Runs a program in the container of a service's one task, and gives what it prints. */
-async function inside(daemon: Daemon, service: string, ...words: readonly string[]) {
+/** Runs a program in the container of a single-task service and returns its output. */
+async function inside(daemon: Daemon, service: string, ...args: readonly string[]) {
   const [task] = await runningTasks(daemon, service)
   const target = `--target=${task?.Status.ContainerStatus?.PID}`
-  const places = ['--mount', '--net', '--root', '--wdns=/']
-  const { code, stdout, stderr } = await run('nsenter', [target, ...places, ...words])
-  if (code !== 0) throw new Error(`${words.join(' ')}: ${stderr}`)
+  const namespaces = ['--mount', '--net', '--root', '--wdns=/']
+  const { code, stdout, stderr } = await run('nsenter', [target, ...namespaces, ...args])
+  if (code !== 0) throw new Error(`${args.join(' ')}: ${stderr}`)
   return stdout.trim()
 }
 
-/** A program that keeps numbers. */
+/** A service that stores numbers. */
 interface Store {
   readonly name: string
-  /** Fails until the program answers. */
+  /** Fails until the service is ready. */
   readonly prepare: () => Promise<unknown>
-  /** Keeps one, or nothing when it is there already. */
+  /** Stores a number. Adding it again has no effect. */
   readonly add: (number: number) => Promise<unknown>
-  /** All of them, each a line. */
+  /** Returns all numbers, one per line. */
   readonly read: () => Promise<string>
 }
 
-/** Writes numbers to a store, one after the other, and remembers which it acknowledged. */
+/** Writes consecutive numbers to a store and tracks which were acknowledged. */
 class Writer {
   readonly store: Store
-  readonly #over = new AbortController()
+  readonly #stopped = new AbortController()
   readonly #loop: Promise<void>
   #acknowledged = 0
   /** Why the last write failed. */
-  #refusal: Error | undefined
+  #lastError: Error | undefined
 
   constructor(store: Store) {
     this.store = store
     this.#loop = this.#write()
   }
 
-  /** Waits until the store takes numbers, and gives those that it has lost. */
+  /**
+   * Waits until the store accepts writes, then returns the acknowledged numbers that it has lost.
+   */
   async lost(): Promise<number[]> {
     const before = this.#acknowledged
     const { name, read } = this.store
-    const isOn = (): Promise<boolean> => {
+    const isWriting = (): Promise<boolean> => {
       if (this.#acknowledged > before + 1) return Promise.resolve(true)
-      return this.#refusal === undefined ? Promise.resolve(false) : Promise.reject(this.#refusal)
+      return this.#lastError === undefined
+        ? Promise.resolve(false)
+        : Promise.reject(this.#lastError)
     }
-    await until(`${name} to go on`, isOn, PATIENCE_MS)
+    await until(`${name} to accept writes`, isWriting, TIMEOUT_MS)
     const numbers = Array.from({ length: this.#acknowledged }, (_, index) => index + 1)
-    const text = await until(`${name} to be read`, read, PATIENCE_MS)
+    const text = await until(`${name} to be read`, read, TIMEOUT_MS)
     const kept = new Set(text.split('\n').map(Number))
     return numbers.filter((number) => !kept.has(number))
   }
@@ -92,39 +97,42 @@ class Writer {
   }
 
   async stop(): Promise<void> {
-    this.#over.abort()
+    this.#stopped.abort()
     await this.#loop
   }
 
   async #write(): Promise<void> {
-    while (!this.#over.signal.aborted) {
+    while (!this.#stopped.signal.aborted) {
       try {
         await this.store.add(this.#acknowledged + 1)
         this.#acknowledged += 1
       } catch (error) {
-        // It may be away for a moment: the same number again.
-        this.#refusal = new Error(errorText(error))
+        // The store may be down briefly, so retry the same number.
+        this.#lastError = new Error(errorText(error))
       }
       await sleep(PAUSE_MS)
     }
   }
 }
 
-/** The three that keep data: the databases on their network, the Java program at its published port. */
-function storesOf(daemon: Daemon, hosts: TestHosts): Store[] {
-  const client = (...words: readonly string[]): Promise<string> =>
-    inside(daemon, 'client', 'timeout', '5', ...words)
+/**
+ * Returns the three stateful services. The databases are reached on their network, and the Java
+ * program on its published port.
+ */
+function createStores(daemon: Daemon, hosts: TestHosts): Store[] {
+  const client = (...args: readonly string[]): Promise<string> =>
+    inside(daemon, 'client', 'timeout', '5', ...args)
   const password = readFileSync(join(SHOP, 'db-password.txt'), 'utf8')
   const sql = (line: string): Promise<string> => {
     const server = ['--host', 'db', '--username', 'postgres']
     return client('env', `PGPASSWORD=${password}`, 'psql', '-qAt', ...server, '-c', line)
   }
-  const redis = (...words: readonly string[]): Promise<string> =>
-    client('redis-cli', '-e', '-h', 'cache', ...words)
-  const curl = async (...words: readonly string[]): Promise<string> => {
+  const redis = (...args: readonly string[]): Promise<string> =>
+    client('redis-cli', '-e', '-h', 'cache', ...args)
+  const curl = async (...args: readonly string[]): Promise<string> => {
     const [file = '', ...rest] = TestHosts.inside(hosts.names[CLIENT] ?? '')
     const url = `http://${hosts.addresses[0]}:${PORT}/notes`
-    const { code, stdout } = await run(file, [...rest, 'curl', '-sf', '-m', '5', url, ...words])
+    const { code, stdout } = await run(file, [...rest, 'curl', '-sf', '-m', '5', url, ...args])
     if (code !== 0) throw new Error(`curl: exit ${code}`)
     return stdout
   }
@@ -150,26 +158,26 @@ function storesOf(daemon: Daemon, hosts: TestHosts): Store[] {
   ]
 }
 
-/** Deploys the stack with what keeps data on one node, and a client of the databases on another. */
-async function deploy(swarm: HostSwarm, home: string): Promise<void> {
+/** Deploys the stack with the stateful services on one node and a database client on another. */
+async function deploy(swarm: HostSwarm, dataNode: string): Promise<void> {
   const first = swarm.node(0)
   const host = ['--host', `unix://${first.socket}`]
   const load = [...host, 'image', 'load', '--input', IMAGES ?? '']
   const stack = [...host, 'stack', 'deploy', '--compose-file', join(SHOP, 'stack.yml'), 'shop']
-  const env = { DATA_NODE: `node.id == ${home}`, PORT: String(PORT) }
-  for (const words of [load, stack]) {
-    const { code, stderr } = await run(SKEIN, words, { timeoutMs: PATIENCE_MS, env })
+  const env = { DATA_NODE: `node.id == ${dataNode}`, PORT: String(PORT) }
+  for (const args of [load, stack]) {
+    const { code, stderr } = await run(SKEIN, args, { timeoutMs: TIMEOUT_MS, env })
     if (code !== 0) throw new Error(stderr)
   }
   await skeinOk(
     first,
     ...['service', 'create', '--detach', '--name', 'client', '--network', 'shop_data'],
-    ...['--constraint', `node.id!=${home}`, 'postgres:debian', 'sleep', 'infinity'],
+    ...['--constraint', `node.id!=${dataNode}`, 'postgres:debian', 'sleep', 'infinity'],
   )
 }
 
 kernelTest(
-  'databases keep what they acknowledged, and nginx answers, whatever happens',
+  'databases keep acknowledged writes and nginx keeps serving through disruptions',
   async (t) => {
     t.timeout(900_000)
     using disk = new PowerDisk(DISK_MIB)
@@ -178,27 +186,27 @@ kernelTest(
     await swarm.start()
     await swarm.form(1)
     const [first, second] = [swarm.node(0), swarm.node(1)]
-    const home = await nodeIdOf(second)
-    await deploy(swarm, home)
-    await swarm.untilRunning(first, TASKS, PATIENCE_MS)
+    const dataNode = await nodeIdOf(second)
+    await deploy(swarm, dataNode)
+    await swarm.untilRunning(first, TASKS, TIMEOUT_MS)
 
-    const stores = storesOf(first, hosts)
-    for (const { name, prepare } of stores) await until(`${name} to answer`, prepare, PATIENCE_MS)
+    const stores = createStores(first, hosts)
+    for (const { name, prepare } of stores) await until(`${name} to respond`, prepare, TIMEOUT_MS)
     const writers = stores.map((store) => new Writer(store))
-    const assertWhole = async (when: string): Promise<void> => {
+    const assertNoLoss = async (when: string): Promise<void> => {
       for (const writer of writers) {
         t.deepEqual(await writer.lost(), [], `lost by ${writer.store.name} after ${when}`)
-        t.log(`${writer.store.name}: ${writer.acknowledged} writes are there after ${when}`)
+        t.log(`${writer.store.name}: all ${writer.acknowledged} writes present after ${when}`)
       }
     }
     try {
-      await assertWhole('the start')
-      // At once, while as little as possible is on disk.
+      await assertNoLoss('the start')
+      // Cut the power immediately, while as little as possible has reached the disk.
       await swarm.cutPower(second)
       await disk.cutPower()
       await second.start()
-      await assertWhole('a power cut')
-      await swarm.untilRunning(first, TASKS, PATIENCE_MS)
+      await assertNoLoss('a power cut')
+      await swarm.untilRunning(first, TASKS, TIMEOUT_MS)
 
       const wrapper = TestHosts.inside(hosts.names[CLIENT] ?? '')
       const loads = hosts.addresses.slice(0, HOSTS).map((host) => {
@@ -209,17 +217,19 @@ kernelTest(
       for (const name of ['web', 'db', 'cache', 'notes']) {
         await skeinOk(first, 'service', 'update', '--quiet', '--force', `shop_${name}`)
       }
-      await assertWhole('an update')
+      await assertNoLoss('an update')
 
-      await skeinOk(first, 'node', 'update', '--availability', 'drain', home)
+      await skeinOk(first, 'node', 'update', '--availability', 'drain', dataNode)
       const isEmpty = async (): Promise<boolean> => {
         const running = await swarm.tasks(first)
-        return running.every(({ NodeID, Status }) => NodeID !== home || Status.State !== 'running')
+        return running.every(
+          ({ NodeID, Status }) => NodeID !== dataNode || Status.State !== 'running',
+        )
       }
-      await until('the drained node to be empty', isEmpty, PATIENCE_MS)
-      await skeinOk(first, 'node', 'update', '--availability', 'active', home)
-      await swarm.untilRunning(first, TASKS, PATIENCE_MS)
-      await assertWhole('a drain')
+      await until('the drained node to be empty', isEmpty, TIMEOUT_MS)
+      await skeinOk(first, 'node', 'update', '--availability', 'active', dataNode)
+      await swarm.untilRunning(first, TASKS, TIMEOUT_MS)
+      await assertNoLoss('a drain')
 
       for (const { requests, failures } of await Promise.all(loads.map((load) => load.stop()))) {
         t.log(`nginx: ${requests} requests, ${failures.length} failed`)

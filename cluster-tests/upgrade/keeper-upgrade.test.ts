@@ -1,4 +1,6 @@
-/** A new daemon replaces the keeper of release 0.2.0, and keeps the API's socket and the names. */
+/**
+ * Checks that a new daemon replaces a 0.2.0 keeper while preserving the API socket and DNS records.
+ */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { closeSync, mkdirSync, mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs'
@@ -27,8 +29,8 @@ import { resolve } from '../harness/task-dns.ts'
 const load = loadNative()
 const release = earlierRelease('0.2.0')
 const old = 'command' in release ? release : undefined
-const addonLack = load.type === 'absent' ? { need: 'addon', reason: load.reason } : undefined
-const lack = 'need' in release ? release : addonLack
+const missingAddon = load.type === 'absent' ? { need: 'addon', reason: load.reason } : undefined
+const missing = 'need' in release ? release : missingAddon
 
 async function isOutdated(dataDirectory: string): Promise<boolean | undefined> {
   const link = await connectToKeeper(dataDirectory)
@@ -45,7 +47,7 @@ async function open(directory: string): Promise<Keeper> {
   return found.keeper
 }
 
-testUnless(lack).serial(
+testUnless(missing).serial(
   'an old keeper is replaced even when DNS queries fill its slots',
   async (t) => {
     const directory = mkdtempSync(join(tmpdir(), 'skein-keeper-test-'))
@@ -61,10 +63,10 @@ testUnless(lack).serial(
     const checkout = join(dirname(defined(old?.command[1], 'its main file')), '../..')
     const program = join(checkout, `build/native/skein-keeper-${machine()}`)
     const child = spawn(program, [join(directory, 'keeper.sock')])
-    const ended = once(child, 'exit')
+    const exited = once(child, 'exit')
     await once(child.stderr.resume(), 'close')
     const socket = join(directory, 'api.sock')
-    // Neither of the first two daemons does all that starts a replacement.
+    // Neither of the first two daemons does everything that triggers a replacement.
     const first = await open(directory)
     const resolver = await loadNames(t, first, '127.0.0.55')
     await first.close()
@@ -72,7 +74,11 @@ testUnless(lack).serial(
     closeSync(await locked.listen(`unix ${socket}`))
     await locked.close()
     const lookUp = async (): Promise<unknown> => data(await ask(resolver, CALLER, { name: 'web' }))
-    t.deepEqual(await lookUp(), [WEB_ADDRESS], 'a daemon that has no names leaves those it found')
+    t.deepEqual(
+      await lookUp(),
+      [WEB_ADDRESS],
+      'a daemon without DNS records must keep the existing ones',
+    )
     t.true(await isOutdated(directory))
     const { ino: inode } = statSync(socket)
 
@@ -81,18 +87,22 @@ testUnless(lack).serial(
     closeSync(await keeper.listen(`unix ${socket}`))
     await loadNames(t, keeper, resolver.host)
     await keeper.close()
-    t.deepEqual(await ended, [null, 'SIGKILL'])
+    t.deepEqual(await exited, [null, 'SIGKILL'])
     t.false(await isOutdated(directory))
     t.is(statSync(socket).ino, inode)
     t.deepEqual(await lookUp(), [WEB_ADDRESS])
     await stopKeeper(directory)
-    t.is(statSync(socket, { throwIfNoEntry: false }), undefined, 'the new keeper owned the file')
+    t.is(
+      statSync(socket, { throwIfNoEntry: false }),
+      undefined,
+      'the new keeper must remove the socket file',
+    )
   },
 )
 
-const kernelTest = testUnless(lack ?? firstMissing('namespaces', 'nftables')).serial
+const kernelTest = testUnless(missing ?? firstMissing('namespaces', 'nftables')).serial
 
-kernelTest('containers keep their names and the API socket across the replacement', async (t) => {
+kernelTest('containers keep DNS and the API socket across the replacement', async (t) => {
   using hosts = new TestHosts('sktku', '172.31.141', 1)
   await using swarm = new HostSwarm(hosts, 1, [{ program: defined(old, 'release 0.2.0') }])
   const daemon = swarm.node(0)
@@ -103,7 +113,7 @@ kernelTest('containers keep their names and the API socket across the replacemen
   const options = ['--detach', '--no-healthcheck', '--stop-signal', 'KILL', '--network', 'front']
   await skeinOk(daemon, 'service', 'create', ...options, '--name', 'web', IMAGE)
   const task = defined((await swarm.untilRunning(daemon, 1))[0], 'a task')
-  const addresses = await until('its name', () => {
+  const addresses = await until('the service name to resolve', () => {
     const found = resolve(task, 'web')
     return Promise.resolve(found.length > 0 && found)
   })
@@ -116,7 +126,7 @@ kernelTest('containers keep their names and the API socket across the replacemen
   })
   t.false(await isOutdated(daemon.dataDirectory))
   await daemon.kill('SIGKILL')
-  t.deepEqual(resolve(task, 'web'), addresses, 'the new keeper answers')
+  t.deepEqual(resolve(task, 'web'), addresses, 'the new keeper must answer DNS queries')
   await daemon.start()
   t.is(statSync(daemon.socket).ino, inode)
   t.deepEqual(resolve(task, 'web'), addresses)

@@ -1,6 +1,6 @@
 /**
- * Swarms of earlier releases are upgraded while they work. The one of release 0.1.0 has services
- * that barely fit into a log entry: that release accepted them and then scheduled nothing more.
+ * Upgrades running swarms from earlier releases. The 0.1.0 swarm has services that barely fit in a
+ * log entry; that release accepted them and then stopped scheduling.
  */
 import { execFileSync } from 'node:child_process'
 import { mkdirSync, readFileSync } from 'node:fs'
@@ -17,12 +17,12 @@ import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 const found = earlierRelease('0.1.0')
 const upgradeTest = testUnless('need' in found ? found : undefined).serial
 
-/** 900 KB of variables, none longer than a kernel takes. */
+/** 900 KB of environment variables, each within the kernel's length limit. */
 const Env = Array.from({ length: 10 }, (_, index) => `V${index}=${'x'.repeat(90_000)}`)
-/** With one of its tasks it does not fit into an entry. */
+/** This service does not fit in one entry together with a task. */
 const LARGE = { Name: 'large', TaskTemplate: { ContainerSpec: { Image: IMAGE, Env } } }
 
-/** Itself it just fits, but not with the address that the leader adds. */
+/** This service just fits on its own, but not with the address that the leader adds. */
 const HUGE = {
   Name: 'huge',
   Labels: { note: 'x'.repeat(1_571_900) },
@@ -31,16 +31,19 @@ const HUGE = {
 
 const PASSWORD = 'correct-horse-battery-staple'
 
-/** Slow machines start a daemon in more than 10 s; no node is to count as down meanwhile. */
-const PATIENT = { Dispatcher: { HeartbeatPeriod: 30_000_000_000 } }
+/**
+ * A slow machine takes more than 10 s to start a daemon, and no node may be marked down in that
+ * time.
+ */
+const SLOW_HEARTBEAT = { Dispatcher: { HeartbeatPeriod: 30_000_000_000 } }
 
-/** The format that a node's data has. */
-function formatOf(daemon: Daemon): number {
+/** Reads the format version of a node's data. */
+function readFormat(daemon: Daemon): number {
   const path = join(daemon.dataDirectory, 'swarm/membership.json')
   return (JSON.parse(readFileSync(path, 'utf8')) as { readonly version: number }).version
 }
 
-upgradeTest('a swarm of the first release is upgraded node by node', async (t) => {
+upgradeTest('a 0.1.0 swarm is upgraded node by node', async (t) => {
   if ('need' in found) return
   const old = { program: found }
   await using swarm = new TestSwarm(4, 91, [old, old, {}, old])
@@ -52,7 +55,7 @@ upgradeTest('a swarm of the first release is upgraded node by node', async (t) =
   ]
   const members = [first, second, third]
   await Promise.all(members.map((daemon) => daemon.start()))
-  await api(first.socket, 'POST', '/swarm/init', { Spec: PATIENT })
+  await api(first.socket, 'POST', '/swarm/init', { Spec: SLOW_HEARTBEAT })
   for (const daemon of [second, third]) await swarm.join(daemon, 'manager')
   await swarm.untilReady(first, 3)
   await swarm.loadImage()
@@ -70,18 +73,18 @@ upgradeTest('a swarm of the first release is upgraded node by node', async (t) =
   await skeinOk(first, ...create, 'small', IMAGE)
 
   for (const daemon of members.slice(0, 2)) {
-    t.is(formatOf(third), 1)
+    t.is(readFormat(third), 1)
     await daemon.replaceBy()
     await swarm.untilReady(third, 3)
   }
-  await until('all to have the new format', async () => {
-    return Promise.resolve(members.every((daemon) => formatOf(daemon) === FORMAT_NEWEST))
+  await until('all nodes to have the new format', async () => {
+    return Promise.resolve(members.every((daemon) => readFormat(daemon) === FORMAT_NEWEST))
   })
   const after = (await swarm.untilRunning(third, 5)).map((task) => task.ID)
-  for (const { ID } of before) t.true(after.includes(ID), 'a task of before goes on')
+  for (const { ID } of before) t.true(after.includes(ID), 'existing tasks must keep running')
 
-  // What the old release wrote in clear text is sealed, and gone from every log.
-  await until('clear text to be gone', async () => {
+  // Data that the old release wrote in plaintext must be encrypted and purged from every log.
+  await until('the plaintext to be purged', async () => {
     await Promise.resolve()
     return members.every(({ dataDirectory }) => {
       return filesWith(PASSWORD, join(dataDirectory, 'swarm')).length === 0
@@ -92,7 +95,11 @@ upgradeTest('a swarm of the first release is upgraded node by node', async (t) =
   t.regex(doctor.stdout, /environments of services lie sealed on this disk/)
 
   const renewed = await skein(second, 'service', 'update', '--detach', '--image', IMAGE, 'small')
-  t.deepEqual([renewed.code, renewed.stderr], [0, ''], 'names that a manager has count from now on')
+  t.deepEqual(
+    [renewed.code, renewed.stderr],
+    [0, ''],
+    "a manager's image names must be trusted after the upgrade",
+  )
   const services = await skeinOk(first, 'service', 'ls')
   t.regex(services, /huge +replicated +0\/1[^]*large +replicated +1\/1[^]*small +replicated +1\/1/)
   t.regex(await skeinOk(first, 'service', 'ps', '--no-trunc', 'huge'), /too large to be stored/)
@@ -110,18 +117,18 @@ upgradeTest('a swarm of the first release is upgraded node by node', async (t) =
   await swarm.join(late, 'worker')
   await swarm.untilRunning(first, 5)
 
-  // Back to the old release: it must not vote on a log that it cannot read.
+  // Downgrade one node. It must not vote on a log that it cannot read.
   const pids = swarm.containerPids([second])
   await second.replaceBy(found)
   t.regex(await skeinOk(second, 'info'), /Swarm: error/)
-  t.deepEqual(swarm.containerPids([second]), pids, 'its containers go on')
+  t.deepEqual(swarm.containerPids([second]), pids, 'its containers must keep running')
   await second.replaceBy()
-  await until('it to be back', async () =>
+  await until('the node to be active again', async () =>
     (await skeinOk(second, 'info')).includes('Swarm: active'),
   )
 })
 
-upgradeTest('a swarm goes on without a node that is away, until that is upgraded', async (t) => {
+upgradeTest('a forced upgrade excludes an offline node until that node is upgraded', async (t) => {
   if ('need' in found) return
   await using swarm = new TestSwarm(2, 92, [{ program: found }, { program: found }])
   const [first, second] = [swarm.node(0), swarm.node(1)]
@@ -140,11 +147,11 @@ upgradeTest('a swarm goes on without a node that is away, until that is upgraded
   t.regex(forced, /These nodes are excluded until they are upgraded: n2 \(is offline\)/)
 
   await second.start()
-  await until('the old node to be down for that reason', async () => {
+  await until('the old node to be marked down as outdated', async () => {
     const text = await skeinOk(first, 'node', 'inspect', 'n2')
     return text.includes('runs an older release') && text.includes('"down"')
   })
-  t.deepEqual(swarm.containerPids([second]), pids, 'its container goes on')
+  t.deepEqual(swarm.containerPids([second]), pids, 'its container must keep running')
   await second.replaceBy()
   await swarm.untilReady(first, 2)
   await swarm.untilRunning(first, 2)
@@ -176,11 +183,11 @@ testUnless('need' in previous ? previous : undefined).serial(
     // To the old manager, the swarm already has the newest format.
     await skeinOk(leader, 'swarm', 'upgrade')
     await skeinOk(leader, 'service', 'update', '--detach', '--label-add', 'mixed=yes', 'web')
-    t.deepEqual([formatOf(leader), formatOf(follower)], [2, 2])
+    t.deepEqual([readFormat(leader), readFormat(follower)], [2, 2])
 
     await leader.replaceBy()
-    await until('both to have the new format', () =>
-      Promise.resolve(swarm.daemons.every((daemon) => formatOf(daemon) === FORMAT_NEWEST)),
+    await until('both nodes to have the new format', () =>
+      Promise.resolve(swarm.daemons.every((daemon) => readFormat(daemon) === FORMAT_NEWEST)),
     )
     t.deepEqual(swarm.containerPids(), pids)
     t.regex(await skeinOk(follower, 'service', 'inspect', 'web'), /"mixed": "yes"[^]*A=correct/)
@@ -190,11 +197,14 @@ testUnless('need' in previous ? previous : undefined).serial(
   },
 )
 
-/** A manager alone, with the network `back` and the service `web`; made by commit 3e7b31b. */
+/**
+ * The data directory of a single manager with the network `back` and the service `web`, created by
+ * commit 3e7b31b.
+ */
 const DATA = join(import.meta.dirname, '../testdata/data-0.1.0.tar.gz')
 
-test.serial('a data directory of the first release opens whole', async (t) => {
-  // Its address is in it.
+test.serial('a 0.1.0 data directory opens with all its contents', async (t) => {
+  // The data contains the node's address, so the subnet must match.
   await using swarm = new TestSwarm(1, 92)
   const node = swarm.node(0)
   mkdirSync(node.dataDirectory)
@@ -203,13 +213,13 @@ test.serial('a data directory of the first release opens whole', async (t) => {
   await until('the node to lead', async () => {
     return /a5ub66uzbtiis1g89t78k8bro \*.* Leader /.test(await skeinOk(node, 'node', 'ls'))
   })
-  await until('the new format', () => Promise.resolve(formatOf(node) === FORMAT_NEWEST))
+  await until('the new format', () => Promise.resolve(readFormat(node) === FORMAT_NEWEST))
   t.regex(await skeinOk(node, 'service', 'ls'), /web +replicated +0\/0 +web:1 +\*:8092->80\/tcp/)
   t.regex(await skeinOk(node, 'service', 'inspect', 'web'), /"made-by": "0\.1\.0"/)
   t.regex(await skeinOk(node, 'network', 'ls'), /back +overlay/)
   await skeinOk(node, 'service', 'update', '--detach', '--label-add', 'seen-by=0.2.0', 'web')
   await node.replaceBy()
-  await until('the change to be there', async () => {
+  await until('the change to survive the restart', async () => {
     return (await skeinOk(node, 'service', 'inspect', 'web')).includes('seen-by')
   })
 })
