@@ -1,39 +1,45 @@
-/** What images cost the links between nodes: real daemons, each with a network of its own. */
+/**
+ * Measures the network traffic of image transfers between real daemons, each in its own network
+ * namespace.
+ */
 import { skeinOk } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../../cluster-tests/harness/hosts.ts'
 import { progress, record } from '../session.ts'
 import type { Archive, Archives } from './archives.ts'
 
-/** Of one image on one node, or of all together. */
-const FETCH_LIMIT_MS = 900_000
+/** Applies both to one node's fetch and to all nodes fetching at once. */
+const FETCH_TIMEOUT_MS = 900_000
 const NETWORK = '10.66.0'
 
-/** Runs a service of `tag`, on nodes that a constraint chooses, until `tasks` tasks run in all. */
+/**
+ * Runs a global service of `tag` on the nodes that match `constraint`, and waits until the swarm
+ * has `tasks` running tasks in total.
+ */
 async function runOn(
   swarm: HostSwarm,
   tag: string,
   { constraint, tasks }: { readonly constraint: string; readonly tasks: number },
 ): Promise<void> {
   const name = `${tag}-${tasks}`.replace(':', '-')
-  const words = ['service', 'create', '--detach', '--mode', 'global', '--name', name]
-  await skeinOk(swarm.node(0), ...words, '--constraint', constraint, tag, 'sleep', '100000')
-  await swarm.untilRunning(swarm.node(0), tasks, FETCH_LIMIT_MS)
+  const args = ['service', 'create', '--detach', '--mode', 'global', '--name', name]
+  await skeinOk(swarm.node(0), ...args, '--constraint', constraint, tag, 'sleep', '100000')
+  await swarm.untilRunning(swarm.node(0), tasks, FETCH_TIMEOUT_MS)
 }
 
 const load = (swarm: HostSwarm, { path }: Archive): Promise<string> =>
   skeinOk(swarm.node(0), 'image', 'load', '--input', path)
 
-/** What crosses the link of a node for each update, as a part of what registries send. */
+/** Bytes that a node receives for each image, as a fraction of the image's gzip layers. */
 interface UpdateBytes {
-  /** Nothing is there yet. */
+  /** A whole image, fetched by a node that has none of it. */
   readonly whole: number
-  /** A small change of the application; of the whole image. */
+  /** A small change to the application, relative to the whole image. */
   readonly app: number
-  /** Six packages of Debian; of that layer. */
+  /** An update of six Debian packages, relative to the updated layer. */
   readonly packages: number
 }
 
-/** One node gets three images, one after another, from the other. */
+/** Has one node fetch three images in turn from another node. */
 export async function measureUpdates(archives: Archives): Promise<UpdateBytes> {
   const images = [
     archives.fromLayers('app:1', ['minbase', 'node', 'app']),
@@ -44,9 +50,9 @@ export async function measureUpdates(archives: Archives): Promise<UpdateBytes> {
   await using swarm = new HostSwarm(hosts)
   await swarm.start()
   await swarm.form(1)
-  const parts: number[] = []
+  const fractions: number[] = []
   for (const image of images) {
-    progress(`${image.tag} is fetched by a node`)
+    progress(`one node fetches ${image.tag}`)
     const before = hosts.bytes(1, 'rx')
     await load(swarm, image)
     const running = await swarm.running(swarm.node(0))
@@ -55,13 +61,13 @@ export async function measureUpdates(archives: Archives): Promise<UpdateBytes> {
     const bytes = hosts.bytes(1, 'rx') - before
     const gzipBytes = image.layerBytes.reduce((sum, size) => sum + size, 0)
     record({ what: 'link', image: image.tag, bytes, gzipBytes })
-    parts.push(bytes / gzipBytes)
+    fractions.push(bytes / gzipBytes)
   }
-  const [whole = NaN, app = NaN, packages = NaN] = parts
+  const [whole = NaN, app = NaN, packages = NaN] = fractions
   return { whole, app, packages }
 }
 
-/** A crowd of nodes that get an image from one. */
+/** Options for many nodes fetching an image from a single source. */
 interface CrowdOptions {
   readonly nodes: number
   readonly megabytes: number
@@ -69,38 +75,40 @@ interface CrowdOptions {
   readonly megabits: number
 }
 
-/** The time of all nodes at once, as a part of that of all nodes one after another. */
+/**
+ * Returns the time for all nodes to fetch at once, divided by the time to fetch one after another.
+ */
 export async function measureCrowd(archives: Archives, options: CrowdOptions): Promise<number> {
   const { nodes, megabytes } = options
   using hosts = new TestHosts('bimg', NETWORK, nodes + 1)
   await using swarm = new HostSwarm(hosts)
-  progress(`${nodes + 1} nodes start`)
+  progress(`starting ${nodes + 1} nodes`)
   await swarm.start()
   await swarm.form(1)
-  const [together, alone] = [
+  const [concurrent, sequential] = [
     await archives.random('large:1', megabytes * 1e6),
     await archives.random('large:2', megabytes * 1e6),
   ]
-  await load(swarm, together)
-  await load(swarm, alone)
+  await load(swarm, concurrent)
+  await load(swarm, sequential)
   hosts.limit(options.megabits)
 
   progress(`${nodes} nodes fetch ${megabytes} MB at once`)
   const before = hosts.bytes(0, 'tx')
-  const beganMs = performance.now()
-  await runOn(swarm, together.tag, { constraint: 'node.role==worker', tasks: nodes })
-  const togetherMs = performance.now() - beganMs
+  const startMs = performance.now()
+  await runOn(swarm, concurrent.tag, { constraint: 'node.role==worker', tasks: nodes })
+  const concurrentMs = performance.now() - startMs
   const copies = (hosts.bytes(0, 'tx') - before) / (megabytes * 1e6)
-  record({ what: 'at once', ...options, ms: togetherMs, copies })
+  record({ what: 'at once', ...options, ms: concurrentMs, copies })
 
-  let aloneMs = 0
+  let sequentialMs = 0
   for (let index = 1; index <= nodes; index += 1) {
     progress(`node ${index} of ${nodes} fetches ${megabytes} MB alone`)
-    const nextMs = performance.now()
+    const nodeStartMs = performance.now()
     const constraint = `node.hostname==${swarm.node(index).options.name}`
-    await runOn(swarm, alone.tag, { constraint, tasks: nodes + index })
-    aloneMs += performance.now() - nextMs
+    await runOn(swarm, sequential.tag, { constraint, tasks: nodes + index })
+    sequentialMs += performance.now() - nodeStartMs
   }
-  record({ what: 'one after another', ...options, ms: aloneMs })
-  return togetherMs / aloneMs
+  record({ what: 'one after another', ...options, ms: sequentialMs })
+  return concurrentMs / sequentialMs
 }

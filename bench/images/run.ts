@@ -1,4 +1,7 @@
-/** What images cost: bytes on links, time to import them, time until many nodes have one. */
+/**
+ * Image benchmarks: bytes transferred, load time, and the time to distribute an image to many
+ * nodes.
+ */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { tmpdir } from 'node:os'
@@ -11,20 +14,21 @@ import { measureCrowd, measureUpdates } from './links.ts'
 
 const USAGE = `Usage: npm run bench:images [-- OPTION... [PART...]]
 
-Measures what images cost. PARTs are updates, import, crowd (default: all). Needs root.
+Benchmark image loading and transfers. PART is updates, import or crowd (default: all).
+Requires root.
 
-  --layers FOLDER  where the layers are, or are built (default: /var/tmp/skein-bench-images)
-  --rounds N       of imports (default: 5)
-  --nodes N        that fetch from one (default: 10)
-  --megabytes N    that each of them fetches (default: 100)
-  --megabits N     a second on the link of each (default: 40)
-  -h, --help       this text
+  --layers FOLDER  Cache directory for the layers (default: /var/tmp/skein-bench-images)
+  --rounds N       Number of import rounds (default: 5)
+  --nodes N        Number of nodes that fetch from one source (default: 10)
+  --megabytes N    Size of the image that they fetch (default: 100)
+  --megabits N     Speed of each node's link in Mbit/s (default: 40)
+  -h, --help       Show this help
 `
 
 const PARTS = ['updates', 'import', 'crowd'] as const
 
-/** A line of the table: what is measured, what it must be at most, what is aimed at. */
-type Row = readonly [what: string, must: number, aim: number, values: readonly number[]]
+/** A table row: the measurement, its highest acceptable value, its target, and the results. */
+type Row = readonly [label: string, limit: number, target: number, values: readonly number[]]
 
 function percent(value: number): string {
   return `${(value * 100).toFixed(1)} %`
@@ -34,10 +38,10 @@ function factor(value: number): string {
   return `${value.toFixed(2)}×`
 }
 
-function cells([what, must, aim, values]: Row, text: (value: number) => string): string[] {
+function cells([label, limit, target, values]: Row, format: (value: number) => string): string[] {
   const { median, min, max, runs } = summarise(values)
-  const range = runs === 1 ? '' : ` (${text(min)}–${text(max)})`
-  return [what, `≤ ${text(must)}`, `≤ ${text(aim)}`, `${text(median)}${range}`]
+  const range = runs === 1 ? '' : ` (${format(min)}–${format(max)})`
+  return [label, `≤ ${format(limit)}`, `≤ ${format(target)}`, `${format(median)}${range}`]
 }
 
 async function main(): Promise<void> {
@@ -53,38 +57,39 @@ async function main(): Promise<void> {
     allowPositionals: true,
   })
   const unknown = positionals.filter((name) => PARTS.every((part) => part !== name))
-  if (unknown.length > 0) exitWithUsage(USAGE, `no such part: ${unknown.join(', ')}`)
-  if (process.geteuid?.() !== 0) exitWithError('this needs root, to make layers and networks')
-  const has = (part: (typeof PARTS)[number]): boolean =>
+  if (unknown.length > 0) exitWithUsage(USAGE, `unknown part: ${unknown.join(', ')}`)
+  if (process.geteuid?.() !== 0)
+    exitWithError('this benchmark requires root to build layers and create network namespaces')
+  const isSelected = (part: (typeof PARTS)[number]): boolean =>
     positionals.length === 0 || positionals.includes(part)
 
   const output = mkdtempSync(join(tmpdir(), 'skein-bench-images-'))
-  const rows: string[][] = [['', 'must', 'aim', 'measured']]
+  const rows: string[][] = [['Measurement', 'Limit', 'Target', 'Result']]
   try {
     const archives = new Archives(resolve(values.layers), output)
     await recordEnvironment([])
-    if (has('updates')) {
+    if (isSelected('updates')) {
       const { whole, app, packages } = await measureUpdates(archives)
       rows.push(
-        cells(['six packages updated: bytes, of the gzip layer', 0.11, 0.03, [packages]], percent),
-        cells(['small change of an application: bytes, of the image', 0.02, 0.006, [app]], percent),
-        cells(['whole image: bytes, of its gzip layers', 0.9, 0.85, [whole]], percent),
+        cells(['Bytes after updating six packages ÷ gzip layer', 0.11, 0.03, [packages]], percent),
+        cells(['Bytes after a small application change ÷ image', 0.02, 0.006, [app]], percent),
+        cells(['Bytes for a whole image ÷ gzip layers', 0.9, 0.85, [whole]], percent),
       )
     }
-    if (has('import')) {
+    if (isSelected('import')) {
       const image = archives.fromLayers('app:1', ['minbase', 'node', 'app'])
       const ratios = await measureImport(image, Number(values.rounds))
-      rows.push(cells(['import, against skopeo and umoci', 1.5, 0.8, ratios], factor))
+      rows.push(cells(['Time to load an archive ÷ skopeo and umoci', 1.5, 0.8, ratios], factor))
     }
-    if (has('crowd')) {
+    if (isSelected('crowd')) {
       const [nodes, megabytes, megabits] = [
         Number(values.nodes),
         Number(values.megabytes),
         Number(values.megabits),
       ]
       const ratio = await measureCrowd(archives, { nodes, megabytes, megabits })
-      const what = `${nodes} nodes fetch ${megabytes} MB at once, against one after another`
-      rows.push(cells([what, 0.3, 0.15, [ratio]], factor))
+      const label = `Time for ${nodes} nodes to fetch ${megabytes} MB at once ÷ one after another`
+      rows.push(cells([label, 0.3, 0.15, [ratio]], factor))
     }
   } finally {
     rmSync(output, { recursive: true })

@@ -1,12 +1,12 @@
 /*
- * The smallest HTTP server: one thread, one epoll, a listener in each network namespace that is
- * named, so that one backend and three cost the same process switches.
+ * A minimal HTTP server. One thread and one epoll instance serve a listener in each of the given
+ * network namespaces, so three backends cost the same context switches as one.
  *
  *   backend PORT NETNS...
  *
- * Answers every request with the same bytes; with `Connection: close` in the request it closes. On
- * SIGUSR1 it prints how many connections each listener has accepted. A request is taken to end
- * with an empty line and to come in pieces of whole requests, which is what load generators send.
+ * Every request gets the same response, and `Connection: close` is honoured. On SIGUSR1, the server
+ * prints the number of connections that each listener has accepted. It assumes that a request ends
+ * with an empty line and is never split across reads, which holds for load generators.
  */
 #define _GNU_SOURCE
 #include <arpa/inet.h>
@@ -26,17 +26,17 @@
 enum { LISTENERS_MAX = 16, EVENTS = 256, BACKLOG = 16384, REQUEST_MAX = 4096 };
 
 #define HEAD "HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nContent-Length: 13\r\n"
-static const char ANSWER[] = HEAD "\r\nHello, world\n";
-static const char LAST_ANSWER[] = HEAD "Connection: close\r\n\r\nHello, world\n";
+static const char RESPONSE[] = HEAD "\r\nHello, world\n";
+static const char CLOSE_RESPONSE[] = HEAD "Connection: close\r\n\r\nHello, world\n";
 
 static int listeners[LISTENERS_MAX];
 static unsigned long accepted[LISTENERS_MAX];
 static int listener_count;
-static volatile sig_atomic_t is_asked;
+static volatile sig_atomic_t counts_requested;
 
 static void on_signal(int number) {
   (void)number;
-  is_asked = 1;
+  counts_requested = 1;
 }
 
 static void fail(const char *what) {
@@ -79,7 +79,7 @@ static void accept_all(int epoll, int index) {
   }
 }
 
-static void answer(int fd) {
+static void respond(int fd) {
   char request[REQUEST_MAX + 1];
   ssize_t count = read(fd, request, REQUEST_MAX);
   if (count < 0 && errno == EAGAIN) return;
@@ -89,47 +89,48 @@ static void answer(int fd) {
   }
   request[count] = '\0';
   if (strstr(request, "Connection: close") != NULL) {
-    if (write(fd, LAST_ANSWER, sizeof LAST_ANSWER - 1) < 0) perror("write");
+    if (write(fd, CLOSE_RESPONSE, sizeof CLOSE_RESPONSE - 1) < 0) perror("write");
     close(fd);
     return;
   }
   for (char *end = strstr(request, "\r\n\r\n"); end != NULL; end = strstr(end + 4, "\r\n\r\n"))
-    if (write(fd, ANSWER, sizeof ANSWER - 1) < 0) return;
+    if (write(fd, RESPONSE, sizeof RESPONSE - 1) < 0) return;
 }
 
-static void tell(void) {
-  is_asked = 0;
+static void print_counts(void) {
+  counts_requested = 0;
   for (int index = 0; index < listener_count; index += 1) printf("%lu ", accepted[index]);
   printf("\n");
   fflush(stdout);
 }
 
-int main(int count, char **words) {
-  if (count < 3 || count - 2 > LISTENERS_MAX) return 2;
+int main(int argc, char **argv) {
+  if (argc < 3 || argc - 2 > LISTENERS_MAX) return 2;
   signal(SIGPIPE, SIG_IGN);
   struct sigaction action = {.sa_handler = on_signal};
   sigaction(SIGUSR1, &action, NULL);
-  // Taken while waiting alone: else a signal between the look at it and the wait would be lost.
-  sigset_t asking;
+  // Block SIGUSR1 except in epoll_pwait. Otherwise a signal that arrives between checking the flag
+  // and waiting would be missed.
+  sigset_t blocked;
   sigset_t waiting;
-  sigemptyset(&asking);
-  sigaddset(&asking, SIGUSR1);
-  sigprocmask(SIG_BLOCK, &asking, &waiting);
+  sigemptyset(&blocked);
+  sigaddset(&blocked, SIGUSR1);
+  sigprocmask(SIG_BLOCK, &blocked, &waiting);
   int epoll = epoll_create1(EPOLL_CLOEXEC);
-  for (int index = 2; index < count; index += 1) {
-    listeners[listener_count] = listen_in(words[index], atoi(words[1]));
+  for (int index = 2; index < argc; index += 1) {
+    listeners[listener_count] = listen_in(argv[index], atoi(argv[1]));
     watch(epoll, listeners[listener_count]);
     listener_count += 1;
   }
-  tell();
+  print_counts();
   for (;;) {
     struct epoll_event events[EVENTS];
     int ready = epoll_pwait(epoll, events, EVENTS, -1, &waiting);
-    if (is_asked) tell();
+    if (counts_requested) print_counts();
     for (int n = 0; n < ready; n += 1) {
       int index = listener_index(events[n].data.fd);
       if (index >= 0) accept_all(epoll, index);
-      else answer(events[n].data.fd);
+      else respond(events[n].data.fd);
     }
   }
 }

@@ -1,4 +1,4 @@
-/** V8's options of the daemon (`skein`). */
+/** The V8 options that `./skein` uses for the daemon. */
 export const DAEMON_OPTIONS = [
   '--max-semi-space-size=4',
   '--heap-growing-percent=100',

@@ -1,9 +1,10 @@
 /**
- * What encryption costs: containers on two hosts speak over a plain network and over an encrypted
- * one, in turn; each round gives a ratio. Real daemons, hosts as network namespaces, as root.
+ * Measures the cost of encryption. Containers on two hosts communicate alternately over a plain and
+ * an encrypted network, and each round yields a ratio. The hosts are network namespaces with real
+ * daemons, so this requires root.
  *
- * `node bench/network/encrypted.ts [--rounds 5] [--qemu]`; in QEMU the kernel has WireGuard, and a
- * second table shows the mesh there.
+ * `node bench/network/encrypted.ts [--rounds 5] [--qemu]`. The QEMU kernel has WireGuard, so that
+ * run prints one table for WireGuard and another for the mesh.
  */
 import { execFile, spawn } from 'node:child_process'
 import type { ChildProcess } from 'node:child_process'
@@ -16,7 +17,7 @@ import { namespaceOf } from '../../cluster-tests/harness/task-dns.ts'
 import { runningTasks } from '../../cluster-tests/harness/running-tasks.ts'
 import { runWithDaemons } from '../../cluster-tests/guest/daemon-guest.ts'
 import { markdownTable, rangeText, summarise } from '../statistics.ts'
-import { foreignCores, readForeign } from './foreign.ts'
+import { otherLoadCores, readOtherLoad } from './other-load.ts'
 
 const run = promisify(execFile)
 
@@ -25,13 +26,13 @@ type Name = (typeof NAMES)[number]
 
 const PORT = 8099
 const BULK_BYTES = 20_000_000
-/** Requests on one connection, one after another. */
+/** Number of sequential requests on one connection. */
 const REQUESTS = 200
 
-/** A transfer that takes longer ends the benchmark. */
+/** A transfer that takes longer than this aborts the benchmark. */
 const CURL_SECONDS = '600'
 
-/** Answers `/bulk` with many bytes, and anything else with one. */
+/** Responds to `/bulk` with `BULK_BYTES`, and to any other path with one byte. */
 const SERVER = `
   const piece = Buffer.alloc(1_000_000)
   require('http').createServer((request, response) => {
@@ -52,33 +53,40 @@ interface Pair {
   readonly server: ChildProcess
 }
 
-interface Measured {
+interface Measurement {
   readonly megabytesPerSecond: number
   readonly requestMs: number
 }
 
-async function makePair(swarm: HostSwarm, name: Name): Promise<Pair> {
+async function createPair(swarm: HostSwarm, name: Name): Promise<Pair> {
   const first = swarm.node(0)
   const options = name === 'encrypted' ? ['--opt', 'encrypted'] : []
   await skeinOk(first, 'network', 'create', ...options, name)
-  const wishes = ['--detach', '--mode', 'global', '--network', name, '--name', `on-${name}`]
-  await skeinOk(first, 'service', 'create', ...wishes, IMAGE)
+  const serviceFlags = ['--detach', '--mode', 'global', '--network', name, '--name', `on-${name}`]
+  await skeinOk(first, 'service', 'create', ...serviceFlags, IMAGE)
   const tasks = await until(`both replicas on ${name}`, async () => {
     const running = await runningTasks(first, `on-${name}`)
     return running.length === 2 && running
   })
-  const [client, far] = [namespaceOf(at(tasks, 0)), namespaceOf(at(tasks, 1))]
-  const text = runInside(far, 'ip', '-4', '-o', 'addr', 'show', 'dev', 'eth0')
+  const [client, serverNetns] = [namespaceOf(at(tasks, 0)), namespaceOf(at(tasks, 1))]
+  const text = runInside(serverNetns, 'ip', '-4', '-o', 'addr', 'show', 'dev', 'eth0')
   const url = `http://${/inet ([^/]+)\//.exec(text)?.[1] ?? ''}:${PORT}`
-  const server = spawn('nsenter', [`--net=/run/netns/${far}`, process.execPath, '-e', SERVER])
+  const server = spawn('nsenter', [
+    `--net=/run/netns/${serverNetns}`,
+    process.execPath,
+    '-e',
+    SERVER,
+  ])
   const pair = { client: `/run/netns/${client}`, url, server }
   await until(`the server on ${name}`, async () => (await fetchAll(pair, '/')) > 0)
   return pair
 }
 
-/** Seconds that curl takes for a URL, in which a range stands for many. */
+/**
+ * Returns the seconds that curl takes to fetch `path`. A range such as `[1-200]` is many requests.
+ */
 async function fetchAll({ client, url }: Pair, path: string): Promise<number> {
-  const words = [
+  const args = [
     `--net=${client}`,
     'curl',
     '-sf',
@@ -89,24 +97,24 @@ async function fetchAll({ client, url }: Pair, path: string): Promise<number> {
     '-w',
     '%{time_total}\n',
   ]
-  const { stdout } = await run('nsenter', [...words, `${url}${path}`])
+  const { stdout } = await run('nsenter', [...args, `${url}${path}`])
   return stdout.split('\n').reduce((sum, text) => sum + Number(text), 0)
 }
 
-async function measure(pair: Pair): Promise<Measured> {
+async function measure(pair: Pair): Promise<Measurement> {
   const requestMs = (1_000 * (await fetchAll(pair, `/[1-${REQUESTS}]`))) / REQUESTS
   const megabytesPerSecond = BULK_BYTES / 1e6 / (await fetchAll(pair, '/bulk'))
   process.stderr.write(`${pair.url} ${JSON.stringify({ requestMs, megabytesPerSecond })}\n`)
   return { requestMs, megabytesPerSecond }
 }
 
-function report(results: Readonly<Record<Name, readonly Measured[]>>): void {
-  const rows = [['network', 'MB/s', '× plain', 'request, ms', '× plain']]
+function report(results: Readonly<Record<Name, readonly Measurement[]>>): void {
+  const rows = [['Network', 'MB/s', 'Ratio to plain', 'Request (ms)', 'Ratio to plain']]
   for (const name of NAMES) {
     const cells = (['megabytesPerSecond', 'requestMs'] as const).flatMap((field) => {
-      const own = results[name].map((one) => one[field])
-      const ratios = own.map((value, round) => value / at(results.plain, round)[field])
-      return [rangeText(summarise(own), 1, ''), rangeText(summarise(ratios), 1, '')]
+      const samples = results[name].map((result) => result[field])
+      const ratios = samples.map((value, round) => value / at(results.plain, round)[field])
+      return [rangeText(summarise(samples), 1, ''), rangeText(summarise(ratios), 1, '')]
     })
     rows.push([name, ...cells])
   }
@@ -114,46 +122,49 @@ function report(results: Readonly<Record<Name, readonly Measured[]>>): void {
 }
 
 async function compare(pairs: Readonly<Record<Name, Pair>>, rounds: number): Promise<void> {
-  const results: Record<Name, Measured[]> = { plain: [], encrypted: [] }
-  // The first round compiles.
+  const results: Record<Name, Measurement[]> = { plain: [], encrypted: [] }
+  // Warm-up round.
   for (const name of NAMES) await measure(pairs[name])
-  const began = readForeign()
+  const loadBefore = readOtherLoad()
   for (let round = 0; round < rounds; round += 1) {
     const order = round % 2 === 0 ? NAMES : NAMES.toReversed()
     for (const name of order) results[name].push(await measure(pairs[name]))
   }
   report(results)
-  const cores = foreignCores(began, readForeign())
-  process.stdout.write(`\nOther work meanwhile: ${cores.toFixed(2)} cores.\n\n`)
+  const cores = otherLoadCores(loadBefore, readOtherLoad())
+  process.stdout.write(`\nOther load during the run: ${cores.toFixed(2)} cores.\n\n`)
 }
 
-/** Resolves when both nodes encrypt by this way, and names it. */
-async function untilBy(swarm: HostSwarm, way: 'WireGuard' | 'the mesh'): Promise<void> {
+/** Waits until both nodes encrypt with `method`, then prints a heading for it. */
+async function waitForEncryption(
+  swarm: HostSwarm,
+  method: 'WireGuard' | 'the mesh',
+): Promise<void> {
   for (const { socket } of swarm.daemons) {
-    await until(way, async () => {
+    await until(method, async () => {
       const links = JSON.stringify(await api(socket, 'GET', '/skein/links'))
-      return links.includes('WireGuard') === (way === 'WireGuard')
+      return links.includes('WireGuard') === (method === 'WireGuard')
     })
   }
-  process.stdout.write(`Encrypted by ${way}:\n\n`)
+  process.stdout.write(`Encrypted with ${method}:\n\n`)
 }
 
-async function runHere(rounds: number): Promise<void> {
+async function runOnHost(rounds: number): Promise<void> {
   using hosts = new TestHosts('skt-b', '172.31.89', 2)
   await using swarm = await HostSwarm.formed(hosts, 2, { managers: 1 })
   await swarm.tolerateSlowStarts()
   const pairs = {
-    plain: await makePair(swarm, 'plain'),
-    encrypted: await makePair(swarm, 'encrypted'),
+    plain: await createPair(swarm, 'plain'),
+    encrypted: await createPair(swarm, 'encrypted'),
   }
   try {
     if (hosts.run(0, 'ip', 'link', 'show', 'type', 'wireguard').trim() !== '') {
-      await untilBy(swarm, 'WireGuard')
+      await waitForEncryption(swarm, 'WireGuard')
       await compare(pairs, rounds)
-      const wall = 'type filter hook input priority 0; udp dport 4790 drop'
-      hosts.run(0, 'nft', `table ip wall { chain c { ${wall}; }; }`)
+      const dropWireGuard = 'type filter hook input priority 0; udp dport 4790 drop'
+      hosts.run(0, 'nft', `table ip wall { chain c { ${dropWireGuard}; }; }`)
     }
-    await untilBy(swarm, 'the mesh')
+    await waitForEncryption(swarm, 'the mesh')
     await compare(pairs, rounds)
   } finally {
     for (const { server } of Object.values(pairs)) server.kill()
@@ -174,4 +185,4 @@ async function runInQemu(rounds: string): Promise<void> {
 const { values } = parseArgs({
   options: { rounds: { type: 'string', default: '5' }, qemu: { type: 'boolean' } },
 })
-await (values.qemu === true ? runInQemu(values.rounds) : runHere(Number(values.rounds)))
+await (values.qemu === true ? runInQemu(values.rounds) : runOnHost(Number(values.rounds)))

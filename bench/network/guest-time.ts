@@ -1,2 +1,4 @@
-/** How long a benchmark may take in a guest: without hardware help everything is ten times slower. */
+/**
+ * Time limit for a benchmark in a guest, which is ten times slower without hardware acceleration.
+ */
 export const GUEST_TIMEOUT_MS = 1_800_000

@@ -1,8 +1,8 @@
 /**
- * Memory of the userspace proxy with many idle connections, and whether it keeps to its limit: some
- * more clients come than it takes, and those are reset.
+ * Measures the userspace proxy's memory with many idle connections. It also checks that the proxy
+ * enforces its connection limit by resetting the excess clients.
  *
- * `node bench/network/idle.ts [--connections 10000]`
+ * `node bench/network/idle.ts [--connections 9900]`
  */
 import { once } from 'node:events'
 import { join } from 'node:path'
@@ -10,15 +10,15 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import { NODE_ADDRESS } from '../../src/network/testing/kernel-stage.ts'
 import { markdownTable } from '../statistics.ts'
-import type { CrowdState } from './crowd.ts'
-import { Proxy, makeSite, publishedPort, startIn, stop } from './site.ts'
-import type { Site } from './site.ts'
+import type { ClientReport } from './idle-clients.ts'
+import { Proxy, createTestbed, publishedPort, startIn, stop } from './testbed.ts'
+import type { Testbed } from './testbed.ts'
 
 const PORT = 7_001
-/** Clients beyond the limit. */
-const TOO_MANY = 200
-/** After the last change, until memory is read. */
-const REST_MS = 3_000
+/** Number of clients in excess of the limit. */
+const EXCESS_CLIENTS = 200
+/** Delay between the last change and reading memory. */
+const SETTLE_MS = 3_000
 const MIB = 1_024 * 1_024
 
 interface Row {
@@ -28,40 +28,40 @@ interface Row {
   readonly connections: number
 }
 
-/** A process has two files a connection, and some of its own. */
-async function measure(site: Site, connections: number): Promise<readonly Row[]> {
+/** The proxy needs two file descriptors per connection, plus a few of its own. */
+async function measure(testbed: Testbed, connections: number): Promise<readonly Row[]> {
   const servers = [publishedPort(PORT)]
-  const proxy = await Proxy.start(site.stage, { servers, connectionsMax: connections })
+  const proxy = await Proxy.start(testbed.stage, { servers, connectionsMax: connections })
   const rows: Row[] = []
   const read = async (what: string): Promise<void> => {
-    await sleep(REST_MS)
+    await sleep(SETTLE_MS)
     rows.push({ what, ...(await proxy.state()) })
   }
-  await read('before')
-  const program = join(import.meta.dirname, 'crowd.ts')
-  const count = connections + TOO_MANY
-  const words = [process.execPath, program, NODE_ADDRESS, String(PORT), String(count)]
-  const crowd = startIn(site.stage.clientNetns, words)
+  await read('No connections')
+  const program = join(import.meta.dirname, 'idle-clients.ts')
+  const count = connections + EXCESS_CLIENTS
+  const argv = [process.execPath, program, NODE_ADDRESS, String(PORT), String(count)]
+  const clients = startIn(testbed.stage.clientNetns, argv)
   try {
-    const [opened] = (await once(crowd, 'message')) as [CrowdState]
-    check(opened, { answered: connections, reset: TOO_MANY })
-    await read('idle')
-    const answer = once(crowd, 'message')
-    crowd.send('again')
-    const [again] = (await answer) as [CrowdState]
+    const [opened] = (await once(clients, 'message')) as [ClientReport]
+    check(opened, { answered: connections, reset: EXCESS_CLIENTS })
+    await read('Idle connections')
+    const reply = once(clients, 'message')
+    clients.send('again')
+    const [again] = (await reply) as [ClientReport]
     check(again, { answered: connections, reset: 0 })
-    await read('idle, after one more request on each')
+    await read('After another request on each')
   } finally {
-    await stop(crowd)
+    await stop(clients)
   }
-  await read('closed')
+  await read('After closing them all')
   await proxy.stop()
   return rows
 }
 
-function check(state: CrowdState, expected: CrowdState): void {
+function check(state: ClientReport, expected: ClientReport): void {
   if (state.answered === expected.answered && state.reset === expected.reset) return
-  throw new Error(`clients: ${JSON.stringify(state)}, not ${JSON.stringify(expected)}`)
+  throw new Error(`clients: expected ${JSON.stringify(expected)}, got ${JSON.stringify(state)}`)
 }
 
 function report(rows: readonly Row[]): void {
@@ -73,14 +73,20 @@ function report(rows: readonly Row[]): void {
     (heapBytes / MIB).toFixed(1),
     connections === 0 ? '' : ((rssBytes - (first?.rssBytes ?? 0)) / 1_024 / connections).toFixed(1),
   ])
-  const heading = ['proxy', 'connections', 'RSS, MiB', 'JS heap, MiB', 'KiB a connection']
+  const heading = [
+    'State',
+    'Connections',
+    'RSS (MiB)',
+    'JavaScript heap (MiB)',
+    'Per connection (KiB)',
+  ]
   process.stdout.write(`${markdownTable([heading, ...lines])}\n`)
 }
 
 const { values } = parseArgs({ options: { connections: { type: 'string', default: '9900' } } })
-const site = await makeSite()
+const testbed = await createTestbed()
 try {
-  report(await measure(site, Number(values.connections)))
+  report(await measure(testbed, Number(values.connections)))
 } finally {
-  await site.remove()
+  await testbed.remove()
 }

@@ -1,16 +1,15 @@
-/** A large table of virtual servers, as the drivers are given it. */
+/** A large table of virtual servers, in the form that the drivers accept. */
 import type { VirtualServer } from '../../src/network/ports.ts'
 
 export const SERVICES = 1_000
-/** Of each. */
+/** Number of backends per service. */
 export const BACKENDS = 10
 
-/** All of them. */
 export function servers(): VirtualServer[] {
   return Array.from({ length: SERVICES }, (_unused, index) => server(index, 4))
 }
 
-/** One of them; its first backend has this weight. */
+/** Builds virtual server number `index`, whose first backend has the given weight. */
 export function server(index: number, weight: number): VirtualServer {
   return {
     id: `service${index}/net`,

@@ -1,15 +1,14 @@
-/** One window of load: `wrk` in the clients' namespace. */
+/** Generates one window of load by running `wrk` in the client namespace. */
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
 
 const run = promisify(execFile)
 
-/** Requests on connections that stay, or a connection for each. */
+/** Whether connections are reused or opened for each request. */
 export type LoadKind = 'keep-alive' | 'new connections'
 
-/** What to send. */
 interface Load {
-  /** Path of the clients' namespace. */
+  /** Path of the client namespace. */
   readonly netns: string
   readonly url: string
   readonly kind: LoadKind
@@ -17,7 +16,6 @@ interface Load {
   readonly seconds: number
 }
 
-/** What came back. */
 export interface LoadResult {
   readonly perSecond: number
   readonly p50Ms: number
@@ -26,7 +24,10 @@ export interface LoadResult {
 
 const UNIT_MS: Readonly<Record<string, number>> = { us: 0.001, ms: 1, s: 1_000 }
 
-/** Sends for a while. @throws Error when a request failed */
+/**
+ * Sends requests for `load.seconds`.
+ * @throws if any request fails
+ */
 export async function sendLoad(load: Load): Promise<LoadResult> {
   const header = load.kind === 'keep-alive' ? [] : ['-H', 'Connection: close']
   const { stdout } = await run('nsenter', [
@@ -35,8 +36,8 @@ export async function sendLoad(load: Load): Promise<LoadResult> {
     ...header,
     load.url,
   ])
-  const isBad = stdout.includes('Socket errors') || stdout.includes('Non-2xx')
-  if (isBad) throw new Error(`${load.kind} to ${load.url}: ${stdout}`)
+  const hasFailures = stdout.includes('Socket errors') || stdout.includes('Non-2xx')
+  if (hasFailures) throw new Error(`${load.kind} to ${load.url}: ${stdout}`)
   return {
     perSecond: Number(field(stdout, /Requests\/sec:\s+([\d.]+)/)[1]),
     p50Ms: percentile(stdout, 50),
@@ -51,6 +52,6 @@ function percentile(text: string, percent: number): number {
 
 function field(text: string, pattern: RegExp): RegExpExecArray {
   const match = pattern.exec(text)
-  if (match === null) throw new Error(`wrk: no ${pattern.source} in ${text}`)
+  if (match === null) throw new Error(`wrk: output does not match ${pattern.source}: ${text}`)
   return match
 }

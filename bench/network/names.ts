@@ -1,8 +1,8 @@
 /**
- * How long the resolver's names hold the event loop in a large cluster: 1,000 services of 10
- * replicas on ten networks, this node with a tenth of the replicas. A question after each change,
- * and the first of all. Processor time of this thread, which other work on the machine cannot
- * lengthen.
+ * Measures how long the DNS resolver's name index blocks the event loop in a large cluster: 1,000
+ * services with 10 replicas each on ten networks, with a tenth of the replicas on this node. It
+ * times the first query after startup and a query after each change. Blocking is measured as this
+ * thread's CPU time, so other load does not affect it.
  *
  * `node bench/network/names.ts [--services 1000] [--changes 200]`
  */
@@ -21,8 +21,8 @@ import {
 } from '../../src/store/testing/fixtures.ts'
 import type { Action } from '../../src/store/transactions/transaction.ts'
 import { markdownTable, rangeText, summarise } from '../statistics.ts'
-import { HeldLoop } from './held-loop.ts'
-import type { Held } from './held-loop.ts'
+import { LoopMonitor } from './loop-monitor.ts'
+import type { LoopStats } from './loop-monitor.ts'
 
 const REPLICAS = 10
 const NODES = 10
@@ -42,10 +42,11 @@ class Cluster {
       const object = { id: `net${network}`, spec: { Name: `net${network}`, EnableIPv6: true } }
       this.#write({ type: 'create', table: 'networks', object })
     }
-    for (let service = 0; service < services; service += 1) this.#write(...creation(service))
+    for (let service = 0; service < services; service += 1)
+      this.#write(...createServiceActions(service))
   }
 
-  /** The names of a daemon that starts. */
+  /** Creates the name index of a newly started daemon. */
   names(): Names {
     const { store } = this
     const names = new Names(
@@ -56,7 +57,7 @@ class Cluster {
     return names
   }
 
-  /** A replica is to stop, or again to run. */
+  /** Toggles one replica's desired state between running and shutdown. */
   change(number: number): void {
     const service = `s${number % this.#services}`
     const { meta, ...draft } = at(this.store.find('tasks', 'serviceId', service), number % REPLICAS)
@@ -70,40 +71,40 @@ class Cluster {
   }
 }
 
-function creation(service: number): Action[] {
+function createServiceActions(service: number): Action[] {
   const id = `s${service}`
   const networkId = `net${service % NETWORKS}`
-  const place = `${service >> 8}.${service & 255}`
+  const suffix = `${service >> 8}.${service & 255}`
   const endpoint = {
     ports: [],
     allocatedFor: 0,
     networks: [{ networkId, aliases: [`alias${service}`] }],
-    virtualAddresses: [{ networkId, address: `10.96.${place}` }],
+    virtualAddresses: [{ networkId, address: `10.96.${suffix}` }],
   }
   const tasks = Array.from({ length: REPLICAS }, (_, slot): Action => {
-    const where = { nodeId: `n${slot % NODES}`, address: `10.${32 + slot}.${place}` }
-    const of = { serviceId: id, serviceName: id, slot: slot + 1 }
+    const location = { nodeId: `n${slot % NODES}`, address: `10.${32 + slot}.${suffix}` }
+    const owner = { serviceId: id, serviceName: id, slot: slot + 1 }
     const networks = [{ networkId, aliases: [] }]
-    const object = taskDraft(`${id}t${slot}`.padEnd(25, '0'), { ...of, ...where, networks })
+    const object = taskDraft(`${id}t${slot}`.padEnd(25, '0'), { ...owner, ...location, networks })
     return { type: 'create', table: 'tasks', object }
   })
   const object = { ...serviceDraft(id, serviceSpec(id)), endpoint }
   return [{ type: 'create', table: 'services', object }, ...tasks]
 }
 
-/** A question, as the resolver treats it. */
-async function ask(names: Names, service: number): Promise<void> {
+/** Looks up a service the way the resolver does. */
+async function query(names: Names, service: number): Promise<void> {
   await names.refresh()
   const caller = names.callerAt('10.32.0.0')
   const found = caller && names.lookup(caller, `s${service - (service % NETWORKS)}`)
-  if (found === undefined) throw new Error(`no service ${service}`)
+  if (found === undefined) throw new Error(`service ${service} not found`)
 }
 
-async function held(work: () => Promise<void>): Promise<Held> {
-  return await HeldLoop.during(async () => {
-    const beganMs = performance.now()
+async function measure(work: () => Promise<void>): Promise<LoopStats> {
+  return await LoopMonitor.during(async () => {
+    const startMs = performance.now()
     await work()
-    return performance.now() - beganMs
+    return performance.now() - startMs
   })
 }
 
@@ -115,27 +116,27 @@ const { values } = parseArgs({
 })
 const [services, changes] = [Number(values.services), Number(values.changes)]
 const cluster = new Cluster(services)
-const [first, later]: [Held[], Held[]] = [[], []]
+const [first, later]: [LoopStats[], LoopStats[]] = [[], []]
 for (let round = 0; round < ROUNDS; round += 1) {
   const names = cluster.names()
-  const start = await held(() => ask(names, 0))
-  // The first round compiles.
+  const start = await measure(() => query(names, 0))
+  // Warm-up round.
   if (round > 0) first.push(start)
   if (round < ROUNDS - 1) continue
   for (let number = 0; number < changes; number += 1) {
     cluster.change(number * 7)
-    later.push(await held(() => ask(names, number)))
+    later.push(await measure(() => query(names, number)))
   }
 }
-const row = (what: string, rows: readonly Held[]): string[] => [
-  what,
+const row = (label: string, rows: readonly LoopStats[]): string[] => [
+  label,
   rangeText(summarise(rows.map(({ ms }) => ms)), 2, 'ms'),
   rangeText(summarise(rows.map(({ cpuMs }) => cpuMs)), 2, 'ms'),
 ]
 process.stdout.write(
   `${markdownTable([
-    [`names of ${services} services × ${REPLICAS}`, 'answered after', 'loop held, processor time'],
-    row('the first question', first),
-    row('a question after a change', later),
+    [`DNS, ${services} services × ${REPLICAS} replicas`, 'Response time', 'Event loop blocked'],
+    row('First query after startup', first),
+    row('First query after a commit', later),
   ])}\n`,
 )

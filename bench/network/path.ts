@@ -1,9 +1,8 @@
 /**
- * What a change costs from the store to the kernel: a replica of 1,000 services of 10 backends, the
- * reconcilers, the plane and the drivers as the daemon has them, in a network namespace; commits
- * come in, and each is timed until the kernel has it. Also how long the event loop is held: wall
- * time between two turns, and of it this thread's own processor time, which other work on the
- * machine cannot lengthen.
+ * Times each change from its commit in the store until it reaches the kernel, for 1,000 services
+ * with 10 backends each. The daemon's reconcilers, data plane and drivers run in a network
+ * namespace. The benchmark also reports how long the event loop is blocked, both as wall time
+ * between two turns and as this thread's CPU time, which other load does not affect.
  *
  * `node bench/network/path.ts [host] [uml] [qemu] [--services 1000] [--changes 100]`
  */
@@ -12,16 +11,16 @@ import { parseArgs } from 'node:util'
 import { missingGuest, runInGuest } from '../../cluster-tests/guest/run-in-guest.ts'
 import { markdownTable, rangeText, summarise } from '../statistics.ts'
 import { GUEST_TIMEOUT_MS } from './guest-time.ts'
-import { HeldLoop } from './held-loop.ts'
-import type { Held } from './held-loop.ts'
-import { PathScene } from './path-scene.ts'
-import type { PathKernel } from './path-scene.ts'
+import { LoopMonitor } from './loop-monitor.ts'
+import type { LoopStats } from './loop-monitor.ts'
+import { PathFixture } from './path-fixture.ts'
+import type { PathKernel } from './path-fixture.ts'
 import { DAEMON_OPTIONS } from './daemon-options.ts'
 
-const INSIDE = 'SKEIN_BENCH_INSIDE'
-/** Changes that compile the code and do not count. */
+const IN_GUEST_VARIABLE = 'SKEIN_BENCH_INSIDE'
+/** Number of uncounted changes that warm up the JIT compiler. */
 const WARM_UP = 60
-/** A minute's comparison with the kernel, so many times. */
+/** Number of full comparisons with the kernel to time. */
 const CHECKS = 5
 
 interface Plan {
@@ -30,7 +29,7 @@ interface Plan {
   readonly changes: number
 }
 
-function readPlan(): Plan {
+function parsePlan(): Plan {
   const { values, positionals } = parseArgs({
     allowPositionals: true,
     options: {
@@ -40,39 +39,39 @@ function readPlan(): Plan {
   })
   const kernels = positionals.length > 0 ? positionals : ['host']
   return {
-    kernels: kernels.map(kernelOf),
+    kernels: kernels.map(parseKernel),
     services: Number(values.services),
     changes: Number(values.changes),
   }
 }
 
-function kernelOf(name: string): PathKernel {
+function parseKernel(name: string): PathKernel {
   if (name === 'host' || name === 'uml' || name === 'qemu') return name
-  throw new Error(`kernel "${name}": host, uml or qemu`)
+  throw new Error(`kernel "${name}": must be host, uml or qemu`)
 }
 
-type Rows = Map<string, Held[]>
+type Rows = Map<string, LoopStats[]>
 
-async function inside(kernel: PathKernel, plan: Plan): Promise<void> {
+async function runBenchmark(kernel: PathKernel, plan: Plan): Promise<void> {
   const rows: Rows = new Map()
-  const time = async (what: string, work: () => Promise<number>): Promise<void> => {
-    const held = await HeldLoop.during(work)
-    rows.set(what, [...(rows.get(what) ?? []), held])
+  const time = async (label: string, work: () => Promise<number>): Promise<void> => {
+    const stats = await LoopMonitor.during(work)
+    rows.set(label, [...(rows.get(label) ?? []), stats])
   }
   for (let round = 0; round < 2; round += 1) {
-    const scene = await PathScene.make(kernel, plan.services)
-    // The first round compiles.
+    const fixture = await PathFixture.create(kernel, plan.services)
+    // Round 0 is a warm-up.
     if (round === 0) rows.clear()
-    await time('everything, at the start', () => scene.start())
-    if (round === 1) for (let n = 0; n < WARM_UP; n += 1) await scene.changeWeight(n)
+    await time('Initial programming', () => fixture.start())
+    if (round === 1) for (let n = 0; n < WARM_UP; n += 1) await fixture.changeWeight(n)
     for (let n = 0; n < plan.changes; n += 1) {
-      await time('one backend drains', () => scene.changeWeight(n))
-      await time('one backend is replaced', () => scene.replaceBackend(n))
-      await time('one service comes or goes', () => scene.toggleService())
-      await time('a report that changes nothing', () => scene.report(n))
+      await time('One backend drains', () => fixture.changeWeight(n))
+      await time('One backend is replaced', () => fixture.replaceBackend(n))
+      await time('One service is added or removed', () => fixture.toggleService())
+      await time('A report that changes nothing', () => fixture.report(n))
     }
-    for (let n = 0; n < CHECKS; n += 1) await time('comparison of all', () => scene.check())
-    await scene.close()
+    for (let n = 0; n < CHECKS; n += 1) await time('Full comparison', () => fixture.check())
+    await fixture.close()
     if (round === 0) rows.clear()
   }
   report(kernel, plan, rows)
@@ -80,16 +79,22 @@ async function inside(kernel: PathKernel, plan: Plan): Promise<void> {
 
 function report(kernel: PathKernel, plan: Plan, rows: Rows): void {
   const heading = `${kernel}, ${plan.services} services × 10 backends`
-  const table = [[heading, 'ms', 'loop waits, ms', 'held by us, ms']]
-  for (const [what, held] of rows) {
-    const text = (of: (one: Held) => number): string => rangeText(summarise(held.map(of)), 1, '')
-    table.push([what, text(({ ms }) => ms), text(({ lagMs }) => lagMs), text(({ cpuMs }) => cpuMs)])
+  const table = [[heading, 'Time (ms)', 'Timer lag (ms)', 'Event loop blocked (ms)']]
+  for (const [label, stats] of rows) {
+    const text = (select: (sample: LoopStats) => number): string =>
+      rangeText(summarise(stats.map(select)), 1, '')
+    table.push([
+      label,
+      text(({ ms }) => ms),
+      text(({ lagMs }) => lagMs),
+      text(({ cpuMs }) => cpuMs),
+    ])
   }
   process.stdout.write(`${markdownTable(table)}\n\n`)
 }
 
-async function outside(kernel: PathKernel, plan: Plan): Promise<void> {
-  if (kernel === 'host') return inside(kernel, plan)
+async function launch(kernel: PathKernel, plan: Plan): Promise<void> {
+  if (kernel === 'host') return runBenchmark(kernel, plan)
   const missing = missingGuest(kernel)
   if (missing !== undefined) throw new Error(missing)
   const program = join(import.meta.dirname, 'path.ts')
@@ -97,15 +102,15 @@ async function outside(kernel: PathKernel, plan: Plan): Promise<void> {
   const { status, stdout, stderr } = await runInGuest({
     tier: kernel,
     command: [process.execPath, ...DAEMON_OPTIONS, program, kernel, ...numbers],
-    environment: { [INSIDE]: '1' },
+    environment: { [IN_GUEST_VARIABLE]: '1' },
     timeoutMs: GUEST_TIMEOUT_MS,
   })
   process.stdout.write(stdout)
   process.stderr.write(stderr)
-  if (status !== 0) throw new Error(`${kernel}: ended with ${status}`)
+  if (status !== 0) throw new Error(`${kernel}: exited with code ${status}`)
 }
 
-const plan = readPlan()
+const plan = parsePlan()
 for (const kernel of plan.kernels) {
-  await (process.env[INSIDE] === '1' ? inside(kernel, plan) : outside(kernel, plan))
+  await (process.env[IN_GUEST_VARIABLE] === '1' ? runBenchmark(kernel, plan) : launch(kernel, plan))
 }

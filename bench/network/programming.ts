@@ -1,7 +1,8 @@
 /**
- * How fast IPVS is programmed: 1,000 services of 10 backends by the driver against `ipvsadm -R`, one
- * backend's change at that size, and how long the event loop waits meanwhile. All in one boot of a
- * throw-away kernel, in turns, so that the ratio does not depend on the machine.
+ * Measures how fast IPVS is programmed. It compares the driver with `ipvsadm -R` for 1,000 services
+ * with 10 backends each, times a change to one backend at that size, and records the event loop's
+ * lag. The two alternate within one boot of a guest kernel, so the ratio does not depend on the
+ * machine.
  *
  * `node bench/network/programming.ts [uml|qemu]`
  */
@@ -25,20 +26,22 @@ import { BACKENDS, SERVICES, server, servers } from './large-table.ts'
 const ROUNDS = 5
 const CHANGES = 40
 const TICK_MS = 2
-const INSIDE = 'SKEIN_BENCH_INSIDE'
+const IN_GUEST_VARIABLE = 'SKEIN_BENCH_INSIDE'
 
-/** The same table for `ipvsadm -R`. */
-function script(): string {
+/** Renders the same table as input for `ipvsadm -R`. */
+function buildRestoreScript(): string {
   const lines = servers().flatMap(({ address, backends }) => {
     const [a = 0, b = 0, c = 0, d = 0] = address.split('.').map(Number)
     const mark = a * 2 ** 24 + b * 2 ** 16 + c * 2 ** 8 + d
-    const rest = backends.map((each) => `-a -f ${mark} -r ${each.address}:0 -m -w ${each.weight}`)
-    return [`-A -f ${mark} -s wrr`, ...rest]
+    const backendLines = backends.map(
+      (backend) => `-a -f ${mark} -r ${backend.address}:0 -m -w ${backend.weight}`,
+    )
+    return [`-A -f ${mark} -s wrr`, ...backendLines]
   })
   return `${lines.join('\n')}\n`
 }
 
-/** The longest that a timer waited beyond its time while `work` went on. */
+/** Returns the duration of `work` and the longest delay of a timer during it. */
 async function lagDuring(work: () => Promise<unknown>): Promise<{ ms: number; lagMs: number }> {
   let lagMs = 0
   let lastMs = performance.now()
@@ -47,10 +50,10 @@ async function lagDuring(work: () => Promise<unknown>): Promise<{ ms: number; la
     lagMs = Math.max(lagMs, nowMs - lastMs - TICK_MS)
     lastMs = nowMs
   }, TICK_MS)
-  const beganMs = performance.now()
+  const startMs = performance.now()
   await work()
-  const ms = performance.now() - beganMs
-  // The last stretch counts, too.
+  const ms = performance.now() - startMs
+  // Include the interval since the last tick.
   await new Promise((resolve) => {
     setImmediate(resolve)
   })
@@ -59,12 +62,12 @@ async function lagDuring(work: () => Promise<unknown>): Promise<{ ms: number; la
   return { ms, lagMs }
 }
 
-function ipvsadm(): number {
+function timeIpvsadm(): number {
   const netns = freshNamespace()
-  const input = script()
-  const beganMs = performance.now()
+  const input = buildRestoreScript()
+  const startMs = performance.now()
   execFileSync('nsenter', [`--net=${netns}`, 'ipvsadm', '-R'], { input })
-  return performance.now() - beganMs
+  return performance.now() - startMs
 }
 
 function open(native: Native, netns: string): Promise<IpvsBalancer> {
@@ -72,12 +75,12 @@ function open(native: Native, netns: string): Promise<IpvsBalancer> {
   return IpvsBalancer.open(components, { netns })
 }
 
-async function applied(applying: Promise<readonly BalancerFault[]>): Promise<void> {
-  const faults = await applying
-  if (faults.length > 0) throw new Error(JSON.stringify(faults[0]))
+async function assertApplied(applying: Promise<readonly BalancerFault[]>): Promise<void> {
+  const failures = await applying
+  if (failures.length > 0) throw new Error(JSON.stringify(failures[0]))
 }
 
-async function inside(): Promise<void> {
+async function runBenchmark(): Promise<void> {
   const load = loadNative()
   if (load.type === 'absent') throw new Error(load.reason)
   const rows = { driver: [] as number[], ipvsadm: [] as number[], change: [] as number[] }
@@ -90,26 +93,26 @@ async function inside(): Promise<void> {
   for (let round = 0; round <= ROUNDS; round += 1) {
     const netns = freshNamespace()
     const balancer = await open(load.native, netns)
-    const wanted = servers()
-    const all = await lagDuring(() => applied(balancer.apply(wanted)))
-    const nothing = await lagDuring(() => sleep(all.ms))
-    const foreign = ipvsadm()
+    const desired = servers()
+    const all = await lagDuring(() => assertApplied(balancer.apply(desired)))
+    const idle = await lagDuring(() => sleep(all.ms))
+    const ipvsadmMs = timeIpvsadm()
     for (let change = 0; change < CHANGES; change += 1) {
       const set = [server(change * 17, 1 + (change % 3))]
-      const one = await lagDuring(() => applied(balancer.change({ set, removed: [] })))
+      const single = await lagDuring(() => assertApplied(balancer.change({ set, removed: [] })))
       if (round === 0) continue
-      rows.change.push(one.ms)
-      lags.change.push(one.lagMs)
+      rows.change.push(single.ms)
+      lags.change.push(single.lagMs)
     }
     const check = await lagDuring(() => balancer.check())
     await balancer.close()
-    // The first round compiles.
+    // Round 0 is a warm-up.
     if (round === 0) continue
     rows.driver.push(all.ms)
-    rows.ipvsadm.push(foreign)
+    rows.ipvsadm.push(ipvsadmMs)
     lags.all.push(all.lagMs)
     lags.check.push(check.lagMs)
-    lags.nothing.push(nothing.lagMs)
+    lags.nothing.push(idle.lagMs)
   }
   report(rows, lags)
 }
@@ -117,34 +120,34 @@ async function inside(): Promise<void> {
 type Series = Readonly<Record<string, readonly number[]>>
 
 function report(rows: Series, lags: Series): void {
-  const { driver = [], ipvsadm: foreign = [], change = [] } = rows
-  const row = (what: string, values: readonly number[], unit = 'ms'): string[] => [
-    what,
+  const { driver = [], ipvsadm: ipvsadmMs = [], change = [] } = rows
+  const row = (label: string, values: readonly number[], unit = 'ms'): string[] => [
+    label,
     rangeText(summarise(values), 1, unit),
   ]
-  const ratios = driver.map((ms, index) => ms / (foreign[index] ?? NaN))
+  const ratios = driver.map((ms, index) => ms / (ipvsadmMs[index] ?? NaN))
   const table = [
     [`${SERVICES} services × ${BACKENDS} backends, ${ROUNDS} rounds`, 'median (min–max)'],
-    row('all, by the driver', driver),
-    row('all, by `ipvsadm -R`', foreign),
-    row('driver × ipvsadm', ratios, ''),
-    row('one backend changed', change),
-    row('loop waits: all', lags['all'] ?? []),
-    row('loop waits: one change', lags['change'] ?? []),
-    row('loop waits: check of all', lags['check'] ?? []),
-    row('loop waits: as long, nothing to do', lags['nothing'] ?? []),
+    row('Full load with the driver', driver),
+    row('Full load with `ipvsadm -R`', ipvsadmMs),
+    row('Driver ÷ ipvsadm', ratios, ''),
+    row('Changing one backend', change),
+    row('Timer lag: full load', lags['all'] ?? []),
+    row('Timer lag: one change', lags['change'] ?? []),
+    row('Timer lag: full comparison', lags['check'] ?? []),
+    row('Timer lag: idle for as long as a full load', lags['nothing'] ?? []),
   ]
   process.stdout.write(`${markdownTable(table)}\n`)
 }
 
-async function outside(tier: GuestTier): Promise<void> {
+async function launch(tier: GuestTier): Promise<void> {
   const missing = missingGuest(tier)
   if (missing !== undefined) throw new Error(missing)
   const command = [process.execPath, ...DAEMON_OPTIONS, join(import.meta.dirname, 'programming.ts')]
   const { status, stdout, stderr } = await runInGuest({
     tier,
     command,
-    environment: { [INSIDE]: '1' },
+    environment: { [IN_GUEST_VARIABLE]: '1' },
     timeoutMs: GUEST_TIMEOUT_MS,
   })
   process.stdout.write(stdout)
@@ -152,5 +155,5 @@ async function outside(tier: GuestTier): Promise<void> {
   process.exitCode = status
 }
 
-if (process.env[INSIDE] === '1') await inside()
-else await outside(process.argv[2] === 'qemu' ? 'qemu' : 'uml')
+if (process.env[IN_GUEST_VARIABLE] === '1') await runBenchmark()
+else await launch(process.argv[2] === 'qemu' ? 'qemu' : 'uml')

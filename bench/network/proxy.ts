@@ -1,6 +1,6 @@
 /**
- * Program in the node's namespace: the userspace balancer, as the daemon has it. Argument: the
- * virtual servers and limits as JSON. Tells its parent `ready`, then its memory whenever asked.
+ * Runs the daemon's userspace balancer in the node's namespace. Its argument is a `ProxyConfig` as
+ * JSON. It sends `ready` to its parent, then replies to each message with its memory usage.
  */
 import { systemClock } from '../../src/base/clock.ts'
 import { silentLogger } from '../../src/base/log.ts'
@@ -8,20 +8,19 @@ import { systemRandom } from '../../src/base/random.ts'
 import type { VirtualServer } from '../../src/network/ports.ts'
 import { UserspaceBalancer } from '../../src/network/userspace/balancer.ts'
 
-/** What it is told. */
-export interface ProxyOrder {
+export interface ProxyConfig {
   readonly servers: readonly VirtualServer[]
   readonly connectionsMax: number
 }
 
-/** What it answers. */
+/** The reply to a message from the parent. */
 export interface ProxyState {
   readonly rssBytes: number
   readonly heapBytes: number
   readonly connections: number
 }
 
-const order = JSON.parse(process.argv[2] ?? '') as ProxyOrder
+const config = JSON.parse(process.argv[2] ?? '') as ProxyConfig
 const balancer = UserspaceBalancer.create(
   {
     clock: systemClock,
@@ -29,10 +28,10 @@ const balancer = UserspaceBalancer.create(
     log: silentLogger,
     dialer: { dial: () => Promise.reject(new Error('all backends are local')) },
   },
-  { connectionsMax: order.connectionsMax },
+  { connectionsMax: config.connectionsMax },
 )
-const faults = await balancer.apply(order.servers)
-if (faults.length > 0) throw new Error(JSON.stringify(faults))
+const failures = await balancer.apply(config.servers)
+if (failures.length > 0) throw new Error(JSON.stringify(failures))
 process.on('message', () => {
   const { rss: rssBytes, heapUsed: heapBytes } = process.memoryUsage()
   process.send?.({ rssBytes, heapBytes, connections: balancer.connections } satisfies ProxyState)

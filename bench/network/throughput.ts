@@ -1,6 +1,7 @@
 /**
- * Requests a second and p99 through each balancer, relative to direct: on this machine's kernel, or
- * in a throw-away kernel that has IPVS. Ways alternate in each round; a round gives a ratio.
+ * Measures requests per second and p99 latency through each balancer, relative to direct requests.
+ * It runs on this machine's kernel or in a guest kernel that has IPVS. The paths alternate within
+ * each round, and each round yields a ratio.
  *
  * `node bench/network/throughput.ts [host] [uml] [qemu] [--rounds 5] [--seconds 2] [--connections 16]`
  */
@@ -8,21 +9,21 @@ import { execFileSync } from 'node:child_process'
 import { parseArgs } from 'node:util'
 import { missingGuest, runInGuest } from '../../cluster-tests/guest/run-in-guest.ts'
 import { markdownTable, rangeText, summarise } from '../statistics.ts'
-import { foreignCores, readForeign } from './foreign.ts'
+import { otherLoadCores, readOtherLoad } from './other-load.ts'
 import { GUEST_TIMEOUT_MS } from './guest-time.ts'
 import { sendLoad } from './load.ts'
 import type { LoadKind, LoadResult } from './load.ts'
-import { makeSite } from './site.ts'
-import type { Site } from './site.ts'
-import { WAYS, Ways } from './ways.ts'
-import type { Kernel, WayName } from './ways.ts'
+import { createTestbed } from './testbed.ts'
+import type { Testbed } from './testbed.ts'
+import { PATHS, RequestPaths } from './request-paths.ts'
+import type { Kernel, PathName } from './request-paths.ts'
 
-const INSIDE = 'SKEIN_BENCH_INSIDE'
-/** Between them all drivers; `uml` is for those who ask. */
+const IN_GUEST_VARIABLE = 'SKEIN_BENCH_INSIDE'
+/** These two cover all drivers. `uml` runs only on request. */
 const DEFAULT_KERNELS: readonly Kernel[] = ['host', 'qemu']
 const KINDS: readonly LoadKind[] = ['keep-alive', 'new connections']
-/** A backend that got less than this share of a fair one was left out. */
-const FAIR_MIN = 0.5
+/** A backend that receives less than this fraction of its fair share fails the benchmark. */
+const FAIR_SHARE_MIN = 0.5
 
 interface Plan {
   readonly kernel: Kernel
@@ -31,18 +32,18 @@ interface Plan {
   readonly connections: number
 }
 
-interface Measured extends LoadResult {
-  /** Processor time of the balancer's process for each request; NaN where there is none. */
+interface Measurement extends LoadResult {
+  /** CPU time of the balancer process per request, or NaN if the path has no such process. */
   readonly cpuUs: number
 }
 
-type Results = Map<string, Measured[]>
+type Results = Map<string, Measurement[]>
 
-function say(text: string): void {
+function progress(text: string): void {
   process.stderr.write(`${text}\n`)
 }
 
-function readPlans(): readonly Plan[] {
+function parsePlans(): readonly Plan[] {
   const { values, positionals } = parseArgs({
     allowPositionals: true,
     options: {
@@ -55,76 +56,78 @@ function readPlans(): readonly Plan[] {
   const seconds = Number(values.seconds)
   const connections = Number(values.connections)
   const kernels = positionals.length > 0 ? positionals : DEFAULT_KERNELS
-  return kernels.map((kernel) => ({ kernel: kernelOf(kernel), rounds, seconds, connections }))
+  return kernels.map((kernel) => ({ kernel: parseKernel(kernel), rounds, seconds, connections }))
 }
 
-function kernelOf(name: string): Kernel {
+function parseKernel(name: string): Kernel {
   if (name === 'host' || name === 'uml' || name === 'qemu') return name
-  throw new Error(`kernel "${name}": host, uml or qemu`)
+  throw new Error(`kernel "${name}": must be host, uml or qemu`)
 }
 
-/** One window; all backends must have had their share of what a balancer spread. */
+/** Measures one window of load, and checks that every backend received its share. */
 async function measure(
-  site: Site,
-  ways: Ways,
-  task: { readonly plan: Plan; readonly name: WayName; readonly kind: LoadKind },
-): Promise<Measured> {
+  testbed: Testbed,
+  paths: RequestPaths,
+  task: { readonly plan: Plan; readonly name: PathName; readonly kind: LoadKind },
+): Promise<Measurement> {
   const { plan, name, kind } = task
-  const way = await ways.way(name)
+  const path = await paths.openPath(name)
   try {
-    const before = await site.accepted()
+    const before = await testbed.accepted()
     const { connections, seconds } = plan
-    const netns = site.stage.clientNetns
-    const beganMs = way.cpuMs?.() ?? NaN
-    const result = await sendLoad({ netns, url: way.url, kind, connections, seconds })
-    const after = await site.accepted()
+    const netns = testbed.stage.clientNetns
+    const cpuBeforeMs = path.cpuMs?.() ?? NaN
+    const result = await sendLoad({ netns, url: path.url, kind, connections, seconds })
+    const after = await testbed.accepted()
     const shares = after.map((count, index) => count - (before[index] ?? 0))
     const total = shares.reduce((sum, count) => sum + count, 0)
     const least = name === 'direct' ? total : Math.min(...shares) * shares.length
-    // Sixteen random choices say little; hundreds do.
-    if (kind !== 'keep-alive' && least < total * FAIR_MIN) {
-      throw new Error(`${name}: backends got ${shares.join(', ')} connections`)
+    // Keep-alive load opens too few connections to judge the distribution.
+    if (kind !== 'keep-alive' && least < total * FAIR_SHARE_MIN) {
+      throw new Error(
+        `${name}: uneven distribution; the backends received ${shares.join(', ')} connections`,
+      )
     }
-    const cpuMs = (way.cpuMs?.() ?? NaN) - beganMs
+    const cpuMs = (path.cpuMs?.() ?? NaN) - cpuBeforeMs
     return { ...result, cpuUs: (cpuMs * 1_000) / (result.perSecond * seconds) }
   } finally {
-    await way.close()
+    await path.close()
   }
 }
 
-async function inside(plan: Plan): Promise<void> {
-  const site = await makeSite()
-  const ways = await Ways.open(site, plan.kernel)
+async function runBenchmark(plan: Plan): Promise<void> {
+  const testbed = await createTestbed()
+  const paths = await RequestPaths.open(testbed, plan.kernel)
   const results: Results = new Map()
-  const began = readForeign()
+  const loadBefore = readOtherLoad()
   try {
-    // The first round compiles and learns neighbours.
-    await measureRound({ site, ways, plan, round: 0, results: new Map() })
+    // The first round warms up the JIT compiler and the neighbour tables.
+    await measureRound({ testbed, paths, plan, round: 0, results: new Map() })
     for (let round = 1; round <= plan.rounds; round += 1) {
-      await measureRound({ site, ways, plan, round, results })
+      await measureRound({ testbed, paths, plan, round, results })
     }
   } finally {
-    await ways.close()
-    await site.remove()
+    await paths.close()
+    await testbed.remove()
   }
   report(plan, results)
-  if (plan.kernel === 'host') tellForeign(foreignCores(began, readForeign()))
+  if (plan.kernel === 'host') reportOtherLoad(otherLoadCores(loadBefore, readOtherLoad()))
 }
 
 interface Round {
-  readonly site: Site
-  readonly ways: Ways
+  readonly testbed: Testbed
+  readonly paths: RequestPaths
   readonly plan: Plan
   readonly round: number
   readonly results: Results
 }
 
-async function measureRound({ site, ways, plan, round, results }: Round): Promise<void> {
-  const names = round % 2 === 0 ? WAYS[plan.kernel] : WAYS[plan.kernel].toReversed()
+async function measureRound({ testbed, paths, plan, round, results }: Round): Promise<void> {
+  const names = round % 2 === 0 ? PATHS[plan.kernel] : PATHS[plan.kernel].toReversed()
   for (const kind of KINDS) {
     for (const name of names) {
-      const result = await measure(site, ways, { plan, name, kind })
-      say(`${round} ${kind} ${name} ${JSON.stringify(result)}`)
+      const result = await measure(testbed, paths, { plan, name, kind })
+      progress(`${round} ${kind} ${name} ${JSON.stringify(result)}`)
       const key = `${kind} ${name}`
       results.set(key, [...(results.get(key) ?? []), result])
     }
@@ -133,59 +136,67 @@ async function measureRound({ site, ways, plan, round, results }: Round): Promis
 
 function report(plan: Plan, results: Results): void {
   const rows = [
-    ['kernel, load', 'way', 'requests/s', '× direct', 'p99, ms', 'p99 × direct', 'µs each'],
+    [
+      'Kernel, load',
+      'Balancer',
+      'Requests/s',
+      'Ratio to direct',
+      'p99 latency (ms)',
+      'p99 ratio to direct',
+      'CPU per request (µs)',
+    ],
   ]
   for (const kind of KINDS) {
     const direct = results.get(`${kind} direct`) ?? []
-    for (const name of WAYS[plan.kernel]) {
-      const own = results.get(`${kind} ${name}`) ?? []
-      const ratio = (of: (result: LoadResult) => number): string => {
-        const ratios = own.map((result, round) => {
+    for (const name of PATHS[plan.kernel]) {
+      const samples = results.get(`${kind} ${name}`) ?? []
+      const ratio = (select: (result: LoadResult) => number): string => {
+        const ratios = samples.map((result, round) => {
           const base = direct[round]
-          return base === undefined ? NaN : of(result) / of(base)
+          return base === undefined ? NaN : select(result) / select(base)
         })
         return rangeText(summarise(ratios), 1, '')
       }
       rows.push([
         `${plan.kernel}, ${kind}`,
         name,
-        summarise(own.map(({ perSecond }) => perSecond)).median.toFixed(0),
+        summarise(samples.map(({ perSecond }) => perSecond)).median.toFixed(0),
         ratio(({ perSecond }) => perSecond),
-        rangeText(summarise(own.map(({ p99Ms }) => p99Ms)), 1, ''),
+        rangeText(summarise(samples.map(({ p99Ms }) => p99Ms)), 1, ''),
         ratio(({ p99Ms }) => p99Ms),
-        name === 'userspace' ? rangeText(summarise(own.map(({ cpuUs }) => cpuUs)), 1, '') : '',
+        name === 'userspace' ? rangeText(summarise(samples.map(({ cpuUs }) => cpuUs)), 1, '') : '',
       ])
     }
   }
   process.stdout.write(`${markdownTable(rows)}\n`)
 }
 
-function tellForeign(cores: number): void {
-  process.stdout.write(`\nOther work meanwhile: ${cores.toFixed(2)} cores.\n\n`)
+function reportOtherLoad(cores: number): void {
+  process.stdout.write(`\nOther load during the run: ${cores.toFixed(2)} cores.\n\n`)
 }
 
-async function outside(plan: Plan): Promise<void> {
+async function launch(plan: Plan): Promise<void> {
   const { kernel } = plan
-  if (kernel === 'host') return inside(plan)
+  if (kernel === 'host') return runBenchmark(plan)
   const missing = missingGuest(kernel)
   if (missing !== undefined) throw new Error(missing)
-  const began = readForeign()
+  const loadBefore = readOtherLoad()
   const numbers = ['rounds', 'seconds', 'connections'] as const
   const options = numbers.flatMap((name) => [`--${name}`, String(plan[name])])
   const { status, stdout, stderr } = await runInGuest({
     tier: kernel,
     command: [process.execPath, import.meta.filename, kernel, ...options],
-    environment: { [INSIDE]: '1' },
+    environment: { [IN_GUEST_VARIABLE]: '1' },
     timeoutMs: GUEST_TIMEOUT_MS,
   })
   process.stdout.write(stdout)
   process.stderr.write(stderr)
-  tellForeign(foreignCores(began, readForeign()))
-  if (status !== 0) throw new Error(`${kernel}: ended with ${status}`)
+  reportOtherLoad(otherLoadCores(loadBefore, readOtherLoad()))
+  if (status !== 0) throw new Error(`${kernel}: exited with code ${status}`)
 }
 
-// Fails at once, and says why, where it is not installed.
+// Fail early if wrk is not installed.
 execFileSync('sh', ['-c', 'command -v wrk'], { stdio: ['ignore', 'ignore', 'inherit'] })
-for (const plan of readPlans()) {
-  await (process.env[INSIDE] === '1' ? inside(plan) : outside(plan))
+for (const plan of parsePlans()) {
+  await (process.env[IN_GUEST_VARIABLE] === '1' ? runBenchmark(plan) : launch(plan))
 }

@@ -1,19 +1,19 @@
-/** What the load generator needs of a connection to a server of either side. */
+/** The client interface that the load generator uses for both etcd and raft-ts. */
 
-/** What became of a request. */
-export interface Answer {
+/** The outcome of a request. */
+export interface Reply {
   readonly ok: boolean
-  /** The request took no effect: this server does not lead. */
+  /** The server is not the leader, so the request had no effect. */
   readonly notLeader?: boolean
-  /** Position of the server that leads, if this one knows. */
+  /** Index of the leader, if the server knows it. */
   readonly leader?: number | undefined
   readonly content?: Buffer
 }
 
 /** One connection; requests may overlap. */
 export interface Client {
-  put(key: Uint8Array, value: Uint8Array, done: (answer: Answer) => void): void
+  put(key: Uint8Array, value: Uint8Array, done: (reply: Reply) => void): void
   /** A linearizable read. */
-  get(key: Uint8Array, done: (answer: Answer) => void): void
+  get(key: Uint8Array, done: (reply: Reply) => void): void
   close(): void
 }

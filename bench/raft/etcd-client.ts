@@ -1,5 +1,5 @@
-/** etcd's v3 API, as far as the benchmark needs it; the few Protobuf messages by hand. */
-import type { Answer, Client } from './client.ts'
+/** The subset of etcd's v3 API that the benchmark needs, with hand-written Protobuf encoding. */
+import type { Reply, Client } from './client.ts'
 import { GrpcConnection } from './grpc-connection.ts'
 
 const LENGTH_DELIMITED = 2
@@ -17,8 +17,8 @@ function bytesField(number: number, value: Uint8Array): Buffer {
   return Buffer.concat([Buffer.from(head), value])
 }
 
-/** Fields of a message: numbers and byte strings. */
-function fieldsOf(message: Buffer): Map<number, bigint | Buffer> {
+/** Decodes the varint and length-delimited fields of a message, keyed by field number. */
+function decodeFields(message: Buffer): Map<number, bigint | Buffer> {
   const fields = new Map<number, bigint | Buffer>()
   let offset = 0
   const number = (): bigint => {
@@ -42,7 +42,7 @@ function fieldsOf(message: Buffer): Map<number, bigint | Buffer> {
   return fields
 }
 
-/** What a member says of the cluster. */
+/** A member's own ID and the ID of its leader. */
 export interface EtcdStatus {
   readonly member: bigint
   readonly leader: bigint
@@ -56,29 +56,29 @@ export class EtcdClient implements Client {
     this.#connection = new GrpcConnection(port)
   }
 
-  put(key: Uint8Array, value: Uint8Array, done: (answer: Answer) => void): void {
+  put(key: Uint8Array, value: Uint8Array, done: (reply: Reply) => void): void {
     const request = Buffer.concat([bytesField(1, key), bytesField(2, value)])
     this.#call('/etcdserverpb.KV/Put', request, done)
   }
 
-  get(key: Uint8Array, done: (answer: Answer) => void): void {
+  get(key: Uint8Array, done: (reply: Reply) => void): void {
     this.#call('/etcdserverpb.KV/Range', bytesField(1, key), done)
   }
 
   status(done: (status: EtcdStatus | undefined) => void): void {
     this.#call('/etcdserverpb.Maintenance/Status', new Uint8Array(), ({ content }) => {
       if (content === undefined) return done(undefined)
-      const status = fieldsOf(content)
+      const status = decodeFields(content)
       const header = status.get(1)
-      const member = header instanceof Buffer ? fieldsOf(header).get(2) : undefined
+      const member = header instanceof Buffer ? decodeFields(header).get(2) : undefined
       const leader = status.get(4)
       if (typeof member !== 'bigint') return done(undefined)
       return done({ member, leader: typeof leader === 'bigint' ? leader : 0n })
     })
   }
 
-  /** Hands leadership to the member `target`; this one must lead. */
-  moveLeader(target: bigint, done: (answer: Answer) => void): void {
+  /** Transfers leadership to the member `target`. The connected member must be the leader. */
+  moveLeader(target: bigint, done: (reply: Reply) => void): void {
     const request = Buffer.from([1 << 3, ...varint(target)])
     this.#call('/etcdserverpb.Maintenance/MoveLeader', request, done)
   }
@@ -87,7 +87,7 @@ export class EtcdClient implements Client {
     this.#connection.close()
   }
 
-  #call(path: string, request: Uint8Array, done: (answer: Answer) => void): void {
+  #call(path: string, request: Uint8Array, done: (reply: Reply) => void): void {
     this.#connection.call(path, request, (content) => {
       if (content === undefined) done({ ok: false })
       else done({ ok: true, content })

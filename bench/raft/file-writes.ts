@@ -1,15 +1,15 @@
 /**
- * What processes write to files, as the kernel sees it: strace (attached, so nothing has to be built
- * in) counts every call that changes a file below a directory, `/proc/PID/io` the bytes that went
- * to a disk's cache. io_uring would pass strace by; libuv does not use it for files, and a call that
- * would is counted too.
+ * Observes the file writes of running processes from outside. strace attaches to them and counts
+ * every system call that changes a file under a directory, and `/proc/PID/io` gives the bytes
+ * written to the page cache. Writes through io_uring would bypass strace. libuv does not use it for
+ * files, and `io_uring_enter` calls are counted in case anything does.
  */
 import { spawn, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 
-/** Calls that make or change files, or bring changes to the disk. */
+/** System calls that create, modify or sync files. */
 const CALLS = [
   ...['write', 'writev', 'pwrite64', 'pwritev', 'pwritev2', 'copy_file_range', 'sendfile'],
   ...['fsync', 'fdatasync', 'sync', 'syncfs', 'sync_file_range', 'msync', 'io_uring_enter'],
@@ -18,25 +18,25 @@ const CALLS = [
   ...['open', 'openat', 'creat'],
 ]
 const OPENS = /^(?:open|openat)\(/
-const MAKES = /O_CREAT|O_TRUNC/
+const CREATES = /O_CREAT|O_TRUNC/
 /** Time for strace to attach to all threads. */
 const ATTACH_MS = 2000
-/** Different writes that are listed. */
+/** Maximum number of distinct calls in `details`. */
 const LISTED_MAX = 12
 
-/** What some processes did to files meanwhile. */
+/** The file writes observed during a watch. */
 export interface FileWrites {
-  /** Calls that changed files below the directory. */
+  /** Number of calls that changed files under the directory. */
   readonly calls: number
-  /** Of these, the ones that waited for the disk. */
+  /** Number of those calls that were syncs. */
   readonly syncs: number
-  /** Bytes for block devices, all processes, anywhere. */
+  /** Bytes that the processes wrote to block devices, in any directory. */
   readonly diskBytes: number
-  /** Most frequent calls with their files. */
+  /** The most frequent calls and their files. */
   readonly details: readonly string[]
 }
 
-/** Watches processes until `end`. */
+/** Watches processes until `end` is called. */
 export class FileWatch {
   readonly #pids: readonly number[]
   readonly #directory: string
@@ -44,14 +44,17 @@ export class FileWatch {
   readonly #strace: ChildProcess
   readonly #bytesBefore: number
 
-  /** `output` is where strace writes; outside `directory`. @throws when strace cannot attach */
+  /**
+   * `output` is the path of strace's log, and must be outside `directory`.
+   * @throws if strace cannot attach
+   */
   static async begin(
     pids: readonly number[],
     { directory, output }: { readonly directory: string; readonly output: string },
   ): Promise<FileWatch> {
-    const words = ['-f', '-qq', '-y', '-s', '0', '-e', 'signal=none', '-o', output]
-    words.push('-e', `trace=${CALLS.join()}`, ...pids.flatMap((pid) => ['-p', String(pid)]))
-    const strace = spawn('strace', words, { stdio: ['ignore', 'ignore', 'inherit'] })
+    const args = ['-f', '-qq', '-y', '-s', '0', '-e', 'signal=none', '-o', output]
+    args.push('-e', `trace=${CALLS.join()}`, ...pids.flatMap((pid) => ['-p', String(pid)]))
+    const strace = spawn('strace', args, { stdio: ['ignore', 'ignore', 'inherit'] })
     await once(strace, 'spawn')
     await sleep(ATTACH_MS)
     if (strace.exitCode !== null) throw new Error('strace cannot attach')
@@ -71,13 +74,13 @@ export class FileWatch {
 
   async end(): Promise<FileWrites> {
     const bytes = diskBytes(this.#pids) - this.#bytesBefore
-    if (this.#strace.exitCode !== null) throw new Error('strace ended before its time')
-    const ended = once(this.#strace, 'exit')
+    if (this.#strace.exitCode !== null) throw new Error('strace exited early')
+    const exited = once(this.#strace, 'exit')
     this.#strace.kill('SIGINT')
-    await ended
+    await exited
     const calls = readFileSync(this.#output, 'utf8')
       .split('\n')
-      .flatMap((line) => this.#call(line))
+      .flatMap((line) => this.#parseCall(line))
     const counts = new Map<string, number>()
     for (const call of calls) counts.set(call, (counts.get(call) ?? 0) + 1)
     const listed = [...counts].toSorted((a, b) => b[1] - a[1]).slice(0, LISTED_MAX)
@@ -89,11 +92,13 @@ export class FileWatch {
     }
   }
 
-  /** The call of a line with its file, when it is one that counts. */
-  #call(line: string): readonly string[] {
+  /**
+   * Parses a line of strace output into a call and its file, or nothing if the call is irrelevant.
+   */
+  #parseCall(line: string): readonly string[] {
     const text = line.replace(/^\d+ +/, '')
     const name = /^(\w+)\(/.exec(text)?.[1]
-    if (name === undefined || (OPENS.test(text) && !MAKES.test(text))) return []
+    if (name === undefined || (OPENS.test(text) && !CREATES.test(text))) return []
     if (name === 'io_uring_enter' || name === 'sync') return [name]
     const start = text.indexOf(this.#directory)
     if (start === -1) return []
@@ -101,11 +106,11 @@ export class FileWatch {
   }
 }
 
-/** Bytes that processes have sent towards block devices. */
+/** Returns the total bytes that the processes have written to block devices. */
 function diskBytes(pids: readonly number[]): number {
-  const each = pids.map((pid) => {
+  const perProcess = pids.map((pid) => {
     const text = readFileSync(`/proc/${pid}/io`, 'utf8')
     return Number(/^write_bytes: (\d+)/m.exec(text)?.[1] ?? Number.NaN)
   })
-  return each.reduce((sum, bytes) => sum + bytes, 0)
+  return perProcess.reduce((sum, bytes) => sum + bytes, 0)
 }

@@ -1,17 +1,21 @@
-/** The process that makes load, so that its work is apart from the servers' and the script's. */
+/**
+ * Runs the load generator in its own process, separate from the servers and the benchmark script.
+ */
 import { fork, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
 import type { Order } from './load.ts'
 
-/** A load generator. */
 export class Generator implements AsyncDisposable {
   readonly #child: ChildProcess = fork(new URL('load.ts', import.meta.url).pathname)
 
-  /** Has it do one thing. @throws what went wrong there */
-  async order<T>(order: Order): Promise<T> {
-    const answered = once(this.#child, 'message')
-    this.#child.send(order)
-    const [{ result, error }] = (await answered) as [{ result: T; error?: string }]
+  /**
+   * Sends a command to the generator and returns its result.
+   * @throws the generator's error if the command fails
+   */
+  async run<T>(command: Order): Promise<T> {
+    const reply = once(this.#child, 'message')
+    this.#child.send(command)
+    const [{ result, error }] = (await reply) as [{ result: T; error?: string }]
     if (error !== undefined) throw new Error(error)
     return result
   }

@@ -64,8 +64,8 @@ async function startSide(name: SideName): Promise<Cluster> {
   const { target, directory } = side
   const write = async (count: number): Promise<void> => {
     await using generator = new Generator()
-    const leader = await generator.order<number>({ type: 'leader', target })
-    const failures = await generator.order<number>({ type: 'fill', target, leader, count })
+    const leader = await generator.run<number>({ type: 'leader', target })
+    const failures = await generator.run<number>({ type: 'fill', target, leader, count })
     if (failures > 0) throw new Error(`${name}: ${failures} writes failed`)
   }
   const ownWord = async (): Promise<OwnWord | undefined> => {

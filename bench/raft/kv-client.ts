@@ -1,12 +1,12 @@
 /** The load generator's side of the benchmark's protocol; one connection. */
 import { connect, type Socket } from 'node:net'
-import type { Answer, Client } from './client.ts'
+import type { Reply, Client } from './client.ts'
 import { OPERATION, OUTCOME, frame, frameParser, putCommand } from './kv-protocol.ts'
 
 /** A connection to one raft-ts server. */
 export class KvClient implements Client {
   readonly #socket: Socket
-  readonly #waiting = new Map<number, (answer: Answer) => void>()
+  readonly #waiting = new Map<number, (answer: Reply) => void>()
   #next = 1
   #queue: Buffer[] = []
   #closed = false
@@ -32,19 +32,19 @@ export class KvClient implements Client {
     )
   }
 
-  put(key: Uint8Array, value: Uint8Array, done: (answer: Answer) => void): void {
+  put(key: Uint8Array, value: Uint8Array, done: (answer: Reply) => void): void {
     this.#send(OPERATION.put, putCommand(key, value), done)
   }
 
-  get(key: Uint8Array, done: (answer: Answer) => void): void {
+  get(key: Uint8Array, done: (answer: Reply) => void): void {
     this.#send(OPERATION.get, key, done)
   }
 
-  transfer(done: (answer: Answer) => void): void {
+  transfer(done: (answer: Reply) => void): void {
     this.#send(OPERATION.transfer, new Uint8Array(), done)
   }
 
-  status(done: (answer: Answer) => void): void {
+  status(done: (answer: Reply) => void): void {
     this.#send(OPERATION.status, new Uint8Array(), done)
   }
 
@@ -52,7 +52,7 @@ export class KvClient implements Client {
     this.#socket.destroy()
   }
 
-  #send(operation: number, content: Uint8Array, done: (answer: Answer) => void): void {
+  #send(operation: number, content: Uint8Array, done: (answer: Reply) => void): void {
     if (this.#closed) {
       setImmediate(done, { ok: false })
       return

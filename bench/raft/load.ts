@@ -4,7 +4,7 @@
  */
 import { readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Answer, Client } from './client.ts'
+import type { Reply, Client } from './client.ts'
 import { EtcdClient, type EtcdStatus } from './etcd-client.ts'
 import { KvClient } from './kv-client.ts'
 
@@ -122,7 +122,7 @@ async function kvLeader(target: Target): Promise<number | undefined> {
   const leaders = await Promise.all(
     target.ports.map(async (port) => {
       const client = new KvClient(port)
-      const answer = await new Promise<Answer>((resolve) => client.status(resolve))
+      const answer = await new Promise<Reply>((resolve) => client.status(resolve))
       client.close()
       if (!answer.ok || answer.content === undefined) return undefined
       return (JSON.parse(answer.content.toString()) as { leader: number }).leader
@@ -173,7 +173,7 @@ async function loop(order: Extract<Order, { type: 'loop' }>): Promise<LoopResult
           return
         }
         const startMs = performance.now()
-        const done = ({ ok }: Answer): void => {
+        const done = ({ ok }: Reply): void => {
           if (measuring && ok) latencies.push(performance.now() - startMs)
           if (!ok) failures += 1
           next()
@@ -225,7 +225,7 @@ async function fill(order: Extract<Order, { type: 'fill' }>): Promise<number> {
     Array.from({ length: 256 }, async () => {
       while (left > 0) {
         left -= 1
-        const { ok } = await new Promise<Answer>((done) => client.put(anyKey(), value, done))
+        const { ok } = await new Promise<Reply>((done) => client.put(anyKey(), value, done))
         if (!ok) failures += 1
       }
     }),
@@ -264,7 +264,7 @@ async function transfer(order: Extract<Order, { type: 'transfer' }>): Promise<Tr
   let lastMs = performance.now()
   let gapMs = 0
   const measured = { fromMs: Number.POSITIVE_INFINITY, toMs: Number.POSITIVE_INFINITY }
-  const put = (server: number): Promise<Answer> =>
+  const put = (server: number): Promise<Reply> =>
     new Promise((done) => {
       const client = clients[server]
       if (client === undefined) done({ ok: false })
@@ -300,7 +300,7 @@ async function handOver(
   { target, to }: Extract<Order, { type: 'transfer' }>,
   client: Client | undefined,
 ): Promise<void> {
-  const answer = await (async (): Promise<Answer> => {
+  const answer = await (async (): Promise<Reply> => {
     if (client instanceof KvClient) return new Promise((done) => client.transfer(done))
     const status = await etcdStatus(target.ports[to] ?? 0)
     if (!(client instanceof EtcdClient) || status === undefined) return { ok: false }

@@ -88,7 +88,7 @@ async function measureWindow(
     const leader = await leaderOf(generator, side)
     const { target, pids } = side
     const order = { type: 'loop', target, leader, ...plan, warmUpMs, windowMs, pids } as const
-    const result = await generator.order<LoopResult>(order)
+    const result = await generator.run<LoopResult>(order)
     if (result.foreignCores <= FOREIGN_CORES_MAX || attempt === ATTEMPTS_MAX) return result
     say(`${side.name}: ${result.foreignCores.toFixed(1)} cores of other work, measured again`)
   }
@@ -101,12 +101,12 @@ async function settle(generator: Generator, sides: readonly Side[]): Promise<voi
     const { target, pids } = side
     const { inFlight, ms } = STEADY
     const order = { type: 'loop', target, leader, kind: 'put', inFlight, warmUpMs: 0 } as const
-    await generator.order<LoopResult>({ ...order, windowMs: ms, pids })
+    await generator.run<LoopResult>({ ...order, windowMs: ms, pids })
   }
 }
 
 function leaderOf(generator: Generator, { target }: Side): Promise<number> {
-  return generator.order<number>({ type: 'leader', target })
+  return generator.run<number>({ type: 'leader', target })
 }
 
 async function measureFailover(generator: Generator, side: Side, times: number): Promise<number[]> {
@@ -115,7 +115,7 @@ async function measureFailover(generator: Generator, side: Side, times: number):
     const leader = await leaderOf(generator, side)
     const pid = side.pids[leader] ?? 0
     const { target } = side
-    const tookMs = await generator.order<number>({ type: 'failover', target, leader, pid })
+    const tookMs = await generator.run<number>({ type: 'failover', target, leader, pid })
     await side.gone(leader)
     await side.startServer(leader, false)
     await leaderOf(generator, side)
@@ -135,7 +135,7 @@ async function measureTransfer(
     const leader = await leaderOf(generator, side)
     const { target } = side
     const to = (leader + 1) % target.ports.length
-    const result = await generator.order<TransferResult>({ type: 'transfer', target, leader, to })
+    const result = await generator.run<TransferResult>({ type: 'transfer', target, leader, to })
     results.push(result)
     record({ measure: 'transfer', side: side.name, ...result })
   }
@@ -145,7 +145,7 @@ async function measureTransfer(
 async function fill(generator: Generator, side: Side, entries: number): Promise<void> {
   const leader = await leaderOf(generator, side)
   const { target } = side
-  const failures = await generator.order<number>({ type: 'fill', target, leader, count: entries })
+  const failures = await generator.run<number>({ type: 'fill', target, leader, count: entries })
   record({ measure: 'memory', side: side.name, entries, failures, mebibytes: side.memory() })
 }
 

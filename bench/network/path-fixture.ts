@@ -1,7 +1,7 @@
 /**
- * A node of a large cluster, from its store to its kernel: what `path.ts` measures. The store is
- * written as Raft would; reconcilers, layered balancer, drivers and plane are the daemon's own. The
- * time in which the reconcilers gather changes (10 ms) is left out.
+ * One node of a large cluster, from its store to its kernel, for `path.ts` to measure. The store is
+ * written as Raft would write it, and the reconcilers, layered balancer, drivers and data plane are
+ * the daemon's own. The reconcilers' 10 ms batching delay is skipped.
  */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -34,122 +34,122 @@ import type { AllocatedPort } from '../../src/store/tables/services.ts'
 import type { Task } from '../../src/store/tables/tasks.ts'
 import type { Action, Draft } from '../../src/store/transactions/transaction.ts'
 import { NO_MARKS, within } from '../../cluster-tests/ipvs/case.ts'
-import { AT_ONCE, Applications } from './applications.ts'
+import { NO_BATCHING_CLOCK, ApplyTimer } from './apply-timer.ts'
 
-/** Where it is measured: nftables on this machine's kernel, IPVS in a guest's. */
+/** The kernel to measure: this machine's with nftables, or a guest's with IPVS. */
 export type PathKernel = 'host' | 'uml' | 'qemu'
 
 const BACKENDS = 10
 const NODES = 100
-const HERE = 'node000'
+const LOCAL_NODE = 'node000'
 const NETWORK = 'front'
-/** Every so many services also publish a port. */
+/** One in this many services also publishes a port. */
 const PUBLISHED_EVERY = 20
 const FIRST_PORT = 20_000
-/** The underlay: the VXLAN device looks for it. */
-const LINKS = `ip link set lo up; ip link add eth9 type veth peer name eth8
+/** Creates the underlay interface that the VXLAN device needs. */
+const UNDERLAY_SETUP = `ip link set lo up; ip link add eth9 type veth peer name eth8
   ip addr add 192.0.2.1/16 dev eth9; ip link set eth9 up; ip link set eth8 up`
 const STARTED = { state: 'running', timestamp: '2026-01-01T00:00:00Z', message: 'started' } as const
 
-interface Parts {
+interface Components {
   readonly balancer: LoadBalancer
   readonly kernel: NftablesBalancer | IpvsBalancer
-  /** Absent in User Mode Linux, which has no nftables for IP. */
+  /** Undefined in User Mode Linux, which has no nftables for IP. */
   readonly plane?: Plane
-  readonly applications: Applications
+  readonly timer: ApplyTimer
   readonly remove: () => Promise<void>
 }
 
-/** One node of a cluster. */
-export class PathScene {
+/** Each operation returns the milliseconds until it has reached the kernel. */
+export class PathFixture {
   readonly #store = new Store()
   readonly #services: number
-  readonly #parts: Parts
+  readonly #components: Components
   readonly #network: NetworkReconciler
   readonly #planeReconciler: PlaneReconciler | undefined
-  readonly #applications: Applications
+  readonly #timer: ApplyTimer
   #revision = 0
   #isToggled = false
 
-  private constructor(services: number, parts: Parts) {
-    const { balancer, plane, applications } = parts
+  private constructor(services: number, parts: Components) {
+    const { balancer, plane, timer } = parts
     this.#services = services
-    this.#parts = parts
-    this.#applications = applications
-    const shared = { store: this.#store, clock: AT_ONCE, log: silentLogger }
+    this.#components = parts
+    this.#timer = timer
+    const shared = { store: this.#store, clock: NO_BATCHING_CLOCK, log: silentLogger }
     const ownTasks = {
-      tasks: () => this.#store.find('tasks', 'nodeId', HERE),
+      tasks: () => this.#store.find('tasks', 'nodeId', LOCAL_NODE),
       onChange: () => () => undefined,
     }
     this.#network = new NetworkReconciler(
       { ...shared, ownTasks, balancer },
-      { nodeId: HERE, listenAddress: '0.0.0.0', routed: true },
+      { nodeId: LOCAL_NODE, listenAddress: '0.0.0.0', routed: true },
     )
     if (plane !== undefined) {
-      const counted = applications.plane(plane)
+      const tracked = timer.plane(plane)
       this.#planeReconciler = new PlaneReconciler(
-        { ...shared, ownTasks, plane: counted },
-        { nodeId: HERE },
+        { ...shared, ownTasks, plane: tracked },
+        { nodeId: LOCAL_NODE },
       )
     }
     this.#populate()
   }
 
-  /** Fills the store and opens the kernel; nothing is programmed yet. */
-  static async make(tier: PathKernel, services: number): Promise<PathScene> {
+  /** Populates the store and opens the drivers, without programming the kernel yet. */
+  static async create(tier: PathKernel, services: number): Promise<PathFixture> {
     const load = loadNative()
     if (load.type === 'absent') throw new Error(load.reason)
     const { native } = load
     const folder = mkdtempSync(join(tmpdir(), 'skein-bench-path-'))
     const netns = join(folder, 'node')
     await native.createNetns(netns)
-    within(netns, LINKS)
+    within(netns, UNDERLAY_SETUP)
     const kernel = await openKernel(tier, native, netns)
     const log = silentLogger
     const userspace = UserspaceBalancer.create({
       clock: systemClock,
       random: systemRandom,
       log,
-      dialer: { dial: () => Promise.reject(new Error('nobody asks')) },
+      dialer: { dial: () => Promise.reject(new Error('unexpected dial')) },
     })
-    const applications = new Applications()
-    const balancer = applications.balancer(new LayeredBalancer({ kernel, userspace, log }))
+    const timer = new ApplyTimer()
+    const balancer = timer.balancer(new LayeredBalancer({ kernel, userspace, log }))
     const remove = async (): Promise<void> => {
       await native.removeNetns(netns)
       rmSync(folder, { recursive: true })
     }
-    const parts = { balancer, kernel, applications, remove }
-    if (tier === 'uml') return new PathScene(services, parts)
-    const plane = await Plane.open(native, { nodeId: HERE, netns })
-    return new PathScene(services, { ...parts, plane })
+    const parts = { balancer, kernel, timer, remove }
+    if (tier === 'uml') return new PathFixture(services, parts)
+    const plane = await Plane.open(native, { nodeId: LOCAL_NODE, netns })
+    return new PathFixture(services, { ...parts, plane })
   }
 
-  /** From an empty kernel until all is programmed; milliseconds, as of all that follow. */
+  /** Starts the reconcilers, which program the empty kernel. */
   start(): Promise<number> {
-    const cause = (): void => {
+    const trigger = (): void => {
       this.#planeReconciler?.start()
       this.#network.start()
     }
-    return this.#applications.after(cause, this.#planeReconciler === undefined ? 1 : 2)
+    return this.#timer.after(trigger, this.#planeReconciler === undefined ? 1 : 2)
   }
 
-  /** A replica elsewhere is to stop: its weight is 0 then. */
+  /** Shuts down a replica on another node, which sets its weight to 0. */
   changeWeight(number: number): Promise<number> {
     const task = this.#task(number * 7 + 3, 1)
     return this.#commit(update(task, { desiredState: 'shutdown' }))
   }
 
-  /** A replica elsewhere ends, and another comes in its place. */
+  /** Replaces a replica on another node. */
   replaceBackend(number: number): Promise<number> {
     this.#revision += 1
     const task = this.#task(number * 11 + 5, 2)
-    const { slot, nodeId, serviceId: of } = task
+    const { slot, nodeId, serviceId: ownerId } = task
     const id = `${task.id.split('r')[0] ?? ''}r${this.#revision}`
-    const service = Number(of.slice(1))
+    const service = Number(ownerId.slice(1))
     const next = this.#taskDraft(service, slot - 1, {
       id,
       nodeId,
-      address: flipped(task.address ?? ''),
+      address: alternateAddress(task.address ?? ''),
     })
     return this.#commit(
       { type: 'remove', table: 'tasks', id: task.id, version: task.meta.version },
@@ -157,7 +157,7 @@ export class PathScene {
     )
   }
 
-  /** A service without replicas is made, or removed again. */
+  /** Alternately creates and removes an extra service. */
   toggleService(): Promise<number> {
     this.#isToggled = !this.#isToggled
     if (this.#isToggled) return this.#commit(...this.#serviceActions(this.#services))
@@ -173,37 +173,37 @@ export class PathScene {
     )
   }
 
-  /** A node says again what is known of a task, with another time. */
+  /** Commits a task status report that does not affect the kernel's state. */
   report(number: number): Promise<number> {
     const task = this.#task(number * 13 + 1, 3)
     return this.#commit(update(task, { status: { ...task.status, message: `seen ${number}` } }))
   }
 
-  /** What happens every minute. */
+  /** Runs the full comparison with the kernel, which the daemon does once a minute. */
   async check(): Promise<number> {
-    const { kernel, plane } = this.#parts
-    const beganMs = performance.now()
+    const { kernel, plane } = this.#components
+    const startMs = performance.now()
     await (kernel.name === 'ipvs' ? kernel.check() : kernel.verify())
     plane?.forget()
     await this.#planeReconciler?.ensure()
-    return performance.now() - beganMs
+    return performance.now() - startMs
   }
 
   async close(): Promise<void> {
     await this.#network.stop()
     await this.#planeReconciler?.stop()
-    await this.#parts.balancer.close()
-    await this.#parts.plane?.[Symbol.asyncDispose]()
-    await this.#parts.remove()
+    await this.#components.balancer.close()
+    await this.#components.plane?.[Symbol.asyncDispose]()
+    await this.#components.remove()
   }
 
   #task(service: number, slot: number): Task {
     const id = serviceId(service % this.#services)
     const tasks = this.#store.find('tasks', 'serviceId', id)
-    const elsewhere = tasks.filter(
-      ({ nodeId, desiredState }) => nodeId !== HERE && desiredState === 'running',
+    const remote = tasks.filter(
+      ({ nodeId, desiredState }) => nodeId !== LOCAL_NODE && desiredState === 'running',
     )
-    return at(elsewhere, slot)
+    return at(remote, slot)
   }
 
   #populate(): void {
@@ -226,7 +226,7 @@ export class PathScene {
     const id = serviceId(service)
     const address = `10.${96 + (service >> 16)}.${(service >> 8) & 255}.${service & 255}`
     const publishedPort = FIRST_PORT + service
-    const ports = service % PUBLISHED_EVERY === 0 ? [portOf(publishedPort)] : []
+    const ports = service % PUBLISHED_EVERY === 0 ? [ingressPort(publishedPort)] : []
     const endpoint = {
       ports,
       allocatedFor: 0,
@@ -262,7 +262,7 @@ export class PathScene {
   }
 
   #commit(...actions: Action[]): Promise<number> {
-    return this.#applications.after(() => this.#write(actions))
+    return this.#timer.after(() => this.#write(actions))
   }
 }
 
@@ -278,7 +278,7 @@ async function openKernel(
   return IpvsBalancer.open({ ...components, marks }, { netns })
 }
 
-function portOf(publishedPort: number): AllocatedPort {
+function ingressPort(publishedPort: number): AllocatedPort {
   return { protocol: 'tcp', targetPort: 80, publishedPort, publishMode: 'ingress' }
 }
 
@@ -288,8 +288,8 @@ function update(task: Task, fields: Partial<Draft<Task>>): Action {
   return { type: 'update', table: 'tasks', object, version: meta.version }
 }
 
-/** Another address of the same node that no other task has. */
-function flipped(address: string): string {
+/** Returns an unused address on the same node. */
+function alternateAddress(address: string): string {
   const [a, b, c, d = ''] = address.split('.')
   return [a, b, c, String(Number(d) ^ 128)].join('.')
 }

@@ -1,38 +1,37 @@
-/** How long the event loop is held while something goes on. */
+/** Measures how long an operation blocks the event loop. */
 
-/** What a piece of work cost. */
-export interface Held {
+/** The duration of an operation and its effect on the event loop. */
+export interface LoopStats {
   readonly ms: number
-  /** The longest that a timer waited beyond its time. */
+  /** The longest delay of a timer past its due time. */
   readonly lagMs: number
-  /** The most processor time of this thread between two ticks of a timer of 2 ms. */
+  /** The most CPU time that this thread used between two ticks of a 2 ms timer. */
   readonly cpuMs: number
 }
 
 const TICK_MS = 2
 
-/** Watches the loop. */
-export class HeldLoop {
+export class LoopMonitor {
   #lagMs = 0
   #cpuMs = 0
   #lastMs = performance.now()
   #lastCpuMs = threadCpuMs()
 
-  /** Watches the loop during `work`, which says how long it took. */
-  static async during(work: () => Promise<number>): Promise<Held> {
-    const loop = new HeldLoop()
-    const timer = setInterval(() => loop.#look(TICK_MS), TICK_MS)
+  /** Monitors the event loop during `work`, which returns its own duration in milliseconds. */
+  static async during(work: () => Promise<number>): Promise<LoopStats> {
+    const loop = new LoopMonitor()
+    const timer = setInterval(() => loop.#sample(TICK_MS), TICK_MS)
     const ms = await work()
-    // The last stretch counts, too.
+    // Include the interval since the last tick.
     await new Promise((resolve) => {
       setImmediate(resolve)
     })
-    loop.#look(0)
+    loop.#sample(0)
     clearInterval(timer)
     return { ms, lagMs: loop.#lagMs, cpuMs: loop.#cpuMs }
   }
 
-  #look(dueMs: number): void {
+  #sample(dueMs: number): void {
     const nowMs = performance.now()
     this.#lagMs = Math.max(this.#lagMs, nowMs - this.#lastMs - dueMs)
     this.#lastMs = nowMs

@@ -1,8 +1,8 @@
 /**
- * Where requests go through: a client, a node that forwards, three backends, each in a network
- * namespace of its own (`kernel-stage.ts`); one server process listens in all three. Ports and
- * TIME_WAIT are widened and shortened: else the second of two windows of new connections measures
- * how long the kernel searches for a free port.
+ * The network that requests travel through: a client, a forwarding node and three backends, each in
+ * its own network namespace. One server process listens in all three backend namespaces. The port
+ * range is widened and TIME_WAIT is shortened, because otherwise a second window of new connections
+ * would measure the kernel's search for a free port.
  */
 import { execFileSync, spawn } from 'node:child_process'
 import type { ChildProcess } from 'node:child_process'
@@ -17,10 +17,10 @@ import type { VirtualServer } from '../../src/network/ports.ts'
 import { makeKernelStage } from '../../src/network/testing/kernel-stage.ts'
 import type { KernelStage } from '../../src/network/testing/kernel-stage.ts'
 import { DAEMON_OPTIONS } from './daemon-options.ts'
-import type { ProxyOrder, ProxyState } from './proxy.ts'
+import type { ProxyConfig, ProxyState } from './proxy.ts'
 
 const BACKENDS = 3
-/** Where backends serve. */
+/** The port that the backends listen on. */
 export const TARGET_PORT = 8_080
 
 const CLIENT_SETTINGS = [
@@ -28,45 +28,49 @@ const CLIENT_SETTINGS = [
   'net/ipv4/tcp_max_tw_buckets=64',
   'net/ipv4/tcp_fin_timeout=1',
 ]
-/** Only where connections are tracked; others lack the file. */
+/** The conntrack settings exist only where connections are tracked, and are skipped elsewhere. */
 const NODE_SETTINGS = [
   ...CLIENT_SETTINGS,
   'net/netfilter/nf_conntrack_tcp_timeout_time_wait=1',
   'net/netfilter/nf_conntrack_tcp_timeout_close=1',
 ]
 
-/** The namespaces and the backends in them. */
-export interface Site {
+/** The namespaces and the backend server that runs in them. */
+export interface Testbed {
   readonly native: Native
   readonly stage: KernelStage
-  /** Connections that each backend has accepted. */
+  /** Returns the number of connections that each backend has accepted. */
   readonly accepted: () => Promise<readonly number[]>
   readonly remove: () => Promise<void>
 }
 
-/** Compiles the backend, makes the namespaces, starts it. */
-export async function makeSite(): Promise<Site> {
+/** Compiles the backend server, creates the namespaces and starts the server. */
+export async function createTestbed(): Promise<Testbed> {
   const load = loadNative()
   if (load.type === 'absent') throw new Error(load.reason)
   const folder = mkdtempSync(join(tmpdir(), 'skein-bench-network-'))
   const program = join(folder, 'backend')
   execFileSync('cc', ['-O2', '-o', program, join(import.meta.dirname, 'backend.c')])
   const stage = await makeKernelStage(load.native, BACKENDS)
-  const places = Array.from({ length: BACKENDS }, (_unused, index) =>
+  const backendNamespaces = Array.from({ length: BACKENDS }, (_unused, index) =>
     join(dirname(stage.netns), `task${index}`),
   )
-  for (const netns of [stage.clientNetns, ...places]) setIn(netns, CLIENT_SETTINGS)
-  setIn(stage.netns, NODE_SETTINGS)
-  const backend = start([program, String(TARGET_PORT), ...places], ['ignore', 'pipe', 'inherit'])
+  for (const netns of [stage.clientNetns, ...backendNamespaces])
+    applySysctls(netns, CLIENT_SETTINGS)
+  applySysctls(stage.netns, NODE_SETTINGS)
+  const backend = start(
+    [program, String(TARGET_PORT), ...backendNamespaces],
+    ['ignore', 'pipe', 'inherit'],
+  )
   const { stdout } = backend
-  if (stdout === null) throw new Error('backend: has no output')
+  if (stdout === null) throw new Error('backend: stdout is not a pipe')
   const lines = createInterface({ input: stdout })[Symbol.asyncIterator]()
   const nextLine = async (): Promise<readonly number[]> =>
     String((await lines.next()).value)
       .trim()
       .split(' ')
       .map(Number)
-  if ((await nextLine()).length !== BACKENDS) throw new Error('backend: did not start')
+  if ((await nextLine()).length !== BACKENDS) throw new Error('backend: failed to start')
   return {
     native: load.native,
     stage,
@@ -82,7 +86,7 @@ export async function makeSite(): Promise<Site> {
   }
 }
 
-/** A published port of the node with all backends behind it. */
+/** Builds a virtual server that publishes `port` on the node and balances across all backends. */
 export function publishedPort(port: number): VirtualServer {
   const backends = Array.from({ length: BACKENDS }, (_unused, index) => ({
     taskId: `task${index}`,
@@ -103,53 +107,53 @@ export class Proxy {
     this.process = child
   }
 
-  static async start(stage: KernelStage, order: ProxyOrder): Promise<Proxy> {
+  static async start(stage: KernelStage, config: ProxyConfig): Promise<Proxy> {
     const program = join(import.meta.dirname, 'proxy.ts')
-    const { PROXY_OPTIONS: more = '' } = process.env
-    const options = [...DAEMON_OPTIONS, ...more.split(' ').filter((word) => word !== '')]
-    const words = [process.execPath, ...options, program, JSON.stringify(order)]
-    const child = startIn(stage.netns, words)
+    const { PROXY_OPTIONS: extra = '' } = process.env
+    const options = [...DAEMON_OPTIONS, ...extra.split(' ').filter((option) => option !== '')]
+    const argv = [process.execPath, ...options, program, JSON.stringify(config)]
+    const child = startIn(stage.netns, argv)
     await once(child, 'message')
     return new Proxy(child)
   }
 
   async state(): Promise<ProxyState> {
-    const answer = once(this.process, 'message')
+    const reply = once(this.process, 'message')
     this.process.send('state')
-    const [state] = (await answer) as [ProxyState]
+    const [state] = (await reply) as [ProxyState]
     return state
   }
 
-  /** It exits when it is left alone. */
+  /** The proxy exits when its IPC channel closes. */
   async stop(): Promise<void> {
-    const ended = once(this.process, 'exit')
+    const exited = once(this.process, 'exit')
     this.process.disconnect()
-    await ended
+    await exited
   }
 }
 
-/** Starts a program in a namespace, with room for many files and a channel to this process. */
-export function startIn(netns: string, words: readonly string[]): ChildProcess {
-  return start(['nsenter', `--net=${netns}`, ...words], ['ignore', 'inherit', 'inherit', 'ipc'])
+/** Starts a program in a namespace, with a raised open-file limit and an IPC channel. */
+export function startIn(netns: string, argv: readonly string[]): ChildProcess {
+  return start(['nsenter', `--net=${netns}`, ...argv], ['ignore', 'inherit', 'inherit', 'ipc'])
 }
 
-/** Ends a program and waits for it. */
+/** Kills a child process and waits for it to exit. */
 export async function stop(child: ChildProcess): Promise<void> {
   if (child.exitCode !== null || child.signalCode !== null) return
-  const ended = once(child, 'exit')
+  const exited = once(child, 'exit')
   child.kill('SIGKILL')
-  await ended
+  await exited
 }
 
 function start(
-  words: readonly string[],
+  argv: readonly string[],
   stdio: ('ignore' | 'pipe' | 'inherit' | 'ipc')[],
 ): ChildProcess {
-  // As many files as may be.
-  return spawn('sh', ['-c', 'ulimit -n "$(ulimit -Hn)" && exec "$@"', 'sh', ...words], { stdio })
+  // Raise the open-file limit to its maximum.
+  return spawn('sh', ['-c', 'ulimit -n "$(ulimit -Hn)" && exec "$@"', 'sh', ...argv], { stdio })
 }
 
-function setIn(netns: string, settings: readonly string[]): void {
+function applySysctls(netns: string, settings: readonly string[]): void {
   const commands = settings.map((setting) => {
     const [file = '', value = ''] = setting.split('=')
     return `[ ! -e /proc/sys/${file} ] || echo '${value}' > /proc/sys/${file}`

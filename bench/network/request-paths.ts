@@ -1,6 +1,7 @@
 /**
- * The ways of a request: straight to a backend, or through one of the balancers. A kernel driver
- * stands only while it is measured, so that its hooks cost the other ways nothing.
+ * The paths that a request can take: directly to a backend, or through one of the balancers. A
+ * kernel driver is installed only while it is being measured, so that its hooks do not slow down
+ * the other paths.
  */
 import { systemClock } from '../../src/base/clock.ts'
 import { silentLogger } from '../../src/base/log.ts'
@@ -11,70 +12,70 @@ import { NftablesBalancer } from '../../src/network/nftables/balancer.ts'
 import type { VirtualServer } from '../../src/network/ports.ts'
 import { NODE_ADDRESS } from '../../src/network/testing/kernel-stage.ts'
 import { IptablesMarks } from '../../cluster-tests/ipvs/iptables-marks.ts'
-import { cpuMsOf } from './foreign.ts'
-import { Proxy, TARGET_PORT, publishedPort } from './site.ts'
-import type { Site } from './site.ts'
+import { cpuMsOf } from './other-load.ts'
+import { Proxy, TARGET_PORT, publishedPort } from './testbed.ts'
+import type { Testbed } from './testbed.ts'
 
-/** What a request can go through. */
-export type WayName = 'direct' | 'ipvs' | 'nftables' | 'userspace'
+export type PathName = 'direct' | 'ipvs' | 'nftables' | 'userspace'
 
-/** A way, open for as long as it is measured. */
-interface Way {
+/** A path that stays open while it is being measured. */
+interface RequestPath {
   readonly url: string
-  /** Processor time so far of the balancer, where it is a process. */
+  /** Returns the balancer's CPU time so far. Only defined if the balancer is a process. */
   readonly cpuMs?: () => number
   readonly close: () => Promise<void>
 }
 
-/** Kernels differ: User Mode Linux has IPVS and no nftables for IP, this machine the opposite. */
-export const WAYS = {
+/**
+ * The paths that each kernel supports. User Mode Linux has IPVS but no nftables for IP, and the
+ * host has nftables but no IPVS.
+ */
+export const PATHS = {
   host: ['direct', 'nftables', 'userspace'],
   uml: ['direct', 'ipvs', 'userspace'],
   qemu: ['direct', 'ipvs', 'nftables', 'userspace'],
-} as const satisfies Record<string, readonly WayName[]>
+} as const satisfies Record<string, readonly PathName[]>
 
-/** A kernel to measure in. */
-export type Kernel = keyof typeof WAYS
+export type Kernel = keyof typeof PATHS
 
 const KERNEL_PORT = 7_000
 const PROXY_PORT = 7_001
 const TABLE = 'skein_bench_lb'
 const CONNECTIONS_MAX = 16_384
 
-/** Opens ways. */
-export class Ways {
-  readonly #site: Site
+export class RequestPaths {
+  readonly #testbed: Testbed
   readonly #kernel: Kernel
   readonly #proxy: Proxy
 
-  private constructor(site: Site, kernel: Kernel, proxy: Proxy) {
-    this.#site = site
+  private constructor(testbed: Testbed, kernel: Kernel, proxy: Proxy) {
+    this.#testbed = testbed
     this.#kernel = kernel
     this.#proxy = proxy
   }
 
-  /** The proxy's process runs all the time; it costs nothing while nobody asks it. */
-  static async open(site: Site, kernel: Kernel): Promise<Ways> {
+  /** Starts the proxy, which keeps running throughout because it costs nothing while idle. */
+  static async open(testbed: Testbed, kernel: Kernel): Promise<RequestPaths> {
     const servers = [publishedPort(PROXY_PORT)]
-    const proxy = await Proxy.start(site.stage, { servers, connectionsMax: CONNECTIONS_MAX })
-    return new Ways(site, kernel, proxy)
+    const proxy = await Proxy.start(testbed.stage, { servers, connectionsMax: CONNECTIONS_MAX })
+    return new RequestPaths(testbed, kernel, proxy)
   }
 
-  async way(name: WayName): Promise<Way> {
-    const nothing = (): Promise<void> => Promise.resolve()
+  async openPath(name: PathName): Promise<RequestPath> {
+    const noop = (): Promise<void> => Promise.resolve()
     switch (name) {
       case 'direct':
-        return { url: `http://10.32.0.2:${TARGET_PORT}/`, close: nothing }
+        return { url: `http://10.32.0.2:${TARGET_PORT}/`, close: noop }
       case 'userspace':
         return {
           url: `http://${NODE_ADDRESS}:${PROXY_PORT}/`,
           cpuMs: () => cpuMsOf(this.#proxy.process.pid ?? NaN),
-          close: nothing,
+          close: noop,
         }
       case 'nftables':
-        return this.#applied(await this.#nftables())
+        return this.#install(await this.#nftables())
       case 'ipvs':
-        return this.#applied(await this.#ipvs())
+        return this.#install(await this.#ipvs())
       default:
         return name satisfies never
     }
@@ -84,10 +85,10 @@ export class Ways {
     return this.#proxy.stop()
   }
 
-  async #applied(balancer: NftablesBalancer | IpvsBalancer): Promise<Way> {
-    const wanted: readonly VirtualServer[] = [publishedPort(KERNEL_PORT)]
-    const faults = await balancer.apply(wanted)
-    if (faults.length > 0) throw new Error(JSON.stringify(faults))
+  async #install(balancer: NftablesBalancer | IpvsBalancer): Promise<RequestPath> {
+    const desired: readonly VirtualServer[] = [publishedPort(KERNEL_PORT)]
+    const failures = await balancer.apply(desired)
+    if (failures.length > 0) throw new Error(JSON.stringify(failures))
     const close = async (): Promise<void> => {
       await balancer.remove()
       await balancer.close()
@@ -96,13 +97,13 @@ export class Ways {
   }
 
   #nftables(): Promise<NftablesBalancer> {
-    const { native, stage } = this.#site
+    const { native, stage } = this.#testbed
     const components = { native, clock: systemClock, log: silentLogger }
     return NftablesBalancer.open(components, { table: TABLE, netns: stage.netns })
   }
 
   async #ipvs(): Promise<IpvsBalancer> {
-    const { native, stage } = this.#site
+    const { native, stage } = this.#testbed
     const { netns } = stage
     const marks: PacketMarks =
       this.#kernel === 'uml'

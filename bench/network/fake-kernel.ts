@@ -1,7 +1,7 @@
 /**
- * Stands in for a kernel with IPVS where there is none: every exchange is copied, as the addon does,
- * and acknowledged in a later turn. So what the driver itself costs the event loop is measured on
- * this machine; what a kernel makes of it is not.
+ * A fake kernel for machines without IPVS. It copies each request, as the addon does, and
+ * acknowledges it on a later turn of the event loop. This measures the driver's own cost to the
+ * event loop, but not the kernel's work.
  */
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { genericHeader } from '../../src/network/netlink/generic/generic.ts'
@@ -18,47 +18,47 @@ const CONTROLLER = 16
 const FAMILY_ID = { attribute: 1, value: 33 }
 const FAMILY_NAME = { attribute: 2, value: 'IPVS' }
 
-/** The addon's functions, without a kernel. */
-export function answeringKernel(): Native {
+/** Returns a fake of the native addon. */
+export function fakeKernel(): Native {
   return {
     open: () => Promise.resolve({} as NativeSocket),
     close: () => {},
     subscribe: () => {},
-    openTap: () => Promise.reject(new Error('there is no kernel')),
-    openPing: () => Promise.reject(new Error('there is no kernel')),
+    openTap: () => Promise.reject(new Error('not supported by the fake kernel')),
+    openPing: () => Promise.reject(new Error('not supported by the fake kernel')),
     receive: () => {},
     send: () => 0,
     readFile: () => Promise.resolve(new TextEncoder().encode('1\n')),
     writeFile: () => Promise.resolve(),
     createNetns: () => Promise.resolve(),
     removeNetns: () => Promise.resolve(),
-    borrow: () => Promise.reject(new Error('there is no kernel')),
+    borrow: () => Promise.reject(new Error('not supported by the fake kernel')),
     peer: () => [],
     async exchange(_socket, request, lastSequence) {
-      const { type, flags } = headerOf(Uint8Array.from(request))
+      const { type, flags } = parseHeader(Uint8Array.from(request))
       await nextTurn()
-      return answerTo(type, flags, lastSequence)
+      return buildReply(type, flags, lastSequence)
     },
   }
 }
 
-function headerOf(message: Uint8Array): { readonly type: number; readonly flags: number } {
+function parseHeader(message: Uint8Array): { readonly type: number; readonly flags: number } {
   const words = new Uint16Array(message.buffer, 0, HEADER_BYTES / 2)
   return { type: words[2] ?? 0, flags: words[3] ?? 0 }
 }
 
-function answerTo(type: number, flags: number, sequence: number): Uint8Array {
+function buildReply(type: number, flags: number, sequence: number): Uint8Array {
   const writer = new MessageWriter()
-  const answer = (kind: number, body: () => void): void =>
+  const reply = (kind: number, body: () => void): void =>
     writer.message({ operation: 'answer', type: kind, flags: 0, body }, sequence)
   if (type === CONTROLLER) {
-    answer(CONTROLLER, () => {
+    reply(CONTROLLER, () => {
       genericHeader(writer, 1, 1)
       writer.u16(FAMILY_ID.attribute, FAMILY_ID.value)
       writer.text(FAMILY_NAME.attribute, FAMILY_NAME.value)
     })
   }
   const isDump = (flags & NLM_F_DUMP) === NLM_F_DUMP
-  answer(isDump ? NLMSG_DONE : NLMSG_ERROR, () => writer.rawU32(0))
+  reply(isDump ? NLMSG_DONE : NLMSG_ERROR, () => writer.rawU32(0))
   return writer.bytes
 }
