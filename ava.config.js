@@ -1,4 +1,4 @@
-// Tests beside the sources. `cluster-tests/` has its own.
+// Unit tests, which live next to the sources. `cluster-tests/` has its own configuration.
 import { countSkips } from './src/base/testing/skip-count.ts'
 
 export default {
@@ -13,11 +13,11 @@ export default {
     'tidy.test.ts',
   ],
   require: ['./src/base/testing/seed-properties.ts'],
-  // Each file is a process: what one has compiled, the others need not compile again.
+  // Each file runs in its own process, so they share a compile cache.
   environmentVariables: { ...countSkips(), NODE_COMPILE_CACHE: 'node_modules/.cache/compiled' },
-  // Of silence: more than one test may wait for what must happen (`base/testing/until.ts`).
+  // Idle timeout. It is longer than the time that a test may wait in `base/testing/until.ts`.
   timeout: '600s',
-  // On two processors, since a third of the time is waiting.
+  // Tuned for two cores: the tests spend a third of their time waiting.
   concurrency: 3,
   workerThreads: false,
 }

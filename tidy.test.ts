@@ -1,6 +1,7 @@
 /**
- * The written rules of layout, executed: who may import whom, how long files and lines may be, what may
- * not appear where. The folders are those of `docs/internals/architecture.md`; a finding says what to do instead.
+ * Enforces the layout rules: which folders may import which, the maximum length of files and lines,
+ * and the patterns that are banned in some places. `docs/internals/architecture.md` describes the
+ * folders. Each finding explains how to fix it.
  */
 import { globSync, readFileSync, readdirSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
@@ -117,30 +118,34 @@ const BANNED: readonly Ban[] = [
     where:
       /^src\/(?!raft\/base\/|daemon\/daemon\.ts|daemon\/doctor\/doctor\.ts|cli\/|.*\.test\.ts|.*\/testing\/|.*\/crash-writer\.ts)/,
     what: /\b(?:systemClock|systemRandom)\b/,
-    instead: 'take clock and random as components; only daemon/daemon.ts names the system ones',
+    instead: 'accept clock and random as components; only daemon/daemon.ts may use the system ones',
   },
   {
     // Only the code that defines, encodes or raises formats may compare them.
     where:
       /^src\/(?!raft\/|store\/(?:codec|format|features|snapshot|state-machine|tables\/cluster|transactions\/actions)\.ts|cluster\/(?:upgrade\/|membership-file\.ts)|mesh\/links\/peer-features\.ts|.*\.test\.ts|.*\/testing\/)/,
     what: /(?:[fF]ormat(?:Of\([\w.#]*\)| \?\? \w+\))?|FORMAT_[A-Z]+) (?:[<>]=? |[!=]== \d)| (?:[<>]=?|[!=]==) (?:formatOf\(|requiredFormat\(|FORMAT_[A-Z])|\b(?:since|minimumFormat): \d/,
-    instead: 'do not compare formats; ask for a named feature of store/features.ts',
+    instead: 'do not compare formats; check a named feature from store/features.ts',
   },
-  { where: /^src\//, what: /\b(?:FIXME|XXX)\b/, instead: 'finish it' },
+  {
+    where: /^src\//,
+    what: /\b(?:FIXME|XXX)\b/,
+    instead: 'resolve the FIXME or XXX before committing',
+  },
   {
     where: /^src\//,
     what: /(?<!docs\/)reference\/\w|DESIGN\.md|first-design|\b[Bb]ugs? \d|(?<!docs\/internals\/)\b(?:raft|network|libp2p)\.md/,
-    instead: 'say the fact itself, or cite a page of docs/ or a public source',
+    instead: 'state the fact itself, or cite a page in docs/ or a public source',
   },
   {
     where: /^src\/(?!host\/run-nft\.ts|.*\.test\.ts|.*\/testing\/)/,
     what: /['"]nft['"]/,
-    instead: 'host/run-nft.ts starts nft, nothing else does',
+    instead: 'run nft only through host/run-nft.ts',
   },
   {
     where: /^src\/network\/(?:ipvs|nftables|nft)\/(?!.*\.test\.ts)/,
     what: /from '\.\.\/plane\//,
-    instead: 'in network/ imports lead from plane to ipvs, nftables and nft, never back',
+    instead: 'network/plane may import ipvs, nftables and nft, but they may not import it',
   },
   {
     where: /^src\/(?!cli\/|.*\.test\.ts)/,
@@ -150,9 +155,9 @@ const BANNED: readonly Ban[] = [
 ]
 
 const LINE_COLUMNS_MAX = 100
-/** Titles and expected texts of tests stand whole. */
+/** Tests get longer lines so that titles and expected strings need not be split. */
 const TEST_LINE_COLUMNS_MAX = 120
-/** A class is one idea: its file may be longer. oxlint bounds the code in it (`max-lines`). */
+/** A file with a single class is exempt; oxlint's `max-lines` limits its code instead. */
 const FILE_LINES_MAX = 400
 
 interface Finding {
@@ -168,7 +173,7 @@ function* checkFile(path: string, text: string): Generator<Finding> {
   }
   for (const [index, line] of lines.entries()) {
     const at = `${path}:${index + 1}`
-    // A message stands on one line, so that who reads it can find it.
+    // Messages may be longer so that they stay on one line and can be found with grep.
     const isMessage = /^\s*(?:return |find: |replace: )?['`]/.test(line)
     const columnsMax =
       isMessage || path.endsWith('.test.ts') ? TEST_LINE_COLUMNS_MAX : LINE_COLUMNS_MAX
@@ -187,8 +192,8 @@ function* checkImport(path: string, target: string): Generator<Finding> {
   const isTest = /\.test\.ts$|\/(?:testing|conformance)/.test(path)
   if (isTest && layer !== 'raft') return
   const other = relative('src', target)
-  if ([layer, ...allowed].some((each) => `${other}/`.startsWith(`${each}/`))) return
-  // What the tests of all folders share.
+  if ([layer, ...allowed].some((prefix) => `${other}/`.startsWith(`${prefix}/`))) return
+  // Tests in every folder may use the shared test helpers.
   if (isTest && other.startsWith('base/testing/')) return
   yield { at: path, what: `${layer}/ may not import ${other}` }
 }
@@ -242,55 +247,55 @@ test('the import rules cover static, side-effect and dynamic imports', (t) => {
   )
 })
 
-/** A way from a file back to itself along imports, types included; undefined: there is none. */
-function circleOf(imports: ReadonlyMap<string, readonly string[]>): string | undefined {
+/** Returns an import cycle, including type-only imports, or undefined if there is none. */
+function findCycle(imports: ReadonlyMap<string, readonly string[]>): string | undefined {
   const done = new Set<string>()
   const visit = (path: string, above: readonly string[]): string | undefined => {
     if (above.includes(path)) return [...above.slice(above.indexOf(path)), path].join(' → ')
     if (done.has(path)) return undefined
     done.add(path)
     for (const target of imports.get(path) ?? []) {
-      const circle = visit(target, [...above, path])
-      if (circle !== undefined) return circle
+      const cycle = visit(target, [...above, path])
+      if (cycle !== undefined) return cycle
     }
     return undefined
   }
   for (const path of imports.keys()) {
-    const circle = visit(path, [])
-    if (circle !== undefined) return circle
+    const cycle = visit(path, [])
+    if (cycle !== undefined) return cycle
   }
   return undefined
 }
 
-/** Where four tables are named within so many lines, they are listed. */
+/** Four table names within this many lines count as a list of tables. */
 const TABLE_LIST_LINES = 6
 
-/** First line of a list of tables in `text`; undefined: there is none. */
-function tableListLine(text: string): number | undefined {
+/** Returns the line number where a list of tables starts in `text`, if there is one. */
+function findTableList(text: string): number | undefined {
   const name = new RegExp(`'(${tableNames(TABLES).join('|')})'|^\\s*(\\w+): `, 'g')
   const named = text
     .split('\n')
-    .map((line) => [...line.matchAll(name)].map((one) => one[1] ?? one[2]))
+    .map((line) => [...line.matchAll(name)].map((match) => match[1] ?? match[2]))
   const isTable = (word: string | undefined): boolean => word !== undefined && word in TABLES
-  const first = named.findIndex((words, at) => {
-    if (!words.some(isTable)) return false
-    const near = named.slice(at, at + TABLE_LIST_LINES).flat()
-    return new Set(near.filter(isTable)).size >= 4
+  const first = named.findIndex((names, at) => {
+    if (!names.some(isTable)) return false
+    const nearby = named.slice(at, at + TABLE_LIST_LINES).flat()
+    return new Set(nearby.filter(isTable)).size >= 4
   })
   return first === -1 ? undefined : first + 1
 }
 
-test('the tables of the store are listed in one place', (t) => {
-  // The sections of a stack file have the names of tables by chance.
+test("the store's tables are listed in only one place", (t) => {
+  // Stack file sections happen to have the same names as tables.
   const paths = globSync('src/**/*.ts').filter((path) => !path.startsWith('src/compose/'))
   const lists = paths.flatMap((path) => {
-    const line = tableListLine(readFileSync(path, 'utf8'))
-    return line === undefined ? [] : [`${path}:${line}: use TABLES of store/tables.ts`]
+    const line = findTableList(readFileSync(path, 'utf8'))
+    return line === undefined ? [] : [`${path}:${line}: use TABLES from store/tables.ts`]
   })
   t.deepEqual(lists, [])
-  t.is(tableListLine(`\nconst ALL = ['nodes', 'networks', 'services', 'tasks']`), 2)
+  t.is(findTableList(`\nconst ALL = ['nodes', 'networks', 'services', 'tasks']`), 2)
   t.is(
-    tableListLine(
+    findTableList(
       tableNames(TABLES)
         .map((name) => `  ${name}: new Map(),`)
         .join('\n'),
@@ -299,7 +304,7 @@ test('the tables of the store are listed in one place', (t) => {
   )
 })
 
-test('no two files import each other, not even types, directly or through others', (t) => {
+test('there are no import cycles, even between types', (t) => {
   const imports = new Map(
     globSync('src/**/*.ts').map((path) => {
       const targets = readFileSync(path, 'utf8').matchAll(/from '(\.[^']*)'/g)
@@ -307,9 +312,9 @@ test('no two files import each other, not even types, directly or through others
     }),
   )
   t.true(imports.size > 0)
-  t.is(circleOf(imports), undefined)
+  t.is(findCycle(imports), undefined)
   t.is(
-    circleOf(
+    findCycle(
       new Map([
         ['a', ['b']],
         ['b', ['c']],
@@ -320,31 +325,31 @@ test('no two files import each other, not even types, directly or through others
   )
 })
 
-test('every dependency has a line of reason in docs/internals/decisions', (t) => {
+test('every dependency is justified in docs/internals/decisions', (t) => {
   const manifest = JSON.parse(readFileSync('package.json', 'utf8')) as {
     dependencies: Record<string, string>
     devDependencies: Record<string, string>
   }
   const reasons = readFileSync('docs/internals/decisions/0001-dependencies.md', 'utf8')
   for (const name of Object.keys({ ...manifest.dependencies, ...manifest.devDependencies })) {
-    t.true(reasons.includes(`\`${name}\``), `${name} has no reason`)
+    t.true(reasons.includes(`\`${name}\``), `${name} must be listed in 0001-dependencies.md`)
   }
 })
 
-test('the package carries its dependencies, all but the one with prebuilt parts', (t) => {
+test('the package bundles every dependency except koffi, which has prebuilt binaries', (t) => {
   const manifest = JSON.parse(readFileSync('package.json', 'utf8')) as {
     dependencies: Record<string, string>
     bundleDependencies: string[]
   }
-  const carried = new Set(manifest.bundleDependencies)
-  const others = Object.keys(manifest.dependencies).filter((name) => !carried.has(name))
+  const bundled = new Set(manifest.bundleDependencies)
+  const others = Object.keys(manifest.dependencies).filter((name) => !bundled.has(name))
   t.deepEqual(others, ['koffi'])
 })
 
-test('what differs from dockerd on purpose stands with its reason in docs/reference/docker-compatibility.md', (t) => {
+test('every intentional difference from dockerd is explained in docs/reference/docker-compatibility.md', (t) => {
   const docs = readFileSync('docs/reference/docker-compatibility.md', 'utf8')
-  const silent = INTENTIONAL_DIFFERENCES.filter(({ why }) => !docs.includes(`- ${why}\n`))
-  t.deepEqual(silent, [])
+  const undocumented = INTENTIONAL_DIFFERENCES.filter(({ why }) => !docs.includes(`- ${why}\n`))
+  t.deepEqual(undocumented, [])
 })
 
 test('every file on the retry list exists', (t) => {

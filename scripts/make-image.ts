@@ -32,7 +32,7 @@ interface DemoImage {
   /** Digest of the manifest. */
   readonly digest: string
   readonly sizeBytes: number
-  /** Where the image's programs came from. */
+  /** Source of the image's programs. */
   readonly source: 'static busybox' | 'busybox' | 'node'
 }
 

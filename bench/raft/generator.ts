@@ -3,7 +3,7 @@
  */
 import { fork, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
-import type { Order } from './load.ts'
+import type { Command } from './load.ts'
 
 export class Generator implements AsyncDisposable {
   readonly #child: ChildProcess = fork(new URL('load.ts', import.meta.url).pathname)
@@ -12,7 +12,7 @@ export class Generator implements AsyncDisposable {
    * Sends a command to the generator and returns its result.
    * @throws the generator's error if the command fails
    */
-  async run<T>(command: Order): Promise<T> {
+  async run<T>(command: Command): Promise<T> {
     const reply = once(this.#child, 'message')
     this.#child.send(command)
     const [{ result, error }] = (await reply) as [{ result: T; error?: string }]

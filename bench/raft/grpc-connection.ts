@@ -1,8 +1,8 @@
 /**
- * Unary gRPC calls over HTTP/2, as little of it as etcd needs: the frames are written by hand and
- * header blocks of answers are not decoded, because a client that costs as much as the server would
- * measure itself (`node:http2` takes about 60 µs a call, this about 6). An answer without a message is a
- * failure (RFC 9113; gRPC over HTTP2, "Trailers-Only").
+ * A minimal client for unary gRPC calls over HTTP/2, with only what etcd needs. It writes frames by
+ * hand and does not decode response headers, because a client that costs as much as the server
+ * would distort the results (`node:http2` takes about 60 µs per call, and this about 6). A response
+ * without a message counts as a failure (RFC 9113; gRPC over HTTP2, "Trailers-Only").
  */
 import { connect, type Socket } from 'node:net'
 
@@ -19,11 +19,11 @@ const END_STREAM = 1
 const ACK = 1
 const END_HEADERS = 4
 const WINDOW_BYTES_START = 65_535
-/** Our own windows: as large as can be, so that they never matter. */
+/** Our receive windows have the maximum size, so they never limit throughput. */
 const WINDOW_BYTES_MAX = 0x7fff_ffff
 const INITIAL_WINDOW_SETTING = 4
 const MESSAGE_HEAD_BYTES = 5
-/** First index of the dynamic table of HPACK. */
+/** First index of HPACK's dynamic table. */
 const DYNAMIC_TABLE_START = 62
 
 interface Call {
@@ -41,8 +41,8 @@ function frame(type: number, flags: number, stream: number, body: Uint8Array): B
   return bytes
 }
 
-/** Header blocks of requests: what was sent once is an index from then on. */
-class HeaderBlocks {
+/** HPACK encoder for request headers. After its first use, a header is sent as an index. */
+class HeaderEncoder {
   readonly #inserted: string[] = []
   readonly #authority: string
 
@@ -50,7 +50,7 @@ class HeaderBlocks {
     this.#authority = authority
   }
 
-  of(path: string): Buffer {
+  encode(path: string): Buffer {
     const post = Buffer.from([0x83, 0x86])
     return Buffer.concat([
       post,
@@ -61,7 +61,9 @@ class HeaderBlocks {
     ])
   }
 
-  /** `nameIndex` of the static table, or a name of its own. */
+  /**
+   * Encodes a header, named either by `nameIndex` in the static table or, if that is 0, by `name`.
+   */
   #field(nameIndex: number, value: string, name = ''): Buffer {
     const key = `${nameIndex} ${value}`
     const position = this.#inserted.indexOf(key)
@@ -78,21 +80,21 @@ class HeaderBlocks {
 /** One HTTP/2 connection. */
 export class GrpcConnection {
   readonly #socket: Socket
-  readonly #blocks: HeaderBlocks
+  readonly #headers: HeaderEncoder
   readonly #calls = new Map<number, Call>()
   #nextStream = 1
   #queue: Buffer[] = []
   #rest: Buffer = Buffer.alloc(0)
-  /** Bytes that the server takes on this connection. */
+  /** Remaining size of the server's connection-level flow control window. */
   #windowBytes = WINDOW_BYTES_START
-  /** Messages that wait for the window. */
+  /** Messages waiting for the window to open. */
   readonly #blocked: { readonly stream: number; readonly body: Buffer }[] = []
-  /** Bytes received since the server's window was renewed. */
+  /** Bytes received since our last WINDOW_UPDATE. */
   #received = 0
   #closed = false
 
   constructor(port: number) {
-    this.#blocks = new HeaderBlocks(`127.0.0.1:${port}`)
+    this.#headers = new HeaderEncoder(`127.0.0.1:${port}`)
     this.#socket = connect({ host: '127.0.0.1', port, noDelay: true })
     this.#socket.on('error', () => this.#onClose())
     this.#socket.on('close', () => this.#onClose())
@@ -104,7 +106,7 @@ export class GrpcConnection {
     this.#renewWindow(WINDOW_BYTES_MAX - WINDOW_BYTES_START)
   }
 
-  /** `done` gets the answer's message; `undefined` when the call failed. */
+  /** Calls `done` with the response message, or with undefined if the call failed. */
   call(path: string, message: Uint8Array, done: (message: Buffer | undefined) => void): void {
     if (this.#closed) {
       setImmediate(done, undefined)
@@ -117,7 +119,7 @@ export class GrpcConnection {
     body[0] = 0
     body.writeUInt32BE(message.length, 1)
     body.set(message, MESSAGE_HEAD_BYTES)
-    this.#write(frame(HEADERS, END_HEADERS, stream, this.#blocks.of(path)))
+    this.#write(frame(HEADERS, END_HEADERS, stream, this.#headers.encode(path)))
     this.#blocked.push({ stream, body })
     this.#sendBlocked()
   }
@@ -136,7 +138,7 @@ export class GrpcConnection {
     }
   }
 
-  /** What one turn writes leaves together. */
+  /** Batches all writes from one turn of the event loop. */
   #write(bytes: Buffer): void {
     if (this.#queue.length === 0) {
       setImmediate(() => {
@@ -165,7 +167,7 @@ export class GrpcConnection {
   #onFrame(type: number, flags: number, stream: number, body: Buffer): void {
     if (type === DATA) {
       const call = this.#calls.get(stream)
-      if (call !== undefined) call.message = joined(call.message, body)
+      if (call !== undefined) call.message = concat(call.message, body)
       this.#received += body.length
       if (this.#received > 0x100_0000) this.#renewWindow(this.#received)
     } else if (type === PING && (flags & ACK) === 0) this.#write(frame(PING, ACK, 0, body))
@@ -200,6 +202,6 @@ export class GrpcConnection {
   }
 }
 
-function joined(before: Buffer | undefined, next: Buffer): Buffer {
+function concat(before: Buffer | undefined, next: Buffer): Buffer {
   return before === undefined ? next : Buffer.concat([before, next])
 }

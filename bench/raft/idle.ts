@@ -1,8 +1,9 @@
 /**
- * Durable writes of idle clusters: `node bench/raft/idle.ts --seconds 600 --of mesh,tcp,etcd,swarm`.
- * Three servers each, elected and written to, then left alone; counted by raft-ts's own metric and
- * from outside (file-writes.ts). `swarm` is three daemons, all managers, without services;
- * `service` the same with six running tasks. One JSON line each, then a table.
+ * Counts the disk writes of idle clusters: `node bench/raft/idle.ts --seconds 600 --of
+ * mesh,tcp,etcd,swarm`. Each cluster has three servers that elect a leader, take some writes and
+ * are then left idle. Writes are counted both by raft-ts's own metric and externally
+ * (file-writes.ts). `swarm` is three Skein managers without services, and `service` is the same
+ * with six running tasks. Prints one JSON line per cluster and then a table.
  */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -21,17 +22,17 @@ import { SIDES, Side, type SideName } from './sides.ts'
 const SUBJECTS = [...SIDES, 'swarm', 'service'] as const
 type Subject = (typeof SUBJECTS)[number]
 
-/** Of 127/8; none that a test uses. */
+/** Subnets of 127.0.0.0/8 that no test uses. */
 const SUBNETS = { swarm: 231, service: 232 } as const
 const TASKS = 6
-/** Writes before the rest, so that there is something that could be written again. */
+/** Writes before the idle period, so that the servers have some state that they could rewrite. */
 const FIRST_WRITES = 100
-/** Time for all that follows one write. */
-const PROOF_MS = 2000
+/** Time allowed for the control write to reach the disks. */
+const CONTROL_WRITE_MS = 2000
 const SNAPSHOT_THRESHOLD = 20_000
 
-/** What raft-ts says of itself; nothing about other subjects. */
-interface OwnWord {
+/** Counters that raft-ts reports about itself. The other subjects have none. */
+interface RaftCounters {
   readonly term: number
   readonly logWrites: number
 }
@@ -39,9 +40,9 @@ interface OwnWord {
 interface Cluster extends AsyncDisposable {
   readonly directory: string
   readonly pids: () => readonly number[]
-  /** Writes something, many times or once. */
+  /** Performs up to `count` writes, and at least one. */
   readonly write: (count: number) => Promise<void>
-  readonly ownWord: () => Promise<OwnWord | undefined>
+  readonly counters: () => Promise<RaftCounters | undefined>
 }
 
 const { values: options } = parseArgs({
@@ -53,7 +54,7 @@ const { values: options } = parseArgs({
 })
 const seconds = Number(options.seconds)
 const scratch = mkdtempSync(join(tmpdir(), 'bench-raft-idle-'))
-const say = (text: string): void => void process.stderr.write(`${text}\n`)
+const progress = (text: string): void => void process.stderr.write(`${text}\n`)
 
 async function startSide(name: SideName): Promise<Cluster> {
   const side = await Side.start(name, {
@@ -68,28 +69,28 @@ async function startSide(name: SideName): Promise<Cluster> {
     const failures = await generator.run<number>({ type: 'fill', target, leader, count })
     if (failures > 0) throw new Error(`${name}: ${failures} writes failed`)
   }
-  const ownWord = async (): Promise<OwnWord | undefined> => {
+  const counters = async (): Promise<RaftCounters | undefined> => {
     if (name === 'etcd') return undefined
-    const each = await Promise.all(target.ports.map(statusOf))
-    const logWrites = each.reduce((sum, status) => sum + status.logWrites, 0)
-    return { term: Math.max(...each.map(({ term }) => term)), logWrites }
+    const statuses = await Promise.all(target.ports.map(fetchCounters))
+    const logWrites = statuses.reduce((sum, status) => sum + status.logWrites, 0)
+    return { term: Math.max(...statuses.map(({ term }) => term)), logWrites }
   }
   return {
     directory,
     pids: () => side.pids,
     write,
-    ownWord,
+    counters,
     [Symbol.asyncDispose]: () => side[Symbol.asyncDispose](),
   }
 }
 
-function statusOf(port: number): Promise<OwnWord> {
+function fetchCounters(port: number): Promise<RaftCounters> {
   const client = new KvClient(port)
   return new Promise((resolve, reject) => {
     client.status(({ content }) => {
       client.close()
-      if (content === undefined) reject(new Error('a server is gone'))
-      else resolve(JSON.parse(content.toString()) as OwnWord)
+      if (content === undefined) reject(new Error('a server did not respond to the status request'))
+      else resolve(JSON.parse(content.toString()) as RaftCounters)
     })
   })
 }
@@ -117,7 +118,7 @@ async function startSwarm(subject: 'swarm' | 'service'): Promise<Cluster> {
       const nodeId = await skeinOk(swarm.node(0), 'node', 'ls', '--quiet')
       await skeinOk(swarm.node(0), ...args, nodeId.split('\n')[0] ?? '')
     },
-    ownWord: () => Promise.resolve(undefined),
+    counters: () => Promise.resolve(undefined),
     [Symbol.asyncDispose]: () => swarm[Symbol.asyncDispose](),
   }
 }
@@ -127,7 +128,7 @@ function start(subject: Subject): Promise<Cluster> {
 }
 
 interface Row extends FileWrites {
-  /** Calls that the same watch saw when something was written once: it sees. */
+  /** Calls seen after a single control write, which shows that the monitoring works. */
   readonly proofCalls: number
   readonly subject: Subject
   readonly seconds: number
@@ -141,21 +142,21 @@ async function watch(subject: Subject): Promise<Row> {
   await sleep(Number(options.settle) * 1000)
   const { directory } = cluster
   const output = join(scratch, `${subject}.strace`)
-  const before = await cluster.ownWord()
+  const before = await cluster.counters()
   const files = await FileWatch.begin(cluster.pids(), { directory, output })
-  say(`${subject}: watched for ${seconds} s`)
+  progress(`${subject}: watching for ${seconds} s`)
   await sleep(seconds * 1000)
   const writes = await files.end()
-  const after = await cluster.ownWord()
-  const proof = await FileWatch.begin(cluster.pids(), { directory, output })
+  const after = await cluster.counters()
+  const control = await FileWatch.begin(cluster.pids(), { directory, output })
   await cluster.write(1)
-  await sleep(PROOF_MS)
-  const proofCalls = (await proof.end()).calls
+  await sleep(CONTROL_WRITE_MS)
+  const proofCalls = (await control.end()).calls
   const row = {
     subject,
     seconds,
-    logWrites: minus(after?.logWrites, before?.logWrites),
-    elections: minus(after?.term, before?.term),
+    logWrites: difference(after?.logWrites, before?.logWrites),
+    elections: difference(after?.term, before?.term),
     ...writes,
     proofCalls,
   }
@@ -163,25 +164,21 @@ async function watch(subject: Subject): Promise<Row> {
   return row
 }
 
-function minus(after: number | undefined, before: number | undefined): number | undefined {
+function difference(after: number | undefined, before: number | undefined): number | undefined {
   return after === undefined || before === undefined ? undefined : after - before
 }
 
-const shown = (value: number | undefined): string => (value === undefined ? '–' : String(value))
+const formatCell = (value: number | undefined): string =>
+  value === undefined ? '–' : String(value)
 const subjects = SUBJECTS.filter((subject) => options.of.split(',').includes(subject))
 const rows = await Promise.all(subjects.map(watch))
-const heading = ['', 'seconds', 'log writes (own metric)', 'elections']
-heading.push(
-  'calls that changed files',
-  'of these syncs',
-  'bytes to disks',
-  'calls after one write',
-)
+const heading = ['', 'Seconds', 'Log writes (raft-ts metric)', 'Elections']
+heading.push('File changes', 'Syncs', 'Bytes written', 'File changes after one write')
 const cells = rows.map((row) => [
   row.subject,
   String(row.seconds),
-  shown(row.logWrites),
-  shown(row.elections),
+  formatCell(row.logWrites),
+  formatCell(row.elections),
   ...[row.calls, row.syncs, row.diskBytes, row.proofCalls].map(String),
 ])
 process.stdout.write(`\n${markdownTable([heading, ...cells])}\n`)

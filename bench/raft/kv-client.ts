@@ -1,4 +1,4 @@
-/** The load generator's side of the benchmark's protocol; one connection. */
+/** The client side of the benchmark's key-value protocol. */
 import { connect, type Socket } from 'node:net'
 import type { Reply, Client } from './client.ts'
 import { OPERATION, OUTCOME, frame, frameParser, putCommand } from './kv-protocol.ts'
@@ -6,8 +6,8 @@ import { OPERATION, OUTCOME, frame, frameParser, putCommand } from './kv-protoco
 /** A connection to one raft-ts server. */
 export class KvClient implements Client {
   readonly #socket: Socket
-  readonly #waiting = new Map<number, (answer: Reply) => void>()
-  #next = 1
+  readonly #pending = new Map<number, (reply: Reply) => void>()
+  #nextId = 1
   #queue: Buffer[] = []
   #closed = false
 
@@ -18,8 +18,8 @@ export class KvClient implements Client {
     this.#socket.on(
       'data',
       frameParser((id, outcome, content) => {
-        const done = this.#waiting.get(id)
-        this.#waiting.delete(id)
+        const done = this.#pending.get(id)
+        this.#pending.delete(id)
         const hint = content[0]
         const leader = hint === undefined || hint === 0xff ? undefined : hint
         if (outcome === OUTCOME.ok) done?.({ ok: true, content })
@@ -32,19 +32,19 @@ export class KvClient implements Client {
     )
   }
 
-  put(key: Uint8Array, value: Uint8Array, done: (answer: Reply) => void): void {
+  put(key: Uint8Array, value: Uint8Array, done: (reply: Reply) => void): void {
     this.#send(OPERATION.put, putCommand(key, value), done)
   }
 
-  get(key: Uint8Array, done: (answer: Reply) => void): void {
+  get(key: Uint8Array, done: (reply: Reply) => void): void {
     this.#send(OPERATION.get, key, done)
   }
 
-  transfer(done: (answer: Reply) => void): void {
+  transfer(done: (reply: Reply) => void): void {
     this.#send(OPERATION.transfer, new Uint8Array(), done)
   }
 
-  status(done: (answer: Reply) => void): void {
+  status(done: (reply: Reply) => void): void {
     this.#send(OPERATION.status, new Uint8Array(), done)
   }
 
@@ -52,14 +52,14 @@ export class KvClient implements Client {
     this.#socket.destroy()
   }
 
-  #send(operation: number, content: Uint8Array, done: (answer: Reply) => void): void {
+  #send(operation: number, content: Uint8Array, done: (reply: Reply) => void): void {
     if (this.#closed) {
       setImmediate(done, { ok: false })
       return
     }
-    const id = this.#next
-    this.#next = (this.#next + 1) >>> 0
-    this.#waiting.set(id, done)
+    const id = this.#nextId
+    this.#nextId = (this.#nextId + 1) >>> 0
+    this.#pending.set(id, done)
     if (this.#queue.length === 0) setImmediate(() => this.#flush())
     this.#queue.push(frame(id, operation, content))
   }
@@ -73,7 +73,7 @@ export class KvClient implements Client {
   #onClose(): void {
     if (this.#closed) return
     this.#closed = true
-    for (const done of this.#waiting.values()) done({ ok: false })
-    this.#waiting.clear()
+    for (const done of this.#pending.values()) done({ ok: false })
+    this.#pending.clear()
   }
 }

@@ -1,15 +1,15 @@
 /**
- * The replicated map that the benchmark's servers hold. Values are kept as strings of one character
- * a byte: a view of a command would keep the frame alive that brought it, which is up to 250 times
- * as large, and a buffer for each would take three times the value's own bytes.
+ * The replicated map that the benchmark's servers hold. Values are stored as Latin-1 strings. A
+ * view into the command would keep its whole frame alive, which can be 250 times larger, and a
+ * separate buffer would use three times the value's size.
  */
 import type { CommittedEntry, StateMachine } from '../../src/raft/index.ts'
 import { frame, frameParser, parsePut, putCommand } from './kv-protocol.ts'
 
-/** Bytes of one piece of a snapshot. */
+/** Size of a snapshot chunk. */
 const CHUNK_BYTES = 256 * 1024
 
-/** Keys to values; a command's response is nothing. */
+/** A key-value state machine. Commands have no response. */
 export class KvMachine implements StateMachine<undefined> {
   #values = new Map<string, string>()
 

@@ -1,7 +1,7 @@
 /**
- * How the benchmark's client talks to the benchmark's server: frames of a length (u32), a request
- * number (u32), a byte (operation or outcome) and content. A put's content is the command itself:
- * length of the key (u16), key, value.
+ * The protocol between the benchmark's client and server. A frame consists of a length (u32), a
+ * request ID (u32), an operation or outcome (one byte) and the content. The content of a put is the
+ * Raft command itself: the key length (u16), the key and the value.
  */
 
 export const OPERATION = { put: 1, get: 2, status: 3, transfer: 4 } as const
@@ -10,7 +10,7 @@ export const OUTCOME = { ok: 0, notLeader: 1, failed: 2 } as const
 const HEAD_BYTES = 9
 const KEY_LENGTH_BYTES = 2
 
-/** One frame. */
+/** Encodes a frame. */
 export function frame(id: number, code: number, content: Uint8Array = new Uint8Array()): Buffer {
   const bytes = Buffer.allocUnsafe(HEAD_BYTES + content.length)
   bytes.writeUInt32BE(HEAD_BYTES - 4 + content.length)
@@ -20,7 +20,7 @@ export function frame(id: number, code: number, content: Uint8Array = new Uint8A
   return bytes
 }
 
-/** The command that sets `key`. */
+/** Encodes the command that sets `key` to `value`. */
 export function putCommand(key: Uint8Array, value: Uint8Array): Buffer {
   const bytes = Buffer.allocUnsafe(KEY_LENGTH_BYTES + key.length + value.length)
   bytes.writeUInt16BE(key.length)
@@ -29,14 +29,14 @@ export function putCommand(key: Uint8Array, value: Uint8Array): Buffer {
   return bytes
 }
 
-/** Key and value of a command, one character a byte. */
+/** Decodes a command into its key and value, as Latin-1 strings. */
 export function parsePut(command: Uint8Array): readonly [string, string] {
   const bytes = Buffer.from(command.buffer, command.byteOffset, command.length)
   const end = KEY_LENGTH_BYTES + bytes.readUInt16BE(0)
   return [bytes.toString('latin1', KEY_LENGTH_BYTES, end), bytes.toString('latin1', end)]
 }
 
-/** Calls `onFrame` for each whole frame of a stream; content is a view. */
+/** Returns a stream parser that calls `onFrame` for each frame. `content` is a view, not a copy. */
 export function frameParser(
   onFrame: (id: number, code: number, content: Buffer) => void,
 ): (chunk: Buffer) => void {

@@ -1,6 +1,6 @@
 /**
- * One server of the benchmark: raft-ts with a map, and a port for clients. Its settings are the
- * first argument, JSON; without, it only leaves its compiled code in `NODE_COMPILE_CACHE`.
+ * A benchmark server: raft-ts with a key-value state machine and a client port. The first argument
+ * is its settings as JSON. Without arguments, it only populates `NODE_COMPILE_CACHE` and exits.
  */
 import { createHash } from 'node:crypto'
 import { createServer, type Socket } from 'node:net'
@@ -29,9 +29,8 @@ import { KvMachine } from './kv-machine.ts'
 import { OPERATION, OUTCOME, frame, frameParser } from './kv-protocol.ts'
 import { SlowStore } from './slow-store.ts'
 
-/** What a server is told. */
 export interface ServerSettings {
-  /** Position of this server among `peerPorts`. */
+  /** This server's index in `peerPorts`. */
   readonly number: number
   readonly peerPorts: readonly number[]
   readonly clientPort: number
@@ -70,15 +69,15 @@ async function openTransport(): Promise<Transport> {
     return { nodeId, peerId, addresses: [`/ip4/127.0.0.1/tcp/${peerPorts[n]}`] }
   })
   const parts = { clock: systemClock, log: silentLogger }
-  const known = { version: FORMAT_NEWEST, nodeId: id, rootPublicKey: '', members }
+  const membership = { version: FORMAT_NEWEST, nodeId: id, rootPublicKey: '', members }
   const store = new Store()
-  const proofs = new ManagerProofs({ ...parts, store, mesh }, known)
+  const proofs = new ManagerProofs({ ...parts, store, mesh }, membership)
   const formats = new MemberFormats({ mesh, store }, id)
   const term = (): number => raft.term
   const histories = new HistoryWatch({ ...parts, store, formats, term })
   const transport = new RaftTransport({ mesh, log: silentLogger })
   mesh.setMembers(members)
-  // As Skein's members have it, who follow managers only.
+  // Use the same gate as Skein's members, which accept only managers as leaders.
   return new AuthorityGate({ ...parts, transport, proofs, formats, histories, term })
 }
 
@@ -125,27 +124,27 @@ raft.onFatal((error) => {
   process.exit(1)
 })
 
-/** How long a refusal waits for a leader to name, milliseconds. */
+/** Maximum time that a rejection is delayed so that it can name the new leader. */
 const HINT_WAIT_MS = 100
 
-/** Resolves when it is known who leads, as far as that happens soon. */
-async function leaderKnown(isElsewhere: () => boolean): Promise<void> {
-  if (isElsewhere()) return
+/** Waits until `isKnown` returns true, for at most `HINT_WAIT_MS`. */
+async function waitForLeader(isKnown: () => boolean): Promise<void> {
+  if (isKnown()) return
   const { promise, resolve } = Promise.withResolvers<void>()
-  const undo = raft.onLeadership(() => {
-    if (isElsewhere()) resolve()
+  const unsubscribe = raft.onLeadership(() => {
+    if (isKnown()) resolve()
   })
   const timer = systemClock.after(HINT_WAIT_MS, resolve)
   await promise
   timer.cancel()
-  undo()
+  unsubscribe()
 }
 
-/** One client; answers of one turn leave together. */
+/** A client connection. Replies from one turn of the event loop are written together. */
 class Client {
   readonly #socket: Socket
-  #answers: Buffer[] = []
-  /** Reads that came in this turn; they share one proof of leadership. */
+  #replies: Buffer[] = []
+  /** Reads received in this turn, which share one read index. */
   #reads: { readonly id: number; readonly key: string }[] = []
 
   constructor(socket: Socket) {
@@ -160,9 +159,9 @@ class Client {
 
   #onRequest(request: number, operation: number, content: Buffer): void {
     if (operation === OPERATION.put) {
-      // A copy in Node's pool: a buffer of its own for each command costs more than the command.
+      // Copy into Node's buffer pool. A dedicated buffer would cost more than the command itself.
       raft.apply(Buffer.from(content)).then(
-        () => this.#answer(frame(request, OUTCOME.ok)),
+        () => this.#reply(frame(request, OUTCOME.ok)),
         (error: unknown) => void this.#fail(request, error),
       )
     } else if (operation === OPERATION.get) {
@@ -170,13 +169,13 @@ class Client {
       this.#reads.push({ id: request, key: content.toString('latin1') })
     } else if (operation === OPERATION.transfer) {
       raft.transferLeadership().then(
-        () => this.#answer(frame(request, OUTCOME.ok)),
+        () => this.#reply(frame(request, OUTCOME.ok)),
         (error: unknown) => void this.#fail(request, error),
       )
     } else {
       const leader = raft.leader === undefined ? -1 : ids.indexOf(raft.leader)
       const status = JSON.stringify({ ...raft.stats(), leader, number: settings.number, logWrites })
-      this.#answer(frame(request, OUTCOME.ok, Buffer.from(status)))
+      this.#reply(frame(request, OUTCOME.ok, Buffer.from(status)))
     }
   }
 
@@ -185,39 +184,42 @@ class Client {
     this.#reads = []
     try {
       await raft.waitApplied(await raft.readIndex())
-      for (const read of reads) this.#answer(frame(read.id, OUTCOME.ok, machine.get(read.key)))
+      for (const read of reads) this.#reply(frame(read.id, OUTCOME.ok, machine.get(read.key)))
     } catch (error) {
       for (const read of reads) void this.#fail(read.id, error)
     }
   }
 
   async #fail(request: number, error: unknown): Promise<void> {
-    // UNAVAILABLE: leadership is on its way to another; nothing happened either. Whoever is refused
-    // is told where to go: a client that asks again and again delays the change it waits for.
-    const isMoving = isSwarmError(error, 'UNAVAILABLE')
-    const isElsewhere = isMoving || isSwarmError(error, 'NOT_LEADER')
-    if (isElsewhere) {
-      await leaderKnown(() => raft.leader !== undefined && !(isMoving && raft.leader === id))
+    // UNAVAILABLE means that a leadership transfer is in progress, so the request had no effect
+    // either. The rejection names the new leader, because a client that keeps retrying here would
+    // delay the transfer.
+    const isTransferring = isSwarmError(error, 'UNAVAILABLE')
+    const shouldRedirect = isTransferring || isSwarmError(error, 'NOT_LEADER')
+    if (shouldRedirect) {
+      await waitForLeader(
+        () => raft.leader !== undefined && !(isTransferring && raft.leader === id),
+      )
     }
-    const outcome = isElsewhere ? OUTCOME.notLeader : OUTCOME.failed
+    const outcome = shouldRedirect ? OUTCOME.notLeader : OUTCOME.failed
     const leader = raft.leader === undefined ? -1 : ids.indexOf(raft.leader)
-    this.#answer(frame(request, outcome, Buffer.from([leader & 0xff])))
+    this.#reply(frame(request, outcome, Buffer.from([leader & 0xff])))
   }
 
-  #answer(answer: Buffer): void {
-    this.#answers.push(answer)
-    if (this.#answers.length > 1) return
-    // A lone answer leaves at once; with company it waits for what else this turn brings.
+  #reply(reply: Buffer): void {
+    this.#replies.push(reply)
+    if (this.#replies.length > 1) return
+    // Send a single reply immediately. If there are several, wait for the rest of this turn's.
     queueMicrotask(() => {
-      if (this.#answers.length === 1) this.#flush()
+      if (this.#replies.length === 1) this.#flush()
       else setImmediate(() => this.#flush())
     })
   }
 
   #flush(): void {
-    const answers = this.#answers
-    this.#answers = []
-    this.#socket.write(answers.length === 1 ? (answers[0] ?? '') : Buffer.concat(answers))
+    const replies = this.#replies
+    this.#replies = []
+    this.#socket.write(replies.length === 1 ? (replies[0] ?? '') : Buffer.concat(replies))
   }
 }
 

@@ -1,6 +1,6 @@
 /**
- * The load generator, a process of its own: closed loops, failovers, transfers. Takes one order at
- * a time over IPC and answers with what it measured.
+ * The load generator, which runs as a separate process and measures closed loops, failovers and
+ * leadership transfers. It receives one command at a time over IPC and replies with the result.
  */
 import { readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -8,14 +8,13 @@ import type { Reply, Client } from './client.ts'
 import { EtcdClient, type EtcdStatus } from './etcd-client.ts'
 import { KvClient } from './kv-client.ts'
 
-/** Where the servers of one side listen to clients. */
+/** The protocol and client ports of one cluster. */
 export interface Target {
   readonly protocol: 'etcd' | 'kv'
   readonly ports: readonly number[]
 }
 
-/** What the generator can be told to do. */
-export type Order =
+export type Command =
   | { readonly type: 'leader'; readonly target: Target }
   | {
       readonly type: 'loop'
@@ -25,7 +24,7 @@ export type Order =
       readonly inFlight: number
       readonly warmUpMs: number
       readonly windowMs: number
-      /** Servers whose processor time is counted. */
+      /** The server processes whose CPU time is measured. */
       readonly pids: readonly number[]
     }
   | {
@@ -47,53 +46,53 @@ export type Order =
       readonly to: number
     }
 
-/** A window of a closed loop. */
+/** The results of one window of closed-loop load. */
 export interface LoopResult {
   readonly perSecond: number
   readonly p50Ms: number
   readonly p99Ms: number
   readonly failures: number
-  /** Processor time of the servers, all together, for one request. */
+  /** CPU time of all servers together, per request. */
   readonly serverMicros: number
-  /** Part of one core that this process took. */
+  /** Fraction of one core that this process used. */
   readonly clientShare: number
-  /** Cores that everything else on the machine took. */
+  /** Cores used by everything else on the machine. */
   readonly foreignCores: number
 }
 
-/** A transfer of leadership under load. */
+/** The results of a leadership transfer under load. */
 export interface TransferResult {
   /**
-   * The longest time between two successful writes, of those that began after the request to
-   * transfer and before the new leader had led for `SETTLE_MS`, or in which the request fell.
+   * The longest gap between two successful writes that overlaps the period from the transfer
+   * request until the new leader has led for `SETTLE_MS`.
    */
   readonly gapMs: number
-  /** Writes that no server accepted although they were tried where they were sent on to. */
+  /** Writes that failed for a reason other than a redirect to the leader. */
   readonly failures: number
 }
 
 const KEYS = 10_000
 const VALUE_BYTES = 256
-/** One connection carries fewer than this; from there on there are four. */
-const CONNECTIONS_FROM = 64
+/** With at least this many requests in flight, the load uses four connections instead of one. */
+const MULTI_CONNECTION_THRESHOLD = 64
 const CONNECTIONS_MANY = 4
 const PROBE_MS = 15
 const TRANSFER_IN_FLIGHT = 16
-/** Later gaps are the machine's, not the transfer's. */
+/** Gaps later than this after a transfer are caused by the machine, not by the transfer. */
 const SETTLE_MS = 250
 const TICKS_PER_SECOND = 100
 
 const value = Buffer.alloc(VALUE_BYTES, 'x')
 const keys = Array.from({ length: KEYS }, (_, n) => Buffer.from(`key${String(n).padStart(6, '0')}`))
-const anyKey = (): Buffer => keys[Math.floor(Math.random() * KEYS)] ?? Buffer.alloc(1)
+const randomKey = (): Buffer => keys[Math.floor(Math.random() * KEYS)] ?? Buffer.alloc(1)
 
-function clientOf({ protocol, ports }: Target, server: number): Client {
+function connectTo({ protocol, ports }: Target, server: number): Client {
   const port = ports[server] ?? 0
   return protocol === 'etcd' ? new EtcdClient(port) : new KvClient(port)
 }
 
-/** Which server leads; asks until all that answer agree on one that answers. */
-async function leaderOf(target: Target): Promise<number> {
+/** Polls until all servers agree on a leader, and returns its index. */
+async function findLeader(target: Target): Promise<number> {
   for (let tries = 0; tries < 600; tries += 1) {
     const leader = target.protocol === 'etcd' ? await etcdLeader(target) : await kvLeader(target)
     if (leader !== undefined) return leader
@@ -122,19 +121,19 @@ async function kvLeader(target: Target): Promise<number | undefined> {
   const leaders = await Promise.all(
     target.ports.map(async (port) => {
       const client = new KvClient(port)
-      const answer = await new Promise<Reply>((resolve) => client.status(resolve))
+      const reply = await new Promise<Reply>((resolve) => client.status(resolve))
       client.close()
-      if (!answer.ok || answer.content === undefined) return undefined
-      return (JSON.parse(answer.content.toString()) as { leader: number }).leader
+      if (!reply.ok || reply.content === undefined) return undefined
+      return (JSON.parse(reply.content.toString()) as { leader: number }).leader
     }),
   )
   const [leader] = leaders
-  const agreed = leader !== undefined && leader >= 0 && leaders.every((one) => one === leader)
+  const agreed = leader !== undefined && leader >= 0 && leaders.every((other) => other === leader)
   return agreed ? leader : undefined
 }
 
-/** Processor seconds of some processes so far. */
-function processorSeconds(pids: readonly number[]): number {
+/** Returns the total CPU time that the processes have used. */
+function cpuSeconds(pids: readonly number[]): number {
   let ticks = 0
   for (const pid of pids) {
     const fields = readFileSync(`/proc/${pid}/stat`, 'utf8')
@@ -145,8 +144,8 @@ function processorSeconds(pids: readonly number[]): number {
   return ticks / TICKS_PER_SECOND
 }
 
-/** Processor seconds of the whole machine so far. */
-function machineSeconds(): number {
+/** Returns the total CPU time that the whole machine has used. */
+function machineCpuSeconds(): number {
   const [line = ''] = readFileSync('/proc/stat', 'utf8').split('\n')
   const [user = 0, nice = 0, system = 0, , , irq = 0, softIrq = 0] = line
     .split(/ +/)
@@ -155,16 +154,16 @@ function machineSeconds(): number {
   return (user + nice + system + irq + softIrq) / TICKS_PER_SECOND
 }
 
-function percentile(sorted: Float64Array, part: number): number {
-  return sorted[Math.min(sorted.length - 1, Math.floor(sorted.length * part))] ?? 0
+function percentile(sorted: Float64Array, fraction: number): number {
+  return sorted[Math.min(sorted.length - 1, Math.floor(sorted.length * fraction))] ?? 0
 }
 
-async function loop(order: Extract<Order, { type: 'loop' }>): Promise<LoopResult> {
-  const count = order.inFlight < CONNECTIONS_FROM ? 1 : CONNECTIONS_MANY
-  const clients = Array.from({ length: count }, () => clientOf(order.target, order.leader))
+async function loop(command: Extract<Command, { type: 'loop' }>): Promise<LoopResult> {
+  const count = command.inFlight < MULTI_CONNECTION_THRESHOLD ? 1 : CONNECTIONS_MANY
+  const clients = Array.from({ length: count }, () => connectTo(command.target, command.leader))
   const latencies: number[] = []
   let [failures, measuring, stopped] = [0, false, false]
-  const running = Array.from({ length: order.inFlight }, (_, slot) => {
+  const running = Array.from({ length: command.inFlight }, (_, slot) => {
     const client = clients[slot % count]
     return new Promise<void>((resolve) => {
       const next = (): void => {
@@ -178,18 +177,18 @@ async function loop(order: Extract<Order, { type: 'loop' }>): Promise<LoopResult
           if (!ok) failures += 1
           next()
         }
-        if (order.kind === 'put') client.put(anyKey(), value, done)
-        else client.get(anyKey(), done)
+        if (command.kind === 'put') client.put(randomKey(), value, done)
+        else client.get(randomKey(), done)
       }
       next()
     })
   })
-  await sleep(order.warmUpMs)
-  const before = usage(order.pids)
+  await sleep(command.warmUpMs)
+  const before = usage(command.pids)
   measuring = true
-  await sleep(order.windowMs)
+  await sleep(command.windowMs)
   measuring = false
-  const after = usage(order.pids)
+  const after = usage(command.pids)
   stopped = true
   await Promise.all(running)
   for (const client of clients) client.close()
@@ -212,20 +211,20 @@ function usage(pids: readonly number[]) {
   const cpu = process.cpuUsage()
   return {
     ms: performance.now(),
-    servers: processorSeconds(pids),
+    servers: cpuSeconds(pids),
     own: (cpu.user + cpu.system) / 1e6,
-    machine: machineSeconds(),
+    machine: machineCpuSeconds(),
   }
 }
 
-async function fill(order: Extract<Order, { type: 'fill' }>): Promise<number> {
-  const client = clientOf(order.target, order.leader)
-  let [left, failures] = [order.count, 0]
+async function fill(command: Extract<Command, { type: 'fill' }>): Promise<number> {
+  const client = connectTo(command.target, command.leader)
+  let [remaining, failures] = [command.count, 0]
   await Promise.all(
     Array.from({ length: 256 }, async () => {
-      while (left > 0) {
-        left -= 1
-        const { ok } = await new Promise<Reply>((done) => client.put(anyKey(), value, done))
+      while (remaining > 0) {
+        remaining -= 1
+        const { ok } = await new Promise<Reply>((done) => client.put(randomKey(), value, done))
         if (!ok) failures += 1
       }
     }),
@@ -234,31 +233,31 @@ async function fill(order: Extract<Order, { type: 'fill' }>): Promise<number> {
   return failures
 }
 
-/** Kills the leader; a put to every survivor each 15 ms until one succeeds. */
-async function failover(order: Extract<Order, { type: 'failover' }>): Promise<number> {
-  const survivors = order.target.ports.map((_, n) => n).filter((n) => n !== order.leader)
-  const clients = survivors.map((server) => clientOf(order.target, server))
+/** Kills the leader, then sends a put to each survivor every 15 ms until one succeeds. */
+async function failover(command: Extract<Command, { type: 'failover' }>): Promise<number> {
+  const survivors = command.target.ports.map((_, n) => n).filter((n) => n !== command.leader)
+  const clients = survivors.map((server) => connectTo(command.target, server))
   await sleep(300)
   const { promise, resolve } = Promise.withResolvers<number>()
   const startMs = performance.now()
-  process.kill(order.pid, 'SIGKILL')
+  process.kill(command.pid, 'SIGKILL')
   const probe = setInterval(() => {
     for (const client of clients) {
-      client.put(anyKey(), value, ({ ok }) => {
+      client.put(randomKey(), value, ({ ok }) => {
         if (ok) resolve(performance.now() - startMs)
       })
     }
   }, PROBE_MS)
-  const tookMs = await promise
+  const elapsedMs = await promise
   clearInterval(probe)
   for (const client of clients) client.close()
-  return tookMs
+  return elapsedMs
 }
 
-/** Sixteen writers that follow the leader, and a transfer in their midst. */
-async function transfer(order: Extract<Order, { type: 'transfer' }>): Promise<TransferResult> {
-  const { target, leader } = order
-  const clients = target.ports.map((_, n) => clientOf(target, n))
+/** Transfers leadership while sixteen writers follow the leader. */
+async function transfer(command: Extract<Command, { type: 'transfer' }>): Promise<TransferResult> {
+  const { target, leader } = command
+  const clients = target.ports.map((_, n) => connectTo(target, n))
   const run = { stopped: false }
   let [current, failures] = [leader, 0]
   let lastMs = performance.now()
@@ -268,18 +267,18 @@ async function transfer(order: Extract<Order, { type: 'transfer' }>): Promise<Tr
     new Promise((done) => {
       const client = clients[server]
       if (client === undefined) done({ ok: false })
-      else client.put(anyKey(), value, done)
+      else client.put(randomKey(), value, done)
     })
   const write = async (): Promise<void> => {
     while (!run.stopped) {
-      const answer = await put(current)
-      if (answer.ok) {
+      const reply = await put(current)
+      if (reply.ok) {
         const nowMs = performance.now()
-        const isIn = nowMs > measured.fromMs && lastMs < measured.toMs
-        if (isIn) gapMs = Math.max(gapMs, nowMs - lastMs)
+        const overlaps = nowMs > measured.fromMs && lastMs < measured.toMs
+        if (overlaps) gapMs = Math.max(gapMs, nowMs - lastMs)
         lastMs = nowMs
-      } else if (answer.notLeader === true) {
-        current = answer.leader ?? (current + 1) % clients.length
+      } else if (reply.notLeader === true) {
+        current = reply.leader ?? (current + 1) % clients.length
         await sleep(1)
       } else failures += 1
     }
@@ -287,7 +286,7 @@ async function transfer(order: Extract<Order, { type: 'transfer' }>): Promise<Tr
   const writers = Array.from({ length: TRANSFER_IN_FLIGHT }, write)
   await sleep(500)
   measured.fromMs = performance.now()
-  await handOver(order, clients[leader])
+  await requestTransfer(command, clients[leader])
   measured.toMs = performance.now() + SETTLE_MS
   await sleep(1500)
   run.stopped = true
@@ -296,38 +295,38 @@ async function transfer(order: Extract<Order, { type: 'transfer' }>): Promise<Tr
   return { gapMs, failures }
 }
 
-async function handOver(
-  { target, to }: Extract<Order, { type: 'transfer' }>,
+async function requestTransfer(
+  { target, to }: Extract<Command, { type: 'transfer' }>,
   client: Client | undefined,
 ): Promise<void> {
-  const answer = await (async (): Promise<Reply> => {
+  const reply = await (async (): Promise<Reply> => {
     if (client instanceof KvClient) return new Promise((done) => client.transfer(done))
     const status = await etcdStatus(target.ports[to] ?? 0)
     if (!(client instanceof EtcdClient) || status === undefined) return { ok: false }
     return new Promise((done) => client.moveLeader(status.member, done))
   })()
-  if (!answer.ok) throw new Error(`${target.protocol}: leadership was not transferred`)
+  if (!reply.ok) throw new Error(`${target.protocol}: leadership was not transferred`)
 }
 
-async function obey(order: Order): Promise<unknown> {
-  switch (order.type) {
+async function execute(command: Command): Promise<unknown> {
+  switch (command.type) {
     case 'leader':
-      return leaderOf(order.target)
+      return findLeader(command.target)
     case 'loop':
-      return loop(order)
+      return loop(command)
     case 'fill':
-      return fill(order)
+      return fill(command)
     case 'failover':
-      return failover(order)
+      return failover(command)
     case 'transfer':
-      return transfer(order)
+      return transfer(command)
     default:
-      return order satisfies never
+      return command satisfies never
   }
 }
 
-process.on('message', (order) => {
-  obey(order as Order).then(
+process.on('message', (command) => {
+  execute(command as Command).then(
     (result) => process.send?.({ result }),
     (error: unknown) => process.send?.({ error: String(error) }),
   )

@@ -1,7 +1,7 @@
 /**
- * raft-ts beside etcd: `node bench/raft/run.ts [--quick] [--rounds N] [--seconds N] …`. All sides
- * run all the time; windows alternate between them, and each round gives a ratio. One JSON line a
- * measurement, then the tables. See bench/README.md.
+ * Compares raft-ts with etcd: `node bench/raft/run.ts [--quick] [--rounds N] [--seconds N] …`. All
+ * clusters run throughout. Windows of load alternate between them, and each round yields a ratio.
+ * Prints one JSON line per measurement and then the tables. See bench/README.md.
  */
 import { spawnSync } from 'node:child_process'
 import { parseArgs } from 'node:util'
@@ -38,10 +38,12 @@ if (options.idle !== undefined) {
 const rounds = Number(options.rounds ?? (quick ? 2 : 5))
 const windowMs = Number(options.seconds ?? (quick ? 1 : 3)) * 1000
 const warmUpMs = quick ? 300 : 700
-/** All sides get this before anything is measured: servers that have run for a while are measured. */
+/** Load that every cluster receives first, so that the servers are measured in a steady state. */
 const STEADY = { inFlight: 64, ms: quick ? 500 : 6_000 } as const
-/** A window in which other work took more of the machine, in cores, is measured again, so often. */
-const FOREIGN_CORES_MAX = 0.3
+/**
+ * A window is repeated if other load exceeds this many cores, for up to `ATTEMPTS_MAX` attempts.
+ */
+const OTHER_LOAD_CORES_MAX = 0.3
 const ATTEMPTS_MAX = 4
 const inFlights = (options['in-flight'] ?? (quick ? '16,256' : '1,16,64,256'))
   .split(',')
@@ -50,7 +52,7 @@ const failovers = Number(options.failovers ?? (quick ? 1 : 5))
 const transfers = Number(options.transfers ?? (quick ? 1 : 3))
 const names = SIDES.filter((name) => options.sides.split(',').includes(name))
 
-const say = (text: string): void => void process.stderr.write(`${text}\n`)
+const progress = (text: string): void => void process.stderr.write(`${text}\n`)
 const record = (line: object): void => void process.stdout.write(`${JSON.stringify(line)}\n`)
 
 type Kind = 'put' | 'get'
@@ -62,7 +64,7 @@ async function measureLoops(generator: Generator, sides: readonly Side[]): Promi
     ...(options.reads === '0' ? [] : [{ kind: 'get' as Kind, inFlight: Number(options.reads) }]),
   ]
   const windows: Windows = new Map()
-  await settle(generator, sides)
+  await warmUp(generator, sides)
   for (const { kind, inFlight } of plans) {
     const results = new Map<SideName, LoopResult[]>(sides.map(({ name }) => [name, []]))
     windows.set(`${kind} ${inFlight}`, results)
@@ -73,52 +75,54 @@ async function measureLoops(generator: Generator, sides: readonly Side[]): Promi
         record({ measure: kind, inFlight, side: side.name, round, ...result })
       }
     }
-    say(`${kind} ${inFlight} in flight: done`)
+    progress(`${kind} ${inFlight} in flight: done`)
   }
   return windows
 }
 
-/** One window without much foreign work; the last one when there is none. */
+/** Measures a window with little other load. If every attempt is disturbed, returns the last. */
 async function measureWindow(
   generator: Generator,
   side: Side,
   plan: { readonly kind: Kind; readonly inFlight: number },
 ): Promise<LoopResult> {
   for (let attempt = 1; ; attempt += 1) {
-    const leader = await leaderOf(generator, side)
+    const leader = await findLeader(generator, side)
     const { target, pids } = side
-    const order = { type: 'loop', target, leader, ...plan, warmUpMs, windowMs, pids } as const
-    const result = await generator.run<LoopResult>(order)
-    if (result.foreignCores <= FOREIGN_CORES_MAX || attempt === ATTEMPTS_MAX) return result
-    say(`${side.name}: ${result.foreignCores.toFixed(1)} cores of other work, measured again`)
+    const command = { type: 'loop', target, leader, ...plan, warmUpMs, windowMs, pids } as const
+    const result = await generator.run<LoopResult>(command)
+    if (result.foreignCores <= OTHER_LOAD_CORES_MAX || attempt === ATTEMPTS_MAX) return result
+    progress(
+      `${side.name}: other load used ${result.foreignCores.toFixed(1)} cores; repeating the window`,
+    )
   }
 }
 
-/** Lets compilers and caches settle on every side. */
-async function settle(generator: Generator, sides: readonly Side[]): Promise<void> {
+/** Warms up the JIT compilers and caches of every cluster. */
+async function warmUp(generator: Generator, sides: readonly Side[]): Promise<void> {
   for (const side of sides) {
-    const leader = await leaderOf(generator, side)
+    const leader = await findLeader(generator, side)
     const { target, pids } = side
     const { inFlight, ms } = STEADY
-    const order = { type: 'loop', target, leader, kind: 'put', inFlight, warmUpMs: 0 } as const
-    await generator.run<LoopResult>({ ...order, windowMs: ms, pids })
+    const command = { type: 'loop', target, leader, kind: 'put', inFlight, warmUpMs: 0 } as const
+    await generator.run<LoopResult>({ ...command, windowMs: ms, pids })
   }
 }
 
-function leaderOf(generator: Generator, { target }: Side): Promise<number> {
+function findLeader(generator: Generator, { target }: Side): Promise<number> {
   return generator.run<number>({ type: 'leader', target })
 }
 
 async function measureFailover(generator: Generator, side: Side, times: number): Promise<number[]> {
   const results: number[] = []
   for (let n = 0; n < times; n += 1) {
-    const leader = await leaderOf(generator, side)
+    const leader = await findLeader(generator, side)
     const pid = side.pids[leader] ?? 0
     const { target } = side
     const tookMs = await generator.run<number>({ type: 'failover', target, leader, pid })
-    await side.gone(leader)
+    await side.waitForExit(leader)
     await side.startServer(leader, false)
-    await leaderOf(generator, side)
+    await findLeader(generator, side)
     results.push(tookMs)
     record({ measure: 'failover', side: side.name, tookMs })
   }
@@ -132,7 +136,7 @@ async function measureTransfer(
 ): Promise<TransferResult[]> {
   const results: TransferResult[] = []
   for (let n = 0; n < times; n += 1) {
-    const leader = await leaderOf(generator, side)
+    const leader = await findLeader(generator, side)
     const { target } = side
     const to = (leader + 1) % target.ports.length
     const result = await generator.run<TransferResult>({ type: 'transfer', target, leader, to })
@@ -143,7 +147,7 @@ async function measureTransfer(
 }
 
 async function fill(generator: Generator, side: Side, entries: number): Promise<void> {
-  const leader = await leaderOf(generator, side)
+  const leader = await findLeader(generator, side)
   const { target } = side
   const failures = await generator.run<number>({ type: 'fill', target, leader, count: entries })
   record({ measure: 'memory', side: side.name, entries, failures, mebibytes: side.memory() })
@@ -162,31 +166,31 @@ function ratios(
 ): string {
   const base = results.get('etcd')
   if (name === 'etcd' || base === undefined) return ''
-  const own = results.get(name) ?? []
+  const samples = results.get(name) ?? []
   return range(
-    own.flatMap((result, n) => (base[n] === undefined ? [] : [value(result) / value(base[n])])),
+    samples.flatMap((result, n) => (base[n] === undefined ? [] : [value(result) / value(base[n])])),
     2,
   )
 }
 
 function loopTable(windows: Windows): string {
   const heading = [
-    'load',
-    'side',
-    'per second',
+    'Load',
+    'System',
+    'Requests/s',
     '× etcd',
-    'p50 ms',
+    'p50 latency (ms)',
     '× etcd',
-    'p99 ms',
+    'p99 latency (ms)',
     '× etcd',
-    'server µs each',
-    'client core',
+    'CPU per request (µs)',
+    'Client CPU (cores)',
   ]
   const rows = [...windows].flatMap(([load, results]) =>
     names.map((name) => {
-      const own = results.get(name) ?? []
+      const samples = results.get(name) ?? []
       const column = (value: (result: LoopResult) => number, digits: number): string =>
-        range(own.map(value), digits)
+        range(samples.map(value), digits)
       return [
         load,
         name,
@@ -215,38 +219,44 @@ try {
     started.push(await Side.start(name, sideOptions))
   }
   await using generator = new Generator()
-  for (const side of started) await leaderOf(generator, side)
+  for (const side of started) await findLeader(generator, side)
   const windows = await measureLoops(generator, started)
-  const rest: string[][] = [['', ...names]]
+  const summaryRows: string[][] = [['', ...names]]
   const memory = started.map((side) => side.memory())
-  rest.push(['memory after the loops, MiB a server', ...memory.map((each) => range(each, 0))])
-  const transferred: TransferResult[][] = []
-  for (const side of started) transferred.push(await measureTransfer(generator, side, transfers))
-  rest.push([
-    'transfer: gap in writes, ms',
-    ...transferred.map((each) =>
+  summaryRows.push([
+    'Memory per server after the run (MiB)',
+    ...memory.map((results) => range(results, 0)),
+  ])
+  const transferResults: TransferResult[][] = []
+  for (const side of started)
+    transferResults.push(await measureTransfer(generator, side, transfers))
+  summaryRows.push([
+    'Write gap in a leadership transfer (ms)',
+    ...transferResults.map((results) =>
       range(
-        each.map(({ gapMs }) => gapMs),
+        results.map(({ gapMs }) => gapMs),
         1,
       ),
     ),
   ])
-  rest.push([
-    'transfer: failed writes',
-    ...transferred.map((each) => String(each.reduce((sum, { failures }) => sum + failures, 0))),
+  summaryRows.push([
+    'Failed writes in those transfers',
+    ...transferResults.map((results) =>
+      String(results.reduce((sum, { failures }) => sum + failures, 0)),
+    ),
   ])
-  const failed: number[][] = []
-  for (const side of started) failed.push(await measureFailover(generator, side, failovers))
-  rest.push(['failover after SIGKILL, ms', ...failed.map((each) => range(each, 0))])
+  const failoverTimes: number[][] = []
+  for (const side of started) failoverTimes.push(await measureFailover(generator, side, failovers))
+  summaryRows.push(['Failover (ms)', ...failoverTimes.map((results) => range(results, 0))])
   const entries = Number(options.entries)
   if (entries > 0) {
     for (const side of started) await fill(generator, side, entries)
-    rest.push([
-      `memory after ${entries} more entries, MiB`,
+    summaryRows.push([
+      `Memory per server after ${entries} more entries (MiB)`,
       ...started.map((side) => range(side.memory(), 0)),
     ])
   }
-  process.stdout.write(`\n${loopTable(windows)}\n\n${markdownTable(rest)}\n`)
+  process.stdout.write(`\n${loopTable(windows)}\n\n${markdownTable(summaryRows)}\n`)
 } finally {
   for (const side of started) await side[Symbol.asyncDispose]()
 }

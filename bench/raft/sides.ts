@@ -1,4 +1,4 @@
-/** The clusters that are compared: three processes each, on loopback, durable. */
+/** The clusters being compared, called sides. Each has three durable servers on loopback. */
 import { spawn, spawnSync, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdirSync, mkdtempSync, openSync, readFileSync, rmSync } from 'node:fs'
@@ -12,9 +12,9 @@ const SERVERS = 3
 const serverProgram = new URL('kv-server.ts', import.meta.url).pathname
 
 /**
- * As in the `skein` script, but for a young generation of 3 × 8 MiB at most, which is as fast as
- * without a bound: the old generation at most doubles before it is collected, buffers count in it
- * (else 64 MiB of dead ones may wait), and threads share allocator arenas.
+ * The flags of the `skein` script, except that the young generation may grow to 3 × 8 MiB, which is
+ * as fast as no limit. The old generation at most doubles between collections and includes buffers
+ * (otherwise 64 MiB of dead ones could accumulate), and threads share one malloc arena.
  */
 const NODE_FLAGS = [
   '--max-semi-space-size=8',
@@ -23,17 +23,17 @@ const NODE_FLAGS = [
 ]
 const NODE_ENVIRONMENT = { MALLOC_ARENA_MAX: '1' }
 
-/** Names of the sides; the first is what the others are compared with. */
+/** The first side is the baseline for the others. */
 export const SIDES = ['etcd', 'mesh', 'tcp'] as const
 export type SideName = (typeof SIDES)[number]
 
-/** How the raft-ts servers are run. */
+/** Options for the raft-ts servers. */
 interface SideOptions {
   readonly fsyncMs: number
   readonly snapshotThreshold: number
   /** Whether raft-ts servers count their durable writes (`logWrites` in their status). */
   readonly countWrites?: boolean
-  /** Where to write processor profiles; none when absent. */
+  /** Directory for CPU profiles. If undefined, the servers are not profiled. */
   readonly profile?: string | undefined
 }
 
@@ -41,7 +41,7 @@ interface SideOptions {
 export class Side implements AsyncDisposable {
   readonly name: SideName
   readonly target: Target
-  /** Holds all that the servers write. */
+  /** Contains all of the servers' files. */
   readonly directory: string
   readonly #peerPorts: readonly number[]
   readonly #options: SideOptions
@@ -50,7 +50,7 @@ export class Side implements AsyncDisposable {
   static async start(name: SideName, options: SideOptions): Promise<Side> {
     const ports = await freePorts(2 * SERVERS)
     const side = new Side(name, ports, options)
-    if (name !== 'etcd') compileInto(side.#compiledDirectory())
+    if (name !== 'etcd') warmCompileCache(side.#compiledDirectory())
     await Promise.all(Array.from({ length: SERVERS }, (_, n) => side.startServer(n, true)))
     return side
   }
@@ -63,37 +63,37 @@ export class Side implements AsyncDisposable {
     this.directory = mkdtempSync(join(tmpdir(), `bench-raft-${name}-`))
   }
 
-  /** Process ids, by position. */
+  /** PIDs, by server index. */
   get pids(): readonly number[] {
     return this.#processes.map(({ pid = 0 }) => pid)
   }
 
-  /** Starts server `n`, for the first time or again. */
+  /** Starts or restarts server `n`. */
   async startServer(n: number, isFirst: boolean): Promise<void> {
     const directory = join(this.directory, String(n))
     mkdirSync(directory, { recursive: true })
     const log = openSync(join(directory, 'output'), 'a')
-    const [program, ...words] =
+    const [program, ...args] =
       this.name === 'etcd'
         ? this.#etcdCommand(n, directory)
         : this.#kvCommand(n, directory, isFirst)
     const env = environment(this.#compiledDirectory())
-    const child = spawn(program ?? '', words, { stdio: ['ignore', log, log], env })
+    const child = spawn(program ?? '', args, { stdio: ['ignore', log, log], env })
     this.#processes[n] = child
     child.on('exit', (code) => {
       if (code === 1) process.stderr.write(readFileSync(join(directory, 'output'), 'utf8'))
     })
   }
 
-  /** Resolves when server `n` is gone. */
-  async gone(n: number): Promise<void> {
+  /** Waits for server `n` to exit. */
+  async waitForExit(n: number): Promise<void> {
     const child = this.#processes[n]
     if (child !== undefined && child.exitCode === null && child.signalCode === null) {
       await once(child, 'exit')
     }
   }
 
-  /** Resident memory of each server, MiB. */
+  /** Returns the resident memory of each server in MiB. */
   memory(): readonly number[] {
     return this.pids.map((pid) => {
       const text = readFileSync(`/proc/${pid}/status`, 'utf8')
@@ -103,7 +103,7 @@ export class Side implements AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     for (const child of this.#processes) child.kill('SIGTERM')
-    await Promise.all(this.#processes.map((_, n) => this.gone(n)))
+    await Promise.all(this.#processes.map((_, n) => this.waitForExit(n)))
     rmSync(this.directory, { recursive: true, force: true })
   }
 
@@ -136,7 +136,7 @@ export class Side implements AsyncDisposable {
     return [process.execPath, ...NODE_FLAGS, ...flags, serverProgram, JSON.stringify(settings)]
   }
 
-  /** Slows etcd's durable writes from outside; the tracer is a detached child, so the pid stays. */
+  /** Delays etcd's syncs with strace. `-D` detaches the tracer, so etcd keeps the spawned PID. */
   #delayedSyncs(): readonly string[] {
     const { fsyncMs } = this.#options
     if (fsyncMs === 0) return []
@@ -148,9 +148,9 @@ export class Side implements AsyncDisposable {
   }
 
   #etcdCommand(n: number, directory: string): readonly string[] {
-    const peer = (at: number): string => `http://127.0.0.1:${this.#peerPorts[at]}`
+    const peer = (index: number): string => `http://127.0.0.1:${this.#peerPorts[index]}`
     const client = `http://127.0.0.1:${this.target.ports[n]}`
-    const cluster = this.#peerPorts.map((_, at) => `server${at}=${peer(at)}`).join()
+    const cluster = this.#peerPorts.map((_, index) => `server${index}=${peer(index)}`).join()
     return [
       ...this.#delayedSyncs(),
       'etcd',
@@ -163,15 +163,16 @@ export class Side implements AsyncDisposable {
   }
 }
 
-/** Compiled code is kept there, so that no server loads the compiler of TypeScript itself. */
+/** Enables the compile cache, so that the servers do not load the TypeScript compiler. */
 function environment(compiledDirectory: string): NodeJS.ProcessEnv {
   return { ...process.env, ...NODE_ENVIRONMENT, NODE_COMPILE_CACHE: compiledDirectory }
 }
 
-function compileInto(directory: string): void {
-  const words = [...NODE_FLAGS, serverProgram]
-  const { status } = spawnSync(process.execPath, words, { env: environment(directory) })
-  if (status !== 0) throw new Error(`${serverProgram}: compiling it ended with ${status}`)
+function warmCompileCache(directory: string): void {
+  const args = [...NODE_FLAGS, serverProgram]
+  const { status } = spawnSync(process.execPath, args, { env: environment(directory) })
+  if (status !== 0)
+    throw new Error(`${serverProgram}: warming the compile cache failed with exit code ${status}`)
 }
 
 async function freePorts(count: number): Promise<readonly number[]> {

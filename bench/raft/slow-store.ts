@@ -1,4 +1,4 @@
-/** A log store on a slower disk: every write takes so much longer. */
+/** A log store wrapper that simulates a slower disk. */
 import { delay, systemClock } from '../../src/base/clock.ts'
 import type { LogStore } from '../../src/raft/index.ts'
 
