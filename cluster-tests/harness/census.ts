@@ -3,7 +3,7 @@
  * address the replica saw, and how many requests were lost.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Place } from '../../src/network/conformance/conformance-peers.ts'
+import type { TestHost } from '../../src/network/conformance/conformance-peers.ts'
 import { UdpClient, querySpeaker } from './speaker.ts'
 
 /** Number of clients that `openFlows` opens per host. */
@@ -18,7 +18,7 @@ interface Census {
 
 /** Queries the speaker `times` times, using a new connection each time. */
 export async function census(
-  from: Place,
+  from: TestHost,
   host: string,
   port: number,
   times: number,
@@ -40,7 +40,7 @@ export async function census(
 /** Opens UDP clients, assigning them to the hosts round-robin. */
 export function openFlows(
   hosts: readonly string[],
-  from: Place,
+  from: TestHost,
   port: number,
 ): Promise<UdpClient[]> {
   const targets = Array.from({ length: FLOWS_PER_HOST }, () => hosts).flat()

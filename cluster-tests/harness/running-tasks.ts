@@ -1,6 +1,6 @@
 /** Lists a service's running tasks and opens sockets in their network namespaces. */
 import { netnsPlace } from '../../src/network/testing/netns-sockets.ts'
-import type { Place } from '../../src/network/conformance/conformance-peers.ts'
+import type { TestHost } from '../../src/network/conformance/conformance-peers.ts'
 import { api } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
 import { runInside } from './hosts.ts'
@@ -15,7 +15,7 @@ export async function runningTasks(daemon: Daemon, service: string): Promise<Tas
 }
 
 /** Returns a socket factory for the task's namespace and IPv6 address. */
-export function taskPlace(task: TaskJson): Place {
+export function taskPlace(task: TaskJson): TestHost {
   const text = runInside(namespaceOf(task), 'ip', '-6', '-o', 'addr', 'show', 'dev', 'eth0')
   return netnsPlace(`/run/netns/${namespaceOf(task)}`, /inet6 ([^/]+)\//.exec(text)?.[1] ?? '')
 }

@@ -10,7 +10,7 @@ import { isIPv6 } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { makeDemoImage } from '../../scripts/make-image.ts'
-import type { Place } from '../../src/network/conformance/conformance-peers.ts'
+import type { TestHost } from '../../src/network/conformance/conformance-peers.ts'
 import { skeinOk } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
 
@@ -61,7 +61,7 @@ export async function loadSpeaker(daemon: Daemon): Promise<void> {
  * Connects over TCP and returns the replica's `name address` reply, or undefined if there is none.
  */
 export async function querySpeaker(
-  from: Place,
+  from: TestHost,
   to: { readonly host: string; readonly port: number },
 ): Promise<string | undefined> {
   let socket
@@ -97,7 +97,7 @@ export class UdpClient implements Disposable {
   }
 
   static async open(
-    from: Place,
+    from: TestHost,
     to: { readonly host: string; readonly port: number },
   ): Promise<UdpClient> {
     const socket = createSocket(isIPv6(from.address) ? 'udp6' : 'udp4')

@@ -9,7 +9,7 @@ import test from 'ava'
 import { firstMissing, testUnless } from '../../src/base/testing/needs.ts'
 import { rawSocket, netnsPlace } from '../../src/network/testing/netns-sockets.ts'
 import { LOOPBACK_STAGE } from '../../src/network/conformance/conformance-peers.ts'
-import type { Place } from '../../src/network/conformance/conformance-peers.ts'
+import type { TestHost } from '../../src/network/conformance/conformance-peers.ts'
 import { IPPROTO_SCTP, askBySctp, serveSctp } from '../../src/network/testing/sctp.ts'
 import { skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
@@ -84,7 +84,7 @@ if (missing === undefined) {
   })
 }
 
-function clientPlace(index = 0, family: 'ipv4' | 'ipv6' = 'ipv6'): Place {
+function clientPlace(index = 0, family: 'ipv4' | 'ipv6' = 'ipv6'): TestHost {
   const { hosts } = site()
   const addresses = family === 'ipv6' ? hosts.addresses6 : hosts.addresses
   const own = addresses[CLIENT] ?? ''

@@ -72,9 +72,7 @@ needing('namespaces', 'nftables').serial(
     const host = ['--host', `unix://${manager.socket}`]
     const stdout = await until('doctor to report the cause', async () => {
       const result = await run(SKEIN, [...host, 'doctor', 'n2'])
-      return (
-        result.code === 0 && result.stdout.includes('large packets of the overlay') && result.stdout
-      )
+      return result.code === 0 && result.stdout.includes('large overlay packets') && result.stdout
     })
     t.log(stdout)
     t.regex(stdout, /link: n2 is reachable at 10\.67\.9\.2, /)

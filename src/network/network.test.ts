@@ -8,7 +8,7 @@ import {
   TestBackend,
   TestClient,
   ask,
-  census,
+  countResponses,
   freePort,
   pause,
 } from './conformance/conformance-peers.ts'
@@ -35,13 +35,13 @@ test('traffic follows commits: a new replica, a stopped one, a removed service',
   for (const peer of peers) fixture.process(peer, published)
   reconciler.start()
   await until(() => reconciler.status().servers === 1, 'the port is listening')
-  t.deepEqual([...(await census(published, 4)).values()], [2, 2])
+  t.deepEqual([...(await countResponses(published, 4)).values()], [2, 2])
   const old = await TestClient.open(published)
   const name = await old.ask()
   fixture.update(name, { status: ended() })
   await until(() => old.closed, 'the connection to the stopped task is closed')
   const other = name === 'a' ? 'b' : 'a'
-  t.deepEqual(await census(published, 4), new Map([[other, 4]]))
+  t.deepEqual(await countResponses(published, 4), new Map([[other, 4]]))
   fixture.write({ type: 'remove', table: 'services', id: 'web' })
   await until(() => reconciler.status().servers === 0, 'no servers remain')
   await t.throwsAsync(ask(published))

@@ -1,6 +1,7 @@
 /**
- * `skein doctor`: what this host can do and what will cause trouble. Needs no daemon and changes
- * nothing permanently. Checks are independent: one that fails to run says so, and the rest go on.
+ * Implements `skein doctor`, which reports what this host supports and what will cause problems. It
+ * needs no daemon and makes no permanent changes. Checks are independent: if one cannot run, it
+ * reports that and the rest continue.
  */
 import { errorText } from '../../base/errors.ts'
 import type { Clock } from '../../base/clock.ts'
@@ -12,18 +13,17 @@ import { keeperCheck } from './keeper-check.ts'
 import { networkChecks } from './network-checks.ts'
 import { storageChecks } from './storage-checks.ts'
 
-/** What is examined. */
 interface DoctorOptions {
   readonly dataDirectory: string
-  /** `host:port` of the mesh. */
+  /** The mesh's listen address, as `host:port`. */
   readonly listenAddress: string
 }
 
-/** Milliseconds that one check may take. */
+/** Timeout for a single check. */
 const CHECK_TIMEOUT_MS = 20_000
 
-/** All findings, in a fixed order. */
-export async function examine(
+/** Runs all checks and returns their findings in a fixed order. */
+export async function runDoctorChecks(
   options: DoctorOptions,
   clock: Clock = systemClock,
 ): Promise<readonly Finding[]> {
@@ -34,7 +34,7 @@ export async function examine(
     keeperCheck,
   ]
   const findings: Finding[] = []
-  // One after the other, so that no other check disturbs the timing of the disk.
+  // Run the checks one at a time, so that none of them skews the disk latency measurement.
   for (const check of checks) findings.push(...(await runCheck(check, clock)))
   return findings
 }
@@ -43,20 +43,22 @@ export { worstLevel }
 export type { Finding }
 
 async function runCheck(check: Check, clock: Clock): Promise<readonly Finding[]> {
-  const late = Promise.withResolvers<readonly Finding[]>()
+  const timeout = Promise.withResolvers<readonly Finding[]>()
   const timer = clock.after(CHECK_TIMEOUT_MS, () =>
-    late.resolve([fail(check.name, 'no answer in 20 s', 'check the kernel log (dmesg)')]),
+    timeout.resolve([
+      fail(check.name, 'the check timed out after 20 s', 'check the kernel log (dmesg)'),
+    ]),
   )
   const run = async (): Promise<readonly Finding[]> => {
     try {
       const found = await check.run()
       return Array.isArray(found) ? (found as readonly Finding[]) : [found as Finding]
     } catch (error) {
-      return [warn(check.name, `could not check: ${errorText(error)}`, 'run it as root')]
+      return [warn(check.name, `could not check: ${errorText(error)}`, 'run skein doctor as root')]
     }
   }
   try {
-    return await Promise.race([run(), late.promise])
+    return await Promise.race([run(), timeout.promise])
   } finally {
     timer.cancel()
   }

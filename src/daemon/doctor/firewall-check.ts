@@ -1,4 +1,4 @@
-/** Firewalls of the host that would stop what containers send and are sent. */
+/** Checks for host firewall rules that would block container traffic. */
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { loadNative } from '../../host/addon.ts'
@@ -9,32 +9,38 @@ import type { Finding } from './finding.ts'
 
 const CHECK = 'host firewall'
 
-/** Where to look. */
-export interface FirewallPlaces {
+export interface FirewallPaths {
   readonly proc: string
-  /** Path of a network namespace; absent: this process's. */
+  /** Path of a network namespace. Defaults to this process's namespace. */
   readonly netns?: string
 }
 
-/** One finding for each chain that stands in the way. @throws NetlinkError, SwarmError */
+/** Returns one finding for each chain that would block traffic. @throws NetlinkError, SwarmError */
 export async function checkHostFirewall({
   proc,
   netns,
-}: FirewallPlaces): Promise<readonly Finding[]> {
+}: FirewallPaths): Promise<readonly Finding[]> {
   const load = loadNative()
   if (load.type === 'absent') {
-    return [warn(CHECK, `could not check: ${load.reason}`, 'check it with nft list ruleset')]
+    return [
+      warn(
+        CHECK,
+        `could not check: ${load.reason}`,
+        'check the rules manually with nft list ruleset',
+      ),
+    ]
   }
   await using socket = await NetlinkSocket.open(load.native, { protocol: 'netfilter', netns })
-  const faults = await hostFirewallFaults(socket, { hasIpv6: true, netns })
-  const findings = faults.map((fault) => {
-    const [message = fault, ...advice] = fault.split('; ')
+  const problems = await hostFirewallFaults(socket, { hasIpv6: true, netns })
+  const findings = problems.map((problem) => {
+    const [message = problem, ...advice] = problem.split('; ')
     return warn(CHECK, message, advice.join('; '))
   })
   const legacy = await readFile(join(proc, 'net/ip_tables_names'), 'utf8').catch(() => '')
   if (legacy.split('\n').includes('filter')) {
-    const advice = 'run iptables-legacy -S: FORWARD and INPUT must accept interfaces sk+ and sv+'
-    findings.push(warn(CHECK, 'iptables-legacy has rules, which are not examined', advice))
+    const advice =
+      'run iptables-legacy -S and check that FORWARD and INPUT accept interfaces sk+ and sv+'
+    findings.push(warn(CHECK, 'iptables-legacy has rules that the doctor cannot check', advice))
   }
   return findings.length > 0 ? findings : [pass(CHECK, 'no chain drops packets by default')]
 }

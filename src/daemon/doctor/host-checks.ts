@@ -1,4 +1,4 @@
-/** The host around the daemon: rights, clock, limits, memory, control groups, programs. */
+/** Checks of the host: privileges, clock, limits, memory, control groups and required programs. */
 import { access, readFile, readdir, stat } from 'node:fs/promises'
 import { freemem, release, totalmem } from 'node:os'
 import { delimiter, dirname, join } from 'node:path'
@@ -6,79 +6,81 @@ import type { Clock } from '../../base/clock.ts'
 import { pass, warn } from './finding.ts'
 import type { Check, Finding } from './finding.ts'
 
-/** No build of Skein is older: a wall clock before this is wrong. */
+/** No build of Skein predates this, so an earlier wall clock must be wrong. */
 const EARLIEST_MS = Date.UTC(2026, 0, 1)
 
-/** How far files of the system may lie in the future before the clock counts as wrong. */
+/** How far in the future system files may be dated before the clock is considered wrong. */
 const FUTURE_MS = 24 * 60 * 60 * 1_000
 
-/** Free memory below which a daemon with a few tasks is in danger, bytes. */
+/** With less free memory than this, even a daemon with a few tasks is at risk. */
 const MEMORY_BYTES_LOW = 256 * 1024 ** 2
 
-/** Open files that a node with many connections needs. */
+/** The open file limit that a node with many connections needs. */
 const OPEN_FILES_LOW = 4_096
 
-/** Runtimes and monitors in the order of preference. */
+/** Container runtimes in order of preference. */
 const RUNTIMES = ['crun', 'runc'] as const
 
-/** Where the system's parts are; a test gives other places. */
-export interface HostPlaces {
+/** Paths of the system directories. Tests override them. */
+export interface HostPaths {
   readonly proc: string
   readonly sys: string
   readonly etc: string
   readonly path: string
 }
 
-/** The usual places. */
-export const HOST_PLACES: HostPlaces = {
+export const HOST_PATHS: HostPaths = {
   proc: '/proc',
   sys: '/sys',
   etc: '/etc',
   path: process.env['PATH'] ?? '',
 }
 
-/** Checks of the host. */
 export function hostChecks(
   components: { readonly clock: Clock },
-  places: HostPlaces = HOST_PLACES,
+  paths: HostPaths = HOST_PATHS,
 ): readonly Check[] {
   return [
     { name: 'kernel', run: () => Promise.resolve(pass('kernel', `Linux ${release()}`)) },
-    { name: 'rights', run: () => Promise.resolve(checkRights()) },
-    { name: 'clock', run: () => checkClock(components.clock, places) },
-    { name: 'memory', run: () => checkMemory(places) },
-    { name: 'open files', run: () => checkOpenFiles(places) },
-    { name: 'control groups', run: () => checkCgroups(places) },
-    { name: 'container runtime', run: () => checkRuntime(places) },
-    { name: 'layers', run: () => checkLayers(places) },
-    { name: 'name servers', run: () => checkNameServers(places) },
+    { name: 'rights', run: () => Promise.resolve(checkPrivileges()) },
+    { name: 'clock', run: () => checkClock(components.clock, paths) },
+    { name: 'memory', run: () => checkMemory(paths) },
+    { name: 'open files', run: () => checkOpenFiles(paths) },
+    { name: 'control groups', run: () => checkCgroups(paths) },
+    { name: 'container runtime', run: () => checkRuntime(paths) },
+    { name: 'layers', run: () => checkLayers(paths) },
+    { name: 'name servers', run: () => checkNameServers(paths) },
   ]
 }
 
-function checkRights(): Finding {
+function checkPrivileges(): Finding {
   if (process.getuid?.() === 0) return pass('rights', 'root')
-  const message = 'not root: tasks run as processes, ports are balanced in userspace'
-  return warn('rights', message, 'run the daemon as root for containers and kernel balancing')
+  const message = 'not root: tasks run as plain processes, and load balancing runs in userspace'
+  return warn(
+    'rights',
+    message,
+    'run the daemon as root to use containers and kernel load balancing',
+  )
 }
 
-async function checkClock(clock: Clock, places: HostPlaces): Promise<Finding> {
+async function checkClock(clock: Clock, paths: HostPaths): Promise<Finding> {
   const nowMs = clock.wallMs()
   const text = new Date(nowMs).toISOString()
   const advice =
-    'set the clock (chrony, systemd-timesyncd, a clock battery); Skein works without it'
-  if (nowMs < EARLIEST_MS) return warn('clock', `${text}: is in the past`, advice)
-  const { mtimeMs } = await stat(places.etc)
+    'set the clock (chrony, systemd-timesyncd or an RTC battery); Skein also works with a wrong clock'
+  if (nowMs < EARLIEST_MS) return warn('clock', `${text}: the clock is set in the past`, advice)
+  const { mtimeMs } = await stat(paths.etc)
   if (mtimeMs > nowMs + FUTURE_MS) {
-    return warn('clock', `${text}: is earlier than the dates of system files`, advice)
+    return warn('clock', `${text}: the clock is behind the timestamps of system files`, advice)
   }
   return pass('clock', text)
 }
 
-async function checkMemory(places: HostPlaces): Promise<Finding> {
-  const machine = { limit: totalmem(), free: freemem(), where: '' }
-  const limits = [machine, ...(await groupLimits(places))]
-  const { limit, free, where } = limits.reduce((a, b) => (b.free < a.free ? b : a))
-  const message = `${mebibytes(free)} of ${mebibytes(limit)} free${where}`
+async function checkMemory(paths: HostPaths): Promise<Finding> {
+  const machine = { limit: totalmem(), free: freemem(), source: '' }
+  const limits = [machine, ...(await groupLimits(paths))]
+  const { limit, free, source } = limits.reduce((a, b) => (b.free < a.free ? b : a))
+  const message = `${mebibytes(free)} of ${mebibytes(limit)} free${source}`
   if (free >= MEMORY_BYTES_LOW) return pass('memory', message)
   return warn('memory', message, 'the daemon needs about 120 MiB, plus memory for its tasks')
 }
@@ -86,11 +88,11 @@ async function checkMemory(places: HostPlaces): Promise<Finding> {
 interface MemoryLimit {
   readonly limit: number
   readonly free: number
-  /** Empty for the machine itself. */
-  readonly where: string
+  /** Describes the source of the limit. Empty for the machine itself. */
+  readonly source: string
 }
 
-/** Files of a control group: the limit, what is used, and what of it is cache that can go. */
+/** The cgroup v2 and v1 names for the limit, the usage and the reclaimable cache. */
 const MEMORY_FILES = [
   { root: '', limit: 'memory.max', used: 'memory.current', cache: 'inactive_file' },
   {
@@ -101,24 +103,24 @@ const MEMORY_FILES = [
   },
 ] as const
 
-/** Limits of this process's control group and of those above it. */
-async function groupLimits({ proc, sys }: HostPlaces): Promise<readonly MemoryLimit[]> {
+/** Returns the memory limits of this process's control group and its ancestors. */
+async function groupLimits({ proc, sys }: HostPaths): Promise<readonly MemoryLimit[]> {
   // `0::/a/b` in version 2, `4:memory:/a/b` in version 1.
-  const groups = (await textOf(join(proc, 'self/cgroup'))) ?? ''
+  const groups = (await readOptional(join(proc, 'self/cgroup'))) ?? ''
   const found: MemoryLimit[] = []
   for (const [, controllers, path = ''] of groups.matchAll(/^\d+:(|.*\bmemory\b.*?):(\/.*)$/gm)) {
     const files = MEMORY_FILES[controllers === '' ? 0 : 1]
     const root = join(sys, 'fs/cgroup', files.root)
     for (let group = path; group !== '/'; group = dirname(group)) {
       const read = async (file: string): Promise<string | undefined> =>
-        textOf(join(root, group, file))
+        readOptional(join(root, group, file))
       const limit = Number(await read(files.limit))
-      // `max`, a number beyond all memory, or no such file.
+      // Skip `max`, a limit above physical memory, or a missing file.
       if (!(limit < totalmem())) continue
       const statistics = (await read('memory.stat')) ?? ''
       const cache = new RegExp(`^${files.cache} (\\d+)`, 'm').exec(statistics)?.[1] ?? 0
       const free = limit - Number(await read(files.used)) + Number(cache)
-      found.push({ limit, free, where: `, the limit of the control group ${group}` })
+      found.push({ limit, free, source: ` (limited by control group ${group})` })
     }
   }
   return found
@@ -128,47 +130,53 @@ function mebibytes(bytes: number): string {
   return `${Math.round(bytes / 1024 ** 2)} MiB`
 }
 
-async function checkOpenFiles(places: HostPlaces): Promise<Finding> {
-  const limits = await readFile(join(places.proc, 'self/limits'), 'utf8')
+async function checkOpenFiles(paths: HostPaths): Promise<Finding> {
+  const limits = await readFile(join(paths.proc, 'self/limits'), 'utf8')
   const soft = /^Max open files\s+(\S+)/m.exec(limits)?.[1] ?? ''
-  const message = `at most ${soft} open files`
+  const message = `the limit is ${soft} open files`
   const enough = soft === 'unlimited' || Number(soft) >= OPEN_FILES_LOW
   if (enough) return pass('open files', message)
-  return warn('open files', message, `raise it: ulimit -n ${OPEN_FILES_LOW * 16}, or LimitNOFILE=`)
+  return warn(
+    'open files',
+    message,
+    `raise it with ulimit -n ${OPEN_FILES_LOW * 16} or LimitNOFILE=`,
+  )
 }
 
-async function checkCgroups({ sys }: HostPlaces): Promise<Finding> {
+async function checkCgroups({ sys }: HostPaths): Promise<Finding> {
   const check = 'control groups'
   const root = join(sys, 'fs/cgroup')
-  const unified = await textOf(join(root, 'cgroup.controllers'))
+  const unified = await readOptional(join(root, 'cgroup.controllers'))
   if (unified !== undefined) {
     const missing = ['cpu', 'memory', 'pids'].filter((name) => !unified.split(/\s+/).includes(name))
     if (missing.length === 0) return pass(check, 'version 2')
     const line = 'cgroup_enable=memory on the kernel command line'
-    const advice = `enable them; for memory, some boards need ${line}`
+    const advice = `enable the missing controllers; for memory, some boards need ${line}`
     return warn(check, `version 2 without ${missing.join(', ')}`, advice)
   }
-  const present = (await entriesOf(root)).filter((name) => ['cpu', 'memory', 'pids'].includes(name))
+  const present = (await listOptional(root)).filter((name) =>
+    ['cpu', 'memory', 'pids'].includes(name),
+  )
   if (present.length === 3) return pass(check, 'version 1')
   const message =
     present.length === 0
-      ? 'none: limits are not enforced'
-      : `only ${present.join(', ')}: other limits are not enforced`
+      ? 'not available: resource limits are not enforced'
+      : `only ${present.join(', ')} available: other limits are not enforced`
   return warn(
     check,
     message,
-    'mount cgroup2 on /sys/fs/cgroup; otherwise limits of services are not enforced',
+    'mount cgroup2 on /sys/fs/cgroup to enforce the resource limits of services',
   )
 }
 
-async function checkRuntime(places: HostPlaces): Promise<Finding> {
+async function checkRuntime(paths: HostPaths): Promise<Finding> {
   const check = 'container runtime'
   const found: string[] = []
-  for (const name of RUNTIMES) if (await inPath(name, places)) found.push(name)
-  const monitor = await inPath('conmon', places)
-  const advice = 'apt install crun conmon'
+  for (const name of RUNTIMES) if (await inPath(name, paths)) found.push(name)
+  const monitor = await inPath('conmon', paths)
+  const advice = 'install crun and conmon (apt install crun conmon)'
   if (found.length === 0) {
-    return warn(check, 'neither crun nor runc: tasks run as processes', advice)
+    return warn(check, 'neither crun nor runc found: tasks run as plain processes', advice)
   }
   if (monitor) return pass(check, `${found.join(', ')} with conmon`)
   return warn(
@@ -178,36 +186,36 @@ async function checkRuntime(places: HostPlaces): Promise<Finding> {
   )
 }
 
-/** Containers share their image's layers by overlayfs. */
-async function checkLayers({ proc }: HostPlaces): Promise<Finding> {
+/** Containers share image layers using overlayfs. */
+async function checkLayers({ proc }: HostPaths): Promise<Finding> {
   const check = 'layers'
-  const known = (await textOf(join(proc, 'filesystems'))) ?? ''
-  if (/\toverlay$/m.test(known)) return pass(check, 'the kernel has overlayfs')
-  const advice = 'run modprobe overlay; usually the kernel loads it on demand'
+  const known = (await readOptional(join(proc, 'filesystems'))) ?? ''
+  if (/\toverlay$/m.test(known)) return pass(check, 'the kernel supports overlayfs')
+  const advice = 'run modprobe overlay, although the kernel usually loads it on demand'
   return warn(check, 'overlayfs is not loaded', advice)
 }
 
-async function checkNameServers({ etc }: HostPlaces): Promise<Finding> {
-  const text = (await textOf(join(etc, 'resolv.conf'))) ?? ''
+async function checkNameServers({ etc }: HostPaths): Promise<Finding> {
+  const text = (await readOptional(join(etc, 'resolv.conf'))) ?? ''
   const servers = [...text.matchAll(/^\s*nameserver\s+(\S+)/gm)].map((match) => match[1])
   if (servers.length > 0) return pass('name servers', servers.join(', '))
-  const message = 'none: containers can resolve services, but no outside names'
-  return warn('name servers', message, 'add one to /etc/resolv.conf unless the site has none')
+  const message = 'none configured: containers can resolve services, but not external names'
+  return warn('name servers', message, 'add one to /etc/resolv.conf if the site has a DNS server')
 }
 
-async function inPath(program: string, { path }: HostPlaces): Promise<boolean> {
+async function inPath(program: string, { path }: HostPaths): Promise<boolean> {
   for (const directory of path.split(delimiter)) {
     try {
       await access(join(directory, program))
       return true
     } catch {
-      // The next one may have it.
+      // Not in this directory; try the next one.
     }
   }
   return false
 }
 
-async function textOf(path: string): Promise<string | undefined> {
+async function readOptional(path: string): Promise<string | undefined> {
   try {
     return await readFile(path, 'utf8')
   } catch (error) {
@@ -216,7 +224,7 @@ async function textOf(path: string): Promise<string | undefined> {
   }
 }
 
-async function entriesOf(path: string): Promise<readonly string[]> {
+async function listOptional(path: string): Promise<readonly string[]> {
   try {
     return await readdir(path)
   } catch (error) {

@@ -1,4 +1,4 @@
-/** Whether a keeper (`host/keeper/keeper.ts`) runs here: starts one and ends it. */
+/** Checks that the keeper (`host/keeper/keeper.ts`) can run here by starting and stopping one. */
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -10,7 +10,6 @@ import type { Check, Finding } from './finding.ts'
 
 const NAME = 'keeper'
 
-/** The check. */
 export const keeperCheck: Check = { name: NAME, run: checkKeeper }
 
 async function checkKeeper(): Promise<Finding> {
@@ -22,12 +21,12 @@ async function checkKeeper(): Promise<Finding> {
       return warn(
         NAME,
         message,
-        'install a C compiler (apt install gcc libc6-dev), then npm rebuild',
+        'install a C compiler (apt install gcc libc6-dev), then run npm rebuild',
       )
     }
     await found.keeper.close()
     await stopKeeper(directory)
-    return pass(NAME, 'names and the API socket are kept while the daemon is away')
+    return pass(NAME, 'DNS and the API socket stay available while the daemon is down')
   } finally {
     await rm(directory, { recursive: true, force: true })
   }

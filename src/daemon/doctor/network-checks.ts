@@ -1,4 +1,4 @@
-/** The network: ports, MTU, forwarding, other firewalls, and how the kernel can balance. */
+/** Checks of the network: ports, MTU, forwarding, other firewalls and kernel load balancing. */
 import { createSocket } from 'node:dgram'
 import { constants } from 'node:fs'
 import { access, readFile } from 'node:fs/promises'
@@ -9,50 +9,50 @@ import { chooseDriver, probeCapabilities } from '../../network/plane/capabilitie
 import { join } from 'node:path'
 import { fail, pass, warn } from './finding.ts'
 import { checkHostFirewall } from './firewall-check.ts'
-import type { FirewallPlaces } from './firewall-check.ts'
+import type { FirewallPaths } from './firewall-check.ts'
 import type { Check, Finding } from './finding.ts'
-import { HOST_PLACES } from './host-checks.ts'
-import type { HostPlaces } from './host-checks.ts'
+import { HOST_PATHS } from './host-checks.ts'
+import type { HostPaths } from './host-checks.ts'
 
 /** UDP port of the overlay's tunnels. */
 const OVERLAY_PORT = 4_789
 
-/** Smallest MTU of an uplink that carries the overlay's packets without cutting IPv6's least. */
+/** Smallest uplink MTU that carries a minimum-MTU IPv6 packet over the overlay unfragmented. */
 const UPLINK_MTU_MIN = 1_350
 
-/** Checks of the network. */
 export function networkChecks(
   options: { readonly listenAddress: string },
-  places: FirewallPlaces = HOST_PLACES,
+  paths: FirewallPaths = HOST_PATHS,
 ): readonly Check[] {
   return [
     { name: 'mesh port', run: () => checkMeshPort(options.listenAddress) },
     { name: 'overlay port', run: () => checkOverlayPort() },
     { name: 'MTU', run: () => checkMtu() },
     { name: 'bridge filter', run: () => checkBridgeFilter() },
-    { name: 'host firewall', run: () => checkHostFirewall(places) },
-    { name: SETTINGS, run: () => checkSettings(places) },
+    { name: 'host firewall', run: () => checkHostFirewall(paths) },
+    { name: SETTINGS, run: () => checkSettings(paths) },
     { name: 'kernel balancing', run: () => checkKernel() },
   ]
 }
 
-/** One finding for each thing that balancing in the kernel stands on. */
+/** Returns one finding for each prerequisite of kernel load balancing, plus a summary. */
 async function checkKernel(): Promise<readonly Finding[]> {
   const found = await probeCapabilities(loadNative())
   const { driver, reason } = chooseDriver(found)
   const advice = {
     root: 'run the daemon as root; otherwise published ports are balanced in userspace',
-    addon: 'install a C compiler (apt install gcc libc6-dev), then npm rebuild',
-    nftables: 'apt install nftables; the kernel needs nf_tables with nat',
-    vxlan: 'the kernel needs vxlan; without it containers cannot reach other nodes',
-    ipvs: 'the kernel needs ip_vs; nftables is used instead',
+    addon: 'install a C compiler (apt install gcc libc6-dev), then run npm rebuild',
+    nftables:
+      'install nftables (apt install nftables); the kernel needs nf_tables with NAT support',
+    vxlan: 'enable the vxlan kernel module; without it, containers cannot reach other nodes',
+    ipvs: 'enable the ip_vs kernel module; without it, nftables is used instead',
     portGuard:
-      'the kernel needs nf_tables_bridge; without it a task with raw sockets can impersonate others',
+      'enable nf_tables_bridge in the kernel; without it, a task with raw sockets can impersonate others',
     encryption:
-      'the kernel needs tun, and a container the device /dev/net/tun; without it no task on an ' +
-      'encrypted network runs here',
-    macvlan: 'the kernel needs macvlan for networks of that driver',
-    ipvlan: 'the kernel needs ipvlan for networks of that driver',
+      'enable the tun kernel module and, in a container, pass in /dev/net/tun; without it, ' +
+      'tasks on encrypted networks cannot run on this node',
+    macvlan: 'enable the macvlan kernel module to use macvlan networks',
+    ipvlan: 'enable the ipvlan kernel module to use ipvlan networks',
   } as const
   const names = [
     ...(['addon', 'nftables', 'vxlan', 'ipvs', 'portGuard', 'encryption'] as const),
@@ -64,8 +64,9 @@ async function checkKernel(): Promise<readonly Finding[]> {
     return isAvailable ? pass(check, text) : warn(check, text, advice[name])
   })
   const summary = `${driver}: ${reason}`
-  const whole = driver === 'userspace' ? warn(KERNEL, summary, advice.root) : pass(KERNEL, summary)
-  return [...parts, whole]
+  const overall =
+    driver === 'userspace' ? warn(KERNEL, summary, advice.root) : pass(KERNEL, summary)
+  return [...parts, overall]
 }
 
 const CHECK_NAMES: ReadonlyMap<string, string> = new Map([
@@ -74,7 +75,9 @@ const CHECK_NAMES: ReadonlyMap<string, string> = new Map([
 ])
 const KERNEL = 'kernel balancing'
 const SETTINGS = 'kernel settings'
-/** Connections that the kernel should be able to track: a busy service has ten thousands. */
+/**
+ * Minimum size of the connection tracking table. A busy service has tens of thousands of entries.
+ */
 const CONNECTIONS_MIN = 65_536
 
 async function checkMeshPort(listenAddress: string): Promise<Finding> {
@@ -82,26 +85,27 @@ async function checkMeshPort(listenAddress: string): Promise<Finding> {
   const separator = listenAddress.lastIndexOf(':')
   const host = listenAddress.slice(0, separator).replaceAll(/[[\]]/g, '')
   const port = Number(listenAddress.slice(separator + 1))
-  const fault = await tryListen(createServer(), { host, port })
-  if (fault === undefined) return pass(check, `${listenAddress} is free`)
-  if (fault === 'EADDRINUSE') {
-    const advice = 'fine if this is the daemon of this node; otherwise choose another --listen-addr'
+  const errorCode = await tryListen(createServer(), { host, port })
+  if (errorCode === undefined) return pass(check, `${listenAddress} is free`)
+  if (errorCode === 'EADDRINUSE') {
+    const advice =
+      'ignore this if the daemon is already running; otherwise choose another --listen-addr'
     return warn(check, `${listenAddress} is in use`, advice)
   }
   return fail(
     check,
-    `${listenAddress}: ${fault}`,
-    'choose an address of this host with --listen-addr',
+    `${listenAddress}: ${errorCode}`,
+    'set --listen-addr to one of the addresses of this host',
   )
 }
 
 function tryListen(
   server: Server,
-  where: { readonly host: string; readonly port: number },
+  address: { readonly host: string; readonly port: number },
 ): Promise<string | undefined> {
   return new Promise((resolve) => {
     server.once('error', (error: NodeJS.ErrnoException) => resolve(error.code ?? error.message))
-    server.listen(where, () => server.close(() => resolve(undefined)))
+    server.listen(address, () => server.close(() => resolve(undefined)))
   })
 }
 
@@ -135,7 +139,7 @@ async function checkMtu(): Promise<Finding> {
   const [uplink] = uplinks
   if (uplink === undefined) {
     const message = 'no default route: the node can only reach its own networks'
-    return warn('MTU', message, 'fine on an isolated site')
+    return warn('MTU', message, 'ignore this on an isolated site')
   }
   const mtu = Number(await readFile(`/sys/class/net/${uplink}/mtu`, 'utf8'))
   if (mtu >= UPLINK_MTU_MIN) return pass('MTU', `${mtu} on ${uplink}`)
@@ -143,10 +147,9 @@ async function checkMtu(): Promise<Finding> {
 }
 
 /**
- * Settings that a node changes or depends on. Without a writable `/proc/sys` there is no data
- * plane.
+ * Checks the sysctls that a node changes or relies on. The data plane needs a writable `/proc/sys`.
  */
-async function checkSettings({ proc }: Pick<HostPlaces, 'proc'>): Promise<Finding> {
+async function checkSettings({ proc }: Pick<HostPaths, 'proc'>): Promise<Finding> {
   const forwarding = join(proc, 'sys/net/ipv4/ip_forward')
   const isRoot = process.getuid?.() === 0
   const isWritable = await access(forwarding, constants.W_OK).then(
@@ -154,34 +157,34 @@ async function checkSettings({ proc }: Pick<HostPlaces, 'proc'>): Promise<Findin
     () => false,
   )
   if (isRoot && !isWritable) {
-    const advice = 'mount /proc/sys writable; otherwise containers have no network'
-    return fail(SETTINGS, `${forwarding}: cannot be written`, advice)
+    const advice = 'mount /proc/sys read-write; otherwise containers have no network'
+    return fail(SETTINGS, `${forwarding} is not writable`, advice)
   }
-  const tracked = Number(await textOf(join(proc, 'sys/net/netfilter/nf_conntrack_max')))
+  const tracked = Number(await readOptional(join(proc, 'sys/net/netfilter/nf_conntrack_max')))
   if (tracked > 0 && tracked < CONNECTIONS_MIN) {
-    const advice = `raise it: sysctl net.netfilter.nf_conntrack_max=${CONNECTIONS_MIN}`
+    const advice = `raise the limit: sysctl net.netfilter.nf_conntrack_max=${CONNECTIONS_MIN}`
     return warn(
       SETTINGS,
-      `the kernel tracks at most ${tracked} connections and drops others`,
+      `the kernel tracks at most ${tracked} connections and drops any beyond that`,
       advice,
     )
   }
-  const forwards = (await textOf(forwarding))?.trim() === '1'
-  const filter = (await textOf(join(proc, 'sys/net/ipv4/conf/all/rp_filter')))?.trim()
-  const words = [
-    forwards ? 'packet forwarding is on' : 'packet forwarding is off (Skein turns it on)',
-    `reverse path filter ${filter ?? 'unknown'}`,
-    tracked > 0 ? `tracks ${tracked} connections` : 'connection tracking not loaded yet',
+  const forwards = (await readOptional(forwarding))?.trim() === '1'
+  const filter = (await readOptional(join(proc, 'sys/net/ipv4/conf/all/rp_filter')))?.trim()
+  const details = [
+    forwards ? 'packet forwarding is on' : 'packet forwarding is off (Skein will enable it)',
+    `reverse path filter is ${filter ?? 'unknown'}`,
+    tracked > 0 ? `tracks up to ${tracked} connections` : 'connection tracking not loaded yet',
   ]
-  return pass(SETTINGS, words.join(', '))
+  return pass(SETTINGS, details.join(', '))
 }
 
-/** The content; undefined when the file does not exist or cannot be read. */
-async function textOf(path: string): Promise<string | undefined> {
+/** Returns the file's contents, or undefined if it is missing or unreadable. */
+async function readOptional(path: string): Promise<string | undefined> {
   return readFile(path, 'utf8').catch(() => undefined)
 }
 
 async function checkBridgeFilter(): Promise<Finding> {
-  const isOn = (await textOf('/proc/sys/net/bridge/bridge-nf-call-iptables'))?.trim() === '1'
+  const isOn = (await readOptional('/proc/sys/net/bridge/bridge-nf-call-iptables'))?.trim() === '1'
   return pass('bridge filter', `bridged packets ${isOn ? 'pass' : 'bypass'} the IP firewall`)
 }

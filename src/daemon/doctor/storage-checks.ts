@@ -1,6 +1,6 @@
 /**
- * Checks of the disk: free space, kind of file system, and how long a durable write takes. Every
- * change of the swarm waits for a durable write on most managers.
+ * Checks of the disk: free space, file system type and fsync latency. Every change to the swarm
+ * waits for a durable write on a majority of the managers.
  */
 import { constants, existsSync } from 'node:fs'
 import { open, rm, statfs } from 'node:fs/promises'
@@ -12,51 +12,49 @@ import { FREE_BYTES_MIN } from '../../host/disk-space.ts'
 import { fail, pass, warn } from './finding.ts'
 import type { Check, Finding } from './finding.ts'
 
-/** Durable writes that are timed, and their size: a page of the log. */
+/** Number and size of the timed writes. The size is one page of the log. */
 const SYNCS = 32
 const SYNC_BYTES = 4_096
 
-/**
- * Median milliseconds of a durable write from which one is warned: elections need several in time.
- */
+/** Median latency that triggers a warning. An election needs several writes to finish in time. */
 const SYNC_SLOW_MS = 30
 
-/** … and from which Raft's timers (election 1 s) no longer hold. */
-const SYNC_HOPELESS_MS = 500
+/** Median latency at which Raft can no longer meet its 1 s election timeout. */
+const SYNC_FAIL_MS = 500
 
-/** A single durable write that takes so long costs a leader its office. */
+/** A single write this slow can make a leader lose leadership. */
 const STALL_MS = 1_000
 
-/** Free bytes below which one is warned. */
+/** Free space below which the doctor warns. */
 const FREE_BYTES_LOW = 1024 ** 3
 
-/** File systems in memory, by the number of statfs(2). */
+/** In-memory file systems, by their statfs(2) magic number. */
 const MEMORY_FILE_SYSTEMS: ReadonlyMap<number, string> = new Map([
   [0x01021994, 'tmpfs'],
   [0x858458f6, 'ramfs'],
 ])
 
-/** Checks of a data directory, which need not be there yet. */
+/** Returns the checks for a data directory, which does not have to exist yet. */
 export function storageChecks(
   components: { readonly clock: Clock },
   options: { readonly dataDirectory: string },
 ): readonly Check[] {
   const { dataDirectory } = options
   return [
-    { name: 'data directory', run: () => checkRoom(dataDirectory) },
+    { name: 'data directory', run: () => checkSpace(dataDirectory) },
     { name: 'clear text', run: () => Promise.resolve(clearTextFindings(dataDirectory)) },
     { name: 'disk latency', run: () => checkLatency(components.clock, dataDirectory) },
   ]
 }
 
-async function checkRoom(directory: string): Promise<Finding> {
+async function checkSpace(directory: string): Promise<Finding> {
   const check = 'data directory'
-  const place = await existing(directory)
-  const { bavail, bsize, type } = await statfs(place)
+  const path = await nearestExisting(directory)
+  const { bavail, bsize, type } = await statfs(path)
   const memory = MEMORY_FILE_SYSTEMS.get(type)
   if (memory !== undefined) {
-    const message = `${directory}: is on ${memory}, which loses its data at a reboot`
-    return fail(check, message, 'put it on a disk: skein daemon --data-dir DIRECTORY')
+    const message = `${directory} is on ${memory}, so its data is lost on reboot`
+    return fail(check, message, 'move it to a disk: skein daemon --data-dir DIRECTORY')
   }
   const free = bavail * bsize
   const message = `${directory}: ${mebibytes(free)} free`
@@ -64,48 +62,48 @@ async function checkRoom(directory: string): Promise<Finding> {
     return fail(
       check,
       message,
-      'free some space: a node with a full disk stops taking part in the swarm',
+      'free up space: a node with a full disk stops participating in the swarm',
     )
   if (free < FREE_BYTES_LOW) return warn(check, message, 'keep 1 GiB free for images and the log')
   return pass(check, message)
 }
 
-/** What releases before 0.2.0 left, until all of the swarm is upgraded. */
+/**
+ * Reports unencrypted data from releases before 0.2.0, which stays until all nodes are upgraded.
+ */
 function clearTextFindings(directory: string): readonly Finding[] {
   const swarm = join(directory, 'swarm')
   if (!existsSync(join(swarm, MEMBERSHIP_FILE))) return []
   const check = 'clear text'
-  const what = 'environments of services'
+  const subject = 'service environment variables'
   if (!existsSync(join(swarm, CLEAR_TEXT_FILE)))
-    return [pass(check, `${what} lie sealed on this disk`)]
-  const message = `${what} may lie on this disk in clear text, as releases before 0.2.0 wrote them`
-  return [
-    warn(check, message, 'upgrade all nodes: `skein swarm upgrade` names those that are left'),
-  ]
+    return [pass(check, `${subject} are encrypted on this disk`)]
+  const message = `${subject} written by releases before 0.2.0 may be on this disk in clear text`
+  return [warn(check, message, 'upgrade all nodes; `skein swarm upgrade` lists the remaining ones')]
 }
 
 async function checkLatency(clock: Clock, directory: string): Promise<Finding> {
   const check = 'disk latency'
-  const place = await existing(directory)
-  const times = await syncTimes(clock, place)
+  const path = await nearestExisting(directory)
+  const times = await syncTimes(clock, path)
   const median = times[Math.floor(times.length / 2)] ?? 0
   const worst = times.at(-1) ?? 0
-  const figures = `median ${median.toFixed(1)} ms, worst ${worst.toFixed(1)} ms`
-  const message = `a durable write of 4 KiB takes ${figures} (${SYNCS} tried)`
-  const advice = 'use a disk with a faster flush, or keep this node a worker'
-  if (median >= SYNC_HOPELESS_MS) return fail(check, message, advice)
+  const stats = `median ${median.toFixed(1)} ms, worst ${worst.toFixed(1)} ms`
+  const message = `durable 4 KiB writes: ${stats} (${SYNCS} samples)`
+  const advice = 'use a disk with faster fsync, or run this node as a worker'
+  if (median >= SYNC_FAIL_MS) return fail(check, message, advice)
   if (worst >= STALL_MS) {
     const seconds = (worst / 1_000).toFixed(1)
     return warn(
       check,
-      `stalls for ${seconds} s: ${message}`,
-      `${advice}: leaders lose their office`,
+      `stalled for ${seconds} s: ${message}`,
+      `${advice}; such stalls cause leader elections`,
     )
   }
   return median >= SYNC_SLOW_MS ? warn(check, message, advice) : pass(check, message)
 }
 
-/** Milliseconds, shortest first. */
+/** Returns the latencies of the timed writes in milliseconds, sorted in ascending order. */
 async function syncTimes(clock: Clock, directory: string): Promise<number[]> {
   const path = join(directory, `.skein-doctor-${process.pid}`)
   const flags = constants.O_WRONLY | constants.O_CREAT | constants.O_EXCL
@@ -126,15 +124,14 @@ async function syncTimes(clock: Clock, directory: string): Promise<number[]> {
   }
 }
 
-/** The directory, or the nearest above it that is there. */
-async function existing(directory: string): Promise<string> {
-  for (let place = directory; ; place = dirname(place)) {
+/** Returns the directory if it exists, or else its nearest existing ancestor. */
+async function nearestExisting(directory: string): Promise<string> {
+  for (let path = directory; ; path = dirname(path)) {
     try {
-      await statfs(place)
-      return place
+      await statfs(path)
+      return path
     } catch (error) {
-      if ((error as NodeJS.ErrnoException).code !== 'ENOENT' || place === dirname(place))
-        throw error
+      if ((error as NodeJS.ErrnoException).code !== 'ENOENT' || path === dirname(path)) throw error
     }
   }
 }

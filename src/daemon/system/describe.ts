@@ -1,6 +1,6 @@
 /**
- * What this node says of itself: read once at start, as it does not change while the daemon runs,
- * but for its addresses.
+ * Builds this node's description. Apart from the addresses, it does not change while the daemon
+ * runs, so it is read once at start-up.
  */
 import { arch, availableParallelism, hostname, totalmem } from 'node:os'
 import { globalAddresses } from '../../host/host-addresses.ts'
@@ -9,7 +9,7 @@ import { packageVersion } from '../../host/program-files.ts'
 import type { GenericResource } from '../../store/specs/generic-resources.ts'
 import type { NodeDescription } from '../../store/tables/nodes.ts'
 
-/** Docker prints the kernel's names of architectures, not Node's. */
+/** Docker reports the kernel's architecture names rather than Node's. */
 const ARCHITECTURES: Readonly<Record<string, string>> = {
   x64: 'x86_64',
   arm64: 'aarch64',
@@ -19,7 +19,7 @@ const ARCHITECTURES: Readonly<Record<string, string>> = {
 
 const NANO = 1_000_000_000
 
-/** This machine, and how it balances. An empty host name means the machine's. */
+/** Describes this machine and its load balancer. An empty hostname defaults to the machine's. */
 export function describeNode(
   parts: Pick<NodeDescription, 'hostname' | 'balancer'>,
   generic: readonly GenericResource[] = [],
@@ -40,7 +40,7 @@ export function describeNode(
   }
 }
 
-/** Addresses by which this host speaks to others, in order. */
+/** Returns the sorted addresses that this host can use to reach other hosts. */
 export function hostAddresses(interfaces?: Interfaces): readonly string[] {
   return [...new Set(globalAddresses(interfaces).map(({ address }) => address))].toSorted()
 }

@@ -4,18 +4,18 @@ import test from 'ava'
 import { temporaryDirectory } from '../../image/testing/image-fixtures.ts'
 import { linkDockerSocket, unlinkDockerSocket } from './docker-socket.ts'
 
-test("Docker's socket leads to the node's where there is no Docker, until the node is purged", async (t) => {
+test("Docker's socket links to the node's until it is purged, if Docker is not installed", async (t) => {
   await using directory = await temporaryDirectory()
-  const place = { path: join(directory.path, 'run/docker.sock'), dockerd: undefined }
+  const paths = { path: join(directory.path, 'run/docker.sock'), dockerd: undefined }
   const own = join(directory.path, 'skein.sock')
-  t.is(await linkDockerSocket(own, place), undefined)
-  t.is(await linkDockerSocket(own, place), undefined)
-  t.is(readlinkSync(place.path), own)
-  await unlinkDockerSocket(join(directory.path, 'other.sock'), place.path)
-  t.is(readlinkSync(place.path), own, 'another node of this host was purged')
-  await unlinkDockerSocket(own, place.path)
-  t.false(existsSync(place.path))
-  await unlinkDockerSocket(own, place.path)
+  t.is(await linkDockerSocket(own, paths), undefined)
+  t.is(await linkDockerSocket(own, paths), undefined)
+  t.is(readlinkSync(paths.path), own)
+  await unlinkDockerSocket(join(directory.path, 'other.sock'), paths.path)
+  t.is(readlinkSync(paths.path), own, 'purging another node leaves the link')
+  await unlinkDockerSocket(own, paths.path)
+  t.false(existsSync(paths.path))
+  await unlinkDockerSocket(own, paths.path)
 })
 
 test("another program's socket and an installed Docker are left alone", async (t) => {
@@ -36,7 +36,7 @@ test("another program's socket and an installed Docker are left alone", async (t
   )
 })
 
-test('a link that leads nowhere is replaced', async (t) => {
+test('a dangling link is replaced', async (t) => {
   await using directory = await temporaryDirectory()
   const path = join(directory.path, 'docker.sock')
   symlinkSync('/nowhere/docker.sock', path)

@@ -1,6 +1,6 @@
 /**
- * Docker's socket where this host has no Docker: a link to the API's, so that programs that look
- * for Docker find this node. A Docker that is installed keeps its place.
+ * Links Docker's socket path to the API socket, so that Docker clients find this node. If Docker is
+ * installed, the path is left alone.
  */
 import { existsSync } from 'node:fs'
 import { mkdir, readlink, rename, rm, symlink } from 'node:fs/promises'
@@ -9,50 +9,50 @@ import { findTool } from '../../host/find-tool.ts'
 import { hasErrno } from '../../base/json-file.ts'
 import { errorText } from '../../base/errors.ts'
 
-/** Where clients of Docker connect. */
+/** The default socket of Docker clients. */
 export const DOCKER_SOCKET = '/var/run/docker.sock'
 
-/** Where things are; tests have others. */
-interface DockerSocketPlace {
+/** The paths to use. Tests override them. */
+interface DockerPaths {
   readonly path: string
-  /** Path of the host's Docker, if it has one. */
+  /** Path of `dockerd`, if it is installed. */
   readonly dockerd: string | undefined
 }
 
-const HOST = (): DockerSocketPlace => ({ path: DOCKER_SOCKET, dockerd: findTool('dockerd') })
+const hostPaths = (): DockerPaths => ({ path: DOCKER_SOCKET, dockerd: findTool('dockerd') })
 
-/** Makes the link. Returns why there is none, for people; undefined: it is there. */
+/** Creates the link. Returns undefined on success, or a human-readable reason for not linking. */
 export async function linkDockerSocket(
   socketPath: string,
-  { path, dockerd } = HOST(),
+  { path, dockerd } = hostPaths(),
 ): Promise<string | undefined> {
   const target = resolve(socketPath)
   if (target === resolve(path)) return undefined
-  if (dockerd !== undefined) return `Docker is installed here (${dockerd})`
+  if (dockerd !== undefined) return `Docker is installed (${dockerd})`
   try {
-    if (!(await isFree(path, target))) return 'another program has its socket there'
+    if (!(await isFree(path, target))) return 'another program is using that path'
     await mkdir(dirname(path), { recursive: true })
-    const fresh = `${path}.${process.pid}`
-    await rm(fresh, { force: true })
-    await symlink(target, fresh)
-    await rename(fresh, path)
+    const temporary = `${path}.${process.pid}`
+    await rm(temporary, { force: true })
+    await symlink(target, temporary)
+    await rename(temporary, path)
     return undefined
   } catch (error) {
     return errorText(error)
   }
 }
 
-/** Removes the link to `socketPath`, and nothing else. */
+/** Removes the link, but only if it points to `socketPath`. */
 export async function unlinkDockerSocket(socketPath: string, path = DOCKER_SOCKET): Promise<void> {
   try {
     if ((await readlink(path)) === resolve(socketPath)) await rm(path)
   } catch (error) {
-    // It is not there, no link, or not this user's to remove.
+    // The path is missing, is not a symlink, or cannot be removed by this user.
     if (!hasErrno(error, 'ENOENT', 'EINVAL', 'EACCES', 'EPERM')) throw error
   }
 }
 
-/** Whether nothing is there, or a link that is this node's or leads nowhere. */
+/** Whether the path is unused, a dangling link, or already a link to `target`. */
 async function isFree(path: string, target: string): Promise<boolean> {
   try {
     return (await readlink(path)) === target || !existsSync(path)

@@ -1,14 +1,14 @@
-/** Whether the machine itself shuts down, so that the containers end together with the daemon. */
+/** Detects a shutdown of the whole machine, in which case the containers stop with the daemon. */
 import { existsSync } from 'node:fs'
 import { runCommand } from '../../host/run-command.ts'
 
-/** There where systemd runs the machine: sd_booted(3). */
+/** This directory exists if the machine was booted with systemd; see sd_booted(3). */
 const SYSTEMD_DIRECTORY = '/run/systemd/system'
 
-/** Nobody waits longer for the answer, milliseconds. */
+/** Timeout for `systemctl`. */
 const TIMEOUT_MS = 500
 
-/** False as well where nobody can tell. */
+/** Returns false if the state cannot be determined. */
 export async function isHostStopping(): Promise<boolean> {
   if (!existsSync(SYSTEMD_DIRECTORY)) return false
   try {
@@ -17,7 +17,7 @@ export async function isHostStopping(): Promise<boolean> {
     })
     return stdout.trim() === 'stopping'
   } catch {
-    // There is no such program.
+    // `systemctl` could not be run.
     return false
   }
 }

@@ -1,4 +1,4 @@
-/** The daemon's log for people: one short line an event, in place of pino's JSON. */
+/** Formats the daemon's log as one short, human-readable line per event instead of pino's JSON. */
 import { Writable } from 'node:stream'
 
 const LEVELS: Readonly<Record<number, string>> = {
@@ -8,7 +8,7 @@ const LEVELS: Readonly<Record<number, string>> = {
   50: 'ERROR',
 }
 
-/** Takes pino's lines and writes `time level message key=value …` to standard error. */
+/** Converts pino's JSON lines to `time level message key=value …` on standard error. */
 export function textLogStream(): Writable {
   return new Writable({
     write(chunk: Buffer, _encoding, done) {
@@ -24,7 +24,7 @@ function textLine(json: string): string {
   return `${String(time)} ${name} ${String(msg)}${details.join('')}\n`
 }
 
-/** Of an error its message and code; pino has made it a plain object with its stack. */
+/** Formats a field. An error, which pino has serialised, is reduced to its message and code. */
 function valueText(value: unknown): string {
   if (isError(value)) return JSON.stringify(`${value.message} (${value.code ?? value.type})`)
   const text = typeof value === 'string' ? value : JSON.stringify(value)

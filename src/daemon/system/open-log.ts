@@ -1,10 +1,9 @@
-/** The log of a daemon, as its options want it. */
+/** Creates the daemon's logger. */
 import { pino } from 'pino'
 import type { Logger } from '../../base/log.ts'
 import type { DaemonOptions } from '../options.ts'
 import { textLogStream } from './log-text.ts'
 
-/** Lines of JSON or for people. */
 export function openLog({
   logLevel,
   logFormat,

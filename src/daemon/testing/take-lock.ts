@@ -1,6 +1,6 @@
 /**
- * `take-lock.ts DIRECTORY`: for each line of input it tries to take the lock and says how it went;
- * who holds it gives it back.
+ * Usage: `take-lock.ts DIRECTORY`. For each input line, it tries to take the lock, or releases it
+ * if already held, and prints the result.
  */
 import { createInterface } from 'node:readline'
 import { lockDataDirectory } from '../data-directory/data-lock.ts'

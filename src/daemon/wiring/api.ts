@@ -60,8 +60,8 @@ async function openRegistry(
 async function openDockerSocket(log: Logger, { socketPath }: DaemonOptions): Promise<void> {
   const path = DOCKER_SOCKET
   const reason = await linkDockerSocket(socketPath)
-  if (reason === undefined) log.info({ path }, 'programs that look for Docker find this node')
-  else log.warn({ path, reason }, 'programs that look for Docker do not find this node')
+  if (reason === undefined) log.info({ path }, 'linked the Docker socket to this node')
+  else log.warn({ path, reason }, 'could not link the Docker socket to this node')
 }
 
 function buildApiComponents({ options, base }: Startup, node: Node): ApiComponents {
@@ -128,5 +128,5 @@ function buildContainerComponents(
 
 function memberLogs({ swarm }: Cluster): LogReader {
   if (swarm.attachment !== undefined) return swarm.attachment.logs
-  throw new SwarmError('NOT_SWARM_MEMBER', 'logs: this node is in no swarm')
+  throw new SwarmError('NOT_SWARM_MEMBER', 'logs: this node is not part of a swarm')
 }

@@ -111,5 +111,5 @@ function logChoices(log: Logger, { kernel }: Host, { name, reason, needs }: Exec
   log.info({ executor: name, reason }, 'executor chosen')
   if (needs === undefined) return
   const allow = `--isolation ${needs}`
-  log.warn({ allow }, 'this node takes no new services: containers do not work here')
+  log.warn({ allow }, 'containers do not work on this node, so it will not accept new services')
 }

@@ -102,7 +102,7 @@ withAddon('the keeper resolves names exactly as the daemon did', async (t) => {
   const before = await answers()
   t.like(before[0], ['127.0.0.11', 'web', 'A', 'NOERROR', ['10.96.0.3']])
   await delay(systemClock, 1_000)
-  await service.close({ forGood: false })
+  await service.close({ permanently: false })
   await keeper.close()
   t.deepEqual(await answers(), before)
 })

@@ -1,4 +1,4 @@
-/** What a node may send to another one, and what waits on the way. */
+/** Tests which frames a node may send to another, and how frames are queued. */
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import test from 'ava'
 import { ManualClock } from '../../control/testing/manual-clock.ts'
@@ -7,12 +7,12 @@ import { ipv4Range } from '../../base/ipv4.ts'
 import { ipv6Of } from '../../store/ipv6.ts'
 import { addressBytes } from '../netlink/rtnetlink/address.ts'
 import type { RemoteConnection } from '../ports.ts'
-import { insideRanges, mayCome } from './packet-frame.ts'
+import { insideRanges, isAllowedFrame } from './packet-frame.ts'
 import { PacketLane, RETRY_MS, WAITING_BYTES_MAX } from './packet-lane.ts'
 
 const PREFIX = 'fd16:4cf1:ca83::'
 
-/** A frame from this address, with its header. */
+/** Builds a frame with the given source address. */
 function frameFrom(source: string): Buffer {
   const isIpv6 = source.includes(':')
   const frame = Buffer.alloc(100)
@@ -21,27 +21,28 @@ function frameFrom(source: string): Buffer {
   return frame
 }
 
-test('a node speaks for its tasks and for clients outside, not for other nodes', (t) => {
+test('a node may send from its own tasks and from external clients, but not from other nodes', (t) => {
   const ranges = ['10.32.1.0/24', '10.32.2.0/24', '10.96.0.0/24']
   const inside = insideRanges({ insideRanges: ranges, ipv6Prefix: PREFIX })
-  const may = (frame: Buffer): boolean => mayCome(frame, ipv4Range('10.32.2.0/24'), inside)
+  const isAllowed = (frame: Buffer): boolean =>
+    isAllowedFrame(frame, ipv4Range('10.32.2.0/24'), inside)
   for (const address of ['10.32.2.0', '10.32.2.255', '10.32.3.1', '198.51.100.7', '9.9.9.9']) {
-    t.true(may(frameFrom(address)), address)
+    t.true(isAllowed(frameFrom(address)), address)
   }
   for (const address of ['10.32.1.0', '10.32.1.255', '10.96.0.2']) {
-    t.false(may(frameFrom(address)), address)
-    t.false(may(frameFrom(ipv6Of(PREFIX, address))), `the IPv6 address of ${address}`)
+    t.false(isAllowed(frameFrom(address)), address)
+    t.false(isAllowed(frameFrom(ipv6Of(PREFIX, address))), `the IPv6 address of ${address}`)
   }
-  t.true(may(frameFrom(ipv6Of(PREFIX, '10.32.2.9'))))
-  t.true(may(frameFrom('2001:db8::a20:109')))
-  const question = frameFrom('10.32.2.2')
-  question.writeUInt16BE(0x0806, 22)
-  t.false(may(question), 'ARP')
-  t.false(may(frameFrom('10.32.2.2').subarray(0, 40)), 'half a packet')
-  t.false(may(Buffer.alloc(0)))
+  t.true(isAllowed(frameFrom(ipv6Of(PREFIX, '10.32.2.9'))))
+  t.true(isAllowed(frameFrom('2001:db8::a20:109')))
+  const arp = frameFrom('10.32.2.2')
+  arp.writeUInt16BE(0x0806, 22)
+  t.false(isAllowed(arp), 'ARP')
+  t.false(isAllowed(frameFrom('10.32.2.2').subarray(0, 40)), 'a truncated packet')
+  t.false(isAllowed(Buffer.alloc(0)))
 })
 
-test('a lane drops the oldest of what waits, and all while there is no way', async (t) => {
+test('a lane drops its oldest frames when full, and all frames while disconnected', async (t) => {
   const clock = new ManualClock()
   const written: Uint8Array[] = []
   let gate = Promise.withResolvers<void>()
@@ -68,8 +69,8 @@ test('a lane drops the oldest of what waits, and all while there is no way', asy
   await nextTurn()
   const rest = Buffer.concat(written.slice(1))
   t.is(rest.length, WAITING_BYTES_MAX)
-  t.is(rest.at(-1), 39, 'the newest are there')
-  t.true(written.length < 12, 'several at once')
+  t.is(rest.at(-1), 39, 'the newest frames are kept')
+  t.true(written.length < 12, 'frames are batched')
 
   gate = Promise.withResolvers()
   const { length } = written

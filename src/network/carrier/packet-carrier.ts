@@ -1,9 +1,10 @@
 /**
- * Carries what tasks on encrypted networks send to other nodes. The kernel hands their packets to
- * this process through a device; each goes over a stream of the mesh, which encrypts it and proves
- * who sends it, to the node that its MAC names, and into the device there.
+ * Carries the traffic of encrypted networks between nodes. The kernel passes task packets to this
+ * process through a TAP device. Each packet travels over a mesh stream, which encrypts it and
+ * authenticates the sender, to the node identified by its destination MAC, which writes it to its
+ * own device.
  *
- * The device stays while no daemon runs: what is sent meanwhile is lost, as on a link that is down.
+ * The device persists while the daemon is down. Packets sent then are lost, as on a failed link.
  */
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
@@ -21,25 +22,24 @@ import {
   destinationOf,
   insideRanges,
   macNumber,
-  mayCome,
+  isAllowedFrame,
   setMacs,
 } from './packet-frame.ts'
 import type { InsideRanges } from './packet-frame.ts'
 import { PacketLane } from './packet-lane.ts'
 
-/** Method of the streams that carry packets. */
+/** Name of the mesh streams that carry packets. */
 export const PACKETS_METHOD = 'network.packets'
 
-/** What a carrier is built from. */
 export interface CarrierComponents {
   readonly native: Native
   readonly clock: Clock
   readonly log: Logger
-  /** Opens a stream to `accept` of the node's carrier. @throws UNAVAILABLE, … */
+  /** Opens a stream to `accept` on another node's carrier. @throws UNAVAILABLE, among others */
   readonly openStream: (nodeId: string, signal: AbortSignal) => Promise<RemoteConnection>
 }
 
-/** The part of the wanted plane that packets depend on. */
+/** The part of the desired data plane that the carrier needs. */
 interface CarriedPlane {
   readonly nodeId: string
   readonly peers: readonly {
@@ -57,10 +57,10 @@ interface Peer {
   readonly mac: number
 }
 
-/** One node's end of the encrypted ways to all others. */
+/** This node's end of the encrypted paths to all other nodes. */
 export class PacketCarrier {
   readonly #components: CarrierComponents
-  /** Path of the namespace that the device is in; null: this process's. */
+  /** Path of the device's network namespace, or null for this process's namespace. */
   readonly #netns: string | null
   #device: NativeSocket | undefined
   #peers: ReadonlyMap<string, Peer> = new Map()
@@ -73,7 +73,9 @@ export class PacketCarrier {
     this.#netns = netns ?? null
   }
 
-  /** Opens the device of this name unless it is open; makes it if need be. @throws NetlinkError */
+  /**
+   * Opens the device, creating it if necessary. Does nothing if already open. @throws NetlinkError
+   */
   async open(name: string): Promise<void> {
     if (this.#device !== undefined) return
     const { native, log } = this.#components
@@ -82,7 +84,7 @@ export class PacketCarrier {
       native.receive(device, (bytes, errno) => {
         this.#onFrames(Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length))
         if (errno === 0 || this.#device !== device) return
-        log.warn({ device: name, errno }, 'the device of encrypted networks is gone')
+        log.warn({ device: name, errno }, 'the device for encrypted networks has disappeared')
         this.#closeDevice()
       })
       this.#device = device
@@ -91,12 +93,12 @@ export class PacketCarrier {
     }
   }
 
-  /** Packets go to these nodes, and come from them, from now on. */
-  follow(wanted: CarriedPlane): void {
+  /** Updates the set of nodes to exchange packets with. */
+  follow(desired: CarriedPlane): void {
     const { clock, openStream } = this.#components
     const before = this.#peers
     this.#peers = new Map(
-      wanted.peers.map(({ nodeId, subnet, macAddress }) => {
+      desired.peers.map(({ nodeId, subnet, macAddress }) => {
         const known = before.get(nodeId)?.lane
         const lane = known ?? new PacketLane(clock, (signal) => openStream(nodeId, signal))
         return [nodeId, { lane, subnet: ipv4Range(subnet), mac: macNumber(macAddress) }]
@@ -104,11 +106,13 @@ export class PacketCarrier {
     )
     for (const [nodeId, { lane }] of before) if (!this.#peers.has(nodeId)) lane.close()
     this.#lanes = new Map([...this.#peers.values()].map(({ mac, lane }) => [mac, lane]))
-    this.#inside = insideRanges(wanted)
-    this.#ownMac = macNumber(nodeMac(wanted.nodeId))
+    this.#inside = insideRanges(desired)
+    this.#ownMac = macNumber(nodeMac(desired.nodeId))
   }
 
-  /** Takes packets of another node until its stream ends. @throws UNAVAILABLE, INVALID_ARGUMENT */
+  /**
+   * Receives another node's packets until the stream ends. @throws UNAVAILABLE, INVALID_ARGUMENT
+   */
   async accept(nodeId: string, stream: Pick<RemoteConnection, 'source'>): Promise<void> {
     const limits = { lengthBytes: LENGTH_BYTES, bytesMax: FRAME_BYTES_MAX }
     for await (const frame of unframed(stream.source, limits)) {
@@ -116,14 +120,14 @@ export class PacketCarrier {
       if (this.#device === undefined || peer === undefined) {
         throw new SwarmError('UNAVAILABLE', 'packets: this node has no encrypted networks yet')
       }
-      if (!mayCome(frame, peer.subnet, this.#inside)) continue
+      if (!isAllowedFrame(frame, peer.subnet, this.#inside)) continue
       setMacs(frame, { from: peer.mac, to: this.#ownMac })
-      // What the kernel does not take is lost, as on any link.
+      // A frame that the kernel does not accept is lost, as on any link.
       this.#components.native.send(this.#device, frame)
     }
   }
 
-  /** Stops; the device stays. */
+  /** Stops carrying packets but leaves the device in place. */
   close(): void {
     this.#closeDevice()
     for (const { lane } of this.#peers.values()) lane.close()

@@ -1,17 +1,17 @@
 /**
- * Frames as the kernel hands them over and as they travel between nodes: a `struct virtio_net_hdr`
- * of ten bytes, then Ethernet. Pure.
+ * Pure functions for the frames that are read from the TAP device and sent between nodes. A frame
+ * is a ten-byte `struct virtio_net_hdr` followed by an Ethernet frame.
  *
- * A node speaks for its own tasks and itself, and for clients outside the cluster that asked it:
- * what it sends in the name of another node's task is dropped. Source: `linux/virtio_net.h`,
- * `drivers/net/tun.c`.
+ * A node may send from its own address, its tasks' addresses, and those of external clients that
+ * connected to it. Frames that impersonate another node's task are dropped. Source:
+ * `linux/virtio_net.h`, `drivers/net/tun.c`.
  */
 import { isInRange, mergedRanges } from '../../base/ipv4.ts'
 import type { AddressSpan, Ipv4Range } from '../../base/ipv4.ts'
 import { ipv6Of } from '../../store/ipv6.ts'
 import { addressBytes } from '../netlink/rtnetlink/address.ts'
 
-/** Bytes before each frame in a stream, which say how long it is. */
+/** Size of the length prefix before each frame in a stream. */
 export const LENGTH_BYTES = 4
 
 const HEADER_BYTES = 10
@@ -26,53 +26,55 @@ const TYPE_IPV6 = 0x86dd
 const IPV4 = { source: 12, bytes: 20 } as const
 const IPV6 = { source: 8, bytes: 40, prefixBytes: 12 } as const
 
-/** Largest frame with its header. */
+/** Maximum frame size, including the header. */
 export const FRAME_BYTES_MAX = PACKET + IP_BYTES_MAX
 
-/** Ranges that are the cluster's own. */
+/** The address ranges that belong to the cluster. */
 export interface InsideRanges {
   readonly merged: readonly AddressSpan[]
-  /** First bytes of the cluster's IPv6 addresses; undefined: it has none. */
+  /** Prefix of the cluster's IPv6 addresses, if it has any. */
   readonly ipv6Prefix: Uint8Array | undefined
 }
 
-/** The cluster's ranges, to be asked for each frame. */
-export function insideRanges(wanted: {
+/** Prepares the cluster's ranges for fast per-frame lookups. */
+export function insideRanges(desired: {
   readonly insideRanges: readonly string[]
   readonly ipv6Prefix?: string
 }): InsideRanges {
-  const { ipv6Prefix } = wanted
+  const { ipv6Prefix } = desired
   const zero = ipv6Prefix === undefined ? undefined : addressBytes(ipv6Of(ipv6Prefix, '0.0.0.0'))
   return {
-    merged: mergedRanges(wanted.insideRanges),
+    merged: mergedRanges(desired.insideRanges),
     ipv6Prefix: zero?.subarray(0, IPV6.prefixBytes),
   }
 }
 
-/** A MAC as a number. */
 export function macNumber(mac: string): number {
   return Number.parseInt(mac.replaceAll(':', ''), 16)
 }
 
-/** Whom a frame is for. */
+/** Returns the frame's destination MAC as a number, or 0 if the frame is too short. */
 export function destinationOf(frame: Buffer): number {
   return frame.length < PACKET ? 0 : frame.readUIntBE(DESTINATION, MAC_BYTES)
 }
 
-/** Whether a node may send the frame: it is IP, and from an address that the node speaks for. */
-export function mayCome(frame: Buffer, subnet: Ipv4Range, inside: InsideRanges): boolean {
+/** Whether the frame is an IP packet with a source address that the sending node may use. */
+export function isAllowedFrame(frame: Buffer, subnet: Ipv4Range, inside: InsideRanges): boolean {
   const source = sourceOf(frame, inside)
   if (source === undefined) return false
   return source === 'outside' || isInRange(source, subnet) || !includes(inside.merged, source)
 }
 
-/** Writes between which nodes the frame travels: what the sender wrote there does not count. */
+/** Overwrites the MAC addresses, because the ones that the sender wrote cannot be trusted. */
 export function setMacs(frame: Buffer, macs: { readonly from: number; readonly to: number }): void {
   frame.writeUIntBE(macs.to, DESTINATION, MAC_BYTES)
   frame.writeUIntBE(macs.from, SOURCE, MAC_BYTES)
 }
 
-/** The IPv4 address, or that which an IPv6 one stands for; undefined: this is no whole packet. */
+/**
+ * Returns the IPv4 source, or the IPv4 address embedded in one of the cluster's IPv6 addresses.
+ * Returns undefined if the frame does not hold a complete IP header.
+ */
 function sourceOf(frame: Buffer, inside: InsideRanges): number | 'outside' | undefined {
   if (frame.length < PACKET + IPV4.bytes) return undefined
   const type = frame.readUInt16BE(TYPE)
@@ -85,7 +87,7 @@ function sourceOf(frame: Buffer, inside: InsideRanges): number | 'outside' | und
   return isInside ? frame.readUInt32BE(end) : 'outside'
 }
 
-/** Whether one of the ranges, which are in order and apart, has the address. */
+/** Whether any of the sorted, disjoint ranges contains the address. */
 function includes(ranges: readonly AddressSpan[], address: number): boolean {
   let [low, high] = [0, ranges.length]
   while (low < high) {

@@ -1,25 +1,25 @@
 /**
- * Frames to one node, over a stream that is opened when the first one comes. What cannot leave yet
- * waits, and leaves together; beyond a bound the oldest are dropped, as a link does, so that what
- * arrives is new and senders slow down.
+ * Sends frames to one node over a stream that is opened on first use. Frames that cannot be sent
+ * yet are queued and then sent in batches. A full queue drops its oldest frames, like a congested
+ * link, so that delivered frames are recent and senders slow down.
  */
 import type { Clock } from '../../base/clock.ts'
 import { isSwarmError } from '../../base/errors.ts'
 import type { RemoteConnection } from '../ports.ts'
 
-/** Bytes that wait for a stream: eight of TCP's largest packets, 0.2 s on 20 Mbit/s. */
+/** Queue limit: eight maximum-size TCP packets, or 0.2 s at 20 Mbit/s. */
 export const WAITING_BYTES_MAX = 512 * 1024
 
-/** Bytes that are written at once. */
+/** Maximum size of one write. */
 const BATCH_BYTES = 64 * 1024
 
-/** Milliseconds without an attempt after a stream broke or could not be opened. */
+/** Delay before reconnecting after a stream breaks or fails to open. */
 export const RETRY_MS = 250
 
 /** Opens the stream to the lane's node. */
 type OpenLane = (signal: AbortSignal) => Promise<RemoteConnection>
 
-/** The way to one node. */
+/** The outgoing queue and stream for one node. */
 export class PacketLane {
   readonly #clock: Pick<Clock, 'monotonicMs'>
   readonly #open: OpenLane
@@ -28,7 +28,7 @@ export class PacketLane {
   #waitingBytes = 0
   #connection: RemoteConnection | undefined
   #status: 'idle' | 'sending' | 'closed' = 'idle'
-  /** What comes before then is dropped. */
+  /** Frames sent before this time are dropped. */
   #retryAtMs = 0
 
   constructor(clock: Pick<Clock, 'monotonicMs'>, open: OpenLane) {
@@ -36,7 +36,7 @@ export class PacketLane {
     this.#open = open
   }
 
-  /** Sends a frame soon, or never. */
+  /** Queues a frame. Delivery is not guaranteed. */
   send(frame: Uint8Array): void {
     if (this.#status === 'closed' || this.#clock.monotonicMs() < this.#retryAtMs) return
     this.#waiting.push(frame)
@@ -47,14 +47,14 @@ export class PacketLane {
     if (this.#status === 'idle') void this.#run()
   }
 
-  /** Drops what waits. */
+  /** Closes the lane and drops any queued frames. */
   close(): void {
     this.#status = 'closed'
     this.#drop()
     this.#closing.abort(new Error('packets: the lane is closed'))
   }
 
-  /** Owned: ends when nothing waits, and rejects only on a failed assertion. */
+  /** Sends until the queue is empty. It rejects only on a programming error. */
   async #run(): Promise<void> {
     this.#status = 'sending'
     try {
@@ -85,7 +85,7 @@ export class PacketLane {
   #drop(): void {
     this.#waiting = []
     this.#waitingBytes = 0
-    this.#connection?.abort(new Error('packets: the stream is given up'))
+    this.#connection?.abort(new Error('packets: the stream was abandoned'))
     this.#connection = undefined
   }
 }

@@ -1,6 +1,6 @@
 /**
- * What the cases of the load balancer conformance suite share: a driver, what is around it, and
- * backends and clients there.
+ * Shared setup for the load balancer conformance suite: the driver, its environment, and the
+ * backends and clients in it.
  */
 import type { Socket } from 'node:net'
 import type { ExecutionContext } from 'ava'
@@ -10,37 +10,37 @@ import { TestBackend, ask, freePort, virtualServer } from './conformance-peers.t
 import type { Stage, TestClient } from './conformance-peers.ts'
 import type { Backend, LoadBalancer, VirtualServer } from '../ports.ts'
 
-/** One test. */
+/** A conformance test case. */
 export interface Case {
   readonly title: string
-  /** Absent: of all drivers. */
+  /** Restricts the case to one kind of driver. */
   readonly only?: Stage['driver']
-  readonly run: (t: ExecutionContext, scene: Scene) => Promise<void>
+  readonly run: (t: ExecutionContext, fixture: Fixture) => Promise<void>
 }
 
-/** A fresh driver and what is around it. */
-interface Scene {
+/** A fresh driver and its test environment. */
+interface Fixture {
   readonly balancer: LoadBalancer
   readonly stage: Stage
 }
 
-/** A backend at the stage's place of this number. */
+/** Starts a backend on the stage's backend host with this index. */
 export function startAt(
-  { stage }: Scene,
+  { stage }: Fixture,
   index: number,
   name: string,
   onClient?: (socket: Socket, name: string) => void,
 ): Promise<TestBackend> {
-  return TestBackend.start(name, onClient, placeAt(stage, index))
+  return TestBackend.start(name, onClient, backendHost(stage, index))
 }
 
-export function placeAt({ backends }: Stage, index: number): Stage['backends'][number] {
+export function backendHost({ backends }: Stage, index: number): Stage['backends'][number] {
   return at(backends, index % backends.length)
 }
 
-/** A virtual server where the stage wants it. */
+/** Builds a virtual server on the stage's listen address. */
 export function serverAt(
-  { stage }: Scene,
+  { stage }: Fixture,
   port: number,
   backends: readonly Backend[],
   protocol: 'tcp' | 'udp' = 'tcp',
@@ -48,60 +48,60 @@ export function serverAt(
   return virtualServer(port, backends, protocol, stage.listenAddress)
 }
 
-/** Resolves when a connection that the driver ended is closed. */
-export async function untilClosed({ stage }: Scene, client: TestClient): Promise<void> {
+/** Resolves once the client sees that the driver has closed its connection. */
+export async function untilClosed({ stage }: Fixture, client: TestClient): Promise<void> {
   if (stage.driver === 'kernel') client.socket.write('who\n')
-  await until(() => client.closed, 'its connection is closed')
+  await until(() => client.closed, 'the connection is closed')
 }
 
-/** Time in which a connection that was made before a change shows at its backend. */
+/** Time allowed for a connection made just before a change to reach its backend. */
 export const ARRIVAL_MS = 20
 
-/** Starts backends of these names behind a fresh port. */
+/** Starts backends with the given names behind a new port. */
 export async function behindOnePort(
   t: ExecutionContext,
-  scene: Scene,
+  fixture: Fixture,
   names: readonly string[],
 ): Promise<{
   port: number
   peers: TestBackend[]
   readonly set: (backends: Backend[]) => Promise<unknown>
 }> {
-  const peers = await Promise.all(names.map((name, index) => startAt(scene, index, name)))
+  const peers = await Promise.all(names.map((name, index) => startAt(fixture, index, name)))
   t.teardown(() => {
     for (const peer of peers) peer.stop()
   })
   const port = await freePort()
   const set = (backends: Backend[]): Promise<unknown> =>
-    scene.balancer.apply([serverAt(scene, port, backends)])
+    fixture.balancer.apply([serverAt(fixture, port, backends)])
   t.deepEqual(await set(peers.map((peer) => peer.backend())), [])
   return { port, peers, set }
 }
 
-/** Requests from `clients` loops until `stop`; gives the failures and how many were asked. */
+/** Sends requests from `clients` concurrent loops until `stop` is called. */
 export function load(
-  { stage }: Scene,
+  { stage }: Fixture,
   port: number,
   clients: number,
 ): {
-  /** Resolves when so many more were answered or failed. */
+  /** Resolves once `count` more requests have completed or failed. */
   more(count: number): Promise<void>
-  /** Those that failed. */
+  /** Stops the loops and returns the errors of the failed requests. */
   stop(): Promise<readonly Error[]>
 } {
   const stopping = new AbortController()
-  let asked = 0
+  let completed = 0
   const failed: Error[] = []
   const loops = Array.from({ length: clients }, async () => {
     while (!stopping.signal.aborted) {
       await ask(port, stage.clients).catch((error: Error) => failed.push(error))
-      asked += 1
+      completed += 1
     }
   })
   return {
     more(count) {
-      const enough = asked + count
-      return until(() => asked >= enough, `${count} more requests`)
+      const enough = completed + count
+      return until(() => completed >= enough, `${count} more requests`)
     },
     async stop() {
       stopping.abort()

@@ -1,7 +1,7 @@
 /**
- * The clients and backends of the load balancer conformance suite: real sockets that speak a
- * protocol of lines. A backend answers each line with its name. They are on loopback, or in network
- * namespaces around the node whose kernel balances.
+ * Clients and backends for the load balancer conformance suite. They use real sockets and a line
+ * protocol, in which a backend answers each line with its name. They run on loopback, or in network
+ * namespaces around the node whose kernel does the balancing.
  */
 import { createSocket } from 'node:dgram'
 import type { Socket as DatagramSocket } from 'node:dgram'
@@ -14,51 +14,50 @@ import { until } from '../../base/testing/until.ts'
 import type { Backend, RemoteConnection, VirtualServer } from '../ports.ts'
 import { resetSocket } from '../userspace/relay.ts'
 
-/** Where everything in the suite listens, unless a {@link Stage} says otherwise. */
+/** The default listen address, unless a {@link Stage} overrides it. */
 export const LOOPBACK = '127.0.0.1'
-/** The same in IPv6. */
 const LOOPBACK_6 = '::1'
-/** How many clients a stage has beside the first. */
+/** Number of additional clients in a stage. */
 export const NEIGHBOURS = 16
 
-/** Where sockets can be. */
-export interface Place {
-  /** Address by which the node reaches peers here. */
+/** A host, or a network namespace acting as one, on which tests open sockets. */
+export interface TestHost {
+  /** The address at which the node reaches this host. */
   readonly address: string
   /** Listens on a free port. */
   listen(server: Server): Promise<void>
   /** Binds to a free port. */
   bind(socket: DatagramSocket): Promise<void>
-  /** Opens a connection whose ends close apart. @throws when it is refused */
+  /** Opens a connection that supports half-close. @throws if the connection is refused */
   connect(port: number, host: string): Promise<Socket>
 }
 
-/** Where clients are, and whom they ask. */
-export interface ClientPlace extends Place {
+/** A host for clients, with the address that they connect to. */
+export interface ClientHost extends TestHost {
   readonly dialAddress: string
 }
 
-/** What is around a driver. */
+/** The environment that a driver is tested in. */
 export interface Stage {
   /**
-   * `sockets`: the driver listens in this process and sees every byte. `kernel`: it programs a
-   * kernel; what it does has happened when `apply` resolves, and a connection that ended shows that
-   * at its next byte.
+   * - `sockets`: the driver listens in this process and sees every byte.
+   * - `kernel`: the driver programs a kernel. Changes take effect by the time `apply` resolves, and
+   *   a client notices a dropped connection only when it next sends data.
    */
   readonly driver: 'sockets' | 'kernel'
   /** Address of virtual servers. */
   readonly listenAddress: string
-  readonly clients: ClientPlace
-  /** {@link NEIGHBOURS} clients, each with an address of its own; none where there can be none. */
-  readonly neighbours: readonly ClientPlace[]
-  /** Backends go here in turn. */
-  readonly backends: readonly Place[]
-  /** Address of a host that is gone: what is sent there vanishes. Of kernels alone. */
+  readonly clients: ClientHost
+  /** {@link NEIGHBOURS} clients with distinct addresses, or none if that is not possible. */
+  readonly neighbours: readonly ClientHost[]
+  /** Backends are assigned to these hosts round-robin. */
+  readonly backends: readonly TestHost[]
+  /** An address that silently drops all packets. Kernel stages only. */
   readonly silentAddress?: string
 }
 
-/** Sockets of this process; clients come from `address`. */
-function loopbackPlace(address: string, dialAddress = address): ClientPlace {
+/** Opens sockets in this process, with `address` as the source address of clients. */
+function loopbackHost(address: string, dialAddress = address): ClientHost {
   return {
     address,
     dialAddress,
@@ -78,21 +77,21 @@ function loopbackPlace(address: string, dialAddress = address): ClientPlace {
   }
 }
 
-const ON_LOOPBACK = loopbackPlace(LOOPBACK)
-const ON_LOOPBACK_6 = loopbackPlace(LOOPBACK_6)
+const ON_LOOPBACK = loopbackHost(LOOPBACK)
+const ON_LOOPBACK_6 = loopbackHost(LOOPBACK_6)
 
-/** Everything on loopback, for drivers with sockets. */
+/** A stage that is entirely on loopback, for drivers that use sockets. */
 export const LOOPBACK_STAGE: Stage = {
   driver: 'sockets',
   listenAddress: LOOPBACK,
   clients: ON_LOOPBACK,
   neighbours: Array.from({ length: NEIGHBOURS }, (_, index) =>
-    loopbackPlace(`127.9.0.${20 + index}`, LOOPBACK),
+    loopbackHost(`127.9.0.${20 + index}`, LOOPBACK),
   ),
   backends: [ON_LOOPBACK],
 }
 
-/** The same in IPv6, whose loopback has one address only. */
+/** The IPv6 loopback stage. It has no neighbours because there is only one loopback address. */
 export const LOOPBACK_STAGE_6: Stage = {
   driver: 'sockets',
   listenAddress: LOOPBACK_6,
@@ -101,17 +100,16 @@ export const LOOPBACK_STAGE_6: Stage = {
   backends: [ON_LOOPBACK_6],
 }
 
-/** Resolves after `ms`. */
 export function pause(ms: number): Promise<void> {
   return new Promise((resolve) => {
     setTimeout(resolve, ms)
   })
 }
 
-/** The value of `progress` once it has not changed for a while. */
+/** Returns the value of `progress` once it stops changing. */
 export async function stalled(progress: () => number): Promise<number> {
   let last = -1
-  await until(() => progress() > 0, 'it starts')
+  await until(() => progress() > 0, 'progress has started')
   while (progress() !== last) {
     last = progress()
     await pause(300)
@@ -137,11 +135,11 @@ export class TestBackend {
   static async start(
     name: string,
     onClient = answerLines,
-    place: Place = ON_LOOPBACK,
+    host: TestHost = ON_LOOPBACK,
   ): Promise<TestBackend> {
     const server = createServer({ allowHalfOpen: true })
-    await place.listen(server)
-    const backend = new TestBackend(name, server, place.address)
+    await host.listen(server)
+    const backend = new TestBackend(name, server, host.address)
     server.on('connection', (socket) => {
       backend.sockets.add(socket)
       socket.on('error', () => {})
@@ -151,20 +149,20 @@ export class TestBackend {
     return backend
   }
 
-  /** As a backend of a virtual server. */
+  /** Returns this server as a backend of a virtual server. */
   backend(weight = 1): Backend {
     const { name: taskId, address, port } = this
     return { taskId, nodeId: 'here', local: true, address, port, weight }
   }
 
-  /** Dies: the port closes and every connection is reset. */
+  /** Simulates a crash by closing the port and resetting every connection. */
   stop(): void {
     this.#server.close()
     for (const socket of this.sockets) resetSocket(socket)
   }
 }
 
-/** Answers each line with the backend's name; ends when the client has ended. */
+/** Answers each line with the backend's name, and closes after the client does. */
 function answerLines(socket: Socket, name: string): void {
   let rest = ''
   socket.setEncoding('utf8')
@@ -176,7 +174,6 @@ function answerLines(socket: Socket, name: string): void {
   socket.on('end', () => socket.end())
 }
 
-/** A virtual server. */
 export function virtualServer(
   port: number,
   backends: readonly Backend[],
@@ -186,13 +183,13 @@ export function virtualServer(
   return { id: `service/${protocol}/${port}`, protocol, address, port, backends }
 }
 
-/** Ports of tests: the kernel gives them to nobody who does not ask for them. */
+/** The ports for tests. They lie below the kernel's ephemeral range. */
 const OWN_PORTS = { first: 10_000, each: 100, processes: 200 } as const
 let portsGiven = 0
 
 /**
- * A TCP port of loopback that nobody listens on, and nobody takes before the test does: each
- * process has its own.
+ * Returns a free loopback TCP port. Each process uses its own range, so that no other test takes
+ * the port in the meantime.
  */
 export async function freePort(): Promise<number> {
   for (;;) {
@@ -216,10 +213,10 @@ function portOf(server: Server): number {
   return address.port
 }
 
-/** A client connection, open, with what it has received. */
+/** An open client connection that records what it receives. */
 export class TestClient {
   readonly socket: Socket
-  /** Bytes so far, as text. */
+  /** The data received so far. */
   text = ''
   ended = false
   closed = false
@@ -234,7 +231,7 @@ export class TestClient {
 
   static async open(
     port: number,
-    options: { readonly read?: boolean; readonly from?: ClientPlace } = {},
+    options: { readonly read?: boolean; readonly from?: ClientHost } = {},
   ): Promise<TestClient> {
     const from = options.from ?? ON_LOOPBACK
     const socket = await from.connect(port, from.dialAddress)
@@ -250,7 +247,7 @@ export class TestClient {
     return client
   }
 
-  /** Sends a line and gives the answer. @throws when the connection closes first */
+  /** Sends a line and returns the response. @throws if the connection closes first */
   async ask(): Promise<string> {
     const before = this.text.length
     this.socket.write('who\n')
@@ -261,8 +258,8 @@ export class TestClient {
   }
 }
 
-/** One request on a connection of its own. @throws when there is no answer */
-export async function ask(port: number, from: ClientPlace = ON_LOOPBACK): Promise<string> {
+/** Sends one request on a new connection. @throws if there is no response */
+export async function ask(port: number, from: ClientHost = ON_LOOPBACK): Promise<string> {
   const client = await TestClient.open(port, { from })
   try {
     return await client.ask()
@@ -271,11 +268,11 @@ export async function ask(port: number, from: ClientPlace = ON_LOOPBACK): Promis
   }
 }
 
-/** How often each name answered, over `count` requests in turn. */
-export async function census(
+/** Sends `count` sequential requests and counts the responses from each backend. */
+export async function countResponses(
   port: number,
   count: number,
-  from: ClientPlace = ON_LOOPBACK,
+  from: ClientHost = ON_LOOPBACK,
 ): Promise<Map<string, number>> {
   const answers = new Map<string, number>()
   for (let i = 0; i < count; i += 1) {
@@ -285,41 +282,40 @@ export async function census(
   return answers
 }
 
-function datagramSocket({ address }: Place): DatagramSocket {
+function datagramSocket({ address }: TestHost): DatagramSocket {
   return createSocket(isIPv6(address) ? 'udp6' : 'udp4')
 }
 
 /** A UDP backend that answers every datagram with its name and the datagram. */
 export async function udpBackend(
   name: string,
-  place: Place = ON_LOOPBACK,
+  host: TestHost = ON_LOOPBACK,
 ): Promise<{ readonly backend: Backend; close(): void }> {
-  const socket = datagramSocket(place)
+  const socket = datagramSocket(host)
   socket.on('message', (text, from) =>
     socket.send(`${name} ${String(text)}`, from.port, from.address),
   )
-  await place.bind(socket)
+  await host.bind(socket)
   const { port } = socket.address()
-  const { address } = place
+  const { address } = host
   const backend = { taskId: name, nodeId: 'here', local: true, address, port, weight: 1 }
   return { backend, close: () => socket.close() }
 }
 
-/** A UDP client. */
 interface DatagramClient {
-  /** Sends and waits for an answer. */
+  /** Sends a datagram and waits for the reply. */
   ask(text: string): Promise<string>
   send(text: string): void
   close(): void
 }
 
-/** A UDP client with a port of its own, which asks one question at a time. */
+/** Creates a UDP client with its own port. It supports one request at a time. */
 export async function datagramClient(
   port: number,
-  from: ClientPlace = ON_LOOPBACK,
+  from: ClientHost = ON_LOOPBACK,
 ): Promise<DatagramClient> {
   const socket = datagramSocket(from)
-  // Refused is one way of having no answer.
+  // Treat ECONNREFUSED like a missing reply.
   socket.on('error', () => {})
   await from.bind(socket)
   socket.connect(port, from.dialAddress)
@@ -339,11 +335,11 @@ export async function datagramClient(
   }
 }
 
-/** A duplex stream in the shape of the mesh's. */
-export function connectionOf(stream: Duplex): RemoteConnection {
+/** Adapts a Node duplex stream to the mesh's stream interface. */
+export function toConnection(stream: Duplex): RemoteConnection {
   stream.on('error', () => {})
   return {
-    // A plain iteration would destroy the stream, and with it the other direction, at its end.
+    // Default iteration destroys the stream at its end, which would close the other direction too.
     source: { [Symbol.asyncIterator]: () => stream.iterator({ destroyOnReturn: false }) },
     async write(chunk) {
       if (stream.destroyed) throw new Error('stream: reset')
@@ -357,10 +353,10 @@ export function connectionOf(stream: Duplex): RemoteConnection {
   }
 }
 
-/** Both ends of a stream between two nodes; breaking one breaks the other. */
+/** Returns both ends of a stream between two nodes. Aborting one end aborts the other. */
 export function connectionPair(): readonly [RemoteConnection, RemoteConnection] {
   const [near, far] = duplexPair()
   near.once('close', () => far.destroy(near.errored ?? undefined))
   far.once('close', () => near.destroy(far.errored ?? undefined))
-  return [connectionOf(near), connectionOf(far)]
+  return [toConnection(near), toConnection(far)]
 }

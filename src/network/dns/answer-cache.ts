@@ -1,77 +1,83 @@
 /**
- * Answers of upstream servers, kept as long as they say, and longer while no server can be reached:
- * a site that is cut off goes on with what it knew (RFC 8767). Bounded; the answer used longest ago
- * goes first.
+ * A bounded LRU cache of upstream responses. An entry is fresh for its TTL, and is served stale
+ * while no server is reachable, so that a disconnected site keeps its last known answers (RFC
+ * 8767).
  */
 import type { DecodedPacket, Packet } from 'dns-packet'
 import { BoundedMap } from '../../base/bounded-map.ts'
 import type { Clock } from '../../base/clock.ts'
 
-/** Most answers that are kept. */
+/** Maximum number of cached responses. */
 const ANSWERS_MAX = 1_000
 
-/** Longest time that an answer counts as fresh, seconds, whatever it says itself. */
+/** Upper bound on the TTL of a cached response. */
 const TTL_MAX_S = 300
 
-/** How long an answer without records counts as fresh when it does not say, seconds. */
+/** TTL of a negative response that does not specify one. */
 const NEGATIVE_TTL_S = 15
 
-/** How long an answer may be used while no server can be reached, seconds (RFC 8767 §5). */
+/** How long a stale response may be served while no server is reachable (RFC 8767 §5). */
 const STALE_MAX_S = 24 * 60 * 60
 
-/** Time to live of an answer that is no longer fresh (RFC 8767 §5). */
+/** TTL given to the records of a stale response (RFC 8767 §5). */
 const STALE_TTL_S = 30
 
-interface Kept {
+interface CacheEntry {
   readonly packet: DecodedPacket
   readonly atMs: number
   readonly ttlS: number
 }
 
-/** Keeps answers by what was asked. */
+/** Caches responses by query. */
 export class AnswerCache {
   readonly #clock: Clock
-  /** In order of use. */
-  readonly #kept = new BoundedMap<string, Kept>(ANSWERS_MAX)
+  /** Ordered from least to most recently used. */
+  readonly #entries = new BoundedMap<string, CacheEntry>(ANSWERS_MAX)
 
   constructor(clock: Clock) {
     this.#clock = clock
   }
 
-  /** The answer with what is left of its times to live; undefined when there is none to give. */
+  /**
+   * Returns the cached response with its remaining TTLs, or undefined if there is no usable one.
+   */
   get(key: string, options: { readonly stale: boolean }): Packet | undefined {
-    const kept = this.#kept.get(key)
-    if (kept === undefined) return undefined
-    const ageS = Math.floor((this.#clock.monotonicMs() - kept.atMs) / 1_000)
-    const fresh = ageS < kept.ttlS
-    if (!fresh && !(options.stale && ageS < kept.ttlS + STALE_MAX_S)) return undefined
+    const entry = this.#entries.get(key)
+    if (entry === undefined) return undefined
+    const ageS = Math.floor((this.#clock.monotonicMs() - entry.atMs) / 1_000)
+    const fresh = ageS < entry.ttlS
+    if (!fresh && !(options.stale && ageS < entry.ttlS + STALE_MAX_S)) return undefined
     // Setting the entry again marks it as recently used.
-    this.#kept.set(key, kept)
-    return aged(kept.packet, (ttlS) => (fresh ? Math.max(1, ttlS - ageS) : STALE_TTL_S))
+    this.#entries.set(key, entry)
+    return withTtls(entry.packet, (ttlS) => (fresh ? Math.max(1, ttlS - ageS) : STALE_TTL_S))
   }
 
-  /** Keeps what is worth it: answers and refusals of names, not failures of servers. */
+  /** Caches successful and NXDOMAIN responses, but not server failures. */
   put(key: string, packet: DecodedPacket): void {
     const { rcode } = packet as { readonly rcode?: string }
     if (rcode !== 'NOERROR' && rcode !== 'NXDOMAIN') return
-    this.#kept.set(key, { packet, atMs: this.#clock.monotonicMs(), ttlS: ttlOf(packet) })
+    this.#entries.set(key, { packet, atMs: this.#clock.monotonicMs(), ttlS: ttlOf(packet) })
   }
 }
 
-/** Seconds; the least of the records', or what the zone says of names that do not exist. */
+/** Returns the lowest TTL of the answers, or else the zone's negative TTL, in seconds. */
 function ttlOf(packet: DecodedPacket): number {
-  const ttls = (packet.answers ?? []).flatMap((one) => ('ttl' in one ? (one.ttl ?? []) : []))
+  const ttls = (packet.answers ?? []).flatMap((record) =>
+    'ttl' in record ? (record.ttl ?? []) : [],
+  )
   if (ttls.length > 0) return Math.min(TTL_MAX_S, ...ttls)
-  for (const one of packet.authorities ?? []) {
-    if (one.type === 'SOA') return Math.min(TTL_MAX_S, one.ttl ?? 0, one.data.minimum ?? 0)
+  for (const record of packet.authorities ?? []) {
+    if (record.type === 'SOA') return Math.min(TTL_MAX_S, record.ttl ?? 0, record.data.minimum ?? 0)
   }
   return NEGATIVE_TTL_S
 }
 
-function aged(packet: DecodedPacket, left: (ttlS: number) => number): Packet {
+function withTtls(packet: DecodedPacket, remaining: (ttlS: number) => number): Packet {
   const shorten = <T extends { type: string }>(records: readonly T[] | undefined): T[] =>
-    (records ?? []).map((one) =>
-      'ttl' in one && one.type !== 'OPT' ? { ...one, ttl: left(Number(one.ttl)) } : one,
+    (records ?? []).map((record) =>
+      'ttl' in record && record.type !== 'OPT'
+        ? { ...record, ttl: remaining(Number(record.ttl)) }
+        : record,
     )
   return {
     ...packet,

@@ -1,45 +1,45 @@
 /**
- * What several owners say of the same keys; each owner's part is replaced as a whole.
+ * A multimap in which several owners can claim the same key. Each owner's claims are replaced as a
+ * whole.
  *
- * Invariant: the claims of a key are in order of their owners' ids, whatever came first.
+ * Invariant: a key's claims are sorted by owner ID, regardless of insertion order.
  */
 
 import { isDeepStrictEqual } from 'node:util'
 
-/** What one owner says of a key. */
+/** One owner's value for a key. */
 interface Claim<T> {
   readonly owner: string
   readonly value: T
 }
 
-/** Claims by key. */
 export class Claims<T> {
   readonly #claims = new Map<string, readonly Claim<T>[]>()
   readonly #onChange: ((key: string) => void) | undefined
-  /** What each owner says. */
+  /** The claims of each owner. */
   readonly #parts = new Map<string, ReadonlyMap<string, T>>()
 
-  /** @param onChange called after what is said of a key has changed */
+  /** @param onChange called after the claims for a key have changed */
   constructor(onChange?: (key: string) => void) {
     this.#onChange = onChange
   }
 
-  /** How many keys anything is said of. */
+  /** Number of keys that have at least one claim. */
   get size(): number {
     return this.#claims.size
   }
 
-  /** Ids of those who say anything. */
+  /** Returns the IDs of the owners that have at least one claim. */
   owners(): IterableIterator<string> {
     return this.#parts.keys()
   }
 
-  /** What is said of a key, in order of the owners' ids. */
+  /** Returns the values claimed for a key, sorted by owner ID. */
   of(key: string): readonly T[] {
     return (this.#claims.get(key) ?? []).map(({ value }) => value)
   }
 
-  /** From now on the owner says this and nothing else. */
+  /** Replaces all of an owner's claims. */
   replace(owner: string, part: ReadonlyMap<string, T>): void {
     const before = this.#parts.get(owner)
     for (const key of before?.keys() ?? []) {

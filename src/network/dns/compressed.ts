@@ -1,40 +1,43 @@
 /**
- * Shortens a message: a record whose name is the question's, or another record's, refers to it. 20
- * addresses of a service then fit in the smallest datagram. Source: RFC 1035, 4.1.4.
+ * DNS name compression. A record whose name repeats the question's or an earlier record's is
+ * written as a pointer, so that 20 addresses of a service fit in the smallest datagram. Source: RFC
+ * 1035, 4.1.4.
  */
 
 const HEADER_BYTES = 12
 const QUESTION_COUNT_AT = 4
-/** Type and class of a question. */
+/** Size of a question's type and class. */
 const QUESTION_END_BYTES = 4
-/** Type, class, time to live and length of a record's data. */
+/** Size of a record's type, class, TTL and data length. */
 const RECORD_BYTES = 10
 const LENGTH_AT = 8
-const REFERENCE = 0xc000
-/** References reach so far. */
-const PLACES = 0x4000
-/** What a reference takes; a shorter name is the root. */
-const REFERENCE_BYTES = 2
+const POINTER = 0xc000
+/** A pointer can only refer to offsets below this. */
+const POINTER_OFFSET_LIMIT = 0x4000
+/** Size of a pointer. Only the root name is shorter. */
+const POINTER_BYTES = 2
 
-/** The same message; `whole` has no references yet, as `encode` of dns-packet leaves it. */
+/**
+ * Compresses a message. `whole` must not contain pointers, which holds for dns-packet's `encode`.
+ */
 export function compressed(whole: Buffer): Buffer {
   const message = Buffer.from(whole)
-  const places = new Map<string, number>()
+  const offsets = new Map<string, number>()
   let from = HEADER_BYTES
   for (let left = whole.readUInt16BE(QUESTION_COUNT_AT); left > 0; left -= 1) {
     const end = endOfName(whole, from)
-    places.set(nameAt(whole, from, end), from)
+    offsets.set(nameAt(whole, from, end), from)
     from = end + QUESTION_END_BYTES
   }
   let to = from
   while (from < whole.length) {
     const end = endOfName(whole, from)
     const name = nameAt(whole, from, end)
-    const place = places.get(name)
-    if (place !== undefined && end - from > REFERENCE_BYTES) {
-      to = message.writeUInt16BE(REFERENCE | place, to)
+    const offset = offsets.get(name)
+    if (offset !== undefined && end - from > POINTER_BYTES) {
+      to = message.writeUInt16BE(POINTER | offset, to)
     } else {
-      if (to < PLACES) places.set(name, to)
+      if (to < POINTER_OFFSET_LIMIT) offsets.set(name, to)
       to += whole.copy(message, to, from, end)
     }
     const next = end + RECORD_BYTES + whole.readUInt16BE(end + LENGTH_AT)
@@ -44,7 +47,7 @@ export function compressed(whole: Buffer): Buffer {
   return message.subarray(0, to)
 }
 
-/** Behind the empty label. */
+/** Returns the offset just past the name's terminating empty label. */
 function endOfName(message: Buffer, start: number): number {
   let at = start
   for (let length = message.readUInt8(at); length > 0; length = message.readUInt8(at)) {

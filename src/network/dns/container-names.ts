@@ -1,21 +1,22 @@
 /**
- * What a container of one node brings into the names of attachable networks: its name, its aliases
- * and its short id. Pure.
+ * Pure functions for the names that a standalone container adds to attachable networks: its name,
+ * its aliases and its short ID.
  *
- * Workers choose these names, so they must never hide or join a service's. They are kept in an
- * annex of each network, which callers search after all of their networks.
+ * Workers choose these names, so they must never shadow a service name or add addresses to one.
+ * They are therefore kept in a separate annex of each network, which is searched only after all of
+ * the caller's networks.
  */
 import type { ContainerEndpoint } from '../../store/tables/attachments.ts'
 import type { Network } from '../../store/tables/networks.ts'
 import { HOSTNAME_DIGITS, keyOf } from './service-names.ts'
 import type { NameEntry, ServiceNames } from './service-names.ts'
 
-/** The id under which the names of a network's attached containers are kept. */
+/** Returns the ID under which the names of a network's attached containers are stored. */
 export function annexOf(networkId: string): string {
   return `${networkId}+`
 }
 
-/** Networks by id; attachable ones also by the id of their annex. */
+/** Indexes networks by ID, and attachable networks also by their annex ID. */
 export function withAnnexes(networks: readonly Network[]): ReadonlyMap<string, Network> {
   const attachable = networks.filter(({ spec }) => spec.Attachable === true)
   return new Map([
@@ -24,21 +25,21 @@ export function withAnnexes(networks: readonly Network[]): ReadonlyMap<string, N
   ])
 }
 
-/** The names of a container, without those like `tasks.web` and `web.front`. */
+/** Returns a container's names, excluding reserved forms such as `tasks.web` and `web.front`. */
 export function containerNames(
   { containerId, name, address, networks }: ContainerEndpoint,
   all: ReadonlyMap<string, Network>,
 ): ServiceNames {
-  const endings = [...all.values()].map(({ spec }) => `.${spec.Name.toLowerCase()}`)
-  const isFree = (word: string): boolean =>
-    !word.startsWith('tasks.') && !endings.some((ending) => word.endsWith(ending))
+  const suffixes = [...all.values()].map(({ spec }) => `.${spec.Name.toLowerCase()}`)
+  const isAllowed = (candidate: string): boolean =>
+    !candidate.startsWith('tasks.') && !suffixes.some((suffix) => candidate.endsWith(suffix))
   const named = new Map<string, NameEntry>()
   const reverse = new Map<string, string>()
   for (const { networkId, aliases } of networks) {
     const annex = annexOf(networkId)
-    const words = [name, containerId.slice(0, HOSTNAME_DIGITS), ...aliases]
-    for (const word of words.filter((one) => isFree(one.toLowerCase()))) {
-      named.set(keyOf(annex, word), { addresses: [address], kind: 'task' })
+    const candidates = [name, containerId.slice(0, HOSTNAME_DIGITS), ...aliases]
+    for (const candidate of candidates.filter((text) => isAllowed(text.toLowerCase()))) {
+      named.set(keyOf(annex, candidate), { addresses: [address], kind: 'task' })
     }
     reverse.set(keyOf(annex, address), name)
   }

@@ -1,11 +1,11 @@
 /**
- * Keeps the node's resolver where its containers look for it: on the gateway address of the node's
- * subnet, from the moment that the bridge carries it. The port cannot be had at once (another
- * program, an address that is not there yet): tried again by timer, and containers started
- * meanwhile are told the host's own servers.
+ * Runs the node's resolver on the gateway address of the node's subnet, where its containers expect
+ * it, as soon as the bridge has that address. If the port cannot be bound, because it is in use or
+ * the address does not exist yet, it retries on a timer. Containers that start in the meantime use
+ * the host's name servers.
  *
- * Where there is a keeper, it opens the port, and answers when this daemon does not: it is told
- * each change of the names soon after it, asked or not.
+ * If there is a keeper, it opens the port and answers queries while this daemon is down. Every name
+ * change is pushed to it shortly after it happens, even if nobody queries the name.
  */
 import type { Clock, Timer } from '../../base/clock.ts'
 import { errorText } from '../../base/errors.ts'
@@ -23,47 +23,46 @@ import { DNS_PORT, Resolver } from './resolver.ts'
 import type { ResolverSockets } from './resolver.ts'
 import { Upstream } from './upstream.ts'
 
-/** Milliseconds between attempts to listen. */
+/** Delay between attempts to listen. */
 export const LISTEN_RETRY_MS = 5_000
 
-/** Milliseconds in which changes gather before the keeper is told of them. */
-const KEPT_AFTER_MS = 100
+/** How long changes are collected before they are pushed to the keeper. */
+const KEEPER_SYNC_MS = 100
 
-/** What the service needs. */
 interface DnsComponents {
   readonly store: StoreView
   readonly ownTasks: OwnTasks
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
-  /** The IPv6 address that belongs to an IPv4 one of the swarm; absent: there are none. */
+  /** Maps one of the swarm's IPv4 addresses to its IPv6 counterpart. Omitted without IPv6. */
   readonly ipv6Of?: (address: string) => string | undefined
-  /** Absent: nobody answers when this process does not. */
+  /** Without a keeper, queries go unanswered while the daemon is down. */
   readonly keeper?: NameKeeper | undefined
 }
 
-/** Whose names, and what the node can do with them. */
+/** Identifies the node and its networking capabilities. */
 interface DnsOptions {
   readonly nodeId: string
   readonly hasVirtualAddresses: boolean
   readonly routed: boolean
-  /** Default 53. */
+  /** Defaults to 53. */
   readonly port?: number
 }
 
-/** The node's resolver. */
+/** Manages the node's resolver. */
 export class DnsService {
   readonly #components: DnsComponents
   readonly #options: DnsOptions
   readonly #upstream: Upstream
-  readonly #undo: readonly (() => void)[]
+  readonly #unsubscribes: readonly (() => void)[]
   readonly #names: Names
   #resolver: Resolver | undefined
   #address: string | undefined
   readonly #queue = new SerialQueue()
   #retry: Timer | undefined
-  /** Set while changes gather for the keeper. */
-  #telling: Timer | undefined
+  /** Set while changes are being collected for the keeper. */
+  #syncTimer: Timer | undefined
   #closed = false
 
   constructor(components: DnsComponents, options: DnsOptions) {
@@ -75,43 +74,45 @@ export class DnsService {
     const sources = { store, slices: new TimeSlices(clock), ownTasks: () => ownTasks.tasks() }
     const names = new Names(sources, options, keeper && new KeptNames(keeper, ipv6Of))
     this.#names = names
-    this.#undo = [
+    this.#unsubscribes = [
       store.onCommit((commit) => {
         names.noteCommit(commit)
-        this.#tellSoon()
+        this.#scheduleSync()
       }),
       ownTasks.onChange(() => {
         names.noteOwnTasks()
-        this.#tellSoon()
+        this.#scheduleSync()
       }),
     ]
   }
 
-  /** The address that containers may be told; undefined while nothing answers there. */
+  /** The name server address for containers; undefined while the resolver is not listening. */
   get address(): string | undefined {
     return this.#resolver === undefined ? undefined : this.#address
   }
 
-  /** Moves to `address`, or stops answering. Resolves when that has been tried. */
+  /**
+   * Moves the resolver to `address`, or stops it if undefined. Resolves after the first attempt.
+   */
   listen(address: string | undefined): Promise<void> {
     return this.#queue.run(() => this.#move(address))
   }
 
-  /** Stops answering; the keeper goes on, unless this is `forGood`. */
-  async close({ forGood }: { readonly forGood: boolean }): Promise<void> {
+  /** Stops answering queries. The keeper takes over unless `permanently` is set. */
+  async close({ permanently }: { readonly permanently: boolean }): Promise<void> {
     this.#closed = true
-    this.#telling?.cancel()
-    for (const undo of this.#undo) undo()
+    this.#syncTimer?.cancel()
+    for (const unsubscribe of this.#unsubscribes) unsubscribe()
     const address = this.#address
     await this.listen(undefined)
-    if (forGood) this.#drop(address)
+    if (permanently) this.#drop(address)
   }
 
-  #tellSoon(): void {
+  #scheduleSync(): void {
     if (this.#components.keeper === undefined) return
-    this.#telling ??= this.#components.clock.after(KEPT_AFTER_MS, () => {
-      this.#telling = undefined
-      // Only reads: it cannot fail.
+    this.#syncTimer ??= this.#components.clock.after(KEEPER_SYNC_MS, () => {
+      this.#syncTimer = undefined
+      // This only reads, so it cannot fail.
       void this.#names.refresh()
     })
   }
@@ -128,7 +129,7 @@ export class DnsService {
       this.#resolver = await this.#answerAt(address)
     } catch (error) {
       const { clock, log } = this.#components
-      log.warn({ address, error: errorText(error) }, 'resolver cannot listen, trying again')
+      log.warn({ address, error: errorText(error) }, 'resolver cannot listen; will retry')
       this.#retry = clock.after(LISTEN_RETRY_MS, () => void this.listen(address))
     }
   }
@@ -143,7 +144,7 @@ export class DnsService {
 
   async #answerAt(address: string): Promise<Resolver> {
     const { clock, random, log, ipv6Of, keeper } = this.#components
-    // Before the first question: the names of containers that ran on are not known yet.
+    // Load the names before the first query, since containers may have outlived the last daemon.
     await this.#names.refresh()
     const sockets = await this.#borrow(address)
     const parts = { clock, random, log, upstream: this.#upstream, ipv6Of }
@@ -158,7 +159,7 @@ export class DnsService {
     return resolver
   }
 
-  /** The keeper's sockets. Undefined where it cannot open them: nor can we then, or it is gone. */
+  /** Returns the keeper's sockets. Undefined if it is gone or cannot bind (nor could we, then). */
   async #borrow(address: string): Promise<ResolverSockets | undefined> {
     const { keeper, log } = this.#components
     if (keeper === undefined) return undefined
@@ -182,7 +183,7 @@ export class DnsService {
     return [`udp ${address} ${port}`, `tcp ${address} ${port}`]
   }
 
-  /** The names of this moment. */
+  /** Returns the names, brought up to date. */
   async currentNames(): Promise<Names> {
     await this.#names.refresh()
     return this.#names

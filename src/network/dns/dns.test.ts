@@ -1,4 +1,6 @@
-/** The resolver on real sockets: tasks are addresses of loopback, upstream is a server of its own. */
+/**
+ * Tests the resolver on real sockets, with loopback addresses as tasks and a fake upstream server.
+ */
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { connect } from 'node:net'
@@ -41,8 +43,8 @@ interface Fixture {
   readonly store: Store
   readonly port: number
   readonly servers: string[]
-  /** Lets answers grow old. */
-  readonly pass: (durationMs: number) => void
+  /** Advances the clock so that cached responses age. */
+  readonly advance: (durationMs: number) => void
 }
 
 async function start(t: ExecutionContext, options: { virtual?: boolean } = {}): Promise<Fixture> {
@@ -58,8 +60,8 @@ async function start(t: ExecutionContext, options: { virtual?: boolean } = {}): 
     log: silentLogger,
     names: async () => {
       const sources = { store, slices: new TimeSlices(systemClock) }
-      const place = { nodeId: 'here', hasVirtualAddresses: virtual, routed: true }
-      const names = new Names(sources, place)
+      const namesOptions = { nodeId: 'here', hasVirtualAddresses: virtual, routed: true }
+      const names = new Names(sources, namesOptions)
       await names.refresh()
       return names
     },
@@ -68,11 +70,11 @@ async function start(t: ExecutionContext, options: { virtual?: boolean } = {}): 
   }
   const resolver = await listen(components)
   t.teardown(() => resolver.close())
-  const pass = (durationMs: number): void => void (nowMs += durationMs)
-  return { store, port: resolver.port, servers, pass }
+  const advance = (durationMs: number): void => void (nowMs += durationMs)
+  return { store, port: resolver.port, servers, advance }
 }
 
-/** The kernel gives a port that is free for datagrams; connections of others may have it. */
+/** Retries because the kernel picks a free UDP port, whose TCP counterpart may be in use. */
 async function listen(components: ResolverComponents): Promise<Resolver> {
   for (let attempt = 1; ; attempt += 1) {
     try {
@@ -83,7 +85,7 @@ async function listen(components: ResolverComponents): Promise<Resolver> {
   }
 }
 
-test('a container learns the names of its networks and of no others', async (t) => {
+test('a container resolves only the names on its own networks', async (t) => {
   const fixture = await start(t)
   const addresses = async (from: string, name: string): Promise<unknown[]> =>
     data(await ask(fixture, from, { name }))
@@ -107,7 +109,7 @@ test('a container learns the names of its networks and of no others', async (t) 
   t.is(rcode(await ask(fixture, '127.0.0.99', { name: 'web' })), 'REFUSED')
 })
 
-test('a name that is known has addresses only, and addresses have names', async (t) => {
+test('a known name has only address records, and addresses resolve back to names', async (t) => {
   const fixture = await start(t)
   const text = await ask(fixture, FRONT, { name: 'web', type: 'TXT' })
   t.is(rcode(text), 'NOERROR')
@@ -116,20 +118,20 @@ test('a name that is known has addresses only, and addresses have names', async 
   const inBack = await ask(fixture, BACK, { name: 'store', type: 'AAAA' })
   t.deepEqual([rcode(inBack), data(inBack)], ['NOERROR', []], 'a network without IPv6')
   const digits = Buffer.from(addressBytes('fd00::a60:3')).toString('hex').split('')
-  const six = `${digits.toReversed().join('.')}.ip6.arpa`
-  t.deepEqual(data(await ask(fixture, FRONT, { name: six, type: 'PTR' })), ['web.front'])
+  const ipv6Name = `${digits.toReversed().join('.')}.ip6.arpa`
+  t.deepEqual(data(await ask(fixture, FRONT, { name: ipv6Name, type: 'PTR' })), ['web.front'])
   const reverse = (address: string): string =>
     `${address.split('.').toReversed().join('.')}.in-addr.arpa`
   const pointer = await ask(fixture, FRONT, { name: reverse(FRONT), type: 'PTR' })
   t.deepEqual(data(pointer), ['web.1.web-task-0001.front'])
 })
 
-test('where the node has no virtual addresses, services mean their tasks', async (t) => {
+test('without virtual addresses, a service name resolves to its tasks', async (t) => {
   const fixture = await start(t, { virtual: false })
   t.deepEqual(data(await ask(fixture, FRONT, { name: 'web' })), [FRONT])
 })
 
-test('a task that stops is found no more, from the next question on', async (t) => {
+test('a stopping task disappears from the very next response', async (t) => {
   const fixture = await start(t)
   const { store } = fixture
   t.deepEqual(data(await ask(fixture, FRONT, { name: 'tasks.web' })), [FRONT])
@@ -139,7 +141,7 @@ test('a task that stops is found no more, from the next question on', async (t) 
   t.deepEqual(data(await ask(fixture, FRONT, { name: 'web' })), ['10.96.0.3'], 'the service stays')
 })
 
-test('a task that turns unhealthy is found no more', async (t) => {
+test('an unhealthy task is no longer returned', async (t) => {
   const fixture = await start(t)
   const { store } = fixture
   const task = store.get('tasks', 'web-task-0001')
@@ -150,22 +152,30 @@ test('a task that turns unhealthy is found no more', async (t) => {
   t.deepEqual(data(await ask(fixture, FRONT, { name: 'tasks.web' })), [])
 })
 
-test('other names come from outside, are remembered, and last when outside is gone', async (t) => {
+test('external names are forwarded, cached, and served stale when upstream is down', async (t) => {
   const fixture = await start(t)
   const server = await outside(t, (name) => [{ type: 'A', name, ttl: 1, data: '192.0.2.1' }])
   fixture.servers.push(server.address)
   const name = 'example.org'
   t.deepEqual(data(await ask(fixture, FRONT, { name })), ['192.0.2.1'])
   t.deepEqual(data(await ask(fixture, ALONE, { name })), ['192.0.2.1'])
-  t.is(server.asked, 1, 'the second time it was remembered')
-  t.is(rcode(await ask(fixture, BACK, { name })), 'NXDOMAIN', 'on an internal network alone')
-  fixture.pass(1_100)
+  t.is(server.asked, 1, 'the second query is answered from the cache')
+  t.is(
+    rcode(await ask(fixture, BACK, { name })),
+    'NXDOMAIN',
+    'internal networks cannot resolve external names',
+  )
+  fixture.advance(1_100)
   server.close()
-  t.deepEqual(data(await ask(fixture, FRONT, { name })), ['192.0.2.1'], 'out of date, but known')
+  t.deepEqual(
+    data(await ask(fixture, FRONT, { name })),
+    ['192.0.2.1'],
+    'the stale response is served',
+  )
   t.is(rcode(await ask(fixture, FRONT, { name: 'other.org' })), 'SERVFAIL')
 })
 
-test("a task's own servers are asked in place of the node's, and answer it alone", async (t) => {
+test("a task's own name servers replace the node's, and their answers are not shared", async (t) => {
   const fixture = await start(t)
   const answering = (address: string): ReturnType<typeof outside> =>
     outside(t, (name) => [{ type: 'A', name, ttl: 60, data: address }])
@@ -181,7 +191,7 @@ test("a task's own servers are asked in place of the node's, and answer it alone
   t.deepEqual([host.asked, own.asked], [1, 1])
 })
 
-test('on an internal network a task asks the servers that are on it, and no others', async (t) => {
+test('a task on an internal network uses only the name servers on that network', async (t) => {
   const store = scene()
   const ContainerSpec = {
     Image: 'web:1',
@@ -202,16 +212,16 @@ test('on an internal network a task asks the servers that are on it, and no othe
   t.like(names.callerAt(BACK), { outside: false })
 })
 
-test('a long answer is cut for datagrams and whole over a stream', async (t) => {
+test('a long response is truncated over UDP and complete over TCP', async (t) => {
   const fixture = await start(t)
   const many = Array.from({ length: 200 }, (_, i) => `192.0.2.${i}`)
   const server = await outside(t, (name) =>
     many.map((address) => ({ type: 'A', name, ttl: 60, data: address })),
   )
   fixture.servers.push(server.address)
-  const cut = await ask(fixture, FRONT, { name: 'many.org' })
-  t.true(cut.flag_tc)
-  t.true(data(cut).length < 30)
+  const truncated = await ask(fixture, FRONT, { name: 'many.org' })
+  t.true(truncated.flag_tc)
+  t.true(data(truncated).length < 30)
   const socket = connect({ port: fixture.port, host: '127.0.0.1', localAddress: FRONT })
   const answers: DecodedPacket[] = []
   socket.on(
@@ -225,7 +235,7 @@ test('a long answer is cut for datagrams and whole over a stream', async (t) => 
   t.deepEqual(answers.flatMap(data), many)
 })
 
-test('a server that is silent or lies is passed over', async (t) => {
+test('a server that gives no valid response is skipped', async (t) => {
   const fixture = await start(t)
   const liar = createSocket('udp4')
   liar.bind({ address: '127.0.0.1', port: 0 })
@@ -241,7 +251,7 @@ test('a server that is silent or lies is passed over', async (t) => {
   t.deepEqual(data(await ask(fixture, FRONT, { name: 'example.org' })), ['192.0.2.7'])
 })
 
-test('of several servers one that knows is asked, and old answers are better than failures', async (t) => {
+test('failing servers are skipped, and a stale response is preferred to a failure', async (t) => {
   const fixture = await start(t)
   const failing = await outside(t, () => [], { rcode: 2 })
   const closed = await outside(t, () => [], { rcode: 5 })
@@ -251,14 +261,14 @@ test('of several servers one that knows is asked, and old answers are better tha
   fixture.servers.push(failing.address, closed.address, old.address)
   const name = 'example.org'
   t.deepEqual(data(await ask(fixture, FRONT, { name })), ['192.0.2.8'])
-  t.is(old.asked, 2, 'with EDNS, which it does not know, and without')
+  t.is(old.asked, 2, 'the query is retried without EDNS')
   fixture.servers.pop()
   t.deepEqual(data(await ask(fixture, FRONT, { name })), ['192.0.2.8'])
   t.is(rcode(await ask(fixture, FRONT, { name: 'other.org' })), 'SERVFAIL')
-  t.is(failing.asked, 3, 'once a question')
+  t.is(failing.asked, 3, 'once per query')
 })
 
-test('a name that ends in the name of a network is asked outside when no service has it', async (t) => {
+test('a name ending in a network name is forwarded if no service matches', async (t) => {
   const fixture = await start(t)
   const server = await outside(t, (name) => [{ type: 'A', name, ttl: 9, data: '192.0.2.5' }])
   fixture.servers.push(server.address)
@@ -266,7 +276,7 @@ test('a name that ends in the name of a network is asked outside when no service
   t.deepEqual(data(await ask(fixture, FRONT, { name: 'web.front' })), ['10.96.0.3'])
 })
 
-test('what a client says of DNSSEC reaches the server, and its answer the client', async (t) => {
+test('DNSSEC flags are passed to the upstream server and back to the client', async (t) => {
   const fixture = await start(t)
   const server = await outside(t, (name) => [{ type: 'A', name, ttl: 9, data: '192.0.2.5' }], {
     flags: FLAGS.authentic,
@@ -283,7 +293,7 @@ test('what a client says of DNSSEC reaches the server, and its answer the client
   const plain = await ask(fixture, FRONT, { name: 'example.org' })
   t.false(plain.flag_ad || plain.flag_cd)
   t.deepEqual(plain.additionals, [])
-  t.is(server.asked, 2, 'other flags, another answer')
+  t.is(server.asked, 2, 'different flags are cached separately')
 })
 
 test('the addresses of 30 tasks fit in the smallest datagram', (t) => {
@@ -300,7 +310,7 @@ test('the addresses of 30 tasks fit in the smallest datagram', (t) => {
   t.true(compressed(encode({ ...packet, answers: answers.slice(0, 30) })).length <= 512)
 })
 
-test('whatever arrives, the resolver goes on', async (t) => {
+test('the resolver survives arbitrary input', async (t) => {
   const fixture = await start(t)
   const socket = createSocket('udp4')
   socket.bind({ address: FRONT })
@@ -317,13 +327,13 @@ test('whatever arrives, the resolver goes on', async (t) => {
   )
   for (const [i, bytes] of fc.sample(junk, { numRuns: 500, seed: 11 }).entries()) {
     socket.send(bytes, fixture.port)
-    // Not more than the socket's buffer holds.
+    // Pace the sends so that the socket's buffer does not overflow.
     if (i % 20 === 0) await ask(fixture, FRONT, { name: 'web' })
   }
   t.deepEqual(data(await ask(fixture, FRONT, { name: 'web' })), ['10.96.0.3'])
 })
 
-test('the service answers where it is told to, and tries again where it cannot', async (t) => {
+test('the service retries until it can listen, and then answers queries', async (t) => {
   const store = scene()
   const blocker = createSocket('udp4')
   blocker.bind({ address: '127.0.0.1', port: 0 })
@@ -345,7 +355,7 @@ test('the service answers where it is told to, and tries again where it cannot',
     { store, ownTasks, clock, random, log: silentLogger },
     { nodeId: 'here', hasVirtualAddresses: true, routed: true, port },
   )
-  t.teardown(() => service.close({ forGood: true }))
+  t.teardown(() => service.close({ permanently: true }))
   await service.listen('127.0.0.1')
   t.is(service.address, undefined)
   blocker.close()
@@ -359,7 +369,7 @@ test('the service answers where it is told to, and tries again where it cannot',
   t.is(rcode(await ask({ port }, FRONT, { name: 'web' })), 'NXDOMAIN')
 })
 
-test('the host names its servers, those on loopback too', (t) => {
+test('resolv.conf parsing includes name servers on loopback', (t) => {
   const text = 'search a.b\nnameserver 127.0.0.53\n nameserver  ::1\n#nameserver 1.1.1.1\n'
   t.deepEqual(parseServers(text), ['127.0.0.53', '::1'])
 })

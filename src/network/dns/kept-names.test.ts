@@ -1,4 +1,4 @@
-/** Stored values cannot add lines or fields to what the keeper is sent. */
+/** Tests that stored values cannot inject lines or fields into the keeper's protocol. */
 import test from 'ava'
 import { KeptNames } from './kept-names.ts'
 import type { NameKeeper } from './kept-names.ts'

@@ -1,6 +1,6 @@
 /**
- * Tells the keeper (`native/keeper/names.c`) the names that it answers while no daemon does. It is
- * told what changes, so its table costs no more than the change did.
+ * Sends the keeper (`native/keeper/names.c`) the names to serve while the daemon is down. Only
+ * changes are sent, so the cost of an update is proportional to the change.
  */
 import type { Network } from '../../store/tables/networks.ts'
 import { isIpv6Network } from '../../store/ipv6.ts'
@@ -8,19 +8,19 @@ import type { Caller, NamesListener } from './names.ts'
 import { ttlOf } from './responder.ts'
 import type { NameEntry } from './service-names.ts'
 
-/** Holds sockets, and answers on those of the resolver, when this process is gone. */
+/** Holds sockets open and answers DNS queries while the daemon is down. */
 export interface NameKeeper {
-  /** Its socket for `udp 10.0.0.1 53`, say, which this process may read too. @throws */
-  listen(what: string): Promise<number>
-  /** Closes that socket. */
-  drop(what: string): void
-  /** What is set from now on replaces all that it knows when `ready` is called. */
+  /** Returns a shared socket descriptor for a spec such as `udp 10.0.0.1 53`. @throws on failure */
+  listen(spec: string): Promise<number>
+  /** Closes the socket with this spec. */
+  drop(spec: string): void
+  /** Starts a new table, which replaces the current one when `ready` is called. */
   renew(): void
-  /** A line of its table; undefined removes it. */
+  /** Sets an entry in the table, or removes it if `value` is undefined. */
   set(key: string, value: string | undefined): void
   /** See `renew`. */
   ready(): void
-  /** Who answers from now on. */
+  /** Selects which process answers queries. */
   giveNames(to: 'daemon' | 'keeper'): void
 }
 
@@ -30,15 +30,15 @@ export interface NameKeeper {
  */
 const WORD = /^[^\s\p{Cc}]{1,512}$/u
 
-/** The keeper asks only this many of a caller's DNS servers (`native/keeper/forward.c`). */
+/** The keeper queries only this many of a caller's DNS servers (`native/keeper/forward.c`). */
 const SERVERS_MAX = 3
 
-/** Keeps the keeper's table equal to the names. */
+/** Keeps the keeper's table in sync with the names. */
 export class KeptNames implements NamesListener {
   readonly #keeper: NameKeeper
   readonly #ipv6Of: ((address: string) => string | undefined) | undefined
-  /** Keys of networks and callers, with their values: these come as a whole. */
-  #whole = { w: new Map<string, string>(), c: new Map<string, string>() }
+  /** The last entries sent for networks (`w`) and callers (`c`), which arrive as full sets. */
+  #sent = { w: new Map<string, string>(), c: new Map<string, string>() }
 
   constructor(keeper: NameKeeper, ipv6Of?: (address: string) => string | undefined) {
     this.#keeper = keeper
@@ -55,22 +55,25 @@ export class KeptNames implements NamesListener {
   }
 
   onNetworks(networks: ReadonlyMap<string, Network>): void {
-    this.#replace('w', new Map([...networks].map(([id, one]) => [id, networkLine(one)])))
+    this.#replace('w', new Map([...networks].map(([id, value]) => [id, networkLine(value)])))
   }
 
   onCallers(callers: ReadonlyMap<string, Caller>): void {
-    this.#replace('c', new Map([...callers].map(([address, one]) => [address, callerLine(one)])))
-    // Known when there are tasks, not always when this daemon starts.
+    this.#replace(
+      'c',
+      new Map([...callers].map(([address, value]) => [address, callerLine(value)])),
+    )
+    // The IPv6 prefix is known once there are tasks, but not always at daemon start-up.
     this.#set('6', this.#ipv6Of?.('0.0.0.0'))
   }
 
   #replace(kind: 'w' | 'c', lines: Map<string, string>): void {
-    const before = this.#whole[kind]
+    const before = this.#sent[kind]
     for (const key of before.keys()) if (!lines.has(key)) this.#set(`${kind}${key}`, undefined)
     for (const [key, line] of lines) {
       if (before.get(key) !== line) this.#set(`${kind}${key}`, line)
     }
-    this.#whole = { ...this.#whole, [kind]: lines }
+    this.#sent = { ...this.#sent, [kind]: lines }
   }
 
   #set(key: string, value: string | undefined): void {

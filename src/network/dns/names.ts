@@ -1,14 +1,13 @@
 /**
- * What names mean, read from the local replica: the names that a container may ask, and the
- * addresses behind them. Derived again only where something changed, service by service
- * (`service-names.ts`), at the first question after it.
+ * Derives DNS names and their addresses from the local store replica. Only the services that
+ * changed are derived again (`service-names.ts`), at the first query after the change.
  *
- * Each name is known also with `.<network>` behind it. A container is told only the names of
- * networks that it is on, so one name may mean different things to two callers. Since the replica
- * answers, names are right while the node is cut off from all others.
+ * Every name also resolves with the suffix `.<network>`. A container sees only the names on its own
+ * networks, so a name may resolve differently for two callers. Because the data comes from the
+ * local replica, names keep working while the node is partitioned from the others.
  *
- * Invariant: after `refresh`, but for what was noted since, names are what the store and the own
- * tasks say. A long refresh pauses between services; a query meanwhile waits for its end.
+ * Invariant: after `refresh`, the names match the store and this node's tasks, apart from changes
+ * noted since. A long refresh yields between services, and queries wait for it to finish.
  */
 import { ipv4Range, isInRange, parseIpv4 } from '../../base/ipv4.ts'
 import type { Network } from '../../store/tables/networks.ts'
@@ -22,46 +21,46 @@ import { annexOf, containerNames, withAnnexes } from './container-names.ts'
 import { joined, keyOf, namesOf } from './service-names.ts'
 import type { NameEntry, ServiceNames, ServiceScene } from './service-names.ts'
 
-/** Where names come from. */
+/** The inputs that names are derived from. */
 export interface NamesSources {
   readonly store: StoreView
   readonly slices: Pick<TimeSlices, 'maybeYield'>
-  /** This node's tasks as it knows them itself; absent: as the store says. */
+  /** This node's local view of its tasks. If omitted, they are read from the store. */
   readonly ownTasks?: () => readonly Task[]
 }
 
-/** Whose names, and what the node can do with them. */
+/** Identifies the node and its networking capabilities. */
 type NamesOptions = Pick<ServiceScene, 'nodeId' | 'hasVirtualAddresses' | 'routed'>
 
-/** Addresses behind a name. */
+/** The addresses that a name resolves to. */
 export interface NamedAddresses extends NameEntry {
-  /** Whether each has its IPv6 address, too: on a network with IPv6. */
+  /** Whether the network has IPv6, in which case each address has an IPv6 counterpart. */
   readonly hasIpv6: boolean
 }
 
-/** The task that asks. */
+/** The task that sent a query. */
 export interface Caller {
   readonly taskId: string
   /** Networks in the order of the service's spec, then their annexes (`container-names.ts`). */
   readonly networkIds: readonly string[]
-  /** Whether others than this resolver may be asked for it. */
+  /** Whether the caller's queries may be forwarded to upstream servers. */
   readonly outside: boolean
-  /** Servers that know them, in place of the node's. */
+  /** Upstream servers to use instead of the node's. */
   readonly servers?: readonly string[]
 }
 
-/** Told what changes while names are derived. */
+/** Receives the changes as names are derived. */
 export interface NamesListener {
-  /** What a key of `service-names.ts` means from now on; undefined: nothing. */
+  /** Called with the new entry for a `service-names.ts` key, or undefined if it was removed. */
   onName(key: string, entry: NameEntry | undefined): void
   onReverse(key: string, name: string | undefined): void
-  /** All of them. */
+  /** Called with the full set of networks. */
   onNetworks(networks: ReadonlyMap<string, Network>): void
-  /** All of them, by address. */
+  /** Called with the full set of callers, by address. */
   onCallers(callers: ReadonlyMap<string, Caller>): void
 }
 
-/** The names of this moment. */
+/** The swarm's current DNS names. */
 export class Names {
   readonly #sources: NamesSources
   readonly #options: NamesOptions
@@ -73,12 +72,14 @@ export class Names {
     this.#listener?.onReverse(key, this.#reverse.of(key)[0])
   })
   #networks: ReadonlyMap<string, Network> = new Map()
-  /** Address of a task of this node → who it is. */
+  /** This node's tasks, by address. */
   #callers: ReadonlyMap<string, Caller> = new Map()
   readonly #own: SeenTasks
-  /** Services and attachments to derive again; nobody may ask for long, so none that is gone. */
-  readonly #due = new Set<string>()
-  #isAllDue = true
+  /**
+   * Services and attachments to derive again. Removed ones are excluded, as queries may be rare.
+   */
+  readonly #stale = new Set<string>()
+  #isAllStale = true
   #running: Promise<void> | undefined
 
   constructor(sources: NamesSources, options: NamesOptions, listener?: NamesListener) {
@@ -89,15 +90,15 @@ export class Names {
     this.#own = new SeenTasks(ownTasks ?? (() => store.find('tasks', 'nodeId', options.nodeId)))
   }
 
-  /** How many entries are kept in all: for what is gone there are none. */
+  /** Total number of entries retained. Removed objects leave none behind. */
   get size(): number {
-    return this.#named.size + this.#reverse.size + this.#due.size
+    return this.#named.size + this.#reverse.size + this.#stale.size
   }
 
   noteCommit(commit: Commit): void {
     if (commit.type === 'restored') {
-      this.#isAllDue = true
-      this.#due.clear()
+      this.#isAllStale = true
+      this.#stale.clear()
     } else for (const change of commit.changes) this.#noteChange(change)
   }
 
@@ -105,30 +106,35 @@ export class Names {
     this.#own.note()
   }
 
-  /** Derives what is due. At once when nothing is. */
+  /** Derives any stale names. Returns immediately if there are none. */
   async refresh(): Promise<void> {
-    while (this.#isAllDue || this.#own.isDue || this.#due.size > 0 || this.#running !== undefined) {
+    while (
+      this.#isAllStale ||
+      this.#own.isDue ||
+      this.#stale.size > 0 ||
+      this.#running !== undefined
+    ) {
       const running = (this.#running ??= this.#refresh())
       await running
       if (this.#running === running) this.#running = undefined
     }
   }
 
-  /** The task of this node that has the address. */
+  /** Returns the local task that has this address. */
   callerAt(address: string): Caller | undefined {
     return this.#callers.get(address)
   }
 
-  /** What `name` means to the caller; undefined: nothing that the swarm knows. */
+  /** Resolves `name` for the caller. Returns undefined if the swarm does not know the name. */
   lookup(caller: Caller, name: string): NamedAddresses | undefined {
     for (const id of caller.networkIds) {
-      const found = this.#on(id, name)
+      const found = this.#lookupOn(id, name)
       if (found !== undefined) return found
     }
     return this.#qualified(caller, name.toLowerCase())
   }
 
-  /** The name behind an address that the caller may know. */
+  /** Returns the name of an address, if it is on one of the caller's networks. */
   reverse(caller: Caller, address: string): string | undefined {
     for (const id of caller.networkIds) {
       const [name] = this.#reverse.of(keyOf(id, address))
@@ -137,18 +143,18 @@ export class Names {
     return undefined
   }
 
-  #on(networkId: string, name: string): NamedAddresses | undefined {
+  #lookupOn(networkId: string, name: string): NamedAddresses | undefined {
     const found = joined(this.#named.of(keyOf(networkId, name)))
     if (found === undefined) return undefined
     return { ...found, hasIpv6: isIpv6Network(this.#networks.get(networkId)) }
   }
 
-  /** `web.front` on the network `front`. */
+  /** Resolves a qualified name such as `web.front` on the network `front`. */
   #qualified(caller: Caller, name: string): NamedAddresses | undefined {
     for (const id of caller.networkIds) {
       const suffix = `.${this.#networks.get(id)?.spec.Name.toLowerCase() ?? ''}`
       if (suffix === '.' || !name.endsWith(suffix)) continue
-      const found = this.#on(id, name.slice(0, -suffix.length))
+      const found = this.#lookupOn(id, name.slice(0, -suffix.length))
       if (found !== undefined) return found
     }
     return undefined
@@ -175,48 +181,48 @@ export class Names {
         if (change.before?.status.state !== change.after?.status.state) this.#noteTasksOn(change.id)
         return
       case 'networks':
-        // They come and go rarely, and what is fixed of them decides much.
-        this.#isAllDue = true
+        // Networks rarely change, and their settings affect many names.
+        this.#isAllStale = true
         return
       default:
-      // No other table names anything.
+      // No other table affects names.
     }
   }
 
   #noteTasksOn(nodeId: string): void {
     for (const { id } of this.#sources.store.find('attachments', 'nodeId', nodeId))
-      this.#due.add(id)
+      this.#stale.add(id)
     for (const task of this.#sources.store.find('tasks', 'nodeId', nodeId)) {
       this.#noteOwner(task.serviceId)
     }
   }
 
-  /** Of a service or an attachment that is gone the names go at once. */
+  /** Marks a service or attachment as stale, or drops its names immediately if it was removed. */
   #noteOwner(id: string): void {
     const { store } = this.#sources
     if ((store.get('services', id) ?? store.get('attachments', id)) !== undefined) {
-      this.#due.add(id)
+      this.#stale.add(id)
       return
     }
-    this.#due.delete(id)
+    this.#stale.delete(id)
     this.#derive(id)
   }
 
   async #refresh(): Promise<void> {
     const { store, slices } = this.#sources
-    if (this.#isAllDue) {
-      this.#isAllDue = false
+    if (this.#isAllStale) {
+      this.#isAllStale = false
       this.#own.note()
       this.#networks = withAnnexes(store.list('networks'))
       this.#listener?.onNetworks(this.#networks)
-      for (const { id } of store.list('services')) this.#due.add(id)
-      for (const { id } of store.list('attachments')) this.#due.add(id)
-      for (const owner of this.#named.owners()) this.#due.add(owner)
+      for (const { id } of store.list('services')) this.#stale.add(id)
+      for (const { id } of store.list('attachments')) this.#stale.add(id)
+      for (const owner of this.#named.owners()) this.#stale.add(owner)
     }
     this.#refreshOwn()
-    // What is noted during a pause is taken along.
-    for (const id of this.#due) {
-      this.#due.delete(id)
+    // The loop also picks up IDs that are added while it yields.
+    for (const id of this.#stale) {
+      this.#stale.delete(id)
       this.#derive(id)
       await slices.maybeYield()
     }
@@ -225,27 +231,33 @@ export class Names {
   #refreshOwn(): void {
     const changed = this.#own.refresh()
     if (changed === undefined) return
-    for (const { serviceId } of changed) this.#due.add(serviceId)
+    for (const { serviceId } of changed) this.#stale.add(serviceId)
     const callers = new Map<string, Caller>()
-    for (const task of this.#own.all.filter(mayAsk)) {
+    for (const task of this.#own.all.filter(canQuery)) {
       const { Nameservers: servers = [] } = task.spec.ContainerSpec.DNSConfig ?? {}
-      if (task.address !== undefined) callers.set(task.address, this.#callerOf(task, servers))
+      if (task.address !== undefined) callers.set(task.address, this.#buildCaller(task, servers))
     }
-    for (const one of this.#sources.store.find('attachments', 'nodeId', this.#options.nodeId)) {
-      callers.set(one.address, this.#callerOf(one, one.nameservers))
+    for (const attachment of this.#sources.store.find(
+      'attachments',
+      'nodeId',
+      this.#options.nodeId,
+    )) {
+      callers.set(attachment.address, this.#buildCaller(attachment, attachment.nameservers))
     }
     this.#callers = callers
     this.#listener?.onCallers(this.#callers)
   }
 
-  /** On internal networks alone it asks only servers that are on them. */
-  #callerOf(task: Pick<Task, 'id' | 'networks'>, asked: readonly string[]): Caller {
-    const networkIds = (task.networks ?? []).map((one) => one.networkId)
+  /** A caller that is only on internal networks may use only the name servers on those networks. */
+  #buildCaller(task: Pick<Task, 'id' | 'networks'>, configured: readonly string[]): Caller {
+    const networkIds = (task.networks ?? []).map((attachment) => attachment.networkId)
     const networks = networkIds.flatMap((id) => this.#networks.get(id) ?? [])
-    const isFree = networks.length < networkIds.length || networks.length === 0
-    const isOut = isFree || networks.some(({ spec }) => spec.Internal !== true)
-    const servers = isOut ? asked : asked.filter((address) => isOnAny(networks, address))
-    const outside = isOut || servers.length > 0
+    const isUnrestricted = networks.length < networkIds.length || networks.length === 0
+    const canReachOutside = isUnrestricted || networks.some(({ spec }) => spec.Internal !== true)
+    const servers = canReachOutside
+      ? configured
+      : configured.filter((address) => isOnAny(networks, address))
+    const outside = canReachOutside || servers.length > 0
     const annexes = networkIds.map(annexOf).filter((id) => this.#networks.has(id))
     return {
       taskId: task.id,
@@ -256,19 +268,19 @@ export class Names {
   }
 
   #derive(id: string): void {
-    const names = this.#ofService(id) ?? this.#ofContainer(id)
+    const names = this.#serviceNames(id) ?? this.#containerNames(id)
     this.#named.replace(id, names?.named ?? new Map())
     this.#reverse.replace(id, names?.reverse ?? new Map())
   }
 
-  #ofService(id: string): ServiceNames | undefined {
+  #serviceNames(id: string): ServiceNames | undefined {
     const { store, ownTasks } = this.#sources
     const service = store.get('services', id)
     const own = ownTasks && this.#own.ofService(id)
     return service && namesOf({ ...this.#options, store, own }, service)
   }
 
-  #ofContainer(id: string): ServiceNames | undefined {
+  #containerNames(id: string): ServiceNames | undefined {
     const { store } = this.#sources
     const found = store.get('attachments', id)
     if (found === undefined) return undefined
@@ -283,7 +295,7 @@ function isOnAny(networks: readonly Network[], address: string): boolean {
   return networks.some(({ subnet }) => subnet !== undefined && isInRange(number, ipv4Range(subnet)))
 }
 
-/** Tasks that hold an address may ask from the moment they start. */
-function mayAsk({ status }: Task): boolean {
+/** A task with an address may send queries from the moment it starts. */
+function canQuery({ status }: Task): boolean {
   return status.state === 'starting' || status.state === 'running'
 }

@@ -1,35 +1,36 @@
 /**
- * The host's resolver configuration: which servers know the rest of the world. Read again when it
- * changed, since DHCP rewrites it. Servers on loopback count: the resolver asks from the host's own
- * namespace. Source: resolv.conf(5).
+ * Reads the host's upstream name servers from its resolver configuration. The file is reloaded when
+ * it changes, since DHCP rewrites it. Servers on loopback are usable, because the resolver queries
+ * them from the host's namespace. Source: resolv.conf(5).
  */
 import { readFile, stat } from 'node:fs/promises'
 import type { Clock } from '../../base/clock.ts'
 
-/** Most servers that are asked (`MAXNS`). */
+/** Maximum number of servers to use (`MAXNS`). */
 const SERVERS_MAX = 3
 
-/** How often the file is looked at, milliseconds. */
-const LOOK_EVERY_MS = 5_000
+/** Minimum interval between checks of the file. */
+const CHECK_INTERVAL_MS = 5_000
 
-/** Servers named by a file. */
+/** The name servers listed in a resolv.conf file. */
 export class ResolvConf {
   readonly #clock: Clock
   readonly #path: string
   #servers: readonly string[] = []
   #changedMs: number | undefined
-  #lookedMs: number | undefined
+  #checkedMs: number | undefined
 
   constructor(clock: Clock, path = '/etc/resolv.conf') {
     this.#clock = clock
     this.#path = path
   }
 
-  /** Addresses, best first; none when the file is missing. */
+  /** Returns the addresses in order of preference, or none if the file is missing. */
   async servers(): Promise<readonly string[]> {
     const nowMs = this.#clock.monotonicMs()
-    if (this.#lookedMs !== undefined && nowMs - this.#lookedMs < LOOK_EVERY_MS) return this.#servers
-    this.#lookedMs = nowMs
+    if (this.#checkedMs !== undefined && nowMs - this.#checkedMs < CHECK_INTERVAL_MS)
+      return this.#servers
+    this.#checkedMs = nowMs
     try {
       const { mtimeMs } = await stat(this.#path)
       if (mtimeMs !== this.#changedMs) {
@@ -45,7 +46,7 @@ export class ResolvConf {
   }
 }
 
-/** The servers in the text of a resolv.conf. */
+/** Parses the name servers from the contents of a resolv.conf file. */
 export function parseServers(text: string): readonly string[] {
   const found = [...text.matchAll(/^\s*nameserver\s+(\S+)/gm)].map((match) => match[1] ?? '')
   return found.slice(0, SERVERS_MAX)

@@ -1,7 +1,7 @@
 /**
- * The node's DNS server for its containers: datagrams and streams on the bridge's address. A
- * container's resolver is told this address and nothing else; the port is the usual one, so no
- * packet is rewritten. Source: RFC 1035, RFC 7766.
+ * The node's DNS server for its containers, listening on UDP and TCP at the bridge's address. This
+ * is the only name server that containers are given. It uses the standard port, so no packets need
+ * rewriting. Source: RFC 1035, RFC 7766.
  */
 import { createSocket } from 'node:dgram'
 import type { RemoteInfo, Socket as DatagramSocket } from 'node:dgram'
@@ -19,27 +19,25 @@ import type { ResponderComponents } from './responder.ts'
 import { frameOf, messagesIn } from './stream-frames.ts'
 import { DATAGRAM_BYTES_MAX, decoded } from './upstream.ts'
 
-/** The usual port. */
 export const DNS_PORT = 53
 
-/** Bytes of an answer by datagram when the client names no size (RFC 1035). */
+/** Maximum UDP response size if the client does not advertise one (RFC 1035). */
 const DATAGRAM_BYTES = 512
 
-/** Most streams at a time, and how long one may be silent, milliseconds. */
+/** Maximum number of concurrent TCP connections, and their idle timeout. */
 const STREAMS_MAX = 256
 const STREAM_IDLE_MS = 10_000
 
-/** Bytes of a message on a stream: its length has 16 bits. */
+/** Maximum message size over TCP, where the length prefix has 16 bits. */
 const STREAM_BYTES_MAX = 65_535
 
 const TRUNCATED = 0x0200
 
-/** What the resolver needs. */
 export interface ResolverComponents extends ResponderComponents {
   readonly log: Logger
 }
 
-/** Descriptors; the resolver closes them. */
+/** Socket file descriptors. The resolver takes ownership and closes them. */
 export interface ResolverSockets {
   readonly datagrams: number
   readonly streams: number
@@ -63,13 +61,13 @@ export class Resolver {
     streams.on('connection', (socket) => this.#onStream(socket))
   }
 
-  /** Listens on an address. @throws UNAVAILABLE when the port cannot be had */
+  /** Starts listening on an address. @throws UNAVAILABLE if the port cannot be bound */
   static async listen(
     components: ResolverComponents,
     options: {
       readonly address: string
       readonly port?: number | undefined
-      /** Descriptors of sockets that are bound there already. */
+      /** Sockets that are already bound to the address. */
       readonly sockets?: ResolverSockets | undefined
     },
   ): Promise<Resolver> {
@@ -92,12 +90,10 @@ export class Resolver {
     return new Resolver(components, datagrams, streams)
   }
 
-  /** Where it listens. */
   get port(): number {
     return (this.#streams.address() as AddressInfo).port
   }
 
-  /** Stops answering. */
   async close(): Promise<void> {
     this.#responder.close()
     for (const socket of this.#open) socket.destroy()
@@ -111,7 +107,8 @@ export class Resolver {
     const message = await this.#answer(bytes, from.address, datagramSize)
     if (message === undefined) return
     sendDatagram(this.#datagrams, message, from, (error) => {
-      if (error !== null) this.#log.debug({ err: error, to: from.address }, 'answer not sent')
+      if (error !== null)
+        this.#log.debug({ err: error, to: from.address }, 'could not send DNS response')
     })
   }
 
@@ -133,7 +130,7 @@ export class Resolver {
     else if (!socket.destroyed) socket.write(frameOf(message))
   }
 
-  /** Never rejects: a question that breaks something is answered with a failure. */
+  /** Never rejects. A query that causes an error is answered with SERVFAIL. */
   async #answer(
     bytes: Buffer,
     from: string,
@@ -143,26 +140,26 @@ export class Resolver {
     if (query === undefined) return undefined
     try {
       const answer = await this.#responder.answer(query, from)
-      return answer === undefined ? undefined : fitted(answer, bytesMax(query))
+      return answer === undefined ? undefined : encodeToFit(answer, bytesMax(query))
     } catch (error) {
-      this.#log.warn({ from, error: errorText(error) }, 'query not answered')
-      // Its question may be what cannot be written.
+      this.#log.warn({ from, error: errorText(error) }, 'could not answer DNS query')
+      // Omit the question, since it may be the part that cannot be encoded.
       return encode({ ...reply(query, 'SERVFAIL'), questions: [] })
     }
   }
 }
 
-/** Bytes that the client takes by datagram (EDNS). */
+/** Returns the maximum UDP response size that the client accepts (EDNS). */
 function datagramSize(query: DecodedPacket): number {
-  for (const one of query.additionals ?? []) {
-    if (one.type !== 'OPT') continue
-    return Math.min(DATAGRAM_BYTES_MAX, Math.max(DATAGRAM_BYTES, one.udpPayloadSize))
+  for (const record of query.additionals ?? []) {
+    if (record.type !== 'OPT') continue
+    return Math.min(DATAGRAM_BYTES_MAX, Math.max(DATAGRAM_BYTES, record.udpPayloadSize))
   }
   return DATAGRAM_BYTES
 }
 
-/** The message, without as many answers as do not fit, and marked so. */
-function fitted(answer: Packet, bytesMax: number): Buffer {
+/** Encodes a response. If it is too large, drops answers until it fits and sets the TC flag. */
+function encodeToFit(answer: Packet, bytesMax: number): Buffer {
   let message = compressed(encode(answer))
   let answers = answer.answers ?? []
   const additionals = answer.additionals?.filter(({ type }) => type === 'OPT') ?? []

@@ -1,11 +1,14 @@
 /**
- * One question, one answer: the swarm's names from the replica, everything else from upstream.
+ * Answers DNS queries. The swarm's names come from the local replica, and all others are forwarded
+ * upstream.
  *
- * Rules: only tasks of this node are answered (by source address, which nothing on the way
- * changes). Names without a dot and `tasks.…` are the swarm's alone: they are never told to servers
- * outside, and asking for one that is not there costs no wait. Others may end in the name of a
- * network by chance, as `metadata.google.internal` does. A name that the swarm knows has no records
- * but addresses.
+ * Rules:
+ * - Only this node's tasks get answers. They are identified by source address, which is never
+ *   rewritten on the way here.
+ * - Names without a dot and `tasks.…` belong to the swarm. They never leak to upstream servers, and
+ *   an unknown one fails without delay.
+ * - Other names may end in a network name by coincidence, as `metadata.google.internal` does.
+ * - A name that the swarm knows has only address records.
  */
 import type { Answer, DecodedPacket, OptAnswer, Packet, Question } from 'dns-packet'
 import type { Clock } from '../../base/clock.ts'
@@ -18,18 +21,18 @@ import type { Caller, NamedAddresses, Names } from './names.ts'
 import { FLAGS, edns, isFailure } from './upstream.ts'
 import type { Upstream } from './upstream.ts'
 
-/** Seconds that a service's address may be remembered: it stays while the service lives. */
+/** TTL of a service's address, which is stable for the lifetime of the service. */
 const SERVICE_TTL_S = 10
 
-/** Seconds for addresses of tasks, which come and go. */
+/** TTL of task addresses, which change often. */
 const TASK_TTL_S = 1
 
-/** Seconds that what a name means may be remembered. */
+/** Returns the TTL of a name's records in seconds. */
 export function ttlOf({ kind }: Pick<NamedAddresses, 'kind'>): number {
   return kind === 'service' ? SERVICE_TTL_S : TASK_TTL_S
 }
 
-/** Most questions that wait for upstream servers; more are refused at once. */
+/** Maximum number of pending upstream queries. Further ones fail immediately. */
 const UPSTREAM_PENDING_MAX = 1_000
 
 const RCODES = { NOERROR: 0, FORMERR: 1, SERVFAIL: 2, NXDOMAIN: 3, NOTIMP: 4, REFUSED: 5 } as const
@@ -37,23 +40,21 @@ const IPV4_BYTES = 4
 const RECURSION_AVAILABLE = 0x0080
 const AUTHORITATIVE = 0x0400
 
-/** What answering asks of the names of a moment. */
+/** The name lookups that the responder needs. */
 export type KnownNames = Pick<Names, 'callerAt' | 'lookup' | 'reverse'>
 
-/** What answering needs. */
 export interface ResponderComponents {
   readonly clock: Clock
   readonly random: Random
-  /** The names of this moment. */
+  /** Returns the current names. */
   readonly names: () => Promise<KnownNames>
   readonly upstream: Pick<Upstream, 'ask'>
-  /** The IPv6 address that belongs to an IPv4 one of the swarm; absent: there are none. */
+  /** Maps one of the swarm's IPv4 addresses to its IPv6 counterpart. Omitted without IPv6. */
   readonly ipv6Of?: ((address: string) => string | undefined) | undefined
 }
 
 type Rcode = keyof typeof RCODES
 
-/** Answers questions. */
 export class Responder {
   readonly #components: ResponderComponents
   readonly #cache: AnswerCache
@@ -65,7 +66,7 @@ export class Responder {
     this.#cache = new AnswerCache(components.clock)
   }
 
-  /** The answer to `query` from `address`; undefined: none is due. */
+  /** Returns the response to `query` from `address`, or undefined if it should be ignored. */
   async answer(query: DecodedPacket, address: string): Promise<Packet | undefined> {
     if (query.type !== 'query') return undefined
     const { opcode } = query as { readonly opcode?: string }
@@ -81,7 +82,7 @@ export class Responder {
     return await this.#forward(query, question, caller.servers)
   }
 
-  /** Withdraws what waits for upstream. */
+  /** Aborts the pending upstream queries. */
   close(): void {
     this.#stopping.abort(new Error('resolver: closed'))
   }
@@ -100,11 +101,11 @@ export class Responder {
     }
     const known = names.lookup(caller, name)
     if (known === undefined) return undefined
-    // The types of the library know no `ANY`; clients do.
-    const wanted = (type as string) === 'ANY' ? (['A', 'AAAA'] as const) : ([type] as const)
+    // Clients send `ANY`, although the library's types do not include it.
+    const types = (type as string) === 'ANY' ? (['A', 'AAAA'] as const) : ([type] as const)
     return authoritative(
       query,
-      wanted.flatMap((one) => this.#records(name, one, known)),
+      types.flatMap((entry) => this.#records(name, entry, known)),
     )
   }
 
@@ -114,11 +115,11 @@ export class Responder {
     const addresses = this.#shuffled(known.addresses)
     if (type === 'A') return addresses.map((data) => ({ type: 'A', name, ttl, data }))
     if (type !== 'AAAA' || ipv6Of === undefined || !known.hasIpv6) return []
-    const six = addresses.flatMap((address) => ipv6Of(address) ?? [])
-    return six.map((data) => ({ type: 'AAAA', name, ttl, data }))
+    const ipv6Addresses = addresses.flatMap((address) => ipv6Of(address) ?? [])
+    return ipv6Addresses.map((data) => ({ type: 'AAAA', name, ttl, data }))
   }
 
-  /** The IPv4 address of the swarm behind `….ip6.arpa`. */
+  /** Maps an `….ip6.arpa` name to the corresponding IPv4 address in the swarm. */
   #reverseIpv6(name: string): string | undefined {
     const nibbles = /^((?:[0-9a-f]\.){32})ip6\.arpa$/i.exec(name)?.[1]
     if (nibbles === undefined) return undefined
@@ -128,7 +129,7 @@ export class Responder {
     return isOurs ? ipv4 : undefined
   }
 
-  /** Clients take the first: each call begins elsewhere. */
+  /** Clients use the first address, so shuffle them to spread the load. */
   #shuffled(addresses: readonly string[]): string[] {
     const rest = [...addresses]
     const mixed: string[] = []
@@ -138,7 +139,7 @@ export class Responder {
     return mixed
   }
 
-  /** What one server says is not told to those who ask others. */
+  /** Forwards a query upstream. Callers with different servers do not share cache entries. */
   async #forward(
     query: DecodedPacket,
     question: Question,
@@ -146,8 +147,8 @@ export class Responder {
   ): Promise<Packet> {
     const flags = (query.flags ?? 0) & (FLAGS.authentic | FLAGS.checkingDisabled)
     const options = { servers, flags, isDnssecOk: isDnssecOk(query) }
-    const what = [question.type, question.class ?? 'IN', question.name.toLowerCase()]
-    const key = [...what, flags, options.isDnssecOk, ...(servers ?? [])].join(' ')
+    const keyParts = [question.type, question.class ?? 'IN', question.name.toLowerCase()]
+    const key = [...keyParts, flags, options.isDnssecOk, ...(servers ?? [])].join(' ')
     const kept = this.#cache.get(key, { stale: false })
     if (kept !== undefined) return relayed(query, kept)
     if (this.#pending >= UPSTREAM_PENDING_MAX) return reply(query, 'SERVFAIL')
@@ -167,7 +168,7 @@ export class Responder {
   }
 }
 
-/** Whether servers outside cannot know the name. */
+/** Whether the name belongs to the swarm and must not be forwarded. */
 function isSwarmName(name: string): boolean {
   return !name.includes('.') || name.toLowerCase().startsWith('tasks.')
 }
@@ -178,7 +179,7 @@ function reverseAddress(name: string): string | undefined {
   return match === null ? undefined : match.slice(1, 5).toReversed().join('.')
 }
 
-/** An answer without records. */
+/** Builds a response without records. */
 export function reply(query: DecodedPacket, rcode: Rcode): Packet {
   return response(query, RCODES[rcode], {})
 }
@@ -187,16 +188,16 @@ function authoritative(query: DecodedPacket, answers: Answer[]): Packet {
   return response(query, AUTHORITATIVE, { answers })
 }
 
-/** What upstream said, under the identifier and the spelling of the one who asked. */
+/** Rewrites an upstream response with the client's query ID and question spelling. */
 function relayed(query: DecodedPacket, answer: Packet): Packet {
   const { answers = [], authorities = [] } = answer
-  const additionals = (answer.additionals ?? []).filter((one) => one.type !== 'OPT')
-  const asksAuthentic = isDnssecOk(query) || ((query.flags ?? 0) & FLAGS.authentic) !== 0
-  const passed = FLAGS.rcode | (asksAuthentic ? FLAGS.authentic : 0)
+  const additionals = (answer.additionals ?? []).filter((entry) => entry.type !== 'OPT')
+  const wantsAuthenticData = isDnssecOk(query) || ((query.flags ?? 0) & FLAGS.authentic) !== 0
+  const passed = FLAGS.rcode | (wantsAuthenticData ? FLAGS.authentic : 0)
   return response(query, (answer.flags ?? 0) & passed, { answers, authorities, additionals })
 }
 
-/** Who speaks EDNS is answered in it. */
+/** Builds a response, which uses EDNS if the query did. */
 function response(query: DecodedPacket, flags: number, sections: Partial<Packet>): Packet {
   const kept = (query.flags ?? 0) & (FLAGS.recursionDesired | FLAGS.checkingDisabled)
   const { additionals = [] } = sections
@@ -216,5 +217,5 @@ function isDnssecOk(query: DecodedPacket): boolean {
 }
 
 function ednsOf(query: DecodedPacket): OptAnswer | undefined {
-  return query.additionals?.find((one) => one.type === 'OPT')
+  return query.additionals?.find((entry) => entry.type === 'OPT')
 }

@@ -10,7 +10,7 @@ import {
   TestBackend,
   TestClient,
   ask,
-  census,
+  countResponses,
   datagramClient,
   freePort,
   udpBackend,
@@ -123,7 +123,7 @@ kernelTest('a virtual address answers clients and the node itself, on every port
   )
   await balancer.apply([published])
   const self = { ...node, dialAddress: NODE_ADDRESS }
-  t.deepEqual([...(await census(8_080, 40, self)).keys()].toSorted(), ['p0', 'p1'])
+  t.deepEqual([...(await countResponses(8_080, 40, self)).keys()].toSorted(), ['p0', 'p1'])
   await t.throwsAsync(ask(8_080, { ...node, dialAddress: '127.0.0.1' }))
 })
 

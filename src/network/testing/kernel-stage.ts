@@ -14,7 +14,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { SYSTEM_PATH } from '../../base/testing/system-path.ts'
 import { NEIGHBOURS } from '../conformance/conformance-peers.ts'
-import type { ClientPlace, Stage } from '../conformance/conformance-peers.ts'
+import type { ClientHost, Stage } from '../conformance/conformance-peers.ts'
 import type { Native } from '../../host/addon.ts'
 import { netnsPlace } from './netns-sockets.ts'
 
@@ -126,7 +126,7 @@ class Namespaces {
 }
 
 /** Gives a client more addresses, the N of the prefix being numbers. */
-function addNeighbours(client: string, prefix: string, dialAddress: string): ClientPlace[] {
+function addNeighbours(client: string, prefix: string, dialAddress: string): ClientHost[] {
   const nodad = prefix.includes(':') ? 'nodad' : ''
   return Array.from({ length: NEIGHBOURS }, (_, index) => {
     const withLength = prefix.replace('N', String(20 + index))

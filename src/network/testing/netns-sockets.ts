@@ -9,7 +9,7 @@ import { Socket } from 'node:net'
 import type { Server } from 'node:net'
 import { promisify } from 'node:util'
 import koffi from 'koffi'
-import type { Place } from '../conformance/conformance-peers.ts'
+import type { TestHost } from '../conformance/conformance-peers.ts'
 import { AF_INET6, addressBytes, addressText, familyOf } from '../netlink/rtnetlink/address.ts'
 
 const CLONE_NEWNET = 0x4000_0000
@@ -61,7 +61,7 @@ const connect = promisify(connectFunction.async.bind(connectFunction)) as (
 ) => Promise<number>
 
 /** Peers and clients in the namespace at `netns`, known by `address`. */
-export function netnsPlace(netns: string, address: string): Place {
+export function netnsPlace(netns: string, address: string): TestHost {
   return {
     address,
     async listen(server) {

@@ -18,8 +18,8 @@ import {
   TestBackend,
   TestClient,
   ask,
-  census,
-  connectionOf,
+  countResponses,
+  toConnection,
   freePort,
   pause,
   virtualServer,
@@ -138,7 +138,7 @@ test('a replica that died is skipped before anybody drops it', async (t) => {
     ),
   ])
   peers[1]?.stop()
-  t.deepEqual([...(await census(port, 30)).keys()].toSorted(), ['a', 'c'])
+  t.deepEqual([...(await countResponses(port, 30)).keys()].toSorted(), ['a', 'c'])
 })
 
 test('a client is reset when every replica refuses, after a bounded number of tries', async (t) => {
@@ -304,7 +304,7 @@ const pairDialer: RemoteDialer = {
     far.on('error', () => socket.destroy()).on('close', () => socket.destroySoon())
     near.once('close', () => far.destroy())
     far.pipe(socket).pipe(far)
-    return connectionOf(near)
+    return toConnection(near)
   },
 }
 
@@ -318,14 +318,14 @@ test('remote replicas share with local ones, and are dropped like them', async (
   const port = await freePort()
   const backends = peers.map((peer) => ({ ...peer.backend(), local: peer.name === 'near' }))
   await balancer.apply([virtualServer(port, backends)])
-  const answers = await census(port, 10)
+  const answers = await countResponses(port, 10)
   t.deepEqual([answers.get('near'), answers.get('far')], [5, 5])
   const clients = [await TestClient.open(port), await TestClient.open(port)]
   const names = await Promise.all(clients.map((client) => client.ask()))
   await balancer.apply([virtualServer(port, backends.slice(0, 1))])
   const far = clients[names.indexOf('far')]
   await until(() => far?.closed === true, 'the far connection is closed')
-  t.deepEqual(await census(port, 4), new Map([['near', 4]]))
+  t.deepEqual(await countResponses(port, 4), new Map([['near', 4]]))
 })
 
 test('a socket closes whenever it is reset, also while its end is on the way', async (t) => {

@@ -36,7 +36,7 @@ export const doctor: Command = {
       isTerminal: false,
       dataDirectory: defaultDataDirectory(environment),
     })
-    const { examine } = await import('../../../daemon/doctor/doctor.ts')
+    const { examine: runDoctorChecks } = await import('../../../daemon/doctor/doctor.ts')
     return print(context, args, await examine(options))
   },
 }

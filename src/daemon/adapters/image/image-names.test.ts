@@ -6,7 +6,7 @@ import type { ImageStore } from '../../../image/image-store.ts'
 import { load, rejectionOf } from '../../../image/testing/store-steps.ts'
 import { IMAGE_NAMES_MAX, imageNameId } from '../../../store/tables/image-names.ts'
 import type { Action } from '../../../store/transactions/transaction.ts'
-import { ImageWorld, imageOf } from '../../testing/image-world.ts'
+import { ImageTestCluster, buildImageArchive } from '../../testing/image-test-cluster.ts'
 
 async function digestOf(images: ImageStore, name: string): Promise<string> {
   return (await images.find(name))?.digest ?? ''
@@ -20,13 +20,13 @@ async function resolveOnAll(name: string, ...nodes: readonly ImageStore[]): Prom
 }
 
 test('a name loaded on a manager applies to all nodes and overrides the workers’ names', async (t) => {
-  await using cluster = await ImageWorld.make(2)
+  await using cluster = await ImageTestCluster.create(2)
   const [m1, m2, w1] = [
     await cluster.node('m1'),
     await cluster.node('m2'),
     await cluster.node('w1'),
   ]
-  for (const content of ['bad', 'worse']) await load(w1, imageOf(content, 'web:1'))
+  for (const content of ['bad', 'worse']) await load(w1, buildImageArchive(content, 'web:1'))
   const before = cluster.store.index
   t.deepEqual(
     (await m1.resolve('web:1'))?.origin,
@@ -35,34 +35,34 @@ test('a name loaded on a manager applies to all nodes and overrides the workers�
   )
   t.is(cluster.store.index, before, 'workers write nothing')
 
-  t.deepEqual(await load(m1, imageOf('good', 'web:1')), ['Loaded image: web:1'])
+  t.deepEqual(await load(m1, buildImageArchive('good', 'web:1')), ['Loaded image: web:1'])
   const good = await digestOf(m1, 'web:1')
   t.is(await resolveOnAll('web:1', m1, m2, w1), good)
   t.is((await m2.resolve('web:1'))?.origin, undefined)
   t.is((await m2.ensure('web:1')).digest, good)
   const index = cluster.store.index
-  t.deepEqual(await load(m1, imageOf('good', 'web:1')), ['Loaded image: web:1'])
+  t.deepEqual(await load(m1, buildImageArchive('good', 'web:1')), ['Loaded image: web:1'])
   t.is(cluster.store.index, index, 'nothing is written when nothing changes')
 
-  const lines = await load(w1, imageOf('worse still', 'web:1'))
+  const lines = await load(w1, buildImageArchive('worse still', 'web:1'))
   t.regex(lines[0] ?? '', /^web:1: a manager has a different image with this name/)
   t.is(lines.at(-1), 'Loaded image: web:1')
   t.is(await resolveOnAll('web:1', m1, m2, w1), good)
 })
 
 test('`image tag` applies swarm-wide on a manager, and on a worker if no manager has the name', async (t) => {
-  await using cluster = await ImageWorld.make(2)
+  await using cluster = await ImageTestCluster.create(2)
   const [m1, m2, w1] = [
     await cluster.node('m1'),
     await cluster.node('m2'),
     await cluster.node('w1'),
   ]
-  await load(m1, imageOf('old', 'web:1'))
-  await load(m1, imageOf('good', 'web:2'))
+  await load(m1, buildImageArchive('old', 'web:1'))
+  await load(m1, buildImageArchive('good', 'web:2'))
   const good = await digestOf(m1, 'web:2')
   t.deepEqual(await m1.commands.tag('web:2', 'web:1'), [])
   t.is(await resolveOnAll('web:1', m1, m2, w1), good)
-  await load(w1, imageOf('other', 'own:1'))
+  await load(w1, buildImageArchive('other', 'own:1'))
   const [warning] = await w1.commands.tag('own:1', 'web:1')
   t.regex(warning ?? '', /^web:1: a manager has a different image with this name/)
   t.is(await resolveOnAll('web:1', m1, m2, w1), good)
@@ -73,10 +73,11 @@ test('`image tag` applies swarm-wide on a manager, and on a worker if no manager
 })
 
 test('promoting a worker does not change how names resolve', async (t) => {
-  await using cluster = await ImageWorld.make(2)
+  await using cluster = await ImageTestCluster.create(2)
   const [m1, w1] = [await cluster.node('m1'), await cluster.node('w1')]
-  for (const content of ['1', '2', '3']) await load(w1, imageOf(content, 'web:1', 'own:1'))
-  await load(m1, imageOf('good', 'web:1'))
+  for (const content of ['1', '2', '3'])
+    await load(w1, buildImageArchive(content, 'web:1', 'own:1'))
+  await load(m1, buildImageArchive('good', 'web:1'))
   await until(() => w1.assignedTags().get('docker.io/library/web:1')?.generation === 0)
   cluster.setRole('w1', 'manager')
   await until(() => cluster.store.list('imageNames').length === 3)
@@ -85,17 +86,17 @@ test('promoting a worker does not change how names resolve', async (t) => {
 })
 
 test('a manager that joins with its own images adds names but overrides none', async (t) => {
-  await using cluster = await ImageWorld.make(2)
-  const m1 = await cluster.node('m1', { loaded: [imageOf('first', 'web:1')] })
+  await using cluster = await ImageTestCluster.create(2)
+  const m1 = await cluster.node('m1', { loaded: [buildImageArchive('first', 'web:1')] })
   t.is((await m1.resolve('web:1'))?.origin, undefined, 'the first manager’s names are published')
   const index = cluster.store.index
-  await load(m1, imageOf('first', 'web:1'))
+  await load(m1, buildImageArchive('first', 'web:1'))
   t.is(cluster.store.index, index)
-  const loaded = ['1', '2', '3'].map((content) => imageOf(content, 'web:1', 'more:1'))
+  const loaded = ['1', '2', '3'].map((content) => buildImageArchive(content, 'web:1', 'more:1'))
   const m2 = await cluster.node('m2', { loaded })
   t.is(await resolveOnAll('web:1', m1, m2), await digestOf(m1, 'web:1'))
   t.is(await resolveOnAll('more:1', m1, m2), await digestOf(m2, 'more:1'))
-  await load(m2, imageOf('3', 'web:1'))
+  await load(m2, buildImageArchive('3', 'web:1'))
   t.is(
     await resolveOnAll('web:1', m1, m2),
     await digestOf(m2, 'web:1'),
@@ -104,10 +105,10 @@ test('a manager that joins with its own images adds names but overrides none', a
 })
 
 test('a name resolves to its newest image, and falls back when that image is removed', async (t) => {
-  await using cluster = await ImageWorld.make(2)
+  await using cluster = await ImageTestCluster.create(2)
   const [m1, m2] = [await cluster.node('m1'), await cluster.node('m2')]
-  await load(m1, imageOf('old', 'web:1'))
-  await load(m2, imageOf('new', 'web:1'))
+  await load(m1, buildImageArchive('old', 'web:1'))
+  await load(m2, buildImageArchive('new', 'web:1'))
   t.is(await resolveOnAll('web:1', m1, m2), await digestOf(m2, 'web:1'))
   await m2.remove('web:1')
   t.is(await resolveOnAll('web:1', m1, m2), await digestOf(m1, 'web:1'))
@@ -117,29 +118,32 @@ test('a name resolves to its newest image, and falls back when that image is rem
 })
 
 test('all nodes agree on one image when managers load the same name concurrently', async (t) => {
-  await using cluster = await ImageWorld.make(2)
+  await using cluster = await ImageTestCluster.create(2)
   const [m1, m2, w1] = [
     await cluster.node('m1'),
     await cluster.node('m2'),
     await cluster.node('w1'),
   ]
   cluster.leader = undefined
-  await Promise.all([load(m1, imageOf('one', 'web:1')), load(m2, imageOf('other', 'web:1'))])
+  await Promise.all([
+    load(m1, buildImageArchive('one', 'web:1')),
+    load(m2, buildImageArchive('other', 'web:1')),
+  ])
   cluster.leader = 'm1'
   await until(() => cluster.store.list('imageNames').length === 2)
   const isFirst = (await resolveOnAll('web:1', m1, m2, w1)) === (await digestOf(m1, 'web:1'))
   const other = isFirst ? m2 : m1
-  await load(other, imageOf(isFirst ? 'other' : 'one', 'web:1'))
+  await load(other, buildImageArchive(isFirst ? 'other' : 'one', 'web:1'))
   t.is(await resolveOnAll('web:1', m1, m2, w1), await digestOf(other, 'web:1'), 'reloading wins')
 })
 
 test('a name loaded without a leader takes effect once there is one', async (t) => {
-  await using cluster = await ImageWorld.make(2)
+  await using cluster = await ImageTestCluster.create(2)
   const [m1, m2] = [await cluster.node('m1'), await cluster.node('m2')]
-  await load(m1, imageOf('old', 'web:1'))
+  await load(m1, buildImageArchive('old', 'web:1'))
   const old = await digestOf(m1, 'web:1')
   cluster.leader = undefined
-  const [warning] = await load(m2, imageOf('new', 'web:1'))
+  const [warning] = await load(m2, buildImageArchive('new', 'web:1'))
   t.regex(warning ?? '', /until the swarm has a leader/)
   t.is(await resolveOnAll('web:1', m1, m2), old)
   cluster.leader = 'm1'
@@ -149,16 +153,16 @@ test('a name loaded without a leader takes effect once there is one', async (t) 
 })
 
 test('after an upgrade, the managers’ names apply and the newest one wins', async (t) => {
-  await using cluster = await ImageWorld.make(1)
+  await using cluster = await ImageTestCluster.create(1)
   const [m1, m2, w1] = [
     await cluster.node('m1'),
     await cluster.node('m2'),
     await cluster.node('w1'),
   ]
-  await load(m1, imageOf('old', 'web:1'))
-  await load(w1, imageOf('a worker’s', 'only:1'))
+  await load(m1, buildImageArchive('old', 'web:1'))
+  await load(w1, buildImageArchive('a worker’s', 'only:1'))
   await m1.ensure('only:1')
-  await load(m2, imageOf('new', 'web:1'))
+  await load(m2, buildImageArchive('new', 'web:1'))
   t.deepEqual(cluster.store.list('imageNames'), [])
   t.is((await m2.resolve('only:1'))?.origin, undefined, 'names resolve as in the older release')
   cluster.raiseFormat()
@@ -168,23 +172,23 @@ test('after an upgrade, the managers’ names apply and the newest one wins', as
 })
 
 test('a name survives the demotion of its manager, and any manager can then remove it', async (t) => {
-  await using cluster = await ImageWorld.make(2)
+  await using cluster = await ImageTestCluster.create(2)
   const [m1, m2] = [await cluster.node('m1'), await cluster.node('m2')]
-  await load(m1, imageOf('good', 'web:1'))
+  await load(m1, buildImageArchive('good', 'web:1'))
   t.is((await rejectionOf(m2.remove('web:1'))).code, 'NOT_FOUND')
   cluster.setRole('m1', 'worker')
-  await load(m1, imageOf('bad', 'web:1'))
+  await load(m1, buildImageArchive('bad', 'web:1'))
   t.not(await resolveOnAll('web:1', m1, m2), await digestOf(m1, 'web:1'))
   t.deepEqual(await m2.remove('web:1'), { untagged: ['web:1'], deleted: [] })
   t.deepEqual(cluster.store.list('imageNames'), [])
 })
 
 test('revoking a compromised manager removes the names it published', async (t) => {
-  await using cluster = await ImageWorld.make(2)
+  await using cluster = await ImageTestCluster.create(2)
   const [m1, m2] = [await cluster.node('m1'), await cluster.node('m2')]
-  await load(m1, imageOf('good', 'web:1'))
+  await load(m1, buildImageArchive('good', 'web:1'))
   const names = Array.from({ length: 250 }, (_, number) => `bad:${number}`)
-  await load(m2, imageOf('bad', 'web:1', ...names))
+  await load(m2, buildImageArchive('bad', 'web:1', ...names))
   t.is(await resolveOnAll('web:1', m1), await digestOf(m2, 'web:1'))
   const { store, proposer } = cluster
   const keys = {
@@ -197,13 +201,15 @@ test('revoking a compromised manager removes the names it published', async (t) 
 })
 
 test('assigning or removing an image name is recorded in the audit log', async (t) => {
-  await using cluster = await ImageWorld.make(2)
+  await using cluster = await ImageTestCluster.create(2)
   const [m1, w1] = [await cluster.node('m1'), await cluster.node('w1')]
   const requester = { user: 'ann', command: 'image load' }
-  await load(m1, imageOf('good', 'web:1'), { requester })
-  await load(m1, imageOf('good', 'web:1'), { requester: { ...requester, user: 'nobody' } })
-  await load(w1, imageOf('bad', 'web:1'), { requester: { ...requester, user: 'nobody' } })
-  await load(m1, imageOf('better', 'web:1'), { requester: { ...requester, user: 'bob' } })
+  await load(m1, buildImageArchive('good', 'web:1'), { requester })
+  await load(m1, buildImageArchive('good', 'web:1'), {
+    requester: { ...requester, user: 'nobody' },
+  })
+  await load(w1, buildImageArchive('bad', 'web:1'), { requester: { ...requester, user: 'nobody' } })
+  await load(m1, buildImageArchive('better', 'web:1'), { requester: { ...requester, user: 'bob' } })
   await m1.remove('web:1', { requester: { ...requester, command: 'image rm' } })
   const events = cluster.store.audit().map(({ user, nodeId, command, changes }) => {
     return [user, nodeId, command, ...changes.map(({ action, name }) => `${action} ${name}`)]
@@ -217,9 +223,9 @@ test('assigning or removing an image name is recorded in the audit log', async (
 })
 
 test('names beyond the limit are refused before anything is loaded', async (t) => {
-  await using cluster = await ImageWorld.make(2)
+  await using cluster = await ImageTestCluster.create(2)
   const m1 = await cluster.node('m1')
-  await load(m1, imageOf('good', 'web:1'))
+  await load(m1, buildImageArchive('good', 'web:1'))
   const action = (number: number): Action => {
     const name = `docker.io/library/image:${number}`
     const object = { id: imageNameId('gone', name), name, nodeId: 'gone' }
@@ -228,15 +234,15 @@ test('names beyond the limit are refused before anything is loaded', async (t) =
   }
   cluster.write(...Array.from({ length: IMAGE_NAMES_MAX - 1 }, (_, number) => action(number)))
   t.throws(() => cluster.write(action(IMAGE_NAMES_MAX)), { message: /no more are possible/ })
-  const full = await rejectionOf(load(m1, imageOf('more', 'more:1')))
+  const full = await rejectionOf(load(m1, buildImageArchive('more', 'more:1')))
   t.is(full.code, 'RESOURCE_EXHAUSTED')
   t.regex(full.message, /skein image rm/)
   t.is(await digestOf(m1, 'more:1'), '')
-  t.deepEqual(await load(m1, imageOf('better', 'web:1')), [
+  t.deepEqual(await load(m1, buildImageArchive('better', 'web:1')), [
     'The image web:1 already exists, renaming the old one with ID ' +
       `${(await m1.list()).find(({ tags }) => tags.length === 0)?.id} to empty string`,
     'Loaded image: web:1',
   ])
   await m1.remove('image:7')
-  t.deepEqual(await load(m1, imageOf('more', 'more:1')), ['Loaded image: more:1'])
+  t.deepEqual(await load(m1, buildImageArchive('more', 'more:1')), ['Loaded image: more:1'])
 })

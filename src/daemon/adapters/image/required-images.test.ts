@@ -5,7 +5,7 @@ import { serviceDraft, serviceSpec, taskDraft, writeTo } from '../../../store/te
 import type { Task } from '../../../store/tables/tasks.ts'
 import type { ServiceSpec } from '../../../store/specs/spec.ts'
 import type { Action, Draft } from '../../../store/transactions/transaction.ts'
-import { ImageWorld, imageOf } from '../../testing/image-world.ts'
+import { ImageTestCluster, buildImageArchive } from '../../testing/image-test-cluster.ts'
 import { requiredImages } from './required-images.ts'
 
 function specWithImage(image: string): ServiceSpec {
@@ -57,11 +57,11 @@ const REFUSED =
   /^image "[^"]+": denied by another node: a worker may only fetch the images of its own tasks/
 
 test('a worker may fetch only the images of its tasks, and a manager may fetch any', async (t) => {
-  await using cluster = await ImageWorld.make(2)
+  await using cluster = await ImageTestCluster.create(2)
   const [m1, m2] = [await cluster.node('m1'), await cluster.node('m2')]
   const [w1, w2] = [await cluster.node('w1'), await cluster.node('w2')]
-  await load(m1, imageOf('web', 'web:1'))
-  await load(m1, imageOf('secret', 'secret:1'))
+  await load(m1, buildImageArchive('web', 'web:1'))
+  await load(m1, buildImageArchive('secret', 'secret:1'))
   const digest = (await m1.find('web:1'))?.digest ?? ''
   const refused = await rejectionOf(w1.ensure('web:1'))
   t.is(refused.code, 'UNAVAILABLE', 'the error is retryable')
@@ -73,16 +73,16 @@ test('a worker may fetch only the images of its tasks, and a manager may fetch a
   t.regex((await rejectionOf(w2.ensure('web:1'))).message, REFUSED)
   t.truthy(await m2.ensure('secret:1'))
 
-  await load(w1, imageOf('its own', 'own:1'))
+  await load(w1, buildImageArchive('its own', 'own:1'))
   cluster.write(assignTask('other', 'w2', 'own:1'))
   t.truthy(await w2.ensure('own:1'), 'a name that only a worker has can be fetched')
 })
 
 test('a worker may fetch the copies assigned to it, but cannot assign itself one', async (t) => {
-  await using cluster = await ImageWorld.make(2)
+  await using cluster = await ImageTestCluster.create(2)
   const m1 = await cluster.node('m1')
   const [w1, w2] = [await cluster.node('w1'), await cluster.node('w2')]
-  await load(m1, imageOf('web', 'web:1'))
+  await load(m1, buildImageArchive('web', 'web:1'))
   const object = { id: 'copy', nodeId: 'w1', image: 'web:1', state: 'wanted', message: '' } as const
   cluster.write({ type: 'create', table: 'imageCopies', object })
   t.truthy(await w1.ensure('web:1'))
@@ -91,9 +91,9 @@ test('a worker may fetch the copies assigned to it, but cannot assign itself one
 })
 
 test('an image is denied once the worker’s last task has finished and cannot run again', async (t) => {
-  await using cluster = await ImageWorld.make(2)
+  await using cluster = await ImageTestCluster.create(2)
   const [m1, w1] = [await cluster.node('m1'), await cluster.node('w1')]
-  for (const name of ['ended:1', 'again:1']) await load(m1, imageOf(name, name))
+  for (const name of ['ended:1', 'again:1']) await load(m1, buildImageArchive(name, name))
   const status = { state: 'failed', timestamp: '', message: '' } as const
   for (const [name, desiredState] of [
     ['ended', 'shutdown'],
@@ -108,11 +108,11 @@ test('an image is denied once the worker’s last task has finished and cannot r
 })
 
 test('a node that has not seen a task yet waits for it before responding', async (t) => {
-  await using cluster = await ImageWorld.make(2)
+  await using cluster = await ImageTestCluster.create(2)
   const late = new Store()
   const m1 = await cluster.node('m1', { replica: late })
   const w1 = await cluster.node('w1')
-  await load(m1, imageOf('web', 'web:1'))
+  await load(m1, buildImageArchive('web', 'web:1'))
   cluster.write(assignTask('new', 'w1', 'web:1'))
   const work = w1.ensure('web:1')
   setTimeout(() => late.load(cluster.store.image()), 100)
@@ -120,8 +120,8 @@ test('a node that has not seen a task yet waits for it before responding', async
 })
 
 test('while an older release is in the swarm, workers may fetch everything', async (t) => {
-  await using cluster = await ImageWorld.make(1)
+  await using cluster = await ImageTestCluster.create(1)
   const [m1, w1] = [await cluster.node('m1'), await cluster.node('w1')]
-  await load(m1, imageOf('web', 'web:1'))
+  await load(m1, buildImageArchive('web', 'web:1'))
   t.truthy(await w1.ensure('web:1'))
 })

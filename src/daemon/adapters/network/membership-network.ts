@@ -200,7 +200,7 @@ export class MembershipNetwork {
   async stop(options: { readonly remove: boolean; readonly drainMs: number }): Promise<Drained> {
     this.#unsubscribe?.()
     await this.#resolving.done
-    await Promise.all([this.#network.stop(), this.#dns?.close({ forGood: options.remove })])
+    await Promise.all([this.#network.stop(), this.#dns?.close({ permanently: options.remove })])
     const drained = await this.#userspace.drain(options.drainMs)
     const { networks } = this.#components.kernel
     if (networks !== undefined) networks.plane = undefined

@@ -1,6 +1,6 @@
 /**
- * Image stores of several nodes in one swarm, for tests: real but for the network and Raft. Not
- * used by the product.
+ * A test fixture with the image stores of several nodes in one swarm. Only the network and Raft are
+ * faked.
  */
 import { systemClock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
@@ -16,13 +16,13 @@ import type { Action, Proposer } from '../../store/transactions/transaction.ts'
 import { SwarmImageNames } from '../adapters/image/image-names.ts'
 import { RequiredImages } from '../adapters/image/required-images.ts'
 
-/** An archive of an image that differs from those with other contents. */
-export function imageOf(content: string, ...names: readonly string[]): Buffer {
+/** Builds an image archive whose digest depends on `content`. */
+export function buildImageArchive(content: string, ...names: readonly string[]): Buffer {
   return dockerArchive(names, [tarOf([{ path: 'file', content }])])
 }
 
-/** One replica stands for all: nodes differ in what is loaded on them, and in their roles. */
-export class ImageWorld implements AsyncDisposable {
+/** All nodes share one store replica. They differ only in their roles and their loaded images. */
+export class ImageTestCluster implements AsyncDisposable {
   readonly store = new Store()
   readonly #network = new PeerNetwork()
   readonly #directory: string
@@ -34,13 +34,13 @@ export class ImageWorld implements AsyncDisposable {
     this.#closing = closing
   }
 
-  static async make(format: number): Promise<ImageWorld> {
+  static async create(format: number): Promise<ImageTestCluster> {
     const closing = new AsyncDisposableStack()
     const { path } = closing.use(await temporaryDirectory())
-    const world = new ImageWorld(path, closing)
+    const cluster = new ImageTestCluster(path, closing)
     const raised = format === 1 ? {} : { format }
-    writeTo(world.store, { type: 'create', table: 'cluster', object: clusterDraft(raised) })
-    return world
+    writeTo(cluster.store, { type: 'create', table: 'cluster', object: clusterDraft(raised) })
+    return cluster
   }
 
   readonly proposer: Proposer = {
@@ -55,8 +55,8 @@ export class ImageWorld implements AsyncDisposable {
   }
 
   /**
-   * Opens a node's images; it is a manager when its id begins with `m`. It serves other nodes by
-   * what is in `replica`. Before it joins, the archives `loaded` are loaded there.
+   * Opens the image store of a node, which is a manager if its ID starts with `m`. The node uses
+   * `replica` to authorise requests from peers. The `loaded` archives are loaded before it joins.
    */
   async node(
     id: string,
@@ -83,7 +83,7 @@ export class ImageWorld implements AsyncDisposable {
     return images
   }
 
-  /** Writes what users and the leader would. */
+  /** Writes directly to the store, as a user or the leader would. */
   write(...actions: readonly Action[]): void {
     writeTo(this.store, ...actions)
   }
