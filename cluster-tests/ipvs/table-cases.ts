@@ -14,7 +14,7 @@ import { NetlinkSocket } from '../../src/network/netlink/socket.ts'
 import { SCHEDULERS } from '../../src/store/specs/service-labels.ts'
 import type { VirtualServer } from '../../src/network/ports.ts'
 import { nativeSettings } from '../../src/network/setting-access.ts'
-import { tableDifference, tableOf } from '../../src/network/ipvs/table.ts'
+import { tableDifference, buildTable } from '../../src/network/ipvs/table.ts'
 import type { IpvsTable, TableService } from '../../src/network/ipvs/table.ts'
 import { freshNamespace, openBalancer, openTable, within } from './case.ts'
 import type { Case, CaseContext } from './case.ts'
@@ -63,7 +63,7 @@ async function everyOperation({ native, note }: CaseContext): Promise<void> {
   let operations = 0
   let known: IpvsTable = new Map()
   for (let round = 0; round < 40; round += 1) {
-    const desired = tableOf(
+    const desired = buildTable(
       SERVICE_KEYS.filter(() => !chance(random, 5)).map((key) => randomService(random, key)),
     )
     const steps = tableDifference(known, desired)

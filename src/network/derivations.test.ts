@@ -7,7 +7,7 @@ import { deepEqual, equal } from 'node:assert/strict'
 import test from 'ava'
 import * as fc from 'fast-check'
 import { Names } from './dns/names.ts'
-import { WantedPlacements } from './ipvs/desired-placements.ts'
+import { DesiredPlacements } from './ipvs/desired-placements.ts'
 import { DesiredFrontends } from './nftables/desired-frontends.ts'
 import { PlaneDerivation } from './plane/plane-derivation.ts'
 import { elementText } from './nft/set-element.ts'
@@ -106,7 +106,7 @@ async function assertFollows(
 class BalancerState {
   readonly #servers = new Map<string, VirtualServer>()
   readonly #frontends = new DesiredFrontends(NO_PAUSES, { hasSctp: () => true })
-  readonly #placements = new WantedPlacements(NO_PAUSES)
+  readonly #placements = new DesiredPlacements(NO_PAUSES)
 
   async change(change: ServerChange): Promise<void> {
     takeOver(this.#servers, change)

@@ -1,7 +1,7 @@
 /** The `/networks*` routes. */
 import { createHash } from 'node:crypto'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
-import { isOfSwarm } from '../../network/local/local-network.ts'
+import { isSwarmEndpoint } from '../../network/local/local-network.ts'
 import { IDENTIFIER_BYTES, IDENTIFIER_DIGITS, base36 } from '../../base/identifiers.ts'
 import {
   createNetwork,
@@ -69,7 +69,9 @@ export function networkRoutes(components: ApiComponents): readonly Route[] {
         // A container can still refer to a network that was removed, or to one of a swarm that this
         // node has left.
         const isGone =
-          isDisconnect && isOfSwarm({ network }) && findJson(components, network) === undefined
+          isDisconnect &&
+          isSwarmEndpoint({ network }) &&
+          findJson(components, network) === undefined
         const networkId = isGone ? network : attachableId(components, network)
         return changeConnection(components, request, { networkId, isDisconnect })
       }),

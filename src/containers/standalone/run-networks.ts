@@ -1,6 +1,6 @@
 /** Connects standalone containers to their networks each time they start. */
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
-import { isOfSwarm } from '../../network/local/local-network.ts'
+import { isSwarmEndpoint } from '../../network/local/local-network.ts'
 import type {
   EndpointRequest,
   HostPortRequest,
@@ -194,7 +194,7 @@ export class RunNetworks {
 
   #join<T>(read: () => JoiningContainer, connect: () => Promise<T>): Promise<T> {
     const { overlays } = this.#components
-    return overlays !== undefined && read().endpoints.some(isOfSwarm)
+    return overlays !== undefined && read().endpoints.some(isSwarmEndpoint)
       ? overlays.join(read, connect)
       : connect()
   }

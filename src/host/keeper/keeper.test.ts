@@ -30,10 +30,10 @@ import {
   PICKY,
   ask,
   data,
-  outside,
+  startUpstream,
   rcode,
-  scene,
-} from '../../network/dns/testing/scene.ts'
+  createStore,
+} from '../../network/dns/testing/fixture.ts'
 import { loadNative } from '../addon.ts'
 import { ipv6Of } from '../../store/ipv6.ts'
 import { taskDraft, writeTo } from '../../store/testing/fixtures.ts'
@@ -72,8 +72,8 @@ withAddon('the keeper resolves names exactly as the daemon did', async (t) => {
   const { path } = dataDirectory(t)
   const host = '127.0.0.53'
   const port = 20_000 + (process.pid % 10_000)
-  const store = scene()
-  const server = await outside(t, (name) => [{ type: 'A', name, ttl: 60, data: '192.0.2.1' }])
+  const store = createStore()
+  const server = await startUpstream(t, (name) => [{ type: 'A', name, ttl: 60, data: '192.0.2.1' }])
   const DNSConfig = { Nameservers: ['127.0.0.1#1', server.address] }
   const spec = { ContainerSpec: { Image: 'web:1', DNSConfig } }
   const object = taskDraft('picky', { nodeId: 'here', address: PICKY, spec })

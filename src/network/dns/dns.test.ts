@@ -32,10 +32,10 @@ import {
   PICKY,
   ask,
   data,
-  outside,
+  startUpstream,
   rcode,
-  scene,
-} from './testing/scene.ts'
+  createStore,
+} from './testing/fixture.ts'
 import { FLAGS, Upstream, edns } from './upstream.ts'
 
 const LISTEN_ATTEMPTS = 20
@@ -48,7 +48,7 @@ interface Fixture {
 }
 
 async function start(t: ExecutionContext, options: { virtual?: boolean } = {}): Promise<Fixture> {
-  const store = scene()
+  const store = createStore()
   const servers: string[] = []
   let nowMs = 0
   const clock = { ...systemClock, monotonicMs: () => nowMs }
@@ -154,12 +154,12 @@ test('an unhealthy task is no longer returned', async (t) => {
 
 test('external names are forwarded, cached, and served stale when upstream is down', async (t) => {
   const fixture = await start(t)
-  const server = await outside(t, (name) => [{ type: 'A', name, ttl: 1, data: '192.0.2.1' }])
+  const server = await startUpstream(t, (name) => [{ type: 'A', name, ttl: 1, data: '192.0.2.1' }])
   fixture.servers.push(server.address)
   const name = 'example.org'
   t.deepEqual(data(await ask(fixture, FRONT, { name })), ['192.0.2.1'])
   t.deepEqual(data(await ask(fixture, ALONE, { name })), ['192.0.2.1'])
-  t.is(server.asked, 1, 'the second query is answered from the cache')
+  t.is(server.queries, 1, 'the second query is answered from the cache')
   t.is(
     rcode(await ask(fixture, BACK, { name })),
     'NXDOMAIN',
@@ -177,8 +177,8 @@ test('external names are forwarded, cached, and served stale when upstream is do
 
 test("a task's own name servers replace the node's, and their answers are not shared", async (t) => {
   const fixture = await start(t)
-  const answering = (address: string): ReturnType<typeof outside> =>
-    outside(t, (name) => [{ type: 'A', name, ttl: 60, data: address }])
+  const answering = (address: string): ReturnType<typeof startUpstream> =>
+    startUpstream(t, (name) => [{ type: 'A', name, ttl: 60, data: address }])
   const [host, own] = [await answering('192.0.2.1'), await answering('192.0.2.2')]
   fixture.servers.push(host.address)
   const spec = { ContainerSpec: { Image: 'web:1', DNSConfig: { Nameservers: [own.address] } } }
@@ -188,11 +188,11 @@ test("a task's own name servers replace the node's, and their answers are not sh
   t.deepEqual(data(await ask(fixture, PICKY, { name })), ['192.0.2.2'])
   t.deepEqual(data(await ask(fixture, FRONT, { name })), ['192.0.2.1'])
   t.deepEqual(data(await ask(fixture, PICKY, { name })), ['192.0.2.2'], 'also from the cache')
-  t.deepEqual([host.asked, own.asked], [1, 1])
+  t.deepEqual([host.queries, own.queries], [1, 1])
 })
 
 test('a task on an internal network uses only the name servers on that network', async (t) => {
-  const store = scene()
+  const store = createStore()
   const ContainerSpec = {
     Image: 'web:1',
     DNSConfig: { Nameservers: ['192.0.2.53', '10.96.0.9'] },
@@ -215,7 +215,7 @@ test('a task on an internal network uses only the name servers on that network',
 test('a long response is truncated over UDP and complete over TCP', async (t) => {
   const fixture = await start(t)
   const many = Array.from({ length: 200 }, (_, i) => `192.0.2.${i}`)
-  const server = await outside(t, (name) =>
+  const server = await startUpstream(t, (name) =>
     many.map((address) => ({ type: 'A', name, ttl: 60, data: address })),
   )
   fixture.servers.push(server.address)
@@ -246,31 +246,31 @@ test('a server that gives no valid response is skipped', async (t) => {
     const wrong = { ...query, type: 'response' as const, id: ((query.id ?? 0) + 1) % 65_536 }
     liar.send(encode({ ...wrong, additionals: [] }), from.port, from.address)
   })
-  const server = await outside(t, (name) => [{ type: 'A', name, ttl: 1, data: '192.0.2.7' }])
+  const server = await startUpstream(t, (name) => [{ type: 'A', name, ttl: 1, data: '192.0.2.7' }])
   fixture.servers.push(`127.0.0.1#${liar.address().port}`, server.address)
   t.deepEqual(data(await ask(fixture, FRONT, { name: 'example.org' })), ['192.0.2.7'])
 })
 
 test('failing servers are skipped, and a stale response is preferred to a failure', async (t) => {
   const fixture = await start(t)
-  const failing = await outside(t, () => [], { rcode: 2 })
-  const closed = await outside(t, () => [], { rcode: 5 })
-  const old = await outside(t, (name) => [{ type: 'A', name, ttl: 0, data: '192.0.2.8' }], {
+  const failing = await startUpstream(t, () => [], { rcode: 2 })
+  const closed = await startUpstream(t, () => [], { rcode: 5 })
+  const old = await startUpstream(t, (name) => [{ type: 'A', name, ttl: 0, data: '192.0.2.8' }], {
     isWithoutEdns: true,
   })
   fixture.servers.push(failing.address, closed.address, old.address)
   const name = 'example.org'
   t.deepEqual(data(await ask(fixture, FRONT, { name })), ['192.0.2.8'])
-  t.is(old.asked, 2, 'the query is retried without EDNS')
+  t.is(old.queries, 2, 'the query is retried without EDNS')
   fixture.servers.pop()
   t.deepEqual(data(await ask(fixture, FRONT, { name })), ['192.0.2.8'])
   t.is(rcode(await ask(fixture, FRONT, { name: 'other.org' })), 'SERVFAIL')
-  t.is(failing.asked, 3, 'once per query')
+  t.is(failing.queries, 3, 'once per query')
 })
 
 test('a name ending in a network name is forwarded if no service matches', async (t) => {
   const fixture = await start(t)
-  const server = await outside(t, (name) => [{ type: 'A', name, ttl: 9, data: '192.0.2.5' }])
+  const server = await startUpstream(t, (name) => [{ type: 'A', name, ttl: 9, data: '192.0.2.5' }])
   fixture.servers.push(server.address)
   t.deepEqual(data(await ask(fixture, FRONT, { name: 'metadata.google.front' })), ['192.0.2.5'])
   t.deepEqual(data(await ask(fixture, FRONT, { name: 'web.front' })), ['10.96.0.3'])
@@ -278,9 +278,13 @@ test('a name ending in a network name is forwarded if no service matches', async
 
 test('DNSSEC flags are passed to the upstream server and back to the client', async (t) => {
   const fixture = await start(t)
-  const server = await outside(t, (name) => [{ type: 'A', name, ttl: 9, data: '192.0.2.5' }], {
-    flags: FLAGS.authentic,
-  })
+  const server = await startUpstream(
+    t,
+    (name) => [{ type: 'A', name, ttl: 9, data: '192.0.2.5' }],
+    {
+      flags: FLAGS.authentic,
+    },
+  )
   fixture.servers.push(server.address)
   const flags = FLAGS.authentic | FLAGS.checkingDisabled
   const options = { flags, additionals: [edns(true)] }
@@ -293,7 +297,7 @@ test('DNSSEC flags are passed to the upstream server and back to the client', as
   const plain = await ask(fixture, FRONT, { name: 'example.org' })
   t.false(plain.flag_ad || plain.flag_cd)
   t.deepEqual(plain.additionals, [])
-  t.is(server.asked, 2, 'different flags are cached separately')
+  t.is(server.queries, 2, 'different flags are cached separately')
 })
 
 test('the addresses of 30 tasks fit in the smallest datagram', (t) => {
@@ -334,7 +338,7 @@ test('the resolver survives arbitrary input', async (t) => {
 })
 
 test('the service retries until it can listen, and then answers queries', async (t) => {
-  const store = scene()
+  const store = createStore()
   const blocker = createSocket('udp4')
   blocker.bind({ address: '127.0.0.1', port: 0 })
   await once(blocker, 'listening')

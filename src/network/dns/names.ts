@@ -18,8 +18,8 @@ import { SeenTasks } from '../own-tasks.ts'
 import type { TimeSlices } from '../time-slices.ts'
 import { Claims } from './claims.ts'
 import { annexOf, containerNames, withAnnexes } from './container-names.ts'
-import { joined, keyOf, namesOf } from './service-names.ts'
-import type { NameEntry, ServiceNames, ServiceScene } from './service-names.ts'
+import { mergeEntries, keyOf, buildServiceNames } from './service-names.ts'
+import type { NameEntry, ServiceNames, NameContext } from './service-names.ts'
 
 /** The inputs that names are derived from. */
 export interface NamesSources {
@@ -30,7 +30,7 @@ export interface NamesSources {
 }
 
 /** Identifies the node and its networking capabilities. */
-type NamesOptions = Pick<ServiceScene, 'nodeId' | 'hasVirtualAddresses' | 'routed'>
+type NamesOptions = Pick<NameContext, 'nodeId' | 'hasVirtualAddresses' | 'routed'>
 
 /** The addresses that a name resolves to. */
 export interface NamedAddresses extends NameEntry {
@@ -66,7 +66,7 @@ export class Names {
   readonly #options: NamesOptions
   readonly #listener: NamesListener | undefined
   readonly #named = new Claims<NameEntry>((key) => {
-    this.#listener?.onName(key, joined(this.#named.of(key)))
+    this.#listener?.onName(key, mergeEntries(this.#named.of(key)))
   })
   readonly #reverse = new Claims<string>((key) => {
     this.#listener?.onReverse(key, this.#reverse.of(key)[0])
@@ -144,7 +144,7 @@ export class Names {
   }
 
   #lookupOn(networkId: string, name: string): NamedAddresses | undefined {
-    const found = joined(this.#named.of(keyOf(networkId, name)))
+    const found = mergeEntries(this.#named.of(keyOf(networkId, name)))
     if (found === undefined) return undefined
     return { ...found, hasIpv6: isIpv6Network(this.#networks.get(networkId)) }
   }
@@ -277,7 +277,7 @@ export class Names {
     const { store, ownTasks } = this.#sources
     const service = store.get('services', id)
     const own = ownTasks && this.#own.ofService(id)
-    return service && namesOf({ ...this.#options, store, own }, service)
+    return service && buildServiceNames({ ...this.#options, store, own }, service)
   }
 
   #containerNames(id: string): ServiceNames | undefined {

@@ -17,7 +17,7 @@ import { compressed } from './compressed.ts'
 import { Responder, reply } from './responder.ts'
 import type { ResponderComponents } from './responder.ts'
 import { frameOf, messagesIn } from './stream-frames.ts'
-import { DATAGRAM_BYTES_MAX, decoded } from './upstream.ts'
+import { DATAGRAM_BYTES_MAX, tryDecode } from './upstream.ts'
 
 export const DNS_PORT = 53
 
@@ -136,7 +136,7 @@ export class Resolver {
     from: string,
     bytesMax: (query: DecodedPacket) => number,
   ): Promise<Buffer | undefined> {
-    const query = decoded(bytes)
+    const query = tryDecode(bytes)
     if (query === undefined) return undefined
     try {
       const answer = await this.#responder.answer(query, from)

@@ -1,82 +1,82 @@
 /**
- * What one service brings into the names of its networks. Pure.
+ * Pure functions for the DNS names that one service adds to its networks.
  *
- * On each network that its tasks are on it is known by its name and its aliases there (its virtual
- * address, or its tasks' addresses), by `tasks.<service>` (always its tasks'), each task by its
- * Docker name and its host name. Source: Docker's documented service discovery; libnetwork's
- * resolver in its behaviour.
+ * On each of its networks, the service's name and aliases resolve to its virtual address, or to its
+ * tasks' addresses if it has none. `tasks.<service>` always resolves to the tasks' addresses. Each
+ * task also resolves by its Docker name and its hostname. Source: Docker's service discovery
+ * documentation and the behaviour of libnetwork's resolver.
  */
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 
-/** Digits of a task id that make the default host name; as the agent gives it. */
+/** Length of the task ID prefix that the agent uses as the default hostname. */
 export const HOSTNAME_DIGITS = 12
 
-/** What names are made from. */
-export interface ServiceScene {
+/** The inputs for deriving a service's names. */
+export interface NameContext {
   readonly store: StoreView
   readonly nodeId: string
-  /** This node's tasks of the service as it knows them itself; absent: as the store says. */
+  /** This node's local view of the service's tasks. If omitted, they are read from the store. */
   readonly own?: readonly Task[] | undefined
-  /** Whether this node answers on virtual addresses; else services mean their tasks. */
+  /** Whether this node supports virtual addresses. If not, services resolve to their tasks. */
   readonly hasVirtualAddresses: boolean
-  /** Whether this node's containers reach tasks of other nodes; else only its own are named. */
+  /** Whether containers here can reach tasks on other nodes. If not, only local tasks resolve. */
   readonly routed: boolean
 }
 
-/** What a name means. */
+/** The addresses that a name resolves to. */
 export interface NameEntry {
-  /** IPv4; in no order that means something. */
+  /** IPv4 addresses in no particular order. */
   readonly addresses: readonly string[]
-  /** `service`: stable while the service lives; `task`: as the tasks come and go. */
+  /** A `service` address is stable for the service's lifetime; `task` addresses change often. */
   readonly kind: 'service' | 'task'
 }
 
-/** What a service brings; keys are made by {@link findKey}. */
+/** The names of one service. Keys are built by {@link keyOf}. */
 export interface ServiceNames {
   readonly named: ReadonlyMap<string, NameEntry>
   /** Names by address. */
   readonly reverse: ReadonlyMap<string, string>
 }
 
-/** The key of a name, or of an address, on a network. */
-export function keyOf(networkId: string, word: string): string {
-  return `${networkId}/${word.toLowerCase()}`
+/** Returns the key of a name or address on a network. */
+export function keyOf(networkId: string, name: string): string {
+  return `${networkId}/${name.toLowerCase()}`
 }
 
-/** What several say of one name, an alias say, means all of them. */
-export function joined(entries: readonly NameEntry[]): NameEntry | undefined {
+/** Merges the entries for a name that several owners share, such as an alias. */
+export function mergeEntries(entries: readonly NameEntry[]): NameEntry | undefined {
   const [first, ...more] = entries
   if (first === undefined || more.length === 0) return first
   const addresses = new Set(entries.flatMap((entry) => entry.addresses))
   return { kind: first.kind, addresses: [...addresses] }
 }
 
-/** The names of a service. */
-export function namesOf(scene: ServiceScene, service: Service): ServiceNames {
-  const made = new ServiceNamesBuilder()
-  const running = runningTasks(scene, service)
+export function buildServiceNames(context: NameContext, service: Service): ServiceNames {
+  const builder = new ServiceNamesBuilder()
+  const running = runningTasks(context, service)
   for (const { networkId, aliases } of service.endpoint?.networks ?? []) {
-    const spansNodes = scene.store.get('networks', networkId)?.spec.Driver !== 'bridge'
+    const spansNodes = context.store.get('networks', networkId)?.spec.Driver !== 'bridge'
     const here = running.filter(
-      (task) => isOn(task, networkId) && (spansNodes || task.nodeId === scene.nodeId),
+      (task) => isOn(task, networkId) && (spansNodes || task.nodeId === context.nodeId),
     )
     const addresses = here.flatMap((task) => addressOn(task, networkId) ?? [])
-    const virtual = scene.hasVirtualAddresses
-      ? service.endpoint?.virtualAddresses?.find((one) => one.networkId === networkId)?.address
+    const virtual = context.hasVirtualAddresses
+      ? service.endpoint?.virtualAddresses?.find((attachment) => attachment.networkId === networkId)
+          ?.address
       : undefined
     const { Name: name } = service.spec
-    const meant =
+    const entry =
       virtual === undefined
         ? ({ addresses, kind: 'task' } as const)
         : ({ addresses: [virtual], kind: 'service' } as const)
-    for (const known of [name, ...aliases]) made.add(keyOf(networkId, known), meant)
-    if (virtual !== undefined) made.name(keyOf(networkId, virtual), name)
-    made.add(keyOf(networkId, `tasks.${name}`), { addresses, kind: 'task' })
-    for (const task of here) addTask(made, networkId, task)
+    for (const known of [name, ...aliases]) builder.add(keyOf(networkId, known), entry)
+    if (virtual !== undefined) builder.name(keyOf(networkId, virtual), name)
+    builder.add(keyOf(networkId, `tasks.${name}`), { addresses, kind: 'task' })
+    for (const task of here) addTask(builder, networkId, task)
   }
-  return made
+  return builder
 }
 
 class ServiceNamesBuilder implements ServiceNames {
@@ -85,7 +85,7 @@ class ServiceNamesBuilder implements ServiceNames {
 
   add(key: string, entry: NameEntry): void {
     const known = this.named.get(key)
-    this.named.set(key, known === undefined ? entry : (joined([known, entry]) ?? entry))
+    this.named.set(key, known === undefined ? entry : (mergeEntries([known, entry]) ?? entry))
   }
 
   name(key: string, name: string): void {
@@ -93,39 +93,39 @@ class ServiceNamesBuilder implements ServiceNames {
   }
 }
 
-function addTask(made: ServiceNamesBuilder, networkId: string, task: Task): void {
+function addTask(builder: ServiceNamesBuilder, networkId: string, task: Task): void {
   const address = addressOn(task, networkId)
   if (address === undefined) return
-  const place = task.slot > 0 ? String(task.slot) : task.nodeId
-  const full = `${task.serviceName}.${place}.${task.id}`
+  const slotOrNode = task.slot > 0 ? String(task.slot) : task.nodeId
+  const full = `${task.serviceName}.${slotOrNode}.${task.id}`
   const entry = { addresses: [address], kind: 'task' } as const
   const hostname = task.spec.ContainerSpec.Hostname ?? ''
-  made.add(keyOf(networkId, full), entry)
-  made.add(keyOf(networkId, task.id.slice(0, HOSTNAME_DIGITS)), entry)
-  if (hostname !== '' && !hostname.includes('{{')) made.add(keyOf(networkId, hostname), entry)
-  made.name(keyOf(networkId, address), full)
+  builder.add(keyOf(networkId, full), entry)
+  builder.add(keyOf(networkId, task.id.slice(0, HOSTNAME_DIGITS)), entry)
+  if (hostname !== '' && !hostname.includes('{{')) builder.add(keyOf(networkId, hostname), entry)
+  builder.name(keyOf(networkId, address), full)
 }
 
-/** The tasks of a service that others should find. */
-function runningTasks(scene: ServiceScene, service: Service): Task[] {
-  const { store, nodeId, own, routed } = scene
+/** Returns the tasks of a service that should be discoverable. */
+function runningTasks(context: NameContext, service: Service): Task[] {
+  const { store, nodeId, own, routed } = context
   const known = store.find('tasks', 'serviceId', service.id)
   const elsewhere = known.filter((task) => task.nodeId !== nodeId && routed)
   const here = own ?? known.filter((task) => task.nodeId === nodeId)
   return [...elsewhere, ...here].filter((task) => {
     const { state } = store.get('nodes', task.nodeId)?.status ?? { state: 'down' }
     const lost = state === 'down' && task.nodeId !== nodeId
-    const wish = store.get('tasks', task.id)?.desiredState ?? task.desiredState
-    const isWell = task.status.state === 'running' && task.status.health !== 'unhealthy'
-    return isWell && wish === 'running' && !lost
+    const desiredState = store.get('tasks', task.id)?.desiredState ?? task.desiredState
+    const isHealthy = task.status.state === 'running' && task.status.health !== 'unhealthy'
+    return isHealthy && desiredState === 'running' && !lost
   })
 }
 
 function isOn(task: Task, networkId: string): boolean {
-  return task.networks?.some((one) => one.networkId === networkId) === true
+  return task.networks?.some((attachment) => attachment.networkId === networkId) === true
 }
 
 function addressOn(task: Task, networkId: string): string | undefined {
-  const own = task.networks?.find((one) => one.networkId === networkId)?.address
+  const own = task.networks?.find((attachment) => attachment.networkId === networkId)?.address
   return own ?? task.address
 }

@@ -1,8 +1,8 @@
-/** DNS messages on a byte stream: two bytes of length before each (RFC 1035 §4.2.2). */
+/** Framing for DNS over TCP: each message has a two-byte length prefix (RFC 1035 §4.2.2). */
 
 const LENGTH_BYTES = 2
 
-/** A message as it goes over a stream. */
+/** Adds the length prefix to a message. */
 export function frameOf(message: Buffer): Buffer {
   const frame = Buffer.alloc(LENGTH_BYTES + message.length)
   frame.writeUInt16BE(message.length)
@@ -10,7 +10,7 @@ export function frameOf(message: Buffer): Buffer {
   return frame
 }
 
-/** A sink for chunks that calls `onMessage` for each whole message; holds at most one. */
+/** Returns a chunk handler that calls `onMessage` for each full message. It buffers at most one. */
 export function messagesIn(onMessage: (message: Buffer) => void): (chunk: Buffer) => void {
   let held: Buffer = Buffer.alloc(0)
   return (chunk) => {

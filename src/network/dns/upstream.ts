@@ -1,8 +1,8 @@
 /**
- * Asks the servers of the host: each question from a port of its own under an identifier of its own
- * (an answer must match both, and the question), one server after the other until one knows, over
- * TCP when the answer was cut, without EDNS where a server does not understand it.
- * Source: RFC 1035, RFC 5452 §9, RFC 6891 §7, RFC 7766.
+ * Queries the host's name servers. Each query uses its own source port and ID, and the response
+ * must match both as well as the question. Servers are tried in order until one answers. A
+ * truncated response is retried over TCP, and a query is retried without EDNS if the server does
+ * not support it. Source: RFC 1035, RFC 5452 §9, RFC 6891 §7, RFC 7766.
  */
 import { createSocket } from 'node:dgram'
 import { connect, isIPv6 } from 'node:net'
@@ -14,19 +14,19 @@ import { SwarmError, errorText } from '../../base/errors.ts'
 import type { Random } from '../../base/random.ts'
 import { frameOf, messagesIn } from './stream-frames.ts'
 
-/** Milliseconds that a server may take. */
+/** Timeout for one attempt. */
 const SERVER_TIMEOUT_MS = 2_000
 
-/** How often the list of servers is gone through. */
+/** Number of passes through the server list. */
 const ROUNDS = 2
 
-/** Bytes of an answer that is taken by datagram (RFC 6891's customary size). */
+/** Maximum UDP response size that we accept (the customary size for RFC 6891). */
 export const DATAGRAM_BYTES_MAX = 1_232
 
 const DNS_PORT = 53
 const IDENTIFIERS = 2 ** 16
 
-/** Bits of a message's flags. */
+/** Masks for the flags in a message header. */
 export const FLAGS = {
   recursionDesired: 0x0100,
   authentic: 0x0020,
@@ -34,37 +34,35 @@ export const FLAGS = {
   rcode: 0x000f,
 } as const
 
-/** A bit of EDNS: the client wants DNSSEC's records, too. */
+/** The EDNS flag that requests DNSSEC records. */
 const DNSSEC_OK = 0x8000
 
-/** The server cannot say: another one may. */
+/** Response codes after which the next server is tried. */
 const FAILURES: ReadonlySet<string> = new Set(['SERVFAIL', 'REFUSED'])
-/** The server does not know EDNS. */
-const TOO_OLD: ReadonlySet<string> = new Set(['FORMERR', 'NOTIMP'])
+/** Response codes from servers that do not support EDNS. */
+const EDNS_UNSUPPORTED: ReadonlySet<string> = new Set(['FORMERR', 'NOTIMP'])
 
-/** What asking needs. */
 interface UpstreamComponents {
   readonly clock: Clock
   readonly random: Random
-  /** Addresses with a port behind `#` where it is not 53, best first. */
+  /** Returns addresses in order of preference, with a `#port` suffix if the port is not 53. */
   readonly servers: () => Promise<readonly string[]>
 }
 
-/** How a question is asked. */
-interface AskOptions {
-  /** In place of the host's. */
+interface QueryOptions {
+  /** Servers to use instead of the host's. */
   readonly servers?: readonly string[] | undefined
-  /** Those of {@link FLAGS} that the client set. */
+  /** The {@link FLAGS} that the client set. */
   readonly flags?: number
   readonly isDnssecOk?: boolean
 }
 
-/** Whether the answer says that the server could not find out. */
+/** Whether the response reports a server failure or refusal. */
 export function isFailure(answer: DecodedPacket): boolean {
   return FAILURES.has(rcodeOf(answer))
 }
 
-/** Asks upstream servers. */
+/** A client for the upstream name servers. */
 export class Upstream {
   readonly #components: UpstreamComponents
 
@@ -73,16 +71,16 @@ export class Upstream {
   }
 
   /**
-   * Asks until a server knows. When none does, what the first one said.
-   * @throws UNAVAILABLE when there is no server, or none answers
+   * Tries the servers until one answers. If they all report failures, returns the first failure.
+   * @throws UNAVAILABLE if there are no servers or none responds
    */
   async ask(
     question: Question,
     signal: AbortSignal,
-    options: AskOptions = {},
+    options: QueryOptions = {},
   ): Promise<DecodedPacket> {
     const servers = new Set(options.servers ?? (await this.#components.servers()))
-    const faults: string[] = []
+    const errors: string[] = []
     let failure: DecodedPacket | undefined
     for (let round = 0; round < ROUNDS; round += 1) {
       for (const server of servers) {
@@ -93,28 +91,28 @@ export class Upstream {
           servers.delete(server)
         } catch (error) {
           if (signal.aborted) throw error
-          faults.push(`${server}: ${errorText(error)}`)
+          errors.push(`${server}: ${errorText(error)}`)
         }
       }
     }
     if (failure !== undefined) return failure
-    const why = faults.length === 0 ? 'the host has no DNS server configured' : faults.join('; ')
-    throw new SwarmError('UNAVAILABLE', `name ${question.name}: ${why}`)
+    const reason = errors.length === 0 ? 'the host has no DNS server configured' : errors.join('; ')
+    throw new SwarmError('UNAVAILABLE', `name ${question.name}: ${reason}`)
   }
 
   async #askServer(server: string, query: Query, signal: AbortSignal): Promise<DecodedPacket> {
     const [address = '', port = String(DNS_PORT)] = server.split('#')
-    const where = { address, port: Number(port) }
-    const cut = await this.#inTime(signal, (limit) => byDatagram(where, query, limit))
-    if (query.additionals !== undefined && TOO_OLD.has(rcodeOf(cut))) {
+    const target = { address, port: Number(port) }
+    const response = await this.#withTimeout(signal, (limit) => queryUdp(target, query, limit))
+    if (query.additionals !== undefined && EDNS_UNSUPPORTED.has(rcodeOf(response))) {
       const { additionals: _edns, ...plain } = query
       return await this.#askServer(server, plain, signal)
     }
-    if (!cut.flag_tc) return cut
-    return await this.#inTime(signal, (limit) => byStream(where, query, limit))
+    if (!response.flag_tc) return response
+    return await this.#withTimeout(signal, (limit) => queryTcp(target, query, limit))
   }
 
-  #query(question: Question, { flags = 0, isDnssecOk = false }: AskOptions): Query {
+  #query(question: Question, { flags = 0, isDnssecOk = false }: QueryOptions): Query {
     return {
       type: 'query',
       id: this.#components.random.integer(IDENTIFIERS),
@@ -124,13 +122,13 @@ export class Upstream {
     }
   }
 
-  async #inTime<T>(signal: AbortSignal, ask: (limit: AbortSignal) => Promise<T>): Promise<T> {
+  async #withTimeout<T>(signal: AbortSignal, ask: (limit: AbortSignal) => Promise<T>): Promise<T> {
     using limit = deadline(this.#components.clock, SERVER_TIMEOUT_MS, 'query', signal)
     return await ask(limit.signal)
   }
 }
 
-/** What a message says of its sender's abilities. */
+/** Builds the EDNS record that advertises the sender's capabilities. */
 export function edns(isDnssecOk: boolean): Answer {
   return {
     type: 'OPT',
@@ -151,7 +149,7 @@ interface Server {
 
 type Query = Packet & { readonly id: number }
 
-function byDatagram(server: Server, query: Query, signal: AbortSignal): Promise<DecodedPacket> {
+function queryUdp(server: Server, query: Query, signal: AbortSignal): Promise<DecodedPacket> {
   return new Promise((resolve, reject) => {
     const socket = createSocket(isIPv6(server.address) ? 'udp6' : 'udp4')
     const end = (finish: () => void): void => {
@@ -166,8 +164,9 @@ function byDatagram(server: Server, query: Query, signal: AbortSignal): Promise<
     }
     signal.addEventListener('abort', onAbort, { once: true })
     socket.once('error', (error) => end(() => reject(error)))
-    // Connected: the kernel drops what comes from anybody else, and tells when the port is closed.
-    // No callback: it would be called without a route too, in place of `error`.
+    // Connect the socket, so that the kernel drops datagrams from other senders and reports a
+    // closed port. Do not pass a callback: if there is no route, it would be called instead of
+    // `error`.
     socket.once('connect', () => socket.send(encode(query))).connect(server.port, server.address)
     socket.on('message', (bytes) => {
       const answer = answerTo(query, bytes)
@@ -176,7 +175,7 @@ function byDatagram(server: Server, query: Query, signal: AbortSignal): Promise<
   })
 }
 
-function byStream(server: Server, query: Query, signal: AbortSignal): Promise<DecodedPacket> {
+function queryTcp(server: Server, query: Query, signal: AbortSignal): Promise<DecodedPacket> {
   return new Promise((resolve, reject) => {
     const socket = connect({ host: server.address, port: server.port, signal })
     const messages = messagesIn((bytes) => {
@@ -188,17 +187,19 @@ function byStream(server: Server, query: Query, signal: AbortSignal): Promise<De
     socket.once('connect', () => socket.write(frameOf(encode(query))))
     socket.on('data', messages)
     socket.once('error', reject)
-    socket.once('close', () => reject(new SwarmError('UNAVAILABLE', 'closed without an answer')))
+    socket.once('close', () =>
+      reject(new SwarmError('UNAVAILABLE', 'connection closed without a response')),
+    )
   })
 }
 
-/** The answer in `bytes` if it is one to this query. */
+/** Decodes `bytes` if they are a response to this query. */
 function answerTo(query: Query, bytes: Buffer): DecodedPacket | undefined {
-  const answer = decoded(bytes)
-  const [asked] = query.questions ?? []
+  const answer = tryDecode(bytes)
+  const [sent] = query.questions ?? []
   const [echoed] = answer?.questions ?? []
   const same =
-    echoed?.name.toLowerCase() === asked?.name.toLowerCase() && echoed?.type === asked?.type
+    echoed?.name.toLowerCase() === sent?.name.toLowerCase() && echoed?.type === sent?.type
   return answer?.type === 'response' && answer.id === query.id && same ? answer : undefined
 }
 
@@ -206,8 +207,8 @@ function rcodeOf(answer: DecodedPacket): string {
   return (answer as { readonly rcode?: string }).rcode ?? ''
 }
 
-/** The packet in `bytes`, or undefined when it is none. */
-export function decoded(bytes: Buffer): DecodedPacket | undefined {
+/** Decodes a packet. Returns undefined if it is malformed. */
+export function tryDecode(bytes: Buffer): DecodedPacket | undefined {
   try {
     return decode(bytes)
   } catch {

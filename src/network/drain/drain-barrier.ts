@@ -1,22 +1,27 @@
 /**
- * Before a task gets its stop signal: waits until no balancer leads new connections to it. This
- * node's own have reached the store's index, and so has every node with a live link, which says so
- * when asked (`peer-lanes.ts`). A blind pause, however long, is too long for a healthy cluster and
- * too short for a host that starves.
+ * Holds back a task's stop signal until no balancer routes new connections to it. That is the case
+ * once this node's balancers have reached the store's index, and every node with a live link has
+ * confirmed the same (`peer-lanes.ts`). Any fixed delay would be too long for a healthy cluster and
+ * too short for an overloaded host.
  *
- * Who is asked: every node balances published ports, and any may begin to balance a virtual
- * address, so all that have a link. It costs a question and an answer of some forty bytes a node
- * and *round*, measured 70 µs of processor time at each end; a round serves all tasks that stop
- * within `GATHER_MS`, and at most `ROUNDS_AT_ONCE_MAX` are under way, so that a node with a
- * thousand peers keeps 16,000 small records at worst. An update of a service on 1,000 nodes, one
- * replica after the other, asks 999 questions a replica (70 ms of its node's time, 70 µs of each
- * other's); all thousand at once are a million in the cluster, 150 ms of each node's time.
- * Removing a service asks none: its ports refuse anyway (`agent/quiesce.ts`).
+ * All linked nodes are queried, because every node balances published ports and any node may start
+ * balancing a virtual address. Each *round* costs one request and one response of about forty bytes
+ * per node, measured at 70 µs of CPU time at each end. A round covers all tasks that stop within
+ * `GATHER_MS`. At most `ROUNDS_AT_ONCE_MAX` rounds are in progress, so a node with a thousand peers
+ * holds at most 16,000 small records.
  *
- * Invariants: a task waits `ACKNOWLEDGE_MS_MAX` from its round's start at most. That is twice what
- * a link takes to be found dead, so that a node that died never costs all of it, and one that
- * starves has all of it. A node without a link is not waited for: a lone or cut-off node waits for
- * its own balancers alone. A connection that was under way has `ARRIVAL_MS` to reach its program.
+ * A rolling update on 1,000 nodes sends 999 requests per replica, which takes 70 ms on the
+ * replica's node and 70 µs on each of the others. Updating all thousand replicas at once sends a
+ * million requests, or 150 ms per node. Removing a service sends none, because its ports refuse
+ * connections anyway (`agent/quiesce.ts`).
+ *
+ * Invariants:
+ * - A task waits at most `ACKNOWLEDGE_MS_MAX` from the start of its round. That is twice the time
+ *   needed to detect a dead link, so a crashed node never uses all of it, while an overloaded one
+ *   can.
+ * - Nodes without a link are not waited for. A lone or partitioned node waits only for its own
+ *   balancers.
+ * - A connection that was already in flight gets `ARRIVAL_MS` to reach the task.
  */
 import { delay } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
@@ -24,44 +29,42 @@ import { isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { StoreView } from '../../store/view.ts'
 import { PeerLanes } from './peer-lanes.ts'
-import type { AskedPeers, LaneWaiter } from './peer-lanes.ts'
+import type { DrainPeers, LaneWaiter } from './peer-lanes.ts'
 import type { Programmed } from './progress.ts'
 import { deadline, within } from '../../base/deadline.ts'
 
-/** Milliseconds that other nodes, or this one's own balancers, are waited for. */
+/** Maximum time to wait for other nodes or for this node's own balancers. */
 export const ACKNOWLEDGE_MS_MAX = 3_000
 
-/** Milliseconds in which tasks that stop are gathered into one round of questions. */
+/** Tasks that stop within this window share one round of requests. */
 export const GATHER_MS = 5
 
-/** Rounds under way; later ones wait and are one. */
+/** Maximum number of concurrent rounds. Later ones are merged and wait. */
 export const ROUNDS_AT_ONCE_MAX = 16
 
 /**
- * Milliseconds for what was under way: to be accepted, and, if short, to be answered by a program
- * that ends at its stop signal at once. Where the others took long to answer all takes long, so it
- * is a multiple of that time, within these bounds.
+ * Grace period for in-flight connections to be accepted and, if they are short, served by a process
+ * that exits as soon as it gets its stop signal. Slow acknowledgements indicate a slow cluster, so
+ * the period is a multiple of the time they took, within these bounds.
  */
 export const ARRIVAL_MS = 150
 export const ARRIVAL_MS_MAX = 500
 const ARRIVAL_FACTOR = 4
 
-/** Nodes that a log line names. */
+/** Maximum number of nodes listed in a log line. */
 const NAMED_NODES_MAX = 8
 
-/** What it is built from. */
 interface DrainComponents {
   readonly store: Pick<StoreView, 'index'>
   readonly clock: Clock
   readonly log: Logger
-  readonly peers: AskedPeers
-  /** This node's own balancers; undefined: they do not run. */
+  readonly peers: DrainPeers
+  /** Returns the progress of this node's balancers, or undefined if they are not running. */
   readonly own: () => Programmed | undefined
 }
 
-/** What a task waits for. */
-interface DrainWish {
-  /** `node`: only this node leads connections to it. */
+interface DrainOptions {
+  /** `node` if only this node routes connections to the task. */
   readonly reach: 'node' | 'swarm'
   readonly signal: AbortSignal
 }
@@ -71,11 +74,11 @@ interface Round {
   readonly ended: PromiseWithResolvers<void>
 }
 
-/** Where tasks that are to stop wait. */
+/** The barrier that stopping tasks wait at. */
 export class DrainBarrier {
   readonly #components: DrainComponents
   readonly #lanes: PeerLanes
-  /** The round that is still joined. */
+  /** The round that is still collecting tasks. */
   #gathering: Round | undefined
   #rounds = 0
   #closed = false
@@ -85,32 +88,33 @@ export class DrainBarrier {
     this.#lanes = new PeerLanes(components)
   }
 
-  /** Whether another node can hear of anything. */
+  /** Whether this node has a link to any other node. */
   hasPeers(): boolean {
     return this.#components.peers.linked().length > 0
   }
 
   /**
-   * Resolves when nobody leads new connections to a task that is to stop by the store's entry
-   * `index` or an earlier one, or cannot be waited for. @throws the signal's reason
+   * Resolves once no node routes new connections to tasks that were told to stop at or before store
+   * entry `index`, or once waiting is no longer possible.
+   * @throws the signal's reason
    */
-  async passed(index: number, { reach, signal }: DrainWish): Promise<void> {
+  async passed(index: number, { reach, signal }: DrainOptions): Promise<void> {
     const { clock } = this.#components
-    const beganMs = clock.monotonicMs()
+    const startMs = clock.monotonicMs()
     const others = reach === 'swarm' && this.hasPeers() ? this.#joinRound(index) : undefined
-    await within(signal, Promise.all([this.#ownPassed(signal), others]))
-    const slowMs = ARRIVAL_FACTOR * (clock.monotonicMs() - beganMs)
+    await within(signal, Promise.all([this.#waitForLocal(signal), others]))
+    const slowMs = ARRIVAL_FACTOR * (clock.monotonicMs() - startMs)
     await delay(clock, Math.min(Math.max(ARRIVAL_MS, slowMs), ARRIVAL_MS_MAX), signal)
   }
 
-  /** Ends all that waits for other nodes. */
+  /** Stops waiting for other nodes. */
   close(): void {
     this.#closed = true
     this.#lanes.close()
   }
 
-  /** Also what this node alone knows of its tasks is noted by then. */
-  async #ownPassed(signal: AbortSignal): Promise<void> {
+  /** Waits for the local balancers. This also covers task changes that are not in the store yet. */
+  async #waitForLocal(signal: AbortSignal): Promise<void> {
     const { clock, log, own, store } = this.#components
     using limit = deadline(clock, ACKNOWLEDGE_MS_MAX, 'own balancers', signal)
     try {
@@ -118,7 +122,7 @@ export class DrainBarrier {
     } catch (error) {
       signal.throwIfAborted()
       if (isSwarmError(error, 'TIMED_OUT'))
-        log.warn({}, 'this node’s balancers did not follow in time')
+        log.warn({}, 'timed out waiting for this node’s balancers to drain stopping tasks')
       else if (!isSwarmError(error, 'SHUTTING_DOWN')) throw error
     }
   }
@@ -137,35 +141,35 @@ export class DrainBarrier {
     return round.ended.promise
   }
 
-  /** The gathered round begins, if there is one and there are not too many. */
+  /** Starts the pending round, if there is one and the concurrency limit allows it. */
   #maybeStart(): void {
     const round = this.#gathering
     if (round === undefined || this.#rounds >= ROUNDS_AT_ONCE_MAX) return
     this.#gathering = undefined
     this.#rounds += 1
-    this.#ask(round)
+    this.#runRound(round)
   }
 
-  #ask({ index, ended }: Round): void {
+  #runRound({ index, ended }: Round): void {
     const { clock, log, peers } = this.#components
-    const beganMs = clock.monotonicMs()
+    const startMs = clock.monotonicMs()
     const waiting = new Map<string, LaneWaiter>()
     const nodes = this.#closed ? [] : peers.linked()
     const end = (): void => {
       timer.cancel()
       for (const [nodeId, waiter] of waiting) this.#lanes.remove(nodeId, waiter)
-      const waitedMs = clock.monotonicMs() - beganMs
-      log.debug(
-        { index, nodes: nodes.length, waitedMs },
-        'other nodes send no more connections to stopping tasks',
-      )
+      const waitedMs = clock.monotonicMs() - startMs
+      log.debug({ index, nodes: nodes.length, waitedMs }, 'other nodes have drained stopping tasks')
       this.#rounds -= 1
       ended.resolve()
       this.#maybeStart()
     }
     const timer = clock.after(ACKNOWLEDGE_MS_MAX, () => {
       const late = [...waiting.keys()]
-      log.warn({ count: late.length, nodes: late.slice(0, NAMED_NODES_MAX), index }, LATE)
+      log.warn(
+        { count: late.length, nodes: late.slice(0, NAMED_NODES_MAX), index },
+        TIMEOUT_MESSAGE,
+      )
       end()
     })
     for (const nodeId of nodes) {
@@ -180,4 +184,4 @@ export class DrainBarrier {
   }
 }
 
-const LATE = 'nodes have not said that they lead no connections to tasks that stop'
+const TIMEOUT_MESSAGE = 'timed out waiting for other nodes to drain stopping tasks'

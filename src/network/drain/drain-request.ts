@@ -1,44 +1,44 @@
 /**
- * How one node asks another whether its kernel has followed the store so far: method
- * `network.programmed`, `{ index }` there and, when it has, the index that it has reached back. A
- * replica that is behind is waited for, within a bound. Independent of the mesh, which proves who
- * asks: any member may.
+ * The `network.programmed` method, which asks a node whether its kernel has caught up with a store
+ * index. The request is `{ index }`. Once the node has reached it, it responds with its current
+ * index. A lagging replica is waited for, up to a timeout. This module does not depend on the mesh,
+ * which authenticates the caller. Any member may call it.
  */
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { Programmed } from './progress.ts'
 import { deadline } from '../../base/deadline.ts'
 
-/** Name of the method on the mesh. */
+/** Name of the mesh method. */
 export const PROGRAMMED_METHOD = 'network.programmed'
 
-/** Milliseconds that a question may wait for this node's replica and kernel. */
+/** How long a request may wait for this node's replica and kernel. */
 export const ANSWER_MS_MAX = 3_000
 
-/** Questions that wait here; a node has one under way. More are RESOURCE_EXHAUSTED. */
+/** Limit on waiting requests (each node sends one at a time). More get RESOURCE_EXHAUSTED. */
 const ANSWERS_AT_ONCE_MAX = 4_096
 
-/** A question, and an answer. */
+/** The body of both the request and the response. */
 interface ProgrammedIndex {
   readonly index: number
 }
 
-/** Reads either. @throws INVALID_ARGUMENT */
+/** Decodes a request or a response. @throws INVALID_ARGUMENT */
 export function decodeProgrammed(body: unknown): ProgrammedIndex {
   if (typeof body === 'object' && body !== null && 'index' in body) {
     const { index } = body
     if (typeof index === 'number' && Number.isSafeInteger(index) && index >= 0) return { index }
   }
-  throw new SwarmError('INVALID_ARGUMENT', `${PROGRAMMED_METHOD}: no index in the message`)
+  throw new SwarmError('INVALID_ARGUMENT', `${PROGRAMMED_METHOD}: the message has no valid index`)
 }
 
-/** Answers `network.programmed`. */
+/** Serves `network.programmed`. */
 export class ProgrammedServer {
   readonly #clock: Clock
   readonly #own: () => Programmed | undefined
   #waiting = 0
 
-  /** @param components `own` is undefined while this node's network has not started */
+  /** @param components `own` returns undefined until this node's network has started */
   constructor(components: { readonly clock: Clock; readonly own: () => Programmed | undefined }) {
     this.#clock = components.clock
     this.#own = components.own
@@ -48,7 +48,7 @@ export class ProgrammedServer {
   async answer(body: unknown): Promise<ProgrammedIndex> {
     const { index } = decodeProgrammed(body)
     const own = this.#own()
-    if (own === undefined) throw new SwarmError('UNAVAILABLE', 'network: has not started yet')
+    if (own === undefined) throw new SwarmError('UNAVAILABLE', 'network: not started yet')
     if (own.index >= index) return { index: own.index }
     if (this.#waiting >= ANSWERS_AT_ONCE_MAX) {
       throw new SwarmError(

@@ -13,13 +13,13 @@ import {
   GATHER_MS,
   ROUNDS_AT_ONCE_MAX,
 } from './drain-barrier.ts'
-import { ASKS_AT_ONCE_MAX, ASK_RETRY_MS, BLIND_MS } from './peer-lanes.ts'
+import { CONCURRENT_REQUESTS_MAX, REQUEST_RETRY_MS, FALLBACK_DELAY_MS } from './peer-lanes.ts'
 import { Progress, programmedByAll } from './progress.ts'
 import { ANSWER_MS_MAX, ProgrammedServer } from './drain-request.ts'
 
 const never = new AbortController().signal
 
-/** Whether a promise has settled, once all that could has. */
+/** Whether a promise has settled after all pending microtasks have run. */
 async function isDone(work: Promise<unknown>): Promise<boolean> {
   let done = false
   const end = (): void => void (done = true)
@@ -28,7 +28,7 @@ async function isDone(work: Promise<unknown>): Promise<boolean> {
   return done
 }
 
-function progressOf(index: number): { store: Store; progress: Progress } {
+function createProgress(index: number): { store: Store; progress: Progress } {
   const store = new Store()
   const progress = new Progress(store)
   store.skip(index)
@@ -37,7 +37,7 @@ function progressOf(index: number): { store: Store; progress: Progress } {
   return { store, progress }
 }
 
-test('before the first pass nothing is programmed, then entries without effect count at once', async (t) => {
+test('nothing is programmed before the first pass, and later no-op entries count immediately', async (t) => {
   const store = new Store()
   const progress = new Progress(store)
   store.skip(7)
@@ -53,8 +53,8 @@ test('before the first pass nothing is programmed, then entries without effect c
   t.true(await isDone(reached))
 })
 
-test('an entry counts when the pass that began after it has ended, however many follow', async (t) => {
-  const { store, progress } = progressOf(4)
+test('an entry counts once the first pass that began after it has ended', async (t) => {
+  const { store, progress } = createProgress(4)
   store.skip(5)
   progress.note()
   const reached = [5, 6].map((index) => progress.reached(index, { signal: never }))
@@ -65,7 +65,7 @@ test('an entry counts when the pass that began after it has ended, however many 
   t.is(progress.index, 4)
   progress.end()
   t.is(progress.index, 5)
-  t.deepEqual(await Promise.all(reached.map((one) => isDone(one))), [true, false])
+  t.deepEqual(await Promise.all(reached.map((item) => isDone(item))), [true, false])
   progress.begin()
   store.skip(7)
   progress.end()
@@ -73,8 +73,8 @@ test('an entry counts when the pass that began after it has ended, however many 
   t.true(await isDone(reached[1] ?? Promise.resolve()))
 })
 
-test('what is no entry, and is noted during a pass, waits for the next one', async (t) => {
-  const { store, progress } = progressOf(4)
+test('a local change noted during a pass waits for the next pass', async (t) => {
+  const { store, progress } = createProgress(4)
   store.skip(5)
   progress.note()
   progress.begin()
@@ -89,9 +89,9 @@ test('what is no entry, and is noted during a pass, waits for the next one', asy
   t.true(await isDone(reached))
 })
 
-test('all parts must have reached it; who waits can go, and goes when nothing follows any more', async (t) => {
-  const [one, other] = [progressOf(3), progressOf(3)]
-  const both = programmedByAll([one.progress, other.progress])
+test('combined progress waits for all parts, and rejects on abort or stop', async (t) => {
+  const [item, other] = [createProgress(3), createProgress(3)]
+  const both = programmedByAll([item.progress, other.progress])
   other.progress.note()
   t.is(both.index, 2)
   const gone = new AbortController()
@@ -113,16 +113,16 @@ async function codeOf(work: Promise<unknown>): Promise<string> {
   }
 }
 
-test('a node that is behind answers when it has caught up, or that it has not in time', async (t) => {
+test('a lagging node responds once it has caught up, or times out', async (t) => {
   const clock = new ManualClock()
-  const { store, progress } = progressOf(3)
+  const { store, progress } = createProgress(3)
   const server = new ProgrammedServer({ clock, own: () => progress })
   t.deepEqual(await server.answer({ index: 2 }), { index: 3 })
   const answer = server.answer({ index: 5 })
   t.false(await isDone(answer))
   store.skip(5)
   progress.note()
-  t.false(await isDone(answer), 'its replica has, its kernel has not')
+  t.false(await isDone(answer), 'the replica has caught up but the kernel has not')
   progress.begin()
   store.skip(6)
   progress.end()
@@ -135,24 +135,24 @@ test('a node that is behind answers when it has caught up, or that it has not in
   for (const body of [undefined, {}, { index: '3' }, { index: -1 }, { index: 1.5 }]) {
     t.is(await codeOf(server.answer(body)), 'INVALID_ARGUMENT')
   }
-  const unborn = new ProgrammedServer({ clock, own: () => undefined })
-  t.is(await codeOf(unborn.answer({ index: 0 })), 'UNAVAILABLE')
+  const notStarted = new ProgrammedServer({ clock, own: () => undefined })
+  t.is(await codeOf(notStarted.answer({ index: 0 })), 'UNAVAILABLE')
 })
 
-interface Question {
+interface PendingRequest {
   readonly nodeId: string
   readonly index: number
   answer(index?: number): void
   fail(code: ErrorCode): void
 }
 
-/** Other nodes whose answers the test gives. */
-class AskedNodes {
+/** Fake peers whose responses the test controls. */
+class FakePeers {
   readonly nodes: Set<string>
-  /** Not answered yet. */
-  open: Question[] = []
-  asked = 0
-  mostAtOnce = 0
+  /** The requests that have not been answered yet. */
+  open: PendingRequest[] = []
+  requests = 0
+  maxConcurrent = 0
 
   constructor(count: number) {
     this.nodes = new Set(Array.from({ length: count }, (_, index) => `n${index}`))
@@ -165,32 +165,32 @@ class AskedNodes {
   ask(nodeId: string, body: unknown, options: { readonly signal: AbortSignal }): Promise<unknown> {
     const { index } = body as { readonly index: number }
     const { promise, resolve, reject } = Promise.withResolvers<unknown>()
-    const close = (): void => void (this.open = this.open.filter((one) => one !== question))
-    const question = {
+    const close = (): void => void (this.open = this.open.filter((item) => item !== request))
+    const request = {
       nodeId,
       index,
       answer: (reached = index) => (close(), resolve({ index: reached })),
       fail: (code: ErrorCode) => (close(), reject(new SwarmError(code, `node ${nodeId}`))),
     }
-    options.signal.addEventListener('abort', () => question.fail('ABORTED'))
-    this.open.push(question)
-    this.asked += 1
-    this.mostAtOnce = Math.max(this.mostAtOnce, this.open.length)
+    options.signal.addEventListener('abort', () => request.fail('ABORTED'))
+    this.open.push(request)
+    this.requests += 1
+    this.maxConcurrent = Math.max(this.maxConcurrent, this.open.length)
     return promise
   }
 
-  /** The open question to a node. */
-  of(nodeId: string): Question {
-    const found = this.open.find((one) => one.nodeId === nodeId)
-    if (found === undefined) throw new Error(`nobody asks ${nodeId}`)
+  /** Returns the open request to a node. */
+  of(nodeId: string): PendingRequest {
+    const found = this.open.find((item) => item.nodeId === nodeId)
+    if (found === undefined) throw new Error(`no open request to ${nodeId}`)
     return found
   }
 }
 
-function barrierScene(count: number) {
+function createFixture(count: number) {
   const clock = new ManualClock()
-  const peers = new AskedNodes(count)
-  const { store, progress } = progressOf(9)
+  const peers = new FakePeers(count)
+  const { store, progress } = createProgress(9)
   const warnings: object[] = []
   const log = { ...silentLogger, warn: (fields: object) => void warnings.push(fields) }
   const barrier = new DrainBarrier({ clock, peers, store, log, own: () => progress })
@@ -199,8 +199,8 @@ function barrierScene(count: number) {
   return { clock, peers, store, progress, warnings, barrier, passed }
 }
 
-test('a task waits for every node with a link, and then for what was under way', async (t) => {
-  const { clock, peers, passed } = barrierScene(3)
+test('a task waits for every linked node, and then for in-flight connections', async (t) => {
+  const { clock, peers, passed } = createFixture(3)
   const waiting = passed(9)
   await clock.advance(GATHER_MS)
   t.deepEqual(
@@ -211,7 +211,7 @@ test('a task waits for every node with a link, and then for what was under way',
       ['n2', 9],
     ],
   )
-  for (const question of peers.open) question.answer()
+  for (const request of peers.open) request.answer()
   await clock.advance(ARRIVAL_MS - 1)
   t.false(await isDone(waiting))
   await clock.advance(1)
@@ -219,19 +219,19 @@ test('a task waits for every node with a link, and then for what was under way',
   t.is(clock.pending, 0)
 })
 
-test('tasks that stop at the same time share one question a node', async (t) => {
-  const { clock, peers, passed } = barrierScene(10)
+test('tasks that stop at the same time share one request per node', async (t) => {
+  const { clock, peers, passed } = createFixture(10)
   const waiting = Promise.all(Array.from({ length: 100 }, (_, index) => passed(1 + index)))
   await clock.advance(GATHER_MS)
-  t.is(peers.asked, 10)
+  t.is(peers.requests, 10)
   t.true(peers.open.every(({ index }) => index === 100))
-  for (const question of peers.open) question.answer()
+  for (const request of peers.open) request.answer()
   await clock.advance(ARRIVAL_MS_MAX)
   t.true(await isDone(waiting))
 })
 
-test('a node is asked once at a time: what comes meanwhile is its next question', async (t) => {
-  const { clock, peers, passed } = barrierScene(1)
+test('a node has one request at a time, and later waiters share the next one', async (t) => {
+  const { clock, peers, passed } = createFixture(1)
   const first = passed(5)
   await clock.advance(GATHER_MS)
   const later: Promise<void>[] = []
@@ -239,12 +239,15 @@ test('a node is asked once at a time: what comes meanwhile is its next question'
     later.push(passed(index))
     await clock.advance(GATHER_MS)
   }
-  t.is(peers.asked, 1)
+  t.is(peers.requests, 1)
   peers.of('n0').answer(7)
   await clock.advance(ARRIVAL_MS_MAX)
-  t.true(await isDone(Promise.all([first, ...later.slice(0, 2)])), 'it had reached more')
+  t.true(
+    await isDone(Promise.all([first, ...later.slice(0, 2)])),
+    'the response covers later indexes too',
+  )
   t.false(await isDone(later[2] ?? Promise.resolve()))
-  t.is(peers.asked, 2)
+  t.is(peers.requests, 2)
   t.true(peers.of('n0').index >= 5 + ROUNDS_AT_ONCE_MAX)
   while (peers.open.length > 0) {
     peers.of('n0').answer()
@@ -252,26 +255,26 @@ test('a node is asked once at a time: what comes meanwhile is its next question'
   }
   await clock.advance(ARRIVAL_MS_MAX)
   t.true(await isDone(Promise.all(later)))
-  t.true(peers.asked <= 4, `${peers.asked} questions`)
+  t.true(peers.requests <= 4, `${peers.requests} requests`)
 })
 
-test('a thousand nodes are asked some at a time', async (t) => {
-  const { clock, peers, passed } = barrierScene(1_000)
+test('requests to a thousand nodes are sent with limited concurrency', async (t) => {
+  const { clock, peers, passed } = createFixture(1_000)
   const waiting = passed(9)
   await clock.advance(GATHER_MS)
-  t.is(peers.open.length, ASKS_AT_ONCE_MAX)
+  t.is(peers.open.length, CONCURRENT_REQUESTS_MAX)
   while (peers.open.length > 0) {
-    for (const question of peers.open) question.answer()
+    for (const request of peers.open) request.answer()
     await setImmediate()
   }
   await clock.advance(ARRIVAL_MS_MAX)
   t.true(await isDone(waiting))
-  t.is(peers.asked, 1_000)
-  t.is(peers.mostAtOnce, ASKS_AT_ONCE_MAX)
+  t.is(peers.requests, 1_000)
+  t.is(peers.maxConcurrent, CONCURRENT_REQUESTS_MAX)
 })
 
-test('a node without a link is not waited for, and one whose link dies no longer', async (t) => {
-  const { clock, peers, passed } = barrierScene(2)
+test('a node is not waited for if it has no link or loses its link', async (t) => {
+  const { clock, peers, passed } = createFixture(2)
   const waiting = passed(9)
   await clock.advance(GATHER_MS)
   peers.of('n0').answer()
@@ -283,38 +286,38 @@ test('a node without a link is not waited for, and one whose link dies no longer
   const alone = passed(9)
   await clock.advance(ARRIVAL_MS_MAX)
   t.true(await isDone(alone))
-  t.is(peers.asked, 2)
+  t.is(peers.requests, 2)
 })
 
-test('a node that is reached another way now, or is busy, is asked again', async (t) => {
-  const { clock, peers, passed } = barrierScene(1)
+test('a request is retried if the node is busy or its link has changed', async (t) => {
+  const { clock, peers, passed } = createFixture(1)
   const waiting = passed(9)
   await clock.advance(GATHER_MS)
   for (const code of ['UNAVAILABLE', 'RESOURCE_EXHAUSTED'] as const) {
     peers.of('n0').fail(code)
-    await clock.advance(ASK_RETRY_MS)
+    await clock.advance(REQUEST_RETRY_MS)
   }
   peers.of('n0').answer()
   await clock.advance(ARRIVAL_MS_MAX)
   t.true(await isDone(waiting))
-  t.is(peers.asked, 3)
+  t.is(peers.requests, 3)
 })
 
-test('an older node, which does not know the question, has the time that all once had', async (t) => {
-  const { clock, peers, passed } = barrierScene(1)
+test('an older node that does not support the request gets a fixed delay', async (t) => {
+  const { clock, peers, passed } = createFixture(1)
   const waiting = passed(9)
   await clock.advance(GATHER_MS)
   peers.of('n0').fail('UNIMPLEMENTED')
-  await clock.advance(BLIND_MS - 1)
+  await clock.advance(FALLBACK_DELAY_MS - 1)
   await clock.advance(ARRIVAL_MS - 1)
   t.false(await isDone(waiting))
   await clock.advance(ARRIVAL_MS_MAX)
   t.true(await isDone(waiting))
-  t.is(peers.asked, 1)
+  t.is(peers.requests, 1)
 })
 
-test('a node that stays silent is waited for as long as said, and named', async (t) => {
-  const { clock, peers, passed, warnings } = barrierScene(2)
+test('a silent node is waited for until the timeout, and is then logged', async (t) => {
+  const { clock, peers, passed, warnings } = createFixture(2)
   const waiting = passed(9)
   await clock.advance(GATHER_MS)
   peers.of('n0').answer()
@@ -325,8 +328,8 @@ test('a node that stays silent is waited for as long as said, and named', async 
   t.deepEqual(warnings, [{ count: 1, nodes: ['n1'], index: 9 }])
 })
 
-test('this node’s own balancers are waited for too, and alone where only they matter', async (t) => {
-  const { clock, peers, progress, barrier } = barrierScene(1)
+test('the local balancers are waited for, and only they if the reach is this node', async (t) => {
+  const { clock, peers, progress, barrier } = createFixture(1)
   progress.note()
   const waiting = barrier.passed(3, { reach: 'node', signal: never })
   await clock.advance(ARRIVAL_MS_MAX)
@@ -335,19 +338,19 @@ test('this node’s own balancers are waited for too, and alone where only they 
   progress.end()
   await clock.advance(ARRIVAL_MS_MAX)
   t.true(await isDone(waiting))
-  t.is(peers.asked, 0)
+  t.is(peers.requests, 0)
   progress.note()
   const late = barrier.passed(3, { reach: 'node', signal: never })
   await clock.advance(ACKNOWLEDGE_MS_MAX + ARRIVAL_MS_MAX)
-  t.true(await isDone(late), 'a kernel that hangs keeps no task alive')
+  t.true(await isDone(late), 'a hung kernel does not keep a task alive')
   progress.stop()
   const stopped = barrier.passed(3, { reach: 'node', signal: never })
   await clock.advance(ARRIVAL_MS_MAX)
   t.true(await isDone(stopped))
 })
 
-test('who stops waiting does at once, and a closed barrier holds nobody and no timer', async (t) => {
-  const { clock, peers, barrier, passed } = barrierScene(1)
+test('an abort takes effect immediately, and closing releases all waiters and timers', async (t) => {
+  const { clock, peers, barrier, passed } = createFixture(1)
   const leaving = new AbortController()
   const left = codeOf(barrier.passed(9, { reach: 'swarm', signal: leaving.signal }))
   const waiting = passed(9)

@@ -1,31 +1,34 @@
 /**
- * Asks other nodes how far their kernels have followed the store: one question a node at a time,
- * for the highest index that anybody here waits for, so that what is asked does not grow with what
- * waits. A node that is asked waits itself until it has reached the index (`drain-request.ts`).
+ * Asks other nodes how far their kernels have caught up with the store. Each node has one request
+ * in flight at a time, for the highest index that any local waiter needs, so the number of requests
+ * does not grow with the number of waiters. The remote node responds only once it has reached that
+ * index (`drain-request.ts`).
  *
- * Invariants: a lane exists while somebody waits for its node. A node is waited for while it has a
- * link: with the link its lane ends at once, whoever waits. One that cannot answer, being older or
- * broken, is taken to be ready after `BLIND_MS`, as all were once.
+ * Invariants:
+ * - A lane exists while its node has waiters.
+ * - A node is waited for only while it has a link. Losing the link settles all of its waiters.
+ * - A node that cannot respond, because it is older or broken, is assumed to be ready after the
+ *   fixed delay `FALLBACK_DELAY_MS`.
  */
 import { delay } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
 import { isSwarmError } from '../../base/errors.ts'
 import { ANSWER_MS_MAX, decodeProgrammed } from './drain-request.ts'
 
-/** Questions under way to all nodes together; a dead node's ends with its link. */
-export const ASKS_AT_ONCE_MAX = 256
+/** Limit on in-flight requests across all nodes. A request to a dead node ends with its link. */
+export const CONCURRENT_REQUESTS_MAX = 256
 
-/** Milliseconds after which a node that cannot say so is taken to have heard. */
-export const BLIND_MS = 250
+/** Delay after which a node that cannot report its progress is assumed to have caught up. */
+export const FALLBACK_DELAY_MS = 250
 
-/** Milliseconds before a node that was too busy, or whose link was another one, is asked again. */
-export const ASK_RETRY_MS = 100
+/** Delay before retrying a node that was busy or whose link changed. */
+export const REQUEST_RETRY_MS = 100
 
-/** The mesh, as far as it is needed to ask. */
-export interface AskedPeers {
-  /** Nodes with a live link. */
+/** The part of the mesh that is needed to query peers. */
+export interface DrainPeers {
+  /** Returns the nodes that have a live link. */
   linked(): readonly string[]
-  /** Asks `PROGRAMMED_METHOD`. @throws UNAVAILABLE, TIMED_OUT, UNIMPLEMENTED, … */
+  /** Calls `PROGRAMMED_METHOD`. @throws UNAVAILABLE, TIMED_OUT or UNIMPLEMENTED, among others */
   ask(
     nodeId: string,
     body: unknown,
@@ -33,10 +36,10 @@ export interface AskedPeers {
   ): Promise<unknown>
 }
 
-/** Waits for a node to have reached an index. */
+/** Waits for a node to reach an index. */
 export interface LaneWaiter {
   readonly index: number
-  /** Called once: the node has, or cannot be waited for any more. */
+  /** Called once, when the node has reached the index or can no longer be waited for. */
   settle(): void
 }
 
@@ -45,28 +48,28 @@ interface Lane {
   readonly waiters: Set<LaneWaiter>
 }
 
-/** How a question ended: up to which index a node is waited for no more; undefined: ask again. */
+/** A request's result: waiters up to `settledIndex` are released. Undefined means retry. */
 type Outcome = { readonly settledIndex: number | undefined; readonly pauseMs: number }
 
-/** The nodes that somebody waits for. */
+/** Tracks the nodes that have waiters. */
 export class PeerLanes {
-  readonly #components: { readonly clock: Clock; readonly peers: AskedPeers }
+  readonly #components: { readonly clock: Clock; readonly peers: DrainPeers }
   readonly #closing = new AbortController()
   readonly #lanes = new Map<string, Lane>()
-  /** Lanes whose question waits for its turn. */
+  /** Lanes that are waiting for a free request slot. */
   readonly #queue: Lane[] = []
-  #asking = 0
+  #inFlight = 0
 
-  constructor(components: { readonly clock: Clock; readonly peers: AskedPeers }) {
+  constructor(components: { readonly clock: Clock; readonly peers: DrainPeers }) {
     this.#components = components
   }
 
-  /** Nodes that are waited for. */
+  /** Number of nodes being waited for. */
   get size(): number {
     return this.#lanes.size
   }
 
-  /** Asks a node unless it is being asked; `waiter` is settled later, never during the call. */
+  /** Adds a waiter and queries the node if needed. The waiter is never settled synchronously. */
   add(nodeId: string, waiter: LaneWaiter): void {
     const known = this.#lanes.get(nodeId)
     if (known !== undefined) {
@@ -79,30 +82,30 @@ export class PeerLanes {
     this.#pump()
   }
 
-  /** Waits no more; nothing is settled. A question under way ends by itself. */
+  /** Removes a waiter without settling it. A request in flight is left to finish. */
   remove(nodeId: string, waiter: LaneWaiter): void {
     this.#lanes.get(nodeId)?.waiters.delete(waiter)
   }
 
-  /** Settles all, and withdraws what is being asked. */
+  /** Settles all waiters and aborts the requests in flight. */
   close(): void {
-    this.#closing.abort(new Error('drain: this node stops'))
+    this.#closing.abort(new Error('drain: this node is stopping'))
     for (const lane of this.#lanes.values()) settle(lane, Infinity)
   }
 
   #pump(): void {
-    while (this.#asking < ASKS_AT_ONCE_MAX) {
+    while (this.#inFlight < CONCURRENT_REQUESTS_MAX) {
       const lane = this.#queue.shift()
       if (lane === undefined) return
-      this.#asking += 1
-      // Owned: it never rejects, and `close` ends what it waits for.
+      this.#inFlight += 1
+      // Safe to leave unawaited: it never rejects, and `close` aborts it.
       void this.#serve(lane)
     }
   }
 
   async #serve(lane: Lane): Promise<void> {
     const { settledIndex, pauseMs } = await this.#outcome(lane)
-    this.#asking -= 1
+    this.#inFlight -= 1
     this.#pump()
     if (pauseMs > 0) await this.#pause(pauseMs)
     if (settledIndex !== undefined) settle(lane, settledIndex)
@@ -121,14 +124,15 @@ export class PeerLanes {
     const options = { signal: this.#closing.signal, timeoutMs: ANSWER_MS_MAX }
     try {
       const answer = decodeProgrammed(await peers.ask(nodeId, { index }, options))
-      // One that answers too early has not understood.
+      // A node that responds with a lower index has not understood the request.
       if (answer.index >= index) return { settledIndex: answer.index, pauseMs: 0 }
     } catch (error) {
       if (!isSwarmError(error)) throw error
       if (!peers.linked().includes(nodeId) || error.code === 'SHUTTING_DOWN') return LOST
-      if (PASSING.has(error.code)) return { settledIndex: undefined, pauseMs: ASK_RETRY_MS }
+      if (TRANSIENT_CODES.has(error.code))
+        return { settledIndex: undefined, pauseMs: REQUEST_RETRY_MS }
     }
-    return { settledIndex: index, pauseMs: BLIND_MS }
+    return { settledIndex: index, pauseMs: FALLBACK_DELAY_MS }
   }
 
   async #pause(pauseMs: number): Promise<void> {
@@ -141,11 +145,11 @@ export class PeerLanes {
   }
 }
 
-/** No link, or the node stops: its kernel stays as it is, and nothing more is heard of it. */
+/** The link is down or the node is stopping, so its kernel will not change or report again. */
 const LOST: Outcome = { settledIndex: Infinity, pauseMs: 0 }
 
-/** What may be over at the next attempt. */
-const PASSING: ReadonlySet<string> = new Set([
+/** Error codes that are worth retrying. */
+const TRANSIENT_CODES: ReadonlySet<string> = new Set([
   'UNAVAILABLE',
   'TIMED_OUT',
   'ABORTED',

@@ -1,5 +1,5 @@
 /**
- * Up to which entry of the store a reconciler has brought everything into the kernel.
+ * Tracks the store index up to which a reconciler has programmed the kernel.
  *
  * ```
  *          note            begin             end
@@ -15,13 +15,13 @@
 import { SwarmError } from '../../base/errors.ts'
 import type { StoreView } from '../../store/view.ts'
 
-/** How far the kernel follows the store. */
+/** Reports how far the kernel has caught up with the store. */
 export interface Programmed {
-  /** All that entries up to this one caused has ended in the kernel. */
+  /** The effects of all entries up to this index have been applied to the kernel. */
   readonly index: number
   /**
-   * Resolves when `index` is at least this; waits for the replica too.
-   * @throws the signal's reason, SHUTTING_DOWN when nothing follows the store any more
+   * Resolves once `index` is reached, waiting for the replica too if necessary.
+   * @throws the signal's reason, or SHUTTING_DOWN if the reconciler has stopped
    */
   reached(index: number, options: { readonly signal: AbortSignal }): Promise<void>
 }
@@ -32,19 +32,19 @@ interface Waiter {
   readonly reject: (reason: Error) => void
 }
 
-/** The progress of one reconciler; it is told of each change and each pass. */
+/** The progress of one reconciler, which notifies it of each change and each pass. */
 export class Progress implements Programmed {
   readonly #store: Pick<StoreView, 'index' | 'waitForIndex'>
   readonly #waiters = new Set<Waiter>()
   #status: 'idle' | 'due' | 'working' | 'stopped' = 'due'
-  /** What counts while it is not idle. */
+  /** The index to report while not idle. */
   #doneIndex = 0
   /** The store's index when the pass began. */
-  #beganIndex = 0
-  /** What counts after the pass if something was noted during it, at most. */
+  #startIndex = 0
+  /** If a change was noted during the pass, the highest index that the pass can claim. */
   #notedIndex: number | undefined
 
-  /** At first everything is due. */
+  /** Starts in the `due` state. */
   constructor(store: Pick<StoreView, 'index' | 'waitForIndex'>) {
     this.#store = store
   }
@@ -53,7 +53,7 @@ export class Progress implements Programmed {
     return this.#status === 'idle' ? this.#store.index : this.#doneIndex
   }
 
-  /** Something is due: by the store's last entry, or by something else just now. */
+  /** Notes that a pass is due, because of the store's latest entry or a local change. */
   note(): void {
     if (this.#status === 'idle') {
       this.#status = 'due'
@@ -63,25 +63,25 @@ export class Progress implements Programmed {
     }
   }
 
-  /** A pass begins that takes all along that was noted. */
+  /** Marks the start of a pass, which covers everything noted so far. */
   begin(): void {
     this.note()
     if (this.#status === 'stopped') return
     this.#status = 'working'
-    this.#beganIndex = this.#store.index
+    this.#startIndex = this.#store.index
     this.#notedIndex = undefined
   }
 
-  /** The pass has ended, in the kernel too. */
+  /** Marks the end of a pass, once its changes are in the kernel. */
   end(): void {
     if (this.#status !== 'working') return
     const noted = this.#notedIndex
     this.#status = noted === undefined ? 'idle' : 'due'
-    this.#doneIndex = Math.max(this.#doneIndex, Math.min(this.#beganIndex, noted ?? Infinity))
+    this.#doneIndex = Math.max(this.#doneIndex, Math.min(this.#startIndex, noted ?? Infinity))
     for (const waiter of this.#waiters) if (waiter.index <= this.index) waiter.resolve()
   }
 
-  /** Nothing follows the store any more. */
+  /** Marks the reconciler as stopped and rejects all waiters. */
   stop(): void {
     this.#status = 'stopped'
     for (const waiter of this.#waiters) waiter.reject(stopped())
@@ -97,14 +97,14 @@ export class Progress implements Programmed {
   #wait(index: number, signal: AbortSignal): Promise<void> {
     if (signal.aborted) return Promise.reject(signal.reason as Error)
     return new Promise((resolve, reject) => {
-      const leave = (): void => {
+      const cleanUp = (): void => {
         signal.removeEventListener('abort', onAbort)
         this.#waiters.delete(waiter)
       }
       const waiter = {
         index,
-        resolve: () => (leave(), resolve()),
-        reject: (reason: Error) => (leave(), reject(reason)),
+        resolve: () => (cleanUp(), resolve()),
+        reject: (reason: Error) => (cleanUp(), reject(reason)),
       }
       const onAbort = (): void => waiter.reject(signal.reason as Error)
       signal.addEventListener('abort', onAbort, { once: true })
@@ -113,7 +113,7 @@ export class Progress implements Programmed {
   }
 }
 
-/** Several parts of one kernel: what all of them have reached. */
+/** Combines the progress of several reconcilers into the lowest index that all have reached. */
 export function programmedByAll(parts: readonly Programmed[]): Programmed {
   return {
     get index() {

@@ -1,69 +1,69 @@
 /**
- * Which of the wanted marks packets have.
+ * Tracks which of the desired packet marks are installed.
  *
- * Invariants: a mark is taken away before its service goes, and given when its service stands. What
- * is given is believed until a change fails; then, as at the start, all marks are given anew.
+ * Invariants: a mark is removed before its service is deleted, and installed after its service
+ * exists. The model of the installed marks is trusted until a change fails. Then, as at start-up,
+ * all marks are installed again.
  */
 import type { PacketMarks } from './packet-marks.ts'
 import type { PacketMark } from './placement.ts'
-import type { WantedPlacements } from './desired-placements.ts'
+import type { DesiredPlacements } from './desired-placements.ts'
 
-/** What it works with. */
-interface AppliedMarksParts {
+interface AppliedMarksComponents {
   readonly marks: PacketMarks
-  readonly wanted: WantedPlacements
-  /** Whether the kernel refuses the services of a server. */
+  readonly desired: DesiredPlacements
+  /** Whether the kernel rejected a server's service. */
   readonly isRefused: (id: string) => boolean
 }
 
-/** Gives and takes marks. Calls must not overlap. */
+/** Installs and removes marks. Calls must not overlap. */
 export class AppliedMarks {
-  readonly #parts: AppliedMarksParts
-  /** What packets get, by mark; undefined: unknown. */
-  #given: Map<number, readonly PacketMark[]> | undefined
-  /** Marks to look at. */
+  readonly #components: AppliedMarksComponents
+  /** The installed marks, or undefined if they are unknown. */
+  #installed: Map<number, readonly PacketMark[]> | undefined
+  /** Marks that need to be reconciled. */
   readonly #due = new Set<number>()
 
-  constructor(parts: AppliedMarksParts) {
-    this.#parts = parts
+  constructor(components: AppliedMarksComponents) {
+    this.#components = components
   }
 
-  /** How many marks are known to be given. */
+  /** Number of marks known to be installed. */
   get size(): number {
-    return this.#given?.size ?? 0
+    return this.#installed?.size ?? 0
   }
 
-  /** Marks that came, went, or whose service is refused, or no longer. */
+  /** Notes marks that were added or removed, or whose service's rejection status changed. */
   note(marks: Iterable<number>): void {
     for (const mark of marks) this.#due.add(mark)
   }
 
-  /** Takes away the marks that are wanted no more, while their services stand. */
+  /** Removes the marks that are no longer desired. Call it before deleting their services. */
   async withdraw(): Promise<void> {
-    const given = this.#given
+    const given = this.#installed
     if (given === undefined) return
     await this.#change(
       given,
-      [...this.#due].filter((mark) => this.#wantedOf(mark).length === 0),
+      [...this.#due].filter((mark) => this.#desiredMarks(mark).length === 0),
     )
   }
 
-  /** Gives all that are wanted, and takes away what is not. */
-  async give(): Promise<void> {
-    const given = this.#given
-    if (given === undefined) return this.#giveAll()
+  /** Installs all desired marks and removes any others. */
+  async install(): Promise<void> {
+    const given = this.#installed
+    if (given === undefined) return this.#installAll()
     await this.#change(given, [...this.#due])
     this.#due.clear()
   }
 
-  async #giveAll(): Promise<void> {
+  async #installAll(): Promise<void> {
     const all = new Map<number, readonly PacketMark[]>()
-    for (const mark of this.#parts.wanted.marks()) {
-      const marks = this.#wantedOf(mark)
+    for (const mark of this.#components.desired.marks()) {
+      const marks = this.#desiredMarks(mark)
       if (marks.length > 0) all.set(mark, marks)
     }
-    await this.#parts.marks.apply([...all.values()].flat())
-    this.#given = all
+    await this.#components.marks.apply([...all.values()].flat())
+    this.#installed = all
     this.#due.clear()
   }
 
@@ -71,26 +71,26 @@ export class AppliedMarks {
     given: Map<number, readonly PacketMark[]>,
     marks: readonly number[],
   ): Promise<void> {
-    const isGiven = (mark: number): boolean => (given.get(mark) ?? []).length > 0
-    const isWanted = (mark: number): boolean => this.#wantedOf(mark).length > 0
-    const taken = marks.filter((mark) => isGiven(mark) && !isWanted(mark))
-    const come = marks.filter((mark) => !isGiven(mark) && isWanted(mark))
-    if (taken.length + come.length === 0) return
-    // Not believed while it is being changed.
-    this.#given = undefined
-    await this.#parts.marks.change({
-      given: come.flatMap((mark) => this.#wantedOf(mark)),
+    const isInstalled = (mark: number): boolean => (given.get(mark) ?? []).length > 0
+    const isDesired = (mark: number): boolean => this.#desiredMarks(mark).length > 0
+    const taken = marks.filter((mark) => isInstalled(mark) && !isDesired(mark))
+    const added = marks.filter((mark) => !isInstalled(mark) && isDesired(mark))
+    if (taken.length + added.length === 0) return
+    // The model is invalid until the change succeeds.
+    this.#installed = undefined
+    await this.#components.marks.change({
+      given: added.flatMap((mark) => this.#desiredMarks(mark)),
       taken: taken.flatMap((mark) => given.get(mark) ?? []),
     })
     for (const mark of taken) given.delete(mark)
-    for (const mark of come) given.set(mark, this.#wantedOf(mark))
-    this.#given = given
+    for (const mark of added) given.set(mark, this.#desiredMarks(mark))
+    this.#installed = given
   }
 
-  /** A published port whose service is refused gets no mark: userspace balances it. */
-  #wantedOf(mark: number): readonly PacketMark[] {
-    const { wanted, isRefused } = this.#parts
-    const placement = wanted.owner(mark)
+  /** A published port whose service was rejected gets no mark, so userspace balances it. */
+  #desiredMarks(mark: number): readonly PacketMark[] {
+    const { desired, isRefused } = this.#components
+    const placement = desired.owner(mark)
     if (placement === undefined) return []
     const { marks, server } = placement
     return server.protocol !== 'any' && isRefused(server.id) ? [] : marks

@@ -1,9 +1,9 @@
 /**
- * The placements of all wanted servers, changed one by one: a change of one server among thousands
- * costs what that server costs.
+ * Maintains the placements of all desired servers incrementally, so that changing one server among
+ * thousands costs only as much as that server.
  *
- * Invariant: no two servers have the same mark. Of those that ask for one the server with the least
- * id has it, whatever came first; the others have a fault, and take its place when it goes.
+ * Invariant: no two servers have the same mark. If several claim one, the lowest ID gets it,
+ * regardless of order. The others are reported as failures, and one takes over when it is removed.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { errorText, isSwarmError } from '../../base/errors.ts'
@@ -13,119 +13,119 @@ import type { BalancerFault, Scheduler, ServerChange, VirtualServer } from '../p
 import { takeOver } from '../servers/server-change.ts'
 import type { TimeSlices } from '../time-slices.ts'
 import { droppedFlows } from './dropped-flows.ts'
-import { placementOf, samePlacement } from './placement.ts'
+import { buildPlacement, samePlacement } from './placement.ts'
 import type { Placement } from './placement.ts'
 import type { TableService } from './table.ts'
 
-/** What a change came to. */
+/** The effects of a change. */
 export interface PlacementChange {
-  /** Services by `serviceText` to bring into line, those that are wanted no more included. */
+  /** Services to reconcile, by `serviceText`, including those that are no longer desired. */
   readonly services: ReadonlySet<string>
-  /** Marks that came or went, or are given to packets otherwise. */
+  /** Marks that were added or removed, or that now match different packets. */
   readonly marks: ReadonlySet<number>
-  /** Flows that led to backends that are gone. */
+  /** Flows to backends that were removed. */
   readonly dropped: readonly Dropped[]
 }
 
-/** A {@link PlacementChange} that is being made. */
+/** A {@link PlacementChange} under construction. */
 interface Touched extends PlacementChange {
   readonly services: Set<string>
   readonly marks: Set<number>
   readonly dropped: Dropped[]
 }
 
-/** The wanted state of the kernel's table. */
-export class WantedPlacements {
+/** The desired state of the kernel's IPVS table. */
+export class DesiredPlacements {
   readonly #slices: TimeSlices
   readonly #missing: readonly Scheduler[]
   readonly #servers = new Map<string, VirtualServer>()
-  /** What each server asks for, by id; none of those that cannot be placed. */
-  readonly #asked = new Map<string, Placement>()
-  /** Ids of the servers that ask for a mark; two only while there is a fault. */
+  /** The requested placement of each valid server, by ID. */
+  readonly #requested = new Map<string, Placement>()
+  /** IDs of the servers that claim each mark. More than one means a conflict. */
   readonly #claims = new Map<number, Set<string>>()
-  /** Who has a mark. */
+  /** The placement that owns each mark. */
   readonly #owners = new Map<number, Placement>()
-  /** All services of the owners by `serviceText`, with the server's id. */
+  /** The owners' services by `serviceText`, each with its server's ID. */
   readonly #services = new Map<string, { readonly id: string; readonly service: TableService }>()
-  /** Why servers cannot be placed, by id. */
+  /** Error messages for the servers that cannot be placed, by ID. */
   readonly #faults = new Map<string, string>()
 
-  /** @param missing schedulers that the kernel has not: others stand in */
+  /** @param missing schedulers that the kernel lacks, for which substitutes are used */
   constructor(slices: TimeSlices, missing: readonly Scheduler[] = []) {
     this.#slices = slices
     this.#missing = missing
   }
 
-  /** By id, as told last. */
+  /** The current desired servers, by ID. */
   get servers(): ReadonlyMap<string, VirtualServer> {
     return this.#servers
   }
 
-  /** The placement that has a mark. */
+  /** Returns the placement that owns a mark. */
   owner(mark: number): Placement | undefined {
     return this.#owners.get(mark)
   }
 
-  /** All marks that are wanted. */
+  /** Returns all desired marks. */
   marks(): IterableIterator<number> {
     return this.#owners.keys()
   }
 
-  /** The mark that a server has. */
+  /** Returns the mark that a server owns, if any. */
   markOf(id: string): number | undefined {
-    const mark = this.#asked.get(id)?.mark
+    const mark = this.#requested.get(id)?.mark
     return mark !== undefined && this.#owners.get(mark)?.server.id === id ? mark : undefined
   }
 
-  /** A wanted service by `serviceText`. */
+  /** Looks up a desired service by its `serviceText`. */
   service(text: string): TableService | undefined {
     return this.#services.get(text)?.service
   }
 
-  /** Id of the server that a service belongs to. */
+  /** Returns the ID of the server that a service belongs to. */
   serverOf(text: string): string | undefined {
     return this.#services.get(text)?.id
   }
 
-  /** Texts of all wanted services. */
+  /** Returns the `serviceText` of every desired service. */
   texts(): IterableIterator<string> {
     return this.#services.keys()
   }
 
-  /** Servers that cannot be placed. */
+  /** Returns the servers that cannot be placed. */
   faults(): BalancerFault[] {
     return [...this.#faults].map(([id, message]) => ({ id, message }))
   }
 
-  /** Takes a change over. */
+  /** Applies a change and returns its effects. */
   async change(change: ServerChange): Promise<PlacementChange> {
     const touched: Touched = { services: new Set(), marks: new Set(), dropped: [] }
     for (const id of takeOver(this.#servers, change).keys()) {
-      for (const mark of this.#ask(id)) this.#settle(mark, touched)
+      for (const mark of this.#updatePlacement(id)) this.#resolveOwner(mark, touched)
       await this.#slices.maybeYield()
     }
     return touched
   }
 
-  /** Places a server anew; the marks that it had and has. */
-  #ask(id: string): ReadonlySet<number> {
+  /** Recomputes a server's placement and returns its old and new marks. */
+  #updatePlacement(id: string): ReadonlySet<number> {
     const server = this.#servers.get(id)
-    const before = this.#asked.get(id)
+    const before = this.#requested.get(id)
     if (before !== undefined && server !== undefined && samePlacement(before.server, server)) {
       return new Set()
     }
     const touched = new Set<number>()
-    this.#asked.delete(id)
+    this.#requested.delete(id)
     this.#faults.delete(id)
     if (before !== undefined) touched.add(this.#withdraw(before.mark, id))
-    const after = server && this.#placementOf(server)
+    const after = server && this.#tryPlacement(server)
     if (after !== undefined) touched.add(this.#claim(after, id))
     return touched
   }
 
-  #placementOf(server: VirtualServer): Placement | undefined {
+  #tryPlacement(server: VirtualServer): Placement | undefined {
     try {
-      return placementOf(server, this.#missing)
+      return buildPlacement(server, this.#missing)
     } catch (error) {
       if (!isSwarmError(error)) throw error
       this.#faults.set(server.id, errorText(error))
@@ -135,7 +135,7 @@ export class WantedPlacements {
 
   #claim(placement: Placement, id: string): number {
     const { mark } = placement
-    this.#asked.set(id, placement)
+    this.#requested.set(id, placement)
     const ids = this.#claims.get(mark)
     if (ids === undefined) this.#claims.set(mark, new Set([id]))
     else ids.add(id)
@@ -149,13 +149,14 @@ export class WantedPlacements {
     return mark
   }
 
-  /** Decides who has a mark. */
-  #settle(mark: number, touched: Touched): void {
+  /** Decides which server owns a mark. */
+  #resolveOwner(mark: number, touched: Touched): void {
     const [first = '', ...others] = [...(this.#claims.get(mark) ?? [])].toSorted()
     this.#faults.delete(first)
-    for (const id of others) this.#faults.set(id, `${id}: ${first} has its port or address`)
+    for (const id of others)
+      this.#faults.set(id, `${id}: its port or address is already used by ${first}`)
     const before = this.#owners.get(mark)
-    const after = this.#asked.get(first)
+    const after = this.#requested.get(first)
     if (before === after) return
     if (after === undefined) this.#owners.delete(mark)
     else this.#owners.set(mark, after)

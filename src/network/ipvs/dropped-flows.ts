@@ -1,16 +1,18 @@
 /**
- * Flows that are cut off when a backend goes, and connections that a lost one never answered. Pure.
+ * Pure functions that find the flows to flush: those to a removed backend, and connections that a
+ * lost backend never answered.
  *
- * IPVS gives a packet to another destination when its own is gone, but not while connection
- * tracking still knows the flow: then the packet vanishes. So what tracking knows is forgotten. TCP
- * needs none of it when a backend goes: a reset is what its clients get.
+ * IPVS reschedules a packet whose destination has been removed, but only if connection tracking no
+ * longer knows the flow. Otherwise the packet is dropped, so the conntrack entry must be flushed.
+ * TCP does not need this when a backend is removed, because its clients get a reset.
  *
- * A client that repeats its first packet is given another destination when its own has weight 0
- * (`expire_nodest_conn` with `conn_reuse_mode`, Linux 5.9), but while tracking knows the connection
- * that packet is lost, and only the one after it is served: two or four seconds later. What the
- * client was answered is not touched. Flows of datagrams that came to a virtual address stay with a
- * lost destination until its node counts as down: there is nothing in them that begins anew.
- * Source: `net/netfilter/ipvs/ip_vs_core.c`, `ip_vs_in_hook`, `ip_vs_conn_uses_old_conntrack`.
+ * A client that retransmits its first packet is rescheduled if its destination has weight 0
+ * (`expire_nodest_conn` with `conn_reuse_mode`, Linux 5.9). While conntrack knows the connection,
+ * however, that packet is lost and only the next one is served, two or four seconds later.
+ * Connections that were answered are left alone. UDP flows to a virtual address stay with a lost
+ * destination until its node is marked down, because they have no packet that starts a new
+ * connection. Source: `net/netfilter/ipvs/ip_vs_core.c`, `ip_vs_in_hook`,
+ * `ip_vs_conn_uses_old_conntrack`.
  */
 import { canonicalAddress } from '../netlink/rtnetlink/address.ts'
 import type { Dropped } from '../nftables/difference.ts'
@@ -21,32 +23,32 @@ import type { Placement } from './placement.ts'
 import { destinationText } from './table.ts'
 import type { TableDestination } from './table.ts'
 
-/** What is to be forgotten of a server's connections. */
+/** Returns the flows to flush when a server's placement changes. */
 export function droppedFlows(before: Placement, after: Placement | undefined): Dropped[] {
-  const frontend = frontendOf(before.server)
+  const frontend = toFrontend(before.server)
   const dropped: Dropped[] = []
   const lostBefore = lostTargets(before)
   const lost = lostTargets(after)
   for (const [text, { key }] of before.service.destinations) {
-    // As the kernel's tracking writes it.
+    // Use the same address format as conntrack.
     const target = { ...key, address: canonicalAddress(key.address) }
-    const isThere = after?.service.destinations.has(text) === true
-    // Of what is gone only datagrams: see above.
-    if (!isThere && hasDatagrams(frontend)) dropped.push({ frontend, target, why: 'draining' })
+    const isKept = after?.service.destinations.has(text) === true
+    // For a removed backend, only UDP flows need flushing; see above.
+    if (!isKept && hasDatagrams(frontend)) dropped.push({ frontend, target, why: 'draining' })
     if (lost.has(text) && !lostBefore.has(text)) dropped.push({ frontend, target, why: 'lost' })
   }
   return dropped
 }
 
-/** Destinations, as text, that take nothing new because their nodes cannot be reached. */
+/** Returns the destinations that get no new connections because their nodes are unreachable. */
 function lostTargets(placement: Placement | undefined): ReadonlySet<string> {
   const backends = placement?.server.backends.filter(({ lost }) => lost === true) ?? []
   const lost = new Set(backends.map(({ address, port }) => destinationText({ address, port })))
-  const resting = [...(placement?.service.destinations ?? [])].filter(isResting)
-  return new Set(resting.flatMap(([text]) => (lost.has(text) ? [text] : [])))
+  const draining = [...(placement?.service.destinations ?? [])].filter(isDraining)
+  return new Set(draining.flatMap(([text]) => (lost.has(text) ? [text] : [])))
 }
 
-function isResting([, { options }]: readonly [string, TableDestination]): boolean {
+function isDraining([, { options }]: readonly [string, TableDestination]): boolean {
   return options.weight === 0
 }
 
@@ -54,8 +56,8 @@ function hasDatagrams(frontend: Frontend): boolean {
   return frontend.kind === 'vip' || frontend.protocol === 'udp'
 }
 
-/** What the server's packets come to. */
-function frontendOf({ protocol, address, port }: VirtualServer): Frontend {
+/** Returns the address or port that the server's clients send to. */
+function toFrontend({ protocol, address, port }: VirtualServer): Frontend {
   if (protocol === 'any') return { kind: 'vip', address: canonicalAddress(address) }
   return { kind: 'port', family: addressFamily(address), protocol, port }
 }

@@ -1,17 +1,17 @@
 /**
- * The IPVS driver of the load balancer port. A server is an IPVS service by firewall mark
- * (`placement.ts`); `PacketMarks` gives packets the mark.
+ * The IPVS load balancer driver. Each server is an IPVS firewall-mark service (`placement.ts`), and
+ * `PacketMarks` marks the packets.
  *
- * - The kernel's table is read at the first `apply`, so connections live through a restart, and
- *   what an earlier run left behind is found. From then on the driver believes its own model and
- *   sends differences alone. It reads again every minute and after every error: an error, ENOBUFS
- *   above all, says nothing about what was done.
- * - Ours are services whose mark is of a published port, of an address in `virtualRanges`, or
- *   wanted. All others are never touched.
- * - A mark is taken away before its service goes, and given when its service stands: a packet with
- *   a mark finds a service. A published port whose service has a fault gets no mark, so the
- *   userspace balancer has it.
- * - One thing at a time: `apply`, checks, statistics wait for each other.
+ * - The first `apply` reads the kernel's table, so connections survive a restart and leftovers from
+ *   an earlier run are found. After that, the driver trusts its own model and sends only the
+ *   differences. It reads the table again every minute and after every error, because an error,
+ *   especially ENOBUFS, does not say what was applied.
+ * - We own a service if its mark is that of a published port, that of an address in
+ *   `virtualRanges`, or a desired one. Other services are never touched.
+ * - A mark is removed before its service is deleted and installed after its service exists, so a
+ *   marked packet always finds a service. A published port whose service failed gets no mark, which
+ *   leaves it to the userspace balancer.
+ * - Changes, checks and statistics run one at a time.
  */
 import { release } from 'node:os'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
@@ -37,15 +37,15 @@ import { setNamespaceSettings } from './namespace-settings.ts'
 import type { PacketMarks } from './packet-marks.ts'
 import { isPublishedMark, otherFamily } from './placement.ts'
 import { TableReconciler } from './table-reconciler.ts'
-import type { Refusals } from './table-reconciler.ts'
+import type { Rejections } from './table-reconciler.ts'
 import { serverStatistics } from './statistics.ts'
 import type { ServerStatistics } from './statistics.ts'
-import { WantedPlacements } from './desired-placements.ts'
+import { DesiredPlacements } from './desired-placements.ts'
 
-/** Milliseconds between two looks at the whole table. */
+/** Interval between checks of the whole table. */
 const CHECK_INTERVAL_MS = 60_000
 
-/** Where virtual addresses come from when nothing else is said: all ranges for private use. */
+/** The default ranges for virtual addresses: all private-use ranges. */
 const PRIVATE_RANGES: readonly string[] = [
   '10.0.0.0/8',
   '100.64.0.0/10',
@@ -54,7 +54,6 @@ const PRIVATE_RANGES: readonly string[] = [
   '198.18.0.0/15',
 ]
 
-/** What the driver needs. */
 interface IpvsComponents {
   readonly native: Native
   readonly clock: Clock
@@ -62,45 +61,44 @@ interface IpvsComponents {
   readonly marks: PacketMarks
 }
 
-/** Options of {@link IpvsBalancer.open}. */
 export interface IpvsOptions {
-  /** Path of the network namespace; without one this process's. */
+  /** Path of the network namespace. Defaults to this process's namespace. */
   readonly netns?: string | undefined
-  /** Schedulers that the kernel has not, as `missingSchedulers` found: others stand in. */
+  /** Schedulers that the kernel lacks, from `missingSchedulers`. Substitutes are used instead. */
   readonly missingSchedulers?: readonly Scheduler[]
-  /** Settings of the same namespace, and their record; without it they are not put back. */
+  /** Records the changes to the namespace's settings. Without it, they are not restored. */
   readonly settings?: HostSettings
-  /** Addresses whose services by mark are ours, also before anything is wanted. */
+  /** We own the mark services of addresses in these ranges, even before the first `apply`. */
   readonly virtualRanges?: readonly string[]
   /** Why this driver was chosen, for `info`. */
   readonly reason?: string
-  /** Default {@link CHECK_INTERVAL_MS}. */
+  /** Defaults to {@link CHECK_INTERVAL_MS}. */
   readonly checkIntervalMs?: number
 }
 
-/** Spreads connections in the kernel. */
+/** Balances connections in the kernel with IPVS. */
 export class IpvsBalancer implements LoadBalancer {
   readonly name = 'ipvs'
   readonly hasVirtualAddresses = true
   readonly reason: string
   readonly #components: IpvsComponents
   readonly #reconciler: TableReconciler
-  readonly #wanted: WantedPlacements
+  readonly #desired: DesiredPlacements
   readonly #checkIntervalMs: number
   readonly #queue = new SerialQueue()
   #timer: Timer | undefined
   #isClosed = false
-  /** Why servers are not as wanted, by server id. */
-  #refused: Refusals = new Map()
+  /** Error messages for the servers that the kernel rejected, by server ID. */
+  #refused: Rejections = new Map()
   readonly #marks: AppliedMarks
-  /** Socket to connection tracking. */
+  /** Netlink socket for connection tracking. */
   readonly #tracking: NetlinkSocket
-  /** Flows to forget. */
+  /** Flows waiting to be flushed. */
   readonly #dropped: Dropped[] = []
-  /** Whether `apply` was called: before, what is there is what an earlier run wanted. */
-  #hasWanted = false
+  /** Whether `apply` has been called. Until then, the table holds an earlier run's state. */
+  #hasApplied = false
 
-  /** Opens the kernel's table and sets the namespace's settings. @throws NetlinkError */
+  /** Opens the kernel's table and configures the namespace. @throws NetlinkError */
   static async open(components: IpvsComponents, options: IpvsOptions = {}): Promise<IpvsBalancer> {
     const { native, clock, log } = components
     const { netns } = options
@@ -109,10 +107,10 @@ export class IpvsBalancer implements LoadBalancer {
     try {
       const { settings = new HostSettings(nativeSettings(native, netns)) } = options
       const missing = await setNamespaceSettings(settings, { release: release() })
-      if (missing.length > 0) log.warn({ settings: missing }, 'kernel lacks settings of ipvs')
-      const wanted = new WantedPlacements(slices, options.missingSchedulers)
+      if (missing.length > 0) log.warn({ settings: missing }, 'kernel lacks some ipvs settings')
+      const desired = new DesiredPlacements(slices, options.missingSchedulers)
       const tracking = await NetlinkSocket.open(native, { protocol: 'netfilter', netns })
-      return new IpvsBalancer(components, { table, wanted, slices, tracking }, options)
+      return new IpvsBalancer(components, { table, desired, slices, tracking }, options)
     } catch (error) {
       table.close()
       throw error
@@ -123,7 +121,7 @@ export class IpvsBalancer implements LoadBalancer {
     components: IpvsComponents,
     parts: {
       readonly table: KernelTable
-      readonly wanted: WantedPlacements
+      readonly desired: DesiredPlacements
       readonly slices: TimeSlices
       readonly tracking: NetlinkSocket
     },
@@ -131,37 +129,37 @@ export class IpvsBalancer implements LoadBalancer {
   ) {
     const { reason, checkIntervalMs, virtualRanges = PRIVATE_RANGES } = options
     this.#components = components
-    this.#wanted = parts.wanted
+    this.#desired = parts.desired
     this.#tracking = parts.tracking
     this.#checkIntervalMs = checkIntervalMs ?? CHECK_INTERVAL_MS
     this.reason = reason ?? 'the kernel has IPVS'
     const isOurRange = markRanges(virtualRanges)
-    const isWanted = (key: ServiceKey): boolean =>
-      this.#wanted.service(serviceText(key)) !== undefined
+    const isDesired = (key: ServiceKey): boolean =>
+      this.#desired.service(serviceText(key)) !== undefined
     const isOurs = (key: ServiceKey): boolean =>
-      key.type === 'mark' && (isOurRange(key.mark) || isWanted(key))
+      key.type === 'mark' && (isOurRange(key.mark) || isDesired(key))
     this.#reconciler = new TableReconciler({ ...parts, isOurs })
     const isRefused = (id: string): boolean => this.#refused.has(id)
-    this.#marks = new AppliedMarks({ marks: components.marks, wanted: parts.wanted, isRefused })
+    this.#marks = new AppliedMarks({ marks: components.marks, desired: parts.desired, isRefused })
     this.#startTimer()
   }
 
   /** @throws SHUTTING_DOWN after `close` */
-  apply(wanted: readonly VirtualServer[]): Promise<readonly BalancerFault[]> {
-    return this.#inTurn(() => this.#change(changeTo(this.#wanted.servers, wanted)))
+  apply(desired: readonly VirtualServer[]): Promise<readonly BalancerFault[]> {
+    return this.#enqueue(() => this.#change(changeTo(this.#desired.servers, desired)))
   }
 
   /** @throws SHUTTING_DOWN after `close` */
   change(change: ServerChange): Promise<readonly BalancerFault[]> {
-    return this.#inTurn(() => this.#change(change))
+    return this.#enqueue(() => this.#change(change))
   }
 
-  /** Counters of the servers and their backends, as the kernel has them. @throws NetlinkError */
+  /** Returns the kernel's counters for the servers and their backends. @throws NetlinkError */
   statistics(): Promise<readonly ServerStatistics[]> {
-    return this.#inTurn(async () => {
+    return this.#enqueue(async () => {
       const statistics: ServerStatistics[] = []
       for await (const listed of this.#reconciler.list()) {
-        const found = serverStatistics(listed, this.#wanted)
+        const found = serverStatistics(listed, this.#desired)
         if (found !== undefined) statistics.push(found)
       }
       return statistics
@@ -169,28 +167,28 @@ export class IpvsBalancer implements LoadBalancer {
   }
 
   /**
-   * Looks at the kernel's table now, and repairs it. Before the first `apply` nothing is known to
-   * be wrong. @throws SwarmError
+   * Checks the kernel's table and repairs it. Does nothing before the first `apply`.
+   * @throws SwarmError
    */
   check(): Promise<void> {
-    return this.#inTurn(async () => {
-      if (!this.#hasWanted) return
+    return this.#enqueue(async () => {
+      if (!this.#hasApplied) return
       const { repaired, refused } = await this.#reconciler.check()
-      this.#refuse(refused)
-      await this.#marks.give()
+      this.#setRejected(refused)
+      await this.#marks.install()
       const areMarksRepaired = await this.#components.marks.check()
       if (repaired === 0 && !areMarksRepaired) return
       this.#components.log.warn({ operations: repaired, areMarksRepaired }, 'ipvs table repaired')
     })
   }
 
-  /** Takes everything of ours out of the kernel. Then close. @throws SwarmError */
+  /** Removes all of our state from the kernel. Call `close` afterwards. @throws SwarmError */
   async remove(): Promise<void> {
     await this.apply([])
-    await this.#inTurn(() => this.#components.marks.remove())
+    await this.#enqueue(() => this.#components.marks.remove())
   }
 
-  /** The kernel goes on balancing. */
+  /** Closes the driver. The kernel keeps balancing. */
   async close(): Promise<void> {
     this.#isClosed = true
     this.#timer?.cancel()
@@ -201,45 +199,45 @@ export class IpvsBalancer implements LoadBalancer {
   }
 
   async #change(change: ServerChange): Promise<readonly BalancerFault[]> {
-    const { services, marks, dropped } = await this.#wanted.change(change)
+    const { services, marks, dropped } = await this.#desired.change(change)
     this.#dropped.push(...dropped)
-    this.#hasWanted = true
+    this.#hasApplied = true
     this.#reconciler.note(services)
     this.#marks.note(marks)
     await this.#marks.withdraw()
-    this.#refuse((await this.#reconciler.bring()).refused)
-    await this.#marks.give()
-    await this.#forgetFlows()
+    this.#setRejected((await this.#reconciler.reconcile()).refused)
+    await this.#marks.install()
+    await this.#flushDroppedFlows()
     const refused = [...this.#refused].map(([id, message]) => ({ id, message }))
-    return [...this.#wanted.faults(), ...refused]
+    return [...this.#desired.faults(), ...refused]
   }
 
-  /** Lets flows of datagrams move away from what is gone; else they do when they expire. */
-  async #forgetFlows(): Promise<void> {
+  /** Flushes flows to removed backends, which would otherwise move only when they expire. */
+  async #flushDroppedFlows(): Promise<void> {
     const dropped = this.#dropped.splice(0)
     if (dropped.length === 0) return
     try {
       await flushFlows(this.#tracking, dropped)
     } catch (error) {
       if (!isSwarmError(error)) throw error
-      this.#components.log.warn({ err: error }, 'tracked flows cannot be forgotten')
+      this.#components.log.warn({ err: error }, 'could not flush tracked flows')
     }
   }
 
-  #refuse(refused: Refusals): void {
+  #setRejected(refused: Rejections): void {
     const ids = new Set(refused.keys()).symmetricDifference(new Set(this.#refused.keys()))
     this.#refused = refused
-    this.#marks.note([...ids].flatMap((id) => this.#wanted.markOf(id) ?? []))
+    this.#marks.note([...ids].flatMap((id) => this.#desired.markOf(id) ?? []))
   }
 
-  /** Checks now and then until closed; a check that fails is logged, and the next one comes. */
+  /** Runs periodic checks until closed. A failed check is logged and does not stop the next. */
   #startTimer(): void {
     const { clock, log } = this.#components
     this.#timer = clock.after(this.#checkIntervalMs, () => {
       this.check()
         .catch((error: unknown) => {
           if (!isSwarmError(error)) throw error
-          if (!this.#isClosed) log.warn({ err: error }, 'ipvs table cannot be checked')
+          if (!this.#isClosed) log.warn({ err: error }, 'could not check the ipvs table')
         })
         .finally(() => {
           if (!this.#isClosed) this.#startTimer()
@@ -247,16 +245,16 @@ export class IpvsBalancer implements LoadBalancer {
     })
   }
 
-  /** Runs `task` when those before it have ended. */
-  #inTurn<T>(task: () => Promise<T>): Promise<T> {
+  /** Runs `task` after all earlier tasks have finished. */
+  #enqueue<T>(task: () => Promise<T>): Promise<T> {
     return this.#queue.run(() => {
-      if (this.#isClosed) throw new SwarmError('SHUTTING_DOWN', 'load balancer: is closed')
+      if (this.#isClosed) throw new SwarmError('SHUTTING_DOWN', 'load balancer: closed')
       return task()
     })
   }
 }
 
-/** Whether a mark is a published port's or an address of the ranges, as a number. */
+/** Returns a predicate for the marks of published ports and of addresses in the ranges. */
 function markRanges(ranges: readonly string[]): (mark: number) => boolean {
   const parsed = ranges.map(ipv4Range)
   const isInside = (mark: number): boolean => parsed.some((range) => isInRange(mark, range))

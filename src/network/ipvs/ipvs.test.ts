@@ -1,4 +1,6 @@
-/** The pure parts, and the marks against this machine's kernel; the table is proven in guests. */
+/**
+ * Tests the pure parts, and the marks against this machine's kernel. The table is tested in VMs.
+ */
 import test from 'ava'
 import * as fc from 'fast-check'
 import { kernelTest } from '../netlink/testing/sandbox.ts'
@@ -8,13 +10,13 @@ import { AppliedMarks } from './applied-marks.ts'
 import { NftMarks } from './nft-marks.ts'
 import type { PacketMarks } from './packet-marks.ts'
 import type { PacketMark } from './placement.ts'
-import { markOf, placementOf } from './placement.ts'
+import { markOf, buildPlacement } from './placement.ts'
 import { schedulerFor } from './schedulers.ts'
-import { serviceDifference, tableDifference, tableOf, tableService } from './table.ts'
+import { serviceDifference, tableDifference, buildTable, tableService } from './table.ts'
 import type { TableOperation, TableService } from './table.ts'
 import { TimeSlices } from '../time-slices.ts'
 import { changeTo } from '../servers/server-change.ts'
-import { WantedPlacements } from './desired-placements.ts'
+import { DesiredPlacements } from './desired-placements.ts'
 import type { PlacementChange } from './desired-placements.ts'
 
 function backend(last: number, weight = 1, port = 8_080): Backend {
@@ -22,13 +24,13 @@ function backend(last: number, weight = 1, port = 8_080): Backend {
   return { taskId, nodeId: 'n', local: true, address: `10.32.0.${last}`, port, weight }
 }
 
-function server(more: Partial<VirtualServer> = {}): VirtualServer {
+function server(overrides: Partial<VirtualServer> = {}): VirtualServer {
   const backends = [backend(1), backend(2)]
-  return { id: 's/tcp', protocol: 'tcp', address: '0.0.0.0', port: 80, backends, ...more }
+  return { id: 's/tcp', protocol: 'tcp', address: '0.0.0.0', port: 80, backends, ...overrides }
 }
 
-/** Services as a table has them, after the operations. */
-function played(current: readonly TableService[], operations: readonly TableOperation[]): unknown {
+/** Returns the services that result from applying the operations to a table. */
+function replay(current: readonly TableService[], operations: readonly TableOperation[]): unknown {
   const services = new Map(
     current.map((each) => [
       JSON.stringify(each.key),
@@ -37,21 +39,21 @@ function played(current: readonly TableService[], operations: readonly TableOper
   )
   for (const operation of operations) {
     const key = JSON.stringify(operation.service.key)
-    const there = services.get(key)
+    const existing = services.get(key)
     if (operation.type === 'newService') {
-      if (there !== undefined) throw new Error('EEXIST')
+      if (existing !== undefined) throw new Error('EEXIST')
       services.set(key, { ...operation.service, destinations: new Map() })
       continue
     }
-    if (there === undefined) throw new Error('ESRCH')
-    if ('destination' in operation) playDestination(there.destinations, operation)
+    if (existing === undefined) throw new Error('ESRCH')
+    if ('destination' in operation) playDestination(existing.destinations, operation)
     else if (operation.type === 'deleteService') services.delete(key)
-    else services.set(key, { ...there, options: operation.service.options })
+    else services.set(key, { ...existing, options: operation.service.options })
   }
   return services
 }
 
-/** Entries of a map, in the order of their text. */
+/** Returns a map's entries sorted by key. */
 function inOrder(map: ReadonlyMap<unknown, unknown>): unknown[] {
   return [...map].toSorted((a, b) => String(a[0]).localeCompare(String(b[0])))
 }
@@ -81,7 +83,7 @@ const services = fc.uniqueArray(
   { selector: ({ mark }) => mark },
 )
 
-test('the operations lead from any table to any other, and nothing is done twice', (t) => {
+test('the operations transform any table into any other without redundant steps', (t) => {
   const build = (list: typeof services extends fc.Arbitrary<infer T> ? T : never): TableService[] =>
     list.map(({ mark, scheduler, backends }) =>
       tableService(
@@ -96,53 +98,53 @@ test('the operations lead from any table to any other, and nothing is done twice
   fc.assert(
     fc.property(services, services, (from, to) => {
       const [current, wanted] = [build(from), build(to)]
-      const operations = tableDifference(tableOf(current), tableOf(wanted))
+      const operations = tableDifference(buildTable(current), buildTable(wanted))
       const sorted = (value: unknown): unknown =>
         JSON.stringify(value, (_key, each: unknown) => (each instanceof Map ? inOrder(each) : each))
-      t.is(sorted(played(current, operations)), sorted(played(wanted, [])))
-      t.deepEqual(tableDifference(tableOf(wanted), tableOf(wanted)), [])
+      t.is(sorted(replay(current, operations)), sorted(replay(wanted, [])))
+      t.deepEqual(tableDifference(buildTable(wanted), buildTable(wanted)), [])
     }),
   )
 })
 
-test('what comes is added before what goes is deleted', (t) => {
-  const before = placementOf(server({ backends: [backend(1)] })).service
-  const after = placementOf(server({ backends: [backend(2)] })).service
+test('new destinations are added before old ones are deleted', (t) => {
+  const before = buildPlacement(server({ backends: [backend(1)] })).service
+  const after = buildPlacement(server({ backends: [backend(2)] })).service
   const types = serviceDifference(before, after).map(({ type }) => type)
   t.deepEqual(types, ['newDestination', 'deleteDestination'])
 })
 
-test('marks are the address of a virtual server, and protocol and port of a published one', (t) => {
+test('a mark encodes a virtual address, or the protocol and port of a published port', (t) => {
   t.is(markOf(server({ protocol: 'any', address: '10.96.0.2', port: 0 })), 0x0a60_0002)
   t.is(markOf(server()), 0xfe06_0050)
   t.is(markOf(server({ protocol: 'udp', port: 53 })), 0xfe11_0035)
   t.is(markOf(server({ protocol: 'sctp', port: 65_535 })), 0xfe84_ffff)
 })
 
-test('a server of IPv6 is a service of that family, and no mark is one of both families', (t) => {
+test('an IPv6 server is an IPv6 service, and the two families never share a mark', (t) => {
   const backends = [{ ...backend(1, 1, 0), address: 'fd12:3456:789a::a20:1' }]
-  const six = server({ protocol: 'any', address: 'fd12:3456:789a::a60:2', port: 0, backends })
-  const { mark, service, marks } = placementOf(six)
+  const ipv6 = server({ protocol: 'any', address: 'fd12:3456:789a::a60:2', port: 0, backends })
+  const { mark, service, marks } = buildPlacement(ipv6)
   t.is(mark, 0x8a60_0002)
   t.deepEqual(service.key, { type: 'mark', mark, family: 'ipv6' })
   t.deepEqual([...service.destinations.keys()], ['[fd12:3456:789a::a20:1]:0'])
   t.deepEqual(marks, [{ mark, packets: { type: 'address', address: 'fd12:3456:789a::a60:2' } }])
   const port = server({ address: '::', backends: backends.map((each) => ({ ...each, port: 80 })) })
   t.is(markOf(port), 0xfc06_0050)
-  t.deepEqual(placementOf(port).marks, [
+  t.deepEqual(buildPlacement(port).marks, [
     { mark: 0xfc06_0050, packets: { type: 'port', family: 'ipv6', protocol: 'tcp', port: 80 } },
   ])
 })
 
-test('packets to a port where nobody takes new connections get no mark', (t) => {
-  t.deepEqual(placementOf(server({ backends: [] })).marks, [])
-  t.deepEqual(placementOf(server({ backends: [backend(1, 0)] })).marks, [])
-  t.is(placementOf(server({ backends: [backend(1, 0), backend(2)] })).marks.length, 1)
+test('a port with no backend that accepts connections gets no mark', (t) => {
+  t.deepEqual(buildPlacement(server({ backends: [] })).marks, [])
+  t.deepEqual(buildPlacement(server({ backends: [backend(1, 0)] })).marks, [])
+  t.is(buildPlacement(server({ backends: [backend(1, 0), backend(2)] })).marks.length, 1)
   const virtual = { protocol: 'any', address: '10.96.0.2', port: 0, backends: [] } as const
-  t.is(placementOf(server(virtual)).marks.length, 1)
+  t.is(buildPlacement(server(virtual)).marks.length, 1)
 })
 
-test('flows of datagrams leave what is gone, and connections of TCP are left alone', async (t) => {
+test('UDP flows to a removed backend are flushed, and TCP connections are left alone', async (t) => {
   const { wanted, update } = noPlacements()
   const set = (...lasts: readonly number[]): VirtualServer[] =>
     [server(), server({ id: 's/udp', protocol: 'udp' })].map((each) => ({
@@ -160,7 +162,7 @@ test('flows of datagrams leave what is gone, and connections of TCP are left alo
   )
 })
 
-test('connections to a lost backend are forgotten once, those to a draining one are not', async (t) => {
+test('connections to a lost backend are flushed once, and those to a draining one are not', async (t) => {
   const { update } = noPlacements()
   const [one, other] = [backend(1), backend(2)]
   const lost = { ...other, weight: 0, lost: true }
@@ -180,11 +182,11 @@ test('connections to a lost backend are forgotten once, those to a draining one 
   t.deepEqual(await reasons(set({ ...one, weight: 2 }, lost)), [])
   t.deepEqual(await reasons(set(one, other)), [])
   t.deepEqual(await reasons(set(one, lost)), both)
-  // Another task serves where the lost one did.
+  // A new task serves at the lost task's address.
   t.deepEqual(await reasons(set({ ...other, taskId: 'new' }, lost)), ['vip 10.32.0.1:0 draining'])
 })
 
-test('flows are forgotten by addresses as the kernel writes them', async (t) => {
+test('flows are flushed using the kernel’s canonical address format', async (t) => {
   const { update } = noPlacements()
   const [one, other] = ['fd12:0::a20:1', 'fd12:0::a20:2'].map((address, index) => {
     return { ...backend(index), address }
@@ -201,8 +203,8 @@ test('flows are forgotten by addresses as the kernel writes them', async (t) => 
 })
 
 test('a draining backend of a udp port is left out while another serves', (t) => {
-  const weights = (more: Partial<VirtualServer>): number[] => {
-    const { service } = placementOf(server(more))
+  const weights = (overrides: Partial<VirtualServer>): number[] => {
+    const { service } = buildPlacement(server(overrides))
     return [...service.destinations.values()]
       .map(({ options }) => options.weight)
       .toSorted((a, b) => a - b)
@@ -212,17 +214,17 @@ test('a draining backend of a udp port is left out while another serves', (t) =>
   t.deepEqual(weights({ protocol: 'tcp', backends: [backend(1, 0), backend(2)] }), [0, 1])
 })
 
-test('of two tasks with one address the one that serves counts', (t) => {
+test('when two tasks share an address, the serving one wins', (t) => {
   const backends = [backend(1, 4), { ...backend(1, 0), taskId: 'old' }]
-  const { service } = placementOf(server({ backends }))
+  const { service } = buildPlacement(server({ backends }))
   t.is(service.destinations.get('10.32.0.1:8080')?.options.weight, 4)
 })
 
 function noPlacements(): {
-  readonly wanted: WantedPlacements
+  readonly wanted: DesiredPlacements
   readonly update: (servers: readonly VirtualServer[]) => Promise<PlacementChange>
 } {
-  const wanted = new WantedPlacements(new TimeSlices({ monotonicMs: () => 0 }))
+  const wanted = new DesiredPlacements(new TimeSlices({ monotonicMs: () => 0 }))
   return { wanted, update: (servers) => wanted.change(changeTo(wanted.servers, servers)) }
 }
 
@@ -234,7 +236,7 @@ test('both families of a published port are placed', async (t) => {
   t.deepEqual([...wanted.texts()], ['mark 4261806160 ipv4', 'mark 4228251728 ipv6'])
 })
 
-test('a backend of the other family is a fault of its server, a taken port of the second', async (t) => {
+test('a backend of the wrong family fails its server, and a port conflict fails the second one', async (t) => {
   const { wanted, update } = noPlacements()
   const bad = server({ id: 'bad', port: 81, backends: [{ ...backend(1), address: 'fd00::1' }] })
   const change = await update([server({ id: 'twice' }), bad, server()])
@@ -249,7 +251,7 @@ test('a backend of the other family is a fault of its server, a taken port of th
   t.is(after.marks.size, 0)
 })
 
-test('a change names the services that differ and no others', async (t) => {
+test('a change lists only the services that differ', async (t) => {
   const { wanted, update } = noPlacements()
   const servers = [80, 81, 82].map((port) => server({ id: `s${port}`, port }))
   await update(servers)
@@ -267,8 +269,8 @@ test('a change names the services that differ and no others', async (t) => {
   t.is(wanted.service(`mark ${markOf(server())} ipv4`), undefined)
 })
 
-test('of servers that are gone no mark is kept, whether they served or not', async (t) => {
-  const { wanted, update } = noPlacements()
+test('no marks are retained for removed servers, whether they were serving or not', async (t) => {
+  const { wanted: desired, update } = noPlacements()
   const marks: PacketMarks = {
     apply: () => Promise.resolve(),
     change: () => Promise.resolve(),
@@ -276,16 +278,16 @@ test('of servers that are gone no mark is kept, whether they served or not', asy
     remove: () => Promise.resolve(),
     close: () => {},
   }
-  const given = new AppliedMarks({ marks, wanted, isRefused: () => false })
-  const bring = async (servers: readonly VirtualServer[]): Promise<number> => {
-    given.note((await update(servers)).marks)
-    await given.withdraw()
-    await given.give()
-    return given.size
+  const applied = new AppliedMarks({ marks, desired, isRefused: () => false })
+  const reconcile = async (servers: readonly VirtualServer[]): Promise<number> => {
+    applied.note((await update(servers)).marks)
+    await applied.withdraw()
+    await applied.install()
+    return applied.size
   }
   const idle = server({ id: 'idle', port: 81, backends: [backend(1, 0)] })
-  t.is(await bring([server(), idle]), 1)
-  t.is(await bring([]), 0)
+  t.is(await reconcile([server(), idle]), 1)
+  t.is(await reconcile([]), 0)
 })
 
 const MARKS: readonly PacketMark[] = [
@@ -324,7 +326,7 @@ kernelTest(
   },
 )
 
-kernelTest('rules that somebody flushed come back, other tables stay', async (t, sandbox) => {
+kernelTest('flushed rules are restored, and other tables are left alone', async (t, sandbox) => {
   const { native, netns, run } = sandbox
   const marks = await NftMarks.open(native, { table: 'skein_test_lb', netns })
   await marks.apply(MARKS)
@@ -345,7 +347,7 @@ kernelTest('rules that somebody flushed come back, other tables stay', async (t,
   marks.close()
 })
 
-/** The marks' table as commit 3e7b31b made it: its rules had no version. */
+/** The mark table as created by commit 3e7b31b, whose rules had no version. */
 const RELEASED = `table inet skein_test_lb {
   map vips { type ipv4_addr : mark; elements = { 10.96.0.9 : 9 }; }
   map vips6 { type ipv6_addr : mark; }
@@ -359,7 +361,7 @@ const RELEASED = `table inet skein_test_lb {
 }`
 
 kernelTest(
-  'marks of a released daemon stay until new ones take their place',
+  'the marks of an earlier release stay until new ones replace them',
   async (t, sandbox) => {
     const { native, netns, run } = sandbox
     const list = (): string => run('nft list table inet skein_test_lb')
@@ -380,12 +382,12 @@ kernelTest(
   },
 )
 
-test('what stands in for a scheduler is of its kind, and anything when there is none of it', (t) => {
+test('a missing scheduler is replaced by one of the same kind, or else by any other', (t) => {
   t.is(schedulerFor('mh', []), 'mh')
   t.is(schedulerFor('mh', ['mh']), 'sh')
   t.is(schedulerFor('lblc', ['lblc', 'wlc']), 'lc')
   t.is(schedulerFor('mh', ['mh', 'sh', 'dh', 'wrr']), 'rr')
   t.is(schedulerFor('wrr', SCHEDULERS), undefined)
-  const { service } = placementOf(server({ scheduler: 'mh', backends: [backend(1)] }), ['mh'])
+  const { service } = buildPlacement(server({ scheduler: 'mh', backends: [backend(1)] }), ['mh'])
   t.is(service.options.scheduler, 'sh')
 })

@@ -1,9 +1,9 @@
 /**
- * A namespace's IPVS: reads the table, writes operations. Long work gives the event loop a turn
- * every few milliseconds.
+ * Reads and writes the IPVS table of a namespace. Long operations yield to the event loop every few
+ * milliseconds.
  *
- * The table has no transactions and its dumps no mark of consistency, so there is one writer, which
- * compares what it believes with what is there, after each error above all.
+ * The table has no transactions, and its dumps have no consistency marker. There is therefore a
+ * single writer, which compares its model with the actual table, especially after an error.
  */
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { Native } from '../../host/addon.ts'
@@ -32,28 +32,26 @@ import { tableService } from './table.ts'
 import type { TableDestination, TableOperation, TableService } from './table.ts'
 import type { TimeSlices } from '../time-slices.ts'
 
-/** Operations prepared and sent at a stretch, in about a millisecond each. */
+/** Operations per batch. Preparing or sending a batch takes about a millisecond. */
 const OPERATIONS_PER_BATCH = 96
 
-/** An operation that the kernel refused. */
+/** An operation that the kernel rejected. */
 export interface OperationFailure {
   readonly operation: TableOperation
   readonly error: NetlinkError
 }
 
-/** A service of the kernel with its destinations and all counters. */
+/** A service read from the kernel, with its destinations and counters. */
 export interface ListedService {
   readonly service: KernelService
   readonly destinations: readonly KernelDestination[]
 }
 
-/** What to open. */
 interface KernelTableOptions {
-  /** Path of the network namespace; without one this process's. */
+  /** Path of the network namespace. Defaults to this process's namespace. */
   readonly netns?: string | undefined
 }
 
-/** What the table needs. */
 interface KernelTableComponents {
   readonly native: Native
   readonly slices: TimeSlices
@@ -62,7 +60,7 @@ interface KernelTableComponents {
 /** A namespace's IPVS table. */
 export class KernelTable implements AsyncDisposable {
   readonly #socket: NetlinkSocket
-  /** The generic netlink family's number. */
+  /** ID of the generic netlink family. */
   readonly #family: number
   readonly #slices: TimeSlices
 
@@ -72,7 +70,7 @@ export class KernelTable implements AsyncDisposable {
     this.#slices = slices
   }
 
-  /** Opens the table; loads IPVS's module. @throws NetlinkError ENOENT: the kernel has no IPVS */
+  /** Opens the table, loading the IPVS module. @throws NetlinkError ENOENT if there is no IPVS */
   static async open(
     components: KernelTableComponents,
     options: KernelTableOptions = {},
@@ -88,7 +86,7 @@ export class KernelTable implements AsyncDisposable {
   }
 
   /**
-   * Reads the services that `isListed` names.
+   * Reads the services that match `isListed`.
    *
    * @yields a service with its destinations
    * @throws NetlinkError
@@ -103,7 +101,7 @@ export class KernelTable implements AsyncDisposable {
     }
   }
 
-  /** {@link list} as a table to compare with. @throws NetlinkError */
+  /** Collects {@link list} into a table for comparison. @throws NetlinkError */
   async read(isListed: (key: ServiceKey) => boolean): Promise<Map<string, TableService>> {
     const table = new Map<string, TableService>()
     for await (const { service, destinations } of this.list(isListed)) {
@@ -113,7 +111,7 @@ export class KernelTable implements AsyncDisposable {
     return table
   }
 
-  /** One service with its destinations; undefined when there is none. @throws NetlinkError */
+  /** Reads one service and its destinations, or undefined if it is missing. @throws NetlinkError */
   async readService(key: ServiceKey): Promise<TableService | undefined> {
     try {
       const [message] = await this.#socket.request(getService(this.#family, key))
@@ -129,14 +127,14 @@ export class KernelTable implements AsyncDisposable {
   }
 
   /**
-   * Does the operations in their order; each stands for itself. @throws NetlinkError the outcome is
-   * unknown: read the table
+   * Applies the operations in order. Each one succeeds or fails independently.
+   * @throws NetlinkError if the outcome is unknown, in which case the table must be read again
    */
   async write(operations: readonly TableOperation[]): Promise<OperationFailure[]> {
     const failures: OperationFailure[] = []
     for (let start = 0; start < operations.length; start += OPERATIONS_PER_BATCH) {
       const part = operations.slice(start, start + OPERATIONS_PER_BATCH)
-      const requests = part.map((operation) => requestOf(this.#family, operation))
+      const requests = part.map((operation) => buildRequest(this.#family, operation))
       for (const { index, error } of await this.#socket.batch(requests)) {
         const operation = part[index]
         if (operation !== undefined) failures.push({ operation, error })
@@ -154,7 +152,7 @@ export class KernelTable implements AsyncDisposable {
   }
 }
 
-/** What was wanted of a destination that the kernel has; `bypass` is never ours. */
+/** Converts a kernel destination to the form used for desired state. We never use `bypass`. */
 function tableDestination(destination: KernelDestination): TableDestination {
   const { key, forwarding, weight, upperThreshold, lowerThreshold, tunnel } = destination
   const options = {
@@ -167,7 +165,7 @@ function tableDestination(destination: KernelDestination): TableDestination {
   return { key, options }
 }
 
-function requestOf(family: number, operation: TableOperation): NetlinkRequest {
+function buildRequest(family: number, operation: TableOperation): NetlinkRequest {
   const { service } = operation
   switch (operation.type) {
     case 'newService':

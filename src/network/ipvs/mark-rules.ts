@@ -1,12 +1,12 @@
 /**
- * The nft rules that give packets their mark, and the elements of their maps. Pure.
+ * Pure functions for the nft rules that mark packets, and for the elements of their maps.
  *
- * - IPVS takes marked packets where they are delivered locally, and those of this node's own
- *   programs on their way out. They have the mark for that step alone: rules of other programs
- *   would read its bits as their own (kube-proxy masquerades 0x4000 and drops 0x8000).
- * - A virtual address is marked always: nothing but IPVS may answer for it. A published port is
- *   marked only for connections that are new to the node, so those that the userspace balancer
- *   accepted stay with it; IPVS finds its own by address, without a mark.
+ * - IPVS intercepts marked packets on local delivery, and on output for this node's own processes.
+ *   Packets carry the mark for that step only, because other programs' rules would misread its bits
+ *   (kube-proxy masquerades 0x4000 and drops 0x8000).
+ * - Packets to a virtual address are always marked, since only IPVS may answer for it. Packets to a
+ *   published port are marked only for new connections, so connections accepted by the userspace
+ *   balancer stay with it. IPVS finds its existing connections by address, without a mark.
  * - 127.0.0.0/8 and ::1 stay with the userspace balancer.
  */
 import { AF_INET6, familyOf } from '../netlink/rtnetlink/address.ts'
@@ -15,7 +15,9 @@ import { setRules } from '../nft/table-rules.ts'
 import type { SetRules } from '../nft/table-rules.ts'
 import type { PacketMark } from './placement.ts'
 
-/** Address to mark, and protocol and port to mark, of IPv4 and IPv6; all these marks. */
+/**
+ * Maps from address, and from protocol and port, to mark for each family. `given` has all marks.
+ */
 const MARK_MAPS = {
   vips: { key: ['ipv4_addr'], data: 'mark' },
   vips6: { key: ['ipv6_addr'], data: 'mark' },
@@ -24,7 +26,6 @@ const MARK_MAPS = {
   given: { key: ['mark'] },
 } as const satisfies Readonly<Record<string, SetType>>
 
-/** One of the maps. */
 export type MarkMap = keyof typeof MARK_MAPS
 
 /** An element and the map that it belongs to. */
@@ -45,8 +46,8 @@ const RULES = `    meta mark set ip daddr map @vips return
 const UNMARK = '    meta mark @given meta mark set 0'
 
 /**
- * IPVS looks at 99 in `input` and at -98 in `output` (`ip_vs_ops` in `ip_vs_core.c`); what it sends
- * on begins `output` anew.
+ * IPVS hooks in at priority 99 in `input` and -98 in `output` (`ip_vs_ops` in `ip_vs_core.c`). The
+ * packets that it forwards traverse `output` again.
  */
 const CHAINS = [
   ['arriving', 'input', 97, RULES],
@@ -62,14 +63,14 @@ ${rules}
   })
   .join('\n')
 
-/** The rules in a table of this name. */
+/** Returns the rules for a table with the given name. */
 export function markRules(name: string): SetRules<MarkMap> {
   return setRules({ family: 'inet', name }, { sets: MARK_MAPS, chains: CHAINS })
 }
 
-/** The elements for packets that get a mark. */
-export function markElements(one: PacketMark): readonly MarkElement[] {
-  return [mapElement(one), { set: 'given', element: { key: [String(one.mark)] } }]
+/** Returns the map and set elements that install a mark. */
+export function markElements(packetMark: PacketMark): readonly MarkElement[] {
+  return [mapElement(packetMark), { set: 'given', element: { key: [String(packetMark.mark)] } }]
 }
 
 function mapElement({ mark, packets }: PacketMark): MarkElement {

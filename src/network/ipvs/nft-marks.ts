@@ -1,4 +1,4 @@
-/** Marks packets with a table of nftables that is this driver's own. */
+/** Marks packets using an nftables table that this driver owns. */
 import type { Native } from '../../host/addon.ts'
 import { NetlinkSocket } from '../netlink/socket.ts'
 import { MirroredTable } from '../nft/mirrored-table.ts'
@@ -8,15 +8,13 @@ import type { MarkMap } from './mark-rules.ts'
 import type { MarkChange, PacketMarks } from './packet-marks.ts'
 import type { PacketMark } from './placement.ts'
 
-/** Where the table is. */
 interface NftMarksOptions {
   /** The table's name: `skein_<8>_lb`. */
   readonly table: string
-  /** Path of the network namespace; without one this process's. */
+  /** Path of the network namespace. Defaults to this process's namespace. */
   readonly netns?: string | undefined
 }
 
-/** Marks packets with nftables. */
 export class NftMarks implements PacketMarks {
   readonly #socket: NetlinkSocket
   readonly #table: MirroredTable<MarkMap>
@@ -26,7 +24,9 @@ export class NftMarks implements PacketMarks {
     this.#table = new MirroredTable({ socket, netns }, markRules(table))
   }
 
-  /** Makes the table; one that an earlier run left marks on until `apply`. @throws SwarmError */
+  /**
+   * Creates the table. One left by an earlier run keeps marking until `apply`. @throws SwarmError
+   */
   static async open(native: Native, options: NftMarksOptions): Promise<NftMarks> {
     const { netns } = options
     const socket = await NetlinkSocket.open(native, { protocol: 'netfilter', netns })
@@ -40,7 +40,7 @@ export class NftMarks implements PacketMarks {
     }
   }
 
-  async apply(wanted: readonly PacketMark[]): Promise<void> {
+  async apply(desired: readonly PacketMark[]): Promise<void> {
     const whole: Record<MarkMap, SetElement[]> = {
       vips: [],
       vips6: [],
@@ -48,14 +48,14 @@ export class NftMarks implements PacketMarks {
       ports6: [],
       given: [],
     }
-    for (const { set, element } of wanted.flatMap(markElements)) whole[set].push(element)
+    for (const { set, element } of desired.flatMap(markElements)) whole[set].push(element)
     await this.#table.change({ whole })
   }
 
   async change({ given, taken }: MarkChange): Promise<void> {
-    const gone = taken.flatMap(markElements).map((one) => ({ ...one, isDesired: false }))
-    const come = given.flatMap(markElements).map((one) => ({ ...one, isDesired: true }))
-    await this.#table.change({ single: [...gone, ...come] })
+    const removed = taken.flatMap(markElements).map((entry) => ({ ...entry, isDesired: false }))
+    const added = given.flatMap(markElements).map((entry) => ({ ...entry, isDesired: true }))
+    await this.#table.change({ single: [...removed, ...added] })
   }
 
   async check(): Promise<boolean> {

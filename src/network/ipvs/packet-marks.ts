@@ -1,24 +1,23 @@
 /**
- * What marks packets for the IPVS services, as the driver sees it. `NftMarks` does it with
- * nftables; for a kernel without them another implementation can be given.
+ * The interface through which the driver marks packets for IPVS services. `NftMarks` implements it
+ * with nftables, and a kernel without nftables could use another implementation.
  */
 import type { PacketMark } from './placement.ts'
 
-/** Marks to give and to take away. */
+/** Marks to install and to remove. */
 export interface MarkChange {
   readonly given: readonly PacketMark[]
   readonly taken: readonly PacketMark[]
 }
 
-/** Marks packets. */
 export interface PacketMarks {
-  /** Makes the marks these and no others. @throws SwarmError: outcome unknown, apply again */
-  apply(wanted: readonly PacketMark[]): Promise<void>
-  /** Changes the marks applied last. @throws as `apply` */
+  /** Replaces all marks. @throws SwarmError if the outcome is unknown; call it again */
+  apply(desired: readonly PacketMark[]): Promise<void>
+  /** Changes the most recently applied marks. @throws the same errors as `apply` */
   change(change: MarkChange): Promise<void>
-  /** Looks at what is there, and repairs it. Whether there was anything to repair. */
+  /** Checks the installed marks and repairs them. Returns whether anything needed repair. */
   check(): Promise<boolean>
-  /** Takes everything away. */
+  /** Removes all marks and rules. */
   remove(): Promise<void>
   close(): void
 }

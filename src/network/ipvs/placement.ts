@@ -1,20 +1,20 @@
 /**
- * What a virtual server is in the kernel: an IPVS service by firewall mark in its address family,
- * and the packets that get the mark. Pure. See decision 0006.
+ * Pure functions that map a virtual server to kernel state: an IPVS firewall-mark service in its
+ * address family, and the packets that get the mark. See decision 0006.
  *
- * - The mark of a virtual address is the address as a number; that of a published port lies in
- *   254.0.0.0/8, where no address of a network is. In IPv6 they are others: that of the IPv4
- *   address that an address stands for with the first bit turned, and 252.0.0.0/8.
- * - A service by mark answers for every port of an address, and its destinations with port 0 are
- *   given the client's port.
- * - A published port of which no backend takes new connections gives no mark: its packets go to
- *   the userspace balancer, or nowhere, and are refused by a reset. IPVS itself says `port
- *   unreachable`, which a client on this host misses while it still holds its socket, and then asks
- *   again after a second. Connections need no mark. A virtual address keeps its mark all the same:
- *   without it the node's own sockets would answer there.
- * - A destination of weight 0 keeps its connections and gets no new one. A flow of datagrams never
- *   ends, so on a published UDP port a draining backend is left out and the flow moves, unless
- *   there is no other.
+ * - The mark of a virtual address is the address as a number. Marks of published ports lie in
+ *   254.0.0.0/8, which no network uses. IPv6 has separate marks: the corresponding IPv4 address
+ *   with its top bit flipped, and 252.0.0.0/8.
+ * - A mark service accepts every port of an address, and destinations with port 0 preserve the
+ *   original destination port.
+ * - A published port with no backend that accepts new connections gets no mark. Its packets go to
+ *   the userspace balancer or to a closed port, and are refused with a reset. IPVS would instead
+ *   send `port unreachable`, which a client on this host misses while it still holds its socket, so
+ *   it retries after a second. Existing connections need no mark. A virtual address always keeps
+ *   its mark, because otherwise the node's own sockets would answer there.
+ * - A destination with weight 0 keeps its connections and gets no new ones. UDP flows never end, so
+ *   on a published UDP port a draining backend is omitted and its flows move, unless there is no
+ *   other backend.
  */
 import { isIPv4, isIPv6 } from 'node:net'
 import { SwarmError } from '../../base/errors.ts'
@@ -27,16 +27,16 @@ import { schedulerFor } from './schedulers.ts'
 import { tableService } from './table.ts'
 import type { TableDestination, TableService } from './table.ts'
 
-/** First marks of published ports. */
+/** The first mark for published ports in each family. */
 const PUBLISHED_MARK_BASE = { ipv4: 0xfe00_0000, ipv6: 0xfc00_0000 } as const
 const PUBLISHED_MARKS = 0x100_0000
-/** What tells the mark of an IPv6 address from that of the IPv4 address that it stands for. */
+/** The bit that distinguishes an IPv6 address's mark from that of its IPv4 counterpart. */
 const IPV6_MARK_BIT = 0x8000_0000
 const PORT_MAX = 65_535
 const IPV4_BYTES = 4
 const DEFAULT_SCHEDULER: Scheduler = 'wrr'
 
-/** Packets that get a mark. */
+/** A mark and the packets that get it. */
 export interface PacketMark {
   readonly mark: number
   readonly packets:
@@ -49,7 +49,7 @@ export interface PacketMark {
       }
 }
 
-/** A virtual server in the kernel. */
+/** The kernel state for one virtual server. */
 export interface Placement {
   readonly server: VirtualServer
   readonly mark: number
@@ -57,21 +57,24 @@ export interface Placement {
   readonly marks: readonly PacketMark[]
 }
 
-/** In which family a server is asked; its backends have addresses of that family. */
+/** The family that a server listens in. Its backends must be in the same family. */
 type ServerFamily = 'ipv4' | 'ipv6'
 
 /**
- * The kernel's part of a server; `missing` are schedulers that the kernel has not.
+ * Builds the kernel state for a server. `missing` lists the schedulers that the kernel lacks.
  * @throws INVALID_ARGUMENT
  */
-export function placementOf(server: VirtualServer, missing: readonly Scheduler[] = []): Placement {
+export function buildPlacement(
+  server: VirtualServer,
+  missing: readonly Scheduler[] = [],
+): Placement {
   for (const backend of server.backends) checkBackend(server, backend)
   const mark = markOf(server)
   const key = { type: 'mark', mark, family: familyOfServer(server) } as const
-  const wanted = server.scheduler ?? DEFAULT_SCHEDULER
-  const balancing = serviceOptions(schedulerFor(wanted, missing) ?? wanted)
+  const scheduler = server.scheduler ?? DEFAULT_SCHEDULER
+  const balancing = serviceOptions(schedulerFor(scheduler, missing) ?? scheduler)
   const backends = kernelBackends(server)
-  const service = tableService(key, balancing, destinationsOf(backends))
+  const service = tableService(key, balancing, buildDestinations(backends))
   const isServing = server.protocol === 'any' || backends.some(({ weight }) => weight > 0)
   return { server, mark, service, marks: isServing ? [{ mark, packets: packetsOf(server) }] : [] }
 }
@@ -86,25 +89,25 @@ export function markOf(server: VirtualServer): number {
   return family === 'ipv4' ? addressNumber(address) : otherFamily(addressNumber(address))
 }
 
-/** Whether a mark is one of published ports. */
+/** Whether a mark belongs to a published port. */
 export function isPublishedMark(mark: number): boolean {
   return Object.values(PUBLISHED_MARK_BASE).some(
     (base) => mark >= base && mark < base + PUBLISHED_MARKS,
   )
 }
 
-/** An IPv4 address, or the one that an IPv6 address stands for, as a number. */
+/** Converts an IPv4 address, or the one embedded in an IPv6 address, to a number. */
 function addressNumber(address: string): number {
   const last = addressBytes(address).slice(-IPV4_BYTES)
   return last.reduce((number, byte) => number * 256 + byte, 0)
 }
 
-/** The IPv4 address of a mark that an IPv6 address has, as a number. Its own inverse. */
+/** Converts between the marks of an IPv4 address and its IPv6 counterpart, in either direction. */
 export function otherFamily(mark: number): number {
   return (mark ^ IPV6_MARK_BIT) >>> 0
 }
 
-/** Whether nothing about the kernel's part differs. */
+/** Whether two servers result in the same kernel state. */
 export function samePlacement(a: VirtualServer, b: VirtualServer): boolean {
   return (
     a.protocol === b.protocol &&
@@ -119,22 +122,22 @@ export function samePlacement(a: VirtualServer, b: VirtualServer): boolean {
 function checkBackend(server: VirtualServer, backend: Backend): void {
   const { id, protocol } = server
   const { taskId, address, port, weight } = backend
-  const refuse = (what: string): never => {
-    throw new SwarmError('INVALID_ARGUMENT', `virtual server ${id}: task ${taskId}: ${what}`)
+  const reject = (detail: string): never => {
+    throw new SwarmError('INVALID_ARGUMENT', `virtual server ${id}: task ${taskId}: ${detail}`)
   }
   const family = familyOfServer(server)
   const isOfFamily = family === 'ipv6' ? isIPv6(address) : isIPv4(address)
-  if (!isOfFamily) refuse(`address "${address}" is not ${family}`)
+  if (!isOfFamily) reject(`address "${address}" is not ${family}`)
   const portMin = protocol === 'any' ? 0 : 1
-  if (!Number.isInteger(port) || port < portMin || port > PORT_MAX) refuse(`port ${port}`)
-  if (!Number.isInteger(weight) || weight < 0) refuse(`weight ${weight}`)
+  if (!Number.isInteger(port) || port < portMin || port > PORT_MAX) reject(`invalid port ${port}`)
+  if (!Number.isInteger(weight) || weight < 0) reject(`invalid weight ${weight}`)
 }
 
 function sameBackend(a: Backend, b: Backend | undefined): boolean {
   return a.address === b?.address && a.port === b.port && a.weight === b.weight && a.lost === b.lost
 }
 
-/** `mh` with the client's address alone: it comes back to its backend, on every node. */
+/** `mh` hashes only the client address, so a client gets the same backend on every node. */
 function serviceOptions(scheduler: Scheduler): ServiceOptions {
   return {
     scheduler,
@@ -149,12 +152,12 @@ function kernelBackends({ protocol, backends }: VirtualServer): readonly Backend
   return backends.filter((backend) => backend.weight > 0)
 }
 
-function destinationsOf(backends: readonly Backend[]): TableDestination[] {
-  // Two tasks may have one address when it is used again: the one that serves counts.
+function buildDestinations(backends: readonly Backend[]): TableDestination[] {
+  // Two tasks can share an address when it is reused. The one that is serving wins.
   const byWeight = backends.toSorted((a, b) => a.weight - b.weight)
   let options = masquerade(0)
   return byWeight.map((backend) => {
-    // Most weights are equal: a large table shares what it can.
+    // Most weights are equal, so sharing the options object saves memory in a large table.
     if (options.weight !== Math.min(backend.weight, WEIGHT_MAX))
       options = masquerade(backend.weight)
     return { key: { address: backend.address, port: backend.port }, options }

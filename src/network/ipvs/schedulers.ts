@@ -1,7 +1,7 @@
 /**
- * Which schedulers a kernel has, and which one stands in for one that it has not: each is a module
- * of its own, and kernels for small machines leave some out. Of the same kind first: by the
- * client's address, by connections, in turn; then whatever is there.
+ * Finds out which schedulers a kernel has, and picks substitutes for missing ones. Each scheduler
+ * is a separate module, and kernels for small machines omit some. A substitute of the same kind
+ * (address hashing, least connections or round robin) is preferred, and then any other.
  */
 import { resolveFamily } from '../netlink/generic/generic.ts'
 import { deleteService, newService } from '../netlink/generic/ipvs.ts'
@@ -11,26 +11,27 @@ import type { NetlinkSocket } from '../netlink/socket.ts'
 import { SCHEDULERS } from '../../store/specs/service-labels.ts'
 import type { Scheduler } from '../ports.ts'
 
-/** By likeness; within each the better one first. */
+/** Groups of similar schedulers, with the best first in each group. */
 const KINDS: readonly (readonly Scheduler[])[] = [
   ['wrr', 'rr', 'ovf', 'fo'],
   ['wlc', 'lc', 'sed', 'nq', 'lblcr', 'lblc'],
   ['mh', 'sh', 'dh'],
 ]
 
-/** Mark of the services that are tried: in a namespace of their own. */
-const TRIAL_MARK = 1
+/** Mark of the probe services, which are created in a private namespace. */
+const PROBE_MARK = 1
 
 /**
- * Those of `names` that the kernel has not, found by trying each; it loads their modules.
- * @param socket of protocol `generic`, in a namespace where nobody balances @throws NetlinkError
+ * Returns those of `names` that the kernel lacks. It tries each one, which loads its module.
+ * @param socket a `generic` socket in a namespace that is not used for load balancing
+ * @throws NetlinkError
  */
 export async function missingSchedulers<Name extends string = Scheduler>(
   socket: NetlinkSocket,
   names: readonly Name[] = SCHEDULERS as readonly string[] as readonly Name[],
 ): Promise<readonly Name[]> {
   const { id } = await resolveFamily(socket, IPVS_FAMILY)
-  const key = { type: 'mark', mark: TRIAL_MARK, family: 'ipv4' } as const
+  const key = { type: 'mark', mark: PROBE_MARK, family: 'ipv4' } as const
   const missing: Name[] = []
   for (const scheduler of names) {
     const flags = { onePacket: false, schedulerFallback: false, schedulerPort: false }
@@ -45,11 +46,11 @@ export async function missingSchedulers<Name extends string = Scheduler>(
   return missing
 }
 
-/** `wanted`, or what stands in for it; undefined when nothing is there. */
+/** Returns `desired` or a substitute, or undefined if the kernel has no scheduler at all. */
 export function schedulerFor(
-  wanted: Scheduler,
+  desired: Scheduler,
   missing: readonly Scheduler[],
 ): Scheduler | undefined {
-  const kind = KINDS.find((names) => names.includes(wanted)) ?? []
-  return [wanted, ...kind, ...KINDS.flat()].find((name) => !missing.includes(name))
+  const kind = KINDS.find((names) => names.includes(desired)) ?? []
+  return [desired, ...kind, ...KINDS.flat()].find((name) => !missing.includes(name))
 }

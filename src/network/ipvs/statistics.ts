@@ -1,12 +1,12 @@
-/** Counters of IPVS, by virtual server. Pure. */
+/** Pure functions that group IPVS counters by virtual server. */
 import { serviceText } from '../netlink/generic/ipvs.ts'
 import type { IpvsStats, KernelDestination } from '../netlink/generic/ipvs-reply.ts'
 import type { ListedService } from './kernel-table.ts'
-import type { WantedPlacements } from './desired-placements.ts'
+import type { DesiredPlacements } from './desired-placements.ts'
 
 /** A server's counters in one address family. */
 export interface ServerStatistics {
-  /** The virtual server's id. */
+  /** The virtual server's ID. */
   readonly id: string
   readonly family: 'ipv4' | 'ipv6'
   readonly totals: IpvsStats
@@ -18,20 +18,20 @@ interface BackendStatistics {
   readonly address: string
   readonly port: number
   readonly weight: number
-  /** Connections that are established. */
+  /** Number of established connections. */
   readonly active: number
-  /** Those that end or wait for their end. */
+  /** Number of connections that are closing or waiting to expire. */
   readonly inactive: number
   readonly totals: IpvsStats
 }
 
-/** The counters of a wanted server; undefined for any other service. */
+/** Returns the counters of a desired server, or undefined for any other service. */
 export function serverStatistics(
   { service, destinations }: ListedService,
-  wanted: WantedPlacements,
+  desired: DesiredPlacements,
 ): ServerStatistics | undefined {
   const { key, stats: totals } = service
-  const id = wanted.serverOf(serviceText(key))
+  const id = desired.serverOf(serviceText(key))
   if (id === undefined || key.type !== 'mark') return undefined
   return { id, family: key.family, totals, backends: destinations.map(backendStatistics) }
 }

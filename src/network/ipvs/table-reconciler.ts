@@ -1,12 +1,12 @@
 /**
- * Brings the kernel's table into line with the wanted services, and keeps a model of what the
- * kernel has of ours.
+ * Reconciles the kernel's IPVS table with the desired services, using a model of the services that
+ * we own.
  *
- * Invariants: the model of a service is believed only while every operation on it since the last
- * reading succeeded. After a refusal that service is read again, after a lost answer the table, and
- * the next step computes what is left to do; nothing is repeated blindly. So a service that the
- * kernel refuses for good costs the others nothing. What others made is not in the model, so no
- * operation names it.
+ * Invariants: the model of a service is trusted only while every operation on it since the last
+ * read has succeeded. After a rejected operation the service is read again, and after a lost
+ * response the whole table is. The next step then computes the remaining work, so nothing is
+ * repeated blindly, and a permanently rejected service does not affect the others. Services that
+ * others created are not in the model, so no operation refers to them.
  */
 import type { ServiceKey } from '../netlink/generic/ipvs.ts'
 import { serviceText } from '../netlink/generic/ipvs.ts'
@@ -15,51 +15,50 @@ import type { KernelTable, ListedService, OperationFailure } from './kernel-tabl
 import { serviceDifference } from './table.ts'
 import type { TableOperation, TableService } from './table.ts'
 import type { TimeSlices } from '../time-slices.ts'
-import type { WantedPlacements } from './desired-placements.ts'
+import type { DesiredPlacements } from './desired-placements.ts'
 
-/** Readings after failures within one call: what fails three times fails for a reason. */
+/** Maximum attempts per call. A failure that happens three times is not transient. */
 const ATTEMPTS_MAX = 3
 
-/** What it works with. */
-interface TableReconcilerParts {
+interface TableReconcilerComponents {
   readonly table: KernelTable
-  readonly wanted: WantedPlacements
+  readonly desired: DesiredPlacements
   readonly slices: TimeSlices
-  /** Whether a service in the kernel may be changed and deleted. */
+  /** Whether we may change or delete a service in the kernel. */
   readonly isOurs: (key: ServiceKey) => boolean
 }
 
-/** Why servers are not as wanted, by server id. */
-export type Refusals = ReadonlyMap<string, string>
+/** Error messages for the servers that the kernel rejected, by server ID. */
+export type Rejections = ReadonlyMap<string, string>
 
-/** What {@link TableReconciler.bring} did. */
+/** The result of {@link TableReconciler.reconcile}. */
 interface CheckResult {
-  /** How many operations were sent. */
+  /** Number of operations sent. */
   readonly repaired: number
-  readonly refused: Refusals
+  readonly refused: Rejections
 }
 
 /** Reconciles the table. Calls must not overlap. */
 export class TableReconciler {
-  readonly #parts: TableReconcilerParts
-  /** What the kernel has of ours, by `serviceText`; undefined = to be read. */
+  readonly #components: TableReconcilerComponents
+  /** Our services in the kernel, by `serviceText`. Undefined if the table must be read again. */
   #known: Map<string, TableService> | undefined
-  /** Services of the model that must be read, by `serviceText`. */
-  readonly #doubtful = new Map<string, ServiceKey>()
-  /** Services that changed since the kernel was brought into line. */
+  /** Services whose model is no longer trusted, by `serviceText`. */
+  readonly #suspect = new Map<string, ServiceKey>()
+  /** Services that changed since the last reconciliation. */
   readonly #due = new Set<string>()
 
-  constructor(parts: TableReconcilerParts) {
-    this.#parts = parts
+  constructor(components: TableReconcilerComponents) {
+    this.#components = components
   }
 
-  /** Remembers services that changed, until they are brought into line. */
+  /** Marks services as changed until the next reconciliation. */
   note(changed: ReadonlySet<string>): void {
     for (const text of changed) this.#due.add(text)
   }
 
-  /** Brings what changed into line, or all when the table must be read. @throws NetlinkError */
-  async bring(): Promise<CheckResult> {
+  /** Reconciles the changed services, or all of them after a full read. @throws NetlinkError */
+  async reconcile(): Promise<CheckResult> {
     let repaired = 0
     let failures: readonly OperationFailure[] = []
     for (let attempt = 1; attempt <= ATTEMPTS_MAX; attempt += 1) {
@@ -75,43 +74,43 @@ export class TableReconciler {
       }
       if (failures.length === 0) break
     }
-    return { repaired, refused: this.#refusals(failures) }
+    return { repaired, refused: this.#rejections(failures) }
   }
 
-  /** Reads the table and brings all services into line. @throws NetlinkError */
+  /** Reads the table and reconciles all services. @throws NetlinkError */
   check(): Promise<CheckResult> {
     this.#known = undefined
-    return this.bring()
+    return this.reconcile()
   }
 
-  /** Our services with all counters. @throws NetlinkError */
+  /** Lists our services with their counters. @throws NetlinkError */
   list(): AsyncIterable<ListedService> {
-    return this.#parts.table.list(this.#parts.isOurs)
+    return this.#components.table.list(this.#components.isOurs)
   }
 
   close(): Promise<void> {
-    return this.#parts.table[Symbol.asyncDispose]()
+    return this.#components.table[Symbol.asyncDispose]()
   }
 
   async #difference(): Promise<readonly TableOperation[]> {
-    const { wanted, table, slices, isOurs } = this.#parts
+    const { desired, table, slices, isOurs } = this.#components
     let texts: Iterable<string> = this.#due
     const known = this.#known ?? (await table.read(isOurs))
-    if (this.#known === undefined) texts = new Set([...known.keys(), ...wanted.texts()])
-    else await this.#readDoubtful(known)
+    if (this.#known === undefined) texts = new Set([...known.keys(), ...desired.texts()])
+    else await this.#readSuspect(known)
     this.#known = known
-    this.#doubtful.clear()
+    this.#suspect.clear()
     const operations: TableOperation[] = []
     for (const text of texts) {
-      operations.push(...serviceDifference(known.get(text), wanted.service(text)))
+      operations.push(...serviceDifference(known.get(text), desired.service(text)))
       await slices.maybeYield()
     }
     return operations
   }
 
-  async #readDoubtful(known: Map<string, TableService>): Promise<void> {
-    for (const [text, key] of this.#doubtful) {
-      const service = await this.#parts.table.readService(key)
+  async #readSuspect(known: Map<string, TableService>): Promise<void> {
+    for (const [text, key] of this.#suspect) {
+      const service = await this.#components.table.readService(key)
       if (service === undefined) known.delete(text)
       else known.set(text, service)
     }
@@ -119,31 +118,31 @@ export class TableReconciler {
 
   async #write(operations: readonly TableOperation[]): Promise<readonly OperationFailure[]> {
     const known = this.#known
-    // Not believed while it is being changed.
+    // The model is invalid until the write completes.
     this.#known = undefined
-    const failures = await this.#parts.table.write(operations)
+    const failures = await this.#components.table.write(operations)
     if (known === undefined) return failures
     for (const { operation } of failures) {
       const { key } = operation.service
-      this.#doubtful.set(serviceText(key), key)
+      this.#suspect.set(serviceText(key), key)
     }
     for (const { key } of new Set(operations.map(({ service }) => service))) {
       const text = serviceText(key)
-      const now = this.#parts.wanted.service(text)
-      if (now === undefined) known.delete(text)
-      else known.set(text, now)
+      const desiredService = this.#components.desired.service(text)
+      if (desiredService === undefined) known.delete(text)
+      else known.set(text, desiredService)
     }
     this.#known = known
     this.#due.clear()
-    for (const text of this.#doubtful.keys()) this.#due.add(text)
+    for (const text of this.#suspect.keys()) this.#due.add(text)
     return failures
   }
 
-  #refusals(failures: readonly OperationFailure[]): Refusals {
+  #rejections(failures: readonly OperationFailure[]): Rejections {
     const refused = new Map<string, string>()
     for (const { operation, error } of failures) {
       const text = serviceText(operation.service.key)
-      const id = this.#parts.wanted.serverOf(text) ?? text
+      const id = this.#components.desired.serverOf(text) ?? text
       if (!refused.has(id)) refused.set(id, error.message)
     }
     return refused

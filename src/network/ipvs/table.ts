@@ -1,12 +1,15 @@
 /**
- * A table of IPVS services and their destinations, as the kernel has it or should have it, and the
- * operations that lead from one to the other. Pure.
+ * Pure model of an IPVS table, actual or desired, and of the operations that transform one table
+ * into another.
  *
- * Invariants of the operations for a service, in their order: it exists before its destinations are
- * touched; what comes is added before what goes is deleted, so a service that keeps a destination
- * never stands without one; what is the same is not touched, so no connection notices. What the
- * kernel adds by itself (flags, the type of a plain tunnel) does not count as a difference.
- * Source of the semantics: `net/netfilter/ipvs/ip_vs_ctl.c`.
+ * The operations for a service are ordered to keep these invariants:
+ * - The service exists before its destinations are touched.
+ * - New destinations are added before old ones are deleted, so a service that should have a
+ *   destination is never without one.
+ * - Unchanged entries are not touched, so no connection is disturbed.
+ *
+ * Values that the kernel adds itself (flags, the type of a plain tunnel) do not count as
+ * differences. Source: `net/netfilter/ipvs/ip_vs_ctl.c`.
  */
 import type {
   DestinationKey,
@@ -18,23 +21,22 @@ import type {
 } from '../netlink/generic/ipvs.ts'
 import { endpointText, serviceText } from '../netlink/generic/ipvs.ts'
 
-/** A destination of a service. */
 export interface TableDestination {
   readonly key: DestinationKey
   readonly options: DestinationOptions
 }
 
-/** A service with its destinations, by {@link destinationText}. */
+/** A service with its destinations, keyed by {@link destinationText}. */
 export interface TableService {
   readonly key: ServiceKey
   readonly options: ServiceOptions
   readonly destinations: ReadonlyMap<string, TableDestination>
 }
 
-/** Services by `serviceText` of their key. */
+/** Services keyed by `serviceText`. */
 export type IpvsTable = ReadonlyMap<string, TableService>
 
-/** One step for the kernel. */
+/** One change to the kernel's table. */
 export type TableOperation =
   | { readonly type: 'newService' | 'setService' | 'deleteService'; readonly service: TableService }
   | {
@@ -43,7 +45,7 @@ export type TableOperation =
       readonly destination: TableDestination
     }
 
-/** A service with these destinations; of two with the same key the last one counts. */
+/** Builds a service. If two destinations have the same key, the last one wins. */
 export function tableService(
   key: ServiceKey,
   options: ServiceOptions,
@@ -53,52 +55,51 @@ export function tableService(
   return { key, options, destinations: byText }
 }
 
-/** A table of these services. */
-export function tableOf(services: readonly TableService[]): Map<string, TableService> {
+export function buildTable(services: readonly TableService[]): Map<string, TableService> {
   return new Map(services.map((service) => [serviceText(service.key), service]))
 }
 
-/** `10.32.1.7:8080`: one text a key. */
+/** Returns a unique string for a destination key, such as `10.32.1.7:8080`. */
 export function destinationText(key: DestinationKey): string {
   return endpointText(key.address, key.port)
 }
 
-/** What makes `wanted` of `current`. */
-export function tableDifference(current: IpvsTable, wanted: IpvsTable): TableOperation[] {
+/** Returns the operations that turn `current` into `desired`. */
+export function tableDifference(current: IpvsTable, desired: IpvsTable): TableOperation[] {
   const operations: TableOperation[] = []
   for (const [text, service] of current) {
-    if (!wanted.has(text)) operations.push(...serviceDifference(service, undefined))
+    if (!desired.has(text)) operations.push(...serviceDifference(service, undefined))
   }
-  for (const [text, service] of wanted) {
+  for (const [text, service] of desired) {
     operations.push(...serviceDifference(current.get(text), service))
   }
   return operations
 }
 
-/** What makes `wanted` of one service; absent = there is none, or none shall be. */
+/** Returns the operations for one service. Undefined means that it does not or should not exist. */
 export function serviceDifference(
   current: TableService | undefined,
-  wanted: TableService | undefined,
+  desired: TableService | undefined,
 ): TableOperation[] {
-  if (wanted === undefined) {
+  if (desired === undefined) {
     return current === undefined ? [] : [{ type: 'deleteService', service: current }]
   }
   const operations: TableOperation[] = []
-  if (current === undefined) operations.push({ type: 'newService', service: wanted })
-  else if (!sameService(current.options, wanted.options)) {
-    operations.push({ type: 'setService', service: wanted })
+  if (current === undefined) operations.push({ type: 'newService', service: desired })
+  else if (!sameService(current.options, desired.options)) {
+    operations.push({ type: 'setService', service: desired })
   }
-  for (const [text, destination] of wanted.destinations) {
+  for (const [text, destination] of desired.destinations) {
     const known = current?.destinations.get(text)
     if (known === undefined) {
-      operations.push({ type: 'newDestination', service: wanted, destination })
+      operations.push({ type: 'newDestination', service: desired, destination })
     } else if (!sameDestination(known.options, destination.options)) {
-      operations.push({ type: 'setDestination', service: wanted, destination })
+      operations.push({ type: 'setDestination', service: desired, destination })
     }
   }
   for (const [text, destination] of current?.destinations ?? []) {
-    if (wanted.destinations.has(text)) continue
-    operations.push({ type: 'deleteDestination', service: wanted, destination })
+    if (desired.destinations.has(text)) continue
+    operations.push({ type: 'deleteDestination', service: desired, destination })
   }
   return operations
 }
@@ -127,7 +128,7 @@ function sameDestination(a: DestinationOptions, b: DestinationOptions): boolean 
   )
 }
 
-/** Newer kernels say `ipip` of a tunnel that nobody gave a type. */
+/** Newer kernels report `ipip` for a tunnel that was created without a type. */
 const PLAIN_TUNNEL: DestinationTunnel = { type: 'ipip', port: 0, flags: 0 }
 
 function sameTunnel(a: DestinationOptions, b: DestinationOptions): boolean {

@@ -1,8 +1,8 @@
 /**
- * Ranges and addresses of the networks of one node. Pure.
+ * Pure functions that allocate subnets and addresses for node-local networks.
  *
- * The ranges that are tried are Docker's, in its order, so that what people wrote down about them
- * stays true. Whatever the host is in or has a route to is passed over.
+ * The candidate subnets are Docker's, in the same order, so that existing notes and configuration
+ * stay valid. Any subnet that the host has an address in or a route to is skipped.
  */
 import { SwarmError } from '../../base/errors.ts'
 import {
@@ -16,17 +16,17 @@ import {
 } from '../../base/ipv4.ts'
 import type { LocalNetwork, LocalNetworkRequest } from './local-network.ts'
 
-/** A range that cannot be given out, and why. */
+/** A range that cannot be allocated, and the reason. */
 export interface TakenRange {
   readonly range: string
-  /** `network front`, `route by eth0`: for people. */
+  /** Human-readable description of its user, such as `network front` or `route via eth0`. */
   readonly holder: string
 }
 
-/** A network's range and the host's address in it. */
+/** A network's subnet and the host's address in it. */
 type NetworkRange = Pick<LocalNetwork, 'subnet' | 'gateway'>
 
-/** Between them network, gateway, a container and broadcast find room. */
+/** The smallest subnet that fits the network, gateway, broadcast and one container address. */
 const PREFIX_MAX = 30
 
 const RANGES: readonly string[] = [
@@ -35,8 +35,8 @@ const RANGES: readonly string[] = [
 ]
 
 /**
- * The range that a network gets: the one that was asked for, or the first free one.
- * @throws INVALID_ARGUMENT, FAILED_PRECONDITION it is taken, RESOURCE_EXHAUSTED none is free
+ * Returns the requested subnet, or else the first free one.
+ * @throws INVALID_ARGUMENT, FAILED_PRECONDITION if it is taken, RESOURCE_EXHAUSTED if none is free
  */
 export function chooseRange(
   { name, subnet, gateway }: LocalNetworkRequest,
@@ -46,41 +46,41 @@ export function chooseRange(
     if (gateway !== undefined) {
       throw new SwarmError('INVALID_ARGUMENT', `network ${name}: a gateway needs a subnet`)
     }
-    const free = RANGES.find((range) => holderOf(range, taken) === undefined)
-    if (free !== undefined) return { subnet: free, gateway: firstOf(free) }
-    const message = `network ${name}: no range is free on this host; name one by --subnet`
+    const free = RANGES.find((range) => describeOverlap(range, taken) === undefined)
+    if (free !== undefined) return { subnet: free, gateway: firstAddress(free) }
+    const message = `network ${name}: no free subnet on this host; specify one with --subnet`
     throw new SwarmError('RESOURCE_EXHAUSTED', message)
   }
   const range = parseIpv4Range(subnet)
   if (range === undefined || range.prefix > PREFIX_MAX || range.prefix === 0) {
-    const message = `network ${name}: "${subnet}" is no IPv4 range of a /${PREFIX_MAX} or more`
+    const message = `network ${name}: "${subnet}" is not an IPv4 subnet of size /${PREFIX_MAX} or larger`
     throw new SwarmError('INVALID_ARGUMENT', message)
   }
-  const holder = holderOf(subnet, taken)
+  const holder = describeOverlap(subnet, taken)
   if (holder !== undefined) {
     const message = `network ${name}: subnet ${subnet} overlaps with ${holder}; choose another`
     throw new SwarmError('FAILED_PRECONDITION', message)
   }
-  const chosen = { subnet: rangeText(range), gateway: gateway ?? firstOf(subnet) }
+  const chosen = { subnet: rangeText(range), gateway: gateway ?? firstAddress(subnet) }
   assertInside(chosen.gateway, chosen, `network ${name}: gateway`)
   return chosen
 }
 
 /**
- * The address that a container gets: the one that was asked for, or the lowest free one.
- * @throws INVALID_ARGUMENT, FAILED_PRECONDITION it is taken, RESOURCE_EXHAUSTED none is free
+ * Returns the requested address, or else the lowest free one.
+ * @throws INVALID_ARGUMENT, FAILED_PRECONDITION if it is taken, RESOURCE_EXHAUSTED if none is free
  */
 export function chooseAddress(
   network: LocalNetwork,
-  asked: string | undefined,
+  requested: string | undefined,
   held: ReadonlySet<string>,
 ): string {
   const isFree = (address: string): boolean => address !== network.gateway && !held.has(address)
-  if (asked !== undefined) {
+  if (requested !== undefined) {
     const subject = `network ${network.name}: address`
-    assertInside(asked, network, subject)
-    if (isFree(asked)) return asked
-    throw new SwarmError('FAILED_PRECONDITION', `${subject} ${asked} is already in use`)
+    assertInside(requested, network, subject)
+    if (isFree(requested)) return requested
+    throw new SwarmError('FAILED_PRECONDITION', `${subject} ${requested} is already in use`)
   }
   const { base, size } = ipv4Range(network.subnet)
   for (let number = base + 1; number < base + size - 1; number += 1) {
@@ -91,17 +91,17 @@ export function chooseAddress(
   throw new SwarmError('RESOURCE_EXHAUSTED', message)
 }
 
-function firstOf(subnet: string): string {
+function firstAddress(subnet: string): string {
   return ipv4Text(ipv4Range(subnet).base + 1)
 }
 
-function holderOf(subnet: string, taken: readonly TakenRange[]): string | undefined {
+function describeOverlap(subnet: string, taken: readonly TakenRange[]): string | undefined {
   const range = ipv4Range(subnet)
-  const rival = taken.find((one) => rangesOverlap(ipv4Range(one.range), range))
-  return rival && `${rival.range} (${rival.holder})`
+  const overlapping = taken.find((entry) => rangesOverlap(ipv4Range(entry.range), range))
+  return overlapping && `${overlapping.range} (${overlapping.holder})`
 }
 
-/** Neither the first address, which is the network's own, nor the last, which means all. */
+/** Checks that the address is in the subnet and is not its network or broadcast address. */
 function assertInside(address: string, { subnet }: NetworkRange, subject: string): void {
   const { base, size } = ipv4Range(subnet)
   if (isInRange(ipv4Number(address), { base: base + 1, size: size - 2 })) return

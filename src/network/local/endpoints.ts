@@ -1,35 +1,37 @@
 /**
- * A container's devices. It has one for each network of its node, and one for all networks of the
- * swarm together: that one is a task's cable to the plane.
+ * Names a container's network interfaces. It has one for each node-local network, and a single one
+ * for all swarm networks, which is a veth pair to the data plane just like a task's.
  */
 import { localVethName, vethName } from '../../host/kernel-names.ts'
-import { isOfSwarm } from './local-network.ts'
+import { isSwarmEndpoint } from './local-network.ts'
 import type { Endpoint } from './local-network.ts'
 import type { KnownNames } from '../dns/responder.ts'
 import type { Place, PlacedContainer } from './network-files.ts'
 
-/** The swarm's data plane, as containers of this node need it. */
+/** The part of the swarm's data plane that standalone containers need. */
 export interface OverlayPlane {
-  /** Connects a container that the swarm knows on this network. @throws SwarmError */
-  plug(containerId: string, where: Pick<Place, 'network' | 'device'>): Promise<Endpoint>
-  /** The swarm's names; undefined outside a swarm. */
+  /** Connects a container whose attachment the swarm has already stored. @throws SwarmError */
+  plug(containerId: string, endpoint: Pick<Place, 'network' | 'device'>): Promise<Endpoint>
+  /** Returns the swarm's DNS names, or undefined outside a swarm. */
   names(): Promise<KnownNames | undefined>
 }
 
-/** The host's end of the cable to a network. */
-export function cableOf(containerId: string, where: Pick<Place, 'network'>): string {
-  return isOfSwarm(where) ? vethName(containerId) : localVethName(containerId, where.network)
+/** Returns the name of the host end of the container's veth pair for a network. */
+export function hostVethName(containerId: string, endpoint: Pick<Place, 'network'>): string {
+  return isSwarmEndpoint(endpoint)
+    ? vethName(containerId)
+    : localVethName(containerId, endpoint.network)
 }
 
-/** The device for one more network: `eth0`, or the first that is free again. */
-export function deviceFor(where: Pick<Place, 'network'>, places: readonly Place[]): string {
-  const shared = isOfSwarm(where) ? places.find(isOfSwarm) : undefined
+/** Picks the interface name for an additional network: the first unused `ethN`. */
+export function deviceFor(endpoint: Pick<Place, 'network'>, places: readonly Place[]): string {
+  const shared = isSwarmEndpoint(endpoint) ? places.find(isSwarmEndpoint) : undefined
   const taken = new Set(places.map(({ device }) => device))
   const names = Array.from({ length: places.length + 1 }, (_, index) => `eth${index}`)
   return shared?.device ?? names.find((name) => !taken.has(name)) ?? `eth${places.length}`
 }
 
-/** The same container under another name. */
+/** Returns a copy of the container with a new name. */
 export function renamed(container: PlacedContainer, name: string): PlacedContainer {
   const places = container.places.map((place) => ({ ...place, containerName: name }))
   return { ...container, name, places }

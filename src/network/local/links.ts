@@ -1,6 +1,6 @@
 /**
- * Devices of a node's own networks, by netlink: a bridge for each network, a namespace for each
- * container, a cable for each place of a container on a network.
+ * Manages the devices of node-local networks using netlink: a bridge per network, a namespace per
+ * container, and a veth pair per endpoint.
  */
 import { closeSync, openSync } from 'node:fs'
 import { join } from 'node:path'
@@ -26,39 +26,37 @@ import { deleteDevice, ensureDevice, findLink, disableLinkLocal } from '../plane
 import { ensureSubnetRules } from '../plane/firewall/subnet-rules.ts'
 import type { TakenRange } from './addresses.ts'
 
-const EVERYWHERE = '0.0.0.0/0'
-/** Of a host without a way out. */
+const DEFAULT_DESTINATION = '0.0.0.0/0'
+/** The MTU to use if the host has no default route. */
 const MTU_DEFAULT = 1_500
 
-/** A bridge that is to be there. */
-interface WantedBridge {
+interface DesiredBridge {
   readonly name: string
-  /** `172.18.0.1/16` */
+  /** The bridge's address, such as `172.18.0.1/16`. */
   readonly cidr: string
-  /** Default: that of the host's way out. */
+  /** Defaults to the MTU of the host's default route. */
   readonly mtu?: number | undefined
 }
 
-/** A container's place on a bridge. */
-interface Cable {
-  /** The host's end. */
+/** The veth pair that connects a container to a bridge. */
+interface VethPair {
+  /** Name of the host end. */
   readonly name: string
   readonly bridge: string
-  /** Name of the container's end: `eth0` */
+  /** Name of the container end, such as `eth0`. */
   readonly device: string
-  /** `172.18.0.2/16` */
+  /** The container's address, such as `172.18.0.2/16`. */
   readonly cidr: string
 }
 
-/** Where devices are made. */
 export interface LocalLinksOptions {
-  /** Path of the host's network namespace; without one this process's. */
+  /** Path of the host's network namespace. Defaults to this process's namespace. */
   readonly netns?: string | undefined
-  /** Where files of namespaces are made; default `/run/netns`. */
+  /** Directory for namespace files. Defaults to `/run/netns`. */
   readonly directory?: string | undefined
 }
 
-/** Makes and removes devices. Close it, or use `await using`. */
+/** Creates and removes devices. It must be disposed. */
 export class LocalLinks implements AsyncDisposable {
   readonly #native: Native
   readonly #socket: NetlinkSocket
@@ -77,82 +75,86 @@ export class LocalLinks implements AsyncDisposable {
     return new LocalLinks(native, socket, directory)
   }
 
-  /** Ranges that this host is in or has a route to, but for those of these bridges. */
+  /** Returns the ranges that the host has an address in or a route to, ignoring these bridges. */
   async takenRanges(bridges: ReadonlySet<string>): Promise<TakenRange[]> {
     const names = await this.#deviceNames()
-    const taken = (range: string, link: number | undefined, what: string): TakenRange[] => {
+    const taken = (range: string, link: number | undefined, prefix: string): TakenRange[] => {
       const device = names.get(link ?? 0) ?? 'another device'
       const isOurs = bridges.has(device)
       const isNetwork = !range.includes(':') && !isDefaultRoute(ipv4Range(range))
-      return isOurs || !isNetwork ? [] : [{ range, holder: `${what} ${device}` }]
+      return isOurs || !isNetwork ? [] : [{ range, holder: `${prefix} ${device}` }]
     }
     const addresses = (await this.#socket.dump(dumpAddresses())).map(decodeAddress)
     return [
       ...addresses.flatMap(({ link, prefix }) => taken(prefix, link, 'address of')),
-      ...(await this.#routes()).flatMap((one) => taken(one.destination, one.link, 'route by')),
+      ...(await this.#routes()).flatMap((entry) =>
+        taken(entry.destination, entry.link, 'route via'),
+      ),
     ]
   }
 
-  /** Makes the bridge so. @throws NetlinkError, FAILED_PRECONDITION it is somebody else's */
-  async ensureBridge({ name, cidr, mtu }: WantedBridge): Promise<void> {
+  /** Creates or updates a bridge. @throws NetlinkError, FAILED_PRECONDITION if it is not ours */
+  async ensureBridge({ name, cidr, mtu }: DesiredBridge): Promise<void> {
     if (await this.#isForeign(name)) {
-      const message = `device "${name}": exists and is not Skein's; choose another name`
+      const message = `device "${name}": already exists and was not created by Skein; choose another name`
       throw new SwarmError('FAILED_PRECONDITION', message)
     }
     const { link } = await ensureDevice(this.#socket, {
       name,
       kind: { kind: 'bridge', multicastSnooping: false, callIptables: false },
-      values: { mtu: mtu ?? (await this.#mtuOutside()), macAddress: bridgeMac(name) },
+      values: { mtu: mtu ?? (await this.#uplinkMtu()), macAddress: bridgeMac(name) },
     })
     const address = { link: link.index, prefix: cidr }
-    const have = (await this.#socket.dump(dumpAddresses(link.index))).map(decodeAddress)
-    for (const one of have) {
-      if (one.link === link.index && one.prefix !== cidr) {
-        await this.#socket.request(deleteAddress(one))
+    const existing = (await this.#socket.dump(dumpAddresses(link.index))).map(decodeAddress)
+    for (const entry of existing) {
+      if (entry.link === link.index && entry.prefix !== cidr) {
+        await this.#socket.request(deleteAddress(entry))
       }
     }
     await this.#socket.request(setAddress(address))
   }
 
-  /** Removes a device, if it is there. @throws NetlinkError */
+  /** Removes a device if it exists. @throws NetlinkError */
   remove(name: string): Promise<void> {
     return deleteDevice(this.#socket, name)
   }
 
-  /** Removes a bridge that {@link ensureBridge} made, if it is there. @throws NetlinkError */
+  /** Removes a bridge created by {@link ensureBridge}, if it exists. @throws NetlinkError */
   async removeBridge(name: string): Promise<void> {
     await this.routeFirst(name, [])
     if (!(await this.#isForeign(name))) await this.remove(name)
   }
 
-  /** Has the host find these subnets on the bridge before it asks a VPN. @throws UNAVAILABLE */
+  /** Routes these subnets to the bridge ahead of any VPN's routing rules. @throws UNAVAILABLE */
   async routeFirst(bridge: string, subnets: readonly string[]): Promise<void> {
     const { faults } = await ensureSubnetRules(this.#socket, bridge, subnets)
     if (faults.length > 0) throw new SwarmError('UNAVAILABLE', faults.join('; '))
   }
 
-  /** Path of a container's namespace, whether it is there or not. */
+  /** Returns the path of a container's namespace, whether or not it exists. */
   namespacePath(containerId: string): string {
     return join(this.#directory, namespaceName(containerId))
   }
 
-  /** Makes a container's namespace, with loopback; its path. @throws NetlinkError */
-  async makeNamespace(containerId: string): Promise<string> {
+  /**
+   * Creates a container's namespace with loopback up, and returns its path. @throws NetlinkError
+   */
+  async createNamespace(containerId: string): Promise<string> {
     const path = this.namespacePath(containerId)
     await createNamespace(this.#native, path)
     await this.#inside(containerId, (inside) => inside.request(setLink('lo', { up: true })))
     return path
   }
 
-  /** Removes a container's namespace, if it is there. */
+  /** Removes a container's namespace if it exists. */
   removeNamespace(containerId: string): Promise<void> {
     return removeNamespace(this.#native, this.namespacePath(containerId))
   }
 
-  /** Puts a container on a bridge; the MAC that it has there. @throws NetlinkError */
-  async connect(containerId: string, cable: Cable): Promise<string> {
-    const { name, device, cidr } = cable
-    const bridge = await findLink(this.#socket, cable.bridge)
+  /** Connects a container to a bridge and returns its MAC address. @throws NetlinkError */
+  async connect(containerId: string, veth: VethPair): Promise<string> {
+    const { name, device, cidr } = veth
+    const bridge = await findLink(this.#socket, veth.bridge)
     const macAddress = taskMac(cidr)
     const netnsFd = openSync(this.namespacePath(containerId), 'r')
     try {
@@ -166,7 +168,8 @@ export class LocalLinks implements AsyncDisposable {
       closeSync(netnsFd)
     }
     await disableLinkLocal(this.#socket, name)
-    // Where bridged packets pass the host's filters, who asks for his own port is sent back by it.
+    // If bridged traffic is filtered, a container needs hairpin mode to reach its own published
+    // port.
     const port = await findLink(this.#socket, name)
     if (port !== undefined) {
       await this.#socket.request(setBridgePort(port.index, { hairpin: true }))
@@ -181,14 +184,16 @@ export class LocalLinks implements AsyncDisposable {
     return macAddress
   }
 
-  /** Leads what a container sends outside by this address. @throws NetlinkError */
+  /** Sets the container's default route. @throws NetlinkError */
   async setGateway(
     containerId: string,
     { device, gateway }: { readonly device: string; readonly gateway: string },
   ): Promise<void> {
     await this.#inside(containerId, async (inside) => {
       const link = (await findLink(inside, device))?.index ?? 0
-      await inside.request(setRoute({ destination: EVERYWHERE, gateway, link, onlink: true }))
+      await inside.request(
+        setRoute({ destination: DEFAULT_DESTINATION, gateway, link, onlink: true }),
+      )
     })
   }
 
@@ -205,7 +210,7 @@ export class LocalLinks implements AsyncDisposable {
     await act(inside)
   }
 
-  /** Ours have an address that follows from the name. */
+  /** Our bridges are recognisable by a MAC address that is derived from their name. */
   async #isForeign(name: string): Promise<boolean> {
     const found = await findLink(this.#socket, name)
     return found !== undefined && found.macAddress !== bridgeMac(name)
@@ -216,16 +221,19 @@ export class LocalLinks implements AsyncDisposable {
     return new Map(links.map(({ index, name }) => [index, name]))
   }
 
-  /** Those of the main table, and what leads somewhere in tables of VPNs. */
+  /** Returns the routes in the main table, and the unicast routes in others, such as a VPN's. */
   async #routes(): Promise<ReturnType<typeof decodeRoute>[]> {
     const all = (await this.#socket.dump(dumpRoutes({ family: 'ipv4' }))).map(decodeRoute)
     return all.filter(({ table, type }) => table === TABLE_MAIN || type === 'unicast')
   }
 
-  /** What passes a larger one would be cut, or lost where somebody drops the kernel's complaint. */
-  async #mtuOutside(): Promise<number> {
+  /**
+   * Returns the default route's MTU. Larger packets would be fragmented, or lost if ICMP is
+   * dropped.
+   */
+  async #uplinkMtu(): Promise<number> {
     const route = (await this.#routes()).find(
-      ({ destination, table }) => destination === EVERYWHERE && table === TABLE_MAIN,
+      ({ destination, table }) => destination === DEFAULT_DESTINATION && table === TABLE_MAIN,
     )
     if (route?.link === undefined) return MTU_DEFAULT
     const links = (await this.#socket.dump(dumpLinks())).map(decodeLink)

@@ -1,7 +1,7 @@
 /**
- * What this node's own networks have in the kernel: bridges and cables (`links.ts`), one table of
- * rules (`rules.ts`), and that the host forwards packets. All of it is made when the first
- * container needs it, and stays when the daemon ends.
+ * The kernel state of node-local networks: bridges and veth pairs (`links.ts`), one nftables table
+ * (`rules.ts`), and IP forwarding. It is created when the first container needs it, and stays in
+ * place when the daemon exits.
  */
 import { localBridgeName } from '../../host/kernel-names.ts'
 import type { LocalKernelNames } from '../../host/kernel-names.ts'
@@ -20,34 +20,32 @@ import { LocalLinks } from './links.ts'
 import type { LocalLinksOptions } from './links.ts'
 import { localRules } from './rules.ts'
 
-/** How a kernel says that this process may not, or that it cannot. */
-const NOT_HERE = ['EPERM', 'EACCES', 'EOPNOTSUPP', 'EAFNOSUPPORT', 'EPROTONOSUPPORT']
+/** Error codes meaning that this process lacks permission or the kernel lacks support. */
+const UNSUPPORTED_ERRNOS = ['EPERM', 'EACCES', 'EOPNOTSUPP', 'EAFNOSUPPORT', 'EPROTONOSUPPORT']
 
-/** What it needs. */
 export interface LocalKernelComponents {
   readonly native: Native
   readonly log: Logger
-  /** Makes the host forward packets. */
+  /** Enables IP forwarding on the host. */
   readonly enableForwarding: () => Promise<void>
 }
 
-/** Names, and where. */
 interface LocalKernelOptions extends LocalLinksOptions {
   readonly names: LocalKernelNames
 }
 
-/** The kernel's part of all networks. */
+/** The kernel state of all node-local networks. */
 export class LocalKernel {
   readonly links: LocalLinks
   readonly #components: LocalKernelComponents
   readonly #options: LocalKernelOptions
   readonly #netfilter: NetlinkSocket
-  /** Networks whose bridge is there, by id. */
-  readonly #made = new Map<string, LocalNetwork>()
-  /** Why containers are not led outside, for people; undefined: they are. */
+  /** The networks whose bridge has been set up, by ID. */
+  readonly #ready = new Map<string, LocalNetwork>()
+  /** Why containers have no external connectivity, or undefined if they do. */
   #fault: string | undefined
-  /** What the host's firewall stops, as of the last network that was made. */
-  #stopped: readonly string[] = []
+  /** Host firewall problems, as found when the most recent network was set up. */
+  #firewallProblems: readonly string[] = []
 
   private constructor(
     components: LocalKernelComponents,
@@ -60,7 +58,7 @@ export class LocalKernel {
     this.#options = options
   }
 
-  /** Changes nothing yet. @throws NetlinkError */
+  /** Opens the sockets without changing anything. @throws NetlinkError */
   static async open(
     components: LocalKernelComponents,
     options: LocalKernelOptions,
@@ -68,8 +66,8 @@ export class LocalKernel {
     const { native } = components
     const links = await LocalLinks.open(native, options)
     try {
-      const place = { protocol: 'netfilter', netns: options.netns } as const
-      const netfilter = await NetlinkSocket.open(native, place)
+      const socketOptions = { protocol: 'netfilter', netns: options.netns } as const
+      const netfilter = await NetlinkSocket.open(native, socketOptions)
       return new LocalKernel(components, options, { links, netfilter })
     } catch (error) {
       await links[Symbol.asyncDispose]()
@@ -77,29 +75,31 @@ export class LocalKernel {
     }
   }
 
-  /** What does not work, for people. */
+  /** Human-readable descriptions of the current problems. */
   get faults(): readonly string[] {
-    return this.#fault === undefined ? this.#stopped : [this.#fault, ...this.#stopped]
+    return this.#fault === undefined
+      ? this.#firewallProblems
+      : [this.#fault, ...this.#firewallProblems]
   }
 
-  /** Name of a network's bridge. */
+  /** Returns the name of a network's bridge. */
   bridgeOf({ id, options }: LocalNetwork): string {
     return options?.[BRIDGE_OPTION] ?? localBridgeName(this.#options.names, id)
   }
 
-  /** Ranges that this host is in or has a route to, besides by these networks. */
+  /** Returns the ranges that the host has an address in or a route to, ignoring these networks. */
   takenRanges(networks: readonly LocalNetwork[]): Promise<readonly TakenRange[]> {
     return this.links.takenRanges(new Set(networks.map((network) => this.bridgeOf(network))))
   }
 
-  /** Whether this daemon has made what the network needs. */
+  /** Whether this daemon has set up the network. */
   has(networkId: string): boolean {
-    return this.#made.has(networkId)
+    return this.#ready.has(networkId)
   }
 
-  /** Makes what a network needs. Once is enough. @throws UNAVAILABLE, NetlinkError */
+  /** Sets up a network. Later calls do nothing. @throws UNAVAILABLE, NetlinkError */
   async ensure(network: LocalNetwork): Promise<void> {
-    if (this.#made.has(network.id)) return
+    if (this.#ready.has(network.id)) return
     try {
       await this.links.ensureBridge({
         name: this.bridgeOf(network),
@@ -107,35 +107,35 @@ export class LocalKernel {
         mtu: parseMtu(network.name, network.options),
       })
     } catch (error) {
-      throw refusal(error) ?? error
+      throw toUnavailable(error) ?? error
     }
-    this.#made.set(network.id, network)
+    this.#ready.set(network.id, network)
     await this.repair()
-    await this.#lookAtFirewall()
+    await this.#checkFirewall()
   }
 
-  async #lookAtFirewall(): Promise<void> {
+  async #checkFirewall(): Promise<void> {
     const { netns } = this.#options
     try {
-      this.#stopped = await hostFirewallFaults(this.#netfilter, { hasIpv6: false, netns })
+      this.#firewallProblems = await hostFirewallFaults(this.#netfilter, { hasIpv6: false, netns })
     } catch (error) {
-      // Without nftables none is seen.
+      // Without nftables, the firewall cannot be inspected.
       if (!isSwarmError(error)) throw error
     }
   }
 
-  /** Removes a network's bridge, if there is one. */
+  /** Removes a network's bridge if it exists. */
   async drop(network: LocalNetwork): Promise<void> {
     await this.links.removeBridge(this.bridgeOf(network))
-    if (this.#made.delete(network.id)) await this.repair()
+    if (this.#ready.delete(network.id)) await this.repair()
   }
 
-  /** Makes rules and settings what they should be; without containers nothing is needed. */
+  /** Reconciles the rules and host settings. Does nothing until a network has been set up. */
   async repair(): Promise<void> {
-    if (this.#made.size === 0) return
+    if (this.#ready.size === 0) return
     const { names, netns } = this.#options
-    const networks = [...this.#made.values()].toSorted((a, b) => (a.id < b.id ? -1 : 1))
-    const bridged = networks.map((one) => ({ ...one, bridge: this.bridgeOf(one) }))
+    const networks = [...this.#ready.values()].toSorted((a, b) => (a.id < b.id ? -1 : 1))
+    const bridged = networks.map((network) => ({ ...network, bridge: this.bridgeOf(network) }))
     const rules = localRules(names.table, bridged)
     const kernel = new KernelRules({ socket: this.#netfilter, netns }, rules)
     try {
@@ -145,8 +145,9 @@ export class LocalKernel {
       this.#fault = undefined
     } catch (error) {
       if (!isSwarmError(error)) throw error
-      const fault = `containers on local networks cannot reach outside: ${errorText(error)}`
-      if (fault !== this.#fault) this.#components.log.warn({ fault }, 'local networks are cut off')
+      const fault = `containers on local networks have no external connectivity: ${errorText(error)}`
+      if (fault !== this.#fault)
+        this.#components.log.warn({ fault }, 'local networks have no external connectivity')
       this.#fault = fault
     }
   }
@@ -160,7 +161,7 @@ export class LocalKernel {
     try {
       await runNft(`${lines.join('\n')}\n`, netns)
     } catch (error) {
-      // Without nftables there is no table either.
+      // Without nftables there are no tables to remove.
       if (!isSwarmError(error)) throw error
       this.#components.log.debug({ error: errorText(error) }, 'no nft tables to remove')
     }
@@ -172,12 +173,14 @@ export class LocalKernel {
   }
 }
 
-/** That this host lets nobody make networks, if the kernel said so; undefined: something else. */
-export function refusal(error: unknown): SwarmError | undefined {
+/**
+ * Returns an UNAVAILABLE error if `error` means that this host does not allow creating networks.
+ */
+export function toUnavailable(error: unknown): SwarmError | undefined {
   if (isSwarmError(error, 'UNAVAILABLE')) return error
-  if (!isNetlinkError(error, ...NOT_HERE)) return undefined
+  if (!isNetlinkError(error, ...UNSUPPORTED_ERRNOS)) return undefined
   const message =
-    `networks of containers: this host lets the daemon make none (${errorText(error)}); it needs ` +
-    'root with the right to administer the network, or run the container with --network host'
+    `container networks: the daemon cannot create networks on this host (${errorText(error)}); ` +
+    'run it as root with CAP_NET_ADMIN, or run the container with --network host'
   return new SwarmError('UNAVAILABLE', message, { cause: error })
 }

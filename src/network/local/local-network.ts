@@ -1,146 +1,149 @@
 /**
- * Networks of one node, as those who create, list and use them see them. They are not in the
- * store: a container of this node alone (`docker run`) is on them, in a swarm or not.
+ * The public types of node-local networks. These networks are not in the store. Standalone
+ * containers (`docker run`) use them whether or not the node is in a swarm.
  */
 import { IDENTIFIER_DIGITS } from '../../base/identifiers.ts'
 
 type Texts = Readonly<Record<string, string>>
 
-/** What a network is made from. */
+/** The parameters for creating a network. */
 export interface LocalNetworkRequest {
-  /** Absent: a random one. */
+  /** Defaults to a random ID. */
   readonly id?: string | undefined
   readonly name: string
   readonly labels?: Texts | undefined
   readonly options?: Texts | undefined
-  /** `172.18.0.0/16`; absent: a free one. */
+  /** A CIDR such as `172.18.0.0/16`. Defaults to a free subnet. */
   readonly subnet?: string | undefined
   readonly gateway?: string | undefined
-  /** Its containers reach nothing outside. */
+  /** If set, containers on the network have no external connectivity. */
   readonly isInternal?: boolean | undefined
 }
 
-/** A network with the driver `bridge`. */
+/** A network that uses the `bridge` driver. */
 export interface LocalNetwork extends LocalNetworkRequest {
   /** 64 digits and lower-case letters. */
   readonly id: string
-  /** RFC 3339 */
+  /** An RFC 3339 timestamp. */
   readonly createdAt: string
-  /** Whether its user named the range; else it may get another while no container is on it. */
+  /** Whether the user chose the subnet. If not, it may change while the network is unused. */
   readonly isRangeFixed: boolean
   readonly subnet: string
   readonly gateway: string
 }
 
-/** How a container wants to be on a network. */
+/** A request to connect a container to a network. */
 export interface EndpointRequest {
-  /** Its id. */
+  /** The network's ID. */
   readonly network: string
-  /** Absent: a free one. */
+  /** Defaults to a free address. */
   readonly address?: string | undefined
-  /** Names by which others on this network find the container, besides its own name and id. */
+  /** Extra DNS names for the container on this network, in addition to its name and ID. */
   readonly aliases?: readonly string[] | undefined
 }
 
-/** A port that is to answer on the host. */
+/** A request to publish a port on the host. */
 export interface HostPortRequest {
   readonly containerPort: number
   readonly protocol: 'tcp' | 'udp' | 'sctp'
-  /** Empty: all addresses of the host. */
+  /** Empty means all of the host's addresses. */
   readonly hostAddress: string
-  /** 0: a free one. */
+  /** Zero means any free port. */
   readonly hostPort: number
-  /** Last of a range, which `hostPort` begins, of which a free one is taken (`-p 8000-8010:80`). */
+  /** If set, a free port from `hostPort` up to this one is used (`-p 8000-8010:80`). */
   readonly hostPortLast?: number | undefined
 }
 
-/** A container's place on a network. */
+/** A container's connection to a network. */
 export interface Endpoint extends EndpointRequest {
   readonly address: string
-  /** Length of the subnet's prefix. */
+  /** Prefix length of the subnet. */
   readonly prefixLength: number
   readonly gateway: string
   readonly mac: string
 }
 
-/** A container's place, as a network lists it. */
+/** An endpoint as listed by its network. */
 export interface NetworkMember extends Endpoint {
   readonly containerName: string
 }
 
-/** What a container is given before its process starts, and has while it is on its networks. */
+/** A container's network resources, which are set up before its process starts. */
 export interface AttachedContainer {
   /** Path of its network namespace. */
   readonly namespace: string
   readonly endpoints: readonly Endpoint[]
-  /** With the ports of the host that were found. */
+  /** The published ports, with their allocated host ports. */
   readonly ports: readonly HostPortRequest[]
   readonly nameservers: readonly string[]
 }
 
-/** The container that is on networks. */
+/** A container to connect to networks. */
 export interface NetworkedContainer {
   readonly id: string
   readonly name: string
-  /** Without any the container has loopback alone. */
+  /** If empty, the container has only loopback. */
   readonly endpoints: readonly EndpointRequest[]
   readonly ports: readonly HostPortRequest[]
-  /** Servers that know the names outside (`--dns`); absent: the host's. */
+  /** Name servers for external names (`--dns`). Defaults to the host's. */
   readonly nameservers?: readonly string[] | undefined
 }
 
-/** The networks of this node. Implemented by `network/local/`. */
+/** This node's local networks. Implemented in `network/local/`. */
 export interface LocalNetworks {
-  /** With the predefined `bridge`, in the order of their names. */
+  /** Returns all networks sorted by name, including the predefined `bridge`. */
   list(): readonly LocalNetwork[]
-  /** By id, name, or what an id begins with. */
+  /** Finds a network by ID, name or ID prefix. */
   find(reference: string): LocalNetwork | undefined
-  /** @throws INVALID_ARGUMENT, ALREADY_EXISTS, RESOURCE_EXHAUSTED no subnet is free */
+  /** @throws INVALID_ARGUMENT, ALREADY_EXISTS, or RESOURCE_EXHAUSTED if no subnet is free */
   create(request: LocalNetworkRequest): Promise<LocalNetwork>
-  /** @throws NOT_FOUND, FAILED_PRECONDITION containers are on it, PERMISSION_DENIED predefined */
+  /** @throws NOT_FOUND, FAILED_PRECONDITION if in use, or PERMISSION_DENIED if predefined */
   remove(id: string): Promise<void>
   /**
-   * Makes the container's namespace, puts it on its networks and opens its ports; the same again
-   * after a crash of the daemon gives what is there.
-   * @throws UNAVAILABLE this node can make no networks, NOT_FOUND, RUNTIME_FAILED,
-   * FAILED_PRECONDITION a port or address is taken
+   * Creates the container's namespace, connects it to its networks and publishes its ports. Calling
+   * it again after a daemon crash returns the existing state.
+   * @throws UNAVAILABLE if this node cannot create networks, FAILED_PRECONDITION if a port or
+   * address is taken, NOT_FOUND or RUNTIME_FAILED
    */
   attach(container: NetworkedContainer): Promise<AttachedContainer>
-  /** What {@link attach} gave, with what was connected since; undefined: it is on none. */
+  /** Returns the container's current network state, or undefined if it is not attached. */
   attached(containerId: string): AttachedContainer | undefined
   /** Undoes {@link attach}. Idempotent. */
   detach(containerId: string): Promise<void>
-  /** Puts a container that runs on one more network. @throws as {@link attach} */
+  /** Connects a running container to another network. @throws the same errors as {@link attach} */
   connect(containerId: string, endpoint: EndpointRequest): Promise<Endpoint>
   /** @throws NOT_FOUND */
   disconnect(containerId: string, networkId: string): Promise<void>
-  /** Others find it by this name from now on. */
+  /** Changes the container's DNS name. */
   rename(containerId: string, name: string): Promise<void>
-  /** Ids and places of the containers that are on a network now. */
+  /** Returns the network's current endpoints by container ID. */
   endpointsOf(networkId: string): ReadonlyMap<string, NetworkMember>
 }
 
-/** Whether the id is that of a network of the swarm, also of one that is gone. */
-export function isOfSwarm({ network }: Pick<EndpointRequest, 'network'>): boolean {
+/** Whether the ID has the form of a swarm network ID. The network need not exist any more. */
+export function isSwarmEndpoint({ network }: Pick<EndpointRequest, 'network'>): boolean {
   return network.length === IDENTIFIER_DIGITS
 }
 
-/** A container with all networks that it is to be on. */
+/** A container with all the networks that it should be connected to. */
 export type JoiningContainer = Omit<NetworkedContainer, 'ports'>
 
-/** The swarm's part in putting a container on its networks. Implemented in `node/`. */
+/** The swarm's side of connecting a container to its networks. Implemented in `daemon/`. */
 export interface AttachableNetworks {
   nameOf(networkId: string): string | undefined
-  /** With the network's id. @throws NOT_FOUND, PERMISSION_DENIED it is not attachable … */
+  /**
+   * Validates a request and resolves its network to an ID.
+   * @throws NOT_FOUND, or PERMISSION_DENIED if the network is not attachable, among others
+   */
   checked(request: EndpointRequest): EndpointRequest
   /**
-   * Calls `connect` when the swarm knows the container as `read` gives it at its turn.
-   * @throws as {@link checked}; NO_LEADER
+   * Stores the attachment that `read` returns when its turn comes, and then calls `connect`.
+   * @throws NO_LEADER, or the same errors as {@link checked}
    */
   join<T>(read: () => JoiningContainer, connect: () => Promise<T>): Promise<T>
-  /** Tells the swarm of a new name or a network that was left: now, or when it has a leader. */
+  /** Reports a rename or disconnect to the swarm, now or as soon as it has a leader. */
   report(containerId: string): Promise<void>
-  /** The container keeps its address between runs, until {@link release}. */
+  /** Reserves the container's address across restarts, until {@link release}. */
   hold(containerId: string): void
   release(containerId: string): Promise<void>
 }

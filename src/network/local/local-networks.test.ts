@@ -1,6 +1,6 @@
 /**
- * Networks of one node: ranges and names, and what the kernel makes of them, with a host, a client
- * beside it and containers as network namespaces.
+ * Tests node-local networks: subnets, names and kernel behaviour. The host, an external client and
+ * the containers are each a network namespace.
  */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { createServer } from 'node:net'
@@ -29,15 +29,15 @@ const FRONT: LocalNetwork = {
   gateway: '172.18.0.1',
 }
 
-test('a network gets the first of Docker’s ranges that the host does not use', (t) => {
+test('a network gets the first of Docker’s subnets that the host does not use', (t) => {
   const taken = [
     { range: '172.17.0.1/16', holder: 'address of docker0' },
-    { range: '172.18.0.0/15', holder: 'route by wg0' },
+    { range: '172.18.0.0/15', holder: 'route via wg0' },
   ]
   t.deepEqual(chooseRange({ name: 'a' }, taken), { subnet: '172.20.0.0/16', gateway: '172.20.0.1' })
   const asked = { name: 'a', subnet: '172.19.4.0/24' }
   t.throws(() => chooseRange(asked, taken), {
-    message: /overlaps with 172.18.0.0\/15 \(route by wg0\)/,
+    message: /overlaps with 172.18.0.0\/15 \(route via wg0\)/,
   })
   t.deepEqual(chooseRange({ ...asked, gateway: '172.19.4.9' }, []).gateway, '172.19.4.9')
   t.throws(() => chooseRange({ ...asked, gateway: '172.19.4.255' }, []), { message: /is not in/ })
@@ -46,7 +46,7 @@ test('a network gets the first of Docker’s ranges that the host does not use',
   t.throws(() => chooseRange({ name: 'a' }, all), { code: 'RESOURCE_EXHAUSTED' })
 })
 
-test('containers get the lowest free address, or the one that they ask for', (t) => {
+test('a container gets the requested address, or else the lowest free one', (t) => {
   const held = new Set(['172.18.0.2', '172.18.0.4'])
   t.is(chooseAddress(FRONT, undefined, held), '172.18.0.3')
   t.is(chooseAddress(FRONT, '172.18.0.6', held), '172.18.0.6')
@@ -56,18 +56,18 @@ test('containers get the lowest free address, or the one that they ask for', (t)
   t.throws(() => chooseAddress(FRONT, undefined, full), { code: 'RESOURCE_EXHAUSTED' })
 })
 
-test('names are known on own networks alone, and to their containers alone', (t) => {
+test('names resolve only on a container’s own networks, and only for known containers', (t) => {
   const bridge = { ...FRONT, id: 'b', name: 'bridge', hasNames: false }
-  const place = (network: string, address: string, aliases: string[] = []) => {
+  const endpoint = (network: string, address: string, aliases: string[] = []) => {
     const member = { network, address, aliases, prefixLength: 16, gateway: '', mac: '' }
     return { ...member, containerName: '' }
   }
   const names = new LocalNames(
     [{ ...FRONT, id: 'f', hasNames: true }, bridge],
     [
-      { id: `${'1'.repeat(12)}22`, name: 'shop-db-1', places: [place('f', '1.1.1.1', ['db'])] },
-      { id: '3'.repeat(64), name: 'shop-db-2', places: [place('f', '1.1.1.2', ['db'])] },
-      { id: '4'.repeat(64), name: 'alone', places: [place('b', '2.2.2.2')] },
+      { id: `${'1'.repeat(12)}22`, name: 'shop-db-1', places: [endpoint('f', '1.1.1.1', ['db'])] },
+      { id: '3'.repeat(64), name: 'shop-db-2', places: [endpoint('f', '1.1.1.2', ['db'])] },
+      { id: '4'.repeat(64), name: 'alone', places: [endpoint('b', '2.2.2.2')] },
     ],
   )
   const asked = (from: string, name: string): readonly string[] | undefined => {
@@ -83,90 +83,97 @@ test('names are known on own networks alone, and to their containers alone', (t)
   t.is(names.callerAt('9.9.9.9'), undefined)
 })
 
-kernelTest('ports answer from everywhere, networks keep apart', async (t, sandbox) => {
-  const { native, netns: host, run } = sandbox
-  const client = await sandbox.anotherNetns()
-  run(`ip link set lo up; ip link add eth0 type veth peer name eth0 netns ${client}`)
-  run('ip addr add 192.0.2.1/24 dev eth0; ip link set eth0 up')
-  run('ip addr add 192.0.2.2/24 dev eth0; ip link set eth0 up', client)
-  run('ip route add 172.16.0.0/12 via 192.0.2.1', client)
-  run(`${EXIT_NODE}; ip route add throw 192.0.2.0/24 table 52`)
-  // A site behind the VPN, and the halves by which other VPNs overrule the default route.
-  run('ip route add 172.18.0.0/16 dev vpn table 52')
-  run('ip route add 0.0.0.0/1 dev vpn; ip route add 128.0.0.0/1 dev vpn')
-  const directory = mkdtempSync(join(tmpdir(), 'skein-local-'))
-  const setting = settingIn(directory, host, native)
-  const networks = await NodeLocalNetworks.open(...setting)
-  const servers = new Map<string, ReturnType<typeof createServer>>()
-  const serve = async (name: string, netns: string, port: number): Promise<void> => {
-    const server = createServer((socket) => {
-      socket.on('error', () => {})
-      socket.end(`${name} ${socket.remoteAddress}`)
-    })
-    servers.set(name, server)
-    await listenInNetns(server, netns, port)
-  }
-  const attach = async (name: string, network: string, ports: readonly number[] = []) => {
-    const attached = await networks.attach({
-      id: Buffer.from(name.padEnd(32, '0')).toString('hex'),
-      name,
-      endpoints: [{ network: networks.find(network)?.id ?? '', aliases: [] }],
-      ports: ports.map((containerPort) => {
-        return { containerPort, protocol: 'tcp', hostAddress: '', hostPort: 0 } as const
-      }),
-    })
-    await serve(name, attached.namespace, 80)
-    const [endpoint] = attached.endpoints
-    return { ...attached, address: endpoint?.address ?? '', port: attached.ports[0]?.hostPort ?? 0 }
-  }
-  try {
-    await networks.create({ name: 'front' })
-    await networks.create({ name: 'vault', isInternal: true })
-    t.is(networks.find('front')?.subnet, '172.19.0.0/16')
-    const web = await attach('web', 'front', [80])
-    const beside = await attach('beside', 'front')
-    const other = await attach('other', 'bridge')
-    const inner = await attach('inner', 'vault')
-    await serve('client', client, 9000)
-    const ask = async (from: string, address: string, port: number): Promise<string> => {
-      try {
-        return await text(await netnsPlace(from, '0.0.0.0').connect(port, address))
-      } catch {
-        return 'refused'
+kernelTest(
+  'published ports are reachable from everywhere, and networks are isolated',
+  async (t, sandbox) => {
+    const { native, netns: host, run } = sandbox
+    const client = await sandbox.anotherNetns()
+    run(`ip link set lo up; ip link add eth0 type veth peer name eth0 netns ${client}`)
+    run('ip addr add 192.0.2.1/24 dev eth0; ip link set eth0 up')
+    run('ip addr add 192.0.2.2/24 dev eth0; ip link set eth0 up', client)
+    run('ip route add 172.16.0.0/12 via 192.0.2.1', client)
+    run(`${EXIT_NODE}; ip route add throw 192.0.2.0/24 table 52`)
+    // Add a site behind the VPN, and the /1 routes that other VPNs use to override the default.
+    run('ip route add 172.18.0.0/16 dev vpn table 52')
+    run('ip route add 0.0.0.0/1 dev vpn; ip route add 128.0.0.0/1 dev vpn')
+    const directory = mkdtempSync(join(tmpdir(), 'skein-local-'))
+    const openArguments = buildOpenArguments(directory, host, native)
+    const networks = await NodeLocalNetworks.open(...openArguments)
+    const servers = new Map<string, ReturnType<typeof createServer>>()
+    const serve = async (name: string, netns: string, port: number): Promise<void> => {
+      const server = createServer((socket) => {
+        socket.on('error', () => {})
+        socket.end(`${name} ${socket.remoteAddress}`)
+      })
+      servers.set(name, server)
+      await listenInNetns(server, netns, port)
+    }
+    const attach = async (name: string, network: string, ports: readonly number[] = []) => {
+      const attached = await networks.attach({
+        id: Buffer.from(name.padEnd(32, '0')).toString('hex'),
+        name,
+        endpoints: [{ network: networks.find(network)?.id ?? '', aliases: [] }],
+        ports: ports.map((containerPort) => {
+          return { containerPort, protocol: 'tcp', hostAddress: '', hostPort: 0 } as const
+        }),
+      })
+      await serve(name, attached.namespace, 80)
+      const [endpoint] = attached.endpoints
+      return {
+        ...attached,
+        address: endpoint?.address ?? '',
+        port: attached.ports[0]?.hostPort ?? 0,
       }
     }
-    const hostPort = web.port
-    t.is(await ask(client, '192.0.2.1', hostPort), 'web 192.0.2.2')
-    t.is(await ask(host, '192.0.2.1', hostPort), 'web 192.0.2.1')
-    t.is(await ask(other.namespace, '192.0.2.1', hostPort), `web ${other.address}`)
-    t.regex(await ask(beside.namespace, '192.0.2.1', hostPort), /^web 172\./)
-    t.regex(await ask(web.namespace, '192.0.2.1', hostPort), /^web 172\./)
-    t.is(await ask(beside.namespace, web.address, 80), `web ${beside.address}`)
-    t.is(await ask(beside.namespace, '192.0.2.2', 9000), 'client 192.0.2.1')
-    t.is(await ask(client, web.address, 80), 'refused')
-    t.is(await ask(other.namespace, web.address, 80), 'refused')
-    t.is(await ask(other.namespace, inner.address, 80), 'refused')
-    t.is(await ask(inner.namespace, '192.0.2.2', 9000), 'refused')
+    try {
+      await networks.create({ name: 'front' })
+      await networks.create({ name: 'vault', isInternal: true })
+      t.is(networks.find('front')?.subnet, '172.19.0.0/16')
+      const web = await attach('web', 'front', [80])
+      const neighbour = await attach('beside', 'front')
+      const other = await attach('other', 'bridge')
+      const inner = await attach('inner', 'vault')
+      await serve('client', client, 9000)
+      const ask = async (from: string, address: string, port: number): Promise<string> => {
+        try {
+          return await text(await netnsPlace(from, '0.0.0.0').connect(port, address))
+        } catch {
+          return 'refused'
+        }
+      }
+      const hostPort = web.port
+      t.is(await ask(client, '192.0.2.1', hostPort), 'web 192.0.2.2')
+      t.is(await ask(host, '192.0.2.1', hostPort), 'web 192.0.2.1')
+      t.is(await ask(other.namespace, '192.0.2.1', hostPort), `web ${other.address}`)
+      t.regex(await ask(neighbour.namespace, '192.0.2.1', hostPort), /^web 172\./)
+      t.regex(await ask(web.namespace, '192.0.2.1', hostPort), /^web 172\./)
+      t.is(await ask(neighbour.namespace, web.address, 80), `web ${neighbour.address}`)
+      t.is(await ask(neighbour.namespace, '192.0.2.2', 9000), 'client 192.0.2.1')
+      t.is(await ask(client, web.address, 80), 'refused')
+      t.is(await ask(other.namespace, web.address, 80), 'refused')
+      t.is(await ask(other.namespace, inner.address, 80), 'refused')
+      t.is(await ask(inner.namespace, '192.0.2.2', 9000), 'refused')
 
-    const vault = networks.find('vault')?.id ?? ''
-    await t.throwsAsync(networks.remove(vault), { message: /vault has active endpoints: inner/ })
-    const id = Buffer.from('inner'.padEnd(32, '0')).toString('hex')
-    const joined = await networks.connect(id, { network: networks.find('front')?.id ?? '' })
-    t.is(await ask(beside.namespace, joined.address, 80), `inner ${beside.address}`)
-    t.is(await ask(inner.namespace, '192.0.2.2', 9000), 'client 192.0.2.1')
-    await networks.disconnect(id, vault)
-    await networks.remove(vault)
-    t.is(networks.find('vault'), undefined)
-  } finally {
-    for (const server of servers.values()) server.close()
-    await networks.close()
-    await NodeLocalNetworks.purge(...setting)
-    rmSync(directory, { recursive: true })
-  }
-  t.notRegex(run('ip link; nft list ruleset; ip rule'), /skn|skc|skein|proto 83/)
-})
+      const vault = networks.find('vault')?.id ?? ''
+      await t.throwsAsync(networks.remove(vault), { message: /vault has active endpoints: inner/ })
+      const id = Buffer.from('inner'.padEnd(32, '0')).toString('hex')
+      const joined = await networks.connect(id, { network: networks.find('front')?.id ?? '' })
+      t.is(await ask(neighbour.namespace, joined.address, 80), `inner ${neighbour.address}`)
+      t.is(await ask(inner.namespace, '192.0.2.2', 9000), 'client 192.0.2.1')
+      await networks.disconnect(id, vault)
+      await networks.remove(vault)
+      t.is(networks.find('vault'), undefined)
+    } finally {
+      for (const server of servers.values()) server.close()
+      await networks.close()
+      await NodeLocalNetworks.purge(...openArguments)
+      rmSync(directory, { recursive: true })
+    }
+    t.notRegex(run('ip link; nft list ruleset; ip rule'), /skn|skc|skein|proto 83/)
+  },
+)
 
-function settingIn(
+function buildOpenArguments(
   directory: string,
   netns: string,
   native: Native,

@@ -1,18 +1,18 @@
 /**
- * The networks of this node alone, and the containers that are on them. Docker's rules hold: on the
- * predefined `bridge` containers have no names, on others they find each other; a network goes only
- * when no container is on it.
+ * Manages node-local networks and the containers on them, following Docker's rules. Containers can
+ * resolve each other by name on every network except the predefined `bridge`, and a network can be
+ * removed only when it has no containers.
  *
- * Invariants: changes run one after another. A container's file says what the kernel has for it,
- * and is written last; what a cut attempt left is removed by names that follow from ids. Containers
- * run on while the daemon is away, so what is there is taken over as it is.
+ * Invariants: changes run one at a time. A container's file describes its kernel state and is
+ * written last. Leftovers from an interrupted attempt are removed using names derived from IDs.
+ * Containers keep running while the daemon is down, so existing state is adopted as it is.
  */
 import { existsSync } from 'node:fs'
 import type { Timer } from '../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import { gatewayOf } from '../../base/ipv4.ts'
 import { localKernelNames } from '../../host/kernel-names.ts'
-import { isOfSwarm } from './local-network.ts'
+import { isSwarmEndpoint } from './local-network.ts'
 import type {
   AttachedContainer,
   Endpoint,
@@ -28,59 +28,56 @@ import type { KnownNames } from '../dns/responder.ts'
 import type { NativeLoad } from '../../host/addon.ts'
 import { isNetlinkError } from '../netlink/netlink-error.ts'
 import { chooseAddress } from './addresses.ts'
-import { LocalKernel, refusal } from './local-kernel.ts'
+import { LocalKernel, toUnavailable } from './local-kernel.ts'
 import type { LocalKernelComponents } from './local-kernel.ts'
 import { LocalNames, withSwarmNames } from './names.ts'
 import { NetworkFiles } from './network-files.ts'
 import type { Place, PlacedContainer } from './network-files.ts'
 import { NetworkRegistry, PREDEFINED } from './network-registry.ts'
-import { cableOf, deviceFor, renamed } from './endpoints.ts'
+import { hostVethName, deviceFor, renamed } from './endpoints.ts'
 import type { OverlayPlane } from './endpoints.ts'
 import { PublishedPorts } from './published-ports.ts'
 import type { PublishedPortsComponents, PublishingContainer } from './published-ports.ts'
 import { LocalResolvers } from './resolvers.ts'
 
-/** What the kernel has is looked at so often while there are containers, milliseconds. */
+/** Interval between checks of the kernel state while there are containers. */
 const REPAIR_INTERVAL_MS = 60_000
 
-/** What networks need. */
 export interface LocalNetworksComponents
   extends
     Omit<PublishedPortsComponents, 'native'>,
     Pick<LocalKernelComponents, 'enableForwarding'> {
   readonly native: NativeLoad
-  /** Absent: containers are on no network of the swarm. */
+  /** If omitted, containers cannot connect to swarm networks. */
   readonly overlays?: OverlayPlane
-  /** Ranges that the swarm gives addresses from. */
+  /** Returns the swarm's address pools. */
   readonly swarmRanges: () => readonly string[]
 }
 
-/** Where things are kept and made. */
 interface LocalNetworksOptions {
   readonly dataDirectory: string
-  /** Path of the host's network namespace; without one this process's. */
+  /** Path of the host's network namespace. Defaults to this process's namespace. */
   readonly netns?: string | undefined
-  /** Where files of namespaces are made; default `/run/netns`. */
+  /** Directory for namespace files. Defaults to `/run/netns`. */
   readonly directory?: string | undefined
 }
 
-/** What leads to the kernel. */
-interface Means {
+/** The components that program the kernel. */
+interface Drivers {
   readonly kernel: LocalKernel
   readonly ports: PublishedPorts
 }
 
-/** The networks of one node. */
 export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
   readonly #components: LocalNetworksComponents
   readonly #files: NetworkFiles
   readonly #registry: NetworkRegistry
-  /** A text: why this node can make no networks. */
-  readonly #means: Means | string
+  /** If this is a string, it is the reason why this node cannot create networks. */
+  readonly #drivers: Drivers | string
   readonly #resolvers: LocalResolvers
   readonly #containers = new Map<string, PlacedContainer>()
   readonly #queue = new SerialQueue()
-  /** Undefined after a change, until somebody asks. */
+  /** Built on demand and cleared after each change. */
   #names: LocalNames | undefined
   #repairing: Timer | undefined
   #isClosed = false
@@ -88,52 +85,53 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
   private constructor(
     components: LocalNetworksComponents,
     { dataDirectory }: LocalNetworksOptions,
-    means: Means | string,
+    drivers: Drivers | string,
   ) {
     const { clock, random, log, swarmRanges } = components
     this.#components = components
-    this.#means = means
+    this.#drivers = drivers
     this.#files = new NetworkFiles(dataDirectory, log)
     this.#registry = new NetworkRegistry({
       clock,
       random,
       files: this.#files,
       takenRanges: async () => [
-        ...swarmRanges().map((range) => ({ range, holder: 'addresses of the swarm' })),
-        ...(typeof means === 'string' ? [] : await means.kernel.takenRanges(this.list())),
+        ...swarmRanges().map((range) => ({ range, holder: 'swarm address pool' })),
+        ...(typeof drivers === 'string' ? [] : await drivers.kernel.takenRanges(this.list())),
       ],
     })
     this.#resolvers = new LocalResolvers({ clock, random, log, names: () => this.#currentNames() })
   }
 
-  /** Reads what is kept; containers that run on are taken over. @throws STORAGE_FULL */
+  /** Loads the stored state and adopts containers that are still running. @throws STORAGE_FULL */
   static async open(
     components: LocalNetworksComponents,
     options: LocalNetworksOptions,
   ): Promise<NodeLocalNetworks> {
-    const means = await openMeans(components, options)
-    const networks = new NodeLocalNetworks(components, options, means)
+    const drivers = await openDrivers(components, options)
+    const networks = new NodeLocalNetworks(components, options, drivers)
     await networks.#registry.load(options.dataDirectory)
-    for (const one of await networks.#files.containers()) networks.#containers.set(one.id, one)
-    void networks.#inTurn(() => networks.#takeOver())
+    for (const container of await networks.#files.containers())
+      networks.#containers.set(container.id, container)
+    void networks.#enqueue(() => networks.#adopt())
     return networks
   }
 
-  /** Removes what a daemon left in the kernel. Its containers must have ended. */
+  /** Removes the kernel state that a daemon left behind. Its containers must have stopped. */
   static async purge(
     components: LocalNetworksComponents,
     options: LocalNetworksOptions,
   ): Promise<void> {
-    const means = await openMeans(components, options)
-    if (typeof means === 'string') return
-    const { links } = means.kernel
+    const drivers = await openDrivers(components, options)
+    if (typeof drivers === 'string') return
+    const { links } = drivers.kernel
     const files = new NetworkFiles(options.dataDirectory, components.log)
     for (const { id, places } of await files.containers()) {
-      for (const place of places) await links.remove(cableOf(id, place))
+      for (const place of places) await links.remove(hostVethName(id, place))
       await links.removeNamespace(id)
     }
-    await means.kernel.removeAll(await files.networks())
-    await means.kernel.close()
+    await drivers.kernel.removeAll(await files.networks())
+    await drivers.kernel.close()
   }
 
   list(): readonly LocalNetwork[] {
@@ -145,41 +143,41 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
   }
 
   create(request: LocalNetworkRequest): Promise<LocalNetwork> {
-    return this.#inTurn(() => this.#registry.create(request))
+    return this.#enqueue(() => this.#registry.create(request))
   }
 
   remove(id: string): Promise<void> {
-    return this.#inTurn(async () => {
+    return this.#enqueue(async () => {
       const network = this.#registry.get(id)
       const { name } = network
       if (name === PREDEFINED) {
         const message = `${name} is a pre-defined network and cannot be removed`
         throw new SwarmError('PERMISSION_DENIED', message)
       }
-      const on = [...this.endpointsOf(id).values()].map(({ containerName }) => containerName)
-      if (on.length > 0) {
-        const message = `network ${name} has active endpoints: ${on.join(', ')}`
+      const names = [...this.endpointsOf(id).values()].map(({ containerName }) => containerName)
+      if (names.length > 0) {
+        const message = `network ${name} has active endpoints: ${names.join(', ')}`
         throw new SwarmError('FAILED_PRECONDITION', message)
       }
-      if (typeof this.#means !== 'string') await this.#means.kernel.drop(network)
+      if (typeof this.#drivers !== 'string') await this.#drivers.kernel.drop(network)
       await this.#registry.remove(id)
     })
   }
 
   attach(container: NetworkedContainer): Promise<AttachedContainer> {
-    return this.#inTurn(async () => {
-      const means = this.#meansOrSay()
+    return this.#enqueue(async () => {
+      const drivers = this.#requireDrivers()
       const known = this.#containers.get(container.id)
-      if (known !== undefined && this.#isThere(known.id)) {
-        return await this.#changed(renamed(known, container.name))
+      if (known !== undefined && this.#hasNamespace(known.id)) {
+        return await this.#save(renamed(known, container.name))
       }
       try {
         await this.#detach(container.id)
-        return await this.#attach(means, container)
+        return await this.#attach(drivers, container)
       } catch (error) {
-        // Where nothing can be made, nothing can be removed.
-        if (refusal(error) === undefined) await this.#detach(container.id)
-        throw refusal(error) ?? error
+        // If this host cannot create networks, cleaning up would fail too.
+        if (toUnavailable(error) === undefined) await this.#detach(container.id)
+        throw toUnavailable(error) ?? error
       }
     })
   }
@@ -190,55 +188,58 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
   }
 
   detach(containerId: string): Promise<void> {
-    return this.#inTurn(() => this.#detach(containerId))
+    return this.#enqueue(() => this.#detach(containerId))
   }
 
   connect(containerId: string, request: EndpointRequest): Promise<Endpoint> {
-    return this.#inTurn(async () => {
-      const means = this.#meansOrSay()
-      const known = this.#containerOf(containerId)
+    return this.#enqueue(async () => {
+      const drivers = this.#requireDrivers()
+      const known = this.#requireContainer(containerId)
       if (known.places.some(({ network }) => network === request.network)) {
         const name = this.find(request.network)?.name ?? request.network
         const message = `container ${known.name} is already on network ${name}`
         throw new SwarmError('FAILED_PRECONDITION', message)
       }
-      const place = await this.#plug(means, known, request)
-      await this.#moved(means, { ...known, places: [...known.places, place] })
+      const place = await this.#plug(drivers, known, request)
+      await this.#onEndpointsChanged(drivers, { ...known, places: [...known.places, place] })
       return place
     })
   }
 
   disconnect(containerId: string, networkId: string): Promise<void> {
-    return this.#inTurn(async () => {
-      const means = this.#meansOrSay()
-      const known = this.#containerOf(containerId)
+    return this.#enqueue(async () => {
+      const drivers = this.#requireDrivers()
+      const known = this.#requireContainer(containerId)
       const places = known.places.filter(({ network }) => network !== networkId)
       if (places.length === known.places.length) {
         const name = this.find(networkId)?.name ?? networkId
         throw new SwarmError('NOT_FOUND', `container ${known.name} is not on network ${name}`)
       }
-      await this.#keepOnly(means, known, places)
+      await this.#keepOnly(drivers, known, places)
     })
   }
 
   rename(containerId: string, name: string): Promise<void> {
-    return this.#inTurn(async () => {
+    return this.#enqueue(async () => {
       const known = this.#containers.get(containerId)
-      if (known !== undefined) await this.#changed(renamed(known, name))
+      if (known !== undefined) await this.#save(renamed(known, name))
     })
   }
 
-  /** Takes all containers off the swarm's networks; they run on. */
+  /** Disconnects all containers from the swarm's networks. They keep running. */
   leaveSwarm(): Promise<void> {
-    return this.#inTurn(async () => {
+    return this.#enqueue(async () => {
       for (const known of this.#containers.values()) {
-        const own = known.places.filter((place) => !isOfSwarm(place))
-        if (own.length < known.places.length) await this.#keepOnly(this.#meansOrSay(), known, own)
+        const own = known.places.filter((place) => !isSwarmEndpoint(place))
+        if (own.length < known.places.length)
+          await this.#keepOnly(this.#requireDrivers(), known, own)
       }
-    }).catch((error: unknown) => this.#warn(error, 'containers keep devices of the swarm'))
+    }).catch((error: unknown) =>
+      this.#warn(error, 'could not disconnect containers from swarm networks'),
+    )
   }
 
-  /** The containers that are on networks, by id; follows all changes. */
+  /** A live view of the connected containers, by ID. */
   get placed(): ReadonlyMap<string, PlacedContainer> {
     return this.#containers
   }
@@ -250,126 +251,134 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
     return new Map(found)
   }
 
-  /** What does not work, for people. */
+  /** Returns human-readable descriptions of the current problems. */
   faults(): readonly string[] {
-    return typeof this.#means === 'string' ? [] : this.#means.kernel.faults
+    return typeof this.#drivers === 'string' ? [] : this.#drivers.kernel.faults
   }
 
-  /** Looks at the kernel again: by timer, and when somebody put settings of the host back. */
+  /**
+   * Checks and repairs the kernel state. Runs periodically and after host settings are restored.
+   */
   repair(): Promise<void> {
-    return this.#inTurn(async () => {
-      if (typeof this.#means !== 'string') await this.#means.kernel.repair()
+    return this.#enqueue(async () => {
+      if (typeof this.#drivers !== 'string') await this.#drivers.kernel.repair()
       await this.#serve()
     })
   }
 
-  /** Stops what this process does; containers stay on their networks. */
+  /** Stops this process's listeners and timers. Containers stay connected. */
   async close(): Promise<void> {
     this.#isClosed = true
     this.#repairing?.cancel()
     await this.#queue.settled()
     await this.#resolvers.close()
-    if (typeof this.#means === 'string') return
-    await this.#means.ports.close()
-    await this.#means.kernel.close()
+    if (typeof this.#drivers === 'string') return
+    await this.#drivers.ports.close()
+    await this.#drivers.kernel.close()
   }
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.close()
   }
 
-  #inTurn<T>(task: () => Promise<T>): Promise<T> {
+  #enqueue<T>(task: () => Promise<T>): Promise<T> {
     if (!this.#isClosed) return this.#queue.run(task)
     return Promise.reject(new SwarmError('SHUTTING_DOWN', 'networks: the daemon is stopping'))
   }
 
-  #meansOrSay(): Means {
-    if (typeof this.#means !== 'string') return this.#means
-    const message = `networks of containers: this node can make none: ${this.#means}`
+  #requireDrivers(): Drivers {
+    if (typeof this.#drivers !== 'string') return this.#drivers
+    const message = `container networks: this node cannot create networks: ${this.#drivers}`
     throw new SwarmError('UNAVAILABLE', message)
   }
 
-  #containerOf(id: string): PlacedContainer {
+  #requireContainer(id: string): PlacedContainer {
     const container = this.#containers.get(id)
     if (container !== undefined) return container
-    throw new SwarmError('NOT_FOUND', `container ${id}: is on no network of this node`)
+    throw new SwarmError('NOT_FOUND', `container ${id}: not connected to any network on this node`)
   }
 
-  #isThere(containerId: string): boolean {
-    const { kernel } = this.#meansOrSay()
+  #hasNamespace(containerId: string): boolean {
+    const { kernel } = this.#requireDrivers()
     return existsSync(kernel.links.namespacePath(containerId))
   }
 
-  /** Containers that are still there get back what ended with the last daemon. */
-  async #takeOver(): Promise<void> {
-    if (typeof this.#means === 'string' || this.#containers.size === 0) return
-    const { kernel, ports } = this.#means
+  /** Restores the ports and resolvers of containers that outlived the previous daemon. */
+  async #adopt(): Promise<void> {
+    if (typeof this.#drivers === 'string' || this.#containers.size === 0) return
+    const { kernel, ports } = this.#drivers
     try {
-      for (const { id } of [...this.#containers.values()].filter((one) => !this.#isThere(one.id))) {
+      for (const { id } of [...this.#containers.values()].filter(
+        (container) => !this.#hasNamespace(container.id),
+      )) {
         this.#containers.delete(id)
         await this.#files.dropContainer(id)
       }
       const used = this.list().filter(({ id }) => this.endpointsOf(id).size > 0)
       for (const network of used) await kernel.ensure(network)
       await ports.restore(
-        [...this.#containers.values()].map((one) => ({
-          container: this.#publisher(one),
-          ports: one.ports,
+        [...this.#containers.values()].map((container) => ({
+          container: this.#publisher(container),
+          ports: container.ports,
         })),
       )
       await this.#serve()
     } catch (error) {
-      this.#warn(error, 'local networks are not whole')
+      this.#warn(error, 'could not fully restore local networks')
     }
   }
 
-  async #attach(means: Means, container: NetworkedContainer): Promise<AttachedContainer> {
+  async #attach(drivers: Drivers, container: NetworkedContainer): Promise<AttachedContainer> {
     const { id, name, endpoints, ports, nameservers } = container
-    await means.kernel.links.makeNamespace(id)
+    await drivers.kernel.links.createNamespace(id)
     let placed: PlacedContainer = { id, name, places: [], ports: [], nameservers }
     for (const request of endpoints) {
-      const place = await this.#plug(means, placed, request)
+      const place = await this.#plug(drivers, placed, request)
       placed = { ...placed, places: [...placed.places, place] }
     }
-    return await this.#moved(means, { ...placed, ports })
+    return await this.#onEndpointsChanged(drivers, { ...placed, ports })
   }
 
   async #detach(id: string): Promise<void> {
     const known = this.#containers.get(id)
-    if (typeof this.#means === 'string') return
-    const { kernel, ports } = this.#means
+    if (typeof this.#drivers === 'string') return
+    const { kernel, ports } = this.#drivers
     await ports.withdraw(id)
-    for (const place of known?.places ?? []) await kernel.links.remove(cableOf(id, place))
+    for (const place of known?.places ?? []) await kernel.links.remove(hostVethName(id, place))
     await kernel.links.removeNamespace(id)
     if (!this.#containers.delete(id)) return
     this.#names = undefined
     await this.#files.dropContainer(id)
   }
 
-  /** Takes a container off all networks but these. */
-  async #keepOnly(means: Means, known: PlacedContainer, places: readonly Place[]): Promise<void> {
+  /** Disconnects a container from all networks except these. */
+  async #keepOnly(
+    drivers: Drivers,
+    known: PlacedContainer,
+    places: readonly Place[],
+  ): Promise<void> {
     const unused = known.places.filter((old) => !places.some(({ device }) => device === old.device))
-    for (const place of unused) await means.kernel.links.remove(cableOf(known.id, place))
-    await this.#moved(means, { ...known, places })
+    for (const place of unused) await drivers.kernel.links.remove(hostVethName(known.id, place))
+    await this.#onEndpointsChanged(drivers, { ...known, places })
   }
 
-  /** Puts a container on one more network. */
+  /** Connects a container to one more network. */
   async #plug(
-    { kernel }: Means,
+    { kernel }: Drivers,
     { id, name, places }: PlacedContainer,
     request: EndpointRequest,
   ): Promise<Place> {
     const { overlays } = this.#components
     const { aliases = [] } = request
     const device = deviceFor(request, places)
-    if (overlays !== undefined && isOfSwarm(request)) {
-      // What a failed attempt left leads to a namespace that is gone.
-      if (!places.some(isOfSwarm)) await kernel.links.remove(cableOf(id, request))
+    if (overlays !== undefined && isSwarmEndpoint(request)) {
+      // Remove any veth left by a failed attempt, which leads to a deleted namespace.
+      if (!places.some(isSwarmEndpoint)) await kernel.links.remove(hostVethName(id, request))
       const endpoint = await overlays.plug(id, { network: request.network, device })
       return { ...endpoint, containerName: name, aliases, device }
     }
-    const isMade = kernel.has(request.network)
-    const network = isMade
+    const isReady = kernel.has(request.network)
+    const network = isReady
       ? this.#registry.get(request.network)
       : await this.#registry.usable(request.network)
     await kernel.ensure(network)
@@ -377,7 +386,7 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
     const address = chooseAddress(network, request.address || undefined, new Set(held))
     const prefixLength = Number(network.subnet.split('/')[1])
     const mac = await kernel.links.connect(id, {
-      name: cableOf(id, request),
+      name: hostVethName(id, request),
       bridge: kernel.bridgeOf(network),
       device,
       cidr: `${address}/${prefixLength}`,
@@ -387,31 +396,34 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
     return { ...member, device, prefixLength, gateway, mac }
   }
 
-  /** After a change of its places: the way outside, and ports, which are opened the first time. */
-  async #moved({ kernel, ports }: Means, container: PlacedContainer): Promise<AttachedContainer> {
-    const way = container.places.find(({ gateway }) => gateway !== '')
-    if (way !== undefined) await kernel.links.setGateway(container.id, way)
+  /** Updates the default route and published ports after a container's endpoints change. */
+  async #onEndpointsChanged(
+    { kernel, ports }: Drivers,
+    container: PlacedContainer,
+  ): Promise<AttachedContainer> {
+    const external = container.places.find(({ gateway }) => gateway !== '')
+    if (external !== undefined) await kernel.links.setGateway(container.id, external)
     const opened = await ports.publish(this.#publisher(container), container.ports)
-    return await this.#changed({ ...container, ports: opened })
+    return await this.#save({ ...container, ports: opened })
   }
 
-  /** Keeps what changed, and answers its names. */
-  async #changed(container: PlacedContainer): Promise<AttachedContainer> {
+  /** Saves a container's state and updates its DNS names. */
+  async #save(container: PlacedContainer): Promise<AttachedContainer> {
     await this.#files.keepContainer(container)
     this.#containers.set(container.id, container)
     await this.#serve()
     return this.#describe(container)
   }
 
-  /** Where clients reach a container's ports. */
+  /** Returns the container with the address that its published ports forward to. */
   #publisher({ id, name, places }: PlacedContainer): PublishingContainer {
     return { id, name, address: places.find(({ gateway }) => gateway !== '')?.address }
   }
 
   #describe({ id, places, ports }: PlacedContainer): AttachedContainer {
-    const { kernel } = this.#meansOrSay()
+    const { kernel } = this.#requireDrivers()
     const networks = places.flatMap(({ network }) => this.find(network) ?? [])
-    const overlay = places.find(isOfSwarm)
+    const overlay = places.find(isSwarmEndpoint)
     const hasNames = overlay !== undefined || networks.some(({ name }) => name !== PREDEFINED)
     const gateways = networks.map(({ gateway }) => gateway)
     const nameservers =
@@ -421,7 +433,7 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
     return { namespace: kernel.links.namespacePath(id), endpoints: places, ports, nameservers }
   }
 
-  /** Resolvers where there are containers, and a look at the kernel from time to time. */
+  /** Runs a resolver on each network that has containers, and schedules the periodic repair. */
   async #serve(): Promise<void> {
     this.#names = undefined
     const used = this.list().filter(({ id }) => this.endpointsOf(id).size > 0)
@@ -430,7 +442,7 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
     this.#repairing ??= this.#components.clock.after(REPAIR_INTERVAL_MS, () => {
       this.#repairing = undefined
       void this.repair().catch((error: unknown) =>
-        this.#warn(error, 'local networks cannot be checked'),
+        this.#warn(error, 'could not check local networks'),
       )
     })
   }
@@ -450,10 +462,10 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
   }
 }
 
-async function openMeans(
+async function openDrivers(
   components: LocalNetworksComponents,
   options: LocalNetworksOptions,
-): Promise<Means | string> {
+): Promise<Drivers | string> {
   const { native: load, ...shared } = components
   if (load.type === 'absent') return load.reason
   const { native } = load

@@ -1,18 +1,18 @@
 /**
- * What containers on this node's own networks call each other: by name, alias, and the twelve
- * digits of an id that Docker shows, each also with `.<network>` behind it. On the predefined
- * network nobody has a name, as with Docker; names outside are answered there, too.
+ * DNS names on node-local networks. A container resolves by its name, its aliases and the
+ * twelve-digit short ID that Docker shows, each optionally followed by `.<network>`. As with
+ * Docker, containers on the predefined network have no names, but can still resolve external ones.
  */
-import { isOfSwarm } from './local-network.ts'
+import { isSwarmEndpoint } from './local-network.ts'
 import type { LocalNetwork, NetworkMember } from './local-network.ts'
 import type { Caller, NamedAddresses } from '../dns/names.ts'
 import type { KnownNames } from '../dns/responder.ts'
 import { keyOf } from '../dns/service-names.ts'
 
-/** Digits of an id that Docker shows, and that are a container's host name. */
+/** Length of the short ID that Docker shows, which is also a container's hostname. */
 const SHORT_ID_DIGITS = 12
 
-/** A container with its places. */
+/** A container with its endpoints. */
 interface NamedContainer {
   readonly id: string
   readonly name: string
@@ -20,12 +20,12 @@ interface NamedContainer {
   readonly nameservers?: readonly string[] | undefined
 }
 
-/** A network, and whether its containers have names there. */
+/** A network, and whether its containers have DNS names on it. */
 interface NamingNetwork extends LocalNetwork {
   readonly hasNames: boolean
 }
 
-/** The names of one moment. */
+/** A snapshot of the names. */
 export class LocalNames implements KnownNames {
   readonly #networks: ReadonlyMap<string, NamingNetwork>
   readonly #callers = new Map<string, Caller>()
@@ -46,7 +46,8 @@ export class LocalNames implements KnownNames {
     for (const id of caller.networkIds) {
       const suffix = `.${this.#networkName(id)}`
       const inner = text.endsWith(suffix) ? text.slice(0, -suffix.length) : undefined
-      const found = this.#on(id, text) ?? (inner === undefined ? undefined : this.#on(id, inner))
+      const found =
+        this.#lookupOn(id, text) ?? (inner === undefined ? undefined : this.#lookupOn(id, inner))
       if (found !== undefined) return { addresses: found, kind: 'task', hasIpv6: false }
     }
     return undefined
@@ -64,25 +65,25 @@ export class LocalNames implements KnownNames {
     return this.#networks.get(id)?.name.toLowerCase() ?? id
   }
 
-  #on(networkId: string, name: string): readonly string[] | undefined {
+  #lookupOn(networkId: string, name: string): readonly string[] | undefined {
     return this.#addresses.get(keyOf(networkId, name))
   }
 
   #add({ id, name, places, nameservers }: NamedContainer): void {
-    const networks = places.flatMap((place) => this.#networks.get(place.network) ?? [])
+    const networks = places.flatMap((endpoint) => this.#networks.get(endpoint.network) ?? [])
     const caller = {
       taskId: id,
       networkIds: networks.filter(({ hasNames }) => hasNames).map((network) => network.id),
       outside:
         networks.some(({ isInternal }) => isInternal !== true) ||
-        places.some((place) => isOfSwarm(place) && place.gateway !== ''),
+        places.some((endpoint) => isSwarmEndpoint(endpoint) && endpoint.gateway !== ''),
       ...(nameservers === undefined || nameservers.length === 0 ? {} : { servers: nameservers }),
     }
     for (const { network, address, aliases = [] } of places) {
       this.#callers.set(address, caller)
       if (!caller.networkIds.includes(network)) continue
-      for (const word of new Set([name, id.slice(0, SHORT_ID_DIGITS), id, ...aliases])) {
-        const key = keyOf(network, word)
+      for (const label of new Set([name, id.slice(0, SHORT_ID_DIGITS), id, ...aliases])) {
+        const key = keyOf(network, label)
         this.#addresses.set(key, [...(this.#addresses.get(key) ?? []), address])
       }
       this.#reverse.set(keyOf(network, address), name)
@@ -90,22 +91,23 @@ export class LocalNames implements KnownNames {
   }
 }
 
-/** A container that is on networks of the swarm, too, is told their names after its node's. */
+/** Adds the swarm's names as a fallback for containers that are also on swarm networks. */
 export function withSwarmNames(
   own: KnownNames,
   swarm: KnownNames,
   containers: ReadonlyMap<string, NamedContainer>,
 ): KnownNames {
-  const inSwarm = <T>({ taskId }: Caller, ask: (caller: Caller) => T): T | undefined => {
-    const place = containers.get(taskId)?.places.find(isOfSwarm)
-    const caller = place && swarm.callerAt(place.address)
-    return caller && ask(caller)
+  const inSwarm = <T>({ taskId }: Caller, query: (caller: Caller) => T): T | undefined => {
+    const endpoint = containers.get(taskId)?.places.find(isSwarmEndpoint)
+    const caller = endpoint && swarm.callerAt(endpoint.address)
+    return caller && query(caller)
   }
   return {
     callerAt: (address) => own.callerAt(address),
     lookup: (caller, name) =>
-      own.lookup(caller, name) ?? inSwarm(caller, (one) => swarm.lookup(one, name)),
+      own.lookup(caller, name) ?? inSwarm(caller, (swarmCaller) => swarm.lookup(swarmCaller, name)),
     reverse: (caller, address) =>
-      own.reverse(caller, address) ?? inSwarm(caller, (one) => swarm.reverse(one, address)),
+      own.reverse(caller, address) ??
+      inSwarm(caller, (swarmCaller) => swarm.reverse(swarmCaller, address)),
   }
 }

@@ -6,7 +6,7 @@ import { taskNetworking } from '../../../agent/task-plan.ts'
 import { SwarmError } from '../../../base/errors.ts'
 import { taskMac } from '../../../host/kernel-names.ts'
 import { ipv4Range } from '../../../base/ipv4.ts'
-import { isOfSwarm } from '../../../network/local/local-network.ts'
+import { isSwarmEndpoint } from '../../../network/local/local-network.ts'
 import type {
   AttachableNetworks,
   Endpoint,
@@ -72,7 +72,7 @@ export class NodeAttachableNetworks implements AttachableNetworks, OverlayPlane 
 
   async join<T>(read: () => JoiningContainer, connect: () => Promise<T>): Promise<T> {
     await this.#opened.promise
-    for (const { network } of read().endpoints.filter(isOfSwarm)) this.#resolveUsable(network)
+    for (const { network } of read().endpoints.filter(isSwarmEndpoint)) this.#resolveUsable(network)
     return await (this.#membership?.reporter.claim(read, connect) ?? connect())
   }
 

@@ -11,7 +11,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { Clock } from '../../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../../../base/errors.ts'
-import { isOfSwarm } from '../../../network/local/local-network.ts'
+import { isSwarmEndpoint } from '../../../network/local/local-network.ts'
 import type { JoiningContainer } from '../../../network/local/local-network.ts'
 import type { Logger } from '../../../base/log.ts'
 import type { Random } from '../../../base/random.ts'
@@ -149,7 +149,7 @@ export class AttachmentReporter {
     const [container, stored] = [placed.get(id), this.stored(id)]
     const detached = stored && { ...stored, networks: [] }
     if (container === undefined) return held.has(id) ? undefined : detached
-    const endpoints = container.places.filter(isOfSwarm)
+    const endpoints = container.places.filter(isSwarmEndpoint)
     const endpoint = this.#buildEndpoint({ ...container, endpoints }, endpoints[0]?.address ?? '')
     if (endpoint.networks.length === 0) return detached
     return isDeepStrictEqual(endpoint, stored) ? undefined : endpoint

@@ -1,12 +1,12 @@
 /** Exposes the state of the mesh's links in the terms that `network/` uses. */
 import type { Mesh, RequestOptions } from '../../../mesh/ports.ts'
-import type { AskedPeers } from '../../../network/drain/peer-lanes.ts'
+import type { DrainPeers } from '../../../network/drain/peer-lanes.ts'
 import { PROGRAMMED_METHOD } from '../../../network/drain/drain-request.ts'
 import type { PathLinks } from '../../../network/paths/overlay-paths.ts'
 import type { LinkState } from '../../../network/servers/desired-servers.ts'
 import { featuresAt } from '../../../store/features.ts'
 
-export class MeshPeerLinks implements PathLinks, AskedPeers {
+export class MeshPeerLinks implements PathLinks, DrainPeers {
   readonly #mesh: Pick<Mesh, 'peers' | 'onPeer' | 'request'>
 
   constructor(mesh: Pick<Mesh, 'peers' | 'onPeer' | 'request'>) {

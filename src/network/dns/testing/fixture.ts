@@ -1,6 +1,6 @@
 /**
- * What tests of the resolver share: a small swarm whose tasks are addresses of loopback, a client,
- * and a server outside.
+ * Shared setup for the resolver tests: a small swarm whose tasks have loopback addresses, a client,
+ * and a fake upstream server.
  */
 import { createSocket } from 'node:dgram'
 import type { Socket as DatagramSocket } from 'node:dgram'
@@ -52,8 +52,8 @@ const task = (id: string, serviceId: string, address: string, on: readonly strin
   }),
 })
 
-/** Two networks, the first with IPv6, three services, tasks at addresses of loopback. */
-export function scene(): Store {
+/** Creates a store with two networks (the first with IPv6) and four services with one task each. */
+export function createStore(): Store {
   const store = new Store()
   const networks = ['front', 'back'].map((id) => ({
     id,
@@ -76,19 +76,19 @@ export function scene(): Store {
   return store
 }
 
-/** Asks by datagram from an address. */
+/** Sends a UDP query from the given address. */
 export async function ask(
   { port, host = '127.0.0.1' }: { readonly port: number; readonly host?: string },
   from: string,
   question: { readonly name: string; readonly type?: RecordType },
-  more: Partial<Packet> = {},
+  overrides: Partial<Packet> = {},
 ): Promise<DecodedPacket> {
   const { name, type = 'A' } = question
   const socket = createSocket('udp4')
   socket.bind({ address: from })
   await once(socket, 'listening')
   socket.send(
-    encode({ type: 'query', id: 9, flags: 0x100, ...more, questions: [{ name, type }] }),
+    encode({ type: 'query', id: 9, flags: 0x100, ...overrides, questions: [{ name, type }] }),
     port,
     host,
   )
@@ -97,26 +97,26 @@ export async function ask(
   return decode(bytes)
 }
 
-/** What the records say. */
+/** Returns the data of the answer records. */
 export function data(packet: DecodedPacket): unknown[] {
-  return (packet.answers ?? []).map((one) => ('data' in one ? one.data : undefined))
+  return (packet.answers ?? []).map((record) => ('data' in record ? record.data : undefined))
 }
 
-/** `NOERROR`, `NXDOMAIN` … */
+/** Returns the response code, such as `NOERROR` or `NXDOMAIN`. */
 export function rcode(packet: DecodedPacket): string {
   return (packet as { readonly rcode?: string }).rcode ?? ''
 }
 
-interface OutsideServer {
+interface UpstreamServer {
   readonly address: string
-  asked: number
-  /** The last question. */
+  queries: number
+  /** The most recent query. */
   last: DecodedPacket | undefined
   close(): void
 }
 
-/** A server outside: answers every question with these records, and counts. */
-export async function outside(
+/** Starts a fake upstream server that answers every query with `records` and counts the queries. */
+export async function startUpstream(
   t: ExecutionContext,
   records: (name: string) => Answer[],
   {
@@ -124,12 +124,12 @@ export async function outside(
     flags = 0,
     isWithoutEdns = false,
   }: { readonly rcode?: number; readonly flags?: number; readonly isWithoutEdns?: boolean } = {},
-): Promise<OutsideServer> {
+): Promise<UpstreamServer> {
   const streams = createServer((socket) => {
     socket.on('error', () => {})
     socket.on(
       'data',
-      messagesIn((bytes) => socket.write(frameOf(encode(answerOf(decode(bytes)))))),
+      messagesIn((bytes) => socket.write(frameOf(encode(buildResponse(decode(bytes)))))),
     )
   })
   streams.listen(0, '127.0.0.1')
@@ -138,13 +138,13 @@ export async function outside(
   const datagrams = createSocket('udp4')
   datagrams.bind({ address: '127.0.0.1', port })
   await once(datagrams, 'listening')
-  const server: OutsideServer = {
+  const server: UpstreamServer = {
     last: undefined,
     address: `127.0.0.1#${port}`,
-    asked: 0,
+    queries: 0,
     close: () => closeBoth(datagrams, streams),
   }
-  const answerOf = (query: DecodedPacket): Packet => {
+  const buildResponse = (query: DecodedPacket): Packet => {
     const isTooNew = isWithoutEdns && (query.additionals?.length ?? 0) > 0
     return {
       type: 'response',
@@ -155,12 +155,12 @@ export async function outside(
     }
   }
   datagrams.on('message', (bytes, from) => {
-    server.asked += 1
+    server.queries += 1
     server.last = decode(bytes)
-    const answer = answerOf(server.last)
+    const answer = buildResponse(server.last)
     const message = encode(answer)
-    const cut = encode({ ...answer, flags: 0x8380, answers: [] })
-    datagrams.send(message.length > 1_232 ? cut : message, from.port, from.address)
+    const truncated = encode({ ...answer, flags: 0x8380, answers: [] })
+    datagrams.send(message.length > 1_232 ? truncated : message, from.port, from.address)
   })
   t.teardown(() => closeBoth(datagrams, streams))
   return server
@@ -170,7 +170,7 @@ function closeBoth(datagrams: DatagramSocket, streams: { close(): unknown }): vo
   try {
     datagrams.close()
   } catch {
-    // Closed before.
+    // The socket is already closed.
   }
   streams.close()
 }
