@@ -35,7 +35,7 @@ type ProposalCore = Pick<
 type Calls<R> = Map<Index, PendingCall<Outcome<R>>>
 
 const TIMED_OUT =
-  'raft proposal: timed out; it may still take effect, ' + 'so retry with the same request ID'
+  'raft proposal: timed out; it may still take effect, so retry with the same request ID'
 const LOST = 'raft proposal: leadership was lost and the entry was replaced; it had no effect'
 
 const NO_DATA = new Uint8Array()

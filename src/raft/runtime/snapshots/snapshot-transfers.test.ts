@@ -139,7 +139,7 @@ async function tcpPair(t: ExecutionContext) {
   }
   b.start({ ...quiet, onSnapshot })
   a.setPeers(new Map([['b', b.address]]))
-  return { a, near: senderStore, far: receiverStore, taken: received }
+  return { a, senderStore, receiverStore, received }
 }
 
 async function openStore(t: ExecutionContext): Promise<FileSnapshotStore> {
@@ -149,7 +149,7 @@ async function openStore(t: ExecutionContext): Promise<FileSnapshotStore> {
 }
 
 test('a transfer that breaks at random offsets resumes instead of restarting', async (t) => {
-  const { a, near: senderStore, far: receiverStore, taken: received } = await tcpPair(t)
+  const { a, senderStore, receiverStore, received } = await tcpPair(t)
   const content = Buffer.from(systemRandom.bytes(CONTENT_BYTES))
   const snapshot = await storeSnapshot(senderStore, content)
   const random = seededRandom(7)
@@ -186,7 +186,7 @@ test('a transfer that breaks at random offsets resumes instead of restarting', a
 })
 
 test('chunks damaged in transit are rejected and fetched again', async (t) => {
-  const { a, near: senderStore, far: receiverStore } = await tcpPair(t)
+  const { a, senderStore, receiverStore } = await tcpPair(t)
   const content = Buffer.from(systemRandom.bytes(CONTENT_BYTES))
   const snapshot = await storeSnapshot(senderStore, content)
   const damagedAt = [5, 20_000, 15]
@@ -207,7 +207,7 @@ test('chunks damaged in transit are rejected and fetched again', async (t) => {
 })
 
 test('nothing is sent to a receiver that already has the snapshot', async (t) => {
-  const { a, near: senderStore, far: receiverStore } = await tcpPair(t)
+  const { a, senderStore, receiverStore } = await tcpPair(t)
   const content = Buffer.from(systemRandom.bytes(1000))
   const snapshot = await storeSnapshot(senderStore, content)
   await storeSnapshot(receiverStore, content)
@@ -220,7 +220,7 @@ test('nothing is sent to a receiver that already has the snapshot', async (t) =>
 test('a new leader resumes a transfer only if its snapshot is identical', async (t) => {
   const content = Buffer.from(systemRandom.bytes(4 * SNAPSHOT_CHUNK_BYTES_MAX))
   for (const isSame of [true, false]) {
-    const { a, near: senderStore, far: receiverStore, taken: received } = await tcpPair(t)
+    const { a, senderStore, receiverStore, received } = await tcpPair(t)
     const snapshot = await storeSnapshot(senderStore, content)
     let sentBytes = 0
     const cut = intercept(a, async function* change(chunks) {
