@@ -1,4 +1,7 @@
-/** Encrypted networks over the kernel's WireGuard. The cases share one scene, in this order. */
+/**
+ * Tests encrypted networks over kernel WireGuard. The cases share one fixture and run in this
+ * order.
+ */
 import assert from 'node:assert/strict'
 import { at } from '../../src/base/assert.ts'
 import { kernelNames, nodeMac } from '../../src/host/kernel-names.ts'
@@ -10,137 +13,140 @@ import { wireguardTable } from '../../src/network/wireguard/rules.ts'
 import { ipv6Of } from '../../src/store/ipv6.ts'
 import { within } from '../ipvs/case.ts'
 import type { Case } from '../ipvs/case.ts'
-import { Scene } from './scene.ts'
+import { WireguardFixture } from './fixture.ts'
 
 /** A task on each node. */
 interface Pair {
-  readonly scene: Scene
-  readonly near: OverlayTask
-  readonly far: OverlayTask
+  readonly fixture: WireguardFixture
+  readonly local: OverlayTask
+  readonly remote: OverlayTask
 }
 
 let pair: Promise<Pair> | undefined
 
-async function makePair(native: Native): Promise<Pair> {
-  const scene = await Scene.create(native)
-  const { overlay } = scene
+async function createPair(native: Native): Promise<Pair> {
+  const fixture = await WireguardFixture.create(native)
+  const { overlay } = fixture
   overlay.network('safe', '10.96.0.0/24', { Options: { encrypted: '' }, EnableIPv6: true })
-  for (const node of overlay.nodes) await scene.start(node)
-  const near = await overlay.task('near', at(overlay.nodes, 0), ['safe'])
-  const far = await overlay.task('far', at(overlay.nodes, 1), ['safe'])
-  for (const node of overlay.nodes) assert.deepEqual(await scene.apply(node), [])
-  await overlay.serve(far.netns, 'far')
-  overlay.serveFiles(far.netns, '/bin', 99)
-  await scene.untilBy('inWireguard')
-  return { scene, near, far }
+  for (const node of overlay.nodes) await fixture.start(node)
+  const local = await overlay.task('near', at(overlay.nodes, 0), ['safe'])
+  const remote = await overlay.task('far', at(overlay.nodes, 1), ['safe'])
+  for (const node of overlay.nodes) assert.deepEqual(await fixture.apply(node), [])
+  await overlay.serve(remote.netns, 'far')
+  overlay.serveFiles(remote.netns, '/bin', 99)
+  await fixture.untilRoutedBy('inWireguard')
+  return { fixture, local, remote }
 }
 
 function withPair(title: string, run: (pair: Pair) => Promise<void>): Case {
-  return { title, run: async ({ native }) => run(await (pair ??= makePair(native))) }
+  return { title, run: async ({ native }) => run(await (pair ??= createPair(native))) }
 }
 
-/** Fetches two megabytes, and compares them. */
-function download({ near, far }: Pair): readonly [netns: string, command: string] {
-  return [near.netns, `curl -sf -m 120 http://${far.address}:99/busybox | cmp - /bin/busybox`]
+/** Returns the arguments for a command that downloads two megabytes and verifies them. */
+function download({ local, remote }: Pair): readonly [netns: string, command: string] {
+  return [local.netns, `curl -sf -m 120 http://${remote.address}:99/busybox | cmp - /bin/busybox`]
 }
 
 export const WIREGUARD_CASES: readonly Case[] = [
-  withPair('the kernel alone carries packets, and none in clear text', async (both) => {
-    const { scene, near, far } = both
-    const clear = scene.counter(scene.wire, 'bridge forward', 'udp dport != 4790')
-    const pieces = scene.counter(scene.wire, 'bridge forward', 'ip frag-off & 0x3fff != 0')
-    const sealed = scene.counter(scene.wire, 'bridge forward', 'ip protocol udp')
-    const prefix = scene.overlay.desired(near.node).ipv6Prefix ?? ''
-    const dnat = `type nat hook prerouting priority dstnat; tcp dport 8080 dnat to ${far.address}:80`
-    within(near.node.netns, `nft 'table ip balancer { chain c { ${dnat}; }; }'`)
-    // This process stands still meanwhile, as a daemon that is away.
+  withPair('packets are carried entirely by the kernel, and none in plaintext', async (tasks) => {
+    const { fixture, local, remote } = tasks
+    const plaintext = fixture.counter(fixture.wire, 'bridge forward', 'udp dport != 4790')
+    const fragments = fixture.counter(fixture.wire, 'bridge forward', 'ip frag-off & 0x3fff != 0')
+    const encrypted = fixture.counter(fixture.wire, 'bridge forward', 'ip protocol udp')
+    const prefix = fixture.overlay.desired(local.node).ipv6Prefix ?? ''
+    const dnat = `type nat hook prerouting priority dstnat; tcp dport 8080 dnat to ${remote.address}:80`
+    within(local.node.netns, `nft 'table ip balancer { chain c { ${dnat}; }; }'`)
+    // This process blocks during these commands, which simulates a daemon that is down.
     for (const [netns, host, seen] of [
-      [near.netns, far.address, near.address],
-      [near.netns, `[${ipv6Of(prefix, far.address)}]`, ':a20:102'],
-      [scene.overlay.client, `${near.node.address}:8080`, CLIENT_ADDRESS],
+      [local.netns, remote.address, local.address],
+      [local.netns, `[${ipv6Of(prefix, remote.address)}]`, ':a20:102'],
+      [fixture.overlay.client, `${local.node.address}:8080`, CLIENT_ADDRESS],
     ] as const) {
-      const answer = within(netns, `curl -sfg -m 120 'http://${host}/cgi-bin/who'`)
-      assert.ok(answer.includes(seen), answer)
+      const response = within(netns, `curl -sfg -m 120 'http://${host}/cgi-bin/who'`)
+      assert.ok(response.includes(seen), response)
     }
-    within(...download(both))
-    assert.deepEqual([clear(), pieces()], [0, 0])
-    assert.ok(sealed() > 0)
-    await scene.start(near.node)
-    within(...download(both))
+    within(...download(tasks))
+    assert.deepEqual([plaintext(), fragments()], [0, 0])
+    assert.ok(encrypted() > 0)
+    await fixture.start(local.node)
+    within(...download(tasks))
   }),
 
-  withPair('a node speaks for its own tasks alone, and only through WireGuard', async (both) => {
-    const { scene, near, far } = both
-    const { node } = near
-    const heard = scene.counter(far.netns, 'inet prerouting', 'icmp type echo-request')
+  withPair('a node can send only as its own tasks, and only through WireGuard', async (tasks) => {
+    const { fixture, local, remote } = tasks
+    const { node } = local
+    const received = fixture.counter(remote.netns, 'inet prerouting', 'icmp type echo-request')
     const { inWireguard } = kernelNames(node.id)
     const ping = (from: string): string =>
-      `busybox ping -c 1 -W 1 -I ${from} ${far.address} || true`
+      `busybox ping -c 1 -W 1 -I ${from} ${remote.address} || true`
     const mac = (id: string): string => `ip link set ${inWireguard} address ${nodeMac(id)}`
-    const id = innerVxlanId(scene.overlay.desired(node))
+    const id = innerVxlanId(fixture.overlay.desired(node))
     const stolen = '10.32.2.77'
     within(
-      scene.overlay.client,
-      `ip link add v up address ${nodeMac(node.id)} type vxlan id ${id} dstport 4789 remote ${far.node.address}
-       ip addr add ${near.address} peer ${far.address} dev v
-       ip neigh add ${far.address} lladdr ${nodeMac(far.node.id)} dev v`,
+      fixture.overlay.client,
+      `ip link add v up address ${nodeMac(node.id)} type vxlan id ${id} dstport 4789 remote ${remote.node.address}
+       ip addr add ${local.address} peer ${remote.address} dev v
+       ip neigh add ${remote.address} lladdr ${nodeMac(remote.node.id)} dev v`,
     )
     const forge = async (): Promise<void> => {
-      within(scene.overlay.client, ping(near.address))
+      within(fixture.overlay.client, ping(local.address))
       within(
         node.netns,
         `ip addr add ${stolen} dev lo; ${ping(stolen)}; ip addr del ${stolen}/32 dev lo`,
       )
-      const neighbour = `ip neigh replace 10.32.2.0 lladdr ${nodeMac(far.node.id)} dev ${inWireguard}`
+      const neighbour = `ip neigh replace 10.32.2.0 lladdr ${nodeMac(remote.node.id)} dev ${inWireguard}`
       within(node.netns, `${mac('another')}; ${neighbour}; ${ping(node.address)}`)
-      await scene.start(node)
-      within(...download(both))
+      await fixture.start(node)
+      within(...download(tasks))
     }
     await forge()
-    assert.equal(heard(), 0)
-    within(far.node.netns, `nft delete table inet ${wireguardTable(far.node.id).name}`)
+    assert.equal(received(), 0)
+    within(remote.node.netns, `nft delete table inet ${wireguardTable(remote.node.id).name}`)
     await forge()
-    assert.equal(heard(), 3, 'without the rules all three arrive')
-    await scene.start(far.node)
+    assert.equal(received(), 3, 'all three forged packets must arrive without the rules')
+    await fixture.start(remote.node)
   }),
 
-  withPair('the mesh stands in while WireGuard does not get through', async (both) => {
-    const { scene } = both
-    const wall = 'chain c { type filter hook forward priority 0; udp dport 4790 drop; }'
-    within(scene.wire, `nft 'table bridge wall { ${wall}; }'`)
-    await scene.untilBy('encrypted')
-    await scene.overlay.runAsync(...download(both))
-    within(scene.wire, 'nft delete table bridge wall')
-    await scene.untilBy('inWireguard')
-    within(...download(both))
+  withPair('traffic falls back to the mesh while WireGuard is blocked', async (tasks) => {
+    const { fixture } = tasks
+    const dropChain = 'chain c { type filter hook forward priority 0; udp dport 4790 drop; }'
+    within(fixture.wire, `nft 'table bridge wall { ${dropChain}; }'`)
+    await fixture.untilRoutedBy('encrypted')
+    await fixture.overlay.runAsync(...download(tasks))
+    within(fixture.wire, 'nft delete table bridge wall')
+    await fixture.untilRoutedBy('inWireguard')
+    within(...download(tasks))
   }),
 
-  withPair('a taken port is named, and a new device has a new key', async (both) => {
-    const { scene, far } = both
-    const { id, netns, plane } = far.node
+  withPair('a port conflict is reported, and a new device gets a new key', async (tasks) => {
+    const { fixture, remote } = tasks
+    const { id, netns, plane } = remote.node
     const before = plane.tunnels?.key
     const holder = 'ip link add holder up type vxlan id 1 dstport 4790'
     within(netns, `ip link del ${kernelNames(id).wireguard}; ${holder}`)
     plane.forget()
     assert.match(
-      (await scene.apply(far.node)).join(),
+      (await fixture.apply(remote.node)).join(),
       /^WireGuard on UDP port 4790 cannot be set up/,
     )
     within(netns, 'ip link del holder')
-    await scene.start(far.node)
+    await fixture.start(remote.node)
     assert.notEqual(plane.tunnels?.key, before)
-    await scene.untilBy('inWireguard')
-    await scene.overlay.runAsync(...download(both))
+    await fixture.untilRoutedBy('inWireguard')
+    await fixture.overlay.runAsync(...download(tasks))
   }),
 
-  withPair('a removed node loses its tunnel, and nothing stays', async ({ scene, near, far }) => {
-    const { overlay } = scene
-    const version = overlay.store.get('nodes', far.node.id)?.meta.version ?? 0
-    assert.deepEqual(await far.node.plane.remove(), [])
-    overlay.write({ type: 'remove', table: 'nodes', id: far.node.id, version })
-    await scene.apply(near.node)
-    for (const { netns } of overlay.nodes) {
-      assert.doesNotMatch(within(netns, 'ip link; nft list tables'), /sk[wx]|_wg/)
-    }
-  }),
+  withPair(
+    'removing a node removes its tunnel and all WireGuard state',
+    async ({ fixture, local, remote }) => {
+      const { overlay } = fixture
+      const version = overlay.store.get('nodes', remote.node.id)?.meta.version ?? 0
+      assert.deepEqual(await remote.node.plane.remove(), [])
+      overlay.write({ type: 'remove', table: 'nodes', id: remote.node.id, version })
+      await fixture.apply(local.node)
+      for (const { netns } of overlay.nodes) {
+        assert.doesNotMatch(within(netns, 'ip link; nft list tables'), /sk[wx]|_wg/)
+      }
+    },
+  ),
 ]

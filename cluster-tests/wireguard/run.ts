@@ -1,4 +1,4 @@
-/** Guest program: the cases of WireGuard. */
+/** Guest program that runs the WireGuard cases. */
 import { runCases } from '../ipvs/run.ts'
 import { WIREGUARD_CASES } from './cases.ts'
 

@@ -1,4 +1,4 @@
-/** Secrets and configs in real containers, as a user of the docker CLI gives and changes them. */
+/** Tests secrets and configs in real containers, created and updated with the docker CLI. */
 import { readFileSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { needing } from '../../src/base/testing/needs.ts'
@@ -11,7 +11,7 @@ const PASSWORD = 'correct-horse-battery-staple'
 const TARGET = '/etc/new/app.conf'
 const PROGRAM = `trap 'echo "told $(cat ${TARGET})"' HUP; while :; do sleep 0.05; done`
 
-/** A file as the container of the process `pid` has it. */
+/** Returns the host path of a file in the container of process `pid`. */
 function inside(pid: number, path: string): string {
   return join(`/proc/${pid}/root`, path)
 }
@@ -19,16 +19,16 @@ function inside(pid: number, path: string): string {
 needing('docker', 'root').serial(
   'containers keep their configs and secrets through updates, crashes and power cuts',
   async (t) => {
-    // On a busy machine it takes minutes.
+    // This test takes minutes on a busy machine.
     await using swarm = new TestSwarm(3, 99)
     await swarm.start()
     await swarm.form(1)
     await swarm.tolerateSlowStarts()
     await swarm.loadImage()
     const [first, second, third] = [swarm.node(0), swarm.node(1), swarm.node(2)]
-    const on = async (...words: readonly string[]): Promise<string> => {
-      const { code, stdout, stderr } = await docker(first, ...words)
-      t.is(code, 0, `docker ${words.join(' ')}\n${stdout}${stderr}`)
+    const dockerOk = async (...args: readonly string[]): Promise<string> => {
+      const { code, stdout, stderr } = await docker(first, ...args)
+      t.is(code, 0, `docker ${args.join(' ')}\n${stdout}${stderr}`)
       return stdout
     }
     const file = (content: string): string => {
@@ -37,17 +37,17 @@ needing('docker', 'root').serial(
       return path
     }
     const pids = (): number[] => swarm.containerPids().toSorted((a, b) => a - b)
-    const untilAll = (what: string, has: (pid: number) => boolean): Promise<unknown> => {
-      return until(what, () => Promise.resolve(pids().length === 2 && pids().every(has)))
+    const untilAll = (description: string, has: (pid: number) => boolean): Promise<unknown> => {
+      return until(description, () => Promise.resolve(pids().length === 2 && pids().every(has)))
     }
     const hasConfig = (word: string) => (pid: number) => {
       return readFileSync(inside(pid, TARGET), 'utf8').startsWith(`${word} `)
     }
 
-    await on('secret', 'create', 'db-1', file(PASSWORD))
-    await on('secret', 'create', 'db-2', file(`${PASSWORD}-2`))
+    await dockerOk('secret', 'create', 'db-1', file(PASSWORD))
+    await dockerOk('secret', 'create', 'db-2', file(`${PASSWORD}-2`))
     for (const word of ['one', 'two', 'three']) {
-      await on(
+      await dockerOk(
         'config',
         'create',
         '--template-driver',
@@ -56,7 +56,7 @@ needing('docker', 'root').serial(
         file(`${word} {{.Task.Slot}}`),
       )
     }
-    await on(
+    await dockerOk(
       ...['service', 'create', '--detach', '--name', 'web', '--replicas', '2'],
       ...['--constraint', 'node.role==worker', '--restart-delay', '0s', '--update-monitor', '1s'],
       ...['--label', 'skein.config-update=signal:HUP', '--config', `source=one,target=${TARGET}`],
@@ -83,26 +83,26 @@ needing('docker', 'root').serial(
 
     const change = (from: string, to: string): Promise<string> => {
       const add = ['--config-add', `source=${to},target=${TARGET}`]
-      return on('service', 'update', '--detach', '--config-rm', from, ...add, 'web')
+      return dockerOk('service', 'update', '--detach', '--config-rm', from, ...add, 'web')
     }
     await change('one', 'two')
     await untilAll('the second config', hasConfig('two'))
-    await until('both to be told', async () => {
-      const log = await on('service', 'logs', 'web')
+    await until('both containers to be signalled', async () => {
+      const log = await dockerOk('service', 'logs', 'web')
       return log.includes('told two 1') && log.includes('told two 2')
     })
-    await until('the end of the update', async () => {
-      return (await on('service', 'inspect', 'web')).includes('"State": "completed"')
+    await until('the update to complete', async () => {
+      return (await dockerOk('service', 'inspect', 'web')).includes('"State": "completed"')
     })
     await second.kill('SIGKILL')
     await change('two', 'three')
     await second.start()
     await untilAll('the third config', hasConfig('three'))
-    await on('service', 'rollback', '--detach', 'web')
+    await dockerOk('service', 'rollback', '--detach', 'web')
     await untilAll('the second config again', hasConfig('two'))
-    t.deepEqual(pids(), before, 'the containers are the same')
+    t.deepEqual(pids(), before, 'the containers must not have been replaced')
 
-    await on(
+    await dockerOk(
       'service',
       'update',
       '--detach',
@@ -117,7 +117,8 @@ needing('docker', 'root').serial(
         !before.includes(pid) && readFileSync(inside(pid, '/run/secrets/db'), 'utf8').endsWith('-2')
       )
     })
-    // A container exists before the leader lets it start, and a lone node would not start it.
+    // Wait until the tasks run. A container exists before the leader lets it start, and an isolated
+    // node would not start it.
     await swarm.untilRunning(first, 2)
 
     await first.kill('SIGKILL')
@@ -125,8 +126,10 @@ needing('docker', 'root').serial(
     const old = swarm.containerPids([third])
     await swarm.cutPower(third)
     await third.start()
-    const pid = await until('a lone node to start its container', () => {
-      return Promise.resolve(swarm.containerPids([third]).find((one) => !old.includes(one)))
+    const pid = await until('the isolated node to start its container', () => {
+      return Promise.resolve(
+        swarm.containerPids([third]).find((candidate) => !old.includes(candidate)),
+      )
     })
     t.true(hasConfig('two')(pid))
     t.is(readFileSync(inside(pid, '/run/secrets/db'), 'utf8'), `${PASSWORD}-2`)

@@ -1,4 +1,4 @@
-/** The short check of exec, `docker cp` and backups against one real daemon, for `npm test`. */
+/** A short test of exec, `docker cp` and backups against one real daemon, for `npm test`. */
 import { mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'ava'
@@ -51,7 +51,11 @@ containerTest('a volume is backed up while in use, and restored into another', a
   const archive = join(swarm.directory, 'data.tar')
   await shell('echo first >/data/row')
   await skeinOk(node, 'volume', 'backup', '--output', archive, 'data')
-  t.is(await shell('echo second >/data/row; cat /data/row'), 'second', 'the container has resumed')
+  t.is(
+    await shell('echo second >/data/row; cat /data/row'),
+    'second',
+    'the container must have resumed',
+  )
   await skeinOk(node, 'volume', 'create', 'restored')
   await skeinOk(node, 'volume', 'restore', '--input', archive, 'restored')
   const path = await skeinOk(node, 'volume', 'inspect', '--format', '{{.Mountpoint}}', 'restored')

@@ -1,6 +1,6 @@
 /**
- * Health and readiness with real daemons and containers under load: no connection is led to a
- * program that does not listen yet or is not well, by the kernel's balancers and by userspace.
+ * Tests health and readiness with real daemons and containers under load. Neither the kernel nor
+ * the userspace balancer may send a connection to a program that is unhealthy or not yet listening.
  */
 import { writeFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -18,21 +18,21 @@ const PORT = 8081
 const CLIENT = 3
 const REPLICAS = 3
 
-/** Listens a while after its start, and goes on for two seconds when it is told to stop. */
+/** Starts listening after a delay, and keeps serving for two seconds after SIGTERM. */
 const SLOW = `sleep 1.5; mkdir -p /tmp/w; echo "replica $(hostname)" > /tmp/w/index.html
 httpd -f -p 80 -h /tmp/w & trap 'sleep 2; exit 0' TERM; wait`
-/** Well when it answers, until somebody says otherwise; a version with `BAD` never is. */
+/** Passes if the server responds and /tmp/ill does not exist. It always fails if `BAD` is set. */
 const CHECK = 'test -z "$BAD" && test ! -e /tmp/ill && wget -q -O /dev/null localhost'
 
-/** Where a swarm is asked from. */
-interface Place {
+/** A swarm and the location of its clients. */
+interface Fixture {
   readonly swarm: TestSwarm
-  /** Clients' wrapper and the addresses that they ask. */
+  /** The clients' command prefix. They send their requests to `addresses`. */
   readonly wrapper: readonly string[]
   readonly addresses: readonly string[]
 }
 
-type Body = (t: ExecutionContext, place: Place) => Promise<void>
+type Body = (t: ExecutionContext, fixture: Fixture) => Promise<void>
 
 async function onKernel(t: ExecutionContext, body: Body): Promise<void> {
   using hosts = new TestHosts('skt-h', '172.31.81', CLIENT + 1)
@@ -50,7 +50,7 @@ async function inUserspace(t: ExecutionContext, body: Body): Promise<void> {
   await body(t, { swarm, wrapper: [], addresses: swarm.daemons.map((daemon) => daemon.host) })
 }
 
-async function createSlow({ swarm }: Place, ...flags: readonly string[]): Promise<void> {
+async function createSlow({ swarm }: Fixture, ...flags: readonly string[]): Promise<void> {
   const first = swarm.node(0)
   await swarm.loadImage(first)
   const create = ['service', 'create', '--detach', '--name', 'web', '--restart-delay', '0s']
@@ -66,25 +66,25 @@ interface ServiceJson {
   readonly UpdateStatus?: { readonly State: string; readonly Message: string }
 }
 
-function serviceOf({ swarm }: Place): Promise<ServiceJson> {
+function inspectService({ swarm }: Fixture): Promise<ServiceJson> {
   return api(swarm.node(0).socket, 'GET', '/services/web') as Promise<ServiceJson>
 }
 
-/** Another version of the program: one more variable. */
-async function update(place: Place, variable: string): Promise<void> {
-  const { Spec: spec, Version: version } = await serviceOf(place)
+/** Deploys a new version by setting an environment variable. */
+async function update(fixture: Fixture, variable: string): Promise<void> {
+  const { Spec: spec, Version: version } = await inspectService(fixture)
   const { TaskTemplate: template } = spec
   const container = { ...template.ContainerSpec, Env: [variable] }
   const body = { ...spec, TaskTemplate: { ...template, ContainerSpec: container } }
   const path = `/services/web/update?version=${version.Index}`
-  await api(place.swarm.node(0).socket, 'POST', path, body)
+  await api(fixture.swarm.node(0).socket, 'POST', path, body)
 }
 
-async function untilUpdate(place: Place, state: string): Promise<void> {
+async function untilUpdate(fixture: Fixture, state: string): Promise<void> {
   await until(
-    `an update that is ${state}`,
+    `the update state to be ${state}`,
     async () => {
-      const { UpdateStatus: status } = await serviceOf(place)
+      const { UpdateStatus: status } = await inspectService(fixture)
       return status?.State === state
     },
     120_000,
@@ -95,11 +95,11 @@ function clock(): string {
   return new Date().toISOString()
 }
 
-/** Ends the clients; none may have met a failure. */
-async function assertUnharmed(t: ExecutionContext, clients: readonly LoadProcess[]) {
+/** Stops the clients and asserts that no request failed. */
+async function assertNoFailures(t: ExecutionContext, clients: readonly LoadProcess[]) {
   const reports = await Promise.all(clients.map((client) => client.stop()))
-  for (const [index, { requests, failures, slowest: one }] of reports.entries()) {
-    const slowest = `slowest ${Math.round(one?.durationMs ?? 0)} ms`
+  for (const [index, { requests, failures, slowest: request }] of reports.entries()) {
+    const slowest = `slowest ${Math.round(request?.durationMs ?? 0)} ms`
     t.log(`node ${index + 1}: ${requests} requests, ${failures.length} failed, ${slowest}`)
     t.true(requests > 100)
     t.deepEqual(
@@ -109,59 +109,66 @@ async function assertUnharmed(t: ExecutionContext, clients: readonly LoadProcess
   }
 }
 
-function loads({ wrapper, addresses }: Place): LoadProcess[] {
+function startClients({ wrapper, addresses }: Fixture): LoadProcess[] {
   return addresses.map((address) => startLoad({ wrapper, host: address, port: PORT }))
 }
 
-/** More replicas, then another version of all, while clients ask every node. */
-async function scaleAndRoll(t: ExecutionContext, place: Place): Promise<void> {
-  const { swarm } = place
-  await createSlow(place, '--update-monitor', '1s')
-  const clients = loads(place)
+/** Scales up and down, then rolls out a new version, while clients send requests to every node. */
+async function scaleAndRoll(t: ExecutionContext, fixture: Fixture): Promise<void> {
+  const { swarm } = fixture
+  await createSlow(fixture, '--update-monitor', '1s')
+  const clients = startClients(fixture)
   await sleep(1_000)
   await skeinOk(swarm.node(0), 'service', 'scale', '--detach', `web=${2 * REPLICAS}`)
   await swarm.untilRunning(swarm.node(0), 2 * REPLICAS, 60_000)
   await sleep(500)
   await skeinOk(swarm.node(0), 'service', 'scale', '--detach', `web=${REPLICAS}`)
   await swarm.untilRunning(swarm.node(0), REPLICAS, 60_000)
-  await update(place, 'VERSION=2')
-  await untilUpdate(place, 'completed')
-  await assertUnharmed(t, clients)
+  await update(fixture, 'VERSION=2')
+  await untilUpdate(fixture, 'completed')
+  await assertNoFailures(t, clients)
 }
 
-/** One replica gets ill while it still answers; then a version comes that is never well. */
-function fallIll(action: 'pause' | 'rollback'): Body {
-  return async (t, place) => {
-    const { swarm } = place
+/**
+ * Makes one replica unhealthy while it still responds, then deploys a version that is never
+ * healthy.
+ */
+function becomeUnhealthy(action: 'pause' | 'rollback'): Body {
+  return async (t, fixture) => {
+    const { swarm } = fixture
     const check = ['--health-cmd', CHECK, '--health-interval', '500ms', '--health-retries', '2']
     const fast = ['--health-start-period', '6s', '--health-start-interval', '200ms']
     const careful = ['--update-monitor', '1s', '--update-failure-action', action]
-    await createSlow(place, ...check, ...fast, ...careful)
-    const clients = loads(place)
+    await createSlow(fixture, ...check, ...fast, ...careful)
+    const clients = startClients(fixture)
     await sleep(1_000)
     const [victim] = await swarm.running(swarm.node(0))
     const pid = victim?.Status.ContainerStatus?.PID ?? 0
     writeFileSync(`/proc/${pid}/root/tmp/ill`, '')
-    const illSince = Date.now()
-    const failed = await until('its end', async () => {
+    const unhealthySince = Date.now()
+    const failed = await until('the unhealthy task to fail', async () => {
       const tasks = await swarm.tasks(swarm.node(0))
       return tasks.find((task) => task.ID === victim?.ID && task.Status.State === 'failed')
     })
-    const tookMs = Date.now() - illSince
-    t.log(`${clock()}: ended ${tookMs} ms after it fell ill: ${failed.Status.Err}`)
+    const elapsedMs = Date.now() - unhealthySince
+    t.log(`${clock()}: stopped ${elapsedMs} ms after it became unhealthy: ${failed.Status.Err}`)
     t.regex(failed.Status.Err ?? '', /^task: (non-zero exit \(\d+\): )?unhealthy container/)
-    const well = await swarm.untilRunning(swarm.node(0), REPLICAS, 60_000)
-    t.true(well.every((task) => task.ID !== victim?.ID))
+    const healthy = await swarm.untilRunning(swarm.node(0), REPLICAS, 60_000)
+    t.true(healthy.every((task) => task.ID !== victim?.ID))
     t.log(`${clock()}: replaced`)
-    await update(place, 'BAD=1')
-    await untilUpdate(place, action === 'pause' ? 'paused' : 'rollback_completed')
-    const { UpdateStatus: status } = await serviceOf(place)
+    await update(fixture, 'BAD=1')
+    await untilUpdate(fixture, action === 'pause' ? 'paused' : 'rollback_completed')
+    const { UpdateStatus: status } = await inspectService(fixture)
     t.log(`${clock()}: ${status?.State}: ${status?.Message}`)
-    const left = await swarm.running(swarm.node(0))
-    t.is(left.length, action === 'pause' ? REPLICAS - 1 : REPLICAS)
-    const before = new Set(well.map((task) => task.ID))
-    t.is(left.filter((task) => before.has(task.ID)).length, REPLICAS - 1, 'one was tried')
-    await assertUnharmed(t, clients)
+    const remaining = await swarm.running(swarm.node(0))
+    t.is(remaining.length, action === 'pause' ? REPLICAS - 1 : REPLICAS)
+    const before = new Set(healthy.map((task) => task.ID))
+    t.is(
+      remaining.filter((task) => before.has(task.ID)).length,
+      REPLICAS - 1,
+      'only one replica must have been updated',
+    )
+    await assertNoFailures(t, clients)
   }
 }
 
@@ -170,7 +177,7 @@ interface Kind {
   readonly run: (t: ExecutionContext, body: Body) => Promise<void>
   readonly test: ConditionalTest
   readonly action: 'pause' | 'rollback'
-  /** End of the tests' titles. */
+  /** Suffix for the test titles. */
   readonly tag: string
 }
 
@@ -181,13 +188,16 @@ const KINDS: readonly Kind[] = [
 ]
 
 for (const { name, run, test, action, tag } of KINDS) {
-  test.serial(`${name}: slow programs get no connection before they listen${tag}`, async (t) => {
-    await run(t, scaleAndRoll)
-  })
   test.serial(
-    `${name}: an ill replica is replaced, and a version never well stopped${tag}`,
+    `${name}: slow programs receive no connections before they listen${tag}`,
     async (t) => {
-      await run(t, fallIll(action))
+      await run(t, scaleAndRoll)
+    },
+  )
+  test.serial(
+    `${name}: an unhealthy replica is replaced and a bad update is stopped${tag}`,
+    async (t) => {
+      await run(t, becomeUnhealthy(action))
     },
   )
 }

@@ -1,15 +1,17 @@
-/** Nodes where no container runtime works: who lets tasks run there, and who is asked. */
+/**
+ * Tests nodes without a working container runtime, where tasks run only if the operator allows it.
+ */
 import { testUnless } from '../../src/base/testing/needs.ts'
 import { SKEIN, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { Program } from '../../scripts/daemon-process.ts'
 import { earlierRelease } from '../harness/releases.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
-/** The daemon as users start it. */
+/** The daemon with its default flags. */
 const asInstalled: Program = { command: [SKEIN], flags: [] }
 const allowing: Program = { command: [SKEIN], flags: ['--isolation', 'chroot'] }
 
-/** Runs a command as root on a machine without crun and runc. */
+/** Runs a command as root with crun and runc hidden. */
 const HIDE = `for tool in crun runc; do
   for place in /usr/bin /usr/sbin /usr/local/bin /usr/local/sbin; do
     [ ! -e "$place/$tool" ] || mount --bind /dev/null "$place/$tool"
@@ -19,36 +21,40 @@ exec "$@"`
 const wrapper = ['unshare', '--mount', 'sh', '-c', HIDE, 'sh']
 
 const found = earlierRelease('0.1.0')
-const root = process.getuid?.() === 0 ? undefined : { need: 'root', reason: 'this is a user' }
+const root =
+  process.getuid?.() === 0 ? undefined : { need: 'root', reason: 'this process is not root' }
 const rootTest = testUnless(root).serial
 const upgradeTest = testUnless(root ?? ('need' in found ? found : undefined)).serial
 const create = ['service', 'create', '--detach', '--name']
 
-rootTest('a node without containers takes no tasks until its operator allows it', async (t) => {
-  await using swarm = new TestSwarm(1, 93, [{ wrapper, program: asInstalled }])
-  const node = swarm.node(0)
-  await swarm.start()
-  await swarm.form(1)
-  await swarm.loadImage()
-  await skeinOk(node, ...create, 'web', IMAGE)
-  const advice = /install crun and conmon there, or allow .*'skein daemon --isolation chroot'/
-  await until('the task to say why it waits', async () => {
-    return advice.test(await skeinOk(node, 'service', 'ps', '--no-trunc', 'web'))
-  })
-  const nodes = await skein(node, 'node', 'ls')
-  t.regex(
-    nodes.stderr,
-    /^WARNING: n1 accepts no tasks.*skein daemon --isolation chroot.*crun is not/,
-  )
-  t.is((await skein(node, 'node', 'ls', '--quiet')).stderr, '')
+rootTest(
+  'a node without a container runtime accepts no tasks until its operator allows it',
+  async (t) => {
+    await using swarm = new TestSwarm(1, 93, [{ wrapper, program: asInstalled }])
+    const node = swarm.node(0)
+    await swarm.start()
+    await swarm.form(1)
+    await swarm.loadImage()
+    await skeinOk(node, ...create, 'web', IMAGE)
+    const advice = /install crun and conmon there, or allow .*'skein daemon --isolation chroot'/
+    await until('the task to report why it is pending', async () => {
+      return advice.test(await skeinOk(node, 'service', 'ps', '--no-trunc', 'web'))
+    })
+    const nodes = await skein(node, 'node', 'ls')
+    t.regex(
+      nodes.stderr,
+      /^WARNING: n1 accepts no tasks.*skein daemon --isolation chroot.*crun is not/,
+    )
+    t.is((await skein(node, 'node', 'ls', '--quiet')).stderr, '')
 
-  await node.replaceBy(allowing)
-  await swarm.untilRunning(node, 1)
-  t.is((await skein(node, 'node', 'ls')).stderr, '')
-})
+    await node.replaceBy(allowing)
+    await swarm.untilRunning(node, 1)
+    t.is((await skein(node, 'node', 'ls')).stderr, '')
+  },
+)
 
 upgradeTest(
-  'what the first release ran without containers goes on after the upgrade',
+  'services that 0.1.0 ran without containers keep running after the upgrade',
   async (t) => {
     if ('need' in found) return
     await using swarm = new TestSwarm(1, 94, [{ wrapper, program: found }])
@@ -70,7 +76,7 @@ upgradeTest(
     t.is(same?.Status.ContainerStatus?.PID, before?.Status.ContainerStatus?.PID)
 
     process.kill(same?.Status.ContainerStatus?.PID ?? 0, 'SIGKILL')
-    await until('it to be restarted', async () => {
+    await until('the task to be restarted', async () => {
       const [next] = await swarm.running(node)
       return next !== undefined && next.ID !== same?.ID
     })
@@ -87,7 +93,7 @@ upgradeTest(
     )
     await swarm.untilRunning(node, 2)
     await skeinOk(node, ...create, 'new', IMAGE)
-    await until('the new service to wait', async () => {
+    await until('the new service to be pending', async () => {
       return /cannot run containers/.test(await skeinOk(node, 'service', 'ps', '--no-trunc', 'new'))
     })
   },

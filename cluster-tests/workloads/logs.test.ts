@@ -1,6 +1,6 @@
 /**
- * Logs of a service from all nodes that run it, through the daemon of one of them: with our own client
- * and, where it is installed, with docker's.
+ * Tests reading a service's logs from all of its nodes through one daemon, with our CLI and, if it
+ * is installed, with Docker's.
  */
 import { spawn } from 'node:child_process'
 import type { ChildProcess } from 'node:child_process'
@@ -12,15 +12,18 @@ import type { Daemon } from '../../scripts/daemon-process.ts'
 import { docker } from '../harness/docker.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
-/** Says its name once, then counts: `count 1`, `count 2` … ten a second, every tenth to standard error. */
+/**
+ * Prints `hello`, then `count 1`, `count 2`, … ten times a second. Every tenth count also writes a
+ * line to standard error.
+ */
 const COUNTER =
   'trap "exit 0" TERM; echo hello; i=0; while :; do i=$((i+1)); echo count $i; ' +
   '[ $((i % 10)) = 0 ] && echo problem $i >&2; sleep 0.1; done'
 
-/** Line of `service logs`: `web.1.<task>@<node>    | text`. */
+/** Matches a line of `service logs`: `web.1.<task>@<node>    | text`. */
 const LINE = /^(?<service>\w+)\.(?<slot>\d+)\.(?<task>[0-9a-z]{12})@(?<node>\S+) +\| (?<text>.*)$/
 
-/** Logs of processes do not know when each line was written. */
+/** The logs of plain processes have no per-line timestamps. */
 const untimed = await findMissingContainerSupport()
 const timedTest = testUnless(untimed).serial
 
@@ -44,14 +47,17 @@ function slots(output: string): string[] {
   return [...new Set(lines(output).map((line) => line.slot))].toSorted()
 }
 
-/** Numbers that a slot counted, in the order in which they came. */
+/** Returns the numbers that a slot printed, in the order received. */
 function counts(output: string, slot: string): number[] {
   return lines(output)
     .filter((line) => line.slot === slot && line.text.startsWith('count '))
     .map((line) => Number(line.text.slice('count '.length)))
 }
 
-/** Numbers that a follower was given; untimed lines come again when it goes on after a pause. */
+/**
+ * Returns the numbers that a follower received. Lines without timestamps repeat when it resumes, so
+ * those are deduplicated.
+ */
 function followed(output: string, slot: string): number[] {
   const numbers = counts(output, slot)
   return untimed === undefined ? numbers : [...new Set(numbers)]
@@ -61,7 +67,7 @@ function isWithoutGap(numbers: readonly number[]): boolean {
   return numbers.every((number, index) => index === 0 || number === (numbers[index - 1] ?? 0) + 1)
 }
 
-/** `service logs --follow` while it runs. */
+/** A running `service logs --follow` command. */
 class Follower {
   readonly #child: ChildProcess
   out = ''
@@ -92,7 +98,7 @@ async function startCounters(swarm: TestSwarm, replicas: number): Promise<void> 
   await swarm.untilRunning(swarm.node(0), replicas)
 }
 
-test.serial('a manager gives out the logs of a service’s tasks on all nodes', async (t) => {
+test.serial("a manager returns the logs of a service's tasks on all nodes", async (t) => {
   await using swarm = new TestSwarm(2, 36)
   await swarm.start()
   await swarm.form(1)
@@ -101,26 +107,26 @@ test.serial('a manager gives out the logs of a service’s tasks on all nodes', 
   const tasks = await swarm.running(first)
   t.is(new Set(tasks.map((task) => task.NodeID)).size, 2, 'a task on each node')
 
-  const all = await until('twenty counted', async () => {
+  const all = await until('both tasks to count to twenty', async () => {
     const result = await skein(first, 'service', 'logs', 'web')
     return ['1', '2'].every((slot) => counts(result.stdout, slot).length >= 20) && result
   })
   t.is(all.code, 0)
   for (const task of tasks) {
     const slot = String(task.Slot)
-    const own = lines(all.stdout).filter((line) => line.slot === slot)
-    t.true(own.every((line) => task.ID.startsWith(line.task)))
-    t.is(own[0]?.text, 'hello')
+    const taskLines = lines(all.stdout).filter((line) => line.slot === slot)
+    t.true(taskLines.every((line) => task.ID.startsWith(line.task)))
+    t.is(taskLines[0]?.text, 'hello')
     t.is(counts(all.stdout, slot)[0], 1)
     t.true(isWithoutGap(counts(all.stdout, slot)))
     t.true(
       lines(all.stderr).some((line) => line.slot === slot && line.text === 'problem 10'),
-      'standard error stays standard error',
+      'standard error must stay separate',
     )
   }
 
-  const far = (await swarm.nodes(first)).find((node) => node.Status.Addr === second.host)
-  const remote = tasks.find((task) => task.NodeID === far?.ID)?.ID ?? 'none'
+  const remoteNode = (await swarm.nodes(first)).find((node) => node.Status.Addr === second.host)
+  const remote = tasks.find((task) => task.NodeID === remoteNode?.ID)?.ID ?? 'none'
   const raw = await skeinOk(first, 'service', 'logs', '--raw', '--tail', '1', remote)
   t.regex(raw, /^count \d+$/)
   const stamped = await skeinOk(first, 'service', 'logs', '-t', '--no-task-ids', 'web')
@@ -133,23 +139,23 @@ test.serial('a manager gives out the logs of a service’s tasks on all nodes', 
   t.is(missing.stderr, 'no such task or service: none\n')
 })
 
-timedTest('the last lines of each task are given out, and those since a time (long)', async (t) => {
+timedTest('--tail and --since apply to each task (long)', async (t) => {
   await using swarm = new TestSwarm(2, 36)
   await swarm.start()
   await swarm.form(1)
   await startCounters(swarm, 2)
   const first = swarm.node(0)
-  await until('ten counted', async () => {
+  await until('both tasks to count to ten', async () => {
     const { stdout } = await skein(first, 'service', 'logs', 'web')
     return ['1', '2'].every((slot) => counts(stdout, slot).length >= 10)
   })
   const tail = await skein(first, 'service', 'logs', '--tail', '3', 'web')
-  t.is(lines(tail.stdout + tail.stderr).length, 6, 'the last three of each task')
+  t.is(lines(tail.stdout + tail.stderr).length, 6, 'expected the last three lines of each task')
   const recent = await skeinOk(first, 'service', 'logs', '--since', '500ms', 'web')
   t.true(counts(recent, '1').length < 10 && !recent.includes('hello'))
 })
 
-needing('docker').serial('docker gives the logs of all nodes, too', async (t) => {
+needing('docker').serial('the docker CLI also gets the logs from all nodes', async (t) => {
   await using swarm = new TestSwarm(2, 36)
   await swarm.start()
   await swarm.form(1)
@@ -158,7 +164,7 @@ needing('docker').serial('docker gives the logs of all nodes, too', async (t) =>
   t.deepEqual(slots(stdout), ['1', '2'], stderr)
 })
 
-test.serial('followed logs bring new tasks, and go on after a node was away', async (t) => {
+test.serial('--follow picks up new tasks and resumes after a node was down', async (t) => {
   await using swarm = new TestSwarm(2, 37)
   await swarm.start()
   await swarm.form(1)
@@ -166,24 +172,26 @@ test.serial('followed logs bring new tasks, and go on after a node was away', as
   await startCounters(swarm, 2)
   const [first, second] = [swarm.node(0), swarm.node(1)]
   using follower = new Follower(first, '--tail', '1', 'web')
-  await until('lines of both tasks', async () => slots(follower.out).join() === '1,2')
+  await until('lines from both tasks', async () => slots(follower.out).join() === '1,2')
 
   const nodes = await swarm.nodes(first)
-  const away = nodes.find((node) => node.Status.Addr === second.host)?.ID ?? ''
+  const offlineId = nodes.find((node) => node.Status.Addr === second.host)?.ID ?? ''
   const slot = String(
-    (await swarm.running(first)).find((task) => task.NodeID === away)?.Slot ?? 'none',
+    (await swarm.running(first)).find((task) => task.NodeID === offlineId)?.Slot ?? 'none',
   )
   await second.kill('SIGKILL')
-  const warning = `node ${away} is not available`
-  await until('the follower to say what is missing', async () => follower.err.includes(warning))
+  const warning = `node ${offlineId} is not available`
+  await until('the follower to warn about the missing node', async () =>
+    follower.err.includes(warning),
+  )
   const other = slot === '1' ? '2' : '1'
   const before = counts(follower.out, other).length
-  await until('the other task to go on', async () => {
+  await until('more lines from the other task', async () => {
     return counts(follower.out, other).length > before + 5
   })
   const partial = await skein(first, 'service', 'logs', '--tail', '2', 'web')
   t.is(partial.code, 1)
-  t.deepEqual(slots(partial.stdout), [other], 'the reachable task comes all the same')
+  t.deepEqual(slots(partial.stdout), [other], "the reachable task's lines must still be returned")
   t.regex(partial.stderr, /error from daemon in stream: Error grabbing logs: .*incomplete log/)
   t.true(partial.stderr.includes(warning))
 
@@ -192,18 +200,21 @@ test.serial('followed logs bring new tasks, and go on after a node was away', as
   await until('the task to be followed again', async () => {
     return counts(follower.out, slot).length > missed + 10
   })
-  t.true(isWithoutGap(followed(follower.out, slot)), 'the container went on, and no line is lost')
+  t.true(isWithoutGap(followed(follower.out, slot)), 'no line may be lost while the daemon is down')
   t.true(isWithoutGap(followed(follower.out, other)))
 
   await swarm.untilReady(first, 2)
   await skeinOk(first, 'service', 'scale', '--detach', 'web=3')
-  await until('lines of the new task', async () => counts(follower.out, '3').length > 5)
+  await until('lines from the new task', async () => counts(follower.out, '3').length > 5)
   t.true(
     lines(follower.out).some((line) => line.slot === '3' && line.text === 'hello'),
-    'a new task from its first line',
+    'a new task must be followed from its first line',
   )
   t.is(follower.exitCode, null)
   await skeinOk(first, 'service', 'rm', 'web')
-  await until('the follower to end with the service', async () => follower.exitCode === 0)
+  await until(
+    'the follower to exit after the service is removed',
+    async () => follower.exitCode === 0,
+  )
   t.pass()
 })

@@ -1,4 +1,4 @@
-/** Output and logs reach the docker CLI whole, or the CLI fails. */
+/** Checks that output and logs either reach the docker CLI in full or make it fail. */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { readdirSync, statSync } from 'node:fs'
@@ -14,15 +14,15 @@ const SMALL_LOG = ['--log-opt', 'max-size=10k', '--log-opt', 'max-file=3']
 const COUNT = 'for i in 1 2 3 4 5; do seq ${i}0000 ${i}9999; usleep 50000; done'
 const NUMBERS = Array.from({ length: 50_000 }, (_, index) => `${10_000 + index}\n`).join('')
 
-/** A docker CLI whose output nothing reads until `finish` is called. */
+/** Starts a docker CLI whose output is not read until `finish` is called. */
 async function stalledClient(
   daemon: Daemon,
-  ...words: readonly string[]
+  ...args: readonly string[]
 ): Promise<{ finish(): Promise<{ code: unknown; bytes: Buffer; errors: string }> }> {
-  const child = spawn('docker', ['--host', `unix://${daemon.socket}`, ...words])
+  const child = spawn('docker', ['--host', `unix://${daemon.socket}`, ...args])
   const exited = once(child, 'exit')
   const errors = text(child.stderr)
-  // The programs leave this unread.
+  // The programs never read this input.
   child.stdin.on('error', () => {}).write(Buffer.alloc(4_000_000))
   child.stdout.on('readable', () => {})
   await until('the first output', () =>
@@ -36,11 +36,11 @@ async function stalledClient(
   }
 }
 
-function runWords(name: string, flags: readonly string[], script: string): string[] {
+function runArgs(name: string, flags: readonly string[], script: string): string[] {
   return ['run', '--name', name, '--network', 'none', ...flags, IMAGE, 'sh', '-c', script]
 }
 
-needing('docker', 'root').serial('output is never cut silently', async (t) => {
+needing('docker', 'root').serial('output is never truncated silently', async (t) => {
   t.timeout(300_000)
   await using swarm = new TestSwarm(2, 137)
   await swarm.start()
@@ -51,22 +51,22 @@ needing('docker', 'root').serial('output is never cut silently', async (t) => {
 
   // docker run, with a slow reader and unread input.
   for (const flag of ['--interactive', '--tty']) {
-    const client = await stalledClient(manager, ...runWords(flag.slice(2), ['--rm', flag], zeros))
+    const client = await stalledClient(manager, ...runArgs(flag.slice(2), ['--rm', flag], zeros))
     const { code, bytes, errors } = await client.finish()
     t.deepEqual([code, bytes.length], [3, 12_000_000], errors)
   }
 
-  // A stalled reader does not hold up the container's end.
+  // A stalled reader must not delay the container's exit.
   for (const command of [['kill'], ['stop', '--time', '0'], ['rm', '--force']]) {
     const name = `stalled-${command[0]}`
-    const client = await stalledClient(manager, ...runWords(name, [], 'cat /dev/zero'))
+    const client = await stalledClient(manager, ...runArgs(name, [], 'cat /dev/zero'))
     t.is((await docker(manager, ...command, name)).code, 0)
     if (command[0] !== 'rm') t.is((await docker(manager, 'wait', name)).stdout, '137\n')
     t.is((await client.finish()).code, 137)
   }
 
   // Logs rotate, and keep a last line without a newline.
-  await docker(manager, ...runWords('rotated', SMALL_LOG, `${COUNT}; printf end`))
+  await docker(manager, ...runArgs('rotated', SMALL_LOG, `${COUNT}; printf end`))
   const { stdout: kept } = await docker(manager, 'logs', 'rotated')
   t.true(`${NUMBERS}end`.endsWith(kept) && kept.length > 2000 && kept.length < 4000, kept)
 
@@ -82,7 +82,7 @@ needing('docker', 'root').serial('output is never cut silently', async (t) => {
   const follower = await stalledClient(manager, 'service', 'logs', '--raw', '--follow', id)
   await docker(manager, 'exec', id, 'touch', '/tmp/count')
   const logs = join(worker.dataDirectory, 'tasks', id, 'logs')
-  await until('the last number in a log within its limit', async () => {
+  await until('the last number to be logged and the log to stay within its limit', async () => {
     const { stdout } = await docker(manager, 'logs', id)
     const sizes = readdirSync(logs).map(
       (name) => statSync(join(logs, name), { throwIfNoEntry: false })?.size ?? 0,
@@ -102,9 +102,10 @@ needing('docker', 'root').serial('output is never cut silently', async (t) => {
   t.is(followed.code, 0, followed.errors)
   t.true(followed.bytes.toString('latin1').startsWith(`up\n${NUMBERS}x`))
 
-  // The daemon stops while clients still wait for output, one of a container that exited with 0.
-  const ended = await stalledClient(manager, ...runWords('cut', ['-t'], 'head -c 600000 /dev/zero'))
-  await docker(manager, ...runWords('quiet', ['--detach', '--tty'], 'echo up; sleep 600'))
+  // Stop the daemon while two clients are waiting for output. One of their containers has already
+  // exited with 0.
+  const ended = await stalledClient(manager, ...runArgs('cut', ['-t'], 'head -c 600000 /dev/zero'))
+  await docker(manager, ...runArgs('quiet', ['--detach', '--tty'], 'echo up; sleep 600'))
   const following = await stalledClient(manager, 'logs', '--follow', 'quiet')
   await manager.kill('SIGTERM')
   await manager.start()

@@ -1,4 +1,7 @@
-/** Nodes without root and without a runtime: tasks are supervised processes, and all says so. */
+/**
+ * Tests nodes without root or a container runtime, where tasks run as supervised processes and the
+ * node reports this.
+ */
 import { chmodSync, chownSync, existsSync, mkdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -15,7 +18,7 @@ const AS_NOBODY = [
   ...['--bounding-set=-all', '--no-new-privs'],
 ]
 
-/** Daemons that may write in their own directories only. */
+/** Creates a swarm of daemons that can write only to their own directories. */
 function unprivilegedSwarm(size: number, subnet: number): TestSwarm {
   const settings = { wrapper: AS_NOBODY, env: { HOME: '/nonexistent', XDG_CACHE_HOME: '' } }
   const swarm = new TestSwarm(
@@ -33,7 +36,7 @@ function unprivilegedSwarm(size: number, subnet: number): TestSwarm {
 }
 
 test.serial(
-  'an unprivileged swarm serves a published port on both nodes, and says how',
+  'an unprivileged swarm serves a published port on both nodes and reports its executor',
   async (t) => {
     await using swarm = unprivilegedSwarm(2, 44)
     await swarm.start()
@@ -44,7 +47,7 @@ test.serial(
     t.regex(info, /Executor: process/)
     t.regex(info, /containers need root: this process is not root/)
     const tasks = await createWeb(swarm, 2, 8044)
-    t.is(new Set(tasks.map((task) => task.NodeID)).size, 2, 'one replica a node')
+    t.is(new Set(tasks.map((task) => task.NodeID)).size, 2, 'each node must have one replica')
     for (const daemon of swarm.daemons) {
       await until(`both replicas through ${daemon.host}`, async () => {
         return (await distinctResponses(daemon.host, 8044, 4)).size === 2
@@ -56,7 +59,7 @@ test.serial(
 )
 
 test.serial(
-  'a killed process is restarted by its node; its log stays; leaving cleans up',
+  'a killed process is restarted on its node, logs are kept, and leaving cleans up',
   async (t) => {
     await using swarm = unprivilegedSwarm(2, 44)
     await swarm.start()
@@ -66,17 +69,17 @@ test.serial(
     const tasks = await createWeb(swarm, 2, 8044)
     const victim = tasks.find((task) => task.NodeID === secondId)
     process.kill(victim?.Status.ContainerStatus?.PID ?? 0, 'SIGKILL')
-    await until('its successor on the same node', async () => {
+    await until('a replacement on the same node', async () => {
       const running = await swarm.running(first)
       return (
         running.length === 2 &&
-        running.some((one) => one.NodeID === secondId) &&
-        running.every((one) => one.ID !== victim?.ID)
+        running.some((task) => task.NodeID === secondId) &&
+        running.every((task) => task.ID !== victim?.ID)
       )
     })
     t.regex(await skeinOk(first, 'service', 'ps', 'web'), /Failed/)
     await until(
-      'both answer',
+      'both replicas to respond',
       async () => (await distinctResponses(first.host, 8044, 4)).size === 2,
     )
 
@@ -85,22 +88,22 @@ test.serial(
       ...['service', 'create', '--detach', '--name', 'talker', '--restart-condition', 'none'],
       ...['--constraint', `node.id==${secondId}`, IMAGE, 'sh', '-c', 'echo spoken; exit 3'],
     )
-    const talker = await until('the talker to end', async () => {
-      return (await swarm.tasks(first)).find((one) => one.Status.ContainerStatus?.ExitCode === 3)
+    const talker = await until('the talker task to exit', async () => {
+      return (await swarm.tasks(first)).find((task) => task.Status.ContainerStatus?.ExitCode === 3)
     })
     const output = join(second.dataDirectory, 'tasks', talker.ID, 'stdout.log')
     t.is(readFileSync(output, 'utf8'), 'spoken\n')
 
     await skeinOk(second, 'swarm', 'leave')
     t.false(existsSync(output))
-    t.deepEqual(swarm.containerPids([second]), [], 'no process is left on the node that left')
+    t.deepEqual(swarm.containerPids([second]), [], 'no process may remain on the node that left')
     await until('both replicas on the first node', async () => {
-      return (await swarm.running(first)).filter((one) => one.NodeID !== secondId).length === 2
+      return (await swarm.running(first)).filter((task) => task.NodeID !== secondId).length === 2
     })
   },
 )
 
-test.serial('without a leader a restarted process answers on its new port (long)', async (t) => {
+test.serial('without a leader, a restarted process responds on its new port (long)', async (t) => {
   await using swarm = unprivilegedSwarm(2, 45)
   await swarm.start()
   await swarm.form(1)
@@ -109,23 +112,23 @@ test.serial('without a leader a restarted process answers on its new port (long)
   await first.kill('SIGKILL')
   const [before] = swarm.containerPids([second])
   process.kill(before ?? 0, 'SIGKILL')
-  await until('its successor', async () => {
+  await until('a replacement process', async () => {
     const now = swarm.containerPids([second])
     return Promise.resolve(now.length === 1 && now[0] !== before)
   })
-  await until('its own replica to answer', () => fetchText(second.host, 8045))
+  await until('its own replica to respond', () => fetchText(second.host, 8045))
   await first.start()
   await swarm.untilReady(first, 2)
   for (const daemon of swarm.daemons) {
     await until(
-      'both answer',
+      'both replicas to respond',
       async () => (await distinctResponses(daemon.host, 8045, 4)).size === 2,
     )
   }
   t.is((await swarm.running(first)).length, 2)
 })
 
-test.serial('a daemon crash touches no process; the new daemon adopts them', async (t) => {
+test.serial('processes survive a daemon crash and the new daemon adopts them', async (t) => {
   await using swarm = unprivilegedSwarm(1, 44)
   await swarm.start()
   await swarm.form(1)
@@ -133,12 +136,15 @@ test.serial('a daemon crash touches no process; the new daemon adopts them', asy
   const before = pids(await createWeb(swarm, 2, 8044))
   await daemon.kill('SIGKILL')
   await sleep(200)
-  for (const pid of before) t.notThrows(() => process.kill(pid, 0), 'the process goes on')
+  for (const pid of before) t.notThrows(() => process.kill(pid, 0), 'the process must keep running')
   await daemon.start()
   t.deepEqual(pids(await swarm.untilRunning(daemon, 2)), before)
-  await until('both answer', async () => (await distinctResponses(daemon.host, 8044, 4)).size === 2)
+  await until(
+    'both replicas to respond',
+    async () => (await distinctResponses(daemon.host, 8044, 4)).size === 2,
+  )
   process.kill(before[0] ?? 0, 'SIGKILL')
-  await until('the death to be seen and mended', async () => {
+  await until('the killed process to be replaced', async () => {
     const running = await swarm.running(daemon)
     return running.length === 2 && !pids(running).includes(before[0] ?? 0)
   })

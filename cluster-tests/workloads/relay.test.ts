@@ -1,7 +1,7 @@
 /**
- * A partial mesh of real daemons: three hosts as network namespaces on one bridge, and packets
- * between the first and the third are dropped. All that the two have for each other goes through
- * the second: votes, proposals, an image, a client's request; then the wire is mended.
+ * Tests a partial mesh of real daemons. Three simulated hosts share a bridge, and packets between
+ * the first and third are dropped. The second host must relay everything between them: votes,
+ * proposals, an image and client requests. Then the link is restored.
  */
 import { needing } from '../../src/base/testing/needs.ts'
 import { run, skeinOk, until } from '../../scripts/daemon-process.ts'
@@ -12,8 +12,8 @@ import { IMAGE, type NodeJson } from '../harness/swarm.ts'
 
 const PORT = 8078
 
-/** The first and the third host drop each other's packets, as a firewall between them would. */
-function cut(hosts: TestHosts): void {
+/** Makes the first and third hosts drop each other's packets, as a firewall would. */
+function cutLink(hosts: TestHosts): void {
   for (const [host, other] of [
     [0, hosts.addresses[2]],
     [2, hosts.addresses[0]],
@@ -26,36 +26,36 @@ function cut(hosts: TestHosts): void {
   }
 }
 
-function mend(hosts: TestHosts): void {
+function restoreLink(hosts: TestHosts): void {
   for (const host of [0, 2]) hosts.run(host, 'nft', 'delete', 'table', 'inet', 'wall')
 }
 
-/** What the published port of a host answers to a client on that host. */
-async function askOn(hosts: TestHosts, index: 0 | 2): Promise<string> {
+/** Requests a host's published port from that same host. */
+async function fetchOn(hosts: TestHosts, index: 0 | 2): Promise<string> {
   const url = `http://${hosts.addresses[index]}:${PORT}/`
   const script = `fetch(${JSON.stringify(url)}).then((r) => r.text()).then((t) => console.log(t.trim()))`
-  const [command = '', ...words] = [
+  const [command = '', ...args] = [
     ...TestHosts.inside(hosts.names[index] ?? ''),
     ...[process.execPath, '-e', script],
   ]
-  const { code, stdout, stderr } = await run(command, words, { timeoutMs: 10_000 })
-  if (code !== 0) throw new Error(`no answer on ${url}: ${stderr}`)
+  const { code, stdout, stderr } = await run(command, args, { timeoutMs: 10_000 })
+  if (code !== 0) throw new Error(`no response from ${url}: ${stderr}`)
   return stdout.trim()
 }
 
-interface WayChange {
+interface ReachabilityChange {
   readonly peer: string
   readonly reachable: boolean
   readonly via?: string
 }
 
-/** How a daemon reached another last, as it wrote in its log; undefined before it ever did. */
-function lastWay(daemon: Daemon, peer: string): string | undefined {
+/** Returns the daemon's latest logged route to a peer, or undefined if it has logged none. */
+function lastRoute(daemon: Daemon, peer: string): string | undefined {
   const changes = daemon
     .log()
     .split('\n')
     .filter((line) => line.includes('peer reachability changed'))
-    .map((line) => JSON.parse(line) as WayChange)
+    .map((line) => JSON.parse(line) as ReachabilityChange)
     .filter((change) => change.peer === peer)
   const last = changes.at(-1)
   if (last === undefined) return undefined
@@ -67,7 +67,7 @@ function allReady(nodes: readonly NodeJson[]): boolean {
 }
 
 needing('namespaces').serial(
-  'two managers without a wire between them work through the third, and go back to the wire',
+  'two managers without a direct link work through the third, and reconnect once it is restored',
   async (t) => {
     using hosts = new TestHosts('skt-r', '172.31.78', 3)
     await using swarm = new HostSwarm(hosts)
@@ -75,17 +75,18 @@ needing('namespaces').serial(
     await swarm.form(3)
     const [first, second, third] = [swarm.node(0), swarm.node(1), swarm.node(2)]
     const [firstId, secondId, thirdId] = await Promise.all([first, second, third].map(nodeIdOf))
-    t.is(lastWay(first, thirdId ?? ''), 'direct')
+    t.is(lastRoute(first, thirdId ?? ''), 'direct')
 
-    cut(hosts)
+    cutLink(hosts)
     const cutMs = Date.now()
-    await until('both ends to go through the second host', () =>
+    await until('both ends to route through the second host', () =>
       Promise.resolve(
-        lastWay(first, thirdId ?? '') === secondId && lastWay(third, firstId ?? '') === secondId,
+        lastRoute(first, thirdId ?? '') === secondId &&
+          lastRoute(third, firstId ?? '') === secondId,
       ),
     )
     t.log(`relayed ${Date.now() - cutMs} ms after the packets were dropped`)
-    // The relay has the image from neither end: it is only ever in the hands of the two.
+    // Drain the relay, so that it never stores the image and can only forward it.
     await skeinOk(second, 'node', 'update', '--availability', 'drain', secondId ?? '')
     await swarm.loadImage(first)
     await skeinOk(
@@ -98,7 +99,7 @@ needing('namespaces').serial(
     t.deepEqual(
       nodes,
       [firstId ?? '', thirdId ?? ''].toSorted(),
-      'the image came through the relay',
+      'the image must have been transferred through the relay',
     )
 
     await skeinOk(third, 'node', 'update', '--availability', 'active', secondId ?? '')
@@ -106,21 +107,22 @@ needing('namespaces').serial(
     await swarm.untilRunning(third, 3, 60_000)
     for (const index of [0, 2] as const) {
       const seen = new Set<string>()
-      await until(`all three replicas to answer on host ${index + 1}`, async () => {
-        seen.add(await askOn(hosts, index))
+      await until(`all three replicas to respond on host ${index + 1}`, async () => {
+        seen.add(await fetchOn(hosts, index))
         return seen.size === 3
       })
     }
     await swarm.leader()
     for (const daemon of swarm.daemons) t.true(allReady(await swarm.nodes(daemon)))
 
-    mend(hosts)
-    await until('both ends to go by the wire again', () =>
+    restoreLink(hosts)
+    await until('both ends to connect directly again', () =>
       Promise.resolve(
-        lastWay(first, thirdId ?? '') === 'direct' && lastWay(third, firstId ?? '') === 'direct',
+        lastRoute(first, thirdId ?? '') === 'direct' &&
+          lastRoute(third, firstId ?? '') === 'direct',
       ),
     )
-    t.truthy(await askOn(hosts, 0))
+    t.truthy(await fetchOn(hosts, 0))
     await skeinOk(third, 'service', 'scale', '--detach', 'web=2')
     await swarm.untilRunning(first, 2)
   },

@@ -1,4 +1,7 @@
-/** Volumes with real containers, by the docker CLI: on a directory of the host, through kills and power cuts. */
+/**
+ * Tests volumes with real containers and the docker CLI, including bind-backed volumes, daemon
+ * kills and power cuts.
+ */
 import { existsSync, mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { mountsIn } from '../../src/volumes/volume-mount.ts'
@@ -12,21 +15,21 @@ const volumeTest = needing('docker', 'root', 'mounts').serial
 const HOST_SOCKET = '/var/run/docker.sock'
 
 volumeTest(
-  'a volume on a disk is mounted for its containers, whatever happens to the daemon',
+  'a bind-backed volume is mounted while it is in use, even after a power cut',
   async (t) => {
     await using swarm = new TestSwarm(1, 83)
     const [node] = [swarm.node(0)]
     await swarm.start()
-    const on = async (...words: readonly string[]): Promise<string> => {
-      const { code, stdout, stderr } = await docker(node, ...words)
-      t.is(code, 0, `docker ${words.join(' ')}\n${stdout}${stderr}`)
+    const dockerOk = async (...args: readonly string[]): Promise<string> => {
+      const { code, stdout, stderr } = await docker(node, ...args)
+      t.is(code, 0, `docker ${args.join(' ')}\n${stdout}${stderr}`)
       return stdout.trim()
     }
     const disk = join(swarm.directory, 'disk')
     mkdirSync(disk)
     writeFileSync(join(disk, 'file'), 'kept')
-    // Before there is a swarm.
-    await on(
+    // Create the volume before the swarm exists.
+    await dockerOk(
       'volume',
       'create',
       '--opt',
@@ -37,11 +40,11 @@ volumeTest(
       `device=${disk}`,
       'site',
     )
-    const place = await on('volume', 'inspect', '--format', '{{.Mountpoint}}', 'site')
+    const mountpoint = await dockerOk('volume', 'inspect', '--format', '{{.Mountpoint}}', 'site')
     await skeinOk(node, 'swarm', 'init')
     await swarm.loadImage()
     const create = ['service', 'create', '--name', 'web', '--detach', '--mount']
-    await on(
+    await dockerOk(
       ...create,
       'src=site,dst=/site',
       IMAGE,
@@ -50,33 +53,35 @@ volumeTest(
       'echo x >>/site/starts; sleep 1000',
     )
     await swarm.untilRunning(node, 1)
-    t.is(readFileSync(join(place, 'file'), 'utf8'), 'kept')
+    t.is(readFileSync(join(mountpoint, 'file'), 'utf8'), 'kept')
     t.regex(
       (await docker(node, 'volume', 'rm', 'site')).stderr,
       /remove site: volume is in use - \[\w{25}\]/,
     )
 
     await swarm.cutPower(node)
-    await run('umount', [place])
+    await run('umount', [mountpoint])
     await node.start()
-    await until('the container to be back', () => {
+    await until('the container to restart', () => {
       return Promise.resolve(readFileSync(join(disk, 'starts'), 'utf8') === 'x\nx\n')
     })
-    t.deepEqual(await mountsIn(place), [place])
+    t.deepEqual(await mountsIn(mountpoint), [mountpoint])
     await swarm.untilRunning(node, 1)
-    await on('service', 'rm', 'web')
-    await until('the volume to be unused', async () => (await mountsIn(place)).length === 0)
+    await dockerOk('service', 'rm', 'web')
+    await until('the volume to be unused', async () => (await mountsIn(mountpoint)).length === 0)
     await until(
-      'the volume to go',
+      'the volume to be removed',
       async () => (await docker(node, 'volume', 'rm', 'site')).code === 0,
     )
     t.is(readFileSync(join(disk, 'file'), 'utf8'), 'kept')
   },
 )
 
-/** Kills the daemon while a backup of the volume `db`, at `place`, has paused the task `db.1`. */
-async function killDuringBackup(node: Daemon, place: string): Promise<void> {
-  for (let index = 0; index < 300; index += 1) writeFileSync(join(place, `file-${index}`), 'x')
+/**
+ * Kills the daemon while a backup of the volume `db`, at `mountpoint`, has the task `db.1` paused.
+ */
+async function killDuringBackup(node: Daemon, mountpoint: string): Promise<void> {
+  for (let index = 0; index < 300; index += 1) writeFileSync(join(mountpoint, `file-${index}`), 'x')
   const backUp = async (): Promise<void> => {
     while (node.running) await skein(node, 'volume', 'backup', '--output', '/dev/null', 'db')
   }
@@ -89,13 +94,13 @@ async function killDuringBackup(node: Daemon, place: string): Promise<void> {
   await backups
 }
 
-volumeTest('a volume is saved as it is at one moment, and comes back', async (t) => {
+volumeTest('a volume backup is a consistent snapshot and can be restored', async (t) => {
   await using swarm = new TestSwarm(1, 83)
   const [node] = [swarm.node(0)]
   await swarm.start()
   await skeinOk(node, 'swarm', 'init')
   await swarm.loadImage()
-  // Both files always say the same, but for the moment in between.
+  // The script writes the same number to both files, so they never differ by more than one.
   const write = (name: string): string => `echo $i >/data/new; mv /data/new /data/${name}`
   const script = `i=0; while :; do i=$((i+1)); ${write('one')}; ${write('two')}; done`
   const create = ['service', 'create', '--detach', '--name', 'db', '--mount', 'src=db,dst=/data']
@@ -104,17 +109,17 @@ volumeTest('a volume is saved as it is at one moment, and comes back', async (t)
   const file = join(swarm.directory, 'db.tar')
   await skeinOk(node, 'volume', 'backup', '--output', file, 'db')
   t.regex((await skein(node, 'volume', 'restore', '--input', file, 'db')).stderr, /is in use/)
-  const place = await skeinOk(node, 'volume', 'inspect', '--format', '{{.Mountpoint}}', 'db')
-  const count = (): number => Number(readFileSync(join(place.trim(), 'one'), 'utf8'))
+  const mountpoint = await skeinOk(node, 'volume', 'inspect', '--format', '{{.Mountpoint}}', 'db')
+  const count = (): number => Number(readFileSync(join(mountpoint.trim(), 'one'), 'utf8'))
   const before = count()
-  await until('the container to go on', () => Promise.resolve(count() > before))
-  await killDuringBackup(node, place.trim())
+  await until('the container to keep writing', () => Promise.resolve(count() > before))
+  await killDuringBackup(node, mountpoint.trim())
   await node.start()
   const atRestart = count()
   await until('the container to resume', () => Promise.resolve(count() > atRestart))
   await run('gzip', [file])
   await skeinOk(node, 'volume', 'restore', '--input', `${file}.gz`, 'copy')
-  const copy = join(place.trim(), '../copy')
+  const copy = join(mountpoint.trim(), '../copy')
   const [one, two] = ['one', 'two'].map((name) => Number(readFileSync(join(copy, name), 'utf8')))
   t.true(Number(one) > 0 && Number(one) - Number(two) <= 1, `${one} and ${two}`)
   await skeinOk(node, 'service', 'rm', 'db')
@@ -125,7 +130,7 @@ volumeTest('a volume is saved as it is at one moment, and comes back', async (t)
 })
 
 volumeTest(
-  'a program in a container finds this node by Docker’s socket, as root alone',
+  'only root in a container can reach this node through the Docker socket path',
   async (t) => {
     await using swarm = new TestSwarm(1, 83)
     const [node] = [swarm.node(0)]
@@ -141,9 +146,9 @@ volumeTest(
         `src=${program},dst=/docker,ro`,
         ...libraries.map((path) => `src=${path},dst=${path},ro`),
       ]
-      const words = mounts.flatMap((mount) => ['--mount', `type=bind,${mount}`])
+      const args = mounts.flatMap((mount) => ['--mount', `type=bind,${mount}`])
       const script = '/docker node ls; sleep 1000'
-      const all = ['--name', name, '--detach', ...words, ...more, IMAGE, 'sh', '-c', script]
+      const all = ['--name', name, '--detach', ...args, ...more, IMAGE, 'sh', '-c', script]
       const { code, stderr } = await docker(node, 'service', 'create', ...all)
       t.is(code, 0, stderr)
     }
@@ -153,14 +158,14 @@ volumeTest(
     const isOurs = !existsSync(HOST_SOCKET)
     t.is(statSync(inside).ino, statSync(isOurs ? node.socket : HOST_SOCKET).ino)
     if (!isOurs) return
-    const logOf = async (service: string): Promise<string> => {
-      return until(`words of ${service}`, async () => {
+    const untilLogged = async (service: string): Promise<string> => {
+      return until(`output from ${service}`, async () => {
         const { stdout, stderr } = await docker(node, 'service', 'logs', service)
         return stdout + stderr || undefined
       })
     }
-    t.regex(await logOf('manage'), /n1 +Ready +Active +Leader/)
+    t.regex(await untilLogged('manage'), /n1 +Ready +Active +Leader/)
     await create('stranger', '--user', '1000:1000')
-    t.regex(await logOf('stranger'), /permission denied|may not use this node/)
+    t.regex(await untilLogged('stranger'), /permission denied|may not use this node/)
   },
 )

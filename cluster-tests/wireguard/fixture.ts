@@ -1,4 +1,6 @@
-/** Planes with WireGuard in a guest's namespaces, each followed as a daemon does it. */
+/**
+ * Runs data planes with WireGuard in a guest's namespaces, and drives each one as a daemon would.
+ */
 import assert from 'node:assert/strict'
 import { defined } from '../../src/base/assert.ts'
 import { systemClock } from '../../src/base/clock.ts'
@@ -13,12 +15,12 @@ import { WireguardPaths } from '../../src/network/wireguard/wireguard-paths.ts'
 import { freshNamespace, sh, within } from '../ipvs/case.ts'
 
 /** Two nodes on a switch. */
-export class Scene {
+export class WireguardFixture {
   readonly overlay: Overlay
   /** Namespace of the switch. */
   readonly wire: string
   readonly #native: Native
-  readonly #ways = new Map<string, WireguardPaths>()
+  readonly #paths = new Map<string, WireguardPaths>()
   readonly #passes = new SerialQueue()
 
   private constructor(native: Native, overlay: Overlay, wire: string) {
@@ -27,46 +29,50 @@ export class Scene {
     this.wire = wire
   }
 
-  static async create(native: Native): Promise<Scene> {
+  static async create(native: Native): Promise<WireguardFixture> {
     // A guest has no udev, which would make the device file.
     sh('modprobe tun')
     const netns = freshNamespace()
     const anotherNetns = (): Promise<string> => Promise.resolve(freshNamespace())
     const run = (command: string): string => within(netns, command)
-    return new Scene(native, await Overlay.create({ native, netns, anotherNetns, run }, 2), netns)
+    return new WireguardFixture(
+      native,
+      await Overlay.create({ native, netns, anotherNetns, run }, 2),
+      netns,
+    )
   }
 
-  /** Begins as a daemon that knows no keys. */
+  /** Starts a node like a fresh daemon that has no keys yet. */
   async start(node: OverlayNode): Promise<void> {
     await this.#passes.settled()
-    this.#ways.get(node.id)?.close()
+    this.#paths.get(node.id)?.close()
     const { id, netns } = node
-    const ways = new WireguardPaths({
+    const paths = new WireguardPaths({
       clock: systemClock,
       log: silentLogger,
       links: { linkTo: () => 'direct', meteredMs: () => 0, onChange: () => () => {} },
       openEcho: (address, onAnswer) => openEcho(this.#native, { address, netns }, onAnswer),
-      swapKeys: (to, key) => Promise.resolve(this.#ways.get(to)?.answer(id, key) ?? ''),
+      swapKeys: (to, key) => Promise.resolve(this.#paths.get(to)?.answer(id, key) ?? ''),
       changed: () => void this.apply(node),
     })
-    this.#ways.set(id, ways)
+    this.#paths.set(id, paths)
     node.plane.forget()
     assert.deepEqual(await this.apply(node), [])
   }
 
-  /** Applies the store; gives the faults. */
+  /** Applies the store's desired state and returns any errors. */
   apply(node: OverlayNode): Promise<readonly string[]> {
     return this.#passes.run(async () => {
-      const ways = defined(this.#ways.get(node.id), 'a node that was started')
-      const wanted = { ...this.overlay.desired(node), wireguard: ways.peers }
-      const { faults } = await node.plane.apply(wanted)
-      await ways.follow(wanted, node.plane.tunnels)
+      const paths = defined(this.#paths.get(node.id), 'a node that was started')
+      const desired = { ...this.overlay.desired(node), wireguard: paths.peers }
+      const { faults } = await node.plane.apply(desired)
+      await paths.follow(desired, node.plane.tunnels)
       return faults
     })
   }
 
-  /** Resolves when the encrypted way of both nodes is this device. */
-  async untilBy(device: 'inWireguard' | 'encrypted'): Promise<void> {
+  /** Waits until both nodes route encrypted traffic through this device. */
+  async untilRoutedBy(device: 'inWireguard' | 'encrypted'): Promise<void> {
     for (const { id, netns } of this.overlay.nodes) {
       const command = `ip route show dev ${kernelNames(id)[device]}`
       await this.overlay.runAsync(netns, `until ${command} | grep -q .; do sleep 1; done`)
@@ -74,7 +80,7 @@ export class Scene {
     await this.#passes.settled()
   }
 
-  /** Counts what matches at a hook from now on; the result reads the count. */
+  /** Starts counting the packets that match at a hook. Returns a function that reads the count. */
   counter(netns: string, where: `${'bridge' | 'inet'} ${string}`, match: string): () => number {
     const [family, hook] = where.split(' ')
     const table = `table ${family} seen_${match.replaceAll(/\W/g, '')}`
