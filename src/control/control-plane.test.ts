@@ -176,7 +176,7 @@ test('a new leader gives every node the full grace period', async (t) => {
   t.is(swarm.store.get('nodes', 'n1')?.status.state, 'down')
 })
 
-test('a node that leaves is down at once and stays down while its links are up', async (t) => {
+test('a node that leaves is down immediately and stays down while its links are up', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(2)
   const id = swarm.createService(serviceSpec('web', 2))

@@ -117,7 +117,7 @@ export interface MeshHost extends Mesh, AsyncDisposable {
    * Queries a node that may not consider this one a member.
    * @throws UNAVAILABLE
    */
-  inquire(member: Member, question: Inquiry): Promise<unknown>
+  inquire(member: Member, inquiry: Inquiry): Promise<unknown>
   /**
    * Returns the peer ID of the node that answers at a multiaddr.
    * @throws UNAVAILABLE, TIMED_OUT
@@ -180,7 +180,7 @@ class NodeMesh implements MeshHost {
       sendLatest: (to, key, body) => this.#links.get(to)?.raft?.writeLatest(key, body) ?? false,
       lineOf: (id) => this.#links.get(id)?.line,
       formatOf: (id) => this.#links.get(id)?.session?.format,
-      shouldCompress: (id) => isWorthCompressing(this.#links.get(id)?.session),
+      shouldCompress: (id) => isDistant(this.#links.get(id)?.session),
     }
   }
 
@@ -217,14 +217,10 @@ class NodeMesh implements MeshHost {
     }
     await host.handle(INQUIRY_PROTOCOL, onInquiry, 1)
     const { clock } = this.#components
-    const onUpdate = (): void => this.#unreachableLinks().forEach((link) => link.nudgeTunnel())
-    const parts = {
-      clock,
-      log: this.#log,
-      ground: this.#tunnelTransport(),
-      host,
-      onLinksChanged: onUpdate,
-    }
+    const onLinksChanged = (): void =>
+      this.#unreachableLinks().forEach((link) => link.nudgeTunnel())
+    const transport = this.#tunnelTransport()
+    const parts = { clock, log: this.#log, transport, host, onLinksChanged }
     this.#tunnels = new Tunnels(this.#self, parts)
     this.#log.info({ ...this.self }, 'mesh is listening')
   }
@@ -333,10 +329,10 @@ class NodeMesh implements MeshHost {
     this.#inquiries = new InquiryServer(this.#components.clock, handler)
   }
 
-  async inquire(member: Member, question: Inquiry): Promise<unknown> {
+  async inquire(member: Member, inquiry: Inquiry): Promise<unknown> {
     const host = this.#host
     if (host === undefined || this.#status === 'closed') throw this.#unreachable(member.nodeId)
-    return inquire({ host, clock: this.#components.clock }, member, question)
+    return inquire({ host, clock: this.#components.clock }, member, inquiry)
   }
 
   async identify(address: string, caller?: AbortSignal): Promise<string> {
@@ -347,9 +343,7 @@ class NodeMesh implements MeshHost {
     const { signal } = limit
     try {
       const connection = await host.dial(address, undefined, signal)
-      connection.abort(
-        new SwarmError('ABORTED', 'the connection was only opened to identify the peer'),
-      )
+      connection.abort(new SwarmError('ABORTED', 'identify: done'))
       return connection.remotePeer.toString()
     } catch (error) {
       if (signal.aborted) throw signal.reason
@@ -503,10 +497,7 @@ class NodeMesh implements MeshHost {
  * Distant members usually have low-bandwidth links. A link whose RTT is not known yet counts as
  * distant.
  */
-function isWorthCompressing({
-  format,
-  rttMs = COMPRESSION_RTT_MS,
-}: Partial<Session> = {}): boolean {
+function isDistant({ format, rttMs = COMPRESSION_RTT_MS }: Partial<Session> = {}): boolean {
   return peerSupports(format, 'compressedFrames') && rttMs >= COMPRESSION_RTT_MS
 }
 

@@ -90,7 +90,7 @@ for (const format of [2, FORMAT_NEWEST]) {
 test('a service is not resumed where a slot would start without its data', async (t) => {
   const saved = await backUp(DATABASE)
   const slotOfB = hostsIn(saved).indexOf('b') + 1
-  const swarm = await createSwarm(['a', 'new', 'twin', 'twin'])
+  const swarm = await createSwarm(['a', 'new', 'same', 'same'])
   await restore(swarm, saved)
   await t.throwsAsync(resume(swarm, saved.id), { message: /node b is not in this swarm/ })
   await t.throwsAsync(resume(swarm, saved.id, { 7: 'n1' }), { message: /no volumes for slot 7/ })

@@ -71,7 +71,7 @@ export interface JoinAuthority {
   certificate(): Uint8Array | undefined
   secrets(): JoinSecrets
   /** Makes the node a member. The return value is sent to it as msgpack. */
-  admit(joiner: JoiningNode): Promise<unknown>
+  admit(node: JoiningNode): Promise<unknown>
 }
 
 interface JoinServerComponents {

@@ -32,7 +32,7 @@ import { components, connectAll, connected, failure, loopbackMesh } from '../tes
 
 interface Cluster {
   readonly root: SigningKey
-  readonly joiners: JoiningNode[]
+  readonly admitted: JoiningNode[]
   secrets: JoinSecrets
 }
 
@@ -42,7 +42,7 @@ function newCluster(): Cluster {
     manager: newJoinSecret(systemRandom),
     once: [],
   }
-  return { root: newClusterRoot(systemRandom), joiners: [], secrets }
+  return { root: newClusterRoot(systemRandom), admitted: [], secrets }
 }
 
 function createAuthority(cluster: Cluster, certifiedPeerId: string): JoinAuthority {
@@ -51,9 +51,9 @@ function createAuthority(cluster: Cluster, certifiedPeerId: string): JoinAuthori
     rootPublicKey: () => cluster.root.publicKey,
     certificate: () => issueCertificate(cluster.root, certificate),
     secrets: () => cluster.secrets,
-    admit: (joiner) => {
-      cluster.joiners.push(joiner)
-      return Promise.resolve({ clusterId: 'c', role: joiner.role })
+    admit: (node) => {
+      cluster.admitted.push(node)
+      return Promise.resolve({ clusterId: 'c', role: node.role })
     },
   }
 }
@@ -88,7 +88,7 @@ test.serial(
       t.deepEqual(joined.admission, { clusterId: 'c', role })
       t.deepEqual(joined.rootPublicKey, cluster.root.publicKey)
       const { nodeId, peerId } = nodeKey(seed)
-      t.deepEqual(cluster.joiners.at(-1), { nodeId, peerId, role, details: { port: 1 } })
+      t.deepEqual(cluster.admitted.at(-1), { nodeId, peerId, role, details: { port: 1 } })
     }
   },
 )
@@ -132,10 +132,10 @@ test.serial('an admitted node becomes a member with the same key', async (t) => 
   mesh.handle('hello', (_body, from) => Promise.resolve(from))
   const privateKeySeed = systemRandom.bytes(32)
   await attempt(mesh, token(cluster), privateKeySeed)
-  await using joiner = await loopbackMesh({ privateKeySeed })
-  connectAll([mesh, joiner])
-  await connected([mesh, joiner])
-  t.is(await joiner.request(mesh.self.nodeId, 'hello', null), cluster.joiners[0]?.nodeId)
+  await using member = await loopbackMesh({ privateKeySeed })
+  connectAll([mesh, member])
+  await connected([mesh, member])
+  t.is(await member.request(mesh.self.nodeId, 'hello', null), cluster.admitted[0]?.nodeId)
 })
 
 test.serial('a wrong or rotated secret is rejected and no node is admitted', async (t) => {
@@ -148,9 +148,9 @@ test.serial('a wrong or rotated secret is rejected and no node is admitted', asy
   t.regex(error.message, /^join token: the secret is wrong or was rotated/)
   cluster.secrets = { ...cluster.secrets, worker: newJoinSecret(systemRandom) }
   t.is((await failure(attempt(mesh, old))).code, 'UNAUTHENTICATED')
-  t.deepEqual(cluster.joiners, [])
+  t.deepEqual(cluster.admitted, [])
   await attempt(mesh, token(cluster))
-  t.is(cluster.joiners.length, 1)
+  t.is(cluster.admitted.length, 1)
 })
 
 test.serial('a one-time token is recognised among the maximum number of them', async (t) => {
@@ -166,7 +166,7 @@ test.serial('a one-time token is recognised among the maximum number of them', a
   t.deepEqual(joined.admission, { clusterId: 'c', role: 'manager' })
   const { nodeId, peerId } = nodeKey(seed)
   const expected = { nodeId, peerId, role: 'manager', once: secret, details: { port: 1 } } as const
-  t.deepEqual(cluster.joiners, [expected])
+  t.deepEqual(cluster.admitted, [expected])
   cluster.secrets = { ...cluster.secrets, once: [] }
   const late = await failure(
     attempt(mesh, formatJoinToken(cluster.root.publicKey, once[0]?.secret ?? '')),
@@ -274,7 +274,7 @@ test.serial(
     t.is(error.code, 'UNAUTHENTICATED')
     t.true(error.message.includes(rootDigest(foreign)))
     t.true(error.message.includes(rootDigest(cluster.root.publicKey)))
-    t.deepEqual(cluster.joiners, [])
+    t.deepEqual(cluster.admitted, [])
   },
 )
 
@@ -310,7 +310,7 @@ test.serial('a manager that does not know the secret gets no proof', async (t) =
     secrets: () => unrelated.secrets,
   })
   t.is((await failure(attempt(mesh, token(cluster)))).code, 'UNAUTHENTICATED')
-  t.deepEqual(cluster.joiners, [])
+  t.deepEqual(cluster.admitted, [])
 })
 
 test.serial('a worker replies that it is not a manager', async (t) => {
@@ -406,7 +406,7 @@ test.serial('neither secret nor role is on the wire before the admission', async
   })
   const self = { nodeId: '', peerId, addresses: host.addresses() }
   await attempt({ self }, token(cluster))
-  t.is(cluster.joiners.length, 1)
+  t.is(cluster.admitted.length, 1)
   t.true(wire.length >= 4)
   const bytes = Buffer.concat(wire)
   for (const secret of [cluster.secrets.worker, cluster.secrets.manager]) {

@@ -1,6 +1,6 @@
 /**
  * Exponential backoff for source addresses that keep failing. The first few failures are free,
- * because people mistype tokens. The number of tracked addresses is bounded, and entries expire.
+ * because users mistype tokens. The number of tracked addresses is bounded, and entries expire.
  */
 import { backoffMs } from '../../base/backoff.ts'
 import { BoundedMap } from '../../base/bounded-map.ts'

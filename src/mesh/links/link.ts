@@ -25,11 +25,8 @@ import { RetryLoop } from '../../base/retry-loop.ts'
 import type { ControlLane } from '../streams/control-lane.ts'
 import { deadline } from '../../base/deadline.ts'
 import type { FrameChannel } from '../streams/frame-channel.ts'
-import {
-  heartbeatIntervals,
-  type HeartbeatIntervals,
-  keepaliveIntervals,
-} from './heartbeat-intervals.ts'
+import { heartbeatIntervals, keepaliveIntervals } from './heartbeat-intervals.ts'
+import type { HeartbeatIntervals } from './heartbeat-intervals.ts'
 import { WATCHED_BEAT_MS, WATCHED_BEATS } from './heartbeat-intervals.ts'
 import type { LinkComponents, LinkEvents, LinkSelf, LinkTimers } from './link-parts.ts'
 import type { Member, PeerState } from '../ports.ts'
@@ -215,7 +212,7 @@ export class Link {
 
   /** Whether `tick` has nothing to do until the next `onBusy`. */
   get isIdle(): boolean {
-    return this.#sessionList().every(({ inIdleMode: needsPing }) => needsPing)
+    return this.#sessionList().every(({ inIdleMode }) => inIdleMode)
   }
 
   get #intervals(): HeartbeatIntervals {
@@ -266,14 +263,14 @@ export class Link {
       { nodeId, peerId, self: this.#self },
       this.#components,
       {
-        onUp: (source) => this.#onUp(source),
+        onUp: (opened) => this.#onUp(opened),
         onRaftFrame: (body) => this.#events.onRaftFrame(nodeId, body),
         onRoundTrip: (rttMs) => {
           this.#roundTrips.record(rttMs)
           this.#checkDuplicate(session)
         },
         onVersionMismatch: (version) => this.#onVersionMismatch(version),
-        onClosed: (source, reason, cause) => this.#onClosed(source, reason, cause),
+        onClosed: (closed, reason, cause) => this.#onClosed(closed, reason, cause),
       },
     )
     if (session.status !== 'closed') this.#sessions.set(connection.id, session)
@@ -309,15 +306,14 @@ export class Link {
       return
     }
     // On unmetered links between peers that support it, both ends send keepalives.
-    const sendsKeepalives = this.supportsPacing && this.meteredMs === 0
+    const useKeepalives = this.supportsPacing && this.meteredMs === 0
     if (this.#maybeResumeIdle(session, intervals, silentMs)) return
     const sinceMs = this.#components.clock.monotonicMs() - this.#lastPingMs
     const isUnmeasured = session === this.#current && sinceMs >= intervals.measureAfterMs
     if (!isUnmeasured && this.#maybeBeginIdle(session, intervals, silentMs, IDLE_AFTER_MS)) return
-    if (sendsKeepalives) session.sendKeepalive(pingIntervalMs / 2)
+    if (useKeepalives) session.sendKeepalive(pingIntervalMs / 2)
     const needsPing =
-      silentMs >= pingIntervalMs ||
-      (!sendsKeepalives && session.sinceLastSendMs() >= pingIntervalMs)
+      silentMs >= pingIntervalMs || (!useKeepalives && session.sinceLastSendMs() >= pingIntervalMs)
     // Avoid repeating a ping that may still be in flight on a slow link.
     if ((needsPing && sinceMs >= pingIntervalMs / 2) || isUnmeasured) this.#ping(session)
   }
@@ -423,10 +419,7 @@ export class Link {
     const now = this.#components.clock.monotonicMs()
     if (!this.#duplicates.record(incarnation, address, now)) return
     const places = this.#duplicates.duplicateAddresses(now)
-    this.#log.warn(
-      { places },
-      'two machines are running as this peer; one disk is a copy of the other',
-    )
+    this.#log.warn({ places }, 'two machines are running as this peer; a disk was cloned')
     this.#events.onPathChange(this.state)
   }
 
@@ -454,17 +447,13 @@ export class Link {
     this.#current = now
     this.#format = now?.format ?? this.#format
     const reachable = now !== undefined
-    const reachabilityChanged = reachable !== (before !== undefined)
-    if (reachabilityChanged) this.#sinceMs = this.#components.clock.monotonicMs()
-    if (
-      reachabilityChanged ||
-      now?.via !== before?.via ||
-      now?.incarnation !== before?.incarnation
-    ) {
+    const flipped = reachable !== (before !== undefined)
+    if (flipped) this.#sinceMs = this.#components.clock.monotonicMs()
+    if (flipped || now?.via !== before?.via || now?.incarnation !== before?.incarnation) {
       this.#log.info({ reachable, via: now?.via, reason }, 'peer reachability changed')
       this.#events.onPathChange(this.state)
     }
-    if (reachabilityChanged) this.#events.onReachable(this.state, reason)
+    if (flipped) this.#events.onReachable(this.state, reason)
   }
 
   #best(): Session | undefined {
@@ -506,8 +495,7 @@ export class Link {
         return
       }
     }
-    if (this.#member.addresses.every((candidate) => this.#dialled.has(candidate)))
-      this.#dialled.clear()
+    if (this.#member.addresses.every((entry) => this.#dialled.has(entry))) this.#dialled.clear()
   }
 
   async #openTunnel(): Promise<void> {

@@ -4,7 +4,7 @@
  * creation. The session is up once both sides have sent a hello on the control stream.
  *
  *   opening ──streams and hello──► up ──connection, a stream, or liveness lost──► closed
- *      └───────────────deadline, refusal──────────────────────────────────────────┘
+ *      └───────────────timeout, rejection─────────────────────────────────────────┘
  */
 import type { Socket } from 'node:net'
 import type { Connection } from '@libp2p/interface'

@@ -265,9 +265,9 @@ test('a non-member is disconnected for too many streams, for none, or for stayin
     }
     return disconnectsMs[0]
   }
-  t.is(disconnectAfterMs('stranger', NON_MEMBER_STREAMS_MAX + 1), NON_MEMBER_CHECK_MS)
-  t.is(disconnectAfterMs('stranger', 0), NON_MEMBER_IDLE_MS)
-  t.is(disconnectAfterMs('stranger', 1), NON_MEMBER_MAX_MS)
+  t.is(disconnectAfterMs('outsider', NON_MEMBER_STREAMS_MAX + 1), NON_MEMBER_CHECK_MS)
+  t.is(disconnectAfterMs('outsider', 0), NON_MEMBER_IDLE_MS)
+  t.is(disconnectAfterMs('outsider', 1), NON_MEMBER_MAX_MS)
   t.is(disconnectAfterMs('member', 50), undefined)
   t.deepEqual(due, [])
 })

@@ -1,6 +1,6 @@
 /**
  * libp2p stores a record of every peer it has ever met and never deletes one. Each replaced node or
- * non-member would cost 64 KiB for ever, because the record retains the whole buffer that it was
+ * non-member would cost 64 KiB forever, because the record retains the whole buffer that it was
  * sliced from. The mesh never reads these records, and libp2p works without them.
  */
 import { NotFoundError } from '@libp2p/interface'

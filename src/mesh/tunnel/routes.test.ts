@@ -19,11 +19,11 @@ interface SentAnnouncement {
 
 function createFixture(members: readonly string[]): {
   readonly links: LinkStates
-  readonly told: SentAnnouncement[]
+  readonly sent: SentAnnouncement[]
   neighbours: Neighbour[]
   fails: boolean
 } {
-  const told: SentAnnouncement[] = []
+  const sent: SentAnnouncement[] = []
   const state = { neighbours: [] as Neighbour[], fails: false }
   const links = new LinkStates('run', {
     ...components,
@@ -31,11 +31,11 @@ function createFixture(members: readonly string[]): {
     members: () => members,
     send: (to, body) => {
       if (state.fails) return Promise.reject(new SwarmError('UNAVAILABLE', 'link: lost'))
-      told.push({ to, body: body as SentAnnouncement['body'] })
+      sent.push({ to, body: body as SentAnnouncement['body'] })
       return Promise.resolve(null)
     },
   })
-  return Object.assign(state, { links, told })
+  return Object.assign(state, { links, sent })
 }
 
 test('neighbours are notified of missing links once per change', async (t) => {
@@ -43,15 +43,15 @@ test('neighbours are notified of missing links once per change', async (t) => {
   net.neighbours = [neighbour('b'), neighbour('c')]
   net.links.changed()
   net.links.changed()
-  await until(() => net.told.length === 2)
-  t.like(net.told[0], { to: 'b', body: { kind: 'allBut', ids: ['d'] } })
+  await until(() => net.sent.length === 2)
+  t.like(net.sent[0], { to: 'b', body: { kind: 'allBut', ids: ['d'] } })
   net.links.changed()
   await pause(150)
-  t.is(net.told.length, 2, 'nothing has changed')
+  t.is(net.sent.length, 2, 'nothing has changed')
   net.neighbours = [neighbour('b')]
   net.links.changed()
-  await until(() => net.told.length === 3)
-  t.like(net.told[2], { to: 'b', body: { kind: 'only', ids: ['b'] } })
+  await until(() => net.sent.length === 3)
+  t.like(net.sent[2], { to: 'b', body: { kind: 'only', ids: ['b'] } })
   net.links.close()
 })
 
@@ -59,11 +59,11 @@ test('a neighbour that restarted is notified again', async (t) => {
   const net = createFixture(['b'])
   net.neighbours = [neighbour('b')]
   net.links.changed()
-  await until(() => net.told.length === 1)
+  await until(() => net.sent.length === 1)
   net.neighbours = [neighbour('b', 1, '2')]
   net.links.changed()
-  await until(() => net.told.length === 2)
-  t.is(net.told[1]?.body.sequence, net.told[0]?.body.sequence)
+  await until(() => net.sent.length === 2)
+  t.is(net.sent[1]?.body.sequence, net.sent[0]?.body.sequence)
   net.links.close()
 })
 
@@ -74,8 +74,8 @@ test('a lost announcement is resent', async (t) => {
   net.links.changed()
   await pause(150)
   net.fails = false
-  await until(() => net.told.length === 1)
-  t.is(net.told[0]?.to, 'b')
+  await until(() => net.sent.length === 1)
+  t.is(net.sent[0]?.to, 'b')
   net.links.close()
 })
 

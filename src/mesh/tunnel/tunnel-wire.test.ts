@@ -78,7 +78,7 @@ async function party(t: ExecutionContext): Promise<Party> {
 }
 
 interface Fixture {
-  readonly there: Pipe
+  readonly forward: Pipe
   /** The caller's connection. Rejects if the handshake fails. */
   readonly connection: Promise<Connection>
   readonly answered: Promise<void>
@@ -90,14 +90,14 @@ function connect(
   acceptor: Party,
   { expected, claimed }: { readonly expected: Party; readonly claimed: Party },
 ): Fixture {
-  const [there, back] = [new Pipe(), new Pipe()]
+  const [forward, back] = [new Pipe(), new Pipe()]
   const relayPeerId = nodeKey(systemRandom.bytes(32)).peerId
-  const out = new TunnelWire(duplexOver(there, back), {
+  const out = new TunnelWire(duplexOver(forward, back), {
     peerId: expected.peerId,
     relayPeerId,
     direction: 'outbound',
   })
-  const into = new TunnelWire(duplexOver(back, there), {
+  const into = new TunnelWire(duplexOver(back, forward), {
     peerId: claimed.peerId,
     relayPeerId,
     direction: 'inbound',
@@ -110,7 +110,7 @@ function connect(
       throw error
     }
   return {
-    there,
+    forward,
     connection: caller.host.upgradeOutbound(out, signal).catch(abortOn(out)),
     answered: acceptor.host.upgradeInbound(into, signal).catch(abortOn(into)),
   }
@@ -131,7 +131,7 @@ test.serial('the relay cannot read the bytes that it carries', async (t) => {
   const secret = 'the password of the database'
   stream.send(Buffer.from(secret))
   await until(() => Buffer.concat(received).toString() === secret)
-  const seen = Buffer.concat(fixture.there.passed)
+  const seen = Buffer.concat(fixture.forward.passed)
   t.true(seen.length > secret.length)
   t.false(seen.includes(secret))
   t.false(seen.includes(PROTOCOL), 'even the protocol ID is hidden')
@@ -154,11 +154,11 @@ test.serial('a caller with a false identity is rejected', async (t) => {
 })
 
 test.serial('more data than a wire’s queue holds reaches a slow reader', async (t) => {
-  const [there, back] = [new Pipe(), new Pipe()]
+  const [forward, back] = [new Pipe(), new Pipe()]
   const peerId = nodeKey(systemRandom.bytes(32)).peerId
   const ends = { peerId, relayPeerId: peerId, direction: 'outbound' } as const
-  const wire = new TunnelWire(duplexOver(there, back), ends)
-  const reader = there.read()
+  const wire = new TunnelWire(duplexOver(forward, back), ends)
+  const reader = forward.read()
   let drains = 0
   wire.addEventListener('drain', () => (drains += 1))
   const data = systemRandom.bytes(48 * 1024)

@@ -65,7 +65,7 @@ interface WireHost {
 interface TunnelsComponents {
   readonly clock: Clock
   readonly log: Logger
-  readonly ground: TunnelTransport
+  readonly transport: TunnelTransport
   readonly host: WireHost
   /** Called when a neighbour's links have changed, which may make more members reachable. */
   onLinksChanged(): void
@@ -84,27 +84,28 @@ export class Tunnels {
     self: { readonly nodeId: string; readonly incarnation: string },
     parts: TunnelsComponents,
   ) {
-    const { clock, log, ground } = parts
+    const { clock, log, transport } = parts
     this.#self = self.nodeId
     this.#components = parts
     this.#links = new LinkStates(self.incarnation, {
       clock,
       log,
-      neighbours: () => ground.neighbours(),
-      members: () => ground.members(),
-      send: (to, body) => ground.request(to, LINKS_METHOD, body, {}),
+      neighbours: () => transport.neighbours(),
+      members: () => transport.members(),
+      send: (to, body) => transport.request(to, LINKS_METHOD, body, {}),
     })
     this.#routes = new RouteFinder(self.nodeId, {
       clock,
       log,
       links: this.#links,
-      neighbours: () => ground.neighbours(),
+      neighbours: () => transport.neighbours(),
       queryRelays: (neighbour, target) => this.#queryRelays(neighbour, target),
     })
     this.relay = new Relay({
       log,
-      openHop: (to, position, options) => ground.openStream(to, TUNNEL_STREAM, position, options),
-      isMember: (nodeId) => nodeId === self.nodeId || ground.peerIdOf(nodeId) !== undefined,
+      openHop: (to, position, options) =>
+        transport.openStream(to, TUNNEL_STREAM, position, options),
+      isMember: (nodeId) => nodeId === self.nodeId || transport.peerIdOf(nodeId) !== undefined,
     })
     this.#register()
   }
@@ -132,17 +133,17 @@ export class Tunnels {
   }
 
   #register(): void {
-    const { ground } = this.#components
-    ground.handle(LINKS_METHOD, (body, from) => {
+    const { transport } = this.#components
+    transport.handle(LINKS_METHOD, (body, from) => {
       if (this.#links.record(from, body)) this.#components.onLinksChanged()
       return Promise.resolve(null)
     })
-    ground.handle(RELAYS_METHOD, (body, from) => {
+    transport.handle(RELAYS_METHOD, (body, from) => {
       const target = text(asFields(body), 'target')
       const relays = this.#routes.relaysTo(target).filter((id) => id !== from)
       return Promise.resolve(relays.slice(0, NAMED_RELAYS_MAX))
     })
-    ground.handleStream(TUNNEL_STREAM, (header, stream) => this.#onStream(header, stream))
+    transport.handleStream(TUNNEL_STREAM, (header, stream) => this.#onStream(header, stream))
   }
 
   async #onStream(header: unknown, stream: Duplex): Promise<void> {
@@ -173,13 +174,13 @@ export class Tunnels {
   }
 
   async #openAlong(path: readonly string[]): Promise<Connection> {
-    const { clock, ground, host } = this.#components
+    const { clock, transport, host } = this.#components
     const target = path.at(-1) ?? ''
     using limit = deadline(clock, TUNNEL_TIMEOUT_MS, `tunnel to node ${target}`)
     const { signal } = limit
     const ends = { peerId: this.#peerIdOf(target), relayPeerId: this.#peerIdOf(path[1]) }
     const position: TunnelPosition = { path, at: 1 }
-    const stream = await ground.openStream(path[1] ?? '', TUNNEL_STREAM, position, { signal })
+    const stream = await transport.openStream(path[1] ?? '', TUNNEL_STREAM, position, { signal })
     const wire = new TunnelWire(stream, { ...ends, direction: 'outbound' })
     try {
       return await host.upgradeOutbound(wire, signal)
@@ -191,17 +192,17 @@ export class Tunnels {
   }
 
   async #queryRelays(neighbour: string, target: string): Promise<readonly string[]> {
-    const { ground } = this.#components
+    const { transport } = this.#components
     const options = { timeoutMs: QUERY_TIMEOUT_MS }
-    const response = await ground.request(neighbour, RELAYS_METHOD, { target }, options)
+    const response = await transport.request(neighbour, RELAYS_METHOD, { target }, options)
     if (!Array.isArray(response)) return []
     return response
       .slice(0, NAMED_RELAYS_MAX)
-      .filter((id) => typeof id === 'string' && ground.peerIdOf(id) !== undefined)
+      .filter((id) => typeof id === 'string' && transport.peerIdOf(id) !== undefined)
   }
 
   #peerIdOf(nodeId: string | undefined): string {
-    const peerId = nodeId === undefined ? undefined : this.#components.ground.peerIdOf(nodeId)
+    const peerId = nodeId === undefined ? undefined : this.#components.transport.peerIdOf(nodeId)
     if (peerId !== undefined) return peerId
     throw new SwarmError('PERMISSION_DENIED', `tunnel: node ${nodeId} is not a member`)
   }
