@@ -1,7 +1,7 @@
 /**
- * Runs the commands of configuration-change scripts: `simple`, `enter-joint`, `leave-joint`, on one
- * configuration that starts empty. Source: etcd-io/raft `confchange/datadriven_test.go`, in its
- * observable behaviour.
+ * Runs the commands of configuration-change scripts (`simple`, `enter-joint`, `leave-joint`) on a
+ * configuration that starts empty. Reproduces the observable behaviour of etcd-io/raft's
+ * `confchange/datadriven_test.go`.
  */
 import { ConfChanger, type ChangeResult } from '../core/membership/conf-changer.ts'
 import type { ConfChangeSingle } from '../core/log/entry.ts'
@@ -9,16 +9,16 @@ import { Tracker } from '../core/membership/tracker.ts'
 import { CHANGE_LETTERS, describeConf, describeProgressMap } from './describe.ts'
 import { CommandError, valueOf, type ScriptCase } from './script.ts'
 
-/** Windows of members in scripts: the size is never reached there. */
+/** In-flight limits for scripts, which never reach them. */
 const LIMITS = { maxInflightMessages: 10, maxInflightBytes: Number.MAX_SAFE_INTEGER }
 
 /** A configuration under test. */
 export class ConfChangeScript {
   #tracker = new Tracker(LIMITS)
-  /** Grows by one a case, so that the point from which a member is probed tells when it came. */
+  /** Increases by one per case, so a member's probe index shows when it was added. */
   #lastIndex = 0
 
-  /** The output of one case. */
+  /** Runs one case and returns its output. */
   run(test: ScriptCase): string {
     const changer = new ConfChanger(this.#tracker, this.#lastIndex)
     this.#lastIndex += 1

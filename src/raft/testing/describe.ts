@@ -1,7 +1,6 @@
 /**
- * The wording of etcd's describers, for scripts that compare text: configurations, progress,
- * entries. Source: the expected outputs of etcd-io/raft's test data; etcd-io/raft `util.go`,
- * `tracker/`.
+ * Formats configurations, progress and entries exactly as etcd does, for scripts that compare text.
+ * Source: the expected outputs of etcd-io/raft's test data; etcd-io/raft `util.go`, `tracker/`.
  */
 import { decodeConfChange } from '../core/membership/conf-change-codec.ts'
 import type { ConfChange, ConfState, Entry, EntryType, PeerId } from '../core/log/entry.ts'
@@ -31,7 +30,7 @@ const ENTRY_TYPES: Readonly<Record<EntryType, string>> = {
 /** Letters of configuration changes in scripts: `v1 l2 r3 u4`. */
 export const CHANGE_LETTERS = { addVoter: 'v', addLearner: 'l', remove: 'r', update: 'u' } as const
 
-/** A role as etcd names it. */
+/** Returns etcd's name for a role. */
 export function describeRole(role: Role): string {
   return ROLES[role]
 }
@@ -40,7 +39,7 @@ function group(ids: readonly PeerId[]): string {
   return `(${ids.join(' ')})`
 }
 
-/** `voters=(1 2)&&(1) learners=(3) learners_next=(2) autoleave`. */
+/** Formats a configuration: `voters=(1 2)&&(1) learners=(3) learners_next=(2) autoleave`. */
 export function describeConf(conf: ConfState): string {
   let text = `voters=${group(conf.voters)}`
   if (conf.votersOutgoing.length > 0) text += `&&${group(conf.votersOutgoing)}`
@@ -49,7 +48,7 @@ export function describeConf(conf: ConfState): string {
   return conf.autoLeave ? `${text} autoleave` : text
 }
 
-/** `StateReplicate match=3 next=4 paused inflight=1[full]`. */
+/** Formats a member's progress: `StateReplicate match=3 next=4 paused inflight=1[full]`. */
 export function describeProgress(progress: ProgressStatus): string {
   const parts = [MODES[progress.mode], `match=${progress.match}`, `next=${progress.next}`]
   if (progress.isLearner) parts.push('learner')
@@ -61,12 +60,12 @@ export function describeProgress(progress: ProgressStatus): string {
   return parts.join(' ')
 }
 
-/** One line per member, ascending. */
+/** Formats one line per member, in ascending order. */
 export function describeProgressMap(progress: Iterable<readonly [PeerId, ProgressStatus]>): string {
   return [...progress].map(([id, status]) => `${id}: ${describeProgress(status)}\n`).join('')
 }
 
-/** `1/4 EntryNormal "data"`. */
+/** Formats an entry: `1/4 EntryNormal "data"`. */
 export function describeEntry(entry: Entry): string {
   const head = `${entry.term}/${entry.index} ${ENTRY_TYPES[entry.type]}`
   if (entry.type === 'normal') return `${head} ${quote(entry.data)}`
@@ -74,12 +73,12 @@ export function describeEntry(entry: Entry): string {
   return changes === '' ? head : `${head} ${changes}`
 }
 
-/** `v1 l2 r3`. */
+/** Formats a configuration change: `v1 l2 r3`. */
 function describeChanges(change: ConfChange): string {
   return change.changes.map(({ type, peer }) => `${CHANGE_LETTERS[type]}${peer}`).join(' ')
 }
 
-/** Go's `%q`: printable text as it is, of the rest short escapes, code points, or bytes. */
+/** Mimics Go's `%q`: keeps printable text and escapes other characters and bytes. */
 function quote(data: Uint8Array): string {
   const text = decodeText(data)
   if (text !== undefined) return `"${text.replaceAll(/[^]/gu, quoteChar)}"`
@@ -89,7 +88,7 @@ function quote(data: Uint8Array): string {
   return `"${bytes.join('')}"`
 }
 
-/** `data` as text, if it is text. */
+/** Decodes `data` as UTF-8. Returns `undefined` if it is not valid. */
 function decodeText(data: Uint8Array): string | undefined {
   const text = new TextDecoder('utf-8', { ignoreBOM: true }).decode(data)
   return text.includes('\ufffd') ? undefined : text

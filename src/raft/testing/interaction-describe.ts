@@ -1,6 +1,6 @@
 /**
- * Messages and `Ready`s in etcd's wording. Source: the expected outputs of etcd-io/raft's
- * interaction scripts; etcd-io/raft `util.go`.
+ * Formats messages and `Ready`s exactly as etcd does. Source: the expected outputs of
+ * etcd-io/raft's interaction scripts; etcd-io/raft `util.go`.
  */
 import { APPEND_THREAD, APPLY_THREAD, isOneOf } from '../core/message.ts'
 import type { Message, MessageType } from '../core/message.ts'
@@ -36,12 +36,12 @@ const MESSAGE_NAMES: Readonly<Record<MessageType, string>> = {
   forgetLeader: 'MsgForgetLeader',
 }
 
-/** A message's kind as etcd names it. */
+/** Returns etcd's name for a message type. */
 export function messageName(type: MessageType): string {
   return MESSAGE_NAMES[type]
 }
 
-/** A member in messages and log lines: hexadecimal. */
+/** Formats a member ID for messages and log lines, in hexadecimal. */
 export function hex(peer: PeerId): string {
   if (peer === APPEND_THREAD) return 'AppendThread'
   if (peer === APPLY_THREAD) return 'ApplyThread'
@@ -70,7 +70,7 @@ interface MessageFields {
   readonly responses?: readonly Message[]
 }
 
-/** One message, on several lines if it carries several entries, a snapshot, or responses. */
+/** Formats a message. Multiple entries, a snapshot or responses go on separate lines. */
 export function describeMessage(message: Message, indent = ''): string {
   const fields: MessageFields = message
   const parts = [
@@ -95,7 +95,7 @@ export function describeMessage(message: Message, indent = ''): string {
   return text
 }
 
-/** Everything in a `Ready`, each line with its newline. */
+/** Formats everything in a `Ready`. Each line ends with a newline. */
 export function describeReady(ready: Ready): string {
   const { soft, hard, readStates, entries, snapshot, committed, messages } = ready
   const lines: string[] = []
@@ -118,7 +118,7 @@ function describeHardState({ term, vote, commit }: HardState): string {
   return `Term:${term}${vote === NO_PEER ? '' : ` Vote:${vote}`} Commit:${commit}`
 }
 
-/** Position and configuration of a snapshot. */
+/** Formats the position and configuration of a snapshot. */
 function describeSnapshot({ metadata: { index, term, conf } }: Snapshot): string {
   const state = [
     `Voters:${goSlice(conf.voters)}`,
@@ -130,13 +130,13 @@ function describeSnapshot({ metadata: { index, term, conf } }: Snapshot): string
   return `Index:${index} Term:${term} ConfState:${state.join(' ')}`
 }
 
-/** One inline, several on lines of their own. */
+/** Formats a single item inline, and multiple items on separate lines. */
 function inList(texts: readonly string[], indent: string): string {
   if (texts.length === 1) return texts.join('')
   return `${texts.map((text) => `\n${indent}  ${text}`).join('')}\n${indent}`
 }
 
-/** etcd's messages carry a commit index in these kinds only. */
+/** Only these message types carry a commit index in etcd. */
 function commitOf(message: Message): Index {
   if (message.type === 'app' || message.type === 'heartbeat') return message.commit
   return message.type === 'storageAppend' ? (message.hardState?.commit ?? 0) : 0

@@ -1,6 +1,7 @@
 /**
- * The members of an interaction script and the network between them, which keeps every message
- * until it is told to deliver it. Source: etcd-io/raft `rafttest/`, in its observable behaviour.
+ * The members of an interaction script and the network between them. The network holds every
+ * message until the script delivers it. Reproduces the observable behaviour of etcd-io/raft's
+ * `rafttest/`.
  */
 import type { Snapshot } from '../core/log/entry.ts'
 import type { Message } from '../core/message.ts'
@@ -9,7 +10,7 @@ import { DROPPED_TEXT, logLine } from './interaction-log.ts'
 import { ScriptNode, type NodeOptions, type Write } from './interaction-node.ts'
 import { Output } from './interaction-output.ts'
 
-/** Who gets, or loses, messages. */
+/** A member whose messages are to be delivered or dropped. */
 interface Recipient {
   readonly id: number
   readonly drop: boolean
@@ -21,13 +22,13 @@ const STEP_ERRORS = {
   localMessage: 'raft: cannot step raft local message',
 } as const
 
-/** Members, messages, output. */
+/** The members, in-flight messages and output of one script. */
 export class InteractionGroup {
   readonly output = new Output()
   readonly nodes: ScriptNode[] = []
   #messages: Message[] = []
 
-  /** Adds the member with the next number, in the state `start`. */
+  /** Adds a member with the next ID, starting from the snapshot `start`. */
   addNode(options: NodeOptions, start: Snapshot): void {
     const id = this.nodes.length + 1
     const onEvent: NodeOptions['onEvent'] = (event) => {
@@ -42,7 +43,7 @@ export class InteractionGroup {
     this.#messages.push(message)
   }
 
-  /** Takes a `Ready` and does what it asks for. */
+  /** Fetches and processes a `Ready`. */
   processReady(node: ScriptNode): void {
     const ready = node.core.ready()
     this.output.write(describeReady(ready))
@@ -59,7 +60,7 @@ export class InteractionGroup {
     if (sync) node.core.advance(ready)
   }
 
-  /** Does one write of the append thread. */
+  /** Runs one work item of the append thread. */
   processAppendThread(node: ScriptNode): void {
     const work = node.appendWork.shift()
     if (work === undefined) {
@@ -73,7 +74,7 @@ export class InteractionGroup {
     })
   }
 
-  /** Does one application of the apply thread. */
+  /** Runs one work item of the apply thread. */
   processApplyThread(node: ScriptNode): void {
     const work = node.applyWork.shift()
     if (work === undefined) {
@@ -85,7 +86,7 @@ export class InteractionGroup {
     })
   }
 
-  /** Delivers, or drops, what is on its way to one member; returns how much that was. */
+  /** Delivers or drops the messages in flight to one member. Returns how many there were. */
   deliver(recipient: Recipient, type?: string): number {
     const messages = this.#take(recipient, type)
     for (const message of messages) {
@@ -97,7 +98,7 @@ export class InteractionGroup {
     return messages.length
   }
 
-  /** Lets the members, or all if none is given, work until nothing is left to do. */
+  /** Runs the given members, or all if none are given, until they have no work left. */
   stabilize(chosen: readonly ScriptNode[]): void {
     const nodes = chosen.length > 0 ? chosen : this.nodes
     while (this.#stabilizeOnce(nodes));
@@ -151,14 +152,14 @@ export class InteractionGroup {
     }
   }
 
-  /** Messages of a member to itself, and of its threads, cannot be lost. */
+  /** Removes and returns matching messages. A member's local messages are never dropped. */
   #take({ id, drop }: Recipient, type: string | undefined): Message[] {
-    const wanted = (message: Message): boolean =>
+    const matches = (message: Message): boolean =>
       message.to === id &&
       !(drop && (message.from === message.to || message.from < 0)) &&
       (type === undefined || messageName(message.type) === type)
-    const taken = this.#messages.filter(wanted)
-    this.#messages = this.#messages.filter((message) => !wanted(message))
+    const taken = this.#messages.filter(matches)
+    this.#messages = this.#messages.filter((message) => !matches(message))
     return taken
   }
 }

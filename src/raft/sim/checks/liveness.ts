@@ -9,7 +9,7 @@ import type { Clients } from '../scenarios/clients.ts'
 import type { Cluster } from '../cluster.ts'
 import type { Dice } from '../dice.ts'
 import { quorumHas } from './global-log.ts'
-import { hasChangesBehind, type Housekeeping } from '../scenarios/housekeeping.ts'
+import { hasChangesAfter, type Housekeeping } from '../scenarios/housekeeping.ts'
 import { encodeCommand } from '../environment/register-machine.ts'
 import type { SimNode } from '../environment/sim-node.ts'
 import { expectRaftError } from './expected-errors.ts'
@@ -215,7 +215,7 @@ export class Liveness {
     const { cluster, dice, housekeeping } = this.#components
     const newest = Math.max(...confs.keys())
     // A pending membership change might need whichever node we would choose here.
-    if (!housekeeping.isQuiet() || hasChangesBehind(cluster, newest)) return
+    if (!housekeeping.isQuiet() || hasChangesAfter(cluster, newest)) return
     const needed = this.#relevantConfs(confs)
     for (const node of cluster.present) {
       if (!dice.chance(VICTIM_CHANCE)) continue

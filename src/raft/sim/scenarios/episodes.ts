@@ -4,7 +4,7 @@
  * episode.
  */
 import type { Dice } from '../dice.ts'
-import { OPERATED_EPISODES } from './operated-episodes.ts'
+import { OPERATOR_EPISODES } from './operator-episodes.ts'
 import { electionMs, type Plan } from '../plan.ts'
 import { SIDE_MASKS } from '../schedule.ts'
 import { EpisodeBuilder } from '../episode-builder.ts'
@@ -183,7 +183,7 @@ const EPISODES: { readonly [focus in Focus]: Episode } = {
     episode.write(2.002, 'leader', dice.integer(1, 3))
   },
 
-  ...OPERATED_EPISODES,
+  ...OPERATOR_EPISODES,
 }
 
 /**

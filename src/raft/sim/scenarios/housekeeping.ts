@@ -1,11 +1,11 @@
 /**
- * The operators of a simulated group: they change its membership, replace nodes whose disk is gone
- * by new ones, and keep the rules that an operator must keep:
+ * The operators of a simulated group. They change its membership and replace nodes that have lost
+ * their disk, following the rules that a real operator must follow:
  *
- * - no disk is lost on purpose when a majority of voters would not be left;
- * - whose disk is lost is not promoted;
- * - while a voter's disk is lost, no other voter is taken out;
- * - a removed node's machine is thrown away only when every member knows durably that it is out.
+ * - A disk is never destroyed if that would leave no majority of voters.
+ * - A node that has lost its disk is never promoted.
+ * - While a voter's disk is lost, no other voter is removed or demoted.
+ * - A removed node's machine is discarded only once every member has durably recorded the removal.
  */
 import { at } from '../../base/assert.ts'
 import type { MembershipChange } from '../../runtime/membership/membership-changes.ts'
@@ -18,38 +18,38 @@ import type { SimNode } from '../environment/sim-node.ts'
 import { expectRaftError } from '../checks/expected-errors.ts'
 import type { Change } from './actions.ts'
 
-/** A change that somebody waits for. */
+/** A membership change whose caller is still waiting. */
 interface PendingChange {
-  /** Who was asked, and in which life. */
+  /** The node that received the request, and its instance at the time. */
   readonly node: SimNode
-  readonly life: string
-  /** The server that is staged: nobody else touches it. */
+  readonly instance: string
+  /** The server being staged, which other changes must leave alone. */
   readonly server?: string
 }
 
-/** Chance that a node which may be thrown away is. */
-const RETIREMENT = 0.3
+/** Probability that an eligible node is discarded in a round. */
+const RETIRE_CHANCE = 0.3
 
-/** Membership from the operators' side. */
+/** Manages membership the way operators would. */
 export class Housekeeping {
   readonly #cluster: Cluster
   readonly #dice: Dice
-  /** Changes whose outcome is open. */
+  /** Changes whose outcome is not yet known. */
   readonly #pending = new Set<PendingChange>()
-  /** Time in which what a process sent before its end may still arrive. */
-  readonly #echoMs: number
-  /** Until then a change may come out of the network whose maker is gone. */
+  /** How long a message can still arrive after its sender has crashed. */
+  readonly #inFlightMs: number
+  /** Until this time, a change from a crashed node may still be in flight. */
   #quietFromMs = 0
-  /** Changes that were put in force. */
+  /** Number of changes that took effect. */
   changes = 0
 
-  constructor(cluster: Cluster, dice: Dice, echoMs: number) {
+  constructor(cluster: Cluster, dice: Dice, inFlightMs: number) {
     this.#cluster = cluster
-    this.#echoMs = echoMs
+    this.#inFlightMs = inFlightMs
     this.#dice = dice
   }
 
-  /** Looks after nodes that are lost or no longer needed, every so often. */
+  /** Removes lost members and discards unneeded nodes. Called periodically. */
   round(): void {
     const leader = this.#cluster.leader?.raft
     if (leader === undefined) return
@@ -59,7 +59,7 @@ export class Housekeeping {
     this.#retire(configuration)
   }
 
-  /** Makes one change, of one node if it can be. */
+  /** Proposes a membership change of the given kind, if one is possible. */
   change(kind: Change, who: number): void {
     const leader = this.#cluster.leader?.raft
     if (leader === undefined) return
@@ -67,7 +67,7 @@ export class Housekeeping {
     if (changes.length > 0) this.#propose(leader, changes)
   }
 
-  /** A server that can be staged: a learner, or a node that is no member, old or new. */
+  /** Picks a server to stage: a learner, or an existing or new non-member. */
   candidate(who: number): SimNode | undefined {
     const configuration = this.#cluster.leader?.raft?.configuration
     if (configuration === undefined) return undefined
@@ -78,41 +78,41 @@ export class Housekeeping {
     return this.#spare(who, configuration.servers)
   }
 
-  /** Until `outcome` settles a change is open. Rejections are not expected. */
+  /** Tracks `change` as pending until `outcome` settles. `outcome` must not reject. */
   track(change: PendingChange, outcome: Promise<void>): void {
     this.#pending.add(change)
     void outcome.finally(() => this.#pending.delete(change))
   }
 
-  /** The disk of `node` is lost for ever, if the group survives that. */
+  /** Destroys the disk of `node`, provided that the group can survive it. */
   maybeLose(node: SimNode): void {
     const configuration = this.#cluster.leader?.raft?.configuration
     if (configuration === undefined || configuration.joint || !this.isQuiet()) return
     if (!this.#isSettled(configuration)) return
     const voters = configuration.servers.filter(({ suffrage }) => suffrage === 'voter')
-    const left = voters.filter(({ id }) => id !== node.id && !this.#isGone(id))
-    if (2 * left.length <= voters.length) return
+    const remaining = voters.filter(({ id }) => id !== node.id && !this.#isGone(id))
+    if (2 * remaining.length <= voters.length) return
     node.crash()
     node.lost = true
   }
 
-  /** Whether every member knows durably who the members are, and no change is on its way. */
+  /** Whether every member has durably committed the configuration and no change is in flight. */
   #isSettled({ index, servers }: Configuration): boolean {
     const isKnown = servers.every(({ id }) => {
       const node = this.#cluster.byId(id)
       return node?.isGone === true || (node?.disk.hardState.commit ?? 0) >= index
     })
-    return isKnown && !hasChangesBehind(this.#cluster, index)
+    return isKnown && !hasChangesAfter(this.#cluster, index)
   }
 
-  /** Whether no change can come into force that is not in a log already. */
+  /** Whether every change that could still take effect is already in some log. */
   isQuiet(): boolean {
     const { nowMs } = this.#cluster.loop
     for (const change of this.#pending) {
-      if (change.node.isUp && change.node.instanceName === change.life) continue
-      // It ended before it answered.
+      if (change.node.isUp && change.node.instanceName === change.instance) continue
+      // The node crashed before it responded.
       this.#pending.delete(change)
-      this.#quietFromMs = nowMs + this.#echoMs
+      this.#quietFromMs = nowMs + this.#inFlightMs
     }
     return this.#pending.size === 0 && nowMs >= this.#quietFromMs
   }
@@ -121,7 +121,7 @@ export class Housekeeping {
     if (!this.isQuiet() || configuration.joint || !this.#isSettled(configuration)) return
     const members = new Set(configuration.servers.map(({ id }) => id))
     for (const node of this.#cluster.present) {
-      if (members.has(node.id) || !this.#dice.chance(RETIREMENT)) continue
+      if (members.has(node.id) || !this.#dice.chance(RETIRE_CHANCE)) continue
       node.crash()
       node.retired = true
     }
@@ -155,7 +155,7 @@ export class Housekeeping {
     }
   }
 
-  /** A node that is no member, old or new, comes in. */
+  /** Builds the change that adds an existing or new non-member. */
   #addition(
     kind: 'learner' | 'voter',
     who: number,
@@ -168,7 +168,7 @@ export class Housekeeping {
     return [{ type, id, address: `at-${id}` }]
   }
 
-  /** A node that is no member, and not on its way to become one. */
+  /** Picks or creates a node that is neither a member nor being staged. */
   #spare(who: number, servers: readonly Server[]): SimNode | undefined {
     const taken = new Set([...servers.map(({ id }) => id), ...this.#staged])
     const spares = this.#cluster.present.filter(({ id }) => !taken.has(id))
@@ -193,9 +193,9 @@ export class Housekeeping {
   #propose(leader: Raft<CommandResult>, changes: readonly MembershipChange[]): void {
     const node = this.#cluster.byId(leader.id)
     if (node === undefined) return
-    const change = { node, life: node.instanceName }
+    const change = { node, instance: node.instanceName }
     this.#pending.add(change)
-    const made = async (): Promise<void> => {
+    const propose = async (): Promise<void> => {
       try {
         await leader.changeMembership(changes)
         this.changes += 1
@@ -205,7 +205,7 @@ export class Housekeeping {
         this.#pending.delete(change)
       }
     }
-    void made()
+    void propose()
   }
 
   #lostMembers({ servers }: Pick<Configuration, 'servers'>): readonly Server[] {
@@ -221,8 +221,8 @@ function addVoter({ id, address }: Server): MembershipChange {
   return { type: 'addVoter', id, address }
 }
 
-/** Whether any log holds a change of membership behind `index`, or entries that nobody can see. */
-export function hasChangesBehind(cluster: Cluster, index: number): boolean {
+/** Whether any log holds a membership change after `index`, or has entries not yet on disk. */
+export function hasChangesAfter(cluster: Cluster, index: number): boolean {
   return cluster.present.some(({ disk, raft }) => {
     if ((raft?.lastIndex ?? 0) > disk.lastIndex) return true
     return disk.entries.some((entry) => entry.index > index && entry.type !== 'normal')

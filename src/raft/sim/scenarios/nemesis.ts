@@ -1,4 +1,4 @@
-/** Does what a schedule says: calls of clients and faults, at the nodes there are. */
+/** Executes the actions of a schedule (client calls and faults) against the current nodes. */
 import { at } from '../../base/assert.ts'
 import type { Clients } from './clients.ts'
 import type { Cluster } from '../cluster.ts'
@@ -11,7 +11,7 @@ import type { Verdict } from '../checks/verdict.ts'
 import { expectRaftError } from '../checks/expected-errors.ts'
 import type { Action, Who } from './actions.ts'
 
-interface NemesisParts {
+interface NemesisComponents {
   readonly cluster: Cluster
   readonly clients: Clients
   readonly housekeeping: Housekeeping
@@ -19,27 +19,26 @@ interface NemesisParts {
   readonly verdict: Verdict
 }
 
-/** Performs actions. */
 export class Nemesis {
-  readonly #parts: NemesisParts
+  readonly #components: NemesisComponents
   #partitions = 0
   #storms = 0
-  /** All faults have ended: what they would still undo is not theirs any more. */
+  /** Set once all faults have ended. Pending undo timers must then leave the cluster alone. */
   #isOver = false
 
-  constructor(parts: NemesisParts) {
-    this.#parts = parts
+  constructor(components: NemesisComponents) {
+    this.#components = components
   }
 
-  /** Peace begins. */
+  /** Ends the fault phase. */
   end(): void {
     this.#isOver = true
-    this.#parts.operators.end()
-    this.#parts.cluster.network.setStorm(undefined)
+    this.#components.operators.end()
+    this.#components.cluster.network.setStorm(undefined)
   }
 
   perform(action: Action): void {
-    const { cluster, clients, housekeeping, operators, verdict } = this.#parts
+    const { cluster, clients, housekeeping, operators, verdict } = this.#components
     verdict.mix(action.type.length)
     if (isOperation(action)) {
       operators.perform(action)
@@ -62,18 +61,18 @@ export class Nemesis {
     } else this.#performAt(action)
   }
 
-  /** The faults of the network. */
+  /** Injects a network fault. */
   #performOnLinks(action: LinkFault): void {
-    const { network } = this.#parts.cluster
+    const { network } = this.#components.cluster
     if (action.type === 'partition') this.#partition(action)
     else if (action.type === 'clog') this.#clog(action)
     else if (action.type === 'storm') this.#storm(action)
     else this.#between(action, (from, to) => network.reset(from.id, to.id))
   }
 
-  /** The faults of one node. */
+  /** Injects a fault into one node. */
   #performAt(action: OneNodeFault): void {
-    const { cluster } = this.#parts
+    const { cluster } = this.#components
     this.#at(action.who, (node) => {
       switch (action.type) {
         case 'crash':
@@ -113,7 +112,7 @@ export class Nemesis {
   }
 
   #at(who: Who, act: (node: SimNode) => void): void {
-    const node = this.#parts.cluster.find(who)
+    const node = this.#components.cluster.find(who)
     if (node !== undefined) act(node)
   }
 
@@ -130,52 +129,52 @@ export class Nemesis {
 
   #crash(node: SimNode, forMs: number): void {
     node.crash()
-    this.#parts.cluster.later(forMs, () => {
+    this.#components.cluster.later(forMs, () => {
       if (!this.#isOver && !node.isUp && !node.isGone) node.start()
     })
   }
 
   #clog(action: Action & { readonly type: 'clog' }): void {
-    const { cluster } = this.#parts
+    const { cluster } = this.#components
     this.#between(action, (from, to) => {
       cluster.network.clog(from.id, to.id, cluster.loop.nowMs + action.forMs)
     })
   }
 
   #partition(action: Action & { readonly type: 'partition' }): void {
-    const { cluster } = this.#parts
+    const { cluster } = this.#components
     const nodes = cluster.present
     if (nodes.length === 0) return
     const middle = cluster.find(action.who) ?? at(nodes, 0)
     const center = nodes.indexOf(middle)
     const blocks = partition({ ...action, center, nodes: nodes.length })
-    const place = new Map(nodes.map(({ id }, position) => [id, position]))
+    const positions = new Map(nodes.map(({ id }, position) => [id, position]))
     cluster.network.block((from, to) => {
-      const [a, b] = [place.get(from), place.get(to)]
+      const [a, b] = [positions.get(from), positions.get(to)]
       return a !== undefined && b !== undefined && blocks(a, b)
     })
     this.#partitions += 1
-    const mine = this.#partitions
+    const serial = this.#partitions
     cluster.later(action.forMs, () => {
-      if (!this.#isOver && this.#partitions === mine) cluster.network.block(() => false)
+      if (!this.#isOver && this.#partitions === serial) cluster.network.block(() => false)
     })
   }
 
   #storm(action: Action & { readonly type: 'storm' }): void {
-    const { cluster } = this.#parts
+    const { cluster } = this.#components
     const { machines, loss, blackHole } = action
-    const places = new Map(cluster.all.map(({ id }, place) => [id, place]))
-    const hits = (to: string): boolean => ((machines >> (places.get(to) ?? 0)) & 1) === 1
+    const positions = new Map(cluster.all.map(({ id }, position) => [id, position]))
+    const hits = (to: string): boolean => ((machines >> (positions.get(to) ?? 0)) & 1) === 1
     cluster.network.setStorm({ hits, loss, blackHole })
     this.#storms += 1
-    const mine = this.#storms
+    const serial = this.#storms
     cluster.later(action.forMs, () => {
-      if (this.#storms === mine) cluster.network.setStorm(undefined)
+      if (this.#storms === serial) cluster.network.setStorm(undefined)
     })
   }
 
   #transfer(target: SimNode): void {
-    const leader = this.#parts.cluster.leader?.raft
+    const leader = this.#components.cluster.leader?.raft
     leader?.transferLeadership(target.id).catch(expectRaftError)
   }
 }

@@ -1,11 +1,10 @@
 /**
- * What the operators and the sharper clients of a run do beside the faults: reads by lease, and a
- * leader that is cut off while its lease may still hold; staging, restores, other options, planned
- * stops. Drawn with dice of its own, and for a part of the seeds only, so that the runs of the
- * others stay as they are.
+ * Draws the operations that run alongside the faults: lease reads, isolating a leader whose lease
+ * may still be valid, staging, restores, option reloads and graceful shutdowns. They use their own
+ * dice and apply to only some seeds, so the runs of other seeds are unaffected.
  *
- * With leases every clock keeps to the bound that `runtime/reads/lease.ts` allows, and only the
- * wall clock leaps: what is left must be linearizable.
+ * With leases enabled, clock drift stays within the bound that `runtime/reads/lease.ts` allows and
+ * only the wall clock jumps. Under those conditions, reads must be linearizable.
  */
 import type { Dice } from '../dice.ts'
 import { electionMs, type Plan } from '../plan.ts'
@@ -24,28 +23,28 @@ const OPERATIONS: ReadonlySet<string> = new Set([
   'boundedRead',
 ] satisfies Operation['type'][])
 
-/** Whether operators or sharp clients do this. */
+/** Whether `action` is executed by `Operators`. */
 export function isOperation(action: Action): action is Operation {
   return OPERATIONS.has(action.type)
 }
 
-/** Part of the seeds that have bounded reads, and mean election timeouts between two. */
-const BOUNDED = 0.2
+/** Fraction of seeds with bounded reads, and the mean gap between them in election timeouts. */
+const BOUNDED_READS_CHANCE = 0.2
 const BOUNDED_GAP = 0.15
-/** Part of the seeds that have operations, and of those, that have leases. */
-const SEEDS = 0.6
-const LEASES = 0.75
-/** Chance that a kind is left out of a run. */
-const ABSENT = 0.4
-/** Speeds of clocks that leases allow for: two such differ by less than a tenth. */
+/** Fraction of seeds with operations, and the fraction of those that use leases. */
+const OPERATIONS_CHANCE = 0.6
+const LEASES_CHANCE = 0.75
+/** Probability that a kind of operation is disabled for a run. */
+const DISABLED_CHANCE = 0.4
+/** Maximum clock drift with leases. Any two clocks then differ by less than a tenth. */
 export const LEASE_DRIFT = 0.05
-const NUMBERS = 840
+const NODE_NUMBERS = 840
 
-/** `plan` with operations, perhaps. */
+/** Returns `plan`, with operations for some seeds. */
 export function withOperations(plan: Plan, dice: Dice): Plan {
-  if (plan.operations !== undefined || !dice.chance(SEEDS)) return plan
-  const leases = dice.chance(LEASES)
-  const weight = (most: number): number => (dice.chance(ABSENT) ? 0 : dice.between(0, most))
+  if (plan.operations !== undefined || !dice.chance(OPERATIONS_CHANCE)) return plan
+  const leases = dice.chance(LEASES_CHANCE)
+  const weight = (max: number): number => (dice.chance(DISABLED_CHANCE) ? 0 : dice.between(0, max))
   const operations: OperationsPlan = {
     leases,
     heartbeatTicks: drawHeartbeat(plan, dice),
@@ -62,7 +61,7 @@ export function withOperations(plan: Plan, dice: Dice): Plan {
   return { ...plan, drift: leases ? Math.min(plan.drift, LEASE_DRIFT) : plan.drift, operations }
 }
 
-/** `actions` with the operations of `plan` among them, and clocks as leases need them. */
+/** Adds the plan's operations to `actions`, and limits clock faults if leases are enabled. */
 export function addOperations(
   actions: readonly Action[],
   plan: Plan,
@@ -70,7 +69,7 @@ export function addOperations(
 ): readonly Action[] {
   const { operations } = plan
   if (operations === undefined) return actions
-  const kept = operations.leases ? actions.map((action) => bounded(action, dice)) : actions
+  const kept = operations.leases ? actions.map((action) => limitClockFault(action, dice)) : actions
   const drawn: Action[] = []
   const unitMs = electionMs(plan)
   const kinds = Object.entries(operations.weights) as [OperationKind, number][]
@@ -83,13 +82,13 @@ export function addOperations(
   return [...kept, ...drawn].toSorted((a, b) => a.atMs - b.atMs)
 }
 
-/** `actions` with bounded reads among them, perhaps: at leaders, followers, and who is cut off. */
+/** For some seeds, adds bounded reads on leaders, followers and isolated nodes. */
 export function addBoundedReads(
   actions: readonly Action[],
   plan: Plan,
   dice: Dice,
 ): readonly Action[] {
-  if (!dice.chance(BOUNDED)) return actions
+  if (!dice.chance(BOUNDED_READS_CHANCE)) return actions
   const unitMs = electionMs(plan)
   const boundMs = unitMs * dice.pick([0.3, 1, 3])
   const drawn: Action[] = []
@@ -97,7 +96,7 @@ export function addBoundedReads(
     drawn.push({
       atMs: at * unitMs,
       type: 'boundedRead',
-      who: dice.chance(0.2) ? 'leader' : dice.integer(0, NUMBERS - 1),
+      who: dice.chance(0.2) ? 'leader' : dice.integer(0, NODE_NUMBERS - 1),
       key: dice.integer(1, plan.keys),
       boundMs,
       waitMs: dice.chance(0.3) ? dice.exponential(boundMs) : 0,
@@ -106,13 +105,13 @@ export function addBoundedReads(
   return [...actions, ...drawn].toSorted((a, b) => a.atMs - b.atMs)
 }
 
-/** Often enough for everybody's election timeout. */
+/** Draws a heartbeat interval that is short enough for every member's election timeout. */
 function drawHeartbeat({ electionTicks }: Plan, dice: Dice): number {
   return dice.integer(1, Math.max(1, Math.floor(electionTicks / 3)))
 }
 
-/** A clock that leases allow: nearly right, and only the wall clock leaps. */
-function bounded(action: Action, dice: Dice): Action {
+/** Limits a clock fault to what leases allow: small drift, and jumps of the wall clock only. */
+function limitClockFault(action: Action, dice: Dice): Action {
   if (action.type !== 'clock') return action
   const { atMs, who, leapMs } = action
   if (leapMs > 0) return { atMs, type: 'wallClock', who, leapMs: dice.pick([-1, 1]) * leapMs }
@@ -137,7 +136,7 @@ function draw(
   { dice, plan, atMs }: { readonly dice: Dice; readonly plan: Plan; readonly atMs: number },
 ): Operation {
   const unitMs = electionMs(plan)
-  const who = dice.integer(0, NUMBERS - 1)
+  const who = dice.integer(0, NODE_NUMBERS - 1)
   const key = dice.integer(1, plan.keys)
   switch (kind) {
     case 'leaseRead':

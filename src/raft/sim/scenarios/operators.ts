@@ -1,7 +1,7 @@
 /**
- * Does the operations of a schedule (`operations.ts`): what only sharp-eyed clients and operators
- * do. A client that follows the leader of the moment closely, and asks whoever else still thinks
- * that it leads, finds a lease that is longer than it may be.
+ * Executes the operations of a schedule (`operations.ts`) on behalf of operators and adversarial
+ * clients. Such a client writes to the current leader and reads from any other node that still
+ * believes it is the leader, which exposes a lease that lasts too long.
  */
 import { isRaftError } from '../../base/errors.ts'
 import type { Clients } from './clients.ts'
@@ -13,17 +13,19 @@ import { StagingWatch } from '../checks/staging-checks.ts'
 import type { Verdict } from '../checks/verdict.ts'
 import type { Operation } from './actions.ts'
 
-/** Time that a server may take to be staged, in election timeouts. */
+/** Timeout for staging a server, in election timeouts. */
 const STAGING_TIMEOUTS = 12
-/** Looks of a chasing client in one election timeout. */
-const LOOKS = 20
-/** Time after which a planned stop must have ended, in election timeouts. */
+/** How often a chasing client polls per election timeout. */
+const POLLS_PER_TIMEOUT = 20
+/** Time within which a graceful shutdown must finish, in election timeouts. */
 const LEAVE_TIMEOUTS = 40
-/** Restarts of the others at the cut, as part of an election timeout: all, or who hear it. */
-const RESTART_PART = 0.2
-const SHORT_RESTART_PART = 0.02
+/**
+ * Downtime of the other nodes in the `restart` and `restartHearing` preludes, in election timeouts.
+ */
+const RESTART_TIMEOUTS = 0.2
+const SHORT_RESTART_TIMEOUTS = 0.02
 
-interface OperatorParts {
+interface OperatorComponents {
   readonly cluster: Cluster
   readonly clients: Clients
   readonly housekeeping: Housekeeping
@@ -31,26 +33,25 @@ interface OperatorParts {
   readonly plan: Plan
 }
 
-type Of<T extends Operation['type']> = Operation & { readonly type: T }
+type OperationOf<T extends Operation['type']> = Operation & { readonly type: T }
 
-/** Performs operations. */
 export class Operators {
-  readonly #parts: OperatorParts
+  readonly #components: OperatorComponents
   readonly #timeoutMs: number
   #isOver = false
 
-  constructor(parts: OperatorParts) {
-    this.#parts = parts
-    this.#timeoutMs = electionMs(parts.plan)
+  constructor(components: OperatorComponents) {
+    this.#components = components
+    this.#timeoutMs = electionMs(components.plan)
   }
 
-  /** Peace begins: no link is cut any more. */
+  /** Ends the fault phase. No more leaders are isolated. */
   end(): void {
     this.#isOver = true
   }
 
   perform(operation: Operation): void {
-    const { cluster, clients, plan } = this.#parts
+    const { cluster, clients, plan } = this.#components
     switch (operation.type) {
       case 'leaseRead':
         this.#leaseRead(operation.who, operation.key)
@@ -81,65 +82,65 @@ export class Operators {
     }
   }
 
-  #boundedRead({ who, key, boundMs, waitMs }: Of<'boundedRead'>): void {
-    const node = this.#parts.cluster.find(who)
-    if (node !== undefined) this.#parts.clients.boundedRead(node, { key, boundMs, waitMs })
+  #boundedRead({ who, key, boundMs, waitMs }: OperationOf<'boundedRead'>): void {
+    const node = this.#components.cluster.find(who)
+    if (node !== undefined) this.#components.clients.boundedRead(node, { key, boundMs, waitMs })
   }
 
-  /** Anybody who thinks that it leads is asked, old leaders first. */
+  /** Reads from a node that believes it is the leader, preferring the one with the oldest term. */
   #leaseRead(who: number, key: number): void {
-    const { cluster, clients } = this.#parts
+    const { cluster, clients } = this.#components
     const leaders = cluster.all.filter(({ leads }) => leads)
     leaders.sort((a, b) => (a.raft?.term ?? 0) - (b.raft?.term ?? 0))
     const node = leaders[0] ?? cluster.require(who)
     clients.leaseRead(node, key)
   }
 
-  /** A leader loses the others, but not its clients. */
-  #cutLeader(cut: Of<'cutLeader'>): void {
-    const { cluster } = this.#parts
+  /** Isolates the leader from the other nodes, but not from its clients. */
+  #cutLeader(cut: OperationOf<'cutLeader'>): void {
+    const { cluster } = this.#components
     const { leader } = cluster
     if (leader === undefined) return
     leader.setWallClock(-cut.wallBackMs)
     this.#prelude(leader, cut)
-    const life = leader.instanceName
+    const instance = leader.instanceName
     cluster.later(cut.delayMs, () => {
-      if (this.#isOver || !leader.isUp || leader.instanceName !== life) return
+      if (this.#isOver || !leader.isUp || leader.instanceName !== instance) return
       const endMs = cluster.loop.nowMs + cut.forMs
       for (const { id } of cluster.present) {
         if (id === leader.id) continue
         cluster.network.clog(id, leader.id, endMs)
         if (cut.prelude !== 'transfer') cluster.network.clog(leader.id, id, endMs)
       }
-      this.#chase({ leader, life, key: cut.key, endMs })
+      this.#chase({ leader, instance, key: cut.key, endMs })
     })
   }
 
-  #prelude(leader: SimNode, { prelude, who, key, forMs }: Of<'cutLeader'>): void {
-    const { cluster } = this.#parts
+  #prelude(leader: SimNode, { prelude, who, key, forMs }: OperationOf<'cutLeader'>): void {
+    const { cluster } = this.#components
     const others = cluster.present.filter((node) => node !== leader)
     switch (prelude) {
       case 'nothing':
         break
       case 'transfer': {
         const target = others[who % Math.max(1, others.length)]
-        leader.raft?.transferLeadership(target?.id).catch(expectCode)
+        leader.raft?.transferLeadership(target?.id).catch(ignoreRaftError)
         break
       }
       case 'stall':
         leader.pause(forMs)
-        // What waits in its sockets may come before its timers.
-        cluster.later(forMs, () => this.#parts.clients.leaseRead(leader, key))
+        // Requests waiting in its sockets may be handled before its timers.
+        cluster.later(forMs, () => this.#components.clients.leaseRead(leader, key))
         break
       case 'reset':
         for (const { id } of others) cluster.network.reset(id, leader.id)
         break
       case 'restart':
-        for (const node of others) this.#restart(node, RESTART_PART)
+        for (const node of others) this.#restart(node, RESTART_TIMEOUTS)
         break
       case 'restartHearing': {
         const hearing = others.filter(({ raft }) => raft?.leader === leader.id)
-        for (const node of hearing) this.#restart(node, SHORT_RESTART_PART)
+        for (const node of hearing) this.#restart(node, SHORT_RESTART_TIMEOUTS)
         break
       }
       default:
@@ -148,20 +149,20 @@ export class Operators {
   }
 
   #restart(node: SimNode, timeouts: number): void {
-    const { cluster } = this.#parts
+    const { cluster } = this.#components
     node.crash()
     cluster.later(timeouts * this.#timeoutMs, () => {
       if (!node.isUp && !node.isGone) node.start()
     })
   }
 
-  /** Writes wherever somebody else leads, and reads from the one that was cut off. */
-  #chase(hunt: { leader: SimNode; life: string; key: number; endMs: number }): void {
-    const { cluster, clients } = this.#parts
-    const { leader, life, key, endMs } = hunt
+  /** Repeatedly writes to the new leader, if there is one, and reads from the isolated one. */
+  #chase(target: { leader: SimNode; instance: string; key: number; endMs: number }): void {
+    const { cluster, clients } = this.#components
+    const { leader, instance, key, endMs } = target
     if (
       cluster.loop.nowMs > endMs + this.#timeoutMs ||
-      leader.instanceName !== life ||
+      leader.instanceName !== instance ||
       !leader.leads
     ) {
       return
@@ -179,12 +180,12 @@ export class Operators {
         padding: 0,
       })
     }
-    cluster.later(this.#timeoutMs / LOOKS, () => this.#chase(hunt))
+    cluster.later(this.#timeoutMs / POLLS_PER_TIMEOUT, () => this.#chase(target))
   }
 
-  /** A server, new or a learner, becomes a voter when it has caught up, and is perhaps removed. */
-  #stage({ who, twice, removeMs }: Of<'stage'>): void {
-    const { cluster, housekeeping, verdict } = this.#parts
+  /** Stages a new server or a learner as a voter, and possibly removes it partway through. */
+  #stage({ who, twice, removeMs }: OperationOf<'stage'>): void {
+    const { cluster, housekeeping, verdict } = this.#components
     const leader = cluster.leader
     const raft = leader?.raft
     const server = housekeeping.candidate(who)
@@ -197,7 +198,7 @@ export class Operators {
         await raft.addVoter(server.id, `at-${server.id}`, options)
         return true
       } catch (error) {
-        expectCode(error)
+        ignoreRaftError(error)
         return false
       }
     }
@@ -208,55 +209,55 @@ export class Operators {
       open = false
       watch.end(promoted.length)
     }
-    housekeeping.track({ node: leader, life: leader.instanceName, server: server.id }, stage())
+    housekeeping.track({ node: leader, instance: leader.instanceName, server: server.id }, stage())
     const sample = (): void => {
       if (!open || leader.raft !== raft) return
       watch.sample()
-      cluster.later(this.#parts.plan.tickMs, sample)
+      cluster.later(this.#components.plan.tickMs, sample)
     }
     sample()
     if (removeMs > 0) {
       cluster.later(removeMs, () => {
         if (open && leader.raft === raft && leader.leads)
-          raft.removeServer(server.id).catch(expectCode)
+          raft.removeServer(server.id).catch(ignoreRaftError)
       })
     }
   }
 
-  /** Other options while it runs: all of them, or none and an error. */
-  #reload({ who, electionTicks, heartbeatTicks, snapshotThreshold }: Of<'reload'>): void {
-    const { cluster, plan, verdict } = this.#parts
+  /** Reloads options at run time. Either all of them change, or none do and the call fails. */
+  #reload({ who, electionTicks, heartbeatTicks, snapshotThreshold }: OperationOf<'reload'>): void {
+    const { cluster, plan, verdict } = this.#components
     const node = cluster.find(who)
     const { raft } = node ?? {}
     if (node === undefined || raft === undefined) return
     const before = raft.reloadableConfig
     const changes = { electionTicks, heartbeatTicks, snapshotThreshold }
-    const wanted = { ...before, ...changes }
-    let isTaken = true
+    const desired = { ...before, ...changes }
+    let isAccepted = true
     try {
       raft.reloadConfig(changes)
     } catch (error) {
-      expectCode(error)
-      isTaken = false
+      ignoreRaftError(error)
+      isAccepted = false
     }
-    const expected = isTaken ? wanted : before
-    const isSo = Object.entries(raft.reloadableConfig).every(([name, value]) => {
+    const expected = isAccepted ? desired : before
+    const isAsExpected = Object.entries(raft.reloadableConfig).every(([name, value]) => {
       return expected[name as keyof typeof expected] === value
     })
     const isLeaseKept = plan.operations?.leases !== true || electionTicks === before.electionTicks
-    if (isSo && (isLeaseKept || !isTaken)) return
+    if (isAsExpected && (isLeaseKept || !isAccepted)) return
     verdict.fail('client-truth', `${node.id}: reloaded options are neither the old nor the new`)
   }
 
-  /** A member stops as planned, a leader after it has handed over, and comes back later. */
-  #leave({ who, forMs }: Of<'leave'>): void {
-    const { cluster } = this.#parts
+  /** Shuts a member down gracefully (a leader transfers leadership first) and restarts it later. */
+  #leave({ who, forMs }: OperationOf<'leave'>): void {
+    const { cluster } = this.#components
     const node = cluster.find(who)
     const raft = node?.raft
     if (node === undefined || raft === undefined) return
-    const life = node.instanceName
+    const instance = node.instanceName
     node.leaving = true
-    const isSame = (): boolean => node.isUp && node.instanceName === life
+    const isSame = (): boolean => node.isUp && node.instanceName === instance
     const leave = async (): Promise<void> => {
       await raft.shutdown({ transfer: true })
       if (isSame()) node.crash()
@@ -264,19 +265,19 @@ export class Operators {
         if (!node.isUp && !node.isGone) node.start()
       })
     }
-    leave().catch(expectCode)
-    this.#expectEnd(isSame, `${life} does not stop`)
+    leave().catch(ignoreRaftError)
+    this.#expectEnd(isSame, `${instance} does not stop`)
   }
 
   #expectEnd(isUp: () => boolean, detail: string): void {
-    const { cluster, verdict } = this.#parts
+    const { cluster, verdict } = this.#components
     cluster.later(LEAVE_TIMEOUTS * this.#timeoutMs, () => {
       if (isUp()) verdict.fail('lost-call', detail)
     })
   }
 }
 
-/** Operations fail with codes. @throws what is no operating error */
-function expectCode(error: unknown): void {
+/** Ignores a `RaftError`, which operations may fail with. Rethrows anything else. */
+function ignoreRaftError(error: unknown): void {
   if (!isRaftError(error)) throw error
 }

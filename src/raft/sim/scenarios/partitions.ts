@@ -1,22 +1,19 @@
-/**
- * Who cannot reach whom. Source: Alquraan et al., OSDI 2018 (partial and
- * one-way partitions).
- */
+/** Network partitions. Source: Alquraan et al., OSDI 2018 (partial and one-way partitions). */
 import type { Shape } from './actions.ts'
 
-/** Whether nothing passes from the node at position `from` to the one at `to`. */
+/** Whether traffic from the node at position `from` to the node at `to` is blocked. */
 type Blocks = (from: number, to: number) => boolean
 
 interface Cut {
   readonly shape: Shape
-  /** Bit n: the side of the n-th node. */
+  /** Bit n gives the side of the n-th node. */
   readonly sides: number
-  /** The node in the middle, or cut off. */
+  /** The node that bridges the sides or is isolated, depending on the shape. */
   readonly center: number
   readonly nodes: number
 }
 
-/** The rule of a partition. */
+/** Builds the blocking rule for a partition. */
 export function partition({ shape, sides, center, nodes }: Cut): Blocks {
   const side = (node: number): number => (sides >> (node % 12)) & 1
   const other = sides % Math.max(1, nodes)
@@ -33,10 +30,10 @@ export function partition({ shape, sides, center, nodes }: Cut): Blocks {
     case 'deaf':
       return (from, to) => to === center && from !== center
     case 'bridge':
-      // Both sides reach the center and not each other (`partial-partition`).
+      // Both sides can reach the centre but not each other (`partial-partition`).
       return (from, to) => from !== center && to !== center && side(from) !== side(to)
     case 'generations':
-      // New machines stand together, somewhere else than the old ones.
+      // The new machines are at a different site from the old ones.
       return (from, to) => isNew(from) !== isNew(to)
     case 'pair':
       return (from, to) => !(from === center && to === other) && !(from === other && to === center)
