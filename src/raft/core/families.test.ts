@@ -19,12 +19,12 @@ test('a stale pre-vote is rejected with the current term, which the sender adopt
   const voters = [1, 2]
   const ahead = new TestMember(1, { voters, terms: [1], hard: { term: 5 } }, SAFE)
   const behind = new TestMember(2, { voters, terms: [1, 1], hard: { term: 2 } }, SAFE)
-  const [response] = ofType(ahead.answer(preVote(2, 1, 3)), 'preVoteResp')
+  const [response] = ofType(ahead.receive(preVote(2, 1, 3)), 'preVoteResp')
   t.like(response, { reject: true, term: 5 })
   // Otherwise they would reject each other forever: one has the longer log, one the higher term.
   behind.core.campaign()
   behind.drain()
-  if (response !== undefined) behind.answer(response)
+  if (response !== undefined) behind.receive(response)
   t.is(behind.term, 5)
   const group = new TestGroup([ahead, behind])
   behind.core.campaign()
@@ -38,7 +38,7 @@ test('a pre-candidate forgets its leader and grants pre-votes to others', (t) =>
   const member = group.member(2)
   member.core.campaign()
   member.drain()
-  t.like(ofType(member.answer(preVote(3, 2, 2)), 'preVoteResp')[0], { reject: false, term: 2 })
+  t.like(ofType(member.receive(preVote(3, 2, 2)), 'preVoteResp')[0], { reject: false, term: 2 })
 })
 
 test('a member stuck in a higher term recovers by responding to the stale leader', (t) => {
@@ -81,7 +81,8 @@ test('a candidate that loses an election keeps its vote for the rest of the term
   const member = new TestMember(1, { voters: [1, 2, 3] })
   member.core.campaign()
   member.drain()
-  for (const from of [2, 3]) member.answer({ type: 'voteResp', from, to: 1, term: 1, reject: true })
+  for (const from of [2, 3])
+    member.receive({ type: 'voteResp', from, to: 1, term: 1, reject: true })
   t.like(member.core.status(), { role: 'follower', lead: 0 })
   const { term } = member
   const request = {
@@ -93,7 +94,7 @@ test('a candidate that loses an election keeps its vote for the rest of the term
     index: 9,
     transfer: false,
   } as const
-  t.is(ofType(member.answer(request), 'voteResp')[0]?.reject, true)
+  t.is(ofType(member.receive(request), 'voteResp')[0]?.reject, true)
 })
 
 test('a snapshot older than the start of the log is ignored', (t) => {
@@ -103,7 +104,7 @@ test('a snapshot older than the start of the log is ignored', (t) => {
   member.compact(3)
   const conf = { ...EMPTY_SNAPSHOT.metadata.conf, voters }
   const old: Snapshot = { metadata: { index: 2, term: 1, conf } }
-  const sent = member.answer({ type: 'snap', from: 2, to: 1, term: 1, snapshot: old })
+  const sent = member.receive({ type: 'snap', from: 2, to: 1, term: 1, snapshot: old })
   t.is(ofType(sent, 'appResp')[0]?.index, 4)
   t.is(member.log.firstIndex(), 4)
   t.is(member.commit, 4)

@@ -64,10 +64,10 @@ test('a vote survives stepping down within the same term', (t) => {
   const member = new TestMember(1, { voters: [1, 2, 3] })
   member.core.campaign()
   member.drain()
-  member.answer(append({ term: 1 }))
+  member.receive(append({ term: 1 }))
   t.is(member.role, 'follower')
   const request: Message = { ...vote({ term: 1, transfer: false }), to: 1 }
-  t.true(ofType(member.answer(request), 'voteResp')[0]?.reject)
+  t.true(ofType(member.receive(request), 'voteResp')[0]?.reject)
 })
 
 test('in-flight appends to a follower are limited by count and by bytes', (t) => {
@@ -83,7 +83,7 @@ test('in-flight appends to a follower are limited by count and by bytes', (t) =>
     t.is(first.length, sent)
     t.true(leader.core.progress().get(2)?.paused)
     // An acknowledgement opens the window again.
-    const more = leader.answer(acceptance(2, 1, first[0]?.entries.at(-1)?.index ?? 0))
+    const more = leader.receive(acceptance(2, 1, first[0]?.entries.at(-1)?.index ?? 0))
     t.is(ofType(more, 'app').filter(({ entries }) => entries.length > 0).length, 1)
   }
 })
@@ -112,9 +112,9 @@ test('proposals are dropped while too many bytes are uncommitted', (t) => {
 
 test('a follower commits no entry that the leader has not confirmed', (t) => {
   const follower = new TestMember(1, { voters: [1, 2, 3], terms: [1, 1, 1] })
-  follower.answer(append({ term: 2, index: 1, logTerm: 1, commit: 3 }))
+  follower.receive(append({ term: 2, index: 1, logTerm: 1, commit: 3 }))
   t.is(follower.commit, 1)
-  follower.answer(append({ term: 2, index: 1, logTerm: 1, entries: [entry(2, 1)], commit: 3 }))
+  follower.receive(append({ term: 2, index: 1, logTerm: 1, entries: [entry(2, 1)], commit: 3 }))
   t.is(follower.commit, 2)
 })
 

@@ -7,7 +7,7 @@ import { ConfChanger, type ChangeResult } from '../core/membership/conf-changer.
 import type { ConfChangeSingle } from '../core/log/entry.ts'
 import { Tracker } from '../core/membership/tracker.ts'
 import { CHANGE_LETTERS, describeConf, describeProgressMap } from './describe.ts'
-import { CommandError, valueOf, type ScriptCase } from './script.ts'
+import { CommandError, argumentValue, type ScriptCase } from './script.ts'
 
 /** In-flight limits for scripts, which never reach them. */
 const LIMITS = { maxInflightMessages: 10, maxInflightBytes: Number.MAX_SAFE_INTEGER }
@@ -36,7 +36,7 @@ function perform(changer: ConfChanger, test: ScriptCase): ChangeResult {
     case 'simple':
       return changer.simple(changes)
     case 'enter-joint':
-      return changer.enterJoint(valueOf(test, 'autoleave') === 'true', changes)
+      return changer.enterJoint(argumentValue(test, 'autoleave') === 'true', changes)
     case 'leave-joint':
       return changes.length > 0
         ? { ok: false, reason: 'this command takes no input' }

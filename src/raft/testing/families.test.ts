@@ -51,7 +51,7 @@ test('what a mistake puts in a place names nothing but what the place names', (t
 test('every test that notices a mistake exists', (t) => {
   const scripts = "etcd's 383 cases in testdata pass byte for byte"
   for (const { file, title } of PROOFS) {
-    const own = title.replace(/^own script, .*: /, '').replaceAll(' ', '_')
+    const own = title.replace(/^additional script: /, '').replaceAll(' ', '_')
     const named = read(file).includes(title) || title === scripts
     t.true(named || existsSync(new URL(`testdata-own/${own}.txt`, import.meta.url)), title)
   }

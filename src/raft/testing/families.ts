@@ -145,9 +145,7 @@ const NOTICED: Readonly<Record<string, Readonly<Record<string, readonly string[]
       'window-never-freed',
       'own-copy-counts-at-once',
     ],
-    'own script, of what the given ones leave out: answer to heartbeat ends probing': [
-      'idle-follower-stays-probed',
-    ],
+    'additional script: answer to heartbeat ends probing': ['idle-follower-stays-probed'],
   },
   'runtime/log/append-writer.test.ts': {
     'a vote in the same term is also written before its response is sent': ['vote-not-written'],

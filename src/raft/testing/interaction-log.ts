@@ -1,22 +1,21 @@
 /**
- * Core events as the log lines that etcd's core writes. Source: the expected outputs of
- * etcd-io/raft's interaction scripts; etcd-io/raft `raft.go`, `log.go`, `log_unstable.go` for lines
- * that no script has.
+ * Formats core events as the log lines that etcd's core writes. Source: the expected outputs of
+ * etcd-io/raft's interaction scripts; etcd-io/raft `raft.go`, `log.go` and `log_unstable.go` for
+ * lines that appear in no script.
  */
 import type { CoreEvent } from '../core/core-event.ts'
 import type { ConfChange, ConfChangeSingle, ConfState, EntryId, PeerId } from '../core/log/entry.ts'
 import { describeConf, describeProgress, describeRole } from './describe.ts'
 import { hex, messageName } from './interaction-describe.ts'
 
-/** Levels of log lines, ascending; `none` silences everything. */
+/** Log levels in ascending order. `none` silences everything. */
 export const LEVELS = ['debug', 'info', 'warn', 'error', 'fatal', 'none'] as const
 
 export type Level = (typeof LEVELS)[number]
 
-/** The text of a proposal that came to nothing. */
+/** etcd's error text for a dropped proposal. */
 export const DROPPED_TEXT = 'raft proposal dropped'
 
-/** A level and a text. */
 export type LogLine = readonly [Level, string]
 
 type EventOf<T, E = CoreEvent> = E extends { readonly type: infer U }
@@ -25,16 +24,15 @@ type EventOf<T, E = CoreEvent> = E extends { readonly type: infer U }
     : never
   : never
 
-type Wording<E> = (id: string, event: E) => LogLine | undefined
+type Formatter<E> = (id: string, event: E) => LogLine | undefined
 
-type Wordings = { readonly [T in CoreEvent['type']]: Wording<EventOf<T>> }
+type Formatters = { readonly [T in CoreEvent['type']]: Formatter<EventOf<T>> }
 
-/** The line of an event of member `self`, or none where etcd writes none. */
+/** Returns the log line for an event of member `self`, or `undefined` if etcd logs nothing. */
 export function logLine(self: PeerId, event: CoreEvent): LogLine | undefined {
-  // The table maps each type to a function of events of that type, which the compiler cannot
-  // follow.
-  const wording = WORDINGS[event.type] as Wording<CoreEvent>
-  return wording(hex(self), event)
+  // The compiler cannot tell that the table maps each type to a formatter for that type.
+  const formatter = FORMATTERS[event.type] as Formatter<CoreEvent>
+  return formatter(hex(self), event)
 }
 
 const ROLE_NAMES = {
@@ -44,16 +42,16 @@ const ROLE_NAMES = {
   leader: 'leader',
 } as const
 
-const place = ({ term, index }: EntryId): string => `[logterm: ${term}, index: ${index}]`
+const logPosition = ({ term, index }: EntryId): string => `[logterm: ${term}, index: ${index}]`
 const snapshotAt = ({ term, index }: EntryId): string => `[index: ${index}, term: ${term}]`
 
-const electionWordings = {
+const electionFormatters = {
   roleChanged: (id, { role, term }) => ['info', `${id} became ${ROLE_NAMES[role]} at term ${term}`],
   electionStarted: (id, { term }) => ['info', `${id} is starting a new election at term ${term}`],
   campaignRefused: (id, { reason, term }) => refusedCampaign(id, reason, term),
   voteRequested: (id, { kind, to, last, term }) => [
     'info',
-    `${id} ${place(last)} sent ${messageName(kind)} request to ${hex(to)} at term ${term}`,
+    `${id} ${logPosition(last)} sent ${messageName(kind)} request to ${hex(to)} at term ${term}`,
   ],
   voteAnswered: (id, event) => answeredVote(id, event),
   voteReceived: (id, { kind, from, granted, term }) => [
@@ -70,9 +68,9 @@ const electionWordings = {
     `${id} forgetting leader ${hex(leader)} at term ${term}`,
   ],
   forgetLeaderRefused: () => ['error', 'ignoring MsgForgetLeader due to ReadOnlyLeaseBased'],
-} satisfies Partial<Wordings>
+} satisfies Partial<Formatters>
 
-const termWordings = {
+const termFormatters = {
   higherTerm: (id, { message, from, messageTerm, term }) => [
     'info',
     `${id} [term: ${term}] received a ${messageName(message)} message with higher term from ` +
@@ -92,7 +90,7 @@ const termWordings = {
     'info',
     `${id} no leader at term ${term}; dropping ${DROPPED[message]}`,
   ],
-} satisfies Partial<Wordings>
+} satisfies Partial<Formatters>
 
 const DROPPED = {
   prop: 'proposal',
@@ -100,18 +98,18 @@ const DROPPED = {
   readIndex: 'index reading msg',
 } as const
 
-const proposalWordings = {
+const proposalFormatters = {
   proposalDropped: (id, { reason, peer, term }) => droppedProposal(id, { reason, peer, term }),
   confChangeIgnored: (id, { entryType, change, conf, reason }) => [
     'info',
-    `${id} ignoring conf change ${WORD_CHANGE[entryType](change)} at config ${describeConf(conf)}: ${reason}`,
+    `${id} ignoring conf change ${CHANGE_FORMATTERS[entryType](change)} at config ${describeConf(conf)}: ${reason}`,
   ],
-} satisfies Partial<Wordings>
+} satisfies Partial<Formatters>
 
-const replicationWordings = {
+const replicationFormatters = {
   appendRefused: (id, { from, at, ownTerm }) => [
     'debug',
-    `${id} ${place({ term: ownTerm, index: at.index })} rejected MsgApp ${place(at)} from ${hex(from)}`,
+    `${id} ${logPosition({ term: ownTerm, index: at.index })} rejected MsgApp ${logPosition(at)} from ${hex(from)}`,
   ],
   appendRefusal: (id, { from, index, hint }) => [
     'debug',
@@ -154,9 +152,9 @@ const replicationWordings = {
       : `${id} failed to send snapshot to ${hex(peer)} because snapshot is temporarily unavailable`,
   ],
   entriesUnavailable: () => undefined,
-} satisfies Partial<Wordings>
+} satisfies Partial<Formatters>
 
-const logWordings = {
+const logFormatters = {
   conflictFound: (_id, { index, existingTerm, conflictingTerm }) => [
     'info',
     `found conflict at index ${index} [existing term: ${existingTerm}, ` +
@@ -198,11 +196,11 @@ const logWordings = {
     reason === 'role'
       ? `${id} attempted to restore snapshot as leader; should never happen`
       : `${id} attempted to restore snapshot but it is not in the ConfState ` +
-        `${wordConfState(conf)}; should never happen`,
+        `${formatConfState(conf)}; should never happen`,
   ],
-} satisfies Partial<Wordings>
+} satisfies Partial<Formatters>
 
-const membershipWordings = {
+const membershipFormatters = {
   configurationChanged: (id, { conf }) => [
     'info',
     `${id} switched to configuration ${describeConf(conf)}`,
@@ -212,7 +210,7 @@ const membershipWordings = {
     `${proposed ? 'initiating' : 'not initiating'} automatic transition out of joint ` +
       `configuration ${describeConf(conf)}${proposed ? '' : `: ${DROPPED_TEXT}`}`,
   ],
-  transfer: (id, { phase, peer, term }) => wordTransfer(id, { phase, peer, term }),
+  transfer: (id, { phase, peer, term }) => formatTransfer(id, { phase, peer, term }),
   timeoutNow: (id, { from, term, role, obeyed }) => [
     obeyed ? 'info' : 'debug',
     obeyed
@@ -225,15 +223,15 @@ const membershipWordings = {
     `newRaft ${id} [peers: [${voters.map(hex).join(',')}], term: ${term}, commit: ${commit}, ` +
       `applied: ${applied}, lastindex: ${last.index}, lastterm: ${last.term}]`,
   ],
-} satisfies Partial<Wordings>
+} satisfies Partial<Formatters>
 
-const WORDINGS: Wordings = {
-  ...electionWordings,
-  ...termWordings,
-  ...proposalWordings,
-  ...replicationWordings,
-  ...logWordings,
-  ...membershipWordings,
+const FORMATTERS: Formatters = {
+  ...electionFormatters,
+  ...termFormatters,
+  ...proposalFormatters,
+  ...replicationFormatters,
+  ...logFormatters,
+  ...membershipFormatters,
 }
 
 function refusedCampaign(
@@ -264,8 +262,8 @@ function answeredVote(id: string, event: EventOf<'voteAnswered'>): LogLine {
   const verb = { granted: 'cast', refused: 'rejected', ignored: 'ignored' }[decision]
   const own = `[logterm: ${last.term}, index: ${last.index}, vote: ${hex(vote)}]`
   const direction = decision === 'granted' ? 'for' : 'from'
-  const whom = `${direction} ${hex(candidate)} ${place(candidateLast)}`
-  const text = `${id} ${own} ${verb} ${messageName(kind)} ${whom} at term ${term}`
+  const target = `${direction} ${hex(candidate)} ${logPosition(candidateLast)}`
+  const text = `${id} ${own} ${verb} ${messageName(kind)} ${target} at term ${term}`
   const lease = `: lease is not expired (remaining ticks: ${leaseTicks})`
   return ['info', decision === 'ignored' ? text + lease : text]
 }
@@ -319,7 +317,7 @@ function ignoredStable(
   }
 }
 
-function wordTransfer(
+function formatTransfer(
   id: string,
   { phase, peer, term }: Pick<EventOf<'transfer'>, 'phase' | 'peer' | 'term'>,
 ): LogLine {
@@ -364,21 +362,21 @@ const TRANSITION_NAMES: Readonly<Record<ConfChange['transition'], string>> = {
   explicit: 'ConfChangeTransitionJointExplicit',
 }
 
-const wordSingle = ({ type, peer }: ConfChangeSingle): string =>
+const formatSingleChange = ({ type, peer }: ConfChangeSingle): string =>
   `type:${CHANGE_NAMES[type]} node_id:${peer}`
 
-/** Changes of the first kind are one change and nothing around it. */
-const WORD_CHANGE = {
-  confChange: ({ changes }: ConfChange): string => changes.map(wordSingle).join(' '),
+/** Formatters by entry type. A v1 change is a single change with no wrapper. */
+const CHANGE_FORMATTERS = {
+  confChange: ({ changes }: ConfChange): string => changes.map(formatSingleChange).join(' '),
   confChangeV2: ({ transition, changes }: ConfChange): string => {
-    const words = changes.map((change) => `changes:{${wordSingle(change)}}`)
-    return [`transition:${TRANSITION_NAMES[transition]}`, ...words].join(' ')
+    const parts = changes.map((change) => `changes:{${formatSingleChange(change)}}`)
+    return [`transition:${TRANSITION_NAMES[transition]}`, ...parts].join(' ')
   },
 } as const
 
 const field = (name: string, ids: readonly PeerId[]): string[] => ids.map((id) => `${name}:${id}`)
 
-function wordConfState(conf: ConfState): string {
+function formatConfState(conf: ConfState): string {
   return [
     ...field('voters', conf.voters),
     ...field('learners', conf.learners),

@@ -1,6 +1,6 @@
 /**
- * One member in an interaction script: a core, a log in memory, and a state machine that appends
- * data to data. The history of its states serves as its snapshots. Source: etcd-io/raft
+ * One member in an interaction script: a core, an in-memory log, and a state machine that
+ * concatenates the data of its entries. Its past states serve as snapshots. Source: etcd-io/raft
  * `rafttest/`.
  */
 import { assert, at } from '../base/assert.ts'
@@ -12,15 +12,13 @@ import type { StorageAppend, StorageApply } from '../core/message.ts'
 import { RaftCore } from '../core/raft-core.ts'
 import { MemoryLog } from './memory-log.ts'
 
-/** What a script can say of a member. */
+/** The options that a script can set on a member. */
 export type NodeOptions = Partial<CoreOptions>
 
-/**
- * Constant part of an entry's size: scripts limit sizes to 1, so that any positive size will do.
- */
+/** Fixed overhead per entry. Scripts set size limits to 1, so any positive value works. */
 const ENTRY_OVERHEAD_BYTES = 8
 
-/** As etcd's members are, a candidate that need not wait for its own vote among them. */
+/** Matches etcd's members, including that a candidate does not wait for its own vote. */
 const SCRIPT_DEFAULTS = {
   electionTicks: 3,
   heartbeatTicks: 1,
@@ -30,7 +28,7 @@ const SCRIPT_DEFAULTS = {
 
 const entrySize = (entry: Pick<Entry, 'data'>): number => entry.data.length + ENTRY_OVERHEAD_BYTES
 
-/** A durable write to be made. */
+/** A pending durable write. */
 export interface Write {
   readonly hard?: HardState | undefined
   readonly entries: readonly Entry[]
@@ -43,10 +41,10 @@ export class ScriptNode {
   readonly options: CoreOptions
   readonly core: RaftCore
   readonly log: MemoryLog
-  /** What the append and apply threads have to do. */
+  /** Work queues of the append and apply threads. */
   readonly appendWork: StorageAppend[] = []
   readonly applyWork: StorageApply[] = []
-  /** Every state of the state machine; the newest is the snapshot that others get. */
+  /** Every state that the state machine has had. The newest is sent to others as the snapshot. */
   readonly #history: Snapshot[]
 
   constructor(id: number, options: NodeOptions, start: Snapshot) {
@@ -74,7 +72,6 @@ export class ScriptNode {
     this.log.install(snapshot)
   }
 
-  /** Applies committed entries. */
   apply(entries: readonly Entry[]): void {
     for (const entry of entries) this.#applyOne(entry)
   }

@@ -1,4 +1,4 @@
-/** What an interaction script prints: text and log lines, indented, filtered by level. */
+/** The output of an interaction script: text and log lines, indented and filtered by level. */
 import { LEVELS, type Level, type LogLine } from './interaction-log.ts'
 
 /** Collects the output of one command. */
@@ -6,7 +6,7 @@ export class Output {
   #text = ''
   level: Level = 'debug'
 
-  /** Whether nothing but errors of the commands themselves is printed. */
+  /** Whether output is suppressed, apart from errors of the commands themselves. */
   get isSilent(): boolean {
     return this.level === 'none'
   }
@@ -25,7 +25,7 @@ export class Output {
       this.line(`${level.toUpperCase()} ${text}`)
   }
 
-  /** Indents by two blanks what `work` prints; every line ends. */
+  /** Indents the output of `work` by two spaces and ends every line with a newline. */
   indented(work: () => void): void {
     const before = this.#text
     this.#text = ''
@@ -35,7 +35,7 @@ export class Output {
     this.#text = before + lines.map((text) => `  ${text}\n`).join('')
   }
 
-  /** Takes out everything printed so far. */
+  /** Returns and clears the output so far. */
   take(): string {
     const text = this.#text
     this.#text = ''

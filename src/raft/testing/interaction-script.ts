@@ -1,7 +1,7 @@
 /**
- * Runs the commands of interaction scripts: a group of members, a network that delivers when told
- * to, and everything that happens printed. Source: etcd-io/raft
- * `rafttest/`, in its observable behaviour.
+ * Runs the commands of interaction scripts. A script drives a group of members over a network that
+ * delivers on command, and everything that happens is printed. Reproduces the observable behaviour
+ * of etcd-io/raft's `rafttest/`.
  */
 import { assert, at } from '../base/assert.ts'
 import { encodeConfChange } from '../core/membership/conf-change-codec.ts'
@@ -15,17 +15,17 @@ import { InteractionGroup } from './interaction-group.ts'
 import { DROPPED_TEXT, LEVELS } from './interaction-log.ts'
 import type { NodeOptions, ScriptNode } from './interaction-node.ts'
 import { EMPTY_SNAPSHOT } from './memory-log.ts'
-import { argument, CommandError, parseDirective, valueOf, type ScriptCase } from './script.ts'
+import { argument, CommandError, parseDirective, argumentValue, type ScriptCase } from './script.ts'
 
 type Command = (script: InteractionScript, test: ScriptCase) => void
 
-/** One script's group. */
+/** Runs one script against its own group. */
 export class InteractionScript {
   readonly group = new InteractionGroup()
 
   /**
-   * The output of one case. Every command but a proposed change may be followed by others, one a
-   * line of its input; the mistake of a later one does not end the case.
+   * Runs one case and returns its output. Except for `propose-conf-change`, the input may hold
+   * further commands, one per line. An error in one of those does not end the case.
    */
   run(test: ScriptCase): string {
     const { output } = this.group
@@ -41,7 +41,7 @@ export class InteractionScript {
     return text.endsWith('\n') ? text : `${text}\n`
   }
 
-  /** Gives what went wrong. */
+  /** Runs one command. Returns its error message, or an empty string. */
   #runOne(test: ScriptCase): string {
     const command = COMMANDS[test.command]
     if (command === undefined) return 'unknown command'
@@ -56,7 +56,7 @@ export class InteractionScript {
 }
 
 const COMMANDS: Readonly<Record<string, Command>> = {
-  // A place for a debugger to stop at.
+  // A no-op on which to set a debugger breakpoint.
   _breakpoint: () => undefined,
   'add-nodes': addNodes,
   campaign: ({ group }, test) => {
@@ -79,28 +79,28 @@ const COMMANDS: Readonly<Record<string, Command>> = {
   },
   'process-append-thread': ({ group }, test) => {
     eachNode(group, test, (node, alone) => {
-      headed(group, alone, `> ${node.id} processing append thread`, () => {
+      withHeading(group, alone, `> ${node.id} processing append thread`, () => {
         group.processAppendThread(node)
       })
     })
   },
   'process-apply-thread': ({ group }, test) => {
     eachNode(group, test, (node, alone) => {
-      headed(group, alone, `> ${node.id} processing apply thread`, () => {
+      withHeading(group, alone, `> ${node.id} processing apply thread`, () => {
         group.processApplyThread(node)
       })
     })
   },
   'process-ready': ({ group }, test) => {
     eachNode(group, test, (node, alone) => {
-      headed(group, alone, `> ${node.id} handling Ready`, () => {
+      withHeading(group, alone, `> ${node.id} handling Ready`, () => {
         group.processReady(node)
       })
     })
   },
   propose: ({ group }, test) => {
     const data = new TextEncoder().encode(test.args[1]?.key ?? '')
-    expectTaken(firstNode(group, test).core.propose([{ type: 'normal', data }]))
+    expectAccepted(firstNode(group, test).core.propose([{ type: 'normal', data }]))
   },
   'propose-conf-change': proposeConfChange,
   'raft-log': ({ group }, test) => {
@@ -110,18 +110,18 @@ const COMMANDS: Readonly<Record<string, Command>> = {
     printState(group)
   },
   'report-unreachable': ({ group }, test) => {
-    const [reporter, peer] = nodesOf(group, test)
+    const [reporter, peer] = namedNodes(group, test)
     if (reporter !== undefined && peer !== undefined) reporter.core.reportUnreachable(peer.id)
   },
   'send-snapshot': sendSnapshot,
   'set-randomized-election-timeout': ({ group }, test) => {
-    firstNode(group, test).core.setElectionTimeout(Number(valueOf(test, 'timeout')))
+    firstNode(group, test).core.setElectionTimeout(Number(argumentValue(test, 'timeout')))
   },
   stabilize: ({ group }, test) => {
     const { level } = group.output
-    const during = valueOf(test, 'log-level')
+    const during = argumentValue(test, 'log-level')
     if (during !== undefined) setLevel(group, during)
-    group.stabilize(nodesOf(group, test))
+    group.stabilize(namedNodes(group, test))
     group.output.level = level
   },
   status: ({ group }, test) => {
@@ -136,13 +136,13 @@ const COMMANDS: Readonly<Record<string, Command>> = {
     for (let i = 0; i < node.options.heartbeatTicks; i += 1) node.core.tick()
   },
   'transfer-leadership': ({ group }, test) => {
-    const from = Number(valueOf(test, 'from'))
-    at(group.nodes, from - 1).core.transferLeader(Number(valueOf(test, 'to')))
+    const from = Number(argumentValue(test, 'from'))
+    at(group.nodes, from - 1).core.transferLeader(Number(argumentValue(test, 'to')))
   },
 }
 
-/** Members named by bare arguments, in their order. */
-function nodesOf(group: InteractionGroup, test: ScriptCase): ScriptNode[] {
+/** Returns the members named by positional arguments, in order. */
+function namedNodes(group: InteractionGroup, test: ScriptCase): ScriptNode[] {
   return test.args
     .filter(({ values }) => values.length === 0)
     .map(({ key }) => at(group.nodes, Number(key) - 1))
@@ -157,12 +157,19 @@ function eachNode(
   test: ScriptCase,
   work: (node: ScriptNode, alone: boolean) => void,
 ): void {
-  const nodes = nodesOf(group, test)
+  const nodes = namedNodes(group, test)
   for (const node of nodes) work(node, nodes.length === 1)
 }
 
-/** A single member's work is printed as it is, one of several under a headline. */
-function headed(group: InteractionGroup, alone: boolean, title: string, work: () => void): void {
+/**
+ * Prints the output of `work` as is for a single member, or under a heading if there are several.
+ */
+function withHeading(
+  group: InteractionGroup,
+  alone: boolean,
+  title: string,
+  work: () => void,
+): void {
   if (alone) {
     work()
     return
@@ -184,9 +191,9 @@ function ids(test: ScriptCase, key: string): PeerId[] {
   return (argument(test, key) ?? []).map(Number)
 }
 
-/** A flag in any of Go's spellings; `false` if it is not given. */
+/** Parses a boolean argument in any of Go's spellings. Defaults to `false`. */
 function flag(test: ScriptCase, key: string): boolean {
-  const value = valueOf(test, key)
+  const value = argumentValue(test, key)
   if (value === undefined || FALSE_WORDS.includes(value)) return false
   if (TRUE_WORDS.includes(value)) return true
   throw new CommandError(`strconv.ParseBool: parsing "${value}": invalid syntax`)
@@ -197,35 +204,35 @@ const FALSE_WORDS: readonly string[] = ['0', 'f', 'F', 'FALSE', 'false', 'False'
 
 function addNodes({ group }: InteractionScript, test: ScriptCase): void {
   const count = Number(test.args[0]?.key)
-  for (let i = 0; i < count; i += 1) group.addNode(nodeOptions(test), startOf(test))
+  for (let i = 0; i < count; i += 1) group.addNode(nodeOptions(test), startSnapshot(test))
 }
 
-function startOf(test: ScriptCase): Snapshot {
+function startSnapshot(test: ScriptCase): Snapshot {
   const given = ['voters', 'learners', 'index', 'content'].some(
     (key) => argument(test, key) !== undefined,
   )
   if (!given) return EMPTY_SNAPSHOT
-  const index = Number(valueOf(test, 'index') ?? 0)
+  const index = Number(argumentValue(test, 'index') ?? 0)
   if (index <= 1) throw new CommandError('index must be specified as > 1 due to bootstrap')
   const conf = {
     ...EMPTY_SNAPSHOT.metadata.conf,
     voters: ids(test, 'voters'),
     learners: ids(test, 'learners'),
   }
-  const data = new TextEncoder().encode(valueOf(test, 'content') ?? '')
+  const data = new TextEncoder().encode(argumentValue(test, 'content') ?? '')
   return { metadata: { index, term: 1, conf }, data }
 }
 
 function nodeOptions(test: ScriptCase): NodeOptions {
-  const inflight = valueOf(test, 'inflight')
-  const maxCommitted = valueOf(test, 'max-committed-size-per-ready')
+  const inflight = argumentValue(test, 'inflight')
+  const maxCommitted = argumentValue(test, 'max-committed-size-per-ready')
   return {
     asyncStorageWrites: flag(test, 'async-storage-writes'),
     preVote: flag(test, 'prevote'),
     checkQuorum: flag(test, 'checkquorum'),
     disableConfChangeValidation: flag(test, 'disable-conf-change-validation'),
     stepDownOnRemoval: flag(test, 'step-down-on-removal'),
-    readOnly: readOnlyMode(valueOf(test, 'read-only') ?? 'safe'),
+    readOnly: readOnlyMode(argumentValue(test, 'read-only') ?? 'safe'),
     ...(inflight === undefined ? {} : { maxInflightMessages: Number(inflight) }),
     ...(maxCommitted === undefined ? {} : { maxCommittedBytesPerReady: Number(maxCommitted) }),
   }
@@ -238,7 +245,7 @@ function readOnlyMode(name: string): 'safe' | 'lease' {
 }
 
 function deliver({ group }: InteractionScript, test: ScriptCase): void {
-  const type = valueOf(test, 'type')
+  const type = argumentValue(test, 'type')
   const recipients = test.args.flatMap(({ key, values }) => {
     if (values.length === 0) return [{ id: Number(key), drop: false }]
     return key === 'drop' ? values.map((id) => ({ id: Number(id), drop: true })) : []
@@ -249,7 +256,7 @@ function deliver({ group }: InteractionScript, test: ScriptCase): void {
   if (count === 0) group.output.line('no messages')
 }
 
-function expectTaken(result: StepResult): void {
+function expectAccepted(result: StepResult): void {
   if (result === 'dropped') throw new CommandError(DROPPED_TEXT)
 }
 
@@ -259,18 +266,18 @@ function proposeConfChange({ group }: InteractionScript, test: ScriptCase): void
     ({ key, values }) => values.length > 0 && key !== 'v1' && key !== 'transition',
   )
   if (unknown !== undefined) throw new CommandError(`unknown command ${unknown.key}`)
-  const named = valueOf(test, 'transition') ?? 'auto'
+  const named = argumentValue(test, 'transition') ?? 'auto'
   const transition = TRANSITIONS[named]
   if (transition === undefined) throw new CommandError(`unknown transition ${named}`)
   const changes = parseChanges(test.input)
   const change = { transition, changes }
   if (!flag(test, 'v1')) {
-    expectTaken(core.proposeConfChange(change))
+    expectAccepted(core.proposeConfChange(change))
     return
   }
   if (changes.length > 1 || transition !== 'auto')
     throw new CommandError('v1 conf change can only have one operation and no transition')
-  expectTaken(core.propose([{ type: 'confChange', data: encodeConfChange(change) }]))
+  expectAccepted(core.propose([{ type: 'confChange', data: encodeConfChange(change) }]))
 }
 
 const TRANSITIONS: Readonly<Record<string, ConfChange['transition']>> = {
@@ -280,7 +287,7 @@ const TRANSITIONS: Readonly<Record<string, ConfChange['transition']>> = {
 }
 
 function sendSnapshot({ group }: InteractionScript, test: ScriptCase): void {
-  const [from, to] = nodesOf(group, test)
+  const [from, to] = namedNodes(group, test)
   assert(from !== undefined && to !== undefined, 'send-snapshot names two members')
   const message: SnapshotRequest = {
     type: 'snap',
@@ -301,7 +308,7 @@ function printLog(group: InteractionGroup, { log }: ScriptNode): void {
     return
   }
   const entries = log.entries(first, last + 1, Number.MAX_SAFE_INTEGER)
-  assert(entries !== 'compacted', 'the whole log is there')
+  assert(entries !== 'compacted', 'the requested entries are not compacted')
   for (const entry of entries) group.output.line(describeEntry(entry))
 }
 

@@ -1,6 +1,6 @@
 /**
- * A stable log in memory for tests and scripts: what is put here counts as durable. The snapshot
- * that a far-off follower gets is the caller's to say. Source: etcd-io/raft `storage.go`
+ * An in-memory stable log for tests and scripts. Everything stored here counts as durable. The
+ * caller supplies the snapshot that is sent to lagging followers. Source: etcd-io/raft `storage.go`
  * (`MemoryStorage`).
  */
 import { assert, at } from '../base/assert.ts'
@@ -16,13 +16,13 @@ const NO_CONF: ConfState = {
   autoLeave: false,
 }
 
-/** The snapshot of a member that has nothing. */
+/** The snapshot of a member with no state. */
 export const EMPTY_SNAPSHOT: Snapshot = {
   metadata: { index: 0, term: 0, conf: NO_CONF },
   data: new Uint8Array(),
 }
 
-/** Entries after a base position. */
+/** Holds the entries that follow a base position. */
 export class MemoryLog implements LogView {
   readonly #size: EntrySize
   readonly #newestSnapshot: () => Snapshot
@@ -31,7 +31,7 @@ export class MemoryLog implements LogView {
   #base: { readonly index: Index; readonly term: Term } = { index: 0, term: 0 }
   #entries: Entry[] = []
 
-  /** `newestSnapshot`: asked whenever the core needs one. */
+  /** `newestSnapshot` is called whenever the core needs a snapshot. */
   constructor(size: EntrySize, newestSnapshot: () => Snapshot) {
     this.#size = size
     this.#newestSnapshot = newestSnapshot
@@ -57,7 +57,7 @@ export class MemoryLog implements LogView {
 
   entries(low: Index, high: Index, maxBytes: number): readonly Entry[] | 'compacted' {
     if (low < this.firstIndex()) return 'compacted'
-    assert(high <= this.lastIndex() + 1, `entries up to ${high} are asked for`)
+    assert(high <= this.lastIndex() + 1, `entries up to ${high} are within the log`)
     const all = this.#entries.slice(low - this.firstIndex(), high - this.firstIndex())
     let count = all.length
     while (count > 1 && totalBytes(all.slice(0, count), this.#size) > maxBytes) count -= 1
@@ -72,7 +72,7 @@ export class MemoryLog implements LogView {
     this.#hard = hard
   }
 
-  /** Begins anew after `snapshot`. */
+  /** Discards the log and restarts it after the snapshot. */
   install({ metadata: { index, term, conf } }: Snapshot): void {
     this.#base = { index, term }
     this.#conf = conf
@@ -87,18 +87,16 @@ export class MemoryLog implements LogView {
     this.#entries = [...this.#entries.slice(0, position), ...entries]
   }
 
-  /** Drops the entries that `snapshot`, of this log's own state machine, covers. */
+  /** Drops the entries covered by a snapshot of this log's own state machine. */
   compactTo({ metadata }: Snapshot): void {
     this.compact(metadata.index)
     this.#conf = metadata.conf
   }
 
-  /**
-   * Drops entries up to and including `index`; the configuration stays that of the old beginning.
-   */
+  /** Drops entries up to and including `index`. The base configuration is left unchanged. */
   compact(index: Index): void {
     const term = this.term(index)
-    assert(typeof term === 'number', `entry ${index} cannot be compacted to`)
+    assert(typeof term === 'number', `cannot compact to entry ${index}`)
     this.#entries = this.#entries.slice(index - this.#base.index)
     this.#base = { index, term }
   }

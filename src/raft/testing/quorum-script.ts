@@ -1,14 +1,14 @@
 /**
- * Runs the commands of quorum scripts: `committed` and `vote`. Every answer is computed in several
- * ways that must agree; where they do not, the difference is printed, so that the script fails.
- * Source: etcd-io/raft `quorum/datadriven_test.go`, in its observable behaviour.
+ * Runs the commands of quorum scripts: `committed` and `vote`. Each result is computed in several
+ * ways that must agree. Any disagreement is printed, which fails the script. Reproduces the
+ * observable behaviour of etcd-io/raft's `quorum/datadriven_test.go`.
  */
 import { assert, at } from '../base/assert.ts'
 import type { Index, PeerId } from '../core/log/entry.ts'
 import { ascending, JointConfig, MajorityConfig } from '../core/membership/quorum.ts'
 import { argument, type ScriptCase } from './script.ts'
 
-const WORDS = { won: 'VoteWon', lost: 'VoteLost', pending: 'VotePending' } as const
+const RESULT_NAMES = { won: 'VoteWon', lost: 'VoteLost', pending: 'VotePending' } as const
 
 interface QuorumCase {
   readonly incoming: MajorityConfig
@@ -18,7 +18,7 @@ interface QuorumCase {
   readonly order: readonly PeerId[]
 }
 
-/** The output of one case. */
+/** Runs one case and returns its output. */
 export function runQuorumCase(test: ScriptCase): string {
   const quorum = readQuorum(test)
   switch (test.command) {
@@ -44,9 +44,9 @@ function readQuorum(test: ScriptCase): QuorumCase {
   }
 }
 
-/** Values by member; `_` leaves a member out. */
+/** Assigns the values to members in order. `_` skips a member. */
 function assign(order: readonly PeerId[], values: readonly string[]): Map<PeerId, string> {
-  assert(values.length === order.length, 'one value a voter, explicit or _')
+  assert(values.length === order.length, 'every voter has one value or _')
   const assigned = new Map<PeerId, string>()
   for (const [position, id] of order.entries()) {
     const value = at(values, position)
@@ -72,13 +72,13 @@ function committed(quorum: QuorumCase, values: readonly string[]): string {
     alternatives['plain'] = incoming.committedIndex(acked)
     alternatives['with itself'] = new JointConfig(incoming, incoming).committedIndex(acked)
   }
-  for (const [way, other] of Object.entries(alternatives)) {
-    if (other !== index) output += `${show(other)} <-- ${way}\n`
+  for (const [method, other] of Object.entries(alternatives)) {
+    if (other !== index) output += `${show(other)} <-- ${method}\n`
   }
   return `${output}${show(index)}\n`
 }
 
-/** The highest index that more than half of the voters have reached, by trying each. */
+/** Finds the highest index that a majority of voters has reached, by brute force. */
 function byDefinition(config: MajorityConfig, acked: (id: PeerId) => Index | undefined): Index {
   if (config.size === 0) return Number.POSITIVE_INFINITY
   const reached = (index: Index): number =>
@@ -98,17 +98,17 @@ function vote(quorum: QuorumCase, values: readonly string[]): string {
     ...(joint ? {} : { plain: incoming.voteResult(votes) }),
   }
   let output = ''
-  for (const [way, other] of Object.entries(alternatives)) {
-    if (other !== result) output += `${WORDS[other]} <-- ${way}\n`
+  for (const [method, other] of Object.entries(alternatives)) {
+    if (other !== result) output += `${RESULT_NAMES[other]} <-- ${method}\n`
   }
-  return `${output}${WORDS[result]}\n`
+  return `${output}${RESULT_NAMES[result]}\n`
 }
 
 function show(index: Index): string {
   return Number.isFinite(index) ? String(index) : '∞'
 }
 
-/** One bar a member, as long as there are members behind it. */
+/** Draws one bar per member. Its length is the number of members with a lower index. */
 function plot(ids: readonly PeerId[], acked: (id: PeerId) => Index | undefined): string {
   if (ids.length === 0) return '<empty majority quorum>'
   const width = ids.length

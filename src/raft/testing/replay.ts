@@ -1,22 +1,22 @@
-/** Replays a script of any kind and tells where the output differs. */
+/** Replays a script of any kind and reports where the output differs from the expected one. */
 import { errorText } from '../base/errors.ts'
 import { ConfChangeScript } from './confchange-script.ts'
 import { InteractionScript } from './interaction-script.ts'
 import { runQuorumCase } from './quorum-script.ts'
 import { CommandError, parseScript, type ScriptCase } from './script.ts'
 
-/** Which commands a script has. */
+/** The set of commands that a script uses. */
 type ScriptKind = 'quorum' | 'confchange' | 'interaction'
 
-/** One case and what it printed. */
+/** A case and its actual output. */
 export interface CaseResult {
   readonly test: ScriptCase
   readonly actual: string
   readonly passed: boolean
 }
 
-/** The kind of a script, by its first command. */
-function kindOfScript(cases: readonly ScriptCase[]): ScriptKind {
+/** Detects the kind of a script from its first command. */
+function detectKind(cases: readonly ScriptCase[]): ScriptKind {
   const command = cases[0]?.command
   if (command === 'committed' || command === 'vote') return 'quorum'
   if (command === 'simple' || command === 'enter-joint' || command === 'leave-joint')
@@ -25,19 +25,19 @@ function kindOfScript(cases: readonly ScriptCase[]): ScriptKind {
 }
 
 /**
- * Runs every case of a script, whatever the ones before came to. A case that throws has failed,
- * with the error as its output.
+ * Runs every case of a script, even after failures. A case that throws fails, with the error as its
+ * output.
  */
 export function replayScript(text: string): CaseResult[] {
   const cases = parseScript(text)
-  const run = runnerFor(kindOfScript(cases))
+  const run = runnerFor(detectKind(cases))
   return cases.map((test) => {
-    const actual = outputOf(run, test)
+    const actual = runCase(run, test)
     return { test, actual, passed: actual === test.expected }
   })
 }
 
-function outputOf(run: (test: ScriptCase) => string, test: ScriptCase): string {
+function runCase(run: (test: ScriptCase) => string, test: ScriptCase): string {
   try {
     return run(test)
   } catch (error) {

@@ -1,4 +1,4 @@
-/** A snapshot to send in tests of transports, and what a receiver of it does at least. */
+/** A sample snapshot for transport tests, and a minimal receiver. */
 import type { SnapshotTransfer } from '../runtime/ports.ts'
 import { decodeChunks, encodeChunks } from '../runtime/snapshots/snapshot-chunks.ts'
 import { computeDigest, skipBytes } from '../storage/snapshot-generations.ts'
@@ -11,7 +11,10 @@ const CONFIGURATION = {
   autoLeave: false,
 }
 
-/** Snapshot 7 of term 3 from member 1 to member 2, announced as `sizeBytes` long. */
+/**
+ * Builds a transfer from member 1 to member 2 of a snapshot at index 7 and term 3, announced as
+ * `sizeBytes` long.
+ */
 export function sampleTransfer(
   chunks: readonly Uint8Array[],
   sizeBytes = chunks.reduce((sum, { length }) => sum + length, 0),
@@ -28,8 +31,8 @@ export function sampleTransfer(
 }
 
 /**
- * The content of a transfer that arrives, from `offset` on.
- * @yields it, chunk by chunk
+ * Reads the content of an incoming transfer from `offset`.
+ * @yields the decoded chunks
  */
 export async function* contentOf(
   transfer: SnapshotTransfer,

@@ -1,5 +1,5 @@
 /**
- * Reads data-driven scripts: commands, `----`, expected output.
+ * Parses data-driven scripts, which consist of commands, `----` and the expected output.
  *
  *   # a comment
  *   command key key=value key=(a, b)
@@ -7,21 +7,23 @@
  *   ----
  *   output, to the first blank line
  *
- * A directive that ends in a backslash goes on in the next line. Output that begins with a second
- * `----` may hold blank lines and ends with two of them. Source: the grammar of
+ * A directive that ends in a backslash continues on the next line. Output that starts with a second
+ * `----` may contain blank lines, and ends with two `----` lines. Source: the grammar of
  * cockroachdb/datadriven.
  */
 import { assert, at } from '../base/assert.ts'
 
-/** A command failed in a way that scripts expect: the message is part of its output. */
+/** An expected failure of a command. Its message becomes part of the output. */
 export class CommandError extends Error {}
 
-/** One command with what it must print. */
+/** One command and its expected output. */
 export interface ScriptCase {
-  /** Line of the directive, from 1. */
+  /** Line number of the directive, starting at 1. */
   readonly line: number
   readonly command: string
-  /** In order of appearance; `key` alone has no values, `key=` has one empty one. */
+  /**
+   * Arguments in order of appearance. A bare `key` has no values, and `key=` has one empty value.
+   */
   readonly args: readonly ScriptArgument[]
   readonly input: string
   /** Ends in a newline. */
@@ -35,7 +37,7 @@ interface ScriptArgument {
 
 const SEPARATOR = '----'
 
-/** The cases of a script, in order. */
+/** Parses a script into its cases, in order. */
 export function parseScript(text: string): ScriptCase[] {
   const lines = new Lines(text)
   const cases: ScriptCase[] = []
@@ -49,20 +51,20 @@ export function parseScript(text: string): ScriptCase[] {
   }
 }
 
-/** A command with its arguments. */
+/** Parses a command and its arguments. */
 export function parseDirective(source: string): Pick<ScriptCase, 'command' | 'args'> {
   const [command, ...rest] = splitWords(source)
   assert(command !== undefined, `no command in ${source}`)
   return { command, args: rest.map(parseArgument) }
 }
 
-/** The values of an argument, or `undefined` if it is not given. */
+/** Returns the values of an argument, or `undefined` if it is not given. */
 export function argument(test: ScriptCase, key: string): readonly string[] | undefined {
   return test.args.find((arg) => arg.key === key)?.values
 }
 
-/** The only value of an argument. */
-export function valueOf(test: ScriptCase, key: string): string | undefined {
+/** Returns the value of a single-valued argument. */
+export function argumentValue(test: ScriptCase, key: string): string | undefined {
   const values = argument(test, key)
   return values === undefined ? undefined : at(values, 0)
 }
@@ -77,7 +79,7 @@ class Lines {
     this.#lines = lines
   }
 
-  /** Number of the line read last. */
+  /** Number of the last line read. */
   get number(): number {
     return this.#position
   }
@@ -134,7 +136,7 @@ function readDoubleExpected(lines: Lines): string {
   let output = ''
   for (;;) {
     const line = lines.next()
-    assert(line !== undefined, `line ${lines.number}: output does not end`)
+    assert(line !== undefined, `line ${lines.number}: unterminated output`)
     if (line === SEPARATOR && lines.peek() === SEPARATOR) {
       lines.next()
       const after = lines.next()
@@ -145,7 +147,7 @@ function readDoubleExpected(lines: Lines): string {
   }
 }
 
-/** Splits at blanks outside parentheses. */
+/** Splits at whitespace outside parentheses. */
 function splitWords(source: string): string[] {
   const words: string[] = []
   let word = ''

@@ -6,7 +6,7 @@ import { argument, parseScript } from './script.ts'
 
 const DATA = fileURLToPath(new URL('../core/testdata/etcd', import.meta.url))
 
-/** Files and cases of each suite, so that a lost file or a lenient parser is noticed. */
+/** Expected file and case counts, so that a missing file or a lenient parser is detected. */
 const SUITES = [
   { directory: 'quorum/testdata', files: 4, cases: 127 },
   { directory: 'confchange/testdata', files: 9, cases: 58 },
@@ -34,7 +34,7 @@ const OWN = fileURLToPath(new URL('testdata-own', import.meta.url))
 
 for (const name of readdirSync(OWN)) {
   const title = name.replace('.txt', '').replaceAll('_', ' ')
-  test(`own script, of what the given ones leave out: ${title}`, (t) => {
+  test(`additional script: ${title}`, (t) => {
     const results = replayScript(readFileSync(`${OWN}/${name}`, 'utf8'))
     t.true(results.length > 0)
     for (const { test: scriptCase, actual } of results)
@@ -42,7 +42,7 @@ for (const name of readdirSync(OWN)) {
   })
 }
 
-test('a script has arguments of every form, comments, continued lines and trimmed input', (t) => {
+test('the parser handles all argument forms, comments, continued lines and input', (t) => {
   const [first, second] = parseScript(
     '# comment\n\ndo a b=1 c= d=(x, (y,z)) \\\n  e=(1,2)\n\n input \n\n----\nout\n\n# next\nmore\n----\n',
   )
@@ -60,7 +60,7 @@ test('a script has arguments of every form, comments, continued lines and trimme
   t.is(second?.expected, '')
 })
 
-test('output between doubled separators may hold blank lines', (t) => {
+test('output between double separators may contain blank lines', (t) => {
   const [only, after] = parseScript('do\n----\n----\na\n\nb\n----\n----\n\ndo x=y\n----\nok\n')
   t.is(only?.expected, 'a\n\nb\n')
   t.deepEqual(after === undefined ? undefined : argument(after, 'x'), ['y'])

@@ -1,7 +1,7 @@
 /**
- * The victim of the test of broken transfers: listens with TCP on a free port, prints it, and takes
- * snapshots into the directory at `process.argv[2]`, until it is killed. Prints the bytes that have
- * come, and `stored` when one is whole.
+ * The process that the interrupted-transfer test kills. It listens on a free TCP port, prints its
+ * address, and stores incoming snapshots in the directory `process.argv[2]`. It prints the size of
+ * each chunk received, and `stored` once a snapshot is complete.
  */
 import { argv, stdout } from 'node:process'
 import { systemClock } from '../base/clock.ts'
@@ -16,8 +16,8 @@ const [, , directory = '', listen = '127.0.0.1:0'] = argv
 const components = { clock: systemClock, random: systemRandom, log: silentLogger }
 const print = (line: string): boolean => stdout.write(`${line}\n`)
 
-/** Tells of each chunk; slow, so that there is a middle in which to die. */
-function slowly(transfer: SnapshotTransfer): SnapshotTransfer {
+/** Reports each chunk, and slows the transfer so that the test can kill the process partway. */
+function throttled(transfer: SnapshotTransfer): SnapshotTransfer {
   const read = async function* read(offset: number): AsyncGenerator<Uint8Array> {
     for await (const chunk of transfer.read(offset)) {
       await new Promise((resolve) => systemClock.after(2, () => resolve(undefined)))
@@ -35,7 +35,7 @@ const transport = await TcpTransport.listen(components, { id: 'b', listen })
 transport.start({
   onMessage: () => {},
   onSnapshot: async (_from, transfer) => {
-    await receiver.receive(slowly(transfer))
+    await receiver.receive(throttled(transfer))
     print('stored')
   },
   onUnreachable: () => {},

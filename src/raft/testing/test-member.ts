@@ -1,6 +1,6 @@
 /**
- * Members for tests of the core: each with a log in memory, and a group of them with a network that
- * delivers everything, except what a test takes away. Synchronous mode.
+ * Members for tests of the core, in synchronous mode. Each has an in-memory log. A group connects
+ * them with a network that delivers every message that the test does not drop.
  */
 import { assert, defined } from '../base/assert.ts'
 import { seededRandom } from '../base/random.ts'
@@ -13,7 +13,7 @@ import type { ReadState, Ready } from '../core/ready.ts'
 import { snapshotAt } from './core-messages.ts'
 import { EMPTY_SNAPSHOT, MemoryLog } from './memory-log.ts'
 
-/** Where a member starts. */
+/** The initial state of a member. */
 interface MemberStart {
   readonly voters: readonly PeerId[]
   readonly learners?: readonly PeerId[]
@@ -23,34 +23,36 @@ interface MemberStart {
 }
 
 export const TEST_TICKS = { electionTicks: 10, heartbeatTicks: 1 } as const
-/** Options that keep a member that was cut off from disturbing, and a leader from lingering. */
+/**
+ * Options that stop a returning member from disrupting the group and a stale leader from lingering.
+ */
 export const SAFE = { preVote: true, checkQuorum: true } as const
-/** The same, with reads by lease. */
+/** `SAFE` plus lease reads. */
 export const LEASE = { ...SAFE, readOnly: 'lease' } as const
 
-/** Steps after which a group that does not come to rest is taken to be broken. */
+/** A group that has not settled after this many rounds is considered broken. */
 const MAX_ROUNDS = 1000
 
-/** An entry without meaning. */
+/** Builds a normal entry to propose. */
 export function normal(text = ''): ProposedEntry {
   return { type: 'normal', data: new TextEncoder().encode(text) }
 }
 
-/** An entry in its place. */
+/** Builds a normal entry with an index and term. */
 export function entry(index: number, term: Term, text = ''): Entry {
   return { index, term, ...normal(text) }
 }
 
-/** The numbers 1 to `size`. */
+/** Returns the IDs 1 to `size`. */
 export function firstPeers(size: number): PeerId[] {
   return Array.from({ length: size }, (_, position) => position + 1)
 }
 
-function confOf({ voters, learners = [] }: MemberStart): ConfState {
+function buildConf({ voters, learners = [] }: MemberStart): ConfState {
   return { ...EMPTY_SNAPSHOT.metadata.conf, voters, learners }
 }
 
-/** A core with its disk and what it has applied. */
+/** A core with its log and applied entries. */
 export class TestMember {
   readonly id: PeerId
   readonly log: MemoryLog
@@ -61,7 +63,7 @@ export class TestMember {
 
   constructor(id: PeerId, start: MemberStart, options: Partial<CoreOptions> = {}) {
     this.id = id
-    const conf = confOf(start)
+    const conf = buildConf(start)
     this.#snapshot = { metadata: { index: 0, term: 0, conf } }
     this.log = new MemoryLog(
       ({ data }) => data.length,
@@ -75,7 +77,7 @@ export class TestMember {
     this.core = RaftCore.restore({ ...TEST_TICKS, random, ...options, id }, this.log)
   }
 
-  /** The latest snapshot: as of the last applied entry. */
+  /** The snapshot as of the last applied entry. */
   get snapshot(): Snapshot {
     return this.#snapshot
   }
@@ -98,7 +100,7 @@ export class TestMember {
     const last = this.log.lastIndex()
     if (last < first) return []
     const entries = this.log.entries(first, last + 1, Number.MAX_SAFE_INTEGER)
-    assert(entries !== 'compacted', 'the whole log is there')
+    assert(entries !== 'compacted', 'the requested entries are not compacted')
     return entries.map(({ term }) => term)
   }
 
@@ -106,15 +108,15 @@ export class TestMember {
     for (let i = 0; i < count; i += 1) this.core.tick()
   }
 
-  /** Does everything that is to be done; returns what was sent. */
+  /** Processes all pending `Ready`s and returns the messages sent. */
   drain(): Message[] {
     const sent: Message[] = []
     while (this.core.hasReady()) sent.push(...this.#handle(this.core.ready()))
     return sent
   }
 
-  /** Steps a message and returns what was sent because of it. */
-  answer(message: Message): Message[] {
+  /** Steps a message and returns the messages sent in response. */
+  receive(message: Message): Message[] {
     this.core.step(message)
     return this.drain()
   }
@@ -148,7 +150,7 @@ export class TestMember {
   }
 }
 
-/** Members and a network that loses what `lost` says. */
+/** A group of members whose network drops the messages for which `lost` returns true. */
 export class TestGroup {
   readonly members: ReadonlyMap<PeerId, TestMember>
   lost: (message: Message) => boolean = () => false
@@ -157,7 +159,7 @@ export class TestGroup {
     this.members = new Map(members.map((member) => [member.id, member]))
   }
 
-  /** `size` voters with empty logs. */
+  /** Creates a group of `size` voters with empty logs. */
   static of(size: number, options: Partial<CoreOptions> = {}): TestGroup {
     const voters = firstPeers(size)
     return new TestGroup(voters.map((id) => new TestMember(id, { voters }, options)))
@@ -167,7 +169,7 @@ export class TestGroup {
     return defined(this.members.get(id), `member ${id}`)
   }
 
-  /** Lets member `id` campaign and everybody come to rest. */
+  /** Makes member `id` campaign and lets the group settle. */
   elect(id: PeerId): TestMember {
     const member = this.member(id)
     member.core.campaign()
@@ -175,17 +177,17 @@ export class TestGroup {
     return member
   }
 
-  /** Cuts some members off from the others, and connects everybody else. */
+  /** Isolates the given members and connects all others. */
   isolate(...ids: readonly PeerId[]): void {
     this.lost = ({ from, to }) => ids.includes(from) || ids.includes(to)
   }
 
-  /** Connects everybody. */
+  /** Reconnects all members. */
   heal(): void {
     this.lost = () => false
   }
 
-  /** Lets one tick pass everywhere, in order, and everybody come to rest. */
+  /** Ticks every member in order and lets the group settle, `count` times. */
   tick(count = 1): void {
     for (let i = 0; i < count; i += 1) {
       for (const member of this.members.values()) member.tick()
@@ -193,7 +195,7 @@ export class TestGroup {
     }
   }
 
-  /** Delivers messages until there are none; returns all that were delivered. */
+  /** Delivers messages until none are left, and returns those that were delivered. */
   settle(): Message[] {
     const delivered: Message[] = []
     for (let round = 0; round < MAX_ROUNDS; round += 1) {
@@ -205,16 +207,16 @@ export class TestGroup {
         this.members.get(message.to)?.core.step(message)
       }
     }
-    throw new Error(`the group did not come to rest in ${MAX_ROUNDS} rounds`)
+    throw new Error(`the group did not settle in ${MAX_ROUNDS} rounds`)
   }
 
-  /** Members that lead. */
+  /** Returns the IDs of the members that are leaders. */
   leaders(): PeerId[] {
     return [...this.members.values()].filter(({ role }) => role === 'leader').map(({ id }) => id)
   }
 }
 
-/** A core whose `Ready`s the test handles itself. */
+/** Creates a core whose `Ready`s the test handles itself. */
 export function bareCore(
   id: PeerId,
   options: Partial<CoreOptions> & { readonly terms?: readonly Term[] } = {},

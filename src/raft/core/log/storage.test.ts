@@ -119,7 +119,7 @@ test('a snapshot goes through the append thread, and nothing is applied before i
 
 test('a log that conflicts with the snapshot is discarded entirely', (t) => {
   const member = new TestMember(1, { voters: [1, 2, 3], terms: [1, 1, 1, 1] })
-  const [answer] = ofType(member.answer(snap(snapshotAt(3, 2, [1, 2, 3]), 2)), 'appResp')
+  const [answer] = ofType(member.receive(snap(snapshotAt(3, 2, [1, 2, 3]), 2)), 'appResp')
   t.is(answer?.index, 3)
   t.deepEqual(member.terms, [])
   t.is(member.log.firstIndex(), 4)
@@ -128,7 +128,7 @@ test('a log that conflicts with the snapshot is discarded entirely', (t) => {
 
 test("a log that contains the snapshot's entry is kept and only commits further", (t) => {
   const member = new TestMember(1, { voters: [1, 2, 3], terms: [1, 1, 1, 1] })
-  const [answer] = ofType(member.answer(snap(snapshotAt(3, 1, [1, 2, 3]), 2)), 'appResp')
+  const [answer] = ofType(member.receive(snap(snapshotAt(3, 1, [1, 2, 3]), 2)), 'appResp')
   t.is(answer?.index, 3)
   t.deepEqual(member.terms, [1, 1, 1, 1])
   t.is(member.commit, 3)
@@ -136,8 +136,8 @@ test("a log that contains the snapshot's entry is kept and only commits further"
 
 test('a snapshot that is stale or excludes this member is ignored', (t) => {
   const member = new TestMember(1, { voters: [1, 2, 3], terms: [1, 1], hard: { commit: 2 } })
-  t.is(ofType(member.answer(snap(snapshotAt(1, 1, [1, 2]), 2)), 'appResp')[0]?.index, 2)
-  t.is(ofType(member.answer(snap(snapshotAt(9, 2, [2, 3]), 2)), 'appResp')[0]?.index, 2)
+  t.is(ofType(member.receive(snap(snapshotAt(1, 1, [1, 2]), 2)), 'appResp')[0]?.index, 2)
+  t.is(ofType(member.receive(snap(snapshotAt(9, 2, [2, 3]), 2)), 'appResp')[0]?.index, 2)
   t.deepEqual(member.core.status().conf.voters, [1, 2, 3])
   t.deepEqual(member.terms, [1, 1])
 })

@@ -60,7 +60,7 @@ test('a configuration change is rejected while another may still be pending', (t
   const second = new TestMember(1, start)
   second.core.campaign()
   second.drain()
-  second.answer({ type: 'voteResp', from: 2, to: 1, term: 2, reject: false })
+  second.receive({ type: 'voteResp', from: 2, to: 1, term: 2, reject: false })
   t.is(second.role, 'leader')
   t.is(second.core.proposeConfChange(change('v3')), 'refused')
 })

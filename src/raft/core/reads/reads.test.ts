@@ -63,12 +63,12 @@ test('a late response for one read does not confirm a later one', (t) => {
   leader.core.readIndex(1)
   const [late] = group
     .member(2)
-    .answer(ofType(leader.drain(), 'heartbeat')[0] ?? append({ term: 0 }))
+    .receive(ofType(leader.drain(), 'heartbeat')[0] ?? append({ term: 0 }))
   t.is(late?.type, 'heartbeatResp')
   leader.core.propose([normal()])
   leader.core.readIndex(2)
   leader.drain()
-  if (late !== undefined) leader.answer(late)
+  if (late !== undefined) leader.receive(late)
   t.deepEqual(
     leader.reads.map(({ context }) => context),
     [1],
@@ -88,10 +88,10 @@ test('a follower forwards reads and ignores responses from before a restart', (t
   // After a restart, its read IDs start at a different offset.
   const [old] = ofType(delivered, 'readIndexResp')
   const restarted = new TestMember(2, { voters: [1, 2, 3] }, { random: seededRandom(99) })
-  restarted.answer(append({ from: 1, to: 2, term: 1 }))
+  restarted.receive(append({ from: 1, to: 2, term: 1 }))
   restarted.core.readIndex(42)
   restarted.drain()
-  if (old !== undefined) restarted.answer(old)
+  if (old !== undefined) restarted.receive(old)
   t.deepEqual(restarted.reads, [])
 })
 

@@ -11,10 +11,10 @@ const ROLES = ['follower', 'candidate', 'leader'] as const
 
 function memberAs(role: (typeof ROLES)[number]): TestMember {
   const member = new TestMember(1, { voters: [1, 2, 3], hard: { term: 1 } })
-  if (role === 'follower') member.answer(append({ term: 1 }))
+  if (role === 'follower') member.receive(append({ term: 1 }))
   else member.core.campaign()
   member.drain()
-  if (role === 'leader') member.answer(voteResponse(2, member.term, false))
+  if (role === 'leader') member.receive(voteResponse(2, member.term, false))
   return member
 }
 
@@ -23,7 +23,7 @@ for (const role of ROLES) {
     const member = memberAs(role)
     t.is(member.role, role)
     const term = member.term + 1
-    member.answer(append({ term }))
+    member.receive(append({ term }))
     t.is(member.term, term)
     t.is(member.role, 'follower')
   })
@@ -31,7 +31,7 @@ for (const role of ROLES) {
 
 test('§5.1: a request from an earlier term is ignored', (t) => {
   const member = new TestMember(1, { voters: [1, 2, 3], hard: { term: 2 } })
-  const sent = member.answer(append({ term: 1, entries: [entry(1, 1)] }))
+  const sent = member.receive(append({ term: 1, entries: [entry(1, 1)] }))
   t.deepEqual(sent, [])
   t.deepEqual(member.terms, [])
   t.is(member.term, 2)
@@ -96,7 +96,7 @@ test('§5.2: an election is won by a majority, lost by a majority, or undecided'
     member.core.campaign()
     member.drain()
     for (const [id, granted] of Object.entries(votes))
-      member.answer(voteResponse(Number(id), member.term, !granted))
+      member.receive(voteResponse(Number(id), member.term, !granted))
     t.is(member.role, role, `${size}: ${JSON.stringify(votes)}`)
     t.is(member.term, 1)
   }
@@ -113,7 +113,7 @@ test('§5.2: a member votes for the first candidate in a term, and only for that
   ]
   for (const { vote, candidate, refused: rejected } of rows) {
     const member = new TestMember(1, { voters: [1, 2, 3], hard: { term: 1, vote } })
-    const [response] = ofType(member.answer(voteRequest(candidate, 1)), 'voteResp')
+    const [response] = ofType(member.receive(voteRequest(candidate, 1)), 'voteResp')
     t.like(response, { to: candidate, term: 1, reject: rejected })
   }
 })
@@ -122,7 +122,7 @@ test('§5.2: a candidate follows a leader of the same or a later term', (t) => {
   for (const later of [0, 1]) {
     const member = memberAs('candidate')
     const term = member.term + later
-    member.answer(append({ term }))
+    member.receive(append({ term }))
     t.is(member.role, 'follower')
     t.is(member.term, term)
     t.is(member.core.status().lead, 2)
@@ -134,7 +134,7 @@ function timeouts(role: 'follower' | 'candidate', rounds: number): Set<number> {
   const member = new TestMember(1, { voters: [1, 2, 3] }, { random: seededRandom(7) })
   const seen = new Set<number>()
   for (let round = 0; round < rounds; round += 1) {
-    if (role === 'follower') member.answer(append({ term: member.term + 1 }))
+    if (role === 'follower') member.receive(append({ term: member.term + 1 }))
     else if (member.role !== 'candidate') member.core.campaign()
     const { term } = member
     let ticks = 0

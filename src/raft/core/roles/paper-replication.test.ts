@@ -28,7 +28,7 @@ test('§5.3: a leader applies a committed entry and broadcasts the commit index'
   const last = leader.log.lastIndex()
   leader.core.propose([normal('data')])
   leader.drain()
-  const sent = ofType(leader.answer(acceptance(2, 1, last + 1)), 'app')
+  const sent = ofType(leader.receive(acceptance(2, 1, last + 1)), 'app')
   t.is(leader.commit, last + 1)
   t.deepEqual(leader.applied.at(-1), entry(last + 1, 1, 'data'))
   t.deepEqual(
@@ -57,7 +57,7 @@ test('§5.3: an entry is committed once a majority has it', (t) => {
     leader.core.propose([normal('data')])
     leader.drain()
     const last = leader.log.lastIndex()
-    for (const id of others) leader.answer(acceptance(id, 1, last))
+    for (const id of others) leader.receive(acceptance(id, 1, last))
     t.is(leader.commit >= last, committed, `${others.length + 1} of ${size}`)
   }
 })
@@ -85,7 +85,7 @@ test('§5.3: a follower applies committed entries in order', (t) => {
   ]
   for (const { entries, commit } of rows) {
     const follower = new TestMember(1, { voters: [1, 2, 3] })
-    follower.answer(append({ term: 1, entries, commit }))
+    follower.receive(append({ term: 1, entries, commit }))
     t.is(follower.commit, commit)
     t.deepEqual(follower.applied, entries.slice(0, commit))
   }
@@ -102,7 +102,7 @@ test('§5.3: a follower that lacks the previous entry rejects the append with a 
   for (const { term, index, accepts, reject, hint, hintTerm } of rows) {
     const start = { voters: [1, 2, 3], terms: [1, 2], hard: { commit: 1 } }
     const follower = new TestMember(1, start)
-    const [answer] = ofType(follower.answer(append({ term: 2, logTerm: term, index })), 'appResp')
+    const [answer] = ofType(follower.receive(append({ term: 2, logTerm: term, index })), 'appResp')
     t.like(answer, { index: accepts, reject, rejectHint: hint, logTerm: hintTerm })
   }
 })
@@ -116,7 +116,7 @@ test('§5.3: a follower overwrites conflicts but is not truncated by a stale app
   ]
   for (const { logTerm, index, entries, terms } of rows) {
     const follower = new TestMember(1, { voters: [1, 2, 3], terms: [1, 2] })
-    follower.answer(append({ term: 4, logTerm, index, entries }))
+    follower.receive(append({ term: 4, logTerm, index, entries }))
     t.deepEqual(follower.terms, terms)
   }
 })
@@ -153,7 +153,7 @@ test('§5.4.1: vote requests carry the last index and term to all other members'
   ]
   for (const { entries, term } of rows) {
     const member = new TestMember(1, { voters: [1, 2, 3] })
-    member.answer(append({ term: term - 1, entries }))
+    member.receive(append({ term: term - 1, entries }))
     while (member.role !== 'candidate') member.tick()
     const requests = ofType(member.drain(), 'vote')
     t.deepEqual(
@@ -181,7 +181,7 @@ test('§5.4.1: a voter with a more up-to-date log rejects the candidate', (t) =>
   ]
   for (const { terms, last, refused } of rows) {
     const member = new TestMember(1, { voters: [1, 2], terms })
-    const [answer] = ofType(member.answer(voteRequest(2, 3, last)), 'voteResp')
+    const [answer] = ofType(member.receive(voteRequest(2, 3, last)), 'voteResp')
     t.is(answer?.reject, refused, JSON.stringify({ terms, last }))
   }
 })
@@ -198,7 +198,7 @@ test('§5.4.2: a leader commits by counting replicas only for entries of its ter
     t.is(leader.term, 3)
     leader.core.propose([normal()])
     leader.drain()
-    leader.answer(acceptance(2, 3, index))
+    leader.receive(acceptance(2, 3, index))
     t.is(leader.commit, commit)
   }
 })

@@ -58,7 +58,7 @@ test('a transfer ends when its target is removed', (t) => {
   leader.drain()
   group.isolate(3)
   leader.core.transferLeader(3)
-  leader.answer(acceptance(2, 1, 2))
+  leader.receive(acceptance(2, 1, 2))
   t.deepEqual(leader.core.status().conf.voters, [1, 2])
   t.is(leader.core.status().transferee, 0)
 })
