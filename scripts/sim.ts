@@ -14,8 +14,8 @@ import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { availableParallelism } from 'node:os'
 import { performance } from 'node:perf_hooks'
 import { Worker } from 'node:worker_threads'
-import { MUTANTS, mutantNamed } from '../src/raft/sim/mutants/mutants.ts'
-import { plant } from '../src/raft/sim/mutants/mutation-loader.ts'
+import { MUTANTS, findMutant } from '../src/raft/sim/mutants/mutants.ts'
+import { installMutant } from '../src/raft/sim/mutants/mutation-loader.ts'
 import type { SeedOutcome, WorkerTask } from '../src/raft/sim/sim-worker.ts'
 import type { Script } from '../src/raft/sim/simulation.ts'
 import { exitWithUsage, HELP, parseCommandLine } from './usage.ts'
@@ -171,9 +171,9 @@ async function runMutations(): Promise<void> {
     if (names?.includes(mutant.name) === false) continue
     const { seeds, invariant } = await testMutant(mutant)
     if (invariant === undefined) survivors += 1
-    const { name, family, mistake } = mutant
+    const { name, family, description } = mutant
     const killed = invariant === undefined ? `survived ${seeds}` : String(seeds)
-    print(`| \`${name}\`: ${mistake} | ${family} | ${killed} | ${invariant ?? '–'} |`)
+    print(`| \`${name}\`: ${description} | ${family} | ${killed} | ${invariant ?? '–'} |`)
   }
   print(`\n${survivors} survived`)
   process.exitCode = survivors > 0 ? 1 : 0
@@ -188,13 +188,13 @@ function checkPositiveInteger(name: 'seeds' | 'from' | 'seed' | 'workers'): void
 async function main(): Promise<void> {
   for (const name of ['seeds', 'from', 'seed', 'workers'] as const) checkPositiveInteger(name)
   for (const name of [values.mutation ?? [], values.only?.split(',') ?? []].flat()) {
-    if (mutantNamed(name) === undefined) exitWithUsage(USAGE, `unknown mutation: ${name}`)
+    if (findMutant(name) === undefined) exitWithUsage(USAGE, `unknown mutation: ${name}`)
   }
   if (values.mutations) return runMutations()
   if (values.trace === undefined && values.seed === undefined) return runManySeeds()
   if (values.mutation !== undefined) {
-    const mutant = mutantNamed(values.mutation)
-    if (mutant !== undefined) plant(mutant)
+    const mutant = findMutant(values.mutation)
+    if (mutant !== undefined) installMutant(mutant)
   }
   const { buildScript } = await import('../src/raft/sim/simulation.ts')
   const { readTrace } = await import('../src/raft/sim/trace-file.ts')

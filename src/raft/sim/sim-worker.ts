@@ -3,8 +3,8 @@
  */
 import { parentPort, workerData } from 'node:worker_threads'
 import { defined } from '../base/assert.ts'
-import { plant } from './mutants/mutation-loader.ts'
-import { mutantNamed } from './mutants/mutants.ts'
+import { installMutant } from './mutants/mutation-loader.ts'
+import { findMutant } from './mutants/mutants.ts'
 import type { Outcome } from './simulation.ts'
 
 /** The input of a worker. */
@@ -26,7 +26,7 @@ export interface SeedOutcome {
 
 const port = defined(parentPort ?? undefined, 'the port of a worker')
 const task = workerData as WorkerTask
-if (task.mutation !== undefined) plant(defined(mutantNamed(task.mutation), task.mutation))
+if (task.mutation !== undefined) installMutant(defined(findMutant(task.mutation), task.mutation))
 // Imported dynamically because the mutant must be installed first.
 const { buildScript, simulate } = await import('./simulation.ts')
 for (let seed = task.from; seed < task.end; seed += task.step) {

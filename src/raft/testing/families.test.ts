@@ -1,7 +1,7 @@
 import { existsSync, readFileSync } from 'node:fs'
 import test from 'ava'
 import { BUG_FAMILIES, type BugFamily } from '../sim/mutants/bug-families.ts'
-import { namesIn, renamed } from '../sim/mutants/code-location.ts'
+import { identifiersIn, renameIdentifiers } from '../sim/mutants/code-location.ts'
 import { applyPatch } from '../sim/mutants/mutation-loader.ts'
 import { familiesPage, mistakeOf, MISTAKES, PROOFS } from './families.ts'
 
@@ -27,10 +27,14 @@ test('a mistake keeps its place when anything there is renamed', (t) => {
     for (const patch of patches) {
       const source = read(patch.file)
       const planted = applyPatch(source, patch)
-      for (const changed of new Set(namesIn(patch.find))) {
+      for (const changed of new Set(identifiersIn(patch.find))) {
         const rename = (each: string): string => (each === changed ? `${each}Renamed` : each)
-        const found = applyPatch(renamed(source, rename), patch)
-        t.is(renamed(found, rename), renamed(planted, rename), `${name}: ${changed}`)
+        const found = applyPatch(renameIdentifiers(source, rename), patch)
+        t.is(
+          renameIdentifiers(found, rename),
+          renameIdentifiers(planted, rename),
+          `${name}: ${changed}`,
+        )
       }
     }
   }
@@ -41,8 +45,8 @@ test('what a mistake puts in a place names nothing but what the place names', (t
   const known = new Set(['CODE', ...builtIn.flatMap((each) => Object.getOwnPropertyNames(each))])
   for (const { name, patches } of MISTAKES) {
     for (const { file, find, replace } of patches) {
-      const others = new Set(namesIn(read(file))).difference(new Set(namesIn(find)))
-      const used = namesIn(replace).filter((each) => others.has(each) && !known.has(each))
+      const others = new Set(identifiersIn(read(file))).difference(new Set(identifiersIn(find)))
+      const used = identifiersIn(replace).filter((each) => others.has(each) && !known.has(each))
       t.deepEqual(used, [], `${name}: pass it to CODE, or find more of the place`)
     }
   }

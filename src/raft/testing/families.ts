@@ -224,8 +224,8 @@ export function mistakeOf({ mistake }: Proof): Mutant {
 /** `docs/internals/raft-bug-families.md`. */
 export function familiesPage(): string {
   const mistakes = PROOFS.map((proof) => {
-    const { family, name, mistake } = mistakeOf(proof)
-    return `| \`${family}\` | \`${name}\`: ${mistake} | \`${proof.file}\`: ${proof.title} |`
+    const { family, name, description } = mistakeOf(proof)
+    return `| \`${family}\` | \`${name}\`: ${description} | \`${proof.file}\`: ${proof.title} |`
   })
   return [
     '# Bug families of Raft, and the tests that notice them',

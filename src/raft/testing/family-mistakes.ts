@@ -14,7 +14,7 @@ export const familyMistakes: readonly Mutant[] = [
   {
     name: 'learner-campaigns',
     family: 'returning-member',
-    mistake: 'a demoted member goes on campaigning (hashicorp 524)',
+    description: 'a demoted member goes on campaigning (hashicorp 524)',
     patches: [
       {
         file: 'core/raft.ts',
@@ -26,7 +26,7 @@ export const familyMistakes: readonly Mutant[] = [
   {
     name: 'pre-candidate-keeps-leader',
     family: 'pre-vote-lock',
-    mistake: 'who asks for pre-votes still counts on its leader and refuses others (etcd 8334)',
+    description: 'who asks for pre-votes still counts on its leader and refuses others (etcd 8334)',
     patches: [
       {
         file: 'core/raft.ts',
@@ -43,7 +43,7 @@ export const familyMistakes: readonly Mutant[] = [
   {
     name: 'commits-beyond-match',
     family: 'early-commit',
-    mistake: 'a follower commits up to its own last entry, not that of the message',
+    description: 'a follower commits up to its own last entry, not that of the message',
     patches: [
       {
         file: 'core/log/raft-log.ts',
@@ -56,7 +56,8 @@ export const familyMistakes: readonly Mutant[] = [
   {
     name: 'completion-of-old-term',
     family: 'overtaken-write',
-    mistake: 'a write of an earlier term counts, though the same entries are being written again',
+    description:
+      'a write of an earlier term counts, though the same entries are being written again',
     patches: [
       {
         file: 'core/step.ts',
@@ -70,7 +71,7 @@ export const familyMistakes: readonly Mutant[] = [
   {
     name: 'vote-in-a-second-write',
     family: 'torn-vote',
-    mistake: 'term and vote are written after the entries, in a write of their own',
+    description: 'term and vote are written after the entries, in a write of their own',
     patches: [
       {
         file: 'storage/level-log-store.ts',
@@ -86,7 +87,7 @@ export const familyMistakes: readonly Mutant[] = [
   {
     name: 'idle-follower-stays-probed',
     family: 'stuck-follower',
-    mistake:
+    description:
       'a follower that has everything is never sent the probe that ends probing (etcd 10308)',
     patches: [
       {
@@ -99,7 +100,7 @@ export const familyMistakes: readonly Mutant[] = [
   {
     name: 'full-window-is-silent',
     family: 'stuck-follower',
-    mistake: 'nothing at all is sent while the window is full (etcd 14633)',
+    description: 'nothing at all is sent while the window is full (etcd 14633)',
     patches: [
       {
         file: 'core/membership/progress.ts',
@@ -112,7 +113,8 @@ export const familyMistakes: readonly Mutant[] = [
   {
     name: 'snapshot-failure-ignored',
     family: 'stuck-follower',
-    mistake: 'a leader that is told that a snapshot was lost goes on waiting for it (dgraph 2707)',
+    description:
+      'a leader that is told that a snapshot was lost goes on waiting for it (dgraph 2707)',
     patches: [
       {
         file: 'core/roles/leader.ts',
@@ -130,7 +132,7 @@ export const familyMistakes: readonly Mutant[] = [
   {
     name: 'old-snapshot-installed',
     family: 'snapshot-race',
-    mistake: 'a snapshot from before the start of the log is installed',
+    description: 'a snapshot from before the start of the log is installed',
     patches: [
       {
         file: 'core/roles/append-handler.ts',
@@ -142,7 +144,8 @@ export const familyMistakes: readonly Mutant[] = [
   {
     name: 'snapshot-not-pinned',
     family: 'snapshot-race',
-    mistake: 'the log is compacted past a snapshot on its way, so that the next is needed at once',
+    description:
+      'the log is compacted past a snapshot on its way, so that the next is needed at once',
     patches: [
       {
         file: 'runtime/log/log-holds.ts',
@@ -154,7 +157,7 @@ export const familyMistakes: readonly Mutant[] = [
   {
     name: 'log-without-beginning-opened',
     family: 'lost-beginning',
-    mistake: 'a log that starts behind every snapshot is opened (hashicorp 85)',
+    description: 'a log that starts behind every snapshot is opened (hashicorp 85)',
     patches: [
       {
         file: 'runtime/recovery/recovery.ts',
@@ -166,7 +169,8 @@ export const familyMistakes: readonly Mutant[] = [
   {
     name: 'empty-log-not-aligned',
     family: 'lost-beginning',
-    mistake: 'a log without entries behind its snapshot is not known to continue it (hashicorp 86)',
+    description:
+      'a log without entries behind its snapshot is not known to continue it (hashicorp 86)',
     patches: [
       {
         file: 'runtime/recovery/recovery.ts',
@@ -178,7 +182,7 @@ export const familyMistakes: readonly Mutant[] = [
   {
     name: 'no-empty-entry',
     family: 'wrong-answer',
-    mistake: 'a new leader appends no entry of its own term (redisraft)',
+    description: 'a new leader appends no entry of its own term (redisraft)',
     patches: [
       {
         file: 'core/roles/elections.ts',
@@ -192,7 +196,7 @@ export const familyMistakes: readonly Mutant[] = [
   {
     name: 'new-voters-not-counted',
     family: 'old-quorum',
-    mistake: 'voters that were not heard from yet do not count for the quorum (openraft 364)',
+    description: 'voters that were not heard from yet do not count for the quorum (openraft 364)',
     patches: [
       {
         file: 'core/membership/quorum.ts',
@@ -208,7 +212,8 @@ export const familyMistakes: readonly Mutant[] = [
   {
     name: 'lease-not-looked-at',
     family: 'long-lease',
-    mistake: 'the lease is not compared with the clock at the moment of the read (sofa-jraft 25)',
+    description:
+      'the lease is not compared with the clock at the moment of the read (sofa-jraft 25)',
     patches: [
       {
         file: 'runtime/reads/lease.ts',
@@ -221,7 +226,7 @@ export const familyMistakes: readonly Mutant[] = [
   {
     name: 'commit-never-written',
     family: 'lone-voter',
-    mistake: 'the commit index is not written in rest, and unknown after a cold boot',
+    description: 'the commit index is not written in rest, and unknown after a cold boot',
     patches: [
       {
         file: 'runtime/log/append-writer.ts',
@@ -240,7 +245,8 @@ export const familyMistakes: readonly Mutant[] = [
   {
     name: 'transfer-outlives-its-term',
     family: 'endless-transfer',
-    mistake: 'what a leader knows of a transfer is still there when it leads again (hashicorp 696)',
+    description:
+      'what a leader knows of a transfer is still there when it leads again (hashicorp 696)',
     patches: [
       {
         file: 'core/raft.ts',
@@ -252,7 +258,7 @@ export const familyMistakes: readonly Mutant[] = [
   {
     name: 'writes-during-transfer',
     family: 'early-transfer',
-    mistake: 'a leader takes proposals while it hands over (hashicorp 487)',
+    description: 'a leader takes proposals while it hands over (hashicorp 487)',
     patches: [
       {
         file: 'core/roles/leader.ts',
@@ -264,7 +270,7 @@ export const familyMistakes: readonly Mutant[] = [
   {
     name: 'checksum-not-compared',
     family: 'silent-loss',
-    mistake: 'damage inside a record of LevelDB is not noticed',
+    description: 'damage inside a record of LevelDB is not noticed',
     patches: [
       {
         file: 'storage/log-records.ts',
@@ -276,7 +282,7 @@ export const familyMistakes: readonly Mutant[] = [
   {
     name: 'gap-not-noticed',
     family: 'silent-loss',
-    mistake: 'a batch that LevelDB lost in the middle is not missed',
+    description: 'a batch that LevelDB lost in the middle is not missed',
     patches: [
       {
         file: 'storage/log-opening.ts',
@@ -288,7 +294,7 @@ export const familyMistakes: readonly Mutant[] = [
   {
     name: 'lost-tail-not-noticed',
     family: 'silent-loss',
-    mistake: 'LevelDB’s silent cut of its own log is taken for the whole truth',
+    description: 'LevelDB’s silent cut of its own log is taken for the whole truth',
     patches: [
       {
         file: 'storage/level-log-store.ts',
@@ -300,7 +306,7 @@ export const familyMistakes: readonly Mutant[] = [
   {
     name: 'written-without-sync',
     family: 'silent-loss',
-    mistake: 'writes to LevelDB are not synced (leveldb 193)',
+    description: 'writes to LevelDB are not synced (leveldb 193)',
     patches: [
       {
         file: 'storage/level-log-store.ts',
@@ -312,7 +318,7 @@ export const familyMistakes: readonly Mutant[] = [
   {
     name: 'segment-without-sync',
     family: 'unsynced-promise',
-    mistake: 'segments of the file log are not open for synchronous writes',
+    description: 'segments of the file log are not open for synchronous writes',
     patches: [
       {
         file: 'storage/file-log-segment.ts',

@@ -3,8 +3,8 @@
  * plants the mistake whose name stands in RAFT_MISTAKE before anything of `src/raft` is loaded.
  */
 import { defined } from '../base/assert.ts'
-import { plant } from '../sim/mutants/mutation-loader.ts'
+import { installMutant } from '../sim/mutants/mutation-loader.ts'
 import { mistakeNamed } from './families.ts'
 
 const name = process.env['RAFT_MISTAKE']
-if (name !== undefined) plant(defined(mistakeNamed(name), `the mistake "${name}"`))
+if (name !== undefined) installMutant(defined(mistakeNamed(name), `the mistake "${name}"`))

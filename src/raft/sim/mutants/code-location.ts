@@ -1,13 +1,13 @@
 /**
- * Finds a piece of code whatever the names in it are: a mistake that is planted at a place goes on
- * finding it when something there is renamed, or laid out anew.
+ * Finds a code fragment by its structure, ignoring identifier names and formatting, so that a
+ * mutant still applies after the code is renamed or reformatted.
  */
 
-/** A piece of code in a source text. */
-interface CodePlace {
+/** A match of a code fragment in a source file. */
+interface CodeMatch {
   readonly start: number
   readonly end: number
-  /** What the names that were looked for are called there. */
+  /** Maps each identifier in the fragment to its name in the source. */
   readonly names: ReadonlyMap<string, string>
 }
 
@@ -28,16 +28,16 @@ const KEYWORDS: ReadonlySet<string> = new Set(
   ).split(' '),
 )
 
-/** The names in a piece of code, in their order. */
-export function namesIn(code: string): readonly string[] {
-  return tokensOf(code).flatMap(({ text }) => (isName(text) ? [text] : []))
+/** Returns the identifiers in `code`, in order. */
+export function identifiersIn(code: string): readonly string[] {
+  return tokenize(code).flatMap(({ text }) => (isName(text) ? [text] : []))
 }
 
-/** `code` with each name as `rename` has it. */
-export function renamed(code: string, rename: (name: string) => string): string {
+/** Returns `code` with every identifier mapped through `rename`. */
+export function renameIdentifiers(code: string, rename: (name: string) => string): string {
   let result = ''
   let end = 0
-  for (const { text, start } of tokensOf(code)) {
+  for (const { text, start } of tokenize(code)) {
     result += code.slice(end, start) + (isName(text) ? rename(text) : text)
     end = start + text.length
   }
@@ -45,35 +45,35 @@ export function renamed(code: string, rename: (name: string) => string): string 
 }
 
 /**
- * The places in `source` that read like `code`, those first where the fewest names differ. A name
- * stands for the same name everywhere in `code`, and no two for one.
+ * Returns the matches of `code` in `source`, those with the fewest renamed identifiers first. The
+ * identifiers must map one to one.
  */
-export function placesOf(code: string, source: string): readonly CodePlace[] {
-  const wanted = tokensOf(code)
-  const present = tokensOf(source)
-  const places: CodePlace[] = []
-  for (let from = 0; from + wanted.length <= present.length; from += 1) {
-    const names = namesAt(wanted, present, from)
-    const [first, last] = [present[from], present[from + wanted.length - 1]]
+export function findMatches(code: string, source: string): readonly CodeMatch[] {
+  const expected = tokenize(code)
+  const actual = tokenize(source)
+  const matches: CodeMatch[] = []
+  for (let from = 0; from + expected.length <= actual.length; from += 1) {
+    const names = namesAt(expected, actual, from)
+    const [first, last] = [actual[from], actual[from + expected.length - 1]]
     if (names === undefined || first === undefined || last === undefined) continue
-    places.push({ start: first.start, end: last.start + last.text.length, names })
+    matches.push({ start: first.start, end: last.start + last.text.length, names })
   }
-  return places.toSorted((a, b) => differences(a) - differences(b))
+  return matches.toSorted((a, b) => differences(a) - differences(b))
 }
 
-/** How many names are not called there what they are called in the code that was looked for. */
-export function differences({ names }: CodePlace): number {
-  return [...names].filter(([wanted, present]) => wanted !== present).length
+/** Counts the identifiers whose name in the source differs from that in the fragment. */
+export function differences({ names }: CodeMatch): number {
+  return [...names].filter(([expected, actual]) => expected !== actual).length
 }
 
 function namesAt(
-  wanted: readonly Token[],
-  present: readonly Token[],
+  expected: readonly Token[],
+  actual: readonly Token[],
   from: number,
 ): ReadonlyMap<string, string> | undefined {
   const names = new Map<string, string>()
-  for (const [position, { text }] of wanted.entries()) {
-    const found = present[from + position]?.text ?? ''
+  for (const [position, { text }] of expected.entries()) {
+    const found = actual[from + position]?.text ?? ''
     if (!isName(text) || !isName(found)) {
       if (text !== found) return undefined
     } else if ((names.get(text) ?? found) !== found) return undefined
@@ -86,7 +86,7 @@ function isName(text: string): boolean {
   return NAME.test(text) && !KEYWORDS.has(text)
 }
 
-function tokensOf(code: string): readonly Token[] {
+function tokenize(code: string): readonly Token[] {
   const tokens: Token[] = []
   for (let start = 0; start < code.length;) {
     COMMENT.lastIndex = start

@@ -1,26 +1,27 @@
 /**
- * A planted mistake: changes of the production source that the simulator must notice. They outlive
- * a rename: places are found by how they read, whatever the names (`code-location.ts`), and
- * `replace` follows; what else it needs stands in `code`, whose names the compiler checks.
+ * A mutant is a deliberate bug, expressed as patches to the production source, that the simulator
+ * must detect. Mutants survive renames: `find` is matched by structure (`code-location.ts`), and
+ * the same renames are applied to `replace`. Anything else that a patch needs goes in `code`, where
+ * the compiler checks the names.
  */
 import type { BugFamily } from './bug-families.ts'
 
-/** One change of one file below `src/raft`. */
+/** A change to one file under `src/raft`. */
 export interface Patch {
   readonly file: string
-  /** Code that stands there once. */
+  /** The code to replace. It must occur exactly once. */
   readonly find: string
-  /** Uses no other names of that file than `find` does, and `CODE` for `code`. */
+  /** The replacement. It may use only the names in `find`, and `CODE` to refer to `code`. */
   readonly replace: string
-  /** Knows nothing but its parameters: it is compiled where it is planted. */
-  readonly code?: (...known: never[]) => unknown
+  /** A function that is inlined into the patched file, so it may use only its parameters. */
+  readonly code?: (...args: never[]) => unknown
 }
 
-/** A mistake. */
+/** A deliberate bug. */
 export interface Mutant {
   readonly name: string
   readonly family: BugFamily
-  /** What is wrong. */
-  readonly mistake: string
+  /** A description of the bug. */
+  readonly description: string
   readonly patches: readonly Patch[]
 }

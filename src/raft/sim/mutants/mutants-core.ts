@@ -1,16 +1,15 @@
-/** Mistakes in elections, replication, reads and transfers. */
+/** Mutants in elections, replication, reads and leadership transfers. */
 import type { EntryId, Index } from '../../core/log/entry.ts'
 import type { StorageAppendResponse } from '../../core/message.ts'
 import type { RaftLog } from '../../core/log/raft-log.ts'
 import type { Raft } from '../../core/raft.ts'
 import type { Mutant } from './mutant.ts'
 
-/** See `mutants.ts`. */
 export const coreMutants: readonly Mutant[] = [
   {
     name: 'no-pre-vote',
     family: 'returning-member',
-    mistake: 'a member that was cut off comes back with a higher term and deposes the leader',
+    description: 'a previously isolated member returns with a higher term and deposes the leader',
     patches: [
       {
         file: 'runtime/core-settings.ts',
@@ -28,7 +27,8 @@ export const coreMutants: readonly Mutant[] = [
   {
     name: 'old-pre-vote-unanswered',
     family: 'pre-vote-lock',
-    mistake: 'a pre-vote of a lower term is not answered, so its sender never learns the term',
+    description:
+      'a pre-vote with a lower term gets no response, so its sender never learns the term',
     patches: [
       {
         file: 'core/step.ts',
@@ -42,13 +42,14 @@ export const coreMutants: readonly Mutant[] = [
   {
     name: 'old-leader-unanswered',
     family: 'pre-vote-lock',
-    mistake: 'a leader of a lower term is not told of the higher one',
+    description: 'a leader with a lower term is not told about the higher one',
     patches: [{ file: 'core/step.ts', find: 'sendAcceptance(raft, from, 0)', replace: '' }],
   },
   {
     name: 'no-step-down',
     family: 'partial-partition',
-    mistake: 'a leader without a quorum goes on and keeps those that it reaches from voting',
+    description:
+      'a leader without a quorum stays in office and stops the members it reaches from voting',
     patches: [
       { file: 'core/roles/leader.ts', find: '!raft.tracker.quorumActive()', replace: 'false' },
     ],
@@ -56,13 +57,13 @@ export const coreMutants: readonly Mutant[] = [
   {
     name: 'vote-forgotten',
     family: 'erased-vote',
-    mistake: 'stepping down within a term erases the vote',
+    description: 'stepping down within a term erases the vote',
     patches: [{ file: 'core/raft.ts', find: 'if (term !== this.term) {', replace: '{' }],
   },
   {
     name: 'any-vote',
     family: 'erased-vote',
-    mistake: 'a second candidate of a term gets a vote, too',
+    description: 'a member also votes for a second candidate in the same term',
     patches: [
       {
         file: 'core/roles/elections.ts',
@@ -74,7 +75,7 @@ export const coreMutants: readonly Mutant[] = [
   {
     name: 'log-not-compared',
     family: 'erased-vote',
-    mistake: 'a candidate with a shorter log gets votes',
+    description: 'a candidate with a shorter log gets votes',
     patches: [
       {
         file: 'core/roles/elections.ts',
@@ -86,7 +87,7 @@ export const coreMutants: readonly Mutant[] = [
   {
     name: 'vote-not-loaded',
     family: 'torn-vote',
-    mistake: 'a restarted member has forgotten its vote',
+    description: 'a restarted member has forgotten its vote',
     patches: [
       {
         file: 'core/raft.ts',
@@ -100,13 +101,13 @@ export const coreMutants: readonly Mutant[] = [
   {
     name: 'repeated-vote-refused',
     family: 'repeated-request',
-    mistake: 'the candidate that has the vote already is refused when it asks again',
+    description: 'a candidate that already has the vote is rejected when it asks again',
     patches: [{ file: 'core/roles/elections.ts', find: 'raft.vote === from ||', replace: '' }],
   },
   {
     name: 'learner-does-not-vote',
     family: 'unaware-voter',
-    mistake: 'a learner that was promoted and does not know it does not vote',
+    description: 'a learner that has not learnt of its promotion does not vote',
     patches: [
       {
         file: 'core/roles/elections.ts',
@@ -119,7 +120,7 @@ export const coreMutants: readonly Mutant[] = [
   {
     name: 'one-step-back',
     family: 'slow-back-off',
-    mistake: 'a leader goes back entry by entry through a long divergent tail',
+    description: 'a leader backs off one entry at a time through a long divergent tail',
     patches: [
       {
         file: 'core/roles/leader.ts',
@@ -131,7 +132,7 @@ export const coreMutants: readonly Mutant[] = [
   {
     name: 'window-never-freed',
     family: 'stuck-follower',
-    mistake: 'acknowledgements do not free the window',
+    description: 'acknowledgements do not free the window',
     patches: [
       { file: 'core/roles/leader.ts', find: 'progress.inflights.freeTo(index)', replace: '' },
     ],
@@ -139,7 +140,7 @@ export const coreMutants: readonly Mutant[] = [
   {
     name: 'no-snapshot-when-compacted',
     family: 'stuck-follower',
-    mistake: 'a member that needs compacted entries is sent nothing',
+    description: 'a member that needs compacted entries is sent nothing',
     patches: [
       {
         file: 'core/roles/replication.ts',
@@ -155,7 +156,7 @@ export const coreMutants: readonly Mutant[] = [
   {
     name: 'window-unlimited',
     family: 'unbounded-window',
-    mistake: 'any number of messages is on its way to a member that does not answer',
+    description: 'there is no limit on the messages in flight to an unresponsive member',
     patches: [
       {
         file: 'core/membership/inflights.ts',
@@ -167,7 +168,7 @@ export const coreMutants: readonly Mutant[] = [
   {
     name: 'commits-older-terms',
     family: 'early-commit',
-    mistake: 'entries of earlier terms are committed by counting (Raft, figure 8)',
+    description: 'entries of earlier terms are committed by counting (Raft, figure 8)',
     patches: [
       {
         file: 'core/roles/replication.ts',
@@ -182,8 +183,7 @@ export const coreMutants: readonly Mutant[] = [
   {
     name: 'commits-though-refused',
     family: 'early-commit',
-    mistake:
-      'a follower commits what the leader committed, though it may hold something else there',
+    description: 'a follower adopts the commit index although its own entries may differ',
     patches: [
       {
         file: 'core/roles/append-handler.ts',
@@ -198,7 +198,7 @@ export const coreMutants: readonly Mutant[] = [
   {
     name: 'heartbeat-beyond-match',
     family: 'early-commit',
-    mistake: 'heartbeats tell the commit index to members that may not hold the entries',
+    description: 'heartbeats send the commit index to members that may not have the entries',
     patches: [
       {
         file: 'core/roles/replication.ts',
@@ -210,7 +210,7 @@ export const coreMutants: readonly Mutant[] = [
   {
     name: 'any-predecessor',
     family: 'overtaken-write',
-    mistake: 'entries are appended behind an entry of another term',
+    description: 'entries are appended after an entry with the wrong term',
     patches: [
       {
         file: 'core/log/raft-log.ts',
@@ -223,7 +223,7 @@ export const coreMutants: readonly Mutant[] = [
   {
     name: 'conflict-kept',
     family: 'overtaken-write',
-    mistake: 'entries that conflict with the leader are kept',
+    description: 'entries that conflict with the leader are kept',
     patches: [
       {
         file: 'core/log/raft-log.ts',
@@ -236,7 +236,7 @@ export const coreMutants: readonly Mutant[] = [
   {
     name: 'completion-of-replaced-entries',
     family: 'overtaken-write',
-    mistake: 'a write counts as done though its entries were replaced meanwhile',
+    description: 'a write counts as complete although its entries have since been replaced',
     patches: [
       {
         file: 'core/log/unstable.ts',
@@ -255,7 +255,7 @@ export const coreMutants: readonly Mutant[] = [
   {
     name: 'completion-of-later-entries',
     family: 'overtaken-write',
-    mistake: 'a finished write counts for the entries behind it, too',
+    description: 'a completed write also marks later entries as durable',
     patches: [
       {
         file: 'core/step.ts',
@@ -268,7 +268,7 @@ export const coreMutants: readonly Mutant[] = [
   {
     name: 'own-copy-counts-at-once',
     family: 'unsynced-promise',
-    mistake: 'a leader counts its own entry before that is durable',
+    description: 'a leader counts its own entry before it is durable',
     patches: [
       {
         file: 'core/roles/replication.ts',
@@ -283,7 +283,7 @@ export const coreMutants: readonly Mutant[] = [
   {
     name: 'leads-before-own-vote',
     family: 'unsynced-promise',
-    mistake: 'a candidate leads by the votes of others while its own is still being written',
+    description: 'a candidate becomes leader while its own vote is still being written',
     patches: [
       {
         file: 'core/roles/elections.ts',
@@ -295,13 +295,13 @@ export const coreMutants: readonly Mutant[] = [
   {
     name: 'vote-before-sync',
     family: 'unsynced-promise',
-    mistake: 'a vote is answered before it is durable',
+    description: 'a vote is sent before it is durable',
     patches: [{ file: 'core/raft.ts', find: "type === 'voteResp' || ", replace: '' }],
   },
   {
     name: 'stale-snapshot-installed',
     family: 'snapshot-race',
-    mistake: 'a snapshot that the log has passed is installed',
+    description: 'a snapshot that is older than the log is installed',
     patches: [
       {
         file: 'core/roles/append-handler.ts',
@@ -313,7 +313,7 @@ export const coreMutants: readonly Mutant[] = [
   {
     name: 'snapshot-over-other-log',
     family: 'other-log',
-    mistake: 'a snapshot leaves a log alone that holds another term at its place',
+    description: 'a snapshot keeps a log that has a different term at its index',
     patches: [
       {
         file: 'core/roles/append-handler.ts',
@@ -326,7 +326,7 @@ export const coreMutants: readonly Mutant[] = [
   {
     name: 'reads-before-first-commit',
     family: 'early-read',
-    mistake: 'a new leader names a read index before it has committed anything',
+    description: 'a new leader returns a read index before it has committed anything',
     patches: [
       {
         file: 'core/reads/read-requests.ts',
@@ -342,7 +342,7 @@ export const coreMutants: readonly Mutant[] = [
   {
     name: 'read-round-reused',
     family: 'reused-read-number',
-    mistake: 'rounds of heartbeats have one number, so that late answers confirm later reads',
+    description: 'heartbeat rounds share one number, so late responses confirm later reads',
     patches: [
       { file: 'core/reads/reads.ts', find: 'this.#round += 1\n', replace: 'this.#round = 1\n' },
       {
@@ -355,7 +355,7 @@ export const coreMutants: readonly Mutant[] = [
   {
     name: 'read-without-quorum',
     family: 'reused-read-number',
-    mistake: 'the answer of one member confirms a read',
+    description: 'a response from a single member confirms a read',
     patches: [
       {
         file: 'core/reads/reads.ts',
@@ -367,7 +367,7 @@ export const coreMutants: readonly Mutant[] = [
   {
     name: 'transfer-never-given-up',
     family: 'endless-transfer',
-    mistake: 'a transfer that does not succeed is never given up: no more writes',
+    description: 'a failed transfer is never abandoned, which blocks all writes',
     patches: [
       {
         file: 'core/ticking.ts',
@@ -379,7 +379,7 @@ export const coreMutants: readonly Mutant[] = [
   {
     name: 'transfer-to-one-behind',
     family: 'early-transfer',
-    mistake: 'the target of a transfer is told to campaign before it has everything',
+    description: 'the target of a transfer is told to campaign before it has caught up',
     patches: [
       {
         file: 'core/roles/transfer.ts',

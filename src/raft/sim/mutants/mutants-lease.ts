@@ -1,14 +1,13 @@
-/** Mistakes in leases, and in what a lone voter may answer after a restart. */
+/** Mutants in leases, and in the reads that a sole voter may serve after a restart. */
 import type { Clock } from '../../base/clock.ts'
 import type { Raft } from '../../core/raft.ts'
 import type { Mutant } from './mutant.ts'
 
-/** See `mutants.ts`. */
 export const leaseMutants: readonly Mutant[] = [
   {
     name: 'lease-outlives-transfer',
     family: 'long-lease',
-    mistake: 'a lease goes on after its leader has told another to campaign',
+    description: 'a lease continues after the leader has told another member to campaign',
     patches: [
       { file: 'core/roles/transfer.ts', find: '  leader.reads.forfeitLease()\n', replace: '' },
     ],
@@ -16,7 +15,7 @@ export const leaseMutants: readonly Mutant[] = [
   {
     name: 'lease-by-wall-clock',
     family: 'long-lease',
-    mistake: 'a lease is measured on the wall clock, which somebody sets back',
+    description: 'a lease is measured on the wall clock, which can be set back',
     patches: [
       {
         file: 'runtime/reads/lease.ts',
@@ -35,7 +34,7 @@ export const leaseMutants: readonly Mutant[] = [
   {
     name: 'lease-checked-by-timer',
     family: 'long-lease',
-    mistake: 'whether the lease holds is looked at by a timer, not at the read',
+    description: 'lease expiry is checked by a timer instead of at the time of the read',
     patches: [
       {
         file: 'runtime/reads/lease.ts',
@@ -59,7 +58,7 @@ export const leaseMutants: readonly Mutant[] = [
   {
     name: 'lease-twice-as-long',
     family: 'long-lease',
-    mistake: 'a lease lasts as long as the longest election timeout that is drawn',
+    description: 'a lease lasts as long as the longest randomised election timeout',
     patches: [
       {
         file: 'runtime/reads/lease.ts',
@@ -71,7 +70,7 @@ export const leaseMutants: readonly Mutant[] = [
   {
     name: 'lease-without-margins',
     family: 'long-lease',
-    mistake: 'a lease lasts an election timeout, with nothing off for ticks and drift',
+    description: 'a lease lasts a full election timeout, with no margin for ticks and drift',
     patches: [
       {
         file: 'runtime/reads/lease.ts',
@@ -84,7 +83,7 @@ export const leaseMutants: readonly Mutant[] = [
   {
     name: 'bounded-from-the-answer',
     family: 'long-lease',
-    mistake: 'the age of a state counts from the answer that proves it, not from the question',
+    description: 'staleness is measured from the response instead of from the request',
     patches: [
       {
         file: 'runtime/reads/freshness.ts',
@@ -104,7 +103,7 @@ export const leaseMutants: readonly Mutant[] = [
   {
     name: 'bounded-not-applied',
     family: 'long-lease',
-    mistake: 'an answer proves the age of a state that has not applied it',
+    description: 'a response proves the freshness of a state that has not applied its index',
     patches: [
       {
         file: 'runtime/reads/freshness.ts',
@@ -116,7 +115,7 @@ export const leaseMutants: readonly Mutant[] = [
   {
     name: 'lease-from-the-answer',
     family: 'long-lease',
-    mistake: 'a lease counts from the answer of a round, not from its sending',
+    description: 'a lease starts when a round is acknowledged instead of when it is sent',
     patches: [
       {
         file: 'runtime/reads/lease.ts',
@@ -135,7 +134,7 @@ export const leaseMutants: readonly Mutant[] = [
   {
     name: 'lease-forgotten-at-restart',
     family: 'long-lease',
-    mistake: 'a restarted voter votes at once, though it may have granted a lease',
+    description: 'a restarted voter votes immediately, although it may have granted a lease',
     patches: [
       {
         file: 'core/raft.ts',
@@ -147,7 +146,7 @@ export const leaseMutants: readonly Mutant[] = [
   {
     name: 'lease-forgotten-with-connection',
     family: 'long-lease',
-    mistake: 'a follower whose connection to the leader broke votes, in spite of the lease',
+    description: 'a follower that loses its connection to the leader votes despite the lease',
     patches: [
       {
         file: 'core/roles/follower.ts',
@@ -164,7 +163,7 @@ export const leaseMutants: readonly Mutant[] = [
   {
     name: 'lease-before-first-commit',
     family: 'long-lease',
-    mistake: 'a new leader answers by lease before it has committed anything',
+    description: 'a new leader serves lease reads before it has committed anything',
     patches: [
       {
         file: 'core/raft-core.ts',
@@ -176,7 +175,7 @@ export const leaseMutants: readonly Mutant[] = [
   {
     name: 'lease-read-not-applied',
     family: 'long-lease',
-    mistake: 'a read by lease does not wait for what is committed to be applied',
+    description: 'a lease read does not wait for committed entries to be applied',
     patches: [
       {
         file: 'runtime/raft.ts',
@@ -188,7 +187,7 @@ export const leaseMutants: readonly Mutant[] = [
   {
     name: 'only-voter-reads-at-once',
     family: 'lone-voter',
-    mistake: 'a lone voter names a read index after a restart before it has committed anything',
+    description: 'a restarted sole voter returns a read index before it has committed anything',
     patches: [
       {
         file: 'core/reads/read-requests.ts',
@@ -205,7 +204,7 @@ export const leaseMutants: readonly Mutant[] = [
   {
     name: 'only-voter-holds-lease-at-once',
     family: 'lone-voter',
-    mistake: 'a lone voter has its lease from the start, before it knows what is committed',
+    description: 'a sole voter holds its lease before it knows what is committed',
     patches: [
       {
         file: 'runtime/reads/lease.ts',

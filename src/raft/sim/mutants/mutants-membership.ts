@@ -1,12 +1,11 @@
-/** Mistakes in changes of membership. */
+/** Mutants in membership changes. */
 import type { Mutant } from './mutant.ts'
 
-/** See `mutants.ts`. */
 export const membershipMutants: readonly Mutant[] = [
   {
     name: 'change-before-own-commit',
     family: 'overlapping-changes',
-    mistake: 'a new leader changes the membership before its log is applied',
+    description: 'a new leader changes the membership before its log is applied',
     patches: [
       {
         file: 'core/raft.ts',
@@ -23,7 +22,7 @@ export const membershipMutants: readonly Mutant[] = [
   {
     name: 'changes-overlap',
     family: 'overlapping-changes',
-    mistake: 'a change is accepted while the one before is not in force',
+    description: 'a change is accepted before the previous one has taken effect',
     patches: [
       {
         file: 'core/membership/conf-changes.ts',
@@ -40,7 +39,7 @@ export const membershipMutants: readonly Mutant[] = [
   {
     name: 'joint-commit-by-one-half',
     family: 'joint-configuration',
-    mistake: 'in a joint configuration the incoming half alone commits',
+    description: 'in a joint configuration, the incoming half alone can commit',
     patches: [
       {
         file: 'core/membership/quorum.ts',
@@ -52,7 +51,7 @@ export const membershipMutants: readonly Mutant[] = [
   {
     name: 'joint-vote-by-one-half',
     family: 'joint-configuration',
-    mistake: 'in a joint configuration the incoming half alone elects',
+    description: 'in a joint configuration, the incoming half alone can elect a leader',
     patches: [
       {
         file: 'core/membership/quorum.ts',
@@ -68,7 +67,7 @@ export const membershipMutants: readonly Mutant[] = [
   {
     name: 'joint-never-left',
     family: 'joint-configuration',
-    mistake: 'nobody leaves a joint configuration',
+    description: 'a joint configuration is never left',
     patches: [
       {
         file: 'core/log/applied.ts',
@@ -80,7 +79,7 @@ export const membershipMutants: readonly Mutant[] = [
   {
     name: 'simple-change-of-many',
     family: 'joint-configuration',
-    mistake: 'several changes at once go without a joint configuration',
+    description: 'several changes are applied together without a joint configuration',
     patches: [
       {
         file: 'core/membership/conf-changer.ts',
@@ -97,7 +96,7 @@ export const membershipMutants: readonly Mutant[] = [
   {
     name: 'campaign-with-unapplied-change',
     family: 'unapplied-change',
-    mistake: 'a member campaigns in a configuration that it knows to be past',
+    description: 'a member campaigns in a configuration that it knows to be outdated',
     patches: [
       {
         file: 'core/roles/elections.ts',
@@ -109,7 +108,7 @@ export const membershipMutants: readonly Mutant[] = [
   {
     name: 'half-is-a-quorum',
     family: 'old-quorum',
-    mistake: 'half of an even number of voters commits',
+    description: 'half of an even number of voters can commit',
     patches: [
       {
         file: 'core/membership/quorum.ts',
@@ -121,7 +120,7 @@ export const membershipMutants: readonly Mutant[] = [
   {
     name: 'half-elects',
     family: 'old-quorum',
-    mistake: 'half of an even number of voters elects',
+    description: 'half of an even number of voters can elect a leader',
     patches: [
       {
         file: 'core/membership/quorum.ts',
@@ -133,7 +132,7 @@ export const membershipMutants: readonly Mutant[] = [
   {
     name: 'removed-leader-stays',
     family: 'returning-member',
-    mistake: 'a leader that was removed goes on leading',
+    description: 'a removed leader stays in office',
     patches: [
       {
         file: 'runtime/core-settings.ts',
@@ -151,7 +150,7 @@ export const membershipMutants: readonly Mutant[] = [
   {
     name: 'voters-not-informed',
     family: 'unapplied-change',
-    mistake: 'voters do not learn that a change is committed whose leader is gone',
+    description: 'voters never learn that a change is committed once its leader is gone',
     patches: [
       {
         file: 'runtime/core-settings.ts',
@@ -169,7 +168,7 @@ export const membershipMutants: readonly Mutant[] = [
   {
     name: 'informer-keeps-its-lease',
     family: 'pre-vote-lock',
-    mistake: 'a member that informs voters seems to hear its leader for ever',
+    description: 'a member that informs voters behaves as if it could hear its leader forever',
     patches: [{ file: 'core/ticking.ts', find: 'raft.lead = NO_PEER', replace: '' }],
   },
 ]

@@ -1,13 +1,12 @@
-/** Mistakes in staging and in restores. */
+/** Mutants in recovery, staging and restores. */
 import type { Membership } from '../../runtime/membership/membership.ts'
 import type { Mutant } from './mutant.ts'
 
-/** See `mutants.ts`. */
 export const operatorMutants: readonly Mutant[] = [
   {
     name: 'recovery-keeps-the-lost',
     family: 'joint-configuration',
-    mistake: 'a survivor that is forced to go on alone still counts on those who are lost',
+    description: 'a survivor that is forced to continue alone still depends on lost members',
     patches: [
       {
         file: 'runtime/stored-state.ts',
@@ -20,7 +19,7 @@ export const operatorMutants: readonly Mutant[] = [
   {
     name: 'recovery-not-committed',
     family: 'joint-configuration',
-    mistake: 'the configuration that an operator forces does not count as committed',
+    description: 'the configuration forced by an operator is not treated as committed',
     patches: [
       {
         file: 'runtime/stored-state.ts',
@@ -48,7 +47,7 @@ export const operatorMutants: readonly Mutant[] = [
   {
     name: 'recovery-reads-only-the-snapshot',
     family: 'joint-configuration',
-    mistake: 'a recovery takes the members of the snapshot for those of the log',
+    description: 'recovery uses the membership in the snapshot and ignores the log',
     patches: [
       {
         file: 'runtime/stored-state.ts',
@@ -61,7 +60,7 @@ export const operatorMutants: readonly Mutant[] = [
   {
     name: 'promoted-before-caught-up',
     family: 'overlapping-changes',
-    mistake: 'a staged server becomes a voter before it has what the leader has',
+    description: 'a staged server becomes a voter before it has caught up with the leader',
     patches: [
       {
         file: 'runtime/membership/staging.ts',
@@ -73,7 +72,7 @@ export const operatorMutants: readonly Mutant[] = [
   {
     name: 'promoted-twice',
     family: 'overlapping-changes',
-    mistake: 'a server is staged twice at once, and both are told that they made it a voter',
+    description: 'two concurrent requests stage the same server, and both report its promotion',
     patches: [
       {
         file: 'runtime/membership/staging.ts',
@@ -85,7 +84,7 @@ export const operatorMutants: readonly Mutant[] = [
   {
     name: 'promoted-after-removal',
     family: 'overlapping-changes',
-    mistake: 'a server that was removed while it waited for its promotion is promoted all the same',
+    description: 'a server that was removed while awaiting promotion is promoted anyway',
     patches: [
       {
         file: 'runtime/membership/staging.ts',
@@ -97,7 +96,7 @@ export const operatorMutants: readonly Mutant[] = [
   {
     name: 'snapshot-inside-restore',
     family: 'snapshot-race',
-    mistake: 'a snapshot in the middle of a restore claims the pieces, which it does not hold',
+    description: 'a snapshot taken during a restore covers pieces that it does not contain',
     patches: [
       {
         file: 'runtime/log/applier.ts',
@@ -109,8 +108,7 @@ export const operatorMutants: readonly Mutant[] = [
   {
     name: 'no-snapshot-inside-restore',
     family: 'stuck-follower',
-    mistake:
-      'no snapshot is taken in a restore, though the next piece may need a voter who needs one',
+    description: 'no snapshot is taken during a restore, although a required voter may need one',
     patches: [
       {
         file: 'runtime/log/applier.ts',
@@ -130,7 +128,7 @@ export const operatorMutants: readonly Mutant[] = [
   {
     name: 'restore-end-denied',
     family: 'wrong-answer',
-    mistake: 'a restore whose end has an open fate is said to have had no effect',
+    description: 'a restore with an unknown outcome is reported as having had no effect',
     patches: [
       {
         file: 'runtime/recovery/restore.ts',
@@ -154,7 +152,7 @@ export const operatorMutants: readonly Mutant[] = [
   {
     name: 'restore-interrupted-unseen',
     family: 'wrong-answer',
-    mistake: 'a restore that another entry has interrupted is told as done',
+    description: 'a restore that another entry interrupted is reported as successful',
     patches: [
       {
         file: 'runtime/recovery/restore.ts',
@@ -166,7 +164,7 @@ export const operatorMutants: readonly Mutant[] = [
   {
     name: 'restore-in-part',
     family: 'wrong-answer',
-    mistake: 'a restore whose source broke ends instead of being called off',
+    description: 'a restore whose source failed is completed instead of cancelled',
     patches: [
       {
         file: 'runtime/recovery/restore.ts',
@@ -178,7 +176,7 @@ export const operatorMutants: readonly Mutant[] = [
   {
     name: 'restore-of-another-size',
     family: 'wrong-answer',
-    mistake: 'a restore whose source gives other bytes than announced is put in force',
+    description: 'a restore takes effect although its size differs from the announced one',
     patches: [
       {
         file: 'runtime/recovery/restore.ts',
@@ -190,7 +188,7 @@ export const operatorMutants: readonly Mutant[] = [
   {
     name: 'restore-denies-open-writes',
     family: 'wrong-answer',
-    mistake: 'writes that a restore finds in the log are said to have no effect',
+    description: 'writes that a restore finds in the log are reported as having had no effect',
     patches: [
       {
         file: 'runtime/recovery/restore.ts',
@@ -202,7 +200,7 @@ export const operatorMutants: readonly Mutant[] = [
   {
     name: 'restore-goes-on-after-others',
     family: 'snapshot-race',
-    mistake: 'entries of another kind do not end a restore that has begun',
+    description: 'other kinds of entry do not abort a restore in progress',
     patches: [
       {
         file: 'runtime/recovery/restore-entries.ts',

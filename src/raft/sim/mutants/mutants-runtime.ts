@@ -1,16 +1,15 @@
-/** Mistakes in what drives the core: writes, snapshots, answers to clients. */
+/** Mutants in the runtime that drives the core: writes, snapshots and responses to clients. */
 import type { RaftError } from '../../base/errors.ts'
 import type { Index } from '../../core/log/entry.ts'
 import type { LogCache } from '../../runtime/log/log-cache.ts'
 import type { Proposals } from '../../runtime/log/proposals.ts'
 import type { Mutant } from './mutant.ts'
 
-/** See `mutants.ts`. */
 export const runtimeMutants: readonly Mutant[] = [
   {
     name: 'vote-not-written',
     family: 'torn-vote',
-    mistake: 'a vote without a new term is not written',
+    description: 'a vote without a new term is not written',
     patches: [
       {
         file: 'runtime/log/append-writer.ts',
@@ -22,7 +21,8 @@ export const runtimeMutants: readonly Mutant[] = [
   {
     name: 'snapshot-failure-unreported',
     family: 'stuck-follower',
-    mistake: 'a transfer that broke is not tried again, nor reported: nothing is sent any more',
+    description:
+      'a failed snapshot transfer is neither retried nor reported, so replication stalls',
     patches: [
       {
         file: 'runtime/driver.ts',
@@ -39,7 +39,7 @@ export const runtimeMutants: readonly Mutant[] = [
   {
     name: 'goes-on-after-failed-write',
     family: 'failed-write',
-    mistake: 'a node goes on after a write to its log failed',
+    description: 'a node continues after a write to its log has failed',
     patches: [
       {
         file: 'runtime/log/append-writer.ts',
@@ -53,7 +53,8 @@ export const runtimeMutants: readonly Mutant[] = [
   {
     name: 'log-not-aligned',
     family: 'other-log',
-    mistake: 'after a crash between a received snapshot and the reset of the log, the log is kept',
+    description:
+      'the old log is kept after a crash between storing a snapshot and resetting the log',
     patches: [
       {
         file: 'runtime/recovery/recovery.ts',
@@ -65,7 +66,7 @@ export const runtimeMutants: readonly Mutant[] = [
   {
     name: 'compacts-what-no-snapshot-holds',
     family: 'lost-beginning',
-    mistake: 'the log is compacted beyond its snapshot',
+    description: 'the log is compacted beyond its snapshot',
     patches: [
       {
         file: 'runtime/snapshots/snapshot-keeper.ts',
@@ -84,7 +85,7 @@ export const runtimeMutants: readonly Mutant[] = [
   {
     name: 'compacts-before-snapshot-is-stored',
     family: 'lost-beginning',
-    mistake: 'the log is compacted while the snapshot is still being written',
+    description: 'the log is compacted while the snapshot is still being written',
     patches: [
       {
         file: 'runtime/snapshots/snapshot-keeper.ts',
@@ -108,7 +109,7 @@ export const runtimeMutants: readonly Mutant[] = [
   {
     name: 'snapshot-acknowledged-early',
     family: 'snapshot-race',
-    mistake: 'a received snapshot is acknowledged before it is in force',
+    description: 'a received snapshot is acknowledged before it is installed',
     patches: [
       {
         file: 'runtime/log/append-writer.ts',
@@ -133,7 +134,7 @@ export const runtimeMutants: readonly Mutant[] = [
   {
     name: 'snapshot-of-a-moving-state',
     family: 'snapshot-race',
-    mistake: 'a snapshot says an earlier index than its state has',
+    description: 'a snapshot is labelled with an earlier index than its state',
     patches: [
       {
         file: 'runtime/snapshots/snapshot-keeper.ts',
@@ -145,7 +146,7 @@ export const runtimeMutants: readonly Mutant[] = [
   {
     name: 'forwarded-read-numbers-reused',
     family: 'reused-read-number',
-    mistake: 'a restarted member numbers its reads anew from the beginning',
+    description: 'a restarted member reuses its read numbers',
     patches: [
       {
         file: 'core/reads/forwarded-reads.ts',
@@ -162,7 +163,7 @@ export const runtimeMutants: readonly Mutant[] = [
   {
     name: 'read-answered-before-applied',
     family: 'early-read',
-    mistake: 'a read does not wait until its index is applied',
+    description: 'a read does not wait until its index is applied',
     patches: [
       {
         file: 'runtime/raft.ts',
@@ -176,7 +177,7 @@ export const runtimeMutants: readonly Mutant[] = [
   {
     name: 'acknowledged-before-sync',
     family: 'unsynced-promise',
-    mistake: 'what depends on a write leaves before the write is done',
+    description: 'responses that depend on a write are sent before it completes',
     patches: [
       {
         file: 'runtime/log/append-writer.ts',
@@ -193,7 +194,7 @@ export const runtimeMutants: readonly Mutant[] = [
   {
     name: 'two-writes-at-once',
     family: 'unsynced-promise',
-    mistake: 'the next write begins before the last is done',
+    description: 'a write starts before the previous one completes',
     patches: [
       {
         file: 'runtime/log/append-writer.ts',
@@ -207,7 +208,7 @@ export const runtimeMutants: readonly Mutant[] = [
   {
     name: 'refused-though-in-the-log',
     family: 'wrong-answer',
-    mistake: 'a deposed leader says that open proposals took no effect',
+    description: 'a deposed leader reports that pending proposals had no effect',
     patches: [
       {
         file: 'runtime/log/proposals.ts',
@@ -225,7 +226,7 @@ export const runtimeMutants: readonly Mutant[] = [
   {
     name: 'answer-of-another-entry',
     family: 'wrong-answer',
-    mistake: 'a proposal is answered with what another leader put at its place',
+    description: 'a proposal gets the result of the entry that another leader put at its index',
     patches: [
       {
         file: 'runtime/log/proposals.ts',
@@ -241,7 +242,7 @@ export const runtimeMutants: readonly Mutant[] = [
   {
     name: 'withdrawn-batch-proposed',
     family: 'wrong-answer',
-    mistake: 'a batch of which all calls have timed out is proposed, and the process stops',
+    description: 'a batch whose calls have all timed out is proposed, which crashes the process',
     patches: [
       {
         file: 'runtime/log/proposals.ts',

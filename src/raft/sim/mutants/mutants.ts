@@ -1,7 +1,8 @@
 /**
- * Mistakes that others made (`bug-families.ts`), one by one, as changes of the production source.
- * The simulator must find each of them: that is its measure. `mutation-loader.ts` makes the change
- * while the source is loaded; production code knows nothing of it.
+ * Bugs that other implementations had (`bug-families.ts`), each expressed as a change to the
+ * production source. The simulator's quality is measured by whether it finds them all.
+ * `mutation-loader.ts` applies a mutant while the source is loaded, so production code needs no
+ * hooks.
  */
 import { byFamily } from './bug-families.ts'
 import { coreMutants } from './mutants-core.ts'
@@ -11,7 +12,7 @@ import { operatorMutants } from './mutants-operators.ts'
 import { runtimeMutants } from './mutants-runtime.ts'
 import type { Mutant } from './mutant.ts'
 
-/** All mistakes, by family. */
+/** All mutants, sorted by family. */
 export const MUTANTS: readonly Mutant[] = [
   ...coreMutants,
   ...membershipMutants,
@@ -20,7 +21,6 @@ export const MUTANTS: readonly Mutant[] = [
   ...operatorMutants,
 ].toSorted(byFamily)
 
-/** The mistake of this name. */
-export function mutantNamed(name: string): Mutant | undefined {
+export function findMutant(name: string): Mutant | undefined {
   return MUTANTS.find((mutant) => mutant.name === name)
 }
