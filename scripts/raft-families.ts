@@ -10,12 +10,12 @@
 import { spawnSync } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
-import { familiesPage, mistakeOf, PROOFS, type Proof } from '../src/raft/testing/families.ts'
+import { familiesPage, mutantOf, DETECTIONS, type Detection } from '../src/raft/testing/families.ts'
 import { HELP, parseCommandLine } from './usage.ts'
 
 const ROOT = fileURLToPath(new URL('..', import.meta.url))
 const AVA = fileURLToPath(new URL('../node_modules/.bin/ava', import.meta.url))
-const PRELOAD = new URL('../src/raft/testing/plant-mistake.ts', import.meta.url).href
+const PRELOAD = new URL('../src/raft/testing/preload-mutant.ts', import.meta.url).href
 const PAGE = new URL('../docs/internals/raft-bug-families.md', import.meta.url)
 
 /** Numbers of tests that passed and failed. */
@@ -42,7 +42,7 @@ function runTests(file: string, titles: readonly string[], mistake?: string): Ou
 }
 
 /** Returns whether all the tests pass without any mutation. */
-function baselinePasses(proofs: readonly Proof[]): boolean {
+function baselinePasses(proofs: readonly Detection[]): boolean {
   const byFile = Map.groupBy(proofs, ({ file }) => file)
   for (const [file, tests] of byFile) {
     const titles = [...new Set(tests.map(({ title }) => title))]
@@ -54,18 +54,18 @@ function baselinePasses(proofs: readonly Proof[]): boolean {
   return true
 }
 
-function isDetected(proof: Proof): boolean {
+function isDetected(proof: Detection): boolean {
   const { mistake, file, title } = proof
   const { passed, failed } = runTests(file, [title], mistake)
   const detected = failed > 0 && passed === 0
   process.stdout.write(
-    `${mistakeOf(proof).family} ${mistake}: ${detected ? 'detected' : 'NOT DETECTED'}\n`,
+    `${mutantOf(proof).family} ${mistake}: ${detected ? 'detected' : 'NOT DETECTED'}\n`,
   )
   return detected
 }
 
 const names = values.only?.split(',')
-const proofs = PROOFS.filter(({ mistake }) => names?.includes(mistake) ?? true)
+const proofs = DETECTIONS.filter(({ mistake }) => names?.includes(mistake) ?? true)
 const detected = baselinePasses(proofs) ? proofs.filter(isDetected) : []
 process.stdout.write(`${detected.length} of ${proofs.length} mutations detected\n`)
 if (detected.length < proofs.length || proofs.length === 0) process.exitCode = 1

@@ -3,36 +3,36 @@ import test from 'ava'
 import { BUG_FAMILIES, type BugFamily } from '../sim/mutants/bug-families.ts'
 import { identifiersIn, renameIdentifiers } from '../sim/mutants/code-location.ts'
 import { applyPatch } from '../sim/mutants/mutation-loader.ts'
-import { familiesPage, mistakeOf, MISTAKES, PROOFS } from './families.ts'
+import { familiesPage, mutantOf, ALL_MUTANTS, DETECTIONS } from './families.ts'
 
 const read = (file: string): string => readFileSync(new URL(`../${file}`, import.meta.url), 'utf8')
 
-test('every bug family has a mistake and a test that notices it', (t) => {
-  const covered = new Set(PROOFS.map((proof) => mistakeOf(proof).family))
+test('every bug family has a mutant and a test that detects it', (t) => {
+  const covered = new Set(DETECTIONS.map((detection) => mutantOf(detection).family))
   for (const family of Object.keys(BUG_FAMILIES)) t.true(covered.has(family as BugFamily), family)
 })
 
-test('every mistake has its one place and a name of its own', (t) => {
-  for (const { name, patches } of MISTAKES) {
+test('every mutant matches exactly one location and has a unique name', (t) => {
+  for (const { name, patches } of ALL_MUTANTS) {
     for (const patch of patches) {
       const source = read(patch.file)
       t.not(applyPatch(source, patch), source, name)
     }
   }
-  t.is(new Set(MISTAKES.map(({ name }) => name)).size, MISTAKES.length)
+  t.is(new Set(ALL_MUTANTS.map(({ name }) => name)).size, ALL_MUTANTS.length)
 })
 
-test('a mistake keeps its place when anything there is renamed', (t) => {
-  for (const { name, patches } of MISTAKES) {
+test('a mutant still applies when any identifier in its match is renamed', (t) => {
+  for (const { name, patches } of ALL_MUTANTS) {
     for (const patch of patches) {
       const source = read(patch.file)
-      const planted = applyPatch(source, patch)
+      const patched = applyPatch(source, patch)
       for (const changed of new Set(identifiersIn(patch.find))) {
         const rename = (each: string): string => (each === changed ? `${each}Renamed` : each)
         const found = applyPatch(renameIdentifiers(source, rename), patch)
         t.is(
           renameIdentifiers(found, rename),
-          renameIdentifiers(planted, rename),
+          renameIdentifiers(patched, rename),
           `${name}: ${changed}`,
         )
       }
@@ -40,28 +40,28 @@ test('a mistake keeps its place when anything there is renamed', (t) => {
   }
 })
 
-test('what a mistake puts in a place names nothing but what the place names', (t) => {
+test('a replacement uses only identifiers that its pattern contains', (t) => {
   const builtIn = [globalThis, Math, Array.prototype, Map.prototype, Promise.prototype]
   const known = new Set(['CODE', ...builtIn.flatMap((each) => Object.getOwnPropertyNames(each))])
-  for (const { name, patches } of MISTAKES) {
+  for (const { name, patches } of ALL_MUTANTS) {
     for (const { file, find, replace } of patches) {
       const others = new Set(identifiersIn(read(file))).difference(new Set(identifiersIn(find)))
       const used = identifiersIn(replace).filter((each) => others.has(each) && !known.has(each))
-      t.deepEqual(used, [], `${name}: pass it to CODE, or find more of the place`)
+      t.deepEqual(used, [], `${name}: pass it to CODE, or extend the pattern`)
     }
   }
 })
 
-test('every test that notices a mistake exists', (t) => {
+test('every test that is listed for a mutant exists', (t) => {
   const scripts = "etcd's 383 cases in testdata pass byte for byte"
-  for (const { file, title } of PROOFS) {
+  for (const { file, title } of DETECTIONS) {
     const own = title.replace(/^additional script: /, '').replaceAll(' ', '_')
     const named = read(file).includes(title) || title === scripts
     t.true(named || existsSync(new URL(`testdata-own/${own}.txt`, import.meta.url)), title)
   }
 })
 
-test('the documented page is that of the tests', (t) => {
+test('the generated documentation page is up to date', (t) => {
   const page = new URL('../../../docs/internals/raft-bug-families.md', import.meta.url)
   t.is(readFileSync(page, 'utf8'), familiesPage(), 'node scripts/raft-families.ts --write')
 })

@@ -1,7 +1,7 @@
 /**
- * Mistakes of the bug families (`../sim/mutants/bug-families.ts`) that the simulator's list
- * (`../sim/mutants/mutants.ts`) leaves out: most concern what it does not simulate, leases,
- * LevelDB, or one branch only.
+ * Mutants for the bug families (`../sim/mutants/bug-families.ts`) that are not in the simulator's
+ * list (`../sim/mutants/mutants.ts`). Most concern things that it does not simulate, leases,
+ * LevelDB or a single branch.
  */
 import type { StorageAppendResponse } from '../core/message.ts'
 import type { Progress } from '../core/membership/progress.ts'
@@ -9,12 +9,11 @@ import type { RaftLog } from '../core/log/raft-log.ts'
 import type { Raft } from '../core/raft.ts'
 import type { Mutant } from '../sim/mutants/mutant.ts'
 
-/** In addition to `MUTANTS`. */
-export const familyMistakes: readonly Mutant[] = [
+export const familyMutants: readonly Mutant[] = [
   {
     name: 'learner-campaigns',
     family: 'returning-member',
-    description: 'a demoted member goes on campaigning (hashicorp 524)',
+    description: 'a demoted member keeps campaigning (hashicorp 524)',
     patches: [
       {
         file: 'core/raft.ts',
@@ -26,7 +25,7 @@ export const familyMistakes: readonly Mutant[] = [
   {
     name: 'pre-candidate-keeps-leader',
     family: 'pre-vote-lock',
-    description: 'who asks for pre-votes still counts on its leader and refuses others (etcd 8334)',
+    description: 'a pre-candidate still trusts its leader and rejects other pre-votes (etcd 8334)',
     patches: [
       {
         file: 'core/raft.ts',
@@ -38,12 +37,12 @@ export const familyMistakes: readonly Mutant[] = [
       },
     ],
   },
-  // The runtime cannot get to these two (docs/internals/raft-mutations.md); users of the core alone
-  // can.
+  // The runtime cannot trigger these two (docs/internals/raft-mutations.md), but direct users of
+  // the core can.
   {
     name: 'commits-beyond-match',
     family: 'early-commit',
-    description: 'a follower commits up to its own last entry, not that of the message',
+    description: "a follower commits up to its own last entry instead of the message's",
     patches: [
       {
         file: 'core/log/raft-log.ts',
@@ -56,8 +55,7 @@ export const familyMistakes: readonly Mutant[] = [
   {
     name: 'completion-of-old-term',
     family: 'overtaken-write',
-    description:
-      'a write of an earlier term counts, though the same entries are being written again',
+    description: 'a write from an earlier term counts while the same entries are being rewritten',
     patches: [
       {
         file: 'core/step.ts',
@@ -71,7 +69,7 @@ export const familyMistakes: readonly Mutant[] = [
   {
     name: 'vote-in-a-second-write',
     family: 'torn-vote',
-    description: 'term and vote are written after the entries, in a write of their own',
+    description: 'term and vote are stored in a separate write after the entries',
     patches: [
       {
         file: 'storage/level-log-store.ts',
@@ -87,8 +85,7 @@ export const familyMistakes: readonly Mutant[] = [
   {
     name: 'idle-follower-stays-probed',
     family: 'stuck-follower',
-    description:
-      'a follower that has everything is never sent the probe that ends probing (etcd 10308)',
+    description: 'an up-to-date follower is never sent the probe that ends probing (etcd 10308)',
     patches: [
       {
         file: 'core/roles/leader.ts',
@@ -113,8 +110,7 @@ export const familyMistakes: readonly Mutant[] = [
   {
     name: 'snapshot-failure-ignored',
     family: 'stuck-follower',
-    description:
-      'a leader that is told that a snapshot was lost goes on waiting for it (dgraph 2707)',
+    description: 'a leader keeps waiting for a snapshot that was reported as lost (dgraph 2707)',
     patches: [
       {
         file: 'core/roles/leader.ts',
@@ -144,8 +140,7 @@ export const familyMistakes: readonly Mutant[] = [
   {
     name: 'snapshot-not-pinned',
     family: 'snapshot-race',
-    description:
-      'the log is compacted past a snapshot on its way, so that the next is needed at once',
+    description: 'the log is compacted past a snapshot in transit, so another is needed right away',
     patches: [
       {
         file: 'runtime/log/log-holds.ts',
@@ -157,7 +152,7 @@ export const familyMistakes: readonly Mutant[] = [
   {
     name: 'log-without-beginning-opened',
     family: 'lost-beginning',
-    description: 'a log that starts behind every snapshot is opened (hashicorp 85)',
+    description: 'a log that starts after every snapshot is opened (hashicorp 85)',
     patches: [
       {
         file: 'runtime/recovery/recovery.ts',
@@ -169,8 +164,7 @@ export const familyMistakes: readonly Mutant[] = [
   {
     name: 'empty-log-not-aligned',
     family: 'lost-beginning',
-    description:
-      'a log without entries behind its snapshot is not known to continue it (hashicorp 86)',
+    description: 'an empty log is not recognised as continuing its snapshot (hashicorp 86)',
     patches: [
       {
         file: 'runtime/recovery/recovery.ts',
@@ -196,7 +190,7 @@ export const familyMistakes: readonly Mutant[] = [
   {
     name: 'new-voters-not-counted',
     family: 'old-quorum',
-    description: 'voters that were not heard from yet do not count for the quorum (openraft 364)',
+    description: 'voters that have not responded yet do not count towards quorum (openraft 364)',
     patches: [
       {
         file: 'core/membership/quorum.ts',
@@ -213,7 +207,7 @@ export const familyMistakes: readonly Mutant[] = [
     name: 'lease-not-looked-at',
     family: 'long-lease',
     description:
-      'the lease is not compared with the clock at the moment of the read (sofa-jraft 25)',
+      'the lease is not checked against the clock at the time of the read (sofa-jraft 25)',
     patches: [
       {
         file: 'runtime/reads/lease.ts',
@@ -226,7 +220,7 @@ export const familyMistakes: readonly Mutant[] = [
   {
     name: 'commit-never-written',
     family: 'lone-voter',
-    description: 'the commit index is not written in rest, and unknown after a cold boot',
+    description: 'the commit index is not written when idle, so it is unknown after a cold boot',
     patches: [
       {
         file: 'runtime/log/append-writer.ts',
@@ -245,8 +239,7 @@ export const familyMistakes: readonly Mutant[] = [
   {
     name: 'transfer-outlives-its-term',
     family: 'endless-transfer',
-    description:
-      'what a leader knows of a transfer is still there when it leads again (hashicorp 696)',
+    description: "a leader's transfer state survives into its next term as leader (hashicorp 696)",
     patches: [
       {
         file: 'core/raft.ts',
@@ -258,7 +251,7 @@ export const familyMistakes: readonly Mutant[] = [
   {
     name: 'writes-during-transfer',
     family: 'early-transfer',
-    description: 'a leader takes proposals while it hands over (hashicorp 487)',
+    description: 'a leader accepts proposals during a leadership transfer (hashicorp 487)',
     patches: [
       {
         file: 'core/roles/leader.ts',
@@ -270,7 +263,7 @@ export const familyMistakes: readonly Mutant[] = [
   {
     name: 'checksum-not-compared',
     family: 'silent-loss',
-    description: 'damage inside a record of LevelDB is not noticed',
+    description: 'damage inside a LevelDB record is not detected',
     patches: [
       {
         file: 'storage/log-records.ts',
@@ -282,7 +275,7 @@ export const familyMistakes: readonly Mutant[] = [
   {
     name: 'gap-not-noticed',
     family: 'silent-loss',
-    description: 'a batch that LevelDB lost in the middle is not missed',
+    description: 'a batch that LevelDB lost from the middle of the log is not detected',
     patches: [
       {
         file: 'storage/log-opening.ts',
@@ -294,7 +287,7 @@ export const familyMistakes: readonly Mutant[] = [
   {
     name: 'lost-tail-not-noticed',
     family: 'silent-loss',
-    description: 'LevelDB’s silent cut of its own log is taken for the whole truth',
+    description: "LevelDB's silent truncation of its own log is not detected",
     patches: [
       {
         file: 'storage/level-log-store.ts',
@@ -318,7 +311,7 @@ export const familyMistakes: readonly Mutant[] = [
   {
     name: 'segment-without-sync',
     family: 'unsynced-promise',
-    description: 'segments of the file log are not open for synchronous writes',
+    description: 'segments of the file log are not opened for synchronous writes',
     patches: [
       {
         file: 'storage/file-log-segment.ts',
