@@ -77,7 +77,10 @@ needing('namespaces', 'nftables').serial(
     t.log(stdout)
     t.regex(stdout, /link: n2 is reachable at 10\.67\.9\.2, /)
     t.regex(stdout, /WARN {2}containers: connected to containers on n2 through the daemons/)
-    t.regex(stdout, /WARN {2}packet size: the path MTU is 1280 bytes, but .* an MTU of 1500/)
+    t.regex(
+      stdout,
+      /WARN {2}packet size: the path MTU is 1280 bytes, but the interface MTU is 1500/,
+    )
     t.regex(
       await skeinOk(manager, 'node', 'ls', '--links'),
       /n2 +direct +by the daemons +10\.67\.9\.2 .* 1280 /,
