@@ -1,5 +1,5 @@
 /** Lists a service's running tasks and opens sockets in their network namespaces. */
-import { netnsPlace } from '../../src/network/testing/netns-sockets.ts'
+import { netnsHost } from '../../src/network/testing/netns-sockets.ts'
 import type { TestHost } from '../../src/network/conformance/conformance-peers.ts'
 import { api } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
@@ -17,5 +17,5 @@ export async function runningTasks(daemon: Daemon, service: string): Promise<Tas
 /** Returns a socket factory for the task's namespace and IPv6 address. */
 export function taskPlace(task: TaskJson): TestHost {
   const text = runInside(namespaceOf(task), 'ip', '-6', '-o', 'addr', 'show', 'dev', 'eth0')
-  return netnsPlace(`/run/netns/${namespaceOf(task)}`, /inet6 ([^/]+)\//.exec(text)?.[1] ?? '')
+  return netnsHost(`/run/netns/${namespaceOf(task)}`, /inet6 ([^/]+)\//.exec(text)?.[1] ?? '')
 }

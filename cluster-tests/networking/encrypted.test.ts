@@ -8,7 +8,7 @@ import { once } from 'node:events'
 import type { ExecutionContext } from 'ava'
 import { at } from '../../src/base/assert.ts'
 import { needing } from '../../src/base/testing/needs.ts'
-import { netnsPlace } from '../../src/network/testing/netns-sockets.ts'
+import { netnsHost } from '../../src/network/testing/netns-sockets.ts'
 import { skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts, runInside } from '../harness/hosts.ts'
 import { IMAGE } from '../harness/swarm.ts'
@@ -58,7 +58,7 @@ function addressOf(task: TaskJson): string {
 async function datagram(from: TaskJson, to: TaskJson, text: string): Promise<string> {
   const [client, server] = [createSocket('udp4'), createSocket('udp4')]
   try {
-    const place = (task: TaskJson) => netnsPlace(`/run/netns/${namespaceOf(task)}`, addressOf(task))
+    const place = (task: TaskJson) => netnsHost(`/run/netns/${namespaceOf(task)}`, addressOf(task))
     await place(from).bind(client)
     await place(to).bind(server)
     const arrived = once(server, 'message', { signal: AbortSignal.timeout(DATAGRAM_MS) })

@@ -7,7 +7,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { firstMissing, testUnless } from '../../src/base/testing/needs.ts'
-import { rawSocket, netnsPlace } from '../../src/network/testing/netns-sockets.ts'
+import { rawSocket, netnsHost } from '../../src/network/testing/netns-sockets.ts'
 import { LOOPBACK_STAGE } from '../../src/network/conformance/conformance-peers.ts'
 import type { TestHost } from '../../src/network/conformance/conformance-peers.ts'
 import { IPPROTO_SCTP, askBySctp, serveSctp } from '../../src/network/testing/sctp.ts'
@@ -90,7 +90,7 @@ function clientPlace(index = 0, family: 'ipv4' | 'ipv6' = 'ipv6'): TestHost {
   const own = addresses[CLIENT] ?? ''
   const last = family === 'ipv6' ? own.replace(/::\d+$/, `::1${index}`) : `172.31.83.1${index}`
   const netns = `/run/netns/${hosts.names[CLIENT]}`
-  return netnsPlace(netns, index === 0 ? own : last)
+  return netnsHost(netns, index === 0 ? own : last)
 }
 
 function tasksOf(service: string): Promise<TaskJson[]> {
@@ -119,7 +119,7 @@ kernelTest(
       t.is(names.size, REPLICAS, `every replica must respond through ${host}`)
       t.deepEqual(seen, [hosts.addresses6[CLIENT]], "replicas must see the client's address")
       t.log(`${host}: ${[...names.values()].join(' ')}`)
-      const self = netnsPlace(`/run/netns/${hosts.names[0]}`, hosts.addresses6[0] ?? '')
+      const self = netnsHost(`/run/netns/${hosts.names[0]}`, hosts.addresses6[0] ?? '')
       t.is((await census(self, host, PORT.web, 18)).failed, 0, `from a host: ${host}`)
     }
   },

@@ -92,7 +92,7 @@ upgradeTest('a 0.1.0 swarm is upgraded node by node', async (t) => {
   })
   t.true((await skeinOk(second, 'service', 'inspect', 'web')).includes(PASSWORD))
   const doctor = await skein(first, 'doctor', '--data-dir', first.dataDirectory)
-  t.regex(doctor.stdout, /environments of services lie sealed on this disk/)
+  t.regex(doctor.stdout, /service environment variables are encrypted on this disk/)
 
   const renewed = await skein(second, 'service', 'update', '--detach', '--image', IMAGE, 'small')
   t.deepEqual(

@@ -100,7 +100,7 @@ test('network problems on the node appear as warnings in info', async (t) => {
   const info = async (): Promise<string> =>
     (await send(fixture.socketPath, { method: 'GET', path: '/info' })).text
   t.notRegex(await info(), /WARNING: network/)
-  problems.push('port 80/tcp on 0.0.0.0: is already in use on this node')
+  problems.push('port 80/tcp on 0.0.0.0: already in use on this node')
   t.regex(await info(), /"WARNING: network: port 80.tcp on 0.0.0.0: is already in use/)
 })
 

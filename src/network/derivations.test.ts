@@ -20,13 +20,13 @@ import {
 import { buildDesiredPlane } from './plane/desired-plane.ts'
 import type { DesiredPlane } from './plane/desired-plane.ts'
 import type { ServerChange, VirtualServer } from './ports.ts'
-import { takeOver } from './servers/server-change.ts'
+import { applyChange } from './servers/server-change.ts'
 import { ServerDerivation } from './servers/server-derivation.ts'
-import { ALIASES, ChangingWorld, HERE, NETWORKS, SERVICES } from './testing/changing-world.ts'
-import { anyMoment } from './testing/changing-world.ts'
-import type { Moment } from './testing/changing-world.ts'
+import { ALIASES, ChangingCluster, HERE, NETWORKS, SERVICES } from './testing/changing-cluster.ts'
+import { anyMoment } from './testing/changing-cluster.ts'
+import type { Moment } from './testing/changing-cluster.ts'
 import { TimeSlices } from './time-slices.ts'
-import { wantedServers } from './servers/desired-servers.ts'
+import { desiredServers } from './servers/desired-servers.ts'
 import type { LinkState } from './servers/desired-servers.ts'
 
 const OPTIONS = {
@@ -51,11 +51,11 @@ interface Derivation {
 
 /** Applies cluster changes whenever the derivation offers to yield. */
 class Pauses {
-  readonly #cluster: ChangingWorld
+  readonly #cluster: ChangingCluster
   /** The changes to apply after each step; undefined means no pause after that step. */
   #moments: readonly (Moment | undefined)[] = []
 
-  constructor(cluster: ChangingWorld) {
+  constructor(cluster: ChangingCluster) {
     this.#cluster = cluster
   }
 
@@ -66,7 +66,7 @@ class Pauses {
   maybeYield(): Promise<void> | undefined {
     const [moment, ...later] = this.#moments
     this.#moments = later
-    return moment && Promise.resolve().then(() => this.#cluster.happen(moment))
+    return moment && Promise.resolve().then(() => this.#cluster.apply(moment))
   }
 }
 
@@ -82,14 +82,14 @@ const anyHistory = fc.array(
  * Asserts that the derivation is correct after any history. On failure, fast-check prints the seed.
  */
 async function assertFollows(
-  follow: (cluster: ChangingWorld, slices: Pauses) => Derivation,
+  follow: (cluster: ChangingCluster, slices: Pauses) => Derivation,
 ): Promise<void> {
   const property = fc.asyncProperty(anyHistory, async (history) => {
-    const cluster = new ChangingWorld()
+    const cluster = new ChangingCluster()
     const pauses = new Pauses(cluster)
     const derivation = follow(cluster, pauses)
     for (const { before, during } of history) {
-      for (const moment of before) cluster.happen(moment)
+      for (const moment of before) cluster.apply(moment)
       pauses.plan(during)
       await derivation.refresh()
       await derivation.compare()
@@ -109,7 +109,7 @@ class BalancerState {
   readonly #placements = new DesiredPlacements(NO_PAUSES)
 
   async change(change: ServerChange): Promise<void> {
-    takeOver(this.#servers, change)
+    applyChange(this.#servers, change)
     await this.#frontends.change(change)
     await this.#placements.change(change)
   }
@@ -136,11 +136,11 @@ test('virtual servers stay correct under concurrent changes', async (t) => {
     const balanced = new BalancerState()
     return {
       refresh: async () => {
-        while (cluster.takeNews()) await balanced.change(await derivation.refresh())
+        while (cluster.takeChanges()) await balanced.change(await derivation.refresh())
       },
       compare: async () => {
         const fresh = new BalancerState()
-        const set = wantedServers({ ...OPTIONS, store, linkTo, own: cluster.own }, OPTIONS)
+        const set = desiredServers({ ...OPTIONS, store, linkTo, own: cluster.own }, OPTIONS)
         await fresh.change({ set, removed: [] })
         deepEqual(balanced.state(), fresh.state())
       },
@@ -200,7 +200,7 @@ test('the data plane stays correct under concurrent changes', async (t) => {
     let desired: DesiredPlane | undefined
     return {
       refresh: async () => {
-        while (cluster.takeNews()) {
+        while (cluster.takeChanges()) {
           const derived = await derivation.derive()
           desired = derived?.desired
           if (derived !== undefined) table.apply(derived.desired, derived.touched)
@@ -219,7 +219,7 @@ test('the data plane stays correct under concurrent changes', async (t) => {
 })
 
 /** Returns the answer to every possible query. */
-function collectAnswers(names: Names, { store }: ChangingWorld): unknown {
+function collectAnswers(names: Names, { store }: ChangingCluster): unknown {
   const tasks = store.list('tasks')
   const services = store
     .list('services')

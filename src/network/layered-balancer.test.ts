@@ -3,7 +3,7 @@ import { SwarmError } from '../base/errors.ts'
 import { silentLogger } from '../base/log.ts'
 import { LayeredBalancer, kernelPart } from './layered-balancer.ts'
 import type { Backend, BalancerFault, LoadBalancer, ServerChange, VirtualServer } from './ports.ts'
-import { changeTo, takeOver } from './servers/server-change.ts'
+import { changeTo, applyChange } from './servers/server-change.ts'
 
 const ROUTED = {
   taskId: 'a',
@@ -49,7 +49,7 @@ class Recorder implements LoadBalancer {
   }
 
   change(change: ServerChange): Promise<readonly BalancerFault[]> {
-    takeOver(this.#given, change)
+    applyChange(this.#given, change)
     return this.error === undefined ? Promise.resolve(this.faults) : Promise.reject(this.error)
   }
 

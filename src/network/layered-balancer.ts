@@ -15,7 +15,7 @@ import { errorText, isSwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import { addressFamily, isLoopbackAddress } from './ports.ts'
 import type { Backend, BalancerFault, LoadBalancer, ServerChange, VirtualServer } from './ports.ts'
-import { changeTo, takeOver } from './servers/server-change.ts'
+import { changeTo, applyChange } from './servers/server-change.ts'
 
 interface LayeredComponents {
   readonly kernel: LoadBalancer
@@ -51,7 +51,7 @@ export class LayeredBalancer implements LoadBalancer {
   }
 
   async change(change: ServerChange): Promise<readonly BalancerFault[]> {
-    const touched = new Set(takeOver(this.#desired, change).keys())
+    const touched = new Set(applyChange(this.#desired, change).keys())
     const faults = await this.#changeUserspace(touched)
     const faulty = new Set(faults.map((fault) => fault.id))
     // Revisit ports that another program has just taken or released.
@@ -129,7 +129,7 @@ function applyPart(
     else if (known.has(id)) removed.push(id)
   }
   const change = { set, removed }
-  takeOver(known, change)
+  applyChange(known, change)
   return change
 }
 

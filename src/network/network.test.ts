@@ -15,11 +15,18 @@ import {
 import { NetworkReconciler } from './network.ts'
 import { FAULT_RETRY_MS } from './store-follower.ts'
 import type { BalancerFault, LoadBalancer, ServerChange, VirtualServer } from './ports.ts'
-import { changeTo, takeOver } from './servers/server-change.ts'
-import { OPTIONS, ServiceScene, port, running, ended, userspace } from './testing/service-scene.ts'
+import { changeTo, applyChange } from './servers/server-change.ts'
+import {
+  OPTIONS,
+  ServiceFixture,
+  port,
+  running,
+  ended,
+  userspace,
+} from './testing/service-fixture.ts'
 
 test('traffic follows commits: a new replica, a stopped one, a removed service', async (t) => {
-  const fixture = new ServiceScene()
+  const fixture = new ServiceFixture()
   const balancer = userspace()
   const components = { store: fixture.store, balancer, log: silentLogger, clock: systemClock }
   const reconciler = new NetworkReconciler(components, OPTIONS)
@@ -62,7 +69,7 @@ class RecordingBalancer implements LoadBalancer {
   }
 
   change(change: ServerChange): Promise<readonly BalancerFault[]> {
-    takeOver(this.#desired, change)
+    applyChange(this.#desired, change)
     this.applied.push([...this.#desired.values()])
     return Promise.resolve(this.faults)
   }
@@ -73,7 +80,7 @@ class RecordingBalancer implements LoadBalancer {
 }
 
 test('rapid commits are applied together, and irrelevant commits are skipped', async (t) => {
-  const fixture = new ServiceScene()
+  const fixture = new ServiceFixture()
   const balancer = new RecordingBalancer()
   const components = { store: fixture.store, balancer, log: silentLogger, clock: systemClock }
   const reconciler = new NetworkReconciler(components, OPTIONS)

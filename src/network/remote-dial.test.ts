@@ -14,11 +14,11 @@ import {
 } from './conformance/conformance-peers.ts'
 import { DialServer, StreamDialer, decodeDialRequest } from './remote-dial.ts'
 import { frameOf, unframed } from './userspace/datagram-frame.ts'
-import { ServiceScene, port, running, ended, userspace } from './testing/service-scene.ts'
+import { ServiceFixture, port, running, ended, userspace } from './testing/service-fixture.ts'
 
 /** Creates a remote node with one task, and a dialer that reaches it. */
 async function remoteNode(t: { teardown(fn: () => void): void }) {
-  const fixture = new ServiceScene()
+  const fixture = new ServiceFixture()
   const peer = await TestBackend.start('far')
   fixture.process(peer, 8080, 'there')
   const { store } = fixture
@@ -123,7 +123,7 @@ test('a draining node drops connections that do not finish in time', async (t) =
 })
 
 test('datagrams reach a task on another node and its replies come back', async (t) => {
-  const fixture = new ServiceScene()
+  const fixture = new ServiceFixture()
   const peer = await udpBackend('far')
   const ports = [port(8053, { protocol: 'udp' })]
   const status = running([{ targetPort: 80, hostPort: peer.backend.port }])

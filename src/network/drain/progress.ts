@@ -7,10 +7,12 @@
  *    ▲              ▲                 │ end, noted meanwhile
  *    │ end          └─────────────────┘
  * ```
- * Invariants: while nothing is due and nothing is at work, all that the store's last entry caused
- * has ended, so entries that change nothing here count at once. What a pass read when it began has
- * ended when it ends, faults included: they are tried again by timer, which nobody waits for. What
- * is noted during a pass may or may not be part of it, and counts with the next one.
+ * Invariants:
+ * - While idle, all effects of the store's latest entry have been applied, so entries that change
+ *   nothing here count immediately.
+ * - When a pass ends, everything that it read at its start counts, even the parts that failed.
+ *   Those are retried on a timer, which nothing waits for.
+ * - A change noted during a pass may or may not be included, so it counts only after the next pass.
  */
 import { SwarmError } from '../../base/errors.ts'
 import type { StoreView } from '../../store/view.ts'

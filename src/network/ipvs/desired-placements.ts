@@ -10,7 +10,7 @@ import { errorText, isSwarmError } from '../../base/errors.ts'
 import { serviceText } from '../netlink/generic/ipvs.ts'
 import type { Dropped } from '../nftables/difference.ts'
 import type { BalancerFault, Scheduler, ServerChange, VirtualServer } from '../ports.ts'
-import { takeOver } from '../servers/server-change.ts'
+import { applyChange } from '../servers/server-change.ts'
 import type { TimeSlices } from '../time-slices.ts'
 import { droppedFlows } from './dropped-flows.ts'
 import { buildPlacement, samePlacement } from './placement.ts'
@@ -100,7 +100,7 @@ export class DesiredPlacements {
   /** Applies a change and returns its effects. */
   async change(change: ServerChange): Promise<PlacementChange> {
     const touched: Touched = { services: new Set(), marks: new Set(), dropped: [] }
-    for (const id of takeOver(this.#servers, change).keys()) {
+    for (const id of applyChange(this.#servers, change).keys()) {
       for (const mark of this.#updatePlacement(id)) this.#resolveOwner(mark, touched)
       await this.#slices.maybeYield()
     }

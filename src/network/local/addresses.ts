@@ -53,7 +53,7 @@ export function chooseRange(
   }
   const range = parseIpv4Range(subnet)
   if (range === undefined || range.prefix > PREFIX_MAX || range.prefix === 0) {
-    const message = `network ${name}: "${subnet}" is not an IPv4 subnet of size /${PREFIX_MAX} or larger`
+    const message = `network ${name}: "${subnet}" is not an IPv4 subnet of /${PREFIX_MAX} or larger`
     throw new SwarmError('INVALID_ARGUMENT', message)
   }
   const holder = describeOverlap(subnet, taken)

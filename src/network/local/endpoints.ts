@@ -6,33 +6,39 @@ import { localVethName, vethName } from '../../host/kernel-names.ts'
 import { isSwarmEndpoint } from './local-network.ts'
 import type { Endpoint } from './local-network.ts'
 import type { KnownNames } from '../dns/responder.ts'
-import type { Place, PlacedContainer } from './network-files.ts'
+import type { DeviceEndpoint, ConnectedContainer } from './network-files.ts'
 
 /** The part of the swarm's data plane that standalone containers need. */
 export interface OverlayPlane {
   /** Connects a container whose attachment the swarm has already stored. @throws SwarmError */
-  plug(containerId: string, endpoint: Pick<Place, 'network' | 'device'>): Promise<Endpoint>
+  plug(containerId: string, endpoint: Pick<DeviceEndpoint, 'network' | 'device'>): Promise<Endpoint>
   /** Returns the swarm's DNS names, or undefined outside a swarm. */
   names(): Promise<KnownNames | undefined>
 }
 
 /** Returns the name of the host end of the container's veth pair for a network. */
-export function hostVethName(containerId: string, endpoint: Pick<Place, 'network'>): string {
+export function hostVethName(
+  containerId: string,
+  endpoint: Pick<DeviceEndpoint, 'network'>,
+): string {
   return isSwarmEndpoint(endpoint)
     ? vethName(containerId)
     : localVethName(containerId, endpoint.network)
 }
 
 /** Picks the interface name for an additional network: the first unused `ethN`. */
-export function deviceFor(endpoint: Pick<Place, 'network'>, places: readonly Place[]): string {
-  const shared = isSwarmEndpoint(endpoint) ? places.find(isSwarmEndpoint) : undefined
-  const taken = new Set(places.map(({ device }) => device))
-  const names = Array.from({ length: places.length + 1 }, (_, index) => `eth${index}`)
-  return shared?.device ?? names.find((name) => !taken.has(name)) ?? `eth${places.length}`
+export function deviceFor(
+  endpoint: Pick<DeviceEndpoint, 'network'>,
+  endpoints: readonly DeviceEndpoint[],
+): string {
+  const shared = isSwarmEndpoint(endpoint) ? endpoints.find(isSwarmEndpoint) : undefined
+  const taken = new Set(endpoints.map(({ device }) => device))
+  const names = Array.from({ length: endpoints.length + 1 }, (_, index) => `eth${index}`)
+  return shared?.device ?? names.find((name) => !taken.has(name)) ?? `eth${endpoints.length}`
 }
 
 /** Returns a copy of the container with a new name. */
-export function renamed(container: PlacedContainer, name: string): PlacedContainer {
-  const places = container.places.map((place) => ({ ...place, containerName: name }))
-  return { ...container, name, places }
+export function renamed(container: ConnectedContainer, name: string): ConnectedContainer {
+  const endpoints = container.places.map((entry) => ({ ...entry, containerName: name }))
+  return { ...container, name, places: endpoints }
 }

@@ -96,7 +96,7 @@ export class LocalLinks implements AsyncDisposable {
   /** Creates or updates a bridge. @throws NetlinkError, FAILED_PRECONDITION if it is not ours */
   async ensureBridge({ name, cidr, mtu }: DesiredBridge): Promise<void> {
     if (await this.#isForeign(name)) {
-      const message = `device "${name}": already exists and was not created by Skein; choose another name`
+      const message = `device "${name}": already exists and is not Skein's; choose another name`
       throw new SwarmError('FAILED_PRECONDITION', message)
     }
     const { link } = await ensureDevice(this.#socket, {

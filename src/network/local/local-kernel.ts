@@ -145,7 +145,7 @@ export class LocalKernel {
       this.#fault = undefined
     } catch (error) {
       if (!isSwarmError(error)) throw error
-      const fault = `containers on local networks have no external connectivity: ${errorText(error)}`
+      const fault = `containers on local networks have no external access: ${errorText(error)}`
       if (fault !== this.#fault)
         this.#components.log.warn({ fault }, 'local networks have no external connectivity')
       this.#fault = fault

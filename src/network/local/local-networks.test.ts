@@ -14,7 +14,7 @@ import { silentLogger } from '../../base/log.ts'
 import { seededRandom } from '../../base/random.ts'
 import type { Native } from '../../host/addon.ts'
 import { kernelTest } from '../netlink/testing/sandbox.ts'
-import { listenInNetns, netnsPlace } from '../testing/netns-sockets.ts'
+import { listenInNetns, netnsHost } from '../testing/netns-sockets.ts'
 import { EXIT_NODE } from '../testing/vpn.ts'
 import { chooseAddress, chooseRange } from './addresses.ts'
 import { NodeLocalNetworks } from './local-networks.ts'
@@ -136,7 +136,7 @@ kernelTest(
       await serve('client', client, 9000)
       const ask = async (from: string, address: string, port: number): Promise<string> => {
         try {
-          return await text(await netnsPlace(from, '0.0.0.0').connect(port, address))
+          return await text(await netnsHost(from, '0.0.0.0').connect(port, address))
         } catch {
           return 'refused'
         }

@@ -32,7 +32,7 @@ import { LocalKernel, toUnavailable } from './local-kernel.ts'
 import type { LocalKernelComponents } from './local-kernel.ts'
 import { LocalNames, withSwarmNames } from './names.ts'
 import { NetworkFiles } from './network-files.ts'
-import type { Place, PlacedContainer } from './network-files.ts'
+import type { DeviceEndpoint, ConnectedContainer } from './network-files.ts'
 import { NetworkRegistry, PREDEFINED } from './network-registry.ts'
 import { hostVethName, deviceFor, renamed } from './endpoints.ts'
 import type { OverlayPlane } from './endpoints.ts'
@@ -75,7 +75,7 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
   /** If this is a string, it is the reason why this node cannot create networks. */
   readonly #drivers: Drivers | string
   readonly #resolvers: LocalResolvers
-  readonly #containers = new Map<string, PlacedContainer>()
+  readonly #containers = new Map<string, ConnectedContainer>()
   readonly #queue = new SerialQueue()
   /** Built on demand and cleared after each change. */
   #names: LocalNames | undefined
@@ -127,7 +127,7 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
     const { links } = drivers.kernel
     const files = new NetworkFiles(options.dataDirectory, components.log)
     for (const { id, places } of await files.containers()) {
-      for (const place of places) await links.remove(hostVethName(id, place))
+      for (const entry of places) await links.remove(hostVethName(id, entry))
       await links.removeNamespace(id)
     }
     await drivers.kernel.removeAll(await files.networks())
@@ -200,9 +200,9 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
         const message = `container ${known.name} is already on network ${name}`
         throw new SwarmError('FAILED_PRECONDITION', message)
       }
-      const place = await this.#plug(drivers, known, request)
-      await this.#onEndpointsChanged(drivers, { ...known, places: [...known.places, place] })
-      return place
+      const entry = await this.#plug(drivers, known, request)
+      await this.#onEndpointsChanged(drivers, { ...known, places: [...known.places, entry] })
+      return entry
     })
   }
 
@@ -230,7 +230,7 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
   leaveSwarm(): Promise<void> {
     return this.#enqueue(async () => {
       for (const known of this.#containers.values()) {
-        const own = known.places.filter((place) => !isSwarmEndpoint(place))
+        const own = known.places.filter((entry) => !isSwarmEndpoint(entry))
         if (own.length < known.places.length)
           await this.#keepOnly(this.#requireDrivers(), known, own)
       }
@@ -240,13 +240,13 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
   }
 
   /** A live view of the connected containers, by ID. */
-  get placed(): ReadonlyMap<string, PlacedContainer> {
+  get placed(): ReadonlyMap<string, ConnectedContainer> {
     return this.#containers
   }
 
   endpointsOf(networkId: string): ReadonlyMap<string, NetworkMember> {
     const found = [...this.#containers.values()].flatMap(({ id, places }) =>
-      places.filter(({ network }) => network === networkId).map((place) => [id, place] as const),
+      places.filter(({ network }) => network === networkId).map((entry) => [id, entry] as const),
     )
     return new Map(found)
   }
@@ -292,7 +292,7 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
     throw new SwarmError('UNAVAILABLE', message)
   }
 
-  #requireContainer(id: string): PlacedContainer {
+  #requireContainer(id: string): ConnectedContainer {
     const container = this.#containers.get(id)
     if (container !== undefined) return container
     throw new SwarmError('NOT_FOUND', `container ${id}: not connected to any network on this node`)
@@ -331,10 +331,10 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
   async #attach(drivers: Drivers, container: NetworkedContainer): Promise<AttachedContainer> {
     const { id, name, endpoints, ports, nameservers } = container
     await drivers.kernel.links.createNamespace(id)
-    let placed: PlacedContainer = { id, name, places: [], ports: [], nameservers }
+    let placed: ConnectedContainer = { id, name, places: [], ports: [], nameservers }
     for (const request of endpoints) {
-      const place = await this.#plug(drivers, placed, request)
-      placed = { ...placed, places: [...placed.places, place] }
+      const entry = await this.#plug(drivers, placed, request)
+      placed = { ...placed, places: [...placed.places, entry] }
     }
     return await this.#onEndpointsChanged(drivers, { ...placed, ports })
   }
@@ -344,7 +344,7 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
     if (typeof this.#drivers === 'string') return
     const { kernel, ports } = this.#drivers
     await ports.withdraw(id)
-    for (const place of known?.places ?? []) await kernel.links.remove(hostVethName(id, place))
+    for (const entry of known?.places ?? []) await kernel.links.remove(hostVethName(id, entry))
     await kernel.links.removeNamespace(id)
     if (!this.#containers.delete(id)) return
     this.#names = undefined
@@ -354,20 +354,20 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
   /** Disconnects a container from all networks except these. */
   async #keepOnly(
     drivers: Drivers,
-    known: PlacedContainer,
-    places: readonly Place[],
+    known: ConnectedContainer,
+    places: readonly DeviceEndpoint[],
   ): Promise<void> {
     const unused = known.places.filter((old) => !places.some(({ device }) => device === old.device))
-    for (const place of unused) await drivers.kernel.links.remove(hostVethName(known.id, place))
+    for (const entry of unused) await drivers.kernel.links.remove(hostVethName(known.id, entry))
     await this.#onEndpointsChanged(drivers, { ...known, places })
   }
 
   /** Connects a container to one more network. */
   async #plug(
     { kernel }: Drivers,
-    { id, name, places }: PlacedContainer,
+    { id, name, places }: ConnectedContainer,
     request: EndpointRequest,
-  ): Promise<Place> {
+  ): Promise<DeviceEndpoint> {
     const { overlays } = this.#components
     const { aliases = [] } = request
     const device = deviceFor(request, places)
@@ -399,7 +399,7 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
   /** Updates the default route and published ports after a container's endpoints change. */
   async #onEndpointsChanged(
     { kernel, ports }: Drivers,
-    container: PlacedContainer,
+    container: ConnectedContainer,
   ): Promise<AttachedContainer> {
     const external = container.places.find(({ gateway }) => gateway !== '')
     if (external !== undefined) await kernel.links.setGateway(container.id, external)
@@ -408,19 +408,19 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
   }
 
   /** Saves a container's state and updates its DNS names. */
-  async #save(container: PlacedContainer): Promise<AttachedContainer> {
-    await this.#files.keepContainer(container)
+  async #save(container: ConnectedContainer): Promise<AttachedContainer> {
+    await this.#files.saveContainer(container)
     this.#containers.set(container.id, container)
     await this.#serve()
     return this.#describe(container)
   }
 
   /** Returns the container with the address that its published ports forward to. */
-  #publisher({ id, name, places }: PlacedContainer): PublishingContainer {
+  #publisher({ id, name, places }: ConnectedContainer): PublishingContainer {
     return { id, name, address: places.find(({ gateway }) => gateway !== '')?.address }
   }
 
-  #describe({ id, places, ports }: PlacedContainer): AttachedContainer {
+  #describe({ id, places, ports }: ConnectedContainer): AttachedContainer {
     const { kernel } = this.#requireDrivers()
     const networks = places.flatMap(({ network }) => this.find(network) ?? [])
     const overlay = places.find(isSwarmEndpoint)
@@ -472,8 +472,8 @@ async function openDrivers(
   const names = localKernelNames(options.dataDirectory)
   try {
     const kernel = await LocalKernel.open({ ...shared, native }, { ...options, names })
-    const place = { table: names.balancerTable, netns: options.netns }
-    return { kernel, ports: new PublishedPorts({ ...shared, native }, place) }
+    const entry = { table: names.balancerTable, netns: options.netns }
+    return { kernel, ports: new PublishedPorts({ ...shared, native }, entry) }
   } catch (error) {
     if (!isNetlinkError(error)) throw error
     return errorText(error)

@@ -1,7 +1,7 @@
 /**
- * What a node keeps of its own networks, below `networks/` of its data directory: a file for each
- * network, synced, for people refer to them; and one for each container that is on any, which says
- * what the kernel has and means nothing after a reboot.
+ * Stores node-local networks under `networks/` in the data directory. Each network has a file that
+ * is written durably, because users refer to it. Each connected container has a file that describes
+ * its kernel state, which is meaningless after a reboot.
  */
 import { mkdir, readdir, rm } from 'node:fs/promises'
 import { basename, join } from 'node:path'
@@ -12,17 +12,17 @@ import { readJsonFile, writeJsonFile } from '../../base/json-file.ts'
 import type { HostPortRequest, LocalNetwork, NetworkMember } from './local-network.ts'
 import type { Logger } from '../../base/log.ts'
 
-/** A container's place, and the name of its device there. */
-export interface Place extends NetworkMember {
-  /** `eth0` */
+/** A container's endpoint together with the name of its interface. */
+export interface DeviceEndpoint extends NetworkMember {
+  /** The interface name, such as `eth0`. */
   readonly device: string
 }
 
-/** A container that is on networks. */
-export interface PlacedContainer {
+/** A container that is connected to networks. `places` lists its endpoints. */
+export interface ConnectedContainer {
   readonly id: string
   readonly name: string
-  readonly places: readonly Place[]
+  readonly places: readonly DeviceEndpoint[]
   readonly ports: readonly HostPortRequest[]
   readonly nameservers?: readonly string[] | undefined
 }
@@ -30,7 +30,7 @@ export interface PlacedContainer {
 const text = z.string()
 const texts = z.record(text, text)
 
-const networkShape = z.object({
+const networkSchema = z.object({
   id: text,
   name: text,
   createdAt: text,
@@ -42,7 +42,7 @@ const networkShape = z.object({
   isInternal: z.boolean().optional(),
 })
 
-const containerShape = z.object({
+const containerSchema = z.object({
   id: text,
   name: text,
   nameservers: z.array(text).optional(),
@@ -68,7 +68,7 @@ const containerShape = z.object({
   ),
 })
 
-/** The files of a data directory. */
+/** Reads and writes the network files of a data directory. */
 export class NetworkFiles {
   readonly #networks: string
   readonly #containers: string
@@ -80,50 +80,50 @@ export class NetworkFiles {
     this.#log = log
   }
 
-  /** Networks that were kept. */
+  /** Reads the stored networks. */
   networks(): Promise<LocalNetwork[]> {
-    return this.#readAll(this.#networks, networkShape)
+    return this.#readAll(this.#networks, networkSchema)
   }
 
-  /** Containers that were on networks when the daemon ended. */
-  containers(): Promise<PlacedContainer[]> {
-    return this.#readAll(this.#containers, containerShape)
+  /** Reads the containers that were connected when the daemon exited. */
+  containers(): Promise<ConnectedContainer[]> {
+    return this.#readAll(this.#containers, containerSchema)
   }
 
   /** @throws STORAGE_FULL */
-  async keepNetwork(network: LocalNetwork): Promise<void> {
+  async saveNetwork(network: LocalNetwork): Promise<void> {
     await mkdir(this.#networks, { recursive: true, mode: 0o700 })
     const content = new TextEncoder().encode(`${JSON.stringify(network, undefined, 2)}\n`)
-    await writeFileDurably(fileOf(this.#networks, network.id), content)
+    await writeFileDurably(filePath(this.#networks, network.id), content)
   }
 
-  async keepContainer(container: PlacedContainer): Promise<void> {
+  async saveContainer(container: ConnectedContainer): Promise<void> {
     await mkdir(this.#containers, { recursive: true, mode: 0o700 })
-    await writeJsonFile(fileOf(this.#containers, container.id), container)
+    await writeJsonFile(filePath(this.#containers, container.id), container)
   }
 
   dropNetwork(id: string): Promise<void> {
-    return removeDurably(fileOf(this.#networks, id))
+    return removeDurably(filePath(this.#networks, id))
   }
 
   dropContainer(id: string): Promise<void> {
-    return rm(fileOf(this.#containers, id), { force: true })
+    return rm(filePath(this.#containers, id), { force: true })
   }
 
-  async #readAll<T>(directory: string, shape: z.ZodType<T>): Promise<T[]> {
+  async #readAll<T>(directory: string, schema: z.ZodType<T>): Promise<T[]> {
     await makeDirectoryDurably(directory, 0o700)
     const found: T[] = []
     for (const name of await readdir(directory)) {
       if (!/^[0-9a-z]+\.json$/.test(name)) continue
       const path = join(directory, name)
-      const read = shape.safeParse(await readJsonFile(path))
+      const read = schema.safeParse(await readJsonFile(path))
       if (read.success) found.push(read.data)
-      else this.#log.warn({ path }, 'a damaged file of a local network is passed over')
+      else this.#log.warn({ path }, 'skipping damaged local network file')
     }
     return found
   }
 }
 
-function fileOf(directory: string, id: string): string {
+function filePath(directory: string, id: string): string {
   return join(directory, `${basename(id)}.json`)
 }

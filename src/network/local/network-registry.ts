@@ -1,6 +1,6 @@
 /**
- * Which networks this node has of its own: the predefined `bridge`, which nobody makes or removes,
- * and those that users made. They are kept in files and outlive daemon and reboot.
+ * The registry of node-local networks: the predefined `bridge`, which cannot be created or removed,
+ * and those that users create. They are stored in files and survive restarts and reboots.
  */
 import { createHash } from 'node:crypto'
 import { wallTimeText } from '../../base/clock.ts'
@@ -19,24 +19,23 @@ import { chooseRange } from './addresses.ts'
 import type { TakenRange } from './addresses.ts'
 import type { NetworkFiles } from './network-files.ts'
 
-/** The network that is always there. */
+/** Name of the network that always exists. */
 export const PREDEFINED = 'bridge'
 
 const ID_BYTES = 32
 const OPTIONS: readonly string[] = [MTU_OPTION, BRIDGE_OPTION]
-/** What Linux takes, without what would have to be quoted somewhere. */
+/** Valid Linux device names, excluding characters that would need quoting. */
 const DEVICE_NAME = /^[a-zA-Z][a-zA-Z0-9_.-]{0,14}$/
 
-/** What the registry needs. */
 interface RegistryComponents {
   readonly clock: Clock
   readonly random: Random
   readonly files: NetworkFiles
-  /** Ranges that the host and the swarm use. */
+  /** Returns the ranges that the host and the swarm use. */
   readonly takenRanges: () => Promise<readonly TakenRange[]>
 }
 
-/** The networks, by id. One change at a time. */
+/** Holds the networks by ID. Changes must not overlap. */
 export class NetworkRegistry {
   readonly #components: RegistryComponents
   readonly #networks = new Map<string, LocalNetwork>()
@@ -45,28 +44,28 @@ export class NetworkRegistry {
     this.#components = components
   }
 
-  /** Reads what is kept; the first time the predefined network gets its range. */
+  /** Loads the stored networks, and creates the predefined one on first use. */
   async load(dataDirectory: string): Promise<void> {
     for (const network of await this.#components.files.networks()) {
       this.#networks.set(network.id, network)
     }
     if (this.find(PREDEFINED) !== undefined) return
     const id = createHash('sha256').update(`skein bridge ${dataDirectory}`).digest('hex')
-    await this.#keepPredefined(id)
+    await this.#savePredefined(id)
   }
 
-  /** In the order of their names. */
+  /** Returns the networks sorted by name. */
   list(): readonly LocalNetwork[] {
     return [...this.#networks.values()].toSorted((a, b) => (a.name < b.name ? -1 : 1))
   }
 
-  /** By id, name, or what an id begins with. */
+  /** Finds a network by ID, name or unique ID prefix. */
   find(reference: string): LocalNetwork | undefined {
     const all = this.list()
     const exact = this.#networks.get(reference) ?? all.find(({ name }) => name === reference)
     if (exact !== undefined || reference === '') return exact
-    const begun = all.filter(({ id }) => id.startsWith(reference))
-    return begun.length === 1 ? begun[0] : undefined
+    const matches = all.filter(({ id }) => id.startsWith(reference))
+    return matches.length === 1 ? matches[0] : undefined
   }
 
   /** @throws NOT_FOUND */
@@ -76,7 +75,7 @@ export class NetworkRegistry {
     throw new SwarmError('NOT_FOUND', `network ${id} not found`)
   }
 
-  /** @throws INVALID_ARGUMENT, ALREADY_EXISTS, UNIMPLEMENTED, and what choosing a range throws */
+  /** @throws INVALID_ARGUMENT, ALREADY_EXISTS, UNIMPLEMENTED, or any error from `chooseRange` */
   create(request: LocalNetworkRequest): Promise<LocalNetwork> {
     const { name, options = {} } = request
     assertNetworkName(name)
@@ -84,7 +83,7 @@ export class NetworkRegistry {
     const unknown = Object.keys(options).find((option) => !OPTIONS.includes(option))
     if (unknown !== undefined) {
       const known = OPTIONS.join(', ')
-      const message = `network ${name}: bridge has no option "${unknown}"; it has ${known}`
+      const message = `network ${name}: unknown bridge option "${unknown}"; use one of ${known}`
       throw new SwarmError('UNIMPLEMENTED', message)
     }
     this.#assertBridgeName(name, options[BRIDGE_OPTION])
@@ -92,7 +91,7 @@ export class NetworkRegistry {
       throw new SwarmError('ALREADY_EXISTS', `network with name ${name} already exists`)
     }
     const id = request.id ?? Buffer.from(this.#components.random.bytes(ID_BYTES)).toString('hex')
-    return this.#keep({ id }, request)
+    return this.#save({ id }, request)
   }
 
   async remove(id: string): Promise<void> {
@@ -101,8 +100,9 @@ export class NetworkRegistry {
   }
 
   /**
-   * The network with a range that is free on the host: another one than before, if its user named
-   * none. @throws FAILED_PRECONDITION the one that he named is not free any more
+   * Returns the network after checking that its subnet is still free on the host. If it is not, and
+   * the user did not choose it, the network moves to another subnet.
+   * @throws FAILED_PRECONDITION if a subnet that the user chose is no longer free
    */
   async usable(id: string): Promise<LocalNetwork> {
     const network = this.get(id)
@@ -112,7 +112,7 @@ export class NetworkRegistry {
     } catch (error) {
       if (network.isRangeFixed || !isSwarmError(error, 'FAILED_PRECONDITION')) throw error
       const { subnet: _subnet, gateway: _gateway, ...request } = network
-      return await this.#keep(network, request)
+      return await this.#save(network, request)
     }
   }
 
@@ -120,27 +120,29 @@ export class NetworkRegistry {
     if (device === undefined) return
     const subject = `network ${network}: device name "${device}"`
     if (!DEVICE_NAME.test(device)) {
-      const rule = 'has more than 15 characters, or others than letters, digits, "_", "." and "-"'
+      const rule = 'must start with a letter and have at most 15 letters, digits, "_", "." or "-"'
       throw new SwarmError('INVALID_ARGUMENT', `${subject} ${rule}`)
     }
     const other = this.list().find(({ options }) => options?.[BRIDGE_OPTION] === device)
     if (other === undefined) return
-    throw new SwarmError('ALREADY_EXISTS', `${subject} is that of network ${other.name}`)
+    throw new SwarmError('ALREADY_EXISTS', `${subject} is already used by network ${other.name}`)
   }
 
-  /** On a host that uses everything the first container says so, not the start of the daemon. */
-  async #keepPredefined(id: string): Promise<LocalNetwork> {
+  /**
+   * If no subnet is free, the first container reports it, rather than the daemon failing to start.
+   */
+  async #savePredefined(id: string): Promise<LocalNetwork> {
     const request = { name: PREDEFINED }
     try {
-      return await this.#keep({ id }, request)
+      return await this.#save({ id }, request)
     } catch (error) {
       if (!isSwarmError(error, 'RESOURCE_EXHAUSTED')) throw error
-      return await this.#keep({ id }, request, [])
+      return await this.#save({ id }, request, [])
     }
   }
 
-  /** Gives a network its range, and keeps it. */
-  async #keep(
+  /** Allocates a subnet for a network and stores it. */
+  async #save(
     { id, createdAt }: { readonly id: string; readonly createdAt?: string },
     request: LocalNetworkRequest,
     taken?: readonly TakenRange[],
@@ -153,12 +155,12 @@ export class NetworkRegistry {
       isRangeFixed: request.subnet !== undefined,
       ...chooseRange(request, taken ?? (await this.#takenRanges(id))),
     }
-    await this.#components.files.keepNetwork(network)
+    await this.#components.files.saveNetwork(network)
     this.#networks.set(id, network)
     return network
   }
 
-  /** Ranges that a network cannot have. */
+  /** Returns the ranges that are unavailable to a network. */
   async #takenRanges(id: string): Promise<readonly TakenRange[]> {
     const others = this.list().filter((network) => network.id !== id)
     const ours = others.map(({ name, subnet }) => ({ range: subnet, holder: `network ${name}` }))

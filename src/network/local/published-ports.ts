@@ -1,7 +1,7 @@
 /**
- * Ports of containers that answer on this host, by the drivers that balance the swarm's: userspace
- * listens, which reserves the port and serves loopback, and the kernel takes what comes from
- * elsewhere, where it has nftables. Its table outlives the daemon.
+ * Publishes the ports of standalone containers, using the same drivers as the swarm. Userspace
+ * listens, which reserves the port and serves loopback. If nftables is available, the kernel
+ * handles all other traffic, and its table outlives the daemon.
  */
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
@@ -16,37 +16,36 @@ import { ANY_ADDRESS } from '../ports.ts'
 import type { LoadBalancer, VirtualServer } from '../ports.ts'
 import { UserspaceBalancer } from '../userspace/balancer.ts'
 
-/** Ports that are given out where none was asked for; as many as Linux gives to clients. */
+/** The range for automatically assigned host ports. It matches Linux's ephemeral range. */
 const FREE_PORTS = { first: 32_768, last: 60_999 } as const
 
-/** Ports that are tried before a container is refused one. */
+/** Maximum number of ports to try when assigning one automatically. */
 const ATTEMPTS_MAX = 64
 
-/** A port that answers, or is to. */
+/** A published port with a specific host port. */
 export type HostPort = Pick<
   HostPortRequest,
   'containerPort' | 'protocol' | 'hostAddress' | 'hostPort'
 >
 
-/** A container with ports, and where it has them. */
+/** A container that publishes ports, and the address that they forward to. */
 export interface PublishingContainer {
   readonly id: string
   readonly name: string
-  /** Undefined: on no network by which the host's clients could come. */
+  /** Undefined if the container is not on any network that external clients can reach. */
   readonly address: string | undefined
 }
 
-/** What opening ports needs. */
 export interface PublishedPortsComponents {
   readonly native: Native
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
-  /** Who has a port of this host, if that is known; for people. */
+  /** Describes whatever is using a host port, if that is known. */
   readonly holderOf?: ((port: HostPort) => Promise<string | undefined>) | undefined
 }
 
-/** Where the kernel does its part. */
+/** Identifies the nftables table to use. */
 interface PublishedPortsOptions {
   readonly table: string
   readonly netns?: string | undefined
@@ -57,15 +56,15 @@ interface Publication {
   readonly ports: readonly HostPort[]
 }
 
-/** Opens and closes ports of this host. One call at a time. */
+/** Opens and closes ports on this host. Calls must not overlap. */
 export class PublishedPorts {
   readonly #components: PublishedPortsComponents
   readonly #options: PublishedPortsOptions
-  /** By id of the container. */
+  /** Keyed by container ID. */
   readonly #published = new Map<string, Publication>()
   #balancer: LoadBalancer | undefined
   readonly #families = isIpv6Host() ? (['ipv4', 'ipv6'] as const) : (['ipv4'] as const)
-  /** The free port to try first: one that was just closed may still be asked for. */
+  /** The next port to assign. It rotates, because clients may still try a recently closed port. */
   #nextFree: number
 
   constructor(components: PublishedPortsComponents, options: PublishedPortsOptions) {
@@ -76,15 +75,16 @@ export class PublishedPorts {
   }
 
   /**
-   * Opens the ports and gives them with the numbers that were found, or leads them to the
-   * container's new address. @throws FAILED_PRECONDITION one is taken; then none is open
+   * Opens the ports and returns them with their assigned numbers, or redirects them to the
+   * container's new address.
+   * @throws FAILED_PRECONDITION if a port is taken, in which case none stays open
    */
   async publish(
     container: PublishingContainer,
     requests: readonly HostPortRequest[],
   ): Promise<readonly HostPort[]> {
     const known = this.#published.get(container.id)
-    // What did not change keeps its connections.
+    // If nothing changed, keep the existing connections.
     if (known?.container.address === container.address && known?.ports === requests) {
       return known.ports
     }
@@ -101,7 +101,7 @@ export class PublishedPorts {
     return ports
   }
 
-  /** Closes a container's ports and ends their connections. */
+  /** Closes a container's ports and their connections. */
   async withdraw(containerId: string): Promise<void> {
     const known = this.#published.get(containerId)
     if (known === undefined) return
@@ -110,58 +110,60 @@ export class PublishedPorts {
     if (removed.length > 0) await (await this.#driver()).change({ set: [], removed })
   }
 
-  /** Takes over what an earlier daemon opened, all of it: what else its table has is closed. */
+  /** Adopts the ports that an earlier daemon opened, and closes any others in its table. */
   async restore(publications: readonly Publication[]): Promise<void> {
-    for (const one of publications) this.#published.set(one.container.id, one)
-    const servers = publications.flatMap((one) => this.#serversOf(one))
+    for (const item of publications) this.#published.set(item.container.id, item)
+    const servers = publications.flatMap((item) => this.#serversOf(item))
     const faults = await (await this.#driver()).apply(servers)
     for (const { message } of faults) {
-      this.#components.log.warn({ error: message }, 'a published port cannot be opened again')
+      this.#components.log.warn({ error: message }, 'could not reopen a published port')
     }
   }
 
-  /** Stops serving in this process; what the kernel does goes on. */
+  /** Stops serving in this process. The kernel keeps forwarding. */
   async close(): Promise<void> {
     await this.#balancer?.close()
   }
 
   async #openOne(before: Publication, request: HostPortRequest): Promise<HostPort> {
-    let fault: SwarmError | undefined
+    let failure: SwarmError | undefined
     for (const hostPort of this.#candidates(request)) {
       const { containerPort, protocol, hostAddress } = request
       const port = { containerPort, protocol, hostAddress, hostPort }
-      fault = await this.#tryPort(before, port)
-      if (fault === undefined) return port
+      failure = await this.#tryPort(before, port)
+      if (failure === undefined) return port
     }
-    throw fault ?? new SwarmError('INVALID_ARGUMENT', 'port: a range must not end before it begins')
+    throw (
+      failure ?? new SwarmError('INVALID_ARGUMENT', 'invalid port range: it ends before it begins')
+    )
   }
 
-  /** Opens a port; why it cannot be had. */
+  /** Opens a port. Returns an error if it is unavailable. */
   async #tryPort(before: Publication, port: HostPort): Promise<SwarmError | undefined> {
     const holder = this.#ownHolder(before, port)
-    if (holder !== undefined) return taken(port, `container ${holder}`)
+    if (holder !== undefined) return portTakenError(port, `container ${holder}`)
     const publication = { ...before, ports: [...before.ports, port] }
     const set = this.#serversOf({ ...before, ports: [port] })
     const ids = set.map(({ id }) => id)
     const driver = await this.#driver()
     const faults = set.length === 0 ? [] : await driver.change({ set, removed: [] })
-    const fault = faults.find(({ id }) => ids.includes(id))
-    if (fault === undefined) {
+    const failure = faults.find(({ id }) => ids.includes(id))
+    if (failure === undefined) {
       this.#published.set(before.container.id, publication)
       return undefined
     }
     await driver.change({ set: [], removed: ids })
-    if (!fault.message.includes('already in use')) {
-      return new SwarmError('FAILED_PRECONDITION', fault.message)
+    if (!failure.message.includes('already in use')) {
+      return new SwarmError('FAILED_PRECONDITION', failure.message)
     }
-    return taken(port, await this.#components.holderOf?.(port))
+    return portTakenError(port, await this.#components.holderOf?.(port))
   }
 
   #ownHolder(before: Publication, port: HostPort): string | undefined {
     const others = [...this.#published.values()].filter(
       ({ container }) => container.id !== before.container.id,
     )
-    return [...others, before].find(({ ports }) => ports.some((one) => isSamePort(one, port)))
+    return [...others, before].find(({ ports }) => ports.some((item) => isSamePort(item, port)))
       ?.container.name
   }
 
@@ -181,15 +183,15 @@ export class PublishedPorts {
     const { id, address } = container
     if (address === undefined) return []
     return ports.flatMap(({ containerPort, protocol, hostAddress, hostPort }) => {
-      const isEverywhere = hostAddress === ''
-      // Userspace, which alone leads from IPv6 to an IPv4 address, speaks no SCTP.
+      const isWildcard = hostAddress === ''
+      // Only userspace can forward from IPv6 to IPv4, and it does not support SCTP.
       const families = protocol === 'sctp' ? (['ipv4'] as const) : this.#families
-      const addresses = isEverywhere ? families.map((one) => ANY_ADDRESS[one]) : [hostAddress]
+      const addresses = isWildcard ? families.map((item) => ANY_ADDRESS[item]) : [hostAddress]
       const backend = { taskId: id, nodeId: '', local: true, address, port: containerPort }
-      return addresses.map((one) => ({
-        id: `${id}/${protocol}/${one}/${hostPort}`,
+      return addresses.map((item) => ({
+        id: `${id}/${protocol}/${item}/${hostPort}`,
         protocol,
-        address: one,
+        address: item,
         port: hostPort,
         backends: [{ ...backend, weight: 1 }],
       }))
@@ -204,7 +206,7 @@ export class PublishedPorts {
   async #openDriver(): Promise<LoadBalancer> {
     const { native, clock, random, log } = this.#components
     const dialer = {
-      dial: () => Promise.reject(new SwarmError('UNAVAILABLE', 'container: is not on this node')),
+      dial: () => Promise.reject(new SwarmError('UNAVAILABLE', 'container: not on this node')),
     }
     const userspace = UserspaceBalancer.create({ clock, random, log, dialer })
     try {
@@ -212,7 +214,7 @@ export class PublishedPorts {
       return new LayeredBalancer({ kernel, userspace, log })
     } catch (error) {
       if (!isSwarmError(error)) throw error
-      log.warn({ error: errorText(error) }, 'ports of containers are served in userspace')
+      log.warn({ error: errorText(error) }, 'serving container ports in userspace')
       return userspace
     }
   }
@@ -225,9 +227,9 @@ function isSamePort(a: HostPort, b: HostPort): boolean {
   return a.hostPort === b.hostPort && a.protocol === b.protocol && overlap
 }
 
-/** Programs look for the words in the middle, which are Docker's. */
-function taken({ hostPort, protocol }: HostPort, holder: string | undefined): SwarmError {
-  const who = holder === undefined ? 'by another program' : `by ${holder}`
-  const message = `port ${hostPort}/${protocol}: port is already allocated, ${who}`
+/** Scripts match on "port is already allocated", which is Docker's wording. */
+function portTakenError({ hostPort, protocol }: HostPort, holder: string | undefined): SwarmError {
+  const usedBy = holder === undefined ? 'by another program' : `by ${holder}`
+  const message = `port ${hostPort}/${protocol}: port is already allocated, ${usedBy}`
   return new SwarmError('FAILED_PRECONDITION', message)
 }

@@ -1,7 +1,7 @@
 /**
- * Resolvers for containers on this node's own networks: one on the host's address of each network
- * that has containers. What cannot listen yet is tried again with the next change; until then
- * containers are told the host's own servers.
+ * Runs a resolver on the gateway address of each node-local network that has containers. A resolver
+ * that cannot listen is retried at the next change. Until then, containers use the host's name
+ * servers.
  */
 import type { Clock } from '../../base/clock.ts'
 import { errorText, isSwarmError } from '../../base/errors.ts'
@@ -13,26 +13,25 @@ import type { KnownNames } from '../dns/responder.ts'
 import { Upstream } from '../dns/upstream.ts'
 import { isLoopbackAddress } from '../ports.ts'
 
-/** Most servers that a container's resolver looks at (`MAXNS` of resolv.conf(5)). */
+/** Maximum number of servers that a container will use (`MAXNS` in resolv.conf(5)). */
 const SERVERS_MAX = 3
 
-/** What resolvers need. */
 interface ResolversComponents {
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
-  /** The names of this moment. */
+  /** Returns the current names. */
   readonly names: () => Promise<KnownNames>
 }
 
-/** Answers containers' questions. */
+/** Answers DNS queries from standalone containers. */
 export class LocalResolvers {
   readonly #components: ResolversComponents
   readonly #hosts: ResolvConf
   readonly #upstream: Upstream
   readonly #resolvers = new Map<string, Resolver>()
-  /** The host's own servers, as far as containers reach them. */
-  #outside: readonly string[] = []
+  /** The host's name servers that containers can reach. */
+  #hostServers: readonly string[] = []
 
   constructor(components: ResolversComponents) {
     const { clock, random } = components
@@ -41,10 +40,10 @@ export class LocalResolvers {
     this.#upstream = new Upstream({ clock, random, servers: () => this.#hosts.servers() })
   }
 
-  /** Answers at these addresses and no others. */
+  /** Listens on exactly these addresses. */
   async listen(addresses: ReadonlySet<string>): Promise<void> {
-    // Those on loopback answer this host alone.
-    this.#outside = (await this.#hosts.servers()).filter((server) => !isLoopbackAddress(server))
+    // Containers cannot reach servers on the host's loopback.
+    this.#hostServers = (await this.#hosts.servers()).filter((server) => !isLoopbackAddress(server))
     for (const [address, resolver] of this.#resolvers) {
       if (addresses.has(address)) continue
       this.#resolvers.delete(address)
@@ -56,16 +55,18 @@ export class LocalResolvers {
   }
 
   /**
-   * What containers are told that have the host at these addresses. Who has no names there goes on
-   * with the host's own servers while this daemon is away; others must not ask them, for some
-   * programs ask all at once and believe the first.
+   * Returns the name servers for a container with these gateways. If its networks have no container
+   * names, the host's servers are included as a fallback for when the daemon is down. Other
+   * containers must not use them, because some programs query all servers in parallel and accept
+   * the first response.
    */
   serversFor(
     addresses: readonly string[],
     { hasNames }: { readonly hasNames: boolean },
   ): readonly string[] {
     const answering = addresses.filter((address) => this.#resolvers.has(address))
-    const servers = hasNames && answering.length > 0 ? answering : [...answering, ...this.#outside]
+    const servers =
+      hasNames && answering.length > 0 ? answering : [...answering, ...this.#hostServers]
     return servers.slice(0, SERVERS_MAX)
   }
 
@@ -81,7 +82,7 @@ export class LocalResolvers {
       if (!isSwarmError(error, 'UNAVAILABLE')) throw error
       this.#components.log.warn(
         { address, error: errorText(error) },
-        'containers on a local network have no names: its resolver cannot listen',
+        'resolver of a local network cannot listen; container names will not resolve',
       )
     }
   }

@@ -1,24 +1,25 @@
 /**
- * The nftables rules of a node's own networks, as text. They change with the networks alone, never
- * with their containers. Pure.
+ * Pure function that builds the nftables rules for node-local networks. The rules depend only on
+ * the networks, never on their containers.
  *
- * - A container reaches its networks, this host, and the outside under the host's address; those of
- *   internal networks reach their network and this host. Nobody reaches a container from elsewhere
- *   but by a published port: that packet was given its destination by us (`ct status dnat`).
- * - Who asks for a published port from the same network as the container that has it is given the
- *   host's address there: the answer would else pass by the host, which alone can undo what it did.
- * - Packets within a bridge come here where the host filters those, too (`br_netfilter`).
+ * - A container can reach its own networks, this host and, masqueraded, the outside. A container on
+ *   an internal network can reach only that network and this host. From anywhere else, a container
+ *   is reachable only through a published port, whose packets we have redirected (`ct status
+ *   dnat`).
+ * - A client that connects to a published port from the target container's own network is
+ *   masqueraded. Otherwise the reply would bypass the host, which has to reverse the translation.
+ * - Traffic within a bridge also passes these rules if the host filters it (`br_netfilter`).
  */
 import type { LocalNetwork } from './local-network.ts'
 import { countRules, digestOf, tableScript } from '../nft/table-rules.ts'
 import type { TableRules } from '../nft/table-rules.ts'
 
-/** A network and its device. */
+/** A network and the name of its bridge. */
 interface BridgedNetwork extends Pick<LocalNetwork, 'subnet' | 'isInternal'> {
   readonly bridge: string
 }
 
-/** The rules for these networks, at least one, and the script that makes them. */
+/** Returns the rules for one or more networks, and the script that installs them. */
 export function localRules(
   table: string,
   networks: readonly BridgedNetwork[],

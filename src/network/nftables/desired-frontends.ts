@@ -5,7 +5,7 @@
  * of arrival order. The others report an error, and the next one takes over when it is removed.
  */
 import type { BalancerFault, ServerChange, VirtualServer } from '../ports.ts'
-import { takeOver } from '../servers/server-change.ts'
+import { applyChange } from '../servers/server-change.ts'
 import type { TimeSlices } from '../time-slices.ts'
 import { compileServer, frontendFamily, isSameServer } from './placement.ts'
 import type { Compiled, Placement } from './placement.ts'
@@ -55,7 +55,7 @@ export class DesiredFrontends {
   /** Applies a change and returns the keys of the frontends whose placement may have changed. */
   async change(change: ServerChange): Promise<ReadonlySet<string>> {
     const touched = new Set<string>()
-    for (const id of takeOver(this.#servers, change).keys()) {
+    for (const id of applyChange(this.#servers, change).keys()) {
       const owners = this.#compile(id)
       for (const owner of owners) {
         this.#resolveClaims(owner)

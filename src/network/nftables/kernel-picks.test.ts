@@ -6,7 +6,7 @@ import { createSocket } from 'node:dgram'
 import { at } from '../../base/assert.ts'
 import { TestBackend, ask, virtualServer } from '../conformance/conformance-peers.ts'
 import { affinityTable, clientSlot } from '../servers/affinity.ts'
-import { netnsPlace } from '../testing/netns-sockets.ts'
+import { netnsHost } from '../testing/netns-sockets.ts'
 import type { NftablesBalancer } from './balancer.ts'
 import {
   VIP,
@@ -95,7 +95,7 @@ kernelTest('the kernel and userspace pick the same replica for each client', asy
 async function choices(port: number): Promise<ReadonlyMap<string, string>> {
   for (let index = 0; index < CLIENT_ADDRESSES; index += 1) {
     const socket = createSocket('udp4')
-    await netnsPlace(stage().clientNetns, `10.9.0.${100 + index}`).bind(socket)
+    await netnsHost(stage().clientNetns, `10.9.0.${100 + index}`).bind(socket)
     await new Promise((resolve) => {
       socket.send('x', port, VIP, resolve)
     })

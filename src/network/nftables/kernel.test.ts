@@ -20,7 +20,7 @@ import { testLoadBalancer } from '../conformance/conformance.ts'
 import { missingKernelSupport } from '../netlink/testing/sandbox.ts'
 import type { Backend } from '../ports.ts'
 import { NODE_ADDRESS } from '../testing/kernel-stage.ts'
-import { netnsPlace, rawSocket } from '../testing/netns-sockets.ts'
+import { netnsHost, rawSocket } from '../testing/netns-sockets.ts'
 import { IPPROTO_SCTP, askBySctp, serveSctp } from '../testing/sctp.ts'
 import type { NftablesBalancer } from './balancer.ts'
 import {
@@ -111,7 +111,7 @@ kernelTest('a virtual address answers clients and the node itself, on every port
   )
   t.teardown(() => peers.forEach((peer) => peer.stop()))
   const clients = { ...stage().clients, dialAddress: VIP }
-  const node = { ...netnsPlace(stage().netns, NODE_ADDRESS), dialAddress: VIP }
+  const node = { ...netnsHost(stage().netns, NODE_ADDRESS), dialAddress: VIP }
   for (const peer of peers) {
     await balancer.apply([virtualAddress([{ ...peer.backend(), port: 0 }])])
     t.is(await ask(peer.port, clients), peer.name)
@@ -131,7 +131,7 @@ kernelTest('a server without replicas refuses clients and the node immediately',
   const balancer = await open()
   t.teardown(() => balancer.close())
   await balancer.apply([virtualAddress([]), serverAt(8_081, [])])
-  const node = netnsPlace(stage().netns, NODE_ADDRESS)
+  const node = netnsHost(stage().netns, NODE_ADDRESS)
   for (const from of [stage().clients, node]) {
     for (const dialAddress of [VIP, NODE_ADDRESS]) {
       await t.throwsAsync(ask(8_081, { ...from, dialAddress }), { message: /refused$/ })

@@ -13,7 +13,7 @@ import { serviceDraft, serviceSpec } from '../../store/testing/fixtures.ts'
 import { kernelTest } from '../netlink/testing/sandbox.ts'
 import type { Sandbox } from '../netlink/testing/sandbox.ts'
 import { NftablesBalancer } from '../nftables/balancer.ts'
-import { wantedServers } from '../servers/desired-servers.ts'
+import { desiredServers } from '../servers/desired-servers.ts'
 import { ipv6Of } from '../../store/ipv6.ts'
 import { kernelNames } from '../../host/kernel-names.ts'
 import { CLIENT_ADDRESS_6, Overlay } from './testing/overlay.ts'
@@ -57,7 +57,7 @@ async function balance(t: ExecutionContext, { native }: Sandbox, overlay: Overla
     t.teardown(() => balancer.close())
     const inputs = { store: overlay.store, routed: true, hasVirtualAddresses: true }
     const options = { nodeId, listenAddress: '0.0.0.0', hasIpv6: true }
-    t.deepEqual(await balancer.apply(wantedServers(inputs, options)), [])
+    t.deepEqual(await balancer.apply(desiredServers(inputs, options)), [])
   }
 }
 

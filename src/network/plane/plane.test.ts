@@ -13,7 +13,7 @@ import { NetlinkMonitor } from '../netlink/monitor.ts'
 import { RTM, RTNLGRP } from '../netlink/rtnetlink/route-layout.ts'
 import { decodeForwardingEntry } from '../netlink/rtnetlink/neighbour.ts'
 import { kernelTest } from '../netlink/testing/sandbox.ts'
-import { netnsPlace } from '../testing/netns-sockets.ts'
+import { netnsHost } from '../testing/netns-sockets.ts'
 import { chooseDriver, probeCapabilities } from './capabilities.ts'
 import { ipv6Of } from '../../store/ipv6.ts'
 import { kernelNames, taskMac } from '../../host/kernel-names.ts'
@@ -408,7 +408,7 @@ kernelTest(
     await overlay.apply()
     const { port } = overlay.desired(own).vxlan
     await using sender = createSocket('udp4')
-    await netnsPlace(task.netns, task.address).bind(sender)
+    await netnsHost(task.netns, task.address).bind(sender)
     const counted = []
     for (const { netns, address } of [
       own,
@@ -418,7 +418,7 @@ kernelTest(
       const chain = `type filter hook input priority 1000; udp dport ${port} udp length 9 counter;`
       overlay.run(netns, `nft 'add table ip seen; add chain ip seen last { ${chain} }'`)
       await using receiver = createSocket('udp4')
-      await netnsPlace(netns, address).bind(receiver)
+      await netnsHost(netns, address).bind(receiver)
       // Once the second datagram arrives, the first has been processed.
       for (const to of [port, receiver.address().port]) sender.send('x', to, address)
       await once(receiver, 'message')

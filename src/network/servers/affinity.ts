@@ -1,24 +1,25 @@
 /**
- * Which replica a client belongs to, by its address alone: the same on every node of a cluster, in
- * the kernel's table and in userspace. Pure.
+ * Pure functions that map a client address to a replica. The result is the same on every node of a
+ * cluster, in the kernel's table and in userspace.
  *
- * A client has a slot by the hash that nftables computes (`jhash`), a slot has a replica by
- * Maglev's table. So nodes whose drivers differ agree, while they know the same replicas. The
- * kernel reads an IPv6 address in its own byte order: nodes of the other choose differently there.
+ * The hash that nftables computes (`jhash`) maps a client to a slot, and a Maglev table maps the
+ * slot to a replica. Nodes with different drivers therefore agree as long as they know the same
+ * replicas. The kernel reads an IPv6 address in host byte order, so nodes with different endianness
+ * disagree for IPv6.
  *
- * Source of the hash: Bob Jenkins, "lookup3", as `include/linux/jhash.h` and `net/netfilter/
- * nft_hash.c` have it; the tests compare with the kernel.
+ * Source of the hash: Bob Jenkins, "lookup3", as implemented in `include/linux/jhash.h` and
+ * `net/netfilter/nft_hash.c`. The tests compare it with the kernel's.
  */
 import { maglevTable } from './maglev.ts'
 import { addressBytes } from '../netlink/rtnetlink/address.ts'
 import { hostOrder } from '../netlink/byte-order.ts'
 
-/** Seed of the hash, the same everywhere. */
+/** Hash seed. It must be the same on every node. */
 export const HASH_SEED = 0x5be1_a5ed
 
-/** Sizes of tables: primes, as Maglev's table wants. */
+/** The available table sizes. Maglev requires primes. */
 export const HASH_SLOTS = [251, 1021, 4093] as const
-/** Slots for each replica; fewer make shares less even. */
+/** Minimum slots per replica. Fewer would make the shares less even. */
 const SLOTS_PER_REPLICA = 10
 
 /** Initial value of `jhash`. */
@@ -26,21 +27,19 @@ const INITIAL = 0xdead_beef
 const WORD_BYTES = 4
 const BLOCK_BYTES = 12
 
-/** For each slot the index of a replica. `names` are all of a service's replicas that serve. */
+/** Returns the replica index for each slot. `names` lists all of a service's serving replicas. */
 export function affinityTable(names: readonly string[]): readonly number[] {
-  const wanted = names.length * SLOTS_PER_REPLICA
-  return maglevTable(names, HASH_SLOTS.find((slots) => slots >= wanted) ?? HASH_SLOTS[2])
+  const needed = names.length * SLOTS_PER_REPLICA
+  return maglevTable(names, HASH_SLOTS.find((slots) => slots >= needed) ?? HASH_SLOTS[2])
 }
 
-/**
- * The slot of a client in a table of that size. @throws INVALID_ARGUMENT when it is not an address
- */
+/** Returns a client's slot in a table of that size. @throws INVALID_ARGUMENT for a bad address */
 export function clientSlot(address: string, slots: number): number {
   const scaled = BigInt(jhash(addressBytes(address), HASH_SEED)) * BigInt(slots)
   return Number(scaled >> 32n)
 }
 
-/** A 32-bit hash of whole words. */
+/** Computes the 32-bit hash of an input whose length is a multiple of four bytes. */
 function jhash(bytes: Uint8Array, seed: number): number {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length)
   const start = (INITIAL + bytes.length + seed) | 0
@@ -55,10 +54,10 @@ function jhash(bytes: Uint8Array, seed: number): number {
       state[z] = (state[z] + state[y]) | 0
     }
   }
-  // The rest is read in the order of little-endian machines on every one.
+  // The final block is read as little-endian on every architecture.
   for (const word of [0, 1, 2] as const) {
-    const place = offset + word * WORD_BYTES
-    if (place < bytes.length) state[word] = (state[word] + view.getUint32(place, true)) | 0
+    const position = offset + word * WORD_BYTES
+    if (position < bytes.length) state[word] = (state[word] + view.getUint32(position, true)) | 0
   }
   for (const [x, y, bits] of FINISHING) {
     state[x] = ((state[x] ^ state[y]) - rotated(state[y], bits)) | 0
@@ -69,7 +68,7 @@ function jhash(bytes: Uint8Array, seed: number): number {
 type State = [number, number, number]
 type Word = 0 | 1 | 2
 
-/** Steps of the mixing of a block: `x = (x - z) ^ rot(z, bits)`, then `z += y`. */
+/** The rounds that mix each block: `x = (x - z) ^ rot(z, bits)`, then `z += y`. */
 const MIXING: readonly (readonly [x: Word, y: Word, z: Word, bits: number])[] = [
   [0, 1, 2, 4],
   [1, 2, 0, 6],
@@ -79,7 +78,7 @@ const MIXING: readonly (readonly [x: Word, y: Word, z: Word, bits: number])[] = 
   [2, 0, 1, 4],
 ]
 
-/** Steps of the last mixing: `x = (x ^ y) - rot(y, bits)`. */
+/** The rounds of the final mix: `x = (x ^ y) - rot(y, bits)`. */
 const FINISHING: readonly (readonly [x: Word, y: Word, bits: number])[] = [
   [2, 1, 14],
   [0, 2, 11],

@@ -1,18 +1,21 @@
 /**
- * What this node's load balancer should do, derived from the store: one virtual server for each
- * published port and, where the driver can, one for each virtual address of a service; with IPv6
- * two (`ipv6-servers.ts`). Pure.
+ * Pure functions that derive the desired load balancer state from the store. There is one virtual
+ * server for each published port and, if the driver supports them, one for each virtual address of
+ * a service. IPv6 adds a second server for each (`ipv6-servers.ts`).
  *
- * Invariants: a replica is a backend while it is observed running on a node that is not down; it
- * gets new connections only while it is also wanted running, so a replica that is being stopped
- * drains through its grace period; so does one that is unhealthy. RUNNING means that it listens and
- * is healthy as far as can be known (`runtime/health/readiness.ts`). Of its own replicas the node
- * believes itself: they answer through it also when no leader has heard of their restart. A replica
- * behind a link that is dead gets no new connection from that moment on, unless there is no other:
- * then a daemon that restarts for an upgrade, whose containers go on, costs nothing. Otherwise it
- * is `lost`, whether it drained before or not: clients that wait for its first answer are sent to
- * another. Flows of datagrams have no end to wait for: they leave a replica that drains at once,
- * when there is another.
+ * Invariants:
+ * - A replica is a backend while it is observed running on a node that is not down. RUNNING means
+ *   that it is listening and, as far as we can tell, healthy (`runtime/health/readiness.ts`).
+ * - It gets new connections only while its desired state is also running, so a stopping replica
+ *   drains during its grace period. An unhealthy replica drains too.
+ * - A node trusts its own view of its own replicas, so it keeps serving them even if no leader has
+ *   heard of their restart.
+ * - A replica behind a dead link immediately stops getting new connections and is marked `lost`,
+ *   even if it was already draining. Clients waiting for its first response are sent to another.
+ *   The exception is when no other replica is serving, so that restarting a daemon for an upgrade,
+ *   while its containers keep running, causes no outage.
+ * - UDP flows have no end to wait for, so they leave a draining replica immediately if there is
+ *   another.
  */
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { Node } from '../../store/tables/nodes.ts'
@@ -27,117 +30,122 @@ import {
 import type { StoreView } from '../../store/view.ts'
 import type { Backend, Scheduler, VirtualServer } from '../ports.ts'
 import { publishedInIpv6, virtualInIpv6 } from './ipv6-servers.ts'
-import type { TwinScene } from './ipv6-servers.ts'
+import type { Ipv6Context } from './ipv6-servers.ts'
 import { overlayPath } from '../underlay.ts'
 import type { TunnelPassing } from '../underlay.ts'
 import { ANY_ADDRESS } from '../ports.ts'
 
-/** Weight of a replica on this node or on one with a link of its own; replicas are equal. */
+/** Weight of a replica on this node or on a directly linked one. */
 const WEIGHT_DIRECT = 4
 
-/** Weight of a replica that is reached through another node: each byte costs two links. */
+/** Weight of a replica behind a relay, where each byte crosses two links. */
 const WEIGHT_RELAYED = 1
 
-/** Whose balancer this is and where it listens. */
+/** Identifies the balancer's node and listen address. */
 export interface NetworkOptions {
   readonly nodeId: string
-  /** `0.0.0.0` = all of this node's addresses. */
+  /** `0.0.0.0` means all of this node's addresses. */
   readonly listenAddress: string
-  /** Whether published ports answer on all of this node's IPv6 addresses, too. */
+  /** Whether published ports also listen on all of this node's IPv6 addresses. */
   readonly hasIpv6?: boolean
 }
 
-/** How another node can be reached now. */
+/** How another node is currently reachable. */
 export type LinkState = 'direct' | 'relayed' | 'none'
 
-/** What the virtual servers are derived from. */
-export interface NetworkScene {
+/** The inputs that virtual servers are derived from. */
+export interface NetworkInputs {
   readonly store: StoreView
-  /** This node's tasks as it knows them itself; absent: as the store says. */
+  /** This node's local view of its tasks. If omitted, they are read from the store. */
   readonly own?: readonly Task[] | undefined
-  /** Absent: every node has a link. */
+  /** If omitted, every node is assumed to be directly reachable. */
   readonly linkTo?: (nodeId: string) => LinkState
-  /** Whether tasks of other nodes that have a plane are reached by the kernel's routes. */
+  /** Whether the kernel has routes to the tasks of other nodes that have a data plane. */
   readonly routed?: boolean
   readonly passingTo?: TunnelPassing
-  /** Whether the driver answers on virtual addresses. */
+  /** Whether the driver supports virtual addresses. */
   readonly hasVirtualAddresses?: boolean
 }
 
-/** The virtual servers that the node should have, in order of service id and port. */
-export function wantedServers(scene: NetworkScene, options: NetworkOptions): VirtualServer[] {
-  return scene.store.list('services').flatMap((service) => serversOf(scene, service, options))
+/** Returns the node's desired virtual servers, ordered by service ID and port. */
+export function desiredServers(inputs: NetworkInputs, options: NetworkOptions): VirtualServer[] {
+  return inputs.store
+    .list('services')
+    .flatMap((service) => serviceServers(inputs, service, options))
 }
 
-/** Those of one service. */
-export function serversOf(
-  scene: NetworkScene,
+/** Returns the desired virtual servers of one service. */
+export function serviceServers(
+  inputs: NetworkInputs,
   service: Service,
   options: NetworkOptions,
 ): VirtualServer[] {
-  const tasks = tasksOf(scene, service, options)
-  const published = publishedServers({ scene, options, service, tasks })
-  const virtual = scene.hasVirtualAddresses
-    ? virtualServers({ scene, options, service, tasks })
+  const tasks = tasksOf(inputs, service, options)
+  const published = publishedServers({ inputs, options, service, tasks })
+  const virtual = inputs.hasVirtualAddresses
+    ? virtualServers({ inputs, options, service, tasks })
     : []
   return [...published, ...virtual]
 }
 
-interface ServiceScene {
-  readonly scene: NetworkScene
+interface ServiceContext {
+  readonly inputs: NetworkInputs
   readonly options: NetworkOptions
   readonly service: Service
   readonly tasks: readonly Task[]
 }
 
-function publishedServers(about: ServiceScene): VirtualServer[] {
-  const { service, options } = about
+function publishedServers(context: ServiceContext): VirtualServer[] {
+  const { service, options } = context
   const ports = (service.endpoint?.ports ?? []).filter((port) => port.publishedPort > 0)
   return ports.flatMap((port) => {
     const { protocol, publishedPort } = port
     const local = port.publishMode === 'host'
-    const backends = backendsOf(about, {
+    const backends = buildBackends(context, {
       protocol,
-      where: (task) => taskAddress(task, port.targetPort),
+      target: (task) => taskAddress(task, port.targetPort),
       serves: (task) => !local || task.nodeId === options.nodeId,
     })
-    // In host mode the port is the node's only where a replica is.
+    // In host mode, the port is open only on nodes that run a replica.
     if (local && backends.length === 0) return []
     const id = `${service.id}/${protocol}/${publishedPort}`
     const address = options.listenAddress
-    const asked = protocol === 'tcp' ? proxyProtocolOf(service) : {}
-    const balanced = { ...schedulerOf(service), ...asked, backends }
+    const proxy = protocol === 'tcp' ? proxyProtocolOf(service) : {}
+    const balanced = { ...schedulerOf(service), ...proxy, backends }
     const server = { id, protocol, address, port: publishedPort, ...balanced }
-    const isEverywhere = options.hasIpv6 === true && address === ANY_ADDRESS.ipv4
-    return [server, ...twin(isEverywhere ? publishedInIpv6(twinScene(about), server) : undefined)]
+    const isWildcard = options.hasIpv6 === true && address === ANY_ADDRESS.ipv4
+    return [
+      server,
+      ...toList(isWildcard ? publishedInIpv6(ipv6Context(context), server) : undefined),
+    ]
   })
 }
 
-function virtualServers(about: ServiceScene): VirtualServer[] {
-  const { service } = about
+function virtualServers(context: ServiceContext): VirtualServer[] {
+  const { service } = context
   return (service.endpoint?.virtualAddresses ?? []).flatMap(({ networkId, address }) => {
-    const backends = backendsOf(about, {
+    const backends = buildBackends(context, {
       protocol: 'any',
-      where: (task) =>
+      target: (task) =>
         task.address === undefined ? undefined : { address: task.address, port: 0 },
       serves: (task) => (task.networks ?? []).some((network) => network.networkId === networkId),
     })
     const id = `${service.id}/${networkId}`
     const balanced = { ...schedulerOf(service), backends }
     const server = { id, protocol: 'any', address, port: 0, ...balanced } as const
-    return [server, ...twin(virtualInIpv6(twinScene(about), server, networkId))]
+    return [server, ...toList(virtualInIpv6(ipv6Context(context), server, networkId))]
   })
 }
 
-function twinScene({ scene, tasks }: ServiceScene): TwinScene {
-  return { store: scene.store, tasks }
+function ipv6Context({ inputs, tasks }: ServiceContext): Ipv6Context {
+  return { store: inputs.store, tasks }
 }
 
-function twin(server: VirtualServer | undefined): readonly VirtualServer[] {
+function toList(server: VirtualServer | undefined): readonly VirtualServer[] {
   return server === undefined ? [] : [server]
 }
 
-/** The scheduler that the service's labels ask for; one that does not exist is none. */
+/** Returns the scheduler that the service's labels request. Unknown names are ignored. */
 function schedulerOf(service: Service): { readonly scheduler?: Scheduler } {
   const labels = service.spec.Labels ?? {}
   if (labels[AFFINITY_LABEL] === 'client-ip') return { scheduler: 'mh' }
@@ -149,43 +157,43 @@ function proxyProtocolOf(service: Service): { readonly proxyProtocol?: 'v2' } {
   return service.spec.Labels?.[PROXY_PROTOCOL_LABEL] === 'v2' ? { proxyProtocol: 'v2' } : {}
 }
 
-function backendsOf(
-  about: ServiceScene,
+function buildBackends(
+  context: ServiceContext,
   query: {
     readonly protocol: VirtualServer['protocol']
-    readonly where: (task: Task) => Pick<Backend, 'address' | 'port'> | undefined
+    readonly target: (task: Task) => Pick<Backend, 'address' | 'port'> | undefined
     readonly serves: (task: Task) => boolean
   },
 ): Backend[] {
-  const { scene, options, tasks } = about
+  const { inputs, options, tasks } = context
   const found: { readonly backend: Backend; readonly link: LinkState }[] = []
   for (const task of tasks) {
     if (task.status.state !== 'running' || !query.serves(task)) continue
-    const node = scene.store.get('nodes', task.nodeId)
+    const node = inputs.store.get('nodes', task.nodeId)
     if (node === undefined || isDown(node, options)) continue
-    const where = query.where(task)
-    if (where === undefined) continue
+    const target = query.target(task)
+    if (target === undefined) continue
     const local = task.nodeId === options.nodeId
-    const link = local ? 'direct' : (scene.linkTo?.(task.nodeId) ?? 'direct')
-    const routed = local || isRouted(scene, node, options)
-    const isOffered = task.desiredState === 'running' && task.status.health !== 'unhealthy'
-    const weight = isOffered ? weightOf(link) : 0
-    const backend = { taskId: task.id, nodeId: task.nodeId, local, ...where, routed, weight }
+    const link = local ? 'direct' : (inputs.linkTo?.(task.nodeId) ?? 'direct')
+    const routed = local || isRouted(inputs, node, options)
+    const isServing = task.desiredState === 'running' && task.status.health !== 'unhealthy'
+    const weight = isServing ? weightOf(link) : 0
+    const backend = { taskId: task.id, nodeId: task.nodeId, local, ...target, routed, weight }
     found.push({ backend, link })
   }
-  const living = withoutDeadLinks(found)
-  const isMoving = query.protocol === 'udp' && living.some(({ weight }) => weight > 0)
-  return isMoving ? living.filter(({ weight }) => weight > 0) : living
+  const backends = withoutDeadLinks(found)
+  const isMoving = query.protocol === 'udp' && backends.some(({ weight }) => weight > 0)
+  return isMoving ? backends.filter(({ weight }) => weight > 0) : backends
 }
 
-/** Whether the kernel's routes lead from here to tasks of the node. */
-function isRouted(scene: NetworkScene, node: Node, options: NetworkOptions): boolean {
-  if (scene.routed !== true) return false
-  const self = scene.store.get('nodes', options.nodeId)
-  return self === undefined || overlayPath(node, self, scene.passingTo).way !== 'none'
+/** Whether this node's kernel has a route to the tasks on `node`. */
+function isRouted(inputs: NetworkInputs, node: Node, options: NetworkOptions): boolean {
+  if (inputs.routed !== true) return false
+  const self = inputs.store.get('nodes', options.nodeId)
+  return self === undefined || overlayPath(node, self, inputs.passingTo).way !== 'none'
 }
 
-/** Dead links serve only when nothing else does. */
+/** Marks backends behind dead links as lost, unless no other backend is serving. */
 function withoutDeadLinks(
   found: readonly { readonly backend: Backend; readonly link: LinkState }[],
 ): Backend[] {
@@ -200,23 +208,25 @@ function weightOf(link: LinkState): number {
   return link === 'relayed' ? WEIGHT_RELAYED : WEIGHT_DIRECT
 }
 
-/** The tasks of a service: the others' as the store says, this node's as it sees them itself. */
-function tasksOf(scene: NetworkScene, service: Service, options: NetworkOptions): Task[] {
-  const known = scene.store.find('tasks', 'serviceId', service.id)
-  if (scene.own === undefined) return known
-  const wishes = new Map(known.map((task) => [task.id, task.desiredState]))
-  const mine = scene.own
+/**
+ * Returns a service's tasks, using this node's own view for local ones and the store for others.
+ */
+function tasksOf(inputs: NetworkInputs, service: Service, options: NetworkOptions): Task[] {
+  const known = inputs.store.find('tasks', 'serviceId', service.id)
+  if (inputs.own === undefined) return known
+  const desiredStates = new Map(known.map((task) => [task.id, task.desiredState]))
+  const mine = inputs.own
     .filter((task) => task.serviceId === service.id)
-    .map((task) => ({ ...task, desiredState: wishes.get(task.id) ?? task.desiredState }))
+    .map((task) => ({ ...task, desiredState: desiredStates.get(task.id) ?? task.desiredState }))
   return [...known.filter((task) => task.nodeId !== options.nodeId), ...mine]
 }
 
-/** A node that reads this is up, whatever the leader, cut off from it, may have written. */
+/** This node is never down to itself, whatever a leader that lost contact with it has written. */
 function isDown(node: Node, options: NetworkOptions): boolean {
   return node.status.state === 'down' && node.id !== options.nodeId
 }
 
-/** Where the task answers for `targetPort` on its node; undefined when it does not. */
+/** Returns the address at which the task serves `targetPort` on its node, if it does. */
 export function taskAddress(
   task: Task,
   targetPort: AllocatedPort['targetPort'],
@@ -229,5 +239,5 @@ export function taskAddress(
   return { address: task.address, port: targetPort }
 }
 
-/** Where processes without a network of their own answer. */
+/** Tasks without their own network namespace listen on this address. */
 const LOOPBACK = '127.0.0.1'

@@ -1,19 +1,19 @@
 /**
- * Connections that go through this process, when it stops: they may end by themselves for a while,
- * and what is left is cut off. Those that the kernel carries know nothing of it.
+ * Drains the connections that this process proxies when it stops. They get a grace period to
+ * finish, and any that remain are cut. Connections that the kernel forwards are unaffected.
  */
 import { delay } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
 
-/** How they ended. */
+/** The outcome of draining. */
 export interface Drained {
-  /** Open when the process was told to stop. */
+  /** Number of connections that were open when draining began. */
   readonly open: number
-  /** Of these, still open at the end. */
+  /** Number of those that were still open at the deadline. */
   readonly cut: number
 }
 
-/** Waits until all have ended, at most `limitMs`; the caller takes no new ones. */
+/** Waits up to `limitMs` for all connections to end. The caller must stop accepting new ones. */
 export async function drained(
   clock: Clock,
   limitMs: number,

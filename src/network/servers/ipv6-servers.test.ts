@@ -1,4 +1,4 @@
-/** What a service answers on in IPv6, and what becomes of flows of datagrams. */
+/** Tests a service's IPv6 virtual servers, and the draining of UDP flows. */
 import test from 'ava'
 import type { Network } from '../../store/tables/networks.ts'
 import type { AllocatedPort } from '../../store/tables/services.ts'
@@ -15,14 +15,14 @@ import {
 import type { Action, Draft } from '../../store/transactions/transaction.ts'
 import { ipv6Of, ipv6PrefixOf } from '../../store/ipv6.ts'
 import type { VirtualServer } from '../ports.ts'
-import { wantedServers } from './desired-servers.ts'
+import { desiredServers } from './desired-servers.ts'
 
 const OPTIONS = { nodeId: 'here', listenAddress: '0.0.0.0', hasIpv6: true }
 const PREFIX = ipv6PrefixOf(clusterDraft().id)
-const TWIN = ipv6Of(PREFIX, '10.0.0.2')
+const TASK_IPV6 = ipv6Of(PREFIX, '10.0.0.2')
 
-/** A store with a network with IPv6, one without, and the service `web` on the first. */
-class Scene {
+/** A store with one IPv6 network, one IPv4-only network, and the service `web` on the first. */
+class Fixture {
   readonly store = new Store()
 
   constructor(ports: readonly Partial<AllocatedPort>[], on = ['six']) {
@@ -48,16 +48,16 @@ class Scene {
 
   task(id: string, on: readonly string[], fields: Partial<Draft<Task>> = {}): void {
     const networks = on.map((networkId) => ({ networkId, aliases: [] }))
-    const place = { serviceId: 'web', nodeId: 'here', address: '10.0.0.2', networks }
-    const object = taskDraft(id, { ...place, status: RUNNING, ...fields })
+    const placement = { serviceId: 'web', nodeId: 'here', address: '10.0.0.2', networks }
+    const object = taskDraft(id, { ...placement, status: RUNNING, ...fields })
     this.write({ type: 'create', table: 'tasks', object })
   }
 
-  /** Servers of the id, as `address → backends`. */
-  shown(id: string, options = OPTIONS): string[] {
+  /** Formats the servers whose IDs start with `id` as `address → backends`. */
+  describe(id: string, options = OPTIONS): string[] {
     const show = ({ address, backends }: VirtualServer): string =>
-      `${address} → ${backends.map((one) => `${one.taskId} ${one.address} ${one.weight}`).join(', ')}`
-    return wantedServers({ store: this.store, hasVirtualAddresses: true }, options)
+      `${address} → ${backends.map((backend) => `${backend.taskId} ${backend.address} ${backend.weight}`).join(', ')}`
+    return desiredServers({ store: this.store, hasVirtualAddresses: true }, options)
       .filter((server) => server.id.startsWith(id))
       .map(show)
   }
@@ -71,55 +71,58 @@ const PORT: AllocatedPort = {
 }
 const RUNNING = { state: 'running', timestamp: '2026-01-01T00:00:00Z', message: '' } as const
 
-test('a published port answers in IPv6: to IPv6 addresses where all that serve have them', (t) => {
-  const scene = new Scene([{}])
-  scene.task('a', ['six'])
-  t.deepEqual(scene.shown('web/tcp'), ['0.0.0.0 → a 10.0.0.2 4', `:: → a ${TWIN} 4`])
-  scene.task('b', ['four'])
-  t.deepEqual(scene.shown('web/tcp')[1], ':: → a 10.0.0.2 4, b 10.0.0.2 4')
+test('a published port uses IPv6 backends only if all serving replicas have IPv6', (t) => {
+  const fixture = new Fixture([{}])
+  fixture.task('a', ['six'])
+  t.deepEqual(fixture.describe('web/tcp'), ['0.0.0.0 → a 10.0.0.2 4', `:: → a ${TASK_IPV6} 4`])
+  fixture.task('b', ['four'])
+  t.deepEqual(fixture.describe('web/tcp')[1], ':: → a 10.0.0.2 4, b 10.0.0.2 4')
 })
 
-test('who drains without an IPv6 address does not keep the others from theirs', (t) => {
-  const scene = new Scene([{}])
-  scene.task('a', ['six'])
-  scene.task('b', ['four'], { desiredState: 'shutdown' })
-  t.deepEqual(scene.shown('web/tcp')[1], `:: → a ${TWIN} 4, b 10.0.0.2 0`)
+test('a draining IPv4-only replica does not stop the others from using IPv6', (t) => {
+  const fixture = new Fixture([{}])
+  fixture.task('a', ['six'])
+  fixture.task('b', ['four'], { desiredState: 'shutdown' })
+  t.deepEqual(fixture.describe('web/tcp')[1], `:: → a ${TASK_IPV6} 4, b 10.0.0.2 0`)
 })
 
-test('a process is reached in IPv6 by its port on loopback', (t) => {
-  const scene = new Scene([{}], [])
-  scene.task('a', [], { status: { ...RUNNING, ports: [{ targetPort: 80, hostPort: 99 }] } })
-  t.deepEqual(scene.shown('web/tcp')[1], ':: → a 127.0.0.1 4')
+test('a process task is reachable over IPv6 through its loopback port', (t) => {
+  const fixture = new Fixture([{}], [])
+  fixture.task('a', [], { status: { ...RUNNING, ports: [{ targetPort: 80, hostPort: 99 }] } })
+  t.deepEqual(fixture.describe('web/tcp')[1], ':: → a 127.0.0.1 4')
 })
 
-test('SCTP answers in IPv6 where the kernel can take it, since nothing else could', (t) => {
-  const scene = new Scene([{ protocol: 'sctp' }])
-  scene.task('a', ['six'])
-  t.is(scene.shown('web/sctp').length, 2)
-  scene.task('b', ['four'])
-  t.is(scene.shown('web/sctp').length, 1)
+test('an SCTP port listens on IPv6 only if the kernel can forward it', (t) => {
+  const fixture = new Fixture([{ protocol: 'sctp' }])
+  fixture.task('a', ['six'])
+  t.is(fixture.describe('web/sctp').length, 2)
+  fixture.task('b', ['four'])
+  t.is(fixture.describe('web/sctp').length, 1)
 })
 
-test('a host without IPv6, and one of several on loopback, answer in IPv4 alone', (t) => {
-  const scene = new Scene([{}])
-  scene.task('a', ['six'])
-  t.is(scene.shown('web/tcp', { ...OPTIONS, hasIpv6: false }).length, 1)
-  t.is(scene.shown('web/tcp', { ...OPTIONS, listenAddress: '127.0.0.2' }).length, 1)
+test('a node without IPv6, or one that listens on loopback, uses IPv4 only', (t) => {
+  const fixture = new Fixture([{}])
+  fixture.task('a', ['six'])
+  t.is(fixture.describe('web/tcp', { ...OPTIONS, hasIpv6: false }).length, 1)
+  t.is(fixture.describe('web/tcp', { ...OPTIONS, listenAddress: '127.0.0.2' }).length, 1)
 })
 
-test('a virtual address has its twin on networks with IPv6', (t) => {
-  const scene = new Scene([], ['four', 'six'])
-  scene.task('a', ['four', 'six'])
-  t.deepEqual(scene.shown('web/four'), ['10.9.0.2 → a 10.0.0.2 4'])
+test('a virtual address has an IPv6 counterpart on networks with IPv6', (t) => {
+  const fixture = new Fixture([], ['four', 'six'])
+  fixture.task('a', ['four', 'six'])
+  t.deepEqual(fixture.describe('web/four'), ['10.9.0.2 → a 10.0.0.2 4'])
   const virtual = ipv6Of(PREFIX, '10.9.0.2')
-  t.deepEqual(scene.shown('web/six'), ['10.9.0.2 → a 10.0.0.2 4', `${virtual} → a ${TWIN} 4`])
+  t.deepEqual(fixture.describe('web/six'), [
+    '10.9.0.2 → a 10.0.0.2 4',
+    `${virtual} → a ${TASK_IPV6} 4`,
+  ])
 })
 
-test('datagrams leave a replica that drains when there is another', (t) => {
-  const scene = new Scene([{ protocol: 'udp' }, {}])
-  scene.task('a', ['six'], { desiredState: 'shutdown' })
-  t.is(scene.shown('web/udp')[0], '0.0.0.0 → a 10.0.0.2 0')
-  scene.task('b', ['six'])
-  t.is(scene.shown('web/udp')[0], '0.0.0.0 → b 10.0.0.2 4')
-  t.is(scene.shown('web/tcp')[0], '0.0.0.0 → a 10.0.0.2 0, b 10.0.0.2 4')
+test('UDP flows leave a draining replica if there is another', (t) => {
+  const fixture = new Fixture([{ protocol: 'udp' }, {}])
+  fixture.task('a', ['six'], { desiredState: 'shutdown' })
+  t.is(fixture.describe('web/udp')[0], '0.0.0.0 → a 10.0.0.2 0')
+  fixture.task('b', ['six'])
+  t.is(fixture.describe('web/udp')[0], '0.0.0.0 → b 10.0.0.2 4')
+  t.is(fixture.describe('web/tcp')[0], '0.0.0.0 → a 10.0.0.2 0, b 10.0.0.2 4')
 })

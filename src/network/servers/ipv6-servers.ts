@@ -1,13 +1,13 @@
 /**
- * What a service answers on in IPv6, from what it answers on in IPv4. Pure.
+ * Pure functions that derive a service's IPv6 virtual servers from its IPv4 ones.
  *
- * Nothing is allocated: an address of the overlay stands for one of IPv6, the cluster's prefix and
- * the IPv4 address behind it (decision 0006). Tasks and virtual addresses have theirs where a
- * network of the task has IPv6.
+ * Nothing is allocated. Each overlay address has an IPv6 counterpart, which is the cluster's prefix
+ * followed by the IPv4 address (decision 0006). Tasks and virtual addresses use theirs if one of
+ * the task's networks has IPv6.
  *
- * A published port answers in IPv6 on every node. Where all replicas that serve have IPv6 addresses
- * the kernel takes it there, and they see the client's own address; else userspace does, to their
- * IPv4 addresses, so that programs that know no IPv6 are reached in it all the same.
+ * A published port listens on IPv6 on every node. If all serving replicas have IPv6 addresses, the
+ * kernel forwards to them and they see the client's real address. Otherwise userspace proxies to
+ * their IPv4 addresses, so that IPv4-only programs are still reachable over IPv6.
  */
 import { isIPv6 } from 'node:net'
 import { hasIpv6, ipv6Of, ipv6PrefixOf, isIpv6Network } from '../../store/ipv6.ts'
@@ -16,50 +16,50 @@ import type { StoreView } from '../../store/view.ts'
 import { ANY_ADDRESS, isLoopbackAddress } from '../ports.ts'
 import type { Backend, VirtualServer } from '../ports.ts'
 
-/** What ids of servers of IPv6 end with. */
+/** Suffix of the IDs of IPv6 servers. */
 const SUFFIX = '/ipv6'
 
-/** Where twins are derived from. */
-export interface TwinScene {
+/** The inputs for deriving IPv6 servers. */
+export interface Ipv6Context {
   readonly store: StoreView
   /** The service's tasks. */
   readonly tasks: readonly Task[]
 }
 
-/** A published port in IPv6; undefined: no driver could serve it. */
+/** Returns the IPv6 server for a published port, or undefined if no driver could serve it. */
 export function publishedInIpv6(
-  scene: TwinScene,
+  context: Ipv6Context,
   server: VirtualServer,
 ): VirtualServer | undefined {
-  const backends = inIpv6(scene, server.backends)
-  const isWhole = backends.every(({ address, weight }) => weight === 0 || isIPv6(address))
-  // Userspace speaks no SCTP.
-  if (!isWhole && server.protocol === 'sctp') return undefined
-  const twin = { ...server, id: `${server.id}${SUFFIX}`, address: ANY_ADDRESS.ipv6 }
-  return isWhole ? { ...twin, backends } : twin
+  const backends = inIpv6(context, server.backends)
+  const allHaveIpv6 = backends.every(({ address, weight }) => weight === 0 || isIPv6(address))
+  // Userspace does not support SCTP.
+  if (!allHaveIpv6 && server.protocol === 'sctp') return undefined
+  const ipv6Server = { ...server, id: `${server.id}${SUFFIX}`, address: ANY_ADDRESS.ipv6 }
+  return allHaveIpv6 ? { ...ipv6Server, backends } : ipv6Server
 }
 
-/** A virtual address in IPv6; undefined: its network has none. */
+/** Returns the IPv6 server for a virtual address, or undefined if its network has no IPv6. */
 export function virtualInIpv6(
-  scene: TwinScene,
+  context: Ipv6Context,
   server: VirtualServer,
   networkId: string,
 ): VirtualServer | undefined {
-  const prefix = prefixOf(scene.store)
-  if (prefix === undefined || !isIpv6Network(scene.store.get('networks', networkId)))
+  const prefix = prefixOf(context.store)
+  if (prefix === undefined || !isIpv6Network(context.store.get('networks', networkId)))
     return undefined
   const address = ipv6Of(prefix, server.address)
-  const backends = inIpv6(scene, server.backends)
+  const backends = inIpv6(context, server.backends)
   return { ...server, id: `${server.id}${SUFFIX}`, address, backends }
 }
 
-/** The backends, by their IPv6 addresses where they have them. */
-function inIpv6({ store, tasks }: TwinScene, backends: readonly Backend[]): readonly Backend[] {
+/** Switches each backend to its IPv6 address, if it has one. */
+function inIpv6({ store, tasks }: Ipv6Context, backends: readonly Backend[]): readonly Backend[] {
   const prefix = prefixOf(store)
   if (prefix === undefined) return backends
-  const able = new Set(tasks.filter((task) => hasIpv6(store, task)).map(({ id }) => id))
+  const ipv6Tasks = new Set(tasks.filter((task) => hasIpv6(store, task)).map(({ id }) => id))
   return backends.map((backend) => {
-    if (!able.has(backend.taskId) || isLoopbackAddress(backend.address)) return backend
+    if (!ipv6Tasks.has(backend.taskId) || isLoopbackAddress(backend.address)) return backend
     return { ...backend, address: ipv6Of(prefix, backend.address) }
   })
 }

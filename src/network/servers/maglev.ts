@@ -1,43 +1,44 @@
 /**
- * Maglev's lookup table: which backend a hash of the client's address belongs to. Pure.
+ * Pure implementation of the Maglev lookup table, which maps a hash of the client's address to a
+ * backend.
  *
- * Invariants: the table depends on the names and the size alone, not on their order, so that every
- * node fills it alike without a word between them; shares differ by one slot; a name that goes or
- * comes moves little more than its own share. Names that share a first choice are served in order
- * of name.
- * Source: Eisenbud et al., "Maglev: A Fast and Reliable Software Network Load Balancer", §3.4.
+ * Invariants: the table depends only on the set of names and the size, so every node builds the
+ * same table without coordination. Shares differ by at most one slot. Adding or removing a name
+ * moves little more than that name's share. Ties for a slot are resolved in name order. Source:
+ * Eisenbud et al., "Maglev: A Fast and Reliable Software Network Load Balancer", §3.4.
  */
 import { hash } from 'node:crypto'
 import { assert, at } from '../../base/assert.ts'
 
-/** A name's walk through the slots: it begins at `next` and goes on by `step`. */
-interface Walk {
+/** A name's permutation of the slots, which starts at `next` and advances by `step`. */
+interface Permutation {
   next: number
   readonly step: number
-  /** Position in what the caller gave. */
+  /** The name's index in the caller's list. */
   readonly index: number
 }
 
 /**
- * For each of `size` slots the index of a name. `size` is a prime, or a walk would not meet every
- * slot; names beyond `size` have no slot.
+ * Returns a name index for each of `size` slots. `size` must be prime, or a permutation would miss
+ * some slots. If there are more names than slots, the extra ones get none.
  */
 export function maglevTable(names: readonly string[], size: number): readonly number[] {
-  assert(names.length > 0, 'a Maglev table of nothing')
-  const walks = names
+  assert(names.length > 0, 'a Maglev table needs at least one name')
+  const permutations = names
     .map((name, index) => ({ name, index }))
     .toSorted((a, b) => (a.name < b.name ? -1 : 1))
-    .map(({ name, index }) => walkOf(name, index, size))
+    .map(({ name, index }) => buildPermutation(name, index, size))
   const table: number[] = Array.from({ length: size }, () => -1)
   for (let filled = 0; filled < size; filled += 1) {
-    const walk = at(walks, filled % walks.length)
-    while (table[walk.next] !== -1) walk.next = (walk.next + walk.step) % size
-    table[walk.next] = walk.index
+    const permutation = at(permutations, filled % permutations.length)
+    while (table[permutation.next] !== -1)
+      permutation.next = (permutation.next + permutation.step) % size
+    table[permutation.next] = permutation.index
   }
   return table
 }
 
-function walkOf(name: string, index: number, size: number): Walk {
+function buildPermutation(name: string, index: number, size: number): Permutation {
   const digest = hash('sha256', name, 'buffer')
   const step = 1 + (digest.readUInt32BE(4) % (size - 1))
   return { next: digest.readUInt32BE(0) % size, step, index }

@@ -1,21 +1,21 @@
-/** What leads from known virtual servers to wanted ones. Pure. */
+/** Computes and applies incremental changes to a set of virtual servers. */
 import { assert } from '../../base/assert.ts'
 import type { ServerChange, VirtualServer } from '../ports.ts'
 
-/** The change from `known`, by id, to `wanted`. A server that is the same object did not change. */
+/** Returns the change from `known` to `desired`. Servers are compared by object identity. */
 export function changeTo(
   known: ReadonlyMap<string, VirtualServer>,
-  wanted: readonly VirtualServer[],
+  desired: readonly VirtualServer[],
 ): ServerChange {
-  const ids = new Set(wanted.map(({ id }) => id))
-  assert(ids.size === wanted.length, 'a virtual server is listed twice')
+  const ids = new Set(desired.map(({ id }) => id))
+  assert(ids.size === desired.length, 'a virtual server is listed twice')
   return {
-    set: wanted.filter((server) => known.get(server.id) !== server),
+    set: desired.filter((server) => known.get(server.id) !== server),
     removed: [...known.keys()].filter((id) => !ids.has(id)),
   }
 }
 
-/** The change that led to `known`, from what was known `before` under each id that it may name. */
+/** Returns the change that produced `known`, given the previous value of each affected ID. */
 export function changeSince(
   before: ReadonlyMap<string, VirtualServer | undefined>,
   known: ReadonlyMap<string, VirtualServer>,
@@ -24,7 +24,7 @@ export function changeSince(
   const removed: string[] = []
   for (const [id, old] of before) {
     const server = known.get(id)
-    // What came and went in between was never known.
+    // A server that was added and removed again is not part of the change.
     if (server === old) continue
     if (server === undefined) removed.push(id)
     else set.push(server)
@@ -32,8 +32,8 @@ export function changeSince(
   return { set, removed }
 }
 
-/** Takes a change over; what was known before under each id that it names. */
-export function takeOver(
+/** Applies a change to `known` and returns the previous value of each affected ID. */
+export function applyChange(
   known: Map<string, VirtualServer>,
   { set, removed }: ServerChange,
 ): Map<string, VirtualServer | undefined> {

@@ -1,4 +1,4 @@
-/** What a derivation of servers costs, and what it is told during its pauses. */
+/** Tests the cost of deriving servers, and changes that arrive while the derivation yields. */
 import test from 'ava'
 import { at } from '../../base/assert.ts'
 import { Store } from '../../store/store.ts'
@@ -9,7 +9,7 @@ import { TimeSlices } from '../time-slices.ts'
 
 const OPTIONS = { nodeId: 'n0', listenAddress: '0.0.0.0', routed: true, hasVirtualAddresses: true }
 
-/** The store of two nodes. */
+/** Creates a store with two nodes. */
 function smallStore(): Store {
   const store = new Store()
   for (const id of ['n0', 'n1']) {
@@ -18,13 +18,13 @@ function smallStore(): Store {
   return store
 }
 
-test('what does not concern servers is passed over, and a restored store is read anew', async (t) => {
+test('irrelevant commits are ignored, and a restored store is read again in full', async (t) => {
   const store = smallStore()
   const write = (...actions: Action[]): void => writeTo(store, ...actions)
   const slices = new TimeSlices({ monotonicMs: () => 0 })
   const derivation = new ServerDerivation({ store, slices }, OPTIONS)
-  const heard: boolean[] = []
-  store.onCommit((commit) => heard.push(derivation.noteCommit(commit)))
+  const relevant: boolean[] = []
+  store.onCommit((commit) => relevant.push(derivation.noteCommit(commit)))
   const service = serviceDraft('s0', serviceSpec('s0'))
   const endpoint = {
     ports: [],
@@ -38,19 +38,19 @@ test('what does not concern servers is passed over, and a restored store is read
   const { meta, ...draft } = node
   const object = { ...draft, description: { ...draft.description, hostname: 'renamed' } }
   write({ type: 'update', table: 'nodes', object, version: meta.version })
-  t.deepEqual(heard, [true, false, false])
+  t.deepEqual(relevant, [true, false, false])
   t.deepEqual(await derivation.refresh(), { set: [], removed: [] })
   const { meta: later } = at(store.list('nodes'), 0)
   const moved = { ...object, advertiseHost: '192.0.2.9' }
   write({ type: 'update', table: 'nodes', object: moved, version: later.version })
-  t.true(heard.at(-1), 'tunnels to it end elsewhere now, or nowhere')
+  t.true(relevant.at(-1), 'a new address affects the tunnels to the node')
   await derivation.refresh()
   store.load(new Store().image())
-  t.is(heard.at(-1), true)
+  t.is(relevant.at(-1), true)
   t.deepEqual(await derivation.refresh(), { set: [], removed: ['s0/net'] })
 })
 
-test('a service that goes during a pause leaves no server, one that comes back has its own', async (t) => {
+test('a service removed during a pause leaves no server, and a recreated one keeps its server', async (t) => {
   const store = smallStore()
   const write = (...actions: Action[]): void => writeTo(store, ...actions)
   const ports = [

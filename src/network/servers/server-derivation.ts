@@ -1,10 +1,10 @@
 /**
- * The wanted servers of this node, derived again only where something changed: a commit, a task of
- * this node, a link. What `wantedServers` says of the whole store is true here, too, one service at
- * a time; a server of which nothing changed stays the same object.
+ * Derives this node's desired servers incrementally, revisiting only the services affected by a
+ * commit, a local task or a link. The result matches `desiredServers` on the whole store. An
+ * unchanged server keeps its object identity.
  *
- * Invariant: after `refresh`, but for what was noted since, `servers` is what the store, the own
- * tasks and the links say. A long refresh pauses between services.
+ * Invariant: after `refresh`, `servers` matches the store, the local tasks and the links, apart
+ * from changes noted since. A long refresh yields between services.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { isIpv6Network } from '../../store/ipv6.ts'
@@ -17,41 +17,40 @@ import { changeSince } from './server-change.ts'
 import type { TimeSlices } from '../time-slices.ts'
 import { hasPlane } from '../underlay.ts'
 import type { TunnelPassing } from '../underlay.ts'
-import { serversOf } from './desired-servers.ts'
+import { serviceServers } from './desired-servers.ts'
 import type { Passing } from '../paths/tunnel-trial.ts'
-import type { LinkState, NetworkOptions, NetworkScene } from './desired-servers.ts'
+import type { LinkState, NetworkOptions, NetworkInputs } from './desired-servers.ts'
 
-/** Where the wish comes from. */
+/** The inputs that the desired state is derived from. */
 interface DerivationSources {
   readonly store: StoreView
   readonly slices: Pick<TimeSlices, 'maybeYield'>
-  /** This node's tasks as it knows them itself; absent: as the store says. */
+  /** This node's local view of its tasks. If omitted, they are read from the store. */
   readonly ownTasks?: (() => readonly Task[]) | undefined
-  /** Absent: every node has a link. */
+  /** If omitted, every node is assumed to be directly reachable. */
   readonly linkTo?: ((nodeId: string) => LinkState) | undefined
   readonly passingTo?: TunnelPassing
 }
 
-/** How a node is reached, as seen last. */
+/** The last observed reachability of a node. */
 interface SeenLink {
   readonly state: LinkState
   readonly passing: Passing
 }
 
-/** Whose servers, and what the node can do. */
-type DerivationOptions = NetworkOptions & Pick<NetworkScene, 'routed' | 'hasVirtualAddresses'>
+/** Identifies the node and its networking capabilities. */
+type DerivationOptions = NetworkOptions & Pick<NetworkInputs, 'routed' | 'hasVirtualAddresses'>
 
-/** Derives servers by difference. */
 export class ServerDerivation {
   readonly #sources: DerivationSources
   readonly #options: DerivationOptions
   readonly #servers = new Map<string, VirtualServer>()
-  /** Ids of the servers of each service that has any. */
-  readonly #idsOf = new Map<string, readonly string[]>()
+  /** The server IDs of each service that has servers. */
+  readonly #serverIds = new Map<string, readonly string[]>()
   /** Services to derive again. */
-  readonly #due = new Set<string>()
-  #isAllDue = true
-  #areLinksDue = false
+  readonly #stale = new Set<string>()
+  #isAllStale = true
+  #areLinksStale = false
   readonly #own: SeenTasks
   /** States of the links that a server depends on. */
   readonly #links = new Map<string, SeenLink>()
@@ -62,26 +61,26 @@ export class ServerDerivation {
     this.#own = new SeenTasks(sources.ownTasks ?? (() => []))
   }
 
-  /** By id. */
+  /** The desired servers by ID. */
   get servers(): ReadonlyMap<string, VirtualServer> {
     return this.#servers
   }
 
-  /** How many entries are kept in all: for what is gone there are none. */
+  /** Total number of entries retained. Removed objects leave none behind. */
   get size(): number {
-    return this.#servers.size + this.#idsOf.size + this.#links.size + this.#due.size
+    return this.#servers.size + this.#serverIds.size + this.#links.size + this.#stale.size
   }
 
-  /** Whether anything of the commit matters here. */
+  /** Returns whether the commit affects the desired servers. */
   noteCommit(commit: Commit): boolean {
     if (commit.type === 'restored') {
-      this.#isAllDue = true
+      this.#isAllStale = true
       this.#links.clear()
       return true
     }
-    const before = this.#due.size
+    const before = this.#stale.size
     for (const change of commit.changes) this.#noteChange(change)
-    return this.#isAllDue || this.#due.size > before
+    return this.#isAllStale || this.#stale.size > before
   }
 
   noteOwnTasks(): void {
@@ -89,22 +88,22 @@ export class ServerDerivation {
   }
 
   noteLinks(): void {
-    this.#areLinksDue = true
+    this.#areLinksStale = true
   }
 
-  /** Derives what is due; what changed since the last time. */
+  /** Derives the stale services again and returns the change since the last refresh. */
   async refresh(): Promise<ServerChange> {
-    for (const { serviceId } of this.#own.refresh() ?? []) this.#due.add(serviceId)
+    for (const { serviceId } of this.#own.refresh() ?? []) this.#stale.add(serviceId)
     await this.#refreshLinks()
-    if (this.#isAllDue) {
+    if (this.#isAllStale) {
       const all = this.#sources.store.list('services').map(({ id }) => id)
-      for (const id of [...all, ...this.#idsOf.keys()]) this.#due.add(id)
-      this.#isAllDue = false
+      for (const id of [...all, ...this.#serverIds.keys()]) this.#stale.add(id)
+      this.#isAllStale = false
     }
     const before = new Map<string, VirtualServer | undefined>()
-    // What is noted during a pause is taken along: a service may come and go before the end.
-    for (const id of this.#due) {
-      this.#due.delete(id)
+    // The loop also picks up IDs added while it yields, so a service may come and go within it.
+    for (const id of this.#stale) {
+      this.#stale.delete(id)
       this.#derive(id, before)
       await this.#sources.slices.maybeYield()
     }
@@ -114,32 +113,32 @@ export class ServerDerivation {
   #noteChange(change: Change): void {
     switch (change.table) {
       case 'services':
-        this.#due.add(change.id)
+        this.#stale.add(change.id)
         return
       case 'tasks':
         if (isSameTask(change.before, change.after)) return
         for (const task of [change.before, change.after]) {
-          if (task !== undefined) this.#due.add(task.serviceId)
+          if (task !== undefined) this.#stale.add(task.serviceId)
         }
         return
       case 'nodes':
         if (change.after === undefined) this.#links.delete(change.id)
-        if (this.#roleOf(change.before) === this.#roleOf(change.after)) return
+        if (this.#summarise(change.before) === this.#summarise(change.after)) return
         this.#noteTasksOn(change.id)
-        // To which nodes tunnels lead depends on where this one ends them.
-        if (change.id === this.#options.nodeId) this.#isAllDue = true
+        // This node's own address determines which other nodes it can tunnel to.
+        if (change.id === this.#options.nodeId) this.#isAllStale = true
         return
       case 'networks':
-        // Its members have IPv6 addresses now, or have them no longer.
-        if (isIpv6Network(change.before) !== isIpv6Network(change.after)) this.#isAllDue = true
+        // The network's members have gained or lost their IPv6 addresses.
+        if (isIpv6Network(change.before) !== isIpv6Network(change.after)) this.#isAllStale = true
         return
       default:
-      // No other table says who balances what.
+      // No other table affects load balancing.
     }
   }
 
-  /** What counts of a node; see `wantedServers`: a node that reads this is up. */
-  #roleOf(node: Node | undefined): string {
+  /** Summarises the node's relevant fields. As in `desiredServers`, this node is never down. */
+  #summarise(node: Node | undefined): string {
     if (node === undefined) return 'down'
     if (node.status.state === 'down' && node.id !== this.#options.nodeId) return 'down'
     const { advertiseHost, description } = node
@@ -148,56 +147,56 @@ export class ServerDerivation {
 
   #noteTasksOn(nodeId: string): void {
     for (const task of this.#sources.store.find('tasks', 'nodeId', nodeId)) {
-      this.#due.add(task.serviceId)
+      this.#stale.add(task.serviceId)
     }
-    // Of its own the node may have tasks that the store has not, or has no longer.
+    // This node may have tasks that the store does not have yet, or no longer has.
     if (nodeId === this.#options.nodeId)
-      for (const { serviceId } of this.#own.all) this.#due.add(serviceId)
+      for (const { serviceId } of this.#own.all) this.#stale.add(serviceId)
   }
 
   async #refreshLinks(): Promise<void> {
     const { linkTo, passingTo, slices } = this.#sources
-    if (!this.#areLinksDue || (linkTo ?? passingTo) === undefined) return
-    this.#areLinksDue = false
+    if (!this.#areLinksStale || (linkTo ?? passingTo) === undefined) return
+    this.#areLinksStale = false
     for (const [nodeId, known] of this.#links) {
-      const now = this.#look(nodeId)
-      if (now.state !== known.state || now.passing !== known.passing) {
-        this.#links.set(nodeId, now)
+      const current = this.#readLink(nodeId)
+      if (current.state !== known.state || current.passing !== known.passing) {
+        this.#links.set(nodeId, current)
         this.#noteTasksOn(nodeId)
       }
       await slices.maybeYield()
     }
   }
 
-  #look(nodeId: string): SeenLink {
+  #readLink(nodeId: string): SeenLink {
     const { linkTo, passingTo } = this.#sources
     return { state: linkTo?.(nodeId) ?? 'direct', passing: passingTo?.(nodeId) ?? 'all' }
   }
 
   #linkTo(nodeId: string): SeenLink {
-    const link = this.#links.get(nodeId) ?? this.#look(nodeId)
+    const link = this.#links.get(nodeId) ?? this.#readLink(nodeId)
     this.#links.set(nodeId, link)
     return link
   }
 
-  /** Adds to `before` what was known of servers that change, unless it is there already. */
+  /** Derives one service, recording each changed server's previous value in `before` if absent. */
   #derive(serviceId: string, before: Map<string, VirtualServer | undefined>): void {
     const { store, ownTasks } = this.#sources
     const service = store.get('services', serviceId)
-    const scene = {
+    const inputs = {
       ...this.#options,
       store,
       linkTo: (nodeId: string) => this.#linkTo(nodeId).state,
       passingTo: (nodeId: string) => this.#linkTo(nodeId).passing,
       own: ownTasks && this.#own.ofService(serviceId),
     }
-    const servers = service === undefined ? [] : serversOf(scene, service, this.#options)
+    const servers = service === undefined ? [] : serviceServers(inputs, service, this.#options)
     const ids = servers.map(({ id }) => id)
-    for (const id of this.#idsOf.get(serviceId) ?? []) {
+    for (const id of this.#serverIds.get(serviceId) ?? []) {
       if (!ids.includes(id)) this.#replace(id, undefined, before)
     }
-    if (ids.length === 0) this.#idsOf.delete(serviceId)
-    else this.#idsOf.set(serviceId, ids)
+    if (ids.length === 0) this.#serverIds.delete(serviceId)
+    else this.#serverIds.set(serviceId, ids)
     for (const server of servers) {
       if (isDeepStrictEqual(this.#servers.get(server.id), server)) continue
       this.#replace(server.id, server, before)

@@ -1,12 +1,11 @@
 /**
- * Namespaces for tests of kernel drivers: a node that forwards between clients and tasks, as the
- * data plane would. Tasks' answers pass the node, so nothing needs to hide an address.
+ * Network namespaces for testing kernel drivers. A node forwards between clients and tasks, as the
+ * data plane would. Replies pass through the node, so no masquerading is needed.
  *
  *     client 10.9.0.2 ── 10.9.0.1 node 10.32.<n>.1 ── 10.32.<n>.2 task n
  *         fd09::2         fd09::1      fd32:<n>::1     fd32:<n>::2
  *
- * What the node sends to 10.32.0.66 and fd32:0::66 arrives at task 0 with a foreign MAC: it
- * vanishes.
+ * Packets to 10.32.0.66 and fd32:0::66 reach task 0 with the wrong MAC and are silently dropped.
  */
 import { execFileSync } from 'node:child_process'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -16,49 +15,49 @@ import { SYSTEM_PATH } from '../../base/testing/system-path.ts'
 import { NEIGHBOURS } from '../conformance/conformance-peers.ts'
 import type { ClientHost, Stage } from '../conformance/conformance-peers.ts'
 import type { Native } from '../../host/addon.ts'
-import { netnsPlace } from './netns-sockets.ts'
+import { netnsHost } from './netns-sockets.ts'
 
-/** Address of the node for clients. */
+/** The node's address as seen by clients. */
 export const NODE_ADDRESS = '10.9.0.1'
 export const NODE_ADDRESS_6 = 'fd09::1'
-/** Ranges of virtual addresses, delivered locally on the node. */
+/** The ranges of virtual addresses, which are delivered locally on the node. */
 const VIRTUAL_RANGE = '10.96.0.0/16'
 const VIRTUAL_RANGE_6 = 'fd96::/64'
 const SILENT = { ipv4: '10.32.0.66', ipv6: 'fd32:0::66', mac: '02:00:00:00:00:66' } as const
 
-/** A stage in the kernel, and what only tests of drivers need of it. */
+/** A kernel stage, with extra members for driver tests. */
 export interface KernelStage extends Stage {
-  /** Path of the node's namespace, where the driver works. */
+  /** Path of the node's namespace, in which the driver runs. */
   readonly netns: string
   /** Path of the clients' namespace. */
   readonly clientNetns: string
   /** Paths of the tasks' namespaces. */
   readonly taskNetns: readonly string[]
-  /** Output of a shell command in the node's namespace. */
+  /** Runs a shell command in the node's namespace and returns its output. */
   readonly run: (command: string) => string
-  /** The same in IPv6. */
+  /** The same stage with IPv6 addresses. */
   readonly ipv6: Stage
   readonly remove: () => Promise<void>
 }
 
-/** Makes a node with a client and `tasks` places for tasks. */
+/** Creates a node with one client namespace and `tasks` task namespaces. */
 export async function makeKernelStage(native: Native, tasks: number): Promise<KernelStage> {
-  const spaces = new Namespaces(native)
-  const node = await spaces.make('node')
+  const namespaces = new Namespaces(native)
+  const node = await namespaces.make('node')
   runIn(node, 'ip link set lo up && echo 1 > /proc/sys/net/ipv4/ip_forward')
   runIn(node, 'echo 1 > /proc/sys/net/ipv6/conf/all/forwarding')
-  const client = await spaces.plug(node, { name: 'client', prefix: '10.9.0', prefix6: 'fd09' })
+  const client = await namespaces.plug(node, { name: 'client', prefix: '10.9.0', prefix6: 'fd09' })
   runIn(node, `ip route replace local ${VIRTUAL_RANGE} dev lo src ${NODE_ADDRESS}`)
   runIn(node, `ip route replace local ${VIRTUAL_RANGE_6} dev lo src ${NODE_ADDRESS_6}`)
   const taskNetns: string[] = []
   const backends = []
   const backends6 = []
   for (let index = 0; index < tasks; index += 1) {
-    const place = { name: `task${index}`, prefix: `10.32.${index}`, prefix6: `fd32:${index}` }
-    const netns = await spaces.plug(node, place)
+    const link = { name: `task${index}`, prefix: `10.32.${index}`, prefix6: `fd32:${index}` }
+    const netns = await namespaces.plug(node, link)
     taskNetns.push(netns)
-    backends.push(netnsPlace(netns, `${place.prefix}.2`))
-    backends6.push(netnsPlace(netns, `${place.prefix6}::2`))
+    backends.push(netnsHost(netns, `${link.prefix}.2`))
+    backends6.push(netnsHost(netns, `${link.prefix6}::2`))
   }
   for (const address of tasks === 0 ? [] : [SILENT.ipv4, SILENT.ipv6]) {
     runIn(node, `ip neigh replace ${address} lladdr ${SILENT.mac} dev task0 nud permanent`)
@@ -66,14 +65,14 @@ export async function makeKernelStage(native: Native, tasks: number): Promise<Ke
   return {
     driver: 'kernel',
     listenAddress: '0.0.0.0',
-    clients: { ...netnsPlace(client, '10.9.0.2'), dialAddress: NODE_ADDRESS },
+    clients: { ...netnsHost(client, '10.9.0.2'), dialAddress: NODE_ADDRESS },
     neighbours: addNeighbours(client, '10.9.0.N/24', NODE_ADDRESS),
     backends,
     silentAddress: SILENT.ipv4,
     ipv6: {
       driver: 'kernel',
       listenAddress: '::',
-      clients: { ...netnsPlace(client, 'fd09::2'), dialAddress: NODE_ADDRESS_6 },
+      clients: { ...netnsHost(client, 'fd09::2'), dialAddress: NODE_ADDRESS_6 },
       neighbours: addNeighbours(client, 'fd09::N/64', NODE_ADDRESS_6),
       backends: backends6,
       silentAddress: SILENT.ipv6,
@@ -82,33 +81,33 @@ export async function makeKernelStage(native: Native, tasks: number): Promise<Ke
     clientNetns: client,
     taskNetns,
     run: (command) => runIn(node, command),
-    remove: () => spaces.remove(),
+    remove: () => namespaces.remove(),
   }
 }
 
-/** Namespaces of one stage. */
+/** The namespaces of one stage. */
 class Namespaces {
   readonly #native: Native
-  readonly #folder = mkdtempSync(join(tmpdir(), 'skein-stage-'))
-  readonly #made: string[] = []
+  readonly #directory = mkdtempSync(join(tmpdir(), 'skein-stage-'))
+  readonly #created: string[] = []
 
   constructor(native: Native) {
     this.#native = native
   }
 
   async make(name: string): Promise<string> {
-    const path = join(this.#folder, name)
+    const path = join(this.#directory, name)
     await this.#native.createNetns(path)
-    this.#made.push(path)
+    this.#created.push(path)
     return path
   }
 
-  /** Makes a namespace with a cable to the node, which is its gateway. */
+  /** Creates a namespace with a veth pair to the node, which acts as its gateway. */
   async plug(
     node: string,
-    place: { readonly name: string; readonly prefix: string; readonly prefix6: string },
+    link: { readonly name: string; readonly prefix: string; readonly prefix6: string },
   ): Promise<string> {
-    const { name, prefix, prefix6 } = place
+    const { name, prefix, prefix6 } = link
     const path = await this.make(name)
     runIn(node, `ip link add ${name} type veth peer name eth0 netns ${path}`)
     runIn(node, `ip addr add ${prefix}.1/24 dev ${name} && ip link set ${name} up`)
@@ -120,18 +119,18 @@ class Namespaces {
   }
 
   async remove(): Promise<void> {
-    for (const path of this.#made) await this.#native.removeNetns(path)
-    rmSync(this.#folder, { recursive: true })
+    for (const path of this.#created) await this.#native.removeNetns(path)
+    rmSync(this.#directory, { recursive: true })
   }
 }
 
-/** Gives a client more addresses, the N of the prefix being numbers. */
+/** Adds more addresses to the client, replacing the `N` in `prefix` with successive numbers. */
 function addNeighbours(client: string, prefix: string, dialAddress: string): ClientHost[] {
   const nodad = prefix.includes(':') ? 'nodad' : ''
   return Array.from({ length: NEIGHBOURS }, (_, index) => {
     const withLength = prefix.replace('N', String(20 + index))
     runIn(client, `ip addr add ${withLength} dev eth0 ${nodad}`)
-    return { ...netnsPlace(client, withLength.split('/')[0] ?? ''), dialAddress }
+    return { ...netnsHost(client, withLength.split('/')[0] ?? ''), dialAddress }
   })
 }
 

@@ -1,7 +1,7 @@
 /**
- * Sockets in other network namespaces, in this process: a socket stays in the namespace it was made
- * in, so this thread enters it for as long as `socket(2)` takes. Node does the rest by descriptor.
- * For tests, as root.
+ * Lets tests that run as root open sockets in other network namespaces. A socket stays in the
+ * namespace that it was created in, so this thread enters the namespace just for the `socket(2)`
+ * call and then hands the descriptor to Node.
  */
 import { once } from 'node:events'
 import { closeSync, openSync } from 'node:fs'
@@ -22,13 +22,13 @@ const SO_RCVTIMEO = 20
 const SO_SNDTIMEO = 21
 const IPPROTO_TCP = 6
 const TCP_INFO = 11
-/** The first byte of `struct tcp_info` while nobody has answered. */
+/** The state in the first byte of `struct tcp_info` while the SYN is unanswered. */
 const TCP_SYN_SENT = 2
 const CONNECT_TIMEOUT_S = 5
-/** Of `sockaddr_in6`; the kernel reads as many of it as the family has. */
+/** Size of `sockaddr_in6`. The kernel reads only as much as the address family needs. */
 const SOCKADDR_BYTES = 28
 const PACKET_BYTES = 2_048
-/** Microseconds that a raw socket waits for a packet. */
+/** Receive timeout of a raw socket. */
 const RECEIVE_WAIT_US = 20_000
 const ADDRESS_AT = { 4: 4, 16: 8 } as const
 
@@ -60,8 +60,8 @@ const connect = promisify(connectFunction.async.bind(connectFunction)) as (
   ...values: readonly (number | Uint8Array)[]
 ) => Promise<number>
 
-/** Peers and clients in the namespace at `netns`, known by `address`. */
-export function netnsPlace(netns: string, address: string): TestHost {
+/** Returns a test host with the given address in the namespace at `netns`. */
+export function netnsHost(netns: string, address: string): TestHost {
   return {
     address,
     async listen(server) {
@@ -69,7 +69,7 @@ export function netnsPlace(netns: string, address: string): TestHost {
       await once(server, 'listening')
     },
     async bind(socket) {
-      // With a descriptor the event comes inside the call.
+      // When binding to a descriptor, the event fires synchronously.
       const listening = once(socket, 'listening')
       socket.bind({ fd: boundSocket(netns, SOCK_DGRAM, address) })
       await listening
@@ -77,32 +77,32 @@ export function netnsPlace(netns: string, address: string): TestHost {
     async connect(port, host) {
       const fd = openSocket(netns, SOCK_STREAM, host)
       checked('bind', bind(fd, socketAddress(address, 0), SOCKADDR_BYTES))
-      const waiting = new Uint8Array(16)
-      new DataView(waiting.buffer).setBigInt64(0, BigInt(CONNECT_TIMEOUT_S), true)
-      checked('setsockopt', setOption(fd, SOL_SOCKET, SO_SNDTIMEO, waiting, waiting.length))
-      // Blocks in a thread: the errno stays there.
+      const timeout = new Uint8Array(16)
+      new DataView(timeout.buffer).setBigInt64(0, BigInt(CONNECT_TIMEOUT_S), true)
+      checked('setsockopt', setOption(fd, SOL_SOCKET, SO_SNDTIMEO, timeout, timeout.length))
+      // The call blocks on a worker thread, so its errno is not available here.
       if ((await connect(fd, socketAddress(host, port), SOCKADDR_BYTES)) !== 0) {
         const state = new Uint8Array(1)
         getOption(fd, IPPROTO_TCP, TCP_INFO, state, new Uint8Array([state.length, 0, 0, 0]))
         closeSync(fd)
-        const how = state[0] === TCP_SYN_SENT ? 'no answer' : 'refused'
-        throw new Error(`connect to ${host}:${port}: ${how}`)
+        const outcome = state[0] === TCP_SYN_SENT ? 'no answer' : 'refused'
+        throw new Error(`connect to ${host}:${port}: ${outcome}`)
       }
       return new Socket({ fd, allowHalfOpen: true, readable: true, writable: true })
     },
   }
 }
 
-/** Lets a server listen in the namespace at `netns` on a port of all its IPv4 addresses. */
+/** Starts a server on a port of all IPv4 addresses in the namespace at `netns`. */
 export async function listenInNetns(server: Server, netns: string, port: number): Promise<void> {
   server.listen({ fd: boundSocket(netns, SOCK_STREAM, '0.0.0.0', port) })
   await once(server, 'listening')
 }
 
-/** A socket for packets of one protocol, of those to and from one address. */
+/** A raw socket for one IP protocol, bound to one address. */
 export interface RawSocket {
   send(bytes: Uint8Array, host: string): void
-  /** The next packet behind its IP header; undefined: none came for a while. */
+  /** Returns the payload of the next packet, or undefined on timeout. */
   receive(): Promise<{ readonly bytes: Uint8Array; readonly from: string } | 'closed' | undefined>
   close(): void
 }
@@ -112,9 +112,9 @@ export function rawSocket(netns: string, address: string, protocol: number): Raw
   const isIpv6 = familyOf(address) === AF_INET6
   const fd = openSocket(netns, SOCK_RAW, address, protocol)
   checked('bind', bind(fd, socketAddress(address, 0), SOCKADDR_BYTES))
-  const waiting = new Uint8Array(16)
-  new DataView(waiting.buffer).setBigInt64(8, BigInt(RECEIVE_WAIT_US), true)
-  checked('setsockopt', setOption(fd, SOL_SOCKET, SO_RCVTIMEO, waiting, waiting.length))
+  const timeout = new Uint8Array(16)
+  new DataView(timeout.buffer).setBigInt64(8, BigInt(RECEIVE_WAIT_US), true)
+  checked('setsockopt', setOption(fd, SOL_SOCKET, SO_RCVTIMEO, timeout, timeout.length))
   let isOpen = true
   let reading = Promise.resolve<unknown>(undefined)
   const read = async (): ReturnType<RawSocket['receive']> => {
@@ -131,7 +131,7 @@ export function rawSocket(netns: string, address: string, protocol: number): Raw
   }
   return {
     send(bytes, host) {
-      // A raw socket of IPv6 takes no port but its protocol's number or 0.
+      // The port of a raw IPv6 socket must be 0 or the protocol number.
       checked('sendto', sendTo(fd, bytes, bytes.length, 0, socketAddress(host, 0), SOCKADDR_BYTES))
     },
     receive() {
@@ -146,7 +146,7 @@ export function rawSocket(netns: string, address: string, protocol: number): Raw
   }
 }
 
-/** A socket of the address's family. */
+/** Opens a socket of the address's family in the namespace at `netns`. */
 function openSocket(netns: string, type: number, address: string, protocol = 0): number {
   const own = openSync('/proc/thread-self/ns/net', 'r')
   const other = openSync(netns, 'r')
@@ -179,7 +179,7 @@ function socketAddress(host: string, port: number): Uint8Array {
   return bytes
 }
 
-function checked(what: string, result: number): number {
-  if (result < 0) throw new Error(`${what}: errno ${koffi.errno()}`)
+function checked(call: string, result: number): number {
+  if (result < 0) throw new Error(`${call}: errno ${koffi.errno()}`)
   return result
 }

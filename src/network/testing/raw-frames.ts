@@ -1,6 +1,6 @@
 /**
- * Frames as nobody should send them: made by hand, sent through a packet socket inside another
- * namespace. For tests of what forgeries reach, as root.
+ * Builds spoofed frames by hand and sends them through a packet socket in another namespace. Tests
+ * that run as root use it to check how far spoofed traffic gets.
  */
 import { closeSync, openSync } from 'node:fs'
 import koffi from 'koffi'
@@ -25,7 +25,7 @@ const sendTo = library.func(
   'long sendto(int fd, const uint8_t *bytes, size_t count, int flags, const uint8_t *to, uint32_t size)',
 ) as Call
 
-/** Who is on both ends of a frame, and of the packet in it. */
+/** The source and destination of a frame and of the packet in it. */
 interface Ends {
   readonly fromMac: string
   readonly toMac: string
@@ -33,7 +33,7 @@ interface Ends {
   readonly to: string
 }
 
-/** Sends a frame as it is from `eth0` of a namespace. */
+/** Sends a frame unchanged from `eth0` in a namespace. */
 export function sendFrame(netns: string, frame: Uint8Array): void {
   const own = openSync('/proc/thread-self/ns/net', 'r')
   const other = openSync(netns, 'r')
@@ -55,7 +55,7 @@ export function sendFrame(netns: string, frame: Uint8Array): void {
   }
 }
 
-/** One datagram of UDP over IPv4. */
+/** Builds a UDP datagram over IPv4. */
 export function udpFrame(ends: Ends, port: number): Uint8Array {
   const udp = Buffer.alloc(8)
   udp.writeUInt16BE(port, 0)
@@ -72,7 +72,7 @@ export function udpFrame(ends: Ends, port: number): Uint8Array {
   return ethernet(ends, ETHERTYPE.ipv4, Buffer.concat([header, udp]))
 }
 
-/** A question for `to` in the name of `from`; `claimedMac` is what the question says. */
+/** Builds an ARP request for `to`, claiming that `from` is at `claimedMac`. */
 export function arpFrame(ends: Ends, claimedMac: string): Uint8Array {
   const arp = Buffer.alloc(28)
   arp.set([0, 1, 8, 0, 6, 4, 0, 1])
@@ -82,7 +82,7 @@ export function arpFrame(ends: Ends, claimedMac: string): Uint8Array {
   return ethernet(ends, ETHERTYPE.arp, arp)
 }
 
-/** The same in IPv6. */
+/** Builds the IPv6 equivalent of {@link arpFrame}, a neighbour solicitation. */
 export function solicitationFrame(ends: Ends, claimedMac: string): Uint8Array {
   const body = Buffer.alloc(32)
   body[0] = NEIGHBOUR_SOLICITATION
@@ -105,7 +105,7 @@ function ethernet(ends: Ends, type: number, payload: Uint8Array): Uint8Array {
   return Buffer.concat([macBytes(ends.toMac), macBytes(ends.fromMac), kind, payload])
 }
 
-/** The internet's checksum, RFC 1071. */
+/** Computes the Internet checksum (RFC 1071). */
 function checksum(bytes: Buffer): number {
   let sum = 0
   for (let at = 0; at < bytes.length; at += 2) sum += bytes.readUInt16BE(at)
@@ -113,7 +113,7 @@ function checksum(bytes: Buffer): number {
   return ~sum & 0xffff
 }
 
-function checked(what: string, result: number): number {
-  if (result < 0) throw new Error(`${what}: errno ${koffi.errno()}`)
+function checked(call: string, result: number): number {
+  if (result < 0) throw new Error(`${call}: errno ${koffi.errno()}`)
   return result
 }

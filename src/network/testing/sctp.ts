@@ -1,13 +1,11 @@
 /**
- * As much of SCTP as it takes to see who answers: the four packets that make an association, and
- * one that carries data each way, over raw sockets, since few kernels have SCTP sockets. What is
- * between the two ends (connection tracking, address translation) sees the protocol itself: tags,
- * ports, and the checksum over all. Source: RFC 9260.
+ * Just enough SCTP to see which backend answers: the four-way handshake and one data packet in each
+ * direction. It uses raw sockets, because few kernels have SCTP sockets. Connection tracking and
+ * NAT still see real SCTP, with tags, ports and a full checksum. Source: RFC 9260.
  */
 import { performance } from 'node:perf_hooks'
 import type { RawSocket } from './netns-sockets.ts'
 
-/** Number of the protocol. */
 export const IPPROTO_SCTP = 132
 
 const CHUNK = { data: 0, init: 1, initAck: 2, cookieEcho: 10, cookieAck: 11 } as const
@@ -16,7 +14,7 @@ const CHUNK_HEADER_BYTES = 4
 const CHECKSUM_AT = 8
 const INIT_BYTES = 16
 const PARAMETER_COOKIE = 7
-/** Begins and ends its message. */
+/** The B and E flags, which mark an unfragmented message. */
 const DATA_FLAGS = 3
 const DATA_HEADER_BYTES = 12
 const WINDOW = 65_536
@@ -33,7 +31,7 @@ interface SctpPacket {
   readonly body: Uint8Array
 }
 
-/** Answers associations until closed; data is answered with `name` and the client's address. */
+/** Serves associations until closed, answering data with `name` and the client's address. */
 export async function serveSctp(socket: RawSocket, name: string, port: number): Promise<void> {
   for (;;) {
     const received = await socket.receive()
@@ -48,7 +46,7 @@ export async function serveSctp(socket: RawSocket, name: string, port: number): 
   }
 }
 
-/** Tag of both ends: who answers need not remember the other's. */
+/** Both ends use this tag, so the server does not have to remember the client's. */
 const TAG = 0x5ce1_0001
 
 function answerTo(packet: SctpPacket, text: string): Pick<SctpPacket, 'type' | 'body'> | undefined {
@@ -65,8 +63,8 @@ function answerTo(packet: SctpPacket, text: string): Pick<SctpPacket, 'type' | '
 }
 
 /**
- * Associates from `port` with `to`, sends data twice, and gives the two answers. @throws when there
- * is none
+ * Opens an association from `port` to `to`, sends data twice, and returns both replies.
+ * @throws if there is no reply
  */
 export async function askBySctp(
   socket: RawSocket,
@@ -138,7 +136,9 @@ function encode({ sourcePort, destinationPort, tag, type, body }: SctpPacket): U
   return bytes
 }
 
-/** Undefined: its checksum is wrong, so whoever changed it on the way made a mistake. */
+/**
+ * Returns undefined if the checksum is wrong, which means that a rewrite on the path was faulty.
+ */
 function decode(received: Uint8Array): SctpPacket | undefined {
   const bytes = Uint8Array.from(received)
   if (bytes.length < HEADER_BYTES + CHUNK_HEADER_BYTES) return undefined

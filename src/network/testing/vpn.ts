@@ -1,4 +1,6 @@
-/** Commands that route a host as Tailscale does with an exit node: all goes to a device `vpn`. */
+/**
+ * Commands that set up routing like a Tailscale exit node: all traffic goes to the device `vpn`.
+ */
 export const EXIT_NODE = [
   'ip link add vpn up type veth peer name vpn-end',
   'ip link set vpn-end up',

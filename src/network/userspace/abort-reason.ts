@@ -1,10 +1,9 @@
-/** Why a signal was aborted, as an error. */
 import { SwarmError } from '../../base/errors.ts'
 
-/** The signal's reason; a reason that is not an error becomes the cause of one. */
+/** Returns the signal's reason as an error. Any other value becomes the cause of a new error. */
 export function abortReason(signal: AbortSignal): Error {
   const reason: unknown = signal.reason
   return reason instanceof Error
     ? reason
-    : new SwarmError('ABORTED', 'operation: was cancelled', { cause: reason })
+    : new SwarmError('ABORTED', 'operation cancelled', { cause: reason })
 }

@@ -1,13 +1,15 @@
 /**
- * The backends of one virtual server, and which is next.
+ * Holds the backends of one virtual server and picks the next one.
  *
- * Invariants: a backend that `update` leaves out is never picked again, and everything that uses it
- * is aborted inside that very call; a backend of weight 0 is not picked but keeps its users. A
- * backend that could not be dialled is benched for a short time: avoided while another can be had,
- * tried all the same when it is the last, so that one failure never closes a port. With affinity a
- * client has the backend that every node gives it (`affinity.ts`), and while that cannot be dialled
- * the one of the next slot: the same for all of its connections. Source: nginx's smooth weighted
- * round robin (commit 52327e0627), IPVS `rr` and `wlc`.
+ * Invariants:
+ * - A backend that `update` omits is never picked again, and all its users are aborted during that
+ *   call. A backend with weight 0 is not picked but keeps its users.
+ * - A backend that could not be dialled is benched briefly. It is avoided while others are
+ *   available, but still tried if it is the last, so one failure never closes a port.
+ * - With affinity, a client gets the same backend on every node (`affinity.ts`). While that backend
+ *   cannot be dialled, all of the client's connections go to the backend of the next slot.
+ *
+ * Source: nginx's smooth weighted round robin (commit 52327e0627), IPVS `rr` and `wlc`.
  */
 import { assert, at } from '../../base/assert.ts'
 import type { Clock } from '../../base/clock.ts'
@@ -19,41 +21,39 @@ import type { Backend, VirtualServer } from '../ports.ts'
 /** How the next backend is chosen. */
 export type Scheduling = 'round-robin' | 'least-connections'
 
-/**
- * Range of the random rank that breaks ties, so that nodes do not all begin with the same backend.
- */
+/** Range of the random tie-breaking rank, which keeps nodes from all starting at one backend. */
 const RANK_RANGE = 2 ** 32
 
-/** Stands for the address of a client that is gone; who serves it does not matter. */
+/** Placeholder address for a client that has disconnected, for which any backend will do. */
 const NO_ADDRESS = '0.0.0.0'
 
-/** A client; its address is asked for only where it matters, because that is a system call. */
+/** A client. Its address is read only when needed, because that takes a system call. */
 interface Client {
-  /** Undefined when it is gone already. */
+  /** Undefined if the client has already disconnected. */
   readonly remoteAddress?: string | undefined
 }
 
-/** What uses a backend: a dial, a connection, a session. */
+/** A user of a backend: a dial, a connection or a UDP session. */
 export interface SlotUser {
-  /** The backend is dropped. */
+  /** Called when the backend is removed. */
   abort(reason: Error): void
 }
 
 /** A backend in the set. */
 export interface Slot {
   readonly key: string
-  /** As told last: the weight may have changed. */
+  /** The latest version of the backend, whose weight can change. */
   readonly backend: Backend
-  /** What uses it now; aborted when the backend is dropped. */
+  /** The current users, which are aborted when the backend is removed. */
   readonly users: Set<SlotUser>
 }
 
 interface SlotState extends Slot {
   backend: Backend
-  /** Smooth round robin's running value; the highest is next. */
+  /** The current weight in smooth round robin. The highest is picked next. */
   current: number
   readonly rank: number
-  /** Monotonic milliseconds. */
+  /** Monotonic time until which the backend is avoided. */
   benchedUntilMs: number
 }
 
@@ -61,9 +61,9 @@ interface SlotState extends Slot {
 export class BackendSet {
   readonly #components: { readonly clock: Clock; readonly random: Random }
   readonly #options: { readonly scheduling: Scheduling; readonly benchMs: number }
-  /** In order of rank. */
+  /** Sorted by rank. */
   #slots: SlotState[] = []
-  /** With affinity: whose clients belong to whom. */
+  /** The table that maps clients to backends, if affinity is enabled. */
   #affinity: Affinity | undefined
 
   constructor(
@@ -74,34 +74,30 @@ export class BackendSet {
     this.#options = options
   }
 
-  /**
-   * Makes the set that of the server; aborts the users of backends left out before it returns.
-   */
+  /** Replaces the backends. The users of removed backends are aborted before this returns. */
   update({ backends, scheduler }: Pick<VirtualServer, 'backends' | 'scheduler'>): void {
     const known = new Map(this.#slots.map((slot) => [slot.key, slot]))
-    const wanted = new Map(backends.map((backend) => [backendKey(backend), backend]))
-    assert(wanted.size === backends.length, 'a backend is listed twice')
-    this.#slots = [...wanted]
+    const desired = new Map(backends.map((backend) => [backendKey(backend), backend]))
+    assert(desired.size === backends.length, 'a backend is listed twice')
+    this.#slots = [...desired]
       .map(([key, backend]) => known.get(key) ?? this.#newSlot(key, backend))
       .toSorted((a, b) => a.rank - b.rank)
-    for (const slot of this.#slots) slot.backend = wanted.get(slot.key) ?? slot.backend
-    this.#affinity = scheduler === 'mh' ? affinityOf(this.#slots, this.#affinity) : undefined
-    // Last: a user that is dropped may pick another.
-    for (const slot of known.values()) if (!wanted.has(slot.key)) dropUsers(slot)
+    for (const slot of this.#slots) slot.backend = desired.get(slot.key) ?? slot.backend
+    this.#affinity = scheduler === 'mh' ? buildAffinity(this.#slots, this.#affinity) : undefined
+    // Do this last, because an aborted user may immediately pick another backend.
+    for (const slot of known.values()) if (!desired.has(slot.key)) dropUsers(slot)
   }
 
-  /**
-   * The backend for the next connection of a client, none of `tried`; undefined when there is none.
-   */
+  /** Picks a backend that is not in `tried`. Returns undefined if there is none. */
   pick(tried: ReadonlySet<string>, client: Client): Slot | undefined {
     const nowMs = this.#components.clock.monotonicMs()
     const open = this.#slots.filter((slot) => slot.backend.weight > 0 && !tried.has(slot.key))
-    const fit = open.filter((slot) => slot.benchedUntilMs <= nowMs)
-    const candidates = fit.length > 0 ? fit : open
-    if (this.#affinity !== undefined) return affine(this.#affinity, candidates, client)
+    const unbenched = open.filter((slot) => slot.benchedUntilMs <= nowMs)
+    const candidates = unbenched.length > 0 ? unbenched : open
+    if (this.#affinity !== undefined) return pickByAffinity(this.#affinity, candidates, client)
     const narrowed =
       this.#options.scheduling === 'least-connections' ? leastLoaded(candidates) : candidates
-    return nextInTurn(narrowed)
+    return nextRoundRobin(narrowed)
   }
 
   /** Avoids a backend for a short time, because it could not be dialled. */
@@ -117,24 +113,24 @@ export class BackendSet {
   }
 }
 
-/** Whose clients belong to whom. */
+/** Maps clients to backends. */
 interface Affinity {
-  /** Ids of the tasks that serve. */
+  /** IDs of the serving tasks. */
   readonly names: readonly string[]
-  /** For each slot of a client's hash the index of a name. */
+  /** The index into `names` for each hash slot. */
   readonly table: readonly number[]
 }
 
-/** What is known, if the same tasks serve. */
-function affinityOf(slots: readonly SlotState[], known: Affinity | undefined): Affinity {
+/** Builds the affinity table, reusing `known` if the same tasks are serving. */
+function buildAffinity(slots: readonly SlotState[], known: Affinity | undefined): Affinity {
   const serving = slots.filter(({ backend }) => backend.weight > 0)
   const names = serving.map(({ backend }) => backend.taskId).toSorted()
   if (known !== undefined && names.join(' ') === known.names.join(' ')) return known
   return { names, table: names.length === 0 ? [] : affinityTable(names) }
 }
 
-/** The client's own backend; when it is not a candidate, the next one that is. */
-function affine(
+/** Returns the client's own backend or, if that is not a candidate, the next one that is. */
+function pickByAffinity(
   { names, table }: Affinity,
   candidates: readonly SlotState[],
   { remoteAddress = NO_ADDRESS }: Client,
@@ -149,14 +145,14 @@ function affine(
   return undefined
 }
 
-/** A task that moved to another port is another backend. */
+/** A task that moves to another port counts as a different backend. */
 function backendKey(backend: Backend): string {
   return `${backend.taskId} ${backend.address}:${backend.port}`
 }
 
 function dropUsers(slot: Slot): void {
   const { taskId } = slot.backend
-  const reason = new SwarmError('ABORTED', `task ${taskId}: is no longer a backend`)
+  const reason = new SwarmError('ABORTED', `task ${taskId}: no longer a backend`)
   for (const user of slot.users) user.abort(reason)
 }
 
@@ -167,7 +163,7 @@ function leastLoaded(slots: readonly SlotState[]): readonly SlotState[] {
 }
 
 /** One step of smooth weighted round robin. */
-function nextInTurn(slots: readonly SlotState[]): SlotState | undefined {
+function nextRoundRobin(slots: readonly SlotState[]): SlotState | undefined {
   let total = 0
   let best: SlotState | undefined
   for (const slot of slots) {

@@ -1,10 +1,10 @@
 /**
- * The userspace driver of the load balancer port: works on every kernel and without privileges,
- * hides the client's address and costs two socket copies a byte.
+ * The userspace load balancer driver. It works on any kernel and without privileges, but hides the
+ * client's address and copies each byte through two sockets.
  *
- * Invariants: `apply` and `change` change the backends of every server before their first await, so
- * from the very call a backend that is gone gets no connection and has none. A port that cannot be
- * opened is a fault of that server and tried again at each call; the others work.
+ * Invariants: `apply` and `change` update every server's backends before their first await, so a
+ * removed backend loses its connections and gets no new ones from the moment of the call. A port
+ * that cannot be opened fails only its own server, and is retried on every call.
  */
 import { SwarmError } from '../../base/errors.ts'
 import type { Clock } from '../../base/clock.ts'
@@ -21,7 +21,7 @@ import type {
   ServerChange,
   VirtualServer,
 } from '../ports.ts'
-import { changeTo, takeOver } from '../servers/server-change.ts'
+import { changeTo, applyChange } from '../servers/server-change.ts'
 import { StepSlices } from '../time-slices.ts'
 import type { Scheduling } from './backend-set.ts'
 import { READ_BYTES_MAX } from './direct-socket.ts'
@@ -32,7 +32,6 @@ import { SelfDials } from './self-dial.ts'
 import { TcpFrontend } from './tcp-frontend.ts'
 import { UdpFrontend } from './udp-frontend.ts'
 
-/** What the driver needs. */
 interface UserspaceComponents {
   readonly clock: Clock
   readonly random: Random
@@ -40,44 +39,43 @@ interface UserspaceComponents {
   readonly dialer: RemoteDialer
 }
 
-/** Options of {@link UserspaceBalancer.create}. */
 export interface UserspaceOptions extends Partial<UserspaceLimits> {
-  /** Default `round-robin`. */
+  /** Defaults to `round-robin`. */
   readonly scheduling?: Scheduling
   /** Why this driver was chosen, for `info`. */
   readonly reason?: string
 }
 
-/** Ports that are opened without a pause: some system calls each. */
-const LISTENS_AT_A_STRETCH = 16
+/** Number of ports to open before yielding. Each takes several system calls. */
+const LISTENS_PER_SLICE = 16
 
 interface Entry {
   readonly frontend: Frontend
   readonly server: VirtualServer
 }
 
-/** Spreads connections in this process. */
+/** Balances connections by proxying them in this process. */
 export class UserspaceBalancer implements LoadBalancer {
   readonly name = 'userspace'
   readonly hasVirtualAddresses = false
   readonly reason: string
   readonly #context: FrontendContext
-  readonly #slices = new StepSlices(LISTENS_AT_A_STRETCH)
-  /** By id, as told last. */
-  readonly #wanted = new Map<string, VirtualServer>()
-  /** By id of the virtual server. */
+  readonly #slices = new StepSlices(LISTENS_PER_SLICE)
+  /** The desired servers by ID. */
+  readonly #desired = new Map<string, VirtualServer>()
+  /** The frontends by virtual server ID. */
   readonly #entries = new Map<string, Entry>()
   readonly #selfDials = new SelfDials()
-  /** What is wrong with servers, by id; apart from those that could not be bound. */
+  /** Configuration errors by server ID, excluding bind failures. */
   readonly #faults = new Map<string, readonly string[]>()
-  /** Servers whose port could not be opened, by id. */
+  /** Bind failures by server ID. */
   readonly #unbound = new Map<string, readonly string[]>()
   readonly #closing = new Set<Promise<void>>()
-  /** A trial holds its port for a moment, so nothing else binds meanwhile. */
-  readonly #trials = new SerialQueue()
+  /** A probe briefly holds its port, so no other bind may run at the same time. */
+  readonly #probes = new SerialQueue()
   #closed = false
 
-  /** Makes a driver that listens nowhere yet. */
+  /** Creates a driver with no servers. */
   static create(
     components: UserspaceComponents,
     options: UserspaceOptions = {},
@@ -86,33 +84,33 @@ export class UserspaceBalancer implements LoadBalancer {
   }
 
   private constructor(components: UserspaceComponents, options: UserspaceOptions) {
-    const { scheduling = 'round-robin', reason, ...given } = options
+    const { scheduling = 'round-robin', reason, ...overrides } = options
     const connectionsMax = connectionsMaxFor(openFilesMax())
-    const limits = { ...USERSPACE_LIMITS, connectionsMax, ...given }
+    const limits = { ...USERSPACE_LIMITS, connectionsMax, ...overrides }
     const budget = new ConnectionBudget(limits.connectionsMax)
     this.reason = reason ?? 'needs neither kernel modules nor privileges'
     const readBuffer = new Uint8Array(READ_BYTES_MAX)
     this.#context = { ...components, limits, scheduling, budget, readBuffer }
   }
 
-  /** Proxied TCP connections open now. */
+  /** Number of open proxied TCP connections. */
   get connections(): number {
     return this.#context.budget.taken
   }
 
   /** @throws SHUTTING_DOWN after `close` */
-  apply(wanted: readonly VirtualServer[]): Promise<readonly BalancerFault[]> {
-    return this.change(changeTo(this.#wanted, wanted))
+  apply(desired: readonly VirtualServer[]): Promise<readonly BalancerFault[]> {
+    return this.change(changeTo(this.#desired, desired))
   }
 
   /** @throws SHUTTING_DOWN after `close` */
   async change(change: ServerChange): Promise<readonly BalancerFault[]> {
-    if (this.#closed) throw new SwarmError('SHUTTING_DOWN', 'load balancer: is closed')
-    const touched = this.#takeOver(change)
+    if (this.#closed) throw new SwarmError('SHUTTING_DOWN', 'load balancer: closed')
+    const touched = this.#applyChange(change)
     this.#retire(touched)
-    for (const id of touched) this.#place(id)
+    for (const id of touched) this.#updateFrontend(id)
     const listening: Promise<void>[] = []
-    // Also what could not be opened before.
+    // Also retry the ports that failed to bind earlier.
     for (const id of new Set([...touched, ...this.#unbound.keys()])) {
       listening.push(this.#listen(id))
       await this.#slices.maybeYield()
@@ -123,24 +121,26 @@ export class UserspaceBalancer implements LoadBalancer {
     )
   }
 
-  /** Why a port cannot be opened now; undefined when it can, or is this balancer's already. */
+  /**
+   * Returns why a port cannot be opened, or undefined if it can or this balancer already has it.
+   */
   tryPort(
-    where: Pick<VirtualServer, 'protocol' | 'address' | 'port'>,
+    target: Pick<VirtualServer, 'protocol' | 'address' | 'port'>,
   ): Promise<string | undefined> {
-    const server = { ...where, id: '', backends: [] }
-    return this.#trials.run(async () => {
-      const own = this.#entries.values().find((entry) => listensAlike(entry.server, server))
+    const server = { ...target, id: '', backends: [] }
+    return this.#probes.run(async () => {
+      const own = this.#entries.values().find((entry) => sameListener(entry.server, server))
       if (own !== undefined) return own.frontend.listen()
-      const trial = this.#newFrontend(server)
-      const fault = await trial?.listen()
-      await trial?.close()
+      const probe = this.#newFrontend(server)
+      const fault = await probe?.listen()
+      await probe?.close()
       return fault
     })
   }
 
   /**
-   * Takes no new connections and waits for the end of those that are open, at most `limitMs`.
-   * Followed by `close`, which cuts off what is left.
+   * Stops accepting connections and waits up to `limitMs` for the open ones to end. Call `close`
+   * afterwards to cut any that remain.
    */
   drain(limitMs: number): Promise<Drained> {
     this.#closed = true
@@ -151,26 +151,26 @@ export class UserspaceBalancer implements LoadBalancer {
 
   async close(): Promise<void> {
     this.#closed = true
-    this.#takeOver({ set: [], removed: [...this.#wanted.keys()] })
+    this.#applyChange({ set: [], removed: [...this.#desired.keys()] })
     this.#retire([...this.#entries.keys()])
     await Promise.all(this.#closing)
   }
 
-  /** Makes the change what is wanted; ids of the servers to look at. */
-  #takeOver(change: ServerChange): ReadonlySet<string> {
-    const before = takeOver(this.#wanted, change)
+  /** Applies the change to the desired state and returns the IDs of the affected servers. */
+  #applyChange(change: ServerChange): ReadonlySet<string> {
+    const before = applyChange(this.#desired, change)
     const others = [...before].flatMap(([id, server]) =>
-      this.#selfDials.replace(server, this.#wanted.get(id)),
+      this.#selfDials.replace(server, this.#desired.get(id)),
     )
     return new Set([...before.keys(), ...others])
   }
 
-  /** Closes what is wanted no more, and what must listen elsewhere. */
+  /** Closes the frontends of servers that were removed or that moved to another address or port. */
   #retire(ids: Iterable<string>): void {
     for (const id of ids) {
       const entry = this.#entries.get(id)
-      const server = this.#wanted.get(id)
-      if (entry === undefined || (server !== undefined && listensAlike(server, entry.server))) {
+      const server = this.#desired.get(id)
+      if (entry === undefined || (server !== undefined && sameListener(server, entry.server))) {
         continue
       }
       this.#entries.delete(id)
@@ -179,29 +179,29 @@ export class UserspaceBalancer implements LoadBalancer {
     }
   }
 
-  /** Makes or updates the frontend of a server. */
-  #place(id: string): void {
+  /** Creates or updates the frontend of a server. */
+  #updateFrontend(id: string): void {
     this.#faults.delete(id)
     this.#unbound.delete(id)
-    const wanted = this.#wanted.get(id)
-    if (wanted === undefined) return
-    const server = this.#withoutSelfDials(wanted)
+    const desired = this.#desired.get(id)
+    if (desired === undefined) return
+    const server = this.#withoutSelfDials(desired)
     const known = this.#entries.get(id)?.frontend
     known?.update(server)
     const frontend = known ?? this.#newFrontend(server)
     if (frontend === undefined) {
-      const where = `port ${server.port}/${server.protocol}`
-      this.#faults.set(id, [`${where}: the userspace balancer speaks only tcp and udp`])
+      const target = `port ${server.port}/${server.protocol}`
+      this.#faults.set(id, [`${target}: the userspace balancer supports only TCP and UDP`])
       return
     }
     this.#entries.set(id, { frontend, server })
   }
 
   async #listen(id: string): Promise<void> {
-    if (this.#trials.size > 0) await this.#trials.settled()
+    if (this.#probes.size > 0) await this.#probes.settled()
     const entry = this.#entries.get(id)
     const message = await entry?.frontend.listen()
-    // Changed meanwhile: whoever changed it listens.
+    // If the frontend was replaced in the meantime, the call that replaced it binds the new one.
     if (this.#entries.get(id)?.frontend !== entry?.frontend) return
     if (message === undefined) this.#unbound.delete(id)
     else this.#unbound.set(id, [message])
@@ -226,6 +226,6 @@ export class UserspaceBalancer implements LoadBalancer {
   }
 }
 
-function listensAlike(a: VirtualServer, b: VirtualServer): boolean {
+function sameListener(a: VirtualServer, b: VirtualServer): boolean {
   return a.protocol === b.protocol && a.address === b.address && a.port === b.port
 }

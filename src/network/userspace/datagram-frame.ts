@@ -1,12 +1,12 @@
-/** Datagrams on a byte stream: their length, big-endian, then the datagram. */
+/** Frames datagrams on a byte stream, each with a big-endian length prefix. */
 import { SwarmError } from '../../base/errors.ts'
 
 const LENGTH_BYTES = 2
 
-/** Most bytes of one datagram: what the length can say, and more than UDP can carry. */
+/** The largest size that the length prefix can express, which is more than UDP can carry. */
 const DATAGRAM_BYTES_MAX = 0xffff
 
-/** How large datagrams are, and the numbers before them. */
+/** The size of the length prefix and the maximum size of a datagram. */
 interface FrameLimits {
   readonly lengthBytes: number
   readonly bytesMax: number
@@ -14,7 +14,7 @@ interface FrameLimits {
 
 const UDP_LIMITS: FrameLimits = { lengthBytes: LENGTH_BYTES, bytesMax: DATAGRAM_BYTES_MAX }
 
-/** `datagram` with its length in front. */
+/** Adds the length prefix to a datagram. */
 export function frameOf(datagram: Uint8Array): Uint8Array {
   const length = Math.min(datagram.length, DATAGRAM_BYTES_MAX)
   const frame = new Uint8Array(LENGTH_BYTES + length)
@@ -25,9 +25,9 @@ export function frameOf(datagram: Uint8Array): Uint8Array {
 }
 
 /**
- * The datagrams in a stream of frames; the rest of a frame that was cut off is dropped.
- * @yields one datagram, in a view of a larger buffer that nobody else has
- * @throws INVALID_ARGUMENT for one that is too long
+ * Splits a stream of frames into datagrams. A truncated final frame is dropped.
+ * @yields each datagram, as a view into a larger private buffer
+ * @throws INVALID_ARGUMENT if a datagram is too long
  */
 export async function* unframed(
   source: AsyncIterable<Uint8Array>,
@@ -39,7 +39,7 @@ export async function* unframed(
     while (buffer.length >= lengthBytes) {
       const length = buffer.readUIntBE(0, lengthBytes)
       if (length > bytesMax) {
-        throw new SwarmError('INVALID_ARGUMENT', `datagram: ${length} bytes, ${bytesMax} allowed`)
+        throw new SwarmError('INVALID_ARGUMENT', `datagram: ${length} bytes, limit is ${bytesMax}`)
       }
       const end = lengthBytes + length
       if (buffer.length < end) break

@@ -1,7 +1,7 @@
 /**
- * Datagrams to one task: over a socket of this node, or framed on a stream to the task's node. A
- * link holds a bounded number of datagrams while it connects or while the stream is full, and
- * drops the rest, as UDP may.
+ * Sends datagrams to one task, either through a local socket or framed on a stream to the task's
+ * node. A link queues a bounded number of datagrams while it is connecting or the stream is full,
+ * and drops the rest, as UDP allows.
  */
 import { createSocket } from 'node:dgram'
 import type { Socket } from 'node:dgram'
@@ -10,25 +10,27 @@ import type { RemoteConnection } from '../ports.ts'
 import { frameOf, unframed } from './datagram-frame.ts'
 import type { SocketAddress } from './dial.ts'
 
-/** One client's way to one task. */
+/** The link from one client to one task. */
 export interface DatagramLink {
   send(datagram: Uint8Array): void
   close(): void
 }
 
-/** What a link tells; nothing after `onEnd`, which is called once, and not by `close`. */
+/**
+ * A link's callbacks. `onEnd` is called at most once, is the last call, and is skipped on `close`.
+ */
 interface DatagramEvents {
   onDatagram(datagram: Uint8Array): void
-  /** The task refused, or the way to it broke. */
+  /** Called if the task refused a datagram or the link broke. */
   onEnd(): void
 }
 
-/** A socket of this node, connected so that a refusal is seen. */
+/** A link over a local socket. The socket is connected so that refusals are reported. */
 export class SocketLink implements DatagramLink {
   readonly #socket: Socket
   readonly #pendingMax: number
   readonly #events: DatagramEvents
-  /** Datagrams that wait for the socket to be connected; undefined when it is. */
+  /** Datagrams queued until the socket connects; undefined afterwards. */
   #pending: Uint8Array[] | undefined = []
   #closed = false
 
@@ -70,17 +72,17 @@ export class SocketLink implements DatagramLink {
   }
 }
 
-/** Frames on a stream that is being opened. */
+/** A link that sends frames on a stream, which may still be opening. */
 export class StreamLink implements DatagramLink {
   readonly #events: DatagramEvents
   readonly #pendingMax: number
-  /** Datagrams that wait for the stream. */
+  /** Datagrams waiting to be written to the stream. */
   readonly #pending: Uint8Array[] = []
   #connection: RemoteConnection | undefined
   #writing = false
   #closed = false
 
-  /** `connecting` is aborted by its owner when the link is closed. */
+  /** The owner must abort `connecting` when it closes the link. */
   constructor(connecting: Promise<RemoteConnection>, pendingMax: number, events: DatagramEvents) {
     this.#events = events
     this.#pendingMax = pendingMax
@@ -96,10 +98,10 @@ export class StreamLink implements DatagramLink {
   close(): void {
     this.#closed = true
     this.#pending.length = 0
-    this.#connection?.abort(new Error('datagrams: the session is over'))
+    this.#connection?.abort(new Error('datagrams: session closed'))
   }
 
-  /** Reads until the stream ends; every end but `close` is told. */
+  /** Reads until the stream ends, and reports the end unless `close` caused it. */
   async #run(connecting: Promise<RemoteConnection>): Promise<void> {
     try {
       const connection = await connecting
@@ -108,7 +110,7 @@ export class StreamLink implements DatagramLink {
       void this.#write()
       for await (const datagram of unframed(connection.source)) this.#events.onDatagram(datagram)
     } catch {
-      // How a stream broke does not matter to datagrams; that it did is told below.
+      // The cause does not matter for datagrams. The end of the link is reported below.
     }
     this.#end()
   }
@@ -124,7 +126,8 @@ export class StreamLink implements DatagramLink {
         await connection.write(frameOf(datagram))
       }
     } catch {
-      // The reader sees the same break; this is for a stream that breaks one way only.
+      // The reader usually sees the same failure. This covers a stream that breaks in one
+      // direction.
       this.#end()
     }
     this.#writing = false
@@ -137,7 +140,7 @@ export class StreamLink implements DatagramLink {
   }
 }
 
-/** Carries datagrams between a stream and a local task, until either ends or `signal` aborts. */
+/** Relays datagrams between a stream and a local task until either ends or `signal` aborts. */
 export function relayDatagrams(
   connection: RemoteConnection,
   target: SocketAddress,

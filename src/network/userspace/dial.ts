@@ -1,6 +1,6 @@
 /**
- * Opens one connection to one backend: a task of this node by TCP, a task of another node through
- * the mesh. Says whether a failure speaks against the backend.
+ * Opens a connection to a backend, using TCP for a local task and the mesh for a remote one. It
+ * also classifies failures by whether the backend is to blame.
  */
 import { Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
@@ -12,7 +12,7 @@ import { DirectSocket } from './direct-socket.ts'
 import { KEEP_ALIVE_DELAY_MS } from './limits.ts'
 import { streamOfConnection } from './remote-stream.ts'
 
-/** What may end a dial early. */
+/** The timeout and abort signal of a dial. */
 interface DialBounds {
   readonly clock: Clock
   readonly timeoutMs: number
@@ -26,16 +26,16 @@ const SOCKET_OPTIONS = {
   keepAliveInitialDelay: KEEP_ALIVE_DELAY_MS,
 }
 
-/** How a dial went: one of the two is called, once, and never before the dial is returned. */
+/** A dial's callbacks. Exactly one is called, once, and never synchronously. */
 interface DialEvents<T> {
   onConnect(connection: T): void
-  /** @param error TIMED_OUT, ABORTED or what the dial was cancelled with, or the socket's error */
+  /** @param error TIMED_OUT, ABORTED, the cancellation reason or the socket's error */
   onFailure(error: unknown): void
 }
 
-/** A dial under way. */
+/** A dial in progress. */
 export interface Dial {
-  /** Gives up; `onFailure` tells. Does nothing when the dial is over. */
+  /** Cancels the dial, which then calls `onFailure`. Does nothing if it has already finished. */
   cancel(reason: Error): void
 }
 
@@ -45,8 +45,8 @@ export interface SocketAddress {
   readonly port: number
 }
 
-/** Errors of this node's own lack of sockets; no backend is to blame. */
-const OWN_SHORTAGE: ReadonlySet<unknown> = new Set([
+/** Errors caused by a lack of resources on this node rather than by the backend. */
+const LOCAL_RESOURCE_ERRORS: ReadonlySet<unknown> = new Set([
   'EMFILE',
   'ENFILE',
   'ENOBUFS',
@@ -54,17 +54,17 @@ const OWN_SHORTAGE: ReadonlySet<unknown> = new Set([
   'EADDRNOTAVAIL',
 ])
 
-/** What a node has for all of its dials. */
-export interface DialMeans {
+/** Resources that all of a node's dials share. */
+export interface DialResources {
   readonly dialer: RemoteDialer
-  /** What sockets read into: {@link DirectSocket}. */
+  /** The shared read buffer; see {@link DirectSocket}. */
   readonly readBuffer: Uint8Array
 }
 
 /** Connects to `backend`; a {@link DirectSocket} must be given its sink in `onConnect`. */
 export function dialBackend(
   backend: Backend,
-  { dialer, readBuffer }: DialMeans,
+  { dialer, readBuffer }: DialResources,
   bounds: Omit<DialBounds, 'signal'>,
   events: DialEvents<Duplex>,
 ): Dial {
@@ -82,7 +82,7 @@ export function dialBackend(
 }
 
 /**
- * A stream of datagrams to a task of another node.
+ * Opens a datagram stream to a task on another node.
  *
  * @throws TIMED_OUT, ABORTED, or the dialer's error
  */
@@ -95,8 +95,8 @@ export function dialDatagrams(
 }
 
 /**
- * A TCP connection, half-close allowed. @throws TIMED_OUT, the signal's reason, or the socket's
- * error
+ * Opens a TCP connection that supports half-close.
+ * @throws TIMED_OUT, the signal's reason or the socket's error
  */
 export function dialLocal(address: SocketAddress, bounds: DialBounds): Promise<Socket> {
   const { signal } = bounds
@@ -117,17 +117,17 @@ export function dialLocal(address: SocketAddress, bounds: DialBounds): Promise<S
   })
 }
 
-/** Whether a failed dial speaks against the backend. */
+/** Whether a failed dial is the backend's fault. */
 export function blamesBackend(error: unknown): boolean {
-  return !(error instanceof Error && 'code' in error && OWN_SHORTAGE.has(error.code))
+  return !(error instanceof Error && 'code' in error && LOCAL_RESOURCE_ERRORS.has(error.code))
 }
 
-/** A TCP connection being opened: without promises and signals, one is opened for each client. */
+/** A TCP dial in progress. It avoids promises and signals, since there is one for each client. */
 class LocalDial implements Dial {
   readonly #socket: Socket
   readonly #timer: Timer
   readonly #events: DialEvents<Socket>
-  #isOver = false
+  #isFinished = false
 
   constructor(
     socket: Socket,
@@ -142,20 +142,20 @@ class LocalDial implements Dial {
     socket.once('connect', () => {
       if (this.#end()) this.#events.onConnect(socket)
     })
-    // Stays: an error after `connect` is seen by the relay as `close`.
+    // This listener stays attached. After `connect`, the relay sees an error as `close`.
     socket.on('error', (error) => {
       if (this.#end()) this.#events.onFailure(error)
     })
   }
 
   cancel(reason: Error): void {
-    if (!this.#isOver) this.#socket.destroy(reason)
+    if (!this.#isFinished) this.#socket.destroy(reason)
   }
 
-  /** Whether the dial was under way. */
+  /** Marks the dial as finished and returns whether it was still in progress. */
   #end(): boolean {
-    if (this.#isOver) return false
-    this.#isOver = true
+    if (this.#isFinished) return false
+    this.#isFinished = true
     this.#timer.cancel()
     return true
   }

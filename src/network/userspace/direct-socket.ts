@@ -1,23 +1,23 @@
 /**
- * A TCP socket that hands on what it reads at once, past the buffers and events of a stream: those
- * cost the proxy more than the bytes do. End, errors, writing and closing are a stream's.
+ * A TCP socket that delivers reads directly, bypassing stream buffers and events, which cost the
+ * proxy more than the data itself. End, errors, writes and closing work as for any stream.
  *
- * Invariant: the read buffer is shared by all sockets of a driver and valid only until the next
- * read, so what is handed on is a copy. A copy of few bytes comes from Node's pool; without, each
- * read would allocate 64 KiB, cut them down, and leave them to the garbage collector.
- * Source: `onread` of `net.Socket`.
+ * Invariant: all sockets of a driver share one read buffer, which is valid only until the next
+ * read, so the sink receives a copy. Small copies come from Node's buffer pool. Without the shared
+ * buffer, each read would allocate 64 KiB, slice it, and leave it to the garbage collector. Source:
+ * the `onread` option of `net.Socket`.
  */
 import { Socket } from 'node:net'
 import type { SocketConstructorOpts } from 'node:net'
 import { assert } from '../../base/assert.ts'
 
-/** Takes bytes; false to stop reading until `resume`. */
+/** Receives data. Returning false pauses reading until `resume`. */
 type Sink = (bytes: Uint8Array) => boolean
 
-/** Most bytes of one read. */
+/** Maximum size of one read. */
 export const READ_BYTES_MAX = 65_536
 
-/** To be connected, and given a sink when it is. */
+/** The caller must connect the socket and set a sink as soon as it is connected. */
 export class DirectSocket extends Socket {
   #sink: Sink | undefined
 
@@ -26,7 +26,7 @@ export class DirectSocket extends Socket {
     super({ ...options, onread: { buffer: readBuffer, callback } })
   }
 
-  /** Where bytes go from now on; before that nothing may be read. */
+  /** Sets the sink. No data may be read before this is called. */
   readInto(sink: Sink): void {
     this.#sink = sink
   }

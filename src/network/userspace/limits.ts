@@ -1,36 +1,34 @@
 /**
- * Limits of the userspace driver. Each has a unit, a reason and what happens at the limit; tests
- * and small boards give their own.
+ * Limits of the userspace driver, each with its unit, reason and overflow behaviour. Tests and
+ * small boards override them.
  */
 import { readFileSync } from 'node:fs'
 
-/** Bounds of what the driver holds and how long it waits. */
+/** The driver's resource limits and timeouts. */
 export interface UserspaceLimits {
   /**
-   * Most proxied TCP connections of the node. Each holds two sockets, 7 KiB when idle and at most
-   * about 256 KiB of buffers; at the limit a new client is reset. Fewer where the process may not
-   * open so many files: see {@link connectionsMaxFor}.
+   * Maximum number of proxied TCP connections on the node. Each holds two sockets and uses 7 KiB
+   * when idle, or up to about 256 KiB of buffers. At the limit, new clients are reset. A low open
+   * file limit reduces it; see {@link connectionsMaxFor}.
    */
   readonly connectionsMax: number
-  /** Milliseconds for one backend to answer a dial, before the next is tried. */
+  /** Timeout for dialling one backend before trying the next. */
   readonly dialTimeoutMs: number
-  /** Backends tried for one client, before it is reset. */
+  /** Maximum number of backends to try before resetting the client. */
   readonly dialTriesMax: number
-  /** Milliseconds for which a backend that could not be dialled is avoided while others exist. */
+  /** How long a backend that could not be dialled is avoided while others exist. */
   readonly benchMs: number
-  /** Milliseconds that a client may take to read the rest of an answer whose backend is gone. */
+  /** How long a client has to read the rest of a response after its backend is removed. */
   readonly flushMs: number
-  /**
-   * Milliseconds without a datagram either way, after which a client's UDP session is forgotten.
-   */
+  /** A UDP session expires after this long without a datagram in either direction. */
   readonly udpIdleMs: number
-  /** Most UDP sessions of one virtual server; at the limit the one idle longest is closed. */
+  /** Maximum UDP sessions per virtual server. At the limit, the least recently used is closed. */
   readonly udpSessionsMax: number
-  /** Datagrams held while a session's socket connects; more are dropped, as UDP may. */
+  /** Maximum number of datagrams queued while a session connects. Further ones are dropped. */
   readonly udpPendingMax: number
 }
 
-/** What a node uses when nothing else is said. */
+/** The default limits. */
 export const USERSPACE_LIMITS: UserspaceLimits = {
   connectionsMax: 16_384,
   dialTimeoutMs: 3_000,
@@ -42,21 +40,21 @@ export const USERSPACE_LIMITS: UserspaceLimits = {
   udpPendingMax: 16,
 }
 
-/** Open files that proxied connections leave to the rest of the daemon; half of them where few. */
-const FILES_KEPT = 2_048
+/** File descriptors reserved for the rest of the daemon, capped at half of the limit. */
+const FILES_RESERVED = 2_048
 const SOCKETS_PER_CONNECTION = 2
 
 /**
- * Most proxied connections of a process that may open `filesMax` files: the log, the store and the
- * mesh must not lack one because many clients came.
+ * Returns the connection limit for a process that may open `filesMax` files. A flood of clients
+ * must not starve the log, the store or the mesh of descriptors.
  */
 export function connectionsMaxFor(filesMax: number): number {
-  const kept = Math.min(FILES_KEPT, filesMax / 2)
-  const affordable = Math.floor((filesMax - kept) / SOCKETS_PER_CONNECTION)
+  const reserved = Math.min(FILES_RESERVED, filesMax / 2)
+  const affordable = Math.floor((filesMax - reserved) / SOCKETS_PER_CONNECTION)
   return Math.min(USERSPACE_LIMITS.connectionsMax, affordable)
 }
 
-/** Files that this process may open; `Infinity` where the system does not say. */
+/** Returns this process's open file limit, or `Infinity` if it is unknown. */
 export function openFilesMax(): number {
   let text: string
   try {
@@ -68,7 +66,7 @@ export function openFilesMax(): number {
   return soft === undefined ? Infinity : Number(soft)
 }
 
-/** Idle seconds after which the kernel asks a silent TCP peer whether it lives; in milliseconds. */
+/** Idle time before the kernel sends TCP keepalive probes. */
 export const KEEP_ALIVE_DELAY_MS = 60_000
 
 /** Counts connections against a limit that all virtual servers share. */
@@ -81,25 +79,24 @@ export class ConnectionBudget {
     this.#max = max
   }
 
-  /** Connections open now. */
+  /** Number of open connections. */
   get taken(): number {
     return this.#taken
   }
 
-  /** Takes one; false when the limit is reached. */
+  /** Reserves a connection. Returns false if the limit has been reached. */
   take(): boolean {
     if (this.#taken >= this.#max) return false
     this.#taken += 1
     return true
   }
 
-  /** Gives one back. */
   release(): void {
     this.#taken -= 1
     if (this.#taken === 0) this.#onNone?.()
   }
 
-  /** Resolves when none is taken. */
+  /** Resolves once no connections are open. */
   untilNone(): Promise<void> {
     return new Promise((resolve) => {
       if (this.#taken === 0) resolve()

@@ -1,14 +1,16 @@
 /**
- * Carries bytes both ways between a client and a backend until both are closed.
+ * Relays data in both directions between a client and a backend until both are closed.
  *
- * Invariants: end of stream is passed on for each direction alone (half-close); a side that breaks
- * resets the other; memory is bounded by the streams' own high-water marks, because a side is read
- * only while the other takes what it says. When the backend is dropped, its side is destroyed at
- * once; the client is reset too, unless the backend had already said everything: then the client
- * gets `flushMs` to read the rest of the answer.
+ * Invariants:
+ * - End of stream is propagated in each direction separately (half-close).
+ * - If one side breaks, the other is reset.
+ * - Memory is bounded by the streams' high-water marks, because a side is read only while the other
+ *   accepts writes.
+ * - When the backend is dropped, its side is destroyed immediately. The client is reset too, unless
+ *   the backend had finished sending, in which case the client gets `flushMs` to read the rest.
  *
- * This is the hot path of the proxy: no timer, promise or closure a chunk, and no `pipe`, whose
- * dozen listeners cost a short connection more than its bytes.
+ * This is the proxy's hot path. It uses no timer, promise or closure per chunk, and avoids `pipe`,
+ * whose dozen listeners cost a short connection more than its data does.
  */
 import { Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
@@ -16,7 +18,6 @@ import type { Clock, Timer } from '../../base/clock.ts'
 import { abortReason } from './abort-reason.ts'
 import { DirectSocket } from './direct-socket.ts'
 
-/** Options of {@link Relay}. */
 interface RelayOptions {
   readonly clock: Clock
   readonly flushMs: number
@@ -30,11 +31,11 @@ function resetStream(stream: Duplex, reason: Error): void {
 }
 
 /**
- * Drops `socket` with a reset. While its end is on the way to the kernel (all written, not
- * finished) libuv refuses one (`uv_tcp_close_reset`: EINVAL), and Node takes the handle for closing
- * all the same (`TCPWrap::Reset`): it never emits `close`, keeps the descriptor, and a process that
- * ends by itself waits for that handle for ever, spinning (`Environment::CleanupHandles`). Such a
- * socket, which has said everything, is closed instead.
+ * Drops `socket` with a reset. While a shutdown is pending (everything is written, but the stream
+ * has not finished), libuv rejects the reset (`uv_tcp_close_reset`: EINVAL), yet Node still treats
+ * the handle as closing (`TCPWrap::Reset`). The socket then never emits `close` and leaks its
+ * descriptor, and an exiting process spins forever waiting for it (`Environment::CleanupHandles`).
+ * Such a socket has sent all its data, so it is closed normally instead.
  */
 export function resetSocket(socket: Socket): void {
   const isEnding = socket.writableEnded && !socket.writableFinished && socket.writableLength === 0
@@ -43,8 +44,8 @@ export function resetSocket(socket: Socket): void {
 }
 
 /**
- * Relays until both sides are closed; the backend is dropped when `signal` aborts. Never rejects:
- * how a connection ends is its peers' business.
+ * Relays until both sides are closed, dropping the backend if `signal` aborts. It never rejects,
+ * because how a connection ends concerns only its peers.
  */
 export function relay(
   client: Duplex,
@@ -63,14 +64,14 @@ export function relay(
   })
 }
 
-/** Relays from its creation on; says when both sides are closed, never from the constructor. */
+/** Starts relaying on construction. Calls `onDone`, never synchronously, once both sides close. */
 export class Relay {
   readonly #client: Duplex
   readonly #backend: Duplex
   readonly #options: RelayOptions
   readonly #onDone: () => void
   #open = 2
-  /** The side that was closed whole, having said and been told everything. */
+  /** The side that was closed after finishing in both directions. */
   #completed: Duplex | undefined
   #flushTimer: Timer | undefined
 
@@ -79,8 +80,8 @@ export class Relay {
     this.#backend = backend
     this.#options = options
     this.#onDone = onDone
-    this.#carry(client, backend)
-    this.#carry(backend, client)
+    this.#forward(client, backend)
+    this.#forward(backend, client)
   }
 
   /** Drops the backend. */
@@ -100,16 +101,16 @@ export class Relay {
     else client.once('finish', () => client.destroy())
   }
 
-  /** Carries what `from` says to `to`, and watches `from`. */
-  #carry(from: Duplex, to: Duplex): void {
-    // An error is always followed by `close`, which does what is to do.
+  /** Forwards data from `from` to `to`, and watches `from` for its end and close. */
+  #forward(from: Duplex, to: Duplex): void {
+    // An error is always followed by `close`, which handles it.
     from.on('error', ignore)
     if (from.closed) process.nextTick(() => this.#onClosed(from, to))
     else from.once('close', () => this.#onClosed(from, to))
     const resume = (): void => {
       from.resume()
     }
-    /** Whether `from` may say more now. */
+    /** Forwards a chunk and returns whether `from` may keep reading. */
     const take = (chunk: Uint8Array): boolean => {
       if (to.destroyed) return false
       if (to.write(chunk)) return true
@@ -123,11 +124,11 @@ export class Relay {
       })
     }
     from.once('end', () => this.#onEnd(to))
-    // Accepted sockets come paused.
+    // Accepted sockets start out paused.
     from.resume()
   }
 
-  /** Passes an end on to `to`. A socket that has ended, too, is closed: a call less than both. */
+  /** Propagates an end to `to`. If `to` has also ended, it is just closed, saving a system call. */
   #onEnd(to: Duplex): void {
     const isLast = to instanceof Socket && to.readableEnded && to.writableLength === 0
     if (!isLast) {
@@ -140,9 +141,9 @@ export class Relay {
 
   #onClosed(side: Duplex, other: Duplex): void {
     this.#open -= 1
-    const isTold = side.writableFinished || side === this.#completed
-    const isComplete = side.readableEnded && (isTold || this.#flushTimer !== undefined)
-    if (!isComplete) resetStream(other, new Error('the other side broke off'))
+    const isFlushed = side.writableFinished || side === this.#completed
+    const isComplete = side.readableEnded && (isFlushed || this.#flushTimer !== undefined)
+    if (!isComplete) resetStream(other, new Error('the other side closed unexpectedly'))
     if (this.#open > 0) return
     this.#flushTimer?.cancel()
     this.#onDone()

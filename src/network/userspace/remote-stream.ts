@@ -1,7 +1,7 @@
 /**
- * A mesh connection as a Node stream, so that one relay serves local and remote backends.
- * Half-close and back-pressure pass through: `read` asks for one chunk at a time, `write` waits for
- * the mesh.
+ * Adapts a mesh connection to a Node stream, so that one relay serves both local and remote
+ * backends. It preserves half-close and backpressure: `read` pulls one chunk at a time, and `write`
+ * waits for the mesh.
  */
 import { Duplex } from 'node:stream'
 import type { RemoteConnection } from '../ports.ts'
@@ -42,7 +42,7 @@ export function streamOfConnection(connection: RemoteConnection): Duplex {
   return stream
 }
 
-/** Tells the outcome of `work` in the way of Node's streams. */
+/** Reports the outcome of `work` through a Node-style callback. */
 async function report(work: Promise<void>, done: (error?: Error) => void): Promise<void> {
   try {
     await work

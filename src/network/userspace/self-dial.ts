@@ -1,10 +1,10 @@
 /**
- * Keeps a published port from being its own backend. A task that answers on this node's own address
- * (the process executor's do) could stop listening, and the balancer, listening on all addresses,
- * could be what answers there: each connection would then open another to itself until no socket is
- * left.
+ * Prevents a published port from becoming its own backend. A task that listens on this node's own
+ * address, as process tasks do, could stop listening, and the balancer could then answer there
+ * through its wildcard address. Each connection would open another to itself until the sockets ran
+ * out.
  *
- * A server is looked at again when it changes, or a server on a port that it dials.
+ * A server is checked again when it changes, or when a server on a port that it dials changes.
  */
 import { isIPv4 } from 'node:net'
 import { networkInterfaces } from 'node:os'
@@ -12,14 +12,14 @@ import type { Backend, VirtualServer } from '../ports.ts'
 
 const WILDCARDS: ReadonlySet<string> = new Set(['0.0.0.0', '::'])
 
-/** Who listens on which port, and who dials it. */
+/** Indexes which servers listen on each port and which servers dial it. */
 export class SelfDials {
-  /** Servers by id, by protocol and the port that they listen on. */
+  /** The servers listening on each protocol and port, by ID. */
   readonly #listening = new Map<string, Map<string, VirtualServer>>()
-  /** Ids of servers, by protocol and port of their backends on this node. */
+  /** The IDs of the servers that have a local backend on each protocol and port. */
   readonly #dialling = new Map<string, Set<string>>()
 
-  /** Puts `after` in the place of `before`; the ids of other servers to look at again. */
+  /** Replaces `before` with `after`, and returns the IDs of other servers to check again. */
   replace(before: VirtualServer | undefined, after: VirtualServer | undefined): string[] {
     if (before !== undefined) {
       const { id } = before
@@ -39,8 +39,8 @@ export class SelfDials {
   /** Whether dialling a backend of `server` would reach a published port of this node. */
   reaches({ protocol }: VirtualServer, backend: Backend): boolean {
     if (!backend.local) return false
-    const there = this.#listening.get(portText({ protocol }, backend.port))?.values() ?? []
-    return [...there].some(({ address }) =>
+    const existing = this.#listening.get(portText({ protocol }, backend.port))?.values() ?? []
+    return [...existing].some(({ address }) =>
       WILDCARDS.has(address) ? isOwnAddress(backend.address) : address === backend.address,
     )
   }
@@ -48,9 +48,9 @@ export class SelfDials {
   #add(server: VirtualServer): void {
     const { id } = server
     const listening = portText(server, server.port)
-    const there = this.#listening.get(listening)
-    if (there === undefined) this.#listening.set(listening, new Map([[id, server]]))
-    else there.set(id, server)
+    const existing = this.#listening.get(listening)
+    if (existing === undefined) this.#listening.set(listening, new Map([[id, server]]))
+    else existing.set(id, server)
     for (const port of localPorts(server)) {
       const dialling = portText(server, port)
       const ids = this.#dialling.get(dialling)

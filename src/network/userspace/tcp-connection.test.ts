@@ -1,4 +1,4 @@
-/** What bytes and ends of proxied TCP connections go through, beyond the conformance suite. */
+/** Tests data and close handling of proxied TCP connections, beyond the conformance suite. */
 import { once } from 'node:events'
 import { connect } from 'node:net'
 import type { Socket } from 'node:net'
@@ -17,10 +17,10 @@ import {
 } from '../conformance/conformance-peers.ts'
 import { UserspaceBalancer } from './balancer.ts'
 
-/** More than all buffers between two peers hold. */
+/** More than all the buffers between two peers can hold. */
 const BULK_BYTES = 16 * 1_024 * 1_024
 
-/** A published port before one replica that runs `onClient`. */
+/** Publishes a port in front of one replica that runs `onClient`. */
 async function published(
   t: ExecutionContext,
   onClient: (socket: Socket) => void,
@@ -47,13 +47,13 @@ async function client(port: number): Promise<Socket> {
   return socket
 }
 
-/** Counts bytes until the end, and those that are not `expected`. @throws when it is reset */
+/** Reads to the end, counting all bytes and those that differ from `expected`. @throws on reset */
 async function readAll(socket: Socket, expected: number): Promise<[count: number, wrong: number]> {
   let count = 0
   let wrong = 0
   socket.on('data', (chunk: Buffer) => {
     count += chunk.length
-    // Nearly always all of a chunk: compared as a whole first.
+    // Chunks almost always match, so compare the whole chunk first.
     if (chunk.equals(Buffer.alloc(chunk.length, expected))) return
     wrong += chunk.filter((byte) => byte !== expected).length
   })
@@ -61,18 +61,18 @@ async function readAll(socket: Socket, expected: number): Promise<[count: number
   return [count, wrong]
 }
 
-test('answers that wait for slow clients are not mixed with those of others', async (t) => {
-  let said = 0
+test('responses buffered for slow clients are not mixed up', async (t) => {
+  let responded = 0
   const { port } = await published(t, (socket) => {
     socket.once('data', (letter: Buffer) => {
       socket.end(Buffer.alloc(BULK_BYTES, letter[0]))
-      said += 1
+      responded += 1
     })
   })
   const letters = [...Buffer.from('abcdef')]
   const clients = await Promise.all(letters.map(() => client(port)))
   for (const [index, socket] of clients.entries()) socket.write(Buffer.of(letters[index] ?? 0))
-  await until(() => said === clients.length, 'all answers are on their way')
+  await until(() => responded === clients.length, 'all responses are being sent')
   await pause(300)
   const read = await Promise.all(
     clients.map((socket, index) => readAll(socket, letters[index] ?? 0)),
@@ -81,7 +81,7 @@ test('answers that wait for slow clients are not mixed with those of others', as
   for (const socket of clients) socket.end()
 })
 
-test('a client that ended first gets all of a long answer and a clean end', async (t) => {
+test('a client that half-closes first gets the full response and a clean close', async (t) => {
   let sent = 0
   const { port, balancer } = await published(t, (socket) => {
     socket.resume().on('end', () => {
@@ -91,26 +91,26 @@ test('a client that ended first gets all of a long answer and a clean end', asyn
   })
   const socket = await client(port)
   socket.end('please')
-  await until(() => sent === 1, 'the replica has heard the end')
+  await until(() => sent === 1, 'the replica has seen the half-close')
   await pause(100)
   t.deepEqual(await readAll(socket, 'z'.charCodeAt(0)), [BULK_BYTES, 0])
   await until(() => balancer.connections === 0, 'the connection is closed')
 })
 
-test('a replica that ended first gets all that a client still says and a clean end', async (t) => {
-  const heard = Promise.withResolvers<[number, number]>()
+test('a replica that half-closes first gets the rest of the client’s data and a clean close', async (t) => {
+  const received = Promise.withResolvers<[number, number]>()
   const { port, balancer } = await published(t, (socket) => {
     socket.end('enough')
-    heard.resolve(pause(200).then(() => readAll(socket, 'y'.charCodeAt(0))))
+    received.resolve(pause(200).then(() => readAll(socket, 'y'.charCodeAt(0))))
   })
   const socket = await client(port)
   await once(socket.resume(), 'end')
   socket.end(Buffer.alloc(BULK_BYTES, 'y'))
-  t.deepEqual(await heard.promise, [BULK_BYTES, 0])
+  t.deepEqual(await received.promise, [BULK_BYTES, 0])
   await until(() => balancer.connections === 0, 'the connection is closed')
 })
 
-test('a client that is reset in the middle resets the replica, and the other way round', async (t) => {
+test('a reset from the client is propagated to the replica, and vice versa', async (t) => {
   const ends: string[] = []
   const sockets: Socket[] = []
   const { port, balancer } = await published(t, (socket) => {
@@ -125,14 +125,14 @@ test('a client that is reset in the middle resets the replica, and the other way
   t.deepEqual(ends, ['read ECONNRESET'])
   const second = await client(port)
   second.on('error', (error) => ends.push(error.message)).resume()
-  await until(() => sockets.length === 2, 'the replica has it')
+  await until(() => sockets.length === 2, 'the replica has the connection')
   sockets[1]?.resetAndDestroy()
   await until(() => ends.length > 1, 'the client notices')
   t.deepEqual(ends.slice(1), ['read ECONNRESET'])
   await until(() => balancer.connections === 0, 'both are closed')
 })
 
-test('a replica that does not read stops its client, and then gets every byte', async (t) => {
+test('a replica that does not read applies backpressure, and later gets every byte', async (t) => {
   const sockets: Socket[] = []
   const { port } = await published(t, (socket) => sockets.push(socket.pause()))
   const socket = await client(port)
@@ -147,10 +147,10 @@ test('a replica that does not read stops its client, and then gets every byte', 
   t.true(held < 2 * BULK_BYTES)
   const replica = sockets[0]
   if (replica === undefined) return t.fail()
-  let heard = 0
-  replica.on('data', (bytes: Buffer) => (heard += bytes.length)).resume()
-  await until(() => written >= 2 * BULK_BYTES && socket.writableLength === 0, 'all is sent')
-  await until(() => heard === socket.bytesWritten, 'all is heard')
+  let received = 0
+  replica.on('data', (bytes: Buffer) => (received += bytes.length)).resume()
+  await until(() => written >= 2 * BULK_BYTES && socket.writableLength === 0, 'everything is sent')
+  await until(() => received === socket.bytesWritten, 'everything is received')
   socket.destroy()
   return undefined
 })

@@ -1,11 +1,11 @@
 /**
- * One client of a published TCP port. It is accepted paused, gets a backend, and is relayed until
- * both sides are closed. A client that no backend can serve is reset, which is what a closed port
- * looks like.
+ * One client of a published TCP port. The socket is accepted paused, gets a backend, and is relayed
+ * until both sides are closed. If no backend can serve it, it is reset, just as a closed port would
+ * do.
  *
- * A dial or connection is a user of its backend (`BackendSet`): dropping the backend aborts it, so
- * no bookkeeping can forget one. No promises and signals: a short connection costs what is made for
- * it.
+ * Each dial or connection registers as a user of its backend (`BackendSet`), so dropping the
+ * backend always aborts it. This code avoids promises and signals, because allocations dominate the
+ * cost of a short connection.
  *
  *    dialling --> relaying --> closed
  *        |                       ^
@@ -22,17 +22,16 @@ import type { FrontendContext } from './frontend.ts'
 import { proxyHeader } from './proxy-protocol.ts'
 import { Relay, resetSocket } from './relay.ts'
 
-/** How a client is served. */
 interface TcpConnectionOptions {
-  /** As in {@link VirtualServer}. */
+  /** See {@link VirtualServer}. */
   readonly proxyProtocol: VirtualServer['proxyProtocol']
-  /** Both sides are closed. */
+  /** Called once both sides are closed. */
   readonly onClosed: () => void
 }
 
 const NONE: ReadonlySet<string> = new Set()
 
-/** A client and, when one could be reached, its backend. */
+/** A client connection and, once one is reached, its backend. */
 export class TcpConnection implements SlotUser {
   readonly #client: Socket
   readonly #backends: BackendSet
@@ -42,10 +41,10 @@ export class TcpConnection implements SlotUser {
   #tried = NONE
   #dial: Dial | undefined
   #relay: Relay | undefined
-  /** No backend will serve this client. */
+  /** Set once it is clear that no backend will serve this client. */
   #isRefused = false
   #isClientClosed = false
-  /** Why the slot was dropped while it was dialled. */
+  /** Set to the reason if the backend was dropped during the dial. */
   #dropped: Error | undefined
 
   constructor(
@@ -58,7 +57,7 @@ export class TcpConnection implements SlotUser {
     this.#backends = backends
     this.#context = context
     this.#options = options
-    // What breaks a client closes it; `close` is where it is noticed.
+    // An error closes the socket, so it is handled in `close`.
     client.on('error', ignore)
     client.once('close', () => {
       this.#isClientClosed = true
@@ -66,41 +65,41 @@ export class TcpConnection implements SlotUser {
     })
   }
 
-  /** Looks for a backend; once. */
+  /** Picks and dials a backend. The owner calls this once. */
   serve(): void {
     const { limits } = this.#context
-    const isHopeless = this.#tried.size >= limits.dialTriesMax || this.#client.destroyed
-    const slot = isHopeless ? undefined : this.#backends.pick(this.#tried, this.#client)
+    const shouldGiveUp = this.#tried.size >= limits.dialTriesMax || this.#client.destroyed
+    const slot = shouldGiveUp ? undefined : this.#backends.pick(this.#tried, this.#client)
     if (slot === undefined) this.#refuse()
-    else this.#reach(slot)
+    else this.#connect(slot)
   }
 
-  /** The backend was dropped. */
+  /** Called when the backend is dropped. */
   abort(reason: Error): void {
     this.#dropped = reason
     this.#dial?.cancel(reason)
     this.#relay?.drop(reason)
   }
 
-  /** Cuts the client off. */
+  /** Resets the client's connection. */
   reset(): void {
     resetSocket(this.#client)
   }
 
-  #reach(slot: Slot): void {
+  #connect(slot: Slot): void {
     const { clock, limits } = this.#context
     this.#dropped = undefined
     slot.users.add(this)
     const bounds = { clock, timeoutMs: limits.dialTimeoutMs }
     this.#dial = dialBackend(slot.backend, this.#context, bounds, {
-      onConnect: (backend) => this.#onReached(slot, backend),
-      onFailure: (error) => this.#onUnreached(slot, error),
+      onConnect: (backend) => this.#onConnected(slot, backend),
+      onFailure: (error) => this.#onDialFailed(slot, error),
     })
   }
 
-  #onReached(slot: Slot, backend: Duplex): void {
+  #onConnected(slot: Slot, backend: Duplex): void {
     this.#dial = undefined
-    // Dropped while the news was on its way.
+    // The backend was dropped just as the connection was established.
     if (this.#dropped !== undefined) {
       backend.on('error', ignore).destroy()
       this.#tryAnother(slot)
@@ -114,11 +113,11 @@ export class TcpConnection implements SlotUser {
     })
   }
 
-  #onUnreached(slot: Slot, error: unknown): void {
+  #onDialFailed(slot: Slot, error: unknown): void {
     this.#dial = undefined
     if (this.#dropped === undefined && blamesBackend(error)) this.#backends.bench(slot)
     const { log } = this.#context
-    log.debug({ task: slot.backend.taskId, reason: errorText(error) }, 'backend not reached')
+    log.debug({ task: slot.backend.taskId, reason: errorText(error) }, 'could not reach backend')
     this.#tryAnother(slot)
   }
 

@@ -1,6 +1,6 @@
 /**
- * One published TCP port: accepts clients, keeps to the limit of connections, and owns them until
- * they are closed (`tcp-connection.ts`).
+ * One published TCP port. It accepts clients, enforces the connection limit, and owns the
+ * connections until they close (`tcp-connection.ts`).
  */
 import { createServer } from 'node:net'
 import type { Server, Socket } from 'node:net'
@@ -12,7 +12,7 @@ import { KEEP_ALIVE_DELAY_MS } from './limits.ts'
 import { resetSocket } from './relay.ts'
 import { TcpConnection } from './tcp-connection.ts'
 
-/** Connections the kernel may hold before we accept them. */
+/** Number of connections that the kernel may queue before we accept them. */
 const BACKLOG = 1_024
 
 const CLIENT_OPTIONS = {
@@ -28,7 +28,7 @@ export class TcpFrontend implements Frontend {
   readonly #context: FrontendContext
   readonly #backends: BackendSet
   readonly #connections = new Set<TcpConnection>()
-  /** Set by `close`: the last connection is closed. */
+  /** Set by `close`, and called when the last connection has closed. */
   #onIdle: (() => void) | undefined
   #server: VirtualServer
   #listener: Server | undefined
@@ -93,7 +93,7 @@ export class TcpFrontend implements Frontend {
   #onClient(client: Socket): void {
     const { budget } = this.#context
     if (this.#closed || !budget.take()) {
-      // What breaks a client closes it.
+      // An error just closes the socket.
       client.on('error', () => {})
       resetSocket(client)
       return

@@ -1,10 +1,11 @@
 /**
- * One published UDP port. Each client (address and port) has a session: a link of its own towards
- * one backend, so that answers find their way back. Sessions end when idle, when their backend is
- * dropped, or when the backend refuses (then it is benched and the next datagram goes elsewhere).
+ * One published UDP port. Each client address and port has a session with its own link to one
+ * backend, so that replies can be routed back. A session ends when it is idle, when its backend is
+ * dropped, or when the backend refuses a datagram. In the last case the backend is benched and the
+ * next datagram goes elsewhere.
  *
- * Known weakness: on a wildcard address with several interfaces the kernel chooses the source
- * address of answers.
+ * Known weakness: on a wildcard address with several interfaces, the kernel chooses the source
+ * address of replies.
  */
 import { createSocket } from 'node:dgram'
 import type { RemoteInfo, Socket } from 'node:dgram'
@@ -24,7 +25,7 @@ import type { Frontend, FrontendContext } from './frontend.ts'
 export class UdpFrontend implements Frontend {
   readonly #context: FrontendContext
   readonly #backends: BackendSet
-  /** By client; the one that was active longest ago comes first. */
+  /** Sessions by client, ordered from least to most recently used. */
   readonly #sessions = new Map<string, UdpSession>()
   #server: VirtualServer
   #socket: Socket | undefined
@@ -54,7 +55,7 @@ export class UdpFrontend implements Frontend {
     return await this.#binding
   }
 
-  /** Nothing: datagrams have no end to wait for, so they go on until `close`. */
+  /** Does nothing. UDP flows have no end to wait for, so they continue until `close`. */
   refuseNew(): void {}
 
   async close(): Promise<void> {
@@ -107,7 +108,7 @@ export class UdpFrontend implements Frontend {
     const session = new UdpSession(slot, this.#context, {
       onAnswer: (answer) => {
         this.#touch(key, session)
-        // A client that went away is not an error; what else can fail shows on the socket.
+        // A client that has gone away is not an error, and other failures surface on the socket.
         if (!this.#closed) sendDatagram(socket, answer, client, () => {})
       },
       onClose: (failed) => {
@@ -119,7 +120,7 @@ export class UdpFrontend implements Frontend {
     return session
   }
 
-  /** Marks a session as used now, by making it the last, and lets the sweep run. */
+  /** Marks a session as the most recently used, and schedules the idle sweep. */
   #touch(key: string, session: UdpSession): void {
     if (session.closed) return
     session.usedMs = this.#context.clock.monotonicMs()
@@ -152,13 +153,13 @@ export class UdpFrontend implements Frontend {
 
 interface UdpSessionEvents {
   onAnswer(datagram: Uint8Array): void
-  /** `failed`: the backend refused or cannot be reached. */
+  /** `failed` is true if the backend refused a datagram or is unreachable. */
   onClose(failed: boolean): void
 }
 
-/** One client's datagrams to one backend. */
+/** The flow of datagrams between one client and one backend. */
 class UdpSession {
-  /** Monotonic milliseconds of the last datagram, either way. */
+  /** Monotonic time of the last datagram in either direction. */
   usedMs = 0
   readonly #slot: Slot
   readonly #user = new AbortController()
@@ -203,7 +204,7 @@ class UdpSession {
     this.#closed = true
     this.#slot.users.delete(this.#user)
     this.#link.close()
-    this.#user.abort(new Error('datagrams: the session is over'))
+    this.#user.abort(new Error('datagrams: session closed'))
     this.#events.onClose(failed)
   }
 }

@@ -1,4 +1,4 @@
-/** The userspace driver: the port's conformance suite, and what only this driver promises. */
+/** Runs the conformance suite on the userspace driver, and tests its own additional guarantees. */
 import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
 import { connect, createServer } from 'node:net'
@@ -38,18 +38,18 @@ const noRemotes: RemoteDialer = {
   dial: () => Promise.reject(new Error('no other nodes in this test')),
 }
 
-function make(
+function createBalancer(
   options: UserspaceOptions = {},
   dialer = noRemotes,
   clock: Clock = systemClock,
 ): UserspaceBalancer {
   const components = { clock, random: seededRandom(1), log: silentLogger, dialer }
-  // On loopback a dial that takes long is one of a busy machine.
+  // On loopback, a slow dial only means that the machine is busy.
   return UserspaceBalancer.create(components, { dialTimeoutMs: WAIT_TIMEOUT_MS, ...options })
 }
 
-testLoadBalancer(test, () => Promise.resolve(make()))
-testLoadBalancer(needing('ipv6'), () => Promise.resolve(make()), {
+testLoadBalancer(test, () => Promise.resolve(createBalancer()))
+testLoadBalancer(needing('ipv6'), () => Promise.resolve(createBalancer()), {
   driver: 'sockets',
   stage: () => LOOPBACK_STAGE_6,
   suffix: ', in IPv6',
@@ -80,7 +80,7 @@ test('round robin follows the weights without bursts', (t) => {
   t.false(picks.includes('aaa'))
 })
 
-test('least connections goes to the emptiest backend', (t) => {
+test('least connections picks the least loaded backend', (t) => {
   const set = newSet('least-connections')
   set.update({ backends: [backendNamed('a'), backendNamed('b')] })
   const busy = set.pick(new Set(), CLIENT)
@@ -89,7 +89,7 @@ test('least connections goes to the emptiest backend', (t) => {
   t.is(pickMany(set, 3), other.repeat(3))
 })
 
-test('a benched backend is avoided while another can be had, and used when it is the last', (t) => {
+test('a benched backend is avoided unless it is the last one', (t) => {
   const set = newSet('round-robin')
   set.update({ backends: [backendNamed('a'), backendNamed('b')] })
   const benched = set.pick(new Set(), CLIENT)
@@ -102,7 +102,7 @@ test('a benched backend is avoided while another can be had, and used when it is
   return undefined
 })
 
-test('with affinity a client whose replica cannot be dialled has one other, and then its own', (t) => {
+test('with affinity, a client has one fallback replica and later returns to its own', (t) => {
   const set = newSet('round-robin')
   const backends = ['a', 'b', 'c', 'd'].map((name) => backendNamed(name))
   set.update({ backends, scheduler: 'mh' })
@@ -118,14 +118,18 @@ test('with affinity a client whose replica cannot be dialled has one other, and 
   })
   const others = pickMany(set, 1)
   set.update({ backends: backends.toReversed(), scheduler: 'mh' })
-  t.is(pickMany(set, 2), own.backend.taskId.repeat(2), 'as before, in whatever order')
+  t.is(
+    pickMany(set, 2),
+    own.backend.taskId.repeat(2),
+    'the choice does not depend on the order of the backends',
+  )
   t.not(others, own.backend.taskId)
   return undefined
 })
 
-test('a replica that died is skipped before anybody drops it', async (t) => {
+test('a dead replica is skipped even before it is removed', async (t) => {
   const peers = await Promise.all(['a', 'b', 'c'].map((name) => TestBackend.start(name)))
-  const balancer = make({ benchMs: 60_000 })
+  const balancer = createBalancer({ benchMs: 60_000 })
   t.teardown(async () => {
     await balancer.close()
     for (const peer of peers) peer.stop()
@@ -147,7 +151,7 @@ test('a client is reset when every replica refuses, after a bounded number of tr
     tried.push(taskId)
     return Promise.reject(new Error('refused'))
   }
-  const balancer = make({ dialTriesMax: 3 }, { dial })
+  const balancer = createBalancer({ dialTriesMax: 3 }, { dial })
   t.teardown(() => balancer.close())
   const port = await freePort()
   const names = Array.from({ length: 5 }, (_, index) => `dead${index}`)
@@ -156,10 +160,10 @@ test('a client is reset when every replica refuses, after a bounded number of tr
   await t.throwsAsync(ask(port))
   t.is(new Set(tried).size, 3)
   t.is(tried.length, 3)
-  await until(() => balancer.connections === 0, 'nothing is left')
+  await until(() => balancer.connections === 0, 'no connections remain')
 })
 
-/** A relay between two in-memory streams; gives their outer ends. */
+/** Starts a relay between two in-memory streams and returns their outer ends. */
 function relayed(flushMs: number): {
   readonly client: Duplex
   readonly backend: Duplex
@@ -175,10 +179,10 @@ function relayed(flushMs: number): {
   return { client, backend, drop, done: relay(clientSide, backendSide, options) }
 }
 
-test('an answer that the replica had finished is delivered although it is dropped', async (t) => {
+test('a complete response is delivered even if the replica is dropped', async (t) => {
   const { client, backend, drop, done } = relayed(10_000)
   backend.end(Buffer.alloc(1_500))
-  await until(() => client.readableLength > 0, 'the client could read')
+  await until(() => client.readableLength > 0, 'the client has data to read')
   await pause(20)
   drop.abort()
   let received = 0
@@ -189,16 +193,16 @@ test('an answer that the replica had finished is delivered although it is droppe
   t.is(received, 1_500)
 })
 
-test('an answer that the replica had not finished is broken off when it is dropped', async (t) => {
+test('an incomplete response is aborted when the replica is dropped', async (t) => {
   const { client, backend, drop, done } = relayed(10_000)
   backend.write(Buffer.alloc(100))
-  await until(() => client.readableLength > 0, 'the client could read')
+  await until(() => client.readableLength > 0, 'the client has data to read')
   drop.abort()
   await done
   t.true(client.destroyed)
 })
 
-test('a client that does not read the last answer of a dropped replica is cut off', async (t) => {
+test('a client that does not read the final response of a dropped replica is cut off', async (t) => {
   const { client, backend, drop, done } = relayed(50)
   backend.end(Buffer.alloc(3_000))
   client.on('data', () => client.pause())
@@ -208,9 +212,9 @@ test('a client that does not read the last answer of a dropped replica is cut of
   t.true(client.destroyed)
 })
 
-test('over the limit of connections a new client is reset and the old ones stay', async (t) => {
+test('at the connection limit, a new client is reset and existing ones stay', async (t) => {
   const peer = await TestBackend.start('a')
-  const balancer = make({ connectionsMax: 2 })
+  const balancer = createBalancer({ connectionsMax: 2 })
   t.teardown(async () => {
     await balancer.close()
     peer.stop()
@@ -222,11 +226,11 @@ test('over the limit of connections a new client is reset and the old ones stay'
   await t.throwsAsync(ask(port))
   for (const client of clients) t.is(await client.ask(), 'a')
   clients[0]?.socket.destroy()
-  await until(() => balancer.connections === 1, 'a place is free')
+  await until(() => balancer.connections === 1, 'a connection slot is free')
   t.is(await ask(port), 'a')
 })
 
-test('a driver that drains lets connections end, and counts those that do not', async (t) => {
+test('draining lets connections finish and counts those that do not', async (t) => {
   const peer = await TestBackend.start('a')
   const limitMs = 3_600_000
   const limit = Promise.withResolvers<void>()
@@ -235,7 +239,7 @@ test('a driver that drains lets connections end, and counts those that do not', 
     void limit.promise.then(fire)
     return { cancel: () => {} }
   }
-  const balancer = make({}, noRemotes, { ...systemClock, after })
+  const balancer = createBalancer({}, noRemotes, { ...systemClock, after })
   t.teardown(async () => {
     await balancer.close()
     peer.stop()
@@ -245,18 +249,22 @@ test('a driver that drains lets connections end, and counts those that do not', 
   const [first, second] = [await TestClient.open(port), await TestClient.open(port)]
   t.deepEqual([await first.ask(), await second.ask()], ['a', 'a'])
   const draining = balancer.drain(limitMs)
-  await t.throwsAsync(ask(port), undefined, 'no new one')
-  t.is(await first.ask(), 'a', 'an old one goes on')
+  await t.throwsAsync(ask(port), undefined, 'new connections are refused')
+  t.is(await first.ask(), 'a', 'an existing connection still works')
   first.socket.end()
-  await until(() => balancer.connections === 1, 'it has ended')
+  await until(() => balancer.connections === 1, 'the first connection has ended')
   limit.resolve()
   t.deepEqual(await draining, { open: 2, cut: 1 })
   second.socket.end()
-  t.deepEqual(await balancer.drain(60_000), { open: 1, cut: 0 }, 'it waits no longer than needed')
+  t.deepEqual(
+    await balancer.drain(60_000),
+    { open: 1, cut: 0 },
+    'draining ends as soon as the last connection does',
+  )
 })
 
 test('a published port is never its own backend', async (t) => {
-  const balancer = make()
+  const balancer = createBalancer()
   t.teardown(() => balancer.close())
   const port = await freePort()
   const self = { ...backendNamed('self'), address: LOOPBACK, port }
@@ -267,8 +275,8 @@ test('a published port is never its own backend', async (t) => {
   await t.throwsAsync(ask(port))
 })
 
-test('a udp session that is idle too long is forgotten', async (t) => {
-  const balancer = make({ udpIdleMs: 50 })
+test('an idle UDP session expires', async (t) => {
+  const balancer = createBalancer({ udpIdleMs: 50 })
   t.teardown(() => balancer.close())
   const { createSocket } = await import('node:dgram')
   const peer = createSocket('udp4')
@@ -292,7 +300,7 @@ test('a udp session that is idle too long is forgotten', async (t) => {
   t.pass()
 })
 
-/** Dials remote backends over an in-memory pair with a TCP connection to the backend behind it. */
+/** Dials remote backends through an in-memory stream pair that is piped to a TCP connection. */
 const pairDialer: RemoteDialer = {
   async dial(target, { signal }) {
     const socket = await dialLocal(target, {
@@ -308,9 +316,9 @@ const pairDialer: RemoteDialer = {
   },
 }
 
-test('remote replicas share with local ones, and are dropped like them', async (t) => {
+test('remote replicas share the load with local ones, and are dropped the same way', async (t) => {
   const peers = await Promise.all(['near', 'far'].map((name) => TestBackend.start(name)))
-  const balancer = make({}, pairDialer)
+  const balancer = createBalancer({}, pairDialer)
   t.teardown(async () => {
     await balancer.close()
     for (const peer of peers) peer.stop()
@@ -324,11 +332,11 @@ test('remote replicas share with local ones, and are dropped like them', async (
   const names = await Promise.all(clients.map((client) => client.ask()))
   await balancer.apply([virtualServer(port, backends.slice(0, 1))])
   const far = clients[names.indexOf('far')]
-  await until(() => far?.closed === true, 'the far connection is closed')
+  await until(() => far?.closed === true, 'the remote connection is closed')
   t.deepEqual(await countResponses(port, 4), new Map([['near', 4]]))
 })
 
-test('a socket closes whenever it is reset, also while its end is on the way', async (t) => {
+test('a reset always closes the socket, even while a shutdown is pending', async (t) => {
   const listener = createServer({ allowHalfOpen: true }, (peer) => peer.on('error', () => {}))
   await once(listener.listen(0, LOOPBACK), 'listening')
   t.teardown(() => listener.close())
@@ -338,7 +346,7 @@ test('a socket closes whenever it is reset, also while its end is on the way', a
     await once(socket, 'connect')
     prepare(socket)
     resetSocket(socket)
-    await until(() => socket.closed, 'it is closed')
+    await until(() => socket.closed, 'the socket is closed')
     return true
   }
   t.true(await dropped(() => {}))
@@ -355,12 +363,14 @@ test('proxied connections leave open files to the rest of the daemon', (t) => {
   t.is(connectionsMaxFor(1_024), 256)
 })
 
-test('the limit of open files is the process own', (t) => {
+test('the open file limit matches that of the process', (t) => {
   const soft = execFileSync('sh', ['-c', 'ulimit -n'], { encoding: 'utf8' }).trim()
   t.is(openFilesMax(), soft === 'unlimited' ? Infinity : Number(soft))
 })
 
-/** Ends a connection and drops it in the same turn: its end is on the way. Then nothing is left. */
+/**
+ * A script that ends a connection and resets it while the shutdown is pending. It should then exit.
+ */
 const ENDING_AND_RESET = `
   import { connect, createServer } from 'node:net'
   import { resetSocket } from '${new URL('relay.ts', import.meta.url).href}'
@@ -374,12 +384,12 @@ const ENDING_AND_RESET = `
   })
 `
 
-test('a process that has reset a socket on its way to its end can end itself', (t) => {
-  const words = ['--input-type=module', '--eval', ENDING_AND_RESET]
-  t.notThrows(() => execFileSync(process.execPath, words, { timeout: 20_000, stdio: 'pipe' }))
+test('a process can exit after resetting a socket with a pending shutdown', (t) => {
+  const args = ['--input-type=module', '--eval', ENDING_AND_RESET]
+  t.notThrows(() => execFileSync(process.execPath, args, { timeout: 20_000, stdio: 'pipe' }))
 })
 
-test('with the PROXY protocol a replica is told who its client is, and then what it says', async (t) => {
+test('with the PROXY protocol, a replica receives the client’s address before its data', async (t) => {
   t.is(
     Buffer.from(
       proxyHeader({
@@ -395,15 +405,15 @@ test('with the PROXY protocol a replica is told who its client is, and then what
   t.regex(Buffer.from(proxyHeader(v6)).toString('hex'), new RegExp(`^${SIGNATURE}21210024fe80`))
   t.is(Buffer.from(proxyHeader({})).toString('hex'), `${SIGNATURE}20000000`)
 
-  const heard = Promise.withResolvers<string>()
+  const received = Promise.withResolvers<string>()
   const replica = await TestBackend.start('told', (socket) => {
     let bytes = Buffer.alloc(0)
     socket.on('data', (chunk: Buffer) => (bytes = Buffer.concat([bytes, chunk])))
-    socket.on('end', () => heard.resolve(bytes.toString('hex')))
+    socket.on('end', () => received.resolve(bytes.toString('hex')))
     socket.on('end', () => socket.end())
   })
   t.teardown(() => replica.stop())
-  const balancer = make()
+  const balancer = createBalancer()
   t.teardown(() => balancer.close())
   const port = await freePort()
   t.deepEqual(
@@ -417,19 +427,19 @@ test('with the PROXY protocol a replica is told who its client is, and then what
   await once(client, 'close')
   const hex = (number: number): string => number.toString(16).padStart(4, '0')
   const ends = `7f0000017f000001${hex(localPort)}${hex(port)}`
-  t.is(await heard.promise, `${SIGNATURE}2111000c${ends}${Buffer.from('hello').toString('hex')}`)
+  t.is(await received.promise, `${SIGNATURE}2111000c${ends}${Buffer.from('hello').toString('hex')}`)
 })
 
 const SIGNATURE = '0d0a0d0a000d0a515549540a'
 
 for (const protocol of ['tcp', 'udp'] as const) {
-  test(`trials of a ${protocol} port disturb neither each other nor its opening`, async (t) => {
-    const balancer = make()
+  test(`probes of a ${protocol} port do not interfere with each other or with binding it`, async (t) => {
+    const balancer = createBalancer()
     t.teardown(() => balancer.close())
     const server = virtualServer(await freePort(), [], protocol)
-    const trials = [balancer.tryPort(server), balancer.tryPort(server)]
+    const probes = [balancer.tryPort(server), balancer.tryPort(server)]
     await Promise.resolve()
     t.deepEqual(await balancer.apply([server]), [])
-    t.deepEqual(await Promise.all(trials), [undefined, undefined])
+    t.deepEqual(await Promise.all(probes), [undefined, undefined])
   })
 }

@@ -15,7 +15,7 @@ import type {
 } from '../../../network/local/local-network.ts'
 import { findNetwork } from '../../../control/allocator/networks.ts'
 import type { KnownNames } from '../../../network/dns/responder.ts'
-import type { Place } from '../../../network/local/network-files.ts'
+import type { DeviceEndpoint } from '../../../network/local/network-files.ts'
 import type { OverlayPlane } from '../../../network/local/endpoints.ts'
 import { features, releaseWithout } from '../../../store/features.ts'
 import { assertAttachable } from '../../../store/tables/networks.ts'
@@ -95,7 +95,7 @@ export class NodeAttachableNetworks implements AttachableNetworks, OverlayPlane 
 
   async plug(
     containerId: string,
-    { network, device }: Pick<Place, 'network' | 'device'>,
+    { network, device }: Pick<DeviceEndpoint, 'network' | 'device'>,
   ): Promise<Endpoint> {
     const { found, cables, membership } = this.#resolveUsable(network)
     const { store, nodeId, reporter } = membership

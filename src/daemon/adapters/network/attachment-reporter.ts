@@ -17,7 +17,7 @@ import type { Logger } from '../../../base/log.ts'
 import type { Random } from '../../../base/random.ts'
 import { RetryLoop } from '../../../base/retry-loop.ts'
 import { NodeUsage } from '../../../control/scheduler/node-usage.ts'
-import type { PlacedContainer } from '../../../network/local/network-files.ts'
+import type { ConnectedContainer } from '../../../network/local/network-files.ts'
 import { proposeContended } from '../../../store/transactions/contended-proposal.ts'
 import { attachmentId } from '../../../store/tables/attachments.ts'
 import type { ContainerEndpoint } from '../../../store/tables/attachments.ts'
@@ -37,7 +37,7 @@ export interface ReporterComponents {
   readonly random: Random
   readonly log: Logger
   /** The containers that are currently connected to networks, by ID. */
-  readonly placed: ReadonlyMap<string, PlacedContainer>
+  readonly placed: ReadonlyMap<string, ConnectedContainer>
   /** IDs of containers that are running or will restart. */
   readonly held: ReadonlySet<string>
 }

@@ -24,7 +24,12 @@ import {
   virtualServer,
 } from '../../../network/conformance/conformance-peers.ts'
 import { DIAL_METHOD, DialServer, StreamDialer } from '../../../network/remote-dial.ts'
-import { ServiceScene, port, running, userspace } from '../../../network/testing/service-scene.ts'
+import {
+  ServiceFixture,
+  port,
+  running,
+  userspace,
+} from '../../../network/testing/service-fixture.ts'
 import { contentOf, sampleTransfer } from '../../../raft/testing/sample-transfer.ts'
 import { Store } from '../../../store/store.ts'
 import { nodeDraft, writeTo } from '../../../store/testing/fixtures.ts'
@@ -143,7 +148,7 @@ const serviceLogs: Traffic = async (t, { near, far, to }) => {
 }
 
 const balancedFlows: Traffic = async (t, { near, far, to }) => {
-  const fixture = new ServiceScene()
+  const fixture = new ServiceFixture()
   const [tcp, udp] = [await TestBackend.start('tcp'), await udpBackend('udp')]
   fixture.process(tcp, 8080, to)
   const status = running([{ targetPort: 80, hostPort: udp.backend.port }])

@@ -1,9 +1,9 @@
 /**
- * What a node derives its network from, to which anything may happen at any moment, also while
- * something is being derived: for properties of what follows the store.
+ * A randomly changing cluster for property tests of the code that follows the store. Any change can
+ * happen at any time, even in the middle of a derivation.
  *
- * Few ids, names, addresses and ports, so that they meet. What happens is plain data, which
- * fast-check makes smaller when a test fails.
+ * It uses few IDs, names, addresses and ports, so that they collide. Events are plain data, which
+ * fast-check can shrink when a test fails.
  */
 import * as fc from 'fast-check'
 import { at } from '../../base/assert.ts'
@@ -28,17 +28,17 @@ import type { Action, CreateAction, Draft } from '../../store/transactions/trans
 import type { Commit } from '../../store/view.ts'
 import type { LinkState } from '../servers/desired-servers.ts'
 
-/** The node that derives. */
+/** The node under test. */
 export const HERE = 'n0'
 const NODES = [HERE, 'n1', 'n2'] as const
-/** `local` is a bridge: each node has its own. */
+/** `local` is a bridge network, so each node has its own instance. */
 export const NETWORKS = ['front', 'back', 'local'] as const
 export const SERVICES = ['s0', 's1', 's2'] as const
-/** Some are names of something else, too. */
+/** Some aliases collide with other names on purpose. */
 export const ALIASES = ['shop', 's1', 'host-1'] as const
 const TASKS = ['task-a', 'task-b', 'task-c', 'task-d', 'task-e', 'task-f'] as const
-/** Where each of them runs, and for which service: that never changes. */
-const PLACES = [
+/** The fixed node and service of each task. */
+const PLACEMENTS = [
   { nodeId: HERE, serviceId: 's0' },
   { nodeId: HERE, serviceId: 's0' },
   { nodeId: HERE, serviceId: 's1' },
@@ -46,20 +46,20 @@ const PLACES = [
   { nodeId: 'n1', serviceId: 's1' },
   { nodeId: 'n2', serviceId: 's2' },
 ] as const
-/** Most serve, else little would happen. */
+/** Weighted towards serving tasks, because otherwise little would happen. */
 const TASK_STATES = ['running', 'running', 'running', 'starting', 'failed'] as const
 const HEALTH = ['healthy', 'healthy', 'healthy', 'unhealthy'] as const
-const WISHES = ['running', 'running', 'running', 'shutdown'] as const
+const DESIRED_STATES = ['running', 'running', 'running', 'shutdown'] as const
 
 const networkIds = fc.subarray([...NETWORKS])
 
-/** An object is there from now on, and is so. */
+/** Events such as this one create an object, or replace it if it exists. */
 const aNode = fc.record({
   type: fc.constant('node' as const),
   id: fc.constantFrom(...NODES),
   state: fc.constantFrom('ready' as const, 'down' as const),
   balancer: fc.constantFrom('nftables' as const, 'userspace' as const),
-  /** Last part of its host's address. */
+  /** Last octet of the host's address. */
   host: fc.integer({ min: 1, max: 3 }),
 })
 const aNetwork = fc.record({
@@ -76,7 +76,7 @@ const aService = fc.record({
   publishMode: fc.constantFrom('ingress' as const, 'host' as const),
   networkIds,
   aliases: fc.subarray([...ALIASES]),
-  /** Last part of its virtual addresses; 0: it has none. */
+  /** Last octet of the virtual addresses, or 0 for none. */
   address: fc.nat(2),
 })
 const aTask = fc.record({
@@ -85,8 +85,8 @@ const aTask = fc.record({
   networkIds,
   state: fc.constantFrom(...TASK_STATES),
   health: fc.constantFrom(...HEALTH),
-  desiredState: fc.constantFrom(...WISHES),
-  /** Last part of its address, which another may still have. */
+  desiredState: fc.constantFrom(...DESIRED_STATES),
+  /** Last octet of the address, which another task may still hold. */
   address: fc.integer({ min: 2, max: 5 }),
   hostname: fc.constantFrom('', 'host-1'),
 })
@@ -95,7 +95,9 @@ const anEnd = fc.record({
   id: fc.constantFrom(...NODES, ...NETWORKS, ...SERVICES, ...SERVICES, ...TASKS),
 })
 
-/** The node's tasks as it alone knows them: their states in order; of others it knows nothing. */
+/**
+ * Sets the locally observed states of this node's tasks, in order. Any further tasks are unknown.
+ */
 const ownTasks = fc.record({
   type: fc.constant('ownTasks' as const),
   states: fc.array(fc.constantFrom(...TASK_STATES), { maxLength: 4 }),
@@ -105,7 +107,7 @@ const aLink = fc.record({
   nodeId: fc.constantFrom(...NODES.slice(1)),
   state: fc.constantFrom<LinkState>('direct', 'relayed', 'none'),
 })
-/** The replica becomes what it was the last time, or at first. */
+/** Restores the replica to the previous snapshot, or to the initial state. */
 const aSnapshot = fc.record({ type: fc.constant('snapshot' as const) })
 
 const anyEvent = fc.oneof(
@@ -122,11 +124,11 @@ const anyEvent = fc.oneof(
 type ValueOf<A> = A extends fc.Arbitrary<infer T> ? T : never
 type Event = ValueOf<typeof anyEvent>
 
-/** What happens at once: one commit, as far as it is of the store. */
+/** Events that happen together. Those that affect the store form one commit. */
 export type Moment = readonly Event[]
 
-/** What is there at first. */
-const BEGINNING: Moment = [
+/** The initial state. */
+const INITIAL_EVENTS: Moment = [
   ...NODES.map((id, index): Event => {
     return { type: 'node', id, state: 'ready', balancer: 'nftables', host: 1 + index }
   }),
@@ -135,46 +137,46 @@ const BEGINNING: Moment = [
   }),
 ]
 
-/** Anything that may happen at once. */
+/** Generates an arbitrary set of simultaneous events. */
 export const anyMoment: fc.Arbitrary<Moment> = fc.array(anyEvent, { minLength: 1, maxLength: 3 })
 
-/** Who is told what happens. */
+/** Receives change notifications. */
 interface Follower {
-  /** Whether it matters. */
+  /** Returns whether the commit is relevant. */
   noteCommit(commit: Commit): boolean
   noteOwnTasks(): void
-  /** Other nodes are reached otherwise. */
+  /** Called when the reachability of other nodes changes. */
   noteLinks?(): void
 }
 
 /** A node's view of its swarm. */
-export class ChangingWorld {
+export class ChangingCluster {
   readonly store = new Store()
   own: readonly Task[] = []
   readonly #links = new Map<string, LinkState>()
   #snapshot = this.store.image()
   #follower: Follower | undefined
-  #isNews = true
+  #hasChanges = true
 
   constructor() {
     writeTo(this.store, { type: 'create', table: 'cluster', object: clusterDraft() })
-    this.happen(BEGINNING)
+    this.apply(INITIAL_EVENTS)
     this.#snapshot = this.store.image()
     this.store.onCommit((commit) => {
-      if (this.#follower?.noteCommit(commit) === true) this.#isNews = true
+      if (this.#follower?.noteCommit(commit) === true) this.#hasChanges = true
     })
   }
 
-  /** Tells one follower from now on. */
+  /** Sets the follower to notify. */
   follow(follower: Follower): void {
     this.#follower = follower
   }
 
-  /** Whether the follower was told anything that matters since it was asked last; at first yes. */
-  takeNews(): boolean {
-    const isNews = this.#isNews
-    this.#isNews = false
-    return isNews
+  /** Whether the follower has had a relevant change since the last call. Initially true. */
+  takeChanges(): boolean {
+    const hasChanges = this.#hasChanges
+    this.#hasChanges = false
+    return hasChanges
   }
 
   linkTo(nodeId: string): LinkState {
@@ -186,32 +188,32 @@ export class ChangingWorld {
     return NODES.slice(1).find((id) => id !== nodeId)
   }
 
-  /** What a rule of the store refuses does not happen. */
-  happen(moment: Moment): void {
-    const actions = moment.flatMap((event) => this.#happen(event))
+  /** Applies the events. A commit that the store rejects is skipped. */
+  apply(moment: Moment): void {
+    const actions = moment.flatMap((event) => this.#applyEvent(event))
     if (actions.length > 0) maybeWriteTo(this.store, ...actions)
   }
 
-  /** Everything goes but the node itself, which is there. */
+  /** Removes everything except the node under test. */
   end(): void {
-    this.happen(BEGINNING)
-    this.happen([{ type: 'ownTasks', states: [] }])
+    this.apply(INITIAL_EVENTS)
+    this.apply([{ type: 'ownTasks', states: [] }])
     for (const id of [...TASKS, ...SERVICES, ...NETWORKS, ...NODES.slice(1)]) {
-      this.happen([{ type: 'end', id }])
+      this.apply([{ type: 'end', id }])
     }
   }
 
-  /** What is of the node alone happens now; what is of the store are the actions given. */
-  #happen(event: Event): Action[] {
+  /** Applies a local event immediately, or returns the actions for a store event. */
+  #applyEvent(event: Event): Action[] {
     switch (event.type) {
       case 'node':
-        return this.#put({ type: 'create', table: 'nodes', object: nodeOf(event) })
+        return this.#put({ type: 'create', table: 'nodes', object: buildNode(event) })
       case 'network':
-        return this.#put({ type: 'create', table: 'networks', object: networkOf(event) })
+        return this.#put({ type: 'create', table: 'networks', object: buildNetwork(event) })
       case 'service':
-        return this.#put({ type: 'create', table: 'services', object: serviceOf(event) })
+        return this.#put({ type: 'create', table: 'services', object: buildService(event) })
       case 'task':
-        return this.#put({ type: 'create', table: 'tasks', object: taskOf(event) })
+        return this.#put({ type: 'create', table: 'tasks', object: buildTask(event) })
       case 'end':
         return this.#removal(event.id)
       case 'ownTasks':
@@ -220,7 +222,7 @@ export class ChangingWorld {
       case 'link':
         this.#links.set(event.nodeId, event.state)
         this.#follower?.noteLinks?.()
-        this.#isNews = true
+        this.#hasChanges = true
         return []
       case 'snapshot': {
         const last = this.#snapshot
@@ -237,7 +239,7 @@ export class ChangingWorld {
     return [...this.#removal(create.object.id), create]
   }
 
-  /** No two objects have one id. */
+  /** IDs are unique across all tables. */
   #removal(id: string): Action[] {
     const table = tableNames(TABLES).find((name) => this.store.get(name, id) !== undefined)
     return table === undefined ? [] : [{ type: 'remove', table, id }]
@@ -250,11 +252,11 @@ export class ChangingWorld {
       return state === undefined ? [] : [{ ...task, status: { ...task.status, state } }]
     })
     this.#follower?.noteOwnTasks()
-    this.#isNews = true
+    this.#hasChanges = true
   }
 }
 
-function nodeOf({ id, state, balancer, host }: ValueOf<typeof aNode>): Draft<Node> {
+function buildNode({ id, state, balancer, host }: ValueOf<typeof aNode>): Draft<Node> {
   const draft = nodeDraft(id, {
     subnet: `10.32.${NODES.indexOf(id)}.0/24`,
     advertiseHost: `192.0.2.${host}`,
@@ -264,7 +266,7 @@ function nodeOf({ id, state, balancer, host }: ValueOf<typeof aNode>): Draft<Nod
   return { ...draft, description }
 }
 
-function networkOf(value: ValueOf<typeof aNetwork>): Draft<Network> {
+function buildNetwork(value: ValueOf<typeof aNetwork>): Draft<Network> {
   const { id, isInternal, hasIpv6, isEncrypted } = value
   const Driver = id === 'local' ? 'bridge' : 'overlay'
   const Options = isEncrypted ? { encrypted: '' } : {}
@@ -272,7 +274,7 @@ function networkOf(value: ValueOf<typeof aNetwork>): Draft<Network> {
   return { id, spec, subnet: `10.9${NETWORKS.indexOf(id)}.0.0/16` }
 }
 
-function serviceOf(event: ValueOf<typeof aService>): Draft<Service> {
+function buildService(event: ValueOf<typeof aService>): Draft<Service> {
   const { id, publishedPort, publishMode, aliases, address } = event
   const endpoint: Service['endpoint'] = {
     ports: [{ protocol: 'tcp', targetPort: 80, publishedPort, publishMode }],
@@ -288,9 +290,9 @@ function serviceOf(event: ValueOf<typeof aService>): Draft<Service> {
   return { ...serviceDraft(id, serviceSpec(id)), endpoint }
 }
 
-function taskOf(event: ValueOf<typeof aTask>): Draft<Task> {
+function buildTask(event: ValueOf<typeof aTask>): Draft<Task> {
   const { id, state, health, desiredState, hostname: Hostname } = event
-  const { nodeId, serviceId } = at(PLACES, TASKS.indexOf(id))
+  const { nodeId, serviceId } = at(PLACEMENTS, TASKS.indexOf(id))
   return taskDraft(id, {
     serviceId,
     serviceName: serviceId,

@@ -1,4 +1,4 @@
-/** A store with published services and their replicas, for tests of what a node balances. */
+/** A store with published services and their replicas, for load balancing tests. */
 import { unlimitedClock } from '../../base/testing/until.ts'
 import { silentLogger } from '../../base/log.ts'
 import { seededRandom } from '../../base/random.ts'
@@ -19,11 +19,11 @@ import { LOOPBACK } from '../conformance/conformance-peers.ts'
 import { StreamDialer } from '../remote-dial.ts'
 import { UserspaceBalancer } from '../userspace/balancer.ts'
 
-/** How `here` derives its servers. */
+/** The network options of the node `here`. */
 export const OPTIONS = { nodeId: 'here', listenAddress: LOOPBACK }
 
-/** A store, and the words in which a test writes to it. */
-export class ServiceScene {
+/** A store with helper methods for writing test objects. */
+export class ServiceFixture {
   readonly store = new Store()
 
   write(...actions: Action[]): void {
@@ -57,7 +57,7 @@ export class ServiceScene {
     this.write({ type: 'update', table: 'tasks', object, version: meta.version })
   }
 
-  /** A running task that answers on loopback, as the process executor's do. */
+  /** Adds a running task that listens on loopback, like those of the process executor. */
   process(peer: TestBackend, publishedPort: number, nodeId = 'here'): void {
     this.task(peer.name, {
       nodeId,
@@ -67,17 +67,17 @@ export class ServiceScene {
   }
 }
 
-/** For what a test knows to be there. */
-export function fail(what: string): never {
-  throw new Error(`${what}: is missing`)
+/** Throws for a value that the test expected to exist. */
+export function fail(name: string): never {
+  throw new Error(`${name}: missing`)
 }
 
-/** A port of TCP in ingress mode, if not told otherwise. */
+/** Builds a published port, which defaults to TCP in ingress mode. */
 export function port(publishedPort: number, fields: Partial<AllocatedPort> = {}): AllocatedPort {
   return { protocol: 'tcp', targetPort: 80, publishedPort, publishMode: 'ingress', ...fields }
 }
 
-/** The status of a task that runs, with the ports that it was given. */
+/** Builds the status of a running task, optionally with its host port mappings. */
 export function running(ports?: Task['status']['ports']): Task['status'] {
   const status = {
     state: 'running',
@@ -87,12 +87,12 @@ export function running(ports?: Task['status']['ports']): Task['status'] {
   return ports === undefined ? status : { ...status, ports }
 }
 
-/** The status of a task that has ended. */
+/** Builds the status of a stopped task. */
 export function ended(): Task['status'] {
   return { ...running(), state: 'shutdown', message: 'stopped' }
 }
 
-/** The userspace driver; without a mesh if not told otherwise. */
+/** Creates the userspace driver, without a mesh by default. */
 export function userspace(
   dialer = new StreamDialer(() => Promise.reject(new Error('no mesh'))),
 ): UserspaceBalancer {
