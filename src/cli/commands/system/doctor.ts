@@ -36,8 +36,8 @@ export const doctor: Command = {
       isTerminal: false,
       dataDirectory: defaultDataDirectory(environment),
     })
-    const { examine: runDoctorChecks } = await import('../../../daemon/doctor/doctor.ts')
-    return print(context, args, await examine(options))
+    const { runDoctorChecks } = await import('../../../daemon/doctor/doctor.ts')
+    return print(context, args, await runDoctorChecks(options))
   },
 }
 
