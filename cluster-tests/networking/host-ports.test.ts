@@ -30,7 +30,7 @@ test.serial(
     const quick = ['--restart-delay=200ms', '--health-cmd=true', '--health-interval=100ms']
     await skeinOk(node, 'service', 'create', '--detach', '--name=web', ...quick, ...ports, IMAGE)
     for (const [protocol, holder] of Object.entries(holders)) {
-      const reason = `starting container failed: port ${PORT}/${protocol} on ${host}: is already in use`
+      const reason = `starting container failed: port ${PORT}/${protocol} on ${host}: already in use`
       await until(reason, async () => {
         return (await skeinOk(node, 'service', 'ps', '--no-trunc', 'web')).includes(reason)
       })

@@ -198,7 +198,7 @@ kernelTest('the daemon warns about host conditions that break networking (long)'
   try {
     await skeinOk(first, ...CREATE, '--name', 'web', '--publish', '7070:80', IMAGE)
     await untilTasks(first, 'web', 1)
-    t.true(await untilWarning(/^WARNING: network: port 7070.tcp on 0.0.0.0: is already in use/))
+    t.true(await untilWarning(/^WARNING: network: port 7070.tcp on 0.0.0.0: already in use/))
   } finally {
     rival.kill()
   }

@@ -101,7 +101,7 @@ test('network problems on the node appear as warnings in info', async (t) => {
     (await send(fixture.socketPath, { method: 'GET', path: '/info' })).text
   t.notRegex(await info(), /WARNING: network/)
   problems.push('port 80/tcp on 0.0.0.0: already in use on this node')
-  t.regex(await info(), /"WARNING: network: port 80.tcp on 0.0.0.0: is already in use/)
+  t.regex(await info(), /"WARNING: network: port 80.tcp on 0.0.0.0: already in use/)
 })
 
 test('layers shared between images count once in the disk usage', async (t) => {

@@ -147,7 +147,7 @@ export class LocalKernel {
       if (!isSwarmError(error)) throw error
       const fault = `containers on local networks have no external access: ${errorText(error)}`
       if (fault !== this.#fault)
-        this.#components.log.warn({ fault }, 'local networks have no external connectivity')
+        this.#components.log.warn({ fault }, 'local networks have no external access')
       this.#fault = fault
     }
   }
