@@ -19,9 +19,12 @@ interface ComparisonOptions<K extends string> {
 export function parseComparisonOptions<K extends string>(
   defaults: Readonly<Record<K, string>>,
 ): ComparisonOptions<K> {
-  const texts: Readonly<Record<string, string>> = { peers: 'skein,docker', ...defaults }
+  const allDefaults: Readonly<Record<string, string>> = { peers: 'skein,docker', ...defaults }
   const options = Object.fromEntries(
-    Object.entries(texts).map(([name, text]) => [name, { type: 'string', default: text } as const]),
+    Object.entries(allDefaults).map(([name, text]) => [
+      name,
+      { type: 'string', default: text } as const,
+    ]),
   )
   const { values } = parseArgs({ options })
   const textOf = (name: string): string => String(values[name])

@@ -3,7 +3,7 @@
 # (native/keeper/), with one compiler command each. Both are optional. Without a compiler, the
 # script prints a notice and succeeds, and Skein uses its userspace load balancer.
 #
-#   build-native.sh [MACHINE]   cross-compile for MACHINE, as named by `uname -m` (default: this one)
+#   build-native.sh [MACHINE]   build for MACHINE, as named by `uname -m` (default: this one)
 set -eu
 cd "$(dirname "$0")/.."
 

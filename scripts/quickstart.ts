@@ -29,6 +29,7 @@ const REQUESTS_PER_NODE = 6
 
 /** Matches the state of a replica that has stopped or could not start. */
 const ENDED = /^(?:Failed|Rejected|Complete) /
+/** Number of log lines to show when replicas fail. */
 const LOG_LINES = 5
 
 interface Options {

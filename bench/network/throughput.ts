@@ -19,7 +19,7 @@ import { PATHS, RequestPaths } from './request-paths.ts'
 import type { Kernel, PathName } from './request-paths.ts'
 
 const IN_GUEST_VARIABLE = 'SKEIN_BENCH_INSIDE'
-/** These two cover all drivers. `uml` runs only on request. */
+/** The host and QEMU together cover all drivers. `uml` runs only on request. */
 const DEFAULT_KERNELS: readonly Kernel[] = ['host', 'qemu']
 const KINDS: readonly LoadKind[] = ['keep-alive', 'new connections']
 /** A backend that receives less than this fraction of its fair share fails the benchmark. */
