@@ -14,7 +14,7 @@ import { silentLogger } from '../../src/base/log.ts'
 import { IpvsBalancer } from '../../src/network/ipvs/ipvs-balancer.ts'
 import { loadNative } from '../../src/host/addon.ts'
 import type { Native } from '../../src/host/addon.ts'
-import type { BalancerFault } from '../../src/network/ports.ts'
+import type { BalancerFailure } from '../../src/network/ports.ts'
 import type { GuestTier } from '../../cluster-tests/guest/guest-run.ts'
 import { missingGuest, runInGuest } from '../../cluster-tests/guest/run-in-guest.ts'
 import { NO_MARKS, freshNamespace } from '../../cluster-tests/ipvs/case.ts'
@@ -75,7 +75,7 @@ function open(native: Native, netns: string): Promise<IpvsBalancer> {
   return IpvsBalancer.open(components, { netns })
 }
 
-async function assertApplied(applying: Promise<readonly BalancerFault[]>): Promise<void> {
+async function assertApplied(applying: Promise<readonly BalancerFailure[]>): Promise<void> {
   const failures = await applying
   if (failures.length > 0) throw new Error(JSON.stringify(failures[0]))
 }

@@ -188,7 +188,7 @@ export class MemberServices implements AttachedServices {
 
   /** Returns human-readable descriptions of this node's network problems. */
   networkProblems(): readonly string[] {
-    return this.#network?.faults() ?? []
+    return this.#network?.problems() ?? []
   }
 
   /** Returns the path from this node's containers to another node's, or undefined if unknown. */

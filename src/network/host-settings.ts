@@ -72,7 +72,7 @@ export class HostSettings {
   }
 
   /** Warnings for address families in which the host forwards more than containers need. */
-  get faults(): readonly string[] {
+  get problems(): readonly string[] {
     return [...this.#unfiltered.values()]
   }
 
@@ -109,7 +109,7 @@ export class HostSettings {
   /**
    * Enables forwarding for containers only, unless the host was already forwarding, and returns
    * whether it was off. Containers still work if the filter cannot be installed; see
-   * {@link faults}.
+   * {@link problems}.
    * @throws the same errors as `set`
    */
   forward(family: AddressFamily): Promise<boolean> {

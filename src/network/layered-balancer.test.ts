@@ -2,7 +2,13 @@ import test from 'ava'
 import { SwarmError } from '../base/errors.ts'
 import { silentLogger } from '../base/log.ts'
 import { LayeredBalancer, kernelPart } from './layered-balancer.ts'
-import type { Backend, BalancerFault, LoadBalancer, ServerChange, VirtualServer } from './ports.ts'
+import type {
+  Backend,
+  BalancerFailure,
+  LoadBalancer,
+  ServerChange,
+  VirtualServer,
+} from './ports.ts'
 import { changeTo, applyChange } from './servers/server-change.ts'
 
 const ROUTED = {
@@ -32,7 +38,7 @@ class Recorder implements LoadBalancer {
   readonly reason = 'test'
   readonly hasVirtualAddresses: boolean
   readonly #given = new Map<string, VirtualServer>()
-  faults: readonly BalancerFault[] = []
+  failures: readonly BalancerFailure[] = []
   error: Error | undefined
 
   constructor(name: LoadBalancer['name']) {
@@ -44,13 +50,13 @@ class Recorder implements LoadBalancer {
     return [...this.#given.values()]
   }
 
-  apply(desired: readonly VirtualServer[]): Promise<readonly BalancerFault[]> {
+  apply(desired: readonly VirtualServer[]): Promise<readonly BalancerFailure[]> {
     return this.change(changeTo(this.#given, desired))
   }
 
-  change(change: ServerChange): Promise<readonly BalancerFault[]> {
+  change(change: ServerChange): Promise<readonly BalancerFailure[]> {
     applyChange(this.#given, change)
-    return this.error === undefined ? Promise.resolve(this.faults) : Promise.reject(this.error)
+    return this.error === undefined ? Promise.resolve(this.failures) : Promise.reject(this.error)
   }
 
   close(): Promise<void> {
@@ -113,7 +119,7 @@ test('a kernel failure is reported only if userspace cannot take over', async (t
   const { kernel, layered } = layers()
   const virtual = server([], { id: 's/net', protocol: 'any', address: '10.96.0.2', port: 0 })
   const port = server([serving(ROUTED)])
-  kernel.faults = [virtual, port].map(({ id }) => ({ id, message: 'EINVAL' }))
+  kernel.failures = [virtual, port].map(({ id }) => ({ id, message: 'EINVAL' }))
   t.deepEqual(await layered.apply([virtual, port]), [{ id: 's/net', message: 'EINVAL' }])
   kernel.error = new SwarmError('PERMISSION_DENIED', 'ipvs: EPERM')
   t.deepEqual(await layered.apply([virtual, port]), [{ id: 's/net', message: 'ipvs: EPERM' }])
@@ -123,9 +129,9 @@ test('a kernel failure is reported only if userspace cannot take over', async (t
 
 test('the kernel does not intercept a port that another program is using', async (t) => {
   const { kernel, userspace, layered } = layers()
-  userspace.faults = [{ id: 's/tcp', message: 'port 80/tcp: EADDRINUSE' }]
+  userspace.failures = [{ id: 's/tcp', message: 'port 80/tcp: EADDRINUSE' }]
   const other = server([serving(ROUTED)], { id: 'o/tcp', port: 81 })
-  t.deepEqual(await layered.apply([server([serving(ROUTED)]), other]), userspace.faults)
+  t.deepEqual(await layered.apply([server([serving(ROUTED)]), other]), userspace.failures)
   t.deepEqual(kernel.given, [other])
 })
 
@@ -144,10 +150,10 @@ test('each driver receives only its part of a change', async (t) => {
   await layered.change({ set: [server([serving(TUNNELLED)])], removed: [] })
   t.deepEqual([ids(userspace), ids(kernel)], [['s/tcp', 'o'], ['o']])
   // Another program takes the port and then releases it.
-  userspace.faults = [{ id: 'o', message: 'port 81/tcp: EADDRINUSE' }]
-  t.deepEqual(await layered.change({ set: [], removed: [] }), userspace.faults)
+  userspace.failures = [{ id: 'o', message: 'port 81/tcp: EADDRINUSE' }]
+  t.deepEqual(await layered.change({ set: [], removed: [] }), userspace.failures)
   t.deepEqual(ids(kernel), [])
-  userspace.faults = []
+  userspace.failures = []
   t.deepEqual(await layered.change({ set: [], removed: ['s/tcp'] }), [])
   t.deepEqual([ids(userspace), ids(kernel)], [['o'], ['o']])
 })

@@ -14,7 +14,13 @@
 import { errorText, isSwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import { addressFamily, isLoopbackAddress } from './ports.ts'
-import type { Backend, BalancerFault, LoadBalancer, ServerChange, VirtualServer } from './ports.ts'
+import type {
+  Backend,
+  BalancerFailure,
+  LoadBalancer,
+  ServerChange,
+  VirtualServer,
+} from './ports.ts'
 import { changeTo, applyChange } from './servers/server-change.ts'
 
 interface LayeredComponents {
@@ -34,7 +40,7 @@ export class LayeredBalancer implements LoadBalancer {
   readonly #inUserspace = new Map<string, VirtualServer>()
   readonly #inKernel = new Map<string, VirtualServer>()
   /** IDs of servers that userspace could not open. */
-  #faulty: ReadonlySet<string> = new Set()
+  #failed: ReadonlySet<string> = new Set()
   /** The most recently logged kernel failures that userspace is covering for. */
   #hidden = ''
 
@@ -46,21 +52,21 @@ export class LayeredBalancer implements LoadBalancer {
     this.hasVirtualAddresses = hasVirtualAddresses
   }
 
-  apply(desired: readonly VirtualServer[]): Promise<readonly BalancerFault[]> {
+  apply(desired: readonly VirtualServer[]): Promise<readonly BalancerFailure[]> {
     return this.change(changeTo(this.#desired, desired))
   }
 
-  async change(change: ServerChange): Promise<readonly BalancerFault[]> {
+  async change(change: ServerChange): Promise<readonly BalancerFailure[]> {
     const touched = new Set(applyChange(this.#desired, change).keys())
-    const faults = await this.#changeUserspace(touched)
-    const faulty = new Set(faults.map((fault) => fault.id))
+    const failures = await this.#changeUserspace(touched)
+    const failed = new Set(failures.map((failure) => failure.id))
     // Revisit ports that another program has just taken or released.
-    for (const id of faulty.symmetricDifference(this.#faulty)) touched.add(id)
-    this.#faulty = faulty
-    const kernelFaults = await this.#changeKernel(touched)
-    const isInUserspace = ({ id }: BalancerFault): boolean => this.#inUserspace.has(id)
-    this.#reportHidden(kernelFaults.filter((fault) => isInUserspace(fault)))
-    return [...faults, ...kernelFaults.filter((fault) => !isInUserspace(fault))]
+    for (const id of failed.symmetricDifference(this.#failed)) touched.add(id)
+    this.#failed = failed
+    const kernelFailures = await this.#changeKernel(touched)
+    const isInUserspace = ({ id }: BalancerFailure): boolean => this.#inUserspace.has(id)
+    this.#reportHidden(kernelFailures.filter((failure) => isInUserspace(failure)))
+    return [...failures, ...kernelFailures.filter((failure) => !isInUserspace(failure))]
   }
 
   async close(): Promise<void> {
@@ -68,7 +74,7 @@ export class LayeredBalancer implements LoadBalancer {
     await this.#components.kernel.close()
   }
 
-  #changeUserspace(touched: ReadonlySet<string>): Promise<readonly BalancerFault[]> {
+  #changeUserspace(touched: ReadonlySet<string>): Promise<readonly BalancerFailure[]> {
     const part = this.#selectParts(touched, (server) =>
       isForUserspace(server) ? server : undefined,
     )
@@ -77,9 +83,9 @@ export class LayeredBalancer implements LoadBalancer {
   }
 
   /** If the whole kernel driver fails, the failure is reported for each of its servers. */
-  async #changeKernel(touched: ReadonlySet<string>): Promise<readonly BalancerFault[]> {
+  async #changeKernel(touched: ReadonlySet<string>): Promise<readonly BalancerFailure[]> {
     const part = this.#selectParts(touched, (server) =>
-      this.#faulty.has(server.id) ? undefined : kernelPart(server),
+      this.#failed.has(server.id) ? undefined : kernelPart(server),
     )
     const change = applyPart(this.#inKernel, part)
     try {
@@ -103,7 +109,7 @@ export class LayeredBalancer implements LoadBalancer {
   }
 
   /** Logs only when the set of failures changes. */
-  #reportHidden(hidden: readonly BalancerFault[]): void {
+  #reportHidden(hidden: readonly BalancerFailure[]): void {
     const text = hidden.map(({ id, message }) => `${id}: ${message}`).join('\n')
     if (text === this.#hidden) return
     this.#hidden = text

@@ -13,8 +13,8 @@ import {
   pause,
 } from './conformance/conformance-peers.ts'
 import { NetworkReconciler } from './network.ts'
-import { FAULT_RETRY_MS } from './store-follower.ts'
-import type { BalancerFault, LoadBalancer, ServerChange, VirtualServer } from './ports.ts'
+import { FAILURE_RETRY_MS } from './store-follower.ts'
+import type { BalancerFailure, LoadBalancer, ServerChange, VirtualServer } from './ports.ts'
 import { changeTo, applyChange } from './servers/server-change.ts'
 import {
   OPTIONS,
@@ -62,16 +62,16 @@ class RecordingBalancer implements LoadBalancer {
   /** The desired servers after each call. */
   readonly applied: (readonly VirtualServer[])[] = []
   readonly #desired = new Map<string, VirtualServer>()
-  faults: readonly BalancerFault[] = []
+  failures: readonly BalancerFailure[] = []
 
-  apply(desired: readonly VirtualServer[]): Promise<readonly BalancerFault[]> {
+  apply(desired: readonly VirtualServer[]): Promise<readonly BalancerFailure[]> {
     return this.change(changeTo(this.#desired, desired))
   }
 
-  change(change: ServerChange): Promise<readonly BalancerFault[]> {
+  change(change: ServerChange): Promise<readonly BalancerFailure[]> {
     applyChange(this.#desired, change)
     this.applied.push([...this.#desired.values()])
-    return Promise.resolve(this.faults)
+    return Promise.resolve(this.failures)
   }
 
   close(): Promise<void> {
@@ -119,15 +119,18 @@ test('a failure is reported and retried until it clears', async (t) => {
   const store = new Store()
   const components = { store, balancer, log: silentLogger, clock }
   const reconciler = new NetworkReconciler(components, OPTIONS)
-  balancer.faults = [{ id: 'web/tcp/8080', message: 'port 8080: is taken' }]
+  balancer.failures = [{ id: 'web/tcp/8080', message: 'port 8080: is taken' }]
   reconciler.start()
   fire(10)
-  await until(() => due.some((entry) => entry.delayMs === FAULT_RETRY_MS), 'the retry is scheduled')
-  t.deepEqual(reconciler.status().faults, balancer.faults)
-  balancer.faults = []
-  fire(FAULT_RETRY_MS)
+  await until(
+    () => due.some((entry) => entry.delayMs === FAILURE_RETRY_MS),
+    'the retry is scheduled',
+  )
+  t.deepEqual(reconciler.status().failures, balancer.failures)
+  balancer.failures = []
+  fire(FAILURE_RETRY_MS)
   fire(10)
-  await until(() => reconciler.status().faults.length === 0, 'the failure has cleared')
+  await until(() => reconciler.status().failures.length === 0, 'the failure has cleared')
   t.deepEqual(due, [])
   await reconciler.stop()
 })

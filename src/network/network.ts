@@ -7,7 +7,7 @@ import { isSwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import type { StoreView } from '../store/view.ts'
 import type { Programmed } from './drain/progress.ts'
-import type { BalancerFault, LoadBalancer, ServerChange } from './ports.ts'
+import type { BalancerFailure, LoadBalancer, ServerChange } from './ports.ts'
 import type { OwnTasks } from './own-tasks.ts'
 import { ServerDerivation } from './servers/server-derivation.ts'
 import { StoreFollower } from './store-follower.ts'
@@ -46,7 +46,7 @@ interface NetworkStatus {
   readonly driver: LoadBalancer['name']
   readonly reason: string
   readonly servers: number
-  readonly faults: readonly BalancerFault[]
+  readonly failures: readonly BalancerFailure[]
 }
 
 /** Keeps a load balancer in sync with the store. */
@@ -56,7 +56,7 @@ export class NetworkReconciler {
   readonly #follower: StoreFollower
   /** Whether the full desired state has been applied once. */
   #hasApplied = false
-  #faults: readonly BalancerFault[] = []
+  #failures: readonly BalancerFailure[] = []
 
   constructor(components: NetworkComponents, options: ReconcilerOptions) {
     this.#components = components
@@ -95,20 +95,25 @@ export class NetworkReconciler {
   /** Returns the active driver, the number of servers and any failures. */
   status(): NetworkStatus {
     const { name, reason } = this.#components.balancer
-    return { driver: name, reason, servers: this.#derivation.servers.size, faults: this.#faults }
+    return {
+      driver: name,
+      reason,
+      servers: this.#derivation.servers.size,
+      failures: this.#failures,
+    }
   }
 
   /** Runs one pass and returns whether it ended without failures. */
   async #apply(): Promise<boolean> {
     const change = await this.#derivation.refresh()
     const isEmpty = change.set.length + change.removed.length === 0
-    if (isEmpty && this.#hasApplied && this.#faults.length === 0) return true
+    if (isEmpty && this.#hasApplied && this.#failures.length === 0) return true
     this.#report(await this.#applyNow(change))
-    return this.#faults.length === 0
+    return this.#failures.length === 0
   }
 
   /** If the whole driver fails, the failure is reported for every server. */
-  async #applyNow(change: ServerChange): Promise<readonly BalancerFault[]> {
+  async #applyNow(change: ServerChange): Promise<readonly BalancerFailure[]> {
     const { balancer } = this.#components
     const { servers } = this.#derivation
     try {
@@ -122,17 +127,17 @@ export class NetworkReconciler {
   }
 
   /** Logs failures only when they appear or clear. */
-  #report(faults: readonly BalancerFault[]): void {
+  #report(failures: readonly BalancerFailure[]): void {
     const { log } = this.#components
-    const before = new Set(this.#faults.map((fault) => fault.message))
-    const current = new Set(faults.map((fault) => fault.message))
-    for (const fault of faults) {
-      if (!before.has(fault.message)) log.warn({ ...fault }, 'published port is not working')
+    const before = new Set(this.#failures.map((failure) => failure.message))
+    const current = new Set(failures.map((failure) => failure.message))
+    for (const failure of failures) {
+      if (!before.has(failure.message)) log.warn({ ...failure }, 'published port is not working')
     }
-    for (const fault of this.#faults) {
-      if (!current.has(fault.message))
-        log.info({ server: fault.id }, 'published port is working again')
+    for (const failure of this.#failures) {
+      if (!current.has(failure.message))
+        log.info({ server: failure.id }, 'published port is working again')
     }
-    this.#faults = faults
+    this.#failures = failures
   }
 }

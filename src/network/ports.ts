@@ -78,7 +78,7 @@ export interface VirtualServer {
 }
 
 /** A virtual server that could not be configured. */
-export interface BalancerFault {
+export interface BalancerFailure {
   readonly id: string
   readonly message: string
 }
@@ -103,13 +103,13 @@ export interface LoadBalancer {
    * connections, and its existing ones are closed. Failures are per server and do not affect the
    * other servers.
    */
-  apply(desired: readonly VirtualServer[]): Promise<readonly BalancerFault[]>
+  apply(desired: readonly VirtualServer[]): Promise<readonly BalancerFailure[]>
   /**
    * Applies a change on top of the last desired state, which is initially empty. The cost does not
    * depend on the unchanged servers. An empty change retries earlier failures. Returns the failures
    * of all servers. The desired state is updated even if the call rejects.
    */
-  change(change: ServerChange): Promise<readonly BalancerFault[]>
+  change(change: ServerChange): Promise<readonly BalancerFailure[]>
   close(): Promise<void>
 }
 

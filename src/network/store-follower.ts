@@ -13,7 +13,7 @@ import type { OwnTasks } from './own-tasks.ts'
 export const COALESCE_MS = 10
 
 /** Delay before retrying a pass that ended with failures. */
-export const FAULT_RETRY_MS = 5_000
+export const FAILURE_RETRY_MS = 5_000
 
 /** Receives change notifications and derives the desired state from them. */
 interface Derivation {
@@ -125,7 +125,7 @@ export class StoreFollower {
       this.#running = undefined
       this.#progress.end()
       if (this.#isDue) this.#schedule(COALESCE_MS)
-      else if (!isDone) this.#schedule(FAULT_RETRY_MS)
+      else if (!isDone) this.#schedule(FAILURE_RETRY_MS)
     }
   }
 }

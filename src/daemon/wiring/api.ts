@@ -86,8 +86,8 @@ function buildApiComponents({ options, base }: Startup, node: Node): ApiComponen
     networkProblems: () => [
       ...new Set([
         ...(swarm.attachment?.networkProblems() ?? []),
-        ...localNetworks.faults(),
-        ...host.kernel.faults,
+        ...localNetworks.problems(),
+        ...host.kernel.problems,
       ]),
     ],
     overlayPathTo: (nodeId) => swarm.attachment?.overlayPathTo(nodeId),

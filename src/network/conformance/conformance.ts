@@ -292,9 +292,9 @@ const CASES: readonly Case[] = [
       const taken = typeof address === 'object' && address !== null ? address.port : 0
       const free = await freePort()
       const desired = [taken, free].map((port) => serverAt(fixture, port, [peer.backend()]))
-      const faults = await fixture.balancer.apply(desired)
+      const failures = await fixture.balancer.apply(desired)
       t.deepEqual(
-        faults.map((fault) => fault.id),
+        failures.map((failure) => failure.id),
         [`service/tcp/${taken}`],
       )
       t.is(await ask(free, clients), 'a')

@@ -9,7 +9,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { errorText, isSwarmError } from '../../base/errors.ts'
 import { serviceText } from '../netlink/generic/ipvs.ts'
 import type { Dropped } from '../nftables/difference.ts'
-import type { BalancerFault, Scheduler, ServerChange, VirtualServer } from '../ports.ts'
+import type { BalancerFailure, Scheduler, ServerChange, VirtualServer } from '../ports.ts'
 import { applyChange } from '../servers/server-change.ts'
 import type { TimeSlices } from '../time-slices.ts'
 import { droppedFlows } from './dropped-flows.ts'
@@ -48,7 +48,7 @@ export class DesiredPlacements {
   /** The owners' services by `serviceText`, each with its server's ID. */
   readonly #services = new Map<string, { readonly id: string; readonly service: TableService }>()
   /** Error messages for the servers that cannot be placed, by ID. */
-  readonly #faults = new Map<string, string>()
+  readonly #failures = new Map<string, string>()
 
   /** @param missing schedulers that the kernel lacks, for which substitutes are used */
   constructor(slices: TimeSlices, missing: readonly Scheduler[] = []) {
@@ -93,8 +93,8 @@ export class DesiredPlacements {
   }
 
   /** Returns the servers that cannot be placed. */
-  faults(): BalancerFault[] {
-    return [...this.#faults].map(([id, message]) => ({ id, message }))
+  failures(): BalancerFailure[] {
+    return [...this.#failures].map(([id, message]) => ({ id, message }))
   }
 
   /** Applies a change and returns its effects. */
@@ -116,7 +116,7 @@ export class DesiredPlacements {
     }
     const touched = new Set<number>()
     this.#requested.delete(id)
-    this.#faults.delete(id)
+    this.#failures.delete(id)
     if (before !== undefined) touched.add(this.#withdraw(before.mark, id))
     const after = server && this.#tryPlacement(server)
     if (after !== undefined) touched.add(this.#claim(after, id))
@@ -128,7 +128,7 @@ export class DesiredPlacements {
       return buildPlacement(server, this.#missing)
     } catch (error) {
       if (!isSwarmError(error)) throw error
-      this.#faults.set(server.id, errorText(error))
+      this.#failures.set(server.id, errorText(error))
       return undefined
     }
   }
@@ -152,9 +152,9 @@ export class DesiredPlacements {
   /** Decides which server owns a mark. */
   #resolveOwner(mark: number, touched: Touched): void {
     const [first = '', ...others] = [...(this.#claims.get(mark) ?? [])].toSorted()
-    this.#faults.delete(first)
+    this.#failures.delete(first)
     for (const id of others)
-      this.#faults.set(id, `${id}: its port or address is already used by ${first}`)
+      this.#failures.set(id, `${id}: its port or address is already used by ${first}`)
     const before = this.#owners.get(mark)
     const after = this.#requested.get(first)
     if (before === after) return

@@ -26,7 +26,7 @@ import { serviceText } from '../netlink/generic/ipvs.ts'
 import { NetlinkSocket } from '../netlink/socket.ts'
 import type { Dropped } from '../nftables/difference.ts'
 import { flushFlows } from '../nftables/flows.ts'
-import type { BalancerFault, LoadBalancer, ServerChange, VirtualServer } from '../ports.ts'
+import type { BalancerFailure, LoadBalancer, ServerChange, VirtualServer } from '../ports.ts'
 import type { Scheduler } from '../ports.ts'
 import { changeTo } from '../servers/server-change.ts'
 import { nativeSettings } from '../setting-access.ts'
@@ -145,12 +145,12 @@ export class IpvsBalancer implements LoadBalancer {
   }
 
   /** @throws SHUTTING_DOWN after `close` */
-  apply(desired: readonly VirtualServer[]): Promise<readonly BalancerFault[]> {
+  apply(desired: readonly VirtualServer[]): Promise<readonly BalancerFailure[]> {
     return this.#enqueue(() => this.#change(changeTo(this.#desired.servers, desired)))
   }
 
   /** @throws SHUTTING_DOWN after `close` */
-  change(change: ServerChange): Promise<readonly BalancerFault[]> {
+  change(change: ServerChange): Promise<readonly BalancerFailure[]> {
     return this.#enqueue(() => this.#change(change))
   }
 
@@ -198,7 +198,7 @@ export class IpvsBalancer implements LoadBalancer {
     await this.#reconciler.close()
   }
 
-  async #change(change: ServerChange): Promise<readonly BalancerFault[]> {
+  async #change(change: ServerChange): Promise<readonly BalancerFailure[]> {
     const { services, marks, dropped } = await this.#desired.change(change)
     this.#dropped.push(...dropped)
     this.#hasApplied = true
@@ -209,7 +209,7 @@ export class IpvsBalancer implements LoadBalancer {
     await this.#marks.install()
     await this.#flushDroppedFlows()
     const refused = [...this.#refused].map(([id, message]) => ({ id, message }))
-    return [...this.#desired.faults(), ...refused]
+    return [...this.#desired.failures(), ...refused]
   }
 
   /** Flushes flows to removed backends, which would otherwise move only when they expire. */

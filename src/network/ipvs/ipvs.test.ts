@@ -157,14 +157,14 @@ test('UDP flows to a removed backend are flushed, and TCP connections are left a
   t.deepEqual((await update(set(2))).dropped, [{ frontend, target, why: 'draining' }])
   const { dropped } = await wanted.change({ set: [], removed: ['s/tcp', 's/udp'] })
   t.deepEqual(
-    dropped.map((one) => one.target.address),
+    dropped.map((flow) => flow.target.address),
     ['10.32.0.2'],
   )
 })
 
 test('connections to a lost backend are flushed once, and those to a draining one are not', async (t) => {
   const { update } = noPlacements()
-  const [one, other] = [backend(1), backend(2)]
+  const [flow, other] = [backend(1), backend(2)]
   const lost = { ...other, weight: 0, lost: true }
   const virtual = { id: 's/net', protocol: 'any', address: '10.96.0.2', port: 0 } as const
   const set = (...backends: Backend[]): VirtualServer[] => [
@@ -175,29 +175,29 @@ test('connections to a lost backend are flushed once, and those to a draining on
     (await update(servers)).dropped.map(
       ({ frontend, target, why }) => `${frontend.kind} ${target.address}:${target.port} ${why}`,
     )
-  t.deepEqual(await reasons(set(one, other)), [])
-  t.deepEqual(await reasons(set(one, { ...other, weight: 0 })), [])
+  t.deepEqual(await reasons(set(flow, other)), [])
+  t.deepEqual(await reasons(set(flow, { ...other, weight: 0 })), [])
   const both = ['port 10.32.0.2:8080 lost', 'vip 10.32.0.2:0 lost']
-  t.deepEqual(await reasons(set(one, lost)), both)
-  t.deepEqual(await reasons(set({ ...one, weight: 2 }, lost)), [])
-  t.deepEqual(await reasons(set(one, other)), [])
-  t.deepEqual(await reasons(set(one, lost)), both)
+  t.deepEqual(await reasons(set(flow, lost)), both)
+  t.deepEqual(await reasons(set({ ...flow, weight: 2 }, lost)), [])
+  t.deepEqual(await reasons(set(flow, other)), [])
+  t.deepEqual(await reasons(set(flow, lost)), both)
   // A new task serves at the lost task's address.
   t.deepEqual(await reasons(set({ ...other, taskId: 'new' }, lost)), ['vip 10.32.0.1:0 draining'])
 })
 
 test('flows are flushed using the kernel’s canonical address format', async (t) => {
   const { update } = noPlacements()
-  const [one, other] = ['fd12:0::a20:1', 'fd12:0::a20:2'].map((address, index) => {
+  const [flow, other] = ['fd12:0::a20:1', 'fd12:0::a20:2'].map((address, index) => {
     return { ...backend(index), address }
   })
-  if (one === undefined || other === undefined) throw new Error('two backends')
+  if (flow === undefined || other === undefined) throw new Error('two backends')
   const vip = { protocol: 'any', address: 'fd12:0:0::a60:2', port: 0 } as const
   const set = (...backends: Backend[]): VirtualServer[] => [
     server({ ...vip, backends: backends.map((each) => ({ ...each, port: 0 })) }),
   ]
-  await update(set(one, other))
-  const { dropped } = await update(set(one, { ...other, weight: 0, lost: true }))
+  await update(set(flow, other))
+  const { dropped } = await update(set(flow, { ...other, weight: 0, lost: true }))
   const frontend = { kind: 'vip', address: 'fd12::a60:2' } as const
   t.deepEqual(dropped, [{ frontend, target: { address: 'fd12::a20:2', port: 0 }, why: 'lost' }])
 })
@@ -232,7 +232,7 @@ test('both families of a published port are placed', async (t) => {
   const { wanted, update } = noPlacements()
   const backends = [{ ...backend(1), address: 'fd00::a20:1' }]
   await update([server(), server({ id: 's/tcp/ipv6', address: '::', backends })])
-  t.deepEqual(wanted.faults(), [])
+  t.deepEqual(wanted.failures(), [])
   t.deepEqual([...wanted.texts()], ['mark 4261806160 ipv4', 'mark 4228251728 ipv6'])
 })
 
@@ -240,12 +240,12 @@ test('a backend of the wrong family fails its server, and a port conflict fails 
   const { wanted, update } = noPlacements()
   const bad = server({ id: 'bad', port: 81, backends: [{ ...backend(1), address: 'fd00::1' }] })
   const change = await update([server({ id: 'twice' }), bad, server()])
-  const faulty = (): string[] => wanted.faults().map(({ id }) => id)
-  t.deepEqual(faulty().toSorted(), ['bad', 'twice'])
+  const failedIds = (): string[] => wanted.failures().map(({ id }) => id)
+  t.deepEqual(failedIds().toSorted(), ['bad', 'twice'])
   t.deepEqual([...change.services], [`mark ${markOf(server())} ipv4`])
   t.is(wanted.markOf('s/tcp'), markOf(server()))
   const after = await wanted.change({ set: [], removed: ['s/tcp', 'bad'] })
-  t.deepEqual(faulty(), [])
+  t.deepEqual(failedIds(), [])
   t.is(wanted.markOf('twice'), markOf(server()))
   t.deepEqual([...after.services], [`mark ${markOf(server())} ipv4`])
   t.is(after.marks.size, 0)

@@ -43,7 +43,7 @@ export class LocalKernel {
   /** The networks whose bridge has been set up, by ID. */
   readonly #ready = new Map<string, LocalNetwork>()
   /** Why containers have no external connectivity, or undefined if they do. */
-  #fault: string | undefined
+  #problem: string | undefined
   /** Host firewall problems, as found when the most recent network was set up. */
   #firewallProblems: readonly string[] = []
 
@@ -76,10 +76,10 @@ export class LocalKernel {
   }
 
   /** Human-readable descriptions of the current problems. */
-  get faults(): readonly string[] {
-    return this.#fault === undefined
+  get problems(): readonly string[] {
+    return this.#problem === undefined
       ? this.#firewallProblems
-      : [this.#fault, ...this.#firewallProblems]
+      : [this.#problem, ...this.#firewallProblems]
   }
 
   /** Returns the name of a network's bridge. */
@@ -142,13 +142,13 @@ export class LocalKernel {
       await this.#components.enableForwarding()
       if (!(await kernel.areCurrent())) await kernel.load(rules.script)
       for (const { bridge, subnet } of bridged) await this.links.routeFirst(bridge, [subnet])
-      this.#fault = undefined
+      this.#problem = undefined
     } catch (error) {
       if (!isSwarmError(error)) throw error
-      const fault = `containers on local networks have no external access: ${errorText(error)}`
-      if (fault !== this.#fault)
-        this.#components.log.warn({ fault }, 'local networks have no external access')
-      this.#fault = fault
+      const problem = `containers on local networks have no external access: ${errorText(error)}`
+      if (problem !== this.#problem)
+        this.#components.log.warn({ fault: problem }, 'local networks have no external access')
+      this.#problem = problem
     }
   }
 

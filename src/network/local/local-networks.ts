@@ -252,8 +252,8 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
   }
 
   /** Returns human-readable descriptions of the current problems. */
-  faults(): readonly string[] {
-    return typeof this.#drivers === 'string' ? [] : this.#drivers.kernel.faults
+  problems(): readonly string[] {
+    return typeof this.#drivers === 'string' ? [] : this.#drivers.kernel.problems
   }
 
   /**

@@ -114,8 +114,8 @@ export class PublishedPorts {
   async restore(publications: readonly Publication[]): Promise<void> {
     for (const item of publications) this.#published.set(item.container.id, item)
     const servers = publications.flatMap((item) => this.#serversOf(item))
-    const faults = await (await this.#driver()).apply(servers)
-    for (const { message } of faults) {
+    const failures = await (await this.#driver()).apply(servers)
+    for (const { message } of failures) {
       this.#components.log.warn({ error: message }, 'could not reopen a published port')
     }
   }
@@ -146,8 +146,8 @@ export class PublishedPorts {
     const set = this.#serversOf({ ...before, ports: [port] })
     const ids = set.map(({ id }) => id)
     const driver = await this.#driver()
-    const faults = set.length === 0 ? [] : await driver.change({ set, removed: [] })
-    const failure = faults.find(({ id }) => ids.includes(id))
+    const failures = set.length === 0 ? [] : await driver.change({ set, removed: [] })
+    const failure = failures.find(({ id }) => ids.includes(id))
     if (failure === undefined) {
       this.#published.set(before.container.id, publication)
       return undefined

@@ -23,7 +23,7 @@ import { NetlinkSocket } from '../netlink/socket.ts'
 import { readSysctl } from '../netlink/sysctl.ts'
 import type {
   AddressFamily,
-  BalancerFault,
+  BalancerFailure,
   LoadBalancer,
   ServerChange,
   VirtualServer,
@@ -130,12 +130,12 @@ export class NftablesBalancer implements LoadBalancer {
   }
 
   /** @throws NetlinkError or the errors of `open`, if the table as a whole cannot be changed */
-  apply(desired: readonly VirtualServer[]): Promise<readonly BalancerFault[]> {
+  apply(desired: readonly VirtualServer[]): Promise<readonly BalancerFailure[]> {
     return this.#enqueue(() => this.#change(changeTo(this.#desired.servers, desired)))
   }
 
   /** @throws the same errors as `apply` */
-  change(change: ServerChange): Promise<readonly BalancerFault[]> {
+  change(change: ServerChange): Promise<readonly BalancerFailure[]> {
     return this.#enqueue(() => this.#change(change))
   }
 
@@ -167,7 +167,7 @@ export class NftablesBalancer implements LoadBalancer {
     await this.close()
   }
 
-  async #change(change: ServerChange): Promise<readonly BalancerFault[]> {
+  async #change(change: ServerChange): Promise<readonly BalancerFailure[]> {
     for (const text of await this.#desired.change(change)) this.#dirty.add(text)
     this.#hasDesired = true
     const faults = await this.#ensureIpv6()
@@ -178,7 +178,7 @@ export class NftablesBalancer implements LoadBalancer {
   /**
    * Creates the IPv6 table if it is needed. If that fails, returns an error for each IPv6 server.
    */
-  async #ensureIpv6(): Promise<BalancerFault[]> {
+  async #ensureIpv6(): Promise<BalancerFailure[]> {
     if (this.#hasIpv6 || this.#desired.ipv6.size === 0) return []
     try {
       await this.#tables.ipv6.ensureRules()

@@ -4,7 +4,7 @@
  * Invariant: if several servers claim one frontend, the one with the lowest ID gets it, regardless
  * of arrival order. The others report an error, and the next one takes over when it is removed.
  */
-import type { BalancerFault, ServerChange, VirtualServer } from '../ports.ts'
+import type { BalancerFailure, ServerChange, VirtualServer } from '../ports.ts'
 import { applyChange } from '../servers/server-change.ts'
 import type { TimeSlices } from '../time-slices.ts'
 import { compileServer, frontendFamily, isSameServer } from './placement.ts'
@@ -46,7 +46,7 @@ export class DesiredFrontends {
     return this.#ipv6
   }
 
-  faults(): BalancerFault[] {
+  faults(): BalancerFailure[] {
     return [...this.#faults].flatMap(([id, messages]) =>
       messages.map((message) => ({ id, message })),
     )

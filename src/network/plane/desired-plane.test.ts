@@ -25,7 +25,7 @@ import { PLANE_SETS, memberElements, planeElements } from './plane-elements.ts'
 import { PLANE_VERIFY_MS, PlaneReconciler } from './plane-reconciler.ts'
 import type { PlaneReport } from './plane.ts'
 import { elementText, encodeElement } from '../nft/set-element.ts'
-import { FAULT_RETRY_MS } from '../store-follower.ts'
+import { FAILURE_RETRY_MS } from '../store-follower.ts'
 import { buildBaseRuleset } from './base-ruleset.ts'
 import { buildDesiredPlane } from './desired-plane.ts'
 import type { DesiredPlane } from './desired-plane.ts'
@@ -383,7 +383,7 @@ test('the reconciler follows the store but ignores task status updates', async (
   await reconciler.ensure()
   t.deepEqual(reconciler.faults, ['nft: is gone'])
   plane.report = { changes: 1, faults: [] }
-  await clock.advance(FAULT_RETRY_MS + 1_000)
+  await clock.advance(FAILURE_RETRY_MS + 1_000)
   t.deepEqual(reconciler.faults, [])
   await reconciler.stop()
   const stopped = plane.applied.length

@@ -15,7 +15,7 @@ import { drained } from '../servers/drained.ts'
 import type { Drained } from '../servers/drained.ts'
 import type {
   Backend,
-  BalancerFault,
+  BalancerFailure,
   LoadBalancer,
   RemoteDialer,
   ServerChange,
@@ -67,7 +67,7 @@ export class UserspaceBalancer implements LoadBalancer {
   readonly #entries = new Map<string, Entry>()
   readonly #selfDials = new SelfDials()
   /** Configuration errors by server ID, excluding bind failures. */
-  readonly #faults = new Map<string, readonly string[]>()
+  readonly #failures = new Map<string, readonly string[]>()
   /** Bind failures by server ID. */
   readonly #unbound = new Map<string, readonly string[]>()
   readonly #closing = new Set<Promise<void>>()
@@ -99,12 +99,12 @@ export class UserspaceBalancer implements LoadBalancer {
   }
 
   /** @throws SHUTTING_DOWN after `close` */
-  apply(desired: readonly VirtualServer[]): Promise<readonly BalancerFault[]> {
+  apply(desired: readonly VirtualServer[]): Promise<readonly BalancerFailure[]> {
     return this.change(changeTo(this.#desired, desired))
   }
 
   /** @throws SHUTTING_DOWN after `close` */
-  async change(change: ServerChange): Promise<readonly BalancerFault[]> {
+  async change(change: ServerChange): Promise<readonly BalancerFailure[]> {
     if (this.#closed) throw new SwarmError('SHUTTING_DOWN', 'load balancer: closed')
     const touched = this.#applyChange(change)
     this.#retire(touched)
@@ -116,7 +116,7 @@ export class UserspaceBalancer implements LoadBalancer {
       await this.#slices.maybeYield()
     }
     await Promise.all(listening)
-    return [...this.#faults, ...this.#unbound].flatMap(([id, messages]) =>
+    return [...this.#failures, ...this.#unbound].flatMap(([id, messages]) =>
       messages.map((message) => ({ id, message })),
     )
   }
@@ -132,9 +132,9 @@ export class UserspaceBalancer implements LoadBalancer {
       const own = this.#entries.values().find((entry) => sameListener(entry.server, server))
       if (own !== undefined) return own.frontend.listen()
       const probe = this.#newFrontend(server)
-      const fault = await probe?.listen()
+      const failure = await probe?.listen()
       await probe?.close()
-      return fault
+      return failure
     })
   }
 
@@ -181,7 +181,7 @@ export class UserspaceBalancer implements LoadBalancer {
 
   /** Creates or updates the frontend of a server. */
   #updateFrontend(id: string): void {
-    this.#faults.delete(id)
+    this.#failures.delete(id)
     this.#unbound.delete(id)
     const desired = this.#desired.get(id)
     if (desired === undefined) return
@@ -191,7 +191,7 @@ export class UserspaceBalancer implements LoadBalancer {
     const frontend = known ?? this.#newFrontend(server)
     if (frontend === undefined) {
       const target = `port ${server.port}/${server.protocol}`
-      this.#faults.set(id, [`${target}: the userspace balancer supports only TCP and UDP`])
+      this.#failures.set(id, [`${target}: the userspace balancer supports only TCP and UDP`])
       return
     }
     this.#entries.set(id, { frontend, server })
@@ -211,10 +211,10 @@ export class UserspaceBalancer implements LoadBalancer {
     const loops = (backend: Backend): boolean => this.#selfDials.reaches(server, backend)
     const looping = server.backends.filter((backend) => loops(backend))
     if (looping.length === 0) return server
-    const faults = looping.map(({ taskId, address, port }) => {
+    const failures = looping.map(({ taskId, address, port }) => {
       return `task ${taskId}: its address ${address}:${port} is a published port of this node`
     })
-    this.#faults.set(server.id, faults)
+    this.#failures.set(server.id, failures)
     return { ...server, backends: server.backends.filter((backend) => !loops(backend)) }
   }
 

@@ -33,7 +33,7 @@ export interface FrontendContext extends DialResources {
 }
 
 /** Describes a bind error. */
-export function bindFault(server: VirtualServer, error: unknown): string {
+export function describeBindError(server: VirtualServer, error: unknown): string {
   const code = error instanceof Error && 'code' in error ? String(error.code) : String(error)
   const subject = `port ${server.port}/${server.protocol} on ${server.address}`
   if (code === 'EADDRINUSE') return `${subject}: already in use on this node`

@@ -6,7 +6,7 @@ import { createServer } from 'node:net'
 import type { Server, Socket } from 'node:net'
 import type { VirtualServer } from '../ports.ts'
 import { BackendSet } from './backend-set.ts'
-import { bindFault } from './frontend.ts'
+import { describeBindError } from './frontend.ts'
 import type { Frontend, FrontendContext } from './frontend.ts'
 import { KEEP_ALIVE_DELAY_MS } from './limits.ts'
 import { resetSocket } from './relay.ts'
@@ -79,7 +79,7 @@ export class TcpFrontend implements Frontend {
   #bind(): Promise<string | undefined> {
     return new Promise((resolve) => {
       const listener = createServer(CLIENT_OPTIONS, (client) => this.#onClient(client))
-      listener.once('error', (error) => resolve(bindFault(this.#server, error)))
+      listener.once('error', (error) => resolve(describeBindError(this.#server, error)))
       const { address, port } = this.#server
       listener.listen({ host: address, port, backlog: BACKLOG, ipv6Only: true }, () => {
         listener.on('error', (err) => this.#context.log.warn({ err, port }, 'accept failed'))

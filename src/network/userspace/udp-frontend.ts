@@ -18,7 +18,7 @@ import type { Slot } from './backend-set.ts'
 import { SocketLink, StreamLink } from './datagram-link.ts'
 import type { DatagramLink } from './datagram-link.ts'
 import { dialDatagrams } from './dial.ts'
-import { bindFault } from './frontend.ts'
+import { describeBindError } from './frontend.ts'
 import type { Frontend, FrontendContext } from './frontend.ts'
 
 /** A UDP virtual server. */
@@ -79,7 +79,7 @@ export class UdpFrontend implements Frontend {
       )
       socket.once('error', (error) => {
         socket.close()
-        resolve(bindFault(this.#server, error))
+        resolve(describeBindError(this.#server, error))
       })
       socket.bind({ address, port }, () => {
         socket.removeAllListeners('error')

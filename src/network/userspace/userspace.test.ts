@@ -269,9 +269,9 @@ test('a published port is never its own backend', async (t) => {
   const port = await freePort()
   const self = { ...backendNamed('self'), address: LOOPBACK, port }
   const server = { ...virtualServer(port, [self]), address: '0.0.0.0' }
-  const faults = await balancer.apply([server])
-  t.is(faults.length, 1)
-  t.regex(faults[0]?.message ?? '', /is a published port of this node/)
+  const failures = await balancer.apply([server])
+  t.is(failures.length, 1)
+  t.regex(failures[0]?.message ?? '', /is a published port of this node/)
   await t.throwsAsync(ask(port))
 })
 

@@ -29,7 +29,7 @@ import { ACKNOWLEDGE_MS_MAX, DrainBarrier } from '../../../network/drain/drain-b
 import { PROGRAMMED_METHOD, ProgrammedServer } from '../../../network/drain/drain-request.ts'
 import { NetworkReconciler } from '../../../network/network.ts'
 import type {
-  BalancerFault,
+  BalancerFailure,
   LoadBalancer,
   ServerChange,
   VirtualServer,
@@ -91,11 +91,11 @@ class SlowBalancer implements LoadBalancer {
     this.hasVirtualAddresses = inner.hasVirtualAddresses
   }
 
-  apply(desired: readonly VirtualServer[]): Promise<readonly BalancerFault[]> {
+  apply(desired: readonly VirtualServer[]): Promise<readonly BalancerFailure[]> {
     return this.#slowly(() => this.#inner.apply(desired))
   }
 
-  change(change: ServerChange): Promise<readonly BalancerFault[]> {
+  change(change: ServerChange): Promise<readonly BalancerFailure[]> {
     return this.#slowly(() => this.#inner.change(change))
   }
 

@@ -86,8 +86,8 @@ export class HostKernel {
   }
 
   /** Human-readable warnings about the host's settings. */
-  get faults(): readonly string[] {
-    return this.#parts.settings.faults
+  get problems(): readonly string[] {
+    return this.#parts.settings.problems
   }
 
   /** Whether this host supports encrypted networks. */

@@ -168,8 +168,8 @@ export class MembershipNetwork {
   }
 
   /** Returns human-readable descriptions of this node's network problems. */
-  faults(): readonly string[] {
-    const ports = this.#network.status().faults.map(({ message }) => message)
+  problems(): readonly string[] {
+    const ports = this.#network.status().failures.map(({ message }) => message)
     return [...(this.#kernel?.reconciler.faults ?? []), ...new Set(ports)]
   }
 
