@@ -23,18 +23,11 @@ function createFixture() {
     host.addresses = addresses
     watch.noteEvent()
   }
-  return { clock, host, watch, told: reported, undo: unsubscribe, become: setAddresses }
+  return { clock, host, watch, reported, unsubscribe, setAddresses }
 }
 
 test('a burst of events causes one check, and only real changes are reported', async (t) => {
-  const {
-    clock,
-    host,
-    watch,
-    told: reported,
-    undo: unsubscribe,
-    become: setAddresses,
-  } = createFixture()
+  const { clock, host, watch, reported, unsubscribe, setAddresses } = createFixture()
   for (let count = 0; count < 100; count += 1) watch.noteEvent()
   await clock.advance(COALESCE_MS)
   t.deepEqual([host.reads, reported], [2, []])
@@ -53,7 +46,7 @@ test('a burst of events causes one check, and only real changes are reported', a
 })
 
 test('a flapping address is rate-limited, and its final state is reported', async (t) => {
-  const { clock, told: reported, become: setAddresses } = createFixture()
+  const { clock, reported, setAddresses } = createFixture()
   const startMs = clock.monotonicMs()
   for (let count = 0; count < 50; count += 1) {
     setAddresses(...(count % 2 === 0 ? [] : ['192.0.2.1']))
@@ -71,7 +64,7 @@ test('a flapping address is rate-limited, and its final state is reported', asyn
 })
 
 test('a disposed watch leaves no timer and reports nothing', async (t) => {
-  const { clock, watch, told: reported, become: setAddresses } = createFixture()
+  const { clock, watch, reported, setAddresses } = createFixture()
   setAddresses('192.0.2.2')
   watch[Symbol.dispose]()
   t.is(clock.pending, 0)

@@ -121,7 +121,7 @@ class BalancerState {
       frontends: [frontends.placements, frontends.ipv6, new Set(frontends.faults())],
       services: new Map([...placements.texts()].map((text) => [text, placements.service(text)])),
       marks: new Map([...placements.marks()].map((mark) => [mark, placements.owner(mark)?.marks])),
-      faults: new Set(placements.failures()),
+      failures: new Set(placements.failures()),
     }
   }
 }

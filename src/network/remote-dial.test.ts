@@ -33,7 +33,7 @@ async function remoteNode(t: { teardown(fn: () => void): void }) {
     server.close()
     peer.stop()
   })
-  return { scene: fixture, peer, server, serving, dialer }
+  return { fixture, peer, server, serving, dialer }
 }
 
 test('a published port reaches a task on another node over a stream', async (t) => {
@@ -58,7 +58,7 @@ test('a published port reaches a task on another node over a stream', async (t) 
 })
 
 test('a node connects only to its own running tasks and published ports', async (t) => {
-  const { scene: fixture, peer, dialer } = await remoteNode(t)
+  const { fixture, peer, dialer } = await remoteNode(t)
   const other = await TestBackend.start('private')
   t.teardown(() => other.stop())
   const { signal } = new AbortController()
@@ -83,7 +83,7 @@ test('a refused connection is reported to the dialling node, so it can try anoth
 })
 
 test('the remote node drops its connections to a task that has stopped', async (t) => {
-  const { scene: fixture, peer, serving, dialer } = await remoteNode(t)
+  const { fixture, peer, serving, dialer } = await remoteNode(t)
   const { signal } = new AbortController()
   const connection = await dialer.dial(peer.backend(), { signal })
   await until(() => peer.sockets.size === 1, 'the task has a connection')

@@ -97,12 +97,12 @@ test('the operations transform any table into any other without redundant steps'
     )
   fc.assert(
     fc.property(services, services, (from, to) => {
-      const [current, wanted] = [build(from), build(to)]
-      const operations = tableDifference(buildTable(current), buildTable(wanted))
+      const [current, desired] = [build(from), build(to)]
+      const operations = tableDifference(buildTable(current), buildTable(desired))
       const sorted = (value: unknown): unknown =>
         JSON.stringify(value, (_key, each: unknown) => (each instanceof Map ? inOrder(each) : each))
-      t.is(sorted(replay(current, operations)), sorted(replay(wanted, [])))
-      t.deepEqual(tableDifference(buildTable(wanted), buildTable(wanted)), [])
+      t.is(sorted(replay(current, operations)), sorted(replay(desired, [])))
+      t.deepEqual(tableDifference(buildTable(desired), buildTable(desired)), [])
     }),
   )
 })
@@ -145,7 +145,7 @@ test('a port with no backend that accepts connections gets no mark', (t) => {
 })
 
 test('UDP flows to a removed backend are flushed, and TCP connections are left alone', async (t) => {
-  const { wanted, update } = noPlacements()
+  const { desired, update } = noPlacements()
   const set = (...lasts: readonly number[]): VirtualServer[] =>
     [server(), server({ id: 's/udp', protocol: 'udp' })].map((each) => ({
       ...each,
@@ -155,7 +155,7 @@ test('UDP flows to a removed backend are flushed, and TCP connections are left a
   const frontend = { kind: 'port', family: 'ipv4', protocol: 'udp', port: 80 } as const
   const target = { address: '10.32.0.1', port: 8_080 }
   t.deepEqual((await update(set(2))).dropped, [{ frontend, target, why: 'draining' }])
-  const { dropped } = await wanted.change({ set: [], removed: ['s/tcp', 's/udp'] })
+  const { dropped } = await desired.change({ set: [], removed: ['s/tcp', 's/udp'] })
   t.deepEqual(
     dropped.map((flow) => flow.target.address),
     ['10.32.0.2'],
@@ -221,44 +221,44 @@ test('when two tasks share an address, the serving one wins', (t) => {
 })
 
 function noPlacements(): {
-  readonly wanted: DesiredPlacements
+  readonly desired: DesiredPlacements
   readonly update: (servers: readonly VirtualServer[]) => Promise<PlacementChange>
 } {
-  const wanted = new DesiredPlacements(new TimeSlices({ monotonicMs: () => 0 }))
-  return { wanted, update: (servers) => wanted.change(changeTo(wanted.servers, servers)) }
+  const desired = new DesiredPlacements(new TimeSlices({ monotonicMs: () => 0 }))
+  return { desired, update: (servers) => desired.change(changeTo(desired.servers, servers)) }
 }
 
 test('both families of a published port are placed', async (t) => {
-  const { wanted, update } = noPlacements()
+  const { desired, update } = noPlacements()
   const backends = [{ ...backend(1), address: 'fd00::a20:1' }]
   await update([server(), server({ id: 's/tcp/ipv6', address: '::', backends })])
-  t.deepEqual(wanted.failures(), [])
-  t.deepEqual([...wanted.texts()], ['mark 4261806160 ipv4', 'mark 4228251728 ipv6'])
+  t.deepEqual(desired.failures(), [])
+  t.deepEqual([...desired.texts()], ['mark 4261806160 ipv4', 'mark 4228251728 ipv6'])
 })
 
 test('a backend of the wrong family fails its server, and a port conflict fails the second one', async (t) => {
-  const { wanted, update } = noPlacements()
+  const { desired, update } = noPlacements()
   const bad = server({ id: 'bad', port: 81, backends: [{ ...backend(1), address: 'fd00::1' }] })
   const change = await update([server({ id: 'twice' }), bad, server()])
-  const failedIds = (): string[] => wanted.failures().map(({ id }) => id)
+  const failedIds = (): string[] => desired.failures().map(({ id }) => id)
   t.deepEqual(failedIds().toSorted(), ['bad', 'twice'])
   t.deepEqual([...change.services], [`mark ${markOf(server())} ipv4`])
-  t.is(wanted.markOf('s/tcp'), markOf(server()))
-  const after = await wanted.change({ set: [], removed: ['s/tcp', 'bad'] })
+  t.is(desired.markOf('s/tcp'), markOf(server()))
+  const after = await desired.change({ set: [], removed: ['s/tcp', 'bad'] })
   t.deepEqual(failedIds(), [])
-  t.is(wanted.markOf('twice'), markOf(server()))
+  t.is(desired.markOf('twice'), markOf(server()))
   t.deepEqual([...after.services], [`mark ${markOf(server())} ipv4`])
   t.is(after.marks.size, 0)
 })
 
 test('a change lists only the services that differ', async (t) => {
-  const { wanted, update } = noPlacements()
+  const { desired, update } = noPlacements()
   const servers = [80, 81, 82].map((port) => server({ id: `s${port}`, port }))
   await update(servers)
   const same = await update(structuredClone(servers))
   t.is(same.services.size, 0)
   t.is(same.marks.size, 0)
-  const changed = await wanted.change({
+  const changed = await desired.change({
     set: [server({ id: 's82', port: 82, backends: [backend(1)] })],
     removed: [],
   })
@@ -266,11 +266,11 @@ test('a change lists only the services that differ', async (t) => {
   t.is(changed.marks.size, 0)
   const fewer = await update(servers.slice(1))
   t.deepEqual([...fewer.marks], [markOf(server())])
-  t.is(wanted.service(`mark ${markOf(server())} ipv4`), undefined)
+  t.is(desired.service(`mark ${markOf(server())} ipv4`), undefined)
 })
 
 test('no marks are retained for removed servers, whether they were serving or not', async (t) => {
-  const { wanted: desired, update } = noPlacements()
+  const { desired, update } = noPlacements()
   const marks: PacketMarks = {
     apply: () => Promise.resolve(),
     change: () => Promise.resolve(),

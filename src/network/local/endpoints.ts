@@ -39,6 +39,6 @@ export function deviceFor(
 
 /** Returns a copy of the container with a new name. */
 export function renamed(container: ConnectedContainer, name: string): ConnectedContainer {
-  const endpoints = container.places.map((entry) => ({ ...entry, containerName: name }))
+  const endpoints = container.places.map((endpoint) => ({ ...endpoint, containerName: name }))
   return { ...container, name, places: endpoints }
 }

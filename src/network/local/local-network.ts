@@ -4,15 +4,15 @@
  */
 import { IDENTIFIER_DIGITS } from '../../base/identifiers.ts'
 
-type Texts = Readonly<Record<string, string>>
+type StringMap = Readonly<Record<string, string>>
 
 /** The parameters for creating a network. */
 export interface LocalNetworkRequest {
   /** Defaults to a random ID. */
   readonly id?: string | undefined
   readonly name: string
-  readonly labels?: Texts | undefined
-  readonly options?: Texts | undefined
+  readonly labels?: StringMap | undefined
+  readonly options?: StringMap | undefined
   /** A CIDR such as `172.18.0.0/16`. Defaults to a free subnet. */
   readonly subnet?: string | undefined
   readonly gateway?: string | undefined

@@ -35,12 +35,12 @@ test('a network gets the first of Docker’s subnets that the host does not use'
     { range: '172.18.0.0/15', holder: 'route via wg0' },
   ]
   t.deepEqual(chooseRange({ name: 'a' }, taken), { subnet: '172.20.0.0/16', gateway: '172.20.0.1' })
-  const asked = { name: 'a', subnet: '172.19.4.0/24' }
-  t.throws(() => chooseRange(asked, taken), {
+  const request = { name: 'a', subnet: '172.19.4.0/24' }
+  t.throws(() => chooseRange(request, taken), {
     message: /overlaps with 172.18.0.0\/15 \(route via wg0\)/,
   })
-  t.deepEqual(chooseRange({ ...asked, gateway: '172.19.4.9' }, []).gateway, '172.19.4.9')
-  t.throws(() => chooseRange({ ...asked, gateway: '172.19.4.255' }, []), { message: /is not in/ })
+  t.deepEqual(chooseRange({ ...request, gateway: '172.19.4.9' }, []).gateway, '172.19.4.9')
+  t.throws(() => chooseRange({ ...request, gateway: '172.19.4.255' }, []), { message: /is not in/ })
   t.throws(() => chooseRange({ name: 'a', subnet: '10.0.0.1' }, []), { code: 'INVALID_ARGUMENT' })
   const all = [{ range: '0.0.0.0/0', holder: 'x' }]
   t.throws(() => chooseRange({ name: 'a' }, all), { code: 'RESOURCE_EXHAUSTED' })
@@ -70,15 +70,15 @@ test('names resolve only on a container’s own networks, and only for known con
       { id: '4'.repeat(64), name: 'alone', places: [endpoint('b', '2.2.2.2')] },
     ],
   )
-  const asked = (from: string, name: string): readonly string[] | undefined => {
+  const resolve = (from: string, name: string): readonly string[] | undefined => {
     const caller = names.callerAt(from)
     return caller && names.lookup(caller, name)?.addresses
   }
-  t.deepEqual(asked('1.1.1.2', 'DB'), ['1.1.1.1', '1.1.1.2'])
-  t.deepEqual(asked('1.1.1.2', 'shop-db-1.front'), ['1.1.1.1'])
-  t.deepEqual(asked('1.1.1.1', '1'.repeat(12)), ['1.1.1.1'])
-  t.is(asked('1.1.1.1', 'alone'), undefined)
-  t.is(asked('2.2.2.2', 'db'), undefined)
+  t.deepEqual(resolve('1.1.1.2', 'DB'), ['1.1.1.1', '1.1.1.2'])
+  t.deepEqual(resolve('1.1.1.2', 'shop-db-1.front'), ['1.1.1.1'])
+  t.deepEqual(resolve('1.1.1.1', '1'.repeat(12)), ['1.1.1.1'])
+  t.is(resolve('1.1.1.1', 'alone'), undefined)
+  t.is(resolve('2.2.2.2', 'db'), undefined)
   t.true(names.callerAt('2.2.2.2')?.outside)
   t.is(names.callerAt('9.9.9.9'), undefined)
 })

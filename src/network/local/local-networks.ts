@@ -127,7 +127,7 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
     const { links } = drivers.kernel
     const files = new NetworkFiles(options.dataDirectory, components.log)
     for (const { id, places } of await files.containers()) {
-      for (const entry of places) await links.remove(hostVethName(id, entry))
+      for (const endpoint of places) await links.remove(hostVethName(id, endpoint))
       await links.removeNamespace(id)
     }
     await drivers.kernel.removeAll(await files.networks())
@@ -200,9 +200,9 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
         const message = `container ${known.name} is already on network ${name}`
         throw new SwarmError('FAILED_PRECONDITION', message)
       }
-      const entry = await this.#plug(drivers, known, request)
-      await this.#onEndpointsChanged(drivers, { ...known, places: [...known.places, entry] })
-      return entry
+      const endpoint = await this.#plug(drivers, known, request)
+      await this.#onEndpointsChanged(drivers, { ...known, places: [...known.places, endpoint] })
+      return endpoint
     })
   }
 
@@ -230,7 +230,7 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
   leaveSwarm(): Promise<void> {
     return this.#enqueue(async () => {
       for (const known of this.#containers.values()) {
-        const own = known.places.filter((entry) => !isSwarmEndpoint(entry))
+        const own = known.places.filter((endpoint) => !isSwarmEndpoint(endpoint))
         if (own.length < known.places.length)
           await this.#keepOnly(this.#requireDrivers(), known, own)
       }
@@ -246,7 +246,9 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
 
   endpointsOf(networkId: string): ReadonlyMap<string, NetworkMember> {
     const found = [...this.#containers.values()].flatMap(({ id, places }) =>
-      places.filter(({ network }) => network === networkId).map((entry) => [id, entry] as const),
+      places
+        .filter(({ network }) => network === networkId)
+        .map((endpoint) => [id, endpoint] as const),
     )
     return new Map(found)
   }
@@ -333,8 +335,8 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
     await drivers.kernel.links.createNamespace(id)
     let placed: ConnectedContainer = { id, name, places: [], ports: [], nameservers }
     for (const request of endpoints) {
-      const entry = await this.#plug(drivers, placed, request)
-      placed = { ...placed, places: [...placed.places, entry] }
+      const endpoint = await this.#plug(drivers, placed, request)
+      placed = { ...placed, places: [...placed.places, endpoint] }
     }
     return await this.#onEndpointsChanged(drivers, { ...placed, ports })
   }
@@ -344,7 +346,8 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
     if (typeof this.#drivers === 'string') return
     const { kernel, ports } = this.#drivers
     await ports.withdraw(id)
-    for (const entry of known?.places ?? []) await kernel.links.remove(hostVethName(id, entry))
+    for (const endpoint of known?.places ?? [])
+      await kernel.links.remove(hostVethName(id, endpoint))
     await kernel.links.removeNamespace(id)
     if (!this.#containers.delete(id)) return
     this.#names = undefined
@@ -358,7 +361,8 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
     places: readonly DeviceEndpoint[],
   ): Promise<void> {
     const unused = known.places.filter((old) => !places.some(({ device }) => device === old.device))
-    for (const entry of unused) await drivers.kernel.links.remove(hostVethName(known.id, entry))
+    for (const endpoint of unused)
+      await drivers.kernel.links.remove(hostVethName(known.id, endpoint))
     await this.#onEndpointsChanged(drivers, { ...known, places })
   }
 
@@ -472,8 +476,8 @@ async function openDrivers(
   const names = localKernelNames(options.dataDirectory)
   try {
     const kernel = await LocalKernel.open({ ...shared, native }, { ...options, names })
-    const entry = { table: names.balancerTable, netns: options.netns }
-    return { kernel, ports: new PublishedPorts({ ...shared, native }, entry) }
+    const portOptions = { table: names.balancerTable, netns: options.netns }
+    return { kernel, ports: new PublishedPorts({ ...shared, native }, portOptions) }
   } catch (error) {
     if (!isNetlinkError(error)) throw error
     return errorText(error)

@@ -28,7 +28,7 @@ export interface ConnectedContainer {
 }
 
 const text = z.string()
-const texts = z.record(text, text)
+const stringMap = z.record(text, text)
 
 const networkSchema = z.object({
   id: text,
@@ -37,8 +37,8 @@ const networkSchema = z.object({
   isRangeFixed: z.boolean(),
   subnet: text,
   gateway: text,
-  labels: texts.optional(),
-  options: texts.optional(),
+  labels: stringMap.optional(),
+  options: stringMap.optional(),
   isInternal: z.boolean().optional(),
 })
 

@@ -67,7 +67,7 @@ interface KernelParts {
   readonly carrier: PacketCarrier | undefined
   readonly balancer: KernelBalancer
   readonly reconciler: PlaneReconciler
-  readonly ways: OverlayPaths
+  readonly paths: OverlayPaths
   readonly wireguard: WireguardPaths
 }
 
@@ -107,7 +107,7 @@ export class MembershipNetwork {
         : new LayeredBalancer({ kernel: kernel.balancer, userspace, log })
     const routed = kernel !== undefined
     this.#network = new NetworkReconciler(
-      { ...shared, balancer: this.#balancer, links: kernel?.ways ?? components.links },
+      { ...shared, balancer: this.#balancer, links: kernel?.paths ?? components.links },
       { ...options, routed },
     )
     this.#dns = kernel === undefined ? undefined : this.#createDns(kernel)
@@ -145,8 +145,8 @@ export class MembershipNetwork {
 
   /** Accepts packets that another node sends over the mesh. @throws UNAVAILABLE */
   async accept(nodeId: string, stream: Pick<RemoteConnection, 'source'>): Promise<void> {
-    const { carrier, ways } = this.#kernel ?? {}
-    ways?.carryFrom(nodeId)
+    const { carrier, paths } = this.#kernel ?? {}
+    paths?.carryFrom(nodeId)
     if (carrier !== undefined) return carrier.accept(nodeId, stream)
     throw new SwarmError('UNAVAILABLE', 'packets: this node does not accept packets over the mesh')
   }
@@ -161,9 +161,9 @@ export class MembershipNetwork {
     const { store } = this.#components
     const [self, node] = [this.#options.nodeId, nodeId].map((id) => store.get('nodes', id))
     if (self === undefined || node === undefined) return undefined
-    const { ways, wireguard } = this.#kernel ?? {}
-    if (ways === undefined) return { way: 'none', why: 'this node balances in userspace' }
-    const path = overlayPath(node, self, (id) => ways.passingTo(id))
+    const { paths, wireguard } = this.#kernel ?? {}
+    if (paths === undefined) return { way: 'none', why: 'this node balances in userspace' }
+    const path = overlayPath(node, self, (id) => paths.passingTo(id))
     return wireguard?.isOpen(nodeId) === true ? withWireguard(path) : path
   }
 
@@ -204,7 +204,7 @@ export class MembershipNetwork {
     const drained = await this.#userspace.drain(options.drainMs)
     const { networks } = this.#components.kernel
     if (networks !== undefined) networks.plane = undefined
-    this.#kernel?.ways.close()
+    this.#kernel?.paths.close()
     await this.#kernel?.reconciler.stop()
     this.#kernel?.wireguard.close()
     if (options.remove) await this.#kernel?.balancer.remove()
@@ -253,22 +253,22 @@ async function openKernel(
     const balancer = await kernel.openBalancer(nodeId)
     if (plane === undefined || balancer === undefined) return undefined
     const openEcho = kernel.openEcho.bind(kernel)
-    const ways = new OverlayPaths({ clock, log, links, openEcho })
+    const paths = new OverlayPaths({ clock, log, links, openEcho })
     const changed = (): void => reconciler.note()
     const wireguard = new WireguardPaths({ clock, log, links, openEcho, swapKeys, changed })
     const reconciler = new PlaneReconciler(
       {
         store,
-        plane: withPathUpdates({ ways, wireguard }, plane),
+        plane: withPathUpdates({ paths, wireguard }, plane),
         clock,
         log,
         ownTasks,
-        relays: ways,
+        relays: paths,
       },
       { nodeId },
     )
     if (kernel.networks !== undefined) kernel.networks.plane = taskPlane(plane, reconciler)
-    return { plane, carrier, balancer, reconciler, ways, wireguard }
+    return { plane, carrier, balancer, reconciler, paths, wireguard }
   } catch (error) {
     if (!isSwarmError(error)) throw error
     log.error({ error: errorText(error) }, 'cannot balance in the kernel; using userspace')
@@ -279,13 +279,13 @@ async function openKernel(
 
 /** Wraps the plane so that path selection is notified of each state once it is applied. */
 function withPathUpdates(
-  { ways, wireguard }: Pick<KernelParts, 'ways' | 'wireguard'>,
+  { paths, wireguard }: Pick<KernelParts, 'paths' | 'wireguard'>,
   plane: Plane,
 ): AppliedPlane {
   return {
     apply: async (desired, touched) => {
       const report = await plane.apply({ ...desired, wireguard: wireguard.peers }, touched)
-      if (plane.mtu !== undefined) ways.follow(desired, plane.mtu)
+      if (plane.mtu !== undefined) paths.follow(desired, plane.mtu)
       await wireguard.follow(desired, plane.tunnels)
       return report
     },
