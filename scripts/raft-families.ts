@@ -29,21 +29,21 @@ const { values } = parseCommandLine(USAGE, {
   options: { only: { type: 'string' }, write: { type: 'boolean', default: false }, help: HELP },
 })
 
-function runTests(file: string, titles: readonly string[], mistake?: string): Outcome {
+function runTests(file: string, titles: readonly string[], mutant?: string): Outcome {
   const matches = titles.flatMap((title) => ['--match', title])
-  const injected = { RAFT_MISTAKE: mistake, NODE_OPTIONS: `--import ${PRELOAD}` }
+  const injected = { RAFT_MISTAKE: mutant, NODE_OPTIONS: `--import ${PRELOAD}` }
   const { stdout } = spawnSync(AVA, ['--tap', `src/raft/${file}`, ...matches], {
     cwd: ROOT,
     encoding: 'utf8',
-    env: { ...process.env, ...(mistake === undefined ? {} : injected) },
+    env: { ...process.env, ...(mutant === undefined ? {} : injected) },
   })
   const count = (pattern: RegExp): number => stdout.match(pattern)?.length ?? 0
   return { passed: count(/^ok \d+ - (?!.*# SKIP)/gm), failed: count(/^not ok \d+ - /gm) }
 }
 
 /** Returns whether all the tests pass without any mutation. */
-function baselinePasses(proofs: readonly Detection[]): boolean {
-  const byFile = Map.groupBy(proofs, ({ file }) => file)
+function baselinePasses(detections: readonly Detection[]): boolean {
+  const byFile = Map.groupBy(detections, ({ file }) => file)
   for (const [file, tests] of byFile) {
     const titles = [...new Set(tests.map(({ title }) => title))]
     const { passed, failed } = runTests(file, titles)
@@ -54,19 +54,19 @@ function baselinePasses(proofs: readonly Detection[]): boolean {
   return true
 }
 
-function isDetected(proof: Detection): boolean {
-  const { mistake, file, title } = proof
-  const { passed, failed } = runTests(file, [title], mistake)
+function isDetected(detection: Detection): boolean {
+  const { mutant, file, title } = detection
+  const { passed, failed } = runTests(file, [title], mutant)
   const detected = failed > 0 && passed === 0
   process.stdout.write(
-    `${mutantOf(proof).family} ${mistake}: ${detected ? 'detected' : 'NOT DETECTED'}\n`,
+    `${mutantOf(detection).family} ${mutant}: ${detected ? 'detected' : 'NOT DETECTED'}\n`,
   )
   return detected
 }
 
 const names = values.only?.split(',')
-const proofs = DETECTIONS.filter(({ mistake }) => names?.includes(mistake) ?? true)
-const detected = baselinePasses(proofs) ? proofs.filter(isDetected) : []
-process.stdout.write(`${detected.length} of ${proofs.length} mutations detected\n`)
-if (detected.length < proofs.length || proofs.length === 0) process.exitCode = 1
+const detections = DETECTIONS.filter(({ mutant }) => names?.includes(mutant) ?? true)
+const detected = baselinePasses(detections) ? detections.filter(isDetected) : []
+process.stdout.write(`${detected.length} of ${detections.length} mutations detected\n`)
+if (detected.length < detections.length || detections.length === 0) process.exitCode = 1
 else if (values.write && names === undefined) writeFileSync(PAGE, familiesPage())

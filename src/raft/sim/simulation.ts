@@ -190,7 +190,7 @@ class Simulation {
         drift: plan.drift,
         linkEstimate: (...link) =>
           estimateLink(plan, { seed, profile: this.#network.profile }, link),
-        onCrash: (life) => this.#clients.onCrash(life),
+        onCrash: (instance) => this.#clients.onCrash(instance),
       },
       diskProfile: { ...plan.disk },
       diskWatch: new DiskChecks(this.#verdict, this.#log, {

@@ -12,7 +12,7 @@ import type { Mutant } from '../sim/mutants/mutant.ts'
 
 /** A mutant and the test that detects it. */
 export interface Detection {
-  readonly mistake: string
+  readonly mutant: string
   /** The test file, relative to `src/raft`. */
   readonly file: string
   readonly title: string
@@ -22,7 +22,7 @@ export interface Detection {
 export const ALL_MUTANTS: readonly Mutant[] = [...MUTANTS, ...familyMutants]
 
 export function findAnyMutant(name: string): Mutant | undefined {
-  return ALL_MUTANTS.find((mistake) => mistake.name === name)
+  return ALL_MUTANTS.find((mutant) => mutant.name === name)
 }
 
 /** The mutants that each test must detect, by file and test title. */
@@ -209,20 +209,20 @@ const DETECTED_BY: Readonly<Record<string, Readonly<Record<string, readonly stri
 /** Every mutant with its test, sorted by family. */
 export const DETECTIONS: readonly Detection[] = Object.entries(DETECTED_BY)
   .flatMap(([file, titles]) =>
-    Object.entries(titles).flatMap(([title, mistakes]) =>
-      mistakes.map((mistake) => ({ mistake, file, title })),
+    Object.entries(titles).flatMap(([title, mutants]) =>
+      mutants.map((mutant) => ({ mutant, file, title })),
     ),
   )
   .toSorted((a, b) => byFamily(mutantOf(a), mutantOf(b)))
 
 /** Returns the mutant of a detection. */
-export function mutantOf({ mistake }: Detection): Mutant {
-  return defined(findAnyMutant(mistake), `the mutant "${mistake}"`)
+export function mutantOf({ mutant }: Detection): Mutant {
+  return defined(findAnyMutant(mutant), `the mutant "${mutant}"`)
 }
 
 /** Generates `docs/internals/raft-bug-families.md`. */
 export function familiesPage(): string {
-  const mistakes = DETECTIONS.map((detection) => {
+  const rows = DETECTIONS.map((detection) => {
     const { family, name, description } = mutantOf(detection)
     return `| \`${family}\` | \`${name}\`: ${description} | \`${detection.file}\`: ${detection.title} |`
   })
@@ -244,7 +244,7 @@ export function familiesPage(): string {
     '',
     '| family | mutant | test that fails |',
     '| --- | --- | --- |',
-    ...mistakes,
+    ...rows,
     '',
   ].join('\n')
 }

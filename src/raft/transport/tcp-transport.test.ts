@@ -127,7 +127,7 @@ test('messages arrive in order and unchanged, large ones too', async (t) => {
 
 test('messages to an absent peer are dropped, and it is reached once it starts', async (t) => {
   const a = await startEndpoint(t, 'a')
-  const placeholder = await startEndpoint(t, 'place')
+  const placeholder = await startEndpoint(t, 'placeholder')
   const { address } = placeholder.transport
   await placeholder.transport.close()
   a.transport.setPeers(new Map([['b', address]]))

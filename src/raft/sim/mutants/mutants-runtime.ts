@@ -213,10 +213,12 @@ export const runtimeMutants: readonly Mutant[] = [
       {
         file: 'runtime/log/proposals.ts',
         find: `
-          const error = new RaftError('NOT_LEADER', 'raft proposal: this node is no longer the leader')
+          const error =
+            new RaftError('NOT_LEADER', 'raft proposal: this node is no longer the leader')
           for (const { call } of queued) call.reject(error)`,
         replace: `
-          const error = new RaftError('NOT_LEADER', 'raft proposal: this node is no longer the leader')
+          const error =
+            new RaftError('NOT_LEADER', 'raft proposal: this node is no longer the leader')
           for (const { call } of queued) call.reject(error)
           void CODE(this, error)`,
         code: (proposals: Proposals<unknown>, error: RaftError) => proposals.abort(error),
