@@ -71,11 +71,11 @@ async function passes(): Promise<boolean> {
 
 /** Describes the growth, with the value after each round. */
 function describe(
-  { place, what, from, to, allowed }: Growth,
+  { scope, metric, from, to, allowed }: Growth,
   snapshots: readonly Snapshot[],
 ): string {
-  const all = snapshots.map((round) => round[place]?.[what] ?? 0).join(' ')
-  return `${place}: ${what} grew from ${from} to ${to} (allowed: ${allowed} more): ${all}`
+  const all = snapshots.map((round) => round[scope]?.[metric] ?? 0).join(' ')
+  return `${scope}: ${metric} grew from ${from} to ${to} (allowed: ${allowed} more): ${all}`
 }
 
 function logTail(daemon: Daemon): string {

@@ -11,7 +11,7 @@ function rounds(measure: (round: number) => Measurements): { readonly n1: Measur
 
 test('a leak in every round is reported with its scope and its start and end values', (t) => {
   const seen = rounds((round) => ({ links: 5 + round, routes: 9 }))
-  t.deepEqual(findGrowth(seen), [{ place: 'n1', what: 'links', from: 9, to: 14, allowed: 1 }])
+  t.deepEqual(findGrowth(seen), [{ scope: 'n1', metric: 'links', from: 9, to: 14, allowed: 1 }])
   t.is(findGrowth(seen.slice(0, ROUNDS_MIN)).length, 1, 'the shortest run must detect it too')
 })
 
@@ -30,5 +30,5 @@ test('memory may fluctuate but must not keep growing', (t) => {
     return { 'bytes of objects': 40 * MIB + round * grown }
   }
   t.deepEqual(findGrowth(rounds(heap(10_000))), [])
-  t.is(findGrowth(rounds(heap(MIB)))[0]?.what, 'bytes of objects')
+  t.is(findGrowth(rounds(heap(MIB)))[0]?.metric, 'bytes of objects')
 })

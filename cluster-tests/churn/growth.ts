@@ -14,8 +14,8 @@ export type Snapshot = Readonly<Record<string, Measurements>>
 
 /** A metric that keeps growing. */
 export interface Growth {
-  readonly place: string
-  readonly what: string
+  readonly scope: string
+  readonly metric: string
   readonly from: number
   readonly to: number
   /** The largest increase that would have passed. */
@@ -45,12 +45,12 @@ const BYTE_TOLERANCES: Measurements = {
 export function findGrowth(rounds: readonly Snapshot[]): Growth[] {
   const first = rounds.slice(WARM_UP_ROUNDS, WARM_UP_ROUNDS + WINDOW_ROUNDS)
   const last = rounds.slice(-WINDOW_ROUNDS)
-  return Object.entries(rounds.at(-1) ?? {}).flatMap(([place, measurements]) => {
-    return Object.keys(measurements).flatMap((what) => {
-      const from = Math.max(...first.map((round) => round[place]?.[what] ?? 0))
-      const to = Math.min(...last.map((round) => round[place]?.[what] ?? 0))
-      const allowed = BYTE_TOLERANCES[what] ?? COUNT_TOLERANCE
-      return to - from > allowed ? [{ place, what, from, to, allowed }] : []
+  return Object.entries(rounds.at(-1) ?? {}).flatMap(([scope, measurements]) => {
+    return Object.keys(measurements).flatMap((metric) => {
+      const from = Math.max(...first.map((round) => round[scope]?.[metric] ?? 0))
+      const to = Math.min(...last.map((round) => round[scope]?.[metric] ?? 0))
+      const allowed = BYTE_TOLERANCES[metric] ?? COUNT_TOLERANCE
+      return to - from > allowed ? [{ scope, metric, from, to, allowed }] : []
     })
   })
 }

@@ -18,13 +18,13 @@ root and amd64 or arm64; a temporary Docker daemon is started for the run.
 TEXT
 }
 
-user='' npm=latest rights=()
+user='' npm=latest cap_flags=()
 while [ $# -gt 0 ]; do
   case $1 in
     --user) user=ann ;;
     --cap-add | --npm)
       [ $# -gt 1 ] || { echo "$1 needs a value" >&2; exit 2; }
-      if [ "$1" = --npm ]; then npm=$2; else rights+=(--cap-add "$2"); fi
+      if [ "$1" = --npm ]; then npm=$2; else cap_flags+=(--cap-add "$2"); fi
       shift ;;
     --help) usage; exit 0 ;;
     --) shift; break ;;
@@ -49,34 +49,34 @@ if ! command -v dockerd >/dev/null || ! command -v debootstrap >/dev/null; then
 fi
 
 # Images and packages are cached here, so a second run downloads nothing.
-place=${SKEIN_CONTAINER_PLACE:-/var/tmp/skein-container}
-mkdir -p "$place"
-exec 9>"$place/lock"
-flock -n 9 || { echo "another run uses $place" >&2; exit 1; }
+cache=${SKEIN_CONTAINER_PLACE:-/var/tmp/skein-container}
+mkdir -p "$cache"
+exec 9>"$cache/lock"
+flock -n 9 || { echo "another run uses $cache" >&2; exit 1; }
 
-trap 'rm -rf --one-file-system "$place/work"' EXIT
-rm -rf --one-file-system "$place/work"
-mkdir "$place/work"
+trap 'rm -rf --one-file-system "$cache/work"' EXIT
+rm -rf --one-file-system "$cache/work"
+mkdir "$cache/work"
 
 . cluster-tests/container/npm.sh
 
 # To avoid a registry, Debian with Node 24 substitutes for the `node:24` image.
-if [ ! -f "$place/debian.tar" ]; then
+if [ ! -f "$cache/debian.tar" ]; then
   echo 'building the image'
-  root=$place/work/root
+  root=$cache/work/root
   system=ca-certificates,git,libatomic1,crun,conmon,iproute2,nftables,busybox-static,proot,gcc,libc6-dev
   # The mount namespace ensures that debootstrap leaves no mounts behind.
-  unshare --mount debootstrap --variant=minbase --include=$system bookworm "$root" >"$place/log.debootstrap" \
-    || { tail -5 "$place/log.debootstrap" >&2; exit 1; }
+  unshare --mount debootstrap --variant=minbase --include=$system bookworm "$root" >"$cache/log.debootstrap" \
+    || { tail -5 "$cache/log.debootstrap" >&2; exit 1; }
   chroot "$root" useradd --create-home ann
-  tar -C "$root" -cf "$place/work/debian.tar" .
-  mv "$place/work/debian.tar" "$place/debian.tar"
+  tar -C "$root" -cf "$cache/work/debian.tar" .
+  mv "$cache/work/debian.tar" "$cache/debian.tar"
 fi
 
 # Use an archive instead of a clone, because this repository may be shallow.
-git archive --output="$place/work/source.tar" HEAD
-echo "in a container${rights[*]:+ with ${rights[*]}}${user:+ as an ordinary user}: $*"
+git archive --output="$cache/work/source.tar" HEAD
+echo "in a container${cap_flags[*]:+ with ${cap_flags[*]}}${user:+ as an ordinary user}: $*"
 # The Docker daemon runs in its own PID, mount and network namespaces, and exits with the command.
-export SKEIN_CONTAINER_PLACE=$place SKEIN_CONTAINER_TOOLS=$tools SKEIN_CONTAINER_PACKAGES=$packages
+export SKEIN_CONTAINER_PLACE=$cache SKEIN_CONTAINER_TOOLS=$tools SKEIN_CONTAINER_PACKAGES=$packages
 unshare --mount --net --pid --fork --kill-child --mount-proc \
-  cluster-tests/container/docker.sh "${rights[@]}" ${user:+--user "$user"} -- "$@"
+  cluster-tests/container/docker.sh "${cap_flags[@]}" ${user:+--user "$user"} -- "$@"

@@ -74,13 +74,13 @@ function compareValues(recorded: unknown, ours: unknown, at: string): Comparison
   if (typeof recorded !== 'string' || typeof ours !== 'string') {
     return recorded === ours ? SAME : mismatch(at, recorded, ours)
   }
-  const [theirs, own] = [findIds(recorded), findIds(ours)]
+  const [theirs, ourIds] = [findIds(recorded), findIds(ours)]
   if (masked(recorded) !== masked(ours)) {
     // A recorded ID may correspond to a name, as with the `host` network.
     const isId = theirs[0] === recorded
     return { ...mismatch(at, recorded, ours), pairs: isId ? [[recorded, ours]] : [] }
   }
-  return { differences: [], pairs: theirs.map((id, index) => [id, own[index] ?? id]) }
+  return { differences: [], pairs: theirs.map((id, index) => [id, ourIds[index] ?? id]) }
 }
 
 /** Pairs each recorded element with the most similar unpaired element that has the same name. */
@@ -94,19 +94,21 @@ function compareSets(
   const found: Comparison[] = []
   for (const item of recorded) {
     let best:
-      | { readonly element: unknown; readonly is: Comparison; readonly cost: number }
+      | { readonly element: unknown; readonly comparison: Comparison; readonly cost: number }
       | undefined
     for (const other of unpaired) {
       if (matchKey(item) !== matchKey(other)) continue
-      const is = compare(item, other, known, `${at}[]`)
-      const conflicts = is.pairs.filter(([theirs, own]) => (known.get(theirs) ?? own) !== own)
-      const cost = is.differences.length + conflicts.length
-      if (best === undefined || cost < best.cost) best = { element: other, is, cost }
+      const comparison = compare(item, other, known, `${at}[]`)
+      const conflicts = comparison.pairs.filter(
+        ([theirs, ourId]) => (known.get(theirs) ?? ourId) !== ourId,
+      )
+      const cost = comparison.differences.length + conflicts.length
+      if (best === undefined || cost < best.cost) best = { element: other, comparison, cost }
     }
     if (best === undefined) found.push(mismatch(`${at}[]`, item, ABSENT))
     else {
       unpaired.delete(best.element)
-      found.push(best.is)
+      found.push(best.comparison)
     }
   }
   return merge([...found, ...[...unpaired].map((other) => mismatch(`${at}[]`, ABSENT, other))])

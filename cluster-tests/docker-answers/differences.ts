@@ -9,7 +9,7 @@ interface IntentionalDifference {
    */
   readonly where: RegExp
   /** Limits the rule to the commands with these numbers. */
-  readonly asked?: readonly string[]
+  readonly commands?: readonly string[]
   /** Limits the rule to clients that use this API version. */
   readonly apiVersion?: string
   readonly why: string
@@ -51,7 +51,7 @@ export const INTENTIONAL_DIFFERENCES: readonly IntentionalDifference[] = [
   },
   {
     where: /^POST \/exec\/<id>\/start \[\]\.(?:stream|data): /,
-    asked: ['065'],
+    commands: ['065'],
     why: 'An `exec` that fails to start prints the runtime’s error on standard error.',
   },
   {
@@ -157,7 +157,7 @@ export const INTENTIONAL_DIFFERENCES: readonly IntentionalDifference[] = [
   {
     where:
       /\.Status\.Message: "started" → "started, waiting for it to listen|^GET \/tasks \[\]\.Status\.State: "running" → "starting"/,
-    asked: ['357', '359'],
+    commands: ['357', '359'],
     why: 'A task that serves a port stays in the `starting` state until it listens on that port.',
   },
   {
@@ -182,7 +182,7 @@ export const INTENTIONAL_DIFFERENCES: readonly IntentionalDifference[] = [
   },
   {
     where: /^GET \/networks \[\]: \{"Name":"st_\w+",.* → absent/,
-    asked: ['409', '410'],
+    commands: ['409', '410'],
     why: 'The networks of a removed stack disappear immediately, while its last tasks are still stopping.',
   },
   {
@@ -191,29 +191,29 @@ export const INTENTIONAL_DIFFERENCES: readonly IntentionalDifference[] = [
   },
   {
     where: /^GET \/system\/df \.(?:Volumes\[\]: .* → absent|Images\[\]\.Repo)/,
-    asked: ['526'],
+    commands: ['526'],
     why: 'Fields from newer API versions are also returned to older clients.',
   },
   {
     where: /^GET \/info \.Swarm\.(?:NodeID: "" → "<id>"|NodeAddr: "<address>" → "")/,
-    asked: ['440', '442', '443'],
+    commands: ['440', '442', '443'],
     why: 'A locked manager reports its node ID, but reports its address only after it is unlocked.',
   },
   {
     where:
       /ManagerStatus\.Leader: true → absent|^POST \/services\/create status: .* does not have a leader|^GET \/(?:services|nodes) status: "500 .* → "200 |^GET \/info \.Swarm\./,
-    asked: ['450', '451', '452', '453', '458', '459', '461'],
+    commands: ['450', '451', '452', '453', '458', '459', '461'],
     why: 'Without a quorum no node is shown as leader, and each node serves reads from its own replica.',
   },
   {
     where: /CAConfig\.ForceRotate: absent → \d/,
-    asked: ['462', '463'],
+    commands: ['462', '463'],
     why: '`--force-new-cluster` keeps the swarm’s settings, including the root key rotation count.',
   },
   {
     where:
       /^GET \/nodes \[\]\.(?:Spec\.Role: "manager" → "worker"|Status\.(?:State|Message): .*"unknown\b)/,
-    asked: ['463'],
+    commands: ['463'],
     why: 'After `--force-new-cluster` the other managers are workers, and node status is reported immediately.',
   },
 ]

@@ -106,9 +106,9 @@ function compareResponses(
   const recorded = json ?? lines ?? text ?? (stream && distinctLines(stream))
   const ours = stream && Array.isArray(response.body) ? distinctLines(response.body) : response.body
   if (status !== response.status) {
-    const own = `${response.status} ${JSON.stringify(response.body)}`
+    const actual = `${response.status} ${JSON.stringify(response.body)}`
     const theirs = `${status} ${status < 400 ? '' : JSON.stringify(recorded)}`
-    return { differences: [{ at: 'status', recorded: theirs, ours: own }], pairs: [] }
+    return { differences: [{ at: 'status', recorded: theirs, ours: actual }], pairs: [] }
   }
   const type = compare(exchange.type ?? '', response.type, undefined, 'content type')
   const body = compare(recorded ?? '', ours ?? '', responder.translation.known)
@@ -128,7 +128,7 @@ function toFinding(
   const subject = `${exchange.method} ${masked(exchange.path)} ${at}`
   const text = `${subject}: ${formatValue(recorded)} → ${formatValue(ours)}`
   const rule = INTENTIONAL_DIFFERENCES.find(
-    ({ where, asked: commands, apiVersion = exchange.version }) => {
+    ({ where, commands, apiVersion = exchange.version }) => {
       const isListed = commands === undefined || commands.includes(name.slice(0, 3))
       return isListed && apiVersion === exchange.version && where.test(text)
     },
@@ -146,17 +146,18 @@ async function translateExchange(
   exchange: Exchange,
 ): Promise<Exchange> {
   const { translation } = responder
-  const own = translation.value(exchange) as Exchange
-  if (own.path === '/events') {
+  const translated = translation.value(exchange) as Exchange
+  if (translated.path === '/events') {
     const since = Date.now() / 1000
     await responder.makeEvents()
-    return { ...own, query: { ...own.query, since, until: Date.now() / 1000 } }
+    return { ...translated, query: { ...translated.query, since, until: Date.now() / 1000 } }
   }
-  if (own.path === '/swarm/join') return { ...own, body: await joinBody(responder, name, own.body) }
+  if (translated.path === '/swarm/join')
+    return { ...translated, body: await joinBody(responder, name, translated.body) }
   const { version } = exchange.query ?? {}
-  if (typeof version !== 'string' || version === '1') return own
-  const known = translation.version(version) ?? (await currentVersion(responder, own.path))
-  return { ...own, query: { ...own.query, version: known } }
+  if (typeof version !== 'string' || version === '1') return translated
+  const known = translation.version(version) ?? (await currentVersion(responder, translated.path))
+  return { ...translated, query: { ...translated.query, version: known } }
 }
 
 const WHOLE_TOKEN = /^SWMTKN-1-(\w{50})-(\w{25})$/

@@ -21,9 +21,9 @@ async function loadDuringRestart(swarm: TestSwarm, daemon: Daemon, port: number)
     await moreRequests(load)
     await daemon.start()
     await swarm.untilReady(swarm.node(0), swarm.daemons.length)
-    const awayMs = Math.round(performance.now() - startedAt)
+    const downtimeMs = Math.round(performance.now() - startedAt)
     await moreRequests(load)
-    return { ...(await load.stop()), awayMs }
+    return { ...(await load.stop()), downtimeMs }
   } finally {
     await load.stop()
   }
@@ -34,11 +34,14 @@ async function moreRequests(load: Load): Promise<void> {
   await until('200 more requests', async () => Promise.resolve(load.requests >= goal))
 }
 
-function logReport(t: ExecutionContext, report: LoadReport & { readonly awayMs: number }): void {
-  const { requests, failures, slowest, awayMs } = report
+function logReport(
+  t: ExecutionContext,
+  report: LoadReport & { readonly downtimeMs: number },
+): void {
+  const { requests, failures, slowest, downtimeMs } = report
   const slowestMs = Math.round(slowest?.durationMs ?? 0)
   t.log(
-    `${requests} requests, ${failures.length} failed, slowest ${slowestMs} ms; down ${awayMs} ms`,
+    `${requests} requests, ${failures.length} failed, slowest ${slowestMs} ms; down ${downtimeMs} ms`,
   )
   for (const failure of failures) t.log(describeFailure(failure))
 }

@@ -19,9 +19,9 @@ kernel=$(apt-cache depends linux-image-amd64 | sed -n 's/^ *Depends: \(linux-ima
 [ -n "$kernel" ] || { echo "apt cannot find linux-image-amd64" >&2; exit 1; }
 names=$(apt-get install -s --no-install-recommends qemu-system-x86 | sed -n 's/^Inst \([^ ]*\) .*/\1/p')
 # QEMU loads these from its own directory, so fetch them even if they are installed.
-own='qemu-system-x86 qemu-system-common qemu-system-data seabios'
+always='qemu-system-x86 qemu-system-common qemu-system-data seabios'
 
-sh "$(dirname "$0")/unpack-packages.sh" "$target" $names $own "$kernel"
+sh "$(dirname "$0")/unpack-packages.sh" "$target" $names $always "$kernel"
 release=${kernel#linux-image-}
 modules=$target/root/lib/modules/$release
 [ -d "$modules" ] || modules=$target/root/usr/lib/modules/$release

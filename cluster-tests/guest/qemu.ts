@@ -158,14 +158,14 @@ function share(tag: string, path: string, more = ''): string[] {
 }
 
 function kernel(release: string, initrd: string, control: ControlFolder): string[] {
-  const words = [
+  const parameters = [
     'console=ttyS0 quiet panic=-1 mitigations=off tsc=reliable no_timer_check',
     // If systemd boots, skip its cache updates and the login prompt.
     'systemd.condition-needs-update=0 systemd.mask=serial-getty@ttyS0.service',
   ].join(' ')
   const image = join(ROOT, 'boot', `vmlinuz-${release}`)
   if (!existsSync(image)) throw new GuestError(`qemu guest: ${image} is missing (${control.path})`)
-  return ['-kernel', image, '-initrd', initrd, '-append', words]
+  return ['-kernel', image, '-initrd', initrd, '-append', parameters]
 }
 
 function moduleFolder(release: string): string {

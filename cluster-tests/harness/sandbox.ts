@@ -20,5 +20,5 @@ const NAMESPACES = ['--mount', '--net', '--pid', '--ipc', '--uts']
 export const SANDBOX: readonly [program: string, ...args: string[]] = [
   'unshare',
   ...[...NAMESPACES, '--fork', '--kill-child', '--mount-proc'],
-  ...['sh', '-c', SCRIPT, 'own-world'],
+  ...['sh', '-c', SCRIPT, 'sandbox'],
 ]

@@ -2,21 +2,21 @@
 # The part of run.sh that runs in private namespaces. It builds a machine from the minimal Debian
 # and runs try.sh in it, or boots it to run booted.sh.
 set -euo pipefail
-place=$SKEIN_INSTALL_PLACE
+cache=$SKEIN_INSTALL_PLACE
 here=$(readlink -f "$(dirname "$0")")
-cp "$here/try.sh" "$here/booted.sh" "$place/work/given/"
+cp "$here/try.sh" "$here/booted.sh" "$cache/work/given/"
 
 ip link set lo up
-machine=$place/work/machine
+machine=$cache/work/machine
 mkdir -p "$machine"
 # Installed files are written to memory.
 mount -t tmpfs tmpfs "$machine"
 mkdir "$machine"/{changes,work,root}
 mount -t overlay overlay "$machine/root" \
-  -o "lowerdir=$place/minimal,upperdir=$machine/changes,workdir=$machine/work"
+  -o "lowerdir=$cache/minimal,upperdir=$machine/changes,workdir=$machine/work"
 cd "$machine/root"
 mkdir -p given npm old
-mount --bind "$place/work/given" given
+mount --bind "$cache/work/given" given
 mount --bind "$SKEIN_INSTALL_TOOLS" usr/local
 cp -r "$SKEIN_INSTALL_PACKAGES/." npm
 if [ "$1" = systemd ]; then

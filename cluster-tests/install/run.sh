@@ -19,16 +19,16 @@ Install this checkout's HEAD by each METHOD (default: all) and run a service. Re
 TEXT
 }
 
-ways=(npm git executable debian)
-[ "$(uname -m)" != x86_64 ] || ways+=(systemd)
-for way in "$@"; do
-  case $way in
+methods=(npm git executable debian)
+[ "$(uname -m)" != x86_64 ] || methods+=(systemd)
+for method in "$@"; do
+  case $method in
     npm | git | executable | debian | systemd) ;;
     --help) usage; exit 0 ;;
-    *) echo "unknown method: $way" >&2; usage >&2; exit 2 ;;
+    *) echo "unknown method: $method" >&2; usage >&2; exit 2 ;;
   esac
 done
-[ $# -eq 0 ] || ways=("$@")
+[ $# -eq 0 ] || methods=("$@")
 
 cd "$(dirname "$0")/../.."
 if [ "$(id -u)" -ne 0 ]; then
@@ -39,50 +39,50 @@ sh scripts/prepare.sh --extended
 
 # Debian and the packages are cached here, next to those of the container test, so a second run
 # downloads nothing.
-place=${SKEIN_CONTAINER_PLACE:-/var/tmp/skein-container}
-mkdir -p "$place"
-exec 9>"$place/lock"
-flock -n 9 || { echo "another run uses $place" >&2; exit 1; }
-trap 'rm -rf --one-file-system "$place/work"' EXIT
-rm -rf --one-file-system "$place/work"
-mkdir -p "$place/work/given"
+cache=${SKEIN_CONTAINER_PLACE:-/var/tmp/skein-container}
+mkdir -p "$cache"
+exec 9>"$cache/lock"
+flock -n 9 || { echo "another run uses $cache" >&2; exit 1; }
+trap 'rm -rf --one-file-system "$cache/work"' EXIT
+rm -rf --one-file-system "$cache/work"
+mkdir -p "$cache/work/given"
 
 system=ca-certificates,curl,git,libatomic1,crun,conmon,iproute2,nftables,systemd,apparmor,kmod,busybox-static
-if [ "$(cat "$place/minimal/packages" 2>/dev/null)" != "$system" ]; then
+if [ "$(cat "$cache/minimal/packages" 2>/dev/null)" != "$system" ]; then
   echo 'building the minimal Debian'
-  rm -rf --one-file-system "$place/minimal"
+  rm -rf --one-file-system "$cache/minimal"
   # The mount namespace ensures that debootstrap leaves no mounts behind.
-  unshare --mount debootstrap --variant=minbase --include=$system bookworm "$place/work/minimal" \
-    >"$place/log.debootstrap" || { tail -5 "$place/log.debootstrap" >&2; exit 1; }
-  echo "$system" >"$place/work/minimal/packages"
-  mv "$place/work/minimal" "$place/minimal"
+  unshare --mount debootstrap --variant=minbase --include=$system bookworm "$cache/work/minimal" \
+    >"$cache/log.debootstrap" || { tail -5 "$cache/log.debootstrap" >&2; exit 1; }
+  echo "$system" >"$cache/work/minimal/packages"
+  mv "$cache/work/minimal" "$cache/minimal"
 fi
 
 npm=latest
 . cluster-tests/container/npm.sh
 # koffi is the only dependency that is not bundled, and `npm ci` does not cache its version list.
 koffi=koffi@$(node -p 'require("./package.json").dependencies.koffi')
-npm install --loglevel=error --ignore-scripts --prefix "$place/work/koffi" --cache "$packages" "$koffi" >/dev/null
+npm install --loglevel=error --ignore-scripts --prefix "$cache/work/koffi" --cache "$packages" "$koffi" >/dev/null
 
-node_modules/.bin/node scripts/make-image.ts "$place/work/given/web.tar" web:1 >/dev/null
-git clone -q --bare . "$place/work/given/skein.git"
-case " ${ways[*]} " in *' npm '*) npm run -s package -- --pack-destination "$place/work/given" >/dev/null ;; esac
-case " ${ways[*]} " in *' executable '* | *' debian '* | *' systemd '*)
+node_modules/.bin/node scripts/make-image.ts "$cache/work/given/web.tar" web:1 >/dev/null
+git clone -q --bare . "$cache/work/given/skein.git"
+case " ${methods[*]} " in *' npm '*) npm run -s package -- --pack-destination "$cache/work/given" >/dev/null ;; esac
+case " ${methods[*]} " in *' executable '* | *' debian '* | *' systemd '*)
   # The last two lines of output are the paths of both files. Their folder may contain other
   # builds.
-  made=$(npm run -s executable -- --debian | tail -n 2)
-  cp "$(head -n 1 <<<"$made")" "$place/work/given/skein"
-  cp "$(tail -n 1 <<<"$made")" "$place/work/given/skein.deb" ;;
+  built=$(npm run -s executable -- --debian | tail -n 2)
+  cp "$(head -n 1 <<<"$built")" "$cache/work/given/skein"
+  cp "$(tail -n 1 <<<"$built")" "$cache/work/given/skein.deb" ;;
 esac
-case " ${ways[*]} " in *' systemd '*)
+case " ${methods[*]} " in *' systemd '*)
   sh cluster-tests/guest/qemu-fetch.sh "$PWD/node_modules/.cache/skein-guest"
-  dpkg-deb --raw-extract "$place/work/given/skein.deb" "$place/work/next"
-  sed -i 's/^Version: .*/&+next/' "$place/work/next/DEBIAN/control"
-  dpkg-deb -Znone --build "$place/work/next" "$place/work/given/next.deb" >/dev/null ;;
+  dpkg-deb --raw-extract "$cache/work/given/skein.deb" "$cache/work/next"
+  sed -i 's/^Version: .*/&+next/' "$cache/work/next/DEBIAN/control"
+  dpkg-deb -Znone --build "$cache/work/next" "$cache/work/given/next.deb" >/dev/null ;;
 esac
 
-export SKEIN_INSTALL_PLACE=$place SKEIN_INSTALL_TOOLS=$tools SKEIN_INSTALL_PACKAGES=$packages
-for way in "${ways[@]}"; do
-  echo "== $way"
-  unshare --mount --net --pid --uts --ipc --fork --kill-child cluster-tests/install/machine.sh "$way"
+export SKEIN_INSTALL_PLACE=$cache SKEIN_INSTALL_TOOLS=$tools SKEIN_INSTALL_PACKAGES=$packages
+for method in "${methods[@]}"; do
+  echo "== $method"
+  unshare --mount --net --pid --uts --ipc --fork --kill-child cluster-tests/install/machine.sh "$method"
 done

@@ -4,7 +4,7 @@ set -euo pipefail
 cd /root
 touch /installed
 
-began=$(date +%s)
+started=$(date +%s)
 case $1 in
   npm)
     npm install --global --prefix /opt/skein /given/skein-*.tgz
@@ -36,7 +36,7 @@ SCRIPT
     ;;
 esac
 PATH=/opt/skein/bin:$PATH
-echo "installed in $(($(date +%s) - began)) s"
+echo "installed in $(($(date +%s) - started)) s"
 skein --version
 
 skein daemon >/root/daemon.log 2>&1 &

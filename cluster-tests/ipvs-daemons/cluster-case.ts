@@ -14,7 +14,7 @@ const COUNTED_WITHIN_MS = 5_000
 /** Defines a case that prints the state of each host's kernel and daemon if it fails. */
 export function clusterCase(
   title: string,
-  run: (world: TestCluster, note: (text: string) => void) => Promise<void>,
+  run: (cluster: TestCluster, note: (text: string) => void) => Promise<void>,
 ): Case {
   return {
     title,

@@ -101,10 +101,10 @@ export const FAULT_CASES: readonly Case[] = [
     await cluster.swarm.cutPower(cluster.swarm.node(2))
     await sleep(DEATH_MS)
     const results = await Promise.all(loads.map((each) => each.stop()))
-    const asked = results.reduce((sum, each) => sum + each.sent, 0)
+    const total = results.reduce((sum, each) => sum + each.sent, 0)
     const failed = results.reduce((sum, each) => sum + each.failed, 0)
     const failingMs = Math.max(...results.map((each) => each.failingMs))
-    note(`host 3 died under load: ${asked} requests, ${failed} failed, within ${failingMs} ms`)
+    note(`host 3 died under load: ${total} requests, ${failed} failed, within ${failingMs} ms`)
     assert.ok(failingMs < FAILING_MAX_MS, 'the other hosts must take over quickly')
     const after = await Promise.all(
       [0, 1].map((host) => sendRequests(cluster.client, cluster.published(host), REQUESTS)),

@@ -51,18 +51,18 @@ async function sendRequests(namespace: string, url: string, times: number): Prom
 function load(
   hosts: TestHosts,
   host: number,
-): { stop(): Promise<{ asked: number; failed: number }> } {
+): { stop(): Promise<{ sent: number; failed: number }> } {
   const stopped = new AbortController()
   const url = `http://${hosts.addresses[host]}:${PORT}/`
   const loop = (async () => {
-    let asked = 0
+    let sent = 0
     let failed = 0
     while (!stopped.signal.aborted) {
       const { failed: missed } = await sendRequests(hosts.names[CLIENT] ?? '', url, 1)
-      asked += 1
+      sent += 1
       failed += missed
     }
-    return { asked, failed }
+    return { sent, failed }
   })()
   return {
     stop() {
@@ -214,9 +214,9 @@ kernelTest('no request fails during scaling, updates, drains and daemon restarts
     await sleep(1_500)
   }
   const results = await Promise.all(clients.map((client) => client.stop()))
-  for (const [host, { asked, failed }] of results.entries()) {
-    t.log(`host ${host + 1}: ${asked} requests, ${failed} failed`)
-    t.true(asked > 20)
+  for (const [host, { sent, failed }] of results.entries()) {
+    t.log(`host ${host + 1}: ${sent} requests, ${failed} failed`)
+    t.true(sent > 20)
     t.is(failed, 0)
   }
 })

@@ -58,9 +58,10 @@ function addressOf(task: TaskJson): string {
 async function datagram(from: TaskJson, to: TaskJson, text: string): Promise<string> {
   const [client, server] = [createSocket('udp4'), createSocket('udp4')]
   try {
-    const place = (task: TaskJson) => netnsHost(`/run/netns/${namespaceOf(task)}`, addressOf(task))
-    await place(from).bind(client)
-    await place(to).bind(server)
+    const socketsOf = (task: TaskJson) =>
+      netnsHost(`/run/netns/${namespaceOf(task)}`, addressOf(task))
+    await socketsOf(from).bind(client)
+    await socketsOf(to).bind(server)
     const arrived = once(server, 'message', { signal: AbortSignal.timeout(DATAGRAM_MS) })
     client.send(text, server.address().port, addressOf(to))
     return String(((await arrived) as readonly unknown[])[0])

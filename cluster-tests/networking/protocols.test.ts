@@ -87,10 +87,11 @@ if (missing === undefined) {
 function clientPlace(index = 0, family: 'ipv4' | 'ipv6' = 'ipv6'): TestHost {
   const { hosts } = site()
   const addresses = family === 'ipv6' ? hosts.addresses6 : hosts.addresses
-  const own = addresses[CLIENT] ?? ''
-  const last = family === 'ipv6' ? own.replace(/::\d+$/, `::1${index}`) : `172.31.83.1${index}`
+  const clientAddress = addresses[CLIENT] ?? ''
+  const last =
+    family === 'ipv6' ? clientAddress.replace(/::\d+$/, `::1${index}`) : `172.31.83.1${index}`
   const netns = `/run/netns/${hosts.names[CLIENT]}`
-  return netnsHost(netns, index === 0 ? own : last)
+  return netnsHost(netns, index === 0 ? clientAddress : last)
 }
 
 function tasksOf(service: string): Promise<TaskJson[]> {
@@ -129,21 +130,21 @@ kernelTest(
   'containers resolve services over IPv6 and reach every replica, including themselves',
   async (t) => {
     const { hosts } = site()
-    const own = await taskOn('web', 0)
-    const place = taskPlace(own)
-    const [virtual = '', ...more] = resolve(own, 'web', 'AAAA')
+    const task = await taskOn('web', 0)
+    const source = taskPlace(task)
+    const [virtual = '', ...more] = resolve(task, 'web', 'AAAA')
     t.regex(virtual, /^fd/)
     t.deepEqual(more, [])
-    t.is(resolve(own, 'tasks.web', 'AAAA').length, REPLICAS)
-    const { names, seen, failed } = await census(place, virtual, 80, REQUESTS)
+    t.is(resolve(task, 'tasks.web', 'AAAA').length, REPLICAS)
+    const { names, seen, failed } = await census(source, virtual, 80, REQUESTS)
     t.deepEqual([failed, names.size], [0, REPLICAS])
-    t.true(names.has(own.ID.slice(0, ID_DIGITS)), 'the container must reach itself')
-    t.true(seen.includes(place.address), "other replicas must see the container's address")
+    t.true(names.has(task.ID.slice(0, ID_DIGITS)), 'the container must reach itself')
+    t.true(seen.includes(source.address), "other replicas must see the container's address")
     for (const host of hosts.addresses6.slice(0, NODES)) {
-      t.is((await census(place, host, PORT.web, 18)).failed, 0, `${host} from a container`)
+      t.is((await census(source, host, PORT.web, 18)).failed, 0, `${host} from a container`)
     }
     t.is(
-      (await census(place, virtual, 2377, 1)).failed,
+      (await census(source, virtual, 2377, 1)).failed,
       1,
       'a port without a listener must not respond',
     )
@@ -274,14 +275,14 @@ kernelTest('affinity sends a client to one replica through every host', async (t
     const replicas = new Set<string>()
     for (let index = 0; index < CLIENTS; index += 1) {
       const client = clientPlace(10 + index, family)
-      const own = new Set<string>()
+      const chosen = new Set<string>()
       for (const host of addresses) {
         const { names, failed } = await census(client, host, PORT.sticky, 4)
         t.is(failed, 0)
-        for (const name of names.keys()) own.add(name)
+        for (const name of names.keys()) chosen.add(name)
       }
-      t.is(own.size, 1, `${client.address} must stick to one replica`)
-      for (const name of own) replicas.add(name)
+      t.is(chosen.size, 1, `${client.address} must stick to one replica`)
+      for (const name of chosen) replicas.add(name)
     }
     t.log(`${family}: ${CLIENTS} clients have ${replicas.size} of 4 replicas`)
     t.true(replicas.size >= 2)
@@ -343,8 +344,8 @@ kernelTest("SCTP works through every host's published port over IPv4 and IPv6", 
   await sleep(500)
   const netns = `/run/netns/${hosts.names[CLIENT]}`
   for (const addresses of [hosts.addresses, hosts.addresses6]) {
-    const own = addresses[CLIENT] ?? ''
-    const client = rawSocket(netns, own, IPPROTO_SCTP)
+    const clientAddress = addresses[CLIENT] ?? ''
+    const client = rawSocket(netns, clientAddress, IPPROTO_SCTP)
     t.teardown(() => client.close())
     const seen = new Set<string>()
     for (let index = 0; index < 8 * NODES; index += 1) {
@@ -356,7 +357,7 @@ kernelTest("SCTP works through every host's published port over IPv4 and IPv6", 
       t.is(first, second)
       seen.add(first)
     }
-    t.deepEqual([...seen].toSorted(), tasks.map((task) => `${task.ID} ${own}`).toSorted())
+    t.deepEqual([...seen].toSorted(), tasks.map((task) => `${task.ID} ${clientAddress}`).toSorted())
   }
   await skeinOk(swarm.node(0), 'service', 'rm', 'signal')
 })
@@ -380,14 +381,14 @@ kernelTest('UDP and affinity also work with the userspace balancer (long)', asyn
 
   const replicas = new Set<string>()
   for (const client of LOOPBACK_STAGE.neighbours) {
-    const own = new Set<string>()
+    const chosen = new Set<string>()
     for (const host of hosts) {
       const { names, failed } = await census(client, host, PORT.sticky, 4)
       t.is(failed, 0)
-      for (const name of names.keys()) own.add(name)
+      for (const name of names.keys()) chosen.add(name)
     }
-    t.is(own.size, 1, `${client.address} must stick to one replica through every node`)
-    for (const name of own) replicas.add(name)
+    t.is(chosen.size, 1, `${client.address} must stick to one replica through every node`)
+    for (const name of chosen) replicas.add(name)
   }
   t.log(`${LOOPBACK_STAGE.neighbours.length} clients have ${replicas.size} of 4 replicas`)
   t.true(replicas.size >= 3)

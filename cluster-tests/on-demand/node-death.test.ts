@@ -52,13 +52,13 @@ const kernelTest = needing('namespaces', 'nftables').serial
 /** A group of clients of one kind that send requests to one host. */
 interface ClientGroup {
   readonly host: number
-  readonly patience: (typeof CLIENT_KINDS)[number]
+  readonly kind: (typeof CLIENT_KINDS)[number]
   readonly load: LoadProcess
 }
 
 interface Report extends LoadReport {
   readonly host: number
-  readonly patience: (typeof CLIENT_KINDS)[number]
+  readonly kind: (typeof CLIENT_KINDS)[number]
 }
 
 kernelTest('a dead host receives new connections for at most two seconds', async (t) => {
@@ -86,23 +86,26 @@ kernelTest('a dead host receives new connections for at most two seconds', async
   await pause(AFTERWARDS_MS)
   await tracker.stop()
   const reports = await Promise.all(
-    clients.map(async ({ host, patience, load }) => ({ host, patience, ...(await load.stop()) })),
+    clients.map(async ({ host, kind, load }) => ({ host, kind, ...(await load.stop()) })),
   )
   for (const index of TARGETS) timeline.addReachability(swarm.node(index), deadId)
   for (const line of timeline.lines()) t.log(line)
   for (const report of reports) logReport(t, { report, deathMs, tracker })
-  const texts = (failures: readonly LoadRequest[]): string[] =>
+  const describeAll = (failures: readonly LoadRequest[]): string[] =>
     failures.map((failure) => describeFailure(failure, deathMs))
   const failures = reports.flatMap((report) => report.failures)
-  t.deepEqual(texts(failures.filter(({ startedMs }) => startedMs - deathMs > FAILOVER_MS_MAX)), [])
+  t.deepEqual(
+    describeAll(failures.filter(({ startedMs }) => startedMs - deathMs > FAILOVER_MS_MAX)),
+    [],
+  )
   // Requests that the lost replica had accepted but not answered are lost with it.
   const wasOpen = ({ startedMs, connectedAfterMs }: LoadRequest): boolean =>
     connectedAfterMs !== undefined && startedMs < deathMs + IN_FLIGHT_MS
-  const patient = reports.filter(({ patience }) => patience === PATIENT)
+  const patient = reports.filter(({ kind }) => kind === PATIENT)
   const unmoved = patient.flatMap((report) =>
     report.failures.filter((failure) => !wasOpen(failure)),
   )
-  t.deepEqual(texts(unmoved), [], 'clients that wait long enough must reach another replica')
+  t.deepEqual(describeAll(unmoved), [], 'clients that wait long enough must reach another replica')
   for (const { requests } of reports) t.true(requests > 100)
   hosts.setLink(DEAD, 'up')
   await swarm.untilReady(first, CLIENT)
@@ -117,10 +120,10 @@ function pause(ms: number): Promise<void> {
 function startClients(hosts: TestHosts): ClientGroup[] {
   const wrapper = TestHosts.inside(at(hosts.names, CLIENT))
   return TARGETS.flatMap((host) =>
-    CLIENT_KINDS.map((patience) => {
-      const options = { clients: CLIENTS, limitMs: patience.limitMs, pauseMs: PAUSE_MS }
+    CLIENT_KINDS.map((kind) => {
+      const options = { clients: CLIENTS, limitMs: kind.limitMs, pauseMs: PAUSE_MS }
       const load = startLoad({ wrapper, host: at(hosts.addresses, host), port: PORT, options })
-      return { host, patience, load }
+      return { host, kind, load }
     }),
   )
 }
@@ -209,12 +212,12 @@ function logReport(
   },
 ): void {
   const { report, deathMs, tracker } = options
-  const { host, patience, requests, failures, slowest, answers } = report
+  const { host, kind, requests, failures, slowest, answers } = report
   const slowestMs = Math.round(slowest?.durationMs ?? 0)
   const slowestAt = Math.round((slowest?.startedMs ?? 0) - deathMs)
   const counts = `${requests} requests, ${failures.length} failed`
   t.log(
-    `host ${host + 1}, ${patience.name}: ${counts}, longest ${slowestMs} ms, started at ${slowestAt} ms`,
+    `host ${host + 1}, ${kind.name}: ${counts}, longest ${slowestMs} ms, started at ${slowestAt} ms`,
   )
   for (const { answer, count, firstMs, lastMs } of answers) {
     const [from, to] = [firstMs - deathMs, lastMs - deathMs].map((ms) => Math.round(ms))

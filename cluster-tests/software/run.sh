@@ -6,7 +6,7 @@ cd "$(dirname "$0")/../.."
 sh scripts/prepare.sh --extended
 
 # The images are cached here with the other extended tests' files, so a second run builds nothing.
-place=${SKEIN_CONTAINER_PLACE:-/var/tmp/skein-container}
-export SKEIN_SOFTWARE_IMAGES=$place/software.tar
+cache=${SKEIN_CONTAINER_PLACE:-/var/tmp/skein-container}
+export SKEIN_SOFTWARE_IMAGES=$cache/software.tar
 [ -f "$SKEIN_SOFTWARE_IMAGES" ] || examples/debian-images/make.sh "$SKEIN_SOFTWARE_IMAGES"
 exec npx ava --config cluster-tests/ava.config.js cluster-tests/software/software.test.ts

@@ -13,8 +13,8 @@ const allowing: Program = { command: [SKEIN], flags: ['--isolation', 'chroot'] }
 
 /** Runs a command as root with crun and runc hidden. */
 const HIDE = `for tool in crun runc; do
-  for place in /usr/bin /usr/sbin /usr/local/bin /usr/local/sbin; do
-    [ ! -e "$place/$tool" ] || mount --bind /dev/null "$place/$tool"
+  for dir in /usr/bin /usr/sbin /usr/local/bin /usr/local/sbin; do
+    [ ! -e "$dir/$tool" ] || mount --bind /dev/null "$dir/$tool"
   done
 done
 exec "$@"`

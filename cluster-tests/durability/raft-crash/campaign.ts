@@ -29,7 +29,7 @@ interface CampaignOptions {
   readonly directory: string
   /** An otherwise unused address in 127/8. */
   readonly host: string
-  readonly say?: (text: string) => void
+  readonly print?: (text: string) => void
 }
 
 /** Statistics and violations from one run. */
@@ -99,11 +99,11 @@ class Campaign implements AsyncDisposable {
   }
 
   async run(): Promise<CampaignReport> {
-    const { rounds, seed, say = () => {}, directory } = this.#options
+    const { rounds, seed, print = () => {}, directory } = this.#options
     const context = {
       members: this.#members,
       random: seededRandom(seed),
-      blows: this.#faultCounts,
+      counts: this.#faultCounts,
       leader: () => this.#load.leader,
       replace: (position: number, disturb: () => Promise<void>) => this.#replace(position, disturb),
     }
@@ -115,7 +115,7 @@ class Campaign implements AsyncDisposable {
       const fault = await injectFault(context)
       await this.#untilWriting()
       const { acknowledgedWrites } = this.#history
-      say(`round ${round}: ${fault}, ${acknowledgedWrites} acknowledged writes`)
+      print(`round ${round}: ${fault}, ${acknowledgedWrites} acknowledged writes`)
       if (round % CHECK_EVERY_ROUNDS !== 0) continue
       await this.#check()
       this.#load.start()

@@ -29,7 +29,7 @@ interface FaultContext {
   /** Replaces the member at this position with a new one, calling `disturb` between the steps. */
   readonly replace: (position: number, disturb: () => Promise<void>) => Promise<void>
   readonly random: Random
-  readonly blows: FaultCounts
+  readonly counts: FaultCounts
   /** Returns the position of the presumed leader. */
   readonly leader: () => number
 }
@@ -124,7 +124,7 @@ async function freezeThenKill(context: FaultContext): Promise<void> {
 
 async function transferThenKill(context: FaultContext): Promise<void> {
   const leader = presumedLeader(context)
-  context.blows.transfers += 1
+  context.counts.transfers += 1
   void leader?.request({ type: 'transfer' })
   await pause(context, 50)
   await kill(context, leader)
@@ -136,7 +136,7 @@ async function transferThenKill(context: FaultContext): Promise<void> {
  */
 async function cutLeaderThenKill(context: FaultContext): Promise<void> {
   const leader = presumedLeader(context)
-  context.blows.cuts += 1
+  context.counts.cuts += 1
   void leader?.request({ type: 'cut', isCut: true })
   await pause(context, FROZEN_MS_MAX)
   void leader?.request({ type: 'cut', isCut: false })
@@ -149,7 +149,7 @@ async function transferWhilePausing(context: FaultContext): Promise<void> {
   for (let turn = 0; turn < TRANSFERS; turn += 1) {
     const sleeper =
       context.random.integer(2) === 0 ? randomMember(context) : presumedLeader(context)
-    context.blows.transfers += 1
+    context.counts.transfers += 1
     void presumedLeader(context)?.request({ type: 'transfer' })
     await pause(context, TRANSFER_MS_MAX)
     freeze(context, sleeper)
@@ -169,7 +169,7 @@ async function replaceLeader(context: FaultContext): Promise<void> {
 }
 
 async function replace(context: FaultContext, position: number): Promise<void> {
-  context.blows.replacements += 1
+  context.counts.replacements += 1
   await context.replace(position, async () => {
     await pause(context, CALM_MS_MAX)
     const victim = context.random.integer(2) === 0 ? presumedLeader(context) : randomMember(context)
@@ -183,14 +183,14 @@ async function replace(context: FaultContext, position: number): Promise<void> {
   await kill(context, randomMember(context))
 }
 
-async function kill({ blows }: FaultContext, member: Member | undefined): Promise<void> {
+async function kill({ counts }: FaultContext, member: Member | undefined): Promise<void> {
   if (member?.isRunning !== true) return
-  blows.kills += 1
+  counts.kills += 1
   await member.kill()
 }
 
-function freeze({ blows }: FaultContext, member: Member | undefined): void {
-  blows.freezes += 1
+function freeze({ counts }: FaultContext, member: Member | undefined): void {
+  counts.freezes += 1
   member?.freeze()
 }
 

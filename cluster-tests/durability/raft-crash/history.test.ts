@@ -80,11 +80,11 @@ test('a read that does not return the latest value of its key is detected', (t) 
   const known = threeWrites()
   read(known, [1, 2, 3])
   known.onRead({ key: 2, last: 0 }, 3, known.begin())
-  t.regex(known.violations.join(), /key 2 had 2 at 3, a read said 0/)
+  t.regex(known.violations.join(), /key 2 had 2 at 3, a read returned 0/)
   const open = threeWrites()
   open.onWritten(1 + KEYS, 3, open.beginWrite(1 + KEYS))
   open.onRead({ key: 1, last: 1 }, 4, open.begin())
-  t.regex(read(open, [1, 2, 3, 1 + KEYS]).join(), /key 1 had 62 at 4, a read said 1/)
+  t.regex(read(open, [1, 2, 3, 1 + KEYS]).join(), /key 1 had 62 at 4, a read returned 1/)
 })
 
 test('a value that is read before its write starts is detected', (t) => {

@@ -152,7 +152,7 @@ export class History {
     const expected = this.#last.get(key) ?? 0
     const length = this.#order.length
     if (last !== expected) {
-      this.#violation(`key ${key} had ${expected} at ${length}, a read said ${last}`)
+      this.#violation(`key ${key} had ${expected} at ${length}, a read returned ${last}`)
     }
     if (this.#latestStart > endedAt) {
       this.#violation(`a read of key ${key} saw ${length} values before all were written`)
@@ -165,7 +165,7 @@ export class History {
   #checkOldRead({ key, last }: Pick<Read, 'key' | 'last'>, length: number): void {
     const expected = this.#order.slice(0, length).findLast((value) => value % KEYS === key) ?? 0
     if (last === expected) return
-    this.#violation(`key ${key} had ${expected} at ${length}, a read said ${last}`)
+    this.#violation(`key ${key} had ${expected} at ${length}, a read returned ${last}`)
   }
 
   #lost(position: number): void {

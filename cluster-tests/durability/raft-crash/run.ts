@@ -29,7 +29,7 @@ const directory = values.directory ?? mkdtempSync(join(tmpdir(), 'raft-crash-'))
 print(`raft-crash --rounds ${rounds} --seed ${seed} --log ${log} --transport ${transport}`)
 print(`in ${directory}`)
 const report = await runCampaign({
-  ...{ rounds, seed, log, transport, directory, say: print },
+  ...{ rounds, seed, log, transport, directory, print },
   host: privateHost(),
 })
 const { violations, ...statistics } = report
