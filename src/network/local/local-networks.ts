@@ -201,7 +201,7 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
         throw new SwarmError('FAILED_PRECONDITION', message)
       }
       const endpoint = await this.#plug(drivers, known, request)
-      await this.#onEndpointsChanged(drivers, { ...known, places: [...known.places, endpoint] })
+      await this.#reroute(drivers, { ...known, places: [...known.places, endpoint] })
       return endpoint
     })
   }
@@ -231,12 +231,10 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
     return this.#enqueue(async () => {
       for (const known of this.#containers.values()) {
         const own = known.places.filter((endpoint) => !isSwarmEndpoint(endpoint))
-        if (own.length < known.places.length)
-          await this.#keepOnly(this.#requireDrivers(), known, own)
+        if (own.length === known.places.length) continue
+        await this.#keepOnly(this.#requireDrivers(), known, own)
       }
-    }).catch((error: unknown) =>
-      this.#warn(error, 'could not disconnect containers from swarm networks'),
-    )
+    }).catch((error: unknown) => this.#warn(error, 'could not disconnect from swarm networks'))
   }
 
   /** A live view of the connected containers, by ID. */
@@ -246,9 +244,7 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
 
   endpointsOf(networkId: string): ReadonlyMap<string, NetworkMember> {
     const found = [...this.#containers.values()].flatMap(({ id, places }) =>
-      places
-        .filter(({ network }) => network === networkId)
-        .map((endpoint) => [id, endpoint] as const),
+      places.filter(({ network }) => network === networkId).map((member) => [id, member] as const),
     )
     return new Map(found)
   }
@@ -338,7 +334,7 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
       const endpoint = await this.#plug(drivers, placed, request)
       placed = { ...placed, places: [...placed.places, endpoint] }
     }
-    return await this.#onEndpointsChanged(drivers, { ...placed, ports })
+    return await this.#reroute(drivers, { ...placed, ports })
   }
 
   async #detach(id: string): Promise<void> {
@@ -346,8 +342,7 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
     if (typeof this.#drivers === 'string') return
     const { kernel, ports } = this.#drivers
     await ports.withdraw(id)
-    for (const endpoint of known?.places ?? [])
-      await kernel.links.remove(hostVethName(id, endpoint))
+    for (const member of known?.places ?? []) await kernel.links.remove(hostVethName(id, member))
     await kernel.links.removeNamespace(id)
     if (!this.#containers.delete(id)) return
     this.#names = undefined
@@ -361,9 +356,8 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
     places: readonly DeviceEndpoint[],
   ): Promise<void> {
     const unused = known.places.filter((old) => !places.some(({ device }) => device === old.device))
-    for (const endpoint of unused)
-      await drivers.kernel.links.remove(hostVethName(known.id, endpoint))
-    await this.#onEndpointsChanged(drivers, { ...known, places })
+    for (const member of unused) await drivers.kernel.links.remove(hostVethName(known.id, member))
+    await this.#reroute(drivers, { ...known, places })
   }
 
   /** Connects a container to one more network. */
@@ -381,8 +375,7 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
       const endpoint = await overlays.plug(id, { network: request.network, device })
       return { ...endpoint, containerName: name, aliases, device }
     }
-    const isReady = kernel.has(request.network)
-    const network = isReady
+    const network = kernel.has(request.network)
       ? this.#registry.get(request.network)
       : await this.#registry.usable(request.network)
     await kernel.ensure(network)
@@ -401,10 +394,8 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
   }
 
   /** Updates the default route and published ports after a container's endpoints change. */
-  async #onEndpointsChanged(
-    { kernel, ports }: Drivers,
-    container: ConnectedContainer,
-  ): Promise<AttachedContainer> {
+  async #reroute(drivers: Drivers, container: ConnectedContainer): Promise<AttachedContainer> {
+    const { kernel, ports } = drivers
     const external = container.places.find(({ gateway }) => gateway !== '')
     if (external !== undefined) await kernel.links.setGateway(container.id, external)
     const opened = await ports.publish(this.#publisher(container), container.ports)
