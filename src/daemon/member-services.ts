@@ -175,7 +175,7 @@ export class MemberServices implements AttachedServices {
       const { nodeId, store, proposer } = member
       const own = {
         network: services.#network,
-        cables: kernel.networks,
+        taskNetworks: kernel.networks,
         placed: localNetworks.placed,
       }
       overlays.start({ ...own, nodeId, store, proposer, clock, random, log })

@@ -237,17 +237,17 @@ test('a long response is truncated over UDP and complete over TCP', async (t) =>
 
 test('a server that gives no valid response is skipped', async (t) => {
   const fixture = await start(t)
-  const liar = createSocket('udp4')
-  liar.bind({ address: '127.0.0.1', port: 0 })
-  await once(liar, 'listening')
-  t.teardown(() => liar.close())
-  liar.on('message', (bytes, from) => {
+  const spoofer = createSocket('udp4')
+  spoofer.bind({ address: '127.0.0.1', port: 0 })
+  await once(spoofer, 'listening')
+  t.teardown(() => spoofer.close())
+  spoofer.on('message', (bytes, from) => {
     const query = decode(bytes)
     const wrong = { ...query, type: 'response' as const, id: ((query.id ?? 0) + 1) % 65_536 }
-    liar.send(encode({ ...wrong, additionals: [] }), from.port, from.address)
+    spoofer.send(encode({ ...wrong, additionals: [] }), from.port, from.address)
   })
   const server = await startUpstream(t, (name) => [{ type: 'A', name, ttl: 1, data: '192.0.2.7' }])
-  fixture.servers.push(`127.0.0.1#${liar.address().port}`, server.address)
+  fixture.servers.push(`127.0.0.1#${spoofer.address().port}`, server.address)
   t.deepEqual(data(await ask(fixture, FRONT, { name: 'example.org' })), ['192.0.2.7'])
 })
 

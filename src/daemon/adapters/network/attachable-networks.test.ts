@@ -176,7 +176,7 @@ test('the error names the cause: nodes of the first release, or a node without a
     [2, /balances in userspace/],
   ] as const) {
     const networks = new NodeAttachableNetworks()
-    networks.start({ ...worker(swarm(format)), network, cables: undefined })
+    networks.start({ ...worker(swarm(format)), network, taskNetworks: undefined })
     t.throws(() => networks.checked({ network: 'open' }), { message })
     await networks.stop()
   }

@@ -28,7 +28,7 @@ import type { PlaneTaskNetworks } from './plane-task-networks.ts'
 /** The components that a membership provides. */
 interface OverlayMembership extends Omit<ReporterComponents, 'held'> {
   readonly network: Pick<MembershipNetwork, 'names' | 'resolver'>
-  readonly cables: PlaneTaskNetworks | undefined
+  readonly taskNetworks: PlaneTaskNetworks | undefined
 }
 
 interface Membership extends OverlayMembership {
@@ -97,7 +97,7 @@ export class NodeAttachableNetworks implements AttachableNetworks, OverlayPlane 
     containerId: string,
     { network, device }: Pick<DeviceEndpoint, 'network' | 'device'>,
   ): Promise<Endpoint> {
-    const { found, cables, membership } = this.#resolveUsable(network)
+    const { found, taskNetworks, membership } = this.#resolveUsable(network)
     const { store, nodeId, reporter } = membership
     const stored = reporter.stored(containerId)
     const context = { nameservers: [], networkOf: (id: string) => store.get('networks', id) }
@@ -109,7 +109,7 @@ export class NodeAttachableNetworks implements AttachableNetworks, OverlayPlane 
     const range = found.subnet ?? found.spec.IPAM?.Config?.[0]?.Subnet ?? ''
     const ranges = [...(store.cluster()?.addressPools ?? []), range].filter((cidr) => cidr !== '')
     await membership.network.resolver()
-    await cables.plug(containerId, networking, { device, ranges })
+    await taskNetworks.plug(containerId, networking, { device, ranges })
     return {
       network,
       address: stored.address,
@@ -122,7 +122,7 @@ export class NodeAttachableNetworks implements AttachableNetworks, OverlayPlane 
   /** @throws NOT_FOUND, PERMISSION_DENIED, FAILED_PRECONDITION */
   #resolveUsable(reference: string): {
     readonly found: Network
-    readonly cables: PlaneTaskNetworks
+    readonly taskNetworks: PlaneTaskNetworks
     readonly membership: Membership
   } {
     const membership = this.#membership
@@ -131,7 +131,7 @@ export class NodeAttachableNetworks implements AttachableNetworks, OverlayPlane 
       throw new SwarmError('NOT_FOUND', `network ${reference} not found`)
     }
     assertAttachable(found)
-    const { store, cables } = membership
+    const { store, taskNetworks } = membership
     const subject = `network ${found.spec.Name}: containers cannot attach`
     if (!features(store).attachableNetworks) {
       const release = releaseWithout('attachableNetworks')
@@ -139,7 +139,7 @@ export class NodeAttachableNetworks implements AttachableNetworks, OverlayPlane 
       const message = `${subject} while the swarm has nodes of Skein ${release}; ${advice}`
       throw new SwarmError('FAILED_PRECONDITION', message)
     }
-    if (cables?.plane !== undefined) return { found, cables, membership }
+    if (taskNetworks?.plane !== undefined) return { found, taskNetworks, membership }
     const reason = 'it balances in userspace and has no overlay; run skein info to see why'
     throw new SwarmError('FAILED_PRECONDITION', `${subject} on this node: ${reason}`)
   }
