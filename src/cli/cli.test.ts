@@ -113,10 +113,10 @@ test('registry password prints only the password on standard output', async (t) 
     requests.push([user, isNew])
     return Promise.resolve('secret')
   }
-  const registryEndpoint = { address: '127.0.0.1:5000', fault: 'it is taken', password }
+  const registryEndpoint = { address: '127.0.0.1:5000', problem: 'address in use', password }
   const fixture = await startFixture({ registryEndpoint })
   t.teardown(() => fixture.close())
-  const err = 'WARNING: registry: it is taken\n'
+  const err = 'WARNING: registry: address in use\n'
   const first = await skein(fixture, 'registry', 'password')
   t.deepEqual(first, { exitCode: 0, out: 'secret\n', err })
   await skein(fixture, 'registry', 'password', '--rotate', 'ci')
