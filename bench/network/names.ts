@@ -130,8 +130,8 @@ for (let round = 0; round < ROUNDS; round += 1) {
 }
 const row = (label: string, rows: readonly LoopStats[]): string[] => [
   label,
-  rangeText(summarise(rows.map(({ ms }) => ms)), 2, 'ms'),
-  rangeText(summarise(rows.map(({ cpuMs }) => cpuMs)), 2, 'ms'),
+  rangeText(summarise(rows.map(({ ms }) => ms)), 1, 'ms'),
+  rangeText(summarise(rows.map(({ cpuMs }) => cpuMs)), 1, 'ms'),
 ]
 process.stdout.write(
   `${markdownTable([
