@@ -76,9 +76,9 @@ withDocker('docker swarm init, join-token, update and leave', async (t) => {
   const update = await docker(fixture, 'swarm', 'update', '--task-history-limit', '2')
   t.is(update.out, 'Swarm updated.\n')
   t.is(fixture.swarm.store.cluster()?.spec.Orchestration?.TaskHistoryRetentionLimit, 2)
-  const refused = await docker(fixture, 'swarm', 'leave')
-  t.is(refused.exitCode, 1)
-  t.regex(refused.err, /participating as a manager/)
+  const rejected = await docker(fixture, 'swarm', 'leave')
+  t.is(rejected.exitCode, 1)
+  t.regex(rejected.err, /participating as a manager/)
   t.is((await docker(fixture, 'swarm', 'leave', '--force')).out, 'Node left the swarm.\n')
   t.regex(
     (await docker(fixture, 'node', 'ls')).err,
@@ -86,7 +86,7 @@ withDocker('docker swarm init, join-token, update and leave', async (t) => {
   )
 })
 
-withDocker('docker swarm join as a worker, which then refuses manager commands', async (t) => {
+withDocker('docker swarm join adds a worker, which then rejects manager commands', async (t) => {
   const fixture = await startFixture()
   t.teardown(() => fixture.close())
   const wrong = await docker(fixture, 'swarm', 'join', '--token', 'SWMTKN-1-x', '127.0.0.1:2377')
@@ -157,10 +157,10 @@ withDocker('docker service create, ls, ps, inspect, scale, update, rollback and 
   t.regex(pretty.out, /PublishedPort = 8080/)
   t.is((await docker(fixture, 'service', 'scale', '-d', 'web=3')).out, 'web scaled to 3\n')
   t.regex((await docker(fixture, 'service', 'ls')).out, /3\/3/)
-  const taken = await docker(fixture, 'service', 'create', '-d', '-p', '8080:81', 'web:1')
-  t.regex(taken.err, /port '8080' is already in use by service 'web'/)
-  const twice = await docker(fixture, 'service', 'create', '-d', '--name', 'web', 'web:1')
-  t.regex(twice.err, /name conflicts with an existing object/)
+  const portConflict = await docker(fixture, 'service', 'create', '-d', '-p', '8080:81', 'web:1')
+  t.regex(portConflict.err, /port '8080' is already in use by service 'web'/)
+  const nameConflict = await docker(fixture, 'service', 'create', '-d', '--name', 'web', 'web:1')
+  t.regex(nameConflict.err, /name conflicts with an existing object/)
   await docker(fixture, 'service', 'update', '-d', '--env-add', 'B=2', 'web')
   const env = (): readonly string[] | undefined =>
     fixture.swarm.store.find('services', 'name', 'web')[0]?.spec.TaskTemplate.ContainerSpec.Env

@@ -235,7 +235,7 @@ function* fieldPaths(members: Members, parent: string): Generator<string> {
   }
 }
 
-/** Returns the field at `path` and all fields nested under it. */
+/** Returns the field at `fieldPath` and all fields nested under it. */
 function fieldsAt(fieldPath: string): readonly string[] {
   return FIELD_PATHS.filter(
     (entry) =>
@@ -256,34 +256,34 @@ test('every Docker API field is read, reported or documented as harmless', (t) =
     new URL('../../docs/reference/docker-compatibility.md', import.meta.url),
     'utf8',
   )
-  const known = new Map<string, string>()
-  const claim = (fieldPath: string, by: string): readonly string[] => {
+  const classified = new Map<string, string>()
+  const classify = (fieldPath: string, category: string): readonly string[] => {
     const members = fieldsAt(fieldPath)
     t.true(members.length > 0, `${fieldPath} must be a Docker API field`)
     for (const member of members) {
-      t.is(known.get(member), undefined, `${member} must be listed only once`)
-      known.set(member, by)
+      t.is(classified.get(member), undefined, `${member} must be listed only once`)
+      classified.set(member, category)
     }
     return members
   }
   for (const [file, fields] of Object.entries(READ_BY)) {
     const text = readFileSync(new URL(`../${file}`, import.meta.url), 'utf8')
-    for (const member of fields.flatMap((fieldPath) => claim(fieldPath, file))) {
+    for (const member of fields.flatMap((fieldPath) => classify(fieldPath, file))) {
       const name = /\w+$/.exec(member)?.[0] ?? ''
       t.true(new RegExp(`\\b${name}\\b`).test(text), `${file} does not read ${member}`)
     }
   }
-  for (const fieldPath of Object.keys(REPORTED)) claim(fieldPath, 'answer')
+  for (const fieldPath of Object.keys(REPORTED)) classify(fieldPath, 'answer')
   for (const fieldPath of HARMLESS) {
-    claim(fieldPath, 'docs')
+    classify(fieldPath, 'docs')
     const name = fieldPath.split('.').at(-1) ?? ''
     t.true(
       docs.includes(`\`${name.replace('[]', '')}\``),
       `docs/reference/docker-compatibility.md does not say why ${fieldPath} is harmless`,
     )
   }
-  const forgotten = FIELD_PATHS.filter((fieldPath) => !known.has(fieldPath))
-  t.deepEqual(forgotten, [], 'every field must be classified')
+  const unclassified = FIELD_PATHS.filter((fieldPath) => !classified.has(fieldPath))
+  t.deepEqual(unclassified, [], 'every field must be classified')
 })
 
 test('fields have the same names and nesting as in Docker’s API', (t) => {
@@ -328,7 +328,10 @@ test('unsupported fields cause an error or a warning', async (t) => {
       )
       continue
     }
-    const body = { Name: `one${index}`, ...merged(bodies[kind] ?? {}, bodyWith(fieldPath, value)) }
+    const body = {
+      Name: `one${index}`,
+      ...deepMerge(bodies[kind] ?? {}, bodyWith(fieldPath, value)),
+    }
     const response = await send(fixture.socketPath, {
       method: 'POST',
       path: `/${kind}s/create`,
@@ -340,11 +343,11 @@ test('unsupported fields cause an error or a warning', async (t) => {
 })
 
 /** Deep-merges two objects. Values from the second take precedence. */
-function merged(base: object, other: object): object {
-  const both = Object.entries(other).map(([name, value]: [string, unknown]) => {
+function deepMerge(base: object, other: object): object {
+  const entries = Object.entries(other).map(([name, value]: [string, unknown]) => {
     const before = (base as Readonly<Record<string, unknown>>)[name]
     const shouldMerge = typeof before === 'object' && before !== null && !Array.isArray(value)
-    return [name, shouldMerge ? merged(before, value as object) : value]
+    return [name, shouldMerge ? deepMerge(before, value as object) : value]
   })
-  return { ...base, ...Object.fromEntries(both) }
+  return { ...base, ...Object.fromEntries(entries) }
 }

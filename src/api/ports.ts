@@ -207,9 +207,8 @@ export interface SwarmControl {
   unlock(text: string): Promise<void>
   readonly management: SwarmManagement
   /**
-   * Gives this node the address (`host[:port]`) of another node. Resolves to false if that node
-   * does not answer there yet.
-   * @throws INVALID_ARGUMENT if a different node answers at the address
+   * Gives this node the address (`host[:port]`) of another node. Resolves to false if that node is
+   * not reachable there yet.
    */
   reach(nodeId: string, address: string): Promise<boolean>
   /** Returns the current leader, if this node knows of one. */
@@ -264,30 +263,30 @@ export interface ApiComponents {
   onCommit(listener: (commit: Commit) => void): () => void
   readonly images: Images
   readonly volumes: NodeVolumes
-  /** Without it, volumes cannot be backed up. */
+  /** If omitted, volumes cannot be backed up. */
   readonly volumeFiles?: VolumeFiles
-  /** Without it, `tag`, `inspect`, `history`, `save` and `prune` return 501. */
+  /** If omitted, `tag`, `inspect`, `history`, `save` and `prune` return 501. */
   readonly imageCommands?: ImageCommands
-  /** Without it, `pull` returns 501. */
+  /** If omitted, `pull` returns 501. */
   readonly registries?: RegistryImages
   /** Undefined if the registry endpoint is disabled. */
   readonly registryEndpoint?: RegistryEndpoint | undefined
-  /** Without it, the log endpoints return 501. */
+  /** If omitted, the log endpoints return 501. */
   readonly logs?: LogReader
   /** Describes this node. Works outside a swarm too. */
   describe(): NodeDescription
   readonly containers: NodeContainers
-  /** Without it, this node runs only service containers. */
+  /** If omitted, this node runs only service containers. */
   readonly lifecycle?: ContainerLifecycle
-  /** Node-local networks. Without them, only swarm networks exist. */
+  /** Node-local networks. If omitted, only swarm networks exist. */
   readonly localNetworks?: LocalNetworks | undefined
-  /** Without it, `exec`, `attach`, `stats` and similar endpoints return 501. */
+  /** If omitted, `exec`, `attach`, `stats` and similar endpoints return 501. */
   readonly operations?: ContainerOperations
-  /** Without it, only containers on this node are accessible. */
+  /** If omitted, only containers on this node are accessible. */
   readonly remoteContainers?: RemoteContainers
   /**
-   * Stops the container of a task on this node; the task's service decides what happens next.
-   * Without it, tasks can be stopped only through their services.
+   * Stops the container of a task on this node; the task's service decides what happens next. If
+   * omitted, tasks can be stopped only through their services.
    */
   readonly stopTask?: (taskId: string, options: StopOptions) => Promise<void>
   /** Counts the running and total task containers on this node. */
@@ -302,7 +301,9 @@ export interface ApiComponents {
   readonly imageRates?: readonly string[]
   /** URLs of the registry mirrors to try before Docker Hub. */
   readonly registryMirrors?: readonly string[]
-  /** Without it, anyone who can connect has full access. */
+  /**
+   * Identifies the user behind a connection. If omitted, anyone who can connect has full access.
+   */
   readonly callers?: Callers | undefined
   readonly dataDirectory: string
   readonly clock: Clock

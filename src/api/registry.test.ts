@@ -36,7 +36,8 @@ test('pull and push stream their progress, and return an error status if they fa
     { onStep, credentials, platform }: PullOptions,
   ): Promise<string[]> => {
     calls.push([reference, credentials?.username, platform])
-    if (reference === 'none:1') return Promise.reject(new SwarmError('NOT_FOUND', 'none of it'))
+    if (reference === 'none:1')
+      return Promise.reject(new SwarmError('NOT_FOUND', 'image not found'))
     onStep({ status: 'Pulling from library/web', id: '1' })
     onStep({ status: 'Downloading', id: '0123456789ab', progress: { current: 1, total: 2 } })
     if (reference === 'broken:1') return Promise.reject(new SwarmError('UNAVAILABLE', 'gone'))
@@ -71,7 +72,7 @@ test('pull and push stream their progress, and return an error status if they fa
   t.regex(broken.text, /\{"errorDetail":\{"message":"gone"\},"error":"gone"\}\n$/)
   const none = await create('fromImage=none&tag=1')
   t.is(none.status, 404)
-  t.deepEqual(none.json(), { message: 'none of it' })
+  t.deepEqual(none.json(), { message: 'image not found' })
   const path = '/images/127.0.0.1:5000/shop/web/push?tag=1'
   const pushed = await send(fixture.socketPath, { method: 'POST', path })
   t.is(

@@ -1,4 +1,4 @@
-/** The access that each route of the table requires, checked through a real server. */
+/** Checks the access level that each route requires, using a real server. */
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import type { Caller } from './access/callers.ts'
@@ -8,15 +8,18 @@ import { send } from './testing/client.ts'
 import { startFixture } from './testing/fixture.ts'
 import { READER_ROUTES } from './testing/reader-routes.ts'
 
-interface Table {
+interface RouteFixture {
   readonly routes: readonly Route[]
   /** Calls a route with placeholders for its parameters; returns the HTTP status. */
   readonly statusOf: (route: Pick<Route, 'method' | 'pattern'>) => Promise<number>
 }
 
-/** A server with every optional route, to which all callers have the given access. */
-async function table(t: ExecutionContext, access: Caller['access']): Promise<Table> {
-  // These only have to be present for their routes to exist: a refused request never uses them.
+/** Starts a server that has every optional route and grants all callers the given access level. */
+async function startRouteFixture(
+  t: ExecutionContext,
+  access: Caller['access'],
+): Promise<RouteFixture> {
+  // The routes exist only if these components are present. A rejected request never uses them.
   const unused = { onEvent: () => () => {} } as never
   const fixture = await startFixture({
     operations: unused,
@@ -34,23 +37,23 @@ async function table(t: ExecutionContext, access: Caller['access']): Promise<Tab
   }
 }
 
-test('readers can call the listed routes, and all other open routes answer 501', async (t) => {
-  const { routes, statusOf } = await table(t, 'read')
-  const open = routes.filter(({ access }) => access === 'read')
-  t.deepEqual([...new Set(open.map(({ method }) => method))], ['GET'])
-  const patterns = new Set(open.map(({ pattern }) => pattern))
+test('readers can call the listed routes, and all other read-only routes return 501', async (t) => {
+  const { routes, statusOf } = await startRouteFixture(t, 'read')
+  const readOnlyRoutes = routes.filter(({ access }) => access === 'read')
+  t.deepEqual([...new Set(readOnlyRoutes.map(({ method }) => method))], ['GET'])
+  const patterns = new Set(readOnlyRoutes.map(({ pattern }) => pattern))
   t.deepEqual(
     READER_ROUTES.filter((pattern) => !patterns.has(pattern)),
     [],
   )
-  for (const route of open.filter(({ pattern }) => !READER_ROUTES.includes(pattern))) {
+  for (const route of readOnlyRoutes.filter(({ pattern }) => !READER_ROUTES.includes(pattern))) {
     t.is(await statusOf(route), 501, `${route.pattern} is open to readers but not listed`)
   }
   t.is(await statusOf({ method: 'GET', pattern: '/version' }), 200)
 })
 
-test('readers are refused on every route that requires the right to change', async (t) => {
-  const { routes, statusOf } = await table(t, 'read')
+test('readers are denied every route that requires full access', async (t) => {
+  const { routes, statusOf } = await startRouteFixture(t, 'read')
   for (const route of routes.filter(({ access }) => access === 'change')) {
     t.is(await statusOf(route), 403, `${route.method} ${route.pattern}`)
     if (route.method !== 'GET') continue
@@ -58,8 +61,8 @@ test('readers are refused on every route that requires the right to change', asy
   }
 })
 
-test('users in neither group are refused on every route and on unknown paths', async (t) => {
-  const { routes, statusOf } = await table(t, 'none')
+test('users in neither group are denied every route, including unknown paths', async (t) => {
+  const { routes, statusOf } = await startRouteFixture(t, 'none')
   for (const route of [...routes, { method: 'GET', pattern: '/nonsense' }]) {
     t.is(await statusOf(route), 403, `${route.method} ${route.pattern}`)
   }

@@ -189,7 +189,7 @@ class DockerApiServer implements ApiServer {
       return { ...local, nodeId: remote.nodeOfExec(id) }
     }
     if (name === undefined || !path.startsWith('/containers/')) return local
-    if (isKnown(containers, name)) return local
+    if (hasContainer(containers, name)) return local
     const found = remote.find(name)
     if (found === undefined) return local
     const isLocal = found.nodeId === this.#components.context()?.nodeId
@@ -237,7 +237,7 @@ function authorize(caller: Caller, match: Match | undefined, query: URLSearchPar
   if (caller.access === 'read') match?.assertReaderQuery?.(query)
 }
 
-function isKnown(containers: NodeContainers, reference: string): boolean {
+function hasContainer(containers: NodeContainers, reference: string): boolean {
   try {
     containers.find(reference)
     return true
