@@ -80,7 +80,7 @@ export class Leadership {
   /** See {@link FormatSwitch.raise}. @throws NOT_LEADER */
   async raiseFormat(format: number, origin?: Origin): Promise<void> {
     if (this.#loops === undefined)
-      throw new SwarmError('NOT_LEADER', 'node: is not ready to act as the leader yet')
+      throw new SwarmError('NOT_LEADER', 'this node is not ready to act as the leader yet')
     await this.#loops.format.raise(format, origin)
   }
 

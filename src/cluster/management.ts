@@ -53,7 +53,7 @@ export class Management implements SwarmManagement {
 
   async newUnlockKey(requester?: Requester): Promise<void> {
     await this.#change(requester, (keys, store) => [keys.newUnlockKey(store)])
-    // The caller may discard the old unlock key as soon as it has the answer.
+    // The caller may discard the old unlock key as soon as this returns.
     await this.#manager().untilKeyStored()
   }
 

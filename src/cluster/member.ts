@@ -60,7 +60,7 @@ import { RaftProposer } from './raft-proposer.ts'
 import { RaftSettings } from './raft-settings.ts'
 import { buildReachability } from './links/reachability.ts'
 import { RemovalWatch } from './join/removal.ts'
-import { outage } from './resumption.ts'
+import { outageError } from './resumption.ts'
 import { DuplicateNotices } from './links/duplicate-notices.ts'
 import { serveUpgrades } from './upgrade/upgrade.ts'
 import { assertLogExists, assertUndamaged, raftStores, recordDamage } from './swarm-directory.ts'
@@ -114,7 +114,7 @@ export class SwarmMember {
   readonly #notices: OutageNotices
   #failure: SwarmError | undefined
   /** Resolves when a failed member has disconnected. */
-  #withdrawn: Promise<void> | undefined
+  #disconnected: Promise<void> | undefined
   #closing: Promise<void> | undefined
   readonly #log: Logger
   readonly #directory: string
@@ -350,7 +350,7 @@ export class SwarmMember {
       if (this.#failure === undefined) throw error
       this.#log.warn({ err: errorText(error) }, 'could not close the stores of a failed member')
     } finally {
-      await this.#withdrawn
+      await this.#disconnected
       await this.mesh.close()
     }
   }
@@ -362,12 +362,12 @@ export class SwarmMember {
    * instance never recovers: `swarm.ts` opens a new one from the data on disk.
    */
   #onFatal(cause: SwarmError): void {
-    this.#failure = outage('this node is not participating in the swarm', cause)
+    this.#failure = outageError('this node is not participating in the swarm', cause)
     this.proposer.fail(this.#failure)
-    this.#withdrawn = this.#withdraw(cause)
+    this.#disconnected = this.#disconnect(cause)
   }
 
-  async #withdraw(cause: SwarmError): Promise<void> {
+  async #disconnect(cause: SwarmError): Promise<void> {
     await recordDamage(this.#directory, cause, this.#log)
     await this.#notices.notify(errorText(cause))
     try {
@@ -402,6 +402,6 @@ function connectMember(components: ConnectionComponents, options: MemberOptions)
 function assertSameSwarm(store: StoreView, { clusterId }: MembershipRecord): void {
   const found = store.cluster()?.id
   if (found === undefined || found === clusterId) return
-  const message = `raft log: belongs to swarm ${found}, but this node is in ${clusterId}`
+  const message = `the raft log belongs to swarm ${found}, but this node is in ${clusterId}`
   throw new SwarmError('STORAGE_CORRUPT', message)
 }

@@ -10,7 +10,7 @@ export function membershipMissing(directory: string): SwarmError {
   const hint = 'is its disk mounted?'
   return new SwarmError(
     'UNAVAILABLE',
-    `swarm directory ${directory}: contains no membership; ${hint}`,
+    `swarm directory ${directory} contains no membership; ${hint}`,
   )
 }
 

@@ -17,7 +17,10 @@ import { FORMAT_FIRST, FORMAT_NEWEST, newerFormat, releaseOf } from '../store/fo
 
 /** The state of the swarm when a node was admitted. */
 export interface AdmissionRecord {
-  /** Log index of the admitting manager. The node relies on this record until it reaches it. */
+  /**
+   * The admitting manager's log index. The node relies on this record until its replica has caught
+   * up to that index.
+   */
   readonly index: number
   /** Node IDs of the managers. */
   readonly managers: readonly string[]

@@ -122,7 +122,7 @@ test('leaving removes the membership file and the node key', async (t) => {
 })
 
 const LISTEN = { host: '10.0.0.5', port: 2377 }
-const ANYWHERE = { host: '0.0.0.0', port: 4000 }
+const WILDCARD = { host: '0.0.0.0', port: 4000 }
 
 function interfaces(named: Readonly<Record<string, readonly string[]>>): Interfaces {
   const entries = Object.entries(named).map(([name, addresses]) => {
@@ -134,7 +134,7 @@ function interfaces(named: Readonly<Record<string, readonly string[]>>): Interfa
 test('the listen address is advertised unless it is a wildcard', (t) => {
   const oneInterface = interfaces({ lo: ['127.0.0.1', '::1'], eth0: ['fe80::1', '192.168.1.2'] })
   t.deepEqual(chooseAdvertised('', LISTEN, oneInterface), LISTEN)
-  t.deepEqual(chooseAdvertised('', ANYWHERE, oneInterface), { host: '192.168.1.2', port: 4000 })
+  t.deepEqual(chooseAdvertised('', WILDCARD, oneInterface), { host: '192.168.1.2', port: 4000 })
   t.deepEqual(chooseAdvertised('', { host: '::', port: 1 }, oneInterface), {
     host: '192.168.1.2',
     port: 1,
@@ -151,15 +151,15 @@ test('bridges, container interfaces and link-local addresses are not advertised'
     sk0: ['10.128.0.1'],
     usb0: ['169.254.3.4'],
   })
-  t.is(chooseAdvertised('', ANYWHERE, named).host, '192.168.1.2')
-  t.is(chooseAdvertised('', ANYWHERE, interfaces({ lo: ['127.0.0.1'] })).host, '127.0.0.1')
+  t.is(chooseAdvertised('', WILDCARD, named).host, '192.168.1.2')
+  t.is(chooseAdvertised('', WILDCARD, interfaces({ lo: ['127.0.0.1'] })).host, '127.0.0.1')
 })
 
 test('a node that started without an address advertises the first one it gets and keeps it', (t) => {
   const loopbackOnly = interfaces({ lo: ['127.0.0.1'] })
   const oneInterface = interfaces({ lo: ['127.0.0.1'], eth0: ['192.168.1.2'] })
   const twoInterfaces = interfaces({ ap0: ['10.0.0.9'], eth0: ['192.168.1.2'] })
-  const node = nodeAddresses(ANYWHERE, '', loopbackOnly)
+  const node = nodeAddresses(WILDCARD, '', loopbackOnly)
   t.deepEqual(currentAdvertised(node, '127.0.0.1', loopbackOnly), { host: '127.0.0.1', port: 4000 })
   t.deepEqual(currentAdvertised(node, '127.0.0.1', oneInterface), {
     host: '192.168.1.2',
@@ -173,7 +173,7 @@ test('a node that started without an address advertises the first one it gets an
   )
   t.is(currentAdvertised(node, '127.0.0.1', twoInterfaces).host, '10.0.0.9')
   for (const chosen of [
-    nodeAddresses(ANYWHERE, '127.0.0.1', loopbackOnly),
+    nodeAddresses(WILDCARD, '127.0.0.1', loopbackOnly),
     nodeAddresses({ host: '127.0.0.1', port: 4000 }, '', loopbackOnly),
   ]) {
     t.is(
@@ -186,22 +186,22 @@ test('a node that started without an address advertises the first one it gets an
 
 test('an explicitly chosen address follows its interface', (t) => {
   const twoInterfaces = interfaces({ eth0: ['192.168.1.2'], wlan0: ['192.168.2.2'] })
-  const node = nodeAddresses(ANYWHERE, 'wlan0', twoInterfaces)
+  const node = nodeAddresses(WILDCARD, 'wlan0', twoInterfaces)
   const now = (previous: string, named: Readonly<Record<string, readonly string[]>>): string =>
     currentAdvertised(node, previous, interfaces(named)).host
   t.is(now('192.168.2.2', { eth0: ['192.168.1.2'], wlan0: ['10.0.0.7'] }), '10.0.0.7')
   t.is(now('10.0.0.7', { eth0: ['192.168.1.2'] }), '10.0.0.7', 'other interfaces are ignored')
   t.is(now('10.0.0.7', { wlan0: ['10.0.0.7', '192.168.2.2'] }), '192.168.2.2')
-  const behindRouter = nodeAddresses(ANYWHERE, '203.0.113.9', twoInterfaces)
+  const behindRouter = nodeAddresses(WILDCARD, '203.0.113.9', twoInterfaces)
   t.is(currentAdvertised(behindRouter, '203.0.113.9', twoInterfaces).host, '203.0.113.9')
 })
 
 test('IPv6-only hosts advertise IPv6, and dual-stack hosts report both addresses', (t) => {
-  const six = interfaces({ eth0: ['fe80::1', 'fd00::2', 'fd00::3'] })
-  const node = nodeAddresses(ANYWHERE, '', six)
+  const ipv6Only = interfaces({ eth0: ['fe80::1', 'fd00::2', 'fd00::3'] })
+  const node = nodeAddresses(WILDCARD, '', ipv6Only)
   t.is(node.advertised.host, 'fd00::2')
-  const both = interfaces({ eth0: ['fd00::2', '192.168.1.2', 'fe80::1'] })
-  t.deepEqual(publishedAddresses(node, 'fd00::2', both), {
+  const dualStack = interfaces({ eth0: ['fd00::2', '192.168.1.2', 'fe80::1'] })
+  t.deepEqual(publishedAddresses(node, 'fd00::2', dualStack), {
     advertiseHost: '192.168.1.2',
     addresses: ['/ip4/192.168.1.2/tcp/4000', '/ip6/fd00::2/tcp/4000'],
   })
@@ -241,20 +241,20 @@ test('a member from 0.1.0 follows address changes if it advertised a local addre
 
 test('newly discovered addresses are dialled first, and previously working ones last', (t) => {
   const known = new KnownAddresses({ b: ['kept'] })
-  const member = { nodeId: 'b', peerId: 'p', addresses: ['told'] }
+  const member = { nodeId: 'b', peerId: 'p', addresses: ['advertised'] }
   for (const address of ['old', '1', '2%eth0', '3']) known.addDiscovered('b', address)
-  t.deepEqual(known.complete(member).addresses, ['3', '1', '2%eth0', 'told', 'kept'])
+  t.deepEqual(known.complete(member).addresses, ['3', '1', '2%eth0', 'advertised', 'kept'])
   known.reached('b')
   t.true(known.save('b', 'newer'))
   t.false(known.save('b', 'kept'))
-  t.deepEqual(known.complete(member).addresses, ['told', 'newer', 'kept'])
+  t.deepEqual(known.complete(member).addresses, ['advertised', 'newer', 'kept'])
   t.deepEqual(known.savedFor([member]), { b: ['newer', 'kept'] })
   t.deepEqual(known.savedFor([]), {})
 })
 
 test('the user must choose if there are several addresses', (t) => {
   const twoInterfaces = interfaces({ eth0: ['192.168.1.2'], wlan0: ['192.168.2.2'] })
-  t.throws(() => chooseAdvertised('', ANYWHERE, twoInterfaces), {
+  t.throws(() => chooseAdvertised('', WILDCARD, twoInterfaces), {
     code: 'INVALID_ARGUMENT',
     message: /192\.168\.1\.2 on eth0, 192\.168\.2\.2 on wlan0.*--advertise-addr/,
   })
@@ -263,7 +263,7 @@ test('the user must choose if there are several addresses', (t) => {
 test('an address or an interface is chosen by name, with or without a port', (t) => {
   const named = interfaces({ eth0: ['fe80::1', 'fd00::2', '192.168.1.2'], six: ['fd00::3'] })
   const chosen = (advertise: string) => {
-    const { host, port } = chooseAdvertised(advertise, ANYWHERE, named)
+    const { host, port } = chooseAdvertised(advertise, WILDCARD, named)
     return `${host} ${port}`
   }
   t.is(chosen('10.1.2.3'), '10.1.2.3 4000')
@@ -277,7 +277,7 @@ test('an address or an interface is chosen by name, with or without a port', (t)
     t.throws(() => chosen(invalid), { code: 'INVALID_ARGUMENT' }, invalid)
   }
   const bare = interfaces({ tun0: ['fe80::7'] })
-  t.throws(() => chooseAdvertised('tun0', ANYWHERE, bare), { message: /^interface tun0: has no/ })
+  t.throws(() => chooseAdvertised('tun0', WILDCARD, bare), { message: /^interface tun0: has no/ })
 })
 
 function storeWithNodes(): Store {
@@ -319,7 +319,7 @@ function observeCopy(id: string, nodeId: string, message = ''): Action {
 
 test('a worker may report on itself, its tasks and its image copies', (t) => {
   const store = storeWithNodes()
-  const own: readonly Action[] = [
+  const allowed: readonly Action[] = [
     observeNode('own'),
     { type: 'observeTask', id: 'mine', nodeId: 'own', status: STATUS },
     { type: 'observeTask', id: 'gone', nodeId: 'own', status: STATUS },
@@ -333,7 +333,7 @@ test('a worker may report on itself, its tasks and its image copies', (t) => {
       successorStatus: STATUS,
     },
   ]
-  t.notThrows(() => authorize(store, 'own', own))
+  t.notThrows(() => authorize(store, 'own', allowed))
 })
 
 test('a worker may not propose anything else, even together with allowed actions', (t) => {
@@ -358,7 +358,7 @@ test('a worker may not propose anything else, even together with allowed actions
     {
       type: 'create',
       table: 'imageCopies',
-      object: { id: 'wish', nodeId: 'own', image: 'secret:1', state: 'wanted', message: '' },
+      object: { id: 'new-copy', nodeId: 'own', image: 'secret:1', state: 'wanted', message: '' },
     },
   ]
   for (const action of forbidden) {

@@ -72,7 +72,7 @@ class TestNode {
     this.attempts.push({ at, requestId: transaction.requestId })
     const [outcome = 'applied', ...rest] = this.#outcomes
     if (rest.length > 0) this.#outcomes = rest
-    if (outcome === 'silence') await silence(signal)
+    if (outcome === 'silence') await hangUntilAborted(signal)
     if (outcome !== 'applied' && outcome !== 'silence')
       throw new SwarmError(outcome, `test: ${outcome}`)
     if (this.isBehind) return { ok: true, index: this.store.index + 1 }
@@ -80,9 +80,9 @@ class TestNode {
   }
 }
 
-function silence(signal: AbortSignal | undefined): Promise<never> {
+function hangUntilAborted(signal: AbortSignal | undefined): Promise<never> {
   return new Promise((_resolve, reject) => {
-    signal?.addEventListener('abort', () => reject(new SwarmError('ABORTED', 'test: withdrawn')))
+    signal?.addEventListener('abort', () => reject(new SwarmError('ABORTED', 'test: aborted')))
   })
 }
 
@@ -282,22 +282,22 @@ test('a worker that floods the leader is rate-limited without affecting other wo
     const body = encodeTransaction({ requestId, at: FIXTURE_TIME, actions: [action] })
     try {
       await node.handler?.(body, id)
-      return 'heard'
+      return 'accepted'
     } catch (error) {
       return error instanceof SwarmError ? error.code : 'other'
     }
   }
   const countAccepted = async (id: string, times: number): Promise<number> => {
-    const answers: string[] = []
-    for (let time = 0; time < times; time += 1) answers.push(await report(id, `${id}${time}`))
-    t.true(answers.every((answer) => ['heard', 'RESOURCE_EXHAUSTED'].includes(answer)))
-    return answers.filter((answer) => answer === 'heard').length
+    const results: string[] = []
+    for (let time = 0; time < times; time += 1) results.push(await report(id, `${id}${time}`))
+    t.true(results.every((result) => ['accepted', 'RESOURCE_EXHAUSTED'].includes(result)))
+    return results.filter((result) => result === 'accepted').length
   }
   t.is(await countAccepted('busy', 200), 200, 'there is no limit without the reportLimits feature')
   await node.proposer.propose([raiseFormat('cluster')])
   t.is(await countAccepted('busy', 200), Math.floor(REPORT_BURST_BYTES / 60_400))
   t.is(await countAccepted('calm', 20), 20)
   await node.clock.advance(10_000)
-  const gained = (10 * REPORT_BYTES_PER_SECOND) / 60_400
-  t.true(Math.abs((await countAccepted('busy', 200)) - gained) <= 1)
+  const refilled = (10 * REPORT_BYTES_PER_SECOND) / 60_400
+  t.true(Math.abs((await countAccepted('busy', 200)) - refilled) <= 1)
 })

@@ -35,7 +35,7 @@ import type { SwarmRaft } from './swarm-raft.ts'
 const PROPOSE_METHOD = 'store.propose'
 
 /** These errors mean that nothing happened or the outcome is unknown, so the request is retried. */
-const RETRIED: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
+const RETRYABLE_CODES: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
   'NOT_LEADER',
   'NO_LEADER',
   'UNAVAILABLE',
@@ -96,7 +96,7 @@ export class RaftProposer implements Proposer {
 
   /** Fails all waiting proposals with SHUTTING_DOWN. */
   close(): void {
-    this.fail(new SwarmError('SHUTTING_DOWN', 'node: is stopping'))
+    this.fail(new SwarmError('SHUTTING_DOWN', 'this node is stopping'))
   }
 
   /** Fails all pending and future proposals with `reason`. */
@@ -141,7 +141,7 @@ export class RaftProposer implements Proposer {
         try {
           return await this.#attempt(leader, data, endMs - clock.monotonicMs(), signal)
         } catch (error) {
-          if (!isSwarmError(error) || !RETRIED.has(error.code)) throw error
+          if (!isSwarmError(error) || !RETRYABLE_CODES.has(error.code)) throw error
           attempted ||= error.code !== 'NOT_LEADER'
           failure = error
         }
@@ -174,7 +174,7 @@ export class RaftProposer implements Proposer {
     }
     const { raft, store } = this.#components
     if (raft.leader !== this.#nodeId) {
-      throw new SwarmError('NOT_LEADER', `node ${this.#nodeId}: is not the leader`)
+      throw new SwarmError('NOT_LEADER', `node ${this.#nodeId} is not the leader`)
     }
     if (isBounded(store, from)) this.#rate.charge(from, body.length)
     const { actions, origin } = decodeTransaction(body)

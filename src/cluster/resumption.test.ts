@@ -6,12 +6,12 @@ import type { Logger } from '../base/log.ts'
 import { seededRandom } from '../base/random.ts'
 import { ManualClock } from '../control/testing/manual-clock.ts'
 import { RESUME_BACKOFF_MAX_MS, RESUME_BACKOFF_MIN_MS, RESUME_STABLE_MS } from './limits.ts'
-import { Resumption, isTransient, outage } from './resumption.ts'
+import { Resumption, isTransient, outageError } from './resumption.ts'
 
 /** Returns a logger that appends its messages to `lines`. */
 function recorder(lines: string[]): Logger {
-  const keep = (_fields: object, message: string): void => void lines.push(message)
-  return { debug: keep, info: keep, warn: keep, error: keep, child: () => recorder(lines) }
+  const record = (_fields: object, message: string): void => void lines.push(message)
+  return { debug: record, info: record, warn: record, error: record, child: () => recorder(lines) }
 }
 
 /** A node whose attempts fail with `cause` as long as it is set. */
@@ -46,7 +46,7 @@ class Fixture {
   }
 
   fail(): void {
-    this.failure = outage('out', this.cause)
+    this.failure = outageError('out', this.cause)
     this.resumption.failed(this.failure)
   }
 
@@ -127,7 +127,7 @@ test('a host change triggers the next attempt early', async (t) => {
 test('a membership that keeps failing is resumed less and less often', async (t) => {
   const fixture = new Fixture()
   fixture.cause = undefined
-  const full = outage('out', new SwarmError('STORAGE_FULL', 'disk: full'))
+  const full = outageError('out', new SwarmError('STORAGE_FULL', 'disk: full'))
   const failMembership = (): void => {
     fixture.failure = full
     fixture.resumption.failed(full)

@@ -33,11 +33,11 @@ export function isTransient(failure: SwarmError): boolean {
   return !PERMANENT_CODES.has(failure.code)
 }
 
-/** Builds a user-facing error from `what`, its cause, and what happens next. */
-export function outage(what: string, cause: unknown): SwarmError {
+/** Builds a user-facing error from `summary`, its cause, and what happens next. */
+export function outageError(summary: string, cause: unknown): SwarmError {
   const failure = isSwarmError(cause) ? cause : new SwarmError('INTERNAL', errorText(cause))
   const next = isTransient(failure) ? ' (this node keeps trying)' : `: ${ERROR_CODES[failure.code]}`
-  return new SwarmError(failure.code, `${what}${next}`, { cause })
+  return new SwarmError(failure.code, `${summary}${next}`, { cause })
 }
 
 interface Components {
@@ -65,14 +65,14 @@ export class Resumption {
   /** Causes already logged during this outage, so that an intermittent cause is logged once. */
   readonly #loggedCauses = new Set<string>()
   /** When the membership was last resumed, in monotonic milliseconds. */
-  #sinceMs: number | undefined
+  #resumedAtMs: number | undefined
   /** Number of `suspendFor` calls in progress. */
-  #holds = 0
+  #suspensions = 0
 
   constructor(components: Components, work: Resumable) {
     this.#components = components
     this.#loop = new RetryLoop(components, TIMERS, {
-      isNeeded: () => this.#holds === 0 && work.isNeeded(),
+      isNeeded: () => this.#suspensions === 0 && work.isNeeded(),
       attempt: async () => {
         const log = new BufferedLogger(components.log)
         const loggedBefore = this.#loggedCauses.size
@@ -90,7 +90,7 @@ export class Resumption {
    */
   failed(failure: SwarmError): void {
     const { clock, log } = this.#components
-    const cause = causeOf(failure)
+    const cause = causeKey(failure)
     if (!this.#loggedCauses.has(cause)) {
       log.error(
         { code: failure.code, err: errorText(failure) },
@@ -98,8 +98,8 @@ export class Resumption {
       )
     }
     this.#loggedCauses.add(cause)
-    const lastedMs = clock.monotonicMs() - (this.#sinceMs ?? clock.monotonicMs())
-    this.#sinceMs = undefined
+    const lastedMs = clock.monotonicMs() - (this.#resumedAtMs ?? clock.monotonicMs())
+    this.#resumedAtMs = undefined
     if (lastedMs >= RESUME_STABLE_MS) this.#loop.restart(RESUME_BACKOFF_MIN_MS)
     else this.#loop.failed()
   }
@@ -107,18 +107,18 @@ export class Resumption {
   /** Records that the membership was resumed. */
   succeeded(): void {
     this.#loggedCauses.clear()
-    this.#sinceMs = this.#components.clock.monotonicMs()
+    this.#resumedAtMs = this.#components.clock.monotonicMs()
   }
 
   /** Waits for the current attempt, then runs `work` with further attempts suspended. */
   async suspendFor<T>(work: () => Promise<T>): Promise<T> {
-    this.#holds += 1
+    this.#suspensions += 1
     this.#loop.pause()
     try {
       await this.#loop.settled()
       return await work()
     } finally {
-      this.#holds -= 1
+      this.#suspensions -= 1
       this.#loop.nudge()
     }
   }
@@ -135,6 +135,6 @@ export class Resumption {
  * Returns a key that identifies the cause: the error text without its numbers. A full disk counts
  * as one cause, whichever operation hit it first.
  */
-function causeOf(failure: SwarmError): string {
+function causeKey(failure: SwarmError): string {
   return failure.code === 'STORAGE_FULL' ? failure.code : errorText(failure).replaceAll(/\d+/g, '')
 }

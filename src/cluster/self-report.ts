@@ -85,7 +85,7 @@ export class SelfReport {
   async #report(): Promise<void> {
     const { proposer, clock, log } = this.#components
     while (!this.#stop.signal.aborted) {
-      const action = this.#difference()
+      const action = this.#pendingUpdate()
       if (action === undefined) return
       try {
         await proposer.propose([action], { signal: this.#stop.signal })
@@ -100,18 +100,18 @@ export class SelfReport {
     }
   }
 
-  #difference() {
+  #pendingUpdate() {
     const { nodeId, reachedAt } = this.#identity
     const node = this.#components.store.get('nodes', nodeId)
     if (node === undefined) return undefined
     const { addresses, advertiseHost } = reachedAt(node)
     const description = truncateReasons(this.#components.describe())
-    const known = {
+    const stored = {
       description: node.description,
       addresses: node.addresses,
       advertiseHost: node.advertiseHost,
     }
-    if (isDeepStrictEqual(known, { description, addresses, advertiseHost })) return undefined
+    if (isDeepStrictEqual(stored, { description, addresses, advertiseHost })) return undefined
     return { type: 'observeNode', id: nodeId, description, addresses, advertiseHost } as const
   }
 }

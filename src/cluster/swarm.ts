@@ -43,7 +43,7 @@ import { INIT_TIMEOUT_MS, LEAVE_NOTICE_TIMEOUT_MS } from './limits.ts'
 import type { SwarmMember } from './member.ts'
 import { readMembership, writeMembership } from './membership-file.ts'
 import type { AddressOptions } from './membership-file.ts'
-import { Resumption, isTransient, outage } from './resumption.ts'
+import { Resumption, isTransient, outageError } from './resumption.ts'
 import {
   membershipMissing,
   alreadyInSwarm,
@@ -322,7 +322,7 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
       this.#state = { type: 'inactive', reason }
     } catch (error) {
       // When the membership is resumed, the node learns of its removal again and retries.
-      const failure = outage("could not delete the removed node's swarm data", error)
+      const failure = outageError("could not delete the removed node's swarm data", error)
       this.#enterError({ nodeId: member.nodeId, failure, stalled: undefined })
     }
   }
@@ -493,7 +493,7 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
       const start = await this.#open(options, log)
       await this.#activate(start, () => openMember(start, record, { bootstrap: false }))
     } catch (error) {
-      const failure = outage('could not resume the swarm membership', error)
+      const failure = outageError('could not resume the swarm membership', error)
       const stalled = this.#active
       this.#enterError({ nodeId, failure, stalled })
     }
