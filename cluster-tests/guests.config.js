@@ -17,5 +17,5 @@ export default {
   // once. The longest files start first.
   serial: false,
   concurrency: 2,
-  sortTestFiles: (one, other) => Number(isLong(other)) - Number(isLong(one)),
+  sortTestFiles: (a, b) => Number(isLong(b)) - Number(isLong(a)),
 }

@@ -19,7 +19,7 @@ const NODES = ['n1', 'n2', 'n3']
 /** Number of log lines printed per daemon after a failure. */
 const LOG_LINES = 20
 /** The exit code that shells use for Ctrl-C. */
-const INTERRUPTED = 130
+const EXIT_INTERRUPTED = 130
 
 const [seed = 0, rounds = 0] = process.argv.slice(2).map(Number)
 
@@ -43,7 +43,7 @@ async function churn(hosts: TestHosts, swarm: HostSwarm): Promise<Snapshot[]> {
 }
 
 /** Returns true if nothing grew. The swarm is removed whatever the outcome. */
-async function passes(): Promise<boolean> {
+async function runChurnTest(): Promise<boolean> {
   const interrupted = new Promise<never>((_, fail) => {
     const interrupt = (): void => fail(new Error('interrupted'))
     if (process.connected) process.once('disconnect', interrupt)
@@ -87,5 +87,5 @@ function print(text: string): void {
   process.stdout.write(`${text}\n`)
 }
 
-const hasPassed = await passes()
-process.exit(process.connected ? Number(!hasPassed) : INTERRUPTED)
+const hasPassed = await runChurnTest()
+process.exit(process.connected ? Number(!hasPassed) : EXIT_INTERRUPTED)

@@ -10,24 +10,26 @@ function rounds(measure: (round: number) => Measurements): { readonly n1: Measur
 }
 
 test('a leak in every round is reported with its scope and its start and end values', (t) => {
-  const seen = rounds((round) => ({ links: 5 + round, routes: 9 }))
-  t.deepEqual(findGrowth(seen), [{ scope: 'n1', metric: 'links', from: 9, to: 14, allowed: 1 }])
-  t.is(findGrowth(seen.slice(0, ROUNDS_MIN)).length, 1, 'the shortest run must detect it too')
+  const snapshots = rounds((round) => ({ links: 5 + round, routes: 9 }))
+  t.deepEqual(findGrowth(snapshots), [
+    { scope: 'n1', metric: 'links', from: 9, to: 14, allowed: 1 },
+  ])
+  t.is(findGrowth(snapshots.slice(0, ROUNDS_MIN)).length, 1, 'the shortest run must detect it too')
 })
 
 test('a leak in every other round is detected', (t) => {
-  const seen = rounds((round) => ({ links: 5 + Math.floor(round / 2) }))
-  t.is(findGrowth(seen).length, 1)
+  const snapshots = rounds((round) => ({ links: 5 + Math.floor(round / 2) }))
+  t.is(findGrowth(snapshots).length, 1)
 })
 
 test('warm-up growth and brief spikes are not reported', (t) => {
-  const seen = rounds((round) => ({ a: Math.min(round, 2), b: round % 3 === 0 ? 50 : 0 }))
-  t.deepEqual(findGrowth(seen), [])
+  const snapshots = rounds((round) => ({ a: Math.min(round, 2), b: round % 3 === 0 ? 50 : 0 }))
+  t.deepEqual(findGrowth(snapshots), [])
 })
 
 test('memory may fluctuate but must not keep growing', (t) => {
-  const heap = (grown: number) => (round: number) => {
-    return { 'bytes of objects': 40 * MIB + round * grown }
+  const heap = (bytesPerRound: number) => (round: number) => {
+    return { 'bytes of objects': 40 * MIB + round * bytesPerRound }
   }
   t.deepEqual(findGrowth(rounds(heap(10_000))), [])
   t.is(findGrowth(rounds(heap(MIB)))[0]?.metric, 'bytes of objects')

@@ -14,14 +14,14 @@ import type { Measurements, Snapshot } from './growth.ts'
 import type { MemoryReport } from './probe.ts'
 
 /** The cgroup mount point. Task cgroups are below the root of each hierarchy. */
-const CONTROL_GROUPS = '/sys/fs/cgroup'
+const CGROUP_ROOT = '/sys/fs/cgroup'
 
 /**
  * Parts of the data directory that are bounded, but do not reach their limits within minutes.
  * Images from peers are kept for an hour, the Raft log is rewritten after several megabytes, and
  * snapshots hold the IDs of the last 10,000 requests.
  */
-const LIMITED = ['images', 'swarm/raft', 'swarm/snapshots']
+const BOUNDED_PATHS = ['images', 'swarm/raft', 'swarm/snapshots']
 
 /** Takes all measurements. `tasks` holds the ID of every task seen so far. */
 export async function snapshot(
@@ -63,11 +63,11 @@ function reportPath(name: string): string {
 
 /** Measures the resources that nodes share. Only the cgroups of this test's tasks are counted. */
 function measureMachine(tasks: ReadonlySet<string>): Measurements {
-  const trees = [
-    CONTROL_GROUPS,
-    ...listDirectory(CONTROL_GROUPS).map((name) => join(CONTROL_GROUPS, name)),
+  const hierarchies = [
+    CGROUP_ROOT,
+    ...listDirectory(CGROUP_ROOT).map((name) => join(CGROUP_ROOT, name)),
   ]
-  const groups = trees.flatMap((tree) => listDirectory(join(tree, 'skein')))
+  const groups = hierarchies.flatMap((tree) => listDirectory(join(tree, 'skein')))
   return {
     processes: listDirectory('/proc').filter((name) => /^\d+$/.test(name)).length,
     mounts: countLines(readFileSync('/proc/self/mountinfo', 'utf8')),
@@ -78,7 +78,7 @@ function measureMachine(tasks: ReadonlySet<string>): Measurements {
 
 async function measureNode(daemon: Daemon, namespace: string): Promise<Measurements> {
   const { objectBytes, bufferBytes, residentBytes } = await measureMemory(daemon)
-  const data = measureTree(daemon.dataDirectory, LIMITED)
+  const data = measureTree(daemon.dataDirectory, BOUNDED_PATHS)
   const kernel = (...command: readonly string[]): number =>
     countLines(runInside(namespace, ...command))
   return {
@@ -141,14 +141,14 @@ function measureTree(
 
 /** Lists a directory. Returns an empty list if it no longer exists. */
 function listDirectory(directory: string): string[] {
-  return unlessGone(() => readdirSync(directory)) ?? []
+  return ignoreMissing(() => readdirSync(directory)) ?? []
 }
 
 function readText(path: string): string {
-  return unlessGone(() => readFileSync(path, 'utf8')) ?? ''
+  return ignoreMissing(() => readFileSync(path, 'utf8')) ?? ''
 }
 
-function unlessGone<T>(read: () => T): T | undefined {
+function ignoreMissing<T>(read: () => T): T | undefined {
   try {
     return read()
   } catch (error) {

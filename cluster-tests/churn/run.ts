@@ -29,9 +29,9 @@ const { values } = parseCommandLine(USAGE, {
   },
 })
 const { seed, rounds } = values
-if (!/^\d{1,9}$/.test(seed)) exitWithUsage(USAGE, `--seed ${seed}: must be a number`)
+if (!/^\d{1,9}$/.test(seed)) exitWithUsage(USAGE, `--seed must be a number, got "${seed}"`)
 if (!/^\d{1,9}$/.test(rounds) || Number(rounds) < ROUNDS_MIN) {
-  exitWithUsage(USAGE, `--rounds ${rounds}: must be a number no less than ${ROUNDS_MIN}`)
+  exitWithUsage(USAGE, `--rounds must be at least ${ROUNDS_MIN}, got "${rounds}"`)
 }
 
 const [unshare, ...args] = SANDBOX

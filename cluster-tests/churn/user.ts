@@ -147,13 +147,13 @@ export class User {
 
   async #removeService(id: string): Promise<void> {
     await this.#call('DELETE', `/services/${id}`)
-    const gone = async (): Promise<boolean> => (await this.#tasks(id)).length === 0
-    await until('the tasks to be gone', gone, TIMEOUT_MS)
+    const areTasksRemoved = async (): Promise<boolean> => (await this.#tasks(id)).length === 0
+    await until('the tasks to be gone', areTasksRemoved, TIMEOUT_MS)
   }
 
   async #untilRunning(id: string, variable?: string): Promise<void> {
     const { Replicas } = (await this.#service(id)).Spec.Mode.Replicated
-    const runs = async (): Promise<boolean> => {
+    const areReplicasRunning = async (): Promise<boolean> => {
       const tasks = (await this.#tasks(id)).filter((task) => {
         const { Env = [] } = task.Spec.ContainerSpec
         const isCurrent = variable === undefined || Env.includes(variable)
@@ -161,7 +161,7 @@ export class User {
       })
       return tasks.length === Replicas
     }
-    await until(`${Replicas} replicas`, runs, TIMEOUT_MS)
+    await until(`${Replicas} replicas`, areReplicasRunning, TIMEOUT_MS)
   }
 
   async #update(id: string, change: (spec: Spec) => Spec): Promise<void> {

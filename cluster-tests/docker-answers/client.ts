@@ -10,7 +10,7 @@ import type { Exchange } from './recordings.ts'
 
 /** How long to read from a streaming response that never ends. */
 const STREAM_MS = 1_500
-const UPGRADED = 101
+const SWITCHING_PROTOCOLS = 101
 
 /** The parts of a response that are compared. The body is in the same form as in the recording. */
 export interface ApiResponse {
@@ -24,7 +24,8 @@ export async function sendRequest(
   socketPath: string,
   { exchange, path }: { readonly exchange: Exchange; readonly path: string },
 ): Promise<ApiResponse> {
-  if (exchange.status === UPGRADED) return await sendUpgradeRequest(socketPath, { exchange, path })
+  if (exchange.status === SWITCHING_PROTOCOLS)
+    return await sendUpgradeRequest(socketPath, { exchange, path })
   const { method, body } = exchange
   const isText = typeof body === 'string'
   const headers = body === undefined ? {} : { 'content-type': 'application/json' }

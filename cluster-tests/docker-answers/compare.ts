@@ -30,19 +30,19 @@ const SAME: Comparison = { differences: [], pairs: [] }
 export function compare(
   recorded: unknown,
   ours: unknown,
-  known: KnownIds = new Map(),
+  knownIds: KnownIds = new Map(),
   at = '',
 ): Comparison {
   if (isEmpty(recorded) && isEmpty(ours) && (recorded === null || ours !== null)) return SAME
   if (Array.isArray(recorded) && Array.isArray(ours)) {
-    const isOfObjects = [...recorded, ...ours].every((item) => kindOf(item) === 'object')
-    if (isOfObjects) return compareSets(recorded, ours, known, at)
+    const areAllObjects = [...recorded, ...ours].every((item) => kindOf(item) === 'object')
+    if (areAllObjects) return compareSets(recorded, ours, knownIds, at)
     if (recorded.length !== ours.length) return mismatch(at, recorded, ours)
-    return merge(recorded.map((item, index) => compare(item, ours[index], known, `${at}[]`)))
+    return merge(recorded.map((item, index) => compare(item, ours[index], knownIds, `${at}[]`)))
   }
   if (kindOf(recorded) !== kindOf(ours)) return mismatch(at, recorded, ours)
   if (kindOf(recorded) === 'object') {
-    return compareObjects(recorded as JsonObject, ours as JsonObject, known, at)
+    return compareObjects(recorded as JsonObject, ours as JsonObject, knownIds, at)
   }
   return compareValues(recorded, ours, at)
 }
@@ -52,7 +52,7 @@ type JsonObject = Readonly<Record<string, unknown>>
 function compareObjects(
   recorded: JsonObject,
   ours: JsonObject,
-  known: KnownIds,
+  knownIds: KnownIds,
   at: string,
 ): Comparison {
   const names = new Set([...Object.keys(recorded), ...Object.keys(ours)])
@@ -61,7 +61,7 @@ function compareObjects(
       const path = `${at}.${name}`
       if (!(name in ours)) return mismatch(path, recorded[name], ABSENT)
       if (!(name in recorded)) return mismatch(path, ABSENT, ours[name])
-      return compare(recorded[name], ours[name], known, path)
+      return compare(recorded[name], ours[name], knownIds, path)
     }),
   )
 }
@@ -74,44 +74,47 @@ function compareValues(recorded: unknown, ours: unknown, at: string): Comparison
   if (typeof recorded !== 'string' || typeof ours !== 'string') {
     return recorded === ours ? SAME : mismatch(at, recorded, ours)
   }
-  const [theirs, ourIds] = [findIds(recorded), findIds(ours)]
+  const [recordedIds, ourIds] = [findIds(recorded), findIds(ours)]
   if (masked(recorded) !== masked(ours)) {
     // A recorded ID may correspond to a name, as with the `host` network.
-    const isId = theirs[0] === recorded
+    const isId = recordedIds[0] === recorded
     return { ...mismatch(at, recorded, ours), pairs: isId ? [[recorded, ours]] : [] }
   }
-  return { differences: [], pairs: theirs.map((id, index) => [id, ourIds[index] ?? id]) }
+  return { differences: [], pairs: recordedIds.map((id, index) => [id, ourIds[index] ?? id]) }
 }
 
 /** Pairs each recorded element with the most similar unpaired element that has the same name. */
 function compareSets(
   recorded: readonly unknown[],
   ours: readonly unknown[],
-  known: KnownIds,
+  knownIds: KnownIds,
   at: string,
 ): Comparison {
   const unpaired = new Set(ours)
-  const found: Comparison[] = []
+  const comparisons: Comparison[] = []
   for (const item of recorded) {
     let best:
       | { readonly element: unknown; readonly comparison: Comparison; readonly cost: number }
       | undefined
     for (const other of unpaired) {
       if (matchKey(item) !== matchKey(other)) continue
-      const comparison = compare(item, other, known, `${at}[]`)
+      const comparison = compare(item, other, knownIds, `${at}[]`)
       const conflicts = comparison.pairs.filter(
-        ([theirs, ourId]) => (known.get(theirs) ?? ourId) !== ourId,
+        ([recordedIds, ourId]) => (knownIds.get(recordedIds) ?? ourId) !== ourId,
       )
       const cost = comparison.differences.length + conflicts.length
       if (best === undefined || cost < best.cost) best = { element: other, comparison, cost }
     }
-    if (best === undefined) found.push(mismatch(`${at}[]`, item, ABSENT))
+    if (best === undefined) comparisons.push(mismatch(`${at}[]`, item, ABSENT))
     else {
       unpaired.delete(best.element)
-      found.push(best.comparison)
+      comparisons.push(best.comparison)
     }
   }
-  return merge([...found, ...[...unpaired].map((other) => mismatch(`${at}[]`, ABSENT, other))])
+  return merge([
+    ...comparisons,
+    ...[...unpaired].map((other) => mismatch(`${at}[]`, ABSENT, other)),
+  ])
 }
 
 /** Returns a key made of an element's type, name and slot. It is blank if the element has none. */

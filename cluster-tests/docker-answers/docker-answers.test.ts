@@ -1,18 +1,18 @@
 /** Runs the part of `npm run compare` that covers containers, a new swarm and its nodes. */
 import test from 'ava'
 import { needing } from '../../src/base/testing/needs.ts'
-import { Lab } from './lab.ts'
-import { play } from './play.ts'
+import { ReplayCluster } from './lab.ts'
+import { replaySequences } from './play.ts'
 
 async function differencesIn(...sequences: readonly string[]): Promise<readonly string[]> {
-  await using lab = new Lab()
-  await lab.start()
-  const differing: string[] = []
-  for await (const { recording, findings } of play(lab, sequences)) {
+  await using cluster = new ReplayCluster()
+  await cluster.start()
+  const differences: string[] = []
+  for await (const { recording, findings } of replaySequences(cluster, sequences)) {
     const unexplained = findings.filter(({ why }) => why === undefined)
-    differing.push(...unexplained.map(({ text }) => `${recording.name}: ${text}`))
+    differences.push(...unexplained.map(({ text }) => `${recording.name}: ${text}`))
   }
-  return differing
+  return differences
 }
 
 test.serial(

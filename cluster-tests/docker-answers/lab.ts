@@ -30,7 +30,7 @@ const REGISTRY_IMAGES = ['bb:1', 'bb:2']
 const VOLUME = 'vol1'
 const REGISTRY = '127.0.0.1:5000/lab'
 
-export class Lab implements Responder, AsyncDisposable {
+export class ReplayCluster implements Responder, AsyncDisposable {
   readonly swarm: TestSwarm
   readonly translation: Translation
 
@@ -94,7 +94,7 @@ export class Lab implements Responder, AsyncDisposable {
   }
 
   /** Sets up the swarm that a sequence starts with. Returns true if it had to create a new one. */
-  async ensure(nodes: number): Promise<boolean> {
+  async ensureNodes(nodes: number): Promise<boolean> {
     const first = this.swarm.node(0)
     const isNew = nodes > 0 && !(await this.#isMember(0))
     for (const [index, daemon] of this.swarm.daemons.entries()) {

@@ -22,10 +22,13 @@ const MASKS: readonly (readonly [RegExp, string])[] = [
 
 /** Replaces swarm-specific values in the text with placeholders. */
 export function masked(text: string): string {
-  return MASKS.reduce((rest, [pattern, name]) => rest.replaceAll(globally(pattern), name), text)
+  return MASKS.reduce(
+    (result, [pattern, name]) => result.replaceAll(withGlobalFlag(pattern), name),
+    text,
+  )
 }
 
-function globally(pattern: RegExp): RegExp {
+function withGlobalFlag(pattern: RegExp): RegExp {
   return pattern.global ? pattern : new RegExp(pattern, `${pattern.flags}g`)
 }
 

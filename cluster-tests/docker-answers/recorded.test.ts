@@ -21,21 +21,21 @@ const NODE = {
 /** The worker that the recorded swarm had by command 231. */
 const WORKER = 'i2xc5x2q7eip6zp1lxpdm8bcv'
 
-const numbers = (first: number, last: number) =>
+const range = (first: number, last: number) =>
   Array.from({ length: last - first + 1 }, (_, index) => first + index)
 
-const PLAYED = new Set([
-  ...numbers(0, 6),
-  ...numbers(93, 95),
+const REPLAYED = new Set([
+  ...range(0, 6),
+  ...range(93, 95),
   // Skips the commands that involve node-local networks.
   ...[98, 99, 102, 103],
-  ...numbers(200, 213),
-  ...numbers(231, 240),
+  ...range(200, 213),
+  ...range(231, 240),
   ...[250, 253, 255, 258, 259, 260, 272, 273, 274],
-  ...numbers(301, 321),
+  ...range(301, 321),
   ...[325, 330, 331, 332, 334, 335, 336, 355, 356, 358, 360, 361, 407, 411, 412, 413],
   ...[500, 506, 508, 510, 512, 513, 514, 515, 521, 522, 530],
-  ...[600, 601, 602, ...numbers(604, 618)],
+  ...[600, 601, 602, ...range(604, 618)],
 ])
 
 test('recorded commands get the same responses, apart from intentional differences', async (t) => {
@@ -56,10 +56,10 @@ test('recorded commands get the same responses, apart from intentional differenc
   for (const name of ['api-version', 'docker-experimental', 'ostype', 'server']) {
     t.truthy(headers[name], name)
   }
-  const differing: string[] = []
+  const differences: string[] = []
   for (const recording of readRecordings()) {
     const number = recordingNumber(recording.name)
-    if (!PLAYED.has(number)) continue
+    if (!REPLAYED.has(number)) continue
     if (number === 231) {
       const worker = { role: 'worker', host: '127.0.0.3', hostname: 'vm' } as const
       translation.set(WORKER, await fixture.swarm.addNode(worker))
@@ -67,7 +67,7 @@ test('recorded commands get the same responses, apart from intentional differenc
     if (number === 600) await createService(socketPath, 'rw')
     const { findings } = await replay(responder, recording)
     const unexplained = findings.filter(({ why }) => why === undefined)
-    differing.push(...unexplained.map(({ text }) => `${recording.name}: ${text}`))
+    differences.push(...unexplained.map(({ text }) => `${recording.name}: ${text}`))
   }
-  t.deepEqual(differing, [])
+  t.deepEqual(differences, [])
 })

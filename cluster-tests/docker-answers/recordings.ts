@@ -38,7 +38,7 @@ export interface Recording {
 
 /** Returns all recordings in the order in which they were made. */
 export function readRecordings(): readonly Recording[] {
-  const packed = readFileSync(new URL('recorded.jsonl.gz', import.meta.url))
-  const lines = gunzipSync(packed).toString('utf8').trim().split('\n')
+  const compressed = readFileSync(new URL('recorded.jsonl.gz', import.meta.url))
+  const lines = gunzipSync(compressed).toString('utf8').trim().split('\n')
   return lines.map((line) => JSON.parse(line) as Recording)
 }

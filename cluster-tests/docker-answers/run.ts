@@ -3,8 +3,8 @@
  * reports where their responses differ from dockerd's.
  */
 import { HELP, exitWithUsage, parseCommandLine } from '../../scripts/usage.ts'
-import { Lab } from './lab.ts'
-import { play } from './play.ts'
+import { ReplayCluster } from './lab.ts'
+import { replaySequences } from './play.ts'
 import { readRecordings } from './recordings.ts'
 import type { Outcome } from './replay.ts'
 import { NOT_PLAYED, SEQUENCES } from './sequences.ts'
@@ -54,9 +54,9 @@ function report({ recording, findings }: Outcome): void {
 }
 
 {
-  await using lab = new Lab()
+  await using lab = new ReplayCluster()
   await lab.start()
-  for await (const outcome of play(lab, positionals)) report(outcome)
+  for await (const outcome of replaySequences(lab, positionals)) report(outcome)
 }
 const all = Object.entries(counts).map(([verdict, count]) => `${count} ${verdict}`)
 process.stdout.write(`${all.join(', ')}\n`)
