@@ -66,10 +66,7 @@ export const RESUME_STABLE_MS = 60_000
  */
 export const OUTAGE_NOTICE_TIMEOUT_MS = 250
 
-/**
- * Timeout for the notice of a daemon that shuts down cleanly. Its connections are drained
- * meanwhile.
- */
+/** Timeout for sending the stop notice on a clean shutdown. Connections are drained in parallel. */
 export const STOP_NOTICE_TIMEOUT_MS = 1_000
 
 /**

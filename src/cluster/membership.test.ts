@@ -28,7 +28,7 @@ import { addressesIn, applyOptions } from './join/start.ts'
 import { FORMAT_NEWEST } from '../store/format.ts'
 import { reportText } from '../store/report-limits.ts'
 import { readMembership, writeMembership, type MembershipRecord } from './membership-file.ts'
-import { clearAttempt, removeSwarmDirectory } from './swarm-directory.ts'
+import { clearFailedAttempt, removeSwarmDirectory } from './swarm-directory.ts'
 
 async function directory(teardown: (clean: () => Promise<void>) => void): Promise<string> {
   const path = await mkdtemp(join(tmpdir(), 'skein-membership-'))
@@ -101,14 +101,14 @@ test('the error for a membership file from a newer release names that release', 
 
 test('clearing a failed attempt keeps the node key unless there is a Raft log', async (t) => {
   const path = await directory(t.teardown)
-  await clearAttempt(path)
+  await clearFailedAttempt(path)
   await writeMembership(path, RECORD)
   await writeFile(join(path, 'node.key'), 'key')
   await writeFile(join(path, 'data.key'), 'key')
-  await clearAttempt(path)
+  await clearFailedAttempt(path)
   t.deepEqual(await readdir(path), ['node.key'])
   await mkdir(join(path, 'raft'))
-  await clearAttempt(path)
+  await clearFailedAttempt(path)
   await t.throwsAsync(readdir(path), { code: 'ENOENT' })
 })
 
@@ -243,11 +243,11 @@ test('newly discovered addresses are dialled first, and previously working ones 
   const known = new KnownAddresses({ b: ['kept'] })
   const member = { nodeId: 'b', peerId: 'p', addresses: ['advertised'] }
   for (const address of ['old', '1', '2%eth0', '3']) known.addDiscovered('b', address)
-  t.deepEqual(known.complete(member).addresses, ['3', '1', '2%eth0', 'advertised', 'kept'])
-  known.reached('b')
+  t.deepEqual(known.withAllAddresses(member).addresses, ['3', '1', '2%eth0', 'advertised', 'kept'])
+  known.clearDiscovered('b')
   t.true(known.save('b', 'newer'))
   t.false(known.save('b', 'kept'))
-  t.deepEqual(known.complete(member).addresses, ['advertised', 'newer', 'kept'])
+  t.deepEqual(known.withAllAddresses(member).addresses, ['advertised', 'newer', 'kept'])
   t.deepEqual(known.savedFor([member]), { b: ['newer', 'kept'] })
   t.deepEqual(known.savedFor([]), {})
 })
@@ -277,7 +277,7 @@ test('an address or an interface is chosen by name, with or without a port', (t)
     t.throws(() => chosen(invalid), { code: 'INVALID_ARGUMENT' }, invalid)
   }
   const bare = interfaces({ tun0: ['fe80::7'] })
-  t.throws(() => chooseAdvertised('tun0', WILDCARD, bare), { message: /^interface tun0: has no/ })
+  t.throws(() => chooseAdvertised('tun0', WILDCARD, bare), { message: /^interface tun0 has no/ })
 })
 
 function storeWithNodes(): Store {

@@ -41,15 +41,15 @@ function createFixture() {
     },
     { nodeId: 'self', reachedAt: () => object },
   )
-  const known = (): readonly string[] | undefined =>
+  const storedAddresses = (): readonly string[] | undefined =>
     store.get('nodes', 'self')?.description.addresses
-  return { clock, store, host, report, known }
+  return { clock, store, host, report, known: storedAddresses }
 }
 
 test('a host change is reported once, as soon as it is signalled', async (t) => {
-  const { clock, store, host, report, known } = createFixture()
+  const { clock, store, host, report, known: storedAddresses } = createFixture()
   await clock.advance(1)
-  t.deepEqual(known(), ['192.0.2.1'], 'the description is reported at start-up')
+  t.deepEqual(storedAddresses(), ['192.0.2.1'], 'the description is reported at start-up')
   const { index } = store
   host.notify()
   await clock.advance(1)
@@ -58,7 +58,7 @@ test('a host change is reported once, as soon as it is signalled', async (t) => 
   host.notify()
   host.notify()
   await clock.advance(1)
-  t.deepEqual(known(), ['192.0.2.1', '192.0.2.2'])
+  t.deepEqual(storedAddresses(), ['192.0.2.1', '192.0.2.2'])
   t.is(store.index, index + 1)
   await report.stop()
   host.addresses = []
@@ -69,12 +69,12 @@ test('a host change is reported once, as soon as it is signalled', async (t) => 
 })
 
 test('a change that is not signalled is detected within a minute', async (t) => {
-  const { clock, store, host, report, known } = createFixture()
+  const { clock, store, host, report, known: storedAddresses } = createFixture()
   await clock.advance(1)
   const { index } = store
   host.addresses = ['192.0.2.9']
   await clock.advance(60_000)
-  t.deepEqual(known(), ['192.0.2.9'])
+  t.deepEqual(storedAddresses(), ['192.0.2.9'])
   await clock.advance(600_000)
   t.is(store.index, index + 1, 'an idle cluster stays idle')
   await report.stop()

@@ -82,7 +82,7 @@ export async function assertUndamaged(directory: string): Promise<void> {
 }
 
 /** Removes the files of a failed init or join. The node key is kept if there is no Raft log yet. */
-export async function clearAttempt(directory: string): Promise<void> {
+export async function clearFailedAttempt(directory: string): Promise<void> {
   const names = await listDirectory(directory)
   if (names.includes(RAFT_DIRECTORY) || names.includes(SNAPSHOTS_DIRECTORY)) {
     await removeSwarmDirectory(directory)
@@ -100,7 +100,7 @@ export async function clearAttempt(directory: string): Promise<void> {
 export async function assertLogExists(directory: string): Promise<void> {
   const path = join(directory, RAFT_DIRECTORY)
   if ((await listDirectory(path)).length > 0) return
-  throw new SwarmError('STORAGE_CORRUPT', `raft log ${path}: is missing`)
+  throw new SwarmError('STORAGE_CORRUPT', `raft log ${path} is missing`)
 }
 
 /**

@@ -89,7 +89,7 @@ class Fixture {
         isHostStopping: () => Promise.resolve(false),
         assertSpace: async () => {
           await Promise.resolve()
-          if (this.freeBytes === 0) throw new SwarmError('STORAGE_FULL', 'disk: is full')
+          if (this.freeBytes === 0) throw new SwarmError('STORAGE_FULL', 'the disk is full')
         },
       },
       {
@@ -186,10 +186,10 @@ test('a missing disk is retried instead of being treated as no membership', asyn
   fixture.freeBytes = 0
   const swarm = await fixture.open()
   const swarmDirectory = fixture.file('.')
-  await rename(swarmDirectory, `${fixture.directory}/away`)
+  await rename(swarmDirectory, `${fixture.directory}/unmounted`)
   fixture.freeBytes = 1
   await until(() => swarm.status().error.includes('contains no membership; is its disk mounted?'))
-  await rename(`${fixture.directory}/away`, swarmDirectory)
+  await rename(`${fixture.directory}/unmounted`, swarmDirectory)
   await untilActive(swarm)
   await swarm.close()
   t.pass()
@@ -207,17 +207,17 @@ test('data from another node or swarm is rejected permanently', async (t) => {
     await swarm.close()
   }
   await writeFile(fixture.file('node.key'), systemRandom.bytes(32))
-  await assertRejected(/see docs\/guides\/troubleshooting\.md: node\.key: belongs to node/)
+  await assertRejected(/see docs\/guides\/troubleshooting\.md: node\.key belongs to node/)
   await writeFile(fixture.file('node.key'), key)
   const record = await readFile(fixture.file('membership.json'), 'utf8')
   const { clusterId } = JSON.parse(record) as { readonly clusterId: string }
   await writeFile(fixture.file('membership.json'), record.replace(clusterId, 'another'))
-  await assertRejected(/raft log: belongs to swarm/)
+  await assertRejected(/raft log belongs to swarm/)
   await writeFile(fixture.file('membership.json'), record)
   await rename(fixture.file('raft'), `${fixture.directory}/raft`)
-  await assertRejected(/raft log .*: is missing/)
+  await assertRejected(/raft log .* is missing/)
   await mkdir(fixture.file('raft'))
-  await assertRejected(/raft log .*: is missing/)
+  await assertRejected(/raft log .* is missing/)
   await rm(fixture.file('raft'), { recursive: true })
   await rename(`${fixture.directory}/raft`, fixture.file('raft'))
   const swarm = await fixture.open()

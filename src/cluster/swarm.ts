@@ -38,7 +38,7 @@ import { Management } from './management.ts'
 import { assertForceable, forceNewCluster } from './join/force-new-cluster.ts'
 import { initCluster } from './join/init-cluster.ts'
 import { reportLinks } from './links/link-report.ts'
-import { joinCluster, joiningText, untilCaughtUp } from './join/join-cluster.ts'
+import { joinCluster, describeJoinProgress, untilCaughtUp } from './join/join-cluster.ts'
 import { INIT_TIMEOUT_MS, LEAVE_NOTICE_TIMEOUT_MS } from './limits.ts'
 import type { SwarmMember } from './member.ts'
 import { readMembership, writeMembership } from './membership-file.ts'
@@ -56,7 +56,7 @@ import { prepareLeave, remoteManagers, retire } from './join/retire.ts'
 import { addressesFor, addressesIn, applyOptions, openMember, openStart } from './join/start.ts'
 import type { Start, StartComponents, StartOptions } from './join/start.ts'
 import {
-  clearAttempt,
+  clearFailedAttempt,
   raftStores,
   readRemoval,
   removeSwarmDirectory,
@@ -196,13 +196,13 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
     if (request.forceNewCluster && this.#state.type !== 'inactive') {
       return this.#resumption.suspendFor(() => this.#forceNewCluster(requester))
     }
-    return this.#enter(request, (start) => initCluster(start, request, requester))
+    return this.#initOrJoin(request, (start) => initCluster(start, request, requester))
   }
 
   async join(request: JoinRequest): Promise<void> {
     this.#joinTargets ??= request.remoteAddresses
     try {
-      await this.#enter(request, (start) => joinCluster(start, request))
+      await this.#initOrJoin(request, (start) => joinCluster(start, request))
       const { member } = this
       if (member !== undefined) await untilCaughtUp(member, this.#components.clock)
     } finally {
@@ -301,7 +301,7 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
       throw new SwarmError('UNAVAILABLE', 'swarm: this node is still joining; try again shortly')
     }
     if (this.#active === undefined) await this.#abandon(options)
-    else await this.#retire(this.#active, requester)
+    else await this.#stopAndLeave(this.#active, requester)
     await removeSwarmDirectory(this.#directory)
     this.#state = { type: 'inactive' }
     this.#components.log.info({}, 'left the swarm')
@@ -328,7 +328,7 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
   }
 
   /** Stops the member and its services, and notifies the swarm if this node is participating. */
-  async #retire(
+  async #stopAndLeave(
     { member, attachment }: Active<A>,
     requester: Requester | undefined,
   ): Promise<void> {
@@ -365,7 +365,8 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
   /** A status message for users when nothing has failed on this node. */
   get #notice(): string {
     const state = this.#state
-    if (this.#joinTargets !== undefined) return joiningText(this.#joinTargets, this.member?.mesh)
+    if (this.#joinTargets !== undefined)
+      return describeJoinProgress(this.#joinTargets, this.member?.mesh)
     const notice = state.type === 'inactive' ? state.reason : this.member?.notice
     return notice ?? ''
   }
@@ -395,7 +396,7 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
    * The common part of init and join. It moves from inactive to active. On failure it returns to
    * inactive and keeps only the node key.
    */
-  async #enter(
+  async #initOrJoin(
     request: AddressOptions,
     createMember: (start: Start) => Promise<SwarmMember>,
   ): Promise<string> {
@@ -403,12 +404,12 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
     const addresses = addressesFor(request, this.#options)
     this.#state = { type: 'pending' }
     try {
-      await clearAttempt(this.#directory)
+      await clearFailedAttempt(this.#directory)
       await mkdir(this.#directory, { recursive: true, mode: 0o700 })
       const start = await this.#open({ addresses })
       return await this.#activate(start, () => createMember(start))
     } catch (error) {
-      await clearAttempt(this.#directory)
+      await clearFailedAttempt(this.#directory)
       this.#state = { type: 'inactive' }
       throw error
     }

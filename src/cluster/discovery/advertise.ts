@@ -45,12 +45,12 @@ export function withOrigin(
   node: NodeAddresses,
   { advertiseHost, description }: Pick<Node, 'advertiseHost' | 'description'>,
 ): NodeAddresses {
-  const wasOwn = description.addresses?.includes(advertiseHost) === true
-  return node.hasUnknownOrigin === true && wasOwn ? { ...node, awaitsAddress: true } : node
+  const wasLocal = description.addresses?.includes(advertiseHost) === true
+  return node.hasUnknownOrigin === true && wasLocal ? { ...node, awaitsAddress: true } : node
 }
 
 /** Advertised while this machine has no address. It works for nodes on the same machine. */
-const NO_ADDRESS = '127.0.0.1'
+const FALLBACK_ADDRESS = '127.0.0.1'
 
 /** Maximum number of advertised addresses. Each one costs peers a dial while the node is down. */
 const ADVERTISED_MAX = 4
@@ -67,11 +67,14 @@ export function chooseAdvertised(
   if (advertise !== '') {
     const { host, port } = parseHostPort(advertise, listen.port)
     if (isWildcard(host)) {
-      throw new SwarmError('INVALID_ARGUMENT', `advertise address "${advertise}": must be specific`)
+      throw new SwarmError(
+        'INVALID_ARGUMENT',
+        `advertise address "${advertise}" must not be a wildcard address`,
+      )
     }
     if (isIPv6(host) && isLinkLocal(host)) {
       const reason = 'is link-local; specify an interface or another address'
-      throw new SwarmError('INVALID_ARGUMENT', `advertise address "${advertise}": ${reason}`)
+      throw new SwarmError('INVALID_ARGUMENT', `advertise address "${advertise}" ${reason}`)
     }
     return { host: interfaceAddress(host, interfaces) ?? host, port }
   }
@@ -84,9 +87,9 @@ function interfaceAddress(name: string, interfaces?: Interfaces): string | undef
   const all = interfaces ?? networkInterfaces()
   const addresses = Object.hasOwn(all, name) ? all[name] : undefined
   if (addresses === undefined) return undefined
-  const [found] = preferred(addresses.map(({ address }) => ({ name, address })))
+  const [found] = preferredAddresses(addresses.map(({ address }) => ({ name, address })))
   if (found !== undefined) return found.address
-  throw new SwarmError('INVALID_ARGUMENT', `interface ${name}: has no address to advertise`)
+  throw new SwarmError('INVALID_ARGUMENT', `interface ${name} has no address to advertise`)
 }
 
 /**
@@ -120,7 +123,9 @@ export function currentAdvertised(
 ): HostPort {
   if (awaitsAddress !== true && chosen === undefined) return advertised
   const all = globalAddresses(interfaces)
-  const usable = preferred(awaitsAddress === true ? all : all.filter(({ name }) => name === chosen))
+  const usable = preferredAddresses(
+    awaitsAddress === true ? all : all.filter(({ name }) => name === chosen),
+  )
   const has = (host: string): boolean => usable.some(({ address }) => address === host)
   const candidates = awaitsAddress === true ? [previousHost] : [advertised.host, previousHost]
   const host = candidates.find(has) ?? usable[0]?.address ?? previousHost
@@ -150,9 +155,9 @@ export function publishedAddresses(
 }
 
 function onlyGlobalAddress(interfaces?: Interfaces): string {
-  const found = preferred(globalAddresses(interfaces))
+  const found = preferredAddresses(globalAddresses(interfaces))
   const [first, second] = found
-  if (first === undefined) return NO_ADDRESS
+  if (first === undefined) return FALLBACK_ADDRESS
   if (second === undefined) return first.address
   const choices = found.map((candidate) => `${candidate.address} on ${candidate.name}`).join(', ')
   throw new SwarmError(
@@ -166,7 +171,7 @@ function onlyGlobalAddress(interfaces?: Interfaces): string {
  * Returns the candidates to advertise. IPv4 is preferred because most networks support it.
  * Otherwise one IPv6 address is chosen per interface, since an interface usually has several.
  */
-function preferred(found: readonly HostAddress[]): readonly HostAddress[] {
+function preferredAddresses(found: readonly HostAddress[]): readonly HostAddress[] {
   const usable = found.filter(({ address }) => !isLinkLocal(address))
   const ipv4 = usable.filter(({ address }) => isIPv4(address))
   if (ipv4.length > 0) return ipv4

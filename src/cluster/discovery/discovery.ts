@@ -151,7 +151,7 @@ export class Discovery {
     const seek = root === undefined ? undefined : beaconKey('joiners', rootDigest(root))
     const message = decodeBeacon(bytes, { here: this.#key, seek, answer: undefined })
     if (message === undefined || message.nodeId === this.#options.nodeId) return
-    if (message.type === 'seek' && seek !== undefined) this.#answer(message.nonce, seek, from)
+    if (message.type === 'seek' && seek !== undefined) this.#replyToSeek(message.nonce, seek, from)
     if (message.type !== 'here' || links.hasDirectLink(message.nodeId)) return
     const address = buildMultiaddr({ host: from.address, port: message.port })
     if (links.isDiscovered(message.nodeId, address) || !this.#acceptHint(message.nodeId)) return
@@ -162,11 +162,11 @@ export class Discovery {
    * Replies to a joining node. The reply is no larger than the query and requires a token, so it
    * cannot be used to amplify traffic against a third machine.
    */
-  #answer(nonce: Uint8Array, key: Uint8Array, to: Sender): void {
+  #replyToSeek(nonce: Uint8Array, key: Uint8Array, to: Sender): void {
     const { nodeId, listen } = this.#options
     if (this.#components.store.get('nodes', nodeId)?.certificate === undefined) return
-    const answer = encodeBeacon({ type: 'answer', port: listen.port, nonce, nodeId }, key)
-    void this.#listener?.then((listener) => listener.answer(answer, to))
+    const reply = encodeBeacon({ type: 'answer', port: listen.port, nonce, nodeId }, key)
+    void this.#listener?.then((listener) => listener.answer(reply, to))
   }
 
   #acceptHint(nodeId: string): boolean {

@@ -43,9 +43,9 @@ export async function findManagers(
   const found = new Set<string>()
   const addresses = announceSources(request.listenHost)
   using announcer = await BeaconAnnouncer.open(log, addresses, (bytes, { address }) => {
-    const answer = decodeBeacon(bytes, { here: undefined, seek: undefined, answer: key })
-    if (answer === undefined || !Buffer.from(answer.nonce).equals(nonce)) return
-    if (found.size < FOUND_MAX) found.add(hostPortText({ host: address, port: answer.port }))
+    const reply = decodeBeacon(bytes, { here: undefined, seek: undefined, answer: key })
+    if (reply === undefined || !Buffer.from(reply.nonce).equals(nonce)) return
+    if (found.size < FOUND_MAX) found.add(hostPortText({ host: address, port: reply.port }))
   })
   const query = encodeBeacon({ type: 'seek', port: 0, nonce, nodeId: request.nodeId }, key)
   for (const waitMs of REPLY_TIMEOUTS_MS) {

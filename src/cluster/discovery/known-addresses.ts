@@ -37,7 +37,7 @@ export class KnownAddresses {
   }
 
   /** Forgets the member's discovered addresses once it is connected. */
-  reached(nodeId: string): void {
+  clearDiscovered(nodeId: string): void {
     this.#discovered.delete(nodeId)
   }
 
@@ -52,7 +52,7 @@ export class KnownAddresses {
   }
 
   /** Returns `member` with all its addresses, in dial order. */
-  complete(member: Member): Member {
+  withAllAddresses(member: Member): Member {
     const { nodeId } = member
     const [recent = [], saved = []] = [this.#discovered.get(nodeId), this.#saved.get(nodeId)]
     // Link-local addresses come last, because other nodes know the member by its other addresses.

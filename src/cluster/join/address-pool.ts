@@ -12,9 +12,9 @@ import { isDefaultRoute, rangeText, rangesOverlap } from '../../base/ipv4.ts'
 import type { Ipv4Range } from '../../base/ipv4.ts'
 import type { Random } from '../../base/random.ts'
 
-const POOLS = 16
+const POOL_COUNT = 16
 const PREFIX_LENGTH = 13
-const FIRST = 10 * 2 ** 24 + 128 * 2 ** 16
+const FIRST_POOL_BASE = 10 * 2 ** 24 + 128 * 2 ** 16
 
 /** Picks a random range that this host does not use, or any range if it uses them all. */
 export async function defaultPool(random: Random): Promise<string> {
@@ -25,8 +25,8 @@ export async function defaultPool(random: Random): Promise<string> {
 export function choosePool(random: Random, routes: string): string {
   const used = routedRanges(routes).filter((range) => !isDefaultRoute(range))
   const size = 2 ** (32 - PREFIX_LENGTH)
-  const all = Array.from({ length: POOLS }, (_, index) => {
-    return { base: FIRST + index * size, prefix: PREFIX_LENGTH, size }
+  const all = Array.from({ length: POOL_COUNT }, (_, index) => {
+    return { base: FIRST_POOL_BASE + index * size, prefix: PREFIX_LENGTH, size }
   })
   const free = all.filter((pool) => !used.some((range) => rangesOverlap(range, pool)))
   const choices = free.length > 0 ? free : all

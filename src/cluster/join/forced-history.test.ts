@@ -26,7 +26,7 @@ async function force(swarm: MixedSwarm, id: string): Promise<void> {
   await swarm.up(id, format)
 }
 
-function has(swarm: MixedSwarm, id: string, record: string): boolean {
+function hasRecord(swarm: MixedSwarm, id: string, record: string): boolean {
   return swarm.node(id).machine.store.get('nodes', record) !== undefined
 }
 
@@ -37,22 +37,25 @@ function leaders(swarm: MixedSwarm): readonly string[] {
 /** Partitions `n1` while the others commit the record `lost`, then forces a new cluster on it. */
 async function forceDuringPartition(): Promise<MixedSwarm> {
   const swarm = await firstFormatSwarm()
-  await swarm.until(() => swarm.nodes.every(({ id }) => has(swarm, id, 'n4')), 'all records')
+  await swarm.until(() => swarm.nodes.every(({ id }) => hasRecord(swarm, id, 'n4')), 'all records')
   swarm.network.cut(['n1'], ['n2', 'n3', 'n4'])
   await swarm.until(() => leaders(swarm).length === 1 && swarm.leader?.id !== 'n1', 'a new leader')
   await swarm.write(create.node(nodeDraft('lost')))
-  await swarm.until(() => has(swarm, 'n4', 'lost'), 'the worker to have it')
+  await swarm.until(() => hasRecord(swarm, 'n4', 'lost'), 'the worker to receive the record')
   await force(swarm, 'n1')
   return swarm
 }
 
-test('in format 1 an old majority and a worker of 0.1.0 adopt the forced history', async (t) => {
+test('in format 1, the old majority and a 0.1.0 worker adopt the forced history', async (t) => {
   const swarm = await forceDuringPartition()
   await swarm.until(() => leaders(swarm).length === 2, 'both sides to have a leader')
   swarm.heal()
-  await swarm.until(() => swarm.nodes.every(({ id }) => !has(swarm, id, 'lost')), 'the new history')
+  await swarm.until(
+    () => swarm.nodes.every(({ id }) => !hasRecord(swarm, id, 'lost')),
+    'the new history',
+  )
   await swarm.write(create.node(nodeDraft('new')))
-  await swarm.until(() => swarm.nodes.every(({ id }) => has(swarm, id, 'new')), 'a new entry')
+  await swarm.until(() => swarm.nodes.every(({ id }) => hasRecord(swarm, id, 'new')), 'a new entry')
   t.deepEqual([leaders(swarm), formatOf(swarm.node('n1').machine.store)], [['n1'], 1])
   t.deepEqual(await swarm.end(), [])
 })
@@ -65,13 +68,16 @@ test('managers that learn of a forced cluster stop serving the old one', async (
   await swarm.until(() => leaders(swarm).length === 1, 'the old leader to step down')
   swarm.network.cut(['n1'], ['n2', 'n3', 'n4'])
   await swarm.clock.advance(20_000)
-  t.deepEqual([leaders(swarm), has(swarm, 'n2', 'lost')], [['n1'], true])
+  t.deepEqual([leaders(swarm), hasRecord(swarm, 'n2', 'lost')], [['n1'], true])
   swarm.heal()
-  await swarm.until(() => swarm.nodes.every(({ id }) => !has(swarm, id, 'lost')), 'the new history')
+  await swarm.until(
+    () => swarm.nodes.every(({ id }) => !hasRecord(swarm, id, 'lost')),
+    'the new history',
+  )
   await swarm.end()
 })
 
-test('in format 1 two forced survivors do not depose each other', async (t) => {
+test('in format 1, two managers that each forced a new cluster do not depose each other', async (t) => {
   const swarm = await forceDuringPartition()
   await force(swarm, 'n2')
   await swarm.clock.advance(5_000)
@@ -103,7 +109,7 @@ test('a node that was removed while it still had its vote is not elected', async
   const [removed = '', other = ''] = ['n1', 'n2', 'n3'].filter((id) => id !== leader)
   await swarm.down(other)
   await swarm.write({ type: 'remove', table: 'nodes', id: removed })
-  await swarm.until(() => !has(swarm, removed, removed), 'the node to learn of its removal')
+  await swarm.until(() => !hasRecord(swarm, removed, removed), 'the node to learn of its removal')
   await swarm.down(leader)
   // Only the removed node has a log that is long enough to win.
   await swarm.up(other, 2)

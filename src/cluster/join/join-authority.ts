@@ -122,7 +122,7 @@ function recordActions({ store, keys }: Components, joining: JoiningNode): reado
     return [{ type: 'create', table: 'nodes', object }, ...keyActions]
   }
   if (existing.spec.Role !== joining.role) {
-    const problem = `node ${joining.nodeId}: is already a member, as ${existing.spec.Role}`
+    const problem = `node ${joining.nodeId} is already a member with the role ${existing.spec.Role}`
     throw new SwarmError('ALREADY_EXISTS', `${problem}; promote or demote it instead`)
   }
   const { addresses, advertiseHost, description } = details

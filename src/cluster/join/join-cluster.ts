@@ -56,7 +56,7 @@ async function discoverManagers(start: Start, token: string): Promise<readonly s
     const reason = 'discovery is disabled on this daemon (--discovery off)'
     throw new SwarmError(
       'INVALID_ARGUMENT',
-      `swarm join: needs the address of a manager: ${reason}`,
+      `swarm join: a manager address is required because ${reason}`,
     )
   }
   const request = { token, nodeId: key.nodeId, listenHost: addresses.listen.host }
@@ -120,7 +120,10 @@ function receivedBytes(mesh: MeshHost, isCounted: (link: TcpStats) => boolean): 
 }
 
 /** Describes the progress of a join, for users who are waiting on a slow link. */
-export function joiningText(addresses: readonly string[], mesh: MeshHost | undefined): string {
+export function describeJoinProgress(
+  addresses: readonly string[],
+  mesh: MeshHost | undefined,
+): string {
   const targets = addresses.join(', ') || 'managers on the local network'
   if (mesh === undefined) return `joining: contacting ${targets}`
   const bytes = receivedBytes(mesh, () => true)

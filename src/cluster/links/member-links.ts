@@ -125,7 +125,7 @@ export class MemberLinks {
   /** Saves the address at which a member was reached, as a fallback for its advertised ones. */
   #onPeer({ nodeId, reachable, via, dialled, address }: PeerState): void {
     if (!reachable || via !== undefined) return
-    this.#known.reached(nodeId)
+    this.#known.clearDiscovered(nodeId)
     const advertised = this.#members.find((member) => member.nodeId === nodeId)?.addresses ?? []
     const [first] = advertised
     const isUsable = address !== undefined && first !== undefined && !isLinkLocal(address)
@@ -138,7 +138,7 @@ export class MemberLinks {
   }
 
   #dial(): void {
-    const complete = this.#members.map((member) => this.#known.complete(member))
+    const complete = this.#members.map((member) => this.#known.withAllAddresses(member))
     this.#components.mesh.setMembers(this.#withMetering(complete))
   }
 
