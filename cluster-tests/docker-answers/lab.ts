@@ -85,7 +85,7 @@ export class ReplayCluster implements Responder, AsyncDisposable {
 
   /** Unlocks a daemon with the key that `swarm unlock-key --rotate` printed. */
   async unlock(index: number): Promise<void> {
-    const body = { UnlockKey: this.translation.text(RECORDED_KEY) }
+    const body = { UnlockKey: this.translation.translateText(RECORDED_KEY) }
     await api(this.swarm.node(index).socket, 'POST', '/swarm/unlock', body)
   }
 
@@ -106,7 +106,7 @@ export class ReplayCluster implements Responder, AsyncDisposable {
     }
     if (nodes === 0) return false
     for (const name of REGISTRY_IMAGES) {
-      const tag = this.translation.text(`${REGISTRY}/${name}`)
+      const tag = this.translation.translateText(`${REGISTRY}/${name}`)
       await skeinOk(first, 'image', 'tag', name, tag)
     }
     await until(`${nodes} nodes`, async () => {
@@ -137,7 +137,7 @@ export class ReplayCluster implements Responder, AsyncDisposable {
     await skeinOk(this.swarm.node(0), 'node', 'rm', '--force', id)
   }
 
-  async makeEvents(): Promise<void> {
+  async generateEvents(): Promise<void> {
     const first = this.swarm.node(0)
     const worker = await this.#nodeId(1)
     await createService(first.socket, 'ev1')

@@ -50,7 +50,7 @@ test('recorded commands get the same responses, apart from intentional differenc
     translation,
     socketOf: () => socketPath,
     joinToken: () => Promise.resolve(''),
-    makeEvents: () => Promise.resolve(),
+    generateEvents: () => Promise.resolve(),
   }
   const { headers } = await send(socketPath, { path: '/_ping' })
   for (const name of ['api-version', 'docker-experimental', 'ostype', 'server']) {

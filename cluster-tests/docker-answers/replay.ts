@@ -34,7 +34,7 @@ export interface Responder {
   /** Returns the join token for that node. */
   joinToken(name: string): Promise<string>
   /** Repeats the operations that took place while the swarm's events were being recorded. */
-  makeEvents(): Promise<void>
+  generateEvents(): Promise<void>
 }
 
 /** One difference between a response and its recording. */
@@ -70,7 +70,7 @@ async function replayExchange(
   const path = buildPath(request.exchange)
   const startMs = Date.now()
   let changedMs = startMs
-  let before = ''
+  let previousText = ''
   for (;;) {
     const response = await sendRequest(socket, { ...request, path })
     const comparison = compareResponses(exchange, response, responder)
@@ -82,8 +82,8 @@ async function replayExchange(
     )
     const nowMs = Date.now()
     const text = masked(JSON.stringify(response.body))
-    if (text !== before) changedMs = nowMs
-    before = text
+    if (text !== previousText) changedMs = nowMs
+    previousText = text
     const [settleMs, quietMs] = exchange.polled
       ? [POLLED_SETTLE_MS, POLLED_QUIET_MS]
       : [SETTLE_MS, QUIET_MS]
@@ -107,11 +107,11 @@ function compareResponses(
   const ours = stream && Array.isArray(response.body) ? distinctLines(response.body) : response.body
   if (status !== response.status) {
     const actual = `${response.status} ${JSON.stringify(response.body)}`
-    const theirs = `${status} ${status < 400 ? '' : JSON.stringify(recorded)}`
-    return { differences: [{ at: 'status', recorded: theirs, ours: actual }], pairs: [] }
+    const expected = `${status} ${status < 400 ? '' : JSON.stringify(recorded)}`
+    return { differences: [{ at: 'status', recorded: expected, ours: actual }], pairs: [] }
   }
   const type = compare(exchange.type ?? '', response.type, undefined, 'content type')
-  const body = compare(recorded ?? '', ours ?? '', responder.translation.known)
+  const body = compare(recorded ?? '', ours ?? '', responder.translation.knownIds)
   return { differences: [...type.differences, ...body.differences], pairs: body.pairs }
 }
 
@@ -146,32 +146,33 @@ async function translateExchange(
   exchange: Exchange,
 ): Promise<Exchange> {
   const { translation } = responder
-  const translated = translation.value(exchange) as Exchange
+  const translated = translation.translateValue(exchange) as Exchange
   if (translated.path === '/events') {
     const since = Date.now() / 1000
-    await responder.makeEvents()
+    await responder.generateEvents()
     return { ...translated, query: { ...translated.query, since, until: Date.now() / 1000 } }
   }
   if (translated.path === '/swarm/join')
     return { ...translated, body: await joinBody(responder, name, translated.body) }
   const { version } = exchange.query ?? {}
   if (typeof version !== 'string' || version === '1') return translated
-  const known = translation.version(version) ?? (await currentVersion(responder, translated.path))
-  return { ...translated, query: { ...translated.query, version: known } }
+  const ourVersion =
+    translation.translateVersion(version) ?? (await currentVersion(responder, translated.path))
+  return { ...translated, query: { ...translated.query, version: ourVersion } }
 }
 
-const WHOLE_TOKEN = /^SWMTKN-1-(\w{50})-(\w{25})$/
+const TOKEN_PATTERN = /^SWMTKN-1-(\w{50})-(\w{25})$/
 
 /** Substitutes our swarm's join token, keeping any part that was deliberately wrong. */
 async function joinBody(responder: Responder, name: string, body: unknown): Promise<unknown> {
   const { JoinToken: recorded } = body as { readonly JoinToken: string }
-  const [, root = '', secret = ''] = WHOLE_TOKEN.exec(recorded) ?? []
+  const [, root = '', secret = ''] = TOKEN_PATTERN.exec(recorded) ?? []
   if (root === '') return body
   const token = await responder.joinToken(name)
-  const [, , ownRoot, ownSecret] = token.split('-')
+  const [, , ourRoot, ourSecret] = token.split('-')
   const parts = [
-    name.includes('wrong-ca') ? root : ownRoot,
-    name.includes('wrong-secret') ? secret : ownSecret,
+    name.includes('wrong-ca') ? root : ourRoot,
+    name.includes('wrong-secret') ? secret : ourSecret,
   ]
   return { ...(body as object), JoinToken: `SWMTKN-1-${parts.join('-')}` }
 }

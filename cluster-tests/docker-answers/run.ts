@@ -7,7 +7,7 @@ import { ReplayCluster } from './lab.ts'
 import { replaySequences } from './play.ts'
 import { readRecordings } from './recordings.ts'
 import type { Outcome } from './replay.ts'
-import { NOT_PLAYED, SEQUENCES } from './sequences.ts'
+import { NOT_REPLAYED, SEQUENCES } from './sequences.ts'
 
 const USAGE = `Usage: npm run compare [-- [OPTIONS] [SEQUENCE...]]
 
@@ -54,11 +54,11 @@ function report({ recording, findings }: Outcome): void {
 }
 
 {
-  await using lab = new ReplayCluster()
-  await lab.start()
-  for await (const outcome of replaySequences(lab, positionals)) report(outcome)
+  await using cluster = new ReplayCluster()
+  await cluster.start()
+  for await (const outcome of replaySequences(cluster, positionals)) report(outcome)
 }
 const all = Object.entries(counts).map(([verdict, count]) => `${count} ${verdict}`)
 process.stdout.write(`${all.join(', ')}\n`)
-process.stdout.write(`Not replayed: ${NOT_PLAYED.join('; ')}\n`)
+process.stdout.write(`Not replayed: ${NOT_REPLAYED.join('; ')}\n`)
 process.exitCode = counts.differs > 0 ? 1 : 0

@@ -1,6 +1,6 @@
 /**
- * Groups the recordings into sequences that can be replayed independently. Each one states how many
- * nodes it needs, and the lab sets up the swarm accordingly.
+ * Groups the recordings into sequences that can be replayed independently. Each sequence states how
+ * many nodes it needs, and `ReplayCluster` sets up the swarm accordingly.
  */
 
 /** An inclusive range of recording numbers. */
@@ -69,7 +69,7 @@ export const SEQUENCES: readonly Sequence[] = [
 ]
 
 /** Recorded commands that are not replayed because a prerequisite is missing. */
-export const NOT_PLAYED = [
+export const NOT_REPLAYED = [
   'swarm init --force-new-cluster of a locked manager, which dockerd cannot finish (454 to 457)',
   'container sizes (53, 57)',
   'the full container details in `system df` (421)',

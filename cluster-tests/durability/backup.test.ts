@@ -84,7 +84,7 @@ needing('root', 'mounts').serial(
         return (await skein(daemon, 'exec', `${name}.1`, 'cat', '/data/log')).stdout === text
       })
     for (const name of ['db', 'cache']) await untilLog(lost, name, 'start\n')
-    // From now on only the recorded location keeps each service with its data.
+    // From here on, only the recorded volume location keeps each service on the node with its data.
     const monitor = ['--quiet', '--update-monitor', '1ms']
     await skeinOk(
       lost,
@@ -119,8 +119,8 @@ needing('root', 'mounts').serial(
     t.regex(stderr, /service db: restored from a backup and waiting for volume db on n1; /)
     t.regex(stderr, /service migrate: this job is not run again/)
     t.regex(await skeinOk(fresh, 'status'), /db 0\/1: restored .*\n.*skein service resume db/)
-    const early = await skein(fresh, 'service', 'resume', 'cache')
-    t.regex(early.stderr, /node n2 is not in this swarm; join it/)
+    const prematureResume = await skein(fresh, 'service', 'resume', 'cache')
+    t.regex(prematureResume.stderr, /node n2 is not in this swarm; join it/)
 
     await skeinOk(survivor, 'swarm', 'leave')
     const token = await skeinOk(fresh, 'swarm', 'join-token', '--quiet', 'worker')

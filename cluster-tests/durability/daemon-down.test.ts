@@ -21,10 +21,10 @@ const kernelTest = needing('namespaces', 'nftables').serial
 
 const PREFIX = 'skt-a'
 const NETWORK = '172.31.85'
-const MANY = 60
+const CONTAINER_COUNT = 60
 const LOOKUP_INTERVAL_MS = 50
 /** Flags that make containers stop immediately. */
-const QUICK = ['--no-healthcheck', '--stop-signal', 'KILL']
+const FAST_STOP_FLAGS = ['--no-healthcheck', '--stop-signal', 'KILL']
 
 /** Repeats a DNS lookup until it is stopped, counting attempts and failures. */
 class LookupLoop {
@@ -57,14 +57,15 @@ kernelTest('DNS and the API socket stay available while the daemon is down', asy
   await swarm.tolerateSlowStarts()
   const first = swarm.node(0)
   await skeinOk(first, 'network', 'create', 'front')
-  const create = ['service', 'create', '--detach', ...QUICK, '--network', 'front']
+  const create = ['service', 'create', '--detach', ...FAST_STOP_FLAGS, '--network', 'front']
   await skeinOk(first, ...create, '--name', 'web', IMAGE)
   const before = await swarm.untilRunning(first, 1)
   const web = defined(before[0], 'a task')
   const { ino: inode } = statSync(first.socket)
-  const known = () => ['web', 'tasks.web', 'web.front'].map((name) => resolve(web, name).length)
+  const countAddresses = () =>
+    ['web', 'tasks.web', 'web.front'].map((name) => resolve(web, name).length)
   await until('the service names to resolve', () =>
-    Promise.resolve(known().every((count) => count === 1)),
+    Promise.resolve(countAddresses().every((count) => count === 1)),
   )
   const [host = ''] = hosts.names
   const [enter, ...args] = [...TestHosts.inside(host), 'stdbuf', '-oL', 'nft', 'monitor']
@@ -74,11 +75,11 @@ kernelTest('DNS and the API socket stay available while the daemon is down', asy
   const lookups = new LookupLoop(() => resolve(web, 'web').length === 1)
   for (const signal of ['SIGTERM', 'SIGKILL'] as const) {
     await first.kill(signal)
-    t.deepEqual(known(), [1, 1, 1], signal)
+    t.deepEqual(countAddresses(), [1, 1, 1], signal)
     t.deepEqual(resolve(web, 'nobody'), [])
-    const early = skeinOk(first, 'node', 'ls', '--quiet')
+    const earlyRequest = skeinOk(first, 'node', 'ls', '--quiet')
     await first.start()
-    t.is(await early, web.NodeID, 'an early request must wait for the daemon')
+    t.is(await earlyRequest, web.NodeID, 'an early request must wait for the daemon')
     t.is(
       statSync(first.socket).ino,
       inode,
@@ -89,8 +90,8 @@ kernelTest('DNS and the API socket stay available while the daemon is down', asy
   monitor.kill()
   t.notRegex(await changes, /^delete element/m, 'the task must stay in the nftables sets')
   await first.kill()
-  const refused = await skein(first, 'node', 'ls')
-  t.regex(refused.stderr, /the Skein daemon on this node is not running/)
+  const rejected = await skein(first, 'node', 'ls')
+  t.regex(rejected.stderr, /the Skein daemon on this node is not running/)
   await first.start()
   t.log(`${lookups.attempts} lookups, ${lookups.failed} failed`)
   t.true(lookups.attempts > 10)
@@ -133,7 +134,7 @@ kernelTest(
 )
 
 /** Restarts a daemon and returns the milliseconds until it reports this many running containers. */
-async function restartMs(daemon: Daemon, containers: number): Promise<number> {
+async function measureRestartMs(daemon: Daemon, containers: number): Promise<number> {
   await daemon.kill('SIGTERM')
   const startedMs = performance.now()
   await daemon.start()
@@ -160,19 +161,27 @@ interface InfoJson {
   readonly Swarm: { readonly LocalNodeState: string }
 }
 
-kernelTest(`a restarted daemon adopts ${MANY} running containers (long)`, async (t) => {
+kernelTest(`a restarted daemon adopts ${CONTAINER_COUNT} running containers (long)`, async (t) => {
   using hosts = new TestHosts(PREFIX, NETWORK, 1)
   await using swarm = await HostSwarm.formed(hosts, 1)
   await swarm.tolerateSlowStarts()
   const first = swarm.node(0)
-  const emptyMs = await restartMs(first, 0)
-  const create = ['service', 'create', '--detach', '--replicas', String(MANY), '--name', 'many']
-  await skeinOk(first, ...create, ...QUICK, '--entrypoint', 'sleep', IMAGE, '1000000')
-  const before = pids(await swarm.untilRunning(first, MANY, 200_000))
-  const loadedMs = await restartMs(first, MANY)
-  t.log(`startup takes ${emptyMs} ms without containers and ${loadedMs} ms with ${MANY}`)
+  const emptyMs = await measureRestartMs(first, 0)
+  const create = [
+    'service',
+    'create',
+    '--detach',
+    '--replicas',
+    String(CONTAINER_COUNT),
+    '--name',
+    'many',
+  ]
+  await skeinOk(first, ...create, ...FAST_STOP_FLAGS, '--entrypoint', 'sleep', IMAGE, '1000000')
+  const before = pids(await swarm.untilRunning(first, CONTAINER_COUNT, 200_000))
+  const loadedMs = await measureRestartMs(first, CONTAINER_COUNT)
+  t.log(`startup takes ${emptyMs} ms without containers and ${loadedMs} ms with ${CONTAINER_COUNT}`)
   t.log(`the keeper uses ${keeperKilobytes(first)} kB`)
-  t.deepEqual(pids(await swarm.untilRunning(first, MANY)), before)
+  t.deepEqual(pids(await swarm.untilRunning(first, CONTAINER_COUNT)), before)
   await skeinOk(first, 'service', 'rm', 'many')
   await until(
     'all containers to be removed',

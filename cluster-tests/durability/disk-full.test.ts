@@ -20,7 +20,7 @@ const DISK_MIB = 24
 const diskTest = needing('mounts').serial
 
 /** Writes until a write is rejected. Returns the number of acknowledged writes and the error. */
-async function writeUntilRefused(
+async function writeUntilRejected(
   daemon: Daemon,
 ): Promise<{ readonly acknowledged: number; readonly error: string }> {
   const id = await nodeIdOf(daemon)
@@ -60,7 +60,7 @@ diskTest('a single manager reports a full disk and loses no acknowledged write',
   const daemon = swarm.node(0)
   const before = pids(await createWeb(swarm, 2, 8041))
   disk.fill()
-  const { acknowledged, error } = await writeUntilRefused(daemon)
+  const { acknowledged, error } = await writeUntilRejected(daemon)
   t.log(`${acknowledged} writes acknowledged; then: ${error.trim()}`)
   t.regex(error, /disk is full/)
   await until('the error to be logged', async () => {
@@ -110,7 +110,7 @@ diskTest('a node whose disk stays full can leave the swarm and shut down', async
   const daemon = swarm.node(0)
   await createWeb(swarm, 1, 8041)
   disk.fill()
-  await writeUntilRefused(daemon)
+  await writeUntilRejected(daemon)
   await until('an attempt to fail', async () =>
     (await skeinOk(daemon, 'info')).includes('could not resume the swarm membership'),
   )
@@ -121,13 +121,13 @@ diskTest('a node whose disk stays full can leave the swarm and shut down', async
   disk.free()
   await skeinOk(daemon, 'swarm', 'init')
   disk.fill()
-  await writeUntilRefused(daemon)
+  await writeUntilRejected(daemon)
   await daemon.kill('SIGTERM')
   t.regex(daemon.log(), /"msg":"stopped"\}\n$/)
 })
 
 /** Limits the size of the daemon's files, to simulate a disk that temporarily rejects writes. */
-async function limitFiles(daemon: Daemon, sizeBytes: number | 'unlimited'): Promise<void> {
+async function limitFileSize(daemon: Daemon, sizeBytes: number | 'unlimited'): Promise<void> {
   const limit = `--fsize=${sizeBytes}:unlimited`
   const { code, stderr } = await run('prlimit', ['--pid', String(daemon.pid), limit])
   if (code !== 0) throw new Error(stderr)
@@ -145,24 +145,24 @@ test.serial(
       return skein(daemon, 'node', 'update', '--label-add', `${name}=${'x'.repeat(70_000)}`, id)
     }
     for (const name of ['a', 'b', 'c', 'd']) t.is((await write(name)).code, 0)
-    await limitFiles(daemon, 300_000)
+    await limitFileSize(daemon, 300_000)
     t.regex((await write('e')).stderr, /File too large/)
     const hasFailed = async (): Promise<boolean> => {
       return (await skeinOk(daemon, 'info')).includes('could not resume the swarm membership')
     }
     await until('an attempt to fail', hasFailed)
-    await limitFiles(daemon, 'unlimited')
+    await limitFileSize(daemon, 'unlimited')
     await untilActive(t, daemon)
     const text = await skeinOk(daemon, 'node', 'inspect', id)
     for (const name of ['a', 'b', 'c', 'd']) t.true(text.includes(`"${name}": "xxx`), name)
 
-    await limitFiles(daemon, 300_000)
+    await limitFileSize(daemon, 300_000)
     t.not((await write('f')).code, 0)
     rmSync(join(daemon.dataDirectory, 'swarm', 'raft'), { recursive: true })
-    await limitFiles(daemon, 'unlimited')
+    await limitFileSize(daemon, 'unlimited')
     const info = await until('the daemon to report the missing log', async () => {
-      const now = await skeinOk(daemon, 'info')
-      return now.includes('is missing') && now
+      const output = await skeinOk(daemon, 'info')
+      return output.includes('is missing') && output
     })
     t.regex(info, /Swarm: error[^]* Error: .*see docs\/guides\/troubleshooting\.md/)
   },
@@ -198,9 +198,9 @@ diskTest(
     await swarm.start()
     await swarm.form(1)
     disk.fill()
-    const refused = await t.throwsAsync(swarm.loadImage())
-    t.log(refused.message.trim())
-    t.regex(refused.message, /exit 1\n.*the disk is full/)
+    const loadError = await t.throwsAsync(swarm.loadImage())
+    t.log(loadError.message.trim())
+    t.regex(loadError.message, /exit 1\n.*the disk is full/)
     disk.free()
     await swarm.loadImage()
     await skeinOk(swarm.node(0), 'service', 'create', '--detach', '--name', 'w', 'hello:1')
@@ -208,7 +208,7 @@ diskTest(
   },
 )
 
-for (const [role, full] of [
+for (const [role, fullIndex] of [
   ['the leader', 0],
   ['a follower', 2],
 ] as const) {
@@ -216,19 +216,21 @@ for (const [role, full] of [
     `the swarm keeps running when ${role} among three managers has a full disk (long)`,
     async (t) => {
       using disk = new SmallDisk(DISK_MIB)
-      const small = { dataDirectory: join(disk.path, `n${full + 1}`) }
-      const settings = [{}, {}, {}].map((none, index) => (index === full ? small : none))
-      await using swarm = new TestSwarm(3, 43 + full, settings)
+      const small = { dataDirectory: join(disk.path, `n${fullIndex + 1}`) }
+      const settings = [{}, {}, {}].map((defaults, index) =>
+        index === fullIndex ? small : defaults,
+      )
+      await using swarm = new TestSwarm(3, 43 + fullIndex, settings)
       await swarm.start()
       await swarm.form(3)
       const tasks = await createWeb(swarm, 3, 8043)
-      const victim = swarm.node(full)
+      const victim = swarm.node(fullIndex)
       const victimId = await nodeIdOf(victim)
       const victimPids = pids(tasks.filter((task) => task.NodeID === victimId))
       t.is(victimPids.length, 1)
       const others = swarm.daemons.filter((daemon) => daemon !== victim)
       disk.fill()
-      const { error } = await writeUntilRefused(victim)
+      const { error } = await writeUntilRejected(victim)
       t.regex(error, /disk is full/)
       t.regex(await skeinOk(victim, 'info'), /Swarm: error[^]* Error: .*disk is full/)
       const startedAt = performance.now()

@@ -8,7 +8,7 @@ import { needing } from '../../src/base/testing/needs.ts'
 import { api, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 
-/** A machine that is only known through another node has no address. */
+/** A machine that is reachable only through another node is reported without an address. */
 const DUPLICATE_WARNING =
   /runs on two machines, at (172.31.98.3 and 172.31.98.4|.* and an unknown address)/
 
@@ -62,9 +62,9 @@ needing('namespaces').serial(
       return (await skein(third, 'network', 'ls')).stdout.includes(' d ')
     })
     await clone.start()
-    for (const witness of [first, second]) {
-      await until(`${witness.options.name} to report both machines`, async () => {
-        const { stdout, stderr } = await skein(witness, 'info')
+    for (const observer of [first, second]) {
+      await until(`${observer.options.name} to report both machines`, async () => {
+        const { stdout, stderr } = await skein(observer, 'info')
         return DUPLICATE_WARNING.test(stdout + stderr)
       })
     }

@@ -15,23 +15,23 @@ import { createWeb, nodeIdOf, pids } from '../harness/web.ts'
 async function loadDuringRestart(swarm: TestSwarm, daemon: Daemon, port: number) {
   const load = new Load(swarm.node(0).host, port)
   try {
-    await moreRequests(load)
+    await untilMoreRequests(load)
     const startedAt = performance.now()
     await daemon.kill('SIGTERM')
-    await moreRequests(load)
+    await untilMoreRequests(load)
     await daemon.start()
     await swarm.untilReady(swarm.node(0), swarm.daemons.length)
     const downtimeMs = Math.round(performance.now() - startedAt)
-    await moreRequests(load)
+    await untilMoreRequests(load)
     return { ...(await load.stop()), downtimeMs }
   } finally {
     await load.stop()
   }
 }
 
-async function moreRequests(load: Load): Promise<void> {
-  const goal = load.requests + 200
-  await until('200 more requests', async () => Promise.resolve(load.requests >= goal))
+async function untilMoreRequests(load: Load): Promise<void> {
+  const target = load.requests + 200
+  await until('200 more requests', async () => Promise.resolve(load.requests >= target))
 }
 
 function logReport(
@@ -52,8 +52,8 @@ test.serial('no request fails while a node without replicas restarts (long)', as
   await swarm.form(3)
   await swarm.tolerateSlowStarts()
   const last = swarm.node(2)
-  const elsewhere = `node.id!=${await nodeIdOf(last)}`
-  const tasks = await createWeb(swarm, 3, 8045, '--constraint', elsewhere)
+  const constraint = `node.id!=${await nodeIdOf(last)}`
+  const tasks = await createWeb(swarm, 3, 8045, '--constraint', constraint)
   const before = pids(tasks)
   const report = await loadDuringRestart(swarm, last, 8045)
   logReport(t, report)

@@ -72,8 +72,8 @@ dataTest('a service keeps its volume, waits for it when pinned, and reports a mo
   await setAvailability('n1', 'active')
 
   writeFileSync(file, stackFile('two'))
-  const refused = await skein(manager, 'stack', 'deploy', '-d', '-c', file, 's')
-  t.regex(refused.stderr, /volume s_memory exists with other options .* on n2/)
+  const rejected = await skein(manager, 'stack', 'deploy', '-d', '-c', file, 's')
+  t.regex(rejected.stderr, /volume s_memory exists with other options .* on n2/)
   await update('--env-add', 'A=1', '--label-add', 'skein.volumes=pin')
   await untilStarts(2)
 

@@ -16,7 +16,7 @@ import { createWeb, nodeIdOf, pids } from '../harness/web.ts'
 const LAST_LABEL = 'acknowledged'
 
 /** Starts three managers with a service, and kills the last one after an acknowledged write. */
-async function killedManager(swarm: TestSwarm, port: number): Promise<Daemon> {
+async function startAndKillManager(swarm: TestSwarm, port: number): Promise<Daemon> {
   await swarm.start()
   await swarm.form(3)
   await createWeb(swarm, 3, port)
@@ -27,20 +27,23 @@ async function killedManager(swarm: TestSwarm, port: number): Promise<Daemon> {
   return victim
 }
 
-async function assertRefused(t: { regex(text: string, pattern: RegExp): void }, victim: Daemon) {
+async function assertReportsCorruption(
+  t: { regex(text: string, pattern: RegExp): void },
+  victim: Daemon,
+) {
   t.regex(victim.log(), /could not resume the swarm membership/)
   const info = await skeinOk(victim, 'info')
   t.regex(info, /Swarm: error/)
   t.regex(info, /Error: .*corrupt; see docs\/guides\/troubleshooting\.md/)
-  const refused = await skein(victim, 'node', 'ls')
-  t.regex(refused.stderr, /damaged|STORAGE_CORRUPT/)
+  const rejected = await skein(victim, 'node', 'ls')
+  t.regex(rejected.stderr, /damaged|STORAGE_CORRUPT/)
 }
 
 test.serial(
   'a torn record at the end of the log is truncated and the node catches up',
   async (t) => {
     await using swarm = new TestSwarm(3, 46)
-    const victim = await killedManager(swarm, 8046)
+    const victim = await startAndKillManager(swarm, 8046)
     const first = swarm.node(0)
     // Simulate an interrupted write: the header of a 200-byte record and its first five bytes.
     appendFileSync(newestLogFile(victim), Buffer.from('a1b2c3d4c80001ffffffffff', 'hex'))
@@ -58,19 +61,19 @@ test.serial(
   'a node that lost an acknowledged write refuses to participate, but can leave and rejoin',
   async (t) => {
     await using swarm = new TestSwarm(3, 46)
-    const victim = await killedManager(swarm, 8046)
+    const victim = await startAndKillManager(swarm, 8046)
     const first = swarm.node(0)
     const oldId = (await swarm.nodes(first)).find((node) => node.Status.Addr === victim.host)?.ID
-    // A commit index may follow the write, but that was never promised to anyone.
+    // A commit index may follow the write in the log, but losing it is harmless.
     truncateWithin(newestLogFile(victim), LAST_LABEL)
     await victim.start()
-    await assertRefused(t, victim)
+    await assertReportsCorruption(t, victim)
 
     t.not((await skein(victim, 'swarm', 'leave')).code, 0, 'leaving must require --force')
     await skeinOk(victim, 'swarm', 'leave', '--force')
     t.regex(await skeinOk(victim, 'info'), /Swarm: inactive/)
     t.deepEqual(swarm.containerPids([victim]), [], 'leaving must remove its container')
-    await replace(swarm, victim, { id: oldId ?? '', port: 8046 })
+    await replaceNode(swarm, victim, { id: oldId ?? '', port: 8046 })
     t.pass()
   },
 )
@@ -79,18 +82,18 @@ test.serial(
   'a node with mid-log corruption refuses to participate, but can rejoin after a purge (long)',
   async (t) => {
     await using swarm = new TestSwarm(3, 47)
-    const victim = await killedManager(swarm, 8047)
+    const victim = await startAndKillManager(swarm, 8047)
     const first = swarm.node(0)
     const oldId = (await swarm.nodes(first)).find((node) => node.Status.Addr === victim.host)?.ID
     damage(newestLogFile(victim), 0.5)
     await victim.start()
-    await assertRefused(t, victim)
+    await assertReportsCorruption(t, victim)
     await victim.kill('SIGTERM')
     const purged = await run(SKEIN, ['daemon', '--data-dir', victim.dataDirectory, '--purge'])
     t.is(purged.code, 0, purged.stderr)
     t.deepEqual(swarm.containerPids([victim]), [])
     await victim.start()
-    await replace(swarm, victim, { id: oldId ?? '', port: 8047 })
+    await replaceNode(swarm, victim, { id: oldId ?? '', port: 8047 })
     t.pass()
   },
 )
@@ -106,7 +109,7 @@ test.serial(
     await daemon.kill('SIGKILL')
     damage(newestLogFile(daemon), 0.5)
     await daemon.start()
-    await assertRefused(t, daemon)
+    await assertReportsCorruption(t, daemon)
     for (const pid of before)
       t.notThrows(() => process.kill(pid, 0), 'the container must keep running')
   },
@@ -122,7 +125,7 @@ interface OldNode {
  * Follows docs/guides/troubleshooting.md: removes the old node ID, rejoins under a new one, and
  * checks that the node gets tasks.
  */
-async function replace(swarm: TestSwarm, victim: Daemon, old: OldNode): Promise<void> {
+async function replaceNode(swarm: TestSwarm, victim: Daemon, old: OldNode): Promise<void> {
   const { id: oldId, port } = old
   const first = swarm.node(0)
   await skeinOk(first, 'node', 'demote', oldId)

@@ -12,86 +12,88 @@ import { api, skeinOk, until } from '../../../scripts/daemon-process.ts'
 import type { Daemon } from '../../../scripts/daemon-process.ts'
 import { IMAGE } from '../../harness/swarm.ts'
 import type { TaskJson } from '../../harness/swarm.ts'
-import { PowerNode, REGISTRIES, transfer } from './power-node.ts'
+import { PowerCutNode, REGISTRIES, transfer } from './power-node.ts'
 
-type Case = (t: ExecutionContext, node: PowerNode) => Promise<void>
+type Case = (t: ExecutionContext, node: PowerCutNode) => Promise<void>
 
 const buildArchive = (content: string): Uint8Array => tarOf([{ path: 'file', content }])
-const restart = (Name: string): object => ({ RestartPolicy: { Name } })
+const restartPolicy = (Name: string): object => ({ RestartPolicy: { Name } })
 
 const VOLUME_CASES = {
   'volume create': async (t, node) => {
     const volume = { Name: 'made', Labels: { a: 'b' } }
-    await node.cutAfter(() => node.call('POST', '/volumes/create', volume))
+    await node.cutPowerAfter(() => node.call('POST', '/volumes/create', volume))
     t.like(await node.call('GET', '/volumes/made'), volume)
   },
   'volume create with options': async (t, node) => {
     const Options = { type: 'tmpfs', device: 'tmpfs' }
-    await node.cutAfter(() =>
+    await node.cutPowerAfter(() =>
       node.call('POST', '/volumes/create', { Name: 'ram', DriverOpts: Options }),
     )
     t.like(await node.call('GET', '/volumes/ram'), { Options })
   },
   'volume restore over old files': async (t, node) => {
     await node.transfer('POST', '/skein/volumes/db/files', buildArchive('old'))
-    await node.cutAfter(() => node.transfer('POST', '/skein/volumes/db/files', buildArchive('new')))
+    await node.cutPowerAfter(() =>
+      node.transfer('POST', '/skein/volumes/db/files', buildArchive('new')),
+    )
     t.is(readFileSync(node.path('volumes/db/file'), 'utf8'), 'new')
   },
   'volume restore to a new volume': async (t, node) => {
-    await node.cutAfter(() =>
+    await node.cutPowerAfter(() =>
       node.transfer('POST', '/skein/volumes/copy/files', buildArchive('new')),
     )
     t.is(readFileSync(node.path('volumes/copy/file'), 'utf8'), 'new')
   },
-  'the file that volume backup wrote': async (t, node) => {
+  'the output file of volume backup': async (t, node) => {
     await node.transfer('POST', '/skein/volumes/saved/files', buildArchive('some rows'))
     const file = node.path('../backup.tar')
-    await node.cutAfter(() => node.skein('volume', 'backup', '--output', file, 'saved'))
+    await node.cutPowerAfter(() => node.skein('volume', 'backup', '--output', file, 'saved'))
     t.regex(readFileSync(file, 'utf8'), /some rows/)
   },
   'volume rm': async (t, node) => {
     await node.call('POST', '/volumes/create', { Name: 'removed' })
-    await node.cutAfter(() => node.call('DELETE', '/volumes/removed'))
+    await node.cutPowerAfter(() => node.call('DELETE', '/volumes/removed'))
     t.false(await node.exists('/volumes/removed'))
   },
   'volume prune': async (t, node) => {
     const { Name } = (await node.call('POST', '/volumes/create', {})) as { Name: string }
-    await node.cutAfter(() => node.call('POST', '/volumes/prune'))
+    await node.cutPowerAfter(() => node.call('POST', '/volumes/prune'))
     t.false(await node.exists(`/volumes/${Name}`))
   },
 } satisfies Record<string, Case>
 
 const CONTAINER_CASES = {
   'container create with a volume': async (t, node) => {
-    await node.cutAfter(() => node.create('app', { Binds: ['held:/data'] }))
+    await node.cutPowerAfter(() => node.create('app', { Binds: ['held:/data'] }))
     t.is((await node.inspect('app')).State.Status, 'created')
     await t.throwsAsync(node.call('DELETE', '/volumes/held'), { message: /volume is in use/ })
   },
   'container create --rm': async (t, node) => {
-    await node.cutAfter(() => node.create('app', { AutoRemove: true }))
+    await node.cutPowerAfter(() => node.create('app', { AutoRemove: true }))
     t.true(await node.exists('/containers/app/json'))
   },
   'container start with a restart policy': async (t, node) => {
-    await node.create('app', restart('unless-stopped'))
-    await node.cutAfter(() => node.call('POST', '/containers/app/start'))
+    await node.create('app', restartPolicy('unless-stopped'))
+    await node.cutPowerAfter(() => node.call('POST', '/containers/app/start'))
     t.is((await node.untilProcess('app')).State.Status, 'running')
   },
   'container stop with a restart policy': async (t, node) => {
-    await node.create('app', restart('unless-stopped'))
+    await node.create('app', restartPolicy('unless-stopped'))
     await node.call('POST', '/containers/app/start')
-    await node.cutAfter(() => node.call('POST', '/containers/app/stop?t=0'))
+    await node.cutPowerAfter(() => node.call('POST', '/containers/app/stop?t=0'))
     t.like((await node.inspect('app')).State, { Status: 'exited', ExitCode: 137 })
   },
   'container restart': async (t, node) => {
-    await node.create('app', restart('unless-stopped'))
+    await node.create('app', restartPolicy('unless-stopped'))
     await node.call('POST', '/containers/app/start')
     await node.call('POST', '/containers/app/stop?t=0')
-    await node.cutAfter(() => node.call('POST', '/containers/app/restart?t=0'))
+    await node.cutPowerAfter(() => node.call('POST', '/containers/app/restart?t=0'))
     t.is((await node.untilProcess('app')).State.Status, 'running')
   },
-  'the exit code that container wait returned': async (t, node) => {
+  'the exit code returned by container wait': async (t, node) => {
     await node.create('app', {}, 'exit 7')
-    await node.cutAfter(async () => {
+    await node.cutPowerAfter(async () => {
       await node.call('POST', '/containers/app/start')
       await node.call('POST', '/containers/app/wait')
     })
@@ -99,34 +101,36 @@ const CONTAINER_CASES = {
   },
   'container rename': async (t, node) => {
     await node.create('app')
-    await node.cutAfter(() => node.call('POST', '/containers/app/rename?name=renamed'))
+    await node.cutPowerAfter(() => node.call('POST', '/containers/app/rename?name=renamed'))
     t.true(await node.exists('/containers/renamed/json'))
   },
   'container update': async (t, node) => {
     await node.create('app')
-    await node.cutAfter(() => node.call('POST', '/containers/app/update', restart('always')))
-    t.like((await node.inspect('app')).HostConfig, restart('always'))
+    await node.cutPowerAfter(() =>
+      node.call('POST', '/containers/app/update', restartPolicy('always')),
+    )
+    t.like((await node.inspect('app')).HostConfig, restartPolicy('always'))
   },
   'container rm': async (t, node) => {
     await node.create('app')
-    await node.cutAfter(() => node.call('DELETE', '/containers/app'))
+    await node.cutPowerAfter(() => node.call('DELETE', '/containers/app'))
     t.false(await node.exists('/containers/app/json'))
   },
   'container rm --force': async (t, node) => {
-    await node.create('app', restart('always'))
+    await node.create('app', restartPolicy('always'))
     await node.call('POST', '/containers/app/start')
-    await node.cutAfter(() => node.call('DELETE', '/containers/app?force=1'))
+    await node.cutPowerAfter(() => node.call('DELETE', '/containers/app?force=1'))
     t.false(await node.exists('/containers/app/json'))
   },
   'container prune': async (t, node) => {
     await node.create('app')
-    await node.cutAfter(() => node.call('POST', '/containers/prune'))
+    await node.cutPowerAfter(() => node.call('POST', '/containers/prune'))
     t.false(await node.exists('/containers/app/json'))
   },
   'cp into a running container': async (t, node) => {
     await node.create('app')
     await node.call('POST', '/containers/app/start')
-    await node.cutAfter(() =>
+    await node.cutPowerAfter(() =>
       node.transfer('PUT', '/containers/app/archive?path=/', buildArchive('copied')),
     )
     const archive = await until('the daemon to notice that the container is gone', () =>
@@ -141,7 +145,7 @@ const CONTAINER_CASES = {
     await node.swarm.loadImage(other)
     const HostConfig = { Binds: [`${node.path('volumes/bound')}:/data`] }
     await api(other.socket, 'POST', '/containers/create?name=app', { Image: IMAGE, HostConfig })
-    await node.cutAfter(() =>
+    await node.cutPowerAfter(() =>
       transfer(other, 'PUT', '/containers/app/archive?path=/data', {
         body: buildArchive('copied'),
       }),
@@ -150,7 +154,7 @@ const CONTAINER_CASES = {
   },
   'cp into the volume of a stopped container': async (t, node) => {
     await node.create('app', { Binds: ['target:/data'] })
-    await node.cutAfter(() =>
+    await node.cutPowerAfter(() =>
       node.transfer('PUT', '/containers/app/archive?path=/data', buildArchive('copied')),
     )
     t.is(readFileSync(node.path('volumes/target/file'), 'utf8'), 'copied')
@@ -162,24 +166,26 @@ const CONTAINER_CASES = {
 
 const NETWORK_CASES = {
   'network create': async (t, node) => {
-    await node.cutAfter(() => node.call('POST', '/networks/create', { Name: 'made' }))
+    await node.cutPowerAfter(() => node.call('POST', '/networks/create', { Name: 'made' }))
     t.true(await node.exists('/networks/made'))
   },
   'network rm': async (t, node) => {
     await node.call('POST', '/networks/create', { Name: 'removed' })
-    await node.cutAfter(() => node.call('DELETE', '/networks/removed'))
+    await node.cutPowerAfter(() => node.call('DELETE', '/networks/removed'))
     t.false(await node.exists('/networks/removed'))
   },
   'network prune': async (t, node) => {
     await node.call('POST', '/networks/create', { Name: 'pruned' })
-    await node.cutAfter(() => node.call('POST', '/networks/prune'))
+    await node.cutPowerAfter(() => node.call('POST', '/networks/prune'))
     t.false(await node.exists('/networks/pruned'))
   },
   'network connect and disconnect': async (t, node) => {
     await node.call('POST', '/networks/create', { Name: 'back' })
     await node.create('app')
     const networksAfter = async (verb: string): Promise<readonly string[]> => {
-      await node.cutAfter(() => node.call('POST', `/networks/back/${verb}`, { Container: 'app' }))
+      await node.cutPowerAfter(() =>
+        node.call('POST', `/networks/back/${verb}`, { Container: 'app' }),
+      )
       return Object.keys((await node.inspect('app')).NetworkSettings.Networks).toSorted()
     }
     t.deepEqual(await networksAfter('connect'), ['back', 'bridge'])
@@ -201,12 +207,12 @@ async function loginTo(owner: Daemon): Promise<Record<string, string>> {
 
 const IMAGE_CASES = {
   'image load': async (t, node) => {
-    await node.cutAfter(() => load(node.daemon, 'loaded:1'))
+    await node.cutPowerAfter(() => load(node.daemon, 'loaded:1'))
     t.regex(await node.transfer('GET', '/images/loaded:1/get'), /in loaded:1/)
   },
   'image import': async (t, node) => {
     const path = '/images/create?fromSrc=-&repo=imported&tag=1'
-    await node.cutAfter(() => node.transfer('POST', path, buildArchive('some files')))
+    await node.cutPowerAfter(() => node.transfer('POST', path, buildArchive('some files')))
     await node.call('POST', '/containers/create?name=app', { Image: 'imported:1', Cmd: ['/file'] })
     t.regex(await node.transfer('GET', '/containers/app/archive?path=/file'), /some files/)
   },
@@ -215,46 +221,46 @@ const IMAGE_CASES = {
     await load(other, 'pulled:1')
     const name = `${REGISTRIES.other}/pulled:1`
     const headers = await loginTo(other)
-    await node.cutAfter(() =>
+    await node.cutPowerAfter(() =>
       transfer(node.daemon, 'POST', `/images/create?fromImage=${name}`, { headers }),
     )
     t.regex(await node.transfer('GET', `/images/${name}/get`), /in pulled:1/)
   },
-  'a push to the registry of the node': async (t, node) => {
+  'a push to the built-in registry': async (t, node) => {
     const other = await node.startOther()
     const name = `${REGISTRIES.own}/pushed:1`
     await load(other, name)
     const headers = await loginTo(node.daemon)
-    await node.cutAfter(() => transfer(other, 'POST', `/images/${name}/push`, { headers }))
+    await node.cutPowerAfter(() => transfer(other, 'POST', `/images/${name}/push`, { headers }))
     t.like(await node.call('GET', '/images/pushed:1/json'), { RepoTags: ['pushed:1'] })
   },
   'image tag': async (t, node) => {
-    await node.cutAfter(() => node.call('POST', `/images/${IMAGE}/tag?repo=tagged&tag=1`))
+    await node.cutPowerAfter(() => node.call('POST', `/images/${IMAGE}/tag?repo=tagged&tag=1`))
     t.true(await node.exists('/images/tagged:1/json'))
   },
   'image rm': async (t, node) => {
     await load(node.daemon, 'removed:1')
-    await node.cutAfter(() => node.call('DELETE', '/images/removed:1'))
+    await node.cutPowerAfter(() => node.call('DELETE', '/images/removed:1'))
     t.false(await node.exists('/images/removed:1/json'))
   },
   'image prune': async (t, node) => {
     await node.call('POST', '/swarm/init', {})
     await load(node.daemon, 'pruned:1')
     await node.create('keeps-its-image')
-    await node.cutAfter(() => node.skein('image', 'prune', '--all', '--force'))
+    await node.cutPowerAfter(() => node.skein('image', 'prune', '--all', '--force'))
     t.false(await node.exists('/images/pruned:1/json'))
     await t.notThrowsAsync(node.call('POST', '/containers/keeps-its-image/start'))
   },
   'registry password --rotate': async (t, node) => {
     await node.skein('registry', 'password')
-    const password = await node.cutAfter(() => node.skein('registry', 'password', '--rotate'))
+    const password = await node.cutPowerAfter(() => node.skein('registry', 'password', '--rotate'))
     t.is(await node.skein('registry', 'password'), password)
   },
 } satisfies Record<string, Case>
 
 const SWARM_CASES = {
   'swarm init': async (t, node) => {
-    const nodeId = await node.cutAfter(() => node.call('POST', '/swarm/init', {}))
+    const nodeId = await node.cutPowerAfter(() => node.call('POST', '/swarm/init', {}))
     await node.swarm.untilReady(node.daemon, 1)
     t.like(await node.swarm.nodes(node.daemon), [{ ID: nodeId }])
   },
@@ -266,13 +272,13 @@ const SWARM_CASES = {
     await skeinOk(manager, 'swarm', 'init')
     const JoinToken = await skeinOk(manager, 'swarm', 'join-token', '--quiet', 'worker')
     const RemoteAddrs = [manager.options.listenAddress]
-    await node.cutAfter(() => node.call('POST', '/swarm/join', { JoinToken, RemoteAddrs }))
+    await node.cutPowerAfter(() => node.call('POST', '/swarm/join', { JoinToken, RemoteAddrs }))
     await node.swarm.untilReady(manager, 2)
     t.is(await node.swarmState(), 'active')
   },
   'swarm leave': async (t, node) => {
     await node.call('POST', '/swarm/init', {})
-    await node.cutAfter(() => node.call('POST', '/swarm/leave?force=1'))
+    await node.cutPowerAfter(() => node.call('POST', '/swarm/leave?force=1'))
     t.is(await node.swarmState(), 'inactive')
   },
   'swarm init --force-new-cluster': async (t, node) => {
@@ -286,20 +292,20 @@ const SWARM_CASES = {
       )
     })
     await other.kill()
-    await node.cutAfter(() => node.call('POST', '/swarm/init', { ForceNewCluster: true }))
+    await node.cutPowerAfter(() => node.call('POST', '/swarm/init', { ForceNewCluster: true }))
     await node.swarm.leader([node.daemon])
     await t.notThrowsAsync(node.call('POST', '/configs/create', { Name: 'alone', Data: 'eA==' }))
   },
   'swarm autolock, and a new unlock key': async (t, node) => {
     const unlockKey = (): Promise<unknown> => node.call('GET', '/swarm/unlockkey')
-    const first = await node.cutAfter(async () => {
+    const first = await node.cutPowerAfter(async () => {
       await node.call('POST', '/swarm/init', { AutoLockManagers: true })
       return await unlockKey()
     })
     t.is(await node.swarmState(), 'locked')
     await node.call('POST', '/swarm/unlock', first)
     await node.swarm.leader([node.daemon])
-    const second = await node.cutAfter(async () => {
+    const second = await node.cutPowerAfter(async () => {
       const swarm = (await node.call('GET', '/swarm')) as {
         Spec: object
         Version: { Index: number }
@@ -325,7 +331,7 @@ const SWARM_CASES = {
       })
     const task = await untilTask('running')
     const monitor = identifyProcess(Number(readFileSync(node.path(`tasks/${task.ID}/monitor.pid`))))
-    await node.cutAfter(async () => {
+    await node.cutPowerAfter(async () => {
       await node.daemon.kill()
       node.hostFile('go', '')
       await until('the job to exit', () => Promise.resolve(monitor && !isAlive(monitor)))
@@ -346,12 +352,12 @@ const CASES = {
 /** Declares the named cases, or all of them, as tests that share one node. */
 export function testPowerCuts(names?: readonly (keyof typeof CASES)[]): void {
   const missing = firstMissing('root', 'mounts', 'namespaces', 'nftables')
-  let node: PowerNode | undefined
+  let node: PowerCutNode | undefined
   test.after.always(() => node?.[Symbol.asyncDispose]())
   for (const [name, body] of Object.entries(CASES)) {
     if (names !== undefined && !names.some((selected) => selected === name)) continue
     testUnless(missing).serial(`${name} survives a power cut`, async (t) => {
-      node ??= new PowerNode()
+      node ??= new PowerCutNode()
       await node.reset()
       await body(t, node)
     })

@@ -1,4 +1,4 @@
-/** A daemon whose data directory is on a disk that can lose power, and the API calls tests make. */
+/** A daemon whose data directory is on a disk that can lose power, with helpers for API calls. */
 import { execFileSync } from 'node:child_process'
 import { existsSync, writeFileSync } from 'node:fs'
 import { request } from 'node:http'
@@ -26,7 +26,7 @@ interface ContainerJson {
 }
 
 /** The node under test, and a second one that a test may start. */
-export class PowerNode implements AsyncDisposable {
+export class PowerCutNode implements AsyncDisposable {
   readonly #resources = new AsyncDisposableStack()
   readonly #disk = this.#resources.use(new PowerDisk(DISK_MIB))
   readonly #hosts = this.#resources.use(new TestHosts('skt-z', '172.31.71', 1))
@@ -56,9 +56,9 @@ export class PowerNode implements AsyncDisposable {
 
   /**
    * Runs `change`, cuts the power as soon as it resolves, and boots again. Earlier writes are
-   * flushed first, so that only `change` is at stake.
+   * flushed first, so that only `change` can be lost.
    */
-  async cutAfter<T>(change: () => Promise<T>): Promise<T> {
+  async cutPowerAfter<T>(change: () => Promise<T>): Promise<T> {
     execFileSync('sync', ['-f', this.#disk.path])
     const result = await change()
     await this.swarm.cutPower(this.daemon)

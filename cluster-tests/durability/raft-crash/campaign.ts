@@ -16,7 +16,7 @@ import type { MemberStatus, Peer } from './protocol.ts'
 
 const MEMBERS = 3
 /** Deadline for the group to recover, allowing for a busy machine. */
-const RECOVERY_MS_MAX = 30_000
+const RECOVERY_TIMEOUT_MS = 30_000
 const CHECK_EVERY_ROUNDS = 10
 const POLL_MS = 25
 
@@ -208,18 +208,18 @@ class Campaign implements AsyncDisposable {
     })
     const [status] = statuses
     if (status !== undefined && status.length > this.#history.checkedLength) {
-      this.#history.violations.push('members held more than a linearizable read showed')
+      this.#history.violations.push('members stored more values than a linearizable read returned')
     }
   }
 
   async #until(description: string, condition: () => Promise<boolean>): Promise<void> {
-    const deadline = performance.now() + RECOVERY_MS_MAX
+    const deadline = performance.now() + RECOVERY_TIMEOUT_MS
     while (!(await condition())) {
-      const died = this.#allMembers.find((member) => member.died !== undefined)?.died
-      if (died !== undefined) throw new Error(died)
+      const exitReason = this.#allMembers.find((member) => member.died !== undefined)?.died
+      if (exitReason !== undefined) throw new Error(exitReason)
       if (performance.now() > deadline) {
         throw new Error(
-          `timed out after ${RECOVERY_MS_MAX} ms waiting until ${description}; see ${this.#options.directory}`,
+          `timed out after ${RECOVERY_TIMEOUT_MS} ms waiting until ${description}; see ${this.#options.directory}`,
         )
       }
       await sleep(POLL_MS)

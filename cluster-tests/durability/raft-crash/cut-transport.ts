@@ -1,17 +1,17 @@
 /**
  * A transport that can be partitioned while its process stays alive and reachable by clients, which
- * is the one fault that signals cannot produce. While it is cut, all messages in both directions
- * are dropped.
+ * is the one fault that signals cannot produce. While it is partitioned, all messages in both
+ * directions are dropped.
  */
 import { SwarmError } from '../../../src/base/errors.ts'
 import type { Transport, TransportHandler } from '../../../src/raft/index.ts'
 
 type SendSnapshot = Transport['sendSnapshot']
 
-/** Wraps another transport and drops its traffic while `isCut` is set. */
-export class CutTransport implements Transport {
+/** Wraps another transport and drops its traffic while `isPartitioned` is set. */
+export class PartitionableTransport implements Transport {
   readonly #inner: Transport
-  isCut = false
+  isPartitioned = false
 
   constructor(inner: Transport) {
     this.#inner = inner
@@ -20,7 +20,7 @@ export class CutTransport implements Transport {
   start(handler: TransportHandler): void {
     this.#inner.start({
       onMessage: (from, message) => {
-        if (!this.isCut) handler.onMessage(from, message)
+        if (!this.isPartitioned) handler.onMessage(from, message)
       },
       onSnapshot: async (from, transfer) => {
         this.#assertConnected()
@@ -31,7 +31,7 @@ export class CutTransport implements Transport {
   }
 
   send(...[to, messages]: Parameters<Transport['send']>): void {
-    if (!this.isCut) this.#inner.send(to, messages)
+    if (!this.isPartitioned) this.#inner.send(to, messages)
   }
 
   async sendSnapshot(...[to, transfer, options]: Parameters<SendSnapshot>): Promise<void> {
@@ -44,6 +44,6 @@ export class CutTransport implements Transport {
   }
 
   #assertConnected(): void {
-    if (this.isCut) throw new SwarmError('UNAVAILABLE', 'raft: the links are cut by the test')
+    if (this.isPartitioned) throw new SwarmError('UNAVAILABLE', 'raft: simulated network partition')
   }
 }

@@ -11,7 +11,7 @@ import { isSwarmError } from '../../../src/base/errors.ts'
 import { systemRandom } from '../../../src/base/random.ts'
 import type { LogStore } from '../../../src/raft/index.ts'
 import { FileLogStore, FileSnapshotStore, LevelLogStore, Raft } from '../../../src/raft/index.ts'
-import { CutTransport } from './cut-transport.ts'
+import { PartitionableTransport } from './cut-transport.ts'
 import { Ledger, encodeWrite } from './ledger.ts'
 import { formatAddress, serverId, openLinks, parsePeer } from './links.ts'
 import { lineParser, toLine } from './protocol.ts'
@@ -56,7 +56,7 @@ if (settings.bootstrap) {
   await Raft.bootstrap(stores, servers)
 }
 const links = await openLinks(components, settings)
-const transport = new CutTransport(links.transport)
+const transport = new PartitionableTransport(links.transport)
 const raft = await Raft.open(
   { ...components, ...stores, stateMachine: ledger, transport },
   {
@@ -109,7 +109,7 @@ async function handle(request: Request): Promise<Reply> {
       await change(request.change, request.peer)
       return { type: 'done' }
     case 'cut':
-      transport.isCut = request.isCut
+      transport.isPartitioned = request.isCut
       return { type: 'done' }
     case 'status': {
       const { role, term, snapshotIndex } = raft.stats()
