@@ -8,7 +8,7 @@ import { systemClock } from '../../src/base/clock.ts'
 import { silentLogger } from '../../src/base/log.ts'
 import { systemRandom } from '../../src/base/random.ts'
 import { readMembership } from '../../src/cluster/membership-file.ts'
-import { addressesIn, openMember, openStart } from '../../src/cluster/join/start.ts'
+import { addressesIn, openMember, openStartContext } from '../../src/cluster/join/start.ts'
 import { ImageStore } from '../../src/image/image-store.ts'
 import { rejectionOf } from '../../src/image/testing/store-steps.ts'
 import { ImageRates } from '../../src/daemon/adapters/image/image-rates.ts'
@@ -93,7 +93,7 @@ async function openAs(daemon: Daemon, closing: AsyncDisposableStack): Promise<Im
   if (record === undefined) throw new Error(`${swarmDirectory}: no membership`)
   const system = { clock: systemClock, random: systemRandom, log: silentLogger }
   const { description } = nodeDraft(daemon.options.name)
-  const start = await openStart({ ...system, describe: () => description }, swarmDirectory, {
+  const start = await openStartContext({ ...system, describe: () => description }, swarmDirectory, {
     addresses: addressesIn(record),
   })
   const member = await openMember(start, record, { bootstrap: false })

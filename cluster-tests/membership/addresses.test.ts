@@ -119,7 +119,7 @@ hostTest(
     await skeinOk(first, 'swarm', 'init')
     const token = await skeinOk(first, 'swarm', 'join-token', '--quiet', 'manager')
     const refused = await skein(second, 'swarm', 'join', '--token', token)
-    t.regex(refused.stderr, /needs the address of a manager: .*--discovery off/)
+    t.regex(refused.stderr, /a manager address is required because .*--discovery off/)
     await skeinOk(second, 'swarm', 'join', '--token', token, hosts.addresses[0] ?? '')
 
     const restart = async (network: string): Promise<void> => {

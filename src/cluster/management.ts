@@ -37,8 +37,8 @@ export class Management implements SwarmManagement {
 
   async onceToken(role: 'worker' | 'manager', requester?: Requester): Promise<string> {
     const member = this.#manager()
-    const { secret, token } = member.keys.newOnceToken(member.store)
-    await this.#change(requester, (keys, store) => [keys.addOnceToken(store, { role, secret })])
+    const { secret, token } = member.keys.newOneTimeToken(member.store)
+    await this.#change(requester, (keys, store) => [keys.addOneTimeToken(store, { role, secret })])
     return token
   }
 
@@ -70,7 +70,7 @@ export class Management implements SwarmManagement {
   }
 
   sealBackup(content: Uint8Array): ReturnType<SwarmManagement['sealBackup']> {
-    return Promise.resolve(this.#manager().keys.sealedBackup(content))
+    return Promise.resolve(this.#manager().keys.sealBackup(content))
   }
 
   openBackup(key: string, ciphertext: Uint8Array): Promise<Uint8Array> {

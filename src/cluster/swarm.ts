@@ -52,9 +52,15 @@ import {
   removedReason,
   wrongUnlockKey,
 } from './membership-errors.ts'
-import { prepareLeave, remoteManagers, retire } from './join/retire.ts'
-import { addressesFor, addressesIn, applyOptions, openMember, openStart } from './join/start.ts'
-import type { Start, StartComponents, StartOptions } from './join/start.ts'
+import { prepareLeave, remoteManagers, announceLeave } from './join/leave-cluster.ts'
+import {
+  addressesFor,
+  addressesIn,
+  applyOptions,
+  openMember,
+  openStartContext,
+} from './join/start.ts'
+import type { StartContext, StartComponents, StartOptions } from './join/start.ts'
 import {
   clearFailedAttempt,
   raftStores,
@@ -335,7 +341,7 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
     this.#state = { type: 'pending' }
     const signal = AbortSignal.timeout(LEAVE_NOTICE_TIMEOUT_MS)
     const { clock } = this.#components
-    await retire(member, { signal, requester, clock }).catch((error: unknown) => {
+    await announceLeave(member, { signal, requester, clock }).catch((error: unknown) => {
       this.#components.log.warn(
         { err: errorText(error) },
         'left the swarm without notifying the other nodes',
@@ -398,7 +404,7 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
    */
   async #initOrJoin(
     request: AddressOptions,
-    createMember: (start: Start) => Promise<SwarmMember>,
+    createMember: (start: StartContext) => Promise<SwarmMember>,
   ): Promise<string> {
     if (this.#state.type !== 'inactive') throw alreadyInSwarm()
     const addresses = addressesFor(request, this.#options)
@@ -415,15 +421,21 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
     }
   }
 
-  #open(options: Omit<StartOptions, 'daemonOptions'>, log = this.#components.log): Promise<Start> {
+  #open(
+    options: Omit<StartOptions, 'daemonOptions'>,
+    log = this.#components.log,
+  ): Promise<StartContext> {
     const { listenAddress, advertiseAddress } = this.#options
     const daemonOptions = { listenAddress, advertiseAddress }
     const components = { ...this.#components, log }
-    return openStart(components, this.#directory, { ...options, daemonOptions })
+    return openStartContext(components, this.#directory, { ...options, daemonOptions })
   }
 
   /** Creates the member and attaches its services. Closes everything if that fails. */
-  async #activate({ mesh, addresses }: Start, create: () => Promise<SwarmMember>): Promise<string> {
+  async #activate(
+    { mesh, addresses }: StartContext,
+    create: () => Promise<SwarmMember>,
+  ): Promise<string> {
     let member: SwarmMember | undefined
     try {
       member = await create()

@@ -18,8 +18,8 @@ import { INIT_TIMEOUT_MS, SUBNET_SIZE_DEFAULT } from '../limits.ts'
 import type { SwarmMember } from '../member.ts'
 import type { NewClusterKeys } from '../keys/cluster-keys.ts'
 import { writeMembership } from '../membership-file.ts'
-import { membershipRecord, openMember, ownDetails } from './start.ts'
-import type { Start } from './start.ts'
+import { membershipRecord, openMember, buildJoinDetails } from './start.ts'
+import type { StartContext } from './start.ts'
 
 /** Docker's defaults. */
 const CLUSTER_SPEC_DEFAULT: ClusterSpec = {
@@ -41,7 +41,7 @@ const CLUSTER_SPEC_DEFAULT: ClusterSpec = {
 
 /** Creates a cluster with this node as its first manager. */
 export async function initCluster(
-  start: Start,
+  start: StartContext,
   request: InitRequest,
   requester: Requester | undefined,
 ): Promise<SwarmMember> {
@@ -70,9 +70,9 @@ export async function initCluster(
   return member
 }
 
-function firstNode(start: Start, keys: NewClusterKeys, request: InitRequest): Draft<Node> {
+function firstNode(start: StartContext, keys: NewClusterKeys, request: InitRequest): Draft<Node> {
   const { nodeId, peerId } = start.key
-  const details = ownDetails(start, request.availability)
+  const details = buildJoinDetails(start, request.availability)
   return {
     ...buildNode({ nodeId, peerId, role: 'manager' }, details),
     status: { state: 'ready', message: '' },

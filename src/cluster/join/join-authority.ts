@@ -138,7 +138,7 @@ function tokenUseActions({ store, keys }: Components, joining: JoiningNode): rea
   if (once === undefined) return []
   const isMember = store.get('nodes', nodeId) !== undefined
   if (isMember && isUsedBy(keys.secrets(store).once, once, peerId)) return []
-  return [keys.useOnceToken(store, once, peerId)]
+  return [keys.useOneTimeToken(store, once, peerId)]
 }
 
 /**

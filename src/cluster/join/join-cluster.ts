@@ -15,8 +15,8 @@ import type { Admission } from './join-authority.ts'
 import { JOIN_CATCH_UP_TIMEOUT_MS, JOIN_SLOW_LINK_TIMEOUT_MS } from '../limits.ts'
 import type { SwarmMember } from '../member.ts'
 import { writeMembership } from '../membership-file.ts'
-import { membershipRecord, openMember, ownDetails } from './start.ts'
-import type { Start } from './start.ts'
+import { membershipRecord, openMember, buildJoinDetails } from './start.ts'
+import type { StartContext } from './start.ts'
 
 /** Round trips only take this long on links of a few kilobytes per second or less. */
 const SLOW_LINK_RTT_MS = 1_000
@@ -26,7 +26,7 @@ const POLL_INTERVAL_MS = 1_000
  * Joins the cluster of `request.token` through one of `request.remoteAddresses`. If there are none,
  * it uses a manager that it discovers on the local networks.
  */
-export async function joinCluster(start: Start, request: JoinRequest): Promise<SwarmMember> {
+export async function joinCluster(start: StartContext, request: JoinRequest): Promise<SwarmMember> {
   const { remoteAddresses, token } = request
   const isSearch = remoteAddresses.length === 0
   const joined = await join(start.components, {
@@ -34,7 +34,7 @@ export async function joinCluster(start: Start, request: JoinRequest): Promise<S
     addresses: isSearch ? await discoverManagers(start, token) : remoteAddresses,
     areHints: isSearch,
     token,
-    details: ownDetails(start, request.availability),
+    details: buildJoinDetails(start, request.availability),
   })
   const admission = joined.admission as Admission
   if (admission.dataKey !== undefined) await start.keys.file.write(admission.dataKey)
@@ -50,7 +50,7 @@ export async function joinCluster(start: Start, request: JoinRequest): Promise<S
 }
 
 /** @throws INVALID_ARGUMENT, UNAVAILABLE */
-async function discoverManagers(start: Start, token: string): Promise<readonly string[]> {
+async function discoverManagers(start: StartContext, token: string): Promise<readonly string[]> {
   const { components, addresses, key } = start
   if (components.search?.isOnLink !== true) {
     const reason = 'discovery is disabled on this daemon (--discovery off)'

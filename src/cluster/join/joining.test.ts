@@ -30,7 +30,7 @@ async function directory(teardown: Teardown): Promise<string> {
   return path
 }
 
-const BOSS = { ...nodeKey(systemRandom.bytes(32)), nodeId: 'boss' }
+const MANAGER = { ...nodeKey(systemRandom.bytes(32)), nodeId: 'boss' }
 
 function otherKeys(path: string): Promise<ClusterKeys> {
   return ClusterKeys.open(path, { random: systemRandom, self: nodeKey(systemRandom.bytes(32)) })
@@ -53,10 +53,10 @@ class TestCluster implements Proposer {
 
   static async create(teardown: Teardown): Promise<TestCluster> {
     const path = await directory(teardown)
-    const keys = await ClusterKeys.open(path, { random: systemRandom, self: BOSS })
-    const { rootPublicKey, sealedSecrets, certificate } = await keys.create(BOSS.peerId)
+    const keys = await ClusterKeys.open(path, { random: systemRandom, self: MANAGER })
+    const { rootPublicKey, sealedSecrets, certificate } = await keys.create(MANAGER.peerId)
     const cluster = new TestCluster(path, keys)
-    const { peerId } = BOSS
+    const { peerId } = MANAGER
     const boss = { spec: { Role: 'manager', Availability: 'active' }, peerId, certificate } as const
     cluster.apply([
       { type: 'create', table: 'cluster', object: clusterDraft({ rootPublicKey, sealedSecrets }) },
@@ -79,9 +79,9 @@ class TestCluster implements Proposer {
     return this.apply(actions)
   }
 
-  onceSecret(role: JoinRole): string {
-    const { secret } = this.keys.newOnceToken(this.store)
-    this.apply([this.keys.addOnceToken(this.store, { role, secret })])
+  addOneTimeSecret(role: JoinRole): string {
+    const { secret } = this.keys.newOneTimeToken(this.store)
+    this.apply([this.keys.addOneTimeToken(this.store, { role, secret })])
     return secret
   }
 
@@ -102,7 +102,7 @@ function newNode(role: JoinRole, once?: string, addresses = ['/ip4/127.0.0.1/tcp
   return { nodeId, peerId, role, details, ...(once === undefined ? {} : { once }) }
 }
 
-const USED = {
+const ALREADY_USED = {
   code: 'UNAUTHENTICATED',
   message: 'join token: has already been used; ask a manager for a new one',
 }
@@ -117,7 +117,7 @@ test('a new cluster has two tokens with its root digest, and a certified first m
     t.is(parseJoinToken(token).rootDigest, rootDigest(rootPublicKey))
   }
   const certificate = store.get('nodes', 'boss')?.certificate ?? new Uint8Array()
-  t.is(verifyCertificate(rootPublicKey, certificate).peerId, BOSS.peerId)
+  t.is(verifyCertificate(rootPublicKey, certificate).peerId, MANAGER.peerId)
   const { peerId } = nodeKey(systemRandom.bytes(32))
   cluster.apply([{ type: 'create', table: 'nodes', object: nodeDraft('x', { peerId }) }])
   const node = store.get('nodes', 'x')
@@ -130,7 +130,7 @@ test('the data key survives a restart, can be copied to another node, and can be
   const cluster = await TestCluster.create(t.teardown)
   const { store, keys, path } = cluster
   t.is((await stat(join(path, 'data.key'))).mode & 0o777, 0o600)
-  const again = await ClusterKeys.open(path, { random: systemRandom, self: BOSS })
+  const again = await ClusterKeys.open(path, { random: systemRandom, self: MANAGER })
   t.deepEqual(again.tokens(store), keys.tokens(store))
   const other = await otherKeys(await directory(t.teardown))
   t.throws(() => other.secrets(store), { code: 'NOT_MANAGER' })
@@ -154,8 +154,11 @@ test('rotation changes one role’s token, keeps the root, and revokes its one-t
   const cluster = await TestCluster.create(t.teardown)
   const { keys, store } = cluster
   const before = keys.tokens(store)
-  const [worker, manager] = [cluster.onceSecret('worker'), cluster.onceSecret('manager')]
-  const used = cluster.onceSecret('worker')
+  const [worker, manager] = [
+    cluster.addOneTimeSecret('worker'),
+    cluster.addOneTimeSecret('manager'),
+  ]
+  const used = cluster.addOneTimeSecret('worker')
   await cluster.admit(newNode('worker', used))
   cluster.apply([keys.rotateTokens(store, { worker: true, manager: false })])
   const after = keys.tokens(store)
@@ -179,19 +182,19 @@ test('a worker gets no data key, a manager does', async (t) => {
 
 test('a one-time token admits one node, and a second attempt changes nothing', async (t) => {
   const cluster = await TestCluster.create(t.teardown)
-  const secret = cluster.onceSecret('worker')
+  const secret = cluster.addOneTimeSecret('worker')
   const first = newNode('worker', secret)
   t.is((await cluster.admit(first)).role, 'worker')
   t.is(cluster.usedBy(secret), first.peerId)
   const { index } = cluster.store
-  await t.throwsAsync(cluster.admit(newNode('worker', secret)), USED)
+  await t.throwsAsync(cluster.admit(newNode('worker', secret)), ALREADY_USED)
   t.is(cluster.store.index, index)
   t.is(cluster.store.list('nodes').length, 2)
 })
 
 test('a node whose reply was lost is admitted again with its current addresses', async (t) => {
   const cluster = await TestCluster.create(t.teardown)
-  const secret = cluster.onceSecret('manager')
+  const secret = cluster.addOneTimeSecret('manager')
   const first = newNode('manager', secret)
   const once = await cluster.admit(first)
   const details = { ...(first.details as object), addresses: ['/ip4/127.0.0.2/tcp/2'] }
@@ -203,27 +206,29 @@ test('a node whose reply was lost is admitted again with its current addresses',
 
 test('a removed node cannot rejoin with its one-time token', async (t) => {
   const cluster = await TestCluster.create(t.teardown)
-  const first = newNode('worker', cluster.onceSecret('worker'))
+  const first = newNode('worker', cluster.addOneTimeSecret('worker'))
   await cluster.admit(first)
   cluster.apply([{ type: 'remove', table: 'nodes', id: first.nodeId }])
-  await t.throwsAsync(cluster.admit(first), USED)
+  await t.throwsAsync(cluster.admit(first), ALREADY_USED)
   t.is(cluster.store.list('nodes').length, 1)
 })
 
-test('of two nodes that race with one token exactly one is admitted', async (t) => {
+test('when several nodes race with one token, exactly one is admitted', async (t) => {
   const cluster = await TestCluster.create(t.teardown)
-  const secret = cluster.onceSecret('worker')
-  const rivals = Array.from({ length: 5 }, () => newNode('worker', secret))
-  const outcomes = await Promise.allSettled(rivals.map((candidate) => cluster.admit(candidate)))
+  const secret = cluster.addOneTimeSecret('worker')
+  const candidates = Array.from({ length: 5 }, () => newNode('worker', secret))
+  const outcomes = await Promise.allSettled(candidates.map((candidate) => cluster.admit(candidate)))
   const rejected = outcomes.filter((candidate) => candidate.status === 'rejected')
   t.is(rejected.length, 4)
-  for (const { reason } of rejected) t.is((reason as Error).message, USED.message)
+  for (const { reason } of rejected) t.is((reason as Error).message, ALREADY_USED.message)
   t.is(cluster.store.list('nodes').length, 2)
 })
 
 test('concurrent joins with different one-time tokens all succeed', async (t) => {
   const cluster = await TestCluster.create(t.teardown)
-  const nodes = Array.from({ length: 9 }, () => newNode('worker', cluster.onceSecret('worker')))
+  const nodes = Array.from({ length: 9 }, () =>
+    newNode('worker', cluster.addOneTimeSecret('worker')),
+  )
   await Promise.all(nodes.map((candidate) => cluster.admit(candidate)))
   t.is(cluster.store.list('nodes').length, 10)
   for (const { once = '', peerId } of nodes) t.is(cluster.usedBy(once), peerId)
@@ -231,7 +236,7 @@ test('concurrent joins with different one-time tokens all succeed', async (t) =>
 
 test('a rotation between proof and admission revokes the token', async (t) => {
   const cluster = await TestCluster.create(t.teardown)
-  const secret = cluster.onceSecret('worker')
+  const secret = cluster.addOneTimeSecret('worker')
   cluster.beforePropose = () => {
     cluster.beforePropose = () => {}
     cluster.apply([cluster.keys.rotateTokens(cluster.store, { worker: true, manager: false })])
@@ -244,7 +249,7 @@ test('a member that rejoins with another role is rejected, and the token stays u
   const cluster = await TestCluster.create(t.teardown)
   const first = newNode('worker')
   await cluster.admit(first)
-  const secret = cluster.onceSecret('manager')
+  const secret = cluster.addOneTimeSecret('manager')
   const again = cluster.admit({ ...first, role: 'manager', once: secret })
   await t.throwsAsync(again, { code: 'ALREADY_EXISTS', message: /promote or demote it instead/ })
   t.is(cluster.usedBy(secret), undefined)
@@ -271,8 +276,8 @@ test('a node that is removed while it rejoins is admitted again', async (t) => {
 
 test('the number of unused one-time tokens is limited', async (t) => {
   const cluster = await TestCluster.create(t.teardown)
-  for (let n = 0; n < ONE_TIME_TOKENS_MAX; n += 1) cluster.onceSecret('worker')
-  t.throws(() => cluster.onceSecret('manager'), { code: 'RESOURCE_EXHAUSTED' })
+  for (let n = 0; n < ONE_TIME_TOKENS_MAX; n += 1) cluster.addOneTimeSecret('worker')
+  t.throws(() => cluster.addOneTimeSecret('manager'), { code: 'RESOURCE_EXHAUSTED' })
 })
 
 test('a proposal that always loses to concurrent writes eventually fails', async (t) => {

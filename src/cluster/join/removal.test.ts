@@ -110,14 +110,17 @@ test('removal claims from a worker or from a manager without a leader are ignore
 test('a node whose history the manager lacks keeps its data and warns until it reconnects', async (t) => {
   const network = new TestNetwork()
   const swarm = network.replica()
-  const own = network.replica()
+  const workerReplica = network.replica()
   remove(swarm)
   // An entry that was committed after the backup. The restored swarm has reused its index.
-  own.applyTransaction(transactionOf('lost', [create.service('a', 'a')]), own.index + 1)
+  workerReplica.applyTransaction(
+    transactionOf('lost', [create.service('a', 'a')]),
+    workerReplica.index + 1,
+  )
   network.watch('m', swarm)
-  const watch = network.watch('w', own)
+  const watch = network.watch('w', workerReplica)
   await network.clock.advance(70_000)
-  t.regex(watch.notice ?? '', /^manager host-m does not know this node/)
+  t.regex(watch.notice ?? '', /^manager host-m does not recognize this node/)
   t.deepEqual(network.removed, [])
   network.reachable = true
   for (const listener of network.listeners) listener({ nodeId: 'm', reachable: true, sinceMs: 0 })

@@ -44,7 +44,9 @@ interface Verdict {
   readonly manager: string
 }
 
-/** Checks this node's membership when it is cut off, and answers the same query from others. */
+/**
+ * Checks this node's membership when it is isolated, and handles the same query from other nodes.
+ */
 export class RemovalWatch {
   readonly #components: Components
   readonly #nodeId: string
@@ -53,7 +55,7 @@ export class RemovalWatch {
   readonly #stop = new AbortController()
   readonly #unsubscribe: () => void
   /** Host name of a manager with a restored history. It is cleared once a manager is reachable. */
-  #restored: string | undefined
+  #restoredManager: string | undefined
 
   /** `onRemoved` receives the host name of the manager that reported the removal. */
   constructor(components: Components, nodeId: string, onRemoved: (manager: string) => void) {
@@ -61,24 +63,25 @@ export class RemovalWatch {
     this.#nodeId = nodeId
     this.#onRemoved = onRemoved
     this.#loop = new RetryLoop(components, TIMERS, {
-      isNeeded: () => this.#isCutOff(),
+      isNeeded: () => this.#isIsolated(),
       attempt: () => this.#attempt(),
     })
     const { mesh } = components
-    mesh.serveInquiries((body, from) => this.#answer(body, from))
+    mesh.serveInquiries((body, from) => this.#handleInquiry(body, from))
     this.#unsubscribe = mesh.onPeer(() => {
-      if (!this.#isCutOff()) this.#restored = undefined
+      if (!this.#isIsolated()) this.#restoredManager = undefined
       this.#loop.nudge()
     })
   }
 
   /**
-   * A user-facing explanation of why this node keeps its data although the swarm does not know it.
+   * A user-facing explanation of why this node keeps its data although the swarm does not recognize
+   * it.
    */
   get notice(): string | undefined {
-    if (this.#restored === undefined) return undefined
+    if (this.#restoredManager === undefined) return undefined
     return (
-      `manager ${this.#restored} does not know this node or its most recent log entries. ` +
+      `manager ${this.#restoredManager} does not recognize this node or its most recent log entries. ` +
       'It may have been restored from an older backup, or forced into a new cluster. This ' +
       'node keeps its data and tasks; run skein swarm leave --force to discard them'
     )
@@ -91,25 +94,25 @@ export class RemovalWatch {
 
   async stop(): Promise<void> {
     this.#unsubscribe()
-    this.#stop.abort(new SwarmError('SHUTTING_DOWN', 'node: is stopping'))
+    this.#stop.abort(new SwarmError('SHUTTING_DOWN', 'this node is stopping'))
     this.#loop.stop()
     await this.#loop.settled()
   }
 
-  #isCutOff(): boolean {
+  #isIsolated(): boolean {
     const { mesh } = this.#components
     const reachable = new Set(mesh.peers().flatMap((peer) => (peer.reachable ? peer.nodeId : [])))
-    const managers = this.#others().filter(isManager)
+    const managers = this.#otherNodes().filter(isManager)
     return managers.length > 0 && !managers.some(({ id }) => reachable.has(id))
   }
 
-  #others(): readonly Node[] {
+  #otherNodes(): readonly Node[] {
     return this.#components.store.list('nodes').filter(({ id }) => id !== this.#nodeId)
   }
 
   async #attempt(): Promise<void> {
     const { random } = this.#components
-    const nodes = this.#others()
+    const nodes = this.#otherNodes()
     const workers = nodes.filter((node) => !isManager(node))
     const first = random.integer(Math.max(1, workers.length))
     const others = [...workers.slice(first), ...workers.slice(0, first)].slice(0, WORKERS_QUERIED)
@@ -124,8 +127,8 @@ export class RemovalWatch {
   }
 
   #onRestored(manager: string): void {
-    const isFirst = this.#restored === undefined
-    this.#restored = manager
+    const isFirst = this.#restoredManager === undefined
+    this.#restoredManager = manager
     if (isFirst)
       this.#components.log.warn({ err: this.notice }, 'this node is isolated from the swarm')
   }
@@ -153,10 +156,10 @@ export class RemovalWatch {
   }
 
   /** @throws NOT_MANAGER, TIMED_OUT */
-  async #answer(body: unknown, from: string): Promise<unknown> {
+  async #handleInquiry(body: unknown, from: string): Promise<unknown> {
     const { store, raft, proofs } = this.#components
     const proof = proofs.own()
-    if (proof === undefined) throw new SwarmError('NOT_MANAGER', 'node: is not a manager')
+    if (proof === undefined) throw new SwarmError('NOT_MANAGER', 'this node is not a manager')
     const mark = decodeMark(body)
     return raft.read(() => {
       if (store.get('nodes', from) !== undefined) return { isMember: true }

@@ -29,7 +29,7 @@ import { NODE_KEY_FILE } from '../swarm-directory.ts'
 export type StartComponents = Omit<MemberComponents, 'mesh' | 'keys' | 'keyFile'>
 
 /** The resources that a node has opened before it becomes a member. */
-export interface Start {
+export interface StartContext {
   readonly components: MemberComponents
   readonly key: NodeKey
   readonly mesh: MeshHost
@@ -53,11 +53,11 @@ export interface StartOptions {
  * Loads or creates the node key, and starts listening.
  * @throws UNAVAILABLE if the address is in use; LOCKED if the node key needs a different unlock key
  */
-export async function openStart(
+export async function openStartContext(
   components: StartComponents,
   directory: string,
   { addresses, daemonOptions, unlockKey }: StartOptions,
-): Promise<Start> {
+): Promise<StartContext> {
   const { clock, random, log } = components
   const location = { path: join(directory, NODE_KEY_FILE), unlockKey }
   const key = await loadOrCreateNodeKey(location, random)
@@ -85,13 +85,13 @@ export async function openStart(
 
 /** Opens the member for `record`. @throws STORAGE_CORRUPT if the record belongs to another node */
 export async function openMember(
-  start: Start,
+  start: StartContext,
   record: MembershipRecord,
   options: { readonly bootstrap: boolean },
 ): Promise<SwarmMember> {
   if (start.key.nodeId !== record.nodeId) {
     const { nodeId } = start.key
-    const message = `${NODE_KEY_FILE}: belongs to node ${nodeId}, but this is node ${record.nodeId}`
+    const message = `${NODE_KEY_FILE} belongs to node ${nodeId}, but this is node ${record.nodeId}`
     throw new SwarmError('STORAGE_CORRUPT', message)
   }
   return SwarmMember.open(start.components, {
@@ -142,10 +142,11 @@ export function applyOptions(record: MembershipRecord, options: AddressOptions):
   if (!listenChanged && !advertiseChanged) {
     // A record without `daemonOptions` does not say which interface had the address, if any.
     const listensOnAll = isWildcard(old.listen.host)
-    const own = old.interface ?? (listensOnAll ? interfaceOf(old.advertised.host) : undefined)
+    const interfaceName =
+      old.interface ?? (listensOnAll ? interfaceOf(old.advertised.host) : undefined)
     const isUnknown = record.daemonOptions === undefined || old.hasUnknownOrigin === true
-    const hasUnknownOrigin = listensOnAll && own === undefined && isUnknown
-    return recordWith(record, { ...old, interface: own, hasUnknownOrigin }, options)
+    const hasUnknownOrigin = listensOnAll && interfaceName === undefined && isUnknown
+    return recordWith(record, { ...old, interface: interfaceName, hasUnknownOrigin }, options)
   }
   const listen = listenChanged ? parseHostPort(listenAddress) : old.listen
   if (advertiseChanged) return recordWith(record, nodeAddresses(listen, advertiseAddress), options)
@@ -182,7 +183,10 @@ function addressFields(
 }
 
 /** Returns the details that this node sends about itself when it becomes a member. */
-export function ownDetails(start: Start, availability: JoinDetails['availability']): JoinDetails {
+export function buildJoinDetails(
+  start: StartContext,
+  availability: JoinDetails['availability'],
+): JoinDetails {
   return {
     ...publishedAddresses(start.addresses, start.addresses.advertised.host),
     availability,
@@ -193,7 +197,7 @@ export function ownDetails(start: Start, availability: JoinDetails['availability
 
 /** Builds this node's membership record. The node is a member once the record is written. */
 export function membershipRecord(
-  start: Start,
+  start: StartContext,
   cluster: Pick<Admission, 'clusterId' | 'members' | 'rootPublicKey' | 'format' | 'admission'>,
 ): MembershipRecord {
   return {

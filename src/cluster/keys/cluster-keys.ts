@@ -119,7 +119,7 @@ export class ClusterKeys {
   }
 
   /** Encrypts `content` with a new key, which the user must keep. */
-  sealedBackup(content: Uint8Array): { readonly key: string; readonly box: Uint8Array } {
+  sealBackup(content: Uint8Array): { readonly key: string; readonly box: Uint8Array } {
     return encryptBackup({ random: this.#random }, content)
   }
 
@@ -231,7 +231,7 @@ export class ClusterKeys {
     const former = without.filter((id) => store.get('managerKeys', id) !== undefined)
     return [
       ...former.map((id): Action => ({ type: 'remove', table: 'managerKeys', id })),
-      this.#change(store, () => ({ ...tokens, rootPrivateKey, formerDataKeys }), {
+      this.#updateSecrets(store, () => ({ ...tokens, rootPrivateKey, formerDataKeys }), {
         dataKey,
         ...(root === undefined ? {} : { more: this.#succession(store, root) }),
       }),
@@ -251,7 +251,7 @@ export class ClusterKeys {
 
   /** Returns the action that drops former data keys once they are unused. @throws NOT_MANAGER */
   dropFormerDataKeys(store: StoreView): UpdateAction {
-    return this.#change(store, () => ({ formerDataKeys: [] }))
+    return this.#updateSecrets(store, () => ({ formerDataKeys: [] }))
   }
 
   /** Returns both join tokens. @throws NOT_MANAGER */
@@ -273,8 +273,8 @@ export class ClusterKeys {
     return [certificateAction(store, root, node), ...this.grantDataKey(store, node)]
   }
 
-  /** Generates a one-time token. It is not valid until {@link addOnceToken} has been applied. */
-  newOnceToken(store: StoreView): { readonly secret: string; readonly token: string } {
+  /** Generates a one-time token. It is not valid until {@link addOneTimeToken} has been applied. */
+  newOneTimeToken(store: StoreView): { readonly secret: string; readonly token: string } {
     const secret = newJoinSecret(this.#random)
     return { secret, token: formatJoinToken(currentCluster(store).rootPublicKey, secret) }
   }
@@ -283,16 +283,16 @@ export class ClusterKeys {
    * Returns the action that adds a one-time secret.
    * @throws NOT_MANAGER; RESOURCE_EXHAUSTED if there are too many
    */
-  addOnceToken(store: StoreView, added: Pick<OneTimeSecret, 'role' | 'secret'>): UpdateAction {
-    return this.#change(store, ({ once }) => ({ once: withOneTimeSecret(once, added) }))
+  addOneTimeToken(store: StoreView, added: Pick<OneTimeSecret, 'role' | 'secret'>): UpdateAction {
+    return this.#updateSecrets(store, ({ once }) => ({ once: withOneTimeSecret(once, added) }))
   }
 
   /**
    * Returns the action that consumes a one-time secret.
    * @throws NOT_MANAGER; UNAUTHENTICATED if it was already used or was revoked
    */
-  useOnceToken(store: StoreView, secret: string, peerId: string): UpdateAction {
-    return this.#change(store, ({ once }) => ({
+  useOneTimeToken(store: StoreView, secret: string, peerId: string): UpdateAction {
+    return this.#updateSecrets(store, ({ once }) => ({
       once: withUsedOneTimeSecret(once, secret, peerId),
     }))
   }
@@ -302,7 +302,7 @@ export class ClusterKeys {
    * NOT_MANAGER
    */
   rotateTokens(store: StoreView, which: Rotation): UpdateAction {
-    return this.#change(store, (secrets) => this.#newTokens(secrets, which))
+    return this.#updateSecrets(store, (secrets) => this.#newTokens(secrets, which))
   }
 
   #newTokens({ once }: ClusterSecrets, which: Rotation): Partial<ClusterSecrets> {
@@ -326,11 +326,11 @@ export class ClusterKeys {
   newUnlockKey(store: StoreView): UpdateAction {
     const isLocking = currentCluster(store).spec.EncryptionConfig?.AutoLockManagers === true
     const unlockKey = isLocking ? newDataKey(this.#random) : undefined
-    return this.#change(store, () => ({ unlockKey }))
+    return this.#updateSecrets(store, () => ({ unlockKey }))
   }
 
   /** The action fails with OUT_OF_SEQUENCE if the cluster object changes before it is applied. */
-  #change(
+  #updateSecrets(
     store: StoreView,
     change: (secrets: ClusterSecrets) => Partial<ClusterSecrets>,
     {

@@ -69,7 +69,7 @@ export class Resealing {
 
   async stop(): Promise<void> {
     this.#unsubscribe()
-    this.#stop.abort(new SwarmError('NOT_LEADER', 'node: is no longer the leader'))
+    this.#stop.abort(new SwarmError('NOT_LEADER', 'this node is no longer the leader'))
     this.#loop.stop()
     await this.#loop.settled()
   }

@@ -125,8 +125,8 @@ export class SealedSpecs {
   #decryptTemplate(template: TaskSpec): TaskSpec {
     const parts = PARTS.filter(({ sealed }) => template.ContainerSpec[sealed] !== undefined)
     if (parts.length === 0) return template
-    const known = this.#decrypted.get(template)
-    if (known !== undefined) return known
+    const existing = this.#decrypted.get(template)
+    if (existing !== undefined) return existing
     let ContainerSpec = template.ContainerSpec
     let isComplete = true
     for (const part of parts) {
@@ -165,8 +165,8 @@ export class SealedSpecs {
     const added: Action[] = []
     let { ContainerSpec } = draft.spec.TaskTemplate
     for (const part of PARTS) {
-      const known = before.flatMap((container) => container[part.sealed] ?? [])
-      const { box, key } = this.#sealPart(part, ContainerSpec, known)
+      const existing = before.flatMap((container) => container[part.sealed] ?? [])
+      const { box, key } = this.#sealPart(part, ContainerSpec, existing)
       ContainerSpec = withCiphertext(part, ContainerSpec, box)
       if (key !== undefined) added.push(this.#storeKeyAction(key))
     }
@@ -186,26 +186,26 @@ export class SealedSpecs {
   }
 
   /**
-   * Returns the part's ciphertext, if any, and its key if that is new. `known` lists the
+   * Returns the part's ciphertext, if any, and its key if that is new. `existing` lists the
    * ciphertexts that the service already has.
    */
   #sealPart(
     part: Part,
     container: ContainerSpec,
-    known: readonly string[],
+    existing: readonly string[],
   ): { readonly box?: string | undefined; readonly key?: NewKey } {
-    const { [part.sealed]: given } = container
+    const { [part.sealed]: supplied } = container
     const secret = part.read(container) ?? ''
     if (isEmpty(secret)) {
       const { store, keys } = this.#components
       // Without the key, this node read the spec without that part and would now erase it.
-      const mayErase = given === undefined && known.length > 0
+      const mayErase = supplied === undefined && existing.length > 0
       if (mayErase && keys.dataKey(store) === undefined) throw noDataKey()
       // Only the control plane passes in a service that still has its stored ciphertext.
-      return { box: known.find((box) => box === given) }
+      return { box: existing.find((box) => box === supplied) }
     }
-    const same = known.find((box) => isDeepStrictEqual(this.#decrypt(part, box), secret))
-    if (same !== undefined) return { box: same }
+    const unchanged = existing.find((box) => isDeepStrictEqual(this.#decrypt(part, box), secret))
+    if (unchanged !== undefined) return { box: unchanged }
     return this.#sealWithNewKey(part, secret)
   }
 
@@ -252,7 +252,7 @@ export class SealedSpecs {
     const { store, keys } = this.#components
     const key = keys.unsealKey(store, KEY_PURPOSE, row)
     if (key === undefined) {
-      throw new SwarmError('STORAGE_CORRUPT', `key ${row.id}: is sealed under an unknown data key`)
+      throw new SwarmError('STORAGE_CORRUPT', `key ${row.id} is sealed under an unknown data key`)
     }
     const object = { id: row.id, ...keys.sealKey(store, KEY_PURPOSE, key) }
     return { type: 'update', table: 'keys', object, version: row.meta.version }
@@ -265,8 +265,8 @@ export class SealedSpecs {
 
   /** Encrypts `secret` with a new key. */
   #seal({ purpose }: Part, { id, key }: NewKey, secret: Plain): string {
-    // Compress it to offset base64's extra third, so that a spec that fitted in an entry still
-    // does.
+    // Compression offsets the 33% overhead of base64, so a spec that fitted in a log entry still
+    // fits.
     const plain = deflateRawSync(JSON.stringify(secret))
     const box = seal(this.#components, key, purpose, plain)
     return `${id}.${Buffer.from(box).toString('base64')}`
@@ -313,8 +313,8 @@ export class SealedSpecs {
 
   #grant(keyId: string, nodeId: string): string | undefined {
     const name = `${keyId} ${nodeId}`
-    const known = this.#grants.get(name)
-    if (known !== undefined) return known
+    const existing = this.#grants.get(name)
+    if (existing !== undefined) return existing
     const key = this.#findKey(keyId)
     const grant = key === undefined ? undefined : this.#keyForNode({ id: keyId, key }, nodeId)
     if (grant === undefined) return undefined
@@ -341,7 +341,7 @@ function withCiphertext(
   container: ContainerSpec,
   box: string | undefined,
 ): ContainerSpec {
-  const { [part.sealed]: _given, ...rest } = container
+  const { [part.sealed]: _supplied, ...rest } = container
   if (box === undefined) return rest
   return { ...part.without(rest), [part.sealed]: box }
 }

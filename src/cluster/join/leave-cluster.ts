@@ -42,7 +42,7 @@ export async function prepareLeave(
   throw isManager ? managerCannotLeave(store, down) : voterCannotLeave(store, down)
 }
 
-interface RetireOptions {
+interface AnnounceLeaveOptions {
   readonly signal: AbortSignal
   readonly requester: Requester | undefined
   readonly clock: Clock
@@ -54,7 +54,10 @@ interface RetireOptions {
  * leaves a dead voter behind, moby#26491). This is best effort: the node leaves even if there is no
  * leader.
  */
-export async function retire(member: LeavingMember, options: RetireOptions): Promise<void> {
+export async function announceLeave(
+  member: LeavingMember,
+  options: AnnounceLeaveOptions,
+): Promise<void> {
   const { signal, requester, clock } = options
   const node = member.store.get('nodes', member.nodeId)
   if (node === undefined) return
@@ -81,9 +84,9 @@ export async function retire(member: LeavingMember, options: RetireOptions): Pro
       if (!isOutOfSequence(error) && !isSwarmError(error, 'PERMISSION_DENIED')) throw error
       // The record has changed, perhaps by a demotion that this replica has not seen yet.
       await member.raft.read(() => {}, { signal })
-      await retire(member, options)
+      await announceLeave(member, options)
     }
-    // The leader may need this node's answer to commit the removal of its vote.
+    // The leader may need this node's acknowledgement to commit the removal of its vote.
     await waitForDemotion({ store: member.store, clock }, node.id)
     return
   }
