@@ -90,7 +90,7 @@ dataTest('a service keeps its volume, waits for it when pinned, and reports a mo
   await update('--label-add', 'skein.volumes=pin')
   const status = await ok('status')
   t.regex(status, /s_db moved: started on a different volume; the old data is on node n2/)
-  // Its volume options are encrypted, and they specify an in-memory volume.
+  // The volume options of `s_scratch` are encrypted, and they specify an in-memory volume.
   t.notRegex(status, /s_scratch/)
 
   await setAvailability(worker.options.name, 'active')

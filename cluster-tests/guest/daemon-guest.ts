@@ -14,7 +14,7 @@ const MEMORY_MIB = 3_072
 const TIMEOUT_FACTOR = '12'
 
 /** Timeout for a whole run, including building the executable. */
-export const DAEMON_GUEST_MS = TIMEOUT_MS + 300_000
+export const DAEMON_GUEST_TIMEOUT_MS = TIMEOUT_MS + 300_000
 
 /**
  * Runs Node with these arguments. The daemons use the single executable, because an emulated

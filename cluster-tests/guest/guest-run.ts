@@ -94,13 +94,13 @@ function lines(list: readonly string[]): string {
 function commandScript(run: GuestRun): string {
   const { cwd = run.system === undefined ? process.cwd() : '/', environment = {} } = run
   const exports = Object.entries(environment).map(
-    ([name, value]) => `export ${name}=${quoted(value)}`,
+    ([name, value]) => `export ${name}=${shellQuote(value)}`,
   )
-  const command = run.command.map((word) => quoted(word)).join(' ')
-  return lines([`cd ${quoted(cwd)} || exit 125`, ...exports, `exec ${command}`])
+  const command = run.command.map((word) => shellQuote(word)).join(' ')
+  return lines([`cd ${shellQuote(cwd)} || exit 125`, ...exports, `exec ${command}`])
 }
 
 /** Quotes an argument for the shell. */
-function quoted(word: string): string {
+function shellQuote(word: string): string {
   return `'${word.replaceAll("'", `'\\''`)}'`
 }

@@ -11,7 +11,7 @@ import { runInGuest } from './run-in-guest.ts'
 const TIERS: readonly GuestTier[] = ['uml', 'qemu']
 const TEST_TIMEOUT_MS = 240_000
 /** Long enough for the guest to boot and print its output, even on a busy machine. */
-const HANGING_MS: Readonly<Record<GuestTier, number>> = { uml: 20_000, qemu: 60_000 }
+const HANG_TIMEOUT_MS: Readonly<Record<GuestTier, number>> = { uml: 20_000, qemu: 60_000 }
 /** Many times the capacity of a pipe. */
 const LINES = 60_000
 
@@ -23,18 +23,18 @@ for (const tier of TIERS) {
       await body(t)
     })
   }
-  const run = (script: string, more: Partial<GuestRun> = {}): Promise<GuestResult> =>
-    runInGuest({ tier, command: ['sh', '-c', script], timeoutMs: TEST_TIMEOUT_MS, ...more })
+  const run = (script: string, overrides: Partial<GuestRun> = {}): Promise<GuestResult> =>
+    runInGuest({ tier, command: ['sh', '-c', script], timeoutMs: TEST_TIMEOUT_MS, ...overrides })
 
   declare(
     'status and output arrive intact, host files are protected, and IPVS is available',
     async (t) => {
       const folder = mkdtempSync(join(tmpdir(), 'skein-guest-test-'))
-      const [own, shared] = [join(folder, 'own'), join(folder, 'shared')]
+      const [hostFile, shared] = [join(folder, 'own'), join(folder, 'shared')]
       mkdirSync(shared)
-      writeFileSync(own, 'host')
+      writeFileSync(hostFile, 'host')
       t.teardown(() => rmSync(folder, { recursive: true }))
-      const script = `seq ${LINES}; echo "$WORD" >&2; echo guest >${own}; cat ${own} >&2
+      const script = `seq ${LINES}; echo "$WORD" >&2; echo guest >${hostFile}; cat ${hostFile} >&2
       echo guest >${shared}/file; ipvsadm -A -f 1 -s rr && ipvsadm -Sn >&2; sleep 1000 & exit 42`
       const { status, stdout, stderr } = await run(script, {
         writable: [shared],
@@ -43,20 +43,20 @@ for (const tier of TIERS) {
       t.is(status, 42)
       t.is(stdout, Array.from({ length: LINES }, (_unused, index) => `${index + 1}\n`).join(''))
       t.is(stderr, "it's\nguest\n-A -f 1 -s rr\n")
-      t.is(readFileSync(own, 'utf8'), 'host')
+      t.is(readFileSync(hostFile, 'utf8'), 'host')
       t.is(readFileSync(join(shared, 'file'), 'utf8'), 'guest\n')
     },
   )
 
   declare('a guest that hangs is killed, and one that panics raises an error', async (t) => {
-    const [late, panicked] = await Promise.all([
-      t.throwsAsync(run('echo before; sleep 1000', { timeoutMs: HANGING_MS[tier] }), {
+    const [timedOut, panicked] = await Promise.all([
+      t.throwsAsync(run('echo before; sleep 1000', { timeoutMs: HANG_TIMEOUT_MS[tier] }), {
         instanceOf: GuestError,
       }),
       t.throwsAsync(run('echo c >/proc/sysrq-trigger; sleep 1000'), { instanceOf: GuestError }),
     ])
-    t.true(late.message.includes(`did not end within ${HANGING_MS[tier]} ms`))
-    t.regex(late.message, /before/)
+    t.true(timedOut.message.includes(`did not end within ${HANG_TIMEOUT_MS[tier]} ms`))
+    t.regex(timedOut.message, /before/)
     t.regex(panicked.message, /ended without a status/)
   })
 }

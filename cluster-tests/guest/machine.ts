@@ -8,8 +8,8 @@ import type { ChildProcess, StdioOptions } from 'node:child_process'
 import type { Readable } from 'node:stream'
 
 /**
- * The program to start. Descriptors 1 and 2 carry its own output, and `pipes` more are opened from
- * 3 up.
+ * The program to start. Descriptors 1 and 2 carry its own output, and `pipes` additional
+ * descriptors are opened, starting at 3.
  */
 interface MachineOptions {
   readonly command: readonly string[]

@@ -47,7 +47,7 @@ const KVM: Processor = { accelerator: 'kvm', model: 'host' }
  * that the other is writing.
  */
 const EMULATED: Processor = { accelerator: 'tcg,thread=single', model: 'max,pku=off' }
-const KVM_TRIAL_MS = 30_000
+const KVM_TRIAL_TIMEOUT_MS = 30_000
 
 /**
  * Returns the reason why QEMU guests are unavailable, or undefined if they work. Fetches the
@@ -78,12 +78,12 @@ export async function runInQemu(run: GuestRun): Promise<GuestResult> {
 
 async function selectProcessor(): Promise<Processor> {
   const { SKEIN_GUEST_ACCEL: accelerator, SKEIN_GUEST_CPU: model } = process.env
-  const known = join(CACHE, 'processor')
+  const cachePath = join(CACHE, 'processor')
   const isOverridden = accelerator !== undefined || model !== undefined
-  if (!isOverridden && !existsSync(known))
-    writeFileSync(known, (await hasKvm()) ? 'kvm' : 'emulated')
-  const usual = !isOverridden && readFileSync(known, 'utf8') === 'kvm' ? KVM : EMULATED
-  return { accelerator: accelerator ?? usual.accelerator, model: model ?? usual.model }
+  if (!isOverridden && !existsSync(cachePath))
+    writeFileSync(cachePath, (await hasKvm()) ? 'kvm' : 'emulated')
+  const standard = !isOverridden && readFileSync(cachePath, 'utf8') === 'kvm' ? KVM : EMULATED
+  return { accelerator: accelerator ?? standard.accelerator, model: model ?? standard.model }
 }
 
 /**
@@ -92,7 +92,7 @@ async function selectProcessor(): Promise<Processor> {
 async function hasKvm(): Promise<boolean> {
   try {
     accessSync('/dev/kvm', constants.R_OK | constants.W_OK)
-    const trial = { tier: 'qemu', command: ['true'], timeoutMs: KVM_TRIAL_MS } as const
+    const trial = { tier: 'qemu', command: ['true'], timeoutMs: KVM_TRIAL_TIMEOUT_MS } as const
     return (await runWith(KVM, trial)).status === 0
   } catch {
     // The device is missing or the guest failed, so fall back to emulation.
@@ -108,9 +108,9 @@ async function runWith(processor: Processor, run: GuestRun): Promise<GuestResult
   const { timeoutMs = TIMEOUT_MS } = run
   const { isTimedOut, output } = await runMachine({
     command: [
-      ...program(),
-      ...machine(run, control, processor),
-      ...kernel(release, initrd, control),
+      ...programArguments(),
+      ...machineArguments(run, control, processor),
+      ...kernelArguments(release, initrd, control),
     ],
     environment: {
       PATH: SYSTEM_PATH,
@@ -127,12 +127,12 @@ async function runWith(processor: Processor, run: GuestRun): Promise<GuestResult
   throw new GuestError(`qemu guest: ${problem}\n${output}\n${console}\n${stdout}\n${stderr}`)
 }
 
-function program(): string[] {
+function programArguments(): string[] {
   const firmware = ['-L', `${ROOT}/usr/share/qemu`, '-L', `${ROOT}/usr/share/seabios`]
   return [`${ROOT}/usr/bin/qemu-system-x86_64`, ...firmware]
 }
 
-function machine(run: GuestRun, control: ControlFolder, processor: Processor): string[] {
+function machineArguments(run: GuestRun, control: ControlFolder, processor: Processor): string[] {
   const shared = (run.writable ?? []).flatMap((path, index) => share(`writable${index}`, path))
   return [
     ...['-accel', processor.accelerator, '-cpu', processor.model, '-smp', '2'],
@@ -152,12 +152,12 @@ function outputPort(name: string, control: ControlFolder): string[] {
   return ['-chardev', backend, '-device', `virtserialport,chardev=${name},name=${name}`]
 }
 
-function share(tag: string, path: string, more = ''): string[] {
-  const backend = `local,id=${tag},path=${path},security_model=none${more}`
+function share(tag: string, path: string, extraOptions = ''): string[] {
+  const backend = `local,id=${tag},path=${path},security_model=none${extraOptions}`
   return ['-fsdev', backend, '-device', `virtio-9p-pci,fsdev=${tag},mount_tag=${tag}`]
 }
 
-function kernel(release: string, initrd: string, control: ControlFolder): string[] {
+function kernelArguments(release: string, initrd: string, control: ControlFolder): string[] {
   const parameters = [
     'console=ttyS0 quiet panic=-1 mitigations=off tsc=reliable no_timer_check',
     // If systemd boots, skip its cache updates and the login prompt.
@@ -169,8 +169,8 @@ function kernel(release: string, initrd: string, control: ControlFolder): string
 }
 
 function moduleFolder(release: string): string {
-  const usual = join(ROOT, 'lib/modules', release)
-  return existsSync(usual) ? usual : join(ROOT, 'usr/lib/modules', release)
+  const standard = join(ROOT, 'lib/modules', release)
+  return existsSync(standard) ? standard : join(ROOT, 'usr/lib/modules', release)
 }
 
 /**
@@ -180,11 +180,11 @@ function moduleFolder(release: string): string {
 function initialRamDisk(release: string): string {
   const path = join(CACHE, `initrd-${release}.gz`)
   const script = join(import.meta.dirname, 'qemu-init.sh')
-  const known = join(CACHE, 'qemu-init.sh')
+  const cachePath = join(CACHE, 'qemu-init.sh')
   if (
     existsSync(path) &&
-    existsSync(known) &&
-    readFileSync(known, 'utf8') === readFileSync(script, 'utf8')
+    existsSync(cachePath) &&
+    readFileSync(cachePath, 'utf8') === readFileSync(script, 'utf8')
   ) {
     return path
   }
@@ -206,7 +206,7 @@ function initialRamDisk(release: string): string {
     // Write to a temporary name first, because another process may be reading the file.
     writeFileSync(`${path}.${process.pid}`, bytes)
     renameSync(`${path}.${process.pid}`, path)
-    copyFileSync(script, known)
+    copyFileSync(script, cachePath)
     return path
   } finally {
     rmSync(folder, { recursive: true })
@@ -216,7 +216,7 @@ function initialRamDisk(release: string): string {
 /** Returns the module paths in dependency order. */
 function bootModules(release: string): string[] {
   const base = moduleFolder(release).replace(/\/lib\/modules\/.*$/, '')
-  const found = BOOT_MODULES.flatMap((module) =>
+  const paths = BOOT_MODULES.flatMap((module) =>
     execFileSync('modprobe', ['-d', base, '-S', release, '--show-depends', module], {
       encoding: 'utf8',
       env: { PATH: SYSTEM_PATH },
@@ -225,5 +225,5 @@ function bootModules(release: string): string[] {
       .filter((line) => line.startsWith('insmod '))
       .map((line) => line.split(' ')[1] ?? ''),
   )
-  return [...new Set(found)]
+  return [...new Set(paths)]
 }

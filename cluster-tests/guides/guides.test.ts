@@ -16,7 +16,7 @@ import { NODES, WORKSTATION, readGuide } from './guide.ts'
 
 const MACHINES = [...NODES, WORKSTATION]
 
-type Substitute = (site: Site, machine: string, match: RegExpExecArray) => unknown
+type Substitute = (cluster: GuideCluster, machine: string, match: RegExpExecArray) => unknown
 
 /** Every command that does not run as typed, and its replacement. */
 const SUBSTITUTES: readonly (readonly [RegExp, Substitute | 'skip'])[] = [
@@ -26,22 +26,25 @@ const SUBSTITUTES: readonly (readonly [RegExp, Substitute | 'skip'])[] = [
   // The namespaces have no firewall.
   [/^(?:for i in sk\+ sv\+; do )?ufw /, 'skip'],
   // An empty file takes the place of the package.
-  [/^npm run executable -- --debian$/, (site, machine) => site.buildPackage(machine)],
+  [/^npm run executable -- --debian$/, (cluster, machine) => cluster.buildPackage(machine)],
   // A local copy into the working directory of the node with that address.
   [
     /^scp (.+) root@(\S+):$/,
-    (site, machine, [, from = '', to = '']) => site.copy(machine, from, to),
+    (cluster, machine, [, from = '', to = '']) => cluster.copy(machine, from, to),
   ],
   // The harness starts the daemon in place of systemd, provided that the package was copied.
-  [/^apt install (\.\/\S+\.deb)$/, (site, machine, [, file = '']) => site.install(machine, file)],
+  [
+    /^apt install (\.\/\S+\.deb)$/,
+    (cluster, machine, [, file = '']) => cluster.install(machine, file),
+  ],
   [
     /^systemctl is-active skein$/,
-    (site, machine) => api(site.daemon(machine).socket, 'GET', '/info'),
+    (cluster, machine) => api(cluster.daemon(machine).socket, 'GET', '/info'),
   ],
 ]
 
-/** The machines of the guides. */
-class Site extends TestSwarm {
+/** The machines that the guides use. */
+class GuideCluster extends TestSwarm {
   override readonly daemons: readonly Daemon[]
   readonly #hosts: TestHosts
   readonly #transcript: { readonly line: string; readonly output: string }[] = []
@@ -143,21 +146,21 @@ const guideTest = needing('root', 'namespaces', 'nftables', 'overlays', 'busybox
 
 guideTest('the commands of the first two guides work as typed', async (t) => {
   using hosts = new TestHosts('guide', '198.51.100', MACHINES.length)
-  await using site = new Site(hosts)
+  await using cluster = new GuideCluster(hosts)
 
-  await site.follow('first-swarm.md')
-  t.is(site.outputs('skein node ls')[0]?.match(/\bReady\b/g)?.length, 3)
-  const [replicas = ''] = site.outputs('skein ps')
+  await cluster.follow('first-swarm.md')
+  t.is(cluster.outputs('skein node ls')[0]?.match(/\bReady\b/g)?.length, 3)
+  const [replicas = ''] = cluster.outputs('skein ps')
   for (const node of NODES) t.regex(replicas, new RegExp(`hello\\.\\d +hello:1 +${node} +Up`))
-  t.regex(site.outputs('curl')[0] ?? '', /^replica \w+ on node\d$/m)
+  t.regex(cluster.outputs('curl')[0] ?? '', /^replica \w+ on node\d$/m)
 
-  await site.follow('deploy-a-stack.md')
-  const images = site
+  await cluster.follow('deploy-a-stack.md')
+  const images = cluster
     .outputs('skein stack services')
     .map((table) => /demo_web .* 2\/2 +(\S+)/.exec(table)?.[1])
   t.deepEqual(images, ['hello:1', 'hello:2', 'hello:1'])
-  t.regex(site.outputs('skein logs')[0] ?? '', /replica \w+ on node\d/)
-  const history = site.outputs('history.txt').at(-1) ?? ''
+  t.regex(cluster.outputs('skein logs')[0] ?? '', /replica \w+ on node\d/)
+  const history = cluster.outputs('history.txt').at(-1) ?? ''
   t.regex(history, /replica \w+ on node\d/)
   t.notRegex(history, /web is down/)
 })

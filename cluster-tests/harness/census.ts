@@ -12,7 +12,7 @@ const FLOWS_PER_HOST = 12
 /** Response counts by host name, and the client addresses that the replicas saw. */
 interface Census {
   readonly names: ReadonlyMap<string, number>
-  readonly seen: readonly string[]
+  readonly clientAddresses: readonly string[]
   readonly failed: number
 }
 
@@ -24,17 +24,17 @@ export async function census(
   times: number,
 ): Promise<Census> {
   const names = new Map<string, number>()
-  const seen = new Set<string>()
+  const clientAddresses = new Set<string>()
   let failed = 0
   for (let i = 0; i < times; i += 1) {
     const [name, address = ''] = (await querySpeaker(from, { host, port }))?.split(' ') ?? []
     if (name === undefined) failed += 1
     else {
       names.set(name, (names.get(name) ?? 0) + 1)
-      seen.add(address)
+      clientAddresses.add(address)
     }
   }
-  return { names, seen: [...seen], failed }
+  return { names, clientAddresses: [...clientAddresses], failed }
 }
 
 /** Opens UDP clients, assigning them to the hosts round-robin. */
@@ -62,14 +62,14 @@ export function pollFlows(
   const stopped = new AbortController()
   let [sent, lost, gapMs] = [0, 0, 0]
   const loops = flows.map(async (flow) => {
-    let answeredMs = performance.now()
+    let lastResponseMs = performance.now()
     while (!stopped.signal.aborted) {
-      const answer = await flow.query(waitMs)
+      const response = await flow.query(waitMs)
       sent += 1
-      if (answer === undefined) lost += 1
+      if (response === undefined) lost += 1
       else {
-        gapMs = Math.max(gapMs, Math.round(performance.now() - answeredMs))
-        answeredMs = performance.now()
+        gapMs = Math.max(gapMs, Math.round(performance.now() - lastResponseMs))
+        lastResponseMs = performance.now()
       }
       await sleep(20)
     }

@@ -5,7 +5,7 @@
  * emulated`.
  */
 import { join } from 'node:path'
-import { DAEMON_GUEST_MS, runWithDaemons } from '../guest/daemon-guest.ts'
+import { DAEMON_GUEST_TIMEOUT_MS, runWithDaemons } from '../guest/daemon-guest.ts'
 import { retryOnCrash } from '../guest/emulation-crash.ts'
 import { guestTest } from '../guest/guest-test.ts'
 import { DAEMON_CASES } from './cases.ts'
@@ -35,7 +35,7 @@ const daemonTest = guestTest('qemu')
 let running: Promise<GuestRecord> | undefined
 for (const { title } of DAEMON_CASES) {
   daemonTest(title, async (t) => {
-    t.timeout(DAEMON_GUEST_MS)
+    t.timeout(DAEMON_GUEST_TIMEOUT_MS)
     running ??= retryOnCrash('qemu', runCases)
     const { results, rest } = await running
     const result = results.get(title)

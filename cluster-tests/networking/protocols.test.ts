@@ -115,10 +115,19 @@ kernelTest(
       return names.size === REPLICAS
     })
     for (const host of hosts.addresses6.slice(0, NODES)) {
-      const { names, seen, failed } = await census(clientPlace(), host, PORT.web, REQUESTS)
+      const { names, clientAddresses, failed } = await census(
+        clientPlace(),
+        host,
+        PORT.web,
+        REQUESTS,
+      )
       t.is(failed, 0, host)
       t.is(names.size, REPLICAS, `every replica must respond through ${host}`)
-      t.deepEqual(seen, [hosts.addresses6[CLIENT]], "replicas must see the client's address")
+      t.deepEqual(
+        clientAddresses,
+        [hosts.addresses6[CLIENT]],
+        "replicas must see the client's address",
+      )
       t.log(`${host}: ${[...names.values()].join(' ')}`)
       const self = netnsHost(`/run/netns/${hosts.names[0]}`, hosts.addresses6[0] ?? '')
       t.is((await census(self, host, PORT.web, 18)).failed, 0, `from a host: ${host}`)
@@ -136,10 +145,13 @@ kernelTest(
     t.regex(virtual, /^fd/)
     t.deepEqual(more, [])
     t.is(resolve(task, 'tasks.web', 'AAAA').length, REPLICAS)
-    const { names, seen, failed } = await census(source, virtual, 80, REQUESTS)
+    const { names, clientAddresses, failed } = await census(source, virtual, 80, REQUESTS)
     t.deepEqual([failed, names.size], [0, REPLICAS])
     t.true(names.has(task.ID.slice(0, ID_DIGITS)), 'the container must reach itself')
-    t.true(seen.includes(source.address), "other replicas must see the container's address")
+    t.true(
+      clientAddresses.includes(source.address),
+      "other replicas must see the container's address",
+    )
     for (const host of hosts.addresses6.slice(0, NODES)) {
       t.is((await census(source, host, PORT.web, 18)).failed, 0, `${host} from a container`)
     }

@@ -43,7 +43,7 @@ interface CampaignReport extends FaultCounts {
    */
   readonly ledgerLength: number
   /** Number of writes that were rejected as having no effect, by error code. */
-  readonly refused: Readonly<Record<string, number>>
+  readonly rejections: Readonly<Record<string, number>>
   readonly reads: number
   /** Number of terms started. `leaders` counts the terms in which a write was acknowledged. */
   readonly elections: number
@@ -81,7 +81,7 @@ class Campaign implements AsyncDisposable {
   readonly #faultCounts: FaultCounts = {
     kills: 0,
     freezes: 0,
-    cuts: 0,
+    partitions: 0,
     transfers: 0,
     replacements: 0,
   }
@@ -215,7 +215,9 @@ class Campaign implements AsyncDisposable {
   async #until(description: string, condition: () => Promise<boolean>): Promise<void> {
     const deadline = performance.now() + RECOVERY_TIMEOUT_MS
     while (!(await condition())) {
-      const exitReason = this.#allMembers.find((member) => member.died !== undefined)?.died
+      const exitReason = this.#allMembers.find(
+        (member) => member.exitReason !== undefined,
+      )?.exitReason
       if (exitReason !== undefined) throw new Error(exitReason)
       if (performance.now() > deadline) {
         throw new Error(
@@ -238,7 +240,7 @@ class Campaign implements AsyncDisposable {
       writes: this.#load.writes,
       acknowledgedWrites: this.#history.acknowledgedWrites,
       ledgerLength: this.#history.checkedLength,
-      refused: this.#load.refused,
+      rejections: this.#load.rejections,
       reads: this.#history.reads,
       elections: this.#term - 1,
       leaders: this.#load.termsWithWrites.size,

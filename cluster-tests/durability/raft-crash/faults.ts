@@ -6,7 +6,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { Random } from '../../../src/base/random.ts'
 import type { Member } from './member.ts'
 
-const CALM_MS_MAX = 500
+const PAUSE_MS_MAX = 500
 const DOWN_MS_MAX = 700
 /** Freezes last from less than one election timeout to several. */
 const FROZEN_MS_MAX = 2500
@@ -17,7 +17,7 @@ const TRANSFERS = 4
 export interface FaultCounts {
   kills: number
   freezes: number
-  cuts: number
+  partitions: number
   transfers: number
   /** Each replacement adds a learner, promotes it and removes the old member. */
   replacements: number
@@ -49,8 +49,8 @@ const FAULTS: readonly Fault[] = [
   freezeLeaderThenKillOther,
   freezeThenKill,
   transferThenKill,
-  cutLeaderThenKill,
-  cutLeaderThenKill,
+  partitionLeaderThenKill,
+  partitionLeaderThenKill,
   transferWhilePausing,
   replaceOne,
   replaceOne,
@@ -63,7 +63,7 @@ const FAULTS: readonly Fault[] = [
  */
 export async function injectFault(context: FaultContext): Promise<string> {
   const { members, random } = context
-  await pause(context, CALM_MS_MAX)
+  await pause(context, PAUSE_MS_MAX)
   const fault = FAULTS[random.integer(FAULTS.length)] ?? killOne
   await fault(context)
   for (const member of shuffled(members, random)) {
@@ -111,7 +111,7 @@ async function freezeLeaderThenKillOther(context: FaultContext): Promise<void> {
   freeze(context, leader)
   await pause(context, FROZEN_MS_MAX)
   leader?.thaw()
-  await pause(context, CALM_MS_MAX)
+  await pause(context, PAUSE_MS_MAX)
   await kill(context, randomMember(context))
 }
 
@@ -134,27 +134,26 @@ async function transferThenKill(context: FaultContext): Promise<void> {
  * Partitions the leader. A buggy leader would keep serving clients after the others elect a new
  * one.
  */
-async function cutLeaderThenKill(context: FaultContext): Promise<void> {
+async function partitionLeaderThenKill(context: FaultContext): Promise<void> {
   const leader = presumedLeader(context)
-  context.counts.cuts += 1
-  void leader?.request({ type: 'cut', isCut: true })
+  context.counts.partitions += 1
+  void leader?.request({ type: 'partition', isPartitioned: true })
   await pause(context, FROZEN_MS_MAX)
-  void leader?.request({ type: 'cut', isCut: false })
-  await pause(context, CALM_MS_MAX)
+  void leader?.request({ type: 'partition', isPartitioned: false })
+  await pause(context, PAUSE_MS_MAX)
   await kill(context, randomMember(context))
 }
 
 /** Transfers leadership repeatedly while freezing and thawing members, then kills one. */
 async function transferWhilePausing(context: FaultContext): Promise<void> {
-  for (let turn = 0; turn < TRANSFERS; turn += 1) {
-    const sleeper =
-      context.random.integer(2) === 0 ? randomMember(context) : presumedLeader(context)
+  for (let transfer = 0; transfer < TRANSFERS; transfer += 1) {
+    const frozen = context.random.integer(2) === 0 ? randomMember(context) : presumedLeader(context)
     context.counts.transfers += 1
     void presumedLeader(context)?.request({ type: 'transfer' })
     await pause(context, TRANSFER_MS_MAX)
-    freeze(context, sleeper)
-    await pause(context, CALM_MS_MAX)
-    sleeper?.thaw()
+    freeze(context, frozen)
+    await pause(context, PAUSE_MS_MAX)
+    frozen?.thaw()
   }
   await kill(context, randomMember(context))
 }
@@ -171,12 +170,12 @@ async function replaceLeader(context: FaultContext): Promise<void> {
 async function replace(context: FaultContext, position: number): Promise<void> {
   context.counts.replacements += 1
   await context.replace(position, async () => {
-    await pause(context, CALM_MS_MAX)
+    await pause(context, PAUSE_MS_MAX)
     const victim = context.random.integer(2) === 0 ? presumedLeader(context) : randomMember(context)
     const kind = context.random.integer(4)
     if (kind === 0) freeze(context, victim)
     else if (kind < 3) await kill(context, victim)
-    await pause(context, CALM_MS_MAX)
+    await pause(context, PAUSE_MS_MAX)
     if (victim?.isFrozen === true) victim.thaw()
     victim?.start()
   })

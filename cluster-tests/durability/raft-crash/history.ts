@@ -11,7 +11,7 @@
  *
  * Time is an event counter in this process, so the order of events is exact.
  */
-import { digestWith } from './ledger.ts'
+import { extendDigest } from './ledger.ts'
 import { KEYS } from './protocol.ts'
 
 /** When an operation started, and the minimum that it must observe. */
@@ -24,7 +24,7 @@ interface Invocation {
 interface Write {
   readonly startedAt: number
   position: number | undefined
-  refused: boolean
+  isRejected: boolean
 }
 
 interface Read {
@@ -47,7 +47,7 @@ export class History {
   /** The prefix of the ledger that has been read so far. */
   readonly #order: number[] = []
   readonly #appended = new Set<number>()
-  readonly #last = new Map<number, number>()
+  readonly #lastByKey = new Map<number, number>()
   #digest = 0
   /** The latest start time of any write in `#order`. */
   #latestStart = 0
@@ -76,38 +76,46 @@ export class History {
 
   beginWrite(value: number): Invocation {
     const invocation = this.begin()
-    this.#writes.set(value, { startedAt: invocation.at, position: undefined, refused: false })
+    this.#writes.set(value, { startedAt: invocation.at, position: undefined, isRejected: false })
     return invocation
   }
 
   onWritten(value: number, position: number, { floor }: Invocation): void {
     const write = this.#writes.get(value)
     const other = this.#acknowledged.get(position)
-    if (write === undefined) return this.#violation(`value ${value} is acknowledged, not written`)
-    if (other !== undefined) this.#violation(`${other} and ${value} both got position ${position}`)
+    if (write === undefined)
+      return this.#reportViolation(`value ${value} was acknowledged but never written`)
+    if (other !== undefined)
+      this.#reportViolation(`${other} and ${value} both got position ${position}`)
     if (position < floor) {
-      this.#violation(`write ${value} got position ${position}, behind ${floor} seen before it`)
+      this.#reportViolation(
+        `write ${value} got position ${position}, but ${floor} values had already been seen`,
+      )
     }
     write.position = position
     this.#acknowledged.set(position, value)
-    if (position < this.#order.length && this.#order[position] !== value) this.#lost(position)
-    this.#seen(position + 1)
+    if (position < this.#order.length && this.#order[position] !== value)
+      this.#reportLostWrite(position)
+    this.#observeLength(position + 1)
   }
 
   /** Records that the group rejected a write as having no effect. */
-  onRefused(value: number): void {
+  onRejected(value: number): void {
     const write = this.#writes.get(value)
-    if (write !== undefined) write.refused = true
-    if (this.#appended.has(value)) this.#violation(`value ${value} was refused, but took effect`)
+    if (write !== undefined) write.isRejected = true
+    if (this.#appended.has(value))
+      this.#reportViolation(`value ${value} was rejected, but took effect`)
   }
 
   onRead(read: Pick<Read, 'key' | 'last'>, length: number, { floor }: Invocation): void {
     this.#reads += 1
     this.#now += 1
     if (length < floor) {
-      this.#violation(`stale read of key ${read.key}: ${length} values, ${floor} seen before it`)
+      this.#reportViolation(
+        `stale read of key ${read.key}: ${length} values, but ${floor} had already been seen`,
+      )
     }
-    this.#seen(length)
+    this.#observeLength(length)
     if (length <= this.#order.length) {
       this.#checkOldRead(read, length)
       return
@@ -124,24 +132,26 @@ export class History {
     this.#now += 1
     for (const value of values) this.#append(value)
     const length = this.#order.length
-    if (length < floor) this.#violation(`the ledger has ${length} values, ${floor} were seen`)
-    if (this.#digest !== digest) this.#violation(`values before ${length} have changed`)
-    this.#seen(length)
+    if (length < floor)
+      this.#reportViolation(`the ledger has ${length} values, but ${floor} were seen`)
+    if (this.#digest !== digest) this.#reportViolation(`values before ${length} have changed`)
+    this.#observeLength(length)
   }
 
   #append(value: number): void {
     const position = this.#order.push(value) - 1
     const write = this.#writes.get(value)
-    if (write === undefined) this.#violation(`value ${value} was never written`)
-    if (write?.refused === true) this.#violation(`value ${value} was refused, but took effect`)
-    if (this.#appended.has(value)) this.#violation(`value ${value} took effect twice`)
+    if (write === undefined) this.#reportViolation(`value ${value} was never written`)
+    if (write?.isRejected === true)
+      this.#reportViolation(`value ${value} was rejected, but took effect`)
+    if (this.#appended.has(value)) this.#reportViolation(`value ${value} took effect twice`)
     if (write?.position !== undefined && write.position !== position) {
-      this.#violation(`value ${value} moved from position ${write.position} to ${position}`)
+      this.#reportViolation(`value ${value} moved from position ${write.position} to ${position}`)
     }
-    if ((this.#acknowledged.get(position) ?? value) !== value) this.#lost(position)
+    if ((this.#acknowledged.get(position) ?? value) !== value) this.#reportLostWrite(position)
     this.#appended.add(value)
-    this.#last.set(value % KEYS, value)
-    this.#digest = digestWith(this.#digest, value)
+    this.#lastByKey.set(value % KEYS, value)
+    this.#digest = extendDigest(this.#digest, value)
     this.#latestStart = Math.max(this.#latestStart, write?.startedAt ?? 0)
     for (const read of this.#unchecked.get(position + 1) ?? []) this.#checkRead(read)
     this.#unchecked.delete(position + 1)
@@ -149,13 +159,13 @@ export class History {
 
   /** Checks a read that saw exactly `#order`. */
   #checkRead({ key, last, endedAt }: Read): void {
-    const expected = this.#last.get(key) ?? 0
+    const expected = this.#lastByKey.get(key) ?? 0
     const length = this.#order.length
     if (last !== expected) {
-      this.#violation(`key ${key} had ${expected} at ${length}, a read returned ${last}`)
+      this.#reportViolation(`key ${key} had ${expected} at ${length}, a read returned ${last}`)
     }
     if (this.#latestStart > endedAt) {
-      this.#violation(`a read of key ${key} saw ${length} values before all were written`)
+      this.#reportViolation(`a read of key ${key} saw ${length} values before all were written`)
     }
   }
 
@@ -165,20 +175,22 @@ export class History {
   #checkOldRead({ key, last }: Pick<Read, 'key' | 'last'>, length: number): void {
     const expected = this.#order.slice(0, length).findLast((value) => value % KEYS === key) ?? 0
     if (last === expected) return
-    this.#violation(`key ${key} had ${expected} at ${length}, a read returned ${last}`)
+    this.#reportViolation(`key ${key} had ${expected} at ${length}, a read returned ${last}`)
   }
 
-  #lost(position: number): void {
+  #reportLostWrite(position: number): void {
     const value = this.#acknowledged.get(position)
-    this.#violation(`acknowledged write ${value} is lost: position ${position} holds another`)
+    this.#reportViolation(
+      `acknowledged write ${value} is lost: position ${position} was overwritten`,
+    )
   }
 
-  #seen(length: number): void {
+  #observeLength(length: number): void {
     this.#now += 1
     this.#floor = Math.max(this.#floor, length)
   }
 
-  #violation(text: string): void {
+  #reportViolation(text: string): void {
     this.violations.push(text)
   }
 }

@@ -28,7 +28,7 @@ function decodeWrite(data: Uint8Array): number {
 }
 
 /** Extends a ledger's checksum with one value. */
-export function digestWith(digest: number, value: number): number {
+export function extendDigest(digest: number, value: number): number {
   const bytes = Buffer.allocUnsafe(VALUE_BYTES)
   bytes.writeUInt32BE(value)
   return crc32(bytes, digest)
@@ -37,7 +37,7 @@ export function digestWith(digest: number, value: number): number {
 /** An ordered list of values. The response to a command is its position. */
 export class Ledger implements StateMachine<number> {
   #values: number[] = []
-  #last = new Map<number, number>()
+  #lastByKey = new Map<number, number>()
   digest = 0
 
   get length(): number {
@@ -46,10 +46,10 @@ export class Ledger implements StateMachine<number> {
 
   /** Returns the latest value of `key`, or 0 if there is none. */
   lastOf(key: number): number {
-    return this.#last.get(key) ?? 0
+    return this.#lastByKey.get(key) ?? 0
   }
 
-  from(position: number): readonly number[] {
+  valuesFrom(position: number): readonly number[] {
     return this.#values.slice(position)
   }
 
@@ -72,7 +72,7 @@ export class Ledger implements StateMachine<number> {
     for await (const part of source) parts.push(part)
     const bytes = Buffer.concat(parts)
     this.#values = []
-    this.#last = new Map()
+    this.#lastByKey = new Map()
     this.digest = 0
     for (let offset = 0; offset < bytes.length; offset += VALUE_BYTES) {
       this.#add(bytes.readUInt32BE(offset))
@@ -80,8 +80,8 @@ export class Ledger implements StateMachine<number> {
   }
 
   #add(value: number): number {
-    this.#last.set(value % KEYS, value)
-    this.digest = digestWith(this.digest, value)
+    this.#lastByKey.set(value % KEYS, value)
+    this.digest = extendDigest(this.digest, value)
     return this.#values.push(value) - 1
   }
 }

@@ -2,7 +2,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Random } from '../../../src/base/random.ts'
 import type { History } from './history.ts'
-import type { Lost, Member } from './member.ts'
+import type { NoReply, Member } from './member.ts'
 import { KEYS, type Reply } from './protocol.ts'
 
 const WORKERS = 16
@@ -17,7 +17,7 @@ const LARGE_ONE_IN = 150
 const LARGE_BYTES = 200_000
 
 /** Error codes that guarantee that a write had no effect. */
-const WITHOUT_EFFECT: ReadonlySet<string> = new Set([
+const NO_EFFECT_CODES: ReadonlySet<string> = new Set([
   'NOT_LEADER',
   'RESOURCE_EXHAUSTED',
   // During a leadership transfer, writes are rejected before they enter the log
@@ -41,7 +41,7 @@ export class Load {
   /** Terms whose leaders acknowledged a write. */
   readonly termsWithWrites: Set<number> = new Set()
   /** Number of rejected writes by error code. */
-  readonly refused: Record<string, number> = {}
+  readonly rejections: Record<string, number> = {}
   /** Number of writes started. */
   get writes(): number {
     return this.#value
@@ -89,9 +89,9 @@ export class Load {
       this.termsWithWrites.add(response.term)
       return
     }
-    if (response?.type === 'failed' && WITHOUT_EFFECT.has(response.code)) {
-      history.onRefused(value)
-      this.refused[response.code] = (this.refused[response.code] ?? 0) + 1
+    if (response?.type === 'failed' && NO_EFFECT_CODES.has(response.code)) {
+      history.onRejected(value)
+      this.rejections[response.code] = (this.rejections[response.code] ?? 0) + 1
     }
     this.#updateLeader(target, response)
   }
@@ -107,7 +107,7 @@ export class Load {
       history.onRead({ key, last: response.last }, response.length, invocation)
   }
 
-  #updateLeader(target: number, response: Reply | Lost | undefined): void {
+  #updateLeader(target: number, response: Reply | NoReply | undefined): void {
     if (this.#leader !== target) return
     const { members } = this.#components
     const name = response?.type === 'failed' ? response.leader : ''

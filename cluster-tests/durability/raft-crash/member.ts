@@ -13,13 +13,13 @@ export const CLIENT_PORT = 7200
 
 const SERVER = join(import.meta.dirname, 'server.ts')
 /** Number of bytes of a member's output to show on failure. */
-const OUTPUT_SHOWN = 4000
+const OUTPUT_TAIL_BYTES = 4000
 
 /** Timeout for the test's own control requests. */
 const CONTROL_TIMEOUT_MS = 2000
 
 /** No response arrived, so the outcome is unknown. */
-export interface Lost {
+export interface NoReply {
   readonly type: 'lost'
 }
 
@@ -33,10 +33,10 @@ export class Member {
   #child: ChildProcess | undefined
   #socket: Socket | undefined
   #isBootstrapped: boolean
-  #next = 0
-  readonly #waiting = new Map<number, (response: Reply | Lost) => void>()
+  #lastRequestId = 0
+  readonly #pendingRequests = new Map<number, (response: Reply | NoReply) => void>()
   /** Set if the process exited without being killed. */
-  died: string | undefined
+  exitReason: string | undefined
   /** Whether the process is stopped by SIGSTOP. */
   isFrozen = false
 
@@ -87,15 +87,15 @@ export class Member {
     child.once('exit', (code, signal) => {
       // The test killed it.
       if (this.#child !== child) return
-      const text = this.output().slice(-OUTPUT_SHOWN)
-      this.died = `${this.name} exited unexpectedly (${code ?? signal}):\n${text}`
+      const text = this.output().slice(-OUTPUT_TAIL_BYTES)
+      this.exitReason = `${this.name} exited unexpectedly (${code ?? signal}):\n${text}`
     })
   }
 
   /** Waits for the first successful start. From then on the member has state on disk. */
   async untilBootstrapped(): Promise<void> {
     while ((await this.request({ type: 'status' })).type !== 'status') {
-      if (this.died !== undefined) throw new Error(this.died)
+      if (this.exitReason !== undefined) throw new Error(this.exitReason)
       await sleep(20)
     }
     this.#isBootstrapped = true
@@ -126,14 +126,14 @@ export class Member {
    * Sends a request. The response may be late, but the promise always settles when the connection
    * closes.
    */
-  request(request: Request): Promise<Reply | Lost> {
+  request(request: Request): Promise<Reply | NoReply> {
     if (this.#child === undefined) return Promise.resolve({ type: 'lost' })
     this.#socket ??= this.#connect()
     const socket = this.#socket
-    this.#next += 1
-    const id = this.#next
+    this.#lastRequestId += 1
+    const id = this.#lastRequestId
     return new Promise((resolve) => {
-      this.#waiting.set(id, resolve)
+      this.#pendingRequests.set(id, resolve)
       socket.write(toLine({ id, ...request }))
     })
   }
@@ -151,8 +151,8 @@ export class Member {
     const { host, clientPort } = this.#settings
     const socket = connect({ host, port: clientPort, noDelay: true })
     const onResponse = ({ id, ...response }: Numbered<Reply>): void => {
-      this.#waiting.get(id)?.(response)
-      this.#waiting.delete(id)
+      this.#pendingRequests.get(id)?.(response)
+      this.#pendingRequests.delete(id)
     }
     socket.on('data', lineParser(onResponse))
     socket.on('error', () => socket.destroy())
@@ -165,8 +165,8 @@ export class Member {
   #disconnect(): void {
     this.#socket?.destroy()
     this.#socket = undefined
-    const waiting = [...this.#waiting.values()]
-    this.#waiting.clear()
+    const waiting = [...this.#pendingRequests.values()]
+    this.#pendingRequests.clear()
     for (const resolve of waiting) resolve({ type: 'lost' })
   }
 }
@@ -175,7 +175,7 @@ export class Member {
 export async function requestWithTimeout(
   member: Member | undefined,
   request: Request,
-): Promise<Reply | Lost | undefined> {
+): Promise<Reply | NoReply | undefined> {
   const timeout = sleep(CONTROL_TIMEOUT_MS).then(() => undefined)
   return await Promise.race([member?.request(request), timeout])
 }

@@ -28,8 +28,8 @@ export type Request =
   | { readonly type: 'configuration' }
   /** Makes `peer` a learner or a voter, or removes it. */
   | { readonly type: 'change'; readonly change: Change; readonly peer: Peer }
-  /** Cuts or restores this member's links to the others. */
-  | { readonly type: 'cut'; readonly isCut: boolean }
+  /** Partitions this member from the others, or heals the partition. */
+  | { readonly type: 'partition'; readonly isPartitioned: boolean }
 
 /** A member's local state. */
 export interface MemberStatus {
@@ -82,10 +82,10 @@ export interface ServerSettings {
  */
 export function lineParser<T>(onLine: (value: T) => void): (chunk: Buffer) => void {
   const decoder = new TextDecoder()
-  let rest = ''
+  let partialLine = ''
   return (chunk) => {
-    const lines = (rest + decoder.decode(chunk, { stream: true })).split('\n')
-    rest = lines.pop() ?? ''
+    const lines = (partialLine + decoder.decode(chunk, { stream: true })).split('\n')
+    partialLine = lines.pop() ?? ''
     for (const line of lines) onLine(JSON.parse(line) as T)
   }
 }

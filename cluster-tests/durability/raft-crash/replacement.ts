@@ -44,9 +44,9 @@ async function step(
   const { self } = change === 'removeServer' ? old : joining
   await until(`${change} ${self.name}`, async () => {
     for (const member of [...members, joining]) {
-      const known = await requestWithTimeout(member, { type: 'configuration' })
-      if (known?.type !== 'configuration') continue
-      if (isDone(known)) return true
+      const configuration = await requestWithTimeout(member, { type: 'configuration' })
+      if (configuration?.type !== 'configuration') continue
+      if (isDone(configuration)) return true
       break
     }
     // Only the leader accepts the change, and it may be the new member. The others reject it

@@ -28,7 +28,7 @@ const TICK_MS = 50
 /** How long a write or read waits before its outcome is reported as unknown. */
 const TIMEOUT_MS = 5000
 /** Timeout for a membership change. */
-const CHANGE_MS = 2000
+const CHANGE_TIMEOUT_MS = 2000
 
 const settings = JSON.parse(process.argv[2] ?? '') as ServerSettings
 const identity = ({ name }: Peer): string => serverId(name, settings.transport)
@@ -92,24 +92,24 @@ async function handle(request: Request): Promise<Reply> {
       return { type: 'value', length: ledger.length, last: ledger.lastOf(request.key) }
     case 'tail':
       await raft.waitApplied(await raft.readIndex())
-      return { type: 'tail', values: ledger.from(request.from), digest: ledger.digest }
+      return { type: 'tail', values: ledger.valuesFrom(request.from), digest: ledger.digest }
     case 'transfer':
       await raft.transferLeadership()
       return { type: 'done' }
     case 'configuration': {
       await raft.waitApplied(await raft.readIndex())
       const { servers } = raft.configuration
-      const named = (suffrage: 'voter' | 'learner'): readonly string[] =>
+      const namesWith = (suffrage: 'voter' | 'learner'): readonly string[] =>
         servers
           .filter((server) => server.suffrage === suffrage)
           .map((server) => parsePeer(server).name)
-      return { type: 'configuration', voters: named('voter'), learners: named('learner') }
+      return { type: 'configuration', voters: namesWith('voter'), learners: namesWith('learner') }
     }
     case 'change':
-      await change(request.change, request.peer)
+      await changeMembership(request.change, request.peer)
       return { type: 'done' }
-    case 'cut':
-      transport.isPartitioned = request.isCut
+    case 'partition':
+      transport.isPartitioned = request.isPartitioned
       return { type: 'done' }
     case 'status': {
       const { role, term, snapshotIndex } = raft.stats()
@@ -122,15 +122,15 @@ async function handle(request: Request): Promise<Reply> {
   }
 }
 
-async function change(type: Change, peer: Peer): Promise<void> {
+async function changeMembership(type: Change, peer: Peer): Promise<void> {
   const [id, address] = [identity(peer), formatAddress(peer)]
-  const options = { timeoutMs: CHANGE_MS }
+  const options = { timeoutMs: CHANGE_TIMEOUT_MS }
   if (type === 'addLearner') await raft.addLearner(id, address, options)
   else if (type === 'addVoter') await raft.addVoter(id, address, options)
   else await raft.removeServer(id, options)
 }
 
-function failure(error: unknown): Reply {
+function toFailureReply(error: unknown): Reply {
   if (!isSwarmError(error)) throw error
   const server = raft.configuration.servers.find(({ id }) => id === raft.leader)
   const leader = server === undefined ? '' : parsePeer(server).name
@@ -138,7 +138,7 @@ function failure(error: unknown): Reply {
 }
 
 async function serve(socket: Socket, request: Numbered<Request>): Promise<void> {
-  const reply = await handle(request).catch(failure)
+  const reply = await handle(request).catch(toFailureReply)
   if (!socket.destroyed) socket.write(toLine({ id: request.id, ...reply }))
 }
 
