@@ -31,7 +31,7 @@ import type { StoreView } from '../store/view.ts'
 import { publishedAddresses, withOrigin } from './discovery/advertise.ts'
 import type { NodeAddresses } from './discovery/advertise.ts'
 import { AuthorityGate } from './roles/authority-gate.ts'
-import { ClearText } from './upgrade/clear-text.ts'
+import { ClearTextEraser } from './upgrade/clear-text.ts'
 import type { ClusterKeys } from './keys/cluster-keys.ts'
 import { DataKeyExchange } from './upgrade/data-key-exchange.ts'
 import { Discovery } from './discovery/discovery.ts'
@@ -164,7 +164,7 @@ export class SwarmMember {
     this.#followers = [
       this.#removal,
       new DataKeyExchange(shared, nodeId),
-      new ClearText(shared, options.directory),
+      new ClearTextEraser(shared, options.directory),
       this.#keyLock,
       new RaftSettings(shared),
       new SelfReport({ ...shared, ...self }, { nodeId, reachedAt }),

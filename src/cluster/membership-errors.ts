@@ -3,7 +3,7 @@
  */
 import { SwarmError } from '../base/errors.ts'
 import type { StoreView } from '../store/view.ts'
-import { namesOf } from './roles/votes.ts'
+import { formatNodeNames } from './roles/votes.ts'
 
 /** A member's directory does not vanish by itself, so its disk is probably not mounted. */
 export function membershipMissing(directory: string): SwarmError {
@@ -70,5 +70,5 @@ export function voterCannotLeave(store: StoreView, down: readonly string[]): Swa
 
 function quorumWarning(store: StoreView, down: readonly string[]): string {
   if (down.length === 0) return ''
-  return `The swarm will lose its quorum, because these managers are down: ${namesOf(store, down)}. `
+  return `The swarm will lose its quorum, because these managers are down: ${formatNodeNames(store, down)}. `
 }

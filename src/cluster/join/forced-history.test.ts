@@ -18,12 +18,12 @@ function firstFormatSwarm(): Promise<MixedSwarm> {
 
 /** Forces a new cluster on a running node. */
 async function force(swarm: MixedSwarm, id: string): Promise<void> {
-  await swarm.down(id)
+  await swarm.stopNode(id)
   const { logStore, snapshotStore, format } = swarm.node(id)
   const random = seededRandom(Number(id.slice(1)))
   const components = { stores: { logStore, snapshotStore }, clock: swarm.clock, random }
   await swarm.settled(forceNewCluster(components, id, undefined))
-  await swarm.up(id, format)
+  await swarm.startNode(id, format)
 }
 
 function hasRecord(swarm: MixedSwarm, id: string, record: string): boolean {
@@ -57,7 +57,7 @@ test('in format 1, the old majority and a 0.1.0 worker adopt the forced history'
   await swarm.write(create.node(nodeDraft('new')))
   await swarm.until(() => swarm.nodes.every(({ id }) => hasRecord(swarm, id, 'new')), 'a new entry')
   t.deepEqual([leaders(swarm), formatOf(swarm.node('n1').machine.store)], [['n1'], 1])
-  t.deepEqual(await swarm.end(), [])
+  t.deepEqual(await swarm.stopAll(), [])
 })
 
 test('managers that learn of a forced cluster stop serving the old one', async (t) => {
@@ -74,7 +74,7 @@ test('managers that learn of a forced cluster stop serving the old one', async (
     () => swarm.nodes.every(({ id }) => !hasRecord(swarm, id, 'lost')),
     'the new history',
   )
-  await swarm.end()
+  await swarm.stopAll()
 })
 
 test('in format 1, two managers that each forced a new cluster do not depose each other', async (t) => {
@@ -88,32 +88,32 @@ test('in format 1, two managers that each forced a new cluster do not depose eac
   t.deepEqual([leaders(swarm), terms()], [['n1', 'n2'], before])
   t.false(swarm.node('n1').histories?.follows('n2'))
   t.false(swarm.node('n2').histories?.follows('n1'))
-  await swarm.end()
+  await swarm.stopAll()
 })
 
 test('a cluster can be forced on a manager whose log ends with its own demotion', async (t) => {
   const swarm = await firstFormatSwarm()
   const { id, raft, machine } = defined(swarm.leader, 'leader')
-  for (const other of swarm.nodes) if (other.id !== id) await swarm.down(other.id)
+  for (const other of swarm.nodes) if (other.id !== id) await swarm.stopNode(other.id)
   const demotion = withRole(defined(machine.store.get('nodes', id), id), 'worker')
   const data = encodeTransaction(transactionOf('demotion', [demotion]), { format: 1 })
   await t.throwsAsync(swarm.settled(defined(raft, id).apply(data)))
   await force(swarm, id)
   t.is(swarm.node(id).machine.store.get('nodes', id)?.spec.Role, 'manager')
-  await swarm.end()
+  await swarm.stopAll()
 })
 
 test('a node that was removed while it still had its vote is not elected', async (t) => {
   const swarm = await firstFormatSwarm()
   const leader = defined(swarm.leader, 'leader').id
   const [removed = '', other = ''] = ['n1', 'n2', 'n3'].filter((id) => id !== leader)
-  await swarm.down(other)
+  await swarm.stopNode(other)
   await swarm.write({ type: 'remove', table: 'nodes', id: removed })
   await swarm.until(() => !hasRecord(swarm, removed, removed), 'the node to learn of its removal')
-  await swarm.down(leader)
+  await swarm.stopNode(leader)
   // Only the removed node has a log that is long enough to win.
-  await swarm.up(other, 2)
+  await swarm.startNode(other, 2)
   await swarm.clock.advance(20_000)
   t.deepEqual(leaders(swarm), [])
-  await swarm.end()
+  await swarm.stopAll()
 })

@@ -86,7 +86,7 @@ test("a worker's votes and appends are rejected, and its high terms have no effe
   const target = defined(swarm.network.reach('n5', 'n1'), 'n1')
   const offered = target.onSnapshot('n5', sampleTransfer([]))
   await t.throwsAsync(swarm.settled(offered), { code: 'PERMISSION_DENIED' })
-  await swarm.end()
+  await swarm.stopAll()
 })
 
 test("a worker's reads are answered but rate-limited", async (t) => {
@@ -111,24 +111,24 @@ test("a worker's reads are answered but rate-limited", async (t) => {
   }
   await swarm.clock.advance(1_000)
   t.is(responses, 1)
-  await swarm.end()
+  await swarm.stopAll()
 })
 
 test('nodes that were down during a promotion follow the new manager', async (t) => {
   const swarm = await startUpgraded(3, 2)
-  for (const id of ['n3', 'n5']) await swarm.down(id)
+  for (const id of ['n3', 'n5']) await swarm.stopNode(id)
   await swarm.promote('n4')
   await makeLeader(swarm, 'n4')
-  for (const id of ['n3', 'n5']) await swarm.up(id, FORMAT_NEWEST)
+  for (const id of ['n3', 'n5']) await swarm.startNode(id, FORMAT_NEWEST)
   const follow = (id: string): boolean => swarm.node(id).raft?.leader === 'n4'
   await swarm.until(() => follow('n3') && follow('n5'), 'both to follow')
   // Write enough entries to require a snapshot.
-  await swarm.down('n5')
+  await swarm.stopNode('n5')
   for (let name = 0; name < 40; name += 1) await swarm.write(create.service(`s${name}`, `s${name}`))
-  await swarm.up('n5', FORMAT_NEWEST)
+  await swarm.startNode('n5', FORMAT_NEWEST)
   await swarm.until(() => swarm.node('n5').machine.store.list('services').length === 40, 'all')
   t.is(swarm.leader?.id, 'n4')
-  await swarm.end()
+  await swarm.stopAll()
 })
 
 test('a demoted manager is rejected even if it presents its old certificate', async (t) => {
@@ -142,7 +142,7 @@ test('a demoted manager is rejected even if it presents its old certificate', as
     Promise.resolve({ certificate: oldCertificate, roots: [] }),
   )
   t.true(await isHarmless(swarm, 'n3'))
-  await swarm.end()
+  await swarm.stopAll()
 })
 
 test('a certificate becomes invalid when the root key that signed it is replaced', async (t) => {

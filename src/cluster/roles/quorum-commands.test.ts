@@ -23,17 +23,17 @@ test('nodes that rejoin a forced cluster with a longer log adopt its history', a
   await untilReplicated('lost11', [c, d])
   await Promise.all([a, c, d].map((node) => node.stop()))
   await b.start()
-  await b.force()
+  await b.forceNewCluster()
   await b.write('forced')
   await d.start()
   await untilReplicated('forced', [d])
-  await b.force()
+  await b.forceNewCluster()
   await Promise.all([a.start(), c.start()])
   await b.write('twice')
   await untilReplicated('twice', [a, c, d])
   for (const node of [a, c, d]) {
     t.deepEqual([node.labels, node.member.role], [['shared', 'forced', 'twice'], 'worker'])
-    await until(() => b.recordOf(node)?.status.state === 'ready')
+    await until(() => b.nodeRecord(node)?.status.state === 'ready')
   }
 })
 
@@ -41,19 +41,19 @@ test('two survivors that were both forced show each other as down and say why', 
   await using swarm = await liveSwarm(2)
   const { a, b } = swarm
   await b.stop()
-  await a.force()
+  await a.forceNewCluster()
   await a.write('of a')
   await a.stop()
   await b.start()
-  await b.force()
+  await b.forceNewCluster()
   await b.write('of b')
   await a.start()
   for (const [self, other] of [
     [a, b],
     [b, a],
   ] as const) {
-    await until(() => self.recordOf(other)?.status.message.includes('does not accept') === true)
-    t.is(self.recordOf(other)?.status.state, 'down')
+    await until(() => self.nodeRecord(other)?.status.message.includes('does not accept') === true)
+    t.is(self.nodeRecord(other)?.status.state, 'down')
     await until(() => self.swarm.status().error.includes(`${other.name} leads a separately forced`))
     t.deepEqual(self.labels, [`of ${self.name}`])
   }
@@ -68,7 +68,10 @@ for (const target of ['leader', 'follower']) {
     const root = survivor.member.store.cluster()?.rootPublicKey
     await t.throwsAsync(revoke(survivor, survivor), { message: /is this node itself/ })
     t.true((await revoke(survivor, revoked)).wasManager)
-    t.deepEqual([votersOf(survivor.member), survivor.recordOf(revoked)], [[survivor.id], undefined])
+    t.deepEqual(
+      [votersOf(survivor.member), survivor.nodeRecord(revoked)],
+      [[survivor.id], undefined],
+    )
     t.notDeepEqual(survivor.member.store.cluster()?.rootPublicKey, root)
     await survivor.write('alone')
   })
@@ -79,7 +82,7 @@ test('with one of three managers down, revoking another one requires force', asy
   const { a, b, c } = swarm
   await c.stop()
   await t.throwsAsync(revoke(b, a), { message: /these managers are down: c\..* --force/ })
-  t.is(b.recordOf(a)?.spec.Role, 'manager')
+  t.is(b.nodeRecord(a)?.spec.Role, 'manager')
   await revoke(b, a, { force: true })
   t.deepEqual(votersOf(b.member), [b.id])
   await b.write('alone')
@@ -101,7 +104,7 @@ test('revoking the only other manager while it is down requires force', async (t
   t.true((await revoke(a, b, { force: true })).wasManager)
   t.notDeepEqual(a.member.store.cluster()?.rootPublicKey, root)
   await a.write('alone')
-  t.is(a.recordOf(b), undefined)
+  t.is(a.nodeRecord(b), undefined)
 })
 
 test('revoking does not force a new cluster when two of three managers are down', async (t) => {
@@ -134,7 +137,7 @@ test('a manager that leaves before it learns of its demotion gives up its vote',
   await Promise.all([leader.demote(leaver), leaver.swarm.leave({ force: true })])
   await leader.write('alone')
   t.deepEqual(votersOf(leader.member), [leader.id])
-  t.is(leader.recordOf(leaver)?.status.message, 'left the swarm')
+  t.is(leader.nodeRecord(leaver)?.status.message, 'left the swarm')
 })
 
 test('a manager that leaves right after its demotion does not break the quorum', async (t) => {

@@ -45,8 +45,8 @@ interface Components {
   readonly log: Logger
 }
 
-/** A step that failed. */
-interface Hold {
+/** The retry state of a step that failed. */
+interface Backoff {
   /** The step is not retried before this time, in monotonic milliseconds. */
   readonly untilMs: number
   /** The error text, kept so that the same failure is logged only once. */
@@ -58,8 +58,8 @@ export class RoleReconciler {
   readonly #components: Components
   readonly #self: string
   readonly #stop = new AbortController()
-  /** Holds on steps that are still needed, by {@link keyOf}. */
-  readonly #held = new Map<string, Hold>()
+  /** Backoffs of failed steps that are still needed, by {@link keyOf}. */
+  readonly #backoffs = new Map<string, Backoff>()
   readonly #queue = new SerialQueue()
   #running: Promise<void> | undefined
   #wake: (() => void) | undefined
@@ -92,7 +92,7 @@ export class RoleReconciler {
     try {
       while (!this.#stopped()) {
         this.#dirty = false
-        const isPending = await this.#queue.run(() => this.#next())
+        const isPending = await this.#queue.run(() => this.#runNextStep())
         if (isPending !== undefined) await this.#wait(isPending)
       }
     } finally {
@@ -106,7 +106,7 @@ export class RoleReconciler {
   }
 
   /** Runs one step. If none is allowed, it returns whether any are waiting or held. */
-  async #next(): Promise<boolean | undefined> {
+  async #runNextStep(): Promise<boolean | undefined> {
     const { step, isPending } = this.#plan()
     if (step === undefined) return isPending
     await this.#attempt(step)
@@ -133,10 +133,10 @@ export class RoleReconciler {
       progressOf: (id) => (isBehind(id) ? undefined : raft.progressOf(id)),
     }
     const pending = new Set(roleSteps(nodes, group).map(keyOf))
-    for (const key of this.#held.keys()) if (!pending.has(key)) this.#held.delete(key)
+    for (const key of this.#backoffs.keys()) if (!pending.has(key)) this.#backoffs.delete(key)
     const nowMs = clock.monotonicMs()
     const step = nextRoleStep(nodes, group, (candidate) => {
-      return (this.#held.get(keyOf(candidate))?.untilMs ?? nowMs) > nowMs
+      return (this.#backoffs.get(keyOf(candidate))?.untilMs ?? nowMs) > nowMs
     })
     return { step, isPending: pending.size > 0 }
   }
@@ -160,24 +160,24 @@ export class RoleReconciler {
   async #attempt(step: RoleStep): Promise<void> {
     try {
       await this.#runStep(step)
-      this.#held.delete(keyOf(step))
+      this.#backoffs.delete(keyOf(step))
       this.#idleWaits = 0
     } catch (error) {
       if (this.#stopped()) return
       if (!isSwarmError(error)) throw error
       // A concurrent write changed the node's record, and the new version is already here.
-      if (!isSwarmError(error, 'OUT_OF_SEQUENCE')) this.#hold(step, errorText(error))
+      if (!isSwarmError(error, 'OUT_OF_SEQUENCE')) this.#backOff(step, errorText(error))
     }
   }
 
-  #hold(step: RoleStep, reason: string): void {
+  #backOff(step: RoleStep, reason: string): void {
     const { clock, log } = this.#components
     const key = keyOf(step)
-    if (this.#held.get(key)?.reason !== reason) {
+    if (this.#backoffs.get(key)?.reason !== reason) {
       const fields = { step: step.type, node: subjectOf(step), err: reason }
       log.warn(fields, 'membership change failed, will retry')
     }
-    this.#held.set(key, { untilMs: clock.monotonicMs() + ROLE_RETRY_MS, reason })
+    this.#backoffs.set(key, { untilMs: clock.monotonicMs() + ROLE_RETRY_MS, reason })
   }
 
   async #runStep(step: RoleStep): Promise<void> {

@@ -109,11 +109,14 @@ test('a voter is not removed if the remaining voters would have no quorum', (t) 
   t.is(next(nodes.slice(0, 2), group('a! b c.', { b: DEAD, c: DEAD })), 'removeServer c')
 })
 
-/** A fake Raft whose membership changes take effect immediately, unless `refuse` lists them. */
+/**
+ * A fake Raft whose membership changes take effect immediately, unless they are listed in
+ * `failing`.
+ */
 class FakeRaft implements RoleRaft {
   readonly calls: string[] = []
   readonly progress = new Map<string, MemberProgress>()
-  readonly refuse = new Set<string>()
+  readonly failing = new Set<string>()
   configuration: RoleRaft['configuration']
 
   constructor(members: string) {
@@ -148,12 +151,12 @@ class FakeRaft implements RoleRaft {
   #change(type: string, id: string, suffrage: Server['suffrage'] | undefined): Promise<number> {
     const call = `${type} ${id}`
     this.calls.push(call)
-    if (this.refuse.has(call)) {
+    if (this.failing.has(call)) {
       return Promise.reject(new SwarmError('TIMED_OUT', `raft: ${call} took too long`))
     }
-    const rest = this.configuration.servers.filter((server) => server.id !== id)
+    const others = this.configuration.servers.filter((server) => server.id !== id)
     const servers =
-      suffrage === undefined ? rest : [...rest, { id, address: `peer-${id}`, suffrage }]
+      suffrage === undefined ? others : [...others, { id, address: `peer-${id}`, suffrage }]
     this.configuration = { ...this.configuration, servers }
     return Promise.resolve(1)
   }
@@ -272,7 +275,7 @@ test('a failed step is retried later, is logged once, and does not block other s
     draft('c', 'worker'),
   ])
   await ready
-  raft.refuse.add('addLearner b')
+  raft.failing.add('addLearner b')
   reconciler.start()
   await clock.advance(1)
   t.deepEqual(raft.calls, ['addLearner b', 'addLearner c'])
@@ -280,7 +283,7 @@ test('a failed step is retried later, is logged once, and does not block other s
   const tries = raft.calls.filter((call) => call === 'addLearner b').length
   t.true(tries >= 3 && tries <= 5, `${tries} tries`)
   t.is(warnings.length, 1)
-  raft.refuse.clear()
+  raft.failing.clear()
   await clock.advance(2 * ROLE_RETRY_MS)
   t.true(raft.configuration.servers.some((server) => server.id === 'b'))
   t.is(clock.pendingTimers, 0)

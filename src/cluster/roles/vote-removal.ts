@@ -21,7 +21,7 @@ import type { Action, Proposer } from '../../store/transactions/transaction.ts'
 import type { ClusterKeys } from '../keys/cluster-keys.ts'
 import { PROPOSE_TIMEOUT_MS } from '../limits.ts'
 import type { SwarmRaft } from '../swarm-raft.ts'
-import { isMajorityUp, namesOf, downVotersNeeded, votersOf } from './votes.ts'
+import { isMajorityUp, formatNodeNames, downVotersNeeded, votersOf } from './votes.ts'
 import type { VotingMember } from './votes.ts'
 
 /** The parts of a manager that are needed to remove another manager's vote. */
@@ -86,12 +86,12 @@ async function hasQuorum(member: VoteRemover): Promise<boolean> {
 /** With two voters this one has every committed entry, so forcing a cluster loses nothing. */
 function assertMayForceCluster(member: VoteRemover, { id, force }: RevokeRequest): void {
   const voters = votersOf(member)
-  const name = namesOf(member.store, [id])
+  const name = formatNodeNames(member.store, [id])
   if (voters.length !== 2 || !voters.includes(id) || !voters.includes(member.nodeId)) {
     // Not NO_LEADER, whose message the API replaces with Docker's.
     throw new SwarmError(
       'UNAVAILABLE',
-      `node ${name}: cannot be revoked while the swarm has no leader. Bring a majority of the ` +
+      `node ${name} cannot be revoked while the swarm has no leader. Bring a majority of the ` +
         'managers back. If they are lost, run `skein swarm init --force-new-cluster`, revoke the ' +
         'node, and run `skein swarm ca --rotate`',
     )
@@ -144,8 +144,8 @@ function promoteAgain(
 function quorumLossError({ store }: VoteRemover, id: string, down: readonly string[]): SwarmError {
   return new SwarmError(
     'FAILED_PRECONDITION',
-    `node ${namesOf(store, [id])}: removing its vote would leave the swarm without a quorum, ` +
-      `because these managers are down: ${namesOf(store, down)}. Bring them back first, or use ` +
+    `node ${formatNodeNames(store, [id])}: removing its vote would leave the swarm without a quorum, ` +
+      `because these managers are down: ${formatNodeNames(store, down)}. Bring them back first, or use ` +
       '--force: they then lose their votes until they return, and the swarm depends on the ' +
       'managers that are up',
   )
@@ -157,7 +157,7 @@ function stillVoterError({ store }: VoteRemover, { id, force }: RevokeRequest): 
     : 'Try again, or use --force to cut it off while it still has its vote'
   return new SwarmError(
     'TIMED_OUT',
-    `node ${namesOf(store, [id])}: is demoted but not revoked yet, because the leader has not ` +
+    `node ${formatNodeNames(store, [id])} is demoted but not revoked yet, because the leader has not ` +
       `removed its vote. As a manager it could read every secret. ${advice}`,
   )
 }

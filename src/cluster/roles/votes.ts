@@ -29,24 +29,27 @@ export async function downVotersNeeded(
   leaving: string,
 ): Promise<readonly string[]> {
   const staying = [...new Set([...votersOf(member), member.nodeId])].filter((id) => id !== leaving)
-  const down = await downAmong(member, staying)
+  const down = await filterDown(member, staying)
   return down.length * 2 >= staying.length ? down : []
 }
 
-/** Whether a majority of the voters is up, with `silent` counted as down. */
-export async function isMajorityUp(member: VotingMember, silent?: string): Promise<boolean> {
+/** Whether a majority of the voters is up, with `assumedDown` counted as down. */
+export async function isMajorityUp(member: VotingMember, assumedDown?: string): Promise<boolean> {
   const voters = votersOf(member)
-  const others = voters.filter((id) => id !== silent)
-  return (others.length - (await downAmong(member, others)).length) * 2 > voters.length
+  const others = voters.filter((id) => id !== assumedDown)
+  return (others.length - (await filterDown(member, others)).length) * 2 > voters.length
 }
 
 /** Formats the nodes' host names for a message. */
-export function namesOf(store: StoreView, ids: readonly string[]): string {
+export function formatNodeNames(store: StoreView, ids: readonly string[]): string {
   const names = ids.map((id) => store.get('nodes', id)?.description.hostname ?? id)
   return names.toSorted().join(', ')
 }
 
-async function downAmong(member: VotingMember, ids: readonly string[]): Promise<readonly string[]> {
+async function filterDown(
+  member: VotingMember,
+  ids: readonly string[],
+): Promise<readonly string[]> {
   const areUp = await Promise.all(ids.map((id) => isUp(member, id)))
   return ids.filter((_, position) => areUp[position] === false)
 }

@@ -21,8 +21,13 @@ import { Swarm } from '../swarm.ts'
 import type { AttachedServices } from '../swarm.ts'
 import { votersOf } from '../roles/votes.ts'
 
-const ENTRY = { listenAddress: '', advertiseAddress: '', availability: 'active' } as const
-const INIT = { ...ENTRY, forceNewCluster: false, addressPools: ['10.240.0.0/16'], subnetSize: 24 }
+const COMMON_OPTIONS = { listenAddress: '', advertiseAddress: '', availability: 'active' } as const
+const INIT = {
+  ...COMMON_OPTIONS,
+  forceNewCluster: false,
+  addressPools: ['10.240.0.0/16'],
+  subnetSize: 24,
+}
 
 /** A node with the host name `name`, which can be stopped and started again. */
 export class LiveNode {
@@ -76,12 +81,12 @@ export class LiveNode {
     this.#swarm = undefined
   }
 
-  async force(): Promise<void> {
+  async forceNewCluster(): Promise<void> {
     await this.swarm.init({ ...INIT, forceNewCluster: true })
   }
 
   /** Another node's record in this node's replica. */
-  recordOf({ id }: LiveNode): Node | undefined {
+  nodeRecord({ id }: LiveNode): Node | undefined {
     return this.member.store.get('nodes', id)
   }
 
@@ -98,7 +103,7 @@ export class LiveNode {
 
   demote(other: LiveNode): Promise<void> {
     return proposeContended(this.member.proposer, () => [
-      withRole(defined(this.recordOf(other), other.name), 'worker'),
+      withRole(defined(this.nodeRecord(other), other.name), 'worker'),
     ])
   }
 }
@@ -128,7 +133,7 @@ export async function liveSwarm(managers: number, workers = 0): Promise<LiveSwar
   for (const [position, node] of others.entries()) {
     const token = position + 1 < managers ? tokens.manager : tokens.worker
     await node.start()
-    await node.swarm.join({ ...ENTRY, remoteAddresses: [a.address], token })
+    await node.swarm.join({ ...COMMON_OPTIONS, remoteAddresses: [a.address], token })
     node.id = node.member.nodeId
   }
   const all = [a, ...others]

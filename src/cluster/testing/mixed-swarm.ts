@@ -122,7 +122,7 @@ export class MixedSwarm {
     for (const [index, node] of swarm.nodes.entries()) {
       const { logStore, snapshotStore } = node
       await swarm.settled(Raft.bootstrap({ logStore, snapshotStore }, servers))
-      await swarm.up(node.id, formats[index] ?? FORMAT_FIRST)
+      await swarm.startNode(node.id, formats[index] ?? FORMAT_FIRST)
     }
     const actions = swarm.nodes.map(({ id }, index) =>
       create.node(nodeDraft(id, index < voters ? swarm.#asManager(id, 0) : {})),
@@ -140,7 +140,7 @@ export class MixedSwarm {
   }
 
   /** Starts a node with a release that reads `format`. */
-  async up(id: string, format: number): Promise<void> {
+  async startNode(id: string, format: number): Promise<void> {
     const node = this.node(id)
     node.format = format
     node.old = new OldMachine()
@@ -174,7 +174,7 @@ export class MixedSwarm {
     for (const listener of this.#listeners) listener()
   }
 
-  async down(id: string): Promise<void> {
+  async stopNode(id: string): Promise<void> {
     const node = this.node(id)
     const { raft } = node
     if (node.switch !== undefined) await this.settled(node.switch.stop())
@@ -216,22 +216,22 @@ export class MixedSwarm {
     if (this.leader !== undefined) await this.write(...actions)
   }
 
-  async until(condition: () => boolean, what: string): Promise<void> {
-    const holds = await this.clock.advanceUntil(condition, TIMEOUT_MS)
-    if (!holds) throw new Error(`timed out waiting for ${what}`)
+  async until(condition: () => boolean, description: string): Promise<void> {
+    const isMet = await this.clock.advanceUntil(condition, TIMEOUT_MS)
+    if (!isMet) throw new Error(`timed out waiting for ${description}`)
   }
 
   async settled<T>(work: Promise<T>): Promise<T> {
     let isSettled = false
     const watched = work.finally(() => (isSettled = true))
     watched.catch(() => {})
-    await this.until(() => isSettled, 'an outcome')
+    await this.until(() => isSettled, 'the promise to settle')
     return watched
   }
 
   /** Stops all nodes. Returns the formats that old replicas received but could not read. */
-  async end(): Promise<readonly number[]> {
-    for (const { id, raft } of this.nodes) if (raft !== undefined) await this.down(id)
+  async stopAll(): Promise<readonly number[]> {
+    for (const { id, raft } of this.nodes) if (raft !== undefined) await this.stopNode(id)
     return this.nodes.flatMap(({ old }) => old.unreadable)
   }
 

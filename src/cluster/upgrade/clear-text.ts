@@ -30,13 +30,13 @@ interface Components {
 }
 
 /** Watches the cluster object and erases the history once the swarm has sealed everything. */
-export class ClearText {
+export class ClearTextEraser {
   readonly #components: Components
   readonly #path: string
   readonly #stop = new AbortController()
   readonly #unsubscribe: () => void
-  readonly #task: LatestTask<'note' | 'erase'>
-  #desired: 'note' | 'erase' | undefined
+  readonly #task: LatestTask<'mark' | 'erase'>
+  #desired: 'mark' | 'erase' | undefined
   /** Whether the marker file exists or is being written. */
   #isMarked: boolean
 
@@ -45,7 +45,7 @@ export class ClearText {
     this.#path = join(directory, CLEAR_TEXT_FILE)
     this.#isMarked = existsSync(this.#path)
     this.#task = new LatestTask(
-      (desired: 'note' | 'erase') => (desired === 'note' ? this.#writeMarker() : this.#erase()),
+      (desired: 'mark' | 'erase') => (desired === 'mark' ? this.#writeMarker() : this.#erase()),
       (error) => {
         if (this.#stop.signal.aborted) return
         components.log.error({ err: errorText(error) }, 'could not erase clear text from the disk')
@@ -64,10 +64,10 @@ export class ClearText {
   #reconcile(): void {
     const cluster = this.#components.store.cluster()
     if (cluster === undefined) return
-    const desired = cluster.clearUntil === undefined ? 'note' : 'erase'
+    const desired = cluster.clearUntil === undefined ? 'mark' : 'erase'
     if (desired === this.#desired) return
     this.#desired = desired
-    if (desired === 'note') this.#isMarked = true
+    if (desired === 'mark') this.#isMarked = true
     if (this.#isMarked) this.#task.request(desired)
   }
 

@@ -1,8 +1,8 @@
 /**
- * Keeps the data key's file (`data-key-file.ts`) in step with this node's role. Until the swarm has
+ * Keeps the data key file (`data-key-file.ts`) in sync with this node's role. Until the swarm has
  * the `managerKeys` feature, a promoted node fetches the key from another manager, and a demoted
- * one removes its file. A manager only answers nodes whose replicated role is manager; the mesh
- * authenticates the caller. Once the log holds the key for this node, the file is removed.
+ * node removes its file. A manager only serves the key to nodes whose replicated role is manager;
+ * the mesh authenticates the caller. Once the log holds the key for this node, the file is removed.
  */
 import { delay } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
@@ -28,7 +28,7 @@ interface Components {
 }
 
 /** What to do with this node's key file. */
-type FileAction = 'fetch' | 'drop' | 'leave'
+type FileAction = 'fetch' | 'drop' | 'keep'
 
 /** The data key to send to a node that joins as a manager; undefined if the log delivers it. */
 export function dataKeyForNewManager(store: StoreView, keys: ClusterKeys): Uint8Array | undefined {
@@ -42,7 +42,7 @@ export class DataKeyExchange {
   readonly #unsubscribe: () => void
   readonly #stop = new AbortController()
   readonly #task: LatestTask<FileAction>
-  #desired: FileAction = 'leave'
+  #desired: FileAction = 'keep'
 
   constructor(components: Components, nodeId: string) {
     this.#components = components
@@ -51,7 +51,7 @@ export class DataKeyExchange {
       () => this.#run(),
       (error) => {
         if (this.#stop.signal.aborted) return
-        components.log.error({ err: errorText(error) }, "could not update the data key's file")
+        components.log.error({ err: errorText(error) }, 'could not update the data key file')
       },
     )
     components.mesh.handle(DATA_KEY_METHOD, (_body, from) => Promise.resolve(this.#onRequest(from)))
@@ -77,20 +77,21 @@ export class DataKeyExchange {
     const { store, keys } = this.#components
     const node = store.get('nodes', this.#nodeId)
     if (node === undefined) return this.#desired
-    const isDone = node.spec.Role === 'worker' || store.get('managerKeys', node.id) !== undefined
-    if (keys.file.key !== undefined) return isDone ? 'drop' : 'leave'
-    return isDone || features(store).managerKeys ? 'leave' : 'fetch'
+    const isFileUnneeded =
+      node.spec.Role === 'worker' || store.get('managerKeys', node.id) !== undefined
+    if (keys.file.key !== undefined) return isFileUnneeded ? 'drop' : 'keep'
+    return isFileUnneeded || features(store).managerKeys ? 'keep' : 'fetch'
   }
 
   #onRequest(from: string): Uint8Array {
     const { store, keys } = this.#components
     const node = store.get('nodes', from)
     if (node?.spec.Role !== 'manager' || features(store).managerKeys) {
-      throw new SwarmError('PERMISSION_DENIED', `node ${from}: may not request the data key`)
+      throw new SwarmError('PERMISSION_DENIED', `node ${from} may not request the data key`)
     }
     const dataKey = keys.dataKey(store)
     if (dataKey !== undefined) return dataKey
-    throw new SwarmError('UNAVAILABLE', `node ${this.#nodeId}: does not hold the data key`)
+    throw new SwarmError('UNAVAILABLE', `node ${this.#nodeId} does not hold the data key`)
   }
 
   async #run(): Promise<void> {

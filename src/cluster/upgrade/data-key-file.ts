@@ -42,7 +42,7 @@ export class DataKeyFile {
     for (const listener of this.#removeListeners) listener()
   }
 
-  /** Lets the owner forget whatever it decrypted with the key. */
+  /** Registers a callback so that the owner can discard anything it decrypted with the key. */
   onRemove(listener: () => void): void {
     this.#removeListeners.push(listener)
   }

@@ -49,7 +49,7 @@ export class FormatSwitch {
   constructor(components: Components) {
     this.#components = components
     this.#loop = new RetryLoop(components, TIMERS, {
-      isNeeded: () => this.#dueFormat() !== undefined,
+      isNeeded: () => this.#targetFormat() !== undefined,
       attempt: () => this.#attempt(),
     })
   }
@@ -95,7 +95,7 @@ export class FormatSwitch {
   }
 
   /** Returns the newest format that every node reads, if the swarm does not use it yet. */
-  #dueFormat(): number | undefined {
+  #targetFormat(): number | undefined {
     const { store, formats } = this.#components
     for (let format = FORMAT_NEWEST; format > formatOf(store); format -= 1) {
       if (formats.lacking(format).length === 0) return format
@@ -104,7 +104,7 @@ export class FormatSwitch {
   }
 
   async #attempt(): Promise<void> {
-    const format = this.#dueFormat()
+    const format = this.#targetFormat()
     if (format === undefined) return
     try {
       await this.raise(format)
@@ -119,7 +119,10 @@ export class FormatSwitch {
     const { raft, store, formats } = this.#components
     const { servers, joint } = raft.configuration
     if (joint)
-      throw new SwarmError('UNAVAILABLE', 'swarm: its managers are changing; try again shortly')
+      throw new SwarmError(
+        'UNAVAILABLE',
+        'swarm: the set of managers is changing; try again shortly',
+      )
     const voters = servers.filter((server) => server.suffrage === 'voter')
     const others = voters.filter((server) => !formats.canCommit(server.id, format))
     const ready = voters.length - others.length

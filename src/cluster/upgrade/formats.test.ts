@@ -21,33 +21,33 @@ test('a mixed swarm keeps its format until every node can read a newer one', asy
   for (const bytes of replicas) t.deepEqual(bytes, replicas[0])
   for (const id of ['n1', 'n3']) {
     t.deepEqual(formatsOf(swarm), [1, 1, 1, 1])
-    await swarm.down(id)
-    await swarm.up(id, NEW)
+    await swarm.stopNode(id)
+    await swarm.startNode(id, NEW)
   }
   await swarm.until(() => formatsOf(swarm).every((format) => format === NEW), 'the newest format')
-  t.deepEqual(await swarm.end(), [])
+  t.deepEqual(await swarm.stopAll(), [])
 })
 
 test('a swarm of three releases uses the newest format that all of them read', async (t) => {
   const swarm = await MixedSwarm.start(3, 1, [NEW, 2, NEW, 1])
   await makeLeader(swarm, 'n1')
-  await swarm.down('n4')
-  await swarm.up('n4', NEW)
+  await swarm.stopNode('n4')
+  await swarm.startNode('n4', NEW)
   await swarm.until(() => formatsOf(swarm).every((format) => format === 2), 'format 2')
   await swarm.clock.advance(10_000)
   t.deepEqual(formatsOf(swarm), [2, 2, 2, 2])
-  await swarm.down('n2')
-  await swarm.up('n2', NEW)
+  await swarm.stopNode('n2')
+  await swarm.startNode('n2', NEW)
   await swarm.until(() => formatsOf(swarm).every((format) => format === NEW), 'the newest format')
-  t.deepEqual(await swarm.end(), [])
+  t.deepEqual(await swarm.stopAll(), [])
 })
 
 test('a forced upgrade leaves old nodes behind, and they receive nothing until upgraded', async (t) => {
   const swarm = await MixedSwarm.start(3, 1, [NEW, NEW, 1, 1])
-  await swarm.down('n4')
+  await swarm.stopNode('n4')
   const format = await makeLeader(swarm, 'n1')
   await swarm.settled(format.raise(NEW))
-  await swarm.up('n4', 1)
+  await swarm.startNode('n4', 1)
   for (let name = 0; name < 40; name += 1) {
     await swarm.write(create.service(`s${name}`, `s${name}`))
   }
@@ -56,13 +56,13 @@ test('a forced upgrade leaves old nodes behind, and they receive nothing until u
   for (const id of ['n3', 'n4']) {
     t.is(swarm.node(id).machine.store.list('services').length, 0)
     t.is(swarm.node(id).raft?.leader, undefined)
-    await swarm.down(id)
-    await swarm.up(id, NEW)
+    await swarm.stopNode(id)
+    await swarm.startNode(id, NEW)
   }
   const hasAllServices = ({ machine }: MixedNode): boolean =>
     machine.store.list('services').length === 40
-  await swarm.until(() => swarm.nodes.every(hasAllServices), 'all services everywhere')
-  t.deepEqual(await swarm.end(), [])
+  await swarm.until(() => swarm.nodes.every(hasAllServices), 'all services to reach every node')
+  t.deepEqual(await swarm.stopAll(), [])
 })
 
 test('the format is not raised unless a majority of managers can read it', async (t) => {
@@ -75,20 +75,20 @@ test('the format is not raised unless a majority of managers can read it', async
       'is required; upgrade or start more of them: host-n2, host-n4',
   })
   t.deepEqual(formatsOf(swarm), [1, 1, 1, 1])
-  t.deepEqual(await swarm.end(), [])
+  t.deepEqual(await swarm.stopAll(), [])
 })
 
 test('offline managers do not count towards raising the format, and the others continue', async (t) => {
   const swarm = await MixedSwarm.start(5, 0, [NEW, NEW, NEW, 1, 1])
   const format = await makeLeader(swarm, 'n1')
-  await swarm.down('n2')
-  await swarm.down('n3')
+  await swarm.stopNode('n2')
+  await swarm.stopNode('n3')
   await t.throwsAsync(swarm.settled(format.raise(NEW)), {
     message: /^swarm: 1 of 5 managers are up/,
   })
   await swarm.write(create.service('s', 's'))
   await swarm.until(() => swarm.node('n4').machine.store.list('services').length === 1, 's')
-  t.deepEqual(await swarm.end(), [])
+  t.deepEqual(await swarm.stopAll(), [])
 })
 
 /** An event in a randomised upgrade with failures. */
@@ -115,9 +115,9 @@ async function applyEvent(swarm: MixedSwarm, event: Event, serial: number): Prom
     case 'upgrade':
     case 'restart': {
       const { id, format } = defined(nodes[event.node], 'node')
-      await swarm.down(id)
+      await swarm.stopNode(id)
       await swarm.clock.advance(serial % 2 === 0 ? 50 : 3_000)
-      await swarm.up(id, event.type === 'upgrade' ? NEW : format)
+      await swarm.startNode(id, event.type === 'upgrade' ? NEW : format)
       return
     }
     case 'isolate': {
@@ -155,8 +155,8 @@ test('during any upgrade, old nodes never receive a newer format and all replica
       swarm.heal()
       for (const { id, format } of swarm.nodes) {
         if (format === NEW) continue
-        await swarm.down(id)
-        await swarm.up(id, NEW)
+        await swarm.stopNode(id)
+        await swarm.startNode(id, NEW)
       }
       await swarm.until(
         () => formatsOf(swarm).every((format) => format === NEW),
@@ -168,12 +168,12 @@ test('during any upgrade, old nodes never receive a newer format and all replica
       for (let tries = 0; tries < 3 && !swarm.nodes.some(hasLastWrite); tries += 1) {
         await swarm.write(create.service('last', 'last'))
       }
-      await swarm.until(() => swarm.nodes.every(hasLastWrite), 'the last write everywhere')
+      await swarm.until(() => swarm.nodes.every(hasLastWrite), 'the last write to reach every node')
       const [reference, ...others] = await Promise.all(
         swarm.nodes.map(({ machine }) => bytesOf(machine)),
       )
       for (const other of others) t.deepEqual(other, reference)
-      t.deepEqual(await swarm.end(), [])
+      t.deepEqual(await swarm.stopAll(), [])
     }),
     { numRuns: 25 },
   )

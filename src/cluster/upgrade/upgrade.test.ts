@@ -43,6 +43,6 @@ test('an upgrade is rejected while the leader runs an older release', async (t) 
     raiseFormat: async () => t.fail('a follower must not raise the format'),
   }
   await t.throwsAsync(upgradeSwarm(member, { force: true }), {
-    message: 'swarm: its leader, host-n1, runs an older release; upgrade that node first',
+    message: 'swarm: the leader, host-n1, runs an older release; upgrade that node first',
   })
 })

@@ -16,8 +16,11 @@ import type { MemberFormats } from './member-formats.ts'
 /** The mesh method that asks the leader to raise the format. It returns the resulting index. */
 const RAISE_METHOD = 'cluster.raiseFormat'
 
-/** Release 0.2.0 sends no format in the request, and has checked the nodes against its own. */
-const FORMAT_IMPLIED = 2
+/**
+ * The format assumed for requests from release 0.2.0, which sends none and has only checked that
+ * the nodes read format 2.
+ */
+const IMPLIED_FORMAT = 2
 
 /** The parts of a member that an upgrade needs. */
 interface Upgrader {
@@ -37,7 +40,7 @@ export function serveUpgrades(
 ): void {
   mesh.handle(RAISE_METHOD, async (body, from) => {
     if (store.get('nodes', from)?.spec.Role !== 'manager') {
-      throw new SwarmError('PERMISSION_DENIED', `node ${from}: is not a manager`)
+      throw new SwarmError('PERMISSION_DENIED', `node ${from} is not a manager`)
     }
     const requester = parseRequester(body)
     await raiseFormat(requestedFormat(body), requester && { ...requester, nodeId: from })
@@ -46,9 +49,12 @@ export function serveUpgrades(
 }
 
 function requestedFormat(body: unknown): number {
-  const format = (isRecord(body) ? body['format'] : undefined) ?? FORMAT_IMPLIED
+  const format = (isRecord(body) ? body['format'] : undefined) ?? IMPLIED_FORMAT
   if (typeof format === 'number' && releaseOf(format) !== '') return format
-  throw new SwarmError('INVALID_ARGUMENT', 'swarm: its leader does not know the requested format')
+  throw new SwarmError(
+    'INVALID_ARGUMENT',
+    'swarm: the leader does not support the requested format',
+  )
 }
 
 /**
@@ -68,7 +74,8 @@ export async function upgradeSwarm(
     throw new SwarmError('FAILED_PRECONDITION', `${message}; ${advice}`)
   }
   const { leader } = member.raft
-  if (leader === undefined) throw new SwarmError('NO_LEADER', 'swarm: has no leader at the moment')
+  if (leader === undefined)
+    throw new SwarmError('NO_LEADER', 'the swarm has no leader at the moment')
   const { nodeId } = member
   if (leader === nodeId)
     await member.raiseFormat(FORMAT_NEWEST, requester && { ...requester, nodeId })
@@ -84,7 +91,7 @@ async function forwardToLeader(
   // An older leader would report success for its own newest format.
   if ((formats.linked(leader) ?? FORMAT_NEWEST) < FORMAT_NEWEST) {
     const name = store.get('nodes', leader)?.description.hostname ?? leader
-    const message = `swarm: its leader, ${name}, runs an older release; upgrade that node first`
+    const message = `swarm: the leader, ${name}, runs an older release; upgrade that node first`
     throw new SwarmError('FAILED_PRECONDITION', message)
   }
   return Number(await mesh.request(leader, RAISE_METHOD, { ...requester, format: FORMAT_NEWEST }))
