@@ -27,7 +27,7 @@ import { canonicalTag, familiar, maybeReference, parseReference } from './oci/re
 import type { Retention } from './gc/retention.ts'
 
 /** The parts of the image store that the commands depend on. */
-export interface CommandParts {
+export interface CommandComponents {
   readonly clock: Clock
   readonly log: Logger
   readonly names: SwarmNames
@@ -53,9 +53,9 @@ export interface CommandParts {
 }
 
 export class LocalImageCommands implements ImageCommands {
-  readonly #store: CommandParts
+  readonly #store: CommandComponents
 
-  constructor(store: CommandParts) {
+  constructor(store: CommandComponents) {
     this.#store = store
   }
 
@@ -163,7 +163,7 @@ export class LocalImageCommands implements ImageCommands {
     for (const digest of parts.tags.images()) {
       const image = await local.summary(digest)
       if (image === undefined || needed.has(digest) || inUse.has(digest)) continue
-      if ((options.isAll || image.tags.length === 0) && options.isChosen(image)) {
+      if ((options.isAll || image.tags.length === 0) && options.matchesFilters(image)) {
         pruned.set(digest, image)
       }
     }
@@ -224,9 +224,9 @@ export class LocalImageCommands implements ImageCommands {
     }
     for (const reference of references) {
       const parsed = maybeReference(reference)
-      const isBare = parsed?.tag === undefined && parsed?.digest === undefined
+      const isRepositoryOnly = parsed?.tag === undefined && parsed?.digest === undefined
       const tags = [...parts.tags.tags()].filter(
-        ([name]) => isBare && name.slice(0, name.lastIndexOf(':')) === parsed?.name,
+        ([name]) => isRepositoryOnly && name.slice(0, name.lastIndexOf(':')) === parsed?.name,
       )
       for (const [name, { digest }] of tags) add(digest, name)
       if (tags.length > 0) continue
@@ -238,7 +238,7 @@ export class LocalImageCommands implements ImageCommands {
   }
 
   /**
-   * Removes a name that only former managers hold.
+   * Removes a name that is still registered only by former managers.
    * @throws NOT_FOUND
    */
   async #removeStaleName(

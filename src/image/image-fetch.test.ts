@@ -70,7 +70,7 @@ test('a missing image is NOT_FOUND, or UNAVAILABLE if peers do not respond', asy
   t.is((await rejectionOf(b.ensure('web:1'))).code, 'NOT_FOUND')
   t.is((await rejectionOf(b.ensure(`web@${sha256(baseLayer)}`))).code, 'NOT_FOUND')
   t.is(await b.resolve('web:1'), undefined)
-  cluster.network.fail('a', new SwarmError('UNAVAILABLE', 'a is gone'))
+  cluster.network.fail('a', new SwarmError('UNAVAILABLE', 'a is down'))
   t.is((await rejectionOf(b.ensure('web:1'))).code, 'UNAVAILABLE')
   t.is((await rejectionOf(b.ensure(`web@${sha256(baseLayer)}`))).code, 'UNAVAILABLE')
 })
@@ -82,14 +82,14 @@ test('an aborted lookup fails with the abort reason of its caller', async (t) =>
   cluster.network.hang('a')
   const controller = new AbortController()
   const pending = rejectionOf(b.resolve('web:1', { signal: controller.signal }))
-  controller.abort(new SwarmError('TIMED_OUT', 'image web:1: no answer'))
+  controller.abort(new SwarmError('TIMED_OUT', 'image web:1: timed out'))
   t.is((await pending).code, 'TIMED_OUT')
 })
 
 /** Whether the layer was sent once, allowing for the piece and chunk lost at each disconnect. */
 function isSentOnce({ downloads, totalBytes }: PeerNetwork): boolean {
-  const breaks = downloads.filter(({ isCut }) => isCut).length
-  const lostBytes = breaks * (CHUNK_BYTES.max + 16_384)
+  const disconnects = downloads.filter(({ isCut }) => isCut).length
+  const lostBytes = disconnects * (CHUNK_BYTES.max + 16_384)
   return totalBytes < 1.02 * bigLayer.length + lostBytes
 }
 
@@ -135,13 +135,13 @@ test('a download switches to another peer when one stalls', async (t) => {
   const tar = dockerArchive(['web:1'], [bigLayer])
   await load(await cluster.store('a'), tar)
   await load(await cluster.store('b'), tar)
-  const fast: Clock = {
+  const fastClock: Clock = {
     ...systemClock,
     after: (delayMs, callback) => systemClock.after(delayMs / SPEEDUP, callback),
   }
   cluster.network.stall('a')
   const peers = cluster.network.node('c')
-  const components = { clock: fast, log: silentLogger, random: systemRandom, peers }
+  const components = { clock: fastClock, log: silentLogger, random: systemRandom, peers }
   await using target = await ImageStore.open(components, { directory: `${cluster.path}/c` })
   const { digest = '' } = (await target.resolve('web:1')) ?? {}
   t.is((await target.ensure(`web@${digest}`)).layerDirectories.length, 1)
@@ -181,22 +181,22 @@ test('a damaged document does not hide other images and can be refetched or remo
   }
   writeFileSync(`${path}/blobs/sha256/${digest.slice(7)}`, 'rotten')
   {
-    const alone = await open(path)
+    const withoutPeers = await open(path)
     t.deepEqual(
-      (await alone.list()).map(({ tags }) => tags),
+      (await withoutPeers.list()).map(({ tags }) => tags),
       [['other:1']],
     )
-    t.is((await rejectionOf(alone.ensure('web:1'))).code, 'NOT_FOUND')
-    await alone.close()
+    t.is((await rejectionOf(withoutPeers.ensure('web:1'))).code, 'NOT_FOUND')
+    await withoutPeers.close()
   }
   const b = await cluster.store('b')
   t.is((await b.ensure('web:1')).digest, digest)
   t.is((await b.list()).length, 2)
   writeFileSync(`${path}/blobs/sha256/${digest.slice(7)}`, 'rotten')
   await b.close()
-  await using again = await open(path)
-  t.deepEqual(await again.remove('web:1'), { untagged: ['web:1'], deleted: [] })
-  t.is((await again.list()).length, 1)
+  await using reopened = await open(path)
+  t.deepEqual(await reopened.remove('web:1'), { untagged: ['web:1'], deleted: [] })
+  t.is((await reopened.list()).length, 1)
 })
 
 test('nothing is stored when every peer sends bad data', async (t) => {

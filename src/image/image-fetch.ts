@@ -6,7 +6,7 @@ import { SwarmError, isSwarmError } from '../base/errors.ts'
 import { MAX_DOCUMENT_BYTES, documentTooLarge } from './storage/content-store.ts'
 import type { ContentStore } from './storage/content-store.ts'
 import type { Digest } from './oci/digest.ts'
-import { eachOf } from './each-of.ts'
+import { forEachConcurrently } from './for-each-concurrently.ts'
 import { selectImage, layersOf, noPlatform, readImageTree } from './oci/image-tree.ts'
 import { decodeImageDocument, leadsToImage } from './oci/oci-document.ts'
 import type { Descriptor } from './oci/oci-document.ts'
@@ -16,7 +16,7 @@ import type { Platform } from './oci/platform.ts'
 /** Maximum nesting depth of indexes. */
 const MAX_DEPTH = 4
 /** Maximum number of index entries without a platform that are examined. */
-const MAX_UNTYPED = 16
+const MAX_ENTRIES_WITHOUT_PLATFORM = 16
 const MAX_CONCURRENT_DOWNLOADS = 2
 
 /** An index, a manifest or a config. */
@@ -51,7 +51,7 @@ export interface ImageSource {
 }
 
 /** The context for fetching one image. */
-export interface Fetch {
+export interface FetchContext {
   readonly source: ImageSource
   readonly content: ContentStore
   readonly host: Platform
@@ -63,12 +63,12 @@ export interface Fetch {
  * Fetches the parts of the image `digest` that `fetch.host` needs into the store.
  * @throws NOT_FOUND, UNAVAILABLE, STORAGE_FULL, INVALID_ARGUMENT, ABORTED
  */
-export async function fetchImage(fetch: Fetch, digest: Digest): Promise<void> {
+export async function fetchImage(fetch: FetchContext, digest: Digest): Promise<void> {
   await fetchDocuments(fetch, { type: 'manifest', digest }, 0)
   const image = selectImage(await readImageTree(fetch.content, digest), fetch.host)
   if (image === undefined) throw noPlatform(fetch.subject, fetch.host)
   const { source, content, signal } = fetch
-  await eachOf(
+  await forEachConcurrently(
     layersOf(image),
     MAX_CONCURRENT_DOWNLOADS,
     async ({ digest: blob, diffId, size }) => {
@@ -80,7 +80,7 @@ export async function fetchImage(fetch: Fetch, digest: Digest): Promise<void> {
 }
 
 async function fetchDocuments(
-  fetch: Fetch,
+  fetch: FetchContext,
   request: DocumentRequest,
   depth: number,
 ): Promise<void> {
@@ -103,19 +103,24 @@ async function fetchDocuments(
 }
 
 /** Returns the entry for this host or, failing that, the entries without a platform. */
-function selectBranches(entries: readonly Descriptor[], fetch: Fetch): readonly Descriptor[] {
+function selectBranches(
+  entries: readonly Descriptor[],
+  fetch: FetchContext,
+): readonly Descriptor[] {
   const images = entries.filter(leadsToImage)
-  const typed = images.flatMap((entry) =>
+  const withPlatform = images.flatMap((entry) =>
     entry.platform && isImagePlatform(entry.platform) ? [{ entry, platform: entry.platform }] : [],
   )
-  const chosen = choosePlatform(typed, fetch.host)
+  const chosen = choosePlatform(withPlatform, fetch.host)
   if (chosen !== undefined) return [chosen.entry]
-  const untyped = images.filter((entry) => !entry.platform).slice(0, MAX_UNTYPED)
-  if (untyped.length === 0) throw noPlatform(fetch.subject, fetch.host)
-  return untyped
+  const withoutPlatform = images
+    .filter((entry) => !entry.platform)
+    .slice(0, MAX_ENTRIES_WITHOUT_PLATFORM)
+  if (withoutPlatform.length === 0) throw noPlatform(fetch.subject, fetch.host)
+  return withoutPlatform
 }
 
-async function fetchDocument(fetch: Fetch, request: DocumentRequest): Promise<void> {
+async function fetchDocument(fetch: FetchContext, request: DocumentRequest): Promise<void> {
   const { digest, size = 0 } = request
   if (size > MAX_DOCUMENT_BYTES) {
     throw documentTooLarge(`${fetch.subject}: ${digest}`)

@@ -119,8 +119,8 @@ needing('root', 'mounts')(
     const path = `${directory.path}/disk`
     mkdirSync(path)
     execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=6m', 'skein-image-test', path])
-    using unmounting = new DisposableStack()
-    unmounting.defer(() => void execFileSync('umount', ['-l', path]))
+    using cleanup = new DisposableStack()
+    cleanup.defer(() => void execFileSync('umount', ['-l', path]))
     await using store = await open(path)
     const small = tarOf([{ path: 'f', content: 'small' }])
     await load(store, dockerArchive(['small:1'], [small]))
@@ -132,11 +132,16 @@ needing('root', 'mounts')(
     )
     t.deepEqual(contents(path), before)
     // The blob fits but the unpacked layer does not, so the child process hits the full disk.
-    const inChild = tarOf([{ path: 'f', content: Buffer.alloc(4 << 20, 1) }])
-    t.is((await rejectionOf(load(store, dockerArchive(['web:1'], [inChild])))).code, 'STORAGE_FULL')
+    const tooLargeUnpacked = tarOf([{ path: 'f', content: Buffer.alloc(4 << 20, 1) }])
+    t.is(
+      (await rejectionOf(load(store, dockerArchive(['web:1'], [tooLargeUnpacked])))).code,
+      'STORAGE_FULL',
+    )
     t.deepEqual(contents(path), before)
-    const fits = tarOf([{ path: 'f', content: Buffer.alloc(1 << 20, 1) }])
-    t.deepEqual(await load(store, dockerArchive(['web:1'], [fits])), ['Loaded image: web:1'])
+    const fittingLayer = tarOf([{ path: 'f', content: Buffer.alloc(1 << 20, 1) }])
+    t.deepEqual(await load(store, dockerArchive(['web:1'], [fittingLayer])), [
+      'Loaded image: web:1',
+    ])
   },
 )
 
@@ -174,6 +179,6 @@ needing('root', 'overlays')('overlayfs stacks the layers and hides whited-out fi
   const options = `lowerdir=${lowers},upperdir=${path}/up,workdir=${path}/work`
   const mount = `mount -t overlay overlay -o ${options} ${path}/root`
   const script = `${mount} && cd ${path}/root && find . | sort`
-  const seen = execFileSync('unshare', ['-m', 'sh', '-c', script]).toString().trim().split('\n')
-  t.deepEqual(seen, ['.', './app', './d', './d/new', './etc', './etc/name'])
+  const paths = execFileSync('unshare', ['-m', 'sh', '-c', script]).toString().trim().split('\n')
+  t.deepEqual(paths, ['.', './app', './d', './d/new', './etc', './etc/name'])
 })

@@ -25,7 +25,7 @@ import { ImageEndpoint } from './endpoint/image-endpoint.ts'
 import { PendingBlobs } from './endpoint/pending-blobs.ts'
 import { ImageCollector } from './gc/image-collector.ts'
 import { LocalImageCommands } from './image-commands.ts'
-import type { CommandParts } from './image-commands.ts'
+import type { CommandComponents } from './image-commands.ts'
 import { notFound } from './image-fetch.ts'
 import { loadArchive, unpackImage } from './archives/image-loader.ts'
 import type { LoadOptions } from './archives/image-loader.ts'
@@ -111,7 +111,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
   readonly #closing = new AbortController()
   readonly #retention: Retention
   readonly #collector: ImageCollector
-  #collecting: Promise<void> = Promise.resolve()
+  #collectorLoop: Promise<void> = Promise.resolve()
 
   private constructor(
     components: ImageComponents,
@@ -153,11 +153,11 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
       unfinished: opened.unfinished,
       onCollection: () => this.#ready.clear(),
     })
-    const shared: CommandParts = {
+    const shared: CommandComponents = {
       ...common,
       names,
       lookup: this.#lookup,
-      naming: () => this.#naming(),
+      naming: () => this.#namingOptions(),
       publish: (named, requester) => publishNames(names, named, requester),
       costs: transfer && ((...args) => transfer.costs(...args)),
       collect: () => this.#collector.collect(),
@@ -194,7 +194,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     }
     const store = new ImageStore(components, parts, opened, options)
     await store.#collector.collect()
-    store.#collecting = store.#collector.runPeriodically(store.#closing.signal, async () => {
+    store.#collectorLoop = store.#collector.runPeriodically(store.#closing.signal, async () => {
       await store.endpoint.uploads.expire()
       // Unpublish the names of images that were evicted to free disk space.
       await store.#names.publish()
@@ -216,8 +216,8 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
   }
 
   /**
-   * Shares one preparation among concurrent callers. If the registry rejects the caller that
-   * started it, a caller with credentials retries with its own.
+   * Shares one preparation among concurrent callers. If the registry denies access to the first
+   * caller, any other caller that has credentials retries with them.
    */
   async #prepareOnce(
     digest: Digest,
@@ -225,15 +225,15 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     { signal, credentials }: RegistryOptions,
   ): Promise<ReadyImage> {
     for (;;) {
-      let isOwn = credentials === undefined
+      let usedOwnCredentials = credentials === undefined
       const work = (shared: AbortSignal): Promise<ReadyImage> => {
-        isOwn = true
+        usedOwnCredentials = true
         return prepare(shared)
       }
       try {
         return await this.#preparations.run(`image ${digest}`, work, signal)
       } catch (error) {
-        if (isOwn || !isSwarmError(error, 'PERMISSION_DENIED')) throw error
+        if (usedOwnCredentials || !isSwarmError(error, 'PERMISSION_DENIED')) throw error
       }
     }
   }
@@ -270,8 +270,8 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     tar: AsyncIterable<Uint8Array>,
     options: { readonly signal?: AbortSignal; readonly requester?: Requester } = {},
   ): AsyncGenerator<string, void> {
-    const settings = this.#naming()
-    const signal = this.#untilClosed(options.signal)
+    const settings = this.#namingOptions()
+    const signal = this.#withCloseSignal(options.signal)
     try {
       const { lines, named } = await this.#lock.shared(() =>
         loadArchive(this.#parts, this.#local, tar, { signal, ...settings }),
@@ -290,12 +290,12 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     reference: string,
     options: Parameters<RegistryImages['pull']>[1],
   ): Promise<readonly string[]> {
-    const registries = this.#openRegistries()
-    const signal = this.#untilClosed(options.signal)
+    const registries = this.#requireRegistries()
+    const signal = this.#withCloseSignal(options.signal)
     const platform = options.platform === undefined ? undefined : parsePlatform(options.platform)
     const found = await registries.find(reference, { ...options, signal })
     const parts = { clock: this.#clock, log: this.#log, parts: this.#parts, local: this.#local }
-    const settings = { ...this.#naming(), signal, platform, onStep: options.onStep }
+    const settings = { ...this.#namingOptions(), signal, platform, onStep: options.onStep }
     const named = await this.#retryIfDiskFull(() =>
       this.#lock.shared(() => pullImage(parts, reference, found, settings)),
     )
@@ -305,13 +305,13 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
   }
 
   login(address: string, options: RegistryOptions): Promise<void> {
-    const signal = this.#untilClosed(options.signal)
-    return this.#openRegistries().login(address, { ...options, signal })
+    const signal = this.#withCloseSignal(options.signal)
+    return this.#requireRegistries().login(address, { ...options, signal })
   }
 
   async push(reference: string, options: TransferOptions): Promise<void> {
-    const repository = this.#openRegistries().target(reference, options.credentials)
-    const settings = { ...options, repository, signal: this.#untilClosed(options.signal) }
+    const repository = this.#requireRegistries().target(reference, options.credentials)
+    const settings = { ...options, repository, signal: this.#withCloseSignal(options.signal) }
     const parts = { clock: this.#clock, parts: this.#parts, local: this.#local }
     await this.#lock.shared(() => pushImage(parts, reference, settings))
   }
@@ -327,7 +327,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     await this.#preparations.close()
     await this.endpoint.uploads.close()
     await this.#parts.layers.close()
-    await this.#collecting
+    await this.#collectorLoop
     await this.#collector.settled()
   }
 
@@ -346,7 +346,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     return tree === undefined ? [] : availablePlatforms(tree)
   }
 
-  /** Resets the generation of local names so that they no longer outrank those of any manager. */
+  /** Resets the generation of local names so that names on managers take precedence over them. */
   async resetGenerations(names: readonly string[]): Promise<void> {
     await this.#parts.tags.write((table) => {
       const tags = names.flatMap((name): [string, Tag][] => {
@@ -358,16 +358,16 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
   }
 
   /** Returns the hooks for assigning names. */
-  #naming(): Omit<LoadOptions, 'signal'> {
+  #namingOptions(): Omit<LoadOptions, 'signal'> {
     this.#checkOpen()
     return {
-      latestOf: (name) => this.#lookup.latest(name),
-      assertNames: (names) => this.#names.assertCapacity(names),
+      resolveLatest: (name) => this.#lookup.latest(name),
+      validateNames: (names) => this.#names.assertCapacity(names),
       onUse: (digest) => this.#retention.onUse(digest),
     }
   }
 
-  #untilClosed(signal: AbortSignal | undefined): AbortSignal {
+  #withCloseSignal(signal: AbortSignal | undefined): AbortSignal {
     return AbortSignal.any([this.#closing.signal, ...(signal === undefined ? [] : [signal])])
   }
 
@@ -382,7 +382,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     }
   }
 
-  #openRegistries(): Registries {
+  #requireRegistries(): Registries {
     this.#checkOpen()
     if (this.#registries !== undefined) return this.#registries
     throw new SwarmError('UNIMPLEMENTED', 'images: registry access is not enabled for this store')
@@ -395,7 +395,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     if (image === undefined) throw noPlatform(`image "${reference}"`, this.#parts.host)
     await this.#unpack(reference, image, options)
     if (isFetched) {
-      await this.#learn(reference, target)
+      await this.#registerFetched(reference, target)
       await this.#collector.unfinished.end(digest)
       await this.#collector.dropRedundantBlobs()
     }
@@ -441,7 +441,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
   }
 
   /** Registers a fetched image, along with its name unless that name was assigned on this node. */
-  async #learn(reference: string, { digest, generation }: Target): Promise<void> {
+  async #registerFetched(reference: string, { digest, generation }: Target): Promise<void> {
     const parsed = maybeReference(reference)
     const isNamed =
       parsed !== undefined && (parsed.tag !== undefined || parsed.digest === undefined)

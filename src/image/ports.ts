@@ -101,9 +101,9 @@ export interface ResolvedImage {
   readonly digest: string
   readonly platforms: readonly ImagePlatform[]
   /**
-   * Set if the swarm's managers define names but do not hold this one. The image is then the one
-   * loaded on node `nodeId` or, without `nodeId`, the one that this node previously fetched under
-   * the name.
+   * Set if the swarm's managers define names but have no image with this one. The image is then the
+   * one loaded on node `nodeId` or, without `nodeId`, the one that this node previously fetched
+   * under the name.
    */
   readonly origin?: { readonly nodeId?: string }
   /** Set if a registry resolved the reference. */
@@ -117,7 +117,10 @@ export interface RegistryCredentials {
   readonly identityToken: string
   /** A bearer token that is sent to the registry as is. */
   readonly registryToken: string
-  /** The registry they belong to, if the client named it: `nas:5000`, `https://nas/v2/`. */
+  /**
+   * The registry that the credentials are for, if the client specified it: `nas:5000`,
+   * `https://nas/v2/`.
+   */
   readonly serverAddress?: string
 }
 
@@ -125,17 +128,17 @@ export interface RegistryCredentials {
  * A pull or push progress message in Docker's wording. It describes a layer if it has an `id`, and
  * the whole image otherwise.
  */
-export interface TransferStep {
+export interface TransferProgress {
   readonly status: string
   readonly id?: string
   /** Progress in bytes. */
   readonly progress?: { readonly current: number; readonly total: number }
-  /** The machine-readable result, set on the last step of a push. */
+  /** The machine-readable result, set on the last message of a push. */
   readonly pushed?: { readonly tag: string; readonly digest: string; readonly size: number }
 }
 
 /** Receives each progress message. */
-export type OnStep = (step: TransferStep) => void
+export type ProgressHandler = (step: TransferProgress) => void
 
 /** Cancellation and credentials for registry requests. */
 export interface RegistryOptions {
@@ -145,7 +148,7 @@ export interface RegistryOptions {
 
 /** Options for a pull or push. */
 export interface TransferOptions extends RegistryOptions {
-  readonly onStep: OnStep
+  readonly onStep: ProgressHandler
   readonly requester?: Requester
 }
 
@@ -160,10 +163,7 @@ export interface RegistryImages {
     reference: string,
     options: TransferOptions & { readonly platform?: string | undefined },
   ): Promise<readonly string[]>
-  /**
-   * Pushes a local image to the registry in its name.
-   * @throws NOT_FOUND, PERMISSION_DENIED, UNAVAILABLE, INVALID_ARGUMENT, ABORTED
-   */
+  /** Pushes a local image to the registry that its name specifies. */
   push(reference: string, options: TransferOptions): Promise<void>
   /**
    * Verifies credentials with a registry.
@@ -180,7 +180,7 @@ interface ImageLayer {
 }
 
 /** An entry in an image's build history. */
-export interface ImageStep {
+export interface ImageHistoryEntry {
   readonly createdAt: string
   readonly createdBy: string
   readonly comment: string
@@ -197,7 +197,7 @@ export interface ImageDetails extends ImageSummary {
   /** Lowest first. */
   readonly layers: readonly ImageLayer[]
   /** Newest first. */
-  readonly history: readonly ImageStep[]
+  readonly history: readonly ImageHistoryEntry[]
 }
 
 /** The result of `prune`. */
@@ -263,7 +263,7 @@ export interface ImageCommands {
    */
   prune(options: {
     readonly isAll: boolean
-    readonly isChosen: (image: ImageSummary) => boolean
+    readonly matchesFilters: (image: ImageSummary) => boolean
     /** References to keep in addition to those that services use. */
     readonly inUse: ReadonlySet<string>
     readonly requester?: Requester

@@ -3,7 +3,7 @@ import type { Requester } from '../identity/requester.ts'
 import type { Digest } from './oci/digest.ts'
 import type { ImagePlatform } from './ports.ts'
 
-/** An image that a manager holds under a name. */
+/** A named image that is stored on a manager. */
 export interface ManagedImage {
   readonly digest: Digest
   readonly platforms: readonly ImagePlatform[]
@@ -13,9 +13,12 @@ export interface ManagedImage {
 
 /** Swarm-wide image names, in canonical form: `docker.io/library/web:1`. */
 export interface SwarmNames {
-  /** Whether managers define names. False outside a swarm and while it has an older release. */
-  readonly inForce: boolean
-  /** Returns the newest image that any manager holds under `name`. */
+  /**
+   * Whether managers define names. False outside a swarm, and while the swarm includes an older
+   * release.
+   */
+  readonly isEnabled: boolean
+  /** Returns the newest image with this name on any manager. */
   get(name: string): ManagedImage | undefined
   /** @throws RESOURCE_EXHAUSTED if assigning these names would exceed the swarm's limit */
   assertCapacity(names: Iterable<string>): void
@@ -35,7 +38,7 @@ export interface SwarmNames {
 
 /** The implementation for a node outside a swarm. */
 export const NO_SWARM_NAMES: SwarmNames = {
-  inForce: false,
+  isEnabled: false,
   get: () => undefined,
   assertCapacity: () => undefined,
   publish: () => Promise.resolve(true),
@@ -49,7 +52,7 @@ export interface ImageAccess {
   /** Returns the references that `nodeId` may fetch, or undefined if it may fetch every image. */
   neededBy(nodeId: string): ReadonlySet<string> | undefined
   /** Resolves when the store has caught up to `index`, or after a timeout. */
-  reach(index: number): Promise<void>
+  waitForIndex(index: number): Promise<void>
   /** Whether some nodes may lack the `layerTransfer` feature and can only request blobs. */
   readonly needsBlobs: boolean
 }
@@ -58,6 +61,6 @@ export interface ImageAccess {
 export const OPEN_ACCESS: ImageAccess = {
   index: 0,
   neededBy: () => undefined,
-  reach: () => Promise.resolve(),
+  waitForIndex: () => Promise.resolve(),
   needsBlobs: false,
 }

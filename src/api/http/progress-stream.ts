@@ -4,7 +4,7 @@
  */
 import { PassThrough } from 'node:stream'
 import { errorText } from '../../base/errors.ts'
-import type { OnStep, TransferStep } from '../../image/ports.ts'
+import type { ProgressHandler, TransferProgress } from '../../image/ports.ts'
 import type { Reply } from './reply.ts'
 
 export function jsonLine(value: object): string {
@@ -18,10 +18,12 @@ export function errorLine(error: unknown): string {
 }
 
 /** Runs `operation` and streams its steps. @throws any error that occurs before the first step */
-export async function stepStream(operation: (onStep: OnStep) => Promise<void>): Promise<Reply> {
+export async function stepStream(
+  operation: (onStep: ProgressHandler) => Promise<void>,
+): Promise<Reply> {
   const lines = new PassThrough()
   const started = Promise.withResolvers<void>()
-  const onStep: OnStep = (step) => {
+  const onStep: ProgressHandler = (step) => {
     started.resolve()
     // Progress counts are only for display, so a slow client can skip some and get later ones.
     const isDroppable = step.progress !== undefined && lines.writableNeedDrain
@@ -50,7 +52,7 @@ async function* linesUntilDone(
   await done
 }
 
-function stepJson({ status, id, progress, pushed }: TransferStep): object {
+function stepJson({ status, id, progress, pushed }: TransferProgress): object {
   if (pushed !== undefined) {
     const { tag: Tag, digest: Digest, size: Size } = pushed
     return { progressDetail: {}, aux: { Tag, Digest, Size } }

@@ -224,7 +224,7 @@ async function prune(components: ApiComponents, request: ApiRequest): Promise<Re
   const { untagged, deleted, freedBytes } = await requireImageCommands(components).prune({
     isAll:
       filters.has('dangling') && filters.some('dangling', (value) => /^(?:false|0)$/.test(value)),
-    isChosen: prunePredicate(filters, components.clock.wallMs()),
+    matchesFilters: prunePredicate(filters, components.clock.wallMs()),
     inUse: imagesInUse(components),
     requester: request.requester,
   })

@@ -54,8 +54,8 @@ export const REFERENCE_ANNOTATION = 'org.opencontainers.image.ref.name'
  * @throws INVALID_ARGUMENT
  */
 export async function readArchiveImages(archive: Archive): Promise<ArchiveImage[]> {
-  const index = await archive.text('index.json')
-  const docker = await archive.text('manifest.json')
+  const index = await archive.readFile('index.json')
+  const docker = await archive.readFile('manifest.json')
   if (index !== undefined) {
     const names = docker === undefined ? new Map() : dockerNames(archive, docker)
     return readLayout(archive, index, names)
@@ -93,9 +93,9 @@ async function readLayoutImage(
   names: DockerNames,
 ): Promise<ArchiveImage> {
   requireBlob(archive, descriptor)
-  const written = await readImageTree(archive, descriptor.digest)
-  requireComplete(archive, written)
-  const tree = (await readOriginalTree(archive, descriptor)) ?? written
+  const archivedTree = await readImageTree(archive, descriptor.digest)
+  requireComplete(archive, archivedTree)
+  const tree = (await readOriginalTree(archive, descriptor)) ?? archivedTree
   const configs = tree.images.map((image) => image.manifest.config.digest)
   const fromDocker = configs.flatMap((config) => names.get(config) ?? [])
   const bareTag = descriptor.annotations?.[REFERENCE_ANNOTATION]
@@ -194,7 +194,7 @@ async function generateManifest(
   for (const path of image.Layers) {
     const layer = requireFile(archive, path)
     const mediaType = await layerMediaType(layer)
-    const blob = mediaType === undefined ? await plainLayer(archive, layer) : layer
+    const blob = mediaType === undefined ? await decompressLayer(archive, layer) : layer
     layers.push(describe(mediaType ?? MEDIA_TYPES.layer, blob))
   }
   return encodeManifest(describe(MEDIA_TYPES.config, config), layers)
@@ -210,9 +210,9 @@ async function layerMediaType(layer: StagedBlob): Promise<string | undefined> {
 }
 
 /** Decompresses a layer into a separate blob. */
-function plainLayer(archive: Archive, layer: StagedBlob): Promise<StagedBlob> {
+function decompressLayer(archive: Archive, layer: StagedBlob): Promise<StagedBlob> {
   const limits = { subject: `layer ${layer.digest}`, maxOutputBytes: MAX_LAYER_BYTES }
-  return archive.addAll(decompress(layer.read(), limits))
+  return archive.addStream(decompress(layer.read(), limits))
 }
 
 function requireFile(archive: Archive, path: string): StagedBlob {

@@ -69,14 +69,14 @@ test('save writes the locally available platforms, or only the requested one', a
   layout.drop(images[2]?.digest ?? index.digest)
   const annotations = { 'io.containerd.image.name': 'docker.io/library/web:1' }
   await load(store, layout.tar([{ ...index, annotations }]))
-  await using whole = await open(`${directory.path}/b`)
-  await load(whole, await save(store, ['web:1']))
-  t.is((await whole.find('web:1'))?.digest, index.digest)
-  await using part = await open(`${directory.path}/c`)
-  await load(part, await save(store, ['web:1'], { platform: 'linux/s390x' }))
-  t.like(await part.find('web:1'), { digest: images[1]?.digest, platform: foreign })
-  const absent = await rejectionOf(save(store, ['web:1'], { platform: 'linux/riscv64' }))
-  t.regex(absent.message, /no matching manifest for linux\/riscv64/)
+  await using allPlatforms = await open(`${directory.path}/b`)
+  await load(allPlatforms, await save(store, ['web:1']))
+  t.is((await allPlatforms.find('web:1'))?.digest, index.digest)
+  await using onePlatform = await open(`${directory.path}/c`)
+  await load(onePlatform, await save(store, ['web:1'], { platform: 'linux/s390x' }))
+  t.like(await onePlatform.find('web:1'), { digest: images[1]?.digest, platform: foreign })
+  const error = await rejectionOf(save(store, ['web:1'], { platform: 'linux/riscv64' }))
+  t.regex(error.message, /no matching manifest for linux\/riscv64/)
 })
 
 test('a damaged layer makes save fail', async (t) => {

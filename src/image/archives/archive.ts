@@ -33,7 +33,7 @@ export class Archive implements BlobReader {
     this.#store = store
   }
 
-  /** Creates an empty archive to be filled with {@link add} and {@link addAll}. */
+  /** Creates an empty archive to be filled with {@link add} and {@link addStream}. */
   static empty(store: ContentStore): Archive {
     return new Archive(store)
   }
@@ -71,24 +71,24 @@ export class Archive implements BlobReader {
    * Reads a small file.
    * @throws INVALID_ARGUMENT if it is too large
    */
-  async text(path: string): Promise<Uint8Array | undefined> {
+  async readFile(path: string): Promise<Uint8Array | undefined> {
     const blob = this.file(path)
     return blob === undefined ? undefined : readDocument(blob, path)
   }
 
   /** Adds a locally generated document. */
   async add(bytes: Uint8Array): Promise<StagedBlob> {
-    return await this.addAll([bytes])
+    return await this.addStream([bytes])
   }
 
   /**
    * Adds a locally generated blob.
    * @throws STORAGE_FULL, or any error from `chunks`
    */
-  async addAll(chunks: Iterable<Uint8Array> | AsyncIterable<Uint8Array>): Promise<StagedBlob> {
+  async addStream(chunks: Iterable<Uint8Array> | AsyncIterable<Uint8Array>): Promise<StagedBlob> {
     const blob = await this.#stage()
     for await (const chunk of chunks) await blob.append(chunk)
-    await this.#end(blob)
+    await this.#finishBlob(blob)
     return blob
   }
 
@@ -124,20 +124,20 @@ export class Archive implements BlobReader {
   async #read(tar: AsyncIterable<Uint8Array>, signal?: AbortSignal): Promise<void> {
     const reader = new TarReader({ maxEntries: MAX_ARCHIVE_ENTRIES })
     const limits = { subject: 'content', maxOutputBytes: MAX_ARCHIVE_BYTES }
-    let open: StagedBlob | undefined
+    let currentBlob: StagedBlob | undefined
     for await (const chunk of decompress(tar, limits)) {
       if (signal?.aborted === true) throw abortError('image archive', signal)
       for (const event of reader.push(chunk)) {
-        if (event.type === 'entry') open = await this.#begin(event.entry)
-        else if (event.type === 'data') await open?.append(event.bytes)
-        else if (event.type === 'hole') await open?.appendHole(event.sizeBytes)
-        else open = await this.#end(open)
+        if (event.type === 'entry') currentBlob = await this.#beginEntry(event.entry)
+        else if (event.type === 'data') await currentBlob?.append(event.bytes)
+        else if (event.type === 'hole') await currentBlob?.appendHole(event.sizeBytes)
+        else currentBlob = await this.#finishBlob(currentBlob)
       }
     }
     reader.finish()
   }
 
-  async #begin(entry: TarEntry): Promise<StagedBlob | undefined> {
+  async #beginEntry(entry: TarEntry): Promise<StagedBlob | undefined> {
     const path = memberPath(Buffer.from(entry.path, 'latin1').toString('utf8'))
     const link = Buffer.from(entry.linkPath, 'latin1').toString('utf8')
     if (entry.type === 'hardlink') this.#links.set(path, memberPath(link))
@@ -157,7 +157,7 @@ export class Archive implements BlobReader {
     return blob
   }
 
-  async #end(blob: StagedBlob | undefined): Promise<undefined> {
+  async #finishBlob(blob: StagedBlob | undefined): Promise<undefined> {
     if (blob === undefined) return
     await blob.seal()
     if (!this.#byDigest.has(blob.digest)) this.#byDigest.set(blob.digest, blob)

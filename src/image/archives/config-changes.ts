@@ -17,15 +17,15 @@ type Instruction = (argument: string, current: ImageDefaults) => ImageDefaults
 const INSTRUCTIONS: ReadonlyMap<string, Instruction> = new Map<string, Instruction>([
   ['CMD', (argument) => ({ Cmd: parseCommand(argument) })],
   ['ENTRYPOINT', (argument) => ({ Entrypoint: parseCommand(argument) })],
-  ['ENV', environment],
-  ['EXPOSE', expose],
-  ['HEALTHCHECK', (argument) => ({ Healthcheck: healthcheck(argument) })],
-  ['LABEL', labels],
+  ['ENV', applyEnv],
+  ['EXPOSE', applyExpose],
+  ['HEALTHCHECK', (argument) => ({ Healthcheck: parseHealthcheck(argument) })],
+  ['LABEL', applyLabel],
   ['ONBUILD', (argument, { OnBuild }) => ({ OnBuild: [...(OnBuild ?? []), argument] })],
   ['STOPSIGNAL', (argument, current) => ({ StopSignal: expand(argument, current) })],
   ['USER', (argument, current) => ({ User: expand(argument, current) })],
-  ['VOLUME', volumes],
-  ['WORKDIR', workingDirectory],
+  ['VOLUME', applyVolume],
+  ['WORKDIR', applyWorkdir],
 ])
 
 const HEALTH_OPTIONS: ReadonlyMap<string, readonly [string, (text: string) => number]> = new Map([
@@ -61,18 +61,18 @@ export function applyChanges(changes: readonly string[]): ImageDefaults {
   return defaults
 }
 
-function environment(argument: string, current: ImageDefaults): ImageDefaults {
+function applyEnv(argument: string, current: ImageDefaults): ImageDefaults {
   const variables = parseEnv(current)
   for (const [name, value] of parseAssignments('ENV', argument, current)) variables.set(name, value)
   return { Env: [...variables].map(([name, value]) => `${name}=${value}`) }
 }
 
-function labels(argument: string, current: ImageDefaults): ImageDefaults {
+function applyLabel(argument: string, current: ImageDefaults): ImageDefaults {
   const added = Object.fromEntries(parseAssignments('LABEL', argument, current))
   return { Labels: { ...current.Labels, ...added } }
 }
 
-function expose(argument: string, current: ImageDefaults): ImageDefaults {
+function applyExpose(argument: string, current: ImageDefaults): ImageDefaults {
   const ports = splitWords(argument, current).flatMap((word) => {
     const [, first, last = first, protocol = 'tcp'] = PORTS.exec(word) ?? []
     const [from, to] = [Number(first), Number(last)]
@@ -87,16 +87,16 @@ function expose(argument: string, current: ImageDefaults): ImageDefaults {
   return { ExposedPorts: { ...current.ExposedPorts, ...toDockerSet(ports) } }
 }
 
-function volumes(argument: string, current: ImageDefaults): ImageDefaults {
+function applyVolume(argument: string, current: ImageDefaults): ImageDefaults {
   const paths = parseJsonArray(argument) ?? splitWords(argument, current)
   return { Volumes: { ...current.Volumes, ...toDockerSet(paths) } }
 }
 
-function workingDirectory(argument: string, current: ImageDefaults): ImageDefaults {
+function applyWorkdir(argument: string, current: ImageDefaults): ImageDefaults {
   return { WorkingDir: posix.resolve('/', current.WorkingDir ?? '', expand(argument, current)) }
 }
 
-function healthcheck(argument: string): NonNullable<ImageDefaults['Healthcheck']> {
+function parseHealthcheck(argument: string): NonNullable<ImageDefaults['Healthcheck']> {
   if (/^none$/i.test(argument)) return { Test: ['NONE'] }
   const [, options = '', command] = /^((?:--\S+\s+)*)CMD\s+(.+)$/i.exec(argument) ?? []
   if (command === undefined) throw invalidChange('HEALTHCHECK: expected `CMD COMMAND` or `NONE`')
@@ -113,9 +113,9 @@ function parseHealthOption(option: string): readonly [string, number] {
   const [field, read] = HEALTH_OPTIONS.get(name.toLowerCase()) ?? []
   const value = read?.(text) ?? NaN
   if (field !== undefined && !Number.isNaN(value)) return [field, value]
-  const known = [...HEALTH_OPTIONS.keys()].map((item) => `--${item}`).join(', ')
+  const validOptions = [...HEALTH_OPTIONS.keys()].map((item) => `--${item}`).join(', ')
   throw invalidChange(
-    `HEALTHCHECK ${option}: valid options are ${known} (e.g. --interval=30s, --retries=3)`,
+    `HEALTHCHECK ${option}: valid options are ${validOptions} (e.g. --interval=30s, --retries=3)`,
   )
 }
 

@@ -108,12 +108,12 @@ async function* decodeWithZlib(
   subject: string,
 ): AsyncGenerator<Uint8Array, void> {
   const decoder = newDecoder(format)
-  const feeding = pipeline(Readable.from(source, { objectMode: false }), decoder)
+  const piping = pipeline(Readable.from(source, { objectMode: false }), decoder)
   // The loop below gets the same error from the decoder. This only prevents an unhandled rejection.
-  feeding.catch(() => undefined)
+  piping.catch(() => undefined)
   try {
     for await (const chunk of decoder) yield chunk as Uint8Array
-    await feeding
+    await piping
   } catch (error) {
     const code = systemCode(error)
     if (code === undefined || !/^(Z_|ZSTD_)/.test(code)) throw error

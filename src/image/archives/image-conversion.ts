@@ -57,7 +57,7 @@ export async function convertImage(
     const { digest, size } = image.manifest.config
     const config = { mediaType: MEDIA_TYPES.config, digest, size }
     const bytes = encodeManifest(config, layers)
-    manifests.push({ ...add(bytes, MEDIA_TYPES.manifest), platform: platformOf(image) })
+    manifests.push({ ...add(bytes, MEDIA_TYPES.manifest), platform: toDescriptorPlatform(image) })
   }
   const [first] = manifests
   const root =
@@ -65,7 +65,10 @@ export async function convertImage(
   return { root: root.digest, documents, content: withDocuments(content, documents) }
 }
 
-/** Describes the layer's original blob if it is stored, or else its plain tar, which always is. */
+/**
+ * Describes the layer's original blob if it is stored. Otherwise describes the uncompressed tar,
+ * which is always available.
+ */
 export function describeStoredLayer(
   content: BlobReader,
   { digest, size, mediaType, diffId }: ImageLayer,
@@ -74,7 +77,7 @@ export function describeStoredLayer(
   return { mediaType: MEDIA_TYPES.layer, digest: diffId, size: content.sizeOf(diffId) ?? 0 }
 }
 
-function platformOf({ platform }: PlatformImage): NonNullable<Descriptor['platform']> {
+function toDescriptorPlatform({ platform }: PlatformImage): NonNullable<Descriptor['platform']> {
   const { os, architecture, variant } = platform
   return { os, architecture, ...(variant && { variant }) }
 }

@@ -32,16 +32,16 @@ test('an imported tar becomes a single-layer image, whatever its compression', a
     [sha256(baseLayer)],
   )
   t.true(Date.parse(image?.createdAt ?? '') >= before)
-  const forms = [gzipSync(baseLayer)]
+  const variants = [gzipSync(baseLayer)]
   for (const tool of ['xz', 'bzip2']) {
     const { status, stdout } = spawnSync(tool, ['-c'], { input: baseLayer })
-    if (status === 0) forms.push(stdout)
+    if (status === 0) variants.push(stdout)
     else t.log(`SKIPPED: ${tool} is not installed`)
   }
-  for (const [index, form] of forms.entries()) {
-    await store.commands.import(stream(form), { name: `form:${index}` })
-    const same = await store.commands.inspect(`form:${index}`)
-    t.is(same?.layers[0]?.diffId, sha256(baseLayer))
+  for (const [index, variant] of variants.entries()) {
+    await store.commands.import(stream(variant), { name: `form:${index}` })
+    const imported = await store.commands.inspect(`form:${index}`)
+    t.is(imported?.layers[0]?.diffId, sha256(baseLayer))
   }
   const saved = Buffer.concat(await collected(await store.commands.save(['shop/web:1'])))
   await using other = await open(`${directory.path}/b`)

@@ -86,11 +86,11 @@ async function stageLayer(
     }
   }
   const gzip = createGzip()
-  const feeding = pipeline(files(), gzip)
-  // `addAll` gets the same error from gzip. This only prevents an unhandled rejection.
-  feeding.catch(() => undefined)
-  const layer = await archive.addAll(gzip as AsyncIterable<Uint8Array>)
-  await feeding
+  const piping = pipeline(files(), gzip)
+  // `addStream` gets the same error from gzip. This only prevents an unhandled rejection.
+  piping.catch(() => undefined)
+  const layer = await archive.addStream(gzip as AsyncIterable<Uint8Array>)
+  await piping
   return { layer, diffId: digestFromHex(hash.digest('hex')) }
 }
 

@@ -89,10 +89,10 @@ for (const [name, pack] of [
   ['xz', (tar: Buffer) => execFileSync('xz', ['-c'], { input: tar })],
   ['bzip2', (tar: Buffer) => execFileSync('bzip2', ['-c'], { input: tar })],
 ] as const) {
-  const declare = testUnless(
+  const testIfInstalled = testUnless(
     ['gzip', 'plain', 'zstd'].includes(name) ? undefined : missingTool(name),
   )
-  declare(`an OCI layout with gzip and zstd layers loads from a ${name} tar`, async (t) => {
+  testIfInstalled(`an OCI layout with gzip and zstd layers loads from a ${name} tar`, async (t) => {
     await using directory = await temporaryDirectory()
     await using store = await open(directory.path)
     const layout = new Layout()

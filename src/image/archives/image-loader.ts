@@ -10,7 +10,7 @@ import { readArchiveImages } from './archive-images.ts'
 import type { ArchiveImage } from './archive-images.ts'
 import { digestHex } from '../oci/digest.ts'
 import type { Digest } from '../oci/digest.ts'
-import { eachOf } from '../each-of.ts'
+import { forEachConcurrently } from '../for-each-concurrently.ts'
 import type { ImageLayer } from './image-conversion.ts'
 import { layersOf } from '../oci/image-tree.ts'
 import type { ImageTree, PlatformImage } from '../oci/image-tree.ts'
@@ -28,7 +28,7 @@ const MAX_CONCURRENT_LAYERS = 2
  * Returns the image that a name currently refers to, as far as this node can tell. It is called
  * once per name.
  */
-type LatestOf = (name: string) => Promise<Target | undefined>
+type LatestResolver = (name: string) => Promise<Target | undefined>
 
 interface LoadResult {
   /** Output for the user, in Docker's wording. */
@@ -38,9 +38,9 @@ interface LoadResult {
 }
 
 export interface LoadOptions {
-  readonly latestOf: LatestOf
+  readonly resolveLatest: LatestResolver
   /** Called with all names before they are assigned. Throws if they are not allowed. */
-  readonly assertNames: (names: Iterable<string>) => void
+  readonly validateNames: (names: Iterable<string>) => void
   /** Called with each image before it gets its names. */
   readonly onUse: (digest: Digest) => void
   readonly signal?: AbortSignal
@@ -69,7 +69,7 @@ export async function commitImages(
   { archive, images }: { readonly archive: Archive; readonly images: readonly ArchiveImage[] },
   options: LoadOptions,
 ): Promise<LoadResult> {
-  const known = await knownLayers(parts, local)
+  const known = await verifiedLayerPairs(parts, local)
   for (const { tree } of images) await commitTree(parts, { archive, known }, tree, options.signal)
   local.clearCache()
   for (const { tree } of images) options.onUse(tree.digest)
@@ -88,7 +88,7 @@ async function commitTree(
     await archive.commit(image.digest)
     await archive.commit(image.manifest.config.digest)
     const layersByPair = new Map(layersOf(image).map((layer) => [pairKey(layer), layer]))
-    await eachOf([...layersByPair.values()], MAX_CONCURRENT_LAYERS, (layer) =>
+    await forEachConcurrently([...layersByPair.values()], MAX_CONCURRENT_LAYERS, (layer) =>
       commitLayer(parts, { archive, known }, { layer, signal }),
     )
     for (const pair of layersByPair.keys()) known.add(pair)
@@ -121,7 +121,7 @@ async function commitLayer(
 }
 
 /** Returns the blob/diff ID pairs of the images on this node. */
-async function knownLayers({ tags }: ImageParts, local: LocalImages): Promise<Set<string>> {
+async function verifiedLayerPairs({ tags }: ImageParts, local: LocalImages): Promise<Set<string>> {
   const known = new Set<string>()
   for (const root of tags.images()) {
     for (const image of (await local.maybeTree(root))?.images ?? []) {
@@ -144,7 +144,7 @@ export async function unpackImage(
     readonly onUnpacked?: (layer: Digest) => void
   } = {},
 ): Promise<void> {
-  await eachOf(layersOf(image), MAX_CONCURRENT_LAYERS, async (layer) => {
+  await forEachConcurrently(layersOf(image), MAX_CONCURRENT_LAYERS, async (layer) => {
     await parts.layers.ensure(layerSource(parts, layer), options.signal)
     options.onUnpacked?.(layer.digest)
   })
@@ -161,13 +161,13 @@ export async function nameImages(
   parts: ImageParts,
   local: LocalImages,
   images: readonly ArchiveImage[],
-  { latestOf, assertNames }: LoadOptions,
+  { resolveLatest, validateNames }: LoadOptions,
 ): Promise<LoadResult> {
   const names = new Map<string, Digest>()
   for (const { tree, tags } of images) for (const tag of tags) names.set(tag, tree.digest)
-  assertNames(names.keys())
+  validateNames(names.keys())
   const latest = new Map<string, Target | undefined>()
-  for (const name of names.keys()) latest.set(name, await latestOf(name))
+  for (const name of names.keys()) latest.set(name, await resolveLatest(name))
   const lines: string[] = []
   for (const [name, digest] of names)
     lines.push(...(await renamingLines(parts, local, name, digest)))

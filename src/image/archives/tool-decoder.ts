@@ -14,10 +14,10 @@ import { systemCode } from '../../base/storage-error.ts'
  * Output of `xz -9` needs 65 MiB to decompress. Data that exceeds this limit is reported as
  * damaged.
  */
-const XZ_MEMORY = '--memlimit-decompress=256MiB'
+const XZ_MEMORY_FLAG = '--memlimit-decompress=256MiB'
 
 const TOOLS = {
-  xz: { argv: ['xz', '--decompress', '--stdout', '--quiet', XZ_MEMORY], package: 'xz-utils' },
+  xz: { argv: ['xz', '--decompress', '--stdout', '--quiet', XZ_MEMORY_FLAG], package: 'xz-utils' },
   bzip2: { argv: ['bzip2', '--decompress', '--stdout', '--quiet'], package: 'bzip2' },
 } as const
 
@@ -45,15 +45,15 @@ export async function* decodeWithTool(
     const problem = `${subject}: compressed with ${format}, which is not installed on this node`
     throw new SwarmError('FAILED_PRECONDITION', `${problem}: ${remedy}`, { cause })
   }
-  const ended = once(child, 'close')
-  const feeding = pipeline(Readable.from(source, { objectMode: false }), child.stdin).then(
+  const closed = once(child, 'close')
+  const piping = pipeline(Readable.from(source, { objectMode: false }), child.stdin).then(
     () => undefined,
     (error: Error) => error,
   )
   try {
     for await (const chunk of child.stdout) yield chunk as Uint8Array
-    const [code] = (await ended) as [number | null]
-    const error = await feeding
+    const [code] = (await closed) as [number | null]
+    const error = await piping
     // A tool that fails stops reading, so EPIPE is expected and the exit code reports the failure.
     if (error !== undefined && systemCode(error) !== 'EPIPE') throw error
     if (code !== 0) {
@@ -61,6 +61,6 @@ export async function* decodeWithTool(
     }
   } finally {
     child.kill('SIGKILL')
-    await ended
+    await closed
   }
 }

@@ -16,9 +16,9 @@ export class Alignment {
   readonly #base: LayerIndex
   readonly #target: LayerIndex
   /** For each target chunk, the base position just after the preceding shared chunk. */
-  readonly #after: Uint32Array
+  readonly #baseStarts: Uint32Array
   /** For each target chunk, the base position of the next shared chunk. */
-  readonly #before: Uint32Array
+  readonly #baseEnds: Uint32Array
 
   constructor(base: LayerIndex, target: LayerIndex) {
     this.#base = base
@@ -30,19 +30,19 @@ export class Alignment {
       positions.set(key, positions.has(key) ? undefined : chunk)
     }
     const common = Array.from(target.sizes, (_, chunk) => positions.get(chunkKey(target, chunk)))
-    this.#after = new Uint32Array(common.length)
-    this.#before = new Uint32Array(common.length)
+    this.#baseStarts = new Uint32Array(common.length)
+    this.#baseEnds = new Uint32Array(common.length)
     for (const range of [streamRange(target, 0), streamRange(target, target.sizes.length)]) {
       const baseRange = streamRange(base, range.isMetadata ? 0 : base.sizes.length)
       let after = baseRange.start
       for (let chunk = range.start; chunk < range.end; chunk++) {
-        this.#after[chunk] = after
+        this.#baseStarts[chunk] = after
         after = (common[chunk] ?? after - 1) + 1
       }
       let before = baseRange.end
       for (let chunk = range.end - 1; chunk >= range.start; chunk--) {
         before = common[chunk] ?? before
-        this.#before[chunk] = before
+        this.#baseEnds[chunk] = before
       }
     }
   }
@@ -53,8 +53,8 @@ export class Alignment {
       this.#base,
       first < this.#target.metadataCount ? 0 : this.#base.sizes.length,
     )
-    const start = Math.max(range.start, (this.#after[first] ?? 0) - MARGIN)
-    const last = this.#before[first + count - 1] ?? 0
+    const start = Math.max(range.start, (this.#baseStarts[first] ?? 0) - MARGIN)
+    const last = this.#baseEnds[first + count - 1] ?? 0
     const end = Math.min(range.end, Math.max(last, start) + MARGIN)
     return this.#trimToLimit(start, end, this.#relativePosition(first))
   }
@@ -62,9 +62,9 @@ export class Alignment {
   /** Returns how far into its range of changed chunks a run starts, from 0 to 1. */
   #relativePosition(first: number): number {
     let start = first
-    while (start > 0 && this.#after[start - 1] === this.#after[first]) start--
+    while (start > 0 && this.#baseStarts[start - 1] === this.#baseStarts[first]) start--
     let end = first + 1
-    while (this.#before[end] === this.#before[first] && end < this.#before.length) end++
+    while (this.#baseEnds[end] === this.#baseEnds[first] && end < this.#baseEnds.length) end++
     return (first - start) / (end - start)
   }
 

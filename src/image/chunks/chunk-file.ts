@@ -10,7 +10,7 @@ import { BoundedMap } from '../../base/bounded-map.ts'
 import { asStorageError } from '../../base/storage-error.ts'
 import type { DiskReserve } from '../storage/disk-reserve.ts'
 import { writeAt } from '../storage/write-at.ts'
-import { unpack } from './transfer/frame.ts'
+import { decompressChunks } from './transfer/frame.ts'
 import type { ChunkRun } from './transfer/frame.ts'
 import type { LayerIndex } from './layer-index.ts'
 
@@ -20,7 +20,7 @@ const CACHED_RUNS_MAX = 3
 
 interface StoredRun extends ChunkRun {
   readonly position: number
-  readonly packedBytes: number
+  readonly compressedBytes: number
 }
 
 /** Stores runs and reads their chunks. */
@@ -63,20 +63,20 @@ export class ChunkFile {
    * Appends a run that was compressed without a dictionary.
    * @throws STORAGE_FULL
    */
-  async add(run: ChunkRun, packed: Uint8Array): Promise<void> {
-    const head = Buffer.alloc(HEADER_BYTES)
-    for (const [field, number] of [run.first, run.count, packed.length].entries()) {
-      head.writeUInt32BE(number, field * 4)
+  async add(run: ChunkRun, compressed: Uint8Array): Promise<void> {
+    const header = Buffer.alloc(HEADER_BYTES)
+    for (const [field, number] of [run.first, run.count, compressed.length].entries()) {
+      header.writeUInt32BE(number, field * 4)
     }
-    await this.#reserve.take(head.length + packed.length)
+    await this.#reserve.take(header.length + compressed.length)
     const position = this.#end
-    this.#end += head.length + packed.length
+    this.#end += header.length + compressed.length
     try {
-      await writeAt(this.#file, Buffer.concat([head, packed]), position)
+      await writeAt(this.#file, Buffer.concat([header, compressed]), position)
     } catch (error) {
       throw asStorageError('layer', error)
     }
-    this.#register({ ...run, position, packedBytes: packed.length })
+    this.#register({ ...run, position, compressedBytes: compressed.length })
   }
 
   /**
@@ -89,7 +89,7 @@ export class ChunkFile {
     const content = this.#cache.get(run) ?? this.#readRun(run)
     this.#cache.set(run, content)
     content.catch(() => this.#cache.delete(run))
-    const start = this.#bytesOf({ first: run.first, count: chunk - run.first })
+    const start = this.#runBytes({ first: run.first, count: chunk - run.first })
     return (await content).subarray(start, start + (this.#index.sizes[chunk] ?? 0))
   }
 
@@ -104,14 +104,14 @@ export class ChunkFile {
 
   async #resume(): Promise<void> {
     const { size } = await this.#file.stat()
-    const head = Buffer.alloc(HEADER_BYTES)
+    const header = Buffer.alloc(HEADER_BYTES)
     while (this.#end + HEADER_BYTES <= size) {
-      await this.#file.read(head, 0, HEADER_BYTES, this.#end)
-      const [first, count] = [head.readUInt32BE(0), head.readUInt32BE(4)]
-      const packedBytes = head.readUInt32BE(8)
-      const next = this.#end + HEADER_BYTES + packedBytes
+      await this.#file.read(header, 0, HEADER_BYTES, this.#end)
+      const [first, count] = [header.readUInt32BE(0), header.readUInt32BE(4)]
+      const compressedBytes = header.readUInt32BE(8)
+      const next = this.#end + HEADER_BYTES + compressedBytes
       if (count === 0 || first + count > this.#index.sizes.length || next > size) break
-      this.#register({ first, count, position: this.#end, packedBytes })
+      this.#register({ first, count, position: this.#end, compressedBytes })
       this.#end = next
     }
     if (this.#end < size) await this.#file.truncate(this.#end)
@@ -122,18 +122,18 @@ export class ChunkFile {
   }
 
   async #readRun(run: StoredRun): Promise<Uint8Array> {
-    const packed = Buffer.alloc(run.packedBytes)
-    await this.#file.read(packed, 0, packed.length, run.position + HEADER_BYTES)
-    return await unpack({ packed }, this.#bytesOf(run))
+    const compressed = Buffer.alloc(run.compressedBytes)
+    await this.#file.read(compressed, 0, compressed.length, run.position + HEADER_BYTES)
+    return await decompressChunks({ packed: compressed }, this.#runBytes(run))
   }
 
-  #bytesOf({ first, count }: ChunkRun): number {
-    return bytesOf(this.#index, { first, count })
+  #runBytes({ first, count }: ChunkRun): number {
+    return runBytes(this.#index, { first, count })
   }
 }
 
 /** Returns the total size of a run of chunks. */
-export function bytesOf({ sizes }: LayerIndex, { first, count }: ChunkRun): number {
+export function runBytes({ sizes }: LayerIndex, { first, count }: ChunkRun): number {
   let bytes = 0
   for (let chunk = first; chunk < first + count; chunk++) bytes += sizes[chunk] ?? 0
   return bytes

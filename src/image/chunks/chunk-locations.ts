@@ -39,16 +39,16 @@ export function decodeLocations(bytes: Uint8Array): ChunkLocations {
   const reader = new VarintReader(plain)
   const metadataBytes = Array.from({ length: reader.next() }, () => reader.next())
   const count = reader.next()
-  const text = Buffer.from(reader.rest()).toString('latin1')
+  const text = Buffer.from(reader.readRemaining()).toString('latin1')
   const paths = count === 0 ? [] : text.split('\0')
   if (paths.length === count) return { metadataBytes, paths }
-  throw new SwarmError('INVALID_ARGUMENT', 'layer: its file list is damaged')
+  throw new SwarmError('INVALID_ARGUMENT', 'layer: the file list is damaged')
 }
 
 /** Finds chunks in the files of a layer. */
 export class ContentMap {
   readonly #paths: readonly string[]
-  readonly #restCount: number
+  readonly #metadataCount: number
   /** Offset of each file in the content stream, followed by the end of the last file. */
   readonly #fileStarts: Float64Array
   /** The same offsets for the content chunks. */
@@ -56,10 +56,10 @@ export class ContentMap {
 
   constructor({ runs, sizes, metadataCount }: LayerIndex, { paths }: ChunkLocations) {
     this.#paths = paths
-    this.#restCount = metadataCount
+    this.#metadataCount = metadataCount
     const lengths = runs.filter((_, run) => run % 2 === 1)
     if (lengths.length !== paths.length) {
-      throw new SwarmError('STORAGE_CORRUPT', 'layer: its index does not match its files')
+      throw new SwarmError('STORAGE_CORRUPT', 'layer: the index does not match the unpacked files')
     }
     this.#fileStarts = prefixSums(lengths)
     this.#chunkStarts = prefixSums(sizes.subarray(metadataCount))
@@ -70,8 +70,8 @@ export class ContentMap {
    * @yields the file ranges in order
    */
   *fileRanges(first: number, count: number): Generator<FileRange, void> {
-    const start = this.#chunkStarts[first - this.#restCount] ?? 0
-    const end = this.#chunkStarts[first - this.#restCount + count] ?? 0
+    const start = this.#chunkStarts[first - this.#metadataCount] ?? 0
+    const end = this.#chunkStarts[first - this.#metadataCount + count] ?? 0
     for (let file = lastAtMost(this.#fileStarts, start), position = start; position < end; file++) {
       const fileStart = this.#fileStarts[file] ?? 0
       const length = Math.min(end, this.#fileStarts[file + 1] ?? 0) - position

@@ -54,8 +54,8 @@ export class ChunkedStream {
   }
 
   /** Forces a chunk boundary at the current position. */
-  cut(): void {
-    this.#chunker.cut()
+  forceBoundary(): void {
+    this.#chunker.forceBoundary()
     if (this.#size > 0) this.#finish()
   }
 

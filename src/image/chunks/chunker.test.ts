@@ -13,7 +13,7 @@ function splitIntoChunks(bytes: Uint8Array, pieces: readonly number[] = []): str
   let start = 0
   for (const piece of pieces) stream.write(bytes.subarray(start, (start += piece)))
   stream.write(bytes.subarray(start))
-  stream.cut()
+  stream.forceBoundary()
   return stream.sizes.map((size, index) => `${size} ${stream.digests[index]?.toString('hex')}`)
 }
 
@@ -26,9 +26,9 @@ const content = fc
 
 test('chunks stay within the size limits and do not depend on write sizes', (t) => {
   const property = fc.property(content, fc.array(fc.nat(100_000)), (bytes, pieces) => {
-    const whole = splitIntoChunks(bytes)
-    t.deepEqual(splitIntoChunks(bytes, pieces), whole)
-    const sizes = whole.map((chunk) => Number.parseInt(chunk, 10))
+    const chunks = splitIntoChunks(bytes)
+    t.deepEqual(splitIntoChunks(bytes, pieces), chunks)
+    const sizes = chunks.map((chunk) => Number.parseInt(chunk, 10))
     t.is(
       sizes.reduce((sum, size) => sum + size, 0),
       bytes.length,
@@ -46,9 +46,9 @@ test('an insertion changes only the chunks near it', (t) => {
     const inserted = seededRandom(start + 1).bytes(length)
     const changed = Buffer.concat([bytes.subarray(0, offset), inserted, bytes.subarray(offset)])
     const before = new Set(splitIntoChunks(bytes))
-    const fresh = splitIntoChunks(changed).filter((chunk) => !before.has(chunk))
+    const newChunks = splitIntoChunks(changed).filter((chunk) => !before.has(chunk))
     // Boundaries almost always resynchronise after one or two chunks.
-    t.true(fresh.length <= 8, `${fresh.length} chunks of ${before.size}`)
+    t.true(newChunks.length <= 8, `${newChunks.length} chunks of ${before.size}`)
   })
   fc.assert(property, { numRuns: 60 })
 })

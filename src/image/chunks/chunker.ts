@@ -12,9 +12,9 @@ import { createHash } from 'node:crypto'
 /** Chunk sizes in bytes. The last chunk of a stream may be smaller than `min`. */
 export const CHUNK_BYTES = { min: 4 << 10, average: 16 << 10, max: 64 << 10 } as const
 
-/** Hash bits that must be zero at a boundary: strict below the average size, easy above it. */
+/** Hash bits that must be zero at a boundary: strict below the average size, loose above it. */
 const STRICT_MASK = highBits(16)
-const EASY_MASK = highBits(12)
+const LOOSE_MASK = highBits(12)
 
 const GEAR = Int32Array.from({ length: 256 }, (_, byte) =>
   createHash('sha256').update(`skein chunk ${byte}`).digest().readInt32LE(0),
@@ -24,12 +24,12 @@ const GEAR = Int32Array.from({ length: 256 }, (_, byte) =>
 export class Chunker {
   /** Length of the current chunk so far, in bytes. */
   #length = 0
-  #rolling = 0
+  #hash = 0
 
   /** Forces a chunk boundary, regardless of content. */
-  cut(): void {
+  forceBoundary(): void {
     this.#length = 0
-    this.#rolling = 0
+    this.#hash = 0
   }
 
   /**
@@ -40,23 +40,23 @@ export class Chunker {
     let position = start + Math.max(0, CHUNK_BYTES.min - this.#length)
     const strictEnd = Math.min(bytes.length, start + CHUNK_BYTES.average - this.#length)
     const end = Math.min(bytes.length, start + CHUNK_BYTES.max - this.#length)
-    let rolling = this.#rolling
+    let hash = this.#hash
     for (; position < strictEnd; position++) {
-      rolling = ((rolling << 1) + (GEAR[bytes[position] ?? 0] ?? 0)) | 0
-      if ((rolling & STRICT_MASK) === 0) return this.#end(position + 1)
+      hash = ((hash << 1) + (GEAR[bytes[position] ?? 0] ?? 0)) | 0
+      if ((hash & STRICT_MASK) === 0) return this.#endChunk(position + 1)
     }
     for (; position < end; position++) {
-      rolling = ((rolling << 1) + (GEAR[bytes[position] ?? 0] ?? 0)) | 0
-      if ((rolling & EASY_MASK) === 0) return this.#end(position + 1)
+      hash = ((hash << 1) + (GEAR[bytes[position] ?? 0] ?? 0)) | 0
+      if ((hash & LOOSE_MASK) === 0) return this.#endChunk(position + 1)
     }
-    if (this.#length + end - start === CHUNK_BYTES.max) return this.#end(end)
+    if (this.#length + end - start === CHUNK_BYTES.max) return this.#endChunk(end)
     this.#length += bytes.length - start
-    this.#rolling = rolling
+    this.#hash = hash
     return 0
   }
 
-  #end(position: number): number {
-    this.cut()
+  #endChunk(position: number): number {
+    this.forceBoundary()
     return position
   }
 }

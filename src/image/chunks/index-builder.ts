@@ -14,7 +14,7 @@ import type { LayerIndex } from './layer-index.ts'
 import { ContentMap } from './chunk-locations.ts'
 import type { ChunkLocations } from './chunk-locations.ts'
 import { prefixSums } from './offsets.ts'
-import { tarSteps } from './tar-steps.ts'
+import { tarSteps } from './tar-assembly.ts'
 
 /** A non-empty file in the layer. */
 export interface FileWithContent {
@@ -27,7 +27,7 @@ export interface FileWithContent {
 export class IndexBuilder {
   /** File descriptor of the metadata file, open for reading and writing. */
   readonly #metadataFile: number
-  readonly #metadata = new ChunkedStream((pieces) => this.#store(pieces))
+  readonly #metadata = new ChunkedStream((pieces) => this.#writeMetadataChunk(pieces))
   readonly #content = new ChunkedStream()
   readonly #metadataBytes: number[] = []
   readonly #paths: string[] = []
@@ -39,7 +39,7 @@ export class IndexBuilder {
   }
 
   /** Adds tar bytes that are not file content, such as headers and padding. */
-  metadata(bytes: Uint8Array): void {
+  addMetadata(bytes: Uint8Array): void {
     if (bytes.length === 0) return
     if (this.#runs.length % 2 === 0) this.#runs.push(0)
     this.#runs[this.#runs.length - 1] = (this.#runs.at(-1) ?? 0) + bytes.length
@@ -50,23 +50,23 @@ export class IndexBuilder {
    * Adds file content. A file of at least the average chunk size starts a new chunk, so that its
    * chunks do not depend on the preceding data.
    */
-  content(bytes: Uint8Array, { path, sizeBytes }: FileWithContent): void {
+  addContent(bytes: Uint8Array, { path, sizeBytes }: FileWithContent): void {
     const isNew = this.#runs.length % 2 === 1
     if (isNew) {
-      if (sizeBytes >= CHUNK_BYTES.average) this.#content.cut()
+      if (sizeBytes >= CHUNK_BYTES.average) this.#content.forceBoundary()
       this.#runs.push(0)
       this.#paths.push(path)
     }
     this.#runs[this.#runs.length - 1] = (this.#runs.at(-1) ?? 0) + bytes.length
     this.#content.write(bytes)
     const isLast = this.#runs.at(-1) === sizeBytes
-    if (isLast && sizeBytes >= CHUNK_BYTES.average) this.#content.cut()
+    if (isLast && sizeBytes >= CHUNK_BYTES.average) this.#content.forceBoundary()
   }
 
   /** Call once, at the end of the tar. */
   finish(): { readonly index: LayerIndex; readonly locations: ChunkLocations } {
-    this.#metadata.cut()
-    this.#content.cut()
+    this.#metadata.forceBoundary()
+    this.#content.forceBoundary()
     const streams = [this.#metadata, this.#content]
     const index = {
       sizes: Uint32Array.from(streams.flatMap(({ sizes }) => sizes)),
@@ -77,17 +77,17 @@ export class IndexBuilder {
     return { index, locations: { metadataBytes: this.#metadataBytes, paths: this.#paths } }
   }
 
-  #store(pieces: readonly Uint8Array[]): void {
-    const packed = zstdCompressSync(Buffer.concat(pieces))
-    for (let written = 0; written < packed.length;) {
-      written += writeSync(this.#metadataFile, packed, written)
+  #writeMetadataChunk(pieces: readonly Uint8Array[]): void {
+    const compressed = zstdCompressSync(Buffer.concat(pieces))
+    for (let written = 0; written < compressed.length;) {
+      written += writeSync(this.#metadataFile, compressed, written)
     }
-    this.#metadataBytes.push(packed.length)
+    this.#metadataBytes.push(compressed.length)
   }
 }
 
 /** Returns the digest of the tar reassembled from a layer that is unpacked in `root`. */
-export function digestOfUnpacked(
+export function hashUnpackedLayer(
   { index, locations }: { readonly index: LayerIndex; readonly locations: ChunkLocations },
   metadataFile: number,
   root: string,
@@ -96,9 +96,9 @@ export function digestOfUnpacked(
   const metadataStarts = prefixSums(locations.metadataBytes)
   const hash = createHash('sha256')
   const readMetadata = (chunk: number): Uint8Array => {
-    const packed = Buffer.alloc(locations.metadataBytes[chunk] ?? 0)
-    readSync(metadataFile, packed, 0, packed.length, metadataStarts[chunk] ?? 0)
-    return zstdDecompressSync(packed)
+    const compressed = Buffer.alloc(locations.metadataBytes[chunk] ?? 0)
+    readSync(metadataFile, compressed, 0, compressed.length, metadataStarts[chunk] ?? 0)
+    return zstdDecompressSync(compressed)
   }
   const readContent = (chunk: number): Uint8Array => {
     const bytes = Buffer.alloc(index.sizes[chunk] ?? 0)

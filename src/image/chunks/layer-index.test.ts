@@ -7,7 +7,7 @@ import { collected } from '../testing/image-fixtures.ts'
 import { ChunkedStream } from './chunked-stream.ts'
 import { decodeIndex, encodeIndex } from './layer-index.ts'
 import type { LayerIndex } from './layer-index.ts'
-import { tarOfChunks } from './tar-steps.ts'
+import { assembleTar } from './tar-assembly.ts'
 
 interface Layer {
   readonly index: LayerIndex
@@ -26,7 +26,7 @@ function buildLayer(runs: readonly number[], seed: number): Layer {
   for (const [run, length] of runs.entries()) {
     streams[run % 2]?.write(bytes.subarray(start, (start += length)))
   }
-  for (const stream of streams) stream.cut()
+  for (const stream of streams) stream.forceBoundary()
   const index = {
     sizes: Uint32Array.from(streams.flatMap(({ sizes }) => sizes)),
     digests: Buffer.concat(streams.flatMap(({ digests }) => digests)),
@@ -58,7 +58,7 @@ test('the tar can be reassembled from any offset', async (t) => {
       const offset = Math.floor((Number.isNaN(fraction) ? 0 : fraction) * tar.length)
       const read = (chunk: number): Promise<Uint8Array> =>
         Promise.resolve(chunks[chunk] ?? Buffer.alloc(0))
-      const bytes = Buffer.concat(await collected(tarOfChunks(index, read, offset)))
+      const bytes = Buffer.concat(await collected(assembleTar(index, read, offset)))
       t.true(bytes.equals(tar.subarray(offset)))
     },
   )

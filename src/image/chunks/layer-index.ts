@@ -50,8 +50,8 @@ export function chunkKey({ digests }: Pick<LayerIndex, 'digests'>, chunk: number
 
 /** Encodes an index for storage and transfer. */
 export function encodeIndex({ sizes, digests, metadataCount, runs }: LayerIndex): Uint8Array {
-  const head = [VERSION, metadataCount, sizes.length, runs.length]
-  return Buffer.concat([encodeVarints([...head, ...sizes, ...runs]), digests])
+  const header = [VERSION, metadataCount, sizes.length, runs.length]
+  return Buffer.concat([encodeVarints([...header, ...sizes, ...runs]), digests])
 }
 
 /** @throws INVALID_ARGUMENT if the bytes are not a valid index */
@@ -65,7 +65,7 @@ export function decodeIndex(bytes: Uint8Array): LayerIndex {
   const runs = Array.from({ length: runCount }, () => reader.next())
   // Copy into an unpooled buffer: the index is long-lived, and a slice would pin 64 KB of Node's
   // pool.
-  const encoded = reader.take(count * CHUNK_DIGEST_BYTES)
+  const encoded = reader.readBytes(count * CHUNK_DIGEST_BYTES)
   const digests = Buffer.alloc(encoded.length)
   digests.set(encoded)
   if (!reader.isAtEnd) throw invalidIndex('unexpected trailing bytes')
@@ -78,7 +78,7 @@ export function decodeIndex(bytes: Uint8Array): LayerIndex {
 }
 
 /** Returns the size of the whole tar. */
-export function tarBytesOf({ sizes }: LayerIndex): number {
+export function tarSizeBytes({ sizes }: LayerIndex): number {
   return sum(sizes)
 }
 
@@ -86,7 +86,7 @@ export function tarBytesOf({ sizes }: LayerIndex): number {
  * Returns a lower bound for the layer's disk usage. Repeated chunks count once, because they may be
  * zeros, which use no space.
  */
-export function distinctBytesOf(index: LayerIndex): number {
+export function uniqueChunkBytes(index: LayerIndex): number {
   const seen = new Set<string>()
   let bytes = 0
   for (const [chunk, size] of index.sizes.entries()) {

@@ -38,7 +38,7 @@ interface ChunkQuery {
 
 /** The chunks of a layer that are available locally. */
 export interface FoundChunks {
-  readonly own: Map<number, LocalChunk>
+  readonly localChunks: Map<number, LocalChunk>
   /** The local layers that share chunks with it, in descending order of shared bytes. */
   readonly bases: readonly Digest[]
 }
@@ -58,7 +58,7 @@ export async function findChunks(
     if (positions === undefined) positionsByKey.set(key, [chunk])
     else positions.push(chunk)
   }
-  const own = new Map<number, LocalChunk>()
+  const localChunks = new Map<number, LocalChunk>()
   const shared = new Map<Digest, number>()
   for (const diffId of layers.indexedLayers()) {
     const { index } = await layers.open(diffId)
@@ -72,10 +72,10 @@ export async function findChunks(
       for (const position of positions) {
         const isSameStream =
           metadataCount === undefined || position < metadataCount === chunk < index.metadataCount
-        if (isSameStream && !own.has(position)) own.set(position, { diffId, chunk })
+        if (isSameStream && !localChunks.has(position)) localChunks.set(position, { diffId, chunk })
       }
     }
   }
   const bases = [...shared].toSorted(([, a], [, b]) => b - a).map(([diffId]) => diffId)
-  return { own, bases: bases.slice(0, BASES_MAX) }
+  return { localChunks, bases: bases.slice(0, BASES_MAX) }
 }

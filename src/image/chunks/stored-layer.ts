@@ -11,12 +11,12 @@ import { SwarmError } from '../../base/errors.ts'
 import { asStorageError } from '../../base/storage-error.ts'
 import { sha256 } from '../oci/digest.ts'
 import type { Digest } from '../oci/digest.ts'
-import { eachOf } from '../each-of.ts'
+import { forEachConcurrently } from '../for-each-concurrently.ts'
 import { decodeIndex } from './layer-index.ts'
 import type { LayerIndex } from './layer-index.ts'
 import { ContentMap, decodeLocations } from './chunk-locations.ts'
 import { prefixSums } from './offsets.ts'
-import { tarOfChunks } from './tar-steps.ts'
+import { assembleTar } from './tar-assembly.ts'
 
 const decompress = promisify(zstdDecompress)
 
@@ -88,7 +88,7 @@ export class StoredLayer {
    * @yields unverified bytes
    */
   tar(offset = 0): AsyncGenerator<Uint8Array, void> {
-    return tarOfChunks(
+    return assembleTar(
       this.index,
       withReadAhead(this.index, (...run) => this.read(...run)),
       offset,
@@ -97,14 +97,14 @@ export class StoredLayer {
 
   async #readMetadata(first: number, count: number): Promise<Uint8Array> {
     const start = this.#metadataStarts[first] ?? 0
-    const packed = Buffer.alloc((this.#metadataStarts[first + count] ?? 0) - start)
+    const compressed = Buffer.alloc((this.#metadataStarts[first + count] ?? 0) - start)
     await using file = await open(`${this.#directory}/rest`, 'r')
-    await fill(file, packed, start)
+    await readFully(file, compressed, start)
     const chunks: Buffer[] = []
     for (let chunk = first; chunk < first + count; chunk++) {
       const from = (this.#metadataStarts[chunk] ?? 0) - start
       const to = (this.#metadataStarts[chunk + 1] ?? 0) - start
-      chunks.push(await decompress(packed.subarray(from, to)))
+      chunks.push(await decompress(compressed.subarray(from, to)))
     }
     return Buffer.concat(chunks)
   }
@@ -117,10 +117,10 @@ export class StoredLayer {
       const part = bytes.subarray(filled, (filled += range.length))
       return { ...range, part }
     })
-    await eachOf(parts, MAX_OPEN_FILES, async ({ path, offset, part }) => {
+    await forEachConcurrently(parts, MAX_OPEN_FILES, async ({ path, offset, part }) => {
       const name = Buffer.from(`${this.#filesDirectory}/${path}`, 'latin1')
       await using file = await open(name, constants.O_RDONLY | constants.O_NOFOLLOW)
-      await fill(file, part, offset)
+      await readFully(file, part, offset)
     })
     return bytes
   }
@@ -158,10 +158,10 @@ export function withReadAhead(
  * Reads until `bytes` is full.
  * @throws STORAGE_CORRUPT if the file ends first
  */
-async function fill(file: FileHandle, bytes: Buffer, position: number): Promise<void> {
+async function readFully(file: FileHandle, bytes: Buffer, position: number): Promise<void> {
   for (let filled = 0; filled < bytes.length;) {
-    const left = bytes.length - filled
-    const { bytesRead } = await file.read(bytes, filled, left, position + filled)
+    const remaining = bytes.length - filled
+    const { bytesRead } = await file.read(bytes, filled, remaining, position + filled)
     if (bytesRead === 0) {
       throw new SwarmError('STORAGE_CORRUPT', 'layer: a file has been truncated')
     }

@@ -3,15 +3,16 @@ import { SwarmError } from '../../base/errors.ts'
 
 /** Payload bits per byte. The eighth bit indicates that another byte follows. */
 const BITS = 7
-const MORE = 1 << BITS
+const CONTINUATION_BIT = 1 << BITS
 
 /** Encodes `numbers` as consecutive varints. */
 export function encodeVarints(numbers: Iterable<number>): Uint8Array {
   const bytes: number[] = []
   for (const number of numbers) {
-    let rest = number
-    for (; rest >= MORE; rest = Math.floor(rest / MORE)) bytes.push((rest % MORE) | MORE)
-    bytes.push(rest)
+    let remaining = number
+    for (; remaining >= CONTINUATION_BIT; remaining = Math.floor(remaining / CONTINUATION_BIT))
+      bytes.push((remaining % CONTINUATION_BIT) | CONTINUATION_BIT)
+    bytes.push(remaining)
   }
   return Uint8Array.from(bytes)
 }
@@ -32,26 +33,26 @@ export class VarintReader {
   /** @throws INVALID_ARGUMENT if the varint is truncated or is not a safe integer */
   next(): number {
     let number = 0
-    for (let factor = 1; ; factor *= MORE) {
+    for (let factor = 1; ; factor *= CONTINUATION_BIT) {
       const byte = this.#bytes[this.#position++]
       if (byte === undefined) throw malformed()
-      number += (byte % MORE) * factor
+      number += (byte % CONTINUATION_BIT) * factor
       if (!Number.isSafeInteger(number)) throw malformed()
-      if (byte < MORE) return number
+      if (byte < CONTINUATION_BIT) return number
     }
   }
 
   /** @throws INVALID_ARGUMENT if fewer than `length` bytes remain */
-  take(length: number): Uint8Array {
-    const taken = this.#bytes.subarray(this.#position, this.#position + length)
-    if (taken.length < length) throw malformed()
+  readBytes(length: number): Uint8Array {
+    const slice = this.#bytes.subarray(this.#position, this.#position + length)
+    if (slice.length < length) throw malformed()
     this.#position += length
-    return taken
+    return slice
   }
 
   /** Returns all remaining bytes. */
-  rest(): Uint8Array {
-    return this.take(this.#bytes.length - this.#position)
+  readRemaining(): Uint8Array {
+    return this.readBytes(this.#bytes.length - this.#position)
   }
 }
 

@@ -9,7 +9,7 @@ import type { Random } from '../../base/random.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { Digest } from '../oci/digest.ts'
 import { isDigest, sha256 } from '../oci/digest.ts'
-import type { CommandParts } from '../image-commands.ts'
+import type { CommandComponents } from '../image-commands.ts'
 import {
   hasOriginalBlobs,
   describeStoredLayer,
@@ -36,7 +36,7 @@ import type { PendingBlobs } from './pending-blobs.ts'
 const IMAGES_MAX = 10_000
 
 /** The parts of the image store that the endpoint depends on. */
-interface EndpointParts extends CommandParts {
+interface EndpointParts extends CommandComponents {
   readonly random: Random
   readonly images: Pick<Images, 'ensure' | 'resolve'>
   readonly waiting: PendingBlobs
@@ -136,7 +136,7 @@ export class ImageEndpoint implements EndpointImages {
     const namingOptions = { ...naming(), signal }
     const parsed = parseReference(reference)
     const tags = parsed.digest === undefined ? [canonicalTag(parsed)] : []
-    namingOptions.assertNames(tags)
+    namingOptions.validateNames(tags)
     if (parts.tags.images().size >= IMAGES_MAX) {
       const advice = 'remove some with: skein image prune'
       throw new SwarmError(
@@ -212,7 +212,7 @@ export class ImageEndpoint implements EndpointImages {
     const pinned = maybeReference(reference)?.digest
     if (pinned !== undefined) return pinned
     if (isLocal) {
-      return lookup.managed(reference)?.digest ?? (await local.lookup(reference))?.digest
+      return lookup.findManaged(reference)?.digest ?? (await local.lookup(reference))?.digest
     }
     const found = await images.resolve(reference, { signal })
     return isDigest(found?.digest) ? found.digest : undefined

@@ -52,7 +52,7 @@ export class FetchGuard {
     const { access } = this.#parts
     if (await this.#mayFetch(nodeId, digest)) return
     if (index > access.index) {
-      await access.reach(index)
+      await access.waitForIndex(index)
       if (await this.#mayFetch(nodeId, digest)) return
     }
     const reason =

@@ -3,10 +3,10 @@ import type { Clock } from '../../base/clock.ts'
 import { errorText, isSwarmError } from '../../base/errors.ts'
 import type { LayerExchange } from '../chunks/transfer/layer-exchange.ts'
 import type { Digest } from '../oci/digest.ts'
-import { eachOf } from '../each-of.ts'
+import { forEachConcurrently } from '../for-each-concurrently.ts'
 import { nearestHolder } from './links.ts'
 import type { ImageCost, ImagePeers } from '../ports.ts'
-import { StallWatch } from '../stall-watch.ts'
+import { StallWatchdog } from '../stall-watchdog.ts'
 
 const MAX_CONCURRENT_NODES = 4
 /** Timeout for the estimate of one node. */
@@ -15,7 +15,7 @@ const NODE_TIMEOUT_MS = 30_000
 interface CostParts {
   readonly clock: Clock
   readonly peers: ImagePeers
-  readonly exchange: Pick<LayerExchange, 'costFor'>
+  readonly exchange: Pick<LayerExchange, 'estimateCost'>
 }
 
 /** Estimates each node's cost for `layers`, which must all be local. Results follow `nodeIds`. */
@@ -33,11 +33,12 @@ export async function imageCosts(
   },
 ): Promise<readonly ImageCost[]> {
   const costs = new Map<string, ImageCost>()
-  await eachOf(nodeIds, MAX_CONCURRENT_NODES, async (nodeId) => {
-    using watch = new StallWatch(clock, signal, { timeoutMs: NODE_TIMEOUT_MS, subject: 'node' })
+  await forEachConcurrently(nodeIds, MAX_CONCURRENT_NODES, async (nodeId) => {
+    using watch = new StallWatchdog(clock, signal, { timeoutMs: NODE_TIMEOUT_MS, subject: 'node' })
     try {
       let bytes = 0
-      for (const diffId of layers) bytes += await exchange.costFor(nodeId, diffId, watch.signal)
+      for (const diffId of layers)
+        bytes += await exchange.estimateCost(nodeId, diffId, watch.signal)
       const options = { holders, signal: watch.signal }
       const nearest = bytes === 0 ? null : await nearestHolder(peers, nodeId, options)
       costs.set(nodeId, { nodeId, bytes, ...nearest })

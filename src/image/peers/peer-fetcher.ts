@@ -26,7 +26,7 @@ import type { ResolveResponse } from './peer-protocol.ts'
 import type { ImagePeers } from '../ports.ts'
 import type { ImageAccess } from '../swarm-ports.ts'
 import { abortError } from '../single-flight.ts'
-import { RESUME_TIMEOUT_MS, StallWatch } from '../stall-watch.ts'
+import { RESUME_TIMEOUT_MS, StallWatchdog } from '../stall-watchdog.ts'
 
 interface FetcherComponents {
   readonly clock: Clock
@@ -251,7 +251,7 @@ export class PeerFetcher implements ImageSource {
     signal: AbortSignal,
   ): Promise<DownloadOutcome> {
     const { digest, blob, sizeBytes, failures } = download
-    using watch = new StallWatch(this.#components.clock, signal)
+    using watch = new StallWatchdog(this.#components.clock, signal)
     let isWriting = false
     try {
       const { index } = this.#components.access
@@ -259,7 +259,7 @@ export class PeerFetcher implements ImageSource {
       const options = { signal: watch.signal }
       const chunks = this.#components.peers.download(peer, METHODS.blob, request, options)
       for await (const chunk of chunks) {
-        watch.progress()
+        watch.reset()
         if (blob.sizeBytes + chunk.length > sizeBytes) return 'oversized'
         isWriting = true
         await blob.append(chunk)
@@ -312,7 +312,7 @@ export class PeerFetcher implements ImageSource {
     body: object,
     options: { readonly signal: AbortSignal; readonly timeoutMs: number },
   ): Promise<unknown> {
-    using watch = new StallWatch(this.#components.clock, options.signal, options)
+    using watch = new StallWatchdog(this.#components.clock, options.signal, options)
     return await this.#components.peers.request(peer, method, body, { signal: watch.signal })
   }
 

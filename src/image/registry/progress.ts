@@ -2,7 +2,7 @@
 import type { Clock } from '../../base/clock.ts'
 import { digestHex } from '../oci/digest.ts'
 import type { Digest } from '../oci/digest.ts'
-import type { OnStep } from '../ports.ts'
+import type { ProgressHandler } from '../ports.ts'
 
 /** Minimum interval between byte counts for one layer. */
 const COUNT_INTERVAL_MS = 100
@@ -11,12 +11,12 @@ const ID_DIGITS = 12
 /** Reports the progress of one layer. */
 export class LayerProgress {
   readonly #clock: Clock
-  readonly #onStep: OnStep
+  readonly #onStep: ProgressHandler
   /** The first digits of the layer's digest. */
   readonly id: string
   #reportedMs = -Infinity
 
-  constructor(clock: Clock, onStep: OnStep, digest: Digest) {
+  constructor(clock: Clock, onStep: ProgressHandler, digest: Digest) {
     this.#clock = clock
     this.#onStep = onStep
     this.id = digestHex(digest).slice(0, ID_DIGITS)

@@ -10,7 +10,7 @@ import type { ImageParts, LocalImages } from '../storage/local-images.ts'
 import type { Platform } from '../oci/platform.ts'
 import { DEFAULT_TAG, canonicalTag, familiar, parseReference } from '../oci/reference.ts'
 import { LayerProgress } from './progress.ts'
-import type { OnStep } from '../ports.ts'
+import type { ProgressHandler } from '../ports.ts'
 import type { RemoteImage } from './registries.ts'
 import { RegistrySource } from './registry-source.ts'
 import { splitName } from './endpoints.ts'
@@ -24,7 +24,7 @@ interface PullParts {
 
 interface PullImageOptions extends LoadOptions {
   readonly signal: AbortSignal
-  readonly onStep: OnStep
+  readonly onStep: ProgressHandler
   /** Defaults to this host's platform. */
   readonly platform?: Platform | undefined
 }
@@ -52,7 +52,7 @@ export async function pullImage(
 
   if (!content.has(digest)) await content.add(manifest.bytes)
   const downloaded = new Set<string | undefined>()
-  const onLayerStep: OnStep = (step) => {
+  const onLayerStep: ProgressHandler = (step) => {
     if (step.status === 'Download complete') downloaded.add(step.id)
     onStep(step)
   }

@@ -11,14 +11,14 @@ import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { ContentStore } from '../storage/content-store.ts'
 import type { Digest } from '../oci/digest.ts'
-import { eachOf } from '../each-of.ts'
+import { forEachConcurrently } from '../for-each-concurrently.ts'
 import { convertImage } from '../archives/image-conversion.ts'
 import type { BlobSource } from '../archives/image-conversion.ts'
 import { layersOf, readImageTree } from '../oci/image-tree.ts'
 import type { ImageTree, PlatformImage } from '../oci/image-tree.ts'
 import type { ImageParts, LocalImages } from '../storage/local-images.ts'
 import { MEDIA_TYPES, decodeImageDocument } from '../oci/oci-document.ts'
-import type { OnStep } from '../ports.ts'
+import type { ProgressHandler } from '../ports.ts'
 import { canonicalTag, familiar, parseReference } from '../oci/reference.ts'
 import { splitName } from './endpoints.ts'
 import type { Repository } from './registry-client.ts'
@@ -35,7 +35,7 @@ interface PushParts {
 interface PushOptions {
   readonly repository: Repository
   readonly signal: AbortSignal
-  readonly onStep: OnStep
+  readonly onStep: ProgressHandler
 }
 
 /** The documents to push, children before parents. */
@@ -73,9 +73,9 @@ export async function pushImage(
     ),
   )
   const configs = new Set(images.map(({ manifest }) => manifest.config.digest))
-  await eachOf([...blobs], MAX_CONCURRENT_UPLOADS, async ([digest, size]) => {
+  await forEachConcurrently([...blobs], MAX_CONCURRENT_UPLOADS, async ([digest, size]) => {
     const elsewhere = await findMountSource({ parts, local }, parsed.name, digest)
-    const report: OnStep = configs.has(digest) ? () => undefined : onStep
+    const report: ProgressHandler = configs.has(digest) ? () => undefined : onStep
     await uploadBlob(
       { clock, content, repository, onStep: report },
       { digest, size, elsewhere },

@@ -11,7 +11,7 @@ import { MAX_DOCUMENT_BYTES } from '../storage/content-store.ts'
 import { isDigest, sha256 } from '../oci/digest.ts'
 import type { Digest } from '../oci/digest.ts'
 import { abortError } from '../single-flight.ts'
-import { StallWatch } from '../stall-watch.ts'
+import { StallWatchdog } from '../stall-watchdog.ts'
 import { basicAuthorization, parseChallenge, parseToken, tokenRequest } from './credentials.ts'
 import type { RegistryCredentials } from '../ports.ts'
 import { allowsPlainHttp } from './endpoints.ts'
@@ -243,8 +243,8 @@ export class Repository {
     return { subject: this.config.subject, host: this.host }
   }
 
-  #watch(signal: AbortSignal): StallWatch {
-    return new StallWatch(this.#components.clock, signal, { subject: this.host })
+  #watch(signal: AbortSignal): StallWatchdog {
+    return new StallWatchdog(this.#components.clock, signal, { subject: this.host })
   }
 
   async #text(response: Response, signal: AbortSignal): Promise<string> {

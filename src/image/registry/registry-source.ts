@@ -11,9 +11,9 @@ import type { ContentStore, StagedBlob } from '../storage/content-store.ts'
 import type { Digest } from '../oci/digest.ts'
 import type { ImageSource, DocumentRequest } from '../image-fetch.ts'
 import { abortError } from '../single-flight.ts'
-import { StallWatch } from '../stall-watch.ts'
+import { StallWatchdog } from '../stall-watchdog.ts'
 import { LayerProgress } from './progress.ts'
-import type { OnStep } from '../ports.ts'
+import type { ProgressHandler } from '../ports.ts'
 import type { Repository } from './registry-client.ts'
 
 interface SourceParts {
@@ -22,7 +22,7 @@ interface SourceParts {
   readonly content: ContentStore
   readonly repository: Repository
   /** Undefined if no progress output is needed. */
-  readonly onStep?: OnStep | undefined
+  readonly onStep?: ProgressHandler | undefined
 }
 
 /** Number of consecutive attempts without progress after which a download fails. */
@@ -115,11 +115,11 @@ export class RegistrySource implements ImageSource {
     const { clock, repository } = this.#parts
     const { digest, sizeBytes, steps } = transfer
     const subject = `${repository.config.subject}: blob ${digest}`
-    using watch = new StallWatch(clock, signal, { subject: repository.host })
+    using watch = new StallWatchdog(clock, signal, { subject: repository.host })
     try {
       const response = await this.#requestRest(transfer, watch.signal)
       for await (const chunk of response.body ?? []) {
-        watch.progress()
+        watch.reset()
         if (transfer.blob.sizeBytes + chunk.length > sizeBytes) {
           throw new SwarmError(
             'INVALID_ARGUMENT',

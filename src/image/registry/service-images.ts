@@ -15,7 +15,7 @@ import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
 import type { Digest } from '../oci/digest.ts'
 import { fetchImage, notFound } from '../image-fetch.ts'
-import type { Fetch } from '../image-fetch.ts'
+import type { FetchContext } from '../image-fetch.ts'
 import type { Resolution, NameLookup } from '../name-lookup.ts'
 import type { PeerFetcher } from '../peers/peer-fetcher.ts'
 import { METHODS, decodeBody } from '../peers/peer-protocol.ts'
@@ -50,7 +50,7 @@ export interface ServiceImageParts {
 }
 
 /** The context for fetching a service's image, including its registry credentials. */
-export interface ServiceFetch extends Omit<Fetch, 'source'> {
+export interface ServiceFetch extends Omit<FetchContext, 'source'> {
   readonly credentials: RegistryCredentials | undefined
 }
 
@@ -81,7 +81,7 @@ export class ServiceImages {
   ): Promise<Target> {
     const { lookup, registries } = this.#parts
     try {
-      return await lookup.target(reference, signal)
+      return await lookup.resolveTarget(reference, signal)
     } catch (error) {
       if (!isMissing(error) || registries?.serves(reference) !== true) throw error
       const { manifest } = await registries.findForService(reference, { signal, credentials })

@@ -8,7 +8,7 @@ import type { Clock } from '../../base/clock.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import type { Digest } from '../oci/digest.ts'
 import type { BlobSource } from '../archives/image-conversion.ts'
-import type { OnStep } from '../ports.ts'
+import type { ProgressHandler } from '../ports.ts'
 import { LayerProgress } from './progress.ts'
 import type { Repository } from './registry-client.ts'
 
@@ -16,7 +16,7 @@ interface UploadParts {
   readonly clock: Clock
   readonly content: BlobSource
   readonly repository: Repository
-  readonly onStep: OnStep
+  readonly onStep: ProgressHandler
 }
 
 interface Upload {

@@ -13,7 +13,7 @@ import type { ImageTree, PlatformImage } from '../oci/image-tree.ts'
 import type { LayerStore } from './layer-store.ts'
 import type { Platform } from '../oci/platform.ts'
 import type { ConfigDocument } from '../oci/oci-document.ts'
-import type { ImageDetails, ImageStep, ImageSummary, ReadyImage } from '../ports.ts'
+import type { ImageDetails, ImageHistoryEntry, ImageSummary, ReadyImage } from '../ports.ts'
 import { canonicalTag, familiar, maybeReference } from '../oci/reference.ts'
 import type { Tag, TagTable } from './tag-table.ts'
 
@@ -201,7 +201,7 @@ export class LocalImages {
 }
 
 /** Builds the history, newest first. If it does not match the layers, each layer becomes a step. */
-function buildHistory(config: ConfigDocument, sizes: readonly number[]): ImageStep[] {
+function buildHistory(config: ConfigDocument, sizes: readonly number[]): ImageHistoryEntry[] {
   const recorded = config.history ?? []
   const matchesLayers = recorded.filter((step) => step.empty_layer !== true).length === sizes.length
   const steps = matchesLayers ? recorded : sizes.map(() => ({}) as const)

@@ -45,7 +45,7 @@ export class MemoryLayers implements LayerTarget {
 function toChunkSource(tar: Uint8Array): ChunkSource {
   const stream = new ChunkedStream()
   stream.write(tar)
-  stream.cut()
+  stream.forceBoundary()
   const starts = [0]
   for (const size of stream.sizes) starts.push((starts.at(-1) ?? 0) + size)
   const index: LayerIndex = {

@@ -4,7 +4,7 @@ import { silentLogger } from '../../base/log.ts'
 import { systemRandom } from '../../base/random.ts'
 import { ImageStore } from '../image-store.ts'
 import type { ImageComponents } from '../image-store.ts'
-import type { ImagePeers, TransferStep } from '../ports.ts'
+import type { ImagePeers, TransferProgress } from '../ports.ts'
 import type { RegistrySettings } from '../registry/endpoints.ts'
 import { temporaryDirectory } from './image-fixtures.ts'
 
@@ -48,12 +48,12 @@ export async function pull(
   name: string,
   options: PullOptions = {},
 ): Promise<string[]> {
-  const steps: TransferStep[] = []
+  const steps: TransferProgress[] = []
   await store.pull(name, { onStep: (step) => steps.push(step), ...options })
   return steps.map(stepText)
 }
 
 /** Formats a progress message as Docker prints it. */
-export function stepText({ id, status }: TransferStep): string {
+export function stepText({ id, status }: TransferProgress): string {
   return id === undefined ? status : `${id}: ${status}`
 }

@@ -11,8 +11,8 @@ import { blockingCalls } from '../../host/files/file-calls.ts'
 import { Directory } from '../../host/files/rooted-files.ts'
 import { asStorageError, systemCode } from '../../base/storage-error.ts'
 import { changeRoot, syncFileSystem } from '../../host/system-calls.ts'
-import { digestOfUnpacked } from '../chunks/index-builder.ts'
-import { encodeIndex, tarBytesOf } from '../chunks/layer-index.ts'
+import { hashUnpackedLayer } from '../chunks/index-builder.ts'
+import { encodeIndex, tarSizeBytes } from '../chunks/layer-index.ts'
 import { encodeLocations } from '../chunks/chunk-locations.ts'
 import { LayerTar } from './layer-tar.ts'
 import type { AppliedTar } from './layer-tar.ts'
@@ -70,10 +70,10 @@ function writeIndex(
   root: string,
 ): number | undefined {
   if (description === undefined) return undefined
-  if (digestOfUnpacked(description, INDEX_FILES.rest, root) !== diffId) return undefined
+  if (hashUnpackedLayer(description, INDEX_FILES.rest, root) !== diffId) return undefined
   writeFileSync(INDEX_FILES.index, encodeIndex(description.index))
   writeFileSync(INDEX_FILES.places, encodeLocations(description.locations))
-  return tarBytesOf(description.index)
+  return tarSizeBytes(description.index)
 }
 
 function sync(root: string): void {

@@ -30,7 +30,7 @@ import { Directory } from '../../host/files/rooted-files.ts'
 import type { SpecialFile } from '../../host/system-calls.ts'
 import { makeNode, setXattr } from '../../host/system-calls.ts'
 import { needing } from '../../base/testing/needs.ts'
-import { digestOfUnpacked } from '../chunks/index-builder.ts'
+import { hashUnpackedLayer } from '../chunks/index-builder.ts'
 import { sha256 } from '../oci/digest.ts'
 import { temporaryDirectory } from '../testing/image-fixtures.ts'
 import { LayerTar } from './layer-tar.ts'
@@ -237,7 +237,7 @@ async function unpack(root: string, tar: Buffer, piece: number): Promise<string 
       await layer.push(tar.subarray(offset, offset + piece))
     }
     const { description } = await layer.finish()
-    return description && digestOfUnpacked(description, metadataFile, root)
+    return description && hashUnpackedLayer(description, metadataFile, root)
   } finally {
     closeSync(metadataFile)
   }

@@ -54,8 +54,8 @@ export class LayerTar implements AsyncDisposable {
           const file = writer.plainFile
           if (file !== undefined) {
             const start = event.bytes.byteOffset - piece.byteOffset
-            builder.metadata(piece.subarray(consumed, start))
-            builder.content(event.bytes, file)
+            builder.addMetadata(piece.subarray(consumed, start))
+            builder.addContent(event.bytes, file)
             consumed = start + event.bytes.length
           }
           await writer.write(event.bytes)
@@ -71,7 +71,7 @@ export class LayerTar implements AsyncDisposable {
           event satisfies never
       }
     }
-    builder.metadata(piece.subarray(consumed))
+    builder.addMetadata(piece.subarray(consumed))
   }
 
   /**

@@ -94,12 +94,12 @@ export class SwarmImageNames implements SwarmNames {
     await this.#task.settled()
   }
 
-  get inForce(): boolean {
+  get isEnabled(): boolean {
     return this.#member !== undefined && features(this.#member.store).imageNames
   }
 
   get(name: string): ManagedImage | undefined {
-    if (!this.inForce) return undefined
+    if (!this.isEnabled) return undefined
     const found = newestImage(this.#member?.store.find('imageNames', 'name', name) ?? [])
     if (found === undefined || !isDigest(found.digest)) return undefined
     const { digest, platforms, generation } = found
@@ -144,7 +144,7 @@ export class SwarmImageNames implements SwarmNames {
   /** Returns this manager's entries by name. Undefined on a worker, or if the feature is off. */
   #ownEntries(): Map<string, ImageName> | undefined {
     const member = this.#member
-    if (member === undefined || !this.inForce) return undefined
+    if (member === undefined || !this.isEnabled) return undefined
     const { store, nodeId } = member
     if (store.get('nodes', nodeId)?.spec.Role !== 'manager') return undefined
     return new Map(store.find('imageNames', 'nodeId', nodeId).map((entry) => [entry.name, entry]))
@@ -157,7 +157,7 @@ export class SwarmImageNames implements SwarmNames {
       await this.#images?.resetGenerations([...this.#images.assignedTags().keys()])
       this.#isFresh = false
     }
-    if (this.inForce && this.#ownEntries() === undefined) await this.#yieldToManagers()
+    if (this.isEnabled && this.#ownEntries() === undefined) await this.#yieldToManagers()
     for (;;) {
       const actions = await this.#pendingActions()
       const member = this.#member

@@ -80,7 +80,7 @@ export class RequiredImages implements ImageAccess {
     return new Set([...imagesOf(store.find('tasks', 'nodeId', nodeId)), ...copiesOf(store, nodeId)])
   }
 
-  async reach(index: number): Promise<void> {
+  async waitForIndex(index: number): Promise<void> {
     using limit = deadline(this.#clock, CATCH_UP_MS, 'replica')
     try {
       await this.#swarm()?.member?.store.waitForIndex(index, { signal: limit.signal })

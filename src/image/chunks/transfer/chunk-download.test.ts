@@ -13,7 +13,7 @@ import { temporaryDirectory } from '../../testing/image-fixtures.ts'
 import { MemoryLayers } from '../../testing/memory-layers.ts'
 import { PeerNetwork } from '../../testing/peer-network.ts'
 import { CHUNK_METHODS } from './chunk-protocol.ts'
-import { DICTIONARY_BYTES_MAX, encodeHeader, pack } from './frame.ts'
+import { DICTIONARY_BYTES_MAX, encodeHeader, compressChunks } from './frame.ts'
 import type { FrameHeader } from './frame.ts'
 import { LayerExchange } from './layer-exchange.ts'
 
@@ -21,7 +21,7 @@ const { signal } = new AbortController()
 const LAYER = Buffer.from(seededRandom(1).bytes(200_000))
 const DISK_ERROR = Object.assign(new Error('EIO: i/o error'), { code: 'EIO' })
 
-/** Sets up two nodes: `there` has `layer`, and `here` fetches it. */
+/** Sets up two nodes: the sender has `layer`, and the receiver fetches it. */
 async function twoNodes(layer = LAYER) {
   const directory = await temporaryDirectory()
   const network = new PeerNetwork()
@@ -37,19 +37,19 @@ async function twoNodes(layer = LAYER) {
     exchange.serve(() => Promise.resolve())
     return { layers, reserve, exchange, components }
   }
-  const [here, there] = [open('here'), open('there')]
-  const diffId = there.layers.add(layer)
+  const [receiver, sender] = [open('receiver'), open('sender')]
+  const diffId = sender.layers.add(layer)
   return {
-    here,
-    there,
+    here: receiver,
+    there: sender,
     diffId,
     network,
     warnings,
     directory: directory.path,
-    fetch: () => here.exchange.fetch(diffId, signal),
-    /** Makes `there` answer every chunk request with these bytes. */
-    answerWith(...pieces: readonly Uint8Array[]): void {
-      there.components.peers.handleDownload(CHUNK_METHODS.chunks, async function* () {
+    fetch: () => receiver.exchange.fetch(diffId, signal),
+    /** Makes the sender respond to every chunk request with these bytes. */
+    respondWith(...pieces: readonly Uint8Array[]): void {
+      sender.components.peers.handleDownload(CHUNK_METHODS.chunks, async function* () {
         yield await Promise.resolve(Buffer.concat(pieces))
       })
     },
@@ -71,8 +71,11 @@ const INVALID_HEADERS: Readonly<Record<string, FrameHeader>> = {
 for (const [name, header] of Object.entries(INVALID_HEADERS)) {
   test(`a peer that announces ${name} is dropped before any content arrives`, async (t) => {
     await using nodes = await twoNodes()
-    nodes.answerWith(encodeHeader({ header, packed: new Uint8Array(100) }))
-    await t.throwsAsync(nodes.fetch(), { code: 'UNAVAILABLE', message: /there: chunks: .* not/ })
+    nodes.respondWith(encodeHeader({ header, packed: new Uint8Array(100) }))
+    await t.throwsAsync(nodes.fetch(), {
+      code: 'UNAVAILABLE',
+      message: /sender: the chunks .* not/,
+    })
     t.deepEqual(nodes.warnings, ['peer sent invalid chunks'])
   })
 }
@@ -80,9 +83,9 @@ for (const [name, header] of Object.entries(INVALID_HEADERS)) {
 test('a peer cannot fill the disk by repeating a valid chunk', async (t) => {
   await using nodes = await twoNodes()
   const source = await nodes.there.layers.open(nodes.diffId)
-  const packed = await pack(await source.read(0, 1), 'little')
-  const head = encodeHeader({ header: { first: 0, count: 1 }, packed })
-  nodes.answerWith(head, packed, head, packed)
+  const compressed = await compressChunks(await source.read(0, 1), 'little')
+  const encodedHeader = encodeHeader({ header: { first: 0, count: 1 }, packed: compressed })
+  nodes.respondWith(encodedHeader, compressed, encodedHeader, compressed)
   await t.throwsAsync(nodes.fetch(), { message: /were not requested/ })
 })
 
@@ -95,8 +98,8 @@ test('a dictionary above the limit is never read', async (t) => {
   const { index } = await nodes.there.layers.open(nodes.diffId)
   const dictionary = { base: 1, first: 0, count: base.index.sizes.length }
   const header = { first: index.sizes.length - 1, count: 1, dictionary }
-  const packed = await pack(LAYER.subarray(0, 10), 'little')
-  nodes.answerWith(encodeHeader({ header, packed }), packed)
+  const compressed = await compressChunks(LAYER.subarray(0, 10), 'little')
+  nodes.respondWith(encodeHeader({ header, packed: compressed }), compressed)
   await t.throwsAsync(nodes.fetch(), { code: 'UNAVAILABLE' })
   t.is(reads, 0)
 })

@@ -11,32 +11,32 @@ import { linkCost } from '../../peers/links.ts'
 import type { ImagePeers } from '../../ports.ts'
 import type { ImageAccess } from '../../swarm-ports.ts'
 import { abortError } from '../../single-flight.ts'
-import { RESUME_TIMEOUT_MS, StallWatch } from '../../stall-watch.ts'
+import { RESUME_TIMEOUT_MS, StallWatchdog } from '../../stall-watchdog.ts'
 import type { PartialLayer } from './partial-layer.ts'
 import type { LocalLayers } from '../local-chunks.ts'
-import { bytesOf } from '../chunk-file.ts'
+import { runBytes } from '../chunk-file.ts'
 import { CHUNK_METHODS, URGENCY, decodeChunkBody } from './chunk-protocol.ts'
 import type { ChunksRequest, LayerResponse } from './chunk-protocol.ts'
 import { ChunkSet } from '../chunk-set.ts'
 import { matchesIndex } from '../chunked-stream.ts'
 import { ExpectedFrames, assertDictionary } from './expected-frames.ts'
-import { FRAME_BYTES_MAX, pack, readFrames, unpack } from './frame.ts'
+import { FRAME_BYTES_MAX, compressChunks, readFrames, decompressChunks } from './frame.ts'
 import type { ChunkRun, Frame, FrameHeader } from './frame.ts'
 import type { LayerIndex } from '../layer-index.ts'
 
 /** Number of concurrent requests per layer. */
-const LANES = 2
-/** Maximum number of consecutive chunks assigned to one lane, which is about one frame. */
+const REQUEST_SLOTS = 2
+/** Maximum number of consecutive chunks assigned to one request slot, which is about one frame. */
 const STRIPE_CHUNKS = 256
 /** Initial and minimum amount of content per request. */
 const REQUEST_BYTES = 256 << 10
 const REQUEST_BYTES_MIN = 64 << 10
 /**
- * The request size grows after a request faster than `SHORT_MS` and shrinks after one slower than
- * `LONG_MS`.
+ * The request size grows after a request faster than `FAST_REQUEST_MS` and shrinks after one slower
+ * than `SLOW_REQUEST_MS`.
  */
-const SHORT_MS = 4_000
-const LONG_MS = 16_000
+const FAST_REQUEST_MS = 4_000
+const SLOW_REQUEST_MS = 16_000
 /**
  * Rate in bytes per millisecond below which a link is slow enough for higher compression to pay
  * off.
@@ -44,18 +44,18 @@ const LONG_MS = 16_000
 const LOW_BANDWIDTH_RATE = 20_000
 /** Initial and maximum backoff for a peer that failed or is busy. It doubles with each failure. */
 const BACKOFF_MS = 100
-const BACKOFF_MS_MAX = 5_000
+const MAX_BACKOFF_MS = 5_000
 /** Initial and maximum interval for polling a peer's chunks. It doubles while nothing changes. */
 const POLL_INTERVAL_MS = 100
-const POLL_INTERVAL_MS_MAX = 2_000
+const MAX_POLL_INTERVAL_MS = 2_000
 /** Maximum number of peers polled concurrently. */
 const MAX_CONCURRENT_POLLS = 6
 /** Delay before retrying a peer that referred this node to other peers. */
-const REFERRAL_MS = 2_000
+const REFERRAL_DELAY_MS = 2_000
 /** Timeout for polling a peer. */
 const POLL_TIMEOUT_MS = 3_000
 /** Resolution of the random tie-break between equally good peers. */
-const RANKS = 1_000
+const TIE_BREAK_RANGE = 1_000
 /** Maximum number of recent failures included in an error message. */
 const REASONS_MAX = 4
 
@@ -64,7 +64,7 @@ interface Peer {
   readonly nodeId: string
   /** The chunks that the peer has; undefined if it has all of them. */
   held: ChunkSet | undefined
-  polledMs: number
+  lastPollMs: number
   pollIntervalMs: number
   requestBytes: number
   isThin: boolean
@@ -82,13 +82,13 @@ export interface ExchangeComponents {
   readonly access: Pick<ImageAccess, 'index'>
 }
 
-type DownloadParts = ExchangeComponents & { readonly layers: LocalLayers }
+type DownloadComponents = ExchangeComponents & { readonly layers: LocalLayers }
 
 /** The layer to download and the peers that have it. */
 export interface DownloadTask {
   readonly diffId: Digest
   readonly partial: PartialLayer
-  readonly answers: ReadonlyMap<string, NonNullable<LayerResponse>>
+  readonly responses: ReadonlyMap<string, NonNullable<LayerResponse>>
   /** The download adds peers that send bad content to this set. */
   readonly bannedPeers: Set<string>
 }
@@ -111,22 +111,22 @@ interface VerifiedRun {
 
 /** Downloads the missing chunks of a partial layer. */
 export class ChunkDownload {
-  readonly #parts: DownloadParts
+  readonly #components: DownloadComponents
   readonly #task: DownloadTask
   readonly #peers = new Map<string, Peer>()
-  readonly #reasons: string[] = []
+  readonly #failureReasons: string[] = []
   /** In-flight requests and the runs that they are delivering. */
   readonly #active = new Set<ActiveRequest>()
   /** When a chunk last arrived, either here or at a peer that can forward it. */
-  #progressMs: number
+  #lastProgressMs: number
   /** Set once a chunk has arrived. From then on, the download waits for broken links to recover. */
   #hasReceived = false
 
-  constructor(parts: DownloadParts, task: DownloadTask) {
-    this.#parts = parts
+  constructor(parts: DownloadComponents, task: DownloadTask) {
+    this.#components = parts
     this.#task = task
-    this.#progressMs = parts.clock.monotonicMs()
-    for (const [nodeId, answer] of task.answers) this.#updatePeer(nodeId, answer)
+    this.#lastProgressMs = parts.clock.monotonicMs()
+    for (const [nodeId, response] of task.responses) this.#updatePeer(nodeId, response)
   }
 
   /**
@@ -142,7 +142,7 @@ export class ChunkDownload {
       while (!partial.isComplete) {
         this.#startRequests(requests, combined)
         if (requests.size > 0) await Promise.race(requests.values())
-        else if (this.#shouldWait()) await delay(this.#parts.clock, BACKOFF_MS, combined)
+        else if (this.#shouldWait()) await delay(this.#components.clock, BACKOFF_MS, combined)
         else break
         await this.#pollPeers(combined)
       }
@@ -156,71 +156,74 @@ export class ChunkDownload {
     }
     if (partial.isComplete) return
     const reasons =
-      this.#reasons.slice(-REASONS_MAX).join('; ') || 'none of the nodes that have it responded'
+      this.#failureReasons.slice(-REASONS_MAX).join('; ') ||
+      'none of the nodes that have it responded'
     throw new SwarmError('UNAVAILABLE', `layer ${diffId}: no node could send it: ${reasons}`)
   }
 
-  /** Starts requests on idle lanes, as long as enough is missing to justify them. */
+  /** Starts requests in idle slots, as long as enough is missing to justify them. */
   #startRequests(requests: Map<number, Promise<void>>, signal: AbortSignal): void {
-    for (let lane = 0; lane < LANES; lane++) {
-      if (requests.has(lane)) continue
-      const { wanted, sizeBytes } = this.#missingChunks(lane)
+    for (let slot = 0; slot < REQUEST_SLOTS; slot++) {
+      if (requests.has(slot)) continue
+      const { wanted: missing, sizeBytes } = this.#missingChunks(slot)
       const isWorthwhile = requests.size === 0 || sizeBytes > requests.size * REQUEST_BYTES
-      const peer = wanted.size > 0 && isWorthwhile ? this.#choose(wanted) : undefined
+      const peer = missing.size > 0 && isWorthwhile ? this.#choosePeer(missing) : undefined
       if (peer === undefined) return
-      const request = this.#download(peer, wanted, signal).finally(() => requests.delete(lane))
-      requests.set(lane, request)
+      const request = this.#download(peer, missing, signal).finally(() => requests.delete(slot))
+      requests.set(slot, request)
     }
   }
 
   #shouldWait(): boolean {
-    const { clock, peers } = this.#parts
+    const { clock, peers } = this.#components
     if (this.#peers.size === 0) return false
     const isReachable = peers.peers().some((nodeId) => this.#peers.has(nodeId))
     return (
       (isReachable || this.#hasReceived) &&
-      clock.monotonicMs() - this.#progressMs < RESUME_TIMEOUT_MS
+      clock.monotonicMs() - this.#lastProgressMs < RESUME_TIMEOUT_MS
     )
   }
 
   /**
-   * Returns the missing chunks in a lane's stripes that are not in flight. If there are none, it
+   * Returns the missing chunks in a slot's stripes that are not in flight. If there are none, it
    * returns such chunks from all stripes.
    */
-  #missingChunks(lane: number): { readonly wanted: ChunkSet; readonly sizeBytes: number } {
+  #missingChunks(slot: number): { readonly wanted: ChunkSet; readonly sizeBytes: number } {
     const { index, held } = this.#task.partial
-    const inLane = new ChunkSet(index.sizes.length)
+    const inSlot = new ChunkSet(index.sizes.length)
     const all = new ChunkSet(index.sizes.length)
     const inFlight = new ChunkSet(index.sizes.length)
     for (const { first, count } of [...this.#active].flatMap(({ runs }) => runs)) {
       for (let chunk = first; chunk < first + count; chunk++) inFlight.add(chunk)
     }
-    const stripe = Math.min(STRIPE_CHUNKS, Math.ceil(index.sizes.length / LANES))
+    const stripe = Math.min(STRIPE_CHUNKS, Math.ceil(index.sizes.length / REQUEST_SLOTS))
     let sizeBytes = 0
     for (const [chunk, size] of index.sizes.entries()) {
       if (held.has(chunk) || inFlight.has(chunk)) continue
       all.add(chunk)
       sizeBytes += size
-      if (Math.floor(chunk / stripe) % LANES === lane) inLane.add(chunk)
+      if (Math.floor(chunk / stripe) % REQUEST_SLOTS === slot) inSlot.add(chunk)
     }
-    return { wanted: inLane.size > 0 ? inLane : all, sizeBytes }
+    return { wanted: inSlot.size > 0 ? inSlot : all, sizeBytes }
   }
 
   /** Picks the peer with the cheapest link, preferring peers with a partial copy on a tie. */
-  #choose(wanted: ChunkSet): Peer | undefined {
-    const { peers, random } = this.#parts
+  #choosePeer(missing: ChunkSet): Peer | undefined {
+    const { peers, random } = this.#components
     const reachable = new Set(peers.peers())
     const rank = (peer: Peer): number =>
-      2 * this.#costOf(peer) + (peer.held === undefined ? 1 : 0) + random.integer(RANKS) / RANKS
+      2 * this.#costOf(peer) +
+      (peer.held === undefined ? 1 : 0) +
+      random.integer(TIE_BREAK_RANGE) / TIE_BREAK_RANGE
     return [...this.#peers.values()]
       .filter((peer) => reachable.has(peer.nodeId) && this.#isReady(peer))
-      .filter(({ held }) => hasAny(held, wanted))
+      .filter(({ held }) => hasAny(held, missing))
       .map((peer) => ({ peer, rank: rank(peer) }))
       .toSorted((a, b) => a.rank - b.rank)[0]?.peer
   }
 
   #costOf({ nodeId }: Peer): number {
-    return linkCost(this.#parts.peers.linkOf?.(nodeId))
+    return linkCost(this.#components.peers.linkOf?.(nodeId))
   }
 
   /**
@@ -228,7 +231,7 @@ export class ChunkDownload {
    * flight.
    */
   #isReady({ nodeId, retryAtMs, hasReferred }: Peer): boolean {
-    if (retryAtMs > this.#parts.clock.monotonicMs()) return false
+    if (retryAtMs > this.#components.clock.monotonicMs()) return false
     return !hasReferred || [...this.#active].every((request) => request.nodeId !== nodeId)
   }
 
@@ -237,7 +240,7 @@ export class ChunkDownload {
    */
   #urgencyFor(peer: Peer): number {
     if (!peer.hasReferred) return URGENCY.none
-    const reachable = new Set(this.#parts.peers.peers())
+    const reachable = new Set(this.#components.peers.peers())
     const cost = this.#costOf(peer)
     const hasOthers = [...this.#peers.values()].some(
       (other) => other !== peer && reachable.has(other.nodeId) && this.#costOf(other) <= cost,
@@ -249,9 +252,9 @@ export class ChunkDownload {
    * Requests chunks and stores those that arrive.
    * @throws ABORTED, or a local storage error
    */
-  async #download(peer: Peer, wanted: ChunkSet, signal: AbortSignal): Promise<void> {
-    for await (const { run, bytes, packed } of this.#receive(peer, wanted, signal)) {
-      await this.#task.partial.add(run, packed ?? (await pack(bytes, 'little')))
+  async #download(peer: Peer, missing: ChunkSet, signal: AbortSignal): Promise<void> {
+    for await (const { run, bytes, packed } of this.#receive(peer, missing, signal)) {
+      await this.#task.partial.add(run, packed ?? (await compressChunks(bytes, 'little')))
     }
   }
 
@@ -260,14 +263,14 @@ export class ChunkDownload {
    * @yields the verified chunks
    * @throws ABORTED
    */
-  async *#receive(peer: Peer, wanted: ChunkSet, signal: AbortSignal): AsyncGenerator<VerifiedRun> {
-    const { clock, peers, access, log } = this.#parts
+  async *#receive(peer: Peer, missing: ChunkSet, signal: AbortSignal): AsyncGenerator<VerifiedRun> {
+    const { clock, peers, access, log } = this.#components
     const { diffId, partial } = this.#task
     const query: ChunksRequest = {
       diffId,
       index: access.index,
       indexDigest: partial.indexDigest,
-      wanted: wanted.bytes,
+      wanted: missing.bytes,
       sizeBytes: peer.requestBytes,
       isThin: peer.isThin,
       bases: [...partial.bases],
@@ -277,7 +280,7 @@ export class ChunkDownload {
     let bytes = 0
     const request: ActiveRequest = { nodeId: peer.nodeId, runs: [] }
     this.#active.add(request)
-    using watch = new StallWatch(clock, signal)
+    using watch = new StallWatchdog(clock, signal)
     try {
       const options = { signal: watch.signal }
       const source = peers.download(peer.nodeId, CHUNK_METHODS.chunks, query, options)
@@ -292,15 +295,15 @@ export class ChunkDownload {
         if (verified !== undefined && verified.run.count > 0) yield verified
         peer.failures = 0
         this.#hasReceived = true
-        this.#progressMs = clock.monotonicMs()
+        this.#lastProgressMs = clock.monotonicMs()
       }
-      this.#adapt(peer, bytes, clock.monotonicMs() - startMs)
+      this.#adaptToLink(peer, bytes, clock.monotonicMs() - startMs)
       if (bytes > 0) {
         peer.hasReferred = false
         return
       }
       if (query.urgency === URGENCY.high)
-        throw new SwarmError('NOT_FOUND', 'chunks: the peer sent none')
+        throw new SwarmError('NOT_FOUND', 'the peer sent no chunks')
       await this.#onReferral(peer, signal)
     } catch (error) {
       if (signal.aborted) throw abortError(`layer ${diffId}`, signal)
@@ -311,14 +314,14 @@ export class ChunkDownload {
     }
   }
 
-  /** Handles a peer that has already sent all its chunks, to other nodes or on another lane. */
+  /** Handles a peer that has already sent all its chunks, to other nodes or in another request. */
   async #onReferral(peer: Peer, signal: AbortSignal): Promise<void> {
-    this.#progressMs = this.#parts.clock.monotonicMs()
+    this.#lastProgressMs = this.#components.clock.monotonicMs()
     await this.#poll(peer, signal)
-    const retryDelayMs = peer.hasReferred ? REFERRAL_MS : POLL_INTERVAL_MS
+    const retryDelayMs = peer.hasReferred ? REFERRAL_DELAY_MS : POLL_INTERVAL_MS
     peer.hasReferred = true
     const isIndependent = this.#urgencyFor(peer) === URGENCY.high
-    peer.retryAtMs = isIndependent ? 0 : this.#progressMs + retryDelayMs
+    peer.retryAtMs = isIndependent ? 0 : this.#lastProgressMs + retryDelayMs
   }
 
   /**
@@ -331,7 +334,7 @@ export class ChunkDownload {
     if (dictionary === undefined) return verifyRun(partial.index, frame)
     const base = at(bases, dictionary.base - 1)
     try {
-      const layer = await this.#parts.layers.open(base)
+      const layer = await this.#components.layers.open(base)
       assertDictionary(layer.index, dictionary)
       const bytes = await layer.read(dictionary.first, dictionary.count)
       return await verifyRun(partial.index, frame, bytes)
@@ -341,26 +344,28 @@ export class ChunkDownload {
       if (isSwarmError(error, 'INVALID_ARGUMENT')) {
         throw new SwarmError(
           'UNAVAILABLE',
-          'chunks: do not match the previous version on this node',
+          'the chunks do not match the previous version on this node',
         )
       }
       const fields = { layer: diffId, base, err: errorText(error) }
-      this.#parts.log.warn(fields, 'cannot read the previous version of a layer')
+      this.#components.log.warn(fields, 'cannot read the previous version of a layer')
       return undefined
     }
   }
 
-  #adapt(peer: Peer, bytes: number, elapsedMs: number): void {
+  #adaptToLink(peer: Peer, bytes: number, elapsedMs: number): void {
     if (bytes === 0) return
     peer.isThin = bytes / Math.max(elapsedMs, 1) < LOW_BANDWIDTH_RATE
-    if (elapsedMs < SHORT_MS) peer.requestBytes = Math.min(2 * peer.requestBytes, FRAME_BYTES_MAX)
-    if (elapsedMs > LONG_MS) peer.requestBytes = Math.max(peer.requestBytes / 2, REQUEST_BYTES_MIN)
+    if (elapsedMs < FAST_REQUEST_MS)
+      peer.requestBytes = Math.min(2 * peer.requestBytes, FRAME_BYTES_MAX)
+    if (elapsedMs > SLOW_REQUEST_MS)
+      peer.requestBytes = Math.max(peer.requestBytes / 2, REQUEST_BYTES_MIN)
   }
 
   #onFailure(peer: Peer, error: unknown): void {
-    const { clock, log } = this.#parts
+    const { clock, log } = this.#components
     const { nodeId } = peer
-    this.#reasons.push(`${nodeId}: ${errorText(error)}`)
+    this.#failureReasons.push(`${nodeId}: ${errorText(error)}`)
     if (isSwarmError(error, 'INVALID_ARGUMENT')) {
       log.warn({ peer: nodeId, err: errorText(error) }, 'peer sent invalid chunks')
       this.#task.bannedPeers.add(nodeId)
@@ -372,29 +377,30 @@ export class ChunkDownload {
       peer.failures++
       peer.requestBytes = Math.max(peer.requestBytes / 4, REQUEST_BYTES_MIN)
     }
-    const delayMs = backoffMs(peer.failures, { minMs: BACKOFF_MS, maxMs: BACKOFF_MS_MAX })
+    const delayMs = backoffMs(peer.failures, { minMs: BACKOFF_MS, maxMs: MAX_BACKOFF_MS })
     peer.retryAtMs = clock.monotonicMs() + delayMs
   }
 
   /** Polls some of the peers with partial copies for the chunks that they have. */
   async #pollPeers(signal: AbortSignal): Promise<void> {
-    const { clock, random, peers } = this.#parts
+    const { clock, random, peers } = this.#components
     const reachable = new Set(peers.peers())
-    const due = [...this.#peers.values()].filter(
-      ({ nodeId, held, polledMs, pollIntervalMs }) =>
+    const duePeers = [...this.#peers.values()].filter(
+      ({ nodeId, held, lastPollMs, pollIntervalMs }) =>
         held !== undefined &&
         reachable.has(nodeId) &&
-        clock.monotonicMs() - polledMs >= pollIntervalMs,
+        clock.monotonicMs() - lastPollMs >= pollIntervalMs,
     )
-    while (due.length > MAX_CONCURRENT_POLLS) due.splice(random.integer(due.length), 1)
-    await Promise.all(due.map((peer) => this.#poll(peer, signal)))
+    while (duePeers.length > MAX_CONCURRENT_POLLS)
+      duePeers.splice(random.integer(duePeers.length), 1)
+    await Promise.all(duePeers.map((peer) => this.#poll(peer, signal)))
   }
 
   async #poll(peer: Peer, signal: AbortSignal): Promise<void> {
-    const { clock, peers, access, log } = this.#parts
+    const { clock, peers, access, log } = this.#components
     const { diffId, partial } = this.#task
-    peer.polledMs = clock.monotonicMs()
-    using watch = new StallWatch(clock, signal, { timeoutMs: POLL_TIMEOUT_MS })
+    peer.lastPollMs = clock.monotonicMs()
+    using watch = new StallWatchdog(clock, signal, { timeoutMs: POLL_TIMEOUT_MS })
     try {
       const query = { diffId, index: access.index }
       const options = { signal: watch.signal }
@@ -413,12 +419,12 @@ export class ChunkDownload {
     const peer = this.#peers.get(nodeId) ?? this.#addPeer(nodeId)
     const before = peer.held?.size ?? index.sizes.length
     peer.held = held && new ChunkSet(index.sizes.length, held)
-    peer.polledMs = this.#parts.clock.monotonicMs()
+    peer.lastPollMs = this.#components.clock.monotonicMs()
     const hasProgressed = (peer.held?.size ?? index.sizes.length) > before
-    if (hasProgressed) this.#progressMs = peer.polledMs
+    if (hasProgressed) this.#lastProgressMs = peer.lastPollMs
     peer.pollIntervalMs = hasProgressed
       ? POLL_INTERVAL_MS
-      : backoffMs(1, { minMs: peer.pollIntervalMs, maxMs: POLL_INTERVAL_MS_MAX })
+      : backoffMs(1, { minMs: peer.pollIntervalMs, maxMs: MAX_POLL_INTERVAL_MS })
     for (const other of others) if (!this.#peers.has(other)) this.#addPeer(other)
   }
 
@@ -427,7 +433,7 @@ export class ChunkDownload {
     const peer: Peer = {
       nodeId,
       held: new ChunkSet(0),
-      polledMs: -Infinity,
+      lastPollMs: -Infinity,
       pollIntervalMs: POLL_INTERVAL_MS,
       requestBytes: REQUEST_BYTES,
       isThin: true,
@@ -450,9 +456,9 @@ async function verifyRun(
   dictionary?: Uint8Array,
 ): Promise<VerifiedRun> {
   const { header } = frame
-  const content = await unpack(frame, bytesOf(index, header), dictionary)
+  const content = await decompressChunks(frame, runBytes(index, header), dictionary)
   const run = { first: header.first, count: countCompleteChunks(index, header, content.length) }
-  const bytes = content.subarray(0, bytesOf(index, run))
+  const bytes = content.subarray(0, runBytes(index, run))
   if (!matchesIndex(index, run, bytes)) {
     throw new SwarmError('INVALID_ARGUMENT', 'chunks: content does not match the index')
   }
@@ -466,24 +472,24 @@ function countCompleteChunks(
   { first, count }: ChunkRun,
   bytes: number,
 ): number {
-  let whole = 0
-  for (let left = bytes; whole < count; whole++) {
-    left -= sizes[first + whole] ?? 0
-    if (left < 0) break
+  let complete = 0
+  for (let remaining = bytes; complete < count; complete++) {
+    remaining -= sizes[first + complete] ?? 0
+    if (remaining < 0) break
   }
-  return whole
+  return complete
 }
 
-function hasAny(held: ChunkSet | undefined, wanted: ChunkSet): boolean {
-  return held === undefined || held.bytes.some((byte, n) => (byte & (wanted.bytes[n] ?? 0)) !== 0)
+function hasAny(held: ChunkSet | undefined, missing: ChunkSet): boolean {
+  return held === undefined || held.bytes.some((byte, n) => (byte & (missing.bytes[n] ?? 0)) !== 0)
 }
 
 async function* withProgress(
   source: AsyncIterable<Uint8Array>,
-  watch: StallWatch,
+  watch: StallWatchdog,
 ): AsyncGenerator<Uint8Array, void> {
   for await (const piece of source) {
-    watch.progress()
+    watch.reset()
     yield piece
   }
 }

@@ -22,9 +22,9 @@ export const CHUNK_METHODS = {
 } as const
 
 /** Maximum number of other nodes listed in a response. */
-export const OTHERS_MAX = 8
+export const OTHER_PEERS_MAX = 8
 /** Maximum size of a chunk bitmap, which is enough for a million chunks. */
-const SET_BYTES_MAX = 1 << 17
+const BITMAP_BYTES_MAX = 1 << 17
 /** Maximum number of layers that may be offered as dictionaries. */
 const BASES_MAX = 8
 
@@ -41,8 +41,8 @@ export const URGENCY = {
 } as const
 
 const digest = z.custom<Digest>(isDigest, 'must be a sha256 digest')
-const set = z.custom<Uint8Array>(
-  (value) => value instanceof Uint8Array && value.length <= SET_BYTES_MAX,
+const bitmap = z.custom<Uint8Array>(
+  (value) => value instanceof Uint8Array && value.length <= BITMAP_BYTES_MAX,
   'must be a set of chunks',
 )
 
@@ -54,15 +54,15 @@ const schemas = {
     .object({
       indexDigest: digest,
       /** Omitted if the peer has every chunk. */
-      held: set.optional(),
-      others: z.array(z.string().max(64)).max(OTHERS_MAX),
+      held: bitmap.optional(),
+      others: z.array(z.string().max(64)).max(OTHER_PEERS_MAX),
     })
     .nullable(),
   indexRequest: z.object({ ...layer, indexDigest: digest }),
   chunksRequest: z.object({
     ...layer,
     indexDigest: digest,
-    wanted: set,
+    wanted: bitmap,
     /** Maximum amount of content to send. */
     sizeBytes: z.int().positive().max(FRAME_BYTES_MAX),
     /** True on a low-bandwidth link, where higher compression pays off. */

@@ -12,11 +12,11 @@ import type { Random } from '../../../base/random.ts'
 import type { Digest } from '../../oci/digest.ts'
 import type { ImagePeers } from '../../ports.ts'
 import type { ChunkSource } from '../local-chunks.ts'
-import { bytesOf } from '../chunk-file.ts'
-import { CHUNK_METHODS, OTHERS_MAX, decodeChunkBody } from './chunk-protocol.ts'
+import { runBytes } from '../chunk-file.ts'
+import { CHUNK_METHODS, OTHER_PEERS_MAX, decodeChunkBody } from './chunk-protocol.ts'
 import type { ChunksRequest, LayerResponse, LayerRequest } from './chunk-protocol.ts'
 import { ChunkSet } from '../chunk-set.ts'
-import { encodeHeader, pack } from './frame.ts'
+import { encodeHeader, compressChunks } from './frame.ts'
 import type { Frame } from './frame.ts'
 import type { FramePacker } from './frame-packer.ts'
 import type { LayerIndex } from '../layer-index.ts'
@@ -37,9 +37,9 @@ const PIECE_BYTES = 16 << 10
 /** Maximum number of layers whose upload state is tracked. */
 const TRACKED_UPLOADS_MAX = 16
 
-const NEVER = new AbortController().signal
+const NEVER_ABORTED = new AbortController().signal
 
-export interface ServerParts {
+export interface ServerComponents {
   readonly clock: Clock
   readonly log: Logger
   readonly random: Random
@@ -59,7 +59,7 @@ interface LayerUpload {
 }
 
 /** Registers the handlers of the chunk protocol. */
-export function serveChunks(parts: ServerParts): void {
+export function serveChunks(parts: ServerComponents): void {
   const server = new ChunkServer(parts)
   const { peers } = parts
   peers.handle(CHUNK_METHODS.layer, (body, nodeId) =>
@@ -74,26 +74,26 @@ export function serveChunks(parts: ServerParts): void {
 }
 
 class ChunkServer {
-  readonly #parts: ServerParts
+  readonly #components: ServerComponents
   readonly #uploads = new BoundedMap<Digest, LayerUpload>(TRACKED_UPLOADS_MAX)
-  readonly #packing = new Semaphore(MAX_CONCURRENT_FRAMES)
+  readonly #compressionSlots = new Semaphore(MAX_CONCURRENT_FRAMES)
 
-  constructor(parts: ServerParts) {
-    this.#parts = parts
+  constructor(parts: ServerComponents) {
+    this.#components = parts
   }
 
   async describe(request: LayerRequest, nodeId: string): Promise<LayerResponse> {
-    const source = await this.#parts.find(request.diffId)
+    const source = await this.#components.find(request.diffId)
     if (source === undefined) return null
-    await this.#parts.assertMayFetch(nodeId, request)
+    await this.#components.assertMayFetch(nodeId, request)
     const { requesters } = this.#uploadFor(request.diffId, source.index)
     const others = this.#activeRequesters(requesters).filter((requester) => requester !== nodeId)
     requesters.delete(nodeId)
-    requesters.set(nodeId, this.#parts.clock.monotonicMs())
+    requesters.set(nodeId, this.#components.clock.monotonicMs())
     return {
       indexDigest: source.indexDigest,
       ...(source.held && { held: source.held.bytes }),
-      others: others.slice(-OTHERS_MAX),
+      others: others.slice(-OTHER_PEERS_MAX),
     }
   }
 
@@ -102,7 +102,7 @@ class ChunkServer {
     nodeId: string,
   ): AsyncGenerator<Uint8Array, void> {
     const source = await this.#sourceFor(request, nodeId)
-    yield await pack(await source.encodedIndex(), 'much')
+    yield await compressChunks(await source.encodedIndex(), 'much')
   }
 
   async *sendChunks(request: ChunksRequest, nodeId: string): AsyncGenerator<Uint8Array, void> {
@@ -110,15 +110,16 @@ class ChunkServer {
     const { sizeBytes, urgency } = request
     const wanted = new ChunkSet(source.index.sizes.length, request.wanted)
     const { sent } = this.#uploadFor(request.diffId, source.index)
-    for (let left = sizeBytes; left > 0;) {
-      const nowMs = this.#parts.clock.monotonicMs()
-      const run = sent.next(source, wanted, { sizeBytes: left, urgency, nowMs })
+    for (let remaining = sizeBytes; remaining > 0;) {
+      const nowMs = this.#components.clock.monotonicMs()
+      const run = sent.next(source, wanted, { sizeBytes: remaining, urgency, nowMs })
       if (run === undefined) return
-      left -= bytesOf(source.index, run)
+      remaining -= runBytes(source.index, run)
       let sentPart = 0
       try {
-        const buildFrame = (): Promise<Frame> => this.#parts.packer.frame(source, run, request)
-        const frame = await this.#packing.run(NEVER, buildFrame)
+        const buildFrame = (): Promise<Frame> =>
+          this.#components.packer.buildFrame(source, run, request)
+        const frame = await this.#compressionSlots.run(NEVER_ABORTED, buildFrame)
         yield encodeHeader(frame)
         const { packed } = frame
         for (let from = 0; from < packed.length; from += PIECE_BYTES) {
@@ -126,7 +127,7 @@ class ChunkServer {
           sentPart = Math.min(1, (from + PIECE_BYTES) / packed.length)
         }
       } finally {
-        const end = { sentPart, beganMs: nowMs, nowMs: this.#parts.clock.monotonicMs() }
+        const end = { sentPart, beganMs: nowMs, nowMs: this.#components.clock.monotonicMs() }
         sent.onEnd(source.index, run, end)
       }
     }
@@ -136,20 +137,20 @@ class ChunkServer {
     request: LayerRequest & { readonly indexDigest: Digest },
     nodeId: string,
   ): Promise<ChunkSource> {
-    const source = await this.#parts.find(request.diffId)
+    const source = await this.#components.find(request.diffId)
     if (source?.indexDigest !== request.indexDigest) {
       throw new SwarmError(
         'NOT_FOUND',
         `layer ${request.diffId}: this node has no copy with that index`,
       )
     }
-    await this.#parts.assertMayFetch(nodeId, request)
+    await this.#components.assertMayFetch(nodeId, request)
     return source
   }
 
   #uploadFor(diffId: Digest, { sizes }: LayerIndex): LayerUpload {
     const upload = this.#uploads.get(diffId) ?? {
-      sent: new SentChunks(sizes.length, this.#parts.random),
+      sent: new SentChunks(sizes.length, this.#components.random),
       requesters: new Map<string, number>(),
     }
     this.#uploads.set(diffId, upload)
@@ -158,7 +159,7 @@ class ChunkServer {
 
   /** Drops expired requesters and returns the others, oldest first. */
   #activeRequesters(requesters: Map<string, number>): string[] {
-    const since = this.#parts.clock.monotonicMs() - REQUESTER_TTL_MS
+    const since = this.#components.clock.monotonicMs() - REQUESTER_TTL_MS
     for (const [requester, atMs] of requesters) if (atMs < since) requesters.delete(requester)
     return [...requesters.keys()]
   }

@@ -25,12 +25,12 @@ const LAYER_BYTES = NODES < 10 ? 400_000 : 2_000_000
 /** Upload bandwidth of each node, in bytes per millisecond. */
 const UPLINK_RATE = 25
 /** Fraction of transfers that break, and fraction of nodes that go offline for a while. */
-const LOSS = 0.2
-const CHURN = 0.2
+const FAILURE_RATE = 0.2
+const CHURN_RATE = 0.2
 const OFFLINE_MS = 60_000
 
 const clock = new ManualClock()
-const job = promisify(randomBytes)
+const runPoolJob = promisify(randomBytes)
 
 /** Number of compression jobs that may run back to back with no other observable activity. */
 const COMPRESSIONS = 3
@@ -47,7 +47,7 @@ async function runUntil(work: Promise<unknown>): Promise<void> {
     await turn()
     if (process.getActiveResourcesInfo().includes('FSReqPromise')) continue
     // Compression jobs are not observable, but a single-threaded pool runs its jobs in order.
-    for (let left = COMPRESSIONS; left > 0; left--) await job(1)
+    for (let remaining = COMPRESSIONS; remaining > 0; remaining--) await runPoolJob(1)
     await clock.advance(10)
   }
   await work
@@ -57,7 +57,7 @@ interface SimulatedNode {
   readonly handlers: Map<string, (body: unknown, from: string) => unknown>
   isOffline: boolean
   /** When the node's uplink is next idle. */
-  freeMs: number
+  idleAtMs: number
   sentBytes: number
 }
 
@@ -71,9 +71,9 @@ class SimulatedNetwork {
   }
 
   node(name: string): SimulatedNode {
-    const known = this.#nodes.get(name)
-    if (known !== undefined) return known
-    const created = { handlers: new Map(), isOffline: false, freeMs: 0, sentBytes: 0 }
+    const existing = this.#nodes.get(name)
+    if (existing !== undefined) return existing
+    const created = { handlers: new Map(), isOffline: false, idleAtMs: 0, sentBytes: 0 }
     this.#nodes.set(name, created)
     return created
   }
@@ -82,9 +82,12 @@ class SimulatedNetwork {
     const { handlers } = this.node(name)
     return {
       peers: () => [...this.#nodes.keys()].filter((other) => this.#isLinked(name, other)),
-      request: async (to, method, body) => await this.#reach(name, to).get(method)?.(body, name),
+      request: async (to, method, body) =>
+        await this.#handlersAt(name, to).get(method)?.(body, name),
       download: (to, method, body, { signal }) =>
-        this.#download({ name, to, signal }, () => this.#reach(name, to).get(method)?.(body, name)),
+        this.#download({ name, to, signal }, () =>
+          this.#handlersAt(name, to).get(method)?.(body, name),
+        ),
       handle: (method, handler) => void handlers.set(method, handler),
       handleDownload: (method, handler) => void handlers.set(method, handler),
     }
@@ -96,18 +99,18 @@ class SimulatedNetwork {
       to,
       signal,
     }: { readonly name: string; readonly to: string; readonly signal: AbortSignal },
-    begin: () => unknown,
+    startHandler: () => unknown,
   ): AsyncGenerator<Uint8Array, void> {
     const node = this.node(to)
     const breaksAt =
-      this.#random.integer(1_000) < LOSS * 1_000 ? this.#random.integer(200_000) : Infinity
+      this.#random.integer(1_000) < FAILURE_RATE * 1_000 ? this.#random.integer(200_000) : Infinity
     let bytes = 0
-    for await (const chunk of begin() as AsyncIterable<Uint8Array>) {
+    for await (const chunk of startHandler() as AsyncIterable<Uint8Array>) {
       for (let offset = 0; offset < chunk.length; offset += 16_384) {
         const piece = chunk.subarray(offset, offset + 16_384)
         const nowMs = clock.monotonicMs()
-        node.freeMs = Math.max(nowMs, node.freeMs) + piece.length / UPLINK_RATE
-        await delay(clock, node.freeMs - nowMs, signal)
+        node.idleAtMs = Math.max(nowMs, node.idleAtMs) + piece.length / UPLINK_RATE
+        await delay(clock, node.idleAtMs - nowMs, signal)
         bytes += piece.length
         node.sentBytes += piece.length
         if (bytes > breaksAt || !this.#isLinked(name, to)) throw connectionLost(to)
@@ -116,7 +119,7 @@ class SimulatedNetwork {
     }
   }
 
-  #reach(name: string, to: string): SimulatedNode['handlers'] {
+  #handlersAt(name: string, to: string): SimulatedNode['handlers'] {
     if (!this.#isLinked(name, to)) throw connectionLost(to)
     return this.node(to).handlers
   }
@@ -154,7 +157,7 @@ test(`${NODES} nodes fetch a layer from one origin`, async (t) => {
     const layers = new MemoryLayers()
     const exchange = join(`n${index}`, layers, random)
     const node = network.node(`n${index}`)
-    if (random.integer(1_000) < CHURN * 1_000) {
+    if (random.integer(1_000) < CHURN_RATE * 1_000) {
       clock.after(random.integer(2 * OFFLINE_MS), () => {
         node.isOffline = true
         clock.after(OFFLINE_MS, () => {

@@ -1,6 +1,6 @@
 /** Validates each frame header against the request before any of its fields are used. */
 import { SwarmError } from '../../../base/errors.ts'
-import { bytesOf } from '../chunk-file.ts'
+import { runBytes } from '../chunk-file.ts'
 import type { ChunksRequest } from './chunk-protocol.ts'
 import { ChunkSet } from '../chunk-set.ts'
 import { DICTIONARY_BYTES_MAX, FRAME_BYTES_MAX } from './frame.ts'
@@ -22,12 +22,13 @@ export class ExpectedFrames {
   /** @throws INVALID_ARGUMENT */
   accept(header: FrameHeader): void {
     const { first, count, dictionary } = header
-    if (!isRunOf(this.#index, header, FRAME_BYTES_MAX)) throw invalid('do not belong to the layer')
+    if (!isValidRun(this.#index, header, FRAME_BYTES_MAX))
+      throw invalidChunks('do not belong to the layer')
     if (dictionary !== undefined && dictionary.base > this.#baseCount) {
-      throw invalid('use a base layer that was not offered')
+      throw invalidChunks('use a base layer that was not offered')
     }
     for (let chunk = first; chunk < first + count; chunk++) {
-      if (!this.#pending.has(chunk)) throw invalid('were not requested, or were sent twice')
+      if (!this.#pending.has(chunk)) throw invalidChunks('were not requested, or were sent twice')
       this.#pending.delete(chunk)
     }
   }
@@ -35,15 +36,16 @@ export class ExpectedFrames {
 
 /** @throws INVALID_ARGUMENT unless `run` is a valid dictionary in the layer `base` */
 export function assertDictionary(base: LayerIndex, run: ChunkRun): void {
-  if (!isRunOf(base, run, DICTIONARY_BYTES_MAX)) throw invalid('reference an invalid dictionary')
+  if (!isValidRun(base, run, DICTIONARY_BYTES_MAX))
+    throw invalidChunks('reference an invalid dictionary')
 }
 
 /** A valid run is non-empty and lies entirely in the metadata stream or the content stream. */
-function isRunOf(index: LayerIndex, run: ChunkRun, bytesMax: number): boolean {
+function isValidRun(index: LayerIndex, run: ChunkRun, maxBytes: number): boolean {
   const end = run.first < index.metadataCount ? index.metadataCount : index.sizes.length
-  return run.count > 0 && run.first + run.count <= end && bytesOf(index, run) <= bytesMax
+  return run.count > 0 && run.first + run.count <= end && runBytes(index, run) <= maxBytes
 }
 
-function invalid(problem: string): SwarmError {
-  return new SwarmError('INVALID_ARGUMENT', `chunks: ${problem}`)
+function invalidChunks(problem: string): SwarmError {
+  return new SwarmError('INVALID_ARGUMENT', `the chunks ${problem}`)
 }

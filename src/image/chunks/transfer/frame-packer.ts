@@ -5,7 +5,7 @@ import type { Digest } from '../../oci/digest.ts'
 import { Alignment } from '../alignment.ts'
 import type { ChunkSource, LocalLayers } from '../local-chunks.ts'
 import { matchesIndex } from '../chunked-stream.ts'
-import { pack } from './frame.ts'
+import { compressChunks } from './frame.ts'
 import type { ChunkRun, Frame, FrameHeader } from './frame.ts'
 
 /** Number of alignments to cache. */
@@ -33,17 +33,21 @@ export class FramePacker {
   }
 
   /** @throws STORAGE_CORRUPT if the local chunks are damaged */
-  async frame(source: ChunkSource, run: ChunkRun, { isThin, bases }: Receiver): Promise<Frame> {
+  async buildFrame(
+    source: ChunkSource,
+    run: ChunkRun,
+    { isThin, bases }: Receiver,
+  ): Promise<Frame> {
     const bytes = await source.read(run.first, run.count)
     if (!matchesIndex(source.index, run, bytes)) {
       throw new SwarmError('STORAGE_CORRUPT', 'layer: the copy on the sending node is damaged')
     }
     const found = await this.#dictionary(source, bases, run)
     return found === undefined
-      ? { header: run, packed: await pack(bytes, isThin ? 'much' : 'little') }
+      ? { header: run, packed: await compressChunks(bytes, isThin ? 'much' : 'little') }
       : {
           header: { ...run, dictionary: found.range },
-          packed: await pack(bytes, 'dictionary', found.bytes),
+          packed: await compressChunks(bytes, 'dictionary', found.bytes),
         }
   }
 
@@ -52,8 +56,8 @@ export class FramePacker {
     bases: readonly Digest[],
     run: ChunkRun,
   ): Promise<Dictionary | undefined> {
-    const known = new Set(this.#layers.indexedLayers())
-    const base = bases.findIndex((diffId) => known.has(diffId))
+    const existing = new Set(this.#layers.indexedLayers())
+    const base = bases.findIndex((diffId) => existing.has(diffId))
     const diffId = bases[base]
     if (diffId === undefined) return undefined
     const layer = await this.#layers.open(diffId)
@@ -65,8 +69,8 @@ export class FramePacker {
 
   #alignment(base: ChunkSource, target: ChunkSource): Alignment {
     const name = `${base.indexDigest} ${target.indexDigest}`
-    const known = this.#alignments.get(name) ?? new Alignment(base.index, target.index)
-    this.#alignments.set(name, known)
-    return known
+    const existing = this.#alignments.get(name) ?? new Alignment(base.index, target.index)
+    this.#alignments.set(name, existing)
+    return existing
   }
 }

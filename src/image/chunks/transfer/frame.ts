@@ -4,7 +4,7 @@
  * compression dictionary, so a modified binary costs little more than its changes.
  *
  * ```
- *   first chunk │ chunks │ dictionary: layer, first chunk, chunks │ packed bytes │ packed …
+ *   first chunk │ chunks │ dictionary: layer, first chunk, chunks │ data length  │ data …
  *   ──────────────────── each a four-byte integer ───────────────────────────────┘
  * ```
  */
@@ -19,12 +19,12 @@ const decompress = promisify(zstdDecompress)
 export const FRAME_BYTES_MAX = 4 << 20
 export const DICTIONARY_BYTES_MAX = 8 << 20
 /** Maximum decompressed size of a layer index. */
-const UNPACKED_BYTES_MAX = 256 << 20
+const DECOMPRESSED_BYTES_MAX = 256 << 20
 /** log2 of the compression window, which must cover the dictionary and the content. */
 const WINDOW_LOG = 24
 
-const HEADER_NUMBERS = 6
-const HEADER_BYTES = HEADER_NUMBERS * 4
+const HEADER_FIELDS = 6
+const HEADER_BYTES = HEADER_FIELDS * 4
 
 /** A range of consecutive chunks. */
 export interface ChunkRun {
@@ -44,41 +44,41 @@ export interface Frame {
   readonly header: FrameHeader
   readonly packed: Uint8Array
   /** True if the connection broke and only the start of the frame arrived. */
-  readonly isCut?: boolean
+  readonly isTruncated?: boolean
 }
 
-type Effort = 'little' | 'much' | 'dictionary'
+type CompressionPreset = 'little' | 'much' | 'dictionary'
 
 /** zstd levels. A dictionary leaves little to compress, so it can afford a higher level. */
-const LEVELS: Readonly<Record<Effort, number>> = { little: 3, much: 5, dictionary: 9 }
+const LEVELS: Readonly<Record<CompressionPreset, number>> = { little: 3, much: 5, dictionary: 9 }
 
 /** Compresses the content of chunks. */
-export function pack(
+export function compressChunks(
   bytes: Uint8Array,
-  effort: Effort,
+  preset: CompressionPreset,
   dictionary?: Uint8Array,
 ): Promise<Uint8Array> {
   const params = {
-    [constants.ZSTD_c_compressionLevel]: LEVELS[effort],
+    [constants.ZSTD_c_compressionLevel]: LEVELS[preset],
     ...(dictionary && { [constants.ZSTD_c_windowLog]: WINDOW_LOG }),
   }
   return compress(bytes, { params, ...(dictionary && { dictionary: Buffer.from(dictionary) }) })
 }
 
 /**
- * Decompresses data of unknown size, up to {@link UNPACKED_BYTES_MAX}.
+ * Decompresses data of unknown size, up to {@link DECOMPRESSED_BYTES_MAX}.
  * @throws INVALID_ARGUMENT
  */
-export async function unpackAll(packed: Uint8Array): Promise<Uint8Array> {
-  return await decompress(packed, { maxOutputLength: UNPACKED_BYTES_MAX }).catch(throwDamaged)
+export async function decompressAll(packed: Uint8Array): Promise<Uint8Array> {
+  return await decompress(packed, { maxOutputLength: DECOMPRESSED_BYTES_MAX }).catch(throwDamaged)
 }
 
 /**
  * Decompresses a frame. For a truncated frame it returns as much content as arrived.
  * @throws INVALID_ARGUMENT if the data is damaged or its size differs from `sizeBytes`
  */
-export async function unpack(
-  { packed, isCut = false }: Pick<Frame, 'packed' | 'isCut'>,
+export async function decompressChunks(
+  { packed, isTruncated = false }: Pick<Frame, 'packed' | 'isTruncated'>,
   sizeBytes: number,
   dictionary?: Uint8Array,
 ): Promise<Uint8Array> {
@@ -86,7 +86,7 @@ export async function unpack(
   const options = { params, maxOutputLength: sizeBytes + 1, finishFlush: constants.ZSTD_e_continue }
   const dictionaryOption = dictionary && { dictionary: Buffer.from(dictionary) }
   const bytes = await decompress(packed, { ...options, ...dictionaryOption }).catch(throwDamaged)
-  if (bytes.length === sizeBytes || isCut) return bytes
+  if (bytes.length === sizeBytes || isTruncated) return bytes
   throw new SwarmError('INVALID_ARGUMENT', 'chunks: size does not match the index')
 }
 
@@ -98,11 +98,11 @@ function throwDamaged(cause: unknown): never {
 export function encodeHeader({ header, packed }: Frame): Uint8Array {
   const { first, count, dictionary } = header
   const { base = 0, first: from = 0, count: length = 0 } = dictionary ?? {}
-  const head = Buffer.alloc(HEADER_BYTES)
+  const headerBytes = Buffer.alloc(HEADER_BYTES)
   for (const [field, number] of [first, count, base, from, length, packed.length].entries()) {
-    head.writeUInt32BE(number, field * 4)
+    headerBytes.writeUInt32BE(number, field * 4)
   }
-  return head
+  return headerBytes
 }
 
 /**
@@ -137,7 +137,7 @@ class FrameReader {
   readonly bytes = new ByteQueue()
   readonly #onHeader: (header: FrameHeader) => void
   #header: FrameHeader | undefined
-  #packedBytes = 0
+  #compressedBytes = 0
 
   constructor(onHeader: (header: FrameHeader) => void) {
     this.#onHeader = onHeader
@@ -154,8 +154,8 @@ class FrameReader {
    */
   next(): Frame | undefined {
     if (this.#header === undefined && !this.#readHeader()) return undefined
-    if (this.#header === undefined || this.bytes.length < this.#packedBytes) return undefined
-    const frame = { header: this.#header, packed: this.bytes.take(this.#packedBytes) }
+    if (this.#header === undefined || this.bytes.length < this.#compressedBytes) return undefined
+    const frame = { header: this.#header, packed: this.bytes.take(this.#compressedBytes) }
     this.#header = undefined
     return frame
   }
@@ -163,17 +163,17 @@ class FrameReader {
   /** Returns the partial frame that has been received, if any. */
   partialFrame(): Frame | undefined {
     if (this.#header === undefined || this.bytes.length === 0) return undefined
-    return { header: this.#header, packed: this.bytes.take(this.bytes.length), isCut: true }
+    return { header: this.#header, packed: this.bytes.take(this.bytes.length), isTruncated: true }
   }
 
   #readHeader(): boolean {
     if (this.bytes.length < HEADER_BYTES) return false
-    const head = this.bytes.take(HEADER_BYTES)
-    this.#packedBytes = head.readUInt32BE(HEADER_BYTES - 4)
-    if (this.#packedBytes > 2 * FRAME_BYTES_MAX) {
+    const headerBytes = this.bytes.take(HEADER_BYTES)
+    this.#compressedBytes = headerBytes.readUInt32BE(HEADER_BYTES - 4)
+    if (this.#compressedBytes > 2 * FRAME_BYTES_MAX) {
       throw new SwarmError('INVALID_ARGUMENT', 'chunks: a frame is too large')
     }
-    const header = decodeHeader(head)
+    const header = decodeHeader(headerBytes)
     this.#onHeader(header)
     this.#header = header
     return true
@@ -203,9 +203,7 @@ class ByteQueue {
 }
 
 function decodeHeader(bytes: Buffer): FrameHeader {
-  const numbers = Array.from({ length: HEADER_NUMBERS }, (_, field) =>
-    bytes.readUInt32BE(field * 4),
-  )
+  const numbers = Array.from({ length: HEADER_FIELDS }, (_, field) => bytes.readUInt32BE(field * 4))
   const [first = 0, count = 0, base = 0, from = 0, length = 0] = numbers
   const run = { first, count }
   return base === 0 ? run : { ...run, dictionary: { base, first: from, count: length } }

@@ -12,7 +12,7 @@ import { bodyDecoder } from '../../peers/peer-body.ts'
 import type { ImagePeers } from '../../ports.ts'
 import { findChunks } from '../local-chunks.ts'
 import type { ChunkSource, LocalLayers } from '../local-chunks.ts'
-import { bytesOf } from '../chunk-file.ts'
+import { runBytes } from '../chunk-file.ts'
 import { ChunkSet } from '../chunk-set.ts'
 import { FRAME_BYTES_MAX } from './frame.ts'
 import type { ChunkRun } from './frame.ts'
@@ -51,9 +51,9 @@ export function serveCosts(
       )
     }
     const keys = Buffer.from(decode('costRequest', body).keys)
-    const { own, bases } = await findChunks(layers, { keys, keyBytes: KEY_BYTES })
+    const { localChunks, bases } = await findChunks(layers, { keys, keyBytes: KEY_BYTES })
     const held = new ChunkSet(Math.floor(keys.length / KEY_BYTES))
-    for (const chunk of own.keys()) held.add(chunk)
+    for (const chunk of localChunks.keys()) held.add(chunk)
     return { held: held.bytes, bases }
   })
 }
@@ -74,18 +74,18 @@ export async function layerCost(
   const present = new ChunkSet(index.sizes.length, held)
   if (present.size === index.sizes.length) return 0
   const runs = missingRuns(index, present)
-  const total = runs.reduce((sum, run) => sum + bytesOf(index, run), 0)
+  const total = runs.reduce((sum, run) => sum + runBytes(index, run), 0)
   // Sample at regular intervals so that all kinds of files are represented.
   const step = Math.max(1, Math.floor(total / SAMPLE_BYTES))
-  let [sampled, packed] = [0, 0]
+  let [sampled, compressed] = [0, 0]
   for (const run of runs.filter((_, position) => position % step === 0)) {
     signal.throwIfAborted()
-    const frame = await packer.frame(source, run, { isThin: true, bases })
-    sampled += bytesOf(index, run)
-    packed += frame.packed.length
+    const frame = await packer.buildFrame(source, run, { isThin: true, bases })
+    sampled += runBytes(index, run)
+    compressed += frame.packed.length
   }
   const indexBytes = index.digests.length + 2 * index.sizes.length
-  return Math.round((packed * total) / sampled) + indexBytes
+  return Math.round((compressed * total) / sampled) + indexBytes
 }
 
 interface CostRequest {

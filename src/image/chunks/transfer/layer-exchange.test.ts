@@ -62,7 +62,7 @@ const files: readonly Member[] = Array.from({ length: 100 }, (_, n) => ({
 }))
 
 /** Returns one of `files` with part of its content replaced. */
-function changed(index: number): Member {
+function modifiedFile(index: number): Member {
   const content = Buffer.from(files[index]?.content ?? '')
   randomBytes(5_000).copy(content, 20_000)
   return { path: `usr/file${index}`, content }
@@ -72,11 +72,11 @@ test('an update transfers only what has changed', async (t) => {
   await using nodes = await NodePair.create()
   await nodes.load('web:1', files)
   t.is((await nodes.b.ensure('web:1')).layerDirectories.length, 1)
-  const whole = nodes.network.totalBytes
-  await nodes.load('web:2', files.with(77, changed(77)))
+  const fullBytes = nodes.network.totalBytes
+  await nodes.load('web:2', files.with(77, modifiedFile(77)))
   await nodes.b.ensure('web:2')
-  const update = nodes.network.totalBytes - whole
-  t.true(update < 0.01 * whole, `${update} of ${whole} bytes`)
+  const update = nodes.network.totalBytes - fullBytes
+  t.true(update < 0.01 * fullBytes, `${update} of ${fullBytes} bytes`)
 })
 
 test('a damaged local copy of the previous version does not corrupt the new one', async (t) => {
@@ -87,11 +87,11 @@ test('a damaged local copy of the previous version does not corrupt the new one'
     const path = `${layer}/usr/file${index}`
     writeFileSync(path, randomBytes(statSync(path).size))
   }
-  const update = files.with(77, changed(77))
+  const update = files.with(77, modifiedFile(77))
   await nodes.load('web:2', update)
-  const [fresh = ''] = (await nodes.b.ensure('web:2')).layerDirectories
+  const [newLayer = ''] = (await nodes.b.ensure('web:2')).layerDirectories
   for (const { path, content = '' } of update) {
-    t.true(readFileSync(`${fresh}/${path}`).equals(Buffer.from(content)), path)
+    t.true(readFileSync(`${newLayer}/${path}`).equals(Buffer.from(content)), path)
   }
 })
 

@@ -16,7 +16,7 @@ import { digestHex, digestFromHex, sha256 } from '../../oci/digest.ts'
 import type { Digest } from '../../oci/digest.ts'
 import type { DiskReserve } from '../../storage/disk-reserve.ts'
 import { SingleFlight, abortError } from '../../single-flight.ts'
-import { StallWatch } from '../../stall-watch.ts'
+import { StallWatchdog } from '../../stall-watchdog.ts'
 import type { LayerSource } from '../../unpack/layer-unpacker.ts'
 import { PartialLayer } from './partial-layer.ts'
 import type { ChunkSource, LocalLayers } from '../local-chunks.ts'
@@ -25,11 +25,11 @@ import type { DownloadTask, ExchangeComponents } from './chunk-download.ts'
 import { CHUNK_METHODS, decodeChunkBody } from './chunk-protocol.ts'
 import type { LayerResponse } from './chunk-protocol.ts'
 import { serveChunks } from './chunk-server.ts'
-import type { ServerParts } from './chunk-server.ts'
+import type { ServerComponents } from './chunk-server.ts'
 import { FramePacker } from './frame-packer.ts'
-import { unpackAll } from './frame.ts'
+import { decompressAll } from './frame.ts'
 import { layerCost, serveCosts } from './layer-costs.ts'
-import { decodeIndex, distinctBytesOf } from '../layer-index.ts'
+import { decodeIndex, uniqueChunkBytes } from '../layer-index.ts'
 
 /** The store that receives fetched layers. */
 export interface LayerTarget extends LocalLayers {
@@ -76,7 +76,7 @@ export class LayerExchange {
 
   /** Starts serving other nodes. `assertMayFetch` controls access. */
   serve(
-    assertMayFetch: ServerParts['assertMayFetch'],
+    assertMayFetch: ServerComponents['assertMayFetch'],
     isTrusted: (nodeId: string) => boolean = () => true,
   ): void {
     const parts = { ...this.#components, packer: this.#packer, assertMayFetch }
@@ -88,7 +88,7 @@ export class LayerExchange {
    * Estimates the bytes transferred when a node fetches a local layer.
    * @throws NOT_FOUND …
    */
-  async costFor(nodeId: string, diffId: Digest, signal: AbortSignal): Promise<number> {
+  async estimateCost(nodeId: string, diffId: Digest, signal: AbortSignal): Promise<number> {
     const source = await this.#layers.open(diffId)
     const { peers } = this.#components
     return await layerCost(peers, this.#packer, { source, diffId, nodeId, signal })
@@ -96,7 +96,7 @@ export class LayerExchange {
 
   /** Deletes the partial layers that are no longer needed. */
   async collect(isNeeded: (diffId: Digest) => boolean): Promise<void> {
-    for (const name of await namesIn(this.#directory)) {
+    for (const name of await listDirectory(this.#directory)) {
       const diffId = digestFromHex(name)
       if (this.#partialLayers.has(diffId) || isNeeded(diffId)) continue
       await rm(`${this.#directory}/${name}`, { recursive: true, force: true })
@@ -121,13 +121,16 @@ export class LayerExchange {
   async #fetch(diffId: Digest, signal: AbortSignal): Promise<boolean> {
     const bannedPeers = new Set<string>()
     for (;;) {
-      const answers = await this.#findHolders(diffId, bannedPeers, signal)
-      const indexDigest = mostCommonIndex(answers.values())
+      const responses = await this.#findHolders(diffId, bannedPeers, signal)
+      const indexDigest = mostCommonIndex(responses.values())
       if (indexDigest === undefined) return false
-      const holders = [...answers].filter(([, answer]) => answer.indexDigest === indexDigest)
+      const holders = [...responses].filter(([, response]) => response.indexDigest === indexDigest)
       const encoded = await this.#downloadIndex(diffId, { indexDigest, holders }, signal)
-      const task = { answers: new Map(holders), bannedPeers }
-      if (encoded !== undefined && (await this.#complete(diffId, encoded, { task, signal }))) {
+      const task = { responses: new Map(holders), bannedPeers }
+      if (
+        encoded !== undefined &&
+        (await this.#downloadAndUnpack(diffId, encoded, { task, signal }))
+      ) {
         return true
       }
       for (const [nodeId] of holders) bannedPeers.add(nodeId)
@@ -137,19 +140,19 @@ export class LayerExchange {
   /**
    * Fetches the chunks and unpacks them. Returns false if the index belongs to a different layer.
    */
-  async #complete(
+  async #downloadAndUnpack(
     diffId: Digest,
     encoded: Uint8Array,
     {
       task,
       signal,
     }: {
-      readonly task: Pick<DownloadTask, 'answers' | 'bannedPeers'>
+      readonly task: Pick<DownloadTask, 'responses' | 'bannedPeers'>
       readonly signal: AbortSignal
     },
   ): Promise<boolean> {
     // Fail before transferring anything, instead of when the disk fills up.
-    await this.#reserve.assertFits(distinctBytesOf(decodeIndex(encoded)))
+    await this.#reserve.assertFits(uniqueChunkBytes(decodeIndex(encoded)))
     const storage = { directory: `${this.#directory}/${digestHex(diffId)}`, layers: this.#layers }
     const partial = await PartialLayer.open({ ...storage, reserve: this.#reserve }, encoded)
     this.#partialLayers.set(diffId, partial)
@@ -194,12 +197,12 @@ export class LayerExchange {
     signal: AbortSignal,
   ): Promise<ReadonlyMap<string, NonNullable<LayerResponse>>> {
     const { peers, access, log } = this.#components
-    const answers = new Map<string, NonNullable<LayerResponse>>()
+    const responses = new Map<string, NonNullable<LayerResponse>>()
     const request = { diffId, index: access.index }
     const remaining = this.#shuffled(peers.peers().filter((nodeId) => !excluded.has(nodeId)))
-    while (remaining.length > 0 && answers.size < ENOUGH_HOLDERS) {
+    while (remaining.length > 0 && responses.size < ENOUGH_HOLDERS) {
       const queries = remaining.splice(0, MAX_CONCURRENT_QUERIES).map(async (nodeId) => {
-        using watch = new StallWatch(this.#components.clock, signal, {
+        using watch = new StallWatchdog(this.#components.clock, signal, {
           timeoutMs: QUERY_TIMEOUT_MS,
         })
         try {
@@ -208,7 +211,7 @@ export class LayerExchange {
             signal: timeout,
           })
           const found = decodeChunkBody('layerResponse', response)
-          if (found !== null) answers.set(nodeId, found)
+          if (found !== null) responses.set(nodeId, found)
         } catch (error) {
           // Older releases do not implement this method.
           log.debug({ peer: nodeId, err: errorText(error) }, 'layer query failed')
@@ -217,7 +220,7 @@ export class LayerExchange {
       await Promise.all(queries)
       if (signal.aborted) throw abortError(`layer ${diffId}`, signal)
     }
-    return answers
+    return responses
   }
 
   /** Downloads the index from one of the peers that have it. */
@@ -235,19 +238,19 @@ export class LayerExchange {
     const { peers, access, clock, log } = this.#components
     const request = { diffId, indexDigest, index: access.index }
     for (const [nodeId] of holders) {
-      using watch = new StallWatch(clock, signal)
+      using watch = new StallWatchdog(clock, signal)
       try {
         const pieces: Uint8Array[] = []
         let length = 0
         const options = { signal: watch.signal }
         for await (const piece of peers.download(nodeId, CHUNK_METHODS.index, request, options)) {
-          watch.progress()
+          watch.reset()
           pieces.push(piece)
           length += piece.length
           if (length > INDEX_BYTES_MAX)
             throw new SwarmError('INVALID_ARGUMENT', 'index is too large')
         }
-        const encoded = await unpackAll(Buffer.concat(pieces))
+        const encoded = await decompressAll(Buffer.concat(pieces))
         if (sha256(encoded) === indexDigest && decodeIndex(encoded).sizes.length > 0) return encoded
         log.warn({ peer: nodeId, layer: diffId }, 'peer sent an unexpected index')
       } catch (error) {
@@ -266,15 +269,15 @@ export class LayerExchange {
 }
 
 /** Returns the index digest that the most peers report. */
-function mostCommonIndex(answers: Iterable<NonNullable<LayerResponse>>): Digest | undefined {
+function mostCommonIndex(responses: Iterable<NonNullable<LayerResponse>>): Digest | undefined {
   const counts = new Map<Digest, number>()
-  for (const { indexDigest } of answers) {
+  for (const { indexDigest } of responses) {
     counts.set(indexDigest, (counts.get(indexDigest) ?? 0) + 1)
   }
   return [...counts].toSorted(([, a], [, b]) => b - a)[0]?.[0]
 }
 
-async function namesIn(directory: string): Promise<readonly string[]> {
+async function listDirectory(directory: string): Promise<readonly string[]> {
   try {
     return await readdir(directory)
   } catch (error) {

@@ -17,7 +17,7 @@ import type { LayerIndex } from '../layer-index.ts'
 import { findChunks } from '../local-chunks.ts'
 import type { ChunkSource, FoundChunks, LocalChunk, LocalLayers } from '../local-chunks.ts'
 import { withReadAhead } from '../stored-layer.ts'
-import { tarOfChunks } from '../tar-steps.ts'
+import { assembleTar } from '../tar-assembly.ts'
 
 /** Collects the chunks of one layer. */
 export class PartialLayer implements ChunkSource {
@@ -40,12 +40,12 @@ export class PartialLayer implements ChunkSource {
     this.#layers = storage.layers
     this.#encoded = encoded
     this.#file = file
-    this.#localChunks = found.own
+    this.#localChunks = found.localChunks
     this.#bases = found.bases
     this.index = index
     this.indexDigest = sha256(encoded)
     this.held = new ChunkSet(index.sizes.length)
-    for (const chunk of [...found.own.keys(), ...file.chunks()]) this.held.add(chunk)
+    for (const chunk of [...found.localChunks.keys(), ...file.chunks()]) this.held.add(chunk)
   }
 
   /**
@@ -128,7 +128,7 @@ export class PartialLayer implements ChunkSource {
    * @yields bytes that the caller must verify against the layer's digest
    */
   tar(): AsyncGenerator<Uint8Array, void> {
-    return tarOfChunks(
+    return assembleTar(
       this.index,
       withReadAhead(this.index, (...run) => this.read(...run)),
     )

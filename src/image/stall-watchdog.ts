@@ -11,47 +11,49 @@ const STALL_TIMEOUT_MS = 15_000
  */
 export const RESUME_TIMEOUT_MS = 15_000
 
-/** Aborts when there is no progress for `timeoutMs`, or when the outer signal aborts. */
-export class StallWatch implements Disposable {
+/** Aborts when there is no progress for `timeoutMs`, or when the parent signal aborts. */
+export class StallWatchdog implements Disposable {
   readonly #clock: Clock
   readonly #timeoutMs: number
   readonly #subject: string
   readonly #controller = new AbortController()
   #timer: { cancel(): void }
-  readonly #outer: AbortSignal
-  readonly #onAbort = (): void => this.#controller.abort(this.#outer.reason)
+  readonly #parentSignal: AbortSignal
+  readonly #onAbort = (): void => this.#controller.abort(this.#parentSignal.reason)
 
   constructor(
     clock: Clock,
-    outer: AbortSignal,
+    parentSignal: AbortSignal,
     { subject = 'peer', timeoutMs = STALL_TIMEOUT_MS } = {},
   ) {
     this.#clock = clock
     this.#subject = subject
-    this.#outer = outer
+    this.#parentSignal = parentSignal
     this.#timeoutMs = timeoutMs
     this.#timer = this.#start()
-    if (outer.aborted) this.#onAbort()
-    outer.addEventListener('abort', this.#onAbort, { once: true })
+    if (parentSignal.aborted) this.#onAbort()
+    parentSignal.addEventListener('abort', this.#onAbort, { once: true })
   }
 
   get signal(): AbortSignal {
     return this.#controller.signal
   }
 
-  progress(): void {
+  reset(): void {
     this.#timer.cancel()
     this.#timer = this.#start()
   }
 
   [Symbol.dispose](): void {
     this.#timer.cancel()
-    this.#outer.removeEventListener('abort', this.#onAbort)
+    this.#parentSignal.removeEventListener('abort', this.#onAbort)
   }
 
   #start(): { cancel(): void } {
     return this.#clock.after(this.#timeoutMs, () =>
-      this.#controller.abort(new SwarmError('TIMED_OUT', `${this.#subject}: no answer in time`)),
+      this.#controller.abort(
+        new SwarmError('TIMED_OUT', `${this.#subject}: timed out waiting for a response`),
+      ),
     )
   }
 }

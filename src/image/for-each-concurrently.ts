@@ -4,7 +4,7 @@
  * Runs `work` for every item, at most `limit` at a time. After a failure it starts no further
  * items, waits for the running ones and throws the first error.
  */
-export async function eachOf<T>(
+export async function forEachConcurrently<T>(
   items: readonly T[],
   limit: number,
   work: (item: T) => Promise<void>,

@@ -45,19 +45,19 @@ export function* tarSteps(
   for (const [run, length] of runs.entries()) {
     const stream = streams[run % 2]
     if (stream === undefined) return
-    const passed = Math.min(toSkip, length)
-    stream.position += passed
-    toSkip -= passed
-    for (let left = length - passed; left > 0;) {
+    const skipped = Math.min(toSkip, length)
+    stream.position += skipped
+    toSkip -= skipped
+    for (let remaining = length - skipped; remaining > 0;) {
       if (stream.bytes.length === 0) {
         const chunk = lastAtMost(stream.starts, stream.position)
         const content = (yield { type: 'chunk', chunk: stream.firstChunk + chunk }) ?? EMPTY
         stream.bytes = content.subarray(stream.position - (stream.starts[chunk] ?? 0))
       }
-      const bytes = stream.bytes.subarray(0, left)
+      const bytes = stream.bytes.subarray(0, remaining)
       stream.bytes = stream.bytes.subarray(bytes.length)
       stream.position += bytes.length
-      left -= bytes.length
+      remaining -= bytes.length
       yield { type: 'bytes', bytes }
     }
   }
@@ -68,7 +68,7 @@ export function* tarSteps(
  * @yields the bytes of the tar
  * @throws any error from `read`
  */
-export async function* tarOfChunks(
+export async function* assembleTar(
   index: LayerIndex,
   read: ReadChunk,
   offset = 0,
