@@ -229,7 +229,7 @@ test.serial(
     rmSync(data, { recursive: true })
     cpSync(backup, data, { recursive: true })
     await first.start()
-    const restored = /Swarm: active\n[^]*Error: manager n1 does not know this node/
+    const restored = /Swarm: active\n[^]*Error: manager n1 does not recognize this node/
     await untilInfoMatches(second, restored)
     // Make the restored manager's log longer than the other's. The logs still diverge.
     for (let label = 0; label < 60; label += 1) {

@@ -102,7 +102,7 @@ test.serial(
     await offline.kill()
 
     const itself = await skein(first, 'node', 'revoke', 'n1')
-    t.regex(itself.stderr, /is this node itself/)
+    t.regex(itself.stderr, /cannot revoke itself/)
     const output = await skeinOk(second, 'node', 'revoke', 'n3')
     t.regex(
       output,

@@ -36,7 +36,12 @@ import type { ClusterKeys } from './keys/cluster-keys.ts'
 import { DataKeyExchange } from './upgrade/data-key-exchange.ts'
 import { Discovery } from './discovery/discovery.ts'
 import type { SearchSettings } from './discovery/discovery.ts'
-import { credentialsOf, environmentOf, mountsOf, secretOf } from './keys/task-secrets.ts'
+import {
+  decryptCredentials,
+  decryptEnvironment,
+  decryptMounts,
+  decryptSecretContent,
+} from './keys/task-secrets.ts'
 import { SealedSpecs } from './keys/sealed-specs.ts'
 import { relayedSites } from './links/relayed-sites.ts'
 import { FormatGate } from './upgrade/format-gate.ts'
@@ -246,7 +251,7 @@ export class SwarmMember {
       if (isSwarmError(error)) return undefined
       throw error
     })
-    const owner = found === undefined ? nodeId : this.#connections?.links.memberWith(found)
+    const owner = found === undefined ? nodeId : this.#connections?.links.nodeIdForPeer(found)
     if (owner !== nodeId) {
       const actual = owner === undefined ? 'is not a member of this swarm' : `is node ${owner}`
       const message = `${hostPortText(endpoint)}: the peer there ${actual}, not node ${nodeId}`
@@ -277,22 +282,22 @@ export class SwarmMember {
    * @throws UNAVAILABLE if the node has not received its key yet; STORAGE_CORRUPT
    */
   environmentOf(task: Task): readonly string[] {
-    return environmentOf(task, this.keys)
+    return decryptEnvironment(task, this.keys)
   }
 
   /** Returns the decrypted mounts of a task on this node. @throws UNAVAILABLE, STORAGE_CORRUPT */
   mountsOf(task: Task): readonly MountSpec[] {
-    return mountsOf(task, this.keys)
+    return decryptMounts(task, this.keys)
   }
 
   /** Returns the registry credentials for a task's image, in `X-Registry-Auth` format. */
   credentialsOf(task: Task): string | undefined {
-    return credentialsOf(task, this.keys)
+    return decryptCredentials(task, this.keys)
   }
 
   /** Decrypts a secret that a task on this node references. @throws UNAVAILABLE, STORAGE_CORRUPT */
   secretOf(task: Task, secret: Secret): Uint8Array {
-    return secretOf(task, secret, this.keys)
+    return decryptSecretContent(task, secret, this.keys)
   }
 
   /** The unlock key that encrypts this node's key on disk, if any. */

@@ -392,7 +392,7 @@ test('worker reports are size-limited once all nodes support the limits', (t) =>
     authorize(store, 'own', [{ type: 'observeTask', id: 'mine', nodeId: 'own', status: busy }]),
   )
   for (const action of reports(long)) {
-    const expected = { code: 'INVALID_ARGUMENT', message: /has \d{6} bytes; a worker may report/ }
+    const expected = { code: 'INVALID_ARGUMENT', message: /is \d{6} bytes; a worker may report/ }
     t.throws(() => authorize(store, 'own', [action]), expected, action.type)
   }
   t.notThrows(() => authorize(store, 'boss', reports(long)))

@@ -25,7 +25,7 @@ import type { StoreView } from '../store/view.ts'
 import { featuresAt } from '../store/features.ts'
 import { proposalFormat } from './upgrade/format-checks.ts'
 import type { TableDefinitions } from '../store/tables.ts'
-import { authorize, isBounded } from './roles/authorization.ts'
+import { authorize, hasReportLimits } from './roles/authorization.ts'
 import { PROPOSE_ATTEMPT_TIMEOUT_MS, PROPOSE_RETRY_MS, PROPOSE_TIMEOUT_MS } from './limits.ts'
 import type { MemberFormats } from './upgrade/member-formats.ts'
 import { ReportRate } from './roles/report-rate.ts'
@@ -176,7 +176,7 @@ export class RaftProposer implements Proposer {
     if (raft.leader !== this.#nodeId) {
       throw new SwarmError('NOT_LEADER', `node ${this.#nodeId} is not the leader`)
     }
-    if (isBounded(store, from)) this.#rate.charge(from, body.length)
+    if (hasReportLimits(store, from)) this.#rate.charge(from, body.length)
     const { actions, origin } = decodeTransaction(body)
     authorize(store, from, actions, origin)
     return (await raft.apply(body, { timeoutMs: PROPOSE_ATTEMPT_TIMEOUT_MS })).response

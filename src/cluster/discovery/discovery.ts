@@ -132,7 +132,7 @@ export class Discovery {
     if (signal.aborted || links.hasDirectLink(this.#seedOwners.get(seed))) return
     const address = buildMultiaddr(parseHostPort(seed))
     try {
-      const nodeId = links.memberWith(await mesh.identify(address, signal))
+      const nodeId = links.nodeIdForPeer(await mesh.identify(address, signal))
       if (nodeId === undefined) {
         log.debug({ seed }, 'the peer at a seed address is not a member of this swarm')
         return

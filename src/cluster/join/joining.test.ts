@@ -170,7 +170,7 @@ test('rotation changes one role’s token, keeps the root, and revokes its one-t
   t.is(store.list('nodes').length, 2)
 })
 
-test('a worker gets no data key, a manager does', async (t) => {
+test('managers receive the data key, but workers do not', async (t) => {
   const cluster = await TestCluster.create(t.teardown)
   const worker = await cluster.admit(newNode('worker'))
   t.is(worker.dataKey, undefined)

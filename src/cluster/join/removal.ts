@@ -30,7 +30,7 @@ interface Components {
   readonly mesh: Pick<MeshHost, 'inquire' | 'serveInquiries' | 'peers' | 'onPeer'>
   readonly store: Store
   readonly raft: Pick<SwarmRaft, 'read'>
-  readonly proofs: Pick<ManagerProofs, 'isProvenBy' | 'own'>
+  readonly proofs: Pick<ManagerProofs, 'isProvenBy' | 'ownProof'>
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
@@ -158,7 +158,7 @@ export class RemovalWatch {
   /** @throws NOT_MANAGER, TIMED_OUT */
   async #handleInquiry(body: unknown, from: string): Promise<unknown> {
     const { store, raft, proofs } = this.#components
-    const proof = proofs.own()
+    const proof = proofs.ownProof()
     if (proof === undefined) throw new SwarmError('NOT_MANAGER', 'this node is not a manager')
     const mark = decodeMark(body)
     return raft.read(() => {

@@ -29,14 +29,19 @@ import { versionOfSpec } from '../../store/specs/spec-version.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import { ClusterKeys } from './cluster-keys.ts'
-import { credentialsOf, environmentOf, mountsOf, secretOf } from './task-secrets.ts'
+import {
+  decryptCredentials,
+  decryptEnvironment,
+  decryptMounts,
+  decryptSecretContent,
+} from './task-secrets.ts'
 import { SealedSpecs } from './sealed-specs.ts'
 import { raiseFormat } from '../upgrade/format-switch.ts'
 import { DecryptedStore } from './decrypted-store.ts'
 import { nextStep } from './resealing.ts'
 
-const MARK = 'correct horse battery staple'
-const ENV = [`PASSWORD=${MARK}`, 'A=1']
+const PASSWORD = 'correct horse battery staple'
+const ENV = [`PASSWORD=${PASSWORD}`, 'A=1']
 
 /** One replica that all nodes share, and the keys of each node. */
 class TestCluster {
@@ -180,7 +185,9 @@ const webWith = (credentials: string, Env: readonly string[] = ENV): ServiceSpec
   return serviceSpec('web', 1, { TaskTemplate: { ContainerSpec } })
 }
 
-const ANN = Buffer.from(JSON.stringify({ username: 'ann', password: MARK })).toString('base64url')
+const ANN_CREDENTIALS = Buffer.from(
+  JSON.stringify({ username: 'ann', password: PASSWORD }),
+).toString('base64url')
 
 function fail(): never {
   throw new Error('expected a value')
@@ -202,12 +209,12 @@ function setRole(swarm: TestCluster, id: string, Role: 'manager' | 'worker'): vo
 const envOf = (swarm: TestCluster, node = 'a') =>
   swarm.view(node).get('services', 'web')?.spec.TaskTemplate.ContainerSpec.Env
 
-test('environments are sealed in log and replica; managers and the task’s node can read them', async (t) => {
+test('environments are encrypted at rest and readable by managers and the task’s node', async (t) => {
   const swarm = await TestCluster.create(t, 2)
   swarm.write(createWeb(ENV))
   swarm.write(createTask(swarm, 'one', 'c'))
-  t.false(await swarm.isInSnapshot(MARK))
-  t.false(swarm.log.some((entry) => Buffer.from(entry).includes(MARK)))
+  t.false(await swarm.isInSnapshot(PASSWORD))
+  t.false(swarm.log.some((entry) => Buffer.from(entry).includes(PASSWORD)))
   t.deepEqual(envOf(swarm), ENV)
   t.deepEqual(envOf(swarm, 'b'), ENV)
   t.is(envOf(swarm, 'c'), undefined)
@@ -216,10 +223,10 @@ test('environments are sealed in log and replica; managers and the task’s node
   const task = swarm.store.get('tasks', 'one') ?? fail()
   // The task as its node reads it back from disk.
   const reloaded = JSON.parse(JSON.stringify(task)) as typeof task
-  t.deepEqual(environmentOf(reloaded, swarm.keysOf('c')), ENV)
-  t.throws(() => environmentOf(task, swarm.keysOf('d')), { code: 'STORAGE_CORRUPT' })
+  t.deepEqual(decryptEnvironment(reloaded, swarm.keysOf('c')), ENV)
+  t.throws(() => decryptEnvironment(task, swarm.keysOf('d')), { code: 'STORAGE_CORRUPT' })
   const { environmentKey: _key, ...keyless } = task
-  t.throws(() => environmentOf(keyless, swarm.keysOf('c')), { code: 'UNAVAILABLE' })
+  t.throws(() => decryptEnvironment(keyless, swarm.keysOf('c')), { code: 'UNAVAILABLE' })
   t.deepEqual(swarm.reseal(), [])
 })
 
@@ -259,14 +266,14 @@ test('clear text from format 1 is sealed without replacing any task', async (t) 
   swarm.write(createTask(swarm, 'old', 'd'))
   swarm.write(updateWeb(swarm, ENV))
   swarm.write(createTask(swarm, 'one', 'c'), createTask(swarm, 'two', 'd'))
-  t.true(await swarm.isInSnapshot(MARK))
+  t.true(await swarm.isInSnapshot(PASSWORD))
   t.deepEqual(swarm.reseal(), [])
   const before = swarm.store.get('services', 'web') ?? fail()
 
   swarm.apply([raiseFormat('cluster')])
   const steps = ['data key', 'environment', 'end of clear text', 'former data keys']
   t.deepEqual(swarm.reseal(), steps)
-  t.false(await swarm.isInSnapshot(MARK))
+  t.false(await swarm.isInSnapshot(PASSWORD))
   const after = swarm.store.get('services', 'web') ?? fail()
   t.is(after.specVersion, before.specVersion)
   t.deepEqual(swarm.view('b').get('services', 'web')?.spec, before.spec)
@@ -276,7 +283,7 @@ test('clear text from format 1 is sealed without replacing any task', async (t) 
     ['one', 'c', ENV],
     ['two', 'd', ENV],
   ] as const) {
-    t.deepEqual(environmentOf(swarm.store.get('tasks', id) ?? fail(), swarm.keysOf(node)), env)
+    t.deepEqual(decryptEnvironment(swarm.store.get('tasks', id) ?? fail(), swarm.keysOf(node)), env)
   }
   t.deepEqual(swarm.store.get('tasks', 'one')?.spec, after.spec.TaskTemplate)
   t.is(swarm.store.cluster()?.clearUntil, swarm.store.index - 2)
@@ -284,7 +291,11 @@ test('clear text from format 1 is sealed without replacing any task', async (t) 
 
 test('a demoted manager cannot read later data, and the other managers can read everything', async (t) => {
   const swarm = await TestCluster.create(t, 2)
-  swarm.write({ type: 'create', table: 'services', object: serviceDraft('web', webWith(ANN)) })
+  swarm.write({
+    type: 'create',
+    table: 'services',
+    object: serviceDraft('web', webWith(ANN_CREDENTIALS)),
+  })
   const former = swarm.keysOf('b').dataKey(swarm.store) ?? fail()
   setRole(swarm, 'b', 'worker')
   const version = (): number => versionOfSpec(swarm.store.cluster() ?? fail())
@@ -300,7 +311,7 @@ test('a demoted manager cannot read later data, and the other managers can read 
   const credentialsByNode = ['a', 'b'].map((id) => {
     return swarm.view(id).get('services', 'web')?.spec.TaskTemplate.ContainerSpec[CREDENTIALS]
   })
-  t.deepEqual(credentialsByNode, [ANN, undefined])
+  t.deepEqual(credentialsByNode, [ANN_CREDENTIALS, undefined])
   // The demoted node may have kept a copy of the old key.
   const secrets = swarm.store.cluster()?.sealedSecrets ?? fail()
   t.throws(() => unsealClusterSecrets(former, secrets), { code: 'STORAGE_CORRUPT' })
@@ -311,16 +322,20 @@ test('a demoted manager cannot read later data, and the other managers can read 
 
 test('registry credentials are sealed like the environment, but separately', async (t) => {
   const swarm = await TestCluster.create(t, 2)
-  swarm.write({ type: 'create', table: 'services', object: serviceDraft('web', webWith(ANN)) })
+  swarm.write({
+    type: 'create',
+    table: 'services',
+    object: serviceDraft('web', webWith(ANN_CREDENTIALS)),
+  })
   swarm.write(createTask(swarm, 'one', 'c'))
   const container = () => swarm.store.get('services', 'web')?.spec.TaskTemplate.ContainerSpec
   const first = container()
   t.deepEqual(Object.keys(first ?? {}).toSorted(), ['Image', 'SealedAccount', 'SealedEnv'])
-  t.false(await swarm.isInSnapshot(ANN))
-  t.false(swarm.log.some((entry) => Buffer.from(entry).includes(ANN)))
+  t.false(await swarm.isInSnapshot(ANN_CREDENTIALS))
+  t.false(swarm.log.some((entry) => Buffer.from(entry).includes(ANN_CREDENTIALS)))
 
   const visible = swarm.view('b').get('services', 'web') ?? fail()
-  t.is(visible.spec.TaskTemplate.ContainerSpec[CREDENTIALS], ANN)
+  t.is(visible.spec.TaskTemplate.ContainerSpec[CREDENTIALS], ANN_CREDENTIALS)
   t.false(
     JSON.stringify(visible).includes('Account'),
     'API responses do not contain the credentials',
@@ -330,16 +345,16 @@ test('registry credentials are sealed like the environment, but separately', asy
     undefined,
   )
   const task = JSON.parse(JSON.stringify(swarm.store.get('tasks', 'one'))) as Task
-  t.is(credentialsOf(task, swarm.keysOf('c')), ANN)
-  t.deepEqual(environmentOf(task, swarm.keysOf('c')), ENV)
-  t.throws(() => credentialsOf(task, swarm.keysOf('d')), { code: 'STORAGE_CORRUPT' })
+  t.is(decryptCredentials(task, swarm.keysOf('c')), ANN_CREDENTIALS)
+  t.deepEqual(decryptEnvironment(task, swarm.keysOf('c')), ENV)
+  t.throws(() => decryptCredentials(task, swarm.keysOf('d')), { code: 'STORAGE_CORRUPT' })
 
   const update = (spec: ServiceSpec): void => {
     const { meta, ...service } = swarm.view().get('services', 'web') ?? fail()
     const object = { ...service, spec }
     swarm.write({ type: 'update', table: 'services', object, version: meta.version })
   }
-  update(webWith(ANN))
+  update(webWith(ANN_CREDENTIALS))
   t.deepEqual(container(), first)
   update(webWith('other'))
   t.is(container()?.SealedEnv, first?.SealedEnv)
@@ -360,7 +375,7 @@ function mount(Target: string, Options?: Record<string, string>): MountSpec {
   return { Type: 'volume', Source: 'x', Target, VolumeOptions: { NoCopy: true, DriverConfig } }
 }
 
-const CIFS = { type: 'cifs', device: '//nas/x', o: `username=ann,password=${MARK}` }
+const CIFS = { type: 'cifs', device: '//nas/x', o: `username=ann,password=${PASSWORD}` }
 
 test('volume options from format 1 are sealed along with the environment', async (t) => {
   const swarm = await TestCluster.create(t, 1)
@@ -373,11 +388,11 @@ test('volume options from format 1 are sealed along with the environment', async
   t.deepEqual(swarm.reseal().slice(0, 4), [
     ...['data key', 'environment', 'environment', 'end of clear text'],
   ])
-  t.false(await swarm.isInSnapshot(MARK))
+  t.false(await swarm.isInSnapshot(PASSWORD))
   t.deepEqual(swarm.view('b').get('services', 'web')?.spec, web.spec)
   const task = swarm.store.get('tasks', 'one') ?? fail()
-  t.deepEqual(mountsOf(task, swarm.keysOf('c')), Mounts)
-  t.deepEqual(environmentOf(task, swarm.keysOf('c')), ENV)
+  t.deepEqual(decryptMounts(task, swarm.keysOf('c')), Mounts)
+  t.deepEqual(decryptEnvironment(task, swarm.keysOf('c')), ENV)
 })
 
 test('volume options are sealed, and users and the task’s node can read them', async (t) => {
@@ -387,21 +402,21 @@ test('volume options are sealed, and users and the task’s node can read them',
   const web = serviceDraft('web', serviceSpec('web', 1, { TaskTemplate }))
   swarm.write({ type: 'create', table: 'services', object: web })
   swarm.write(createTask(swarm, 'one', 'c'))
-  t.false(await swarm.isInSnapshot(MARK))
-  t.false(swarm.log.some((entry) => Buffer.from(entry).includes(MARK)))
+  t.false(await swarm.isInSnapshot(PASSWORD))
+  t.false(swarm.log.some((entry) => Buffer.from(entry).includes(PASSWORD)))
   t.deepEqual(swarm.view('b').get('services', 'web')?.spec, web.spec)
   const { meta, ...service } = swarm.view().get('services', 'web') ?? fail()
   swarm.write({ type: 'update', table: 'services', object: service, version: meta.version })
   t.is(swarm.store.get('services', 'web')?.previousSpec, undefined, 'no task is replaced')
   const task = JSON.parse(JSON.stringify(swarm.store.get('tasks', 'one'))) as Task
-  t.deepEqual(mountsOf(task, swarm.keysOf('c')), Mounts)
-  t.throws(() => mountsOf(task, swarm.keysOf('d')), { code: 'STORAGE_CORRUPT' })
+  t.deepEqual(decryptMounts(task, swarm.keysOf('c')), Mounts)
+  t.throws(() => decryptMounts(task, swarm.keysOf('d')), { code: 'STORAGE_CORRUPT' })
   t.deepEqual(swarm.reseal(), [])
 })
 
 test('a secret is sealed, and its key is given to the nodes of tasks that reference it', async (t) => {
   const swarm = await TestCluster.create(t, 2)
-  const content = Buffer.concat([Buffer.from(MARK), Uint8Array.of(0, 255, 10)])
+  const content = Buffer.concat([Buffer.from(PASSWORD), Uint8Array.of(0, 255, 10)])
   const object = { id: 'db', spec: { Name: 'db' }, keyId: '', box: new Uint8Array() }
   t.throws(() => swarm.apply([{ type: 'create', table: 'secrets', object }]), { message: /keyId/ })
   const withContent = { ...object, [CONTENT]: new Uint8Array(content) }
@@ -434,26 +449,34 @@ test('a secret is sealed, and its key is given to the nodes of tasks that refere
   ])
   const tasks = swarm.store.find('tasks', 'nodeId', 'c')
   t.is(tasks.length, 2)
-  for (const own of tasks) {
-    t.deepEqual(Buffer.from(secretOf(own, secret(), swarm.keysOf('c'))), content)
-    t.throws(() => secretOf(own, secret(), swarm.keysOf('d')), { code: 'STORAGE_CORRUPT' })
+  for (const nodeTask of tasks) {
+    t.deepEqual(Buffer.from(decryptSecretContent(nodeTask, secret(), swarm.keysOf('c'))), content)
+    t.throws(() => decryptSecretContent(nodeTask, secret(), swarm.keysOf('d')), {
+      code: 'STORAGE_CORRUPT',
+    })
   }
-  t.throws(() => secretOf(waiting, secret(), swarm.keysOf('c')), { code: 'UNAVAILABLE' })
-  t.false(await swarm.isInSnapshot(MARK))
-  t.false(swarm.log.some((entry) => Buffer.from(entry).includes(MARK)))
+  t.throws(() => decryptSecretContent(waiting, secret(), swarm.keysOf('c')), {
+    code: 'UNAVAILABLE',
+  })
+  t.false(await swarm.isInSnapshot(PASSWORD))
+  t.false(swarm.log.some((entry) => Buffer.from(entry).includes(PASSWORD)))
   setRole(swarm, 'b', 'worker')
   t.deepEqual(swarm.reseal(), ['data key', 'keys', 'former data keys'])
   swarm.write(createTask(swarm, 'two', 'd'))
   const later = swarm.store.get('tasks', 'two') ?? fail()
-  t.deepEqual(Buffer.from(secretOf(later, secret(), swarm.keysOf('d'))), content)
+  t.deepEqual(Buffer.from(decryptSecretContent(later, secret(), swarm.keysOf('d'))), content)
   swarm.write({ type: 'remove', table: 'secrets', id: 'db' })
   t.deepEqual(swarm.reseal(), ['unneeded keys'])
 })
 
 test('format 1 does not store registry credentials', async (t) => {
   const swarm = await TestCluster.create(t, 1)
-  swarm.write({ type: 'create', table: 'services', object: serviceDraft('web', webWith(ANN)) })
-  t.false(swarm.log.some((entry) => Buffer.from(entry).includes(ANN)))
+  swarm.write({
+    type: 'create',
+    table: 'services',
+    object: serviceDraft('web', webWith(ANN_CREDENTIALS)),
+  })
+  t.false(swarm.log.some((entry) => Buffer.from(entry).includes(ANN_CREDENTIALS)))
   t.deepEqual(swarm.store.get('services', 'web')?.spec, withEnv(ENV))
 })
 

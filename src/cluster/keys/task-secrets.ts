@@ -20,15 +20,15 @@ import type { ClusterKeys } from './cluster-keys.ts'
 export const TASK_PURPOSE = 'skein key for a task'
 export const SECRET_PURPOSE = 'skein secret'
 
-type OwnKeys = Pick<ClusterKeys, 'unsealOwn'>
+type NodeKeys = Pick<ClusterKeys, 'unsealOwn'>
 
 /**
  * Returns the decrypted environment of a task on this node.
  * @throws UNAVAILABLE if the node has not received the key yet; STORAGE_CORRUPT
  */
-export function environmentOf(
+export function decryptEnvironment(
   task: Pick<Task, 'id' | 'spec' | 'environmentKey'>,
-  keys: OwnKeys,
+  keys: NodeKeys,
 ): readonly string[] {
   const { Env, SealedEnv } = task.spec.ContainerSpec
   if (SealedEnv === undefined) return Env ?? []
@@ -40,9 +40,9 @@ export function environmentOf(
  * Returns the mounts of a task on this node, with their volume options decrypted.
  * @throws UNAVAILABLE if the node has not received the key yet; STORAGE_CORRUPT
  */
-export function mountsOf(
+export function decryptMounts(
   task: Pick<Task, 'id' | 'spec' | 'optionsKey'>,
-  keys: OwnKeys,
+  keys: NodeKeys,
 ): readonly MountSpec[] {
   const { ContainerSpec: container } = task.spec
   const { SealedOptions: sealed } = container
@@ -55,9 +55,9 @@ export function mountsOf(
  * Returns the registry credentials for a task's image in `X-Registry-Auth` format, or undefined if
  * there are none or the key has not arrived yet. @throws STORAGE_CORRUPT
  */
-export function credentialsOf(
+export function decryptCredentials(
   task: Pick<Task, 'id' | 'spec' | 'accountKey'>,
-  keys: OwnKeys,
+  keys: NodeKeys,
 ): string | undefined {
   const { SealedAccount } = task.spec.ContainerSpec
   if (SealedAccount === undefined || task.accountKey === undefined) return undefined
@@ -69,10 +69,10 @@ export function credentialsOf(
  * Returns the decrypted content of a secret that a task on this node references.
  * @throws UNAVAILABLE if the node has not received the key yet; STORAGE_CORRUPT
  */
-export function secretOf(
+export function decryptSecretContent(
   task: Pick<Task, 'id' | 'secretKeys'>,
   secret: Pick<Secret, 'id' | 'spec' | 'box'>,
-  keys: OwnKeys,
+  keys: NodeKeys,
 ): Uint8Array {
   const subject = `secret "${secret.spec.Name}"`
   const key = unsealTaskKey(task, task.secretKeys?.[secret.id], { subject, keys })
@@ -83,7 +83,7 @@ export function secretOf(
 function unsealTaskKey(
   task: Pick<Task, 'id'>,
   ciphertext: string | undefined,
-  { subject, keys }: { readonly subject: string; readonly keys: OwnKeys },
+  { subject, keys }: { readonly subject: string; readonly keys: NodeKeys },
 ): Uint8Array {
   if (ciphertext === undefined) {
     const message = `task ${task.id}: waiting for a manager to provide the key for ${subject}`

@@ -1,6 +1,6 @@
 /**
  * Lets every node report two machines that run with the same identity
- * (`mesh/links/duplicate-identity.ts`). The stale machine often withdraws before every node has
+ * (`mesh/links/duplicate-identity.ts`). The stale machine often disconnects before every node has
  * seen both, but not before the leader has, so managers notify the other nodes. This is best
  * effort, and notices from workers are rejected.
  */
@@ -15,7 +15,7 @@ const METHOD = 'cluster.twins'
 /**
  * Minimum interval between notices about one node. Its machines may alternate many times a second.
  */
-const REPEAT_MS = 60_000
+const NOTICE_INTERVAL_MS = 60_000
 
 interface Components {
   readonly mesh: Pick<Mesh, 'self' | 'peers' | 'handle' | 'onPeer' | 'request'>
@@ -50,7 +50,7 @@ export class DuplicateNotices {
     const { mesh, clock } = this.#components
     if (duplicates === undefined || !this.#isManager(mesh.self.nodeId)) return
     const nowMs = clock.monotonicMs()
-    if (nowMs - (this.#sentAtMs.get(nodeId) ?? -REPEAT_MS) < REPEAT_MS) return
+    if (nowMs - (this.#sentAtMs.get(nodeId) ?? -NOTICE_INTERVAL_MS) < NOTICE_INTERVAL_MS) return
     this.#sentAtMs.set(nodeId, nowMs)
     const notify = (peer: PeerState) => mesh.request(peer.nodeId, METHOD, [nodeId, ...duplicates])
     await Promise.allSettled(mesh.peers().map(notify))

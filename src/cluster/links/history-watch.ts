@@ -11,7 +11,7 @@ import type { StoreView } from '../../store/view.ts'
 import type { MemberFormats } from '../upgrade/member-formats.ts'
 
 /** How long the notice is shown after the last heartbeat from a rejected leader. */
-const NOTICE_MS = 10_000
+const NOTICE_DURATION_MS = 10_000
 
 interface Components {
   readonly store: StoreView
@@ -27,7 +27,7 @@ export class HistoryWatch {
   /** Whether Raft could use each member's last response, by node ID. */
   readonly #responses = new Map<string, boolean>()
   /** The leader of another forced cluster, and the monotonic time of its last rejection. */
-  #rival: { readonly nodeId: string; readonly atMs: number } | undefined
+  #rivalLeader: { readonly nodeId: string; readonly atMs: number } | undefined
 
   constructor(components: Components) {
     this.#components = components
@@ -42,7 +42,7 @@ export class HistoryWatch {
   onRejected(nodeId: string, { type, term }: Message): void {
     const history = historyOf(term)
     if (type !== 'heartbeat' || history === 0 || history === this.#history) return
-    this.#rival = { nodeId, atMs: this.#components.clock.monotonicMs() }
+    this.#rivalLeader = { nodeId, atMs: this.#components.clock.monotonicMs() }
   }
 
   /**
@@ -68,8 +68,9 @@ export class HistoryWatch {
   /** A notice for the operator while this node rejects the leader of another forced cluster. */
   get notice(): string | undefined {
     const { store, clock } = this.#components
-    const rival = this.#rival
-    if (rival === undefined || clock.monotonicMs() - rival.atMs > NOTICE_MS) return undefined
+    const rival = this.#rivalLeader
+    if (rival === undefined || clock.monotonicMs() - rival.atMs > NOTICE_DURATION_MS)
+      return undefined
     const name = store.get('nodes', rival.nodeId)?.description.hostname ?? rival.nodeId
     return (
       `${name} leads a separately forced cluster. This node does not follow it, because ${name} ` +

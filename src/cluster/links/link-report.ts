@@ -19,8 +19,8 @@ export async function reportLinks(
       const line = mesh.measure(peer.nodeId)
       const packetBytes = await probePath(mesh, clock, peer.nodeId)
       const delayMs = line?.rttMs ?? rttMs
-      const known = withoutUndefined({ via, address, packetBytes, line, delayMs })
-      return { nodeId: peer.nodeId, way: reachable ? route : 'none', ...known }
+      const details = withoutUndefined({ via, address, packetBytes, line, delayMs })
+      return { nodeId: peer.nodeId, way: reachable ? route : 'none', ...details }
     }),
   )
 }

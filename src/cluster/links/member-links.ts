@@ -53,11 +53,11 @@ export class MemberLinks {
   readonly #options: Options
   readonly #unsubscribe: () => void
   readonly #file: LatestTask<readonly Member[]>
-  readonly #known: KnownAddresses
+  readonly #knownAddresses: KnownAddresses
   /** The current members, with their advertised addresses. */
   #members: readonly Member[] = []
-  #written: string
-  #settled = false
+  #lastWritten: string
+  #isCaughtUp = false
   #isCatchingUp = false
   readonly #stop = new AbortController()
 
@@ -65,8 +65,8 @@ export class MemberLinks {
     this.#components = components
     this.#options = options
     const { record } = options
-    this.#known = new KnownAddresses(record.knownAddresses)
-    this.#written = record.hasLog === true ? serialise(record) : ''
+    this.#knownAddresses = new KnownAddresses(record.knownAddresses)
+    this.#lastWritten = record.hasLog === true ? serialise(record) : ''
     this.#file = new LatestTask(
       (members: readonly Member[]) => this.#write(members),
       (error) =>
@@ -99,11 +99,11 @@ export class MemberLinks {
 
   /** Whether `address` has already been discovered for the member. */
   isDiscovered(nodeId: string, address: string): boolean {
-    return this.#known.isDiscovered(nodeId, address)
+    return this.#knownAddresses.isDiscovered(nodeId, address)
   }
 
   /** Returns the node ID of the member with this peer ID. */
-  memberWith(peerId: string): string | undefined {
+  nodeIdForPeer(peerId: string): string | undefined {
     return this.#members.find((member) => member.peerId === peerId)?.nodeId
   }
 
@@ -111,13 +111,13 @@ export class MemberLinks {
    * Adds a possible address of a member. It is dialled immediately if the member is unreachable.
    */
   addDiscovered(nodeId: string, address: string): void {
-    this.#known.addDiscovered(nodeId, address)
+    this.#knownAddresses.addDiscovered(nodeId, address)
     this.#dial()
   }
 
   /** Like `addDiscovered`, but the address is also saved across restarts. */
   saveAddress(nodeId: string, address: string): void {
-    const isNew = this.#known.save(nodeId, address)
+    const isNew = this.#knownAddresses.save(nodeId, address)
     this.addDiscovered(nodeId, address)
     if (isNew) this.#save()
   }
@@ -125,25 +125,25 @@ export class MemberLinks {
   /** Saves the address at which a member was reached, as a fallback for its advertised ones. */
   #onPeer({ nodeId, reachable, via, dialled, address }: PeerState): void {
     if (!reachable || via !== undefined) return
-    this.#known.clearDiscovered(nodeId)
+    this.#knownAddresses.clearDiscovered(nodeId)
     const advertised = this.#members.find((member) => member.nodeId === nodeId)?.addresses ?? []
     const [first] = advertised
     const isUsable = address !== undefined && first !== undefined && !isLinkLocal(address)
-    const seen = isUsable
+    const observedAddress = isUsable
       ? buildMultiaddr({ host: address, port: parseMultiaddr(first).port })
       : undefined
-    const reachedAt = dialled ?? seen
+    const reachedAt = dialled ?? observedAddress
     if (reachedAt === undefined || advertised.includes(reachedAt)) return
-    if (this.#known.save(nodeId, reachedAt)) this.#save()
+    if (this.#knownAddresses.save(nodeId, reachedAt)) this.#save()
   }
 
   #dial(): void {
-    const complete = this.#members.map((member) => this.#known.withAllAddresses(member))
+    const complete = this.#members.map((member) => this.#knownAddresses.withAllAddresses(member))
     this.#components.mesh.setMembers(this.#withMetering(complete))
   }
 
   #save(): void {
-    this.#file.request(this.#settled ? this.#members : this.#options.record.members)
+    this.#file.request(this.#isCaughtUp ? this.#members : this.#options.record.members)
   }
 
   #onCommit(commit: Commit): void {
@@ -158,11 +158,11 @@ export class MemberLinks {
   #sync(): void {
     const { store, raft } = this.#components
     const members = membersOf(store)
-    this.#settled ||= raft.leader !== undefined && raft.appliedIndex >= raft.commitIndex
-    if (!this.#settled) {
-      if (raft.leader !== undefined && !this.#isCatchingUp) void this.#settleWhenApplied()
-      const known = new Set(members.map((member) => member.nodeId))
-      const hints = this.#options.record.members.filter((member) => !known.has(member.nodeId))
+    this.#isCaughtUp ||= raft.leader !== undefined && raft.appliedIndex >= raft.commitIndex
+    if (!this.#isCaughtUp) {
+      if (raft.leader !== undefined && !this.#isCatchingUp) void this.#syncWhenCaughtUp()
+      const memberIds = new Set(members.map((member) => member.nodeId))
+      const hints = this.#options.record.members.filter((member) => !memberIds.has(member.nodeId))
       this.#members = [...members, ...hints]
       this.#dial()
       return
@@ -177,7 +177,7 @@ export class MemberLinks {
    * The store reports a commit before Raft counts it as applied, so `#sync` alone would never see
    * the end of catching up, and the saved member list would keep removed nodes connected.
    */
-  async #settleWhenApplied(): Promise<void> {
+  async #syncWhenCaughtUp(): Promise<void> {
     const { raft, log } = this.#components
     const { signal } = this.#stop
     this.#isCatchingUp = true
@@ -188,7 +188,7 @@ export class MemberLinks {
       return
     }
     if (signal.aborted) return
-    this.#settled = true
+    this.#isCaughtUp = true
     this.#sync()
   }
 
@@ -213,12 +213,12 @@ export class MemberLinks {
     const root = store.cluster()?.rootPublicKey
     const rootPublicKey =
       root === undefined ? before.rootPublicKey : Buffer.from(root).toString('base64')
-    const knownAddresses = this.#known.savedFor(members)
+    const knownAddresses = this.#knownAddresses.savedFor(members)
     const changed = { version, members, rootPublicKey, knownAddresses }
     const text = serialise(changed)
-    if (text === this.#written) return
+    if (text === this.#lastWritten) return
     const record = { ...before, ...changed, hasLog: true }
     await writeMembership(this.#options.directory, record)
-    this.#written = text
+    this.#lastWritten = text
   }
 }

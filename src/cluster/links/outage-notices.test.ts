@@ -26,9 +26,9 @@ test('managers keep a disconnected node’s reason until it reconnects', async (
   await connected(meshes)
 
   await notices[2]?.notify(`the disk is full:\n  ${'0 bytes '.repeat(100)}`)
-  const [known = '', ...others] = reasons()
-  t.regex(known, /^the disk is full: 0 bytes 0/)
-  t.is(known.length, 256)
+  const [reason = '', ...others] = reasons()
+  t.regex(reason, /^the disk is full: 0 bytes 0/)
+  t.is(reason.length, 256)
   t.deepEqual(others, [undefined, undefined], 'workers are not notified')
 
   t.false(notices[0].isStopped(failing ?? ''))
@@ -44,7 +44,7 @@ test('managers keep a disconnected node’s reason until it reconnects', async (
 
 test('a notice times out quickly when no manager is reachable', async (t) => {
   const store = new Store()
-  const object = nodeDraft('far', { spec: { Role: 'manager', Availability: 'active' } })
+  const object = nodeDraft('remote', { spec: { Role: 'manager', Availability: 'active' } })
   store.applyTransaction(transactionOf('r', [{ type: 'create', table: 'nodes', object }]), 1)
   const mesh = await loopbackMesh()
   await new OutageNotices({ mesh, store }).notify('the disk is full')

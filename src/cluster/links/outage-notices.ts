@@ -10,7 +10,10 @@ import type { StoreView } from '../../store/view.ts'
 import { OUTAGE_NOTICE_TIMEOUT_MS, STOP_NOTICE_TIMEOUT_MS } from '../limits.ts'
 
 const METHOD = 'cluster.outage'
-/** The body is also a reason. An older manager that lacks this method treats the node as silent. */
+/**
+ * This method also carries a reason. An older manager that lacks it treats the node as
+ * unresponsive.
+ */
 const STOP_METHOD = 'cluster.stop'
 const STOP_REASON = 'its daemon was stopped'
 

@@ -33,10 +33,10 @@ const FOLLOWER_MESSAGES: ReadonlySet<Message['type']> = new Set([
  * Minimum interval between a worker's reads, since each costs a round of heartbeats among the
  * managers. Raft batches concurrent reads and retries unanswered ones.
  */
-export const WORKER_READ_PAUSE_MS = 100
+export const WORKER_READ_INTERVAL_MS = 100
 
 /** Maximum messages per member that wait for its certificate. Raft resends any that are dropped. */
-const WAITING_MAX = 16
+const PENDING_MESSAGES_MAX = 16
 
 interface Components {
   readonly transport: Transport
@@ -70,7 +70,7 @@ export class AuthorityGate implements Transport {
     const { transport, proofs, histories } = this.#components
     transport.start({
       onMessage: (from, message) => {
-        if (this.#isBarredCampaign(message, from)) return
+        if (this.#isForbiddenCampaign(message, from)) return
         const isResponse = FOLLOWER_MESSAGES.has(message.type)
         if (this.#isTrusted(from, message)) handler.onMessage(from, message)
         else if (!isResponse) void this.#deliverWhenProven(from, message, handler)
@@ -96,7 +96,7 @@ export class AuthorityGate implements Transport {
   }
 
   send(to: string, messages: readonly Message[]): void {
-    const allowed = messages.filter((message) => !this.#isBarredCampaign(message))
+    const allowed = messages.filter((message) => !this.#isForbiddenCampaign(message))
     if (allowed.length > 0) this.#components.transport.send(to, allowed)
   }
 
@@ -133,7 +133,7 @@ export class AuthorityGate implements Transport {
    * yet its data. The latter would continue the old history under a term that the forced cluster
    * cannot beat.
    */
-  #isBarredCampaign(message: Message, candidate?: string): boolean {
+  #isForbiddenCampaign(message: Message, candidate?: string): boolean {
     if (message.type !== 'vote' && message.type !== 'preVote') return false
     if (historyOf(message.logTerm) !== historyOf(message.term)) return true
     return this.#components.proofs.isRemovedVoter(candidate)
@@ -145,7 +145,7 @@ export class AuthorityGate implements Transport {
     if (type !== 'readIndex') return true
     const nowMs = this.#components.clock.monotonicMs()
     if (nowMs < (this.#readsAtMs.get(from) ?? 0)) return false
-    this.#readsAtMs.set(from, nowMs + WORKER_READ_PAUSE_MS)
+    this.#readsAtMs.set(from, nowMs + WORKER_READ_INTERVAL_MS)
     return true
   }
 
@@ -156,7 +156,7 @@ export class AuthorityGate implements Transport {
     handler: TransportHandler,
   ): Promise<void> {
     const waiting = this.#waiting.get(from) ?? 0
-    if (waiting >= WAITING_MAX) return
+    if (waiting >= PENDING_MESSAGES_MAX) return
     this.#waiting.set(from, waiting + 1)
     const isManager = await this.#components.proofs.prove(from)
     const remaining = (this.#waiting.get(from) ?? 1) - 1

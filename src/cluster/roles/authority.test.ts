@@ -12,7 +12,7 @@ import { FORMAT_NEWEST } from '../../store/format.ts'
 import { Store } from '../../store/store.ts'
 import { clusterDraft, nodeDraft, writeTo } from '../../store/testing/fixtures.ts'
 import { create } from '../../store/testing/replica.ts'
-import { WORKER_READ_PAUSE_MS } from './authority-gate.ts'
+import { WORKER_READ_INTERVAL_MS } from './authority-gate.ts'
 import { ManagerProofs } from './manager-proofs.ts'
 import { MixedSwarm, makeLeader } from '../testing/mixed-swarm.ts'
 
@@ -25,7 +25,7 @@ function takeoverMessages(
   to: string,
   last: { index: number; term: number },
 ): Message[] {
-  const head = { from: memberNumber(from), to: memberNumber(to), term: TERM }
+  const header = { from: memberNumber(from), to: memberNumber(to), term: TERM }
   const position = { index: last.index, logTerm: last.term }
   const entry = {
     index: last.index + 1,
@@ -33,23 +33,23 @@ function takeoverMessages(
     type: 'normal',
     data: new Uint8Array(),
   } as const
-  const conf = { voters: [head.from], votersOutgoing: [], learners: [], learnersNext: [] }
+  const conf = { voters: [header.from], votersOutgoing: [], learners: [], learnersNext: [] }
   const metadata = { index: last.index + 9, term: TERM, conf: { ...conf, autoLeave: false } }
   return [
-    { type: 'vote', ...head, ...position, transfer: true },
-    { type: 'preVote', ...head, ...position, transfer: true },
-    { type: 'voteResp', ...head, reject: true, committed: last },
-    { type: 'preVoteResp', ...head, reject: true, committed: last },
-    { type: 'app', ...head, ...position, entries: [entry], commit: last.index + 1 },
-    { type: 'appResp', ...head, ...position, reject: false, rejectHint: 0, commit: 0 },
-    { type: 'heartbeat', ...head, commit: 0, context: 0 },
-    { type: 'heartbeatResp', ...head, context: 0 },
-    { type: 'snap', ...head, snapshot: { metadata } },
-    { type: 'timeoutNow', ...head },
-    { type: 'transferLeader', ...head },
-    { type: 'prop', ...head, entries: [entry] },
-    { type: 'readIndex', ...head, context: 1 },
-    { type: 'readIndexResp', ...head, index: 1, context: 1 },
+    { type: 'vote', ...header, ...position, transfer: true },
+    { type: 'preVote', ...header, ...position, transfer: true },
+    { type: 'voteResp', ...header, reject: true, committed: last },
+    { type: 'preVoteResp', ...header, reject: true, committed: last },
+    { type: 'app', ...header, ...position, entries: [entry], commit: last.index + 1 },
+    { type: 'appResp', ...header, ...position, reject: false, rejectHint: 0, commit: 0 },
+    { type: 'heartbeat', ...header, commit: 0, context: 0 },
+    { type: 'heartbeatResp', ...header, context: 0 },
+    { type: 'snap', ...header, snapshot: { metadata } },
+    { type: 'timeoutNow', ...header },
+    { type: 'transferLeader', ...header },
+    { type: 'prop', ...header, entries: [entry] },
+    { type: 'readIndex', ...header, context: 1 },
+    { type: 'readIndexResp', ...header, index: 1, context: 1 },
   ]
 }
 
@@ -94,20 +94,20 @@ test("a worker's reads are answered but rate-limited", async (t) => {
   const { id, raft } = defined(swarm.leader, 'leader')
   const worker = defined(swarm.node('n4').raft, 'n4')
   t.is(await swarm.settled(worker.readIndex()), raft?.commitIndex ?? 0)
-  await swarm.clock.advance(WORKER_READ_PAUSE_MS)
+  await swarm.clock.advance(WORKER_READ_INTERVAL_MS)
   let responses = 0
   swarm.network.drop((_from, to, { type }) => {
     if (to === 'n4' && type === 'readIndexResp') responses += 1
     return false
   })
-  const head = {
+  const header = {
     type: 'readIndex',
     from: memberNumber('n4'),
     to: memberNumber(id),
     term: 0,
   } as const
   for (let context = 1; context <= 100; context += 1) {
-    swarm.network.deliver('n4', id, [{ ...head, context }])
+    swarm.network.deliver('n4', id, [{ ...header, context }])
   }
   await swarm.clock.advance(1_000)
   t.is(responses, 1)
@@ -121,7 +121,7 @@ test('nodes that were down during a promotion follow the new manager', async (t)
   await makeLeader(swarm, 'n4')
   for (const id of ['n3', 'n5']) await swarm.startNode(id, FORMAT_NEWEST)
   const follow = (id: string): boolean => swarm.node(id).raft?.leader === 'n4'
-  await swarm.until(() => follow('n3') && follow('n5'), 'both to follow')
+  await swarm.until(() => follow('n3') && follow('n5'), 'both nodes to follow the new leader')
   // Write enough entries to require a snapshot.
   await swarm.stopNode('n5')
   for (let name = 0; name < 40; name += 1) await swarm.write(create.service(`s${name}`, `s${name}`))

@@ -46,12 +46,12 @@ export function authorize(
       const problem = `node ${nodeId}: a worker may not propose ${action.type}`
       throw new SwarmError('PERMISSION_DENIED', `${problem} for other nodes`)
     }
-    if (isBounded(store, nodeId)) assertSize(store, action)
+    if (hasReportLimits(store, nodeId)) assertSize(store, action)
   }
 }
 
 /** Whether the report limits apply to a node. */
-export function isBounded(store: StoreView, nodeId: string): boolean {
+export function hasReportLimits(store: StoreView, nodeId: string): boolean {
   return features(store).reportLimits && store.get('nodes', nodeId)?.spec.Role !== 'manager'
 }
 
@@ -74,14 +74,14 @@ function assertSize(store: StoreView, action: Action): void {
 
 function assertStatus(store: StoreView, taskId: string, status: TaskStatus): void {
   const ports = store.get('tasks', taskId)?.ports.length ?? 0
-  const bytesMax = STATUS_BYTES_MAX + ports * STATUS_PORT_BYTES_MAX
-  assertBytes(`task ${taskId}: its status`, status, bytesMax)
+  const maxBytes = STATUS_BYTES_MAX + ports * STATUS_PORT_BYTES_MAX
+  assertBytes(`task ${taskId}: its status`, status, maxBytes)
 }
 
-function assertBytes(subject: string, value: unknown, bytesMax: number): void {
+function assertBytes(subject: string, value: unknown, maxBytes: number): void {
   const bytes = packedLength(value)
-  if (bytes <= bytesMax) return
-  const message = `${subject} has ${bytes} bytes; a worker may report at most ${bytesMax}`
+  if (bytes <= maxBytes) return
+  const message = `${subject} is ${bytes} bytes; a worker may report at most ${maxBytes}`
   throw new SwarmError('INVALID_ARGUMENT', message)
 }
 

@@ -74,11 +74,11 @@ export class ManagerProofs {
     this.#components = components
     this.#record = record
     const { mesh } = components
-    mesh.handle(CERTIFICATE_METHOD, () => Promise.resolve(this.own()))
+    mesh.handle(CERTIFICATE_METHOD, () => Promise.resolve(this.ownProof()))
   }
 
   /** Returns this node's own proof, or undefined if it is not a manager. */
-  own(): ManagerProof | undefined {
+  ownProof(): ManagerProof | undefined {
     const { store } = this.#components
     const certificate = store.get('nodes', this.#record.nodeId)?.certificate
     if (certificate === undefined) return undefined
@@ -114,8 +114,8 @@ export class ManagerProofs {
   /** Whether a node, by default this one, was removed from the swarm but is still a voter. */
   isRemovedVoter(nodeId = this.#record.nodeId): boolean {
     const { store } = this.#components
-    const isGone = store.cluster() !== undefined && store.get('nodes', nodeId) === undefined
-    return isGone && this.#voters.has(nodeId)
+    const isRemoved = store.cluster() !== undefined && store.get('nodes', nodeId) === undefined
+    return isRemoved && this.#voters.has(nodeId)
   }
 
   /** A certificate is no longer valid once the root key that signed it has been replaced. */

@@ -37,7 +37,7 @@ test('nodes that rejoin a forced cluster with a longer log adopt its history', a
   }
 })
 
-test('two survivors that were both forced show each other as down and say why', async (t) => {
+test('two managers that each forced a new cluster report the other as down, with a reason', async (t) => {
   await using swarm = await liveSwarm(2)
   const { a, b } = swarm
   await b.stop()
@@ -66,7 +66,7 @@ for (const target of ['leader', 'follower']) {
     const [survivor, revoked] =
       (a.swarm.leaderId() === a.id) === (target === 'leader') ? [b, a] : [a, b]
     const root = survivor.member.store.cluster()?.rootPublicKey
-    await t.throwsAsync(revoke(survivor, survivor), { message: /is this node itself/ })
+    await t.throwsAsync(revoke(survivor, survivor), { message: /cannot revoke itself/ })
     t.true((await revoke(survivor, revoked)).wasManager)
     t.deepEqual(
       [votersOf(survivor.member), survivor.nodeRecord(revoked)],

@@ -7,7 +7,8 @@ import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 
 /**
- * Bucket size. It exceeds the largest transaction. 150 tasks that all start or exit use a seventh.
+ * Bucket size. It exceeds the largest transaction. Starting or stopping 150 tasks uses about a
+ * seventh of it.
  */
 export const REPORT_BURST_BYTES = 2 * 1024 * 1024
 

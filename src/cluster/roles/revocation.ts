@@ -40,7 +40,7 @@ export async function revokeNode(
   const { id, requester } = request
   const member = swarm.manager()
   if (id === member.nodeId) {
-    const message = `node ${id}: is this node itself; revoke it from another manager`
+    const message = `node ${id} cannot revoke itself; revoke it from another manager`
     throw new SwarmError('FAILED_PRECONDITION', message)
   }
   const revocation = assessExposure(member, id)
@@ -65,7 +65,7 @@ function assessExposure(member: Revoker, id: string): NodeRevocation {
     if (wasManager || keepsKeys) return true
     return store.find('tasks', 'serviceId', serviceId).some((each) => each.nodeId === id)
   })
-  const secrets = secretsOf(store, id, wasManager)
+  const secrets = exposedSecrets(store, id, wasManager)
   const { hostname: name } = node.description
   return { name, wasManager, keepsKeys, secrets, services: services.flatMap(exposedParts) }
 }
@@ -107,11 +107,11 @@ function imageNameRemovals(store: StoreView, node: string): readonly Action[] {
 }
 
 /** Returns the names of the secrets that a node has keys for. */
-function secretsOf(store: StoreView, nodeId: string, isManager: boolean): readonly string[] {
+function exposedSecrets(store: StoreView, nodeId: string, isManager: boolean): readonly string[] {
   const tasks = store.find('tasks', 'nodeId', nodeId)
   const granted = new Set(tasks.flatMap(({ secretKeys = {} }) => Object.keys(secretKeys)))
-  const known = store.list('secrets').filter(({ id }) => isManager || granted.has(id))
-  return known.map(({ spec }) => spec.Name).toSorted()
+  const exposed = store.list('secrets').filter(({ id }) => isManager || granted.has(id))
+  return exposed.map(({ spec }) => spec.Name).toSorted()
 }
 
 /** Lists the secret parts of a service's current and previous specs. */

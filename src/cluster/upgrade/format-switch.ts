@@ -70,7 +70,7 @@ export class FormatSwitch {
 
   async stop(): Promise<void> {
     for (const unsubscribe of this.#unsubscribers) unsubscribe()
-    this.#stop.abort(new SwarmError('NOT_LEADER', 'node: is no longer the leader'))
+    this.#stop.abort(new SwarmError('NOT_LEADER', 'this node is no longer the leader'))
     this.#loop.stop()
     await this.#loop.settled()
   }
