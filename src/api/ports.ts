@@ -101,7 +101,7 @@ export interface SwarmManagement {
    * Creates a one-time token that admits a single node.
    * @throws RESOURCE_EXHAUSTED if there are too many unused tokens
    */
-  onceToken(role: 'worker' | 'manager', requester?: Requester): Promise<string>
+  createOneTimeToken(role: 'worker' | 'manager', requester?: Requester): Promise<string>
   /**
    * Replaces the join secrets. The old tokens are rejected from then on, as are unused one-time
    * tokens for the same role.

@@ -334,7 +334,7 @@ test('only managers create one-time tokens, and only for a valid role', async (t
   t.regex((created.json() as { Token: string }).Token, /^SWMTKN-1-/)
   for (const invalid of [{}, { Role: 'boss' }, { Role: 7 }])
     t.is((await createToken(invalid)).status, 400)
-  t.deepEqual(fixture.swarm.onceTokens, ['manager'])
+  t.deepEqual(fixture.swarm.oneTimeTokens, ['manager'])
   fixture.swarm.setControlAvailable(false)
   t.is((await createToken({ Role: 'worker' })).status, 503)
 })

@@ -137,7 +137,7 @@ test('swarm upgrade --force lists the nodes that it leaves behind', async (t) =>
   await skein(fixture, 'swarm', 'init', '--advertise-addr', '127.0.0.1')
   const done = 'The swarm now uses the features of Skein 7.8.9.\n'
   t.is((await skein(fixture, 'swarm', 'upgrade')).out, done)
-  fixture.swarm.lacking = ['n2 (runs Skein 0.1.0)', 'n3 (is offline)']
+  fixture.swarm.outdatedNodes = ['n2 (runs Skein 0.1.0)', 'n3 (is offline)']
   const refused = await skein(fixture, 'swarm', 'upgrade')
   t.is(refused.exitCode, 1)
   t.regex(refused.err, /lacks n2/)
@@ -167,7 +167,7 @@ test('swarm init, join-token, join and leave', async (t) => {
   )
   const quiet = await skein(fixture, 'swarm', 'join-token', '--once', '-q', 'worker')
   t.regex(quiet.out, /^SWMTKN-1-[0-9a-z]{50}-[0-9a-z]{25}\n$/)
-  t.deepEqual(fixture.swarm.onceTokens, ['manager', 'worker'])
+  t.deepEqual(fixture.swarm.oneTimeTokens, ['manager', 'worker'])
   const both = await skein(fixture, 'swarm', 'join-token', '--once', '--rotate', 'worker')
   t.is(both.exitCode, 1)
   t.regex(both.err, /--once and --rotate cannot be used together/)

@@ -35,7 +35,7 @@ export class Management implements SwarmManagement {
     await this.#change(requester, (keys, store) => [keys.rotateTokens(store, which)])
   }
 
-  async onceToken(role: 'worker' | 'manager', requester?: Requester): Promise<string> {
+  async createOneTimeToken(role: 'worker' | 'manager', requester?: Requester): Promise<string> {
     const member = this.#manager()
     const { secret, token } = member.keys.newOneTimeToken(member.store)
     await this.#change(requester, (keys, store) => [keys.addOneTimeToken(store, { role, secret })])

@@ -8,7 +8,7 @@ function container(id: string, name: string): NodeContainer {
   return { id, name, task: taskDraft(id) as Task }
 }
 
-test('the list follows its sources as they change', (t) => {
+test('the list reflects changes in its sources', (t) => {
   const mutable = [container('a1', 'one')]
   const all = new AllContainers([() => mutable, () => [container('b2', 'two')]])
   const names = (): string[] => all.list().map(({ name }) => name)
@@ -17,7 +17,7 @@ test('the list follows its sources as they change', (t) => {
   t.deepEqual(names(), ['one', 'three', 'two'])
 })
 
-test('a full ID wins over a name, and a name over an ID prefix', (t) => {
+test('a full ID takes precedence over a name, and a name over an ID prefix', (t) => {
   const all = new AllContainers([
     () => [container('fff0', 'abc1'), container('abc1', 'db'), container('db77', 'web')],
   ])
@@ -27,7 +27,7 @@ test('a full ID wins over a name, and a name over an ID prefix', (t) => {
   t.is(all.find('db7').id, 'db77')
 })
 
-test('an unknown, empty or ambiguous reference is refused', (t) => {
+test('an unknown, empty or ambiguous reference is rejected', (t) => {
   const all = new AllContainers([() => [container('ab1', 'one'), container('ab2', 'two')]])
   for (const reference of ['on', 'b1', '', '/']) {
     const message = `No such container: ${reference}`

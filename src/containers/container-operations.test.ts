@@ -59,8 +59,8 @@ function operationsFor(
   return new NodeContainerOperations(components, dataDirectory)
 }
 
-/** Starts a task, and returns once its script has run and it only sleeps. */
-async function running(
+/** Starts a task, and returns once it has run its script and is sleeping. */
+async function startContainer(
   t: ExecutionContext,
   { script = ':', ...options }: PlanOptions = {},
 ): Promise<{ readonly container: NodeContainer; readonly operations: NodeContainerOperations }> {
@@ -84,7 +84,9 @@ function uploadOptions(
 }
 
 withTasks('files are copied into and out of a running container', async (t) => {
-  const { container, operations } = await running(t, { script: 'echo from-inside >/tmp/made' })
+  const { container, operations } = await startContainer(t, {
+    script: 'echo from-inside >/tmp/made',
+  })
   await operations.write(container, '/link', uploadOptions('given', 'from-outside'))
   t.like(await operations.stat(container, '/etc/given'), { name: 'given', sizeBytes: 12 })
   t.true((await buffer(operations.read(container, '/tmp/made'))).includes('from-inside'))
@@ -93,8 +95,8 @@ withTasks('files are copied into and out of a running container', async (t) => {
   await t.throwsAsync(operations.stat(container, dataDirectory), { code: 'NOT_FOUND' })
 })
 
-withTasks('nothing is copied into a read-only container', async (t) => {
-  const { container, operations } = await running(t, { container: { ReadOnly: true } })
+withTasks('files cannot be copied into a read-only container', async (t) => {
+  const { container, operations } = await startContainer(t, { container: { ReadOnly: true } })
   const attempt = operations.write(container, '/tmp', uploadOptions('given', 'text'))
   await t.throwsAsync(attempt, { code: 'FAILED_PRECONDITION', message: /read-only/ })
   await t.throwsAsync(operations.stat(container, '/tmp/given'), { code: 'NOT_FOUND' })
@@ -103,7 +105,9 @@ withTasks('nothing is copied into a read-only container', async (t) => {
 testUnless(prerequisite ?? firstMissing('overlays'))(
   'changes are listed relative to the image',
   async (t) => {
-    const { container, operations } = await running(t, { script: 'touch /var/new; rm /bin/yes' })
+    const { container, operations } = await startContainer(t, {
+      script: 'touch /var/new; rm /bin/yes',
+    })
     const changes = (await operations.changes(container)).map(({ kind, path }) => `${kind} ${path}`)
     t.deepEqual(
       changes.filter((change) => / \/(?:bin|var)/.test(change)),
@@ -113,7 +117,7 @@ testUnless(prerequisite ?? firstMissing('overlays'))(
 )
 
 withTasks('logs contain only the requested streams, and kill ends the wait', async (t) => {
-  const { container, operations } = await running(t, { script: 'echo problem >&2' })
+  const { container, operations } = await startContainer(t, { script: 'echo problem >&2' })
   const ended = operations.ended(container, { condition: 'not-running', signal: timeoutSignal() })
   await operations.kill(container, 'KILL')
   t.is(await ended, 137)

@@ -82,7 +82,7 @@ export class NodeContainerOperations implements ContainerOperations {
     container: NodeContainer,
     { condition, signal }: Parameters<ContainerOperations['ended']>[1],
   ): Promise<number> {
-    if (container.local !== undefined) return this.#standaloneEnded(container, condition, signal)
+    if (container.local !== undefined) return this.#waitForStandalone(container, condition, signal)
     if (!isUp(container)) return exitCodeOf(container) ?? EXIT_CODE_LOST
     const { executor } = this.#components
     const { exitCode } = await executor.wait(this.#directory(container), { signal })
@@ -201,7 +201,7 @@ export class NodeContainerOperations implements ContainerOperations {
    * Waits for a standalone container. Its restart policy may start it again, and it may be removed
    * as soon as it exits.
    */
-  #standaloneEnded(
+  #waitForStandalone(
     container: NodeContainer,
     condition: 'not-running' | 'next-exit' | 'removed',
     signal: AbortSignal,

@@ -1,6 +1,7 @@
 /*
  * Tests container requests between a manager and a worker, using real API servers, real meshes with
- * a link that can be cut, and real processes. An unhandled error or rejection fails the whole file.
+ * a link that can be broken, and real processes. An unhandled error or rejection fails the whole
+ * file.
  */
 import { once } from 'node:events'
 import { request as httpRequest } from 'node:http'
@@ -34,9 +35,9 @@ type RelayFixture = Awaited<ReturnType<typeof startRelayFixture>>
 
 /** Starts a manager, and a worker that runs the two tasks of the service `web`. */
 async function startRelayFixture(overrides: Partial<ContainerOperations> = {}) {
-  const owned = new AsyncDisposableStack()
-  const net = owned.use(await FaultyLinks.create(2))
-  const host = owned.use(new HostOperations(overrides))
+  const cleanup = new AsyncDisposableStack()
+  const net = cleanup.use(await FaultyLinks.create(2))
+  const host = cleanup.use(new HostOperations(overrides))
   const state = { isManager: true, opened: 0, open: 0, served: 0 }
   const headers: unknown[] = []
   const openStream: Mesh['openStream'] = async (...parameters) => {
@@ -57,7 +58,7 @@ async function startRelayFixture(overrides: Partial<ContainerOperations> = {}) {
     operations: host.operations,
     containers,
   })
-  owned.defer(() => manager.close())
+  cleanup.defer(() => manager.close())
   const { swarm, socketPath } = manager
   const client = new ApiClient(`unix://${socketPath}`, 'test')
   await client.call('POST', '/swarm/init', { body: { ListenAddr: '127.0.0.1:2377' } })
@@ -83,7 +84,7 @@ async function startRelayFixture(overrides: Partial<ContainerOperations> = {}) {
       status: () => ({ ...swarm.status(), nodeId: net.id(1) }),
     }),
   })
-  const worker: { server: ContainerServer } = { server: owned.use(server) }
+  const worker: { server: ContainerServer } = { server: cleanup.use(server) }
   const listener = new RelayListener(() => worker.server)
   for (const mesh of net.meshes) {
     mesh.handleStream(CONTAINERS_METHOD, async (header, stream) => {
@@ -113,7 +114,7 @@ async function startRelayFixture(overrides: Partial<ContainerOperations> = {}) {
     },
     /** Waits until neither node has a stream left. */
     idle: () => until(() => state.open === 0 && state.served === 0),
-    [Symbol.asyncDispose]: () => owned.disposeAsync(),
+    [Symbol.asyncDispose]: () => cleanup.disposeAsync(),
   }
 }
 
@@ -124,7 +125,7 @@ async function exec({ client }: RelayFixture, script: string, extra: object = {}
   return client.openSession(`/exec/${Id}/start`)
 }
 
-async function outputOf(session: AsyncIterable<Uint8Array>): Promise<string> {
+async function readOutput(session: AsyncIterable<Uint8Array>): Promise<string> {
   let output = ''
   for await (const { bytes } of readFrames(session)) output += bytes.toString()
   return output
@@ -134,8 +135,8 @@ async function outputOf(session: AsyncIterable<Uint8Array>): Promise<string> {
 function upload({ socketPath }: RelayFixture) {
   const path = '/containers/web.1/archive?path=/'
   const request = httpRequest({ socketPath, method: 'PUT', path, agent: false })
-  const answer = once(request, 'response').then(([message]) => message as IncomingMessage)
-  return { request, answer }
+  const response = once(request, 'response').then(([message]) => message as IncomingMessage)
+  return { request, answer: response }
 }
 
 /** Returns operations that record their start and then run until their request is cancelled. */
@@ -194,7 +195,7 @@ test.serial(
     await t.throwsAsync(client.get('/containers/web.1/changes'), { message: /does not provide/ })
     const session = await exec(fixture, 'cat; echo done >&2')
     session.end(BLOCK)
-    t.is((await outputOf(session)).length, BLOCK.length + 'done\n'.length)
+    t.is((await readOutput(session)).length, BLOCK.length + 'done\n'.length)
 
     t.is(fixture.state.opened, 7)
     await fixture.idle()
@@ -206,7 +207,7 @@ test.serial(
 
 const FAULTS: Readonly<Record<string, (fixture: RelayFixture) => void | Promise<void>>> = {
   'the link is reset': ({ net }) => net.set([0, 1], 'cut'),
-  'the link falls silent': ({ net }) => net.set([0, 1], 'silent'),
+  'the link drops all packets': ({ net }) => net.set([0, 1], 'silent'),
   'the worker stops': (fixture) => fixture.stopWorker(),
 }
 
@@ -225,23 +226,23 @@ for (const [name, inject] of Object.entries(FAULTS)) {
     const download = await open(socketPath, { path: '/containers/web.1/archive?path=/f' })
     const wait = await open(socketPath, { method: 'POST', path: '/containers/web.1/wait' })
     const top = failure(client.get('/containers/web.1/top'))
-    const { request, answer } = upload(fixture)
+    const { request, answer: response } = upload(fixture)
     request.write(BLOCK)
     await until(() => seen.begun === 4)
-    const cutBodies = [download, wait].map((message) => failure(buffer(message)))
+    const abortedBodies = [download, wait].map((message) => failure(buffer(message)))
 
     await inject(fixture)
     const lost = new RegExp(`lost the connection to node ${fixture.net.id(1)}`)
     for (const session of [quiet, withoutInput, busy, attached]) {
-      await t.throwsAsync(outputOf(session), { message: lost })
+      await t.throwsAsync(readOutput(session), { message: lost })
     }
     t.regex(await text(terminal), lost)
     t.regex((await top).message, lost)
-    for (const cut of cutBodies) t.is((await cut).code, 'ECONNRESET')
+    for (const aborted of abortedBodies) t.is((await aborted).code, 'ECONNRESET')
     // A client may send its whole body before it reads the response.
     await once(request.end(Buffer.alloc(4 * 1024 * 1024)), 'finish')
-    t.is((await answer).statusCode, 503)
-    t.regex(await text(await answer), lost)
+    t.is((await response).statusCode, 503)
+    t.regex(await text(await response), lost)
     await fixture.idle()
     await until(() => seen.ended === 3 && fixture.host.hangUps === 5)
   })
@@ -253,11 +254,11 @@ test.serial('a client that disconnects cancels its request on the worker', async
   const session = await exec(fixture, 'exec yes')
   const download = await open(fixture.socketPath, { path: '/containers/web.1/archive?path=/f' })
   const wait = await open(fixture.socketPath, { method: 'POST', path: '/containers/web.1/wait' })
-  const { request, answer } = upload(fixture)
+  const { request, answer: response } = upload(fixture)
   request.write(BLOCK)
   await until(() => seen.begun === 3)
   for (const stream of [session, download, wait, request]) stream.destroy()
-  await t.throwsAsync(answer)
+  await t.throwsAsync(response)
   await fixture.idle()
   await until(() => seen.ended === 3 && fixture.host.hangUps === 1)
 })
@@ -279,21 +280,25 @@ test.serial('input still arrives after the output of a session has ended', async
   await fixture.idle()
 })
 
-test.serial('a frame that was cut in half is dropped, so the error stays readable', async (t) => {
-  await using fixture = await startRelayFixture()
-  const head =
-    'HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n' +
-    'Content-Type: application/vnd.docker.multiplexed-stream\r\n\r\n'
-  const whole = frame(FRAME_STREAMS.stdout, Buffer.from('whole'))
-  const half = frame(FRAME_STREAMS.stdout, BLOCK).subarray(0, 100)
-  fixture.worker.server = {
-    accept: (connection) => connection.write(Buffer.concat([Buffer.from(head), whole, half])),
-  }
-  const frames = readFrames(await fixture.client.openSession('/containers/web.1/attach'))
-  t.like(await frames.next(), { value: { bytes: Buffer.from('whole') } })
-  fixture.net.set([0, 1], 'cut')
-  await t.throwsAsync(frames.next(), { message: /lost the connection/ })
-})
+test.serial(
+  'a truncated frame is dropped, so that the error frame can still be parsed',
+  async (t) => {
+    await using fixture = await startRelayFixture()
+    const head =
+      'HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n' +
+      'Content-Type: application/vnd.docker.multiplexed-stream\r\n\r\n'
+    const completeFrame = frame(FRAME_STREAMS.stdout, Buffer.from('whole'))
+    const partialFrame = frame(FRAME_STREAMS.stdout, BLOCK).subarray(0, 100)
+    fixture.worker.server = {
+      accept: (connection) =>
+        connection.write(Buffer.concat([Buffer.from(head), completeFrame, partialFrame])),
+    }
+    const frames = readFrames(await fixture.client.openSession('/containers/web.1/attach'))
+    t.like(await frames.next(), { value: { bytes: Buffer.from('whole') } })
+    fixture.net.set([0, 1], 'cut')
+    await t.throwsAsync(frames.next(), { message: /lost the connection/ })
+  },
+)
 
 test.serial(
   'the worker accepts requests only from a manager, and only while its API is up',
@@ -353,28 +358,31 @@ test.serial('containers are found by task name or ID, and exec sessions by their
   t.is(relay.nodeOfExec('0'.repeat(64)), undefined)
 })
 
-test.serial('the wait of docker run reports output that was not delivered', async (t) => {
-  const output = new PassThrough()
-  const session = { input: new PassThrough(), output, errors: undefined, hangUp: () => {} }
-  await using fixture = await startRelayFixture({
-    attach: () => Promise.resolve(session),
-    ended: () => Promise.resolve(0),
-  })
-  const wait = (condition: string): Promise<IncomingMessage> =>
-    open(fixture.socketPath, {
-      method: 'POST',
-      path: `/containers/web.1/wait?condition=${condition}`,
+test.serial(
+  'the wait endpoint reports an error if output was not delivered to an attached client',
+  async (t) => {
+    const output = new PassThrough()
+    const session = { input: new PassThrough(), output, errors: undefined, hangUp: () => {} }
+    await using fixture = await startRelayFixture({
+      attach: () => Promise.resolve(session),
+      ended: () => Promise.resolve(0),
     })
-  const attached = await fixture.client.openSession('/containers/web.1/attach?stream=1&stdout=1')
-  const held = await wait('next-exit')
-  t.deepEqual(JSON.parse(await text(await wait('not-running'))), { StatusCode: 0, Error: null })
-  output.destroy(new Error('broken'))
-  const failed = { StatusCode: 0, Error: { Message: 'the output is incomplete: broken' } }
-  t.deepEqual(JSON.parse(await text(held)), failed)
-  attached.destroy()
-})
+    const wait = (condition: string): Promise<IncomingMessage> =>
+      open(fixture.socketPath, {
+        method: 'POST',
+        path: `/containers/web.1/wait?condition=${condition}`,
+      })
+    const attached = await fixture.client.openSession('/containers/web.1/attach?stream=1&stdout=1')
+    const pendingWait = await wait('next-exit')
+    t.deepEqual(JSON.parse(await text(await wait('not-running'))), { StatusCode: 0, Error: null })
+    output.destroy(new Error('broken'))
+    const failed = { StatusCode: 0, Error: { Message: 'the output is incomplete: broken' } }
+    t.deepEqual(JSON.parse(await text(pendingWait)), failed)
+    attached.destroy()
+  },
+)
 
-test.serial('an exec whose terminal output was cut does not report success', async (t) => {
+test.serial('an exec whose terminal output was interrupted does not report success', async (t) => {
   await using fixture = await startRelayFixture()
   const { client } = fixture
   const body = { Cmd: ['sh', '-c', 'trap "" HUP; yes; exit 0'], Tty: true, AttachStdout: true }
@@ -388,7 +396,7 @@ test.serial('an exec whose terminal output was cut does not report success', asy
   t.is((await inspect()).ExitCode, 255)
 })
 
-test.serial('an exec whose last output was lost fails even when the link is back', async (t) => {
+test.serial('an exec whose final output was lost fails even after the link recovers', async (t) => {
   const started = Promise.withResolvers<ExecProcess>()
   await using fixture: RelayFixture = await startRelayFixture({
     run(_container, request) {

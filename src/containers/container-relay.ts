@@ -77,7 +77,7 @@ export class RelayListener implements Disposable {
     this.#streams.add(stream)
     try {
       server.accept(connection, caller.data)
-      // A session that has read all of its input would not notice a loss until its next output.
+      // A session that has read all of its input would not notice a lost link until its next write.
       const loss = stream.closed().then((error) => error && connection.destroy(error))
       await Promise.all([finished(connection), loss])
     } finally {
@@ -87,7 +87,7 @@ export class RelayListener implements Disposable {
   }
 
   /**
-   * Resets the requests in progress and refuses new ones. Call it before the server closes: closing
+   * Resets the requests in progress and rejects new ones. Call it before the server closes: closing
    * ends logs and other streams normally, so a manager would mistake them for complete.
    */
   [Symbol.dispose](): void {

@@ -19,20 +19,23 @@ async function listChanges(upper: string, ...layers: readonly string[]): Promise
   return (await listFileChanges(upper, layers)).map(({ kind, path }) => `${kind} ${path}`)
 }
 
-test.serial('a file is modified if a layer has it, and added otherwise', async (t) => {
-  await using fixture = new RaceFixture()
-  const low = withFiles(`${fixture.base}/low`, 'usr/low', 'etc/passwd')
-  const high = withFiles(`${fixture.base}/high`, 'usr/high')
-  withFiles(fixture.root, 'usr/low', 'usr/high', 'usr/größe', 'new/file', 'etc/hosts')
-  t.deepEqual(await listChanges(fixture.root, low, high), [
-    'added /new',
-    'added /new/file',
-    'modified /usr',
-    'added /usr/größe',
-    'modified /usr/high',
-    'modified /usr/low',
-  ])
-})
+test.serial(
+  'a file is reported as modified if a layer contains it, and as added otherwise',
+  async (t) => {
+    await using fixture = new RaceFixture()
+    const low = withFiles(`${fixture.base}/low`, 'usr/low', 'etc/passwd')
+    const high = withFiles(`${fixture.base}/high`, 'usr/high')
+    withFiles(fixture.root, 'usr/low', 'usr/high', 'usr/größe', 'new/file', 'etc/hosts')
+    t.deepEqual(await listChanges(fixture.root, low, high), [
+      'added /new',
+      'added /new/file',
+      'modified /usr',
+      'added /usr/größe',
+      'modified /usr/high',
+      'modified /usr/low',
+    ])
+  },
+)
 
 needing('root', 'mounts').serial(
   'a whiteout deletes a file, even when it is in a layer',
@@ -52,27 +55,33 @@ needing('root', 'mounts').serial(
   },
 )
 
-test.serial('a link in a layer does not reveal which files the host has', async (t) => {
-  await using fixture = new RaceFixture()
-  const layer = withFiles(`${fixture.base}/layer`, 'other')
-  symlinkSync(fixture.host, `${layer}/out`)
-  withFiles(fixture.root, 'out/secret')
-  t.deepEqual(await listChanges(fixture.root, layer), ['modified /out', 'added /out/secret'])
-})
+test.serial(
+  'a symbolic link in a layer does not reveal which files exist on the host',
+  async (t) => {
+    await using fixture = new RaceFixture()
+    const layer = withFiles(`${fixture.base}/layer`, 'other')
+    symlinkSync(fixture.host, `${layer}/out`)
+    withFiles(fixture.root, 'out/secret')
+    t.deepEqual(await listChanges(fixture.root, layer), ['modified /out', 'added /out/secret'])
+  },
+)
 
-test.serial('a directory swapped for a symbolic link does not list the host', async (t) => {
-  await atEveryStep(async (fixture, race) => {
-    withFiles(fixture.root, 'data/own')
-    const result = await race(
-      () => listChanges(fixture.root),
-      () => fixture.swap('data'),
-    )
-    if (result.status === 'rejected') throw result.reason
-    t.notRegex(result.value.join('\n'), /secret/)
-  })
-})
+test.serial(
+  'swapping a directory for a symbolic link does not list the host’s files',
+  async (t) => {
+    await atEveryStep(async (fixture, race) => {
+      withFiles(fixture.root, 'data/own')
+      const result = await race(
+        () => listChanges(fixture.root),
+        () => fixture.swap('data'),
+      )
+      if (result.status === 'rejected') throw result.reason
+      t.notRegex(result.value.join('\n'), /secret/)
+    })
+  },
+)
 
-test.serial('without an overlay the changes are unknown', async (t) => {
+test.serial('changes are unavailable without an overlay', async (t) => {
   await using fixture = new RaceFixture()
   await t.throwsAsync(listFileChanges(`${fixture.root}/upper`, []), { code: 'UNAVAILABLE' })
 })

@@ -27,17 +27,20 @@ export async function listFileChanges(
     throw new SwarmError('UNAVAILABLE', `diff: changes are not available: ${reason}`)
   }
   await using opened = new AsyncDisposableStack()
-  const below: Directory[] = []
-  for (const layer of layers.toReversed()) below.push(opened.use(await Directory.openRoot(layer)))
+  const lowerDirectories: Directory[] = []
+  for (const layer of layers.toReversed())
+    lowerDirectories.push(opened.use(await Directory.openRoot(layer)))
   const changes: FileChange[] = []
-  await collect(opened.use(await Directory.openRoot(upper)), below, changes)
+  await collect(opened.use(await Directory.openRoot(upper)), lowerDirectories, changes)
   return changes
 }
 
-/** `below` holds the same directory in each layer that contributes to it, topmost first. */
+/**
+ * `lowerDirectories` holds the same directory in each layer that contributes to it, topmost first.
+ */
 async function collect(
   upper: Directory,
-  below: readonly Directory[],
+  lowerDirectories: readonly Directory[],
   changes: FileChange[],
 ): Promise<void> {
   for (const name of await upper.names()) {
@@ -54,7 +57,7 @@ async function collect(
       continue
     }
     await using opened = new AsyncDisposableStack()
-    const { isOld, directories } = await inLayers(below, name, opened)
+    const { isOld, directories } = await lookUpInLayers(lowerDirectories, name, opened)
     const count = changes.push({ path, kind: isOld ? 'modified' : 'added' })
     const inner = opened.use(stats.isDirectory() ? await upper.open(name) : undefined)
     if (inner !== undefined) await collect(inner, directories, changes)
@@ -67,7 +70,7 @@ async function collect(
  * Reports whether the image has `name`, and opens its directories down to the first layer that
  * hides the rest.
  */
-async function inLayers(
+async function lookUpInLayers(
   layers: readonly Directory[],
   name: string,
   opened: AsyncDisposableStack,

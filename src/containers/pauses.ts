@@ -54,7 +54,7 @@ export class ContainerPauses {
     return this.#queues.run(directory, async () => {
       if (await this.#isPausedByUser(directory)) return false
       await this.#operations.freeze(directory, true)
-      await rm(markerIn(directory), { force: true })
+      await rm(markerPath(directory), { force: true })
       return true
     })
   }
@@ -68,8 +68,8 @@ export class ContainerPauses {
     return this.#queues.run(directory, async () => {
       if (!(await this.#operations.isFrozen(directory))) return false
       if (!this.#holds.has(directory)) await this.#thaw(directory)
-      else if (existsSync(markerIn(directory))) throw pausedForBackup(directory)
-      else await writeFile(markerIn(directory), '')
+      else if (existsSync(markerPath(directory))) throw pausedForBackup(directory)
+      else await writeFile(markerPath(directory), '')
       return true
     })
   }
@@ -85,7 +85,7 @@ export class ContainerPauses {
       await this.#queues.run(directory, async () => {
         this.#holds.set(directory, (this.#holds.get(directory) ?? 0) + 1)
         if (await this.#operations.isFrozen(directory)) return
-        await writeFile(markerIn(directory), '')
+        await writeFile(markerPath(directory), '')
         await this.#operations.freeze(directory, true)
       })
     } catch (error) {
@@ -100,9 +100,9 @@ export class ContainerPauses {
   }
 
   async #release(directory: string): Promise<void> {
-    const left = (this.#holds.get(directory) ?? 1) - 1
-    if (left > 0) {
-      this.#holds.set(directory, left)
+    const remaining = (this.#holds.get(directory) ?? 1) - 1
+    if (remaining > 0) {
+      this.#holds.set(directory, remaining)
       return
     }
     this.#holds.delete(directory)
@@ -110,11 +110,11 @@ export class ContainerPauses {
   }
 
   async #isPausedByUser(directory: string): Promise<boolean> {
-    return (await this.#operations.isFrozen(directory)) && !existsSync(markerIn(directory))
+    return (await this.#operations.isFrozen(directory)) && !existsSync(markerPath(directory))
   }
 
   async #thawIfMarked(directory: string): Promise<void> {
-    if (existsSync(markerIn(directory))) await this.#thaw(directory)
+    if (existsSync(markerPath(directory))) await this.#thaw(directory)
   }
 
   async #thaw(directory: string): Promise<void> {
@@ -125,11 +125,11 @@ export class ContainerPauses {
       const codes = ['FAILED_PRECONDITION', 'UNAVAILABLE'] as const
       if (!codes.some((code) => isSwarmError(error, code))) throw error
     }
-    await rm(markerIn(directory), { force: true })
+    await rm(markerPath(directory), { force: true })
   }
 }
 
-function markerIn(directory: string): string {
+function markerPath(directory: string): string {
   return join(directory, MARKER_FILE)
 }
 

@@ -3,7 +3,7 @@ import { SwarmError } from '../base/errors.ts'
 import { runCommand } from '../host/run-command.ts'
 
 /** Docker's default. */
-const ARGUMENTS_DEFAULT = '-ef'
+const DEFAULT_PS_ARGUMENTS = '-ef'
 
 /** The output of ps, with one row per process. */
 export interface ProcessTable {
@@ -16,17 +16,17 @@ export async function readProcessTable(
   pids: readonly number[],
   psArguments: string,
 ): Promise<ProcessTable> {
-  const fields = (psArguments || ARGUMENTS_DEFAULT).split(/\s+/).filter((word) => word !== '')
+  const fields = (psArguments || DEFAULT_PS_ARGUMENTS).split(/\s+/).filter((word) => word !== '')
   const { code, stdout, stderr } = await runPs(fields)
   if (code !== 0) throw new SwarmError('INVALID_ARGUMENT', `ps: ${stderr.trim()}`)
-  const [head = '', ...lines] = stdout.trimEnd().split('\n')
-  const titles = head.trim().split(/\s+/)
+  const [header = '', ...lines] = stdout.trimEnd().split('\n')
+  const titles = header.trim().split(/\s+/)
   const column = titles.indexOf('PID')
   if (column < 0) {
     throw new SwarmError('INVALID_ARGUMENT', "Couldn't find PID field in ps output")
   }
   const containerPids = new Set(pids.map(String))
-  const rows = lines.map((line) => cells(line, titles.length))
+  const rows = lines.map((line) => splitColumns(line, titles.length))
   return { titles, rows: rows.filter((row) => containerPids.has(row[column] ?? '')) }
 }
 
@@ -40,7 +40,7 @@ async function runPs(fields: readonly string[]): ReturnType<typeof runCommand> {
 }
 
 /** Splits a line into columns. The last one, the command line, may contain spaces. */
-function cells(line: string, count: number): readonly string[] {
+function splitColumns(line: string, count: number): readonly string[] {
   const fields = line.trim().split(/\s+/)
   return [...fields.slice(0, count - 1), fields.slice(count - 1).join(' ')]
 }

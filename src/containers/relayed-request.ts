@@ -50,7 +50,7 @@ export async function relayRequest(stream: MeshStream, request: RemoteRequest): 
   }
 }
 
-/** Sends the request and waits for the head of the response. */
+/** Sends the request and waits for the response headers. */
 function exchange(
   connection: Duplex,
   { method, path, headers, body }: RemoteRequest,

@@ -18,7 +18,9 @@ export async function syncRoot(root: string): Promise<void> {
   await syncFileSystems(directories)
 }
 
-/** False for a mounted file, a mount that another one hides, and a share that refuses access. */
+/**
+ * Returns false for a mounted file, a mount hidden by another mount, or a share that denies access.
+ */
 async function isReadable(directory: string): Promise<boolean> {
   try {
     await access(directory, constants.R_OK)

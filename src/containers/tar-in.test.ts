@@ -43,34 +43,42 @@ test.serial(
   },
 )
 
-test.serial('.. stays in the target directory, and links stay in the root', async (t) => {
-  await using fixture = new RaceFixture()
-  const before = fixture.hostState()
-  mkdirSync(`${fixture.root}/target`)
-  symlinkSync('/target', `${fixture.root}/link`)
-  symlinkSync('../../host', `${fixture.root}/target/out`)
-  symlinkSync(`${fixture.host}/secret`, `${fixture.root}/target/secret`)
-  const members = ['../../up', 'out/secret', 'secret'].map((path) => ({ path, content: 'new' }))
-  await copyIn(fixture.root, members, { path: '/link' })
-  for (const path of ['target/up', 'host/secret', 'target/secret']) {
-    t.is(readFileSync(`${fixture.root}/${path}`, 'utf8'), 'new')
-  }
-  t.deepEqual(fixture.hostState(), before)
-})
+test.serial(
+  '".." cannot escape the target directory, and links cannot escape the root',
+  async (t) => {
+    await using fixture = new RaceFixture()
+    const before = fixture.hostState()
+    mkdirSync(`${fixture.root}/target`)
+    symlinkSync('/target', `${fixture.root}/link`)
+    symlinkSync('../../host', `${fixture.root}/target/out`)
+    symlinkSync(`${fixture.host}/secret`, `${fixture.root}/target/secret`)
+    const members = ['../../up', 'out/secret', 'secret'].map((path) => ({ path, content: 'new' }))
+    await copyIn(fixture.root, members, { path: '/link' })
+    for (const path of ['target/up', 'host/secret', 'target/secret']) {
+      t.is(readFileSync(`${fixture.root}/${path}`, 'utf8'), 'new')
+    }
+    t.deepEqual(fixture.hostState(), before)
+  },
+)
 
-needing('root').serial('the owner is the archive’s, or a user of the container', async (t) => {
-  await using fixture = new RaceFixture()
-  await copyIn(fixture.root, [{ path: 'etc/passwd', content: 'web:x:70:71::/:\n', uid: 5, gid: 6 }])
-  await copyIn(fixture.root, [{ path: 'owned', uid: 5, gid: 6 }], { owner: 'web' })
-  t.like(lstatSync(`${fixture.root}/etc/passwd`), { uid: 5, gid: 6 })
-  t.like(lstatSync(`${fixture.root}/owned`), { uid: 70, gid: 71 })
-})
+needing('root').serial(
+  'files are owned by the owner in the archive, or by the given container user',
+  async (t) => {
+    await using fixture = new RaceFixture()
+    await copyIn(fixture.root, [
+      { path: 'etc/passwd', content: 'web:x:70:71::/:\n', uid: 5, gid: 6 },
+    ])
+    await copyIn(fixture.root, [{ path: 'owned', uid: 5, gid: 6 }], { owner: 'web' })
+    t.like(lstatSync(`${fixture.root}/etc/passwd`), { uid: 5, gid: 6 })
+    t.like(lstatSync(`${fixture.root}/owned`), { uid: 70, gid: 71 })
+  },
+)
 
-test.serial('a refused entry removes nothing and leaves no descriptor open', async (t) => {
+test.serial('a rejected entry removes nothing and leaves no descriptor open', async (t) => {
   await using fixture = new RaceFixture()
   await copyIn(fixture.root, [{ path: 'data/file', content: 'kept' }])
   const before = readdirSync('/proc/self/fd').length
-  const cut = stream(tarOf([{ path: 'cut', content: 'x'.repeat(2_000) }]).subarray(0, 1_000))
+  const truncated = stream(tarOf([{ path: 'cut', content: 'x'.repeat(2_000) }]).subarray(0, 1_000))
   const cases: readonly [Member, Parameters<typeof copyIn>[2], RegExp][] = [
     [
       { path: 'data' },
@@ -88,7 +96,7 @@ test.serial('a refused entry removes nothing and leaves no descriptor open', asy
     [{ path: 'data/file/below' }, {}, /parent data\/file is not a directory/],
     [{ path: 'x' }, { path: '/data/file' }, /extraction point is not a directory/],
     [{ path: 'x' }, { path: '/none' }, /Could not find the file \/none/],
-    [{ path: 'x' }, { tar: cut }, /truncated/],
+    [{ path: 'x' }, { tar: truncated }, /truncated/],
   ]
   for (const [member, options, message] of cases) {
     await t.throwsAsync(copyIn(fixture.root, [member], options), { message })

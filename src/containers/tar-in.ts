@@ -22,7 +22,7 @@ export interface UnpackOptions {
   readonly noOverwriteDirNonDir: boolean
   /** The owner of all extracted files, as `USER:GROUP`. Defaults to the owners in the archive. */
   readonly owner?: string | undefined
-  /** Refuses an archive that stops between two entries, as an interrupted backup can. */
+  /** Rejects an archive that ends between two entries, as an interrupted backup can. */
   readonly needsEndMarker?: boolean
 }
 

@@ -26,25 +26,25 @@ function systemTar(input: Buffer, ...args: readonly string[]): string {
   return execFileSync('tar', ['-f', '-', ...args], { input, encoding: 'utf8' }).trim()
 }
 
-test.serial('the path decides what the archive contains and under which names', async (t) => {
+test.serial('the path determines the archive’s contents and entry names', async (t) => {
   await using fixture = new RaceFixture()
   makeFiles(fixture.root)
   const names = async (tar: AsyncIterable<Uint8Array>): Promise<string> =>
     systemTar(await buffer(tar), '-t').replaceAll('\n', ' ')
-  const whole = 'data/ data/inner/ data/inner/secret data/secret'
+  const allEntries = 'data/ data/inner/ data/inner/secret data/secret'
   const contents = './ ./inner/ ./inner/secret ./secret'
   const expected = {
-    '/data': whole,
+    '/data': allEntries,
     '/data/.': contents,
     '/link/secret': 'secret',
     '/link': 'link',
-    '/link/': whole,
+    '/link/': allEntries,
     '/link/.': contents,
   }
   for (const [path, list] of Object.entries(expected)) {
     t.is(await names(packPath(fixture.root, path)), list, path)
   }
-  t.is(await names(packRoot(fixture.root)), `${whole} link`)
+  t.is(await names(packRoot(fixture.root)), `${allEntries} link`)
   await t.throwsAsync(buffer(packPath(fixture.root, '/../host/secret')), { code: 'NOT_FOUND' })
 })
 

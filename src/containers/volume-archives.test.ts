@@ -20,7 +20,7 @@ import { createOptionsCipher } from '../volumes/option-encryption.ts'
 
 const suite = await AgentSuite.prepare('backup', '10.231.72')
 const test = suite.executors[0]?.name.endsWith('without cgroups')
-  ? testUnless({ need: 'cgroups', reason: 'containers have none here' }).serial
+  ? testUnless({ need: 'cgroups', reason: 'containers have no cgroups on this machine' }).serial
   : suite.containerTest
 
 /** Starts a task that uses the volume `db`. */
@@ -88,7 +88,7 @@ test('overlapping backups keep the container paused until the last one ends', as
   t.false(await isFrozen())
 })
 
-test('a backup does not undo a pause from before it or during it', async (t) => {
+test('a backup does not undo a user’s pause from before or during the backup', async (t) => {
   const { operations, container, backUp, isFrozen } = await setUp(t)
   await backUp(async () => t.true(await operations.freeze(container, true)))
   t.true(await isFrozen())
@@ -112,7 +112,7 @@ test('unpause does not resume a container in the middle of a backup', async (t) 
   t.false(await isFrozen())
 })
 
-test('a new daemon ends the pause of a backup, but not that of a user', async (t) => {
+test('a restarted daemon resumes a container paused by a backup, but not one paused by a user', async (t) => {
   const { operations, container, restart, isFrozen } = await setUp(t)
   await operations.hold(container)
   await restart()
@@ -148,15 +148,15 @@ test('a backup fails if its volume is restored in the middle of it', async (t) =
   })
 })
 
-test('a backup that was cut off between two files is not restored', async (t) => {
+test('a backup that was truncated between two files cannot be restored', async (t) => {
   const { volumes, files } = await setUp(t)
   await volumes.replace('pair', async (directory) => {
     for (const name of ['a', 'b']) await writeFile(join(directory, name), 'rows')
   })
   const { signal } = new AbortController()
   const archive = await buffer(await files.read('pair', { isPaused: true, signal }))
-  const cut = archive.subarray(0, archive.indexOf('./b\0'))
-  t.is(cut.length % 512, 0)
-  await t.throwsAsync(files.replace('pair', stream(cut)), { message: /truncated/ })
+  const truncated = archive.subarray(0, archive.indexOf('./b\0'))
+  t.is(truncated.length % 512, 0)
+  await t.throwsAsync(files.replace('pair', stream(truncated)), { message: /truncated/ })
   t.deepEqual((await readdir(join(suite.base, 'volumes/pair'))).toSorted(), ['a', 'b'])
 })

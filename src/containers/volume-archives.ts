@@ -45,7 +45,7 @@ export class NodeVolumeFiles implements VolumeFiles {
     const volume = await this.#components.volumes.find(name)
     if (volume === undefined) throw new SwarmError('NOT_FOUND', `get ${name}: no such volume`)
     if (isExternalVolume(volume.options)) throw mountedStorageError(name)
-    const users = isPaused ? await this.#runningWith(name) : []
+    const users = isPaused ? await this.#runningContainersUsing(name) : []
     const files = packVolume(volume)
     const { operations } = this.#components
     const paused = await Promise.all(users.map((container) => operations.isPausedByUser(container)))
@@ -60,7 +60,7 @@ export class NodeVolumeFiles implements VolumeFiles {
     )
   }
 
-  async #runningWith(name: string): Promise<readonly NodeContainer[]> {
+  async #runningContainersUsing(name: string): Promise<readonly NodeContainer[]> {
     const { volumes, containers } = this.#components
     const users = (await volumes.users())(name)
     return containers
@@ -86,7 +86,7 @@ export class NodeVolumeFiles implements VolumeFiles {
     const copy = await unnamedFile(this.#dataDirectory)
     try {
       await using holds = new AsyncDisposableStack()
-      const users = await this.#runningWith(volume.name)
+      const users = await this.#runningContainersUsing(volume.name)
       for (const container of users) holds.use(await this.#components.operations.hold(container))
       for await (const chunk of files) {
         signal.throwIfAborted()
@@ -103,7 +103,7 @@ export class NodeVolumeFiles implements VolumeFiles {
   /** `stop` and `kill` resume a paused container, and a new one starts unpaused. @throws ABORTED */
   async #assertUndisturbed(name: string, held: readonly NodeContainer[]): Promise<void> {
     const heldPids = new Set(held.map(pidOf))
-    for (const container of [...held, ...(await this.#runningWith(name))]) {
+    for (const container of [...held, ...(await this.#runningContainersUsing(name))]) {
       if (heldPids.has(pidOf(container)) && (await this.#components.operations.isFrozen(container)))
         continue
       const problem = `container ${container.name} started or stopped during the backup`
@@ -126,7 +126,7 @@ async function* packVolume({ name, mountpoint }: Volume): AsyncGenerator<Uint8Ar
     last = chunk
   }
   if ((await inodeOf(mountpoint)) !== before) {
-    const message = `volume ${name}: it was restored or removed during the backup; try again`
+    const message = `volume ${name} was restored or removed during the backup; try again`
     throw new SwarmError('ABORTED', message)
   }
   if (last !== undefined) yield last

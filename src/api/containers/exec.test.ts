@@ -69,7 +69,7 @@ test('a command gets its input and options, and reports its outputs and exit cod
   t.deepEqual(await outputsOf(session.end('typed')), { stdout: 'typed', stderr: 'oops\n' })
   t.like(await daemon.inspect(id), { Running: false, ExitCode: 7 })
   t.like(daemon.host.requests, [{ env: ['A=b'], cwd: '/tmp', user: '5:6', streams: 'all' }])
-  await t.throwsAsync(daemon.start(id), { message: /has been started already/ })
+  await t.throwsAsync(daemon.start(id), { message: /has already been started/ })
 })
 
 test('a detached command runs without a session', async (t) => {

@@ -121,7 +121,7 @@ class ExecSessions {
       startBody,
       await jsonBody(request),
     )
-    if (session.isStarted) return errorJson(409, `exec ${session.id} has been started already`)
+    if (session.isStarted) return errorJson(409, `exec ${session.id} has already been started`)
     session.isStarted = true
     const { AttachStdin: hasInput = false, Tty: hasTerminal = false } = config
     const exec = await this.#run(session, buildExecRequest(config, { size, isDetached }))

@@ -10,7 +10,7 @@ import { isSwarmError } from '../../base/errors.ts'
 import { startFixture } from '../testing/fixture.ts'
 import { createApiServer } from '../server.ts'
 import { open, send } from '../testing/client.ts'
-import { manager, within } from '../testing/manager-steps.ts'
+import { manager, withTimeout } from '../testing/manager-steps.ts'
 
 test('the socket has mode 0660', async (t) => {
   const fixture = await startFixture()
@@ -62,8 +62,8 @@ test('closing ends open streams and frees the socket', async (t) => {
   stream.on('error', () => {})
   const ended = once(stream, 'close')
   stream.resume()
-  await within(fixture.close())
-  await within(ended)
+  await withTimeout(fixture.close())
+  await withTimeout(ended)
   await t.throwsAsync(send(fixture.socketPath, { path: '/_ping' }))
 })
 

@@ -6,7 +6,7 @@ import { startFixture } from '../testing/fixture.ts'
 import { parseDetachKeys, withoutDetachKeys } from '../containers/detach-keys.ts'
 import type { LogRecord } from '../services/log-ports.ts'
 import { open, send } from '../testing/client.ts'
-import { manager, createService, within } from '../testing/manager-steps.ts'
+import { manager, createService, withTimeout } from '../testing/manager-steps.ts'
 
 test('filtered events are streamed as they are committed, until the client disconnects', async (t) => {
   const fixture = await manager()
@@ -131,7 +131,7 @@ test('a client that disconnects aborts its request', async (t) => {
   await once(stream, 'data')
   stream.on('error', () => {})
   disconnect.abort()
-  await within(aborted.promise)
+  await withTimeout(aborted.promise)
   t.pass()
 })
 

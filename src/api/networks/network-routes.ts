@@ -14,7 +14,12 @@ import type { NetworkSpec } from '../../store/specs/spec.ts'
 import { assertAttachable } from '../../store/tables/networks.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
-import { adoptable, ensureLocalCopy, originalOf, localCopyId } from './unscoped-networks.ts'
+import {
+  findAdoptable,
+  ensureLocalCopy,
+  findSwarmNetwork,
+  localCopyId,
+} from './unscoped-networks.ts'
 import { localNetworkJson, localNetworkRequest, membersJson } from './local-network-json.ts'
 import { isCustom, networkList, swarmPredefined } from './network-json.ts'
 import type { NetworkJson } from './network-json.ts'
@@ -48,7 +53,7 @@ export function networkRoutes(components: ApiComponents): readonly Route[] {
     route('GET', '/networks/{id}', 'read', (request) => {
       const store = components.context()?.store
       const name = parameter(request, 'id')
-      const local = adoptable(components, name)
+      const local = findAdoptable(components, name)
       const found =
         findJson(components, name, request.query.get('scope') ?? '') ??
         (local && localNetworkJson(local))
@@ -97,10 +102,10 @@ function list(components: ApiComponents, request: ApiRequest): Reply {
 /** Lists every network that this node shows. A local copy replaces its swarm network. */
 function visibleNetworks(components: ApiComponents): readonly NetworkJson[] {
   const local = (components.localNetworks?.list() ?? []).map((network): NetworkJson => {
-    const Scope = originalOf(components, network.id) === undefined ? 'local' : 'swarm'
+    const Scope = findSwarmNetwork(components, network.id) === undefined ? 'local' : 'swarm'
     return { ...localNetworkJson(network), Scope }
   })
-  const hidden = new Set(local.map(({ Id }) => originalOf(components, Id)?.id))
+  const hidden = new Set(local.map(({ Id }) => findSwarmNetwork(components, Id)?.id))
   return networkList(components.context()?.store, local).filter(({ Id }) => !hidden.has(Id))
 }
 
@@ -184,11 +189,11 @@ async function remove(components: ApiComponents, request: ApiRequest): Promise<R
   const { localNetworks } = components
   const { Id: id, Name: known } = findJson(components, name) ?? {}
   if (id !== undefined && localNetworks?.find(id)?.id === id) {
-    const original = originalOf(components, id)
+    const original = findSwarmNetwork(components, id)
     const isIdle = localNetworks.endpointsOf(id).size === 0
     if (original !== undefined && isIdle && components.swarm.status().controlAvailable) {
       const { store, change } = requireWriter(components, request)
-      await change(() => removeNetwork(store, originalOf(components, id) ?? original))
+      await change(() => removeNetwork(store, findSwarmNetwork(components, id) ?? original))
     }
     await localNetworks.remove(id)
     return empty(204)

@@ -30,7 +30,7 @@ export function localCopyId(networkId: string): string {
 }
 
 /** Finds a swarm network by its own ID or by the ID of its local copy. */
-export function originalOf(components: ApiComponents, id: string): Network | undefined {
+export function findSwarmNetwork(components: ApiComponents, id: string): Network | undefined {
   const found = components.context()?.store.get('networks', id.slice(0, IDENTIFIER_DIGITS))
   return found?.isRemoved === true ? undefined : found
 }
@@ -41,7 +41,9 @@ export async function ensureLocalCopy(components: ApiComponents, reference: stri
   const store = components.context()?.store
   if (localNetworks === undefined || store === undefined) return
   const nodeLocal = findLocal(localNetworks, store, reference)
-  const network = nodeLocal ? originalOf(components, nodeLocal.id) : findNetwork(store, reference)
+  const network = nodeLocal
+    ? findSwarmNetwork(components, nodeLocal.id)
+    : findNetwork(store, reference)
   if (network === undefined || !isUnscoped(network) || hasContainers(components, nodeLocal)) return
   if (unusedNetworks(store, [network]).length === 0) throw inUseError('services', network)
   if (nodeLocal !== undefined) return
@@ -94,7 +96,10 @@ function inUseError(kind: 'services' | 'containers', { spec }: Network): SwarmEr
 }
 
 /** Returns the node-local network with this name or ID, if the swarm could adopt it. */
-export function adoptable(components: ApiComponents, reference: string): LocalNetwork | undefined {
+export function findAdoptable(
+  components: ApiComponents,
+  reference: string,
+): LocalNetwork | undefined {
   const { localNetworks, swarm } = components
   const found = localNetworks?.list().find(({ id, name }) => id === reference || name === reference)
   if (found === undefined || found.isRangeFixed || isPredefined(found.name)) return undefined
@@ -110,7 +115,7 @@ export async function withAdoptedNetworks(
   request: ApiRequest,
   spec: ServiceSpec,
 ): Promise<ServiceSpec> {
-  const adopted = async <T extends Pick<ServiceSpec, 'Networks'>>(part: T): Promise<T> => {
+  const adoptNetworks = async <T extends Pick<ServiceSpec, 'Networks'>>(part: T): Promise<T> => {
     const Networks: NetworkAttachment[] = []
     for (const attachment of part.Networks ?? []) {
       Networks.push({
@@ -120,7 +125,7 @@ export async function withAdoptedNetworks(
     }
     return Networks.length === 0 ? part : { ...part, Networks }
   }
-  return { ...(await adopted(spec)), TaskTemplate: await adopted(spec.TaskTemplate) }
+  return { ...(await adoptNetworks(spec)), TaskTemplate: await adoptNetworks(spec.TaskTemplate) }
 }
 
 /** Returns the reference by which the swarm knows the network. */
@@ -129,19 +134,20 @@ async function maybeAdopt(
   request: ApiRequest,
   reference: string,
 ): Promise<string> {
-  const network = adoptable(components, reference)
+  const network = findAdoptable(components, reference)
   // Use a prefix of the local ID, so that services can still refer to the network by that ID.
   const id = (network?.id ?? reference).slice(0, IDENTIFIER_DIGITS)
   const requestId = identifierFrom('adoption', `${request.requestId} ${id}`)
   const { store, change } = requireWriter(components, { ...request, requestId })
-  const known =
-    originalOf(components, id) ?? store.find('networks', 'name', network?.name ?? reference)[0]
-  if (known !== undefined) {
-    const localCopy = components.localNetworks?.find(known.id)
+  const existing =
+    findSwarmNetwork(components, id) ??
+    store.find('networks', 'name', network?.name ?? reference)[0]
+  if (existing !== undefined) {
+    const localCopy = components.localNetworks?.find(existing.id)
     if (hasContainers(components, localCopy)) {
-      if (unusedNetworks(store, [known]).length > 0) throw inUseError('containers', known)
+      if (unusedNetworks(store, [existing]).length > 0) throw inUseError('containers', existing)
     } else if (localCopy !== undefined) await components.localNetworks?.remove(localCopy.id)
-    return known.id
+    return existing.id
   }
   if (network === undefined) return reference
   const { name: Name, labels: Labels, options: Options, isInternal: Internal } = network

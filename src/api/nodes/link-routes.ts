@@ -19,7 +19,7 @@ export function linkRoutes(components: ApiComponents): readonly Route[] {
 async function list(components: ApiComponents, { query }: ApiRequest): Promise<Reply> {
   const context = components.context()
   if (context === undefined) throw new SwarmError('NOT_SWARM_MEMBER', NOT_IN_SWARM_TEXT)
-  const { store, nodeId: ownId } = context
+  const { store, nodeId: localNodeId } = context
   const reference = query.get('node') ?? undefined
   const nodes = reference === undefined ? store.list('nodes') : [findNode(store, reference)]
   const onlyNodeId = reference === undefined ? undefined : nodes[0]?.id
@@ -28,9 +28,9 @@ async function list(components: ApiComponents, { query }: ApiRequest): Promise<R
   return json(
     nodes.map((node) => {
       const link = links.find(({ nodeId }) => nodeId === node.id)
-      const containers = node.id === ownId ? undefined : components.overlayPathTo?.(node.id)
+      const containers = node.id === localNodeId ? undefined : components.overlayPathTo?.(node.id)
       return {
-        ...linkJson(node, node.id === ownId ? 'self' : link, hostnameOf),
+        ...linkJson(node, node.id === localNodeId ? 'self' : link, hostnameOf),
         ...(containers && { Containers: { Way: containers.way, Why: containers.why } }),
       }
     }),

@@ -17,12 +17,12 @@ interface NodeJsonContext {
 }
 
 /** The port shown in a manager's address when the real one is unknown. */
-const SWARM_PORT_DEFAULT = 2377
+const DEFAULT_SWARM_PORT = 2377
 
 /** Builds one entry of `GET /nodes`. */
 export function nodeJson(node: Node, context: NodeJsonContext): object {
   const link = context.swarm.linkState?.(node.id)
-  const foreign = link?.foreignVersion
+  const foreignVersion = link?.foreignVersion
   const restriction = taskRestriction(node.description.executor)
   const message = linkProblem(link) ?? (node.status.message || (restriction ?? ''))
   return {
@@ -35,7 +35,7 @@ export function nodeJson(node: Node, context: NodeJsonContext): object {
     Status: {
       State: node.status.state,
       ...(message === '' ? {} : { Message: message }),
-      ...(foreign === undefined ? {} : { ForeignVersion: foreign }),
+      ...(foreignVersion === undefined ? {} : { ForeignVersion: foreignVersion }),
       ...(restriction === undefined ? {} : { Refuses: restriction }),
       Addr: node.advertiseHost,
     },
@@ -81,11 +81,11 @@ export function taskRestriction({
 
 /** Returns the best known `host:port` of a node's swarm port. */
 function swarmAddress(node: Node, swarm: Pick<SwarmControl, 'status'>): string {
-  const known = swarm.status().remoteManagers.find((manager) => manager.nodeId === node.id)
-  if (known !== undefined && known.address !== '') return known.address
+  const remoteManager = swarm.status().remoteManagers.find((manager) => manager.nodeId === node.id)
+  if (remoteManager !== undefined && remoteManager.address !== '') return remoteManager.address
   const port = node.addresses.map((address) => /\/tcp\/(\d+)/.exec(address)?.[1]).find(Boolean)
   const host = node.advertiseHost.includes(':') ? `[${node.advertiseHost}]` : node.advertiseHost
-  return `${host}:${port ?? SWARM_PORT_DEFAULT}`
+  return `${host}:${port ?? DEFAULT_SWARM_PORT}`
 }
 
 /**

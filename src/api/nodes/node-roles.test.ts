@@ -35,7 +35,7 @@ test('the only manager that is up cannot be demoted', async (t) => {
   t.is(node(self).spec.Role, 'manager')
 })
 
-test('a demoted manager is not removed before it has lost its vote', async (t) => {
+test('a demoted manager cannot be removed while it is still a voter', async (t) => {
   let onWait = (_timeOut: () => void): void => {}
   const clock: Clock = {
     ...systemClock,
@@ -48,12 +48,12 @@ test('a demoted manager is not removed before it has lost its vote', async (t) =
   const certificate = Uint8Array.of(1)
   await swarm.proposer.propose([withRole({ ...node(other), certificate }, 'worker')])
   onWait = (timeOut) => timeOut()
-  t.regex((await remove(other)).text, /node mast: was demoted but still has its vote/)
+  t.regex((await remove(other)).text, /node mast was demoted but is still a voter/)
 
-  const waits = Promise.withResolvers<unknown>()
-  onWait = waits.resolve
+  const waitStarted = Promise.withResolvers<unknown>()
+  onWait = waitStarted.resolve
   const removal = remove(other)
-  await waits.promise
+  await waitStarted.promise
   const { certificate: _removed, ...worker } = node(other)
   await swarm.proposer.propose([withRole(worker, 'worker')])
   t.is((await removal).status, 200)

@@ -62,14 +62,15 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
   const spec = decodeNodeSpec(await jsonBody(request))
   await change(() => {
     const actions = updateNode(store, { id: node.id, version, spec })
-    if (node.spec.Role === 'manager' && spec.Role === 'worker') assertManagerStays(components, node)
+    if (node.spec.Role === 'manager' && spec.Role === 'worker')
+      assertAnotherManagerIsUp(components, node)
     return actions
   })
   return empty()
 }
 
 /** @throws FAILED_PRECONDITION when all other managers are down */
-function assertManagerStays(components: ApiComponents, demoted: Node): void {
+function assertAnotherManagerIsUp(components: ApiComponents, demoted: Node): void {
   const { store } = requireManager(components)
   const isAnotherUp = store.list('nodes').some(({ id, spec }) => {
     const isOther = id !== demoted.id && spec.Role === 'manager'
@@ -89,7 +90,7 @@ async function remove(components: ApiComponents, request: ApiRequest): Promise<R
   if (!(await waitForDemotion({ store, clock: components.clock }, node.id))) {
     throw new SwarmError(
       'FAILED_PRECONDITION',
-      `node ${node.description.hostname}: was demoted but still has its vote, and removing it ` +
+      `node ${node.description.hostname} was demoted but is still a voter, and removing it ` +
         'could cost the swarm its quorum; bring the other managers back or demote those that are ' +
         'down, then try again',
     )

@@ -3,8 +3,8 @@
  * user who may save images over the API socket may also pull them here; the kernel identifies that
  * user.
  *
- * Engines send credentials only after a 401 challenge, which containerd can no longer handle once
- * it is sending a manifest. An engine without credentials continues only if it gets a token. Every
+ * Docker clients send credentials only after a 401 challenge, and containerd cannot handle one
+ * during a manifest upload. A client without credentials continues only if it gets a token. Every
  * request therefore needs a token, and `GET /token` returns one that grants nothing extra: either
  * the password itself, or a marker that means "identify the local user".
  */
@@ -40,13 +40,13 @@ export class RegistryAccess {
   }
 
   /** @throws UNAUTHENTICATED, or PERMISSION_DENIED if another token would not help */
-  async admit(message: IncomingMessage, action: 'pull' | 'push'): Promise<Principal> {
+  async authorize(message: IncomingMessage, action: 'pull' | 'push'): Promise<Principal> {
     const { authorization = '' } = message.headers
     const password = parsePassword(authorization)
     if (password !== undefined) {
-      const user = this.#components.passwords.userOf(password)
+      const user = this.#components.passwords.findUser(password)
       if (user !== undefined) return { user, token: password }
-      throw this.#authError('the password is wrong or has been replaced')
+      throw this.#authError('invalid or rotated password')
     }
     if (action === 'push') {
       const code = authorization === '' ? 'UNAUTHENTICATED' : 'PERMISSION_DENIED'
@@ -57,7 +57,9 @@ export class RegistryAccess {
       : await this.#components.callers?.identify(message.socket)
     if (caller?.access === 'change') return { user: caller.user, token: LOCAL_TOKEN }
     const subject = caller === undefined ? 'pulling' : `user ${caller.user}: pulling`
-    throw this.#authError(`${subject} requires root, the group ${CHANGE_GROUP}, or a password`)
+    throw this.#authError(
+      `${subject} requires root, membership of the ${CHANGE_GROUP} group, or a password`,
+    )
   }
 
   /** Reports whether this daemon sent the request. */
@@ -85,8 +87,8 @@ function parsePassword(authorization: string): string | undefined {
 }
 
 /**
- * Reports whether a web page may have sent the request through the browser of a user who may pull.
- * The page could use this machine's address, or its own host name resolving to this machine.
+ * Reports whether a web page may have sent the request through an authorised user's browser. The
+ * page could use this machine's address, or its own host name resolving to this machine.
  */
 function isFromWebPage({ headers }: IncomingMessage): boolean {
   const isAddress = /^(?:localhost|127(?:\.\d{1,3}){3}|\[::1\])(?::\d+)?$/.test(headers.host ?? '')

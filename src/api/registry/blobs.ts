@@ -15,7 +15,9 @@ export function blobRoutes({
   const { uploads } = endpoint
   const upload = '/v2/{name*}/blobs/uploads/{id}'
   return [
-    route('POST', '/v2/{name*}/blobs/uploads', 'change', (request) => begin(endpoint, request)),
+    route('POST', '/v2/{name*}/blobs/uploads', 'change', (request) =>
+      startUpload(endpoint, request),
+    ),
     route('GET', upload, 'read', (request) => uploadReply(endpoint, request, 204)),
     route('PATCH', upload, 'change', async (request) => {
       await uploads.append(uploadId(request), request.body, parseOffset(request))
@@ -23,7 +25,7 @@ export function blobRoutes({
     }),
     route('PUT', upload, 'change', async (request) => {
       await uploads.append(uploadId(request), request.body, parseOffset(request))
-      return await finish(endpoint, request, uploadId(request))
+      return await finishUpload(endpoint, request, uploadId(request))
     }),
     route('DELETE', upload, 'change', async (request) => {
       if (await uploads.cancel(uploadId(request))) return emptyReply(204)
@@ -40,7 +42,7 @@ export function blobRoutes({
 }
 
 /** Starts an upload session, unless the blob already exists or is included in this request. */
-async function begin(endpoint: EndpointImages, request: RegistryRequest): Promise<Reply> {
+async function startUpload(endpoint: EndpointImages, request: RegistryRequest): Promise<Reply> {
   const { query, body } = request
   const mountDigest = query.get('mount') ?? ''
   if (endpoint.sizeOf(mountDigest) !== undefined) return created(request, mountDigest)
@@ -48,14 +50,14 @@ async function begin(endpoint: EndpointImages, request: RegistryRequest): Promis
   if (!query.has('digest')) return uploadReply(endpoint, request, 202, id)
   try {
     await endpoint.uploads.append(id, body)
-    return await finish(endpoint, request, id)
+    return await finishUpload(endpoint, request, id)
   } finally {
     // The client never learns the upload's ID, so it cannot resume it.
     await endpoint.uploads.cancel(id)
   }
 }
 
-async function finish(
+async function finishUpload(
   { uploads }: EndpointImages,
   request: RegistryRequest,
   id: string,
@@ -140,10 +142,10 @@ async function* firstBytes(
   chunks: AsyncIterable<Uint8Array>,
   length: number,
 ): AsyncGenerator<Uint8Array, void> {
-  let rest = length
+  let remaining = length
   for await (const chunk of chunks) {
-    yield chunk.subarray(0, rest)
-    rest -= chunk.length
-    if (rest <= 0) return
+    yield chunk.subarray(0, remaining)
+    remaining -= chunk.length
+    if (remaining <= 0) return
   }
 }

@@ -14,7 +14,7 @@ export function manifestRoutes(components: RegistryComponents): readonly Route<R
   const manifest = '/v2/{name*}/manifests/{reference}'
   return [
     route('GET', manifest, 'read', (request) => read(components, request)),
-    route('PUT', manifest, 'change', (request) => accept(components, request)),
+    route('PUT', manifest, 'change', (request) => putManifest(components, request)),
     route('DELETE', manifest, 'change', (request) => remove(components, request)),
     route('GET', '/v2/{name*}/tags/list', 'read', async (request) => {
       const repository = shortName(repositoryOf(request))
@@ -34,7 +34,7 @@ export function manifestRoutes(components: RegistryComponents): readonly Route<R
 }
 
 async function read({ endpoint }: RegistryComponents, request: RegistryRequest): Promise<Reply> {
-  const reference = referenceOf(request)
+  const reference = parseReference(request)
   const { signal } = request
   const found = await endpoint
     .manifest(reference, { signal, isLocal: await request.isSelf() })
@@ -52,9 +52,12 @@ async function read({ endpoint }: RegistryComponents, request: RegistryRequest):
   })
 }
 
-async function accept({ endpoint }: RegistryComponents, request: RegistryRequest): Promise<Reply> {
+async function putManifest(
+  { endpoint }: RegistryComponents,
+  request: RegistryRequest,
+): Promise<Reply> {
   const { requester, parameters, body } = request
-  const reference = referenceOf(request)
+  const reference = parseReference(request)
   const bytes = await readBody(body)
   const { digest, notes } = await endpoint.accept({ bytes, reference, requester })
   return emptyReply(201, {
@@ -68,7 +71,7 @@ async function accept({ endpoint }: RegistryComponents, request: RegistryRequest
 async function remove(components: RegistryComponents, request: RegistryRequest): Promise<Reply> {
   const { images } = components
   const { requester } = request
-  const reference = referenceOf(request)
+  const reference = parseReference(request)
   const [, digest] = reference.split('@')
   const repository = shortName(repositoryOf(request))
   const image = (await images.list()).find((entry) => entry.digest === digest)
@@ -114,10 +117,10 @@ function page(
   const last = query.get('last') ?? ''
   const limitText = query.get('n') ?? ''
   const limit = /^\d{1,9}$/.test(limitText) ? Number(limitText) : items.length
-  const rest = items.toSorted().filter((item) => item > last)
-  const pageItems = rest.slice(0, limit)
+  const remaining = items.toSorted().filter((item) => item > last)
+  const pageItems = remaining.slice(0, limit)
   const end = pageItems.at(-1)
-  if (end === undefined || rest.length === pageItems.length) return jsonReply(body(pageItems))
+  if (end === undefined || remaining.length === pageItems.length) return jsonReply(body(pageItems))
   const name = parameters['name']
   const path = name === undefined ? '/v2/_catalog' : `/v2/${name}/tags/list`
   const next = new URLSearchParams({ n: String(limit), last: end })
@@ -125,7 +128,7 @@ function page(
 }
 
 /** Builds `shop/app:1` or `shop/app@sha256:…` from the request path. */
-function referenceOf(request: RegistryRequest): string {
+function parseReference(request: RegistryRequest): string {
   const { reference = '' } = request.parameters
   return `${repositoryOf(request)}${reference.includes(':') ? '@' : ':'}${reference}`
 }

@@ -21,15 +21,15 @@ export function registryPasswordRoutes(components: ApiComponents): readonly Rout
 }
 
 async function show({ registryEndpoint }: ApiComponents, request: ApiRequest): Promise<Reply> {
-  const found = bodySchema.safeParse(await jsonBody(request))
-  if (!found.success) {
+  const parsed = bodySchema.safeParse(await jsonBody(request))
+  if (!parsed.success) {
     throw new SwarmError('INVALID_ARGUMENT', 'request body: must be {"User":"ann","Rotate":false}')
   }
   if (registryEndpoint === undefined) {
     const advice = 'start the daemon without --registry-listen off'
     throw new SwarmError('FAILED_PRECONDITION', `registry: disabled on this node; ${advice}`)
   }
-  const { User, Rotate: isNew } = found.data
+  const { User, Rotate: isNew } = parsed.data
   // `ann as root` counts as ann. A daemon that cannot identify callers has a single user.
   const user = User || request.requester.user.replace(/ as .*/, '') || 'skein'
   const { address, problem } = registryEndpoint

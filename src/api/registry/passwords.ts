@@ -67,12 +67,12 @@ export class RegistryPasswords {
    */
   getOrCreate(user: string, { isNew }: { readonly isNew: boolean }): Promise<string> {
     return this.#queue.run(async () => {
-      const known = this.#passwords.get(user)
-      if (known !== undefined && !isNew) return known
+      const existing = this.#passwords.get(user)
+      if (existing !== undefined && !isNew) return existing
       if (!USER_PATTERN.test(user)) {
         throw new SwarmError('INVALID_ARGUMENT', `user "${user}": not a valid user name`)
       }
-      if (known === undefined && this.#passwords.size >= USERS_MAX) {
+      if (existing === undefined && this.#passwords.size >= USERS_MAX) {
         throw new SwarmError(
           'RESOURCE_EXHAUSTED',
           `registry: at most ${USERS_MAX} users are allowed`,
@@ -89,15 +89,17 @@ export class RegistryPasswords {
   }
 
   /** Returns the user to whom the password belongs. */
-  userOf(password: string): string | undefined {
-    return this.#users.get(hashOf(password))
+  findUser(password: string): string | undefined {
+    return this.#users.get(hashPassword(password))
   }
 
   #index(): void {
-    this.#users = new Map([...this.#passwords].map(([user, password]) => [hashOf(password), user]))
+    this.#users = new Map(
+      [...this.#passwords].map(([user, password]) => [hashPassword(password), user]),
+    )
   }
 }
 
-function hashOf(password: string): string {
+function hashPassword(password: string): string {
   return createHash('sha256').update(password).digest('hex')
 }

@@ -125,7 +125,7 @@ function image(architecture = hostPlatform().architecture): { layout: Layout; ma
   return { layout, manifest: layout.image(layers, { platform }) }
 }
 
-async function codeOf(response: Response): Promise<string> {
+async function readErrorCode(response: Response): Promise<string> {
   const { errors } = (await response.json()) as { errors: { code: string }[] }
   return `${response.status} ${errors[0]?.code}`
 }
@@ -135,7 +135,7 @@ test.serial('a pushed image is stored on the node and served byte for byte', asy
   const { layout, manifest } = image()
   const bytes = layout.blobs.get(manifest.digest) ?? Buffer.alloc(0)
   const early = await registry.request('PUT', 'shop/app/manifests/1', { body: bytes })
-  t.is(await codeOf(early), '404 MANIFEST_BLOB_UNKNOWN')
+  t.is(await readErrorCode(early), '404 MANIFEST_BLOB_UNKNOWN')
   const blobs = [...layout.blobs.values()].filter((blob) => blob !== bytes)
   await registry.send('shop/app', blobs)
   t.deepEqual(await registry.tags(), [])
@@ -160,7 +160,7 @@ test.serial('a pushed image is stored on the node and served byte for byte', asy
   await registry.send('forged', forged.blobs.values())
   const body = [...forged.blobs.values()].at(-1) ?? ''
   t.is(
-    await codeOf(await registry.request('PUT', 'forged/manifests/1', { body })),
+    await readErrorCode(await registry.request('PUT', 'forged/manifests/1', { body })),
     '400 MANIFEST_INVALID',
   )
 
@@ -177,13 +177,16 @@ test.serial('a pushed image is stored on the node and served byte for byte', asy
   t.is((await part(`bytes=${size - 3}-`))[1], `bytes ${size - 3}-${size - 1}/${size}`)
   t.is((await part('bytes=-5'))[1], `bytes ${size - 5}-${size - 1}/${size}`)
   t.deepEqual(await part(`bytes=${size}-`), [416, `bytes */${size}`, ''])
-  t.is(await codeOf(await registry.request('GET', 'x/manifests/none')), '404 MANIFEST_UNKNOWN')
   t.is(
-    await codeOf(await registry.request('GET', `x/manifests/${sha256(baseLayer)}`)),
+    await readErrorCode(await registry.request('GET', 'x/manifests/none')),
     '404 MANIFEST_UNKNOWN',
   )
-  t.is(await codeOf(await registry.request('GET', `x/blobs/sha256:0`)), '404 BLOB_UNKNOWN')
-  t.is(await codeOf(await registry.request('DELETE', path)), '405 UNSUPPORTED')
+  t.is(
+    await readErrorCode(await registry.request('GET', `x/manifests/${sha256(baseLayer)}`)),
+    '404 MANIFEST_UNKNOWN',
+  )
+  t.is(await readErrorCode(await registry.request('GET', `x/blobs/sha256:0`)), '404 BLOB_UNKNOWN')
+  t.is(await readErrorCode(await registry.request('DELETE', path)), '405 UNSUPPORTED')
 })
 
 test.serial('an interrupted upload can be resumed or cancelled', async (t) => {
@@ -209,12 +212,12 @@ test.serial('an interrupted upload can be resumed or cancelled', async (t) => {
   // The server may not have noticed yet that the first client has disconnected.
   while (next.status === 416) next = await patch(4, '4567')
   t.is(next.headers.get('range'), '0-7')
-  t.is(await codeOf(await patch(3, 'xx')), '416 BLOB_UPLOAD_INVALID')
+  t.is(await readErrorCode(await patch(3, 'xx')), '416 BLOB_UPLOAD_INVALID')
   const digest = sha256(Buffer.from('0123456789'))
   const finished = await registry.request('PUT', `${location}?digest=${digest}`, { body: '89' })
   t.is(finished.status, 201)
   t.is(await (await registry.request('GET', `app/blobs/${digest}`)).text(), '0123456789')
-  t.is(await codeOf(await registry.request('GET', location)), '404 BLOB_UPLOAD_UNKNOWN')
+  t.is(await readErrorCode(await registry.request('GET', location)), '404 BLOB_UPLOAD_UNKNOWN')
   const mounted = await registry.request('POST', `b/blobs/uploads/?mount=${digest}&from=app`)
   t.is(mounted.headers.get('location'), `/v2/b/blobs/${digest}`)
   t.is(
@@ -225,7 +228,7 @@ test.serial('an interrupted upload can be resumed or cancelled', async (t) => {
   const wrong = await registry.request('POST', `app/blobs/uploads/?digest=${digest}`, {
     body: 'other',
   })
-  t.is(await codeOf(wrong), '400 DIGEST_INVALID')
+  t.is(await readErrorCode(wrong), '400 DIGEST_INVALID')
   const other = (await registry.request('POST', 'app/blobs/uploads/')).headers.get('location') ?? ''
   t.is((await registry.request('DELETE', other)).status, 204)
   t.is((await registry.request('DELETE', other)).status, 404)
@@ -304,10 +307,10 @@ test.serial('a multi-platform image becomes one image, regardless of push order'
       { mediaType: 'application/vnd.in-toto+json', digest: sha256(Buffer.from('x')), size: 1 },
     ],
   })
-  const kept = await registry.request('PUT', `app/manifests/${sha256(statement)}`, {
+  const accepted = await registry.request('PUT', `app/manifests/${sha256(statement)}`, {
     body: statement,
   })
-  t.is(kept.headers.get('warning'), '299 - "attestations are not stored"')
+  t.is(accepted.headers.get('warning'), '299 - "attestations are not stored"')
   const served = await registry.request('GET', `app/manifests/${sha256(statement)}`)
   t.deepEqual(Buffer.from(await served.arrayBuffer()), statement)
 
@@ -332,14 +335,14 @@ test.serial('a multi-platform image becomes one image, regardless of push order'
   t.is((await registry.store.resolve('app:1'))?.platforms.length, 3)
 
   const wrong = await registry.request('PUT', `app/manifests/${sha256(appLayer)}`, { body: index })
-  t.is(await codeOf(wrong), '400 MANIFEST_INVALID')
+  t.is(await readErrorCode(wrong), '400 MANIFEST_INVALID')
   const artifact = json({ schemaVersion: 2, config: { mediaType: 'text/plain' }, layers: [] })
   t.is(
-    await codeOf(await registry.request('PUT', 'app/manifests/2', { body: artifact })),
+    await readErrorCode(await registry.request('PUT', 'app/manifests/2', { body: artifact })),
     '400 MANIFEST_INVALID',
   )
   t.is(
-    await codeOf(await registry.request('PUT', 'App/manifests/2', { body: index })),
+    await readErrorCode(await registry.request('PUT', 'App/manifests/2', { body: index })),
     '400 MANIFEST_INVALID',
   )
 })
@@ -367,7 +370,7 @@ test.serial('repositories and tags are paginated, and images can be deleted', as
     { name: 'library/web', tags: ['1', '2'] },
     { name: 'library/web', tags: ['3'] },
   ])
-  t.is(await codeOf(await registry.request('GET', 'none/tags/list')), '404 NAME_UNKNOWN')
+  t.is(await readErrorCode(await registry.request('GET', 'none/tags/list')), '404 NAME_UNKNOWN')
 
   const mirrored = await registry.request('HEAD', 'x/y/manifests/1?ns=ghcr.io')
   const digest = mirrored.headers.get('docker-content-digest') ?? ''
@@ -394,10 +397,10 @@ test.serial(
     const { token } = (await (await tokenFor({})).json()) as { token: string }
     const local = { headers: { Authorization: `Bearer ${token}` } }
     t.is((await registry.request('GET', 'web/manifests/1', local)).status, 200)
-    const refused = await registry.request('POST', 'web/blobs/uploads/', local)
-    t.is(refused.status, 403)
+    const denied = await registry.request('POST', 'web/blobs/uploads/', local)
+    t.is(denied.status, 403)
     t.regex(
-      await refused.text(),
+      await denied.text(),
       /pushing requires a password; log in: skein registry password \| docker login 127/,
     )
 
@@ -406,7 +409,7 @@ test.serial(
       t.is((await registry.request('GET', 'web/manifests/1', local)).status, 401)
       t.regex(
         await (await tokenFor({})).text(),
-        /user bob: pulling requires root, the group skein, or a password/,
+        /user bob: pulling requires root, membership of the skein group, or a password/,
       )
     }
     const basic = (password: string): { Authorization: string } => {
@@ -428,7 +431,7 @@ test.serial(
     t.is((await registry.request('GET', '/v2/', { headers: basic(other) })).status, 200)
     t.regex(
       await (await registry.request('GET', '/v2/', { headers: basic(password) })).text(),
-      /is wrong or has been replaced/,
+      /invalid or rotated password/,
     )
     const error = await t.throwsAsync(server.password('a b', { isNew: false }))
     t.true(isSwarmError(error, 'INVALID_ARGUMENT'))
@@ -442,7 +445,7 @@ test.serial(
   },
 )
 
-test.serial('a web page cannot pull with the rights of the browser’s user', async (t) => {
+test.serial('a web page cannot pull with the permissions of the browser’s user', async (t) => {
   await using registry = await TestRegistry.create()
   const local = { Authorization: 'Bearer local' }
   const raw = (header: string): Promise<string> =>
@@ -460,7 +463,7 @@ test.serial('a web page cannot pull with the rights of the browser’s user', as
   t.is(await raw(`Host: ${HOST}:5000\r\nSec-Fetch-Site: cross-site`), '401')
 })
 
-function listening(): Promise<Server> {
+function occupyPort(): Promise<Server> {
   const server = createServer()
   return new Promise((done) => server.listen(PORT, HOST, () => done(server)))
 }
@@ -468,7 +471,7 @@ function listening(): Promise<Server> {
 test.serial(
   'the endpoint binds its address once it is free, and yields it to services',
   async (t) => {
-    const other = await listening()
+    const other = await occupyPort()
     await using registry = await TestRegistry.create()
     const { server } = registry
     t.regex(
@@ -500,7 +503,7 @@ test.serial(
     const update = { type: 'update', table: 'services', object, version: meta.version } as const
     await fixture.swarm.proposer.propose([update as never])
     t.regex(await untilProblem(true), /service registry publishes port 5000/)
-    ;(await listening()).close()
+    ;(await occupyPort()).close()
     const version = fixture.swarm.store.get('services', id)?.meta.version ?? 0
     await fixture.swarm.proposer.propose([{ type: 'remove', table: 'services', id, version }])
     await untilProblem(false)

@@ -21,7 +21,7 @@ import type { RegistryComponents, RegistryHandler } from './ports.ts'
 import { jsonReply, registryErrorReply } from './replies.ts'
 
 /** Backoff between attempts to listen. */
-const TIMERS = { backoffMinMs: 1_000, backoffMaxMs: 30_000 }
+const RETRY_BACKOFF = { backoffMinMs: 1_000, backoffMaxMs: 30_000 }
 
 /** A loopback address and a port. */
 interface RegistryAddress {
@@ -71,7 +71,7 @@ export class RegistryServer implements RegistryEndpoint, AsyncDisposable {
       ...blobRoutes(components),
       ...manifestRoutes(components),
     ])
-    this.#loop = new RetryLoop(components, TIMERS, {
+    this.#loop = new RetryLoop(components, RETRY_BACKOFF, {
       isNeeded: () => (this.#server === undefined) === (this.#publisher() === undefined),
       attempt: () => this.#reconcile(),
     })
@@ -124,17 +124,19 @@ export class RegistryServer implements RegistryEndpoint, AsyncDisposable {
       this.#components.log.info({ address: this.address }, 'registry is listening')
     } catch (error) {
       await server.close()
-      const isTaken = systemCode(error) === 'EADDRINUSE'
-      this.#reportProblem(isTaken ? 'the address is in use by another program' : errorText(error))
+      const isInUse = systemCode(error) === 'EADDRINUSE'
+      this.#reportProblem(isInUse ? 'the address is in use by another program' : errorText(error))
     }
   }
 
   /** Returns the name of the service that publishes the registry's port, if there is one. */
   #publisher(): string | undefined {
     const services = this.#components.context()?.store.list('services') ?? []
-    const isOurs = (port: { readonly protocol: string; readonly publishedPort: number }): boolean =>
-      port.protocol === 'tcp' && port.publishedPort === this.#bindAddress.port
-    return services.find((service) => service.endpoint?.ports.some(isOurs))?.spec.Name
+    const isRegistryPort = (port: {
+      readonly protocol: string
+      readonly publishedPort: number
+    }): boolean => port.protocol === 'tcp' && port.publishedPort === this.#bindAddress.port
+    return services.find((service) => service.endpoint?.ports.some(isRegistryPort))?.spec.Name
   }
 
   #reportProblem(reason: string): void {
@@ -173,7 +175,10 @@ export class RegistryServer implements RegistryEndpoint, AsyncDisposable {
     const match = this.#router.match(method, path)
     // Without a matching route, the reply is either a token or "not found".
     const access = match?.access ?? (method === 'GET' || method === 'HEAD' ? 'read' : 'change')
-    const { token, user } = await this.#access.admit(message, access === 'read' ? 'pull' : 'push')
+    const { token, user } = await this.#access.authorize(
+      message,
+      access === 'read' ? 'pull' : 'push',
+    )
     if (path === '/token') return jsonReply({ token, access_token: token })
     if (headers.authorization === undefined) {
       throw new SwarmError('UNAUTHENTICATED', 'registry: request a token first')

@@ -47,7 +47,7 @@ class FileHandlers {
   list(request: ApiRequest): Reply {
     const { store } = requireManager(this.#components)
     const filters = Filters.parse(request.query, FILE_FILTERS)
-    const found = store.list(this.#table).filter(({ id, spec }) => {
+    const matching = store.list(this.#table).filter(({ id, spec }) => {
       return (
         filters.prefix('id', id) &&
         filters.prefix('name', spec.Name) &&
@@ -55,7 +55,7 @@ class FileHandlers {
         filters.labels('label', spec.Labels)
       )
     })
-    return json(found.map(fileJson))
+    return json(matching.map(fileJson))
   }
 
   inspect(request: ApiRequest): Reply {

@@ -9,7 +9,9 @@ const base64 = (text: string): string => Buffer.from(text).toString('base64')
 
 type Call = (method: string, path: string, body?: unknown) => Promise<TestResponse>
 
-async function swarm(t: ExecutionContext): Promise<{ readonly call: Call; readonly path: string }> {
+async function startSwarm(
+  t: ExecutionContext,
+): Promise<{ readonly call: Call; readonly path: string }> {
   const fixture = await manager()
   t.teardown(() => fixture.close())
   const call: Call = (method, path, body) => send(fixture.socketPath, { method, path, body })
@@ -21,8 +23,8 @@ async function createFile(call: Call, kind: string, body: object): Promise<strin
   return (response.json() as { readonly ID: string }).ID
 }
 
-test('secrets and configs are created, found, labelled and removed as with dockerd', async (t) => {
-  const { call, path } = await swarm(t)
+test('secrets and configs can be created, found, labelled and removed as in dockerd', async (t) => {
+  const { call, path } = await startSwarm(t)
   const events = await open(path, { path: '/events' })
   for (const kind of ['secrets', 'configs']) {
     const noun = kind.slice(0, -1)
@@ -60,9 +62,9 @@ test('secrets and configs are created, found, labelled and removed as with docke
     t.is((await update({}, version)).status, 409)
     t.is((await list({ label: ['c'] })).length, 1)
     t.is((await call('DELETE', `/${kind}/one`)).status, 204)
-    const gone = await call('GET', `/${kind}/one`)
-    t.is(gone.status, 404)
-    t.deepEqual(gone.json(), { message: `${noun} one not found` })
+    const removed = await call('GET', `/${kind}/one`)
+    t.is(removed.status, 404)
+    t.deepEqual(removed.json(), { message: `${noun} one not found` })
   }
   let text = ''
   for await (const chunk of events.setEncoding('utf8') as AsyncIterable<string>) {
@@ -87,8 +89,8 @@ test('secrets and configs are created, found, labelled and removed as with docke
   )
 })
 
-test('invalid secrets and configs are rejected as by dockerd, and so are unsupported drivers', async (t) => {
-  const { call } = await swarm(t)
+test('invalid secrets and configs are rejected as in dockerd, as are unsupported drivers', async (t) => {
+  const { call } = await startSwarm(t)
   const errorMessage = async (kind: string, body: object): Promise<string> => {
     const response = await call('POST', `/${kind}/create`, { Name: 'x', Data: 'eA==', ...body })
     t.true(response.status >= 400, response.text)
@@ -109,7 +111,7 @@ test('invalid secrets and configs are rejected as by dockerd, and so are unsuppo
 })
 
 test('a service must refer to existing secrets and configs, each with a distinct target', async (t) => {
-  const { call } = await swarm(t)
+  const { call } = await startSwarm(t)
   const ids = {
     db: await createFile(call, 'secrets', { Name: 'db', Data: 'eA==' }),
     site: await createFile(call, 'configs', { Name: 'site', Data: 'eA==' }),
@@ -163,8 +165,8 @@ test('a service must refer to existing secrets and configs, each with a distinct
   t.is((await create(null, [{ ConfigID: 'x', ConfigName: 'x', Runtime: {} }])).status, 201)
 })
 
-test('a backup that would be too large to restore is refused', async (t) => {
-  const { call } = await swarm(t)
+test('a backup that would be too large to restore is rejected', async (t) => {
+  const { call } = await startSwarm(t)
   const Data = base64('x'.repeat(1_020_000))
   for (let index = 0; index < 66; index += 1)
     await createFile(call, 'configs', { Name: `c${index}`, Data })

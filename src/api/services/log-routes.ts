@@ -140,7 +140,7 @@ async function* encode(
     if (!isSwarmError(error)) throw error
     const payload = Buffer.from(`Error grabbing logs: ${errorText(error)}\n`)
     yield options.terminal ? payload : frame(FRAME_STREAMS.error, payload)
-    // Without frames, only a broken response makes the client fail.
+    // Without frames, the only way to make the client fail is to abort the response.
     if (options.terminal) throw error
   }
 }

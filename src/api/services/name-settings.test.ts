@@ -1,4 +1,4 @@
-/** Values that would break a line of /etc/hosts, /etc/hostname or resolv.conf are refused. */
+/** Tests that values which would corrupt /etc/hosts, /etc/hostname or resolv.conf are rejected. */
 import test from 'ava'
 import { serviceDraft, serviceSpec } from '../../store/testing/fixtures.ts'
 import { decodeContainerCreate } from '../containers/schemas/container-create.ts'
@@ -9,7 +9,7 @@ const template = (container: object): object => ({
   TaskTemplate: { ContainerSpec: { Image: 'web:1', ...container } },
 })
 
-test('a service is refused with the name of the setting and the bad value', async (t) => {
+test('a service is rejected with an error that names the setting and the invalid value', async (t) => {
   const fixture = await manager()
   t.teardown(() => fixture.close())
   for (const [container, start] of [
@@ -52,7 +52,7 @@ test('an update may keep a bad value that an earlier release stored, but not add
   t.is(await update({ ...stored, Hosts: ['10.0.0.1 a\nb'] }), 400)
 })
 
-test('a standalone container is refused for the same values', (t) => {
+test('a standalone container with the same invalid values is rejected', (t) => {
   for (const body of [
     { Hostname: 'a\nb' },
     { HostConfig: { Dns: ['10.0.0.1\nend'] } },
@@ -66,9 +66,9 @@ test('a standalone container is refused for the same values', (t) => {
   }
 })
 
-test('a long service name with one bad character is refused', async (t) => {
+test('a long service name with one invalid character is rejected', async (t) => {
   const fixture = await manager()
   t.teardown(() => fixture.close())
-  // With a pattern that backtracks, this request never returns.
+  // A backtracking pattern would make this request hang.
   t.is((await createService(fixture, { Name: `${'a'.repeat(62)}!` })).status, 400)
 })

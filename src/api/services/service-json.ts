@@ -101,7 +101,10 @@ export function withPrefix(address: string, network: Network | undefined): strin
   return `${address}/${network?.subnet?.split('/')[1] ?? IPV4_BITS}`
 }
 
-/** Does the same for the IPv6 address derived from an IPv4 one. Empty outside a cluster. */
+/**
+ * Like {@link withPrefix}, but for the IPv6 address derived from an IPv4 one. Empty outside a
+ * cluster.
+ */
 export function ipv6WithPrefix(
   address: string,
   network: Network | undefined,

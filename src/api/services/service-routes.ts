@@ -138,9 +138,12 @@ async function pinChangedImage(
 ): ReturnType<typeof pinImage> {
   const { ContainerSpec: before, ImagePlatforms } = service.spec.TaskTemplate
   if (requested.TaskTemplate.ContainerSpec.Image === before.Image) {
-    const isKept =
+    const keepsPlatforms =
       ImagePlatforms !== undefined && requested.TaskTemplate.Placement?.Platforms === undefined
-    const TaskTemplate = { ...requested.TaskTemplate, ...(isKept ? { ImagePlatforms } : {}) }
+    const TaskTemplate = {
+      ...requested.TaskTemplate,
+      ...(keepsPlatforms ? { ImagePlatforms } : {}),
+    }
     return { spec: { ...requested, TaskTemplate }, warnings: [] }
   }
   return await pinImage(components, requested, request.signal)
@@ -160,7 +163,7 @@ async function acceptVolumes(components: ApiComponents, request: ApiRequest): Pr
     minimumFormat: requiredFormat('slotVolumes'),
   })
   const { id } = findService(store, parameter(request, 'id'))
-  // The first proposal is made even if it is empty, so that an older swarm refuses it.
+  // The first proposal is made even if it is empty, so that an older swarm rejects it.
   let part = 0
   do await propose(acceptMoves(store, id), part++)
   while (acceptMoves(store, id).length > 0)

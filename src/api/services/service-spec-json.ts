@@ -8,7 +8,7 @@ import { isRecord } from '../../store/plain-value.ts'
 import type { ServiceSpec, TaskSpec, UpdateConfig } from '../../store/specs/spec.ts'
 
 /** The values that dockerd fills in for omitted fields of an update config. */
-const UPDATE_FILL_INS: UpdateConfig = {
+const DOCKER_UPDATE_DEFAULTS: UpdateConfig = {
   Parallelism: 0,
   FailureAction: 'pause',
   MaxFailureRatio: 0,
@@ -21,8 +21,8 @@ export function specJson(spec: ServiceSpec): object {
     ...rest,
     Labels: spec.Labels ?? {},
     TaskTemplate: { ...templateJson(template), Runtime: template.Runtime ?? 'container' },
-    ...(UpdateConfig && { UpdateConfig: { ...UPDATE_FILL_INS, ...UpdateConfig } }),
-    ...(RollbackConfig && { RollbackConfig: { ...UPDATE_FILL_INS, ...RollbackConfig } }),
+    ...(UpdateConfig && { UpdateConfig: { ...DOCKER_UPDATE_DEFAULTS, ...UpdateConfig } }),
+    ...(RollbackConfig && { RollbackConfig: { ...DOCKER_UPDATE_DEFAULTS, ...RollbackConfig } }),
     ...(spec.EndpointSpec && { EndpointSpec: { Mode: 'vip', ...spec.EndpointSpec } }),
   }
 }

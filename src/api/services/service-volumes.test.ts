@@ -40,7 +40,7 @@ test('the pin label is suggested only for a new single replica with local data i
   t.is(await create(withMounts(DATABASE, volume('nas', { type: 'nfs', device: ':/nas' }))), '')
 })
 
-test('a skein label is honoured, rejected or answered with a warning', async (t) => {
+test('a skein label is either applied, rejected or reported in a warning', async (t) => {
   const { call, create } = await start(t)
   const bad = { ...DATABASE, Labels: { 'skein.volumes': 'yes' } }
   t.is(await create(bad), '400 service "s0": label skein.volumes "yes" is not "pin"')
@@ -60,7 +60,7 @@ test('a skein label is honoured, rejected or answered with a warning', async (t)
   )
 })
 
-test('rm and prune leave the volume and the image that a rollback needs', async (t) => {
+test('rm and prune keep the volume and the image that a rollback needs', async (t) => {
   const { fixture, call, create } = await start(t)
   const { store, proposer } = fixture.swarm
   await call('POST', '/volumes/create', { Name: 'data' })
@@ -77,9 +77,9 @@ test('rm and prune leave the volume and the image that a rollback needs', async 
   await proposer.propose([{ type: 'remove', table: 'tasks', id }])
   await setState('updating')
   const prune = `/volumes/prune?filters=${encodeURIComponent('{"all":["true"]}')}`
-  const refused = await call('DELETE', '/volumes/data?force=1')
-  t.is(refused.status, 409)
-  t.regex(refused.text, /volume is in use by the unfinished update of service s0 \(try again/)
+  const rejected = await call('DELETE', '/volumes/data?force=1')
+  t.is(rejected.status, 409)
+  t.regex(rejected.text, /volume is in use by the unfinished update of service s0 \(try again/)
   t.deepEqual((await call('POST', prune)).json(), { VolumesDeleted: [], SpaceReclaimed: 0 })
   t.true(imagesInUse(fixture.components).has(oldImage))
   await setState('completed')

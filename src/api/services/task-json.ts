@@ -87,8 +87,9 @@ function taskNetworks(task: Task, store: StoreView): TaskNetwork[] {
   const attached = (task.networks ?? []).flatMap((attachment): TaskNetwork[] => {
     const network = store.get('networks', attachment.networkId)
     if (network === undefined) return []
-    const found = attachment.address
-    const cidr = found === undefined ? `${address}/32` : withPrefix(found, network)
+    const attachmentAddress = attachment.address
+    const cidr =
+      attachmentAddress === undefined ? `${address}/32` : withPrefix(attachmentAddress, network)
     const { Name: name, Labels: labels = {} } = network.spec
     const addresses = isIpv6Network(network) ? [cidr, ...ipv6] : [cidr]
     return [{ id: network.id, name, labels, driver: driverOf(network), addresses }]

@@ -59,15 +59,17 @@ export function backupRoutes(components: ApiComponents): readonly Route[] {
 
 async function save(components: ApiComponents): Promise<Reply> {
   const { store } = requireManager(components)
-  const { key, box } = await components.swarm.management.sealBackup(saveDefinitions(store))
-  if (`${key}\n`.length + box.length > BACKUP_BYTES_MAX) {
+  const { key, box: ciphertext } = await components.swarm.management.sealBackup(
+    saveDefinitions(store),
+  )
+  if (`${key}\n`.length + ciphertext.length > BACKUP_BYTES_MAX) {
     const problem = `too large to be restored; the limit is ${BACKUP_BYTES_MAX} bytes`
     throw new SwarmError(
       'RESOURCE_EXHAUSTED',
       `backup: ${problem}; remove unused configs and secrets`,
     )
   }
-  return json({ Key: key, Data: Buffer.from(box).toString('base64') })
+  return json({ Key: key, Data: Buffer.from(ciphertext).toString('base64') })
 }
 
 /** The body consists of the key, a newline and the encrypted definitions. */
@@ -117,7 +119,7 @@ async function resume(components: ApiComponents, request: ApiRequest): Promise<R
   const { id, spec, awaitedVolumes } = findService(store, parameter(request, 'id'))
   if (awaitedVolumes === undefined && (others !== undefined || chosen.bySlot.size > 0)) {
     const problem = 'is not waiting for its volumes; to move it, use a constraint'
-    throw new SwarmError('FAILED_PRECONDITION', `service "${spec.Name}": ${problem}`)
+    throw new SwarmError('FAILED_PRECONDITION', `service "${spec.Name}" ${problem}`)
   }
   for (let part = 0; findService(store, id).awaitedVolumes !== undefined; part += 1) {
     try {

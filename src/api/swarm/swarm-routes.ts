@@ -28,10 +28,10 @@ import type { ClusterSpec } from '../../store/specs/spec.ts'
  * The docker CLI sends this if the user gives no listen address. It cannot omit the field, so this
  * value selects the daemon's own listen address.
  */
-const DOCKER_LISTEN_DEFAULT = '0.0.0.0:2377'
+const DOCKER_DEFAULT_LISTEN_ADDRESS = '0.0.0.0:2377'
 
 /** Docker's default subnet size, used when the user does not specify one. */
-const SUBNET_SIZE_DEFAULT = 24
+const DEFAULT_SUBNET_SIZE = 24
 
 export function swarmRoutes(components: ApiComponents): readonly Route[] {
   return [
@@ -41,7 +41,7 @@ export function swarmRoutes(components: ApiComponents): readonly Route[] {
     route('POST', '/swarm/leave', 'change', (request) => leave(components, request)),
     route('POST', '/swarm/update', 'change', (request) => update(components, request)),
     route('POST', '/skein/swarm/join-tokens', 'change', (request) =>
-      onceToken(components, request),
+      createOneTimeToken(components, request),
     ),
     route('POST', '/skein/swarm/upgrade', 'change', (request) => upgrade(components, request)),
     route('GET', '/swarm/unlockkey', 'read', async () => {
@@ -117,7 +117,7 @@ function initRequest(body: InitBody): InitRequest {
       ...(body.AutoLockManagers ? { EncryptionConfig: { AutoLockManagers: true } } : {}),
     }),
     addressPools: body.DefaultAddrPool,
-    subnetSize: body.SubnetSize === 0 ? SUBNET_SIZE_DEFAULT : body.SubnetSize,
+    subnetSize: body.SubnetSize === 0 ? DEFAULT_SUBNET_SIZE : body.SubnetSize,
     ...([0, DATA_PATH_PORT].includes(body.DataPathPort) ? {} : { dataPathPort: body.DataPathPort }),
   }
 }
@@ -136,10 +136,10 @@ async function join(components: ApiComponents, request: ApiRequest): Promise<Rep
 }
 
 function listenAddress(address: string): string {
-  return address === DOCKER_LISTEN_DEFAULT ? '' : address
+  return address === DOCKER_DEFAULT_LISTEN_ADDRESS ? '' : address
 }
 
-/** Docker answers 503, not 400, to a manager that leaves without force. */
+/** Docker returns 503, not 400, if a manager tries to leave without force. */
 async function leave(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   try {
     await components.swarm.leave({ force: flag(request, 'force') }, request.requester)
@@ -207,10 +207,13 @@ function forcedRotations({ CAConfig }: ClusterSpec): number {
 }
 
 /** A Skein extension that creates a token which admits a single node. */
-async function onceToken(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+async function createOneTimeToken(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   requireManager(components)
   const { Role: role } = decodeJoinTokenRequest(await jsonBody(request))
-  return json({ Token: await components.swarm.management.onceToken(role, request.requester) }, 201)
+  return json(
+    { Token: await components.swarm.management.createOneTimeToken(role, request.requester) },
+    201,
+  )
 }
 
 /** A Skein extension that enables all features of this release in the swarm. */

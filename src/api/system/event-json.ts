@@ -25,7 +25,7 @@ export interface DockerEvent {
 
 /** Returns the event for a change, if its table has events. `wallMs` is when this node saw it. */
 export function changeEvent(change: Change, wallMs: number): DockerEvent | undefined {
-  const subject = subjectOf(change)
+  const subject = eventSubject(change)
   if (subject === undefined || isDerived(change)) return undefined
   const { type, attributes } = subject
   return {
@@ -50,7 +50,7 @@ interface Subject {
   readonly attributes: Readonly<Record<string, string>>
 }
 
-function subjectOf(change: Change): Subject | undefined {
+function eventSubject(change: Change): Subject | undefined {
   switch (change.table) {
     case 'services':
       return { type: 'service', attributes: serviceAttributes(change.before, change.after) }

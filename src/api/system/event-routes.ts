@@ -1,7 +1,7 @@
 /**
  * `GET /events` streams changes in the swarm and on this node. With `since`, it first replays
- * matching events from the last {@link EVENTS_KEPT}. A client that reads too slowly is disconnected
- * rather than buffered for.
+ * matching events from the last {@link HISTORY_SIZE}. A client that reads too slowly is
+ * disconnected, so that its queue stays bounded.
  */
 import { SwarmError } from '../../base/errors.ts'
 import { changeEvent, containerEvent, volumeEvent } from './event-json.ts'
@@ -19,10 +19,10 @@ import type { Route } from '../http/router.ts'
 const QUEUED_EVENTS_MAX = 10_000
 
 /** Matches the size of dockerd's event history. */
-const EVENTS_KEPT = 256
+const HISTORY_SIZE = 256
 
 /** Filter keys for object types that have no events in Skein. They never match. */
-const SILENT_KINDS = 'image plugin'.split(' ')
+const KINDS_WITHOUT_EVENTS = 'image plugin'.split(' ')
 
 /** Filter keys that select objects of one type by ID or name. */
 const NAMED_KINDS = [
@@ -44,15 +44,15 @@ export function eventRoutes(components: ApiComponents): readonly Route[] {
 
 /** Keeps this daemon's most recent events and notifies listeners of new ones. */
 class EventHistory {
-  readonly #kept: DockerEvent[] = []
+  readonly #events: DockerEvent[] = []
   readonly #listeners = new Set<(batch: readonly DockerEvent[]) => void>()
 
   constructor(components: ApiComponents) {
     const { clock } = components
     components.onCommit((commit) => {
       if (commit.type === 'restored') return
-      const found = commit.changes.map((change) => changeEvent(change, clock.wallMs()))
-      this.#add(found.filter((event) => event !== undefined))
+      const swarmEvents = commit.changes.map((change) => changeEvent(change, clock.wallMs()))
+      this.#add(swarmEvents.filter((event) => event !== undefined))
       const nodeId = components.context()?.nodeId
       const fromTasks = commit.changes.flatMap((change) => taskEvents(change, nodeId))
       this.#add(fromTasks.map((event) => containerEvent(event, clock.wallMs())))
@@ -63,7 +63,7 @@ class EventHistory {
 
   /** Returns the retained events from `sinceMs` onwards. */
   since(sinceMs: number): readonly DockerEvent[] {
-    return this.#kept.filter(({ timeNano }) => timeNano >= sinceMs * 1e6)
+    return this.#events.filter(({ timeNano }) => timeNano >= sinceMs * 1e6)
   }
 
   /** Calls `listener` with new events. Returns a function that unsubscribes. */
@@ -74,14 +74,14 @@ class EventHistory {
 
   #add(batch: readonly DockerEvent[]): void {
     if (batch.length === 0) return
-    this.#kept.push(...batch)
-    this.#kept.splice(0, this.#kept.length - EVENTS_KEPT)
+    this.#events.push(...batch)
+    this.#events.splice(0, this.#events.length - HISTORY_SIZE)
     for (const listener of this.#listeners) listener(batch)
   }
 }
 
 function stream(components: ApiComponents, history: EventHistory, request: ApiRequest): Reply {
-  const filters = Filters.parse(request.query, [...EVENT_FILTERS, ...SILENT_KINDS])
+  const filters = Filters.parse(request.query, [...EVENT_FILTERS, ...KINDS_WITHOUT_EVENTS])
   return {
     type: 'stream',
     status: 200,
@@ -154,6 +154,6 @@ function matches(event: DockerEvent, filters: Filters): boolean {
     filters.some('scope', (scope) => scope === event.scope) &&
     filters.labels('label', Attributes) &&
     NAMED_KINDS.every(named) &&
-    SILENT_KINDS.every((key) => !filters.has(key))
+    KINDS_WITHOUT_EVENTS.every((key) => !filters.has(key))
   )
 }

@@ -160,7 +160,7 @@ function securityOptions({ executor }: NodeDescription): readonly string[] {
 }
 
 /** Copied from dockerd's output. */
-const TWO_MANAGERS = `WARNING: Running Swarm in a two-manager configuration. \
+const TWO_MANAGERS_WARNING = `WARNING: Running Swarm in a two-manager configuration. \
 This configuration provides
          no fault tolerance, and poses a high risk to lose control over the cluster.
          Refer to https://docs.docker.com/engine/swarm/admin_guide/ to configure the
@@ -194,7 +194,7 @@ function managerInfo(components: ApiComponents): object {
     Nodes: nodes.length,
     Managers: managerCount,
     Cluster: clusterJson(cluster),
-    ...(managerCount === 2 && { Warnings: [TWO_MANAGERS] }),
+    ...(managerCount === 2 && { Warnings: [TWO_MANAGERS_WARNING] }),
   }
 }
 
@@ -222,12 +222,14 @@ function settingWarnings({
   TaskDefaults,
 }: Partial<ClusterSpec>): readonly string[] {
   const { NodeCertExpiry: expiry = CERTIFICATE_EXPIRY_NS } = CAConfig ?? {}
-  const { KeepOldSnapshots: kept = 0, ElectionTick = 10, HeartbeatTick = 1 } = Raft ?? {}
+  const { KeepOldSnapshots: oldSnapshots = 0, ElectionTick = 10, HeartbeatTick = 1 } = Raft ?? {}
   return [
     ...(expiry === CERTIFICATE_EXPIRY_NS
       ? []
       : ['--cert-expiry has no effect: certificates are valid until their node is removed']),
-    ...(kept <= 1 ? [] : [`--max-snapshots ${kept} has no effect: one old snapshot is kept`]),
+    ...(oldSnapshots <= 1
+      ? []
+      : [`--max-snapshots ${oldSnapshots} has no effect: one old snapshot is kept`]),
     ...(ElectionTick === 10 && HeartbeatTick === 1
       ? []
       : ['ElectionTick and HeartbeatTick have no effect: managers use their own timing']),
@@ -241,7 +243,7 @@ function warnings(components: ApiComponents): string[] | null {
   const store = controlAvailable ? components.context()?.store : undefined
   const restriction = taskRestriction(executor)
   const isWeak = restriction === undefined && executor.name === 'process'
-  const found = [
+  const nodeWarnings = [
     ...(restriction === undefined ? [] : [`this node ${restriction}`]),
     ...(isWeak ? [`tasks run as plain processes on this host: ${executor.reason}`] : []),
     ...linkWarnings(components),
@@ -250,8 +252,8 @@ function warnings(components: ApiComponents): string[] | null {
     ...(components.networkProblems?.() ?? []).map((problem) => `network: ${problem}`),
   ].map((text) => `WARNING: ${text}`)
   const all = [
-    ...(store !== undefined && countManagers(store) === 2 ? [TWO_MANAGERS] : []),
-    ...found,
+    ...(store !== undefined && countManagers(store) === 2 ? [TWO_MANAGERS_WARNING] : []),
+    ...nodeWarnings,
   ]
   return all.length === 0 ? null : all
 }

@@ -15,10 +15,10 @@ export function taskEvents(change: Change, nodeId: string | undefined): readonly
   const { id, exitCode } = container
   const { Image: image } = task.spec.ContainerSpec
   const attributes = { ...containerLabels(task), image, name: taskName(task) }
-  const known = impliedActions(change.before)
+  const previousActions = impliedActions(change.before)
   const actions = change.after === undefined ? ['die', 'destroy'] : impliedActions(task)
   return actions
-    .filter((action) => !known.includes(action))
+    .filter((action) => !previousActions.includes(action))
     .map((action) => {
       const end = action === 'die' && exitCode !== undefined && { exitCode: String(exitCode) }
       return { id, action, attributes: { ...attributes, ...end } }

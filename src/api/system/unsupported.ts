@@ -33,7 +33,7 @@ const ADVICE: Readonly<Record<string, string>> = {
 /** Fallback routes, which must come after all others. */
 export function unsupportedRoutes(): readonly Route[] {
   return [
-    // `docker inspect` without a type tries each kind of object while the answer is "not found".
+    // `docker inspect` without a type tries each kind of object for as long as it gets "not found".
     route('GET', '/plugins/{name*}/json', 'read', pluginNotFound),
     route('DELETE', '/plugins/{name*}', 'change', pluginNotFound),
     // A node has no plugins or build cache, but an error would make `docker system prune` fail.

@@ -95,9 +95,9 @@ export class LocalSwarm implements SwarmControl, SwarmManagement {
   #secrets = { worker: 1, manager: 1 }
   #unlockKeys = 0
   /** The roles of the one-time tokens created so far. */
-  readonly onceTokens: string[] = []
+  readonly oneTimeTokens: string[] = []
   /** Nodes that do not run the newest release. */
-  lacking: readonly string[] = []
+  outdatedNodes: readonly string[] = []
   /** The format of the next swarm that `init` creates. */
   format: number = FORMAT_NEWEST
 
@@ -193,18 +193,18 @@ export class LocalSwarm implements SwarmControl, SwarmManagement {
     return Promise.resolve()
   }
 
-  sealBackup(box: Uint8Array): Promise<{ readonly key: string; readonly box: Uint8Array }> {
-    return Promise.resolve({ key: 'key', box })
+  sealBackup(ciphertext: Uint8Array): Promise<{ readonly key: string; readonly box: Uint8Array }> {
+    return Promise.resolve({ key: 'key', box: ciphertext })
   }
 
-  openBackup(key: string, box: Uint8Array): Promise<Uint8Array> {
-    if (key === 'key') return Promise.resolve(box)
+  openBackup(key: string, ciphertext: Uint8Array): Promise<Uint8Array> {
+    if (key === 'key') return Promise.resolve(ciphertext)
     return Promise.reject(new SwarmError('INVALID_ARGUMENT', 'backup: the key is wrong'))
   }
 
   async rotateRoot(): Promise<void> {
     const cluster = this.store.cluster()
-    if (cluster === undefined) throw new SwarmError('NOT_SWARM_MEMBER', 'no member')
+    if (cluster === undefined) throw new SwarmError('NOT_SWARM_MEMBER', 'not a member')
     const { meta, ...draft } = cluster
     const object = { ...draft, rootPublicKey: this.random.bytes(32) }
     await this.proposer.propose([
@@ -259,14 +259,14 @@ export class LocalSwarm implements SwarmControl, SwarmManagement {
     return Promise.resolve({ worker: token('worker'), manager: token('manager') })
   }
 
-  onceToken(role: 'worker' | 'manager'): Promise<string> {
+  createOneTimeToken(role: 'worker' | 'manager'): Promise<string> {
     const secret = newIdentifier(this.random)
-    this.onceTokens.push(role)
+    this.oneTimeTokens.push(role)
     return Promise.resolve(`SWMTKN-1-${TOKEN_DIGEST}-${secret}`)
   }
 
   upgrade({ force }: { readonly force: boolean }): Promise<SwarmUpgrade> {
-    const without = this.lacking
+    const without = this.outdatedNodes
     if (without.length === 0 || force) return Promise.resolve({ release: '7.8.9', without })
     return Promise.reject(new SwarmError('FAILED_PRECONDITION', `swarm: lacks ${without.join()}`))
   }

@@ -23,7 +23,7 @@ export function createService(fixture: ApiFixture, spec: object): Promise<TestRe
 }
 
 /** Waits for the promise, and throws if it does not settle within a generous timeout. */
-export async function within<T>(promise: Promise<T>): Promise<T> {
+export async function withTimeout<T>(promise: Promise<T>): Promise<T> {
   const deadline = AbortSignal.timeout(DEADLINE_MS)
   const timeout = once(deadline, 'abort').then(() => {
     throw new Error(`timed out after ${DEADLINE_MS} ms`)

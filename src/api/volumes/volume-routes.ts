@@ -49,14 +49,14 @@ async function list(volumes: NodeVolumes, request: ApiRequest): Promise<Reply> {
   const filters = Filters.parse(request.query, VOLUME_FILTERS)
   const isDangling = booleanFilter(filters, 'dangling')
   const users = await volumes.users()
-  const found = (await volumes.list()).filter(
+  const matching = (await volumes.list()).filter(
     ({ name, labels }) =>
       filters.some('name', (pattern) => matchesName(name, pattern)) &&
       filters.some('driver', (driver) => driver === LOCAL_DRIVER) &&
       filters.labels('label', labels) &&
       (isDangling === undefined || isDangling === (users(name).length === 0)),
   )
-  return json({ Volumes: found.map(volumeJson), Warnings: null })
+  return json({ Volumes: matching.map(volumeJson), Warnings: null })
 }
 
 /**
@@ -118,8 +118,9 @@ async function removeUnused(volumes: NodeVolumes, volume: Volume): Promise<numbe
     await volumes.remove(volume.name)
     return sizeBytes
   } catch (error) {
-    const isTaken = isSwarmError(error, 'FAILED_PRECONDITION') || isSwarmError(error, 'NOT_FOUND')
-    if (isTaken) return undefined
+    const isExpected =
+      isSwarmError(error, 'FAILED_PRECONDITION') || isSwarmError(error, 'NOT_FOUND')
+    if (isExpected) return undefined
     throw error
   }
 }

@@ -19,7 +19,7 @@ interface NamedMounts {
  * Creates the named volumes of `mounts`, and the anonymous volumes of `mounts` and the image.
  * @throws INVALID_ARGUMENT, ALREADY_EXISTS
  */
-export async function nameVolumes(
+export async function createVolumes(
   volumes: Pick<NodeVolumes, 'create'>,
   mounts: readonly MountSpec[],
   imageDirectories: readonly string[],
@@ -40,13 +40,16 @@ export async function nameVolumes(
   return { mounts: named, ownVolumes }
 }
 
-/** Returns `own` plus the mounts of `others` whose targets it does not already use. */
-export function withMountsOf(
-  own: readonly MountSpec[],
-  others: readonly MountSpec[],
+/** Returns `mounts` plus those mounts in `inherited` whose targets are not already in use. */
+export function withInheritedMounts(
+  mounts: readonly MountSpec[],
+  inherited: readonly MountSpec[],
 ): readonly MountSpec[] {
-  const taken = new Set(own.map(({ Target: target }) => resolve('/', target)))
-  return [...own, ...others.filter(({ Target: target }) => !taken.has(resolve('/', target)))]
+  const usedTargets = new Set(mounts.map(({ Target: target }) => resolve('/', target)))
+  return [
+    ...mounts,
+    ...inherited.filter(({ Target: target }) => !usedTargets.has(resolve('/', target))),
+  ]
 }
 
 /** Removes the given volumes, except those that are still in use. */

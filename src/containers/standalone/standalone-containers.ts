@@ -38,7 +38,7 @@ import { applyChanges, changesLimits } from './container-changes.ts'
 import { containerPlan } from './container-plan.ts'
 import { ContainerDirectories } from './container-record.ts'
 import type { ContainerDefinition } from './container-record.ts'
-import { nameVolumes, removeUnused, withMountsOf } from './container-volumes.ts'
+import { createVolumes, removeUnused, withInheritedMounts } from './container-volumes.ts'
 import { generateName } from './generated-name.ts'
 import { StandaloneContainer } from './container.ts'
 import type { ContainerComponents } from './container.ts'
@@ -196,9 +196,9 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
     const image = summary.id
     const { config } = await images.ensure(image, { signal })
     const inherited = request.volumesFrom.flatMap((reference) => this.#mountsOf(reference))
-    const { mounts, ownVolumes } = await nameVolumes(
+    const { mounts, ownVolumes } = await createVolumes(
       volumes,
-      withMountsOf(container.Mounts ?? [], inherited),
+      withInheritedMounts(container.Mounts ?? [], inherited),
       config.volumes,
     )
     const id = Buffer.from(random.bytes(ID_BYTES)).toString('hex')
