@@ -24,8 +24,8 @@ import { planPass } from './planner.ts'
 import { isAllocated } from './allocator/endpoints.ts'
 import { Observations } from './observations.ts'
 
-/** Delay before a pass, which batches commits because agents report in bursts. */
-const CONTROL_SETTLE_MS = 1
+/** Debounce delay before a pass. It batches commits, because agents report in bursts. */
+const DEBOUNCE_MS = 1
 
 /** Interval between liveness checks while the store is changing or a node is unreachable. */
 const NODE_CHECK_MS = 500
@@ -60,7 +60,7 @@ interface Pass {
   readonly restore: () => void
 }
 
-/** Plans and proposes changes from construction until `end` is called. */
+/** Plans and proposes changes from construction until `stop` is called. */
 export class ControlLoop {
   readonly #components: ControlComponents
   readonly #observations: Observations
@@ -71,12 +71,12 @@ export class ControlLoop {
   readonly #dirtyServices = new Set<string>()
   readonly #dirtyNodes = new Set<string>()
   /** Service ID → time at which to plan the service again. */
-  readonly #wakes = new Map<string, number>()
+  readonly #wakeTimes = new Map<string, number>()
   /** Service, node or network ID → the last logged reason why it cannot be stored. */
   readonly #unstorable = new Map<string, string>()
   #dirty = true
   /** Whether anything was committed since the last pass. */
-  #isChanged = true
+  #hasNewCommits = true
   /**
    * True when nothing has changed for a while and all nodes are reachable, so only liveness needs
    * checking.
@@ -104,7 +104,7 @@ export class ControlLoop {
     })
   }
 
-  async end(): Promise<void> {
+  async stop(): Promise<void> {
     this.#unsubscribe()
     this.#abort.abort(new Error('leadership ended'))
     this.#wakeUp?.()
@@ -116,11 +116,11 @@ export class ControlLoop {
     for (;;) {
       await this.#idle()
       if (signal.aborted) return
-      this.#markDue()
+      this.#markExpiredTimers()
       const pass = this.#plan()
       const applied = pass.actions.length === 0 || (await this.#propose(pass.actions))
-      this.#isQuiet = !this.#isChanged && pass.actions.length === 0
-      this.#isChanged = false
+      this.#isQuiet = !this.#hasNewCommits && pass.actions.length === 0
+      this.#hasNewCommits = false
       if (applied) this.#failures = 0
       if (!applied || pass.truncated) pass.restore()
     }
@@ -133,12 +133,12 @@ export class ControlLoop {
   async #idle(): Promise<void> {
     if (!this.#dirty) await this.#sleep(this.#idleMs(), true)
     if (this.#abort.signal.aborted || !this.#dirty) return
-    await this.#sleep(this.#failures === 0 ? CONTROL_SETTLE_MS : this.#retryMs(), false)
+    await this.#sleep(this.#failures === 0 ? DEBOUNCE_MS : this.#retryMs(), false)
   }
 
   #idleMs(): number {
     const nowMs = this.#components.clock.monotonicMs()
-    const nextMs = Math.min(...this.#wakes.values())
+    const nextMs = Math.min(...this.#wakeTimes.values())
     const checkMs = this.#isQuiet
       ? Math.max(NODE_CHECK_MS, this.#nodes.checkIntervalMs)
       : NODE_CHECK_MS
@@ -149,7 +149,7 @@ export class ControlLoop {
     return backoffMs(this.#failures - 1, { minMs: RETRY_MIN_MS, maxMs: RETRY_MAX_MS })
   }
 
-  /** Resolves after `delayMs`, on `end`, or, if `wakeable`, when something becomes dirty. */
+  /** Resolves after `delayMs`, on `stop`, or, if `wakeable`, when something becomes dirty. */
   #sleep(delayMs: number, wakeable: boolean): Promise<void> {
     return new Promise((resolve) => {
       const done = (): void => {
@@ -174,7 +174,7 @@ export class ControlLoop {
     const context = { nowMs: clock.monotonicMs(), at: wallTimeText(clock.wallMs()), random }
     const plan = new Plan(store, context, this.#components.sealedSpecs)
     planPass(plan, { services, nodes }, { nodes: this.#nodes, observations: this.#observations })
-    for (const [serviceId, atMs] of plan.wakes) this.#wakes.set(serviceId, atMs)
+    for (const [serviceId, atMs] of plan.wakeTimes) this.#wakeTimes.set(serviceId, atMs)
     for (const [id, reason] of plan.unstorable) this.#logUnstorable(id, reason)
     const restore = (): void => {
       for (const id of services) this.#dirtyServices.add(id)
@@ -214,7 +214,7 @@ export class ControlLoop {
     if (commit.type === 'restored') this.#markAll()
     else for (const change of commit.changes) this.#onChange(change)
     const shouldWake = this.#dirty || this.#isQuiet
-    this.#isChanged = true
+    this.#hasNewCommits = true
     this.#isQuiet = false
     if (shouldWake) this.#wakeUp?.()
   }
@@ -223,7 +223,7 @@ export class ControlLoop {
     const nowMs = this.#components.clock.monotonicMs()
     if (change.after === undefined) {
       this.#unstorable.delete(change.id)
-      this.#wakes.delete(change.id)
+      this.#wakeTimes.delete(change.id)
     }
     switch (change.table) {
       case 'tasks':
@@ -291,18 +291,18 @@ export class ControlLoop {
   /** Marks everything dirty, including removed services that tasks or volumes still refer to. */
   #markAll(): void {
     const { store } = this.#components
-    this.#observations.begin(store)
+    this.#observations.syncWithStore(store)
     this.#markServices()
     this.#markOwners(store.list('tasks'))
     this.#markOwners(store.list('slotVolumes'))
     for (const node of store.list('nodes')) this.#dirtyNodes.add(node.id)
   }
 
-  #markDue(): void {
+  #markExpiredTimers(): void {
     const nowMs = this.#components.clock.monotonicMs()
-    for (const [serviceId, atMs] of this.#wakes) {
+    for (const [serviceId, atMs] of this.#wakeTimes) {
       if (atMs > nowMs) continue
-      this.#wakes.delete(serviceId)
+      this.#wakeTimes.delete(serviceId)
       this.#dirtyServices.add(serviceId)
     }
   }

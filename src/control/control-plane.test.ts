@@ -68,8 +68,8 @@ test('scaling up keeps running tasks and fills free slots', async (t) => {
   swarm.updateService(id, (spec) => ({ ...spec, Mode: { Replicated: { Replicas: 5 } } }))
   await swarm.settle()
   t.deepEqual(slots(swarm.running(id)), [1, 2, 3, 4, 5])
-  const now = new Set(swarm.running(id).map((task) => task.id))
-  t.true(first.every((taskId) => now.has(taskId)))
+  const runningIds = new Set(swarm.running(id).map((task) => task.id))
+  t.true(first.every((taskId) => runningIds.has(taskId)))
   t.is(swarm.service(id).updateStatus, undefined)
 })
 
@@ -202,12 +202,12 @@ test('draining moves only that node’s tasks; a paused node keeps its tasks and
   await swarm.begin(3)
   const id = swarm.createService(serviceSpec('web', 6))
   await swarm.settle()
-  const kept = swarm.running(id).filter((task) => task.nodeId !== 'n0')
+  const unaffected = swarm.running(id).filter((task) => task.nodeId !== 'n0')
   swarm.setAvailability('n0', 'drain')
   await swarm.settle()
   t.deepEqual(perNode(swarm.running(id)), { n1: 3, n2: 3 })
-  const now = new Set(swarm.running(id).map((task) => task.id))
-  t.true(kept.every((task) => now.has(task.id)))
+  const runningIds = new Set(swarm.running(id).map((task) => task.id))
+  t.true(unaffected.every((task) => runningIds.has(task.id)))
   swarm.setAvailability('n1', 'pause')
   swarm.updateService(id, (spec) => ({ ...spec, Mode: { Replicated: { Replicas: 8 } } }))
   await swarm.settle()
@@ -250,11 +250,11 @@ test('a published port goes to the first service, then to the second once it is 
 test('tasks are rejected when their node no longer meets constraints or reservations', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(2)
-  const only = {
+  const restrictions = {
     Placement: { Constraints: ['node.labels.disk!=hdd'] },
     Resources: { Reservations: { NanoCPUs: 1e9 } },
   }
-  const id = swarm.createService(withTemplate(serviceSpec('web', 4), only))
+  const id = swarm.createService(withTemplate(serviceSpec('web', 4), restrictions))
   await swarm.settle()
   swarm.updateNode('n1', (node) => ({ spec: { ...node.spec, Labels: { disk: 'hdd' } } }))
   await swarm.settle()
@@ -366,11 +366,11 @@ test('a replacement waits at most a minute for a task that does not stop', async
   await swarm.settle()
   swarm.updateService(id, (spec) => image(spec, 'web:2'))
   await swarm.settle(55_000)
-  const fresh = (): Task | undefined =>
+  const replacement = (): Task | undefined =>
     swarm.tasks(id).find((task) => task.spec.ContainerSpec.Image === 'web:2')
-  t.like(fresh(), { desiredState: 'ready', status: { state: 'ready' } })
+  t.like(replacement(), { desiredState: 'ready', status: { state: 'ready' } })
   await swarm.settle(6_000)
-  t.like(fresh(), { desiredState: 'running', status: { state: 'running' } })
+  t.like(replacement(), { desiredState: 'running', status: { state: 'running' } })
 })
 
 test('nodes without a subnet still run tasks, without addresses', async (t) => {

@@ -21,7 +21,7 @@ export class ControlPlane {
   async stop(): Promise<void> {
     const loop = this.#loop
     this.#loop = undefined
-    await loop?.end()
+    await loop?.stop()
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

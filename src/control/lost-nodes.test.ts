@@ -23,7 +23,7 @@ async function swarmWithDeadNode(graceMs: number): Promise<{ swarm: FakeSwarm; i
   return { swarm, id }
 }
 
-function removeNetworkOf(swarm: FakeSwarm): void {
+function removeBackNetwork(swarm: FakeSwarm): void {
   const network = swarm.store.get('networks', 'back')
   if (network !== undefined) swarm.write(removeNetwork(swarm.store, network))
 }
@@ -41,10 +41,10 @@ test('a removed service’s tasks are deleted if their node dies before they sto
     ['n2'],
     'the task may still be running',
   )
-  t.throws(() => removeNetworkOf(swarm), { message: /^network back is in use by task/ })
+  t.throws(() => removeBackNetwork(swarm), { message: /^network back is in use by task/ })
   await swarm.settle(NODE_DOWN_GRACE_MS)
   t.is(swarm.tasks(id).length, 0)
-  t.notThrows(() => removeNetworkOf(swarm))
+  t.notThrows(() => removeBackNetwork(swarm))
 })
 
 test('tasks on a dead node are deleted with their service', async (t) => {
@@ -53,7 +53,7 @@ test('tasks on a dead node are deleted with their service', async (t) => {
   removeService(swarm, id)
   await swarm.settle()
   t.is(swarm.tasks(id).length, 0)
-  t.notThrows(() => removeNetworkOf(swarm))
+  t.notThrows(() => removeBackNetwork(swarm))
 })
 
 test('a removed service’s tasks are deleted when their node is removed', async (t) => {
@@ -70,7 +70,7 @@ test('a network that a service has left is removable despite an old task on a de
   swarm.updateService(id, (spec) => withTemplate(spec, { Networks: [] }))
   await swarm.settle(20_000)
   t.is(swarm.store.find('tasks', 'nodeId', 'n2').length, 1)
-  t.notThrows(() => removeNetworkOf(swarm))
+  t.notThrows(() => removeBackNetwork(swarm))
 })
 
 test('removing a slot deletes its task on a dead node', async (t) => {
@@ -102,11 +102,11 @@ test('a returning node keeps the tasks whose replacements have not started', asy
   await swarm.begin(3)
   swarm.updateNode('n2', (node) => ({ spec: { ...node.spec, Labels: { disk: 'ssd' } } }))
   const Placement = { Constraints: ['node.labels.disk==ssd'] }
-  const only = swarm.createService(withTemplate(serviceSpec('only', 2), { Placement }))
+  const pinned = swarm.createService(withTemplate(serviceSpec('only', 2), { Placement }))
   const agent = swarm.createService({ ...serviceSpec('agent'), Mode: { Global: {} } })
   await swarm.settle()
   const idsOnNode = () => {
-    const running = [only, agent].flatMap((id) => swarm.running(id))
+    const running = [pinned, agent].flatMap((id) => swarm.running(id))
     return running.flatMap((task) => (task.nodeId === 'n2' ? task.id : [])).toSorted()
   }
   const before = idsOnNode()
@@ -114,11 +114,11 @@ test('a returning node keeps the tasks whose replacements have not started', asy
   swarm.silent.add('n2')
   await swarm.settle(NODE_DOWN_GRACE_MS + 1_000)
   t.is(swarm.store.get('nodes', 'n2')?.status.state, 'down')
-  t.is(swarm.tasks(only).length, 4, 'the replacements are waiting for a node')
+  t.is(swarm.tasks(pinned).length, 4, 'the replacements are waiting for a node')
   swarm.silent.delete('n2')
   await swarm.settle(1_000)
   t.deepEqual(idsOnNode(), before)
-  t.is(swarm.running(only).length, 2)
+  t.is(swarm.running(pinned).length, 2)
 })
 
 test('an update of a global service does not wait for a node that is down', async (t) => {

@@ -7,7 +7,7 @@ import { rangeText } from '../base/ipv4.ts'
 import type { Node } from '../store/tables/nodes.ts'
 import { isTerminal } from '../store/tables/tasks.ts'
 import type { Task } from '../store/tables/tasks.ts'
-import { takenRanges } from './allocator/networks.ts'
+import { usedRanges } from './allocator/networks.ts'
 import { isUnassigned, type Plan } from './plan.ts'
 import { lowestFreeSubnet } from './allocator/subnets.ts'
 
@@ -28,7 +28,7 @@ const NS_PER_MS = 1_000_000
 export const NODE_RESTART_GRACE_MS = 30_000
 
 /** A node becomes ready again if it was reachable this recently. */
-const NODE_FRESH_MS = 2_000
+const RECENT_CONTACT_MS = 2_000
 
 /**
  * How long a node that this leader did not mark down must stay reachable before it is ready again.
@@ -61,7 +61,7 @@ export class NodePlanner {
   /** Node ID → time at which this leader first saw the node. */
   readonly #firstSeenMs = new Map<string, number>()
   /** Node ID → when the node went down, and whether its links have been down too. */
-  readonly #down = new Map<string, { readonly sinceMs: number; silent: boolean }>()
+  readonly #downNodes = new Map<string, { readonly sinceMs: number; silent: boolean }>()
   #checkIntervalMs = 0
 
   constructor(reachability: Reachability, options: { readonly selfId: string }) {
@@ -75,7 +75,7 @@ export class NodePlanner {
     this.#forgetRemoved(nodes)
     for (const node of nodes) this.#updateState(plan, node)
     const allReachable = nodes.every(({ id, status }) => {
-      return status.state === 'ready' && this.#silentMs(id, plan.context.nowMs) <= 0
+      return status.state === 'ready' && this.#unreachableMs(id, plan.context.nowMs) <= 0
     })
     this.#checkIntervalMs = allReachable ? downGraceMs(plan) / 2 : 0
     allocateSubnets(plan)
@@ -92,35 +92,35 @@ export class NodePlanner {
   #updateState(plan: Plan, node: Node): void {
     const { nowMs } = plan.context
     if (!this.#firstSeenMs.has(node.id)) this.#firstSeenMs.set(node.id, nowMs)
-    const silentMs = this.#silentMs(node.id, nowMs)
-    const fresh = silentMs <= NODE_FRESH_MS && this.#wasReachable(node.id)
+    const unreachableMs = this.#unreachableMs(node.id, nowMs)
+    const hasRecentContact = unreachableMs <= RECENT_CONTACT_MS && this.#wasReachable(node.id)
     const { state, message } = node.status
     const outage = this.#reachability.outageOf?.(node.id)
-    const mayReturn = this.#mayReturn(node, fresh, nowMs)
-    if (state !== 'ready' && fresh && mayReturn) {
+    const mayBecomeReady = this.#mayBecomeReady(node, hasRecentContact, nowMs)
+    if (state !== 'ready' && hasRecentContact && mayBecomeReady) {
       setState(plan, node, 'ready', '')
-    } else if (state !== 'down' && silentMs > this.#graceMs(plan, node.id)) {
-      this.#down.set(node.id, { sinceMs: nowMs, silent: true })
+    } else if (state !== 'down' && unreachableMs > this.#graceMs(plan, node.id)) {
+      this.#downNodes.set(node.id, { sinceMs: nowMs, silent: true })
       setState(plan, node, 'down', outage ?? 'heartbeat failure')
     } else if (state === 'down' && outage !== undefined && outage !== message) {
       setState(plan, node, 'down', outage)
-    } else if (state === 'down' && silentMs > ORPHAN_AFTER_MS) {
+    } else if (state === 'down' && unreachableMs > ORPHAN_AFTER_MS) {
       orphanTasks(plan, node.id)
     }
   }
 
   /** A down node may become ready once its links have been down too, or after the hold period. */
-  #mayReturn(node: Node, fresh: boolean, nowMs: number): boolean {
+  #mayBecomeReady(node: Node, hasRecentContact: boolean, nowMs: number): boolean {
     if (node.id === this.#selfId) return true
-    const known = this.#down.get(node.id)
+    const existing = this.#downNodes.get(node.id)
     if (node.status.state !== 'down') {
       // This leader may have marked the node down in a plan that is not committed yet.
-      if (known !== undefined && fresh) this.#down.delete(node.id)
+      if (existing !== undefined && hasRecentContact) this.#downNodes.delete(node.id)
       return true
     }
-    const down = known ?? { sinceMs: nowMs, silent: false }
-    if (!fresh) down.silent = true
-    this.#down.set(node.id, down)
+    const down = existing ?? { sinceMs: nowMs, silent: false }
+    if (!hasRecentContact) down.silent = true
+    this.#downNodes.set(node.id, down)
     return down.silent || nowMs - down.sinceMs >= NODE_RETURN_HOLD_MS
   }
 
@@ -135,7 +135,7 @@ export class NodePlanner {
   }
 
   /** Returns how long the node has been unreachable. A new leader starts counting from zero. */
-  #silentMs(nodeId: string, nowMs: number): number {
+  #unreachableMs(nodeId: string, nowMs: number): number {
     if (nodeId === this.#selfId) return 0
     const lastSeenMs = this.#reachability.lastReachableMs(nodeId)
     const sinceMs = this.#firstSeenMs.get(nodeId) ?? nowMs
@@ -148,7 +148,7 @@ export class NodePlanner {
     for (const nodeId of this.#firstSeenMs.keys()) {
       if (present.has(nodeId)) continue
       this.#firstSeenMs.delete(nodeId)
-      this.#down.delete(nodeId)
+      this.#downNodes.delete(nodeId)
     }
   }
 }
@@ -168,12 +168,12 @@ function allocateSubnets(plan: Plan): void {
   const cluster = plan.store.cluster()
   const nodes = plan.list('nodes')
   if (cluster === undefined || nodes.every((node) => node.subnet !== undefined)) return
-  const taken = takenRanges(plan)
+  const used = usedRanges(plan)
   for (const node of nodes) {
     if (node.subnet !== undefined) continue
-    const subnet = lowestFreeSubnet(cluster.addressPools, cluster.subnetSize, taken)
+    const subnet = lowestFreeSubnet(cluster.addressPools, cluster.subnetSize, used)
     if (subnet === undefined) return
-    if (plan.maybePut('nodes', { ...node, subnet: rangeText(subnet) })) taken.push(subnet)
+    if (plan.maybePut('nodes', { ...node, subnet: rangeText(subnet) })) used.push(subnet)
   }
 }
 

@@ -22,11 +22,11 @@ const FAILURES_KEPT_MAX = 50
 export class Observations {
   readonly startedMs: number
   /** Task ID → when the task was first seen in a terminal state. */
-  readonly #ended = new Map<string, number>()
+  readonly #endedAtMs = new Map<string, number>()
   /** Task ID → when the task was first seen running. Reset when its configs are reloaded. */
-  readonly #running = new Map<string, number>()
+  readonly #runningSinceMs = new Map<string, number>()
   /** Task ID → when the task was first seen. */
-  readonly #known = new Map<string, number>()
+  readonly #firstSeenAtMs = new Map<string, number>()
   /** Tasks that had finished before this leader started. */
   readonly #inherited = new Set<string>()
   /** Tasks that are waiting for a node. */
@@ -45,14 +45,14 @@ export class Observations {
 
   /** Total number of entries. */
   get size(): number {
-    const tasks = this.#known.size + this.#ended.size + this.#running.size
+    const tasks = this.#firstSeenAtMs.size + this.#endedAtMs.size + this.#runningSinceMs.size
     const marks = this.#inherited.size + this.#pending.size
     return tasks + marks + this.#failures.size + this.#lastAddress.size
   }
 
   /** Records every task in the store and forgets all others. */
-  begin(store: StoreView): void {
-    for (const id of this.#known.keys()) {
+  syncWithStore(store: StoreView): void {
+    for (const id of this.#firstSeenAtMs.keys()) {
       if (store.get('tasks', id) === undefined) this.#forget(id)
     }
     for (const task of store.list('tasks')) {
@@ -68,27 +68,27 @@ export class Observations {
       return
     }
     const { id } = after
-    if (!this.#known.has(id)) this.#known.set(id, nowMs)
+    if (!this.#firstSeenAtMs.has(id)) this.#firstSeenAtMs.set(id, nowMs)
     if (isUnassigned(after)) this.#pending.add(id)
     else this.#pending.delete(id)
-    const isNew = !this.#running.has(id) || hasReloadChanged(before, after)
-    if (after.status.state === 'running' && isNew) this.#running.set(id, nowMs)
-    if (isTerminal(after.status.state) && !this.#ended.has(id)) {
-      this.#ended.set(id, nowMs)
+    const isNew = !this.#runningSinceMs.has(id) || hasReloadChanged(before, after)
+    if (after.status.state === 'running' && isNew) this.#runningSinceMs.set(id, nowMs)
+    if (isTerminal(after.status.state) && !this.#endedAtMs.has(id)) {
+      this.#endedAtMs.set(id, nowMs)
       if (!this.#inherited.has(id)) this.#recordFailure(after, nowMs)
     }
   }
 
-  endedMs(taskId: string): number {
-    return this.#ended.get(taskId) ?? this.startedMs
+  endedAtMs(taskId: string): number {
+    return this.#endedAtMs.get(taskId) ?? this.startedMs
   }
 
-  knownMs(taskId: string): number {
-    return this.#known.get(taskId) ?? this.startedMs
+  firstSeenMs(taskId: string): number {
+    return this.#firstSeenAtMs.get(taskId) ?? this.startedMs
   }
 
-  runningMs(taskId: string): number | undefined {
-    return this.#running.get(taskId)
+  runningSinceMs(taskId: string): number | undefined {
+    return this.#runningSinceMs.get(taskId)
   }
 
   wasInherited(taskId: string): boolean {
@@ -146,9 +146,9 @@ export class Observations {
   }
 
   #forget(taskId: string): void {
-    this.#ended.delete(taskId)
-    this.#running.delete(taskId)
-    this.#known.delete(taskId)
+    this.#endedAtMs.delete(taskId)
+    this.#runningSinceMs.delete(taskId)
+    this.#firstSeenAtMs.delete(taskId)
     this.#inherited.delete(taskId)
     this.#pending.delete(taskId)
   }

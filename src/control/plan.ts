@@ -58,7 +58,7 @@ export class Plan {
   /**
    * Service ID → monotonic time at which to plan the service again even if nothing is committed.
    */
-  readonly #wakes = new Map<string, number>()
+  readonly #wakeTimes = new Map<string, number>()
 
   constructor(store: StoreView, context: PlanContext, decryptor?: TaskDecryptor) {
     this.#decryptor = decryptor
@@ -75,8 +75,8 @@ export class Plan {
     return this.#unstorable
   }
 
-  get wakes(): ReadonlyMap<string, number> {
-    return this.#wakes
+  get wakeTimes(): ReadonlyMap<string, number> {
+    return this.#wakeTimes
   }
 
   get<T extends TableName>(table: T, id: string): Tables[T] | undefined {
@@ -123,9 +123,9 @@ export class Plan {
   }
 
   /** Schedules `serviceId` to be planned again at `atMs`, unless an earlier time is already set. */
-  wake(serviceId: string, atMs: number): void {
-    const known = this.#wakes.get(serviceId)
-    if (known === undefined || atMs < known) this.#wakes.set(serviceId, atMs)
+  requeueAt(serviceId: string, atMs: number): void {
+    const existing = this.#wakeTimes.get(serviceId)
+    if (existing === undefined || atMs < existing) this.#wakeTimes.set(serviceId, atMs)
   }
 
   newId(): string {
@@ -248,9 +248,9 @@ export class Plan {
       const current = overlay.has(object.id) ? overlay.get(object.id) : object
       if (current !== undefined && belongs(current)) merged.push(current)
     }
-    const known = new Set(stored.map((object) => object.id))
+    const existing = new Set(stored.map((object) => object.id))
     for (const object of overlay.values()) {
-      if (object !== undefined && !known.has(object.id) && belongs(object)) merged.push(object)
+      if (object !== undefined && !existing.has(object.id) && belongs(object)) merged.push(object)
     }
     return merged
   }

@@ -4,7 +4,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { assertSpecSize } from '../../control/commands/entry-size.ts'
-import { assertPools } from '../../control/allocator/network-range.ts'
+import { assertValidPools } from '../../control/allocator/network-range.ts'
 import { DATA_PATH_PORT, swarmJson, withDefaults } from './swarm-json.ts'
 import { requireManager } from '../access/manager.ts'
 import type { ApiComponents, InitRequest } from '../ports.ts'
@@ -76,7 +76,7 @@ async function init(components: ApiComponents, request: ApiRequest): Promise<Rep
   assertDataPath(body)
   assertBuiltInCa(body.Spec ?? {}, {})
   const options = initRequest(body)
-  assertPools(options.addressPools, options.subnetSize)
+  assertValidPools(options.addressPools, options.subnetSize)
   assertSpecSize('swarm', body.Spec ?? {})
   const nodeId = await components.swarm.init(options, request.requester)
   if (isAutolockEnabled(options.spec))

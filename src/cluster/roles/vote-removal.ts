@@ -40,7 +40,7 @@ export interface ManagerAccess<M> {
   readonly clock: Clock
 }
 
-/** Which node to revoke, and on whose behalf. */
+/** The node to revoke and the user who requested it. */
 export interface RevokeRequest {
   readonly id: string
   readonly force: boolean

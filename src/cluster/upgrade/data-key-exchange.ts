@@ -27,7 +27,7 @@ interface Components {
   readonly log: Logger
 }
 
-/** What to do with this node's key file. */
+/** The action to take on this node's key file. */
 type FileAction = 'fetch' | 'drop' | 'keep'
 
 /** The data key to send to a node that joins as a manager; undefined if the log delivers it. */

@@ -35,12 +35,12 @@ test('addresses and CIDR blocks are parsed and formatted', (t) => {
 
 test('the lowest subnet that overlaps no other is allocated', (t) => {
   const pools = ['10.0.0.0/30', '10.1.0.0/22', '10.2.0.0/16']
-  const taken: Ipv4Range[] = []
+  const usedRanges: Ipv4Range[] = []
   const allocated: string[] = []
   for (let round = 0; round < 6; round += 1) {
-    const subnet = lowestFreeSubnet(pools, 24, taken)
+    const subnet = lowestFreeSubnet(pools, 24, usedRanges)
     if (subnet === undefined) break
-    taken.push(subnet)
+    usedRanges.push(subnet)
     allocated.push(rangeText(subnet))
   }
   t.deepEqual(allocated, [
@@ -61,12 +61,12 @@ test('an allocated subnet never overlaps a range in use', (t) => {
     .tuple(fc.integer({ min: 0, max: 255 }), fc.integer({ min: 22, max: 27 }))
     .map(([third, prefix]) => cidr(`10.0.${third}.0/${prefix}`))
   fc.assert(
-    fc.property(fc.array(block, { maxLength: 20 }), (taken) => {
-      const subnet = lowestFreeSubnet(['10.0.0.0/16'], 24, taken)
+    fc.property(fc.array(block, { maxLength: 20 }), (usedRanges) => {
+      const subnet = lowestFreeSubnet(['10.0.0.0/16'], 24, usedRanges)
       if (subnet === undefined) return true
       const overlaps = (other: Ipv4Range): boolean =>
         subnet.base < other.base + other.size && other.base < subnet.base + subnet.size
-      return !taken.some(overlaps)
+      return !usedRanges.some(overlaps)
     }),
   )
   t.pass()

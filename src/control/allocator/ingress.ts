@@ -39,14 +39,14 @@ export function needsIngress({ EndpointSpec: endpoint }: ServiceSpec): boolean {
  * Rejects a second ingress network, or one that is not a plain overlay.
  * @throws ALREADY_EXISTS, INVALID_ARGUMENT
  */
-export function assertIngress(store: StoreView, spec: NetworkSpec): void {
+export function assertValidIngress(store: StoreView, spec: NetworkSpec): void {
   if (spec.Ingress !== true) return
   const existingId = hasDefaultIngress(store) ? store.cluster()?.id : customIngress(store)?.id
   if (existingId !== undefined) {
     throw new SwarmError('ALREADY_EXISTS', `ingress network (${existingId}) is already present`)
   }
   if (driverOf({ spec }) === 'overlay' && spec.Attachable !== true && spec.Internal !== true) return
-  const message = `network ${spec.Name}: an ingress must be an overlay, not attachable or internal`
+  const message = `network ${spec.Name}: an ingress network must be an overlay, not attachable or internal`
   throw new SwarmError('INVALID_ARGUMENT', message)
 }
 

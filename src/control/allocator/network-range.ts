@@ -13,7 +13,7 @@ import {
 } from '../../base/ipv4.ts'
 import type { IpamConfig, NetworkSpec } from '../../store/specs/spec.ts'
 import type { StoreView } from '../../store/view.ts'
-import { driverOf, assignsTaskAddresses, takenRanges } from './networks.ts'
+import { driverOf, assignsTaskAddresses, usedRanges } from './networks.ts'
 
 /** Shortest and longest prefix of a network's range. */
 const PREFIX_MIN = 8
@@ -32,7 +32,7 @@ const SPECIAL_RANGES: Readonly<Record<string, string>> = {
  * Validates the address range in a network spec.
  * @throws INVALID_ARGUMENT, UNIMPLEMENTED
  */
-export function assertRange(store: StoreView, spec: NetworkSpec): void {
+export function assertValidRange(store: StoreView, spec: NetworkSpec): void {
   const configs = spec.IPAM?.Config ?? []
   const ipv6 = configs.find(({ Subnet: subnet }) => subnet?.includes(':'))
   if (ipv6 !== undefined) {
@@ -73,7 +73,7 @@ export function assertRange(store: StoreView, spec: NetworkSpec): void {
  * no subnet, and their tasks no network.
  * @throws INVALID_ARGUMENT
  */
-export function assertPools(pools: readonly string[], subnetSize: number): void {
+export function assertValidPools(pools: readonly string[], subnetSize: number): void {
   for (const [index, pool] of pools.entries()) {
     const problem = poolProblem(pool, { subnetSize, others: pools.slice(0, index) })
     if (problem === undefined) continue
@@ -93,8 +93,8 @@ function poolProblem(
     return `cannot be divided into subnets of /${subnetSize}`
   }
   const overlapping = others.find((other) => {
-    const known = parseIpv4Range(other)
-    return known !== undefined && rangesOverlap(range, known)
+    const otherRange = parseIpv4Range(other)
+    return otherRange !== undefined && rangesOverlap(range, otherRange)
   })
   return specialRangeProblem(range) ?? (overlapping && `overlaps with ${overlapping}`)
 }
@@ -160,8 +160,8 @@ function assertOptionsInSubnet(spec: NetworkSpec, config: IpamConfig, range: Ipv
 function assertFree(store: StoreView, spec: NetworkSpec, range: Ipv4Range): void {
   const { addressPools = [] } = store.cluster() ?? {}
   const pools = addressPools.flatMap((text) => parseIpv4Range(text) ?? [])
-  const taken = [...takenRanges(store), ...(assignsTaskAddresses({ spec }) ? [] : pools)]
-  const overlapping = taken.find((other) => rangesOverlap(range, other))
+  const used = [...usedRanges(store), ...(assignsTaskAddresses({ spec }) ? [] : pools)]
+  const overlapping = used.find((other) => rangesOverlap(range, other))
   if (overlapping === undefined) return
   const conflict = `${rangeText(range)} overlaps with ${rangeText(overlapping)}, which is in use`
   const message = `network ${spec.Name}: subnet ${conflict}`

@@ -83,7 +83,7 @@ export function resolveAttachments(
   }
   const exclusive = found.find(({ networkId }) => networkId === 'host' || networkId === 'none')
   if (exclusive !== undefined && found.length > 1) {
-    return `network ${exclusive.networkId}: cannot be combined with other networks`
+    return `network ${exclusive.networkId} cannot be combined with other networks`
   }
   return found
 }
@@ -117,7 +117,7 @@ export function allocateNetworks(plan: Plan): void {
     const requested = network.spec.IPAM?.Config?.[0]
     const subnet =
       requested?.Subnet === undefined
-        ? lowestFreeSubnet(cluster.addressPools, cluster.subnetSize, takenRanges(plan))
+        ? lowestFreeSubnet(cluster.addressPools, cluster.subnetSize, usedRanges(plan))
         : parseIpv4Range(requested.Subnet)
     if (subnet === undefined) continue
     const gateway = requested?.Gateway || ipv4Text(subnet.base + 1)
@@ -126,12 +126,12 @@ export function allocateNetworks(plan: Plan): void {
 }
 
 /** Returns the ranges of all nodes and networks, in ascending order. */
-export function takenRanges(store: Pick<StoreView, 'list'>): Ipv4Range[] {
-  const texts = [
+export function usedRanges(store: Pick<StoreView, 'list'>): Ipv4Range[] {
+  const subnets = [
     ...store.list('nodes').map((node) => node.subnet),
     ...store.list('networks').map((network) => network.subnet),
   ]
-  const ranges = texts.flatMap((text) => {
+  const ranges = subnets.flatMap((text) => {
     const range = text === undefined ? undefined : parseIpv4Range(text)
     return range === undefined ? [] : [range]
   })
@@ -164,12 +164,12 @@ export function withTaskAddresses(
  * Returns the lowest free address of a network, from the configured IP range or else from the
  * subnet after its first address. The gateway and auxiliary addresses are never returned.
  */
-export function freeAddressOn(network: Network, taken: ReadonlySet<string>): string | undefined {
+export function freeAddressOn(network: Network, used: ReadonlySet<string>): string | undefined {
   const { subnet, gateway } = network
   if (subnet === undefined) return undefined
   const { IPRange: range = '', AuxiliaryAddresses: reserved = {} } =
     network.spec.IPAM?.Config?.[0] ?? {}
-  const held = new Set([...taken, ...Object.values(reserved)])
+  const held = new Set([...used, ...Object.values(reserved)])
   if (gateway !== undefined) held.add(gateway)
   if (range === '') return nextAddress(subnet, { held, recent: new Set(), last: undefined })
   const [subnetRange, ipRange] = [parseIpv4Range(subnet), parseIpv4Range(range)]

@@ -12,8 +12,8 @@ import type { NetworkSpec, ServiceSpec } from '../../store/specs/spec.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { assertSpecSize } from './entry-size.ts'
-import { INGRESS_NETWORK, assertIngress, assertIngressUnused } from '../allocator/ingress.ts'
-import { assertRange } from '../allocator/network-range.ts'
+import { INGRESS_NETWORK, assertValidIngress, assertIngressUnused } from '../allocator/ingress.ts'
+import { assertValidRange } from '../allocator/network-range.ts'
 import {
   NETWORK_DRIVERS,
   resolveAttachments,
@@ -45,8 +45,8 @@ export function createNetwork(
   assertOptions(spec)
   assertEncryption(store, spec)
   parseMtu(spec.Name, spec.Options)
-  assertRange(store, spec)
-  assertIngress(store, spec)
+  assertValidRange(store, spec)
+  assertValidIngress(store, spec)
   if (store.find('networks', 'name', spec.Name).length > 0) {
     throw new SwarmError('ALREADY_EXISTS', `network with name ${spec.Name} already exists`)
   }

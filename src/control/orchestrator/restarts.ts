@@ -76,9 +76,9 @@ function onEnded(context: ServiceContext, slot: Slot, task: Task): void {
   }
   const rejected = task.status.state === 'rejected' || task.nodeId === ''
   const delayMs = restartDelayNs(task.spec.RestartPolicy) / NANOSECONDS_PER_MS
-  const dueMs = observations.endedMs(task.id) + delayMs + (rejected ? 0 : LEADER_RESTART_GRACE_MS)
+  const dueMs = observations.endedAtMs(task.id) + delayMs + (rejected ? 0 : LEADER_RESTART_GRACE_MS)
   if (dueMs > plan.context.nowMs) {
-    plan.wake(service.id, dueMs)
+    plan.requeueAt(service.id, dueMs)
     return
   }
   if (!isNewestLive(slot, task)) shutDown(context, task)
@@ -128,10 +128,10 @@ function restartOnNode(context: ServiceContext, task: Task): void {
 function maybeRun(context: ServiceContext, slot: Slot, task: Task): void {
   const { plan, service, observations } = context
   const older = slot.tasks.slice(0, slot.tasks.indexOf(task))
-  const deadlineMs = observations.knownMs(task.id) + OLD_TASK_WAIT_MS
+  const deadlineMs = observations.firstSeenMs(task.id) + OLD_TASK_WAIT_MS
   const waiting = older.some((other) => !hasStopped(plan, other))
   if (waiting && plan.context.nowMs < deadlineMs) {
-    plan.wake(service.id, deadlineMs)
+    plan.requeueAt(service.id, deadlineMs)
     return
   }
   if (plan.hasCapacity()) plan.setDesiredState(task, 'running')

@@ -142,9 +142,10 @@ function slotState(
   for (const task of fresh) {
     if (task.specVersion !== service.specVersion || isTerminal(task.status.state)) continue
     if (task.status.state !== 'running' || isReloading(task)) return 'busy'
-    const readyMs = (observations.runningMs(task.id) ?? observations.startedMs) + settings.delayMs
+    const readyMs =
+      (observations.runningSinceMs(task.id) ?? observations.startedMs) + settings.delayMs
     if (readyMs <= plan.context.nowMs) continue
-    plan.wake(service.id, readyMs)
+    plan.requeueAt(service.id, readyMs)
     return 'busy'
   }
   return 'done'
@@ -329,8 +330,10 @@ function isUpdateFailure(context: ServiceContext, task: Task, settings: UpdateSe
   if (hasFailedReload(task)) return true
   const { state } = task.status
   if (compareTaskStates(state, 'failed') < 0 || state === 'orphaned') return false
-  const runningMs = observations.runningMs(task.id)
-  return runningMs === undefined || observations.endedMs(task.id) - runningMs <= settings.monitorMs
+  const runningMs = observations.runningSinceMs(task.id)
+  return (
+    runningMs === undefined || observations.endedAtMs(task.id) - runningMs <= settings.monitorMs
+  )
 }
 
 function maybeComplete(
@@ -345,12 +348,12 @@ function maybeComplete(
     for (const task of fresh) {
       if (task.specVersion !== service.specVersion || isTerminal(task.status.state)) continue
       if (task.status.state !== 'running' || isReloading(task)) return
-      const runningMs = observations.runningMs(task.id) ?? observations.startedMs
+      const runningMs = observations.runningSinceMs(task.id) ?? observations.startedMs
       dueMs = Math.max(dueMs, runningMs + settings.monitorMs)
     }
   }
   if (dueMs > plan.context.nowMs) {
-    plan.wake(service.id, dueMs)
+    plan.requeueAt(service.id, dueMs)
     return
   }
   const rollingBack = service.updateStatus?.state === 'rollback_started'
