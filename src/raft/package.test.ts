@@ -69,7 +69,7 @@ function start(t: ExecutionContext, id: string): Member {
 }
 
 test.serial(
-  'the counter of the README runs on three processes from the packed package',
+  "the README's counter example runs on three processes from the packed package",
   async (t) => {
     const readme = await readFile(join(folder, 'node_modules/raft-ts/README.md'), 'utf8')
     const program = /```js\n(.*?)```/s.exec(readme)?.[1] ?? ''

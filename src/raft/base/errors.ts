@@ -1,6 +1,6 @@
 /**
  * Operating errors: failures that are not bugs. Callers compare `code`, never the message. Every
- * message starts with its subject (`server b: is not a voter`).
+ * message starts with its subject (`server b is not a voter`).
  */
 
 /**

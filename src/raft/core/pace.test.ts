@@ -71,7 +71,7 @@ function runTenMinutes(isPaced: boolean): { readonly changes: number; readonly w
 
 test('three satellite-linked sites keep their leader and commit every write', (t) => {
   t.deepEqual(runTenMinutes(true), { changes: 0, written: 30 })
-  t.true(runTenMinutes(false).changes > 0, 'without allowances the leader should change')
+  t.true(runTenMinutes(false).changes > 0, 'without extended timeouts the leader should change')
 })
 
 test('on a metered link, idle heartbeats are rare but writes are sent immediately', (t) => {
@@ -94,7 +94,7 @@ test('on a metered link, idle heartbeats are rare but writes are sent immediatel
   t.is(group.member(3).applied.length, 2)
 })
 
-test('an isolated leader steps down once the allowance for its slow links runs out', (t) => {
+test('an isolated leader steps down once the extended timeout for its slow links expires', (t) => {
   const group = TestGroup.of(3, SAFE)
   const leader = group.elect(1)
   leader.core.setPaces(new Map([[2, SATELLITE]]))

@@ -1,9 +1,10 @@
 /**
- * Per-peer timeout allowances. On a satellite or lossy link, a healthy member can be silent for
- * seconds, and on a metered link an idle leader sends heartbeats rarely. Each member therefore
- * extends its timeouts for peers behind such links, and keeps `electionTicks` for all others.
+ * Extends timeouts for individual peers. On a satellite or lossy link, a healthy member can be
+ * silent for seconds, and on a metered link an idle leader sends heartbeats rarely. Each member
+ * therefore extends its timeouts for peers behind such links, and keeps `electionTicks` for all
+ * others.
  *
- * Invariant: allowances only lengthen timeouts. A member that has heard from a leader supports it
+ * Invariant: timeouts are only ever lengthened. A member that has heard from a leader supports it
  * for at least `electionTicks`, whatever link properties it measures. Leases rely on this
  * (`reads.ts`).
  */

@@ -140,7 +140,7 @@ test('a changer never mutates its input tracker', (t) => {
   )
 })
 
-test('configuration changes round-trip, and leaving a joint one encodes as empty', (t) => {
+test('configuration changes round-trip, and a leave-joint change encodes as zero bytes', (t) => {
   const safe = fc.record({
     type: single.map(({ type }) => type),
     peer: fc.maxSafeNat(),

@@ -1,4 +1,4 @@
-/** Tracks all nodes of a simulation, including those that are gone, and the current leader. */
+/** Tracks all nodes of a simulation, including permanently removed ones, and the current leader. */
 import { AssertionError } from '../base/assert.ts'
 import type { PeerId } from '../core/log/entry.ts'
 import type { Server } from '../runtime/ports.ts'
@@ -9,7 +9,7 @@ import type { SimNetwork } from './environment/sim-network.ts'
 import { SimNode, type NodeEnvironment } from './environment/sim-node.ts'
 import type { Who } from './scenarios/actions.ts'
 
-/** Maximum number of nodes in a run, including those that are gone. */
+/** Maximum number of nodes in a run, including permanently removed ones. */
 const NODES_MAX = 14
 
 interface ClusterComponents {
@@ -40,7 +40,7 @@ export class Cluster {
     return this.#nodes
   }
 
-  /** Nodes that are not permanently gone. */
+  /** Nodes that have not been decommissioned or lost their disk. */
   get present(): readonly SimNode[] {
     return this.#nodes.filter(({ isGone }) => !isGone)
   }

@@ -1,7 +1,7 @@
 /**
- * The simulation's source of randomness. Each consumer (a link, a disk, a node) has its own dice,
- * derived from the seed and a name. Removing one fault therefore disturbs the rest of a run as
- * little as possible, which is what makes shrinking work.
+ * The simulation's source of randomness. Each consumer (a link, a disk, a node) has its own
+ * generator, derived from the seed and a name. Removing one fault therefore disturbs the rest of a
+ * run as little as possible, which is what makes shrinking work.
  */
 import { at } from '../base/assert.ts'
 import { seededRandom, type Random } from '../base/random.ts'

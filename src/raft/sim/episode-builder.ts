@@ -1,13 +1,13 @@
-/** Helpers for writing an episode: its start time, its dice and the actions that it adds. */
+/** Helpers for adding the actions of a scenario, relative to its start time. */
 import type { Dice } from './dice.ts'
 import { electionMs, type Plan } from './plan.ts'
 import { NODE_NUMBERS } from './schedule.ts'
 import type { Action, Change, Shape, Who } from './scenarios/actions.ts'
 
-/** Generates the actions of one episode. */
+/** Generates the actions for one occurrence of a scenario. */
 export type Episode = (episode: EpisodeBuilder) => void
 
-/** Builds one episode. Offsets and lengths are in election timeouts. */
+/** Builds one occurrence of a scenario. Offsets and lengths are in election timeouts. */
 export class EpisodeBuilder {
   readonly dice: Dice
   readonly unitMs: number
@@ -87,7 +87,7 @@ export class EpisodeBuilder {
     this.add({ atMs: this.atMs(after), type: 'partition', ...cut, forMs: length * this.unitMs })
   }
 
-  /** Drops messages that carry entries to `machines`. Votes and heartbeats still arrive. */
+  /** Drops messages that carry entries to the nodes in `nodeMask`, but not votes or heartbeats. */
   blackHole(after: number, machines: number, length: number): void {
     const [atMs, forMs] = [this.atMs(after), length * this.unitMs]
     this.add({ atMs, type: 'storm', machines, loss: 0, blackHole: true, forMs })

@@ -1,6 +1,6 @@
 /**
- * The parameters of a run, drawn from its seed. The seed decides not only which faults happen, but
- * which kinds can happen at all and how often (swarm testing: Groce et al., ISSTA 2012;
+ * The parameters of a run, generated from its seed. The seed decides not only which faults happen,
+ * but which kinds can happen at all and how often (swarm testing: Groce et al., ISSTA 2012;
  * TigerBeetle's `vopr.zig`). A plan is plain data so that it can be saved in a trace file.
  */
 import type { Dice } from './dice.ts'
@@ -62,7 +62,7 @@ export interface Plan {
   readonly padding: number
   /** Time to apply one command. */
   readonly applyMs: number
-  /** Clocks run at 1 +/- this. */
+  /** Maximum deviation of a clock's rate from 1. */
   readonly drift: number
   readonly timersFirst: boolean
   readonly weights: Weights
@@ -70,7 +70,7 @@ export interface Plan {
   readonly disk: DiskProfile
   /** Operator actions. Only some runs have them. */
   readonly operations?: OperationsPlan
-  /** The area that this run concentrates on, if any. */
+  /** The scenario that this run is biased towards, if any. */
   readonly focus?: Focus
   /** Timeout of a client call, in election timeouts. */
   readonly callTimeouts?: number

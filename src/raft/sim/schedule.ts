@@ -1,8 +1,8 @@
 /**
- * The external inputs of a run: timed client calls and faults, all drawn before the run starts.
- * Shrinking only has to remove items from this list. An action names its target relative to the
- * moment it runs (`leader`, or the n-th node modulo the number of nodes), so the remaining actions
- * stay meaningful when some are removed.
+ * The external inputs of a run: timed client calls and faults, all generated before the run starts.
+ * Shrinking only has to remove items from this list. An action's target (`leader`, or the n-th node
+ * modulo the number of nodes) is resolved when it runs, so the remaining actions stay meaningful
+ * when some are removed.
  */
 import type { Dice } from './dice.ts'
 import { WRITE_KINDS } from './environment/sim-disk.ts'
@@ -12,12 +12,12 @@ import type { Who, Action } from './scenarios/actions.ts'
 
 type FaultKind = keyof Weights
 
-/** Range of random node numbers. It is a multiple of every small cluster size. */
+/** Range of random node indexes. It is a multiple of every small cluster size. */
 export const NODE_NUMBERS = 840
-/** Range of the bit masks that assign nodes to sides and select the links in a storm. */
+/** Range of the bit masks that assign nodes to the sides of a partition or select lossy links. */
 export const SIDE_MASKS = 1 << 12
 
-/** Draws all actions that happen before the cluster is healed. */
+/** Generates all actions that happen before the cluster is healed. */
 export function drawSchedule(dice: Dice, plan: Plan): readonly Action[] {
   const unitMs = electionMs(plan)
   const endMs = unitMs * plan.timeouts

@@ -1,6 +1,6 @@
 /**
  * Makes real time, real randomness and real timers throw while a simulation runs. Simulation events
- * run without interruption between `sealRealm` and its undo function, so no other code is affected.
+ * run without interruption while these globals are blocked, so no other code is affected.
  */
 
 type Holder = Record<string, unknown>

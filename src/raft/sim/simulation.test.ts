@@ -29,7 +29,7 @@ test.serial(
       failure === undefined ? [] : [{ seed: position + 1, ...failure }],
     )
     t.deepEqual(failures, [], 'see `npm run sim -- --seed <seed>`')
-    // Runs in which nothing happens prove nothing.
+    // Make sure that the runs exercised something.
     t.true(sum(outcomes, ({ writes }) => writes) > 100 * SEEDS)
     t.true(sum(outcomes, ({ reads }) => reads) > 40 * SEEDS)
     t.true(sum(outcomes, ({ boundedReads }) => boundedReads) > 10 * SEEDS)

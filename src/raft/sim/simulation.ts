@@ -71,7 +71,7 @@ const START_TIMEOUTS = 20
 const REJOIN_TIMEOUTS = 5
 /** Maximum time that a message can be in flight, in election timeouts. */
 const IN_FLIGHT_TIMEOUTS = 10
-/** Interval between housekeeping rounds, in election timeouts. */
+/** Interval between rounds of membership maintenance, in election timeouts. */
 const ROUND_TIMEOUTS = 2
 /** Default timeout of a client call, in election timeouts. */
 const CALL_TIMEOUTS = 3

@@ -10,7 +10,7 @@ import type { Action } from './scenarios/actions.ts'
 
 interface Header {
   readonly seed: number
-  /** The bug that this run exposed. */
+  /** Describes the bug that this run exposed. */
   readonly why: string
   readonly plan: Plan
 }
@@ -25,7 +25,7 @@ export function writeTrace({ seed, plan, actions }: Script, why: string): string
 export function readTrace(text: string): Script & { readonly why: string } {
   const [header, ...lines] = text.trimEnd().split('\n')
   if (header === undefined || header === '') {
-    throw new RaftError('INVALID_ARGUMENT', 'trace file: is empty')
+    throw new RaftError('INVALID_ARGUMENT', 'the trace file is empty')
   }
   const { seed, why, plan } = JSON.parse(header) as Header
   return { seed, why, plan, actions: lines.map((line) => JSON.parse(line) as Action) }

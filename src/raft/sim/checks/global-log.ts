@@ -32,7 +32,9 @@ interface Seen {
   previousTerm: Term | undefined
 }
 
-/** Multiplier that packs an index and a term into one key. Terms in a run stay far below it. */
+/**
+ * Multiplier that packs an index and a term into one key. Terms in a run stay far below this value.
+ */
 const TERM_LIMIT = 0x10_0000
 /** Number of leading bytes to hash. Entries that differ do so within this prefix. */
 const HASHED_BYTES = 256
@@ -169,7 +171,7 @@ export class GlobalLog {
     return record !== undefined && record.term === entry.term && record.hash === hashEntry(entry)
   }
 
-  /** Whether the entry at `index` that `disk` holds is the committed one. */
+  /** Whether `disk` holds the committed entry at `index`. */
   isSafeOn(disk: SimDisk, index: Index): boolean {
     const record = this.committed(index)
     return record !== undefined && index > disk.base.index && disk.term(index) === record.term

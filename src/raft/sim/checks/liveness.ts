@@ -24,7 +24,7 @@ const DOWN_CHANCE = 0.4
 const BRIDGE_CHANCE = 0.5
 /** Operator actions that must succeed in a healthy cluster. */
 const DRILLS = ['nothing', 'transfer', 'remove', 'demote'] as const
-/** The register of the probes, which no client uses. */
+/** The register used by probes. No client uses it. */
 const PROBE_KEY = 0
 
 interface LivenessComponents {
@@ -97,7 +97,7 @@ export class Liveness {
     const { cluster } = this.#components
     const { leader } = cluster
     const term = leader?.raft?.term
-    // A leadership transfer started in this term may arrive late and is rightly obeyed.
+    // A leadership transfer started in this term may arrive late and legitimately take effect.
     const mayHandOver = leader?.driver?.core.leaseRounds === undefined || leader.leaving
     if (leader !== undefined && term !== undefined && !mayHandOver && !leader.isStopped) {
       this.#leaderAtRejoin = { leader, term }

@@ -99,7 +99,7 @@ export class NodeChecks {
   #checkCommit({ instance, status, before }: ObservedStatus): void {
     const { commit } = status.hard
     if (before?.role !== 'leader') {
-      const detail = `${instance} considers entry ${commit} committed; only ${this.#log.last} is`
+      const detail = `${instance} considers entry ${commit} committed, but the commit index is ${this.#log.last}`
       this.#verdict.fail('commit-durability', detail)
       return
     }

@@ -1,4 +1,4 @@
-/** The result of a run: the first invariant violated, if any, and a hash of what happened. */
+/** The result of a run: the first invariant violated, if any, and a hash of all events. */
 
 /** An invariant violation. */
 export interface Failure {

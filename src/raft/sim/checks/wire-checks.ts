@@ -24,7 +24,10 @@ const LEADER_MESSAGES: ReadonlySet<Message['type']> = new Set([
   'timeoutNow',
 ] as const)
 
-/** Back-off steps allowed per follower and term, plus one for each term in its uncommitted tail. */
+/**
+ * Back-off steps allowed per follower and term, plus one per term in the follower's uncommitted
+ * tail.
+ */
 const BACK_OFFS_MAX = 5
 
 /** Access to the nodes being checked. */
@@ -83,8 +86,8 @@ export class WireChecks implements WireWatch {
   }
 
   /**
-   * A granted vote, or a later term, must be on disk. The voter must also grant the vote again,
-   * unless the candidate has lost unsynced entries and is asking with a shorter log.
+   * A granted vote, or a later term, must be on disk. The voter must also grant a repeated request,
+   * unless the candidate has lost unsynced entries and its log has become shorter.
    */
   #checkVote(disk: SimDisk, candidate: ServerId, { term, to, reject }: VoteResponse): void {
     const { hardState, id } = disk

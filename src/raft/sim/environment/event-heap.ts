@@ -1,4 +1,4 @@
-/** A binary heap of events, earliest first. Invariant: no event is before its parent. */
+/** A binary heap of events, earliest first. Invariant: no event is earlier than its parent. */
 import { at } from '../../base/assert.ts'
 import type { SimEvent } from '../event.ts'
 

@@ -26,7 +26,7 @@ export interface CommandResult {
 const HEADER_BYTES = 16
 const ALWAYS = 0xffff_ffff
 const HASH_PRIME = 0x01000193
-/** Takes the place of the index in an external state. */
+/** Sentinel that replaces the index in an external state. */
 const EXTERNAL = 0xffff_ffff
 
 export function encodeCommand({ id, key, expected, padding }: Command): Uint8Array {
@@ -117,7 +117,7 @@ export class RegisterMachine implements StateMachine<CommandResult> {
       words.push(...new Uint32Array(chunk.slice().buffer))
     }
     const [hash = 0, at = 0, ...rest] = words
-    if (rest.length % 2 !== 0) throw new AssertionError('a snapshot arrived incomplete')
+    if (rest.length % 2 !== 0) throw new AssertionError('the snapshot is incomplete')
     this.hash = hash
     this.index = at === EXTERNAL ? index : Math.max(at, index)
     this.#registers.clear()

@@ -84,7 +84,7 @@ export class SimDisk {
   #isHealed = false
   /** Triggered when the next write of the given kind starts. */
   trap: { readonly kind: WriteKind; readonly trigger: () => void } | undefined
-  /** Set while an operator forces this disk's contents to count as committed. */
+  /** Set while a forced recovery marks this disk's contents as committed. */
   isForced = false
   /** Makes the next log write fail. */
   failNext = false
@@ -220,7 +220,7 @@ export class SimDisk {
     return this.#failedHost === host
   }
 
-  /** Handles a crash of the process. The fate of writes in flight is decided at random. */
+  /** Handles a crash of the process. Each write in flight is randomly kept, lost or torn. */
   crash(): void {
     const { dice, profile } = this.#components
     this.tornEntries = 0

@@ -1,8 +1,8 @@
 /**
- * The simulated network. Each direction between two nodes is a link with its own dice. Frames can
- * be lost, duplicated, delayed or reordered, held in a clogged link, or dropped because its queue
- * is full. Partitions block links, which also loses the frames in flight. Modelled on TigerBeetle's
- * `packet_simulator.zig`.
+ * The simulated network. Each direction between two nodes is a link with its own random number
+ * generator. Frames can be lost, duplicated, delayed or reordered, held in a clogged link, or
+ * dropped because the link's queue is full. Partitions block links, which also loses the frames in
+ * flight. Modelled on TigerBeetle's `packet_simulator.zig`.
  */
 import type { Message } from '../../core/message.ts'
 import { decodeMessages, encodeMessages } from '../../runtime/wire/codec.ts'
@@ -33,7 +33,7 @@ export interface NetworkProfile {
 
 /** A period of heavy packet loss. */
 interface Storm {
-  /** Whether the storm affects frames sent to this member. */
+  /** Whether frames sent to this member are affected. */
   readonly hits: (to: ServerId) => boolean
   /** Probability that a frame is lost. */
   readonly loss: number
@@ -105,7 +105,7 @@ export class SimNetwork {
     this.#link(from, to).cloggedUntilMs = untilMs
   }
 
-  /** Starts a storm, or ends it if `storm` is `undefined`. */
+  /** Starts a period of heavy loss, or ends it if the argument is `undefined`. */
   setStorm(storm: Storm | undefined): void {
     this.#storm = storm
   }

@@ -63,7 +63,7 @@ export class SimNode {
   #rate = 1
   /** The disk is lost, so the node never comes back. */
   lost = false
-  /** The node was removed from the cluster and its machine is gone. */
+  /** The node was removed from the cluster and decommissioned. */
   retired = false
   /** The process is shutting down gracefully. */
   leaving = false
@@ -121,7 +121,7 @@ export class SimNode {
     )
   }
 
-  /** Forces a configuration onto the disk, as an operator would. `die` interrupts the recovery. */
+  /** Forces a configuration onto the disk, as an operator would. `kill` interrupts the recovery. */
   recover(servers: readonly Server[]): { readonly done: Promise<void>; readonly die: () => void } {
     assert(!this.isUp && !this.isGone, `${this.id} cannot be recovered`)
     const host = { alive: true, busyUntilMs: this.#environment.loop.nowMs }
@@ -278,7 +278,7 @@ export class SimNode {
     const { host } = instance
     return {
       start: (handler) => {
-        if (!(handler instanceof Driver)) throw new AssertionError('the handler is the driver')
+        if (!(handler instanceof Driver)) throw new AssertionError('the handler must be the driver')
         instance.driver = handler
         network.attach({ id: this.id, host, handler })
       },

@@ -75,7 +75,7 @@ export class SimSnapshotStore implements SnapshotStore {
         chunks.push(new Uint8Array(chunk))
       },
       commit: async () => {
-        if (cancelled) throw new RaftError('ABORTED', 'snapshot: was cancelled')
+        if (cancelled) throw new RaftError('ABORTED', 'the snapshot was cancelled')
         const sizeBytes = chunks.reduce((sum, { length }) => sum + length, 0)
         const identity = { metadata, membership, sizeBytes, digest: computeDigest(chunks) }
         return this.#disk.keepSnapshot(this.#host, identity, chunks)
@@ -88,7 +88,7 @@ export class SimSnapshotStore implements SnapshotStore {
 
   async resume(identity: SnapshotIdentity): Promise<PartialSink> {
     if (this.#receiving) {
-      throw new RaftError('FAILED_PRECONDITION', 'snapshot: another one is being received')
+      throw new RaftError('FAILED_PRECONDITION', 'another snapshot is being received')
     }
     this.#receiving = true
     const disk = this.#disk
@@ -136,6 +136,6 @@ export class SimSnapshotStore implements SnapshotStore {
   #find(id: string): DiskSnapshot {
     const snapshot = this.#disk.snapshots.find(({ stored }) => stored.id === id)
     if (snapshot !== undefined) return snapshot
-    throw new RaftError('NOT_FOUND', `snapshot ${id}: does not exist`)
+    throw new RaftError('NOT_FOUND', `snapshot ${id} does not exist`)
   }
 }

@@ -1,7 +1,7 @@
 /**
  * Runs with slow links: satellite latency between all members, and metered links where every
- * heartbeat costs money. Each member derives its timeouts from its own link estimates, and no two
- * members agree. Leases and votes must be safe regardless.
+ * heartbeat costs money. Each member derives its timeouts from its own link estimates, which differ
+ * between members. Leases and votes must be safe regardless.
  */
 import type { Line, ServerId } from '../../runtime/ports.ts'
 import { Dice } from '../dice.ts'
@@ -12,7 +12,7 @@ import type { NetworkProfile } from './sim-network.ts'
 const SLOW_LINKS_CHANCE = 0.15
 /** How many round trips late a message may be, as in the mesh (`mesh/links/round-trips.ts`). */
 const LATE_ROUND_TRIPS = 10
-/** Range of the factor by which a member's estimate differs from that value. */
+/** Range of the random factor that is applied to each member's estimate of that delay. */
 const ESTIMATE_FACTOR_RANGE = [0.2, 1.5] as const
 
 /** Returns `plan`, with slow links for some seeds. */

@@ -49,7 +49,7 @@ export const coreMutants: readonly Mutant[] = [
     name: 'no-step-down',
     family: 'partial-partition',
     description:
-      'a leader without a quorum stays in office and stops the members it reaches from voting',
+      'a leader without a quorum does not step down, and stops the members it reaches from voting',
     patches: [
       { file: 'core/roles/leader.ts', find: '!raft.tracker.quorumActive()', replace: 'false' },
     ],

@@ -132,7 +132,7 @@ export const membershipMutants: readonly Mutant[] = [
   {
     name: 'removed-leader-stays',
     family: 'returning-member',
-    description: 'a removed leader stays in office',
+    description: 'a removed leader does not step down',
     patches: [
       {
         file: 'runtime/core-settings.ts',
@@ -168,7 +168,7 @@ export const membershipMutants: readonly Mutant[] = [
   {
     name: 'informer-keeps-its-lease',
     family: 'pre-vote-lock',
-    description: 'a member that informs voters behaves as if it could hear its leader forever',
+    description: 'a member that informs voters never forgets its unreachable leader',
     patches: [{ file: 'core/ticking.ts', find: 'raft.lead = NO_PEER', replace: '' }],
   },
 ]

@@ -96,7 +96,7 @@ export const operatorMutants: readonly Mutant[] = [
   {
     name: 'snapshot-inside-restore',
     family: 'snapshot-race',
-    description: 'a snapshot taken during a restore covers pieces that it does not contain',
+    description: 'a snapshot taken during a restore covers chunks that it does not contain',
     patches: [
       {
         file: 'runtime/log/applier.ts',
@@ -188,7 +188,8 @@ export const operatorMutants: readonly Mutant[] = [
   {
     name: 'restore-denies-open-writes',
     family: 'wrong-answer',
-    description: 'writes that a restore finds in the log are reported as having had no effect',
+    description:
+      'writes still in the log when a restore starts are reported as having had no effect',
     patches: [
       {
         file: 'runtime/recovery/restore.ts',

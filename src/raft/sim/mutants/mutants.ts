@@ -1,5 +1,5 @@
 /**
- * Bugs that other implementations had (`bug-families.ts`), each expressed as a change to the
+ * Known bugs from other implementations (`bug-families.ts`), each expressed as a change to the
  * production source. The simulator's quality is measured by whether it finds them all.
  * `mutation-loader.ts` applies a mutant while the source is loaded, so production code needs no
  * hooks.

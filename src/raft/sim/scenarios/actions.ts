@@ -1,16 +1,16 @@
 /** The actions that make up a schedule: client calls, faults and operator actions. */
 import { type WriteKind } from '../environment/sim-disk.ts'
 
-/** What happens to a leader just before it is cut off. */
+/** The event that precedes a leader's isolation. */
 export const PRELUDES = ['nothing', 'transfer', 'stall', 'reset', 'restart'] as const
 
-/** `restartHearing` restarts the other members that can still hear the leader. */
+/** `restartFollowers` restarts the members that are still in contact with the leader. */
 export type Prelude = (typeof PRELUDES)[number] | 'restartHearing'
 
 /** Outcomes of reading the source of a restore. Repeated values are more likely. */
 export const RESTORE_FATES = ['whole', 'whole', 'whole', 'broken', 'wrongSize'] as const
 
-/** An operator action. Times are virtual milliseconds, and `who` is as in a schedule. */
+/** An operator action. Times are virtual milliseconds. See `schedule.ts` for targets. */
 export type Operation = { readonly atMs: number } & (
   | { readonly type: 'leaseRead'; readonly who: number; readonly key: number }
   | {
@@ -57,15 +57,15 @@ export type Operation = { readonly atMs: number } & (
     }
 )
 
-/** The current leader, or a node by number. */
+/** The current leader, or a node by index. */
 export type Who = number | 'leader'
 
 /** Shapes of partitions; see `partitions.ts`. */
 export const SHAPES = ['split', 'oneWay', 'isolate', 'mute', 'deaf', 'bridge', 'ring'] as const
 
 /**
- * `generations` separates the old machines from the new ones and the node in the middle. With
- * `pair`, the node in the middle and one other node can reach only each other.
+ * `oldVersusNew` separates the old nodes from the new ones and the target node. With `pair`, the
+ * target node and one other node can reach only each other.
  */
 export type Shape = (typeof SHAPES)[number] | 'generations' | 'pair'
 
@@ -77,7 +77,7 @@ export type Change = (typeof CHANGES)[number]
 /** One external input to a run. */
 export type Action = Operation | Fault
 
-/** A call or a fault. `atMs` and `forMs` are virtual milliseconds. */
+/** A client call or a fault. Times are virtual milliseconds. */
 type Fault = { readonly atMs: number } & (
   | {
       readonly type: 'write'
@@ -104,9 +104,9 @@ type Fault = { readonly atMs: number } & (
       readonly forMs: number
     }
   | {
-      /** Heavy loss of frames sent to some machines. */
+      /** Heavy loss of frames sent to some nodes. */
       readonly type: 'storm'
-      /** Bit n is set if the storm affects frames sent to the n-th node. */
+      /** Bit n is set if frames sent to the n-th node are affected. */
       readonly machines: number
       readonly loss: number
       /** Drops all frames with entries, like a path that loses all large packets. */

@@ -109,7 +109,8 @@ export class Clients {
       const announced = fate === 'wrongSize' ? sizeBytes + 1 : sizeBytes
       const source = slowSource(node, chunks, { fate, gapMs })
       const index = await raft.restore(source, { sizeBytes: announced })
-      if (fate !== 'whole') this.#verdict.fail('client-truth', `a ${fate} restore was accepted`)
+      if (fate !== 'whole')
+        this.#verdict.fail('client-truth', `a restore with a bad source (${fate}) was accepted`)
       this.#finish(call, () => this.#history.onRestored(call, index))
     }
     this.#history.onRestoreStarted({ id, values })

@@ -1,7 +1,7 @@
 /**
- * Episodes are the scenarios that a run can focus on (`focus.ts`). They consist of ordinary
- * actions, so shrinking can take them apart. Times are in election timeouts from the start of the
- * episode.
+ * Generates the actions for each scenario (`scenario-bias.ts`). They are ordinary actions, so the
+ * shrinker can remove them individually. Times are in election timeouts from the start of the
+ * scenario.
  */
 import type { Dice } from '../dice.ts'
 import { OPERATOR_EPISODES } from './operator-episodes.ts'
@@ -12,12 +12,12 @@ import type { Episode } from '../episode-builder.ts'
 import type { Action, Shape } from './actions.ts'
 import type { Focus } from './foci.ts'
 
-/** Mean time between two episodes, in election timeouts. */
+/** Mean time between two occurrences of a scenario, in election timeouts. */
 const EPISODE_GAP = 4
-/** Probability that an episode is still running when the liveness phase heals the cluster. */
+/** Probability that a scenario is still running when the liveness phase heals the cluster. */
 const FINALE_CHANCE = 0.6
 
-/** Adds the episodes of the plan's focus to `actions`. */
+/** Adds repeated occurrences of the plan's scenario to `actions`. */
 export function addEpisodes(actions: readonly Action[], plan: Plan, dice: Dice): readonly Action[] {
   const { focus, timeouts } = plan
   if (focus === undefined) return actions
@@ -31,7 +31,7 @@ export function addEpisodes(actions: readonly Action[], plan: Plan, dice: Dice):
   return [...actions, ...inTime].toSorted((a, b) => a.atMs - b.atMs)
 }
 
-/** Length of the interesting part of each episode, in election timeouts. */
+/** Length of the interesting part of each scenario, in election timeouts. */
 const LENGTHS: { readonly [focus in Focus]: number } = {
   stranded: 4,
   flapping: 8,
@@ -107,7 +107,7 @@ const EPISODES: { readonly [focus in Focus]: Episode } = {
     const length = dice.between(1, 6)
     const old = dice.integer(0, 5)
     if (dice.chance(0.5)) {
-      // Messages in flight arrive, but the leader's later messages to old machines are held.
+      // Messages in flight arrive, but the leader's later messages to old nodes are delayed.
       const [atMs, forMs] = [episode.atMs(1.5 + 0.2 * (after - 1.5)), length * episode.unitMs]
       for (let to = 0; to <= old; to += 1) {
         episode.add({ atMs, type: 'clog', from: 'leader', to, forMs })
@@ -165,11 +165,12 @@ const EPISODES: { readonly [focus in Focus]: Episode } = {
 
   lastWord(episode) {
     const { dice } = episode
-    // Get back to two voters if the last episode left only one.
+    // Get back to two voters if the previous occurrence left only one.
     episode.change(0, dice.pick(['promote', 'promote', 'learner']))
     episode.change(1, dice.pick(['promote', 'learner']))
     episode.change(2, dice.pick(['demote', 'demote', 'remove']))
-    // The proposal is in flight. Nothing else reaches the others, but their responses arrive.
+    // The proposal is in flight. The leader's later messages are dropped, but it still receives
+    // responses.
     const machines = SIDE_MASKS - 1 - (1 << dice.integer(0, episode.voters))
     const forMs = dice.between(0.3, 2) * episode.unitMs
     episode.add({
@@ -187,9 +188,9 @@ const EPISODES: { readonly [focus in Focus]: Episode } = {
 }
 
 /**
- * Two sites, where the tunnel into one of them drops large packets. Leadership moves from a member
- * with a slow disk to one that can reach only that member, and then to one that has the entries
- * which the first member wrote.
+ * Simulates two sites joined by a tunnel that drops large packets in one direction. Leadership
+ * starts at a member with a slow disk, moves to a member that can reach only the slow one, and
+ * finally moves to a member that has the slow member's entries.
  */
 function rotateLeadership(episode: EpisodeBuilder): void {
   const { dice } = episode

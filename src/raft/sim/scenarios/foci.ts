@@ -1,4 +1,4 @@
-/** The scenarios that a run can focus on. */
+/** The scenarios that a run can be biased towards. */
 /** Scenarios that need only faults and ordinary client calls. */
 export const FOCI = [
   /** A leader is isolated while its clients keep writing. Messages are small. */
@@ -15,11 +15,11 @@ export const FOCI = [
   'lateAnswers',
   /** Leadership moves to a member with a slow disk, which then crashes. */
   'slowWinner',
-  /** Elections fail in a storm, an old leader has a long tail, and a voter never returns. */
+  /** Elections fail under packet loss, an old leader has a long tail, and a voter never returns. */
   'standoff',
 ] as const
 
-/** Scenarios that need operator actions or lease reads, and add those to the plan. */
+/** Scenarios that add operator actions or lease reads to the plan. */
 export const OPERATOR_FOCI = [
   /** A leader is isolated, and its clock and the others' drift as far apart as leases allow. */
   'clocksApart',

@@ -1,9 +1,9 @@
 /**
- * Gives some runs a focus. Independently drawn faults rarely combine in the way that exposes a bug,
- * so some runs concentrate on one realistic scenario in which several things coincide. The plan is
- * biased towards the scenario, and `episodes.ts` plays it repeatedly. The nodes involved, the
- * timing and the other faults remain random. Source: FoundationDB's workloads and knobs (Zhou et
- * al., SIGMOD 2021, §4), swarm testing (see `plan.ts`).
+ * Biases some runs towards a specific scenario. Independent random faults rarely combine in the way
+ * that exposes a bug, so some runs concentrate on one realistic scenario in which several things
+ * coincide. The plan is adjusted to suit the scenario, and `scenario-actions.ts` repeats it
+ * throughout the run. The nodes involved, the timing and the other faults remain random. Source:
+ * FoundationDB's workloads and knobs (Zhou et al., SIGMOD 2021, §4), swarm testing (see `plan.ts`).
  */
 import type { Dice } from '../dice.ts'
 import { electionMs, type Plan, type Weights } from '../plan.ts'
@@ -11,16 +11,16 @@ import type { OperationsPlan } from '../plan.ts'
 import { FOCI, OPERATOR_FOCI, LEADER_EXIT_FOCI } from './foci.ts'
 import type { Focus } from './foci.ts'
 
-/** Probabilities of skipping each list of foci, in the order that `drawFocus` tries them. */
+/** Probability of skipping each group of scenarios, in the order that they are tried. */
 const SKIP_BASIC_FOCI = 0.4
 const SKIP_OPERATOR_FOCI = 0.5
 const SKIP_LEADER_EXIT_FOCI = 0.6
-/** Size limits under which small entries are sent one at a time or a dozen at a time. */
+/** Batch size limits that fit between one and about a dozen small entries. */
 const SMALL_BYTES = [1, 200, 2000] as const
-/** Other faults become rarer by up to this factor, so that they do not disrupt every episode. */
+/** Other faults become rarer by up to this factor, so that they seldom disrupt the scenario. */
 const FAULT_GAP_FACTOR_MAX = 8
 
-/** Draws a focus, or none, and biases `plan` towards it. */
+/** Picks a random scenario, or none, and biases `plan` towards it. */
 export function withFocus(plan: Plan, dice: Dice): Plan {
   const focus = drawFocus(dice)
   if (focus === undefined) return plan
@@ -46,7 +46,7 @@ type Bias = (
   plan: Plan & { readonly limits: NonNullable<Plan['limits']> },
 ) => Partial<Plan>
 
-/** Draws a voter count large enough that a majority does not need every voter. */
+/** Picks a voter count large enough that a majority does not need every voter. */
 function drawVoters(dice: Dice): number {
   return dice.pick([3, 3, 5])
 }
@@ -139,7 +139,7 @@ const BIASES: { readonly [focus in Focus]: Bias } = {
   }),
 }
 
-/** Makes disks and links fast, so that little time passes between the events of an episode. */
+/** Makes disks and links fast, so that little time passes between the events of a scenario. */
 function fastMachines(plan: Plan, electionTicks: number): Partial<Plan> {
   const { tickMs, disk, network } = plan
   const delays = { minDelayMs: 0, meanDelayMs: tickMs / 40, loss: 0, duplication: 0 }
@@ -152,7 +152,7 @@ function fastMachines(plan: Plan, electionTicks: number): Partial<Plan> {
   }
 }
 
-/** Builds an operations plan with no operations other than those of the episodes. */
+/** Builds an operations plan that adds no random operations to those of the scenario. */
 function withLeases(leases: boolean): OperationsPlan {
   const weights = { leaseRead: 0, cutLeader: 0, stage: 0, restore: 0, reload: 0, leave: 0 }
   return { leases, heartbeatTicks: 1, gap: 2, weights }
@@ -175,9 +175,7 @@ const NO_FAULTS: Weights = {
   resetLink: 0,
 }
 
-/**
- * Disables random membership changes, transfers and clock faults, leaving only the episodes' own.
- */
+/** Disables random membership changes, transfers and clock faults. */
 function quiet(weights: Weights): Weights {
   return { ...weights, member: 0, transfer: 0, clock: 0 }
 }

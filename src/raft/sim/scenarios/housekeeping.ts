@@ -20,7 +20,7 @@ import type { Change } from './actions.ts'
 
 /** A membership change whose caller is still waiting. */
 interface PendingChange {
-  /** The node that received the request, and its instance at the time. */
+  /** The node that received the request, and the instance that was running at the time. */
   readonly node: SimNode
   readonly instance: string
   /** The server being staged, which other changes must leave alone. */

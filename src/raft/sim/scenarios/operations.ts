@@ -1,7 +1,8 @@
 /**
- * Draws the operations that run alongside the faults: lease reads, isolating a leader whose lease
- * may still be valid, staging, restores, option reloads and graceful shutdowns. They use their own
- * dice and apply to only some seeds, so the runs of other seeds are unaffected.
+ * Generates the operations that run alongside the faults: lease reads, isolating a leader whose
+ * lease may still be valid, staging, restores, option reloads and graceful shutdowns. They use
+ * their own random number generator and apply to only some seeds, so the runs of other seeds are
+ * unaffected.
  *
  * With leases enabled, clock drift stays within the bound that `runtime/reads/lease.ts` allows and
  * only the wall clock jumps. Under those conditions, reads must be linearizable.
@@ -28,7 +29,7 @@ export function isOperation(action: Action): action is Operation {
   return OPERATIONS.has(action.type)
 }
 
-/** Fraction of seeds with bounded reads, and the mean gap between them in election timeouts. */
+/** Fraction of seeds with bounded reads, and their mean interval in election timeouts. */
 const BOUNDED_READS_CHANCE = 0.2
 const BOUNDED_GAP = 0.15
 /** Fraction of seeds with operations, and the fraction of those that use leases. */
@@ -105,7 +106,7 @@ export function addBoundedReads(
   return [...actions, ...drawn].toSorted((a, b) => a.atMs - b.atMs)
 }
 
-/** Draws a heartbeat interval that is short enough for every member's election timeout. */
+/** Picks a heartbeat interval that is short enough for every member's election timeout. */
 function drawHeartbeat({ electionTicks }: Plan, dice: Dice): number {
   return dice.integer(1, Math.max(1, Math.floor(electionTicks / 3)))
 }

@@ -1,4 +1,4 @@
-/** Episodes that involve operator actions or lease reads (see `episodes.ts` and `focus.ts`). */
+/** Scenarios that involve operator actions or lease reads (see `scenario-actions.ts`). */
 import { LEASE_DRIFT } from './operations.ts'
 import type { EpisodeBuilder, Episode } from '../episode-builder.ts'
 import type { Shape, Prelude } from './actions.ts'

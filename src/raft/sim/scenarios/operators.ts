@@ -15,13 +15,11 @@ import type { Operation } from './actions.ts'
 
 /** Timeout for staging a server, in election timeouts. */
 const STAGING_TIMEOUTS = 12
-/** How often a chasing client polls per election timeout. */
+/** Number of times per election timeout that a client probes for stale reads. */
 const POLLS_PER_TIMEOUT = 20
 /** Time within which a graceful shutdown must finish, in election timeouts. */
 const LEAVE_TIMEOUTS = 40
-/**
- * Downtime of the other nodes in the `restart` and `restartHearing` preludes, in election timeouts.
- */
+/** Downtime of the other nodes in the two restart preludes, in election timeouts. */
 const RESTART_TIMEOUTS = 0.2
 const SHORT_RESTART_TIMEOUTS = 0.02
 
@@ -96,7 +94,7 @@ export class Operators {
     clients.leaseRead(node, key)
   }
 
-  /** Isolates the leader from the other nodes, but not from its clients. */
+  /** Isolates the leader from the other nodes, but not from its clients, and probes its lease. */
   #cutLeader(cut: OperationOf<'cutLeader'>): void {
     const { cluster } = this.#components
     const { leader } = cluster
@@ -246,7 +244,7 @@ export class Operators {
     })
     const isLeaseKept = plan.operations?.leases !== true || electionTicks === before.electionTicks
     if (isAsExpected && (isLeaseKept || !isAccepted)) return
-    verdict.fail('client-truth', `${node.id}: reloaded options are neither the old nor the new`)
+    verdict.fail('client-truth', `${node.id} applied only some of the reloaded options`)
   }
 
   /** Shuts a member down gracefully (a leader transfers leadership first) and restarts it later. */
@@ -266,7 +264,7 @@ export class Operators {
       })
     }
     leave().catch(ignoreRaftError)
-    this.#expectEnd(isSame, `${instance} does not stop`)
+    this.#expectEnd(isSame, `${instance} did not shut down`)
   }
 
   #expectEnd(isUp: () => boolean, detail: string): void {

@@ -8,7 +8,7 @@ interface Cut {
   readonly shape: Shape
   /** Bit n gives the side of the n-th node. */
   readonly sides: number
-  /** The node that bridges the sides or is isolated, depending on the shape. */
+  /** The node that bridges the sides or is isolated, depending on the partition's shape. */
   readonly center: number
   readonly nodes: number
 }
@@ -33,7 +33,7 @@ export function partition({ shape, sides, center, nodes }: Cut): Blocks {
       // Both sides can reach the centre but not each other (`partial-partition`).
       return (from, to) => from !== center && to !== center && side(from) !== side(to)
     case 'generations':
-      // The new machines are at a different site from the old ones.
+      // The new nodes are at a different site from the old ones.
       return (from, to) => isNew(from) !== isNew(to)
     case 'pair':
       return (from, to) => !(from === center && to === other) && !(from === other && to === center)
