@@ -91,7 +91,7 @@ export async function measureCrowd(archives: Archives, options: CrowdOptions): P
   ]
   await load(swarm, concurrent)
   await load(swarm, sequential)
-  hosts.limit(options.megabits)
+  hosts.limitBandwidth(options.megabits)
 
   progress(`${nodes} nodes fetch ${megabytes} MB at once`)
   const before = hosts.bytes(0, 'tx')

@@ -73,7 +73,7 @@ test.serial(
       const report = await loadDuringRestart(swarm, daemon, 8046)
       logReport(t, report)
       t.deepEqual(report.failures, [])
-      t.is(report.answers.length, 3)
+      t.is(report.responses.length, 3)
     }
     t.deepEqual(pids(await swarm.untilRunning(swarm.node(0), 3)), before)
   },

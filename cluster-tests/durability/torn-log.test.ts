@@ -8,7 +8,7 @@ import test from 'ava'
 import type { Daemon } from '../../scripts/daemon-process.ts'
 import { SKEIN, run, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { fetchText } from '../harness/http.ts'
-import { damage, newestLogFile, truncateWithin } from '../harness/raft-log-files.ts'
+import { corruptBytes, newestLogFile, truncateWithin } from '../harness/raft-log-files.ts'
 import { TestSwarm } from '../harness/swarm.ts'
 import { createWeb, nodeIdOf, pids } from '../harness/web.ts'
 
@@ -85,7 +85,7 @@ test.serial(
     const victim = await startAndKillManager(swarm, 8047)
     const first = swarm.node(0)
     const oldId = (await swarm.nodes(first)).find((node) => node.Status.Addr === victim.host)?.ID
-    damage(newestLogFile(victim), 0.5)
+    corruptBytes(newestLogFile(victim), 0.5)
     await victim.start()
     await assertReportsCorruption(t, victim)
     await victim.kill('SIGTERM')
@@ -107,7 +107,7 @@ test.serial(
     const daemon = swarm.node(0)
     const before = pids(await createWeb(swarm, 2, 8048))
     await daemon.kill('SIGKILL')
-    damage(newestLogFile(daemon), 0.5)
+    corruptBytes(newestLogFile(daemon), 0.5)
     await daemon.start()
     await assertReportsCorruption(t, daemon)
     for (const pid of before)

@@ -100,7 +100,7 @@ export class TestHosts implements Disposable {
   }
 
   /** Limits the bandwidth of every host in both directions. Slow links get a longer queue. */
-  limit(megabits: number): void {
+  limitBandwidth(megabits: number): void {
     const queue =
       megabits < 1 ? ['burst', '4kb', 'latency', '1s'] : ['burst', '64kb', 'latency', '100ms']
     const qdisc = ['root', 'tbf', 'rate', `${megabits * 1000}kbit`, ...queue]
@@ -157,12 +157,12 @@ export class HostSwarm extends TestSwarm {
     size: number,
     { managers = size }: { readonly managers?: number } = {},
   ): Promise<HostSwarm> {
-    await using undo = new AsyncDisposableStack()
-    const swarm = undo.use(new HostSwarm(hosts, size))
+    await using cleanup = new AsyncDisposableStack()
+    const swarm = cleanup.use(new HostSwarm(hosts, size))
     await swarm.start()
     await swarm.form(managers)
     await swarm.loadImage(swarm.node(0))
-    undo.move()
+    cleanup.move()
     return swarm
   }
 }
@@ -183,15 +183,15 @@ export function runInside(namespace: string, ...command: readonly string[]): str
 /** Removes the hosts of processes that no longer exist. */
 function removeAbandoned(prefix: string): void {
   const names = existsSync(NAMESPACES) ? readdirSync(NAMESPACES) : []
-  const owned = Map.groupBy(names, (name) => ownerOf(prefix, name))
-  for (const [owner, hosts] of owned) {
+  const hostsByOwner = Map.groupBy(names, (name) => parseOwner(prefix, name))
+  for (const [owner, hosts] of hostsByOwner) {
     if (owner === '' || existsSync(`/proc/${Number.parseInt(owner, 36)}`)) continue
     removeHosts(hosts, `${prefix}${owner}br`)
   }
 }
 
 /** Extracts the process ID from a host name. Returns '' if the name lacks the prefix. */
-function ownerOf(prefix: string, name: string): string {
+function parseOwner(prefix: string, name: string): string {
   if (!name.startsWith(prefix)) return ''
   return /^([0-9a-z]+)-\d+$/.exec(name.slice(prefix.length))?.[1] ?? ''
 }

@@ -27,9 +27,9 @@ export function startLoad({ wrapper, host, port, options = {} }: LoadTarget): Lo
   const child = spawn(argv[0] ?? '', argv.slice(1), { stdio: ['ignore', 'pipe', 'inherit'] })
   let text = ''
   child.stdout.on('data', (chunk: Buffer) => (text += chunk.toString()))
-  const exited = new Promise((done) => child.once('close', done))
+  const exited = new Promise((resolve) => child.once('close', resolve))
   // The process installs its signal handler before it prints the first line.
-  const firstOutput = new Promise((done) => child.stdout.once('data', done))
+  const firstOutput = new Promise((resolve) => child.stdout.once('data', resolve))
   const started = (async () => {
     await Promise.race([firstOutput, exited])
     if (text === '')

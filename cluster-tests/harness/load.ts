@@ -42,11 +42,11 @@ export interface LoadReport {
   readonly failures: readonly LoadRequest[]
   /** The slowest successful request. */
   readonly slowest: LoadRequest | undefined
-  readonly answers: readonly ResponseStats[]
+  readonly responses: readonly ResponseStats[]
 }
 
 const CLIENTS = 4
-const LIMIT_MS = 10_000
+const REQUEST_TIMEOUT_MS = 10_000
 
 /**
  * Wall-clock time with the resolution of the monotonic clock. It is comparable across processes on
@@ -75,7 +75,7 @@ export class Load {
   readonly #loops: readonly Promise<void>[]
   readonly #options: LoadOptions
   readonly #failures: LoadRequest[] = []
-  readonly #answers = new Map<string, { count: number; firstMs: number; lastMs: number }>()
+  readonly #responses = new Map<string, { count: number; firstMs: number; lastMs: number }>()
   #slowest: LoadRequest | undefined
   #requests = 0
   #stopped = false
@@ -97,12 +97,12 @@ export class Load {
       requests: this.#requests,
       failures: this.#failures,
       slowest: this.#slowest,
-      answers: [...this.#answers].map(([answer, seen]) => ({ answer, ...seen })),
+      responses: [...this.#responses].map(([answer, stats]) => ({ answer, ...stats })),
     }
   }
 
   async #run(host: string, port: number): Promise<void> {
-    const { limitMs = LIMIT_MS, pauseMs = 0 } = this.#options
+    const { limitMs = REQUEST_TIMEOUT_MS, pauseMs = 0 } = this.#options
     while (!this.#stopped) {
       this.#record(await requestOnce({ host, port, limitMs }))
       if (pauseMs > 0) await sleep(pauseMs)
@@ -117,8 +117,8 @@ export class Load {
     }
     if (request.durationMs > (this.#slowest?.durationMs ?? 0)) this.#slowest = request
     const endedMs = request.startedMs + request.durationMs
-    const seen = this.#answers.get(request.answer) ?? { count: 0, firstMs: endedMs, lastMs: 0 }
-    this.#answers.set(request.answer, { ...seen, count: seen.count + 1, lastMs: endedMs })
+    const stats = this.#responses.get(request.answer) ?? { count: 0, firstMs: endedMs, lastMs: 0 }
+    this.#responses.set(request.answer, { ...stats, count: stats.count + 1, lastMs: endedMs })
   }
 }
 
@@ -132,10 +132,10 @@ function requestOnce(target: {
   const startedMs = nowMs()
   let connectedAfterMs: number | undefined
   let clientPort: number | undefined
-  return new Promise((done) => {
+  return new Promise((resolve) => {
     const end = (error: string | undefined, answer: string): void => {
       const durationMs = nowMs() - startedMs
-      done({ startedMs, durationMs, connectedAfterMs, port: clientPort, error, answer })
+      resolve({ startedMs, durationMs, connectedAfterMs, port: clientPort, error, answer })
     }
     const signal = AbortSignal.timeout(limitMs)
     const request = get({ host, port, agent: false, signal }, (response) => {

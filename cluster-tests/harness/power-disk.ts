@@ -11,7 +11,7 @@ import { until } from '../../scripts/daemon-process.ts'
 /**
  * Calls `EXT4_IOC_SHUTDOWN` with `EXT4_GOING_FLAGS_NOLOGFLUSH` from Perl, since Node has no ioctl.
  */
-const STOP_WRITING = `open my $disk, '<', $ARGV[0] or die $!; my $how = pack 'L', 2
+const SHUTDOWN_SCRIPT = `open my $disk, '<', $ARGV[0] or die $!; my $how = pack 'L', 2
 ; ioctl $disk, 0x8004587d, $how or die $!`
 
 /** Mounted from construction to disposal. */
@@ -37,11 +37,12 @@ export class PowerDisk implements Disposable {
 
   /** Discards unsynced writes and mounts the disk again. Kill every process that uses it first. */
   async cutPower(): Promise<void> {
-    // An earlier cut may have failed halfway. The ioctl would then stop the host's file system.
+    // An earlier power cut may have failed halfway. The ioctl would then stop the host's file
+    // system.
     if (statSync(this.path).dev === statSync(this.#directory).dev) {
       throw new Error(`disk ${this.path}: not mounted, so its power cannot be cut`)
     }
-    execFileSync('perl', ['-e', STOP_WRITING, this.path])
+    execFileSync('perl', ['-e', SHUTDOWN_SCRIPT, this.path])
     this.#unmount()
     // The loop device stays busy until the last killed process has exited.
     await until('the disk to be free', () => {

@@ -18,12 +18,12 @@ export function newestLogFile(daemon: Daemon): string {
 /** Truncates the file in the middle of `text`, as if the disk had lost its write cache. */
 export function truncateWithin(path: string, text: string): void {
   const start = readFileSync(path).lastIndexOf(text)
-  if (start < 0) throw new Error(`${path}: does not contain ${text}`)
+  if (start < 0) throw new Error(`${path} does not contain ${text}`)
   truncateSync(path, start + Math.floor(text.length / 2))
 }
 
 /** Inverts `length` bytes at `fraction` of the file's length. */
-export function damage(path: string, fraction: number, length = 16): void {
+export function corruptBytes(path: string, fraction: number, length = 16): void {
   const file = openSync(path, 'r+')
   try {
     const position = Math.floor((statSync(path).size - length) * fraction)

@@ -14,15 +14,15 @@ import { runningTasks } from './running-tasks.ts'
 
 const NAME = 'everywhere'
 const PORT = 8182
-const PAGE = `mkdir -p /tmp/w; { hostname; head -c 20000 /dev/zero | tr '\\0' '\\n'; } > /tmp/w/index.html
+const SERVER_SCRIPT = `mkdir -p /tmp/w; { hostname; head -c 20000 /dev/zero | tr '\\0' '\\n'; } > /tmp/w/index.html
   httpd -f -p 80 -h /tmp/w & trap 'exit 0' TERM; wait`
 /** Timeout for one page, so that a request that hangs is retried. */
-const PAGE_SECONDS = '2'
+const REQUEST_TIMEOUT_SECONDS = '2'
 /**
  * Requests per replica to a load-balanced address. If a replica is missed, the whole check is
  * retried.
  */
-const TRIES = 4
+const REQUESTS_PER_REPLICA = 4
 
 /** The global service and the network namespaces of its hosts. */
 export class ReachabilityCheck {
@@ -41,7 +41,7 @@ export class ReachabilityCheck {
     await skeinOk(
       first,
       ...['service', 'create', '--detach', '--name', NAME, '--network', NAME, '--mode', 'global'],
-      ...['--publish', `${PORT}:80`, IMAGE, 'sh', '-c', PAGE],
+      ...['--publish', `${PORT}:80`, IMAGE, 'sh', '-c', SERVER_SCRIPT],
     )
     const tasks = await until('a replica on each node', async () => {
       const running = await runningTasks(first, NAME)
@@ -53,7 +53,7 @@ export class ReachabilityCheck {
   /**
    * Waits until every container and host reaches every replica. Returns the elapsed milliseconds.
    */
-  async untilReached(limitMs = 30_000): Promise<number> {
+  async untilReached(timeoutMs = 30_000): Promise<number> {
     const startedAt = performance.now()
     const endpoints = [
       ...this.#tasks.map((task) => {
@@ -66,7 +66,7 @@ export class ReachabilityCheck {
       await until(
         `${from} to reach every replica`,
         () => Promise.resolve(this.#reachesAll(from, find())),
-        limitMs,
+        timeoutMs,
       )
     }
     return Math.round(performance.now() - startedAt)
@@ -78,16 +78,25 @@ export class ReachabilityCheck {
    */
   #reachesAll(from: string, endpoints: readonly string[]): boolean {
     const [balanced = ''] = endpoints.slice(-1)
-    const single = endpoints.slice(0, -1)
+    const direct = endpoints.slice(0, -1)
     const countReplicas = (targets: readonly string[]): number => {
       const urls = targets.map((address) => `http://${address}/`)
-      const text = runInside(from, 'curl', '-sS', '--fail-early', '-m', PAGE_SECONDS, ...urls)
+      const text = runInside(
+        from,
+        'curl',
+        '-sS',
+        '--fail-early',
+        '-m',
+        REQUEST_TIMEOUT_SECONDS,
+        ...urls,
+      )
       return new Set(text.split('\n').filter((line) => line !== '')).size
     }
     const count = this.#tasks.length
-    const tries = Array.from({ length: count * TRIES }, () => balanced)
+    const balancedTargets = Array.from({ length: count * REQUESTS_PER_REPLICA }, () => balanced)
     return (
-      countReplicas(tries) === count && (single.length === 0 || countReplicas(single) === count)
+      countReplicas(balancedTargets) === count &&
+      (direct.length === 0 || countReplicas(direct) === count)
     )
   }
 }

@@ -15,7 +15,7 @@ export async function runningTasks(daemon: Daemon, service: string): Promise<Tas
 }
 
 /** Returns a socket factory for the task's namespace and IPv6 address. */
-export function taskPlace(task: TaskJson): TestHost {
+export function taskHost(task: TaskJson): TestHost {
   const text = runInside(namespaceOf(task), 'ip', '-6', '-o', 'addr', 'show', 'dev', 'eth0')
   return netnsHost(`/run/netns/${namespaceOf(task)}`, /inet6 ([^/]+)\//.exec(text)?.[1] ?? '')
 }

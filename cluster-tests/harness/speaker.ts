@@ -110,8 +110,8 @@ export class UdpClient implements Disposable {
     const { host, port } = this.#to
     this.#socket.send('who', port, host)
     try {
-      const [answer] = await once(this.#socket, 'message', { signal: AbortSignal.timeout(waitMs) })
-      return String(answer)
+      const [reply] = await once(this.#socket, 'message', { signal: AbortSignal.timeout(waitMs) })
+      return String(reply)
     } catch {
       return undefined
     }

@@ -21,7 +21,7 @@ import type { DaemonOptions } from '../../scripts/daemon-process.ts'
 
 const PORT = 2377
 /** A purge needs seconds of CPU time, which can take minutes on a busy machine. */
-const PURGE_LIMIT_MS = 300_000
+const PURGE_TIMEOUT_MS = 300_000
 
 /** Tag of the demo image. */
 export const IMAGE = 'hello:1'
@@ -212,8 +212,8 @@ export class TestSwarm {
     for (const daemon of this.daemons) {
       await daemon.kill('SIGKILL')
       const purge = ['daemon', '--data-dir', daemon.dataDirectory, '--purge']
-      const [command, ...rest] = [...(daemon.options.wrapper ?? []), SKEIN, ...purge]
-      const result = await run(command ?? SKEIN, rest, { timeoutMs: PURGE_LIMIT_MS })
+      const [command, ...args] = [...(daemon.options.wrapper ?? []), SKEIN, ...purge]
+      const result = await run(command ?? SKEIN, args, { timeoutMs: PURGE_TIMEOUT_MS })
       if (result.code !== 0) throw new Error(`purge: ${result.stdout}${result.stderr}`)
     }
     await rm(this.directory, { recursive: true, force: true })

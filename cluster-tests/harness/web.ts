@@ -23,8 +23,8 @@ export async function createWeb(
   )
   const tasks = await swarm.untilRunning(swarm.node(0), replicas)
   await until('every replica to respond', async () => {
-    const seen = await distinctResponses(swarm.node(0).host, port, 2 * replicas)
-    if (seen.size !== replicas) throw new Error(`only ${[...seen].join(', ')}`)
+    const responses = await distinctResponses(swarm.node(0).host, port, 2 * replicas)
+    if (responses.size !== replicas) throw new Error(`only ${[...responses].join(', ')}`)
     return true
   })
   return tasks

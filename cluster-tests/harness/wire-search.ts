@@ -37,13 +37,13 @@ const getOption = library.func(
 /** Captures traffic until it is disposed of. */
 export class WireSearch implements Disposable {
   readonly #fd: number
-  readonly #found: Map<string, number>
+  readonly #matchCounts: Map<string, number>
   readonly #frame = Buffer.alloc(FRAME_BYTES_MAX)
   readonly #timer: NodeJS.Timeout
 
   /** @throws if the device does not exist or this process is not root */
-  constructor(device: string, texts: readonly string[]) {
-    this.#found = new Map(texts.map((text) => [text, 0]))
+  constructor(device: string, needles: readonly string[]) {
+    this.#matchCounts = new Map(needles.map((text) => [text, 0]))
     const protocol = ETH_P_ALL << 8
     this.#fd = checked('socket', makeSocket(AF_PACKET, SOCK_RAW, protocol))
     const size = Buffer.alloc(4)
@@ -68,7 +68,7 @@ export class WireSearch implements Disposable {
     checked('getsockopt', getOption(this.#fd, SOL_PACKET, PACKET_STATISTICS, statistics, size))
     const missed = statistics.readUInt32LE(4)
     if (missed > 0) throw new Error(`${missed} frames were missed`)
-    return this.#found.get(text) ?? 0
+    return this.#matchCounts.get(text) ?? 0
   }
 
   [Symbol.dispose](): void {
@@ -81,8 +81,8 @@ export class WireSearch implements Disposable {
       const bytes = receive(this.#fd, this.#frame, this.#frame.length, MSG_DONTWAIT)
       if (bytes <= 0) return
       const frame = this.#frame.subarray(0, bytes)
-      for (const [text, count] of this.#found) {
-        if (frame.includes(text)) this.#found.set(text, count + 1)
+      for (const [text, count] of this.#matchCounts) {
+        if (frame.includes(text)) this.#matchCounts.set(text, count + 1)
       }
     }
   }

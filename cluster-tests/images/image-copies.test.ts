@@ -48,9 +48,9 @@ function untilCopies(daemon: Daemon, expected: Readonly<Record<string, string>>)
     const image = (await api(daemon.socket, 'GET', `/images/${IMAGE}/json`)) as {
       readonly Copies: readonly { readonly Hostname: string; readonly State: string }[]
     }
-    const found = Object.fromEntries(image.Copies.map((copy) => [copy.Hostname, copy.State]))
-    if (isDeepStrictEqual(found, expected)) return true
-    throw new Error(JSON.stringify(found))
+    const actual = Object.fromEntries(image.Copies.map((copy) => [copy.Hostname, copy.State]))
+    if (isDeepStrictEqual(actual, expected)) return true
+    throw new Error(JSON.stringify(actual))
   }
   return until(`copies ${JSON.stringify(expected)}`, matches, 60_000)
 }

@@ -19,8 +19,8 @@ const [FIRST = '', SECOND = '', WORKER = ''] = ADDRESSES
 /** Runs `skopeo copy` with an optional password for the destination. */
 function copy(from: string, to: string, password?: string): Promise<CommandResult> {
   const credentials = password === undefined ? [] : [`--dest-creds=any:${password}`]
-  const plain = ['--src-tls-verify=false', '--dest-tls-verify=false']
-  return run('skopeo', ['copy', ...plain, ...credentials, from, to])
+  const insecureFlags = ['--src-tls-verify=false', '--dest-tls-verify=false']
+  return run('skopeo', ['copy', ...insecureFlags, ...credentials, from, to])
 }
 
 needing('docker', 'skopeo').serial(
@@ -40,8 +40,8 @@ needing('docker', 'skopeo').serial(
     }
 
     const archive = `docker-archive:${await demoImage()}`
-    const refused = await copy(archive, `docker://${FIRST}/shop/app:1`)
-    t.regex(refused.stderr, /pushing requires a password; log in: skein registry password/)
+    const rejected = await copy(archive, `docker://${FIRST}/shop/app:1`)
+    t.regex(rejected.stderr, /pushing requires a password; log in: skein registry password/)
     const password = await skeinOk(first, 'registry', 'password')
     await ok(copy(archive, `docker://${FIRST}/shop/app:1`, password))
     const create = ['service', 'create', '--detach', '--mode', 'global', '--name']
@@ -83,8 +83,8 @@ needing('docker', 'skopeo').serial(
     )
     await first.kill()
     await first.start()
-    const found = await fetch(`${path}/${sha256(blob)}`, { headers })
-    t.is(await found.text(), blob.toString())
+    const response = await fetch(`${path}/${sha256(blob)}`, { headers })
+    t.is(await response.text(), blob.toString())
     await swarm.untilRunning(first, 3)
     t.is(worker.running, true)
   },

@@ -26,7 +26,7 @@ async function startRegistry(directory: string): Promise<AsyncDisposable> {
   const configuration = {
     version: 0.1,
     storage: { filesystem: { rootdirectory: join(directory, 'data') } },
-    http: { addr: HOST, secret: 'of a test' },
+    http: { addr: HOST, secret: 'test-secret' },
     auth: { htpasswd: { realm: 'test', path: join(directory, 'users') } },
   }
   // JSON is valid YAML.
@@ -95,7 +95,10 @@ needing('docker', 'docker-registry').serial(
 )
 
 /** The password in plaintext, and in base64 at each possible alignment. */
-const TRACES = [PASSWORD, ...[0, 1, 2].map((start) => btoa(PASSWORD.slice(start, start + 48)))]
+const PASSWORD_ENCODINGS = [
+  PASSWORD,
+  ...[0, 1, 2].map((start) => btoa(PASSWORD.slice(start, start + 48))),
+]
 
 needing('docker', 'docker-registry').serial(
   "a worker pulls with the service's credentials, even when it boots alone",
@@ -137,11 +140,12 @@ needing('docker', 'docker-registry').serial(
       )
       for (const args of commands) {
         const text = await ok(SKEIN, ...args)
-        t.false(TRACES.some((trace) => text.includes(trace)))
+        t.false(PASSWORD_ENCODINGS.some((encoding) => text.includes(encoding)))
       }
-      const found = (root: string) => TRACES.flatMap((trace) => filesWith(trace, root))
-      t.deepEqual(found(swarm.directory), [])
-      t.is(found(env.DOCKER_CONFIG).length, 1, 'only the client may store the password')
+      const filesWithPassword = (root: string) =>
+        PASSWORD_ENCODINGS.flatMap((encoding) => filesWith(encoding, root))
+      t.deepEqual(filesWithPassword(swarm.directory), [])
+      t.is(filesWithPassword(env.DOCKER_CONFIG).length, 1, 'only the client may store the password')
       await ok('docker', 'service', 'rm', 'web')
       await until('all tasks to be removed', async () => (await swarm.tasks(manager)).length === 0)
       for (const node of [manager, worker])

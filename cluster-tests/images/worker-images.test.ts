@@ -31,17 +31,17 @@ async function loadOther(daemon: Daemon, name = IMAGE): Promise<string> {
 }
 
 async function digestOn(daemon: Daemon, name = IMAGE): Promise<string> {
-  const found = (await api(daemon.socket, 'GET', `/images/${name}/json`)) as {
+  const inspected = (await api(daemon.socket, 'GET', `/images/${name}/json`)) as {
     readonly RepoDigests: readonly string[]
   }
-  return found.RepoDigests[0]?.split('@')[1] ?? ''
+  return inspected.RepoDigests[0]?.split('@')[1] ?? ''
 }
 
 async function serviceImage(daemon: Daemon, service: string): Promise<string> {
-  const found = (await api(daemon.socket, 'GET', `/services/${service}`)) as {
+  const inspected = (await api(daemon.socket, 'GET', `/services/${service}`)) as {
     readonly Spec: { readonly TaskTemplate: { readonly ContainerSpec: { readonly Image: string } } }
   }
-  return found.Spec.TaskTemplate.ContainerSpec.Image
+  return inspected.Spec.TaskTemplate.ContainerSpec.Image
 }
 
 const CREATE = ['service', 'create', '--detach', '--mode', 'global', '--name']
@@ -59,10 +59,10 @@ needing('docker').serial(
       ['a', skein],
       ['b', docker],
     ] as const) {
-      const early = await command(second, ...CREATE, name, ...constraint, IMAGE)
-      t.is(early.code, 0, early.stderr)
+      const result = await command(second, ...CREATE, name, ...constraint, IMAGE)
+      t.is(result.code, 0, result.stderr)
       t.regex(
-        early.stderr,
+        result.stderr,
         /image hello:1 comes from node n3: no manager has an image with this name/,
       )
       t.is(await serviceImage(second, name), `${IMAGE}@${await digestOn(worker)}`)
@@ -87,7 +87,7 @@ needing('docker').serial(
 )
 
 /** Opens an image store that connects to the swarm with the identity of a stopped daemon. */
-async function openAs(daemon: Daemon, closing: AsyncDisposableStack): Promise<ImageStore> {
+async function openAs(daemon: Daemon, cleanup: AsyncDisposableStack): Promise<ImageStore> {
   const swarmDirectory = join(daemon.dataDirectory, 'swarm')
   const record = await readMembership(swarmDirectory)
   if (record === undefined) throw new Error(`${swarmDirectory}: no membership`)
@@ -97,12 +97,12 @@ async function openAs(daemon: Daemon, closing: AsyncDisposableStack): Promise<Im
     addresses: addressesIn(record),
   })
   const member = await openMember(start, record, { bootstrap: false })
-  closing.defer(() => member.close({ transfer: false }))
+  cleanup.defer(() => member.close({ transfer: false }))
   const peers = new MeshImagePeers(new ImageRates(systemClock, []))
   peers.attach(member.mesh)
   member.connect()
   await until('a link', () => Promise.resolve(peers.peers().length > 0))
-  return closing.use(
+  return cleanup.use(
     await ImageStore.open({ ...system, peers }, { directory: join(directory, 'images') }),
   )
 }
@@ -118,8 +118,8 @@ test.serial('a worker can fetch only the images of its own tasks', async (t) => 
   await swarm.untilRunning(first, 2)
   await worker.kill('SIGTERM')
 
-  await using closing = new AsyncDisposableStack()
-  const images = await openAs(worker, closing)
+  await using cleanup = new AsyncDisposableStack()
+  const images = await openAs(worker, cleanup)
   const [web, secret] = [await digestOn(first), await digestOn(first, 'secret:1')]
   t.is((await images.ensure(`web@${web}`)).digest, web)
   t.regex(
@@ -141,5 +141,5 @@ test.serial("image transfers respect the node's bandwidth limit", async (t) => {
   await skeinOk(first, ...CREATE, 'web', IMAGE)
   await swarm.untilRunning(first, 2)
   const elapsedMs = performance.now() - startMs
-  t.true(elapsedMs > 2_500, `${Math.round(elapsedMs)} ms for 2 MB that may be compressed`)
+  t.true(elapsedMs > 2_500, `2 MB (before compression) took ${Math.round(elapsedMs)} ms`)
 })

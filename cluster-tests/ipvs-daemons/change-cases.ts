@@ -7,14 +7,14 @@ import type { Case } from '../ipvs/case.ts'
 import { until } from '../../scripts/daemon-process.ts'
 import { nodeIdOf } from '../harness/web.ts'
 import { summarize, clusterCase, untilSpread } from './cluster-case.ts'
-import { Stream, load } from './requests.ts'
+import { Stream, startLoad } from './requests.ts'
 import { REPLICAS } from './shared-cluster.ts'
-import { HOSTS, RUNNING_LIMIT_MS, progress } from './test-cluster.ts'
+import { HOSTS, RUNNING_TIMEOUT_MS, progress } from './test-cluster.ts'
 import type { TestCluster } from './test-cluster.ts'
 
 const REQUESTS_MIN = 10
 /** How long the load continues after the last change. */
-const AFTERWARDS_MS = 3_000
+const TRAILING_LOAD_MS = 3_000
 
 export const CHANGE_CASES: readonly Case[] = [
   clusterCase(
@@ -22,7 +22,7 @@ export const CHANGE_CASES: readonly Case[] = [
     async (cluster, note) => {
       await underLoad(cluster, note, async () => {
         await cluster.scale('web', REPLICAS + 2)
-        await cluster.swarm.untilRunning(cluster.swarm.node(0), REPLICAS + 3, RUNNING_LIMIT_MS)
+        await cluster.swarm.untilRunning(cluster.swarm.node(0), REPLICAS + 3, RUNNING_TIMEOUT_MS)
         await cluster.scale('web', REPLICAS)
         await untilReplicas(cluster, () => true)
         progress('scaled')
@@ -48,7 +48,7 @@ export const CHANGE_CASES: readonly Case[] = [
             )
             return remaining.length === 0
           },
-          RUNNING_LIMIT_MS,
+          RUNNING_TIMEOUT_MS,
         )
         await untilReplicas(cluster, () => true)
         await setAvailability(cluster, node, 'active')
@@ -62,7 +62,7 @@ export const CHANGE_CASES: readonly Case[] = [
     const streams = Array.from({ length: HOSTS }, (_, host) => {
       return new Stream(cluster.client, cluster.published(host, 'ticks'))
     })
-    await until('all streams to flow', async () => streams.every(({ lines }) => lines > 2))
+    await until('all streams to receive data', async () => streams.every(({ lines }) => lines > 2))
     await underLoad(cluster, note, async () => {
       const [first, second] = [cluster.swarm.node(1), cluster.swarm.node(2)]
       await Promise.all([first.kill('SIGTERM'), second.kill('SIGKILL')])
@@ -71,7 +71,7 @@ export const CHANGE_CASES: readonly Case[] = [
       progress('restarted')
     })
     const lines = streams.map((stream) => stream.lines)
-    await until('all streams to keep flowing', async () =>
+    await until('all streams to receive more data', async () =>
       streams.every((stream, index) => stream.lines > (lines[index] ?? 0) + 2),
     )
     assert.ok(streams.every(({ isOpen }) => isOpen))
@@ -88,10 +88,10 @@ async function underLoad(
   change: () => Promise<void>,
 ): Promise<void> {
   const hosts = Array.from({ length: HOSTS }, (_, host) => host)
-  const loads = hosts.map((host) => load(cluster.client, cluster.published(host)))
+  const loads = hosts.map((host) => startLoad(cluster.client, cluster.published(host)))
   try {
     await change()
-    await sleep(AFTERWARDS_MS)
+    await sleep(TRAILING_LOAD_MS)
   } finally {
     const results = await Promise.all(loads.map((generator) => generator.stop()))
     for (const [host, result] of results.entries()) {
@@ -114,7 +114,7 @@ async function untilReplicas(
       const tasks = await cluster.tasksOf('web')
       return tasks.length === REPLICAS && tasks.every(({ ID }) => isDesired(ID))
     },
-    RUNNING_LIMIT_MS,
+    RUNNING_TIMEOUT_MS,
   )
 }
 

@@ -9,7 +9,7 @@ import { HOSTS, progress } from './test-cluster.ts'
 import type { TestCluster } from './test-cluster.ts'
 
 const FAILURES_SHOWN = 5
-const COUNTED_WITHIN_MS = 5_000
+const COUNTER_TIMEOUT_MS = 5_000
 
 /** Defines a case that prints the state of each host's kernel and daemon if it fails. */
 export function clusterCase(
@@ -27,7 +27,7 @@ export function clusterCase(
         })
       } catch (error) {
         for (let host = 0; host < HOSTS; host += 1) {
-          progress(`host ${host + 1}:\n${cluster.diagnosis(host)}`)
+          progress(`host ${host + 1}:\n${cluster.dumpState(host)}`)
         }
         throw error
       }
@@ -36,14 +36,14 @@ export function clusterCase(
 }
 
 /** Returns the host names of the replicas that responded. */
-export function names({ responses }: RequestResults): string[] {
-  return [...new Set([...responses.keys()].map((answer) => answer.split(' ')[1] ?? ''))]
+export function replicaNames({ responses }: RequestResults): string[] {
+  return [...new Set([...responses.keys()].map((response) => response.split(' ')[1] ?? ''))]
 }
 
 /** Returns the client addresses that the replicas saw. */
-export function sources({ responses }: RequestResults): string[] {
-  const seen = [...responses.keys()].map((answer) => answer.split(' ')[0] ?? '')
-  return [...new Set(seen.map((address) => address.replace(/^\[(?:::ffff:)?(.*)\]$/, '$1')))]
+export function clientAddresses({ responses }: RequestResults): string[] {
+  const results = [...responses.keys()].map((response) => response.split(' ')[0] ?? '')
+  return [...new Set(results.map((address) => address.replace(/^\[(?:::ffff:)?(.*)\]$/, '$1')))]
 }
 
 /**
@@ -56,9 +56,9 @@ export async function requestUntilEven(
   total: number,
 ): Promise<RequestResults> {
   const result = await until(`${url} to spread evenly`, async () => {
-    const seen = await sendRequests(namespace, url, total)
-    if (seen.failed > 0 || isEven(seen)) return seen
-    throw new Error(summarize(seen))
+    const results = await sendRequests(namespace, url, total)
+    if (results.failed > 0 || isEven(results)) return results
+    throw new Error(summarize(results))
   })
   assert.equal(result.failed, 0, summarize(result))
   return result
@@ -68,30 +68,30 @@ export async function requestUntilEven(
  * Whether the responses are spread as evenly as round robin with equal weights would spread them.
  */
 function isEven({ responses, sent }: RequestResults): boolean {
-  const byReplica = [...Map.groupBy(responses, ([answer]) => answer.split(' ')[1]).values()]
-  const times = byReplica.map((seen) => seen.reduce((sum, [, count]) => sum + count, 0))
-  return times.length === REPLICAS && times.every((count) => count >= sent / REPLICAS - 1)
+  const byReplica = [...Map.groupBy(responses, ([response]) => response.split(' ')[1]).values()]
+  const counts = byReplica.map((results) => results.reduce((sum, [, count]) => sum + count, 0))
+  return counts.length === REPLICAS && counts.every((count) => count >= sent / REPLICAS - 1)
 }
 
 /**
- * Waits until IPVS has counted at least `least` connections on one of a host's firewall-mark
+ * Waits until IPVS has counted at least `minimum` connections on one of a host's firewall-mark
  * services. IPVS updates its counters every two seconds.
  */
 export async function untilCounted(
   cluster: TestCluster,
   host: number,
-  { least, family = 'ipv4' }: { readonly least: number; readonly family?: 'ipv4' | 'ipv6' },
+  { minimum, family = 'ipv4' }: { readonly minimum: number; readonly family?: 'ipv4' | 'ipv6' },
 ): Promise<void> {
   const line = family === 'ipv6' ? /^FWM\s+-?\d+ IPv6\s+(\d+)/gm : /^FWM\s+-?\d+\s+(\d+)/gm
   await until(
-    `IPVS of host ${host + 1} to count ${least} connections`,
+    `IPVS of host ${host + 1} to count ${minimum} connections`,
     () => {
       const table = cluster.hosts.run(host, 'ipvsadm', '-Ln', '--stats', '--exact')
       const connections = [...table.matchAll(line)].map((match) => Number(match[1]))
-      if (Math.max(...connections) >= least) return Promise.resolve(true)
+      if (Math.max(...connections) >= minimum) return Promise.resolve(true)
       return Promise.reject(new Error(`counted ${connections.join(' ')}`))
     },
-    COUNTED_WITHIN_MS,
+    COUNTER_TIMEOUT_MS,
   )
 }
 
@@ -112,9 +112,11 @@ export function summarize({
 export async function untilSpread(cluster: TestCluster, replicas = REPLICAS): Promise<void> {
   await until('every host to reach all replicas', async () => {
     const hosts = Array.from({ length: HOSTS }, (_, host) => host)
-    const seen = await Promise.all(
+    const results = await Promise.all(
       hosts.map((host) => sendRequests(cluster.client, cluster.published(host), 2 * replicas)),
     )
-    return seen.every((result) => result.failed === 0 && names(result).length === replicas)
+    return results.every(
+      (result) => result.failed === 0 && replicaNames(result).length === replicas,
+    )
   })
 }

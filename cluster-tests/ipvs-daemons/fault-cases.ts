@@ -3,27 +3,27 @@ import assert from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Case } from '../ipvs/case.ts'
 import { until } from '../../scripts/daemon-process.ts'
-import { summarize, clusterCase, names, untilSpread } from './cluster-case.ts'
-import { sendRequests, load } from './requests.ts'
+import { summarize, clusterCase, replicaNames, untilSpread } from './cluster-case.ts'
+import { sendRequests, startLoad } from './requests.ts'
 import { REPLICAS } from './shared-cluster.ts'
 import { HOSTS } from './test-cluster.ts'
 import type { TestCluster } from './test-cluster.ts'
 
 const REQUESTS = 20
 /** Allows for lost packets to be retransmitted after one, two and four seconds. */
-const LONG_TIMEOUT = { limitS: 60 }
+const LONG_TIMEOUT = { timeoutSeconds: 60 }
 /** The timeout of a client that would retry. */
-const SHORT_TIMEOUT = { limitS: 5 }
+const SHORT_TIMEOUT = { timeoutSeconds: 5 }
 const LOADS_PER_HOST = 3
 /** A link is declared dead after 2 s, and a request in flight fails when its client times out. */
-const FAILING_MAX_MS = 20_000
+const FAILOVER_MS_MAX = 20_000
 /** How long the load continues after a host dies. */
-const DEATH_MS = 30_000
+const LOAD_AFTER_HOST_LOSS_MS = 30_000
 /**
  * How long the link stays cut. Meanwhile, swarm traffic between its ends is relayed by the third
  * host.
  */
-const CUT_MS = 20_000
+const PARTITION_MS = 20_000
 
 export const FAULT_CASES: readonly Case[] = [
   clusterCase(
@@ -43,7 +43,7 @@ export const FAULT_CASES: readonly Case[] = [
         for (const [host, result] of results.entries()) {
           note(`host ${host + 1}, 50 ms and 5 %: ${summarize(result)}`)
           assert.equal(result.failed, 0)
-          assert.equal(names(result).length, REPLICAS)
+          assert.equal(replicaNames(result).length, REPLICAS)
         }
         for (const host of hosts) {
           const sent = cluster.hosts.run(host, 'tc', '-s', 'qdisc', 'show', 'dev', 'eth0')
@@ -63,17 +63,17 @@ export const FAULT_CASES: readonly Case[] = [
     async (cluster, note) => {
       await untilSpread(cluster)
       const loads = [0, 1, 2].map((host) =>
-        load(cluster.client, cluster.published(host), SHORT_TIMEOUT),
+        startLoad(cluster.client, cluster.published(host), SHORT_TIMEOUT),
       )
       try {
         cutLink(cluster, 0, 2)
-        await sleep(CUT_MS)
+        await sleep(PARTITION_MS)
         await until('hosts 1 and 3 to respond', async () => {
-          const seen = await Promise.all(
+          const results = await Promise.all(
             [0, 2].map((host) => sendRequests(cluster.client, cluster.published(host), REQUESTS)),
           )
-          for (const each of seen) note(`link 1–3 is cut: ${summarize(each)}`)
-          return seen.every(({ failed }) => failed === 0)
+          for (const each of results) note(`link 1–3 is cut: ${summarize(each)}`)
+          return results.every(({ failed }) => failed === 0)
         })
         await cluster.swarm.untilReady(cluster.swarm.node(0), HOSTS)
       } finally {
@@ -81,7 +81,7 @@ export const FAULT_CASES: readonly Case[] = [
         for (const [host, each] of loads.entries()) {
           const result = await each.stop()
           note(
-            `host ${host + 1} during the cut: ${summarize(result)}, within ${result.failingMs} ms`,
+            `host ${host + 1} during the partition: ${summarize(result)}, within ${result.failingMs} ms`,
           )
         }
       }
@@ -93,19 +93,19 @@ export const FAULT_CASES: readonly Case[] = [
     await untilSpread(cluster)
     const loads = [0, 1].flatMap((host) =>
       Array.from({ length: LOADS_PER_HOST }, () =>
-        load(cluster.client, cluster.published(host), SHORT_TIMEOUT),
+        startLoad(cluster.client, cluster.published(host), SHORT_TIMEOUT),
       ),
     )
     await sleep(3_000)
     cluster.hosts.setLink(2, 'down')
     await cluster.swarm.cutPower(cluster.swarm.node(2))
-    await sleep(DEATH_MS)
+    await sleep(LOAD_AFTER_HOST_LOSS_MS)
     const results = await Promise.all(loads.map((each) => each.stop()))
     const total = results.reduce((sum, each) => sum + each.sent, 0)
     const failed = results.reduce((sum, each) => sum + each.failed, 0)
     const failingMs = Math.max(...results.map((each) => each.failingMs))
     note(`host 3 died under load: ${total} requests, ${failed} failed, within ${failingMs} ms`)
-    assert.ok(failingMs < FAILING_MAX_MS, 'the other hosts must take over quickly')
+    assert.ok(failingMs < FAILOVER_MS_MAX, 'the other hosts must take over quickly')
     const after = await Promise.all(
       [0, 1].map((host) => sendRequests(cluster.client, cluster.published(host), REQUESTS)),
     )

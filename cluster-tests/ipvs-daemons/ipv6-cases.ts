@@ -6,8 +6,8 @@ import {
   requestUntilEven,
   summarize,
   clusterCase,
-  names,
-  sources,
+  replicaNames,
+  clientAddresses,
   untilCounted,
 } from './cluster-case.ts'
 import { sendRequests } from './requests.ts'
@@ -15,31 +15,35 @@ import { REPLICAS } from './shared-cluster.ts'
 import { namespaceOf, resolve } from '../harness/task-dns.ts'
 import { CLIENT, HOSTS } from './test-cluster.ts'
 
-const PER_HOST = 12
+const REQUESTS_PER_HOST = 12
 
 export const IPV6_CASES: readonly Case[] = [
   clusterCase(
     'published ports respond over IPv6 on every host and preserve the client address',
     async (cluster, note) => {
       await until('all replicas to respond over IPv6', async () => {
-        const seen = await sendRequests(cluster.client, cluster.published6(0), 2 * REPLICAS)
-        return seen.failed === 0 && names(seen).length === REPLICAS
+        const results = await sendRequests(cluster.client, cluster.published6(0), 2 * REPLICAS)
+        return results.failed === 0 && replicaNames(results).length === REPLICAS
       })
       for (let host = 0; host < HOSTS; host += 1) {
-        const result = await requestUntilEven(cluster.client, cluster.published6(host), PER_HOST)
-        note(`outside to host ${host + 1} in IPv6: ${summarize(result)}`)
+        const result = await requestUntilEven(
+          cluster.client,
+          cluster.published6(host),
+          REQUESTS_PER_HOST,
+        )
+        note(`external client to host ${host + 1} over IPv6: ${summarize(result)}`)
         assert.deepEqual(
-          sources(result),
+          clientAddresses(result),
           [cluster.hosts.addresses6[CLIENT]],
           "replicas must see the client's address",
         )
-        await untilCounted(cluster, host, { least: PER_HOST, family: 'ipv6' })
+        await untilCounted(cluster, host, { minimum: REQUESTS_PER_HOST, family: 'ipv6' })
       }
       const [task] = await cluster.tasksOf('web')
       assert.ok(task)
       for (const from of [cluster.hosts.names[0] ?? '', namespaceOf(task)]) {
-        const result = await requestUntilEven(from, cluster.published6(1), PER_HOST)
-        note(`${from} to host 2 in IPv6: ${summarize(result)}`)
+        const result = await requestUntilEven(from, cluster.published6(1), REQUESTS_PER_HOST)
+        note(`${from} to host 2 over IPv6: ${summarize(result)}`)
       }
     },
   ),
@@ -49,15 +53,15 @@ export const IPV6_CASES: readonly Case[] = [
     async (cluster, note) => {
       const [[web], [db]] = await Promise.all([cluster.tasksOf('web'), cluster.tasksOf('db')])
       assert.ok(web !== undefined && db !== undefined)
-      const [vip = '', ...more] = resolve(web, 'web', 'AAAA')
+      const [vip = '', ...otherAddresses] = resolve(web, 'web', 'AAAA')
       assert.match(vip, /^fd/)
-      assert.deepEqual(more, [])
+      assert.deepEqual(otherAddresses, [])
       const addresses = resolve(web, 'tasks.web', 'AAAA')
       assert.equal(new Set(addresses).size, REPLICAS)
       const url = `http://[${vip}]/cgi-bin/who`
-      const result = await requestUntilEven(namespaceOf(web), url, PER_HOST)
+      const result = await requestUntilEven(namespaceOf(web), url, REQUESTS_PER_HOST)
       note(`container to its own service's IPv6 address: ${summarize(result)}`)
-      const others = sources(result).filter((source) => addresses.includes(source))
+      const others = clientAddresses(result).filter((source) => addresses.includes(source))
       assert.equal(others.length, 1, "other replicas must see the container's own address")
       assert.deepEqual(resolve(db, 'db', 'AAAA'), [], 'a network without IPv6 has no AAAA records')
       const via = cluster.hosts.addresses6[0] ?? ''

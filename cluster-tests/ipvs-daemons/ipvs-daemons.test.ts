@@ -11,14 +11,14 @@ import { guestTest } from '../guest/guest-test.ts'
 import { DAEMON_CASES } from './cases.ts'
 import type { CaseResult } from '../ipvs/run.ts'
 
-interface GuestRecord {
+interface GuestReport {
   readonly results: ReadonlyMap<string, CaseResult>
   /** The guest's other output, which is shown when a case fails. */
-  readonly rest: string
+  readonly output: string
 }
 
 /** Boots the guest and runs all cases in sequence. */
-async function runCases(): Promise<GuestRecord> {
+async function runCases(): Promise<GuestReport> {
   const { stdout, stderr, status } = await runWithDaemons([
     join(import.meta.dirname, 'run-daemons.ts'),
   ])
@@ -27,29 +27,29 @@ async function runCases(): Promise<GuestRecord> {
   const results = lines.map((line) => JSON.parse(line) as CaseResult)
   return {
     results: new Map(results.map((result) => [result.title, result])),
-    rest: `guest: status ${status}\n${stderr}`,
+    output: `guest: status ${status}\n${stderr}`,
   }
 }
 
 const daemonTest = guestTest('qemu')
-let running: Promise<GuestRecord> | undefined
+let running: Promise<GuestReport> | undefined
 for (const { title } of DAEMON_CASES) {
   daemonTest(title, async (t) => {
     t.timeout(DAEMON_GUEST_TIMEOUT_MS)
     running ??= retryOnCrash('qemu', runCases)
-    const { results, rest } = await running
+    const { results, output } = await running
     const result = results.get(title)
     if (result === undefined) {
       const hasFailure = [...results.values()].some(({ isPassed }) => !isPassed)
       return t.fail(
         hasFailure
           ? 'not run: an earlier case failed'
-          : `the guest ended before this case\n${rest}`,
+          : `the guest ended before this case\n${output}`,
       )
     }
     for (const note of result.notes) t.log(note)
     t.log(`${Math.round(result.durationMs / 1_000)} s`)
-    if (!result.isPassed) t.log(rest)
+    if (!result.isPassed) t.log(output)
     return t.true(result.isPassed, result.error)
   })
 }

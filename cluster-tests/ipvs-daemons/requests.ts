@@ -10,7 +10,7 @@ import type { Readable } from 'node:stream'
 import { TestHosts } from '../harness/hosts.ts'
 
 /** Request timeout. A loaded emulated machine can take seconds to respond. */
-const REQUEST_LIMIT_S = 15
+const REQUEST_TIMEOUT_SECONDS = 15
 /** The rate of each load generator. */
 const REQUESTS_PER_SECOND = 3
 const ENDLESS = 1_000_000
@@ -31,8 +31,8 @@ export interface RequestResults {
 interface RequestOptions {
   /** Source address. */
   readonly from?: string
-  /** Defaults to {@link REQUEST_LIMIT_S}. */
-  readonly limitS?: number
+  /** Defaults to {@link REQUEST_TIMEOUT_SECONDS}. */
+  readonly timeoutSeconds?: number
   /** Source port. */
   readonly port?: number
 }
@@ -49,7 +49,7 @@ export async function sendRequests(
 }
 
 /** Sends requests until it is stopped. */
-export function load(
+export function startLoad(
   namespace: string,
   url: string,
   options: RequestOptions = {},
@@ -91,18 +91,22 @@ export class Stream {
   }
 }
 
-function curlFlags({ from, limitS = REQUEST_LIMIT_S, port }: RequestOptions): string[] {
+function curlFlags({
+  from,
+  timeoutSeconds = REQUEST_TIMEOUT_SECONDS,
+  port,
+}: RequestOptions): string[] {
   const format = String.raw`status %{exitcode} %{http_code} %{time_total}\n`
   const source = from === undefined ? [] : ['--interface', from]
   if (port !== undefined) source.push('--local-port', String(port))
-  return ['-m', String(limitS), '-H', 'Connection: close', '-w', format, ...source]
+  return ['-m', String(timeoutSeconds), '-H', 'Connection: close', '-w', format, ...source]
 }
 
 function curl(
   namespace: string,
-  more: readonly string[],
+  args: readonly string[],
 ): ChildProcessByStdio<null, Readable, null> {
-  const command = [...TestHosts.inside(namespace).slice(1), 'curl', '-sN', ...more]
+  const command = [...TestHosts.inside(namespace).slice(1), 'curl', '-sN', ...args]
   return spawn('nsenter', command, { stdio: ['ignore', 'pipe', 'ignore'] })
 }
 

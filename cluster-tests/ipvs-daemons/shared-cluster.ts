@@ -3,7 +3,7 @@
  * IPv6 and one encrypted, and a service on each.
  */
 import { api } from '../../scripts/daemon-process.ts'
-import { HOSTS, PORT, RUNNING_LIMIT_MS, TestCluster, progress } from './test-cluster.ts'
+import { HOSTS, PORT, RUNNING_TIMEOUT_MS, TestCluster, progress } from './test-cluster.ts'
 
 export const REPLICAS = 3
 
@@ -16,19 +16,19 @@ export function sharedCluster(): Promise<TestCluster> {
 }
 
 async function startCluster(): Promise<TestCluster> {
-  const started = await TestCluster.start()
-  addForeignRules(started)
-  const { socket } = started.swarm.node(0)
+  const cluster = await TestCluster.start()
+  addForeignRules(cluster)
+  const { socket } = cluster.swarm.node(0)
   const networks = { front: { EnableIPv6: true }, back: { Options: { encrypted: '' } } }
   for (const [name, options] of Object.entries(networks)) {
     const network = { Name: name, Driver: 'overlay', ...options }
     await api(socket, 'POST', '/networks/create', network)
   }
-  await started.createService('web', { network: 'front', replicas: REPLICAS, port: PORT })
-  await started.createService('db', { network: 'back', replicas: 1 })
-  await started.swarm.untilRunning(started.swarm.node(0), REPLICAS + 1, RUNNING_LIMIT_MS)
+  await cluster.createService('web', { network: 'front', replicas: REPLICAS, port: PORT })
+  await cluster.createService('db', { network: 'back', replicas: 1 })
+  await cluster.swarm.untilRunning(cluster.swarm.node(0), REPLICAS + 1, RUNNING_TIMEOUT_MS)
   progress('services')
-  return started
+  return cluster
 }
 
 /**

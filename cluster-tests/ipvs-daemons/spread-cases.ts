@@ -9,8 +9,8 @@ import {
   requestUntilEven,
   summarize,
   clusterCase,
-  names,
-  sources,
+  replicaNames,
+  clientAddresses,
   untilSpread,
   untilCounted,
 } from './cluster-case.ts'
@@ -21,10 +21,10 @@ import { namespaceOf, resolve } from '../harness/task-dns.ts'
 import { CLIENT, HOSTS, PORT, UDP_TARGET_PORT } from './test-cluster.ts'
 import type { TestCluster } from './test-cluster.ts'
 
-const PER_HOST = 12
+const REQUESTS_PER_HOST = 12
 /** Source ports from which the client contacts every host. They are below the ephemeral range. */
 const SHARED_PORTS = Array.from({ length: 12 }, (_, index) => 25_000 + index)
-/** How a failure reports that curl could not bind its source port. */
+/** The text in a failure which shows that curl could not bind its source port. */
 const CANNOT_BIND = 'curl 45'
 const CLIENT_ADDRESSES = Array.from({ length: 6 }, (_, index) => `172.31.78.${101 + index}`)
 
@@ -51,23 +51,27 @@ export const SPREAD_CASES: readonly Case[] = [
       await untilSpread(cluster)
       const [task] = await cluster.tasksOf('web')
       assert.ok(task)
-      const sides = {
+      const origins = {
         outside: cluster.client,
         'host 1': cluster.hosts.names[0] ?? '',
         container: namespaceOf(task),
       }
       for (let host = 0; host < HOSTS; host += 1) {
-        for (const [side, namespace] of Object.entries(sides)) {
-          const result = await requestUntilEven(namespace, cluster.published(host), PER_HOST)
-          note(`${side} to host ${host + 1}: ${summarize(result)}`)
-          if (side !== 'outside') continue
+        for (const [origin, namespace] of Object.entries(origins)) {
+          const result = await requestUntilEven(
+            namespace,
+            cluster.published(host),
+            REQUESTS_PER_HOST,
+          )
+          note(`${origin} to host ${host + 1}: ${summarize(result)}`)
+          if (origin !== 'outside') continue
           assert.deepEqual(
-            sources(result),
+            clientAddresses(result),
             [cluster.hosts.addresses[3]],
             "replicas must see the client's address",
           )
         }
-        await untilCounted(cluster, host, { least: PER_HOST })
+        await untilCounted(cluster, host, { minimum: REQUESTS_PER_HOST })
       }
     },
   ),
@@ -98,10 +102,10 @@ export const SPREAD_CASES: readonly Case[] = [
       assert.equal(resolve(web, 'tasks.web').length, REPLICAS)
       assert.deepEqual(resolve(web, 'db'), [])
       for (const task of await cluster.tasksOf('web')) {
-        const itself = await requestUntilEven(namespaceOf(task), scriptUrl(vip), PER_HOST)
+        const itself = await requestUntilEven(namespaceOf(task), scriptUrl(vip), REQUESTS_PER_HOST)
         note(`container to its own service's address: ${summarize(itself)}`)
       }
-      const refused: [string, string][] = [
+      const forbidden: [string, string][] = [
         ...[dbVip, dbAddress, vip.replace(/\d+$/, '200'), `${vip}:2377`].map(
           (address): [string, string] => [namespaceOf(web), address],
         ),
@@ -110,14 +114,14 @@ export const SPREAD_CASES: readonly Case[] = [
       for (const address of [vip, dbVip, dbAddress]) {
         const via = cluster.hosts.addresses[0] ?? ''
         cluster.hosts.run(3, 'ip', 'route', 'replace', `${address}/32`, 'via', via)
-        refused.push([cluster.client, address])
+        forbidden.push([cluster.client, address])
       }
-      for (const [from, address] of refused) {
+      for (const [from, address] of forbidden) {
         const { sent, failed } = await sendRequests(from, scriptUrl(address), 1)
         assert.equal(sent, 1)
         assert.equal(failed, 1, `${address} must not respond to ${from}`)
       }
-      note(`${refused.length} forbidden addresses: no response`)
+      note(`${forbidden.length} forbidden addresses: no response`)
     },
   ),
 
@@ -145,12 +149,14 @@ export const SPREAD_CASES: readonly Case[] = [
       const anyHost = `http://{${cluster.hosts.addresses.slice(0, HOSTS).join(',')}}:${PORT}/cgi-bin/who`
       await cluster.update('/services/web', () => ({ Labels: { 'skein.affinity': 'client-ip' } }))
       const chosen = await until('every client to stick to one replica', async () => {
-        const seen = await Promise.all(
+        const results = await Promise.all(
           CLIENT_ADDRESSES.map((from) => sendRequests(cluster.client, anyHost, 2, { from })),
         )
-        return seen.every((each) => each.failed === 0 && names(each).length === 1) && seen
+        return (
+          results.every((each) => each.failed === 0 && replicaNames(each).length === 1) && results
+        )
       })
-      const replicas = new Set(chosen.flatMap(names))
+      const replicas = new Set(chosen.flatMap(replicaNames))
       note(`${chosen.length} clients × ${HOSTS} hosts: one replica each, ${replicas.size} in use`)
       assert.ok(replicas.size > 1, 'clients must be spread over several replicas')
       await cluster.update('/services/web', () => ({ Labels: {} }))
@@ -184,17 +190,18 @@ export const SPREAD_CASES: readonly Case[] = [
         const replies: string[] = []
         // Send in rounds, for the reason given at `requestUntilEven`.
         await until(`${address} to reach all replicas`, async () => {
-          for (let count = 0; count < PER_HOST; count += 1) replies.push(await send(address))
+          for (let count = 0; count < REQUESTS_PER_HOST; count += 1)
+            replies.push(await send(address))
           return new Set(replies).size >= REPLICAS
         })
-        const spread = Map.groupBy(replies, (answer) => answer)
+        const spread = Map.groupBy(replies, (reply) => reply)
         note(
           `UDP, ${address}: ${[...spread].map(([reply, all]) => `${reply} × ${all.length}`).join(', ')}`,
         )
         assert.equal(spread.size, REPLICAS)
         const itself = (isIPv6(address) ? addresses6 : addresses)[CLIENT]
         assert.ok(
-          replies.every((answer) => answer.endsWith(` ${itself}`)),
+          replies.every((reply) => reply.endsWith(` ${itself}`)),
           "replicas must see the client's address",
         )
       }

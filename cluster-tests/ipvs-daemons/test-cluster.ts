@@ -17,7 +17,7 @@ export const UDP_TARGET_PORT = 5_353
 /** Index of the client's namespace, which is not part of the swarm. */
 export const CLIENT = 3
 export const HOSTS = 3
-export const RUNNING_LIMIT_MS = 60_000
+export const RUNNING_TIMEOUT_MS = 60_000
 
 /**
  * Restarting a daemon takes minutes under emulation, and its node must not be marked down in that
@@ -155,7 +155,7 @@ export class TestCluster {
   }
 
   /** Dumps a host's kernel state and daemon log, for diagnosing a failed case. */
-  diagnosis(host: number): string {
+  dumpState(host: number): string {
     const script =
       'ipvsadm -Ln --stats; ip -br a; ip r; ip rule; ip -6 r; ip -6 rule; nft list ruleset'
     return `${this.hosts.run(host, 'sh', '-c', script)}\n${this.swarm.node(host).log().slice(-6_000)}`

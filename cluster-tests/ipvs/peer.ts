@@ -99,8 +99,8 @@ function sendGet(request: Extract<PeerRequest, { type: 'get' }>): Promise<string
 }
 
 function keepAliveAgent(connection: string): Agent {
-  const known = agents.get(connection)
-  if (known !== undefined) return known
+  const existing = agents.get(connection)
+  if (existing !== undefined) return existing
   const agent = new Agent({ keepAlive: true, maxSockets: 1 })
   agents.set(connection, agent)
   return agent

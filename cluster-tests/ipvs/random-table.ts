@@ -65,10 +65,10 @@ function isIpv6(key: ServiceKey): boolean {
 }
 
 function randomOptions(random: Random, key: ServiceKey): ServiceOptions {
-  const bitsMax = isIpv6(key) ? 128 : 32
+  const maxBits = isIpv6(key) ? 128 : 32
   const persistence = {
     timeoutSeconds: 60 + random.integer(600),
-    prefixBits: bitsMax - random.integer(9),
+    prefixBits: maxBits - random.integer(9),
   }
   const isUdp = key.type === 'address' && key.protocol === 'udp'
   return {
@@ -142,9 +142,9 @@ function expectedService(server: VirtualServer, family: '' | ' -6'): string[] {
   const { scheduler = 'wrr', protocol, backends } = server
   const flags = scheduler === 'mh' || scheduler === 'sh' ? ` -b ${scheduler}-fallback` : ''
   const serving = backends.filter((backend) => backend.weight > 0)
-  const kept = protocol === 'udp' && serving.length > 0 ? serving : backends
+  const programmed = protocol === 'udp' && serving.length > 0 ? serving : backends
   const mark = `-f ${expectedMark(server, family)}${family}`
-  const destinations = kept.map(({ address, port, weight }) => {
+  const destinations = programmed.map(({ address, port, weight }) => {
     const last = Number(address.split('.')[3]).toString(16)
     const endpoint = family === '' ? `${address}:${port}` : `[fd12:3456::a20:${last}]:${port}`
     return `-a ${mark} -r ${endpoint} -m -w ${weight}`
@@ -152,7 +152,7 @@ function expectedService(server: VirtualServer, family: '' | ' -6'): string[] {
   return [`-A ${mark} -s ${scheduler}${flags}`, ...destinations]
 }
 
-/** Signed, as ipvsadm prints it. */
+/** Returns the mark as a signed number, which is how ipvsadm prints it. */
 function expectedMark({ protocol, address, port }: VirtualServer, family: '' | ' -6'): number {
   const [a = 0, b = 0, c = 0, d = 0] = address.split('.').map(Number)
   const first = family === '' ? a : a + 128

@@ -23,7 +23,7 @@ export interface CaseResult {
 /** Options for {@link runCases}. */
 interface RunOptions {
   /** Timeout for each case. Defaults to {@link CASE_TIMEOUT_MS}. */
-  readonly limitMs?: number
+  readonly timeoutMs?: number
   /** Whether to stop at the first failure, for cases that build on each other. */
   readonly failFast?: boolean
 }
@@ -31,18 +31,20 @@ interface RunOptions {
 /** Runs the cases in sequence, then exits. */
 export async function runCases(
   cases: readonly Case[],
-  { limitMs = CASE_TIMEOUT_MS, failFast = false }: RunOptions = {},
+  { timeoutMs = CASE_TIMEOUT_MS, failFast = false }: RunOptions = {},
 ): Promise<void> {
   const load = loadNative()
   if (load.type === 'absent') throw new Error(load.reason)
   const { native } = load
   const titles = process.argv.slice(2)
-  const chosen = cases.filter((each) => titles.length === 0 || titles.includes(each.title))
-  for (const { title, run } of chosen) {
+  const selected = cases.filter(
+    (testCase) => titles.length === 0 || titles.includes(testCase.title),
+  )
+  for (const { title, run } of selected) {
     const notes: string[] = []
     const startedMs = performance.now()
     const running = run({ native, note: (text) => notes.push(text) })
-    const result = await Promise.race([running, rejectAfter(limitMs)]).then(
+    const result = await Promise.race([running, rejectAfter(timeoutMs)]).then(
       () => ({ isPassed: true }),
       (error: unknown) => ({ isPassed: false, error: formatStack(error) }),
     )
@@ -56,9 +58,9 @@ export async function runCases(
 }
 
 /** Rejects after the timeout. */
-async function rejectAfter(limitMs: number): Promise<never> {
-  await setTimeout(limitMs, undefined, { ref: false })
-  throw new Error(`timed out after ${limitMs} ms`)
+async function rejectAfter(timeoutMs: number): Promise<never> {
+  await setTimeout(timeoutMs, undefined, { ref: false })
+  throw new Error(`timed out after ${timeoutMs} ms`)
 }
 
 function formatStack(error: unknown): string {

@@ -30,12 +30,12 @@ import {
 } from './random-table.ts'
 import { bothFamilies } from './topology.ts'
 
-/** The two kinds add up to 10,000 sequences. */
+/** The two random cases run 10,000 sequences in total. */
 const SEQUENCES_OF_EACH_KIND = 5_000
 /** How often the table is cross-checked with ipvsadm. */
 const SEQUENCES_PER_IPVSADM = 250
 
-const everything = (): boolean => true
+const matchAll = (): boolean => true
 
 /** Builds `count` servers with `width` backends each. */
 function plainServers(count: number, width: number, weight = 4): VirtualServer[] {
@@ -61,19 +61,19 @@ async function everyOperation({ native, note }: CaseContext): Promise<void> {
   await using table = await openTable(native, netns)
   const random = seededRandom(4)
   let operations = 0
-  let known: IpvsTable = new Map()
+  let previous: IpvsTable = new Map()
   for (let round = 0; round < 40; round += 1) {
     const desired = buildTable(
       SERVICE_KEYS.filter(() => !chance(random, 5)).map((key) => randomService(random, key)),
     )
-    const steps = tableDifference(known, desired)
+    const steps = tableDifference(previous, desired)
     operations += steps.length
     assert.deepEqual(await table.write(steps), [])
     assert.deepEqual(ipvsadmLines(netns), tableLines(desired))
     assert.deepEqual(ipvsadmThresholds(netns), thresholdLines(desired))
-    assert.deepEqual(tableLines(await table.read(everything)), tableLines(desired))
-    assert.deepEqual(tableDifference(await table.read(everything), desired), [])
-    known = desired
+    assert.deepEqual(tableLines(await table.read(matchAll)), tableLines(desired))
+    assert.deepEqual(tableDifference(await table.read(matchAll), desired), [])
+    previous = desired
   }
   note(`${operations} operations in 40 tables, each compared with ipvsadm -Sn`)
 }
@@ -87,7 +87,7 @@ async function randomTables({ native, note }: CaseContext): Promise<void> {
   for (let round = 1; round <= SEQUENCES_OF_EACH_KIND; round += 1) {
     // Simulate another writer. The desired table must be reachable from any state.
     if (chance(random, 10))
-      await table.write(tableDifference(await table.read(everything), new Map()))
+      await table.write(tableDifference(await table.read(matchAll), new Map()))
     for (let change = random.integer(4); change >= 0; change -= 1) {
       const key = pick(random, SERVICE_KEYS)
       const text = serviceText(key)
@@ -96,11 +96,11 @@ async function randomTables({ native, note }: CaseContext): Promise<void> {
       else if (chance(random, 4)) desired.delete(text)
       else desired.set(text, mutatedService(random, service))
     }
-    const steps = tableDifference(await table.read(everything), desired)
+    const steps = tableDifference(await table.read(matchAll), desired)
     operations += steps.length
     assert.deepEqual(await table.write(steps), [], `seed ${TEST_SEED}, sequence ${round}`)
     const lines = tableLines(desired)
-    const actual = await table.read(everything)
+    const actual = await table.read(matchAll)
     assert.deepEqual(tableLines(actual), lines, `seed ${TEST_SEED}, sequence ${round}`)
     assert.deepEqual(
       thresholdLines(actual),
@@ -118,7 +118,7 @@ async function randomServersThroughDriver({ native, note }: CaseContext): Promis
   const netns = freshNamespace()
   await using table = await openTable(native, netns)
   let balancer = await openBalancer(native, netns)
-  let failures = 0
+  let disturbances = 0
   for (let round = 1; round <= SEQUENCES_OF_EACH_KIND; round += 1) {
     const context = `seed ${TEST_SEED}, sequence ${round}`
     const servers = randomServers(random)
@@ -130,24 +130,24 @@ async function randomServersThroughDriver({ native, note }: CaseContext): Promis
     }
     assert.deepEqual(await balancer.apply(servers.flatMap(bothFamilies)), [], context)
     if (isDisturbed) {
-      failures += 1
+      disturbances += 1
       await balancer.check()
     }
     const lines = expectedLines(servers, true)
-    assert.deepEqual(tableLines(await table.read(everything)), lines, context)
+    assert.deepEqual(tableLines(await table.read(matchAll)), lines, context)
     if (round % SEQUENCES_PER_IPVSADM === 0) assert.deepEqual(ipvsadmLines(netns), lines, context)
   }
   await balancer.close()
   note(
-    `seed ${TEST_SEED}: ${SEQUENCES_OF_EACH_KIND} sequences, ${failures} with outside interference`,
+    `seed ${TEST_SEED}: ${SEQUENCES_OF_EACH_KIND} sequences, ${disturbances} with outside interference`,
   )
 }
 
 /** Deletes some of the kernel's services behind the driver's back. */
 async function disturb(table: Awaited<ReturnType<typeof openTable>>, keep: number): Promise<void> {
-  const actual = await table.read(everything)
-  const kept = new Map([...actual].slice(0, keep))
-  assert.deepEqual(await table.write(tableDifference(actual, kept)), [])
+  const actual = await table.read(matchAll)
+  const remaining = new Map([...actual].slice(0, keep))
+  assert.deepEqual(await table.write(tableDifference(actual, remaining)), [])
 }
 
 async function foreignServices({ native }: CaseContext): Promise<void> {
@@ -168,7 +168,7 @@ async function foreignServices({ native }: CaseContext): Promise<void> {
   assert.deepEqual(ipvsadmLines(netns), foreign)
 }
 
-async function restartAdopts({ native, note }: CaseContext): Promise<void> {
+async function adoptionAfterRestart({ native, note }: CaseContext): Promise<void> {
   const netns = freshNamespace()
   const first = await openBalancer(native, netns)
   const servers = plainServers(20, 5)
@@ -197,12 +197,12 @@ async function partialFailure({ native }: CaseContext): Promise<void> {
     ...bad,
     backends: bad.backends.map((each) => ({ ...each, address: '224.0.0.1' })),
   }
-  const failures = await balancer.apply([good, multicast, other])
+  const disturbances = await balancer.apply([good, multicast, other])
   assert.deepEqual(
-    failures.map(({ id }) => id),
+    disturbances.map(({ id }) => id),
     [bad.id],
   )
-  assert.match(failures[0]?.message ?? '', /EINVAL/)
+  assert.match(disturbances[0]?.message ?? '', /EINVAL/)
   const programmed = ipvsadmLines(netns)
   for (const line of expectedLines([good, other], false)) assert.ok(programmed.includes(line), line)
   assert.deepEqual(await balancer.apply([good, bad, other]), [])
@@ -243,7 +243,7 @@ function isOverrun(error: unknown): boolean {
   return error instanceof Error && 'errno' in error && error.errno === constants.errno.ENOBUFS
 }
 
-async function settings({ native }: CaseContext): Promise<void> {
+async function settingsApplied({ native }: CaseContext): Promise<void> {
   const netns = freshNamespace()
   const balancer = await openBalancer(native, netns)
   const read = (name: string): string => within(netns, `cat /proc/sys/net/ipv4/vs/${name}`).trim()
@@ -260,7 +260,7 @@ async function settings({ native }: CaseContext): Promise<void> {
   await balancer.close()
 }
 
-async function restored({ native }: CaseContext): Promise<void> {
+async function settingsRestored({ native }: CaseContext): Promise<void> {
   const netns = freshNamespace()
   const state = (): string =>
     within(netns, 'grep -H . /proc/sys/net/ipv4/vs/* 2>/dev/null; ipvsadm -L --timeout')
@@ -276,13 +276,13 @@ async function restored({ native }: CaseContext): Promise<void> {
   assert.equal(state(), before)
 }
 
-async function schedulers({ native, note }: CaseContext): Promise<void> {
+async function schedulerFallback({ native, note }: CaseContext): Promise<void> {
   const netns = freshNamespace()
   await using socket = await NetlinkSocket.open(native, { protocol: 'generic', netns })
-  const found = await missingSchedulers(socket, [...SCHEDULERS, 'pigeon'])
-  note(`missing: ${found.join(', ')}`)
-  assert.equal(found.at(-1), 'pigeon')
-  const missing = SCHEDULERS.filter((name) => name === 'mh' || found.includes(name))
+  const unavailable = await missingSchedulers(socket, [...SCHEDULERS, 'pigeon'])
+  note(`missing: ${unavailable.join(', ')}`)
+  assert.equal(unavailable.at(-1), 'pigeon')
+  const missing = SCHEDULERS.filter((name) => name === 'mh' || unavailable.includes(name))
   const balancer = await openBalancer(native, netns, { missingSchedulers: missing })
   const [server] = plainServers(1, 2)
   assert.ok(server !== undefined)
@@ -303,16 +303,16 @@ function countingNative(native: Native, sent: number[]): Native {
 
 export const TABLE_CASES: readonly Case[] = [
   { title: 'the result of every operation matches ipvsadm', run: everyOperation },
-  { title: "the namespace's settings and idle timeouts are set at startup", run: settings },
-  { title: 'settings and idle timeouts are restored', run: restored },
-  { title: 'a missing scheduler is detected and replaced by a fallback', run: schedulers },
+  { title: "the namespace's settings and idle timeouts are set at startup", run: settingsApplied },
+  { title: 'settings and idle timeouts are restored', run: settingsRestored },
+  { title: 'a missing scheduler is detected and replaced by a fallback', run: schedulerFallback },
   {
     title: 'foreign services are preserved, even when all of ours are removed',
     run: foreignServices,
   },
   {
     title: 'a restarted driver adopts its services and sends only the differences',
-    run: restartAdopts,
+    run: adoptionAfterRestart,
   },
   {
     title: 'a rejected backend fails only its own server, which later recovers',

@@ -20,7 +20,7 @@ import { UdpClient, loadSpeaker, querySpeaker, speakerCommand } from '../harness
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 import type { TaskJson } from '../harness/swarm.ts'
 import { namespaceOf, resolve } from '../harness/task-dns.ts'
-import { runningTasks, taskPlace } from '../harness/running-tasks.ts'
+import { runningTasks, taskHost } from '../harness/running-tasks.ts'
 import { nodeIdOf } from '../harness/web.ts'
 
 const NODES = 3
@@ -140,7 +140,7 @@ kernelTest(
   async (t) => {
     const { hosts } = site()
     const task = await taskOn('web', 0)
-    const source = taskPlace(task)
+    const source = taskHost(task)
     const [virtual = '', ...more] = resolve(task, 'web', 'AAAA')
     t.regex(virtual, /^fd/)
     t.deepEqual(more, [])
@@ -347,7 +347,7 @@ kernelTest("SCTP works through every host's published port over IPv4 and IPv6", 
     const four = /inet ([\d.]+)\//.exec(
       runInside(namespaceOf(task), 'ip', '-4', '-o', 'addr', 'show', 'dev', 'eth0'),
     )
-    for (const address of [four?.[1] ?? '', taskPlace(task).address]) {
+    for (const address of [four?.[1] ?? '', taskHost(task).address]) {
       const socket = rawSocket(netns, address, IPPROTO_SCTP)
       t.teardown(() => socket.close())
       void serveSctp(socket, task.ID, 9_100)

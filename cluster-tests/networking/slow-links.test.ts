@@ -33,7 +33,7 @@ needing('namespaces', 'nftables').serial(
     const output = join(swarm.directory, 'image.tar')
     await makeDemoImage({ output, tag: 'app:1', content: randomBytes(CONTENT_BYTES) })
     await skeinOk(manager, 'image', 'load', '--input', output)
-    hosts.limit(MEGABITS)
+    hosts.limitBandwidth(MEGABITS)
     const before = { bytes: hosts.bytes(1, 'rx'), losses: losses(manager) + losses(worker) }
     const received = (): number => hosts.bytes(1, 'rx') - before.bytes
     const service = ['service', 'create', '--detach', '--name', 'app']
@@ -97,7 +97,7 @@ needing('namespaces').serial(
     const [first, second] = [swarm.node(0), swarm.node(1)]
     await skeinOk(first, 'swarm', 'init')
     const token = await skeinOk(first, 'swarm', 'join-token', '--quiet', 'worker')
-    hosts.limit(0.008)
+    hosts.limitBandwidth(0.008)
     const args = ['swarm', 'join', '--token', token, first.options.listenAddress]
     const command = ['--host', `unix://${second.socket}`, ...args]
     const { code, stderr } = await run(SKEIN, command, { timeoutMs: 200_000 })

@@ -18,7 +18,7 @@ onHosts.serial(
   async (t) => {
     using hosts = new TestHosts('ilink', '10.67.1', 3)
     await using swarm = await HostSwarm.formed(hosts, 3, { managers: 1 })
-    hosts.limit(MEGABITS)
+    hosts.limitBandwidth(MEGABITS)
     const content = randomBytes(CONTENT_BYTES)
     const load = async (tag: string): Promise<void> => {
       const output = join(swarm.directory, 'image.tar')

@@ -212,14 +212,14 @@ function logReport(
   },
 ): void {
   const { report, deathMs, tracker } = options
-  const { host, kind, requests, failures, slowest, answers } = report
+  const { host, kind, requests, failures, slowest, responses } = report
   const slowestMs = Math.round(slowest?.durationMs ?? 0)
   const slowestAt = Math.round((slowest?.startedMs ?? 0) - deathMs)
   const counts = `${requests} requests, ${failures.length} failed`
   t.log(
     `host ${host + 1}, ${kind.name}: ${counts}, longest ${slowestMs} ms, started at ${slowestAt} ms`,
   )
-  for (const { answer, count, firstMs, lastMs } of answers) {
+  for (const { answer, count, firstMs, lastMs } of responses) {
     const [from, to] = [firstMs - deathMs, lastMs - deathMs].map((ms) => Math.round(ms))
     t.log(`  ${count} × ${answer}, from ${from} to ${to} ms`)
   }
