@@ -28,18 +28,28 @@ async function openNodeBalancer(native: Native, netns: string): Promise<IpvsBala
   return IpvsBalancer.open(components, { netns })
 }
 
-function virtual(backends: readonly Backend[], more: Partial<VirtualServer> = {}): VirtualServer {
-  const ofAnyPort = backends.map((each) => ({ ...each, port: 0 }))
-  return { id: 's/net', protocol: 'any', address: VIP, port: 0, backends: ofAnyPort, ...more }
+function virtualServer(
+  backends: readonly Backend[],
+  overrides: Partial<VirtualServer> = {},
+): VirtualServer {
+  const anyPortBackends = backends.map((each) => ({ ...each, port: 0 }))
+  return {
+    id: 's/net',
+    protocol: 'any',
+    address: VIP,
+    port: 0,
+    backends: anyPortBackends,
+    ...overrides,
+  }
 }
 
-function published(
+function publishedServer(
   backends: readonly Backend[],
   protocol: 'tcp' | 'udp' = 'tcp',
-  more: Partial<VirtualServer> = {},
+  overrides: Partial<VirtualServer> = {},
 ): VirtualServer {
   const id = `s/${protocol}`
-  return { id, protocol, address: '0.0.0.0', port: PUBLISHED_PORT, backends, ...more }
+  return { id, protocol, address: '0.0.0.0', port: PUBLISHED_PORT, backends, ...overrides }
 }
 
 /** All replicas are local, so the dialer is never needed. */
@@ -50,10 +60,15 @@ const USERSPACE = {
   dialer: { dial: () => Promise.reject(new Error('there is no other node')) },
 }
 
-const ALL = ['a', 'b', 'c'].map((name) => backend(name))
+const ALL_BACKENDS = ['a', 'b', 'c'].map((name) => backend(name))
 
 /** Sends `count` requests, each on a new connection, and returns the sorted responses. */
-async function census(peer: Peer, host: string, port: number, count: number): Promise<string[]> {
+async function collectResponses(
+  peer: Peer,
+  host: string,
+  port: number,
+  count: number,
+): Promise<string[]> {
   const responses: string[] = []
   for (let index = 0; index < count; index += 1) {
     responses.push(await peer.request({ type: 'get', host, port }))
@@ -61,8 +76,8 @@ async function census(peer: Peer, host: string, port: number, count: number): Pr
   return responses.toSorted()
 }
 
-function times(count: number, texts: readonly string[]): string[] {
-  return texts.flatMap((text) => Array<string>(count).fill(text)).toSorted()
+function repeatEach(count: number, responses: readonly string[]): string[] {
+  return responses.flatMap((text) => Array<string>(count).fill(text)).toSorted()
 }
 
 /**
@@ -71,16 +86,16 @@ function times(count: number, texts: readonly string[]): string[] {
  */
 const nodes: Promise<Topology>[] = []
 
-function nodeNumber(number: 0 | 1): Promise<Topology> {
+function sharedNode(number: 0 | 1): Promise<Topology> {
   return (nodes[number] ??= Topology.start(number === 0 ? OWN_NAMESPACE : undefined))
 }
 
 /** Runs a case on a node that has no servers, and removes them afterwards. */
-async function onNode(
+async function withBalancer(
   { native }: CaseContext,
   run: (node: Topology, balancer: IpvsBalancer) => Promise<void>,
 ): Promise<void> {
-  const node = await nodeNumber(0)
+  const node = await sharedNode(0)
   const balancer = await openNodeBalancer(native, node.node)
   try {
     await run(node, balancer)
@@ -91,17 +106,26 @@ async function onNode(
 }
 
 async function evenSpread(context: CaseContext): Promise<void> {
-  await onNode(context, async (node, balancer) => {
-    assert.deepEqual(await balancer.apply([virtual(ALL), published(ALL)]), [])
-    const seen = times(4, ['a 10.1.0.2', 'b 10.1.0.2', 'c 10.1.0.2'])
+  await withBalancer(context, async (node, balancer) => {
     assert.deepEqual(
-      await census(node.client, NODE_ADDRESS, PUBLISHED_PORT, 12),
-      withClientSource(seen),
+      await balancer.apply([virtualServer(ALL_BACKENDS), publishedServer(ALL_BACKENDS)]),
+      [],
     )
-    assert.deepEqual(await census(node.client, VIP, 8_080, 12), withClientSource(seen))
-    const expected = times(4, ['a', 'b', 'c'])
-    assert.deepEqual(names(await census(node.self, VIP, 8_080, 12)), expected)
-    assert.deepEqual(names(await census(node.self, NODE_ADDRESS, PUBLISHED_PORT, 12)), expected)
+    const expectedResponses = repeatEach(4, ['a 10.1.0.2', 'b 10.1.0.2', 'c 10.1.0.2'])
+    assert.deepEqual(
+      await collectResponses(node.client, NODE_ADDRESS, PUBLISHED_PORT, 12),
+      withClientSource(expectedResponses),
+    )
+    assert.deepEqual(
+      await collectResponses(node.client, VIP, 8_080, 12),
+      withClientSource(expectedResponses),
+    )
+    const expected = repeatEach(4, ['a', 'b', 'c'])
+    assert.deepEqual(replicaNames(await collectResponses(node.self, VIP, 8_080, 12)), expected)
+    assert.deepEqual(
+      replicaNames(await collectResponses(node.self, NODE_ADDRESS, PUBLISHED_PORT, 12)),
+      expected,
+    )
     assert.equal(
       await node.client.request({ type: 'get', host: VIP, port: 8_081 }),
       'error ECONNREFUSED',
@@ -130,29 +154,33 @@ async function checkStatistics({ node }: Topology, balancer: IpvsBalancer): Prom
 }
 
 /** Substitutes the client's first address, which the kernel picks as the source. */
-function withClientSource(texts: readonly string[]): string[] {
-  return texts.map((text) => text.replace('10.1.0.2', CLIENT_ADDRESSES[0] ?? ''))
+function withClientSource(responses: readonly string[]): string[] {
+  return responses.map((text) => text.replace('10.1.0.2', CLIENT_ADDRESSES[0] ?? ''))
 }
 
-function names(responses: readonly string[]): string[] {
+function replicaNames(responses: readonly string[]): string[] {
   return responses.map((response) => response.charAt(0))
 }
 
 async function drain(context: CaseContext): Promise<void> {
-  await onNode(context, async (node, balancer) => {
+  await withBalancer(context, async (node, balancer) => {
     const send = (connection: string): Promise<string> =>
       node.client.request({ type: 'get', host: NODE_ADDRESS, port: PUBLISHED_PORT, connection })
-    await balancer.apply([published(ALL)])
-    const first = names(await Promise.all(['1', '2', '3'].map(send)))
+    await balancer.apply([publishedServer(ALL_BACKENDS)])
+    const first = replicaNames(await Promise.all(['1', '2', '3'].map(send)))
     assert.deepEqual(first.toSorted(), ['a', 'b', 'c'])
     await balancer.apply([
-      published(ALL.map((each) => (each.taskId === 'a' ? { ...each, weight: 0 } : each))),
+      publishedServer(
+        ALL_BACKENDS.map((each) => (each.taskId === 'a' ? { ...each, weight: 0 } : each)),
+      ),
     ])
-    assert.deepEqual(names(await Promise.all(['1', '2', '3'].map(send))), first)
-    const fresh = names(await census(node.client, NODE_ADDRESS, PUBLISHED_PORT, 10))
-    assert.deepEqual(fresh, times(5, ['b', 'c']))
+    assert.deepEqual(replicaNames(await Promise.all(['1', '2', '3'].map(send))), first)
+    const fresh = replicaNames(
+      await collectResponses(node.client, NODE_ADDRESS, PUBLISHED_PORT, 10),
+    )
+    assert.deepEqual(fresh, repeatEach(5, ['b', 'c']))
     // Delete the replica. Its client is reset immediately and the others are unaffected.
-    await balancer.apply([published(ALL.slice(1))])
+    await balancer.apply([publishedServer(ALL_BACKENDS.slice(1))])
     const after = await Promise.all(['1', '2', '3'].map(send))
     for (const [index, response] of after.entries()) {
       if (first[index] === 'a') assert.equal(response, 'error ECONNRESET')
@@ -162,25 +190,25 @@ async function drain(context: CaseContext): Promise<void> {
 }
 
 async function restartKeepsConnections({ native }: CaseContext): Promise<void> {
-  const node = await nodeNumber(0)
+  const node = await sharedNode(0)
   const send = (): Promise<string> =>
     node.client.request({ type: 'get', host: VIP, port: 8_080, connection: 'kept' })
   const first = await openNodeBalancer(native, node.node)
-  await first.apply([virtual(ALL)])
+  await first.apply([virtualServer(ALL_BACKENDS)])
   const before = await send()
   await first.close()
   assert.equal(await send(), before)
   const second = await openNodeBalancer(native, node.node)
-  await second.apply([virtual(ALL)])
+  await second.apply([virtualServer(ALL_BACKENDS)])
   assert.equal(await send(), before)
-  assert.equal((await census(node.client, VIP, 8_080, 3)).length, 3)
+  assert.equal((await collectResponses(node.client, VIP, 8_080, 3)).length, 3)
   await second.remove()
   await second.close()
   assert.equal(within(node.node, 'ipvsadm -Sn').trim(), '')
 }
 
 async function datagramsMove(context: CaseContext): Promise<void> {
-  await onNode(context, async (node, balancer) => {
+  await withBalancer(context, async (node, balancer) => {
     const send = (connection: string): Promise<string> =>
       node.client.request({
         type: 'datagram',
@@ -188,13 +216,15 @@ async function datagramsMove(context: CaseContext): Promise<void> {
         port: PUBLISHED_PORT,
         connection,
       })
-    await balancer.apply([published(ALL, 'udp')])
-    const first = names(await Promise.all(['1', '2', '3'].map(send)))
+    await balancer.apply([publishedServer(ALL_BACKENDS, 'udp')])
+    const first = replicaNames(await Promise.all(['1', '2', '3'].map(send)))
     assert.deepEqual(first.toSorted(), ['a', 'b', 'c'])
-    assert.deepEqual(names(await Promise.all(['1', '2', '3'].map(send))), first)
+    assert.deepEqual(replicaNames(await Promise.all(['1', '2', '3'].map(send))), first)
     // A UDP flow never ends, so it must move off a draining replica.
-    const draining = ALL.map((each) => (each.taskId === 'a' ? { ...each, weight: 0 } : each))
-    await balancer.apply([published(draining, 'udp')])
+    const draining = ALL_BACKENDS.map((each) =>
+      each.taskId === 'a' ? { ...each, weight: 0 } : each,
+    )
+    await balancer.apply([publishedServer(draining, 'udp')])
     const moved = await Promise.all(['1', '2', '3'].map((each) => retryOnce(() => send(each))))
     for (const [index, response] of moved.entries()) {
       if (first[index] === 'a') assert.match(response, /^[bc] /)
@@ -210,7 +240,7 @@ async function retryOnce(send: () => Promise<string>): Promise<string> {
 }
 
 async function affinity({ native, note }: CaseContext): Promise<void> {
-  const [first, second] = [await nodeNumber(0), await nodeNumber(1)]
+  const [first, second] = [await sharedNode(0), await sharedNode(1)]
   const choices: string[][] = []
   for (const [node, order] of [
     [first, 'abc'],
@@ -218,7 +248,10 @@ async function affinity({ native, note }: CaseContext): Promise<void> {
   ] as const) {
     const balancer = await openNodeBalancer(native, node.node)
     const backends = order.split('').map((name) => backend(name))
-    assert.deepEqual(await balancer.apply([published(backends, 'tcp', { scheduler: 'mh' })]), [])
+    assert.deepEqual(
+      await balancer.apply([publishedServer(backends, 'tcp', { scheduler: 'mh' })]),
+      [],
+    )
     const responses: string[] = []
     for (const from of CLIENT_ADDRESSES) {
       responses.push(
@@ -238,7 +271,7 @@ async function affinity({ native, note }: CaseContext): Promise<void> {
   }
   assert.deepEqual(choices[0], choices[1])
   const counts = ['a', 'b', 'c'].map(
-    (name) => names(choices[0] ?? []).filter((each) => each === name).length,
+    (name) => replicaNames(choices[0] ?? []).filter((each) => each === name).length,
   )
   assert.ok(
     counts.every((count) => count > 0),
@@ -248,13 +281,15 @@ async function affinity({ native, note }: CaseContext): Promise<void> {
 }
 
 async function ipv6(context: CaseContext): Promise<void> {
-  await onNode(context, async (node, balancer) => {
-    const servers = [virtual(ALL), published(ALL)].flatMap(bothFamilies)
+  await withBalancer(context, async (node, balancer) => {
+    const servers = [virtualServer(ALL_BACKENDS), publishedServer(ALL_BACKENDS)].flatMap(
+      bothFamilies,
+    )
     assert.deepEqual(await balancer.apply(servers), [])
-    const expected = times(2, ['a', 'b', 'c'])
-    assert.deepEqual(names(await census(node.client, v6(VIP), 8_080, 6)), expected)
+    const expected = repeatEach(2, ['a', 'b', 'c'])
+    assert.deepEqual(replicaNames(await collectResponses(node.client, v6(VIP), 8_080, 6)), expected)
     assert.deepEqual(
-      names(await census(node.client, v6(NODE_ADDRESS), PUBLISHED_PORT, 6)),
+      replicaNames(await collectResponses(node.client, v6(NODE_ADDRESS), PUBLISHED_PORT, 6)),
       expected,
     )
     const flows = await Promise.all(
@@ -262,24 +297,24 @@ async function ipv6(context: CaseContext): Promise<void> {
         node.client.request({ type: 'datagram', host: v6(VIP), port: 8_080, connection }),
       ),
     )
-    assert.deepEqual(names(flows).toSorted(), ['a', 'b', 'c'])
+    assert.deepEqual(replicaNames(flows).toSorted(), ['a', 'b', 'c'])
   })
 }
 
 async function layers(context: CaseContext): Promise<void> {
-  await onNode(context, async (node, kernel) => {
+  await withBalancer(context, async (node, kernel) => {
     const userspace = UserspaceBalancer.create(USERSPACE, { dialTimeoutMs: 500 })
     const layered = new LayeredBalancer({ kernel, userspace, log: silentLogger })
     const send = (peer: Peer, host: string): Promise<string> =>
       peer.request({ type: 'get', host, port: PUBLISHED_PORT })
-    assert.deepEqual(await layered.apply([published(ALL), virtual([])]), [])
+    assert.deepEqual(await layered.apply([publishedServer(ALL_BACKENDS), virtualServer([])]), [])
     // The kernel preserves the client's address, whereas the userspace proxy shows the node's.
     assert.match(await send(node.client, NODE_ADDRESS), /^[abc] 10\.1\.0\./)
     assert.match(await send(node.self, '127.0.0.1'), /^[abc] 10\.32\.0\.1$/)
     // A virtual address without replicas refuses connections instead of exposing the node's own
     // sockets.
     assert.equal(await send(node.client, VIP), 'error ECONNREFUSED')
-    const kept = (): Promise<string> =>
+    const sendOnOpenConnection = (): Promise<string> =>
       node.client.request({
         type: 'get',
         host: NODE_ADDRESS,
@@ -288,13 +323,13 @@ async function layers(context: CaseContext): Promise<void> {
       })
     // A server that the kernel rejects gets no mark. Userspace serves the port, and no error is
     // reported.
-    const broken = [...ALL, { ...backend('a'), taskId: 'x', address: '224.0.0.1' }]
-    assert.deepEqual(await layered.apply([published(broken), virtual([])]), [])
-    assert.match(await kept(), /^[abc] 10\.32\.0\.1$/)
+    const broken = [...ALL_BACKENDS, { ...backend('a'), taskId: 'x', address: '224.0.0.1' }]
+    assert.deepEqual(await layered.apply([publishedServer(broken), virtualServer([])]), [])
+    assert.match(await sendOnOpenConnection(), /^[abc] 10\.32\.0\.1$/)
     // The kernel takes new connections again, while the existing one stays in userspace.
-    assert.deepEqual(await layered.apply([published(ALL)]), [])
+    assert.deepEqual(await layered.apply([publishedServer(ALL_BACKENDS)]), [])
     assert.match(await send(node.client, NODE_ADDRESS), /^[abc] 10\.1\.0\./)
-    assert.match(await kept(), /^[abc] 10\.32\.0\.1$/)
+    assert.match(await sendOnOpenConnection(), /^[abc] 10\.32\.0\.1$/)
     await layered.apply([])
     assert.equal(await send(node.client, NODE_ADDRESS), 'error ECONNREFUSED')
     await userspace.close()
@@ -303,10 +338,13 @@ async function layers(context: CaseContext): Promise<void> {
 
 export const TRAFFIC_CASES: readonly Case[] = [
   {
-    title: 'connections from outside and from the node are spread evenly, with their source',
+    title: 'external and local connections are spread evenly and keep their source address',
     run: evenSpread,
   },
-  { title: 'a draining replica keeps its connections, a deleted one resets them', run: drain },
+  {
+    title: 'a draining replica keeps its connections, and a deleted replica resets them',
+    run: drain,
+  },
   {
     title: 'a driver restart keeps connections open, and removal leaves nothing behind',
     run: restartKeepsConnections,

@@ -15,7 +15,7 @@ import { SKEIN, api, run, skeinOk, until } from '../../scripts/daemon-process.ts
 import { fetchText } from '../harness/http.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 import { createWeb, pids } from '../harness/web.ts'
-import { REQUESTS, STACKS, many } from './oversized-inputs.ts'
+import { REQUESTS, STACKS, generate } from './oversized-inputs.ts'
 import type { Call } from './oversized-inputs.ts'
 
 const SUBNET = 118
@@ -29,31 +29,31 @@ const MEMORY_MIB = 512
  * CPU time allowed for one rejected request, for a CLI command, and for the requests needed to
  * reach a limit.
  */
-const REJECTION_S = 10
-const COMMAND_S = 20
-const FILLING_S = 60
-const TICKS_PER_S = 100
+const REJECTION_CPU_SECONDS = 10
+const COMMAND_CPU_SECONDS = 20
+const FILL_CPU_SECONDS = 60
+const TICKS_PER_SECOND = 100
 
 const swarm = new TestSwarm(1, SUBNET, [{ env: { SKEIN_REGISTRY_LISTEN: REGISTRY } }])
 const daemon = swarm.node(0)
 const idle = execFileSync(process.execPath, ['-p', 'fs.readFileSync("/proc/self/status", "utf8")'])
 const MEMORY_CAP = `--data=${Number(/VmData:\s+(\d+)/.exec(String(idle))?.[1]) * 1024 + MEMORY_MIB * 2 ** 20}`
-let before: unknown
+let initialState: unknown
 
-function usedSeconds(): number {
+function usedCpuSeconds(): number {
   const fields = readFileSync(`/proc/${daemon.pid}/stat`, 'utf8').split(') ')[1]?.split(' ') ?? []
-  return (Number(fields[11]) + Number(fields[12])) / TICKS_PER_S
+  return (Number(fields[11]) + Number(fields[12])) / TICKS_PER_SECOND
 }
 
 /** Caps the daemon's memory, and allows it `seconds` more CPU time. */
-function cap(seconds: number): void {
-  const time = `--cpu=${Math.ceil(usedSeconds()) + seconds}:`
+function limitResources(seconds: number): void {
+  const time = `--cpu=${Math.ceil(usedCpuSeconds()) + seconds}:`
   execFileSync('prlimit', [`--pid=${daemon.pid}`, '--core=0', MEMORY_CAP, time])
 }
 
 /** Runs a CLI command that should fail under the caps, and returns its standard error. */
 async function cliError(...args: readonly string[]): Promise<string> {
-  const caps = ['--core=0', MEMORY_CAP, `--cpu=${COMMAND_S}`]
+  const caps = ['--core=0', MEMORY_CAP, `--cpu=${COMMAND_CPU_SECONDS}`]
   const { code, stderr } = await run('prlimit', [...caps, SKEIN, ...args])
   if (code !== 1) throw new Error(`exit ${code}: ${stderr}`)
   return stderr
@@ -63,11 +63,11 @@ async function cliError(...args: readonly string[]): Promise<string> {
 async function sendRaw([line, content]: Call): Promise<string> {
   const body = content instanceof Uint8Array ? content : json(content)
   const socket = connect(daemon.socket).pause()
-  await new Promise((sent, fail) => {
-    socket.once('error', fail)
+  await new Promise((resolve, reject) => {
+    socket.once('error', reject)
     socket.write(`${line} HTTP/1.1\r\nHost: skein\r\nConnection: close\r\n`)
     socket.write(`Content-Length: ${body.length}\r\n\r\n`)
-    socket.write(body, sent)
+    socket.write(body, resolve)
   })
   return text(socket)
 }
@@ -84,10 +84,10 @@ async function captureState(): Promise<unknown> {
 
 function testRejection(title: string, expected: RegExp, send: () => Promise<string>): void {
   test.serial(`the daemon rejects ${title}`, async (t) => {
-    const start = usedSeconds()
-    cap(REJECTION_S)
+    const start = usedCpuSeconds()
+    limitResources(REJECTION_CPU_SECONDS)
     t.regex(await send(), expected)
-    t.log(`${(usedSeconds() - start).toFixed(2)} s of CPU time`)
+    t.log(`${(usedCpuSeconds() - start).toFixed(2)} s of CPU time`)
   })
 }
 
@@ -96,12 +96,12 @@ async function exceedLimit(
   limit: number,
   request: (index: number) => Promise<string>,
 ): Promise<string> {
-  cap(FILLING_S)
+  limitResources(FILL_CPU_SECONDS)
   for (let index = 0; index < limit; index += 1) {
     const response = await request(index)
-    if (!/^(HTTP\S+ )?20\d /.test(response)) throw new Error(`number ${index + 1}: ${response}`)
+    if (!/^(HTTP\S+ )?20\d /.test(response)) throw new Error(`request ${index + 1}: ${response}`)
   }
-  cap(REJECTION_S)
+  limitResources(REJECTION_CPU_SECONDS)
   return request(limit)
 }
 
@@ -109,7 +109,7 @@ test.before(async () => {
   await swarm.start()
   await swarm.form(1)
   await createWeb(swarm, 1, PORT)
-  before = await captureState()
+  initialState = await captureState()
 })
 
 test.after.always(() => swarm[Symbol.asyncDispose]())
@@ -133,7 +133,7 @@ testRejection('the 1,001st blob without a manifest', /1000 blobs wait/, async ()
 })
 
 // The previous test has already created one user.
-testRejection('the 1,001st user of its registry', /at most 1000 users are allowed/, () =>
+testRejection('the 1,001st registry user', /at most 1000 users are allowed/, () =>
   exceedLimit(999, (index) => sendRaw(['POST /skein/registry/password', { User: `u${index}` }])),
 )
 
@@ -152,21 +152,21 @@ testRejection('the 1,001st exec process (long)', /1000 programs run/, async () =
 })
 
 test.serial('a --tail larger than the log returns every line', async (t) => {
-  cap(FILLING_S)
+  limitResources(FILL_CPU_SECONDS)
   const create = ['service', 'create', '--detach', '--name=long', '--restart-condition=none']
   await skeinOk(daemon, ...create, IMAGE, 'seq', '100500')
   await until('the last line', async () => {
     return (await swarm.tasks(daemon)).some(({ Status }) => Status.State === 'complete')
   })
   const lines = await skeinOk(daemon, 'service', 'logs', '--raw', '--tail=1000000000', 'long')
-  t.true(lines === many(100_500, (index) => index + 1).join('\n'), lines.slice(0, 100))
+  t.true(lines === generate(100_500, (index) => index + 1).join('\n'), lines.slice(0, 100))
   await skeinOk(daemon, 'service', 'rm', 'long')
 })
 
 // This bypasses the daemon, which would spend minutes writing a million files first.
 test.serial('the cp archive reader rejects the 1,000,001st entry (long)', async (t) => {
   const program = [process.execPath, join(import.meta.dirname, 'many-entries.ts')]
-  const caps = ['--core=0', MEMORY_CAP, `--cpu=${FILLING_S}`]
+  const caps = ['--core=0', MEMORY_CAP, `--cpu=${FILL_CPU_SECONDS}`]
   const { stdout, stderr } = await run('prlimit', [...caps, ...program], { timeoutMs: 300_000 })
   t.regex(stderr, /more than 1000000 entries/)
   t.is(stdout, '1000000')
@@ -192,8 +192,8 @@ test.serial('the daemon rejects a socket path that is too long', async (t) => {
 test.serial(
   'the rejected requests changed nothing, and the daemon still accepts changes',
   async (t) => {
-    cap(FILLING_S)
-    t.deepEqual(await captureState(), before)
+    limitResources(FILL_CPU_SECONDS)
+    t.deepEqual(await captureState(), initialState)
     await skeinOk(daemon, 'service', 'scale', '--detach', 'web=2')
     await swarm.untilRunning(daemon, 2)
   },

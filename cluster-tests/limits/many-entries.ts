@@ -5,11 +5,11 @@ import { copyReader } from '../../src/containers/tar-in.ts'
 
 const header = tarOf([{ path: 'd', type: 'directory' }]).subarray(0, BLOCK_BYTES)
 const reader = copyReader()
-let taken = 0
+let accepted = 0
 try {
   for (let sent = 0; sent <= 1_000_000; sent += 1) {
-    for (const { type } of reader.push(header)) if (type === 'entry') taken += 1
+    for (const { type } of reader.push(header)) if (type === 'entry') accepted += 1
   }
 } finally {
-  process.stdout.write(String(taken))
+  process.stdout.write(String(accepted))
 }

@@ -21,12 +21,12 @@ export type Call = readonly [line: string, body: object]
 type LimitCases<T> = Readonly<Record<string, readonly [make: () => T, error: RegExp]>>
 
 /** Builds a list of `length` elements. */
-export function many<T>(length: number, make: (index: number) => T): T[] {
+export function generate<T>(length: number, make: (index: number) => T): T[] {
   return Array.from({ length }, (_, index) => make(index))
 }
 
 const text = (length: number): string => 'x'.repeat(length)
-const labels = (count: number): object => Object.fromEntries(many(count, (n) => [`l${n}`, 'x']))
+const labels = (count: number): object => Object.fromEntries(generate(count, (n) => [`l${n}`, 'x']))
 const load = (archive: Buffer): Call => ['POST /images/load', archive]
 const LAYER = tarOf([{ path: 'file' }])
 
@@ -57,7 +57,7 @@ function manifestDescriptor(index: number): object {
 export const REQUESTS: LimitCases<Call> = {
   'a body of 100 MB': [() => service({ Labels: { a: text(100e6) } }), /larger than 4194304 bytes/],
   '60,000 labels': [() => service({ Labels: labels(60_000) }), /more than 20000 values/],
-  'a million empty objects': [() => service({ a: many(1e6, () => ({})) }), /than 20000 values/],
+  'a million empty objects': [() => service({ a: generate(1e6, () => ({})) }), /than 20000 values/],
   'long filters': [() => [`GET /tasks?filters=${text(65_537)}`, {}], /65536 characters or fewer/],
   'a large service': [() => service({ Labels: { a: text(500_001) } }), /the limit is 500 KB/],
   'a large network': [
@@ -94,7 +94,7 @@ export const REQUESTS: LimitCases<Call> = {
     () =>
       load(
         dockerArchive(
-          many(5_001, (index) => `large:${index}`),
+          generate(5_001, (index) => `large:${index}`),
           [LAYER],
         ),
       ),
@@ -124,7 +124,7 @@ export const REQUESTS: LimitCases<Call> = {
       load(
         dockerArchive(
           ['large:1'],
-          many(129, () => LAYER),
+          generate(129, () => LAYER),
         ),
       ),
     /Layers: .*\b128\b/,
@@ -138,11 +138,11 @@ export const REQUESTS: LimitCases<Call> = {
     /the limit is 4194304/,
   ],
   '257 manifests': [
-    () => layout((blobs) => blobs.index(many(257, manifestDescriptor))),
+    () => layout((blobs) => blobs.index(generate(257, manifestDescriptor))),
     /more than 256 manifests/,
   ],
   'an archive of 30,000 entries': [
-    () => load(tarOf(many(30_000, (index) => ({ path: `d${index}`, type: 'directory' })))),
+    () => load(tarOf(generate(30_000, (index) => ({ path: `d${index}`, type: 'directory' })))),
     /more than 20000 entries/,
   ],
   '20 MB of data that is not an archive': [
@@ -161,7 +161,7 @@ export const STACKS: LimitCases<string | number> = {
   ],
   'aliases for a billion values': [
     () =>
-      `x-0: &0 a\n${many(9, (n) => `x-${n + 1}: &${n + 1} [${`*${n},`.repeat(10)}]\n`).join('')}`,
+      `x-0: &0 a\n${generate(9, (n) => `x-${n + 1}: &${n + 1} [${`*${n},`.repeat(10)}]\n`).join('')}`,
     /more than 200000 values/,
   ],
   'an alias that contains itself': [() => 'x-a: &a [*a]', /\*a is inside its own anchor/],

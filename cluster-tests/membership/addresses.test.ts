@@ -85,14 +85,14 @@ needing('namespaces', 'nftables').serial(
 hostTest('a swarm works with IPv6-only nodes, even with only link-local addresses', async (t) => {
   using hosts = new TestHosts('skt-f', '10.78.7', 3)
   await using swarm = new HostSwarm(hosts, 3, [LISTEN_ON_ALL, LISTEN_ON_ALL, LISTEN_ON_ALL])
-  const [, secondAddress = '', third = ''] = hosts.addresses6
+  const [, secondAddress = '', thirdAddress = ''] = hosts.addresses6
   renumber(hosts, 1, `${secondAddress}/64`)
-  renumber(hosts, 2, `${third}/64`)
+  renumber(hosts, 2, `${thirdAddress}/64`)
   await formByDiscovery(swarm)
   const first = swarm.node(0)
-  await untilAddresses(swarm, first, [hosts.addresses[0] ?? '', secondAddress, third])
+  await untilAddresses(swarm, first, [hosts.addresses[0] ?? '', secondAddress, thirdAddress])
 
-  const { stderr } = await skein(first, 'node', 'reach', 'n2', `[${third}]:2377`)
+  const { stderr } = await skein(first, 'node', 'reach', 'n2', `[${thirdAddress}]:2377`)
   t.regex(stderr, /the peer there is node/)
   t.regex(
     await skeinOk(first, 'node', 'reach', 'n2', `[${secondAddress}]`),
@@ -118,8 +118,8 @@ hostTest(
     await swarm.start()
     await skeinOk(first, 'swarm', 'init')
     const token = await skeinOk(first, 'swarm', 'join-token', '--quiet', 'manager')
-    const refused = await skein(second, 'swarm', 'join', '--token', token)
-    t.regex(refused.stderr, /a manager address is required because .*--discovery off/)
+    const rejected = await skein(second, 'swarm', 'join', '--token', token)
+    t.regex(rejected.stderr, /a manager address is required because .*--discovery off/)
     await skeinOk(second, 'swarm', 'join', '--token', token, hosts.addresses[0] ?? '')
 
     const restart = async (network: string): Promise<void> => {

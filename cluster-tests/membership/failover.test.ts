@@ -54,8 +54,8 @@ test.serial('the replicas of a killed worker are rescheduled (long)', async (t) 
   await createWeb(swarm, 3, 8023)
   const first = swarm.node(0)
   await skeinOk(first, 'network', 'create', 'back')
-  const brief = ['service', 'create', '--detach', '--name', 'brief', '--network', 'back']
-  await skeinOk(first, ...brief, '--replicas', '3', IMAGE)
+  const createBrief = ['service', 'create', '--detach', '--name', 'brief', '--network', 'back']
+  await skeinOk(first, ...createBrief, '--replicas', '3', IMAGE)
   await swarm.untilRunning(first, 6)
   const victim = swarm.node(2)
   const victimId = await nodeIdOf(victim)
@@ -139,9 +139,9 @@ test.serial(
     await swarm.node(1).kill('SIGKILL')
     await swarm.node(2).kill('SIGKILL')
     const first = swarm.node(0)
-    const refused = await skein(first, 'service', 'scale', '--detach', 'web=5')
-    t.not(refused.code, 0)
-    t.regex(refused.stderr, /does not have a leader|no answer from the leader/)
+    const rejected = await skein(first, 'service', 'scale', '--detach', 'web=5')
+    t.not(rejected.code, 0)
+    t.regex(rejected.stderr, /does not have a leader|no answer from the leader/)
     t.is((await skein(first, 'service', 'ls')).code, 0)
     await swarm.node(1).start()
     await until('writes to succeed again', async () => {

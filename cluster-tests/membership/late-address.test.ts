@@ -11,23 +11,23 @@ import { pids } from '../harness/web.ts'
 
 const hostTest = needing('namespaces').serial
 
-hostTest('a node whose address arrives late becomes active once it does', async (t) => {
+hostTest('a node becomes active as soon as its address is assigned', async (t) => {
   using hosts = new TestHosts('skt-l', '10.78.4', 2)
   await using swarm = await HostSwarm.formed(hosts, 2, { managers: 1 })
-  const [manager, late] = [swarm.node(0), swarm.node(1)]
+  const [manager, worker] = [swarm.node(0), swarm.node(1)]
   const service = ['service', 'create', '--detach', '--name', 'web', '--mode', 'global']
   await skeinOk(manager, ...service, IMAGE)
   const before = pids(await swarm.untilRunning(manager, 2))
 
-  await late.kill('SIGTERM')
+  await worker.kill('SIGTERM')
   const address = [`${hosts.addresses[1]}/24`, 'dev', 'eth0']
   hosts.run(1, 'ip', 'addr', 'del', ...address)
-  await late.start()
-  const { pid } = late
-  const info = await skeinOk(late, 'info')
+  await worker.start()
+  const { pid } = worker
+  const info = await skeinOk(worker, 'info')
   t.log(/Error: .*/.exec(info)?.[0])
   t.regex(info, /Swarm: error[^]* Error: .*keeps trying.*does not have that address now/)
-  const inspected = await skein(late, 'node', 'inspect', 'self')
+  const inspected = await skein(worker, 'node', 'inspect', 'self')
   t.regex(inspected.stderr, /does not have that address now/)
   for (const containerPid of before)
     t.notThrows(() => process.kill(containerPid, 0), 'the container must keep running')
@@ -35,21 +35,21 @@ hostTest('a node whose address arrives late becomes active once it does', async 
   hosts.run(1, 'ip', 'addr', 'add', ...address)
   const startedAt = performance.now()
   await until('the node to become active', async () => {
-    return (await skeinOk(late, 'info')).includes('Swarm: active')
+    return (await skeinOk(worker, 'info')).includes('Swarm: active')
   })
   t.log(`active ${(performance.now() - startedAt).toFixed(0)} ms after the address was added`)
   await swarm.untilReady(manager, 2)
-  t.is(late.pid, pid)
+  t.is(worker.pid, pid)
   t.deepEqual(pids(await swarm.untilRunning(manager, 2)), before)
   await skeinOk(manager, 'service', 'update', '--detach', '--env-add', 'NEW=1', 'web')
   await until('new containers on both nodes', async () => {
-    const now = pids(await swarm.running(manager))
-    return now.length === 2 && now.every((containerPid) => !before.includes(containerPid))
+    const current = pids(await swarm.running(manager))
+    return current.length === 2 && current.every((containerPid) => !before.includes(containerPid))
   })
 })
 
 hostTest(
-  'a swarm initialised without an address advertises the one that arrives later',
+  'a swarm initialised without an address advertises an address that is assigned later',
   async (t) => {
     using hosts = new TestHosts('skt-l', '10.78.5', 2)
     await using swarm = new HostSwarm(hosts)

@@ -40,9 +40,9 @@ function captureState(hosts: TestHosts, index: number, daemon: Daemon): Record<s
 }
 
 /** Returns the lines that differ between two states, marked `-` if removed and `+` if added. */
-function difference(before: Record<string, string>, now: Record<string, string>): string[] {
+function difference(before: Record<string, string>, after: Record<string, string>): string[] {
   return Object.keys(before).flatMap((kind) => {
-    const [oldLines, newLines] = [before[kind]?.split('\n') ?? [], now[kind]?.split('\n') ?? []]
+    const [oldLines, newLines] = [before[kind]?.split('\n') ?? [], after[kind]?.split('\n') ?? []]
     return [
       ...oldLines.filter((line) => !newLines.includes(line)).map((line) => `${kind} - ${line}`),
       ...newLines.filter((line) => !oldLines.includes(line)).map((line) => `${kind} + ${line}`),

@@ -17,7 +17,7 @@ async function roles(swarm: TestSwarm): Promise<string> {
     .join(' ')
 }
 
-test.serial('three nodes form a swarm; roles follow promote and demote', async (t) => {
+test.serial('three nodes form a swarm, and promote and demote change their roles', async (t) => {
   await using swarm = new TestSwarm(3, 11)
   await swarm.start()
   await swarm.form(1)
@@ -42,45 +42,50 @@ test.serial('a worker rejects manager commands, as Docker does (long)', async (t
   await using swarm = new TestSwarm(2, 12)
   await swarm.start()
   await swarm.form(1)
-  const refused = await skein(swarm.node(1), 'service', 'ls')
-  t.not(refused.code, 0)
-  t.regex(refused.stderr, /This node is not a swarm manager/)
+  const rejected = await skein(swarm.node(1), 'service', 'ls')
+  t.not(rejected.code, 0)
+  t.regex(rejected.stderr, /This node is not a swarm manager/)
 })
 
-test.serial('wrong, foreign, rotated and malformed tokens change nothing', async (t) => {
-  await using swarm = new TestSwarm(3, 13)
-  await swarm.start()
-  const [first, second, foreign] = [swarm.node(0), swarm.node(1), swarm.node(2)]
-  await skeinOk(first, 'swarm', 'init')
-  await skeinOk(foreign, 'swarm', 'init')
-  const token = await skeinOk(first, 'swarm', 'join-token', '--quiet', 'worker')
-  const foreignToken = await skeinOk(foreign, 'swarm', 'join-token', '--quiet', 'worker')
-  const assertRejected = async (
-    wrong: string,
-    address: string,
-    expected: RegExp,
-  ): Promise<void> => {
-    const result = await skein(second, 'swarm', 'join', '--token', wrong, address)
-    t.not(result.code, 0)
-    t.regex(result.stderr, expected)
-    const info = (await api(second.socket, 'GET', '/info')) as { Swarm: { LocalNodeState: string } }
-    t.is(info.Swarm.LocalNodeState, 'inactive')
-    t.is((await swarm.nodes(first)).length, 1)
-  }
-  const address = first.options.listenAddress
-  const [prefix, version, digest, secret = ''] = token.split('-')
-  const swapped = secret.startsWith('0') ? `1${secret.slice(1)}` : `0${secret.slice(1)}`
-  await assertRejected('nonsense', address, /token/)
-  await assertRejected(`${prefix}-${version}-${digest}-${swapped}`, address, /token/)
-  await assertRejected(foreignToken, address, /is for cluster/)
-  await assertRejected(token, '127.13.0.9:2377', /127\.13\.0\.9/)
-  await skeinOk(first, 'swarm', 'join-token', '--rotate', '--quiet', 'worker')
-  await assertRejected(token, address, /token/)
-  const fresh = await skeinOk(first, 'swarm', 'join-token', '--quiet', 'worker')
-  t.not(fresh, token)
-  await skeinOk(second, 'swarm', 'join', '--token', fresh, address)
-  await swarm.untilReady(first, 2)
-})
+test.serial(
+  'joining fails with an invalid, rotated or malformed token, or one from another swarm',
+  async (t) => {
+    await using swarm = new TestSwarm(3, 13)
+    await swarm.start()
+    const [first, second, foreign] = [swarm.node(0), swarm.node(1), swarm.node(2)]
+    await skeinOk(first, 'swarm', 'init')
+    await skeinOk(foreign, 'swarm', 'init')
+    const token = await skeinOk(first, 'swarm', 'join-token', '--quiet', 'worker')
+    const foreignToken = await skeinOk(foreign, 'swarm', 'join-token', '--quiet', 'worker')
+    const assertRejected = async (
+      invalidToken: string,
+      address: string,
+      expected: RegExp,
+    ): Promise<void> => {
+      const result = await skein(second, 'swarm', 'join', '--token', invalidToken, address)
+      t.not(result.code, 0)
+      t.regex(result.stderr, expected)
+      const info = (await api(second.socket, 'GET', '/info')) as {
+        Swarm: { LocalNodeState: string }
+      }
+      t.is(info.Swarm.LocalNodeState, 'inactive')
+      t.is((await swarm.nodes(first)).length, 1)
+    }
+    const address = first.options.listenAddress
+    const [prefix, version, digest, secret = ''] = token.split('-')
+    const corruptedSecret = secret.startsWith('0') ? `1${secret.slice(1)}` : `0${secret.slice(1)}`
+    await assertRejected('nonsense', address, /token/)
+    await assertRejected(`${prefix}-${version}-${digest}-${corruptedSecret}`, address, /token/)
+    await assertRejected(foreignToken, address, /is for cluster/)
+    await assertRejected(token, '127.13.0.9:2377', /127\.13\.0\.9/)
+    await skeinOk(first, 'swarm', 'join-token', '--rotate', '--quiet', 'worker')
+    await assertRejected(token, address, /token/)
+    const fresh = await skeinOk(first, 'swarm', 'join-token', '--quiet', 'worker')
+    t.not(fresh, token)
+    await skeinOk(second, 'swarm', 'join', '--token', fresh, address)
+    await swarm.untilReady(first, 2)
+  },
+)
 
 test.serial('a one-time token admits exactly one node (long)', async (t) => {
   await using swarm = new TestSwarm(4, 16)
@@ -92,9 +97,9 @@ test.serial('a one-time token admits exactly one node (long)', async (t) => {
     return skeinOk(daemon, 'swarm', 'join-token', '--once', '--quiet', role)
   }
   const assertRejected = async (token: string, expected: RegExp): Promise<void> => {
-    const refused = await skein(third, 'swarm', 'join', '--token', token, address)
-    t.not(refused.code, 0)
-    t.regex(refused.stderr, expected)
+    const rejected = await skein(third, 'swarm', 'join', '--token', token, address)
+    t.not(rejected.code, 0)
+    t.regex(rejected.stderr, expected)
     const info = (await api(third.socket, 'GET', '/info')) as { Swarm: { LocalNodeState: string } }
     t.is(info.Swarm.LocalNodeState, 'inactive')
   }
@@ -107,14 +112,14 @@ test.serial('a one-time token admits exactly one node (long)', async (t) => {
   t.is((await swarm.nodes(first)).length, 2)
   t.is(await roles(swarm), 'manager manager')
 
-  const voided = await once(second, 'worker')
-  const kept = await once(first, 'manager')
+  const invalidatedToken = await once(second, 'worker')
+  const validToken = await once(first, 'manager')
   await skeinOk(first, 'swarm', 'join-token', '--rotate', '--quiet', 'worker')
-  await assertRejected(voided, /join token: the secret is wrong or was rotated/)
+  await assertRejected(invalidatedToken, /join token: the secret is wrong or was rotated/)
 
   // Two nodes race with the same token. One joins and the other gets an error.
   const results = await Promise.all(
-    [third, fourth].map((daemon) => skein(daemon, 'swarm', 'join', '--token', kept, address)),
+    [third, fourth].map((daemon) => skein(daemon, 'swarm', 'join', '--token', validToken, address)),
   )
   t.is(results.filter(({ code }) => code === 0).length, 1)
   t.regex(results.map(({ stderr }) => stderr).join(''), /has already been used/)
@@ -127,16 +132,16 @@ test.serial('a worker leaves, shows as down, is removed and rejoins', async (t) 
   await swarm.start()
   await swarm.form(1)
   const [first, second] = [swarm.node(0), swarm.node(1)]
-  const before =
+  const oldNodeId =
     (await swarm.nodes(first)).find((node) => node.ManagerStatus === undefined)?.ID ?? ''
   await skeinOk(second, 'swarm', 'leave')
   await until('the node that left to be down', async () => {
     return (await swarm.nodes(first)).some((node) => node.Status.State === 'down')
   })
-  await skeinOk(first, 'node', 'rm', before)
+  await skeinOk(first, 'node', 'rm', oldNodeId)
   await swarm.join(second, 'worker')
   await swarm.untilReady(first, 2)
-  t.false((await swarm.nodes(first)).some((node) => node.ID === before))
+  t.false((await swarm.nodes(first)).some((node) => node.ID === oldNodeId))
 })
 
 test.serial(
@@ -159,7 +164,7 @@ test.serial(
     await first.kill()
     await skeinOk(second, 'node', 'update', '--label-add', 'seen=late', 'n3')
     await offline.start()
-    await until('n3 to follow', async () => {
+    await until('n3 to become ready', async () => {
       const nodes = await swarm.nodes(second)
       return nodes.filter((node) => node.Status.State === 'ready').length === 2
     })
@@ -206,48 +211,45 @@ test.serial(
   },
 )
 
-test.serial(
-  'a swarm restored from a backup does not remove nodes that it does not know (long)',
-  async (t) => {
-    await using swarm = new TestSwarm(2, 18)
-    await swarm.start()
-    const [first, second] = [swarm.node(0), swarm.node(1)]
-    await skeinOk(first, 'swarm', 'init')
-    await swarm.loadImage()
-    await first.kill('SIGTERM')
-    const backup = join(swarm.directory, 'backup')
-    const data = join(first.dataDirectory, 'swarm')
-    cpSync(data, backup, { recursive: true })
-    await first.start()
-    await swarm.join(second, 'manager')
-    await swarm.untilReady(first, 2)
-    await skeinOk(first, 'service', 'create', '--detach', '--name', 'w', '--mode', 'global', IMAGE)
-    await swarm.untilRunning(first, 2)
-    await swarm.cutPower(first)
-    const kept = swarm.containerPids([second])
+test.serial('a swarm restored from a backup does not remove unknown nodes (long)', async (t) => {
+  await using swarm = new TestSwarm(2, 18)
+  await swarm.start()
+  const [first, second] = [swarm.node(0), swarm.node(1)]
+  await skeinOk(first, 'swarm', 'init')
+  await swarm.loadImage()
+  await first.kill('SIGTERM')
+  const backup = join(swarm.directory, 'backup')
+  const data = join(first.dataDirectory, 'swarm')
+  cpSync(data, backup, { recursive: true })
+  await first.start()
+  await swarm.join(second, 'manager')
+  await swarm.untilReady(first, 2)
+  await skeinOk(first, 'service', 'create', '--detach', '--name', 'w', '--mode', 'global', IMAGE)
+  await swarm.untilRunning(first, 2)
+  await swarm.cutPower(first)
+  const originalPids = swarm.containerPids([second])
 
-    rmSync(data, { recursive: true })
-    cpSync(backup, data, { recursive: true })
-    await first.start()
-    const restored = /Swarm: active\n[^]*Error: manager n1 does not recognize this node/
-    await untilInfoMatches(second, restored)
-    // Make the restored manager's log longer than the other's. The logs still diverge.
-    for (let label = 0; label < 60; label += 1) {
-      await skeinOk(first, 'node', 'update', '--label-add', `l=${label}`, 'n1')
-    }
-    await second.replaceBy()
-    await untilInfoMatches(second, restored)
-    t.deepEqual(swarm.containerPids([second]), kept)
-  },
-)
+  rmSync(data, { recursive: true })
+  cpSync(backup, data, { recursive: true })
+  await first.start()
+  const restored = /Swarm: active\n[^]*Error: manager n1 does not recognize this node/
+  await untilInfoMatches(second, restored)
+  // Make the restored manager's log longer than the other's. The logs still diverge.
+  for (let label = 0; label < 60; label += 1) {
+    await skeinOk(first, 'node', 'update', '--label-add', `l=${label}`, 'n1')
+  }
+  await second.replaceBy()
+  await untilInfoMatches(second, restored)
+  t.deepEqual(swarm.containerPids([second]), originalPids)
+})
 
 test.serial('a manager cannot leave without --force', async (t) => {
   await using swarm = new TestSwarm(1, 15)
   await swarm.start()
   await swarm.form(1)
-  const refused = await skein(swarm.node(0), 'swarm', 'leave')
-  t.not(refused.code, 0)
-  t.regex(refused.stderr, /force/)
+  const rejected = await skein(swarm.node(0), 'swarm', 'leave')
+  t.not(rejected.code, 0)
+  t.regex(rejected.stderr, /force/)
   await skeinOk(swarm.node(0), 'swarm', 'leave', '--force')
   const again = await skein(swarm.node(0), 'node', 'ls')
   t.regex(again.stderr, /not a swarm manager/)

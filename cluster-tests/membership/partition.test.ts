@@ -29,16 +29,16 @@ needing('namespaces').serial(
     hosts.setLink(index, 'down')
     const next = await swarm.leader(others)
     await skeinOk(next, 'service', 'scale', '--detach', 'web=4')
-    const refused = await skein(leader, 'service', 'scale', '--detach', 'web=9')
-    t.not(refused.code, 0)
-    t.regex(refused.stderr, /does not have a leader|no answer from the leader/)
+    const rejected = await skein(leader, 'service', 'scale', '--detach', 'web=9')
+    t.not(rejected.code, 0)
+    t.regex(rejected.stderr, /does not have a leader|no answer from the leader/)
     await until('the majority to run four replicas', async () => {
       const down = (await swarm.nodes(next)).find((node) => node.Status.State === 'down')
       const running = await swarm.running(next)
       return down !== undefined && running.filter((task) => task.NodeID !== down.ID).length === 4
     })
-    const kept = await swarm.running(leader)
-    const started = kept.filter((task) => task.Status.ContainerStatus !== undefined)
+    const minorityTasks = await swarm.running(leader)
+    const started = minorityTasks.filter((task) => task.Status.ContainerStatus !== undefined)
     t.true(started.length > 0, 'the partitioned node must keep its tasks')
 
     hosts.setLink(index, 'up')

@@ -23,15 +23,15 @@ needing('root').serial(
     await skeinOk(manager, 'service', 'create', '--detach', ...flags, IMAGE)
     await swarm.untilRunning(manager, 1)
     const exec = ['exec', 'web.1', 'sh', '-c']
-    const untilWorks = (script: string): Promise<boolean> =>
+    const untilExecSucceeds = (script: string): Promise<boolean> =>
       until(script, async () => (await skein(manager, ...exec, script)).code === 0)
 
     for (const signal of SIGNALS) {
-      // Requests that have finished must leave nothing behind that the loss could break.
-      await untilWorks('true')
+      // Completed requests must not leave state behind that breaks when the worker is lost.
+      await untilExecSucceeds('true')
       await api(manager.socket, 'GET', '/containers/web.1/stats?stream=0&one-shot=1')
       const session = skein(manager, ...exec, `echo up; : >/tmp/${signal}; exec sleep 300`)
-      await untilWorks(`test -e /tmp/${signal}`)
+      await untilExecSucceeds(`test -e /tmp/${signal}`)
 
       if (signal === 'SIGSTOP') worker.signal(signal)
       else await worker.kill(signal)
@@ -43,6 +43,6 @@ needing('root').serial(
       if (signal === 'SIGSTOP') worker.signal('SIGCONT')
       else await worker.start()
     }
-    await untilWorks('true')
+    await untilExecSucceeds('true')
   },
 )

@@ -35,7 +35,7 @@ kernelTest('swarm, ingress and node settings take effect', async (t) => {
 
   const create = (...args: readonly string[]): Promise<string> =>
     skeinOk(first, 'service', 'create', '--detach', ...args, IMAGE)
-  await create('--name', 'card', '--replicas', '3', '--generic-resource', 'gpu=1')
+  await create('--name', 'gpu-user', '--replicas', '3', '--generic-resource', 'gpu=1')
   const gpus = await until('both tasks to be assigned a GPU', async () => {
     // A container's process has no environment until it has executed its program.
     const environments = swarm.containerPids([second]).flatMap((pid) => {
@@ -68,9 +68,9 @@ kernelTest('swarm, ingress and node settings take effect', async (t) => {
     const running = await runningTasks(first, 'web')
     return running.length === 2 && running
   })
-  const [one, two] = [namespaceOf(at(tasks, 0)), namespaceOf(at(tasks, 1))]
-  t.regex(runInside(one, 'ip', 'link', 'show', 'eth0'), /mtu 1300/)
-  const output = runInside(two, 'ip', '-4', '-o', 'addr', 'show', 'dev', 'eth0')
+  const [firstNamespace, secondNamespace] = [namespaceOf(at(tasks, 0)), namespaceOf(at(tasks, 1))]
+  t.regex(runInside(firstNamespace, 'ip', 'link', 'show', 'eth0'), /mtu 1300/)
+  const output = runInside(secondNamespace, 'ip', '-4', '-o', 'addr', 'show', 'dev', 'eth0')
   const address = /inet ([^/]+)\//.exec(output)?.[1] ?? ''
   const responds = (from: string, url: string): boolean => {
     try {
@@ -80,7 +80,7 @@ kernelTest('swarm, ingress and node settings take effect', async (t) => {
     }
   }
   await until('a response through the tunnel', () =>
-    Promise.resolve(responds(one, `http://${address}/`)),
+    Promise.resolve(responds(firstNamespace, `http://${address}/`)),
   )
   const [from = ''] = hosts.names
   const port = `http://${hosts.addresses[1]}:8080/`

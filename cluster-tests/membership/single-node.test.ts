@@ -20,19 +20,20 @@ function containers(swarm: TestSwarm, daemon: Daemon): number[] {
   return swarm.containerPids([daemon]).toSorted((a, b) => a - b)
 }
 
-async function untilOtherContainers(
+async function untilNewContainers(
   swarm: TestSwarm,
   daemon: Daemon,
-  options: { readonly than: readonly number[]; readonly count: number },
+  options: { readonly previous: readonly number[]; readonly count: number },
 ): Promise<number[]> {
   return until(`${options.count} new containers on ${daemon.options.name}`, async () => {
-    const now = containers(swarm, daemon)
-    const fresh = now.length === options.count && !now.some((pid) => options.than.includes(pid))
-    return Promise.resolve(fresh && now)
+    const current = containers(swarm, daemon)
+    const areAllNew =
+      current.length === options.count && !current.some((pid) => options.previous.includes(pid))
+    return Promise.resolve(areAllNew && current)
   })
 }
 
-function since(startedAt: number): string {
+function formatElapsed(startedAt: number): string {
   return `${((performance.now() - startedAt) / 1000).toFixed(2)} s`
 }
 
@@ -51,16 +52,16 @@ test.serial(
     t.is(first.length, 1)
     let startedAt = performance.now()
     process.kill(first[0] ?? 0, 'SIGKILL')
-    const second = await untilOtherContainers(swarm, isolated, { than: first, count: 1 })
-    t.log(`restarted without a leader after ${since(startedAt)}`)
+    const second = await untilNewContainers(swarm, isolated, { previous: first, count: 1 })
+    t.log(`restarted without a leader after ${formatElapsed(startedAt)}`)
     await until('its own replica to respond', () => fetchText(isolated.host, 8049))
 
     await swarm.cutPower(isolated)
     startedAt = performance.now()
     await isolated.start()
-    const third = await untilOtherContainers(swarm, isolated, { than: second, count: 1 })
+    const third = await untilNewContainers(swarm, isolated, { previous: second, count: 1 })
     await until('its own replica to respond', () => fetchText(isolated.host, 8049))
-    t.log(`serving ${since(startedAt)} after the power cut, without a peer`)
+    t.log(`serving ${formatElapsed(startedAt)} after the power cut, without a peer`)
     t.is((await distinctResponses(isolated.host, 8049, 4)).size, 1)
     t.regex(await skeinOk(isolated, 'info'), /Containers: /)
 
@@ -69,10 +70,10 @@ test.serial(
     startedAt = performance.now()
     await swarm.untilReady(manager, 3)
     const running = await until('every replica to run exactly once', async () => {
-      const now = await swarm.running(manager)
-      return now.length === 3 && swarm.containerPids().length === 3 && now
+      const current = await swarm.running(manager)
+      return current.length === 3 && swarm.containerPids().length === 3 && current
     })
-    t.log(`converged ${since(startedAt)} after the other nodes returned`)
+    t.log(`converged ${formatElapsed(startedAt)} after the other nodes returned`)
     t.is(new Set(running.map((task) => task.Slot)).size, 3)
     const onIsolated = running.find((task) => task.NodeID === isolatedId)
     t.deepEqual(
@@ -105,18 +106,18 @@ test.serial(
     const [manager, isolated] = [swarm.node(0), swarm.node(1)]
     const isolatedId = await nodeIdOf(isolated)
     await manager.kill('SIGKILL')
-    let known = containers(swarm, isolated)
-    t.is(known.length, 2)
+    let currentPids = containers(swarm, isolated)
+    t.is(currentPids.length, 2)
     for (let round = 0; round < 2; round += 1) {
-      for (const pid of known) process.kill(pid, 'SIGKILL')
-      known = await untilOtherContainers(swarm, isolated, { than: known, count: 2 })
+      for (const pid of currentPids) process.kill(pid, 'SIGKILL')
+      currentPids = await untilNewContainers(swarm, isolated, { previous: currentPids, count: 2 })
     }
     await manager.start()
     await swarm.untilReady(manager, 2)
     await until('the manager to learn of the running containers', async () => {
       const onIsolated = (await swarm.running(manager)).filter((task) => task.NodeID === isolatedId)
       const reported = onIsolated.map((task) => task.Status.ContainerStatus?.PID ?? 0)
-      return reported.toSorted((a, b) => a - b).join() === known.join()
+      return reported.toSorted((a, b) => a - b).join() === currentPids.join()
     })
     const failed = (await swarm.tasks(manager)).filter(
       (task) => task.NodeID === isolatedId && task.Status.State === 'failed',

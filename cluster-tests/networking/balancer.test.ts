@@ -2,7 +2,7 @@
 import { guestTest } from '../guest/guest-test.ts'
 import { GUEST_TIMEOUT_MS, runCasesInGuest } from '../ipvs/in-guest.ts'
 
-const TITLE = 'connections from outside and from the node are spread evenly, with their source'
+const TITLE = 'external and local connections are spread evenly and keep their source address'
 
 guestTest('uml')(`IPVS: ${TITLE}`, async (t) => {
   t.timeout(GUEST_TIMEOUT_MS)
