@@ -197,7 +197,7 @@ test('a node that leaves is down immediately and stays down while its links are 
   )
 })
 
-test('draining moves only that node’s tasks; a paused node keeps its tasks and gets no more', async (t) => {
+test('draining moves only that node’s tasks, and pausing only stops new assignments', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(3)
   const id = swarm.createService(serviceSpec('web', 6))

@@ -71,7 +71,7 @@ class Fixture {
 }
 
 function fail(subject: string): never {
-  throw new Error(`${subject}: is missing`)
+  throw new Error(`${subject} is missing`)
 }
 
 /** Returns spec fields that attach a service to these networks. */
@@ -211,7 +211,7 @@ test('services waiting for an address are written once and get the next free one
   swarm.write(removeService(swarm.store, ids[0] ?? ''))
   await swarm.settle()
   t.is(waiting().length, 2, 'the removed service freed an address')
-  swarm.updateService(ids[1] ?? '', (own) => ({ ...own, ...on() }))
+  swarm.updateService(ids[1] ?? '', (current) => ({ ...current, ...on() }))
   await swarm.settle()
   t.is(waiting().length, 1, 'the service that left the network freed another')
 })
@@ -301,7 +301,7 @@ test('a network can be removed while its last tasks stop, and its name and range
   t.is(fixture.store.get('networks', 'front'), undefined)
 })
 
-test('the ingress can be removed and recreated; without one, tasks report why they wait', (t) => {
+test('the ingress network can be removed and recreated; tasks wait while there is none', (t) => {
   const fixture = new Fixture()
   const { store } = fixture
   const published = { EndpointSpec: { Ports: [{ TargetPort: 80, PublishedPort: 8080 }] } }
@@ -313,9 +313,9 @@ test('the ingress can be removed and recreated; without one, tasks report why th
   fixture.write(...removeDefaultIngress(store))
   fixture.service('web', published)
   t.regex(fixture.tasks('web')[0]?.status.err ?? '', /there is no ingress network/)
-  const own = fixture.network(ingress)
+  const custom = fixture.network(ingress)
   t.is(store.get('services', 'web')?.endpoint?.ports.length, 1)
-  t.throws(() => removeNetwork(store, own), { message: /service web depends on it/ })
+  t.throws(() => removeNetwork(store, custom), { message: /service web depends on it/ })
   t.throws(() => fixture.service('api', on('front')), { message: /explicitly attached/ })
 })
 
@@ -347,13 +347,19 @@ test('ports cannot be published for replicas on the host or none network', (t) =
     const spec = { ...serviceSpec('web'), ...on(network), EndpointSpec: { Ports: [port] } }
     createService(fixture.store, { id: 'web', spec })
   }
-  const mesh = { TargetPort: 80, PublishedPort: 8080 }
-  const own = { TargetPort: 80, PublishedPort: 80, PublishMode: 'host' } as const
-  t.throws(() => create('host', mesh), { message: /port 80 .* on network host replicas listen/ })
-  t.throws(() => create('host', { ...mesh, PublishMode: 'host' }), { message: /network host/ })
-  t.throws(() => create('none', own), { message: /on network none replicas cannot be reached/ })
+  const ingressPort = { TargetPort: 80, PublishedPort: 8080 }
+  const hostPort = { TargetPort: 80, PublishedPort: 80, PublishMode: 'host' } as const
+  t.throws(() => create('host', ingressPort), {
+    message: /port 80 .* on network host replicas listen/,
+  })
+  t.throws(() => create('host', { ...ingressPort, PublishMode: 'host' }), {
+    message: /network host/,
+  })
+  t.throws(() => create('none', hostPort), {
+    message: /on network none replicas cannot be reached/,
+  })
   t.notThrows(
-    () => create('host', own),
+    () => create('host', hostPort),
     'the replica listens on this port anyway; publishing only reserves it',
   )
 })
@@ -391,7 +397,7 @@ test("special-purpose ranges and ranges that contain a node's address are reject
 test('a service on an overlay gets a warning about nodes without a data plane', (t) => {
   const fixture = new Fixture()
   fixture.network({ Name: 'front' })
-  fixture.network({ Name: 'near', Driver: 'bridge' })
+  fixture.network({ Name: 'local', Driver: 'bridge' })
   const warningsFor = (fields: Partial<ServiceSpec>, constraint?: string): readonly string[] => {
     const spec = { ...serviceSpec('web'), ...fields }
     const placement = constraint === undefined ? {} : { Placement: { Constraints: [constraint] } }
@@ -403,10 +409,10 @@ test('a service on an overlay gets a warning about nodes without a data plane', 
   const bare = { ...description, hostname: 'board', balancer: { name: 'userspace', reason: '' } }
   const object = nodeDraft('n2', { description: bare })
   fixture.write({ type: 'create', table: 'nodes', object })
-  t.deepEqual(warningsFor(on('front', 'near')), [
+  t.deepEqual(warningsFor(on('front', 'local')), [
     'networks: tasks on board (userspace balancer) cannot join front; run skein doctor to see why',
   ])
   t.deepEqual(warningsFor(on('front'), 'node.hostname!=board'), [], 'the node will run no tasks')
-  t.deepEqual(warningsFor(on('near')), [])
+  t.deepEqual(warningsFor(on('local')), [])
   t.deepEqual(warningsFor({}), [])
 })

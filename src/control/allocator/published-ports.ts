@@ -41,10 +41,10 @@ const TUNNEL_PORT = 4_789
  * Rejects a spec whose ports are used by another service or by the swarm itself.
  * @throws INVALID_ARGUMENT with Docker's message
  */
-export function assertPortsFree(store: StoreView, spec: ServiceSpec, ownId?: string): void {
+export function assertPortsFree(store: StoreView, spec: ServiceSpec, serviceId?: string): void {
   assertNoDuplicates(spec)
   assertNotSwarmPort(store, spec)
-  const others = store.list('services').filter((service) => service.id !== ownId)
+  const others = store.list('services').filter((service) => service.id !== serviceId)
   const conflict = findConflict(requestedPorts(spec), others)
   if (conflict !== undefined) throw new SwarmError('INVALID_ARGUMENT', conflict)
 }
@@ -103,10 +103,10 @@ function findConflict(
   return undefined
 }
 
-function conflictMode(port: RequestedPort, taken: readonly AllocatedPort[]): string | undefined {
-  const same = taken.filter((other) => portKey(other) === portKey(port))
-  if (same.some((other) => other.publishMode === 'ingress')) return 'an ingress port'
-  if (port.publishMode === 'ingress' && same.length > 0) return 'a host-published port'
+function conflictMode(port: RequestedPort, used: readonly AllocatedPort[]): string | undefined {
+  const matching = used.filter((other) => portKey(other) === portKey(port))
+  if (matching.some((other) => other.publishMode === 'ingress')) return 'an ingress port'
+  if (port.publishMode === 'ingress' && matching.length > 0) return 'a host-published port'
   return undefined
 }
 
@@ -133,15 +133,15 @@ export function allocatePorts(plan: Plan, service: Service): readonly AllocatedP
   const holders = others.map((other) => ({ ...other, spec: { ...other.spec, EndpointSpec: {} } }))
   const conflict = findConflict(ports, holders)
   if (conflict !== undefined) return conflict
-  const taken = new Set(
+  const used = new Set(
     others.flatMap((other) => portsOf(other).map(portKey)).concat(ports.map(portKey)),
   )
   const allocatedPorts: AllocatedPort[] = []
   for (const port of ports) {
-    const number = pickPort(port, service, taken)
+    const number = pickPort(port, service, used)
     if (number === undefined) return `no free port in ${DYNAMIC_PORT_FIRST}-${DYNAMIC_PORT_LAST}`
     const allocated = { ...port, publishedPort: number }
-    taken.add(portKey(allocated))
+    used.add(portKey(allocated))
     allocatedPorts.push(allocated)
   }
   return allocatedPorts
@@ -151,15 +151,15 @@ export function allocatePorts(plan: Plan, service: Service): readonly AllocatedP
 function pickPort(
   port: RequestedPort,
   service: Service,
-  taken: ReadonlySet<string>,
+  used: ReadonlySet<string>,
 ): number | undefined {
   if (port.publishedPort !== 0) return port.publishedPort
   const before = service.endpoint?.ports.find((held) =>
     isDeepStrictEqual({ ...held, publishedPort: 0 }, port),
   )
-  if (before !== undefined && !taken.has(portKey(before))) return before.publishedPort
+  if (before !== undefined && !used.has(portKey(before))) return before.publishedPort
   for (let number = DYNAMIC_PORT_FIRST; number <= DYNAMIC_PORT_LAST; number += 1) {
-    if (!taken.has(portKey({ ...port, publishedPort: number }))) return number
+    if (!used.has(portKey({ ...port, publishedPort: number }))) return number
   }
   return undefined
 }

@@ -8,11 +8,11 @@ import type { Ipv4Range } from '../../base/ipv4.ts'
 /** Addresses in each subnet that tasks cannot use: network, gateway and broadcast. */
 const RESERVED_ADDRESSES = 3
 
-/** Returns the lowest subnet of length `prefix` in `pools` that overlaps none of `taken`. */
+/** Returns the lowest subnet of length `prefix` in `pools` that overlaps none of `used`. */
 export function lowestFreeSubnet(
   pools: readonly string[],
   prefix: number,
-  taken: readonly Ipv4Range[],
+  used: readonly Ipv4Range[],
 ): Ipv4Range | undefined {
   const size = 2 ** (32 - prefix)
   for (const text of pools) {
@@ -21,7 +21,7 @@ export function lowestFreeSubnet(
     const end = pool.base + pool.size
     let base = pool.base
     while (base < end) {
-      const overlapping = taken.find((other) => rangesOverlap({ base, size }, other))
+      const overlapping = used.find((other) => rangesOverlap({ base, size }, other))
       if (overlapping === undefined) return { base, prefix, size }
       base = Math.max(base + size, Math.ceil((overlapping.base + overlapping.size) / size) * size)
     }
@@ -35,7 +35,7 @@ export function hostCount(subnet: string): number {
 }
 
 /** The addresses in use in a node's subnet. */
-interface AddressUse {
+interface AddressUsage {
   /** Addresses of tasks that are running or that their node may restart. Never reassigned. */
   readonly held: ReadonlySet<string>
   /** Addresses of finished tasks that are still stored. Reassigned only if no other is free. */
@@ -45,18 +45,18 @@ interface AddressUse {
 }
 
 /** Returns the next address for a task in `subnet`, or undefined if all are held. */
-export function nextAddress(subnet: string, use: AddressUse): string | undefined {
+export function nextAddress(subnet: string, usage: AddressUsage): string | undefined {
   const cidr = parseIpv4Range(subnet)
   if (cidr === undefined) return undefined
   const first = cidr.base + 2
   const count = hostCount(subnet)
-  const last = use.last === undefined ? undefined : parseIpv4(use.last)
+  const last = usage.last === undefined ? undefined : parseIpv4(usage.last)
   const start = last !== undefined && last >= first && last - first < count ? last - first + 1 : 0
   let fallback: string | undefined
   for (let step = 0; step < count; step += 1) {
     const address = ipv4Text(first + ((start + step) % count))
-    if (use.held.has(address)) continue
-    if (!use.recent.has(address)) return address
+    if (usage.held.has(address)) continue
+    if (!usage.recent.has(address)) return address
     fallback ??= address
   }
   return fallback

@@ -74,7 +74,7 @@ function hostsIn(saved: SavedObject): string[] {
 }
 
 for (const format of [2, FORMAT_NEWEST]) {
-  test(`a service saved in format ${format} waits, then starts on the hosts of its data`, async (t) => {
+  test(`a service saved in format ${format} waits, then starts on the hosts with its data`, async (t) => {
     const saved = await backUp(DATABASE, format)
     t.deepEqual(hostsIn(saved).toSorted(), ['a', 'b'])
     const swarm = await createSwarm(['empty', 'b', 'other', 'a'])

@@ -169,30 +169,30 @@ test('creating rejects bad constraints, bad replica counts and unavailable modes
 
 test('an oversized spec is rejected, but one that is already stored may stay', (t) => {
   const { store, write } = createFixture()
-  const filled = (name: string, kilobytes: number): ServiceSpec => {
+  const specOfSize = (name: string, kilobytes: number): ServiceSpec => {
     const Env = [`A=${'x'.repeat(kilobytes * 1_000)}`]
     const TaskTemplate = taskSpec({ ContainerSpec: { Image: 'web:1', Env } })
     return serviceSpec(name, 1, { TaskTemplate })
   }
-  t.throws(() => createService(store, { id: 's1', spec: filled('web', 900) }), {
+  t.throws(() => createService(store, { id: 's1', spec: specOfSize('web', 900) }), {
     code: 'INVALID_ARGUMENT',
     message:
       'service "web": spec is 901 KB, the limit is 500 KB; ' +
       'every node keeps a copy, so put large values into files',
   })
-  write(createService(store, { id: 's1', spec: filled('web', 499) }))
+  write(createService(store, { id: 's1', spec: specOfSize('web', 499) }))
   const update = (id: string, spec: ServiceSpec): Action[] => {
     const version = store.get('services', id)?.specVersion ?? 0
     return updateService(store, { id, version, spec, at: AT })
   }
-  t.throws(() => update('s1', filled('web', 501)), {
+  t.throws(() => update('s1', specOfSize('web', 501)), {
     message: /spec is 502 KB, the limit is 500 KB/,
   })
-  const old = { id: 's2', spec: filled('old', 900), specVersion: 0 }
+  const old = { id: 's2', spec: specOfSize('old', 900), specVersion: 0 }
   write([{ type: 'create', table: 'services', object: old }])
   write(scaleService(store, { id: 's2', replicas: 300, at: AT }))
-  t.throws(() => update('s2', filled('old', 910)), { code: 'INVALID_ARGUMENT' })
-  write(update('s2', filled('old', 1)))
+  t.throws(() => update('s2', specOfSize('old', 910)), { code: 'INVALID_ARGUMENT' })
+  write(update('s2', specOfSize('old', 1)))
   const version = store.get('services', 's2')?.specVersion ?? 0
   const spec = serviceSpec('old')
   write(updateService(store, { id: 's2', version, spec, rollback: true, at: AT }))
@@ -202,7 +202,7 @@ test('an oversized spec is rejected, but one that is already stored may stay', (
 test('the number of replicas is limited', (t) => {
   const { store, write } = createFixture()
   const create = (spec: ServiceSpec) => () => createService(store, { id: 'new', spec })
-  const message = 'service "web": 1000000 replicas; the limit is 10000'
+  const message = 'service "web": 1000000 replicas exceed the limit of 10000'
   t.throws(create(serviceSpec('web', 1_000_000)), { code: 'INVALID_ARGUMENT', message })
   t.notThrows(create(serviceSpec('web', 10_000)))
   const object = { id: 'old', spec: serviceSpec('old', 20_000), specVersion: 0 }
@@ -212,7 +212,7 @@ test('the number of replicas is limited', (t) => {
   t.throws(scale(20_001), { code: 'INVALID_ARGUMENT' })
 })
 
-test('labels of nodes and networks have the same limit', (t) => {
+test('the spec size limit also applies to node and network labels', (t) => {
   const { store, write } = createFixture()
   write([node('n1', 'worker')])
   const Labels = { note: 'x'.repeat(600_000) }
@@ -279,7 +279,7 @@ test('updating rejects stale versions, renames and mode changes', (t) => {
   })
 })
 
-test('a rollback restores the previous spec, and a second one undoes the first', (t) => {
+test('a rollback restores the previous spec, and a second rollback undoes the first', (t) => {
   const { store, write } = createFixture()
   write(createService(store, { id: 's1', spec: serviceSpec('web', 1) }))
   const rollback = (): Action[] => {

@@ -17,8 +17,8 @@ import type { Action, Draft } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { parseConstraints } from '../scheduler/constraints.ts'
 import { assertSpecSize } from './entry-size.ts'
-import { assertFiles } from './file-references.ts'
-import { assertHealthcheck } from './healthcheck.ts'
+import { assertValidFileReferences } from './file-references.ts'
+import { assertValidHealthcheck } from './healthcheck.ts'
 import { assertMounts, assertVolumeOptionsUnchanged } from './mounts.ts'
 import { INGRESS_NETWORK, customIngress } from '../allocator/ingress.ts'
 import { resolveAttachments, usesHostOrNone, withNetworkIds } from '../allocator/networks.ts'
@@ -37,19 +37,19 @@ export function createService(
   request: Pick<Service, 'id' | 'spec' | 'jobStatus' | 'awaitedVolumes'>,
 ): Action[] {
   const spec = withNetworkIds(store, request.spec)
-  assertSpec(spec)
-  assertJob(store, spec)
+  assertValidSpec(spec)
+  assertValidJob(store, spec)
   assertSpecSize(`service "${spec.Name}"`, spec)
-  assertReplicas(spec)
+  assertReplicaLimit(spec)
   if (store.find('services', 'name', spec.Name).length > 0) {
     throw new SwarmError(
       'ALREADY_EXISTS',
       `name conflicts with an existing object: service ${spec.Name} already exists`,
     )
   }
-  assertNetworks(store, spec)
-  assertFiles(store, spec)
-  assertLabels(spec)
+  assertValidNetworks(store, spec)
+  assertValidFileReferences(store, spec)
+  assertValidLabels(spec)
   assertMounts(store, spec)
   assertPortsFree(store, spec)
   return [{ type: 'create', table: 'services', object: { ...request, spec, specVersion: 0 } }]
@@ -75,13 +75,13 @@ export function updateService(store: StoreView, request: ServiceUpdate): Action[
   const service = expectService(store, request.id)
   assertVersion(service, request.version)
   const spec =
-    request.rollback === true ? previousSpecOf(service) : withNetworkIds(store, request.spec)
+    request.rollback === true ? expectPreviousSpec(service) : withNetworkIds(store, request.spec)
   assertNotOnHold(service, spec)
-  assertSpec(spec)
-  assertJob(store, spec)
+  assertValidSpec(spec)
+  assertValidJob(store, spec)
   if (request.rollback !== true) {
     assertSpecSize(`service "${spec.Name}"`, spec, service.spec)
-    assertReplicas(spec, service.spec)
+    assertReplicaLimit(spec, service.spec)
   }
   if (spec.Name !== service.spec.Name) {
     throw new SwarmError('UNIMPLEMENTED', 'renaming services is not supported')
@@ -89,9 +89,9 @@ export function updateService(store: StoreView, request: ServiceUpdate): Action[
   if (serviceMode(spec) !== serviceMode(service.spec)) {
     throw new SwarmError('UNIMPLEMENTED', 'service mode change is not allowed')
   }
-  assertNetworks(store, spec)
-  assertFiles(store, spec)
-  assertLabels(spec)
+  assertValidNetworks(store, spec)
+  assertValidFileReferences(store, spec)
+  assertValidLabels(spec)
   if (request.rollback !== true) assertMounts(store, spec, service.spec)
   assertVolumeOptionsUnchanged(store, service, spec)
   // Unchanged ports are left to the allocator, as in SwarmKit.
@@ -274,8 +274,8 @@ function listManagers(store: StoreView): Node[] {
   return store.list('nodes').filter((node) => node.spec.Role === 'manager')
 }
 
-function assertSpec(spec: ServiceSpec): void {
-  assertHealthcheck(spec.TaskTemplate.ContainerSpec.Healthcheck)
+function assertValidSpec(spec: ServiceSpec): void {
+  assertValidHealthcheck(spec.TaskTemplate.ContainerSpec.Healthcheck)
   parseConstraints(spec.TaskTemplate.Placement?.Constraints ?? [])
   const replicas = replicasOf(spec)
   if (!Number.isSafeInteger(replicas) || replicas < 0) {
@@ -297,10 +297,10 @@ const REPLICAS_MAX = 10_000
  * stay.
  * @throws INVALID_ARGUMENT
  */
-function assertReplicas(spec: ServiceSpec, stored?: ServiceSpec): void {
+function assertReplicaLimit(spec: ServiceSpec, stored?: ServiceSpec): void {
   const count = desiredTaskCount(spec)
   if (count <= REPLICAS_MAX || (stored !== undefined && count <= desiredTaskCount(stored))) return
-  const message = `service "${spec.Name}": ${count} replicas; the limit is ${REPLICAS_MAX}`
+  const message = `service "${spec.Name}": ${count} replicas exceed the limit of ${REPLICAS_MAX}`
   throw new SwarmError('INVALID_ARGUMENT', message)
 }
 
@@ -310,7 +310,7 @@ function desiredTaskCount(spec: ServiceSpec): number {
   return Math.max(concurrent, completions)
 }
 
-function assertJob(store: StoreView, spec: ServiceSpec): void {
+function assertValidJob(store: StoreView, spec: ServiceSpec): void {
   if (!isJob(spec)) return
   if (!features(store).jobs) {
     const message = `jobs need Skein ${requiredRelease('jobs')} or later on every node`
@@ -322,13 +322,13 @@ function assertJob(store: StoreView, spec: ServiceSpec): void {
 }
 
 /** Rejects invalid label values, which would silently select the wrong scheduler or protocol. */
-function assertLabels(spec: ServiceSpec): void {
+function assertValidLabels(spec: ServiceSpec): void {
   const problem = labelProblem(spec.Labels ?? {})
   if (problem === undefined) return
   throw new SwarmError('INVALID_ARGUMENT', `service "${spec.Name}": ${problem}`)
 }
 
-function assertNetworks(store: StoreView, spec: ServiceSpec): void {
+function assertValidNetworks(store: StoreView, spec: ServiceSpec): void {
   const requested = spec.TaskTemplate.Networks ?? spec.Networks ?? []
   const { id, spec: { Name: name } = { Name: INGRESS_NETWORK } } = customIngress(store) ?? {}
   if (requested.some(({ Target: target }) => target === name || target === id)) {
@@ -360,7 +360,7 @@ function assertNothingPublished(spec: ServiceSpec, networkId: string): void {
   }
 }
 
-function previousSpecOf(service: Service): ServiceSpec {
+function expectPreviousSpec(service: Service): ServiceSpec {
   if (service.previousSpec !== undefined) return service.previousSpec
   throw new SwarmError('FAILED_PRECONDITION', `service ${service.id} does not have a previous spec`)
 }

@@ -10,7 +10,7 @@ import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { StoreView } from '../../store/view.ts'
 
 /** @throws INVALID_ARGUMENT */
-export function assertFiles(store: StoreView, spec: ServiceSpec): void {
+export function assertValidFileReferences(store: StoreView, spec: ServiceSpec): void {
   const references = fileReferences(spec.TaskTemplate.ContainerSpec)
   const names = new Map<string, string>()
   for (const reference of references) {
@@ -47,8 +47,8 @@ function targetPath({ kind, id, name, target }: FileReference): string {
 }
 
 function conflict(other: string, { kind, name, target }: FileReference): SwarmError {
-  const both = `${kind} references '${other}' and '${name}'`
-  return invalid(`${both} have a conflicting target: '${target?.Name ?? ''}'`)
+  const subject = `${kind} references '${other}' and '${name}'`
+  return invalid(`${subject} have a conflicting target: '${target?.Name ?? ''}'`)
 }
 
 /** Whether an object with both this ID and this name exists. */

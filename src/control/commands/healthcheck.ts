@@ -21,7 +21,7 @@ const HEALTH_TEST_LENGTH_MAX = 32 * 1024
 const DURATIONS = ['Interval', 'Timeout', 'StartPeriod', 'StartInterval'] as const
 
 /** @throws INVALID_ARGUMENT */
-export function assertHealthcheck(spec: HealthcheckSpec | undefined): void {
+export function assertValidHealthcheck(spec: HealthcheckSpec | undefined): void {
   if (spec === undefined) return
   for (const name of DURATIONS) {
     const ns = spec[name] ?? 0
@@ -37,10 +37,10 @@ export function assertHealthcheck(spec: HealthcheckSpec | undefined): void {
   if (retries > HEALTH_RETRIES_MAX) {
     throw invalid(`Retries in HealthConfig cannot be more than ${HEALTH_RETRIES_MAX}`)
   }
-  assertTest(spec.Test ?? [])
+  assertValidTest(spec.Test ?? [])
 }
 
-function assertTest(test: readonly string[]): void {
+function assertValidTest(test: readonly string[]): void {
   const [kind, ...args] = test
   if (kind === undefined) return
   const length = args.reduce((sum, arg) => sum + arg.length, 0)

@@ -20,14 +20,14 @@ function withEnvironment(spec: ServiceSpec, bytes: number): ServiceSpec {
 }
 
 /** Stores a service as a daemon without size limits would have. */
-function store(swarm: FakeSwarm, id: string, spec: ServiceSpec): void {
+function storeUnchecked(swarm: FakeSwarm, id: string, spec: ServiceSpec): void {
   swarm.write([{ type: 'create', table: 'services', object: { id, spec, specVersion: 0 } }])
 }
 
 test('a stored service of any size runs without blocking others', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(3)
-  store(swarm, 'large', withEnvironment(serviceSpec('large', 3), 900_000))
+  storeUnchecked(swarm, 'large', withEnvironment(serviceSpec('large', 3), 900_000))
   const small = swarm.createService(serviceSpec('small', 3))
   await swarm.settle()
   t.deepEqual(slots(swarm.running(small)), [1, 2, 3])
@@ -39,8 +39,8 @@ test('a service too large for any entry blocks only itself and reports why', asy
   await swarm.begin(2)
   // The service fits in an entry, but not once its endpoint is added.
   const Labels = { note: 'x'.repeat(1_572_000) }
-  store(swarm, 'labelled', serviceSpec('labelled', 2, { Labels }))
-  store(swarm, 'filled', withEnvironment(serviceSpec('filled', 2), 1_572_000))
+  storeUnchecked(swarm, 'labelled', serviceSpec('labelled', 2, { Labels }))
+  storeUnchecked(swarm, 'filled', withEnvironment(serviceSpec('filled', 2), 1_572_000))
   const small = swarm.createService(serviceSpec('small', 2))
   await swarm.settle()
   t.is(swarm.running(small).length, 2)
@@ -65,7 +65,7 @@ test('a service too large for any entry blocks only itself and reports why', asy
 test('a large service with a large previous spec is updated', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(1)
-  store(swarm, 'large', withEnvironment(serviceSpec('large'), 900_000))
+  storeUnchecked(swarm, 'large', withEnvironment(serviceSpec('large'), 900_000))
   await swarm.settle()
   swarm.updateService('large', (spec) => ({ ...spec, Labels: { again: 'yes' } }))
   await swarm.settle()

@@ -1,6 +1,6 @@
 /** Rejects container options that Skein does not support, each with a reason. */
 import { SwarmError } from '../../../base/errors.ts'
-import { assertHealthcheck } from '../../../control/commands/healthcheck.ts'
+import { assertValidHealthcheck } from '../../../control/commands/healthcheck.ts'
 import type { ContainerRestartPolicy } from '../../../runtime/standalone-container.ts'
 import type { ContainerSpec } from '../../../store/specs/spec.ts'
 import type { ContainerBody, HostConfig } from './container-body.ts'
@@ -56,7 +56,7 @@ export function assertSupported(body: ContainerBody, host: HostConfig): void {
     if (/^[^:=]+[:=].+$/.test(entry)) continue
     throw new SwarmError('INVALID_ARGUMENT', `bad format for add-host: ${JSON.stringify(entry)}`)
   }
-  assertHealthcheck(body.Healthcheck)
+  assertValidHealthcheck(body.Healthcheck)
 }
 
 /** Reports whether a field is unset: missing, false, 0 or empty. */
