@@ -9,7 +9,7 @@ export interface LoadOptions {
   /** Number of concurrent clients. Defaults to 4. */
   readonly clients?: number
   /** Request timeout. Defaults to 10 s. */
-  readonly limitMs?: number
+  readonly timeoutMs?: number
   /** Delay between a client's requests. Defaults to none. */
   readonly pauseMs?: number
 }
@@ -102,9 +102,9 @@ export class Load {
   }
 
   async #run(host: string, port: number): Promise<void> {
-    const { limitMs = REQUEST_TIMEOUT_MS, pauseMs = 0 } = this.#options
+    const { timeoutMs = REQUEST_TIMEOUT_MS, pauseMs = 0 } = this.#options
     while (!this.#stopped) {
-      this.#record(await requestOnce({ host, port, limitMs }))
+      this.#record(await requestOnce({ host, port, timeoutMs }))
       if (pauseMs > 0) await sleep(pauseMs)
     }
   }
@@ -126,9 +126,9 @@ export class Load {
 function requestOnce(target: {
   readonly host: string
   readonly port: number
-  readonly limitMs: number
+  readonly timeoutMs: number
 }): Promise<LoadRequest> {
-  const { host, port, limitMs } = target
+  const { host, port, timeoutMs } = target
   const startedMs = nowMs()
   let connectedAfterMs: number | undefined
   let clientPort: number | undefined
@@ -137,7 +137,7 @@ function requestOnce(target: {
       const durationMs = nowMs() - startedMs
       resolve({ startedMs, durationMs, connectedAfterMs, port: clientPort, error, answer })
     }
-    const signal = AbortSignal.timeout(limitMs)
+    const signal = AbortSignal.timeout(timeoutMs)
     const request = get({ host, port, agent: false, signal }, (response) => {
       let body = ''
       response.setEncoding('utf8')

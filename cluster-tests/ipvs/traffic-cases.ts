@@ -321,8 +321,8 @@ async function layers(context: CaseContext): Promise<void> {
         port: PUBLISHED_PORT,
         connection: 'u',
       })
-    // A server that the kernel rejects gets no mark. Userspace serves the port, and no error is
-    // reported.
+    // Packets for a server that the kernel rejects are not marked. Userspace serves the port, and
+    // no error is reported.
     const broken = [...ALL_BACKENDS, { ...backend('a'), taskId: 'x', address: '224.0.0.1' }]
     assert.deepEqual(await layered.apply([publishedServer(broken), virtualServer([])]), [])
     assert.match(await sendOnOpenConnection(), /^[abc] 10\.32\.0\.1$/)

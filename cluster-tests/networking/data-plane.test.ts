@@ -22,7 +22,7 @@ const REPLICAS = 6
 const REQUESTS = 16 * REPLICAS
 
 /** Serves a script that prints the client's address and the replica's host name. */
-const WHO = `mkdir -p /tmp/w/cgi-bin; printf '#!/bin/sh\\necho; echo $REMOTE_ADDR $(hostname)\\n' > /tmp/w/cgi-bin/who; chmod +x /tmp/w/cgi-bin/who; httpd -f -p 80 -h /tmp/w & trap 'exit 0' TERM; wait`
+const WHO_SERVER_SCRIPT = `mkdir -p /tmp/w/cgi-bin; printf '#!/bin/sh\\necho; echo $REMOTE_ADDR $(hostname)\\n' > /tmp/w/cgi-bin/who; chmod +x /tmp/w/cgi-bin/who; httpd -f -p 80 -h /tmp/w & trap 'exit 0' TERM; wait`
 
 const kernelTest = needing('namespaces', 'nftables').serial
 
@@ -73,7 +73,7 @@ function load(
 }
 
 /** Asserts that a request from the task gets no response. */
-async function assertSilent(t: ExecutionContext, task: TaskJson, url: string): Promise<void> {
+async function assertNoResponse(t: ExecutionContext, task: TaskJson, url: string): Promise<void> {
   const { ok } = await sendRequests(namespaceOf(task), url, 1)
   t.is(ok.size, 0, `${url} must not respond to ${task.ID}`)
 }
@@ -92,9 +92,9 @@ interface SampleTasks {
 
 async function checkNames(t: ExecutionContext, { webTask, apiTask }: SampleTasks): Promise<void> {
   const [vip = ''] = resolve(webTask, 'web')
-  const itself = await sendRequests(namespaceOf(webTask), `http://${vip}/`, 6 * REPLICAS)
-  t.is(itself.failed, 0, 'a replica must reach its service, including itself')
-  t.is(itself.ok.size, REPLICAS)
+  const results = await sendRequests(namespaceOf(webTask), `http://${vip}/`, 6 * REPLICAS)
+  t.is(results.failed, 0, 'a replica must reach its service, including itself')
+  t.is(results.ok.size, REPLICAS)
   t.is(resolve(webTask, 'tasks.web').length, REPLICAS)
   t.deepEqual(resolve(webTask, 'db'), [], 'a name on another network must not resolve')
   t.is(resolve(apiTask, 'db').length, 1)
@@ -111,11 +111,11 @@ async function checkIsolation(
   const [vip = ''] = resolve(webTask, 'web')
   const [dbVip = ''] = resolve(apiTask, 'db')
   const [dbAddress = ''] = resolve(dbTask, 'tasks.db')
-  await assertSilent(t, webTask, `http://${dbVip}/`)
-  await assertSilent(t, webTask, `http://${dbAddress}/`)
-  await assertSilent(t, dbTask, `http://${vip}/`)
-  await assertSilent(t, webTask, `http://${vip}:2377/`)
-  await assertSilent(t, webTask, `http://${vip.replace(/\d+$/, '200')}/`)
+  await assertNoResponse(t, webTask, `http://${dbVip}/`)
+  await assertNoResponse(t, webTask, `http://${dbAddress}/`)
+  await assertNoResponse(t, dbTask, `http://${vip}/`)
+  await assertNoResponse(t, webTask, `http://${vip}:2377/`)
+  await assertNoResponse(t, webTask, `http://${vip.replace(/\d+$/, '200')}/`)
   for (const address of [vip, dbVip, dbAddress]) {
     hosts.run(CLIENT, 'ip', 'route', 'replace', `${address}/32`, 'via', hosts.addresses[0] ?? '')
     t.is(
@@ -163,14 +163,14 @@ kernelTest('containers, hosts and external clients reach services and nothing el
   await checkIsolation(t, hosts, { webTask, dbTask, apiTask })
 
   for (const daemon of swarm.daemons.slice(1)) await skeinOk(daemon, 'swarm', 'leave', '--force')
-  const left = hosts.run(
+  const leftovers = hosts.run(
     2,
     'sh',
     '-c',
     'ip -br link; ip rule; ip route show table all; nft list tables',
   )
   t.notRegex(
-    left,
+    leftovers,
     /\bs[kv][0-9a-z]{8}\b|skein_|proto 83/,
     'a node that leaves must remove its network state',
   )
@@ -181,14 +181,24 @@ kernelTest('no request fails during scaling, updates, drains and daemon restarts
   await using swarm = await HostSwarm.formed(hosts, 3)
   const first = swarm.node(0)
   const create = ['service', 'create', '--detach', '--restart-delay', '0s', '--name', 'web']
-  const paced = ['--update-delay', '1s', '--update-order', 'start-first']
-  const publish = ['--publish', `${PORT}:80`, '--replicas', '3', ...paced]
+  const updateFlags = ['--update-delay', '1s', '--update-order', 'start-first']
+  const publish = ['--publish', `${PORT}:80`, '--replicas', '3', ...updateFlags]
   const grace = ['--stop-grace-period', '5s']
-  await skeinOk(first, ...create, ...publish, ...grace, '--entrypoint', 'sh', IMAGE, '-c', WHO)
+  await skeinOk(
+    first,
+    ...create,
+    ...publish,
+    ...grace,
+    '--entrypoint',
+    'sh',
+    IMAGE,
+    '-c',
+    WHO_SERVER_SCRIPT,
+  )
   await swarm.untilRunning(first, 3, 60_000)
-  const who = `http://${hosts.addresses[1]}:${PORT}/cgi-bin/who`
+  const url = `http://${hosts.addresses[1]}:${PORT}/cgi-bin/who`
   await until('the replicas to serve', async () => {
-    const { ok, failed } = await sendRequests(hosts.names[CLIENT] ?? '', who, 12)
+    const { ok, failed } = await sendRequests(hosts.names[CLIENT] ?? '', url, 12)
     const sources = new Set([...ok.keys()].map((response) => /[\d.]+\.\d+/.exec(response)?.[0]))
     if (failed > 0 || ok.size !== 3) return false
     t.deepEqual(

@@ -19,12 +19,12 @@ import { WireSearch } from '../harness/wire-search.ts'
 
 const kernelTest = needing('namespaces', 'nftables').serial
 
-/** The marker text that is sent on each network. */
-const MARKERS = { safe: 'MARKER-OF-THE-SAFE-ONE', open: 'MARKER-OF-THE-OPEN-ONE' } as const
+/** The marker text that is sent on each network. `safe` is encrypted and `open` is not. */
+const MARKERS = { safe: 'ENCRYPTED-NETWORK-MARKER', open: 'PLAINTEXT-NETWORK-MARKER' } as const
 /** How long to wait for a datagram. */
-const DATAGRAM_MS = 5_000
+const DATAGRAM_TIMEOUT_MS = 5_000
 /** Enough requests for the balancer to pick both replicas. */
-const TRIES = 6
+const REQUESTS = 6
 
 /** The two tasks of a service, which are on different hosts. */
 async function untilTaskPair(
@@ -55,14 +55,14 @@ function addressOf(task: TaskJson): string {
 }
 
 /** Sends a datagram between two tasks and returns the text that arrived. */
-async function datagram(from: TaskJson, to: TaskJson, text: string): Promise<string> {
+async function sendDatagram(from: TaskJson, to: TaskJson, text: string): Promise<string> {
   const [client, server] = [createSocket('udp4'), createSocket('udp4')]
   try {
-    const socketsOf = (task: TaskJson) =>
+    const taskHost = (task: TaskJson) =>
       netnsHost(`/run/netns/${namespaceOf(task)}`, addressOf(task))
-    await socketsOf(from).bind(client)
-    await socketsOf(to).bind(server)
-    const arrived = once(server, 'message', { signal: AbortSignal.timeout(DATAGRAM_MS) })
+    await taskHost(from).bind(client)
+    await taskHost(to).bind(server)
+    const arrived = once(server, 'message', { signal: AbortSignal.timeout(DATAGRAM_TIMEOUT_MS) })
     client.send(text, server.address().port, addressOf(to))
     return String(((await arrived) as readonly unknown[])[0])
   } finally {
@@ -76,10 +76,10 @@ async function exchangeMarkers(t: ExecutionContext, swarm: HostSwarm, name: 'saf
   const [task, other] = await untilTaskPair(swarm, `on-${name}`)
   const [virtual = ''] = resolve(task, `on-${name}`)
   t.is(resolve(task, `tasks.on-${name}`).length, 2)
-  for (let count = 0; count < TRIES; count += 1)
+  for (let count = 0; count < REQUESTS; count += 1)
     t.true(sendText(task, virtual, MARKERS[name]), virtual)
   t.true(sendText(other, addressOf(task), MARKERS[name]))
-  t.is(await datagram(task, other, MARKERS[name]), MARKERS[name])
+  t.is(await sendDatagram(task, other, MARKERS[name]), MARKERS[name])
 }
 
 kernelTest('traffic on an encrypted network is unreadable between hosts', async (t) => {
@@ -96,7 +96,10 @@ kernelTest('traffic on an encrypted network is unreadable between hosts', async 
   }
   using wire = new WireSearch(`${hosts.names[0]}-0`, Object.values(MARKERS))
   await exchangeMarkers(t, swarm, 'open')
-  t.true(wire.count(MARKERS.open) > TRIES / 2, 'traffic on an unencrypted network must be readable')
+  t.true(
+    wire.count(MARKERS.open) > REQUESTS / 2,
+    'traffic on an unencrypted network must be readable',
+  )
   await exchangeMarkers(t, swarm, 'safe')
   t.is(wire.count(MARKERS.safe), 0)
 

@@ -27,8 +27,21 @@ test.serial(
     const ports = Object.keys(holders).map((protocol) => {
       return `--publish=mode=host,published=${PORT},target=80,protocol=${protocol}`
     })
-    const quick = ['--restart-delay=200ms', '--health-cmd=true', '--health-interval=100ms']
-    await skeinOk(node, 'service', 'create', '--detach', '--name=web', ...quick, ...ports, IMAGE)
+    const fastRestartFlags = [
+      '--restart-delay=200ms',
+      '--health-cmd=true',
+      '--health-interval=100ms',
+    ]
+    await skeinOk(
+      node,
+      'service',
+      'create',
+      '--detach',
+      '--name=web',
+      ...fastRestartFlags,
+      ...ports,
+      IMAGE,
+    )
     for (const [protocol, holder] of Object.entries(holders)) {
       const reason = `starting container failed: port ${PORT}/${protocol} on ${host}: already in use`
       await until(reason, async () => {
@@ -55,7 +68,7 @@ function echo(socket: Socket): Promise<string> {
   })
 }
 
-test.serial('600 connections stay open through a node without the replica (long)', async (t) => {
+test.serial('600 connections stay open through a node that runs no replica (long)', async (t) => {
   await using swarm = new TestSwarm(2, 119)
   const [manager, other] = [swarm.node(0), swarm.node(1)]
   await swarm.start()
@@ -65,8 +78,8 @@ test.serial('600 connections stay open through a node without the replica (long)
   const server = ['sh', '-c', 'exec nc -ll -p "${PORT:-80}" -e cat']
   await skeinOk(manager, 'service', 'create', '--detach', ...flags, IMAGE, ...server)
   await swarm.untilRunning(manager, 1)
-  using closing = new DisposableStack()
-  const open = () => closing.adopt(connect(PORT, other.host), (socket) => socket.destroy())
+  using cleanup = new DisposableStack()
+  const open = () => cleanup.adopt(connect(PORT, other.host), (socket) => socket.destroy())
   await until('the port to respond', async () => (await echo(open())) === 'x')
   const sockets: Socket[] = []
   while (sockets.length < 600) {

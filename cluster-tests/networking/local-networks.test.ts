@@ -22,7 +22,7 @@ needing('docker', 'root', 'namespaces', 'nftables').serial(
       t.is(code, 0, `docker ${args.join(' ')}\n${stdout}${stderr}\n${swarm.logs()}`)
       return stdout.trim()
     }
-    const failing = async (...args: readonly string[]): Promise<string> => {
+    const expectFailure = async (...args: readonly string[]): Promise<string> => {
       const { code, stderr } = await docker(node, ...args)
       t.not(code, 0, args.join(' '))
       return stderr
@@ -58,9 +58,9 @@ needing('docker', 'root', 'namespaces', 'nftables').serial(
       'db',
       'web',
     ])
-    t.regex(await failing('network', 'rm', 'front'), /network front has active endpoints/)
+    t.regex(await expectFailure('network', 'rm', 'front'), /network front has active endpoints/)
     t.regex(
-      await failing('run', '-d', '--name', 'late', '-p', `${port}:80`, IMAGE),
+      await expectFailure('run', '-d', '--name', 'late', '-p', `${port}:80`, IMAGE),
       /port is already allocated, by container web/,
     )
 

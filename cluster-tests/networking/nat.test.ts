@@ -20,7 +20,7 @@ const PORT = 8181
 /** Indexes of the public hosts that act as routers, and of the external client. */
 const [ROUTERS, CLIENT] = [[1, 2], 3] as const
 /** Timeout for finding a path between two nodes. */
-const LIMIT_MS = 60_000
+const TIMEOUT_MS = 60_000
 
 /** Returns a server script that replies with the client's address and the service's name. */
 function whoServer(name: string): string {
@@ -55,7 +55,7 @@ async function checkAllServices(
         until(
           `${name} to respond to ${namespace} on ${NODES[from]}`,
           () => Promise.resolve(fetchWho(namespace, endpoint())),
-          LIMIT_MS,
+          TIMEOUT_MS,
         )
       const port = `${swarm.node(from).host}:${PORT + to}`
       t.regex(await untilResponse(at(hosts, from), () => port), new RegExp(` on-${name}$`))
@@ -98,7 +98,7 @@ needing('namespaces', 'nftables').serial(
         ...[IMAGE, 'sh', '-c', whoServer(`on-${name}`)],
       )
     }
-    await swarm.untilRunning(first, NODES.length, LIMIT_MS)
+    await swarm.untilRunning(first, NODES.length, TIMEOUT_MS)
     const tasks: TaskJson[] = []
     for (const name of NODES) tasks.push(at(await runningTasks(first, `on-${name}`), 0))
     const fixture = { swarm, hosts: hosts.names, tasks }
@@ -138,7 +138,7 @@ needing('namespaces', 'nftables').serial(
       [0, 1],
       [1, 0],
     ] as const) {
-      await until('the tunnel to be used', async () => !(await isRelayed(from, to)), LIMIT_MS)
+      await until('the tunnel to be used', async () => !(await isRelayed(from, to)), TIMEOUT_MS)
     }
     await checkAllServices(t, fixture)
     t.true(await isRelayed(1, 2))
@@ -171,10 +171,10 @@ needing('namespaces', 'nftables').serial(
     await swarm.untilReady(first, 2)
     await swarm.loadImage()
     const reachability = await ReachabilityCheck.create(swarm, hosts.names)
-    t.log(`reached after ${await reachability.untilReached(LIMIT_MS)} ms`)
+    t.log(`reached after ${await reachability.untilReached(TIMEOUT_MS)} ms`)
 
     for (const daemon of swarm.daemons) await daemon.kill('SIGKILL')
     await swarm.start()
-    await t.notThrowsAsync(reachability.untilReached(LIMIT_MS))
+    await t.notThrowsAsync(reachability.untilReached(TIMEOUT_MS))
   },
 )

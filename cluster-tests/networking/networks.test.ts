@@ -95,12 +95,15 @@ kernelTest('tasks on two hosts communicate over a shared parent device', async (
       await skeinOk(first, 'service', 'rm', `on-${name}`)
       continue
     }
-    const [one, two] = await untilTasks(first, `on-${name}`)
-    const [here, there] = [addressOn(one, 'eth1'), addressOn(two, 'eth1')]
-    t.true(here.startsWith(subnet.slice(0, 11)) && there !== here, `${here} ${there}`)
-    t.true(responds(one, there), `${driver}: ${here} → ${there}`)
-    t.true(responds(two, here), `${driver}: ${there} → ${here}`)
-    t.deepEqual(resolved(one, `tasks.on-${name}`), [here, there].toSorted())
+    const [one, secondTask] = await untilTasks(first, `on-${name}`)
+    const [localAddress, remoteAddress] = [addressOn(one, 'eth1'), addressOn(secondTask, 'eth1')]
+    t.true(
+      localAddress.startsWith(subnet.slice(0, 11)) && remoteAddress !== localAddress,
+      `${localAddress} ${remoteAddress}`,
+    )
+    t.true(responds(one, remoteAddress), `${driver}: ${localAddress} → ${remoteAddress}`)
+    t.true(responds(secondTask, localAddress), `${driver}: ${remoteAddress} → ${localAddress}`)
+    t.deepEqual(resolved(one, `tasks.on-${name}`), [localAddress, remoteAddress].toSorted())
     t.regex(inside(one, 'ip', 'link', 'show', 'eth1'), /mtu 1300/)
     t.notRegex(inside(one, 'ip', 'link', 'show', 'eth0'), /mtu 1300/)
     await skeinOk(first, 'service', 'rm', `on-${name}`)
@@ -187,12 +190,12 @@ kernelTest('the daemon warns about host conditions that break networking (long)'
   const first = swarm.node(0)
   const untilWarning = (text: RegExp | undefined): Promise<boolean> =>
     until(`a warning matching ${String(text)}`, async () => {
-      const { Warnings: found } = (await api(first.socket, 'GET', '/info')) as {
+      const { Warnings: warnings } = (await api(first.socket, 'GET', '/info')) as {
         readonly Warnings: readonly string[] | null
       }
-      return text === undefined ? found === null : found?.some((one) => text.test(one))
+      return text === undefined ? warnings === null : warnings?.some((one) => text.test(one))
     })
-  const rival = spawn('nsenter', [
+  const portHolder = spawn('nsenter', [
     ...[`--net=/run/netns/${hosts.names[0]}`, 'busybox', 'httpd', '-f', '-p', '7070'],
   ])
   try {
@@ -200,7 +203,7 @@ kernelTest('the daemon warns about host conditions that break networking (long)'
     await untilTasks(first, 'web', 1)
     t.true(await untilWarning(/^WARNING: network: port 7070.tcp on 0.0.0.0: already in use/))
   } finally {
-    rival.kill()
+    portHolder.kill()
   }
   await skeinOk(first, 'service', 'rm', 'web')
   t.true(await untilWarning(undefined), 'the warning must clear once its cause is gone')

@@ -47,15 +47,15 @@ const ID_DIGITS = 12
 const missing = firstMissing('namespaces', 'nftables')
 const kernelTest = testUnless(missing).serial
 
-interface Site {
+interface Fixture {
   readonly hosts: TestHosts
   readonly swarm: HostSwarm
 }
 
-const sites: Site[] = []
+const fixtures: Fixture[] = []
 
-function site(): Site {
-  const [first] = sites
+function fixture(): Fixture {
+  const [first] = fixtures
   if (first === undefined) throw new Error('the swarm was not created')
   return first
 }
@@ -64,7 +64,7 @@ if (missing === undefined) {
   test.before(async () => {
     const hosts = new TestHosts('skt-p', '172.31.83', NODES + 1)
     const swarm = new HostSwarm(hosts, NODES)
-    sites.push({ hosts, swarm })
+    fixtures.push({ hosts, swarm })
     await swarm.start()
     await swarm.form(NODES)
     await loadSpeaker(swarm.node(0))
@@ -77,15 +77,15 @@ if (missing === undefined) {
     await swarm.untilRunning(swarm.node(0), REPLICAS, 120_000)
   })
   test.after.always(async () => {
-    for (const { hosts, swarm } of sites) {
+    for (const { hosts, swarm } of fixtures) {
       await swarm[Symbol.asyncDispose]()
       hosts[Symbol.dispose]()
     }
   })
 }
 
-function clientPlace(index = 0, family: 'ipv4' | 'ipv6' = 'ipv6'): TestHost {
-  const { hosts } = site()
+function clientHost(index = 0, family: 'ipv4' | 'ipv6' = 'ipv6'): TestHost {
+  const { hosts } = fixture()
   const addresses = family === 'ipv6' ? hosts.addresses6 : hosts.addresses
   const clientAddress = addresses[CLIENT] ?? ''
   const last =
@@ -95,28 +95,28 @@ function clientPlace(index = 0, family: 'ipv4' | 'ipv6' = 'ipv6'): TestHost {
 }
 
 function tasksOf(service: string): Promise<TaskJson[]> {
-  return runningTasks(site().swarm.node(0), service)
+  return runningTasks(fixture().swarm.node(0), service)
 }
 
 /** Returns a task of the service on this host. */
 async function taskOn(service: string, host: number): Promise<TaskJson> {
-  const nodeId = await nodeIdOf(site().swarm.node(host))
-  const found = (await tasksOf(service)).find((task) => task.NodeID === nodeId)
-  if (found === undefined) throw new Error(`no task of ${service} on host ${host}`)
-  return found
+  const nodeId = await nodeIdOf(fixture().swarm.node(host))
+  const match = (await tasksOf(service)).find((task) => task.NodeID === nodeId)
+  if (match === undefined) throw new Error(`no task of ${service} on host ${host}`)
+  return match
 }
 
 kernelTest(
   'published ports respond over IPv6 on every host and preserve the client address',
   async (t) => {
-    const { hosts } = site()
+    const { hosts } = fixture()
     await until('all replicas to respond', async () => {
-      const { names } = await census(clientPlace(), hosts.addresses6[0] ?? '', PORT.web, 24)
+      const { names } = await census(clientHost(), hosts.addresses6[0] ?? '', PORT.web, 24)
       return names.size === REPLICAS
     })
     for (const host of hosts.addresses6.slice(0, NODES)) {
       const { names, clientAddresses, failed } = await census(
-        clientPlace(),
+        clientHost(),
         host,
         PORT.web,
         REQUESTS,
@@ -138,12 +138,12 @@ kernelTest(
 kernelTest(
   'containers resolve services over IPv6 and reach every replica, including themselves',
   async (t) => {
-    const { hosts } = site()
+    const { hosts } = fixture()
     const task = await taskOn('web', 0)
     const source = taskHost(task)
-    const [virtual = '', ...more] = resolve(task, 'web', 'AAAA')
+    const [virtual = '', ...otherAddresses] = resolve(task, 'web', 'AAAA')
     t.regex(virtual, /^fd/)
-    t.deepEqual(more, [])
+    t.deepEqual(otherAddresses, [])
     t.is(resolve(task, 'tasks.web', 'AAAA').length, REPLICAS)
     const { names, clientAddresses, failed } = await census(source, virtual, 80, REQUESTS)
     t.deepEqual([failed, names.size], [0, REPLICAS])
@@ -162,7 +162,7 @@ kernelTest(
     )
     hosts.run(CLIENT, 'ip', '-6', 'route', 'replace', virtual, 'via', hosts.addresses6[0] ?? '')
     t.is(
-      (await census(clientPlace(), virtual, 80, 1)).failed,
+      (await census(clientHost(), virtual, 80, 1)).failed,
       1,
       'the virtual address must be unreachable from outside',
     )
@@ -170,13 +170,13 @@ kernelTest(
 )
 
 kernelTest('no IPv6 connection fails during scaling', async (t) => {
-  const { hosts, swarm } = site()
+  const { hosts, swarm } = fixture()
   const stopped = new AbortController()
   let [attempts, failed] = [0, 0]
   const loops = hosts.addresses6.slice(0, NODES).map(async (host) => {
     while (!stopped.signal.aborted) {
       attempts += 1
-      if ((await querySpeaker(clientPlace(), { host, port: PORT.web })) === undefined) failed += 1
+      if ((await querySpeaker(clientHost(), { host, port: PORT.web })) === undefined) failed += 1
     }
   })
   for (const replicas of [2, REPLICAS]) {
@@ -196,16 +196,16 @@ kernelTest('no IPv6 connection fails during scaling', async (t) => {
 })
 
 kernelTest('an IPv4-only program is reachable over IPv6 through every host', async (t) => {
-  const { hosts, swarm } = site()
+  const { hosts, swarm } = fixture()
   const create = ['service', 'create', '--detach', '--restart-delay', '0s', '--name', 'old']
   const flags = ['-p', `${PORT.old}:80`, '-p', '8054:53/udp', '--replicas', '3']
   await skeinOk(swarm.node(0), ...create, ...flags, ...speakerCommand('ipv4'))
   for (const host of hosts.addresses6.slice(0, NODES)) {
     await until(`all replicas to respond through ${host}`, async () => {
-      const { names, failed } = await census(clientPlace(), host, PORT.old, 12)
+      const { names, failed } = await census(clientHost(), host, PORT.old, 12)
       return names.size === 3 && failed === 0
     })
-    using client = await UdpClient.open(clientPlace(), { host, port: 8_054 })
+    using client = await UdpClient.open(clientHost(), { host, port: 8_054 })
     t.truthy(await client.query(), 'UDP must work too')
   }
   await skeinOk(swarm.node(0), 'service', 'rm', 'old')
@@ -215,25 +215,25 @@ for (const family of ['ipv4', 'ipv6'] as const) {
   kernelTest(
     `UDP flows are balanced and move promptly off stopping replicas (${family})`,
     async (t) => {
-      const { hosts, swarm } = site()
+      const { hosts, swarm } = fixture()
       const addresses = family === 'ipv4' ? hosts.addresses : hosts.addresses6
       await skeinOk(swarm.node(0), 'service', 'scale', '--detach', `web=${REPLICAS}`)
-      await until('six', async () => (await tasksOf('web')).length === REPLICAS, 60_000)
+      await until('six replicas', async () => (await tasksOf('web')).length === REPLICAS, 60_000)
       await sleep(500)
-      const flows = await openFlows(addresses.slice(0, NODES), clientPlace(0, family), PORT.udp)
+      const flows = await openFlows(addresses.slice(0, NODES), clientHost(0, family), PORT.udp)
       t.teardown(() => flows.forEach((flow) => flow[Symbol.dispose]()))
       const first = await Promise.all(flows.map((flow) => flow.query()))
       const again = await Promise.all(flows.map((flow) => flow.query()))
       t.deepEqual(again, first, 'a flow must stay with its replica')
       t.false(first.includes(undefined))
-      const names = new Set(first.map((answer) => answer?.split(' ')[0]))
-      t.true(names.size >= REPLICAS - 2, `${names.size} replicas have ${flows.length} flows`)
-      const seen = new Set(first.map((answer) => answer?.split(' ')[1]))
+      const names = new Set(first.map((response) => response?.split(' ')[0]))
+      t.true(names.size >= REPLICAS - 2, `${flows.length} flows use only ${names.size} replicas`)
+      const seen = new Set(first.map((response) => response?.split(' ')[1]))
       t.deepEqual([...seen], [addresses[CLIENT]])
 
       const polling = pollFlows(flows, LONG_TIMEOUT_MS)
       await skeinOk(swarm.node(0), 'service', 'scale', '--detach', 'web=3')
-      await until('three', async () => (await tasksOf('web')).length === 3, 60_000)
+      await until('three replicas', async () => (await tasksOf('web')).length === 3, 60_000)
       await sleep(1_000)
       const { sent, lost } = await polling.report()
       t.log(`scaled down: ${lost} of ${sent} datagrams unanswered`)
@@ -246,7 +246,9 @@ for (const family of ['ipv4', 'ipv6'] as const) {
       await sleep(3_000)
       await untilServed(flows, 'web')
       const after = await killed.report()
-      t.log(`killed: ${after.lost} of ${after.sent} lost, the longest gap ${after.gapMs} ms`)
+      t.log(
+        `replica killed: ${after.lost} of ${after.sent} datagrams lost, longest gap ${after.gapMs} ms`,
+      )
     },
   )
 }
@@ -257,7 +259,7 @@ function fail(message: string): never {
 
 /** Waits until every flow is served by a running replica. */
 async function untilServed(flows: readonly UdpClient[], service: string): Promise<void> {
-  await until('flows to have moved', async () => {
+  await until('all flows to move to running replicas', async () => {
     const running = new Set((await tasksOf(service)).map((task) => task.ID.slice(0, ID_DIGITS)))
     for (const flow of flows) {
       const [name = ''] = (await flow.query())?.split(' ') ?? []
@@ -268,25 +270,25 @@ async function untilServed(flows: readonly UdpClient[], service: string): Promis
 }
 
 kernelTest('affinity sends a client to one replica through every host', async (t) => {
-  const { hosts, swarm } = site()
+  const { hosts, swarm } = fixture()
   const create = ['service', 'create', '--detach', '--restart-delay', '0s', '--name', 'sticky']
   const label = ['--label', 'skein.affinity=client-ip', '--network', 'six']
   const flags = ['-p', `${PORT.sticky}:80`, '--replicas', '4']
   await skeinOk(swarm.node(0), ...create, ...label, ...flags, ...speakerCommand())
   for (let index = 0; index < CLIENTS; index += 1) {
-    const [four, six] = [clientPlace(10 + index, 'ipv4'), clientPlace(10 + index)]
-    for (const prefix of [`${four.address}/24`, `${six.address}/64`]) {
+    const [ipv4, ipv6] = [clientHost(10 + index, 'ipv4'), clientHost(10 + index)]
+    for (const prefix of [`${ipv4.address}/24`, `${ipv6.address}/64`]) {
       const nodad = prefix.includes(':') ? ['nodad'] : []
       hosts.run(CLIENT, 'ip', 'addr', 'add', prefix, 'dev', 'eth0', ...nodad)
     }
   }
-  await until('four', async () => (await tasksOf('sticky')).length === 4, 60_000)
+  await until('four replicas', async () => (await tasksOf('sticky')).length === 4, 60_000)
   await sleep(1_000)
   for (const family of ['ipv4', 'ipv6'] as const) {
     const addresses = (family === 'ipv4' ? hosts.addresses : hosts.addresses6).slice(0, NODES)
     const replicas = new Set<string>()
     for (let index = 0; index < CLIENTS; index += 1) {
-      const client = clientPlace(10 + index, family)
+      const client = clientHost(10 + index, family)
       const chosen = new Set<string>()
       for (const host of addresses) {
         const { names, failed } = await census(client, host, PORT.sticky, 4)
@@ -296,7 +298,7 @@ kernelTest('affinity sends a client to one replica through every host', async (t
       t.is(chosen.size, 1, `${client.address} must stick to one replica`)
       for (const name of chosen) replicas.add(name)
     }
-    t.log(`${family}: ${CLIENTS} clients have ${replicas.size} of 4 replicas`)
+    t.log(`${family}: ${CLIENTS} clients use ${replicas.size} of 4 replicas`)
     t.true(replicas.size >= 2)
   }
   await skeinOk(swarm.node(0), 'service', 'rm', 'sticky')
@@ -305,21 +307,21 @@ kernelTest('affinity sends a client to one replica through every host', async (t
 kernelTest(
   "other nodes learn a host's new address without waiting for the periodic announcement",
   async (t) => {
-    const { hosts } = site()
+    const { hosts } = fixture()
     const others = [1, 2]
-    // Each of them routes replies for that address back through its host.
-    const known = (address: string): boolean =>
+    // The other hosts route replies for this address back through the host that owns it.
+    const isKnown = (address: string): boolean =>
       others.every((host) => hosts.run(host, 'nft', 'list', 'ruleset').includes(address))
     for (const cidr of ['172.31.83.77/24', 'fd00:172:31:83::77/64']) {
       const [address = ''] = cidr.split('/')
-      t.false(known(address))
+      t.false(isKnown(address))
       const nodad = cidr.includes(':') ? ['nodad'] : []
       const startedMs = performance.now()
       hosts.run(0, 'ip', 'addr', 'add', cidr, 'dev', 'eth0', ...nodad)
-      await until(`all nodes to learn ${address}`, async () => known(address), PROPAGATION_MS)
+      await until(`all nodes to learn ${address}`, async () => isKnown(address), PROPAGATION_MS)
       t.log(`${address} is in all kernels after ${Math.round(performance.now() - startedMs)} ms`)
       hosts.run(0, 'ip', 'addr', 'del', cidr, 'dev', 'eth0')
-      await until(`all nodes to forget ${address}`, async () => !known(address), PROPAGATION_MS)
+      await until(`all nodes to forget ${address}`, async () => !isKnown(address), PROPAGATION_MS)
     }
   },
 )
@@ -335,19 +337,19 @@ async function createWithDocker(daemon: Daemon, args: readonly string[]): Promis
 }
 
 kernelTest("SCTP works through every host's published port over IPv4 and IPv6", async (t) => {
-  const { hosts, swarm } = site()
+  const { hosts, swarm } = fixture()
   await swarm.loadImage(swarm.node(0))
   const create = ['service', 'create', '--detach', '--restart-delay', '0s', '--name', 'signal']
   const flags = ['--network', 'six', '-p', `${PORT.sctp}:9100/sctp`, '--replicas', '3']
   await createWithDocker(swarm.node(0), [...create, ...flags, IMAGE])
-  await until('three', async () => (await tasksOf('signal')).length === 3, 60_000)
+  await until('three replicas', async () => (await tasksOf('signal')).length === 3, 60_000)
   const tasks = await tasksOf('signal')
   for (const task of tasks) {
     const netns = `/run/netns/${namespaceOf(task)}`
-    const four = /inet ([\d.]+)\//.exec(
+    const ipv4 = /inet ([\d.]+)\//.exec(
       runInside(namespaceOf(task), 'ip', '-4', '-o', 'addr', 'show', 'dev', 'eth0'),
     )
-    for (const address of [four?.[1] ?? '', taskHost(task).address]) {
+    for (const address of [ipv4?.[1] ?? '', taskHost(task).address]) {
       const socket = rawSocket(netns, address, IPPROTO_SCTP)
       t.teardown(() => socket.close())
       void serveSctp(socket, task.ID, 9_100)
@@ -402,13 +404,13 @@ kernelTest('UDP and affinity also work with the userspace balancer (long)', asyn
     t.is(chosen.size, 1, `${client.address} must stick to one replica through every node`)
     for (const name of chosen) replicas.add(name)
   }
-  t.log(`${LOOPBACK_STAGE.neighbours.length} clients have ${replicas.size} of 4 replicas`)
+  t.log(`${LOOPBACK_STAGE.neighbours.length} clients use ${replicas.size} of 4 replicas`)
   t.true(replicas.size >= 3)
 
   const flows = await openFlows(hosts, LOOPBACK_STAGE.clients, PORT.udp)
   t.teardown(() => flows.forEach((flow) => flow[Symbol.dispose]()))
-  const answers = await Promise.all(flows.map((flow) => flow.query()))
-  t.is(new Set(answers.map((answer) => answer?.split(' ')[0])).size, 4)
+  const responses = await Promise.all(flows.map((flow) => flow.query()))
+  t.is(new Set(responses.map((response) => response?.split(' ')[0])).size, 4)
   const polling = pollFlows(flows, LONG_TIMEOUT_MS)
   await skeinOk(first, 'service', 'scale', '--detach', 'free=2')
   await sleep(6_000)

@@ -17,14 +17,14 @@ const CONTENT_BYTES = 500_000
 const PAUSE_MS = 4_000
 
 /** Counts how often a daemon lost contact with a peer. */
-function losses(daemon: Daemon): number {
+function countDisconnects(daemon: Daemon): number {
   return daemon.log().split('"reachable":false').length - 1
 }
 
 needing('namespaces', 'nftables').serial(
   'an image transfer at 32 kB/s does not starve heartbeats and resumes after a stall (long)',
   async (t) => {
-    using hosts = new TestHosts('thin', '10.67.8', 2)
+    using hosts = new TestHosts('slow', '10.67.8', 2)
     await using swarm = await HostSwarm.formed(hosts, 2, { managers: 1 })
     const [manager, worker] = [swarm.node(0), swarm.node(1)]
     // Distribute the base files first, so that only the new content has to be transferred.
@@ -34,7 +34,10 @@ needing('namespaces', 'nftables').serial(
     await makeDemoImage({ output, tag: 'app:1', content: randomBytes(CONTENT_BYTES) })
     await skeinOk(manager, 'image', 'load', '--input', output)
     hosts.limitBandwidth(MEGABITS)
-    const before = { bytes: hosts.bytes(1, 'rx'), losses: losses(manager) + losses(worker) }
+    const before = {
+      bytes: hosts.bytes(1, 'rx'),
+      losses: countDisconnects(manager) + countDisconnects(worker),
+    }
     const received = (): number => hosts.bytes(1, 'rx') - before.bytes
     const service = ['service', 'create', '--detach', '--name', 'app']
     await skeinOk(manager, ...service, '--constraint', 'node.hostname==n2', 'app:1')
@@ -42,7 +45,7 @@ needing('namespaces', 'nftables').serial(
       Promise.resolve(received() > CONTENT_BYTES / 2),
     )
     t.is(
-      losses(manager) + losses(worker),
+      countDisconnects(manager) + countDisconnects(worker),
       before.losses,
       'heartbeats must get through during the transfer',
     )
@@ -55,7 +58,10 @@ needing('namespaces', 'nftables').serial(
     await new Promise((resolve) => setTimeout(resolve, PAUSE_MS))
     hosts.run(1, 'nft', 'delete table inet wall')
     await swarm.untilRunning(manager, 3, 60_000)
-    t.log({ received: received(), losses: losses(manager) + losses(worker) - before.losses })
+    t.log({
+      received: received(),
+      losses: countDisconnects(manager) + countDisconnects(worker) - before.losses,
+    })
     t.true(received() < 1.5 * CONTENT_BYTES, `${received()} bytes`)
   },
 )
@@ -63,12 +69,14 @@ needing('namespaces', 'nftables').serial(
 needing('namespaces', 'nftables').serial(
   'a node joins over a path that drops large packets, containers connect, and doctor reports it',
   async (t) => {
-    using hosts = new TestHosts('thin', '10.67.9', 2)
+    using hosts = new TestHosts('slow', '10.67.9', 2)
     hosts.limitMtu(1, 1280)
     await using swarm = await HostSwarm.formed(hosts, 2, { managers: 2 })
     const manager = swarm.node(0)
     const reachability = await ReachabilityCheck.create(swarm, hosts.names)
-    t.log(`pages of 20 kB after ${await reachability.untilReached(60_000)} ms`)
+    t.log(
+      `all replicas served their 20 kB pages after ${await reachability.untilReached(60_000)} ms`,
+    )
     const host = ['--host', `unix://${manager.socket}`]
     const stdout = await until('doctor to report the cause', async () => {
       const result = await run(SKEIN, [...host, 'doctor', 'n2'])
@@ -91,7 +99,7 @@ needing('namespaces', 'nftables').serial(
 needing('namespaces').serial(
   'a node joins over a 1 kB/s link, reports its progress and stays connected',
   async (t) => {
-    using hosts = new TestHosts('thin', '10.67.10', 2)
+    using hosts = new TestHosts('slow', '10.67.10', 2)
     await using swarm = new HostSwarm(hosts)
     await swarm.start()
     const [first, second] = [swarm.node(0), swarm.node(1)]
@@ -105,6 +113,6 @@ needing('namespaces').serial(
     t.is(code, 0)
     t.regex(stderr, /joining: admitted, fetching the swarm's state \(\d+ kB so far\)/)
     await swarm.untilReady(first, 2)
-    t.is(losses(first) + losses(second), 0)
+    t.is(countDisconnects(first) + countDisconnects(second), 0)
   },
 )

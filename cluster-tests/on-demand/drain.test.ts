@@ -18,14 +18,17 @@ const PORT = 8079
 const HOSTS = 3
 const CLIENT = HOSTS
 const REPLICAS = 6
-/** Shorter than the timeout of a silent link, but too long for a brief fixed delay to cover. */
+/**
+ * Shorter than the link timeout, but long enough that a short fixed shutdown delay would not cover
+ * it.
+ */
 const FROZEN_MS = 1_000
 const THAWED_MS = 700
 /** A fast machine can replace all replicas within one freeze. */
 const FREEZES_MIN = 3
 
 /** A server that refuses new connections after its stop signal and finishes the open ones. */
-const GRACEFUL = `mkdir /tmp/w; hostname > /tmp/w/index.html; httpd -f -p 80 -h /tmp/w & h=$!; trap 'kill $h; sleep 1; exit 0' TERM; wait`
+const GRACEFUL_SERVER_SCRIPT = `mkdir /tmp/w; hostname > /tmp/w/index.html; httpd -f -p 80 -h /tmp/w & h=$!; trap 'kill $h; sleep 1; exit 0' TERM; wait`
 
 const kernelTest = needing('namespaces', 'nftables').serial
 
@@ -66,12 +69,20 @@ kernelTest('no request fails through a frozen host while replicas stop', async (
   await swarm.loadImage(first)
   const create = ['service', 'create', '--detach', '--restart-delay', '0s', '--name', 'web']
   const publish = ['--publish', `${PORT}:80`, '--replicas', String(REPLICAS)]
-  const paced = ['--update-delay', '0s', '--update-order', 'start-first']
-  const run = ['--stop-grace-period', '5s', '--entrypoint', 'sh', IMAGE, '-c', GRACEFUL]
-  await skeinOk(first, ...create, ...publish, ...paced, ...run)
+  const updateFlags = ['--update-delay', '0s', '--update-order', 'start-first']
+  const run = [
+    '--stop-grace-period',
+    '5s',
+    '--entrypoint',
+    'sh',
+    IMAGE,
+    '-c',
+    GRACEFUL_SERVER_SCRIPT,
+  ]
+  await skeinOk(first, ...create, ...publish, ...updateFlags, ...run)
   await swarm.untilRunning(first, REPLICAS, 60_000)
   const wrapper = TestHosts.inside(at(hosts.names, CLIENT))
-  const options = { clients: 3, limitMs: 5_000, pauseMs: 5 }
+  const options = { clients: 3, timeoutMs: 5_000, pauseMs: 5 }
   await until('all hosts to respond', () => {
     for (const host of hosts.addresses.slice(0, HOSTS)) {
       hosts.run(CLIENT, 'curl', '-sf', '-m', '3', '-o', '/dev/null', `http://${host}:${PORT}/`)

@@ -14,7 +14,7 @@ const WINDOW_MS = 20_000
 /** Limit for both directions combined. It is half of what a follower uses in release 0.1.0. */
 const FAST_BYTES_PER_S = 2_500
 /** Limit for a daemon's main thread: a few wake-ups for all links together, plus its other work. */
-const WAKES_PER_S = 15
+const WAKEUPS_PER_S = 15
 /** About 100 is typical, but a window may contain one extra heartbeat. */
 const METERED_BYTES_PER_S = 200
 
@@ -25,7 +25,7 @@ needing('namespaces').serial(
     await using swarm = await HostSwarm.formed(hosts, 3)
     const first = swarm.node(0)
     /** Returns each host's bytes and wake-ups so far. */
-    const total = (): readonly (readonly number[])[] =>
+    const readCounters = (): readonly (readonly number[])[] =>
       swarm.daemons.map(({ pid }, index) => {
         return [hosts.bytes(index, 'tx') + hosts.bytes(index, 'rx'), countWakeups(pid)]
       })
@@ -35,14 +35,14 @@ needing('namespaces').serial(
      */
     const untilQuiet = (bytesPerS: number): Promise<boolean> =>
       until(
-        `every host to stay below ${bytesPerS} bytes and ${WAKES_PER_S} wake-ups per second`,
+        `every host to stay below ${bytesPerS} bytes and ${WAKEUPS_PER_S} wake-ups per second`,
         async () => {
-          const before = total()
+          const before = readCounters()
           await sleep(WINDOW_MS)
-          return total().every(([bytes = 0, wakes = 0], index) => {
-            const [bytesBefore = 0, wakesBefore = 0] = before[index] ?? []
+          return readCounters().every(([bytes = 0, wakeups = 0], index) => {
+            const [bytesBefore = 0, wakeupsBefore = 0] = before[index] ?? []
             const isQuiet = bytes - bytesBefore < (bytesPerS * WINDOW_MS) / 1_000
-            return isQuiet && wakes - wakesBefore < (WAKES_PER_S * WINDOW_MS) / 1_000
+            return isQuiet && wakeups - wakeupsBefore < (WAKEUPS_PER_S * WINDOW_MS) / 1_000
           })
         },
         90_000,

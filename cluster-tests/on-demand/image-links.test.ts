@@ -11,9 +11,9 @@ const CONTENT_BYTES = 6_000_000
 const CHANGED_BYTES = 50_000
 const MEGABITS = 10
 
-const onHosts = needing('namespaces', 'nftables')
+const hostTest = needing('namespaces', 'nftables')
 
-onHosts.serial(
+hostTest.serial(
   'an image transfer survives link failures, and an update transfers only the changes',
   async (t) => {
     using hosts = new TestHosts('ilink', '10.67.1', 3)
@@ -29,16 +29,16 @@ onHosts.serial(
     const before = hosts.bytes(1, 'rx')
     const service = ['service', 'create', '--detach', '--mode', 'global', '--name', 'app']
     await skeinOk(swarm.node(0), ...service, 'app:1')
-    for (let cut = 0; cut < 3; cut++) {
+    for (let outage = 0; outage < 3; outage++) {
       await sleep(2_000)
       hosts.setLink(1, 'down')
       await sleep(1_000)
       hosts.setLink(1, 'up')
     }
     await swarm.untilRunning(swarm.node(0), 3, 90_000)
-    const whole = hosts.bytes(1, 'rx') - before
-    t.log({ whole, of: CONTENT_BYTES })
-    t.true(whole < 1.6 * CONTENT_BYTES, `${whole} bytes`)
+    const fullTransferBytes = hosts.bytes(1, 'rx') - before
+    t.log({ whole: fullTransferBytes, of: CONTENT_BYTES })
+    t.true(fullTransferBytes < 1.6 * CONTENT_BYTES, `${fullTransferBytes} bytes`)
 
     randomBytes(CHANGED_BYTES).copy(content, CONTENT_BYTES / 2)
     await load('app:2')
@@ -52,11 +52,11 @@ onHosts.serial(
       readonly From: string
     }
     t.regex(From, /^n[13]$/)
-    const between = hosts.bytes(1, 'rx')
+    const beforeUpdate = hosts.bytes(1, 'rx')
     await skeinOk(swarm.node(0), 'service', 'update', '--image', 'app:2', 'app')
-    const update = hosts.bytes(1, 'rx') - between
-    t.log({ planned: Number(Bytes), update })
-    t.true(update < 0.1 * CONTENT_BYTES, `${update} bytes`)
+    const updateBytes = hosts.bytes(1, 'rx') - beforeUpdate
+    t.log({ planned: Number(Bytes), update: updateBytes })
+    t.true(updateBytes < 0.1 * CONTENT_BYTES, `${updateBytes} bytes`)
     t.true(Number(Bytes) > CHANGED_BYTES && Number(Bytes) < 4 * CHANGED_BYTES, Bytes)
   },
 )

@@ -35,14 +35,14 @@ const TARGETS = [0, 1]
 const REPLICAS = 3
 /** A connection that starts later than this after the failure must reach a live replica. */
 const FAILOVER_MS_MAX = 2_000
-const IMPATIENT = { name: 'impatient', limitMs: 3_000 } as const
+const SHORT_TIMEOUT_CLIENT = { name: 'short timeout', timeoutMs: 3_000 } as const
 /** The SYN is retransmitted after 1, 3 and 7 s, or every second on newer kernels. */
-const PATIENT = { name: 'patient', limitMs: 8_000 } as const
-const CLIENT_KINDS = [IMPATIENT, PATIENT]
+const LONG_TIMEOUT_CLIENT = { name: 'long timeout', timeoutMs: 8_000 } as const
+const CLIENT_KINDS = [SHORT_TIMEOUT_CLIENT, LONG_TIMEOUT_CLIENT]
 const CLIENTS = 3
 const PAUSE_MS = 40
 /** Duration of the load after the replacement task has started. */
-const AFTERWARDS_MS = 4_000
+const TRAILING_LOAD_MS = 4_000
 const POLL_INTERVAL_MS = 500
 /** On a busy machine, packets in flight can still arrive this long after the link is cut. */
 const IN_FLIGHT_MS = 100
@@ -83,7 +83,7 @@ kernelTest('a dead host receives new connections for at most two seconds', async
   const timeline = new Timeline(deathMs)
   const tracker = new ConnectionTracker(hosts)
   await untilReplaced(swarm, { deadId, before, timeline })
-  await pause(AFTERWARDS_MS)
+  await pause(TRAILING_LOAD_MS)
   await tracker.stop()
   const reports = await Promise.all(
     clients.map(async ({ host, kind, load }) => ({ host, kind, ...(await load.stop()) })),
@@ -101,19 +101,23 @@ kernelTest('a dead host receives new connections for at most two seconds', async
   // Requests that the lost replica had accepted but not answered are lost with it.
   const wasOpen = ({ startedMs, connectedAfterMs }: LoadRequest): boolean =>
     connectedAfterMs !== undefined && startedMs < deathMs + IN_FLIGHT_MS
-  const patient = reports.filter(({ kind }) => kind === PATIENT)
-  const unmoved = patient.flatMap((report) =>
+  const longTimeoutReports = reports.filter(({ kind }) => kind === LONG_TIMEOUT_CLIENT)
+  const notFailedOver = longTimeoutReports.flatMap((report) =>
     report.failures.filter((failure) => !wasOpen(failure)),
   )
-  t.deepEqual(describeAll(unmoved), [], 'clients that wait long enough must reach another replica')
+  t.deepEqual(
+    describeAll(notFailedOver),
+    [],
+    'clients that wait long enough must reach another replica',
+  )
   for (const { requests } of reports) t.true(requests > 100)
   hosts.setLink(DEAD, 'up')
   await swarm.untilReady(first, CLIENT)
 })
 
 function pause(ms: number): Promise<void> {
-  return new Promise((done) => {
-    systemClock.after(ms, done)
+  return new Promise((resolve) => {
+    systemClock.after(ms, resolve)
   })
 }
 
@@ -121,7 +125,7 @@ function startClients(hosts: TestHosts): ClientGroup[] {
   const wrapper = TestHosts.inside(at(hosts.names, CLIENT))
   return TARGETS.flatMap((host) =>
     CLIENT_KINDS.map((kind) => {
-      const options = { clients: CLIENTS, limitMs: kind.limitMs, pauseMs: PAUSE_MS }
+      const options = { clients: CLIENTS, timeoutMs: kind.timeoutMs, pauseMs: PAUSE_MS }
       const load = startLoad({ wrapper, host: at(hosts.addresses, host), port: PORT, options })
       return { host, kind, load }
     }),
@@ -156,11 +160,11 @@ async function untilReplaced(
     return nodes.find((node) => node.ID === deadId)?.Status.State === 'down'
   })
   timeline.add(nowMs(), 'the host is marked down')
-  const successor = await until('a replacement task to run', async () => {
+  const replacement = await until('a replacement task to run', async () => {
     const running = await swarm.running(swarm.node(0))
     return running.find((task) => !old.has(task.ID) && task.NodeID !== deadId)
   })
-  timeline.add(nowMs(), `a replacement task is running on node ${successor.NodeID}`)
+  timeline.add(nowMs(), `a replacement task is running on node ${replacement.NodeID}`)
 }
 
 /** Collects events and prints them relative to a start time. */
@@ -230,7 +234,7 @@ function logReport(
 
 /** Polls the target hosts' conntrack tables to record where each connection was sent. */
 class ConnectionTracker {
-  readonly #seen = new Map<string, string>()
+  readonly #routes = new Map<string, string>()
   readonly #polling: Promise<void>
   #isStopped = false
 
@@ -240,7 +244,7 @@ class ConnectionTracker {
 
   /** Describes where a request to a host was sent. */
   describe(host: number, { port }: LoadRequest): string {
-    return this.#seen.get(`${host} ${port}`) ?? 'never seen in the kernel'
+    return this.#routes.get(`${host} ${port}`) ?? 'never seen in the kernel'
   }
 
   async stop(): Promise<void> {
@@ -266,8 +270,8 @@ class ConnectionTracker {
     if (original.destinationPort !== PORT) return
     const route = `sent to ${reply.source}${isAnswered({ status }) ? ', which answered' : ''}`
     const key = `${host} ${original.sourcePort}`
-    const before = this.#seen.get(key)
-    if (before === undefined) this.#seen.set(key, route)
-    else if (!before.endsWith(route)) this.#seen.set(key, `${before}, then ${route}`)
+    const before = this.#routes.get(key)
+    if (before === undefined) this.#routes.set(key, route)
+    else if (!before.endsWith(route)) this.#routes.set(key, `${before}, then ${route}`)
   }
 }

@@ -5,12 +5,12 @@ import { earlierRelease } from '../harness/releases.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
 for (const release of ['0.1.0', '0.2.0'] as const) {
-  const found = earlierRelease(release)
-  const oldTest = testUnless('need' in found ? found : undefined).serial
+  const program = earlierRelease(release)
+  const oldTest = testUnless('need' in program ? program : undefined).serial
 
   oldTest(`${release} nodes with longer logs adopt a forced new cluster`, async (t) => {
-    if ('need' in found) return
-    const old = { program: found }
+    if ('need' in program) return
+    const old = { program }
     await using swarm = new TestSwarm(4, 151, [old, {}, old, {}])
     await swarm.start()
     await swarm.form(3)
@@ -34,7 +34,7 @@ for (const release of ['0.1.0', '0.2.0'] as const) {
     await survivor.start()
     await skeinOk(survivor, 'swarm', 'init', '--force-new-cluster')
     await Promise.all([first.start(), third.start()])
-    await until('the lost service to be gone', () =>
+    await until('the containers of the lost service to be removed', () =>
       Promise.resolve(swarm.containerPids().length === 4),
     )
     t.deepEqual(
@@ -55,8 +55,8 @@ for (const release of ['0.1.0', '0.2.0'] as const) {
   })
 
   oldTest(`a leader running ${release} can be revoked`, async (t) => {
-    if ('need' in found) return
-    const old = { program: found }
+    if ('need' in program) return
+    const old = { program }
     await using swarm = new TestSwarm(4, 151, [old, {}, old, old])
     await swarm.start()
     await swarm.form(3)

@@ -12,7 +12,7 @@ const DELAY_MS = 300
 const ROUNDS = 10
 
 /** Counts how often a daemon has become the leader. */
-function elections(daemon: Daemon): number {
+function countElections(daemon: Daemon): number {
   return daemon.log().match(/"role":"leader"[^\n]*"raft role changed"/g)?.length ?? 0
 }
 
@@ -25,20 +25,20 @@ needing('namespaces').serial(
     await swarm.start()
     await swarm.form(3)
     const leader = await swarm.leader()
-    const before = swarm.daemons.map(elections)
+    const before = swarm.daemons.map(countElections)
 
     network.conditions = { delayMs: DELAY_MS, loss: 0.05 }
-    const refused: string[] = []
+    const errors: string[] = []
     for (let round = 0; round < ROUNDS; round += 1) {
       const write = async (site: Daemon): Promise<void> => {
         const { name } = site.options
         const { code, stderr } = await skein(site, 'network', 'create', `${name}-${round}`)
-        if (code !== 0) refused.push(`${name}: ${stderr}`)
+        if (code !== 0) errors.push(`${name}: ${stderr}`)
       }
       await Promise.all(swarm.daemons.map(write))
     }
-    t.deepEqual(refused, [])
-    t.deepEqual(swarm.daemons.map(elections), before, 'there must be no new election')
+    t.deepEqual(errors, [])
+    t.deepEqual(swarm.daemons.map(countElections), before, 'there must be no new election')
     t.is(await swarm.leader(), leader)
   },
 )

@@ -20,28 +20,31 @@ needing('namespaces').serial(
       }
     }
     /** Creates a config and returns how many copies the leader sends before these workers have it. */
-    const copies = async (among: readonly Daemon[]): Promise<number> => {
+    const countCopiesSent = async (recipients: readonly Daemon[]): Promise<number> => {
       const before = hosts.bytes(0, 'tx')
       const Name = randomBytes(8).toString('hex')
       // Store the name twice, because one occurrence may be split across two blocks of the log file.
       const Data = Buffer.concat([randomBytes(CONFIG_BYTES), Buffer.from(Name)]).toString('base64')
       await api(leader.socket, 'POST', '/configs/create', { Name, Data })
-      for (const worker of among) {
+      for (const worker of recipients) {
         await until(`${worker.options.name} to have the config`, async () => {
           return (await run('grep', ['-rq', Name, `${worker.dataDirectory}/swarm`])).code === 0
         })
       }
       const sentBytes = hosts.bytes(0, 'tx') - before
-      t.log(`${sentBytes} bytes for ${among.length} workers`)
+      t.log(`${sentBytes} bytes for ${recipients.length} workers`)
       return sentBytes / CONFIG_BYTES
     }
 
     await label('skein.link=metered')
-    t.true((await copies(workers)) >= 3)
+    t.true((await countCopiesSent(workers)) >= 3)
     await label('skein.site=buoy')
     // Retry, because on a busy machine TCP may retransmit data that is acknowledged late.
-    await until('one copy for three workers', async () => (await copies(workers)) < 1.5)
+    await until('one copy for three workers', async () => (await countCopiesSent(workers)) < 1.5)
     await swarm.node(1).kill('SIGKILL')
-    await until('one copy for two workers', async () => (await copies(workers.slice(1))) < 1.5)
+    await until(
+      'one copy for two workers',
+      async () => (await countCopiesSent(workers.slice(1))) < 1.5,
+    )
   },
 )
