@@ -3,7 +3,7 @@
  * which links.
  */
 import { SwarmError } from '../../base/errors.ts'
-import { nodesFor } from '../../control/commands/prefetch.ts'
+import { eligibleNodes } from '../../control/commands/prefetch.ts'
 import type { ImageCost } from '../../image/ports.ts'
 import { imageHolders } from '../../store/image-holders.ts'
 import type { Node } from '../../store/tables/nodes.ts'
@@ -32,7 +32,7 @@ async function plan(components: ApiComponents, { query, signal }: ApiRequest): P
     ContainerSpec: { Image },
     Placement: { Constraints: query.getAll('constraint') },
   }
-  const nodes = nodesFor(store, pinTemplate(template, found)).filter(({ id }) => id !== ownId)
+  const nodes = eligibleNodes(store, pinTemplate(template, found)).filter(({ id }) => id !== ownId)
   const known = [...(imageHolders(store).get(found.digest) ?? [])]
   const holders = [ownId, ...known.flatMap(([id, held]) => (held === 'present' ? [id] : []))]
   const up = nodes.filter(({ status }) => status.state === 'ready').map(({ id }) => id)

@@ -5,7 +5,7 @@ import { z } from 'zod'
 import { wallTimeText } from '../../base/clock.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import {
-  PREFETCH_KEPT_MS,
+  PREFETCH_RETENTION_MS,
   cancelActions,
   prefetchActions,
   prefetchNodes,
@@ -65,7 +65,7 @@ async function prefetch(components: ApiComponents, request: ApiRequest): Promise
   const pinned = pinTemplate(template, found)
   const image = pinned.ContainerSpec.Image
   const nodes = prefetchNodes(store, pinned)
-  const keptUntil = wallTimeText(components.clock.wallMs() + PREFETCH_KEPT_MS)
+  const keptUntil = wallTimeText(components.clock.wallMs() + PREFETCH_RETENTION_MS)
   await writeAll(propose, () => prefetchActions(store, { image, nodes, keptUntil }))
   return json({ Image: image, KeptUntil: keptUntil, Nodes: nodes.map(({ id }) => id) })
 }

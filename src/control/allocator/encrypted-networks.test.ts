@@ -38,6 +38,6 @@ test('an encrypted network cannot be created while the swarm has 0.1.0 nodes', a
   await swarm.begin(1)
   t.throws(() => createNetwork(swarm.store, { id: 'safe', spec: SAFE }), {
     code: 'FAILED_PRECONDITION',
-    message: /has nodes of Skein 0\.1\.0, which would send in clear text/,
+    message: /has Skein 0\.1\.0 nodes, which would send in clear text/,
   })
 })

@@ -147,7 +147,10 @@ export function allocatePorts(plan: Plan, service: Service): readonly AllocatedP
   return allocatedPorts
 }
 
-/** Picks the published port: the requested one, else the previous one, else the lowest free one. */
+/**
+ * Picks the published port, in order of preference: the requested port, the previous port, the
+ * lowest free port.
+ */
 function pickPort(
   port: RequestedPort,
   service: Service,

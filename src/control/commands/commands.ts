@@ -19,7 +19,7 @@ import { parseConstraints } from '../scheduler/constraints.ts'
 import { assertSpecSize } from './entry-size.ts'
 import { assertValidFileReferences } from './file-references.ts'
 import { assertValidHealthcheck } from './healthcheck.ts'
-import { assertMounts, assertVolumeOptionsUnchanged } from './mounts.ts'
+import { assertValidMounts, assertVolumeOptionsUnchanged } from './mounts.ts'
 import { INGRESS_NETWORK, customIngress } from '../allocator/ingress.ts'
 import { resolveAttachments, usesHostOrNone, withNetworkIds } from '../allocator/networks.ts'
 import { assertPortsFree } from '../allocator/published-ports.ts'
@@ -50,7 +50,7 @@ export function createService(
   assertValidNetworks(store, spec)
   assertValidFileReferences(store, spec)
   assertValidLabels(spec)
-  assertMounts(store, spec)
+  assertValidMounts(store, spec)
   assertPortsFree(store, spec)
   return [{ type: 'create', table: 'services', object: { ...request, spec, specVersion: 0 } }]
 }
@@ -92,7 +92,7 @@ export function updateService(store: StoreView, request: ServiceUpdate): Action[
   assertValidNetworks(store, spec)
   assertValidFileReferences(store, spec)
   assertValidLabels(spec)
-  if (request.rollback !== true) assertMounts(store, spec, service.spec)
+  if (request.rollback !== true) assertValidMounts(store, spec, service.spec)
   assertVolumeOptionsUnchanged(store, service, spec)
   // Unchanged ports are left to the allocator, as in SwarmKit.
   if (!isDeepStrictEqual(spec.EndpointSpec, service.spec.EndpointSpec)) {

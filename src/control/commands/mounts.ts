@@ -17,15 +17,18 @@ import { hasStarted, persistentMounts, driverOptions } from '../volumes/task-vol
  * Rejects mounts that no node can provide. Mounts already present in `before` are allowed.
  * @throws INVALID_ARGUMENT
  */
-export function assertMounts(
+export function assertValidMounts(
   store: Pick<StoreView, 'cluster'>,
   spec: ServiceSpec,
   before?: ServiceSpec,
 ): void {
-  const known = mountsOf(before)
+  const currentMounts = mountsOf(before)
   for (const mount of mountsOf(spec)) {
     const problem = mountProblem(store, mount)
-    if (problem === undefined || known.some((existing) => isDeepStrictEqual(existing, mount)))
+    if (
+      problem === undefined ||
+      currentMounts.some((existing) => isDeepStrictEqual(existing, mount))
+    )
       continue
     const message = `service "${spec.Name}": mount at ${mount.Target}: ${problem}`
     throw new SwarmError('INVALID_ARGUMENT', message)
@@ -42,10 +45,10 @@ export function assertVolumeOptionsUnchanged(
   service: Service,
   next: ServiceSpec,
 ): void {
-  const known = mountsOf(service.spec)
+  const currentMounts = mountsOf(service.spec)
   const changed = persistentMounts(next.TaskTemplate).filter((mount) => {
     // A mount without options accepts the existing volume as it is.
-    return hasOptions(mount) && !known.some((old) => isSameVolume(old, mount))
+    return hasOptions(mount) && !currentMounts.some((old) => isSameVolume(old, mount))
   })
   if (changed.length === 0) return
   const isActive = (task: Task): boolean =>
@@ -89,12 +92,14 @@ function optionsChangedError(
  * Returns a warning for each volume that keeps its options although `next` no longer lists them.
  */
 export function droppedOptionWarnings(before: ServiceSpec, next: ServiceSpec): readonly string[] {
-  const known = persistentMounts(before.TaskTemplate).filter(hasOptions)
+  const currentMounts = persistentMounts(before.TaskTemplate).filter(hasOptions)
   return persistentMounts(next.TaskTemplate)
-    .filter((mount) => !hasOptions(mount) && known.some((old) => old.Source === mount.Source))
+    .filter(
+      (mount) => !hasOptions(mount) && currentMounts.some((old) => old.Source === mount.Source),
+    )
     .map(
       ({ Source: name }) =>
-        `volume ${name}: keeps its options on the nodes that have it, and is a plain directory on other nodes`,
+        `volume ${name} keeps its options on nodes where it exists, and is a plain directory on other nodes`,
     )
 }
 

@@ -41,9 +41,9 @@ export function createNetwork(
   }
   assertNetworkName(spec.Name)
   assertSpecSize(`network ${spec.Name}`, spec)
-  assertDriver(spec)
-  assertOptions(spec)
-  assertEncryption(store, spec)
+  assertValidDriver(spec)
+  assertValidOptions(spec)
+  assertCanEncrypt(store, spec)
   parseMtu(spec.Name, spec.Options)
   assertValidRange(store, spec)
   assertValidIngress(store, spec)
@@ -59,7 +59,7 @@ export function createNetwork(
  */
 export function removeNetwork(store: StoreView, network: Network): Action[] {
   if (network.spec.Ingress === true) assertIngressUnused(store)
-  const stopping = stoppingOn(store, network.id)
+  const stopping = stoppingTasksOn(store, network.id)
   const canDefer = features(store).deferredNetworkRemoval
   const users = [
     ...listUsers(store, network.id),
@@ -83,14 +83,14 @@ export function removeNetwork(store: StoreView, network: Network): Action[] {
 /** Returns the networks in `networks` that are not in use. */
 export function unusedNetworks(store: StoreView, networks: readonly Network[]): readonly Network[] {
   return networks.filter(({ id }) => {
-    return listUsers(store, id).length === 0 && stoppingOn(store, id).length === 0
+    return listUsers(store, id).length === 0 && stoppingTasksOn(store, id).length === 0
   })
 }
 
 /** Deletes removed networks whose last tasks have stopped. */
 export function reapNetworks(plan: Plan): void {
   for (const { id, isRemoved } of plan.list('networks')) {
-    if (isRemoved !== true || stoppingOn(plan, id).length > 0 || !plan.hasCapacity()) continue
+    if (isRemoved !== true || stoppingTasksOn(plan, id).length > 0 || !plan.hasCapacity()) continue
     plan.remove('networks', id)
   }
 }
@@ -107,13 +107,13 @@ function listUsers(store: StoreView, id: string): string[] {
   const services = store.list('services').filter(({ endpoint, spec }) => {
     return uses(endpoint?.networks, id) || refersToNetwork(spec)
   })
-  const known = new Set(services.map((service) => service.id))
+  const serviceIds = new Set(services.map((service) => service.id))
   const updates = unfinishedUpdates(store).filter(({ service, rollbackSpec }) => {
-    return !known.has(service.id) && refersToNetwork(rollbackSpec)
+    return !serviceIds.has(service.id) && refersToNetwork(rollbackSpec)
   })
   const tasks = tasksOn(store, id).filter((task) => {
     const isOwned = store.get('services', task.serviceId) !== undefined
-    return isOwned && shouldRun(task) && !known.has(task.serviceId)
+    return isOwned && shouldRun(task) && !serviceIds.has(task.serviceId)
   })
   return [
     ...services.map((service) => `service ${service.spec.Name} (${service.id})`).toSorted(),
@@ -138,7 +138,7 @@ function tasksOn(store: Pick<StoreView, 'get' | 'list'>, id: string): Task[] {
 }
 
 /** Returns the tasks on the network that are about to stop. */
-function stoppingOn(store: Pick<StoreView, 'get' | 'list'>, id: string): Task[] {
+function stoppingTasksOn(store: Pick<StoreView, 'get' | 'list'>, id: string): Task[] {
   return tasksOn(store, id).filter((task) => {
     return !shouldRun(task) || store.get('services', task.serviceId) === undefined
   })
@@ -148,7 +148,7 @@ function uses(networks: readonly { networkId: string }[] | undefined, id: string
   return (networks ?? []).some(({ networkId }) => networkId === id)
 }
 
-function assertDriver(spec: NetworkSpec): void {
+function assertValidDriver(spec: NetworkSpec): void {
   const driver = driverOf({ spec })
   if (!NETWORK_DRIVERS.some((name) => name === driver)) {
     const known = NETWORK_DRIVERS.join(', ')
@@ -156,7 +156,7 @@ function assertDriver(spec: NetworkSpec): void {
     throw new SwarmError('INVALID_ARGUMENT', message)
   }
   assertDefaultIpam(spec)
-  if (assignsTaskAddresses({ spec })) assertParent(spec)
+  if (assignsTaskAddresses({ spec })) assertValidParent(spec)
 }
 
 function assertDefaultIpam(spec: NetworkSpec): void {
@@ -172,7 +172,7 @@ function assertDefaultIpam(spec: NetworkSpec): void {
 }
 
 /** Checks the requirements of a macvlan or ipvlan network. */
-function assertParent(spec: NetworkSpec): void {
+function assertValidParent(spec: NetworkSpec): void {
   const driver = driverOf({ spec })
   if (spec.Internal === true) {
     const message = `network ${spec.Name}: a ${driver} network cannot be internal`
@@ -183,7 +183,7 @@ function assertParent(spec: NetworkSpec): void {
     throw new SwarmError('INVALID_ARGUMENT', message)
   }
   if (spec.IPAM?.Config?.[0]?.Subnet === undefined) {
-    const message = `network ${spec.Name}: ${driver} requires a subnet (that of its parent)`
+    const message = `network ${spec.Name}: ${driver} requires the subnet of its parent interface`
     throw new SwarmError('INVALID_ARGUMENT', message)
   }
 }
@@ -201,7 +201,7 @@ const DRIVER_OPTIONS: Readonly<Record<string, Readonly<Record<string, readonly s
 }
 
 /** Rejects options that would have no effect. */
-function assertOptions(spec: NetworkSpec): void {
+function assertValidOptions(spec: NetworkSpec): void {
   const driver = driverOf({ spec })
   const known = DRIVER_OPTIONS[driver] ?? {}
   for (const [option, value] of Object.entries(spec.Options ?? {})) {
@@ -217,18 +217,21 @@ function assertOptions(spec: NetworkSpec): void {
   }
 }
 
-/** Encryption needs support on every node, and does not apply to an ingress, which has no tasks. */
-function assertEncryption(store: StoreView, spec: NetworkSpec): void {
+/**
+ * Encryption needs support on every node, and does not apply to an ingress network, which has no
+ * tasks.
+ */
+function assertCanEncrypt(store: StoreView, spec: NetworkSpec): void {
   if (!isEncrypted({ spec })) return
   if (spec.Ingress === true) {
     const advice = 'put the services on an encrypted network instead'
-    const message = `network ${spec.Name}: an ingress cannot be encrypted; ${advice}`
+    const message = `network ${spec.Name}: an ingress network cannot be encrypted; ${advice}`
     throw new SwarmError('UNIMPLEMENTED', message)
   }
   if (features(store).encryptedNetworks) return
   const release = releaseWithout('encryptedNetworks')
   const message =
-    `network ${spec.Name}: cannot be encrypted while the swarm has nodes of Skein ${release}, which ` +
+    `network ${spec.Name} cannot be encrypted while the swarm has Skein ${release} nodes, which ` +
     'would send in clear text; upgrade them, or continue without them: skein swarm upgrade --force'
   throw new SwarmError('FAILED_PRECONDITION', message)
 }

@@ -15,7 +15,7 @@ import { meetsConstraints, parseConstraints } from '../scheduler/constraints.ts'
 import { meetsPlatforms } from '../scheduler/filters.ts'
 
 /** How long an unused prefetched image is kept: one week, to allow time to prepare an update. */
-export const PREFETCH_KEPT_MS = 7 * 24 * 60 * 60 * 1000
+export const PREFETCH_RETENTION_MS = 7 * 24 * 60 * 60 * 1000
 
 /** Maximum number of image copies that the swarm tracks. This many take 3 MB on each node. */
 const IMAGE_COPIES_MAX = 10_000
@@ -24,7 +24,7 @@ const IMAGE_COPIES_MAX = 10_000
  * Returns the nodes that could run tasks with this template.
  * @throws INVALID_ARGUMENT
  */
-export function nodesFor(store: StoreView, template: TaskSpec): readonly Node[] {
+export function eligibleNodes(store: StoreView, template: TaskSpec): readonly Node[] {
   const constraints = parseConstraints(template.Placement?.Constraints ?? [])
   const isEligible = (node: Node): boolean =>
     meetsConstraints(constraints, node) && meetsPlatforms({ spec: template }, node)
@@ -32,7 +32,7 @@ export function nodesFor(store: StoreView, template: TaskSpec): readonly Node[] 
 }
 
 /**
- * Like {@link nodesFor}, but also checks that a prefetch to those nodes is possible.
+ * Like {@link eligibleNodes}, but also checks that a prefetch to those nodes is possible.
  * @throws INVALID_ARGUMENT for a malformed constraint, FAILED_PRECONDITION, RESOURCE_EXHAUSTED
  */
 export function prefetchNodes(store: StoreView, template: TaskSpec): readonly Node[] {
@@ -40,7 +40,7 @@ export function prefetchNodes(store: StoreView, template: TaskSpec): readonly No
     const message = 'image prefetch: not supported by every node yet; see `skein swarm upgrade`'
     throw new SwarmError('FAILED_PRECONDITION', message)
   }
-  const nodes = nodesFor(store, template)
+  const nodes = eligibleNodes(store, template)
   if (nodes.length === 0) {
     const reason = 'no node meets the constraints and runs a platform of the image'
     throw new SwarmError('FAILED_PRECONDITION', `image prefetch: ${reason}`)

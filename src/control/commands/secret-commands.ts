@@ -21,8 +21,8 @@ export type FileSpec = SecretSpec & ConfigSpec
 
 /** The user-facing noun and the exclusive size limit for each table. */
 const KINDS = {
-  secrets: { noun: 'secret', bytesMax: 500 * 1024 },
-  configs: { noun: 'config', bytesMax: 1_000 * 1024 },
+  secrets: { noun: 'secret', maxBytes: 500 * 1024 },
+  configs: { noun: 'config', maxBytes: 1_000 * 1024 },
 } as const
 
 /** Docker's rules for secret and config names. */
@@ -43,16 +43,16 @@ export function createFile(
   request: { readonly id: string; readonly spec: FileSpec; readonly content: Uint8Array },
 ): Action[] {
   const { id, spec, content } = request
-  const { noun, bytesMax } = KINDS[table]
-  assertName(spec.Name)
-  assertTemplating(noun, spec)
-  if (content.length === 0 || content.length >= bytesMax) {
-    const rule = `data must be larger than 0 and less than ${bytesMax} bytes`
+  const { noun, maxBytes } = KINDS[table]
+  assertValidName(spec.Name)
+  assertValidTemplating(noun, spec)
+  if (content.length === 0 || content.length >= maxBytes) {
+    const rule = `data must be larger than 0 and less than ${maxBytes} bytes`
     throw new SwarmError('INVALID_ARGUMENT', `${noun} ${rule}`)
   }
   assertSpecSize(`${noun} ${spec.Name}`, spec)
-  const isKnown = store.get(table, id) !== undefined
-  if (!isKnown && store.find(table, 'name', spec.Name).length > 0) {
+  const exists = store.get(table, id) !== undefined
+  if (!exists && store.find(table, 'name', spec.Name).length > 0) {
     throw new SwarmError('ALREADY_EXISTS', `${noun} ${spec.Name} already exists`)
   }
   if (table === 'configs') return [{ type: 'create', table, object: { id, spec, data: content } }]
@@ -101,8 +101,8 @@ export function updateFile(
 }
 
 function hasContent(file: Secret | Config, content: Uint8Array): boolean {
-  const known = 'data' in file ? file.data : file[CONTENT]
-  return known !== undefined && Buffer.compare(known, content) === 0
+  const stored = 'data' in file ? file.data : file[CONTENT]
+  return stored !== undefined && Buffer.compare(stored, content) === 0
 }
 
 /**
@@ -130,7 +130,7 @@ export function removeFile(store: StoreView, table: FileTable, file: Secret | Co
   return [{ type: 'remove', table, id: file.id, version: file.meta.version }]
 }
 
-function assertName(name: string): void {
+function assertValidName(name: string): void {
   if (name === '') throw new SwarmError('INVALID_ARGUMENT', 'name must be provided')
   if (name.length <= NAME_CHARACTERS_MAX && NAME.test(name)) return
   const rule =
@@ -140,7 +140,7 @@ function assertName(name: string): void {
 }
 
 /** Rejects unsupported template drivers and options. */
-function assertTemplating(noun: string, { Name, Templating }: FileSpec): void {
+function assertValidTemplating(noun: string, { Name, Templating }: FileSpec): void {
   const driver = Templating?.Name ?? ''
   if (driver !== '' && driver !== 'golang') {
     const message = `${noun} ${Name}: unknown template driver "${driver}"; use "golang"`

@@ -12,7 +12,7 @@ import {
   writeTo,
 } from '../../store/testing/fixtures.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
-import { COPY_SETTLE_MS, CopyLoop, LOST_AFTER_MS } from './copy-loop.ts'
+import { COPY_DEBOUNCE_MS, CopyLoop, LOST_AFTER_MS } from './copy-loop.ts'
 import { ManualClock } from '../testing/manual-clock.ts'
 
 const HOUR_MS = 60 * 60_000
@@ -86,7 +86,7 @@ class Leader implements AsyncDisposable {
 
 test('the leader requests copies once, and an idle swarm writes nothing', async (t) => {
   await using leader = new Leader(3, 2)
-  await leader.clock.advance(COPY_SETTLE_MS)
+  await leader.clock.advance(COPY_DEBOUNCE_MS)
   t.deepEqual(leader.holders(), ['m2', 'm3'])
   leader.completeCopies()
   await leader.clock.advance(24 * HOUR_MS)
@@ -102,15 +102,15 @@ test('a plan that loses a race is retried', async (t) => {
 
 test('copies on a down node are replaced if it does not return', async (t) => {
   await using leader = new Leader(4, 2)
-  await leader.clock.advance(COPY_SETTLE_MS)
+  await leader.clock.advance(COPY_DEBOUNCE_MS)
   leader.completeCopies()
   const [first = ''] = leader.holders()
   leader.setState(first, 'down')
   await leader.clock.advance(LOST_AFTER_MS / 2)
   leader.setState(first, 'ready')
-  await leader.clock.advance(COPY_SETTLE_MS)
+  await leader.clock.advance(COPY_DEBOUNCE_MS)
   leader.setState(first, 'down')
-  await leader.clock.advance(LOST_AFTER_MS - COPY_SETTLE_MS)
+  await leader.clock.advance(LOST_AFTER_MS - COPY_DEBOUNCE_MS)
   t.is(leader.holders().length, 2)
   await leader.clock.advance(2 * 60_000)
   t.is(leader.holders().length, 3)

@@ -14,9 +14,9 @@ import type { StoreView } from '../../store/view.ts'
 import { planCopies } from './copy-plan.ts'
 
 /** Delay between a change and the next planning pass. Later changes are batched into that pass. */
-export const COPY_SETTLE_MS = 2_000
+export const COPY_DEBOUNCE_MS = 2_000
 
-const TIMERS = { backoffMinMs: COPY_SETTLE_MS, backoffMaxMs: 5_000 }
+const TIMERS = { backoffMinMs: COPY_DEBOUNCE_MS, backoffMaxMs: 5_000 }
 
 /** Interval between passes when nothing changes. */
 const POLL_INTERVAL_MS = 60_000
@@ -42,14 +42,14 @@ export class CopyLoop {
   /** Node ID → monotonic time at which this leader first saw the node down. */
   readonly #downSinceMs = new Map<string, number>()
   /** Whether anything changed since the last pass. */
-  #isDue = false
+  #isDirty = false
   #unsubscribe: () => void = () => {}
   #timer: Timer | undefined
 
   constructor(components: Components) {
     this.#components = components
     this.#loop = new RetryLoop(components, TIMERS, {
-      isNeeded: () => this.#isDue && !this.#stop.signal.aborted,
+      isNeeded: () => this.#isDirty && !this.#stop.signal.aborted,
       attempt: () => this.#attempt(),
     })
   }
@@ -62,14 +62,14 @@ export class CopyLoop {
   async stop(): Promise<void> {
     this.#unsubscribe()
     this.#timer?.cancel()
-    this.#stop.abort(new SwarmError('NOT_LEADER', 'node: no longer the leader'))
+    this.#stop.abort(new SwarmError('NOT_LEADER', 'this node is no longer the leader'))
     this.#loop.stop()
     await this.#loop.settled()
   }
 
   #schedulePass(): void {
-    this.#isDue = true
-    this.#loop.scheduleWithin(COPY_SETTLE_MS)
+    this.#isDirty = true
+    this.#loop.scheduleWithin(COPY_DEBOUNCE_MS)
   }
 
   #poll(): void {
@@ -79,7 +79,7 @@ export class CopyLoop {
 
   async #attempt(): Promise<void> {
     const { store, proposer, clock, log } = this.#components
-    this.#isDue = false
+    this.#isDirty = false
     this.#trackDownNodes()
     if (!features(store).imageCopies) return
     const isLost = (nodeId: string): boolean => {
@@ -93,7 +93,7 @@ export class CopyLoop {
       log.info({ changes: actions.length }, 'planned image copies')
     } catch (error) {
       if (!isSwarmError(error)) throw error
-      this.#isDue = true
+      this.#isDirty = true
       log.debug({ err: errorText(error) }, 'image copy plan failed; replanning')
     }
   }

@@ -20,7 +20,7 @@ import { COPIES_MIN, MANAGERS_MIN, REJECTIONS_MAX, planCopies } from './copy-pla
 
 const NOW = Date.parse('2026-01-01T00:00:00Z')
 const LOST = { wallMs: NOW, isLost: () => true }
-const AWAITED = { wallMs: NOW, isLost: () => false }
+const NOT_LOST = { wallMs: NOW, isLost: () => false }
 
 function imageName(index: number): string {
   return `web:${index}@sha256:${String(index).padStart(64, '0')}`
@@ -103,7 +103,7 @@ const anyNode = fc.record({
   architecture: fc.constantFrom('x86_64', 'x86_64', 'aarch64'),
   isFull: fc.boolean(),
   isDown: fc.boolean(),
-  fallsLater: fc.boolean(),
+  failsLater: fc.boolean(),
 })
 const anyImage = fc.record({
   holders: fc.uniqueArray(fc.nat(11), { maxLength: 5 }),
@@ -149,12 +149,12 @@ test('each image is kept on two managers and three nodes if enough nodes have sp
         t.true(present.filter(isUp).length >= Math.min(2, eligible.filter(isUp).length))
       }
     }
-    const context = isLost ? LOST : AWAITED
+    const context = isLost ? LOST : NOT_LOST
     for (const [index, { isDown }] of nodes.entries())
       if (isDown) cluster.setState(`n${index}`, 'down')
     cluster.settle(context)
     check()
-    for (const [index, { fallsLater: failsLater }] of nodes.entries()) {
+    for (const [index, { failsLater }] of nodes.entries()) {
       cluster.setState(`n${index}`, failsLater ? 'down' : 'ready')
     }
     cluster.settle(context)
@@ -170,11 +170,11 @@ test('a down node’s copy is not replaced yet while two other nodes have the im
   cluster.settle()
   t.is(cluster.entries, 0)
   cluster.setState('m1', 'down')
-  t.deepEqual(planCopies(cluster.store, AWAITED), [])
+  t.deepEqual(planCopies(cluster.store, NOT_LOST), [])
   t.is(planCopies(cluster.store, LOST).length, 1)
   cluster.setState('m2', 'down')
   t.is(
-    planCopies(cluster.store, AWAITED).length,
+    planCopies(cluster.store, NOT_LOST).length,
     1,
     'the last available copy is replicated immediately',
   )

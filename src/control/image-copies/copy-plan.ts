@@ -27,7 +27,7 @@ export const MANAGERS_MIN = 2
 export const COPIES_MIN = 3
 
 /** With fewer copies than this, losing one node loses the image. */
-const SAFE_MIN = 2
+const REDUNDANT_COPIES_MIN = 2
 
 /** Maximum number of full nodes to try for one image. Trying more would only fill the log. */
 export const REJECTIONS_MAX = 20
@@ -58,7 +58,7 @@ export function planCopies(store: StoreView, context: CopyContext): readonly Act
     .map(({ id, meta }): Action => {
       return { type: 'remove', table: 'imageCopies', id, version: meta.version }
     })
-  const state = { store, moment: context, nodes: store.list('nodes'), holders: imageHolders(store) }
+  const state = { store, context, nodes: store.list('nodes'), holders: imageHolders(store) }
   const creations = [...needed.values()].flatMap((entry) =>
     chooseNodes(state, entry).map((node) => createAction(node.id, entry.image)),
   )
@@ -99,7 +99,7 @@ function neededImages(store: Pick<StoreView, 'list'>): ReadonlyMap<string, Neede
 
 interface PlanningState {
   readonly store: StoreView
-  readonly moment: CopyContext
+  readonly context: CopyContext
   readonly nodes: readonly Node[]
   readonly holders: ImageHolders
 }
@@ -107,26 +107,26 @@ interface PlanningState {
 /** Chooses the additional nodes that should get a copy. */
 function chooseNodes(state: PlanningState, needed: NeededImage): readonly Node[] {
   const { nodes, holders } = state
-  const held = holders.get(imageKey(needed.image)) ?? new Map<string, Holding>()
-  const counted = countedNodes(state, held)
+  const holdings = holders.get(imageKey(needed.image)) ?? new Map<string, Holding>()
+  const counted = countedNodes(state, holdings)
   const missing = COPIES_MIN - counted.length
   const missingManagers = MANAGERS_MIN - counted.filter(isManager).length
-  const hasSource = nodes.some((node) => isUp(node) && held.get(node.id) === 'present')
+  const hasSource = nodes.some((node) => isUp(node) && holdings.get(node.id) === 'present')
   if ((missing <= 0 && missingManagers <= 0) || !hasSource) return []
-  const rejections = [...held.values()].filter((holding) => holding === 'refused').length
+  const rejections = [...holdings.values()].filter((holding) => holding === 'refused').length
   if (rejections >= REJECTIONS_MAX) return []
   const candidates = nodes
     .filter(
-      (node) => (missing > 0 || isManager(node)) && isUp(node) && !hasOrIsFetching(held, node),
+      (node) => (missing > 0 || isManager(node)) && isUp(node) && !hasOrIsFetching(holdings, node),
     )
     .filter((node) => canReceive(state, node, needed))
-    .map((node) => ({ node, rank: sortKey(node, needed, held) }))
+    .map((node) => ({ node, rank: sortKey(node, needed, holdings) }))
     .toSorted((a, b) => (a.rank < b.rank ? -1 : 1))
     .map(({ node }) => node)
   const chosen = candidates.filter(isManager).slice(0, Math.max(0, missingManagers))
   for (const node of candidates.filter((entry) => !chosen.includes(entry))) {
     const isEligible = isManager(node) || couldRun(node, needed)
-    const target = isEligible ? COPIES_MIN : SAFE_MIN
+    const target = isEligible ? COPIES_MIN : REDUNDANT_COPIES_MIN
     if (counted.length + chosen.length < target) chosen.push(node)
   }
   return chosen
@@ -137,15 +137,17 @@ function chooseNodes(state: PlanningState, needed: NeededImage): readonly Node[]
  * restart moves no images, unless fewer than two holders are up.
  */
 function countedNodes(
-  { nodes, moment: context }: PlanningState,
-  held: ReadonlyMap<string, Holding>,
+  { nodes, context }: PlanningState,
+  holdings: ReadonlyMap<string, Holding>,
 ): readonly Node[] {
-  const all = nodes.filter((node) => hasOrIsFetching(held, node))
+  const all = nodes.filter((node) => hasOrIsFetching(holdings, node))
   const up = all.filter(isUp)
-  return up.length < SAFE_MIN ? up : all.filter((node) => isUp(node) || !context.isLost(node.id))
+  return up.length < REDUNDANT_COPIES_MIN
+    ? up
+    : all.filter((node) => isUp(node) || !context.isLost(node.id))
 }
 
-/** A full node is not asked again, because it keeps retrying its existing request. */
+/** A node that is out of space gets no new request, because it keeps retrying the existing one. */
 function canReceive(
   { store }: PlanningState,
   node: Node,
@@ -156,11 +158,11 @@ function canReceive(
 }
 
 /** Returns a sort key. Lower keys are preferred. */
-function sortKey(node: Node, needed: NeededImage, held: ReadonlyMap<string, Holding>): string {
+function sortKey(node: Node, needed: NeededImage, holdings: ReadonlyMap<string, Holding>): string {
   const penalties = [
     !isManager(node) && !couldRun(node, needed),
-    held.get(node.id) === 'refused',
-    held.get(node.id) !== 'former',
+    holdings.get(node.id) === 'refused',
+    holdings.get(node.id) !== 'former',
     !isManager(node),
   ]
   return `${penalties.map(Number).join('')} ${imageCopyId(node.id, needed.image)}`
@@ -171,8 +173,8 @@ function couldRun(node: Node, { templates }: NeededImage): boolean {
   return templates.some(({ Placement }) => meetsConstraintTexts(Placement?.Constraints, node))
 }
 
-function hasOrIsFetching(held: ReadonlyMap<string, Holding>, { id }: Node): boolean {
-  const holding = held.get(id)
+function hasOrIsFetching(holdings: ReadonlyMap<string, Holding>, { id }: Node): boolean {
+  const holding = holdings.get(id)
   return holding === 'present' || holding === 'coming'
 }
 

@@ -18,7 +18,7 @@ function withConfig(spec: ServiceSpec, name: string, target = 'app.conf'): Servi
   return withTemplate(spec, { ContainerSpec: { ...spec.TaskTemplate.ContainerSpec, Configs } })
 }
 
-/** Creates two nodes and a service with `replicas` replicas and the config `value`. */
+/** Creates two nodes and a service with `replicas` replicas and the config `one`. */
 async function setUp(
   replicas: number,
   fields: Partial<ServiceSpec> = {},

@@ -25,25 +25,25 @@ type Event =
       readonly maxPerNode: number
       readonly order: 'start-first' | 'stop-first'
       /** A resource of which each node has one. Only one service reserves the processors. */
-      readonly takes?: 'processors' | 'host port'
+      readonly reserves?: 'processors' | 'host port'
       readonly isGlobal?: boolean
       readonly data?: 'movable' | 'pinned'
     }
-  | { readonly type: 'scale'; readonly which: number; readonly replicas: number }
-  | { readonly type: 'image'; readonly which: number; readonly version: number }
-  | { readonly type: 'rollback'; readonly which: number }
-  | { readonly type: 'remove'; readonly which: number }
-  | { readonly type: 'node'; readonly which: number; readonly do: 'drain' | 'pause' | 'active' }
-  | { readonly type: 'label'; readonly which: number; readonly disk: 'ssd' | 'hdd' }
-  | { readonly type: 'silence'; readonly which: number; readonly silent: boolean }
-  | { readonly type: 'kill'; readonly which: number }
-  | { readonly type: 'lazy'; readonly which: number }
+  | { readonly type: 'scale'; readonly target: number; readonly replicas: number }
+  | { readonly type: 'image'; readonly target: number; readonly version: number }
+  | { readonly type: 'rollback'; readonly target: number }
+  | { readonly type: 'remove'; readonly target: number }
+  | { readonly type: 'node'; readonly target: number; readonly do: 'drain' | 'pause' | 'active' }
+  | { readonly type: 'label'; readonly target: number; readonly disk: 'ssd' | 'hdd' }
+  | { readonly type: 'silence'; readonly target: number; readonly silent: boolean }
+  | { readonly type: 'kill'; readonly target: number }
+  | { readonly type: 'disableRestarts'; readonly target: number }
   | { readonly type: 'leader' }
-  | { readonly type: 'refuse' }
-  | { readonly type: 'loseAnswer' }
-  | { readonly type: 'wait'; readonly forMs: number }
+  | { readonly type: 'rejectPlan' }
+  | { readonly type: 'loseResponse' }
+  | { readonly type: 'wait'; readonly durationMs: number }
 
-const which = fc.nat(20)
+const target = fc.nat(20)
 const anyCreation = fc.record(
   {
     type: fc.constant('create' as const),
@@ -51,7 +51,7 @@ const anyCreation = fc.record(
     port: fc.constantFrom(0, 0, 8080, 8081),
     maxPerNode: fc.constantFrom(0, 1, 2),
     order: fc.constantFrom('start-first' as const, 'stop-first' as const),
-    takes: fc.constantFrom('processors' as const, 'host port' as const),
+    reserves: fc.constantFrom('processors' as const, 'host port' as const),
     isGlobal: fc.constantFrom(false, false, true),
     data: fc.constantFrom('movable' as const, 'pinned' as const),
   },
@@ -59,33 +59,33 @@ const anyCreation = fc.record(
 )
 const anyEvent: fc.Arbitrary<Event> = fc.oneof(
   anyCreation,
-  fc.record({ type: fc.constant('scale' as const), which, replicas: fc.nat(10) }),
+  fc.record({ type: fc.constant('scale' as const), target, replicas: fc.nat(10) }),
   fc.record({
     type: fc.constant('image' as const),
-    which,
+    target,
     version: fc.integer({ min: 1, max: 3 }),
   }),
-  fc.record({ type: fc.constant('rollback' as const), which }),
-  fc.record({ type: fc.constant('remove' as const), which }),
+  fc.record({ type: fc.constant('rollback' as const), target }),
+  fc.record({ type: fc.constant('remove' as const), target }),
   fc.record({
     type: fc.constant('node' as const),
-    which,
+    target,
     do: fc.constantFrom('drain' as const, 'pause' as const, 'active' as const),
   }),
   fc.record({
     type: fc.constant('label' as const),
-    which,
+    target,
     disk: fc.constantFrom('ssd' as const, 'hdd' as const),
   }),
-  fc.record({ type: fc.constant('silence' as const), which, silent: fc.boolean() }),
-  fc.record({ type: fc.constant('kill' as const), which }),
-  fc.record({ type: fc.constant('lazy' as const), which }),
+  fc.record({ type: fc.constant('silence' as const), target, silent: fc.boolean() }),
+  fc.record({ type: fc.constant('kill' as const), target }),
+  fc.record({ type: fc.constant('disableRestarts' as const), target }),
   fc.record({ type: fc.constant('leader' as const) }),
-  fc.record({ type: fc.constant('refuse' as const) }),
-  fc.record({ type: fc.constant('loseAnswer' as const) }),
+  fc.record({ type: fc.constant('rejectPlan' as const) }),
+  fc.record({ type: fc.constant('loseResponse' as const) }),
   fc.record({
     type: fc.constant('wait' as const),
-    forMs: fc.constantFrom(1, 20, 300, 3_000, 12_000),
+    durationMs: fc.constantFrom(1, 20, 300, 3_000, 12_000),
   }),
 )
 
@@ -105,7 +105,7 @@ async function applyEvent(swarm: FakeSwarm, event: Event): Promise<void> {
     case 'node':
     case 'label':
     case 'silence':
-    case 'lazy':
+    case 'disableRestarts':
     case 'kill':
       onNodeEvent(swarm, event)
       return
@@ -113,14 +113,14 @@ async function applyEvent(swarm: FakeSwarm, event: Event): Promise<void> {
       await swarm.depose()
       swarm.control.start()
       return
-    case 'refuse':
+    case 'rejectPlan':
       swarm.rejections.push(new SwarmError('OUT_OF_SEQUENCE', 'overtaken'))
       return
-    case 'loseAnswer':
+    case 'loseResponse':
       swarm.lostResponses += 1
       return
     case 'wait':
-      await swarm.settle(event.forMs)
+      await swarm.settle(event.durationMs)
       return
     default:
       event satisfies never
@@ -136,7 +136,7 @@ function onUserEvent(
     if (services.length < 5) createUnchecked(swarm, event)
     return
   }
-  const service = pick(services, event.which)
+  const service = pick(services, event.target)
   if (service === undefined) return
   if (event.type === 'remove') {
     swarm.write([{ type: 'remove', table: 'services', id: service.id }])
@@ -171,10 +171,10 @@ function createUnchecked(
   } as const
   const Ports = [
     { TargetPort: 80, PublishedPort: event.port },
-    ...(event.takes === 'host port' ? [hostPort] : []),
+    ...(event.reserves === 'host port' ? [hostPort] : []),
   ]
   const isHeavy =
-    event.takes === 'processors' && !swarm.store.list('services').some(reservesProcessors)
+    event.reserves === 'processors' && !swarm.store.list('services').some(reservesProcessors)
   const spec = serviceSpec(`s${swarm.store.index}`, event.replicas, {
     ...(event.isGlobal === true ? { Mode: { Global: {} } } : {}),
     ...(event.data === 'pinned' ? { Labels: { 'skein.volumes': 'pin' } } : {}),
@@ -195,12 +195,15 @@ function createUnchecked(
 
 function onNodeEvent(
   swarm: FakeSwarm,
-  event: Extract<Event, { readonly type: 'node' | 'label' | 'silence' | 'lazy' | 'kill' }>,
+  event: Extract<
+    Event,
+    { readonly type: 'node' | 'label' | 'silence' | 'disableRestarts' | 'kill' }
+  >,
 ): void {
-  const id = pick(swarm.store.list('nodes'), event.which)?.id ?? ''
+  const id = pick(swarm.store.list('nodes'), event.target)?.id ?? ''
   if (event.type === 'node') swarm.setAvailability(id, event.do)
-  else if (event.type === 'lazy') swarm.withoutRestarts.add(id)
-  else if (event.type === 'kill') killOne(swarm, event.which)
+  else if (event.type === 'disableRestarts') swarm.withoutRestarts.add(id)
+  else if (event.type === 'kill') killOne(swarm, event.target)
   else if (event.type === 'silence') {
     if (event.silent && id !== 'n0') swarm.silent.add(id)
     else swarm.silent.delete(id)
@@ -278,7 +281,7 @@ test('a slot moves away from its data only when it must, and the move is reporte
       (creation, events, seed, latencyMs) => {
         const start: Event[] = [
           { data: 'movable', ...creation },
-          { type: 'wait', forMs: 300 },
+          { type: 'wait', durationMs: 300 },
         ]
         return converge([...start, ...events], seed, latencyMs, FORMAT_NEWEST)
       },
@@ -289,7 +292,7 @@ test('a slot moves away from its data only when it must, and the move is reporte
 })
 
 /** Regression cases that once violated the property. */
-const HISTORIES: Readonly<Record<string, Parameters<typeof converge>>> = {
+const REGRESSIONS: Readonly<Record<string, Parameters<typeof converge>>> = {
   'an update while the first task on a volume is starting': [
     [
       {
@@ -300,7 +303,7 @@ const HISTORIES: Readonly<Record<string, Parameters<typeof converge>>> = {
         order: 'start-first',
         data: 'movable',
       },
-      { type: 'refuse' },
+      { type: 'rejectPlan' },
     ],
     1,
     7,
@@ -309,28 +312,28 @@ const HISTORIES: Readonly<Record<string, Parameters<typeof converge>>> = {
   'an update while a task waits for its restart on a full node': [
     [
       { type: 'create', replicas: 5, port: 0, maxPerNode: 1, order: 'start-first' },
-      { type: 'lazy', which: 5 },
+      { type: 'disableRestarts', target: 5 },
       { type: 'create', replicas: 0, port: 0, maxPerNode: 0, order: 'start-first' },
-      { type: 'kill', which: 4 },
-      { type: 'refuse' },
-      { type: 'refuse' },
+      { type: 'kill', target: 4 },
+      { type: 'rejectPlan' },
+      { type: 'rejectPlan' },
     ],
     865_466,
     0,
   ],
-  'a restart that overtakes the stop of its task by an update': [
+  'a restart that races with an update stopping the same task': [
     [
       { type: 'create', replicas: 5, port: 0, maxPerNode: 2, order: 'stop-first' },
-      { type: 'lazy', which: 16 },
-      { type: 'image', which: 0, version: 2 },
+      { type: 'disableRestarts', target: 16 },
+      { type: 'image', target: 0, version: 2 },
       { type: 'leader' },
-      { type: 'wait', forMs: 300 },
-      { type: 'node', which: 0, do: 'drain' },
-      { type: 'wait', forMs: 12_000 },
-      { type: 'kill', which: 3 },
-      { type: 'wait', forMs: 1 },
-      { type: 'node', which: 0, do: 'drain' },
-      { type: 'refuse' },
+      { type: 'wait', durationMs: 300 },
+      { type: 'node', target: 0, do: 'drain' },
+      { type: 'wait', durationMs: 12_000 },
+      { type: 'kill', target: 3 },
+      { type: 'wait', durationMs: 1 },
+      { type: 'node', target: 0, do: 'drain' },
+      { type: 'rejectPlan' },
     ],
     604_149,
     35,
@@ -338,21 +341,21 @@ const HISTORIES: Readonly<Record<string, Parameters<typeof converge>>> = {
   'a restart on a node whose capacity the leader is about to reassign': [
     [
       { type: 'create', replicas: 4, port: 0, maxPerNode: 1, order: 'start-first' },
-      { type: 'image', which: 0, version: 2 },
-      { type: 'scale', which: 0, replicas: 5 },
-      { type: 'lazy', which: 0 },
-      { type: 'kill', which: 0 },
-      { type: 'loseAnswer' },
-      { type: 'scale', which: 0, replicas: 4 },
-      { type: 'scale', which: 0, replicas: 5 },
+      { type: 'image', target: 0, version: 2 },
+      { type: 'scale', target: 0, replicas: 5 },
+      { type: 'disableRestarts', target: 0 },
+      { type: 'kill', target: 0 },
+      { type: 'loseResponse' },
+      { type: 'scale', target: 0, replicas: 4 },
+      { type: 'scale', target: 0, replicas: 5 },
     ],
     119_138,
     7,
   ],
 }
 
-for (const [title, history] of Object.entries(HISTORIES)) {
-  test(`services converge after ${title}`, (t) => t.notThrowsAsync(converge(...history)))
+for (const [title, args] of Object.entries(REGRESSIONS)) {
+  test(`services converge after ${title}`, (t) => t.notThrowsAsync(converge(...args)))
 }
 
 /** Checks that every service has as many replicas as fit, up to date and in distinct slots. */
@@ -371,13 +374,13 @@ function assertConverged(swarm: FakeSwarm): void {
     assert(new Set(slotKeys).size === replicas, `${service.id}: a slot has two tasks`)
     for (const task of running) {
       const { Image } = service.spec.TaskTemplate.ContainerSpec
-      assert(task.spec.ContainerSpec.Image === Image, `${task.id}: has an old image`)
+      assert(task.spec.ContainerSpec.Image === Image, `${task.id} has an old image`)
       const node = store.get('nodes', task.nodeId)
       const fits =
         node !== undefined &&
         isUsable(node) &&
         meetsConstraintTexts(service.spec.TaskTemplate.Placement?.Constraints, node)
-      assert(fits, `${task.id}: runs on an ineligible node`)
+      assert(fits, `${task.id} runs on an ineligible node`)
     }
   }
   const orphans = store.list('tasks').filter((task) => !store.get('services', task.serviceId))
@@ -397,6 +400,6 @@ function maxPerNode(service: Service): number {
 function isBlocked(swarm: FakeSwarm, service: Service): boolean {
   const requested = service.spec.EndpointSpec?.Ports?.[0]?.PublishedPort ?? 0
   const others = swarm.store.list('services').filter((other) => other.id !== service.id)
-  const taken = others.flatMap((other) => other.endpoint?.ports ?? [])
-  return requested !== 0 && taken.some((port) => port.publishedPort === requested)
+  const usedPorts = others.flatMap((other) => other.endpoint?.ports ?? [])
+  return requested !== 0 && usedPorts.some((port) => port.publishedPort === requested)
 }

@@ -25,13 +25,13 @@ export function planGlobal(context: ServiceContext): void {
     else if (plan.get('nodes', slot.nodeId) === undefined) removeSlot(plan, slot)
     else dropSlot(plan, slot.live)
   }
-  const held = new Set(
+  const occupied = new Set(
     slotsOf(plan, service)
       .filter(isHeld)
       .map((slot) => slot.nodeId),
   )
   for (const node of nodes) {
-    if (!eligible.has(node.id) || held.has(node.id) || !acceptsNewTasks(node)) continue
+    if (!eligible.has(node.id) || occupied.has(node.id) || !acceptsNewTasks(node)) continue
     const seed = { number: 0, nodeId: node.id, desiredState: 'running' } as const
     if (!maybeCreateTask(plan, service, seed)) return
   }

@@ -20,7 +20,11 @@ async function createSwarm(nodes: number): Promise<FakeSwarm> {
 }
 
 /** Ends all running tasks with `state`, lets the leader react, and returns how many there were. */
-async function round(swarm: FakeSwarm, id: string, state: 'complete' | 'failed'): Promise<number> {
+async function finishRunningTasks(
+  swarm: FakeSwarm,
+  id: string,
+  state: 'complete' | 'failed',
+): Promise<number> {
   const running = swarm.running(id)
   for (const task of running) swarm.end(task, state)
   await swarm.settle()
@@ -34,10 +38,10 @@ test('a replicated job respects its concurrency and completion count, then goes 
   t.deepEqual(
     [2, 2, 1, 0],
     [
-      await round(swarm, id, 'complete'),
-      await round(swarm, id, 'complete'),
-      await round(swarm, id, 'complete'),
-      await round(swarm, id, 'complete'),
+      await finishRunningTasks(swarm, id, 'complete'),
+      await finishRunningTasks(swarm, id, 'complete'),
+      await finishRunningTasks(swarm, id, 'complete'),
+      await finishRunningTasks(swarm, id, 'complete'),
     ],
   )
   t.deepEqual(slots(swarm.tasks(id)), [1, 2, 3, 4, 5])
@@ -48,7 +52,7 @@ test('a replicated job respects its concurrency and completion count, then goes 
   t.is(swarm.controlTransactions, before)
 })
 
-test('a failed task is retried in its slot per the policy, and an update starts over', async (t) => {
+test('a failed task is retried according to the restart policy, and an update reruns the job', async (t) => {
   const swarm = await createSwarm(1)
   const id = swarm.createService(job({ ReplicatedJob: { MaxConcurrent: 1, TotalCompletions: 2 } }))
   await swarm.settle()
@@ -84,12 +88,12 @@ test('a global job completes once on each node, including one that joins later',
     swarm.running(id).map(({ nodeId }) => nodeId),
     ['n0'],
   )
-  t.is(await round(swarm, id, 'complete'), 1)
+  t.is(await finishRunningTasks(swarm, id, 'complete'), 1)
   swarm.setAvailability('n1', 'active')
   swarm.addNode('n2')
   await swarm.settle()
-  t.is(await round(swarm, id, 'complete'), 2)
-  t.is(await round(swarm, id, 'complete'), 0)
+  t.is(await finishRunningTasks(swarm, id, 'complete'), 2)
+  t.is(await finishRunningTasks(swarm, id, 'complete'), 0)
   const counts = { runningTasks: 0, desiredTasks: 0, completedTasks: 3 }
   t.deepEqual(serviceCounts(swarm.store, swarm.service(id)), counts)
 })
