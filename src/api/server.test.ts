@@ -11,7 +11,7 @@ import type { ApiFixture } from './testing/fixture.ts'
 import { send } from './testing/client.ts'
 import { manager, createService } from './testing/manager-steps.ts'
 
-test('a ping needs no version, works with HEAD, and names the role in the Swarm header', async (t) => {
+test('ping works without a version and with HEAD, and reports the role in the Swarm header', async (t) => {
   const fixture = await startFixture()
   t.teardown(() => fixture.close())
   const before = await send(fixture.socketPath, { method: 'HEAD', path: '/_ping' })
@@ -111,12 +111,19 @@ test('layers shared between images count once in the disk usage', async (t) => {
     tags: ['web:1'],
   }
   const metadata = { createdAt: '', labels: {}, platform: { os: 'linux', architecture: 'amd64' } }
-  const rest = { sizeBytes: 0, author: '', comment: '', config: {}, history: [] }
-  const layersOf = (...sizes: number[]): ImageDetails['layers'] =>
+  const defaults = { sizeBytes: 0, author: '', comment: '', config: {}, history: [] }
+  const buildLayers = (...sizes: number[]): ImageDetails['layers'] =>
     sizes.map((sizeBytes) => ({ diffId: sha256(Buffer.from(String(sizeBytes))), sizeBytes }))
   const details: Record<string, ImageDetails> = {
-    [named.id]: { ...named, ...metadata, ...rest, layers: layersOf(100, 20) },
-    other: { ...named, ...metadata, ...rest, id: 'other', tags: [], layers: layersOf(100, 3) },
+    [named.id]: { ...named, ...metadata, ...defaults, layers: buildLayers(100, 20) },
+    other: {
+      ...named,
+      ...metadata,
+      ...defaults,
+      id: 'other',
+      tags: [],
+      layers: buildLayers(100, 3),
+    },
   }
   const fixture = await startFixture({
     imageCommands: { inspect: (id: string) => Promise.resolve(details[id]) } as ImageCommands,
@@ -227,7 +234,7 @@ test('a malformed spec is rejected with the name of the offending field', async 
   t.is(fixture.swarm.store.list('services').length, 0)
 })
 
-test('an invalid constraint is refused', async (t) => {
+test('an invalid constraint is rejected', async (t) => {
   const fixture = await manager()
   t.teardown(() => fixture.close())
   const template = {
@@ -237,20 +244,20 @@ test('an invalid constraint is refused', async (t) => {
   t.is((await createService(fixture, { Name: 's', TaskTemplate: template })).status, 400)
 })
 
-test('scaling leaves running tasks up to date, a new template does not', async (t) => {
+test('tasks stay up to date after scaling, but not after a template change', async (t) => {
   const fixture = await manager()
   t.teardown(() => fixture.close())
   await createService(fixture, { Name: 's' })
-  await settled(fixture)
+  await waitForTasks(fixture)
   await updateService(fixture, { Mode: { Replicated: { Replicas: 2 } } })
-  await settled(fixture)
+  await waitForTasks(fixture)
   t.is(await countUpToDate(fixture), 2)
   await updateService(fixture, { TaskTemplate: { ContainerSpec: { Image: 'other:1' } } })
   t.is(await countUpToDate(fixture), 0)
 })
 
 /** The fixture creates tasks in a microtask after the commit, so they exist one request later. */
-async function settled(fixture: ApiFixture): Promise<void> {
+async function waitForTasks(fixture: ApiFixture): Promise<void> {
   await send(fixture.socketPath, { path: '/_ping' })
 }
 
@@ -351,7 +358,7 @@ test('an unreadable archive is a client error', async (t) => {
   t.deepEqual(response.json(), { message: 'image archive: not a tar' })
 })
 
-test('a body over the limit is refused', async (t) => {
+test('a body over the size limit is rejected', async (t) => {
   const fixture = await manager()
   t.teardown(() => fixture.close())
   const response = await createService(fixture, {
@@ -362,7 +369,7 @@ test('a body over the limit is refused', async (t) => {
   t.regex(response.text, /larger than 4194304 bytes/)
 })
 
-test('a body with too many values is refused immediately', async (t) => {
+test('a body with too many values is rejected immediately', async (t) => {
   const fixture = await manager()
   t.teardown(() => fixture.close())
   const Labels = Object.fromEntries(Array.from({ length: 60_000 }, (_, key) => [`l${key}`, '']))
@@ -386,7 +393,7 @@ test('a client that sends 100 MB before reading still receives the error', async
   t.regex(response.toString(), /^HTTP\/1.1 400 [^]*larger than 4194304 bytes/)
 })
 
-test('filters may name many objects', async (t) => {
+test('a filter can list many objects', async (t) => {
   const fixture = await manager()
   t.teardown(() => fixture.close())
   const ids = Array.from({ length: 1000 }, (_, index) => `n${index}`.padEnd(25, '0'))
@@ -450,7 +457,7 @@ test('a dual-stack network shows both subnets, and its endpoints show both addre
   )
 })
 
-test('swarm settings that are too large for the Raft log are refused', async (t) => {
+test('swarm settings that are too large for the Raft log are rejected', async (t) => {
   const fixture = await manager()
   t.teardown(() => fixture.close())
   const cluster = fixture.swarm.store.cluster()

@@ -21,7 +21,7 @@ import type { ApiComponents } from './ports.ts'
 import { replyFor } from './access/reader-view.ts'
 import { errorReply } from './http/reply.ts'
 import type { Reply } from './http/reply.ts'
-import { bodyOf } from './http/request.ts'
+import { drainableBody } from './http/request.ts'
 import type { ApiRequest } from './http/request.ts'
 import { Router } from './http/router.ts'
 import type { Match, Route } from './http/router.ts'
@@ -167,7 +167,7 @@ class DockerApiServer implements ApiServer {
       apiVersion,
       parameters: target.parameters,
       query: search,
-      body: bodyOf(message),
+      body: drainableBody(message),
       signal,
       requestId: this.#requestId(message),
       registryAuth: String(message.headers['x-registry-auth'] ?? ''),

@@ -118,7 +118,10 @@ testUnless(prerequisite ?? firstMissing('overlays'))(
 
 withTasks('logs contain only the requested streams, and kill ends the wait', async (t) => {
   const { container, operations } = await startContainer(t, { script: 'echo problem >&2' })
-  const ended = operations.ended(container, { condition: 'not-running', signal: timeoutSignal() })
+  const ended = operations.waitForExit(container, {
+    condition: 'not-running',
+    signal: timeoutSignal(),
+  })
   await operations.kill(container, 'KILL')
   t.is(await ended, 137)
   const options = { stdout: true, stderr: false, follow: false, signal: timeoutSignal() }
@@ -163,9 +166,12 @@ test('waiting for a standalone container ends when it exits or the caller aborts
     return () => listeners.delete(listener)
   }
   const operations = operationsFor(list, { onChange })
-  const stopped = operations.ended(container, { condition: 'not-running', signal: timeoutSignal() })
+  const stopped = operations.waitForExit(container, {
+    condition: 'not-running',
+    signal: timeoutSignal(),
+  })
   const caller = new AbortController()
-  const removed = operations.ended(container, { condition: 'removed', signal: caller.signal })
+  const removed = operations.waitForExit(container, { condition: 'removed', signal: caller.signal })
   list[0] = standaloneContainer('exited', 3)
   for (const listener of listeners) listener('own')
   t.is(await stopped, 3)

@@ -78,9 +78,9 @@ export class NodeContainerOperations implements ContainerOperations {
     return this.#operations.resize(this.#directory(container), size)
   }
 
-  async ended(
+  async waitForExit(
     container: NodeContainer,
-    { condition, signal }: Parameters<ContainerOperations['ended']>[1],
+    { condition, signal }: Parameters<ContainerOperations['waitForExit']>[1],
   ): Promise<number> {
     if (container.local !== undefined) return this.#waitForStandalone(container, condition, signal)
     if (!isUp(container)) return exitCodeOf(container) ?? EXIT_CODE_LOST
@@ -99,7 +99,7 @@ export class NodeContainerOperations implements ContainerOperations {
     }
   }
 
-  freeze(container: NodeContainer, isFrozen: boolean): Promise<boolean> {
+  setPaused(container: NodeContainer, isFrozen: boolean): Promise<boolean> {
     const { pauses } = this.#components
     const directory = this.#directory(container)
     return isFrozen ? pauses.pause(directory) : pauses.unpause(directory)

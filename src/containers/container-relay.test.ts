@@ -156,7 +156,7 @@ function endlessOperations() {
       seen.begun += 1
       await buffer(tar).finally(() => (seen.ended += 1))
     },
-    async ended(_container, { signal }) {
+    async waitForExit(_container, { signal }) {
       seen.begun += 1
       await once(signal, 'abort')
       seen.ended += 1
@@ -365,7 +365,7 @@ test.serial(
     const session = { input: new PassThrough(), output, errors: undefined, hangUp: () => {} }
     await using fixture = await startRelayFixture({
       attach: () => Promise.resolve(session),
-      ended: () => Promise.resolve(0),
+      waitForExit: () => Promise.resolve(0),
     })
     const wait = (condition: string): Promise<IncomingMessage> =>
       open(fixture.socketPath, {

@@ -9,7 +9,7 @@ import type { Duplex } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import type { RemoteRequest } from '../api/containers/remote-containers.ts'
 import type { Reply } from '../api/http/reply.ts'
-import { FRAMED_TYPE, wholeFrames } from '../api/http/stream-frames.ts'
+import { FRAMED_TYPE, completeFrames } from '../api/http/stream-frames.ts'
 import { SwarmError, isSwarmError } from '../base/errors.ts'
 import type { Duplex as MeshStream } from '../mesh/ports.ts'
 import { streamOfConnection } from '../network/userspace/remote-stream.ts'
@@ -83,7 +83,7 @@ function sessionReply(
     connection.once('close', () => client.unpipe(connection).resume())
     const output = connection.iterator({ destroyOnReturn: false }) as AsyncIterable<Buffer>
     try {
-      await pipeline(contentType === FRAMED_TYPE ? wholeFrames(output) : output, client, {
+      await pipeline(contentType === FRAMED_TYPE ? completeFrames(output) : output, client, {
         end: false,
       })
     } catch (error) {

@@ -90,23 +90,23 @@ test('overlapping backups keep the container paused until the last one ends', as
 
 test('a backup does not undo a user’s pause from before or during the backup', async (t) => {
   const { operations, container, backUp, isFrozen } = await setUp(t)
-  await backUp(async () => t.true(await operations.freeze(container, true)))
+  await backUp(async () => t.true(await operations.setPaused(container, true)))
   t.true(await isFrozen())
-  t.false(await operations.freeze(container, true), 'the container is already paused')
+  t.false(await operations.setPaused(container, true), 'the container is already paused')
   t.regex(await backUp(() => Promise.resolve()), /some rows/)
   t.true(await isFrozen())
-  t.true(await operations.freeze(container, false))
+  t.true(await operations.setPaused(container, false))
   t.false(await isFrozen())
 })
 
 test('unpause does not resume a container in the middle of a backup', async (t) => {
   const { operations, container, backUp, isFrozen } = await setUp(t)
   await backUp(async () => {
-    await t.throwsAsync(operations.freeze(container, false), {
+    await t.throwsAsync(operations.setPaused(container, false), {
       message: /a volume backup has paused it/,
     })
-    await operations.freeze(container, true)
-    t.true(await operations.freeze(container, false))
+    await operations.setPaused(container, true)
+    t.true(await operations.setPaused(container, false))
     t.true(await isFrozen())
   })
   t.false(await isFrozen())
@@ -117,7 +117,7 @@ test('a restarted daemon resumes a container paused by a backup, but not one pau
   await operations.hold(container)
   await restart()
   t.false(await isFrozen())
-  await operations.freeze(container, true)
+  await operations.setPaused(container, true)
   await operations.hold(container)
   await restart()
   t.true(await isFrozen())

@@ -7,7 +7,7 @@ import type { Socket } from 'node:net'
 import { SwarmError } from '../../base/errors.ts'
 
 /** Members of the first group have full access; members of the second have read-only access. */
-export const CHANGE_GROUP = 'skein'
+export const FULL_ACCESS_GROUP = 'skein'
 export const READER_GROUP = 'skein-readers'
 
 /** The mask that read-only users see in place of a secret. */
@@ -42,10 +42,13 @@ export function assertAccess({ user, access }: Caller, required: Access): void {
   if (access === 'change' || access === required) return
   const [rule, group] =
     access === 'read'
-      ? [`has read-only access: changes require root or the group ${CHANGE_GROUP}`, CHANGE_GROUP]
+      ? [
+          `has read-only access: changes require root or the group ${FULL_ACCESS_GROUP}`,
+          FULL_ACCESS_GROUP,
+        ]
       : [
-          `may not use this node: changes require the group ${CHANGE_GROUP}, reading requires ${READER_GROUP}`,
-          required === 'read' ? READER_GROUP : CHANGE_GROUP,
+          `may not use this node: changes require the group ${FULL_ACCESS_GROUP}, reading requires ${READER_GROUP}`,
+          required === 'read' ? READER_GROUP : FULL_ACCESS_GROUP,
         ]
   const remedy = `usermod --append --groups ${group} ${user}`
   throw new SwarmError(

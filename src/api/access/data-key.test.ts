@@ -9,8 +9,11 @@ import { send } from '../testing/client.ts'
 
 const WEB = { Name: 'web', TaskTemplate: { ContainerSpec: { Image: 'web:1', Env: ['A=1'] } } }
 
-/** A manager without the key. Each request that waits for it adds its timeout to `timeouts`. */
-async function promoted(t: ExecutionContext) {
+/**
+ * Starts a manager that lacks the key. Each request that waits for it adds its timeout callback to
+ * `timeouts`.
+ */
+async function startPromotedManager(t: ExecutionContext) {
   const timeouts: (() => void)[] = []
   const after: typeof systemClock.after = (delayMs, callback) => {
     if (delayMs !== DATA_KEY_TIMEOUT_MS) return systemClock.after(delayMs, callback)
@@ -32,8 +35,8 @@ async function promoted(t: ExecutionContext) {
   return { call, giveKey, timeouts, untilWaiting }
 }
 
-test('specs, secrets and backups are refused if the data key does not arrive', async (t) => {
-  const { call, timeouts, untilWaiting } = await promoted(t)
+test('requests for specs, secrets and backups fail if the data key does not arrive', async (t) => {
+  const { call, timeouts, untilWaiting } = await startPromotedManager(t)
   for (const [method, path, body] of [
     ['GET', '/services'],
     ['GET', '/services/web'],
@@ -52,8 +55,8 @@ test('specs, secrets and backups are refused if the data key does not arrive', a
   t.is((await call('GET', '/nodes')).status, 200)
 })
 
-test('a request that waits is answered when the data key arrives', async (t) => {
-  const { call, giveKey, untilWaiting } = await promoted(t)
+test('a waiting request completes when the data key arrives', async (t) => {
+  const { call, giveKey, untilWaiting } = await startPromotedManager(t)
   const response = call('GET', '/services/web')
   await untilWaiting()
   await giveKey()

@@ -1,7 +1,8 @@
 /**
- * A promoted node answers as a manager before the leader has given it the data key. Until then it
- * cannot decrypt environments, registry credentials, volume options or secrets, and would show
- * specs without them. A client that wrote such a spec back would erase them, so reads wait as well.
+ * A promoted node starts serving manager requests before the leader has sent it the data key. Until
+ * then it cannot decrypt environments, registry credentials, volume options or secrets, and would
+ * show specs without them. A client that wrote such a spec back would erase them, so reads wait as
+ * well.
  */
 import { deadline } from '../../base/deadline.ts'
 import { isSwarmError } from '../../base/errors.ts'
@@ -11,7 +12,7 @@ import { requireManager } from './manager.ts'
 import type { ApiComponents, SwarmContext } from '../ports.ts'
 import type { Route } from '../http/router.ts'
 
-/** With a leader, the key arrives one or two log entries after the promotion. */
+/** If there is a leader, the key arrives one or two log entries after the promotion. */
 export const DATA_KEY_TIMEOUT_MS = 10_000
 
 /** Wraps routes so that each one first waits for the data key. */
@@ -19,13 +20,13 @@ export function withDataKey(components: ApiComponents, routes: readonly Route[])
   return routes.map((route) => ({
     ...route,
     handler: async (request) => {
-      await untilDataKey(components, request.signal)
+      await waitForDataKey(components, request.signal)
       return await route.handler(request)
     },
   }))
 }
 
-async function untilDataKey(components: ApiComponents, signal: AbortSignal): Promise<void> {
+async function waitForDataKey(components: ApiComponents, signal: AbortSignal): Promise<void> {
   if (!components.swarm.status().controlAvailable) return
   const context = requireManager(components)
   if (hasDataKey(context)) return

@@ -31,7 +31,7 @@ test('readers may pass common ps options, but none that could print environments
   }
 })
 
-needing('ps')('ps prints environments only with refused options', async (t) => {
+needing('ps')('only the rejected options make ps print environments', async (t) => {
   const marker = `marker-${process.pid}`
   const child = spawn('sleep', ['600'], { env: { PASSWORD: marker, PATH: SYSTEM_PATH } })
   t.teardown(() => void child.kill())

@@ -4,7 +4,7 @@
  */
 import { SwarmError } from '../../base/errors.ts'
 import { withoutPasswords } from '../../store/specs/local-volume.ts'
-import { CHANGE_GROUP, HIDDEN } from './callers.ts'
+import { FULL_ACCESS_GROUP, HIDDEN } from './callers.ts'
 import type { Caller } from './callers.ts'
 import { json } from '../http/reply.ts'
 import type { Reply } from '../http/reply.ts'
@@ -27,7 +27,7 @@ function hideSecrets(name: string, value: unknown): unknown {
     case 'o':
     case 'device':
       return typeof value === 'string' ? withoutPasswords(value) : value
-    // The output of a health check, and the quote from a template that could not be expanded.
+    // The output of a health check, and the template text quoted in an expansion error.
     case 'err':
     case 'error':
       return hide(value, /(unhealthy container: |expanding template )[^]*/)
@@ -53,7 +53,7 @@ const PS_COLUMN =
 const PS_COLUMNS = `${PS_COLUMN}(?:,${PS_COLUMN})*`
 
 /**
- * Arguments with which ps(1) never prints environments. `-e` selects all processes, but when ps
+ * ps(1) arguments that cannot reveal environment variables. `-e` selects all processes, but when ps
  * cannot parse its arguments as Unix options it tries them as BSD options, where `e` prints
  * environments (`-ex`). So `-e` is allowed only in combinations that are valid Unix options.
  */
@@ -69,6 +69,6 @@ export function assertSafePsArguments(query: URLSearchParams): void {
   throw new SwarmError(
     'PERMISSION_DENIED',
     `top: the ps options ${JSON.stringify(args)} could reveal environment variables and require ` +
-      `the group ${CHANGE_GROUP}; read-only users can use options such as -ef, aux or -eo pid,args`,
+      `membership of the ${FULL_ACCESS_GROUP} group; read-only users can use -ef, aux or -eo pid,args`,
   )
 }

@@ -94,14 +94,14 @@ function wait(
   if (condition === undefined) {
     throw new SwarmError('INVALID_ARGUMENT', `invalid condition: ${JSON.stringify(text)}`)
   }
-  const ended = operations.ended(container, { condition, signal: request.signal })
+  const exitCode = operations.waitForExit(container, { condition, signal: request.signal })
   const body = async function* (): AsyncGenerator<string> {
-    const code = await ended
+    const code = await exitCode
     const failure = condition === 'not-running' ? undefined : await clients.failure(container.id)
     const error = failure === undefined ? null : { Message: `the output is incomplete: ${failure}` }
     yield `${JSON.stringify({ StatusCode: code, Error: error })}\n`
   }
-  // If the client disconnects before the stream starts, nothing awaits `ended`.
-  ended.catch(() => {})
+  // If the client disconnects before the stream starts, nothing awaits `exitCode`.
+  exitCode.catch(() => {})
   return { type: 'stream', status: 200, contentType: 'application/json', chunks: body() }
 }

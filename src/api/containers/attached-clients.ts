@@ -1,7 +1,8 @@
 /**
  * Tracks the attach sessions that are still delivering output. Once `docker run` has a container's
- * exit code, it ignores errors in the output stream and would exit with 0 however that ends. So the
- * exit code is held back until the output is delivered, and reports the error if it is not.
+ * exit code, it ignores errors in the output stream and would exit with 0 even if the stream
+ * failed. So the wait response is delayed until the output is delivered, and includes the error if
+ * delivery fails.
  */
 import { errorText, isSwarmError } from '../../base/errors.ts'
 

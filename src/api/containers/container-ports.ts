@@ -66,7 +66,7 @@ export interface ContainerOperations {
   /** Resizes the terminal of the main process. */
   resize(container: NodeContainer, size: TerminalSize): Promise<void>
   /** Waits for `condition` and returns the exit code. */
-  ended(
+  waitForExit(
     container: NodeContainer,
     options: WaitOptions & { readonly condition: 'not-running' | 'next-exit' | 'removed' },
   ): Promise<number>
@@ -76,7 +76,7 @@ export interface ContainerOperations {
    * Pauses or unpauses the container for a user. Returns false if it is already in that state.
    * @throws FAILED_PRECONDITION if only a volume backup has paused it
    */
-  freeze(container: NodeContainer, isFrozen: boolean): Promise<boolean>
+  setPaused(container: NodeContainer, isFrozen: boolean): Promise<boolean>
   isFrozen(container: NodeContainer): Promise<boolean>
   /** Lists the container's processes by running ps(1) with the given arguments. */
   processes(

@@ -50,10 +50,10 @@ async function list(components: ApiComponents, request: ApiRequest): Promise<Rep
     return (all || isUp(container)) && isSelected(container)
   })
   // The status filter comes last, because only the listed entries show the paused state.
-  const found = listed.filter((entry) =>
+  const matching = listed.filter((entry) =>
     filters.some('status', (state) => state === entry['State']),
   )
-  return json(limit > 0 ? found.slice(0, limit) : found)
+  return json(limit > 0 ? matching.slice(0, limit) : matching)
 }
 
 async function inspect(components: ApiComponents, request: ApiRequest): Promise<Reply> {

@@ -5,7 +5,7 @@
 import { Transform } from 'node:stream'
 import { SwarmError } from '../../base/errors.ts'
 
-const KEYS_DEFAULT = 'ctrl-p,ctrl-q'
+const DEFAULT_DETACH_KEYS = 'ctrl-p,ctrl-q'
 
 /** Control characters that are not written with a letter. */
 const CONTROL_SYMBOLS = '@[\\]^_'
@@ -16,7 +16,7 @@ const CONTROL_SYMBOLS = '@[\\]^_'
  * @throws INVALID_ARGUMENT
  */
 export function parseDetachKeys(text: string): Uint8Array {
-  return Uint8Array.from((text || KEYS_DEFAULT).split(','), (key) => {
+  return Uint8Array.from((text || DEFAULT_DETACH_KEYS).split(','), (key) => {
     const [, control = ''] = /^ctrl-(.)$/.exec(key) ?? []
     if (/^[a-z]$/.test(control)) return control.charCodeAt(0) - 96
     const symbol = control === '' ? -1 : CONTROL_SYMBOLS.indexOf(control)

@@ -27,7 +27,7 @@ function container(name: string, state: Task['status']['state']): NodeContainer 
   return { id: name, name, task: { ...draft, status: { ...draft.status, state } } as Task }
 }
 
-/** A daemon with the containers `up` and `down`. */
+/** Starts a daemon with the containers `up` and `down`. */
 async function startDaemon(overrides: Partial<ContainerOperations> = {}) {
   const host = new HostOperations(overrides)
   const containers = new AllContainers([
@@ -53,7 +53,7 @@ async function startDaemon(overrides: Partial<ContainerOperations> = {}) {
   }
 }
 
-async function outputsOf(session: Duplex): Promise<{ stdout: string; stderr: string }> {
+async function readOutputs(session: Duplex): Promise<{ stdout: string; stderr: string }> {
   const outputs = { stdout: '', stderr: '' }
   for await (const { stream, bytes } of readFrames(session)) outputs[stream] += bytes.toString()
   return outputs
@@ -66,7 +66,7 @@ test('a command gets its input and options, and reports its outputs and exit cod
   t.like(await daemon.inspect(id), { Running: false, ExitCode: null, ContainerID: 'up' })
   const session = await daemon.start(id)
   t.like(await daemon.inspect(id), { Running: true, ExitCode: null })
-  t.deepEqual(await outputsOf(session.end('typed')), { stdout: 'typed', stderr: 'oops\n' })
+  t.deepEqual(await readOutputs(session.end('typed')), { stdout: 'typed', stderr: 'oops\n' })
   t.like(await daemon.inspect(id), { Running: false, ExitCode: 7 })
   t.like(daemon.host.requests, [{ env: ['A=b'], cwd: '/tmp', user: '5:6', streams: 'all' }])
   await t.throwsAsync(daemon.start(id), { message: /has already been started/ })
@@ -80,7 +80,7 @@ test('a detached command runs without a session', async (t) => {
   t.like(daemon.host.requests, [{ streams: 'none' }])
 })
 
-test('invalid requests are refused before anything runs', async (t) => {
+test('invalid requests are rejected before anything runs', async (t) => {
   let isFrozen = false
   await using daemon = await startDaemon({ isFrozen: () => Promise.resolve(isFrozen) })
   const { create, client } = daemon
@@ -116,7 +116,7 @@ test('a failure to obtain the exit code fails the command, not the daemon', asyn
     },
   })
   const attached = await daemon.shell('true')
-  await t.throwsAsync(outputsOf(await daemon.start(attached)), { message: /the clean-up failed/ })
+  await t.throwsAsync(readOutputs(await daemon.start(attached)), { message: /the clean-up failed/ })
   t.like(await daemon.inspect(attached), { Running: false, ExitCode: 255 })
   const detached = await daemon.shell('true')
   await daemon.client.call('POST', `/exec/${detached}/start`, { body: { Detach: true } })
@@ -128,7 +128,7 @@ test('sessions end with an error when the daemon stops', async (t) => {
   const piped = await daemon.start(await daemon.shell('exec sleep 300'))
   const terminal = await daemon.start(await daemon.shell('exec sleep 300', { Tty: true }))
   await Promise.all([
-    t.throwsAsync(outputsOf(piped), { message: /the daemon is stopping/ }),
+    t.throwsAsync(readOutputs(piped), { message: /the daemon is stopping/ }),
     text(terminal).then((output) => t.regex(output, /the daemon is stopping/)),
     daemon.fixture.close(),
   ])
@@ -138,14 +138,14 @@ test('skein exec fails when its session ends while the command still runs', asyn
   await using daemon: Awaited<ReturnType<typeof startDaemon>> = await startDaemon({
     async run(_container, request) {
       const exec = await daemon.host.run(request)
-      // The session ends with no error frame, as it does when a daemon of 0.2.0 stops.
-      const cut = (): Readable =>
+      // The session ends without an error frame, as it does when a 0.2.0 daemon stops.
+      const abortedStream = (): Readable =>
         new Readable({
           read() {
             this.destroy()
           },
         })
-      return { ...exec, output: cut(), errors: cut() }
+      return { ...exec, output: abortedStream(), errors: abortedStream() }
     },
   })
   const host = `unix://${daemon.fixture.socketPath}`
@@ -156,11 +156,11 @@ test('skein exec fails when its session ends while the command still runs', asyn
 
 test('a command gets a hang-up if its client disconnects while it is starting', async (t) => {
   const starting = Promise.withResolvers<void>()
-  const left = Promise.withResolvers<void>()
+  const disconnected = Promise.withResolvers<void>()
   await using daemon: Awaited<ReturnType<typeof startDaemon>> = await startDaemon({
     async run(_container, request) {
       starting.resolve()
-      await left.promise
+      await disconnected.promise
       return daemon.host.run(request)
     },
   })
@@ -170,7 +170,7 @@ test('a command gets a hang-up if its client disconnects while it is starting', 
   await starting.promise
   await once(socket.end().resume(), 'close')
   await daemon.inspect(id)
-  left.resolve()
+  disconnected.resolve()
   await until(() => daemon.host.hangUps === 1)
   t.is(daemon.host.requests.length, 1)
 })

@@ -33,7 +33,7 @@ const ID_BYTES = 32
 const EXIT_CODE_UNKNOWN = 255
 
 /** The classic terminal size, used when the client does not specify one. */
-const SIZE_DEFAULT: TerminalSize = { rows: 24, columns: 80 }
+const DEFAULT_TERMINAL_SIZE: TerminalSize = { rows: 24, columns: 80 }
 
 const createBody = z
   .looseObject({
@@ -65,7 +65,7 @@ interface ExecSession {
   exec?: ExecProcess
   isStarted: boolean
   exitCode?: number
-  /** True if the session broke off before all output was delivered. */
+  /** True if the session ended before all output was delivered. */
   isInterrupted?: boolean
 }
 
@@ -145,8 +145,8 @@ class ExecSessions {
           session.isInterrupted = true
           throw error
         })
-        // Only the exit code can tell a client that got no error frame: a terminal has none, and a
-        // relaying manager that is killed sends none.
+        // If the client received no error frame, only the exit code can report the failure. A
+        // terminal has no frames, and a relaying manager cannot send one when it is killed.
         const isRelayLost = isSwarmError(connection.errored, 'UNAVAILABLE')
         if (request.signal.aborted && (hasTerminal || isRelayLost)) session.isInterrupted = true
         // Clients query the exit code as soon as the connection closes.
@@ -252,7 +252,7 @@ function isEvictable({ isStarted, exitCode }: ExecSession): boolean {
 }
 
 function toTerminalSize([rows = 0, columns = 0]: readonly number[] = []): TerminalSize {
-  return rows > 0 && columns > 0 ? { rows, columns } : SIZE_DEFAULT
+  return rows > 0 && columns > 0 ? { rows, columns } : DEFAULT_TERMINAL_SIZE
 }
 
 /** Parses the `h` and `w` query parameters. @throws INVALID_ARGUMENT */

@@ -18,9 +18,9 @@ import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
 
 /** Interval between two lines of `stats`, the same as Docker's. */
-const SAMPLE_MS = 1_000
+const STATS_INTERVAL_MS = 1_000
 
-const KINDS = { modified: 0, added: 1, deleted: 2 } as const
+const CHANGE_KINDS = { modified: 0, added: 1, deleted: 2 } as const
 
 export function containerOperationRoutes(components: ApiComponents): readonly Route[] {
   const { operations, containers, clock } = components
@@ -31,10 +31,10 @@ export function containerOperationRoutes(components: ApiComponents): readonly Ro
       kill(operations, find(request), request),
     ),
     route('POST', '/containers/{name}/pause', 'change', (request) =>
-      freeze(operations, find(request), true),
+      setPaused(operations, find(request), true),
     ),
     route('POST', '/containers/{name}/unpause', 'change', (request) =>
-      freeze(operations, find(request), false),
+      setPaused(operations, find(request), false),
     ),
     {
       ...route('GET', '/containers/{name}/top', 'read', (request) =>
@@ -47,7 +47,7 @@ export function containerOperationRoutes(components: ApiComponents): readonly Ro
     }),
     route('GET', '/containers/{name}/changes', 'read', async (request) => {
       const changes = await operations.changes(find(request))
-      return json(changes.map(({ path, kind }) => ({ Path: path, Kind: KINDS[kind] })))
+      return json(changes.map(({ path, kind }) => ({ Path: path, Kind: CHANGE_KINDS[kind] })))
     }),
   ]
 }
@@ -76,13 +76,13 @@ async function kill(
   return empty(204)
 }
 
-async function freeze(
+async function setPaused(
   operations: ContainerOperations,
   container: NodeContainer,
   isPausing: boolean,
 ): Promise<Reply> {
   if (!isUp(container)) return notRunning(container)
-  if (await operations.freeze(container, isPausing)) return empty(204)
+  if (await operations.setPaused(container, isPausing)) return empty(204)
   return errorJson(409, `Container ${container.id} is ${isPausing ? 'already' : 'not'} paused`)
 }
 
@@ -98,7 +98,7 @@ function stats(components: StatsComponents, container: NodeContainer, request: A
   const lines = async function* (): AsyncGenerator<string> {
     let previous = isStream || isOneShot ? undefined : await sample(components, container)
     for (;;) {
-      if (previous !== undefined) await delay(components.clock, SAMPLE_MS, request.signal)
+      if (previous !== undefined) await delay(components.clock, STATS_INTERVAL_MS, request.signal)
       const current = await sample(components, container)
       yield `${JSON.stringify(usageJson(container, current, previous))}\n`
       if (!isStream) return

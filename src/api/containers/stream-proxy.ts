@@ -40,7 +40,7 @@ export async function proxySession(
         : connection.pipe(withoutDetachKeys(detachKeys, () => detached.abort()))
     input.pipe(session.input)
   } else connection.resume()
-  const target = { connection, ends: AbortSignal.any([signal, detached.signal]) }
+  const target = { connection, stopSignal: AbortSignal.any([signal, detached.signal]) }
   const { output, errors } = session
   // A terminal has only one output stream, so it needs no framing.
   const framed = (stream: number) => (chunk: Uint8Array) =>
@@ -54,7 +54,7 @@ export async function proxySession(
         ? copyStream(errors, target, framed(FRAME_STREAMS.stderr))
         : errors?.resume(),
     ])
-    await flushed(target)
+    await waitForFlush(target)
   } catch (error) {
     session.hangUp()
     throw error
@@ -70,26 +70,26 @@ export async function proxySession(
 
 interface Target {
   readonly connection: Duplex
-  readonly ends: AbortSignal
+  readonly stopSignal: AbortSignal
 }
 
-/** Resolves when the connection has passed on everything written to it, or when `ends` aborts. */
-function flushed({ connection, ends }: Target): Promise<void> {
-  if (ends.aborted || connection.writableLength === 0) return Promise.resolve()
+/** Resolves when the connection has flushed all written data, or when `stopSignal` aborts. */
+function waitForFlush({ connection, stopSignal }: Target): Promise<void> {
+  if (stopSignal.aborted || connection.writableLength === 0) return Promise.resolve()
   return new Promise((resolve) => {
     const stop = (): void => {
-      ends.removeEventListener('abort', stop)
+      stopSignal.removeEventListener('abort', stop)
       resolve()
     }
-    ends.addEventListener('abort', stop, { once: true })
+    stopSignal.addEventListener('abort', stop, { once: true })
     connection.write(new Uint8Array(), stop)
   })
 }
 
-/** Copies `from` to the connection until the stream ends or `ends` aborts. */
+/** Copies `from` to the connection until the stream ends or `stopSignal` aborts. */
 function copyStream(
   from: Readable,
-  { connection, ends }: Target,
+  { connection, stopSignal }: Target,
   encode: (chunk: Uint8Array) => Uint8Array,
 ): Promise<void> {
   return new Promise((resolve, reject) => {
@@ -100,21 +100,21 @@ function copyStream(
     const stop = (): void => {
       from.off('data', onData)
       connection.off('drain', onDrain)
-      ends.removeEventListener('abort', stop)
+      stopSignal.removeEventListener('abort', stop)
       resolve()
     }
     if (from.errored !== null) {
       reject(from.errored)
       return
     }
-    if (ends.aborted || from.readableEnded) {
+    if (stopSignal.aborted || from.readableEnded) {
       resolve()
       return
     }
     from.once('end', stop)
     from.once('close', stop)
     from.once('error', reject)
-    ends.addEventListener('abort', stop, { once: true })
+    stopSignal.addEventListener('abort', stop, { once: true })
     connection.on('drain', onDrain)
     from.on('data', onData)
   })

@@ -45,8 +45,9 @@ function spellings(schema: z.core.$ZodType): fc.Arbitrary<Spelling> {
   if ('innerType' in def) return spellings(def.innerType)
   if (def.type === 'pipe') return spellings(def.out)
   if (def.type === 'enum') return leaf(fc.constantFrom(...choices(def.entries)))
-  if (def.type === 'array') return fc.array(spellings(def.element), { maxLength: 2 }).map(joined)
-  if (def.type === 'record') return mapsOf(spellings(def.valueType))
+  if (def.type === 'array')
+    return fc.array(spellings(def.element), { maxLength: 2 }).map(listSpelling)
+  if (def.type === 'record') return mapSpellings(spellings(def.valueType))
   if (def.type === 'object') return objectSpellings(def.shape)
   if (def.type === 'union') return spellings(at(def.options, 0))
   if (def.type === 'boolean') return leaf(fc.boolean())
@@ -63,7 +64,7 @@ function objectSpellings(shape: Readonly<Record<string, z.core.$ZodType>>): fc.A
   }))
 }
 
-function mapsOf(values: fc.Arbitrary<Spelling>): fc.Arbitrary<Spelling> {
+function mapSpellings(values: fc.Arbitrary<Spelling>): fc.Arbitrary<Spelling> {
   return fc.dictionary(anyName, values, { maxKeys: 3 }).map((all) => ({
     plain: Object.fromEntries(Object.entries(all).map(([key, { plain }]) => [key, plain])),
     written: Object.fromEntries(Object.entries(all).map(([key, { written }]) => [key, written])),
@@ -85,31 +86,31 @@ function choices(entries: Readonly<Record<string, string | number>>): (string | 
 }
 
 function leaf(values: fc.Arbitrary<unknown>): fc.Arbitrary<Spelling> {
-  return values.map(same)
+  return values.map(unchangedSpelling)
 }
 
-function same(value: unknown): Spelling {
+function unchangedSpelling(value: unknown): Spelling {
   return { plain: value, written: value }
 }
 
-function joined(items: readonly Spelling[]): Spelling {
+function listSpelling(items: readonly Spelling[]): Spelling {
   return { plain: items.map(({ plain }) => plain), written: items.map(({ written }) => written) }
 }
 
 test('case folding follows Unicode’s simple folding, including the long s and the Kelvin sign', (t) => {
   const letters = 'abcdefghijklmnopqrstuvwxyz'.split('')
   const schema = z.looseObject(Object.fromEntries(letters.map((letter) => [letter, z.number()])))
-  const equal = new Map<string, string>()
+  const matches = new Map<string, string>()
   for (let code = 0; code < 0x1_00_00; code++) {
     const character = String.fromCharCode(code)
     const [name = ''] = Object.keys(readAsGo(schema, { [character]: 1 }) as object)
-    if (/^[a-z]$/iu.test(character)) equal.set(character, name)
+    if (/^[a-z]$/iu.test(character)) matches.set(character, name)
     else if (name !== '') t.fail(`${code.toString(16)} must not match ${name}`)
   }
-  t.is(equal.size, 54)
-  t.is(equal.get('\u017F'), 's')
-  t.is(equal.get('\u212A'), 'k')
-  t.is(equal.get('Q'), 'q')
+  t.is(matches.size, 54)
+  t.is(matches.get('\u017F'), 's')
+  t.is(matches.get('\u212A'), 'k')
+  t.is(matches.get('Q'), 'q')
 })
 
 test('when a field is spelled in two ways, the later value wins and objects are merged', (t) => {

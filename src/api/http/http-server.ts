@@ -95,35 +95,35 @@ export class HttpServer implements AsyncDisposable {
   }
 
   async #serve(message: IncomingMessage, response: Response): Promise<void> {
-    const gone = new AbortController()
+    const disconnect = new AbortController()
     response.once('close', () => {
       if (!response.writableFinished)
-        gone.abort(new SwarmError('ABORTED', 'api: the client disconnected'))
+        disconnect.abort(new SwarmError('ABORTED', 'api: the client disconnected'))
     })
-    const signal = AbortSignal.any([gone.signal, this.#closing.signal])
+    const signal = AbortSignal.any([disconnect.signal, this.#closing.signal])
     for (const [name, value] of Object.entries(this.#handler.headers())) {
       response.setHeader(name, value)
     }
     const reply = await this.#handler.handle(message, signal)
     if (this.#closing.signal.aborted) response.setHeader('Connection', 'close')
-    await writeReply(reply, { message, response, ...this.#replyContext(gone) })
+    await writeReply(reply, { message, response, ...this.#replyContext(disconnect) })
   }
 
   async #upgrade(message: IncomingMessage, connection: Duplex): Promise<void> {
-    const gone = new AbortController()
+    const disconnect = new AbortController()
     this.#upgraded.add(connection)
     connection.once('close', () => {
       this.#upgraded.delete(connection)
-      gone.abort(new SwarmError('ABORTED', 'api: the client disconnected'))
+      disconnect.abort(new SwarmError('ABORTED', 'api: the client disconnected'))
     })
     // A `close` event always follows an error.
     connection.on('error', () => {})
-    const signal = AbortSignal.any([gone.signal, this.#closing.signal])
+    const signal = AbortSignal.any([disconnect.signal, this.#closing.signal])
     const headers = this.#handler.headers()
     const reply = await this.#handler.handle(message, signal)
     if (reply.type === 'session') {
       connection.write(upgradedHead({ ...headers, 'Content-Type': reply.contentType }))
-      await runSession(reply, connection, this.#replyContext(gone))
+      await runSession(reply, connection, this.#replyContext(disconnect))
       connection.end()
       return
     }
@@ -133,11 +133,17 @@ export class HttpServer implements AsyncDisposable {
     response.once('finish', () => connection.end())
     for (const [name, value] of Object.entries(headers)) response.setHeader(name, value)
     response.setHeader('Connection', 'close')
-    await writeReply(reply, { message, response, ...this.#replyContext(gone) })
+    await writeReply(reply, { message, response, ...this.#replyContext(disconnect) })
   }
 
-  #replyContext(gone: AbortController): Pick<ReplyTarget, 'gone' | 'closing' | 'log'> {
-    return { gone: gone.signal, closing: this.#closing.signal, log: this.#components.log }
+  #replyContext(
+    disconnect: AbortController,
+  ): Pick<ReplyTarget, 'disconnected' | 'closing' | 'log'> {
+    return {
+      disconnected: disconnect.signal,
+      closing: this.#closing.signal,
+      log: this.#components.log,
+    }
   }
 }
 

@@ -22,7 +22,7 @@ export interface ApiRequest {
   readonly method: string
   /** The path without its version prefix. */
   readonly path: string
-  /** The Docker API version that the client requested, or else the newest. */
+  /** The Docker API version that the client requested. Defaults to the latest. */
   readonly apiVersion: string
   readonly parameters: Readonly<Record<string, string>>
   readonly query: URLSearchParams
@@ -41,7 +41,7 @@ export interface ApiRequest {
  * Wraps a message body so that a handler can stop reading halfway and the rest can still be
  * discarded. Otherwise a client that sends everything before it reads would never get the reply.
  */
-export function bodyOf(message: Readable): AsyncIterable<Uint8Array> {
+export function drainableBody(message: Readable): AsyncIterable<Uint8Array> {
   return { [Symbol.asyncIterator]: () => message.iterator({ destroyOnReturn: false }) }
 }
 
@@ -102,13 +102,13 @@ function parseBody(text: string): unknown {
 
 /** Counts the values in `root`, and stops once the count exceeds `limit`. */
 function countValues(root: unknown, limit: number): number {
-  const rest: unknown[] = [root]
+  const stack: unknown[] = [root]
   let count = 0
-  while (rest.length > 0 && count <= limit) {
-    const value = rest.pop()
+  while (stack.length > 0 && count <= limit) {
+    const value = stack.pop()
     count += 1
     if (typeof value !== 'object' || value === null) continue
-    for (const child of Object.values(value)) rest.push(child)
+    for (const child of Object.values(value)) stack.push(child)
   }
   return count
 }
@@ -117,17 +117,17 @@ async function bodyText(request: ApiRequest): Promise<string> {
   return Buffer.from(await readBody(request.body)).toString('utf8')
 }
 
-/** Reads a whole body into memory. @throws INVALID_ARGUMENT if it is larger than `bytesMax` */
+/** Reads a whole body into memory. @throws INVALID_ARGUMENT if it is larger than `maxBytes` */
 export async function readBody(
   body: AsyncIterable<Uint8Array>,
-  bytesMax = JSON_BODY_BYTES_MAX,
+  maxBytes = JSON_BODY_BYTES_MAX,
 ): Promise<Uint8Array> {
   const chunks: Uint8Array[] = []
   let sizeBytes = 0
   for await (const chunk of body) {
     sizeBytes += chunk.byteLength
-    if (sizeBytes > bytesMax) {
-      throw new SwarmError('INVALID_ARGUMENT', `request body: larger than ${bytesMax} bytes`)
+    if (sizeBytes > maxBytes) {
+      throw new SwarmError('INVALID_ARGUMENT', `request body: larger than ${maxBytes} bytes`)
     }
     chunks.push(chunk)
   }

@@ -18,7 +18,7 @@ export interface Route<H = Handler> {
   readonly handler: H
   readonly access: Access
   /**
-   * Refuses query parameters that read-only users may not pass. It runs before the request is
+   * Rejects query parameters that read-only users may not pass. It runs before the request is
    * relayed, because the other node may run an older release.
    */
   readonly assertReaderQuery?: (query: URLSearchParams) => void

@@ -18,7 +18,7 @@ test('the socket has mode 0660', async (t) => {
   t.is((await stat(fixture.socketPath)).mode & 0o777, 0o660)
 })
 
-test('a second server on the same socket is refused, and the first keeps running', async (t) => {
+test('a second server on the same socket fails to start, and the first keeps running', async (t) => {
   const fixture = await startFixture()
   t.teardown(() => fixture.close())
   const second = createApiServer(fixture.components, { socketPath: fixture.socketPath })
@@ -67,7 +67,7 @@ test('closing ends open streams and frees the socket', async (t) => {
   await t.throwsAsync(send(fixture.socketPath, { path: '/_ping' }))
 })
 
-test('a socket path that is too long for Linux is refused', async (t) => {
+test('a socket path that is too long for Linux is rejected', async (t) => {
   const fixture = await startFixture()
   t.teardown(() => fixture.close())
   const socketPath = `/tmp/${'x'.repeat(120)}`
@@ -76,7 +76,7 @@ test('a socket path that is too long for Linux is refused', async (t) => {
   })
 })
 
-test('a foreign server on the socket is not disturbed', async (t) => {
+test('a socket on which another program is listening is left alone', async (t) => {
   const fixture = await startFixture()
   const directory = await mkdtemp(join(tmpdir(), 'skein-socket-'))
   const socketPath = join(directory, 'foreign.sock')
@@ -89,6 +89,6 @@ test('a foreign server on the socket is not disturbed', async (t) => {
     await rm(directory, { recursive: true, force: true })
   })
   await t.throwsAsync(createApiServer(fixture.components, { socketPath }), {
-    message: /another daemon answers/,
+    message: /another daemon is listening/,
   })
 })

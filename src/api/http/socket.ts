@@ -27,13 +27,13 @@ async function claimSocketPath(path: string): Promise<void> {
     )
   }
   await mkdir(dirname(path), { recursive: true })
-  const found = await lstatIfExists(path)
-  if (found === undefined) return
-  if (!found.isSocket()) {
+  const stats = await lstatIfExists(path)
+  if (stats === undefined) return
+  if (!stats.isSocket()) {
     throw new SwarmError('FAILED_PRECONDITION', `socket ${path}: the path is not a socket`)
   }
   if (await isListening(path)) {
-    throw new SwarmError('FAILED_PRECONDITION', `socket ${path}: another daemon answers on it`)
+    throw new SwarmError('FAILED_PRECONDITION', `socket ${path}: another daemon is listening on it`)
   }
   await unlink(path)
 }
@@ -78,14 +78,14 @@ export async function openSocket(
 function listenOnSocket(server: Server, target: string | { readonly fd: number }): Promise<void> {
   return new Promise((done, reject) => {
     server.once('error', reject)
-    const before = process.umask(SOCKET_UMASK)
+    const previousUmask = process.umask(SOCKET_UMASK)
     try {
       server.listen(target, () => {
         server.off('error', reject)
         done()
       })
     } finally {
-      process.umask(before)
+      process.umask(previousUmask)
     }
   })
 }

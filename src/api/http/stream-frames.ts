@@ -19,7 +19,7 @@ const RAW_TYPE = 'application/vnd.docker.raw-stream'
 
 const HEADER_BYTES = 8
 
-/** Largest payload that {@link wholeFrames} buffers; a daemon's frames are far smaller. */
+/** Largest payload that {@link completeFrames} buffers; a daemon's frames are far smaller. */
 const PAYLOAD_BYTES_MAX = 16 * 1024 * 1024
 
 /** Prefixes `payload` with a frame header. */
@@ -44,22 +44,22 @@ export function failureNotice(contentType: string, message: string): Uint8Array 
 }
 
 /**
- * Holds back an incomplete frame, so that an error frame can follow wherever `chunks` breaks off.
+ * Buffers an incomplete frame, so that an error frame can be appended if `chunks` is interrupted.
  * @yields the same bytes, split only between frames
  * @throws UNAVAILABLE when the last frame is incomplete; INVALID_ARGUMENT when one is too large
  */
-export async function* wholeFrames(chunks: AsyncIterable<Buffer>): AsyncGenerator<Buffer> {
-  let rest: Buffer = Buffer.alloc(0)
+export async function* completeFrames(chunks: AsyncIterable<Buffer>): AsyncGenerator<Buffer> {
+  let buffered: Buffer = Buffer.alloc(0)
   for await (const chunk of chunks) {
-    rest = rest.length === 0 ? chunk : Buffer.concat([rest, chunk])
-    const length = wholeFramesLength(rest)
-    if (length > 0) yield rest.subarray(0, length)
-    rest = rest.subarray(length)
+    buffered = buffered.length === 0 ? chunk : Buffer.concat([buffered, chunk])
+    const length = completeFramesLength(buffered)
+    if (length > 0) yield buffered.subarray(0, length)
+    buffered = buffered.subarray(length)
   }
-  if (rest.length > 0) throw new SwarmError('UNAVAILABLE', 'the output ends inside a frame')
+  if (buffered.length > 0) throw new SwarmError('UNAVAILABLE', 'the output ends inside a frame')
 }
 
-function wholeFramesLength(bytes: Buffer): number {
+function completeFramesLength(bytes: Buffer): number {
   let length = 0
   while (length + HEADER_BYTES <= bytes.length) {
     const payloadBytes = bytes.readUInt32BE(length + 4)

@@ -103,7 +103,7 @@ test('logs are framed as Docker does, with details after the timestamp', async (
   t.is(neither.status, 400)
 })
 
-test('logs without a reader are 501', async (t) => {
+test('log requests return 501 if the node has no log reader', async (t) => {
   const fixture = await manager()
   t.teardown(() => fixture.close())
   await createService(fixture, { Name: 's' })
@@ -115,9 +115,9 @@ test('a client that disconnects aborts its request', async (t) => {
   const fixture = await startFixture({
     logs: {
       async *read(_target, { signal }) {
-        const gone = once(signal, 'abort')
+        const disconnected = once(signal, 'abort')
         yield { ...EMPTY_RECORD }
-        await gone
+        await disconnected
         aborted.resolve()
       },
     },

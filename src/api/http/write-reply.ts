@@ -14,7 +14,7 @@ export interface ReplyTarget {
   readonly message: IncomingMessage
   readonly response: ServerResponse
   /** Aborts when the client disconnects. A closing server instead ends streams at their source. */
-  readonly gone: AbortSignal
+  readonly disconnected: AbortSignal
   /** Aborts when the server closes. */
   readonly closing: AbortSignal
   readonly log: Logger
@@ -102,13 +102,13 @@ function endReply({ message, response }: ReplyTarget, text?: string): void {
 export async function runSession(
   { proxy, contentType }: Extract<Reply, { readonly type: 'session' }>,
   connection: Duplex,
-  { gone, closing, log }: Pick<ReplyTarget, 'gone' | 'closing' | 'log'>,
+  { disconnected, closing, log }: Pick<ReplyTarget, 'disconnected' | 'closing' | 'log'>,
 ): Promise<void> {
   try {
     await proxy(connection)
     closing.throwIfAborted()
   } catch (error) {
-    if (gone.aborted) return
+    if (disconnected.aborted) return
     if (!closing.aborted) log.warn({ err: errorText(error) }, 'api session failed')
     connection.write(failureNotice(contentType, errorText(error)))
     // Unread input would keep the connection from closing.
@@ -136,15 +136,15 @@ function toDuplex(message: IncomingMessage, response: ServerResponse): Duplex {
 
 async function writeStream(
   chunks: AsyncIterable<string | Uint8Array> | Iterable<string | Uint8Array>,
-  { message, response, gone, log }: ReplyTarget,
+  { message, response, disconnected, log }: ReplyTarget,
 ): Promise<void> {
   try {
-    await pipeline(Readable.from(chunks), response, { signal: gone })
+    await pipeline(Readable.from(chunks), response, { signal: disconnected })
     if (!message.complete) discard(message)
   } catch (error) {
     // The status has already been sent. Destroying the stream is the only way to keep the client
     // from mistaking a truncated response for a complete one.
-    if (!gone.aborted) log.warn({ err: errorText(error) }, 'api stream failed')
+    if (!disconnected.aborted) log.warn({ err: errorText(error) }, 'api stream failed')
     response.destroy()
   }
 }

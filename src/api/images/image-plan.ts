@@ -21,7 +21,7 @@ export function imagePlanRoutes(components: ApiComponents): readonly Route[] {
 }
 
 async function plan(components: ApiComponents, { query, signal }: ApiRequest): Promise<Reply> {
-  const { store, nodeId: ownId } = requireManager(components)
+  const { store, nodeId: localNodeId } = requireManager(components)
   const Image = query.get('image') ?? ''
   const found = await resolveReference(components, Image, { signal })
   if (found === undefined || (await components.images.find(found.digest)) === undefined) {
@@ -32,11 +32,16 @@ async function plan(components: ApiComponents, { query, signal }: ApiRequest): P
     ContainerSpec: { Image },
     Placement: { Constraints: query.getAll('constraint') },
   }
-  const nodes = eligibleNodes(store, pinTemplate(template, found)).filter(({ id }) => id !== ownId)
-  const known = [...(imageHolders(store).get(found.digest) ?? [])]
-  const holders = [ownId, ...known.flatMap(([id, held]) => (held === 'present' ? [id] : []))]
-  const up = nodes.filter(({ status }) => status.state === 'ready').map(({ id }) => id)
-  const options = { nodeIds: up, holders: [...new Set(holders)], signal }
+  const nodes = eligibleNodes(store, pinTemplate(template, found)).filter(
+    ({ id }) => id !== localNodeId,
+  )
+  const holdings = [...(imageHolders(store).get(found.digest) ?? [])]
+  const holders = [
+    localNodeId,
+    ...holdings.flatMap(([id, state]) => (state === 'present' ? [id] : [])),
+  ]
+  const readyNodeIds = nodes.filter(({ status }) => status.state === 'ready').map(({ id }) => id)
+  const options = { nodeIds: readyNodeIds, holders: [...new Set(holders)], signal }
   const costs = (await components.imageCommands?.costs(found.digest, options)) ?? []
   const hostnameOf = (id: string | undefined): string =>
     (id === undefined ? undefined : store.get('nodes', id)?.description.hostname) ?? ''

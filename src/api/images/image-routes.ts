@@ -20,7 +20,7 @@ import type { Route } from '../http/router.ts'
 import { errorLine, jsonLine, stepStream } from '../http/progress-stream.ts'
 import type { ImageCommands, ImageDetails, ImageSummary } from '../../image/ports.ts'
 
-type Removed = Awaited<ReturnType<ApiComponents['images']['remove']>>
+type RemovalResult = Awaited<ReturnType<ApiComponents['images']['remove']>>
 
 const IMAGE_FILTERS = ['reference', 'dangling', 'label', 'before', 'since', 'until'] as const
 
@@ -232,19 +232,19 @@ async function prune(components: ApiComponents, request: ApiRequest): Promise<Re
   return json({ ImagesDeleted: lines.length === 0 ? null : lines, SpaceReclaimed: freedBytes })
 }
 
-function removalJson(removed: Removed): object[] {
+function removalJson(removed: RemovalResult): object[] {
   return [
     ...removed.untagged.map((tag) => ({ Untagged: tag })),
     ...removed.deleted.map((digest) => ({ Deleted: digest })),
   ]
 }
 
-/** Docker answers 409, not 400, for an image that is in use. */
+/** Docker returns 409, not 400, for an image that is in use. */
 async function removeImage(
   components: ApiComponents,
   name: string,
   options: { readonly force: boolean; readonly requester: Requester },
-): Promise<Reply | Removed> {
+): Promise<Reply | RemovalResult> {
   try {
     return await components.images.remove(name, { ...options, inUse: imagesInUse(components) })
   } catch (error) {

@@ -33,7 +33,7 @@ const prefetchBody = z.looseObject({
 })
 
 /** Maximum number of retries when the leader or a node concurrently writes the same copies. */
-const CONFLICTS_MAX = 20
+const CONFLICT_RETRIES_MAX = 20
 
 export function prefetchRoutes(components: ApiComponents): readonly Route[] {
   const path = '/skein/images/prefetch'
@@ -84,7 +84,10 @@ function copiesJson(store: StoreView, image: string): readonly object[] {
   })
 }
 
-/** Proposes the actions from `next` until it returns none. An error can end this halfway. */
+/**
+ * Proposes the actions from `next` until it returns none. If this throws, earlier batches stay
+ * applied.
+ */
 async function writeAll(propose: Writer['propose'], next: () => readonly Action[]): Promise<void> {
   let conflicts = 0
   for (let part = 0; ; part += 1) {
@@ -94,7 +97,7 @@ async function writeAll(propose: Writer['propose'], next: () => readonly Action[
       await propose(actions, part)
     } catch (error) {
       conflicts += 1
-      if (!isContention(error) || conflicts > CONFLICTS_MAX) throw error
+      if (!isContention(error) || conflicts > CONFLICT_RETRIES_MAX) throw error
     }
   }
 }

@@ -26,9 +26,9 @@ export function decodeCredentials(
   json: unknown,
   errorMessage: string,
 ): RegistryCredentials | undefined {
-  const found = headerSchema.safeParse(withLowerCaseKeys(json))
-  if (!found.success) throw new SwarmError('INVALID_ARGUMENT', errorMessage)
-  const { username, password, auth, identitytoken, registrytoken, serveraddress } = found.data
+  const parsed = headerSchema.safeParse(withLowerCaseKeys(json))
+  if (!parsed.success) throw new SwarmError('INVALID_ARGUMENT', errorMessage)
+  const { username, password, auth, identitytoken, registrytoken, serveraddress } = parsed.data
   const [name = '', ...rest] = Buffer.from(auth ?? '', 'base64')
     .toString()
     .split(':')

@@ -37,7 +37,7 @@ export function mayBeNodeLocal(
 }
 
 /** Reports whether services might use such a network too (see `./unscoped-networks.ts`). */
-export function suitsServices(spec: NetworkSpec): boolean {
+export function isUsableByServices(spec: NetworkSpec): boolean {
   const { Labels: labels = {}, Options: options = {} } = spec
   // Compose 1 does not label the networks of files in old formats.
   const isFromCompose = COMPOSE_LABEL in labels || (!spec.Driver && spec.Attachable === true)
@@ -79,8 +79,9 @@ export async function pruneLocal(
       removed.push(name)
     } catch (error) {
       // The network is predefined, or a concurrent request removed it or connected to it.
-      const isKept = isSwarmError(error, 'PERMISSION_DENIED') || isSwarmError(error, 'NOT_FOUND')
-      if (!isKept && !isSwarmError(error, 'FAILED_PRECONDITION')) throw error
+      const isExpected =
+        isSwarmError(error, 'PERMISSION_DENIED') || isSwarmError(error, 'NOT_FOUND')
+      if (!isExpected && !isSwarmError(error, 'FAILED_PRECONDITION')) throw error
     }
   }
   return removed

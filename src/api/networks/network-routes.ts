@@ -40,7 +40,7 @@ import {
   createLocal,
   mayBeNodeLocal,
   pruneLocal,
-  suitsServices,
+  isUsableByServices,
 } from './local-network-routes.ts'
 
 const NETWORK_FILTERS = ['id', 'name', 'driver', 'scope', 'type', 'label', 'dangling'] as const
@@ -61,8 +61,8 @@ export function networkRoutes(components: ApiComponents): readonly Route[] {
       const verbose = store !== undefined && flag(request, 'verbose') && isCustom(found)
       return json({
         ...found,
-        Containers: containersOn(components, found.Id),
-        ...(verbose ? { Services: servicesOn(store, found.Id) } : {}),
+        Containers: containersJson(components, found.Id),
+        ...(verbose ? { Services: servicesJson(store, found.Id) } : {}),
       })
     }),
     route('DELETE', '/networks/{id}', 'change', (request) => remove(components, request)),
@@ -73,11 +73,11 @@ export function networkRoutes(components: ApiComponents): readonly Route[] {
         if (!isDisconnect) await ensureLocalCopy(components, network)
         // A container can still refer to a network that was removed, or to one of a swarm that this
         // node has left.
-        const isGone =
+        const isStale =
           isDisconnect &&
           isSwarmEndpoint({ network }) &&
           findJson(components, network) === undefined
-        const networkId = isGone ? network : attachableId(components, network)
+        const networkId = isStale ? network : attachableId(components, network)
         return changeConnection(components, request, { networkId, isDisconnect })
       }),
     ),
@@ -133,7 +133,7 @@ async function create(components: ApiComponents, request: ApiRequest): Promise<R
   const { state, controlAvailable, failure } = components.swarm.status()
   const hints = { isDriverNull: hasNullDriver(body), isInSwarm: state !== 'inactive' }
   const local = mayBeNodeLocal(spec, hints) ? localNetworks : undefined
-  const isUnscoped = controlAvailable && failure === undefined && suitsServices(spec)
+  const isUnscoped = controlAvailable && failure === undefined && isUsableByServices(spec)
   if (local !== undefined && (!isUnscoped || local.find(spec.Name)?.name === spec.Name)) {
     return json({ Id: await createLocal(local, spec, components), Warning: '' }, 201)
   }
@@ -187,7 +187,7 @@ function createNetworkActions(
 async function remove(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const name = parameter(request, 'id')
   const { localNetworks } = components
-  const { Id: id, Name: known } = findJson(components, name) ?? {}
+  const { Id: id, Name: networkName } = findJson(components, name) ?? {}
   if (id !== undefined && localNetworks?.find(id)?.id === id) {
     const original = findSwarmNetwork(components, id)
     const isIdle = localNetworks.endpointsOf(id).size === 0
@@ -201,7 +201,7 @@ async function remove(components: ApiComponents, request: ApiRequest): Promise<R
   const { store, change } = requireWriter(components, request)
   if (id === undefined) throw notFound(name)
   if (isPredefined(id)) {
-    const message = `${known} is a pre-defined network and cannot be removed`
+    const message = `${networkName} is a pre-defined network and cannot be removed`
     throw new SwarmError('PERMISSION_DENIED', message)
   }
   await change(() => {
@@ -255,11 +255,11 @@ function findJson(
   scope = '',
 ): NetworkJson | undefined {
   const store = components.context()?.store
-  const known =
+  const candidates =
     scope === 'swarm'
       ? [...networkList(store), ...swarmPredefined(store)]
       : visibleNetworks(components)
-  const all = known.filter((network) => scope === '' || network.Scope === scope)
+  const all = candidates.filter((network) => scope === '' || network.Scope === scope)
   const exact =
     all.find((network) => network.Id === reference) ??
     all.find((network) => network.Name === reference)
@@ -274,13 +274,13 @@ function findJson(
 }
 
 /** This node's containers on the network, as Docker shows them. */
-function containersOn(components: ApiComponents, networkId: string): object {
+function containersJson(components: ApiComponents, networkId: string): object {
   const local = membersJson(components.localNetworks?.endpointsOf(networkId) ?? new Map())
   const swarm = components.context()
-  return swarm === undefined ? local : { ...local, ...tasksOn(swarm, networkId) }
+  return swarm === undefined ? local : { ...local, ...taskEndpointsJson(swarm, networkId) }
 }
 
-function tasksOn({ store, nodeId }: SwarmContext, networkId: string): object {
+function taskEndpointsJson({ store, nodeId }: SwarmContext, networkId: string): object {
   const running = store.find('tasks', 'nodeId', nodeId).filter(({ status, networks = [] }) => {
     return (
       status.state === 'running' &&
@@ -299,7 +299,7 @@ function tasksOn({ store, nodeId }: SwarmContext, networkId: string): object {
 }
 
 /** Builds the `--verbose` section: the network's services with their addresses, ports and tasks. */
-function servicesOn(store: StoreView, networkId: string): object {
+function servicesJson(store: StoreView, networkId: string): object {
   const entries = store.list('services').flatMap((service) => {
     const isAttached = service.endpoint?.networks?.some(
       (attachment) => attachment.networkId === networkId,

@@ -53,8 +53,8 @@ export function decodeNetworkSpec(value: unknown): NetworkSpec {
     throw new SwarmError('UNIMPLEMENTED', message)
   }
   if (spec.Name === '') throw new SwarmError('INVALID_ARGUMENT', 'network name is required')
-  const { ConfigFrom: _configFrom, CheckDuplicate: _checkDuplicate, ...known } = spec
-  return known
+  const { ConfigFrom: _configFrom, CheckDuplicate: _checkDuplicate, ...networkSpec } = spec
+  return networkSpec
 }
 
 /** `POST /networks/{id}/connect` and `disconnect`. */

@@ -10,7 +10,7 @@
  */
 import type { IncomingMessage } from 'node:http'
 import { SwarmError } from '../../base/errors.ts'
-import { CHANGE_GROUP } from '../access/callers.ts'
+import { FULL_ACCESS_GROUP } from '../access/callers.ts'
 import type { LocalCallers } from '../access/callers.ts'
 import type { RegistryPasswords } from './passwords.ts'
 
@@ -58,7 +58,7 @@ export class RegistryAccess {
     if (caller?.access === 'change') return { user: caller.user, token: LOCAL_TOKEN }
     const subject = caller === undefined ? 'pulling' : `user ${caller.user}: pulling`
     throw this.#authError(
-      `${subject} requires root, membership of the ${CHANGE_GROUP} group, or a password`,
+      `${subject} requires root, membership of the ${FULL_ACCESS_GROUP} group, or a password`,
     )
   }
 

@@ -11,7 +11,7 @@ import { systemCode } from '../../base/storage-error.ts'
 import { HttpServer } from '../http/http-server.ts'
 import type { RegistryEndpoint } from '../ports.ts'
 import type { Reply } from '../http/reply.ts'
-import { bodyOf } from '../http/request.ts'
+import { drainableBody } from '../http/request.ts'
 import { Router, route } from '../http/router.ts'
 import { RegistryAccess } from './access.ts'
 import { blobRoutes } from './blobs.ts'
@@ -189,7 +189,7 @@ export class RegistryServer implements RegistryEndpoint, AsyncDisposable {
       parameters: match.parameters,
       query: new URLSearchParams(query),
       headers,
-      body: bodyOf(message),
+      body: drainableBody(message),
       signal,
       requester: { user, command: 'registry push' },
       isSelf: () => this.#access.isSelf(message),

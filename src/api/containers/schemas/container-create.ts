@@ -53,8 +53,8 @@ export function decodeContainerChanges(value: unknown): ContainerChanges {
   assertSupported({}, host)
   // The docker CLI sends every field, and uses empty or 0 for those that the user did not set.
   const restart = (host.RestartPolicy?.Name ?? '') === '' ? undefined : parseRestartPolicy(host)
-  const asked = Object.fromEntries(Object.entries(host).filter(([, field]) => !isEmpty(field)))
-  return { restart, resources: toResources(host), limits: kernelLimits(host), asked }
+  const requested = Object.fromEntries(Object.entries(host).filter(([, field]) => !isEmpty(field)))
+  return { restart, resources: toResources(host), limits: kernelLimits(host), asked: requested }
 }
 
 function containerSpec(body: ContainerBody, host: HostConfig): ContainerSpec {
@@ -163,7 +163,7 @@ function kernelLimits(host: HostConfig): KernelLimits {
     cpus: host.CpusetCpus || undefined,
     memoryNodes: host.CpusetMems || undefined,
     memoryAndSwap: host.MemorySwap || undefined,
-    // Docker's CLI writes -1 for "not given".
+    // The docker CLI sends -1 for "not set".
     swappiness: (host.MemorySwappiness ?? -1) < 0 ? undefined : host.MemorySwappiness,
     blockWeight: host.BlkioWeight || undefined,
   })

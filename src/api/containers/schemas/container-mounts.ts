@@ -11,7 +11,7 @@ const PROPAGATION = /^r?(?:private|shared|slave)$/
  * Modes with no effect here: the default `rw`, modes for files shared with a virtual machine, and
  * SELinux relabelling, which every mount gets where labels are in use.
  */
-const HARMLESS = /^(?:rw|consistent|cached|delegated|[zZ])$/
+const IGNORED_MODES = /^(?:rw|consistent|cached|delegated|[zZ])$/
 
 /** @throws INVALID_ARGUMENT */
 export function parseMounts(
@@ -46,7 +46,9 @@ function bindMount(spec: string): MountSpec {
   }
   const optionList = modes.split(',').filter((option) => option !== '')
   const propagation = optionList.find((option) => PROPAGATION.test(option))
-  const others = optionList.filter((option) => option !== propagation && !HARMLESS.test(option))
+  const others = optionList.filter(
+    (option) => option !== propagation && !IGNORED_MODES.test(option),
+  )
   const isReadOnly = others.includes('ro')
   const isNoCopy = others.includes('nocopy')
   if (others.some((option) => option !== 'ro' && option !== 'nocopy')) {
@@ -71,8 +73,8 @@ function tmpfsMount(target: string, options: string): MountSpec {
   const SizeBytes = size === undefined ? undefined : parseBytes(size)
   const Mode = mode === undefined ? undefined : Number.parseInt(mode, 8)
   const execOption = optionList.findLast((option) => option === 'exec' || option === 'noexec')
-  const known = /^(?:rw|ro|nosuid|nodev|exec|noexec|size=.*|mode=.*)$/
-  const unknown = optionList.find((option) => !known.test(option))
+  const supported = /^(?:rw|ro|nosuid|nodev|exec|noexec|size=.*|mode=.*)$/
+  const unknown = optionList.find((option) => !supported.test(option))
   if (unknown !== undefined || Number.isNaN(SizeBytes) || Number.isNaN(Mode)) {
     throw invalid(`invalid tmpfs option ${JSON.stringify(unknown ?? options)}`)
   }

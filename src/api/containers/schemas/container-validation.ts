@@ -43,9 +43,9 @@ export function assertSupported(body: ContainerBody, host: HostConfig): void {
   for (const [name, reason] of Object.entries(UNSUPPORTED_FIELDS)) {
     if (!isEmpty(host[name])) throw new SwarmError('UNIMPLEMENTED', `${name}: ${reason}`)
   }
-  for (const [name, known] of SUPPORTED_VALUES) {
+  for (const [name, allowed] of SUPPORTED_VALUES) {
     const value = host[name]
-    if (typeof value === 'string' && !known.test(value)) {
+    if (typeof value === 'string' && !allowed.test(value)) {
       throw new SwarmError('INVALID_ARGUMENT', `${name}: "${value}" is not supported`)
     }
   }

@@ -4,7 +4,7 @@ import { printableLine } from '../../../base/printable.ts'
 import type { Arguments } from '../../parser/arguments.ts'
 import { CommandError } from '../../parser/command.ts'
 import type { Command, CommandContext, Flag } from '../../parser/command.ts'
-import { CHANGE_GROUP, HIDDEN } from '../../../api/access/callers.ts'
+import { FULL_ACCESS_GROUP, HIDDEN } from '../../../api/access/callers.ts'
 import { SwarmApi } from '../../client/swarm-api.ts'
 import { SETTING_FLAGS, changedSettings } from './swarm-settings.ts'
 import { unlockKeyText, fetchUnlockKey } from './swarm-lock.ts'
@@ -274,7 +274,9 @@ async function roleToken(api: SwarmApi, role: 'worker' | 'manager'): Promise<str
   const { JoinTokens: tokens } = await api.swarm()
   const token = role === 'worker' ? tokens.Worker : tokens.Manager
   if (token !== HIDDEN) return token
-  throw new CommandError(`only root and members of the ${CHANGE_GROUP} group can view join tokens`)
+  throw new CommandError(
+    `only root and members of the ${FULL_ACCESS_GROUP} group can view join tokens`,
+  )
 }
 
 async function createSingleUseToken({ client }: CommandContext, role: string): Promise<string> {

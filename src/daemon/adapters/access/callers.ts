@@ -7,7 +7,7 @@ import { readFileSync, statSync } from 'node:fs'
 import { chmod } from 'node:fs/promises'
 import type { Socket } from 'node:net'
 import { dirname } from 'node:path'
-import { CHANGE_GROUP, READER_GROUP } from '../../../api/access/callers.ts'
+import { FULL_ACCESS_GROUP, READER_GROUP } from '../../../api/access/callers.ts'
 import type { Caller, Callers } from '../../../api/access/callers.ts'
 import { descriptorOf } from '../../../host/socket-descriptor.ts'
 import { parseGroups, parsePasswd } from '../../../formats/user-database.ts'
@@ -48,7 +48,7 @@ export async function openToGroups(
   socketPath: string,
   files: UserFiles = HOST_FILES,
 ): Promise<void> {
-  const hasGroups = [CHANGE_GROUP, READER_GROUP].some(
+  const hasGroups = [FULL_ACCESS_GROUP, READER_GROUP].some(
     (name) => lookUpGid(name, files) !== undefined,
   )
   const isShared = hasGroups && process.getuid?.() === 0
@@ -86,7 +86,7 @@ export class CallerRights {
     if (uid === 0 || uid === process.getuid?.()) return 'change'
     const socket = statSync(this.#socketPath, { throwIfNoEntry: false })
     if (
-      [socket?.gid, lookUpGid(CHANGE_GROUP, this.#files)].some(
+      [socket?.gid, lookUpGid(FULL_ACCESS_GROUP, this.#files)].some(
         (gid) => gid !== undefined && gids.includes(gid),
       )
     )
