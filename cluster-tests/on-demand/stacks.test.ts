@@ -19,19 +19,19 @@ const TIMEOUT_MS = 120_000
 /**
  * Each stack's scale argument and optional override file. The main file is named after the stack.
  */
-const STACKS: Readonly<Record<string, { readonly scaled: string; readonly more?: string }>> = {
-  agent: { scaled: 'page=2' },
-  blog: { scaled: 'site=3' },
-  broker: { scaled: 'broker=2' },
-  files: { scaled: 'share=2' },
-  metrics: { scaled: 'collector=1' },
-  private: { scaled: 'one=2' },
-  proxy: { scaled: 'behind=2' },
-  rolling: { scaled: 'api=2' },
-  search: { scaled: 'node=1' },
-  shared: { scaled: 'second=1', more: 'shared.north.yml' },
-  vault: { scaled: 'vault=2' },
-  worker: { scaled: 'worker=2' },
+const STACKS: Readonly<Record<string, { readonly scale: string; readonly override?: string }>> = {
+  agent: { scale: 'page=2' },
+  blog: { scale: 'site=3' },
+  broker: { scale: 'broker=2' },
+  files: { scale: 'share=2' },
+  metrics: { scale: 'collector=1' },
+  private: { scale: 'one=2' },
+  proxy: { scale: 'behind=2' },
+  rolling: { scale: 'api=2' },
+  search: { scale: 'node=1' },
+  shared: { scale: 'second=1', override: 'shared.north.yml' },
+  vault: { scale: 'vault=2' },
+  worker: { scale: 'worker=2' },
 }
 const NAMES = Object.keys(STACKS)
 
@@ -68,7 +68,7 @@ class User {
   }
 
   async deploy(t: ExecutionContext, name: string, version: string): Promise<void> {
-    const files = [`${name}.yml`, STACKS[name]?.more ?? []].flat()
+    const files = [`${name}.yml`, STACKS[name]?.override ?? []].flat()
     const args = files.flatMap((file) => ['--compose-file', join(FILES, file)])
     const values = { VERSION: version, PLACE: this.#directory }
     const { code, stderr } = await this.#run(['stack', 'deploy', ...args, name], values)
@@ -115,7 +115,7 @@ function isConverged(service: ServiceJson, all: readonly ServiceTask[], version:
     return ServiceID === service.ID && DesiredState === 'running'
   })
   const isCurrent = tasks.every(({ Spec: { ContainerSpec } }) => {
-    const variable = ContainerSpec.Env?.find((each) => each.startsWith('VERSION='))
+    const variable = ContainerSpec.Env?.find((entry) => entry.startsWith('VERSION='))
     return variable === undefined || variable === `VERSION=${version}`
   })
   const isUpdating = service.UpdateStatus?.State === 'updating'
@@ -150,7 +150,7 @@ testUnless(missing).serial(
     for (const name of NAMES) await user.deploy(t, name, '1')
     await user.untilRunning('1')
 
-    const scaled = Object.entries(STACKS).map(([name, stack]) => `${name}_${stack.scaled}`)
+    const scaled = Object.entries(STACKS).map(([name, stack]) => `${name}_${stack.scale}`)
     await user.docker(t, 'service', 'scale', '--detach', ...scaled)
     await user.untilRunning('1')
 
@@ -169,7 +169,7 @@ testUnless(missing).serial(
     }
     for (const kind of ['service', 'secret', 'config', 'stack'])
       t.deepEqual(await remaining(kind), [], kind)
-    await until('the networks to be gone', async () => (await remaining('network')).length === 0)
+    await until('the networks to be removed', async () => (await remaining('network')).length === 0)
     t.true((await remaining('volume')).includes('blog_data'))
   },
 )

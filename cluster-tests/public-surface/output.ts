@@ -8,7 +8,7 @@ import type { TestSwarm } from '../harness/swarm.ts'
 
 const STACK = `services:\n  idle:\n    image: ${IMAGE}\n    deploy:\n      replicas: 0\n`
 
-/** Each runs only if the release has the command. */
+/** Setup commands. Each runs only if the release supports it. */
 const SETUP = [
   'swarm init',
   'image load --input IMAGE_FILE',

@@ -15,9 +15,9 @@ import type {
 import { ROOT } from '../../scripts/daemon-process.ts'
 
 export interface RaftSurface {
-  /** `raft-ts/storage exports LogStore` */
+  /** Entries such as `raft-ts/storage exports LogStore`. */
   readonly raftExports: string[]
-  /** `Raft.apply(0): Uint8Array` */
+  /** Entries such as `Raft.apply(0): Uint8Array`. */
   readonly raftTypes: string[]
 }
 
@@ -80,8 +80,8 @@ function listExports({ checker, program }: Project, entryPoint: string, file: st
 class TypeWalker {
   readonly #checker: Checker
   readonly #exports: ReadonlyMap<string, TypeSymbol>
-  /** The types being expanded, to stop at recursive ones. */
-  readonly #open = new Set<number>()
+  /** IDs of the types currently being expanded, used to stop at recursive types. */
+  readonly #expanding = new Set<number>()
 
   constructor(checker: Checker, exports: ReadonlyMap<string, TypeSymbol>) {
     this.#checker = checker
@@ -100,7 +100,7 @@ class TypeWalker {
 
   // Names a type that is exported or built in, and expands any other.
   *#describe(path: string, type: Type | undefined): Generator<string> {
-    if (type === undefined || this.#open.has(type.id)) return
+    if (type === undefined || this.#expanding.has(type.id)) return
     const name = this.#publicName(type)
     if (name === undefined) {
       yield* this.#expand(path, type)
@@ -123,7 +123,7 @@ class TypeWalker {
   }
 
   *#expand(path: string, type: Type): Generator<string> {
-    this.#open.add(type.id)
+    this.#expanding.add(type.id)
     if (type.isUnionType() || type.isIntersectionType()) {
       for (const part of type.getTypes()) yield* this.#describe(path + this.#variant(part), part)
     } else if (type.isObjectType()) {
@@ -131,14 +131,14 @@ class TypeWalker {
     } else {
       yield `${path}: ${type.isTypeParameter() ? 'generic' : this.#primitiveName(type)}`
     }
-    this.#open.delete(type.id)
+    this.#expanding.delete(type.id)
   }
 
   #primitiveName(type: Type): string {
     return type.flags & TypeFlags.UniqueESSymbol ? 'symbol' : this.#checker.typeToString(type)
   }
 
-  /** `{"vote"}` for the variant of a union whose `type` is `'vote'`. */
+  /** Returns the label of a union variant, such as `{vote}` if its `type` is `'vote'`. */
   #variant(type: Type): string {
     const tag = type.isObjectType() ? this.#checker.getPropertyOfType(type, 'type') : undefined
     const value = tag && this.#checker.getTypeOfSymbol(tag)

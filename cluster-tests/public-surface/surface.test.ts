@@ -1,4 +1,4 @@
-/** This checkout must offer everything that the recorded releases offered. */
+/** Checks that this checkout offers everything that the recorded releases offered. */
 import { mkdtempDisposableSync, readFileSync, readdirSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { basename, join } from 'node:path'
@@ -32,7 +32,7 @@ function findMissing(release: string, recorded: Surface, current: Partial<Surfac
   return (Object.keys(current) as (keyof Surface)[]).flatMap((section) => {
     const offered = new Set(current[section])
     return recorded[section]
-      .filter((entry) => !offered.has(entry) && !exceptions.some((known) => known.test(entry)))
+      .filter((entry) => !offered.has(entry) && !exceptions.some((pattern) => pattern.test(entry)))
       .map((entry) => `${release} ${section}: ${entry}`)
   })
 }

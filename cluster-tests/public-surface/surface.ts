@@ -45,7 +45,7 @@ export async function observeProgram(
   using cli = new CliSession(root, { env, execArgv })
 
   const commands = await listCommands(cli)
-  // The daemon then runs tasks on hosts without containers too.
+  // With this flag the daemon can also run tasks on hosts that do not support containers.
   const flags = commands.includes('skein daemon --isolation VALUE') ? ['--isolation', 'copy'] : []
   await daemon.replaceBy({ command: [process.execPath, ...execArgv, cliMain(root)], flags })
   const routes = await listRoutes(daemon.socket, candidateRoutes)

@@ -127,7 +127,7 @@ export const FLAKY_PREFIX = 'flaky:'
 const OUTPUT_DRAIN_MS = 2_000
 
 /** Returns the lines of ava's output that report a failure. */
-export function failuresIn(output: string): readonly string[] {
+export function findFailures(output: string): readonly string[] {
   const lines = stripVTControlCharacters(output).split('\n')
   return lines.map((line) => line.trim()).filter((line) => FAILURE.test(line))
 }
@@ -142,7 +142,7 @@ async function run({ name, minutes, command }: ExtendedTest): Promise<Result> {
   const lines = createInterface({ input: child.stdout })
   lines.on('line', (line) => {
     process.stdout.write(`${line}\n`)
-    failures.push(...failuresIn(line))
+    failures.push(...findFailures(line))
     if (line.startsWith(FLAKY_PREFIX)) flaky.push(line)
   })
   const [code, signal] = (await once(child, 'exit')) as [number | null, NodeJS.Signals | null]

@@ -23,7 +23,7 @@ const UNHANDLED_REJECTION = `import test from 'ava'
 test('forgets a promise', (t) => { Promise.reject(new Error('lost')); t.pass() })`
 
 /** Creates a project with one flaky and one stable file. `run` returns the runner's status and output. */
-function project(t: ExecutionContext, runner: string) {
+function createProject(t: ExecutionContext, runner: string) {
   const cwd = mkdtempSync(join(tmpdir(), 'skein-runner-'))
   t.teardown(() => rmSync(cwd, { recursive: true }))
   const write = (name: string, text: string): void => writeFileSync(join(cwd, name), text)
@@ -44,7 +44,7 @@ function project(t: ExecutionContext, runner: string) {
 
 for (const runner of ['parallel.ts', 'suite.ts']) {
   test(`${runner}: a listed file is retried on its own, and only a second failure counts`, (t) => {
-    const { write, run } = project(t, runner)
+    const { write, run } = createProject(t, runner)
     const [status, output] = run()
     t.is(status, 0, output)
     t.regex(output, /\nflaky: \S+\/flaky\.test\.ts passed alone, after: .*late.*\nall passed\n$/)
@@ -55,7 +55,7 @@ for (const runner of ['parallel.ts', 'suite.ts']) {
   })
 
   test(`${runner}: a file that is not on the list is not retried`, (t) => {
-    const { write, run } = project(t, runner)
+    const { write, run } = createProject(t, runner)
     write('src/unlisted.test.ts', FLAKY.replaceAll("'ran'", "'ran-unlisted'"))
     const [status, output] = run()
     t.is(status, 1, output)
@@ -63,12 +63,12 @@ for (const runner of ['parallel.ts', 'suite.ts']) {
   })
 }
 
-for (const [what, text] of [
+for (const [problem, text] of [
   ['an unhandled rejection', UNHANDLED_REJECTION],
   ['a crash', `${STABLE}\nprocess.kill(process.pid, 'SIGKILL')`],
 ] as const) {
-  test(`suite.ts: a flaky file does not hide ${what} in another file`, (t) => {
-    const { write, run } = project(t, 'suite.ts')
+  test(`suite.ts: a flaky file does not hide ${problem} in another file`, (t) => {
+    const { write, run } = createProject(t, 'suite.ts')
     write('cluster-tests/membership/other.test.ts', text)
     const [status, output] = run()
     t.is(status, 1, output)

@@ -3,7 +3,8 @@ import { RELEASE_COMMITS, earlierRelease } from '../harness/releases.ts'
 import type { Release } from '../harness/releases.ts'
 
 for (const release of Object.keys(RELEASE_COMMITS) as Release[]) {
-  const found = earlierRelease(release)
+  const program = earlierRelease(release)
   // `SKEIN_TEST_MAY_SKIP` decides whether the tests that need this release are skipped or fail.
-  if ('reason' in found) process.stderr.write(`release ${release} is missing: ${found.reason}\n`)
+  if ('reason' in program)
+    process.stderr.write(`release ${release} is missing: ${program.reason}\n`)
 }

@@ -7,7 +7,7 @@ import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { stripVTControlCharacters } from 'node:util'
 import { HELP, exitWithUsage, parseCommandLine } from '../../scripts/usage.ts'
-import { failuresIn } from './extended.ts'
+import { findFailures } from './extended.ts'
 import { listFiles, retryFailures, loadSettings } from './test-files.ts'
 
 const USAGE = `Usage: node cluster-tests/runner/suite.ts CONFIG
@@ -36,7 +36,7 @@ function candidateFiles(failure: string, files: readonly string[]): string[] {
 /** Maps each failed file to its first failure. Returns undefined if anything else went wrong. */
 function failedFiles(output: string, files: readonly string[]): Map<string, string> | undefined {
   const failed = new Map<string, string>()
-  for (const failure of failuresIn(output)) {
+  for (const failure of findFailures(output)) {
     const candidates = candidateFiles(failure, files)
     if (candidates.length === 0) return undefined
     for (const file of candidates) failed.set(file, failed.get(file) ?? failure)
@@ -44,7 +44,7 @@ function failedFiles(output: string, files: readonly string[]): Map<string, stri
   return failed.size === 0 || OTHER_PROBLEM.test(output) ? undefined : failed
 }
 
-async function passes(config: string): Promise<boolean> {
+async function runSuite(config: string): Promise<boolean> {
   const args = ['ava', '--config', config, ...(process.stdout.isTTY ? ['--color'] : [])]
   const child = spawn('npx', args, { stdio: ['ignore', 'pipe', 'inherit'] })
   const chunks: Buffer[] = []
@@ -60,4 +60,4 @@ const { positionals } = parseCommandLine(USAGE, { options: { help: HELP }, allow
 const [config] = positionals
 if (config === undefined || positionals.length > 1)
   exitWithUsage(USAGE, 'expected exactly one configuration file')
-process.exitCode = Number(!(await passes(config)))
+process.exitCode = Number(!(await runSuite(config)))

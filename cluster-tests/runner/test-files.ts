@@ -4,7 +4,7 @@ import { once } from 'node:events'
 import { globSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { pathToFileURL } from 'node:url'
-import { failuresIn, FLAKY_PREFIX } from './extended.ts'
+import { findFailures, FLAKY_PREFIX } from './extended.ts'
 import { isRetried } from './retried-files.ts'
 
 /** The parts of an ava configuration that the runners use. */
@@ -13,7 +13,7 @@ interface Settings {
   readonly serial: boolean
   /** How many files run at once when `serial` is false. The default is 1. */
   readonly concurrency?: number
-  readonly sortTestFiles?: (one: string, other: string) => number
+  readonly sortTestFiles?: (a: string, b: string) => number
 }
 
 /**
@@ -36,7 +36,7 @@ export async function runFile(
   const seconds = Math.round((performance.now() - startedAt) / 1000)
   const output = Buffer.concat(chunks).toString()
   process.stdout.write(`\n-- ${file}, ${seconds} s\n${output}`)
-  return code === 0 ? undefined : (failuresIn(output)[0] ?? `exit code ${code}`)
+  return code === 0 ? undefined : (findFailures(output)[0] ?? `exit code ${code}`)
 }
 
 export async function loadSettings(config: string): Promise<Settings> {

@@ -16,7 +16,10 @@ const MARKER = 'marker-'
 const SECRETS = new RegExp(`${MARKER}[\\w-]+|SWMTKN-|SWMKEY-`, 'g')
 const [READER_UID, READERS_GID] = [12_020, 12_021]
 
-/** Options of CIFS and Ceph shares. None of them is mounted: the type is unknown to the kernel. */
+/**
+ * Mount options for CIFS and Ceph shares. None of them is actually mounted, because the kernel does
+ * not know the file system type.
+ */
 const VOLUME_OPTIONS = [
   { o: `username=ann,password=${MARKER}plain,rw` },
   { o: `password=a,,${MARKER}comma` },
@@ -68,7 +71,7 @@ async function plantInServices(swarm: TestSwarm, daemon: Daemon): Promise<void> 
   }
   const Test = ['CMD-SHELL', 'echo "$PASSWORD"; exit 1']
   const Healthcheck = { Test, Interval: 100e6, Retries: 1 }
-  await create('ill', { Env: [`PASSWORD=${MARKER}health`], Healthcheck })
+  await create('unhealthy', { Env: [`PASSWORD=${MARKER}health`], Healthcheck })
   await create('braces', { Env: [`PASSWORD={{${MARKER}template}}`] })
   await create('shares', { Mounts: MOUNTS.toReversed() })
   await create('web', { Env: [`PASSWORD=${MARKER}previous`], Healthcheck: { Test: ['NONE'] } })
@@ -106,7 +109,7 @@ async function readerPaths(swarm: TestSwarm, daemon: Daemon): Promise<string[]> 
   }
   const names: Readonly<Record<string, readonly string[]>> = {
     nodes: (await swarm.nodes(daemon)).map(({ ID }) => ID),
-    services: ['web', 'ill', 'braces', 'shares'],
+    services: ['web', 'unhealthy', 'braces', 'shares'],
     tasks: tasks.map(({ ID }) => ID),
     images: [IMAGE, 'built:1'],
     distribution: ['built:1'],
@@ -114,7 +117,7 @@ async function readerPaths(swarm: TestSwarm, daemon: Daemon): Promise<string[]> 
     volumes: MOUNTS.map(({ Source }) => Source),
     secrets: ['key'],
     configs: ['site'],
-    containers: ['web.1', 'ill.1', 'local'],
+    containers: ['web.1', 'unhealthy.1', 'local'],
     exec: [Id],
     plugins: ['none'],
   }
@@ -155,8 +158,8 @@ rootTest('no route shows a secret to a read-only user', async (t) => {
 
   const replies = await getAs('reader', daemon, paths)
   t.deepEqual(findSecrets(replies), [])
-  const refused = replies.filter(([, status]) => status === 403).map(([path]) => path)
-  t.deepEqual(refused, revealing)
+  const forbidden = replies.filter(([, status]) => status === 403).map(([path]) => path)
+  t.deepEqual(forbidden, revealing)
   t.false(replies.some(([, , body]) => body.includes(btoa(`${MARKER}secret`))))
   // Task errors are stored in plaintext on every node.
   const errors = (await swarm.tasks(daemon)).map(({ Status }) => Status.Err).join('\n')

@@ -22,21 +22,24 @@ const NOBODY = ['--reuid', '65534', '--regid', '65534', '--clear-groups']
 /** A party in the table. Each method attempts an action and returns whether it succeeded. */
 interface Actor {
   /** Searches for text through the CLI or on disk. */
-  reads(text: string): Promise<boolean>
-  joinTokens(): Promise<boolean>
-  changesServices(): Promise<boolean>
+  canRead(text: string): Promise<boolean>
+  canReadJoinTokens(): Promise<boolean>
+  canChangeServices(): Promise<boolean>
   /** Loads a different image under a name that the swarm uses. */
-  namesImages(): Promise<boolean>
-  promotes(): Promise<boolean>
+  canRetagImages(): Promise<boolean>
+  canPromote(): Promise<boolean>
 }
 
 const ROWS: readonly (readonly [string, (actor: Actor) => Promise<boolean>])[] = [
-  ['Read the names, images, settings and configs of services', (actor) => actor.reads(LABEL)],
-  ['Read the environment and secrets of services on other nodes', (actor) => actor.reads(PASSWORD)],
-  ['Read join tokens', (actor) => actor.joinTokens()],
-  ['Change services', (actor) => actor.changesServices()],
-  ['Change which image a tag refers to', (actor) => actor.namesImages()],
-  ['Promote a node to manager', (actor) => actor.promotes()],
+  ['Read the names, images, settings and configs of services', (actor) => actor.canRead(LABEL)],
+  [
+    'Read the environment and secrets of services on other nodes',
+    (actor) => actor.canRead(PASSWORD),
+  ],
+  ['Read join tokens', (actor) => actor.canReadJoinTokens()],
+  ['Change services', (actor) => actor.canChangeServices()],
+  ['Change which image a tag refers to', (actor) => actor.canRetagImages()],
+  ['Promote a node to manager', (actor) => actor.canPromote()],
 ]
 
 /** Someone who controls a node, including its CLI and its disk. */
@@ -49,20 +52,20 @@ class NodeActor implements Actor {
     this.#swarm = swarm
   }
 
-  async reads(text: string): Promise<boolean> {
+  async canRead(text: string): Promise<boolean> {
     const { stdout } = await skein(this.#daemon, 'service', 'inspect', 'secretive')
     return stdout.includes(text) || filesWith(text, this.#daemon.dataDirectory).length > 0
   }
 
-  joinTokens(): Promise<boolean> {
-    return this.#can('swarm', 'join-token', '--quiet', 'worker')
+  canReadJoinTokens(): Promise<boolean> {
+    return this.#succeeds('swarm', 'join-token', '--quiet', 'worker')
   }
 
-  changesServices(): Promise<boolean> {
-    return this.#can('service', 'update', '--detach', '--label-add', 'seen=1', 'secretive')
+  canChangeServices(): Promise<boolean> {
+    return this.#succeeds('service', 'update', '--detach', '--label-add', 'seen=1', 'secretive')
   }
 
-  async namesImages(): Promise<boolean> {
+  async canRetagImages(): Promise<boolean> {
     const { name } = this.#daemon.options
     const output = join(this.#swarm.directory, `${name}.tar`)
     const content = new TextEncoder().encode(name)
@@ -76,11 +79,11 @@ class NodeActor implements Actor {
     return inspected.includes(digest)
   }
 
-  promotes(): Promise<boolean> {
-    return this.#can('node', 'promote', 'n3')
+  canPromote(): Promise<boolean> {
+    return this.#succeeds('node', 'promote', 'n3')
   }
 
-  async #can(...args: readonly string[]): Promise<boolean> {
+  async #succeeds(...args: readonly string[]): Promise<boolean> {
     return (await skein(this.#daemon, ...args)).code === 0
   }
 }
@@ -93,7 +96,7 @@ class UserActor implements Actor {
     this.#daemon = daemon
   }
 
-  async reads(text: string): Promise<boolean> {
+  async canRead(text: string): Promise<boolean> {
     const images = `http://${REGISTRY}/v2/hello/manifests/1`
     const token = ['--header', 'Authorization: Bearer local']
     const response =
@@ -103,21 +106,21 @@ class UserActor implements Actor {
     return response.includes(text) || /sha256/.test(response) || found !== ''
   }
 
-  async joinTokens(): Promise<boolean> {
+  async canReadJoinTokens(): Promise<boolean> {
     return (await this.#request('GET', '/swarm')).includes('SWMTKN')
   }
 
-  async changesServices(): Promise<boolean> {
+  async canChangeServices(): Promise<boolean> {
     await this.#request('DELETE', '/services/secretive')
     return (await skein(this.#daemon, 'service', 'inspect', 'secretive')).code !== 0
   }
 
-  async namesImages(): Promise<boolean> {
+  async canRetagImages(): Promise<boolean> {
     await this.#request('DELETE', `/images/${IMAGE}`)
     return !(await skeinOk(this.#daemon, 'image', 'ls')).includes('hello')
   }
 
-  async promotes(): Promise<boolean> {
+  async canPromote(): Promise<boolean> {
     return (await this.#request('POST', '/skein/nodes/n3/revoke')).includes('WasManager')
   }
 
@@ -140,16 +143,16 @@ class ContainerActor implements Actor {
     this.#socket = daemon.socket
   }
 
-  reads(text: string): Promise<boolean> {
+  canRead(text: string): Promise<boolean> {
     const entries = readdirSync(this.#root).filter((name) => !['proc', 'sys', 'dev'].includes(name))
     const paths = entries.map((name) => join(this.#root, name))
     return Promise.resolve(paths.some((directory) => filesWith(text, directory).length > 0))
   }
 
-  joinTokens = (): Promise<boolean> => this.#hasSocket()
-  changesServices = (): Promise<boolean> => this.#hasSocket()
-  namesImages = (): Promise<boolean> => this.#hasSocket()
-  promotes = (): Promise<boolean> => this.#hasSocket()
+  canReadJoinTokens = (): Promise<boolean> => this.#hasSocket()
+  canChangeServices = (): Promise<boolean> => this.#hasSocket()
+  canRetagImages = (): Promise<boolean> => this.#hasSocket()
+  canPromote = (): Promise<boolean> => this.#hasSocket()
 
   #hasSocket(): Promise<boolean> {
     const paths = [this.#socket, '/run/skein/skein.sock', '/var/run/docker.sock']
@@ -173,14 +176,14 @@ function readDocumentedTable(): {
 } {
   const text = readFileSync(join(import.meta.dirname, '../../docs/reference/security.md'), 'utf8')
   const table = text.slice(text.indexOf('| Action | Non-member')).split('\n\n')[0] ?? ''
-  const [head = [], _line, ...rows] = table.split('\n').map((line) => {
+  const [header = [], _separator, ...rows] = table.split('\n').map((line) => {
     return line
       .split('|')
       .slice(1, -1)
       .map((cell) => cell.trim())
   })
   return {
-    columns: head.slice(1),
+    columns: header.slice(1),
     rows: new Map(rows.map(([name = '', ...cells]) => [name, cells])),
   }
 }
@@ -234,7 +237,7 @@ needing('root', 'namespaces').serial(
     for (const [column, actor] of actors) {
       const expected = ROWS.map(([row]) => rows.get(row)?.[columns.indexOf(column)])
       const found: string[] = []
-      for (const [, can] of ROWS) found.push((await can(actor)) ? 'yes' : 'no')
+      for (const [, attempt] of ROWS) found.push((await attempt(actor)) ? 'yes' : 'no')
       t.deepEqual(found, expected, column)
     }
     t.is(actors.size, columns.length)

@@ -27,7 +27,7 @@ test.serial("a service's passwords and secrets are never stored in plaintext", a
   t.true(readEnvironment(pid).includes(`PASSWORD=${PASSWORD}`))
   // The task may fail if mounts are unavailable here, but its node has still received the spec.
   const volume = `type=volume,src=nas,dst=/nas,volume-opt=type=tmpfs,volume-opt=device=${PASSWORD}`
-  const once = ['--restart-condition', 'none', '--mount', volume]
+  const volumeFlags = ['--restart-condition', 'none', '--mount', volume]
   const onThird = ['--constraint', 'node.hostname==n3']
   await skeinOk(
     second,
@@ -37,7 +37,7 @@ test.serial("a service's passwords and secrets are never stored in plaintext", a
     '--name',
     'nas',
     ...onThird,
-    ...once,
+    ...volumeFlags,
     IMAGE,
   )
   await skeinOk(third, 'volume', 'create', '-o', 'type=tmpfs', '-o', `device=${PASSWORD}`, 'own')
@@ -70,21 +70,21 @@ test.serial("a service's passwords and secrets are never stored in plaintext", a
     const { stderr } = await skein(second, 'service', 'inspect', 'web')
     return stderr.includes('not a swarm manager') || stderr.includes('worker')
   })
-  const hasLater = async (): Promise<boolean> => {
+  const isUpdatedTaskRunning = async (): Promise<boolean> => {
     await Promise.resolve()
     return swarm.containerPids([third]).some((item) => readEnvironment(item).includes('LATER='))
   }
   await skeinOk(first, 'service', 'update', '--detach', '--env-add', `LATER=${PASSWORD}-2`, 'web')
   const inspected = await skeinOk(first, 'service', 'inspect', 'web')
   t.true(inspected.includes(`LATER=${PASSWORD}-2`) && inspected.includes(`PASSWORD=${PASSWORD}`))
-  await until('the new task', hasLater)
+  await until('the new task', isUpdatedTaskRunning)
   t.deepEqual(filesWith(PASSWORD, second.dataDirectory), [])
 
   // After a power cut, a worker can restart its tasks without a manager.
   await swarm.cutPower(third)
   await first.kill('SIGKILL')
   await third.start()
-  await until('its task to run again', hasLater)
+  await until('its task to run again', isUpdatedTaskRunning)
 })
 
 test.serial(
@@ -93,16 +93,19 @@ test.serial(
     await using swarm = new TestSwarm(5, 95)
     await swarm.start()
     await swarm.form(3)
-    const [first, second, stolen, offline, late] = [0, 1, 2, 3, 4].map((index) => swarm.node(index))
-    if (!first || !second || !stolen || !offline || !late) throw new Error('expected five nodes')
-    await skeinOk(late, 'swarm', 'leave')
+    const [first, second, stolen, offline, rejoining] = [0, 1, 2, 3, 4].map((index) =>
+      swarm.node(index),
+    )
+    if (!first || !second || !stolen || !offline || !rejoining)
+      throw new Error('expected five nodes')
+    await skeinOk(rejoining, 'swarm', 'leave')
     await skeinOk(first, 'service', 'create', '--detach', '--name', 'web', '--env', 'KEY=1', IMAGE)
     const root = await skeinOk(first, 'swarm', 'ca')
     const token = await skeinOk(first, 'swarm', 'join-token', '--quiet', 'worker')
     await offline.kill()
 
-    const itself = await skein(first, 'node', 'revoke', 'n1')
-    t.regex(itself.stderr, /cannot revoke itself/)
+    const selfRevocation = await skein(first, 'node', 'revoke', 'n1')
+    t.regex(selfRevocation.stderr, /cannot revoke itself/)
     const output = await skeinOk(second, 'node', 'revoke', 'n3')
     t.regex(
       output,
@@ -114,15 +117,15 @@ test.serial(
     t.not(await skeinOk(first, 'swarm', 'ca'), root)
     t.true((await skeinOk(second, 'service', 'inspect', 'web')).includes('KEY=1'))
     const address = first.options.listenAddress
-    const refused = await skein(late, 'swarm', 'join', '--token', token, address)
-    t.regex(refused.stderr, /join token/)
-    await swarm.join(late, 'manager')
+    const rejected = await skein(rejoining, 'swarm', 'join', '--token', token, address)
+    t.regex(rejected.stderr, /join token/)
+    await swarm.join(rejoining, 'manager')
 
-    const again = await skeinOk(first, 'swarm', 'ca', '--rotate')
-    t.regex(again, /BEGIN PUBLIC KEY/)
+    const rotated = await skeinOk(first, 'swarm', 'ca', '--rotate')
+    t.regex(rotated, /BEGIN PUBLIC KEY/)
     await offline.start()
     await until('all nodes to be ready', async () => {
-      const nodes = await swarm.nodes(late)
+      const nodes = await swarm.nodes(rejoining)
       const ready = nodes.filter((node) => node.Status.State === 'ready')
       return ready.length === 4 && ready.some((node) => node.Status.Addr === '127.95.0.4')
     })

@@ -28,7 +28,7 @@ const VOLUMES = `${PATHS.dataDirectory}/volumes`
 const MOUNT_TIMEOUT_MS = 20_000
 const SILENT_PORT = 20_490
 
-const ON_NFS = { type: 'nfs', device: ':/site', o: 'addr=nas,nfsvers=4' }
+const NFS_OPTIONS = { type: 'nfs', device: ':/site', o: 'addr=nas,nfsvers=4' }
 
 const components = { clock: systemClock, random: systemRandom, log: silentLogger, copyLayers }
 
@@ -83,16 +83,16 @@ async function runTask(name: string, options: object): Promise<string> {
   return output
 }
 
-const onNfs: Case = {
+const nfsVolume: Case = {
   title: 'a task reads and writes a volume on an NFS server addressed by host name',
   run: async () => {
-    equal(await runTask('site', ON_NFS), 'served\n')
+    equal(await runTask('site', NFS_OPTIONS), 'served\n')
     equal(await readFile('/srv/site/new', 'utf8'), 'new\n')
     equal(await runTask('site4', { type: 'nfs4', device: 'nas:/site' }), 'served\n')
   },
 }
 
-const onCifs: Case = {
+const cifsVolume: Case = {
   title: 'a task reads and writes a volume on a CIFS server, and errors do not reveal the password',
   run: async () => {
     const options = { type: 'cifs', device: '//nas/share' }
@@ -107,7 +107,7 @@ const onCifs: Case = {
   },
 }
 
-const silent: Case = {
+const unresponsiveServer: Case = {
   title: 'an unresponsive server times out its own task without blocking others',
   run: async () => {
     const { volumes } = await fixture()
@@ -119,7 +119,7 @@ const silent: Case = {
       await rejects(stuck, { code: 'RUNTIME_FAILED', message: /no answer within/ })
       isStuck = false
     })()
-    const other = await buildPlan('site', ON_NFS)
+    const other = await buildPlan('site', NFS_OPTIONS)
     await volumes.prepare(other)
     equal(isStuck, true)
     await volumes.release(other.task.id)
@@ -128,14 +128,14 @@ const silent: Case = {
   },
 }
 
-const dying: Case = {
+const dyingServer: Case = {
   title: 'a server that dies while mounted blocks neither the next task nor clean-up',
   run: async () => {
     const { volumes } = await fixture()
-    const first = await buildPlan('site', ON_NFS)
+    const first = await buildPlan('site', NFS_OPTIONS)
     await volumes.prepare(first)
     execFileSync('rpc.nfsd', ['0'])
-    const second = await buildPlan('site', ON_NFS)
+    const second = await buildPlan('site', NFS_OPTIONS)
     await rejects(volumes.prepare(second), { message: /no answer within/ })
     for (const { task } of [first, second]) await volumes.release(task.id)
     deepEqual(await mountsIn(VOLUMES), [])
@@ -147,4 +147,4 @@ const dying: Case = {
 }
 
 /** The last case stops the NFS server. */
-export const SHARE_CASES: readonly Case[] = [onNfs, onCifs, silent, dying]
+export const SHARE_CASES: readonly Case[] = [nfsVolume, cifsVolume, unresponsiveServer, dyingServer]
