@@ -2,8 +2,11 @@
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { ANONYMOUS_LABEL, LOCAL_DRIVER } from '../../store/specs/local-volume.ts'
 import type { NodeVolumes, Volume } from '../../store/specs/local-volume.ts'
-import { describeUpdate, volumesOfUpdates } from '../../control/orchestrator/update-needs.ts'
-import type { UnfinishedUpdate } from '../../control/orchestrator/update-needs.ts'
+import {
+  describeUpdate,
+  volumesNeededByUpdates,
+} from '../../control/orchestrator/unfinished-updates.ts'
+import type { UnfinishedUpdate } from '../../control/orchestrator/unfinished-updates.ts'
 import { isStoredLocally, volumeJson } from './volume-json.ts'
 import { Filters } from '../http/filters.ts'
 import type { ApiComponents } from '../ports.ts'
@@ -65,7 +68,7 @@ async function list(volumes: NodeVolumes, request: ApiRequest): Promise<Reply> {
  */
 function neededByUpdates(components: ApiComponents): ReadonlyMap<string, UnfinishedUpdate> {
   const context = components.context()
-  return context === undefined ? new Map() : volumesOfUpdates(context.store, context.nodeId)
+  return context === undefined ? new Map() : volumesNeededByUpdates(context.store, context.nodeId)
 }
 
 async function remove(components: ApiComponents, request: ApiRequest): Promise<Reply> {

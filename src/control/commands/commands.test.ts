@@ -22,7 +22,7 @@ import {
   updateNode,
   updateService,
 } from './commands.ts'
-import { meetsConstraintTexts, parseConstraints } from '../scheduler/constraints.ts'
+import { meetsConstraintExpressions, parseConstraints } from '../scheduler/constraints.ts'
 import { createNetwork } from './network-commands.ts'
 import { taskWarnings } from './task-warnings.ts'
 
@@ -360,7 +360,7 @@ test('constraints are case-insensitive, support every key, and never match unkno
   write([{ type: 'create', table: 'nodes', object: { ...base, description } }])
   const stored = store.get('nodes', 'n1')
   if (stored === undefined) throw new Error('no node')
-  const meets = (text: string): boolean => meetsConstraintTexts([text], stored)
+  const meets = (text: string): boolean => meetsConstraintExpressions([text], stored)
   const met = [
     'node.id==n1',
     'node.hostname != other',

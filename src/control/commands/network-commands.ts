@@ -23,7 +23,7 @@ import {
 } from '../allocator/networks.ts'
 import type { Plan } from '../plan.ts'
 import { hasStopped, shouldRun } from '../orchestrator/slots.ts'
-import { unfinishedUpdates, describeUpdate } from '../orchestrator/update-needs.ts'
+import { unfinishedUpdates, describeUpdate } from '../orchestrator/unfinished-updates.ts'
 
 /**
  * Creates a network.

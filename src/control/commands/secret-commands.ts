@@ -12,7 +12,7 @@ import type { Secret } from '../../store/tables/secrets.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { assertSpecSize } from './entry-size.ts'
-import { unfinishedUpdates, describeUpdate } from '../orchestrator/update-needs.ts'
+import { unfinishedUpdates, describeUpdate } from '../orchestrator/unfinished-updates.ts'
 
 export type FileTable = 'secrets' | 'configs'
 

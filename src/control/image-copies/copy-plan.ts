@@ -20,7 +20,7 @@ import { compareTaskStates } from '../../store/tables/tasks.ts'
 import { TRANSACTION_ACTIONS_MAX } from '../../store/transactions/transaction.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
-import { meetsConstraintTexts } from '../scheduler/constraints.ts'
+import { meetsConstraintExpressions } from '../scheduler/constraints.ts'
 import { meetsPlatforms } from '../scheduler/filters.ts'
 
 export const MANAGERS_MIN = 2
@@ -170,7 +170,7 @@ function sortKey(node: Node, needed: NeededImage, holdings: ReadonlyMap<string, 
 
 /** Whether the constraints of any template that uses the image allow this node. */
 function couldRun(node: Node, { templates }: NeededImage): boolean {
-  return templates.some(({ Placement }) => meetsConstraintTexts(Placement?.Constraints, node))
+  return templates.some(({ Placement }) => meetsConstraintExpressions(Placement?.Constraints, node))
 }
 
 function hasOrIsFetching(holdings: ReadonlyMap<string, Holding>, { id }: Node): boolean {

@@ -10,7 +10,7 @@ import { FORMAT_FIRST, FORMAT_NEWEST } from '../../store/format.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { serviceSpec, taskSpec } from '../../store/testing/fixtures.ts'
-import { meetsConstraintTexts } from '../scheduler/constraints.ts'
+import { meetsConstraintExpressions } from '../scheduler/constraints.ts'
 import { isUsable } from './slots.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
 import { image, withMounts, volume } from '../testing/specs.ts'
@@ -379,7 +379,7 @@ function assertConverged(swarm: FakeSwarm): void {
       const fits =
         node !== undefined &&
         isUsable(node) &&
-        meetsConstraintTexts(service.spec.TaskTemplate.Placement?.Constraints, node)
+        meetsConstraintExpressions(service.spec.TaskTemplate.Placement?.Constraints, node)
       assert(fits, `${task.id} runs on an ineligible node`)
     }
   }

@@ -7,26 +7,26 @@
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import { meetsConstraintTexts } from '../scheduler/constraints.ts'
+import { meetsConstraintExpressions } from '../scheduler/constraints.ts'
 import { meetsPlatforms } from '../scheduler/filters.ts'
 import type { Plan } from '../plan.ts'
 import { removeSlot, trimSlot } from './replicated.ts'
 import { restartInSlot, type ServiceContext } from './restarts.ts'
 import { planUpdate } from './rolling-update.ts'
-import { isHeld, isUsable, maySurviveOutage, maybeCreateTask, slotsOf } from './slots.ts'
+import { isHeld, isUsable, maySurviveOutage, maybeCreateTask, listSlots } from './slots.ts'
 
 /** Reconciles one global service with its spec. */
 export function planGlobal(context: ServiceContext): void {
   const { plan, service } = context
   const nodes = plan.list('nodes')
   const eligible = new Set(nodes.filter((node) => isEligible(service, node)).map(({ id }) => id))
-  for (const slot of slotsOf(plan, service)) {
+  for (const slot of listSlots(plan, service)) {
     if (eligible.has(slot.nodeId)) restartInSlot(context, slot)
     else if (plan.get('nodes', slot.nodeId) === undefined) removeSlot(plan, slot)
     else dropSlot(plan, slot.live)
   }
   const occupied = new Set(
-    slotsOf(plan, service)
+    listSlots(plan, service)
       .filter(isHeld)
       .map((slot) => slot.nodeId),
   )
@@ -35,7 +35,7 @@ export function planGlobal(context: ServiceContext): void {
     const seed = { number: 0, nodeId: node.id, desiredState: 'running' } as const
     if (!maybeCreateTask(plan, service, seed)) return
   }
-  for (const slot of slotsOf(plan, service)) trimSlot(plan, service, slot)
+  for (const slot of listSlots(plan, service)) trimSlot(plan, service, slot)
   planUpdate(context)
 }
 
@@ -44,7 +44,7 @@ export function isEligible(service: Service, node: Node): boolean {
   const template = service.spec.TaskTemplate
   return (
     isUsable(node) &&
-    meetsConstraintTexts(template.Placement?.Constraints, node) &&
+    meetsConstraintExpressions(template.Placement?.Constraints, node) &&
     meetsPlatforms({ spec: template }, node)
   )
 }

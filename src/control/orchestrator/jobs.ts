@@ -17,7 +17,7 @@ import type { Plan } from '../plan.ts'
 import { removeSlot } from './replicated.ts'
 import { restartInSlot, type ServiceContext } from './restarts.ts'
 import { iterationOf } from './service-mode.ts'
-import { maySurviveOutage, maybeCreateTask, slotsOf, type Slot } from './slots.ts'
+import { maySurviveOutage, maybeCreateTask, listSlots, type Slot } from './slots.ts'
 
 /** Reconciles one job with its spec. */
 export function planJob(context: ServiceContext): void {
@@ -65,7 +65,7 @@ export function completedCount(service: Service, tasks: readonly Task[]): number
 
 function currentSlots(plan: Plan, service: Service): Slot[] {
   const iteration = iterationOf(service)
-  return slotsOf(plan, service, (task) => task.jobIteration === iteration)
+  return listSlots(plan, service, (task) => task.jobIteration === iteration)
 }
 
 function stopPreviousIterations(plan: Plan, service: Service): void {

@@ -17,7 +17,7 @@ import {
   isLost,
   isServing,
   maybeCreateTask,
-  slotsOf,
+  listSlots,
   type Slot,
 } from './slots.ts'
 import { hasLocalData, slotsWithData } from '../volumes/volume-records.ts'
@@ -25,15 +25,15 @@ import { hasLocalData, slotsWithData } from '../volumes/volume-records.ts'
 /** Reconciles one replicated service with its spec. */
 export function planReplicated(context: ServiceContext): void {
   const { plan, service } = context
-  for (const slot of slotsOf(plan, service)) restartInSlot(context, slot)
-  const held = slotsOf(plan, service).filter(isHeld)
+  for (const slot of listSlots(plan, service)) restartInSlot(context, slot)
+  const held = listSlots(plan, service).filter(isHeld)
   const replicas = replicasOf(service.spec)
   if (held.length > replicas) {
     for (const slot of surplusSlots(context, held, replicas)) removeSlot(plan, slot)
   } else if (held.length < replicas) {
     fillSlots(plan, service, held, replicas)
   }
-  for (const slot of slotsOf(plan, service)) trimSlot(plan, service, slot)
+  for (const slot of listSlots(plan, service)) trimSlot(plan, service, slot)
   planUpdate(context)
 }
 
@@ -68,11 +68,11 @@ function surplusSlots(
   const runningFirst = held.toSorted(
     (a, b) => servingRank(b) - servingRank(a) || a.number - b.number,
   )
-  const copies = new Map<string, number>()
+  const replicasPerNode = new Map<string, number>()
   const ranked = runningFirst.map((slot, order) => {
     const nodeId = lastTask(slot)?.nodeId ?? ''
-    const copy = copies.get(nodeId) ?? 0
-    copies.set(nodeId, copy + 1)
+    const copy = replicasPerNode.get(nodeId) ?? 0
+    replicasPerNode.set(nodeId, copy + 1)
     // Unassigned slots are removed first, because removing them loses nothing.
     return { slot, order, copy: nodeId === '' ? Number.MAX_SAFE_INTEGER : copy }
   })
@@ -103,11 +103,11 @@ export function removeSlot(plan: Plan, slot: Slot): void {
  */
 export function trimSlot(plan: Plan, service: Service, slot: Slot): void {
   const present = slot.live.filter((task) => !isLost(plan, task))
-  const fresh = present.filter((task) => !isDirty(plan, service, task))
-  if (fresh.length < 2) return
-  const running = fresh.filter((task) => task.status.state === 'running')
-  const kept = running.at(-1) ?? fresh.at(-1)
-  for (const task of fresh) {
+  const upToDate = present.filter((task) => !isDirty(plan, service, task))
+  if (upToDate.length < 2) return
+  const running = upToDate.filter((task) => task.status.state === 'running')
+  const kept = running.at(-1) ?? upToDate.at(-1)
+  for (const task of upToDate) {
     if (task !== kept && plan.hasCapacity()) plan.setDesiredState(task, 'shutdown')
   }
 }

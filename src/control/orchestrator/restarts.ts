@@ -49,7 +49,7 @@ export function restartInSlot(context: ServiceContext, slot: Slot): void {
   for (const task of slot.live) {
     if (isLost(context.plan, task)) onLost(context, slot, task)
     else if (isTerminal(task.status.state)) onEnded(context, slot, task)
-    else if (task.desiredState === 'ready') maybeRun(context, slot, task)
+    else if (task.desiredState === 'ready') maybeStart(context, slot, task)
   }
 }
 
@@ -76,9 +76,10 @@ function onEnded(context: ServiceContext, slot: Slot, task: Task): void {
   }
   const rejected = task.status.state === 'rejected' || task.nodeId === ''
   const delayMs = restartDelayNs(task.spec.RestartPolicy) / NANOSECONDS_PER_MS
-  const dueMs = observations.endedAtMs(task.id) + delayMs + (rejected ? 0 : LEADER_RESTART_GRACE_MS)
-  if (dueMs > plan.context.nowMs) {
-    plan.requeueAt(service.id, dueMs)
+  const restartAtMs =
+    observations.endedAtMs(task.id) + delayMs + (rejected ? 0 : LEADER_RESTART_GRACE_MS)
+  if (restartAtMs > plan.context.nowMs) {
+    plan.requeueAt(service.id, restartAtMs)
     return
   }
   if (!isNewestLive(slot, task)) shutDown(context, task)
@@ -125,7 +126,7 @@ function restartOnNode(context: ServiceContext, task: Task): void {
 }
 
 /** Starts a task with desired state READY once all older tasks in its slot have stopped. */
-function maybeRun(context: ServiceContext, slot: Slot, task: Task): void {
+function maybeStart(context: ServiceContext, slot: Slot, task: Task): void {
   const { plan, service, observations } = context
   const older = slot.tasks.slice(0, slot.tasks.indexOf(task))
   const deadlineMs = observations.firstSeenMs(task.id) + OLD_TASK_WAIT_MS

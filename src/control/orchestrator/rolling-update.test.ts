@@ -17,10 +17,10 @@ test('an update replaces a few slots at a time and then completes', async (t) =>
   for (let step = 0; step < 600; step += 1) {
     await swarm.settle(10)
     const live = swarm.tasks(id).filter((task) => task.desiredState !== 'shutdown')
-    const fresh = live.filter((task) => task.spec.ContainerSpec.Image === 'web:2')
+    const updated = live.filter((task) => task.spec.ContainerSpec.Image === 'web:2')
     maxStarting = Math.max(
       maxStarting,
-      fresh.filter((task) => task.status.state !== 'running').length,
+      updated.filter((task) => task.status.state !== 'running').length,
     )
     minRunning = Math.min(minRunning, swarm.running(id).length)
     t.is(live.length, 5, 'stop-first never has more live tasks than replicas')
@@ -71,12 +71,12 @@ test('a failing update rolls back to the previous spec, and so does a manual rol
   const UpdateConfig = { Parallelism: 1, FailureAction: 'rollback' } as const
   const id = swarm.createService(serviceSpec('web', 3, { UpdateConfig }))
   await swarm.settle()
-  const kept = swarm.running(id).map((task) => task.id)
+  const originalIds = swarm.running(id).map((task) => task.id)
   swarm.updateService(id, (spec) => image(spec, 'bad:1'))
   await swarm.settle(10_000)
   t.is(swarm.service(id).spec.TaskTemplate.ContainerSpec.Image, 'web:1')
   t.is(swarm.service(id).updateStatus?.state, 'rollback_completed')
-  t.is(swarm.running(id).filter((task) => kept.includes(task.id)).length, 2)
+  t.is(swarm.running(id).filter((task) => originalIds.includes(task.id)).length, 2)
   swarm.updateService(id, (spec) => image(spec, 'web:2'))
   await swarm.settle(10_000)
   swarm.updateService(id, (spec) => spec, true)
@@ -91,15 +91,15 @@ test('a constraint-only update keeps the tasks that match and moves the rest', a
   const id = swarm.createService(serviceSpec('web', 4))
   await swarm.settle()
   const fitting = swarm.running(id).filter((task) => task.nodeId === 'n1')
-  const only = { Placement: { Constraints: ['node.id==n1'] } }
-  swarm.updateService(id, (spec) => withTemplate(spec, only))
+  const constraint = { Placement: { Constraints: ['node.id==n1'] } }
+  swarm.updateService(id, (spec) => withTemplate(spec, constraint))
   await swarm.settle(10_000)
   t.deepEqual(perNode(swarm.running(id)), { n1: 4 })
-  const now = new Set(swarm.running(id).map((task) => task.id))
-  t.true(fitting.every((task) => now.has(task.id)))
+  const runningIds = new Set(swarm.running(id).map((task) => task.id))
+  t.true(fitting.every((task) => runningIds.has(task.id)))
 })
 
-test('a template that only spells out defaults replaces no task', async (t) => {
+test('a template that only makes defaults explicit replaces no tasks', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(2)
   const id = swarm.createService(
@@ -107,7 +107,7 @@ test('a template that only spells out defaults replaces no task', async (t) => {
   )
   await swarm.settle()
   const before = swarm.running(id).map((task) => task.id)
-  const spelledOut = (delay: number, tag: Labels) => (spec: ServiceSpec) =>
+  const withExplicitDefaults = (delay: number, tag: Labels) => (spec: ServiceSpec) =>
     withTemplate(
       { ...spec, Mode: { Replicated: { Replicas: 3 } } },
       {
@@ -122,13 +122,13 @@ test('a template that only spells out defaults replaces no task', async (t) => {
         Runtime: 'container',
       },
     )
-  swarm.updateService(id, spelledOut(5 * SECOND_NS, { tag: '' }))
+  swarm.updateService(id, withExplicitDefaults(5 * SECOND_NS, { tag: '' }))
   await swarm.settle(1_000)
   const after = swarm.running(id).map((task) => task.id)
   t.is(after.length, 3)
   t.true(before.every((task) => after.includes(task)))
   t.is(swarm.service(id).updateStatus, undefined)
-  const changes = [spelledOut(0, { tag: '' }), spelledOut(0, {})]
+  const changes = [withExplicitDefaults(0, { tag: '' }), withExplicitDefaults(0, {})]
   for (const change of changes) {
     const old = swarm.running(id).map((task) => task.id)
     swarm.updateService(id, change)
@@ -168,7 +168,7 @@ test('new credentials replace only tasks that are still waiting for their image'
   t.deepEqual(credentials(), ['first', 'first', 'third'])
 })
 
-test('an update is blocked neither by an unschedulable replica nor by an old task’s capacity', async (t) => {
+test('an update proceeds despite an unschedulable replica or resources held by an old task', async (t) => {
   for (const Order of ['stop-first', 'start-first'] as const) {
     const swarm = new FakeSwarm()
     await swarm.begin(3)
@@ -186,10 +186,14 @@ test('an update is blocked neither by an unschedulable replica nor by an old tas
     const images = swarm.running(id).map((task) => task.spec.ContainerSpec.Image)
     t.deepEqual(images, ['web:2', 'web:2', 'web:2'], Order)
 
-    const nowhere = { Placement: { Constraints: ['node.id==none'] } }
-    swarm.updateService(id, (spec) => withTemplate(spec, nowhere))
+    const unsatisfiable = { Placement: { Constraints: ['node.id==none'] } }
+    swarm.updateService(id, (spec) => withTemplate(spec, unsatisfiable))
     await swarm.settle(5_000)
-    t.is(swarm.running(id).length, Order === 'start-first' ? 3 : 2, 'a mistake costs one replica')
+    t.is(
+      swarm.running(id).length,
+      Order === 'start-first' ? 3 : 2,
+      'an unsatisfiable constraint costs at most one replica',
+    )
   }
 })
 

@@ -23,7 +23,7 @@ import type { Task } from '../../store/tables/tasks.ts'
 import type { TaskSpec, UpdateConfig } from '../../store/specs/spec.ts'
 import type { StoreView } from '../../store/view.ts'
 import { canReload, hasFailedReload, isReloading, maybeReload } from './config-reload.ts'
-import { meetsConstraintTexts } from '../scheduler/constraints.ts'
+import { meetsConstraintExpressions } from '../scheduler/constraints.ts'
 import { isUnassigned, type Plan } from '../plan.ts'
 import { isAllocated } from '../allocator/endpoints.ts'
 import type { ServiceContext } from './restarts.ts'
@@ -34,7 +34,7 @@ import {
   isLost,
   shouldRun,
   maybeCreateTask,
-  slotsOf,
+  listSlots,
   type Slot,
 } from './slots.ts'
 import { isSameTemplate } from './task-template.ts'
@@ -59,7 +59,7 @@ interface UpdateSettings {
 interface SlotProgress {
   readonly slot: Slot
   readonly outdated: readonly Task[]
-  readonly fresh: readonly Task[]
+  readonly upToDate: readonly Task[]
   /**
    * `blocked` means that the new task needs the old one's resources, and `stuck` that it fits
    * nowhere.
@@ -72,7 +72,7 @@ export function planUpdate(context: ServiceContext): void {
   const { plan, service } = context
   if (!isAllocated(service)) return
   const settings = updateSettings(service)
-  const slots = slotsOf(plan, service).filter((slot) => !isSkipped(plan, slot))
+  const slots = listSlots(plan, service).filter((slot) => !isSkipped(plan, slot))
   const progress = slots.map((slot) => slotProgress(context, slot, settings))
   stopOutdated(plan, progress, settings)
   const dirty = progress.filter((entry) => entry.state === 'dirty')
@@ -100,15 +100,15 @@ function isSkipped(plan: Plan, slot: Slot): boolean {
 function updateSettings(service: Service): UpdateSettings {
   const { UpdateConfig: update, RollbackConfig: rollback } = service.spec
   const rollingBack = service.updateStatus?.state.startsWith('rollback') === true
-  const chosen: UpdateConfig = (rollingBack ? rollback : update) ?? { Parallelism: 1 }
-  const monitorNs = chosen.Monitor ?? 0
+  const config: UpdateConfig = (rollingBack ? rollback : update) ?? { Parallelism: 1 }
+  const monitorNs = config.Monitor ?? 0
   return {
-    parallelism: chosen.Parallelism ?? 0,
-    delayMs: (chosen.Delay ?? 0) / NANOSECONDS_PER_MS,
+    parallelism: config.Parallelism ?? 0,
+    delayMs: (config.Delay ?? 0) / NANOSECONDS_PER_MS,
     monitorMs: monitorNs > 0 ? monitorNs / NANOSECONDS_PER_MS : UPDATE_MONITOR_DEFAULT_MS,
-    maxFailureRatio: chosen.MaxFailureRatio ?? 0,
-    failureAction: chosen.FailureAction ?? 'pause',
-    order: chosen.Order ?? 'stop-first',
+    maxFailureRatio: config.MaxFailureRatio ?? 0,
+    failureAction: config.FailureAction ?? 'pause',
+    order: config.Order ?? 'stop-first',
   }
 }
 
@@ -121,25 +121,25 @@ function slotProgress(context: ServiceContext, slot: Slot, settings: UpdateSetti
   const holder = finishedTask(slot)
   const present = holder === undefined ? slot.live : [holder]
   const outdated = present.filter((task) => isDirty(plan, service, task))
-  const fresh = present.filter((task) => !outdated.includes(task))
-  const parts = { slot, outdated, fresh }
+  const upToDate = present.filter((task) => !outdated.includes(task))
+  const parts = { slot, outdated, upToDate }
   return { ...parts, state: slotState(context, parts, settings) }
 }
 
 function slotState(
   context: ServiceContext,
-  { slot, outdated, fresh }: Omit<SlotProgress, 'state'>,
+  { slot, outdated, upToDate }: Omit<SlotProgress, 'state'>,
   settings: UpdateSettings,
 ): SlotProgress['state'] {
-  if (outdated.length > 0 && fresh.length === 0) return 'dirty'
+  if (outdated.length > 0 && upToDate.length === 0) return 'dirty'
   if (hasFailed(context, slot)) return 'done'
   const { plan, service, observations } = context
-  const waiting = fresh.find((task) => isUnschedulable(plan, slot, task))
+  const waiting = upToDate.find((task) => isUnschedulable(plan, slot, task))
   if (waiting !== undefined && !wouldFit(plan, service, waiting)) {
     return wouldFit(plan, service, waiting, outdated) ? 'blocked' : 'stuck'
   }
   if (outdated.length > 0) return 'busy'
-  for (const task of fresh) {
+  for (const task of upToDate) {
     if (task.specVersion !== service.specVersion || isTerminal(task.status.state)) continue
     if (task.status.state !== 'running' || isReloading(task)) return 'busy'
     const readyMs =
@@ -203,7 +203,7 @@ export function isDirty(store: Pick<StoreView, 'get'>, service: Service, task: T
   if (!isSameTemplate(withoutPlacement(task.spec), withoutPlacement(template))) return true
   if (isUnassigned(task)) return true
   const node = store.get('nodes', task.nodeId)
-  return node === undefined || !meetsConstraintTexts(template.Placement?.Constraints, node)
+  return node === undefined || !meetsConstraintExpressions(template.Placement?.Constraints, node)
 }
 
 /**
@@ -249,19 +249,19 @@ function stopOutdated(
   )
   const next = hasEmptySlot ? undefined : progress.find((entry) => entry.state === 'blocked')
   for (const entry of progress) {
-    const isDue = entry.fresh.some(({ status, desiredState }) => {
+    const isReplacementReady = entry.upToDate.some(({ status, desiredState }) => {
       return status.state === 'running' || desiredState === 'ready'
     })
     const mustYield = settings.order === 'stop-first' && blocksVolume(plan, entry)
-    if (entry !== next && !isDue && !mustYield) continue
+    if (entry !== next && !isReplacementReady && !mustYield) continue
     for (const task of entry.outdated)
       if (plan.hasCapacity()) plan.setDesiredState(task, 'shutdown')
   }
 }
 
-function blocksVolume(plan: Plan, { outdated, fresh }: SlotProgress): boolean {
+function blocksVolume(plan: Plan, { outdated, upToDate }: SlotProgress): boolean {
   return outdated.some((old) => {
-    return !isLost(plan, old) && fresh.some((task) => awaitsVolumeOf(plan, task, old))
+    return !isLost(plan, old) && upToDate.some((task) => awaitsVolumeOf(plan, task, old))
   })
 }
 
@@ -342,18 +342,18 @@ function maybeComplete(
   settings: UpdateSettings,
 ): void {
   const { plan, service, observations } = context
-  let dueMs = 0
-  for (const { slot, fresh } of progress) {
+  let monitorEndMs = 0
+  for (const { slot, upToDate } of progress) {
     if (hasFailed(context, slot)) continue
-    for (const task of fresh) {
+    for (const task of upToDate) {
       if (task.specVersion !== service.specVersion || isTerminal(task.status.state)) continue
       if (task.status.state !== 'running' || isReloading(task)) return
       const runningMs = observations.runningSinceMs(task.id) ?? observations.startedMs
-      dueMs = Math.max(dueMs, runningMs + settings.monitorMs)
+      monitorEndMs = Math.max(monitorEndMs, runningMs + settings.monitorMs)
     }
   }
-  if (dueMs > plan.context.nowMs) {
-    plan.requeueAt(service.id, dueMs)
+  if (monitorEndMs > plan.context.nowMs) {
+    plan.requeueAt(service.id, monitorEndMs)
     return
   }
   const rollingBack = service.updateStatus?.state === 'rollback_started'

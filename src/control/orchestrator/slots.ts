@@ -28,7 +28,7 @@ export interface Slot {
 }
 
 /** Returns the slots of `service` that have a task matching `belongs`, ordered by number. */
-export function slotsOf(
+export function listSlots(
   plan: Plan,
   service: Service,
   belongs: (task: Task) => boolean = () => true,

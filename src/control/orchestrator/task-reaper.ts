@@ -9,22 +9,22 @@ import { isTerminal } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { isUnassigned, type Plan } from '../plan.ts'
 import { orphanTask } from '../node-planner.ts'
-import { finishedTask, hasStopped, shouldRun, slotsOf } from './slots.ts'
+import { finishedTask, hasStopped, shouldRun, listSlots } from './slots.ts'
 
 /** Default number of finished tasks kept per slot. */
 const TASK_HISTORY_DEFAULT = 5
 
 /** Deletes the tasks that `service` no longer needs to keep. */
 export function reapTasks(plan: Plan, service: Service): void {
-  for (const task of plan.tasksOfService(service.id)) maybeEnd(plan, task)
-  const kept = historyLimit(plan, service)
-  if (kept < 0) return
-  for (const slot of slotsOf(plan, service)) {
+  for (const task of plan.tasksOfService(service.id)) maybeReap(plan, task)
+  const limit = historyLimit(plan, service)
+  if (limit < 0) return
+  for (const slot of listSlots(plan, service)) {
     const holder = finishedTask(slot)
     const ended = slot.tasks.filter(
       (task) => !shouldRun(task) && isTerminal(task.status.state) && task.id !== holder?.id,
     )
-    const surplus = ended.slice(0, Math.max(0, ended.length - kept))
+    const surplus = ended.slice(0, Math.max(0, ended.length - limit))
     for (const task of surplus) if (plan.hasCapacity()) plan.remove('tasks', task.id)
   }
 }
@@ -35,12 +35,12 @@ export function reapOrphans(plan: Plan, serviceId: string): void {
     if (!plan.hasCapacity()) return
     plan.setDesiredState(task, 'remove')
     const current = plan.get('tasks', task.id)
-    if (current !== undefined) maybeEnd(plan, current)
+    if (current !== undefined) maybeReap(plan, current)
   }
 }
 
 /** Deletes a task that is marked for removal, or orphans one whose node has been removed. */
-function maybeEnd(plan: Plan, task: Task): void {
+function maybeReap(plan: Plan, task: Task): void {
   if (task.desiredState === 'remove') maybeDelete(plan, task)
   else if (isAbandoned(plan, task)) orphanTask(plan, task)
 }

@@ -14,7 +14,7 @@ import type { TaskSpec } from '../../store/specs/spec.ts'
 const STOP_GRACE_DEFAULT_NS = 10_000_000_000
 
 /** User-defined maps, in which an empty string is a real value. */
-const MAPS = new Set(['DriverOpts', 'Labels', 'Options', 'Sysctls'])
+const USER_MAP_FIELDS = new Set(['DriverOpts', 'Labels', 'Options', 'Sysctls'])
 
 /** Returns the template with its defaults filled in. */
 export function withTemplateDefaults(template: TaskSpec): TaskSpec {
@@ -64,7 +64,7 @@ function isEquivalent(a: unknown, b: unknown): boolean {
   const after = toFields(b)
   if (before === undefined || after === undefined) return false
   return Object.keys({ ...before, ...after }).every((name) =>
-    MAPS.has(name)
+    USER_MAP_FIELDS.has(name)
       ? isDeepStrictEqual(before[name] ?? {}, after[name] ?? {})
       : isEquivalent(before[name], after[name]),
   )

@@ -9,7 +9,7 @@ import { FreeResources } from '../../store/specs/generic-resources.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import { meetsConstraintTexts } from './constraints.ts'
+import { meetsConstraintExpressions } from './constraints.ts'
 import { isUnassigned, type Plan } from '../plan.ts'
 import { shouldRun } from '../orchestrator/slots.ts'
 
@@ -17,23 +17,23 @@ import { shouldRun } from '../orchestrator/slots.ts'
 export function enforceConstraints(plan: Plan, node: Node): void {
   if (node.spec.Availability !== 'active' || node.status.state === 'down') return
   const total = node.description.resources
-  const held = { nanoCpus: 0, memoryBytes: 0 }
+  const reservedTotal = { nanoCpus: 0, memoryBytes: 0 }
   const free = new FreeResources(total.generic)
   for (const task of plan.tasksOfNode(node.id)) {
     if (!shouldRun(task) || isUnassigned(task)) continue
     const { nanoCpus, memoryBytes } = reservationOf(task)
     const { genericResources: generic = [] } = task
-    if (!meetsConstraintTexts(constraintsOf(plan, task), node)) {
+    if (!meetsConstraintExpressions(constraintsOf(plan, task), node)) {
       reject(plan, task, 'assigned node no longer meets constraints')
     } else if (
-      exceeds(held.nanoCpus, nanoCpus, total.nanoCpus) ||
-      exceeds(held.memoryBytes, memoryBytes, total.memoryBytes) ||
+      exceeds(reservedTotal.nanoCpus, nanoCpus, total.nanoCpus) ||
+      exceeds(reservedTotal.memoryBytes, memoryBytes, total.memoryBytes) ||
       !free.has(generic)
     ) {
       reject(plan, task, 'assigned node no longer has enough resources')
     } else {
-      held.nanoCpus += nanoCpus
-      held.memoryBytes += memoryBytes
+      reservedTotal.nanoCpus += nanoCpus
+      reservedTotal.memoryBytes += memoryBytes
       free.take(generic)
     }
   }
@@ -44,8 +44,8 @@ function reservationOf(task: Task): { readonly nanoCpus: number; readonly memory
   return { nanoCpus: reserved?.NanoCPUs ?? 0, memoryBytes: reserved?.MemoryBytes ?? 0 }
 }
 
-function exceeds(held: number, requested: number, total: number): boolean {
-  return requested > 0 && held + requested > total
+function exceeds(reservedTotal: number, requested: number, total: number): boolean {
+  return requested > 0 && reservedTotal + requested > total
 }
 
 function constraintsOf(plan: Plan, task: Task): readonly string[] | undefined {

@@ -24,8 +24,8 @@ export interface Constraint {
  * Parses constraint expressions.
  * @throws INVALID_ARGUMENT with Docker's message
  */
-export function parseConstraints(texts: readonly string[]): readonly Constraint[] {
-  return texts.map(parseConstraint)
+export function parseConstraints(expressions: readonly string[]): readonly Constraint[] {
+  return expressions.map(parseConstraint)
 }
 
 function parseConstraint(text: string): Constraint {
@@ -51,17 +51,22 @@ export function meetsConstraints(constraints: readonly Constraint[], node: Node)
   return constraints.every((constraint) => meets(constraint, node))
 }
 
-/** Whether `node` meets the constraints in `texts`. No node meets an invalid constraint. */
-export function meetsConstraintTexts(texts: readonly string[] | undefined, node: Node): boolean {
-  if (texts === undefined || texts.length === 0) return true
-  const constraints = maybeParseConstraints(texts)
+/** Whether `node` meets the constraints in `expressions`. No node meets an invalid constraint. */
+export function meetsConstraintExpressions(
+  expressions: readonly string[] | undefined,
+  node: Node,
+): boolean {
+  if (expressions === undefined || expressions.length === 0) return true
+  const constraints = maybeParseConstraints(expressions)
   return constraints !== undefined && meetsConstraints(constraints, node)
 }
 
 /** Parses the constraints, or returns undefined if any is invalid. */
-export function maybeParseConstraints(texts: readonly string[]): readonly Constraint[] | undefined {
+export function maybeParseConstraints(
+  expressions: readonly string[],
+): readonly Constraint[] | undefined {
   try {
-    return parseConstraints(texts)
+    return parseConstraints(expressions)
   } catch (error) {
     if (error instanceof SwarmError) return undefined
     throw error
@@ -101,13 +106,13 @@ export function nodeProperty(key: string, node: Node): string | undefined {
       return description.platform.architecture
     default:
       return (
-        labelOf(key, 'node.labels.', spec.Labels) ??
-        labelOf(key, 'engine.labels.', description.engineLabels)
+        lookUpLabel(key, 'node.labels.', spec.Labels) ??
+        lookUpLabel(key, 'engine.labels.', description.engineLabels)
       )
   }
 }
 
-function labelOf(
+function lookUpLabel(
   key: string,
   prefix: string,
   labels: Readonly<Record<string, string>> | undefined,

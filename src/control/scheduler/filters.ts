@@ -11,7 +11,7 @@ import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { maybeParseConstraints, meetsConstraints, type Constraint } from './constraints.ts'
-import { hostPortsOf, type NodeUsage } from './node-usage.ts'
+import { hostPortKeys, type NodeUsage } from './node-usage.ts'
 
 /** The requirements of a group of identical tasks, computed once per group. */
 export interface TaskRequirements {
@@ -42,7 +42,7 @@ export function buildRequirements(
     task,
     predatesUpgrade: service.meta.createdVersion < raisedVersion,
     constraints: maybeParseConstraints(task.spec.Placement?.Constraints ?? []),
-    hostPorts: hostPortsOf({ ports }),
+    hostPorts: hostPortKeys({ ports }),
     resources: reservedResources(task, store),
     isEncrypted: networks.some(({ networkId }) => {
       const network = store.get('networks', networkId)
@@ -110,8 +110,8 @@ const resources: Filter = {
 }
 
 /** A task without a reservation fits anywhere, even on an overcommitted node. */
-function fits(held: number, requested: number | undefined, total: number): boolean {
-  return requested === undefined || requested === 0 || held + requested <= total
+function fits(reserved: number, requested: number | undefined, total: number): boolean {
+  return requested === undefined || requested === 0 || reserved + requested <= total
 }
 
 const constraints: Filter = {
@@ -174,7 +174,7 @@ const ALL_FILTERS: readonly Filter[] = [
 
 /**
  * Returns why a node cannot run a task whose data it holds, or undefined if it can. The caller
- * checks availability, because a paused node takes no new slots but keeps its existing ones.
+ * checks availability, because a paused node accepts no new slots but keeps its existing ones.
  */
 export function rejectionReason(
   requirements: TaskRequirements,

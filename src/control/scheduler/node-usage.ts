@@ -28,8 +28,8 @@ export class NodeUsage {
   readonly #capacity: number | undefined
   /** Service ID → number of its tasks that this plan stops but the node may still restart. */
   readonly #stopping = new Map<string, number>()
-  readonly #held = new Set<string>()
-  readonly #recent = new Set<string>()
+  readonly #heldAddresses = new Set<string>()
+  readonly #recentAddresses = new Set<string>()
 
   constructor(node: Node) {
     this.node = node
@@ -44,15 +44,15 @@ export class NodeUsage {
   add(task: Task, stored: Task = task): void {
     const isHolding = holdsResources(task) || holdsResources(stored)
     if (task.address !== undefined) {
-      if (isHolding) this.hold(task.address)
-      else this.#recent.add(task.address)
+      if (isHolding) this.holdAddress(task.address)
+      else this.#recentAddresses.add(task.address)
     }
     if (!isHolding) return
     this.free.take(task.genericResources ?? [])
     const reserved = task.spec.Resources?.Reservations
     this.nanoCpus += reserved?.NanoCPUs ?? 0
     this.memoryBytes += reserved?.MemoryBytes ?? 0
-    for (const key of hostPortsOf(task)) this.hostPorts.add(key)
+    for (const key of hostPortKeys(task)) this.hostPorts.add(key)
     this.#count(task, stored)
   }
 
@@ -67,8 +67,8 @@ export class NodeUsage {
   }
 
   /** Marks an address as unavailable to tasks. */
-  hold(address: string): void {
-    this.#held.add(address)
+  holdAddress(address: string): void {
+    this.#heldAddresses.add(address)
   }
 
   countOf(serviceId: string): number {
@@ -82,19 +82,19 @@ export class NodeUsage {
 
   /** Whether a task could get an address here, or needs none. */
   get hasFreeAddress(): boolean {
-    return this.#capacity === undefined || this.#held.size < this.#capacity
+    return this.#capacity === undefined || this.#heldAddresses.size < this.#capacity
   }
 
   /** Returns an address for a new task, or undefined if the subnet is full or missing. */
   freeAddress(last: string | undefined): string | undefined {
     const { subnet } = this.node
     if (subnet === undefined) return undefined
-    return nextAddress(subnet, { held: this.#held, recent: this.#recent, last })
+    return nextAddress(subnet, { held: this.#heldAddresses, recent: this.#recentAddresses, last })
   }
 }
 
 /** Returns `<protocol>/<port>` for each host-mode port of the task. */
-export function hostPortsOf(task: Pick<Task, 'ports'>): string[] {
+export function hostPortKeys(task: Pick<Task, 'ports'>): string[] {
   return task.ports
     .filter((port) => port.publishMode === 'host' && port.publishedPort !== 0)
     .map((port) => `${port.protocol}/${port.publishedPort}`)
@@ -116,6 +116,7 @@ export function measureNodes(plan: Plan): Map<string, NodeUsage> {
   for (const task of plan.list('tasks')) {
     if (!isUnassigned(task)) usages.get(task.nodeId)?.add(task, plan.store.get('tasks', task.id))
   }
-  for (const { nodeId, address } of plan.list('attachments')) usages.get(nodeId)?.hold(address)
+  for (const { nodeId, address } of plan.list('attachments'))
+    usages.get(nodeId)?.holdAddress(address)
   return usages
 }

@@ -118,7 +118,8 @@ export class AttachmentReporter {
     const node = store.get('nodes', nodeId)
     const usage = node && new NodeUsage(node)
     for (const task of store.find('tasks', 'nodeId', nodeId)) usage?.add(task)
-    for (const { address } of store.find('attachments', 'nodeId', nodeId)) usage?.hold(address)
+    for (const { address } of store.find('attachments', 'nodeId', nodeId))
+      usage?.holdAddress(address)
     this.#lastAddress = usage?.freeAddress(this.#lastAddress)
     if (this.#lastAddress !== undefined) return this.#lastAddress
     const message = `node ${nodeId}: no free address for a container; stop containers or move tasks`

@@ -43,8 +43,9 @@ function unfinishedUpdate(store: StoreView, service: Service): UnfinishedUpdate 
     .filter((task) => shouldRun(task) && !isLost(store, task))
   const outdated = tasks.filter((task) => isDirty(store, service, task))
   const state = service.updateStatus?.state
-  const isDue = outdated.length > 0 || (tasks.length > 0 && !isAllocated(service))
-  const isForward = state === undefined ? isDue : state === 'updating' || state === 'paused'
+  const isAboutToStart = outdated.length > 0 || (tasks.length > 0 && !isAllocated(service))
+  const isForward =
+    state === undefined ? isAboutToStart : state === 'updating' || state === 'paused'
   const isBackward = state === 'rollback_started' || state === 'rollback_paused'
   if (!isForward && !isBackward && outdated.length === 0) return undefined
   const rollbackSpec = isForward ? service.previousSpec : undefined
@@ -66,7 +67,7 @@ export function describeUpdate({ service }: UnfinishedUpdate): string {
 }
 
 /** Returns the volumes on a node that unfinished updates need, keyed by name. */
-export function volumesOfUpdates(
+export function volumesNeededByUpdates(
   store: StoreView,
   nodeId: string,
 ): ReadonlyMap<string, UnfinishedUpdate> {

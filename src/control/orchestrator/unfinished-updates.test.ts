@@ -11,7 +11,7 @@ import { droppedOptionWarnings } from '../commands/mounts.ts'
 import { createNetwork, removeNetwork, unusedNetworks } from '../commands/network-commands.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
 import { image, withMounts, volume, withTemplate } from '../testing/specs.ts'
-import { volumesOfUpdates } from './update-needs.ts'
+import { volumesNeededByUpdates } from './unfinished-updates.ts'
 
 const PLAIN = image(serviceSpec('web'), 'web:2')
 
@@ -57,7 +57,7 @@ function protectedObjects({ store }: FakeSwarm): readonly string[] {
   return [
     ...rejected.map(([name]) => name),
     ...(unusedNetworks(store, [network]).length === 0 ? ['network in prune'] : []),
-    ...volumesOfUpdates(store, 'n0').keys(),
+    ...volumesNeededByUpdates(store, 'n0').keys(),
   ]
 }
 
@@ -70,7 +70,7 @@ test('objects that a rollback needs are protected until the update completes', a
   await swarm.settle(500)
   t.deepEqual([swarm.running(id).length, swarm.service(id).updateStatus?.state], [1, 'updating'])
   t.deepEqual(protectedObjects(swarm), ALL)
-  t.is(volumesOfUpdates(swarm.store, 'n2').size, 0)
+  t.is(volumesNeededByUpdates(swarm.store, 'n2').size, 0)
   await swarm.settle(5_000)
   t.deepEqual(protectedObjects(swarm), [])
 })
