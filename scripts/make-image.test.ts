@@ -2,8 +2,8 @@ import { execFileSync } from 'node:child_process'
 import { createReadStream, existsSync } from 'node:fs'
 import test from 'ava'
 import { needing } from '../src/base/testing/needs.ts'
-import { collected, temporaryDirectory } from '../src/image/testing/image-fixtures.ts'
-import { open } from '../src/image/testing/store-steps.ts'
+import { toArray, temporaryDirectory } from '../src/image/testing/image-fixtures.ts'
+import { open } from '../src/image/testing/store-helpers.ts'
 import { makeDemoImage } from './make-image.ts'
 
 for (const from of ['busybox', 'node'] as const) {
@@ -13,7 +13,7 @@ for (const from of ['busybox', 'node'] as const) {
     const output = `${path}/demo.tar`
     const image = await makeDemoImage({ output, tag: 'web:1', from })
     await using store = await open(`${path}/store`)
-    t.deepEqual(await collected(store.load(createReadStream(output))), ['Loaded image: web:1'])
+    t.deepEqual(await toArray(store.load(createReadStream(output))), ['Loaded image: web:1'])
     const ready = await store.ensure('web:1')
     t.is(ready.digest, image.digest)
     t.true(existsSync(`${ready.layerDirectories[0] ?? ''}/bin/serve`))

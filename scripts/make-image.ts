@@ -20,7 +20,7 @@ import type { Digest } from '../src/image/oci/digest.ts'
 import { MEDIA_TYPES } from '../src/image/oci/oci-document.ts'
 import { hostPlatform, normalisePlatform } from '../src/image/oci/platform.ts'
 import type { Platform } from '../src/image/oci/platform.ts'
-import { canonicalTag, familiar, parseReference } from '../src/image/oci/reference.ts'
+import { canonicalTag, familiarName, parseReference } from '../src/image/oci/reference.ts'
 import { tarEnd, tarMember } from '../src/formats/tar/tar-writer.ts'
 import type { TarMember } from '../src/formats/tar/tar-writer.ts'
 
@@ -117,7 +117,7 @@ export async function makeDemoImage(options: {
   await mkdir(dirname(output), { recursive: true })
   await writeFile(output, tar)
   const sizeBytes = tar.length
-  return { output, tag: familiar(name), digest, sizeBytes, source: programs.source }
+  return { output, tag: familiarName(name), digest, sizeBytes, source: programs.source }
 }
 
 async function busyboxPrograms(foreign?: string): Promise<Programs | undefined> {

@@ -6,7 +6,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { sha256 } from '../../src/image/oci/digest.ts'
-import { dockerArchive, tarOf } from '../../src/image/testing/image-fixtures.ts'
+import { dockerArchive, buildTar } from '../../src/image/testing/image-fixtures.ts'
 import { needing } from '../../src/base/testing/needs.ts'
 import { run, skeinOk } from '../../scripts/daemon-process.ts'
 import type { CommandResult, Daemon } from '../../scripts/daemon-process.ts'
@@ -54,7 +54,7 @@ needing('docker', 'skopeo').serial(
     // Only the first node has this image. The second manager fetches it, but the worker is not
     // allowed to.
     const other = join(directory, 'other.tar')
-    writeFileSync(other, dockerArchive(['alone:1'], [tarOf([{ path: 'other', content: 'x' }])]))
+    writeFileSync(other, dockerArchive(['alone:1'], [buildTar([{ path: 'other', content: 'x' }])]))
     await skeinOk(first, 'image', 'load', '--input', other)
     await ok(copy(`docker://${SECOND}/alone:1`, `oci:${directory}/layout:1`))
     const denied = await copy(`docker://${WORKER}/alone:1`, `oci:${directory}/layout:2`)

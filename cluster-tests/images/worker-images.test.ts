@@ -3,14 +3,14 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
-import { dockerArchive, tarOf } from '../../src/image/testing/image-fixtures.ts'
+import { dockerArchive, buildTar } from '../../src/image/testing/image-fixtures.ts'
 import { systemClock } from '../../src/base/clock.ts'
 import { silentLogger } from '../../src/base/log.ts'
 import { systemRandom } from '../../src/base/random.ts'
 import { readMembership } from '../../src/cluster/membership-file.ts'
 import { addressesIn, openMember, openStartContext } from '../../src/cluster/join/start.ts'
 import { ImageStore } from '../../src/image/image-store.ts'
-import { rejectionOf } from '../../src/image/testing/store-steps.ts'
+import { rejectionOf } from '../../src/image/testing/store-helpers.ts'
 import { ImageRates } from '../../src/daemon/adapters/image/image-rates.ts'
 import { MeshImagePeers } from '../../src/daemon/adapters/image/mesh-image-peers.ts'
 import { nodeDraft } from '../../src/store/testing/fixtures.ts'
@@ -26,7 +26,7 @@ test.after.always(() => rmSync(directory, { recursive: true }))
 /** Loads a different image under the demo image's name. */
 async function loadOther(daemon: Daemon, name = IMAGE): Promise<string> {
   const path = join(directory, 'other.tar')
-  writeFileSync(path, dockerArchive([name], [tarOf([{ path: 'other', content: 'x' }])]))
+  writeFileSync(path, dockerArchive([name], [buildTar([{ path: 'other', content: 'x' }])]))
   return await skeinOk(daemon, 'image', 'load', '--input', path)
 }
 

@@ -1,9 +1,9 @@
 /** Feeds the `cp` archive reader more entries than it allows, and prints how many it accepted. */
 import { BLOCK_BYTES } from '../../src/formats/tar/tar-header.ts'
-import { tarOf } from '../../src/image/testing/image-fixtures.ts'
+import { buildTar } from '../../src/image/testing/image-fixtures.ts'
 import { copyReader } from '../../src/containers/tar-in.ts'
 
-const header = tarOf([{ path: 'd', type: 'directory' }]).subarray(0, BLOCK_BYTES)
+const header = buildTar([{ path: 'd', type: 'directory' }]).subarray(0, BLOCK_BYTES)
 const reader = copyReader()
 let accepted = 0
 try {

@@ -5,7 +5,7 @@
 import { gzipSync } from 'node:zlib'
 import { MEDIA_TYPES } from '../../src/image/oci/oci-document.ts'
 import { sha256 } from '../../src/image/oci/digest.ts'
-import { Layout, dockerArchive, json, tarOf } from '../../src/image/testing/image-fixtures.ts'
+import { Layout, dockerArchive, json, buildTar } from '../../src/image/testing/image-fixtures.ts'
 import { metadata } from '../../src/image/testing/tar-blocks.ts'
 import { IMAGE } from '../harness/swarm.ts'
 
@@ -28,7 +28,7 @@ export function generate<T>(length: number, make: (index: number) => T): T[] {
 const text = (length: number): string => 'x'.repeat(length)
 const labels = (count: number): object => Object.fromEntries(generate(count, (n) => [`l${n}`, 'x']))
 const load = (archive: Buffer): Call => ['POST /images/load', archive]
-const LAYER = tarOf([{ path: 'file' }])
+const LAYER = buildTar([{ path: 'file' }])
 
 function service(spec: object, task: object = {}): Call {
   const TaskTemplate = { ContainerSpec: { Image: IMAGE }, ...task }
@@ -116,7 +116,7 @@ export const REQUESTS: LimitCases<Call> = {
     /more than 68719476736 bytes/,
   ],
   'directories 300 deep': [
-    () => load(dockerArchive(['large:1'], [tarOf([{ path: `${'d/'.repeat(300)}f` }])])),
+    () => load(dockerArchive(['large:1'], [buildTar([{ path: `${'d/'.repeat(300)}f` }])])),
     /more than 256 directories/,
   ],
   '129 layers': [
@@ -142,7 +142,7 @@ export const REQUESTS: LimitCases<Call> = {
     /more than 256 manifests/,
   ],
   'an archive of 30,000 entries': [
-    () => load(tarOf(generate(30_000, (index) => ({ path: `d${index}`, type: 'directory' })))),
+    () => load(buildTar(generate(30_000, (index) => ({ path: `d${index}`, type: 'directory' })))),
     /more than 20000 entries/,
   ],
   '20 MB of data that is not an archive': [

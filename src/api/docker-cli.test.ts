@@ -5,8 +5,8 @@ import { dirname, join } from 'node:path'
 import { needing } from '../base/testing/needs.ts'
 import { skein } from '../cli/testing/skein.ts'
 import { sha256 } from '../image/oci/digest.ts'
-import { dockerArchive, tarOf, temporaryDirectory } from '../image/testing/image-fixtures.ts'
-import { appLayer, baseLayer, load, open } from '../image/testing/store-steps.ts'
+import { dockerArchive, buildTar, temporaryDirectory } from '../image/testing/image-fixtures.ts'
+import { appLayer, baseLayer, load, open } from '../image/testing/store-helpers.ts'
 import { ipv6PrefixOf } from '../store/ipv6.ts'
 import { volumesUsage } from './volumes/volume-json.ts'
 import { makeDualStack } from './testing/dual-stack.ts'
@@ -409,7 +409,7 @@ withDocker(
     const fixture = await startFixture({ images: store, imageCommands: store.commands })
     t.teardown(() => fixture.close())
     for (const name of ['web:1', 'used:1', undefined]) {
-      const layer = tarOf([{ path: 'file', content: Buffer.alloc(50_000, name) }])
+      const layer = buildTar([{ path: 'file', content: Buffer.alloc(50_000, name) }])
       await load(store, dockerArchive(name === undefined ? null : [name], [layer]))
     }
     const prune = (...args: string[]) => docker(fixture, 'image', 'prune', '-f', ...args)

@@ -13,7 +13,7 @@ import type { Clock } from '../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import type { Random } from '../base/random.ts'
-import { hostPortText, buildMultiaddr, parseHostPort } from '../mesh/addresses.ts'
+import { formatHostPort, buildMultiaddr, parseHostPort } from '../mesh/addresses.ts'
 import type { MeshHost } from '../mesh/mesh.ts'
 import { servePathProbes } from '../mesh/links/path-probe.ts'
 import { RaftTransport } from '../mesh/raft/raft-transport.ts'
@@ -254,7 +254,7 @@ export class SwarmMember {
     const owner = found === undefined ? nodeId : this.#connections?.links.nodeIdForPeer(found)
     if (owner !== nodeId) {
       const actual = owner === undefined ? 'is not a member of this swarm' : `is node ${owner}`
-      const message = `${hostPortText(endpoint)}: the peer there ${actual}, not node ${nodeId}`
+      const message = `${formatHostPort(endpoint)}: the peer there ${actual}, not node ${nodeId}`
       throw new SwarmError('INVALID_ARGUMENT', message)
     }
     this.#connections?.links.saveAddress(nodeId, buildMultiaddr(endpoint))

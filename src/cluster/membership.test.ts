@@ -205,7 +205,9 @@ test('IPv6-only hosts advertise IPv6, and dual-stack hosts report both addresses
     advertiseHost: '192.168.1.2',
     addresses: ['/ip4/192.168.1.2/tcp/4000', '/ip6/fd00::2/tcp/4000'],
   })
-  t.throws(() => parseHostPort('[fe80::1]:2377'), { message: /name the interface, as in fe80::1%/ })
+  t.throws(() => parseHostPort('[fe80::1]:2377'), {
+    message: /must specify its interface, as in fe80::1%/,
+  })
   t.deepEqual(parseHostPort('[fe80::1%eth0]:1'), { host: 'fe80::1%eth0', port: 1 })
   t.is(parseHostPort('feature:1').host, 'feature')
 })

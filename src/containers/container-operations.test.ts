@@ -14,7 +14,7 @@ import { systemClock } from '../base/clock.ts'
 import { silentLogger } from '../base/log.ts'
 import { firstMissing, testUnless } from '../base/testing/needs.ts'
 import { timeoutSignal } from '../base/testing/until.ts'
-import { collected, stream, tarOf } from '../image/testing/image-fixtures.ts'
+import { toArray, stream, buildTar } from '../image/testing/image-fixtures.ts'
 import type { StandaloneContainerState } from '../runtime/standalone-container.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import { taskDraft } from '../store/testing/fixtures.ts'
@@ -77,7 +77,7 @@ function uploadOptions(
   content: string,
 ): Parameters<NodeContainerOperations['write']>[2] {
   return {
-    tar: stream(tarOf([{ path, content }])),
+    tar: stream(buildTar([{ path, content }])),
     noOverwriteDirNonDir: false,
     ownedByUser: false,
   }
@@ -125,7 +125,7 @@ withTasks('logs contain only the requested streams, and kill ends the wait', asy
   await operations.kill(container, 'KILL')
   t.is(await ended, 137)
   const options = { stdout: true, stderr: false, follow: false, signal: timeoutSignal() }
-  const records = await collected(operations.logs(container, options))
+  const records = await toArray(operations.logs(container, options))
   t.deepEqual(
     records.map(({ line }) => Buffer.from(line).toString()),
     ['up\n'],

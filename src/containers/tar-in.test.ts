@@ -9,7 +9,7 @@ import {
 import test from 'ava'
 import { RaceFixture, atEveryStep } from '../base/testing/file-races.ts'
 import { needing } from '../base/testing/needs.ts'
-import { stream, tarOf } from '../image/testing/image-fixtures.ts'
+import { stream, buildTar } from '../image/testing/image-fixtures.ts'
 import type { Member } from '../image/testing/image-fixtures.ts'
 import { unpackInRoot } from './tar-in.ts'
 import type { UnpackOptions } from './tar-in.ts'
@@ -20,7 +20,7 @@ function copyIn(
   { path = '/', ...options }: Partial<UnpackOptions> & { readonly path?: string } = {},
 ): Promise<void> {
   return unpackInRoot(root, path, {
-    tar: stream(tarOf(members)),
+    tar: stream(buildTar(members)),
     noOverwriteDirNonDir: false,
     ...options,
   })
@@ -78,7 +78,9 @@ test.serial('a rejected entry removes nothing and leaves no descriptor open', as
   await using fixture = new RaceFixture()
   await copyIn(fixture.root, [{ path: 'data/file', content: 'kept' }])
   const before = readdirSync('/proc/self/fd').length
-  const truncated = stream(tarOf([{ path: 'cut', content: 'x'.repeat(2_000) }]).subarray(0, 1_000))
+  const truncated = stream(
+    buildTar([{ path: 'cut', content: 'x'.repeat(2_000) }]).subarray(0, 1_000),
+  )
   const cases: readonly [Member, Parameters<typeof copyIn>[2], RegExp][] = [
     [
       { path: 'data' },

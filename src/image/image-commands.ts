@@ -14,16 +14,16 @@ import { importFiles } from './archives/image-import.ts'
 import { nameImages } from './archives/image-loader.ts'
 import type { LoadOptions } from './archives/image-loader.ts'
 import { planRemoval } from './gc/image-removal.ts'
-import { noPlatform, unreadableTree } from './oci/image-tree.ts'
+import { noMatchingPlatform, unreadableTree } from './oci/image-tree.ts'
 import type { PlatformImage } from './oci/image-tree.ts'
 import type { ImageParts, LocalImages } from './storage/local-images.ts'
 import type { NameLookup } from './name-lookup.ts'
-import { parsePlatform, platformText } from './oci/platform.ts'
+import { parsePlatform, formatPlatform } from './oci/platform.ts'
 import type { ImageCommands, ImageDetails, ImageSummary, Images } from './ports.ts'
 import type { ImageCost, PrunedImages } from './ports.ts'
 import type { SwarmNames } from './swarm-ports.ts'
 import type { PeerTransfer } from './peers/peer-transfer.ts'
-import { canonicalTag, familiar, maybeReference, parseReference } from './oci/reference.ts'
+import { canonicalTag, familiarName, tryParseReference, parseReference } from './oci/reference.ts'
 import type { Retention } from './gc/retention.ts'
 
 /** The parts of the image store that the commands depend on. */
@@ -76,11 +76,13 @@ export class LocalImageCommands implements ImageCommands {
       retention.onUse(digest)
       const tree = await local.tree(digest)
       const isRequested = ({ isComplete, platform: candidate }: PlatformImage): boolean =>
-        isComplete && requested !== undefined && platformText(candidate) === platformText(requested)
+        isComplete &&
+        requested !== undefined &&
+        formatPlatform(candidate) === formatPlatform(requested)
       const image =
         requested === undefined ? local.primaryImage(tree) : tree.images.find(isRequested)
       const subject = `image ${names[0] ?? digest}`
-      if (image === undefined) throw noPlatform(subject, requested ?? parts.host)
+      if (image === undefined) throw noMatchingPlatform(subject, requested ?? parts.host)
       const savedTree = requested === undefined ? tree : await local.tree(image.digest)
       images.push({ tree: savedTree, image, names })
     }
@@ -150,7 +152,7 @@ export class LocalImageCommands implements ImageCommands {
 
   async prune(options: Parameters<ImageCommands['prune']>[0]): Promise<PrunedImages> {
     const { parts, local, lookup, retention, collect } = this.#store
-    const needed = await retention.needed()
+    const needed = await retention.requiredImages()
     if (needed === undefined) {
       const reason = 'this node is not in a swarm, or the swarm has no leader'
       throw new SwarmError(
@@ -158,7 +160,7 @@ export class LocalImageCommands implements ImageCommands {
         `images: cannot determine which images services need: ${reason}`,
       )
     }
-    const inUse = await local.matching(lookup.withDigests(options.inUse))
+    const inUse = await local.findMatching(lookup.withDigests(options.inUse))
     const pruned = new Map<Digest, ImageSummary>()
     for (const digest of parts.tags.images()) {
       const image = await local.summary(digest)
@@ -175,7 +177,7 @@ export class LocalImageCommands implements ImageCommands {
     const freedBytes = await collect()
     await this.#unpublish(names, options.requester)
     return {
-      untagged: names.map(familiar),
+      untagged: names.map(familiarName),
       deleted: [...pruned.values()].map(({ id }) => id),
       freedBytes,
     }
@@ -190,20 +192,20 @@ export class LocalImageCommands implements ImageCommands {
     if (found === undefined) return await this.#removeStaleName(reference, options.requester)
     const tree = (await local.maybeTree(found.digest)) ?? unreadableTree(found.digest)
     const { force = false, inUse = [] } = options
-    const isInUse = (await local.matching(lookup.withDigests(inUse))).has(found.digest)
+    const isInUse = (await local.findMatching(lookup.withDigests(inUse))).has(found.digest)
     const plan = planRemoval({ reference, found, tree, tags: parts.tags, force, isInUse })
     await parts.tags.write(() => ({
       removeTags: plan.names,
-      ...(plan.deletes && { removeImages: [tree.digest] }),
+      ...(plan.deletesImage && { removeImages: [tree.digest] }),
     }))
-    const deleted = plan.deletes ? [local.primaryImage(tree)?.manifest.config.digest] : []
-    if (plan.deletes) {
+    const deleted = plan.deletesImage ? [local.primaryImage(tree)?.manifest.config.digest] : []
+    if (plan.deletesImage) {
       retention.onRemoval(tree)
       await collect()
     }
     await this.#unpublish(plan.names, options.requester)
     return {
-      untagged: plan.names.map(familiar),
+      untagged: plan.names.map(familiarName),
       deleted: deleted.filter((id) => id !== undefined),
     }
   }
@@ -223,7 +225,7 @@ export class LocalImageCommands implements ImageCommands {
       images.set(digest, name === undefined || names.includes(name) ? names : [...names, name])
     }
     for (const reference of references) {
-      const parsed = maybeReference(reference)
+      const parsed = tryParseReference(reference)
       const isRepositoryOnly = parsed?.tag === undefined && parsed?.digest === undefined
       const tags = [...parts.tags.tags()].filter(
         ([name]) => isRepositoryOnly && name.slice(0, name.lastIndexOf(':')) === parsed?.name,
@@ -245,10 +247,10 @@ export class LocalImageCommands implements ImageCommands {
     reference: string,
     requester: Requester | undefined,
   ): Promise<{ readonly untagged: readonly string[]; readonly deleted: readonly string[] }> {
-    const parsed = maybeReference(reference)
+    const parsed = tryParseReference(reference)
     const name = parsed?.digest === undefined ? parsed && canonicalTag(parsed) : undefined
     if (name !== undefined && (await this.#store.names.clear([name], requester))) {
-      return { untagged: [familiar(name)], deleted: [] }
+      return { untagged: [familiarName(name)], deleted: [] }
     }
     throw noSuchImage(reference)
   }

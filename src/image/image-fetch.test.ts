@@ -11,11 +11,11 @@ import { systemRandom } from '../base/random.ts'
 import { CHUNK_BYTES } from './chunks/chunker.ts'
 import { digestHex, sha256 } from './oci/digest.ts'
 import { ImageStore } from './image-store.ts'
-import { collected, dockerArchive, tarOf, temporaryDirectory } from './testing/image-fixtures.ts'
+import { toArray, dockerArchive, buildTar, temporaryDirectory } from './testing/image-fixtures.ts'
 import { PeerNetwork } from './testing/peer-network.ts'
-import { baseLayer, appLayer, open, load, rejectionOf } from './testing/store-steps.ts'
+import { baseLayer, appLayer, open, load, rejectionOf } from './testing/store-helpers.ts'
 
-const bigLayer = tarOf([{ path: 'big', content: Buffer.from(systemRandom.bytes(400_000)) }])
+const bigLayer = buildTar([{ path: 'big', content: Buffer.from(systemRandom.bytes(400_000)) }])
 
 interface Cluster extends AsyncDisposable {
   readonly network: PeerNetwork
@@ -88,7 +88,7 @@ test('an aborted lookup fails with the abort reason of its caller', async (t) =>
 
 /** Whether the layer was sent once, allowing for the piece and chunk lost at each disconnect. */
 function isSentOnce({ downloads, totalBytes }: PeerNetwork): boolean {
-  const disconnects = downloads.filter(({ isCut }) => isCut).length
+  const disconnects = downloads.filter(({ isTruncated }) => isTruncated).length
   const lostBytes = disconnects * (CHUNK_BYTES.max + 16_384)
   return totalBytes < 1.02 * bigLayer.length + lostBytes
 }
@@ -98,8 +98,8 @@ test('a download resumes where a failed peer stopped', async (t) => {
   const tar = dockerArchive(['web:1'], [bigLayer])
   for (const name of ['a', 'b', 'c']) await load(await cluster.store(name), tar)
   const target = await cluster.store('d')
-  cluster.network.cutAfter('a', 150_000)
-  cluster.network.cutAfter('b', 150_000)
+  cluster.network.truncateAfter('a', 150_000)
+  cluster.network.truncateAfter('b', 150_000)
   await target.ensure('web:1')
   t.true(isSentOnce(cluster.network))
 })
@@ -108,7 +108,7 @@ test('a download completes from a single peer that disconnects repeatedly', asyn
   await using cluster = await createCluster()
   await load(await cluster.store('a'), dockerArchive(['web:1'], [bigLayer]))
   const target = await cluster.store('b')
-  cluster.network.cutAfter('a', 150_000)
+  cluster.network.truncateAfter('a', 150_000)
   t.is((await target.ensure('web:1')).layerDirectories.length, 1)
   t.true(isSentOnce(cluster.network))
 })
@@ -117,7 +117,7 @@ test('a peer that is briefly offline sends the rest when it returns', async (t) 
   await using cluster = await createCluster()
   await load(await cluster.store('a'), dockerArchive(['web:1'], [bigLayer]))
   const target = await cluster.store('b')
-  cluster.network.cutAfter('a', 150_000)
+  cluster.network.truncateAfter('a', 150_000)
   const fetched = target.ensure('web:1')
   while (cluster.network.totalBytes < 100_000) await delay(systemClock, 5)
   cluster.network.disconnect('a')
@@ -163,7 +163,7 @@ test('after corrupted and good pieces are combined, each peer is tried on its ow
   for (const name of ['a', 'b']) await load(await cluster.store(name), tar)
   const target = await cluster.store('c')
   cluster.network.corrupt('a')
-  cluster.network.cutAfter('a', 150_000)
+  cluster.network.truncateAfter('a', 150_000)
   t.is((await target.ensure('web:1')).layerDirectories.length, 1)
 })
 
@@ -283,7 +283,7 @@ test('a peer request with a path, a negative offset or a malformed body is rejec
     null,
   ]
   for (const body of bodies) {
-    const download = collected(peers.download('a', 'image.blob', body, { signal }))
+    const download = toArray(peers.download('a', 'image.blob', body, { signal }))
     t.is((await rejectionOf(download)).code, 'INVALID_ARGUMENT')
     t.is(
       (await rejectionOf(peers.request('a', 'image.resolve', body, { signal }))).code,

@@ -7,8 +7,8 @@ import { MAX_DOCUMENT_BYTES, documentTooLarge } from './storage/content-store.ts
 import type { ContentStore } from './storage/content-store.ts'
 import type { Digest } from './oci/digest.ts'
 import { forEachConcurrently } from './for-each-concurrently.ts'
-import { selectImage, layersOf, noPlatform, readImageTree } from './oci/image-tree.ts'
-import { decodeImageDocument, leadsToImage } from './oci/oci-document.ts'
+import { selectImage, layersOf, noMatchingPlatform, readImageTree } from './oci/image-tree.ts'
+import { decodeImageDocument, mayReferenceImage } from './oci/oci-document.ts'
 import type { Descriptor } from './oci/oci-document.ts'
 import { choosePlatform, isImagePlatform } from './oci/platform.ts'
 import type { Platform } from './oci/platform.ts'
@@ -66,7 +66,7 @@ export interface FetchContext {
 export async function fetchImage(fetch: FetchContext, digest: Digest): Promise<void> {
   await fetchDocuments(fetch, { type: 'manifest', digest }, 0)
   const image = selectImage(await readImageTree(fetch.content, digest), fetch.host)
-  if (image === undefined) throw noPlatform(fetch.subject, fetch.host)
+  if (image === undefined) throw noMatchingPlatform(fetch.subject, fetch.host)
   const { source, content, signal } = fetch
   await forEachConcurrently(
     layersOf(image),
@@ -107,7 +107,7 @@ function selectBranches(
   entries: readonly Descriptor[],
   fetch: FetchContext,
 ): readonly Descriptor[] {
-  const images = entries.filter(leadsToImage)
+  const images = entries.filter(mayReferenceImage)
   const withPlatform = images.flatMap((entry) =>
     entry.platform && isImagePlatform(entry.platform) ? [{ entry, platform: entry.platform }] : [],
   )
@@ -116,7 +116,7 @@ function selectBranches(
   const withoutPlatform = images
     .filter((entry) => !entry.platform)
     .slice(0, MAX_ENTRIES_WITHOUT_PLATFORM)
-  if (withoutPlatform.length === 0) throw noPlatform(fetch.subject, fetch.host)
+  if (withoutPlatform.length === 0) throw noMatchingPlatform(fetch.subject, fetch.host)
   return withoutPlatform
 }
 

@@ -5,13 +5,20 @@ import { fileURLToPath } from 'node:url'
 import test from 'ava'
 import { needing } from '../base/testing/needs.ts'
 import {
-  collected,
+  toArray,
   dockerArchive,
   stream,
-  tarOf,
+  buildTar,
   temporaryDirectory,
 } from './testing/image-fixtures.ts'
-import { baseLayer, appLayer, open, load, rejectionOf, contents } from './testing/store-steps.ts'
+import {
+  baseLayer,
+  appLayer,
+  open,
+  load,
+  rejectionOf,
+  listStoreFiles,
+} from './testing/store-helpers.ts'
 
 test('a reference may be a name, a digest, an ID or a unique ID prefix', async (t) => {
   await using directory = await temporaryDirectory()
@@ -35,7 +42,7 @@ test('an ambiguous ID prefix is rejected, and marks every matching image as in u
   const images = new Map<string, string>()
   for (let number = 0; ; number += 1) {
     const name = `image:${number}`
-    const layer = tarOf([{ path: 'number', content: Buffer.from(name) }])
+    const layer = buildTar([{ path: 'number', content: Buffer.from(name) }])
     await load(store, dockerArchive([name], [layer]))
     const digit = (await store.find(name))?.id.at('sha256:'.length) ?? ''
     const other = images.get(digit)
@@ -54,7 +61,7 @@ test('remove untags an image and deletes it and its content with the last tag', 
   await using directory = await temporaryDirectory()
   await using store = await open(directory.path)
   await load(store, dockerArchive(['other:1'], [baseLayer]))
-  const before = contents(directory.path)
+  const before = listStoreFiles(directory.path)
   await load(store, dockerArchive(['web:1', 'web:2'], [baseLayer, appLayer]))
   const id = (await store.find('web:1'))?.id ?? ''
   t.regex((await rejectionOf(store.remove(id))).message, /must be forced/)
@@ -63,7 +70,7 @@ test('remove untags an image and deletes it and its content with the last tag', 
   t.is((await rejectionOf(store.remove('web:2', { inUse }))).code, 'FAILED_PRECONDITION')
   t.regex((await rejectionOf(store.remove(id, { inUse, force: true }))).message, /cannot be forced/)
   t.deepEqual(await store.remove('web:2'), { untagged: ['web:2'], deleted: [id] })
-  t.deepEqual(contents(directory.path), before)
+  t.deepEqual(listStoreFiles(directory.path), before)
   t.is((await rejectionOf(store.remove('web:2'))).code, 'NOT_FOUND')
   t.is((await rejectionOf(store.ensure('web:2'))).code, 'NOT_FOUND')
   t.truthy(await store.ensure('other:1'))
@@ -86,28 +93,28 @@ test('images survive a restart, and files left by a crash are deleted', async (t
     await using store = await open(path)
     await load(store, dockerArchive(['web:1'], [appLayer]))
   }
-  const before = contents(path)
+  const before = listStoreFiles(path)
   const hex = 'ab'.repeat(32)
   mkdirSync(`${path}/layers/new-0123/diff`, { recursive: true })
   mkdirSync(`${path}/layers/${hex}/diff`, { recursive: true })
   writeFileSync(`${path}/ingest/0123`, 'half')
   writeFileSync(`${path}/blobs/sha256/${hex}`, 'unreferenced')
   await using store = await open(path)
-  t.deepEqual(contents(path), before)
+  t.deepEqual(listStoreFiles(path), before)
   t.is((await store.ensure('web:1')).layerDirectories.length, 1)
 })
 
 test('a process that is killed during a load leaves nothing visible', async (t) => {
   await using directory = await temporaryDirectory()
   const { path } = directory
-  const large = tarOf([{ path: 'large', content: Buffer.alloc(8 << 20, 1) }, { path: 'z' }])
+  const large = buildTar([{ path: 'large', content: Buffer.alloc(8 << 20, 1) }, { path: 'z' }])
   writeFileSync(`${path}/image.tar`, dockerArchive(['web:1'], [large]))
   const program = fileURLToPath(new URL('testing/load-and-die.ts', import.meta.url))
   const child = spawnSync(process.execPath, [program, `${path}/store`, `${path}/image.tar`])
   t.is(child.signal, 'SIGKILL', child.stderr.toString())
-  t.true(contents(`${path}/store`).some((name) => name.startsWith('layers/new-')))
+  t.true(listStoreFiles(`${path}/store`).some((name) => name.startsWith('layers/new-')))
   await using store = await open(`${path}/store`)
-  t.deepEqual(contents(`${path}/store`), [])
+  t.deepEqual(listStoreFiles(`${path}/store`), [])
   t.deepEqual(await store.list(), [])
   t.deepEqual(await load(store, readFileSync(`${path}/image.tar`)), ['Loaded image: web:1'])
 })
@@ -122,23 +129,23 @@ needing('root', 'mounts')(
     using cleanup = new DisposableStack()
     cleanup.defer(() => void execFileSync('umount', ['-l', path]))
     await using store = await open(path)
-    const small = tarOf([{ path: 'f', content: 'small' }])
+    const small = buildTar([{ path: 'f', content: 'small' }])
     await load(store, dockerArchive(['small:1'], [small]))
-    const before = contents(path)
-    const tooLarge = tarOf([{ path: 'f', content: Buffer.alloc(8 << 20, 1) }])
+    const before = listStoreFiles(path)
+    const tooLarge = buildTar([{ path: 'f', content: Buffer.alloc(8 << 20, 1) }])
     t.is(
       (await rejectionOf(load(store, dockerArchive(['web:1'], [tooLarge])))).code,
       'STORAGE_FULL',
     )
-    t.deepEqual(contents(path), before)
+    t.deepEqual(listStoreFiles(path), before)
     // The blob fits but the unpacked layer does not, so the child process hits the full disk.
-    const tooLargeUnpacked = tarOf([{ path: 'f', content: Buffer.alloc(4 << 20, 1) }])
+    const tooLargeUnpacked = buildTar([{ path: 'f', content: Buffer.alloc(4 << 20, 1) }])
     t.is(
       (await rejectionOf(load(store, dockerArchive(['web:1'], [tooLargeUnpacked])))).code,
       'STORAGE_FULL',
     )
-    t.deepEqual(contents(path), before)
-    const fittingLayer = tarOf([{ path: 'f', content: Buffer.alloc(1 << 20, 1) }])
+    t.deepEqual(listStoreFiles(path), before)
+    const fittingLayer = buildTar([{ path: 'f', content: Buffer.alloc(1 << 20, 1) }])
     t.deepEqual(await load(store, dockerArchive(['web:1'], [fittingLayer])), [
       'Loaded image: web:1',
     ])
@@ -160,17 +167,17 @@ test('a cancelled load leaves nothing behind', async (t) => {
     controller.abort()
     yield new Uint8Array(1024)
   }
-  const work = collected(store.load(slow(), { signal: controller.signal }))
+  const work = toArray(store.load(slow(), { signal: controller.signal }))
   t.is((await rejectionOf(work)).code, 'ABORTED')
-  t.deepEqual(contents(directory.path), [])
+  t.deepEqual(listStoreFiles(directory.path), [])
 })
 
 needing('root', 'overlays')('overlayfs stacks the layers and hides whited-out files', async (t) => {
   await using directory = await temporaryDirectory()
   const { path } = directory
   await using store = await open(`${path}/store`)
-  const opaque = tarOf([{ path: 'd/.wh..wh..opq' }, { path: 'd/new', content: 'x' }])
-  const lower = tarOf([{ path: 'd/old', content: 'x' }])
+  const opaque = buildTar([{ path: 'd/.wh..wh..opq' }, { path: 'd/new', content: 'x' }])
+  const lower = buildTar([{ path: 'd/old', content: 'x' }])
   await load(store, dockerArchive(['web:1'], [baseLayer, lower, appLayer, opaque, appLayer]))
   const { layerDirectories } = await store.ensure('web:1')
   t.is(layerDirectories.length, 4)

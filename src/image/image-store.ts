@@ -29,7 +29,7 @@ import type { CommandComponents } from './image-commands.ts'
 import { notFound } from './image-fetch.ts'
 import { loadArchive, unpackImage } from './archives/image-loader.ts'
 import type { LoadOptions } from './archives/image-loader.ts'
-import { imageForHost, noPlatform } from './oci/image-tree.ts'
+import { imageForHost, noMatchingPlatform } from './oci/image-tree.ts'
 import type { PlatformImage } from './oci/image-tree.ts'
 import { LayerStore } from './storage/layer-store.ts'
 import { LocalImages } from './storage/local-images.ts'
@@ -43,7 +43,7 @@ import type { Platform } from './oci/platform.ts'
 import type { ImagePeers, ImagePlatform, ImageSummary, Images, ReadyImage } from './ports.ts'
 import type { RegistryImages, RegistryOptions, ResolvedImage, TransferOptions } from './ports.ts'
 import { publishNames } from './publish-names.ts'
-import { canonicalTag, maybeReference } from './oci/reference.ts'
+import { canonicalTag, tryParseReference } from './oci/reference.ts'
 import type { RegistrySettings } from './registry/endpoints.ts'
 import { pullImage } from './registry/pull.ts'
 import { pushImage } from './registry/push.ts'
@@ -57,7 +57,7 @@ import { SingleFlight } from './single-flight.ts'
 import { NO_SWARM_NAMES, OPEN_ACCESS } from './swarm-ports.ts'
 import type { ImageAccess, SwarmNames } from './swarm-ports.ts'
 import { TagTable } from './storage/tag-table.ts'
-import type { Tag, Target } from './storage/tag-table.ts'
+import type { Tag, TagTarget } from './storage/tag-table.ts'
 import { DEFAULT_UNPACK_LIMITS } from './unpack/layer-unpacker.ts'
 import type { UnpackLimits } from './unpack/layer-unpacker.ts'
 import { UnfinishedImages } from './storage/unfinished-images.ts'
@@ -116,7 +116,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
   private constructor(
     components: ImageComponents,
     parts: ImageParts,
-    opened: { readonly waiting: PendingBlobs; readonly unfinished: UnfinishedImages },
+    opened: { readonly pending: PendingBlobs; readonly unfinished: UnfinishedImages },
     options: ImageOptions,
   ) {
     const { peers, clock, log, names = NO_SWARM_NAMES, access = OPEN_ACCESS } = components
@@ -189,7 +189,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
       host: options.platform ?? hostPlatform(),
     }
     const opened = {
-      waiting: await PendingBlobs.open(parts.content, directory),
+      pending: await PendingBlobs.open(parts.content, directory),
       unfinished: await UnfinishedImages.open(components.clock, directory),
     }
     const store = new ImageStore(components, parts, opened, options)
@@ -205,7 +205,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
   async ensure(reference: string, options: RegistryOptions = {}): Promise<ReadyImage> {
     this.#checkOpen()
     const { credentials } = options
-    const target = await this.#services.target(reference, options)
+    const target = await this.#services.resolveTarget(reference, options)
     this.#retention.onUse(target.digest)
     const ready = this.#ready.get(target.digest)
     if (ready !== undefined) return ready
@@ -310,7 +310,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
   }
 
   async push(reference: string, options: TransferOptions): Promise<void> {
-    const repository = this.#requireRegistries().target(reference, options.credentials)
+    const repository = this.#requireRegistries().pushRepository(reference, options.credentials)
     const settings = { ...options, repository, signal: this.#withCloseSignal(options.signal) }
     const parts = { clock: this.#clock, parts: this.#parts, local: this.#local }
     await this.#lock.shared(() => pushImage(parts, reference, settings))
@@ -388,18 +388,18 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     throw new SwarmError('UNIMPLEMENTED', 'images: registry access is not enabled for this store')
   }
 
-  async #prepare(reference: string, target: Target, options: FetchOptions): Promise<ReadyImage> {
+  async #prepare(reference: string, target: TagTarget, options: FetchOptions): Promise<ReadyImage> {
     const { digest } = target
     const isFetched = await this.#maybeFetch(reference, digest, options)
     const image = imageForHost(await this.#local.tree(digest), this.#parts.host)
-    if (image === undefined) throw noPlatform(`image "${reference}"`, this.#parts.host)
+    if (image === undefined) throw noMatchingPlatform(`image "${reference}"`, this.#parts.host)
     await this.#unpack(reference, image, options)
     if (isFetched) {
       await this.#registerFetched(reference, target)
       await this.#collector.unfinished.end(digest)
       await this.#collector.dropRedundantBlobs()
     }
-    const ready = this.#local.ready(image)
+    const ready = this.#local.toReadyImage(image)
     this.#ready.set(digest, ready)
     return ready
   }
@@ -413,7 +413,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     const isKnown = (await this.#local.lookup(digest)) !== undefined
     if (isPresent) return !isKnown
     if (this.#fetcher === undefined) {
-      throw tree === undefined ? notFound(subject) : noPlatform(subject, host)
+      throw tree === undefined ? notFound(subject) : noMatchingPlatform(subject, host)
     }
     await this.#collector.unfinished.begin(digest)
     await this.#services.fetch(reference, digest, { content, host, subject, ...options })
@@ -441,8 +441,8 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
   }
 
   /** Registers a fetched image, along with its name unless that name was assigned on this node. */
-  async #registerFetched(reference: string, { digest, generation }: Target): Promise<void> {
-    const parsed = maybeReference(reference)
+  async #registerFetched(reference: string, { digest, generation }: TagTarget): Promise<void> {
+    const parsed = tryParseReference(reference)
     const isNamed =
       parsed !== undefined && (parsed.tag !== undefined || parsed.digest === undefined)
     const name = isNamed ? canonicalTag(parsed) : undefined

@@ -11,8 +11,8 @@ import type { LocalImage, LocalImages } from './storage/local-images.ts'
 import type { PeerResolution, PeerFetcher } from './peers/peer-fetcher.ts'
 import type { ImagePlatform, RemoteDescriptor } from './ports.ts'
 import type { ManagedImage, SwarmNames } from './swarm-ports.ts'
-import { canonicalTag, maybeReference, parseReference } from './oci/reference.ts'
-import type { Target } from './storage/tag-table.ts'
+import { canonicalTag, tryParseReference, parseReference } from './oci/reference.ts'
+import type { TagTarget } from './storage/tag-table.ts'
 
 interface LookupComponents {
   readonly local: LocalImages
@@ -47,7 +47,7 @@ export class NameLookup {
 
   /** Returns the managers' image for `reference`, if `reference` is a name. */
   findManaged(reference: string): ManagedImage | undefined {
-    const parsed = maybeReference(reference)
+    const parsed = tryParseReference(reference)
     if (parsed === undefined || parsed.digest !== undefined) return undefined
     return this.#parts.names.get(canonicalTag(parsed))
   }
@@ -68,8 +68,8 @@ export class NameLookup {
    * Resolves the image to prepare.
    * @throws NOT_FOUND, UNAVAILABLE, INVALID_ARGUMENT
    */
-  async resolveTarget(reference: string, signal?: AbortSignal): Promise<Target> {
-    const pinned = maybeReference(reference)?.digest
+  async resolveTarget(reference: string, signal?: AbortSignal): Promise<TagTarget> {
+    const pinned = tryParseReference(reference)?.digest
     if (pinned !== undefined) return { digest: pinned, generation: 0 }
     const managed = this.findManaged(reference)
     if (managed !== undefined) return managed
@@ -109,7 +109,7 @@ export class NameLookup {
   }
 
   /** Returns the image that `name` currently refers to, according to the peers that respond. */
-  async latest(name: string): Promise<Target | undefined> {
+  async latest(name: string): Promise<TagTarget | undefined> {
     const managed = this.#parts.names.get(name)
     if (managed !== undefined) return managed
     return await this.#tryQueryPeers(name, NEVER_ABORTED)

@@ -2,7 +2,7 @@
 import type { Requester } from '../identity/requester.ts'
 import type { Digest } from './oci/digest.ts'
 import type { SwarmNames } from './swarm-ports.ts'
-import { familiar } from './oci/reference.ts'
+import { familiarName } from './oci/reference.ts'
 
 /**
  * Publishes newly assigned names. Returns a warning for each name that the swarm still resolves to
@@ -22,5 +22,5 @@ export async function publishNames(
     ? 'a manager has a different image with this name; services use that image until this one is ' +
       'loaded on a manager'
     : 'services keep using the previous image with this name until the swarm has a leader'
-  return conflicts.map(([name]) => `${familiar(name)}: ${warning}`)
+  return conflicts.map(([name]) => `${familiarName(name)}: ${warning}`)
 }

@@ -1,7 +1,7 @@
 /**
  * Converts between the `host:port` form that users type and the multiaddrs that libp2p needs. An
- * address never contains the peer ID: it is only a hint where a node might be, and the key
- * identifies it.
+ * address never contains the peer ID, because it only hints at where a node might be. The node's
+ * key identifies it.
  */
 import { isIP } from 'node:net'
 import ipaddr from 'ipaddr.js'
@@ -31,11 +31,11 @@ export function parseHostPort(text: string, defaultPort: number = DEFAULT_MESH_P
   const match = /^(?:\[([^\]]+)\]|([^:[\]]+))(?::(\d{1,5}))?$/.exec(text)
   const host = match?.[1] ?? match?.[2] ?? ''
   if (match?.[1] !== undefined ? isIP(host) !== 6 : !isHost(host)) {
-    throw new SwarmError('INVALID_ARGUMENT', `address "${text}": is not host:port`)
+    throw new SwarmError('INVALID_ARGUMENT', `address "${text}" is not in host:port form`)
   }
   const port = match?.[3] === undefined ? defaultPort : Number(match[3])
   if (port > 65_535) {
-    throw new SwarmError('INVALID_ARGUMENT', `address "${text}": port is above 65535`)
+    throw new SwarmError('INVALID_ARGUMENT', `address "${text}": port is greater than 65535`)
   }
   return { host: requireInterface(host), port }
 }
@@ -46,12 +46,12 @@ export function parseHostPort(text: string, defaultPort: number = DEFAULT_MESH_P
  */
 function requireInterface(host: string): string {
   if (isIP(host) !== 6 || host.includes('%') || !isLinkLocal(host)) return host
-  const reason = `is valid on one link only; name the interface, as in ${host}%eth0`
+  const reason = `a link-local address must specify its interface, as in ${host}%eth0`
   throw new SwarmError('INVALID_ARGUMENT', `address "${host}": ${reason}`)
 }
 
 /** Formats `host:port`, with an IPv6 host in brackets. */
-export function hostPortText({ host, port }: HostPort): string {
+export function formatHostPort({ host, port }: HostPort): string {
   return isIP(host) === 6 ? `[${host}]:${port}` : `${host}:${port}`
 }
 
@@ -73,7 +73,7 @@ export function buildMultiaddr({ host, port }: HostPort): string {
 export function parseMultiaddr(text: string): HostPort {
   const match = MULTIADDR.exec(withoutPeerId(text))
   if (match?.[2] === undefined || match[3] === undefined || Number(match[3]) > 65_535) {
-    throw new SwarmError('INVALID_ARGUMENT', `address "${text}": is not a TCP multiaddr`)
+    throw new SwarmError('INVALID_ARGUMENT', `address "${text}" is not a TCP multiaddr`)
   }
   return { host: match[2], port: Number(match[3]) }
 }
@@ -98,7 +98,7 @@ export function ipOf(address: string): string | undefined {
  * Returns the source of a connection for rate limiting: the IPv4 address, or the /64 prefix of an
  * IPv6 address, since one host typically controls the whole prefix. Empty for relayed connections.
  */
-export function sourceOf(remoteAddress: string): string {
+export function rateLimitKey(remoteAddress: string): string {
   const host = ipOf(remoteAddress) ?? ''
   const isLocal = host.startsWith('fe80:') || host.startsWith('::ffff:')
   if (isIP(host) !== 6 || isLocal) return host

@@ -7,7 +7,7 @@ import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { isAlive, identifyProcess } from '../../../src/host/process-identity.ts'
 import { firstMissing, testUnless } from '../../../src/base/testing/needs.ts'
-import { dockerArchive, tarOf } from '../../../src/image/testing/image-fixtures.ts'
+import { dockerArchive, buildTar } from '../../../src/image/testing/image-fixtures.ts'
 import { api, skeinOk, until } from '../../../scripts/daemon-process.ts'
 import type { Daemon } from '../../../scripts/daemon-process.ts'
 import { IMAGE } from '../../harness/swarm.ts'
@@ -16,7 +16,7 @@ import { PowerCutNode, REGISTRIES, transfer } from './power-node.ts'
 
 type Case = (t: ExecutionContext, node: PowerCutNode) => Promise<void>
 
-const buildArchive = (content: string): Uint8Array => tarOf([{ path: 'file', content }])
+const buildArchive = (content: string): Uint8Array => buildTar([{ path: 'file', content }])
 const restartPolicy = (Name: string): object => ({ RestartPolicy: { Name } })
 
 const VOLUME_CASES = {

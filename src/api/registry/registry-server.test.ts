@@ -7,7 +7,7 @@ import { isSwarmError } from '../../base/errors.ts'
 import { systemRandom } from '../../base/random.ts'
 import { ManualClock } from '../../control/testing/manual-clock.ts'
 import { sha256 } from '../../image/oci/digest.ts'
-import { IDLE_MS, UPLOADS_MAX } from '../../image/endpoint/uploads.ts'
+import { IDLE_TIMEOUT_MS, UPLOADS_MAX } from '../../image/endpoint/uploads.ts'
 import { COLLECTION_INTERVAL_MS } from '../../image/gc/image-collector.ts'
 import type { ImageComponents, ImageStore } from '../../image/image-store.ts'
 import { MEDIA_TYPES } from '../../image/oci/oci-document.ts'
@@ -15,7 +15,7 @@ import { hostPlatform } from '../../image/oci/platform.ts'
 import { TagTable } from '../../image/storage/tag-table.ts'
 import { Layout, json, temporaryDirectory } from '../../image/testing/image-fixtures.ts'
 import type { Blob } from '../../image/testing/image-fixtures.ts'
-import { appLayer, baseLayer, load, open } from '../../image/testing/store-steps.ts'
+import { appLayer, baseLayer, load, open } from '../../image/testing/store-helpers.ts'
 import { dockerArchive } from '../../image/testing/image-fixtures.ts'
 import type { Caller } from '../access/callers.ts'
 import { createService, manager } from '../testing/manager-steps.ts'
@@ -249,7 +249,7 @@ test.serial(
 
     await registry.send('app', [Buffer.from('no image')])
     const path = `app/blobs/${sha256(Buffer.from('no image'))}`
-    await clock.advance(IDLE_MS - COLLECTION_INTERVAL_MS)
+    await clock.advance(IDLE_TIMEOUT_MS - COLLECTION_INTERVAL_MS)
     t.is((await registry.request('HEAD', path)).status, 200)
     for (
       let passedMs = 0;

@@ -9,7 +9,7 @@ import { SwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
 import { parseJoinToken } from '../../identity/join-token.ts'
-import { hostPortText } from '../../mesh/addresses.ts'
+import { formatHostPort } from '../../mesh/addresses.ts'
 import { BeaconAnnouncer, announceSources } from '../../mesh/discovery/beacon.ts'
 import {
   BEACON_NONCE_BYTES,
@@ -45,7 +45,7 @@ export async function findManagers(
   using announcer = await BeaconAnnouncer.open(log, addresses, (bytes, { address }) => {
     const reply = decodeBeacon(bytes, { here: undefined, seek: undefined, answer: key })
     if (reply === undefined || !Buffer.from(reply.nonce).equals(nonce)) return
-    if (found.size < FOUND_MAX) found.add(hostPortText({ host: address, port: reply.port }))
+    if (found.size < FOUND_MAX) found.add(formatHostPort({ host: address, port: reply.port }))
   })
   const query = encodeBeacon({ type: 'seek', port: 0, nonce, nodeId: request.nodeId }, key)
   for (const waitMs of REPLY_TIMEOUTS_MS) {

@@ -1,7 +1,7 @@
 /** Notifies the swarm that this node is leaving, and lists the managers' addresses. */
 import type { Clock } from '../../base/clock.ts'
 import { isSwarmError } from '../../base/errors.ts'
-import { parseMultiaddr, hostPortText } from '../../mesh/addresses.ts'
+import { parseMultiaddr, formatHostPort } from '../../mesh/addresses.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Mesh } from '../../mesh/ports.ts'
 import { parseRequester } from '../../store/audit/audit-event.ts'
@@ -127,5 +127,5 @@ export function remoteManagers(
 
 function dialAddress(node: Node): string {
   const [first] = node.addresses
-  return first === undefined ? node.advertiseHost : hostPortText(parseMultiaddr(first))
+  return first === undefined ? node.advertiseHost : formatHostPort(parseMultiaddr(first))
 }

@@ -8,7 +8,7 @@ import { withoutUndefined } from '../../base/without-undefined.ts'
 import { loadOrCreateNodeKey } from '../../identity/node-key.ts'
 import type { NodeKey } from '../../identity/node-key.ts'
 import {
-  hostPortText,
+  formatHostPort,
   isWildcard,
   listenMultiaddrs,
   buildMultiaddr,
@@ -150,7 +150,7 @@ export function applyOptions(record: MembershipRecord, options: AddressOptions):
   }
   const listen = listenChanged ? parseHostPort(listenAddress) : old.listen
   if (advertiseChanged) return recordWith(record, nodeAddresses(listen, advertiseAddress), options)
-  const isSame = hostPortText(old.advertised) === hostPortText(old.listen)
+  const isSame = formatHostPort(old.advertised) === formatHostPort(old.listen)
   const hasOwnPort = old.advertised.port !== old.listen.port
   const port = hasOwnPort ? old.advertised.port : listen.port
   const advertised = isSame && !isWildcard(listen.host) ? listen : { ...old.advertised, port }
@@ -174,8 +174,8 @@ function addressFields(
   'listenAddress' | 'advertiseAddress' | 'awaitsAddress' | 'advertiseInterface' | 'hasUnknownOrigin'
 > {
   return {
-    listenAddress: hostPortText(addresses.listen),
-    advertiseAddress: hostPortText(addresses.advertised),
+    listenAddress: formatHostPort(addresses.listen),
+    advertiseAddress: formatHostPort(addresses.advertised),
     ...(addresses.awaitsAddress === true ? { awaitsAddress: true } : {}),
     ...(addresses.hasUnknownOrigin === true ? { hasUnknownOrigin: true } : {}),
     ...withoutUndefined({ advertiseInterface: addresses.interface }),

@@ -6,9 +6,9 @@ import { systemClock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { silentLogger } from '../../base/log.ts'
 import type { ImageStore } from '../../image/image-store.ts'
-import { dockerArchive, tarOf, temporaryDirectory } from '../../image/testing/image-fixtures.ts'
+import { dockerArchive, buildTar, temporaryDirectory } from '../../image/testing/image-fixtures.ts'
 import { PeerNetwork } from '../../image/testing/peer-network.ts'
-import { load, open } from '../../image/testing/store-steps.ts'
+import { load, open } from '../../image/testing/store-helpers.ts'
 import { requiredFormat } from '../../store/features.ts'
 import { Store } from '../../store/store.ts'
 import { clusterDraft, nodeDraft, transactionOf, writeTo } from '../../store/testing/fixtures.ts'
@@ -18,7 +18,7 @@ import { RequiredImages } from '../adapters/image/required-images.ts'
 
 /** Builds an image archive whose digest depends on `content`. */
 export function buildImageArchive(content: string, ...names: readonly string[]): Buffer {
-  return dockerArchive(names, [tarOf([{ path: 'file', content }])])
+  return dockerArchive(names, [buildTar([{ path: 'file', content }])])
 }
 
 /** All nodes share one store replica. They differ only in their roles and their loaded images. */

@@ -14,7 +14,7 @@ import {
 import test from 'ava'
 import * as fc from 'fast-check'
 import { isSwarmError } from '../../base/errors.ts'
-import { tarOf, temporaryDirectory } from '../../image/testing/image-fixtures.ts'
+import { buildTar, temporaryDirectory } from '../../image/testing/image-fixtures.ts'
 import type { Member } from '../../image/testing/image-fixtures.ts'
 import { metadata, writeChecksum } from '../../image/testing/tar-blocks.ts'
 import type { TarEntry } from './tar-header.ts'
@@ -88,7 +88,7 @@ test('the result does not depend on how the input is split into chunks', (t) => 
     fc.array(member, { minLength: 1, maxLength: 6 }),
     fc.integer({ min: 1, max: 1500 }),
     (members, chunkSize) => {
-      const entries = read(tarOf(members), chunkSize)
+      const entries = read(buildTar(members), chunkSize)
       t.deepEqual(
         entries.map(({ entry, content }) => [entry.path, content.toString('hex')]),
         members.map((item) => [item.path, Buffer.from(item.content).toString('hex')]),
@@ -130,7 +130,7 @@ for (const format of SPARSE_FORMATS) {
 test('binary attribute values, long names and names that are not UTF-8 survive', (t) => {
   const capability = Buffer.from('0100000200202080000000000000000000000000', 'hex')
   const path = `${'long/'.repeat(40)}name`
-  const [first] = read(tarOf([{ path, xattrs: { 'security.capability': capability } }]))
+  const [first] = read(buildTar([{ path, xattrs: { 'security.capability': capability } }]))
   t.is(first?.entry.path, path)
   t.deepEqual(Buffer.from(first?.entry.xattrs.get('security.capability') ?? []), capability)
   const header = Buffer.from(tarHeader({ path: 'a_b' }))
@@ -146,7 +146,7 @@ test('base-256 numbers are read, and rejected if negative or too large', (t) => 
 })
 
 test('malformed archives are rejected with a reason', (t) => {
-  const good = tarOf([{ path: 'file', content: 'content' }])
+  const good = buildTar([{ path: 'file', content: 'content' }])
   const damaged = Buffer.from(good)
   damaged[0] = 0x41
   t.regex(errorMessage(damaged), /checksum/)
@@ -181,8 +181,8 @@ test('holes count as content, so a small archive cannot fill a disk', (t) => {
 
 test('the number of entries is limited', (t) => {
   const members = Array.from({ length: 4 }, (_, index): Member => ({ path: `f${index}` }))
-  t.is(read(tarOf(members), 512, 4).length, 4)
-  t.throws(() => read(tarOf(members), 512, 3), { message: /more than 3 entries/ })
+  t.is(read(buildTar(members), 512, 4).length, 4)
+  t.throws(() => read(buildTar(members), 512, 3), { message: /more than 3 entries/ })
 })
 
 test('an empty archive of two zero blocks is an empty layer', (t) => {

@@ -22,12 +22,12 @@ import {
   decodeConfig,
   decodeDockerArchive,
   decodeImageDocument,
-  describe,
+  toDescriptor,
   encodeManifest,
-  leadsToImage,
+  mayReferenceImage,
 } from '../oci/oci-document.ts'
 import type { Descriptor, DockerArchiveDocument } from '../oci/oci-document.ts'
-import { DEFAULT_TAG, canonicalTag, maybeReference, parseReference } from '../oci/reference.ts'
+import { DEFAULT_TAG, canonicalTag, tryParseReference, parseReference } from '../oci/reference.ts'
 import { MAX_LAYER_BYTES } from '../unpack/layer-unpacker.ts'
 
 /** One image of an archive, checked to be complete for at least one platform. */
@@ -78,7 +78,7 @@ async function readLayout(
   if (document.type !== 'index') throw invalidArchive('index.json is not an index')
   const images = new Map<Digest, ArchiveImage>()
   for (const descriptor of document.index.manifests) {
-    if (!leadsToImage(descriptor)) continue
+    if (!mayReferenceImage(descriptor)) continue
     const image = await readLayoutImage(archive, descriptor, names)
     const tags = new Set([...(images.get(descriptor.digest)?.tags ?? []), ...image.tags])
     images.set(descriptor.digest, { ...image, tags: [...tags] })
@@ -130,7 +130,7 @@ function layoutTags(descriptor: Descriptor, fromDocker: readonly string[]): stri
 function isBareTag(reference: string): boolean {
   if (!/^\w[\w.-]{0,127}$/.test(reference)) return false
   const isVersion = reference === DEFAULT_TAG || /^v?\d/.test(reference)
-  return isVersion || maybeReference(reference) === undefined
+  return isVersion || tryParseReference(reference) === undefined
 }
 
 function requireBlob(archive: Archive, descriptor: Descriptor): void {
@@ -195,9 +195,9 @@ async function generateManifest(
     const layer = requireFile(archive, path)
     const mediaType = await layerMediaType(layer)
     const blob = mediaType === undefined ? await decompressLayer(archive, layer) : layer
-    layers.push(describe(mediaType ?? MEDIA_TYPES.layer, blob))
+    layers.push(toDescriptor(mediaType ?? MEDIA_TYPES.layer, blob))
   }
-  return encodeManifest(describe(MEDIA_TYPES.config, config), layers)
+  return encodeManifest(toDescriptor(MEDIA_TYPES.config, config), layers)
 }
 
 /** Returns undefined if manifests have no media type for the layer's compression format. */

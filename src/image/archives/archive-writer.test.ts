@@ -6,8 +6,8 @@ import { needing } from '../../base/testing/needs.ts'
 import { digestHex } from '../oci/digest.ts'
 import { MEDIA_TYPES } from '../oci/oci-document.ts'
 import { hostPlatform } from '../oci/platform.ts'
-import { Layout, collected, dockerArchive, temporaryDirectory } from '../testing/image-fixtures.ts'
-import { appLayer, baseLayer, load, open, rejectionOf } from '../testing/store-steps.ts'
+import { Layout, toArray, dockerArchive, temporaryDirectory } from '../testing/image-fixtures.ts'
+import { appLayer, baseLayer, load, open, rejectionOf } from '../testing/store-helpers.ts'
 import type { ImageStore } from '../image-store.ts'
 
 async function save(
@@ -15,7 +15,7 @@ async function save(
   references: readonly string[],
   options?: { readonly platform: string },
 ): Promise<Buffer> {
-  return Buffer.concat(await collected(await store.commands.save(references, options)))
+  return Buffer.concat(await toArray(await store.commands.save(references, options)))
 }
 
 const listMembers = (tar: Buffer): string[] =>

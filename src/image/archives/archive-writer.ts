@@ -21,7 +21,7 @@ import { blobsOf, readImageTree } from '../oci/image-tree.ts'
 import type { ImageTree, PlatformImage } from '../oci/image-tree.ts'
 import { MEDIA_TYPES, decodeImageDocument } from '../oci/oci-document.ts'
 import type { Descriptor, ManifestDocument } from '../oci/oci-document.ts'
-import { familiar } from '../oci/reference.ts'
+import { familiarName } from '../oci/reference.ts'
 import { tarEnd, tarHeader, tarMember, tarPadding } from '../../formats/tar/tar-writer.ts'
 
 /** An image to write to an archive. */
@@ -59,7 +59,7 @@ export function archiveDocuments(images: readonly ListedImage[]): ReadonlyMap<st
   )
   const docker = images.map(({ manifest, names }) => ({
     Config: blobPath(manifest.config.digest),
-    RepoTags: names.length === 0 ? null : names.map(familiar),
+    RepoTags: names.length === 0 ? null : names.map(familiarName),
     Layers: manifest.layers.map(({ digest }) => blobPath(digest)),
   }))
   return new Map([

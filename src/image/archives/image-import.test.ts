@@ -5,8 +5,8 @@ import test from 'ava'
 import { systemClock } from '../../base/clock.ts'
 import { sha256 } from '../oci/digest.ts'
 import { hostPlatform } from '../oci/platform.ts'
-import { collected, stream, temporaryDirectory } from '../testing/image-fixtures.ts'
-import { baseLayer, contents, load, open, rejectionOf } from '../testing/store-steps.ts'
+import { toArray, stream, temporaryDirectory } from '../testing/image-fixtures.ts'
+import { baseLayer, listStoreFiles, load, open, rejectionOf } from '../testing/store-helpers.ts'
 
 test('an imported tar becomes a single-layer image, whatever its compression', async (t) => {
   await using directory = await temporaryDirectory()
@@ -43,7 +43,7 @@ test('an imported tar becomes a single-layer image, whatever its compression', a
     const imported = await store.commands.inspect(`form:${index}`)
     t.is(imported?.layers[0]?.diffId, sha256(baseLayer))
   }
-  const saved = Buffer.concat(await collected(await store.commands.save(['shop/web:1'])))
+  const saved = Buffer.concat(await toArray(await store.commands.save(['shop/web:1'])))
   await using other = await open(`${directory.path}/b`)
   t.deepEqual(await load(other, saved), ['Loaded image: shop/web:1'])
 })
@@ -74,5 +74,5 @@ test('an invalid import is rejected and leaves nothing behind', async (t) => {
   )
   t.regex((await importError(baseLayer, { name: 'Web' })).message, /Web/)
   t.regex((await importError(baseLayer, { platform: 'amiga' })).message, /amiga/)
-  t.deepEqual(contents(directory.path), [])
+  t.deepEqual(listStoreFiles(directory.path), [])
 })

@@ -15,7 +15,7 @@ import { commitImages } from './image-loader.ts'
 import type { LoadOptions } from './image-loader.ts'
 import { readImageTree } from '../oci/image-tree.ts'
 import type { ImageParts, LocalImages } from '../storage/local-images.ts'
-import { MEDIA_TYPES, describe, encodeManifest } from '../oci/oci-document.ts'
+import { MEDIA_TYPES, toDescriptor, encodeManifest } from '../oci/oci-document.ts'
 import type { ConfigDocument } from '../oci/oci-document.ts'
 import type { Platform } from '../oci/platform.ts'
 import { abortError } from '../single-flight.ts'
@@ -58,8 +58,8 @@ export async function importFiles(
     const { layer, diffId } = await stageLayer(archive, tar, options.signal)
     const document = buildConfig(diffId, defaults, options)
     const config = await archive.add(Buffer.from(JSON.stringify(document)))
-    const manifest = encodeManifest(describe(MEDIA_TYPES.config, config), [
-      describe(MEDIA_TYPES.gzipLayer, layer),
+    const manifest = encodeManifest(toDescriptor(MEDIA_TYPES.config, config), [
+      toDescriptor(MEDIA_TYPES.gzipLayer, layer),
     ])
     const { digest } = await archive.add(manifest)
     const tree = await readImageTree(archive, digest)

@@ -14,14 +14,21 @@ import { ImageStore } from '../image-store.ts'
 import { MEDIA_TYPES } from '../oci/oci-document.ts'
 import {
   Layout,
-  collected,
+  toArray,
   dockerArchive,
   json,
   stream,
-  tarOf,
+  buildTar,
   temporaryDirectory,
 } from '../testing/image-fixtures.ts'
-import { baseLayer, appLayer, open, load, rejectionOf, contents } from '../testing/store-steps.ts'
+import {
+  baseLayer,
+  appLayer,
+  open,
+  load,
+  rejectionOf,
+  listStoreFiles,
+} from '../testing/store-helpers.ts'
 import { decodeWithTool } from './tool-decoder.ts'
 
 function missingTool(need: string): { need: string; reason: string } | undefined {
@@ -123,7 +130,7 @@ xzTest('xz layers load, and damaged data or a missing xz tool is reported', asyn
   const error = await rejectionOf(load(store, dockerArchive(['web:2'], [damaged], { diffIds })))
   t.regex(error.message, /layer sha256:\w+: xz data is damaged/)
   const absent = decodeWithTool(stream(blob), 'xz', { subject: 'web.tar', path: directory.path })
-  t.deepEqual(await rejectionOf(collected(absent)), {
+  t.deepEqual(await rejectionOf(toArray(absent)), {
     code: 'FAILED_PRECONDITION',
     message:
       'web.tar: compressed with xz, which is not installed on this node: ' +
@@ -159,7 +166,7 @@ test('a host runs its own platform from a nested index and keeps the others for 
   await using store = await ImageStore.open(components, options)
   const layout = new Layout()
   const [amd64, arm64, s390x] = ['amd64', 'aarch64', 's390x'].map((architecture) => {
-    const tar = tarOf([{ path: architecture, content: architecture }])
+    const tar = buildTar([{ path: architecture, content: architecture }])
     const platform = { os: 'linux', architecture }
     return {
       ...layout.image([{ blob: tar, tar, type: MEDIA_TYPES.layer }], { platform }),
@@ -211,7 +218,7 @@ test('layers are found through links inside the archive', async (t) => {
     architecture: 'amd64',
     rootfs: { type: 'layers', diff_ids: [sha256(appLayer)] },
   })
-  const tar = tarOf([
+  const tar = buildTar([
     { path: 'a/layer.tar', content: appLayer },
     { path: 'b/layer.tar', type: 'symlink', linkPath: '../a/layer.tar' },
     { path: 'c.json', content: config },
@@ -232,7 +239,7 @@ function build(make: (layout: Layout) => readonly object[]): Buffer {
 function invalidArchives(): Record<string, readonly [Uint8Array, RegExp]> {
   const good = { blob: appLayer, tar: appLayer, type: MEDIA_TYPES.layer }
   const foreign = 'application/vnd.docker.image.rootfs.foreign.diff.tar.gzip'
-  const mismatched = tarOf([{ path: 'other', content: 'x' }])
+  const mismatched = buildTar([{ path: 'other', content: 'x' }])
   const missing = (layout: Layout): object[] => {
     const image = layout.image([good])
     layout.drop(sha256(appLayer))
@@ -242,18 +249,18 @@ function invalidArchives(): Record<string, readonly [Uint8Array, RegExp]> {
     'is not a tar': [Buffer.from('hello'.repeat(300)), /image archive: tar/],
     'is empty': [new Uint8Array(), /not a tar archive/],
     'is truncated': [dockerArchive(['web:1'], [appLayer]).subarray(0, 3000), /truncated/],
-    'has no manifest': [tarOf([{ path: 'readme', content: 'x' }]), /neither index.json nor/],
+    'has no manifest': [buildTar([{ path: 'readme', content: 'x' }]), /neither index.json nor/],
     'is from before Docker 1.10': [
-      tarOf([{ path: 'repositories', content: '{}' }]),
+      buildTar([{ path: 'repositories', content: '{}' }]),
       /Docker version before 1.10/,
     ],
     'has a manifest that is not JSON': [
-      tarOf([{ path: 'manifest.json', content: '[' }]),
+      buildTar([{ path: 'manifest.json', content: '[' }]),
       /not JSON/,
     ],
-    'lists no images': [tarOf([{ path: 'manifest.json', content: '[]' }]), /lists no images/],
+    'lists no images': [buildTar([{ path: 'manifest.json', content: '[]' }]), /lists no images/],
     'is missing its config': [
-      tarOf([{ path: 'manifest.json', content: json([{ Config: 'x', Layers: [] }]) }]),
+      buildTar([{ path: 'manifest.json', content: json([{ Config: 'x', Layers: [] }]) }]),
       /"x" is missing/,
     ],
     'has a bad tag': [dockerArchive(['Web:1'], [appLayer]), /invalid reference/],
@@ -271,7 +278,7 @@ function invalidArchives(): Record<string, readonly [Uint8Array, RegExp]> {
     ],
     'has a layer that is not a tar': [dockerArchive(['web:1'], [Buffer.from('x')]), /truncated/],
     'has a hostile layer': [
-      dockerArchive(['web:1'], [tarOf([{ path: '.wh.' }])]),
+      dockerArchive(['web:1'], [buildTar([{ path: '.wh.' }])]),
       /does not name a file/,
     ],
     'has schema 1': [build((layout) => [layout.manifest({ schemaVersion: 1 })]), /schema 1/],
@@ -310,11 +317,11 @@ for (const [name, [tar, reason]] of Object.entries(invalidArchives())) {
     await using directory = await temporaryDirectory()
     await using store = await open(directory.path)
     await load(store, dockerArchive(['old:1'], [baseLayer]))
-    const before = contents(directory.path)
+    const before = listStoreFiles(directory.path)
     const { code, message } = await rejectionOf(load(store, tar))
     t.regex(message, reason)
     t.is(code, 'INVALID_ARGUMENT')
-    t.deepEqual(contents(directory.path), before)
+    t.deepEqual(listStoreFiles(directory.path), before)
     t.is((await store.list()).length, 1)
   })
 }

@@ -15,9 +15,9 @@ import type { ImageLayer } from './image-conversion.ts'
 import { layersOf } from '../oci/image-tree.ts'
 import type { ImageTree, PlatformImage } from '../oci/image-tree.ts'
 import type { ImageParts, LocalImages } from '../storage/local-images.ts'
-import { DEFAULT_TAG, familiar } from '../oci/reference.ts'
+import { DEFAULT_TAG, familiarName } from '../oci/reference.ts'
 import { abortError } from '../single-flight.ts'
-import type { Tag, Target } from '../storage/tag-table.ts'
+import type { Tag, TagTarget } from '../storage/tag-table.ts'
 import { verifyLayer } from '../unpack/layer-unpacker.ts'
 import type { LayerSource } from '../unpack/layer-unpacker.ts'
 
@@ -28,7 +28,7 @@ const MAX_CONCURRENT_LAYERS = 2
  * Returns the image that a name currently refers to, as far as this node can tell. It is called
  * once per name.
  */
-type LatestResolver = (name: string) => Promise<Target | undefined>
+type LatestResolver = (name: string) => Promise<TagTarget | undefined>
 
 interface LoadResult {
   /** Output for the user, in Docker's wording. */
@@ -166,7 +166,7 @@ export async function nameImages(
   const names = new Map<string, Digest>()
   for (const { tree, tags } of images) for (const tag of tags) names.set(tag, tree.digest)
   validateNames(names.keys())
-  const latest = new Map<string, Target | undefined>()
+  const latest = new Map<string, TagTarget | undefined>()
   for (const name of names.keys()) latest.set(name, await resolveLatest(name))
   const lines: string[] = []
   for (const [name, digest] of names)
@@ -186,7 +186,7 @@ export async function nameImages(
 }
 
 /** Returns the next generation, or the current one if the name already refers to this image. */
-function nextGeneration(digest: Digest, known: readonly (Target | undefined)[]): number {
+function nextGeneration(digest: Digest, known: readonly (TagTarget | undefined)[]): number {
   const all = known.filter((target) => target !== undefined)
   const highest = Math.max(0, ...all.map((target) => target.generation))
   const latest = all.filter((target) => target.generation === highest)
@@ -204,14 +204,14 @@ async function renamingLines(
   const old = parts.tags.tags().get(name)
   if (old === undefined || old.digest === digest || old.isLearned) return []
   const id = (await local.summary(old.digest))?.id ?? old.digest
-  const shortName = familiar(name)
+  const shortName = familiarName(name)
   return [
     `The image ${shortName} already exists, renaming the old one with ID ${id} to empty string`,
   ]
 }
 
 function loadedLines(local: LocalImages, { tree, tags, bareTag }: ArchiveImage): string[] {
-  if (tags.length > 0) return tags.map((tag) => `Loaded image: ${familiar(tag)}`)
+  if (tags.length > 0) return tags.map((tag) => `Loaded image: ${familiarName(tag)}`)
   const id = local.primaryImage(tree)?.manifest.config.digest ?? tree.digest
   const loaded = `Loaded image ID: ${id}`
   if (bareTag === undefined || bareTag === DEFAULT_TAG) return [loaded]

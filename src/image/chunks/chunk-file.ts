@@ -68,7 +68,7 @@ export class ChunkFile {
     for (const [field, number] of [run.first, run.count, compressed.length].entries()) {
       header.writeUInt32BE(number, field * 4)
     }
-    await this.#reserve.take(header.length + compressed.length)
+    await this.#reserve.consume(header.length + compressed.length)
     const position = this.#end
     this.#end += header.length + compressed.length
     try {

@@ -3,7 +3,7 @@ import test from 'ava'
 import * as fc from 'fast-check'
 import { isSwarmError } from '../../base/errors.ts'
 import { seededRandom } from '../../base/random.ts'
-import { collected } from '../testing/image-fixtures.ts'
+import { toArray } from '../testing/image-fixtures.ts'
 import { ChunkedStream } from './chunked-stream.ts'
 import { decodeIndex, encodeIndex } from './layer-index.ts'
 import type { LayerIndex } from './layer-index.ts'
@@ -58,7 +58,7 @@ test('the tar can be reassembled from any offset', async (t) => {
       const offset = Math.floor((Number.isNaN(fraction) ? 0 : fraction) * tar.length)
       const read = (chunk: number): Promise<Uint8Array> =>
         Promise.resolve(chunks[chunk] ?? Buffer.alloc(0))
-      const bytes = Buffer.concat(await collected(assembleTar(index, read, offset)))
+      const bytes = Buffer.concat(await toArray(assembleTar(index, read, offset)))
       t.true(bytes.equals(tar.subarray(offset)))
     },
   )

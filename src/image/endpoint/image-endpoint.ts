@@ -22,11 +22,11 @@ import type { BlobReader, ImageTree } from '../oci/image-tree.ts'
 import {
   decodeImageDocument,
   isAttestation,
-  leadsToImage,
-  mediaTypeOf,
+  mayReferenceImage,
+  detectMediaType,
 } from '../oci/oci-document.ts'
 import type { Images } from '../ports.ts'
-import { canonicalTag, maybeReference, parseReference } from '../oci/reference.ts'
+import { canonicalTag, tryParseReference, parseReference } from '../oci/reference.ts'
 import { verifyLayer } from '../unpack/layer-unpacker.ts'
 import type { EndpointImages, PushedManifest, ServedManifest } from './ports.ts'
 import { Uploads } from './uploads.ts'
@@ -36,10 +36,10 @@ import type { PendingBlobs } from './pending-blobs.ts'
 const IMAGES_MAX = 10_000
 
 /** The parts of the image store that the endpoint depends on. */
-interface EndpointParts extends CommandComponents {
+interface EndpointComponents extends CommandComponents {
   readonly random: Random
   readonly images: Pick<Images, 'ensure' | 'resolve'>
-  readonly waiting: PendingBlobs
+  readonly pending: PendingBlobs
   /** Aborts when the store is closed. */
   readonly closing: AbortSignal
   /** Runs `work`, and retries it once if the disk was full and garbage collection freed space. */
@@ -48,9 +48,9 @@ interface EndpointParts extends CommandComponents {
 
 export class ImageEndpoint implements EndpointImages {
   readonly uploads: Uploads
-  readonly #store: EndpointParts
+  readonly #store: EndpointComponents
 
-  constructor(store: EndpointParts) {
+  constructor(store: EndpointComponents) {
     this.#store = store
     this.uploads = new Uploads({ ...store, content: store.parts.content })
   }
@@ -58,14 +58,14 @@ export class ImageEndpoint implements EndpointImages {
   /** This method and {@link read} are the only source of blob content for clients. */
   sizeOf(digest: string): number | undefined {
     if (!isDigest(digest)) return undefined
-    return this.#store.parts.content.sizeOf(digest) ?? this.#store.waiting.sizeOf(digest)
+    return this.#store.parts.content.sizeOf(digest) ?? this.#store.pending.sizeOf(digest)
   }
 
   read(digest: string, offset: number): AsyncIterable<Uint8Array> {
-    const { parts, waiting } = this.#store
+    const { parts, pending } = this.#store
     if (!isDigest(digest)) throw new SwarmError('NOT_FOUND', `blob ${digest}: not on this node`)
-    const isPending = !parts.content.has(digest) && waiting.sizeOf(digest) !== undefined
-    return (isPending ? waiting : parts.content).read(digest, offset)
+    const isPending = !parts.content.has(digest) && pending.sizeOf(digest) !== undefined
+    return (isPending ? pending : parts.content).read(digest, offset)
   }
 
   async manifest(
@@ -74,9 +74,9 @@ export class ImageEndpoint implements EndpointImages {
   ): Promise<ServedManifest | undefined> {
     const digest = await this.#resolve(reference, { signal, isLocal })
     if (digest === undefined) return undefined
-    const { parts, waiting, images, retention, local } = this.#store
+    const { parts, pending, images, retention, local } = this.#store
     // This document was pushed but is not an image.
-    if (waiting.sizeOf(digest) !== undefined) return servedManifest(await this.#document(digest))
+    if (pending.sizeOf(digest) !== undefined) return toServedManifest(await this.#document(digest))
     if (!(await this.#isComplete(digest))) {
       if (isLocal) return undefined
       const isPinned = parseReference(reference).digest !== undefined
@@ -86,7 +86,7 @@ export class ImageEndpoint implements EndpointImages {
     await this.#markServed(digest)
     const tree = await local.tree(digest)
     if (hasOriginalBlobs(parts.content, tree)) {
-      return servedManifest(await parts.content.document(digest))
+      return toServedManifest(await parts.content.document(digest))
     }
     if (parseReference(reference).digest === undefined) return await this.#plainManifest(tree)
     const advice = 'its compressed layers are no longer stored; pull it by tag instead'
@@ -100,7 +100,7 @@ export class ImageEndpoint implements EndpointImages {
       Promise.resolve(describeStoredLayer(content, layer)),
     )
     for (const bytes of converted.documents.values()) await this.#addPending(bytes)
-    return servedManifest(await converted.content.document(converted.root))
+    return toServedManifest(await converted.content.document(converted.root))
   }
 
   async accept(
@@ -131,7 +131,7 @@ export class ImageEndpoint implements EndpointImages {
   }
 
   async #commitImage(digest: Digest, pushed: PushedManifest): Promise<ReadonlyMap<string, Digest>> {
-    const { parts, local, waiting, naming, closing: signal } = this.#store
+    const { parts, local, pending, naming, closing: signal } = this.#store
     const { bytes, reference } = pushed
     const namingOptions = { ...naming(), signal }
     const parsed = parseReference(reference)
@@ -146,20 +146,20 @@ export class ImageEndpoint implements EndpointImages {
     }
     const tree = await this.#readTree(digest, bytes)
     await parts.content.add(bytes)
-    const fresh = new Set<Digest>()
+    const newBlobs = new Set<Digest>()
     for (const blob of [...tree.indexes, ...tree.images.flatMap(blobsOf)]) {
-      if (await waiting.release(blob)) fresh.add(blob)
+      if (await pending.release(blob)) newBlobs.add(blob)
     }
     local.clearCache()
     for (const image of tree.images.filter(({ isComplete }) => isComplete)) {
       for (const layer of layersOf(image)) {
-        if (fresh.has(layer.digest)) await this.#verifyKnown(layer)
+        if (newBlobs.has(layer.digest)) await this.#verifyIfUnpacked(layer)
       }
       await unpackImage(parts, image, { signal })
     }
     namingOptions.onUse(digest)
     const { named } = await nameImages(parts, local, [{ tree, tags }], namingOptions)
-    await parts.tags.write(() => ({ addServed: [digest], removeImages: this.#pushedParts(tree) }))
+    await parts.tags.write(() => ({ addServed: [digest], removeImages: this.#childImages(tree) }))
     return named
   }
 
@@ -177,7 +177,7 @@ export class ImageEndpoint implements EndpointImages {
     if (tree.images.some(({ isComplete }) => isComplete)) return tree
     const children =
       document.type === 'index'
-        ? document.index.manifests.filter(leadsToImage)
+        ? document.index.manifests.filter(mayReferenceImage)
         : [document.manifest.config, ...document.manifest.layers]
     const missing = children.find((child) => reader.sizeOf(child.digest) === undefined)
     if (missing === undefined) {
@@ -187,7 +187,7 @@ export class ImageEndpoint implements EndpointImages {
   }
 
   /** Verifies a blob whose layer is already unpacked, since unpacking will not verify it. */
-  async #verifyKnown({ digest, diffId }: ImageLayer): Promise<void> {
+  async #verifyIfUnpacked({ digest, diffId }: ImageLayer): Promise<void> {
     const { layers, content } = this.#store.parts
     if (!layers.has(diffId)) return
     await verifyLayer({ digest, diffId, read: () => content.read(digest) })
@@ -196,7 +196,7 @@ export class ImageEndpoint implements EndpointImages {
   /**
    * Returns the images that were pushed as parts of this one and no longer need their own entry.
    */
-  #pushedParts(tree: ImageTree): readonly Digest[] {
+  #childImages(tree: ImageTree): readonly Digest[] {
     const { tags } = this.#store.parts
     const children = [...tree.indexes, ...tree.images.map((image) => image.digest)]
     return children.filter(
@@ -209,7 +209,7 @@ export class ImageEndpoint implements EndpointImages {
     { signal, isLocal }: { readonly signal: AbortSignal; readonly isLocal: boolean },
   ): Promise<Digest | undefined> {
     const { local, lookup, images } = this.#store
-    const pinned = maybeReference(reference)?.digest
+    const pinned = tryParseReference(reference)?.digest
     if (pinned !== undefined) return pinned
     if (isLocal) {
       return lookup.findManaged(reference)?.digest ?? (await local.lookup(reference))?.digest
@@ -237,20 +237,20 @@ export class ImageEndpoint implements EndpointImages {
   }
 
   async #addPending(bytes: Uint8Array): Promise<void> {
-    const { parts, waiting } = this.#store
+    const { parts, pending } = this.#store
     const staged = await parts.content.stage()
     await staged.append(bytes)
-    await waiting.add(staged)
+    await pending.add(staged)
   }
 
   async #document(digest: Digest): Promise<Uint8Array> {
-    const { parts, waiting } = this.#store
+    const { parts, pending } = this.#store
     if (parts.content.has(digest)) return await parts.content.document(digest)
-    return await waiting.document(digest)
+    return await pending.document(digest)
   }
 }
 
-function servedManifest(bytes: Uint8Array): ServedManifest {
+function toServedManifest(bytes: Uint8Array): ServedManifest {
   const digest = sha256(bytes)
-  return { digest, mediaType: mediaTypeOf(bytes, `manifest ${digest}`), bytes }
+  return { digest, mediaType: detectMediaType(bytes, `manifest ${digest}`), bytes }
 }

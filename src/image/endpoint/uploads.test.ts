@@ -8,19 +8,19 @@ import { systemRandom } from '../../base/random.ts'
 import { ContentStore } from '../storage/content-store.ts'
 import { digestHex, sha256 } from '../oci/digest.ts'
 import { stream, temporaryDirectory } from '../testing/image-fixtures.ts'
-import { open, rejectionOf } from '../testing/store-steps.ts'
+import { open, rejectionOf } from '../testing/store-helpers.ts'
 import { UPLOADS_MAX, Uploads } from './uploads.ts'
 import { PendingBlobs } from './pending-blobs.ts'
 
 test('an upload that does not fit leaves nothing on the disk', async (t) => {
   await using directory = await temporaryDirectory()
   const content = await ContentStore.open({ random: systemRandom }, { directory: directory.path })
-  const waiting = await PendingBlobs.open(content, directory.path)
+  const pending = await PendingBlobs.open(content, directory.path)
   let writesLeft = 2
   const retryIfDiskFull = (work: () => Promise<void>): Promise<void> =>
     writesLeft-- > 0 ? work() : Promise.reject(new SwarmError('STORAGE_FULL', 'full'))
   const system = { clock: systemClock, random: systemRandom }
-  const uploads = new Uploads({ ...system, content, waiting, retryIfDiskFull })
+  const uploads = new Uploads({ ...system, content, pending, retryIfDiskFull })
   const id = await uploads.begin()
   t.like(await rejectionOf(uploads.append(id, stream(Buffer.alloc(9), 3))), {
     code: 'STORAGE_FULL',
@@ -34,19 +34,19 @@ test('a blob that was corrupted while pending is rejected and can be pushed agai
   const content = await ContentStore.open({ random: systemRandom }, { directory: directory.path })
   const bytes = Buffer.from('a layer')
   const digest = sha256(bytes)
-  const push = async (waiting: PendingBlobs): Promise<void> => {
+  const push = async (pending: PendingBlobs): Promise<void> => {
     const blob = await content.stage()
     await blob.append(bytes)
-    await waiting.add(blob)
+    await pending.add(blob)
   }
   await push(await PendingBlobs.open(content, directory.path))
   writeFileSync(`${directory.path}/pushed/${digestHex(digest)}`, 'another')
-  const waiting = await PendingBlobs.open(content, directory.path)
-  t.regex((await rejectionOf(waiting.release(digest))).message, /damaged on disk; push it again/)
-  t.is(waiting.sizeOf(digest), undefined)
-  await push(waiting)
-  t.true(await waiting.release(digest))
-  t.false(await waiting.release(digest))
+  const pending = await PendingBlobs.open(content, directory.path)
+  t.regex((await rejectionOf(pending.release(digest))).message, /damaged on disk; push it again/)
+  t.is(pending.sizeOf(digest), undefined)
+  await push(pending)
+  t.true(await pending.release(digest))
+  t.false(await pending.release(digest))
   t.deepEqual(Buffer.from(await content.document(digest)), bytes)
 })
 

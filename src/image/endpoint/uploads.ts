@@ -1,7 +1,7 @@
 /**
  * Blob uploads from other engines. An upload whose connection breaks keeps its data and can be
  * resumed, but it does not survive a daemon restart. Abandoned uploads, and blobs whose manifest
- * never arrives, are deleted after `IDLE_MS` without any upload activity.
+ * never arrives, are deleted after `IDLE_TIMEOUT_MS` without any upload activity.
  */
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
@@ -22,13 +22,13 @@ export const UPLOADS_MAX = 100
  */
 const PENDING_MAX = 1000
 /** Matches the time for which an unused image is kept. */
-export const IDLE_MS = 60 * 60_000
+export const IDLE_TIMEOUT_MS = 60 * 60_000
 
-interface UploadParts {
+interface UploadComponents {
   readonly clock: Clock
   readonly random: Random
   readonly content: ContentStore
-  readonly waiting: PendingBlobs
+  readonly pending: PendingBlobs
   /** Runs `work`, and retries it once if the disk was full and garbage collection freed space. */
   readonly retryIfDiskFull: (work: () => Promise<void>) => Promise<void>
 }
@@ -39,38 +39,38 @@ interface Upload {
 }
 
 export class Uploads implements EndpointUploads {
-  readonly #parts: UploadParts
+  readonly #components: UploadComponents
   /** Least recently used first. */
-  readonly #open = new Map<string, Upload>()
+  readonly #uploads = new Map<string, Upload>()
   /** Time of the last upload activity. */
-  #usedMs: number
+  #lastActivityMs: number
 
-  constructor(parts: UploadParts) {
-    this.#parts = parts
-    this.#usedMs = parts.clock.monotonicMs()
+  constructor(parts: UploadComponents) {
+    this.#components = parts
+    this.#lastActivityMs = parts.clock.monotonicMs()
   }
 
   async begin(): Promise<string> {
-    const { content, random, waiting } = this.#parts
-    if (waiting.count >= PENDING_MAX)
+    const { content, random, pending } = this.#components
+    if (pending.count >= PENDING_MAX)
       throw tooMany(`${PENDING_MAX} blobs are waiting for a manifest`)
-    if (this.#open.size >= UPLOADS_MAX) {
-      const idle = [...this.#open].find(([, { isBusy }]) => !isBusy)
+    if (this.#uploads.size >= UPLOADS_MAX) {
+      const idle = [...this.#uploads].find(([, { isBusy }]) => !isBusy)
       if (idle === undefined) throw tooMany(`${UPLOADS_MAX} uploads are in progress`)
       await this.cancel(idle[0])
     }
     const id = newIdentifier(random)
-    this.#open.set(id, { blob: await content.stage(), isBusy: false })
+    this.#uploads.set(id, { blob: await content.stage(), isBusy: false })
     this.#onUse()
     return id
   }
 
   sizeOf(id: string): number | undefined {
-    return this.#open.get(id)?.blob.sizeBytes
+    return this.#uploads.get(id)?.blob.sizeBytes
   }
 
   async append(id: string, chunks: AsyncIterable<Uint8Array>, offset?: number): Promise<number> {
-    return await this.#use(id, async ({ blob }) => {
+    return await this.#withUpload(id, async ({ blob }) => {
       if (offset !== undefined && offset !== blob.sizeBytes) {
         throw outOfSequence(
           `${blob.sizeBytes} bytes have been received, but this chunk starts at ${offset}`,
@@ -78,7 +78,7 @@ export class Uploads implements EndpointUploads {
       }
       for await (const chunk of chunks) {
         try {
-          await this.#parts.retryIfDiskFull(() => blob.append(chunk))
+          await this.#components.retryIfDiskFull(() => blob.append(chunk))
         } catch (error) {
           // Delete an upload that does not fit, so that it does not keep the disk full.
           await this.cancel(id)
@@ -91,11 +91,11 @@ export class Uploads implements EndpointUploads {
   }
 
   async finish(id: string, digest: string): Promise<void> {
-    await this.#use(id, async ({ blob }) => {
-      this.#open.delete(id)
+    await this.#withUpload(id, async ({ blob }) => {
+      this.#uploads.delete(id)
       await blob.seal()
       if (blob.digest === digest) {
-        await this.#parts.waiting.add(blob)
+        await this.#components.pending.add(blob)
         return
       }
       await blob.discard()
@@ -105,34 +105,35 @@ export class Uploads implements EndpointUploads {
   }
 
   async cancel(id: string): Promise<boolean> {
-    const upload = this.#open.get(id)
-    this.#open.delete(id)
+    const upload = this.#uploads.get(id)
+    this.#uploads.delete(id)
     await upload?.blob.discard()
     return upload !== undefined
   }
 
   /** Deletes abandoned uploads and pending blobs. */
   async expire(): Promise<void> {
-    const isBusy = [...this.#open.values()].some((upload) => upload.isBusy)
-    if (isBusy || this.#parts.clock.monotonicMs() - this.#usedMs < IDLE_MS) return
+    const isBusy = [...this.#uploads.values()].some((upload) => upload.isBusy)
+    if (isBusy || this.#components.clock.monotonicMs() - this.#lastActivityMs < IDLE_TIMEOUT_MS)
+      return
     await this.close()
-    await this.#parts.waiting.clear()
+    await this.#components.pending.clear()
   }
 
   /** Cancels all uploads. */
   async close(): Promise<void> {
-    for (const id of this.#open.keys()) await this.cancel(id)
+    for (const id of this.#uploads.keys()) await this.cancel(id)
   }
 
   /** Runs `work` with exclusive access to an upload. */
-  async #use<T>(id: string, work: (upload: Upload) => Promise<T>): Promise<T> {
-    const upload = this.#open.get(id)
+  async #withUpload<T>(id: string, work: (upload: Upload) => Promise<T>): Promise<T> {
+    const upload = this.#uploads.get(id)
     if (upload === undefined) {
       throw new SwarmError('NOT_FOUND', 'upload: unknown or expired; start it again')
     }
     if (upload.isBusy) throw outOfSequence('another request is writing to it')
-    this.#open.delete(id)
-    this.#open.set(id, upload)
+    this.#uploads.delete(id)
+    this.#uploads.set(id, upload)
     upload.isBusy = true
     try {
       return await work(upload)
@@ -143,7 +144,7 @@ export class Uploads implements EndpointUploads {
   }
 
   #onUse(): void {
-    this.#usedMs = this.#parts.clock.monotonicMs()
+    this.#lastActivityMs = this.#components.clock.monotonicMs()
   }
 }
 

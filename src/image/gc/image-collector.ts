@@ -21,7 +21,7 @@ import type { UnfinishedImages } from '../storage/unfinished-images.ts'
 /** Interval between periodic collections. */
 export const COLLECTION_INTERVAL_MS = 10 * 60_000
 
-interface CollectorParts {
+interface CollectorComponents {
   readonly clock: Clock
   readonly log: Logger
   readonly parts: ImageParts
@@ -37,11 +37,11 @@ interface CollectorParts {
 }
 
 export class ImageCollector {
-  readonly #store: CollectorParts
+  readonly #store: CollectorComponents
   /** The queued or running `dropRedundantBlobs` pass. */
-  #dropping: Promise<void> | undefined
+  #pendingDrop: Promise<void> | undefined
 
-  constructor(store: CollectorParts) {
+  constructor(store: CollectorComponents) {
     this.#store = store
   }
 
@@ -50,14 +50,14 @@ export class ImageCollector {
     return this.#store.unfinished
   }
 
-  /** Collects periodically until `signal` aborts, calling `afterwards` after each collection. */
-  async runPeriodically(signal: AbortSignal, afterwards: () => Promise<unknown>): Promise<void> {
+  /** Collects periodically until `signal` aborts, calling `onCollected` after each collection. */
+  async runPeriodically(signal: AbortSignal, onCollected: () => Promise<unknown>): Promise<void> {
     await this.indexOldLayers(signal)
     for (;;) {
       await delay(this.#store.clock, COLLECTION_INTERVAL_MS, signal).catch(() => undefined)
       if (signal.aborted) return
       await this.collect()
-      await afterwards()
+      await onCollected()
     }
   }
 
@@ -69,7 +69,7 @@ export class ImageCollector {
       try {
         await retention.evict({ isDiskFull })
         // On a full disk, delete partial images too, to make space for one that may fit.
-        return await this.#delete(isDiskFull ? [] : await this.#recent())
+        return await this.#delete(isDiskFull ? [] : await this.#recentImages())
       } catch (error) {
         // An unreadable image is reported when it is used. Here it only postpones the collection.
         if (!isSwarmError(error)) throw error
@@ -119,25 +119,25 @@ export class ImageCollector {
     const isIdle = lock.isIdle
     const drop = async (): Promise<void> => {
       try {
-        await lock.exclusive(async () => this.#delete(await this.#recent()))
+        await lock.exclusive(async () => this.#delete(await this.#recentImages()))
       } catch (error) {
         if (!isSwarmError(error)) throw error
         log.warn({ err: error }, 'failed to delete the blobs of unpacked layers')
       } finally {
-        this.#dropping = undefined
+        this.#pendingDrop = undefined
       }
     }
-    this.#dropping ??= drop()
-    if (isIdle) await this.#dropping
+    this.#pendingDrop ??= drop()
+    if (isIdle) await this.#pendingDrop
   }
 
   /** Resolves when no background pass is pending. */
   async settled(): Promise<void> {
-    await this.#dropping
+    await this.#pendingDrop
   }
 
   /** Returns the recently used and unfinished images, which may be incomplete. */
-  async #recent(): Promise<readonly Digest[]> {
+  async #recentImages(): Promise<readonly Digest[]> {
     const { retention, unfinished } = this.#store
     return [...retention.recent(), ...(await unfinished.list())]
   }

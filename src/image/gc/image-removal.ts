@@ -22,7 +22,7 @@ interface RemovalPlan {
   /** Canonical names. */
   readonly names: readonly string[]
   /** Whether the image itself is deleted along with its last name. */
-  readonly deletes: boolean
+  readonly deletesImage: boolean
 }
 
 /** @throws FAILED_PRECONDITION where Docker would report a conflict */
@@ -30,7 +30,7 @@ export function planRemoval(request: RemovalRequest): RemovalPlan {
   const { found, tree, tags, isInUse, force = false } = request
   const all = tags.namesOf(tree.digest)
   const names = found.name === undefined ? all : [found.name]
-  if (names.length < all.length) return { names, deletes: false }
+  if (names.length < all.length) return { names, deletesImage: false }
   if (isInUse && !(force && found.name !== undefined)) {
     const forceHint = force ? 'cannot be forced' : 'must be forced'
     const users = 'running tasks or an unfinished service update'
@@ -40,7 +40,7 @@ export function planRemoval(request: RemovalRequest): RemovalPlan {
     const reason = 'image is referenced in multiple repositories'
     throw conflict(request.reference, `(must be forced) - ${reason}`)
   }
-  return { names, deletes: !isInUse }
+  return { names, deletesImage: !isInUse }
 }
 
 function conflict(reference: string, reason: string): SwarmError {

@@ -3,7 +3,7 @@
  *
  * Every node keeps the images that the swarm references, so the last copy is never deleted. Any
  * other image is kept while at least two of these hold: it was loaded on this node and its name has
- * not moved to another image; it was used within `UNUSED_MS`; the disk has enough free space.
+ * not moved to another image; it was used within `RETENTION_MS`; the disk has enough free space.
  */
 import type { Clock } from '../../base/clock.ts'
 import { FREE_BYTES_MIN, freeBytes } from '../../host/disk-space.ts'
@@ -14,7 +14,7 @@ import type { LocalImages } from '../storage/local-images.ts'
 import type { TagTable } from '../storage/tag-table.ts'
 
 /** One hour, so that a service that is removed and recreated still finds its images. */
-export const UNUSED_MS = 60 * 60_000
+export const RETENTION_MS = 60 * 60_000
 
 /**
  * Returns all image references in the swarm's services and tasks. Undefined means that they are
@@ -34,51 +34,51 @@ interface RetentionComponents {
 
 /** Records when images are used, and deletes those that are no longer needed. */
 export class Retention {
-  readonly #parts: RetentionComponents
+  readonly #components: RetentionComponents
   /** When the store was opened. Any image may have been in use up to that time. */
   readonly #openedMs: number
-  /** Last use of each digest that was used within `UNUSED_MS`. */
-  readonly #usedMs = new Map<Digest, number>()
+  /** Last use of each digest that was used within `RETENTION_MS`. */
+  readonly #lastUsedMs = new Map<Digest, number>()
 
   constructor(components: RetentionComponents) {
-    this.#parts = components
+    this.#components = components
     this.#openedMs = components.clock.monotonicMs()
   }
 
   /** Records that an image is needed. It may still be downloading. */
   onUse(digest: Digest): void {
-    this.#usedMs.set(digest, this.#parts.clock.monotonicMs())
+    this.#lastUsedMs.set(digest, this.#components.clock.monotonicMs())
   }
 
   /** Records that a peer requested a document, which suggests that it needs the image. */
   onPeerRequest(digest: Digest): void {
-    if (this.#parts.tags.images().has(digest)) this.onUse(digest)
+    if (this.#components.tags.images().has(digest)) this.onUse(digest)
   }
 
   /** Forgets the last use of an image that a user removes. */
   onRemoval({ digest, indexes, images }: ImageTree): void {
     for (const removed of [digest, ...indexes, ...images.map((image) => image.digest)]) {
-      this.#usedMs.delete(removed)
+      this.#lastUsedMs.delete(removed)
     }
   }
 
   /** Returns the digests of recently used images, whether or not they are on this node. */
   recent(): readonly Digest[] {
-    return [...this.#usedMs.keys()]
+    return [...this.#lastUsedMs.keys()]
   }
 
   /** Whether the disk has enough free space to keep unused images. */
   async hasFreeSpace(): Promise<boolean> {
-    return (await freeBytes(this.#parts.directory)) >= FREE_BYTES_MIN
+    return (await freeBytes(this.#components.directory)) >= FREE_BYTES_MIN
   }
 
   /**
    * Returns the local images that the swarm's services and tasks reference, or undefined if
    * unknown.
    */
-  async needed(): Promise<ReadonlySet<Digest> | undefined> {
-    const references = await this.#parts.wanted()
-    return references && (await this.#parts.local.matching(references))
+  async requiredImages(): Promise<ReadonlySet<Digest> | undefined> {
+    const references = await this.#components.wanted()
+    return references && (await this.#components.local.findMatching(references))
   }
 
   /**
@@ -86,13 +86,13 @@ export class Retention {
    * @param isDiskFull true if a write has failed; otherwise the free space is checked
    */
   async evict({ isDiskFull }: { readonly isDiskFull: boolean }): Promise<void> {
-    const { log, tags } = this.#parts
+    const { log, tags } = this.#components
     const hasRoom = !isDiskFull && (await this.hasFreeSpace())
-    const used = (await this.needed()) ?? tags.images()
+    const used = (await this.requiredImages()) ?? tags.images()
     for (const digest of used) this.onUse(digest)
     this.#forgetExpired()
     const isKept = (digest: Digest): boolean => {
-      const reasons = [tags.isOwn(digest), this.#isRecent(digest), hasRoom]
+      const reasons = [tags.isLoadedLocally(digest), this.#isRecent(digest), hasRoom]
       return used.has(digest) || reasons.filter(Boolean).length >= 2
     }
     const expired = [...tags.images()].filter((digest) => !isKept(digest))
@@ -103,13 +103,13 @@ export class Retention {
   }
 
   #isRecent(digest: Digest): boolean {
-    const usedMs = this.#usedMs.get(digest) ?? this.#openedMs
-    return this.#parts.clock.monotonicMs() - usedMs < UNUSED_MS
+    const usedMs = this.#lastUsedMs.get(digest) ?? this.#openedMs
+    return this.#components.clock.monotonicMs() - usedMs < RETENTION_MS
   }
 
   #forgetExpired(): void {
-    for (const digest of this.#usedMs.keys()) {
-      if (!this.#isRecent(digest)) this.#usedMs.delete(digest)
+    for (const digest of this.#lastUsedMs.keys()) {
+      if (!this.#isRecent(digest)) this.#lastUsedMs.delete(digest)
     }
   }
 }

@@ -10,9 +10,9 @@
 import { assert } from '../../base/assert.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { Digest } from './digest.ts'
-import { decodeConfig, decodeImageDocument, leadsToImage } from './oci-document.ts'
+import { decodeConfig, decodeImageDocument, mayReferenceImage } from './oci-document.ts'
 import type { ConfigDocument, Descriptor, ManifestDocument } from './oci-document.ts'
-import { choosePlatform, isImagePlatform, normalisePlatform, platformText } from './platform.ts'
+import { choosePlatform, isImagePlatform, normalisePlatform, formatPlatform } from './platform.ts'
 import type { Platform } from './platform.ts'
 
 /** The source of blobs for a walk. */
@@ -108,10 +108,10 @@ export function layersOf({
 }
 
 /** The error for an index without a manifest for this host. */
-export function noPlatform(subject: string, host: Platform): SwarmError {
+export function noMatchingPlatform(subject: string, host: Platform): SwarmError {
   return new SwarmError(
     'NOT_FOUND',
-    `${subject}: no matching manifest for ${platformText(host)} in the manifest list entries`,
+    `${subject}: no matching manifest for ${formatPlatform(host)} in the manifest list entries`,
   )
 }
 
@@ -129,10 +129,11 @@ async function visit(
   }
   walk.indexes.add(entry.digest)
   for (const child of document.index.manifests) {
-    if (!leadsToImage(child)) continue
+    if (!mayReferenceImage(child)) continue
     if (child.platform && !isImagePlatform(child.platform)) continue
-    const known = walk.images.size + walk.absent.size + walk.indexes.size
-    if (known > MAX_MANIFESTS) throw invalid(subject, `more than ${MAX_MANIFESTS} manifests`)
+    const manifestCount = walk.images.size + walk.absent.size + walk.indexes.size
+    if (manifestCount > MAX_MANIFESTS)
+      throw invalid(subject, `more than ${MAX_MANIFESTS} manifests`)
     if (walk.reader.sizeOf(child.digest) === undefined) walk.absent.set(child.digest, child)
     else if (!walk.indexes.has(child.digest)) await visit(walk, child, depth + 1)
   }

@@ -164,7 +164,7 @@ export function decodeImageDocument(bytes: Uint8Array, subject: string): ImageDo
  * Returns the media type of an index or manifest, even if it is not an image's.
  * @throws INVALID_ARGUMENT
  */
-export function mediaTypeOf(bytes: Uint8Array, subject: string): string {
+export function detectMediaType(bytes: Uint8Array, subject: string): string {
   const json = parseJson(bytes, subject)
   const declared = 'mediaType' in json ? String(json.mediaType) : ''
   if (INDEX_TYPES.has(declared) || MANIFEST_TYPES.has(declared)) return declared
@@ -177,7 +177,7 @@ export function isAttestation(bytes: Uint8Array): boolean {
 }
 
 /** Builds the descriptor of a blob. */
-export function describe(
+export function toDescriptor(
   mediaType: string,
   blob: { readonly digest: Digest; readonly sizeBytes: number },
 ): Descriptor {
@@ -208,8 +208,8 @@ export function decodeDockerArchive(bytes: Uint8Array): DockerArchiveDocument {
   return check(dockerArchive, parseJson(bytes, 'manifest.json'), 'manifest.json')
 }
 
-/** Whether a descriptor may lead to an image (an attestation or an artifact does not). */
-export function leadsToImage(entry: Descriptor): boolean {
+/** Whether a descriptor may reference an image (an attestation or an artifact does not). */
+export function mayReferenceImage(entry: Descriptor): boolean {
   if (entry.annotations?.['vnd.docker.reference.type'] !== undefined) return false
   return INDEX_TYPES.has(entry.mediaType) || MANIFEST_TYPES.has(entry.mediaType)
 }

@@ -111,7 +111,7 @@ export function choosePlatform<T extends { readonly platform: RawPlatform }>(
 }
 
 /** Formats a platform as `linux/arm64/v8`. */
-export function platformText(platform: Platform): string {
+export function formatPlatform(platform: Platform): string {
   const { os, architecture, variant } = platform
   return variant === undefined ? `${os}/${architecture}` : `${os}/${architecture}/${variant}`
 }

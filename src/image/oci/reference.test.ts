@@ -1,7 +1,7 @@
 import test from 'ava'
 import { choosePlatform, isImagePlatform, normalisePlatform } from './platform.ts'
 import type { RawPlatform } from './platform.ts'
-import { canonicalTag, familiar, maybeReference, parseReference } from './reference.ts'
+import { canonicalTag, familiarName, tryParseReference, parseReference } from './reference.ts'
 
 const HEX = 'ab'.repeat(32)
 
@@ -23,9 +23,9 @@ test('references get the same default host, path and tag as in Docker', (t) => {
 })
 
 test('names are printed in their short form', (t) => {
-  t.is(familiar('docker.io/library/web:1'), 'web:1')
-  t.is(familiar('docker.io/shop/web:1'), 'shop/web:1')
-  t.is(familiar('host:5000/web:1'), 'host:5000/web:1')
+  t.is(familiarName('docker.io/library/web:1'), 'web:1')
+  t.is(familiarName('docker.io/shop/web:1'), 'shop/web:1')
+  t.is(familiarName('host:5000/web:1'), 'host:5000/web:1')
 })
 
 test('malformed references are rejected', (t) => {
@@ -43,7 +43,7 @@ test('malformed references are rejected', (t) => {
   ]
   for (const text of [...bad, 'web@md5:1', 'a@b@c', '-a', 'host:x/web', 'web:-1']) {
     t.throws(() => parseReference(text), { code: 'INVALID_ARGUMENT' }, text)
-    t.is(maybeReference(text), undefined)
+    t.is(tryParseReference(text), undefined)
   }
 })
 
@@ -59,9 +59,9 @@ test('platform names are normalised', (t) => {
     ['i686', undefined, '386', undefined],
   ]
   for (const [architecture, variant, expected, expectedVariant] of table) {
-    const normal = normalisePlatform({ os: 'Linux', architecture, variant })
+    const normalised = normalisePlatform({ os: 'Linux', architecture, variant })
     t.deepEqual(
-      [normal.os, normal.architecture, normal.variant],
+      [normalised.os, normalised.architecture, normalised.variant],
       ['linux', expected, expectedVariant],
     )
   }
@@ -70,15 +70,24 @@ test('platform names are normalised', (t) => {
 test('a host picks the best manifest that it can run, never an attestation', (t) => {
   const arm64 = normalisePlatform({ os: 'linux', architecture: 'arm64' })
   const arm6 = normalisePlatform({ os: 'linux', architecture: 'arm', variant: 'v6' })
-  const all = [offer('amd64'), offer('arm', 'v5'), offer('arm', 'v7'), offer('arm64')]
+  const all = [
+    candidate('amd64'),
+    candidate('arm', 'v5'),
+    candidate('arm', 'v7'),
+    candidate('arm64'),
+  ]
   t.is(choosePlatform(all, arm64), all[3])
   t.is(choosePlatform(all.slice(0, 3), arm64), all[2])
   t.is(choosePlatform(all, arm6), all[1])
   t.is(choosePlatform(all.slice(0, 1), arm64), undefined)
-  t.is(choosePlatform([offer('arm64', undefined, '')], arm64), undefined)
+  t.is(choosePlatform([candidate('arm64', undefined, '')], arm64), undefined)
   t.false(isImagePlatform({ os: 'unknown', architecture: 'unknown' }))
 })
 
-function offer(architecture: string, variant?: string, os = 'linux'): { platform: RawPlatform } {
+function candidate(
+  architecture: string,
+  variant?: string,
+  os = 'linux',
+): { platform: RawPlatform } {
   return { platform: { os, architecture, variant } }
 }

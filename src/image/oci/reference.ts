@@ -43,7 +43,7 @@ export function parseReference(text: string): ImageReference {
 }
 
 /** Like {@link parseReference}, but returns undefined for a malformed reference. */
-export function maybeReference(text: string): ImageReference | undefined {
+export function tryParseReference(text: string): ImageReference | undefined {
   try {
     return parseReference(text)
   } catch (error) {
@@ -58,7 +58,7 @@ export function canonicalTag(reference: ImageReference): string {
 }
 
 /** `docker.io/library/web:1` as Docker prints it: `web:1`. */
-export function familiar(canonical: string): string {
+export function familiarName(canonical: string): string {
   const hub = `${DEFAULT_HOST}/`
   if (!canonical.startsWith(hub)) return canonical
   const path = canonical.slice(hub.length)

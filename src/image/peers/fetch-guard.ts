@@ -13,9 +13,9 @@ import { blobsOf, readImageTree } from '../oci/image-tree.ts'
 import type { LocalImages } from '../storage/local-images.ts'
 import type { NameLookup } from '../name-lookup.ts'
 import type { ImageAccess } from '../swarm-ports.ts'
-import { maybeReference } from '../oci/reference.ts'
+import { tryParseReference } from '../oci/reference.ts'
 
-export interface GuardParts {
+export interface GuardComponents {
   readonly content: ContentStore
   readonly local: LocalImages
   readonly lookup: NameLookup
@@ -40,16 +40,16 @@ const CACHED_IMAGES_MAX = 256
 
 /** Authorises peer requests for this node's content. */
 export class FetchGuard {
-  readonly #parts: GuardParts
+  readonly #components: GuardComponents
   readonly #cache = new Map<Digest, ImageDigests>()
 
-  constructor(parts: GuardParts) {
-    this.#parts = parts
+  constructor(parts: GuardComponents) {
+    this.#components = parts
   }
 
   /** @throws PERMISSION_DENIED when the node `nodeId` has no task that needs the blob */
   async assertMayFetch(nodeId: string, { digest, index = 0 }: FetchRequest): Promise<void> {
-    const { access } = this.#parts
+    const { access } = this.#components
     if (await this.#mayFetch(nodeId, digest)) return
     if (index > access.index) {
       await access.waitForIndex(index)
@@ -57,13 +57,13 @@ export class FetchGuard {
     }
     const reason =
       index > access.index
-        ? 'the node that has it is cut off from the leader and does not know the task that needs it'
+        ? 'the node that has the image cannot reach the leader and has not yet seen the task that needs it'
         : 'a worker may only fetch the images of its own tasks, and none of them uses this image'
     throw new SwarmError('PERMISSION_DENIED', reason)
   }
 
   async #mayFetch(nodeId: string, digest: Digest): Promise<boolean> {
-    const references = this.#parts.access.neededBy(nodeId)
+    const references = this.#components.access.neededBy(nodeId)
     if (references === undefined) return true
     const roots = await this.#resolveRoots(references)
     if (roots.has(digest)) return true
@@ -72,15 +72,15 @@ export class FetchGuard {
   }
 
   async #resolveRoots(references: ReadonlySet<string>): Promise<ReadonlySet<Digest>> {
-    const { lookup, local } = this.#parts
+    const { lookup, local } = this.#components
     const all = [...lookup.withDigests(references)]
-    const pinned = all.flatMap((reference) => maybeReference(reference)?.digest ?? [])
-    const others = all.filter((reference) => maybeReference(reference)?.digest === undefined)
-    return new Set([...pinned, ...(await local.matching(others))])
+    const pinned = all.flatMap((reference) => tryParseReference(reference)?.digest ?? [])
+    const others = all.filter((reference) => tryParseReference(reference)?.digest === undefined)
+    return new Set([...pinned, ...(await local.findMatching(others))])
   }
 
   async #referencedDigests(root: Digest): Promise<ReadonlySet<Digest>> {
-    const { content } = this.#parts
+    const { content } = this.#components
     const cached = this.#cache.get(root)
     if (cached !== undefined && !cached.absent.some((entry) => content.has(entry)))
       return cached.digests
@@ -91,7 +91,7 @@ export class FetchGuard {
   }
 
   async #walk(root: Digest): Promise<ImageDigests> {
-    const { content } = this.#parts
+    const { content } = this.#components
     if (!content.has(root)) return { digests: new Set(), absent: [root] }
     try {
       const { indexes, images, absent } = await readImageTree(content, root)

@@ -12,7 +12,7 @@ const MAX_CONCURRENT_NODES = 4
 /** Timeout for the estimate of one node. */
 const NODE_TIMEOUT_MS = 30_000
 
-interface CostParts {
+interface CostComponents {
   readonly clock: Clock
   readonly peers: ImagePeers
   readonly exchange: Pick<LayerExchange, 'estimateCost'>
@@ -20,7 +20,7 @@ interface CostParts {
 
 /** Estimates each node's cost for `layers`, which must all be local. Results follow `nodeIds`. */
 export async function imageCosts(
-  { clock, peers, exchange }: CostParts,
+  { clock, peers, exchange }: CostComponents,
   layers: ReadonlySet<Digest>,
   {
     nodeIds,

@@ -2,7 +2,7 @@
  * Ranks links by cost. Links carry no explicit cost, so it is inferred: a relayed link uses two
  * hops, and a high round-trip time usually means low bandwidth.
  *
- * - `image.link` (request): returns the listed node to which the peer has the best link.
+ * - `image.link` (request): returns whichever of the listed nodes the peer has the best link to.
  */
 import { z } from 'zod'
 import { bodyDecoder } from './peer-body.ts'

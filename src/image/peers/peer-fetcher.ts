@@ -84,7 +84,9 @@ export class PeerFetcher implements ImageSource {
     this.#exchange = target.exchange
   }
 
-  /** Does not fetch while other nodes may still request the layer's blob from this one. */
+  /**
+   * Returns false without fetching if other nodes may still request the layer's blob from this one.
+   */
   async fetchLayer(diffId: Digest, signal: AbortSignal): Promise<boolean> {
     if (this.#components.access.needsBlobs) return false
     return await this.#exchange.fetch(diffId, signal)
@@ -203,17 +205,17 @@ export class PeerFetcher implements ImageSource {
       blob: await this.#store.stage(),
       contributors: new Set(),
     }
-    let progressMs = clock.monotonicMs()
+    let lastProgressMs = clock.monotonicMs()
     try {
       for (;;) {
         const before = attempt.blob.sizeBytes
-        const result = await this.#round(attempt, signal)
+        const result = await this.#tryEachPeer(attempt, signal)
         if (result !== 'incomplete') {
           return { isDone: result === 'done', isMixed: result === 'mixed' }
         }
-        if (attempt.blob.sizeBytes > before) progressMs = clock.monotonicMs()
+        if (attempt.blob.sizeBytes > before) lastProgressMs = clock.monotonicMs()
         else if (before === 0 || this.#shuffledPeers(attempt.bannedPeers).length > 0) break
-        else if (clock.monotonicMs() - progressMs > RESUME_TIMEOUT_MS) break
+        else if (clock.monotonicMs() - lastProgressMs > RESUME_TIMEOUT_MS) break
         await delay(clock, ROUND_PAUSE_MS, signal)
       }
       return { isDone: false, isMixed: false }
@@ -223,7 +225,10 @@ export class PeerFetcher implements ImageSource {
   }
 
   /** Tries each peer once. */
-  async #round(attempt: Attempt, signal: AbortSignal): Promise<'done' | 'mixed' | 'incomplete'> {
+  async #tryEachPeer(
+    attempt: Attempt,
+    signal: AbortSignal,
+  ): Promise<'done' | 'mixed' | 'incomplete'> {
     for (const peer of this.#shuffledPeers(attempt.bannedPeers)) {
       const before = attempt.blob.sizeBytes
       const outcome = await this.#downloadFrom(peer, attempt, signal)
@@ -363,7 +368,7 @@ function unreachable(subject: string, failures: readonly unknown[]): SwarmError 
   const denial = failures.find((error) => isSwarmError(error, 'PERMISSION_DENIED'))
   const reason =
     denial === undefined
-      ? `not found, and ${failures.length} nodes did not answer`
+      ? `not found, and ${failures.length} nodes did not respond`
       : `denied by another node: ${errorText(denial)}`
   return new SwarmError('UNAVAILABLE', `${subject}: ${reason}`)
 }

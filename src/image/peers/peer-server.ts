@@ -12,7 +12,7 @@ import type { ImageTree } from '../oci/image-tree.ts'
 import type { LocalImages } from '../storage/local-images.ts'
 import type { ImagePeers } from '../ports.ts'
 
-export interface ServerParts {
+export interface ServerComponents {
   readonly peers: ImagePeers
   readonly content: ContentStore
   readonly local: LocalImages
@@ -22,7 +22,13 @@ export interface ServerParts {
 }
 
 /** Registers the read-only methods. */
-export function serveImages({ peers, content, local, guard, onPeerRequest }: ServerParts): void {
+export function serveImages({
+  peers,
+  content,
+  local,
+  guard,
+  onPeerRequest,
+}: ServerComponents): void {
   peers.handle(METHODS.resolve, async (body): Promise<ResolveResponse> => {
     const found = await local.lookup(decodeBody('resolveRequest', body).reference)
     if (found === undefined) return null
@@ -55,10 +61,10 @@ export function serveImages({ peers, content, local, guard, onPeerRequest }: Ser
 export function availablePlatforms(
   tree: ImageTree,
 ): { readonly os: string; readonly architecture: string }[] {
-  const byText = new Map<string, { os: string; architecture: string }>()
+  const byName = new Map<string, { os: string; architecture: string }>()
   for (const { isComplete, platform } of tree.images) {
     const { os, architecture } = platform
-    if (isComplete) byText.set(`${os}/${architecture}`, { os, architecture })
+    if (isComplete) byName.set(`${os}/${architecture}`, { os, architecture })
   }
-  return [...byText.values()]
+  return [...byName.values()]
 }

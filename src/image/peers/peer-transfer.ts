@@ -4,13 +4,13 @@ import type { ExchangeComponents } from '../chunks/transfer/chunk-download.ts'
 import type { Digest } from '../oci/digest.ts'
 import { DiskReserve } from '../storage/disk-reserve.ts'
 import { FetchGuard } from './fetch-guard.ts'
-import type { GuardParts } from './fetch-guard.ts'
+import type { GuardComponents } from './fetch-guard.ts'
 import { imageCosts } from './image-costs.ts'
 import { serveLinks } from './links.ts'
 import type { ImageParts } from '../storage/local-images.ts'
 import { PeerFetcher } from './peer-fetcher.ts'
 import { serveImages } from './peer-server.ts'
-import type { ServerParts } from './peer-server.ts'
+import type { ServerComponents } from './peer-server.ts'
 import type { ImageAccess } from '../swarm-ports.ts'
 
 export class PeerTransfer {
@@ -44,8 +44,8 @@ export class PeerTransfer {
 
   /** Starts serving peer requests. */
   serve(
-    lookups: Pick<GuardParts, 'local' | 'lookup'>,
-    onPeerRequest: ServerParts['onPeerRequest'],
+    lookups: Pick<GuardComponents, 'local' | 'lookup'>,
+    onPeerRequest: ServerComponents['onPeerRequest'],
   ): void {
     const { peers, access } = this.#components
     const { content } = this.#parts

@@ -3,7 +3,7 @@ import test from 'ava'
 import type { RegistryCredentials } from '../ports.ts'
 import { dockerArchive } from '../testing/image-fixtures.ts'
 import { pull, registryFixture } from '../testing/registry-fixture.ts'
-import { baseLayer, load, rejectionOf } from '../testing/store-steps.ts'
+import { baseLayer, load, rejectionOf } from '../testing/store-helpers.ts'
 import { TestRegistry, send } from '../testing/test-registry.ts'
 
 const credentials: RegistryCredentials = {
@@ -14,7 +14,7 @@ const credentials: RegistryCredentials = {
 }
 
 /** A simulated network in which every host asks for a password; records who receives one. */
-function passwordCollectors(): {
+function credentialRecorder(): {
   readonly receivers: string[]
   readonly fetch: (url: string, init: RequestInit) => Promise<Response>
 } {
@@ -31,7 +31,7 @@ function passwordCollectors(): {
 
 test('a login goes to the specified host, even one without a dot or port', async (t) => {
   await using fixture = await registryFixture()
-  const { receivers, fetch } = passwordCollectors()
+  const { receivers, fetch } = credentialRecorder()
   const registries = { mirrors: ['https://mirror.test'], insecure: [] }
   const store = await fixture.store({ fetch, registries })
   const hub = 'https://registry-1.docker.io'
@@ -57,7 +57,7 @@ test('a login goes to the specified host, even one without a dot or port', async
 
 test('credentials for one registry are never sent to another or to a mirror', async (t) => {
   await using fixture = await registryFixture()
-  const { receivers, fetch } = passwordCollectors()
+  const { receivers, fetch } = credentialRecorder()
   const registries = { mirrors: ['https://mirror.test'], insecure: [] }
   const store = await fixture.store({ fetch, registries })
   for (const [serverAddress, image, expected] of [
@@ -73,7 +73,7 @@ test('credentials for one registry are never sent to another or to a mirror', as
   }
 })
 
-test('a redirect target that answers 401 cannot name a token server', async (t) => {
+test('a redirect target that responds with 401 cannot specify a token server', async (t) => {
   await using registry = await TestRegistry.start()
   await using other = await TestRegistry.start()
   await using fixture = await registryFixture()

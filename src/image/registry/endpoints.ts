@@ -24,14 +24,14 @@ export interface Endpoint {
   /** If the protocol is not known, HTTPS is tried first. */
   readonly protocol?: 'http:' | 'https:'
   /** Whether it may receive the user's credentials. Mirrors may not. */
-  readonly takesCredentials: boolean
+  readonly allowsCredentials: boolean
 }
 
 /** Docker Hub's host in image names. */
 const HUB_NAME = 'docker.io'
 /** The host of Docker Hub's registry API. */
 export const HUB_HOST = 'registry-1.docker.io'
-const HUB: Endpoint = { host: HUB_HOST, protocol: 'https:', takesCredentials: true }
+const HUB: Endpoint = { host: HUB_HOST, protocol: 'https:', allowsCredentials: true }
 
 /** Other names under which clients store the credentials for Docker Hub. */
 const HUB_ALIASES = new Set([HUB_NAME, 'index.docker.io', 'registry.hub.docker.com'])
@@ -45,12 +45,15 @@ const SERVER_ADDRESS = /^(?:https?:\/\/)?((?:[\w.-]+|\[[\da-f:.]+\])(?::\d+)?)(?
 export function parseServerAddress(address: string): Endpoint | undefined {
   const host = address === '' ? HUB_NAME : SERVER_ADDRESS.exec(address)?.[1]?.toLowerCase()
   if (host === undefined || !URL.canParse(`https://${host}`)) return undefined
-  return HUB_ALIASES.has(host) ? HUB : { host, takesCredentials: true }
+  return HUB_ALIASES.has(host) ? HUB : { host, allowsCredentials: true }
 }
 
 /** Whether `credentials` may be sent to `endpoint`. It must not be a mirror or another registry. */
-export function mayReceive(endpoint: Endpoint, { serverAddress }: RegistryCredentials): boolean {
-  if (!endpoint.takesCredentials) return false
+export function maySendCredentials(
+  endpoint: Endpoint,
+  { serverAddress }: RegistryCredentials,
+): boolean {
+  if (!endpoint.allowsCredentials) return false
   if (serverAddress === undefined) return true
   const [named, target] = [serverAddress, endpoint.host].map((address) =>
     parseServerAddress(address)?.host.replace(/:443$/, ''),
@@ -66,7 +69,7 @@ export function splitName(name: string): { readonly host: string; readonly path:
 
 /** Returns the endpoints for a registry host, in order of preference. */
 export function endpointsFor(host: string, { mirrors }: RegistrySettings): readonly Endpoint[] {
-  if (host !== HUB_NAME) return [{ host, takesCredentials: true }]
+  if (host !== HUB_NAME) return [{ host, allowsCredentials: true }]
   return [...mirrors.map(parseMirror), HUB]
 }
 
@@ -99,6 +102,6 @@ function parseMirror(url: string): Endpoint {
   return {
     host,
     protocol: protocol === 'http:' ? 'http:' : 'https:',
-    takesCredentials: false,
+    allowsCredentials: false,
   }
 }

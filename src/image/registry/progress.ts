@@ -5,7 +5,7 @@ import type { Digest } from '../oci/digest.ts'
 import type { ProgressHandler } from '../ports.ts'
 
 /** Minimum interval between byte counts for one layer. */
-const COUNT_INTERVAL_MS = 100
+const REPORT_INTERVAL_MS = 100
 const ID_DIGITS = 12
 
 /** Reports the progress of one layer. */
@@ -29,7 +29,7 @@ export class LayerProgress {
   /** Reports a byte count. Updates are throttled, except for the final one. */
   reportBytes(status: string, current: number, total: number): void {
     const nowMs = this.#clock.monotonicMs()
-    if (nowMs - this.#reportedMs < COUNT_INTERVAL_MS && current < total) return
+    if (nowMs - this.#reportedMs < REPORT_INTERVAL_MS && current < total) return
     this.#reportedMs = nowMs
     this.#onStep({ status, id: this.id, progress: { current, total } })
   }

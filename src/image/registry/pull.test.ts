@@ -8,18 +8,18 @@ import { SimulatedClock } from '../../raft/runtime/in-memory/simulated-clock.ts'
 import { sha256 } from '../oci/digest.ts'
 import { MEDIA_TYPES } from '../oci/oci-document.ts'
 import { hostPlatform } from '../oci/platform.ts'
-import { Layout, dockerArchive, tarOf } from '../testing/image-fixtures.ts'
+import { Layout, dockerArchive, buildTar } from '../testing/image-fixtures.ts'
 import type { Blob } from '../testing/image-fixtures.ts'
 import { PeerNetwork } from '../testing/peer-network.ts'
-import { appLayer, baseLayer, load, rejectionOf } from '../testing/store-steps.ts'
+import { appLayer, baseLayer, load, rejectionOf } from '../testing/store-helpers.ts'
 import { pull, registryFixture } from '../testing/registry-fixture.ts'
 import { TestRegistry, errorBody as refusalBody, send } from '../testing/test-registry.ts'
 import type { ImageComponents } from '../image-store.ts'
 import type { RegistryCredentials } from '../ports.ts'
 import { PEER_PULL_TIMEOUT_MS, ServiceImages } from './service-images.ts'
-import type { ServiceImageParts } from './service-images.ts'
+import type { ServiceImageComponents } from './service-images.ts'
 
-const bigLayer = tarOf([{ path: 'big', content: Buffer.from(systemRandom.bytes(700_000)) }])
+const bigLayer = buildTar([{ path: 'big', content: Buffer.from(systemRandom.bytes(700_000)) }])
 
 const gzipped = (tar: Uint8Array): { blob: Uint8Array; tar: Uint8Array; type: string } => ({
   blob: gzipSync(tar),
@@ -71,13 +71,13 @@ test('a pull from a manifest list selects the host platform or the requested one
   await using fixture = await registryFixture()
   const layout = new Layout()
   const other = { os: 'linux', architecture: 'riscv64' }
-  const own = { ...layout.image([gzipped(baseLayer)]), platform: hostPlatform() }
+  const native = { ...layout.image([gzipped(baseLayer)]), platform: hostPlatform() }
   const foreign = { ...layout.image([gzipped(appLayer)], { platform: other }), platform: other }
-  registry.add('web', '1', { layout, root: layout.index([foreign, own]) })
+  registry.add('web', '1', { layout, root: layout.index([foreign, native]) })
   const store = await fixture.store()
   await pull(store, `${registry.host}/web:1`)
   t.is(registry.count(/manifests\/sha256/), 1)
-  t.is((await store.ensure(`${registry.host}/web:1`)).digest, own.digest)
+  t.is((await store.ensure(`${registry.host}/web:1`)).digest, native.digest)
   const second = await fixture.store()
   await pull(second, `${registry.host}/web:1`, { platform: 'linux/riscv64' })
   t.is((await second.find(`${registry.host}/web:1`))?.platform.architecture, 'riscv64')
@@ -126,9 +126,9 @@ test('an interrupted blob download resumes, and a corrupted blob is discarded', 
   const name = `${registry.host}/web:1`
   const [layer] = [...built.layout.blobs].find(([, content]) => content.length > 500_000) ?? []
   const content = registry.blobs.get(layer ?? built.root.digest) ?? Buffer.alloc(0)
-  let cuts = 0
+  let interruptions = 0
   registry.intercept = (request, response) => {
-    if (!request.includes(`blobs/${layer}`) || cuts++ > 0) return false
+    if (!request.includes(`blobs/${layer}`) || interruptions++ > 0) return false
     response.writeHead(200, { 'content-length': content.length })
     response.write(content.subarray(0, 300_000), () => setImmediate(() => response.destroy()))
     return true
@@ -238,7 +238,7 @@ test('an HTTPS registry cannot redirect to plain HTTP', async (t) => {
   }
 })
 
-test('an image that no node has is pulled by one node, and fetched by the others', async (t) => {
+test('one node pulls a missing image, and the others fetch it from that node', async (t) => {
   await using registry = await TestRegistry.start()
   await using fixture = await registryFixture()
   const built = image(bigLayer)
@@ -275,18 +275,18 @@ test('an image is not pulled again when a peer finishes its pull between two req
   const first = await fixture.store({ peers: network.node('a') })
   const peers = network.node('b')
   const request = peers.request.bind(peers)
-  // The first node pulls the image right after it answered that it does not have it.
+  // The first node pulls the image right after responding that it does not have it.
   peers.request = async (...args) => {
     peers.request = request
-    const respond = await request(...args)
+    const response = await request(...args)
     await first.ensure(pinned)
-    return respond
+    return response
   }
   await (await fixture.store({ peers })).ensure(pinned)
   t.is(registry.count(/blobs/), 2, 'the config and the layer, once each')
 })
 
-test('credentials of a service are used even alongside a concurrent pull without them', async (t) => {
+test("a service's credentials are used even if an anonymous pull is running concurrently", async (t) => {
   await using registry = await TestRegistry.start()
   await using fixture = await registryFixture()
   const built = image(baseLayer)
@@ -324,10 +324,10 @@ test('a node that claims to be pulling forever does not block the others', async
   const clock = new SimulatedClock()
   const pulled = { atMs: 0 }
   const registries = {
-    serves: () => true,
+    canAutoPull: () => true,
     findForService: () => {
       pulled.atMs = clock.monotonicMs()
-      return Promise.reject(new SwarmError('PERMISSION_DENIED', 'asked'))
+      return Promise.reject(new SwarmError('PERMISSION_DENIED', 'denied'))
     },
   }
   const fetcher = {
@@ -336,8 +336,11 @@ test('a node that claims to be pulling forever does not block the others', async
   }
   const images = new ServiceImages({
     ...{ clock, log: silentLogger, random: systemRandom, peers: undefined },
-    ...({ registries, fetcher } as unknown as Pick<ServiceImageParts, 'registries' | 'fetcher'>),
-    lookup: {} as ServiceImageParts['lookup'],
+    ...({ registries, fetcher } as unknown as Pick<
+      ServiceImageComponents,
+      'registries' | 'fetcher'
+    >),
+    lookup: {} as ServiceImageComponents['lookup'],
   })
   const fetch = {
     subject: 'image',

@@ -5,17 +5,17 @@ import type { Digest } from '../oci/digest.ts'
 import { fetchImage } from '../image-fetch.ts'
 import { nameImages, unpackImage } from '../archives/image-loader.ts'
 import type { LoadOptions } from '../archives/image-loader.ts'
-import { selectImage, noPlatform } from '../oci/image-tree.ts'
+import { selectImage, noMatchingPlatform } from '../oci/image-tree.ts'
 import type { ImageParts, LocalImages } from '../storage/local-images.ts'
 import type { Platform } from '../oci/platform.ts'
-import { DEFAULT_TAG, canonicalTag, familiar, parseReference } from '../oci/reference.ts'
+import { DEFAULT_TAG, canonicalTag, familiarName, parseReference } from '../oci/reference.ts'
 import { LayerProgress } from './progress.ts'
 import type { ProgressHandler } from '../ports.ts'
 import type { RemoteImage } from './registries.ts'
 import { RegistrySource } from './registry-source.ts'
 import { splitName } from './endpoints.ts'
 
-interface PullParts {
+interface PullComponents {
   readonly clock: Clock
   readonly log: Logger
   readonly parts: ImageParts
@@ -34,7 +34,7 @@ interface PullImageOptions extends LoadOptions {
  * @throws NOT_FOUND, PERMISSION_DENIED, UNAVAILABLE, STORAGE_FULL, INVALID_ARGUMENT, ABORTED
  */
 export async function pullImage(
-  { clock, log, parts, local }: PullParts,
+  { clock, log, parts, local }: PullComponents,
   reference: string,
   { manifest, repository }: RemoteImage,
   options: PullImageOptions,
@@ -61,7 +61,7 @@ export async function pullImage(
   local.clearCache()
   const tree = await local.tree(digest)
   const image = selectImage(tree, host)
-  if (image === undefined) throw noPlatform(subject, host)
+  if (image === undefined) throw noMatchingPlatform(subject, host)
   const onUnpacked = (layer: Digest): void => {
     const progress = new LayerProgress(clock, onStep, layer)
     if (downloaded.has(progress.id)) progress.report('Pull complete')
@@ -71,7 +71,7 @@ export async function pullImage(
   await nameImages(parts, local, [{ tree, tags: names }], options)
 
   onStep({ status: `Digest: ${digest}` })
-  const displayName = parsed.digest === undefined ? names.map(familiar).join() : reference
+  const displayName = parsed.digest === undefined ? names.map(familiarName).join() : reference
   const isNew = !isKnown || !hasName || downloaded.size > 0
   const outcome = isNew ? 'Downloaded newer image' : 'Image is up to date'
   onStep({ status: `Status: ${outcome} for ${displayName}` })

@@ -5,14 +5,14 @@ import { sha256 } from '../oci/digest.ts'
 import { MEDIA_TYPES } from '../oci/oci-document.ts'
 import { hostPlatform } from '../oci/platform.ts'
 import type { ImageStore } from '../image-store.ts'
-import { Layout, dockerArchive, tarOf } from '../testing/image-fixtures.ts'
-import { appLayer, baseLayer, load, rejectionOf } from '../testing/store-steps.ts'
+import { Layout, dockerArchive, buildTar } from '../testing/image-fixtures.ts'
+import { appLayer, baseLayer, load, rejectionOf } from '../testing/store-helpers.ts'
 import { TestRegistry, send } from '../testing/test-registry.ts'
-import { pull, registryFixture, stepText } from '../testing/registry-fixture.ts'
+import { pull, registryFixture, formatProgress } from '../testing/registry-fixture.ts'
 
 async function push(store: ImageStore, name: string): Promise<string[]> {
   const steps: string[] = []
-  await store.push(name, { onStep: (step) => steps.push(stepText(step)) })
+  await store.push(name, { onStep: (step) => steps.push(formatProgress(step)) })
   return steps
 }
 
@@ -29,8 +29,8 @@ test('a pushed image can be pulled elsewhere, and each layer is uploaded once', 
   t.is(steps.filter((step) => step.endsWith(': Pushed')).length, 2)
   t.regex(steps.at(-2) ?? '', new RegExp(`^1: digest: ${digest} size: \\d+$`))
 
-  const again = await push(store, web)
-  t.is(again.filter((step) => step.endsWith(': Layer already exists')).length, 2)
+  const secondPush = await push(store, web)
+  t.is(secondPush.filter((step) => step.endsWith(': Layer already exists')).length, 2)
   registry.intercept = (request, response) => {
     if (!request.startsWith('HEAD')) return false
     send(response, 404, '')
@@ -51,7 +51,7 @@ test('a large blob is uploaded in chunks and resumes after a failure', async (t)
   await using registry = await TestRegistry.start()
   await using fixture = await registryFixture()
   const store = await fixture.store()
-  const layer = tarOf([{ path: 'big', content: Buffer.from(systemRandom.bytes(20 << 20)) }])
+  const layer = buildTar([{ path: 'big', content: Buffer.from(systemRandom.bytes(20 << 20)) }])
   const name = `${registry.host}/big:1`
   await load(store, dockerArchive([name], [layer]))
   let failures = 0
@@ -75,17 +75,17 @@ test('a multi-platform image is pushed in full if all its platforms are local', 
   const plain = (tar: Uint8Array): { blob: Uint8Array; tar: Uint8Array; type: string } => {
     return { blob: tar, tar, type: MEDIA_TYPES.layer }
   }
-  const own = { ...layout.image([plain(baseLayer)]), platform: hostPlatform() }
+  const native = { ...layout.image([plain(baseLayer)]), platform: hostPlatform() }
   const foreign = { ...layout.image([plain(appLayer)], { platform: other }), platform: other }
-  const root = layout.index([own, foreign])
+  const root = layout.index([native, foreign])
   const name = `${registry.host}/multi:1`
   const annotations = { 'io.containerd.image.name': name }
   await load(store, layout.tar([{ ...root, annotations }]))
   await push(store, name)
   t.is(registry.manifests.get('multi:1')?.digest, root.digest)
 
-  const part = await fixture.store()
-  await pull(part, name)
-  await push(part, name)
-  t.is(registry.manifests.get('multi:1')?.digest, own.digest)
+  const partialStore = await fixture.store()
+  await pull(partialStore, name)
+  await push(partialStore, name)
+  t.is(registry.manifests.get('multi:1')?.digest, native.digest)
 })

@@ -19,14 +19,14 @@ import type { ImageTree, PlatformImage } from '../oci/image-tree.ts'
 import type { ImageParts, LocalImages } from '../storage/local-images.ts'
 import { MEDIA_TYPES, decodeImageDocument } from '../oci/oci-document.ts'
 import type { ProgressHandler } from '../ports.ts'
-import { canonicalTag, familiar, parseReference } from '../oci/reference.ts'
+import { canonicalTag, familiarName, parseReference } from '../oci/reference.ts'
 import { splitName } from './endpoints.ts'
 import type { Repository } from './registry-client.ts'
 import { hasBlob, uploadBlob } from './upload.ts'
 
 const MAX_CONCURRENT_UPLOADS = 3
 
-interface PushParts {
+interface PushComponents {
   readonly clock: Clock
   readonly parts: ImageParts
   readonly local: LocalImages
@@ -48,7 +48,7 @@ interface PushPlan {
 
 /** Sends an image. @throws NOT_FOUND, PERMISSION_DENIED, UNAVAILABLE, INVALID_ARGUMENT, ABORTED */
 export async function pushImage(
-  { clock, parts, local }: PushParts,
+  { clock, parts, local }: PushComponents,
   reference: string,
   { repository, signal, onStep }: PushOptions,
 ): Promise<void> {
@@ -60,7 +60,7 @@ export async function pushImage(
     throw new SwarmError('NOT_FOUND', `image "${reference}": ${reason}; see: skein image ls`)
   }
   const tag = name.slice(parsed.name.length + 1)
-  onStep({ status: `The push refers to repository [${familiar(parsed.name)}]` })
+  onStep({ status: `The push refers to repository [${familiarName(parsed.name)}]` })
   const { content, tree } = await toPushableForm(parts, await local.tree(found.digest), {
     repository,
     signal,
@@ -74,11 +74,11 @@ export async function pushImage(
   )
   const configs = new Set(images.map(({ manifest }) => manifest.config.digest))
   await forEachConcurrently([...blobs], MAX_CONCURRENT_UPLOADS, async ([digest, size]) => {
-    const elsewhere = await findMountSource({ parts, local }, parsed.name, digest)
+    const mountFrom = await findMountSource({ parts, local }, parsed.name, digest)
     const report: ProgressHandler = configs.has(digest) ? () => undefined : onStep
     await uploadBlob(
       { clock, content, repository, onStep: report },
-      { digest, size, elsewhere },
+      { digest, size, mountFrom },
       signal,
     )
   })
@@ -110,21 +110,25 @@ async function toPushableForm(
   const { root, content: converted } = await convertImage(content, tree, async (layer) => {
     const { digest, diffId, mediaType, size } = layer
     if (content.sizeOf(digest) !== undefined) return { mediaType, digest, size }
-    const packed = await compressedBlob(content, diffId)
-    return { mediaType: MEDIA_TYPES.gzipLayer, digest: packed, size: content.sizeOf(packed) ?? 0 }
+    const gzipDigest = await storeCompressed(content, diffId)
+    return {
+      mediaType: MEDIA_TYPES.gzipLayer,
+      digest: gzipDigest,
+      size: content.sizeOf(gzipDigest) ?? 0,
+    }
   })
   return { content: converted, tree: await readImageTree(converted, root) }
 }
 
 /** Stores a gzipped copy of a layer's tar, which lasts until the next garbage collection. */
-async function compressedBlob(content: ContentStore, diffId: Digest): Promise<Digest> {
+async function storeCompressed(content: ContentStore, diffId: Digest): Promise<Digest> {
   const blob = await content.stage()
   try {
     const gzip = createGzip()
-    const feeding = pipeline(Readable.from(content.read(diffId), { objectMode: false }), gzip)
-    feeding.catch(() => undefined)
+    const piping = pipeline(Readable.from(content.read(diffId), { objectMode: false }), gzip)
+    piping.catch(() => undefined)
     for await (const chunk of gzip) await blob.append(chunk as Uint8Array)
-    await feeding
+    await piping
     return await content.commit(blob)
   } finally {
     await blob.discard()
@@ -144,8 +148,8 @@ async function planPush(
       referenced.push(...document.index.manifests.map((entry) => entry.digest))
   }
   const known = new Set([...tree.indexes, ...tree.images.map(({ digest }) => digest)])
-  const isWhole = referenced.every((digest) => known.has(digest))
-  if (isWhole && tree.images.every(({ isComplete }) => isComplete)) {
+  const hasAllManifests = referenced.every((digest) => known.has(digest))
+  if (hasAllManifests && tree.images.every(({ isComplete }) => isComplete)) {
     const indexes = tree.indexes.filter((digest) => digest !== tree.digest)
     return { images: tree.images, indexes, root: tree.digest }
   }
@@ -158,7 +162,7 @@ async function planPush(
 
 /** Finds another repository in the same registry that has this blob, judging by local tags. */
 async function findMountSource(
-  { parts, local }: Pick<PushParts, 'parts' | 'local'>,
+  { parts, local }: Pick<PushComponents, 'parts' | 'local'>,
   targetRepository: string,
   blob: Digest,
 ): Promise<string | undefined> {

@@ -2,7 +2,7 @@
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Digest } from '../oci/digest.ts'
-import { decodeConfig, decodeImageDocument, leadsToImage } from '../oci/oci-document.ts'
+import { decodeConfig, decodeImageDocument, mayReferenceImage } from '../oci/oci-document.ts'
 import { isImagePlatform, normalisePlatform } from '../oci/platform.ts'
 import type { Platform } from '../oci/platform.ts'
 import { DEFAULT_TAG, parseReference } from '../oci/reference.ts'
@@ -11,7 +11,7 @@ import {
   parseServerAddress,
   endpointsForService,
   endpointsFor,
-  mayReceive,
+  maySendCredentials,
   splitName,
 } from './endpoints.ts'
 import type { Endpoint, RegistrySettings } from './endpoints.ts'
@@ -50,7 +50,7 @@ export class Registries {
   }
 
   /** Whether this node would pull `reference` from a registry on its own, for a service. */
-  serves(reference: string): boolean {
+  canAutoPull(reference: string): boolean {
     return endpointsForService(reference, this.#options).length > 0
   }
 
@@ -70,11 +70,11 @@ export class Registries {
   }
 
   /** The repository that an image is pushed to. */
-  target(reference: string, credentials: RegistryCredentials | undefined): Repository {
+  pushRepository(reference: string, credentials: RegistryCredentials | undefined): Repository {
     const { host } = splitName(parseReference(reference).name)
     const [endpoint] = endpointsFor(host, { ...this.#options, mirrors: [] })
     if (endpoint === undefined) throw new SwarmError('INTERNAL', `${host}: no registry endpoint`)
-    return this.#open(endpoint, reference, credentials)
+    return this.#openRepository(endpoint, reference, credentials)
   }
 
   /**
@@ -102,7 +102,7 @@ export class Registries {
     const { tag = DEFAULT_TAG, digest } = parseReference(reference)
     let failure = new SwarmError('NOT_FOUND', `image "${reference}": no registry to pull from`)
     for (const endpoint of endpoints) {
-      const repository = this.#open(endpoint, reference, credentials)
+      const repository = this.#openRepository(endpoint, reference, credentials)
       try {
         return { manifest: await repository.manifest(digest ?? tag, signal), repository }
       } catch (error) {
@@ -117,7 +117,7 @@ export class Registries {
     throw failure
   }
 
-  #open(
+  #openRepository(
     endpoint: Endpoint,
     reference: string,
     credentials: RegistryCredentials | undefined,
@@ -127,7 +127,8 @@ export class Registries {
       endpoint,
       path,
       subject: `image "${reference}"`,
-      credentials: credentials && mayReceive(endpoint, credentials) ? credentials : undefined,
+      credentials:
+        credentials && maySendCredentials(endpoint, credentials) ? credentials : undefined,
       options: this.#options,
     })
   }
@@ -144,12 +145,12 @@ export async function remotePlatforms(
   const document = decodeImageDocument(manifest.bytes, `manifest ${manifest.digest}`)
   if (document.type === 'index') {
     return document.index.manifests.flatMap((entry) =>
-      leadsToImage(entry) && entry.platform && isImagePlatform(entry.platform)
+      mayReferenceImage(entry) && entry.platform && isImagePlatform(entry.platform)
         ? [normalisePlatform(entry.platform)]
         : [],
     )
   }
   const digest: Digest = document.manifest.config.digest
-  const config = decodeConfig(await repository.smallBlob(digest, signal), `config ${digest}`)
+  const config = decodeConfig(await repository.fetchSmallBlob(digest, signal), `config ${digest}`)
   return [normalisePlatform(config)]
 }

@@ -85,10 +85,10 @@ export class Repository {
    * @throws NOT_FOUND, PERMISSION_DENIED, UNAVAILABLE, INVALID_ARGUMENT
    */
   async manifest(reference: string, signal: AbortSignal): Promise<RemoteManifest> {
-    using watch = this.#watch(signal)
+    using watch = this.#watchdog(signal)
     const headers = { Accept: MANIFEST_TYPES }
     const response = await this.request(`manifests/${reference}`, { headers, signal: watch.signal })
-    const bytes = await this.#bytes(response, MAX_DOCUMENT_BYTES, signal)
+    const bytes = await this.#readBytes(response, MAX_DOCUMENT_BYTES, signal)
     const digest = sha256(bytes)
     if (isDigest(reference) && digest !== reference) {
       throw this.#error(`sent the wrong content for ${reference}`)
@@ -101,10 +101,10 @@ export class Repository {
    * Fetches and verifies a small blob.
    * @throws NOT_FOUND, PERMISSION_DENIED, UNAVAILABLE
    */
-  async smallBlob(digest: Digest, signal: AbortSignal): Promise<Uint8Array> {
-    using watch = this.#watch(signal)
+  async fetchSmallBlob(digest: Digest, signal: AbortSignal): Promise<Uint8Array> {
+    using watch = this.#watchdog(signal)
     const response = await this.request(`blobs/${digest}`, { signal: watch.signal })
-    const bytes = await this.#bytes(response, MAX_DOCUMENT_BYTES, signal)
+    const bytes = await this.#readBytes(response, MAX_DOCUMENT_BYTES, signal)
     if (sha256(bytes) !== digest) throw this.#error(`sent the wrong content for ${digest}`)
     return bytes
   }
@@ -118,20 +118,24 @@ export class Repository {
     const origin = await this.#findOrigin(request.signal)
     const isRelative = !target.startsWith('/') && !URL.canParse(target)
     const url = new URL(isRelative ? `/v2/${this.config.path}/${target}` : target, origin)
-    let response = await this.#follow(url, request)
+    let response = await this.#sendWithRedirects(url, request)
     if (response.status === 401) {
       const header = response.headers.get('www-authenticate') ?? ''
       if (await this.#authorise(header, request.signal)) {
         await response.body?.cancel()
-        response = await this.#follow(url, request)
+        response = await this.#sendWithRedirects(url, request)
       }
     }
     if (response.ok) return response
-    throw responseError(this.#errorContext, response, await this.#text(response, request.signal))
+    throw responseError(
+      this.#errorContext,
+      response,
+      await this.#readText(response, request.signal),
+    )
   }
 
   /** Sends a request and follows redirects. */
-  async #follow(
+  async #sendWithRedirects(
     url: URL,
     { signal, method = 'GET', headers, body }: RegistryRequest,
   ): Promise<Response> {
@@ -174,7 +178,7 @@ export class Repository {
     try {
       return await this.#components.fetch(url.href, { ...init, redirect: 'manual' })
     } catch (error) {
-      throw this.#failure(error, init.signal ?? undefined)
+      throw this.#toSwarmError(error, init.signal ?? undefined)
     }
   }
 
@@ -200,7 +204,7 @@ export class Repository {
     } catch (error) {
       if (signal.aborted || isCertificateError(error)) {
         this.#origin = undefined
-        throw this.#failure(error, signal)
+        throw this.#toSwarmError(error, signal)
       }
       return `http://${host}`
     }
@@ -223,7 +227,7 @@ export class Repository {
     const { url, init } = tokenRequest(challenge, credentials)
     this.#assertSafe(url, await this.#findOrigin(signal))
     const response = await this.#send(url, { ...init, signal })
-    const text = await this.#text(response, signal)
+    const text = await this.#readText(response, signal)
     if (!response.ok) throw responseError(this.#errorContext, response, text)
     this.#authorization = `Bearer ${parseToken(text, this.#errorContext.subject)}`
     return true
@@ -243,15 +247,15 @@ export class Repository {
     return { subject: this.config.subject, host: this.host }
   }
 
-  #watch(signal: AbortSignal): StallWatchdog {
+  #watchdog(signal: AbortSignal): StallWatchdog {
     return new StallWatchdog(this.#components.clock, signal, { subject: this.host })
   }
 
-  async #text(response: Response, signal: AbortSignal): Promise<string> {
-    return Buffer.from(await this.#bytes(response, TEXT_BYTES_MAX, signal)).toString()
+  async #readText(response: Response, signal: AbortSignal): Promise<string> {
+    return Buffer.from(await this.#readBytes(response, TEXT_BYTES_MAX, signal)).toString()
   }
 
-  async #bytes(response: Response, limit: number, signal: AbortSignal): Promise<Uint8Array> {
+  async #readBytes(response: Response, limit: number, signal: AbortSignal): Promise<Uint8Array> {
     const parts: Uint8Array[] = []
     let length = 0
     try {
@@ -261,13 +265,13 @@ export class Repository {
         if (length > limit) throw this.#error(`sent more than ${limit} bytes`)
       }
     } catch (error) {
-      throw this.#failure(error, signal)
+      throw this.#toSwarmError(error, signal)
     }
     return Buffer.concat(parts)
   }
 
   /** Converts a transport error into a `SwarmError`. */
-  #failure(error: unknown, signal: AbortSignal | undefined): SwarmError {
+  #toSwarmError(error: unknown, signal: AbortSignal | undefined): SwarmError {
     if (isSwarmError(error)) return error
     if (signal?.aborted === true) return abortError(this.config.subject, signal)
     return unreachable(this.#errorContext, error)

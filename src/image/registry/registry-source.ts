@@ -16,7 +16,7 @@ import { LayerProgress } from './progress.ts'
 import type { ProgressHandler } from '../ports.ts'
 import type { Repository } from './registry-client.ts'
 
-interface SourceParts {
+interface SourceComponents {
   readonly clock: Clock
   readonly log: Logger
   readonly content: ContentStore
@@ -26,7 +26,7 @@ interface SourceParts {
 }
 
 /** Number of consecutive attempts without progress after which a download fails. */
-const IDLE_ATTEMPTS_MAX = 4
+const STALLED_ATTEMPTS_MAX = 4
 /** Delay between attempts. It needs no cap because the number of attempts is limited. */
 const RETRY_BACKOFF = { minMs: 500, maxMs: Number.POSITIVE_INFINITY }
 
@@ -34,27 +34,27 @@ const RETRY_BACKOFF = { minMs: 500, maxMs: Number.POSITIVE_INFINITY }
 interface Transfer {
   readonly digest: Digest
   readonly sizeBytes: number
-  readonly steps: LayerProgress
+  readonly progress: LayerProgress
   blob: StagedBlob
 }
 
 export class RegistrySource implements ImageSource {
-  readonly #parts: SourceParts
+  readonly #components: SourceComponents
 
-  constructor(parts: SourceParts) {
-    this.#parts = parts
+  constructor(parts: SourceComponents) {
+    this.#components = parts
   }
 
   async fetchDocument(
     { type, digest }: DocumentRequest,
     { signal }: { readonly signal: AbortSignal },
   ): Promise<boolean> {
-    const { content, repository } = this.#parts
+    const { content, repository } = this.#components
     if (content.has(digest)) return true
     try {
       const bytes =
         type === 'config'
-          ? await repository.smallBlob(digest, signal)
+          ? await repository.fetchSmallBlob(digest, signal)
           : (await repository.manifest(digest, signal)).bytes
       await content.add(bytes)
       return true
@@ -65,33 +65,33 @@ export class RegistrySource implements ImageSource {
   }
 
   async fetchBlob(digest: Digest, sizeBytes: number, signal: AbortSignal): Promise<void> {
-    const { clock, content, onStep = () => undefined } = this.#parts
-    const steps = new LayerProgress(clock, onStep, digest)
+    const { clock, content, onStep = () => undefined } = this.#components
+    const progress = new LayerProgress(clock, onStep, digest)
     if (content.has(digest)) {
-      steps.report('Already exists')
+      progress.report('Already exists')
       return
     }
     await content.assertSpaceFor(sizeBytes)
-    steps.report('Pulling fs layer')
-    const transfer: Transfer = { digest, sizeBytes, steps, blob: await content.stage() }
+    progress.report('Pulling fs layer')
+    const transfer: Transfer = { digest, sizeBytes, progress, blob: await content.stage() }
     try {
       await this.#download(transfer, signal)
       await content.commit(transfer.blob)
     } finally {
       await transfer.blob.discard()
     }
-    steps.report('Download complete')
+    progress.report('Download complete')
   }
 
   /** Downloads and verifies the blob. */
   async #download(transfer: Transfer, signal: AbortSignal): Promise<void> {
-    const { clock, content, log, repository } = this.#parts
-    const { digest, sizeBytes, steps } = transfer
-    for (let idle = 0, isRetry = false; ;) {
+    const { clock, content, log, repository } = this.#components
+    const { digest, sizeBytes, progress } = transfer
+    for (let stalledAttempts = 0, isRetry = false; ;) {
       const before = transfer.blob.sizeBytes
       const failure = await this.#attempt(transfer, signal)
       if (transfer.blob.sizeBytes === sizeBytes) {
-        steps.report('Verifying Checksum')
+        progress.report('Verifying Checksum')
         if (transfer.blob.digest === digest) return
         const problem = `${repository.host} sent the wrong content for blob ${digest}`
         if (isRetry) throw new SwarmError('UNAVAILABLE', `${repository.config.subject}: ${problem}`)
@@ -100,10 +100,10 @@ export class RegistrySource implements ImageSource {
         transfer.blob = await content.stage()
         continue
       }
-      idle = transfer.blob.sizeBytes > before ? 0 : idle + 1
-      if (idle >= IDLE_ATTEMPTS_MAX) throw failure
+      stalledAttempts = transfer.blob.sizeBytes > before ? 0 : stalledAttempts + 1
+      if (stalledAttempts >= STALLED_ATTEMPTS_MAX) throw failure
       log.debug({ blob: digest, err: errorText(failure) }, 'resuming registry download')
-      await delay(clock, backoffMs(idle, RETRY_BACKOFF), signal)
+      await delay(clock, backoffMs(stalledAttempts, RETRY_BACKOFF), signal)
     }
   }
 
@@ -112,12 +112,12 @@ export class RegistrySource implements ImageSource {
    * @throws errors that a retry cannot fix
    */
   async #attempt(transfer: Transfer, signal: AbortSignal): Promise<SwarmError> {
-    const { clock, repository } = this.#parts
-    const { digest, sizeBytes, steps } = transfer
+    const { clock, repository } = this.#components
+    const { digest, sizeBytes, progress } = transfer
     const subject = `${repository.config.subject}: blob ${digest}`
     using watch = new StallWatchdog(clock, signal, { subject: repository.host })
     try {
-      const response = await this.#requestRest(transfer, watch.signal)
+      const response = await this.#requestRemainder(transfer, watch.signal)
       for await (const chunk of response.body ?? []) {
         watch.reset()
         if (transfer.blob.sizeBytes + chunk.length > sizeBytes) {
@@ -127,7 +127,7 @@ export class RegistrySource implements ImageSource {
           )
         }
         await transfer.blob.append(chunk)
-        steps.reportBytes('Downloading', transfer.blob.sizeBytes, sizeBytes)
+        progress.reportBytes('Downloading', transfer.blob.sizeBytes, sizeBytes)
       }
       return new SwarmError(
         'UNAVAILABLE',
@@ -144,8 +144,8 @@ export class RegistrySource implements ImageSource {
   }
 
   /** Requests the rest of the blob, and starts over if the registry ignores the range. */
-  async #requestRest(transfer: Transfer, signal: AbortSignal): Promise<Response> {
-    const { repository, content } = this.#parts
+  async #requestRemainder(transfer: Transfer, signal: AbortSignal): Promise<Response> {
+    const { repository, content } = this.#components
     const offset = transfer.blob.sizeBytes
     const headers = offset === 0 ? {} : { Range: `bytes=${offset}-` }
     const response = await repository.request(`blobs/${transfer.digest}`, { headers, signal })

@@ -21,23 +21,23 @@ import type { PeerFetcher } from '../peers/peer-fetcher.ts'
 import { METHODS, decodeBody } from '../peers/peer-protocol.ts'
 import type { ImagePeers, RegistryCredentials, RegistryOptions } from '../ports.ts'
 import { parseReference } from '../oci/reference.ts'
-import type { Target } from '../storage/tag-table.ts'
+import type { TagTarget } from '../storage/tag-table.ts'
 import { remotePlatforms } from './registries.ts'
 import type { Registries } from './registries.ts'
 import { RegistrySource } from './registry-source.ts'
 
 /** Backoff while another node is pulling the image. */
-const BACKOFF_MS_MIN = 500
-const BACKOFF_MS_MAX = 10_000
+const MIN_BACKOFF_MS = 500
+const MAX_BACKOFF_MS = 10_000
 /** How long a node waits for another one to pull, so that a stuck pull cannot block it forever. */
 export const PEER_PULL_TIMEOUT_MS = 5 * 60_000
 /** Registry timeout when a node already has a possibly stale answer to fall back on. */
 const REFRESH_TIMEOUT_MS = 2_000
-const TICKETS = 2 ** 32
+const TICKET_RANGE = 2 ** 32
 
-const NEVER = new AbortController().signal
+const NEVER_ABORTED = new AbortController().signal
 
-export interface ServiceImageParts {
+export interface ServiceImageComponents {
   readonly clock: Clock
   readonly log: Logger
   readonly random: Random
@@ -63,27 +63,29 @@ interface Ticket {
 }
 
 export class ServiceImages {
-  readonly #parts: ServiceImageParts
+  readonly #components: ServiceImageComponents
   readonly #tickets = new Map<Digest, Ticket>()
 
-  constructor(parts: ServiceImageParts) {
-    this.#parts = parts
+  constructor(parts: ServiceImageComponents) {
+    this.#components = parts
     parts.peers?.handle(METHODS.pulling, (body) => {
       const { digest, ticket } = decodeBody('pullingRequest', body)
       return Promise.resolve(this.#hasPriority(digest, ticket))
     })
   }
 
-  /** Like `NameLookup.target`, but falls back to a registry if no node knows the reference. */
-  async target(
+  /**
+   * Like `NameLookup.resolveTarget`, but falls back to a registry if no node knows the reference.
+   */
+  async resolveTarget(
     reference: string,
-    { signal = NEVER, credentials }: RegistryOptions = {},
-  ): Promise<Target> {
-    const { lookup, registries } = this.#parts
+    { signal = NEVER_ABORTED, credentials }: RegistryOptions = {},
+  ): Promise<TagTarget> {
+    const { lookup, registries } = this.#components
     try {
       return await lookup.resolveTarget(reference, signal)
     } catch (error) {
-      if (!isMissing(error) || registries?.serves(reference) !== true) throw error
+      if (!isMissing(error) || registries?.canAutoPull(reference) !== true) throw error
       const { manifest } = await registries.findForService(reference, { signal, credentials })
       return { digest: manifest.digest, generation: 0 }
     }
@@ -96,16 +98,16 @@ export class ServiceImages {
    */
   async resolve(
     reference: string,
-    { signal = NEVER, credentials }: RegistryOptions,
+    { signal = NEVER_ABORTED, credentials }: RegistryOptions,
   ): Promise<Resolution | undefined> {
-    const { lookup, registries, clock, log } = this.#parts
-    const isServed = registries?.serves(reference) === true
-    const known = await lookup.resolve(reference, signal).catch((error: unknown) => {
-      if (isServed && isMissing(error)) return undefined
+    const { lookup, registries, clock, log } = this.#components
+    const canPull = registries?.canAutoPull(reference) === true
+    const swarmResult = await lookup.resolve(reference, signal).catch((error: unknown) => {
+      if (canPull && isMissing(error)) return undefined
       throw error
     })
-    if (!isServed || known?.isLearned === false) return known
-    if (known === undefined)
+    if (!canPull || swarmResult?.isLearned === false) return swarmResult
+    if (swarmResult === undefined)
       return await this.#resolveInRegistry(reference, { signal, credentials })
     using timeout = deadline(clock, REFRESH_TIMEOUT_MS, `image "${reference}"`, signal)
     try {
@@ -113,14 +115,14 @@ export class ServiceImages {
     } catch (error) {
       if (!isSwarmError(error) || signal.aborted) throw error
       log.debug({ image: reference, err: errorText(error) }, 'failed to refresh name from registry')
-      return known
+      return swarmResult
     }
   }
 
   /** Fetches the image for `fetch.host` from a node that has it, or else from a registry. */
   async fetch(reference: string, digest: Digest, fetch: ServiceFetch): Promise<void> {
-    const { clock, fetcher, registries } = this.#parts
-    const endMs = clock.monotonicMs() + PEER_PULL_TIMEOUT_MS
+    const { clock, fetcher, registries } = this.#components
+    const deadlineMs = clock.monotonicMs() + PEER_PULL_TIMEOUT_MS
     const fromPeers = async (): Promise<void> => {
       if (fetcher === undefined) throw notFound(fetch.subject)
       await fetchImage({ ...fetch, source: fetcher }, digest)
@@ -129,9 +131,9 @@ export class ServiceImages {
       try {
         return await fromPeers()
       } catch (error) {
-        if (!isMissing(error) || registries?.serves(reference) !== true) throw error
+        if (!isMissing(error) || registries?.canAutoPull(reference) !== true) throw error
       }
-      const mayWait = clock.monotonicMs() < endMs
+      const mayWait = clock.monotonicMs() < deadlineMs
       if (await this.#drawTicket(digest, { signal: fetch.signal, mayWait })) {
         try {
           // A peer may have finished its pull since it was asked for the image.
@@ -143,7 +145,7 @@ export class ServiceImages {
           this.#tickets.delete(digest)
         }
       }
-      const delayMs = backoffMs(round, { minMs: BACKOFF_MS_MIN, maxMs: BACKOFF_MS_MAX })
+      const delayMs = backoffMs(round, { minMs: MIN_BACKOFF_MS, maxMs: MAX_BACKOFF_MS })
       await delay(clock, delayMs, fetch.signal)
     }
   }
@@ -157,9 +159,9 @@ export class ServiceImages {
     const isPinned = parseReference(reference).digest !== undefined
     const pinned = isPinned ? reference : `${reference}@${digest}`
     const { repository } = await registries.findForService(pinned, { signal, credentials })
-    const source = new RegistrySource({ ...this.#parts, content, repository })
+    const source = new RegistrySource({ ...this.#components, content, repository })
     await fetchImage({ ...fetch, source }, digest)
-    this.#parts.log.info({ image: reference, registry: repository.host }, 'image pulled')
+    this.#components.log.info({ image: reference, registry: repository.host }, 'image pulled')
   }
 
   /** Returns whether this node should pull. If so, its ticket is kept until the pull ends. */
@@ -167,25 +169,29 @@ export class ServiceImages {
     digest: Digest,
     { signal, mayWait }: { readonly signal: AbortSignal; readonly mayWait: boolean },
   ): Promise<boolean> {
-    const { fetcher, random } = this.#parts
-    const ticket: Ticket = { number: random.integer(TICKETS), hasWon: false, hasYielded: false }
+    const { fetcher, random } = this.#components
+    const ticket: Ticket = {
+      number: random.integer(TICKET_RANGE),
+      hasWon: false,
+      hasYielded: false,
+    }
     this.#tickets.set(digest, ticket)
     try {
       const request = { digest, ticket: ticket.number }
-      const isTaken = (await fetcher?.isPulledElsewhere(request, signal)) === true
-      ticket.hasWon = !mayWait || (!isTaken && !ticket.hasYielded)
+      const isPulledElsewhere = (await fetcher?.isPulledElsewhere(request, signal)) === true
+      ticket.hasWon = !mayWait || (!isPulledElsewhere && !ticket.hasYielded)
       return ticket.hasWon
     } finally {
       if (!ticket.hasWon) this.#tickets.delete(digest)
     }
   }
 
-  /** Whether a peer with the ticket `theirs` must leave the pull to this node. */
-  #hasPriority(digest: Digest, theirs: number): boolean {
-    const own = this.#tickets.get(digest)
-    if (own === undefined) return false
-    if (own.hasWon || own.number <= theirs) return true
-    own.hasYielded = true
+  /** Whether a peer with `peerTicket` must leave the pull to this node. */
+  #hasPriority(digest: Digest, peerTicket: number): boolean {
+    const localTicket = this.#tickets.get(digest)
+    if (localTicket === undefined) return false
+    if (localTicket.hasWon || localTicket.number <= peerTicket) return true
+    localTicket.hasYielded = true
     return false
   }
 
@@ -193,7 +199,7 @@ export class ServiceImages {
     reference: string,
     options: RegistryOptions & { readonly signal: AbortSignal },
   ): Promise<Resolution | undefined> {
-    const found = await this.#parts.registries?.findForService(reference, options)
+    const found = await this.#components.registries?.findForService(reference, options)
     if (found === undefined) return undefined
     const { digest, mediaType, bytes } = found.manifest
     const platforms = await remotePlatforms(found, options.signal)

@@ -12,7 +12,7 @@ import type { ProgressHandler } from '../ports.ts'
 import { LayerProgress } from './progress.ts'
 import type { Repository } from './registry-client.ts'
 
-interface UploadParts {
+interface UploadComponents {
   readonly clock: Clock
   readonly content: BlobSource
   readonly repository: Repository
@@ -23,13 +23,13 @@ interface Upload {
   readonly digest: Digest
   readonly size: number
   /** The path of another repository in the same registry that may have the blob. */
-  readonly elsewhere: string | undefined
+  readonly mountFrom: string | undefined
 }
 
 interface UploadSession {
   /** The URL for the first chunk. */
   readonly uploadUrl: string
-  readonly steps: LayerProgress
+  readonly progress: LayerProgress
   readonly signal: AbortSignal
 }
 
@@ -45,33 +45,33 @@ const BYTES_HEADERS = { 'Content-Type': 'application/octet-stream' }
  * @throws PERMISSION_DENIED, UNAVAILABLE, ABORTED …
  */
 export async function uploadBlob(
-  parts: UploadParts,
+  parts: UploadComponents,
   upload: Upload,
   signal: AbortSignal,
 ): Promise<void> {
   const { clock, onStep, repository } = parts
-  const steps = new LayerProgress(clock, onStep, upload.digest)
+  const progress = new LayerProgress(clock, onStep, upload.digest)
   if (await hasBlob(repository, upload.digest, signal)) {
-    steps.report('Layer already exists')
+    progress.report('Layer already exists')
     return
   }
-  const { digest, elsewhere } = upload
-  const mountQuery = elsewhere === undefined ? {} : { mount: digest, from: elsewhere }
+  const { digest, mountFrom } = upload
+  const mountQuery = mountFrom === undefined ? {} : { mount: digest, from: mountFrom }
   const uploadUrl = `blobs/uploads/?${new URLSearchParams(mountQuery).toString()}`
   const started = await repository.request(uploadUrl, { method: 'POST', signal })
   if (started.status === 201) {
     await started.body?.cancel()
-    steps.report(`Mounted from ${elsewhere}`)
+    progress.report(`Mounted from ${mountFrom}`)
     return
   }
-  const session = { uploadUrl: await readLocation(repository, started), steps, signal }
+  const session = { uploadUrl: await readLocation(repository, started), progress, signal }
   const final = await sendChunks(parts, upload, session)
-  const end = new URL(final.uploadUrl)
-  end.searchParams.set('digest', digest)
+  const commitUrl = new URL(final.uploadUrl)
+  commitUrl.searchParams.set('digest', digest)
   const request = { method: 'PUT', headers: BYTES_HEADERS, body: () => final.piece, signal }
-  const finished = await repository.request(end.href, request)
+  const finished = await repository.request(commitUrl.href, request)
   await finished.body?.cancel()
-  steps.report('Pushed')
+  progress.report('Pushed')
 }
 
 export async function hasBlob(
@@ -90,9 +90,9 @@ export async function hasBlob(
 
 /** Sends every chunk but the last, and returns the last chunk with its upload URL. */
 async function sendChunks(
-  { clock, content, repository }: UploadParts,
+  { clock, content, repository }: UploadComponents,
   { digest, size }: Upload,
-  { uploadUrl, steps, signal }: UploadSession,
+  { uploadUrl, progress, signal }: UploadSession,
 ): Promise<{ readonly uploadUrl: string; readonly piece: Uint8Array<ArrayBuffer> }> {
   let next = uploadUrl
   let offset = 0
@@ -106,7 +106,7 @@ async function sendChunks(
       next = await readLocation(repository, await repository.request(next, request))
       offset += piece.length
       failures = 0
-      steps.reportBytes('Pushing', offset, size)
+      progress.reportBytes('Pushing', offset, size)
     } catch (error) {
       if (!isSwarmError(error, 'UNAVAILABLE') || ++failures >= FAILURES_MAX) throw error
       await delay(clock, RETRY_DELAY_MS * failures, signal)

@@ -41,7 +41,7 @@ const TEMPORARY_NAME_BYTES = 8
 /** Unpacked layers whose tars can be reproduced. */
 interface LayerTars {
   /** Returns undefined if the layer's tar is not available. */
-  tarBytesOf(diffId: Digest): number | undefined
+  tarSize(diffId: Digest): number | undefined
   tar(diffId: Digest, offset: number): AsyncIterable<Uint8Array>
 }
 
@@ -52,8 +52,8 @@ interface ContentComponents {
 
 /** The blobs of this node. */
 export class ContentStore {
-  readonly #blobs: string
-  readonly #ingest: string
+  readonly #blobsDirectory: string
+  readonly #ingestDirectory: string
   readonly #random: Random
   readonly #reserve: DiskReserve
   readonly #layers: LayerTars | undefined
@@ -64,8 +64,8 @@ export class ContentStore {
     this.#random = random
     this.#layers = layers
     this.#reserve = new DiskReserve(directory)
-    this.#blobs = `${directory}/blobs/sha256`
-    this.#ingest = `${directory}/ingest`
+    this.#blobsDirectory = `${directory}/blobs/sha256`
+    this.#ingestDirectory = `${directory}/ingest`
   }
 
   /** Opens the store and deletes partial files left by a crash. */
@@ -74,10 +74,10 @@ export class ContentStore {
     { directory }: { readonly directory: string },
   ): Promise<ContentStore> {
     const store = new ContentStore(components, directory)
-    await rm(store.#ingest, { recursive: true, force: true })
-    await mkdir(store.#ingest, { recursive: true, mode: 0o700 })
-    await mkdir(store.#blobs, { recursive: true, mode: 0o700 })
-    for (const name of await readdir(store.#blobs)) {
+    await rm(store.#ingestDirectory, { recursive: true, force: true })
+    await mkdir(store.#ingestDirectory, { recursive: true, mode: 0o700 })
+    await mkdir(store.#blobsDirectory, { recursive: true, mode: 0o700 })
+    for (const name of await readdir(store.#blobsDirectory)) {
       const digest = digestFromHex(name)
       if (!isDigest(digest)) continue
       store.#sizes.set(digest, (await stat(store.#path(digest))).size)
@@ -91,7 +91,7 @@ export class ContentStore {
 
   /** Returns the size in bytes, or undefined if the blob is missing. */
   sizeOf(digest: Digest): number | undefined {
-    return this.#sizes.get(digest) ?? this.#layers?.tarBytesOf(digest)
+    return this.#sizes.get(digest) ?? this.#layers?.tarSize(digest)
   }
 
   /** Returns the digests of the blobs that are stored as files, in no particular order. */
@@ -105,7 +105,7 @@ export class ContentStore {
    * @throws NOT_FOUND, INTERNAL
    */
   async *read(digest: Digest, offset = 0): AsyncGenerator<Uint8Array, void> {
-    if (!this.has(digest)) throw missing(digest)
+    if (!this.has(digest)) throw blobNotFound(digest)
     if (this.#layers !== undefined && !this.#sizes.has(digest)) {
       yield* this.#layers.tar(digest, offset)
       return
@@ -127,7 +127,7 @@ export class ContentStore {
    */
   async document(digest: Digest): Promise<Uint8Array> {
     const size = this.#sizes.get(digest)
-    if (size === undefined) throw missing(digest)
+    if (size === undefined) throw blobNotFound(digest)
     if (size > MAX_DOCUMENT_BYTES) {
       throw documentTooLarge(`blob ${digest}`)
     }
@@ -157,7 +157,7 @@ export class ContentStore {
    */
   async stage(): Promise<StagedBlob> {
     const name = Buffer.from(this.#random.bytes(TEMPORARY_NAME_BYTES)).toString('hex')
-    const path = `${this.#ingest}/${name}`
+    const path = `${this.#ingestDirectory}/${name}`
     try {
       return new StagedBlob(path, await open(path, 'wx+', 0o600), this.#reserve)
     } catch (error) {
@@ -182,7 +182,7 @@ export class ContentStore {
     try {
       await blob.sync()
       await rename(blob.path, this.#path(digest))
-      await syncPath(this.#blobs)
+      await syncPath(this.#blobsDirectory)
     } catch (error) {
       await blob.discard()
       throw asStorageError(`blob ${digest}`, error)
@@ -198,13 +198,13 @@ export class ContentStore {
   }
 
   #path(digest: Digest): string {
-    return `${this.#blobs}/${digestHex(digest)}`
+    return `${this.#blobsDirectory}/${digestHex(digest)}`
   }
 
   #readError(digest: Digest, error: unknown): SwarmError {
     if (systemCode(error) !== 'ENOENT') return asStorageError(`blob ${digest}`, error)
     this.#sizes.delete(digest)
-    return missing(digest)
+    return blobNotFound(digest)
   }
 }
 
@@ -236,7 +236,7 @@ export class StagedBlob {
 
   /** @throws STORAGE_FULL */
   async append(bytes: Uint8Array): Promise<void> {
-    await this.#reserve.take(bytes.length)
+    await this.#reserve.consume(bytes.length)
     this.#hash.update(bytes)
     const position = this.#sizeBytes
     this.#sizeBytes += bytes.length
@@ -304,6 +304,6 @@ export class StagedBlob {
   }
 }
 
-function missing(digest: Digest): SwarmError {
+function blobNotFound(digest: Digest): SwarmError {
   return new SwarmError('NOT_FOUND', `blob ${digest}: not on this node`)
 }

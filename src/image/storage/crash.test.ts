@@ -12,20 +12,25 @@ import { fileURLToPath } from 'node:url'
 import test from 'ava'
 import { seededRandom } from '../../base/random.ts'
 import { TEST_SEED } from '../../base/testing/seed.ts'
-import { dockerArchive, tarOf, temporaryDirectory } from '../testing/image-fixtures.ts'
-import { load, open } from '../testing/store-steps.ts'
+import { dockerArchive, buildTar, temporaryDirectory } from '../testing/image-fixtures.ts'
+import { load, open } from '../testing/store-helpers.ts'
 
 const ROUNDS = Number(process.env['SKEIN_ROUNDS'] ?? 2)
 /** Maximum lifetime of a process. It grows each round until a process finishes. */
-const LIFE_MS = 500
-const LIFE_MS_MAX = 60_000
+const INITIAL_LIFETIME_MS = 500
+const MAX_LIFETIME_MS = 60_000
 /** With this factor, a machine that is ten times slower needs ten more rounds. */
-const LIFE_GROWTH = 1.25
+const LIFETIME_GROWTH = 1.25
 
-const PROGRAM = fileURLToPath(new URL('../testing/work-and-die.ts', import.meta.url))
+const PROGRAM = fileURLToPath(new URL('../testing/run-until-killed.ts', import.meta.url))
 
-/** Kills the program `lifeMs` after it is ready. Returns the bytes fetched if it finished first. */
-async function runAndKill(args: readonly string[], lifeMs: number): Promise<number | undefined> {
+/**
+ * Kills the program `lifetimeMs` after it is ready. Returns the bytes fetched if it finished first.
+ */
+async function runAndKill(
+  args: readonly string[],
+  lifetimeMs: number,
+): Promise<number | undefined> {
   const child = spawn(process.execPath, ['--no-warnings', PROGRAM, ...args], {
     stdio: ['ignore', 'pipe', 'inherit'],
   })
@@ -33,7 +38,7 @@ async function runAndKill(args: readonly string[], lifeMs: number): Promise<numb
   const lines: string[] = []
   for await (const line of createInterface(child.stdout)) {
     lines.push(line)
-    if (line === 'ready') void sleep(lifeMs).then(() => child.kill('SIGKILL'))
+    if (line === 'ready') void sleep(lifetimeMs).then(() => child.kill('SIGKILL'))
   }
   await closed
   if (!lines.includes('ready')) throw new Error('the store did not open')
@@ -53,7 +58,10 @@ for (const action of ['load', 'fetch']) {
         path: `files/${index}`,
         content: Buffer.from(random.bytes(600_000)),
       }))
-      const archive = dockerArchive(['app:1'], [tarOf(files.slice(0, 20)), tarOf(files.slice(20))])
+      const archive = dockerArchive(
+        ['app:1'],
+        [buildTar(files.slice(0, 20)), buildTar(files.slice(20))],
+      )
       writeFileSync(`${path}/image.tar`, archive)
       {
         await using seed = await open(`${path}/seed`)
@@ -61,11 +69,14 @@ for (const action of ['load', 'fetch']) {
       }
       let finished = 0
       let resumed = 0
-      let lifeMs = LIFE_MS
+      let lifetimeMs = INITIAL_LIFETIME_MS
       for (let round = 0; round < ROUNDS; round++) {
         const args = [action, `${path}/store`, `${path}/seed`, `${path}/image.tar`]
-        const bytes = await runAndKill(args, random.integer(Math.round(lifeMs)))
-        lifeMs = bytes === undefined ? Math.min(LIFE_MS_MAX, lifeMs * LIFE_GROWTH) : LIFE_MS
+        const bytes = await runAndKill(args, random.integer(Math.round(lifetimeMs)))
+        lifetimeMs =
+          bytes === undefined
+            ? Math.min(MAX_LIFETIME_MS, lifetimeMs * LIFETIME_GROWTH)
+            : INITIAL_LIFETIME_MS
         if (bytes !== undefined && bytes < 0.9 * archive.length) resumed++
         await using store = await open(`${path}/store`)
         const leftovers = readdirSync(`${path}/store/layers`).filter(

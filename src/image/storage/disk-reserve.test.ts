@@ -7,8 +7,8 @@ test('writes may use the free space but not the reserve', async (t) => {
   const reserve = new DiskReserve(tmpdir())
   const free = await bytesAboveReserve(tmpdir())
   await reserve.assertFits(free / 2)
-  await reserve.take(1024)
-  for (const call of [reserve.assertFits(2 * free), reserve.take(2 * free)]) {
+  await reserve.consume(1024)
+  for (const call of [reserve.assertFits(2 * free), reserve.consume(2 * free)]) {
     await t.throwsAsync(call, { code: 'STORAGE_FULL', message: /disk is full.*reserved for/ })
   }
 })

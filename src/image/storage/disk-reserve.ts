@@ -36,7 +36,7 @@ export class DiskReserve {
    * Accounts for a small write. Call it before writing.
    * @throws STORAGE_FULL
    */
-  async take(bytes: number): Promise<void> {
+  async consume(bytes: number): Promise<void> {
     this.#credit -= bytes
     if (this.#credit >= 0) return
     const free = await bytesAboveReserve(this.#directory)
@@ -49,9 +49,9 @@ export class DiskReserve {
    * @yields the chunks of `source` while there is space
    * @throws STORAGE_FULL
    */
-  async *guarded(source: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array, void> {
+  async *meter(source: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array, void> {
     for await (const chunk of source) {
-      await this.take(chunk.length)
+      await this.consume(chunk.length)
       yield chunk
     }
   }

@@ -6,7 +6,7 @@ import * as fc from 'fast-check'
 import { copyLayers } from './layer-copy.ts'
 import { temporaryDirectory } from '../testing/image-fixtures.ts'
 
-const NEVER = new AbortController().signal
+const NEVER_ABORTED = new AbortController().signal
 
 /** A layer's change to one path. */
 type Change =
@@ -58,17 +58,17 @@ function write(directory: string, tree: Layer, isPlain: boolean): void {
 /** A reference model that returns the merged content of the layers by path. */
 function mergeModel(layers: readonly Layer[]): Record<string, string> {
   const merged = new Map<string, string>()
-  const forget = (entryPath: string, includesSelf: boolean): void => {
-    for (const known of merged.keys()) {
-      if (known.startsWith(`${entryPath}/`) || (includesSelf && known === entryPath))
-        merged.delete(known)
+  const removeSubtree = (entryPath: string, includesSelf: boolean): void => {
+    for (const existing of merged.keys()) {
+      if (existing.startsWith(`${entryPath}/`) || (includesSelf && existing === entryPath))
+        merged.delete(existing)
     }
   }
   for (const tree of layers) {
     for (const [entryPath, entry] of tree) {
       const isKept = entry.type === 'directory' && merged.get(entryPath) === '/'
-      if (!isKept) forget(entryPath, true)
-      if (entry.type === 'directory' && entry.isOpaque) forget(entryPath, false)
+      if (!isKept) removeSubtree(entryPath, true)
+      if (entry.type === 'directory' && entry.isOpaque) removeSubtree(entryPath, false)
     }
     for (const [entryPath, entry] of tree) {
       if (entry.type === 'file') merged.set(entryPath, entry.text)
@@ -100,9 +100,9 @@ function supportsWhiteouts(directory: string): boolean {
 
 test('copying layers has the same result as applying their changes in order', async (t) => {
   await using temporary = await temporaryDirectory()
-  const marks = supportsWhiteouts(temporary.path) ? fc.boolean() : fc.constant(true)
+  const usesPlainWhiteouts = supportsWhiteouts(temporary.path) ? fc.boolean() : fc.constant(true)
   let run = 0
-  const layers = fc.array(fc.tuple(layer, marks), { minLength: 1, maxLength: 4 })
+  const layers = fc.array(fc.tuple(layer, usesPlainWhiteouts), { minLength: 1, maxLength: 4 })
   const property = fc.asyncProperty(layers, async (stack) => {
     const directory = `${temporary.path}/${(run += 1)}`
     mkdirSync(`${directory}/root`, { recursive: true })
@@ -110,7 +110,7 @@ test('copying layers has the same result as applying their changes in order', as
       write(`${directory}/${index}`, tree, isPlain)
     }
     const directories = stack.map((_, index) => `${directory}/${index}`)
-    await copyLayers(directories, `${directory}/root`, NEVER)
+    await copyLayers(directories, `${directory}/root`, NEVER_ABORTED)
     t.deepEqual(readTree(`${directory}/root`), mergeModel(stack.map(([tree]) => tree)))
   })
   await fc.assert(property, { numRuns: 60 })
@@ -128,7 +128,7 @@ test('a copy keeps modes, times and hard links, follows no symlinks and changes 
     mkdir tmp && chmod 1777 tmp && printf x >"$(printf 'b\\377d')" && touch -d 2001-02-03 one`
   execFileSync('sh', ['-c', script], { cwd: upper })
   chmodSync(upper ?? '', 0o755)
-  await copyLayers([lower ?? '', upper ?? ''], root ?? '', NEVER)
+  await copyLayers([lower ?? '', upper ?? ''], root ?? '', NEVER_ABORTED)
   t.is(readFileSync(`${temporary.path}/host`, 'utf8'), 'host')
   t.is(readFileSync(`${root}/out`, 'utf8'), 'new\n')
   t.is(lstatSync(`${root}/tmp`).mode & 0o7777, 0o1777)
@@ -149,6 +149,10 @@ test('a cancelled or failed copy reports the reason', async (t) => {
   const copy = (signal: AbortSignal): Promise<void> =>
     copyLayers([`${temporary.path}/layer`], `${temporary.path}/root`, signal)
   await t.throwsAsync(copy(AbortSignal.abort(new Error('enough'))), { message: /enough|cancelled/ })
-  const attempt = copyLayers([`${temporary.path}/layer`], `${temporary.path}/none/root`, NEVER)
+  const attempt = copyLayers(
+    [`${temporary.path}/layer`],
+    `${temporary.path}/none/root`,
+    NEVER_ABORTED,
+  )
   await t.throwsAsync(attempt, { code: 'RUNTIME_FAILED', message: /No such file/ })
 })

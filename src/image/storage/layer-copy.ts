@@ -65,38 +65,38 @@ class LayerMerge {
       OPAQUE_ATTRIBUTES.some((name) => hasXattr(path, name))
     if (isOpaque && isInTarget) {
       for (const name of await readdir(joinPath(target, directory), { encoding: 'latin1' })) {
-        await this.#clear(`${directory}/${name}`)
+        await this.#remove(`${directory}/${name}`)
       }
     }
-    for (const entry of entries) await this.#entry(directory, entry, isInTarget && !isOpaque)
+    for (const entry of entries) await this.#mergeEntry(directory, entry, isInTarget && !isOpaque)
   }
 
   /** Removes the whiteouts that were copied with the layer's files. */
   async removeWhiteouts(): Promise<void> {
-    for (const whiteout of this.#whiteouts) await this.#clear(whiteout)
+    for (const whiteout of this.#whiteouts) await this.#remove(whiteout)
   }
 
-  async #entry(directory: string, entry: Dirent, hasLower: boolean): Promise<void> {
+  async #mergeEntry(directory: string, entry: Dirent, hasLower: boolean): Promise<void> {
     const { name } = entry
     const path = `${directory}/${name}`
     if (name.startsWith(WHITEOUT_PREFIX)) {
       this.#whiteouts.push(path)
       const hidden = name.slice(WHITEOUT_PREFIX.length)
-      if (hasLower && name !== OPAQUE_NAME) await this.#clear(`${directory}/${hidden}`)
+      if (hasLower && name !== OPAQUE_NAME) await this.#remove(`${directory}/${hidden}`)
       return
     }
     if (entry.isCharacterDevice() && (await lstat(joinPath(this.#parts.layer, path))).rdev === 0) {
       this.#whiteouts.push(path)
-      if (hasLower) await this.#clear(path)
+      if (hasLower) await this.#remove(path)
       return
     }
     const lower = hasLower ? await maybeStat(joinPath(this.#parts.target, path)) : undefined
     const isKept = lower?.isDirectory() === entry.isDirectory()
-    if (lower !== undefined && !isKept) await this.#clear(path)
+    if (lower !== undefined && !isKept) await this.#remove(path)
     if (entry.isDirectory()) await this.removeShadowed(path, lower !== undefined && isKept)
   }
 
-  #clear(path: string): Promise<void> {
+  #remove(path: string): Promise<void> {
     return rm(joinPath(this.#parts.target, path), { recursive: true, force: true })
   }
 }

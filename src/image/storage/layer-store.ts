@@ -48,7 +48,7 @@ const FILES_MODE = 0o755
  * Number of layer indexes cached in memory. Each can take several hundred kilobytes, which matters
  * on small boards.
  */
-const OPENED_MAX = 6
+const CACHED_LAYERS_MAX = 6
 
 const markerSchema = z.object({
   version: z.union([z.literal(MOUNTABLE_VERSION), z.literal(PLAIN_VERSION)]),
@@ -75,9 +75,9 @@ export class LayerStore {
    * Indexed layers that were unpacked as root while this daemon is rootless, or vice versa. They
    * are only good for reproducing their tars until they are unpacked again.
    */
-  readonly #otherMode = new Map<Digest, Marker>()
+  readonly #otherModeMarkers = new Map<Digest, Marker>()
   /** Recently read indexed layers, least recently used first. */
-  readonly #opened = new BoundedMap<Digest, Promise<StoredLayer>>(OPENED_MAX)
+  readonly #cache = new BoundedMap<Digest, Promise<StoredLayer>>(CACHED_LAYERS_MAX)
 
   private constructor(components: LayerComponents, directory: string, limits: UnpackLimits) {
     this.#components = components
@@ -92,7 +92,7 @@ export class LayerStore {
   ): Promise<LayerStore> {
     const store = new LayerStore(components, options.directory, options.limits)
     await mkdir(store.#directory, { recursive: true, mode: DIRECTORY_MODE })
-    for (const name of await readdir(store.#directory)) await store.#adopt(name)
+    for (const name of await readdir(store.#directory)) await store.#loadExisting(name)
     return store
   }
 
@@ -107,7 +107,7 @@ export class LayerStore {
 
   /** Returns every layer that uses disk space. */
   diffIds(): readonly Digest[] {
-    return [...this.#markers.keys(), ...this.#otherMode.keys()]
+    return [...this.#markers.keys(), ...this.#otherModeMarkers.keys()]
   }
 
   /** Whether the layer's whiteouts are in overlayfs format. */
@@ -127,7 +127,7 @@ export class LayerStore {
 
   /** Whether the layer's tar can be reproduced from its files. */
   isIndexed(diffId: Digest): boolean {
-    return this.tarBytesOf(diffId) !== undefined
+    return this.tarSize(diffId) !== undefined
   }
 
   /** Whether an older release unpacked the layer and indexing has not been attempted yet. */
@@ -137,8 +137,8 @@ export class LayerStore {
   }
 
   /** Returns the tar size of an indexed layer. */
-  tarBytesOf(diffId: Digest): number | undefined {
-    return (this.#markers.get(diffId) ?? this.#otherMode.get(diffId))?.tarBytes
+  tarSize(diffId: Digest): number | undefined {
+    return (this.#markers.get(diffId) ?? this.#otherModeMarkers.get(diffId))?.tarBytes
   }
 
   /**
@@ -161,18 +161,18 @@ export class LayerStore {
       )
     }
     const opened =
-      this.#opened.get(diffId) ??
+      this.#cache.get(diffId) ??
       StoredLayer.open({
         directory: `${this.#directory}/${digestHex(diffId)}`,
-        filesDirectory: this.filesOf(diffId),
+        filesDirectory: this.filesDirectory(diffId),
       })
-    this.#opened.set(diffId, opened)
-    opened.catch(() => this.#opened.delete(diffId))
+    this.#cache.set(diffId, opened)
+    opened.catch(() => this.#cache.delete(diffId))
     return opened
   }
 
   /** The overlayfs lower directory of a layer. */
-  filesOf(diffId: Digest): string {
+  filesDirectory(diffId: Digest): string {
     return `${this.#directory}/${digestHex(diffId)}/${FILES_NAME}`
   }
 
@@ -195,7 +195,7 @@ export class LayerStore {
     try {
       await mkdir(temporary, { mode: DIRECTORY_MODE })
       const target = {
-        directory: this.filesOf(source.diffId),
+        directory: this.filesDirectory(source.diffId),
         indexDirectory: temporary,
         indexOnly: true,
         limits: this.#limits,
@@ -218,8 +218,8 @@ export class LayerStore {
   /** Deletes a layer. Idempotent. */
   async delete(diffId: Digest): Promise<void> {
     this.#markers.delete(diffId)
-    this.#otherMode.delete(diffId)
-    this.#opened.delete(diffId)
+    this.#otherModeMarkers.delete(diffId)
+    this.#cache.delete(diffId)
     const trash = `${this.#directory}/old-${this.#temporaryName()}`
     try {
       await rename(`${this.#directory}/${digestHex(diffId)}`, trash)
@@ -235,13 +235,13 @@ export class LayerStore {
     return this.#unpacks.close()
   }
 
-  async #adopt(name: string): Promise<void> {
+  async #loadExisting(name: string): Promise<void> {
     const diffId = digestFromHex(name)
     const marker = isDigest(diffId) ? await this.#readMarker(diffId) : undefined
     // Owners and whiteouts differ between layers unpacked with and without root.
     const isSameMode = marker?.mode === unpackMode()
     if (isDigest(diffId) && marker !== undefined && (isSameMode || marker.tarBytes !== undefined)) {
-      const markers = isSameMode ? this.#markers : this.#otherMode
+      const markers = isSameMode ? this.#markers : this.#otherModeMarkers
       markers.set(diffId, marker)
       return
     }
@@ -305,7 +305,7 @@ export class LayerStore {
 
   async #publish(directory: string, diffId: Digest, marker: Marker): Promise<void> {
     await this.#writeMarker(directory, marker)
-    if (this.#otherMode.has(diffId)) await this.delete(diffId)
+    if (this.#otherModeMarkers.has(diffId)) await this.delete(diffId)
     try {
       await rename(directory, `${this.#directory}/${digestHex(diffId)}`)
     } catch (error) {

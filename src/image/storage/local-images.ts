@@ -14,7 +14,7 @@ import type { LayerStore } from './layer-store.ts'
 import type { Platform } from '../oci/platform.ts'
 import type { ConfigDocument } from '../oci/oci-document.ts'
 import type { ImageDetails, ImageHistoryEntry, ImageSummary, ReadyImage } from '../ports.ts'
-import { canonicalTag, familiar, maybeReference } from '../oci/reference.ts'
+import { canonicalTag, familiarName, tryParseReference } from '../oci/reference.ts'
 import type { Tag, TagTable } from './tag-table.ts'
 
 /** The storage components of the image store. */
@@ -88,7 +88,7 @@ export class LocalImages {
    * Returns the local images that these references may match, either directly or through a child
    * manifest or index.
    */
-  async matching(references: Iterable<string>): Promise<ReadonlySet<Digest>> {
+  async findMatching(references: Iterable<string>): Promise<ReadonlySet<Digest>> {
     const images = new Set<Digest>()
     for (const reference of references) {
       for (const found of await this.#candidates(reference)) {
@@ -107,7 +107,7 @@ export class LocalImages {
     return {
       id: image.manifest.config.digest,
       digest,
-      tags: this.#parts.tags.namesOf(digest).map(familiar),
+      tags: this.#parts.tags.namesOf(digest).map(familiarName),
       sizeBytes: this.#layerSizes(image).reduce((sum, size) => sum + size, 0),
       createdAt: config.created ?? NO_DATE,
       labels: config.config?.Labels ?? {},
@@ -138,19 +138,19 @@ export class LocalImages {
   }
 
   /** Builds the {@link ReadyImage}. All layers must already be unpacked. */
-  ready(image: PlatformImage): ReadyImage {
+  toReadyImage(image: PlatformImage): ReadyImage {
     const { layers } = this.#parts
     const diffIds = distinctLayers(image)
     const directories = inheritedAttributes(
       diffIds.map((id) => ({
-        directory: layers.filesOf(id),
+        directory: layers.filesDirectory(id),
         implied: layers.impliedDirectoriesOf(id),
       })),
     )
     return {
       digest: image.digest,
       ...(directories.length === 0 ? {} : { directories }),
-      layerDirectories: diffIds.map((diffId) => layers.filesOf(diffId)),
+      layerDirectories: diffIds.map((diffId) => layers.filesDirectory(diffId)),
       ...(diffIds.every((diffId) => layers.isMountable(diffId)) ? {} : { isCopyOnly: true }),
       config: readyConfig(image),
     }
@@ -158,7 +158,7 @@ export class LocalImages {
 
   /** Returns the images that match a reference. Only an ID prefix can match more than one. */
   async #candidates(reference: string): Promise<readonly LocalImage[]> {
-    const parsed = maybeReference(reference)
+    const parsed = tryParseReference(reference)
     if (parsed?.digest !== undefined) {
       const { digest } = parsed
       return (await this.#rootsContaining(digest)).length === 0 ? [] : [{ digest }]

@@ -24,14 +24,14 @@ import { writeFileDurably } from '../../base/durable-file.ts'
 import { asStorageError, systemCode } from '../../base/storage-error.ts'
 
 /** An image, and the generation of the name that refers to it. */
-export interface Target {
+export interface TagTarget {
   /** Digest of the index or manifest. */
   readonly digest: Digest
   readonly generation: number
 }
 
 /** The entry for one name. */
-export interface Tag extends Target {
+export interface Tag extends TagTarget {
   readonly isLearned: boolean
 }
 
@@ -113,7 +113,7 @@ export class TagTable {
   }
 
   /** Whether an image was loaded here and still has an assigned name, or was loaded without one. */
-  isOwn(digest: Digest): boolean {
+  isLoadedLocally(digest: Digest): boolean {
     if (this.#nameless.has(digest)) return true
     return [...this.#tags.values()].some((tag) => tag.digest === digest && !tag.isLearned)
   }

@@ -8,7 +8,7 @@ import { mkdir, readdir, rm, writeFile } from 'node:fs/promises'
 import type { Clock } from '../../base/clock.ts'
 import { digestHex, digestFromHex, isDigest } from '../oci/digest.ts'
 import type { Digest } from '../oci/digest.ts'
-import { UNUSED_MS } from '../gc/retention.ts'
+import { RETENTION_MS } from '../gc/retention.ts'
 
 export class UnfinishedImages {
   readonly #clock: Clock
@@ -44,7 +44,7 @@ export class UnfinishedImages {
 
   /** Drops expired entries and returns the remaining images. */
   async list(): Promise<readonly Digest[]> {
-    const since = this.#clock.monotonicMs() - UNUSED_MS
+    const since = this.#clock.monotonicMs() - RETENTION_MS
     for (const [digest, requestedMs] of this.#requestedMs)
       if (requestedMs < since) await this.end(digest)
     return [...this.#requestedMs.keys()]

@@ -7,7 +7,7 @@ export async function writeAt(
   position: number,
 ): Promise<void> {
   for (let written = 0; written < bytes.length;) {
-    const left = bytes.length - written
-    written += (await file.write(bytes, written, left, position + written)).bytesWritten
+    const remaining = bytes.length - written
+    written += (await file.write(bytes, written, remaining, position + written)).bytesWritten
   }
 }

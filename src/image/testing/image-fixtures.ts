@@ -32,7 +32,7 @@ export async function temporaryDirectory(): Promise<TemporaryDirectory> {
 }
 
 /** A tar of `members`. */
-export function tarOf(members: readonly Member[]): Buffer {
+export function buildTar(members: readonly Member[]): Buffer {
   const parts = members.map(({ content = '', ...member }) =>
     tarMember(member, typeof content === 'string' ? Buffer.from(content) : content),
   )
@@ -41,16 +41,16 @@ export function tarOf(members: readonly Member[]): Buffer {
 
 /**
  * Streams `bytes`.
- * @yields pieces of at most `piece` bytes
+ * @yields pieces of at most `pieceBytes` bytes
  */
-export async function* stream(bytes: Uint8Array, piece = 65_536): AsyncGenerator<Uint8Array> {
-  for (let offset = 0; offset < bytes.length; offset += piece) {
-    yield await Promise.resolve(bytes.subarray(offset, offset + piece))
+export async function* stream(bytes: Uint8Array, pieceBytes = 65_536): AsyncGenerator<Uint8Array> {
+  for (let offset = 0; offset < bytes.length; offset += pieceBytes) {
+    yield await Promise.resolve(bytes.subarray(offset, offset + pieceBytes))
   }
 }
 
 /** Collects an async iterable into an array. */
-export async function collected<T>(items: AsyncIterable<T>): Promise<T[]> {
+export async function toArray<T>(items: AsyncIterable<T>): Promise<T[]> {
   const list: T[] = []
   for await (const item of items) list.push(item)
   return list
@@ -85,7 +85,7 @@ export function dockerArchive(
   const name = `${digestHex(sha256(config))}.json`
   const paths = layers.map((_, index) => `${'0123456789abcdef'.charAt(index).repeat(64)}/layer.tar`)
   const manifest = json([{ Config: name, RepoTags: tags, Layers: paths }])
-  return tarOf([
+  return buildTar([
     ...layers.map((content, index): Member => ({ path: paths[index] ?? '', content })),
     { path: name, content: config },
     { path: 'manifest.json', content: manifest },
@@ -141,7 +141,7 @@ export class Layout {
 
   /** The whole layout as a tar. */
   tar(manifests: readonly object[], extra: readonly Member[] = []): Buffer {
-    return tarOf([
+    return buildTar([
       { path: 'oci-layout', content: json({ imageLayoutVersion: '1.0.0' }) },
       { path: 'index.json', content: json({ schemaVersion: 2, manifests }) },
       ...[...this.#blobs].map(([digest, content]): Member => {

@@ -14,8 +14,8 @@ const store = await ImageStore.open(components, { directory })
 
 function killMidUnpack(): void {
   const layers = `${directory}/layers`
-  const half = readdirSync(layers).find((name) => name.startsWith('new-'))
-  if (half !== undefined && existsSync(`${layers}/${half}/diff/large`)) {
+  const partialLayer = readdirSync(layers).find((name) => name.startsWith('new-'))
+  if (partialLayer !== undefined && existsSync(`${layers}/${partialLayer}/diff/large`)) {
     process.kill(process.pid, 'SIGKILL')
   }
   systemClock.after(1, killMidUnpack)

@@ -8,7 +8,7 @@ import type { LayerTarget } from '../chunks/transfer/layer-exchange.ts'
 import { sha256 } from '../oci/digest.ts'
 import type { Digest } from '../oci/digest.ts'
 import type { LayerSource } from '../unpack/layer-unpacker.ts'
-import { collected } from './image-fixtures.ts'
+import { toArray } from './image-fixtures.ts'
 
 /** The layers of one node. */
 export class MemoryLayers implements LayerTarget {
@@ -31,12 +31,13 @@ export class MemoryLayers implements LayerTarget {
   open(diffId: Digest): Promise<ChunkSource> {
     const layer = this.#layers.get(diffId)
     if (layer !== undefined) return Promise.resolve(layer)
-    return Promise.reject(new SwarmError('NOT_FOUND', `layer ${diffId}: not here`))
+    return Promise.reject(new SwarmError('NOT_FOUND', `layer ${diffId}: not found`))
   }
 
   async ensure({ diffId, read }: LayerSource): Promise<void> {
-    const tar = Buffer.concat(await collected(read()))
-    if (sha256(tar) !== diffId) throw new SwarmError('INVALID_ARGUMENT', 'another layer')
+    const tar = Buffer.concat(await toArray(read()))
+    if (sha256(tar) !== diffId)
+      throw new SwarmError('INVALID_ARGUMENT', 'layer does not match its diff ID')
     this.add(tar)
   }
 }

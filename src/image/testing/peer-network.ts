@@ -16,7 +16,7 @@ interface Node {
   isConnected: boolean
   failure?: Error
   /** Bytes after which each download breaks. */
-  cutAfterBytes: number
+  truncateAfterBytes: number
   isCorrupting: boolean
   isStalling: boolean
   isHanging: boolean
@@ -27,8 +27,8 @@ interface Download {
   readonly from: string
   readonly to: string
   bytes: number
-  /** Whether the download was cut short; see `cutAfter`. */
-  isCut: boolean
+  /** Whether the download was truncated; see `truncateAfter`. */
+  isTruncated: boolean
 }
 
 /** All nodes, fully connected. */
@@ -48,7 +48,7 @@ export class PeerNetwork {
       requests: new Map(),
       downloads: new Map(),
       isConnected: true,
-      cutAfterBytes: Infinity,
+      truncateAfterBytes: Infinity,
       isCorrupting: false,
       isStalling: false,
       isHanging: false,
@@ -58,8 +58,8 @@ export class PeerNetwork {
       peers: () => this.#peersOf(name),
       request: async (to, method, body, { signal }) => {
         signal.throwIfAborted()
-        if (this.#reach(to).isHanging) await aborted(signal)
-        const handler = this.#reach(to).requests.get(method)
+        if (this.#reachableNode(to).isHanging) await aborted(signal)
+        const handler = this.#reachableNode(to).requests.get(method)
         assert(handler !== undefined, `no handler for ${method}`)
         return structuredClone(await handler(structuredClone(body), name))
       },
@@ -71,36 +71,36 @@ export class PeerNetwork {
   }
 
   disconnect(name: string): void {
-    this.#at(name).isConnected = false
+    this.#getNode(name).isConnected = false
   }
 
   connect(name: string): void {
-    this.#at(name).isConnected = true
+    this.#getNode(name).isConnected = true
   }
 
   /** Makes every request to `name` fail. */
   fail(name: string, failure: Error): void {
-    this.#at(name).failure = failure
+    this.#getNode(name).failure = failure
   }
 
   /** Makes every download from `name` break after `bytes` bytes. */
-  cutAfter(name: string, bytes: number): void {
-    this.#at(name).cutAfterBytes = bytes
+  truncateAfter(name: string, bytes: number): void {
+    this.#getNode(name).truncateAfterBytes = bytes
   }
 
   /** Makes every download from `name` return corrupted data. */
   corrupt(name: string): void {
-    this.#at(name).isCorrupting = true
+    this.#getNode(name).isCorrupting = true
   }
 
   /** Makes every download from `name` stall until it is cancelled. */
   stall(name: string): void {
-    this.#at(name).isStalling = true
+    this.#getNode(name).isStalling = true
   }
 
   /** Makes every request to `name` hang. */
   hang(name: string): void {
-    this.#at(name).isHanging = true
+    this.#getNode(name).isHanging = true
   }
 
   async *#download(
@@ -112,18 +112,18 @@ export class PeerNetwork {
     },
     signal: AbortSignal,
   ): AsyncGenerator<Uint8Array, void> {
-    const node = this.#reach(call.to)
+    const node = this.#reachableNode(call.to)
     const handler = node.downloads.get(call.method)
     assert(handler !== undefined, `no handler for ${call.method}`)
-    const download: Download = { from: call.to, to: call.name, bytes: 0, isCut: false }
+    const download: Download = { from: call.to, to: call.name, bytes: 0, isTruncated: false }
     this.downloads.push(download)
     if (node.isStalling) await aborted(signal)
     for await (const chunk of handler(structuredClone(call.body), call.name)) {
       for (let offset = 0; offset < chunk.length; offset += 16_384) {
         signal.throwIfAborted()
         const piece = Buffer.from(chunk.subarray(offset, offset + 16_384))
-        if (download.bytes + piece.length > node.cutAfterBytes) {
-          download.isCut = true
+        if (download.bytes + piece.length > node.truncateAfterBytes) {
+          download.isTruncated = true
           throw new SwarmError('UNAVAILABLE', `peer ${call.to}: connection lost`)
         }
         if (node.isCorrupting) piece[0] = (piece[0] ?? 0) ^ 0xff
@@ -133,9 +133,9 @@ export class PeerNetwork {
     }
   }
 
-  #reach(name: string): Node {
-    const node = this.#at(name)
-    if (!node.isConnected) throw new SwarmError('UNAVAILABLE', `peer ${name}: gone`)
+  #reachableNode(name: string): Node {
+    const node = this.#getNode(name)
+    if (!node.isConnected) throw new SwarmError('UNAVAILABLE', `peer ${name}: disconnected`)
     if (node.failure !== undefined) throw node.failure
     return node
   }
@@ -146,7 +146,7 @@ export class PeerNetwork {
       .map(([other]) => other)
   }
 
-  #at(name: string): Node {
+  #getNode(name: string): Node {
     const node = this.#nodes.get(name)
     assert(node !== undefined, `no node ${name}`)
     return node

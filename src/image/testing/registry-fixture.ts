@@ -50,10 +50,10 @@ export async function pull(
 ): Promise<string[]> {
   const steps: TransferProgress[] = []
   await store.pull(name, { onStep: (step) => steps.push(step), ...options })
-  return steps.map(stepText)
+  return steps.map(formatProgress)
 }
 
 /** Formats a progress message as Docker prints it. */
-export function stepText({ id, status }: TransferProgress): string {
+export function formatProgress({ id, status }: TransferProgress): string {
   return id === undefined ? status : `${id}: ${status}`
 }

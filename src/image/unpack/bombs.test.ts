@@ -9,7 +9,7 @@ import { text } from 'node:stream/consumers'
 import { pipeline } from 'node:stream/promises'
 import test from 'ava'
 import { metadata, writeChecksum } from '../testing/tar-blocks.ts'
-import { tarOf, temporaryDirectory } from '../testing/image-fixtures.ts'
+import { buildTar, temporaryDirectory } from '../testing/image-fixtures.ts'
 import { startUnpacking } from '../testing/unpack-child.ts'
 import { tarEnd, tarHeader, tarMember } from '../../formats/tar/tar-writer.ts'
 import { DEFAULT_UNPACK_LIMITS } from './layer-unpacker.ts'
@@ -28,7 +28,7 @@ function peakMib(pid: number): number {
  * Kills the child if it uses too much memory.
  * @yields the chunks of `bomb`
  */
-function* watched(bomb: Iterable<Uint8Array>, child: ChildProcess): Generator<Uint8Array> {
+function* withMemoryLimit(bomb: Iterable<Uint8Array>, child: ChildProcess): Generator<Uint8Array> {
   for (const chunk of bomb) {
     if (peakMib(child.pid ?? 0) > MAX_MEMORY_MIB) child.kill('SIGKILL')
     yield chunk
@@ -41,7 +41,7 @@ async function unpack(bomb: Iterable<Uint8Array>): Promise<UnpackReport> {
   const child = startUnpacking(directory.path, DEFAULT_UNPACK_LIMITS)
   const output = text(child.stdout)
   // The child may reject the input before it has read all of it.
-  await pipeline(Readable.from(watched(bomb, child)), child.stdin).catch(() => undefined)
+  await pipeline(Readable.from(withMemoryLimit(bomb, child)), child.stdin).catch(() => undefined)
   const report = await output
   if (report === '')
     throw new Error(`the child exited without a report, or used more than ${MAX_MEMORY_MIB} MiB`)
@@ -111,7 +111,7 @@ const BOMBS: Readonly<Record<string, readonly [Iterable<Uint8Array>, RegExp]>> =
     /larger than [0-9]+ bytes/,
   ],
   'two thousand nested directories': [
-    [tarOf([{ path: `${'d/'.repeat(2_000)}f` }])],
+    [buildTar([{ path: `${'d/'.repeat(2_000)}f` }])],
     /more than 256 directories deep/,
   ],
   'endless directories with long names': [

@@ -65,15 +65,15 @@ async function unpack(request: UnpackRequest): Promise<UnpackSummary> {
  * if the tar cannot be reproduced from the unpacked files.
  */
 function writeIndex(
-  { description }: AppliedTar,
+  { chunkInfo }: AppliedTar,
   { diffId }: UnpackRequest,
   root: string,
 ): number | undefined {
-  if (description === undefined) return undefined
-  if (hashUnpackedLayer(description, INDEX_FILES.rest, root) !== diffId) return undefined
-  writeFileSync(INDEX_FILES.index, encodeIndex(description.index))
-  writeFileSync(INDEX_FILES.places, encodeLocations(description.locations))
-  return tarSizeBytes(description.index)
+  if (chunkInfo === undefined) return undefined
+  if (hashUnpackedLayer(chunkInfo, INDEX_FILES.rest, root) !== diffId) return undefined
+  writeFileSync(INDEX_FILES.index, encodeIndex(chunkInfo.index))
+  writeFileSync(INDEX_FILES.places, encodeLocations(chunkInfo.locations))
+  return tarSizeBytes(chunkInfo.index)
 }
 
 function sync(root: string): void {

@@ -38,7 +38,7 @@ import { LayerTar } from './layer-tar.ts'
 const TREES = Number(process.env['SKEIN_TREES'] ?? 3)
 /** Exit code of the script when a name is too long for the format. */
 const TOO_LONG = 3
-const TARS = `
+const PACK_AND_EXTRACT = `
 tar --numeric-owner -C source "$@" -cf packed . 2>/dev/null || exit ${TOO_LONG}
 tar --numeric-owner --same-owner --xattrs --xattrs-include='*' --warning=no-timestamp -C theirs -xpf packed`
 const CAPABILITY = Buffer.from('0100000200200000000000000000000000000000', 'hex')
@@ -50,28 +50,33 @@ interface Format {
   readonly nameBytes: number
   readonly maxId: number
   readonly seconds: { readonly min: number; readonly max: number }
-  readonly isFull: boolean
+  readonly supportsSpecialFiles: boolean
 }
 
 /** Filesystem timestamps range from 1901 to 2446. */
-const ANY = {
+const EXTENDED_LIMITS = {
   maxId: 2 ** 32 - 2,
   seconds: { min: -(2 ** 31), max: 2 ** 34 - 2 ** 31 - 1 },
-  isFull: true,
+  supportsSpecialFiles: true,
 }
-const OCTAL = { maxId: 2 ** 21 - 1, seconds: { min: 0, max: 2 ** 33 - 1 } }
+const OCTAL_LIMITS = { maxId: 2 ** 21 - 1, seconds: { min: 0, max: 2 ** 33 - 1 } }
 const pax = (...options: readonly string[]): Format => {
-  return { ...ANY, options: ['--format=pax', '--xattrs', ...options], nameBytes: 255 }
+  return { ...EXTENDED_LIMITS, options: ['--format=pax', '--xattrs', ...options], nameBytes: 255 }
 }
 const FORMATS: Readonly<Record<string, Format>> = {
-  gnu: { ...ANY, options: ['--format=gnu'], nameBytes: 255 },
-  'gnu with holes': { ...ANY, options: ['--format=gnu', '--sparse'], nameBytes: 255 },
+  gnu: { ...EXTENDED_LIMITS, options: ['--format=gnu'], nameBytes: 255 },
+  'gnu with holes': { ...EXTENDED_LIMITS, options: ['--format=gnu', '--sparse'], nameBytes: 255 },
   pax: pax(),
   'pax with holes, 0.0': pax('--sparse', '--sparse-version=0.0'),
   'pax with holes, 0.1': pax('--sparse', '--sparse-version=0.1'),
   'pax with holes, 1.0': pax('--sparse', '--sparse-version=1.0'),
-  ustar: { ...OCTAL, options: ['--format=ustar'], nameBytes: 40, isFull: true },
-  v7: { ...OCTAL, options: ['--format=v7'], nameBytes: 20, isFull: false },
+  ustar: {
+    ...OCTAL_LIMITS,
+    options: ['--format=ustar'],
+    nameBytes: 40,
+    supportsSpecialFiles: true,
+  },
+  v7: { ...OCTAL_LIMITS, options: ['--format=v7'], nameBytes: 20, supportsSpecialFiles: false },
 }
 
 /** Names are byte strings, as everywhere in `image/`. */
@@ -88,7 +93,7 @@ function byteString(maxLength: number): fc.Arbitrary<string> {
     .map((bytes) => Buffer.from(bytes).toString('latin1'))
 }
 
-function nodes({ nameBytes, maxId, seconds, isFull }: Format) {
+function nodes({ nameBytes, maxId, seconds, supportsSpecialFiles }: Format) {
   const number = fc.integer({ min: 1, max: 255 })
   const device = fc.constantFrom('characterDevice' as const, 'blockDevice' as const)
   const special = fc.oneof(
@@ -109,7 +114,7 @@ function nodes({ nameBytes, maxId, seconds, isFull }: Format) {
     { weight: 1, arbitrary: byteString(nameBytes).map((to) => ({ type: 'symlink' as const, to })) },
     { weight: 1, arbitrary: fc.nat().map((to) => ({ type: 'hardlink' as const, to })) },
     {
-      weight: isFull ? 1 : 0,
+      weight: supportsSpecialFiles ? 1 : 0,
       arbitrary: special.map((node) => ({ type: 'special' as const, node })),
     },
   )
@@ -236,8 +241,8 @@ async function unpack(root: string, tar: Buffer, piece: number): Promise<string 
     for (let offset = 0; offset < tar.length; offset += piece) {
       await layer.push(tar.subarray(offset, offset + piece))
     }
-    const { description } = await layer.finish()
-    return description && hashUnpackedLayer(description, metadataFile, root)
+    const { chunkInfo } = await layer.finish()
+    return chunkInfo && hashUnpackedLayer(chunkInfo, metadataFile, root)
   } finally {
     closeSync(metadataFile)
   }
@@ -252,12 +257,16 @@ for (const [name, format] of Object.entries(FORMATS)) {
       fc.integer({ min: 1, max: 100_000 }),
       async (tree, piece) => {
         const fullPath = `${directory.path}/${count++}`
-        for (const each of ['source', 'theirs', 'ours'])
-          mkdirSync(`${fullPath}/${each}`, { recursive: true })
+        for (const subdirectory of ['source', 'theirs', 'ours'])
+          mkdirSync(`${fullPath}/${subdirectory}`, { recursive: true })
         createTree(`${fullPath}/source`, tree)
-        const { status, stderr } = spawnSync('sh', ['-c', TARS, 'sh', ...format.options], {
-          cwd: fullPath,
-        })
+        const { status, stderr } = spawnSync(
+          'sh',
+          ['-c', PACK_AND_EXTRACT, 'sh', ...format.options],
+          {
+            cwd: fullPath,
+          },
+        )
         fc.pre(status !== TOO_LONG)
         t.is(status, 0, stderr.toString())
         const tar = readFileSync(`${fullPath}/packed`)

@@ -22,7 +22,7 @@ interface LayerDestination {
 export interface AppliedTar {
   readonly summary: Omit<UnpackSummary, 'tarBytes'>
   /** Undefined if the archive overwrites its own files, since their earlier content is lost. */
-  readonly description?: { readonly index: LayerIndex; readonly locations: ChunkLocations }
+  readonly chunkInfo?: { readonly index: LayerIndex; readonly locations: ChunkLocations }
 }
 
 /** Applies one tar incrementally. */
@@ -81,7 +81,7 @@ export class LayerTar implements AsyncDisposable {
   async finish(): Promise<AppliedTar> {
     this.#reader.finish()
     const summary = await this.#writer.finish()
-    return this.#writer.hasReplaced ? { summary } : { summary, description: this.#builder.finish() }
+    return this.#writer.hasReplaced ? { summary } : { summary, chunkInfo: this.#builder.finish() }
   }
 
   [Symbol.asyncDispose](): Promise<void> {

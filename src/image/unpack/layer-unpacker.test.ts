@@ -9,7 +9,7 @@ import { isSwarmError } from '../../base/errors.ts'
 import { needing } from '../../base/testing/needs.ts'
 import type { Digest } from '../oci/digest.ts'
 import { sha256 } from '../oci/digest.ts'
-import { stream, tarOf, temporaryDirectory } from '../testing/image-fixtures.ts'
+import { stream, buildTar, temporaryDirectory } from '../testing/image-fixtures.ts'
 import type { Member } from '../testing/image-fixtures.ts'
 import { startUnpacking } from '../testing/unpack-child.ts'
 import { DEFAULT_UNPACK_LIMITS, unpackLayer } from './layer-unpacker.ts'
@@ -21,7 +21,7 @@ const asRoot = needing('root').serial
 /** These tests need overlayfs whiteouts. Without support for them, the `.wh.` files are kept. */
 const withWhiteouts = needing('root', 'mounts').serial
 
-const NEVER = new AbortController().signal
+const NEVER_ABORTED = new AbortController().signal
 const getXattr = koffi
   .load(null)
   .func('intptr_t lgetxattr(const char *path, const char *name, void *value, size_t size)')
@@ -62,7 +62,7 @@ async function unpack(
   mkdirSync(indexDirectory)
   const target = { directory: root, indexDirectory, limits }
   try {
-    const summary = await unpackLayer(systemClock, source, target, options.signal ?? NEVER)
+    const summary = await unpackLayer(systemClock, source, target, options.signal ?? NEVER_ABORTED)
     return { root, summary }
   } catch (error) {
     if (!isSwarmError(error)) throw error
@@ -71,7 +71,7 @@ async function unpack(
 }
 
 /** Names, modes, owners, link targets, link counts and times of a tree. */
-function list(path: string): string {
+function listTree(path: string): string {
   const format = '%p %M %U:%G %l %n %T@\\n'
   const command = `cd ${path} && find . -printf '${format}' | LC_ALL=C sort`
   return execFileSync('sh', ['-c', command], { encoding: 'utf8' })
@@ -94,7 +94,7 @@ asRoot('a tree packed by the system tar is unpacked identically', async (t) => {
   const { root, summary, error } = await unpack(directory.path, packed)
   t.is(error, undefined)
   t.is(summary?.entries, 9)
-  t.is(list(root), list(source))
+  t.is(listTree(root), listTree(source))
   t.is(readFileSync(`${root}/usr/bin/alias`, 'utf8'), 'tool')
 })
 
@@ -102,7 +102,7 @@ withWhiteouts('whiteouts are converted for overlayfs and hide lower layers only'
   await using directory = await temporaryDirectory()
   const { root, error } = await unpack(
     directory.path,
-    tarOf([
+    buildTar([
       { path: 'a/.wh.gone' },
       { path: 'opaque/', type: 'directory' },
       { path: 'opaque/.wh..wh..opq' },
@@ -134,7 +134,7 @@ asRoot('capabilities and user attributes are kept, trusted ones are not', async 
   const capability = Buffer.from('0100000200040000000000000000000000000000', 'hex')
   const { root, summary } = await unpack(
     directory.path,
-    tarOf([
+    buildTar([
       {
         path: 'ping',
         mode: 0o755,
@@ -160,7 +160,10 @@ asRoot('capabilities and user attributes are kept, trusted ones are not', async 
 asRoot('an attribute that is too large for the filesystem is skipped', async (t) => {
   await using directory = await temporaryDirectory()
   const xattrs = { 'user.large': Buffer.alloc(60_000, 'x') }
-  const { root, error } = await unpack(directory.path, tarOf([{ path: 'f', content: 'x', xattrs }]))
+  const { root, error } = await unpack(
+    directory.path,
+    buildTar([{ path: 'f', content: 'x', xattrs }]),
+  )
   t.is(error, undefined)
   t.is(readFileSync(`${root}/f`, 'utf8'), 'x')
 })
@@ -170,9 +173,12 @@ const hardLink = (path: string, linkPath: string): Member => ({ path, type: 'har
 
 /** Hostile layers, each with the path that must end up inside the root or the expected error. */
 const ATTACKS: Readonly<
-  Record<string, { members: readonly Member[]; inside?: string; refused?: RegExp }>
+  Record<string, { members: readonly Member[]; inside?: string; expectedError?: RegExp }>
 > = {
-  'climbs with ..': { members: [{ path: '../../escaped', content: 'x' }], inside: 'escaped' },
+  'traverses upwards with ..': {
+    members: [{ path: '../../escaped', content: 'x' }],
+    inside: 'escaped',
+  },
   'has an absolute path': {
     members: [{ path: '/abs/escaped', content: 'x' }],
     inside: 'abs/escaped',
@@ -181,7 +187,7 @@ const ATTACKS: Readonly<
     members: [link('out', '/'), { path: 'out/escaped', content: 'x' }],
     inside: 'escaped',
   },
-  'writes through a climbing symbolic link': {
+  'writes through a symbolic link to a parent directory': {
     members: [link('out', '../../..'), { path: 'out/escaped', content: 'x' }],
     inside: 'escaped',
   },
@@ -191,7 +197,7 @@ const ATTACKS: Readonly<
   },
   'hard-links to a host file': {
     members: [hardLink('passwd', '/etc/passwd')],
-    refused: /hard link target .* does not exist/,
+    expectedError: /hard link target .* does not exist/,
   },
   'chains symbolic links and a hard link': {
     members: [
@@ -200,53 +206,56 @@ const ATTACKS: Readonly<
       hardLink('stolen', 'b/etc/passwd'),
       { path: 'stolen', content: 'x' },
     ],
-    refused: /does not exist/,
+    expectedError: /does not exist/,
   },
   'loops symbolic links': {
     members: [link('a', 'b'), link('b', 'a'), { path: 'a/file', content: 'x' }],
-    refused: /too many symbolic links/,
+    expectedError: /too many symbolic links/,
   },
-  'has an empty whiteout': { members: [{ path: 'd/.wh.' }], refused: /does not name a file/ },
-  'has a whiteout of .': { members: [{ path: '.wh..' }], refused: /does not name a file/ },
-  'has a whiteout of ..': { members: [{ path: 'd/.wh...' }], refused: /does not name a file/ },
+  'has an empty whiteout': { members: [{ path: 'd/.wh.' }], expectedError: /does not name a file/ },
+  'has a whiteout of .': { members: [{ path: '.wh..' }], expectedError: /does not name a file/ },
+  'has a whiteout of ..': {
+    members: [{ path: 'd/.wh...' }],
+    expectedError: /does not name a file/,
+  },
   'hides the root': { members: [{ path: '../.wh.root' }], inside: 'root' },
   'links to itself': {
     members: [{ path: 'f', content: 'x' }, hardLink('f', 'f')],
-    refused: /points to itself/,
+    expectedError: /points to itself/,
   },
   'hard-links to a directory': {
     members: [{ path: 'd', type: 'directory' }, hardLink('e', 'd')],
-    refused: /is a directory/,
+    expectedError: /is a directory/,
   },
-  'replaces the root': { members: [link('.', '/etc')], refused: /root is not a directory/ },
+  'replaces the root': { members: [link('.', '/etc')], expectedError: /root is not a directory/ },
   'uses a file as parent': {
     members: [
       { path: 'f', content: 'x' },
       { path: 'f/g', content: 'x' },
     ],
-    refused: /is not a directory/,
+    expectedError: /is not a directory/,
   },
   'has a component that is too long': {
     members: [{ path: 'n'.repeat(256), content: 'x' }],
-    refused: /longer than 255/,
+    expectedError: /longer than 255/,
   },
   'has a path that is too long': {
     members: [{ path: 'n/'.repeat(2100), content: 'x' }],
-    refused: /longer than 4096/,
+    expectedError: /longer than 4096/,
   },
 }
 
 for (const [name, attack] of Object.entries(ATTACKS)) {
   const hidesFiles = attack.members.some(({ path }) => path.includes('.wh.'))
-  const declare = hidesFiles ? withWhiteouts : asRoot
-  declare(`a layer that ${name} cannot escape its directory`, async (t) => {
+  const privilegedTest = hidesFiles ? withWhiteouts : asRoot
+  privilegedTest(`a layer that ${name} cannot escape its directory`, async (t) => {
     await using directory = await temporaryDirectory()
-    const { root, error } = await unpack(directory.path, tarOf(attack.members))
+    const { root, error } = await unpack(directory.path, buildTar(attack.members))
     t.deepEqual(await readdir(`${directory.path}/outer`), ['root'])
     t.false(existsSync('/escaped') || existsSync('/abs'))
-    if (attack.refused !== undefined) {
+    if (attack.expectedError !== undefined) {
       t.is(error?.code, 'INVALID_ARGUMENT')
-      t.regex(error?.message ?? '', attack.refused)
+      t.regex(error?.message ?? '', attack.expectedError)
     } else {
       t.is(error, undefined)
       t.truthy(lstatSync(`${root}/${attack.inside ?? ''}`, { throwIfNoEntry: false }))
@@ -257,11 +266,11 @@ for (const [name, attack] of Object.entries(ATTACKS)) {
     await using directory = await temporaryDirectory()
     const root = `${directory.path}/outer/root`
     mkdirSync(root, { recursive: true })
-    const report = await unpackAsUser(root, tarOf(attack.members))
+    const report = await unpackAsUser(root, buildTar(attack.members))
     t.deepEqual(await readdir(`${directory.path}/outer`), ['root'])
     t.false(existsSync('/escaped') || existsSync('/abs'))
-    if (attack.refused === undefined) t.is(report.type, 'done')
-    else t.regex(report.type === 'failed' ? report.message : 'done', attack.refused)
+    if (attack.expectedError === undefined) t.is(report.type, 'done')
+    else t.regex(report.type === 'failed' ? report.message : 'done', attack.expectedError)
   })
 }
 
@@ -279,7 +288,7 @@ test('without root, owners and special bits are dropped and the owner can clean 
   await using directory = await temporaryDirectory()
   const report = await unpackAsUser(
     directory.path,
-    tarOf([
+    buildTar([
       { path: 'locked/', type: 'directory', mode: 0o500, uid: 4711 },
       { path: 'locked/tool', mode: 0o4711, uid: 4711, content: 'x' },
       { path: 'locked/.wh..wh..opq' },
@@ -297,7 +306,7 @@ asRoot('device nodes and hard links to them are skipped', async (t) => {
   await using directory = await temporaryDirectory()
   const { root, summary } = await unpack(
     directory.path,
-    tarOf([
+    buildTar([
       { path: 'dev/sda', type: 'blockDevice', major: 8, minor: 0 },
       { path: 'dev/mem', type: 'characterDevice', major: 1, minor: 1 },
       hardLink('disk', 'dev/sda'),
@@ -313,7 +322,7 @@ asRoot('merged directories that are symbolic links are followed', async (t) => {
   await using directory = await temporaryDirectory()
   const { root, error } = await unpack(
     directory.path,
-    tarOf([
+    buildTar([
       link('bin', 'usr/bin'),
       { path: 'bin/sh', content: 'shell' },
       link('lib', '/usr/lib64'),
@@ -328,7 +337,7 @@ asRoot('merged directories that are symbolic links are followed', async (t) => {
 
 asRoot('gzip and zstd layers unpack, and a wrong diff_id or digest is rejected', async (t) => {
   await using directory = await temporaryDirectory()
-  const tar = tarOf([{ path: 'f', content: 'x'.repeat(100_000) }])
+  const tar = buildTar([{ path: 'f', content: 'x'.repeat(100_000) }])
   for (const [index, blob] of [gzipSync(tar), zstdCompressSync(tar)].entries()) {
     const { root, error } = await unpack(`${directory.path}/${index}`, blob, { tar })
     t.is(error, undefined)
@@ -340,10 +349,12 @@ asRoot('gzip and zstd layers unpack, and a wrong diff_id or digest is rejected',
   t.regex(wrongDiff.error?.message ?? '', /diff_id/)
   const corrupt = await unpack(`${directory.path}/r`, tar, { digest: other })
   t.is(corrupt.error?.code, 'STORAGE_CORRUPT')
-  const cut = await unpack(`${directory.path}/c`, gzipSync(tar).subarray(0, 150), { tar })
-  t.is(cut.error?.code, 'INVALID_ARGUMENT')
-  const twice = await unpack(`${directory.path}/t`, gzipSync(gzipSync(tar)), { tar: gzipSync(tar) })
-  t.regex(twice.error?.message ?? '', /not a tar archive|truncated/)
+  const truncated = await unpack(`${directory.path}/c`, gzipSync(tar).subarray(0, 150), { tar })
+  t.is(truncated.error?.code, 'INVALID_ARGUMENT')
+  const doubleGzipped = await unpack(`${directory.path}/t`, gzipSync(gzipSync(tar)), {
+    tar: gzipSync(tar),
+  })
+  t.regex(doubleGzipped.error?.message ?? '', /not a tar archive|truncated/)
   const trailing = Buffer.concat([gzipSync(tar), Buffer.from('more')])
   const garbage = await unpack(`${directory.path}/g`, trailing, { tar })
   t.is(garbage.error?.code, 'INVALID_ARGUMENT')
@@ -351,7 +362,7 @@ asRoot('gzip and zstd layers unpack, and a wrong diff_id or digest is rejected',
 
 asRoot('directories without their own entry are reported as implied', async (t) => {
   await using directory = await temporaryDirectory()
-  const tar = tarOf([
+  const tar = buildTar([
     { path: 'tmp/a/file', content: 'x' },
     { path: 'late/file', content: 'x' },
     { path: 'late', type: 'directory' },
@@ -362,7 +373,7 @@ asRoot('directories without their own entry are reported as implied', async (t) 
 
 asRoot('decompression bombs are stopped', async (t) => {
   await using directory = await temporaryDirectory()
-  const zeros = tarOf([{ path: 'zeros', content: Buffer.alloc(20 << 20) }])
+  const zeros = buildTar([{ path: 'zeros', content: Buffer.alloc(20 << 20) }])
   for (const [name, blob] of [
     ['gzip', gzipSync(zeros, { level: 9 })],
     ['zstd', zstdCompressSync(zeros)],
@@ -376,9 +387,9 @@ asRoot('decompression bombs are stopped', async (t) => {
     t.true(blocks < 100, 'zeros use no disk space')
   }
   const limits = { maxBytes: 1000 }
-  const large = tarOf([{ path: 'f', content: 'x'.repeat(1001) }])
+  const large = buildTar([{ path: 'f', content: 'x'.repeat(1001) }])
   t.is((await unpack(`${directory.path}/l`, large, { limits })).error?.code, 'RESOURCE_EXHAUSTED')
-  const many = tarOf(['a', 'b', 'c', 'd'].map((path) => ({ path })))
+  const many = buildTar(['a', 'b', 'c', 'd'].map((path) => ({ path })))
   const tooMany = await unpack(`${directory.path}/m`, many, { limits: { maxEntries: 3 } })
   t.regex(tooMany.error?.message ?? '', /more than 3 entries/)
 })
@@ -398,7 +409,7 @@ asRoot('a zstd frame that requires a window above 128 MiB is rejected', async (t
 asRoot('aborting stops the child', async (t) => {
   await using directory = await temporaryDirectory()
   const controller = new AbortController()
-  const tar = tarOf([{ path: 'f', content: Buffer.alloc(8 << 20) }])
+  const tar = buildTar([{ path: 'f', content: Buffer.alloc(8 << 20) }])
   const outcome = unpack(directory.path, tar, { signal: controller.signal })
   controller.abort()
   t.is((await outcome).error?.code, 'ABORTED')

@@ -84,10 +84,13 @@ export async function unpackLayer(
   const stop = (): void => void child.kill('SIGKILL')
   const timer = clock.after(UNPACK_TIMEOUT_MS, stop)
   signal.addEventListener('abort', stop, { once: true })
-  const outcome = childOutcome(child)
+  const outcome = waitForChild(child)
   try {
     if (signal.aborted) stop()
-    const isComplete = await feed(child, reserve.guarded(verified(source, target.limits.maxBytes)))
+    const isComplete = await writeToChild(
+      child,
+      reserve.meter(readVerified(source, target.limits.maxBytes)),
+    )
     return parseSummary(await outcome, source.digest, isComplete)
   } catch (error) {
     if (signal.aborted) throw abortError(`layer ${source.digest}`, signal)
@@ -106,7 +109,7 @@ export async function unpackLayer(
  */
 export async function verifyLayer(source: LayerSource): Promise<void> {
   try {
-    for await (const chunk of verified(source, MAX_LAYER_BYTES)) void chunk
+    for await (const chunk of readVerified(source, MAX_LAYER_BYTES)) void chunk
   } catch (error) {
     throw await classifyError(source, error)
   }
@@ -129,14 +132,14 @@ function corruptBlob(source: LayerSource, cause?: unknown): SwarmError {
  * Streams the uncompressed content.
  * @yields its bytes; both digests are verified after the last one
  */
-async function* verified(
+async function* readVerified(
   source: LayerSource,
   maxOutputBytes: number,
 ): AsyncGenerator<Uint8Array, void> {
   const subject = `layer ${source.digest}`
   const blobHash = createHash('sha256')
   const tarHash = createHash('sha256')
-  const hashed = hashing(source.read(), (chunk) => blobHash.update(chunk))
+  const hashed = withHashing(source.read(), (chunk) => blobHash.update(chunk))
   for await (const chunk of decompress(hashed, { subject, maxOutputBytes })) {
     tarHash.update(chunk)
     yield chunk
@@ -150,7 +153,7 @@ async function* verified(
   }
 }
 
-async function* hashing(
+async function* withHashing(
   source: AsyncIterable<Uint8Array>,
   update: (chunk: Uint8Array) => void,
 ): AsyncGenerator<Uint8Array, void> {
@@ -205,7 +208,7 @@ export function unpackMode(): UnpackRequest['mode'] {
  * Streams `bytes` to the child. Returns false if the child closed its input early, in which case
  * its report gives the reason.
  */
-async function feed(child: Child, bytes: AsyncIterable<Uint8Array>): Promise<boolean> {
+async function writeToChild(child: Child, bytes: AsyncIterable<Uint8Array>): Promise<boolean> {
   let isBroken = false
   child.stdin.on('error', () => {
     isBroken = true
@@ -213,13 +216,13 @@ async function feed(child: Child, bytes: AsyncIterable<Uint8Array>): Promise<boo
   const isOpen = (): boolean => !isBroken && !child.stdin.destroyed
   for await (const chunk of bytes) {
     if (!isOpen()) return false
-    if (!child.stdin.write(chunk)) await drained(child.stdin)
+    if (!child.stdin.write(chunk)) await waitForDrain(child.stdin)
   }
   child.stdin.end()
   return isOpen()
 }
 
-function drained(stream: Writable): Promise<void> {
+function waitForDrain(stream: Writable): Promise<void> {
   if (stream.closed) return Promise.resolve()
   return new Promise((resolve) => {
     const done = (): void => {
@@ -235,18 +238,22 @@ function drained(stream: Writable): Promise<void> {
 interface ChildOutcome {
   readonly output: string
   readonly errors: string
-  readonly ending: string
+  readonly exitStatus: string
 }
 
-function childOutcome(child: Child): Promise<ChildOutcome> {
+function waitForChild(child: Child): Promise<ChildOutcome> {
   const output = collect(child.stdout)
   const errors = collect(child.stderr)
   return new Promise((resolve) => {
     child.on('error', (error) =>
-      resolve({ output: '', errors: error.message, ending: 'did not start' }),
+      resolve({ output: '', errors: error.message, exitStatus: 'did not start' }),
     )
     child.on('close', (code, signal) =>
-      resolve({ output: output(), errors: errors(), ending: signal ?? `exit code ${code ?? 0}` }),
+      resolve({
+        output: output(),
+        errors: errors(),
+        exitStatus: signal ?? `exit code ${code ?? 0}`,
+      }),
     )
   })
 }
@@ -267,5 +274,8 @@ function parseSummary(outcome: ChildOutcome, digest: Digest, isComplete: boolean
   }
   if (report !== undefined && isComplete) return report.summary
   const args = outcome.errors.trim() === '' ? '' : `: ${outcome.errors.trim()}`
-  throw new SwarmError('INTERNAL', `layer ${digest}: unpacker exited (${outcome.ending})${args}`)
+  throw new SwarmError(
+    'INTERNAL',
+    `layer ${digest}: unpacker exited (${outcome.exitStatus})${args}`,
+  )
 }

@@ -40,9 +40,9 @@ const MAX_IMPLIED_DIRECTORIES = 10_000
 /** Linux's `PATH_MAX`. It applies because a layer's files are later read and deleted by path. */
 const MAX_PATH_BYTES = 4096
 /** Memory limit for the paths that are retained until the layer is complete. */
-const MAX_KEPT_BYTES = 64 * 2 ** 20
+const MAX_RETAINED_BYTES = 64 * 2 ** 20
 /** Memory overhead of each retained path. */
-const KEPT_OVERHEAD_BYTES = 100
+const PATH_OVERHEAD_BYTES = 100
 
 export type WriterOptions = Pick<UnpackRequest, 'mode' | 'maxBytes' | 'allowDevices'>
 
@@ -57,9 +57,9 @@ export class LayerWriter implements AsyncDisposable {
   #plainFile: FileWithContent | undefined
   #entries = 0
   #sizeBytes = 0
-  #keptBytes = 0
+  #retainedBytes = 0
   #skippedXattrs = 0
-  #plainMarks = 0
+  #plainWhiteouts = 0
   #hasReplaced = false
 
   /** `root` is the layer's directory. */
@@ -98,19 +98,19 @@ export class LayerWriter implements AsyncDisposable {
     assertPathLength(entry.path)
     const location = await this.#tree.locate(entry.path)
     assertPathLength(`/${location.path}\0`)
-    if (location.name.startsWith(WHITEOUT_PREFIX)) await this.#whiteout(location)
+    if (location.name.startsWith(WHITEOUT_PREFIX)) await this.#applyWhiteout(location)
     else await this.#create(entry, location)
   }
 
   /** Writes content of the current entry. */
   write(bytes: Uint8Array): Promise<void> {
-    this.#count(bytes.length)
+    this.#addBytes(bytes.length)
     return this.#tree.write(bytes)
   }
 
   /** Skips a hole in the current entry. */
   skip(sizeBytes: number): void {
-    this.#count(sizeBytes)
+    this.#addBytes(sizeBytes)
     this.#tree.skip(sizeBytes)
   }
 
@@ -128,7 +128,7 @@ export class LayerWriter implements AsyncDisposable {
       sizeBytes: this.#sizeBytes,
       skippedDevices: this.#skipped.size,
       skippedXattrs: this.#skippedXattrs,
-      plainMarks: this.#plainMarks,
+      plainMarks: this.#plainWhiteouts,
       impliedDirectories: [...this.#implied].slice(0, MAX_IMPLIED_DIRECTORIES),
     }
   }
@@ -137,7 +137,7 @@ export class LayerWriter implements AsyncDisposable {
     return this.#tree[Symbol.asyncDispose]()
   }
 
-  #count(sizeBytes: number): void {
+  #addBytes(sizeBytes: number): void {
     this.#sizeBytes += sizeBytes
     if (this.#sizeBytes <= this.#options.maxBytes) return
     throw new SwarmError('RESOURCE_EXHAUSTED', `layer: more than ${this.#options.maxBytes} bytes`)
@@ -148,13 +148,13 @@ export class LayerWriter implements AsyncDisposable {
    * @throws RESOURCE_EXHAUSTED
    */
   #retain(path: string): void {
-    this.#keptBytes += path.length + KEPT_OVERHEAD_BYTES
-    if (this.#keptBytes > MAX_KEPT_BYTES) {
+    this.#retainedBytes += path.length + PATH_OVERHEAD_BYTES
+    if (this.#retainedBytes > MAX_RETAINED_BYTES) {
       throw new SwarmError('RESOURCE_EXHAUSTED', 'layer: too many directories with long paths')
     }
   }
 
-  async #whiteout({ directory, name }: FileLocation): Promise<void> {
+  async #applyWhiteout({ directory, name }: FileLocation): Promise<void> {
     if (name === OPAQUE_NAME) return this.#setOpaque(directory, '.')
     const hidden = name.slice(WHITEOUT_PREFIX.length)
     if (hidden === '' || hidden === '.' || hidden === '..') {
@@ -188,7 +188,7 @@ export class LayerWriter implements AsyncDisposable {
     } catch (error) {
       if (!isUnsupported(error)) throw error
       closeSync(openSync(plain, PLAIN_WHITEOUT_FLAGS, 0o600))
-      this.#plainMarks++
+      this.#plainWhiteouts++
     }
   }
 

@@ -23,7 +23,7 @@ import {
 } from '../../identity/join-proof.ts'
 import type { JoinRole } from '../../identity/join-token.ts'
 import { nodeIdOf } from '../../identity/peer-id.ts'
-import { sourceOf } from '../addresses.ts'
+import { rateLimitKey } from '../addresses.ts'
 import { deadline } from '../../base/deadline.ts'
 import { FailureBackoff } from '../links/failure-backoff.ts'
 import { JoinExchange } from './join-exchange.ts'
@@ -109,7 +109,7 @@ export class JoinServer {
 
   async #serve(exchange: JoinExchange, connection: Connection): Promise<void> {
     const joinerPeerId = connection.remotePeer.toString()
-    const source = sourceOf(connection.remoteAddr.toString())
+    const source = rateLimitKey(connection.remoteAddr.toString())
     let secretProven = false
     try {
       this.#checkLimits(source)

@@ -7,7 +7,7 @@
 import type { Connection, MultiaddrConnection } from '@libp2p/interface'
 import type { Clock, Timer } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
-import { sourceOf } from '../addresses.ts'
+import { rateLimitKey } from '../addresses.ts'
 
 /**
  * Maximum number of connected non-members. A further one evicts the oldest connection of the source
@@ -74,7 +74,7 @@ export class NonMembers {
 
   opened(connection: Connection): void {
     if (connection.direction === 'outbound' || this.#isMember(connection)) return
-    const source = sourceOf(connection.remoteAddr.toString())
+    const source = rateLimitKey(connection.remoteAddr.toString())
     const nonMember: NonMember = { connection, source, timer: undefined }
     this.#nonMembers.set(connection.id, nonMember)
     this.#watch(nonMember, this.#clock.monotonicMs())
@@ -117,7 +117,7 @@ export class Handshakes {
    * Counts a handshake until `end` or until it closes. Returns false if its source is at the limit.
    */
   begin(raw: RawConnection): boolean {
-    const source = sourceOf(raw.remoteAddr.toString())
+    const source = rateLimitKey(raw.remoteAddr.toString())
     const pending = this.#bySource.get(source) ?? new Set()
     if (source !== '' && pending.size >= HANDSHAKES_PER_SOURCE_MAX) return false
     this.#bySource.set(source, pending.add(raw))
@@ -127,7 +127,7 @@ export class Handshakes {
 
   /** Call once the peer's key is authenticated. */
   end(raw: RawConnection): void {
-    const source = sourceOf(raw.remoteAddr.toString())
+    const source = rateLimitKey(raw.remoteAddr.toString())
     const pending = this.#bySource.get(source)
     pending?.delete(raw)
     if (pending?.size === 0) this.#bySource.delete(source)

@@ -12,10 +12,10 @@ import { nodeKey } from '../../identity/node-key.ts'
 import { SimulatedClock } from '../../raft/index.ts'
 import {
   parseMultiaddr,
-  hostPortText,
+  formatHostPort,
   buildMultiaddr,
   parseHostPort,
-  sourceOf,
+  rateLimitKey,
 } from '../addresses.ts'
 import { decodeControl, encodeControl } from './control-message.ts'
 import {
@@ -185,7 +185,7 @@ test('host:port and multiaddrs convert in both directions', (t) => {
   for (const [text, address, back] of cases) {
     t.is(buildMultiaddr(parseHostPort(text)), address)
     t.is(multiaddr(address).toString(), address)
-    t.is(hostPortText(parseMultiaddr(`${address}/p2p/12D3KooWx`)), back)
+    t.is(formatHostPort(parseMultiaddr(`${address}/p2p/12D3KooWx`)), back)
   }
   t.is(buildMultiaddr(parseHostPort('fe80::1%eth0')), '/dns6/fe80::1%eth0/tcp/2377')
   for (const bad of [
@@ -278,7 +278,7 @@ test('connection slots for non-members are shared fairly between sources', (t) =
   let serial = 0
   const connect = (host: string): boolean => {
     const remoteAddr = multiaddr(`/ip4/${host}/tcp/1`)
-    if (!nonMembers.admits(sourceOf(remoteAddr.toString()))) return false
+    if (!nonMembers.admits(rateLimitKey(remoteAddr.toString()))) return false
     serial += 1
     const [id, abort] = [`${host} ${serial}`, () => evicted.push(id)]
     const remotePeer = { toString: () => id }
@@ -312,8 +312,8 @@ test('handshakes are limited per source, and an IPv6 /64 counts as one source', 
   t.true(handshakes.begin(rawConnection('/ip4/10.0.0.1/tcp/1')))
   started[0]?.dispatchEvent(new Event('close'))
   t.true(handshakes.begin(rawConnection('/ip6/fd00::2/tcp/1')))
-  t.is(sourceOf('/ip6/1::2:3:4:5:6:7/tcp/1'), '1:0:2:3::/64')
-  t.is(sourceOf('/ip6/fe80::7/tcp/1'), 'fe80::7')
+  t.is(rateLimitKey('/ip6/1::2:3:4:5:6:7/tcp/1'), '1:0:2:3::/64')
+  t.is(rateLimitKey('/ip6/fe80::7/tcp/1'), 'fe80::7')
 })
 
 test('a semaphore grants in order, and closing it releases all waiters', async (t) => {

@@ -24,7 +24,7 @@ import { multiaddr } from '@multiformats/multiaddr'
 import { createLibp2p } from 'libp2p'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError, errorText } from '../../base/errors.ts'
-import { parseMultiaddr, hostPortText, sourceOf, withoutPeerId } from '../addresses.ts'
+import { parseMultiaddr, formatHostPort, rateLimitKey, withoutPeerId } from '../addresses.ts'
 import { withLinkLocal } from './link-local.ts'
 import { noDatastore } from './no-datastore.ts'
 import { IdleKeepalives, keepaliveNoise } from './idle-keepalive.ts'
@@ -146,7 +146,7 @@ const LISTEN_ERRORS: Readonly<Record<string, string>> = {
 
 /** Extracts the error code from libp2p's message, which has it only as text among stack traces. */
 function listenError(addresses: readonly string[], cause: unknown): SwarmError {
-  const addressList = addresses.map((address) => hostPortText(parseMultiaddr(address))).join(', ')
+  const addressList = addresses.map((address) => formatHostPort(parseMultiaddr(address))).join(', ')
   const code = /\bE[A-Z]{3,}\b/.exec(errorText(cause))?.[0] ?? ''
   const reason = LISTEN_ERRORS[code]
   const message = `mesh: cannot listen on ${addressList}`
@@ -217,7 +217,7 @@ function gateHooks(gate: Gate, nonMembers: NonMembers): GateHooks {
     denyInboundEncryptedConnection: (peerId, raw) => {
       handshakes.end(raw)
       if (gate.isMember(peerId.toString())) return false
-      return !gate.admitsNonMembers() || !nonMembers.admits(sourceOf(raw.remoteAddr.toString()))
+      return !gate.admitsNonMembers() || !nonMembers.admits(rateLimitKey(raw.remoteAddr.toString()))
     },
   }
 }

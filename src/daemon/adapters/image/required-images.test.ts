@@ -1,5 +1,5 @@
 import test from 'ava'
-import { rejectionOf, load } from '../../../image/testing/store-steps.ts'
+import { rejectionOf, load } from '../../../image/testing/store-helpers.ts'
 import { Store } from '../../../store/store.ts'
 import { serviceDraft, serviceSpec, taskDraft, writeTo } from '../../../store/testing/fixtures.ts'
 import type { Task } from '../../../store/tables/tasks.ts'

@@ -83,7 +83,7 @@ for (const [name, header] of Object.entries(INVALID_HEADERS)) {
 test('a peer cannot fill the disk by repeating a valid chunk', async (t) => {
   await using nodes = await twoNodes()
   const source = await nodes.there.layers.open(nodes.diffId)
-  const compressed = await compressChunks(await source.read(0, 1), 'little')
+  const compressed = await compressChunks(await source.read(0, 1), 'fast')
   const encodedHeader = encodeHeader({ header: { first: 0, count: 1 }, packed: compressed })
   nodes.respondWith(encodedHeader, compressed, encodedHeader, compressed)
   await t.throwsAsync(nodes.fetch(), { message: /were not requested/ })
@@ -98,7 +98,7 @@ test('a dictionary above the limit is never read', async (t) => {
   const { index } = await nodes.there.layers.open(nodes.diffId)
   const dictionary = { base: 1, first: 0, count: base.index.sizes.length }
   const header = { first: index.sizes.length - 1, count: 1, dictionary }
-  const compressed = await compressChunks(LAYER.subarray(0, 10), 'little')
+  const compressed = await compressChunks(LAYER.subarray(0, 10), 'fast')
   nodes.respondWith(encodeHeader({ header, packed: compressed }), compressed)
   await t.throwsAsync(nodes.fetch(), { code: 'UNAVAILABLE' })
   t.is(reads, 0)
@@ -120,7 +120,7 @@ test('an unreadable previous version is skipped without blaming the peer', async
 
 test('a chunk that cannot be written fails the download with the disk error', async (t) => {
   await using nodes = await twoNodes()
-  nodes.here.reserve.take = () => Promise.reject(DISK_ERROR)
+  nodes.here.reserve.consume = () => Promise.reject(DISK_ERROR)
   await t.throwsAsync(nodes.fetch(), { is: DISK_ERROR })
   t.is(nodes.network.downloads.length, 2, 'the index and one request for chunks')
 })

@@ -254,7 +254,7 @@ export class ChunkDownload {
    */
   async #download(peer: Peer, missing: ChunkSet, signal: AbortSignal): Promise<void> {
     for await (const { run, bytes, packed } of this.#receive(peer, missing, signal)) {
-      await this.#task.partial.add(run, packed ?? (await compressChunks(bytes, 'little')))
+      await this.#task.partial.add(run, packed ?? (await compressChunks(bytes, 'fast')))
     }
   }
 

@@ -102,7 +102,7 @@ class ChunkServer {
     nodeId: string,
   ): AsyncGenerator<Uint8Array, void> {
     const source = await this.#sourceFor(request, nodeId)
-    yield await compressChunks(await source.encodedIndex(), 'much')
+    yield await compressChunks(await source.encodedIndex(), 'high')
   }
 
   async *sendChunks(request: ChunksRequest, nodeId: string): AsyncGenerator<Uint8Array, void> {
@@ -115,7 +115,7 @@ class ChunkServer {
       const run = sent.next(source, wanted, { sizeBytes: remaining, urgency, nowMs })
       if (run === undefined) return
       remaining -= runBytes(source.index, run)
-      let sentPart = 0
+      let sentFraction = 0
       try {
         const buildFrame = (): Promise<Frame> =>
           this.#components.packer.buildFrame(source, run, request)
@@ -124,10 +124,10 @@ class ChunkServer {
         const { packed } = frame
         for (let from = 0; from < packed.length; from += PIECE_BYTES) {
           yield packed.subarray(from, from + PIECE_BYTES)
-          sentPart = Math.min(1, (from + PIECE_BYTES) / packed.length)
+          sentFraction = Math.min(1, (from + PIECE_BYTES) / packed.length)
         }
       } finally {
-        const end = { sentPart, beganMs: nowMs, nowMs: this.#components.clock.monotonicMs() }
+        const end = { sentFraction, startMs: nowMs, nowMs: this.#components.clock.monotonicMs() }
         sent.onEnd(source.index, run, end)
       }
     }

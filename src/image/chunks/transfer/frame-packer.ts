@@ -44,7 +44,7 @@ export class FramePacker {
     }
     const found = await this.#dictionary(source, bases, run)
     return found === undefined
-      ? { header: run, packed: await compressChunks(bytes, isThin ? 'much' : 'little') }
+      ? { header: run, packed: await compressChunks(bytes, isThin ? 'high' : 'fast') }
       : {
           header: { ...run, dictionary: found.range },
           packed: await compressChunks(bytes, 'dictionary', found.bytes),

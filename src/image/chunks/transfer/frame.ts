@@ -47,10 +47,10 @@ export interface Frame {
   readonly isTruncated?: boolean
 }
 
-type CompressionPreset = 'little' | 'much' | 'dictionary'
+type CompressionPreset = 'fast' | 'high' | 'dictionary'
 
 /** zstd levels. A dictionary leaves little to compress, so it can afford a higher level. */
-const LEVELS: Readonly<Record<CompressionPreset, number>> = { little: 3, much: 5, dictionary: 9 }
+const LEVELS: Readonly<Record<CompressionPreset, number>> = { fast: 3, high: 5, dictionary: 9 }
 
 /** Compresses the content of chunks. */
 export function compressChunks(

@@ -6,10 +6,10 @@ import { silentLogger } from '../../../base/log.ts'
 import { systemRandom } from '../../../base/random.ts'
 import { ImageStore } from '../../image-store.ts'
 import {
-  collected,
+  toArray,
   dockerArchive,
   stream,
-  tarOf,
+  buildTar,
   temporaryDirectory,
 } from '../../testing/image-fixtures.ts'
 import type { Member } from '../../testing/image-fixtures.ts'
@@ -48,7 +48,7 @@ class NodePair implements AsyncDisposable {
   }
 
   async load(tag: string, members: readonly Member[]): Promise<void> {
-    await collected(this.a.load(stream(dockerArchive([tag], [tarOf(members)]))))
+    await toArray(this.a.load(stream(dockerArchive([tag], [buildTar(members)]))))
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -97,9 +97,9 @@ test('a damaged local copy of the previous version does not corrupt the new one'
 
 test('two images that share a layer can be fetched at once', async (t) => {
   await using nodes = await NodePair.create()
-  const uniqueLayer = (name: string): Buffer => tarOf([{ path: 'name', content: name }])
+  const uniqueLayer = (name: string): Buffer => buildTar([{ path: 'name', content: name }])
   for (const name of ['app', 'job']) {
-    await collected(nodes.a.load(stream(dockerArchive([name], [tarOf(files), uniqueLayer(name)]))))
+    await toArray(nodes.a.load(stream(dockerArchive([name], [buildTar(files), uniqueLayer(name)]))))
   }
   const [app, job] = await Promise.all([nodes.b.ensure('app'), nodes.b.ensure('job')])
   t.is(app.layerDirectories[0], job.layerDirectories[0])

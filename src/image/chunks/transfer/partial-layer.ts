@@ -62,8 +62,8 @@ export class PartialLayer implements ChunkSource {
   ): Promise<PartialLayer> {
     const { directory, layers, reserve } = storage
     const index = decodeIndex(encoded)
-    const known = await readStoredIndex(directory)
-    if (known === undefined || !Buffer.from(encoded).equals(known)) {
+    const storedIndex = await readStoredIndex(directory)
+    if (storedIndex === undefined || !Buffer.from(encoded).equals(storedIndex)) {
       await rm(directory, { recursive: true, force: true })
       await mkdir(directory, { recursive: true, mode: 0o700 })
       await writeFileDurably(`${directory}/index`, encoded)
@@ -99,8 +99,8 @@ export class PartialLayer implements ChunkSource {
    * Adds a verified run.
    * @throws STORAGE_FULL
    */
-  async add(run: ChunkRun, packed: Uint8Array): Promise<void> {
-    await this.#file.add(run, packed)
+  async add(run: ChunkRun, compressed: Uint8Array): Promise<void> {
+    await this.#file.add(run, compressed)
     for (let chunk = run.first; chunk < run.first + run.count; chunk++) this.held.add(chunk)
   }
 
@@ -160,11 +160,11 @@ export class PartialLayer implements ChunkSource {
   }
 
   /** Returns the longest run from `chunk` that is also consecutive in a local layer. */
-  #localRun(chunk: number, countMax: number): (ChunkRun & { readonly diffId: Digest }) | undefined {
+  #localRun(chunk: number, maxCount: number): (ChunkRun & { readonly diffId: Digest }) | undefined {
     const first = this.#localChunks.get(chunk)
     if (first === undefined) return undefined
     let count = 1
-    for (; count < countMax; count++) {
+    for (; count < maxCount; count++) {
       const next = this.#localChunks.get(chunk + count)
       if (next?.diffId !== first.diffId || next.chunk !== first.chunk + count) break
     }

@@ -13,8 +13,8 @@ const COUNT_MAX = 255
  * How long to wait for a sent chunk to spread among the receivers before sending it again: a
  * multiple of the time it took to send, with a minimum.
  */
-const SPREAD_FACTOR = 16
-const SPREAD_MS_MIN = 2_000
+const PROPAGATION_FACTOR = 16
+const MIN_PROPAGATION_MS = 2_000
 
 /** Constraints on the next run. */
 interface SendLimits {
@@ -29,9 +29,9 @@ interface SendLimits {
 /** The outcome of sending a run. */
 interface SendResult {
   /** Fraction of the run that was sent before it finished or the link broke, from 0 to 1. */
-  readonly sentPart: number
+  readonly sentFraction: number
   /** Monotonic time, like {@link nowMs}. */
-  readonly beganMs: number
+  readonly startMs: number
   readonly nowMs: number
 }
 
@@ -40,14 +40,14 @@ export class SentChunks {
   /** How many times each chunk has been sent. */
   readonly #counts: Uint8Array
   /** When each chunk may be sent again; infinite while it is being sent. */
-  readonly #dueMs: Float64Array
+  readonly #resendAtMs: Float64Array
   /** The next search starts here, just after the last run that was sent. */
   #next: number
 
   /** The start is random so that nodes with the same layer begin with different chunks. */
   constructor(count: number, random: Random) {
     this.#counts = new Uint8Array(count)
-    this.#dueMs = new Float64Array(count)
+    this.#resendAtMs = new Float64Array(count)
     this.#next = random.integer(count)
   }
 
@@ -61,23 +61,27 @@ export class SentChunks {
     { sizeBytes, urgency, nowMs }: SendLimits,
   ): ChunkRun | undefined {
     const { index, held } = source
-    const isDue = (chunk: number): boolean =>
+    const maySend = (chunk: number): boolean =>
       this.#sendCount(chunk) === 0 ||
       urgency === URGENCY.high ||
-      (urgency === URGENCY.some && nowMs >= (this.#dueMs[chunk] ?? 0))
+      (urgency === URGENCY.some && nowMs >= (this.#resendAtMs[chunk] ?? 0))
     const isEligible = (chunk: number): boolean =>
-      wanted.has(chunk) && (held === undefined || held.has(chunk)) && isDue(chunk)
+      wanted.has(chunk) && (held === undefined || held.has(chunk)) && maySend(chunk)
     const first = this.#leastSent(isEligible)
     if (first === undefined) return undefined
-    const times = this.#sendCount(first)
+    const sendCount = this.#sendCount(first)
     const end = first < index.metadataCount ? index.metadataCount : index.sizes.length
     let last = first
-    for (let bytes = 0; last < end && isEligible(last) && this.#sendCount(last) === times; last++) {
+    for (
+      let bytes = 0;
+      last < end && isEligible(last) && this.#sendCount(last) === sendCount;
+      last++
+    ) {
       bytes += index.sizes[last] ?? 0
       if (bytes > sizeBytes && last > first) break
       wanted.delete(last)
-      this.#counts[last] = Math.min(times + 1, COUNT_MAX)
-      this.#dueMs[last] = Infinity
+      this.#counts[last] = Math.min(sendCount + 1, COUNT_MAX)
+      this.#resendAtMs[last] = Infinity
     }
     this.#next = last
     return { first, count: last - first }
@@ -87,18 +91,18 @@ export class SentChunks {
    * Records the outcome of a run. For a limited time, requests for the sent chunks are referred to
    * other nodes. Chunks that were not sent do not count.
    */
-  onEnd({ sizes }: LayerIndex, run: ChunkRun, { sentPart, beganMs, nowMs }: SendResult): void {
-    const spreadMs = Math.max(SPREAD_FACTOR * (nowMs - beganMs), SPREAD_MS_MIN)
+  onEnd({ sizes }: LayerIndex, run: ChunkRun, { sentFraction, startMs, nowMs }: SendResult): void {
+    const propagationMs = Math.max(PROPAGATION_FACTOR * (nowMs - startMs), MIN_PROPAGATION_MS)
     const end = run.first + run.count
     const size = (chunk: number): number => sizes[chunk] ?? 0
     let sentBytes = 0
     for (let chunk = run.first; chunk < end; chunk++) sentBytes += size(chunk)
-    sentBytes *= sentPart
+    sentBytes *= sentFraction
     for (let chunk = run.first; chunk < end; chunk++) {
       sentBytes -= size(chunk)
       // Rounding errors must not make a fully sent run look incomplete.
-      const wasSent = sentPart === 1 || sentBytes >= 0
-      this.#dueMs[chunk] = wasSent ? nowMs + spreadMs : nowMs
+      const wasSent = sentFraction === 1 || sentBytes >= 0
+      this.#resendAtMs[chunk] = wasSent ? nowMs + propagationMs : nowMs
       if (!wasSent) this.#counts[chunk] = this.#sendCount(chunk) - 1
     }
   }

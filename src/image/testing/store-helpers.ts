@@ -7,15 +7,15 @@ import { systemRandom } from '../../base/random.ts'
 import { ImageStore } from '../image-store.ts'
 import type { ImageComponents } from '../image-store.ts'
 import type { ImagePeers } from '../ports.ts'
-import { collected, stream, tarOf } from './image-fixtures.ts'
+import { toArray, stream, buildTar } from './image-fixtures.ts'
 
 /** A base layer with two files. */
-export const baseLayer = tarOf([
+export const baseLayer = buildTar([
   { path: 'etc/name', content: 'base' },
   { path: 'etc/gone', content: 'gone' },
 ])
 /** Deletes one file of the base layer and adds another. */
-export const appLayer = tarOf([
+export const appLayer = buildTar([
   { path: 'etc/.wh.gone' },
   { path: 'app', content: 'app', mode: 0o755 },
 ])
@@ -42,7 +42,7 @@ export async function load(
   tar: Uint8Array,
   options: Parameters<ImageStore['load']>[1] = {},
 ): Promise<string[]> {
-  return await collected(store.load(stream(tar), options))
+  return await toArray(store.load(stream(tar), options))
 }
 
 /** Returns the code and message of the error that `work` rejects with. */
@@ -59,7 +59,7 @@ export async function rejectionOf(
 }
 
 /** Lists the blobs, layers and staged files in a store's directory. */
-export function contents(directory: string): string[] {
+export function listStoreFiles(directory: string): string[] {
   const files = (path: string): string[] =>
     readdirSync(`${directory}/${path}`).map((name) => `${path}/${name}`)
   return [...files('blobs/sha256'), ...files('layers'), ...files('ingest')].toSorted()

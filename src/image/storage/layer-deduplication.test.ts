@@ -5,8 +5,8 @@ import test from 'ava'
 import { delay, systemClock } from '../../base/clock.ts'
 import { MEDIA_TYPES } from '../oci/oci-document.ts'
 import { OPEN_ACCESS } from '../swarm-ports.ts'
-import { Layout, collected, temporaryDirectory } from '../testing/image-fixtures.ts'
-import { appLayer, baseLayer, contents, load, open } from '../testing/store-steps.ts'
+import { Layout, toArray, temporaryDirectory } from '../testing/image-fixtures.ts'
+import { appLayer, baseLayer, listStoreFiles, load, open } from '../testing/store-helpers.ts'
 import { INDEX_FILES } from '../unpack/protocol.ts'
 
 const annotations = { 'io.containerd.image.name': 'docker.io/library/web:1' }
@@ -26,9 +26,9 @@ test('layer blobs are deleted after unpacking, and the image can still be saved'
   await using store = await open(`${directory.path}/a`)
   const image = compressedImage()
   await load(store, image.tar)
-  t.is(contents(`${directory.path}/a`).filter(isBlob).length, 2, 'manifest and config')
+  t.is(listStoreFiles(`${directory.path}/a`).filter(isBlob).length, 2, 'manifest and config')
   await using other = await open(`${directory.path}/b`)
-  const saved = Buffer.concat(await collected(await store.commands.save(['web:1'])))
+  const saved = Buffer.concat(await toArray(await store.commands.save(['web:1'])))
   await load(other, saved)
   t.is((await other.find('web:1'))?.digest, image.digest)
   t.is((await other.ensure('web:1')).layerDirectories.length, 2)
@@ -42,21 +42,21 @@ test('layers from an older release are indexed in place, and their blobs are del
     const needsBlobs = true
     await using store = await open(path, undefined, { access: { ...OPEN_ACCESS, needsBlobs } })
     await load(store, image.tar)
-    t.is(contents(path).filter(isBlob).length, 4, 'blobs are kept for older nodes')
+    t.is(listStoreFiles(path).filter(isBlob).length, 4, 'blobs are kept for older nodes')
   }
   const files = new Map<string, number>()
   for (const name of readdirSync(`${path}/layers`)) {
     const layer = `${path}/layers/${name}`
     for (const file of Object.keys(INDEX_FILES)) rmSync(`${layer}/${file}`)
-    const { tarBytes, ...mark } = JSON.parse(readFileSync(`${layer}/layer.json`, 'utf8'))
+    const { tarBytes, ...marker } = JSON.parse(readFileSync(`${layer}/layer.json`, 'utf8'))
     t.is(typeof tarBytes, 'number')
-    writeFileSync(`${layer}/layer.json`, JSON.stringify(mark))
+    writeFileSync(`${layer}/layer.json`, JSON.stringify(marker))
     files.set(layer, statSync(`${layer}/diff`).ino)
   }
   await using store = await open(path)
-  while (contents(path).filter(isBlob).length > 2) await delay(systemClock, 10)
+  while (listStoreFiles(path).filter(isBlob).length > 2) await delay(systemClock, 10)
   for (const [layer, inode] of files) t.is(statSync(`${layer}/diff`).ino, inode)
-  const saved = Buffer.concat(await collected(await store.commands.save(['web:1'])))
+  const saved = Buffer.concat(await toArray(await store.commands.save(['web:1'])))
   t.true(saved.includes(baseLayer.subarray(0, 512)))
 })
 
@@ -70,12 +70,12 @@ test('layers unpacked with different privileges are unpacked again from their ow
   }
   for (const name of readdirSync(`${path}/layers`)) {
     const file = `${path}/layers/${name}/layer.json`
-    const mark = JSON.parse(readFileSync(file, 'utf8'))
-    const mode = mark.mode === 'user' ? 'overlay' : 'user'
-    writeFileSync(file, JSON.stringify({ ...mark, mode }))
+    const marker = JSON.parse(readFileSync(file, 'utf8'))
+    const mode = marker.mode === 'user' ? 'overlay' : 'user'
+    writeFileSync(file, JSON.stringify({ ...marker, mode }))
   }
   await using store = await open(path)
   const [layer = ''] = (await store.ensure('web:1')).layerDirectories
   t.true(readdirSync(layer).length > 0)
-  t.is(contents(path).filter(isBlob).length, 2)
+  t.is(listStoreFiles(path).filter(isBlob).length, 2)
 })
