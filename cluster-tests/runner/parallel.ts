@@ -9,7 +9,7 @@ import { HELP, exitWithUsage, parseCommandLine } from '../../scripts/usage.ts'
 import { SANDBOX } from '../harness/sandbox.ts'
 import { listFiles, retryFailures, runFile, loadSettings } from './test-files.ts'
 
-/** How many isolated files run at once. The number suits a machine with two cores. */
+/** Number of isolated files that run concurrently. It is tuned for a machine with two cores. */
 const CONCURRENCY = 3
 const USAGE = `Usage: node cluster-tests/runner/parallel.ts CONFIG
 

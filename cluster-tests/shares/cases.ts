@@ -20,7 +20,8 @@ import { copyLayers } from '../../src/image/storage/layer-copy.ts'
 import type { Case } from '../ipvs/case.ts'
 
 /**
- * These are on a tmpfs. The guest's other files are on an overlay, and overlays cannot be stacked.
+ * Both paths are on a tmpfs. The guest's other files are on an overlay, and overlays cannot be
+ * stacked.
  */
 const PATHS = { dataDirectory: '/run/data', rootfs: '/run/rootfs' }
 const VOLUMES = `${PATHS.dataDirectory}/volumes`

@@ -3,8 +3,10 @@ import { execFileSync } from 'node:child_process'
 import { join } from 'node:path'
 import { runCases } from '../ipvs/run.ts'
 import { SHARE_CASES } from './cases.ts'
-import { SERVERS } from './servers.ts'
+import { SERVERS_CACHE } from './servers.ts'
 
 const script = join(import.meta.dirname, 'serve.sh')
-execFileSync('sh', [script, join(SERVERS, 'root')], { stdio: ['ignore', 'ignore', 'inherit'] })
+execFileSync('sh', [script, join(SERVERS_CACHE, 'root')], {
+  stdio: ['ignore', 'ignore', 'inherit'],
+})
 await runCases(SHARE_CASES)

@@ -6,7 +6,7 @@ import { toolEnvironment } from '../../src/host/run-command.ts'
 const FETCH_TIMEOUT_MS = 120_000
 
 /** The cache folder. */
-export const SERVERS = join(import.meta.dirname, '../../node_modules/.cache/skein-servers')
+export const SERVERS_CACHE = join(import.meta.dirname, '../../node_modules/.cache/skein-servers')
 
 /**
  * Returns the reason why the servers are unavailable, or undefined if they are ready. Fetches them
@@ -14,8 +14,8 @@ export const SERVERS = join(import.meta.dirname, '../../node_modules/.cache/skei
  */
 export function missingServers(): string | undefined {
   try {
-    execFileSync('sh', [join(import.meta.dirname, 'fetch.sh'), SERVERS], {
-      env: { ...toolEnvironment(), HOME: SERVERS },
+    execFileSync('sh', [join(import.meta.dirname, 'fetch.sh'), SERVERS_CACHE], {
+      env: { ...toolEnvironment(), HOME: SERVERS_CACHE },
       stdio: ['ignore', 'ignore', 'pipe'],
       timeout: FETCH_TIMEOUT_MS,
     })

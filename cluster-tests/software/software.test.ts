@@ -76,7 +76,7 @@ class Writer {
   /**
    * Waits until the store accepts writes, then returns the acknowledged numbers that it has lost.
    */
-  async lost(): Promise<number[]> {
+  async findLostWrites(): Promise<number[]> {
     const before = this.#acknowledged
     const { name, read } = this.store
     const isWriting = (): Promise<boolean> => {
@@ -87,9 +87,9 @@ class Writer {
     }
     await until(`${name} to accept writes`, isWriting, TIMEOUT_MS)
     const numbers = Array.from({ length: this.#acknowledged }, (_, index) => index + 1)
-    const text = await until(`${name} to be read`, read, TIMEOUT_MS)
-    const kept = new Set(text.split('\n').map(Number))
-    return numbers.filter((number) => !kept.has(number))
+    const text = await until(`the contents of ${name}`, read, TIMEOUT_MS)
+    const stored = new Set(text.split('\n').map(Number))
+    return numbers.filter((number) => !stored.has(number))
   }
 
   get acknowledged(): number {
@@ -130,9 +130,17 @@ function createStores(daemon: Daemon, hosts: TestHosts): Store[] {
   const redis = (...args: readonly string[]): Promise<string> =>
     client('redis-cli', '-e', '-h', 'cache', ...args)
   const curl = async (...args: readonly string[]): Promise<string> => {
-    const [file = '', ...rest] = TestHosts.inside(hosts.names[CLIENT] ?? '')
+    const [file = '', ...prefixArgs] = TestHosts.inside(hosts.names[CLIENT] ?? '')
     const url = `http://${hosts.addresses[0]}:${PORT}/notes`
-    const { code, stdout } = await run(file, [...rest, 'curl', '-sf', '-m', '5', url, ...args])
+    const { code, stdout } = await run(file, [
+      ...prefixArgs,
+      'curl',
+      '-sf',
+      '-m',
+      '5',
+      url,
+      ...args,
+    ])
     if (code !== 0) throw new Error(`curl: exit ${code}`)
     return stdout
   }
@@ -195,7 +203,7 @@ kernelTest(
     const writers = stores.map((store) => new Writer(store))
     const assertNoLoss = async (when: string): Promise<void> => {
       for (const writer of writers) {
-        t.deepEqual(await writer.lost(), [], `lost by ${writer.store.name} after ${when}`)
+        t.deepEqual(await writer.findLostWrites(), [], `lost by ${writer.store.name} after ${when}`)
         t.log(`${writer.store.name}: all ${writer.acknowledged} writes present after ${when}`)
       }
     }

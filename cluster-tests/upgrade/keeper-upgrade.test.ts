@@ -42,13 +42,13 @@ async function isOutdated(dataDirectory: string): Promise<boolean | undefined> {
 async function open(directory: string): Promise<Keeper> {
   const link = await connectToKeeper(directory)
   await (await lockDataDirectory(directory)).release()
-  const found = await Keeper.open({ load, log: silentLogger, link }, directory)
-  if (found.type === 'absent') throw new Error(found.reason)
-  return found.keeper
+  const result = await Keeper.open({ load, log: silentLogger, link }, directory)
+  if (result.type === 'absent') throw new Error(result.reason)
+  return result.keeper
 }
 
 testUnless(missing).serial(
-  'an old keeper is replaced even when DNS queries fill its slots',
+  'an old keeper is replaced even when DNS queries occupy all its forwarding slots',
   async (t) => {
     const directory = mkdtempSync(join(tmpdir(), 'skein-keeper-test-'))
     mkdirSync(join(directory, 'tasks/task'), { recursive: true })
@@ -66,7 +66,7 @@ testUnless(missing).serial(
     const exited = once(child, 'exit')
     await once(child.stderr.resume(), 'close')
     const socket = join(directory, 'api.sock')
-    // Neither of the first two daemons does everything that triggers a replacement.
+    // Neither of the first two daemons meets all the conditions for replacing the keeper.
     const first = await open(directory)
     const resolver = await loadNames(t, first, '127.0.0.55')
     await first.close()
@@ -102,7 +102,7 @@ testUnless(missing).serial(
 
 const kernelTest = testUnless(missing ?? firstMissing('namespaces', 'nftables')).serial
 
-kernelTest('containers keep DNS and the API socket across the replacement', async (t) => {
+kernelTest('DNS and the API socket stay available while the keeper is replaced', async (t) => {
   using hosts = new TestHosts('sktku', '172.31.141', 1)
   await using swarm = new HostSwarm(hosts, 1, [{ program: defined(old, 'release 0.2.0') }])
   const daemon = swarm.node(0)
@@ -114,14 +114,14 @@ kernelTest('containers keep DNS and the API socket across the replacement', asyn
   await skeinOk(daemon, 'service', 'create', ...options, '--name', 'web', IMAGE)
   const task = defined((await swarm.untilRunning(daemon, 1))[0], 'a task')
   const addresses = await until('the service name to resolve', () => {
-    const found = resolve(task, 'web')
-    return Promise.resolve(found.length > 0 && found)
+    const result = resolve(task, 'web')
+    return Promise.resolve(result.length > 0 && result)
   })
   const { ino: inode } = statSync(daemon.socket)
   t.true(await isOutdated(daemon.dataDirectory))
 
   await daemon.replaceBy()
-  await until('the replacement', () => {
+  await until('the keeper to be replaced', () => {
     return Promise.resolve(swarm.logs().includes('replaced an outdated keeper'))
   })
   t.false(await isOutdated(daemon.dataDirectory))
@@ -144,7 +144,7 @@ kernelTest('a node outside a swarm replaces its keeper too', async (t) => {
   await api(daemon.socket, 'POST', '/containers/alone/start')
   const { ino: inode } = statSync(daemon.socket)
   await daemon.replaceBy()
-  await until('the replacement', () => {
+  await until('the keeper to be replaced', () => {
     return Promise.resolve(swarm.logs().includes('replaced an outdated keeper'))
   })
   t.false(await isOutdated(daemon.dataDirectory))

@@ -14,8 +14,8 @@ import { filesWith } from '../harness/disk-search.ts'
 import { earlierRelease } from '../harness/releases.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
-const found = earlierRelease('0.1.0')
-const upgradeTest = testUnless('need' in found ? found : undefined).serial
+const oldRelease = earlierRelease('0.1.0')
+const upgradeTest = testUnless('need' in oldRelease ? oldRelease : undefined).serial
 
 /** 900 KB of environment variables, each within the kernel's length limit. */
 const Env = Array.from({ length: 10 }, (_, index) => `V${index}=${'x'.repeat(90_000)}`)
@@ -44,10 +44,10 @@ function readFormat(daemon: Daemon): number {
 }
 
 upgradeTest('a 0.1.0 swarm is upgraded node by node', async (t) => {
-  if ('need' in found) return
-  const old = { program: found }
+  if ('need' in oldRelease) return
+  const old = { program: oldRelease }
   await using swarm = new TestSwarm(4, 91, [old, old, {}, old])
-  const [first, second, third, late] = [0, 1, 2, 3].map((index) => swarm.node(index)) as [
+  const [first, second, third, joining] = [0, 1, 2, 3].map((index) => swarm.node(index)) as [
     Daemon,
     Daemon,
     Daemon,
@@ -64,8 +64,11 @@ upgradeTest('a 0.1.0 swarm is upgraded node by node', async (t) => {
   await skeinOk(third, ...create, 'web', '--mode', 'global', '--env', `A=${PASSWORD}`, IMAGE)
   const before = await swarm.untilRunning(first, 3)
   t.is(new Set(before.map((task) => task.NodeID)).size, 3)
-  const early = await skein(third, 'swarm', 'upgrade')
-  t.regex(early.stderr, /not every node runs Skein 0\.3\.0 or later: n1 \(runs Skein 0\.1\.0\), n2/)
+  const premature = await skein(third, 'swarm', 'upgrade')
+  t.regex(
+    premature.stderr,
+    /not every node runs Skein 0\.3\.0 or later: n1 \(runs Skein 0\.1\.0\), n2/,
+  )
   const forced = await skein(third, 'swarm', 'upgrade', '--force')
   t.regex(forced.stderr, /runs an older release; upgrade that node first|a majority is required/)
 
@@ -94,9 +97,9 @@ upgradeTest('a 0.1.0 swarm is upgraded node by node', async (t) => {
   const doctor = await skein(first, 'doctor', '--data-dir', first.dataDirectory)
   t.regex(doctor.stdout, /service environment variables are encrypted on this disk/)
 
-  const renewed = await skein(second, 'service', 'update', '--detach', '--image', IMAGE, 'small')
+  const updated = await skein(second, 'service', 'update', '--detach', '--image', IMAGE, 'small')
   t.deepEqual(
-    [renewed.code, renewed.stderr],
+    [updated.code, updated.stderr],
     [0, ''],
     "a manager's image names must be trusted after the upgrade",
   )
@@ -106,20 +109,27 @@ upgradeTest('a 0.1.0 swarm is upgraded node by node', async (t) => {
   await skeinOk(first, 'service', 'rm', 'huge', 'large')
   await swarm.untilRunning(second, 4)
 
-  await late.start()
+  await joining.start()
   const token = await skeinOk(first, 'swarm', 'join-token', '--quiet', 'worker')
-  const refused = await skein(late, 'swarm', 'join', '--token', token, first.options.listenAddress)
+  const rejected = await skein(
+    joining,
+    'swarm',
+    'join',
+    '--token',
+    token,
+    first.options.listenAddress,
+  )
   t.regex(
-    refused.stderr,
+    rejected.stderr,
     new RegExp(`this swarm needs Skein ${releaseOf(FORMAT_NEWEST)} or later, and n4 runs 0.1.0`),
   )
-  await late.replaceBy()
-  await swarm.join(late, 'worker')
+  await joining.replaceBy()
+  await swarm.join(joining, 'worker')
   await swarm.untilRunning(first, 5)
 
   // Downgrade one node. It must not vote on a log that it cannot read.
   const pids = swarm.containerPids([second])
-  await second.replaceBy(found)
+  await second.replaceBy(oldRelease)
   t.regex(await skeinOk(second, 'info'), /Swarm: error/)
   t.deepEqual(swarm.containerPids([second]), pids, 'its containers must keep running')
   await second.replaceBy()
@@ -129,8 +139,8 @@ upgradeTest('a 0.1.0 swarm is upgraded node by node', async (t) => {
 })
 
 upgradeTest('a forced upgrade excludes an offline node until that node is upgraded', async (t) => {
-  if ('need' in found) return
-  await using swarm = new TestSwarm(2, 92, [{ program: found }, { program: found }])
+  if ('need' in oldRelease) return
+  await using swarm = new TestSwarm(2, 92, [{ program: oldRelease }, { program: oldRelease }])
   const [first, second] = [swarm.node(0), swarm.node(1)]
   await swarm.start()
   await swarm.form(1)
@@ -141,8 +151,8 @@ upgradeTest('a forced upgrade excludes an offline node until that node is upgrad
 
   await second.kill()
   await first.replaceBy()
-  const refused = await skein(first, 'swarm', 'upgrade')
-  t.regex(refused.stderr, /not every node runs Skein 0\.3\.0 or later: n2 \(is offline\)/)
+  const rejected = await skein(first, 'swarm', 'upgrade')
+  t.regex(rejected.stderr, /not every node runs Skein 0\.3\.0 or later: n2 \(is offline\)/)
   const forced = await skeinOk(first, 'swarm', 'upgrade', '--force')
   t.regex(forced, /These nodes are excluded until they are upgraded: n2 \(is offline\)/)
 
@@ -210,7 +220,7 @@ test.serial('a 0.1.0 data directory opens with all its contents', async (t) => {
   mkdirSync(node.dataDirectory)
   execFileSync('tar', ['-xzf', DATA, '-C', node.dataDirectory])
   await node.start()
-  await until('the node to lead', async () => {
+  await until('the node to become the leader', async () => {
     return /a5ub66uzbtiis1g89t78k8bro \*.* Leader /.test(await skeinOk(node, 'node', 'ls'))
   })
   await until('the new format', () => Promise.resolve(readFormat(node) === FORMAT_NEWEST))

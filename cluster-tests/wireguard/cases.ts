@@ -57,13 +57,13 @@ export const WIREGUARD_CASES: readonly Case[] = [
     const dnat = `type nat hook prerouting priority dstnat; tcp dport 8080 dnat to ${remote.address}:80`
     within(local.node.netns, `nft 'table ip balancer { chain c { ${dnat}; }; }'`)
     // This process blocks during these commands, which simulates a daemon that is down.
-    for (const [netns, host, seen] of [
+    for (const [netns, host, expectedSource] of [
       [local.netns, remote.address, local.address],
       [local.netns, `[${ipv6Of(prefix, remote.address)}]`, ':a20:102'],
       [fixture.overlay.client, `${local.node.address}:8080`, CLIENT_ADDRESS],
     ] as const) {
       const response = within(netns, `curl -sfg -m 120 'http://${host}/cgi-bin/who'`)
-      assert.ok(response.includes(seen), response)
+      assert.ok(response.includes(expectedSource), response)
     }
     within(...download(tasks))
     assert.deepEqual([plaintext(), fragments()], [0, 0])
@@ -81,7 +81,7 @@ export const WIREGUARD_CASES: readonly Case[] = [
       `busybox ping -c 1 -W 1 -I ${from} ${remote.address} || true`
     const mac = (id: string): string => `ip link set ${inWireguard} address ${nodeMac(id)}`
     const id = innerVxlanId(fixture.overlay.desired(node))
-    const stolen = '10.32.2.77'
+    const spoofedAddress = '10.32.2.77'
     within(
       fixture.overlay.client,
       `ip link add v up address ${nodeMac(node.id)} type vxlan id ${id} dstport 4789 remote ${remote.node.address}
@@ -92,7 +92,7 @@ export const WIREGUARD_CASES: readonly Case[] = [
       within(fixture.overlay.client, ping(local.address))
       within(
         node.netns,
-        `ip addr add ${stolen} dev lo; ${ping(stolen)}; ip addr del ${stolen}/32 dev lo`,
+        `ip addr add ${spoofedAddress} dev lo; ${ping(spoofedAddress)}; ip addr del ${spoofedAddress}/32 dev lo`,
       )
       const neighbour = `ip neigh replace 10.32.2.0 lladdr ${nodeMac(remote.node.id)} dev ${inWireguard}`
       within(node.netns, `${mac('another')}; ${neighbour}; ${ping(node.address)}`)

@@ -21,7 +21,7 @@ export class WireguardFixture {
   readonly wire: string
   readonly #native: Native
   readonly #paths = new Map<string, WireguardPaths>()
-  readonly #passes = new SerialQueue()
+  readonly #applyQueue = new SerialQueue()
 
   private constructor(native: Native, overlay: Overlay, wire: string) {
     this.#native = native
@@ -30,7 +30,7 @@ export class WireguardFixture {
   }
 
   static async create(native: Native): Promise<WireguardFixture> {
-    // A guest has no udev, which would make the device file.
+    // A guest has no udev to create the device file.
     sh('modprobe tun')
     const netns = freshNamespace()
     const anotherNetns = (): Promise<string> => Promise.resolve(freshNamespace())
@@ -44,7 +44,7 @@ export class WireguardFixture {
 
   /** Starts a node like a fresh daemon that has no keys yet. */
   async start(node: OverlayNode): Promise<void> {
-    await this.#passes.settled()
+    await this.#applyQueue.settled()
     this.#paths.get(node.id)?.close()
     const { id, netns } = node
     const paths = new WireguardPaths({
@@ -62,7 +62,7 @@ export class WireguardFixture {
 
   /** Applies the store's desired state and returns any errors. */
   apply(node: OverlayNode): Promise<readonly string[]> {
-    return this.#passes.run(async () => {
+    return this.#applyQueue.run(async () => {
       const paths = defined(this.#paths.get(node.id), 'a node that was started')
       const desired = { ...this.overlay.desired(node), wireguard: paths.peers }
       const { faults } = await node.plane.apply(desired)
@@ -77,7 +77,7 @@ export class WireguardFixture {
       const command = `ip route show dev ${kernelNames(id)[device]}`
       await this.overlay.runAsync(netns, `until ${command} | grep -q .; do sleep 1; done`)
     }
-    await this.#passes.settled()
+    await this.#applyQueue.settled()
   }
 
   /** Starts counting the packets that match at a hook. Returns a function that reads the count. */

@@ -9,7 +9,7 @@ import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
 const PASSWORD = 'correct-horse-battery-staple'
 const TARGET = '/etc/new/app.conf'
-const PROGRAM = `trap 'echo "told $(cat ${TARGET})"' HUP; while :; do sleep 0.05; done`
+const PROGRAM = `trap 'echo "reloaded $(cat ${TARGET})"' HUP; while :; do sleep 0.05; done`
 
 /** Returns the host path of a file in the container of process `pid`. */
 function inside(pid: number, path: string): string {
@@ -37,8 +37,13 @@ needing('docker', 'root').serial(
       return path
     }
     const pids = (): number[] => swarm.containerPids().toSorted((a, b) => a - b)
-    const untilAll = (description: string, has: (pid: number) => boolean): Promise<unknown> => {
-      return until(description, () => Promise.resolve(pids().length === 2 && pids().every(has)))
+    const untilAll = (
+      description: string,
+      predicate: (pid: number) => boolean,
+    ): Promise<unknown> => {
+      return until(description, () =>
+        Promise.resolve(pids().length === 2 && pids().every(predicate)),
+      )
     }
     const hasConfig = (word: string) => (pid: number) => {
       return readFileSync(inside(pid, TARGET), 'utf8').startsWith(`${word} `)
@@ -89,7 +94,7 @@ needing('docker', 'root').serial(
     await untilAll('the second config', hasConfig('two'))
     await until('both containers to be signalled', async () => {
       const log = await dockerOk('service', 'logs', 'web')
-      return log.includes('told two 1') && log.includes('told two 2')
+      return log.includes('reloaded two 1') && log.includes('reloaded two 2')
     })
     await until('the update to complete', async () => {
       return (await dockerOk('service', 'inspect', 'web')).includes('"State": "completed"')

@@ -22,7 +22,7 @@ containerTest(
       t.is(code, 0, `docker ${args.join(' ')}\n${stdout}${stderr}`)
       return stdout.trim()
     }
-    const refused = async (...args: readonly string[]): Promise<string> => {
+    const expectFailure = async (...args: readonly string[]): Promise<string> => {
       const { code, stderr } = await docker(node, ...args)
       t.not(code, 0, `docker ${args.join(' ')}`)
       return stderr
@@ -39,10 +39,10 @@ containerTest(
     const run = (name: string, ...args: readonly string[]): Promise<string> =>
       dockerOk('run', '--detach', '--network', 'none', '--name', name, ...args)
 
-    t.regex(await refused('create', 'nothing:1'), /No such image|manifest|pull|registry/i)
+    t.regex(await expectFailure('create', 'nothing:1'), /No such image|manifest|pull|registry/i)
     await swarm.loadImage()
     const id = await run(
-      'keeper',
+      'app',
       '-v',
       '/cache',
       '--memory',
@@ -53,15 +53,15 @@ containerTest(
       'echo x >>/f; sleep 1000',
     )
     t.regex(id, /^[0-9a-f]{64}$/)
-    t.regex(await refused('create', '--name', 'keeper', IMAGE), /is already in use by container/)
-    t.regex(await refused('rm', 'keeper'), /cannot remove a running container/)
-    t.regex(await refused('rmi', IMAGE), /is being used/)
+    t.regex(await expectFailure('create', '--name', 'app', IMAGE), /is already in use by container/)
+    t.regex(await expectFailure('rm', 'app'), /cannot remove a running container/)
+    t.regex(await expectFailure('rmi', IMAGE), /is being used/)
     t.regex(
-      await refused('run', '-d', '--network', 'none', '--name', 'wrong', IMAGE, 'nosuch'),
+      await expectFailure('run', '-d', '--network', 'none', '--name', 'wrong', IMAGE, 'nosuch'),
       /not found/,
     )
     t.is(await inspect('wrong', '{{.State.Status}} {{.State.ExitCode}}'), 'created 127')
-    t.regex(await refused('create', '--gpus', 'all', IMAGE), /--device/)
+    t.regex(await expectFailure('create', '--gpus', 'all', IMAGE), /--device/)
 
     await run('failing', '--restart', 'on-failure:2', IMAGE, 'sh', '-c', 'exit 4')
     await run('brief', '--rm', '-v', '/gone', IMAGE, 'true')
@@ -74,7 +74,7 @@ containerTest(
       '1',
     ]
     await run(
-      'ill',
+      'unhealthy',
       ...check,
       IMAGE,
       'sh',
@@ -84,7 +84,7 @@ containerTest(
     await until('a container to be unhealthy', async () => {
       return (await dockerOk('ps', '-q', '--filter', 'health=unhealthy')) !== ''
     })
-    t.is(await inspect('ill', '{{.State.Status}}'), 'running')
+    t.is(await inspect('unhealthy', '{{.State.Status}}'), 'running')
     await until('two restart attempts', async () => {
       return (await inspect('failing', '{{.RestartCount}} {{.State.Status}}')) === '2 exited'
     })
@@ -96,38 +96,43 @@ containerTest(
       )
     })
 
-    const pid = await inspect('keeper', '{{.State.Pid}}')
+    const pid = await inspect('app', '{{.State.Pid}}')
     await node.kill()
     await node.start()
     await skeinOk(node, 'swarm', 'init')
     await dockerOk('service', 'create', '--detach', '--name', 'web', IMAGE)
     await swarm.untilRunning(node, 1)
     t.regex(
-      await refused('rm', await dockerOk('ps', '-q', '--filter', 'is-task=true')),
+      await expectFailure('rm', await dockerOk('ps', '-q', '--filter', 'is-task=true')),
       /service web/,
     )
     await skeinOk(node, 'swarm', 'leave', '--force')
     t.is(
-      await inspect('keeper', '{{.State.Pid}}'),
+      await inspect('app', '{{.State.Pid}}'),
       pid,
       'daemon restarts and swarm changes must not affect the container',
     )
 
-    await dockerOk('update', '--restart', 'unless-stopped', '--memory', '32m', 'keeper')
-    await dockerOk('rename', 'keeper', 'kept')
-    await dockerOk('restart', '--time', '0', 'kept')
-    await dockerOk('stop', '--time', '0', 'ill')
-    t.is(await inspect('ill', '{{.State.ExitCode}}'), '137')
+    await dockerOk('update', '--restart', 'unless-stopped', '--memory', '32m', 'app')
+    await dockerOk('rename', 'app', 'renamed')
+    await dockerOk('restart', '--time', '0', 'renamed')
+    await dockerOk('stop', '--time', '0', 'unhealthy')
+    t.is(await inspect('unhealthy', '{{.State.ExitCode}}'), '137')
     await swarm.cutPower(node)
     await node.start()
-    await untilState('kept', 'running')
-    t.is(await inspect('ill', '{{.State.Status}}'), 'exited')
-    const log = await dockerOk('inspect', '--format', '{{.HostConfig.Memory}} {{.Name}}', 'kept')
-    t.is(log, `${32 * 1024 * 1024} /kept`)
+    await untilState('renamed', 'running')
+    t.is(await inspect('unhealthy', '{{.State.Status}}'), 'exited')
+    const inspected = await dockerOk(
+      'inspect',
+      '--format',
+      '{{.HostConfig.Memory}} {{.Name}}',
+      'renamed',
+    )
+    t.is(inspected, `${32 * 1024 * 1024} /renamed`)
 
     await dockerOk('container', 'prune', '--force')
-    t.is(await dockerOk('ps', '-a', '--format', '{{.Names}}'), 'kept')
-    await dockerOk('rm', '--force', '--volumes', 'kept')
+    t.is(await dockerOk('ps', '-a', '--format', '{{.Names}}'), 'renamed')
+    await dockerOk('rm', '--force', '--volumes', 'renamed')
     t.is(await dockerOk('volume', 'ls', '-q'), '')
     t.deepEqual(readdirSync(join(node.dataDirectory, 'containers')), [])
   },

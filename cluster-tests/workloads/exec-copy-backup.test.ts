@@ -12,14 +12,14 @@ const containerTest = needing(...NEEDS).serial
 
 const swarm = new TestSwarm(1, 183)
 const node = swarm.node(0)
-const isPossible = firstMissing(...NEEDS) === undefined
+const hasPrerequisites = firstMissing(...NEEDS) === undefined
 
 function shell(script: string): Promise<string> {
   return skeinOk(node, 'exec', 'db.1', 'sh', '-c', script)
 }
 
 test.before(async () => {
-  if (!isPossible) return
+  if (!hasPrerequisites) return
   await swarm.start()
   await swarm.form(1)
   await swarm.loadImage()
@@ -27,13 +27,16 @@ test.before(async () => {
   await skeinOk(node, 'service', 'create', '--detach', ...flags, IMAGE)
   await swarm.untilRunning(node, 1)
 })
-test.after.always(() => isPossible && swarm[Symbol.asyncDispose]())
+test.after.always(() => hasPrerequisites && swarm[Symbol.asyncDispose]())
 
-containerTest('exec passes on the environment, both outputs and the exit code', async (t) => {
-  const script = 'printf "\\033[1m$WORD"; echo oops >&2; exit 7'
-  const result = await skein(node, 'exec', 'db.1', 'sh', '-c', script)
-  t.deepEqual(result, { code: 7, stdout: '\u001B[1mahoy', stderr: 'oops\n' })
-})
+containerTest(
+  'exec passes through the environment, stdout, stderr and the exit code',
+  async (t) => {
+    const script = 'printf "\\033[1m$WORD"; echo oops >&2; exit 7'
+    const result = await skein(node, 'exec', 'db.1', 'sh', '-c', script)
+    t.deepEqual(result, { code: 7, stdout: '\u001B[1mahoy', stderr: 'oops\n' })
+  },
+)
 
 needing(...NEEDS, 'docker').serial('docker cp copies a directory in and out again', async (t) => {
   const [source, copy] = [join(swarm.directory, 'source'), join(swarm.directory, 'copy')]
@@ -47,7 +50,7 @@ needing(...NEEDS, 'docker').serial('docker cp copies a directory in and out agai
   t.is(statSync(join(copy, 'file')).mode & 0o777, 0o700)
 })
 
-containerTest('a volume is backed up while in use, and restored into another', async (t) => {
+containerTest('a volume is backed up while in use and restored into another volume', async (t) => {
   const archive = join(swarm.directory, 'data.tar')
   await shell('echo first >/data/row')
   await skeinOk(node, 'volume', 'backup', '--output', archive, 'data')
@@ -62,7 +65,7 @@ containerTest('a volume is backed up while in use, and restored into another', a
   t.is(readFileSync(join(path, 'row'), 'utf8'), 'first\n')
 })
 
-containerTest('a swarm backup brings back a removed service with its environment', async (t) => {
+containerTest('a swarm backup restores a removed service with its environment', async (t) => {
   const file = join(swarm.directory, 'swarm.backup')
   const key = await skeinOk(node, 'swarm', 'backup', '--quiet', file)
   await skeinOk(node, 'service', 'rm', 'db')

@@ -143,9 +143,9 @@ needing('docker', 'root').serial(
       'web.1',
       'sh',
       '-c',
-      'cat /tmp/made; echo far; exit 6',
+      'cat /tmp/made; echo remote; exit 6',
     )
-    t.deepEqual([remote.stdout, remote.stderr, remote.code], ['far\n', '', 6])
+    t.deepEqual([remote.stdout, remote.stderr, remote.code], ['remote\n', '', 6])
     const remoteTerminal = spawnInTerminal(manager, 'exec', '-it', 'web.1', 'sh')
     const remoteExited = untilExit(remoteTerminal)
     remoteTerminal.stdin.write('exit 8\n')
@@ -168,15 +168,15 @@ needing('docker', 'root').serial(
     t.is((await waiting).stdout.trim(), '0')
     const untilReplaced = async (before: string): Promise<string> =>
       until('the service to start a new container', async () => {
-        const now = await ok('ps', '--quiet', '--no-trunc', '--filter', 'name=web')
-        return now !== '' && now !== before && now
+        const current = await ok('ps', '--quiet', '--no-trunc', '--filter', 'name=web')
+        return current !== '' && current !== before && current
       })
     const second = await untilReplaced(web)
     await ok('stop', '--time', '1', second)
     await untilReplaced(second)
 
     // A foreground run delivers all output and the exit code.
-    const brief = spawnDocker(
+    const foreground = spawnDocker(
       node,
       'run',
       '--rm',
@@ -189,10 +189,10 @@ needing('docker', 'root').serial(
       '-c',
       'cat; echo end; exit 4',
     )
-    const briefExited = untilExit(brief)
-    brief.stdin.end('begin\n')
-    t.is(await text(brief.stdout), 'begin\nend\n')
-    t.is(await briefExited, 4)
+    const foregroundExited = untilExit(foreground)
+    foreground.stdin.end('begin\n')
+    t.is(await text(foreground.stdout), 'begin\nend\n')
+    t.is(await foregroundExited, 4)
 
     // Attach, then detach with the key sequence. The container keeps running.
     await ok('run', '-dit', '--name', 'shell', '--network', 'none', '--entrypoint', 'sh', IMAGE)

@@ -19,10 +19,10 @@ const CLIENT = 3
 const REPLICAS = 3
 
 /** Starts listening after a delay, and keeps serving for two seconds after SIGTERM. */
-const SLOW = `sleep 1.5; mkdir -p /tmp/w; echo "replica $(hostname)" > /tmp/w/index.html
+const SLOW_SERVER_SCRIPT = `sleep 1.5; mkdir -p /tmp/w; echo "replica $(hostname)" > /tmp/w/index.html
 httpd -f -p 80 -h /tmp/w & trap 'sleep 2; exit 0' TERM; wait`
-/** Passes if the server responds and /tmp/ill does not exist. It always fails if `BAD` is set. */
-const CHECK = 'test -z "$BAD" && test ! -e /tmp/ill && wget -q -O /dev/null localhost'
+/** Passes if the server responds and /tmp/unhealthy does not exist. It always fails if `BAD` is set. */
+const CHECK = 'test -z "$BAD" && test ! -e /tmp/unhealthy && wget -q -O /dev/null localhost'
 
 /** A swarm and the location of its clients. */
 interface Fixture {
@@ -34,7 +34,7 @@ interface Fixture {
 
 type Body = (t: ExecutionContext, fixture: Fixture) => Promise<void>
 
-async function onKernel(t: ExecutionContext, body: Body): Promise<void> {
+async function withKernelBalancer(t: ExecutionContext, body: Body): Promise<void> {
   using hosts = new TestHosts('skt-h', '172.31.81', CLIENT + 1)
   await using swarm = new HostSwarm(hosts, CLIENT)
   await swarm.start()
@@ -43,19 +43,19 @@ async function onKernel(t: ExecutionContext, body: Body): Promise<void> {
   await body(t, { swarm, wrapper, addresses: hosts.addresses.slice(0, CLIENT) })
 }
 
-async function inUserspace(t: ExecutionContext, body: Body): Promise<void> {
+async function withUserspaceBalancer(t: ExecutionContext, body: Body): Promise<void> {
   await using swarm = new TestSwarm(CLIENT, 81)
   await swarm.start()
   await swarm.form(CLIENT)
   await body(t, { swarm, wrapper: [], addresses: swarm.daemons.map((daemon) => daemon.host) })
 }
 
-async function createSlow({ swarm }: Fixture, ...flags: readonly string[]): Promise<void> {
+async function createSlowService({ swarm }: Fixture, ...flags: readonly string[]): Promise<void> {
   const first = swarm.node(0)
   await swarm.loadImage(first)
   const create = ['service', 'create', '--detach', '--name', 'web', '--restart-delay', '0s']
   const publish = ['--publish', `${PORT}:80`, '--replicas', String(REPLICAS)]
-  const program = ['--entrypoint', 'sh', IMAGE, '-c', SLOW]
+  const program = ['--entrypoint', 'sh', IMAGE, '-c', SLOW_SERVER_SCRIPT]
   await skeinOk(first, ...create, ...publish, ...flags, ...program)
   await swarm.untilRunning(first, REPLICAS, 60_000)
 }
@@ -91,7 +91,7 @@ async function untilUpdate(fixture: Fixture, state: string): Promise<void> {
   )
 }
 
-function clock(): string {
+function timestamp(): string {
   return new Date().toISOString()
 }
 
@@ -116,7 +116,7 @@ function startClients({ wrapper, addresses }: Fixture): LoadProcess[] {
 /** Scales up and down, then rolls out a new version, while clients send requests to every node. */
 async function scaleAndRoll(t: ExecutionContext, fixture: Fixture): Promise<void> {
   const { swarm } = fixture
-  await createSlow(fixture, '--update-monitor', '1s')
+  await createSlowService(fixture, '--update-monitor', '1s')
   const clients = startClients(fixture)
   await sleep(1_000)
   await skeinOk(swarm.node(0), 'service', 'scale', '--detach', `web=${2 * REPLICAS}`)
@@ -137,29 +137,29 @@ function becomeUnhealthy(action: 'pause' | 'rollback'): Body {
   return async (t, fixture) => {
     const { swarm } = fixture
     const check = ['--health-cmd', CHECK, '--health-interval', '500ms', '--health-retries', '2']
-    const fast = ['--health-start-period', '6s', '--health-start-interval', '200ms']
-    const careful = ['--update-monitor', '1s', '--update-failure-action', action]
-    await createSlow(fixture, ...check, ...fast, ...careful)
+    const startupFlags = ['--health-start-period', '6s', '--health-start-interval', '200ms']
+    const updateFlags = ['--update-monitor', '1s', '--update-failure-action', action]
+    await createSlowService(fixture, ...check, ...startupFlags, ...updateFlags)
     const clients = startClients(fixture)
     await sleep(1_000)
     const [victim] = await swarm.running(swarm.node(0))
     const pid = victim?.Status.ContainerStatus?.PID ?? 0
-    writeFileSync(`/proc/${pid}/root/tmp/ill`, '')
+    writeFileSync(`/proc/${pid}/root/tmp/unhealthy`, '')
     const unhealthySince = Date.now()
     const failed = await until('the unhealthy task to fail', async () => {
       const tasks = await swarm.tasks(swarm.node(0))
       return tasks.find((task) => task.ID === victim?.ID && task.Status.State === 'failed')
     })
     const elapsedMs = Date.now() - unhealthySince
-    t.log(`${clock()}: stopped ${elapsedMs} ms after it became unhealthy: ${failed.Status.Err}`)
+    t.log(`${timestamp()}: stopped ${elapsedMs} ms after it became unhealthy: ${failed.Status.Err}`)
     t.regex(failed.Status.Err ?? '', /^task: (non-zero exit \(\d+\): )?unhealthy container/)
     const healthy = await swarm.untilRunning(swarm.node(0), REPLICAS, 60_000)
     t.true(healthy.every((task) => task.ID !== victim?.ID))
-    t.log(`${clock()}: replaced`)
+    t.log(`${timestamp()}: replaced`)
     await update(fixture, 'BAD=1')
     await untilUpdate(fixture, action === 'pause' ? 'paused' : 'rollback_completed')
     const { UpdateStatus: status } = await inspectService(fixture)
-    t.log(`${clock()}: ${status?.State}: ${status?.Message}`)
+    t.log(`${timestamp()}: ${status?.State}: ${status?.Message}`)
     const remaining = await swarm.running(swarm.node(0))
     t.is(remaining.length, action === 'pause' ? REPLICAS - 1 : REPLICAS)
     const before = new Set(healthy.map((task) => task.ID))
@@ -172,7 +172,7 @@ function becomeUnhealthy(action: 'pause' | 'rollback'): Body {
   }
 }
 
-interface Kind {
+interface BalancerKind {
   readonly name: string
   readonly run: (t: ExecutionContext, body: Body) => Promise<void>
   readonly test: ConditionalTest
@@ -181,10 +181,16 @@ interface Kind {
   readonly tag: string
 }
 
-const onHosts = needing('namespaces', 'nftables')
-const KINDS: readonly Kind[] = [
-  { name: 'kernel', run: onKernel, test: onHosts, action: 'rollback', tag: '' },
-  { name: 'userspace', run: inUserspace, test: needing(), action: 'pause', tag: ' (long)' },
+const hostTest = needing('namespaces', 'nftables')
+const KINDS: readonly BalancerKind[] = [
+  { name: 'kernel', run: withKernelBalancer, test: hostTest, action: 'rollback', tag: '' },
+  {
+    name: 'userspace',
+    run: withUserspaceBalancer,
+    test: needing(),
+    action: 'pause',
+    tag: ' (long)',
+  },
 ]
 
 for (const { name, run, test, action, tag } of KINDS) {

@@ -8,29 +8,31 @@ import { earlierRelease } from '../harness/releases.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
 /** The daemon with its default flags. */
-const asInstalled: Program = { command: [SKEIN], flags: [] }
-const allowing: Program = { command: [SKEIN], flags: ['--isolation', 'chroot'] }
+const withDefaults: Program = { command: [SKEIN], flags: [] }
+const withChroot: Program = { command: [SKEIN], flags: ['--isolation', 'chroot'] }
 
 /** Runs a command as root with crun and runc hidden. */
-const HIDE = `for tool in crun runc; do
+const HIDE_RUNTIMES_SCRIPT = `for tool in crun runc; do
   for dir in /usr/bin /usr/sbin /usr/local/bin /usr/local/sbin; do
     [ ! -e "$dir/$tool" ] || mount --bind /dev/null "$dir/$tool"
   done
 done
 exec "$@"`
-const wrapper = ['unshare', '--mount', 'sh', '-c', HIDE, 'sh']
+const wrapper = ['unshare', '--mount', 'sh', '-c', HIDE_RUNTIMES_SCRIPT, 'sh']
 
-const found = earlierRelease('0.1.0')
-const root =
+const oldRelease = earlierRelease('0.1.0')
+const missingRoot =
   process.getuid?.() === 0 ? undefined : { need: 'root', reason: 'this process is not root' }
-const rootTest = testUnless(root).serial
-const upgradeTest = testUnless(root ?? ('need' in found ? found : undefined)).serial
+const rootTest = testUnless(missingRoot).serial
+const upgradeTest = testUnless(
+  missingRoot ?? ('need' in oldRelease ? oldRelease : undefined),
+).serial
 const create = ['service', 'create', '--detach', '--name']
 
 rootTest(
   'a node without a container runtime accepts no tasks until its operator allows it',
   async (t) => {
-    await using swarm = new TestSwarm(1, 93, [{ wrapper, program: asInstalled }])
+    await using swarm = new TestSwarm(1, 93, [{ wrapper, program: withDefaults }])
     const node = swarm.node(0)
     await swarm.start()
     await swarm.form(1)
@@ -47,7 +49,7 @@ rootTest(
     )
     t.is((await skein(node, 'node', 'ls', '--quiet')).stderr, '')
 
-    await node.replaceBy(allowing)
+    await node.replaceBy(withChroot)
     await swarm.untilRunning(node, 1)
     t.is((await skein(node, 'node', 'ls')).stderr, '')
   },
@@ -56,8 +58,8 @@ rootTest(
 upgradeTest(
   'services that 0.1.0 ran without containers keep running after the upgrade',
   async (t) => {
-    if ('need' in found) return
-    await using swarm = new TestSwarm(1, 94, [{ wrapper, program: found }])
+    if ('need' in oldRelease) return
+    await using swarm = new TestSwarm(1, 94, [{ wrapper, program: oldRelease }])
     const node = swarm.node(0)
     await swarm.start()
     await swarm.form(1)
@@ -65,20 +67,20 @@ upgradeTest(
     await skeinOk(node, ...create, 'web', '--restart-delay', '0s', IMAGE)
     const [before] = await swarm.untilRunning(node, 1)
 
-    await node.replaceBy(asInstalled)
+    await node.replaceBy(withDefaults)
     await until('a warning', async () => {
       return /n1 accepts no new services, and runs those from/.test(
         (await skein(node, 'node', 'ls')).stderr,
       )
     })
-    const [same] = await swarm.untilRunning(node, 1)
-    t.is(same?.ID, before?.ID)
-    t.is(same?.Status.ContainerStatus?.PID, before?.Status.ContainerStatus?.PID)
+    const [adopted] = await swarm.untilRunning(node, 1)
+    t.is(adopted?.ID, before?.ID)
+    t.is(adopted?.Status.ContainerStatus?.PID, before?.Status.ContainerStatus?.PID)
 
-    process.kill(same?.Status.ContainerStatus?.PID ?? 0, 'SIGKILL')
+    process.kill(adopted?.Status.ContainerStatus?.PID ?? 0, 'SIGKILL')
     await until('the task to be restarted', async () => {
       const [next] = await swarm.running(node)
-      return next !== undefined && next.ID !== same?.ID
+      return next !== undefined && next.ID !== adopted?.ID
     })
     await skeinOk(
       node,

@@ -24,8 +24,8 @@ const COUNTER =
 const LINE = /^(?<service>\w+)\.(?<slot>\d+)\.(?<task>[0-9a-z]{12})@(?<node>\S+) +\| (?<text>.*)$/
 
 /** The logs of plain processes have no per-line timestamps. */
-const untimed = await findMissingContainerSupport()
-const timedTest = testUnless(untimed).serial
+const missingTimestamps = await findMissingContainerSupport()
+const timestampTest = testUnless(missingTimestamps).serial
 
 interface LogLine {
   readonly slot: string
@@ -55,20 +55,20 @@ function counts(output: string, slot: string): number[] {
 }
 
 /**
- * Returns the numbers that a follower received. Lines without timestamps repeat when it resumes, so
- * those are deduplicated.
+ * Returns the numbers that `logs --follow` received. Lines without timestamps repeat when it
+ * resumes, so those are deduplicated.
  */
 function followed(output: string, slot: string): number[] {
   const numbers = counts(output, slot)
-  return untimed === undefined ? numbers : [...new Set(numbers)]
+  return missingTimestamps === undefined ? numbers : [...new Set(numbers)]
 }
 
-function isWithoutGap(numbers: readonly number[]): boolean {
+function isConsecutive(numbers: readonly number[]): boolean {
   return numbers.every((number, index) => index === 0 || number === (numbers[index - 1] ?? 0) + 1)
 }
 
 /** A running `service logs --follow` command. */
-class Follower {
+class LogFollower {
   readonly #child: ChildProcess
   out = ''
   err = ''
@@ -118,7 +118,7 @@ test.serial("a manager returns the logs of a service's tasks on all nodes", asyn
     t.true(taskLines.every((line) => task.ID.startsWith(line.task)))
     t.is(taskLines[0]?.text, 'hello')
     t.is(counts(all.stdout, slot)[0], 1)
-    t.true(isWithoutGap(counts(all.stdout, slot)))
+    t.true(isConsecutive(counts(all.stdout, slot)))
     t.true(
       lines(all.stderr).some((line) => line.slot === slot && line.text === 'problem 10'),
       'standard error must stay separate',
@@ -132,14 +132,14 @@ test.serial("a manager returns the logs of a service's tasks on all nodes", asyn
   const stamped = await skeinOk(first, 'service', 'logs', '-t', '--no-task-ids', 'web')
   t.regex(stamped, /^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d+Z web\.\d@\S+ +\| /)
 
-  const refused = await skein(second, 'service', 'logs', 'web')
-  t.is(refused.code, 1)
-  t.regex(refused.stderr, /not a swarm manager/)
+  const rejected = await skein(second, 'service', 'logs', 'web')
+  t.is(rejected.code, 1)
+  t.regex(rejected.stderr, /not a swarm manager/)
   const missing = await skein(first, 'service', 'logs', 'none')
   t.is(missing.stderr, 'no such task or service: none\n')
 })
 
-timedTest('--tail and --since apply to each task (long)', async (t) => {
+timestampTest('--tail and --since apply to each task (long)', async (t) => {
   await using swarm = new TestSwarm(2, 36)
   await swarm.start()
   await swarm.form(1)
@@ -171,7 +171,7 @@ test.serial('--follow picks up new tasks and resumes after a node was down', asy
   await swarm.tolerateSlowStarts()
   await startCounters(swarm, 2)
   const [first, second] = [swarm.node(0), swarm.node(1)]
-  using follower = new Follower(first, '--tail', '1', 'web')
+  using follower = new LogFollower(first, '--tail', '1', 'web')
   await until('lines from both tasks', async () => slots(follower.out).join() === '1,2')
 
   const nodes = await swarm.nodes(first)
@@ -195,13 +195,16 @@ test.serial('--follow picks up new tasks and resumes after a node was down', asy
   t.regex(partial.stderr, /error from daemon in stream: Error grabbing logs: .*incomplete log/)
   t.true(partial.stderr.includes(warning))
 
-  const missed = counts(follower.out, slot).length
+  const countBeforeRestart = counts(follower.out, slot).length
   await second.start()
   await until('the task to be followed again', async () => {
-    return counts(follower.out, slot).length > missed + 10
+    return counts(follower.out, slot).length > countBeforeRestart + 10
   })
-  t.true(isWithoutGap(followed(follower.out, slot)), 'no line may be lost while the daemon is down')
-  t.true(isWithoutGap(followed(follower.out, other)))
+  t.true(
+    isConsecutive(followed(follower.out, slot)),
+    'no line may be lost while the daemon is down',
+  )
+  t.true(isConsecutive(followed(follower.out, other)))
 
   await swarm.untilReady(first, 2)
   await skeinOk(first, 'service', 'scale', '--detach', 'web=3')

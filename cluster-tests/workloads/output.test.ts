@@ -11,7 +11,7 @@ import { docker } from '../harness/docker.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
 const SMALL_LOG = ['--log-opt', 'max-size=10k', '--log-opt', 'max-file=3']
-const COUNT = 'for i in 1 2 3 4 5; do seq ${i}0000 ${i}9999; usleep 50000; done'
+const COUNT_SCRIPT = 'for i in 1 2 3 4 5; do seq ${i}0000 ${i}9999; usleep 50000; done'
 const NUMBERS = Array.from({ length: 50_000 }, (_, index) => `${10_000 + index}\n`).join('')
 
 /** Starts a docker CLI whose output is not read until `finish` is called. */
@@ -65,16 +65,20 @@ needing('docker', 'root').serial('output is never truncated silently', async (t)
     t.is((await client.finish()).code, 137)
   }
 
-  // Logs rotate, and keep a last line without a newline.
-  await docker(manager, ...runArgs('rotated', SMALL_LOG, `${COUNT}; printf end`))
-  const { stdout: kept } = await docker(manager, 'logs', 'rotated')
-  t.true(`${NUMBERS}end`.endsWith(kept) && kept.length > 2000 && kept.length < 4000, kept)
+  // Logs are rotated, and an unterminated final line is preserved.
+  await docker(manager, ...runArgs('rotated', SMALL_LOG, `${COUNT_SCRIPT}; printf end`))
+  const { stdout: retained } = await docker(manager, 'logs', 'rotated')
+  t.true(
+    `${NUMBERS}end`.endsWith(retained) && retained.length > 2000 && retained.length < 4000,
+    retained,
+  )
 
-  // A task on another node: its log rotates under a follower; exec and attach are relayed.
-  const script = `echo up; until [ -e /tmp/count ]; do usleep 20000; done; ${COUNT}
+  // For a task on another node, the log is rotated during `logs --follow`, and exec and attach are
+  // relayed.
+  const script = `echo up; until [ -e /tmp/count ]; do usleep 20000; done; ${COUNT_SCRIPT}
     until [ -e /tmp/zeros ]; do usleep 20000; done
     until [ -e /tmp/last ]; do printf x; usleep 20000; done; ${zeros}`
-  const service = ['--name', 'far', '--constraint', 'node.role==worker', ...SMALL_LOG]
+  const service = ['--name', 'remote', '--constraint', 'node.role==worker', ...SMALL_LOG]
   const options = ['--detach', '--restart-condition', 'none', '--entrypoint', 'sh']
   await skeinOk(manager, 'service', 'create', ...service, ...options, IMAGE, '-c', script)
   const [task] = await swarm.untilRunning(manager, 1)
@@ -104,12 +108,15 @@ needing('docker', 'root').serial('output is never truncated silently', async (t)
 
   // Stop the daemon while two clients are waiting for output. One of their containers has already
   // exited with 0.
-  const ended = await stalledClient(manager, ...runArgs('cut', ['-t'], 'head -c 600000 /dev/zero'))
+  const exitedClient = await stalledClient(
+    manager,
+    ...runArgs('interrupted', ['-t'], 'head -c 600000 /dev/zero'),
+  )
   await docker(manager, ...runArgs('quiet', ['--detach', '--tty'], 'echo up; sleep 600'))
   const following = await stalledClient(manager, 'logs', '--follow', 'quiet')
   await manager.kill('SIGTERM')
   await manager.start()
-  const { code, bytes } = await ended.finish()
+  const { code, bytes } = await exitedClient.finish()
   t.is(code === 0, bytes.length === 600_000, `exit code ${String(code)}, ${bytes.length} bytes`)
   t.not((await following.finish()).code, 0)
   await docker(manager, 'rm', '--force', 'quiet')

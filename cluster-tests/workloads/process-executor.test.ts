@@ -113,8 +113,8 @@ test.serial('without a leader, a restarted process responds on its new port (lon
   const [before] = swarm.containerPids([second])
   process.kill(before ?? 0, 'SIGKILL')
   await until('a replacement process', async () => {
-    const now = swarm.containerPids([second])
-    return Promise.resolve(now.length === 1 && now[0] !== before)
+    const current = swarm.containerPids([second])
+    return Promise.resolve(current.length === 1 && current[0] !== before)
   })
   await until('its own replica to respond', () => fetchText(second.host, 8045))
   await first.start()
