@@ -95,7 +95,7 @@ test('the error for a membership file from a newer release names that release', 
   await mkdir(path)
   const record = { ...RECORD, version: FORMAT_NEWEST + 1, release: '7.8.9', unheardOf: true }
   await writeFile(join(path, 'membership.json'), JSON.stringify(record))
-  const message = 'membership file: requires Skein 7.8.9 or later'
+  const message = 'membership file requires Skein 7.8.9 or later'
   await t.throwsAsync(readMembership(path), { code: 'NEWER_FORMAT', message })
 })
 

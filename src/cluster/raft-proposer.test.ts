@@ -4,7 +4,7 @@ import { SwarmError, type ErrorCode } from '../base/errors.ts'
 import { seededRandom } from '../base/random.ts'
 import type { Mesh } from '../mesh/ports.ts'
 import { SimulatedClock } from '../raft/runtime/in-memory/simulated-clock.ts'
-import { decodeTransaction, encodeTransaction, formatIn } from '../store/codec.ts'
+import { decodeTransaction, encodeTransaction, readFormatByte } from '../store/codec.ts'
 import { fields, identifier } from '../store/transactions/shape.ts'
 import { Store } from '../store/store.ts'
 import type { StoredObject, TableDefinition } from '../store/table-definition.ts'
@@ -68,7 +68,7 @@ class TestNode {
 
   async #attempt(at: string, data: Uint8Array, signal?: AbortSignal): Promise<TransactionResult> {
     const transaction = decodeTransaction(data, tables)
-    this.formats.push(formatIn(data))
+    this.formats.push(readFormatByte(data))
     this.attempts.push({ at, requestId: transaction.requestId })
     const [outcome = 'applied', ...rest] = this.#outcomes
     if (rest.length > 0) this.#outcomes = rest
@@ -76,7 +76,7 @@ class TestNode {
     if (outcome !== 'applied' && outcome !== 'silence')
       throw new SwarmError(outcome, `test: ${outcome}`)
     if (this.isBehind) return { ok: true, index: this.store.index + 1 }
-    return this.store.applyTransaction(transaction, this.store.index + 1, formatIn(data))
+    return this.store.applyTransaction(transaction, this.store.index + 1, readFormatByte(data))
   }
 }
 

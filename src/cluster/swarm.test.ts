@@ -231,7 +231,7 @@ test('a newer format stops Raft but not the tasks, and the error names the relea
   const swarm = await fixture.open()
   await until(() => swarm.leaderId() !== undefined)
   await t.throwsAsync(defined(swarm.member, 'member').raft.apply(newerFormatEntry()))
-  const needed = /log entry of format \d+: requires Skein 7\.8\.9 or later/
+  const needed = /log entry of format \d+ requires Skein 7\.8\.9 or later/
   await until(() => swarm.status().state === 'error')
   t.regex(swarm.status().error, needed)
   t.notRegex(swarm.status().error, /keeps trying/)

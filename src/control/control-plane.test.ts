@@ -5,11 +5,11 @@ import type { Task } from '../store/tables/tasks.ts'
 import { nodeDraft, serviceSpec } from '../store/testing/fixtures.ts'
 import { NODE_DOWN_GRACE_MS } from './node-planner.ts'
 import { FakeSwarm } from './testing/fake-swarm.ts'
-import { SECOND_NS, image, perNode, slots, withTemplate } from './testing/specs.ts'
+import { SECOND_NS, withImage, perNode, slots, withTemplate } from './testing/specs.ts'
 
 test('a new service is allocated, scheduled and assigned in one transaction', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(3)
+  await swarm.start(3)
   const before = swarm.controlTransactions
   const id = swarm.createService(
     serviceSpec('web', 6, {
@@ -37,7 +37,7 @@ test('a new service is allocated, scheduled and assigned in one transaction', as
 
 test('an idle swarm writes nothing', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(3)
+  await swarm.start(3)
   swarm.createService(serviceSpec('web', 3))
   await swarm.settle(500)
   const { index } = swarm.store
@@ -47,7 +47,7 @@ test('an idle swarm writes nothing', async (t) => {
 
 test('fifty replicas take one transaction and four hundred take a few', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(3)
+  await swarm.start(3)
   const before = swarm.controlTransactions
   const fifty = swarm.createService(serviceSpec('fifty', 50))
   await swarm.clock.advance(5)
@@ -61,7 +61,7 @@ test('fifty replicas take one transaction and four hundred take a few', async (t
 
 test('scaling up keeps running tasks and fills free slots', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(2)
+  await swarm.start(2)
   const id = swarm.createService(serviceSpec('web', 2))
   await swarm.settle()
   const first = swarm.running(id).map((task) => task.id)
@@ -75,7 +75,7 @@ test('scaling up keeps running tasks and fills free slots', async (t) => {
 
 test('scaling down removes tasks from the busiest node', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(1)
+  await swarm.start(1)
   const id = swarm.createService(serviceSpec('web', 3))
   await swarm.settle()
   swarm.addNode('n1')
@@ -91,7 +91,7 @@ test('scaling down removes tasks from the busiest node', async (t) => {
 
 test('the tasks of a removed service are deleted once they have stopped', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(2)
+  await swarm.start(2)
   const id = swarm.createService(serviceSpec('web', 3))
   await swarm.settle()
   swarm.write([{ type: 'remove', table: 'services', id }])
@@ -104,7 +104,7 @@ test('the tasks of a removed service are deleted once they have stopped', async 
 
 test('a deleted task is replaced', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(2)
+  await swarm.start(2)
   const id = swarm.createService(serviceSpec('web', 2))
   await swarm.settle()
   const [victim] = swarm.running(id)
@@ -115,17 +115,17 @@ test('a deleted task is replaced', async (t) => {
 
 test('tasks on an unreachable node are rescheduled only after the grace period', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(3)
+  await swarm.start(3)
   const id = swarm.createService(serviceSpec('web', 6))
   await swarm.settle()
-  swarm.silent.add('n2')
+  swarm.unreachable.add('n2')
   await swarm.settle(NODE_DOWN_GRACE_MS - 500)
   t.is(swarm.store.get('nodes', 'n2')?.status.state, 'ready')
   t.deepEqual(perNode(swarm.running(id)), { n0: 2, n1: 2, n2: 2 })
   await swarm.settle(1_700)
   t.is(swarm.store.get('nodes', 'n2')?.status.state, 'down')
   t.deepEqual(perNode(swarm.running(id)), { n0: 3, n1: 3 })
-  swarm.silent.delete('n2')
+  swarm.unreachable.delete('n2')
   await swarm.settle(1_000)
   t.is(swarm.store.get('nodes', 'n2')?.status.state, 'ready')
   t.deepEqual(perNode(swarm.running(id)), { n0: 3, n1: 3 }, 'no task moves back')
@@ -136,27 +136,27 @@ test('tasks on an unreachable node are rescheduled only after the grace period',
 
 test('a down node shows the outage reason that it reported', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(3)
+  await swarm.start(3)
   swarm.outages.set('n1', 'raft log: the disk is full')
-  swarm.silent.add('n1').add('n2')
+  swarm.unreachable.add('n1').add('n2')
   await swarm.settle(NODE_DOWN_GRACE_MS + 1_000)
   const message = (id: string): string | undefined => swarm.store.get('nodes', id)?.status.message
   t.is(message('n1'), 'raft log: the disk is full')
   t.is(message('n2'), 'heartbeat failure')
-  swarm.silent.delete('n1')
+  swarm.unreachable.delete('n1')
   await swarm.settle(1_000)
   t.is(message('n1'), '')
 })
 
 test('a node is marked down after two of the configured heartbeat periods', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(2)
+  await swarm.start(2)
   const cluster = swarm.store.cluster()
   assert(cluster !== undefined, 'begun')
   const spec = { ...cluster.spec, Dispatcher: { HeartbeatPeriod: 30 * SECOND_NS } }
   const { version } = cluster.meta
   swarm.write([{ type: 'update', table: 'cluster', version, object: { ...cluster, spec } }])
-  swarm.silent.add('n1')
+  swarm.unreachable.add('n1')
   await swarm.settle(59_000)
   t.is(swarm.store.get('nodes', 'n1')?.status.state, 'ready')
   await swarm.settle(2_000)
@@ -165,8 +165,8 @@ test('a node is marked down after two of the configured heartbeat periods', asyn
 
 test('a new leader gives every node the full grace period', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(2)
-  swarm.silent.add('n1')
+  await swarm.start(2)
+  swarm.unreachable.add('n1')
   await swarm.settle(NODE_DOWN_GRACE_MS - 1_000)
   await swarm.depose()
   swarm.control.start()
@@ -178,7 +178,7 @@ test('a new leader gives every node the full grace period', async (t) => {
 
 test('a node that leaves is down immediately and stays down while its links are up', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(2)
+  await swarm.start(2)
   const id = swarm.createService(serviceSpec('web', 2))
   await swarm.settle()
   const leave = { status: { state: 'down', message: 'left the swarm' } } as const
@@ -186,9 +186,9 @@ test('a node that leaves is down immediately and stays down while its links are 
   await swarm.settle(20_000)
   t.is(swarm.store.get('nodes', 'n1')?.status.state, 'down')
   t.deepEqual(perNode(swarm.running(id)), { n0: 2 })
-  swarm.silent.add('n1')
+  swarm.unreachable.add('n1')
   await swarm.settle(3_000)
-  swarm.silent.delete('n1')
+  swarm.unreachable.delete('n1')
   await swarm.settle(600)
   t.is(
     swarm.store.get('nodes', 'n1')?.status.state,
@@ -199,7 +199,7 @@ test('a node that leaves is down immediately and stays down while its links are 
 
 test('draining moves only that node’s tasks, and pausing only stops new assignments', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(3)
+  await swarm.start(3)
   const id = swarm.createService(serviceSpec('web', 6))
   await swarm.settle()
   const unaffected = swarm.running(id).filter((task) => task.nodeId !== 'n0')
@@ -216,7 +216,7 @@ test('draining moves only that node’s tasks, and pausing only stops new assign
 
 test('tasks of a removed node are orphaned and replaced', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(2)
+  await swarm.start(2)
   const id = swarm.createService(serviceSpec('web', 2))
   await swarm.settle()
   swarm.write([{ type: 'remove', table: 'nodes', id: 'n1' }])
@@ -228,7 +228,7 @@ test('tasks of a removed node are orphaned and replaced', async (t) => {
 
 test('a published port goes to the first service, then to the second once it is free', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(1)
+  await swarm.start(1)
   const EndpointSpec = { Ports: [{ TargetPort: 80, PublishedPort: 8080 }] }
   const web = swarm.createService(serviceSpec('web', 1, { EndpointSpec }))
   t.throws(() => swarm.createService(serviceSpec('two', 1, { EndpointSpec })), {
@@ -249,7 +249,7 @@ test('a published port goes to the first service, then to the second once it is 
 
 test('tasks are rejected when their node no longer meets constraints or reservations', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(2)
+  await swarm.start(2)
   const restrictions = {
     Placement: { Constraints: ['node.labels.disk!=hdd'] },
     Resources: { Reservations: { NanoCPUs: 1e9 } },
@@ -270,7 +270,7 @@ test('tasks are rejected when their node no longer meets constraints or reservat
 
 test('a global service has one task on each eligible node', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(3)
+  await swarm.start(3)
   const id = swarm.createService({ ...serviceSpec('agent'), Mode: { Global: {} } })
   await swarm.settle()
   t.deepEqual(perNode(swarm.running(id)), { n0: 1, n1: 1, n2: 1 })
@@ -280,15 +280,15 @@ test('a global service has one task on each eligible node', async (t) => {
   await swarm.settle(600)
   t.deepEqual(perNode(swarm.running(id)), { n1: 1, n2: 1, n3: 1 })
   const [paused] = swarm.running(id).filter((task) => task.nodeId === 'n1')
-  swarm.silent.add('n2')
+  swarm.unreachable.add('n2')
   await swarm.settle(NODE_DOWN_GRACE_MS + 1_000)
   t.deepEqual(perNode(swarm.running(id)), { n1: 1, n3: 1 })
-  swarm.silent.delete('n2')
+  swarm.unreachable.delete('n2')
   swarm.setAvailability('n0', 'active')
   await swarm.settle(1_000)
   t.deepEqual(perNode(swarm.running(id)), { n0: 1, n1: 1, n2: 1, n3: 1 })
   t.true(swarm.running(id).some((task) => task.id === paused?.id))
-  swarm.updateService(id, (spec) => image(spec, 'web:2'))
+  swarm.updateService(id, (spec) => withImage(spec, 'web:2'))
   await swarm.settle(10_000)
   const old = swarm.running(id).filter((task) => task.spec.ContainerSpec.Image === 'web:1')
   t.deepEqual(perNode(old), { n1: 1 }, 'a paused node keeps its task')
@@ -301,13 +301,13 @@ test('a global service has one task on each eligible node', async (t) => {
 
 test('only the most recent finished tasks of a slot are kept', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(1)
+  await swarm.start(1)
   const id = swarm.createService(serviceSpec('web', 1))
   await swarm.settle()
   for (let round = 0; round < 9; round += 1) {
     const [task] = swarm.running(id)
     if (task === undefined) throw new Error('no task is running')
-    swarm.end(task, 'failed')
+    swarm.endTask(task, 'failed')
     await swarm.settle()
   }
   t.is(swarm.tasks(id).length, 6)
@@ -316,7 +316,7 @@ test('only the most recent finished tasks of a slot are kept', async (t) => {
 
 test('a rejected plan is recomputed, and an unknown outcome creates no duplicates', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(2)
+  await swarm.start(2)
   swarm.rejections.push(
     new SwarmError('OUT_OF_SEQUENCE', 'overtaken'),
     new SwarmError('NO_LEADER', 'no leader'),
@@ -330,7 +330,7 @@ test('a rejected plan is recomputed, and an unknown outcome creates no duplicate
 
 test('a plan that loses a race with a user’s update is recomputed from that update', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(2)
+  await swarm.start(2)
   swarm.latencyMs = 20
   const id = swarm.createService(serviceSpec('web', 3))
   await swarm.clock.advance(5)
@@ -342,7 +342,7 @@ test('a plan that loses a race with a user’s update is recomputed from that up
 
 test('duplicate tasks in a slot are reduced to one', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(2)
+  await swarm.start(2)
   const id = swarm.createService(serviceSpec('web', 2))
   await swarm.settle()
   const [task] = swarm.running(id)
@@ -360,11 +360,11 @@ test('duplicate tasks in a slot are reduced to one', async (t) => {
 
 test('a replacement waits at most a minute for a task that does not stop', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(1)
+  await swarm.start(1)
   swarm.behaviours.set('hang:1', 'hang')
-  const id = swarm.createService(image(serviceSpec('web'), 'hang:1'))
+  const id = swarm.createService(withImage(serviceSpec('web'), 'hang:1'))
   await swarm.settle()
-  swarm.updateService(id, (spec) => image(spec, 'web:2'))
+  swarm.updateService(id, (spec) => withImage(spec, 'web:2'))
   await swarm.settle(55_000)
   const replacement = (): Task | undefined =>
     swarm.tasks(id).find((task) => task.spec.ContainerSpec.Image === 'web:2')

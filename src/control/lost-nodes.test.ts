@@ -5,20 +5,20 @@ import { serviceSpec } from '../store/testing/fixtures.ts'
 import { removeNetwork } from './commands/network-commands.ts'
 import { NODE_DOWN_GRACE_MS, NODE_RESTART_GRACE_MS } from './node-planner.ts'
 import { FakeSwarm } from './testing/fake-swarm.ts'
-import { image, perNode, withTemplate } from './testing/specs.ts'
+import { withImage, perNode, withTemplate } from './testing/specs.ts'
 
 /**
  * Creates three nodes and a service with one task on each, attached to a network, then kills `n2`.
  */
 async function swarmWithDeadNode(graceMs: number): Promise<{ swarm: FakeSwarm; id: string }> {
   const swarm = new FakeSwarm()
-  await swarm.begin(3)
+  await swarm.start(3)
   const spec = { Name: 'back' }
   swarm.write([{ type: 'create', table: 'networks', object: { id: 'back', spec } }])
   const Networks = [{ Target: 'back' }]
   const id = swarm.createService(withTemplate(serviceSpec('web', 3), { Networks }))
   await swarm.settle()
-  swarm.silent.add('n2')
+  swarm.unreachable.add('n2')
   await swarm.settle(graceMs)
   return { swarm, id }
 }
@@ -82,7 +82,7 @@ test('removing a slot deletes its task on a dead node', async (t) => {
 
 test('a global service keeps no tasks on removed nodes', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(1)
+  await swarm.start(1)
   const id = swarm.createService({ ...serviceSpec('agent'), Mode: { Global: {} } })
   for (let round = 1; round <= 20; round += 1) {
     swarm.addNode(`n${round}`)
@@ -99,7 +99,7 @@ test('a global service keeps no tasks on removed nodes', async (t) => {
 
 test('a returning node keeps the tasks whose replacements have not started', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(3)
+  await swarm.start(3)
   swarm.updateNode('n2', (node) => ({ spec: { ...node.spec, Labels: { disk: 'ssd' } } }))
   const Placement = { Constraints: ['node.labels.disk==ssd'] }
   const pinned = swarm.createService(withTemplate(serviceSpec('only', 2), { Placement }))
@@ -111,11 +111,11 @@ test('a returning node keeps the tasks whose replacements have not started', asy
   }
   const before = idsOnNode()
   t.is(before.length, 3)
-  swarm.silent.add('n2')
+  swarm.unreachable.add('n2')
   await swarm.settle(NODE_DOWN_GRACE_MS + 1_000)
   t.is(swarm.store.get('nodes', 'n2')?.status.state, 'down')
   t.is(swarm.tasks(pinned).length, 4, 'the replacements are waiting for a node')
-  swarm.silent.delete('n2')
+  swarm.unreachable.delete('n2')
   await swarm.settle(1_000)
   t.deepEqual(idsOnNode(), before)
   t.is(swarm.running(pinned).length, 2)
@@ -123,15 +123,15 @@ test('a returning node keeps the tasks whose replacements have not started', asy
 
 test('an update of a global service does not wait for a node that is down', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(3)
+  await swarm.start(3)
   const id = swarm.createService({ ...serviceSpec('agent'), Mode: { Global: {} } })
   await swarm.settle()
-  swarm.silent.add('n2')
+  swarm.unreachable.add('n2')
   await swarm.settle(NODE_DOWN_GRACE_MS + 1_000)
-  swarm.updateService(id, (spec) => image(spec, 'web:2'))
+  swarm.updateService(id, (spec) => withImage(spec, 'web:2'))
   await swarm.settle(20_000)
   t.is(swarm.service(id).updateStatus?.state, 'completed')
-  swarm.silent.delete('n2')
+  swarm.unreachable.delete('n2')
   await swarm.settle(5_000)
   const images = swarm.running(id).map((task) => task.spec.ContainerSpec.Image)
   t.deepEqual(images, ['web:2', 'web:2', 'web:2'])
@@ -139,11 +139,11 @@ test('an update of a global service does not wait for a node that is down', asyn
 
 test('a node that announced a daemon restart gets a longer grace period', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(2)
+  await swarm.start(2)
   const id = swarm.createService(serviceSpec('web', 2))
   await swarm.settle()
   swarm.restarting.add('n1')
-  swarm.silent.add('n1')
+  swarm.unreachable.add('n1')
   await swarm.settle(NODE_RESTART_GRACE_MS - 1_000)
   t.deepEqual(perNode(swarm.running(id)), { n0: 1, n1: 1 })
   await swarm.settle(2_000)

@@ -5,7 +5,7 @@
  */
 import { Packr } from 'msgpackr'
 import { SwarmError, errorText, isSwarmError } from '../base/errors.ts'
-import { FORMAT_FIRST, FORMAT_NEWEST, newerFormat } from './format.ts'
+import { FORMAT_FIRST, FORMAT_NEWEST, newerFormatError } from './format.ts'
 import { isRecord, toPlain } from './plain-value.ts'
 import type { TableDefinitions } from './tables.ts'
 import { asTransaction } from './transactions/transaction-shape.ts'
@@ -53,7 +53,7 @@ export function encodeTransaction(
 }
 
 /** Returns an entry's format byte, or 0 if the entry is empty. */
-export function formatIn(bytes: Uint8Array): number {
+export function readFormatByte(bytes: Uint8Array): number {
   return bytes[0] ?? 0
 }
 
@@ -63,23 +63,23 @@ export function formatIn(bytes: Uint8Array): number {
  */
 export function decodeTransaction(bytes: Uint8Array, tables?: TableDefinitions): Transaction {
   assertSize(bytes)
-  const format = formatIn(bytes)
-  if (format < FORMAT_FIRST || format > FORMAT_NEWEST) throw unknownFormat(bytes)
+  const format = readFormatByte(bytes)
+  if (format < FORMAT_FIRST || format > FORMAT_NEWEST) throw unknownFormatError(bytes)
   return asTransaction(unpack(bytes.subarray(1)), { format, tables })
 }
 
 /** An entry that raises the format names the required release. Any other entry is corrupt. */
-function unknownFormat(bytes: Uint8Array): SwarmError {
-  const format = formatIn(bytes)
-  const raise = actionsIn(bytes).find((action) => {
+function unknownFormatError(bytes: Uint8Array): SwarmError {
+  const format = readFormatByte(bytes)
+  const raise = peekActions(bytes).find((action) => {
     return isRecord(action) && action['type'] === 'raiseFormat' && action['format'] === format
   })
-  if (isRecord(raise)) return newerFormat(`log entry of format ${format}`, raise['release'])
+  if (isRecord(raise)) return newerFormatError(`log entry of format ${format}`, raise['release'])
   return new SwarmError('INVALID_ARGUMENT', `transaction: unknown format ${format}`)
 }
 
 /** Returns an entry's actions without validating them, or an empty list if there are none. */
-function actionsIn(bytes: Uint8Array): readonly unknown[] {
+function peekActions(bytes: Uint8Array): readonly unknown[] {
   try {
     const body = unpack(bytes.subarray(1))
     const actions = isRecord(body) ? body['actions'] : undefined

@@ -36,8 +36,8 @@ export function formatOf(store: FormatSource): number {
 }
 
 /** Builds the error for data that only `release` and later releases can read. */
-export function newerFormat(subject: string, release: unknown): SwarmError {
+export function newerFormatError(subject: string, release: unknown): SwarmError {
   const needed =
     typeof release === 'string' ? `Skein ${release} or later` : 'a newer version of Skein'
-  return new SwarmError('NEWER_FORMAT', `${subject}: requires ${needed}`)
+  return new SwarmError('NEWER_FORMAT', `${subject} requires ${needed}`)
 }

@@ -7,7 +7,7 @@
 import { SwarmError, isSwarmError } from '../base/errors.ts'
 import type { Index } from '../raft/core/log/entry.ts'
 import type { CommittedEntry, StateMachine } from '../raft/runtime/ports.ts'
-import { decodeTransaction, formatIn } from './codec.ts'
+import { decodeTransaction, readFormatByte } from './codec.ts'
 import { formatOf } from './format.ts'
 import { readSnapshot, writeSnapshot } from './snapshot.ts'
 import { Store, rejectedResult } from './store.ts'
@@ -37,7 +37,7 @@ export class StoreStateMachine implements StateMachine<TransactionResult> {
   }
 
   #applyOne(entry: CommittedEntry): TransactionResult {
-    const format = formatIn(entry.data)
+    const format = readFormatByte(entry.data)
     let transaction: Transaction
     try {
       transaction = decodeTransaction(entry.data, this.store.tables)

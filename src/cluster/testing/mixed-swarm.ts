@@ -17,7 +17,7 @@ import {
   SimulatedClock,
 } from '../../raft/index.ts'
 import type { CommittedEntry, Server, StateMachine, Transport } from '../../raft/index.ts'
-import { encodeTransaction, formatIn } from '../../store/codec.ts'
+import { encodeTransaction, readFormatByte } from '../../store/codec.ts'
 import { FORMAT_FIRST, FORMAT_NEWEST, formatOf } from '../../store/format.ts'
 import { StoreStateMachine } from '../../store/state-machine.ts'
 import { clusterDraft, nodeDraft, transactionOf } from '../../store/testing/fixtures.ts'
@@ -46,7 +46,7 @@ class OldMachine implements StateMachine<TransactionResult> {
 
   apply(entries: readonly CommittedEntry[]): readonly TransactionResult[] {
     for (const { data } of entries)
-      if (formatIn(data) !== FORMAT_FIRST) this.unreadable.push(formatIn(data))
+      if (readFormatByte(data) !== FORMAT_FIRST) this.unreadable.push(readFormatByte(data))
     return this.inner.apply(entries)
   }
 
@@ -104,7 +104,7 @@ export class MixedSwarm {
       const { format, old } = this.node(to)
       const formats = entries
         .filter(({ type }) => type === 'normal')
-        .map(({ data }) => formatIn(data))
+        .map(({ data }) => readFormatByte(data))
       old.unreadable.push(...formats.filter((entryFormat) => entryFormat > format))
       return false
     })

@@ -7,7 +7,7 @@
 import { SwarmError } from '../../base/errors.ts'
 import type { Line, Message, SnapshotTransfer, Transport } from '../../raft/index.ts'
 import type { TransportHandler } from '../../raft/index.ts'
-import { formatIn } from '../../store/codec.ts'
+import { readFormatByte } from '../../store/codec.ts'
 import { FORMAT_NEWEST } from '../../store/format.ts'
 import type { MemberFormats } from './member-formats.ts'
 
@@ -65,5 +65,7 @@ export class FormatGate implements Transport {
 /** Configuration changes belong to Raft and are the same in all formats. */
 function isReadable(message: Message, format: number): boolean {
   if (message.type !== 'app') return true
-  return message.entries.every(({ type, data }) => type !== 'normal' || formatIn(data) <= format)
+  return message.entries.every(
+    ({ type, data }) => type !== 'normal' || readFormatByte(data) <= format,
+  )
 }

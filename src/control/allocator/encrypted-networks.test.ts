@@ -11,7 +11,7 @@ const SAFE: NetworkSpec = { Name: 'safe', Options: { encrypted: '' } }
 test('tasks on an encrypted network run only on nodes that support encryption', async (t) => {
   const swarm = new FakeSwarm(1, 24, 2)
   const { store } = swarm
-  await swarm.begin(1)
+  await swarm.start(1)
   const create = (spec: NetworkSpec) => createNetwork(store, { id: spec.Name, spec })
   t.throws(() => create({ ...SAFE, Ingress: true }), { message: /put the services on an/ })
   t.throws(() => create({ ...SAFE, Driver: 'bridge' }), { message: /bridge has no option/ })
@@ -35,7 +35,7 @@ test('tasks on an encrypted network run only on nodes that support encryption', 
 
 test('an encrypted network cannot be created while the swarm has 0.1.0 nodes', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(1)
+  await swarm.start(1)
   t.throws(() => createNetwork(swarm.store, { id: 'safe', spec: SAFE }), {
     code: 'FAILED_PRECONDITION',
     message: /has Skein 0\.1\.0 nodes, which would send in clear text/,

@@ -185,7 +185,7 @@ test('addresses come from the configured IP range, skipping reserved ones', (t) 
 
 test('services waiting for an address are written once and get the next free one', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(1)
+  await swarm.start(1)
   const spec = { Name: 'tiny', IPAM: { Config: [{ Subnet: '172.30.7.0/29' }] } }
   swarm.write(createNetwork(swarm.store, { id: 'tiny', spec }))
   const ids: string[] = []

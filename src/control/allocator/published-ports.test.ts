@@ -10,7 +10,7 @@ function publishing(name: string, ...Ports: readonly PortConfig[]): ServiceSpec 
 
 test('an unspecified port gets a unique number from the dynamic range, in host mode too', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(2)
+  await swarm.start(2)
   const unspecified = { TargetPort: 80 }
   const ids = [
     swarm.createService(publishing('host', { ...unspecified, PublishMode: 'host' })),
@@ -28,7 +28,7 @@ test('an unspecified port gets a unique number from the dynamic range, in host m
 
 test('ports that nodes use to talk to each other are rejected', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(1)
+  await swarm.start(1)
   swarm.updateNode('n0', () => ({ addresses: ['/ip4/192.0.2.1/tcp/2399'] }))
   const create = (port: Partial<PortConfig>): string =>
     swarm.createService(publishing('web', { TargetPort: 80, ...port }))

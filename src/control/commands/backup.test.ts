@@ -22,7 +22,7 @@ async function createSwarm(
   for (const [index, hostname] of hostnames.entries()) {
     swarm.addNode(`n${index}`, { description: { ...nodeDraft('').description, hostname } })
   }
-  await swarm.begin(0)
+  await swarm.start(0)
   return swarm
 }
 
@@ -31,7 +31,7 @@ async function backUp(spec: ServiceSpec, format?: number): Promise<SavedObject> 
   const id = swarm.createService(spec)
   await swarm.settle()
   const isJob = (spec.Mode?.ReplicatedJob ?? spec.Mode?.GlobalJob) !== undefined
-  for (const task of isJob ? swarm.running(id) : []) swarm.end(task, 'complete')
+  for (const task of isJob ? swarm.running(id) : []) swarm.endTask(task, 'complete')
   await swarm.settle()
   return savedService(swarm)
 }
@@ -104,7 +104,7 @@ test('a service is not resumed where a slot would start without its data', async
 
   const duplicates = await createSwarm(['a', 'b', 'b'])
   await restore(duplicates, saved)
-  await t.throwsAsync(resume(duplicates, saved.id), { message: /several nodes are called b/ })
+  await t.throwsAsync(resume(duplicates, saved.id), { message: /several nodes are named b/ })
 })
 
 for (const Mode of [{ Replicated: { Replicas: 1 } }, { ReplicatedJob: {} }]) {

@@ -26,7 +26,7 @@ function storeUnchecked(swarm: FakeSwarm, id: string, spec: ServiceSpec): void {
 
 test('a stored service of any size runs without blocking others', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(3)
+  await swarm.start(3)
   storeUnchecked(swarm, 'large', withEnvironment(serviceSpec('large', 3), 900_000))
   const small = swarm.createService(serviceSpec('small', 3))
   await swarm.settle()
@@ -36,7 +36,7 @@ test('a stored service of any size runs without blocking others', async (t) => {
 
 test('a service too large for any entry blocks only itself and reports why', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(2)
+  await swarm.start(2)
   // The service fits in an entry, but not once its endpoint is added.
   const Labels = { note: 'x'.repeat(1_572_000) }
   storeUnchecked(swarm, 'labelled', serviceSpec('labelled', 2, { Labels }))
@@ -64,7 +64,7 @@ test('a service too large for any entry blocks only itself and reports why', asy
 
 test('a large service with a large previous spec is updated', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(1)
+  await swarm.start(1)
   storeUnchecked(swarm, 'large', withEnvironment(serviceSpec('large'), 900_000))
   await swarm.settle()
   swarm.updateService('large', (spec) => ({ ...spec, Labels: { again: 'yes' } }))
@@ -77,7 +77,7 @@ test('a large service with a large previous spec is updated', async (t) => {
 
 test('many replicas with many ports are planned in several steps', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(3)
+  await swarm.start(3)
   const Ports = Array.from({ length: 1_000 }, (_, number) => {
     return { TargetPort: 10_000 + number, PublishedPort: 10_000 + number }
   })
@@ -93,7 +93,7 @@ test('nodes with large labels are updated and block nothing', async (t) => {
     const object = nodeDraft(id, { spec: { Role: 'worker', Availability: 'active', Labels } })
     swarm.write([{ type: 'create', table: 'nodes', object }])
   }
-  await swarm.begin(0)
+  await swarm.start(0)
   const id = swarm.createService(serviceSpec('web', 3))
   await swarm.settle()
   t.is(swarm.running(id).length, 3)
@@ -107,13 +107,13 @@ test('a slot with a long history can be removed', async (t) => {
   if (cluster === undefined) throw new Error('no cluster')
   const object = { ...cluster, spec: { ...cluster.spec, Orchestration } }
   swarm.write([{ type: 'update', table: 'cluster', version: cluster.meta.version, object }])
-  await swarm.begin(1)
+  await swarm.start(1)
   const id = swarm.createService(serviceSpec('web', 1))
   await swarm.settle()
   for (let round = 0; round < 210; round += 1) {
     const [task] = swarm.running(id)
     if (task === undefined) throw new Error('no task is running')
-    swarm.end(task, 'failed')
+    swarm.endTask(task, 'failed')
     await swarm.settle()
   }
   t.is(swarm.tasks(id).length, 211)

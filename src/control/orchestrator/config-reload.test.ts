@@ -6,7 +6,7 @@ import type { Task } from '../../store/tables/tasks.ts'
 import { nodeDraft, serviceSpec } from '../../store/testing/fixtures.ts'
 import { isReloading } from './config-reload.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
-import { SECOND_NS, image, withTemplate } from '../testing/specs.ts'
+import { SECOND_NS, withImage, withTemplate } from '../testing/specs.ts'
 
 const NAMES = ['one', 'two', 'three']
 
@@ -31,7 +31,7 @@ async function setUp(
   }
   const { description } = nodeDraft('n')
   const executor = { ...description.executor, canReload: true }
-  await swarm.begin(2, { description: { ...description, executor } })
+  await swarm.start(2, { description: { ...description, executor } })
   const Labels = { [CONFIG_UPDATE_LABEL]: 'signal:HUP' }
   const spec = serviceSpec('web', replicas, {
     Labels,
@@ -82,7 +82,7 @@ test('tasks are replaced without the label, for other changes, and on nodes that
   const changes: readonly ((spec: ServiceSpec) => ServiceSpec)[] = [
     (spec) => withConfig({ ...spec, Labels: {} }, 'two'),
     (spec) => withConfig(spec, 'two', 'other.conf'),
-    (spec) => withConfig(image(spec, 'web:2'), 'two'),
+    (spec) => withConfig(withImage(spec, 'web:2'), 'two'),
     (spec) => withConfig({ ...spec, EndpointSpec: { Ports: [{ TargetPort: 80 }] } }, 'two'),
   ]
   for (const change of changes) {
@@ -105,7 +105,7 @@ test('an update fails if a container rejects the new config or exits because of 
     return { UpdateConfig: { Parallelism: 1, Monitor: SECOND_NS, FailureAction } }
   }
   const paused = await setUp(2, policy('pause'))
-  paused.swarm.badConfigs.set('two', 'refused')
+  paused.swarm.badConfigs.set('two', 'rejected')
   paused.swarm.updateService(paused.id, (spec) => withConfig(spec, 'two'))
   await paused.swarm.settle(3_000)
   t.is(paused.swarm.service(paused.id).updateStatus?.state, 'paused')
@@ -118,7 +118,7 @@ test('an update fails if a container rejects the new config or exits because of 
 
   const rolledBack = await setUp(2, policy('rollback'))
   await rolledBack.swarm.settle(60_000)
-  rolledBack.swarm.badConfigs.set('two', 'deadly')
+  rolledBack.swarm.badConfigs.set('two', 'fatal')
   rolledBack.swarm.updateService(rolledBack.id, (spec) => withConfig(spec, 'two'))
   await rolledBack.swarm.settle(15_000)
   t.is(rolledBack.swarm.service(rolledBack.id).updateStatus?.state, 'rollback_completed')
@@ -134,11 +134,11 @@ test('an update fails if a container rejects the new config or exits because of 
 test('a node that was offline reloads when it returns', async (t) => {
   const { swarm, id, before } = await setUp(2)
   swarm.restarting.add('n1')
-  swarm.silent.add('n1')
+  swarm.unreachable.add('n1')
   swarm.updateService(id, (spec) => withConfig(spec, 'two'))
   await swarm.settle(3_000)
   t.is(swarm.service(id).updateStatus?.state, 'updating')
-  swarm.silent.delete('n1')
+  swarm.unreachable.delete('n1')
   swarm.restarting.delete('n1')
   await swarm.settle(3_000)
   t.deepEqual(idsOf(swarm.tasks(id)), before)

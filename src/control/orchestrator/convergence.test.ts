@@ -13,7 +13,7 @@ import { serviceSpec, taskSpec } from '../../store/testing/fixtures.ts'
 import { meetsConstraintExpressions } from '../scheduler/constraints.ts'
 import { isUsable } from './slots.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
-import { image, withMounts, volume } from '../testing/specs.ts'
+import { withImage, withMounts, volume } from '../testing/specs.ts'
 import { VolumeOracle } from '../testing/volume-oracle.ts'
 
 /** A user action, node event or failure. */
@@ -147,7 +147,7 @@ function onUserEvent(
     return
   }
   swarm.updateService(service.id, (spec) =>
-    event.type === 'scale' ? scaled(spec, event.replicas) : image(spec, `web:${event.version}`),
+    event.type === 'scale' ? scaled(spec, event.replicas) : withImage(spec, `web:${event.version}`),
   )
 }
 
@@ -205,8 +205,8 @@ function onNodeEvent(
   else if (event.type === 'disableRestarts') swarm.withoutRestarts.add(id)
   else if (event.type === 'kill') killOne(swarm, event.target)
   else if (event.type === 'silence') {
-    if (event.silent && id !== 'n0') swarm.silent.add(id)
-    else swarm.silent.delete(id)
+    if (event.silent && id !== 'n0') swarm.unreachable.add(id)
+    else swarm.unreachable.delete(id)
   } else {
     const Labels = { disk: event.disk }
     swarm.updateNode(id, (node) => ({ spec: { ...node.spec, Labels } }))
@@ -216,7 +216,7 @@ function onNodeEvent(
 function killOne(swarm: FakeSwarm, index: number): void {
   const running = swarm.store.list('tasks').filter((task) => task.status.state === 'running')
   const task = pick(running, index)
-  if (task !== undefined && !swarm.silent.has(task.nodeId)) swarm.end(task, 'failed')
+  if (task !== undefined && !swarm.unreachable.has(task.nodeId)) swarm.endTask(task, 'failed')
 }
 
 /** Plays `events`, updates all services, then clears every obstacle and checks convergence. */
@@ -229,17 +229,17 @@ async function converge(
   const swarm = new FakeSwarm(seed, 27, format)
   const oracle = new VolumeOracle(swarm, maxPerNode)
   swarm.latencyMs = latencyMs
-  await swarm.begin(3)
+  await swarm.start(3)
   for (const event of events) {
     await applyEvent(swarm, event)
     await swarm.settle(20)
   }
   // Start an update while the obstacles are still in place.
   for (const { id } of swarm.store.list('services')) {
-    swarm.updateService(id, (spec) => image(spec, 'web:4'))
+    swarm.updateService(id, (spec) => withImage(spec, 'web:4'))
   }
   await swarm.settle(300)
-  swarm.silent.clear()
+  swarm.unreachable.clear()
   swarm.withoutRestarts.clear()
   for (const node of swarm.store.list('nodes')) swarm.setAvailability(node.id, 'active')
   for (const { id } of swarm.store.list('nodes')) {
@@ -247,7 +247,7 @@ async function converge(
   }
   await swarm.settle(45_000)
   assertConverged(swarm)
-  oracle.assertKept()
+  oracle.assertNoViolations()
   await swarm.depose()
   assert(swarm.clock.pending === 0, 'no timer is left')
 }

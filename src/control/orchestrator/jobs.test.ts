@@ -15,7 +15,7 @@ function job(mode: NonNullable<ServiceSpec['Mode']>): ServiceSpec {
 
 async function createSwarm(nodes: number): Promise<FakeSwarm> {
   const swarm = new FakeSwarm(1, 24, 2)
-  await swarm.begin(nodes)
+  await swarm.start(nodes)
   return swarm
 }
 
@@ -26,7 +26,7 @@ async function finishRunningTasks(
   state: 'complete' | 'failed',
 ): Promise<number> {
   const running = swarm.running(id)
-  for (const task of running) swarm.end(task, state)
+  for (const task of running) swarm.endTask(task, state)
   await swarm.settle()
   return running.length
 }
@@ -61,7 +61,7 @@ test('a failed task is retried according to the restart policy, and an update re
     const [task] = swarm.running(id).filter(({ slot }) => slot === 1)
     if (task === undefined) break
     failures += 1
-    swarm.end(task, 'failed')
+    swarm.endTask(task, 'failed')
     await swarm.settle(20_000)
   }
   t.is(failures, 3, 'one attempt and two retries')

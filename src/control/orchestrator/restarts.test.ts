@@ -4,14 +4,14 @@ import { successorTaskId } from '../../store/specs/restart-policy.ts'
 import { serviceSpec } from '../../store/testing/fixtures.ts'
 import { LEADER_RESTART_GRACE_MS } from './restarts.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
-import { SECOND_NS, image, slots, withTemplate } from '../testing/specs.ts'
+import { SECOND_NS, withImage, slots, withTemplate } from '../testing/specs.ts'
 
 test('a rejected task is replaced after the delay, up to the policy’s attempt limit', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(2)
+  await swarm.start(2)
   swarm.behaviours.set('bad:1', 'reject')
   const policy = { RestartPolicy: { Delay: 5 * SECOND_NS, MaxAttempts: 2 } }
-  const id = swarm.createService(withTemplate(image(serviceSpec('web'), 'bad:1'), policy))
+  const id = swarm.createService(withTemplate(withImage(serviceSpec('web'), 'bad:1'), policy))
   await swarm.settle(4_000)
   t.is(swarm.tasks(id).length, 1)
   await swarm.settle(3_000)
@@ -30,13 +30,13 @@ test('a rejected task is replaced after the delay, up to the policy’s attempt 
 
 test('the leader lets a healthy node restart its own task', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(2)
+  await swarm.start(2)
   const id = swarm.createService(serviceSpec('web', 2))
   await swarm.settle()
   const [victim] = swarm.running(id)
   if (victim === undefined) throw new Error('no task is running')
   const before = swarm.controlTransactions
-  swarm.end(victim, 'failed')
+  swarm.endTask(victim, 'failed')
   await swarm.settle()
   t.is(swarm.controlTransactions, before)
   const successor = swarm.running(id).find((task) => task.predecessor === victim.id)
@@ -50,14 +50,14 @@ test('the leader lets a healthy node restart its own task', async (t) => {
 
 test('the leader creates the identical successor if the node does not', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(1)
+  await swarm.start(1)
   swarm.withoutRestarts.add('n0')
   const policy = { RestartPolicy: { Delay: SECOND_NS } }
   const id = swarm.createService(withTemplate(serviceSpec('web'), policy))
   await swarm.settle()
   const [victim] = swarm.running(id)
   if (victim === undefined) throw new Error('no task is running')
-  swarm.end(victim, 'failed')
+  swarm.endTask(victim, 'failed')
   await swarm.settle(LEADER_RESTART_GRACE_MS)
   t.is(swarm.tasks(id).length, 1)
   await swarm.settle(2_000)
@@ -74,15 +74,15 @@ test('the leader creates the identical successor if the node does not', async (t
 
 test('a task that has finished permanently keeps its slot and is not rerun', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(2)
+  await swarm.start(2)
   swarm.behaviours.set('job:1', 'complete')
   swarm.behaviours.set('bad:1', 'fail')
   const policy = (Condition: 'on-failure' | 'none') => ({ RestartPolicy: { Condition } })
   const done = swarm.createService(
-    withTemplate(image(serviceSpec('done', 2), 'job:1'), policy('on-failure')),
+    withTemplate(withImage(serviceSpec('done', 2), 'job:1'), policy('on-failure')),
   )
   const none = swarm.createService(
-    withTemplate(image(serviceSpec('none', 2), 'bad:1'), policy('none')),
+    withTemplate(withImage(serviceSpec('none', 2), 'bad:1'), policy('none')),
   )
   await swarm.settle(60_000)
   t.deepEqual(slots(swarm.tasks(done)), [1, 2])
@@ -90,7 +90,7 @@ test('a task that has finished permanently keeps its slot and is not rerun', asy
   swarm.setAvailability('n1', 'drain')
   await swarm.settle(60_000)
   t.is(swarm.tasks(done).length, 2)
-  swarm.updateService(none, (spec) => image(spec, 'web:2'))
+  swarm.updateService(none, (spec) => withImage(spec, 'web:2'))
   await swarm.settle(20_000)
   t.deepEqual(slots(swarm.running(none)), [1, 2], 'a new spec starts the slots again')
 })

@@ -3,15 +3,15 @@ import test from 'ava'
 import type { Labels, ServiceSpec } from '../../store/specs/spec.ts'
 import { serviceSpec } from '../../store/testing/fixtures.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
-import { SECOND_NS, image, perNode, withTemplate } from '../testing/specs.ts'
+import { SECOND_NS, withImage, perNode, withTemplate } from '../testing/specs.ts'
 
 test('an update replaces a few slots at a time and then completes', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(2)
+  await swarm.start(2)
   const UpdateConfig = { Parallelism: 2, Delay: SECOND_NS, Monitor: SECOND_NS }
   const id = swarm.createService(serviceSpec('web', 5, { UpdateConfig }))
   await swarm.settle()
-  swarm.updateService(id, (spec) => image(spec, 'web:2'))
+  swarm.updateService(id, (spec) => withImage(spec, 'web:2'))
   let maxStarting = 0
   let minRunning = 5
   for (let step = 0; step < 600; step += 1) {
@@ -33,11 +33,11 @@ test('an update replaces a few slots at a time and then completes', async (t) =>
 
 test('start-first never runs fewer tasks than replicas', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(2)
+  await swarm.start(2)
   const UpdateConfig = { Parallelism: 1, Order: 'start-first', Monitor: SECOND_NS } as const
   const id = swarm.createService(serviceSpec('web', 3, { UpdateConfig }))
   await swarm.settle()
-  swarm.updateService(id, (spec) => image(spec, 'web:2'))
+  swarm.updateService(id, (spec) => withImage(spec, 'web:2'))
   for (let step = 0; step < 300; step += 1) {
     await swarm.settle(10)
     const runs = swarm.tasks(id).filter((task) => task.status.state === 'running')
@@ -49,16 +49,16 @@ test('start-first never runs fewer tasks than replicas', async (t) => {
 
 test('a failing update pauses, and a new spec resumes it', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(2)
+  await swarm.start(2)
   swarm.behaviours.set('bad:1', 'fail')
   const id = swarm.createService(serviceSpec('web', 3, { UpdateConfig: { Parallelism: 1 } }))
   await swarm.settle()
-  swarm.updateService(id, (spec) => image(spec, 'bad:1'))
+  swarm.updateService(id, (spec) => withImage(spec, 'bad:1'))
   await swarm.settle(1_000)
   t.is(swarm.service(id).updateStatus?.state, 'paused')
   t.regex(swarm.service(id).updateStatus?.message ?? '', /^update paused due to failure/)
   t.is(swarm.running(id).length, 2, 'the other slots are not touched')
-  swarm.updateService(id, (spec) => image(spec, 'web:3'))
+  swarm.updateService(id, (spec) => withImage(spec, 'web:3'))
   await swarm.settle(8_000)
   t.is(swarm.running(id).length, 3)
   t.is(swarm.service(id).updateStatus?.state, 'completed')
@@ -66,18 +66,18 @@ test('a failing update pauses, and a new spec resumes it', async (t) => {
 
 test('a failing update rolls back to the previous spec, and so does a manual rollback', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(2)
+  await swarm.start(2)
   swarm.behaviours.set('bad:1', 'fail')
   const UpdateConfig = { Parallelism: 1, FailureAction: 'rollback' } as const
   const id = swarm.createService(serviceSpec('web', 3, { UpdateConfig }))
   await swarm.settle()
   const originalIds = swarm.running(id).map((task) => task.id)
-  swarm.updateService(id, (spec) => image(spec, 'bad:1'))
+  swarm.updateService(id, (spec) => withImage(spec, 'bad:1'))
   await swarm.settle(10_000)
   t.is(swarm.service(id).spec.TaskTemplate.ContainerSpec.Image, 'web:1')
   t.is(swarm.service(id).updateStatus?.state, 'rollback_completed')
   t.is(swarm.running(id).filter((task) => originalIds.includes(task.id)).length, 2)
-  swarm.updateService(id, (spec) => image(spec, 'web:2'))
+  swarm.updateService(id, (spec) => withImage(spec, 'web:2'))
   await swarm.settle(10_000)
   swarm.updateService(id, (spec) => spec, true)
   await swarm.settle(10_000)
@@ -87,7 +87,7 @@ test('a failing update rolls back to the previous spec, and so does a manual rol
 
 test('a constraint-only update keeps the tasks that match and moves the rest', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(2)
+  await swarm.start(2)
   const id = swarm.createService(serviceSpec('web', 4))
   await swarm.settle()
   const fitting = swarm.running(id).filter((task) => task.nodeId === 'n1')
@@ -101,7 +101,7 @@ test('a constraint-only update keeps the tasks that match and moves the rest', a
 
 test('a template that only makes defaults explicit replaces no tasks', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(2)
+  await swarm.start(2)
   const id = swarm.createService(
     withTemplate(serviceSpec('web', 2), { LogDriver: { Options: { tag: '' } } }),
   )
@@ -139,7 +139,7 @@ test('a template that only makes defaults explicit replaces no tasks', async (t)
 
 test('new credentials replace only tasks that are still waiting for their image', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(2)
+  await swarm.start(2)
   const withCredentials = (SealedAccount: string) => (spec: ServiceSpec) =>
     withTemplate(spec, {
       ContainerSpec: { ...spec.TaskTemplate.ContainerSpec, SealedAccount },
@@ -171,14 +171,14 @@ test('new credentials replace only tasks that are still waiting for their image'
 test('an update proceeds despite an unschedulable replica or resources held by an old task', async (t) => {
   for (const Order of ['stop-first', 'start-first'] as const) {
     const swarm = new FakeSwarm()
-    await swarm.begin(3)
+    await swarm.start(3)
     const UpdateConfig = { Parallelism: 1, Order, Monitor: SECOND_NS }
     const onePerNode = { Placement: { MaxReplicas: 1 } }
     const id = swarm.createService(
       withTemplate(serviceSpec('web', 4, { UpdateConfig }), onePerNode),
     )
     await swarm.settle()
-    swarm.updateService(id, (spec) => image(spec, 'web:2'))
+    swarm.updateService(id, (spec) => withImage(spec, 'web:2'))
     for (let step = 0; step < 200; step += 1) {
       await swarm.settle(10)
       t.true(swarm.running(id).length >= 2, 'replicas are replaced one at a time')
@@ -199,12 +199,12 @@ test('an update proceeds despite an unschedulable replica or resources held by a
 
 test('an update that tolerates failures continues past them and completes', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(2)
+  await swarm.start(2)
   swarm.behaviours.set('bad:1', 'fail')
   const UpdateConfig = { Parallelism: 1, FailureAction: 'continue', Monitor: 1_000_000 } as const
   const id = swarm.createService(serviceSpec('web', 3, { UpdateConfig }))
   await swarm.settle()
-  swarm.updateService(id, (spec) => image(spec, 'bad:1'))
+  swarm.updateService(id, (spec) => withImage(spec, 'bad:1'))
   await swarm.settle(1_000)
   t.is(swarm.running(id).length, 0)
   t.is(swarm.service(id).updateStatus?.state, 'completed')

@@ -10,15 +10,15 @@ import { createFile, removeFile } from '../commands/secret-commands.ts'
 import { droppedOptionWarnings } from '../commands/mounts.ts'
 import { createNetwork, removeNetwork, unusedNetworks } from '../commands/network-commands.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
-import { image, withMounts, volume, withTemplate } from '../testing/specs.ts'
+import { withImage, withMounts, volume, withTemplate } from '../testing/specs.ts'
 import { volumesNeededByUpdates } from './unfinished-updates.ts'
 
-const PLAIN = image(serviceSpec('web'), 'web:2')
+const PLAIN = withImage(serviceSpec('web'), 'web:2')
 
 /** Starts a service with a secret, a config, a network and a volume, none of which PLAIN has. */
 async function setUp(): Promise<{ readonly swarm: FakeSwarm; readonly id: string }> {
   const swarm = new FakeSwarm(1, 24, FORMAT_NEWEST)
-  await swarm.begin(2)
+  await swarm.start(2)
   const content = new Uint8Array([1])
   swarm.write(createFile(swarm.store, 'configs', { id: 'c', spec: { Name: 'c' }, content }))
   const secret = { id: 's', spec: { Name: 's' }, keyId: 'k', box: content }
@@ -95,7 +95,7 @@ test('an old task’s objects stay protected when a second update replaces the p
   swarm.behaviours.set('web:2', 'wait').set('web:3', 'wait')
   for (const name of ['web:2', 'web:3']) {
     swarm.updateService(id, () => ({
-      ...image(PLAIN, name),
+      ...withImage(PLAIN, name),
       UpdateConfig: { Order: 'start-first' },
     }))
     await swarm.settle(200)
@@ -109,7 +109,7 @@ function share(device: string, name = 'web'): ServiceSpec {
 
 test('the options of a volume change only after its tasks have stopped', async (t) => {
   const swarm = new FakeSwarm(1, 24, FORMAT_NEWEST)
-  await swarm.begin(1)
+  await swarm.start(1)
   const id = swarm.createService(share(':/one'))
   const other = swarm.createService(serviceSpec('other'))
   await swarm.settle(200)

@@ -4,11 +4,11 @@ import { parseNodeResources, resourceVariables } from '../../store/specs/generic
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { serviceSpec } from '../../store/testing/fixtures.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
-import { image, perNode, withTemplate } from '../testing/specs.ts'
+import { withImage, perNode, withTemplate } from '../testing/specs.ts'
 
 test('constraints and resources select the node, and a pending task reports why it waits', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(3)
+  await swarm.start(3)
   swarm.updateNode('n1', (node) => ({ spec: { ...node.spec, Labels: { disk: 'ssd' } } }))
   const ssd = { Placement: { Constraints: ['node.labels.disk == ssd'] } }
   const fit = swarm.createService(withTemplate(serviceSpec('fit', 2), ssd))
@@ -41,7 +41,7 @@ test('constraints and resources select the node, and a pending task reports why 
 
 test('tasks get the generic resources that operators declared, each unit only once', async (t) => {
   const swarm = new FakeSwarm(1, 24, 2)
-  await swarm.begin(3)
+  await swarm.start(3)
   const generic = {
     n0: parseNodeResources(['gpu=a', 'gpu=b', 'radio=1']) ?? [],
     n1: parseNodeResources(['gpu=1']) ?? [],
@@ -57,21 +57,21 @@ test('tasks get the generic resources that operators declared, each unit only on
   }
   const id = swarm.createService(withTemplate(serviceSpec('web', 4), reserve('gpu', 1)))
   await swarm.settle()
-  const held = (): readonly string[] =>
+  const granted = (): readonly string[] =>
     swarm.running(id).flatMap((task) => {
       return resourceVariables(task.genericResources).map(
         (variable) => `${task.nodeId} ${variable}`,
       )
     })
   const all = ['n0 DOCKER_RESOURCE_GPU=a', 'n0 DOCKER_RESOURCE_GPU=b', 'n1 DOCKER_RESOURCE_GPU=1']
-  t.deepEqual(held().toSorted(), all)
+  t.deepEqual(granted().toSorted(), all)
   const [waiting] = swarm.tasks(id).filter((task) => task.nodeId === '')
   t.is(waiting?.status.err, 'no suitable node (insufficient resources on 3 nodes)')
   const [victim] = swarm.running(id)
   if (victim === undefined) throw new Error('no task is running')
-  swarm.end(victim, 'failed')
+  swarm.endTask(victim, 'failed')
   await swarm.settle()
-  t.deepEqual(held().toSorted(), all, 'a restarted task keeps its predecessor’s resources')
+  t.deepEqual(granted().toSorted(), all, 'a restarted task keeps its predecessor’s resources')
   const both = swarm.createService(withTemplate(serviceSpec('both'), reserve('radio', 1)))
   await swarm.settle()
   t.deepEqual(perNode(swarm.running(both)), { n0: 1 })
@@ -83,7 +83,7 @@ test('tasks get the generic resources that operators declared, each unit only on
 
 test('a node that cannot run tasks gets none, and a pending task reports that', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(1)
+  await swarm.start(1)
   const executor = { name: 'none', isolation: 'none', reason: 'no namespaces' }
   swarm.updateNode('n0', ({ description }) => ({ description: { ...description, executor } }))
   const id = swarm.createService(serviceSpec('web', 2))
@@ -97,7 +97,7 @@ test('a node that cannot run tasks gets none, and a pending task reports that', 
 
 test('a node without a runtime or an opt-in runs only services that predate the upgrade', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(2)
+  await swarm.start(2)
   const setExecutor = (id: string, name: string): void =>
     swarm.updateNode(id, ({ description }) => {
       const executor = { name, isolation: 'none', reason: 'no crun', needs: 'chroot' as const }
@@ -120,9 +120,9 @@ test('a node without a runtime or an opt-in runs only services that predate the 
   )
 })
 
-test('reservations, host ports and replicas per node limit a node', async (t) => {
+test('reservations, host ports and the replica limit restrict the tasks on a node', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(2)
+  await swarm.start(2)
   const heavy = { Resources: { Reservations: { NanoCPUs: 3e9, MemoryBytes: 1024 } } }
   const id = swarm.createService(withTemplate(serviceSpec('heavy', 3), heavy))
   const port = { TargetPort: 80, PublishedPort: 9000, PublishMode: 'host' } as const
@@ -157,15 +157,15 @@ const ONE_PER_NODE: Readonly<Record<string, ServiceSpec>> = {
 }
 
 for (const [resource, spec] of Object.entries(ONE_PER_NODE)) {
-  test(`a task that waits for its restart keeps its ${resource} on its node`, async (t) => {
+  test(`a task waiting to restart keeps its ${resource} on its node`, async (t) => {
     const swarm = new FakeSwarm()
-    await swarm.begin(2)
+    await swarm.start(2)
     const id = swarm.createService(spec)
     await swarm.settle()
     const [victim] = swarm.running(id)
     if (victim === undefined) throw new Error('no task is running')
     swarm.withoutRestarts.add(victim.nodeId)
-    swarm.end(victim, 'failed')
+    swarm.endTask(victim, 'failed')
     await swarm.settle(1_000)
     swarm.withoutRestarts.clear()
     await swarm.settle()
@@ -173,16 +173,16 @@ for (const [resource, spec] of Object.entries(ONE_PER_NODE)) {
   })
 }
 
-test('a task that waits for its restart leaves a node that no longer meets its constraints', async (t) => {
+test('a task waiting to restart leaves a node that no longer meets its constraints', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(2)
+  await swarm.start(2)
   const placement = { Placement: { Constraints: ['node.labels.disk!=hdd'] } }
   const id = swarm.createService(withTemplate(serviceSpec('web'), placement))
   await swarm.settle()
   const [victim] = swarm.running(id)
   if (victim?.nodeId !== 'n0') throw new Error('no task is running on n0')
   swarm.withoutRestarts.add('n0')
-  swarm.end(victim, 'failed')
+  swarm.endTask(victim, 'failed')
   swarm.updateNode('n0', (node) => ({ spec: { ...node.spec, Labels: { disk: 'hdd' } } }))
   await swarm.settle()
   swarm.withoutRestarts.clear()
@@ -193,12 +193,12 @@ test('a task that waits for its restart leaves a node that no longer meets its c
 
 test('Go and kernel names of an architecture match each other', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(1)
-  const on = (Architecture: string): Partial<ServiceSpec['TaskTemplate']> => ({
+  await swarm.start(1)
+  const forArchitecture = (Architecture: string): Partial<ServiceSpec['TaskTemplate']> => ({
     Placement: { Platforms: [{ Architecture, OS: 'linux' }] },
   })
-  const amd = swarm.createService(withTemplate(serviceSpec('amd'), on('amd64')))
-  const arm = swarm.createService(withTemplate(serviceSpec('arm'), on('arm64')))
+  const amd = swarm.createService(withTemplate(serviceSpec('amd'), forArchitecture('amd64')))
+  const arm = swarm.createService(withTemplate(serviceSpec('arm'), forArchitecture('arm64')))
   await swarm.settle()
   t.is(swarm.running(amd).length, 1)
   t.is(swarm.tasks(arm)[0]?.status.err, 'no suitable node (unsupported platform on 1 node)')
@@ -206,7 +206,7 @@ test('Go and kernel names of an architecture match each other', async (t) => {
 
 test('spread preferences balance tasks across label values', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(4)
+  await swarm.start(4)
   const zones = { n0: 'a', n1: 'a', n2: 'a', n3: 'b' }
   for (const [id, name] of Object.entries(zones)) {
     swarm.updateNode(id, (node) => ({ spec: { ...node.spec, Labels: { zone: name } } }))
@@ -220,11 +220,11 @@ test('spread preferences balance tasks across label values', async (t) => {
 
 test('a node where a service keeps failing becomes the last choice', async (t) => {
   const swarm = new FakeSwarm()
-  await swarm.begin(2)
+  await swarm.start(2)
   swarm.withoutRestarts.add('n0')
   swarm.behaviours.set('bad:1', 'reject')
   const policy = { RestartPolicy: { Delay: 0 } }
-  const id = swarm.createService(withTemplate(image(serviceSpec('web'), 'bad:1'), policy))
+  const id = swarm.createService(withTemplate(withImage(serviceSpec('web'), 'bad:1'), policy))
   await swarm.settle(2_000)
   const counts = perNode(swarm.tasks(id))
   t.true((counts['n0'] ?? 0) > 0 && (counts['n1'] ?? 0) > 0, JSON.stringify(counts))

@@ -55,7 +55,7 @@ export function scheduleTasks(
     if (service === undefined) continue
     const reason = blocked.get(service.id)
     if (isAllocated(service)) withoutHome.push([service, scheduler.placeAtHome(service, tasks)])
-    else if (reason !== undefined) holdAll(plan, tasks, reason)
+    else if (reason !== undefined) markAllPending(plan, tasks, reason)
   }
   // These go last, so that they cannot use capacity that a task needs on the node with its data.
   scheduler.reserveHomes()
@@ -80,14 +80,14 @@ function pendingGroups(plan: Plan, observations: Observations): Map<string, Task
   return groups
 }
 
-function holdAll(plan: Plan, tasks: readonly Task[], reason: string): void {
-  for (const task of tasks) if (!hold(plan, task, reason)) return
+function markAllPending(plan: Plan, tasks: readonly Task[], reason: string): void {
+  for (const task of tasks) if (!markPending(plan, task, reason)) return
 }
 
 /**
  * Records why the task is pending, if the reason has changed. Returns false if the plan is full.
  */
-function hold(plan: Plan, task: Task, reason: string): boolean {
+function markPending(plan: Plan, task: Task, reason: string): boolean {
   if (task.status.err === reason) return true
   const status = plan.status('pending', 'pending task scheduling', reason)
   return plan.maybePut('tasks', { ...task, status })
@@ -99,7 +99,7 @@ class GroupScheduler {
   readonly #observations: Observations
   readonly #usages: ReadonlyMap<string, NodeUsage>
   /** Tasks that will be assigned to `nodeId` as soon as others have stopped there. */
-  readonly #expected: Task[] = []
+  readonly #awaitingHome: Task[] = []
 
   constructor(plan: Plan, observations: Observations, usages: ReadonlyMap<string, NodeUsage>) {
     this.#plan = plan
@@ -107,7 +107,9 @@ class GroupScheduler {
     this.#usages = usages
   }
 
-  /** Assigns or holds the tasks that have a home node, and returns the others. */
+  /**
+   * Assigns the tasks that have a home node, or leaves them pending, and returns the other tasks.
+   */
   placeAtHome(service: Service, tasks: readonly Task[]): readonly Task[] {
     const plan = this.#plan
     const others: Task[] = []
@@ -126,9 +128,9 @@ class GroupScheduler {
       if (needsReservation(plan, task, home)) {
         const genericResources = usage?.free.grant(requirements.resources) ?? []
         const ports = service.endpoint?.ports ?? []
-        this.#expected.push({ ...task, nodeId: home.nodeId, ports, genericResources })
+        this.#awaitingHome.push({ ...task, nodeId: home.nodeId, ports, genericResources })
       }
-      if (!hold(plan, task, waitingReason(home))) break
+      if (!markPending(plan, task, waitingReason(home))) break
     }
     return others
   }
@@ -138,7 +140,7 @@ class GroupScheduler {
    * node.
    */
   reserveHomes(): void {
-    for (const task of this.#expected) this.#usages.get(task.nodeId)?.add(task)
+    for (const task of this.#awaitingHome) this.#usages.get(task.nodeId)?.add(task)
   }
 
   place(service: Service, tasks: readonly Task[]): void {
@@ -152,7 +154,7 @@ class GroupScheduler {
       const usage = this.#choose(requirements, task, eligible)
       const isDone =
         usage === undefined
-          ? hold(this.#plan, task, this.#explain(requirements, task))
+          ? markPending(this.#plan, task, this.#explain(requirements, task))
           : this.#assign(service, task, usage, requirements.resources)
       // The plan is full, and the remaining tasks are the same size.
       if (!isDone) return
@@ -237,7 +239,7 @@ class GroupScheduler {
     const { node } = usage
     const needsAddress = !usesHostOrNone(service.endpoint?.networks)
     const networks = withTaskAddresses(this.#plan, service.endpoint?.networks ?? [])
-    if (typeof networks === 'string') return hold(this.#plan, task, networks)
+    if (typeof networks === 'string') return markPending(this.#plan, task, networks)
     const address = needsAddress
       ? usage.freeAddress(this.#observations.lastAddress(node.id))
       : undefined

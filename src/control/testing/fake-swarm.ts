@@ -42,7 +42,7 @@ export class FakeSwarm implements Proposer {
   readonly machine = new StoreStateMachine()
   readonly control: ControlPlane
   /** Nodes whose links are cut. They send no reports or heartbeats and receive no assignments. */
-  readonly silent = new Set<string>()
+  readonly unreachable = new Set<string>()
   /** The outage reasons that nodes reported before they became unreachable. */
   readonly outages = new Map<string, string>()
   /** Nodes whose daemon announced that it is stopping. */
@@ -52,10 +52,10 @@ export class FakeSwarm implements Proposer {
   /** Image → behaviour. The default is `run`. */
   readonly behaviours = new Map<string, Behaviour>()
   /**
-   * Config ID → what happens when a container reloads it: the reload is refused or the container
+   * Config ID → what happens when a container reloads it: the reload is rejected or the container
    * exits.
    */
-  readonly badConfigs = new Map<string, 'refused' | 'deadly'>()
+  readonly badConfigs = new Map<string, 'rejected' | 'fatal'>()
   /** Errors with which the control plane's next proposals fail, without taking effect. */
   readonly rejections: SwarmError[] = []
   /** Latency of the control plane's proposals. Other writes can be applied in the meantime. */
@@ -99,7 +99,7 @@ export class FakeSwarm implements Proposer {
   }
 
   /** Adds `count` nodes `n0`, `n1` …, and starts the leader on `n0`. */
-  async begin(count: number, fields: Partial<Draft<Node>> = {}): Promise<void> {
+  async start(count: number, fields: Partial<Draft<Node>> = {}): Promise<void> {
     for (let number = 0; number < count; number += 1) this.addNode(`n${number}`, fields)
     this.control.start()
     await this.settle()
@@ -166,7 +166,7 @@ export class FakeSwarm implements Proposer {
   }
 
   /** Reports that a running task has ended, as its node would. */
-  end(task: Task, state: 'failed' | 'complete'): void {
+  endTask(task: Task, state: 'failed' | 'complete'): void {
     const status = { state, timestamp: '', message: state, container: { id: task.id, pid: 0 } }
     this.write([{ type: 'observeTask', id: task.id, nodeId: task.nodeId, status }])
   }
@@ -185,14 +185,14 @@ export class FakeSwarm implements Proposer {
   /** Runs the leader and the agents for `durationMs`. */
   async settle(durationMs = 100): Promise<void> {
     const stepMs = 10
-    for (let passed = 0; passed < durationMs; passed += stepMs) {
+    for (let elapsedMs = 0; elapsedMs < durationMs; elapsedMs += stepMs) {
       for (const node of this.store.list('nodes')) this.#stepAgent(node.id)
       await this.clock.advance(stepMs)
     }
   }
 
   #lastReachableMs(nodeId: string): number | undefined {
-    if (!this.silent.has(nodeId)) this.#lastHeardMs.set(nodeId, this.clock.monotonicMs())
+    if (!this.unreachable.has(nodeId)) this.#lastHeardMs.set(nodeId, this.clock.monotonicMs())
     return this.#lastHeardMs.get(nodeId)
   }
 
@@ -241,7 +241,7 @@ export class FakeSwarm implements Proposer {
 
   /** Moves each task of the node one step, as an agent would. */
   #stepAgent(nodeId: string): void {
-    if (this.silent.has(nodeId)) return
+    if (this.unreachable.has(nodeId)) return
     for (const task of this.store.find('tasks', 'nodeId', nodeId)) {
       if (compareTaskStates(task.status.state, 'assigned') >= 0) this.#stepTask(task)
     }
@@ -278,12 +278,12 @@ export class FakeSwarm implements Proposer {
   #reload(task: Task): void {
     const ids = (task.spec.ContainerSpec.Configs ?? []).map(({ ConfigID: id }) => id)
     const outcomes = ids.map((id) => this.badConfigs.get(id))
-    if (outcomes.includes('deadly')) {
+    if (outcomes.includes('fatal')) {
       this.#report(task, 'failed')
       return
     }
     const { specVersion = 0 } = task.reload ?? {}
-    const reload = { specVersion, ...(outcomes.includes('refused') ? { err: 'refused' } : {}) }
+    const reload = { specVersion, ...(outcomes.includes('rejected') ? { err: 'rejected' } : {}) }
     this.#report(task, 'running', { reload })
   }
 

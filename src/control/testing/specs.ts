@@ -15,7 +15,7 @@ export function withTemplate(
 }
 
 /** Returns `spec` with the image `name`. */
-export function image(spec: ServiceSpec, name: string): ServiceSpec {
+export function withImage(spec: ServiceSpec, name: string): ServiceSpec {
   const { Mounts } = spec.TaskTemplate.ContainerSpec
   return withTemplate(spec, { ContainerSpec: { Image: name, ...withoutUndefined({ Mounts }) } })
 }

@@ -21,8 +21,8 @@ export class VolumeOracle {
   /** Slot key → the node on which the slot last ran. */
   readonly #homes = new Map<string, string>()
   /** Slot key → when its home node was last seen unable to run it. */
-  readonly #unableMs = new Map<string, number>()
-  readonly #unable = new Set<string>()
+  readonly #lastIneligibleMs = new Map<string, number>()
+  readonly #ineligible = new Set<string>()
   readonly #moved = new Set<string>()
   readonly #violations: string[] = []
 
@@ -31,7 +31,7 @@ export class VolumeOracle {
     this.#capacityOf = capacityOf
     swarm.store.onCommit((commit) => {
       if (commit.type !== 'changes') return
-      this.#trackUnableHomes()
+      this.#trackIneligibleHomes()
       for (const { table, before, after } of commit.changes) {
         if (table === 'tasks' && after !== undefined) this.#onTask(before, after)
       }
@@ -41,7 +41,7 @@ export class VolumeOracle {
   /**
    * Asserts that no slot moved unnecessarily, and that exactly the slots that moved have a notice.
    */
-  assertKept(): void {
+  assertNoViolations(): void {
     assert(this.#violations.length === 0, this.#violations.join('; '))
     const { store } = this.#swarm
     for (const task of store.list('services').flatMap(({ id }) => this.#swarm.running(id))) {
@@ -73,18 +73,21 @@ export class VolumeOracle {
     if (service === undefined) return true
     if (isPinned(service.spec.Labels)) return false
     // The leader decided up to `latencyMs` before its proposal was applied.
-    return (this.#unableMs.get(slotKey(task)) ?? -Infinity) >= clock.monotonicMs() - latencyMs
+    return (
+      (this.#lastIneligibleMs.get(slotKey(task)) ?? -Infinity) >= clock.monotonicMs() - latencyMs
+    )
   }
 
-  #trackUnableHomes(): void {
+  #trackIneligibleHomes(): void {
     const { store, clock } = this.#swarm
     for (const [key, nodeId] of this.#homes) {
       const service = store.get('services', key.split('/')[0] ?? '')
       const node = store.get('nodes', nodeId)
       if (service === undefined || node === undefined) continue
-      const wasUnable = this.#unable.delete(key)
-      if (!this.#canRun(node, service, key)) this.#unable.add(key)
-      if (wasUnable || this.#unable.has(key)) this.#unableMs.set(key, clock.monotonicMs())
+      const wasIneligible = this.#ineligible.delete(key)
+      if (!this.#canRun(node, service, key)) this.#ineligible.add(key)
+      if (wasIneligible || this.#ineligible.has(key))
+        this.#lastIneligibleMs.set(key, clock.monotonicMs())
     }
   }
 

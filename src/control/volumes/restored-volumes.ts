@@ -15,7 +15,7 @@ import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { isEligible } from '../orchestrator/global.ts'
 import { replicasOf, serviceMode } from '../orchestrator/service-mode.ts'
-import { localMounts, volumesText } from './task-volumes.ts'
+import { localMounts, formatVolumes } from './task-volumes.ts'
 import { findSlotData, volumeView } from './volume-records.ts'
 
 /** Nodes that a user chose for the slots of a service, instead of the saved ones. */
@@ -66,9 +66,9 @@ export function holdReason({
     ({ hostname }) => hostname,
   )
   const locations = [...byHost].map(([hostname, slots]) => {
-    return `${volumesText([...new Set(slots.flatMap(({ volumes }) => volumes))])} on ${hostname}`
+    return `${formatVolumes([...new Set(slots.flatMap(({ volumes }) => volumes))])} on ${hostname}`
   })
-  const data = locations.length > 0 ? locations.join('; ') : volumesText(localVolumeNames(spec))
+  const data = locations.length > 0 ? locations.join('; ') : formatVolumes(localVolumeNames(spec))
   return `restored from a backup and waiting for ${data}`
 }
 
@@ -78,9 +78,9 @@ export function holdAdvice(name: string): string {
 }
 
 /**
- * Refuses to update a service on hold, since the update could not finish. A change of constraints
- * is allowed: one that names a lost node would otherwise make it impossible to resume the service.
- * @throws FAILED_PRECONDITION
+ * Rejects updates to a service on hold, since they could not finish. Changing the constraints is
+ * allowed, because a constraint that names a lost node would otherwise make it impossible to resume
+ * the service.
  */
 export function assertNotOnHold(service: Service, next: ServiceSpec): void {
   const reason = holdReason(service)
@@ -138,7 +138,7 @@ function pickHome(
   { slot, hostname, volumes }: SavedVolumes,
 ): Node {
   const resumeError = (problem: string): SwarmError => {
-    const subject = `service "${service.spec.Name}": ${volumesText(volumes)} of slot ${slot}`
+    const subject = `service "${service.spec.Name}": ${formatVolumes(volumes)} of slot ${slot}`
     const advice = `name the node that has the data with --node ${slot}=NODE`
     return new SwarmError('FAILED_PRECONDITION', `${subject}: ${problem} ${advice}`)
   }
@@ -150,7 +150,7 @@ function pickHome(
   const [home, duplicate] = candidates.filter((node) => {
     return node.status.state === 'ready' && isEligible(service, node)
   })
-  if (duplicate !== undefined) throw resumeError(`several nodes are called ${name};`)
+  if (duplicate !== undefined) throw resumeError(`several nodes are named ${name};`)
   if (home !== undefined) return home
   const update = `skein service update --detach --constraint-rm CONSTRAINT ${service.spec.Name}`
   const problem = `node ${name} is down, drained or excluded by a constraint`

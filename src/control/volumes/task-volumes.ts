@@ -64,6 +64,6 @@ export function hasStarted({ status }: Task): boolean {
 }
 
 /** Formats names as `volume a` or `volumes a, b`. */
-export function volumesText(names: readonly string[]): string {
+export function formatVolumes(names: readonly string[]): string {
   return `${names.length === 1 ? 'volume' : 'volumes'} ${names.join(', ')}`
 }

@@ -9,7 +9,7 @@ import type { Task } from '../../store/tables/tasks.ts'
 import { TRANSACTION_ACTIONS_MAX, type Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { replicasOf, serviceMode } from '../orchestrator/service-mode.ts'
-import { hasStarted, localMounts, volumesText } from './task-volumes.ts'
+import { hasStarted, localMounts, formatVolumes } from './task-volumes.ts'
 import { findSlotData, volumeView } from './volume-records.ts'
 
 /** Reports that a task does not have its slot's previous data. */
@@ -29,14 +29,14 @@ export function moveNotice(store: StoreView, task: Task): MoveNotice | undefined
   const others = [...data.abandoned, data.current].filter(({ nodeId }) => nodeId !== task.nodeId)
   const [first] = others
   if (first === undefined || isFormer) return undefined
-  const locations = others.map((location) => locationText(store, location)).join(' and ')
+  const locations = others.map((location) => formatLocation(store, location)).join(' and ')
   const message = `started on a different volume; the old data is on ${locations}`
   return { message, nodeId: first.nodeId }
 }
 
-function locationText(store: StoreView, { nodeId, hostname, volumes }: VolumeLocation): string {
+function formatLocation(store: StoreView, { nodeId, hostname, volumes }: VolumeLocation): string {
   const node = store.get('nodes', nodeId) === undefined ? 'removed node' : 'node'
-  return `${node} ${hostname} (${volumesText(volumes)})`
+  return `${node} ${hostname} (${formatVolumes(volumes)})`
 }
 
 /** Returns the next batch of actions that clear a service's notices. Empty when none are left. */
@@ -58,7 +58,7 @@ export function pinAdvice(store: StoreView, spec: ServiceSpec): readonly string[
   if (names.length === 0 || !isSingle || isPinned(spec.Labels)) return []
   if (store.list('nodes').length < 2) return []
   return [
-    `service ${spec.Name} keeps ${volumesText([...new Set(names)])} on one node. If that node is ` +
+    `service ${spec.Name} keeps ${formatVolumes([...new Set(names)])} on one node. If that node is ` +
       'lost or drained, the service starts on another node without its data. To make it wait ' +
       `instead, add the service label ${VOLUMES_LABEL}=${PIN} (in a stack file, under deploy.labels).`,
   ]
@@ -67,5 +67,5 @@ export function pinAdvice(store: StoreView, spec: ServiceSpec): readonly string[
 /** Warns about a pin on a service without local volumes. */
 export function pinWarnings(spec: ServiceSpec): readonly string[] {
   if (!isPinned(spec.Labels) || localMounts(spec.TaskTemplate).length > 0) return []
-  return [`label ${VOLUMES_LABEL}: has no effect, because the service has no named local volume`]
+  return [`label ${VOLUMES_LABEL} has no effect, because the service has no named local volume`]
 }

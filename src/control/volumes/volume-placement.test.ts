@@ -8,7 +8,7 @@ import { serviceSpec } from '../../store/testing/fixtures.ts'
 import { removeService, updateCluster } from '../commands/commands.ts'
 import { versionOfSpec } from '../../store/specs/spec-version.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
-import { SECOND_NS, image, withMounts, volume, withTemplate } from '../testing/specs.ts'
+import { SECOND_NS, withImage, withMounts, volume, withTemplate } from '../testing/specs.ts'
 import { acceptMoves, moveNotice } from './volume-notices.ts'
 import { RELEASED_RECORDS_MAX } from './volume-records.ts'
 
@@ -36,7 +36,7 @@ class Fixture {
   static async start(spec = database(), format: number = FORMAT_NEWEST): Promise<Fixture> {
     const fixture = new Fixture(format)
     const { swarm } = fixture
-    await swarm.begin(3)
+    await swarm.start(3)
     if (format === FORMAT_NEWEST) fixture.keepNoHistory()
     for (const id of ['n0', 'n2']) swarm.setAvailability(id, 'pause')
     fixture.id = swarm.createService(spec)
@@ -78,7 +78,7 @@ class Fixture {
     return this.update((spec) => ({ ...spec, Mode: { Replicated: { Replicas } } }))
   }
 
-  async set(nodeId: string, availability: 'active' | 'pause' | 'drain'): Promise<void> {
+  async setAvailability(nodeId: string, availability: 'active' | 'pause' | 'drain'): Promise<void> {
     this.swarm.setAvailability(nodeId, availability)
     await this.swarm.settle(300)
   }
@@ -99,21 +99,21 @@ class Fixture {
   }
 }
 
-const reserving = (spec: ServiceSpec): ServiceSpec =>
+const withCpuReservation = (spec: ServiceSpec): ServiceSpec =>
   withTemplate(spec, { Resources: { Reservations: { NanoCPUs: 3e9 } } })
 
 for (const [name, spec] of Object.entries({
   'stop-first': database(),
   'start-first': database(START_FIRST),
-  'stop-first without capacity for two': reserving(database()),
-  'start-first without capacity for two': reserving(database(START_FIRST)),
+  'stop-first without capacity for two': withCpuReservation(database()),
+  'start-first without capacity for two': withCpuReservation(database(START_FIRST)),
 })) {
   for (const format of [1, 2, FORMAT_NEWEST]) {
     test(`updates and rollbacks keep the node: ${name}, format ${format}`, async (t) => {
       const fixture = await Fixture.start(spec, format)
       for (const rollback of [false, true]) {
         const before = fixture.task.id
-        await fixture.update((old) => image(old, 'web:2'), rollback)
+        await fixture.update((old) => withImage(old, 'web:2'), rollback)
         t.deepEqual(fixture.nodes, ['n1'])
         t.not(fixture.task.id, before)
       }
@@ -135,7 +135,7 @@ for (const [name, [mount, stays]] of Object.entries<readonly [MountSpec, boolean
 })) {
   test(`${name} ${stays ? 'ties' : 'does not tie'} a task to its node`, async (t) => {
     const fixture = await Fixture.start(database({}, mount))
-    await fixture.update((spec) => image(spec, 'web:2'))
+    await fixture.update((spec) => withImage(spec, 'web:2'))
     t.deepEqual(fixture.nodes, [stays ? 'n1' : 'n0'])
     t.is(fixture.notice, undefined)
   })
@@ -151,7 +151,7 @@ test('every slot returns to its node after scaling to zero and a change of leade
   fixture.swarm.control.start()
   await fixture.scale(3)
   t.deepEqual(fixture.nodes, before)
-  await fixture.set('n1', 'drain')
+  await fixture.setAvailability('n1', 'drain')
   const first = defined(
     fixture.swarm.running(fixture.id).find(({ slot }) => slot === 1),
     'slot 1',
@@ -161,10 +161,10 @@ test('every slot returns to its node after scaling to zero and a change of leade
 
 test('scaling down keeps the first slot, even while it waits for its node', async (t) => {
   const fixture = await Fixture.start(database(PINNED))
-  await fixture.set('n1', 'drain')
+  await fixture.setAvailability('n1', 'drain')
   await fixture.scale(2)
   await fixture.scale(1)
-  await fixture.set('n1', 'active')
+  await fixture.setAvailability('n1', 'active')
   t.deepEqual(fixture.nodes, ['n1'])
 })
 
@@ -186,9 +186,9 @@ test('rejections and a paused node do not move a task', async (t) => {
   const fixture = await Fixture.start(
     withTemplate(database(), { RestartPolicy: { Delay: SECOND_NS / 10 } }),
   )
-  await fixture.set('n1', 'pause')
+  await fixture.setAvailability('n1', 'pause')
   fixture.swarm.behaviours.set('web:2', 'reject')
-  await fixture.update((spec) => image(spec, 'web:2'))
+  await fixture.update((spec) => withImage(spec, 'web:2'))
   await fixture.swarm.settle(2_000)
   fixture.swarm.behaviours.clear()
   await fixture.swarm.settle(500)
@@ -197,12 +197,12 @@ test('rejections and a paused node do not move a task', async (t) => {
 })
 
 test('another service cannot take the capacity that an update frees on the node with the data', async (t) => {
-  const fixture = await Fixture.start(reserving(database()))
+  const fixture = await Fixture.start(withCpuReservation(database()))
   for (const name of ['a', 'b', 'c']) {
-    fixture.swarm.createService(onNode(reserving(serviceSpec(name)), 'n1'))
+    fixture.swarm.createService(onNode(withCpuReservation(serviceSpec(name)), 'n1'))
   }
   await fixture.swarm.settle()
-  await fixture.update((spec) => image(spec, 'web:2'))
+  await fixture.update((spec) => withImage(spec, 'web:2'))
   t.deepEqual(fixture.nodes, ['n1'])
 })
 
@@ -210,27 +210,27 @@ test('a task moves off a lost node, reports it until accepted, and does not move
   const fixture = await Fixture.start()
   const { swarm } = fixture
   const notice = 'started on a different volume; the old data is on node host-n1 (volume db)'
-  swarm.silent.add('n1')
+  swarm.unreachable.add('n1')
   await swarm.settle(DOWN_MS)
   t.deepEqual([fixture.nodes, fixture.notice], [['n0'], notice])
-  swarm.silent.clear()
+  swarm.unreachable.clear()
   await swarm.settle(3_000)
-  await fixture.update((spec) => image(spec, 'web:2'))
+  await fixture.update((spec) => withImage(spec, 'web:2'))
   t.deepEqual([fixture.nodes, fixture.notice], [['n0'], notice])
   swarm.createService(onNode(serviceSpec('load', 9), 'n2'))
-  await fixture.set('n0', 'drain')
+  await fixture.setAvailability('n0', 'drain')
   t.deepEqual([fixture.nodes, fixture.notice], [['n2'], `${notice} and node host-n0 (volume db)`])
   swarm.write(acceptMoves(swarm.store, fixture.id))
-  await fixture.update((spec) => image(spec, 'web:3'))
+  await fixture.update((spec) => withImage(spec, 'web:3'))
   t.deepEqual([fixture.nodes, fixture.notice], [['n2'], undefined])
 })
 
 test('a constraint moves a task back, where it stays without the constraint', async (t) => {
   const fixture = await Fixture.start()
-  await fixture.set('n1', 'drain')
-  await fixture.set('n1', 'active')
+  await fixture.setAvailability('n1', 'drain')
+  await fixture.setAvailability('n1', 'active')
   await fixture.update((spec) => onNode(spec, 'n1'))
-  await fixture.update((spec) => image(withTemplate(spec, { Placement: {} }), 'web:2'))
+  await fixture.update((spec) => withImage(withTemplate(spec, { Placement: {} }), 'web:2'))
   t.deepEqual(fixture.nodes, ['n1'])
   t.regex(fixture.notice ?? '', /is on node host-n0 \(volume db\)$/)
 })
@@ -238,7 +238,7 @@ test('a constraint moves a task back, where it stays without the constraint', as
 test('an attempt elsewhere that never started does not count as a move', async (t) => {
   const fixture = await Fixture.start()
   fixture.swarm.behaviours.set('web:2', 'reject')
-  await fixture.update((spec) => onNode(image(spec, 'web:2'), 'n2'))
+  await fixture.update((spec) => onNode(withImage(spec, 'web:2'), 'n2'))
   await fixture.update((spec) => spec, true)
   t.deepEqual([fixture.nodes, fixture.notice], [['n1'], undefined])
 })
@@ -248,15 +248,15 @@ test('a pinned task waits for its node, says why, and moves once it is unpinned'
   const { swarm } = fixture
   const waiting = 'waiting for node host-n1, which has volume db (skein.volumes=pin)'
   const { id } = fixture.task
-  swarm.silent.add('n1')
+  swarm.unreachable.add('n1')
   await swarm.settle(DOWN_MS)
   t.deepEqual([fixture.nodes, fixture.waitingFor], [[], `${waiting}: the node is down`])
-  swarm.silent.clear()
+  swarm.unreachable.clear()
   await swarm.settle(1_000)
   t.deepEqual([fixture.task.id, fixture.waitingFor], [id, undefined])
   await fixture.update((spec) => onNode(spec, 'n2'))
   t.is(fixture.waitingFor, `${waiting}: scheduling constraints not satisfied on 1 node`)
-  await fixture.set('n1', 'drain')
+  await fixture.setAvailability('n1', 'drain')
   t.is(fixture.waitingFor, `${waiting}: the node is drained`)
   swarm.write([{ type: 'remove', table: 'nodes', id: 'n1' }])
   await swarm.settle()
@@ -270,22 +270,22 @@ for (const when of ['before', 'after'] as const) {
   test(`an update ${when} a pinned node is lost never runs two tasks on its volume`, async (t) => {
     const fixture = await Fixture.start(database(PINNED))
     const hasOverlapped = fixture.watchOverlap()
-    fixture.swarm.silent.add('n1')
+    fixture.swarm.unreachable.add('n1')
     if (when === 'after') await fixture.swarm.settle(DOWN_MS)
-    await fixture.update((spec) => image(spec, 'web:2'))
+    await fixture.update((spec) => withImage(spec, 'web:2'))
     await fixture.swarm.settle(DOWN_MS)
-    fixture.swarm.silent.clear()
+    fixture.swarm.unreachable.clear()
     await fixture.swarm.settle(1_000)
     t.deepEqual([fixture.nodes, fixture.task.spec.ContainerSpec.Image], [['n1'], 'web:2'])
     t.false(hasOverlapped())
   })
 }
 
-test('a service from before the upgrade is covered, including an earlier move', async (t) => {
+test('a service created before the upgrade gets volume records, including for an earlier move', async (t) => {
   const fixture = await Fixture.start(database(), 2)
   const { swarm } = fixture
-  await fixture.set('n1', 'drain')
-  await fixture.set('n1', 'active')
+  await fixture.setAvailability('n1', 'drain')
+  await fixture.setAvailability('n1', 'active')
   t.regex(fixture.notice ?? '', /host-n1/)
   const { id: cluster } = defined(swarm.store.cluster(), 'cluster')
   const format = FORMAT_NEWEST
@@ -313,7 +313,7 @@ test('a service that is removed and created again finds its volume', async (t) =
   }
 })
 
-test('the records of removed services are bounded, and the oldest go first', async (t) => {
+test('the number of records of removed services is bounded, and the oldest are dropped first', async (t) => {
   const fixture = await Fixture.start()
   const { swarm } = fixture
   const current = { nodeId: 'n0', hostname: 'host-n0', volumes: ['old'] }
@@ -329,14 +329,14 @@ test('the records of removed services are bounded, and the oldest go first', asy
 
 test('every run of a job uses the same node', async (t) => {
   const fixture = await Fixture.start(database({ Mode: { ReplicatedJob: {} } }))
-  fixture.swarm.end(fixture.task, 'complete')
-  await fixture.update((spec) => image(spec, 'web:2'))
+  fixture.swarm.endTask(fixture.task, 'complete')
+  await fixture.update((spec) => withImage(spec, 'web:2'))
   t.deepEqual(fixture.nodes, ['n1'])
 })
 
 test('a task that is evicted before the leader has seen it run still leaves a record', async (t) => {
   const swarm = new FakeSwarm(1, 24, FORMAT_NEWEST)
-  await swarm.begin(2)
+  await swarm.start(2)
   const Placement = { Constraints: ['node.labels.disk!=hdd'] }
   const id = swarm.createService(withTemplate(database(), { Placement }))
   await swarm.settle(20)
@@ -349,7 +349,7 @@ test('a task that is evicted before the leader has seen it run still leaves a re
   t.regex(moveNotice(swarm.store, task)?.message ?? '', /is on node host-n0/)
 })
 
-test('a new slot cannot take the place of one that waits for its previous task to stop', async (t) => {
+test('a new slot cannot displace a slot that is waiting for its previous task to stop', async (t) => {
   const Placement = { Constraints: ['node.id==n1'], MaxReplicas: 1 }
   const fixture = await Fixture.start(withTemplate(database(), { Placement }))
   fixture.swarm.behaviours.set('web:1', 'hang')

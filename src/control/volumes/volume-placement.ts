@@ -1,8 +1,8 @@
 /**
- * Keeps a task on the node that holds its slot's data, its home. The task goes elsewhere only if
- * that node is lost or drained, or could not run it even after the tasks that are stopping there
- * have stopped. Failures and rejections never move it: most of them would recur on any node, and
- * the one attempt that succeeded elsewhere would start without the data. A pinned task never moves.
+ * Keeps a task on its home node, the node that holds its slot's data. The task is placed elsewhere
+ * only if that node is lost or drained, or still could not run it once its stopping tasks have
+ * stopped. Failures and rejections never move a task: most would recur on any node, and an attempt
+ * that did succeed elsewhere would start without the data. A pinned task never moves.
  */
 import { PIN, VOLUMES_LABEL, isPinned } from '../../store/specs/service-labels.ts'
 import type { Node } from '../../store/tables/nodes.ts'
@@ -13,7 +13,7 @@ import { buildRequirements, rejectionReason } from '../scheduler/filters.ts'
 import { measureNode } from '../scheduler/node-usage.ts'
 import { isUnassigned, type Plan } from '../plan.ts'
 import { hasStopped, shouldRun } from '../orchestrator/slots.ts'
-import { hasStarted, volumesText } from './task-volumes.ts'
+import { hasStarted, formatVolumes } from './task-volumes.ts'
 import { findSlotData, hasLocalData, locationOf } from './volume-records.ts'
 
 /** The node that a task must be assigned to. */
@@ -57,10 +57,10 @@ function findObstacle(
 }
 
 /**
- * Whether the task may start on its home as soon as there is capacity. The previous task must have
- * released the volume first, unless the new task does that waiting itself, as it does while its
- * desired state is READY. A node that has just returned may still be running the previous task, so
- * the decision waits for another pass.
+ * Whether the task may start on its home node as soon as there is capacity. The previous task must
+ * have released the volume first, unless the new task's desired state is READY, which already makes
+ * it wait. A node that has just returned may still be running the previous task, so the decision is
+ * deferred to another pass.
  */
 export function isHomeReady(plan: Plan, task: Task, { nodeId, obstacle }: Home): boolean {
   if (obstacle !== undefined) return false
@@ -79,7 +79,7 @@ export function needsReservation(plan: Plan, task: Task, { nodeId, obstacle }: H
 
 /** Explains, for `service ps`, why a task is waiting for its home. */
 export function waitingReason({ hostname, volumes, obstacle }: Home): string {
-  const node = `waiting for node ${hostname}, which has ${volumesText(volumes)}`
+  const node = `waiting for node ${hostname}, which has ${formatVolumes(volumes)}`
   if (obstacle === undefined) return `${node}: a previous task is still stopping`
   return `${node} (${VOLUMES_LABEL}=${PIN}): ${obstacle}`
 }

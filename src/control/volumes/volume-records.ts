@@ -123,8 +123,8 @@ function maybeRecord(plan: Plan, tasks: readonly Task[]): boolean {
   const active = activeTask(plan, tasks)
   const task = active ?? tasks.findLast(hasStarted)
   if (task === undefined) return true
-  const known = findSlotData(plan, task)
-  const data = active === undefined ? known : movedTo(known, locationOf(plan, active))
+  const existing = findSlotData(plan, task)
+  const data = active === undefined ? existing : movedTo(existing, locationOf(plan, active))
   if (data === undefined) return true
   const { serviceId, slot } = task
   const id = slotVolumesId(task.serviceName, slot)

@@ -12,7 +12,7 @@ test('a data directory from a later release is rejected, and the error names tha
   await write(JSON.stringify({ version: DATA_VERSION, release: '0.2.0' }))
   await t.notThrowsAsync(assertReadable(directory))
   await write(JSON.stringify({ version: DATA_VERSION + 1, release: '7.8.9' }))
-  const message = `data directory ${directory}: requires Skein 7.8.9 or later`
+  const message = `data directory ${directory} requires Skein 7.8.9 or later`
   await t.throwsAsync(assertReadable(directory), { code: 'NEWER_FORMAT', message })
   for (const text of ['', 'null', '{}', '{"version":"1"}']) {
     await write(text)

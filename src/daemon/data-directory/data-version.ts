@@ -8,7 +8,7 @@
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { SwarmError, errorText } from '../../base/errors.ts'
-import { newerFormat } from '../../store/format.ts'
+import { newerFormatError } from '../../store/format.ts'
 
 export const DATA_VERSION_FILE = 'version.json'
 
@@ -26,7 +26,7 @@ export async function assertReadable(dataDirectory: string): Promise<void> {
     throw error
   }
   const { version, release } = parse(path, text)
-  if (version > DATA_VERSION) throw newerFormat(`data directory ${dataDirectory}`, release)
+  if (version > DATA_VERSION) throw newerFormatError(`data directory ${dataDirectory}`, release)
 }
 
 function parse(
