@@ -2,7 +2,7 @@ import { appendFile, mkdtemp, rename, rm, truncate, writeFile } from 'node:fs/pr
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
-import { delayToRestart } from '../containers/standalone/restart-rule.ts'
+import { restartDelayMs } from '../containers/standalone/restart-rule.ts'
 import { systemClock } from '../base/clock.ts'
 import { commandLine, mergeEnvironment } from '../runtime/shared/command-line.ts'
 import {
@@ -280,13 +280,13 @@ test('raw logs of the sh monitor are read by stream', async (t) => {
 test('a container’s restart delay grows until it has run for a while', (t) => {
   const always = { name: 'always', attemptsMax: 0 } as const
   const ended = { exitCode: 0, ranMs: 5, restartCount: 0, delayMs: 0 }
-  t.is(delayToRestart(always, ended), 100)
-  t.is(delayToRestart(always, { ...ended, delayMs: 400 }), 800)
-  t.is(delayToRestart(always, { ...ended, delayMs: 50_000 }), 60_000)
-  t.is(delayToRestart(always, { ...ended, delayMs: 50_000, ranMs: 10_000 }), 100)
+  t.is(restartDelayMs(always, ended), 100)
+  t.is(restartDelayMs(always, { ...ended, delayMs: 400 }), 800)
+  t.is(restartDelayMs(always, { ...ended, delayMs: 50_000 }), 60_000)
+  t.is(restartDelayMs(always, { ...ended, delayMs: 50_000, ranMs: 10_000 }), 100)
   const onFailure = { name: 'on-failure', attemptsMax: 2 } as const
-  t.is(delayToRestart(onFailure, ended), undefined)
-  t.is(delayToRestart(onFailure, { ...ended, exitCode: 1, restartCount: 1 }), 100)
-  t.is(delayToRestart(onFailure, { ...ended, exitCode: 1, restartCount: 2 }), undefined)
-  t.is(delayToRestart({ name: 'no', attemptsMax: 0 }, { ...ended, exitCode: 1 }), undefined)
+  t.is(restartDelayMs(onFailure, ended), undefined)
+  t.is(restartDelayMs(onFailure, { ...ended, exitCode: 1, restartCount: 1 }), 100)
+  t.is(restartDelayMs(onFailure, { ...ended, exitCode: 1, restartCount: 2 }), undefined)
+  t.is(restartDelayMs({ name: 'no', attemptsMax: 0 }, { ...ended, exitCode: 1 }), undefined)
 })

@@ -28,7 +28,7 @@ import type { NodeLocalNetworks } from '../network/local/local-networks.ts'
 import type { NodeAttachableNetworks } from './adapters/network/attachable-networks.ts'
 import { CONTAINERS_METHOD } from '../containers/container-relay.ts'
 import type { RelayListener } from '../containers/container-relay.ts'
-import { CopyFetcher } from './adapters/image/copy-fetcher.ts'
+import { ImageReplicator } from './adapters/image/image-replicator.ts'
 import type { HostKernel } from './adapters/network/host-kernel.ts'
 import type { NamedImages, SwarmImageNames } from './adapters/image/image-names.ts'
 import type { Keeper } from '../host/keeper/keeper.ts'
@@ -41,8 +41,8 @@ import type { MeshImagePeers } from './adapters/image/mesh-image-peers.ts'
 import { MeshPeerLinks } from './adapters/network/peer-links.ts'
 
 /**
- * Grace period at shutdown for proxied connections from clients and other nodes. An upgrade does
- * not break short connections, and long ones do not hold it up.
+ * Grace period at shutdown for proxied connections from clients and other nodes. It lets short
+ * connections finish during an upgrade, without letting long ones delay it.
  */
 const DRAIN_MS = 1_000
 
@@ -72,7 +72,7 @@ export class MemberServices implements AttachedServices {
   readonly agent: Agent
   readonly logs: SwarmLogReader
   readonly #logServer: LogServer
-  readonly #copies: CopyFetcher
+  readonly #imageReplicator: ImageReplicator
   readonly #startNetwork: () => Promise<MembershipNetwork>
   #network: MembershipNetwork | undefined
   readonly #dialServer: DialServer
@@ -115,7 +115,7 @@ export class MemberServices implements AttachedServices {
     this.logs = new SwarmLogReader({ store, agent: this.agent, mesh, clock }, { nodeId })
     this.#logServer = new LogServer({ store, agent: this.agent })
     mesh.handleStream(LOGS_METHOD, (header, stream) => this.#logServer.serve(header, stream))
-    this.#copies = new CopyFetcher(
+    this.#imageReplicator = new ImageReplicator(
       { ...shared, images, freeBytes: () => freeBytes(options.dataDirectory) },
       nodeId,
     )
@@ -124,11 +124,11 @@ export class MemberServices implements AttachedServices {
     )
     this.#dialServer = new DialServer({ store, clock }, { nodeId })
     mesh.handleStream(DIAL_METHOD, (header, stream) => this.#dialServer.serve(header, stream))
-    const calls = this.#networkCalls(mesh)
+    const calls = this.#registerNetworkHandlers(mesh)
     const { kernel, keeper } = components
     this.#components = components
     const parts = { ...shared, ...calls, kernel, keeper, dialer, ownTasks: this.agent, links }
-    const listenAddress = publishedOn(options.addresses.listen.host)
+    const listenAddress = publishedPortAddress(options.addresses.listen.host)
     const hasIpv6 = isIpv6Host()
     this.#startNetwork = () => MembershipNetwork.start(parts, { nodeId, listenAddress, hasIpv6 })
   }
@@ -136,7 +136,7 @@ export class MemberServices implements AttachedServices {
   /**
    * Registers the handlers for network calls from other nodes, and returns the matching clients.
    */
-  #networkCalls(
+  #registerNetworkHandlers(
     mesh: SwarmMember['mesh'],
   ): Pick<MembershipNetworkComponents, 'openPackets' | 'swapKeys'> {
     mesh.handleStream(PACKETS_METHOD, async (_header, stream) => {
@@ -170,7 +170,7 @@ export class MemberServices implements AttachedServices {
       services.#network = await services.#startNetwork()
       await services.agent.start()
       services.#network.startServing()
-      services.#copies.start()
+      services.#imageReplicator.start()
       const { clock, random, log, kernel, overlays, localNetworks } = components
       const { nodeId, store, proposer } = member
       const own = {
@@ -216,10 +216,10 @@ export class MemberServices implements AttachedServices {
       await kernel.leaveOrWarn()
     }
     this.#drainBarrier.close()
-    await this.#copies.stop()
+    await this.#imageReplicator.stop()
     imagePeers.detach()
     await imageNames.detach()
-    if (options.purge) imageNames.onOutside()
+    if (options.purge) imageNames.onNotInSwarm()
   }
 }
 
@@ -227,7 +227,7 @@ export class MemberServices implements AttachedServices {
  * Returns the address for published ports. Like Docker, we use all of the host's addresses. A node
  * that listens on loopback is one of several on this host, so it uses only its own address.
  */
-function publishedOn(listenHost: string): string {
+function publishedPortAddress(listenHost: string): string {
   const isLoopback = listenHost.startsWith('127.') || listenHost === '::1'
   return isLoopback ? listenHost : '0.0.0.0'
 }

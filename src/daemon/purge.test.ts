@@ -1,4 +1,4 @@
-/** Tests what `--purge` leaves of a data directory. */
+/** Tests how `--purge` removes a data directory. */
 import { execFileSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { mkdir, mkdtemp, readdir, rm, symlink, writeFile } from 'node:fs/promises'

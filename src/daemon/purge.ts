@@ -147,11 +147,11 @@ async function directoriesIn(dataDirectory: string, kind: string): Promise<strin
 async function assertNothingMounted(dataDirectory: string): Promise<void> {
   const root = await realpath(dataDirectory)
   const mounts = await readFile('/proc/self/mounts', 'utf8')
-  const inside = mounts
+  const mountPoint = mounts
     .split('\n')
     .map((line) => line.split(' ')[1] ?? '')
     .find((path) => path.startsWith(`${root}/`))
-  if (inside === undefined) return
-  const hint = `stop any process that is using it, run \`umount ${inside}\`, and purge again`
-  throw new SwarmError('FAILED_PRECONDITION', `${inside}: still mounted; ${hint}`)
+  if (mountPoint === undefined) return
+  const hint = `stop any process that is using it, run \`umount ${mountPoint}\`, and purge again`
+  throw new SwarmError('FAILED_PRECONDITION', `${mountPoint}: still mounted; ${hint}`)
 }

@@ -28,7 +28,7 @@ import { readLocalLog } from './log-server.ts'
 import type { LocalLogs } from './log-server.ts'
 
 /** Number of logs read concurrently when not following. Each one holds files open. */
-const READ_LOGS_MAX = 8
+const READ_CONCURRENCY = 8
 
 /** Number of tasks that one reader can follow. More fail with RESOURCE_EXHAUSTED. */
 export const FOLLOWED_LOGS_MAX = 256
@@ -88,7 +88,7 @@ export class SwarmLogReader implements LogReader {
       cancel.abort(new SwarmError('ABORTED', 'logs: the reader stopped'))
       await merge.waitForSources()
     }
-    if (failures.size > 0 && !options.signal.aborted) throw incomplete(failures)
+    if (failures.size > 0 && !options.signal.aborted) throw incompleteLogsError(failures)
   }
 
   /** Cancels all reads, because the replica and links that they use are shutting down. */
@@ -103,16 +103,16 @@ export class SwarmLogReader implements LogReader {
     { options, failures }: { readonly options: LogOptions; readonly failures: Map<string, string> },
   ): () => void {
     const tasks = this.#tasks(target)
-    const readers = Math.min(READ_LOGS_MAX, tasks.length)
+    const readers = Math.min(READ_CONCURRENCY, tasks.length)
     for (let reader = 0; reader < readers; reader += 1) {
-      merge.add(this.#readInTurn(tasks, options, failures))
+      merge.add(this.#readSequentially(tasks, options, failures))
     }
     merge.seal()
     return () => {}
   }
 
   // Takes tasks from the list until it is empty.
-  async *#readInTurn(
+  async *#readSequentially(
     tasks: Task[],
     options: LogOptions,
     failures: Map<string, string>,
@@ -146,7 +146,7 @@ export class SwarmLogReader implements LogReader {
       for (const task of tasks) {
         if (followed.has(task.id)) continue
         if (merge.active >= FOLLOWED_LOGS_MAX) {
-          merge.fail(tooMany())
+          merge.fail(tooManyLogsError())
           return
         }
         followed.add(task.id)
@@ -156,11 +156,11 @@ export class SwarmLogReader implements LogReader {
     }
     followNewTasks(options)
     return store.onCommit((commit) => {
-      if (concerns(commit, target)) followNewTasks(later)
+      if (affectsTarget(commit, target)) followNewTasks(later)
     })
   }
 
-  /** Whether the target can get no further tasks. */
+  /** Whether no more tasks can be added to the target. */
   #isComplete(target: LogTarget, followed: ReadonlySet<string>): boolean {
     const { store } = this.#components
     if ('serviceId' in target) return store.get('services', target.serviceId) === undefined
@@ -202,8 +202,8 @@ export class SwarmLogReader implements LogReader {
 
   /** Whether a task whose log is currently unreadable may still produce output. */
   #mayStillWrite(task: Task): boolean {
-    const now = this.#components.store.get('tasks', task.id)
-    return now !== undefined && !isTerminal(now.status.state)
+    const current = this.#components.store.get('tasks', task.id)
+    return current !== undefined && !isTerminal(current.status.state)
   }
 
   /**
@@ -221,7 +221,7 @@ export class SwarmLogReader implements LogReader {
       .toSorted((a, b) => a.meta.createdVersion - b.meta.createdVersion || a.slot - b.slot)
   }
 
-  // Reads the lines of one task, starting behind `after` if it is given.
+  // Reads the lines of one task, starting after the position `after` if it is given.
   async *#lines(task: Task, options: LogOptions, after?: Position): AsyncGenerator<LogLine> {
     const { stdout, stderr, follow, tail, sinceMs, signal } = options
     const since = after?.time ?? (sinceMs === undefined ? undefined : wallTimeText(sinceMs))
@@ -267,7 +267,7 @@ export class SwarmLogReader implements LogReader {
   }
 }
 
-function concerns(commit: Commit, target: LogTarget): boolean {
+function affectsTarget(commit: Commit, target: LogTarget): boolean {
   if (commit.type === 'restored') return true
   return commit.changes.some((change) => {
     if ('taskId' in target) return change.table === 'tasks' && change.id === target.taskId
@@ -328,7 +328,7 @@ function reasonText(task: Task, error: SwarmError): string {
     : `${node}: ${errorText(error)}`
 }
 
-function incomplete(failures: ReadonlyMap<string, string>): SwarmError {
+function incompleteLogsError(failures: ReadonlyMap<string, string>): SwarmError {
   return new SwarmError(
     'UNAVAILABLE',
     'warning: incomplete log stream. some logs could not be retrieved for the following reasons: ' +
@@ -336,7 +336,7 @@ function incomplete(failures: ReadonlyMap<string, string>): SwarmError {
   )
 }
 
-function tooMany(): SwarmError {
+function tooManyLogsError(): SwarmError {
   return new SwarmError(
     'RESOURCE_EXHAUSTED',
     `logs: cannot follow more than ${FOLLOWED_LOGS_MAX} tasks; specify a task instead`,

@@ -1,4 +1,7 @@
-/** Tests the log reader and server over real meshes with scripted logs, and their parts. */
+/**
+ * Tests the log reader and server over real meshes with scripted logs, and their helpers in
+ * isolation.
+ */
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { until } from '../base/testing/until.ts'
@@ -29,7 +32,7 @@ import type { LocalLogs } from './log-server.ts'
 
 const OPTIONS = { stdout: true, stderr: true, follow: false }
 
-function lineOf(text: string, second = 0): LogLine {
+function logLine(text: string, second = 0): LogLine {
   const time = `2026-01-01T00:00:${String(second).padStart(2, '0')}.000000001+00:00`
   return { stream: 'stdout', time, line: text }
 }
@@ -143,7 +146,7 @@ function addTask(
 }
 
 /** Collects a reader's output as `task: line`, and its result. */
-class Reading {
+class LogCollector {
   readonly lines: string[] = []
   readonly records: LogRecord[] = []
   readonly done: Promise<void>
@@ -172,10 +175,10 @@ const SERVICE = { serviceId: 'service' }
 test('logs are read from local and remote tasks and labelled with their origin', async (t) => {
   const cluster = await startCluster(t)
   const { manager, worker } = cluster
-  addTask(cluster, 'near', manager, lineOf('one'), lineOf('two'))
-  addTask(cluster, 'far', worker, lineOf('three'), { ...lineOf('four'), stream: 'stderr' })
+  addTask(cluster, 'near', manager, logLine('one'), logLine('two'))
+  addTask(cluster, 'far', worker, logLine('three'), { ...logLine('four'), stream: 'stderr' })
   addTask(cluster, 'notyet', worker)
-  const reading = new Reading(manager, SERVICE)
+  const reading = new LogCollector(manager, SERVICE)
   await reading.done
   t.deepEqual(reading.lines.toSorted(), ['far: four', 'far: three', 'near: one', 'near: two'])
   const four = reading.records.find((record) => Buffer.from(record.line).toString() === 'four\n')
@@ -183,36 +186,36 @@ test('logs are read from local and remote tasks and labelled with their origin',
     ...{ taskId: 'far', nodeId: worker.nodeId, serviceId: 'service', stream: 'stderr' },
     timestamp: '2026-01-01T00:00:00.000000001Z',
   })
-  const errors = new Reading(manager, SERVICE, { stdout: false })
+  const errors = new LogCollector(manager, SERVICE, { stdout: false })
   await errors.done
   t.deepEqual(errors.lines, ['far: four'])
-  const last = new Reading(manager, { taskId: 'near' }, { tail: 1 })
+  const last = new LogCollector(manager, { taskId: 'near' }, { tail: 1 })
   await last.done
   t.deepEqual(last.lines, ['near: two'])
 })
 
-test("a follower gets an error when its node's replica shuts down", async (t) => {
+test("following a log fails when the node's replica shuts down", async (t) => {
   const cluster = await startCluster(t)
   const { manager } = cluster
-  addTask(cluster, 'near', manager, lineOf('one'))
-  const following = new Reading(manager, SERVICE, { follow: true })
+  addTask(cluster, 'near', manager, logLine('one'))
+  const following = new LogCollector(manager, SERVICE, { follow: true })
   await until(() => following.lines.length === 1)
   manager.reader.close()
   t.like(await failure(following.done), { code: 'SHUTTING_DOWN' })
-  t.like(await failure(new Reading(manager, SERVICE).done), { code: 'SHUTTING_DOWN' })
+  t.like(await failure(new LogCollector(manager, SERVICE).done), { code: 'SHUTTING_DOWN' })
 })
 
-test('a reader follows a limited number of tasks, and a node serves a limited number', async (t) => {
+test('a reader limits the tasks it follows, and a node limits the logs it serves', async (t) => {
   const cluster = await startCluster(t)
   const { manager, worker } = cluster
   for (let index = 0; index < FOLLOWED_LOGS_MAX; index += 1) {
-    addTask(cluster, `task${index}`, worker, lineOf('one'))
+    addTask(cluster, `task${index}`, worker, logLine('one'))
   }
-  const all = new Reading(manager, SERVICE, { follow: true })
+  const all = new LogCollector(manager, SERVICE, { follow: true })
   await until(() => worker.logs.reading === SERVED_LOGS_MAX, 'all logs to be open')
-  const another = new Reading(manager, { taskId: 'task0' })
+  const another = new LogCollector(manager, { taskId: 'task0' })
   await t.throwsAsync(another.done, { message: /the limit of 256 open logs/ })
-  addTask(cluster, 'last', manager, lineOf('one'))
+  addTask(cluster, 'last', manager, logLine('one'))
   await t.throwsAsync(all.done, { message: /cannot follow more than 256 tasks/ })
   await until(() => worker.logs.reading === 0, 'all logs to be closed')
 })
@@ -223,8 +226,8 @@ test('thousands of lines cross the mesh intact and in order', async (t) => {
     { length: 5000 },
     (_, index) => `line ${index} ${'x'.repeat(index % 90)}`,
   )
-  addTask(cluster, 'far', cluster.worker, ...texts.map((text) => lineOf(text)))
-  const reading = new Reading(cluster.manager, SERVICE)
+  addTask(cluster, 'far', cluster.worker, ...texts.map((text) => logLine(text)))
+  const reading = new LogCollector(cluster.manager, SERVICE)
   await reading.done
   t.deepEqual(
     reading.lines,
@@ -235,12 +238,12 @@ test('thousands of lines cross the mesh intact and in order', async (t) => {
 test('a log request from a worker is rejected', async (t) => {
   const cluster = await startCluster(t)
   const { manager, worker } = cluster
-  manager.logs.write('near', lineOf('secret'))
+  manager.logs.write('near', logLine('secret'))
   const request = { taskId: 'near', ...OPTIONS }
-  const refused = await failure(
+  const denied = await failure(
     worker.mesh.openStream(manager.nodeId, LOGS_METHOD, request).then(readAll),
   )
-  t.like(refused, { code: 'PERMISSION_DENIED' })
+  t.like(denied, { code: 'PERMISSION_DENIED' })
   const malformed = { ...request, taskId: '../../etc' }
   const other = await failure(
     manager.mesh.openStream(worker.nodeId, LOGS_METHOD, malformed).then(readAll),
@@ -256,10 +259,10 @@ async function readAll(stream: Duplex): Promise<void> {
 test('an unreachable node does not block the other logs, and is named at the end', async (t) => {
   const cluster = await startCluster(t)
   const { manager, worker } = cluster
-  addTask(cluster, 'near', manager, lineOf('one'))
-  addTask(cluster, 'far', worker, lineOf('two'))
+  addTask(cluster, 'near', manager, logLine('one'))
+  addTask(cluster, 'far', worker, logLine('two'))
   await worker.mesh.close()
-  const reading = new Reading(manager, SERVICE)
+  const reading = new LogCollector(manager, SERVICE)
   const error = await failure(reading.done)
   t.deepEqual(reading.lines, ['near: one'])
   t.like(error, { code: 'UNAVAILABLE' })
@@ -269,15 +272,15 @@ test('an unreachable node does not block the other logs, and is named at the end
   )
 })
 
-test('a follower receives new lines and new tasks, and ends when the service is removed', async (t) => {
+test('following shows new lines and new tasks, and ends when the service is removed', async (t) => {
   const cluster = await startCluster(t)
   const { manager, worker } = cluster
-  addTask(cluster, 'far', worker, lineOf('old'), lineOf('one'))
-  const reading = new Reading(manager, SERVICE, { follow: true, tail: 1 })
+  addTask(cluster, 'far', worker, logLine('old'), logLine('one'))
+  const reading = new LogCollector(manager, SERVICE, { follow: true, tail: 1 })
   await until(() => reading.lines.includes('far: one'))
-  worker.logs.write('far', lineOf('two'))
+  worker.logs.write('far', logLine('two'))
   await until(() => reading.lines.includes('far: two'))
-  addTask(cluster, 'later', manager, lineOf('first'), lineOf('second'))
+  addTask(cluster, 'later', manager, logLine('first'), logLine('second'))
   await until(() => reading.lines.includes('later: second'))
   t.deepEqual(reading.lines, ['far: one', 'far: two', 'later: first', 'later: second'])
   cluster.apply({ type: 'remove', table: 'services', id: 'service' })
@@ -287,12 +290,12 @@ test('a follower receives new lines and new tasks, and ends when the service is 
   t.is(worker.logs.reading + manager.logs.reading, 0)
 })
 
-test('a cancelled follower ends without an error and leaves nothing open', async (t) => {
+test('cancelling a followed log ends it without an error and leaves nothing open', async (t) => {
   const cluster = await startCluster(t)
   const { manager, worker } = cluster
-  addTask(cluster, 'near', manager, lineOf('one'))
-  addTask(cluster, 'far', worker, lineOf('two'))
-  const reading = new Reading(manager, SERVICE, { follow: true })
+  addTask(cluster, 'near', manager, logLine('one'))
+  addTask(cluster, 'far', worker, logLine('two'))
+  const reading = new LogCollector(manager, SERVICE, { follow: true })
   await until(() => reading.lines.length === 2)
   reading.cancel()
   await reading.done
@@ -300,15 +303,15 @@ test('a cancelled follower ends without an error and leaves nothing open', async
   t.pass()
 })
 
-test('a follower reports missing lines and resumes without duplicates', async (t) => {
+test('following reports missing lines and resumes without duplicates', async (t) => {
   const cluster = await startCluster(t)
   const { manager, worker } = cluster
-  addTask(cluster, 'far', worker, lineOf('one', 1))
-  const reading = new Reading(manager, SERVICE, { follow: true })
+  addTask(cluster, 'far', worker, logLine('one', 1))
+  const reading = new LogCollector(manager, SERVICE, { follow: true })
   await until(() => reading.lines.includes('far: one'))
   worker.server.close()
   await until(() => reading.lines.some((line) => line.startsWith('far: skein: lines are missing')))
-  worker.logs.write('far', lineOf('two', 2))
+  worker.logs.write('far', logLine('two', 2))
   worker.server = new LogServer({ store: cluster.store, agent: worker.logs })
   await until(() => reading.lines.includes('far: two'))
   reading.cancel()
@@ -319,15 +322,15 @@ test('a follower reports missing lines and resumes without duplicates', async (t
   )
 })
 
-test('a follower that reconnects gets the rest of the lines that share a time', async (t) => {
+test('after a reconnect, following resumes within a group of lines that share a timestamp', async (t) => {
   const cluster = await startCluster(t)
   const { manager, worker } = cluster
-  addTask(cluster, 'far', worker, lineOf('one'), lineOf('two'))
-  const reading = new Reading(manager, SERVICE, { follow: true })
+  addTask(cluster, 'far', worker, logLine('one'), logLine('two'))
+  const reading = new LogCollector(manager, SERVICE, { follow: true })
   await until(() => reading.lines.includes('far: two'))
   worker.server.close()
   await until(() => reading.lines.some((line) => line.includes('missing')))
-  worker.logs.write('far', lineOf('three'), lineOf('four', 1))
+  worker.logs.write('far', logLine('three'), logLine('four', 1))
   worker.server = new LogServer({ store: cluster.store, agent: worker.logs })
   await until(() => reading.lines.includes('far: four'))
   reading.cancel()
@@ -338,10 +341,10 @@ test('a follower that reconnects gets the rest of the lines that share a time', 
   )
 })
 
-test('a follower fails when a task is gone before its log was read to the end', async (t) => {
+test('following fails if a task is removed before its log was read to the end', async (t) => {
   const cluster = await startCluster(t)
-  addTask(cluster, 'far', cluster.worker, lineOf('one'))
-  const reading = new Reading(cluster.manager, { taskId: 'far' }, { follow: true })
+  addTask(cluster, 'far', cluster.worker, logLine('one'))
+  const reading = new LogCollector(cluster.manager, { taskId: 'far' }, { follow: true })
   await until(() => reading.lines.includes('far: one'))
   cluster.apply({ type: 'remove', table: 'tasks', id: 'far' })
   cluster.worker.server.close()
@@ -349,9 +352,9 @@ test('a follower fails when a task is gone before its log was read to the end', 
 })
 
 test('records survive encoding, long lines are truncated, and malformed input is rejected', (t) => {
-  const line = { ...lineOf('tea for two ☕'), stream: 'stderr' } as const
+  const line = { ...logLine('tea for two ☕'), stream: 'stderr' } as const
   t.deepEqual(decodeLine(encodeLine(line).subarray(4)), line)
-  t.true(encodeLine(lineOf('☕'.repeat(LOG_RECORD_BYTES_MAX))).length <= LOG_RECORD_BYTES_MAX)
+  t.true(encodeLine(logLine('☕'.repeat(LOG_RECORD_BYTES_MAX))).length <= LOG_RECORD_BYTES_MAX)
   t.throws(() => decodeLine(Buffer.from('nonsense')), { code: 'INVALID_ARGUMENT' })
   t.throws(() => decodeLogRequest({ taskId: 'a', ...OPTIONS, tail: -1 }), {
     code: 'INVALID_ARGUMENT',

@@ -65,7 +65,7 @@ export interface ContainerState {
 }
 
 /** A container as read from disk. */
-interface FoundContainer {
+interface StoredContainer {
   readonly definition: ContainerDefinition
   /** Undefined if no state was ever saved, or if it was lost in a power cut. */
   readonly state: ContainerState | undefined
@@ -84,7 +84,7 @@ export class ContainerDirectories {
   }
 
   /** Writes the definition of a new container, or replaces that of an existing one. */
-  async define(definition: ContainerDefinition): Promise<void> {
+  async writeDefinition(definition: ContainerDefinition): Promise<void> {
     const directory = this.path(definition.id)
     await makeDirectoryDurably(directory, 0o700)
     await writeRecord(join(directory, CONTAINER_FILE), { version: RECORD_VERSION, ...definition })
@@ -95,16 +95,16 @@ export class ContainerDirectories {
   }
 
   /** Durably removes the definition, so the container stays removed even if the daemon crashes. */
-  async forget(id: string): Promise<void> {
+  async removeDefinition(id: string): Promise<void> {
     await removeDurably(join(this.path(id), CONTAINER_FILE))
   }
 
   /** `unreadable` lists the directories that have no valid definition. */
   async list(): Promise<{
-    readonly found: readonly FoundContainer[]
+    readonly found: readonly StoredContainer[]
     readonly unreadable: readonly string[]
   }> {
-    const found: FoundContainer[] = []
+    const found: StoredContainer[] = []
     const unreadable: string[] = []
     const ids = existsSync(this.#root) ? await readdir(this.#root) : []
     for (const id of ids) {

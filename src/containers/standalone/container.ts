@@ -37,7 +37,7 @@ import type {
   ContainerState,
 } from './container-record.ts'
 import { containerTask } from './container-plan.ts'
-import { delayToRestart } from './restart-rule.ts'
+import { restartDelayMs } from './restart-rule.ts'
 import { closeFiles, openFiles } from './stopped-rootfs.ts'
 import type { OpenRoot } from './stopped-rootfs.ts'
 import { describeStartFailure } from './start-error.ts'
@@ -47,7 +47,7 @@ const NANOSECONDS_PER_MS = 1e6
 /** Docker's exit code for a container that lost its monitor, for example in a power cut. */
 const EXIT_CODE_LOST = 255
 
-const NEVER_RUN: Omit<ContainerState, 'bootId'> = {
+const INITIAL_STATE: Omit<ContainerState, 'bootId'> = {
   restartCount: 0,
   delayMs: 0,
   isStopped: false,
@@ -90,12 +90,15 @@ export class StandaloneContainer {
   /** The run loop. Set while the container is running or waiting to restart. */
   #loop: Promise<void> | undefined
   /** Settles when the loop's first run has started or has failed to start. */
-  #started = newStart()
+  #started = createStartPromise()
   #isRemoving = false
   /** The PID and health status that were last reported in an event. */
   #lastReported: { readonly pid?: number | undefined; readonly health?: string | undefined } = {}
-  /** Restarts in progress. While there is one, the end of a run does not remove the container. */
-  #restarts = 0
+  /**
+   * Number of restarts in progress. During a restart, the end of a run does not remove the
+   * container.
+   */
+  #restartsInProgress = 0
   /** Serialises changes to the definition, the planning of runs, and removal. */
   readonly #changes = new SerialQueue()
   /** Serialises access to the container's files between runs. Start and removal wait for it. */
@@ -107,7 +110,7 @@ export class StandaloneContainer {
     components: ContainerComponents,
   ) {
     this.#definition = definition
-    this.#state = state ?? { ...NEVER_RUN, bootId: bootId() }
+    this.#state = state ?? { ...INITIAL_STATE, bootId: bootId() }
     this.#components = components
   }
 
@@ -123,7 +126,7 @@ export class StandaloneContainer {
     return this.#loop !== undefined
   }
 
-  /** Whether the last recorded run has not been seen to end. */
+  /** Whether the last recorded run has no recorded end. */
   get hasUnfinishedRun(): boolean {
     const { run } = this.#state
     return run !== undefined && !isTerminal(run.status.state)
@@ -165,13 +168,13 @@ export class StandaloneContainer {
   resume(): void {
     const { run, isStopped, bootId: boot } = this.#state
     const { restart, isBrief: isAutoRemove } = this.#definition.wish
-    if (this.hasUnfinishedRun) this.#begin(run)
+    if (this.hasUnfinishedRun) this.#startLoop(run)
     else if (isAutoRemove && run !== undefined)
       this.#loop = this.#supervise(this.#components.onAutoRemove(this.id))
-    else if (boot !== bootId() && isStopped && restart.name === 'always') this.#begin(undefined)
+    else if (boot !== bootId() && isStopped && restart.name === 'always') this.#startLoop(undefined)
   }
 
-  /** Releases what an earlier daemon had set up to copy files while the container was stopped. */
+  /** Closes the root file system if an earlier daemon left it open after copying files. */
   async closeAbandonedFiles(): Promise<void> {
     const files = new TaskFiles(this.#components.directories.path(this.id))
     const isLeftOpen = !files.wasStarted() && (await files.readProcess()) !== undefined
@@ -180,9 +183,9 @@ export class StandaloneContainer {
 
   /** @returns false if it is already running. @throws RUNTIME_FAILED … if it cannot start */
   async start(): Promise<boolean> {
-    this.#assertPresent()
+    this.#assertNotRemoving()
     if (this.#loop !== undefined) return false
-    this.#begin(undefined)
+    this.#startLoop(undefined)
     await this.#started.promise
     return true
   }
@@ -208,12 +211,12 @@ export class StandaloneContainer {
   }
 
   async restart(options: StopOptions): Promise<void> {
-    this.#restarts += 1
+    this.#restartsInProgress += 1
     try {
       await this.stop(options)
       await this.start()
     } finally {
-      this.#restarts -= 1
+      this.#restartsInProgress -= 1
     }
   }
 
@@ -256,7 +259,7 @@ export class StandaloneContainer {
     const { directories, executor } = this.#components
     await this.#fileAccess.settled()
     await this.#changes.run(async () => {
-      await directories.forget(this.id)
+      await directories.removeDefinition(this.id)
       await this.#components.overlays?.release(this.id)
       await executor.remove(directories.path(this.id))
     })
@@ -269,16 +272,16 @@ export class StandaloneContainer {
    */
   redefine(change: (definition: ContainerDefinition) => Promise<Redefinition>): Promise<void> {
     return this.#changes.run(async () => {
-      this.#assertPresent()
+      this.#assertNotRemoving()
       const definition = { ...this.#definition, ...(await change(this.#definition)) }
-      await this.#components.directories.define(definition)
+      await this.#components.directories.writeDefinition(definition)
       this.#definition = definition
       this.#components.onChange(this.id)
     })
   }
 
   /** Records that a user signalled or stopped the container, so that it is not restarted. */
-  leaveStopped(): void {
+  markStopped(): void {
     this.#state = { ...this.#state, isStopped: true }
   }
 
@@ -287,7 +290,7 @@ export class StandaloneContainer {
     await this.#loop
   }
 
-  #assertPresent(): void {
+  #assertNotRemoving(): void {
     if (!this.#isRemoving) return
     throw new SwarmError('FAILED_PRECONDITION', `container ${this.id} is being removed`)
   }
@@ -305,14 +308,14 @@ export class StandaloneContainer {
     return this.#state.startedAt === undefined ? 'created' : 'exited'
   }
 
-  /** `found` is a run that an earlier daemon began. */
-  #begin(found: TaskRecord | undefined): void {
-    this.#started = newStart()
-    if (found === undefined) {
-      this.#state = { ...this.#state, ...NEVER_RUN, bootId: bootId() }
+  /** `resumedRun` is a run that an earlier daemon started. */
+  #startLoop(resumedRun: TaskRecord | undefined): void {
+    this.#started = createStartPromise()
+    if (resumedRun === undefined) {
+      this.#state = { ...this.#state, ...INITIAL_STATE, bootId: bootId() }
     }
     this.#components.overlays?.hold(this.id)
-    const loop = this.#runLoop(found)
+    const loop = this.#runLoop(resumedRun)
     this.#loop = this.#supervise(loop)
   }
 
@@ -333,24 +336,25 @@ export class StandaloneContainer {
     if (!signal.aborted) this.#components.onChange(this.id)
   }
 
-  async #runLoop(found: TaskRecord | undefined): Promise<void> {
-    let record = found ?? (await this.#newRun())
+  async #runLoop(resumedRun: TaskRecord | undefined): Promise<void> {
+    let record = resumedRun ?? (await this.#newRun())
     for (;;) {
       const runner = new TaskRunner(record, this.#runnerComponents())
       this.#runner = runner
       if (this.#state.isStopped) runner.update({ ...runner.task, desiredState: 'shutdown' })
       await runner.runOnce()
       await this.#detach()
-      const delayMs = await this.#recordExit(runner, record === found ? found : undefined)
+      const delayMs = await this.#recordExit(runner, record === resumedRun ? resumedRun : undefined)
       if (delayMs === undefined) break
       const restartCount = this.#state.restartCount + 1
       this.#state = { ...this.#state, delayMs, restartCount }
       record = { ...(await this.#newRun()), delayNs: delayMs * NANOSECONDS_PER_MS }
       this.#components.onChange(this.id)
     }
-    const startsAgain = this.#restarts > 0 && this.#state.isStopped
+    const startsAgain = this.#restartsInProgress > 0 && this.#state.isStopped
     if (!startsAgain) await this.#components.overlays?.release(this.id)
-    const shouldRemove = this.#definition.wish.isBrief && this.#restarts === 0 && !this.#isRemoving
+    const shouldRemove =
+      this.#definition.wish.isBrief && this.#restartsInProgress === 0 && !this.#isRemoving
     if (shouldRemove) await this.#components.onAutoRemove(this.id)
   }
 
@@ -419,18 +423,18 @@ export class StandaloneContainer {
   /**
    * Records the end of a run, and returns the delay before the next one, if any. When a restart is
    * due, the run stays unfinished on disk, so that a new daemon would also restart the container.
-   * `found` is the run's record if an earlier daemon began it.
+   * `resumedRun` is the run's record if an earlier daemon started it.
    */
   async #recordExit(
     runner: TaskRunner,
-    found: TaskRecord | undefined,
+    resumedRun: TaskRecord | undefined,
   ): Promise<number | undefined> {
     const { clock, directories } = this.#components
     const { status } = runner
     const files = new TaskFiles(directories.path(this.id))
     const hasRun =
       status.container !== undefined ||
-      (found !== undefined && (files.wasStarted() || wasCutOff(found, status)))
+      (resumedRun !== undefined && (files.wasStarted() || wasInterrupted(resumedRun, status)))
     const exit = await files.readExit()
     const { state, err = 'it did not start' } = status
     const failure = describeStartFailure(err)
@@ -440,7 +444,7 @@ export class StandaloneContainer {
       isOutOfMemory: exit?.outOfMemory ?? false,
       exitCode: hasRun ? (exit?.exitCode ?? EXIT_CODE_LOST) : failure.exitCode,
     }
-    const delayMs = this.#delayToRestart(runner, hasRun)
+    const delayMs = this.#restartDelayMs(runner, hasRun)
     if (delayMs === undefined) await directories.writeState(this.id, this.#state)
     // A rejected task means that the request itself was invalid.
     const code = state === 'rejected' ? 'INVALID_ARGUMENT' : 'RUNTIME_FAILED'
@@ -449,22 +453,25 @@ export class StandaloneContainer {
     return delayMs
   }
 
-  #delayToRestart(runner: TaskRunner, hasRun: boolean): number | undefined {
+  #restartDelayMs(runner: TaskRunner, hasRun: boolean): number | undefined {
     const { isStopped, restartCount, delayMs, exitCode } = this.#state
     // If a user's start fails, the user has to fix the cause, so it is not retried.
     if (isStopped || this.#isRemoving || (!hasRun && restartCount === 0)) return undefined
     const run = { exitCode, ranMs: runner.ranMs(), restartCount, delayMs }
-    return delayToRestart(this.#definition.wish.restart, run)
+    return restartDelayMs(this.#definition.wish.restart, run)
   }
 }
 
-/** Whether a run was started and ended with its node. A power cut can lose the `started` file. */
-function wasCutOff(found: TaskRecord, end: TaskStatus): boolean {
-  return compareTaskStates(found.status.state, 'starting') >= 0 && end.state === 'shutdown'
+/**
+ * Whether a run had started and was ended by a node failure. A power cut can lose the `started`
+ * file.
+ */
+function wasInterrupted(resumedRun: TaskRecord, end: TaskStatus): boolean {
+  return compareTaskStates(resumedRun.status.state, 'starting') >= 0 && end.state === 'shutdown'
 }
 
-/** The promise may reject while nothing is waiting for it. */
-function newStart(): PromiseWithResolvers<void> {
+/** Creates the promise that tracks a start. It may reject while nothing is waiting for it. */
+function createStartPromise(): PromiseWithResolvers<void> {
   const start = Promise.withResolvers<void>()
   start.promise.catch(() => {})
   return start

@@ -6,10 +6,10 @@ import { backoffMs } from '../../base/backoff.ts'
 import type { ContainerRestartPolicy } from '../../runtime/standalone-container.ts'
 
 /** The delay starts at the minimum and doubles with each restart, up to the maximum. */
-const DELAY_MS_MIN = 100
-const DELAY_MS_MAX = 60_000
+const MIN_DELAY_MS = 100
+const MAX_DELAY_MS = 60_000
 /** A run that lasts this long resets the delay to the minimum. */
-const STEADY_MS = 10_000
+const STABLE_RUN_MS = 10_000
 
 interface EndedRun {
   readonly exitCode: number
@@ -22,13 +22,13 @@ interface EndedRun {
 }
 
 /** Returns the delay in milliseconds before the restart, or undefined if there is no restart. */
-export function delayToRestart(policy: ContainerRestartPolicy, run: EndedRun): number | undefined {
+export function restartDelayMs(policy: ContainerRestartPolicy, run: EndedRun): number | undefined {
   if (policy.name === 'no') return undefined
   if (policy.name === 'on-failure') {
     const { attemptsMax } = policy
     if (run.exitCode === 0 || (attemptsMax > 0 && run.restartCount >= attemptsMax)) return undefined
   }
-  const isSteady = run.ranMs === undefined || run.ranMs >= STEADY_MS
-  if (isSteady || run.delayMs === 0) return DELAY_MS_MIN
-  return backoffMs(1, { minMs: run.delayMs, maxMs: DELAY_MS_MAX })
+  const isStable = run.ranMs === undefined || run.ranMs >= STABLE_RUN_MS
+  if (isStable || run.delayMs === 0) return MIN_DELAY_MS
+  return backoffMs(1, { minMs: run.delayMs, maxMs: MAX_DELAY_MS })
 }

@@ -23,18 +23,18 @@ type Components = Pick<ContainerComponents, 'networks' | 'overlays' | 'directori
 export class RunNetworks {
   readonly #components: Components
   /** @throws NOT_FOUND */
-  readonly #taskOf: (reference: string) => Task
+  readonly #findTask: (reference: string) => Task
 
-  constructor(components: Components, taskOf: (reference: string) => Task) {
+  constructor(components: Components, findTask: (reference: string) => Task) {
     this.#components = components
-    this.#taskOf = taskOf
+    this.#findTask = findTask
   }
 
   /**
    * Validates the mode and replaces network names with IDs. @throws NOT_FOUND, INVALID_ARGUMENT …
    */
   resolve(requested: ContainerNetworkMode): ContainerNetworkMode {
-    if (requested.type === 'container') this.#taskOf(requested.reference)
+    if (requested.type === 'container') this.#findTask(requested.reference)
     if (requested.type !== 'networks') return requested
     try {
       return {
@@ -155,16 +155,16 @@ export class RunNetworks {
     const { id } = definition
     const read = (): JoiningContainer => {
       const current = this.#swarmEndpoints(id)
-      const isOn = current.some(({ network }) => network === endpoint.network)
-      return toJoiningContainer(definition, isOn ? current : [...current, endpoint])
+      const isConnected = current.some(({ network }) => network === endpoint.network)
+      return toJoiningContainer(definition, isConnected ? current : [...current, endpoint])
     }
     await this.#join(read, () => this.#localNetworks().connect(id, endpoint))
     await this.#onEndpointsChanged(id)
   }
 
   /**
-   * Swarm networks share one veth pair, so only the last one can be left before the swarm has
-   * recorded the change.
+   * Swarm networks share one veth pair. Until the swarm has recorded the change, a container can
+   * therefore leave only its last swarm network.
    */
   async #detachEndpoint(definition: ContainerDefinition, networkId: string): Promise<void> {
     const { id } = definition
@@ -212,7 +212,7 @@ export class RunNetworks {
   ): Readonly<Record<string, string>> {
     if (requested === undefined) return {}
     if (requested === 'host') return { [kind]: '' }
-    const { status } = this.#taskOf(requested.container)
+    const { status } = this.#findTask(requested.container)
     const pid = status.container?.pid ?? 0
     if (pid > 0 && !isTerminal(status.state)) return { [kind]: `/proc/${pid}/ns/${kind}` }
     const message = `cannot join the namespaces of stopped container ${requested.container}`

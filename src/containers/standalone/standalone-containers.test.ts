@@ -24,7 +24,10 @@ const FORCED = { isForced: true, withVolumes: true }
 const ALWAYS = { name: 'always', attemptsMax: 0 } as const
 const NO_GRACE = { graceMs: 0 }
 
-/** A stub in which every name is a network. Only containers that never start are connected. */
+/**
+ * A stub that treats every name as an existing network. Tests connect only containers that never
+ * start.
+ */
 const NETWORK_NAMES = {
   find: (id: string) => ({ id, name: id }),
   attached: () => undefined,
@@ -88,7 +91,7 @@ test('concurrent rename, update and connect calls all take effect', async (t) =>
   }
 })
 
-test('only one of several concurrent calls gets a name', async (t) => {
+test('only one of several concurrent requests for the same name succeeds', async (t) => {
   const node = await startNode(t)
   const [one, two] = [await node.create('one'), await node.create('two')]
   const results = await Promise.allSettled([
@@ -154,7 +157,7 @@ test('a new daemon adopts a running container, and leaves a stopped one alone', 
   t.like(node.state(), { status: 'exited', exitCode: 137 })
 })
 
-test('a restart that is due survives a daemon that dies as the container exits', async (t) => {
+test('a pending restart survives a daemon crash just as the container exits', async (t) => {
   const node = await startNode(t)
   const script = 'test -e /ran && exec sleep 600; touch /ran; exit 1'
   const id = await node.create('app', script, { RestartPolicy: { Name: 'always' } })
@@ -199,7 +202,7 @@ test('a container that cannot start reports why, and is not retried', async (t) 
   const { signal } = new AbortController()
   const id = await node.containers.create(decodeContainerCreate(body, 'app'), { signal })
   await t.throwsAsync(node.containers.start(id), { message: /executable file not found/ })
-  await until(() => node.state().exitCode === 127, 'its exit code')
+  await until(() => node.state().exitCode === 127, 'the container has exit code 127')
   t.is(node.state().restartCount, 0)
 })
 

@@ -53,14 +53,14 @@ interface StandaloneContainersComponents {
   readonly executor: Executor
   readonly images: Images
   readonly volumes: NodeVolumes & TaskVolumes & VolumeClaims
-  /** Without it, containers can use only the host's network or none. */
+  /** If omitted, containers can use only the host's network or none. */
   readonly networks?: LocalNetworks | undefined
-  /** Without it, containers cannot join swarm networks. */
+  /** If omitted, containers cannot join swarm networks. */
   readonly overlays?: AttachableNetworks | undefined
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
-  /** Without it, open ports are read from the kernel's files. */
+  /** If omitted, open ports are read from `/proc`. */
   readonly openPorts?: OpenPortReader | undefined
 }
 
@@ -84,7 +84,7 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
   readonly #networks: RunNetworks
   readonly #containers = new Map<string, StandaloneContainer>()
   /** Names that containers are being created with or renamed to. */
-  readonly #reserved = new Set<string>()
+  readonly #reservedNames = new Set<string>()
   readonly #listeners = new Set<(id: string) => void>()
   readonly #eventListeners = new Set<(event: ContainerEvent) => void>()
   readonly #stopping = new AbortController()
@@ -163,7 +163,7 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
     const container = this.#get(id)
     const { definition } = container
     const { signal } = this.#stopping
-    this.#assertContainers()
+    this.#assertCanRunContainers()
     const image = await this.#components.images.ensure(definition.image, { signal })
     const directory = this.directoryOf(id)
     return container.openRoot(filesPlan(definition, { image, directory, withMounts }))
@@ -173,29 +173,31 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
     request: ContainerCreateRequest,
     { signal }: { readonly signal: AbortSignal },
   ): Promise<string> {
-    return await this.#withName(request.name, (name) => this.#create({ ...request, name }, signal))
+    return await this.#withReservedName(request.name, (name) =>
+      this.#create({ ...request, name }, signal),
+    )
   }
 
   /** Reserves a name while `use` runs. @throws INVALID_ARGUMENT, ALREADY_EXISTS */
-  async #withName<T>(requested: string, use: (name: string) => Promise<T>): Promise<T> {
+  async #withReservedName<T>(requested: string, use: (name: string) => Promise<T>): Promise<T> {
     const name = this.#chooseName(requested)
-    this.#reserved.add(name)
+    this.#reservedNames.add(name)
     try {
       return await use(name)
     } finally {
-      this.#reserved.delete(name)
+      this.#reservedNames.delete(name)
     }
   }
 
   async #create(request: ContainerCreateRequest, signal: AbortSignal): Promise<string> {
     const { clock, images, random, volumes } = this.#components
     const { ContainerSpec: container } = request.spec
-    this.#assertContainers()
+    this.#assertCanRunContainers()
     const summary = await this.#findImage(container.Image, signal)
     const network = this.#networks.resolve(request.network)
     const image = summary.id
     const { config } = await images.ensure(image, { signal })
-    const inherited = request.volumesFrom.flatMap((reference) => this.#mountsOf(reference))
+    const inherited = request.volumesFrom.flatMap((reference) => this.#inheritedMounts(reference))
     const { mounts, ownVolumes } = await createVolumes(
       volumes,
       withInheritedMounts(container.Mounts ?? [], inherited),
@@ -215,7 +217,7 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
       command: commandLine(config, container),
       defaults: imageDefaults(config),
     }
-    await this.#directories.define(definition)
+    await this.#directories.writeDefinition(definition)
     await this.#claimVolumes(definition)
     const created = new StandaloneContainer(definition, undefined, this.#containerComponents)
     this.#containers.set(id, created)
@@ -261,7 +263,7 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
       throw new SwarmError('INVALID_ARGUMENT', 'Neither old nor new names may be empty')
     }
     let oldName = ''
-    await this.#withName(name, (newName) =>
+    await this.#withReservedName(name, (newName) =>
       container.redefine((definition) => {
         oldName = `/${definition.name}`
         return Promise.resolve({ name: newName })
@@ -341,7 +343,7 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
   /**
    * Requires real containers, as plain processes keep no files between runs. @throws UNAVAILABLE
    */
-  #assertContainers(): void {
+  #assertCanRunContainers(): void {
     const { isolation, reason } = this.#components.executor
     if (isolation === 'container') return
     const advice = 'Services can run here as plain processes (`skein daemon --isolation copy`)'
@@ -356,8 +358,8 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
     const { images } = this.#components
     const present = await images.find(reference)
     if (present !== undefined) return present
-    const known = await images.resolve(reference, { signal }).catch(() => undefined)
-    if (known !== undefined && known.manifest === undefined) {
+    const resolved = await images.resolve(reference, { signal }).catch(() => undefined)
+    if (resolved !== undefined && resolved.manifest === undefined) {
       await images.ensure(reference, { signal })
       const fetched = await images.find(reference)
       if (fetched !== undefined) return fetched
@@ -370,7 +372,7 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
     _record: TaskRecord,
     signal: AbortSignal,
   ): Promise<TaskPlan> {
-    this.#assertContainers()
+    this.#assertCanRunContainers()
     const image: ReadyImage = await this.#components.images.ensure(definition.image, { signal })
     const networking = await this.#networks.attach(definition)
     return containerPlan(definition, {
@@ -380,7 +382,7 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
     })
   }
 
-  #mountsOf(reference: string): NonNullable<Task['spec']['ContainerSpec']['Mounts']> {
+  #inheritedMounts(reference: string): NonNullable<Task['spec']['ContainerSpec']['Mounts']> {
     const [name = '', mode = 'rw'] = reference.split(':')
     const mounts = this.#find(name).task.spec.ContainerSpec.Mounts ?? []
     return mode === 'ro' ? mounts.map((mount) => ({ ...mount, ReadOnly: true })) : mounts
@@ -388,21 +390,24 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
 
   #chooseName(requested: string): string {
     const all = [...this.#containers.values()]
-    const holderOf = (name: string): string | undefined =>
+    const findNameOwner = (name: string): string | undefined =>
       all.find(({ definition }) => definition.name === name)?.id ??
-      (this.#reserved.has(name) ? 'another' : undefined)
+      (this.#reservedNames.has(name) ? 'another' : undefined)
     const name = requested.replace(/^\//, '')
     if (name === '') {
-      return generateName(this.#components.random, (candidate) => holderOf(candidate) !== undefined)
+      return generateName(
+        this.#components.random,
+        (candidate) => findNameOwner(candidate) !== undefined,
+      )
     }
     if (!NAME.test(name)) {
       const message = `Invalid container name (${name}), only [a-zA-Z0-9][a-zA-Z0-9_.-] are allowed`
       throw new SwarmError('INVALID_ARGUMENT', message)
     }
-    const holder = holderOf(name)
-    if (holder === undefined) return name
+    const owner = findNameOwner(name)
+    if (owner === undefined) return name
     const message =
-      `Conflict. The container name "/${name}" is already in use by container "${holder}". ` +
+      `Conflict. The container name "/${name}" is already in use by container "${owner}". ` +
       'You have to remove (or rename) that container to be able to reuse that name.'
     throw new SwarmError('ALREADY_EXISTS', message)
   }

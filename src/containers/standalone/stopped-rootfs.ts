@@ -13,7 +13,7 @@ import { containerTask } from './container-plan.ts'
 import type { ContainerDefinition } from './container-record.ts'
 
 /** Runtimes reject a container whose executable is missing. This one always exists. */
-const NEVER_STARTED = '/proc/self/exe'
+const PLACEHOLDER_COMMAND = '/proc/self/exe'
 
 type Components = Pick<RunnerComponents, 'executor' | 'volumes' | 'signal'>
 
@@ -37,7 +37,13 @@ export function filesPlan(
 ): TaskPlan {
   const { Image, Mounts = [] } = definition.wish.spec.ContainerSpec
   const persistent = Mounts.filter(({ Type: type }) => withMounts && type !== 'tmpfs')
-  const ContainerSpec = { Image, Mounts: persistent, Command: [NEVER_STARTED], User: '0', Dir: '/' }
+  const ContainerSpec = {
+    Image,
+    Mounts: persistent,
+    Command: [PLACEHOLDER_COMMAND],
+    User: '0',
+    Dir: '/',
+  }
   return {
     task: { ...containerTask(definition), spec: { ContainerSpec, LogDriver: { Name: 'none' } } },
     // The container's mounts already include the image's volumes.
@@ -60,8 +66,8 @@ export async function openFiles(
   await volumes?.prepare(plan)
   await executor.prepare(plan, { signal })
   if (plan.task.spec.ContainerSpec.Mounts?.length === 0) return join(plan.directory, 'rootfs')
-  const found = await executor.inspect(plan.directory)
-  if (found.state === 'created') return `/proc/${found.pid}/root`
+  const status = await executor.inspect(plan.directory)
+  if (status.state === 'created') return `/proc/${status.pid}/root`
   const reason = 'its volumes are accessible only while it runs; start it, or install conmon'
   throw new SwarmError('UNAVAILABLE', `container ${plan.task.id}: ${reason}`)
 }

@@ -5,7 +5,7 @@ import { systemClock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { ExecProcess, ExecProcessRequest } from '../../runtime/operations/process-session.ts'
 
-/** Runs and records processes. Other operations are refused unless a test supplies them. */
+/** Runs and records processes. Other operations throw unless a test supplies them. */
 export class HostOperations implements Disposable {
   readonly requests: ExecProcessRequest[] = []
   readonly operations: ContainerOperations
@@ -16,19 +16,19 @@ export class HostOperations implements Disposable {
   constructor(overrides: Partial<ContainerOperations> = {}) {
     this.operations = {
       run: (_container, request) => this.run(request),
-      attach: () => this.run({ ...PLAIN, argv: ['sh', '-c', 'echo up; exec sleep 300'] }),
+      attach: () => this.run({ ...DEFAULT_REQUEST, argv: ['sh', '-c', 'echo up; exec sleep 300'] }),
       isFrozen: () => Promise.resolve(false),
-      resize: refuse,
-      waitForExit: refuse,
-      kill: refuse,
-      setPaused: refuse,
-      processes: refuse,
-      usage: refuse,
-      logs: refuse,
-      changes: refuse,
-      stat: refuse,
-      read: refuse,
-      write: refuse,
+      resize: notProvided,
+      waitForExit: notProvided,
+      kill: notProvided,
+      setPaused: notProvided,
+      processes: notProvided,
+      usage: notProvided,
+      logs: notProvided,
+      changes: notProvided,
+      stat: notProvided,
+      read: notProvided,
+      write: notProvided,
       ...overrides,
     }
   }
@@ -54,8 +54,8 @@ export class HostOperations implements Disposable {
   }
 }
 
-const PLAIN = { env: [], isPrivileged: false, streams: 'all' } as const
+const DEFAULT_REQUEST = { env: [], isPrivileged: false, streams: 'all' } as const
 
-function refuse(): never {
+function notProvided(): never {
   throw new SwarmError('UNIMPLEMENTED', 'this test does not provide the operation')
 }

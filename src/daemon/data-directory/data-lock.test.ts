@@ -6,7 +6,7 @@ import { createInterface } from 'node:readline'
 import test from 'ava'
 import { lockDataDirectory } from './data-lock.ts'
 
-test('a data directory has one daemon at a time', async (t) => {
+test('only one daemon at a time can lock a data directory', async (t) => {
   const directory = await mkdtemp(join(tmpdir(), 'skein-lock-'))
   t.teardown(() => rm(directory, { recursive: true }))
   const lock = await lockDataDirectory(directory)
@@ -18,7 +18,7 @@ test('a data directory has one daemon at a time', async (t) => {
 test('the error for a data directory that cannot be created names it and suggests a fix', async (t) => {
   await t.throwsAsync(lockDataDirectory('/dev/null/skein'), {
     code: 'FAILED_PRECONDITION',
-    message: /^data directory \/dev\/null\/skein: .*--data-dir/,
+    message: /^data directory \/dev\/null\/skein cannot be used.*--data-dir/,
   })
 })
 
@@ -40,9 +40,9 @@ test('exactly one of several daemons starting together after a crash gets the lo
   for (let round = 0; round < 50; round += 1) {
     await symlink('1.0', join(directory, 'daemon.lock'))
     for (const { stdin } of daemons) stdin.write('\n')
-    const answers = await readLines()
-    t.deepEqual(answers.toSorted(), ['held', 'refused', 'refused', 'refused'], `round ${round}`)
-    const holder = daemons[answers.indexOf('held')]
+    const results = await readLines()
+    t.deepEqual(results.toSorted(), ['held', 'refused', 'refused', 'refused'], `round ${round}`)
+    const holder = daemons[results.indexOf('held')]
     holder?.stdin.write('\n')
     await holder?.lines.next()
   }

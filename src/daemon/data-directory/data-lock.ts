@@ -44,7 +44,7 @@ async function readHolder(path: string): Promise<LockHolder | undefined> {
   }
   const [pid, startTime = ''] = text.split('.')
   const holder = { pid: Number(pid), startTime }
-  return (await startTimeOf(holder.pid)) === startTime ? holder : undefined
+  return (await readStartTime(holder.pid)) === startTime ? holder : undefined
 }
 
 /**
@@ -56,7 +56,7 @@ export async function lockDataDirectory(directory: string): Promise<DataLock> {
     return await lock(directory)
   } catch (error) {
     if (isSwarmError(error)) throw error
-    const message = `data directory ${directory}: cannot be used; choose another with --data-dir`
+    const message = `data directory ${directory} cannot be used; choose another with --data-dir`
     throw new SwarmError('FAILED_PRECONDITION', message, { cause: error })
   }
 }
@@ -64,18 +64,18 @@ export async function lockDataDirectory(directory: string): Promise<DataLock> {
 async function lock(directory: string): Promise<DataLock> {
   await mkdir(directory, { recursive: true, mode: 0o711 })
   const claim = join(directory, `${CLAIM}${process.pid}`)
-  const own = `${process.pid}.${(await startTimeOf(process.pid)) ?? ''}`
+  const identity = `${process.pid}.${(await readStartTime(process.pid)) ?? ''}`
   await rm(claim, { force: true })
-  await symlink(own, claim)
+  await symlink(identity, claim)
   try {
     const competitor = await findCompetitor(directory)
     if (competitor !== undefined) {
-      const message = `data directory ${directory}: is in use by process ${competitor.pid}`
+      const message = `data directory ${directory} is in use by process ${competitor.pid}`
       throw new SwarmError('FAILED_PRECONDITION', `${message}; choose another with --data-dir`)
     }
     const path = join(directory, FILE)
     await rm(path, { force: true })
-    await symlink(own, path)
+    await symlink(identity, path)
     return { release: () => rm(path, { force: true }) }
   } finally {
     await rm(claim, { force: true })
@@ -98,7 +98,7 @@ async function findCompetitor(directory: string): Promise<LockHolder | undefined
   }
 }
 
-async function startTimeOf(pid: number): Promise<string | undefined> {
+async function readStartTime(pid: number): Promise<string | undefined> {
   try {
     const stat = await readFile(`/proc/${pid}/stat`, 'utf8')
     const [state, ...fields] = stat.slice(stat.lastIndexOf(')') + 2).split(' ')

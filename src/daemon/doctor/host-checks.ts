@@ -10,13 +10,13 @@ import type { Check, Finding } from './finding.ts'
 const EARLIEST_MS = Date.UTC(2026, 0, 1)
 
 /** How far in the future system files may be dated before the clock is considered wrong. */
-const FUTURE_MS = 24 * 60 * 60 * 1_000
+const CLOCK_TOLERANCE_MS = 24 * 60 * 60 * 1_000
 
 /** With less free memory than this, even a daemon with a few tasks is at risk. */
-const MEMORY_BYTES_LOW = 256 * 1024 ** 2
+const LOW_MEMORY_BYTES = 256 * 1024 ** 2
 
 /** The open file limit that a node with many connections needs. */
-const OPEN_FILES_LOW = 4_096
+const RECOMMENDED_OPEN_FILES = 4_096
 
 /** Container runtimes in order of preference. */
 const RUNTIMES = ['crun', 'runc'] as const
@@ -70,7 +70,7 @@ async function checkClock(clock: Clock, paths: HostPaths): Promise<Finding> {
     'set the clock (chrony, systemd-timesyncd or an RTC battery); Skein also works with a wrong clock'
   if (nowMs < EARLIEST_MS) return warn('clock', `${text}: the clock is set in the past`, advice)
   const { mtimeMs } = await stat(paths.etc)
-  if (mtimeMs > nowMs + FUTURE_MS) {
+  if (mtimeMs > nowMs + CLOCK_TOLERANCE_MS) {
     return warn('clock', `${text}: the clock is behind the timestamps of system files`, advice)
   }
   return pass('clock', text)
@@ -78,10 +78,10 @@ async function checkClock(clock: Clock, paths: HostPaths): Promise<Finding> {
 
 async function checkMemory(paths: HostPaths): Promise<Finding> {
   const machine = { limit: totalmem(), free: freemem(), source: '' }
-  const limits = [machine, ...(await groupLimits(paths))]
+  const limits = [machine, ...(await readCgroupLimits(paths))]
   const { limit, free, source } = limits.reduce((a, b) => (b.free < a.free ? b : a))
   const message = `${mebibytes(free)} of ${mebibytes(limit)} free${source}`
-  if (free >= MEMORY_BYTES_LOW) return pass('memory', message)
+  if (free >= LOW_MEMORY_BYTES) return pass('memory', message)
   return warn('memory', message, 'the daemon needs about 120 MiB, plus memory for its tasks')
 }
 
@@ -104,7 +104,7 @@ const MEMORY_FILES = [
 ] as const
 
 /** Returns the memory limits of this process's control group and its ancestors. */
-async function groupLimits({ proc, sys }: HostPaths): Promise<readonly MemoryLimit[]> {
+async function readCgroupLimits({ proc, sys }: HostPaths): Promise<readonly MemoryLimit[]> {
   // `0::/a/b` in version 2, `4:memory:/a/b` in version 1.
   const groups = (await readOptional(join(proc, 'self/cgroup'))) ?? ''
   const found: MemoryLimit[] = []
@@ -134,12 +134,12 @@ async function checkOpenFiles(paths: HostPaths): Promise<Finding> {
   const limits = await readFile(join(paths.proc, 'self/limits'), 'utf8')
   const soft = /^Max open files\s+(\S+)/m.exec(limits)?.[1] ?? ''
   const message = `the limit is ${soft} open files`
-  const enough = soft === 'unlimited' || Number(soft) >= OPEN_FILES_LOW
+  const enough = soft === 'unlimited' || Number(soft) >= RECOMMENDED_OPEN_FILES
   if (enough) return pass('open files', message)
   return warn(
     'open files',
     message,
-    `raise it with ulimit -n ${OPEN_FILES_LOW * 16} or LimitNOFILE=`,
+    `raise it with ulimit -n ${RECOMMENDED_OPEN_FILES * 16} or LimitNOFILE=`,
   )
 }
 
@@ -189,8 +189,8 @@ async function checkRuntime(paths: HostPaths): Promise<Finding> {
 /** Containers share image layers using overlayfs. */
 async function checkLayers({ proc }: HostPaths): Promise<Finding> {
   const check = 'layers'
-  const known = (await readOptional(join(proc, 'filesystems'))) ?? ''
-  if (/\toverlay$/m.test(known)) return pass(check, 'the kernel supports overlayfs')
+  const fileSystems = (await readOptional(join(proc, 'filesystems'))) ?? ''
+  if (/\toverlay$/m.test(fileSystems)) return pass(check, 'the kernel supports overlayfs')
   const advice = 'run modprobe overlay, although the kernel usually loads it on demand'
   return warn(check, 'overlayfs is not loaded', advice)
 }

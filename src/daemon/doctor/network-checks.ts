@@ -37,8 +37,8 @@ export function networkChecks(
 
 /** Returns one finding for each prerequisite of kernel load balancing, plus a summary. */
 async function checkKernel(): Promise<readonly Finding[]> {
-  const found = await probeCapabilities(loadNative())
-  const { driver, reason } = chooseDriver(found)
+  const capabilities = await probeCapabilities(loadNative())
+  const { driver, reason } = chooseDriver(capabilities)
   const advice = {
     root: 'run the daemon as root; otherwise published ports are balanced in userspace',
     addon: 'install a C compiler (apt install gcc libc6-dev), then run npm rebuild',
@@ -59,7 +59,7 @@ async function checkKernel(): Promise<readonly Finding[]> {
     ...(['macvlan', 'ipvlan'] as const),
   ]
   const parts = names.map((name) => {
-    const { isAvailable, text } = found[name]
+    const { isAvailable, text } = capabilities[name]
     const check = CHECK_NAMES.get(name) ?? name
     return isAvailable ? pass(check, text) : warn(check, text, advice[name])
   })

@@ -26,7 +26,7 @@ const SYNC_FAIL_MS = 500
 const STALL_MS = 1_000
 
 /** Free space below which the doctor warns. */
-const FREE_BYTES_LOW = 1024 ** 3
+const LOW_SPACE_BYTES = 1024 ** 3
 
 /** In-memory file systems, by their statfs(2) magic number. */
 const MEMORY_FILE_SYSTEMS: ReadonlyMap<number, string> = new Map([
@@ -64,7 +64,7 @@ async function checkSpace(directory: string): Promise<Finding> {
       message,
       'free up space: a node with a full disk stops participating in the swarm',
     )
-  if (free < FREE_BYTES_LOW) return warn(check, message, 'keep 1 GiB free for images and the log')
+  if (free < LOW_SPACE_BYTES) return warn(check, message, 'keep 1 GiB free for images and the log')
   return pass(check, message)
 }
 

@@ -76,7 +76,7 @@ export class ImageTestCluster implements AsyncDisposable {
     const images = await open(`${this.#directory}/${id}`, peers, { names, access })
     this.#closing.use(images)
     for (const tar of loaded) await load(images, tar)
-    if (loaded.length > 0) names.onOutside()
+    if (loaded.length > 0) names.onNotInSwarm()
     names.attach({ nodeId: id, store: this.store, proposer: this.proposer, raft: this }, images)
     this.#closing.defer(() => names.detach())
     await names.publish()

@@ -100,7 +100,7 @@ async function openImages({ options, base, refs }: Startup): Promise<ImageCompon
     standaloneContainers: refs.standaloneContainers.get,
   })
   const images = await ImageStore.open(
-    { ...base, peers, names, access, wanted: access.read, fetch: rates.paced(globalThis.fetch) },
+    { ...base, peers, names, access, wanted: access.read, fetch: rates.throttle(globalThis.fetch) },
     { directory: join(options.dataDirectory, 'images'), registries: { insecure, mirrors } },
   )
   return { images, imagePeers: peers, imageNames: names }

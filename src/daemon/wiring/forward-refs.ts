@@ -20,7 +20,9 @@ class ForwardRef<T> {
 
 /** Each reference is set once, as soon as its target has been built. */
 export class ForwardRefs {
-  /** These networks need the kernel, which repairs them after it restores the host's settings. */
+  /**
+   * Node-local networks need the kernel, which repairs them after restoring the host's settings.
+   */
   readonly localNetworks = new ForwardRef<NodeLocalNetworks>()
   /** Standalone containers need the image store, which must keep the images that they use. */
   readonly standaloneContainers = new ForwardRef<StandaloneContainers>()

@@ -37,7 +37,7 @@ export async function openSwarm(startup: Startup, host: Host, engine: Engine): P
       },
       abandonTasks: async (nodeId) => {
         membership.onAbandon(nodeId)
-        engine.imageNames.onOutside()
+        engine.imageNames.onNotInSwarm()
         await removeTasks(engine.executor, dataDirectory)
         await engine.localNetworks.leaveSwarm()
         await engine.volumes.unmountUnused()
@@ -60,7 +60,7 @@ export async function openSwarm(startup: Startup, host: Host, engine: Engine): P
 async function removeSwarmLeftovers({ kernel, keeper }: Host, engine: Engine): Promise<void> {
   keeper?.clearNames()
   await engine.localNetworks.leaveSwarm()
-  engine.imageNames.onOutside()
+  engine.imageNames.onNotInSwarm()
   if ((await kernel.claimant()) !== undefined) await kernel.leaveOrWarn()
 }
 

@@ -92,9 +92,9 @@ rootTest('members of skein-readers can read, but secrets and variables are redac
   for (const path of ['/services/web', '/services', '/tasks']) {
     const unredacted = await send(socketPath, { path })
     t.true(unredacted.text.includes(MARKER), `root sees it in ${path}`)
-    const seen = await as([READERS], 'GET', path)
-    t.regex(seen, /^200 .*"PASSWORD=\*\*\*\*\*\*","PLAIN"/)
-    t.false(seen.includes(MARKER))
+    const readerView = await as([READERS], 'GET', path)
+    t.regex(readerView, /^200 .*"PASSWORD=\*\*\*\*\*\*","PLAIN"/)
+    t.false(readerView.includes(MARKER))
   }
   const swarm = await as([READERS], 'GET', '/swarm')
   t.regex(swarm, /"JoinTokens":{"Worker":"\*\*\*\*\*\*","Manager":"\*\*\*\*\*\*"}/)
@@ -104,9 +104,9 @@ rootTest('members of skein-readers can read, but secrets and variables are redac
     /^403 /,
     'image files may contain secrets',
   )
-  const refused = await as([READERS], 'POST', '/networks/create', network)
-  t.regex(refused, /^403 .*ann has read-only access: changes require root or the group skein /)
-  t.regex(refused, /usermod --append --groups skein ann/)
+  const denied = await as([READERS], 'POST', '/networks/create', network)
+  t.regex(denied, /^403 .*ann has read-only access: changes require root or the group skein /)
+  t.regex(denied, /usermod --append --groups skein ann/)
 })
 
 rootTest('members of skein and of the group that owns the socket can make changes', async (t) => {

@@ -35,7 +35,7 @@ export function createCallers(
   files: UserFiles = HOST_FILES,
 ): Callers | undefined {
   if (load.type === 'absent') return undefined
-  return new PeerCallers(load.native, new CallerRights(socketPath, files))
+  return new PeerCallers(load.native, new AccessPolicy(socketPath, files))
 }
 
 /**
@@ -69,7 +69,7 @@ export interface ProcessCredentials {
 }
 
 /** Maps process credentials to an access level. */
-export class CallerRights {
+export class AccessPolicy {
   readonly #socketPath: string
   readonly #files: UserFiles
 
@@ -78,11 +78,11 @@ export class CallerRights {
     this.#files = files
   }
 
-  callerOf({ pid, uid, gids }: ProcessCredentials): Caller {
-    return { user: this.#userText(pid, uid), access: this.#accessOf(uid, gids) }
+  toCaller({ pid, uid, gids }: ProcessCredentials): Caller {
+    return { user: this.#userText(pid, uid), access: this.#accessLevel(uid, gids) }
   }
 
-  #accessOf(uid: number, gids: readonly number[]): Caller['access'] {
+  #accessLevel(uid: number, gids: readonly number[]): Caller['access'] {
     if (uid === 0 || uid === process.getuid?.()) return 'change'
     const socket = statSync(this.#socketPath, { throwIfNoEntry: false })
     if (
@@ -106,20 +106,20 @@ export class CallerRights {
 
 class PeerCallers implements Callers {
   readonly #native: Native
-  readonly #rights: CallerRights
+  readonly #policy: AccessPolicy
   /** The identity of a connection never changes, so it is cached. */
-  readonly #known = new WeakMap<Socket, Caller>()
+  readonly #cache = new WeakMap<Socket, Caller>()
 
-  constructor(native: Native, rights: CallerRights) {
+  constructor(native: Native, policy: AccessPolicy) {
     this.#native = native
-    this.#rights = rights
+    this.#policy = policy
   }
 
   identify(connection: Socket): Caller {
-    const known = this.#known.get(connection)
-    if (known !== undefined) return known
+    const cached = this.#cache.get(connection)
+    if (cached !== undefined) return cached
     const caller = this.#lookUp(connection)
-    this.#known.set(connection, caller)
+    this.#cache.set(connection, caller)
     return caller
   }
 
@@ -128,7 +128,7 @@ class PeerCallers implements Callers {
     if (fd === undefined) return UNKNOWN_CALLER
     try {
       const [pid = 0, uid = NO_LOGIN, ...gids] = this.#native.peer(fd)
-      return this.#rights.callerOf({ pid, uid, gids })
+      return this.#policy.toCaller({ pid, uid, gids })
     } catch (error) {
       // The client has disconnected.
       if (error instanceof Error && 'errno' in error) return UNKNOWN_CALLER

@@ -16,7 +16,7 @@ import { loadNative } from '../../../host/addon.ts'
 import { createLocalCallers } from './local-callers.ts'
 
 const [SKEIN, ANN] = [12_001, 12_010]
-type Found = Awaited<ReturnType<LocalCallers['identify']>>
+type LocalCaller = Awaited<ReturnType<LocalCallers['identify']>>
 
 /**
  * Returns a function that connects and identifies a client. It uses busybox, which needs no other
@@ -24,7 +24,7 @@ type Found = Awaited<ReturnType<LocalCallers['identify']>>
  */
 async function createFixture(
   t: ExecutionContext,
-): Promise<(host: string, ...wrapper: readonly string[]) => Promise<Found>> {
+): Promise<(host: string, ...wrapper: readonly string[]) => Promise<LocalCaller>> {
   const directory = await mkdtemp(join(tmpdir(), 'skein-local-'))
   const files = { passwd: join(directory, 'passwd'), group: join(directory, 'group') }
   await writeFile(files.passwd, `root:x:0:0::/:/bin/sh\nann:x:${ANN}:${ANN}::/:/bin/sh\n`)
@@ -40,34 +40,39 @@ async function createFixture(
     const args = [...wrapper, '/bin/busybox', 'nc', host, String(port)]
     const caller = promisify(execFile)('env', args)
     const socket = await accepted.promise
-    const found = await callers.identify(socket)
-    t.is(await callers.identify(socket), found)
+    const identity = await callers.identify(socket)
+    t.is(await callers.identify(socket), identity)
     socket.end()
     caller.child.stdin?.end()
     await caller
     server.close()
-    return found
+    return identity
   }
 }
 
 testUnless(missingAddon ?? firstMissing('root', 'busybox', 'ptrace'))(
-  'clients are identified by the kernel, and a container on the host network is unknown',
+  'the kernel identifies clients, and a container on the host network is treated as unknown',
   async (t) => {
-    const from = await createFixture(t)
+    const identifyClient = await createFixture(t)
     const as = (...groups: readonly number[]): string[] => {
       const all = [ANN, ...groups].join()
       return ['setpriv', `--reuid=${ANN}`, `--regid=${ANN}`, `--groups=${all}`]
     }
-    t.deepEqual(await from('127.0.0.1'), { user: 'root', access: 'change', isSelf: false })
-    t.like(await from('127.0.0.1', ...as()), { user: 'ann', access: 'none' })
-    t.like(await from('127.0.0.1', ...as(SKEIN)), { user: 'ann', access: 'change' })
-    if (firstMissing('ipv6') === undefined) t.like(await from('::1', ...as()), { user: 'ann' })
+    t.deepEqual(await identifyClient('127.0.0.1'), {
+      user: 'root',
+      access: 'change',
+      isSelf: false,
+    })
+    t.like(await identifyClient('127.0.0.1', ...as()), { user: 'ann', access: 'none' })
+    t.like(await identifyClient('127.0.0.1', ...as(SKEIN)), { user: 'ann', access: 'change' })
+    if (firstMissing('ipv6') === undefined)
+      t.like(await identifyClient('::1', ...as()), { user: 'ann' })
 
     const root = await mkdtemp(join(tmpdir(), 'skein-root-'))
     t.teardown(() => rm(root, { recursive: true }))
     await mkdir(join(root, 'bin'))
     await promisify(execFile)('cp', ['/bin/busybox', join(root, 'bin')])
-    t.like(await from('127.0.0.1', 'chroot', root), { user: 'unknown', access: 'none' })
+    t.like(await identifyClient('127.0.0.1', 'chroot', root), { user: 'unknown', access: 'none' })
   },
 )
 
@@ -80,26 +85,26 @@ testUnless(missingAddon)(
     await new Promise<void>((done) => server.listen(0, '127.0.0.1', () => done()))
     t.teardown(() => server.close())
     const { port } = server.address() as AddressInfo
-    const connect = async (): Promise<{ own: Socket; other: Socket }> => {
+    const connect = async (): Promise<{ client: Socket; accepted: Socket }> => {
       const { connect: open } = await import('node:net')
-      const own = open(port, '127.0.0.1')
+      const client = open(port, '127.0.0.1')
       await new Promise((done) => server.once('connection', done))
-      return { own, other: sockets.at(-1) as Socket }
+      return { client, accepted: sockets.at(-1) as Socket }
     }
     const live = await connect()
-    t.true((await callers?.identify(live.other))?.isSelf)
-    live.own.destroy()
-    live.other.destroy()
+    t.true((await callers?.identify(live.accepted))?.isSelf)
+    live.client.destroy()
+    live.accepted.destroy()
     // The client has closed its end but we have not. The kernel reports such a socket as root's.
     const closed = await connect()
-    const ended = new Promise((done) => closed.other.resume().once('end', done))
-    closed.own.destroy()
+    const ended = new Promise((done) => closed.accepted.resume().once('end', done))
+    closed.client.destroy()
     await ended
-    t.deepEqual(await callers?.identify(closed.other), {
+    t.deepEqual(await callers?.identify(closed.accepted), {
       user: 'unknown',
       access: 'none',
       isSelf: false,
     })
-    closed.other.destroy()
+    closed.accepted.destroy()
   },
 )

@@ -14,7 +14,7 @@ import type { Native, NativeLoad } from '../../../host/addon.ts'
 import { getConnectionOwner, decodeConnection } from '../../../network/netlink/sock-diag.ts'
 import type { ConnectionOwner } from '../../../network/netlink/sock-diag.ts'
 import { NetlinkSocket } from '../../../network/netlink/socket.ts'
-import { CallerRights, UNKNOWN_CALLER } from './callers.ts'
+import { AccessPolicy, UNKNOWN_CALLER } from './callers.ts'
 import type { ProcessCredentials, UserFiles } from './callers.ts'
 import { ignoreProcErrors, processWithSocket } from '../../../host/socket-process.ts'
 
@@ -27,26 +27,26 @@ export function createLocalCallers(
   files?: UserFiles,
 ): LocalCallers | undefined {
   if (load.type === 'absent') return undefined
-  return new ConnectionCallers(load.native, new CallerRights(socketPath, files))
+  return new ConnectionCallers(load.native, new AccessPolicy(socketPath, files))
 }
 
 class ConnectionCallers implements LocalCallers {
   readonly #native: Native
-  readonly #rights: CallerRights
+  readonly #policy: AccessPolicy
   /** The identity of a connection never changes, so it is cached. */
-  readonly #known = new WeakMap<Socket, Promise<LocalCaller>>()
+  readonly #cache = new WeakMap<Socket, Promise<LocalCaller>>()
   /** The most recent client process. It is checked first because engines open many connections. */
   #lastPid = 0
 
-  constructor(native: Native, rights: CallerRights) {
+  constructor(native: Native, policy: AccessPolicy) {
     this.#native = native
-    this.#rights = rights
+    this.#policy = policy
   }
 
   identify(connection: Socket): Promise<LocalCaller> {
-    const known = this.#known.get(connection) ?? this.#lookUp(connection)
-    this.#known.set(connection, known)
-    return known
+    const caller = this.#cache.get(connection) ?? this.#lookUp(connection)
+    this.#cache.set(connection, caller)
+    return caller
   }
 
   async #lookUp(connection: Socket): Promise<LocalCaller> {
@@ -55,7 +55,7 @@ class ConnectionCallers implements LocalCallers {
     this.#lastPid = pid ?? this.#lastPid
     const credentials = pid === undefined ? undefined : await readCredentials(pid)
     const isVerified = credentials !== undefined && credentials.uid === owner?.uid
-    const caller: Caller = isVerified ? this.#rights.callerOf(credentials) : UNKNOWN_CALLER
+    const caller: Caller = isVerified ? this.#policy.toCaller(credentials) : UNKNOWN_CALLER
     return { ...caller, isSelf: pid === process.pid }
   }
 

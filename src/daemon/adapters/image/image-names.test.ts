@@ -134,7 +134,11 @@ test('all nodes agree on one image when managers load the same name concurrently
   const isFirst = (await resolveOnAll('web:1', m1, m2, w1)) === (await digestOf(m1, 'web:1'))
   const other = isFirst ? m2 : m1
   await load(other, buildImageArchive(isFirst ? 'other' : 'one', 'web:1'))
-  t.is(await resolveOnAll('web:1', m1, m2, w1), await digestOf(other, 'web:1'), 'reloading wins')
+  t.is(
+    await resolveOnAll('web:1', m1, m2, w1),
+    await digestOf(other, 'web:1'),
+    'the image that was loaded last takes precedence',
+  )
 })
 
 test('a name loaded without a leader takes effect once there is one', async (t) => {
@@ -222,7 +226,7 @@ test('assigning or removing an image name is recorded in the audit log', async (
   ])
 })
 
-test('names beyond the limit are refused before anything is loaded', async (t) => {
+test('names beyond the limit are rejected before anything is loaded', async (t) => {
   await using cluster = await ImageTestCluster.create(2)
   const m1 = await cluster.node('m1')
   await load(m1, buildImageArchive('good', 'web:1'))

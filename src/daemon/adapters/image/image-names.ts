@@ -39,7 +39,7 @@ type NamesMember = Pick<SwarmMember, 'nodeId' | 'store'> & {
 export type NamedImages = Pick<ImageStore, 'assignedTags' | 'platformsOf' | 'resetGenerations'>
 
 /** How long a user waits for a name to be published. Publishing continues after the timeout. */
-const PUBLISH_MS = 5_000
+const PUBLISH_TIMEOUT_MS = 5_000
 
 /** Delay before retrying a proposal that was rejected or got no response. */
 const RETRY_MS = 1_000
@@ -54,7 +54,7 @@ export class SwarmImageNames implements SwarmNames {
   #detached = new AbortController()
   #unsubscribe: (() => void) | undefined
   /** Set until the node joins, so that images loaded earlier do not override the swarm's names. */
-  #isFresh = false
+  #isNewMember = false
   /** The user whose name changes are waiting to be published. */
   #requester: Requester | undefined
 
@@ -81,9 +81,9 @@ export class SwarmImageNames implements SwarmNames {
     this.#task.request('publish')
   }
 
-  /** Called when this node is not in a swarm, so the next swarm will be a different one. */
-  onOutside(): void {
-    this.#isFresh = true
+  /** Called when this node is not in a swarm, so any swarm that it joins next is a new one. */
+  onNotInSwarm(): void {
+    this.#isNewMember = true
   }
 
   /** Stops syncing because this node is leaving its swarm or shutting down. */
@@ -107,11 +107,11 @@ export class SwarmImageNames implements SwarmNames {
   }
 
   assertCapacity(names: Iterable<string>): void {
-    const own = this.#ownEntries()
-    if (own === undefined) return
-    const fresh = [...names].filter((name) => !own.has(name))
+    const published = this.#publishedEntries()
+    if (published === undefined) return
+    const newNames = [...names].filter((name) => !published.has(name))
     const total = this.#member?.store.list('imageNames').length ?? 0
-    if (fresh.length > 0 && total + fresh.length > IMAGE_NAMES_MAX) throw tooManyNames()
+    if (newNames.length > 0 && total + newNames.length > IMAGE_NAMES_MAX) throw tooManyNames()
   }
 
   async publish(requester?: Requester): Promise<boolean> {
@@ -119,7 +119,7 @@ export class SwarmImageNames implements SwarmNames {
     this.#requester = requester ?? this.#requester
     this.#task.request('publish')
     if (this.#member.raft.leader !== undefined) {
-      using limit = deadline(this.#clock, PUBLISH_MS, 'image names')
+      using limit = deadline(this.#clock, PUBLISH_TIMEOUT_MS, 'image names')
       await within(limit.signal, this.#task.settled()).catch((error: unknown) => {
         if (!isSwarmError(error, 'TIMED_OUT')) throw error
       })
@@ -129,20 +129,20 @@ export class SwarmImageNames implements SwarmNames {
 
   async clear(names: readonly string[], requester?: Requester): Promise<boolean> {
     const member = this.#member
-    if (member === undefined || this.#ownEntries() === undefined) return false
-    const { store, proposer, nodeId: ownId } = member
+    if (member === undefined || this.#publishedEntries() === undefined) return false
+    const { store, proposer, nodeId: localNodeId } = member
     const orphaned = names
       .flatMap((name) => store.find('imageNames', 'name', name))
       .filter(({ nodeId }) => store.get('nodes', nodeId)?.spec.Role !== 'manager')
       .slice(0, TRANSACTION_ACTIONS_MAX)
     if (orphaned.length === 0) return false
     const { signal } = this.#detached
-    await onBehalf(proposer, requester, ownId).propose(orphaned.map(removal), { signal })
+    await onBehalf(proposer, requester, localNodeId).propose(orphaned.map(removal), { signal })
     return true
   }
 
   /** Returns this manager's entries by name. Undefined on a worker, or if the feature is off. */
-  #ownEntries(): Map<string, ImageName> | undefined {
+  #publishedEntries(): Map<string, ImageName> | undefined {
     const member = this.#member
     if (member === undefined || !this.isEnabled) return undefined
     const { store, nodeId } = member
@@ -153,11 +153,11 @@ export class SwarmImageNames implements SwarmNames {
   async #sync(): Promise<void> {
     const { signal } = this.#detached
     const requester = this.#requester
-    if (this.#isFresh) {
+    if (this.#isNewMember) {
       await this.#images?.resetGenerations([...this.#images.assignedTags().keys()])
-      this.#isFresh = false
+      this.#isNewMember = false
     }
-    if (this.isEnabled && this.#ownEntries() === undefined) await this.#yieldToManagers()
+    if (this.isEnabled && this.#publishedEntries() === undefined) await this.#yieldToManagers()
     for (;;) {
       const actions = await this.#pendingActions()
       const member = this.#member
@@ -177,15 +177,15 @@ export class SwarmImageNames implements SwarmNames {
   /** Returns the actions that bring the swarm up to date with this manager's names. */
   async #pendingActions(): Promise<readonly Action[]> {
     const images = this.#images
-    const known = this.#ownEntries()
+    const published = this.#publishedEntries()
     const member = this.#member
-    if (known === undefined || member === undefined || images === undefined) return []
+    if (published === undefined || member === undefined || images === undefined) return []
     const { nodeId, store } = member
     const actions: Action[] = []
     let capacity = IMAGE_NAMES_MAX - store.list('imageNames').length
     for (const [name, { digest, generation }] of images.assignedTags()) {
-      const before = known.get(name)
-      known.delete(name)
+      const before = published.get(name)
+      published.delete(name)
       if (before?.digest === digest && before.generation === generation) continue
       if (before === undefined && capacity-- <= 0) continue
       const platforms = await images.platformsOf(digest)
@@ -198,7 +198,7 @@ export class SwarmImageNames implements SwarmNames {
           : { type: 'update', table, object, version: before.meta.version },
       )
     }
-    return [...[...known.values()].map(removal), ...actions].slice(0, TRANSACTION_ACTIONS_MAX)
+    return [...[...published.values()].map(removal), ...actions].slice(0, TRANSACTION_ACTIONS_MAX)
   }
 
   async #yieldToManagers(): Promise<void> {

@@ -26,7 +26,7 @@ export class ImageRates {
   readonly #requested = new Map<string, RateLimit>()
   /** Sorted with the most specific network first. */
   readonly #networks: readonly Network[]
-  readonly #others: Limit
+  readonly #defaultLimit: Limit
   readonly #registries: Limit
 
   constructor(clock: Clock, rates: readonly NetworkRate[]) {
@@ -36,8 +36,10 @@ export class ImageRates {
       const isLimited = Number.isFinite(bytesPerSecond)
       limits.set(network, isLimited ? new RateLimit(clock, bytesPerSecond) : undefined)
     }
-    this.#others = limits.get('')
-    this.#registries = limits.has(REGISTRY_NETWORK) ? limits.get(REGISTRY_NETWORK) : this.#others
+    this.#defaultLimit = limits.get('')
+    this.#registries = limits.has(REGISTRY_NETWORK)
+      ? limits.get(REGISTRY_NETWORK)
+      : this.#defaultLimit
     this.#networks = [...limits]
       .flatMap(([network, limit]) =>
         isIP(network.split('/')[0] ?? '') ? [{ network, limit }] : [],
@@ -47,26 +49,26 @@ export class ImageRates {
   }
 
   /** Returns the limit for a link to `address`. */
-  to(address: string | undefined): Limit {
-    if (address === undefined || isIP(address) === 0) return this.#others
+  limitFor(address: string | undefined): Limit {
+    if (address === undefined || isIP(address) === 0) return this.#defaultLimit
     const found = this.#networks.find(({ addresses }) => addresses.check(address, family(address)))
-    return found === undefined ? this.#others : found.limit
+    return found === undefined ? this.#defaultLimit : found.limit
   }
 
   /** Returns the limit shared by all downloads of a node that requested `rate`. */
   requestedBy(nodeId: string, rate: unknown): Limit {
     if (typeof rate !== 'number' || !(rate >= IMAGE_RATE_MIN)) return undefined
-    const known = this.#requested.get(nodeId)
-    if (known?.bytesPerSecond === rate) return known
+    const existing = this.#requested.get(nodeId)
+    if (existing?.bytesPerSecond === rate) return existing
     const limit = new RateLimit(this.#clock, rate)
     this.#requested.set(nodeId, limit)
     return limit
   }
 
   /** Wraps `fetch` with the rate limit for registries. */
-  paced(fetch: Fetcher): Fetcher {
+  throttle(fetch: Fetcher): Fetcher {
     const limit = this.#registries
-    return limit === undefined ? fetch : (url, init) => pacedFetch(fetch, limit, { url, init })
+    return limit === undefined ? fetch : (url, init) => throttledFetch(fetch, limit, { url, init })
   }
 }
 
@@ -82,20 +84,20 @@ function family(address: string): 'ipv4' | 'ipv6' {
   return isIP(address) === 4 ? 'ipv4' : 'ipv6'
 }
 
-async function pacedFetch(
+async function throttledFetch(
   fetch: Fetcher,
   limit: RateLimit,
   { url, init }: { readonly url: string; readonly init: RequestInit },
 ): Promise<Response> {
   const signal = init.signal ?? undefined
-  const response = await fetch(url, { ...init, ...pacedBody(limit, init) })
+  const response = await fetch(url, { ...init, ...throttledBody(limit, init) })
   if (response.body === null) return response
-  const paced = new Response(ReadableStream.from(limit.paced(response.body, signal)), response)
-  return Object.defineProperty(paced, 'url', { value: response.url })
+  const throttled = new Response(ReadableStream.from(limit.paced(response.body, signal)), response)
+  return Object.defineProperty(throttled, 'url', { value: response.url })
 }
 
 /** Only blob chunks and manifests are sent as bytes. Any other body is too small to matter. */
-function pacedBody(limit: RateLimit, { body, headers, signal }: RequestInit): RequestInit {
+function throttledBody(limit: RateLimit, { body, headers, signal }: RequestInit): RequestInit {
   if (!(body instanceof Uint8Array)) return {}
   const length = { 'Content-Length': String(body.length) }
   return {

@@ -23,14 +23,16 @@ async function timed<T>(clock: SimulatedClock, work: Promise<T>): Promise<readon
   return [await work, clock.monotonicMs() - startMs]
 }
 
-async function size(source: AsyncIterable<Uint8Array> | Iterable<Uint8Array>): Promise<number> {
+async function countBytes(
+  source: AsyncIterable<Uint8Array> | Iterable<Uint8Array>,
+): Promise<number> {
   let bytes = 0
   for await (const chunk of source) bytes += chunk.length
   return bytes
 }
 
 /** Connects two nodes and returns a function that downloads 100 kB from the second. */
-async function pair(
+async function connectPair(
   t: ExecutionContext,
   clock: SimulatedClock,
   rates: readonly [readonly NetworkRate[], readonly NetworkRate[]],
@@ -49,21 +51,21 @@ async function pair(
   connectAll(meshes)
   await connected(meshes)
   const { signal } = new AbortController()
-  return () => size(first?.download(meshes[1].self.nodeId, 'blob', {}, { signal }) ?? [])
+  return () => countBytes(first?.download(meshes[1].self.nodeId, 'blob', {}, { signal }) ?? [])
 }
 
-test('a limit at either end applies to all downloads together', async (t) => {
+test('a limit at either end is shared by all downloads', async (t) => {
   for (const limited of [0, 1]) {
     const clock = new SimulatedClock()
     const rates = [[], []] as [NetworkRate[], NetworkRate[]]
     rates[limited]?.push(rate('127.0.0.0/8', 50_000), rate('', 1_000))
-    const download = await pair(t, clock, rates)
+    const download = await connectPair(t, clock, rates)
     const both = Promise.all([download(), download()])
-    const [bytes, tookMs] = await timed(clock, both)
+    const [bytes, elapsedMs] = await timed(clock, both)
     t.deepEqual(bytes, [100_000, 100_000])
-    t.true(tookMs > 3_600, `${tookMs} ms for 200 kB at 50 kB/s`)
+    t.true(elapsedMs > 3_600, `${elapsedMs} ms for 200 kB at 50 kB/s`)
   }
-  const download = await pair(t, new SimulatedClock(), [[], []])
+  const download = await connectPair(t, new SimulatedClock(), [[], []])
   t.is(await download(), 100_000, 'no time passes without a limit')
 })
 
@@ -76,14 +78,14 @@ test('the most specific network applies, and a relayed link uses the relay’s a
     rate('10.1.0.9', Infinity),
     rate('fd00::/8', 4_000),
   ])
-  const found = (address?: string): number | undefined => rates.to(address)?.bytesPerSecond
-  t.is(found('192.0.2.1'), 1_000)
-  t.is(found(undefined), 1_000)
-  t.is(found('10.9.9.9'), 2_000)
-  t.is(found('10.1.2.3'), 3_000)
-  t.is(found('::ffff:10.1.2.3'), 3_000)
-  t.is(found('10.1.0.9'), undefined)
-  t.is(found('fd12::1'), 4_000)
+  const limitFor = (address?: string): number | undefined => rates.limitFor(address)?.bytesPerSecond
+  t.is(limitFor('192.0.2.1'), 1_000)
+  t.is(limitFor(undefined), 1_000)
+  t.is(limitFor('10.9.9.9'), 2_000)
+  t.is(limitFor('10.1.2.3'), 3_000)
+  t.is(limitFor('::ffff:10.1.2.3'), 3_000)
+  t.is(limitFor('10.1.0.9'), undefined)
+  t.is(limitFor('fd12::1'), 4_000)
 
   const up = { reachable: true, sinceMs: 0 }
   const states: PeerState[] = [
@@ -100,7 +102,7 @@ test('the most specific network applies, and a relayed link uses the relay’s a
   const peers = new MeshImagePeers(rates)
   peers.attach({ peers: () => states, openStream } as Partial<Mesh> as Mesh)
   const { signal } = new AbortController()
-  await size(peers.download('far', 'blob', { offset: 7 }, { signal }))
+  await countBytes(peers.download('far', 'blob', { offset: 7 }, { signal }))
   t.deepEqual(headers, [{ offset: 7, bytesPerSecond: 3_000 }])
 })
 
@@ -120,19 +122,19 @@ test('registry traffic has its own limit, and requests and responses arrive inta
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/v2/`
   const clock = new SimulatedClock()
   const rates = new ImageRates(clock, [rate('', Infinity), rate('registry', 50_000)])
-  const fetch = rates.paced(globalThis.fetch)
+  const fetch = rates.throttle(globalThis.fetch)
   const get = async (): Promise<number> => {
     const response = await fetch(url, {})
     t.deepEqual([response.status, response.url, response.headers.get('x-kind')], [206, url, 'blob'])
-    return size(response.body ?? [])
+    return countBytes(response.body ?? [])
   }
-  const [bytes, tookMs] = await timed(clock, get())
+  const [bytes, elapsedMs] = await timed(clock, get())
   t.is(bytes, 100_000)
-  t.true(tookMs > 1_600, `${tookMs} ms for 100 kB`)
+  t.true(elapsedMs > 1_600, `${elapsedMs} ms for 100 kB`)
   const body = new Uint8Array(100_000)
   const put = fetch(url, { method: 'PUT', body, duplex: 'half', headers: { 'x-a': '1' } })
-  const [answer, putMs] = await timed(clock, put)
-  t.is(answer.status, 204)
+  const [putResponse, putMs] = await timed(clock, put)
+  t.is(putResponse.status, 204)
   t.true(putMs > 1_600, `${putMs} ms for 100 kB`)
   t.deepEqual(sent, [
     ['GET', undefined, 0],

@@ -121,7 +121,7 @@ export class MeshImagePeers implements ImagePeers {
   /** Returns the limit of the link to a node, or of the link to its relay if it has one. */
   #limitTo(nodeId: string): RateLimit | undefined {
     const peer = this.#peer(nodeId)
-    return this.#rates.to((peer?.via === undefined ? peer : this.#peer(peer.via))?.address)
+    return this.#rates.limitFor((peer?.via === undefined ? peer : this.#peer(peer.via))?.address)
   }
 
   #peer(nodeId: string): PeerState | undefined {

@@ -21,7 +21,7 @@ function createTask(
   return taskDraft(id, { status, desiredState, spec: { ContainerSpec: { Image: `${id}:1` } } })
 }
 
-test('services require their current and previous image, and tasks theirs until they finish', (t) => {
+test('services require their current and previous images, and tasks require theirs until they finish', (t) => {
   const store = new Store()
   const tasks = [
     createTask('runs', 'running', 'running'),
@@ -43,8 +43,8 @@ test('services require their current and previous image, and tasks theirs until 
     writeTo(store, { type: 'update', table: 'services', object, version })
   }
   writeTo(store, ...tasks.map((object) => ({ type: 'create', table: 'tasks', object }) as const))
-  const required = requiredImages(store, [createTask('untold', 'running', 'running')])
-  const images = ['crashed:1', 'runs:1', 'stops:1', 'untold:1', 'waits:1', 'web:2', 'web:3']
+  const required = requiredImages(store, [createTask('unreported', 'running', 'running')])
+  const images = ['crashed:1', 'runs:1', 'stops:1', 'unreported:1', 'waits:1', 'web:2', 'web:3']
   t.deepEqual([...required].toSorted(), images)
 })
 
@@ -53,7 +53,7 @@ function assignTask(id: string, nodeId: string, Image: string): Action {
   return { type: 'create', table: 'tasks', object }
 }
 
-const REFUSED =
+const DENIED =
   /^image "[^"]+": denied by another node: a worker may only fetch the images of its own tasks/
 
 test('a worker may fetch only the images of its tasks, and a manager may fetch any', async (t) => {
@@ -63,14 +63,14 @@ test('a worker may fetch only the images of its tasks, and a manager may fetch a
   await load(m1, buildImageArchive('web', 'web:1'))
   await load(m1, buildImageArchive('secret', 'secret:1'))
   const digest = (await m1.find('web:1'))?.digest ?? ''
-  const refused = await rejectionOf(w1.ensure('web:1'))
-  t.is(refused.code, 'UNAVAILABLE', 'the error is retryable')
-  t.regex(refused.message, REFUSED)
+  const denied = await rejectionOf(w1.ensure('web:1'))
+  t.is(denied.code, 'UNAVAILABLE', 'the error is retryable')
+  t.regex(denied.message, DENIED)
 
   cluster.write(assignTask('new', 'w1', `web:1@${digest}`))
   t.is((await w1.ensure(`web:1@${digest}`)).digest, digest)
-  t.regex((await rejectionOf(w1.ensure('secret:1'))).message, REFUSED)
-  t.regex((await rejectionOf(w2.ensure('web:1'))).message, REFUSED)
+  t.regex((await rejectionOf(w1.ensure('secret:1'))).message, DENIED)
+  t.regex((await rejectionOf(w2.ensure('web:1'))).message, DENIED)
   t.truthy(await m2.ensure('secret:1'))
 
   await load(w1, buildImageArchive('its own', 'own:1'))
@@ -87,7 +87,7 @@ test('a worker may fetch the copies assigned to it, but cannot assign itself one
   cluster.write({ type: 'create', table: 'imageCopies', object })
   t.truthy(await w1.ensure('web:1'))
   cluster.write({ type: 'observeCopy', id: 'none', nodeId: 'w2', state: 'wanted', message: '' })
-  t.regex((await rejectionOf(w2.ensure('web:1'))).message, REFUSED)
+  t.regex((await rejectionOf(w2.ensure('web:1'))).message, DENIED)
 })
 
 test('an image is denied once the worker’s last task has finished and cannot run again', async (t) => {
@@ -103,20 +103,20 @@ test('an image is denied once the worker’s last task has finished and cannot r
     const object = taskDraft(name, { nodeId: 'w1', spec, status, desiredState })
     cluster.write({ type: 'create', table: 'tasks', object })
   }
-  t.regex((await rejectionOf(w1.ensure('ended:1'))).message, REFUSED)
+  t.regex((await rejectionOf(w1.ensure('ended:1'))).message, DENIED)
   t.truthy(await w1.ensure('again:1'))
 })
 
 test('a node that has not seen a task yet waits for it before responding', async (t) => {
   await using cluster = await ImageTestCluster.create(2)
-  const late = new Store()
-  const m1 = await cluster.node('m1', { replica: late })
+  const laggingReplica = new Store()
+  const m1 = await cluster.node('m1', { replica: laggingReplica })
   const w1 = await cluster.node('w1')
   await load(m1, buildImageArchive('web', 'web:1'))
   cluster.write(assignTask('new', 'w1', 'web:1'))
-  const work = w1.ensure('web:1')
-  setTimeout(() => late.load(cluster.store.image()), 100)
-  t.truthy(await work)
+  const fetching = w1.ensure('web:1')
+  setTimeout(() => laggingReplica.load(cluster.store.image()), 100)
+  t.truthy(await fetching)
 })
 
 test('while an older release is in the swarm, workers may fetch everything', async (t) => {

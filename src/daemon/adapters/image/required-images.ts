@@ -20,10 +20,10 @@ import type { Task } from '../../../store/tables/tasks.ts'
 import type { StoreView } from '../../../store/view.ts'
 
 /** Timeout for the leader to confirm that this replica is up to date. */
-const CONFIRM_MS = 2_000
+const READ_TIMEOUT_MS = 2_000
 
 /** How long a request waits for this replica to catch up. The peer gives up after 3 s. */
-const CATCH_UP_MS = 2_000
+const CATCH_UP_TIMEOUT_MS = 2_000
 
 /** The part of the swarm that image retention depends on. */
 export interface ImageSwarm {
@@ -77,11 +77,14 @@ export class RequiredImages implements ImageAccess {
     if (store === undefined) return new Set()
     if (!features(store).restrictedImageAccess) return undefined
     if (store.get('nodes', nodeId)?.spec.Role === 'manager') return undefined
-    return new Set([...imagesOf(store.find('tasks', 'nodeId', nodeId)), ...copiesOf(store, nodeId)])
+    return new Set([
+      ...unfinishedTaskImages(store.find('tasks', 'nodeId', nodeId)),
+      ...assignedCopies(store, nodeId),
+    ])
   }
 
   async waitForIndex(index: number): Promise<void> {
-    using limit = deadline(this.#clock, CATCH_UP_MS, 'replica')
+    using limit = deadline(this.#clock, CATCH_UP_TIMEOUT_MS, 'replica')
     try {
       await this.#swarm()?.member?.store.waitForIndex(index, { signal: limit.signal })
     } catch (error) {
@@ -100,10 +103,10 @@ export class RequiredImages implements ImageAccess {
         () => {
           const required = requiredImages(store, attachment.agent.tasks())
           const containers = this.#standaloneContainers()?.list() ?? []
-          const own = containers.map(({ local }) => local.imageId)
-          return new Set([...required, ...copiesOf(store, nodeId), ...own])
+          const containerImages = containers.map(({ local }) => local.imageId)
+          return new Set([...required, ...assignedCopies(store, nodeId), ...containerImages])
         },
-        { timeoutMs: CONFIRM_MS },
+        { timeoutMs: READ_TIMEOUT_MS },
       )
     } catch (error) {
       if (isSwarmError(error)) return undefined
@@ -113,7 +116,7 @@ export class RequiredImages implements ImageAccess {
 }
 
 /** Returns the references of the image copies assigned to a node. */
-function copiesOf(store: StoreView, nodeId: string): readonly string[] {
+function assignedCopies(store: StoreView, nodeId: string): readonly string[] {
   return store.find('imageCopies', 'nodeId', nodeId).map(({ image }) => image)
 }
 
@@ -129,11 +132,11 @@ export function requiredImages(
       references.add(previousSpec.TaskTemplate.ContainerSpec.Image)
     }
   }
-  return new Set([...references, ...imagesOf([...store.list('tasks'), ...ownTasks])])
+  return new Set([...references, ...unfinishedTaskImages([...store.list('tasks'), ...ownTasks])])
 }
 
 /** Returns the image references of the tasks that are running or may run again. */
-function imagesOf(
+function unfinishedTaskImages(
   tasks: readonly Pick<Task, 'spec' | 'status' | 'desiredState'>[],
 ): ReadonlySet<string> {
   const isFinished = ({ status, desiredState }: (typeof tasks)[number]): boolean =>

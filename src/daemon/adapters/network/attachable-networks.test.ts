@@ -30,10 +30,10 @@ import type { ReporterComponents } from './attachment-reporter.ts'
 const on = (networkId: string, ...aliases: string[]) => ({ networkId, aliases })
 
 /**
- * Creates a worker with a `db` task at 10.0.1.2. It is named on `closed` and also attached to
- * `open`.
+ * Creates a store with a worker that runs a `db` task at 10.0.1.2. The service is on the network
+ * `closed`, and the task is also attached to `open`.
  */
-function swarm(format = 2): Store {
+function createStore(format = 2): Store {
   const store = new Store()
   const spec = { ...nodeDraft('w').spec, Role: 'worker' } as const
   const endpoint = { ports: [], allocatedFor: 0, networks: [on('closed')] }
@@ -71,7 +71,7 @@ function attach(changes: Partial<ContainerEndpoint> = {}): Action {
 }
 
 /** Creates the worker's components. `before` is called before each of its proposals. */
-function worker(store: Store, before = (): void => {}): ReporterComponents {
+function workerComponents(store: Store, before = (): void => {}): ReporterComponents {
   const propose = (actions: readonly Action[]) => {
     before()
     authorize(store, 'w', actions)
@@ -95,7 +95,7 @@ function worker(store: Store, before = (): void => {}): ReporterComponents {
 }
 
 test('a worker attaches only its own containers, to attachable networks, at free addresses', (t) => {
-  const store = swarm()
+  const store = createStore()
   t.throws(() => authorize(store, 'w', [attach({ nodeId: 'm' })]), { code: 'PERMISSION_DENIED' })
   const assertRejected = (action: Action, message: RegExp) =>
     t.throws(() => writeTo(store, action), { message })
@@ -112,7 +112,7 @@ test('a worker attaches only its own containers, to attachable networks, at free
 })
 
 test('an attachment prevents removing its network, and is removed with its node', (t) => {
-  const store = swarm()
+  const store = createStore()
   writeTo(store, attach())
   t.throws(() => removeNetwork(store, at(store.find('networks', 'name', 'open'), 0)), {
     message: /container box/,
@@ -122,7 +122,7 @@ test('an attachment prevents removing its network, and is removed with its node'
 })
 
 test('a container cannot take the name of a service, not even from another network', async (t) => {
-  const store = swarm()
+  const store = createStore()
   const serviceNames = ['db', 'DB.closed', 'tasks.db']
   writeTo(store, attach({ networks: [on('open', ...serviceNames)] }))
   const options = { nodeId: 'w', hasVirtualAddresses: true, routed: true }
@@ -135,10 +135,10 @@ test('a container cannot take the name of a service, not even from another netwo
 })
 
 test('a container gets another address if a task takes the first one', async (t) => {
-  const store = swarm()
+  const store = createStore()
   const competing = [create.task(taskDraft('fast', { nodeId: 'w', address: '10.0.1.3' }))]
   const reporter = new AttachmentReporter(
-    worker(store, () => writeTo(store, ...competing.splice(0))),
+    workerComponents(store, () => writeTo(store, ...competing.splice(0))),
   )
   t.teardown(() => reporter.stop())
   const container = { id: 'c1', name: 'box', endpoints: [{ network: 'open' }] }
@@ -152,11 +152,11 @@ test('a container gets another address if a task takes the first one', async (t)
 })
 
 test('a stopped container is reported once there is a leader again', async (t) => {
-  const store = swarm()
+  const store = createStore()
   writeTo(store, attach(), attach({ containerId: 'c2', address: '10.0.1.4' }))
   let attempts = 0
   const reporter = new AttachmentReporter(
-    worker(store, () => {
+    workerComponents(store, () => {
       attempts += 1
       if (attempts === 1) throw new SwarmError('NO_LEADER', 'swarm: has no leader')
     }),
@@ -166,7 +166,7 @@ test('a stopped container is reported once there is a leader again', async (t) =
   t.truthy(reporter.stored('c1'), 'a container that will restart keeps its address')
 })
 
-test('the error names the cause: nodes of the first release, or a node without an overlay', async (t) => {
+test('the error explains whether the cause is a 0.1.0 node or a node without an overlay', async (t) => {
   const network = {
     names: () => Promise.resolve(undefined),
     resolver: () => Promise.resolve(undefined),
@@ -176,7 +176,7 @@ test('the error names the cause: nodes of the first release, or a node without a
     [2, /balances in userspace/],
   ] as const) {
     const networks = new NodeAttachableNetworks()
-    networks.start({ ...worker(swarm(format)), network, taskNetworks: undefined })
+    networks.start({ ...workerComponents(createStore(format)), network, taskNetworks: undefined })
     t.throws(() => networks.checked({ network: 'open' }), { message })
     await networks.stop()
   }

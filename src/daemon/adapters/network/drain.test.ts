@@ -50,11 +50,11 @@ if (missing === undefined) {
   await mkdir(rootfs)
   await makeRootfs(rootfs)
 }
-const real = testUnless(missing).serial
+const clusterTest = testUnless(missing).serial
 
 test.after.always(() => rm(base, { recursive: true, force: true }))
 
-/** Serves its port and exits as soon as it gets the stop signal. */
+/** A script that serves its port and exits as soon as it gets the stop signal. */
 const SCRIPT = 'httpd -f -p 127.0.0.1:$PORT & trap "kill $!; exit 0" TERM; wait'
 
 /** A cluster with one authoritative store and a replica for each other node. */
@@ -73,7 +73,7 @@ class ReplicatedCluster extends TestCluster {
   }
 }
 
-/** A balancer whose changes can be held up, as on an overloaded host. */
+/** A balancer whose changes can be delayed, as on an overloaded host. */
 class SlowBalancer implements LoadBalancer {
   readonly name: LoadBalancer['name']
   readonly reason: string
@@ -92,18 +92,18 @@ class SlowBalancer implements LoadBalancer {
   }
 
   apply(desired: readonly VirtualServer[]): Promise<readonly BalancerFailure[]> {
-    return this.#slowly(() => this.#inner.apply(desired))
+    return this.#delayed(() => this.#inner.apply(desired))
   }
 
   change(change: ServerChange): Promise<readonly BalancerFailure[]> {
-    return this.#slowly(() => this.#inner.change(change))
+    return this.#delayed(() => this.#inner.change(change))
   }
 
   close(): Promise<void> {
     return this.#inner.close()
   }
 
-  async #slowly<T>(work: () => Promise<T>): Promise<T> {
+  async #delayed<T>(work: () => Promise<T>): Promise<T> {
     await this.hold
     const result = await work()
     this.endedMs = performance.now()
@@ -123,7 +123,7 @@ interface Fixture {
   readonly stop: (id: string) => Promise<{ readonly requestedMs: number; readonly endedMs: number }>
 }
 
-/** Starts a balancer that follows a replica and answers drain requests with its progress. */
+/** Starts a balancer that follows a replica and responds to drain requests with its progress. */
 function startBalancer(mesh: MeshHost, store: Store, onRequest: () => void) {
   const dialer = new StreamDialer(() => Promise.reject(new Error('nothing connects here')))
   const balancer = new SlowBalancer(UserspaceBalancer.create({ ...components, dialer }))
@@ -212,7 +212,7 @@ async function createFixture(t: ExecutionContext, clock = unlimitedClock): Promi
   }
 }
 
-real(
+clusterTest(
   'a task gets its stop signal only after the slowest node has stopped routing to it',
   async (t) => {
     const { others, run, stop } = await createFixture(t)
@@ -232,7 +232,7 @@ real(
   },
 )
 
-real('a task is stopped after a timeout even if a node never acknowledges', async (t) => {
+clusterTest('a task is stopped after a timeout even if a node never acknowledges', async (t) => {
   const { others, run, stop } = await createFixture(t, systemClock)
   const id = await run()
   await pause(50)
@@ -243,7 +243,7 @@ real('a task is stopped after a timeout even if a node never acknowledges', asyn
   t.true(endedMs - requestedMs >= ACKNOWLEDGE_MS_MAX, `${endedMs - requestedMs} ms`)
 })
 
-real('unreachable nodes are not queried and do not delay the stop', async (t) => {
+clusterTest('unreachable nodes are not queried and do not delay the stop', async (t) => {
   const { meshes, requests, run, stop } = await createFixture(t)
   const ids = await Promise.all([1, 2, 3, 4, 5, 6].map(() => run()))
   await Promise.all(ids.slice(0, 5).map((id) => stop(id)))

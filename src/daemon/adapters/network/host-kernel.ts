@@ -61,7 +61,7 @@ interface Parts {
   readonly choice: DriverChoice
   /** Whether the kernel can filter the packets that tasks send. */
   readonly guardsPorts: boolean
-  /** Whether this process can create the device whose packets it encrypts. */
+  /** Whether this process can create the tun device that encrypted networks need. */
   readonly encrypts: boolean
   readonly missingSchedulers: readonly Scheduler[]
   readonly settings: HostSettings
@@ -127,7 +127,7 @@ export class HostKernel {
         enableForwarding,
       },
     )
-    const parts = { ...(await chooseFor(load, options)), settings, simple }
+    const parts = { ...(await selectDriver(load, options)), settings, simple }
     const { choice } = parts
     if (choice.driver === 'userspace' || load.type === 'absent') {
       return new HostKernel(components, parts)
@@ -263,7 +263,7 @@ export class HostKernel {
 }
 
 /** Chooses the best driver that the host and options allow, and reports the missing features. */
-async function chooseFor(
+async function selectDriver(
   load: NativeLoad,
   options: KernelOptions,
 ): Promise<Pick<Parts, 'choice' | 'guardsPorts' | 'encrypts' | 'missingSchedulers'>> {
@@ -272,16 +272,16 @@ async function chooseFor(
     const choice = { driver: 'userspace', reason } as const
     return { choice, guardsPorts: false, encrypts: false, missingSchedulers: [] }
   }
-  const found = await probeCapabilities(load)
+  const capabilities = await probeCapabilities(load)
   const { balancer = 'auto' } = options
-  const choice = chooseDriver(found, balancer === 'auto' ? 'ipvs' : balancer)
-  const guardsPorts = found.portGuard.isAvailable
-  const { missingSchedulers } = found
-  const encrypts = choice.driver !== 'userspace' && found.encryption.isAvailable
+  const choice = chooseDriver(capabilities, balancer === 'auto' ? 'ipvs' : balancer)
+  const guardsPorts = capabilities.portGuard.isAvailable
+  const { missingSchedulers } = capabilities
+  const encrypts = choice.driver !== 'userspace' && capabilities.encryption.isAvailable
   if (guardsPorts || choice.driver === 'userspace') {
     return { choice, guardsPorts, encrypts, missingSchedulers }
   }
-  const reason = `${choice.reason}; packets sent by tasks are not checked: ${found.portGuard.text}`
+  const reason = `${choice.reason}; packets sent by tasks are not checked: ${capabilities.portGuard.text}`
   return { choice: { ...choice, reason }, guardsPorts, encrypts, missingSchedulers }
 }
 

@@ -27,7 +27,7 @@ export function hostRecordFile(dataDirectory: string): HostRecordStore {
         return decode(JSON.parse(new TextDecoder().decode(bytes)))
       } catch (cause) {
         const hint = 'compare the settings in it with /etc/sysctl.conf, then delete it'
-        throw new SwarmError('STORAGE_CORRUPT', `file ${path}: damaged; ${hint}`, { cause })
+        throw new SwarmError('STORAGE_CORRUPT', `file ${path} is damaged; ${hint}`, { cause })
       }
     },
     write: (record) => {

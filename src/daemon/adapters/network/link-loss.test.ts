@@ -1,7 +1,7 @@
 /*
- * Loses the link during and after each kind of traffic that crosses the mesh, and checks that both
- * ends fail and release what they hold. An unhandled error or rejection fails the whole file.
- * Container requests are in `containers/container-relay.test.ts`, joins in `mesh/join/join.test.ts`.
+ * Breaks the link during and after each kind of mesh traffic, and checks that both ends fail and
+ * release their resources. An unhandled error or rejection fails the whole file. Container requests
+ * are tested in `containers/container-relay.test.ts`, and joins in `mesh/join/join.test.ts`.
  */
 import { once } from 'node:events'
 import { buffer } from 'node:stream/consumers'
@@ -42,9 +42,9 @@ const { signal } = new AbortController()
 const BLOCK = new Uint8Array(64 * 1024)
 
 interface Ends {
-  readonly near: MeshHost
-  readonly far: MeshHost
-  /** Node ID of the `far` end. */
+  readonly localMesh: MeshHost
+  readonly remoteMesh: MeshHost
+  /** Node ID of `remoteMesh`. */
   readonly to: string
 }
 
@@ -52,24 +52,24 @@ interface Ends {
 type Traffic = (t: ExecutionContext, ends: Ends) => Promise<() => Promise<void>>
 
 /** Proposals, drain requests, key exchanges and notices all use this kind of request. */
-const requests: Traffic = async (t, { near, far, to }) => {
-  const [started, answer] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
-  far.handle('echo', (body) => Promise.resolve(body))
-  far.handle('slow', () => {
+const requests: Traffic = async (t, { localMesh, remoteMesh, to }) => {
+  const [started, response] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+  remoteMesh.handle('echo', (body) => Promise.resolve(body))
+  remoteMesh.handle('slow', () => {
     started.resolve()
-    return answer.promise
+    return response.promise
   })
-  t.is(await near.request(to, 'echo', 1), 1)
-  const pending = failure(near.request(to, 'slow', null, { timeoutMs: 300_000 }))
+  t.is(await localMesh.request(to, 'echo', 1), 1)
+  const pending = failure(localMesh.request(to, 'slow', null, { timeoutMs: 300_000 }))
   await started.promise
   return async () => {
     t.is((await pending).code, 'UNAVAILABLE')
-    answer.reject(new Error('fails after the caller is gone'))
+    response.reject(new Error('fails after the caller is gone'))
   }
 }
 
-const imageDownloads: Traffic = async (t, { near, far, to }) => {
-  const [client, server] = [near, far].map((mesh) => {
+const imageDownloads: Traffic = async (t, { localMesh, remoteMesh, to }) => {
+  const [client, server] = [localMesh, remoteMesh].map((mesh) => {
     const peers = new MeshImagePeers(new ImageRates(systemClock, []))
     peers.attach(mesh)
     return peers
@@ -78,7 +78,8 @@ const imageDownloads: Traffic = async (t, { near, far, to }) => {
   server.handleDownload('blob', async function* (blocks) {
     sending += 1
     try {
-      for (let left = Number(blocks); left > 0; left -= 1) yield await Promise.resolve(BLOCK)
+      for (let remaining = Number(blocks); remaining > 0; remaining -= 1)
+        yield await Promise.resolve(BLOCK)
     } finally {
       sending -= 1
     }
@@ -92,10 +93,10 @@ const imageDownloads: Traffic = async (t, { near, far, to }) => {
   }
 }
 
-const snapshots: Traffic = async (t, { near, far, to }) => {
+const snapshots: Traffic = async (t, { localMesh, remoteMesh, to }) => {
   const [started, lost] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
   const received = Promise.withResolvers<unknown>()
-  const [sender] = [near, far].map((mesh) => {
+  const [sender] = [localMesh, remoteMesh].map((mesh) => {
     const transport = new RaftTransport({ mesh, log: silentLogger })
     transport.start({
       onMessage() {},
@@ -121,10 +122,14 @@ const snapshots: Traffic = async (t, { near, far, to }) => {
   }
 }
 
-const serviceLogs: Traffic = async (t, { near, far, to }) => {
+const serviceLogs: Traffic = async (t, { localMesh, remoteMesh, to }) => {
   const store = new Store()
   const spec = { Labels: {}, Role: 'manager', Availability: 'active' } as const
-  writeTo(store, { type: 'create', table: 'nodes', object: nodeDraft(near.self.nodeId, { spec }) })
+  writeTo(store, {
+    type: 'create',
+    table: 'nodes',
+    object: nodeDraft(localMesh.self.nodeId, { spec }),
+  })
   let reading = 0
   const server = new LogServer({
     store,
@@ -137,9 +142,9 @@ const serviceLogs: Traffic = async (t, { near, far, to }) => {
       },
     },
   })
-  far.handleStream(LOGS_METHOD, (header, stream) => server.serve(header, stream))
+  remoteMesh.handleStream(LOGS_METHOD, (header, stream) => server.serve(header, stream))
   const request = { taskId: 'a'.repeat(25), stdout: true, stderr: true, follow: true }
-  const followed = failure(buffer((await near.openStream(to, LOGS_METHOD, request)).source))
+  const followed = failure(buffer((await localMesh.openStream(to, LOGS_METHOD, request)).source))
   await until(() => reading === 1)
   return async () => {
     t.is((await followed).code, 'UNAVAILABLE')
@@ -147,7 +152,7 @@ const serviceLogs: Traffic = async (t, { near, far, to }) => {
   }
 }
 
-const balancedFlows: Traffic = async (t, { near, far, to }) => {
+const balancedFlows: Traffic = async (t, { localMesh, remoteMesh, to }) => {
   const fixture = new ServiceFixture()
   const [tcp, udp] = [await TestBackend.start('tcp'), await udpBackend('udp')]
   fixture.process(tcp, 8080, to)
@@ -155,12 +160,14 @@ const balancedFlows: Traffic = async (t, { near, far, to }) => {
   fixture.task('udp', { nodeId: to, ports: [port(8053, { protocol: 'udp' })], status })
   const server = new DialServer({ store: fixture.store, clock: unlimitedClock }, { nodeId: to })
   let serving = 0
-  far.handleStream(DIAL_METHOD, async (header, stream) => {
+  remoteMesh.handleStream(DIAL_METHOD, async (header, stream) => {
     serving += 1
     await server.serve(header, stream).finally(() => (serving -= 1))
   })
   const balancer = userspace(
-    new StreamDialer((id, request, options) => near.openStream(id, DIAL_METHOD, request, options)),
+    new StreamDialer((id, request, options) =>
+      localMesh.openStream(id, DIAL_METHOD, request, options),
+    ),
   )
   const [tcpPort, udpPort] = [await freePort(), await freePort()]
   const remote = { nodeId: to, local: false }
@@ -175,8 +182,8 @@ const balancedFlows: Traffic = async (t, { near, far, to }) => {
     for (const part of [server, udp, datagrams]) part.close()
     tcp.stop()
   })
-  const answers = [await finished.ask(), await open.ask(), await datagrams.ask('1')]
-  t.deepEqual(answers, ['tcp', 'tcp', 'udp 1'])
+  const responses = [await finished.ask(), await open.ask(), await datagrams.ask('1')]
+  t.deepEqual(responses, ['tcp', 'tcp', 'udp 1'])
   finished.socket.end()
   await until(() => serving === 2)
   return async () => {
@@ -185,17 +192,17 @@ const balancedFlows: Traffic = async (t, { near, far, to }) => {
   }
 }
 
-const packets: Traffic = async (t, { near, far, to }) => {
+const packets: Traffic = async (t, { localMesh, remoteMesh, to }) => {
   const [started, received] = [Promise.withResolvers<void>(), Promise.withResolvers<unknown>()]
   let opened = 0
-  far.handleStream('packets', async (_header, { source }) => {
+  remoteMesh.handleStream('packets', async (_header, { source }) => {
     received.resolve(buffer(source))
     await received.promise
   })
   const broken = failure(received.promise)
   const lane = new PacketLane(systemClock, async (closing) => {
     opened += 1
-    const stream = await near.openStream(to, 'packets', {}, { signal: closing })
+    const stream = await localMesh.openStream(to, 'packets', {}, { signal: closing })
     started.resolve()
     return stream
   })
@@ -215,15 +222,19 @@ const TRAFFIC = [requests, imageDownloads, snapshots, serviceLogs, balancedFlows
 
 const FAULTS: Readonly<Record<string, (net: FaultyLinks) => void | Promise<void>>> = {
   'the link is reset': (net) => net.set([0, 1], 'cut'),
-  'the link falls silent': (net) => net.set([0, 1], 'silent'),
+  'the link drops all packets': (net) => net.set([0, 1], 'silent'),
   'the calling node stops': (net) => net.mesh(0).close(),
   'the serving node stops': (net) => net.mesh(1).close(),
 }
 
-async function lose(t: ExecutionContext, net: FaultyLinks, inject: () => unknown): Promise<void> {
+async function checkLinkLoss(
+  t: ExecutionContext,
+  net: FaultyLinks,
+  inject: () => unknown,
+): Promise<void> {
   net.join()
   await connected(net.meshes)
-  const ends = { near: net.mesh(0), far: net.mesh(1), to: net.id(1) }
+  const ends = { localMesh: net.mesh(0), remoteMesh: net.mesh(1), to: net.id(1) }
   const checks = await Promise.all(TRAFFIC.map((start) => start(t, ends)))
   await inject()
   await Promise.all(checks.map((check) => check()))
@@ -232,14 +243,14 @@ async function lose(t: ExecutionContext, net: FaultyLinks, inject: () => unknown
 for (const [name, inject] of Object.entries(FAULTS)) {
   test.serial(`all traffic fails and is released on both nodes when ${name}`, async (t) => {
     await using net = await FaultyLinks.create(2)
-    await lose(t, net, () => inject(net))
+    await checkLinkLoss(t, net, () => inject(net))
   })
 }
 
 test.serial(
-  'all traffic in a tunnel fails and is released when its relay is cut off',
+  'all traffic in a tunnel fails and is released when its relay is disconnected',
   async (t) => {
     await using net = await FaultyLinks.create(3, [[0, 1]])
-    await lose(t, net, () => net.setNode(2, 'cut'))
+    await checkLinkLoss(t, net, () => net.setNode(2, 'cut'))
   },
 )

@@ -83,7 +83,7 @@ export class MembershipNetwork {
   /**
    * The subnet that the resolver last moved to. `done` resolves after the move and never rejects.
    */
-  #resolving: { readonly subnet: string | undefined; readonly done: Promise<unknown> } = {
+  #resolverMove: { readonly subnet: string | undefined; readonly done: Promise<unknown> } = {
     subnet: undefined,
     done: Promise.resolve(),
   }
@@ -128,8 +128,8 @@ export class MembershipNetwork {
   startServing(): void {
     this.#kernel?.reconciler.start()
     this.#network.start()
-    this.#unsubscribe = this.#components.store.onCommit(() => this.#maybeResolve())
-    this.#maybeResolve()
+    this.#unsubscribe = this.#components.store.onCommit(() => this.#updateResolver())
+    this.#updateResolver()
   }
 
   /** @throws RUNTIME_FAILED if a port that the task publishes in host mode is in use */
@@ -199,7 +199,7 @@ export class MembershipNetwork {
    */
   async stop(options: { readonly remove: boolean; readonly drainMs: number }): Promise<Drained> {
     this.#unsubscribe?.()
-    await this.#resolving.done
+    await this.#resolverMove.done
     await Promise.all([this.#network.stop(), this.#dns?.close({ permanently: options.remove })])
     const drained = await this.#userspace.drain(options.drainMs)
     const { networks } = this.#components.kernel
@@ -213,10 +213,10 @@ export class MembershipNetwork {
     return drained
   }
 
-  #maybeResolve(): void {
+  #updateResolver(): void {
     const subnet = this.#components.store.get('nodes', this.#options.nodeId)?.subnet
-    if (this.#dns === undefined || subnet === this.#resolving.subnet) return
-    this.#resolving = { subnet, done: this.resolver() }
+    if (this.#dns === undefined || subnet === this.#resolverMove.subnet) return
+    this.#resolverMove = { subnet, done: this.resolver() }
   }
 
   #createDns(kernel: KernelParts): DnsService {

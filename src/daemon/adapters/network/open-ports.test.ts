@@ -27,7 +27,7 @@ function texts(ports: readonly ServedPort[]): string[] {
   return ports.map(({ protocol, port }) => `${port}/${protocol}`)
 }
 
-test('without the addon there is no reader', (t) => {
+test('there is no port reader without the addon', (t) => {
   t.deepEqual(openPortReader({ type: 'absent', reason: 'test' }), {})
 })
 

@@ -29,7 +29,8 @@ export function openPortReader(load: NativeLoad): { readonly openPorts?: OpenPor
       return ports
     } catch (error) {
       if (!isNetlinkError(error)) throw error
-      // The process is gone, this user is not root, or the kernel has no sock_diag: use the files.
+      // The process has exited, this user is not root, or the kernel has no sock_diag: fall back to
+      // `/proc`.
       return undefined
     }
   }

@@ -7,13 +7,13 @@ import { Store } from '../../../store/store.ts'
 import type { ImageCopy } from '../../../store/tables/image-copies.ts'
 import { writeTo } from '../../../store/testing/fixtures.ts'
 import type { Action } from '../../../store/transactions/transaction.ts'
-import { CopyFetcher } from './copy-fetcher.ts'
+import { ImageReplicator } from './image-replicator.ts'
 
 /** A fake node whose disk and network the test controls. */
-class Node implements AsyncDisposable {
+class FakeNode implements AsyncDisposable {
   readonly store = new Store()
   readonly clock = new ManualClock()
-  readonly here = new Set<string>()
+  readonly localImages = new Set<string>()
   /** The images that were requested, in order. */
   readonly requested: string[] = []
   reports = 0
@@ -21,8 +21,8 @@ class Node implements AsyncDisposable {
   error: SwarmError | undefined
   hasLeader = true
   /** If set, fetches block until this promise resolves. */
-  slow: Promise<void> | undefined
-  readonly #fetcher = new CopyFetcher(
+  fetchGate: Promise<void> | undefined
+  readonly #replicator = new ImageReplicator(
     {
       store: this.store,
       clock: this.clock,
@@ -30,7 +30,7 @@ class Node implements AsyncDisposable {
       freeBytes: () => Promise.resolve(this.freeBytes),
       proposer: { propose: (actions) => this.#propose(actions) },
       images: {
-        find: (image) => Promise.resolve(this.here.has(image) ? ({} as never) : undefined),
+        find: (image) => Promise.resolve(this.localImages.has(image) ? ({} as never) : undefined),
         ensure: (image, { signal } = {}) => this.#ensure(image, signal),
       },
     },
@@ -38,7 +38,7 @@ class Node implements AsyncDisposable {
   )
 
   constructor() {
-    this.#fetcher.start()
+    this.#replicator.start()
   }
 
   assign(image: string, nodeId = 'n1'): void {
@@ -46,12 +46,12 @@ class Node implements AsyncDisposable {
     writeTo(this.store, { type: 'create', table: 'imageCopies', object })
   }
 
-  copy(image: string): Pick<ImageCopy, 'state' | 'message'> | undefined {
+  getCopy(image: string): Pick<ImageCopy, 'state' | 'message'> | undefined {
     return this.store.get('imageCopies', image)
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    await this.#fetcher.stop()
+    await this.#replicator.stop()
   }
 
   #propose(actions: readonly Action[]): Promise<{ readonly index: number }> {
@@ -64,11 +64,11 @@ class Node implements AsyncDisposable {
   async #ensure(image: string, signal?: AbortSignal): Promise<ReadyImage> {
     this.requested.push(image)
     await Promise.race([
-      this.slow,
+      this.fetchGate,
       new Promise((_, fail) => signal?.addEventListener('abort', fail)),
     ])
     if (this.error !== undefined) throw this.error
-    this.here.add(image)
+    this.localImages.add(image)
     return {} as never
   }
 }
@@ -76,66 +76,66 @@ class Node implements AsyncDisposable {
 const MINUTE_MS = 60_000
 
 test('a node fetches each assigned image once, and again if it is removed', async (t) => {
-  await using node = new Node()
+  await using node = new FakeNode()
   node.assign('a')
   node.assign('b')
   node.assign('c', 'n2')
   await node.clock.advance(0)
   t.deepEqual(node.requested, ['a', 'b'])
-  t.is(node.copy('a')?.state, 'present')
+  t.is(node.getCopy('a')?.state, 'present')
   await node.clock.advance(60 * MINUTE_MS)
   t.is(node.requested.length, 2)
-  node.here.delete('a')
+  node.localImages.delete('a')
   await node.clock.advance(MINUTE_MS)
   t.deepEqual(node.requested, ['a', 'b', 'a'])
   t.is(node.reports, 2, 'the second fetch needs no new report')
 })
 
 test('a node reports a full disk and does not retry until space is freed', async (t) => {
-  await using node = new Node()
+  await using node = new FakeNode()
   node.error = new SwarmError('STORAGE_FULL', 'images: the disk is full')
   node.assign('a')
   await node.clock.advance(60 * MINUTE_MS)
-  t.like(node.copy('a'), { state: 'full', message: 'images: the disk is full' })
+  t.like(node.getCopy('a'), { state: 'full', message: 'images: the disk is full' })
   t.is(node.requested.length, 1)
   node.error = undefined
   node.freeBytes += 100 * 1024 ** 2
   await node.clock.advance(MINUTE_MS)
-  t.like(node.copy('a'), { state: 'present', message: '' })
+  t.like(node.getCopy('a'), { state: 'present', message: '' })
 })
 
 test('a missing image is retried with backoff, and the error is reported once', async (t) => {
-  await using node = new Node()
+  await using node = new FakeNode()
   node.assign('a')
   for (const attempt of [1, 2, 3]) {
-    node.error = new SwarmError('NOT_FOUND', `nobody has it (${attempt})`)
+    node.error = new SwarmError('NOT_FOUND', `no node has the image (${attempt})`)
     await node.clock.advance(60 * MINUTE_MS)
   }
-  t.like(node.copy('a'), { state: 'wanted', message: 'nobody has it (1)' })
+  t.like(node.getCopy('a'), { state: 'wanted', message: 'no node has the image (1)' })
   t.is(node.reports, 1)
   t.true(node.requested.length < 30)
 })
 
 test('a failed report is retried without fetching the image again', async (t) => {
-  await using node = new Node()
+  await using node = new FakeNode()
   node.hasLeader = false
   node.assign('a')
   await node.clock.advance(MINUTE_MS)
-  t.is(node.copy('a')?.state, 'wanted')
+  t.is(node.getCopy('a')?.state, 'wanted')
   node.hasLeader = true
   await node.clock.advance(MINUTE_MS)
-  t.is(node.copy('a')?.state, 'present')
+  t.is(node.getCopy('a')?.state, 'present')
 })
 
 test('a fetch is aborted when the copy is no longer needed', async (t) => {
-  await using node = new Node()
-  node.slow = new Promise(() => {})
+  await using node = new FakeNode()
+  node.fetchGate = new Promise(() => {})
   node.assign('a')
   await node.clock.advance(0)
   writeTo(node.store, { type: 'remove', table: 'imageCopies', id: 'a' })
-  node.slow = undefined
+  node.fetchGate = undefined
   node.assign('b')
   await node.clock.advance(0)
-  t.is(node.copy('b')?.state, 'present')
+  t.is(node.getCopy('b')?.state, 'present')
   t.is(node.reports, 1)
 })

@@ -24,10 +24,10 @@ const RETRY_MAX_MS = 10 * 60_000
 const REPORT_RETRY_MS = 5_000
 
 /** Interval between checks that an image is still present, in case a user removed it. */
-const CHECK_MS = 60_000
+const CHECK_INTERVAL_MS = 60_000
 
 /** Interval between checks of a full disk. */
-const DISK_CHECK_MS = 30_000
+const DISK_CHECK_INTERVAL_MS = 30_000
 
 /**
  * How much space must be freed before retrying an image that did not fit. A failed attempt wastes a
@@ -52,7 +52,7 @@ type Outcome = Pick<ImageCopy, 'state' | 'message'>
 /** The result of the most recent check of a copy. */
 interface CheckResult {
   /** Monotonic time of the next check. */
-  readonly dueMs: number
+  readonly nextCheckMs: number
   readonly outcome: Outcome
   /** Number of consecutive failures. */
   readonly failures: number
@@ -60,7 +60,7 @@ interface CheckResult {
   readonly freeBytes: number
 }
 
-export class CopyFetcher {
+export class ImageReplicator {
   readonly #components: Components
   readonly #nodeId: string
   readonly #stop = new AbortController()
@@ -111,9 +111,11 @@ export class CopyFetcher {
 
   async #reconcile(): Promise<void> {
     while (!this.#stop.signal.aborted) {
-      const [next] = this.#ownCopies().toSorted((a, b) => this.#dueMs(a) - this.#dueMs(b))
+      const [next] = this.#assignedCopies().toSorted(
+        (a, b) => this.#nextCheckMs(a) - this.#nextCheckMs(b),
+      )
       if (next === undefined) return
-      const waitMs = this.#dueMs(next) - this.#components.clock.monotonicMs()
+      const waitMs = this.#nextCheckMs(next) - this.#components.clock.monotonicMs()
       if (waitMs > 0) {
         this.#reconcileIn(waitMs)
         return
@@ -123,15 +125,15 @@ export class CopyFetcher {
   }
 
   /** Returns this node's copies, and forgets the results for any others. */
-  #ownCopies(): readonly ImageCopy[] {
+  #assignedCopies(): readonly ImageCopy[] {
     const copies = this.#components.store.find('imageCopies', 'nodeId', this.#nodeId)
     const ids = new Set(copies.map(({ id }) => id))
     for (const id of this.#results.keys()) if (!ids.has(id)) this.#results.delete(id)
     return copies
   }
 
-  #dueMs({ id }: ImageCopy): number {
-    return this.#results.get(id)?.dueMs ?? 0
+  #nextCheckMs({ id }: ImageCopy): number {
+    return this.#results.get(id)?.nextCheckMs ?? 0
   }
 
   async #check(copy: ImageCopy): Promise<void> {
@@ -142,11 +144,11 @@ export class CopyFetcher {
     const isReported = await this.#report(copy, outcome)
     const failures = outcome.state === 'wanted' ? (previous?.failures ?? 0) + 1 : 0
     const pauseMs = {
-      present: isReported ? CHECK_MS : REPORT_RETRY_MS,
-      full: isReported ? DISK_CHECK_MS : REPORT_RETRY_MS,
+      present: isReported ? CHECK_INTERVAL_MS : REPORT_RETRY_MS,
+      full: isReported ? DISK_CHECK_INTERVAL_MS : REPORT_RETRY_MS,
       wanted: backoffMs(failures - 1, { minMs: RETRY_MIN_MS, maxMs: RETRY_MAX_MS }),
     }[outcome.state]
-    const result = { outcome, failures, dueMs: clock.monotonicMs() + pauseMs }
+    const result = { outcome, failures, nextCheckMs: clock.monotonicMs() + pauseMs }
     const isSame = outcome === previous?.outcome
     this.#results.set(copy.id, {
       ...result,
