@@ -439,7 +439,10 @@ withDocker(
     t.regex((await docker(fixture, 'ps')).out, /web:1 .* web\.1\./)
     t.regex((await docker(fixture, 'network', 'ls')).out, /ingress +overlay +swarm/)
     t.is((await docker(fixture, 'events', '--until', '1')).exitCode, 0)
-    t.regex((await docker(fixture, 'run', 'web:1')).err, /does not have this part of Docker's API/)
+    t.regex(
+      (await docker(fixture, 'run', 'web:1')).err,
+      /does not implement this part of Docker's API/,
+    )
   },
 )
 

@@ -46,7 +46,10 @@ test('unimplemented endpoints return 501, and unknown paths return 404', async (
     path: '/containers/create',
   })
   t.is(unimplemented.status, 501)
-  t.regex(unimplemented.text, /does not have this part of Docker's API: POST \/containers\/create/)
+  t.regex(
+    unimplemented.text,
+    /does not implement this part of Docker's API: POST \/containers\/create/,
+  )
   const build = await send(fixture.socketPath, { method: 'POST', path: '/v1.44/build' })
   t.regex(build.text, /does not build images.*skein image load/)
   t.is((await send(fixture.socketPath, { path: '/nonsense' })).status, 404)
@@ -175,7 +178,7 @@ test('a known image is pinned, and an unknown one causes a warning', async (t) =
   t.is(unknown.status, 201)
   t.regex(
     unknown.text,
-    /"Warnings":\["image web:2 is on no node.*name it docker\.io\/library\/web:2\."/,
+    /"Warnings":\["image web:2 was not found on any reachable node.*name it docker\.io\/library\/web:2\."/,
   )
 })
 

@@ -5,10 +5,10 @@
  */
 export class BoundedMap<K, V> {
   readonly #entries = new Map<K, V>()
-  readonly #sizeMax: number
+  readonly #maxSize: number
 
-  constructor(sizeMax: number, entries: Iterable<readonly [K, V]> = []) {
-    this.#sizeMax = sizeMax
+  constructor(maxSize: number, entries: Iterable<readonly [K, V]> = []) {
+    this.#maxSize = maxSize
     for (const [key, value] of entries) this.set(key, value)
   }
 
@@ -27,7 +27,7 @@ export class BoundedMap<K, V> {
   set(key: K, value: V): void {
     this.#entries.delete(key)
     this.#entries.set(key, value)
-    if (this.#entries.size <= this.#sizeMax) return
+    if (this.#entries.size <= this.#maxSize) return
     const oldest = this.#entries.keys().next()
     if (oldest.done !== true) this.#entries.delete(oldest.value)
   }

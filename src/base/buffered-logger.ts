@@ -6,7 +6,7 @@ import type { Logger } from './log.ts'
 
 /** The buffer shared by a logger and its children. It is undefined once buffering has ended. */
 interface LogBuffer {
-  waiting: (() => void)[] | undefined
+  pending: (() => void)[] | undefined
 }
 
 /** A logger that buffers everything until `settle` is called. */
@@ -14,16 +14,16 @@ export class BufferedLogger implements Logger {
   readonly #log: Logger
   readonly #buffer: LogBuffer
 
-  constructor(log: Logger, buffer: LogBuffer = { waiting: [] }) {
+  constructor(log: Logger, buffer: LogBuffer = { pending: [] }) {
     this.#log = log
     this.#buffer = buffer
   }
 
   /** Logs or discards the buffered lines. Later lines are logged immediately. */
   settle(shouldLog: boolean): void {
-    const waiting = this.#buffer.waiting ?? []
-    this.#buffer.waiting = undefined
-    if (shouldLog) for (const line of waiting) line()
+    const pending = this.#buffer.pending ?? []
+    this.#buffer.pending = undefined
+    if (shouldLog) for (const line of pending) line()
   }
 
   debug(fields: object, message: string): void {
@@ -47,7 +47,7 @@ export class BufferedLogger implements Logger {
   }
 
   #write(line: () => void): void {
-    if (this.#buffer.waiting === undefined) line()
-    else this.#buffer.waiting.push(line)
+    if (this.#buffer.pending === undefined) line()
+    else this.#buffer.pending.push(line)
   }
 }

@@ -2,8 +2,8 @@
 import type { Socket } from 'node:dgram'
 
 /**
- * Sends `bytes` and calls `onSnapshotSent` with the error, or null. A sender that does not want a
- * reply may use source port 0 (RFC 768), for which Node's `send` would throw.
+ * Sends `bytes` and calls `onSent` with the error, or null. A sender that does not want a reply may
+ * use source port 0 (RFC 768), for which Node's `send` would throw.
  */
 export function sendDatagram(
   socket: Socket,

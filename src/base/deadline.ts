@@ -25,21 +25,21 @@ export function deadline(
   const start = (): Timer =>
     clock.after(timeoutMs, () => controller.abort(timedOut(subject, timeoutMs)))
   let timer = start()
-  let isOver = false
-  const onParent = (): void => controller.abort(cancelled(subject, parent))
-  if (parent?.aborted === true) onParent()
-  else parent?.addEventListener('abort', onParent, { once: true })
+  let isDisposed = false
+  const onParentAbort = (): void => controller.abort(cancelled(subject, parent))
+  if (parent?.aborted === true) onParentAbort()
+  else parent?.addEventListener('abort', onParentAbort, { once: true })
   return {
     signal: controller.signal,
     extend: () => {
-      if (isOver) return
+      if (isDisposed) return
       timer.cancel()
       timer = start()
     },
     [Symbol.dispose]: () => {
-      isOver = true
+      isDisposed = true
       timer.cancel()
-      parent?.removeEventListener('abort', onParent)
+      parent?.removeEventListener('abort', onParentAbort)
     },
   }
 }

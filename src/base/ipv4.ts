@@ -110,8 +110,9 @@ export function mergedRanges(ranges: readonly string[]): AddressSpan[] {
   const sorted = ranges.map(ipv4Range).toSorted((a, b) => a.base - b.base)
   for (const { base, size } of sorted) {
     const last = base + size - 1
-    const before = merged.at(-1)
-    if (before !== undefined && base <= before.last + 1) before.last = Math.max(before.last, last)
+    const previous = merged.at(-1)
+    if (previous !== undefined && base <= previous.last + 1)
+      previous.last = Math.max(previous.last, last)
     else merged.push({ first: base, last })
   }
   return merged

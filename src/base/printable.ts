@@ -29,7 +29,9 @@ export function printableData<T>(data: T): T {
   return Object.fromEntries(entries.map(printableData)) as T
 }
 
-/** Indents the later lines of a message, so that none of them can pass for a separate message. */
+/**
+ * Indents a message's continuation lines, so that they cannot be mistaken for separate messages.
+ */
 export function indentedMessage(message: string): string {
   return message.trimEnd().replaceAll('\n', '\n  ')
 }

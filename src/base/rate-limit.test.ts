@@ -6,33 +6,36 @@ import { RateLimit } from './rate-limit.ts'
 async function read(
   clock: SimulatedClock,
   source: AsyncIterable<Uint8Array>,
-  seen: { atMs: number; bytes: number }[] = [],
-): Promise<typeof seen> {
+  samples: { atMs: number; bytes: number }[] = [],
+): Promise<typeof samples> {
   let bytes = 0
   for await (const piece of source) {
     bytes += piece.length
-    seen.push({ atMs: clock.monotonicMs(), bytes })
+    samples.push({ atMs: clock.monotonicMs(), bytes })
   }
-  return seen
+  return samples
 }
 
-test('bytes pass at the rate, in small pieces and equal shares', async (t) => {
+test('data is sent at the configured rate, in small pieces, and streams share the rate equally', async (t) => {
   const clock = new SimulatedClock()
   const limit = new RateLimit(clock, 10_000)
   const startMs = clock.monotonicMs()
-  const alone = read(clock, limit.paced([new Uint8Array(20_000)]))
+  const singleStream = read(clock, limit.throttle([new Uint8Array(20_000)]))
   while (clock.monotonicMs() < startMs + 3_000) await clock.advance(10)
-  const seen = await alone
-  t.is(seen.at(-1)?.bytes, 20_000)
-  for (const { atMs, bytes } of seen) {
+  const samples = await singleStream
+  t.is(samples.at(-1)?.bytes, 20_000)
+  for (const { atMs, bytes } of samples) {
     const allowed = ((atMs - startMs) / 1_000) * 10_000
     t.true(bytes <= allowed + 2_000, `${bytes} bytes after ${atMs - startMs} ms`)
   }
-  const elapsedMs = (seen.at(-1)?.atMs ?? 0) - startMs
+  const elapsedMs = (samples.at(-1)?.atMs ?? 0) - startMs
   t.true(elapsedMs >= 1_700 && elapsedMs <= 2_000, `${elapsedMs} ms`)
 
-  const large = read(clock, limit.paced([new Uint8Array(10_000)]))
-  const small = read(clock, limit.paced(Array.from({ length: 100 }, () => new Uint8Array(1_000))))
+  const large = read(clock, limit.throttle([new Uint8Array(10_000)]))
+  const small = read(
+    clock,
+    limit.throttle(Array.from({ length: 100 }, () => new Uint8Array(1_000))),
+  )
   const sharedStartMs = clock.monotonicMs()
   while (clock.monotonicMs() < sharedStartMs + 12_000) await clock.advance(10)
   const firstMs = ((await large).at(-1)?.atMs ?? 0) - sharedStartMs

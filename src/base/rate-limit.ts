@@ -1,7 +1,7 @@
 /**
- * Limits a byte rate. Callers reserve a turn for each small piece, and turns are granted in order,
- * so all users of a limit get an equal share. No timer runs while the limit is idle. Source: ITU-T
- * I.371, generic cell rate algorithm.
+ * Limits a byte rate. Callers reserve a time slot for each small piece, and slots are granted in
+ * order, so all users of a limit get an equal share. No timer runs while the limit is idle. Source:
+ * ITU-T I.371, generic cell rate algorithm.
  */
 import { delay } from './clock.ts'
 import type { Clock } from './clock.ts'
@@ -14,8 +14,8 @@ const PIECE_BYTES_MAX = 64 << 10
 export class RateLimit {
   readonly bytesPerSecond: number
   readonly #clock: Clock
-  /** The monotonic time at which all reserved bytes will have been paid for. */
-  #paidUntilMs = 0
+  /** The monotonic time at which all reserved bytes will have been sent at the configured rate. */
+  #reservedUntilMs = 0
 
   constructor(clock: Clock, bytesPerSecond: number) {
     this.#clock = clock
@@ -25,13 +25,13 @@ export class RateLimit {
   /** Resolves when `bytes` may be sent. */
   async take(bytes: number, signal?: AbortSignal): Promise<void> {
     const nowMs = this.#clock.monotonicMs()
-    const turnMs = Math.max(this.#paidUntilMs, nowMs - BURST_MS)
-    this.#paidUntilMs = turnMs + (bytes * 1_000) / this.bytesPerSecond
-    if (turnMs > nowMs) await delay(this.#clock, turnMs - nowMs, signal)
+    const startMs = Math.max(this.#reservedUntilMs, nowMs - BURST_MS)
+    this.#reservedUntilMs = startMs + (bytes * 1_000) / this.bytesPerSecond
+    if (startMs > nowMs) await delay(this.#clock, startMs - nowMs, signal)
   }
 
   /** @yields the bytes of `source` in small pieces, at the allowed rate */
-  async *paced(
+  async *throttle(
     source: AsyncIterable<Uint8Array> | Iterable<Uint8Array>,
     signal?: AbortSignal,
   ): AsyncGenerator<Uint8Array, void> {

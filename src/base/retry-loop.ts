@@ -41,14 +41,14 @@ export class RetryLoop {
   readonly #components: RetryLoopComponents
   readonly #timers: BackoffTimers
   readonly #work: RetriedWork
-  /** Number of consecutive attempts without lasting success. */
+  /** Number of consecutive attempts that failed or whose success was short-lived. */
   #failures = 0
   /** The attempt in progress. It never rejects. */
   #running: Promise<void> | undefined
   #stopped = false
   #timer: Timer | undefined
   /** The time of the next attempt, or infinity if none is scheduled. */
-  #dueMs = Number.POSITIVE_INFINITY
+  #nextAttemptMs = Number.POSITIVE_INFINITY
 
   constructor(components: RetryLoopComponents, timers: BackoffTimers, work: RetriedWork) {
     this.#components = components
@@ -61,7 +61,7 @@ export class RetryLoop {
     this.#cancelTimer()
     if (!this.#maySchedule) return
     const { clock } = this.#components
-    this.#dueMs = clock.monotonicMs() + delayMs
+    this.#nextAttemptMs = clock.monotonicMs() + delayMs
     this.#timer = clock.after(delayMs, () => {
       this.#cancelTimer()
       if (this.#maySchedule) this.#running = this.#run()
@@ -70,7 +70,7 @@ export class RetryLoop {
 
   /** Schedules an attempt after `delayMs`, unless one is due sooner. */
   scheduleWithin(delayMs: number): void {
-    if (this.#components.clock.monotonicMs() + delayMs < this.#dueMs) this.schedule(delayMs)
+    if (this.#components.clock.monotonicMs() + delayMs < this.#nextAttemptMs) this.schedule(delayMs)
   }
 
   /** Retries soon regardless of earlier failures, because the cause may have been resolved. */
@@ -80,7 +80,7 @@ export class RetryLoop {
     this.scheduleWithin(this.#jitteredDelayMs())
   }
 
-  /** Resets the backoff and retries after `delayMs`. Use it when a lasting success has ended. */
+  /** Resets the backoff and retries after `delayMs`. Use it after a long period of success. */
   restart(delayMs: number): void {
     this.#failures = 0
     this.schedule(delayMs)
@@ -132,6 +132,6 @@ export class RetryLoop {
   #cancelTimer(): void {
     this.#timer?.cancel()
     this.#timer = undefined
-    this.#dueMs = Number.POSITIVE_INFINITY
+    this.#nextAttemptMs = Number.POSITIVE_INFINITY
   }
 }

@@ -9,13 +9,13 @@ interface Slot extends Disposable {
 
 /** Admits callers in order of arrival. */
 export class Semaphore {
-  #free: number
+  #available: number
   #closed = false
   /** Waiting callers, oldest first. */
   readonly #waiting = new Set<(granted: boolean) => void>()
 
   constructor(size: number) {
-    this.#free = size
+    this.#available = size
   }
 
   /** Runs `work` in a slot. @throws the signal's reason while waiting, or what `work` throws */
@@ -40,34 +40,34 @@ export class Semaphore {
   /** Wakes all waiting callers without granting them a slot. */
   close(): void {
     this.#closed = true
-    for (const enter of this.#waiting) enter(false)
+    for (const wake of this.#waiting) wake(false)
     this.#waiting.clear()
   }
 
   #acquire(signal: AbortSignal | undefined): Promise<boolean> | boolean {
     if (this.#closed) return false
-    if (this.#free > 0) {
-      this.#free -= 1
+    if (this.#available > 0) {
+      this.#available -= 1
       return true
     }
     return new Promise((resolve, reject) => {
-      const enter = (granted: boolean): void => {
-        signal?.removeEventListener('abort', leave)
+      const wake = (granted: boolean): void => {
+        signal?.removeEventListener('abort', onAbort)
         resolve(granted)
       }
-      const leave = (): void => {
-        this.#waiting.delete(enter)
+      const onAbort = (): void => {
+        this.#waiting.delete(wake)
         reject(signal?.reason as Error)
       }
-      signal?.addEventListener('abort', leave, { once: true })
-      this.#waiting.add(enter)
+      signal?.addEventListener('abort', onAbort, { once: true })
+      this.#waiting.add(wake)
     })
   }
 
   #release(): void {
     const [next] = this.#waiting
     if (next === undefined) {
-      this.#free += 1
+      this.#available += 1
       return
     }
     this.#waiting.delete(next)

@@ -1,7 +1,7 @@
 /** Runs asynchronous tasks one at a time, in the order of submission. */
 export class SerialQueue {
   /** Settles when the last task has ended. Never rejects. */
-  #last: Promise<unknown> = Promise.resolve()
+  #tail: Promise<unknown> = Promise.resolve()
   #size = 0
 
   /** Number of tasks that are waiting or running. */
@@ -12,17 +12,17 @@ export class SerialQueue {
   /** Runs `task` after all earlier ones have finished, whether or not they failed. */
   run<T>(task: () => Promise<T>): Promise<T> {
     this.#size += 1
-    const result = this.#last.then(task)
-    const leave = (): void => {
+    const result = this.#tail.then(task)
+    const onSettled = (): void => {
       this.#size -= 1
     }
-    this.#last = result.then(leave, leave)
+    this.#tail = result.then(onSettled, onSettled)
     return result
   }
 
   /** Resolves when all tasks submitted so far have finished. */
   async settled(): Promise<void> {
-    await this.#last
+    await this.#tail
   }
 }
 

@@ -136,7 +136,7 @@ function upload({ socketPath }: RelayFixture) {
   const path = '/containers/web.1/archive?path=/'
   const request = httpRequest({ socketPath, method: 'PUT', path, agent: false })
   const response = once(request, 'response').then(([message]) => message as IncomingMessage)
-  return { request, answer: response }
+  return { request, response }
 }
 
 /** Returns operations that record their start and then run until their request is cancelled. */
@@ -226,7 +226,7 @@ for (const [name, inject] of Object.entries(FAULTS)) {
     const download = await open(socketPath, { path: '/containers/web.1/archive?path=/f' })
     const wait = await open(socketPath, { method: 'POST', path: '/containers/web.1/wait' })
     const top = failure(client.get('/containers/web.1/top'))
-    const { request, answer: response } = upload(fixture)
+    const { request, response } = upload(fixture)
     request.write(BLOCK)
     await until(() => seen.begun === 4)
     const abortedBodies = [download, wait].map((message) => failure(buffer(message)))
@@ -254,7 +254,7 @@ test.serial('a client that disconnects cancels its request on the worker', async
   const session = await exec(fixture, 'exec yes')
   const download = await open(fixture.socketPath, { path: '/containers/web.1/archive?path=/f' })
   const wait = await open(fixture.socketPath, { method: 'POST', path: '/containers/web.1/wait' })
-  const { request, answer: response } = upload(fixture)
+  const { request, response } = upload(fixture)
   request.write(BLOCK)
   await until(() => seen.begun === 3)
   for (const stream of [session, download, wait, request]) stream.destroy()

@@ -175,29 +175,34 @@ const SERVICE = { serviceId: 'service' }
 test('logs are read from local and remote tasks and labelled with their origin', async (t) => {
   const cluster = await startCluster(t)
   const { manager, worker } = cluster
-  addTask(cluster, 'near', manager, logLine('one'), logLine('two'))
-  addTask(cluster, 'far', worker, logLine('three'), { ...logLine('four'), stream: 'stderr' })
+  addTask(cluster, 'local', manager, logLine('one'), logLine('two'))
+  addTask(cluster, 'remote', worker, logLine('three'), { ...logLine('four'), stream: 'stderr' })
   addTask(cluster, 'notyet', worker)
   const reading = new LogCollector(manager, SERVICE)
   await reading.done
-  t.deepEqual(reading.lines.toSorted(), ['far: four', 'far: three', 'near: one', 'near: two'])
+  t.deepEqual(reading.lines.toSorted(), [
+    'local: one',
+    'local: two',
+    'remote: four',
+    'remote: three',
+  ])
   const four = reading.records.find((record) => Buffer.from(record.line).toString() === 'four\n')
   t.like(four, {
-    ...{ taskId: 'far', nodeId: worker.nodeId, serviceId: 'service', stream: 'stderr' },
+    ...{ taskId: 'remote', nodeId: worker.nodeId, serviceId: 'service', stream: 'stderr' },
     timestamp: '2026-01-01T00:00:00.000000001Z',
   })
   const errors = new LogCollector(manager, SERVICE, { stdout: false })
   await errors.done
-  t.deepEqual(errors.lines, ['far: four'])
-  const last = new LogCollector(manager, { taskId: 'near' }, { tail: 1 })
+  t.deepEqual(errors.lines, ['remote: four'])
+  const last = new LogCollector(manager, { taskId: 'local' }, { tail: 1 })
   await last.done
-  t.deepEqual(last.lines, ['near: two'])
+  t.deepEqual(last.lines, ['local: two'])
 })
 
 test("following a log fails when the node's replica shuts down", async (t) => {
   const cluster = await startCluster(t)
   const { manager } = cluster
-  addTask(cluster, 'near', manager, logLine('one'))
+  addTask(cluster, 'local', manager, logLine('one'))
   const following = new LogCollector(manager, SERVICE, { follow: true })
   await until(() => following.lines.length === 1)
   manager.reader.close()
@@ -226,20 +231,20 @@ test('thousands of lines cross the mesh intact and in order', async (t) => {
     { length: 5000 },
     (_, index) => `line ${index} ${'x'.repeat(index % 90)}`,
   )
-  addTask(cluster, 'far', cluster.worker, ...texts.map((text) => logLine(text)))
+  addTask(cluster, 'remote', cluster.worker, ...texts.map((text) => logLine(text)))
   const reading = new LogCollector(cluster.manager, SERVICE)
   await reading.done
   t.deepEqual(
     reading.lines,
-    texts.map((text) => `far: ${text}`),
+    texts.map((text) => `remote: ${text}`),
   )
 })
 
 test('a log request from a worker is rejected', async (t) => {
   const cluster = await startCluster(t)
   const { manager, worker } = cluster
-  manager.logs.write('near', logLine('secret'))
-  const request = { taskId: 'near', ...OPTIONS }
+  manager.logs.write('local', logLine('secret'))
+  const request = { taskId: 'local', ...OPTIONS }
   const denied = await failure(
     worker.mesh.openStream(manager.nodeId, LOGS_METHOD, request).then(readAll),
   )
@@ -259,12 +264,12 @@ async function readAll(stream: Duplex): Promise<void> {
 test('an unreachable node does not block the other logs, and is named at the end', async (t) => {
   const cluster = await startCluster(t)
   const { manager, worker } = cluster
-  addTask(cluster, 'near', manager, logLine('one'))
-  addTask(cluster, 'far', worker, logLine('two'))
+  addTask(cluster, 'local', manager, logLine('one'))
+  addTask(cluster, 'remote', worker, logLine('two'))
   await worker.mesh.close()
   const reading = new LogCollector(manager, SERVICE)
   const error = await failure(reading.done)
-  t.deepEqual(reading.lines, ['near: one'])
+  t.deepEqual(reading.lines, ['local: one'])
   t.like(error, { code: 'UNAVAILABLE' })
   t.regex(
     error.message,
@@ -275,16 +280,16 @@ test('an unreachable node does not block the other logs, and is named at the end
 test('following shows new lines and new tasks, and ends when the service is removed', async (t) => {
   const cluster = await startCluster(t)
   const { manager, worker } = cluster
-  addTask(cluster, 'far', worker, logLine('old'), logLine('one'))
+  addTask(cluster, 'remote', worker, logLine('old'), logLine('one'))
   const reading = new LogCollector(manager, SERVICE, { follow: true, tail: 1 })
-  await until(() => reading.lines.includes('far: one'))
-  worker.logs.write('far', logLine('two'))
-  await until(() => reading.lines.includes('far: two'))
+  await until(() => reading.lines.includes('remote: one'))
+  worker.logs.write('remote', logLine('two'))
+  await until(() => reading.lines.includes('remote: two'))
   addTask(cluster, 'later', manager, logLine('first'), logLine('second'))
   await until(() => reading.lines.includes('later: second'))
-  t.deepEqual(reading.lines, ['far: one', 'far: two', 'later: first', 'later: second'])
+  t.deepEqual(reading.lines, ['remote: one', 'remote: two', 'later: first', 'later: second'])
   cluster.apply({ type: 'remove', table: 'services', id: 'service' })
-  worker.logs.end('far')
+  worker.logs.end('remote')
   manager.logs.end('later')
   await reading.done
   t.is(worker.logs.reading + manager.logs.reading, 0)
@@ -293,8 +298,8 @@ test('following shows new lines and new tasks, and ends when the service is remo
 test('cancelling a followed log ends it without an error and leaves nothing open', async (t) => {
   const cluster = await startCluster(t)
   const { manager, worker } = cluster
-  addTask(cluster, 'near', manager, logLine('one'))
-  addTask(cluster, 'far', worker, logLine('two'))
+  addTask(cluster, 'local', manager, logLine('one'))
+  addTask(cluster, 'remote', worker, logLine('two'))
   const reading = new LogCollector(manager, SERVICE, { follow: true })
   await until(() => reading.lines.length === 2)
   reading.cancel()
@@ -306,47 +311,49 @@ test('cancelling a followed log ends it without an error and leaves nothing open
 test('following reports missing lines and resumes without duplicates', async (t) => {
   const cluster = await startCluster(t)
   const { manager, worker } = cluster
-  addTask(cluster, 'far', worker, logLine('one', 1))
+  addTask(cluster, 'remote', worker, logLine('one', 1))
   const reading = new LogCollector(manager, SERVICE, { follow: true })
-  await until(() => reading.lines.includes('far: one'))
+  await until(() => reading.lines.includes('remote: one'))
   worker.server.close()
-  await until(() => reading.lines.some((line) => line.startsWith('far: skein: lines are missing')))
-  worker.logs.write('far', logLine('two', 2))
+  await until(() =>
+    reading.lines.some((line) => line.startsWith('remote: skein: lines are missing')),
+  )
+  worker.logs.write('remote', logLine('two', 2))
   worker.server = new LogServer({ store: cluster.store, agent: worker.logs })
-  await until(() => reading.lines.includes('far: two'))
+  await until(() => reading.lines.includes('remote: two'))
   reading.cancel()
   await reading.done
   t.deepEqual(
     reading.lines.filter((line) => !line.includes('missing')),
-    ['far: one', 'far: two'],
+    ['remote: one', 'remote: two'],
   )
 })
 
 test('after a reconnect, following resumes within a group of lines that share a timestamp', async (t) => {
   const cluster = await startCluster(t)
   const { manager, worker } = cluster
-  addTask(cluster, 'far', worker, logLine('one'), logLine('two'))
+  addTask(cluster, 'remote', worker, logLine('one'), logLine('two'))
   const reading = new LogCollector(manager, SERVICE, { follow: true })
-  await until(() => reading.lines.includes('far: two'))
+  await until(() => reading.lines.includes('remote: two'))
   worker.server.close()
   await until(() => reading.lines.some((line) => line.includes('missing')))
-  worker.logs.write('far', logLine('three'), logLine('four', 1))
+  worker.logs.write('remote', logLine('three'), logLine('four', 1))
   worker.server = new LogServer({ store: cluster.store, agent: worker.logs })
-  await until(() => reading.lines.includes('far: four'))
+  await until(() => reading.lines.includes('remote: four'))
   reading.cancel()
   await reading.done
   t.deepEqual(
     reading.lines.filter((line) => !line.includes('missing')),
-    ['far: one', 'far: two', 'far: three', 'far: four'],
+    ['remote: one', 'remote: two', 'remote: three', 'remote: four'],
   )
 })
 
 test('following fails if a task is removed before its log was read to the end', async (t) => {
   const cluster = await startCluster(t)
-  addTask(cluster, 'far', cluster.worker, logLine('one'))
-  const reading = new LogCollector(cluster.manager, { taskId: 'far' }, { follow: true })
-  await until(() => reading.lines.includes('far: one'))
-  cluster.apply({ type: 'remove', table: 'tasks', id: 'far' })
+  addTask(cluster, 'remote', cluster.worker, logLine('one'))
+  const reading = new LogCollector(cluster.manager, { taskId: 'remote' }, { follow: true })
+  await until(() => reading.lines.includes('remote: one'))
+  cluster.apply({ type: 'remove', table: 'tasks', id: 'remote' })
   cluster.worker.server.close()
   await t.throwsAsync(reading.done, { message: /incomplete log stream/ })
 })

@@ -146,7 +146,7 @@ function originWarnings(
 function unknownImageWarning(image: string, reason: SwarmError | undefined): string {
   if (isSwarmError(reason, 'PERMISSION_DENIED')) return reason.message
   return (
-    `image ${image} is on no node that can be reached, so its digest is not recorded. ` +
+    `image ${image} was not found on any reachable node, so its digest is not recorded. ` +
     'Its tasks are retried until a node has it; nodes may then run different versions of it.' +
     hubAdvice(image)
   )

@@ -56,7 +56,7 @@ function unsupportedAreas(): readonly Route[] {
           throw new SwarmError(
             'UNIMPLEMENTED',
             ADVICE[request.path] ??
-              `Skein does not have this part of Docker's API: ${request.method} ${request.path}`,
+              `Skein does not implement this part of Docker's API: ${request.method} ${request.path}`,
           )
         }),
       ),

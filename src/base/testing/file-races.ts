@@ -1,7 +1,7 @@
 /**
- * Deterministic races against code that uses the file system. The interference runs just before one
- * asynchronous call is passed to the kernel, and each call gets its turn. Calls made by other tests
- * would be counted too, so tests that use this must be serial.
+ * Creates deterministic races against code that uses the file system. The interference runs just
+ * before one asynchronous call is passed to the kernel, and the test is repeated for every call.
+ * Calls made by other tests would be counted too, so tests that use this must be serial.
  */
 import { createHook } from 'node:async_hooks'
 import {
@@ -19,7 +19,7 @@ import { rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 
-/** The content of the files that represent the host's. */
+/** The content of the simulated host files. */
 export const HOST_SECRET = 'only for the host'
 
 /** A container's root, next to a directory that represents the host's files. */
@@ -61,7 +61,9 @@ export class RaceFixture implements AsyncDisposable {
   }
 }
 
-/** Runs `work`, and calls `interfere` at this round's step. The work may fail if it loses. */
+/**
+ * Runs `work`, and calls `interfere` at this round's step. The work may fail if it loses the race.
+ */
 type Race = <T>(work: () => Promise<T>, interfere: () => void) => Promise<PromiseSettledResult<T>>
 
 /**

@@ -26,7 +26,7 @@ async function runTests(
   t.teardown(() => rm(folder, { recursive: true }))
   await writeFile(join(folder, 'package.json'), '{ "type": "module" }')
   await writeFile(join(folder, 'ava.config.js'), CONFIGURATION)
-  await writeFile(join(folder, 'lacking.test.js'), TESTS)
+  await writeFile(join(folder, 'missing.test.js'), TESTS)
   await symlink(resolve('node_modules'), join(folder, 'node_modules'))
   const { SKEIN_TEST_MAY_SKIP: _, ...rest } = process.env
   const env = maySkip === undefined ? rest : { ...rest, SKEIN_TEST_MAY_SKIP: maySkip }
@@ -48,10 +48,10 @@ test('a test with a missing prerequisite is skipped with the reason, and counted
 })
 
 test('a missing prerequisite that SKEIN_TEST_MAY_SKIP does not name fails the run', async (t) => {
-  const some = await runTests(t, 'hands,wings')
-  t.is(some.code, 1)
-  t.regex(some.output, /1 test failed/)
-  t.regex(some.output, /does not name "fins"/)
+  const partlyAllowed = await runTests(t, 'hands,wings')
+  t.is(partlyAllowed.code, 1)
+  t.regex(partlyAllowed.output, /1 test failed/)
+  t.regex(partlyAllowed.output, /does not name "fins"/)
   t.regex((await runTests(t, '')).output, /3 tests failed/)
   t.is((await runTests(t, 'fins,wings')).code, 0)
 })

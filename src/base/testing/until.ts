@@ -12,24 +12,24 @@ const POLL_MS = 5
 /** Resolves when `condition` holds. @throws if it times out */
 export async function until(
   condition: () => boolean | Promise<boolean>,
-  what = condition.toString(),
+  description = condition.toString(),
 ): Promise<void> {
   const endMs = performance.now() + WAIT_TIMEOUT_MS
   while (!(await condition())) {
     if (performance.now() > endMs)
-      throw new Error(`timed out after ${WAIT_TIMEOUT_MS} ms waiting for: ${what}`)
+      throw new Error(`timed out after ${WAIT_TIMEOUT_MS} ms waiting for: ${description}`)
     await sleep(POLL_MS)
   }
 }
 
 /** Timers of at least this length are assumed to be timeouts. */
-const TIMEOUT_MS_MIN = 2_000
+const SHORTEST_TIMEOUT_MS = 2_000
 
 /** The system clock without timeouts, for work that will succeed but may be slow. */
 export const unlimitedClock: Clock = {
   ...systemClock,
   after: (delayMs, callback) =>
-    delayMs < TIMEOUT_MS_MIN ? systemClock.after(delayMs, callback) : { cancel: () => {} },
+    delayMs < SHORTEST_TIMEOUT_MS ? systemClock.after(delayMs, callback) : { cancel: () => {} },
 }
 
 /** Returns a generous timeout signal, for calls that are expected to finish by themselves. */

@@ -92,7 +92,10 @@ async function throttledFetch(
   const signal = init.signal ?? undefined
   const response = await fetch(url, { ...init, ...throttledBody(limit, init) })
   if (response.body === null) return response
-  const throttled = new Response(ReadableStream.from(limit.paced(response.body, signal)), response)
+  const throttled = new Response(
+    ReadableStream.from(limit.throttle(response.body, signal)),
+    response,
+  )
   return Object.defineProperty(throttled, 'url', { value: response.url })
 }
 
@@ -101,7 +104,7 @@ function throttledBody(limit: RateLimit, { body, headers, signal }: RequestInit)
   if (!(body instanceof Uint8Array)) return {}
   const length = { 'Content-Length': String(body.length) }
   return {
-    body: ReadableStream.from(limit.paced([body], signal ?? undefined)),
+    body: ReadableStream.from(limit.throttle([body], signal ?? undefined)),
     headers: { ...Object.fromEntries(new Headers(headers)), ...length },
   }
 }

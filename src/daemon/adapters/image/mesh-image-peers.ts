@@ -80,7 +80,7 @@ export class MeshImagePeers implements ImagePeers {
     try {
       options.signal.throwIfAborted()
       await stream.end()
-      yield* limit === undefined ? stream.source : limit.paced(stream.source, options.signal)
+      yield* limit === undefined ? stream.source : limit.throttle(stream.source, options.signal)
       complete = true
     } finally {
       options.signal.removeEventListener('abort', onAbort)
@@ -111,7 +111,7 @@ export class MeshImagePeers implements ImagePeers {
         isRecord(header) ? header[RATE_FIELD] : undefined,
       )
       for (const limit of [requested, this.#limitTo(nodeId)]) {
-        if (limit !== undefined) source = limit.paced(source, signal)
+        if (limit !== undefined) source = limit.throttle(source, signal)
       }
       for await (const chunk of source) await stream.write(chunk)
       await stream.end()
