@@ -17,9 +17,9 @@ export const ROOT = resolve(import.meta.dirname, '..')
 export const SKEIN = process.env['SKEIN_TEST_PROGRAM'] ?? join(ROOT, 'skein')
 
 /** Slowdown factor of this machine. Everything takes longer under emulation. */
-const SLOWNESS = Number(process.env['SKEIN_TEST_PATIENCE'] ?? 1)
+const SLOWDOWN_FACTOR = Number(process.env['SKEIN_TEST_PATIENCE'] ?? 1)
 /** Timeouts are generous because a busy machine is several times slower, and only failures wait. */
-const TIMEOUT_FACTOR = Math.max(3, SLOWNESS)
+const TIMEOUT_FACTOR = Math.max(3, SLOWDOWN_FACTOR)
 const START_TIMEOUT_MS = 120_000
 const COMMAND_TIMEOUT_MS = 60_000
 const PING_INTERVAL_MS = 50
@@ -94,11 +94,11 @@ export class Daemon {
       ...flags,
     ]
     const argv = [...(this.options.wrapper ?? []), ...command, ...arguments_]
-    const [file = '', ...rest] = argv
+    const [file = '', ...args] = argv
     const log = openSync(this.logPath, 'a')
     // Otherwise all daemons on this machine would compete for the same registry address.
     const env = { SKEIN_REGISTRY_LISTEN: 'off', ...process.env, ...this.options.env }
-    const child = spawn(file, rest, {
+    const child = spawn(file, args, {
       stdio: ['ignore', log, log],
       detached: true,
       env,
@@ -108,11 +108,19 @@ export class Daemon {
     await this.#waitUntilReady(child)
   }
 
-  /** Stops the daemon as a package manager would, then starts another release on the same data. */
-  async replaceBy(program: Program = THIS_RELEASE): Promise<void> {
+  /**
+   * Stops the daemon gracefully and starts it again on the same data, optionally with another
+   * program.
+   */
+  async restart(program: Program = this.#program): Promise<void> {
     await this.kill('SIGTERM')
     this.#program = program
     await this.start()
+  }
+
+  /** Restarts the daemon with the release in this checkout, as a package upgrade would. */
+  upgrade(): Promise<void> {
+    return this.restart(THIS_RELEASE)
   }
 
   /** Sends `signal` and waits for the process to exit. */
@@ -145,7 +153,7 @@ export class Daemon {
         )
       }
       if (await this.#ping()) return
-      await sleep(PING_INTERVAL_MS * SLOWNESS)
+      await sleep(PING_INTERVAL_MS * SLOWDOWN_FACTOR)
     }
     throw new Error(
       `daemon ${this.options.name}: no response after ${START_TIMEOUT_MS * TIMEOUT_FACTOR} ms:\n${this.log()}`,
@@ -227,7 +235,7 @@ export async function until<T>(
     } catch (error) {
       failure = error
     }
-    await sleep(PROBE_INTERVAL_MS * SLOWNESS)
+    await sleep(PROBE_INTERVAL_MS * SLOWDOWN_FACTOR)
   }
   const last = failure === undefined ? '' : `; last: ${errorText(failure)}`
   throw new Error(

@@ -136,7 +136,7 @@ async function main(): Promise<void> {
       help: HELP,
     },
   }).values
-  if (!isProcessor(arch)) return exitWithUsage(USAGE, `--arch ${arch}: must be x64 or arm64`)
+  if (!isProcessor(arch)) return exitWithUsage(USAGE, `--arch must be x64 or arm64, got "${arch}"`)
   const buildTarget = { processor: arch, directory: join(ROOT, 'build') }
   mkdirSync(buildTarget.directory, { recursive: true })
   const program = await buildExecutable(buildTarget)

@@ -49,7 +49,8 @@ case $required in
   *) recommend busybox busybox-static ;;
 esac
 
-# cluster-tests/guest uses the User-mode Linux package. That harness unpacks QEMU and the kernel for it by itself.
+# cluster-tests/guest uses the User-mode Linux package. It downloads and unpacks QEMU and its
+# kernel on its own.
 if [ "${1:-}" = --tests ] || [ "${1:-}" = --bench ]; then
   recommend linux.uml user-mode-linux
   recommend ipvsadm ipvsadm

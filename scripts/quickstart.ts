@@ -28,7 +28,7 @@ const STEP_TIMEOUT_MS = 60_000
 const REQUESTS_PER_NODE = 6
 
 /** Matches the state of a replica that has stopped or could not start. */
-const ENDED = /^(?:Failed|Rejected|Complete) /
+const STOPPED_STATE = /^(?:Failed|Rejected|Complete) /
 /** Number of log lines to show when replicas fail. */
 const LOG_LINES = 5
 
@@ -63,11 +63,11 @@ const progress = new Progress(process.stdout)
 
 /** Prints a command as the user would type it, then runs it. */
 async function runAndPrint(daemon: Daemon, ...arguments_: readonly string[]): Promise<string> {
-  progress.command(`./skein -H ${daemon.socket} ${arguments_.map(quoted).join(' ')}`)
+  progress.command(`./skein -H ${daemon.socket} ${arguments_.map(shellQuote).join(' ')}`)
   return skeinOk(daemon, ...arguments_)
 }
 
-function quoted(text: string): string {
+function shellQuote(text: string): string {
   return /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text}'`
 }
 
@@ -78,31 +78,33 @@ async function assertPortsFree(port: number): Promise<void> {
 }
 
 function assertFree(host: string, port: number): Promise<void> {
-  return new Promise((done, fail) => {
+  return new Promise((resolve, reject) => {
     const server = createServer()
     server.once('error', (cause: NodeJS.ErrnoException) => {
       const hint =
         port === SWARM_PORT
           ? 'if an earlier quickstart is still running, stop it with `npm run quickstart -- --stop`'
           : 'choose another port with `npm run quickstart -- --port PORT`'
-      fail(new Error(`cannot listen on ${host}:${port} (${cause.code ?? cause.message}); ${hint}`))
+      reject(
+        new Error(`cannot listen on ${host}:${port} (${cause.code ?? cause.message}); ${hint}`),
+      )
     })
-    server.listen(port, host, () => server.close(() => done()))
+    server.listen(port, host, () => server.close(() => resolve()))
   })
 }
 
 /** Sends a GET request on a new connection and returns the response body. */
 function fetchOnce(host: string, port: number): Promise<string> {
-  return new Promise((done, fail) => {
+  return new Promise((resolve, reject) => {
     const call = get({ host, port, agent: false, timeout: 5_000 }, (response) => {
       let body = ''
       response.setEncoding('utf8')
       response.on('data', (chunk: string) => (body += chunk))
-      response.on('end', () => done(body.trim()))
-      response.on('error', fail)
+      response.on('end', () => resolve(body.trim()))
+      response.on('error', reject)
     })
     call.on('timeout', () => call.destroy(new Error(`${host}:${port}: no response within 5 s`)))
-    call.on('error', fail)
+    call.on('error', reject)
   })
 }
 
@@ -165,8 +167,10 @@ async function untilRunning(daemon: Daemon, replicas: number): Promise<void> {
     `service web to reach ${desired} replicas`,
     async () => {
       if ((await skein(daemon, 'service', 'ls')).stdout.includes(desired)) return 'running'
-      const ended = (await taskLines(daemon)).filter((task) => ENDED.test(task.CurrentState))
-      return ended.length >= replicas ? 'the replicas of service web keep failing' : undefined
+      const stopped = (await taskLines(daemon)).filter((task) =>
+        STOPPED_STATE.test(task.CurrentState),
+      )
+      return stopped.length >= replicas ? 'the replicas of service web keep failing' : undefined
     },
     STEP_TIMEOUT_MS,
   ).catch(errorText)

@@ -202,7 +202,7 @@ test.serial(
       t.deepEqual(swarm.containerPids([daemon]), [])
       t.deepEqual(readdirSync(join(daemon.dataDirectory, 'swarm')), ['removal.txt'])
       t.regex(daemon.log(), /this node was removed from the swarm/)
-      await daemon.replaceBy()
+      await daemon.restart()
       t.regex(await skeinOk(daemon, 'info'), removed, 'the message must survive a restart')
     }
     await swarm.join(online, 'worker')
@@ -238,7 +238,7 @@ test.serial('a swarm restored from a backup does not remove unknown nodes (long)
   for (let label = 0; label < 60; label += 1) {
     await skeinOk(first, 'node', 'update', '--label-add', `l=${label}`, 'n1')
   }
-  await second.replaceBy()
+  await second.restart()
   await untilInfoMatches(second, restored)
   t.deepEqual(swarm.containerPids([second]), originalPids)
 })

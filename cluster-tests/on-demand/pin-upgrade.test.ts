@@ -22,6 +22,6 @@ upgradeTest('volume pinning is rejected until the last 0.2.0 node is upgraded', 
     const { stderr } = await skein(current, ...args)
     t.regex(stderr, /needs Skein 0\.3\.0 or later on every node: n1 \(runs Skein 0\.2\.0\)/)
   }
-  await old.replaceBy()
+  await old.upgrade()
   await until('the pin to be accepted', async () => (await skein(current, ...pin)).code === 0)
 })

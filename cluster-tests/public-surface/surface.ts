@@ -47,7 +47,7 @@ export async function observeProgram(
   const commands = await listCommands(cli)
   // With this flag the daemon can also run tasks on hosts that do not support containers.
   const flags = commands.includes('skein daemon --isolation VALUE') ? ['--isolation', 'copy'] : []
-  await daemon.replaceBy({ command: [process.execPath, ...execArgv, cliMain(root)], flags })
+  await daemon.restart({ command: [process.execPath, ...execArgv, cliMain(root)], flags })
   const routes = await listRoutes(daemon.socket, candidateRoutes)
   const output = await listOutput({ cli, swarm, offered: new Set([...commands, ...routes]) })
   const names = readFileSync(trace, 'utf8').split('\n')

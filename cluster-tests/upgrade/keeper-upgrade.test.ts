@@ -120,7 +120,7 @@ kernelTest('DNS and the API socket stay available while the keeper is replaced',
   const { ino: inode } = statSync(daemon.socket)
   t.true(await isOutdated(daemon.dataDirectory))
 
-  await daemon.replaceBy()
+  await daemon.upgrade()
   await until('the keeper to be replaced', () => {
     return Promise.resolve(swarm.logs().includes('replaced an outdated keeper'))
   })
@@ -143,7 +143,7 @@ kernelTest('a node outside a swarm replaces its keeper too', async (t) => {
   await api(daemon.socket, 'POST', '/containers/create?name=alone', container)
   await api(daemon.socket, 'POST', '/containers/alone/start')
   const { ino: inode } = statSync(daemon.socket)
-  await daemon.replaceBy()
+  await daemon.upgrade()
   await until('the keeper to be replaced', () => {
     return Promise.resolve(swarm.logs().includes('replaced an outdated keeper'))
   })

@@ -77,7 +77,7 @@ upgradeTest('a 0.1.0 swarm is upgraded node by node', async (t) => {
 
   for (const daemon of members.slice(0, 2)) {
     t.is(readFormat(third), 1)
-    await daemon.replaceBy()
+    await daemon.upgrade()
     await swarm.untilReady(third, 3)
   }
   await until('all nodes to have the new format', async () => {
@@ -123,16 +123,16 @@ upgradeTest('a 0.1.0 swarm is upgraded node by node', async (t) => {
     rejected.stderr,
     new RegExp(`this swarm needs Skein ${releaseOf(FORMAT_NEWEST)} or later, and n4 runs 0.1.0`),
   )
-  await joining.replaceBy()
+  await joining.upgrade()
   await swarm.join(joining, 'worker')
   await swarm.untilRunning(first, 5)
 
   // Downgrade one node. It must not vote on a log that it cannot read.
   const pids = swarm.containerPids([second])
-  await second.replaceBy(oldRelease)
+  await second.restart(oldRelease)
   t.regex(await skeinOk(second, 'info'), /Swarm: error/)
   t.deepEqual(swarm.containerPids([second]), pids, 'its containers must keep running')
-  await second.replaceBy()
+  await second.upgrade()
   await until('the node to be active again', async () =>
     (await skeinOk(second, 'info')).includes('Swarm: active'),
   )
@@ -150,7 +150,7 @@ upgradeTest('a forced upgrade excludes an offline node until that node is upgrad
   const pids = swarm.containerPids([second])
 
   await second.kill()
-  await first.replaceBy()
+  await first.upgrade()
   const rejected = await skein(first, 'swarm', 'upgrade')
   t.regex(rejected.stderr, /not every node runs Skein 0\.3\.0 or later: n2 \(is offline\)/)
   const forced = await skeinOk(first, 'swarm', 'upgrade', '--force')
@@ -162,7 +162,7 @@ upgradeTest('a forced upgrade excludes an offline node until that node is upgrad
     return text.includes('runs an older release') && text.includes('"down"')
   })
   t.deepEqual(swarm.containerPids([second]), pids, 'its container must keep running')
-  await second.replaceBy()
+  await second.upgrade()
   await swarm.untilReady(first, 2)
   await swarm.untilRunning(first, 2)
 })
@@ -187,7 +187,7 @@ testUnless('need' in previous ? previous : undefined).serial(
     await swarm.untilRunning(leader, 2)
     const pids = swarm.containerPids()
 
-    await follower.replaceBy()
+    await follower.upgrade()
     await swarm.leader()
     t.regex((await skein(follower, 'swarm', 'upgrade')).stderr, /n1 \(runs Skein 0\.2\.0\)/)
     // To the old manager, the swarm already has the newest format.
@@ -195,7 +195,7 @@ testUnless('need' in previous ? previous : undefined).serial(
     await skeinOk(leader, 'service', 'update', '--detach', '--label-add', 'mixed=yes', 'web')
     t.deepEqual([readFormat(leader), readFormat(follower)], [2, 2])
 
-    await leader.replaceBy()
+    await leader.upgrade()
     await until('both nodes to have the new format', () =>
       Promise.resolve(swarm.daemons.every((daemon) => readFormat(daemon) === FORMAT_NEWEST)),
     )
@@ -228,7 +228,7 @@ test.serial('a 0.1.0 data directory opens with all its contents', async (t) => {
   t.regex(await skeinOk(node, 'service', 'inspect', 'web'), /"made-by": "0\.1\.0"/)
   t.regex(await skeinOk(node, 'network', 'ls'), /back +overlay/)
   await skeinOk(node, 'service', 'update', '--detach', '--label-add', 'seen-by=0.2.0', 'web')
-  await node.replaceBy()
+  await node.restart()
   await until('the change to survive the restart', async () => {
     return (await skeinOk(node, 'service', 'inspect', 'web')).includes('seen-by')
   })

@@ -49,7 +49,7 @@ rootTest(
     )
     t.is((await skein(node, 'node', 'ls', '--quiet')).stderr, '')
 
-    await node.replaceBy(withChroot)
+    await node.restart(withChroot)
     await swarm.untilRunning(node, 1)
     t.is((await skein(node, 'node', 'ls')).stderr, '')
   },
@@ -67,7 +67,7 @@ upgradeTest(
     await skeinOk(node, ...create, 'web', '--restart-delay', '0s', IMAGE)
     const [before] = await swarm.untilRunning(node, 1)
 
-    await node.replaceBy(withDefaults)
+    await node.restart(withDefaults)
     await until('a warning', async () => {
       return /n1 accepts no new services, and runs those from/.test(
         (await skein(node, 'node', 'ls')).stderr,

@@ -87,8 +87,8 @@ async function killDuringBackup(node: Daemon, mountpoint: string): Promise<void>
   }
   const backups = backUp()
   await until('a backup to pause the container', async () => {
-    const found = await api(node.socket, 'GET', '/containers/db.1/json')
-    return (found as { State: { Paused: boolean } }).State.Paused
+    const inspected = await api(node.socket, 'GET', '/containers/db.1/json')
+    return (inspected as { State: { Paused: boolean } }).State.Paused
   })
   await node.kill()
   await backups
@@ -140,7 +140,7 @@ volumeTest(
     const program = (await run('sh', ['-c', 'command -v docker'])).stdout.trim()
     // Docker's own build is static; Debian's needs the C library.
     const libraries = (await run('ldd', [program])).stdout.match(/\/\S+/g) ?? []
-    const create = async (name: string, ...more: readonly string[]): Promise<void> => {
+    const create = async (name: string, ...extraFlags: readonly string[]): Promise<void> => {
       const mounts = [
         `src=${HOST_SOCKET},dst=${HOST_SOCKET}`,
         `src=${program},dst=/docker,ro`,
@@ -148,7 +148,7 @@ volumeTest(
       ]
       const args = mounts.flatMap((mount) => ['--mount', `type=bind,${mount}`])
       const script = '/docker node ls; sleep 1000'
-      const all = ['--name', name, '--detach', ...args, ...more, IMAGE, 'sh', '-c', script]
+      const all = ['--name', name, '--detach', ...args, ...extraFlags, IMAGE, 'sh', '-c', script]
       const { code, stderr } = await docker(node, 'service', 'create', ...all)
       t.is(code, 0, stderr)
     }
@@ -165,7 +165,7 @@ volumeTest(
       })
     }
     t.regex(await untilLogged('manage'), /n1 +Ready +Active +Leader/)
-    await create('stranger', '--user', '1000:1000')
-    t.regex(await untilLogged('stranger'), /permission denied|may not use this node/)
+    await create('non-root', '--user', '1000:1000')
+    t.regex(await untilLogged('non-root'), /permission denied|may not use this node/)
   },
 )
