@@ -7,7 +7,7 @@ import { spawn } from 'node:child_process'
 import type { ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
 import { join } from 'node:path'
-import { ipv6Of } from '../../src/store/ipv6.ts'
+import { toIpv6Address } from '../../src/store/ipv6.ts'
 import type { Backend, VirtualServer } from '../../src/network/ports.ts'
 import { freshNamespace, within } from './case.ts'
 import type { PeerRequest } from './peer.ts'
@@ -27,7 +27,7 @@ export const CLIENT_ADDRESSES: readonly string[] = Array.from(
 
 /** Returns the IPv6 address that corresponds to an IPv4 address. */
 export function v6(address: string): string {
-  return ipv6Of(IPV6_PREFIX, address)
+  return toIpv6Address(IPV6_PREFIX, address)
 }
 
 /** Returns the server and its IPv6 equivalent. */

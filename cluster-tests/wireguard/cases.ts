@@ -10,7 +10,7 @@ import { CLIENT_ADDRESS } from '../../src/network/plane/testing/overlay.ts'
 import type { OverlayTask } from '../../src/network/plane/testing/overlay.ts'
 import { innerVxlanId } from '../../src/network/wireguard/layout.ts'
 import { wireguardTable } from '../../src/network/wireguard/rules.ts'
-import { ipv6Of } from '../../src/store/ipv6.ts'
+import { toIpv6Address } from '../../src/store/ipv6.ts'
 import { within } from '../ipvs/case.ts'
 import type { Case } from '../ipvs/case.ts'
 import { WireguardFixture } from './fixture.ts'
@@ -59,7 +59,7 @@ export const WIREGUARD_CASES: readonly Case[] = [
     // This process blocks during these commands, which simulates a daemon that is down.
     for (const [netns, host, expectedSource] of [
       [local.netns, remote.address, local.address],
-      [local.netns, `[${ipv6Of(prefix, remote.address)}]`, ':a20:102'],
+      [local.netns, `[${toIpv6Address(prefix, remote.address)}]`, ':a20:102'],
       [fixture.overlay.client, `${local.node.address}:8080`, CLIENT_ADDRESS],
     ] as const) {
       const response = within(netns, `curl -sfg -m 120 'http://${host}/cgi-bin/who'`)

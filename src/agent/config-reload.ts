@@ -10,7 +10,7 @@ import type { Clock } from '../base/clock.ts'
 import { errorText } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import { signalNumber } from '../formats/signals.ts'
-import { reportText } from '../store/report-limits.ts'
+import { truncateReportText } from '../store/report-limits.ts'
 import type { Task, TaskReload, TaskState, TaskStatus } from '../store/tables/tasks.ts'
 import { readTextFile } from '../base/json-file.ts'
 import { replaceMemoryFiles, markNotified } from '../runtime/shared/memory-files.ts'
@@ -85,7 +85,9 @@ async function maybeReload(
       { err: error, task: record.id },
       'could not reload the configs of a container',
     )
-    return { err: reportText(`the container still has its previous configs: ${errorText(error)}`) }
+    return {
+      err: truncateReportText(`the container still has its previous configs: ${errorText(error)}`),
+    }
   }
 }
 

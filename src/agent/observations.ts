@@ -2,7 +2,7 @@
 import { wallTimeText } from '../base/clock.ts'
 import type { Clock } from '../base/clock.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
-import { reportText } from '../store/report-limits.ts'
+import { truncateReportText } from '../store/report-limits.ts'
 import type { TaskState, TaskStatus } from '../store/tables/tasks.ts'
 import type { TaskExit } from '../runtime/executor.ts'
 
@@ -61,7 +61,7 @@ export function reportable(status: TaskStatus): TaskStatus {
   const { message, err } = status
   return {
     ...status,
-    message: reportText(message),
-    ...(err !== undefined && { err: reportText(err) }),
+    message: truncateReportText(message),
+    ...(err !== undefined && { err: truncateReportText(err) }),
   }
 }

@@ -7,7 +7,7 @@ import { skein } from '../cli/testing/skein.ts'
 import { sha256 } from '../image/oci/digest.ts'
 import { dockerArchive, buildTar, temporaryDirectory } from '../image/testing/image-fixtures.ts'
 import { appLayer, baseLayer, load, open } from '../image/testing/store-helpers.ts'
-import { ipv6PrefixOf } from '../store/ipv6.ts'
+import { deriveIpv6Prefix } from '../store/ipv6.ts'
 import { volumesUsage } from './volumes/volume-json.ts'
 import { makeDualStack } from './testing/dual-stack.ts'
 import { startFixture } from './testing/fixture.ts'
@@ -450,7 +450,7 @@ withDocker('docker shows both subnets and both addresses on a dual-stack network
   const fixture = await manager()
   t.teardown(() => fixture.close())
   await makeDualStack(fixture.swarm)
-  const prefix = ipv6PrefixOf(fixture.swarm.store.cluster()?.id ?? '')
+  const prefix = deriveIpv6Prefix(fixture.swarm.store.cluster()?.id ?? '')
   const formatted = async (format: string, ...args: string[]): Promise<string> => {
     const { out, err } = await docker(fixture, ...args, '--format', format)
     return `${out}${err}`.trim()

@@ -4,7 +4,7 @@ import { connect } from 'node:net'
 import test from 'ava'
 import { sha256 } from '../image/oci/digest.ts'
 import type { ImageCommands, ImageDetails } from '../image/ports.ts'
-import { ipv6PrefixOf } from '../store/ipv6.ts'
+import { deriveIpv6Prefix } from '../store/ipv6.ts'
 import { makeDualStack } from './testing/dual-stack.ts'
 import { DESCRIPTION, startFixture } from './testing/fixture.ts'
 import type { ApiFixture } from './testing/fixture.ts'
@@ -410,7 +410,7 @@ test('a dual-stack network shows both subnets, and its endpoints show both addre
   const fixture = await manager()
   t.teardown(() => fixture.close())
   await makeDualStack(fixture.swarm)
-  const prefix = ipv6PrefixOf(fixture.swarm.store.cluster()?.id ?? '')
+  const prefix = deriveIpv6Prefix(fixture.swarm.store.cluster()?.id ?? '')
   const get = async (path: string): Promise<unknown> =>
     (await send(fixture.socketPath, { path: `/v1.44${path}` })).json()
   const six = (await get('/networks/six')) as { EnableIPv6: boolean; IPAM: { Config: object[] } }

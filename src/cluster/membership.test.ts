@@ -26,7 +26,7 @@ import { KnownAddresses } from './discovery/known-addresses.ts'
 import { LatestTask } from '../base/latest-task.ts'
 import { addressesIn, applyOptions } from './join/start.ts'
 import { FORMAT_NEWEST } from '../store/format.ts'
-import { reportText } from '../store/report-limits.ts'
+import { truncateReportText } from '../store/report-limits.ts'
 import { readMembership, writeMembership, type MembershipRecord } from './membership-file.ts'
 import { clearFailedAttempt, removeSwarmDirectory } from './swarm-directory.ts'
 
@@ -372,7 +372,7 @@ test('a worker may not propose anything else, even together with allowed actions
 
 test('worker reports are size-limited once all nodes support the limits', (t) => {
   const store = storeWithNodes()
-  const [long, truncated] = ['x'.repeat(100_000), reportText('長'.repeat(100_000))]
+  const [long, truncated] = ['x'.repeat(100_000), truncateReportText('長'.repeat(100_000))]
   const ports = Array.from({ length: 200 }, (_, index) => ({ targetPort: index, hostPort: 60_000 }))
   const { description, addresses, advertiseHost } = nodeDraft('own')
   const reports = (text: string): readonly Action[] => {

@@ -10,7 +10,7 @@ import type { Clock, Timer } from '../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import type { Node, NodeDescription } from '../store/tables/nodes.ts'
-import { reportText } from '../store/report-limits.ts'
+import { truncateReportText } from '../store/report-limits.ts'
 import type { Proposer } from '../store/transactions/transaction.ts'
 import type { StoreView } from '../store/view.ts'
 import { LatestTask } from '../base/latest-task.ts'
@@ -121,7 +121,7 @@ function truncateReasons(description: NodeDescription): NodeDescription {
   const { executor, balancer } = description
   return {
     ...description,
-    executor: { ...executor, reason: reportText(executor.reason) },
-    balancer: { ...balancer, reason: reportText(balancer.reason) },
+    executor: { ...executor, reason: truncateReportText(executor.reason) },
+    balancer: { ...balancer, reason: truncateReportText(balancer.reason) },
   }
 }

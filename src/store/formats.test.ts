@@ -18,7 +18,7 @@ import { sampleLog } from './testing/sample-log.ts'
 import type { Action, TransactionResult } from './transactions/transaction.ts'
 
 /** Returns a result without its human-readable message. */
-function outline(result: TransactionResult | undefined): unknown {
+function withoutMessage(result: TransactionResult | undefined): unknown {
   return result?.ok === false ? { index: result.index, code: result.code } : result
 }
 
@@ -46,7 +46,7 @@ for (const format of [1, 2]) {
     for (const [position, data] of entries.entries()) {
       const recorded = sample.results[position]
       const [result] = machine.apply([{ index: position + 1, term: 1, data }])
-      t.deepEqual(outline(result), outline(recorded), `entry ${position + 1}`)
+      t.deepEqual(withoutMessage(result), withoutMessage(recorded), `entry ${position + 1}`)
     }
     // The snapshot also holds the error messages, which are returned again for repeated requests.
     t.true(snapshot.equals(await bytesOf(machine)))
@@ -72,8 +72,8 @@ function raise(format: number, release = releaseOf(format)): Action {
 }
 
 /** Builds an entry in a newer format that this release does not know. */
-function newer(format: number, actions: readonly unknown[]): Uint8Array {
-  const body = pack({ requestId: 'r', at: '', actions, unheardOf: [] })
+function newerFormatEntry(format: number, actions: readonly unknown[]): Uint8Array {
+  const body = pack({ requestId: 'r', at: '', actions, futureField: [] })
   return Uint8Array.of(format, ...body)
 }
 
@@ -87,18 +87,18 @@ test('each entry is applied by the rules of its own format, including in replays
   const create = (id: string): Action =>
     ({ type: 'create', table: 'lamps', object: { id } }) as unknown as Action
   // Overwrite the format byte to get entries that are invalid in format 1, as corruption could.
-  const entryOf = (format: number, id: string, ...actions: readonly Action[]): Uint8Array => {
+  const buildEntry = (format: number, id: string, ...actions: readonly Action[]): Uint8Array => {
     const data = encodeTransaction(transactionOf(id, actions), { format: 2, tables })
     return Uint8Array.of(format, ...data.subarray(1))
   }
   const log = [
-    entryOf(1, 'a', CLUSTER),
-    entryOf(1, 'b', create('too early')),
-    entryOf(2, 'c', create('not in force')),
-    entryOf(2, 'd', raise(2)),
-    entryOf(1, 'e', create('on its way since before')),
-    entryOf(2, 'f', create('lamp')),
-    entryOf(1, 'g', raise(2)),
+    buildEntry(1, 'a', CLUSTER),
+    buildEntry(1, 'b', create('too early')),
+    buildEntry(2, 'c', create('before the format is raised')),
+    buildEntry(2, 'd', raise(2)),
+    buildEntry(1, 'e', create('proposed in the old format')),
+    buildEntry(2, 'f', create('lamp')),
+    buildEntry(1, 'g', raise(2)),
   ].map((data, position) => ({ index: position + 1, term: 1, data }))
   const machine = new StoreStateMachine(new Store(tables))
   t.deepEqual(
@@ -110,13 +110,13 @@ test('each entry is applied by the rules of its own format, including in replays
     machine.store.list('lamps' as TableName).map(({ id }) => id),
     ['lamp'],
   )
-  for (let cut = 0; cut <= log.length; cut += 1) {
+  for (let split = 0; split <= log.length; split += 1) {
     const before = new StoreStateMachine(new Store(tables))
-    before.apply(log.slice(0, cut))
+    before.apply(log.slice(0, split))
     const after = new StoreStateMachine(new Store(tables))
-    await after.restore(chunked(await bytesOf(before), 100), cut)
-    after.apply(log.slice(cut))
-    t.deepEqual(await bytesOf(after), await bytesOf(machine), `restored after ${cut}`)
+    await after.restore(chunked(await bytesOf(before), 100), split)
+    after.apply(log.slice(split))
+    t.deepEqual(await bytesOf(after), await bytesOf(machine), `restored at index ${split}`)
   }
 })
 
@@ -132,16 +132,16 @@ test('updating the cluster object does not lower the format', (t) => {
 test('data from a newer release stops a replica with an error that names the release', async (t) => {
   const replica = new Replica()
   const format = FORMAT_NEWEST + 1
-  const needed = { code: 'NEWER_FORMAT', message: /Skein 7\.8\.9 or later/ }
+  const expected = { code: 'NEWER_FORMAT', message: /Skein 7\.8\.9 or later/ }
   t.throws(
-    () => replica.feed(newer(format, [{ type: 'unheardOf' }, raise(format, '7.8.9')])),
-    needed,
+    () => replica.feed(newerFormatEntry(format, [{ type: 'futureField' }, raise(format, '7.8.9')])),
+    expected,
   )
   t.is(replica.store.index, 0)
   const header = pack({ type: 'skein store', format, release: '7.8.9', index: 4 })
   const bytes = Buffer.concat([Buffer.alloc(4), header])
   bytes.writeUInt32BE(header.length)
-  await t.throwsAsync(replica.machine.restore(chunked(bytes, 100), 4), needed)
+  await t.throwsAsync(replica.machine.restore(chunked(bytes, 100), 4), expected)
 })
 
 test('a corrupt entry that looks like a newer format is skipped', (t) => {
@@ -150,7 +150,7 @@ test('a corrupt entry that looks like a newer format is skipped', (t) => {
   for (const actions of [[], 'none', [raise(FORMAT_NEWEST)], [null], { type: 'raiseFormat' }]) {
     assertRejected(
       t,
-      replica.feed(newer(format, actions as readonly unknown[])),
+      replica.feed(newerFormatEntry(format, actions as readonly unknown[])),
       'INVALID_ARGUMENT',
     )
   }

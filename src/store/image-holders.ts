@@ -42,7 +42,7 @@ export function imageHolders(store: Pick<StoreView, 'get' | 'list'>): ImageHolde
   const holders = new Map<string, Map<string, Holding>>()
   /** The same maps by image reference, as a cache, because thousands of tasks share a reference. */
   const byReference = new Map<string, Map<string, Holding>>()
-  const nodesOf = (reference: string): Map<string, Holding> => {
+  const getOrCreateHoldings = (reference: string): Map<string, Holding> => {
     const key = imageKey(reference)
     const nodes = holders.get(key) ?? new Map<string, Holding>()
     holders.set(key, nodes)
@@ -51,9 +51,10 @@ export function imageHolders(store: Pick<StoreView, 'get' | 'list'>): ImageHolde
   }
   const record = (reference: string, nodeId: string, holding: Holding): void => {
     if (store.get('nodes', nodeId) === undefined) return
-    const nodes = byReference.get(reference) ?? nodesOf(reference)
-    const known = nodes.get(nodeId)
-    const isMoreCertain = known === undefined || HOLDINGS.indexOf(holding) > HOLDINGS.indexOf(known)
+    const nodes = byReference.get(reference) ?? getOrCreateHoldings(reference)
+    const existing = nodes.get(nodeId)
+    const isMoreCertain =
+      existing === undefined || HOLDINGS.indexOf(holding) > HOLDINGS.indexOf(existing)
     if (isMoreCertain) nodes.set(nodeId, holding)
   }
   for (const { digest, nodeId } of store.list('imageNames')) record(digest, nodeId, 'present')

@@ -10,10 +10,10 @@ import type { Network } from './tables/networks.ts'
 import type { Task } from './tables/tasks.ts'
 import type { StoreView } from './view.ts'
 
-/** Number of 16-bit groups before the two that hold the IPv4 address. */
-const GROUPS_BEFORE = 6
+/** Number of 16-bit groups that precede the embedded IPv4 address. */
+const PREFIX_GROUPS = 6
 /** Number of bits before the IPv4 address. */
-const BITS_BEFORE = 96
+const PREFIX_BITS = 96
 
 /** Whether members of the network have IPv6 addresses. */
 export function isIpv6Network(network: Pick<Network, 'spec'> | undefined): boolean {
@@ -29,24 +29,24 @@ export function hasIpv6(store: Pick<StoreView, 'get'>, task: Pick<Task, 'network
 }
 
 /** Returns the prefix that precedes the IPv4 address: 64 bits for the cluster and 32 zero bits. */
-export function ipv6PrefixOf(clusterId: string): string {
+export function deriveIpv6Prefix(clusterId: string): string {
   const hex = createHash('sha256').update(clusterId).digest('hex').slice(0, 10)
   const groups = [`fd${hex.slice(0, 2)}`, hex.slice(2, 6), hex.slice(6, 10)]
   return `${groups.map((group) => Number.parseInt(group, 16).toString(16)).join(':')}::`
 }
 
 /** Maps an IPv4 address to its IPv6 address. @throws INVALID_ARGUMENT */
-export function ipv6Of(prefix: string, address: string): string {
+export function toIpv6Address(prefix: string, address: string): string {
   const number = ipv4Number(address)
   // This runs for every address in a DNS answer, and parsing the prefix with ipaddr.js is slower.
   const [head = ''] = prefix.split('::')
   const groups = head.split(':').map((group) => Number.parseInt(group, 16))
-  const zeros = Array<number>(GROUPS_BEFORE - groups.length).fill(0)
+  const zeros = Array<number>(PREFIX_GROUPS - groups.length).fill(0)
   return new ipaddr.IPv6([...groups, ...zeros, number >>> 16, number & 0xffff]).toRFC5952String()
 }
 
 /** Maps an IPv4 range to its IPv6 range, dropping any host bits. @throws INVALID_ARGUMENT */
-export function ipv6RangeOf(prefix: string, cidr: string): string {
+export function toIpv6Range(prefix: string, cidr: string): string {
   const { base, prefix: bits } = ipv4Range(cidr)
-  return `${ipv6Of(prefix, ipv4Text(base))}/${BITS_BEFORE + bits}`
+  return `${toIpv6Address(prefix, ipv4Text(base))}/${PREFIX_BITS + bits}`
 }

@@ -16,6 +16,6 @@ export const STATUS_BYTES_MAX = 16 * 1024
 export const STATUS_PORT_BYTES_MAX = 64
 
 /** Truncates `text` to the length that a report allows. */
-export function reportText(text: string): string {
+export function truncateReportText(text: string): string {
   return text.length <= REPORT_TEXT_MAX ? text : `${text.slice(0, REPORT_TEXT_MAX - 1)}…`
 }

@@ -30,7 +30,7 @@ export class StoreStateMachine implements StateMachine<TransactionResult> {
     return writeSnapshot(this.store.image())
   }
 
-  /** @throws STORAGE_CORRUPT, NEWER_FORMAT; the store is then unchanged */
+  /** @throws STORAGE_CORRUPT or NEWER_FORMAT, leaving the store unchanged */
   async restore(source: AsyncIterable<Uint8Array>, index: Index): Promise<void> {
     const image = await readSnapshot(source, this.store.tables)
     this.store.load({ ...image, index: Math.max(image.index, index) })
@@ -41,7 +41,7 @@ export class StoreStateMachine implements StateMachine<TransactionResult> {
     let transaction: Transaction
     try {
       transaction = decodeTransaction(entry.data, this.store.tables)
-      assertInForce(this.store, transaction, format)
+      assertFormatEnabled(this.store, transaction, format)
     } catch (error) {
       if (!isSwarmError(error) || error.code === 'NEWER_FORMAT') throw error
       this.store.skip(entry.index)
@@ -52,9 +52,10 @@ export class StoreStateMachine implements StateMachine<TransactionResult> {
 }
 
 /**
- * Older releases skip an entry in a newer format, so all replicas must until the format is raised.
+ * Older releases skip entries in a newer format, so every replica must skip them until the format
+ * is raised.
  */
-function assertInForce(store: Store, { actions }: Transaction, format: number): void {
+function assertFormatEnabled(store: Store, { actions }: Transaction, format: number): void {
   if (format <= formatOf(store) || actions.some((action) => action.type === 'raiseFormat')) return
   throw new SwarmError('INVALID_ARGUMENT', `transaction: format ${format} is not in force`)
 }

@@ -115,22 +115,22 @@ test('the same log produces the same bytes, with or without a snapshot in betwee
       fc.array(arbitraryActions(), { minLength: 1, maxLength: 12 }),
       fc.nat(),
       fc.integer({ min: 1, max: 300 }),
-      async (log, cut, chunkBytes) => {
+      async (log, split, chunkBytes) => {
         const entries = log.map((actions, position) => ({
           index: position + 1,
           term: 1,
           data: encodeTransaction(transactionOf(`r${position}`, actions)),
         }))
-        const straight = new StoreStateMachine()
-        straight.apply(entries)
+        const replayed = new StoreStateMachine()
+        replayed.apply(entries)
         const first = new StoreStateMachine()
-        const at = cut % entries.length
+        const at = split % entries.length
         first.apply(entries.slice(0, at))
         const second = new StoreStateMachine()
         await second.restore(chunked(await bytesOf(first), chunkBytes), at)
         second.apply(entries.slice(at))
-        t.deepEqual(await bytesOf(second), await bytesOf(straight))
-        t.deepEqual(second.store.image(), straight.store.image())
+        t.deepEqual(await bytesOf(second), await bytesOf(replayed))
+        t.deepEqual(second.store.image(), replayed.store.image())
       },
     ),
     { numRuns: 60 },

@@ -123,8 +123,8 @@ test('waiting for an index ends when it is applied or the wait is aborted', asyn
   replica.apply([create.service('s1', 'web')])
   await waiting
   await replica.store.waitForIndex(1)
-  controller.abort(new Error('withdrawn'))
-  await t.throwsAsync(never, { message: 'withdrawn' })
+  controller.abort(new Error('cancelled'))
+  await t.throwsAsync(never, { message: 'cancelled' })
 })
 
 test('index and prefix lookups return matches sorted by ID', (t) => {

@@ -139,12 +139,12 @@ export class Store implements StoreView {
     index: number,
     format: number = FORMAT_FIRST,
   ): TransactionResult {
-    const known = this.#requests.get(transaction.requestId)
-    if (known !== undefined) {
+    const recorded = this.#requests.get(transaction.requestId)
+    if (recorded !== undefined) {
       this.#advance(index)
-      return known
+      return recorded
     }
-    const { result, changes } = this.#attempt(transaction, { index, at: transaction.at, format })
+    const { result, changes } = this.#stage(transaction, { index, at: transaction.at, format })
     this.#requests.set(transaction.requestId, result)
     for (const change of changes) this.#commit(change)
     if (transaction.origin !== undefined && featuresAt(format).auditEvents) {
@@ -171,11 +171,11 @@ export class Store implements StoreView {
    * Whether this replica's history includes the mark. Also true if the mark is too old to check.
    */
   continues({ requestId, index }: HistoryMark): boolean {
-    const known = this.#requests.get(requestId)
-    if (known !== undefined) return known.index === index
+    const recorded = this.#requests.get(requestId)
+    if (recorded !== undefined) return recorded.index === index
     const [oldest] = this.#requests.values()
-    const hasForgotten = this.#requests.size >= REQUEST_HISTORY_MAX
-    return hasForgotten && oldest !== undefined && oldest.index > index
+    const isHistoryTruncated = this.#requests.size >= REQUEST_HISTORY_MAX
+    return isHistoryTruncated && oldest !== undefined && oldest.index > index
   }
 
   /** Captures the current state. The returned lists never change. */
@@ -197,7 +197,7 @@ export class Store implements StoreView {
     this.#requests = new BoundedMap(REQUEST_HISTORY_MAX, image.requests)
     this.#audit = [...image.audit]
     this.#index = image.index
-    this.#wake()
+    this.#wakeWaiters()
     this.#notify({ type: 'restored', index: image.index })
   }
 
@@ -205,7 +205,7 @@ export class Store implements StoreView {
     return defined(this.#tables.get(name), `table ${name}`) as unknown as Table<Tables[T]>
   }
 
-  #attempt(
+  #stage(
     transaction: Transaction,
     stamp: EntryStamp,
   ): { readonly result: TransactionResult; readonly changes: readonly Change[] } {
@@ -240,10 +240,10 @@ export class Store implements StoreView {
   #advance(index: number): void {
     if (index <= this.#index) return
     this.#index = index
-    this.#wake()
+    this.#wakeWaiters()
   }
 
-  #wake(): void {
+  #wakeWaiters(): void {
     for (const waiter of this.#waiters) {
       if (waiter.index > this.#index) continue
       this.#waiters.delete(waiter)

@@ -10,9 +10,9 @@ export type Change = {
   readonly [T in TableName]: {
     readonly table: T
     readonly id: string
-    /** Absent when the object was created. */
+    /** Undefined if the object was created. */
     readonly before?: Tables[T]
-    /** Absent when the object was removed. */
+    /** Undefined if the object was removed. */
     readonly after?: Tables[T]
   }
 }[TableName]

@@ -16,7 +16,7 @@ import {
   isPredefined,
   activeNetworks,
 } from '../../control/allocator/networks.ts'
-import { ipv6Of, ipv6PrefixOf, ipv6RangeOf, isIpv6Network } from '../../store/ipv6.ts'
+import { toIpv6Address, deriveIpv6Prefix, toIpv6Range, isIpv6Network } from '../../store/ipv6.ts'
 import type { Cluster } from '../../store/tables/cluster.ts'
 import type { Network } from '../../store/tables/networks.ts'
 import type { StoreView } from '../../store/view.ts'
@@ -118,9 +118,9 @@ function rangesOf({ spec, subnet, gateway }: Network): object[] {
 function ipv6RangesOf(network: Network, cluster: Cluster): object[] {
   const { subnet, gateway } = network
   if (subnet === undefined || !isIpv6Network(network)) return []
-  const prefix = ipv6PrefixOf(cluster.id)
-  const Gateway = gateway === undefined ? '' : ipv6Of(prefix, gateway)
-  return [{ Subnet: ipv6RangeOf(prefix, subnet), Gateway }]
+  const prefix = deriveIpv6Prefix(cluster.id)
+  const Gateway = gateway === undefined ? '' : toIpv6Address(prefix, gateway)
+  return [{ Subnet: toIpv6Range(prefix, subnet), Gateway }]
 }
 
 function ingressJson(cluster: Cluster): NetworkJson {

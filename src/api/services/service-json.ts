@@ -7,7 +7,7 @@ import { customIngress } from '../../control/allocator/ingress.ts'
 import { holdAdvice, holdReason } from '../../control/volumes/restored-volumes.ts'
 import { isJob, iterationOf } from '../../control/orchestrator/service-mode.ts'
 import { withTemplateDefaults } from '../../control/orchestrator/task-template.ts'
-import { ipv6Of, ipv6PrefixOf, isIpv6Network } from '../../store/ipv6.ts'
+import { toIpv6Address, deriveIpv6Prefix, isIpv6Network } from '../../store/ipv6.ts'
 import type { Network } from '../../store/tables/networks.ts'
 import type { AllocatedPort, Service } from '../../store/tables/services.ts'
 import type { ServiceSpec, UpdateConfig } from '../../store/specs/spec.ts'
@@ -113,7 +113,7 @@ export function ipv6WithPrefix(
   const cluster = store.cluster()
   if (cluster === undefined) return []
   const bits = IPV6_BITS - IPV4_BITS + Number(network?.subnet?.split('/')[1] ?? IPV4_BITS)
-  return [`${ipv6Of(ipv6PrefixOf(cluster.id), address)}/${bits}`]
+  return [`${toIpv6Address(deriveIpv6Prefix(cluster.id), address)}/${bits}`]
 }
 
 function updateStatusJson(status: Service['updateStatus']): object | undefined {

@@ -1,7 +1,7 @@
 /** Warnings about service options that Skein does not support. The service runs without them. */
 import { requiredRelease } from '../../store/features.ts'
 import type { Features, Feature } from '../../store/features.ts'
-import { logBytesMax } from '../../store/specs/log-driver.ts'
+import { maxLogBytes } from '../../store/specs/log-driver.ts'
 import { WINDOW_ATTEMPTS_MAX, firstRestarts } from '../../store/specs/restart-policy.ts'
 import { labelWarnings } from '../../store/specs/service-labels.ts'
 import type { ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
@@ -85,7 +85,7 @@ export function logWarnings(driver: TaskSpec['LogDriver']): readonly string[] {
   const unknown = Object.keys(options).filter((option) => !LOG_OPTIONS.has(option))
   return [
     ...unknown.map((option) => `log option ${option}: not supported`),
-    ...when(Number.isNaN(logBytesMax(driver)), 'log options max-size and max-file: not a size'),
+    ...when(Number.isNaN(maxLogBytes(driver)), 'log options max-size and max-file: not a size'),
   ]
 }
 

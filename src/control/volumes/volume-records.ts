@@ -28,7 +28,7 @@ const ABANDONED_MAX = 8
  */
 export const RELEASED_RECORDS_MAX = 1_000
 
-/** Where a slot's data is, and where it left data behind. */
+/** The current location of a slot's data, and the locations that it has abandoned. */
 type SlotData = Pick<SlotVolumes, 'current' | 'abandoned'>
 
 /** A plan, or the API's store, in which volume options are already in clear text. */

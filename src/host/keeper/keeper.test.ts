@@ -35,7 +35,7 @@ import {
   createStore,
 } from '../../network/dns/testing/fixture.ts'
 import { loadNative } from '../addon.ts'
-import { ipv6Of } from '../../store/ipv6.ts'
+import { toIpv6Address } from '../../store/ipv6.ts'
 import { taskDraft, writeTo } from '../../store/testing/fixtures.ts'
 import { lockDataDirectory } from '../../daemon/data-directory/data-lock.ts'
 import { Keeper, connectToKeeper, stopKeeper } from './keeper.ts'
@@ -84,7 +84,7 @@ withAddon('the keeper resolves names exactly as the daemon did', async (t) => {
     {
       ...{ store, keeper, clock: systemClock, random: seededRandom(1), log: silentLogger },
       ownTasks: { tasks, onChange: () => () => {} },
-      ipv6Of: (address) => ipv6Of('fd00::', address),
+      ipv6Of: (address) => toIpv6Address('fd00::', address),
     },
     { nodeId: 'here', hasVirtualAddresses: true, routed: true, port },
   )

@@ -4,7 +4,7 @@ import test from 'ava'
 import { ManualClock } from '../../control/testing/manual-clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { ipv4Range } from '../../base/ipv4.ts'
-import { ipv6Of } from '../../store/ipv6.ts'
+import { toIpv6Address } from '../../store/ipv6.ts'
 import { addressBytes } from '../netlink/rtnetlink/address.ts'
 import type { RemoteConnection } from '../ports.ts'
 import { insideRanges, isAllowedFrame } from './packet-frame.ts'
@@ -31,9 +31,9 @@ test('a node may send from its own tasks and from external clients, but not from
   }
   for (const address of ['10.32.1.0', '10.32.1.255', '10.96.0.2']) {
     t.false(isAllowed(frameFrom(address)), address)
-    t.false(isAllowed(frameFrom(ipv6Of(PREFIX, address))), `the IPv6 address of ${address}`)
+    t.false(isAllowed(frameFrom(toIpv6Address(PREFIX, address))), `the IPv6 address of ${address}`)
   }
-  t.true(isAllowed(frameFrom(ipv6Of(PREFIX, '10.32.2.9'))))
+  t.true(isAllowed(frameFrom(toIpv6Address(PREFIX, '10.32.2.9'))))
   t.true(isAllowed(frameFrom('2001:db8::a20:109')))
   const arp = frameFrom('10.32.2.2')
   arp.writeUInt16BE(0x0806, 22)

@@ -8,7 +8,7 @@
  */
 import { isInRange, mergedRanges } from '../../base/ipv4.ts'
 import type { AddressSpan, Ipv4Range } from '../../base/ipv4.ts'
-import { ipv6Of } from '../../store/ipv6.ts'
+import { toIpv6Address } from '../../store/ipv6.ts'
 import { addressBytes } from '../netlink/rtnetlink/address.ts'
 
 /** Size of the length prefix before each frame in a stream. */
@@ -42,7 +42,8 @@ export function insideRanges(desired: {
   readonly ipv6Prefix?: string
 }): InsideRanges {
   const { ipv6Prefix } = desired
-  const zero = ipv6Prefix === undefined ? undefined : addressBytes(ipv6Of(ipv6Prefix, '0.0.0.0'))
+  const zero =
+    ipv6Prefix === undefined ? undefined : addressBytes(toIpv6Address(ipv6Prefix, '0.0.0.0'))
   return {
     merged: mergedRanges(desired.insideRanges),
     ipv6Prefix: zero?.subarray(0, IPV6.prefixBytes),

@@ -19,7 +19,7 @@ import { DnsService, LISTEN_RETRY_MS } from './dns-service.ts'
 import { Names } from './names.ts'
 import { parseServers } from './resolv-conf.ts'
 import { addressBytes } from '../netlink/rtnetlink/address.ts'
-import { ipv6Of } from '../../store/ipv6.ts'
+import { toIpv6Address } from '../../store/ipv6.ts'
 import { TimeSlices } from '../time-slices.ts'
 import { Resolver } from './resolver.ts'
 import type { ResolverComponents } from './resolver.ts'
@@ -66,7 +66,7 @@ async function start(t: ExecutionContext, options: { virtual?: boolean } = {}): 
       return names
     },
     upstream: new Upstream({ clock: systemClock, random, servers: () => Promise.resolve(servers) }),
-    ipv6Of: (address: string) => ipv6Of('fd00::', address),
+    ipv6Of: (address: string) => toIpv6Address('fd00::', address),
   }
   const resolver = await listen(components)
   t.teardown(() => resolver.close())

@@ -18,7 +18,7 @@ import {
 import type { Action, Draft } from '../../store/transactions/transaction.ts'
 import { addressText } from '../netlink/rtnetlink/address.ts'
 import { findConflicts, withoutRanges } from './conflicts.ts'
-import { ipv6Of, ipv6PrefixOf, ipv6RangeOf } from '../../store/ipv6.ts'
+import { toIpv6Address, deriveIpv6Prefix, toIpv6Range } from '../../store/ipv6.ts'
 import { ipv4Number, ipv4Range, isInRange } from '../../base/ipv4.ts'
 import { kernelNames } from '../../host/kernel-names.ts'
 import { PLANE_SETS, memberElements, planeElements } from './plane-elements.ts'
@@ -89,11 +89,11 @@ test('kernel names and marks match the design decision', (t) => {
 })
 
 test('an IPv6 address is the cluster prefix followed by the IPv4 address', (t) => {
-  const prefix = ipv6PrefixOf('cluster')
+  const prefix = deriveIpv6Prefix('cluster')
   t.regex(prefix, /^fd[0-9a-f]{2}:[0-9a-f]+:[0-9a-f]+::$/)
-  t.is(ipv6Of('fd16:4cf1:ca83::', '10.32.1.2'), 'fd16:4cf1:ca83::a20:102')
-  t.is(ipv6RangeOf('fd16:4cf1:ca83::', '10.32.1.77/24'), 'fd16:4cf1:ca83::a20:100/120')
-  t.is(ipv6RangeOf('fd16:4cf1:ca83::', '0.0.0.0/0'), 'fd16:4cf1:ca83::/96')
+  t.is(toIpv6Address('fd16:4cf1:ca83::', '10.32.1.2'), 'fd16:4cf1:ca83::a20:102')
+  t.is(toIpv6Range('fd16:4cf1:ca83::', '10.32.1.77/24'), 'fd16:4cf1:ca83::a20:100/120')
+  t.is(toIpv6Range('fd16:4cf1:ca83::', '0.0.0.0/0'), 'fd16:4cf1:ca83::/96')
 })
 
 test('a node without a subnet has no plane', (t) => {

@@ -15,7 +15,7 @@ import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
-import { ipv6PrefixOf } from '../../store/ipv6.ts'
+import { deriveIpv6Prefix } from '../../store/ipv6.ts'
 import { hasPlane, isTunnelEndpoint, overlayPath, tunnelBlocker } from '../underlay.ts'
 import type { TunnelPassing } from '../underlay.ts'
 import { baseOf, gatewayOf, ipv4Number } from '../../base/ipv4.ts'
@@ -200,7 +200,7 @@ export function buildPlaneBase(inputs: PlaneInputs): PlaneBase | undefined {
       [...networks.values()].some(isEncrypted) ||
       peers.some(({ isCarried }) => isCarried === true) ||
       inputs.carries?.() === true,
-    ...(needsIpv6(networks) ? { ipv6Prefix: ipv6PrefixOf(cluster.id) } : {}),
+    ...(needsIpv6(networks) ? { ipv6Prefix: deriveIpv6Prefix(cluster.id) } : {}),
     notes,
   }
 }

@@ -28,7 +28,7 @@ import type { LinkAddress, Route } from '../netlink/rtnetlink/route.ts'
 import type { NetlinkSocket } from '../netlink/socket.ts'
 import type { ForeignAddress } from './conflicts.ts'
 import { difference } from './difference.ts'
-import { ipv6Of } from '../../store/ipv6.ts'
+import { toIpv6Address } from '../../store/ipv6.ts'
 import { kernelNames, bridgeMac, nodeMac } from '../../host/kernel-names.ts'
 import type { DesiredPlane, WireguardPeers } from './desired-plane.ts'
 
@@ -125,7 +125,7 @@ export async function ensureAddresses(
 ): Promise<number> {
   const { gateway, tunnelAddress, ipv6Prefix } = desired
   const ipv6 = (address: string): string[] =>
-    ipv6Prefix === undefined ? [] : [`${ipv6Of(ipv6Prefix, address)}/${IPV6_ALL}`]
+    ipv6Prefix === undefined ? [] : [`${toIpv6Address(ipv6Prefix, address)}/${IPV6_ALL}`]
   const bits = desired.subnet.split('/')[1] ?? '32'
   const hostPrefixes = (address: string): string[] => [`${address}/32`, ...ipv6(address)]
   // Masqueraded packets take the address of their device, and replies to the tunnel address only

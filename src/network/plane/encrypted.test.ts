@@ -6,7 +6,7 @@
 import { basename, dirname } from 'node:path'
 import { at } from '../../base/assert.ts'
 import { kernelTest } from '../netlink/testing/sandbox.ts'
-import { ipv6Of } from '../../store/ipv6.ts'
+import { toIpv6Address } from '../../store/ipv6.ts'
 import { kernelNames } from '../../host/kernel-names.ts'
 import { CLIENT_ADDRESS, Overlay } from './testing/overlay.ts'
 
@@ -44,7 +44,7 @@ N`)
     t.true(crossed() > 0, 'unencrypted overlay traffic crosses the switch')
 
     const prefix = overlay.desired(n1).ipv6Prefix ?? ''
-    const toIpv6 = (address: string): string => ipv6Of(prefix, address)
+    const toIpv6 = (address: string): string => toIpv6Address(prefix, address)
     t.is(await overlay.askAsync(s1.netns, s2.address), `s2 ${s1.address}`)
     t.is(await overlay.askAsync(s2.netns, s1.address), `s1 ${s2.address}`)
     t.is(await overlay.askAsync(s1.netns, toIpv6(s2.address)), `s2 ${toIpv6(s1.address)}`)

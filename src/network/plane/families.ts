@@ -1,5 +1,5 @@
 /** Converts the plane's addresses to IPv4 or IPv6. This module is pure. */
-import { ipv6Of, ipv6RangeOf } from '../../store/ipv6.ts'
+import { toIpv6Address, toIpv6Range } from '../../store/ipv6.ts'
 import type { PlaneFamily } from './plane-elements.ts'
 import type { DesiredPlane } from './desired-plane.ts'
 
@@ -15,7 +15,9 @@ export function addressInFamily(
   address: string,
 ): string {
   const { ipv6Prefix } = desired
-  return family === 'ipv4' || ipv6Prefix === undefined ? address : ipv6Of(ipv6Prefix, address)
+  return family === 'ipv4' || ipv6Prefix === undefined
+    ? address
+    : toIpv6Address(ipv6Prefix, address)
 }
 
 /**
@@ -23,11 +25,13 @@ export function addressInFamily(
  * through another device, such as the tunnel, unless the address is link-local.
  */
 export function encryptedHop(desired: DesiredPlane, family: PlaneFamily, address: string): string {
-  return family === 'ipv6' ? ipv6Of('fe80::', address) : addressInFamily(desired, family, address)
+  return family === 'ipv6'
+    ? toIpv6Address('fe80::', address)
+    : addressInFamily(desired, family, address)
 }
 
 /** Converts a plane range to the given family. */
 export function rangeInFamily(desired: DesiredPlane, family: PlaneFamily, range: string): string {
   const { ipv6Prefix } = desired
-  return family === 'ipv4' || ipv6Prefix === undefined ? range : ipv6RangeOf(ipv6Prefix, range)
+  return family === 'ipv4' || ipv6Prefix === undefined ? range : toIpv6Range(ipv6Prefix, range)
 }

@@ -14,7 +14,7 @@ import { kernelTest } from '../netlink/testing/sandbox.ts'
 import type { Sandbox } from '../netlink/testing/sandbox.ts'
 import { NftablesBalancer } from '../nftables/balancer.ts'
 import { desiredServers } from '../servers/desired-servers.ts'
-import { ipv6Of } from '../../store/ipv6.ts'
+import { toIpv6Address } from '../../store/ipv6.ts'
 import { kernelNames } from '../../host/kernel-names.ts'
 import { CLIENT_ADDRESS_6, Overlay } from './testing/overlay.ts'
 import type { OverlayTask } from './testing/overlay.ts'
@@ -71,7 +71,7 @@ kernelTest(
     for (const report of await overlay.apply()) t.deepEqual(report.faults, [])
     await balance(t, sandbox, overlay)
     const prefix = overlay.desired(n1).ipv6Prefix ?? ''
-    const toIpv6 = (address: string): string => ipv6Of(prefix, address)
+    const toIpv6 = (address: string): string => toIpv6Address(prefix, address)
     const w1 = at(tasks, 0)
     const answers = (netns: string, host: string, port: number): string[] => {
       const all = Array.from({ length: REQUEST_COUNT }, () => overlay.ask(netns, host, port))

@@ -6,7 +6,7 @@ import { createHash } from 'node:crypto'
 import { isIPv6 } from 'node:net'
 import type { TouchedElement } from '../nft/mirrored-table.ts'
 import type { SetElement, SetType } from '../nft/set-element.ts'
-import { ipv6Of } from '../../store/ipv6.ts'
+import { toIpv6Address } from '../../store/ipv6.ts'
 import { ipv4Text, mergedRanges } from '../../base/ipv4.ts'
 import { ENCRYPTED, encryptedMark } from './desired-plane.ts'
 import type { PlaneNetwork, PlaneTask, DesiredPlane } from './desired-plane.ts'
@@ -210,5 +210,5 @@ function addressConverter(
   family: PlaneFamily,
 ): (ipv4: string) => string {
   if (family === 'ipv4' || ipv6Prefix === undefined) return (ipv4) => ipv4
-  return (ipv4) => ipv6Of(ipv6Prefix, ipv4)
+  return (ipv4) => toIpv6Address(ipv6Prefix, ipv4)
 }

@@ -15,7 +15,7 @@ import { decodeForwardingEntry } from '../netlink/rtnetlink/neighbour.ts'
 import { kernelTest } from '../netlink/testing/sandbox.ts'
 import { netnsHost } from '../testing/netns-sockets.ts'
 import { chooseDriver, probeCapabilities } from './capabilities.ts'
-import { ipv6Of } from '../../store/ipv6.ts'
+import { toIpv6Address } from '../../store/ipv6.ts'
 import { kernelNames, taskMac } from '../../host/kernel-names.ts'
 import { Plane } from './plane.ts'
 import { CLIENT_ADDRESS, Overlay } from './testing/overlay.ts'
@@ -244,7 +244,7 @@ kernelTest(
     for (const task of [a1, b1, a2, m1]) await overlay.serve(task.netns, task.id)
     await overlay.serve(n1.netns, 'n1', 2222)
     const prefix = overlay.desired(n1).ipv6Prefix ?? ''
-    const toIpv6 = (address: string): string => ipv6Of(prefix, address)
+    const toIpv6 = (address: string): string => toIpv6Address(prefix, address)
     t.is(overlay.ask(a1.netns, toIpv6(a2.address)), `a2 ${toIpv6(a1.address)}`)
     t.is(overlay.ask(a2.netns, toIpv6(m1.address)), `m1 ${toIpv6(a2.address)}`)
     t.is(overlay.ask(a1.netns, toIpv6(m1.address)), `m1 ${toIpv6(a1.address)}`)

@@ -13,13 +13,13 @@ import {
   writeTo,
 } from '../../store/testing/fixtures.ts'
 import type { Action, Draft } from '../../store/transactions/transaction.ts'
-import { ipv6Of, ipv6PrefixOf } from '../../store/ipv6.ts'
+import { toIpv6Address, deriveIpv6Prefix } from '../../store/ipv6.ts'
 import type { VirtualServer } from '../ports.ts'
 import { desiredServers } from './desired-servers.ts'
 
 const OPTIONS = { nodeId: 'here', listenAddress: '0.0.0.0', hasIpv6: true }
-const PREFIX = ipv6PrefixOf(clusterDraft().id)
-const TASK_IPV6 = ipv6Of(PREFIX, '10.0.0.2')
+const PREFIX = deriveIpv6Prefix(clusterDraft().id)
+const TASK_IPV6 = toIpv6Address(PREFIX, '10.0.0.2')
 
 /** A store with one IPv6 network, one IPv4-only network, and the service `web` on the first. */
 class Fixture {
@@ -111,7 +111,7 @@ test('a virtual address has an IPv6 counterpart on networks with IPv6', (t) => {
   const fixture = new Fixture([], ['four', 'six'])
   fixture.task('a', ['four', 'six'])
   t.deepEqual(fixture.describe('web/four'), ['10.9.0.2 → a 10.0.0.2 4'])
-  const virtual = ipv6Of(PREFIX, '10.9.0.2')
+  const virtual = toIpv6Address(PREFIX, '10.9.0.2')
   t.deepEqual(fixture.describe('web/six'), [
     '10.9.0.2 → a 10.0.0.2 4',
     `${virtual} → a ${TASK_IPV6} 4`,

@@ -10,7 +10,7 @@
  * their IPv4 addresses, so that IPv4-only programs are still reachable over IPv6.
  */
 import { isIPv6 } from 'node:net'
-import { hasIpv6, ipv6Of, ipv6PrefixOf, isIpv6Network } from '../../store/ipv6.ts'
+import { hasIpv6, toIpv6Address, deriveIpv6Prefix, isIpv6Network } from '../../store/ipv6.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { ANY_ADDRESS, isLoopbackAddress } from '../ports.ts'
@@ -48,7 +48,7 @@ export function virtualInIpv6(
   const prefix = prefixOf(context.store)
   if (prefix === undefined || !isIpv6Network(context.store.get('networks', networkId)))
     return undefined
-  const address = ipv6Of(prefix, server.address)
+  const address = toIpv6Address(prefix, server.address)
   const backends = inIpv6(context, server.backends)
   return { ...server, id: `${server.id}${SUFFIX}`, address, backends }
 }
@@ -60,11 +60,11 @@ function inIpv6({ store, tasks }: Ipv6Context, backends: readonly Backend[]): re
   const ipv6Tasks = new Set(tasks.filter((task) => hasIpv6(store, task)).map(({ id }) => id))
   return backends.map((backend) => {
     if (!ipv6Tasks.has(backend.taskId) || isLoopbackAddress(backend.address)) return backend
-    return { ...backend, address: ipv6Of(prefix, backend.address) }
+    return { ...backend, address: toIpv6Address(prefix, backend.address) }
   })
 }
 
 function prefixOf(store: StoreView): string | undefined {
   const cluster = store.cluster()
-  return cluster === undefined ? undefined : ipv6PrefixOf(cluster.id)
+  return cluster === undefined ? undefined : deriveIpv6Prefix(cluster.id)
 }

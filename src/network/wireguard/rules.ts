@@ -8,7 +8,7 @@
  * - Tasks use the MTU of the unencrypted overlay, so the TCP MSS is clamped to the smaller MTU.
  */
 import { kernelNames } from '../../host/kernel-names.ts'
-import { ipv6RangeOf } from '../../store/ipv6.ts'
+import { toIpv6Range } from '../../store/ipv6.ts'
 import { countRules, digestOf, tableScript } from '../nft/table-rules.ts'
 import type { RuledTable, TableRules } from '../nft/table-rules.ts'
 import type { PlanePeer, DesiredPlane } from '../plane/desired-plane.ts'
@@ -74,6 +74,6 @@ function sourceRules(
 ): string {
   const ipv4 = `ip saddr { ${ranges.join(', ')} } ${verdict}`
   if (ipv6Prefix === undefined) return ipv4
-  const ipv6Ranges = ranges.map((range) => ipv6RangeOf(ipv6Prefix, range))
+  const ipv6Ranges = ranges.map((range) => toIpv6Range(ipv6Prefix, range))
   return `${ipv4}; ip6 saddr { ${ipv6Ranges.join(', ')} } ${verdict}`
 }

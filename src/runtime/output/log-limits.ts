@@ -1,6 +1,6 @@
 /** How much of a task's log is kept, according to the log options `max-size` and `max-file`. */
 import { parseUint } from '../../formats/quantity.ts'
-import { logBytesMax } from '../../store/specs/log-driver.ts'
+import { maxLogBytes } from '../../store/specs/log-driver.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'
 
 /** The limit if `max-size` is not set. An unbounded log could fill a flash card. */
@@ -34,7 +34,7 @@ export interface LogLimits {
 
 /** Invalid options are ignored. The API has already warned about them. */
 export function logLimits(driver: TaskSpec['LogDriver']): LogLimits {
-  const requestedBytes = logBytesMax(driver)
+  const requestedBytes = maxLogBytes(driver)
   const totalBytes = requestedBytes || TOTAL_BYTES_DEFAULT
   const requestedFiles = parseUint(driver?.Options?.['max-file'] ?? '')
   const files = Math.max(FILES_MIN, requestedFiles || (requestedBytes ? 1 : FILES_DEFAULT))

@@ -14,7 +14,7 @@ export function logDriverOf({ spec, logDriver }: Pick<Task, 'spec' | 'logDriver'
  * The size limit of a task's log in bytes: `max-file` files of `max-size`.
  * Returns undefined if `max-size` is not set, and NaN if an option is not valid.
  */
-export function logBytesMax(driver: LogDriver): number | undefined {
+export function maxLogBytes(driver: LogDriver): number | undefined {
   const { 'max-size': size, 'max-file': files = '1' } = driver?.Options ?? {}
   if (size === undefined || size === '-1') return undefined
   const bytes = parseBytes(size) * parseUint(files)

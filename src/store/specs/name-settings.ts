@@ -7,7 +7,7 @@ import { isIP } from 'node:net'
 import { SwarmError } from '../../base/errors.ts'
 import type { ContainerSpec } from './spec.ts'
 
-/** Longest part of a value that an error quotes, in characters. */
+/** Maximum number of characters of a value that an error message quotes. */
 const QUOTED_MAX = 100
 
 /** Whether `text` has no line breaks or other control characters, except for tabs. */
@@ -20,7 +20,7 @@ function isNameserver(text: string): boolean {
   return isIP(text.replace(/#\d{1,5}$/, '')) !== 0
 }
 
-/** `hostname` as a single word: white space and control characters become hyphens. */
+/** Makes `hostname` a single word by replacing white space and control characters with hyphens. */
 export function safeHostname(hostname: string): string {
   return hostname.replaceAll(/[\s\p{Cc}]/gu, '-')
 }
@@ -31,8 +31,8 @@ export function safeHostname(hostname: string): string {
  * @throws INVALID_ARGUMENT naming the first bad value
  */
 export function assertNameSettings(spec: ContainerSpec, before?: ContainerSpec): void {
-  const known = new Set(before === undefined ? [] : findProblems(before))
-  const problem = findProblems(spec).find((candidate) => !known.has(candidate))
+  const existingProblems = new Set(before === undefined ? [] : findProblems(before))
+  const problem = findProblems(spec).find((candidate) => !existingProblems.has(candidate))
   if (problem !== undefined) throw new SwarmError('INVALID_ARGUMENT', problem)
 }
 

@@ -11,7 +11,7 @@ import { SwarmError, errorText, isSwarmError } from '../../../base/errors.ts'
 import type { Logger } from '../../../base/log.ts'
 import { LatestTask } from '../../../base/latest-task.ts'
 import type { Images } from '../../../image/ports.ts'
-import { reportText } from '../../../store/report-limits.ts'
+import { truncateReportText } from '../../../store/report-limits.ts'
 import type { ImageCopy } from '../../../store/tables/image-copies.ts'
 import type { Proposer } from '../../../store/transactions/transaction.ts'
 import type { StoreView } from '../../../store/view.ts'
@@ -181,7 +181,7 @@ export class ImageReplicator {
       this.#stop.signal.throwIfAborted()
       log.debug({ image, err: errorText(error) }, 'cannot fetch image copy yet')
       const isFull = isSwarmError(error, 'STORAGE_FULL')
-      return { state: isFull ? 'full' : 'wanted', message: reportText(errorText(error)) }
+      return { state: isFull ? 'full' : 'wanted', message: truncateReportText(errorText(error)) }
     } finally {
       this.#fetching = undefined
     }

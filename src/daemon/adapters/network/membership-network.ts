@@ -19,7 +19,7 @@ import type { Programmed } from '../../../network/drain/progress.ts'
 import type { Drained } from '../../../network/servers/drained.ts'
 import { LayeredBalancer } from '../../../network/layered-balancer.ts'
 import { NetworkReconciler } from '../../../network/network.ts'
-import { ipv6Of } from '../../../store/ipv6.ts'
+import { toIpv6Address } from '../../../store/ipv6.ts'
 import { gatewayOf } from '../../../base/ipv4.ts'
 import type { Plane } from '../../../network/plane/plane.ts'
 import { PlaneReconciler } from '../../../network/plane/plane-reconciler.ts'
@@ -232,7 +232,7 @@ export class MembershipNetwork {
         log,
         ipv6Of: (address) => {
           const prefix = kernel.reconciler.desired?.ipv6Prefix
-          return prefix === undefined ? undefined : ipv6Of(prefix, address)
+          return prefix === undefined ? undefined : toIpv6Address(prefix, address)
         },
       },
       { nodeId, hasVirtualAddresses: true, routed: true },

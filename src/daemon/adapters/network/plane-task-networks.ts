@@ -7,7 +7,7 @@ import type { TaskNetworking, TaskNetworks } from '../../../runtime/executor.ts'
 import { cannotEncrypt } from '../../../runtime/cannot-encrypt.ts'
 import { SwarmError } from '../../../base/errors.ts'
 import type { Native } from '../../../host/addon.ts'
-import { ipv6Of } from '../../../store/ipv6.ts'
+import { toIpv6Address } from '../../../store/ipv6.ts'
 import { TaskLinks } from '../../../network/plane/task-links.ts'
 import type { VethEnd, TaskLink } from '../../../network/plane/task-links.ts'
 
@@ -103,6 +103,11 @@ function buildLink(networking: TaskNetworking, plane: TaskPlane): TaskLink {
     extras,
     ...(ipv6Prefix === undefined || hasIpv6 !== true
       ? {}
-      : { ipv6: { address: ipv6Of(ipv6Prefix, address), gateway: ipv6Of(ipv6Prefix, gateway) } }),
+      : {
+          ipv6: {
+            address: toIpv6Address(ipv6Prefix, address),
+            gateway: toIpv6Address(ipv6Prefix, gateway),
+          },
+        }),
   }
 }

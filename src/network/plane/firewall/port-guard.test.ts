@@ -2,7 +2,7 @@
 import { at } from '../../../base/assert.ts'
 import { kernelTest } from '../../netlink/testing/sandbox.ts'
 import { arpFrame, sendFrame, solicitationFrame, udpFrame } from '../../testing/raw-frames.ts'
-import { ipv6Of } from '../../../store/ipv6.ts'
+import { toIpv6Address } from '../../../store/ipv6.ts'
 import { kernelNames, bridgeMac, taskMac, vethName } from '../../../host/kernel-names.ts'
 import { Overlay } from '../testing/overlay.ts'
 import type { OverlayTask } from '../testing/overlay.ts'
@@ -52,19 +52,23 @@ kernelTest('a task can only send from its own MAC and IP addresses', async (t, s
       const ends = { fromMac: macOf(spoofer), toMac, from, to: gateway }
       sendFrame(spoofer.netns, arpFrame(ends, macOf(spoofer)))
       sendFrame(spoofer.netns, arpFrame({ ...ends, fromMac: macOf(victim) }, macOf(victim)))
-      const ends6 = { ...ends, from: ipv6Of(ipv6Prefix, from), to: ipv6Of(ipv6Prefix, gateway) }
+      const ends6 = {
+        ...ends,
+        from: toIpv6Address(ipv6Prefix, from),
+        to: toIpv6Address(ipv6Prefix, gateway),
+      }
       sendFrame(spoofer.netns, solicitationFrame(ends6, macOf(spoofer)))
     }
     // The legitimate packet goes last. Once it arrives, all earlier ones have been processed.
     send(macOf(spoofer), spoofer.address)
   }
 
-  const before = [victim.address, ipv6Of(ipv6Prefix, victim.address)].map(entries)
+  const before = [victim.address, toIpv6Address(ipv6Prefix, victim.address)].map(entries)
   sendForgeries()
   t.is(seen(), 1, 'only the packet with the real source address arrives')
   t.is(entries(unassigned), '')
-  t.is(entries(ipv6Of(ipv6Prefix, unassigned)), '')
-  t.deepEqual([victim.address, ipv6Of(ipv6Prefix, victim.address)].map(entries), before)
+  t.is(entries(toIpv6Address(ipv6Prefix, unassigned)), '')
+  t.deepEqual([victim.address, toIpv6Address(ipv6Prefix, victim.address)].map(entries), before)
   t.true(portOf(victim).includes(vethName(victim.id)), "the MAC address stays on the victim's port")
   await overlay.serve(victim.netns, 'victim')
   t.is(overlay.ask(server.netns, victim.address), `victim ${server.address}`)
@@ -74,7 +78,7 @@ kernelTest('a task can only send from its own MAC and IP addresses', async (t, s
   sendForgeries()
   t.true(seen() > 2, 'spoofed packets arrive without the guard')
   t.not(entries(unassigned), '')
-  t.not(entries(ipv6Of(ipv6Prefix, unassigned)), '')
+  t.not(entries(toIpv6Address(ipv6Prefix, unassigned)), '')
   t.true(portOf(victim).includes(vethName(victim.id)), 'ports still do not learn addresses')
   node.plane.forget()
   for (const report of await overlay.apply()) t.deepEqual(report.faults, [])

@@ -16,7 +16,7 @@
  */
 import { vethName } from '../../../host/kernel-names.ts'
 import type { KernelNames } from '../../../host/kernel-names.ts'
-import { ipv6Of } from '../../../store/ipv6.ts'
+import { toIpv6Address } from '../../../store/ipv6.ts'
 import type { NftTarget } from '../../nft/kernel-rules.ts'
 import { MirroredTable } from '../../nft/mirrored-table.ts'
 import type { SetElement, SetType } from '../../nft/set-element.ts'
@@ -126,7 +126,9 @@ function guardElements(desired: GuardedState): Readonly<Record<GuardSet, readonl
     macs: ports.map(({ name, macAddress }) => ({ key: [name, macAddress] })),
     senders: ports.map(({ name, macAddress, address }) => ({ key: [name, macAddress, address] })),
     senders6: ports.flatMap(({ name, macAddress, address }) =>
-      ipv6Prefix === undefined ? [] : [{ key: [name, macAddress, ipv6Of(ipv6Prefix, address)] }],
+      ipv6Prefix === undefined
+        ? []
+        : [{ key: [name, macAddress, toIpv6Address(ipv6Prefix, address)] }],
     ),
   }
 }

@@ -28,7 +28,7 @@ import {
 import type { Action, Draft } from '../../../store/transactions/transaction.ts'
 import { SYSTEM_PATH } from '../../../base/testing/system-path.ts'
 import type { Sandbox } from '../../netlink/testing/sandbox.ts'
-import { ipv6Of } from '../../../store/ipv6.ts'
+import { toIpv6Address } from '../../../store/ipv6.ts'
 import { kernelNames } from '../../../host/kernel-names.ts'
 import { PacketCarrier } from '../../carrier/packet-carrier.ts'
 import type { RemoteConnection } from '../../ports.ts'
@@ -138,7 +138,12 @@ export class Overlay implements AsyncDisposable {
       isGuarded: true,
       ...(prefix === undefined
         ? {}
-        : { ipv6: { address: ipv6Of(prefix, address), gateway: ipv6Of(prefix, desired.gateway) } }),
+        : {
+            ipv6: {
+              address: toIpv6Address(prefix, address),
+              gateway: toIpv6Address(prefix, desired.gateway),
+            },
+          }),
     })
     const task = { id, node, netns, address }
     this.#tasks.push(task)
