@@ -53,7 +53,7 @@ class Cluster {
       { store, slices: new TimeSlices(systemClock) },
       { nodeId: 'n0', hasVirtualAddresses: true, routed: true },
     )
-    store.onCommit((commit) => names.noteCommit(commit))
+    store.onCommit((commit) => names.onStoreCommit(commit))
     return names
   }
 

@@ -227,5 +227,5 @@ kernelTest("a missing parent device is reported in the task's status (long)", as
     const [task] = (await api(first.socket, 'GET', `/tasks?filters=${filters}`)) as TaskJson[]
     return task?.Status.Err
   })
-  t.regex(error, /device "eth7": does not exist; check the network's parent option/)
+  t.regex(error, /device "eth7" does not exist; check the network's parent option/)
 })

@@ -10,7 +10,7 @@ import { firstMissing, testUnless } from '../../src/base/testing/needs.ts'
 import { rawSocket, netnsHost } from '../../src/network/testing/netns-sockets.ts'
 import { LOOPBACK_STAGE } from '../../src/network/conformance/conformance-peers.ts'
 import type { TestHost } from '../../src/network/conformance/conformance-peers.ts'
-import { IPPROTO_SCTP, askBySctp, serveSctp } from '../../src/network/testing/sctp.ts'
+import { IPPROTO_SCTP, requestOverSctp, serveSctp } from '../../src/network/testing/sctp.ts'
 import { skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
 import { docker } from '../harness/docker.ts'
@@ -364,7 +364,7 @@ kernelTest("SCTP works through every host's published port over IPv4 and IPv6", 
     const seen = new Set<string>()
     for (let index = 0; index < 8 * NODES; index += 1) {
       const host = addresses[index % NODES] ?? ''
-      const [first = '', second = ''] = await askBySctp(client, 30_000 + index, {
+      const [first = '', second = ''] = await requestOverSctp(client, 30_000 + index, {
         host,
         port: PORT.sctp,
       })

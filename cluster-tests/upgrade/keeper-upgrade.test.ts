@@ -10,7 +10,7 @@ import { identifyProcess } from '../../src/host/process-identity.ts'
 import { defined } from '../../src/base/assert.ts'
 import { silentLogger } from '../../src/base/log.ts'
 import { firstMissing, testUnless } from '../../src/base/testing/needs.ts'
-import { ask, data } from '../../src/network/dns/testing/fixture.ts'
+import { sendQuery, data } from '../../src/network/dns/testing/fixture.ts'
 import { loadNative } from '../../src/host/addon.ts'
 import { lockDataDirectory } from '../../src/daemon/data-directory/data-lock.ts'
 import { Keeper, connectToKeeper, stopKeeper } from '../../src/host/keeper/keeper.ts'
@@ -73,7 +73,8 @@ testUnless(missing).serial(
     const locked = await open(directory)
     closeSync(await locked.listen(`unix ${socket}`))
     await locked.close()
-    const lookUp = async (): Promise<unknown> => data(await ask(resolver, CALLER, { name: 'web' }))
+    const lookUp = async (): Promise<unknown> =>
+      data(await sendQuery(resolver, CALLER, { name: 'web' }))
     t.deepEqual(
       await lookUp(),
       [WEB_ADDRESS],

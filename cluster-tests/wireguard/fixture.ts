@@ -33,11 +33,11 @@ export class WireguardFixture {
     // A guest has no udev to create the device file.
     sh('modprobe tun')
     const netns = freshNamespace()
-    const anotherNetns = (): Promise<string> => Promise.resolve(freshNamespace())
+    const addNetns = (): Promise<string> => Promise.resolve(freshNamespace())
     const run = (command: string): string => within(netns, command)
     return new WireguardFixture(
       native,
-      await Overlay.create({ native, netns, anotherNetns, run }, 2),
+      await Overlay.create({ native, netns, addNetns, run }, 2),
       netns,
     )
   }
@@ -52,7 +52,7 @@ export class WireguardFixture {
       log: silentLogger,
       links: { linkTo: () => 'direct', meteredMs: () => 0, onChange: () => () => {} },
       openEcho: (address, onAnswer) => openEcho(this.#native, { address, netns }, onAnswer),
-      swapKeys: (to, key) => Promise.resolve(this.#paths.get(to)?.answer(id, key) ?? ''),
+      exchangeKeys: (to, key) => Promise.resolve(this.#paths.get(to)?.answer(id, key) ?? ''),
       changed: () => void this.apply(node),
     })
     this.#paths.set(id, paths)

@@ -14,7 +14,7 @@ import type { SwarmContext } from '../api/ports.ts'
 import type { Reply } from '../api/http/reply.ts'
 import { SwarmError, isSwarmError } from '../base/errors.ts'
 import type { Duplex as MeshStream, Mesh } from '../mesh/ports.ts'
-import { streamOfConnection } from '../network/userspace/remote-stream.ts'
+import { toDuplex } from '../network/userspace/remote-stream.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import { isTerminal } from '../store/tables/tasks.ts'
 import type { StoreView } from '../store/view.ts'
@@ -73,7 +73,7 @@ export class RelayListener implements Disposable {
     if (this.#isClosed || server === undefined) {
       throw new SwarmError('UNAVAILABLE', 'containers: the daemon is starting or stopping')
     }
-    const connection = streamOfConnection(stream)
+    const connection = toDuplex(stream)
     this.#streams.add(stream)
     try {
       server.accept(connection, caller.data)

@@ -12,7 +12,7 @@ import type { Reply } from '../api/http/reply.ts'
 import { FRAMED_TYPE, completeFrames } from '../api/http/stream-frames.ts'
 import { SwarmError, isSwarmError } from '../base/errors.ts'
 import type { Duplex as MeshStream } from '../mesh/ports.ts'
-import { streamOfConnection } from '../network/userspace/remote-stream.ts'
+import { toDuplex } from '../network/userspace/remote-stream.ts'
 
 /** Loaded without `import`, for the reason given in `api/http/http-server.ts`. */
 const { request: httpRequest } = process.getBuiltinModule('node:http')
@@ -28,7 +28,7 @@ const HOP_BY_HOP_HEADERS = new Set([
 
 /** Takes ownership of `stream`. @throws UNAVAILABLE, or the error that the other node sent */
 export async function relayRequest(stream: MeshStream, request: RemoteRequest): Promise<Reply> {
-  const connection = streamOfConnection(stream)
+  const connection = toDuplex(stream)
   const { signal } = request
   const cancel = (): void => {
     // A session that has ended in both directions closes by itself once its last input is sent.

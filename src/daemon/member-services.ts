@@ -20,7 +20,7 @@ import type { AttachedServices } from '../cluster/swarm.ts'
 import type { Images } from '../image/ports.ts'
 import { PACKETS_METHOD } from '../network/carrier/packet-carrier.ts'
 import { DrainBarrier } from '../network/drain/drain-barrier.ts'
-import { PROGRAMMED_METHOD, ProgrammedServer } from '../network/drain/drain-request.ts'
+import { PROGRAMMED_METHOD, ProgressServer } from '../network/drain/drain-request.ts'
 import { DIAL_METHOD, DialServer, StreamDialer } from '../network/remote-dial.ts'
 import type { OverlayPath } from '../network/underlay.ts'
 import { KEYS_METHOD } from '../network/wireguard/wireguard-paths.ts'
@@ -89,7 +89,7 @@ export class MemberServices implements AttachedServices {
     const shared = { store, proposer, clock, random, log }
     const links = new MeshPeerLinks(mesh)
     const own = () => this.#network?.programmed
-    const programmed = new ProgrammedServer({ clock, own })
+    const programmed = new ProgressServer({ clock, own })
     mesh.handle(PROGRAMMED_METHOD, (body) => programmed.answer(body))
     this.#drainBarrier = new DrainBarrier({ store, clock, log, own, peers: links })
     this.agent = new Agent(
@@ -138,19 +138,19 @@ export class MemberServices implements AttachedServices {
    */
   #registerNetworkHandlers(
     mesh: SwarmMember['mesh'],
-  ): Pick<MembershipNetworkComponents, 'openPackets' | 'swapKeys'> {
+  ): Pick<MembershipNetworkComponents, 'openPackets' | 'exchangeKeys'> {
     mesh.handleStream(PACKETS_METHOD, async (_header, stream) => {
       if (this.#network === undefined)
         throw new SwarmError('UNAVAILABLE', 'packets: the network has not started yet')
       await this.#network.accept(stream.nodeId, stream)
     })
     mesh.handle(KEYS_METHOD, (key, from) =>
-      Promise.resolve(this.#network?.swapKeys(from, key) ?? ''),
+      Promise.resolve(this.#network?.exchangeKeys(from, key) ?? ''),
     )
     return {
       openPackets: (to, signal) =>
         mesh.openStream(to, PACKETS_METHOD, {}, { signal, timeoutMs: PACKETS_TIMEOUT_MS }),
-      swapKeys: (to, key) => mesh.request(to, KEYS_METHOD, key),
+      exchangeKeys: (to, key) => mesh.request(to, KEYS_METHOD, key),
     }
   }
 

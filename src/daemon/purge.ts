@@ -56,7 +56,7 @@ export async function purgeNode(components: Components, options: PurgeOptions): 
     for (const name of ['swarm', 'images/blobs']) await remove(join(dataDirectory, name))
     await using kernel = await HostKernel.probe({ ...components, swarm }, options)
     // The membership is damaged, or an earlier purge was interrupted.
-    if (nodeId === '') nodeId = (await kernel.claimant()) ?? ''
+    if (nodeId === '') nodeId = (await kernel.claimedNodeId()) ?? ''
     const parts = { ...components, networks: kernel.taskNetworks, copyLayers }
     const executor = await chooseExecutor(parts, { dataDirectory, swarm, isolation: 'chroot' })
     // Do not rely on the executor for this: the container runtime may have been uninstalled.

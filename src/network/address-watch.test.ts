@@ -21,14 +21,14 @@ function createFixture() {
   const unsubscribe = watch.onChange(() => reported.push(host.addresses.join(' ')))
   const setAddresses = (...addresses: string[]): void => {
     host.addresses = addresses
-    watch.noteEvent()
+    watch.scheduleCheck()
   }
   return { clock, host, watch, reported, unsubscribe, setAddresses }
 }
 
 test('a burst of events causes one check, and only real changes are reported', async (t) => {
   const { clock, host, watch, reported, unsubscribe, setAddresses } = createFixture()
-  for (let count = 0; count < 100; count += 1) watch.noteEvent()
+  for (let count = 0; count < 100; count += 1) watch.scheduleCheck()
   await clock.advance(COALESCE_MS)
   t.deepEqual([host.reads, reported], [2, []])
   setAddresses('192.0.2.1', '2001:db8::1')
@@ -74,8 +74,8 @@ test('a disposed watch leaves no timer and reports nothing', async (t) => {
 
 kernelTest('address and link events from the kernel trigger reports', async (t, sandbox) => {
   const read = (): readonly string[] => {
-    const listed = sandbox.run('ip -o addr show up scope global')
-    return [...listed.matchAll(/inet6? ([^/]+)\//g)].map((match) => match[1] ?? '').toSorted()
+    const output = sandbox.run('ip -o addr show up scope global')
+    return [...output.matchAll(/inet6? ([^/]+)\//g)].map((match) => match[1] ?? '').toSorted()
   }
   sandbox.run('ip link add e0 type bridge; ip link set e0 up; ip addr add 192.0.2.1/24 dev e0')
   const load = { type: 'loaded', native: sandbox.native } as const

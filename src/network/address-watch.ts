@@ -41,7 +41,7 @@ export class AddressWatch implements Disposable {
   readonly #listeners = new Set<() => void>()
   #monitor: NetlinkMonitor | undefined
   /** The most recently reported addresses. */
-  #known: string
+  #reported: string
   /** Monotonic times of recent reports, oldest first; at most {@link CHANGES_MAX}. */
   readonly #reportedAtMs: number[] = []
   /** Timer for the next check. */
@@ -49,7 +49,7 @@ export class AddressWatch implements Disposable {
 
   constructor(components: AddressWatchComponents) {
     this.#components = components
-    this.#known = components.read().join(' ')
+    this.#reported = components.read().join(' ')
   }
 
   /**
@@ -82,7 +82,7 @@ export class AddressWatch implements Disposable {
   }
 
   /** Schedules a check because an interface may have changed. */
-  noteEvent(): void {
+  scheduleCheck(): void {
     this.#timer ??= this.#components.clock.after(COALESCE_MS, () => this.#check())
   }
 
@@ -96,7 +96,7 @@ export class AddressWatch implements Disposable {
     const { log } = this.#components
     const options = { protocol: 'route', groups: GROUPS, netns } as const
     this.#monitor = await NetlinkMonitor.open(native, options, {
-      onMessage: () => this.noteEvent(),
+      onMessage: () => this.scheduleCheck(),
       onLost: (error) => {
         const isFatal = error.errno !== 'ENOBUFS' && error.errno !== 'EMSGSIZE'
         if (isFatal)
@@ -104,31 +104,31 @@ export class AddressWatch implements Disposable {
             { err: errorText(error) },
             'stopped watching for address changes; they will be reported late',
           )
-        this.noteEvent()
+        this.scheduleCheck()
       },
     })
     // Catch any change between the first read and the subscription.
-    this.noteEvent()
+    this.scheduleCheck()
   }
 
   #check(): void {
     const { clock, read } = this.#components
     this.#timer = undefined
     const current = read().join(' ')
-    if (current === this.#known) return
+    if (current === this.#reported) return
     const nowMs = clock.monotonicMs()
-    const waitMs = this.#waitMs(nowMs)
+    const waitMs = this.#remainingDelayMs(nowMs)
     if (waitMs > 0) {
       this.#timer = clock.after(waitMs, () => this.#check())
       return
     }
-    this.#known = current
+    this.#reported = current
     this.#reportedAtMs.push(nowMs)
     for (const listener of this.#listeners) listener()
   }
 
   /** Returns how long to delay the next report, and forgets reports outside the window. */
-  #waitMs(nowMs: number): number {
+  #remainingDelayMs(nowMs: number): number {
     const [oldest] = this.#reportedAtMs
     if (oldest === undefined || this.#reportedAtMs.length < CHANGES_MAX) return 0
     const remainingMs = oldest + WINDOW_MS - nowMs

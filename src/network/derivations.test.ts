@@ -14,7 +14,7 @@ import { elementText } from './nft/set-element.ts'
 import {
   encryptedElements,
   memberElements,
-  reachKey,
+  accessKey,
   touchedElements,
 } from './plane/plane-elements.ts'
 import { buildDesiredPlane } from './plane/desired-plane.ts'
@@ -22,15 +22,21 @@ import type { DesiredPlane } from './plane/desired-plane.ts'
 import type { ServerChange, VirtualServer } from './ports.ts'
 import { applyChange } from './servers/server-change.ts'
 import { ServerDerivation } from './servers/server-derivation.ts'
-import { ALIASES, ChangingCluster, HERE, NETWORKS, SERVICES } from './testing/changing-cluster.ts'
-import { anyMoment } from './testing/changing-cluster.ts'
-import type { Moment } from './testing/changing-cluster.ts'
+import {
+  ALIASES,
+  ChangingCluster,
+  LOCAL_NODE,
+  NETWORKS,
+  SERVICES,
+} from './testing/changing-cluster.ts'
+import { anyEventBatch } from './testing/changing-cluster.ts'
+import type { EventBatch } from './testing/changing-cluster.ts'
 import { TimeSlices } from './time-slices.ts'
 import { desiredServers } from './servers/desired-servers.ts'
 import type { LinkState } from './servers/desired-servers.ts'
 
 const OPTIONS = {
-  nodeId: HERE,
+  nodeId: LOCAL_NODE,
   listenAddress: '0.0.0.0',
   hasIpv6: true,
   hasVirtualAddresses: true,
@@ -50,30 +56,30 @@ interface Derivation {
 }
 
 /** Applies cluster changes whenever the derivation offers to yield. */
-class Pauses {
+class PauseSimulator {
   readonly #cluster: ChangingCluster
   /** The changes to apply after each step; undefined means no pause after that step. */
-  #moments: readonly (Moment | undefined)[] = []
+  #batches: readonly (EventBatch | undefined)[] = []
 
   constructor(cluster: ChangingCluster) {
     this.#cluster = cluster
   }
 
-  plan(moments: readonly (Moment | undefined)[]): void {
-    this.#moments = moments
+  plan(batches: readonly (EventBatch | undefined)[]): void {
+    this.#batches = batches
   }
 
   maybeYield(): Promise<void> | undefined {
-    const [moment, ...later] = this.#moments
-    this.#moments = later
-    return moment && Promise.resolve().then(() => this.#cluster.apply(moment))
+    const [batch, ...remaining] = this.#batches
+    this.#batches = remaining
+    return batch && Promise.resolve().then(() => this.#cluster.apply(batch))
   }
 }
 
 const anyHistory = fc.array(
   fc.record({
-    before: fc.array(anyMoment, { maxLength: 4 }),
-    during: fc.array(fc.option(anyMoment, { nil: undefined }), { maxLength: 8 }),
+    before: fc.array(anyEventBatch, { maxLength: 4 }),
+    during: fc.array(fc.option(anyEventBatch, { nil: undefined }), { maxLength: 8 }),
   }),
   { maxLength: 8 },
 )
@@ -81,15 +87,15 @@ const anyHistory = fc.array(
 /**
  * Asserts that the derivation is correct after any history. On failure, fast-check prints the seed.
  */
-async function assertFollows(
-  follow: (cluster: ChangingCluster, slices: Pauses) => Derivation,
+async function assertMatchesFullDerivation(
+  createDerivation: (cluster: ChangingCluster, slices: PauseSimulator) => Derivation,
 ): Promise<void> {
   const property = fc.asyncProperty(anyHistory, async (history) => {
     const cluster = new ChangingCluster()
-    const pauses = new Pauses(cluster)
-    const derivation = follow(cluster, pauses)
+    const pauses = new PauseSimulator(cluster)
+    const derivation = createDerivation(cluster, pauses)
     for (const { before, during } of history) {
-      for (const moment of before) cluster.apply(moment)
+      for (const batch of before) cluster.apply(batch)
       pauses.plan(during)
       await derivation.refresh()
       await derivation.compare()
@@ -127,22 +133,22 @@ class BalancerState {
 }
 
 test('virtual servers stay correct under concurrent changes', async (t) => {
-  await assertFollows((cluster, slices) => {
+  await assertMatchesFullDerivation((cluster, slices) => {
     const { store } = cluster
     const linkTo = (id: string): LinkState => cluster.linkTo(id)
     const sources = { store, slices, linkTo, ownTasks: () => cluster.own }
     const derivation = new ServerDerivation(sources, OPTIONS)
     cluster.follow(derivation)
-    const balanced = new BalancerState()
+    const balancerState = new BalancerState()
     return {
       refresh: async () => {
-        while (cluster.takeChanges()) await balanced.change(await derivation.refresh())
+        while (cluster.takeChanges()) await balancerState.change(await derivation.refresh())
       },
       compare: async () => {
         const fresh = new BalancerState()
         const set = desiredServers({ ...OPTIONS, store, linkTo, own: cluster.own }, OPTIONS)
         await fresh.change({ set, removed: [] })
-        deepEqual(balanced.state(), fresh.state())
+        deepEqual(balancerState.state(), fresh.state())
       },
       size: () => derivation.size,
     }
@@ -162,12 +168,12 @@ function withMemberSets(desired: DesiredPlane | undefined): unknown {
 /** Models the large nftables sets, updating only the touched elements whenever that is enough. */
 class MemberTable {
   texts = new Set<string>()
-  #reach: string | undefined
+  #reachability: string | undefined
 
   apply(desired: DesiredPlane, touched: ReadonlyMap<string, ReadonlySet<string>>): void {
-    const reach = reachKey(desired, 'ipv4')
-    if (reach !== this.#reach) this.texts = memberTexts(desired)
-    this.#reach = reach
+    const reachability = accessKey(desired, 'ipv4')
+    if (reachability !== this.#reachability) this.texts = memberTexts(desired)
+    this.#reachability = reachability
     for (const { set, element, isDesired } of touchedElements(desired, 'ipv4', touched)) {
       const text = `${set} ${elementText(element)}`
       if (isDesired) this.texts.add(text)
@@ -186,15 +192,15 @@ function memberTexts(desired: DesiredPlane): Set<string> {
 }
 
 test('the data plane stays correct under concurrent changes', async (t) => {
-  await assertFollows((cluster, slices) => {
+  await assertMatchesFullDerivation((cluster, slices) => {
     const { store } = cluster
     const relayTo = (id: string): string | undefined => cluster.relayTo(id)
-    const sources = { store, nodeId: HERE, relayTo }
+    const sources = { store, nodeId: LOCAL_NODE, relayTo }
     const derivation = new PlaneDerivation({ ...sources, slices, ownTasks: () => cluster.own })
     cluster.follow({
-      noteCommit: (commit) => derivation.noteCommit(commit),
-      noteOwnTasks: () => derivation.noteOwnTasks(),
-      noteLinks: () => derivation.noteLinks(),
+      onStoreCommit: (commit) => derivation.onStoreCommit(commit),
+      onOwnTasksChanged: () => derivation.onOwnTasksChanged(),
+      onLinksChanged: () => derivation.onLinksChanged(),
     })
     const table = new MemberTable()
     let desired: DesiredPlane | undefined
@@ -246,12 +252,12 @@ function collectAnswers(names: Names, { store }: ChangingCluster): unknown {
 }
 
 test('DNS names stay correct under concurrent changes', async (t) => {
-  await assertFollows((cluster, slices) => {
+  await assertMatchesFullDerivation((cluster, slices) => {
     const sources = { store: cluster.store, ownTasks: () => cluster.own }
     const names = new Names({ ...sources, slices }, OPTIONS)
     cluster.follow({
-      noteCommit: (commit) => (names.noteCommit(commit), true),
-      noteOwnTasks: () => names.noteOwnTasks(),
+      onStoreCommit: (commit) => (names.onStoreCommit(commit), true),
+      onOwnTasksChanged: () => names.onOwnTasksChanged(),
     })
     return {
       refresh: () => names.refresh(),

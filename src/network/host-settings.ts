@@ -43,12 +43,12 @@ export interface HostRecordStore {
 }
 
 /** Returns an in-memory record store, for tests and probes. */
-export function memoryRecord(): HostRecordStore {
-  let kept: HostRecord | undefined
+export function memoryRecordStore(): HostRecordStore {
+  let stored: HostRecord | undefined
   return {
-    read: () => Promise.resolve(kept),
-    write: async (record) => Promise.resolve(void (kept = record)),
-    remove: async () => Promise.resolve(void (kept = undefined)),
+    read: () => Promise.resolve(stored),
+    write: async (record) => Promise.resolve(void (stored = record)),
+    remove: async () => Promise.resolve(void (stored = undefined)),
   }
 }
 
@@ -64,16 +64,16 @@ export class HostSettings {
   readonly #access: SettingAccess
   readonly #store: HostRecordStore
   readonly #queue = new SerialQueue()
-  readonly #unfiltered = new Map<AddressFamily, string>()
+  readonly #filterProblems = new Map<AddressFamily, string>()
 
-  constructor(access: SettingAccess, store: HostRecordStore = memoryRecord()) {
+  constructor(access: SettingAccess, store: HostRecordStore = memoryRecordStore()) {
     this.#access = access
     this.#store = store
   }
 
   /** Warnings for address families in which the host forwards more than containers need. */
   get problems(): readonly string[] {
-    return [...this.#unfiltered.values()]
+    return [...this.#filterProblems.values()]
   }
 
   /** Returns the value, or undefined if this kernel has no such setting. @throws NetlinkError */
@@ -124,7 +124,7 @@ export class HostSettings {
   /** Restores one setting if we changed it. @throws NetlinkError, STORAGE_FULL */
   restoreSetting(name: string): Promise<void> {
     return this.#queue.run(async () => {
-      const record = await this.#record()
+      const record = await this.#readRecord()
       const setting = record?.changed.find((entry) => entry.name === name)
       if (record === undefined || setting === undefined) return
       if ((await this.#access.read(name)) === setting.made) await this.setOwn(name, setting.was)
@@ -138,28 +138,28 @@ export class HostSettings {
   /** Records the node ID that devices and tables are named after. Call it before creating any. */
   claim(nodeId: string): Promise<void> {
     return this.#queue.run(async () => {
-      const record = await this.#record()
+      const record = await this.#readRecord()
       if (record?.nodeId === nodeId) return
       await this.#store.write({ ...(record ?? (await this.#emptyRecord(nodeId))), nodeId })
     })
   }
 
   /** Returns the recorded node ID, even from an earlier boot, or undefined if there is none. */
-  claimant(): Promise<string | undefined> {
+  claimedNodeId(): Promise<string | undefined> {
     return this.#queue.run(async () => (await this.#store.read())?.nodeId || undefined)
   }
 
   /** Whether the record says that we changed this setting. */
   hasChanged(name: string): Promise<boolean> {
     return this.#queue.run(async () => {
-      return (await this.#record())?.changed.some((entry) => entry.name === name) ?? false
+      return (await this.#readRecord())?.changed.some((entry) => entry.name === name) ?? false
     })
   }
 
   /** Restores all settings and deletes the record. @throws NetlinkError, INTERNAL */
   restore(): Promise<void> {
     return this.#queue.run(async () => {
-      const changed = (await this.#record())?.changed ?? []
+      const changed = (await this.#readRecord())?.changed ?? []
       const targets: { readonly name: string; readonly value: string }[] = []
       for (const { name, was, made } of changed.toReversed()) {
         const current = await this.#access.read(name)
@@ -179,30 +179,33 @@ export class HostSettings {
   async #maybeRecord(name: string, value: string): Promise<boolean> {
     const was = await this.#access.read(name)
     if (was === undefined || was === value) return false
-    const record = (await this.#record()) ?? (await this.#emptyRecord(''))
+    const record = (await this.#readRecord()) ?? (await this.#emptyRecord(''))
     const dependents = await this.#dependentChanges(name, { was, value })
     const others = record.changed.filter(
       (entry) => entry.name !== name && !dependents.has(entry.name),
     )
-    const kept = [...dependents.values()].filter((entry) => entry !== undefined)
+    const dependentEntries = [...dependents.values()].filter((entry) => entry !== undefined)
     await this.#store.write({
       ...record,
-      changed: [...others, { name, was, made: value }, ...kept],
+      changed: [...others, { name, was, made: value }, ...dependentEntries],
     })
     return true
   }
 
   /** Installs the forwarding filter if we were the ones to enable forwarding. */
   async #installFilter(family: AddressFamily): Promise<void> {
-    const changed = (await this.#record())?.changed ?? []
+    const changed = (await this.#readRecord())?.changed ?? []
     if (!changed.some(({ name }) => name === FORWARDING[family])) return
     try {
-      await this.#access.filter.install(family, family === 'ipv4' ? routedBefore(changed) : [])
-      this.#unfiltered.delete(family)
+      await this.#access.filter.install(
+        family,
+        family === 'ipv4' ? previouslyForwardingDevices(changed) : [],
+      )
+      this.#filterProblems.delete(family)
     } catch (error) {
       if (!isSwarmError(error)) throw error
       const problem = `this host now routes ${family} between all of its networks`
-      this.#unfiltered.set(
+      this.#filterProblems.set(
         family,
         `${problem}; restrict this in the host firewall: ${errorText(error)}`,
       )
@@ -210,7 +213,7 @@ export class HostSettings {
   }
 
   async #removeFilter(family: AddressFamily): Promise<void> {
-    const wasInstalled = !this.#unfiltered.delete(family)
+    const wasInstalled = !this.#filterProblems.delete(family)
     try {
       await this.#access.filter.remove(family)
     } catch (error) {
@@ -220,7 +223,7 @@ export class HostSettings {
   }
 
   /** Returns the record, without any changes made in another boot or namespace. */
-  async #record(): Promise<HostRecord | undefined> {
+  async #readRecord(): Promise<HostRecord | undefined> {
     const record = await this.#store.read()
     if (record === undefined) return undefined
     const kernel = await this.#access.kernel()
@@ -242,10 +245,10 @@ export class HostSettings {
     const dependents = new Map<string, ChangedSetting | undefined>()
     for (const dependent of await this.#dependentNames(name)) {
       const isRedirects = dependent.endsWith('accept_redirects')
-      const forced = (value: string): string => (isRedirects ? inverse(value) : value)
+      const impliedValue = (value: string): string => (isRedirects ? inverse(value) : value)
       const was = await this.#access.read(dependent)
-      const isWrong = was !== undefined && was !== forced(change.was)
-      const made = forced(change.value)
+      const isWrong = was !== undefined && was !== impliedValue(change.was)
+      const made = impliedValue(change.value)
       dependents.set(dependent, isWrong ? { name: dependent, was, made } : undefined)
     }
     return dependents
@@ -261,7 +264,7 @@ export class HostSettings {
 }
 
 /** Returns the devices that were forwarding IPv4 while host-wide forwarding was off. */
-function routedBefore(changed: readonly ChangedSetting[]): readonly string[] {
+function previouslyForwardingDevices(changed: readonly ChangedSetting[]): readonly string[] {
   return changed.flatMap(({ name, was }) => {
     const [, device] = /^net\/ipv4\/conf\/([^/"]+)\/forwarding$/.exec(name) ?? []
     return device === undefined || device === 'default' || was === '0' ? [] : [device]

@@ -9,7 +9,7 @@ import type {
   ServerChange,
   VirtualServer,
 } from './ports.ts'
-import { changeTo, applyChange } from './servers/server-change.ts'
+import { diffServers, applyChange } from './servers/server-change.ts'
 
 const ROUTED = {
   taskId: 'a',
@@ -33,11 +33,11 @@ const serving = (backend: Omit<Backend, 'weight'>): Backend => ({ ...backend, we
 const draining = (backend: Omit<Backend, 'weight'>): Backend => ({ ...backend, weight: 0 })
 
 /** A fake driver that records its servers and fails on demand. */
-class Recorder implements LoadBalancer {
+class RecordingBalancer implements LoadBalancer {
   readonly name: LoadBalancer['name']
   readonly reason = 'test'
   readonly hasVirtualAddresses: boolean
-  readonly #given = new Map<string, VirtualServer>()
+  readonly #servers = new Map<string, VirtualServer>()
   failures: readonly BalancerFailure[] = []
   error: Error | undefined
 
@@ -47,15 +47,15 @@ class Recorder implements LoadBalancer {
   }
 
   get given(): readonly VirtualServer[] {
-    return [...this.#given.values()]
+    return [...this.#servers.values()]
   }
 
   apply(desired: readonly VirtualServer[]): Promise<readonly BalancerFailure[]> {
-    return this.change(changeTo(this.#given, desired))
+    return this.change(diffServers(this.#servers, desired))
   }
 
   change(change: ServerChange): Promise<readonly BalancerFailure[]> {
-    applyChange(this.#given, change)
+    applyChange(this.#servers, change)
     return this.error === undefined ? Promise.resolve(this.failures) : Promise.reject(this.error)
   }
 
@@ -64,8 +64,12 @@ class Recorder implements LoadBalancer {
   }
 }
 
-function layers(): { kernel: Recorder; userspace: Recorder; layered: LayeredBalancer } {
-  const [kernel, userspace] = [new Recorder('ipvs'), new Recorder('userspace')]
+function createFixture(): {
+  kernel: RecordingBalancer
+  userspace: RecordingBalancer
+  layered: LayeredBalancer
+} {
+  const [kernel, userspace] = [new RecordingBalancer('ipvs'), new RecordingBalancer('userspace')]
   return {
     kernel,
     userspace,
@@ -102,7 +106,7 @@ test('the kernel handles a virtual address even if it has no backends', (t) => {
 })
 
 test('userspace gets every published port but no virtual addresses', async (t) => {
-  const { kernel, userspace, layered } = layers()
+  const { kernel, userspace, layered } = createFixture()
   const virtual = server([], { id: 's/net', protocol: 'any', address: '10.96.0.2', port: 0 })
   const port = server([serving(ROUTED), serving(TUNNELLED)])
   const sctp = server([serving(ROUTED)], { id: 's/sctp', protocol: 'sctp' })
@@ -116,19 +120,19 @@ test('userspace gets every published port but no virtual addresses', async (t) =
 })
 
 test('a kernel failure is reported only if userspace cannot take over', async (t) => {
-  const { kernel, layered } = layers()
+  const { kernel, layered } = createFixture()
   const virtual = server([], { id: 's/net', protocol: 'any', address: '10.96.0.2', port: 0 })
   const port = server([serving(ROUTED)])
   kernel.failures = [virtual, port].map(({ id }) => ({ id, message: 'EINVAL' }))
   t.deepEqual(await layered.apply([virtual, port]), [{ id: 's/net', message: 'EINVAL' }])
   kernel.error = new SwarmError('PERMISSION_DENIED', 'ipvs: EPERM')
   t.deepEqual(await layered.apply([virtual, port]), [{ id: 's/net', message: 'ipvs: EPERM' }])
-  kernel.error = new TypeError('a mistake')
+  kernel.error = new TypeError('programming error')
   await t.throwsAsync(layered.apply([port]), { instanceOf: TypeError })
 })
 
 test('the kernel does not intercept a port that another program is using', async (t) => {
-  const { kernel, userspace, layered } = layers()
+  const { kernel, userspace, layered } = createFixture()
   userspace.failures = [{ id: 's/tcp', message: 'port 80/tcp: EADDRINUSE' }]
   const other = server([serving(ROUTED)], { id: 'o/tcp', port: 81 })
   t.deepEqual(await layered.apply([server([serving(ROUTED)]), other]), userspace.failures)
@@ -136,8 +140,8 @@ test('the kernel does not intercept a port that another program is using', async
 })
 
 test('each driver receives only its part of a change', async (t) => {
-  const { kernel, userspace, layered } = layers()
-  const ids = (driver: Recorder): string[] => driver.given.map(({ id }) => id)
+  const { kernel, userspace, layered } = createFixture()
+  const ids = (driver: RecordingBalancer): string[] => driver.given.map(({ id }) => id)
   await layered.apply([server([serving(ROUTED)]), server([serving(ROUTED)], { id: 'o', port: 81 })])
   t.deepEqual(
     [ids(userspace), ids(kernel)],

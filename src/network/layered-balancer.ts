@@ -21,7 +21,7 @@ import type {
   ServerChange,
   VirtualServer,
 } from './ports.ts'
-import { changeTo, applyChange } from './servers/server-change.ts'
+import { diffServers, applyChange } from './servers/server-change.ts'
 
 interface LayeredComponents {
   readonly kernel: LoadBalancer
@@ -42,7 +42,7 @@ export class LayeredBalancer implements LoadBalancer {
   /** IDs of servers that userspace could not open. */
   #failed: ReadonlySet<string> = new Set()
   /** The most recently logged kernel failures that userspace is covering for. */
-  #hidden = ''
+  #loggedFailures = ''
 
   constructor(components: LayeredComponents) {
     this.#components = components
@@ -53,7 +53,7 @@ export class LayeredBalancer implements LoadBalancer {
   }
 
   apply(desired: readonly VirtualServer[]): Promise<readonly BalancerFailure[]> {
-    return this.change(changeTo(this.#desired, desired))
+    return this.change(diffServers(this.#desired, desired))
   }
 
   async change(change: ServerChange): Promise<readonly BalancerFailure[]> {
@@ -65,7 +65,7 @@ export class LayeredBalancer implements LoadBalancer {
     this.#failed = failed
     const kernelFailures = await this.#changeKernel(touched)
     const isInUserspace = ({ id }: BalancerFailure): boolean => this.#inUserspace.has(id)
-    this.#reportHidden(kernelFailures.filter((failure) => isInUserspace(failure)))
+    this.#logMaskedFailures(kernelFailures.filter((failure) => isInUserspace(failure)))
     return [...failures, ...kernelFailures.filter((failure) => !isInUserspace(failure))]
   }
 
@@ -109,33 +109,33 @@ export class LayeredBalancer implements LoadBalancer {
   }
 
   /** Logs only when the set of failures changes. */
-  #reportHidden(hidden: readonly BalancerFailure[]): void {
-    const text = hidden.map(({ id, message }) => `${id}: ${message}`).join('\n')
-    if (text === this.#hidden) return
-    this.#hidden = text
+  #logMaskedFailures(masked: readonly BalancerFailure[]): void {
+    const text = masked.map(({ id, message }) => `${id}: ${message}`).join('\n')
+    if (text === this.#loggedFailures) return
+    this.#loggedFailures = text
     const { log } = this.#components
     if (text === '') log.info({ driver: this.name }, 'kernel load balancing restored')
     else
       log.warn(
-        { driver: this.name, faults: hidden },
+        { driver: this.name, faults: masked },
         'kernel rejected virtual servers; falling back to userspace',
       )
   }
 }
 
-/** Applies `part` to `known` and returns the change. An undefined value removes the server. */
+/** Applies `part` to `servers` and returns the change. An undefined value removes the server. */
 function applyPart(
-  known: Map<string, VirtualServer>,
+  servers: Map<string, VirtualServer>,
   part: ReadonlyMap<string, VirtualServer | undefined>,
 ): ServerChange {
   const set: VirtualServer[] = []
   const removed: string[] = []
   for (const [id, server] of part) {
     if (server !== undefined) set.push(server)
-    else if (known.has(id)) removed.push(id)
+    else if (servers.has(id)) removed.push(id)
   }
   const change = { set, removed }
-  applyChange(known, change)
+  applyChange(servers, change)
   return change
 }
 

@@ -7,7 +7,7 @@ import { Store } from '../store/store.ts'
 import {
   TestBackend,
   TestClient,
-  ask,
+  requestOnce,
   countResponses,
   freePort,
   pause,
@@ -15,7 +15,7 @@ import {
 import { NetworkReconciler } from './network.ts'
 import { FAILURE_RETRY_MS } from './store-follower.ts'
 import type { BalancerFailure, LoadBalancer, ServerChange, VirtualServer } from './ports.ts'
-import { changeTo, applyChange } from './servers/server-change.ts'
+import { diffServers, applyChange } from './servers/server-change.ts'
 import {
   OPTIONS,
   ServiceFixture,
@@ -25,7 +25,7 @@ import {
   userspace,
 } from './testing/service-fixture.ts'
 
-test('traffic follows commits: a new replica, a stopped one, a removed service', async (t) => {
+test('traffic follows the store as replicas start and stop and the service is removed', async (t) => {
   const fixture = new ServiceFixture()
   const balancer = userspace()
   const components = { store: fixture.store, balancer, log: silentLogger, clock: systemClock }
@@ -51,7 +51,7 @@ test('traffic follows commits: a new replica, a stopped one, a removed service',
   t.deepEqual(await countResponses(published, 4), new Map([[other, 4]]))
   fixture.write({ type: 'remove', table: 'services', id: 'web' })
   await until(() => reconciler.status().servers === 0, 'no servers remain')
-  await t.throwsAsync(ask(published))
+  await t.throwsAsync(requestOnce(published))
 })
 
 /** A fake driver that records its servers and fails on demand. */
@@ -65,7 +65,7 @@ class RecordingBalancer implements LoadBalancer {
   failures: readonly BalancerFailure[] = []
 
   apply(desired: readonly VirtualServer[]): Promise<readonly BalancerFailure[]> {
-    return this.change(changeTo(this.#desired, desired))
+    return this.change(diffServers(this.#desired, desired))
   }
 
   change(change: ServerChange): Promise<readonly BalancerFailure[]> {
@@ -92,7 +92,7 @@ test('rapid commits are applied together, and irrelevant commits are skipped', a
   await until(() => balancer.applied.length === 2, 'the second apply')
   t.is(balancer.applied[1]?.[0]?.backends.length, 50)
   fixture.write({ type: 'create', table: 'networks', object: { id: 'n', spec: { Name: 'n' } } })
-  fixture.update('task7', { status: { ...running(), message: 'said again' } })
+  fixture.update('task7', { status: { ...running(), message: 'status repeated' } })
   await pause(50)
   t.is(balancer.applied.length, 2)
   await reconciler.stop()
@@ -103,27 +103,27 @@ test('rapid commits are applied together, and irrelevant commits are skipped', a
 
 test('a failure is reported and retried until it clears', async (t) => {
   const balancer = new RecordingBalancer()
-  const due: { delayMs: number; callback: () => void }[] = []
+  const timers: { delayMs: number; callback: () => void }[] = []
   const clock = {
     ...systemClock,
     after(delayMs: number, callback: () => void) {
       const entry = { delayMs, callback }
-      due.push(entry)
-      return { cancel: () => void due.splice(due.indexOf(entry), 1) }
+      timers.push(entry)
+      return { cancel: () => void timers.splice(timers.indexOf(entry), 1) }
     },
   }
   const fire = (delayMs: number): void => {
-    const found = due.findIndex((entry) => entry.delayMs === delayMs)
-    due.splice(found, 1)[0]?.callback()
+    const found = timers.findIndex((entry) => entry.delayMs === delayMs)
+    timers.splice(found, 1)[0]?.callback()
   }
   const store = new Store()
   const components = { store, balancer, log: silentLogger, clock }
   const reconciler = new NetworkReconciler(components, OPTIONS)
-  balancer.failures = [{ id: 'web/tcp/8080', message: 'port 8080: is taken' }]
+  balancer.failures = [{ id: 'web/tcp/8080', message: 'port 8080: already in use' }]
   reconciler.start()
   fire(10)
   await until(
-    () => due.some((entry) => entry.delayMs === FAILURE_RETRY_MS),
+    () => timers.some((entry) => entry.delayMs === FAILURE_RETRY_MS),
     'the retry is scheduled',
   )
   t.deepEqual(reconciler.status().failures, balancer.failures)
@@ -131,6 +131,6 @@ test('a failure is reported and retried until it clears', async (t) => {
   fire(FAILURE_RETRY_MS)
   fire(10)
   await until(() => reconciler.status().failures.length === 0, 'the failure has cleared')
-  t.deepEqual(due, [])
+  t.deepEqual(timers, [])
   await reconciler.stop()
 })

@@ -6,20 +6,20 @@ import type { Clock } from '../base/clock.ts'
 import { isSwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import type { StoreView } from '../store/view.ts'
-import type { Programmed } from './drain/progress.ts'
+import type { AppliedProgress } from './drain/progress.ts'
 import type { BalancerFailure, LoadBalancer, ServerChange } from './ports.ts'
 import type { OwnTasks } from './own-tasks.ts'
 import { ServerDerivation } from './servers/server-derivation.ts'
 import { StoreFollower } from './store-follower.ts'
 import { TimeSlices } from './time-slices.ts'
-import type { Passing } from './paths/tunnel-trial.ts'
+import type { PassingSizes } from './paths/tunnel-prober.ts'
 import type { LinkState, NetworkOptions } from './servers/desired-servers.ts'
 
 /** Reports the reachability of other nodes. */
 export interface PeerLinks {
   linkTo(nodeId: string): LinkState
   /** Returns which packets get through the overlay tunnel to a node. Defaults to all. */
-  passingTo?(nodeId: string): Passing
+  passingTo?(nodeId: string): PassingSizes
   /** Calls `listener` after each change. Returns a function that unsubscribes. */
   onChange(listener: () => void): () => void
 }
@@ -78,7 +78,7 @@ export class NetworkReconciler {
   }
 
   /** Tracks how much of the store's state has been applied to the balancer. */
-  get progress(): Programmed {
+  get progress(): AppliedProgress {
     return this.#follower.progress
   }
 
@@ -108,12 +108,12 @@ export class NetworkReconciler {
     const change = await this.#derivation.refresh()
     const isEmpty = change.set.length + change.removed.length === 0
     if (isEmpty && this.#hasApplied && this.#failures.length === 0) return true
-    this.#report(await this.#applyNow(change))
+    this.#logFailureChanges(await this.#applyToBalancer(change))
     return this.#failures.length === 0
   }
 
   /** If the whole driver fails, the failure is reported for every server. */
-  async #applyNow(change: ServerChange): Promise<readonly BalancerFailure[]> {
+  async #applyToBalancer(change: ServerChange): Promise<readonly BalancerFailure[]> {
     const { balancer } = this.#components
     const { servers } = this.#derivation
     try {
@@ -127,7 +127,7 @@ export class NetworkReconciler {
   }
 
   /** Logs failures only when they appear or clear. */
-  #report(failures: readonly BalancerFailure[]): void {
+  #logFailureChanges(failures: readonly BalancerFailure[]): void {
     const { log } = this.#components
     const before = new Set(this.#failures.map((failure) => failure.message))
     const current = new Set(failures.map((failure) => failure.message))

@@ -14,11 +14,11 @@ export interface OwnTasks {
 }
 
 /** A snapshot of this node's tasks, used to find out which ones changed. */
-export class SeenTasks {
+export class TaskSnapshot {
   readonly #read: () => readonly Task[]
   #tasks: ReadonlyMap<string, Task> = new Map()
   #byService: ReadonlyMap<string, readonly Task[]> = new Map()
-  #isDue = true
+  #isStale = true
 
   constructor(read: () => readonly Task[]) {
     this.#read = read
@@ -26,7 +26,7 @@ export class SeenTasks {
 
   /** Whether the snapshot needs a refresh. */
   get isDue(): boolean {
-    return this.#isDue
+    return this.#isStale
   }
 
   get all(): readonly Task[] {
@@ -43,7 +43,7 @@ export class SeenTasks {
 
   /** Marks the snapshot as stale. */
   note(): void {
-    this.#isDue = true
+    this.#isStale = true
   }
 
   /**
@@ -51,14 +51,14 @@ export class SeenTasks {
    * snapshot was not stale.
    */
   refresh(): readonly Task[] | undefined {
-    if (!this.#isDue) return undefined
-    this.#isDue = false
+    if (!this.#isStale) return undefined
+    this.#isStale = false
     const before = this.#tasks
     const tasks = this.#read()
     this.#tasks = new Map(tasks.map((task) => [task.id, task]))
     this.#byService = Map.groupBy(tasks, ({ serviceId }) => serviceId)
-    const gone = [...before.values()].filter(({ id }) => !this.#tasks.has(id))
-    return [...gone, ...tasks.filter((task) => !isSameTask(task, before.get(task.id)))]
+    const removed = [...before.values()].filter(({ id }) => !this.#tasks.has(id))
+    return [...removed, ...tasks.filter((task) => !isSameTask(task, before.get(task.id)))]
   }
 }
 

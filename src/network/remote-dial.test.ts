@@ -13,13 +13,13 @@ import {
   virtualServer,
 } from './conformance/conformance-peers.ts'
 import { DialServer, StreamDialer, decodeDialRequest } from './remote-dial.ts'
-import { frameOf, unframed } from './userspace/datagram-frame.ts'
+import { encodeFrame, readFrames } from './userspace/datagram-frame.ts'
 import { ServiceFixture, port, running, ended, userspace } from './testing/service-fixture.ts'
 
 /** Creates a remote node with one task, and a dialer that reaches it. */
-async function remoteNode(t: { teardown(fn: () => void): void }) {
+async function createRemoteNode(t: { teardown(fn: () => void): void }) {
   const fixture = new ServiceFixture()
-  const peer = await TestBackend.start('far')
+  const peer = await TestBackend.start('remote')
   fixture.process(peer, 8080, 'there')
   const { store } = fixture
   const server = new DialServer({ store, clock: unlimitedClock }, { nodeId: 'there' })
@@ -37,7 +37,7 @@ async function remoteNode(t: { teardown(fn: () => void): void }) {
 }
 
 test('a published port reaches a task on another node over a stream', async (t) => {
-  const { peer, serving, dialer } = await remoteNode(t)
+  const { peer, serving, dialer } = await createRemoteNode(t)
   const balancer = userspace(dialer)
   t.teardown(() => balancer.close())
   const published = await freePort()
@@ -50,7 +50,7 @@ test('a published port reaches a task on another node over a stream', async (t) 
   }
   await balancer.apply([server])
   const client = await TestClient.open(published)
-  for (let i = 0; i < 3; i += 1) t.is(await client.ask(), 'far')
+  for (let i = 0; i < 3; i += 1) t.is(await client.ask(), 'remote')
   client.socket.end()
   await until(() => client.ended, 'the client sees the end of the stream')
   await until(() => balancer.connections === 0 && peer.sockets.size === 0, 'both ends are closed')
@@ -58,7 +58,7 @@ test('a published port reaches a task on another node over a stream', async (t) 
 })
 
 test('a node connects only to its own running tasks and published ports', async (t) => {
-  const { fixture, peer, dialer } = await remoteNode(t)
+  const { fixture, peer, dialer } = await createRemoteNode(t)
   const other = await TestBackend.start('private')
   t.teardown(() => other.stop())
   const { signal } = new AbortController()
@@ -67,27 +67,27 @@ test('a node connects only to its own running tasks and published ports', async 
   fixture.task('elsewhere', { nodeId: 'here' })
   await t.throwsAsync(dial('elsewhere', 80), { message: /is not on this node/ })
   await t.throwsAsync(dial('missing', 80), { message: /is not on this node/ })
-  await t.throwsAsync(dial('far', other.port), { message: /does not publish port/ })
-  await t.throwsAsync(dial('far', Number.NaN), { message: /does not publish port/ })
-  fixture.update('far', { desiredState: 'shutdown' })
-  await t.throwsAsync(dial('far', peer.port), { message: /is not running/, code: 'UNAVAILABLE' })
+  await t.throwsAsync(dial('remote', other.port), { message: /does not publish port/ })
+  await t.throwsAsync(dial('remote', Number.NaN), { message: /does not publish port/ })
+  fixture.update('remote', { desiredState: 'shutdown' })
+  await t.throwsAsync(dial('remote', peer.port), { message: /is not running/, code: 'UNAVAILABLE' })
   t.is(decodeDialRequest({ taskId: 1, port: 2 }), undefined)
   t.is(decodeDialRequest(null), undefined)
 })
 
 test('a refused connection is reported to the dialling node, so it can try another task', async (t) => {
-  const { peer, dialer } = await remoteNode(t)
+  const { peer, dialer } = await createRemoteNode(t)
   peer.stop()
   const { signal } = new AbortController()
   await t.throwsAsync(dialer.dial(peer.backend(), { signal }), { message: /ECONNREFUSED/ })
 })
 
 test('the remote node drops its connections to a task that has stopped', async (t) => {
-  const { fixture, peer, serving, dialer } = await remoteNode(t)
+  const { fixture, peer, serving, dialer } = await createRemoteNode(t)
   const { signal } = new AbortController()
   const connection = await dialer.dial(peer.backend(), { signal })
   await until(() => peer.sockets.size === 1, 'the task has a connection')
-  fixture.update('far', { status: ended() })
+  fixture.update('remote', { status: ended() })
   await Promise.all(serving)
   await until(() => peer.sockets.size === 0, 'the task side is closed')
   await t.throwsAsync(async () => {
@@ -96,7 +96,7 @@ test('the remote node drops its connections to a task that has stopped', async (
 })
 
 test('a draining node refuses new connections and lets existing ones finish', async (t) => {
-  const { peer, server, serving, dialer } = await remoteNode(t)
+  const { peer, server, serving, dialer } = await createRemoteNode(t)
   const { signal } = new AbortController()
   const connection = await dialer.dial(peer.backend(), { signal })
   await until(() => peer.sockets.size === 1, 'the task has a connection')
@@ -112,7 +112,7 @@ test('a draining node refuses new connections and lets existing ones finish', as
 })
 
 test('a draining node drops connections that do not finish in time', async (t) => {
-  const { peer, server, serving, dialer } = await remoteNode(t)
+  const { peer, server, serving, dialer } = await createRemoteNode(t)
   const { signal } = new AbortController()
   await dialer.dial(peer.backend(), { signal })
   await until(() => peer.sockets.size === 1, 'the task has a connection')
@@ -124,10 +124,10 @@ test('a draining node drops connections that do not finish in time', async (t) =
 
 test('datagrams reach a task on another node and its replies come back', async (t) => {
   const fixture = new ServiceFixture()
-  const peer = await udpBackend('far')
+  const peer = await udpBackend('remote')
   const ports = [port(8053, { protocol: 'udp' })]
   const status = running([{ targetPort: 80, hostPort: peer.backend.port }])
-  fixture.task('far', { nodeId: 'there', ports, status })
+  fixture.task('remote', { nodeId: 'there', ports, status })
   const { store } = fixture
   const server = new DialServer({ store, clock: unlimitedClock }, { nodeId: 'there' })
   const serving: Promise<void>[] = []
@@ -147,21 +147,21 @@ test('datagrams reach a task on another node and its replies come back', async (
   t.deepEqual(await balancer.apply([virtualServer(published, backends, 'udp')]), [])
   const client = await datagramClient(published)
   t.teardown(() => client.close())
-  for (const text of ['1', '2', 'x'.repeat(9_000)]) t.is(await client.ask(text), `far ${text}`)
-  fixture.update('far', { status: ended() })
+  for (const text of ['1', '2', 'x'.repeat(9_000)]) t.is(await client.ask(text), `remote ${text}`)
+  fixture.update('remote', { status: ended() })
   await Promise.all(serving)
   t.is(serving.length, 1)
 })
 
 test('datagrams are reassembled however the stream splits or joins them', async (t) => {
   const datagrams = [0, 1, 255, 256, 65_535].map((length) => Buffer.alloc(length, length % 251))
-  const bytes = Buffer.concat(datagrams.map((datagram) => frameOf(datagram)))
+  const bytes = Buffer.concat(datagrams.map((datagram) => encodeFrame(datagram)))
   for (const size of [1, 7, 1_000, bytes.length]) {
     const chunks: Buffer[] = []
     for (let i = 0; i < bytes.length; i += size) chunks.push(bytes.subarray(i, i + size))
     if (size === 1) chunks.splice(2_000)
     const found: number[] = []
-    for await (const datagram of unframed(Readable.from(chunks))) found.push(datagram.length)
+    for await (const datagram of readFrames(Readable.from(chunks))) found.push(datagram.length)
     t.deepEqual(found, size === 1 ? [0, 1, 255, 256] : [0, 1, 255, 256, 65_535])
   }
 })

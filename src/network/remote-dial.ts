@@ -11,15 +11,15 @@ import type { Clock } from '../base/clock.ts'
 import { SwarmError, errorText } from '../base/errors.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import type { Commit, StoreView } from '../store/view.ts'
-import { drained } from './servers/drained.ts'
-import type { Drained } from './servers/drained.ts'
+import { drainConnections } from './servers/drain-connections.ts'
+import type { DrainResult } from './servers/drain-connections.ts'
 import type { Backend, DialOptions, RemoteConnection, RemoteDialer } from './ports.ts'
 import { abortReason } from './userspace/abort-reason.ts'
 import { relayDatagrams } from './userspace/datagram-link.ts'
 import { dialLocal } from './userspace/dial.ts'
 import type { SocketAddress } from './userspace/dial.ts'
 import { relay } from './userspace/relay.ts'
-import { streamOfConnection } from './userspace/remote-stream.ts'
+import { toDuplex } from './userspace/remote-stream.ts'
 import { taskAddress } from './servers/desired-servers.ts'
 
 /** Name of the mesh stream. */
@@ -40,7 +40,7 @@ const REFUSED = 1
 const DIAL_TIMEOUT_MS = 2_500
 
 /** How long the client has to read the rest of a response after the task has closed. */
-const FLUSH_MS = 10_000
+const FLUSH_TIMEOUT_MS = 10_000
 
 /**
  * Maximum number of datagrams queued in each direction. Further ones are dropped, as UDP allows.
@@ -48,7 +48,7 @@ const FLUSH_MS = 10_000
 const DATAGRAMS_PENDING_MAX = 16
 
 /** Maximum size of a rejection message. Longer messages are truncated. */
-const REFUSAL_BYTES_MAX = 1_024
+const REJECTION_BYTES_MAX = 1_024
 
 /** Opens a `DIAL_METHOD` mesh stream to a node. */
 type OpenDialStream = (
@@ -74,7 +74,7 @@ export class StreamDialer implements RemoteDialer {
     if (signal.aborted) onAbort()
     signal.addEventListener('abort', onAbort, { once: true })
     try {
-      return { ...forwarding(stream), source: await readStatus(stream, backend) }
+      return { ...forwardedMethods(stream), source: await readStatus(stream, backend) }
     } catch (error) {
       stream.abort(new Error('dial: connection failed', { cause: error }))
       throw signal.aborted ? abortReason(signal) : error
@@ -91,7 +91,7 @@ export class DialServer {
   readonly #components: { readonly store: StoreView; readonly clock: Clock }
   readonly #options: { readonly nodeId: string }
   /** Abort controllers of the open streams, by task ID. */
-  readonly #users = new Map<string, Set<AbortController>>()
+  readonly #abortControllers = new Map<string, Set<AbortController>>()
   /** Open TCP connections. These promises never reject. */
   readonly #connections = new Set<Promise<void>>()
   readonly #unsubscribe: () => void
@@ -108,30 +108,30 @@ export class DialServer {
 
   /** Serves one stream until it closes. A rejection is sent to the client rather than thrown. */
   async serve(header: unknown, stream: RemoteConnection): Promise<void> {
-    const target = this.#target(header)
+    const target = this.#resolveTarget(header)
     if ('rejection' in target) {
-      await refuse(stream, target.rejection)
+      await sendRejection(stream, target.rejection)
       return
     }
-    const user = new AbortController()
-    const users = this.#users.get(target.taskId) ?? new Set()
-    this.#users.set(target.taskId, users.add(user))
+    const controller = new AbortController()
+    const controllers = this.#abortControllers.get(target.taskId) ?? new Set()
+    this.#abortControllers.set(target.taskId, controllers.add(controller))
     try {
-      if (target.protocol === 'udp') await connectDatagrams(target, stream, user.signal)
-      else await this.#track(this.#connect(target, stream, user.signal))
+      if (target.protocol === 'udp') await connectDatagrams(target, stream, controller.signal)
+      else await this.#track(this.#connect(target, stream, controller.signal))
     } finally {
-      users.delete(user)
-      if (users.size === 0) this.#users.delete(target.taskId)
+      controllers.delete(controller)
+      if (controllers.size === 0) this.#abortControllers.delete(target.taskId)
     }
   }
 
   /**
    * Refuses new connections, so that clients try another replica, and drops any that are still open
-   * after `limitMs`. It does not wait for UDP flows, which have no end.
+   * after `timeoutMs`. It does not wait for UDP flows, because they never close.
    */
-  async drain(limitMs: number): Promise<Drained> {
+  async drain(timeoutMs: number): Promise<DrainResult> {
     this.#draining = true
-    const result = await drained(this.#components.clock, limitMs, {
+    const result = await drainConnections(this.#components.clock, timeoutMs, {
       count: () => this.#connections.size,
       ended: () => Promise.allSettled(this.#connections),
     })
@@ -151,23 +151,23 @@ export class DialServer {
   /** Drops every connection and stops following the store. */
   close(): void {
     this.#unsubscribe()
-    for (const taskId of this.#users.keys()) this.#drop(taskId, 'this node is stopping')
+    for (const taskId of this.#abortControllers.keys()) this.#drop(taskId, 'this node is stopping')
   }
 
   /** Drops connections to tasks that stopped running, since their addresses may soon be reused. */
   #onCommit(commit: Commit): void {
-    if (this.#users.size === 0) return
-    for (const taskId of this.#users.keys()) {
+    if (this.#abortControllers.size === 0) return
+    for (const taskId of this.#abortControllers.keys()) {
       if (commit.type === 'changes' && !commit.changes.some((change) => change.id === taskId))
         continue
       const task = this.#components.store.get('tasks', taskId)
-      if (task?.status.state !== 'running') this.#drop(taskId, 'is no longer running')
+      if (task?.status.state !== 'running') this.#drop(taskId, 'no longer running')
     }
   }
 
   #drop(taskId: string, detail: string): void {
     const reason = new SwarmError('ABORTED', `task ${taskId}: ${detail}`)
-    for (const user of this.#users.get(taskId) ?? []) user.abort(reason)
+    for (const controller of this.#abortControllers.get(taskId) ?? []) controller.abort(reason)
   }
 
   async #connect(
@@ -182,30 +182,30 @@ export class DialServer {
       await stream.write(Uint8Array.of(CONNECTED))
     } catch (error) {
       socket?.destroy()
-      await refuse(stream, errorText(error))
+      await sendRejection(stream, errorText(error))
       return
     }
-    await relay(streamOfConnection(stream), socket, { clock, signal, flushMs: FLUSH_MS })
+    await relay(toDuplex(stream), socket, { clock, signal, flushMs: FLUSH_TIMEOUT_MS })
   }
 
   /** Resolves a request to a local address, or returns the reason for rejecting it. */
-  #target(header: unknown): DialTarget | { readonly rejection: string } {
+  #resolveTarget(header: unknown): DialTarget | { readonly rejection: string } {
     if (this.#draining) return { rejection: 'this node is stopping' }
     const request = decodeDialRequest(header)
     if (request === undefined) return { rejection: 'dial request: malformed header' }
     const task = this.#components.store.get('tasks', request.taskId)
     const subject = `task ${request.taskId}`
     if (task === undefined || task.nodeId !== this.#options.nodeId) {
-      return { rejection: `${subject}: is not on this node` }
+      return { rejection: `${subject} is not on this node` }
     }
     if (task.status.state !== 'running' || task.desiredState !== 'running') {
-      return { rejection: `${subject}: is not running` }
+      return { rejection: `${subject} is not running` }
     }
     const target = publishedAddresses(task, request.protocol).find(
       (address) => address.port === request.port,
     )
     return target === undefined
-      ? { rejection: `${subject}: does not publish port ${request.port}` }
+      ? { rejection: `${subject} does not publish port ${request.port}` }
       : { ...request, ...target }
   }
 }
@@ -242,8 +242,8 @@ async function connectDatagrams(
   await relayDatagrams(stream, target, { signal, pendingMax: DATAGRAMS_PENDING_MAX })
 }
 
-async function refuse(stream: RemoteConnection, text: string): Promise<void> {
-  const message = new TextEncoder().encode(text).subarray(0, REFUSAL_BYTES_MAX)
+async function sendRejection(stream: RemoteConnection, text: string): Promise<void> {
+  const message = new TextEncoder().encode(text).subarray(0, REJECTION_BYTES_MAX)
   try {
     await stream.write(Uint8Array.of(REFUSED, ...message))
     await stream.end()
@@ -265,15 +265,18 @@ async function readStatus(
     first = Uint8Array.from(next.value)
   }
   if (first[0] === CONNECTED) return prependChunk(first.subarray(1), chunks)
-  const rest: Uint8Array[] = [first.subarray(1)]
+  const messageChunks: Uint8Array[] = [first.subarray(1)]
   let size = first.length
-  while (size < REFUSAL_BYTES_MAX) {
+  while (size < REJECTION_BYTES_MAX) {
     const next = await chunks.next()
     if (next.done === true) break
-    rest.push(next.value)
+    messageChunks.push(next.value)
     size += next.value.length
   }
-  throw unavailable(backend, Buffer.concat(rest).subarray(0, REFUSAL_BYTES_MAX).toString())
+  throw unavailable(
+    backend,
+    Buffer.concat(messageChunks).subarray(0, REJECTION_BYTES_MAX).toString(),
+  )
 }
 
 function unavailable(backend: Backend, text: string): SwarmError {
@@ -292,7 +295,7 @@ async function* prependChunk(
   }
 }
 
-function forwarding(stream: RemoteConnection): Omit<RemoteConnection, 'source'> {
+function forwardedMethods(stream: RemoteConnection): Omit<RemoteConnection, 'source'> {
   return {
     write: (chunk) => stream.write(chunk),
     end: () => stream.end(),

@@ -61,7 +61,7 @@ export function nativeSettings(native: Native, netns?: string): SettingAccess {
 }
 
 /** Accesses the settings of this process's namespace through the file system. */
-export function plainSettings(): SettingAccess {
+export function procSettings(): SettingAccess {
   return {
     async read(name) {
       try {

@@ -6,7 +6,7 @@
 import type { Clock, Timer } from '../base/clock.ts'
 import type { Commit, StoreView } from '../store/view.ts'
 import { Progress } from './drain/progress.ts'
-import type { Programmed } from './drain/progress.ts'
+import type { AppliedProgress } from './drain/progress.ts'
 import type { OwnTasks } from './own-tasks.ts'
 
 /** How long changes are collected before a pass starts. */
@@ -18,10 +18,10 @@ export const FAILURE_RETRY_MS = 5_000
 /** Receives change notifications and derives the desired state from them. */
 interface Derivation {
   /** Returns whether the commit affects the desired state. */
-  noteCommit(commit: Commit): boolean
-  noteOwnTasks(): void
+  onStoreCommit(commit: Commit): boolean
+  onOwnTasksChanged(): void
   /** Called when the reachability of other nodes changes. */
-  noteLinks(): void
+  onLinksChanged(): void
 }
 
 interface FollowerComponents {
@@ -44,7 +44,7 @@ export class StoreFollower {
   #timer: Timer | undefined
   #running: Promise<void> | undefined
   /** Whether something changed since the last pass began. */
-  #isDue = false
+  #isDirty = false
 
   constructor(components: FollowerComponents) {
     this.#components = components
@@ -52,7 +52,7 @@ export class StoreFollower {
   }
 
   /** Tracks how much of the store's state has been applied to the kernel. */
-  get progress(): Programmed {
+  get progress(): AppliedProgress {
     return this.#progress
   }
 
@@ -63,25 +63,25 @@ export class StoreFollower {
     const { store, ownTasks, links, derivation } = this.#components
     this.#unsubscribes = [
       store.onCommit((commit) => {
-        if (derivation.noteCommit(commit)) this.note()
+        if (derivation.onStoreCommit(commit)) this.note()
       }),
       ownTasks?.onChange(() => {
-        derivation.noteOwnTasks()
+        derivation.onOwnTasksChanged()
         this.note()
       }),
       links?.onChange(() => {
-        derivation.noteLinks()
+        derivation.onLinksChanged()
         this.note()
       }),
     ]
-    this.#begin()
+    this.#startPass()
   }
 
   /** Schedules a pass because something changed. */
   note(): void {
     this.#progress.note()
-    const isScheduled = this.#isDue
-    this.#isDue = true
+    const isScheduled = this.#isDirty
+    this.#isDirty = true
     if (!isScheduled && this.#running === undefined) this.#schedule(COALESCE_MS)
   }
 
@@ -89,8 +89,8 @@ export class StoreFollower {
   async ensure(): Promise<void> {
     // A pass in progress may have read stale state, so wait for it and then run another.
     await this.#running
-    this.#isDue = true
-    this.#begin()
+    this.#isDirty = true
+    this.#startPass()
     await this.#running
   }
 
@@ -106,26 +106,26 @@ export class StoreFollower {
   #schedule(delayMs: number): void {
     if (this.#status !== 'started') return
     this.#timer?.cancel()
-    this.#timer = this.#components.clock.after(delayMs, () => this.#begin())
+    this.#timer = this.#components.clock.after(delayMs, () => this.#startPass())
   }
 
-  #begin(): void {
+  #startPass(): void {
     if (this.#status !== 'started' || this.#running !== undefined) return
     this.#timer?.cancel()
-    this.#isDue = false
+    this.#isDirty = false
     this.#progress.begin()
     this.#running = this.#run()
   }
 
   async #run(): Promise<void> {
-    let isDone = false
+    let succeeded = false
     try {
-      isDone = await this.#components.pass()
+      succeeded = await this.#components.pass()
     } finally {
       this.#running = undefined
       this.#progress.end()
-      if (this.#isDue) this.#schedule(COALESCE_MS)
-      else if (!isDone) this.#schedule(FAILURE_RETRY_MS)
+      if (this.#isDirty) this.#schedule(COALESCE_MS)
+      else if (!succeeded) this.#schedule(FAILURE_RETRY_MS)
     }
   }
 }

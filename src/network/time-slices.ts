@@ -34,18 +34,18 @@ export class TimeSlices {
 
 /** Yields after a fixed number of steps, for code that has no clock. */
 export class StepSlices {
-  readonly #stepsMax: number
+  readonly #maxSteps: number
   #steps = 0
 
-  /** @param stepsMax steps per slice; choose enough to take a millisecond or two */
-  constructor(stepsMax: number) {
-    this.#stepsMax = stepsMax
+  /** @param maxSteps steps per slice; choose enough to take a millisecond or two */
+  constructor(maxSteps: number) {
+    this.#maxSteps = maxSteps
   }
 
   /** Call after each step or batch of steps. Returns a promise to await if the slice is used up. */
   maybeYield(steps = 1): Promise<void> | undefined {
     this.#steps += steps
-    if (this.#steps < this.#stepsMax) return undefined
+    if (this.#steps < this.#maxSteps) return undefined
     this.#steps = 0
     return setImmediate()
   }

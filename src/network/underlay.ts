@@ -5,7 +5,7 @@
  */
 import { isIP } from 'node:net'
 import type { Node } from '../store/tables/nodes.ts'
-import type { Passing } from './paths/tunnel-trial.ts'
+import type { PassingSizes } from './paths/tunnel-prober.ts'
 
 /** The path to another node's tasks, with a human-readable reason. */
 export interface OverlayPath {
@@ -22,7 +22,7 @@ export interface OverlayPath {
 }
 
 /** Returns which packets get through the tunnel to a node. If undefined, all of them do. */
-export type TunnelPassing = ((nodeId: string) => Passing) | undefined
+export type TunnelPassing = ((nodeId: string) => PassingSizes) | undefined
 
 /** Returns the path from `self` to `node`. */
 export function overlayPath(node: Node, self: Node, passingTo?: TunnelPassing): OverlayPath {
@@ -40,7 +40,7 @@ export function withWireguard({ way, why }: OverlayPath): OverlayPath {
   return { way: way === 'mesh' ? 'wireguard' : way, why }
 }
 
-function describeLoss(node: Node, passing: Passing = 'all'): string | undefined {
+function describeLoss(node: Node, passing: PassingSizes = 'all'): string | undefined {
   if (passing === 'all') return undefined
   const packets = passing === 'small' ? 'large overlay packets' : 'overlay packets'
   return `${packets} get no reply from ${node.advertiseHost}`
@@ -78,9 +78,16 @@ function isOnOneHost(node: Node, self: Node): boolean {
   if (!isTunnelEndpoint(host)) return true
   const listenAddress = listenAddressAt(node, host)
   if (listenAddress !== undefined && listenAddress === listenAddressAt(self, host)) return false
-  const [own, others] = [self, node].map(({ description }) => new Set(description.addresses))
-  if (own === undefined || others === undefined || own.size * others.size === 0) return true
-  return !own.isDisjointFrom(others)
+  const [selfAddresses, nodeAddresses] = [self, node].map(
+    ({ description }) => new Set(description.addresses),
+  )
+  if (
+    selfAddresses === undefined ||
+    nodeAddresses === undefined ||
+    selfAddresses.size * nodeAddresses.size === 0
+  )
+    return true
+  return !selfAddresses.isDisjointFrom(nodeAddresses)
 }
 
 /** Returns the node's listen address for `host`, including the port. */

@@ -3,7 +3,7 @@ import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { loadNative } from '../../host/addon.ts'
 import { NetlinkSocket } from '../../network/netlink/socket.ts'
-import { hostFirewallFaults } from '../../network/plane/firewall/host-firewall.ts'
+import { findHostFirewallProblems } from '../../network/plane/firewall/host-firewall.ts'
 import { pass, warn } from './finding.ts'
 import type { Finding } from './finding.ts'
 
@@ -31,7 +31,7 @@ export async function checkHostFirewall({
     ]
   }
   await using socket = await NetlinkSocket.open(load.native, { protocol: 'netfilter', netns })
-  const problems = await hostFirewallFaults(socket, { hasIpv6: true, netns })
+  const problems = await findHostFirewallProblems(socket, { hasIpv6: true, netns })
   const findings = problems.map((problem) => {
     const [message = problem, ...advice] = problem.split('; ')
     return warn(CHECK, message, advice.join('; '))

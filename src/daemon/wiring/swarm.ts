@@ -61,7 +61,7 @@ async function removeSwarmLeftovers({ kernel, keeper }: Host, engine: Engine): P
   keeper?.clearNames()
   await engine.localNetworks.leaveSwarm()
   engine.imageNames.onNotInSwarm()
-  if ((await kernel.claimant()) !== undefined) await kernel.leaveOrWarn()
+  if ((await kernel.claimedNodeId()) !== undefined) await kernel.leaveOrWarn()
 }
 
 /** Returns a function, because the executor and the host's addresses can change at run time. */

@@ -23,12 +23,12 @@ import { seededRandom } from '../../base/random.ts'
 import { testUnless } from '../../base/testing/needs.ts'
 import { DnsService } from '../../network/dns/dns-service.ts'
 import {
-  ALONE,
+  NO_NETWORK,
   BACK,
   BOTH,
   FRONT,
-  PICKY,
-  ask,
+  CUSTOM_DNS,
+  sendQuery,
   data,
   startUpstream,
   rcode,
@@ -76,7 +76,7 @@ withAddon('the keeper resolves names exactly as the daemon did', async (t) => {
   const server = await startUpstream(t, (name) => [{ type: 'A', name, ttl: 60, data: '192.0.2.1' }])
   const DNSConfig = { Nameservers: ['127.0.0.1#1', server.address] }
   const spec = { ContainerSpec: { Image: 'web:1', DNSConfig } }
-  const object = taskDraft('picky', { nodeId: 'here', address: PICKY, spec })
+  const object = taskDraft('picky', { nodeId: 'here', address: CUSTOM_DNS, spec })
   writeTo(store, { type: 'create', table: 'tasks', object })
   const keeper = await open(path)
   const tasks = (): ReturnType<typeof store.list<'tasks'>> => store.find('tasks', 'nodeId', 'here')
@@ -92,7 +92,7 @@ withAddon('the keeper resolves names exactly as the daemon did', async (t) => {
   const answers = async (): Promise<unknown[]> => {
     const found: unknown[] = []
     for (const [from, name, type = 'A'] of QUERIES) {
-      const answer = await ask({ host, port }, from, { name, type })
+      const answer = await sendQuery({ host, port }, from, { name, type })
       found.push([from, name, type, rcode(answer), data(answer), answer.answers?.[0]?.name])
     }
     return found
@@ -128,8 +128,8 @@ const QUERIES = [
   [BOTH, 'store'],
   [BACK, 'store', 'AAAA'],
   [BACK, 'example.org'],
-  [ALONE, 'web'],
-  [PICKY, 'example.org'],
+  [NO_NETWORK, 'web'],
+  [CUSTOM_DNS, 'example.org'],
   ['127.0.0.99', 'web'],
 ] as const
 
@@ -210,7 +210,7 @@ withAddon(
     // A plain connection, because `Keeper` would retry until a slot is free.
     const connection = connect(join(path, 'keeper.sock'))
     t.regex(await text(connection.end('version\n')), /^version \d+\n$/)
-    t.deepEqual(data(await ask(resolver, CALLER, { name: 'web' })), [WEB_ADDRESS])
+    t.deepEqual(data(await sendQuery(resolver, CALLER, { name: 'web' })), [WEB_ADDRESS])
     const next = await connectToKeeper(path)
     t.false(next?.isOutdated, 'the versions in C and TypeScript agree')
     next?.destroy()

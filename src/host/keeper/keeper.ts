@@ -125,7 +125,7 @@ export class Keeper {
     this.#replaceSoon()
   }
 
-  giveNames(to: 'daemon' | 'keeper'): void {
+  setResponder(to: 'daemon' | 'keeper'): void {
     this.#send('names', `names ${to}`)
   }
 

@@ -8,12 +8,12 @@ import { toIpv6Address } from '../../store/ipv6.ts'
 import { addressBytes } from '../netlink/rtnetlink/address.ts'
 import type { RemoteConnection } from '../ports.ts'
 import { insideRanges, isAllowedFrame } from './packet-frame.ts'
-import { PacketLane, RETRY_MS, WAITING_BYTES_MAX } from './packet-lane.ts'
+import { PacketQueue, RETRY_MS, QUEUED_BYTES_MAX } from './packet-queue.ts'
 
 const PREFIX = 'fd16:4cf1:ca83::'
 
 /** Builds a frame with the given source address. */
-function frameFrom(source: string): Buffer {
+function buildFrame(source: string): Buffer {
   const isIpv6 = source.includes(':')
   const frame = Buffer.alloc(100)
   frame.writeUInt16BE(isIpv6 ? 0x86dd : 0x0800, 22)
@@ -27,22 +27,22 @@ test('a node may send from its own tasks and from external clients, but not from
   const isAllowed = (frame: Buffer): boolean =>
     isAllowedFrame(frame, ipv4Range('10.32.2.0/24'), inside)
   for (const address of ['10.32.2.0', '10.32.2.255', '10.32.3.1', '198.51.100.7', '9.9.9.9']) {
-    t.true(isAllowed(frameFrom(address)), address)
+    t.true(isAllowed(buildFrame(address)), address)
   }
   for (const address of ['10.32.1.0', '10.32.1.255', '10.96.0.2']) {
-    t.false(isAllowed(frameFrom(address)), address)
-    t.false(isAllowed(frameFrom(toIpv6Address(PREFIX, address))), `the IPv6 address of ${address}`)
+    t.false(isAllowed(buildFrame(address)), address)
+    t.false(isAllowed(buildFrame(toIpv6Address(PREFIX, address))), `the IPv6 address of ${address}`)
   }
-  t.true(isAllowed(frameFrom(toIpv6Address(PREFIX, '10.32.2.9'))))
-  t.true(isAllowed(frameFrom('2001:db8::a20:109')))
-  const arp = frameFrom('10.32.2.2')
+  t.true(isAllowed(buildFrame(toIpv6Address(PREFIX, '10.32.2.9'))))
+  t.true(isAllowed(buildFrame('2001:db8::a20:109')))
+  const arp = buildFrame('10.32.2.2')
   arp.writeUInt16BE(0x0806, 22)
   t.false(isAllowed(arp), 'ARP')
-  t.false(isAllowed(frameFrom('10.32.2.2').subarray(0, 40)), 'a truncated packet')
+  t.false(isAllowed(buildFrame('10.32.2.2').subarray(0, 40)), 'a truncated packet')
   t.false(isAllowed(Buffer.alloc(0)))
 })
 
-test('a lane drops its oldest frames when full, and all frames while disconnected', async (t) => {
+test('a send queue drops its oldest frames when full, and all frames while disconnected', async (t) => {
   const clock = new ManualClock()
   const written: Uint8Array[] = []
   let gate = Promise.withResolvers<void>()
@@ -56,27 +56,27 @@ test('a lane drops its oldest frames when full, and all frames while disconnecte
     end: () => Promise.resolve(),
     abort: () => {},
   }
-  const lane = new PacketLane(clock, () => {
+  const queue = new PacketQueue(clock, () => {
     opened += 1
     return Promise.resolve(connection)
   })
-  const send = (mark: number, bytes: number): void => lane.send(Buffer.alloc(bytes, mark))
+  const send = (fillByte: number, bytes: number): void => queue.send(Buffer.alloc(bytes, fillByte))
   send(1, 10)
   await nextTurn()
   t.is(written.length, 1)
-  for (let mark = 2; mark < 40; mark += 1) send(mark, 32 * 1024)
+  for (let fillByte = 2; fillByte < 40; fillByte += 1) send(fillByte, 32 * 1024)
   gate.resolve()
   await nextTurn()
-  const rest = Buffer.concat(written.slice(1))
-  t.is(rest.length, WAITING_BYTES_MAX)
-  t.is(rest.at(-1), 39, 'the newest frames are kept')
+  const delivered = Buffer.concat(written.slice(1))
+  t.is(delivered.length, QUEUED_BYTES_MAX)
+  t.is(delivered.at(-1), 39, 'the newest frames are kept')
   t.true(written.length < 12, 'frames are batched')
 
   gate = Promise.withResolvers()
   const { length } = written
   send(50, 10)
   await nextTurn()
-  gate.reject(new SwarmError('UNAVAILABLE', 'the link is cut'))
+  gate.reject(new SwarmError('UNAVAILABLE', 'the link is down'))
   await nextTurn()
   send(51, 10)
   await nextTurn()
@@ -87,7 +87,7 @@ test('a lane drops its oldest frames when full, and all frames while disconnecte
   await nextTurn()
   t.is(written.at(-1)?.at(0), 52)
   t.is(opened, 2)
-  lane.close()
+  queue.close()
   gate.resolve()
   send(53, 10)
   await nextTurn()

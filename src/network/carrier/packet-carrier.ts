@@ -15,18 +15,18 @@ import { nodeMac } from '../../host/kernel-names.ts'
 import type { Native, NativeSocket } from '../../host/addon.ts'
 import { fromNative } from '../netlink/netlink-error.ts'
 import type { RemoteConnection } from '../ports.ts'
-import { unframed } from '../userspace/datagram-frame.ts'
+import { readFrames } from '../userspace/datagram-frame.ts'
 import {
   FRAME_BYTES_MAX,
   LENGTH_BYTES,
-  destinationOf,
+  readDestinationMac,
   insideRanges,
   macNumber,
   isAllowedFrame,
   setMacs,
 } from './packet-frame.ts'
-import type { InsideRanges } from './packet-frame.ts'
-import { PacketLane } from './packet-lane.ts'
+import type { ClusterRanges } from './packet-frame.ts'
+import { PacketQueue } from './packet-queue.ts'
 
 /** Name of the mesh streams that carry packets. */
 export const PACKETS_METHOD = 'network.packets'
@@ -40,7 +40,7 @@ export interface CarrierComponents {
 }
 
 /** The part of the desired data plane that the carrier needs. */
-interface CarriedPlane {
+interface CarrierState {
   readonly nodeId: string
   readonly peers: readonly {
     readonly nodeId: string
@@ -52,7 +52,7 @@ interface CarriedPlane {
 }
 
 interface Peer {
-  readonly lane: PacketLane
+  readonly lane: PacketQueue
   readonly subnet: Ipv4Range
   readonly mac: number
 }
@@ -64,8 +64,8 @@ export class PacketCarrier {
   readonly #netns: string | null
   #device: NativeSocket | undefined
   #peers: ReadonlyMap<string, Peer> = new Map()
-  #lanes: ReadonlyMap<number, PacketLane> = new Map()
-  #inside: InsideRanges = { merged: [], ipv6Prefix: undefined }
+  #queuesByMac: ReadonlyMap<number, PacketQueue> = new Map()
+  #inside: ClusterRanges = { merged: [], ipv6Prefix: undefined }
   #ownMac = 0
 
   constructor(components: CarrierComponents, netns?: string) {
@@ -94,18 +94,18 @@ export class PacketCarrier {
   }
 
   /** Updates the set of nodes to exchange packets with. */
-  follow(desired: CarriedPlane): void {
+  follow(desired: CarrierState): void {
     const { clock, openStream } = this.#components
     const before = this.#peers
     this.#peers = new Map(
       desired.peers.map(({ nodeId, subnet, macAddress }) => {
-        const known = before.get(nodeId)?.lane
-        const lane = known ?? new PacketLane(clock, (signal) => openStream(nodeId, signal))
+        const existing = before.get(nodeId)?.lane
+        const lane = existing ?? new PacketQueue(clock, (signal) => openStream(nodeId, signal))
         return [nodeId, { lane, subnet: ipv4Range(subnet), mac: macNumber(macAddress) }]
       }),
     )
     for (const [nodeId, { lane }] of before) if (!this.#peers.has(nodeId)) lane.close()
-    this.#lanes = new Map([...this.#peers.values()].map(({ mac, lane }) => [mac, lane]))
+    this.#queuesByMac = new Map([...this.#peers.values()].map(({ mac, lane }) => [mac, lane]))
     this.#inside = insideRanges(desired)
     this.#ownMac = macNumber(nodeMac(desired.nodeId))
   }
@@ -115,7 +115,7 @@ export class PacketCarrier {
    */
   async accept(nodeId: string, stream: Pick<RemoteConnection, 'source'>): Promise<void> {
     const limits = { lengthBytes: LENGTH_BYTES, bytesMax: FRAME_BYTES_MAX }
-    for await (const frame of unframed(stream.source, limits)) {
+    for await (const frame of readFrames(stream.source, limits)) {
       const peer = this.#peers.get(nodeId)
       if (this.#device === undefined || peer === undefined) {
         throw new SwarmError('UNAVAILABLE', 'packets: this node has no encrypted networks yet')
@@ -132,7 +132,7 @@ export class PacketCarrier {
     this.#closeDevice()
     for (const { lane } of this.#peers.values()) lane.close()
     this.#peers = new Map()
-    this.#lanes = new Map()
+    this.#queuesByMac = new Map()
   }
 
   #closeDevice(): void {
@@ -144,8 +144,8 @@ export class PacketCarrier {
     let start = 0
     while (start + LENGTH_BYTES < bytes.length) {
       const end = start + LENGTH_BYTES + bytes.readUInt32BE(start)
-      const mac = destinationOf(bytes.subarray(start + LENGTH_BYTES, end))
-      this.#lanes.get(mac)?.send(bytes.subarray(start, end))
+      const mac = readDestinationMac(bytes.subarray(start + LENGTH_BYTES, end))
+      this.#queuesByMac.get(mac)?.send(bytes.subarray(start, end))
       start = end
     }
   }

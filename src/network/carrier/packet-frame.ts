@@ -16,10 +16,10 @@ export const LENGTH_BYTES = 4
 
 const HEADER_BYTES = 10
 const MAC_BYTES = 6
-const DESTINATION = HEADER_BYTES
-const SOURCE = DESTINATION + MAC_BYTES
-const TYPE = SOURCE + MAC_BYTES
-const PACKET = TYPE + 2
+const DESTINATION_OFFSET = HEADER_BYTES
+const SOURCE_OFFSET = DESTINATION_OFFSET + MAC_BYTES
+const TYPE_OFFSET = SOURCE_OFFSET + MAC_BYTES
+const PACKET_OFFSET = TYPE_OFFSET + 2
 const IP_BYTES_MAX = 0xffff
 const TYPE_IPV4 = 0x0800
 const TYPE_IPV6 = 0x86dd
@@ -27,10 +27,10 @@ const IPV4 = { source: 12, bytes: 20 } as const
 const IPV6 = { source: 8, bytes: 40, prefixBytes: 12 } as const
 
 /** Maximum frame size, including the header. */
-export const FRAME_BYTES_MAX = PACKET + IP_BYTES_MAX
+export const FRAME_BYTES_MAX = PACKET_OFFSET + IP_BYTES_MAX
 
 /** The address ranges that belong to the cluster. */
-export interface InsideRanges {
+export interface ClusterRanges {
   readonly merged: readonly AddressSpan[]
   /** Prefix of the cluster's IPv6 addresses, if it has any. */
   readonly ipv6Prefix: Uint8Array | undefined
@@ -40,7 +40,7 @@ export interface InsideRanges {
 export function insideRanges(desired: {
   readonly insideRanges: readonly string[]
   readonly ipv6Prefix?: string
-}): InsideRanges {
+}): ClusterRanges {
   const { ipv6Prefix } = desired
   const zero =
     ipv6Prefix === undefined ? undefined : addressBytes(toIpv6Address(ipv6Prefix, '0.0.0.0'))
@@ -55,33 +55,33 @@ export function macNumber(mac: string): number {
 }
 
 /** Returns the frame's destination MAC as a number, or 0 if the frame is too short. */
-export function destinationOf(frame: Buffer): number {
-  return frame.length < PACKET ? 0 : frame.readUIntBE(DESTINATION, MAC_BYTES)
+export function readDestinationMac(frame: Buffer): number {
+  return frame.length < PACKET_OFFSET ? 0 : frame.readUIntBE(DESTINATION_OFFSET, MAC_BYTES)
 }
 
 /** Whether the frame is an IP packet with a source address that the sending node may use. */
-export function isAllowedFrame(frame: Buffer, subnet: Ipv4Range, inside: InsideRanges): boolean {
-  const source = sourceOf(frame, inside)
+export function isAllowedFrame(frame: Buffer, subnet: Ipv4Range, inside: ClusterRanges): boolean {
+  const source = readSourceAddress(frame, inside)
   if (source === undefined) return false
   return source === 'outside' || isInRange(source, subnet) || !includes(inside.merged, source)
 }
 
 /** Overwrites the MAC addresses, because the ones that the sender wrote cannot be trusted. */
 export function setMacs(frame: Buffer, macs: { readonly from: number; readonly to: number }): void {
-  frame.writeUIntBE(macs.to, DESTINATION, MAC_BYTES)
-  frame.writeUIntBE(macs.from, SOURCE, MAC_BYTES)
+  frame.writeUIntBE(macs.to, DESTINATION_OFFSET, MAC_BYTES)
+  frame.writeUIntBE(macs.from, SOURCE_OFFSET, MAC_BYTES)
 }
 
 /**
  * Returns the IPv4 source, or the IPv4 address embedded in one of the cluster's IPv6 addresses.
  * Returns undefined if the frame does not hold a complete IP header.
  */
-function sourceOf(frame: Buffer, inside: InsideRanges): number | 'outside' | undefined {
-  if (frame.length < PACKET + IPV4.bytes) return undefined
-  const type = frame.readUInt16BE(TYPE)
-  if (type === TYPE_IPV4) return frame.readUInt32BE(PACKET + IPV4.source)
-  if (type !== TYPE_IPV6 || frame.length < PACKET + IPV6.bytes) return undefined
-  const start = PACKET + IPV6.source
+function readSourceAddress(frame: Buffer, inside: ClusterRanges): number | 'outside' | undefined {
+  if (frame.length < PACKET_OFFSET + IPV4.bytes) return undefined
+  const type = frame.readUInt16BE(TYPE_OFFSET)
+  if (type === TYPE_IPV4) return frame.readUInt32BE(PACKET_OFFSET + IPV4.source)
+  if (type !== TYPE_IPV6 || frame.length < PACKET_OFFSET + IPV6.bytes) return undefined
+  const start = PACKET_OFFSET + IPV6.source
   const end = start + IPV6.prefixBytes
   const { ipv6Prefix } = inside
   const isInside = ipv6Prefix !== undefined && frame.subarray(start, end).equals(ipv6Prefix)

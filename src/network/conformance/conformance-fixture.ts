@@ -6,7 +6,7 @@ import type { Socket } from 'node:net'
 import type { ExecutionContext } from 'ava'
 import { until } from '../../base/testing/until.ts'
 import { at } from '../../base/assert.ts'
-import { TestBackend, ask, freePort, virtualServer } from './conformance-peers.ts'
+import { TestBackend, requestOnce, freePort, virtualServer } from './conformance-peers.ts'
 import type { Stage, TestClient } from './conformance-peers.ts'
 import type { Backend, LoadBalancer, VirtualServer } from '../ports.ts'
 
@@ -25,7 +25,7 @@ interface Fixture {
 }
 
 /** Starts a backend on the stage's backend host with this index. */
-export function startAt(
+export function startBackend(
   { stage }: Fixture,
   index: number,
   name: string,
@@ -39,7 +39,7 @@ export function backendHost({ backends }: Stage, index: number): Stage['backends
 }
 
 /** Builds a virtual server on the stage's listen address. */
-export function serverAt(
+export function buildServer(
   { stage }: Fixture,
   port: number,
   backends: readonly Backend[],
@@ -55,10 +55,10 @@ export async function untilClosed({ stage }: Fixture, client: TestClient): Promi
 }
 
 /** Time allowed for a connection made just before a change to reach its backend. */
-export const ARRIVAL_MS = 20
+export const IN_FLIGHT_GRACE_MS = 20
 
 /** Starts backends with the given names behind a new port. */
-export async function behindOnePort(
+export async function publishBackends(
   t: ExecutionContext,
   fixture: Fixture,
   names: readonly string[],
@@ -67,19 +67,19 @@ export async function behindOnePort(
   peers: TestBackend[]
   readonly set: (backends: Backend[]) => Promise<unknown>
 }> {
-  const peers = await Promise.all(names.map((name, index) => startAt(fixture, index, name)))
+  const peers = await Promise.all(names.map((name, index) => startBackend(fixture, index, name)))
   t.teardown(() => {
     for (const peer of peers) peer.stop()
   })
   const port = await freePort()
   const set = (backends: Backend[]): Promise<unknown> =>
-    fixture.balancer.apply([serverAt(fixture, port, backends)])
+    fixture.balancer.apply([buildServer(fixture, port, backends)])
   t.deepEqual(await set(peers.map((peer) => peer.backend())), [])
   return { port, peers, set }
 }
 
 /** Sends requests from `clients` concurrent loops until `stop` is called. */
-export function load(
+export function startLoad(
   { stage }: Fixture,
   port: number,
   clients: number,
@@ -94,14 +94,14 @@ export function load(
   const failed: Error[] = []
   const loops = Array.from({ length: clients }, async () => {
     while (!stopping.signal.aborted) {
-      await ask(port, stage.clients).catch((error: Error) => failed.push(error))
+      await requestOnce(port, stage.clients).catch((error: Error) => failed.push(error))
       completed += 1
     }
   })
   return {
     more(count) {
-      const enough = completed + count
-      return until(() => completed >= enough, `${count} more requests`)
+      const target = completed + count
+      return until(() => completed >= target, `${count} more requests`)
     },
     async stop() {
       stopping.abort()

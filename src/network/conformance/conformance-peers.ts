@@ -107,7 +107,7 @@ export function pause(ms: number): Promise<void> {
 }
 
 /** Returns the value of `progress` once it stops changing. */
-export async function stalled(progress: () => number): Promise<number> {
+export async function untilStalled(progress: () => number): Promise<number> {
   let last = -1
   await until(() => progress() > 0, 'progress has started')
   while (progress() !== last) {
@@ -134,7 +134,7 @@ export class TestBackend {
 
   static async start(
     name: string,
-    onClient = answerLines,
+    onClient = respondWithName,
     host: TestHost = ON_LOOPBACK,
   ): Promise<TestBackend> {
     const server = createServer({ allowHalfOpen: true })
@@ -163,12 +163,12 @@ export class TestBackend {
 }
 
 /** Answers each line with the backend's name, and closes after the client does. */
-function answerLines(socket: Socket, name: string): void {
-  let rest = ''
+function respondWithName(socket: Socket, name: string): void {
+  let partialLine = ''
   socket.setEncoding('utf8')
   socket.on('data', (text) => {
-    const lines = (rest + String(text)).split('\n')
-    rest = lines.pop() ?? ''
+    const lines = (partialLine + String(text)).split('\n')
+    partialLine = lines.pop() ?? ''
     for (const _ of lines) socket.write(`${name}\n`)
   })
   socket.on('end', () => socket.end())
@@ -184,8 +184,8 @@ export function virtualServer(
 }
 
 /** The ports for tests. They lie below the kernel's ephemeral range. */
-const OWN_PORTS = { first: 10_000, each: 100, processes: 200 } as const
-let portsGiven = 0
+const TEST_PORTS = { first: 10_000, each: 100, processes: 200 } as const
+let portsAllocated = 0
 
 /**
  * Returns a free loopback TCP port. Each process uses its own range, so that no other test takes
@@ -193,9 +193,9 @@ let portsGiven = 0
  */
 export async function freePort(): Promise<number> {
   for (;;) {
-    const { first, each, processes } = OWN_PORTS
-    const port = first + (process.pid % processes) * each + (portsGiven % each)
-    portsGiven += 1
+    const { first, each, processes } = TEST_PORTS
+    const port = first + (process.pid % processes) * each + (portsAllocated % each)
+    portsAllocated += 1
     const server = createServer()
     const isFree = await new Promise<boolean>((resolve) => {
       server.once('error', () => resolve(false)).listen(port, LOOPBACK, () => resolve(true))
@@ -209,7 +209,8 @@ export async function freePort(): Promise<number> {
 
 function portOf(server: Server): number {
   const address: AddressInfo | string | null = server.address()
-  if (address === null || typeof address === 'string') throw new Error('server: has no port')
+  if (address === null || typeof address === 'string')
+    throw new Error('the server is not listening on a port')
   return address.port
 }
 
@@ -251,15 +252,18 @@ export class TestClient {
   async ask(): Promise<string> {
     const before = this.text.length
     this.socket.write('who\n')
-    await until(() => this.text.includes('\n', before) || this.ended || this.closed, 'an answer')
-    const answer = this.text.slice(before)
-    if (!answer.endsWith('\n')) throw new Error('connection closed before the answer')
-    return answer.trimEnd()
+    await until(
+      () => this.text.includes('\n', before) || this.ended || this.closed,
+      'a response arrives',
+    )
+    const response = this.text.slice(before)
+    if (!response.endsWith('\n')) throw new Error('connection closed before the response arrived')
+    return response.trimEnd()
   }
 }
 
 /** Sends one request on a new connection. @throws if there is no response */
-export async function ask(port: number, from: ClientHost = ON_LOOPBACK): Promise<string> {
+export async function requestOnce(port: number, from: ClientHost = ON_LOOPBACK): Promise<string> {
   const client = await TestClient.open(port, { from })
   try {
     return await client.ask()
@@ -274,12 +278,12 @@ export async function countResponses(
   count: number,
   from: ClientHost = ON_LOOPBACK,
 ): Promise<Map<string, number>> {
-  const answers = new Map<string, number>()
+  const counts = new Map<string, number>()
   for (let i = 0; i < count; i += 1) {
-    const name = await ask(port, from)
-    answers.set(name, (answers.get(name) ?? 0) + 1)
+    const name = await requestOnce(port, from)
+    counts.set(name, (counts.get(name) ?? 0) + 1)
   }
-  return answers
+  return counts
 }
 
 function datagramSocket({ address }: TestHost): DatagramSocket {
@@ -322,13 +326,13 @@ export async function datagramClient(
   await once(socket, 'connect')
   return {
     async ask(text) {
-      let answer: string | undefined
+      let response: string | undefined
       socket.once('message', (datagram) => {
-        answer = String(datagram)
+        response = String(datagram)
       })
       socket.send(text)
-      await until(() => answer !== undefined, 'a datagram')
-      return answer ?? ''
+      await until(() => response !== undefined, 'a datagram')
+      return response ?? ''
     },
     send: (text) => socket.send(text),
     close: () => socket.close(),
@@ -355,8 +359,8 @@ export function toConnection(stream: Duplex): RemoteConnection {
 
 /** Returns both ends of a stream between two nodes. Aborting one end aborts the other. */
 export function connectionPair(): readonly [RemoteConnection, RemoteConnection] {
-  const [near, far] = duplexPair()
-  near.once('close', () => far.destroy(near.errored ?? undefined))
-  far.once('close', () => near.destroy(far.errored ?? undefined))
-  return [toConnection(near), toConnection(far)]
+  const [left, right] = duplexPair()
+  left.once('close', () => right.destroy(left.errored ?? undefined))
+  right.once('close', () => left.destroy(right.errored ?? undefined))
+  return [toConnection(left), toConnection(right)]
 }

@@ -13,22 +13,22 @@ import {
   LOOPBACK,
   LOOPBACK_STAGE,
   TestClient,
-  ask,
+  requestOnce,
   countResponses,
   datagramClient,
   freePort,
   pause,
-  stalled,
+  untilStalled,
   udpBackend,
 } from './conformance-peers.ts'
 import type { Stage } from './conformance-peers.ts'
 import {
-  ARRIVAL_MS,
-  behindOnePort,
-  load,
+  IN_FLIGHT_GRACE_MS,
+  publishBackends,
+  startLoad,
   backendHost,
-  serverAt,
-  startAt,
+  buildServer,
+  startBackend,
   untilClosed,
 } from './conformance-fixture.ts'
 import type { Case } from './conformance-fixture.ts'
@@ -77,17 +77,17 @@ const CASES: readonly Case[] = [
   {
     title: 'connections are spread evenly over the replicas',
     async run(t, fixture) {
-      const { port } = await behindOnePort(t, fixture, ['a', 'b', 'c'])
+      const { port } = await publishBackends(t, fixture, ['a', 'b', 'c'])
       // Kernels pick at random. A backend gets fewer than 22 of 150 once in 5 million runs.
-      const answers = await countResponses(port, 150, fixture.stage.clients)
-      t.deepEqual([...answers.keys()].toSorted(), ['a', 'b', 'c'])
-      for (const count of answers.values()) t.true(count >= 22, `${count} of 150`)
+      const responses = await countResponses(port, 150, fixture.stage.clients)
+      t.deepEqual([...responses.keys()].toSorted(), ['a', 'b', 'c'])
+      for (const count of responses.values()) t.true(count >= 22, `${count} of 150`)
     },
   },
   {
     title: 'a removed replica immediately gets no new connections and loses its existing ones',
     async run(t, fixture) {
-      const { port, peers, set } = await behindOnePort(t, fixture, ['a', 'b'])
+      const { port, peers, set } = await publishBackends(t, fixture, ['a', 'b'])
       const from = fixture.stage.clients
       const clients = await Promise.all(
         Array.from({ length: 24 }, () => TestClient.open(port, { from })),
@@ -108,12 +108,12 @@ const CASES: readonly Case[] = [
   {
     title: 'draining a replica before removing it fails no requests under load',
     async run(t, fixture) {
-      const { port, peers, set } = await behindOnePort(t, fixture, ['a', 'b', 'c'])
-      const clients = load(fixture, port, 8)
+      const { port, peers, set } = await publishBackends(t, fixture, ['a', 'b', 'c'])
+      const clients = startLoad(fixture, port, 8)
       for (let round = 0; round < 5; round += 1) {
         for (const leaving of peers) {
           await set(peers.map((peer) => peer.backend(peer === leaving ? 0 : 1)))
-          if (fixture.stage.driver === 'kernel') await pause(ARRIVAL_MS)
+          if (fixture.stage.driver === 'kernel') await pause(IN_FLIGHT_GRACE_MS)
           await until(() => leaving.sockets.size === 0, 'the replica is drained')
           await set(peers.filter((peer) => peer !== leaving).map((peer) => peer.backend()))
           await clients.more(8)
@@ -126,12 +126,12 @@ const CASES: readonly Case[] = [
   {
     title: 'a draining replica keeps its connections and gets no new ones',
     async run(t, fixture) {
-      const { port, peers, set } = await behindOnePort(t, fixture, ['a'])
+      const { port, peers, set } = await publishBackends(t, fixture, ['a'])
       const from = fixture.stage.clients
       const old = await TestClient.open(port, { from })
       t.is(await old.ask(), 'a')
       await set(peers.map((peer) => peer.backend(0)))
-      await t.throwsAsync(ask(port, from))
+      await t.throwsAsync(requestOnce(port, from))
       t.is(await old.ask(), 'a')
       old.socket.destroy()
     },
@@ -141,89 +141,91 @@ const CASES: readonly Case[] = [
     title: 'unanswered connections to a lost replica move to another, and established ones stay',
     async run(t, fixture) {
       const from = fixture.stage.clients
-      const peers = await Promise.all(['old', 'new'].map((name, i) => startAt(fixture, i, name)))
+      const peers = await Promise.all(
+        ['old', 'new'].map((name, i) => startBackend(fixture, i, name)),
+      )
       t.teardown(() => peers.forEach((peer) => peer.stop()))
       const port = await freePort()
       const set = (...backends: Backend[]): Promise<unknown> =>
-        fixture.balancer.apply([serverAt(fixture, port, backends)])
+        fixture.balancer.apply([buildServer(fixture, port, backends)])
       const [old, fresh] = [at(peers, 0).backend(), at(peers, 1).backend()]
       const silent = { ...old, taskId: 'silent', address: fixture.stage.silentAddress ?? '' }
       const lost = { weight: 0, lost: true }
       await set(old)
-      const kept = await TestClient.open(port, { from })
-      t.is(await kept.ask(), 'old')
+      const established = await TestClient.open(port, { from })
+      t.is(await established.ask(), 'old')
       await set({ ...old, weight: 0 }, silent)
-      const pending = ask(port, from)
+      const pending = requestOnce(port, from)
       await pause(FIRST_PACKET_MS)
       await set({ ...old, ...lost }, { ...silent, ...lost }, fresh)
       t.is(await pending, 'new')
-      t.is(await kept.ask(), 'old')
-      kept.socket.destroy()
+      t.is(await established.ask(), 'old')
+      established.socket.destroy()
     },
   },
   {
     title: 'a port without replicas refuses connections, and works once a replica is added',
     async run(t, fixture) {
-      const { port, peers, set } = await behindOnePort(t, fixture, ['a'])
+      const { port, peers, set } = await publishBackends(t, fixture, ['a'])
       await set([])
-      await t.throwsAsync(ask(port, fixture.stage.clients))
+      await t.throwsAsync(requestOnce(port, fixture.stage.clients))
       await set(peers.map((peer) => peer.backend()))
-      t.is(await ask(port, fixture.stage.clients), 'a')
+      t.is(await requestOnce(port, fixture.stage.clients), 'a')
     },
   },
   {
     title: 'an incremental change affects only the servers that it names',
     async run(t, fixture) {
-      const { port, peers } = await behindOnePort(t, fixture, ['a', 'b'])
+      const { port, peers } = await publishBackends(t, fixture, ['a', 'b'])
       const { balancer } = fixture
       const from = fixture.stage.clients
       const other = await freePort()
       const only = (index: number): Backend[] => [at(peers, index).backend()]
-      const set = [serverAt(fixture, other, only(1))]
+      const set = [buildServer(fixture, other, only(1))]
       t.deepEqual(await balancer.change({ set, removed: [] }), [])
       t.deepEqual(await countResponses(other, 4, from), new Map([['b', 4]]))
       t.is((await countResponses(port, 30, from)).size, 2)
-      await balancer.change({ set: [serverAt(fixture, port, only(0))], removed: [] })
+      await balancer.change({ set: [buildServer(fixture, port, only(0))], removed: [] })
       t.deepEqual(await countResponses(port, 10, from), new Map([['a', 10]]))
-      const kept = await TestClient.open(port, { from })
-      t.is(await kept.ask(), 'a')
-      await balancer.change({ set: [], removed: [serverAt(fixture, other, []).id] })
-      await t.throwsAsync(ask(other, from))
-      t.is(await kept.ask(), 'a')
-      kept.socket.destroy()
-      await balancer.apply([serverAt(fixture, other, only(0))])
-      await t.throwsAsync(ask(port, from))
-      t.is(await ask(other, from), 'a')
+      const established = await TestClient.open(port, { from })
+      t.is(await established.ask(), 'a')
+      await balancer.change({ set: [], removed: [buildServer(fixture, other, []).id] })
+      await t.throwsAsync(requestOnce(other, from))
+      t.is(await established.ask(), 'a')
+      established.socket.destroy()
+      await balancer.apply([buildServer(fixture, other, only(0))])
+      await t.throwsAsync(requestOnce(port, from))
+      t.is(await requestOnce(other, from), 'a')
     },
   },
   {
     title: 'half-close is propagated in each direction',
     async run(t, fixture) {
       let received = 0
-      const peer = await startAt(fixture, 0, 'a', (socket: Socket) => {
+      const peer = await startBackend(fixture, 0, 'a', (socket: Socket) => {
         socket.on('data', (chunk: Buffer) => {
           received += chunk.length
         })
         socket.end('early\n')
       })
-      const late = await startAt(fixture, 1, 'b', (socket: Socket) => {
+      const lateCloser = await startBackend(fixture, 1, 'b', (socket: Socket) => {
         let size = 0
         socket.on('data', (chunk: Buffer) => {
           size += chunk.length
         })
         socket.on('end', () => socket.end(`${size}\n`))
       })
-      t.teardown(() => [peer, late].forEach((each) => each.stop()))
+      t.teardown(() => [peer, lateCloser].forEach((each) => each.stop()))
       const from = fixture.stage.clients
       const ports = [await freePort(), await freePort()] as const
       await fixture.balancer.apply([
-        serverAt(fixture, ports[0], [peer.backend()]),
-        serverAt(fixture, ports[1], [late.backend()]),
+        buildServer(fixture, ports[0], [peer.backend()]),
+        buildServer(fixture, ports[1], [lateCloser.backend()]),
       ])
       const first = await TestClient.open(ports[0], { from })
-      await until(() => first.ended, 'the replica ended first')
+      await until(() => first.ended, 'the replica half-closes')
       first.socket.end(Buffer.alloc(100_000))
-      await until(() => received === 100_000, 'the rest arrived')
+      await until(() => received === 100_000, 'the remaining data arrives')
       const second = await TestClient.open(ports[1], { from })
       second.socket.end(Buffer.alloc(200_000))
       await until(() => second.text === '200000\n', 'the response arrives after the half-close')
@@ -237,7 +239,7 @@ const CASES: readonly Case[] = [
       const total = 64 * 1024 * 1024
       const chunk = Buffer.alloc(64 * 1024)
       let written = 0
-      const peer = await startAt(fixture, 0, 'a', (socket: Socket) => {
+      const peer = await startBackend(fixture, 0, 'a', (socket: Socket) => {
         const next = (): void => {
           if (written >= total) socket.end()
           else socket.write(chunk, next)
@@ -247,22 +249,22 @@ const CASES: readonly Case[] = [
       })
       t.teardown(() => peer.stop())
       const port = await freePort()
-      await fixture.balancer.apply([serverAt(fixture, port, [peer.backend()])])
+      await fixture.balancer.apply([buildServer(fixture, port, [peer.backend()])])
       const client = await TestClient.open(port, { read: false, from: fixture.stage.clients })
-      const stalledAt = await stalled(() => written)
+      const stalledAt = await untilStalled(() => written)
       t.true(stalledAt < 24 * 1024 * 1024, `${stalledAt} bytes are in flight`)
       let received = 0
       client.socket.on('data', (bytes: Buffer) => {
         received += bytes.length
       })
-      await until(() => received === total, 'everything arrived')
+      await until(() => received === total, 'all data arrives')
       client.socket.destroy()
     },
   },
   {
-    title: '1000 idle connections stay open and all answer',
+    title: '1,000 idle connections stay open and remain usable',
     async run(t, fixture) {
-      const { port, peers } = await behindOnePort(t, fixture, ['a', 'b'])
+      const { port, peers } = await publishBackends(t, fixture, ['a', 'b'])
       const clients: TestClient[] = []
       for (let batch = 0; batch < 20; batch += 1) {
         const opened = await Promise.all(
@@ -271,49 +273,49 @@ const CASES: readonly Case[] = [
         clients.push(...opened)
       }
       const connected = (): number => peers.reduce((sum, peer) => sum + peer.sockets.size, 0)
-      await until(() => connected() === 1_000, 'all reached a replica')
+      await until(() => connected() === 1_000, 'every connection reaches a replica')
       await pause(500)
-      const answers = await Promise.all(clients.map((client) => client.ask()))
-      t.is(answers.length, 1_000)
+      const responses = await Promise.all(clients.map((client) => client.ask()))
+      t.is(responses.length, 1_000)
       for (const client of clients) client.socket.destroy()
-      await until(() => connected() === 0, 'all are closed behind the balancer')
+      await until(() => connected() === 0, 'every backend connection is closed')
     },
   },
   {
     only: 'sockets',
     title: 'a port in use by another program fails only its own server, and is bound once free',
     async run(t, fixture) {
-      const peer = await startAt(fixture, 0, 'a')
+      const peer = await startBackend(fixture, 0, 'a')
       t.teardown(() => peer.stop())
       const { listenAddress, clients } = fixture.stage
       const occupant = createServer().listen(0, listenAddress)
       await once(occupant, 'listening')
       const address = occupant.address()
-      const taken = typeof address === 'object' && address !== null ? address.port : 0
+      const occupied = typeof address === 'object' && address !== null ? address.port : 0
       const free = await freePort()
-      const desired = [taken, free].map((port) => serverAt(fixture, port, [peer.backend()]))
+      const desired = [occupied, free].map((port) => buildServer(fixture, port, [peer.backend()]))
       const failures = await fixture.balancer.apply(desired)
       t.deepEqual(
         failures.map((failure) => failure.id),
-        [`service/tcp/${taken}`],
+        [`service/tcp/${occupied}`],
       )
-      t.is(await ask(free, clients), 'a')
+      t.is(await requestOnce(free, clients), 'a')
       occupant.close()
       await once(occupant, 'close')
       t.deepEqual(await fixture.balancer.apply(desired), [])
-      t.is(await ask(taken, clients), 'a')
+      t.is(await requestOnce(occupied, clients), 'a')
     },
   },
   {
     title: 'a removed server frees its port and drops its connections',
     async run(t, fixture) {
-      const { port } = await behindOnePort(t, fixture, ['a'])
+      const { port } = await publishBackends(t, fixture, ['a'])
       const from = fixture.stage.clients
       const client = await TestClient.open(port, { from })
       t.is(await client.ask(), 'a')
       await fixture.balancer.apply([])
       await untilClosed(fixture, client)
-      await t.throwsAsync(ask(port, from))
+      await t.throwsAsync(requestOnce(port, from))
       const next = createServer().listen(port, LOOPBACK)
       await once(next, 'listening')
       next.close()
@@ -324,8 +326,8 @@ const CASES: readonly Case[] = [
     title:
       'with affinity, each client sticks to one replica and clients are spread across replicas',
     async run(t, fixture) {
-      const { port, peers } = await behindOnePort(t, fixture, ['a', 'b'])
-      const server = serverAt(
+      const { port, peers } = await publishBackends(t, fixture, ['a', 'b'])
+      const server = buildServer(
         fixture,
         port,
         peers.map((peer) => peer.backend()),
@@ -351,7 +353,7 @@ const CASES: readonly Case[] = [
       t.teardown(() => peers.forEach((peer) => peer.close()))
       const port = await freePort()
       const backends = peers.map((peer) => peer.backend)
-      t.deepEqual(await fixture.balancer.apply([serverAt(fixture, port, backends, 'udp')]), [])
+      t.deepEqual(await fixture.balancer.apply([buildServer(fixture, port, backends, 'udp')]), [])
       const clients = await Promise.all(
         Array.from({ length: 24 }, () => datagramClient(port, fixture.stage.clients)),
       )
@@ -360,7 +362,7 @@ const CASES: readonly Case[] = [
       t.deepEqual([...new Set(first)].toSorted(), ['a 1', 'b 1'])
       const again = await Promise.all(clients.map((client) => client.ask('1')))
       t.deepEqual(again, first)
-      await fixture.balancer.apply([serverAt(fixture, port, backends.slice(1), 'udp')])
+      await fixture.balancer.apply([buildServer(fixture, port, backends.slice(1), 'udp')])
       const after = await Promise.all(clients.map((client) => client.ask('2')))
       t.deepEqual([...new Set(after)], ['b 2'])
     },

@@ -56,12 +56,12 @@ export class AnswerCache {
   put(key: string, packet: DecodedPacket): void {
     const { rcode } = packet as { readonly rcode?: string }
     if (rcode !== 'NOERROR' && rcode !== 'NXDOMAIN') return
-    this.#entries.set(key, { packet, atMs: this.#clock.monotonicMs(), ttlS: ttlOf(packet) })
+    this.#entries.set(key, { packet, atMs: this.#clock.monotonicMs(), ttlS: cacheTtl(packet) })
   }
 }
 
 /** Returns the lowest TTL of the answers, or else the zone's negative TTL, in seconds. */
-function ttlOf(packet: DecodedPacket): number {
+function cacheTtl(packet: DecodedPacket): number {
   const ttls = (packet.answers ?? []).flatMap((record) =>
     'ttl' in record ? (record.ttl ?? []) : [],
   )

@@ -17,7 +17,7 @@ export class Claims<T> {
   readonly #claims = new Map<string, readonly Claim<T>[]>()
   readonly #onChange: ((key: string) => void) | undefined
   /** The claims of each owner. */
-  readonly #parts = new Map<string, ReadonlyMap<string, T>>()
+  readonly #byOwner = new Map<string, ReadonlyMap<string, T>>()
 
   /** @param onChange called after the claims for a key have changed */
   constructor(onChange?: (key: string) => void) {
@@ -31,7 +31,7 @@ export class Claims<T> {
 
   /** Returns the IDs of the owners that have at least one claim. */
   owners(): IterableIterator<string> {
-    return this.#parts.keys()
+    return this.#byOwner.keys()
   }
 
   /** Returns the values claimed for a key, sorted by owner ID. */
@@ -40,22 +40,22 @@ export class Claims<T> {
   }
 
   /** Replaces all of an owner's claims. */
-  replace(owner: string, part: ReadonlyMap<string, T>): void {
-    const before = this.#parts.get(owner)
+  replace(owner: string, values: ReadonlyMap<string, T>): void {
+    const before = this.#byOwner.get(owner)
     for (const key of before?.keys() ?? []) {
-      if (!part.has(key)) this.#put(key, this.#others(key, owner))
+      if (!values.has(key)) this.#put(key, this.#claimsByOthers(key, owner))
     }
-    for (const [key, value] of part) {
+    for (const [key, value] of values) {
       if (before?.has(key) === true && isDeepStrictEqual(before.get(key), value)) continue
-      const claims = [...this.#others(key, owner), { owner, value }]
+      const claims = [...this.#claimsByOthers(key, owner), { owner, value }]
       if (claims.length > 1) claims.sort((a, b) => (a.owner < b.owner ? -1 : 1))
       this.#put(key, claims)
     }
-    if (part.size === 0) this.#parts.delete(owner)
-    else this.#parts.set(owner, part)
+    if (values.size === 0) this.#byOwner.delete(owner)
+    else this.#byOwner.set(owner, values)
   }
 
-  #others(key: string, owner: string): readonly Claim<T>[] {
+  #claimsByOthers(key: string, owner: string): readonly Claim<T>[] {
     return (this.#claims.get(key) ?? []).filter((claim) => claim.owner !== owner)
   }
 

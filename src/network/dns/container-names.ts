@@ -8,11 +8,11 @@
  */
 import type { ContainerEndpoint } from '../../store/tables/attachments.ts'
 import type { Network } from '../../store/tables/networks.ts'
-import { HOSTNAME_DIGITS, keyOf } from './service-names.ts'
+import { HOSTNAME_LENGTH, nameKey } from './service-names.ts'
 import type { NameEntry, ServiceNames } from './service-names.ts'
 
 /** Returns the ID under which the names of a network's attached containers are stored. */
-export function annexOf(networkId: string): string {
+export function annexId(networkId: string): string {
   return `${networkId}+`
 }
 
@@ -21,7 +21,7 @@ export function withAnnexes(networks: readonly Network[]): ReadonlyMap<string, N
   const attachable = networks.filter(({ spec }) => spec.Attachable === true)
   return new Map([
     ...networks.map((network) => [network.id, network] as const),
-    ...attachable.map((network) => [annexOf(network.id), network] as const),
+    ...attachable.map((network) => [annexId(network.id), network] as const),
   ])
 }
 
@@ -36,12 +36,12 @@ export function containerNames(
   const named = new Map<string, NameEntry>()
   const reverse = new Map<string, string>()
   for (const { networkId, aliases } of networks) {
-    const annex = annexOf(networkId)
-    const candidates = [name, containerId.slice(0, HOSTNAME_DIGITS), ...aliases]
+    const annex = annexId(networkId)
+    const candidates = [name, containerId.slice(0, HOSTNAME_LENGTH), ...aliases]
     for (const candidate of candidates.filter((text) => isAllowed(text.toLowerCase()))) {
-      named.set(keyOf(annex, candidate), { addresses: [address], kind: 'task' })
+      named.set(nameKey(annex, candidate), { addresses: [address], kind: 'task' })
     }
-    reverse.set(keyOf(annex, address), name)
+    reverse.set(nameKey(annex, address), name)
   }
   return { named, reverse }
 }

@@ -15,8 +15,8 @@ import type { StoreView } from '../../store/view.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
 import type { OwnTasks } from '../own-tasks.ts'
 import { TimeSlices } from '../time-slices.ts'
-import { KeptNames } from './kept-names.ts'
-import type { NameKeeper } from './kept-names.ts'
+import { KeeperNameSync } from './keeper-name-sync.ts'
+import type { NameKeeper } from './keeper-name-sync.ts'
 import { Names } from './names.ts'
 import { ResolvConf } from './resolv-conf.ts'
 import { DNS_PORT, Resolver } from './resolver.ts'
@@ -69,18 +69,18 @@ export class DnsService {
     const { store, ownTasks, clock, random, keeper, ipv6Of } = components
     this.#components = components
     this.#options = options
-    const hosts = new ResolvConf(clock)
-    this.#upstream = new Upstream({ clock, random, servers: () => hosts.servers() })
+    const resolvConf = new ResolvConf(clock)
+    this.#upstream = new Upstream({ clock, random, servers: () => resolvConf.servers() })
     const sources = { store, slices: new TimeSlices(clock), ownTasks: () => ownTasks.tasks() }
-    const names = new Names(sources, options, keeper && new KeptNames(keeper, ipv6Of))
+    const names = new Names(sources, options, keeper && new KeeperNameSync(keeper, ipv6Of))
     this.#names = names
     this.#unsubscribes = [
       store.onCommit((commit) => {
-        names.noteCommit(commit)
+        names.onStoreCommit(commit)
         this.#scheduleSync()
       }),
       ownTasks.onChange(() => {
-        names.noteOwnTasks()
+        names.onOwnTasksChanged()
         this.#scheduleSync()
       }),
     ]
@@ -95,7 +95,7 @@ export class DnsService {
    * Moves the resolver to `address`, or stops it if undefined. Resolves after the first attempt.
    */
   listen(address: string | undefined): Promise<void> {
-    return this.#queue.run(() => this.#move(address))
+    return this.#queue.run(() => this.#rebind(address))
   }
 
   /** Stops answering queries. The keeper takes over unless `permanently` is set. */
@@ -105,7 +105,7 @@ export class DnsService {
     for (const unsubscribe of this.#unsubscribes) unsubscribe()
     const address = this.#address
     await this.listen(undefined)
-    if (permanently) this.#drop(address)
+    if (permanently) this.#closeKeeperSockets(address)
   }
 
   #scheduleSync(): void {
@@ -117,16 +117,16 @@ export class DnsService {
     })
   }
 
-  async #move(address: string | undefined): Promise<void> {
+  async #rebind(address: string | undefined): Promise<void> {
     if (address === this.#address && (address === undefined || this.#resolver !== undefined)) return
     this.#retry?.cancel()
     this.#retry = undefined
-    await this.#stopAnswering()
-    if (address !== undefined && address !== this.#address) this.#drop(this.#address)
+    await this.#stopResolver()
+    if (address !== undefined && address !== this.#address) this.#closeKeeperSockets(this.#address)
     this.#address = address
     if (address === undefined || this.#closed) return
     try {
-      this.#resolver = await this.#answerAt(address)
+      this.#resolver = await this.#startResolver(address)
     } catch (error) {
       const { clock, log } = this.#components
       log.warn({ address, error: errorText(error) }, 'resolver cannot listen; will retry')
@@ -134,51 +134,53 @@ export class DnsService {
     }
   }
 
-  async #stopAnswering(): Promise<void> {
+  async #stopResolver(): Promise<void> {
     const resolver = this.#resolver
     this.#resolver = undefined
     if (resolver === undefined) return
-    this.#components.keeper?.giveNames('keeper')
+    this.#components.keeper?.setResponder('keeper')
     await resolver.close()
   }
 
-  async #answerAt(address: string): Promise<Resolver> {
+  async #startResolver(address: string): Promise<Resolver> {
     const { clock, random, log, ipv6Of, keeper } = this.#components
     // Load the names before the first query, since containers may have outlived the last daemon.
     await this.#names.refresh()
-    const sockets = await this.#borrow(address)
-    const parts = { clock, random, log, upstream: this.#upstream, ipv6Of }
+    const sockets = await this.#borrowKeeperSockets(address)
+    const components = { clock, random, log, upstream: this.#upstream, ipv6Of }
     const resolver = await Resolver.listen(
-      { ...parts, names: () => this.currentNames() },
+      { ...components, names: () => this.currentNames() },
       { address, port: this.#options.port, sockets },
     )
     if (sockets !== undefined) {
       keeper?.ready()
-      keeper?.giveNames('daemon')
+      keeper?.setResponder('daemon')
     }
     return resolver
   }
 
-  /** Returns the keeper's sockets. Undefined if it is gone or cannot bind (nor could we, then). */
-  async #borrow(address: string): Promise<ResolverSockets | undefined> {
+  /**
+   * Returns the keeper's sockets, or undefined if the keeper has exited or cannot bind the port.
+   */
+  async #borrowKeeperSockets(address: string): Promise<ResolverSockets | undefined> {
     const { keeper, log } = this.#components
     if (keeper === undefined) return undefined
-    const [datagrams, streams] = this.#socketsAt(address)
+    const [datagrams, streams] = this.#socketSpecs(address)
     try {
       return { datagrams: await keeper.listen(datagrams), streams: await keeper.listen(streams) }
     } catch (error) {
       log.debug({ address, error: errorText(error) }, 'the keeper cannot listen')
-      this.#drop(address)
+      this.#closeKeeperSockets(address)
       return undefined
     }
   }
 
-  #drop(address: string | undefined): void {
+  #closeKeeperSockets(address: string | undefined): void {
     if (address === undefined) return
-    for (const socket of this.#socketsAt(address)) this.#components.keeper?.drop(socket)
+    for (const socket of this.#socketSpecs(address)) this.#components.keeper?.drop(socket)
   }
 
-  #socketsAt(address: string): readonly [string, string] {
+  #socketSpecs(address: string): readonly [string, string] {
     const { port = DNS_PORT } = this.#options
     return [`udp ${address} ${port}`, `tcp ${address} ${port}`]
   }

@@ -14,7 +14,7 @@ import { silentLogger } from '../../base/log.ts'
 import { seededRandom } from '../../base/random.ts'
 import type { Store } from '../../store/store.ts'
 import { taskDraft, writeTo } from '../../store/testing/fixtures.ts'
-import { compressed } from './compressed.ts'
+import { compressNames } from './name-compression.ts'
 import { DnsService, LISTEN_RETRY_MS } from './dns-service.ts'
 import { Names } from './names.ts'
 import { parseServers } from './resolv-conf.ts'
@@ -23,14 +23,14 @@ import { toIpv6Address } from '../../store/ipv6.ts'
 import { TimeSlices } from '../time-slices.ts'
 import { Resolver } from './resolver.ts'
 import type { ResolverComponents } from './resolver.ts'
-import { frameOf, messagesIn } from './stream-frames.ts'
+import { encodeFrame, createFrameReader } from './stream-frames.ts'
 import {
-  ALONE,
+  NO_NETWORK,
   BACK,
   BOTH,
   FRONT,
-  PICKY,
-  ask,
+  CUSTOM_DNS,
+  sendQuery,
   data,
   startUpstream,
   rcode,
@@ -88,57 +88,65 @@ async function listen(components: ResolverComponents): Promise<Resolver> {
 test('a container resolves only the names on its own networks', async (t) => {
   const fixture = await start(t)
   const addresses = async (from: string, name: string): Promise<unknown[]> =>
-    data(await ask(fixture, from, { name }))
+    data(await sendQuery(fixture, from, { name }))
   t.deepEqual(await addresses(FRONT, 'web'), ['10.96.0.3'])
   t.deepEqual(await addresses(FRONT, 'SHOP'), ['10.96.0.3'])
   t.deepEqual(await addresses(FRONT, 'web.front'), ['10.96.0.3'])
   t.deepEqual(await addresses(FRONT, 'tasks.web'), [FRONT])
   t.deepEqual(await addresses(FRONT, 'web.1.web-task-0001'), [FRONT])
-  t.deepEqual(await addresses(FRONT, 'web-task-000'), [FRONT], 'its host name')
-  t.deepEqual(await addresses(FRONT, 'gate'), [BOTH], 'dnsrr: its tasks')
+  t.deepEqual(await addresses(FRONT, 'web-task-000'), [FRONT], 'the hostname resolves')
+  t.deepEqual(await addresses(FRONT, 'gate'), [BOTH], 'a dnsrr service resolves to its tasks')
   t.deepEqual(await addresses(BOTH, 'web'), ['10.96.0.3'])
   t.deepEqual(await addresses(BOTH, 'store'), ['10.96.0.5'])
   for (const [from, name] of [
     [FRONT, 'store'],
     [BACK, 'web'],
-    [ALONE, 'web'],
+    [NO_NETWORK, 'web'],
     [FRONT, 'tasks.nothing'],
   ] as const) {
-    t.is(rcode(await ask(fixture, from, { name })), 'NXDOMAIN', `${name} from ${from}`)
+    t.is(rcode(await sendQuery(fixture, from, { name })), 'NXDOMAIN', `${name} from ${from}`)
   }
-  t.is(rcode(await ask(fixture, '127.0.0.99', { name: 'web' })), 'REFUSED')
+  t.is(rcode(await sendQuery(fixture, '127.0.0.99', { name: 'web' })), 'REFUSED')
 })
 
 test('a known name has only address records, and addresses resolve back to names', async (t) => {
   const fixture = await start(t)
-  const text = await ask(fixture, FRONT, { name: 'web', type: 'TXT' })
+  const text = await sendQuery(fixture, FRONT, { name: 'web', type: 'TXT' })
   t.is(rcode(text), 'NOERROR')
   t.deepEqual(data(text), [])
-  t.deepEqual(data(await ask(fixture, FRONT, { name: 'web', type: 'AAAA' })), ['fd00::a60:3'])
-  const inBack = await ask(fixture, BACK, { name: 'store', type: 'AAAA' })
-  t.deepEqual([rcode(inBack), data(inBack)], ['NOERROR', []], 'a network without IPv6')
+  t.deepEqual(data(await sendQuery(fixture, FRONT, { name: 'web', type: 'AAAA' })), ['fd00::a60:3'])
+  const inBack = await sendQuery(fixture, BACK, { name: 'store', type: 'AAAA' })
+  t.deepEqual(
+    [rcode(inBack), data(inBack)],
+    ['NOERROR', []],
+    'a network without IPv6 has no AAAA records',
+  )
   const digits = Buffer.from(addressBytes('fd00::a60:3')).toString('hex').split('')
   const ipv6Name = `${digits.toReversed().join('.')}.ip6.arpa`
-  t.deepEqual(data(await ask(fixture, FRONT, { name: ipv6Name, type: 'PTR' })), ['web.front'])
+  t.deepEqual(data(await sendQuery(fixture, FRONT, { name: ipv6Name, type: 'PTR' })), ['web.front'])
   const reverse = (address: string): string =>
     `${address.split('.').toReversed().join('.')}.in-addr.arpa`
-  const pointer = await ask(fixture, FRONT, { name: reverse(FRONT), type: 'PTR' })
+  const pointer = await sendQuery(fixture, FRONT, { name: reverse(FRONT), type: 'PTR' })
   t.deepEqual(data(pointer), ['web.1.web-task-0001.front'])
 })
 
 test('without virtual addresses, a service name resolves to its tasks', async (t) => {
   const fixture = await start(t, { virtual: false })
-  t.deepEqual(data(await ask(fixture, FRONT, { name: 'web' })), [FRONT])
+  t.deepEqual(data(await sendQuery(fixture, FRONT, { name: 'web' })), [FRONT])
 })
 
 test('a stopping task disappears from the very next response', async (t) => {
   const fixture = await start(t)
   const { store } = fixture
-  t.deepEqual(data(await ask(fixture, FRONT, { name: 'tasks.web' })), [FRONT])
+  t.deepEqual(data(await sendQuery(fixture, FRONT, { name: 'tasks.web' })), [FRONT])
   const action = { type: 'desireTask', id: 'web-task-0001', desiredState: 'shutdown' } as const
   writeTo(store, action)
-  t.deepEqual(data(await ask(fixture, FRONT, { name: 'tasks.web' })), [])
-  t.deepEqual(data(await ask(fixture, FRONT, { name: 'web' })), ['10.96.0.3'], 'the service stays')
+  t.deepEqual(data(await sendQuery(fixture, FRONT, { name: 'tasks.web' })), [])
+  t.deepEqual(
+    data(await sendQuery(fixture, FRONT, { name: 'web' })),
+    ['10.96.0.3'],
+    'the service name still resolves',
+  )
 })
 
 test('an unhealthy task is no longer returned', async (t) => {
@@ -149,7 +157,7 @@ test('an unhealthy task is no longer returned', async (t) => {
   const status = { ...task.status, health: 'unhealthy' } as const
   const action = { type: 'observeTask', id: task.id, nodeId: task.nodeId, status } as const
   writeTo(store, action)
-  t.deepEqual(data(await ask(fixture, FRONT, { name: 'tasks.web' })), [])
+  t.deepEqual(data(await sendQuery(fixture, FRONT, { name: 'tasks.web' })), [])
 })
 
 test('external names are forwarded, cached, and served stale when upstream is down', async (t) => {
@@ -157,38 +165,42 @@ test('external names are forwarded, cached, and served stale when upstream is do
   const server = await startUpstream(t, (name) => [{ type: 'A', name, ttl: 1, data: '192.0.2.1' }])
   fixture.servers.push(server.address)
   const name = 'example.org'
-  t.deepEqual(data(await ask(fixture, FRONT, { name })), ['192.0.2.1'])
-  t.deepEqual(data(await ask(fixture, ALONE, { name })), ['192.0.2.1'])
+  t.deepEqual(data(await sendQuery(fixture, FRONT, { name })), ['192.0.2.1'])
+  t.deepEqual(data(await sendQuery(fixture, NO_NETWORK, { name })), ['192.0.2.1'])
   t.is(server.queries, 1, 'the second query is answered from the cache')
   t.is(
-    rcode(await ask(fixture, BACK, { name })),
+    rcode(await sendQuery(fixture, BACK, { name })),
     'NXDOMAIN',
     'internal networks cannot resolve external names',
   )
   fixture.advance(1_100)
   server.close()
   t.deepEqual(
-    data(await ask(fixture, FRONT, { name })),
+    data(await sendQuery(fixture, FRONT, { name })),
     ['192.0.2.1'],
     'the stale response is served',
   )
-  t.is(rcode(await ask(fixture, FRONT, { name: 'other.org' })), 'SERVFAIL')
+  t.is(rcode(await sendQuery(fixture, FRONT, { name: 'other.org' })), 'SERVFAIL')
 })
 
 test("a task's own name servers replace the node's, and their answers are not shared", async (t) => {
   const fixture = await start(t)
-  const answering = (address: string): ReturnType<typeof startUpstream> =>
+  const startServer = (address: string): ReturnType<typeof startUpstream> =>
     startUpstream(t, (name) => [{ type: 'A', name, ttl: 60, data: address }])
-  const [host, own] = [await answering('192.0.2.1'), await answering('192.0.2.2')]
+  const [host, custom] = [await startServer('192.0.2.1'), await startServer('192.0.2.2')]
   fixture.servers.push(host.address)
-  const spec = { ContainerSpec: { Image: 'web:1', DNSConfig: { Nameservers: [own.address] } } }
-  const object = taskDraft('picky', { nodeId: 'here', address: PICKY, spec })
+  const spec = { ContainerSpec: { Image: 'web:1', DNSConfig: { Nameservers: [custom.address] } } }
+  const object = taskDraft('custom-dns', { nodeId: 'here', address: CUSTOM_DNS, spec })
   writeTo(fixture.store, { type: 'create', table: 'tasks', object })
   const name = 'example.org'
-  t.deepEqual(data(await ask(fixture, PICKY, { name })), ['192.0.2.2'])
-  t.deepEqual(data(await ask(fixture, FRONT, { name })), ['192.0.2.1'])
-  t.deepEqual(data(await ask(fixture, PICKY, { name })), ['192.0.2.2'], 'also from the cache')
-  t.deepEqual([host.queries, own.queries], [1, 1])
+  t.deepEqual(data(await sendQuery(fixture, CUSTOM_DNS, { name })), ['192.0.2.2'])
+  t.deepEqual(data(await sendQuery(fixture, FRONT, { name })), ['192.0.2.1'])
+  t.deepEqual(
+    data(await sendQuery(fixture, CUSTOM_DNS, { name })),
+    ['192.0.2.2'],
+    'the cache keeps them apart too',
+  )
+  t.deepEqual([host.queries, custom.queries], [1, 1])
 })
 
 test('a task on an internal network uses only the name servers on that network', async (t) => {
@@ -200,7 +212,7 @@ test('a task on an internal network uses only the name servers on that network',
   const networks = [{ networkId: 'back', aliases: [] }]
   const object = taskDraft('inside', {
     nodeId: 'here',
-    address: PICKY,
+    address: CUSTOM_DNS,
     networks,
     spec: { ContainerSpec },
   })
@@ -208,7 +220,7 @@ test('a task on an internal network uses only the name servers on that network',
   const sources = { store, slices: new TimeSlices(systemClock) }
   const names = new Names(sources, { nodeId: 'here', hasVirtualAddresses: true, routed: true })
   await names.refresh()
-  t.like(names.callerAt(PICKY), { outside: true, servers: ['10.96.0.9'] })
+  t.like(names.callerAt(CUSTOM_DNS), { outside: true, servers: ['10.96.0.9'] })
   t.like(names.callerAt(BACK), { outside: false })
 })
 
@@ -219,17 +231,17 @@ test('a long response is truncated over UDP and complete over TCP', async (t) =>
     many.map((address) => ({ type: 'A', name, ttl: 60, data: address })),
   )
   fixture.servers.push(server.address)
-  const truncated = await ask(fixture, FRONT, { name: 'many.org' })
+  const truncated = await sendQuery(fixture, FRONT, { name: 'many.org' })
   t.true(truncated.flag_tc)
   t.true(data(truncated).length < 30)
   const socket = connect({ port: fixture.port, host: '127.0.0.1', localAddress: FRONT })
   const answers: DecodedPacket[] = []
   socket.on(
     'data',
-    messagesIn((bytes) => answers.push(decode(bytes))),
+    createFrameReader((bytes) => answers.push(decode(bytes))),
   )
   const questions = [{ name: 'many.org', type: 'A' as const }]
-  socket.write(frameOf(encode({ type: 'query', id: 3, questions })))
+  socket.write(encodeFrame(encode({ type: 'query', id: 3, questions })))
   while (answers.length === 0) await once(socket, 'data')
   socket.destroy()
   t.deepEqual(answers.flatMap(data), many)
@@ -248,7 +260,7 @@ test('a server that gives no valid response is skipped', async (t) => {
   })
   const server = await startUpstream(t, (name) => [{ type: 'A', name, ttl: 1, data: '192.0.2.7' }])
   fixture.servers.push(`127.0.0.1#${spoofer.address().port}`, server.address)
-  t.deepEqual(data(await ask(fixture, FRONT, { name: 'example.org' })), ['192.0.2.7'])
+  t.deepEqual(data(await sendQuery(fixture, FRONT, { name: 'example.org' })), ['192.0.2.7'])
 })
 
 test('failing servers are skipped, and a stale response is preferred to a failure', async (t) => {
@@ -260,20 +272,22 @@ test('failing servers are skipped, and a stale response is preferred to a failur
   })
   fixture.servers.push(failing.address, closed.address, old.address)
   const name = 'example.org'
-  t.deepEqual(data(await ask(fixture, FRONT, { name })), ['192.0.2.8'])
+  t.deepEqual(data(await sendQuery(fixture, FRONT, { name })), ['192.0.2.8'])
   t.is(old.queries, 2, 'the query is retried without EDNS')
   fixture.servers.pop()
-  t.deepEqual(data(await ask(fixture, FRONT, { name })), ['192.0.2.8'])
-  t.is(rcode(await ask(fixture, FRONT, { name: 'other.org' })), 'SERVFAIL')
-  t.is(failing.queries, 3, 'once per query')
+  t.deepEqual(data(await sendQuery(fixture, FRONT, { name })), ['192.0.2.8'])
+  t.is(rcode(await sendQuery(fixture, FRONT, { name: 'other.org' })), 'SERVFAIL')
+  t.is(failing.queries, 3, 'the failing server is tried once per query')
 })
 
 test('a name ending in a network name is forwarded if no service matches', async (t) => {
   const fixture = await start(t)
   const server = await startUpstream(t, (name) => [{ type: 'A', name, ttl: 9, data: '192.0.2.5' }])
   fixture.servers.push(server.address)
-  t.deepEqual(data(await ask(fixture, FRONT, { name: 'metadata.google.front' })), ['192.0.2.5'])
-  t.deepEqual(data(await ask(fixture, FRONT, { name: 'web.front' })), ['10.96.0.3'])
+  t.deepEqual(data(await sendQuery(fixture, FRONT, { name: 'metadata.google.front' })), [
+    '192.0.2.5',
+  ])
+  t.deepEqual(data(await sendQuery(fixture, FRONT, { name: 'web.front' })), ['10.96.0.3'])
 })
 
 test('DNSSEC flags are passed to the upstream server and back to the client', async (t) => {
@@ -288,13 +302,13 @@ test('DNSSEC flags are passed to the upstream server and back to the client', as
   fixture.servers.push(server.address)
   const flags = FLAGS.authentic | FLAGS.checkingDisabled
   const options = { flags, additionals: [edns(true)] }
-  const answer = await ask(fixture, FRONT, { name: 'example.org' }, options)
+  const answer = await sendQuery(fixture, FRONT, { name: 'example.org' }, options)
   t.true(answer.flag_ad && answer.flag_cd)
   t.like(answer.additionals?.[0], { type: 'OPT', flag_do: true })
   const query = server.last
   t.true(query?.flag_ad === true && query.flag_cd)
   t.like(query?.additionals?.[0], { type: 'OPT', flag_do: true })
-  const plain = await ask(fixture, FRONT, { name: 'example.org' })
+  const plain = await sendQuery(fixture, FRONT, { name: 'example.org' })
   t.false(plain.flag_ad || plain.flag_cd)
   t.deepEqual(plain.additionals, [])
   t.is(server.queries, 2, 'different flags are cached separately')
@@ -309,9 +323,9 @@ test('the addresses of 30 tasks fit in the smallest datagram', (t) => {
   answers.push({ type: 'A', name: 'b.org', ttl: 1, data: '192.0.2.99' })
   answers.push({ type: 'TXT', name: 'b.org', ttl: 1, data: 'b.org' })
   const packet: Packet = { type: 'response', id: 1, questions: [{ type: 'A', name }], answers }
-  const whole = encode({ ...packet, additionals: [edns(false)] })
-  t.deepEqual(decode(compressed(whole)), decode(whole))
-  t.true(compressed(encode({ ...packet, answers: answers.slice(0, 30) })).length <= 512)
+  const uncompressed = encode({ ...packet, additionals: [edns(false)] })
+  t.deepEqual(decode(compressNames(uncompressed)), decode(uncompressed))
+  t.true(compressNames(encode({ ...packet, answers: answers.slice(0, 30) })).length <= 512)
 })
 
 test('the resolver survives arbitrary input', async (t) => {
@@ -332,9 +346,9 @@ test('the resolver survives arbitrary input', async (t) => {
   for (const [i, bytes] of fc.sample(junk, { numRuns: 500, seed: 11 }).entries()) {
     socket.send(bytes, fixture.port)
     // Pace the sends so that the socket's buffer does not overflow.
-    if (i % 20 === 0) await ask(fixture, FRONT, { name: 'web' })
+    if (i % 20 === 0) await sendQuery(fixture, FRONT, { name: 'web' })
   }
-  t.deepEqual(data(await ask(fixture, FRONT, { name: 'web' })), ['10.96.0.3'])
+  t.deepEqual(data(await sendQuery(fixture, FRONT, { name: 'web' })), ['10.96.0.3'])
 })
 
 test('the service retries until it can listen, and then answers queries', async (t) => {
@@ -343,17 +357,17 @@ test('the service retries until it can listen, and then answers queries', async 
   blocker.bind({ address: '127.0.0.1', port: 0 })
   await once(blocker, 'listening')
   const { port } = blocker.address()
-  const due: (() => void)[] = []
+  const timerCallbacks: (() => void)[] = []
   const clock = {
     ...systemClock,
     after(delayMs: number, callback: () => void) {
       if (delayMs !== LISTEN_RETRY_MS) return systemClock.after(delayMs, callback)
-      due.push(callback)
-      return { cancel: () => void due.splice(0) }
+      timerCallbacks.push(callback)
+      return { cancel: () => void timerCallbacks.splice(0) }
     },
   }
-  const own = store.find('tasks', 'nodeId', 'here')
-  const ownTasks = { tasks: () => own, onChange: () => () => {} }
+  const custom = store.find('tasks', 'nodeId', 'here')
+  const ownTasks = { tasks: () => custom, onChange: () => () => {} }
   const random = seededRandom(1)
   const service = new DnsService(
     { store, ownTasks, clock, random, log: silentLogger },
@@ -364,13 +378,13 @@ test('the service retries until it can listen, and then answers queries', async 
   t.is(service.address, undefined)
   blocker.close()
   await once(blocker, 'close')
-  due.splice(0)[0]?.()
+  timerCallbacks.splice(0)[0]?.()
   await service.listen('127.0.0.1')
   t.is(service.address, '127.0.0.1')
-  t.deepEqual(data(await ask({ port }, FRONT, { name: 'web' })), ['10.96.0.3'])
+  t.deepEqual(data(await sendQuery({ port }, FRONT, { name: 'web' })), ['10.96.0.3'])
   const remove = { type: 'remove', table: 'services', id: 'web' } as const
   writeTo(store, remove)
-  t.is(rcode(await ask({ port }, FRONT, { name: 'web' })), 'NXDOMAIN')
+  t.is(rcode(await sendQuery({ port }, FRONT, { name: 'web' })), 'NXDOMAIN')
 })
 
 test('resolv.conf parsing includes name servers on loopback', (t) => {

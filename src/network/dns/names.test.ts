@@ -60,7 +60,7 @@ function createLargeStore(services: number): { store: CountingStore; sources: Na
 test('a change re-derives only its own service, and a restored store is read again in full', async (t) => {
   const { store, sources } = createLargeStore(200)
   const names = new Names(sources, OPTIONS)
-  store.onCommit((commit) => names.noteCommit(commit))
+  store.onCommit((commit) => names.onStoreCommit(commit))
   const caller = { taskId: '', networkIds: ['front'], outside: true }
   await names.refresh()
   t.deepEqual(names.lookup(caller, 'large7')?.addresses, ['10.40.0.7'])
@@ -105,7 +105,7 @@ test('a query during a long derivation waits for it to finish', async (t) => {
 test('short-lived services leave nothing behind, even without queries', async (t) => {
   const { store, sources } = createLargeStore(10)
   const names = new Names(sources, OPTIONS)
-  store.onCommit((commit) => names.noteCommit(commit))
+  store.onCommit((commit) => names.onStoreCommit(commit))
   await names.refresh()
   const { size } = names
   for (let number = 0; number < 100; number += 1) {

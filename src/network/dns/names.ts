@@ -7,18 +7,18 @@
  * local replica, names keep working while the node is partitioned from the others.
  *
  * Invariant: after `refresh`, the names match the store and this node's tasks, apart from changes
- * noted since. A long refresh yields between services, and queries wait for it to finish.
+ * that arrived later. A long refresh yields between services, and queries wait for it to finish.
  */
 import { ipv4Range, isInRange, parseIpv4 } from '../../base/ipv4.ts'
 import type { Network } from '../../store/tables/networks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { Change, Commit, StoreView } from '../../store/view.ts'
 import { isIpv6Network } from '../../store/ipv6.ts'
-import { SeenTasks } from '../own-tasks.ts'
+import { TaskSnapshot } from '../own-tasks.ts'
 import type { TimeSlices } from '../time-slices.ts'
 import { Claims } from './claims.ts'
-import { annexOf, containerNames, withAnnexes } from './container-names.ts'
-import { mergeEntries, keyOf, buildServiceNames } from './service-names.ts'
+import { annexId, containerNames, withAnnexes } from './container-names.ts'
+import { mergeEntries, nameKey, buildServiceNames } from './service-names.ts'
 import type { NameEntry, ServiceNames, NameContext } from './service-names.ts'
 
 /** The inputs that names are derived from. */
@@ -65,8 +65,8 @@ export class Names {
   readonly #sources: NamesSources
   readonly #options: NamesOptions
   readonly #listener: NamesListener | undefined
-  readonly #named = new Claims<NameEntry>((key) => {
-    this.#listener?.onName(key, mergeEntries(this.#named.of(key)))
+  readonly #forward = new Claims<NameEntry>((key) => {
+    this.#listener?.onName(key, mergeEntries(this.#forward.of(key)))
   })
   readonly #reverse = new Claims<string>((key) => {
     this.#listener?.onReverse(key, this.#reverse.of(key)[0])
@@ -74,7 +74,7 @@ export class Names {
   #networks: ReadonlyMap<string, Network> = new Map()
   /** This node's tasks, by address. */
   #callers: ReadonlyMap<string, Caller> = new Map()
-  readonly #own: SeenTasks
+  readonly #ownTasks: TaskSnapshot
   /**
    * Services and attachments to derive again. Removed ones are excluded, as queries may be rare.
    */
@@ -87,30 +87,32 @@ export class Names {
     this.#listener = listener
     this.#options = options
     const { store, ownTasks } = sources
-    this.#own = new SeenTasks(ownTasks ?? (() => store.find('tasks', 'nodeId', options.nodeId)))
+    this.#ownTasks = new TaskSnapshot(
+      ownTasks ?? (() => store.find('tasks', 'nodeId', options.nodeId)),
+    )
   }
 
   /** Total number of entries retained. Removed objects leave none behind. */
   get size(): number {
-    return this.#named.size + this.#reverse.size + this.#stale.size
+    return this.#forward.size + this.#reverse.size + this.#stale.size
   }
 
-  noteCommit(commit: Commit): void {
+  onStoreCommit(commit: Commit): void {
     if (commit.type === 'restored') {
       this.#isAllStale = true
       this.#stale.clear()
-    } else for (const change of commit.changes) this.#noteChange(change)
+    } else for (const change of commit.changes) this.#onChange(change)
   }
 
-  noteOwnTasks(): void {
-    this.#own.note()
+  onOwnTasksChanged(): void {
+    this.#ownTasks.note()
   }
 
   /** Derives any stale names. Returns immediately if there are none. */
   async refresh(): Promise<void> {
     while (
       this.#isAllStale ||
-      this.#own.isDue ||
+      this.#ownTasks.isDue ||
       this.#stale.size > 0 ||
       this.#running !== undefined
     ) {
@@ -131,26 +133,26 @@ export class Names {
       const found = this.#lookupOn(id, name)
       if (found !== undefined) return found
     }
-    return this.#qualified(caller, name.toLowerCase())
+    return this.#lookupQualified(caller, name.toLowerCase())
   }
 
   /** Returns the name of an address, if it is on one of the caller's networks. */
   reverse(caller: Caller, address: string): string | undefined {
     for (const id of caller.networkIds) {
-      const [name] = this.#reverse.of(keyOf(id, address))
+      const [name] = this.#reverse.of(nameKey(id, address))
       if (name !== undefined) return `${name}.${this.#networks.get(id)?.spec.Name ?? id}`
     }
     return undefined
   }
 
   #lookupOn(networkId: string, name: string): NamedAddresses | undefined {
-    const found = mergeEntries(this.#named.of(keyOf(networkId, name)))
+    const found = mergeEntries(this.#forward.of(nameKey(networkId, name)))
     if (found === undefined) return undefined
     return { ...found, hasIpv6: isIpv6Network(this.#networks.get(networkId)) }
   }
 
   /** Resolves a qualified name such as `web.front` on the network `front`. */
-  #qualified(caller: Caller, name: string): NamedAddresses | undefined {
+  #lookupQualified(caller: Caller, name: string): NamedAddresses | undefined {
     for (const id of caller.networkIds) {
       const suffix = `.${this.#networks.get(id)?.spec.Name.toLowerCase() ?? ''}`
       if (suffix === '.' || !name.endsWith(suffix)) continue
@@ -160,25 +162,26 @@ export class Names {
     return undefined
   }
 
-  #noteChange(change: Change): void {
+  #onChange(change: Change): void {
     const { nodeId } = this.#options
     switch (change.table) {
       case 'services':
-        this.#noteOwner(change.id)
+        this.#invalidateOwner(change.id)
         return
       case 'tasks':
         for (const task of [change.before, change.after]) {
           if (task === undefined) continue
-          this.#noteOwner(task.serviceId)
-          if (task.nodeId === nodeId) this.#own.note()
+          this.#invalidateOwner(task.serviceId)
+          if (task.nodeId === nodeId) this.#ownTasks.note()
         }
         return
       case 'attachments':
-        this.#noteOwner(change.id)
-        this.#own.note()
+        this.#invalidateOwner(change.id)
+        this.#ownTasks.note()
         return
       case 'nodes':
-        if (change.before?.status.state !== change.after?.status.state) this.#noteTasksOn(change.id)
+        if (change.before?.status.state !== change.after?.status.state)
+          this.#invalidateTasksOn(change.id)
         return
       case 'networks':
         // Networks rarely change, and their settings affect many names.
@@ -189,16 +192,16 @@ export class Names {
     }
   }
 
-  #noteTasksOn(nodeId: string): void {
+  #invalidateTasksOn(nodeId: string): void {
     for (const { id } of this.#sources.store.find('attachments', 'nodeId', nodeId))
       this.#stale.add(id)
     for (const task of this.#sources.store.find('tasks', 'nodeId', nodeId)) {
-      this.#noteOwner(task.serviceId)
+      this.#invalidateOwner(task.serviceId)
     }
   }
 
   /** Marks a service or attachment as stale, or drops its names immediately if it was removed. */
-  #noteOwner(id: string): void {
+  #invalidateOwner(id: string): void {
     const { store } = this.#sources
     if ((store.get('services', id) ?? store.get('attachments', id)) !== undefined) {
       this.#stale.add(id)
@@ -212,12 +215,12 @@ export class Names {
     const { store, slices } = this.#sources
     if (this.#isAllStale) {
       this.#isAllStale = false
-      this.#own.note()
+      this.#ownTasks.note()
       this.#networks = withAnnexes(store.list('networks'))
       this.#listener?.onNetworks(this.#networks)
       for (const { id } of store.list('services')) this.#stale.add(id)
       for (const { id } of store.list('attachments')) this.#stale.add(id)
-      for (const owner of this.#named.owners()) this.#stale.add(owner)
+      for (const owner of this.#forward.owners()) this.#stale.add(owner)
     }
     this.#refreshOwn()
     // The loop also picks up IDs that are added while it yields.
@@ -229,11 +232,11 @@ export class Names {
   }
 
   #refreshOwn(): void {
-    const changed = this.#own.refresh()
+    const changed = this.#ownTasks.refresh()
     if (changed === undefined) return
     for (const { serviceId } of changed) this.#stale.add(serviceId)
     const callers = new Map<string, Caller>()
-    for (const task of this.#own.all.filter(canQuery)) {
+    for (const task of this.#ownTasks.all.filter(canQuery)) {
       const { Nameservers: servers = [] } = task.spec.ContainerSpec.DNSConfig ?? {}
       if (task.address !== undefined) callers.set(task.address, this.#buildCaller(task, servers))
     }
@@ -258,7 +261,7 @@ export class Names {
       ? configured
       : configured.filter((address) => isOnAny(networks, address))
     const outside = canReachOutside || servers.length > 0
-    const annexes = networkIds.map(annexOf).filter((id) => this.#networks.has(id))
+    const annexes = networkIds.map(annexId).filter((id) => this.#networks.has(id))
     return {
       taskId: task.id,
       networkIds: [...networkIds, ...annexes],
@@ -269,14 +272,14 @@ export class Names {
 
   #derive(id: string): void {
     const names = this.#serviceNames(id) ?? this.#containerNames(id)
-    this.#named.replace(id, names?.named ?? new Map())
+    this.#forward.replace(id, names?.named ?? new Map())
     this.#reverse.replace(id, names?.reverse ?? new Map())
   }
 
   #serviceNames(id: string): ServiceNames | undefined {
     const { store, ownTasks } = this.#sources
     const service = store.get('services', id)
-    const own = ownTasks && this.#own.ofService(id)
+    const own = ownTasks && this.#ownTasks.ofService(id)
     return service && buildServiceNames({ ...this.#options, store, own }, service)
   }
 

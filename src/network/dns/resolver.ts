@@ -13,10 +13,10 @@ import type { DecodedPacket, Packet } from 'dns-packet'
 import { sendDatagram } from '../../base/datagram.ts'
 import { SwarmError, errorText } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
-import { compressed } from './compressed.ts'
+import { compressNames } from './name-compression.ts'
 import { Responder, reply } from './responder.ts'
 import type { ResponderComponents } from './responder.ts'
-import { frameOf, messagesIn } from './stream-frames.ts'
+import { encodeFrame, createFrameReader } from './stream-frames.ts'
 import { DATAGRAM_BYTES_MAX, tryDecode } from './upstream.ts'
 
 export const DNS_PORT = 53
@@ -26,7 +26,7 @@ const DATAGRAM_BYTES = 512
 
 /** Maximum number of concurrent TCP connections, and their idle timeout. */
 const STREAMS_MAX = 256
-const STREAM_IDLE_MS = 10_000
+const STREAM_IDLE_TIMEOUT_MS = 10_000
 
 /** Maximum message size over TCP, where the length prefix has 16 bits. */
 const STREAM_BYTES_MAX = 65_535
@@ -49,7 +49,7 @@ export class Resolver {
   readonly #responder: Responder
   readonly #datagrams: DatagramSocket
   readonly #streams: Server
-  readonly #open = new Set<Socket>()
+  readonly #connections = new Set<Socket>()
 
   private constructor(components: ResolverComponents, datagrams: DatagramSocket, streams: Server) {
     this.#log = components.log
@@ -96,7 +96,7 @@ export class Resolver {
 
   async close(): Promise<void> {
     this.#responder.close()
-    for (const socket of this.#open) socket.destroy()
+    for (const socket of this.#connections) socket.destroy()
     const closed = [once(this.#datagrams, 'close'), once(this.#streams, 'close')]
     this.#datagrams.close()
     this.#streams.close()
@@ -104,7 +104,7 @@ export class Resolver {
   }
 
   async #onDatagram(bytes: Buffer, from: RemoteInfo): Promise<void> {
-    const message = await this.#answer(bytes, from.address, datagramSize)
+    const message = await this.#respond(bytes, from.address, datagramSize)
     if (message === undefined) return
     sendDatagram(this.#datagrams, message, from, (error) => {
       if (error !== null)
@@ -113,34 +113,34 @@ export class Resolver {
   }
 
   #onStream(socket: Socket): void {
-    this.#open.add(socket)
-    socket.setTimeout(STREAM_IDLE_MS, () => socket.destroy())
+    this.#connections.add(socket)
+    socket.setTimeout(STREAM_IDLE_TIMEOUT_MS, () => socket.destroy())
     socket.on('error', (error) => this.#log.debug({ err: error }, 'resolver stream failed'))
-    socket.once('close', () => this.#open.delete(socket))
+    socket.once('close', () => this.#connections.delete(socket))
     const { remoteAddress = '' } = socket
     socket.on(
       'data',
-      messagesIn((bytes) => void this.#onStreamMessage(socket, bytes, remoteAddress)),
+      createFrameReader((bytes) => void this.#onStreamMessage(socket, bytes, remoteAddress)),
     )
   }
 
   async #onStreamMessage(socket: Socket, bytes: Buffer, from: string): Promise<void> {
-    const message = await this.#answer(bytes, from, () => STREAM_BYTES_MAX)
+    const message = await this.#respond(bytes, from, () => STREAM_BYTES_MAX)
     if (message === undefined) socket.destroy()
-    else if (!socket.destroyed) socket.write(frameOf(message))
+    else if (!socket.destroyed) socket.write(encodeFrame(message))
   }
 
   /** Never rejects. A query that causes an error is answered with SERVFAIL. */
-  async #answer(
+  async #respond(
     bytes: Buffer,
     from: string,
-    bytesMax: (query: DecodedPacket) => number,
+    maxBytes: (query: DecodedPacket) => number,
   ): Promise<Buffer | undefined> {
     const query = tryDecode(bytes)
     if (query === undefined) return undefined
     try {
-      const answer = await this.#responder.answer(query, from)
-      return answer === undefined ? undefined : encodeToFit(answer, bytesMax(query))
+      const response = await this.#responder.answer(query, from)
+      return response === undefined ? undefined : encodeToFit(response, maxBytes(query))
     } catch (error) {
       this.#log.warn({ from, error: errorText(error) }, 'could not answer DNS query')
       // Omit the question, since it may be the part that cannot be encoded.
@@ -159,14 +159,14 @@ function datagramSize(query: DecodedPacket): number {
 }
 
 /** Encodes a response. If it is too large, drops answers until it fits and sets the TC flag. */
-function encodeToFit(answer: Packet, bytesMax: number): Buffer {
-  let message = compressed(encode(answer))
-  let answers = answer.answers ?? []
-  const additionals = answer.additionals?.filter(({ type }) => type === 'OPT') ?? []
-  while (message.length > bytesMax) {
+function encodeToFit(response: Packet, maxBytes: number): Buffer {
+  let message = compressNames(encode(response))
+  let answers = response.answers ?? []
+  const additionals = response.additionals?.filter(({ type }) => type === 'OPT') ?? []
+  while (message.length > maxBytes) {
     answers = answers.slice(0, Math.floor(answers.length / 2))
-    const flags = (answer.flags ?? 0) | TRUNCATED
-    message = compressed(encode({ ...answer, flags, answers, authorities: [], additionals }))
+    const flags = (response.flags ?? 0) | TRUNCATED
+    message = compressNames(encode({ ...response, flags, answers, authorities: [], additionals }))
     if (answers.length === 0) break
   }
   return message

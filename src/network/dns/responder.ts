@@ -76,7 +76,7 @@ export class Responder {
     const names = await this.#components.names()
     const caller = names.callerAt(address)
     if (caller === undefined) return reply(query, 'REFUSED')
-    const found = this.#swarmAnswer(query, question, { names, caller })
+    const found = this.#answerLocally(query, question, { names, caller })
     if (found !== undefined) return found
     if (isSwarmName(question.name) || !caller.outside) return reply(query, 'NXDOMAIN')
     return await this.#forward(query, question, caller.servers)
@@ -87,7 +87,7 @@ export class Responder {
     this.#stopping.abort(new Error('resolver: closed'))
   }
 
-  #swarmAnswer(
+  #answerLocally(
     query: DecodedPacket,
     question: Question,
     { names, caller }: { readonly names: KnownNames; readonly caller: Caller },
@@ -97,24 +97,24 @@ export class Responder {
       const address = reverseAddress(name) ?? this.#reverseIpv6(name)
       const target = address === undefined ? undefined : names.reverse(caller, address)
       if (target === undefined) return undefined
-      return authoritative(query, [{ type, name, ttl: TASK_TTL_S, data: target }])
+      return authoritativeResponse(query, [{ type, name, ttl: TASK_TTL_S, data: target }])
     }
-    const known = names.lookup(caller, name)
-    if (known === undefined) return undefined
+    const resolved = names.lookup(caller, name)
+    if (resolved === undefined) return undefined
     // Clients send `ANY`, although the library's types do not include it.
     const types = (type as string) === 'ANY' ? (['A', 'AAAA'] as const) : ([type] as const)
-    return authoritative(
+    return authoritativeResponse(
       query,
-      types.flatMap((entry) => this.#records(name, entry, known)),
+      types.flatMap((entry) => this.#records(name, entry, resolved)),
     )
   }
 
-  #records(name: string, type: string, known: NamedAddresses): Answer[] {
-    const ttl = ttlOf(known)
+  #records(name: string, type: string, resolved: NamedAddresses): Answer[] {
+    const ttl = ttlOf(resolved)
     const { ipv6Of } = this.#components
-    const addresses = this.#shuffled(known.addresses)
+    const addresses = this.#shuffled(resolved.addresses)
     if (type === 'A') return addresses.map((data) => ({ type: 'A', name, ttl, data }))
-    if (type !== 'AAAA' || ipv6Of === undefined || !known.hasIpv6) return []
+    if (type !== 'AAAA' || ipv6Of === undefined || !resolved.hasIpv6) return []
     const ipv6Addresses = addresses.flatMap((address) => ipv6Of(address) ?? [])
     return ipv6Addresses.map((data) => ({ type: 'AAAA', name, ttl, data }))
   }
@@ -131,12 +131,12 @@ export class Responder {
 
   /** Clients use the first address, so shuffle them to spread the load. */
   #shuffled(addresses: readonly string[]): string[] {
-    const rest = [...addresses]
-    const mixed: string[] = []
-    while (rest.length > 0) {
-      mixed.push(...rest.splice(this.#components.random.integer(rest.length), 1))
+    const remaining = [...addresses]
+    const shuffled: string[] = []
+    while (remaining.length > 0) {
+      shuffled.push(...remaining.splice(this.#components.random.integer(remaining.length), 1))
     }
-    return mixed
+    return shuffled
   }
 
   /** Forwards a query upstream. Callers with different servers do not share cache entries. */
@@ -149,19 +149,28 @@ export class Responder {
     const options = { servers, flags, isDnssecOk: isDnssecOk(query) }
     const keyParts = [question.type, question.class ?? 'IN', question.name.toLowerCase()]
     const key = [...keyParts, flags, options.isDnssecOk, ...(servers ?? [])].join(' ')
-    const kept = this.#cache.get(key, { stale: false })
-    if (kept !== undefined) return relayed(query, kept)
+    const cached = this.#cache.get(key, { stale: false })
+    if (cached !== undefined) return relayResponse(query, cached)
     if (this.#pending >= UPSTREAM_PENDING_MAX) return reply(query, 'SERVFAIL')
     this.#pending += 1
     const stale = (): Packet | undefined => this.#cache.get(key, { stale: true })
     try {
-      const answer = await this.#components.upstream.ask(question, this.#stopping.signal, options)
-      this.#cache.put(key, answer)
-      return relayed(query, (isFailure(answer) ? stale() : undefined) ?? answer)
+      const upstreamResponse = await this.#components.upstream.ask(
+        question,
+        this.#stopping.signal,
+        options,
+      )
+      this.#cache.put(key, upstreamResponse)
+      return relayResponse(
+        query,
+        (isFailure(upstreamResponse) ? stale() : undefined) ?? upstreamResponse,
+      )
     } catch (error) {
       if (!isSwarmError(error) && !this.#stopping.signal.aborted) throw error
-      const old = stale()
-      return old === undefined ? reply(query, 'SERVFAIL') : relayed(query, old)
+      const staleResponse = stale()
+      return staleResponse === undefined
+        ? reply(query, 'SERVFAIL')
+        : relayResponse(query, staleResponse)
     } finally {
       this.#pending -= 1
     }
@@ -184,38 +193,42 @@ export function reply(query: DecodedPacket, rcode: Rcode): Packet {
   return response(query, RCODES[rcode], {})
 }
 
-function authoritative(query: DecodedPacket, answers: Answer[]): Packet {
+function authoritativeResponse(query: DecodedPacket, answers: Answer[]): Packet {
   return response(query, AUTHORITATIVE, { answers })
 }
 
 /** Rewrites an upstream response with the client's query ID and question spelling. */
-function relayed(query: DecodedPacket, answer: Packet): Packet {
-  const { answers = [], authorities = [] } = answer
-  const additionals = (answer.additionals ?? []).filter((entry) => entry.type !== 'OPT')
+function relayResponse(query: DecodedPacket, upstreamResponse: Packet): Packet {
+  const { answers = [], authorities = [] } = upstreamResponse
+  const additionals = (upstreamResponse.additionals ?? []).filter((entry) => entry.type !== 'OPT')
   const wantsAuthenticData = isDnssecOk(query) || ((query.flags ?? 0) & FLAGS.authentic) !== 0
-  const passed = FLAGS.rcode | (wantsAuthenticData ? FLAGS.authentic : 0)
-  return response(query, (answer.flags ?? 0) & passed, { answers, authorities, additionals })
+  const forwardedFlags = FLAGS.rcode | (wantsAuthenticData ? FLAGS.authentic : 0)
+  return response(query, (upstreamResponse.flags ?? 0) & forwardedFlags, {
+    answers,
+    authorities,
+    additionals,
+  })
 }
 
 /** Builds a response, which uses EDNS if the query did. */
 function response(query: DecodedPacket, flags: number, sections: Partial<Packet>): Packet {
-  const kept = (query.flags ?? 0) & (FLAGS.recursionDesired | FLAGS.checkingDisabled)
+  const echoedFlags = (query.flags ?? 0) & (FLAGS.recursionDesired | FLAGS.checkingDisabled)
   const { additionals = [] } = sections
   return {
     type: 'response',
     ...withoutUndefined({ id: query.id }),
-    flags: flags | kept | RECURSION_AVAILABLE,
+    flags: flags | echoedFlags | RECURSION_AVAILABLE,
     questions: query.questions ?? [],
     ...sections,
     additionals:
-      ednsOf(query) === undefined ? additionals : [...additionals, edns(isDnssecOk(query))],
+      findEdns(query) === undefined ? additionals : [...additionals, edns(isDnssecOk(query))],
   }
 }
 
 function isDnssecOk(query: DecodedPacket): boolean {
-  return ednsOf(query)?.flag_do === true
+  return findEdns(query)?.flag_do === true
 }
 
-function ednsOf(query: DecodedPacket): OptAnswer | undefined {
+function findEdns(query: DecodedPacket): OptAnswer | undefined {
   return query.additionals?.find((entry) => entry.type === 'OPT')
 }

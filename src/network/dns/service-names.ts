@@ -11,7 +11,7 @@ import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 
 /** Length of the task ID prefix that the agent uses as the default hostname. */
-export const HOSTNAME_DIGITS = 12
+export const HOSTNAME_LENGTH = 12
 
 /** The inputs for deriving a service's names. */
 export interface NameContext {
@@ -33,7 +33,7 @@ export interface NameEntry {
   readonly kind: 'service' | 'task'
 }
 
-/** The names of one service. Keys are built by {@link keyOf}. */
+/** The names of one service. Keys are built by {@link nameKey}. */
 export interface ServiceNames {
   readonly named: ReadonlyMap<string, NameEntry>
   /** Names by address. */
@@ -41,7 +41,7 @@ export interface ServiceNames {
 }
 
 /** Returns the key of a name or address on a network. */
-export function keyOf(networkId: string, name: string): string {
+export function nameKey(networkId: string, name: string): string {
   return `${networkId}/${name.toLowerCase()}`
 }
 
@@ -58,10 +58,10 @@ export function buildServiceNames(context: NameContext, service: Service): Servi
   const running = runningTasks(context, service)
   for (const { networkId, aliases } of service.endpoint?.networks ?? []) {
     const spansNodes = context.store.get('networks', networkId)?.spec.Driver !== 'bridge'
-    const here = running.filter(
+    const members = running.filter(
       (task) => isOn(task, networkId) && (spansNodes || task.nodeId === context.nodeId),
     )
-    const addresses = here.flatMap((task) => addressOn(task, networkId) ?? [])
+    const addresses = members.flatMap((task) => addressOn(task, networkId) ?? [])
     const virtual = context.hasVirtualAddresses
       ? service.endpoint?.virtualAddresses?.find((attachment) => attachment.networkId === networkId)
           ?.address
@@ -71,10 +71,10 @@ export function buildServiceNames(context: NameContext, service: Service): Servi
       virtual === undefined
         ? ({ addresses, kind: 'task' } as const)
         : ({ addresses: [virtual], kind: 'service' } as const)
-    for (const known of [name, ...aliases]) builder.add(keyOf(networkId, known), entry)
-    if (virtual !== undefined) builder.name(keyOf(networkId, virtual), name)
-    builder.add(keyOf(networkId, `tasks.${name}`), { addresses, kind: 'task' })
-    for (const task of here) addTask(builder, networkId, task)
+    for (const label of [name, ...aliases]) builder.add(nameKey(networkId, label), entry)
+    if (virtual !== undefined) builder.name(nameKey(networkId, virtual), name)
+    builder.add(nameKey(networkId, `tasks.${name}`), { addresses, kind: 'task' })
+    for (const task of members) addTask(builder, networkId, task)
   }
   return builder
 }
@@ -84,8 +84,8 @@ class ServiceNamesBuilder implements ServiceNames {
   readonly reverse = new Map<string, string>()
 
   add(key: string, entry: NameEntry): void {
-    const known = this.named.get(key)
-    this.named.set(key, known === undefined ? entry : (mergeEntries([known, entry]) ?? entry))
+    const existing = this.named.get(key)
+    this.named.set(key, existing === undefined ? entry : (mergeEntries([existing, entry]) ?? entry))
   }
 
   name(key: string, name: string): void {
@@ -97,22 +97,22 @@ function addTask(builder: ServiceNamesBuilder, networkId: string, task: Task): v
   const address = addressOn(task, networkId)
   if (address === undefined) return
   const slotOrNode = task.slot > 0 ? String(task.slot) : task.nodeId
-  const full = `${task.serviceName}.${slotOrNode}.${task.id}`
+  const fullName = `${task.serviceName}.${slotOrNode}.${task.id}`
   const entry = { addresses: [address], kind: 'task' } as const
   const hostname = task.spec.ContainerSpec.Hostname ?? ''
-  builder.add(keyOf(networkId, full), entry)
-  builder.add(keyOf(networkId, task.id.slice(0, HOSTNAME_DIGITS)), entry)
-  if (hostname !== '' && !hostname.includes('{{')) builder.add(keyOf(networkId, hostname), entry)
-  builder.name(keyOf(networkId, address), full)
+  builder.add(nameKey(networkId, fullName), entry)
+  builder.add(nameKey(networkId, task.id.slice(0, HOSTNAME_LENGTH)), entry)
+  if (hostname !== '' && !hostname.includes('{{')) builder.add(nameKey(networkId, hostname), entry)
+  builder.name(nameKey(networkId, address), fullName)
 }
 
 /** Returns the tasks of a service that should be discoverable. */
 function runningTasks(context: NameContext, service: Service): Task[] {
   const { store, nodeId, own, routed } = context
-  const known = store.find('tasks', 'serviceId', service.id)
-  const elsewhere = known.filter((task) => task.nodeId !== nodeId && routed)
-  const here = own ?? known.filter((task) => task.nodeId === nodeId)
-  return [...elsewhere, ...here].filter((task) => {
+  const stored = store.find('tasks', 'serviceId', service.id)
+  const remote = stored.filter((task) => task.nodeId !== nodeId && routed)
+  const local = own ?? stored.filter((task) => task.nodeId === nodeId)
+  return [...remote, ...local].filter((task) => {
     const { state } = store.get('nodes', task.nodeId)?.status ?? { state: 'down' }
     const lost = state === 'down' && task.nodeId !== nodeId
     const desiredState = store.get('tasks', task.id)?.desiredState ?? task.desiredState

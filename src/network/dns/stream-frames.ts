@@ -3,7 +3,7 @@
 const LENGTH_BYTES = 2
 
 /** Adds the length prefix to a message. */
-export function frameOf(message: Buffer): Buffer {
+export function encodeFrame(message: Buffer): Buffer {
   const frame = Buffer.alloc(LENGTH_BYTES + message.length)
   frame.writeUInt16BE(message.length)
   message.copy(frame, LENGTH_BYTES)
@@ -11,15 +11,15 @@ export function frameOf(message: Buffer): Buffer {
 }
 
 /** Returns a chunk handler that calls `onMessage` for each full message. It buffers at most one. */
-export function messagesIn(onMessage: (message: Buffer) => void): (chunk: Buffer) => void {
-  let held: Buffer = Buffer.alloc(0)
+export function createFrameReader(onMessage: (message: Buffer) => void): (chunk: Buffer) => void {
+  let buffered: Buffer = Buffer.alloc(0)
   return (chunk) => {
-    held = held.length === 0 ? chunk : Buffer.concat([held, chunk])
-    while (held.length >= LENGTH_BYTES) {
-      const end = LENGTH_BYTES + held.readUInt16BE()
-      if (held.length < end) return
-      const message = held.subarray(LENGTH_BYTES, end)
-      held = held.subarray(end)
+    buffered = buffered.length === 0 ? chunk : Buffer.concat([buffered, chunk])
+    while (buffered.length >= LENGTH_BYTES) {
+      const end = LENGTH_BYTES + buffered.readUInt16BE()
+      if (buffered.length < end) return
+      const message = buffered.subarray(LENGTH_BYTES, end)
+      buffered = buffered.subarray(end)
       onMessage(message)
     }
   }

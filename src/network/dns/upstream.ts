@@ -12,7 +12,7 @@ import type { Clock } from '../../base/clock.ts'
 import { deadline } from '../../base/deadline.ts'
 import { SwarmError, errorText } from '../../base/errors.ts'
 import type { Random } from '../../base/random.ts'
-import { frameOf, messagesIn } from './stream-frames.ts'
+import { encodeFrame, createFrameReader } from './stream-frames.ts'
 
 /** Timeout for one attempt. */
 const SERVER_TIMEOUT_MS = 2_000
@@ -58,8 +58,8 @@ interface QueryOptions {
 }
 
 /** Whether the response reports a server failure or refusal. */
-export function isFailure(answer: DecodedPacket): boolean {
-  return FAILURES.has(rcodeOf(answer))
+export function isFailure(packet: DecodedPacket): boolean {
+  return FAILURES.has(rcodeOf(packet))
 }
 
 /** A client for the upstream name servers. */
@@ -85,9 +85,13 @@ export class Upstream {
     for (let round = 0; round < ROUNDS; round += 1) {
       for (const server of servers) {
         try {
-          const answer = await this.#askServer(server, this.#query(question, options), signal)
-          if (!isFailure(answer)) return answer
-          failure ??= answer
+          const packet = await this.#queryServer(
+            server,
+            this.#buildQuery(question, options),
+            signal,
+          )
+          if (!isFailure(packet)) return packet
+          failure ??= packet
           servers.delete(server)
         } catch (error) {
           if (signal.aborted) throw error
@@ -100,19 +104,19 @@ export class Upstream {
     throw new SwarmError('UNAVAILABLE', `name ${question.name}: ${reason}`)
   }
 
-  async #askServer(server: string, query: Query, signal: AbortSignal): Promise<DecodedPacket> {
+  async #queryServer(server: string, query: Query, signal: AbortSignal): Promise<DecodedPacket> {
     const [address = '', port = String(DNS_PORT)] = server.split('#')
     const target = { address, port: Number(port) }
     const response = await this.#withTimeout(signal, (limit) => queryUdp(target, query, limit))
     if (query.additionals !== undefined && EDNS_UNSUPPORTED.has(rcodeOf(response))) {
       const { additionals: _edns, ...plain } = query
-      return await this.#askServer(server, plain, signal)
+      return await this.#queryServer(server, plain, signal)
     }
     if (!response.flag_tc) return response
     return await this.#withTimeout(signal, (limit) => queryTcp(target, query, limit))
   }
 
-  #query(question: Question, { flags = 0, isDnssecOk = false }: QueryOptions): Query {
+  #buildQuery(question: Question, { flags = 0, isDnssecOk = false }: QueryOptions): Query {
     return {
       type: 'query',
       id: this.#components.random.integer(IDENTIFIERS),
@@ -122,9 +126,9 @@ export class Upstream {
     }
   }
 
-  async #withTimeout<T>(signal: AbortSignal, ask: (limit: AbortSignal) => Promise<T>): Promise<T> {
+  async #withTimeout<T>(signal: AbortSignal, send: (limit: AbortSignal) => Promise<T>): Promise<T> {
     using limit = deadline(this.#components.clock, SERVER_TIMEOUT_MS, 'query', signal)
-    return await ask(limit.signal)
+    return await send(limit.signal)
   }
 }
 
@@ -169,8 +173,8 @@ function queryUdp(server: Server, query: Query, signal: AbortSignal): Promise<De
     // `error`.
     socket.once('connect', () => socket.send(encode(query))).connect(server.port, server.address)
     socket.on('message', (bytes) => {
-      const answer = answerTo(query, bytes)
-      if (answer !== undefined) end(() => resolve(answer))
+      const packet = decodeResponse(query, bytes)
+      if (packet !== undefined) end(() => resolve(packet))
     })
   })
 }
@@ -178,13 +182,13 @@ function queryUdp(server: Server, query: Query, signal: AbortSignal): Promise<De
 function queryTcp(server: Server, query: Query, signal: AbortSignal): Promise<DecodedPacket> {
   return new Promise((resolve, reject) => {
     const socket = connect({ host: server.address, port: server.port, signal })
-    const messages = messagesIn((bytes) => {
-      const answer = answerTo(query, bytes)
-      if (answer === undefined) return
-      resolve(answer)
+    const messages = createFrameReader((bytes) => {
+      const packet = decodeResponse(query, bytes)
+      if (packet === undefined) return
+      resolve(packet)
       socket.destroy()
     })
-    socket.once('connect', () => socket.write(frameOf(encode(query))))
+    socket.once('connect', () => socket.write(encodeFrame(encode(query))))
     socket.on('data', messages)
     socket.once('error', reject)
     socket.once('close', () =>
@@ -194,17 +198,19 @@ function queryTcp(server: Server, query: Query, signal: AbortSignal): Promise<De
 }
 
 /** Decodes `bytes` if they are a response to this query. */
-function answerTo(query: Query, bytes: Buffer): DecodedPacket | undefined {
-  const answer = tryDecode(bytes)
+function decodeResponse(query: Query, bytes: Buffer): DecodedPacket | undefined {
+  const packet = tryDecode(bytes)
   const [sent] = query.questions ?? []
-  const [echoed] = answer?.questions ?? []
-  const same =
+  const [echoed] = packet?.questions ?? []
+  const isSameQuestion =
     echoed?.name.toLowerCase() === sent?.name.toLowerCase() && echoed?.type === sent?.type
-  return answer?.type === 'response' && answer.id === query.id && same ? answer : undefined
+  return packet?.type === 'response' && packet.id === query.id && isSameQuestion
+    ? packet
+    : undefined
 }
 
-function rcodeOf(answer: DecodedPacket): string {
-  return (answer as { readonly rcode?: string }).rcode ?? ''
+function rcodeOf(packet: DecodedPacket): string {
+  return (packet as { readonly rcode?: string }).rcode ?? ''
 }
 
 /** Decodes a packet. Returns undefined if it is malformed. */

@@ -7,8 +7,8 @@
  * All linked nodes are queried, because every node balances published ports and any node may start
  * balancing a virtual address. Each *round* costs one request and one response of about forty bytes
  * per node, measured at 70 µs of CPU time at each end. A round covers all tasks that stop within
- * `GATHER_MS`. At most `ROUNDS_AT_ONCE_MAX` rounds are in progress, so a node with a thousand peers
- * holds at most 16,000 small records.
+ * `BATCH_WINDOW_MS`. At most `CONCURRENT_ROUNDS_MAX` rounds are in progress, so a node with a
+ * thousand peers holds at most 16,000 small records.
  *
  * A rolling update on 1,000 nodes sends 999 requests per replica, which takes 70 ms on the
  * replica's node and 70 µs on each of the others. Updating all thousand replicas at once sends a
@@ -16,43 +16,43 @@
  * connections anyway (`agent/quiesce.ts`).
  *
  * Invariants:
- * - A task waits at most `ACKNOWLEDGE_MS_MAX` from the start of its round. That is twice the time
+ * - A task waits at most `ACK_TIMEOUT_MS` from the start of its round. That is twice the time
  *   needed to detect a dead link, so a crashed node never uses all of it, while an overloaded one
  *   can.
  * - Nodes without a link are not waited for. A lone or partitioned node waits only for its own
  *   balancers.
- * - A connection that was already in flight gets `ARRIVAL_MS` to reach the task.
+ * - A connection that was already in flight gets `GRACE_MS_MIN` to reach the task.
  */
 import { delay } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
 import { isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { StoreView } from '../../store/view.ts'
-import { PeerLanes } from './peer-lanes.ts'
-import type { DrainPeers, LaneWaiter } from './peer-lanes.ts'
-import type { Programmed } from './progress.ts'
+import { PeerProgressTracker } from './peer-progress.ts'
+import type { DrainPeers, IndexWaiter } from './peer-progress.ts'
+import type { AppliedProgress } from './progress.ts'
 import { deadline, within } from '../../base/deadline.ts'
 
 /** Maximum time to wait for other nodes or for this node's own balancers. */
-export const ACKNOWLEDGE_MS_MAX = 3_000
+export const ACK_TIMEOUT_MS = 3_000
 
 /** Tasks that stop within this window share one round of requests. */
-export const GATHER_MS = 5
+export const BATCH_WINDOW_MS = 5
 
 /** Maximum number of concurrent rounds. Later ones are merged and wait. */
-export const ROUNDS_AT_ONCE_MAX = 16
+export const CONCURRENT_ROUNDS_MAX = 16
 
 /**
  * Grace period for in-flight connections to be accepted and, if they are short, served by a process
  * that exits as soon as it gets its stop signal. Slow acknowledgements indicate a slow cluster, so
  * the period is a multiple of the time they took, within these bounds.
  */
-export const ARRIVAL_MS = 150
-export const ARRIVAL_MS_MAX = 500
-const ARRIVAL_FACTOR = 4
+export const GRACE_MS_MIN = 150
+export const GRACE_MS_MAX = 500
+const GRACE_FACTOR = 4
 
 /** Maximum number of nodes listed in a log line. */
-const NAMED_NODES_MAX = 8
+const LOGGED_NODES_MAX = 8
 
 interface DrainComponents {
   readonly store: Pick<StoreView, 'index'>
@@ -60,7 +60,7 @@ interface DrainComponents {
   readonly log: Logger
   readonly peers: DrainPeers
   /** Returns the progress of this node's balancers, or undefined if they are not running. */
-  readonly own: () => Programmed | undefined
+  readonly own: () => AppliedProgress | undefined
 }
 
 interface DrainOptions {
@@ -74,18 +74,18 @@ interface Round {
   readonly ended: PromiseWithResolvers<void>
 }
 
-/** The barrier that stopping tasks wait at. */
+/** Delays stopping tasks until they have been drained. */
 export class DrainBarrier {
   readonly #components: DrainComponents
-  readonly #lanes: PeerLanes
+  readonly #tracker: PeerProgressTracker
   /** The round that is still collecting tasks. */
-  #gathering: Round | undefined
+  #pendingRound: Round | undefined
   #rounds = 0
   #closed = false
 
   constructor(components: DrainComponents) {
     this.#components = components
-    this.#lanes = new PeerLanes(components)
+    this.#tracker = new PeerProgressTracker(components)
   }
 
   /** Whether this node has a link to any other node. */
@@ -103,20 +103,20 @@ export class DrainBarrier {
     const startMs = clock.monotonicMs()
     const others = reach === 'swarm' && this.hasPeers() ? this.#joinRound(index) : undefined
     await within(signal, Promise.all([this.#waitForLocal(signal), others]))
-    const slowMs = ARRIVAL_FACTOR * (clock.monotonicMs() - startMs)
-    await delay(clock, Math.min(Math.max(ARRIVAL_MS, slowMs), ARRIVAL_MS_MAX), signal)
+    const scaledMs = GRACE_FACTOR * (clock.monotonicMs() - startMs)
+    await delay(clock, Math.min(Math.max(GRACE_MS_MIN, scaledMs), GRACE_MS_MAX), signal)
   }
 
   /** Stops waiting for other nodes. */
   close(): void {
     this.#closed = true
-    this.#lanes.close()
+    this.#tracker.close()
   }
 
   /** Waits for the local balancers. This also covers task changes that are not in the store yet. */
   async #waitForLocal(signal: AbortSignal): Promise<void> {
     const { clock, log, own, store } = this.#components
-    using limit = deadline(clock, ACKNOWLEDGE_MS_MAX, 'own balancers', signal)
+    using limit = deadline(clock, ACK_TIMEOUT_MS, 'local balancers', signal)
     try {
       await own()?.reached(store.index, limit)
     } catch (error) {
@@ -130,22 +130,22 @@ export class DrainBarrier {
   #joinRound(index: number): Promise<void> {
     if (this.#closed) return Promise.resolve()
     const { clock } = this.#components
-    const joined = this.#gathering
+    const joined = this.#pendingRound
     if (joined !== undefined) {
       joined.index = Math.max(joined.index, index)
       return joined.ended.promise
     }
     const round = { index, ended: Promise.withResolvers<void>() }
-    this.#gathering = round
-    clock.after(GATHER_MS, () => this.#maybeStart())
+    this.#pendingRound = round
+    clock.after(BATCH_WINDOW_MS, () => this.#maybeStart())
     return round.ended.promise
   }
 
   /** Starts the pending round, if there is one and the concurrency limit allows it. */
   #maybeStart(): void {
-    const round = this.#gathering
-    if (round === undefined || this.#rounds >= ROUNDS_AT_ONCE_MAX) return
-    this.#gathering = undefined
+    const round = this.#pendingRound
+    if (round === undefined || this.#rounds >= CONCURRENT_ROUNDS_MAX) return
+    this.#pendingRound = undefined
     this.#rounds += 1
     this.#runRound(round)
   }
@@ -153,21 +153,21 @@ export class DrainBarrier {
   #runRound({ index, ended }: Round): void {
     const { clock, log, peers } = this.#components
     const startMs = clock.monotonicMs()
-    const waiting = new Map<string, LaneWaiter>()
+    const waiting = new Map<string, IndexWaiter>()
     const nodes = this.#closed ? [] : peers.linked()
     const end = (): void => {
       timer.cancel()
-      for (const [nodeId, waiter] of waiting) this.#lanes.remove(nodeId, waiter)
+      for (const [nodeId, waiter] of waiting) this.#tracker.remove(nodeId, waiter)
       const waitedMs = clock.monotonicMs() - startMs
       log.debug({ index, nodes: nodes.length, waitedMs }, 'other nodes have drained stopping tasks')
       this.#rounds -= 1
       ended.resolve()
       this.#maybeStart()
     }
-    const timer = clock.after(ACKNOWLEDGE_MS_MAX, () => {
-      const late = [...waiting.keys()]
+    const timer = clock.after(ACK_TIMEOUT_MS, () => {
+      const unresponsive = [...waiting.keys()]
       log.warn(
-        { count: late.length, nodes: late.slice(0, NAMED_NODES_MAX), index },
+        { count: unresponsive.length, nodes: unresponsive.slice(0, LOGGED_NODES_MAX), index },
         TIMEOUT_MESSAGE,
       )
       end()
@@ -179,7 +179,7 @@ export class DrainBarrier {
       }
       waiting.set(nodeId, { index, settle })
     }
-    for (const [nodeId, waiter] of waiting) this.#lanes.add(nodeId, waiter)
+    for (const [nodeId, waiter] of waiting) this.#tracker.add(nodeId, waiter)
     if (waiting.size === 0) end()
   }
 }

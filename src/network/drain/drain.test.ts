@@ -6,24 +6,24 @@ import { silentLogger } from '../../base/log.ts'
 import { ManualClock } from '../../control/testing/manual-clock.ts'
 import { Store } from '../../store/store.ts'
 import {
-  ACKNOWLEDGE_MS_MAX,
-  ARRIVAL_MS,
-  ARRIVAL_MS_MAX,
+  ACK_TIMEOUT_MS,
+  GRACE_MS_MIN,
+  GRACE_MS_MAX,
   DrainBarrier,
-  GATHER_MS,
-  ROUNDS_AT_ONCE_MAX,
+  BATCH_WINDOW_MS,
+  CONCURRENT_ROUNDS_MAX,
 } from './drain-barrier.ts'
-import { CONCURRENT_REQUESTS_MAX, REQUEST_RETRY_MS, FALLBACK_DELAY_MS } from './peer-lanes.ts'
-import { Progress, programmedByAll } from './progress.ts'
-import { ANSWER_MS_MAX, ProgrammedServer } from './drain-request.ts'
+import { CONCURRENT_REQUESTS_MAX, REQUEST_RETRY_MS, FALLBACK_DELAY_MS } from './peer-progress.ts'
+import { Progress, combineProgress } from './progress.ts'
+import { RESPONSE_TIMEOUT_MS, ProgressServer } from './drain-request.ts'
 
-const never = new AbortController().signal
+const neverAborted = new AbortController().signal
 
 /** Whether a promise has settled after all pending microtasks have run. */
-async function isDone(work: Promise<unknown>): Promise<boolean> {
+async function isSettled(promise: Promise<unknown>): Promise<boolean> {
   let done = false
   const end = (): void => void (done = true)
-  work.then(end, end)
+  promise.then(end, end)
   await setImmediate()
   return done
 }
@@ -37,7 +37,7 @@ function createProgress(index: number): { store: Store; progress: Progress } {
   return { store, progress }
 }
 
-test('nothing is programmed before the first pass, and later no-op entries count immediately', async (t) => {
+test('progress is 0 before the first pass, and later no-op entries count immediately', async (t) => {
   const store = new Store()
   const progress = new Progress(store)
   store.skip(7)
@@ -46,18 +46,18 @@ test('nothing is programmed before the first pass, and later no-op entries count
   t.is(progress.index, 0)
   progress.end()
   t.is(progress.index, 7)
-  const reached = progress.reached(9, { signal: never })
+  const reached = progress.reached(9, { signal: neverAborted })
   store.skip(8)
-  t.false(await isDone(reached))
+  t.false(await isSettled(reached))
   store.skip(9)
-  t.true(await isDone(reached))
+  t.true(await isSettled(reached))
 })
 
 test('an entry counts once the first pass that began after it has ended', async (t) => {
   const { store, progress } = createProgress(4)
   store.skip(5)
   progress.note()
-  const reached = [5, 6].map((index) => progress.reached(index, { signal: never }))
+  const reached = [5, 6].map((index) => progress.reached(index, { signal: neverAborted }))
   t.is(progress.index, 4)
   progress.begin()
   store.skip(6)
@@ -65,48 +65,51 @@ test('an entry counts once the first pass that began after it has ended', async 
   t.is(progress.index, 4)
   progress.end()
   t.is(progress.index, 5)
-  t.deepEqual(await Promise.all(reached.map((item) => isDone(item))), [true, false])
+  t.deepEqual(await Promise.all(reached.map((item) => isSettled(item))), [true, false])
   progress.begin()
   store.skip(7)
   progress.end()
   t.is(progress.index, 7)
-  t.true(await isDone(reached[1] ?? Promise.resolve()))
+  t.true(await isSettled(reached[1] ?? Promise.resolve()))
 })
 
-test('a local change noted during a pass waits for the next pass', async (t) => {
+test('a local change during a pass counts only after the next pass', async (t) => {
   const { store, progress } = createProgress(4)
   store.skip(5)
   progress.note()
   progress.begin()
   progress.note()
-  const reached = progress.reached(store.index, { signal: never })
+  const reached = progress.reached(store.index, { signal: neverAborted })
   progress.end()
   t.is(progress.index, 4)
-  t.false(await isDone(reached))
+  t.false(await isSettled(reached))
   progress.begin()
   progress.end()
   t.is(progress.index, 5)
-  t.true(await isDone(reached))
+  t.true(await isSettled(reached))
 })
 
 test('combined progress waits for all parts, and rejects on abort or stop', async (t) => {
   const [item, other] = [createProgress(3), createProgress(3)]
-  const both = programmedByAll([item.progress, other.progress])
+  const both = combineProgress([item.progress, other.progress])
   other.progress.note()
   t.is(both.index, 2)
-  const gone = new AbortController()
-  const reached = [both.reached(3, { signal: gone.signal }), both.reached(3, { signal: never })]
-  t.false(await isDone(Promise.race(reached)))
-  gone.abort(new SwarmError('ABORTED', 'gone'))
+  const controller = new AbortController()
+  const reached = [
+    both.reached(3, { signal: controller.signal }),
+    both.reached(3, { signal: neverAborted }),
+  ]
+  t.false(await isSettled(Promise.race(reached)))
+  controller.abort(new SwarmError('ABORTED', 'gone'))
   other.progress.stop()
-  const codes = await Promise.all(reached.map((work) => codeOf(work)))
+  const codes = await Promise.all(reached.map((promise) => errorCode(promise)))
   t.deepEqual(codes, ['ABORTED', 'SHUTTING_DOWN'])
-  t.is(await codeOf(both.reached(1, { signal: never })), 'SHUTTING_DOWN')
+  t.is(await errorCode(both.reached(1, { signal: neverAborted })), 'SHUTTING_DOWN')
 })
 
-async function codeOf(work: Promise<unknown>): Promise<string> {
+async function errorCode(promise: Promise<unknown>): Promise<string> {
   try {
-    await work
+    await promise
     return 'none'
   } catch (error) {
     return error instanceof SwarmError ? error.code : String(error)
@@ -116,27 +119,27 @@ async function codeOf(work: Promise<unknown>): Promise<string> {
 test('a lagging node responds once it has caught up, or times out', async (t) => {
   const clock = new ManualClock()
   const { store, progress } = createProgress(3)
-  const server = new ProgrammedServer({ clock, own: () => progress })
+  const server = new ProgressServer({ clock, own: () => progress })
   t.deepEqual(await server.answer({ index: 2 }), { index: 3 })
   const answer = server.answer({ index: 5 })
-  t.false(await isDone(answer))
+  t.false(await isSettled(answer))
   store.skip(5)
   progress.note()
-  t.false(await isDone(answer), 'the replica has caught up but the kernel has not')
+  t.false(await isSettled(answer), 'the replica has caught up but the kernel has not')
   progress.begin()
   store.skip(6)
   progress.end()
   t.deepEqual(await answer, { index: 6 })
   const late = server.answer({ index: 7 })
-  const code = codeOf(late)
-  await clock.advance(ANSWER_MS_MAX)
+  const code = errorCode(late)
+  await clock.advance(RESPONSE_TIMEOUT_MS)
   t.is(await code, 'TIMED_OUT')
   t.is(clock.pending, 0)
   for (const body of [undefined, {}, { index: '3' }, { index: -1 }, { index: 1.5 }]) {
-    t.is(await codeOf(server.answer(body)), 'INVALID_ARGUMENT')
+    t.is(await errorCode(server.answer(body)), 'INVALID_ARGUMENT')
   }
-  const notStarted = new ProgrammedServer({ clock, own: () => undefined })
-  t.is(await codeOf(notStarted.answer({ index: 0 })), 'UNAVAILABLE')
+  const notStarted = new ProgressServer({ clock, own: () => undefined })
+  t.is(await errorCode(notStarted.answer({ index: 0 })), 'UNAVAILABLE')
 })
 
 interface PendingRequest {
@@ -195,14 +198,14 @@ function createFixture(count: number) {
   const log = { ...silentLogger, warn: (fields: object) => void warnings.push(fields) }
   const barrier = new DrainBarrier({ clock, peers, store, log, own: () => progress })
   const passed = (index: number): Promise<void> =>
-    barrier.passed(index, { reach: 'swarm', signal: never })
+    barrier.passed(index, { reach: 'swarm', signal: neverAborted })
   return { clock, peers, store, progress, warnings, barrier, passed }
 }
 
-test('a task waits for every linked node, and then for in-flight connections', async (t) => {
+test('a task waits for every connected node, and then for in-flight connections', async (t) => {
   const { clock, peers, passed } = createFixture(3)
   const waiting = passed(9)
-  await clock.advance(GATHER_MS)
+  await clock.advance(BATCH_WINDOW_MS)
   t.deepEqual(
     peers.open.map(({ nodeId, index }) => [nodeId, index]),
     [
@@ -212,156 +215,156 @@ test('a task waits for every linked node, and then for in-flight connections', a
     ],
   )
   for (const request of peers.open) request.answer()
-  await clock.advance(ARRIVAL_MS - 1)
-  t.false(await isDone(waiting))
+  await clock.advance(GRACE_MS_MIN - 1)
+  t.false(await isSettled(waiting))
   await clock.advance(1)
-  t.true(await isDone(waiting))
+  t.true(await isSettled(waiting))
   t.is(clock.pending, 0)
 })
 
 test('tasks that stop at the same time share one request per node', async (t) => {
   const { clock, peers, passed } = createFixture(10)
   const waiting = Promise.all(Array.from({ length: 100 }, (_, index) => passed(1 + index)))
-  await clock.advance(GATHER_MS)
+  await clock.advance(BATCH_WINDOW_MS)
   t.is(peers.requests, 10)
   t.true(peers.open.every(({ index }) => index === 100))
   for (const request of peers.open) request.answer()
-  await clock.advance(ARRIVAL_MS_MAX)
-  t.true(await isDone(waiting))
+  await clock.advance(GRACE_MS_MAX)
+  t.true(await isSettled(waiting))
 })
 
 test('a node has one request at a time, and later waiters share the next one', async (t) => {
   const { clock, peers, passed } = createFixture(1)
   const first = passed(5)
-  await clock.advance(GATHER_MS)
+  await clock.advance(BATCH_WINDOW_MS)
   const later: Promise<void>[] = []
-  for (let index = 6; index < 6 + 2 * ROUNDS_AT_ONCE_MAX; index += 1) {
+  for (let index = 6; index < 6 + 2 * CONCURRENT_ROUNDS_MAX; index += 1) {
     later.push(passed(index))
-    await clock.advance(GATHER_MS)
+    await clock.advance(BATCH_WINDOW_MS)
   }
   t.is(peers.requests, 1)
   peers.of('n0').answer(7)
-  await clock.advance(ARRIVAL_MS_MAX)
+  await clock.advance(GRACE_MS_MAX)
   t.true(
-    await isDone(Promise.all([first, ...later.slice(0, 2)])),
+    await isSettled(Promise.all([first, ...later.slice(0, 2)])),
     'the response covers later indexes too',
   )
-  t.false(await isDone(later[2] ?? Promise.resolve()))
+  t.false(await isSettled(later[2] ?? Promise.resolve()))
   t.is(peers.requests, 2)
-  t.true(peers.of('n0').index >= 5 + ROUNDS_AT_ONCE_MAX)
+  t.true(peers.of('n0').index >= 5 + CONCURRENT_ROUNDS_MAX)
   while (peers.open.length > 0) {
     peers.of('n0').answer()
-    await clock.advance(GATHER_MS)
+    await clock.advance(BATCH_WINDOW_MS)
   }
-  await clock.advance(ARRIVAL_MS_MAX)
-  t.true(await isDone(Promise.all(later)))
+  await clock.advance(GRACE_MS_MAX)
+  t.true(await isSettled(Promise.all(later)))
   t.true(peers.requests <= 4, `${peers.requests} requests`)
 })
 
 test('requests to a thousand nodes are sent with limited concurrency', async (t) => {
   const { clock, peers, passed } = createFixture(1_000)
   const waiting = passed(9)
-  await clock.advance(GATHER_MS)
+  await clock.advance(BATCH_WINDOW_MS)
   t.is(peers.open.length, CONCURRENT_REQUESTS_MAX)
   while (peers.open.length > 0) {
     for (const request of peers.open) request.answer()
     await setImmediate()
   }
-  await clock.advance(ARRIVAL_MS_MAX)
-  t.true(await isDone(waiting))
+  await clock.advance(GRACE_MS_MAX)
+  t.true(await isSettled(waiting))
   t.is(peers.requests, 1_000)
   t.is(peers.maxConcurrent, CONCURRENT_REQUESTS_MAX)
 })
 
-test('a node is not waited for if it has no link or loses its link', async (t) => {
+test('a task does not wait for a node that is disconnected or disconnects', async (t) => {
   const { clock, peers, passed } = createFixture(2)
   const waiting = passed(9)
-  await clock.advance(GATHER_MS)
+  await clock.advance(BATCH_WINDOW_MS)
   peers.of('n0').answer()
   peers.nodes.delete('n1')
   peers.of('n1').fail('UNAVAILABLE')
-  await clock.advance(ARRIVAL_MS_MAX)
-  t.true(await isDone(waiting))
+  await clock.advance(GRACE_MS_MAX)
+  t.true(await isSettled(waiting))
   peers.nodes.clear()
   const alone = passed(9)
-  await clock.advance(ARRIVAL_MS_MAX)
-  t.true(await isDone(alone))
+  await clock.advance(GRACE_MS_MAX)
+  t.true(await isSettled(alone))
   t.is(peers.requests, 2)
 })
 
 test('a request is retried if the node is busy or its link has changed', async (t) => {
   const { clock, peers, passed } = createFixture(1)
   const waiting = passed(9)
-  await clock.advance(GATHER_MS)
+  await clock.advance(BATCH_WINDOW_MS)
   for (const code of ['UNAVAILABLE', 'RESOURCE_EXHAUSTED'] as const) {
     peers.of('n0').fail(code)
     await clock.advance(REQUEST_RETRY_MS)
   }
   peers.of('n0').answer()
-  await clock.advance(ARRIVAL_MS_MAX)
-  t.true(await isDone(waiting))
+  await clock.advance(GRACE_MS_MAX)
+  t.true(await isSettled(waiting))
   t.is(peers.requests, 3)
 })
 
 test('an older node that does not support the request gets a fixed delay', async (t) => {
   const { clock, peers, passed } = createFixture(1)
   const waiting = passed(9)
-  await clock.advance(GATHER_MS)
+  await clock.advance(BATCH_WINDOW_MS)
   peers.of('n0').fail('UNIMPLEMENTED')
   await clock.advance(FALLBACK_DELAY_MS - 1)
-  await clock.advance(ARRIVAL_MS - 1)
-  t.false(await isDone(waiting))
-  await clock.advance(ARRIVAL_MS_MAX)
-  t.true(await isDone(waiting))
+  await clock.advance(GRACE_MS_MIN - 1)
+  t.false(await isSettled(waiting))
+  await clock.advance(GRACE_MS_MAX)
+  t.true(await isSettled(waiting))
   t.is(peers.requests, 1)
 })
 
-test('a silent node is waited for until the timeout, and is then logged', async (t) => {
+test('a task waits for an unresponsive node until the timeout, which is logged', async (t) => {
   const { clock, peers, passed, warnings } = createFixture(2)
   const waiting = passed(9)
-  await clock.advance(GATHER_MS)
+  await clock.advance(BATCH_WINDOW_MS)
   peers.of('n0').answer()
-  await clock.advance(ACKNOWLEDGE_MS_MAX - 1)
-  t.false(await isDone(waiting))
-  await clock.advance(1 + ARRIVAL_MS_MAX)
-  t.true(await isDone(waiting))
+  await clock.advance(ACK_TIMEOUT_MS - 1)
+  t.false(await isSettled(waiting))
+  await clock.advance(1 + GRACE_MS_MAX)
+  t.true(await isSettled(waiting))
   t.deepEqual(warnings, [{ count: 1, nodes: ['n1'], index: 9 }])
 })
 
-test('the local balancers are waited for, and only they if the reach is this node', async (t) => {
+test('a task that only this node routes to waits only for the local balancers', async (t) => {
   const { clock, peers, progress, barrier } = createFixture(1)
   progress.note()
-  const waiting = barrier.passed(3, { reach: 'node', signal: never })
-  await clock.advance(ARRIVAL_MS_MAX)
-  t.false(await isDone(waiting))
+  const waiting = barrier.passed(3, { reach: 'node', signal: neverAborted })
+  await clock.advance(GRACE_MS_MAX)
+  t.false(await isSettled(waiting))
   progress.begin()
   progress.end()
-  await clock.advance(ARRIVAL_MS_MAX)
-  t.true(await isDone(waiting))
+  await clock.advance(GRACE_MS_MAX)
+  t.true(await isSettled(waiting))
   t.is(peers.requests, 0)
   progress.note()
-  const late = barrier.passed(3, { reach: 'node', signal: never })
-  await clock.advance(ACKNOWLEDGE_MS_MAX + ARRIVAL_MS_MAX)
-  t.true(await isDone(late), 'a hung kernel does not keep a task alive')
+  const late = barrier.passed(3, { reach: 'node', signal: neverAborted })
+  await clock.advance(ACK_TIMEOUT_MS + GRACE_MS_MAX)
+  t.true(await isSettled(late), 'a hung kernel does not keep a task alive')
   progress.stop()
-  const stopped = barrier.passed(3, { reach: 'node', signal: never })
-  await clock.advance(ARRIVAL_MS_MAX)
-  t.true(await isDone(stopped))
+  const stopped = barrier.passed(3, { reach: 'node', signal: neverAborted })
+  await clock.advance(GRACE_MS_MAX)
+  t.true(await isSettled(stopped))
 })
 
 test('an abort takes effect immediately, and closing releases all waiters and timers', async (t) => {
   const { clock, peers, barrier, passed } = createFixture(1)
-  const leaving = new AbortController()
-  const left = codeOf(barrier.passed(9, { reach: 'swarm', signal: leaving.signal }))
+  const shutdown = new AbortController()
+  const abortedCode = errorCode(barrier.passed(9, { reach: 'swarm', signal: shutdown.signal }))
   const waiting = passed(9)
-  await clock.advance(GATHER_MS)
-  leaving.abort(new SwarmError('SHUTTING_DOWN', 'agent: stopping'))
-  t.is(await left, 'SHUTTING_DOWN')
+  await clock.advance(BATCH_WINDOW_MS)
+  shutdown.abort(new SwarmError('SHUTTING_DOWN', 'agent: stopping'))
+  t.is(await abortedCode, 'SHUTTING_DOWN')
   t.is(peers.open.length, 1)
   barrier.close()
   const after = passed(10)
-  await clock.advance(ARRIVAL_MS_MAX)
-  t.true(await isDone(Promise.all([waiting, after])))
+  await clock.advance(GRACE_MS_MAX)
+  t.true(await isSettled(Promise.all([waiting, after])))
   t.is(peers.open.length, 0)
   t.is(clock.pending, 0)
 })

@@ -2,9 +2,9 @@
  * Tracks the store index up to which a reconciler has programmed the kernel.
  *
  * ```
- *          note            begin             end
- *   idle ────────► due ──────────► working ────────► idle
- *    ▲              ▲                 │ end, noted meanwhile
+ *        markDirty          begin             end
+ *   idle ───────► dirty ─────────► working ────────► idle
+ *    ▲              ▲                 │ end, if dirty again
  *    │ end          └─────────────────┘
  * ```
  * Invariants:
@@ -12,13 +12,14 @@
  *   nothing here count immediately.
  * - When a pass ends, everything that it read at its start counts, even the parts that failed.
  *   Those are retried on a timer, which nothing waits for.
- * - A change noted during a pass may or may not be included, so it counts only after the next pass.
+ * - A pass may miss a change that arrives while it runs, so that change counts only after the next
+ *   pass.
  */
 import { SwarmError } from '../../base/errors.ts'
 import type { StoreView } from '../../store/view.ts'
 
-/** Reports how far the kernel has caught up with the store. */
-export interface Programmed {
+/** Reports which store index has been applied to the kernel. */
+export interface AppliedProgress {
   /** The effects of all entries up to this index have been applied to the kernel. */
   readonly index: number
   /**
@@ -34,19 +35,19 @@ interface Waiter {
   readonly reject: (reason: Error) => void
 }
 
-/** The progress of one reconciler, which notifies it of each change and each pass. */
-export class Progress implements Programmed {
+/** Tracks one reconciler's progress. The reconciler reports each change and each pass. */
+export class Progress implements AppliedProgress {
   readonly #store: Pick<StoreView, 'index' | 'waitForIndex'>
   readonly #waiters = new Set<Waiter>()
-  #status: 'idle' | 'due' | 'working' | 'stopped' = 'due'
+  #status: 'idle' | 'dirty' | 'working' | 'stopped' = 'dirty'
   /** The index to report while not idle. */
   #doneIndex = 0
   /** The store's index when the pass began. */
   #startIndex = 0
-  /** If a change was noted during the pass, the highest index that the pass can claim. */
-  #notedIndex: number | undefined
+  /** If a change arrived during the pass, the highest index that the pass can claim. */
+  #dirtyIndex: number | undefined
 
-  /** Starts in the `due` state. */
+  /** Starts in the `dirty` state. */
   constructor(store: Pick<StoreView, 'index' | 'waitForIndex'>) {
     this.#store = store
   }
@@ -55,44 +56,44 @@ export class Progress implements Programmed {
     return this.#status === 'idle' ? this.#store.index : this.#doneIndex
   }
 
-  /** Notes that a pass is due, because of the store's latest entry or a local change. */
+  /** Records that a pass is needed, because of the store's latest entry or a local change. */
   note(): void {
     if (this.#status === 'idle') {
-      this.#status = 'due'
+      this.#status = 'dirty'
       this.#doneIndex = this.#store.index - 1
     } else if (this.#status === 'working') {
-      this.#notedIndex ??= this.#store.index - 1
+      this.#dirtyIndex ??= this.#store.index - 1
     }
   }
 
-  /** Marks the start of a pass, which covers everything noted so far. */
+  /** Marks the start of a pass, which covers all changes so far. */
   begin(): void {
     this.note()
     if (this.#status === 'stopped') return
     this.#status = 'working'
     this.#startIndex = this.#store.index
-    this.#notedIndex = undefined
+    this.#dirtyIndex = undefined
   }
 
   /** Marks the end of a pass, once its changes are in the kernel. */
   end(): void {
     if (this.#status !== 'working') return
-    const noted = this.#notedIndex
-    this.#status = noted === undefined ? 'idle' : 'due'
-    this.#doneIndex = Math.max(this.#doneIndex, Math.min(this.#startIndex, noted ?? Infinity))
+    const dirtyIndex = this.#dirtyIndex
+    this.#status = dirtyIndex === undefined ? 'idle' : 'dirty'
+    this.#doneIndex = Math.max(this.#doneIndex, Math.min(this.#startIndex, dirtyIndex ?? Infinity))
     for (const waiter of this.#waiters) if (waiter.index <= this.index) waiter.resolve()
   }
 
   /** Marks the reconciler as stopped and rejects all waiters. */
   stop(): void {
     this.#status = 'stopped'
-    for (const waiter of this.#waiters) waiter.reject(stopped())
+    for (const waiter of this.#waiters) waiter.reject(stoppedError())
   }
 
   async reached(index: number, options: { readonly signal: AbortSignal }): Promise<void> {
     const { signal } = options
     await this.#store.waitForIndex(index, { signal })
-    if (this.#status === 'stopped') throw stopped()
+    if (this.#status === 'stopped') throw stoppedError()
     if (index > this.index) await this.#wait(index, signal)
   }
 
@@ -116,7 +117,7 @@ export class Progress implements Programmed {
 }
 
 /** Combines the progress of several reconcilers into the lowest index that all have reached. */
-export function programmedByAll(parts: readonly Programmed[]): Programmed {
+export function combineProgress(parts: readonly AppliedProgress[]): AppliedProgress {
   return {
     get index() {
       return Math.min(...parts.map((part) => part.index))
@@ -127,7 +128,7 @@ export function programmedByAll(parts: readonly Programmed[]): Programmed {
   }
 }
 
-function stopped(): SwarmError {
+function stoppedError(): SwarmError {
   return new SwarmError(
     'SHUTTING_DOWN',
     'network: this node’s balancers no longer follow the store',

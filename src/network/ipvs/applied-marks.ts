@@ -12,8 +12,8 @@ import type { DesiredPlacements } from './desired-placements.ts'
 interface AppliedMarksComponents {
   readonly marks: PacketMarks
   readonly desired: DesiredPlacements
-  /** Whether the kernel rejected a server's service. */
-  readonly isRefused: (id: string) => boolean
+  /** Whether the kernel rejected the IPVS service for a virtual server. */
+  readonly isRejected: (id: string) => boolean
 }
 
 /** Installs and removes marks. Calls must not overlap. */
@@ -22,7 +22,7 @@ export class AppliedMarks {
   /** The installed marks, or undefined if they are unknown. */
   #installed: Map<number, readonly PacketMark[]> | undefined
   /** Marks that need to be reconciled. */
-  readonly #due = new Set<number>()
+  readonly #dirty = new Set<number>()
 
   constructor(components: AppliedMarksComponents) {
     this.#components = components
@@ -33,27 +33,29 @@ export class AppliedMarks {
     return this.#installed?.size ?? 0
   }
 
-  /** Notes marks that were added or removed, or whose service's rejection status changed. */
+  /**
+   * Flags marks that were added or removed, or whose service has since been accepted or rejected.
+   */
   note(marks: Iterable<number>): void {
-    for (const mark of marks) this.#due.add(mark)
+    for (const mark of marks) this.#dirty.add(mark)
   }
 
   /** Removes the marks that are no longer desired. Call it before deleting their services. */
   async withdraw(): Promise<void> {
-    const given = this.#installed
-    if (given === undefined) return
+    const installed = this.#installed
+    if (installed === undefined) return
     await this.#change(
-      given,
-      [...this.#due].filter((mark) => this.#desiredMarks(mark).length === 0),
+      installed,
+      [...this.#dirty].filter((mark) => this.#desiredMarks(mark).length === 0),
     )
   }
 
   /** Installs all desired marks and removes any others. */
   async install(): Promise<void> {
-    const given = this.#installed
-    if (given === undefined) return this.#installAll()
-    await this.#change(given, [...this.#due])
-    this.#due.clear()
+    const installed = this.#installed
+    if (installed === undefined) return this.#installAll()
+    await this.#change(installed, [...this.#dirty])
+    this.#dirty.clear()
   }
 
   async #installAll(): Promise<void> {
@@ -64,35 +66,35 @@ export class AppliedMarks {
     }
     await this.#components.marks.apply([...all.values()].flat())
     this.#installed = all
-    this.#due.clear()
+    this.#dirty.clear()
   }
 
   async #change(
-    given: Map<number, readonly PacketMark[]>,
+    installed: Map<number, readonly PacketMark[]>,
     marks: readonly number[],
   ): Promise<void> {
-    const isInstalled = (mark: number): boolean => (given.get(mark) ?? []).length > 0
+    const isInstalled = (mark: number): boolean => (installed.get(mark) ?? []).length > 0
     const isDesired = (mark: number): boolean => this.#desiredMarks(mark).length > 0
-    const taken = marks.filter((mark) => isInstalled(mark) && !isDesired(mark))
+    const removed = marks.filter((mark) => isInstalled(mark) && !isDesired(mark))
     const added = marks.filter((mark) => !isInstalled(mark) && isDesired(mark))
-    if (taken.length + added.length === 0) return
+    if (removed.length + added.length === 0) return
     // The model is invalid until the change succeeds.
     this.#installed = undefined
     await this.#components.marks.change({
       given: added.flatMap((mark) => this.#desiredMarks(mark)),
-      taken: taken.flatMap((mark) => given.get(mark) ?? []),
+      taken: removed.flatMap((mark) => installed.get(mark) ?? []),
     })
-    for (const mark of taken) given.delete(mark)
-    for (const mark of added) given.set(mark, this.#desiredMarks(mark))
-    this.#installed = given
+    for (const mark of removed) installed.delete(mark)
+    for (const mark of added) installed.set(mark, this.#desiredMarks(mark))
+    this.#installed = installed
   }
 
   /** A published port whose service was rejected gets no mark, so userspace balances it. */
   #desiredMarks(mark: number): readonly PacketMark[] {
-    const { desired, isRefused } = this.#components
+    const { desired, isRejected } = this.#components
     const placement = desired.owner(mark)
     if (placement === undefined) return []
     const { marks, server } = placement
-    return server.protocol !== 'any' && isRefused(server.id) ? [] : marks
+    return server.protocol !== 'any' && isRejected(server.id) ? [] : marks
   }
 }

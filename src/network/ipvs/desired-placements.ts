@@ -8,7 +8,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { errorText, isSwarmError } from '../../base/errors.ts'
 import { serviceText } from '../netlink/generic/ipvs.ts'
-import type { Dropped } from '../nftables/difference.ts'
+import type { DroppedTarget } from '../nftables/difference.ts'
 import type { BalancerFailure, Scheduler, ServerChange, VirtualServer } from '../ports.ts'
 import { applyChange } from '../servers/server-change.ts'
 import type { TimeSlices } from '../time-slices.ts'
@@ -24,20 +24,20 @@ export interface PlacementChange {
   /** Marks that were added or removed, or that now match different packets. */
   readonly marks: ReadonlySet<number>
   /** Flows to backends that were removed. */
-  readonly dropped: readonly Dropped[]
+  readonly dropped: readonly DroppedTarget[]
 }
 
 /** A {@link PlacementChange} under construction. */
-interface Touched extends PlacementChange {
+interface MutablePlacementChange extends PlacementChange {
   readonly services: Set<string>
   readonly marks: Set<number>
-  readonly dropped: Dropped[]
+  readonly dropped: DroppedTarget[]
 }
 
 /** The desired state of the kernel's IPVS table. */
 export class DesiredPlacements {
   readonly #slices: TimeSlices
-  readonly #missing: readonly Scheduler[]
+  readonly #missingSchedulers: readonly Scheduler[]
   readonly #servers = new Map<string, VirtualServer>()
   /** The requested placement of each valid server, by ID. */
   readonly #requested = new Map<string, Placement>()
@@ -53,7 +53,7 @@ export class DesiredPlacements {
   /** @param missing schedulers that the kernel lacks, for which substitutes are used */
   constructor(slices: TimeSlices, missing: readonly Scheduler[] = []) {
     this.#slices = slices
-    this.#missing = missing
+    this.#missingSchedulers = missing
   }
 
   /** The current desired servers, by ID. */
@@ -99,7 +99,7 @@ export class DesiredPlacements {
 
   /** Applies a change and returns its effects. */
   async change(change: ServerChange): Promise<PlacementChange> {
-    const touched: Touched = { services: new Set(), marks: new Set(), dropped: [] }
+    const touched: MutablePlacementChange = { services: new Set(), marks: new Set(), dropped: [] }
     for (const id of applyChange(this.#servers, change).keys()) {
       for (const mark of this.#updatePlacement(id)) this.#resolveOwner(mark, touched)
       await this.#slices.maybeYield()
@@ -117,7 +117,7 @@ export class DesiredPlacements {
     const touched = new Set<number>()
     this.#requested.delete(id)
     this.#failures.delete(id)
-    if (before !== undefined) touched.add(this.#withdraw(before.mark, id))
+    if (before !== undefined) touched.add(this.#release(before.mark, id))
     const after = server && this.#tryPlacement(server)
     if (after !== undefined) touched.add(this.#claim(after, id))
     return touched
@@ -125,7 +125,7 @@ export class DesiredPlacements {
 
   #tryPlacement(server: VirtualServer): Placement | undefined {
     try {
-      return buildPlacement(server, this.#missing)
+      return buildPlacement(server, this.#missingSchedulers)
     } catch (error) {
       if (!isSwarmError(error)) throw error
       this.#failures.set(server.id, errorText(error))
@@ -142,7 +142,7 @@ export class DesiredPlacements {
     return mark
   }
 
-  #withdraw(mark: number, id: string): number {
+  #release(mark: number, id: string): number {
     const ids = this.#claims.get(mark)
     ids?.delete(id)
     if (ids?.size === 0) this.#claims.delete(mark)
@@ -150,7 +150,7 @@ export class DesiredPlacements {
   }
 
   /** Decides which server owns a mark. */
-  #resolveOwner(mark: number, touched: Touched): void {
+  #resolveOwner(mark: number, touched: MutablePlacementChange): void {
     const [first = '', ...others] = [...(this.#claims.get(mark) ?? [])].toSorted()
     this.#failures.delete(first)
     for (const id of others)
@@ -168,7 +168,7 @@ export class DesiredPlacements {
   #replaceService(
     before: Placement | undefined,
     after: Placement | undefined,
-    { services }: Touched,
+    { services }: MutablePlacementChange,
   ): void {
     if (before !== undefined) {
       const text = serviceText(before.service.key)

@@ -15,7 +15,7 @@
  * `ip_vs_conn_uses_old_conntrack`.
  */
 import { canonicalAddress } from '../netlink/rtnetlink/address.ts'
-import type { Dropped } from '../nftables/difference.ts'
+import type { DroppedTarget } from '../nftables/difference.ts'
 import type { Frontend } from '../nftables/placement.ts'
 import { addressFamily } from '../ports.ts'
 import type { VirtualServer } from '../ports.ts'
@@ -24,9 +24,9 @@ import { destinationText } from './table.ts'
 import type { TableDestination } from './table.ts'
 
 /** Returns the flows to flush when a server's placement changes. */
-export function droppedFlows(before: Placement, after: Placement | undefined): Dropped[] {
+export function droppedFlows(before: Placement, after: Placement | undefined): DroppedTarget[] {
   const frontend = toFrontend(before.server)
-  const dropped: Dropped[] = []
+  const dropped: DroppedTarget[] = []
   const lostBefore = lostTargets(before)
   const lost = lostTargets(after)
   for (const [text, { key }] of before.service.destinations) {
@@ -34,7 +34,7 @@ export function droppedFlows(before: Placement, after: Placement | undefined): D
     const target = { ...key, address: canonicalAddress(key.address) }
     const isKept = after?.service.destinations.has(text) === true
     // For a removed backend, only UDP flows need flushing; see above.
-    if (!isKept && hasDatagrams(frontend)) dropped.push({ frontend, target, why: 'draining' })
+    if (!isKept && carriesUdp(frontend)) dropped.push({ frontend, target, why: 'draining' })
     if (lost.has(text) && !lostBefore.has(text)) dropped.push({ frontend, target, why: 'lost' })
   }
   return dropped
@@ -52,7 +52,7 @@ function isDraining([, { options }]: readonly [string, TableDestination]): boole
   return options.weight === 0
 }
 
-function hasDatagrams(frontend: Frontend): boolean {
+function carriesUdp(frontend: Frontend): boolean {
   return frontend.kind === 'vip' || frontend.protocol === 'udp'
 }
 

@@ -24,18 +24,18 @@ import type { Native } from '../../host/addon.ts'
 import type { ServiceKey } from '../netlink/generic/ipvs.ts'
 import { serviceText } from '../netlink/generic/ipvs.ts'
 import { NetlinkSocket } from '../netlink/socket.ts'
-import type { Dropped } from '../nftables/difference.ts'
+import type { DroppedTarget } from '../nftables/difference.ts'
 import { flushFlows } from '../nftables/flows.ts'
 import type { BalancerFailure, LoadBalancer, ServerChange, VirtualServer } from '../ports.ts'
 import type { Scheduler } from '../ports.ts'
-import { changeTo } from '../servers/server-change.ts'
+import { diffServers } from '../servers/server-change.ts'
 import { nativeSettings } from '../setting-access.ts'
 import { TimeSlices } from '../time-slices.ts'
 import { AppliedMarks } from './applied-marks.ts'
 import { KernelTable } from './kernel-table.ts'
 import { setNamespaceSettings } from './namespace-settings.ts'
 import type { PacketMarks } from './packet-marks.ts'
-import { isPublishedMark, otherFamily } from './placement.ts'
+import { isPublishedMark, flipMarkFamily } from './placement.ts'
 import { TableReconciler } from './table-reconciler.ts'
 import type { Rejections } from './table-reconciler.ts'
 import { serverStatistics } from './statistics.ts'
@@ -89,12 +89,12 @@ export class IpvsBalancer implements LoadBalancer {
   #timer: Timer | undefined
   #isClosed = false
   /** Error messages for the servers that the kernel rejected, by server ID. */
-  #refused: Rejections = new Map()
+  #rejections: Rejections = new Map()
   readonly #marks: AppliedMarks
   /** Netlink socket for connection tracking. */
-  readonly #tracking: NetlinkSocket
+  readonly #conntrack: NetlinkSocket
   /** Flows waiting to be flushed. */
-  readonly #dropped: Dropped[] = []
+  readonly #dropped: DroppedTarget[] = []
   /** Whether `apply` has been called. Until then, the table holds an earlier run's state. */
   #hasApplied = false
 
@@ -130,7 +130,7 @@ export class IpvsBalancer implements LoadBalancer {
     const { reason, checkIntervalMs, virtualRanges = PRIVATE_RANGES } = options
     this.#components = components
     this.#desired = parts.desired
-    this.#tracking = parts.tracking
+    this.#conntrack = parts.tracking
     this.#checkIntervalMs = checkIntervalMs ?? CHECK_INTERVAL_MS
     this.reason = reason ?? 'the kernel has IPVS'
     const isOurRange = markRanges(virtualRanges)
@@ -139,14 +139,14 @@ export class IpvsBalancer implements LoadBalancer {
     const isOurs = (key: ServiceKey): boolean =>
       key.type === 'mark' && (isOurRange(key.mark) || isDesired(key))
     this.#reconciler = new TableReconciler({ ...parts, isOurs })
-    const isRefused = (id: string): boolean => this.#refused.has(id)
-    this.#marks = new AppliedMarks({ marks: components.marks, desired: parts.desired, isRefused })
+    const isRejected = (id: string): boolean => this.#rejections.has(id)
+    this.#marks = new AppliedMarks({ marks: components.marks, desired: parts.desired, isRejected })
     this.#startTimer()
   }
 
   /** @throws SHUTTING_DOWN after `close` */
   apply(desired: readonly VirtualServer[]): Promise<readonly BalancerFailure[]> {
-    return this.#enqueue(() => this.#change(changeTo(this.#desired.servers, desired)))
+    return this.#enqueue(() => this.#change(diffServers(this.#desired.servers, desired)))
   }
 
   /** @throws SHUTTING_DOWN after `close` */
@@ -194,7 +194,7 @@ export class IpvsBalancer implements LoadBalancer {
     this.#timer?.cancel()
     await this.#queue.settled()
     this.#components.marks.close()
-    this.#tracking.close()
+    this.#conntrack.close()
     await this.#reconciler.close()
   }
 
@@ -208,7 +208,7 @@ export class IpvsBalancer implements LoadBalancer {
     this.#setRejected((await this.#reconciler.reconcile()).refused)
     await this.#marks.install()
     await this.#flushDroppedFlows()
-    const refused = [...this.#refused].map(([id, message]) => ({ id, message }))
+    const refused = [...this.#rejections].map(([id, message]) => ({ id, message }))
     return [...this.#desired.failures(), ...refused]
   }
 
@@ -217,7 +217,7 @@ export class IpvsBalancer implements LoadBalancer {
     const dropped = this.#dropped.splice(0)
     if (dropped.length === 0) return
     try {
-      await flushFlows(this.#tracking, dropped)
+      await flushFlows(this.#conntrack, dropped)
     } catch (error) {
       if (!isSwarmError(error)) throw error
       this.#components.log.warn({ err: error }, 'could not flush tracked flows')
@@ -225,8 +225,8 @@ export class IpvsBalancer implements LoadBalancer {
   }
 
   #setRejected(refused: Rejections): void {
-    const ids = new Set(refused.keys()).symmetricDifference(new Set(this.#refused.keys()))
-    this.#refused = refused
+    const ids = new Set(refused.keys()).symmetricDifference(new Set(this.#rejections.keys()))
+    this.#rejections = refused
     this.#marks.note([...ids].flatMap((id) => this.#desired.markOf(id) ?? []))
   }
 
@@ -258,5 +258,5 @@ export class IpvsBalancer implements LoadBalancer {
 function markRanges(ranges: readonly string[]): (mark: number) => boolean {
   const parsed = ranges.map(ipv4Range)
   const isInside = (mark: number): boolean => parsed.some((range) => isInRange(mark, range))
-  return (mark) => isPublishedMark(mark) || isInside(mark) || isInside(otherFamily(mark))
+  return (mark) => isPublishedMark(mark) || isInside(mark) || isInside(flipMarkFamily(mark))
 }

@@ -10,18 +10,18 @@ import { AppliedMarks } from './applied-marks.ts'
 import { NftMarks } from './nft-marks.ts'
 import type { PacketMarks } from './packet-marks.ts'
 import type { PacketMark } from './placement.ts'
-import { markOf, buildPlacement } from './placement.ts'
+import { computeMark, buildPlacement } from './placement.ts'
 import { schedulerFor } from './schedulers.ts'
 import { serviceDifference, tableDifference, buildTable, tableService } from './table.ts'
 import type { TableOperation, TableService } from './table.ts'
 import { TimeSlices } from '../time-slices.ts'
-import { changeTo } from '../servers/server-change.ts'
+import { diffServers } from '../servers/server-change.ts'
 import { DesiredPlacements } from './desired-placements.ts'
 import type { PlacementChange } from './desired-placements.ts'
 
-function backend(last: number, weight = 1, port = 8_080): Backend {
-  const taskId = `t${last}`
-  return { taskId, nodeId: 'n', local: true, address: `10.32.0.${last}`, port, weight }
+function backend(lastOctet: number, weight = 1, port = 8_080): Backend {
+  const taskId = `t${lastOctet}`
+  return { taskId, nodeId: 'n', local: true, address: `10.32.0.${lastOctet}`, port, weight }
 }
 
 function server(overrides: Partial<VirtualServer> = {}): VirtualServer {
@@ -46,7 +46,7 @@ function replay(current: readonly TableService[], operations: readonly TableOper
       continue
     }
     if (existing === undefined) throw new Error('ESRCH')
-    if ('destination' in operation) playDestination(existing.destinations, operation)
+    if ('destination' in operation) replayDestination(existing.destinations, operation)
     else if (operation.type === 'deleteService') services.delete(key)
     else services.set(key, { ...existing, options: operation.service.options })
   }
@@ -54,11 +54,11 @@ function replay(current: readonly TableService[], operations: readonly TableOper
 }
 
 /** Returns a map's entries sorted by key. */
-function inOrder(map: ReadonlyMap<unknown, unknown>): unknown[] {
+function sortedEntries(map: ReadonlyMap<unknown, unknown>): unknown[] {
   return [...map].toSorted((a, b) => String(a[0]).localeCompare(String(b[0])))
 }
 
-function playDestination(
+function replayDestination(
   destinations: Map<string, unknown>,
   operation: Exclude<TableOperation, { type: 'newService' | 'setService' | 'deleteService' }>,
 ): void {
@@ -76,7 +76,7 @@ const services = fc.uniqueArray(
     backends: fc.uniqueArray(
       fc.record({ last: fc.integer({ min: 1, max: 4 }), weight: fc.nat(2) }),
       {
-        selector: ({ last }) => last,
+        selector: ({ last: lastOctet }) => lastOctet,
       },
     ),
   }),
@@ -89,8 +89,8 @@ test('the operations transform any table into any other without redundant steps'
       tableService(
         { type: 'mark', mark, family: 'ipv4' },
         { scheduler, onePacket: false, schedulerFallback: false, schedulerPort: false },
-        backends.map(({ last, weight }) => ({
-          key: { address: `10.0.0.${last}`, port: 0 },
+        backends.map(({ last: lastOctet, weight }) => ({
+          key: { address: `10.0.0.${lastOctet}`, port: 0 },
           options: { forwarding: 'masquerade', weight, upperThreshold: 0, lowerThreshold: 0 },
         })),
       ),
@@ -100,7 +100,9 @@ test('the operations transform any table into any other without redundant steps'
       const [current, desired] = [build(from), build(to)]
       const operations = tableDifference(buildTable(current), buildTable(desired))
       const sorted = (value: unknown): unknown =>
-        JSON.stringify(value, (_key, each: unknown) => (each instanceof Map ? inOrder(each) : each))
+        JSON.stringify(value, (_key, each: unknown) =>
+          each instanceof Map ? sortedEntries(each) : each,
+        )
       t.is(sorted(replay(current, operations)), sorted(replay(desired, [])))
       t.deepEqual(tableDifference(buildTable(desired), buildTable(desired)), [])
     }),
@@ -115,10 +117,10 @@ test('new destinations are added before old ones are deleted', (t) => {
 })
 
 test('a mark encodes a virtual address, or the protocol and port of a published port', (t) => {
-  t.is(markOf(server({ protocol: 'any', address: '10.96.0.2', port: 0 })), 0x0a60_0002)
-  t.is(markOf(server()), 0xfe06_0050)
-  t.is(markOf(server({ protocol: 'udp', port: 53 })), 0xfe11_0035)
-  t.is(markOf(server({ protocol: 'sctp', port: 65_535 })), 0xfe84_ffff)
+  t.is(computeMark(server({ protocol: 'any', address: '10.96.0.2', port: 0 })), 0x0a60_0002)
+  t.is(computeMark(server()), 0xfe06_0050)
+  t.is(computeMark(server({ protocol: 'udp', port: 53 })), 0xfe11_0035)
+  t.is(computeMark(server({ protocol: 'sctp', port: 65_535 })), 0xfe84_ffff)
 })
 
 test('an IPv6 server is an IPv6 service, and the two families never share a mark', (t) => {
@@ -130,7 +132,7 @@ test('an IPv6 server is an IPv6 service, and the two families never share a mark
   t.deepEqual([...service.destinations.keys()], ['[fd12:3456:789a::a20:1]:0'])
   t.deepEqual(marks, [{ mark, packets: { type: 'address', address: 'fd12:3456:789a::a60:2' } }])
   const port = server({ address: '::', backends: backends.map((each) => ({ ...each, port: 80 })) })
-  t.is(markOf(port), 0xfc06_0050)
+  t.is(computeMark(port), 0xfc06_0050)
   t.deepEqual(buildPlacement(port).marks, [
     { mark: 0xfc06_0050, packets: { type: 'port', family: 'ipv6', protocol: 'tcp', port: 80 } },
   ])
@@ -145,11 +147,11 @@ test('a port with no backend that accepts connections gets no mark', (t) => {
 })
 
 test('UDP flows to a removed backend are flushed, and TCP connections are left alone', async (t) => {
-  const { desired, update } = noPlacements()
-  const set = (...lasts: readonly number[]): VirtualServer[] =>
+  const { desired, update } = createFixture()
+  const set = (...lastOctets: readonly number[]): VirtualServer[] =>
     [server(), server({ id: 's/udp', protocol: 'udp' })].map((each) => ({
       ...each,
-      backends: lasts.map((last) => backend(last)),
+      backends: lastOctets.map((lastOctet) => backend(lastOctet)),
     }))
   t.deepEqual((await update(set(1, 2))).dropped, [])
   const frontend = { kind: 'port', family: 'ipv4', protocol: 'udp', port: 80 } as const
@@ -157,14 +159,14 @@ test('UDP flows to a removed backend are flushed, and TCP connections are left a
   t.deepEqual((await update(set(2))).dropped, [{ frontend, target, why: 'draining' }])
   const { dropped } = await desired.change({ set: [], removed: ['s/tcp', 's/udp'] })
   t.deepEqual(
-    dropped.map((flow) => flow.target.address),
+    dropped.map((healthy) => healthy.target.address),
     ['10.32.0.2'],
   )
 })
 
 test('connections to a lost backend are flushed once, and those to a draining one are not', async (t) => {
-  const { update } = noPlacements()
-  const [flow, other] = [backend(1), backend(2)]
+  const { update } = createFixture()
+  const [healthy, other] = [backend(1), backend(2)]
   const lost = { ...other, weight: 0, lost: true }
   const virtual = { id: 's/net', protocol: 'any', address: '10.96.0.2', port: 0 } as const
   const set = (...backends: Backend[]): VirtualServer[] => [
@@ -175,34 +177,34 @@ test('connections to a lost backend are flushed once, and those to a draining on
     (await update(servers)).dropped.map(
       ({ frontend, target, why }) => `${frontend.kind} ${target.address}:${target.port} ${why}`,
     )
-  t.deepEqual(await reasons(set(flow, other)), [])
-  t.deepEqual(await reasons(set(flow, { ...other, weight: 0 })), [])
+  t.deepEqual(await reasons(set(healthy, other)), [])
+  t.deepEqual(await reasons(set(healthy, { ...other, weight: 0 })), [])
   const both = ['port 10.32.0.2:8080 lost', 'vip 10.32.0.2:0 lost']
-  t.deepEqual(await reasons(set(flow, lost)), both)
-  t.deepEqual(await reasons(set({ ...flow, weight: 2 }, lost)), [])
-  t.deepEqual(await reasons(set(flow, other)), [])
-  t.deepEqual(await reasons(set(flow, lost)), both)
+  t.deepEqual(await reasons(set(healthy, lost)), both)
+  t.deepEqual(await reasons(set({ ...healthy, weight: 2 }, lost)), [])
+  t.deepEqual(await reasons(set(healthy, other)), [])
+  t.deepEqual(await reasons(set(healthy, lost)), both)
   // A new task serves at the lost task's address.
   t.deepEqual(await reasons(set({ ...other, taskId: 'new' }, lost)), ['vip 10.32.0.1:0 draining'])
 })
 
 test('flows are flushed using the kernel’s canonical address format', async (t) => {
-  const { update } = noPlacements()
-  const [flow, other] = ['fd12:0::a20:1', 'fd12:0::a20:2'].map((address, index) => {
+  const { update } = createFixture()
+  const [healthy, other] = ['fd12:0::a20:1', 'fd12:0::a20:2'].map((address, index) => {
     return { ...backend(index), address }
   })
-  if (flow === undefined || other === undefined) throw new Error('two backends')
+  if (healthy === undefined || other === undefined) throw new Error('expected two backends')
   const vip = { protocol: 'any', address: 'fd12:0:0::a60:2', port: 0 } as const
   const set = (...backends: Backend[]): VirtualServer[] => [
     server({ ...vip, backends: backends.map((each) => ({ ...each, port: 0 })) }),
   ]
-  await update(set(flow, other))
-  const { dropped } = await update(set(flow, { ...other, weight: 0, lost: true }))
+  await update(set(healthy, other))
+  const { dropped } = await update(set(healthy, { ...other, weight: 0, lost: true }))
   const frontend = { kind: 'vip', address: 'fd12::a60:2' } as const
   t.deepEqual(dropped, [{ frontend, target: { address: 'fd12::a20:2', port: 0 }, why: 'lost' }])
 })
 
-test('a draining backend of a udp port is left out while another serves', (t) => {
+test('a draining backend on a UDP port is omitted while another backend is serving', (t) => {
   const weights = (overrides: Partial<VirtualServer>): number[] => {
     const { service } = buildPlacement(server(overrides))
     return [...service.destinations.values()]
@@ -220,16 +222,16 @@ test('when two tasks share an address, the serving one wins', (t) => {
   t.is(service.destinations.get('10.32.0.1:8080')?.options.weight, 4)
 })
 
-function noPlacements(): {
+function createFixture(): {
   readonly desired: DesiredPlacements
   readonly update: (servers: readonly VirtualServer[]) => Promise<PlacementChange>
 } {
   const desired = new DesiredPlacements(new TimeSlices({ monotonicMs: () => 0 }))
-  return { desired, update: (servers) => desired.change(changeTo(desired.servers, servers)) }
+  return { desired, update: (servers) => desired.change(diffServers(desired.servers, servers)) }
 }
 
 test('both families of a published port are placed', async (t) => {
-  const { desired, update } = noPlacements()
+  const { desired, update } = createFixture()
   const backends = [{ ...backend(1), address: 'fd00::a20:1' }]
   await update([server(), server({ id: 's/tcp/ipv6', address: '::', backends })])
   t.deepEqual(desired.failures(), [])
@@ -237,22 +239,22 @@ test('both families of a published port are placed', async (t) => {
 })
 
 test('a backend of the wrong family fails its server, and a port conflict fails the second one', async (t) => {
-  const { desired, update } = noPlacements()
+  const { desired, update } = createFixture()
   const bad = server({ id: 'bad', port: 81, backends: [{ ...backend(1), address: 'fd00::1' }] })
   const change = await update([server({ id: 'twice' }), bad, server()])
   const failedIds = (): string[] => desired.failures().map(({ id }) => id)
   t.deepEqual(failedIds().toSorted(), ['bad', 'twice'])
-  t.deepEqual([...change.services], [`mark ${markOf(server())} ipv4`])
-  t.is(desired.markOf('s/tcp'), markOf(server()))
+  t.deepEqual([...change.services], [`mark ${computeMark(server())} ipv4`])
+  t.is(desired.markOf('s/tcp'), computeMark(server()))
   const after = await desired.change({ set: [], removed: ['s/tcp', 'bad'] })
   t.deepEqual(failedIds(), [])
-  t.is(desired.markOf('twice'), markOf(server()))
-  t.deepEqual([...after.services], [`mark ${markOf(server())} ipv4`])
+  t.is(desired.markOf('twice'), computeMark(server()))
+  t.deepEqual([...after.services], [`mark ${computeMark(server())} ipv4`])
   t.is(after.marks.size, 0)
 })
 
 test('a change lists only the services that differ', async (t) => {
-  const { desired, update } = noPlacements()
+  const { desired, update } = createFixture()
   const servers = [80, 81, 82].map((port) => server({ id: `s${port}`, port }))
   await update(servers)
   const same = await update(structuredClone(servers))
@@ -262,15 +264,15 @@ test('a change lists only the services that differ', async (t) => {
     set: [server({ id: 's82', port: 82, backends: [backend(1)] })],
     removed: [],
   })
-  t.deepEqual([...changed.services], [`mark ${markOf(server({ port: 82 }))} ipv4`])
+  t.deepEqual([...changed.services], [`mark ${computeMark(server({ port: 82 }))} ipv4`])
   t.is(changed.marks.size, 0)
   const fewer = await update(servers.slice(1))
-  t.deepEqual([...fewer.marks], [markOf(server())])
-  t.is(desired.service(`mark ${markOf(server())} ipv4`), undefined)
+  t.deepEqual([...fewer.marks], [computeMark(server())])
+  t.is(desired.service(`mark ${computeMark(server())} ipv4`), undefined)
 })
 
 test('no marks are retained for removed servers, whether they were serving or not', async (t) => {
-  const { desired, update } = noPlacements()
+  const { desired, update } = createFixture()
   const marks: PacketMarks = {
     apply: () => Promise.resolve(),
     change: () => Promise.resolve(),
@@ -278,7 +280,7 @@ test('no marks are retained for removed servers, whether they were serving or no
     remove: () => Promise.resolve(),
     close: () => {},
   }
-  const applied = new AppliedMarks({ marks, desired, isRefused: () => false })
+  const applied = new AppliedMarks({ marks, desired, isRejected: () => false })
   const reconcile = async (servers: readonly VirtualServer[]): Promise<number> => {
     applied.note((await update(servers)).marks)
     await applied.withdraw()
@@ -297,7 +299,7 @@ const MARKS: readonly PacketMark[] = [
 ]
 
 kernelTest(
-  'marks are elements of four maps, changed one by one, adopted and removed',
+  'marks are stored in four maps and can be changed individually, adopted and removed',
   async (t, sandbox) => {
     const { native, netns, run } = sandbox
     const options = { table: 'skein_test_lb', netns }
@@ -347,8 +349,8 @@ kernelTest('flushed rules are restored, and other tables are left alone', async 
   marks.close()
 })
 
-/** The mark table as created by commit 3e7b31b, whose rules had no version. */
-const RELEASED = `table inet skein_test_lb {
+/** The mark table as created by release 0.1.0, whose rules had no version. */
+const LEGACY_TABLE = `table inet skein_test_lb {
   map vips { type ipv4_addr : mark; elements = { 10.96.0.9 : 9 }; }
   map vips6 { type ipv6_addr : mark; }
   map ports { type inet_proto . inet_service : mark; elements = { tcp . 99 : 99 }; }
@@ -365,7 +367,7 @@ kernelTest(
   async (t, sandbox) => {
     const { native, netns, run } = sandbox
     const list = (): string => run('nft list table inet skein_test_lb')
-    run(`nft '${RELEASED}'`)
+    run(`nft '${LEGACY_TABLE}'`)
     const before = list()
     const marks = await NftMarks.open(native, { table: 'skein_test_lb', netns })
     t.is(list(), before)
@@ -374,7 +376,7 @@ kernelTest(
     t.regex(list(), /10\.96\.0\.2 : 0x0a600002/)
     t.false(await marks.check())
     marks.close()
-    run(`nft delete table inet skein_test_lb; nft '${RELEASED}'`)
+    run(`nft delete table inet skein_test_lb; nft '${LEGACY_TABLE}'`)
     const leaving = await NftMarks.open(native, { table: 'skein_test_lb', netns })
     await leaving.remove()
     t.is(run('nft list tables'), '')

@@ -16,7 +16,8 @@ import type { SetRules } from '../nft/table-rules.ts'
 import type { PacketMark } from './placement.ts'
 
 /**
- * Maps from address, and from protocol and port, to mark for each family. `given` has all marks.
+ * For each family, one map from address to mark and one from protocol and port to mark. The set
+ * `given` holds all marks.
  */
 const MARK_MAPS = {
   vips: { key: ['ipv4_addr'], data: 'mark' },

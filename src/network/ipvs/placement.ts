@@ -69,24 +69,29 @@ export function buildPlacement(
   missing: readonly Scheduler[] = [],
 ): Placement {
   for (const backend of server.backends) checkBackend(server, backend)
-  const mark = markOf(server)
-  const key = { type: 'mark', mark, family: familyOfServer(server) } as const
+  const mark = computeMark(server)
+  const key = { type: 'mark', mark, family: serverFamily(server) } as const
   const scheduler = server.scheduler ?? DEFAULT_SCHEDULER
   const balancing = serviceOptions(schedulerFor(scheduler, missing) ?? scheduler)
   const backends = kernelBackends(server)
   const service = tableService(key, balancing, buildDestinations(backends))
   const isServing = server.protocol === 'any' || backends.some(({ weight }) => weight > 0)
-  return { server, mark, service, marks: isServing ? [{ mark, packets: packetsOf(server) }] : [] }
+  return {
+    server,
+    mark,
+    service,
+    marks: isServing ? [{ mark, packets: markedPackets(server) }] : [],
+  }
 }
 
 /** The firewall mark of a server. */
-export function markOf(server: VirtualServer): number {
+export function computeMark(server: VirtualServer): number {
   const { protocol, address, port } = server
-  const family = familyOfServer(server)
+  const family = serverFamily(server)
   if (protocol !== 'any') {
     return PUBLISHED_MARK_BASE[family] + PROTOCOL_NUMBER[protocol] * 0x1_0000 + port
   }
-  return family === 'ipv4' ? addressNumber(address) : otherFamily(addressNumber(address))
+  return family === 'ipv4' ? addressNumber(address) : flipMarkFamily(addressNumber(address))
 }
 
 /** Whether a mark belongs to a published port. */
@@ -103,7 +108,7 @@ function addressNumber(address: string): number {
 }
 
 /** Converts between the marks of an IPv4 address and its IPv6 counterpart, in either direction. */
-export function otherFamily(mark: number): number {
+export function flipMarkFamily(mark: number): number {
   return (mark ^ IPV6_MARK_BIT) >>> 0
 }
 
@@ -125,9 +130,9 @@ function checkBackend(server: VirtualServer, backend: Backend): void {
   const reject = (detail: string): never => {
     throw new SwarmError('INVALID_ARGUMENT', `virtual server ${id}: task ${taskId}: ${detail}`)
   }
-  const family = familyOfServer(server)
-  const isOfFamily = family === 'ipv6' ? isIPv6(address) : isIPv4(address)
-  if (!isOfFamily) reject(`address "${address}" is not ${family}`)
+  const family = serverFamily(server)
+  const matchesFamily = family === 'ipv6' ? isIPv6(address) : isIPv4(address)
+  if (!matchesFamily) reject(`address "${address}" is not ${family}`)
   const portMin = protocol === 'any' ? 0 : 1
   if (!Number.isInteger(port) || port < portMin || port > PORT_MAX) reject(`invalid port ${port}`)
   if (!Number.isInteger(weight) || weight < 0) reject(`invalid weight ${weight}`)
@@ -173,12 +178,12 @@ function masquerade(weight: number): DestinationOptions {
   }
 }
 
-function packetsOf(server: VirtualServer): PacketMark['packets'] {
+function markedPackets(server: VirtualServer): PacketMark['packets'] {
   const { protocol, address, port } = server
   if (protocol === 'any') return { type: 'address', address }
-  return { type: 'port', family: familyOfServer(server), protocol, port }
+  return { type: 'port', family: serverFamily(server), protocol, port }
 }
 
-function familyOfServer({ address }: VirtualServer): ServerFamily {
+function serverFamily({ address }: VirtualServer): ServerFamily {
   return familyOf(address) === AF_INET6 ? 'ipv6' : 'ipv4'
 }

@@ -42,11 +42,11 @@ interface CheckResult {
 export class TableReconciler {
   readonly #components: TableReconcilerComponents
   /** Our services in the kernel, by `serviceText`. Undefined if the table must be read again. */
-  #known: Map<string, TableService> | undefined
+  #model: Map<string, TableService> | undefined
   /** Services whose model is no longer trusted, by `serviceText`. */
-  readonly #suspect = new Map<string, ServiceKey>()
+  readonly #untrusted = new Map<string, ServiceKey>()
   /** Services that changed since the last reconciliation. */
-  readonly #due = new Set<string>()
+  readonly #dirty = new Set<string>()
 
   constructor(components: TableReconcilerComponents) {
     this.#components = components
@@ -54,7 +54,7 @@ export class TableReconciler {
 
   /** Marks services as changed until the next reconciliation. */
   note(changed: ReadonlySet<string>): void {
-    for (const text of changed) this.#due.add(text)
+    for (const text of changed) this.#dirty.add(text)
   }
 
   /** Reconciles the changed services, or all of them after a full read. @throws NetlinkError */
@@ -63,23 +63,23 @@ export class TableReconciler {
     let failures: readonly OperationFailure[] = []
     for (let attempt = 1; attempt <= ATTEMPTS_MAX; attempt += 1) {
       try {
-        const operations = await this.#difference()
+        const operations = await this.#computeOperations()
         repaired += operations.length
         failures = await this.#write(operations)
       } catch (error) {
-        this.#known = undefined
+        this.#model = undefined
         const isLost = isNetlinkError(error, 'ENOBUFS', 'ETIMEDOUT', 'EINTR')
         if (!isLost || attempt === ATTEMPTS_MAX) throw error
         continue
       }
       if (failures.length === 0) break
     }
-    return { repaired, refused: this.#rejections(failures) }
+    return { repaired, refused: this.#collectRejections(failures) }
   }
 
   /** Reads the table and reconciles all services. @throws NetlinkError */
   check(): Promise<CheckResult> {
-    this.#known = undefined
+    this.#model = undefined
     return this.reconcile()
   }
 
@@ -92,53 +92,53 @@ export class TableReconciler {
     return this.#components.table[Symbol.asyncDispose]()
   }
 
-  async #difference(): Promise<readonly TableOperation[]> {
+  async #computeOperations(): Promise<readonly TableOperation[]> {
     const { desired, table, slices, isOurs } = this.#components
-    let texts: Iterable<string> = this.#due
-    const known = this.#known ?? (await table.read(isOurs))
-    if (this.#known === undefined) texts = new Set([...known.keys(), ...desired.texts()])
-    else await this.#readSuspect(known)
-    this.#known = known
-    this.#suspect.clear()
+    let keys: Iterable<string> = this.#dirty
+    const model = this.#model ?? (await table.read(isOurs))
+    if (this.#model === undefined) keys = new Set([...model.keys(), ...desired.texts()])
+    else await this.#rereadUntrusted(model)
+    this.#model = model
+    this.#untrusted.clear()
     const operations: TableOperation[] = []
-    for (const text of texts) {
-      operations.push(...serviceDifference(known.get(text), desired.service(text)))
+    for (const text of keys) {
+      operations.push(...serviceDifference(model.get(text), desired.service(text)))
       await slices.maybeYield()
     }
     return operations
   }
 
-  async #readSuspect(known: Map<string, TableService>): Promise<void> {
-    for (const [text, key] of this.#suspect) {
+  async #rereadUntrusted(model: Map<string, TableService>): Promise<void> {
+    for (const [text, key] of this.#untrusted) {
       const service = await this.#components.table.readService(key)
-      if (service === undefined) known.delete(text)
-      else known.set(text, service)
+      if (service === undefined) model.delete(text)
+      else model.set(text, service)
     }
   }
 
   async #write(operations: readonly TableOperation[]): Promise<readonly OperationFailure[]> {
-    const known = this.#known
+    const model = this.#model
     // The model is invalid until the write completes.
-    this.#known = undefined
+    this.#model = undefined
     const failures = await this.#components.table.write(operations)
-    if (known === undefined) return failures
+    if (model === undefined) return failures
     for (const { operation } of failures) {
       const { key } = operation.service
-      this.#suspect.set(serviceText(key), key)
+      this.#untrusted.set(serviceText(key), key)
     }
     for (const { key } of new Set(operations.map(({ service }) => service))) {
       const text = serviceText(key)
       const desiredService = this.#components.desired.service(text)
-      if (desiredService === undefined) known.delete(text)
-      else known.set(text, desiredService)
+      if (desiredService === undefined) model.delete(text)
+      else model.set(text, desiredService)
     }
-    this.#known = known
-    this.#due.clear()
-    for (const text of this.#suspect.keys()) this.#due.add(text)
+    this.#model = model
+    this.#dirty.clear()
+    for (const text of this.#untrusted.keys()) this.#dirty.add(text)
     return failures
   }
 
-  #rejections(failures: readonly OperationFailure[]): Rejections {
+  #collectRejections(failures: readonly OperationFailure[]): Rejections {
     const refused = new Map<string, string>()
     for (const { operation, error } of failures) {
       const text = serviceText(operation.service.key)

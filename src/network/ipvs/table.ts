@@ -90,10 +90,10 @@ export function serviceDifference(
     operations.push({ type: 'setService', service: desired })
   }
   for (const [text, destination] of desired.destinations) {
-    const known = current?.destinations.get(text)
-    if (known === undefined) {
+    const existing = current?.destinations.get(text)
+    if (existing === undefined) {
       operations.push({ type: 'newDestination', service: desired, destination })
-    } else if (!sameDestination(known.options, destination.options)) {
+    } else if (!sameDestination(existing.options, destination.options)) {
       operations.push({ type: 'setDestination', service: desired, destination })
     }
   }
@@ -133,7 +133,7 @@ const PLAIN_TUNNEL: DestinationTunnel = { type: 'ipip', port: 0, flags: 0 }
 
 function sameTunnel(a: DestinationOptions, b: DestinationOptions): boolean {
   if (a.forwarding !== 'tunnel') return true
-  const { tunnel: one = PLAIN_TUNNEL } = a
-  const { tunnel: other = PLAIN_TUNNEL } = b
-  return one.type === other.type && one.port === other.port && one.flags === other.flags
+  const { tunnel: left = PLAIN_TUNNEL } = a
+  const { tunnel: right = PLAIN_TUNNEL } = b
+  return left.type === right.type && left.port === right.port && left.flags === right.flags
 }

@@ -26,7 +26,10 @@ export interface TakenRange {
 /** A network's subnet and the host's address in it. */
 type NetworkRange = Pick<LocalNetwork, 'subnet' | 'gateway'>
 
-/** The smallest subnet that fits the network, gateway, broadcast and one container address. */
+/**
+ * Prefix length of the smallest subnet that fits the network, gateway, broadcast and one container
+ * address.
+ */
 const PREFIX_MAX = 30
 
 const RANGES: readonly string[] = [
@@ -73,9 +76,9 @@ export function chooseRange(
 export function chooseAddress(
   network: LocalNetwork,
   requested: string | undefined,
-  held: ReadonlySet<string>,
+  inUse: ReadonlySet<string>,
 ): string {
-  const isFree = (address: string): boolean => address !== network.gateway && !held.has(address)
+  const isFree = (address: string): boolean => address !== network.gateway && !inUse.has(address)
   if (requested !== undefined) {
     const subject = `network ${network.name}: address`
     assertInside(requested, network, subject)

@@ -27,18 +27,18 @@ export function hostVethName(
 }
 
 /** Picks the interface name for an additional network: the first unused `ethN`. */
-export function deviceFor(
+export function chooseDeviceName(
   endpoint: Pick<DeviceEndpoint, 'network'>,
   endpoints: readonly DeviceEndpoint[],
 ): string {
   const shared = isSwarmEndpoint(endpoint) ? endpoints.find(isSwarmEndpoint) : undefined
-  const taken = new Set(endpoints.map(({ device }) => device))
+  const inUse = new Set(endpoints.map(({ device }) => device))
   const names = Array.from({ length: endpoints.length + 1 }, (_, index) => `eth${index}`)
-  return shared?.device ?? names.find((name) => !taken.has(name)) ?? `eth${endpoints.length}`
+  return shared?.device ?? names.find((name) => !inUse.has(name)) ?? `eth${endpoints.length}`
 }
 
 /** Returns a copy of the container with a new name. */
-export function renamed(container: ConnectedContainer, name: string): ConnectedContainer {
+export function withName(container: ConnectedContainer, name: string): ConnectedContainer {
   const endpoints = container.places.map((endpoint) => ({ ...endpoint, containerName: name }))
   return { ...container, name, places: endpoints }
 }

@@ -78,7 +78,11 @@ export class LocalLinks implements AsyncDisposable {
   /** Returns the ranges that the host has an address in or a route to, ignoring these bridges. */
   async takenRanges(bridges: ReadonlySet<string>): Promise<TakenRange[]> {
     const names = await this.#deviceNames()
-    const taken = (range: string, link: number | undefined, prefix: string): TakenRange[] => {
+    const toTakenRanges = (
+      range: string,
+      link: number | undefined,
+      prefix: string,
+    ): TakenRange[] => {
       const device = names.get(link ?? 0) ?? 'another device'
       const isOurs = bridges.has(device)
       const isNetwork = !range.includes(':') && !isDefaultRoute(ipv4Range(range))
@@ -86,9 +90,9 @@ export class LocalLinks implements AsyncDisposable {
     }
     const addresses = (await this.#socket.dump(dumpAddresses())).map(decodeAddress)
     return [
-      ...addresses.flatMap(({ link, prefix }) => taken(prefix, link, 'address of')),
+      ...addresses.flatMap(({ link, prefix }) => toTakenRanges(prefix, link, 'address of')),
       ...(await this.#routes()).flatMap((entry) =>
-        taken(entry.destination, entry.link, 'route via'),
+        toTakenRanges(entry.destination, entry.link, 'route via'),
       ),
     ]
   }
@@ -96,7 +100,7 @@ export class LocalLinks implements AsyncDisposable {
   /** Creates or updates a bridge. @throws NetlinkError, FAILED_PRECONDITION if it is not ours */
   async ensureBridge({ name, cidr, mtu }: DesiredBridge): Promise<void> {
     if (await this.#isForeign(name)) {
-      const message = `device "${name}": already exists and is not Skein's; choose another name`
+      const message = `device "${name}" already exists and was not created by Skein; choose another name`
       throw new SwarmError('FAILED_PRECONDITION', message)
     }
     const { link } = await ensureDevice(this.#socket, {
@@ -142,7 +146,9 @@ export class LocalLinks implements AsyncDisposable {
   async createNamespace(containerId: string): Promise<string> {
     const path = this.namespacePath(containerId)
     await createNamespace(this.#native, path)
-    await this.#inside(containerId, (inside) => inside.request(setLink('lo', { up: true })))
+    await this.#withNamespaceSocket(containerId, (inside) =>
+      inside.request(setLink('lo', { up: true })),
+    )
     return path
   }
 
@@ -175,7 +181,7 @@ export class LocalLinks implements AsyncDisposable {
       await this.#socket.request(setBridgePort(port.index, { hairpin: true }))
     }
     await this.#socket.request(setLink(name, { up: true }))
-    await this.#inside(containerId, async (inside) => {
+    await this.#withNamespaceSocket(containerId, async (inside) => {
       await disableLinkLocal(inside, device)
       await inside.request(setLink(device, { up: true }))
       const link = (await findLink(inside, device))?.index ?? 0
@@ -189,7 +195,7 @@ export class LocalLinks implements AsyncDisposable {
     containerId: string,
     { device, gateway }: { readonly device: string; readonly gateway: string },
   ): Promise<void> {
-    await this.#inside(containerId, async (inside) => {
+    await this.#withNamespaceSocket(containerId, async (inside) => {
       const link = (await findLink(inside, device))?.index ?? 0
       await inside.request(
         setRoute({ destination: DEFAULT_DESTINATION, gateway, link, onlink: true }),
@@ -201,13 +207,13 @@ export class LocalLinks implements AsyncDisposable {
     await this.#socket[Symbol.asyncDispose]()
   }
 
-  async #inside(
+  async #withNamespaceSocket(
     containerId: string,
-    act: (inside: NetlinkSocket) => Promise<unknown>,
+    use: (inside: NetlinkSocket) => Promise<unknown>,
   ): Promise<void> {
     const netns = this.namespacePath(containerId)
     await using inside = await NetlinkSocket.open(this.#native, { protocol: 'route', netns })
-    await act(inside)
+    await use(inside)
   }
 
   /** Our bridges are recognisable by a MAC address that is derived from their name. */

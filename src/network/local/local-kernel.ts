@@ -13,7 +13,7 @@ import { runNft } from '../../host/run-nft.ts'
 import type { Native } from '../../host/addon.ts'
 import { isNetlinkError } from '../netlink/netlink-error.ts'
 import { NetlinkSocket } from '../netlink/socket.ts'
-import { hostFirewallFaults } from '../plane/firewall/host-firewall.ts'
+import { findHostFirewallProblems } from '../plane/firewall/host-firewall.ts'
 import { KernelRules } from '../nft/kernel-rules.ts'
 import type { TakenRange } from './addresses.ts'
 import { LocalLinks } from './links.ts'
@@ -41,7 +41,7 @@ export class LocalKernel {
   readonly #options: LocalKernelOptions
   readonly #netfilter: NetlinkSocket
   /** The networks whose bridge has been set up, by ID. */
-  readonly #ready = new Map<string, LocalNetwork>()
+  readonly #configured = new Map<string, LocalNetwork>()
   /** Why containers have no external connectivity, or undefined if they do. */
   #problem: string | undefined
   /** Host firewall problems, as found when the most recent network was set up. */
@@ -94,12 +94,12 @@ export class LocalKernel {
 
   /** Whether this daemon has set up the network. */
   has(networkId: string): boolean {
-    return this.#ready.has(networkId)
+    return this.#configured.has(networkId)
   }
 
   /** Sets up a network. Later calls do nothing. @throws UNAVAILABLE, NetlinkError */
   async ensure(network: LocalNetwork): Promise<void> {
-    if (this.#ready.has(network.id)) return
+    if (this.#configured.has(network.id)) return
     try {
       await this.links.ensureBridge({
         name: this.bridgeOf(network),
@@ -109,7 +109,7 @@ export class LocalKernel {
     } catch (error) {
       throw toUnavailable(error) ?? error
     }
-    this.#ready.set(network.id, network)
+    this.#configured.set(network.id, network)
     await this.repair()
     await this.#checkFirewall()
   }
@@ -117,7 +117,10 @@ export class LocalKernel {
   async #checkFirewall(): Promise<void> {
     const { netns } = this.#options
     try {
-      this.#firewallProblems = await hostFirewallFaults(this.#netfilter, { hasIpv6: false, netns })
+      this.#firewallProblems = await findHostFirewallProblems(this.#netfilter, {
+        hasIpv6: false,
+        netns,
+      })
     } catch (error) {
       // Without nftables, the firewall cannot be inspected.
       if (!isSwarmError(error)) throw error
@@ -127,14 +130,14 @@ export class LocalKernel {
   /** Removes a network's bridge if it exists. */
   async drop(network: LocalNetwork): Promise<void> {
     await this.links.removeBridge(this.bridgeOf(network))
-    if (this.#ready.delete(network.id)) await this.repair()
+    if (this.#configured.delete(network.id)) await this.repair()
   }
 
   /** Reconciles the rules and host settings. Does nothing until a network has been set up. */
   async repair(): Promise<void> {
-    if (this.#ready.size === 0) return
+    if (this.#configured.size === 0) return
     const { names, netns } = this.#options
-    const networks = [...this.#ready.values()].toSorted((a, b) => (a.id < b.id ? -1 : 1))
+    const networks = [...this.#configured.values()].toSorted((a, b) => (a.id < b.id ? -1 : 1))
     const bridged = networks.map((network) => ({ ...network, bridge: this.bridgeOf(network) }))
     const rules = localRules(names.table, bridged)
     const kernel = new KernelRules({ socket: this.#netfilter, netns }, rules)

@@ -47,11 +47,11 @@ test('a network gets the first of Docker’s subnets that the host does not use'
 })
 
 test('a container gets the requested address, or else the lowest free one', (t) => {
-  const held = new Set(['172.18.0.2', '172.18.0.4'])
-  t.is(chooseAddress(FRONT, undefined, held), '172.18.0.3')
-  t.is(chooseAddress(FRONT, '172.18.0.6', held), '172.18.0.6')
-  t.throws(() => chooseAddress(FRONT, '172.18.0.4', held), { message: /already in use/ })
-  t.throws(() => chooseAddress(FRONT, '172.18.0.8', held), { message: /is not in 172.18.0.0\/29/ })
+  const inUse = new Set(['172.18.0.2', '172.18.0.4'])
+  t.is(chooseAddress(FRONT, undefined, inUse), '172.18.0.3')
+  t.is(chooseAddress(FRONT, '172.18.0.6', inUse), '172.18.0.6')
+  t.throws(() => chooseAddress(FRONT, '172.18.0.4', inUse), { message: /already in use/ })
+  t.throws(() => chooseAddress(FRONT, '172.18.0.8', inUse), { message: /is not in 172.18.0.0\/29/ })
   const full = new Set(['2', '3', '4', '5', '6'].map((last) => `172.18.0.${last}`))
   t.throws(() => chooseAddress(FRONT, undefined, full), { code: 'RESOURCE_EXHAUSTED' })
 })
@@ -87,7 +87,7 @@ kernelTest(
   'published ports are reachable from everywhere, and networks are isolated',
   async (t, sandbox) => {
     const { native, netns: host, run } = sandbox
-    const client = await sandbox.anotherNetns()
+    const client = await sandbox.addNetns()
     run(`ip link set lo up; ip link add eth0 type veth peer name eth0 netns ${client}`)
     run('ip addr add 192.0.2.1/24 dev eth0; ip link set eth0 up')
     run('ip addr add 192.0.2.2/24 dev eth0; ip link set eth0 up', client)
@@ -134,7 +134,7 @@ kernelTest(
       const other = await attach('other', 'bridge')
       const inner = await attach('inner', 'vault')
       await serve('client', client, 9000)
-      const ask = async (from: string, address: string, port: number): Promise<string> => {
+      const request = async (from: string, address: string, port: number): Promise<string> => {
         try {
           return await text(await netnsHost(from, '0.0.0.0').connect(port, address))
         } catch {
@@ -142,24 +142,24 @@ kernelTest(
         }
       }
       const hostPort = web.port
-      t.is(await ask(client, '192.0.2.1', hostPort), 'web 192.0.2.2')
-      t.is(await ask(host, '192.0.2.1', hostPort), 'web 192.0.2.1')
-      t.is(await ask(other.namespace, '192.0.2.1', hostPort), `web ${other.address}`)
-      t.regex(await ask(neighbour.namespace, '192.0.2.1', hostPort), /^web 172\./)
-      t.regex(await ask(web.namespace, '192.0.2.1', hostPort), /^web 172\./)
-      t.is(await ask(neighbour.namespace, web.address, 80), `web ${neighbour.address}`)
-      t.is(await ask(neighbour.namespace, '192.0.2.2', 9000), 'client 192.0.2.1')
-      t.is(await ask(client, web.address, 80), 'refused')
-      t.is(await ask(other.namespace, web.address, 80), 'refused')
-      t.is(await ask(other.namespace, inner.address, 80), 'refused')
-      t.is(await ask(inner.namespace, '192.0.2.2', 9000), 'refused')
+      t.is(await request(client, '192.0.2.1', hostPort), 'web 192.0.2.2')
+      t.is(await request(host, '192.0.2.1', hostPort), 'web 192.0.2.1')
+      t.is(await request(other.namespace, '192.0.2.1', hostPort), `web ${other.address}`)
+      t.regex(await request(neighbour.namespace, '192.0.2.1', hostPort), /^web 172\./)
+      t.regex(await request(web.namespace, '192.0.2.1', hostPort), /^web 172\./)
+      t.is(await request(neighbour.namespace, web.address, 80), `web ${neighbour.address}`)
+      t.is(await request(neighbour.namespace, '192.0.2.2', 9000), 'client 192.0.2.1')
+      t.is(await request(client, web.address, 80), 'refused')
+      t.is(await request(other.namespace, web.address, 80), 'refused')
+      t.is(await request(other.namespace, inner.address, 80), 'refused')
+      t.is(await request(inner.namespace, '192.0.2.2', 9000), 'refused')
 
       const vault = networks.find('vault')?.id ?? ''
       await t.throwsAsync(networks.remove(vault), { message: /vault has active endpoints: inner/ })
       const id = Buffer.from('inner'.padEnd(32, '0')).toString('hex')
       const joined = await networks.connect(id, { network: networks.find('front')?.id ?? '' })
-      t.is(await ask(neighbour.namespace, joined.address, 80), `inner ${neighbour.address}`)
-      t.is(await ask(inner.namespace, '192.0.2.2', 9000), 'client 192.0.2.1')
+      t.is(await request(neighbour.namespace, joined.address, 80), `inner ${neighbour.address}`)
+      t.is(await request(inner.namespace, '192.0.2.2', 9000), 'client 192.0.2.1')
       await networks.disconnect(id, vault)
       await networks.remove(vault)
       t.is(networks.find('vault'), undefined)

@@ -34,7 +34,7 @@ import { LocalNames, withSwarmNames } from './names.ts'
 import { NetworkFiles } from './network-files.ts'
 import type { DeviceEndpoint, ConnectedContainer } from './network-files.ts'
 import { NetworkRegistry, PREDEFINED } from './network-registry.ts'
-import { hostVethName, deviceFor, renamed } from './endpoints.ts'
+import { hostVethName, chooseDeviceName, withName } from './endpoints.ts'
 import type { OverlayPlane } from './endpoints.ts'
 import { PublishedPorts } from './published-ports.ts'
 import type { PublishedPortsComponents, PublishingContainer } from './published-ports.ts'
@@ -79,7 +79,7 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
   readonly #queue = new SerialQueue()
   /** Built on demand and cleared after each change. */
   #names: LocalNames | undefined
-  #repairing: Timer | undefined
+  #repairTimer: Timer | undefined
   #isClosed = false
 
   private constructor(
@@ -126,8 +126,8 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
     if (typeof drivers === 'string') return
     const { links } = drivers.kernel
     const files = new NetworkFiles(options.dataDirectory, components.log)
-    for (const { id, places } of await files.containers()) {
-      for (const endpoint of places) await links.remove(hostVethName(id, endpoint))
+    for (const { id, places: endpoints } of await files.containers()) {
+      for (const endpoint of endpoints) await links.remove(hostVethName(id, endpoint))
       await links.removeNamespace(id)
     }
     await drivers.kernel.removeAll(await files.networks())
@@ -167,9 +167,9 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
   attach(container: NetworkedContainer): Promise<AttachedContainer> {
     return this.#enqueue(async () => {
       const drivers = this.#requireDrivers()
-      const known = this.#containers.get(container.id)
-      if (known !== undefined && this.#hasNamespace(known.id)) {
-        return await this.#save(renamed(known, container.name))
+      const existing = this.#containers.get(container.id)
+      if (existing !== undefined && this.#hasNamespace(existing.id)) {
+        return await this.#save(withName(existing, container.name))
       }
       try {
         await this.#detach(container.id)
@@ -183,8 +183,8 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
   }
 
   attached(containerId: string): AttachedContainer | undefined {
-    const known = this.#containers.get(containerId)
-    return known && this.#describe(known)
+    const existing = this.#containers.get(containerId)
+    return existing && this.#describe(existing)
   }
 
   detach(containerId: string): Promise<void> {
@@ -194,14 +194,14 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
   connect(containerId: string, request: EndpointRequest): Promise<Endpoint> {
     return this.#enqueue(async () => {
       const drivers = this.#requireDrivers()
-      const known = this.#requireContainer(containerId)
-      if (known.places.some(({ network }) => network === request.network)) {
+      const existing = this.#requireContainer(containerId)
+      if (existing.places.some(({ network }) => network === request.network)) {
         const name = this.find(request.network)?.name ?? request.network
-        const message = `container ${known.name} is already on network ${name}`
+        const message = `container ${existing.name} is already on network ${name}`
         throw new SwarmError('FAILED_PRECONDITION', message)
       }
-      const endpoint = await this.#plug(drivers, known, request)
-      await this.#reroute(drivers, { ...known, places: [...known.places, endpoint] })
+      const endpoint = await this.#addEndpoint(drivers, existing, request)
+      await this.#updateRouting(drivers, { ...existing, places: [...existing.places, endpoint] })
       return endpoint
     })
   }
@@ -209,30 +209,30 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
   disconnect(containerId: string, networkId: string): Promise<void> {
     return this.#enqueue(async () => {
       const drivers = this.#requireDrivers()
-      const known = this.#requireContainer(containerId)
-      const places = known.places.filter(({ network }) => network !== networkId)
-      if (places.length === known.places.length) {
+      const existing = this.#requireContainer(containerId)
+      const endpoints = existing.places.filter(({ network }) => network !== networkId)
+      if (endpoints.length === existing.places.length) {
         const name = this.find(networkId)?.name ?? networkId
-        throw new SwarmError('NOT_FOUND', `container ${known.name} is not on network ${name}`)
+        throw new SwarmError('NOT_FOUND', `container ${existing.name} is not on network ${name}`)
       }
-      await this.#keepOnly(drivers, known, places)
+      await this.#retainEndpoints(drivers, existing, endpoints)
     })
   }
 
   rename(containerId: string, name: string): Promise<void> {
     return this.#enqueue(async () => {
-      const known = this.#containers.get(containerId)
-      if (known !== undefined) await this.#save(renamed(known, name))
+      const existing = this.#containers.get(containerId)
+      if (existing !== undefined) await this.#save(withName(existing, name))
     })
   }
 
   /** Disconnects all containers from the swarm's networks. They keep running. */
   leaveSwarm(): Promise<void> {
     return this.#enqueue(async () => {
-      for (const known of this.#containers.values()) {
-        const own = known.places.filter((endpoint) => !isSwarmEndpoint(endpoint))
-        if (own.length === known.places.length) continue
-        await this.#keepOnly(this.#requireDrivers(), known, own)
+      for (const existing of this.#containers.values()) {
+        const nodeLocal = existing.places.filter((endpoint) => !isSwarmEndpoint(endpoint))
+        if (nodeLocal.length === existing.places.length) continue
+        await this.#retainEndpoints(this.#requireDrivers(), existing, nodeLocal)
       }
     }).catch((error: unknown) => this.#warn(error, 'could not disconnect from swarm networks'))
   }
@@ -243,8 +243,10 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
   }
 
   endpointsOf(networkId: string): ReadonlyMap<string, NetworkMember> {
-    const found = [...this.#containers.values()].flatMap(({ id, places }) =>
-      places.filter(({ network }) => network === networkId).map((member) => [id, member] as const),
+    const found = [...this.#containers.values()].flatMap(({ id, places: endpoints }) =>
+      endpoints
+        .filter(({ network }) => network === networkId)
+        .map((member) => [id, member] as const),
     )
     return new Map(found)
   }
@@ -260,14 +262,14 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
   repair(): Promise<void> {
     return this.#enqueue(async () => {
       if (typeof this.#drivers !== 'string') await this.#drivers.kernel.repair()
-      await this.#serve()
+      await this.#syncResolvers()
     })
   }
 
   /** Stops this process's listeners and timers. Containers stay connected. */
   async close(): Promise<void> {
     this.#isClosed = true
-    this.#repairing?.cancel()
+    this.#repairTimer?.cancel()
     await this.#queue.settled()
     await this.#resolvers.close()
     if (typeof this.#drivers === 'string') return
@@ -316,11 +318,11 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
       for (const network of used) await kernel.ensure(network)
       await ports.restore(
         [...this.#containers.values()].map((container) => ({
-          container: this.#publisher(container),
+          container: this.#toPublishingContainer(container),
           ports: container.ports,
         })),
       )
-      await this.#serve()
+      await this.#syncResolvers()
     } catch (error) {
       this.#warn(error, 'could not fully restore local networks')
     }
@@ -329,20 +331,20 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
   async #attach(drivers: Drivers, container: NetworkedContainer): Promise<AttachedContainer> {
     const { id, name, endpoints, ports, nameservers } = container
     await drivers.kernel.links.createNamespace(id)
-    let placed: ConnectedContainer = { id, name, places: [], ports: [], nameservers }
+    let connected: ConnectedContainer = { id, name, places: [], ports: [], nameservers }
     for (const request of endpoints) {
-      const endpoint = await this.#plug(drivers, placed, request)
-      placed = { ...placed, places: [...placed.places, endpoint] }
+      const endpoint = await this.#addEndpoint(drivers, connected, request)
+      connected = { ...connected, places: [...connected.places, endpoint] }
     }
-    return await this.#reroute(drivers, { ...placed, ports })
+    return await this.#updateRouting(drivers, { ...connected, ports })
   }
 
   async #detach(id: string): Promise<void> {
-    const known = this.#containers.get(id)
+    const existing = this.#containers.get(id)
     if (typeof this.#drivers === 'string') return
     const { kernel, ports } = this.#drivers
     await ports.withdraw(id)
-    for (const member of known?.places ?? []) await kernel.links.remove(hostVethName(id, member))
+    for (const member of existing?.places ?? []) await kernel.links.remove(hostVethName(id, member))
     await kernel.links.removeNamespace(id)
     if (!this.#containers.delete(id)) return
     this.#names = undefined
@@ -350,28 +352,31 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
   }
 
   /** Disconnects a container from all networks except these. */
-  async #keepOnly(
+  async #retainEndpoints(
     drivers: Drivers,
-    known: ConnectedContainer,
-    places: readonly DeviceEndpoint[],
+    existing: ConnectedContainer,
+    endpoints: readonly DeviceEndpoint[],
   ): Promise<void> {
-    const unused = known.places.filter((old) => !places.some(({ device }) => device === old.device))
-    for (const member of unused) await drivers.kernel.links.remove(hostVethName(known.id, member))
-    await this.#reroute(drivers, { ...known, places })
+    const unused = existing.places.filter(
+      (old) => !endpoints.some(({ device }) => device === old.device),
+    )
+    for (const member of unused)
+      await drivers.kernel.links.remove(hostVethName(existing.id, member))
+    await this.#updateRouting(drivers, { ...existing, places: endpoints })
   }
 
   /** Connects a container to one more network. */
-  async #plug(
+  async #addEndpoint(
     { kernel }: Drivers,
-    { id, name, places }: ConnectedContainer,
+    { id, name, places: endpoints }: ConnectedContainer,
     request: EndpointRequest,
   ): Promise<DeviceEndpoint> {
     const { overlays } = this.#components
     const { aliases = [] } = request
-    const device = deviceFor(request, places)
+    const device = chooseDeviceName(request, endpoints)
     if (overlays !== undefined && isSwarmEndpoint(request)) {
       // Remove any veth left by a failed attempt, which leads to a deleted namespace.
-      if (!places.some(isSwarmEndpoint)) await kernel.links.remove(hostVethName(id, request))
+      if (!endpoints.some(isSwarmEndpoint)) await kernel.links.remove(hostVethName(id, request))
       const endpoint = await overlays.plug(id, { network: request.network, device })
       return { ...endpoint, containerName: name, aliases, device }
     }
@@ -379,8 +384,8 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
       ? this.#registry.get(request.network)
       : await this.#registry.usable(request.network)
     await kernel.ensure(network)
-    const held = [...this.endpointsOf(network.id).values()].map((member) => member.address)
-    const address = chooseAddress(network, request.address || undefined, new Set(held))
+    const inUse = [...this.endpointsOf(network.id).values()].map((member) => member.address)
+    const address = chooseAddress(network, request.address || undefined, new Set(inUse))
     const prefixLength = Number(network.subnet.split('/')[1])
     const mac = await kernel.links.connect(id, {
       name: hostVethName(id, request),
@@ -394,11 +399,14 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
   }
 
   /** Updates the default route and published ports after a container's endpoints change. */
-  async #reroute(drivers: Drivers, container: ConnectedContainer): Promise<AttachedContainer> {
+  async #updateRouting(
+    drivers: Drivers,
+    container: ConnectedContainer,
+  ): Promise<AttachedContainer> {
     const { kernel, ports } = drivers
     const external = container.places.find(({ gateway }) => gateway !== '')
     if (external !== undefined) await kernel.links.setGateway(container.id, external)
-    const opened = await ports.publish(this.#publisher(container), container.ports)
+    const opened = await ports.publish(this.#toPublishingContainer(container), container.ports)
     return await this.#save({ ...container, ports: opened })
   }
 
@@ -406,36 +414,36 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
   async #save(container: ConnectedContainer): Promise<AttachedContainer> {
     await this.#files.saveContainer(container)
     this.#containers.set(container.id, container)
-    await this.#serve()
+    await this.#syncResolvers()
     return this.#describe(container)
   }
 
   /** Returns the container with the address that its published ports forward to. */
-  #publisher({ id, name, places }: ConnectedContainer): PublishingContainer {
-    return { id, name, address: places.find(({ gateway }) => gateway !== '')?.address }
+  #toPublishingContainer({ id, name, places: endpoints }: ConnectedContainer): PublishingContainer {
+    return { id, name, address: endpoints.find(({ gateway }) => gateway !== '')?.address }
   }
 
-  #describe({ id, places, ports }: ConnectedContainer): AttachedContainer {
+  #describe({ id, places: endpoints, ports }: ConnectedContainer): AttachedContainer {
     const { kernel } = this.#requireDrivers()
-    const networks = places.flatMap(({ network }) => this.find(network) ?? [])
-    const overlay = places.find(isSwarmEndpoint)
+    const networks = endpoints.flatMap(({ network }) => this.find(network) ?? [])
+    const overlay = endpoints.find(isSwarmEndpoint)
     const hasNames = overlay !== undefined || networks.some(({ name }) => name !== PREDEFINED)
     const gateways = networks.map(({ gateway }) => gateway)
     const nameservers =
       overlay !== undefined && networks.length === 0
         ? [gatewayOf(`${overlay.address}/${overlay.prefixLength}`)]
         : this.#resolvers.serversFor(gateways, { hasNames })
-    return { namespace: kernel.links.namespacePath(id), endpoints: places, ports, nameservers }
+    return { namespace: kernel.links.namespacePath(id), endpoints, ports, nameservers }
   }
 
   /** Runs a resolver on each network that has containers, and schedules the periodic repair. */
-  async #serve(): Promise<void> {
+  async #syncResolvers(): Promise<void> {
     this.#names = undefined
     const used = this.list().filter(({ id }) => this.endpointsOf(id).size > 0)
     await this.#resolvers.listen(new Set(used.map(({ gateway }) => gateway)))
     if (used.length === 0 || this.#isClosed) return
-    this.#repairing ??= this.#components.clock.after(REPAIR_INTERVAL_MS, () => {
-      this.#repairing = undefined
+    this.#repairTimer ??= this.#components.clock.after(REPAIR_INTERVAL_MS, () => {
+      this.#repairTimer = undefined
       void this.repair().catch((error: unknown) =>
         this.#warn(error, 'could not check local networks'),
       )

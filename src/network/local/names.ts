@@ -7,10 +7,10 @@ import { isSwarmEndpoint } from './local-network.ts'
 import type { LocalNetwork, NetworkMember } from './local-network.ts'
 import type { Caller, NamedAddresses } from '../dns/names.ts'
 import type { KnownNames } from '../dns/responder.ts'
-import { keyOf } from '../dns/service-names.ts'
+import { nameKey } from '../dns/service-names.ts'
 
 /** Length of the short ID that Docker shows, which is also a container's hostname. */
-const SHORT_ID_DIGITS = 12
+const SHORT_ID_LENGTH = 12
 
 /** A container with its endpoints. */
 interface NamedContainer {
@@ -21,18 +21,18 @@ interface NamedContainer {
 }
 
 /** A network, and whether its containers have DNS names on it. */
-interface NamingNetwork extends LocalNetwork {
+interface DnsNetwork extends LocalNetwork {
   readonly hasNames: boolean
 }
 
 /** A snapshot of the names. */
 export class LocalNames implements KnownNames {
-  readonly #networks: ReadonlyMap<string, NamingNetwork>
+  readonly #networks: ReadonlyMap<string, DnsNetwork>
   readonly #callers = new Map<string, Caller>()
   readonly #addresses = new Map<string, string[]>()
   readonly #reverse = new Map<string, string>()
 
-  constructor(networks: readonly NamingNetwork[], containers: readonly NamedContainer[]) {
+  constructor(networks: readonly DnsNetwork[], containers: readonly NamedContainer[]) {
     this.#networks = new Map(networks.map((network) => [network.id, network]))
     for (const container of containers) this.#add(container)
   }
@@ -45,9 +45,10 @@ export class LocalNames implements KnownNames {
     const text = name.toLowerCase()
     for (const id of caller.networkIds) {
       const suffix = `.${this.#networkName(id)}`
-      const inner = text.endsWith(suffix) ? text.slice(0, -suffix.length) : undefined
+      const unqualified = text.endsWith(suffix) ? text.slice(0, -suffix.length) : undefined
       const found =
-        this.#lookupOn(id, text) ?? (inner === undefined ? undefined : this.#lookupOn(id, inner))
+        this.#lookupOn(id, text) ??
+        (unqualified === undefined ? undefined : this.#lookupOn(id, unqualified))
       if (found !== undefined) return { addresses: found, kind: 'task', hasIpv6: false }
     }
     return undefined
@@ -55,7 +56,7 @@ export class LocalNames implements KnownNames {
 
   reverse(caller: Caller, address: string): string | undefined {
     for (const id of caller.networkIds) {
-      const name = this.#reverse.get(keyOf(id, address))
+      const name = this.#reverse.get(nameKey(id, address))
       if (name !== undefined) return `${name}.${this.#networkName(id)}`
     }
     return undefined
@@ -66,7 +67,7 @@ export class LocalNames implements KnownNames {
   }
 
   #lookupOn(networkId: string, name: string): readonly string[] | undefined {
-    return this.#addresses.get(keyOf(networkId, name))
+    return this.#addresses.get(nameKey(networkId, name))
   }
 
   #add({ id, name, places, nameservers }: NamedContainer): void {
@@ -82,18 +83,18 @@ export class LocalNames implements KnownNames {
     for (const { network, address, aliases = [] } of places) {
       this.#callers.set(address, caller)
       if (!caller.networkIds.includes(network)) continue
-      for (const label of new Set([name, id.slice(0, SHORT_ID_DIGITS), id, ...aliases])) {
-        const key = keyOf(network, label)
+      for (const label of new Set([name, id.slice(0, SHORT_ID_LENGTH), id, ...aliases])) {
+        const key = nameKey(network, label)
         this.#addresses.set(key, [...(this.#addresses.get(key) ?? []), address])
       }
-      this.#reverse.set(keyOf(network, address), name)
+      this.#reverse.set(nameKey(network, address), name)
     }
   }
 }
 
 /** Adds the swarm's names as a fallback for containers that are also on swarm networks. */
 export function withSwarmNames(
-  own: KnownNames,
+  local: KnownNames,
   swarm: KnownNames,
   containers: ReadonlyMap<string, NamedContainer>,
 ): KnownNames {
@@ -103,11 +104,12 @@ export function withSwarmNames(
     return caller && query(caller)
   }
   return {
-    callerAt: (address) => own.callerAt(address),
+    callerAt: (address) => local.callerAt(address),
     lookup: (caller, name) =>
-      own.lookup(caller, name) ?? inSwarm(caller, (swarmCaller) => swarm.lookup(swarmCaller, name)),
+      local.lookup(caller, name) ??
+      inSwarm(caller, (swarmCaller) => swarm.lookup(swarmCaller, name)),
     reverse: (caller, address) =>
-      own.reverse(caller, address) ??
+      local.reverse(caller, address) ??
       inSwarm(caller, (swarmCaller) => swarm.reverse(swarmCaller, address)),
   }
 }

@@ -83,16 +83,16 @@ export class PublishedPorts {
     container: PublishingContainer,
     requests: readonly HostPortRequest[],
   ): Promise<readonly HostPort[]> {
-    const known = this.#published.get(container.id)
+    const existing = this.#published.get(container.id)
     // If nothing changed, keep the existing connections.
-    if (known?.container.address === container.address && known?.ports === requests) {
-      return known.ports
+    if (existing?.container.address === container.address && existing?.ports === requests) {
+      return existing.ports
     }
     await this.withdraw(container.id)
     const ports: HostPort[] = []
     try {
       for (const request of requests) {
-        ports.push(await this.#openOne({ container, ports: [...ports] }, request))
+        ports.push(await this.#openPort({ container, ports: [...ports] }, request))
       }
     } catch (error) {
       await this.withdraw(container.id)
@@ -103,17 +103,17 @@ export class PublishedPorts {
 
   /** Closes a container's ports and their connections. */
   async withdraw(containerId: string): Promise<void> {
-    const known = this.#published.get(containerId)
-    if (known === undefined) return
+    const existing = this.#published.get(containerId)
+    if (existing === undefined) return
     this.#published.delete(containerId)
-    const removed = this.#serversOf(known).map(({ id }) => id)
+    const removed = this.#buildServers(existing).map(({ id }) => id)
     if (removed.length > 0) await (await this.#driver()).change({ set: [], removed })
   }
 
   /** Adopts the ports that an earlier daemon opened, and closes any others in its table. */
   async restore(publications: readonly Publication[]): Promise<void> {
     for (const item of publications) this.#published.set(item.container.id, item)
-    const servers = publications.flatMap((item) => this.#serversOf(item))
+    const servers = publications.flatMap((item) => this.#buildServers(item))
     const failures = await (await this.#driver()).apply(servers)
     for (const { message } of failures) {
       this.#components.log.warn({ error: message }, 'could not reopen a published port')
@@ -125,7 +125,7 @@ export class PublishedPorts {
     await this.#balancer?.close()
   }
 
-  async #openOne(before: Publication, request: HostPortRequest): Promise<HostPort> {
+  async #openPort(before: Publication, request: HostPortRequest): Promise<HostPort> {
     let failure: SwarmError | undefined
     for (const hostPort of this.#candidates(request)) {
       const { containerPort, protocol, hostAddress } = request
@@ -140,10 +140,10 @@ export class PublishedPorts {
 
   /** Opens a port. Returns an error if it is unavailable. */
   async #tryPort(before: Publication, port: HostPort): Promise<SwarmError | undefined> {
-    const holder = this.#ownHolder(before, port)
+    const holder = this.#findContainerUsing(before, port)
     if (holder !== undefined) return portTakenError(port, `container ${holder}`)
     const publication = { ...before, ports: [...before.ports, port] }
-    const set = this.#serversOf({ ...before, ports: [port] })
+    const set = this.#buildServers({ ...before, ports: [port] })
     const ids = set.map(({ id }) => id)
     const driver = await this.#driver()
     const failures = set.length === 0 ? [] : await driver.change({ set, removed: [] })
@@ -159,7 +159,7 @@ export class PublishedPorts {
     return portTakenError(port, await this.#components.holderOf?.(port))
   }
 
-  #ownHolder(before: Publication, port: HostPort): string | undefined {
+  #findContainerUsing(before: Publication, port: HostPort): string | undefined {
     const others = [...this.#published.values()].filter(
       ({ container }) => container.id !== before.container.id,
     )
@@ -179,7 +179,7 @@ export class PublishedPorts {
     }
   }
 
-  #serversOf({ container, ports }: Publication): VirtualServer[] {
+  #buildServers({ container, ports }: Publication): VirtualServer[] {
     const { id, address } = container
     if (address === undefined) return []
     return ports.flatMap(({ containerPort, protocol, hostAddress, hostPort }) => {

@@ -27,7 +27,7 @@ interface ResolversComponents {
 /** Answers DNS queries from standalone containers. */
 export class LocalResolvers {
   readonly #components: ResolversComponents
-  readonly #hosts: ResolvConf
+  readonly #resolvConf: ResolvConf
   readonly #upstream: Upstream
   readonly #resolvers = new Map<string, Resolver>()
   /** The host's name servers that containers can reach. */
@@ -36,14 +36,16 @@ export class LocalResolvers {
   constructor(components: ResolversComponents) {
     const { clock, random } = components
     this.#components = components
-    this.#hosts = new ResolvConf(clock)
-    this.#upstream = new Upstream({ clock, random, servers: () => this.#hosts.servers() })
+    this.#resolvConf = new ResolvConf(clock)
+    this.#upstream = new Upstream({ clock, random, servers: () => this.#resolvConf.servers() })
   }
 
   /** Listens on exactly these addresses. */
   async listen(addresses: ReadonlySet<string>): Promise<void> {
     // Containers cannot reach servers on the host's loopback.
-    this.#hostServers = (await this.#hosts.servers()).filter((server) => !isLoopbackAddress(server))
+    this.#hostServers = (await this.#resolvConf.servers()).filter(
+      (server) => !isLoopbackAddress(server),
+    )
     for (const [address, resolver] of this.#resolvers) {
       if (addresses.has(address)) continue
       this.#resolvers.delete(address)
@@ -64,9 +66,9 @@ export class LocalResolvers {
     addresses: readonly string[],
     { hasNames }: { readonly hasNames: boolean },
   ): readonly string[] {
-    const answering = addresses.filter((address) => this.#resolvers.has(address))
+    const listening = addresses.filter((address) => this.#resolvers.has(address))
     const servers =
-      hasNames && answering.length > 0 ? answering : [...answering, ...this.#hostServers]
+      hasNames && listening.length > 0 ? listening : [...listening, ...this.#hostServers]
     return servers.slice(0, SERVERS_MAX)
   }
 
@@ -82,7 +84,7 @@ export class LocalResolvers {
       if (!isSwarmError(error, 'UNAVAILABLE')) throw error
       this.#components.log.warn(
         { address, error: errorText(error) },
-        'resolver of a local network cannot listen; container names will not resolve',
+        'the resolver for a node-local network cannot listen; container names will not resolve',
       )
     }
   }

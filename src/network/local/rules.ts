@@ -11,7 +11,7 @@
  * - Traffic within a bridge also passes these rules if the host filters it (`br_netfilter`).
  */
 import type { LocalNetwork } from './local-network.ts'
-import { countRules, digestOf, tableScript } from '../nft/table-rules.ts'
+import { countRules, rulesDigest, tableScript } from '../nft/table-rules.ts'
 import type { TableRules } from '../nft/table-rules.ts'
 
 /** A network and the name of its bridge. */
@@ -59,7 +59,7 @@ export function localRules(
   const text = `${lines.join('\n')}\n`
   const rules = {
     table: { family: 'ipv4', name: table },
-    versionSet: `version_${digestOf(text)}`,
+    versionSet: `version_${rulesDigest(text)}`,
     ruleCount: countRules(text),
   } as const
   return { ...rules, script: tableScript(rules, text) }

@@ -93,9 +93,9 @@ export class Attributes {
     return this.#view.getUint16(start - 4, IS_LITTLE) - ATTRIBUTE_HEADER_BYTES
   }
 
-  #find(type: number, bytesMin: number): number | undefined {
+  #find(type: number, minBytes: number): number | undefined {
     const start = this.#starts.get(type)
-    if (start !== undefined && this.#length(start) < bytesMin) {
+    if (start !== undefined && this.#length(start) < minBytes) {
       throw malformed(`attribute ${type} of ${this.#length(start)} bytes`)
     }
     return start

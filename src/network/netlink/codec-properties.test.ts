@@ -43,7 +43,7 @@ const decoders: readonly ((message: NetlinkMessage) => unknown)[] = [
 ]
 
 /** Runs a decoder and returns whether it succeeded or failed with a typed error. */
-function survives(decode: () => unknown): boolean {
+function failsCleanly(decode: () => unknown): boolean {
   try {
     decode()
     return true
@@ -55,10 +55,10 @@ function survives(decode: () => unknown): boolean {
 test('random bytes only cause typed errors', (t) => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 200 }), fc.nat(0xffff), (bytes, flags) => {
-      if (!survives(() => readMessages(bytes))) return false
+      if (!failsCleanly(() => readMessages(bytes))) return false
       const payload = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)
       const message = { type: 2, flags, sequence: 1, payload }
-      return decoders.every((decode) => survives(() => decode(message)))
+      return decoders.every((decode) => failsCleanly(() => decode(message)))
     }),
     { numRuns: 3000 },
   )
@@ -72,13 +72,16 @@ test('corrupted recordings only cause typed errors', (t) => {
       fc.nat(all.length - 1),
       fc.array(fc.tuple(fc.nat(), fc.nat(255)), { maxLength: 8 }),
       fc.nat(),
-      (index, changes, cut) => {
+      (index, changes, truncation) => {
         const bytes = Uint8Array.from(all[index] ?? [])
         for (const [offset, value] of changes) bytes[offset % bytes.length] = value
-        const part = bytes.subarray(0, cut % 7 === 0 ? cut % bytes.length : bytes.length)
-        return survives(() => {
+        const part = bytes.subarray(
+          0,
+          truncation % 7 === 0 ? truncation % bytes.length : bytes.length,
+        )
+        return failsCleanly(() => {
           for (const message of readMessages(part)) {
-            if (!decoders.every((decode) => survives(() => decode(message))))
+            if (!decoders.every((decode) => failsCleanly(() => decode(message))))
               throw new Error('escaped')
           }
         })

@@ -217,7 +217,7 @@ test('socket queries match those of `ss`, and the kernel replies are decoded', (
     const theirs = first(recorded(`sockets-${name}`))
     const ours = encoded(dumpOpenSockets({ protocol, family }))
     t.deepEqual([ours.type, ours.flags], [theirs.type, theirs.flags])
-    t.deepEqual(payloadOf(ours), payloadOf(theirs))
+    t.deepEqual(payloadBytes(ours), payloadBytes(theirs))
     const found = recorded(`reply-sockets-${name}`).map(decodeOpenSocket)
     const texts = found.map(({ address, port }) => `${address}:${port}`)
     t.deepEqual(texts.toSorted(), expected.toSorted(), name)
@@ -225,7 +225,7 @@ test('socket queries match those of `ss`, and the kernel replies are decoded', (
 })
 
 /** Returns the bytes after the header. */
-function payloadOf({ payload }: NetlinkMessage): Uint8Array {
+function payloadBytes({ payload }: NetlinkMessage): Uint8Array {
   const { buffer, byteOffset, byteLength } = payload
   return new Uint8Array(buffer, byteOffset, byteLength).slice()
 }
@@ -252,13 +252,13 @@ test("link requests match iproute2's, and replies decode to the values it shows"
   t.deepEqual(decodeLink(encoded(bridge)), decodeLink(first(recorded('bridge'))))
   const peer = { name: 'p1', macAddress: '02:00:00:00:00:09' }
   const veth = encoded(newLink({ name: 'p0', mtu: 1400, up: false }, { kind: 'veth', peer }))
-  const peerOf = (message: NetlinkMessage): (string | undefined)[] => {
+  const decodePeer = (message: NetlinkMessage): (string | undefined)[] => {
     const info = new Attributes(message.payload, 16).nested(18)
     const inner = info?.nested(2)?.nested(1, 16)
     return [info?.text(1), inner?.text(3), macText(inner?.bytes(1) ?? new Uint8Array())]
   }
-  t.deepEqual(peerOf(veth), ['veth', 'p1', '02:00:00:00:00:09'])
-  t.deepEqual(peerOf(first(recorded('veth'))), peerOf(veth))
+  t.deepEqual(decodePeer(veth), ['veth', 'p1', '02:00:00:00:00:09'])
+  t.deepEqual(decodePeer(first(recorded('veth'))), decodePeer(veth))
 
   const port = decodeLink(first(recorded('port-reply')))
   t.is(port.bridgePort?.isolated, true)
@@ -309,7 +309,7 @@ test("address, route, rule, neighbour and forwarding requests match iproute2's",
   t.true(rules.map(decodeRule).some((each) => each?.table === 1002 && each.inDevice === 'br7'))
 
   const neighbour = decodeNeighbour(first(recorded('neighbour')))
-  if (neighbour === undefined) throw new Error('a neighbour')
+  if (neighbour === undefined) throw new Error('expected a neighbour')
   t.like(neighbour, { address: '10.32.2.0', macAddress: '02:aa:00:00:00:02', isPermanent: true })
   t.deepEqual(decodeNeighbour(encoded(setNeighbour(neighbour))), neighbour)
   const entry = decodeForwardingEntry(first(recorded('fdb')))
@@ -323,7 +323,7 @@ test("map element requests match nft's, and dumps are decoded", (t) => {
   const key = [addressField('10.96.0.1'), portField(80)]
   const data = [addressField('10.32.1.7')]
   const [request] = addElements({ table: { family: 'ipv4', name: 't' }, set: 'm' }, [{ key, data }])
-  if (request === undefined) throw new Error('a request')
+  if (request === undefined) throw new Error('expected a request')
   const theirs = recorded('elements').find(isElements)
   if (theirs === undefined) throw new Error('expected an element')
   const expected = {

@@ -1,7 +1,7 @@
 /**
  * Tests every kind of request against this machine's kernel, in temporary network namespaces, and
  * compares the result with the output of iproute2 and nft. Requires root and the built addon, and
- * reports if either is missing.
+ * prints a notice if either is missing.
  */
 import { closeSync, openSync, readFileSync } from 'node:fs'
 import { decodeFamily, getFamily, resolveFamily } from './generic/generic.ts'
@@ -87,7 +87,7 @@ kernelTest(
   'a veth peer is created in another namespace and configured from outside',
   async (t, sandbox) => {
     await using socket = await openIn(sandbox)
-    const inner = await sandbox.anotherNetns()
+    const inner = await sandbox.addNetns()
     const netnsFd = openSync(inner, 'r')
     try {
       const peer = { name: 'eth0', macAddress: '02:00:00:00:00:09', netnsFd }
@@ -127,14 +127,14 @@ kernelTest(
     const { index } = await requireLink(socket, 'a0')
     await socket.request(setLink(index, { newName: 'b0' }))
     t.is((await requireLink(socket, 'b0')).index, index)
-    const taken = await t.throwsAsync(() =>
+    const duplicateError = await t.throwsAsync(() =>
       socket.request(newLink({ name: 'b0' }, { kind: 'bridge' })),
     )
-    t.true(isNetlinkError(taken, 'EEXIST'))
+    t.true(isNetlinkError(duplicateError, 'EEXIST'))
     await socket.request(deleteLink('b0'))
-    const gone = await t.throwsAsync(() => socket.request(deleteLink(index)))
-    t.true(isNetlinkError(gone, 'ENODEV'))
-    t.like(gone, { code: 'NOT_FOUND', operation: `delete device ${index}` })
+    const missingError = await t.throwsAsync(() => socket.request(deleteLink(index)))
+    t.true(isNetlinkError(missingError, 'ENODEV'))
+    t.like(missingError, { code: 'NOT_FOUND', operation: `delete device ${index}` })
   },
 )
 
@@ -173,10 +173,10 @@ kernelTest('addresses of both families are set, listed and deleted', async (t, s
   t.deepEqual(await listed(), ['10.32.1.1/24', 'fd00:32:1::1/64'])
   await socket.request(deleteAddress({ link, prefix: '10.32.1.1/24' }))
   t.deepEqual(await listed(), ['fd00:32:1::1/64'])
-  const gone = await t.throwsAsync(() =>
+  const missingError = await t.throwsAsync(() =>
     socket.request(deleteAddress({ link, prefix: '10.32.1.1/24' })),
   )
-  t.true(isNetlinkError(gone, 'EADDRNOTAVAIL'))
+  t.true(isNetlinkError(missingError, 'EADDRNOTAVAIL'))
 })
 
 kernelTest(

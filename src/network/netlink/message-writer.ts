@@ -145,8 +145,8 @@ export class MessageWriter {
   }
 
   #pad(): void {
-    const rest = this.#length % 4
-    if (rest !== 0) this.#reserve(4 - rest)
+    const remainder = this.#length % 4
+    if (remainder !== 0) this.#reserve(4 - remainder)
   }
 
   /**

@@ -61,7 +61,7 @@ const CODES: Readonly<Record<string, ErrorCode>> = {
 export class NetlinkError extends SwarmError {
   /** The errno name, for example `ESRCH`. */
   readonly errno: string
-  /** The request's description of the operation. */
+  /** The operation that failed. */
   readonly operation: string
   /** The kernel's own explanation, if it gave one. */
   readonly detail: string | undefined

@@ -118,17 +118,20 @@ kernelTest(
   },
 )
 
-/** Wraps the addon so that, while `isDeaf.now` is set, it waits for a reply that never comes. */
-function deafNative(native: Native, isDeaf: { now: boolean }): Native {
+/**
+ * Wraps the addon so that, while `isUnresponsive.now` is set, it waits for a reply that never
+ * comes.
+ */
+function unresponsiveNative(native: Native, isUnresponsive: { now: boolean }): Native {
   const exchange = (...[socket, request, last, ...rest]: Parameters<Native['exchange']>) =>
-    native.exchange(socket, request, isDeaf.now ? last + 1 : last, ...rest)
+    native.exchange(socket, request, isUnresponsive.now ? last + 1 : last, ...rest)
   return { ...native, exchange }
 }
 
 kernelTest('closing fails the pending exchange and the queued ones', async (t, sandbox) => {
   const { native, netns } = sandbox
-  const deaf = deafNative(native, { now: true })
-  const socket = await NetlinkSocket.open(deaf, { protocol: 'route', netns })
+  const unresponsive = unresponsiveNative(native, { now: true })
+  const socket = await NetlinkSocket.open(unresponsive, { protocol: 'route', netns })
   const pending = t.throwsAsync(() => socket.request(getLink('lo')))
   const queued = t.throwsAsync(() => socket.request(getLink('lo')))
   await sleep(50)
@@ -143,12 +146,15 @@ kernelTest(
   'an unanswered request fails with TIMED_OUT, and the socket stays usable',
   async (t, sandbox) => {
     const { native, netns } = sandbox
-    const isDeaf = { now: true }
+    const isUnresponsive = { now: true }
     const options = { protocol: 'route', netns, timeoutMs: 50 } as const
-    await using socket = await NetlinkSocket.open(deafNative(native, isDeaf), options)
+    await using socket = await NetlinkSocket.open(
+      unresponsiveNative(native, isUnresponsive),
+      options,
+    )
     const error = await t.throwsAsync(() => socket.request(getLink('lo')))
     t.like(error, { errno: 'ETIMEDOUT', code: 'TIMED_OUT' })
-    isDeaf.now = false
+    isUnresponsive.now = false
     t.is((await requireLink(socket, 'lo')).index, 1)
   },
 )

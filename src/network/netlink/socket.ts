@@ -304,7 +304,7 @@ export class NetlinkSocket implements AsyncDisposable {
       return Promise.reject(new SwarmError('RESOURCE_EXHAUSTED', message))
     }
     const result = this.#queue.run(() => {
-      if (this.#isClosed) throw new SwarmError('SHUTTING_DOWN', 'netlink socket: is closed')
+      if (this.#isClosed) throw new SwarmError('SHUTTING_DOWN', 'netlink socket is closed')
       if (options.signal?.aborted === true) throw cancelled('netlink', options.signal)
       return task()
     })

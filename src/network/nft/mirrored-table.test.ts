@@ -48,7 +48,7 @@ kernelTest(
     t.is(await table.check(), 0)
 
     const before = list()
-    const repairs = [
+    const damages = [
       `nft 'delete element ip skein_test members { 7 . 10.0.0.2 }'`,
       `nft 'add element ip skein_test members { 7 . 10.0.0.9 }'`,
       'nft flush set ip skein_test ranges',
@@ -56,10 +56,10 @@ kernelTest(
       'nft add rule ip skein_test filter drop',
       'nft delete table ip skein_test',
     ]
-    for (const damage of repairs) {
+    for (const damage of damages) {
       run(damage)
       t.true((await table.check()) > 0, damage)
-      t.deepEqual(linesOf(list()), linesOf(before), damage)
+      t.deepEqual(sortedLines(list()), sortedLines(before), damage)
     }
     // After an unnoticed external change, the next change fails and the table is read again.
     run('nft flush set ip skein_test members')
@@ -90,7 +90,7 @@ kernelTest('a new daemon adopts matching rules and replaces different ones', asy
 })
 
 /** Splits a listing into sorted lines, because elements are unordered. */
-function linesOf(text: string): string[] {
+function sortedLines(text: string): string[] {
   return text
     .split(/[\n,]/)
     .map((line) => line.replace(/.*\{|\}/, '').trim())

@@ -68,10 +68,10 @@ export class MirroredTable<Name extends string> {
    * Applies a change and returns the number of requests needed. @throws NetlinkError, SwarmError
    */
   async change(change: TableChange<Name>): Promise<number> {
-    const isKnown = this.#isInSync
+    const wasInSync = this.#isInSync
     this.#isInSync = false
     const differences = await this.#updateDesired(change)
-    if (!isKnown) return this.check()
+    if (!wasInSync) return this.check()
     try {
       return await this.#write(await this.#encodeAll(differences))
     } catch (error) {
@@ -143,10 +143,12 @@ export class MirroredTable<Name extends string> {
   async #compareWithKernel(): Promise<SetDifference<Name, NftElement>[]> {
     const differences: SetDifference<Name, NftElement>[] = []
     for (const set of this.#desired.keys()) {
-      const current = await this.#byBytes(
+      const current = await this.#indexByBytes(
         kernelElements(this.#typeOf(set), await this.#kernel.read(set)),
       )
-      const expected = await this.#byBytes(await this.#encode(set, this.#elementsOf(set).values()))
+      const expected = await this.#indexByBytes(
+        await this.#encode(set, this.#elementsOf(set).values()),
+      )
       differences.push({
         set,
         removed: without(current, expected),
@@ -199,7 +201,7 @@ export class MirroredTable<Name extends string> {
     return encoded
   }
 
-  async #byBytes(elements: readonly NftElement[]): Promise<Map<string, NftElement>> {
+  async #indexByBytes(elements: readonly NftElement[]): Promise<Map<string, NftElement>> {
     const found = new Map<string, NftElement>()
     for (const element of elements) {
       found.set(elementKey(element), element)

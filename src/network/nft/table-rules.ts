@@ -8,7 +8,7 @@ import type { NftTable } from '../netlink/netfilter/nftables.ts'
 import type { SetType } from './set-element.ts'
 
 /** Length of the digest that identifies a version of the rules. */
-const DIGEST_DIGITS = 12
+const DIGEST_LENGTH = 12
 
 /** The nft keyword for each family. */
 const FAMILY_KEYWORDS = {
@@ -19,13 +19,13 @@ const FAMILY_KEYWORDS = {
 } as const satisfies Readonly<Partial<Record<NftTable['family'], string>>>
 
 /** A table in one of the families that we generate rules for. */
-export interface RuledTable extends NftTable {
+export interface ManagedTable extends NftTable {
   readonly family: keyof typeof FAMILY_KEYWORDS
 }
 
 /** Identifies a version of a table's rules. */
 export interface TableRules {
-  readonly table: RuledTable
+  readonly table: ManagedTable
   /** Name of the empty set that marks this version of the rules. */
   readonly versionSet: string
   /** Number of rules. A different count in the kernel means that the table was modified. */
@@ -44,7 +44,7 @@ export interface SetRules<Name extends string> extends TableRules {
 
 /** Builds a table from its sets and the text of its chains, which has one rule per line. */
 export function setRules<Name extends string>(
-  table: RuledTable,
+  table: ManagedTable,
   parts: {
     readonly sets: Readonly<Record<Name, SetType>>
     readonly chains: string
@@ -54,13 +54,13 @@ export function setRules<Name extends string>(
 ): SetRules<Name> {
   const { sets, chains, addressType = '' } = parts
   const names = Object.keys(sets) as Name[]
-  const textOf = (name: Name, elements = ''): string =>
+  const formatSet = (name: Name, elements = ''): string =>
     setText({ name, type: sets[name], addressType }, elements)
-  const text = [...names.map((name) => textOf(name)), chains].join('\n')
-  const versionSet = `version_${digestOf(text)}`
+  const text = [...names.map((name) => formatSet(name)), chains].join('\n')
+  const versionSet = `version_${rulesDigest(text)}`
   const rules = { table, versionSet, ruleCount: countRules(chains) }
   const script = (elements: (set: Name) => string): string => {
-    const lines = names.map((name) => textOf(name, elements(name)))
+    const lines = names.map((name) => formatSet(name, elements(name)))
     return tableScript(rules, `${lines.join('\n')}\n${chains}\n`)
   }
   return { ...rules, sets, script }
@@ -75,14 +75,14 @@ ${body}}
 }
 
 /** Returns a script that removes a table, whether or not it exists. */
-export function removalScript(table: RuledTable): string {
+export function removalScript(table: ManagedTable): string {
   const name = `${FAMILY_KEYWORDS[table.family]} ${table.name}`
   return `add table ${name}\ndelete table ${name}\n`
 }
 
 /** Returns the digest that identifies a version of the rules. */
-export function digestOf(text: string): string {
-  return createHash('sha256').update(text).digest('hex').slice(0, DIGEST_DIGITS)
+export function rulesDigest(text: string): string {
+  return createHash('sha256').update(text).digest('hex').slice(0, DIGEST_LENGTH)
 }
 
 /** Counts the rules in the text of sets and chains. */

@@ -28,10 +28,10 @@ import type {
   ServerChange,
   VirtualServer,
 } from '../ports.ts'
-import { changeTo } from '../servers/server-change.ts'
+import { diffServers } from '../servers/server-change.ts'
 import { TimeSlices } from '../time-slices.ts'
 import { diffPlacements, stillDropped } from './difference.ts'
-import type { Change, Dropped } from './difference.ts'
+import type { Change, DroppedTarget } from './difference.ts'
 import { flushFlows } from './flows.ts'
 import { KernelTable } from './kernel-table.ts'
 import type { Placements, ReadPlacement } from './kernel-table.ts'
@@ -82,7 +82,7 @@ export class NftablesBalancer implements LoadBalancer {
   /** The kernel's current placements, if known. */
   #kernel: Placements | undefined
   /** Backends whose connections still have to be flushed, by key. */
-  readonly #dropped = new Map<string, Dropped>()
+  readonly #dropped = new Map<string, DroppedTarget>()
   readonly #queue = new SerialQueue()
   #timer: Timer | undefined
   #isClosed = false
@@ -131,7 +131,7 @@ export class NftablesBalancer implements LoadBalancer {
 
   /** @throws NetlinkError or the errors of `open`, if the table as a whole cannot be changed */
   apply(desired: readonly VirtualServer[]): Promise<readonly BalancerFailure[]> {
-    return this.#enqueue(() => this.#change(changeTo(this.#desired.servers, desired)))
+    return this.#enqueue(() => this.#change(diffServers(this.#desired.servers, desired)))
   }
 
   /** @throws the same errors as `apply` */
@@ -168,7 +168,7 @@ export class NftablesBalancer implements LoadBalancer {
   }
 
   async #change(change: ServerChange): Promise<readonly BalancerFailure[]> {
-    for (const text of await this.#desired.change(change)) this.#dirty.add(text)
+    for (const key of await this.#desired.change(change)) this.#dirty.add(key)
     this.#hasDesired = true
     const faults = await this.#ensureIpv6()
     await this.#reconcile()
@@ -194,9 +194,9 @@ export class NftablesBalancer implements LoadBalancer {
   }
 
   /** Returns a frontend's desired placement, or undefined if its family has no table. */
-  #placementOf(text: string): Placement | undefined {
-    const isPossible = this.#hasIpv6 || !this.#desired.ipv6.has(text)
-    return isPossible ? this.#desired.placements.get(text) : undefined
+  #placementOf(key: string): Placement | undefined {
+    const isPossible = this.#hasIpv6 || !this.#desired.ipv6.has(key)
+    return isPossible ? this.#desired.placements.get(key) : undefined
   }
 
   /** Brings the kernel's table to the desired state. Returns the number of changed frontends. */
@@ -228,22 +228,22 @@ export class NftablesBalancer implements LoadBalancer {
   }
 
   /**
-   * Moves the frontends in `texts` from the state in `kernel` to the desired state. The kernel's
+   * Moves the frontends in `keys` from the state in `kernel` to the desired state. The kernel's
    * state counts as unknown until this succeeds.
    */
-  async #applyChanges(kernel: Placements, texts: ReadonlySet<string>): Promise<number> {
+  async #applyChanges(kernel: Placements, keys: ReadonlySet<string>): Promise<number> {
     this.#kernel = undefined
-    this.#spareReturned()
-    const changes = await this.#computeChanges(kernel, texts)
+    this.#cancelObsoleteFlushes()
+    const changes = await this.#computeChanges(kernel, keys)
     const written = changes.filter(({ removed, added }) => removed.length + added.length > 0)
     for (const [family, familyChanges] of Map.groupBy(written, (change) => change.family)) {
       await this.#tables[family].change(familyChanges)
     }
     await this.#flushDropped()
-    for (const text of texts) {
-      const desired = this.#placementOf(text)
-      if (desired === undefined) kernel.delete(text)
-      else kernel.set(text, desired)
+    for (const key of keys) {
+      const desired = this.#placementOf(key)
+      if (desired === undefined) kernel.delete(key)
+      else kernel.set(key, desired)
     }
     this.#dirty.clear()
     this.#kernel = kernel
@@ -251,13 +251,13 @@ export class NftablesBalancer implements LoadBalancer {
   }
 
   /** Computes the changes, and records the backends whose connections must be flushed. */
-  async #computeChanges(kernel: Placements, texts: ReadonlySet<string>): Promise<Change[]> {
+  async #computeChanges(kernel: Placements, keys: ReadonlySet<string>): Promise<Change[]> {
     const changes: Change[] = []
-    for (const text of texts) {
+    for (const key of keys) {
       await this.#slices.maybeYield()
-      const change = diffPlacements(kernel.get(text), this.#placementOf(text))
+      const change = diffPlacements(kernel.get(key), this.#placementOf(key))
       if (change === undefined) continue
-      for (const entry of change.dropped) this.#dropped.set(droppedText(entry), entry)
+      for (const entry of change.dropped) this.#dropped.set(droppedKey(entry), entry)
       changes.push(change)
     }
     return changes
@@ -270,12 +270,14 @@ export class NftablesBalancer implements LoadBalancer {
     this.#dropped.clear()
   }
 
-  /** Cancels pending flushes from an earlier attempt for backends that have since returned. */
-  #spareReturned(): void {
-    for (const [text, entry] of this.#dropped) {
+  /**
+   * Cancels pending flushes from an earlier attempt for backends that have since been added back.
+   */
+  #cancelObsoleteFlushes(): void {
+    for (const [key, entry] of this.#dropped) {
       const remaining = stillDropped(entry, this.#placementOf(frontendText(entry.frontend)))
-      if (remaining === undefined) this.#dropped.delete(text)
-      else this.#dropped.set(text, remaining)
+      if (remaining === undefined) this.#dropped.delete(key)
+      else this.#dropped.set(key, remaining)
     }
   }
 
@@ -300,13 +302,13 @@ export class NftablesBalancer implements LoadBalancer {
 
   #enqueue<T>(task: () => Promise<T>): Promise<T> {
     if (this.#isClosed) {
-      return Promise.reject(new SwarmError('SHUTTING_DOWN', 'load balancer: is closed'))
+      return Promise.reject(new SwarmError('SHUTTING_DOWN', 'load balancer: closed'))
     }
     return this.#queue.run(task)
   }
 }
 
-function droppedText({ frontend, target }: Dropped): string {
+function droppedKey({ frontend, target }: DroppedTarget): string {
   return `${frontendText(frontend)} ${targetText(target)}`
 }
 

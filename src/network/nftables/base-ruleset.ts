@@ -20,7 +20,7 @@
  * version.
  */
 import { HASH_SEED, HASH_SLOTS } from '../servers/affinity.ts'
-import { countRules, digestOf, tableScript } from '../nft/table-rules.ts'
+import { countRules, rulesDigest, tableScript } from '../nft/table-rules.ts'
 import type { TableRules } from '../nft/table-rules.ts'
 import type { AddressFamily } from '../ports.ts'
 import { EXACT_SLOTS_MAX, WIDE_SLOTS } from './slots.ts'
@@ -90,7 +90,7 @@ export function balancerRules(
   const text = RULES[family]
   const rules = {
     table: { family, name },
-    versionSet: `revision_${digestOf(text)}`,
+    versionSet: `revision_${rulesDigest(text)}`,
     ruleCount: countRules(text),
   }
   return { ...rules, script: tableScript(rules, text) }

@@ -8,7 +8,7 @@ import type { BalancerFailure, ServerChange, VirtualServer } from '../ports.ts'
 import { applyChange } from '../servers/server-change.ts'
 import type { TimeSlices } from '../time-slices.ts'
 import { compileServer, frontendFamily, isSameServer } from './placement.ts'
-import type { Compiled, Placement } from './placement.ts'
+import type { CompiledServer, Placement } from './placement.ts'
 
 /** The desired state of the kernel's table. */
 export class DesiredFrontends {
@@ -17,7 +17,7 @@ export class DesiredFrontends {
   readonly #hasSctp: () => boolean
   readonly #servers = new Map<string, VirtualServer>()
   /** The compiled form of each server, by ID. */
-  readonly #compiled = new Map<string, Compiled>()
+  readonly #compiled = new Map<string, CompiledServer>()
   /** The IDs of the servers that claim each frontend. More than one is a conflict. */
   readonly #claims = new Map<string, Set<string>>()
   readonly #placements = new Map<string, Placement>()
@@ -56,10 +56,10 @@ export class DesiredFrontends {
   async change(change: ServerChange): Promise<ReadonlySet<string>> {
     const touched = new Set<string>()
     for (const id of applyChange(this.#servers, change).keys()) {
-      const owners = this.#compile(id)
-      for (const owner of owners) {
-        this.#resolveClaims(owner)
-        touched.add(owner)
+      const affectedKeys = this.#compile(id)
+      for (const frontendKey of affectedKeys) {
+        this.#resolveClaims(frontendKey)
+        touched.add(frontendKey)
       }
       await this.#slices.maybeYield()
     }
@@ -75,15 +75,15 @@ export class DesiredFrontends {
     }
     this.#compiled.delete(id)
     this.#faults.delete(id)
-    if (before !== undefined) this.#withdraw(before.owner, id)
-    if (server === undefined) return ownersOf(before)
+    if (before !== undefined) this.#release(before.owner, id)
+    if (server === undefined) return frontendKeys(before)
     const compiled = this.#isUnsupportedSctp(server)
       ? unsupportedSctp(server)
       : compileServer(server)
     this.#compiled.set(id, compiled)
     if (compiled.placement === undefined) this.#setFaults(id, compiled)
     else this.#claim(compiled.owner, id)
-    return [...new Set([...ownersOf(before), ...ownersOf(compiled)])]
+    return [...new Set([...frontendKeys(before), ...frontendKeys(compiled)])]
   }
 
   #isUnsupportedSctp({ protocol }: VirtualServer): boolean {
@@ -91,48 +91,48 @@ export class DesiredFrontends {
   }
 
   /** Decides which server gets a frontend. */
-  #resolveClaims(owner: string): void {
-    const ids = [...(this.#claims.get(owner) ?? [])].toSorted()
+  #resolveClaims(frontendKey: string): void {
+    const ids = [...(this.#claims.get(frontendKey) ?? [])].toSorted()
     const [first] = ids
-    this.#placements.delete(owner)
-    this.#ipv6.delete(owner)
+    this.#placements.delete(frontendKey)
+    this.#ipv6.delete(frontendKey)
     for (const id of ids) {
       const compiled = this.#compiled.get(id)
       if (compiled?.placement === undefined) continue
       if (id === first) {
-        this.#placements.set(owner, compiled.placement)
-        if (frontendFamily(compiled.placement.frontend) === 'ipv6') this.#ipv6.set(owner, id)
+        this.#placements.set(frontendKey, compiled.placement)
+        if (frontendFamily(compiled.placement.frontend) === 'ipv6') this.#ipv6.set(frontendKey, id)
         this.#setFaults(id, compiled)
       } else {
-        this.#setFaults(id, compiled, `${owner}: already in use by ${first}`)
+        this.#setFaults(id, compiled, `${frontendKey}: already in use by ${first}`)
       }
     }
   }
 
-  #setFaults(id: string, { fault }: Compiled, conflict?: string): void {
+  #setFaults(id: string, { fault }: CompiledServer, conflict?: string): void {
     const messages = [fault, conflict].filter((message) => message !== undefined)
     if (messages.length === 0) this.#faults.delete(id)
     else this.#faults.set(id, messages)
   }
 
-  #claim(owner: string, id: string): void {
-    const ids = this.#claims.get(owner)
-    if (ids === undefined) this.#claims.set(owner, new Set([id]))
+  #claim(frontendKey: string, id: string): void {
+    const ids = this.#claims.get(frontendKey)
+    if (ids === undefined) this.#claims.set(frontendKey, new Set([id]))
     else ids.add(id)
   }
 
-  #withdraw(owner: string, id: string): void {
-    const ids = this.#claims.get(owner)
+  #release(frontendKey: string, id: string): void {
+    const ids = this.#claims.get(frontendKey)
     ids?.delete(id)
-    if (ids?.size === 0) this.#claims.delete(owner)
+    if (ids?.size === 0) this.#claims.delete(frontendKey)
   }
 }
 
-function ownersOf(compiled: Compiled | undefined): string[] {
+function frontendKeys(compiled: CompiledServer | undefined): string[] {
   return compiled?.placement === undefined ? [] : [compiled.owner]
 }
 
-function unsupportedSctp(server: VirtualServer): Compiled {
+function unsupportedSctp(server: VirtualServer): CompiledServer {
   const reason = 'this kernel does not track SCTP (CONFIG_NF_CT_PROTO_SCTP)'
   const fault = `port ${server.port}/sctp: ${reason}`
   return { server, owner: '', placement: undefined, fault }

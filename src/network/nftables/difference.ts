@@ -27,7 +27,7 @@ export type Element =
  * connections to flush: all of them for `removed`, UDP flows for `draining`, and UDP flows plus
  * unanswered connections for `lost`.
  */
-export interface Dropped {
+export interface DroppedTarget {
   readonly frontend: Frontend
   readonly target: Target
   readonly why: 'gone' | 'draining' | 'lost'
@@ -38,7 +38,7 @@ export interface Change {
   readonly family: AddressFamily
   readonly removed: readonly Element[]
   readonly added: readonly Element[]
-  readonly dropped: readonly Dropped[]
+  readonly dropped: readonly DroppedTarget[]
 }
 
 /**
@@ -63,9 +63,9 @@ export function diffPlacements(
  * Returns the part of a pending flush that still applies, given the frontend's desired placement.
  */
 export function stillDropped(
-  dropped: Dropped,
+  dropped: DroppedTarget,
   desired: Placement | undefined,
-): Dropped | undefined {
+): DroppedTarget | undefined {
   const text = targetText(dropped.target)
   const slots = [...(desired?.slots ?? [])].filter(([, target]) => targetText(target) === text)
   if (slots.some(([slot]) => slot < DRAINING_SLOTS)) return undefined
@@ -93,25 +93,25 @@ function isSameTarget(a: Target, b: Target): boolean {
   return a.port === b.port && a.address === b.address
 }
 
-function findDropped(before: Placement, after: Placement | undefined): Dropped[] {
+function findDropped(before: Placement, after: Placement | undefined): DroppedTarget[] {
   const { frontend } = before
   const context = {
     before,
-    wasServed: servingTexts(before).size > 0,
+    wasServed: servingTargetKeys(before).size > 0,
     kept: new Set([...(after?.slots.values() ?? [])].map((target) => targetText(target))),
-    serving: servingTexts(after),
+    serving: servingTargetKeys(after),
     lost: after?.lost ?? new Set(),
   }
-  const dropped = new Map<string, Dropped>()
+  const dropped = new Map<string, DroppedTarget>()
   for (const [slot, target] of before.slots) {
-    const why = whyDropped({ slot, text: targetText(target) }, context)
+    const why = flushReason({ slot, text: targetText(target) }, context)
     if (why !== undefined) dropped.set(targetText(target), { frontend, target, why })
   }
   return [...dropped.values()]
 }
 
 /** Returns the reason for flushing a target's connections, or undefined to keep them all. */
-function whyDropped(
+function flushReason(
   { slot, text }: { readonly slot: number; readonly text: string },
   context: {
     readonly before: Placement
@@ -120,7 +120,7 @@ function whyDropped(
     readonly serving: ReadonlySet<string>
     readonly lost: ReadonlySet<string>
   },
-): Dropped['why'] | undefined {
+): DroppedTarget['why'] | undefined {
   const { before, wasServed, kept, serving, lost } = context
   if (serving.has(text)) return undefined
   if (!kept.has(text)) return 'gone'
@@ -129,14 +129,14 @@ function whyDropped(
   if (lost.has(text) && !(before.lost.has(text) && wasServed)) return 'lost'
   // UDP flows were already flushed when the target started draining.
   const wereFlushed = slot >= DRAINING_SLOTS && wasServed
-  return hasDatagrams(before.frontend) && !wereFlushed ? 'draining' : undefined
+  return carriesUdp(before.frontend) && !wereFlushed ? 'draining' : undefined
 }
 
-function hasDatagrams(frontend: Frontend): boolean {
+function carriesUdp(frontend: Frontend): boolean {
   return frontend.kind === 'vip' || frontend.protocol === 'udp'
 }
 
-function servingTexts(placement: Placement | undefined): ReadonlySet<string> {
+function servingTargetKeys(placement: Placement | undefined): ReadonlySet<string> {
   const serving = [...(placement?.slots ?? [])].filter(([slot]) => slot < DRAINING_SLOTS)
   return new Set(serving.map(([, target]) => targetText(target)))
 }

@@ -116,17 +116,17 @@ function decodeFrontend(kind: FrontendKind, family: AddressFamily, key: Uint8Arr
 }
 
 function decodeTarget(kind: FrontendKind, family: AddressFamily, data: Uint8Array): Target {
-  const portAt = ADDRESS_BYTES[family]
-  const bytes = portAt + (kind === 'vip' ? 0 : FIELD_BYTES)
+  const portOffset = ADDRESS_BYTES[family]
+  const bytes = portOffset + (kind === 'vip' ? 0 : FIELD_BYTES)
   if (data.length < bytes) throw malformed(`target of ${data.length} bytes`)
   const address = decodeAddress(family, data)
-  return { address, port: kind === 'vip' ? 0 : viewOf(data).getUint16(portAt) }
+  return { address, port: kind === 'vip' ? 0 : viewOf(data).getUint16(portOffset) }
 }
 
 /** Decodes the address at the start of `bytes`. */
 function decodeAddress(family: AddressFamily, bytes: Uint8Array): string {
-  const own = bytes.subarray(0, ADDRESS_BYTES[family])
-  return addressText(family === 'ipv4' ? AF_INET : AF_INET6, own)
+  const address = bytes.subarray(0, ADDRESS_BYTES[family])
+  return addressText(family === 'ipv4' ? AF_INET : AF_INET6, address)
 }
 
 function viewOf(bytes: Uint8Array): DataView {

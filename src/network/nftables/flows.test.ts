@@ -11,7 +11,7 @@ import { testUnless } from '../../base/testing/needs.ts'
 import {
   TestBackend,
   TestClient,
-  ask,
+  requestOnce,
   datagramClient,
   pause,
 } from '../conformance/conformance-peers.ts'
@@ -102,7 +102,7 @@ class Fixture implements AsyncDisposable {
 
   /** Starts a connection to the virtual address that its replica never answers. */
   async begin(): Promise<{ readonly answer: Promise<string> }> {
-    const answer = ask(this.living.port, this.clients)
+    const answer = requestOnce(this.living.port, this.clients)
     // The caller that awaits the promise still sees a rejection.
     answer.catch(() => {})
     while (!(await this.flowsTo(this.silent.address)).includes('tcp')) await pause(10)
@@ -154,15 +154,15 @@ kernelTest(
 )
 
 kernelTest(
-  'a lost replica keeps answered connections, and keeps all while no other replica serves',
+  'a lost replica keeps its answered connections, or all of them if no other replica is serving',
   async (t) => {
     await using fixture = await Fixture.create()
     const { silent, other } = fixture
     await fixture.apply(other)
     const from = fixture.clients
-    const kept = await TestClient.open(fixture.living.port, { from })
-    t.teardown(() => kept.socket.destroy())
-    t.is(await kept.ask(), 'living')
+    const established = await TestClient.open(fixture.living.port, { from })
+    t.teardown(() => established.socket.destroy())
+    t.is(await established.ask(), 'living')
     await fixture.apply({ ...other, weight: 0 }, silent)
     await fixture.begin()
     const lost = { weight: 0, lost: true }
@@ -176,7 +176,7 @@ kernelTest(
     await fixture.apply({ ...silent, ...lost }, { ...other, ...lost }, third)
     t.deepEqual(await fixture.flowsTo(silent.address), [])
     t.deepEqual(await fixture.flowsTo(other.address), ['tcp!'])
-    t.is(await kept.ask(), 'living')
+    t.is(await established.ask(), 'living')
   },
 )
 

@@ -16,7 +16,7 @@ import {
 import type { Connection, ConnectionFilter } from '../netlink/netfilter/conntrack.ts'
 import type { NetlinkSocket } from '../netlink/socket.ts'
 import type { AddressFamily } from '../ports.ts'
-import type { Dropped } from './difference.ts'
+import type { DroppedTarget } from './difference.ts'
 import { frontendFamily } from './placement.ts'
 
 /**
@@ -34,7 +34,7 @@ const CONNECTIONS_PER_SLICE = 200
  */
 export async function flushFlows(
   socket: NetlinkSocket,
-  dropped: readonly Dropped[],
+  dropped: readonly DroppedTarget[],
 ): Promise<number> {
   let count = 0
   const families = Map.groupBy(dropped, ({ frontend }) => frontendFamily(frontend))
@@ -45,7 +45,7 @@ export async function flushFlows(
 async function flushFamily(
   socket: NetlinkSocket,
   family: AddressFamily,
-  dropped: readonly Dropped[],
+  dropped: readonly DroppedTarget[],
 ): Promise<number> {
   const byAddress = Map.groupBy(dropped, ({ target }) => target.address)
   const isUnwanted = (connection: Connection): boolean =>
@@ -82,7 +82,7 @@ async function unwantedConnections(
 }
 
 /** Whether a connection arrived at the frontend and was forwarded to the target. */
-function leadsTo(connection: Connection, { frontend, target, why }: Dropped): boolean {
+function leadsTo(connection: Connection, { frontend, target, why }: DroppedTarget): boolean {
   const { original, reply, protocol } = connection
   if (reply.source !== target.address || !shouldFlush(connection, why)) return false
   if (frontend.kind === 'vip') return original.destination === frontend.address
@@ -99,7 +99,7 @@ function leadsTo(connection: Connection, { frontend, target, why }: Dropped): bo
 }
 
 /** Whether a connection must be flushed for this reason; see {@link Dropped}. */
-function shouldFlush(connection: Connection, why: Dropped['why']): boolean {
+function shouldFlush(connection: Connection, why: DroppedTarget['why']): boolean {
   switch (why) {
     case 'gone':
       return true

@@ -4,7 +4,7 @@
 import { execFileSync } from 'node:child_process'
 import { createSocket } from 'node:dgram'
 import { at } from '../../base/assert.ts'
-import { TestBackend, ask, virtualServer } from '../conformance/conformance-peers.ts'
+import { TestBackend, requestOnce, virtualServer } from '../conformance/conformance-peers.ts'
 import { affinityTable, clientSlot } from '../servers/affinity.ts'
 import { netnsHost } from '../testing/netns-sockets.ts'
 import type { NftablesBalancer } from './balancer.ts'
@@ -22,7 +22,10 @@ const stage = sharedStage()
 const open = (target = stage()): Promise<NftablesBalancer> => openDriver(target)
 
 /** Sends one datagram to each port of the virtual address and returns the count per backend. */
-async function picks(ports: { readonly first: number; readonly count: number }): Promise<number[]> {
+async function countPicks(ports: {
+  readonly first: number
+  readonly count: number
+}): Promise<number[]> {
   const socket = createSocket('udp4')
   await stage().clients.bind(socket)
   const end = ports.first + ports.count
@@ -44,7 +47,7 @@ kernelTest('10,000 picks are spread evenly over five replicas', async (t) => {
   const balancer = await open()
   t.teardown(() => balancer.close())
   await balancer.apply([virtualAddress([0, 1, 2, 3, 4].map((index) => fakeBackend(index)))])
-  const counts = await picks({ first: 1_000, count: 10_000 })
+  const counts = await countPicks({ first: 1_000, count: 10_000 })
   t.log(counts.join(' '))
   t.is(counts.length, 5)
   const expected = 2_000
@@ -61,7 +64,7 @@ kernelTest('weights of 7 and 3 split 10,000 picks 7:3, and weight 0 gets none', 
   const balancer = await open()
   t.teardown(() => balancer.close())
   await balancer.apply([virtualAddress([fakeBackend(0, 7), fakeBackend(2, 3), fakeBackend(4, 0)])])
-  const [seven = 0, three = 0, ...others] = await picks({ first: 12_000, count: 10_000 })
+  const [seven = 0, three = 0, ...others] = await countPicks({ first: 12_000, count: 10_000 })
   t.log(seven, three)
   t.deepEqual(others, [])
   t.true(Math.abs(seven - 7_000) < 230, `${seven} of 10,000: five standard deviations are 230`)
@@ -86,13 +89,13 @@ kernelTest('the kernel and userspace pick the same replica for each client', asy
     t.deepEqual(await balancer.apply([{ ...server, scheduler: 'mh' }]), [])
     for (const client of familyStage.neighbours) {
       const expected = at(names, at(table, clientSlot(client.address, table.length)))
-      t.is(await ask(8_090, client), expected, client.address)
+      t.is(await requestOnce(8_090, client), expected, client.address)
     }
   }
 })
 
 /** Returns the backend chosen for each of many client addresses. */
-async function choices(port: number): Promise<ReadonlyMap<string, string>> {
+async function backendsByClient(port: number): Promise<ReadonlyMap<string, string>> {
   for (let index = 0; index < CLIENT_ADDRESSES; index += 1) {
     const socket = createSocket('udp4')
     await netnsHost(stage().clientNetns, `10.9.0.${100 + index}`).bind(socket)
@@ -123,20 +126,20 @@ kernelTest(
     const balancer = await open()
     t.teardown(() => balancer.close())
     await balancer.apply([virtualAddress(backends, 'mh')])
-    const first = await choices(30_001)
+    const first = await backendsByClient(30_001)
     t.is(first.size, CLIENT_ADDRESSES)
     t.true(new Set(first.values()).size > 4)
-    t.deepEqual(await choices(30_002), first)
+    t.deepEqual(await backendsByClient(30_002), first)
     await balancer.apply([])
     await balancer.apply([virtualAddress(backends.toReversed(), 'mh')])
-    t.deepEqual(await choices(30_003), first)
+    t.deepEqual(await backendsByClient(30_003), first)
     const removed = at(backends, 3).address
     await balancer.apply([virtualAddress(backends.toSpliced(3, 1), 'mh')])
-    const after = await choices(30_004)
-    const kept = [...first].filter(([, backend]) => backend !== removed)
-    const moved = kept.filter(([client, backend]) => after.get(client) !== backend)
-    t.log(`${moved.length} of ${kept.length} moved`)
-    t.true(moved.length <= kept.length / 5)
+    const after = await backendsByClient(30_004)
+    const unaffected = [...first].filter(([, backend]) => backend !== removed)
+    const moved = unaffected.filter(([client, backend]) => after.get(client) !== backend)
+    t.log(`${moved.length} of ${unaffected.length} moved`)
+    t.true(moved.length <= unaffected.length / 5)
     t.false([...after.values()].includes(removed))
   },
 )

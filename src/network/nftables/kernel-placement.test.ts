@@ -77,7 +77,7 @@ async function timed(action: () => Promise<unknown>): Promise<number> {
 
 /**
  * Computes the fair slot distribution independently of the driver. Returns undefined if the server
- * is left to the layer below.
+ * is left to userspace.
  */
 function expectedPlacement(server: VirtualServer): string | undefined {
   const usable = server.backends.filter(({ local, routed }) => local || routed === true)

@@ -9,7 +9,7 @@ import { until } from '../../base/testing/until.ts'
 import {
   TestBackend,
   TestClient,
-  ask,
+  requestOnce,
   countResponses,
   datagramClient,
   freePort,
@@ -21,7 +21,7 @@ import { missingKernelSupport } from '../netlink/testing/sandbox.ts'
 import type { Backend } from '../ports.ts'
 import { NODE_ADDRESS } from '../testing/kernel-stage.ts'
 import { netnsHost, rawSocket } from '../testing/netns-sockets.ts'
-import { IPPROTO_SCTP, askBySctp, serveSctp } from '../testing/sctp.ts'
+import { IPPROTO_SCTP, requestOverSctp, serveSctp } from '../testing/sctp.ts'
 import type { NftablesBalancer } from './balancer.ts'
 import {
   TABLE,
@@ -60,7 +60,7 @@ kernelTest('a draining replica keeps its connections but not its UDP flows', asy
   const flow = await datagramClient(echo.backend.port, vip)
   t.teardown(() => [connection.socket.destroy(), flow.close()])
   t.is(await connection.ask(), 'p0')
-  flow.send('nobody listens to this at p0')
+  flow.send('nothing listens on this port at p0')
   const leadsTo = async (): Promise<string[]> =>
     (await flowsToVip(stage()))
       .filter(({ original }) => original.destinationPort === echo.backend.port)
@@ -92,13 +92,13 @@ for (const family of ['ipv4', 'ipv6'] as const) {
     const seen = new Set<string>()
     for (let port = 20_000; port < 20_000 + neighbours.length; port += 1) {
       const to = { host: clients.dialAddress, port: 9_000 }
-      const [first = '', second = ''] = await askBySctp(client, port, to)
+      const [first = '', second = ''] = await requestOverSctp(client, port, to)
       t.is(first, second, 'an association stays with its replica')
       seen.add(first)
     }
     t.deepEqual([...seen].toSorted(), [`s0 ${clients.address}`, `s1 ${clients.address}`])
     await balancer.apply([{ ...server, backends: replicas.slice(1) }])
-    const [only] = await askBySctp(client, 21_000, { host: clients.dialAddress, port: 9_000 })
+    const [only] = await requestOverSctp(client, 21_000, { host: clients.dialAddress, port: 9_000 })
     t.is(only, `s1 ${clients.address}`)
   })
 }
@@ -114,8 +114,8 @@ kernelTest('a virtual address answers clients and the node itself, on every port
   const node = { ...netnsHost(stage().netns, NODE_ADDRESS), dialAddress: VIP }
   for (const peer of peers) {
     await balancer.apply([virtualAddress([{ ...peer.backend(), port: 0 }])])
-    t.is(await ask(peer.port, clients), peer.name)
-    t.is(await ask(peer.port, node), peer.name)
+    t.is(await requestOnce(peer.port, clients), peer.name)
+    t.is(await requestOnce(peer.port, node), peer.name)
   }
   const published = serverAt(
     8_080,
@@ -124,7 +124,7 @@ kernelTest('a virtual address answers clients and the node itself, on every port
   await balancer.apply([published])
   const self = { ...node, dialAddress: NODE_ADDRESS }
   t.deepEqual([...(await countResponses(8_080, 40, self)).keys()].toSorted(), ['p0', 'p1'])
-  await t.throwsAsync(ask(8_080, { ...node, dialAddress: '127.0.0.1' }))
+  await t.throwsAsync(requestOnce(8_080, { ...node, dialAddress: '127.0.0.1' }))
 })
 
 kernelTest('a server without replicas refuses clients and the node immediately', async (t) => {
@@ -134,7 +134,7 @@ kernelTest('a server without replicas refuses clients and the node immediately',
   const node = netnsHost(stage().netns, NODE_ADDRESS)
   for (const from of [stage().clients, node]) {
     for (const dialAddress of [VIP, NODE_ADDRESS]) {
-      await t.throwsAsync(ask(8_081, { ...from, dialAddress }), { message: /refused$/ })
+      await t.throwsAsync(requestOnce(8_081, { ...from, dialAddress }), { message: /refused$/ })
     }
   }
 })
@@ -174,9 +174,9 @@ kernelTest(
       ),
     )
     t.teardown(() => peers.forEach((peer) => peer.stop()))
-    const [kept, leaving] = [at(peers, 0), at(peers, 1)]
+    const [staying, leaving] = [at(peers, 0), at(peers, 1)]
     const desired = [
-      serverAt(8_082, [kept.backend(), leaving.backend(0)]),
+      serverAt(8_082, [staying.backend(), leaving.backend(0)]),
       serverAt(8_083, [leaving.backend()]),
     ]
     const before = await open()
@@ -186,7 +186,7 @@ kernelTest(
       await TestClient.open(8_083, { from: stage().clients }),
     ]
     for (const client of clients) await client.ask()
-    await before.apply([at(desired, 0), serverAt(8_083, [leaving.backend(0), kept.backend()])])
+    await before.apply([at(desired, 0), serverAt(8_083, [leaving.backend(0), staying.backend()])])
     const table = stage().run(`nft -a list table ip ${TABLE}`)
     await before.close()
     const after = await open()
@@ -195,10 +195,10 @@ kernelTest(
     t.is(stage().run(`nft -a list table ip ${TABLE}`), table)
     t.is(await at(clients, 0).ask(), 'p0')
     t.is(await at(clients, 1).ask(), 'p1')
-    await after.apply([serverAt(8_082, [kept.backend()]), serverAt(8_083, [kept.backend()])])
+    await after.apply([serverAt(8_082, [staying.backend()]), serverAt(8_083, [staying.backend()])])
     t.is(await at(clients, 0).ask(), 'p0')
     await t.throwsAsync(at(clients, 1).ask())
-    t.is(await ask(8_083, stage().clients), 'p0')
+    t.is(await requestOnce(8_083, stage().clients), 'p0')
     for (const client of clients) client.socket.destroy()
   },
 )

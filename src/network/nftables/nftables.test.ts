@@ -6,14 +6,14 @@ import { array, assert as check, integer, property } from 'fast-check'
 import { at } from '../../base/assert.ts'
 import type { Backend, VirtualServer } from '../ports.ts'
 import { diffPlacements, stillDropped } from './difference.ts'
-import type { Dropped } from './difference.ts'
+import type { DroppedTarget } from './difference.ts'
 import { decodeElement, encodeElement, mapOf } from './element-codec.ts'
 import { fieldsBytes } from '../netlink/netfilter/nft-field.ts'
 import { maglevTable } from '../servers/maglev.ts'
 import { DRAINING_SLOTS, compileServer, frontendFamily } from './placement.ts'
-import { shareSlots, slotCounts } from './slots.ts'
+import { distributeSlots, slotCounts } from './slots.ts'
 
-function backend(index: number, given: Partial<Backend> = {}): Backend {
+function backend(index: number, overrides: Partial<Backend> = {}): Backend {
   const address = `10.32.${index >> 8}.${index & 255}`
   return {
     taskId: `task${index}`,
@@ -22,18 +22,18 @@ function backend(index: number, given: Partial<Backend> = {}): Backend {
     address,
     port: 80,
     weight: 1,
-    ...given,
+    ...overrides,
   }
 }
 
-function server(given: Partial<VirtualServer>): VirtualServer {
+function server(overrides: Partial<VirtualServer>): VirtualServer {
   const defaults = { id: 's/tcp/80', protocol: 'tcp', address: '0.0.0.0', port: 80 } as const
-  return { ...defaults, backends: [], ...given }
+  return { ...defaults, backends: [], ...overrides }
 }
 
 const names = (count: number): string[] => Array.from({ length: count }, (_, i) => `task${i}`)
 
-test('weights with a small sum are shared exactly', (t) => {
+test('weights with a small sum get exact shares', (t) => {
   t.deepEqual(slotCounts([7, 3]), [7, 3])
   t.deepEqual(slotCounts([4, 4, 1]), [4, 4, 1])
   t.deepEqual(
@@ -42,14 +42,14 @@ test('weights with a small sum are shared exactly', (t) => {
   )
 })
 
-test('shares are accurate to a tenth, or the largest table gives every backend a slot', (t) => {
+test('shares are accurate to 10 %, unless the largest table is used, and every backend gets a slot', (t) => {
   const weights = array(integer({ min: 1, max: 65_535 }), { minLength: 1, maxLength: 300 })
   check(
-    property(weights, (given) => {
-      const counts = slotCounts(given)
+    property(weights, (inputs) => {
+      const counts = slotCounts(inputs)
       const size = counts.reduce((sum, count) => sum + count, 0)
-      const sum = given.reduce((total, weight) => total + weight, 0)
-      const isFair = given.every((weight, index) => {
+      const sum = inputs.reduce((total, weight) => total + weight, 0)
+      const isFair = inputs.every((weight, index) => {
         const ideal = (weight / sum) * size
         return Math.abs(at(counts, index) - ideal) <= 0.1 * ideal + 1e-9
       })
@@ -61,12 +61,12 @@ test('shares are accurate to a tenth, or the largest table gives every backend a
 })
 
 test('a Maglev table does not depend on the order of the backends', (t) => {
-  const given = names(10)
-  const here = maglevTable(given, 251).map((index) => given[index])
-  const reversed = given.toReversed()
+  const inputs = names(10)
+  const table = maglevTable(inputs, 251).map((index) => inputs[index])
+  const reversed = inputs.toReversed()
   t.deepEqual(
     maglevTable(reversed, 251).map((index) => reversed[index]),
-    here,
+    table,
   )
 })
 
@@ -77,13 +77,13 @@ test('a Maglev table has even shares, and removing a backend moves few other slo
     [25, 251],
     [100, 1021],
   ] as const) {
-    const given = names(count)
-    const table = maglevTable(given, size)
-    const shares = given.map((_, index) => table.filter((owner) => owner === index).length)
+    const inputs = names(count)
+    const table = maglevTable(inputs, size)
+    const shares = inputs.map((_, index) => table.filter((owner) => owner === index).length)
     t.true(Math.max(...shares) - Math.min(...shares) <= 1)
-    const without = given.toSpliced(1, 1)
+    const without = inputs.toSpliced(1, 1)
     const after = maglevTable(without, size).map((index) => without[index])
-    const before = table.map((index) => given[index])
+    const before = table.map((index) => inputs[index])
     const kept = before.filter((name) => name !== 'task1').length
     const moved = before.filter((name, slot) => name !== 'task1' && name !== after[slot]).length
     t.log(`${count} backends, ${size} slots: ${moved} of ${kept} others moved`)
@@ -94,10 +94,10 @@ test('a Maglev table has even shares, and removing a backend moves few other slo
 test('affinity ignores weights, which differ between nodes', (t) => {
   const equal = [0, 1, 2].map((index) => backend(index, { weight: 4 }))
   const unequal = [0, 1, 2].map((index) => backend(index, { weight: index + 1 }))
-  t.deepEqual(shareSlots(equal, true), shareSlots(unequal, true))
+  t.deepEqual(distributeSlots(equal, true), distributeSlots(unequal, true))
 })
 
-test('a port the kernel cannot serve is left to the layer below; one without replicas is refused', (t) => {
+test('a port that the kernel cannot serve is left to userspace, and one without replicas refuses connections', (t) => {
   const chain = (backends: readonly Backend[]): string | undefined =>
     compileServer(server({ backends })).placement?.chain
   const loopback = backend(1, { address: '127.0.0.1' })
@@ -125,21 +125,21 @@ test('a virtual address without usable replicas refuses connections and reports 
 test('a draining backend gets an unreachable slot and is only dropped when it is removed', (t) => {
   const both = compileServer(server({ backends: [backend(0), backend(1)] })).placement
   const draining = compileServer(server({ backends: [backend(0), backend(1, { weight: 0 })] }))
-  const one = compileServer(server({ backends: [backend(0)] })).placement
+  const previous = compileServer(server({ backends: [backend(0)] })).placement
   t.deepEqual([...(draining.placement?.slots.keys() ?? [])], [0, DRAINING_SLOTS])
   t.deepEqual(diffPlacements(both, draining.placement)?.dropped, [])
-  const [dropped] = diffPlacements(draining.placement, one)?.dropped ?? []
+  const [dropped] = diffPlacements(draining.placement, previous)?.dropped ?? []
   t.is(dropped?.target.address, '10.32.0.1')
   t.is(diffPlacements(both, both), undefined)
 })
 
 /** Lists the backends that are dropped when `before` changes to `after`, with the reasons. */
 function reasons(before: readonly Backend[], after: readonly Backend[], protocol = 'tcp'): string {
-  const [one, other] = [before, after].map((backends) => {
+  const [previous, other] = [before, after].map((backends) => {
     const vip = { protocol: 'any', address: '10.96.0.2', port: 0 } as const
     return compileServer(server({ ...(protocol === 'any' ? vip : {}), backends })).placement
   })
-  const dropped = diffPlacements(one, other)?.dropped ?? []
+  const dropped = diffPlacements(previous, other)?.dropped ?? []
   return dropped.map(({ target, why }) => `${target.address} ${why}`).join(', ')
 }
 
@@ -160,10 +160,10 @@ test('a lost backend is flushed once, and only while another backend serves', (t
 test('a pending flush is cancelled when its target returns', (t) => {
   const placement = (...backends: Backend[]) => compileServer(server({ backends })).placement
   const frontend = { kind: 'port', family: 'ipv4', protocol: 'tcp', port: 80 } as const
-  const dropped = (why: Dropped['why']): Dropped => {
+  const dropped = (why: DroppedTarget['why']): DroppedTarget => {
     return { frontend, target: { address: '10.32.0.1', port: 80 }, why }
   }
-  const remaining = (why: Dropped['why'], ...backends: Backend[]): string | undefined =>
+  const remaining = (why: DroppedTarget['why'], ...backends: Backend[]): string | undefined =>
     stillDropped(dropped(why), placement(backend(0), ...backends))?.why
   const draining = backend(1, { weight: 0 })
   for (const why of ['gone', 'draining', 'lost'] as const) {

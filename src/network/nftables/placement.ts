@@ -4,11 +4,11 @@
  *
  * Invariants: a backend gets no slot if this node's kernel cannot reach it, or if it is on a
  * loopback address, to which packets cannot be forwarded. A published port that has only such
- * backends is left to the layer below, and one without any active backend is refused here. A
- * virtual address is never left to the layer below: without a backend it refuses connections, or
- * else the node's own programs would answer on it. Backends that accept no new connections occupy
- * slots that are never picked. The table itself therefore records, even across a restart, whose
- * connections may continue.
+ * backends is left to the userspace driver, and one without any active backend refuses connections.
+ * A virtual address is never left to userspace: without a backend it refuses connections, or else
+ * the node's own programs would answer on it. Backends that accept no new connections occupy slots
+ * that are never picked. The table itself therefore records, even across a restart, which backends
+ * may keep their connections.
  */
 import { at } from '../../base/assert.ts'
 import { canonicalAddress } from '../netlink/rtnetlink/address.ts'
@@ -16,7 +16,7 @@ import { ANY_ADDRESS, addressFamily, isLoopbackAddress } from '../ports.ts'
 import type { AddressFamily, Backend, VirtualServer } from '../ports.ts'
 import { REFUSE_CHAIN, pickChain } from './base-ruleset.ts'
 import type { FrontendKind } from './base-ruleset.ts'
-import { shareSlots } from './slots.ts'
+import { distributeSlots } from './slots.ts'
 
 /** The first of the slots that are never picked. */
 export const DRAINING_SLOTS = 0x8000_0000
@@ -63,11 +63,11 @@ export interface Placement {
 }
 
 /** The result of compiling a virtual server. */
-export interface Compiled {
+export interface CompiledServer {
   readonly server: VirtualServer
-  /** The key of the server's frontend; empty if the server is left to the layer below. */
+  /** The key of the server's frontend; empty if the server is left to userspace. */
   readonly owner: string
-  /** Undefined if the server is left to the layer below. */
+  /** Undefined if the server is left to userspace. */
   readonly placement: Placement | undefined
   readonly fault: string | undefined
 }
@@ -97,7 +97,7 @@ export function targetText({ address, port }: Target): string {
 }
 
 /** Computes the kernel state for a server. */
-export function compileServer(server: VirtualServer): Compiled {
+export function compileServer(server: VirtualServer): CompiledServer {
   const unplaced = { server, owner: '', placement: undefined, fault: undefined }
   const family = addressFamily(server.address)
   const usable = server.backends.filter((backend) => isUsable(backend, family))
@@ -107,7 +107,7 @@ export function compileServer(server: VirtualServer): Compiled {
     .toSorted((a, b) => (a.taskId < b.taskId ? -1 : 1))
   const frontend = toFrontend(server)
   if (frontend === undefined) return unplaced
-  if (frontend.kind !== 'vip' && needsLowerLayer(server, { usable, active })) return unplaced
+  if (frontend.kind !== 'vip' && needsUserspace(server, { usable, active })) return unplaced
   const { picked, chain } = assignSlots(server, frontend.kind, active)
   const slots = new Map<number, Target>()
   for (const [slot, index] of picked.entries()) slots.set(slot, toTarget(at(active, index)))
@@ -159,16 +159,16 @@ function toFrontend({ protocol, address: rawAddress, port }: VirtualServer): Fro
 }
 
 function isUsable({ local, routed, address }: Backend, family: AddressFamily): boolean {
-  const isReached = (local || routed === true) && !isLoopbackAddress(address)
-  return isReached && addressFamily(address) === family
+  const isReachable = (local || routed === true) && !isLoopbackAddress(address)
+  return isReachable && addressFamily(address) === family
 }
 
-function needsLowerLayer(
+function needsUserspace(
   server: VirtualServer,
   { usable, active }: { readonly usable: readonly Backend[]; readonly active: readonly Backend[] },
 ): boolean {
   if (usable.length === 0) return server.backends.length > 0
-  // The kernel has no backend for new connections, but the layer below has one.
+  // The kernel has no backend for new connections, but userspace has one.
   return active.length === 0 && server.backends.some(({ weight }) => weight > 0)
 }
 
@@ -178,7 +178,7 @@ function assignSlots(
   active: readonly Backend[],
 ): { readonly picked: readonly number[]; readonly chain: string } {
   if (active.length === 0) return { picked: [], chain: REFUSE_CHAIN }
-  const { how, slots } = shareSlots(active, server.scheduler === 'mh')
+  const { how, slots } = distributeSlots(active, server.scheduler === 'mh')
   return { picked: slots, chain: pickChain(kind, how, slots.length) }
 }
 

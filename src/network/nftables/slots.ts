@@ -34,7 +34,10 @@ interface SlotAssignment {
  * Assigns slots to backends, whose weights must be positive. Backends beyond the maximum table size
  * get none.
  */
-export function shareSlots(backends: readonly Backend[], hasAffinity: boolean): SlotAssignment {
+export function distributeSlots(
+  backends: readonly Backend[],
+  hasAffinity: boolean,
+): SlotAssignment {
   if (hasAffinity) {
     return { how: 'hash', slots: affinityTable(backends.map(({ taskId }) => taskId)) }
   }
@@ -49,7 +52,7 @@ export function slotCounts(weights: readonly number[]): readonly number[] {
     weights.every((weight) => weight > 0),
     'every weight must be positive',
   )
-  const common = weights.reduce(greatestDivisor)
+  const common = weights.reduce(greatestCommonDivisor)
   const sum = weights.reduce((total, weight) => total + weight / common, 0)
   if (sum <= EXACT_SLOTS_MAX) return weights.map((weight) => weight / common)
   assert(weights.length <= WIDE_SLOTS[2], `too few slots for ${weights.length} backends`)
@@ -61,8 +64,8 @@ export function slotCounts(weights: readonly number[]): readonly number[] {
   )
 }
 
-function greatestDivisor(a: number, b: number): number {
-  return b === 0 ? a : greatestDivisor(b, a % b)
+function greatestCommonDivisor(a: number, b: number): number {
+  return b === 0 ? a : greatestCommonDivisor(b, a % b)
 }
 
 /** Divides `size` slots in proportion to the weights, with at least one for each. */

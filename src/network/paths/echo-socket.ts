@@ -14,19 +14,19 @@ const ADDRESS_BYTES = 4
 const ECHO_REQUEST = 8
 /** A constant is enough, because sockets are distinguished by their address. */
 const IDENTIFIER = 0x534b
-const ANSWER_BYTES = 10
+const REPLY_BYTES = 10
 
 /** The smallest packet that can be sent. */
 export const ECHO_BYTES_MIN = IP_BYTES + ICMP_BYTES
 
 /** The sender and the size of a reply. */
-export interface EchoAnswer {
+export interface EchoReply {
   readonly from: string
   readonly bytes: number
 }
 
 /** A socket that sends echo requests. */
-export interface Echo {
+export interface EchoSocket {
   /**
    * Sends a packet with a total size of `bytes`. It is dropped if the kernel does not accept it.
    */
@@ -34,12 +34,12 @@ export interface Echo {
   close(): void
 }
 
-/** Opens an {@link Echo} that sends from the given address. @throws NetlinkError */
+/** Opens an {@link EchoSocket} that sends from the given address. @throws NetlinkError */
 export async function openEcho(
   native: Native,
   options: { readonly address: string; readonly netns?: string | undefined },
-  onAnswer: (answer: EchoAnswer) => void,
-): Promise<Echo> {
+  onReply: (reply: EchoReply) => void,
+): Promise<EchoSocket> {
   let socket: NativeSocket
   try {
     socket = await native.openPing(options.netns ?? null, options.address)
@@ -47,7 +47,7 @@ export async function openEcho(
     throw fromNative(error, `open a socket for echo requests from ${options.address}`)
   }
   native.receive(socket, (bytes) => {
-    for (const answer of parseAnswers(Buffer.from(bytes))) onAnswer(answer)
+    for (const reply of parseReplies(Buffer.from(bytes))) onReply(reply)
   })
   return {
     ask: (to, bytes) => void native.send(socket, buildRequest(to, bytes)),
@@ -68,8 +68,8 @@ function buildRequest(to: string, bytes: number): Buffer {
   return request
 }
 
-function* parseAnswers(bytes: Buffer): Generator<EchoAnswer> {
-  for (let start = 0; start + ANSWER_BYTES <= bytes.length; start += ANSWER_BYTES) {
+function* parseReplies(bytes: Buffer): Generator<EchoReply> {
+  for (let start = 0; start + REPLY_BYTES <= bytes.length; start += REPLY_BYTES) {
     const length = bytes.readUInt16BE(start + ADDRESS_BYTES)
     if (bytes.readUInt16BE(start + ADDRESS_BYTES + 2) !== IDENTIFIER) continue
     const from = addressText(AF_INET, bytes.subarray(start, start + ADDRESS_BYTES))

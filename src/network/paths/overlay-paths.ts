@@ -13,9 +13,9 @@ import type { PeerLinks } from '../network.ts'
 import type { PeerRelays } from '../plane/plane-reconciler.ts'
 import type { DesiredPlane } from '../plane/desired-plane.ts'
 import type { LinkState } from '../servers/desired-servers.ts'
-import type { Echo, EchoAnswer } from './echo-socket.ts'
-import { TunnelTrial } from './tunnel-trial.ts'
-import type { Passing } from './tunnel-trial.ts'
+import type { EchoSocket, EchoReply } from './echo-socket.ts'
+import { TunnelProber } from './tunnel-prober.ts'
+import type { PassingSizes } from './tunnel-prober.ts'
 
 /** On a metered link, a tunnel is probed at most once in this many keepalive intervals. */
 const METERED_PROBE_INTERVALS = 8
@@ -35,14 +35,14 @@ export interface PathComponents {
   readonly log: Logger
   readonly links: PathLinks
   /** Opens an echo socket that sends from `address`. @throws NetlinkError */
-  readonly openEcho: (address: string, onAnswer: (answer: EchoAnswer) => void) => Promise<Echo>
+  readonly openEcho: (address: string, onReply: (reply: EchoReply) => void) => Promise<EchoSocket>
 }
 
 /** The part of the plane that tunnels depend on. */
 type TunnelledPlane = Pick<DesiredPlane, 'tunnelAddress' | 'vxlan' | 'peers'>
 
 interface Peer {
-  readonly trial: TunnelTrial
+  readonly trial: TunnelProber
   tunnelAddress: string
   /**
    * A key for everything that the tunnel depends on. When it changes, the tunnel is probed again.
@@ -56,10 +56,10 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
   readonly #peers = new Map<string, Peer>()
   readonly #listeners = new Set<() => void>()
   readonly #unsubscribe: () => void
-  #echo: { readonly address: string; readonly opened: Promise<Echo | undefined> } | undefined
-  #openedEcho: Echo | undefined
+  #echo: { readonly address: string; readonly opened: Promise<EchoSocket | undefined> } | undefined
+  #openedEcho: EchoSocket | undefined
   #plane: { readonly desired: TunnelledPlane; readonly mtu: number } | undefined
-  #carries = false
+  #usesMeshCarrier = false
   #isClosed = false
 
   constructor(components: PathComponents) {
@@ -72,7 +72,7 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
    * restarts, because connections that started on that path must stay on it.
    */
   get carries(): boolean {
-    return this.#carries
+    return this.#usesMeshCarrier
   }
 
   linkTo(nodeId: string): LinkState {
@@ -84,7 +84,7 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
   }
 
   /** Returns which packets the tunnel to a node is known to let through. */
-  passingTo(nodeId: string): Passing {
+  passingTo(nodeId: string): PassingSizes {
     return this.#peers.get(nodeId)?.trial.passing ?? 'all'
   }
 
@@ -100,8 +100,8 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
   /** Records that a node is sending packets over the mesh, so this node must accept them. */
   carryFrom(nodeId: string): void {
     this.#peers.get(nodeId)?.trial.doubt()
-    if (this.#carries) return
-    this.#carries = true
+    if (this.#usesMeshCarrier) return
+    this.#usesMeshCarrier = true
     this.#notify()
   }
 
@@ -131,8 +131,9 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
     for (const { nodeId, tunnelAddress, underlayAddress, nextHop } of desired.peers) {
       const link = links.linkTo(nodeId)
       const canProbe = underlayAddress !== undefined && links.answersEcho(nodeId)
-      const ends = [desired.vxlan.underlayAddress, underlayAddress, nextHop, mtu]
-      const pathKey = link === 'none' || !canProbe ? '' : [link, tunnelAddress, ...ends].join(' ')
+      const endpoints = [desired.vxlan.underlayAddress, underlayAddress, nextHop, mtu]
+      const pathKey =
+        link === 'none' || !canProbe ? '' : [link, tunnelAddress, ...endpoints].join(' ')
       const peer = this.#peers.get(nodeId) ?? this.#addPeer(nodeId, tunnelAddress)
       if (pathKey === peer.pathKey) continue
       Object.assign(peer, { pathKey, tunnelAddress })
@@ -150,10 +151,10 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
   }
 
   #addPeer(nodeId: string, tunnelAddress: string): Peer {
-    const trial = new TunnelTrial({
+    const trial = new TunnelProber({
       clock: this.#components.clock,
       ask: (bytes) => this.#openedEcho?.ask(peer.tunnelAddress, bytes),
-      changed: () => this.#onPassing(nodeId),
+      changed: () => this.#onProbeResult(nodeId),
       restMs: () => METERED_PROBE_INTERVALS * this.#components.links.meteredMs(nodeId),
     })
     const peer: Peer = { trial, tunnelAddress, pathKey: '' }
@@ -172,10 +173,10 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
     if (this.#openedEcho !== undefined && peer.pathKey === pathKey) peer.trial.begin(mtu)
   }
 
-  async #open(address: string): Promise<Echo | undefined> {
+  async #open(address: string): Promise<EchoSocket | undefined> {
     const { openEcho, log } = this.#components
     try {
-      return await openEcho(address, ({ from, bytes }) => this.#onAnswer(from, bytes))
+      return await openEcho(address, ({ from, bytes }) => this.#onReply(from, bytes))
     } catch (error) {
       if (!isSwarmError(error)) throw error
       log.warn({ err: errorText(error) }, 'cannot probe the overlay tunnels to other nodes')
@@ -190,15 +191,15 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
     void echo?.opened.then((opened) => opened?.close())
   }
 
-  #onAnswer(from: string, bytes: number): void {
+  #onReply(from: string, bytes: number): void {
     for (const { tunnelAddress, trial, pathKey } of this.#peers.values()) {
       if (tunnelAddress === from && pathKey !== '') trial.onAnswer(bytes)
     }
   }
 
-  #onPassing(nodeId: string): void {
+  #onProbeResult(nodeId: string): void {
     const passing = this.passingTo(nodeId)
-    if (passing !== 'all') this.#carries = true
+    if (passing !== 'all') this.#usesMeshCarrier = true
     this.#components.log.info({ peer: nodeId, passing }, 'overlay path to a node changed')
     this.#notify()
   }

@@ -5,13 +5,19 @@ import { silentLogger } from '../../base/log.ts'
 import { ManualClock } from '../../control/testing/manual-clock.ts'
 import type { PlanePeer } from '../plane/desired-plane.ts'
 import type { LinkState } from '../servers/desired-servers.ts'
-import type { EchoAnswer } from './echo-socket.ts'
+import type { EchoReply } from './echo-socket.ts'
 import { OverlayPaths } from './overlay-paths.ts'
-import { CUT_MS, CUT_MS_MAX, OPEN_MS, TRIES, TRY_MS } from './tunnel-trial.ts'
+import {
+  BLOCKED_CHECK_MS,
+  BLOCKED_CHECK_MS_MAX,
+  OPEN_CHECK_MS,
+  PROBE_ATTEMPTS,
+  PROBE_INTERVAL_MS,
+} from './tunnel-prober.ts'
 
 const MTU = 1_450
 const PEER: PlanePeer = {
-  nodeId: 'far',
+  nodeId: 'remote',
   subnet: '10.32.2.0/24',
   tunnelAddress: '10.32.2.0',
   nextHop: '10.32.2.0',
@@ -35,11 +41,11 @@ class Fixture {
 
   constructor() {
     const { clock } = this
-    const openEcho = (_address: string, onAnswer: (answer: EchoAnswer) => void) =>
+    const openEcho = (_address: string, onReply: (reply: EchoReply) => void) =>
       Promise.resolve({
         ask: (from: string, bytes: number) => {
           this.probes.push(bytes)
-          if (this.passes(bytes)) clock.after(this.delayMs, () => onAnswer({ from, bytes }))
+          if (this.passes(bytes)) clock.after(this.delayMs, () => onReply({ from, bytes }))
         },
         close: () => {},
       })
@@ -70,7 +76,7 @@ class Fixture {
   }
 
   get passing(): string {
-    return this.paths.passingTo('far')
+    return this.paths.passingTo('remote')
   }
 }
 
@@ -86,9 +92,9 @@ test('a working tunnel gets one large probe, then one small probe every 20 secon
   const fixture = new Fixture()
   fixture.paths.follow(fixture.plane(), MTU)
   t.is(fixture.passing, 'all', 'the tunnel is assumed to work at first')
-  await fixture.clock.advance(TRY_MS)
+  await fixture.clock.advance(PROBE_INTERVAL_MS)
   t.deepEqual(fixture.probes, [MTU])
-  await fixture.clock.advance(10 * (OPEN_MS + fixture.delayMs))
+  await fixture.clock.advance(10 * (OPEN_CHECK_MS + fixture.delayMs))
   t.is(fixture.probes.length, 11)
   t.true(at(fixture.probes, 1) < 100)
   t.deepEqual([fixture.changes, fixture.paths.carries], [0, false])
@@ -98,58 +104,58 @@ test('a working tunnel gets one large probe, then one small probe every 20 secon
 
 test('a blocked tunnel and its recovery are detected, even on a slow link', async (t) => {
   const fixture = new Fixture()
-  fixture.delayMs = 3 * TRY_MS
+  fixture.delayMs = 3 * PROBE_INTERVAL_MS
   fixture.passes = () => false
   fixture.paths.follow(fixture.plane(), MTU)
-  await fixture.clock.advance((TRIES - 1) * TRY_MS)
+  await fixture.clock.advance((PROBE_ATTEMPTS - 1) * PROBE_INTERVAL_MS)
   t.is(fixture.passing, 'all', 'the peer may still be setting up its end')
-  await fixture.clock.advance(2 * TRY_MS)
+  await fixture.clock.advance(2 * PROBE_INTERVAL_MS)
   t.deepEqual([fixture.passing, fixture.changes, fixture.paths.carries], ['none', 1, true])
   fixture.passes = () => true
-  await fixture.clock.advance(CUT_MS + 10 * TRY_MS)
+  await fixture.clock.advance(BLOCKED_CHECK_MS + 10 * PROBE_INTERVAL_MS)
   t.deepEqual([fixture.passing, fixture.changes, fixture.paths.carries], ['all', 2, true])
   fixture.passes = () => false
-  await fixture.clock.advance(OPEN_MS + (TRIES + 1) * TRY_MS)
+  await fixture.clock.advance(OPEN_CHECK_MS + (PROBE_ATTEMPTS + 1) * PROBE_INTERVAL_MS)
   t.is(fixture.passing, 'none')
   fixture.passes = () => true
   fixture.paths.follow(fixture.plane('192.0.2.3'), MTU)
-  await fixture.clock.advance(4 * TRY_MS)
+  await fixture.clock.advance(4 * PROBE_INTERVAL_MS)
   t.is(fixture.passing, 'all', 'a new address is probed immediately')
 })
 
-test('a tunnel that drops large packets counts as blocked and is rarely probed', async (t) => {
+test('a tunnel that drops large packets counts as blocked and is probed less often', async (t) => {
   const fixture = new Fixture()
   fixture.passes = (bytes) => bytes < MTU
   fixture.paths.follow(fixture.plane(), MTU)
-  await fixture.clock.advance((TRIES + 1) * TRY_MS)
+  await fixture.clock.advance((PROBE_ATTEMPTS + 1) * PROBE_INTERVAL_MS)
   t.is(fixture.passing, 'small', 'small packets are known to pass after the first round')
-  await fixture.clock.advance(10 * CUT_MS_MAX)
+  await fixture.clock.advance(10 * BLOCKED_CHECK_MS_MAX)
   const { length } = fixture.probes
-  await fixture.clock.advance(2 * CUT_MS_MAX)
+  await fixture.clock.advance(2 * BLOCKED_CHECK_MS_MAX)
   const small = 4
-  t.true(fixture.probes.length - length <= 2 * (TRIES + small))
+  t.true(fixture.probes.length - length <= 2 * (PROBE_ATTEMPTS + small))
 })
 
 test('without a link, no probes are sent and the state is unchanged', async (t) => {
   const fixture = new Fixture()
   fixture.paths.follow(fixture.plane(), MTU)
-  await fixture.clock.advance(TRY_MS)
+  await fixture.clock.advance(PROBE_INTERVAL_MS)
   fixture.passes = () => false
   fixture.setLink('none')
   const { length } = fixture.probes
-  await fixture.clock.advance(10 * OPEN_MS)
+  await fixture.clock.advance(10 * OPEN_CHECK_MS)
   t.deepEqual([fixture.passing, fixture.probes.length], ['all', length])
   fixture.setLink('direct')
-  await fixture.clock.advance(TRY_MS)
+  await fixture.clock.advance(PROBE_INTERVAL_MS)
   t.is(fixture.passing, 'all')
-  fixture.paths.carryFrom('far')
-  t.is(fixture.passing, 'none', 'the peer is believed while probes go unanswered')
+  fixture.paths.carryFrom('remote')
+  t.is(fixture.passing, 'none', 'the peer’s view is adopted while probes go unanswered')
   fixture.passes = () => true
-  await fixture.clock.advance(4 * TRY_MS)
+  await fixture.clock.advance(4 * PROBE_INTERVAL_MS)
   t.is(fixture.passing, 'all')
-  fixture.paths.carryFrom('far')
+  fixture.paths.carryFrom('remote')
   t.is(fixture.passing, 'all')
   fixture.passes = () => false
-  await fixture.clock.advance(OPEN_MS + (TRIES + 1) * TRY_MS)
+  await fixture.clock.advance(OPEN_CHECK_MS + (PROBE_ATTEMPTS + 1) * PROBE_INTERVAL_MS)
   t.is(fixture.passing, 'none')
 })

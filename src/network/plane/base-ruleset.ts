@@ -59,7 +59,7 @@ import type { PlaneFamily, SetName } from './plane-elements.ts'
  * The last two bytes of the sender's MAC address, which is a hash of the node ID. If two nodes
  * share these bytes, their connections are tracked as if they had come through the same node.
  */
-const PEER_MAC_END = '@ll,80,16'
+const PEER_MAC_SUFFIX = '@ll,80,16'
 
 /** Builds the base ruleset of a node's table for one address family. */
 export function buildBaseRuleset(names: KernelNames, family: PlaneFamily): SetRules<SetName> {
@@ -72,12 +72,12 @@ export function buildBaseRuleset(names: KernelNames, family: PlaneFamily): SetRu
  * Hook priorities: before and after all other programs' chains, and between connection tracking and
  * the chains that set marks.
  */
-const FIRST = -1000
-const LAST = 1000
+const FIRST_PRIORITY = -1000
+const LAST_PRIORITY = 1000
 const BEFORE_MANGLE = -160
 
 const TO_TUNNEL = 'meta l4proto udp th dport @tunnel_port'
-const STREAMS = 'meta l4proto { tcp, sctp }'
+const STREAM_PROTOCOLS = 'meta l4proto { tcp, sctp }'
 /** Source ports for SNAT, below the ephemeral port ranges of Linux, Windows and macOS. */
 const SNAT_PORTS = '1024-32767'
 
@@ -165,7 +165,7 @@ function buildChains(names: KernelNames, syntax: FamilySyntax): string {
   }
   chain apart {
     type filter hook prerouting priority raw; policy accept;
-    iifname { "${vxlan}", ${encryptingDevices(names)} } ct original zone set ${PEER_MAC_END}
+    iifname { "${vxlan}", ${encryptingDevices(names)} } ct original zone set ${PEER_MAC_SUFFIX}
     iifname "sk*" accept
     iifname "lo" accept
     ${ip} daddr @encrypted drop
@@ -182,11 +182,11 @@ function buildChains(names: KernelNames, syntax: FamilySyntax): string {
     ${ip} daddr @inside goto refuse
   }
   chain answer {
-    type filter hook prerouting priority ${LAST}; policy accept;
+    type filter hook prerouting priority ${LAST_PRIORITY}; policy accept;
     iifname { "${bridge}", "${vxlan}" } ct direction reply ct mark @returns meta mark set ct mark
   }
   chain routed {
-    type filter hook forward priority ${FIRST}; policy accept;
+    type filter hook forward priority ${FIRST_PRIORITY}; policy accept;
     iifname { "${bridge}", "${vxlan}" } meta mark @returns meta mark set 0
     ${TO_TUNNEL} ${ip} daddr @nodes goto to_tunnel
   }
@@ -226,7 +226,7 @@ function egressChains(names: KernelNames, { ip }: FamilySyntax): string {
     type nat hook postrouting priority srcnat; policy accept;
     ${ip} saddr . ${ip} daddr @selves masquerade
     oifname ${tunnels} ${ip} saddr @nodes masquerade
-    oifname ${tunnels} ${ip} saddr != @inside ${STREAMS} snat to ${ip} saddr:${SNAT_PORTS} random
+    oifname ${tunnels} ${ip} saddr != @inside ${STREAM_PROTOCOLS} snat to ${ip} saddr:${SNAT_PORTS} random
     oifname { "${bridge}", "${vxlan}", ${encryptingDevices(names)}, "lo" } accept
     ${ip} saddr @subnet ${ip} daddr != @inside masquerade
   }`

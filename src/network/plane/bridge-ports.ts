@@ -54,7 +54,7 @@ export async function restoreBridgeFilter(settings: HostSettings): Promise<void>
 }
 
 /** Returns a warning if isolated ports break service traffic on this host. @throws NetlinkError */
-export async function isolationFaults(settings: HostSettings): Promise<readonly string[]> {
+export async function findIsolationProblems(settings: HostSettings): Promise<readonly string[]> {
   if ((await settings.read(IPV4_FILTER)) !== '1') return []
   return [
     'containers cannot reach replicas on their own node through a service: the host filters ' +

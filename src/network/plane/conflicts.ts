@@ -29,19 +29,19 @@ export function findConflicts(
   desired: DesiredPlane,
   foreign: readonly ForeignAddress[],
 ): Conflict[] {
-  const taken = foreign
+  const hostRanges = foreign
     .filter(({ prefix }) => !prefix.includes(':'))
     .map((entry) => ({ ...entry, range: ipv4Range(entry.prefix) }))
   return [...new Set([desired.subnet, ...desired.insideRanges])].flatMap((range) => {
     const ours = ipv4Range(range)
-    const overlap = taken.find(
+    const overlap = hostRanges.find(
       (entry) =>
         rangesOverlap(entry.range, ours) &&
         (entry.isRoute !== true || entry.range.prefix >= ours.prefix),
     )
     if (overlap === undefined) return []
     const { prefix, device } = overlap
-    const fault = `range ${range}: overlaps with ${prefix} on ${device}; choose another`
+    const fault = `range ${range} overlaps with ${prefix} on ${device}; choose another`
     return [{ range, fault }]
   })
 }

@@ -30,7 +30,7 @@ import { buildBaseRuleset } from './base-ruleset.ts'
 import { buildDesiredPlane } from './desired-plane.ts'
 import type { DesiredPlane } from './desired-plane.ts'
 
-/** A store with helpers that write to it. The local node is called `here`. */
+/** A store with helpers that write to it. The local node is called `self`. */
 class Fixture {
   readonly store = new Store()
 
@@ -104,8 +104,8 @@ test('a node without a subnet has no plane', (t) => {
 
 test('nodes that a tunnel can reach are peers, and the others get an explanation', (t) => {
   const fixture = new Fixture()
-  const { description } = nodeDraft('far')
-  fixture.node('far', 2, {
+  const { description } = nodeDraft('remote')
+  fixture.node('remote', 2, {
     description: { ...description, addresses: ['192.0.2.2', '2001:db8::2'] },
   })
   fixture.node('twin', 3, { advertiseHost: '192.0.2.1' })
@@ -117,7 +117,7 @@ test('nodes that a tunnel can reach are peers, and the others get an explanation
   fixture.write({ type: 'create', table: 'nodes', object: fresh })
   const { peers, notes, vxlan, insideRanges } = fixture.desired()
   t.like(peers[0], {
-    nodeId: 'far',
+    nodeId: 'remote',
     subnet: '10.32.2.0/24',
     tunnelAddress: '10.32.2.0',
     underlayAddress: '192.0.2.2',
@@ -136,13 +136,13 @@ test('nodes that a tunnel can reach are peers, and the others get an explanation
 
 test('the mesh carries packets when the tunnel is blocked', (t) => {
   const fixture = new Fixture()
-  const { description } = nodeDraft('far')
+  const { description } = nodeDraft('remote')
   const carries = { description: { ...description, encrypts: true } }
-  const { meta, ...here } = fixture.store.get('nodes', 'here') ?? t.fail()
+  const { meta, ...self } = fixture.store.get('nodes', 'here') ?? t.fail()
   const port = '/ip4/192.0.2.1/tcp/2377'
   fixture.write(
     { type: 'remove', table: 'nodes', id: 'here', version: meta.version },
-    { type: 'create', table: 'nodes', object: { ...here, ...carries, addresses: [port] } },
+    { type: 'create', table: 'nodes', object: { ...self, ...carries, addresses: [port] } },
   )
   fixture.node('cut', 2, carries)
   fixture.node('old', 3)
@@ -168,7 +168,7 @@ test('the mesh carries packets when the tunnel is blocked', (t) => {
 
 test("a task reaches its networks' members, and external hosts unless all are internal", (t) => {
   const fixture = new Fixture()
-  fixture.node('far', 2)
+  fixture.node('remote', 2)
   fixture.network('front', '10.96.0.0/24')
   fixture.network('vault', '10.97.0.0/24', { Internal: true })
   fixture.network('unused', '10.98.0.0/24')
@@ -182,9 +182,9 @@ test("a task reaches its networks' members, and external hosts unless all are in
   fixture.task('d', ['local', 'wire'], { address: '10.32.1.5' })
   fixture.task('e', ['none'], { address: '10.32.1.6' })
   fixture.task('g', ['vault', 'bridge'], { address: '10.32.1.7' })
-  fixture.task('r', ['front', 'local'], { nodeId: 'far', address: '10.32.2.2' })
+  fixture.task('r', ['front', 'local'], { nodeId: 'remote', address: '10.32.2.2' })
   fixture.task('dead', ['front'], {
-    nodeId: 'far',
+    nodeId: 'remote',
     address: '10.32.2.3',
     status: { state: 'failed', timestamp: '', message: '' },
   })
@@ -229,7 +229,7 @@ test('a node trusts its own view of its tasks', (t) => {
 
 test('tasks with the same networks share a profile, and ranges are merged', (t) => {
   const fixture = new Fixture()
-  fixture.node('far', 2)
+  fixture.node('remote', 2)
   fixture.network('front', '10.96.0.0/24', { EnableIPv6: true })
   fixture.network('back', '10.96.1.0/24')
   fixture.service('web', 'front', '10.96.0.2')
@@ -307,7 +307,7 @@ test('the ruleset version differs for each family and each node', (t) => {
 
 test('ranges that conflict with the host are skipped and reported', (t) => {
   const fixture = new Fixture()
-  fixture.node('far', 2)
+  fixture.node('remote', 2)
   fixture.network('front', '10.96.0.0/24')
   fixture.network('lan', '192.168.7.0/24')
   const desired = fixture.desired()
@@ -355,7 +355,7 @@ test('the reconciler follows the store but ignores task status updates', async (
   reconciler.start()
   await reconciler.ensure()
   const before = plane.applied.length
-  fixture.node('far', 2)
+  fixture.node('remote', 2)
   await reconciler.ensure()
   t.is(plane.applied.at(-1)?.peers.length, 1)
   t.true(plane.applied.length > before)
@@ -365,12 +365,12 @@ test('the reconciler follows the store but ignores task status updates', async (
   t.is(plane.applied.at(-1)?.tasks.length, 1)
   const [task] = store.list('tasks')
   if (task === undefined) throw new Error('no task')
-  const { meta, ...rest } = task
-  const status = { ...rest.status, message: 'still running' }
+  const { meta, ...draft } = task
+  const status = { ...draft.status, message: 'still running' }
   fixture.write({
     type: 'update',
     table: 'tasks',
-    object: { ...rest, status },
+    object: { ...draft, status },
     version: meta.version,
   })
   await clock.advance(1_000)
@@ -379,9 +379,9 @@ test('the reconciler follows the store but ignores task status updates', async (
   t.is(plane.forgotten, 1)
   t.is(plane.applied.length, settled + 1)
 
-  plane.report = { changes: 0, faults: ['nft: is gone'] }
+  plane.report = { changes: 0, faults: ['nft: not found'] }
   await reconciler.ensure()
-  t.deepEqual(reconciler.faults, ['nft: is gone'])
+  t.deepEqual(reconciler.faults, ['nft: not found'])
   plane.report = { changes: 1, faults: [] }
   await clock.advance(FAILURE_RETRY_MS + 1_000)
   t.deepEqual(reconciler.faults, [])
@@ -406,16 +406,16 @@ test('progress advances after an apply, even a failed one, and immediately for i
   await reconciler.ensure()
   t.is(reconciler.progress.index, store.index)
   const before = store.index
-  const held = Promise.withResolvers<PlaneReport>()
+  const pendingApply = Promise.withResolvers<PlaneReport>()
   const apply = plane.apply.bind(plane)
   plane.apply = (desired) => {
     void apply(desired)
-    return held.promise
+    return pendingApply.promise
   }
-  fixture.node('far', 2)
+  fixture.node('remote', 2)
   await clock.advance(100)
   t.is(reconciler.progress.index, before)
-  held.resolve({ changes: 0, faults: ['no device'] })
+  pendingApply.resolve({ changes: 0, faults: ['no device'] })
   await clock.advance(0)
   t.is(reconciler.progress.index, store.index)
   store.skip(store.index + 1)

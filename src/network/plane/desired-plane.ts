@@ -29,7 +29,7 @@ const VXLAN_PORT = 4789
 const DEFAULT_BRIDGE = 'bridge'
 const NO_NETWORK = 'none'
 
-const CARRIED_NOTE = 'its containers are reached through the mesh or WireGuard, which is slower'
+const SLOW_PATH_NOTE = 'its containers are reached through the mesh or WireGuard, which is slower'
 
 /** A pseudo-network of all tasks on encrypted networks. No real network has this ID. */
 export const ENCRYPTED = '*encrypted'
@@ -335,7 +335,7 @@ function buildPeers(
     const obstacle = tunnelBlocker(node, self)
     const { way, why } = overlayPath(node, self, inputs.passingTo)
     const isCarried = way === 'mesh'
-    if (isCarried) notes.push(`node ${id}: ${CARRIED_NOTE}: ${why}`)
+    if (isCarried) notes.push(`node ${id}: ${SLOW_PATH_NOTE}: ${why}`)
     else if (obstacle !== undefined || (way === 'none' && hasPlane(node))) {
       notes.push(`node ${id}: not reached over the overlay: ${obstacle ?? why}`)
     }

@@ -263,7 +263,7 @@ export async function ensureDevice(
   const { name, kind, values, isSame } = desired
   const found = await findLink(socket, name)
   if (found !== undefined && found.kind !== kind.kind) {
-    const message = `device "${name}": exists and is not a ${kind.kind}; rename or delete it`
+    const message = `device "${name}" exists and is not a ${kind.kind}; rename or delete it`
     throw new SwarmError('FAILED_PRECONDITION', message)
   }
   if (found === undefined || isSame?.(found) === false) {

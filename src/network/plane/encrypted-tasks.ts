@@ -15,7 +15,7 @@ import { deleteRule, newRule } from '../netlink/rtnetlink/rule.ts'
 import type { Rule } from '../netlink/rtnetlink/rule.ts'
 import type { NetlinkSocket } from '../netlink/socket.ts'
 import { difference } from './difference.ts'
-import { addressInFamily, encryptedHop, familiesOf } from './families.ts'
+import { addressInFamily, encryptedHop, planeFamilies } from './families.ts'
 import type { TouchedMembers } from './plane-derivation.ts'
 import type { PlaneFamily } from './plane-elements.ts'
 import {
@@ -29,7 +29,7 @@ import {
   listPlaneRules,
   routeKey,
   listRoutes,
-  send,
+  sendBatch,
 } from './routes.ts'
 import type { RouteChanges, RouteDevices } from './routes.ts'
 import { ENCRYPTED } from './desired-plane.ts'
@@ -50,11 +50,11 @@ interface RouteContext {
 export class EncryptedTasks {
   readonly #socket: NetlinkSocket
   /** Addresses of the remote tasks that have a route; undefined if the kernel must be queried. */
-  #routed: Set<string> | undefined
+  #routedAddresses: Set<string> | undefined
   /**
    * Joined addresses of the local tasks that have a rule; undefined if the kernel must be queried.
    */
-  #ruled: string | undefined
+  #ruleSources: string | undefined
 
   constructor(socket: NetlinkSocket) {
     this.#socket = socket
@@ -62,8 +62,8 @@ export class EncryptedTasks {
 
   /** Makes the next `apply` compare against the kernel. */
   forget(): void {
-    this.#routed = undefined
-    this.#ruled = undefined
+    this.#routedAddresses = undefined
+    this.#ruleSources = undefined
   }
 
   /**
@@ -75,22 +75,22 @@ export class EncryptedTasks {
     devices: RouteDevices,
     touched?: TouchedMembers,
   ): Promise<RouteChanges> {
-    const routed = this.#routed
-    const ruled = this.#ruled
+    const routed = this.#routedAddresses
+    const ruleSources = this.#ruleSources
     this.forget()
     const links = new Map(
       desired.peers.map((peer) => [peer.subnet, encryptedDevice(devices, peer)?.index]),
     )
     const context: RouteContext = { desired, devices, links }
-    const own = desired.tasks.flatMap(({ address }) =>
+    const local = desired.tasks.flatMap(({ address }) =>
       desired.encrypted.has(address) ? [address] : [],
     )
-    const requests = ruled === own.join() ? [] : await this.#ruleRequests(desired, own)
+    const requests = ruleSources === local.join() ? [] : await this.#ruleRequests(desired, local)
     const isRemote = (address: string): boolean => links.has(subnetOf(address, desired))
     if (routed === undefined || touched === undefined) {
       const remote = [...desired.encrypted].filter(isRemote)
       requests.push(...(await this.#routeRequests(context, remote)))
-      this.#routed = new Set(remote)
+      this.#routedAddresses = new Set(remote)
     } else {
       for (const address of touched.get(ENCRYPTED) ?? []) {
         const isDesired = desired.encrypted.has(address) && isRemote(address)
@@ -99,10 +99,10 @@ export class EncryptedTasks {
         if (isDesired) routed.add(address)
         else routed.delete(address)
       }
-      this.#routed = routed
+      this.#routedAddresses = routed
     }
-    this.#ruled = own.join()
-    const outcome = await send(this.#socket, requests)
+    this.#ruleSources = local.join()
+    const outcome = await sendBatch(this.#socket, requests)
     if (outcome.faults.length > 0) this.forget()
     return outcome
   }
@@ -112,7 +112,7 @@ export class EncryptedTasks {
     remote: readonly string[],
   ): Promise<NetlinkRequest[]> {
     const current: Route[] = []
-    for (const family of familiesOf(context.desired)) {
+    for (const family of planeFamilies(context.desired)) {
       const filter = { family, protocol: ROUTE_PROTOCOL, table: TABLE_MAIN }
       const routes = await listRoutes(this.#socket, filter)
       current.push(
@@ -127,17 +127,17 @@ export class EncryptedTasks {
     return [...surplus.map(deleteRoute), ...missing.map(setRoute)]
   }
 
-  async #ruleRequests(desired: DesiredPlane, own: readonly string[]): Promise<NetlinkRequest[]> {
+  async #ruleRequests(desired: DesiredPlane, local: readonly string[]): Promise<NetlinkRequest[]> {
     const { bridge: inDevice } = kernelNames(desired.nodeId)
     const table = encryptedTable(desired)
     const current: Rule[] = []
     const expected: Rule[] = []
-    for (const family of familiesOf(desired)) {
+    for (const family of planeFamilies(desired)) {
       const rules = await listPlaneRules(this.#socket, family, [inDevice])
       current.push(...rules.filter(({ source }) => source !== undefined))
       const common = { family, table, priority: PRIORITY, inDevice, protocol: ROUTE_PROTOCOL }
       expected.push(
-        ...own.map((address) => ({ ...common, source: hostPrefix(desired, family, address) })),
+        ...local.map((address) => ({ ...common, source: hostPrefix(desired, family, address) })),
       )
     }
     const { missing, surplus } = difference(current, expected, {
@@ -162,7 +162,7 @@ function routesTo({ desired, links }: RouteContext, address: string): Route[] {
   const link = links.get(subnet)
   if (link === undefined) return []
   const [base = ''] = subnet.split('/')
-  return familiesOf(desired).map((family) => ({
+  return planeFamilies(desired).map((family) => ({
     type: 'unicast',
     destination: hostPrefix(desired, family, address),
     link,

@@ -18,14 +18,14 @@ kernelTest(
   async (t, sandbox) => {
     await using overlay = await Overlay.create(sandbox, 2)
     const [n1, n2] = [at(overlay.nodes, 0), at(overlay.nodes, 1)]
-    overlay.network('safe', '10.96.0.0/24', { Options: { encrypted: '' }, EnableIPv6: true })
+    overlay.network('secure', '10.96.0.0/24', { Options: { encrypted: '' }, EnableIPv6: true })
     overlay.network('open', '10.97.0.0/24')
-    overlay.service('web', { safe: '10.96.0.2' })
+    overlay.service('web', { secure: '10.96.0.2' })
     for (const report of await overlay.apply()) t.deepEqual(report.faults, [])
-    const s1 = await overlay.task('s1', n1, ['safe'])
+    const s1 = await overlay.task('s1', n1, ['secure'])
     const o1 = await overlay.task('o1', n1, ['open'])
-    const s2 = await overlay.task('s2', n2, ['safe'])
-    const m2 = await overlay.task('m2', n2, ['safe', 'open'])
+    const s2 = await overlay.task('s2', n2, ['secure'])
+    const m2 = await overlay.task('m2', n2, ['secure', 'open'])
     const o2 = await overlay.task('o2', n2, ['open'])
     for (const report of await overlay.apply()) t.deepEqual(report.faults, [])
     for (const task of [s1, o1, s2, m2, o2]) await overlay.serve(task.netns, task.id)
@@ -36,31 +36,31 @@ table bridge wire {
   chain c { type filter hook forward priority 0; udp dport 4789 counter name tunnel; }
 }
 N`)
-    const crossed = (): number => {
+    const countSwitchPackets = (): number => {
       const text = sandbox.run('nft reset counter bridge wire tunnel')
       return Number(/packets (\d+)/.exec(text)?.[1])
     }
-    t.is(await overlay.askAsync(o1.netns, o2.address), `o2 ${o1.address}`)
-    t.true(crossed() > 0, 'unencrypted overlay traffic crosses the switch')
+    t.is(await overlay.requestAsync(o1.netns, o2.address), `o2 ${o1.address}`)
+    t.true(countSwitchPackets() > 0, 'unencrypted overlay traffic crosses the switch')
 
     const prefix = overlay.desired(n1).ipv6Prefix ?? ''
     const toIpv6 = (address: string): string => toIpv6Address(prefix, address)
-    t.is(await overlay.askAsync(s1.netns, s2.address), `s2 ${s1.address}`)
-    t.is(await overlay.askAsync(s2.netns, s1.address), `s1 ${s2.address}`)
-    t.is(await overlay.askAsync(s1.netns, toIpv6(s2.address)), `s2 ${toIpv6(s1.address)}`)
+    t.is(await overlay.requestAsync(s1.netns, s2.address), `s2 ${s1.address}`)
+    t.is(await overlay.requestAsync(s2.netns, s1.address), `s1 ${s2.address}`)
+    t.is(await overlay.requestAsync(s1.netns, toIpv6(s2.address)), `s2 ${toIpv6(s1.address)}`)
     t.is(
-      await overlay.askAsync(o1.netns, m2.address),
+      await overlay.requestAsync(o1.netns, m2.address),
       `m2 ${o1.address}`,
       'an unencrypted network reaches the task too',
     )
-    t.is(await overlay.askAsync(m2.netns, o1.address), `o1 ${m2.address}`)
+    t.is(await overlay.requestAsync(m2.netns, o1.address), `o1 ${m2.address}`)
     t.is(
-      await overlay.askAsync(n1.netns, s2.address),
+      await overlay.requestAsync(n1.netns, s2.address),
       's2 10.32.1.1',
       'the node itself reaches the task',
     )
-    t.is(await overlay.askAsync(o1.netns, s2.address), 'refused')
-    t.is(crossed(), 0)
+    t.is(await overlay.requestAsync(o1.netns, s2.address), 'refused')
+    t.is(countSwitchPackets(), 0)
 
     const dnat = (...rules: readonly string[]): string =>
       `nft 'table ip balancer { chain pre { type nat hook prerouting priority dstnat; ${rules.join('; ')}; }; }'`
@@ -71,27 +71,27 @@ N`)
         `ip daddr 192.168.50.1 tcp dport 8080 dnat to ${s2.address}:80`,
       ),
     )
-    t.is(await overlay.askAsync(s1.netns, '10.96.0.2'), `s2 ${s1.address}`)
-    t.is(await overlay.askAsync(overlay.client, '192.168.50.1', 8080), `s2 ${CLIENT_ADDRESS}`)
+    t.is(await overlay.requestAsync(s1.netns, '10.96.0.2'), `s2 ${s1.address}`)
+    t.is(await overlay.requestAsync(overlay.client, '192.168.50.1', 8080), `s2 ${CLIENT_ADDRESS}`)
     const [directory, file] = [dirname(process.execPath), basename(process.execPath)]
     overlay.serveFiles(s2.netns, directory, 99)
     const url = `http://${s2.address}:99/${file}`
     const fetch = `busybox wget -qO- ${url} | head -c ${LARGE_BYTES} | wc -c`
     t.is(await overlay.runAsync(s1.netns, fetch), `${LARGE_BYTES}\n`)
-    t.is(crossed(), 0)
+    t.is(countSwitchPackets(), 0)
   },
 )
 
 kernelTest('an encrypted network never sends or accepts clear text', async (t, sandbox) => {
   await using overlay = await Overlay.create(sandbox, 2)
   const [n1, n2] = [at(overlay.nodes, 0), at(overlay.nodes, 1)]
-  overlay.network('safe', '10.96.0.0/24', { Options: { encrypted: 'true' } })
+  overlay.network('secure', '10.96.0.0/24', { Options: { encrypted: 'true' } })
   await overlay.apply()
-  const s1 = await overlay.task('s1', n1, ['safe'])
-  const s2 = await overlay.task('s2', n2, ['safe'])
+  const s1 = await overlay.task('s1', n1, ['secure'])
+  const s2 = await overlay.task('s2', n2, ['secure'])
   await overlay.apply()
   await overlay.serve(s2.netns, s2.id)
-  t.is(await overlay.askAsync(s1.netns, s2.address), `s2 ${s1.address}`)
+  t.is(await overlay.requestAsync(s1.netns, s2.address), `s2 ${s1.address}`)
   const { vxlan, table } = kernelNames(n1.id)
   const count = (netns: string, rule: string): string =>
     overlay.run(netns, `nft 'table ip seen { chain c { ${rule} counter; }; }'`)
@@ -105,18 +105,18 @@ kernelTest('an encrypted network never sends or accepts clear text', async (t, s
     `ip route del ${s2.address}; ip rule del from ${s1.address}
      ip route add ${s2.address} via 10.32.2.0 dev ${vxlan} onlink`,
   )
-  t.is(await overlay.askAsync(s1.netns, s2.address), 'lost')
+  t.is(await overlay.requestAsync(s1.netns, s2.address), 'lost')
   t.is(sent(), '0')
   // Simulate a node that does not support encrypted networks.
   overlay.run(n1.netns, `nft flush chain ip ${table} tunnel`)
-  t.is(await overlay.askAsync(s1.netns, s2.address), 'lost')
+  t.is(await overlay.requestAsync(s1.netns, s2.address), 'lost')
   t.not(sent(), '0')
 
   n1.plane.forget()
   overlay.run(n1.netns, `ip route del ${s2.address}`)
   t.deepEqual((await n1.plane.apply(overlay.desired(n1))).faults, [])
   t.is(
-    await overlay.askAsync(s1.netns, s2.address),
+    await overlay.requestAsync(s1.netns, s2.address),
     `s2 ${s1.address}`,
     'external changes are repaired',
   )

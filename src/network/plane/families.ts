@@ -4,7 +4,7 @@ import type { PlaneFamily } from './plane-elements.ts'
 import type { DesiredPlane } from './desired-plane.ts'
 
 /** Returns the address families that the plane uses. */
-export function familiesOf(desired: DesiredPlane): readonly PlaneFamily[] {
+export function planeFamilies(desired: DesiredPlane): readonly PlaneFamily[] {
   return desired.ipv6Prefix === undefined ? ['ipv4'] : ['ipv4', 'ipv6']
 }
 

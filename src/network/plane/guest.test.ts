@@ -22,7 +22,7 @@ kernelTest(
     await overlay.apply()
     const server = await overlay.task('server', node, ['front'])
     const member = await overlay.task('member', node, ['front'])
-    const outsider = await overlay.task('stranger', node, [])
+    const outsider = await overlay.task('outsider', node, [])
     await overlay.serve(server.netns, 'server')
     overlay.run(node.netns, dnat(`ip daddr 10.96.0.2 dnat to ${server.address}`))
     const counter = 'type filter hook prerouting priority 0; udp dport 99 counter'
@@ -82,16 +82,16 @@ kernelTest(
     const [ingress, backend] = [at(overlay.nodes, 0), at(overlay.nodes, 1)]
     overlay.network('front', '10.96.0.0/24')
     await overlay.apply()
-    const local = await overlay.task('near', ingress, ['front'])
-    const remote = await overlay.task('far', backend, ['front'])
+    const local = await overlay.task('local', ingress, ['front'])
+    const remote = await overlay.task('remote', backend, ['front'])
     await overlay.apply()
-    await overlay.serve(remote.netns, 'far')
+    await overlay.serve(remote.netns, 'remote')
     for (const { netns } of overlay.nodes) {
       overlay.run(netns, `${EXIT_NODE}; ip route add throw 192.168.0.0/16 table 52`)
     }
-    t.is(overlay.ask(local.netns, remote.address), `far ${local.address}`)
+    t.is(overlay.ask(local.netns, remote.address), `remote ${local.address}`)
     overlay.run(ingress.netns, dnat(`tcp dport 8080 dnat to ${remote.address}:80`))
-    t.is(overlay.ask(overlay.client, ingress.address, 8080), `far ${CLIENT_ADDRESS}`)
+    t.is(overlay.ask(overlay.client, ingress.address, 8080), `remote ${CLIENT_ADDRESS}`)
     ingress.plane.forget()
     t.is(at(await overlay.apply(), 0).changes, 0)
   },
@@ -103,25 +103,33 @@ kernelTest(
     await using overlay = await Overlay.create(sandbox, 3)
     const settings = ['', 'ip_forward', 'conf/eth0/forwarding']
     for (const [index, node] of overlay.nodes.entries()) {
-      const behind = await sandbox.anotherNetns()
+      const lanHost = await sandbox.addNetns()
       const net = `172.30.${index}`
       overlay.run(
         node.netns,
-        `ip link add lan up type veth peer name eth0 netns ${behind}; ip addr add ${net}.1/24 dev lan
+        `ip link add lan up type veth peer name eth0 netns ${lanHost}; ip addr add ${net}.1/24 dev lan
        cd /proc/sys/net/ipv4; echo 0 >ip_forward; echo 1 | tee ${settings[index]}`,
       )
-      overlay.run(behind, `ip addr add ${net}.2/24 dev eth0; ip link set eth0 up`)
-      overlay.run(behind, `ip route add default via ${net}.1`)
+      overlay.run(lanHost, `ip addr add ${net}.2/24 dev eth0; ip link set eth0 up`)
+      overlay.run(lanHost, `ip route add default via ${net}.1`)
       overlay.run(overlay.client, `ip route add ${net}.0/24 via ${node.address}`)
-      await overlay.serve(behind, `lan${index}`)
+      await overlay.serve(lanHost, `lan${index}`)
     }
     await overlay.apply()
-    const answer = (index: number): string => overlay.ask(overlay.client, `172.30.${index}.2`)
-    t.deepEqual([0, 1, 2].map(answer), ['lost', `lan1 ${CLIENT_ADDRESS}`, `lan2 ${CLIENT_ADDRESS}`])
+    const requestLan = (index: number): string => overlay.ask(overlay.client, `172.30.${index}.2`)
+    t.deepEqual([0, 1, 2].map(requestLan), [
+      'lost',
+      `lan1 ${CLIENT_ADDRESS}`,
+      `lan2 ${CLIENT_ADDRESS}`,
+    ])
     const { netns, plane } = at(overlay.nodes, 0)
     overlay.run(netns, `nft add element ip skein_forward routed '{ eth0 }'`)
     plane.forget()
     await overlay.apply()
-    t.is(answer(0), `lan0 ${CLIENT_ADDRESS}`, 'forwarding that an operator allowed stays allowed')
+    t.is(
+      requestLan(0),
+      `lan0 ${CLIENT_ADDRESS}`,
+      'forwarding that an operator allowed stays allowed',
+    )
   },
 )

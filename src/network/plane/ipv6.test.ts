@@ -49,7 +49,11 @@ async function startWeb(overlay: Overlay): Promise<OverlayTask[]> {
 }
 
 /** Configures each node's balancer from the store. */
-async function balance(t: ExecutionContext, { native }: Sandbox, overlay: Overlay): Promise<void> {
+async function applyBalancers(
+  t: ExecutionContext,
+  { native }: Sandbox,
+  overlay: Overlay,
+): Promise<void> {
   for (const { id: nodeId, netns } of overlay.nodes) {
     const table = kernelNames(nodeId).balancerTable
     const parts = { native, clock: systemClock, log: silentLogger }
@@ -67,42 +71,50 @@ kernelTest(
     await using overlay = await Overlay.create(sandbox, 3, { hasIpv6: true })
     const tasks = await startWeb(overlay)
     const [n1, n2, n3] = [at(overlay.nodes, 0), at(overlay.nodes, 1), at(overlay.nodes, 2)]
-    const outsider = await overlay.task('stranger', n1, ['back'])
+    const outsider = await overlay.task('outsider', n1, ['back'])
     for (const report of await overlay.apply()) t.deepEqual(report.faults, [])
-    await balance(t, sandbox, overlay)
+    await applyBalancers(t, sandbox, overlay)
     const prefix = overlay.desired(n1).ipv6Prefix ?? ''
     const toIpv6 = (address: string): string => toIpv6Address(prefix, address)
     const w1 = at(tasks, 0)
-    const answers = (netns: string, host: string, port: number): string[] => {
+    const distinctResponses = (netns: string, host: string, port: number): string[] => {
       const all = Array.from({ length: REQUEST_COUNT }, () => overlay.ask(netns, host, port))
       return [...new Set(all)].toSorted()
     }
 
     for (const host of ['fd50::1', 'fd50::2', 'fd50::3']) {
       const expected = tasks.map(({ id }) => `${id} ${CLIENT_ADDRESS_6}`)
-      t.deepEqual(answers(overlay.client, host, PORT), expected, `${host} from outside`)
+      t.deepEqual(distinctResponses(overlay.client, host, PORT), expected, `${host} from outside`)
     }
     const own = tasks.map(({ id }) => `${id} fd50::1`)
-    t.deepEqual(answers(n1.netns, 'fd50::1', PORT), own, 'a node reaches its own published port')
-    const other = answers(n1.netns, 'fd50::2', PORT)
+    t.deepEqual(
+      distinctResponses(n1.netns, 'fd50::1', PORT),
+      own,
+      'a node reaches its own published port',
+    )
+    const other = distinctResponses(n1.netns, 'fd50::2', PORT)
     t.is(other.length, 3, `a node reaches another node's published port: ${other.join(', ')}`)
     t.false(other.includes('lost') || other.includes('refused'))
-    const through = answers(w1.netns, 'fd50::3', PORT)
+    const viaOtherNode = distinctResponses(w1.netns, 'fd50::3', PORT)
     t.is(
-      through.length,
+      viaOtherNode.length,
       3,
-      `a container reaches another node's published port: ${through.join(', ')}`,
+      `a container reaches another node's published port: ${viaOtherNode.join(', ')}`,
     )
-    t.false(through.includes('lost') || through.includes('refused'))
+    t.false(viaOtherNode.includes('lost') || viaOtherNode.includes('refused'))
 
-    const virtual = answers(w1.netns, toIpv6(VIP), 80)
+    const virtual = distinctResponses(w1.netns, toIpv6(VIP), 80)
     const seen = toIpv6(w1.address)
     t.deepEqual(
       virtual,
       [`w1 ${toIpv6('10.32.1.1')}`, `w2 ${seen}`, `w3 ${seen}`].toSorted(),
       'a replica reaches its service, and sees the gateway address when it reaches itself',
     )
-    t.deepEqual(answers(n1.netns, toIpv6(VIP), 80).length, 3, 'a node reaches the virtual address')
+    t.deepEqual(
+      distinctResponses(n1.netns, toIpv6(VIP), 80).length,
+      3,
+      'a node reaches the virtual address',
+    )
     const ping = `busybox ping -c 1 -W 1 ${toIpv6(VIP)} || true`
     t.regex(overlay.run(w1.netns, ping), / 0% packet loss/, 'a member can ping the virtual address')
     t.regex(overlay.run(outsider.netns, ping), /100% packet loss/, 'a non-member cannot ping it')
@@ -122,7 +134,7 @@ kernelTest('IPv6 replies return through the ingress node', async (t, sandbox) =>
   await using overlay = await Overlay.create(sandbox, 2, { hasIpv6: true })
   await startWeb(overlay)
   for (const report of await overlay.apply()) t.deepEqual(report.faults, [])
-  await balance(t, sandbox, overlay)
+  await applyBalancers(t, sandbox, overlay)
   const [n1, n2] = [at(overlay.nodes, 0), at(overlay.nodes, 1)]
   // Count the packets that n2 sends straight to the client instead of back through n1.
   overlay.run(
@@ -131,10 +143,10 @@ kernelTest('IPv6 replies return through the ingress node', async (t, sandbox) =>
        add chain ip6 seen c { type filter hook postrouting priority 300; };
        add rule ip6 seen c oifname "eth0" ip6 daddr ${CLIENT_ADDRESS_6} tcp sport { 80, ${PORT} } counter name direct'`,
   )
-  const answered = new Set<string>()
+  const responses = new Set<string>()
   for (let i = 0; i < REQUEST_COUNT; i += 1)
-    answered.add(overlay.ask(overlay.client, 'fd50::1', PORT))
-  t.deepEqual([...answered].toSorted(), [`w1 ${CLIENT_ADDRESS_6}`, `w2 ${CLIENT_ADDRESS_6}`])
+    responses.add(overlay.ask(overlay.client, 'fd50::1', PORT))
+  t.deepEqual([...responses].toSorted(), [`w1 ${CLIENT_ADDRESS_6}`, `w2 ${CLIENT_ADDRESS_6}`])
   t.regex(overlay.run(n2.netns, 'nft list counter ip6 seen direct'), /packets 0 /)
   const rules = overlay.run(n2.netns, 'ip -6 rule')
   const { mark } = at(overlay.desired(n2).peers, 0)

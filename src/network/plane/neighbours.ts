@@ -13,7 +13,7 @@ import {
 import type { ForwardingEntry, Neighbour } from '../netlink/rtnetlink/neighbour.ts'
 import type { NetlinkSocket } from '../netlink/socket.ts'
 import { difference } from './difference.ts'
-import { addressInFamily, familiesOf } from './families.ts'
+import { addressInFamily, planeFamilies } from './families.ts'
 import type { PlanePeer, DesiredPlane } from './desired-plane.ts'
 
 /** Returns the requests that leave a device with exactly these permanent neighbours. */
@@ -32,7 +32,7 @@ export async function neighbourRequests(
     .map(decodeNeighbour)
     .filter((entry) => entry !== undefined)
     .filter((entry) => entry.link === link && entry.isPermanent)
-  const expected = familiesOf(desired).flatMap((family) =>
+  const expected = planeFamilies(desired).flatMap((family) =>
     neighbours.map(({ address, macAddress }): Neighbour => {
       return { link, address: formatAddress(desired, family, address), macAddress }
     }),

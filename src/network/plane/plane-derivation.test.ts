@@ -14,7 +14,7 @@ function createFixture(): { store: Store; derivation: PlaneDerivation } {
   const store = new Store()
   const slices = new TimeSlices({ monotonicMs: () => 0 })
   const derivation = new PlaneDerivation({ store, nodeId: HERE, slices })
-  store.onCommit((commit) => derivation.noteCommit(commit))
+  store.onCommit((commit) => derivation.onStoreCommit(commit))
   const network = { id: 'a', spec: { Name: 'a' }, subnet: '10.90.0.0/16' }
   writeTo(
     store,

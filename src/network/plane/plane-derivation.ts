@@ -10,7 +10,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { isTerminal } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { Change, Commit } from '../../store/view.ts'
-import { SeenTasks } from '../own-tasks.ts'
+import { TaskSnapshot } from '../own-tasks.ts'
 import type { TimeSlices } from '../time-slices.ts'
 import {
   ENCRYPTED,
@@ -60,7 +60,7 @@ export class PlaneDerivation {
   /** The memberships of each task and service, keyed by table and ID. */
   readonly #memberships = new Map<string, readonly Membership[]>()
   readonly #touched = new Map<string, Set<string>>()
-  readonly #own: SeenTasks
+  readonly #ownTasks: TaskSnapshot
   #tasks: readonly PlaneTask[] = []
   #isAllDirty = true
   /** IDs of the tasks and attachments that need to be derived again. */
@@ -70,7 +70,7 @@ export class PlaneDerivation {
   constructor(sources: PlaneSources) {
     this.#sources = sources
     const { store, nodeId, ownTasks } = sources
-    this.#own = new SeenTasks(ownTasks ?? (() => store.find('tasks', 'nodeId', nodeId)))
+    this.#ownTasks = new TaskSnapshot(ownTasks ?? (() => store.find('tasks', 'nodeId', nodeId)))
   }
 
   /** Total number of entries held. None are kept for deleted objects. */
@@ -83,22 +83,22 @@ export class PlaneDerivation {
    * Records a commit and returns whether it affects the plane. Most commits only update task
    * status.
    */
-  noteCommit(commit: Commit): boolean {
+  onStoreCommit(commit: Commit): boolean {
     if (commit.type === 'restored') {
       this.#base = undefined
       this.#isAllDirty = true
-      this.#own.note()
+      this.#ownTasks.note()
       return true
     }
-    return commit.changes.filter((change) => this.#noteChange(change)).length > 0
+    return commit.changes.filter((change) => this.#onChange(change)).length > 0
   }
 
-  noteOwnTasks(): void {
-    this.#own.note()
+  onOwnTasksChanged(): void {
+    this.#ownTasks.note()
   }
 
   /** Records that the paths to other nodes have changed. */
-  noteLinks(): void {
+  onLinksChanged(): void {
     this.#base = undefined
   }
 
@@ -157,16 +157,16 @@ export class PlaneDerivation {
     for (const { id } of store.list('services')) this.#dirtyServices.add(id)
   }
 
-  #noteChange(change: Change): boolean {
+  #onChange(change: Change): boolean {
     if (!affectsPlane(change)) return false
     switch (change.table) {
       case 'tasks':
         this.#dirtyTasks.add(change.id)
-        if (this.#sources.ownTasks === undefined) this.#own.note()
+        if (this.#sources.ownTasks === undefined) this.#ownTasks.note()
         return true
       case 'attachments':
         this.#dirtyTasks.add(change.id)
-        this.#own.note()
+        this.#ownTasks.note()
         return true
       case 'services':
         this.#dirtyServices.add(change.id)
@@ -177,16 +177,16 @@ export class PlaneDerivation {
       default:
     }
     this.#base = undefined
-    this.#own.note()
+    this.#ownTasks.note()
     return true
   }
 
   #refreshOwn(base: PlaneBase): void {
-    const changed = this.#own.refresh()
+    const changed = this.#ownTasks.refresh()
     if (changed === undefined) return
     for (const { id } of changed) this.#dirtyTasks.add(id)
     const { store, nodeId } = this.#sources
-    const placed = this.#own.all.filter((task) => isPlaced(task) && task.nodeId === nodeId)
+    const placed = this.#ownTasks.all.filter((task) => isPlaced(task) && task.nodeId === nodeId)
     const attached = store
       .find('attachments', 'nodeId', nodeId)
       .flatMap((attachment) => toPlacedTask(attachment, this.#networks) ?? [])
@@ -197,10 +197,10 @@ export class PlaneDerivation {
   /** Looks up a task. For its own tasks, a node trusts its local state over the store. */
   #task(id: string): Task | undefined {
     const { store, nodeId, ownTasks } = this.#sources
-    const own = this.#own.get(id)
+    const own = this.#ownTasks.get(id)
     if (own !== undefined) return own
-    const known = store.get('tasks', id)
-    return ownTasks !== undefined && known?.nodeId === nodeId ? undefined : known
+    const stored = store.get('tasks', id)
+    return ownTasks !== undefined && stored?.nodeId === nodeId ? undefined : stored
   }
 
   #placedTask(id: string): PlacedTask | undefined {

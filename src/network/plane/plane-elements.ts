@@ -109,23 +109,26 @@ function profileKey(task: PlaneTask): string {
 function assignProfiles(tasks: readonly PlaneTask[]): ReadonlyMap<string, number> {
   const keys = new Set(tasks.filter((task) => task.networkIds.length > 0).map(profileKey))
   const numbers = new Map<string, number>()
-  const taken = new Set<number>([0])
+  const used = new Set<number>([0])
   for (const key of [...keys].toSorted()) {
     let number = createHash('sha256').update(key).digest().readUInt32BE(0)
-    while (taken.has(number)) number = (number + 1) % 2 ** 32
-    taken.add(number)
+    while (used.has(number)) number = (number + 1) % 2 ** 32
+    used.add(number)
     numbers.set(key, number)
   }
   return numbers
 }
 
 /** The networks that a profile can reach. */
-interface Reach {
+interface ProfileAccess {
   readonly profile: string
   readonly networks: readonly PlaneNetwork[]
 }
 
-function listReaches({ tasks, networks }: DesiredPlane, family: PlaneFamily): Reach[] {
+function listProfileAccess(
+  { tasks, networks }: DesiredPlane,
+  family: PlaneFamily,
+): ProfileAccess[] {
   const byId = new Map(networks.map((network) => [network.id, network]))
   const byKey = new Map(tasks.map((task) => [profileKey(task), task.networkIds]))
   return [...assignProfiles(tasks)].map(([key, profile]) => ({
@@ -141,9 +144,9 @@ function listReaches({ tasks, networks }: DesiredPlane, family: PlaneFamily): Re
  * Returns a key for everything that the `members` set depends on, other than the members
  * themselves.
  */
-export function reachKey(desired: DesiredPlane, family: PlaneFamily): string {
-  const reaches = listReaches(desired, family)
-  return reaches
+export function accessKey(desired: DesiredPlane, family: PlaneFamily): string {
+  const profiles = listProfileAccess(desired, family)
+  return profiles
     .map(({ profile, networks }) => [profile, ...networks.map(({ id }) => id)].join(' '))
     .join('\n')
 }
@@ -155,7 +158,7 @@ export function reachKey(desired: DesiredPlane, family: PlaneFamily): string {
  */
 export function* memberElements(desired: DesiredPlane, family: PlaneFamily): Generator<SetElement> {
   const address = addressConverter(desired, family)
-  for (const { profile, networks } of listReaches(desired, family)) {
+  for (const { profile, networks } of listProfileAccess(desired, family)) {
     const [first, ...others] = networks
     const seen = others.length === 0 ? undefined : new Set<string>()
     for (const network of first === undefined ? [] : [first, ...others]) {
@@ -193,7 +196,7 @@ export function touchedElements(
     element: { key: [address(member)] },
     isDesired: desired.encrypted.has(member),
   }))
-  const members = listReaches(desired, family).flatMap(({ profile, networks }) => {
+  const members = listProfileAccess(desired, family).flatMap(({ profile, networks }) => {
     const addresses = new Set(networks.flatMap(({ id }) => [...(touched.get(id) ?? [])]))
     return [...addresses].map((member) => ({
       set: 'members' as const,

@@ -6,9 +6,9 @@ import type { Clock, Timer } from '../../base/clock.ts'
 import { errorText } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { StoreView } from '../../store/view.ts'
-import type { Programmed } from '../drain/progress.ts'
+import type { AppliedProgress } from '../drain/progress.ts'
 import type { OwnTasks } from '../own-tasks.ts'
-import type { Passing } from '../paths/tunnel-trial.ts'
+import type { PassingSizes } from '../paths/tunnel-prober.ts'
 import { StoreFollower } from '../store-follower.ts'
 import { TimeSlices } from '../time-slices.ts'
 import { PlaneDerivation } from './plane-derivation.ts'
@@ -41,7 +41,7 @@ export interface PeerRelays {
   /** Returns the node that relays packets to `nodeId`, or undefined for a direct path. */
   relayTo(nodeId: string): string | undefined
   /** Returns which packets the tunnel to a node lets through. Defaults to all. */
-  passingTo?(nodeId: string): Passing
+  passingTo?(nodeId: string): PassingSizes
   /**
    * Whether to keep the mesh packet carrier running even when no peer needs it. Defaults to false.
    */
@@ -82,7 +82,7 @@ export class PlaneReconciler {
   }
 
   /** The store index that the plane has caught up with. */
-  get progress(): Programmed {
+  get progress(): AppliedProgress {
     return this.#follower.progress
   }
 

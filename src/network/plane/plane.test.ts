@@ -31,7 +31,7 @@ interface Source {
 }
 
 kernelTest(
-  'packets go where networks allow and keep their source addresses',
+  'network isolation is enforced, and source addresses are preserved',
   async (t, sandbox) => {
     await using overlay = await Overlay.create(sandbox)
     const [n1, n2] = [at(overlay.nodes, 0), at(overlay.nodes, 1)]
@@ -58,10 +58,10 @@ kernelTest(
     const expect = (
       from: Source,
       [host, port]: readonly [string, number],
-      answer: string,
+      response: string,
     ): void => {
       const route = `${from.id} → ${host}:${port}`
-      expected[route] = answer
+      expected[route] = response
       found[route] = overlay.ask(from.netns, host, port)
     }
 
@@ -224,7 +224,7 @@ kernelTest('applying is idempotent, and removal leaves nothing behind', async (t
   t.regex(overlay.run(n1.netns, 'ip route show table local'), /local 10\.100\.0\.0\/24/)
   t.notRegex(overlay.run(n1.netns, 'nft list table ip skein_node0001'), /10\.32\.1\.2 /)
   t.deepEqual(await n1.plane.remove(), [])
-  t.is(snapshot(overlay, n1), before, 'only our own objects are removed, and all of them')
+  t.is(snapshot(overlay, n1), before, 'all of our own objects are removed, and nothing else')
   t.deepEqual(await n1.plane.remove(), [], 'removing twice is not an error')
 })
 
@@ -292,7 +292,7 @@ kernelTest('probing finds the capabilities of this host', async (t, sandbox) => 
 })
 
 kernelTest(
-  'a task is connected as requested and disconnected without a trace',
+  'a task is connected as requested, and disconnecting it leaves nothing behind',
   async (t, sandbox) => {
     await using overlay = await Overlay.create(sandbox, 1)
     const n1 = at(overlay.nodes, 0)
@@ -337,8 +337,8 @@ kernelTest(
     t.false(existsSync(netns))
 
     for (const [invalid, pattern] of [
-      [{ ...link, bridge: 'nothing' }, /"nothing": does not exist/],
-      [{ ...link, extras: [{ ...extras[0], parent: 'eth9' }] }, /"eth9": does not exist/],
+      [{ ...link, bridge: 'nothing' }, /"nothing" does not exist/],
+      [{ ...link, extras: [{ ...extras[0], parent: 'eth9' }] }, /"eth9" does not exist/],
       [{ ...link, extras: [{ ...extras[0], mode: 'loud' }] }, /macvlan mode "loud"/],
     ] as const) {
       const error = await t.throwsAsync(n1.links.attach('task2', invalid))
@@ -370,7 +370,7 @@ kernelTest('failures are reported, and everything else is still applied', async 
   const report = await n1.plane.apply(overlay.desired(n1))
   t.regex(
     report.faults.join(),
-    /^range 192\.168\.50\.0\/24: overlaps with 192\.168\.50\.1\/24 on eth0/,
+    /^range 192\.168\.50\.0\/24 overlaps with 192\.168\.50\.1\/24 on eth0/,
   )
   t.deepEqual(await n1.plane.apply(overlay.desired(n1)), { changes: 0, faults: report.faults })
   overlay.run(
@@ -379,9 +379,9 @@ kernelTest('failures are reported, and everything else is still applied', async 
      ip route add 10.96.0.128/25 dev lo table 52`,
   )
   n1.plane.forget()
-  const taken = (await n1.plane.apply(overlay.desired(n1))).faults
-  t.regex(taken.join('\n'), /^range 10\.96\.0\.0\/24: overlaps with 10\.96\.0\.128\/25 on lo/m)
-  t.is(taken.length, 2, 'a narrower VPN route conflicts and a wider one does not')
+  const conflicts = (await n1.plane.apply(overlay.desired(n1))).faults
+  t.regex(conflicts.join('\n'), /^range 10\.96\.0\.0\/24 overlaps with 10\.96\.0\.128\/25 on lo/m)
+  t.is(conflicts.length, 2, 'a narrower VPN route conflicts and a wider one does not')
   overlay.run(n1.netns, 'ip route del 10.96.0.128/25 table 52')
   n1.plane.forget()
   t.deepEqual((await n1.plane.apply(overlay.desired(n1))).faults, report.faults)

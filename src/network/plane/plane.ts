@@ -21,7 +21,7 @@ import { nativeSettings } from '../setting-access.ts'
 import { KernelTunnels } from '../wireguard/kernel-tunnels.ts'
 import type { Tunnels } from '../wireguard/kernel-tunnels.ts'
 import { wireguardPort } from '../wireguard/layout.ts'
-import { ensurePorts, isolationFaults, restoreBridgeFilter } from './bridge-ports.ts'
+import { ensurePorts, findIsolationProblems, restoreBridgeFilter } from './bridge-ports.ts'
 import { findConflicts, withoutRanges } from './conflicts.ts'
 import type { Conflict } from './conflicts.ts'
 import {
@@ -34,9 +34,9 @@ import {
 } from './devices.ts'
 import type { PlaneDevices } from './devices.ts'
 import { EncryptedTasks } from './encrypted-tasks.ts'
-import { familiesOf, rangeInFamily } from './families.ts'
+import { planeFamilies, rangeInFamily } from './families.ts'
 import { Firewall } from './firewall/firewall.ts'
-import { hostFirewallFaults } from './firewall/host-firewall.ts'
+import { findHostFirewallProblems } from './firewall/host-firewall.ts'
 import { kernelNames } from '../../host/kernel-names.ts'
 import type { TouchedMembers } from './plane-derivation.ts'
 import type { PlaneFamily } from './plane-elements.ts'
@@ -194,15 +194,15 @@ export class Plane implements AsyncDisposable {
   async #apply(requested: DesiredPlane, touched?: TouchedMembers): Promise<PlaneReport> {
     const steps = new StepRunner()
     const applied = this.#applied
-    const known =
+    const cached =
       applied !== undefined && isSameBase(applied.requested, requested) ? applied : undefined
     this.#applied = undefined
-    const host = known?.host ?? (await this.#inspectHost(requested, steps))
+    const host = cached?.host ?? (await this.#inspectHost(requested, steps))
     const desired = withoutRanges(requested, host.takenRanges)
-    const devices = desired && (known?.devices ?? (await this.#ensureBase(desired, steps)))
+    const devices = desired && (cached?.devices ?? (await this.#ensureBase(desired, steps)))
     if (desired !== undefined && devices !== undefined) {
       await this.#ensureMembers(
-        { desired, touched, devices, isBaseNew: known === undefined },
+        { desired, touched, devices, isBaseNew: cached === undefined },
         steps,
       )
     }
@@ -254,8 +254,8 @@ export class Plane implements AsyncDisposable {
     await steps.run('host firewall', async () => {
       const options = { bridge, hasIpv6, netns: this.#options.netns }
       const isolated =
-        this.#options.guardsPorts === false ? await isolationFaults(this.#settings) : []
-      blocked = [...(await hostFirewallFaults(this.#netfilter, options)), ...isolated]
+        this.#options.guardsPorts === false ? await findIsolationProblems(this.#settings) : []
+      blocked = [...(await findHostFirewallProblems(this.#netfilter, options)), ...isolated]
     })
     const faults = [...conflicts.map(({ fault }) => fault), ...blocked]
     return { takenRanges: conflicts.map(({ range }) => range), faults }
@@ -362,10 +362,10 @@ export class Plane implements AsyncDisposable {
     const { tasks } = desired
     if (tasks === this.#appliedTasks || isDeepStrictEqual(tasks, this.#appliedTasks)) return
     this.#appliedTasks = undefined
-    const isDone = await steps.run('tasks', async () => {
+    const succeeded = await steps.run('tasks', async () => {
       steps.add(await ensureTaskNeighbours(this.#route, desired, devices.bridge))
     })
-    if (isDone) this.#appliedTasks = tasks
+    if (succeeded) this.#appliedTasks = tasks
   }
 
   /** Applies the firewalls and returns whether the cluster's addresses are protected. */
@@ -383,10 +383,10 @@ export class Plane implements AsyncDisposable {
     // While IPv6 is off, its firewall misses membership changes, so its cached state is dropped.
     if (desired.ipv6Prefix === undefined) this.#firewalls.ipv6.forget()
     for (const family of families) {
-      const isDone = await steps.run(`firewall (${family})`, async () => {
+      const succeeded = await steps.run(`firewall (${family})`, async () => {
         steps.changes += await this.#firewalls[family].apply(desired, touched)
       })
-      if (!isDone) return false
+      if (!succeeded) return false
     }
     return true
   }
@@ -417,7 +417,7 @@ export class Plane implements AsyncDisposable {
 
 /** Returns the subnets of this node and its peers, in each family. */
 function routedSubnets(desired: DesiredPlane): string[] {
-  return familiesOf(desired).flatMap((family) => {
+  return planeFamilies(desired).flatMap((family) => {
     return [desired, ...desired.peers].map(({ subnet }) => rangeInFamily(desired, family, subnet))
   })
 }

@@ -28,7 +28,7 @@ import type { NetlinkSocket } from '../netlink/socket.ts'
 import { wireguardAddress } from '../wireguard/layout.ts'
 import type { PlaneDevices } from './devices.ts'
 import { difference } from './difference.ts'
-import { addressInFamily, encryptedHop, familiesOf, rangeInFamily } from './families.ts'
+import { addressInFamily, encryptedHop, planeFamilies, rangeInFamily } from './families.ts'
 import { forwardingRequests, neighbourRequests } from './neighbours.ts'
 import { kernelNames } from '../../host/kernel-names.ts'
 import type { PlaneFamily } from './plane-elements.ts'
@@ -44,7 +44,7 @@ export const ROUTE_PROTOCOL = 83
  */
 export const RULE_PRIORITY = 5
 const LOOPBACK_LINK = 1
-const ANYWHERE = { ipv4: '0.0.0.0/0', ipv6: '::/0' } as const
+const DEFAULT_DESTINATION = { ipv4: '0.0.0.0/0', ipv6: '::/0' } as const
 /** Prefix length of a single address. */
 export const ADDRESS_BITS = { ipv4: 32, ipv6: 128 } as const
 /** Every IPv6 route has a metric. This is the kernel's default. */
@@ -99,11 +99,11 @@ export async function ensurePeers(
     if (endpointOf === undefined) continue
     requests.push(...(await forwardingRequests(socket, desired, device.index, endpointOf)))
   }
-  for (const family of familiesOf(desired)) {
+  for (const family of planeFamilies(desired)) {
     requests.push(...(await routeRequests(socket, desired, { family, devices })))
     requests.push(...(await ruleRequests(socket, desired, { family, devices })))
   }
-  return send(socket, requests)
+  return sendBatch(socket, requests)
 }
 
 /**
@@ -118,7 +118,7 @@ export async function ensureTaskNeighbours(
 ): Promise<RouteChanges> {
   const neighbours = desired.tasks.map(({ address, macAddress }) => ({ address, macAddress }))
   const options = { link: bridge.index, neighbours }
-  return send(socket, await neighbourRequests(socket, desired, options))
+  return sendBatch(socket, await neighbourRequests(socket, desired, options))
 }
 
 /**
@@ -130,7 +130,7 @@ export async function ensureVirtualRanges(
   desired: DesiredPlane,
 ): Promise<RouteChanges> {
   const requests: NetlinkRequest[] = []
-  for (const family of familiesOf(desired)) {
+  for (const family of planeFamilies(desired)) {
     const source = addressInFamily(desired, family, desired.gateway)
     const expected = desired.virtualRanges.map((range): Route => ({
       type: 'local',
@@ -148,7 +148,7 @@ export async function ensureVirtualRanges(
     })
     requests.push(...surplus.map(deleteRoute), ...missing.map(setRoute))
   }
-  return send(socket, requests)
+  return sendBatch(socket, requests)
 }
 
 /** Removes the rules and local routes. Other routes disappear with their devices. */
@@ -164,11 +164,11 @@ export async function removeRoutes(
       requests.push(...(await localRoutes(socket, family, gateway)).map(deleteRoute))
     }
   }
-  return send(socket, requests)
+  return sendBatch(socket, requests)
 }
 
 /** Sends all requests and reports those that failed. */
-export async function send(
+export async function sendBatch(
   socket: NetlinkSocket,
   requests: readonly NetlinkRequest[],
 ): Promise<RouteChanges> {
@@ -232,7 +232,7 @@ function desiredRoutes(desired: DesiredPlane, { family, devices }: FamilyDevices
       const path = { ...shared, link: device.index, gateway, onlink: true }
       routes.push(
         { ...path, destination, source, table },
-        { ...path, destination: ANYWHERE[family], table: returnTable },
+        { ...path, destination: DEFAULT_DESTINATION[family], table: returnTable },
       )
     }
     if (isCarried && family === 'ipv4' && vxlan !== undefined) {

@@ -119,7 +119,7 @@ export class TaskLinks implements AsyncDisposable {
       return path
     } catch (cause) {
       await this.detach(taskId)
-      const message = `network of task ${taskId}: setup failed`
+      const message = `task ${taskId}: network setup failed`
       throw new SwarmError('RUNTIME_FAILED', message, { cause })
     }
   }
@@ -169,7 +169,7 @@ export class TaskLinks implements AsyncDisposable {
   async #connect(taskId: string, link: TaskLink, { device }: VethEnd): Promise<void> {
     const bridge = await findLink(this.#socket, link.bridge)
     if (bridge === undefined) {
-      throw new SwarmError('FAILED_PRECONDITION', `device "${link.bridge}": does not exist`)
+      throw new SwarmError('FAILED_PRECONDITION', `device "${link.bridge}" does not exist`)
     }
     const netnsFd = openSync(this.namespacePath(taskId), 'r')
     try {
@@ -202,7 +202,7 @@ export class TaskLinks implements AsyncDisposable {
   async #setUpPort(name: string, { cidr, isGuarded = false }: TaskLink): Promise<void> {
     const port = await findLink(this.#socket, name)
     if (port === undefined)
-      throw new SwarmError('FAILED_PRECONDITION', `device "${name}": no longer exists`)
+      throw new SwarmError('FAILED_PRECONDITION', `device "${name}" no longer exists`)
     await this.#socket.request(
       setBridgePort(port.index, { ...portFlags(isGuarded), learning: false }),
     )
@@ -214,7 +214,7 @@ export class TaskLinks implements AsyncDisposable {
   async #createExtra(name: string, extra: ExtraLink, netnsFd: number): Promise<void> {
     const parent = await findLink(this.#socket, extra.parent)
     if (parent === undefined) {
-      const message = `device "${extra.parent}": does not exist; check the network's parent option`
+      const message = `device "${extra.parent}" does not exist; check the network's parent option`
       throw new SwarmError('FAILED_PRECONDITION', message)
     }
     const kind = extraKind(extra, parent.index)
@@ -261,7 +261,7 @@ async function requireLink(
 ): Promise<{ readonly index: number }> {
   const link = await findLink(socket, name)
   if (link !== undefined) return link
-  throw new SwarmError('FAILED_PRECONDITION', `device "${name}": no longer exists`)
+  throw new SwarmError('FAILED_PRECONDITION', `device "${name}" no longer exists`)
 }
 
 const MACVLAN = ['private', 'vepa', 'bridge', 'passthru'] as const
@@ -280,6 +280,6 @@ function parseMode<T extends string>(modes: readonly T[], mode: string, kind: st
   if (found !== undefined) return found
   throw new SwarmError(
     'INVALID_ARGUMENT',
-    `${kind} mode "${mode}": must be one of ${modes.join(', ')}`,
+    `${kind} mode "${mode}" is not one of ${modes.join(', ')}`,
   )
 }

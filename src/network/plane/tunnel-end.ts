@@ -5,7 +5,7 @@
 import { deleteRoute } from '../netlink/rtnetlink/route.ts'
 import { TABLE_LOCAL } from '../netlink/rtnetlink/route-layout.ts'
 import type { NetlinkSocket } from '../netlink/socket.ts'
-import { ADDRESS_BITS, listRoutes, send } from './routes.ts'
+import { ADDRESS_BITS, listRoutes, sendBatch } from './routes.ts'
 import type { RouteChanges } from './routes.ts'
 import type { DesiredPlane } from './desired-plane.ts'
 
@@ -22,5 +22,5 @@ export async function ensureTunnelEnd(
   const broadcasts = (await listRoutes(socket, filter)).filter(
     ({ type, destination }) => type === 'broadcast' && destination === end,
   )
-  return send(socket, broadcasts.map(deleteRoute))
+  return sendBatch(socket, broadcasts.map(deleteRoute))
 }

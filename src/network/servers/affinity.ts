@@ -49,8 +49,8 @@ function jhash(bytes: Uint8Array, seed: number): number {
     for (const word of [0, 1, 2] as const) {
       state[word] = (state[word] + hostOrder.u32(view, offset + word * WORD_BYTES)) | 0
     }
-    for (const [x, y, z, bits] of MIXING) {
-      state[x] = (state[x] - state[z]) ^ rotated(state[z], bits)
+    for (const [x, y, z, bits] of MIX_ROUNDS) {
+      state[x] = (state[x] - state[z]) ^ rotateLeft(state[z], bits)
       state[z] = (state[z] + state[y]) | 0
     }
   }
@@ -59,8 +59,8 @@ function jhash(bytes: Uint8Array, seed: number): number {
     const position = offset + word * WORD_BYTES
     if (position < bytes.length) state[word] = (state[word] + view.getUint32(position, true)) | 0
   }
-  for (const [x, y, bits] of FINISHING) {
-    state[x] = ((state[x] ^ state[y]) - rotated(state[y], bits)) | 0
+  for (const [x, y, bits] of FINAL_ROUNDS) {
+    state[x] = ((state[x] ^ state[y]) - rotateLeft(state[y], bits)) | 0
   }
   return state[2] >>> 0
 }
@@ -69,7 +69,7 @@ type State = [number, number, number]
 type Word = 0 | 1 | 2
 
 /** The rounds that mix each block: `x = (x - z) ^ rot(z, bits)`, then `z += y`. */
-const MIXING: readonly (readonly [x: Word, y: Word, z: Word, bits: number])[] = [
+const MIX_ROUNDS: readonly (readonly [x: Word, y: Word, z: Word, bits: number])[] = [
   [0, 1, 2, 4],
   [1, 2, 0, 6],
   [2, 0, 1, 8],
@@ -79,7 +79,7 @@ const MIXING: readonly (readonly [x: Word, y: Word, z: Word, bits: number])[] = 
 ]
 
 /** The rounds of the final mix: `x = (x ^ y) - rot(y, bits)`. */
-const FINISHING: readonly (readonly [x: Word, y: Word, bits: number])[] = [
+const FINAL_ROUNDS: readonly (readonly [x: Word, y: Word, bits: number])[] = [
   [2, 1, 14],
   [0, 2, 11],
   [1, 0, 25],
@@ -89,6 +89,6 @@ const FINISHING: readonly (readonly [x: Word, y: Word, bits: number])[] = [
   [2, 1, 24],
 ]
 
-function rotated(word: number, bits: number): number {
+function rotateLeft(word: number, bits: number): number {
   return (word << bits) | (word >>> (32 - bits))
 }

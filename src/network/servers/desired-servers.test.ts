@@ -17,7 +17,7 @@ function backendsIn(fixture: ServiceFixture): string[] {
   )
 }
 
-test('running replicas on nodes that are up are the backends of a published port', (t) => {
+test('a published port’s backends are the running replicas on nodes that are up', (t) => {
   const fixture = new ServiceFixture()
   fixture.node('here')
   fixture.node('there')
@@ -83,7 +83,7 @@ test('a process task is reached only on the loopback ports that its node reporte
   t.deepEqual(backendsIn(fixture), [`a@here local ${LOOPBACK}:40001 w4`])
 })
 
-test('a node that the leader believes down still serves its own replicas', (t) => {
+test('a node that the leader has marked down still serves its own replicas', (t) => {
   const fixture = new ServiceFixture()
   fixture.node('here', 'down')
   fixture.service([port(8080)])
@@ -96,21 +96,21 @@ test('a node trusts its own view of local replicas, and the store for others', (
   fixture.node('here')
   fixture.node('there')
   fixture.service([port(8080)])
-  fixture.task('unheard', { status: { ...running(), state: 'starting' } })
+  fixture.task('unreported', { status: { ...running(), state: 'starting' } })
   fixture.task('ended', { address: '10.0.0.3' })
   fixture.task('stopping', { address: '10.0.0.4', desiredState: 'shutdown' })
   fixture.task('gone', { address: '10.0.0.5' })
   fixture.task('other', { nodeId: 'there', address: '10.0.1.2' })
   const stored = (id: string): Task => fixture.store.get('tasks', id) ?? fail(id)
   const own = [
-    { ...stored('unheard'), status: running() },
+    { ...stored('unreported'), status: running() },
     { ...stored('ended'), status: ended() },
     { ...stored('stopping'), desiredState: 'running' as const },
     { ...stored('ended'), id: 'successor', status: running() },
   ]
   const [server] = desiredServers({ store: fixture.store, own }, OPTIONS)
   const backends = (server?.backends ?? []).map((backend) => `${backend.taskId} ${backend.weight}`)
-  t.deepEqual(backends, ['other 4', 'unheard 4', 'stopping 0', 'successor 4'])
+  t.deepEqual(backends, ['other 4', 'unreported 4', 'stopping 0', 'successor 4'])
 })
 
 test('a replica that is not ready is not a backend, and an unhealthy one is drained', (t) => {
@@ -123,16 +123,16 @@ test('a replica that is not ready is not a backend, and an unhealthy one is drai
       fixture.task(`${id}-${nodeId}`, { nodeId, status: { ...running(), ...status } })
     }
     task('starting', { state: 'starting', health: 'starting' })
-    task('well', { health: 'healthy' })
-    task('ill', { health: 'unhealthy' })
+    task('healthy', { health: 'healthy' })
+    task('unhealthy', { health: 'unhealthy' })
   }
   t.deepEqual(
     backendsIn(fixture).map((text) => [text.split('@')[0], text.split(' ').at(-1)].join(' ')),
-    ['ill-here w0', 'ill-there w0', 'well-here w4', 'well-there w4'],
+    ['healthy-here w4', 'healthy-there w4', 'unhealthy-here w0', 'unhealthy-there w0'],
   )
 })
 
-test('a port in host mode has only replicas of this node', (t) => {
+test('a host-mode port has only local replicas as backends', (t) => {
   const fixture = new ServiceFixture()
   fixture.node('here')
   fixture.node('there')
@@ -154,7 +154,7 @@ test('a port without replicas has a virtual server, but an unallocated port does
   )
 })
 
-test('replicas behind dead links are lost unless none remain, and relayed ones weigh less', (t) => {
+test('replicas behind dead links are marked lost unless no others remain, and relayed ones get less weight', (t) => {
   const fixture = new ServiceFixture()
   for (const id of ['here', 'near', 'far', 'dead']) fixture.node(id)
   fixture.service([port(8080), port(8053, { protocol: 'udp' })])

@@ -29,7 +29,7 @@ import {
 } from '../../store/specs/service-labels.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { Backend, Scheduler, VirtualServer } from '../ports.ts'
-import { publishedInIpv6, virtualInIpv6 } from './ipv6-servers.ts'
+import { buildIpv6PortServer, buildIpv6VirtualServer } from './ipv6-servers.ts'
 import type { Ipv6Context } from './ipv6-servers.ts'
 import { overlayPath } from '../underlay.ts'
 import type { TunnelPassing } from '../underlay.ts'
@@ -80,7 +80,7 @@ export function serviceServers(
   service: Service,
   options: NetworkOptions,
 ): VirtualServer[] {
-  const tasks = tasksOf(inputs, service, options)
+  const tasks = serviceTasks(inputs, service, options)
   const published = publishedServers({ inputs, options, service, tasks })
   const virtual = inputs.hasVirtualAddresses
     ? virtualServers({ inputs, options, service, tasks })
@@ -110,13 +110,13 @@ function publishedServers(context: ServiceContext): VirtualServer[] {
     if (local && backends.length === 0) return []
     const id = `${service.id}/${protocol}/${publishedPort}`
     const address = options.listenAddress
-    const proxy = protocol === 'tcp' ? proxyProtocolOf(service) : {}
-    const balanced = { ...schedulerOf(service), ...proxy, backends }
+    const proxy = protocol === 'tcp' ? proxyProtocolOption(service) : {}
+    const balanced = { ...schedulerOption(service), ...proxy, backends }
     const server = { id, protocol, address, port: publishedPort, ...balanced }
     const isWildcard = options.hasIpv6 === true && address === ANY_ADDRESS.ipv4
     return [
       server,
-      ...toList(isWildcard ? publishedInIpv6(ipv6Context(context), server) : undefined),
+      ...toList(isWildcard ? buildIpv6PortServer(ipv6Context(context), server) : undefined),
     ]
   })
 }
@@ -131,9 +131,9 @@ function virtualServers(context: ServiceContext): VirtualServer[] {
       serves: (task) => (task.networks ?? []).some((network) => network.networkId === networkId),
     })
     const id = `${service.id}/${networkId}`
-    const balanced = { ...schedulerOf(service), backends }
+    const balanced = { ...schedulerOption(service), backends }
     const server = { id, protocol: 'any', address, port: 0, ...balanced } as const
-    return [server, ...toList(virtualInIpv6(ipv6Context(context), server, networkId))]
+    return [server, ...toList(buildIpv6VirtualServer(ipv6Context(context), server, networkId))]
   })
 }
 
@@ -146,14 +146,14 @@ function toList(server: VirtualServer | undefined): readonly VirtualServer[] {
 }
 
 /** Returns the scheduler that the service's labels request. Unknown names are ignored. */
-function schedulerOf(service: Service): { readonly scheduler?: Scheduler } {
+function schedulerOption(service: Service): { readonly scheduler?: Scheduler } {
   const labels = service.spec.Labels ?? {}
   if (labels[AFFINITY_LABEL] === 'client-ip') return { scheduler: 'mh' }
   const scheduler = SCHEDULERS.find((name) => name === labels[SCHEDULER_LABEL])
   return withoutUndefined({ scheduler })
 }
 
-function proxyProtocolOf(service: Service): { readonly proxyProtocol?: 'v2' } {
+function proxyProtocolOption(service: Service): { readonly proxyProtocol?: 'v2' } {
   return service.spec.Labels?.[PROXY_PROTOCOL_LABEL] === 'v2' ? { proxyProtocol: 'v2' } : {}
 }
 
@@ -177,13 +177,13 @@ function buildBackends(
     const link = local ? 'direct' : (inputs.linkTo?.(task.nodeId) ?? 'direct')
     const routed = local || isRouted(inputs, node, options)
     const isServing = task.desiredState === 'running' && task.status.health !== 'unhealthy'
-    const weight = isServing ? weightOf(link) : 0
+    const weight = isServing ? linkWeight(link) : 0
     const backend = { taskId: task.id, nodeId: task.nodeId, local, ...target, routed, weight }
     found.push({ backend, link })
   }
-  const backends = withoutDeadLinks(found)
-  const isMoving = query.protocol === 'udp' && backends.some(({ weight }) => weight > 0)
-  return isMoving ? backends.filter(({ weight }) => weight > 0) : backends
+  const backends = markLostBackends(found)
+  const omitsDraining = query.protocol === 'udp' && backends.some(({ weight }) => weight > 0)
+  return omitsDraining ? backends.filter(({ weight }) => weight > 0) : backends
 }
 
 /** Whether this node's kernel has a route to the tasks on `node`. */
@@ -194,34 +194,36 @@ function isRouted(inputs: NetworkInputs, node: Node, options: NetworkOptions): b
 }
 
 /** Marks backends behind dead links as lost, unless no other backend is serving. */
-function withoutDeadLinks(
+function markLostBackends(
   found: readonly { readonly backend: Backend; readonly link: LinkState }[],
 ): Backend[] {
-  const others = found.some(({ backend, link }) => link !== 'none' && backend.weight > 0)
-  if (!others) return found.map(({ backend }) => backend)
+  const hasReachableBackend = found.some(
+    ({ backend, link }) => link !== 'none' && backend.weight > 0,
+  )
+  if (!hasReachableBackend) return found.map(({ backend }) => backend)
   return found.map(({ backend, link }) =>
     link === 'none' ? { ...backend, weight: 0, lost: true } : backend,
   )
 }
 
-function weightOf(link: LinkState): number {
+function linkWeight(link: LinkState): number {
   return link === 'relayed' ? WEIGHT_RELAYED : WEIGHT_DIRECT
 }
 
 /**
  * Returns a service's tasks, using this node's own view for local ones and the store for others.
  */
-function tasksOf(inputs: NetworkInputs, service: Service, options: NetworkOptions): Task[] {
-  const known = inputs.store.find('tasks', 'serviceId', service.id)
-  if (inputs.own === undefined) return known
-  const desiredStates = new Map(known.map((task) => [task.id, task.desiredState]))
-  const mine = inputs.own
+function serviceTasks(inputs: NetworkInputs, service: Service, options: NetworkOptions): Task[] {
+  const stored = inputs.store.find('tasks', 'serviceId', service.id)
+  if (inputs.own === undefined) return stored
+  const desiredStates = new Map(stored.map((task) => [task.id, task.desiredState]))
+  const localTasks = inputs.own
     .filter((task) => task.serviceId === service.id)
     .map((task) => ({ ...task, desiredState: desiredStates.get(task.id) ?? task.desiredState }))
-  return [...known.filter((task) => task.nodeId !== options.nodeId), ...mine]
+  return [...stored.filter((task) => task.nodeId !== options.nodeId), ...localTasks]
 }
 
-/** This node is never down to itself, whatever a leader that lost contact with it has written. */
+/** This node never considers itself down, even if a leader that lost contact has marked it so. */
 function isDown(node: Node, options: NetworkOptions): boolean {
   return node.status.state === 'down' && node.id !== options.nodeId
 }

@@ -27,11 +27,11 @@ export interface Ipv6Context {
 }
 
 /** Returns the IPv6 server for a published port, or undefined if no driver could serve it. */
-export function publishedInIpv6(
+export function buildIpv6PortServer(
   context: Ipv6Context,
   server: VirtualServer,
 ): VirtualServer | undefined {
-  const backends = inIpv6(context, server.backends)
+  const backends = withIpv6Addresses(context, server.backends)
   const allHaveIpv6 = backends.every(({ address, weight }) => weight === 0 || isIPv6(address))
   // Userspace does not support SCTP.
   if (!allHaveIpv6 && server.protocol === 'sctp') return undefined
@@ -40,22 +40,25 @@ export function publishedInIpv6(
 }
 
 /** Returns the IPv6 server for a virtual address, or undefined if its network has no IPv6. */
-export function virtualInIpv6(
+export function buildIpv6VirtualServer(
   context: Ipv6Context,
   server: VirtualServer,
   networkId: string,
 ): VirtualServer | undefined {
-  const prefix = prefixOf(context.store)
+  const prefix = clusterPrefix(context.store)
   if (prefix === undefined || !isIpv6Network(context.store.get('networks', networkId)))
     return undefined
   const address = toIpv6Address(prefix, server.address)
-  const backends = inIpv6(context, server.backends)
+  const backends = withIpv6Addresses(context, server.backends)
   return { ...server, id: `${server.id}${SUFFIX}`, address, backends }
 }
 
 /** Switches each backend to its IPv6 address, if it has one. */
-function inIpv6({ store, tasks }: Ipv6Context, backends: readonly Backend[]): readonly Backend[] {
-  const prefix = prefixOf(store)
+function withIpv6Addresses(
+  { store, tasks }: Ipv6Context,
+  backends: readonly Backend[],
+): readonly Backend[] {
+  const prefix = clusterPrefix(store)
   if (prefix === undefined) return backends
   const ipv6Tasks = new Set(tasks.filter((task) => hasIpv6(store, task)).map(({ id }) => id))
   return backends.map((backend) => {
@@ -64,7 +67,7 @@ function inIpv6({ store, tasks }: Ipv6Context, backends: readonly Backend[]): re
   })
 }
 
-function prefixOf(store: StoreView): string | undefined {
+function clusterPrefix(store: StoreView): string | undefined {
   const cluster = store.cluster()
   return cluster === undefined ? undefined : deriveIpv6Prefix(cluster.id)
 }

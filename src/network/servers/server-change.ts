@@ -2,28 +2,28 @@
 import { assert } from '../../base/assert.ts'
 import type { ServerChange, VirtualServer } from '../ports.ts'
 
-/** Returns the change from `known` to `desired`. Servers are compared by object identity. */
-export function changeTo(
-  known: ReadonlyMap<string, VirtualServer>,
+/** Returns the change from `current` to `desired`. Servers are compared by object identity. */
+export function diffServers(
+  current: ReadonlyMap<string, VirtualServer>,
   desired: readonly VirtualServer[],
 ): ServerChange {
   const ids = new Set(desired.map(({ id }) => id))
   assert(ids.size === desired.length, 'a virtual server is listed twice')
   return {
-    set: desired.filter((server) => known.get(server.id) !== server),
-    removed: [...known.keys()].filter((id) => !ids.has(id)),
+    set: desired.filter((server) => current.get(server.id) !== server),
+    removed: [...current.keys()].filter((id) => !ids.has(id)),
   }
 }
 
-/** Returns the change that produced `known`, given the previous value of each affected ID. */
+/** Returns the change that produced `current`, given the previous value of each affected ID. */
 export function changeSince(
   before: ReadonlyMap<string, VirtualServer | undefined>,
-  known: ReadonlyMap<string, VirtualServer>,
+  current: ReadonlyMap<string, VirtualServer>,
 ): ServerChange {
   const set: VirtualServer[] = []
   const removed: string[] = []
   for (const [id, old] of before) {
-    const server = known.get(id)
+    const server = current.get(id)
     // A server that was added and removed again is not part of the change.
     if (server === old) continue
     if (server === undefined) removed.push(id)
@@ -32,20 +32,20 @@ export function changeSince(
   return { set, removed }
 }
 
-/** Applies a change to `known` and returns the previous value of each affected ID. */
+/** Applies a change to `current` and returns the previous value of each affected ID. */
 export function applyChange(
-  known: Map<string, VirtualServer>,
+  current: Map<string, VirtualServer>,
   { set, removed }: ServerChange,
 ): Map<string, VirtualServer | undefined> {
   const before = new Map<string, VirtualServer | undefined>()
   for (const id of removed) {
-    before.set(id, known.get(id))
-    known.delete(id)
+    before.set(id, current.get(id))
+    current.delete(id)
   }
   for (const server of set) {
     assert(!before.has(server.id), `virtual server ${server.id} is listed twice`)
-    before.set(server.id, known.get(server.id))
-    known.set(server.id, server)
+    before.set(server.id, current.get(server.id))
+    current.set(server.id, server)
   }
   return before
 }

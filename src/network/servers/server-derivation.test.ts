@@ -24,7 +24,7 @@ test('irrelevant commits are ignored, and a restored store is read again in full
   const slices = new TimeSlices({ monotonicMs: () => 0 })
   const derivation = new ServerDerivation({ store, slices }, OPTIONS)
   const relevant: boolean[] = []
-  store.onCommit((commit) => relevant.push(derivation.noteCommit(commit)))
+  store.onCommit((commit) => relevant.push(derivation.onStoreCommit(commit)))
   const service = serviceDraft('s0', serviceSpec('s0'))
   const endpoint = {
     ports: [],
@@ -68,7 +68,7 @@ test('a service removed during a pause leaves no server, and a recreated one kee
     },
   }
   const derivation = new ServerDerivation({ store, slices }, OPTIONS)
-  store.onCommit((commit) => derivation.noteCommit(commit))
+  store.onCommit((commit) => derivation.onStoreCommit(commit))
   write(create)
   t.deepEqual(await derivation.refresh(), { set: [], removed: [] })
   write(create)

@@ -4,21 +4,21 @@
  * unchanged server keeps its object identity.
  *
  * Invariant: after `refresh`, `servers` matches the store, the local tasks and the links, apart
- * from changes noted since. A long refresh yields between services.
+ * from changes that arrived later. A long refresh yields between services.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { isIpv6Network } from '../../store/ipv6.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { Change, Commit, StoreView } from '../../store/view.ts'
-import { SeenTasks, isSameTask } from '../own-tasks.ts'
+import { TaskSnapshot, isSameTask } from '../own-tasks.ts'
 import type { ServerChange, VirtualServer } from '../ports.ts'
 import { changeSince } from './server-change.ts'
 import type { TimeSlices } from '../time-slices.ts'
 import { hasPlane } from '../underlay.ts'
 import type { TunnelPassing } from '../underlay.ts'
 import { serviceServers } from './desired-servers.ts'
-import type { Passing } from '../paths/tunnel-trial.ts'
+import type { PassingSizes } from '../paths/tunnel-prober.ts'
 import type { LinkState, NetworkOptions, NetworkInputs } from './desired-servers.ts'
 
 /** The inputs that the desired state is derived from. */
@@ -33,9 +33,9 @@ interface DerivationSources {
 }
 
 /** The last observed reachability of a node. */
-interface SeenLink {
+interface ObservedLink {
   readonly state: LinkState
-  readonly passing: Passing
+  readonly passing: PassingSizes
 }
 
 /** Identifies the node and its networking capabilities. */
@@ -51,14 +51,14 @@ export class ServerDerivation {
   readonly #stale = new Set<string>()
   #isAllStale = true
   #areLinksStale = false
-  readonly #own: SeenTasks
+  readonly #ownTasks: TaskSnapshot
   /** States of the links that a server depends on. */
-  readonly #links = new Map<string, SeenLink>()
+  readonly #links = new Map<string, ObservedLink>()
 
   constructor(sources: DerivationSources, options: DerivationOptions) {
     this.#sources = sources
     this.#options = options
-    this.#own = new SeenTasks(sources.ownTasks ?? (() => []))
+    this.#ownTasks = new TaskSnapshot(sources.ownTasks ?? (() => []))
   }
 
   /** The desired servers by ID. */
@@ -72,28 +72,28 @@ export class ServerDerivation {
   }
 
   /** Returns whether the commit affects the desired servers. */
-  noteCommit(commit: Commit): boolean {
+  onStoreCommit(commit: Commit): boolean {
     if (commit.type === 'restored') {
       this.#isAllStale = true
       this.#links.clear()
       return true
     }
     const before = this.#stale.size
-    for (const change of commit.changes) this.#noteChange(change)
+    for (const change of commit.changes) this.#onChange(change)
     return this.#isAllStale || this.#stale.size > before
   }
 
-  noteOwnTasks(): void {
-    this.#own.note()
+  onOwnTasksChanged(): void {
+    this.#ownTasks.note()
   }
 
-  noteLinks(): void {
+  onLinksChanged(): void {
     this.#areLinksStale = true
   }
 
   /** Derives the stale services again and returns the change since the last refresh. */
   async refresh(): Promise<ServerChange> {
-    for (const { serviceId } of this.#own.refresh() ?? []) this.#stale.add(serviceId)
+    for (const { serviceId } of this.#ownTasks.refresh() ?? []) this.#stale.add(serviceId)
     await this.#refreshLinks()
     if (this.#isAllStale) {
       const all = this.#sources.store.list('services').map(({ id }) => id)
@@ -110,7 +110,7 @@ export class ServerDerivation {
     return changeSince(before, this.#servers)
   }
 
-  #noteChange(change: Change): void {
+  #onChange(change: Change): void {
     switch (change.table) {
       case 'services':
         this.#stale.add(change.id)
@@ -124,7 +124,7 @@ export class ServerDerivation {
       case 'nodes':
         if (change.after === undefined) this.#links.delete(change.id)
         if (this.#summarise(change.before) === this.#summarise(change.after)) return
-        this.#noteTasksOn(change.id)
+        this.#invalidateTasksOn(change.id)
         // This node's own address determines which other nodes it can tunnel to.
         if (change.id === this.#options.nodeId) this.#isAllStale = true
         return
@@ -145,35 +145,35 @@ export class ServerDerivation {
     return hasPlane(node) ? `routed to ${advertiseHost} ${description.encrypts}` : 'dialled'
   }
 
-  #noteTasksOn(nodeId: string): void {
+  #invalidateTasksOn(nodeId: string): void {
     for (const task of this.#sources.store.find('tasks', 'nodeId', nodeId)) {
       this.#stale.add(task.serviceId)
     }
     // This node may have tasks that the store does not have yet, or no longer has.
     if (nodeId === this.#options.nodeId)
-      for (const { serviceId } of this.#own.all) this.#stale.add(serviceId)
+      for (const { serviceId } of this.#ownTasks.all) this.#stale.add(serviceId)
   }
 
   async #refreshLinks(): Promise<void> {
     const { linkTo, passingTo, slices } = this.#sources
     if (!this.#areLinksStale || (linkTo ?? passingTo) === undefined) return
     this.#areLinksStale = false
-    for (const [nodeId, known] of this.#links) {
+    for (const [nodeId, previous] of this.#links) {
       const current = this.#readLink(nodeId)
-      if (current.state !== known.state || current.passing !== known.passing) {
+      if (current.state !== previous.state || current.passing !== previous.passing) {
         this.#links.set(nodeId, current)
-        this.#noteTasksOn(nodeId)
+        this.#invalidateTasksOn(nodeId)
       }
       await slices.maybeYield()
     }
   }
 
-  #readLink(nodeId: string): SeenLink {
+  #readLink(nodeId: string): ObservedLink {
     const { linkTo, passingTo } = this.#sources
     return { state: linkTo?.(nodeId) ?? 'direct', passing: passingTo?.(nodeId) ?? 'all' }
   }
 
-  #linkTo(nodeId: string): SeenLink {
+  #linkTo(nodeId: string): ObservedLink {
     const link = this.#links.get(nodeId) ?? this.#readLink(nodeId)
     this.#links.set(nodeId, link)
     return link
@@ -188,7 +188,7 @@ export class ServerDerivation {
       store,
       linkTo: (nodeId: string) => this.#linkTo(nodeId).state,
       passingTo: (nodeId: string) => this.#linkTo(nodeId).passing,
-      own: ownTasks && this.#own.ofService(serviceId),
+      own: ownTasks && this.#ownTasks.ofService(serviceId),
     }
     const servers = service === undefined ? [] : serviceServers(inputs, service, this.#options)
     const ids = servers.map(({ id }) => id)

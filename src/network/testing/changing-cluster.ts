@@ -29,8 +29,8 @@ import type { Commit } from '../../store/view.ts'
 import type { LinkState } from '../servers/desired-servers.ts'
 
 /** The node under test. */
-export const HERE = 'n0'
-const NODES = [HERE, 'n1', 'n2'] as const
+export const LOCAL_NODE = 'n0'
+const NODES = [LOCAL_NODE, 'n1', 'n2'] as const
 /** `local` is a bridge network, so each node has its own instance. */
 export const NETWORKS = ['front', 'back', 'local'] as const
 export const SERVICES = ['s0', 's1', 's2'] as const
@@ -39,9 +39,9 @@ export const ALIASES = ['shop', 's1', 'host-1'] as const
 const TASKS = ['task-a', 'task-b', 'task-c', 'task-d', 'task-e', 'task-f'] as const
 /** The fixed node and service of each task. */
 const PLACEMENTS = [
-  { nodeId: HERE, serviceId: 's0' },
-  { nodeId: HERE, serviceId: 's0' },
-  { nodeId: HERE, serviceId: 's1' },
+  { nodeId: LOCAL_NODE, serviceId: 's0' },
+  { nodeId: LOCAL_NODE, serviceId: 's0' },
+  { nodeId: LOCAL_NODE, serviceId: 's1' },
   { nodeId: 'n1', serviceId: 's0' },
   { nodeId: 'n1', serviceId: 's1' },
   { nodeId: 'n2', serviceId: 's2' },
@@ -54,7 +54,7 @@ const DESIRED_STATES = ['running', 'running', 'running', 'shutdown'] as const
 const networkIds = fc.subarray([...NETWORKS])
 
 /** Events such as this one create an object, or replace it if it exists. */
-const aNode = fc.record({
+const nodeEvent = fc.record({
   type: fc.constant('node' as const),
   id: fc.constantFrom(...NODES),
   state: fc.constantFrom('ready' as const, 'down' as const),
@@ -62,14 +62,14 @@ const aNode = fc.record({
   /** Last octet of the host's address. */
   host: fc.integer({ min: 1, max: 3 }),
 })
-const aNetwork = fc.record({
+const networkEvent = fc.record({
   type: fc.constant('network' as const),
   id: fc.constantFrom(...NETWORKS),
   isInternal: fc.boolean(),
   hasIpv6: fc.boolean(),
   isEncrypted: fc.boolean(),
 })
-const aService = fc.record({
+const serviceEvent = fc.record({
   type: fc.constant('service' as const),
   id: fc.constantFrom(...SERVICES),
   publishedPort: fc.integer({ min: 8_000, max: 8_001 }),
@@ -79,7 +79,7 @@ const aService = fc.record({
   /** Last octet of the virtual addresses, or 0 for none. */
   address: fc.nat(2),
 })
-const aTask = fc.record({
+const taskEvent = fc.record({
   type: fc.constant('task' as const),
   id: fc.constantFrom(...TASKS),
   networkIds,
@@ -90,7 +90,7 @@ const aTask = fc.record({
   address: fc.integer({ min: 2, max: 5 }),
   hostname: fc.constantFrom('', 'host-1'),
 })
-const anEnd = fc.record({
+const removalEvent = fc.record({
   type: fc.constant('end' as const),
   id: fc.constantFrom(...NODES, ...NETWORKS, ...SERVICES, ...SERVICES, ...TASKS),
 })
@@ -102,33 +102,33 @@ const ownTasks = fc.record({
   type: fc.constant('ownTasks' as const),
   states: fc.array(fc.constantFrom(...TASK_STATES), { maxLength: 4 }),
 })
-const aLink = fc.record({
+const linkEvent = fc.record({
   type: fc.constant('link' as const),
   nodeId: fc.constantFrom(...NODES.slice(1)),
   state: fc.constantFrom<LinkState>('direct', 'relayed', 'none'),
 })
 /** Restores the replica to the previous snapshot, or to the initial state. */
-const aSnapshot = fc.record({ type: fc.constant('snapshot' as const) })
+const snapshotEvent = fc.record({ type: fc.constant('snapshot' as const) })
 
 const anyEvent = fc.oneof(
-  { weight: 3, arbitrary: aNode },
-  { weight: 3, arbitrary: aNetwork },
-  { weight: 6, arbitrary: aService },
-  { weight: 9, arbitrary: aTask },
-  { weight: 9, arbitrary: anEnd },
+  { weight: 3, arbitrary: nodeEvent },
+  { weight: 3, arbitrary: networkEvent },
+  { weight: 6, arbitrary: serviceEvent },
+  { weight: 9, arbitrary: taskEvent },
+  { weight: 9, arbitrary: removalEvent },
   { weight: 3, arbitrary: ownTasks },
-  { weight: 6, arbitrary: aLink },
-  { weight: 1, arbitrary: aSnapshot },
+  { weight: 6, arbitrary: linkEvent },
+  { weight: 1, arbitrary: snapshotEvent },
 )
 
 type ValueOf<A> = A extends fc.Arbitrary<infer T> ? T : never
 type Event = ValueOf<typeof anyEvent>
 
 /** Events that happen together. Those that affect the store form one commit. */
-export type Moment = readonly Event[]
+export type EventBatch = readonly Event[]
 
 /** The initial state. */
-const INITIAL_EVENTS: Moment = [
+const INITIAL_EVENTS: EventBatch = [
   ...NODES.map((id, index): Event => {
     return { type: 'node', id, state: 'ready', balancer: 'nftables', host: 1 + index }
   }),
@@ -138,15 +138,18 @@ const INITIAL_EVENTS: Moment = [
 ]
 
 /** Generates an arbitrary set of simultaneous events. */
-export const anyMoment: fc.Arbitrary<Moment> = fc.array(anyEvent, { minLength: 1, maxLength: 3 })
+export const anyEventBatch: fc.Arbitrary<EventBatch> = fc.array(anyEvent, {
+  minLength: 1,
+  maxLength: 3,
+})
 
 /** Receives change notifications. */
 interface Follower {
   /** Returns whether the commit is relevant. */
-  noteCommit(commit: Commit): boolean
-  noteOwnTasks(): void
+  onStoreCommit(commit: Commit): boolean
+  onOwnTasksChanged(): void
   /** Called when the reachability of other nodes changes. */
-  noteLinks?(): void
+  onLinksChanged?(): void
 }
 
 /** A node's view of its swarm. */
@@ -163,7 +166,7 @@ export class ChangingCluster {
     this.apply(INITIAL_EVENTS)
     this.#snapshot = this.store.image()
     this.store.onCommit((commit) => {
-      if (this.#follower?.noteCommit(commit) === true) this.#hasChanges = true
+      if (this.#follower?.onStoreCommit(commit) === true) this.#hasChanges = true
     })
   }
 
@@ -189,8 +192,8 @@ export class ChangingCluster {
   }
 
   /** Applies the events. A commit that the store rejects is skipped. */
-  apply(moment: Moment): void {
-    const actions = moment.flatMap((event) => this.#applyEvent(event))
+  apply(batch: EventBatch): void {
+    const actions = batch.flatMap((event) => this.#applyEvent(event))
     if (actions.length > 0) maybeWriteTo(this.store, ...actions)
   }
 
@@ -221,7 +224,7 @@ export class ChangingCluster {
         return []
       case 'link':
         this.#links.set(event.nodeId, event.state)
-        this.#follower?.noteLinks?.()
+        this.#follower?.onLinksChanged?.()
         this.#hasChanges = true
         return []
       case 'snapshot': {
@@ -246,17 +249,17 @@ export class ChangingCluster {
   }
 
   #setOwn(states: readonly Task['status']['state'][]): void {
-    const known = this.store.find('tasks', 'nodeId', HERE)
-    this.own = known.flatMap((task, index) => {
+    const stored = this.store.find('tasks', 'nodeId', LOCAL_NODE)
+    this.own = stored.flatMap((task, index) => {
       const state = states[index]
       return state === undefined ? [] : [{ ...task, status: { ...task.status, state } }]
     })
-    this.#follower?.noteOwnTasks()
+    this.#follower?.onOwnTasksChanged()
     this.#hasChanges = true
   }
 }
 
-function buildNode({ id, state, balancer, host }: ValueOf<typeof aNode>): Draft<Node> {
+function buildNode({ id, state, balancer, host }: ValueOf<typeof nodeEvent>): Draft<Node> {
   const draft = nodeDraft(id, {
     subnet: `10.32.${NODES.indexOf(id)}.0/24`,
     advertiseHost: `192.0.2.${host}`,
@@ -266,7 +269,7 @@ function buildNode({ id, state, balancer, host }: ValueOf<typeof aNode>): Draft<
   return { ...draft, description }
 }
 
-function buildNetwork(value: ValueOf<typeof aNetwork>): Draft<Network> {
+function buildNetwork(value: ValueOf<typeof networkEvent>): Draft<Network> {
   const { id, isInternal, hasIpv6, isEncrypted } = value
   const Driver = id === 'local' ? 'bridge' : 'overlay'
   const Options = isEncrypted ? { encrypted: '' } : {}
@@ -274,7 +277,7 @@ function buildNetwork(value: ValueOf<typeof aNetwork>): Draft<Network> {
   return { id, spec, subnet: `10.9${NETWORKS.indexOf(id)}.0.0/16` }
 }
 
-function buildService(event: ValueOf<typeof aService>): Draft<Service> {
+function buildService(event: ValueOf<typeof serviceEvent>): Draft<Service> {
   const { id, publishedPort, publishMode, aliases, address } = event
   const endpoint: Service['endpoint'] = {
     ports: [{ protocol: 'tcp', targetPort: 80, publishedPort, publishMode }],
@@ -290,7 +293,7 @@ function buildService(event: ValueOf<typeof aService>): Draft<Service> {
   return { ...serviceDraft(id, serviceSpec(id)), endpoint }
 }
 
-function buildTask(event: ValueOf<typeof aTask>): Draft<Task> {
+function buildTask(event: ValueOf<typeof taskEvent>): Draft<Task> {
   const { id, state, health, desiredState, hostname: Hostname } = event
   const { nodeId, serviceId } = at(PLACEMENTS, TASKS.indexOf(id))
   return taskDraft(id, {

@@ -30,7 +30,7 @@ const SOCKADDR_BYTES = 28
 const PACKET_BYTES = 2_048
 /** Receive timeout of a raw socket. */
 const RECEIVE_WAIT_US = 20_000
-const ADDRESS_AT = { 4: 4, 16: 8 } as const
+const ADDRESS_OFFSET = { 4: 4, 16: 8 } as const
 
 type Call = (...values: readonly (number | Uint8Array)[]) => number
 
@@ -125,7 +125,7 @@ export function rawSocket(netns: string, address: string, protocol: number): Raw
     const count = await receiveFrom(fd, buffer, buffer.length, 0, sender, length)
     if (count <= 0) return undefined
     const start = isIpv6 ? 0 : ((buffer[0] ?? 0) & 0xf) * 4
-    const at = isIpv6 ? ADDRESS_AT[16] : ADDRESS_AT[4]
+    const at = isIpv6 ? ADDRESS_OFFSET[16] : ADDRESS_OFFSET[4]
     const from = addressText(familyOf(address), sender.subarray(at, at + (isIpv6 ? 16 : 4)))
     return { bytes: buffer.slice(start, count), from }
   }
@@ -148,18 +148,18 @@ export function rawSocket(netns: string, address: string, protocol: number): Raw
 
 /** Opens a socket of the address's family in the namespace at `netns`. */
 function openSocket(netns: string, type: number, address: string, protocol = 0): number {
-  const own = openSync('/proc/thread-self/ns/net', 'r')
-  const other = openSync(netns, 'r')
+  const originalNetns = openSync('/proc/thread-self/ns/net', 'r')
+  const targetNetns = openSync(netns, 'r')
   try {
-    checked('setns', setns(other, CLONE_NEWNET))
+    checked('setns', setns(targetNetns, CLONE_NEWNET))
     try {
       return checked('socket', makeSocket(familyOf(address), type | SOCK_CLOEXEC, protocol))
     } finally {
-      checked('setns', setns(own, CLONE_NEWNET))
+      checked('setns', setns(originalNetns, CLONE_NEWNET))
     }
   } finally {
-    closeSync(own)
-    closeSync(other)
+    closeSync(originalNetns)
+    closeSync(targetNetns)
   }
 }
 
@@ -175,7 +175,7 @@ function socketAddress(host: string, port: number): Uint8Array {
   const address = addressBytes(host)
   view.setUint16(0, familyOf(host), true)
   view.setUint16(2, port)
-  bytes.set(address, address.length === 4 ? ADDRESS_AT[4] : ADDRESS_AT[16])
+  bytes.set(address, address.length === 4 ? ADDRESS_OFFSET[4] : ADDRESS_OFFSET[16])
   return bytes
 }
 

@@ -26,7 +26,7 @@ const sendTo = library.func(
 ) as Call
 
 /** The source and destination of a frame and of the packet in it. */
-interface Ends {
+interface FrameAddresses {
   readonly fromMac: string
   readonly toMac: string
   readonly from: string
@@ -35,10 +35,10 @@ interface Ends {
 
 /** Sends a frame unchanged from `eth0` in a namespace. */
 export function sendFrame(netns: string, frame: Uint8Array): void {
-  const own = openSync('/proc/thread-self/ns/net', 'r')
-  const other = openSync(netns, 'r')
+  const originalNetns = openSync('/proc/thread-self/ns/net', 'r')
+  const targetNetns = openSync(netns, 'r')
   try {
-    checked('setns', setns(other, CLONE_NEWNET))
+    checked('setns', setns(targetNetns, CLONE_NEWNET))
     try {
       const fd = checked('socket', makeSocket(AF_PACKET, SOCK_RAW, 0))
       const to = Buffer.alloc(SOCKADDR_LL_BYTES)
@@ -47,16 +47,16 @@ export function sendFrame(netns: string, frame: Uint8Array): void {
       checked('sendto', sendTo(fd, frame, frame.length, 0, to, to.length))
       closeSync(fd)
     } finally {
-      checked('setns', setns(own, CLONE_NEWNET))
+      checked('setns', setns(originalNetns, CLONE_NEWNET))
     }
   } finally {
-    closeSync(own)
-    closeSync(other)
+    closeSync(originalNetns)
+    closeSync(targetNetns)
   }
 }
 
 /** Builds a UDP datagram over IPv4. */
-export function udpFrame(ends: Ends, port: number): Uint8Array {
+export function udpFrame(addresses: FrameAddresses, port: number): Uint8Array {
   const udp = Buffer.alloc(8)
   udp.writeUInt16BE(port, 0)
   udp.writeUInt16BE(port, 2)
@@ -66,43 +66,43 @@ export function udpFrame(ends: Ends, port: number): Uint8Array {
   header.writeUInt16BE(header.length + udp.length, 2)
   header[8] = 64
   header[9] = UDP
-  header.set(addressBytes(ends.from), 12)
-  header.set(addressBytes(ends.to), 16)
+  header.set(addressBytes(addresses.from), 12)
+  header.set(addressBytes(addresses.to), 16)
   header.writeUInt16BE(checksum(header), 10)
-  return ethernet(ends, ETHERTYPE.ipv4, Buffer.concat([header, udp]))
+  return ethernet(addresses, ETHERTYPE.ipv4, Buffer.concat([header, udp]))
 }
 
 /** Builds an ARP request for `to`, claiming that `from` is at `claimedMac`. */
-export function arpFrame(ends: Ends, claimedMac: string): Uint8Array {
+export function arpFrame(addresses: FrameAddresses, claimedMac: string): Uint8Array {
   const arp = Buffer.alloc(28)
   arp.set([0, 1, 8, 0, 6, 4, 0, 1])
   arp.set(macBytes(claimedMac), 8)
-  arp.set(addressBytes(ends.from), 14)
-  arp.set(addressBytes(ends.to), 24)
-  return ethernet(ends, ETHERTYPE.arp, arp)
+  arp.set(addressBytes(addresses.from), 14)
+  arp.set(addressBytes(addresses.to), 24)
+  return ethernet(addresses, ETHERTYPE.arp, arp)
 }
 
 /** Builds the IPv6 equivalent of {@link arpFrame}, a neighbour solicitation. */
-export function solicitationFrame(ends: Ends, claimedMac: string): Uint8Array {
+export function solicitationFrame(addresses: FrameAddresses, claimedMac: string): Uint8Array {
   const body = Buffer.alloc(32)
   body[0] = NEIGHBOUR_SOLICITATION
-  body.set(addressBytes(ends.to), 8)
+  body.set(addressBytes(addresses.to), 8)
   body.set([1, 1, ...macBytes(claimedMac)], 24)
   const header = Buffer.alloc(40)
   header[0] = 0x60
   header.writeUInt16BE(body.length, 4)
   header[6] = ICMPV6
   header[7] = 255
-  header.set(addressBytes(ends.from), 8)
-  header.set(addressBytes(ends.to), 24)
+  header.set(addressBytes(addresses.from), 8)
+  header.set(addressBytes(addresses.to), 24)
   const trailer = Buffer.from([0, 0, 0, body.length, 0, 0, 0, ICMPV6])
   body.writeUInt16BE(checksum(Buffer.concat([header.subarray(8), trailer, body])), 2)
-  return ethernet(ends, ETHERTYPE.ipv6, Buffer.concat([header, body]))
+  return ethernet(addresses, ETHERTYPE.ipv6, Buffer.concat([header, body]))
 }
 
-function ethernet(ends: Ends, type: number, payload: Uint8Array): Uint8Array {
+function ethernet(addresses: FrameAddresses, type: number, payload: Uint8Array): Uint8Array {
   const kind = Uint8Array.of(type >> 8, type & 0xff)
-  return Buffer.concat([macBytes(ends.toMac), macBytes(ends.fromMac), kind, payload])
+  return Buffer.concat([macBytes(addresses.toMac), macBytes(addresses.fromMac), kind, payload])
 }
 
 /** Computes the Internet checksum (RFC 1071). */

@@ -11,14 +11,14 @@ export const IPPROTO_SCTP = 132
 const CHUNK = { data: 0, init: 1, initAck: 2, cookieEcho: 10, cookieAck: 11 } as const
 const HEADER_BYTES = 12
 const CHUNK_HEADER_BYTES = 4
-const CHECKSUM_AT = 8
+const CHECKSUM_OFFSET = 8
 const INIT_BYTES = 16
 const PARAMETER_COOKIE = 7
 /** The B and E flags, which mark an unfragmented message. */
 const DATA_FLAGS = 3
 const DATA_HEADER_BYTES = 12
 const WINDOW = 65_536
-const ANSWER_MS = 3_000
+const REPLY_TIMEOUT_MS = 3_000
 /** Reversed polynomial of CRC-32C. */
 const POLYNOMIAL = 0x82f6_3b78
 
@@ -38,21 +38,24 @@ export async function serveSctp(socket: RawSocket, name: string, port: number): 
     if (received === 'closed') return
     const packet = received === undefined ? undefined : decode(received.bytes)
     if (received === undefined || packet?.destinationPort !== port) continue
-    const answer = answerTo(packet, `${name} ${received.from}`)
-    if (answer === undefined) continue
+    const reply = buildReply(packet, `${name} ${received.from}`)
+    if (reply === undefined) continue
     const { sourcePort: destinationPort } = packet
-    const tag = answer.type === CHUNK.initAck ? new DataView(packet.body.buffer).getUint32(0) : TAG
-    socket.send(encode({ ...answer, sourcePort: port, destinationPort, tag }), received.from)
+    const tag = reply.type === CHUNK.initAck ? new DataView(packet.body.buffer).getUint32(0) : TAG
+    socket.send(encode({ ...reply, sourcePort: port, destinationPort, tag }), received.from)
   }
 }
 
 /** Both ends use this tag, so the server does not have to remember the client's. */
 const TAG = 0x5ce1_0001
 
-function answerTo(packet: SctpPacket, text: string): Pick<SctpPacket, 'type' | 'body'> | undefined {
+function buildReply(
+  packet: SctpPacket,
+  text: string,
+): Pick<SctpPacket, 'type' | 'body'> | undefined {
   switch (packet.type) {
     case CHUNK.init:
-      return { type: CHUNK.initAck, body: joined(initBody(), parameter(PARAMETER_COOKIE, text)) }
+      return { type: CHUNK.initAck, body: concat(initBody(), parameter(PARAMETER_COOKIE, text)) }
     case CHUNK.cookieEcho:
       return { type: CHUNK.cookieAck, body: new Uint8Array() }
     case CHUNK.data:
@@ -66,7 +69,7 @@ function answerTo(packet: SctpPacket, text: string): Pick<SctpPacket, 'type' | '
  * Opens an association from `port` to `to`, sends data twice, and returns both replies.
  * @throws if there is no reply
  */
-export async function askBySctp(
+export async function requestOverSctp(
   socket: RawSocket,
   port: number,
   to: { readonly host: string; readonly port: number },
@@ -75,24 +78,24 @@ export async function askBySctp(
     const tag = type === CHUNK.init ? 0 : TAG
     const addressing = { sourcePort: port, destinationPort: to.port, tag }
     socket.send(encode({ ...addressing, type, body }), to.host)
-    const endMs = performance.now() + ANSWER_MS
+    const endMs = performance.now() + REPLY_TIMEOUT_MS
     while (performance.now() < endMs) {
       const received = await socket.receive()
       if (received === 'closed') break
       const packet = received === undefined ? undefined : decode(received.bytes)
-      const isAnswer = packet?.sourcePort === to.port && packet.destinationPort === port
-      if (packet !== undefined && isAnswer && received?.from === to.host) return packet
+      const isReply = packet?.sourcePort === to.port && packet.destinationPort === port
+      if (packet !== undefined && isReply && received?.from === to.host) return packet
     }
-    throw new Error(`SCTP: no answer from ${to.host}:${to.port}`)
+    throw new Error(`SCTP: no reply from ${to.host}:${to.port}`)
   }
   const { body } = await exchange(CHUNK.init, initBody())
   await exchange(CHUNK.cookieEcho, body.subarray(INIT_BYTES + CHUNK_HEADER_BYTES))
-  const answers: string[] = []
+  const replies: string[] = []
   for (const text of ['first', 'second']) {
     const { body: data } = await exchange(CHUNK.data, dataBody(text))
-    answers.push(textOf(data.subarray(DATA_HEADER_BYTES)))
+    replies.push(decodeText(data.subarray(DATA_HEADER_BYTES)))
   }
-  return answers
+  return replies
 }
 
 function initBody(): Uint8Array {
@@ -106,18 +109,18 @@ function initBody(): Uint8Array {
 }
 
 function dataBody(text: string): Uint8Array {
-  return joined(new Uint8Array(DATA_HEADER_BYTES), new TextEncoder().encode(text))
+  return concat(new Uint8Array(DATA_HEADER_BYTES), new TextEncoder().encode(text))
 }
 
 function parameter(type: number, text: string): Uint8Array {
   const value = new TextEncoder().encode(text)
-  const head = new DataView(new ArrayBuffer(CHUNK_HEADER_BYTES))
-  head.setUint16(0, type)
-  head.setUint16(2, CHUNK_HEADER_BYTES + value.length)
-  return joined(new Uint8Array(head.buffer), value)
+  const header = new DataView(new ArrayBuffer(CHUNK_HEADER_BYTES))
+  header.setUint16(0, type)
+  header.setUint16(2, CHUNK_HEADER_BYTES + value.length)
+  return concat(new Uint8Array(header.buffer), value)
 }
 
-function textOf(bytes: Uint8Array): string {
+function decodeText(bytes: Uint8Array): string {
   return new TextDecoder().decode(bytes)
 }
 
@@ -132,7 +135,7 @@ function encode({ sourcePort, destinationPort, tag, type, body }: SctpPacket): U
   view.setUint8(HEADER_BYTES + 1, type === CHUNK.data ? DATA_FLAGS : 0)
   view.setUint16(HEADER_BYTES + 2, length)
   bytes.set(body, HEADER_BYTES + CHUNK_HEADER_BYTES)
-  view.setUint32(CHECKSUM_AT, checksum(bytes), true)
+  view.setUint32(CHECKSUM_OFFSET, checksum(bytes), true)
   return bytes
 }
 
@@ -143,9 +146,9 @@ function decode(received: Uint8Array): SctpPacket | undefined {
   const bytes = Uint8Array.from(received)
   if (bytes.length < HEADER_BYTES + CHUNK_HEADER_BYTES) return undefined
   const view = new DataView(bytes.buffer)
-  const stated = view.getUint32(CHECKSUM_AT, true)
-  view.setUint32(CHECKSUM_AT, 0)
-  if (checksum(bytes) !== stated) return undefined
+  const expected = view.getUint32(CHECKSUM_OFFSET, true)
+  view.setUint32(CHECKSUM_OFFSET, 0)
+  if (checksum(bytes) !== expected) return undefined
   const end = HEADER_BYTES + view.getUint16(HEADER_BYTES + 2)
   return {
     sourcePort: view.getUint16(0),
@@ -166,6 +169,6 @@ function checksum(bytes: Uint8Array): number {
   return ~crc >>> 0
 }
 
-function joined(...parts: readonly Uint8Array[]): Uint8Array {
+function concat(...parts: readonly Uint8Array[]): Uint8Array {
   return new Uint8Array(Buffer.concat(parts))
 }

@@ -4,7 +4,7 @@
  * Invariants:
  * - A backend that `update` omits is never picked again, and all its users are aborted during that
  *   call. A backend with weight 0 is not picked but keeps its users.
- * - A backend that could not be dialled is benched briefly. It is avoided while others are
+ * - A backend that could not be dialled gets a brief cooldown. It is avoided while others are
  *   available, but still tried if it is the last, so one failure never closes a port.
  * - With affinity, a client gets the same backend on every node (`affinity.ts`). While that backend
  *   cannot be dialled, all of the client's connections go to the backend of the next slot.
@@ -54,13 +54,13 @@ interface SlotState extends Slot {
   current: number
   readonly rank: number
   /** Monotonic time until which the backend is avoided. */
-  benchedUntilMs: number
+  cooldownUntilMs: number
 }
 
 /** The backends of one virtual server. */
 export class BackendSet {
   readonly #components: { readonly clock: Clock; readonly random: Random }
-  readonly #options: { readonly scheduling: Scheduling; readonly benchMs: number }
+  readonly #options: { readonly scheduling: Scheduling; readonly cooldownMs: number }
   /** Sorted by rank. */
   #slots: SlotState[] = []
   /** The table that maps clients to backends, if affinity is enabled. */
@@ -68,7 +68,7 @@ export class BackendSet {
 
   constructor(
     components: { readonly clock: Clock; readonly random: Random },
-    options: { readonly scheduling: Scheduling; readonly benchMs: number },
+    options: { readonly scheduling: Scheduling; readonly cooldownMs: number },
   ) {
     this.#components = components
     this.#options = options
@@ -76,24 +76,24 @@ export class BackendSet {
 
   /** Replaces the backends. The users of removed backends are aborted before this returns. */
   update({ backends, scheduler }: Pick<VirtualServer, 'backends' | 'scheduler'>): void {
-    const known = new Map(this.#slots.map((slot) => [slot.key, slot]))
+    const previous = new Map(this.#slots.map((slot) => [slot.key, slot]))
     const desired = new Map(backends.map((backend) => [backendKey(backend), backend]))
     assert(desired.size === backends.length, 'a backend is listed twice')
     this.#slots = [...desired]
-      .map(([key, backend]) => known.get(key) ?? this.#newSlot(key, backend))
+      .map(([key, backend]) => previous.get(key) ?? this.#newSlot(key, backend))
       .toSorted((a, b) => a.rank - b.rank)
     for (const slot of this.#slots) slot.backend = desired.get(slot.key) ?? slot.backend
     this.#affinity = scheduler === 'mh' ? buildAffinity(this.#slots, this.#affinity) : undefined
     // Do this last, because an aborted user may immediately pick another backend.
-    for (const slot of known.values()) if (!desired.has(slot.key)) dropUsers(slot)
+    for (const slot of previous.values()) if (!desired.has(slot.key)) dropUsers(slot)
   }
 
   /** Picks a backend that is not in `tried`. Returns undefined if there is none. */
   pick(tried: ReadonlySet<string>, client: Client): Slot | undefined {
     const nowMs = this.#components.clock.monotonicMs()
     const open = this.#slots.filter((slot) => slot.backend.weight > 0 && !tried.has(slot.key))
-    const unbenched = open.filter((slot) => slot.benchedUntilMs <= nowMs)
-    const candidates = unbenched.length > 0 ? unbenched : open
+    const available = open.filter((slot) => slot.cooldownUntilMs <= nowMs)
+    const candidates = available.length > 0 ? available : open
     if (this.#affinity !== undefined) return pickByAffinity(this.#affinity, candidates, client)
     const narrowed =
       this.#options.scheduling === 'least-connections' ? leastLoaded(candidates) : candidates
@@ -104,12 +104,12 @@ export class BackendSet {
   bench(slot: Slot): void {
     const state = this.#slots.find((candidate) => candidate === slot)
     if (state === undefined) return
-    state.benchedUntilMs = this.#components.clock.monotonicMs() + this.#options.benchMs
+    state.cooldownUntilMs = this.#components.clock.monotonicMs() + this.#options.cooldownMs
   }
 
   #newSlot(key: string, backend: Backend): SlotState {
     const rank = this.#components.random.integer(RANK_RANGE)
-    return { key, backend, users: new Set(), current: 0, rank, benchedUntilMs: -Infinity }
+    return { key, backend, users: new Set(), current: 0, rank, cooldownUntilMs: -Infinity }
   }
 }
 
@@ -121,11 +121,11 @@ interface Affinity {
   readonly table: readonly number[]
 }
 
-/** Builds the affinity table, reusing `known` if the same tasks are serving. */
-function buildAffinity(slots: readonly SlotState[], known: Affinity | undefined): Affinity {
+/** Builds the affinity table, reusing `previous` if the same tasks are serving. */
+function buildAffinity(slots: readonly SlotState[], previous: Affinity | undefined): Affinity {
   const serving = slots.filter(({ backend }) => backend.weight > 0)
   const names = serving.map(({ backend }) => backend.taskId).toSorted()
-  if (known !== undefined && names.join(' ') === known.names.join(' ')) return known
+  if (previous !== undefined && names.join(' ') === previous.names.join(' ')) return previous
   return { names, table: names.length === 0 ? [] : affinityTable(names) }
 }
 

@@ -11,8 +11,8 @@ import type { Clock } from '../../base/clock.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
-import { drained } from '../servers/drained.ts'
-import type { Drained } from '../servers/drained.ts'
+import { drainConnections } from '../servers/drain-connections.ts'
+import type { DrainResult } from '../servers/drain-connections.ts'
 import type {
   Backend,
   BalancerFailure,
@@ -21,14 +21,14 @@ import type {
   ServerChange,
   VirtualServer,
 } from '../ports.ts'
-import { changeTo, applyChange } from '../servers/server-change.ts'
+import { diffServers, applyChange } from '../servers/server-change.ts'
 import { StepSlices } from '../time-slices.ts'
 import type { Scheduling } from './backend-set.ts'
 import { READ_BYTES_MAX } from './direct-socket.ts'
 import type { Frontend, FrontendContext } from './frontend.ts'
-import { ConnectionBudget, USERSPACE_LIMITS, connectionsMaxFor, openFilesMax } from './limits.ts'
+import { ConnectionBudget, USERSPACE_LIMITS, connectionLimitFor, openFileLimit } from './limits.ts'
 import type { UserspaceLimits } from './limits.ts'
-import { SelfDials } from './self-dial.ts'
+import { SelfDialDetector } from './self-dial.ts'
 import { TcpFrontend } from './tcp-frontend.ts'
 import { UdpFrontend } from './udp-frontend.ts'
 
@@ -65,11 +65,11 @@ export class UserspaceBalancer implements LoadBalancer {
   readonly #desired = new Map<string, VirtualServer>()
   /** The frontends by virtual server ID. */
   readonly #entries = new Map<string, Entry>()
-  readonly #selfDials = new SelfDials()
+  readonly #selfDials = new SelfDialDetector()
   /** Configuration errors by server ID, excluding bind failures. */
   readonly #failures = new Map<string, readonly string[]>()
   /** Bind failures by server ID. */
-  readonly #unbound = new Map<string, readonly string[]>()
+  readonly #bindFailures = new Map<string, readonly string[]>()
   readonly #closing = new Set<Promise<void>>()
   /** A probe briefly holds its port, so no other bind may run at the same time. */
   readonly #probes = new SerialQueue()
@@ -85,7 +85,7 @@ export class UserspaceBalancer implements LoadBalancer {
 
   private constructor(components: UserspaceComponents, options: UserspaceOptions) {
     const { scheduling = 'round-robin', reason, ...overrides } = options
-    const connectionsMax = connectionsMaxFor(openFilesMax())
+    const connectionsMax = connectionLimitFor(openFileLimit())
     const limits = { ...USERSPACE_LIMITS, connectionsMax, ...overrides }
     const budget = new ConnectionBudget(limits.connectionsMax)
     this.reason = reason ?? 'needs neither kernel modules nor privileges'
@@ -100,7 +100,7 @@ export class UserspaceBalancer implements LoadBalancer {
 
   /** @throws SHUTTING_DOWN after `close` */
   apply(desired: readonly VirtualServer[]): Promise<readonly BalancerFailure[]> {
-    return this.change(changeTo(this.#desired, desired))
+    return this.change(diffServers(this.#desired, desired))
   }
 
   /** @throws SHUTTING_DOWN after `close` */
@@ -111,12 +111,12 @@ export class UserspaceBalancer implements LoadBalancer {
     for (const id of touched) this.#updateFrontend(id)
     const listening: Promise<void>[] = []
     // Also retry the ports that failed to bind earlier.
-    for (const id of new Set([...touched, ...this.#unbound.keys()])) {
+    for (const id of new Set([...touched, ...this.#bindFailures.keys()])) {
       listening.push(this.#listen(id))
       await this.#slices.maybeYield()
     }
     await Promise.all(listening)
-    return [...this.#failures, ...this.#unbound].flatMap(([id, messages]) =>
+    return [...this.#failures, ...this.#bindFailures].flatMap(([id, messages]) =>
       messages.map((message) => ({ id, message })),
     )
   }
@@ -139,14 +139,17 @@ export class UserspaceBalancer implements LoadBalancer {
   }
 
   /**
-   * Stops accepting connections and waits up to `limitMs` for the open ones to end. Call `close`
+   * Stops accepting connections and waits up to `timeoutMs` for the open ones to end. Call `close`
    * afterwards to cut any that remain.
    */
-  drain(limitMs: number): Promise<Drained> {
+  drain(timeoutMs: number): Promise<DrainResult> {
     this.#closed = true
-    for (const { frontend } of this.#entries.values()) frontend.refuseNew()
+    for (const { frontend } of this.#entries.values()) frontend.stopAccepting()
     const { clock, budget } = this.#context
-    return drained(clock, limitMs, { count: () => budget.taken, ended: () => budget.untilNone() })
+    return drainConnections(clock, timeoutMs, {
+      count: () => budget.taken,
+      ended: () => budget.untilIdle(),
+    })
   }
 
   async close(): Promise<void> {
@@ -182,13 +185,13 @@ export class UserspaceBalancer implements LoadBalancer {
   /** Creates or updates the frontend of a server. */
   #updateFrontend(id: string): void {
     this.#failures.delete(id)
-    this.#unbound.delete(id)
+    this.#bindFailures.delete(id)
     const desired = this.#desired.get(id)
     if (desired === undefined) return
     const server = this.#withoutSelfDials(desired)
-    const known = this.#entries.get(id)?.frontend
-    known?.update(server)
-    const frontend = known ?? this.#newFrontend(server)
+    const existing = this.#entries.get(id)?.frontend
+    existing?.update(server)
+    const frontend = existing ?? this.#newFrontend(server)
     if (frontend === undefined) {
       const target = `port ${server.port}/${server.protocol}`
       this.#failures.set(id, [`${target}: the userspace balancer supports only TCP and UDP`])
@@ -203,8 +206,8 @@ export class UserspaceBalancer implements LoadBalancer {
     const message = await entry?.frontend.listen()
     // If the frontend was replaced in the meantime, the call that replaced it binds the new one.
     if (this.#entries.get(id)?.frontend !== entry?.frontend) return
-    if (message === undefined) this.#unbound.delete(id)
-    else this.#unbound.set(id, [message])
+    if (message === undefined) this.#bindFailures.delete(id)
+    else this.#bindFailures.set(id, [message])
   }
 
   #withoutSelfDials(server: VirtualServer): VirtualServer {

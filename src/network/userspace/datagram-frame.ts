@@ -15,7 +15,7 @@ interface FrameLimits {
 const UDP_LIMITS: FrameLimits = { lengthBytes: LENGTH_BYTES, bytesMax: DATAGRAM_BYTES_MAX }
 
 /** Adds the length prefix to a datagram. */
-export function frameOf(datagram: Uint8Array): Uint8Array {
+export function encodeFrame(datagram: Uint8Array): Uint8Array {
   const length = Math.min(datagram.length, DATAGRAM_BYTES_MAX)
   const frame = new Uint8Array(LENGTH_BYTES + length)
   frame[0] = length >> 8
@@ -29,7 +29,7 @@ export function frameOf(datagram: Uint8Array): Uint8Array {
  * @yields each datagram, as a view into a larger private buffer
  * @throws INVALID_ARGUMENT if a datagram is too long
  */
-export async function* unframed(
+export async function* readFrames(
   source: AsyncIterable<Uint8Array>,
   { lengthBytes, bytesMax }: FrameLimits = UDP_LIMITS,
 ): AsyncGenerator<Buffer> {

@@ -7,7 +7,7 @@ import { createSocket } from 'node:dgram'
 import type { Socket } from 'node:dgram'
 import { isIPv6 } from 'node:net'
 import type { RemoteConnection } from '../ports.ts'
-import { frameOf, unframed } from './datagram-frame.ts'
+import { encodeFrame, readFrames } from './datagram-frame.ts'
 import type { SocketAddress } from './dial.ts'
 
 /** The link from one client to one task. */
@@ -108,7 +108,7 @@ export class StreamLink implements DatagramLink {
       this.#connection = connection
       if (this.#closed) this.close()
       void this.#write()
-      for await (const datagram of unframed(connection.source)) this.#events.onDatagram(datagram)
+      for await (const datagram of readFrames(connection.source)) this.#events.onDatagram(datagram)
     } catch {
       // The cause does not matter for datagrams. The end of the link is reported below.
     }
@@ -123,7 +123,7 @@ export class StreamLink implements DatagramLink {
       for (;;) {
         const datagram = this.#pending.shift()
         if (datagram === undefined) break
-        await connection.write(frameOf(datagram))
+        await connection.write(encodeFrame(datagram))
       }
     } catch {
       // The reader usually sees the same failure. This covers a stream that breaks in one

@@ -10,10 +10,10 @@ import type { Backend, RemoteConnection, RemoteDialer } from '../ports.ts'
 import { abortReason } from './abort-reason.ts'
 import { DirectSocket } from './direct-socket.ts'
 import { KEEP_ALIVE_DELAY_MS } from './limits.ts'
-import { streamOfConnection } from './remote-stream.ts'
+import { toDuplex } from './remote-stream.ts'
 
 /** The timeout and abort signal of a dial. */
-interface DialBounds {
+interface DialLimits {
   readonly clock: Clock
   readonly timeoutMs: number
   readonly signal: AbortSignal
@@ -65,16 +65,16 @@ export interface DialResources {
 export function dialBackend(
   backend: Backend,
   { dialer, readBuffer }: DialResources,
-  bounds: Omit<DialBounds, 'signal'>,
+  limits: Omit<DialLimits, 'signal'>,
   events: DialEvents<Duplex>,
 ): Dial {
   if (backend.local) {
-    return new LocalDial(new DirectSocket(readBuffer, SOCKET_OPTIONS), backend, bounds, events)
+    return new LocalDial(new DirectSocket(readBuffer, SOCKET_OPTIONS), backend, limits, events)
   }
   const cancelled = new AbortController()
   const dial = async (signal: AbortSignal): Promise<Duplex> =>
-    streamOfConnection(await dialer.dial(backend, { signal }))
-  void bounded({ ...bounds, signal: cancelled.signal }, dial).then(
+    toDuplex(await dialer.dial(backend, { signal }))
+  void withDialTimeout({ ...limits, signal: cancelled.signal }, dial).then(
     (stream) => events.onConnect(stream),
     (error: unknown) => events.onFailure(error),
   )
@@ -89,20 +89,20 @@ export function dialBackend(
 export function dialDatagrams(
   backend: Backend,
   dialer: RemoteDialer,
-  bounds: DialBounds,
+  limits: DialLimits,
 ): Promise<RemoteConnection> {
-  return bounded(bounds, (signal) => dialer.dial(backend, { signal, protocol: 'udp' }))
+  return withDialTimeout(limits, (signal) => dialer.dial(backend, { signal, protocol: 'udp' }))
 }
 
 /**
  * Opens a TCP connection that supports half-close.
  * @throws TIMED_OUT, the signal's reason or the socket's error
  */
-export function dialLocal(address: SocketAddress, bounds: DialBounds): Promise<Socket> {
-  const { signal } = bounds
+export function dialLocal(address: SocketAddress, limits: DialLimits): Promise<Socket> {
+  const { signal } = limits
   return new Promise((resolve, reject) => {
     const onAbort = (): void => dial.cancel(abortReason(signal))
-    const dial = new LocalDial(new Socket(SOCKET_OPTIONS), address, bounds, {
+    const dial = new LocalDial(new Socket(SOCKET_OPTIONS), address, limits, {
       onConnect(socket) {
         signal.removeEventListener('abort', onAbort)
         resolve(socket)
@@ -118,7 +118,7 @@ export function dialLocal(address: SocketAddress, bounds: DialBounds): Promise<S
 }
 
 /** Whether a failed dial is the backend's fault. */
-export function blamesBackend(error: unknown): boolean {
+export function isBackendFailure(error: unknown): boolean {
   return !(error instanceof Error && 'code' in error && LOCAL_RESOURCE_ERRORS.has(error.code))
 }
 
@@ -132,7 +132,7 @@ class LocalDial implements Dial {
   constructor(
     socket: Socket,
     { address, port }: SocketAddress,
-    { clock, timeoutMs }: Omit<DialBounds, 'signal'>,
+    { clock, timeoutMs }: Omit<DialLimits, 'signal'>,
     events: DialEvents<Socket>,
   ) {
     this.#events = events
@@ -161,8 +161,8 @@ class LocalDial implements Dial {
   }
 }
 
-async function bounded<T>(
-  { clock, timeoutMs, signal }: DialBounds,
+async function withDialTimeout<T>(
+  { clock, timeoutMs, signal }: DialLimits,
   dial: (signal: AbortSignal) => Promise<T>,
 ): Promise<T> {
   using limit = deadline(clock, timeoutMs, 'dial', signal)

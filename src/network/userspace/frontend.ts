@@ -17,7 +17,7 @@ export interface Frontend {
   /** Binds the port if necessary. Resolves to an error message, or undefined on success. */
   listen(): Promise<string | undefined>
   /** Stops accepting connections but keeps the open ones. */
-  refuseNew(): void
+  stopAccepting(): void
   /** Drops everything. The port is free on return, and all handles are closed once it resolves. */
   close(): Promise<void>
 }

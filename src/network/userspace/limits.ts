@@ -9,7 +9,7 @@ export interface UserspaceLimits {
   /**
    * Maximum number of proxied TCP connections on the node. Each holds two sockets and uses 7 KiB
    * when idle, or up to about 256 KiB of buffers. At the limit, new clients are reset. A low open
-   * file limit reduces it; see {@link connectionsMaxFor}.
+   * file limit reduces it; see {@link connectionLimitFor}.
    */
   readonly connectionsMax: number
   /** Timeout for dialling one backend before trying the next. */
@@ -17,7 +17,7 @@ export interface UserspaceLimits {
   /** Maximum number of backends to try before resetting the client. */
   readonly dialTriesMax: number
   /** How long a backend that could not be dialled is avoided while others exist. */
-  readonly benchMs: number
+  readonly cooldownMs: number
   /** How long a client has to read the rest of a response after its backend is removed. */
   readonly flushMs: number
   /** A UDP session expires after this long without a datagram in either direction. */
@@ -33,7 +33,7 @@ export const USERSPACE_LIMITS: UserspaceLimits = {
   connectionsMax: 16_384,
   dialTimeoutMs: 3_000,
   dialTriesMax: 8,
-  benchMs: 2_000,
+  cooldownMs: 2_000,
   flushMs: 10_000,
   udpIdleMs: 90_000,
   udpSessionsMax: 4_096,
@@ -45,17 +45,17 @@ const FILES_RESERVED = 2_048
 const SOCKETS_PER_CONNECTION = 2
 
 /**
- * Returns the connection limit for a process that may open `filesMax` files. A flood of clients
+ * Returns the connection limit for a process that may open `fileLimit` files. A flood of clients
  * must not starve the log, the store or the mesh of descriptors.
  */
-export function connectionsMaxFor(filesMax: number): number {
-  const reserved = Math.min(FILES_RESERVED, filesMax / 2)
-  const affordable = Math.floor((filesMax - reserved) / SOCKETS_PER_CONNECTION)
+export function connectionLimitFor(fileLimit: number): number {
+  const reserved = Math.min(FILES_RESERVED, fileLimit / 2)
+  const affordable = Math.floor((fileLimit - reserved) / SOCKETS_PER_CONNECTION)
   return Math.min(USERSPACE_LIMITS.connectionsMax, affordable)
 }
 
 /** Returns this process's open file limit, or `Infinity` if it is unknown. */
-export function openFilesMax(): number {
+export function openFileLimit(): number {
   let text: string
   try {
     text = readFileSync('/proc/self/limits', 'utf8')
@@ -72,8 +72,8 @@ export const KEEP_ALIVE_DELAY_MS = 60_000
 /** Counts connections against a limit that all virtual servers share. */
 export class ConnectionBudget {
   readonly #max: number
-  #taken = 0
-  #onNone: (() => void) | undefined
+  #inUse = 0
+  #onIdle: (() => void) | undefined
 
   constructor(max: number) {
     this.#max = max
@@ -81,26 +81,26 @@ export class ConnectionBudget {
 
   /** Number of open connections. */
   get taken(): number {
-    return this.#taken
+    return this.#inUse
   }
 
   /** Reserves a connection. Returns false if the limit has been reached. */
   take(): boolean {
-    if (this.#taken >= this.#max) return false
-    this.#taken += 1
+    if (this.#inUse >= this.#max) return false
+    this.#inUse += 1
     return true
   }
 
   release(): void {
-    this.#taken -= 1
-    if (this.#taken === 0) this.#onNone?.()
+    this.#inUse -= 1
+    if (this.#inUse === 0) this.#onIdle?.()
   }
 
   /** Resolves once no connections are open. */
-  untilNone(): Promise<void> {
+  untilIdle(): Promise<void> {
     return new Promise((resolve) => {
-      if (this.#taken === 0) resolve()
-      else this.#onNone = resolve
+      if (this.#inUse === 0) resolve()
+      else this.#onIdle = resolve
     })
   }
 }

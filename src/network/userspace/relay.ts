@@ -54,8 +54,8 @@ export function relay(
 ): Promise<void> {
   const { signal } = options
   return new Promise((resolve) => {
-    const onAbort = (): void => carrier.drop(abortReason(signal))
-    const carrier = new Relay(client, backend, options, () => {
+    const onAbort = (): void => instance.drop(abortReason(signal))
+    const instance = new Relay(client, backend, options, () => {
       signal.removeEventListener('abort', onAbort)
       resolve()
     })
@@ -70,7 +70,7 @@ export class Relay {
   readonly #backend: Duplex
   readonly #options: RelayOptions
   readonly #onDone: () => void
-  #open = 2
+  #openSides = 2
   /** The side that was closed after finishing in both directions. */
   #completed: Duplex | undefined
   #flushTimer: Timer | undefined
@@ -87,7 +87,7 @@ export class Relay {
   /** Drops the backend. */
   drop(reason: Error): void {
     const client = this.#client
-    if (this.#open === 0 || this.#flushTimer !== undefined) return
+    if (this.#openSides === 0 || this.#flushTimer !== undefined) return
     if (!this.#backend.readableEnded) {
       resetStream(client, reason)
       this.#backend.destroy()
@@ -111,16 +111,16 @@ export class Relay {
       from.resume()
     }
     /** Forwards a chunk and returns whether `from` may keep reading. */
-    const take = (chunk: Uint8Array): boolean => {
+    const forwardChunk = (chunk: Uint8Array): boolean => {
       if (to.destroyed) return false
       if (to.write(chunk)) return true
       to.once('drain', resume)
       return false
     }
-    if (from instanceof DirectSocket) from.readInto(take)
+    if (from instanceof DirectSocket) from.readInto(forwardChunk)
     else {
       from.on('data', (chunk: Uint8Array) => {
-        if (!take(chunk)) from.pause()
+        if (!forwardChunk(chunk)) from.pause()
       })
     }
     from.once('end', () => this.#onEnd(to))
@@ -140,11 +140,11 @@ export class Relay {
   }
 
   #onClosed(side: Duplex, other: Duplex): void {
-    this.#open -= 1
+    this.#openSides -= 1
     const isFlushed = side.writableFinished || side === this.#completed
     const isComplete = side.readableEnded && (isFlushed || this.#flushTimer !== undefined)
     if (!isComplete) resetStream(other, new Error('the other side closed unexpectedly'))
-    if (this.#open > 0) return
+    if (this.#openSides > 0) return
     this.#flushTimer?.cancel()
     this.#onDone()
   }

@@ -13,19 +13,19 @@ import type { RemoteConnection } from '../ports.ts'
  * it has removed them. So the stream never raises an unhandled `error` event: it closes, and the
  * reason reaches any listener, reader or writer, and stays in `errored`.
  */
-export function streamOfConnection(connection: RemoteConnection): Duplex {
+export function toDuplex(connection: RemoteConnection): Duplex {
   const chunks = connection.source[Symbol.asyncIterator]()
-  const ended = { here: false, there: false }
+  const ended = { local: false, remote: false }
   const stream = new Duplex({
     allowHalfOpen: true,
     read: () => void pull(),
     write: (chunk: Uint8Array, _encoding, done) => void report(connection.write(chunk), done),
     final(done) {
-      ended.here = true
+      ended.local = true
       void report(connection.end(), done)
     },
     destroy(error, done) {
-      if (!ended.here || !ended.there) connection.abort(error ?? new Error('connection: closed'))
+      if (!ended.local || !ended.remote) connection.abort(error ?? new Error('connection: closed'))
       done(error)
     },
   })
@@ -33,7 +33,7 @@ export function streamOfConnection(connection: RemoteConnection): Duplex {
   async function pull(): Promise<void> {
     try {
       const next = await chunks.next()
-      ended.there = next.done === true
+      ended.remote = next.done === true
       stream.push(next.done === true ? null : next.value)
     } catch (error) {
       stream.destroy(asError(error))
@@ -42,10 +42,10 @@ export function streamOfConnection(connection: RemoteConnection): Duplex {
   return stream
 }
 
-/** Reports the outcome of `work` through a Node-style callback. */
-async function report(work: Promise<void>, done: (error?: Error) => void): Promise<void> {
+/** Reports the outcome of `promise` through a Node-style callback. */
+async function report(promise: Promise<void>, done: (error?: Error) => void): Promise<void> {
   try {
-    await work
+    await promise
   } catch (error) {
     done(asError(error))
     return

@@ -13,7 +13,7 @@ import type { Backend, VirtualServer } from '../ports.ts'
 const WILDCARDS: ReadonlySet<string> = new Set(['0.0.0.0', '::'])
 
 /** Indexes which servers listen on each port and which servers dial it. */
-export class SelfDials {
+export class SelfDialDetector {
   /** The servers listening on each protocol and port, by ID. */
   readonly #listening = new Map<string, Map<string, VirtualServer>>()
   /** The IDs of the servers that have a local backend on each protocol and port. */
@@ -23,23 +23,25 @@ export class SelfDials {
   replace(before: VirtualServer | undefined, after: VirtualServer | undefined): string[] {
     if (before !== undefined) {
       const { id } = before
-      withdraw(this.#listening, portText(before, before.port), (servers) => servers.delete(id))
+      removeFromIndex(this.#listening, portKey(before, before.port), (servers) =>
+        servers.delete(id),
+      )
       for (const port of localPorts(before)) {
-        withdraw(this.#dialling, portText(before, port), (ids) => ids.delete(id))
+        removeFromIndex(this.#dialling, portKey(before, port), (ids) => ids.delete(id))
       }
     }
     if (after !== undefined) this.#add(after)
     const isMoved = before?.port !== after?.port || before?.address !== after?.address
     if (!isMoved) return []
     return [before, after].flatMap((server) =>
-      server === undefined ? [] : [...(this.#dialling.get(portText(server, server.port)) ?? [])],
+      server === undefined ? [] : [...(this.#dialling.get(portKey(server, server.port)) ?? [])],
     )
   }
 
   /** Whether dialling a backend of `server` would reach a published port of this node. */
   reaches({ protocol }: VirtualServer, backend: Backend): boolean {
     if (!backend.local) return false
-    const existing = this.#listening.get(portText({ protocol }, backend.port))?.values() ?? []
+    const existing = this.#listening.get(portKey({ protocol }, backend.port))?.values() ?? []
     return [...existing].some(({ address }) =>
       WILDCARDS.has(address) ? isOwnAddress(backend.address) : address === backend.address,
     )
@@ -47,12 +49,12 @@ export class SelfDials {
 
   #add(server: VirtualServer): void {
     const { id } = server
-    const listening = portText(server, server.port)
+    const listening = portKey(server, server.port)
     const existing = this.#listening.get(listening)
     if (existing === undefined) this.#listening.set(listening, new Map([[id, server]]))
     else existing.set(id, server)
     for (const port of localPorts(server)) {
-      const dialling = portText(server, port)
+      const dialling = portKey(server, port)
       const ids = this.#dialling.get(dialling)
       if (ids === undefined) this.#dialling.set(dialling, new Set([id]))
       else ids.add(id)
@@ -60,7 +62,7 @@ export class SelfDials {
   }
 }
 
-function withdraw<T extends { readonly size: number }>(
+function removeFromIndex<T extends { readonly size: number }>(
   index: Map<string, T>,
   key: string,
   remove: (entries: T) => void,
@@ -75,7 +77,7 @@ function localPorts({ backends }: VirtualServer): Set<number> {
   return new Set(backends.flatMap(({ local, port }) => (local ? [port] : [])))
 }
 
-function portText({ protocol }: Pick<VirtualServer, 'protocol'>, port: number): string {
+function portKey({ protocol }: Pick<VirtualServer, 'protocol'>, port: number): string {
   return `${protocol} ${port}`
 }
 

@@ -12,7 +12,7 @@ import {
   TestBackend,
   freePort,
   pause,
-  stalled,
+  untilStalled,
   virtualServer,
 } from '../conformance/conformance-peers.ts'
 import { UserspaceBalancer } from './balancer.ts'
@@ -21,7 +21,7 @@ import { UserspaceBalancer } from './balancer.ts'
 const BULK_BYTES = 16 * 1_024 * 1_024
 
 /** Publishes a port in front of one replica that runs `onClient`. */
-async function published(
+async function publishReplica(
   t: ExecutionContext,
   onClient: (socket: Socket) => void,
 ): Promise<{ readonly port: number; readonly balancer: UserspaceBalancer }> {
@@ -63,7 +63,7 @@ async function readAll(socket: Socket, expected: number): Promise<[count: number
 
 test('responses buffered for slow clients are not mixed up', async (t) => {
   let responded = 0
-  const { port } = await published(t, (socket) => {
+  const { port } = await publishReplica(t, (socket) => {
     socket.once('data', (letter: Buffer) => {
       socket.end(Buffer.alloc(BULK_BYTES, letter[0]))
       responded += 1
@@ -77,20 +77,20 @@ test('responses buffered for slow clients are not mixed up', async (t) => {
   const read = await Promise.all(
     clients.map((socket, index) => readAll(socket, letters[index] ?? 0)),
   )
-  for (const answer of read) t.deepEqual(answer, [BULK_BYTES, 0])
+  for (const result of read) t.deepEqual(result, [BULK_BYTES, 0])
   for (const socket of clients) socket.end()
 })
 
 test('a client that half-closes first gets the full response and a clean close', async (t) => {
   let sent = 0
-  const { port, balancer } = await published(t, (socket) => {
+  const { port, balancer } = await publishReplica(t, (socket) => {
     socket.resume().on('end', () => {
       socket.end(Buffer.alloc(BULK_BYTES, 'z'))
       sent += 1
     })
   })
   const socket = await client(port)
-  socket.end('please')
+  socket.end('request')
   await until(() => sent === 1, 'the replica has seen the half-close')
   await pause(100)
   t.deepEqual(await readAll(socket, 'z'.charCodeAt(0)), [BULK_BYTES, 0])
@@ -99,8 +99,8 @@ test('a client that half-closes first gets the full response and a clean close',
 
 test('a replica that half-closes first gets the rest of the client’s data and a clean close', async (t) => {
   const received = Promise.withResolvers<[number, number]>()
-  const { port, balancer } = await published(t, (socket) => {
-    socket.end('enough')
+  const { port, balancer } = await publishReplica(t, (socket) => {
+    socket.end('response')
     received.resolve(pause(200).then(() => readAll(socket, 'y'.charCodeAt(0))))
   })
   const socket = await client(port)
@@ -113,7 +113,7 @@ test('a replica that half-closes first gets the rest of the client’s data and 
 test('a reset from the client is propagated to the replica, and vice versa', async (t) => {
   const ends: string[] = []
   const sockets: Socket[] = []
-  const { port, balancer } = await published(t, (socket) => {
+  const { port, balancer } = await publishReplica(t, (socket) => {
     sockets.push(socket)
     socket.on('error', (error) => ends.push(error.message)).on('end', () => ends.push('clean'))
     socket.resume().write('hello')
@@ -134,7 +134,7 @@ test('a reset from the client is propagated to the replica, and vice versa', asy
 
 test('a replica that does not read applies backpressure, and later gets every byte', async (t) => {
   const sockets: Socket[] = []
-  const { port } = await published(t, (socket) => sockets.push(socket.pause()))
+  const { port } = await publishReplica(t, (socket) => sockets.push(socket.pause()))
   const socket = await client(port)
   const chunk = Buffer.alloc(65_536, 'x')
   let written = 0
@@ -143,8 +143,8 @@ test('a replica that does not read applies backpressure, and later gets every by
   }
   socket.on('drain', push)
   push()
-  const held = await stalled(() => socket.bytesWritten)
-  t.true(held < 2 * BULK_BYTES)
+  const stalledBytes = await untilStalled(() => socket.bytesWritten)
+  t.true(stalledBytes < 2 * BULK_BYTES)
   const replica = sockets[0]
   if (replica === undefined) return t.fail()
   let received = 0

@@ -16,7 +16,7 @@ import type { Duplex } from 'node:stream'
 import { errorText } from '../../base/errors.ts'
 import type { VirtualServer } from '../ports.ts'
 import type { BackendSet, Slot, SlotUser } from './backend-set.ts'
-import { blamesBackend, dialBackend } from './dial.ts'
+import { isBackendFailure, dialBackend } from './dial.ts'
 import type { Dial } from './dial.ts'
 import type { FrontendContext } from './frontend.ts'
 import { proxyHeader } from './proxy-protocol.ts'
@@ -115,7 +115,7 @@ export class TcpConnection implements SlotUser {
 
   #onDialFailed(slot: Slot, error: unknown): void {
     this.#dial = undefined
-    if (this.#dropped === undefined && blamesBackend(error)) this.#backends.bench(slot)
+    if (this.#dropped === undefined && isBackendFailure(error)) this.#backends.bench(slot)
     const { log } = this.#context
     log.debug({ task: slot.backend.taskId, reason: errorText(error) }, 'could not reach backend')
     this.#tryAnother(slot)

@@ -39,7 +39,7 @@ export class TcpFrontend implements Frontend {
     this.#server = server
     this.#context = context
     const { scheduling, limits } = context
-    this.#backends = new BackendSet(context, { scheduling, benchMs: limits.benchMs })
+    this.#backends = new BackendSet(context, { scheduling, cooldownMs: limits.cooldownMs })
     this.#backends.update(server)
   }
 
@@ -56,7 +56,7 @@ export class TcpFrontend implements Frontend {
     return this.#binding
   }
 
-  refuseNew(): void {
+  stopAccepting(): void {
     this.#listener?.close()
   }
 

@@ -1,8 +1,8 @@
 /**
  * One published UDP port. Each client address and port has a session with its own link to one
  * backend, so that replies can be routed back. A session ends when it is idle, when its backend is
- * dropped, or when the backend refuses a datagram. In the last case the backend is benched and the
- * next datagram goes elsewhere.
+ * dropped, or when the backend refuses a datagram. In the last case the backend is avoided briefly
+ * and the next datagram goes elsewhere.
  *
  * Known weakness: on a wildcard address with several interfaces, the kernel chooses the source
  * address of replies.
@@ -37,7 +37,7 @@ export class UdpFrontend implements Frontend {
     this.#server = server
     this.#context = context
     const { scheduling, limits } = context
-    this.#backends = new BackendSet(context, { scheduling, benchMs: limits.benchMs })
+    this.#backends = new BackendSet(context, { scheduling, cooldownMs: limits.cooldownMs })
     this.update(server)
   }
 
@@ -56,7 +56,7 @@ export class UdpFrontend implements Frontend {
   }
 
   /** Does nothing. UDP flows have no end to wait for, so they continue until `close`. */
-  refuseNew(): void {}
+  stopAccepting(): void {}
 
   async close(): Promise<void> {
     this.#closed = true
@@ -106,10 +106,10 @@ export class UdpFrontend implements Frontend {
     const { limits } = this.#context
     if (this.#sessions.size >= limits.udpSessionsMax) this.#sessions.values().next().value?.close()
     const session = new UdpSession(slot, this.#context, {
-      onAnswer: (answer) => {
+      onReply: (reply) => {
         this.#touch(key, session)
         // A client that has gone away is not an error, and other failures surface on the socket.
-        if (!this.#closed) sendDatagram(socket, answer, client, () => {})
+        if (!this.#closed) sendDatagram(socket, reply, client, () => {})
       },
       onClose: (failed) => {
         if (failed) this.#backends.bench(slot)
@@ -134,8 +134,8 @@ export class UdpFrontend implements Frontend {
     const oldest = this.#sessions.values().next().value
     if (oldest === undefined) return
     const { clock, limits } = this.#context
-    const dueMs = oldest.usedMs + limits.udpIdleMs - clock.monotonicMs()
-    this.#sweep = clock.after(Math.max(1, dueMs), () => {
+    const delayMs = oldest.usedMs + limits.udpIdleMs - clock.monotonicMs()
+    this.#sweep = clock.after(Math.max(1, delayMs), () => {
       this.#sweep = undefined
       this.#closeIdle()
       this.#scheduleSweep()
@@ -152,7 +152,7 @@ export class UdpFrontend implements Frontend {
 }
 
 interface UdpSessionEvents {
-  onAnswer(datagram: Uint8Array): void
+  onReply(datagram: Uint8Array): void
   /** `failed` is true if the backend refused a datagram or is unreachable. */
   onClose(failed: boolean): void
 }
@@ -162,7 +162,7 @@ class UdpSession {
   /** Monotonic time of the last datagram in either direction. */
   usedMs = 0
   readonly #slot: Slot
-  readonly #user = new AbortController()
+  readonly #abortController = new AbortController()
   readonly #events: UdpSessionEvents
   readonly #link: DatagramLink
   #closed = false
@@ -171,8 +171,8 @@ class UdpSession {
     this.#slot = slot
     this.#events = events
     this.#link = this.#openLink(context)
-    slot.users.add(this.#user)
-    this.#user.signal.addEventListener('abort', () => this.close(), { once: true })
+    slot.users.add(this.#abortController)
+    this.#abortController.signal.addEventListener('abort', () => this.close(), { once: true })
   }
 
   get closed(): boolean {
@@ -191,20 +191,20 @@ class UdpSession {
     const { backend } = this.#slot
     const pendingMax = limits.udpPendingMax
     const events = {
-      onDatagram: (datagram: Uint8Array) => this.#events.onAnswer(datagram),
+      onDatagram: (datagram: Uint8Array) => this.#events.onReply(datagram),
       onEnd: () => this.#end(true),
     }
     if (backend.local) return new SocketLink(backend, pendingMax, events)
-    const bounds = { clock, signal: this.#user.signal, timeoutMs: limits.dialTimeoutMs }
+    const bounds = { clock, signal: this.#abortController.signal, timeoutMs: limits.dialTimeoutMs }
     return new StreamLink(dialDatagrams(backend, dialer, bounds), pendingMax, events)
   }
 
   #end(failed: boolean): void {
     if (this.#closed) return
     this.#closed = true
-    this.#slot.users.delete(this.#user)
+    this.#slot.users.delete(this.#abortController)
     this.#link.close()
-    this.#user.abort(new Error('datagrams: session closed'))
+    this.#abortController.abort(new Error('datagrams: session closed'))
     this.#events.onClose(failed)
   }
 }

@@ -17,7 +17,7 @@ import {
   LOOPBACK_STAGE_6,
   TestBackend,
   TestClient,
-  ask,
+  requestOnce,
   countResponses,
   toConnection,
   freePort,
@@ -30,7 +30,7 @@ import { BackendSet } from './backend-set.ts'
 import { UserspaceBalancer } from './balancer.ts'
 import type { UserspaceOptions } from './balancer.ts'
 import { dialLocal } from './dial.ts'
-import { USERSPACE_LIMITS, connectionsMaxFor, openFilesMax } from './limits.ts'
+import { USERSPACE_LIMITS, connectionLimitFor, openFileLimit } from './limits.ts'
 import { proxyHeader } from './proxy-protocol.ts'
 import { relay, resetSocket } from './relay.ts'
 
@@ -62,7 +62,7 @@ function backendNamed(taskId: string, weight = 1): Backend {
 function newSet(scheduling: 'round-robin' | 'least-connections'): BackendSet {
   return new BackendSet(
     { clock: systemClock, random: seededRandom(7) },
-    { scheduling, benchMs: 50 },
+    { scheduling, cooldownMs: 50 },
   )
 }
 
@@ -89,16 +89,16 @@ test('least connections picks the least loaded backend', (t) => {
   t.is(pickMany(set, 3), other.repeat(3))
 })
 
-test('a benched backend is avoided unless it is the last one', (t) => {
+test('a backend in cooldown is avoided unless it is the last one', (t) => {
   const set = newSet('round-robin')
   set.update({ backends: [backendNamed('a'), backendNamed('b')] })
-  const benched = set.pick(new Set(), CLIENT)
-  if (benched === undefined) return t.fail()
-  set.bench(benched)
-  const other = benched.backend.taskId === 'a' ? 'b' : 'a'
+  const failed = set.pick(new Set(), CLIENT)
+  if (failed === undefined) return t.fail()
+  set.bench(failed)
+  const other = failed.backend.taskId === 'a' ? 'b' : 'a'
   t.is(pickMany(set, 3), other.repeat(3))
-  set.update({ backends: [benched.backend] })
-  t.is(pickMany(set, 2), benched.backend.taskId.repeat(2))
+  set.update({ backends: [failed.backend] })
+  t.is(pickMany(set, 2), failed.backend.taskId.repeat(2))
   return undefined
 })
 
@@ -106,30 +106,30 @@ test('with affinity, a client has one fallback replica and later returns to its 
   const set = newSet('round-robin')
   const backends = ['a', 'b', 'c', 'd'].map((name) => backendNamed(name))
   set.update({ backends, scheduler: 'mh' })
-  const own = set.pick(new Set(), CLIENT)
-  if (own === undefined) return t.fail()
-  const next = set.pick(new Set([own.key]), CLIENT)
-  t.not(next?.key, own.key)
-  set.bench(own)
+  const preferred = set.pick(new Set(), CLIENT)
+  if (preferred === undefined) return t.fail()
+  const next = set.pick(new Set([preferred.key]), CLIENT)
+  t.not(next?.key, preferred.key)
+  set.bench(preferred)
   t.is(pickMany(set, 3), (next?.backend.taskId ?? '').repeat(3))
   set.update({
-    backends: backends.filter(({ taskId }) => taskId !== own.backend.taskId),
+    backends: backends.filter(({ taskId }) => taskId !== preferred.backend.taskId),
     scheduler: 'mh',
   })
   const others = pickMany(set, 1)
   set.update({ backends: backends.toReversed(), scheduler: 'mh' })
   t.is(
     pickMany(set, 2),
-    own.backend.taskId.repeat(2),
+    preferred.backend.taskId.repeat(2),
     'the choice does not depend on the order of the backends',
   )
-  t.not(others, own.backend.taskId)
+  t.not(others, preferred.backend.taskId)
   return undefined
 })
 
 test('a dead replica is skipped even before it is removed', async (t) => {
   const peers = await Promise.all(['a', 'b', 'c'].map((name) => TestBackend.start(name)))
-  const balancer = createBalancer({ benchMs: 60_000 })
+  const balancer = createBalancer({ cooldownMs: 60_000 })
   t.teardown(async () => {
     await balancer.close()
     for (const peer of peers) peer.stop()
@@ -157,14 +157,14 @@ test('a client is reset when every replica refuses, after a bounded number of tr
   const names = Array.from({ length: 5 }, (_, index) => `dead${index}`)
   const backends = names.map((name) => ({ ...backendNamed(name), nodeId: 'far', local: false }))
   await balancer.apply([virtualServer(port, backends)])
-  await t.throwsAsync(ask(port))
+  await t.throwsAsync(requestOnce(port))
   t.is(new Set(tried).size, 3)
   t.is(tried.length, 3)
   await until(() => balancer.connections === 0, 'no connections remain')
 })
 
 /** Starts a relay between two in-memory streams and returns their outer ends. */
-function relayed(flushMs: number): {
+function startRelay(flushMs: number): {
   readonly client: Duplex
   readonly backend: Duplex
   readonly drop: AbortController
@@ -180,7 +180,7 @@ function relayed(flushMs: number): {
 }
 
 test('a complete response is delivered even if the replica is dropped', async (t) => {
-  const { client, backend, drop, done } = relayed(10_000)
+  const { client, backend, drop, done } = startRelay(10_000)
   backend.end(Buffer.alloc(1_500))
   await until(() => client.readableLength > 0, 'the client has data to read')
   await pause(20)
@@ -194,7 +194,7 @@ test('a complete response is delivered even if the replica is dropped', async (t
 })
 
 test('an incomplete response is aborted when the replica is dropped', async (t) => {
-  const { client, backend, drop, done } = relayed(10_000)
+  const { client, backend, drop, done } = startRelay(10_000)
   backend.write(Buffer.alloc(100))
   await until(() => client.readableLength > 0, 'the client has data to read')
   drop.abort()
@@ -203,7 +203,7 @@ test('an incomplete response is aborted when the replica is dropped', async (t) 
 })
 
 test('a client that does not read the final response of a dropped replica is cut off', async (t) => {
-  const { client, backend, drop, done } = relayed(50)
+  const { client, backend, drop, done } = startRelay(50)
   backend.end(Buffer.alloc(3_000))
   client.on('data', () => client.pause())
   await pause(20)
@@ -223,11 +223,11 @@ test('at the connection limit, a new client is reset and existing ones stay', as
   await balancer.apply([virtualServer(port, [peer.backend()])])
   const clients = [await TestClient.open(port), await TestClient.open(port)]
   for (const client of clients) t.is(await client.ask(), 'a')
-  await t.throwsAsync(ask(port))
+  await t.throwsAsync(requestOnce(port))
   for (const client of clients) t.is(await client.ask(), 'a')
   clients[0]?.socket.destroy()
   await until(() => balancer.connections === 1, 'a connection slot is free')
-  t.is(await ask(port), 'a')
+  t.is(await requestOnce(port), 'a')
 })
 
 test('draining lets connections finish and counts those that do not', async (t) => {
@@ -249,7 +249,7 @@ test('draining lets connections finish and counts those that do not', async (t) 
   const [first, second] = [await TestClient.open(port), await TestClient.open(port)]
   t.deepEqual([await first.ask(), await second.ask()], ['a', 'a'])
   const draining = balancer.drain(limitMs)
-  await t.throwsAsync(ask(port), undefined, 'new connections are refused')
+  await t.throwsAsync(requestOnce(port), undefined, 'new connections are refused')
   t.is(await first.ask(), 'a', 'an existing connection still works')
   first.socket.end()
   await until(() => balancer.connections === 1, 'the first connection has ended')
@@ -272,7 +272,7 @@ test('a published port is never its own backend', async (t) => {
   const failures = await balancer.apply([server])
   t.is(failures.length, 1)
   t.regex(failures[0]?.message ?? '', /is a published port of this node/)
-  await t.throwsAsync(ask(port))
+  await t.throwsAsync(requestOnce(port))
 })
 
 test('an idle UDP session expires', async (t) => {
@@ -326,8 +326,8 @@ test('remote replicas share the load with local ones, and are dropped the same w
   const port = await freePort()
   const backends = peers.map((peer) => ({ ...peer.backend(), local: peer.name === 'near' }))
   await balancer.apply([virtualServer(port, backends)])
-  const answers = await countResponses(port, 10)
-  t.deepEqual([answers.get('near'), answers.get('far')], [5, 5])
+  const counts = await countResponses(port, 10)
+  t.deepEqual([counts.get('near'), counts.get('far')], [5, 5])
   const clients = [await TestClient.open(port), await TestClient.open(port)]
   const names = await Promise.all(clients.map((client) => client.ask()))
   await balancer.apply([virtualServer(port, backends.slice(0, 1))])
@@ -351,21 +351,21 @@ test('a reset always closes the socket, even while a shutdown is pending', async
   }
   t.true(await dropped(() => {}))
   t.true(await dropped((socket) => socket.end()))
-  t.true(await dropped((socket) => socket.end('last words')))
-  t.true(await dropped((socket) => socket.write('words')))
+  t.true(await dropped((socket) => socket.end('final data')))
+  t.true(await dropped((socket) => socket.write('data')))
 })
 
-test('proxied connections leave open files to the rest of the daemon', (t) => {
+test('the connection limit reserves file descriptors for the rest of the daemon', (t) => {
   const { connectionsMax } = USERSPACE_LIMITS
-  t.is(connectionsMaxFor(1_048_576), connectionsMax)
-  t.is(connectionsMaxFor(Infinity), connectionsMax)
-  t.is(connectionsMaxFor(20_000), 8_976)
-  t.is(connectionsMaxFor(1_024), 256)
+  t.is(connectionLimitFor(1_048_576), connectionsMax)
+  t.is(connectionLimitFor(Infinity), connectionsMax)
+  t.is(connectionLimitFor(20_000), 8_976)
+  t.is(connectionLimitFor(1_024), 256)
 })
 
 test('the open file limit matches that of the process', (t) => {
   const soft = execFileSync('sh', ['-c', 'ulimit -n'], { encoding: 'utf8' }).trim()
-  t.is(openFilesMax(), soft === 'unlimited' ? Infinity : Number(soft))
+  t.is(openFileLimit(), soft === 'unlimited' ? Infinity : Number(soft))
 })
 
 /**
@@ -406,7 +406,7 @@ test('with the PROXY protocol, a replica receives the client’s address before 
   t.is(Buffer.from(proxyHeader({})).toString('hex'), `${SIGNATURE}20000000`)
 
   const received = Promise.withResolvers<string>()
-  const replica = await TestBackend.start('told', (socket) => {
+  const replica = await TestBackend.start('replica', (socket) => {
     let bytes = Buffer.alloc(0)
     socket.on('data', (chunk: Buffer) => (bytes = Buffer.concat([bytes, chunk])))
     socket.on('end', () => received.resolve(bytes.toString('hex')))

@@ -9,8 +9,8 @@
  */
 import { kernelNames } from '../../host/kernel-names.ts'
 import { toIpv6Range } from '../../store/ipv6.ts'
-import { countRules, digestOf, tableScript } from '../nft/table-rules.ts'
-import type { RuledTable, TableRules } from '../nft/table-rules.ts'
+import { countRules, rulesDigest, tableScript } from '../nft/table-rules.ts'
+import type { ManagedTable, TableRules } from '../nft/table-rules.ts'
 import type { PlanePeer, DesiredPlane } from '../plane/desired-plane.ts'
 import { wireguardAddress, innerVxlanId } from './layout.ts'
 
@@ -19,7 +19,7 @@ const NETWORK_ID = '@th,96,24'
 const SENDER_MAC = '@th,176,48'
 
 /** Returns a node's WireGuard table. */
-export function wireguardTable(nodeId: string): RuledTable {
+export function wireguardTable(nodeId: string): ManagedTable {
   return { family: 'inet', name: `${kernelNames(nodeId).table}_wg` }
 }
 
@@ -55,7 +55,7 @@ export function wireguardRules(desired: DesiredPlane): TableRules & { readonly s
 `
   const rules = {
     table: wireguardTable(desired.nodeId),
-    versionSet: `version_${digestOf(text)}`,
+    versionSet: `version_${rulesDigest(text)}`,
     ruleCount: countRules(text),
   }
   return { ...rules, script: tableScript(rules, text) }

@@ -2,16 +2,16 @@
  * Determines which nodes are reached over WireGuard. Whenever their link or a key changes, two
  * nodes exchange public keys over the mesh, which authenticates them. A tunnel counts as open once
  * large packets have crossed it in both directions, and stays open while small ones do
- * (`../paths/tunnel-trial.ts`). Otherwise the mesh carries the packets. Each node decides
+ * (`../paths/tunnel-prober.ts`). Otherwise the mesh carries the packets. Each node decides
  * independently and accepts packets on both paths.
  *
  * Metered links get no tunnel, because its handshakes and probes would exceed their entire budget.
  */
 import { errorText, isSwarmError } from '../../base/errors.ts'
 import type { PlanePeer, DesiredPlane, WireguardPeers } from '../plane/desired-plane.ts'
-import type { Echo, EchoAnswer } from '../paths/echo-socket.ts'
+import type { EchoSocket, EchoReply } from '../paths/echo-socket.ts'
 import type { PathComponents } from '../paths/overlay-paths.ts'
-import { TunnelTrial } from '../paths/tunnel-trial.ts'
+import { TunnelProber } from '../paths/tunnel-prober.ts'
 import type { Tunnels } from './kernel-tunnels.ts'
 import { wireguardAddress } from './layout.ts'
 
@@ -23,16 +23,16 @@ const KEY = /^[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=$/
 export interface WireguardComponents extends Omit<PathComponents, 'links'> {
   readonly links: Pick<PathComponents['links'], 'linkTo' | 'meteredMs' | 'onChange'>
   /** Calls {@link WireguardPaths.answer} on another node. @throws UNAVAILABLE, … */
-  readonly swapKeys: (nodeId: string, key: string) => Promise<unknown>
+  readonly exchangeKeys: (nodeId: string, key: string) => Promise<unknown>
   /** Called when {@link WireguardPaths.peers} changes. */
   readonly changed: () => void
 }
 
 interface Peer {
   readonly key: string | undefined
-  readonly trial: TunnelTrial
-  /** A key for the inputs of the running trial. When it changes, the trial restarts. */
-  trialKey: string
+  readonly trial: TunnelProber
+  /** A key for the inputs of the running probe. When it changes, probing restarts. */
+  probeKey: string
 }
 
 /** The tunnels to all other nodes. */
@@ -44,8 +44,8 @@ export class WireguardPaths {
   readonly #sentKeys = new Map<string, string>()
   /** The peers' WireGuard addresses, by node ID. */
   #addresses: ReadonlyMap<string, string> = new Map()
-  #own: { readonly key: string; readonly echo: Echo } | undefined
-  #followed: Pick<Tunnels, 'key'> | undefined
+  #own: { readonly key: string; readonly echo: EchoSocket } | undefined
+  #appliedTunnels: Pick<Tunnels, 'key'> | undefined
 
   constructor(components: WireguardComponents) {
     this.#components = components
@@ -67,7 +67,7 @@ export class WireguardPaths {
    * one.
    */
   answer(nodeId: string, key: unknown): string {
-    this.#learn(nodeId, key)
+    this.#recordKey(nodeId, key)
     return this.#keyFor(nodeId)
   }
 
@@ -79,19 +79,19 @@ export class WireguardPaths {
     desired: Pick<DesiredPlane, 'tunnelAddress' | 'peers'>,
     tunnels: Omit<Tunnels, 'inner'> | undefined,
   ): Promise<void> {
-    if (tunnels === this.#followed) return
+    if (tunnels === this.#appliedTunnels) return
     if (tunnels?.key !== this.#own?.key) this.#reset()
     if (tunnels === undefined) return
     const { key } = tunnels
-    const onAnswer = (answer: EchoAnswer): void => this.#onAnswer(answer)
+    const onReply = (reply: EchoReply): void => this.#onReply(reply)
     this.#own ??= {
       key,
-      echo: await this.#components.openEcho(wireguardAddress(desired), onAnswer),
+      echo: await this.#components.openEcho(wireguardAddress(desired), onReply),
     }
-    this.#followed = tunnels
+    this.#appliedTunnels = tunnels
     this.#addresses = new Map(desired.peers.map((peer) => [peer.nodeId, wireguardAddress(peer)]))
     for (const id of this.#peers.keys()) if (!this.#addresses.has(id)) this.#forget(id)
-    for (const peer of desired.peers) this.#maybeStartTrial(peer, tunnels)
+    for (const peer of desired.peers) this.#maybeStartProbing(peer, tunnels)
     this.#exchangeAll()
   }
 
@@ -101,16 +101,16 @@ export class WireguardPaths {
     this.#reset()
   }
 
-  /** Starts a trial once the kernel has the peer's key, and again whenever the path changes. */
-  #maybeStartTrial(
+  /** Starts probing once the kernel has the peer's key, and again whenever the path changes. */
+  #maybeStartProbing(
     { nodeId, underlayAddress }: PlanePeer,
     { peers, mtu }: Omit<Tunnels, 'inner'>,
   ): void {
     const configured = peers.get(nodeId)
     const peer = this.#peers.get(nodeId) ?? this.#add(nodeId, configured?.key, configured?.isOpen)
-    const trialKey = `${underlayAddress} ${mtu}`
-    if (peer.key === undefined || peer.key !== configured?.key || peer.trialKey === trialKey) return
-    peer.trialKey = trialKey
+    const probeKey = `${underlayAddress} ${mtu}`
+    if (peer.key === undefined || peer.key !== configured?.key || peer.probeKey === probeKey) return
+    peer.probeKey = probeKey
     peer.trial.begin(mtu)
   }
 
@@ -119,7 +119,7 @@ export class WireguardPaths {
     for (const id of this.#peers.keys()) this.#forget(id)
     this.#own?.echo.close()
     this.#own = undefined
-    this.#followed = undefined
+    this.#appliedTunnels = undefined
     if (hadPeers) this.#components.changed()
   }
 
@@ -142,8 +142,8 @@ export class WireguardPaths {
     }
     const peer: Peer = {
       key,
-      trial: new TunnelTrial(components, isOpen ? 'all' : 'none'),
-      trialKey: '',
+      trial: new TunnelProber(components, isOpen ? 'all' : 'none'),
+      probeKey: '',
     }
     this.#peers.set(nodeId, peer)
     return peer
@@ -166,12 +166,12 @@ export class WireguardPaths {
    * kernel.
    */
   async #exchangeKeys(nodeId: string, key: string): Promise<void> {
-    const { swapKeys, log } = this.#components
+    const { exchangeKeys, log } = this.#components
     this.#sentKeys.set(nodeId, key)
     try {
-      const theirs = await swapKeys(nodeId, key)
+      const theirs = await exchangeKeys(nodeId, key)
       // A daemon that has just started has no key yet, although its kernel still has the tunnel.
-      if (theirs !== '' || key === '') this.#learn(nodeId, theirs)
+      if (theirs !== '' || key === '') this.#recordKey(nodeId, theirs)
     } catch (error) {
       if (!isSwarmError(error)) throw error
       this.#sentKeys.delete(nodeId)
@@ -179,23 +179,23 @@ export class WireguardPaths {
     }
   }
 
-  #learn(nodeId: string, received: unknown): void {
-    const known = this.#peers.get(nodeId)
+  #recordKey(nodeId: string, received: unknown): void {
+    const existing = this.#peers.get(nodeId)
     const isUsable =
       typeof received === 'string' && KEY.test(received) && this.#keyFor(nodeId) !== ''
     const key = isUsable ? received : undefined
-    if (known === undefined || known.key === key) return
+    if (existing === undefined || existing.key === key) return
     // The kernel identifies peers by key, so accepting a duplicate would hijack another node's
     // tunnel.
     if (key !== undefined && this.#peers.values().some((peer) => peer.key === key)) return
-    known.trial.pause()
+    existing.trial.pause()
     this.#add(nodeId, key)
     this.#components.changed()
   }
 
-  #onAnswer({ from, bytes }: EchoAnswer): void {
-    for (const [nodeId, { trial, trialKey }] of this.#peers) {
-      if (this.#addresses.get(nodeId) === from && trialKey !== '') trial.onAnswer(bytes)
+  #onReply({ from, bytes }: EchoReply): void {
+    for (const [nodeId, { trial, probeKey }] of this.#peers) {
+      if (this.#addresses.get(nodeId) === from && probeKey !== '') trial.onAnswer(bytes)
     }
   }
 }

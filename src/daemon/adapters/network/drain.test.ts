@@ -25,8 +25,8 @@ import {
   pause,
 } from '../../../mesh/testing/swarm.ts'
 import { freePort } from '../../../network/conformance/conformance-peers.ts'
-import { ACKNOWLEDGE_MS_MAX, DrainBarrier } from '../../../network/drain/drain-barrier.ts'
-import { PROGRAMMED_METHOD, ProgrammedServer } from '../../../network/drain/drain-request.ts'
+import { ACK_TIMEOUT_MS, DrainBarrier } from '../../../network/drain/drain-barrier.ts'
+import { PROGRAMMED_METHOD, ProgressServer } from '../../../network/drain/drain-request.ts'
 import { NetworkReconciler } from '../../../network/network.ts'
 import type {
   BalancerFailure,
@@ -132,7 +132,7 @@ function startBalancer(mesh: MeshHost, store: Store, onRequest: () => void) {
   const options = { nodeId, listenAddress: `127.0.47.${nodes}` }
   const network = new NetworkReconciler({ ...components, store, balancer }, options)
   const own = () => network.progress
-  const server = new ProgrammedServer({ ...components, own })
+  const server = new ProgressServer({ ...components, own })
   mesh.handle(PROGRAMMED_METHOD, (body) => {
     onRequest()
     return server.answer(body)
@@ -240,7 +240,7 @@ clusterTest('a task is stopped after a timeout even if a node never acknowledges
   for (const balancer of others) balancer.hold = gate.promise
   const { requestedMs, endedMs } = await stop(id)
   gate.resolve()
-  t.true(endedMs - requestedMs >= ACKNOWLEDGE_MS_MAX, `${endedMs - requestedMs} ms`)
+  t.true(endedMs - requestedMs >= ACK_TIMEOUT_MS, `${endedMs - requestedMs} ms`)
 })
 
 clusterTest('unreachable nodes are not queried and do not delay the stop', async (t) => {

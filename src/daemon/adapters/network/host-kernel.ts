@@ -29,10 +29,10 @@ import type { LoadBalancer, Scheduler } from '../../../network/ports.ts'
 import {
   IPVS_TIMEOUTS_NAME,
   nativeSettings,
-  plainSettings,
+  procSettings,
 } from '../../../network/setting-access.ts'
 import { openEcho } from '../../../network/paths/echo-socket.ts'
-import type { Echo, EchoAnswer } from '../../../network/paths/echo-socket.ts'
+import type { EchoSocket, EchoReply } from '../../../network/paths/echo-socket.ts'
 import { hostRecordFile } from './host-record.ts'
 import { PlaneTaskNetworks } from './plane-task-networks.ts'
 
@@ -114,7 +114,7 @@ export class HostKernel {
   static async probe(components: KernelComponents, options: KernelOptions): Promise<HostKernel> {
     const { log, swarm } = components
     const load = loadNative()
-    const access = load.type === 'absent' ? plainSettings() : nativeSettings(load.native)
+    const access = load.type === 'absent' ? procSettings() : nativeSettings(load.native)
     const settings = new HostSettings(access, hostRecordFile(options.dataDirectory))
     const enableForwarding = async (): Promise<void> => {
       await settings.forward('ipv4')
@@ -148,7 +148,7 @@ export class HostKernel {
   }
 
   /** Opens the echo socket that tests overlay reachability of other nodes. @throws NetlinkError */
-  openEcho(address: string, onAnswer: (answer: EchoAnswer) => void): Promise<Echo> {
+  openEcho(address: string, onAnswer: (answer: EchoReply) => void): Promise<EchoSocket> {
     const { kernel } = this.#parts
     if (kernel !== undefined) return openEcho(kernel.native, { address }, onAnswer)
     throw new SwarmError('FAILED_PRECONDITION', 'overlay: this node balances in userspace')
@@ -181,8 +181,8 @@ export class HostKernel {
   }
 
   /** Returns the ID of the node that may have devices and tables on this host, if any. */
-  claimant(): Promise<string | undefined> {
-    return this.#parts.settings.claimant()
+  claimedNodeId(): Promise<string | undefined> {
+    return this.#parts.settings.claimedNodeId()
   }
 
   /**
@@ -192,7 +192,7 @@ export class HostKernel {
    */
   async leave(): Promise<void> {
     const { kernel, settings } = this.#parts
-    const nodeId = this.#components.swarm.nodeId() || (await settings.claimant())
+    const nodeId = this.#components.swarm.nodeId() || (await settings.claimedNodeId())
     const errors: string[] = []
     const attempt = async (step: () => Promise<unknown>): Promise<void> => {
       try {

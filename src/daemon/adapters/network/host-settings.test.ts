@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { ExecutionContext } from 'ava'
 
-import { HostSettings, memoryRecord } from '../../../network/host-settings.ts'
+import { HostSettings, memoryRecordStore } from '../../../network/host-settings.ts'
 import type { HostRecordStore } from '../../../network/host-settings.ts'
 import { ensureSettings } from '../../../network/plane/settings.ts'
 import { kernelTest } from '../../../network/netlink/testing/sandbox.ts'
@@ -88,12 +88,12 @@ kernelTest(
     await createSettings(sandbox, store).claim('node0001')
     await createSettings(sandbox, store).set(FORWARD, '1')
     const after = createSettings(sandbox, store)
-    t.is(await after.claimant(), 'node0001')
+    t.is(await after.claimedNodeId(), 'node0001')
     t.true(await after.hasChanged(FORWARD))
     t.false(await after.set(FORWARD, '1'))
     await after.restore()
     t.deepEqual(sysctls(sandbox), before)
-    t.is(await after.claimant(), undefined)
+    t.is(await after.claimedNodeId(), undefined)
   },
 )
 
@@ -126,7 +126,7 @@ kernelTest('changes made by someone else in the meantime are kept', async (t, sa
 
 kernelTest('a record from another boot is ignored', async (t, sandbox) => {
   setUpHost(sandbox)
-  const store = memoryRecord()
+  const store = memoryRecordStore()
   const access = nativeSettings(sandbox.native, sandbox.netns)
   const earlierBoot = { ...access, kernel: () => Promise.resolve('another boot') }
   await new HostSettings(earlierBoot, store).set(FORWARD, '1')

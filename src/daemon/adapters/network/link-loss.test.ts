@@ -14,7 +14,7 @@ import type { MeshHost } from '../../../mesh/mesh.ts'
 import { RaftTransport } from '../../../mesh/raft/raft-transport.ts'
 import { FaultyLinks } from '../../../mesh/testing/faulty-links.ts'
 import { connected, failure } from '../../../mesh/testing/swarm.ts'
-import { PacketLane } from '../../../network/carrier/packet-lane.ts'
+import { PacketQueue } from '../../../network/carrier/packet-queue.ts'
 import {
   TestBackend,
   TestClient,
@@ -200,7 +200,7 @@ const packets: Traffic = async (t, { localMesh, remoteMesh, to }) => {
     await received.promise
   })
   const broken = failure(received.promise)
-  const lane = new PacketLane(systemClock, async (closing) => {
+  const lane = new PacketQueue(systemClock, async (closing) => {
     opened += 1
     const stream = await localMesh.openStream(to, 'packets', {}, { signal: closing })
     started.resolve()

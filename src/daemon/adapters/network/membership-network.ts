@@ -14,9 +14,9 @@ import type { Random } from '../../../base/random.ts'
 import type { CarrierComponents, PacketCarrier } from '../../../network/carrier/packet-carrier.ts'
 import { DnsService } from '../../../network/dns/dns-service.ts'
 import type { KnownNames } from '../../../network/dns/responder.ts'
-import { programmedByAll } from '../../../network/drain/progress.ts'
-import type { Programmed } from '../../../network/drain/progress.ts'
-import type { Drained } from '../../../network/servers/drained.ts'
+import { combineProgress } from '../../../network/drain/progress.ts'
+import type { AppliedProgress } from '../../../network/drain/progress.ts'
+import type { DrainResult } from '../../../network/servers/drain-connections.ts'
 import { LayeredBalancer } from '../../../network/layered-balancer.ts'
 import { NetworkReconciler } from '../../../network/network.ts'
 import { toIpv6Address } from '../../../store/ipv6.ts'
@@ -50,7 +50,7 @@ export interface MembershipNetworkComponents {
   readonly links: PathLinks
   /** Opens a stream to another node's {@link MembershipNetwork.accept}. @throws UNAVAILABLE */
   readonly openPackets: CarrierComponents['openStream']
-  readonly swapKeys: WireguardComponents['swapKeys']
+  readonly exchangeKeys: WireguardComponents['exchangeKeys']
   /** Without a keeper, containers cannot resolve names while the daemon is down. */
   readonly keeper?: Keeper | undefined
 }
@@ -152,7 +152,7 @@ export class MembershipNetwork {
   }
 
   /** Accepts another node's WireGuard key and returns ours, or an empty string if we have none. */
-  swapKeys(nodeId: string, key: unknown): string {
+  exchangeKeys(nodeId: string, key: unknown): string {
     return this.#kernel?.wireguard.answer(nodeId, key) ?? ''
   }
 
@@ -174,9 +174,9 @@ export class MembershipNetwork {
   }
 
   /** Tracks the store index up to which the data plane and balancers are fully programmed. */
-  get programmed(): Programmed {
+  get programmed(): AppliedProgress {
     const plane = this.#kernel === undefined ? [] : [this.#kernel.reconciler.progress]
-    return programmedByAll([this.#network.progress, ...plane])
+    return combineProgress([this.#network.progress, ...plane])
   }
 
   /** Returns the swarm's DNS names, or undefined if this node does not serve DNS. */
@@ -197,7 +197,10 @@ export class MembershipNetwork {
    * Stops following the store. With `remove`, it also removes this node's kernel state. Returns the
    * outcome of draining the proxied connections.
    */
-  async stop(options: { readonly remove: boolean; readonly drainMs: number }): Promise<Drained> {
+  async stop(options: {
+    readonly remove: boolean
+    readonly drainMs: number
+  }): Promise<DrainResult> {
     this.#unsubscribe?.()
     await this.#resolverMove.done
     await Promise.all([this.#network.stop(), this.#dns?.close({ permanently: options.remove })])
@@ -245,7 +248,7 @@ async function openKernel(
   components: MembershipNetworkComponents,
   { nodeId }: MembershipNetworkOptions,
 ): Promise<KernelParts | undefined> {
-  const { kernel, store, clock, log, ownTasks, links, swapKeys } = components
+  const { kernel, store, clock, log, ownTasks, links, exchangeKeys } = components
   let plane: Plane | undefined
   try {
     const carrier = kernel.openCarrier(components.openPackets)
@@ -255,7 +258,7 @@ async function openKernel(
     const openEcho = kernel.openEcho.bind(kernel)
     const paths = new OverlayPaths({ clock, log, links, openEcho })
     const changed = (): void => reconciler.note()
-    const wireguard = new WireguardPaths({ clock, log, links, openEcho, swapKeys, changed })
+    const wireguard = new WireguardPaths({ clock, log, links, openEcho, exchangeKeys, changed })
     const reconciler = new PlaneReconciler(
       {
         store,

@@ -1,6 +1,6 @@
 /** Exposes the state of the mesh's links in the terms that `network/` uses. */
 import type { Mesh, RequestOptions } from '../../../mesh/ports.ts'
-import type { DrainPeers } from '../../../network/drain/peer-lanes.ts'
+import type { DrainPeers } from '../../../network/drain/peer-progress.ts'
 import { PROGRAMMED_METHOD } from '../../../network/drain/drain-request.ts'
 import type { PathLinks } from '../../../network/paths/overlay-paths.ts'
 import type { LinkState } from '../../../network/servers/desired-servers.ts'

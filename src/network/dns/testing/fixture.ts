@@ -19,28 +19,33 @@ import {
   writeTo,
 } from '../../../store/testing/fixtures.ts'
 import type { Action, Draft } from '../../../store/transactions/transaction.ts'
-import { frameOf, messagesIn } from '../stream-frames.ts'
+import { encodeFrame, createFrameReader } from '../stream-frames.ts'
 
 export const FRONT = '127.0.0.11'
 export const BOTH = '127.0.0.12'
 export const BACK = '127.0.0.13'
-export const ALONE = '127.0.0.14'
-export const PICKY = '127.0.0.15'
+export const NO_NETWORK = '127.0.0.14'
+export const CUSTOM_DNS = '127.0.0.15'
 
-const service = (id: string, on: readonly string[], mode?: 'dnsrr'): Draft<Service> => ({
+const service = (id: string, networkIds: readonly string[], mode?: 'dnsrr'): Draft<Service> => ({
   ...serviceDraft(id, serviceSpec(id)),
   endpoint: {
     ports: [],
     allocatedFor: 0,
-    networks: on.map((networkId) => ({ networkId, aliases: id === 'web' ? ['shop'] : [] })),
+    networks: networkIds.map((networkId) => ({ networkId, aliases: id === 'web' ? ['shop'] : [] })),
     virtualAddresses:
       mode === 'dnsrr'
         ? []
-        : on.map((networkId) => ({ networkId, address: `10.96.0.${id.length}` })),
+        : networkIds.map((networkId) => ({ networkId, address: `10.96.0.${id.length}` })),
   },
 })
 
-const task = (id: string, serviceId: string, address: string, on: readonly string[]): Action => ({
+const task = (
+  id: string,
+  serviceId: string,
+  address: string,
+  networkIds: readonly string[],
+): Action => ({
   type: 'create',
   table: 'tasks',
   object: taskDraft(id, {
@@ -48,7 +53,7 @@ const task = (id: string, serviceId: string, address: string, on: readonly strin
     serviceName: serviceId,
     nodeId: 'here',
     address,
-    networks: on.map((networkId) => ({ networkId, aliases: [] })),
+    networks: networkIds.map((networkId) => ({ networkId, aliases: [] })),
   }),
 })
 
@@ -70,14 +75,14 @@ export function createStore(): Store {
     task('web-task-0001', 'web', FRONT, ['front']),
     task('gate-task-001', 'gate', BOTH, ['front', 'back']),
     task('store-task-01', 'store', BACK, ['back']),
-    task('alone-task-01', 'alone', ALONE, []),
+    task('alone-task-01', 'alone', NO_NETWORK, []),
   ]
   writeTo(store, ...actions)
   return store
 }
 
 /** Sends a UDP query from the given address. */
-export async function ask(
+export async function sendQuery(
   { port, host = '127.0.0.1' }: { readonly port: number; readonly host?: string },
   from: string,
   question: { readonly name: string; readonly type?: RecordType },
@@ -129,7 +134,7 @@ export async function startUpstream(
     socket.on('error', () => {})
     socket.on(
       'data',
-      messagesIn((bytes) => socket.write(frameOf(encode(buildResponse(decode(bytes)))))),
+      createFrameReader((bytes) => socket.write(encodeFrame(encode(buildResponse(decode(bytes)))))),
     )
   })
   streams.listen(0, '127.0.0.1')
@@ -145,13 +150,13 @@ export async function startUpstream(
     close: () => closeBoth(datagrams, streams),
   }
   const buildResponse = (query: DecodedPacket): Packet => {
-    const isTooNew = isWithoutEdns && (query.additionals?.length ?? 0) > 0
+    const rejectsEdns = isWithoutEdns && (query.additionals?.length ?? 0) > 0
     return {
       type: 'response',
       id: query.id ?? 0,
-      flags: 0x8180 | flags | (isTooNew ? 1 : code),
+      flags: 0x8180 | flags | (rejectsEdns ? 1 : code),
       questions: query.questions ?? [],
-      answers: isTooNew ? [] : records(query.questions?.[0]?.name ?? ''),
+      answers: rejectsEdns ? [] : records(query.questions?.[0]?.name ?? ''),
     }
   }
   datagrams.on('message', (bytes, from) => {

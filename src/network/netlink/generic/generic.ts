@@ -80,7 +80,7 @@ export async function resolveFamily(
   options: CallOptions = {},
 ): Promise<GenericFamily> {
   const request = getFamily(name)
-  const [answer] = await socket.request(request, options)
-  if (answer === undefined) throw new NetlinkError('ENOENT', request.operation)
-  return decodeFamily(answer)
+  const [reply] = await socket.request(request, options)
+  if (reply === undefined) throw new NetlinkError('ENOENT', request.operation)
+  return decodeFamily(reply)
 }

@@ -290,14 +290,14 @@ function destinationRequest(
   }
 }
 
-function familyOfService(key: ServiceKey): number {
+function serviceFamily(key: ServiceKey): number {
   if (key.type === 'address') return familyOf(key.address)
   return key.family === 'ipv4' ? AF_INET : AF_INET6
 }
 
 function writeServiceKey(writer: MessageWriter, key: ServiceKey, writeExtra?: () => void): void {
   writer.nested(CMD_ATTR.service, () => {
-    writer.u16(SERVICE_ATTR.family, familyOfService(key))
+    writer.u16(SERVICE_ATTR.family, serviceFamily(key))
     if (key.type === 'mark') {
       writer.u32(SERVICE_ATTR.mark, key.mark)
     } else {
@@ -311,7 +311,7 @@ function writeServiceKey(writer: MessageWriter, key: ServiceKey, writeExtra?: ()
 
 function writeServiceOptions(writer: MessageWriter, desired: DesiredService): void {
   const { options } = desired
-  const isIpv6 = familyOfService(desired.key) === AF_INET6
+  const isIpv6 = serviceFamily(desired.key) === AF_INET6
   writer.text(SERVICE_ATTR.scheduler, options.scheduler)
   writer.u32Pair(SERVICE_ATTR.flags, serviceFlags(options), FLAGS_MASK)
   writer.u32(SERVICE_ATTR.timeout, options.persistence?.timeoutSeconds ?? 0)
@@ -355,8 +355,8 @@ function checkService({ key, options }: DesiredService): void {
     throw new SwarmError('INVALID_ARGUMENT', `${subject}: scheduler "${options.scheduler}"`)
   }
   if (persistence === undefined) return
-  const bitsMax = familyOfService(key) === AF_INET6 ? 128 : 32
-  checkRange(`${subject}: prefix bits`, persistence.prefixBits, bitsMax, 1)
+  const maxBits = serviceFamily(key) === AF_INET6 ? 128 : 32
+  checkRange(`${subject}: prefix bits`, persistence.prefixBits, maxBits, 1)
   checkRange(`${subject}: persistence`, persistence.timeoutSeconds, 0x7fff_ffff, 1)
 }
 

@@ -1,7 +1,7 @@
 /**
  * Tests nf_tables and connection tracking against this machine's kernel, in temporary namespaces,
- * and compares the result with nft's output. Requires root and the built addon, and reports if
- * either is missing.
+ * and compares the result with nft's output. Requires root and the built addon, and prints a notice
+ * if either is missing.
  */
 import type { ExecutionContext } from 'ava'
 import {
@@ -208,9 +208,9 @@ kernelTest('connections are read with their real destination and deleted', async
     (await udp()).map((each) => each.original.destinationPort),
     [5302],
   )
-  const [gone] = balanced
-  if (gone === undefined) throw new Error('expected two connections')
-  t.like(await t.throwsAsync(() => socket.request(deleteConnection(gone))), { errno: 'ENOENT' })
+  const [deleted] = balanced
+  if (deleted === undefined) throw new Error('expected two connections')
+  t.like(await t.throwsAsync(() => socket.request(deleteConnection(deleted))), { errno: 'ENOENT' })
 })
 
 /** A script that sends a datagram from a fixed source port. */
@@ -219,7 +219,7 @@ const FIXED_PORT_SENDER = `
   socket.bind(4999, () => socket.send('x', 5303, '10.9.9.9', () => socket.close()))`
 
 kernelTest(
-  'deleting a connection spares a later one with the same original tuple',
+  'deleting a connection does not affect a later one with the same original tuple',
   async (t, sandbox) => {
     await using route = await openIn(sandbox)
     await route.request(setLink('lo', { up: true }))

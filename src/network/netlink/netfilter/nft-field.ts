@@ -23,7 +23,7 @@ export function protocolField(protocol: keyof typeof PROTOCOL_NUMBER): Uint8Arra
 /** `th dport`. @throws INVALID_ARGUMENT */
 export function portField(port: number): Uint8Array {
   if (!Number.isInteger(port) || port < 0 || port > 65_535) {
-    throw new SwarmError('INVALID_ARGUMENT', `port ${port}: is not between 0 and 65535`)
+    throw new SwarmError('INVALID_ARGUMENT', `port ${port} is not between 0 and 65535`)
   }
   return Uint8Array.of(port >> 8, port & 0xff)
 }
@@ -44,7 +44,7 @@ export function macField(mac: string): Uint8Array {
 export function interfaceField(name: string): Uint8Array {
   const encoded = new TextEncoder().encode(name)
   if (encoded.length >= INTERFACE_NAME_BYTES) {
-    throw new SwarmError('INVALID_ARGUMENT', `device name "${name}": is too long`)
+    throw new SwarmError('INVALID_ARGUMENT', `device name "${name}" is too long`)
   }
   const bytes = new Uint8Array(INTERFACE_NAME_BYTES)
   bytes.set(encoded)

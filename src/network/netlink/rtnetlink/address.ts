@@ -18,12 +18,12 @@ const ZERO = '0'.charCodeAt(0)
 export function familyOf(address: string): number {
   if (isIPv4(address)) return AF_INET
   if (isIPv6(address)) return AF_INET6
-  throw new SwarmError('INVALID_ARGUMENT', `address "${address}": is neither IPv4 nor IPv6`)
+  throw new SwarmError('INVALID_ARGUMENT', `"${address}" is not an IPv4 or IPv6 address`)
 }
 
 /** Converts an address to 4 or 16 bytes. @throws INVALID_ARGUMENT */
 export function addressBytes(address: string): Uint8Array {
-  if (familyOf(address) === AF_INET) return quadBytes(address)
+  if (familyOf(address) === AF_INET) return ipv4Bytes(address)
   // ipaddr.js rejects some valid zone names, and reads `::a.b.c.d` as `::ffff:a.b.c.d`.
   const text = address.replace(/%.*/, '').replace(/^::(?=\d+\.)/, '0::')
   return new Uint8Array(ipaddr.IPv6.parse(text).toByteArray())
@@ -32,7 +32,7 @@ export function addressBytes(address: string): Uint8Array {
 /**
  * Three times as fast as ipaddr.js, which matters for tables with tens of thousands of addresses.
  */
-function quadBytes(address: string): Uint8Array {
+function ipv4Bytes(address: string): Uint8Array {
   const bytes = new Uint8Array(4)
   let index = 0
   for (let offset = 0; offset < address.length; offset += 1) {
@@ -62,7 +62,7 @@ export function canonicalAddress(address: string): string {
 /** Converts a MAC address such as `02:aa:00:00:00:01` to 6 bytes. @throws INVALID_ARGUMENT */
 export function macBytes(mac: string): Uint8Array {
   if (!/^[0-9a-f]{2}(?::[0-9a-f]{2}){5}$/i.test(mac)) {
-    throw new SwarmError('INVALID_ARGUMENT', `MAC address "${mac}": must be six hexadecimal bytes`)
+    throw new SwarmError('INVALID_ARGUMENT', `MAC address "${mac}" must be six hexadecimal bytes`)
   }
   return Uint8Array.from(mac.split(':'), (byte) => Number.parseInt(byte, 16))
 }
@@ -83,11 +83,11 @@ export interface Prefix {
  */
 export function parsePrefix(text: string): Prefix {
   const [address = '', bitsText, ...rest] = text.split('/')
-  const bitsMax = familyOf(address) === AF_INET ? 32 : 128
-  const bits = bitsText === undefined ? bitsMax : Number(bitsText)
+  const maxBits = familyOf(address) === AF_INET ? 32 : 128
+  const bits = bitsText === undefined ? maxBits : Number(bitsText)
   const isDigits = bitsText === undefined || /^\d{1,3}$/.test(bitsText)
-  if (!isDigits || bits > bitsMax || rest.length > 0) {
-    throw new SwarmError('INVALID_ARGUMENT', `prefix "${text}": must have the form address/length`)
+  if (!isDigits || bits > maxBits || rest.length > 0) {
+    throw new SwarmError('INVALID_ARGUMENT', `prefix "${text}" must have the form address/length`)
   }
   return { address, bits }
 }

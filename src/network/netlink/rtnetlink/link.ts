@@ -318,5 +318,5 @@ function refText(link: LinkRef): string {
 function checkName(name: string): void {
   const isShort = name.length > 0 && Buffer.byteLength(name) <= LINK_NAME_BYTES_MAX
   if (isShort && !/[\s/:\0]/.test(name) && name !== '.' && name !== '..') return
-  throw new SwarmError('INVALID_ARGUMENT', `device name "${name}": is empty, too long or malformed`)
+  throw new SwarmError('INVALID_ARGUMENT', `device name "${name}" is empty, too long or malformed`)
 }

@@ -241,7 +241,7 @@ function writeRoute(
     bits: prefix.bits,
     // In a deletion, 0 matches any value.
     protocol: route.protocol ?? (isDelete ? 0 : PROTOCOL_STATIC),
-    scope: isDelete ? ROUTE_SCOPE.nowhere : scopeOf(route, type),
+    scope: isDelete ? ROUTE_SCOPE.nowhere : defaultScope(route, type),
     type: isDelete && route.type === undefined ? 0 : ROUTE_TYPE[type],
     flags: route.onlink === true ? RTNH_F_ONLINK : 0,
   })
@@ -260,7 +260,7 @@ function writeNextHop(writer: MessageWriter, route: Route): void {
 }
 
 /** Returns the scope that `ip route` would choose. */
-function scopeOf(route: Route, type: keyof typeof ROUTE_TYPE): number {
+function defaultScope(route: Route, type: keyof typeof ROUTE_TYPE): number {
   if (type === 'local') return ROUTE_SCOPE.host
   if (type !== 'unicast') return ROUTE_SCOPE.global
   return route.gateway === undefined ? ROUTE_SCOPE.link : ROUTE_SCOPE.global

@@ -37,7 +37,7 @@ export interface Sandbox {
   /** Path of an empty namespace. */
   readonly netns: string
   /** Creates another namespace. */
-  readonly anotherNetns: () => Promise<string>
+  readonly addNetns: () => Promise<string>
   /** Runs a command in the namespace and returns its output. */
   readonly run: (command: string, netns?: string) => string
 }
@@ -51,20 +51,20 @@ export function kernelTest(
     const native = loadedNative()
     const folder = mkdtempSync(join(tmpdir(), 'skein-netlink-'))
     const created: string[] = []
-    const anotherNetns = async (): Promise<string> => {
+    const addNetns = async (): Promise<string> => {
       const path = join(folder, `ns${created.length}`)
       await native.createNetns(path)
       created.push(path)
       return path
     }
     try {
-      const netns = await anotherNetns()
+      const netns = await addNetns()
       const run = (command: string, target = netns): string =>
         execFileSync('nsenter', [`--net=${target}`, 'sh', '-c', command], {
           encoding: 'utf8',
           env: { PATH: SYSTEM_PATH },
         })
-      await body(t, { native, netns, anotherNetns, run })
+      await body(t, { native, netns, addNetns, run })
     } finally {
       for (const path of created) await native.removeNetns(path)
       rmSync(folder, { recursive: true })

@@ -11,7 +11,7 @@ import {
   encryptedElements,
   memberElements,
   planeElements,
-  reachKey,
+  accessKey,
   touchedElements,
 } from '../plane-elements.ts'
 import type { PlaneFamily, SetName } from '../plane-elements.ts'
@@ -21,7 +21,7 @@ import type { DesiredPlane } from '../desired-plane.ts'
 export class Firewall {
   readonly #family: PlaneFamily
   readonly #table: MirroredTable<SetName>
-  /** The last applied state and its `reachKey`; undefined if unknown. */
+  /** The last applied state and its `accessKey`; undefined if unknown. */
   #last: { readonly desired: DesiredPlane; readonly reach: string } | undefined
 
   constructor(
@@ -46,7 +46,7 @@ export class Firewall {
     const family = this.#family
     const last = this.#last
     this.#last = undefined
-    const reach = reachKey(desired, family)
+    const access = accessKey(desired, family)
     const small =
       last && isSameExceptMembers(last.desired, desired) ? {} : planeElements(desired, family)
     const large = {
@@ -54,11 +54,11 @@ export class Firewall {
       encrypted: encryptedElements(desired, family),
     }
     const changes = await this.#table.change(
-      touched !== undefined && last?.reach === reach
+      touched !== undefined && last?.reach === access
         ? { whole: small, single: touchedElements(desired, family, touched) }
         : { whole: { ...small, ...large } },
     )
-    this.#last = { desired, reach }
+    this.#last = { desired, reach: access }
     return changes
   }
 

@@ -5,7 +5,7 @@
 import { at } from '../../../base/assert.ts'
 import { NetlinkSocket } from '../../netlink/socket.ts'
 import { kernelTest } from '../../netlink/testing/sandbox.ts'
-import { hostFirewallFaults } from './host-firewall.ts'
+import { findHostFirewallProblems } from './host-firewall.ts'
 import { kernelNames } from '../../../host/kernel-names.ts'
 import { Overlay } from '../testing/overlay.ts'
 
@@ -20,7 +20,8 @@ kernelTest('a firewall that drops by default is reported with a remedy', async (
   await using socket = await NetlinkSocket.open(native, { protocol: 'netfilter', netns })
   const faults = (
     fields: { bridge?: string; hasIpv6?: boolean } = {},
-  ): Promise<readonly string[]> => hostFirewallFaults(socket, { netns, hasIpv6: false, ...fields })
+  ): Promise<readonly string[]> =>
+    findHostFirewallProblems(socket, { netns, hasIpv6: false, ...fields })
   t.deepEqual(await faults(), [])
   run(table('forward'))
   const [forward = '', ...more] = await faults()

@@ -37,7 +37,7 @@ interface HostFirewallOptions {
  * Returns one message for each chain that blocks the plane's traffic.
  * @throws NetlinkError, UNAVAILABLE, RUNTIME_FAILED
  */
-export async function hostFirewallFaults(
+export async function findHostFirewallProblems(
   socket: NetlinkSocket,
   options: HostFirewallOptions,
 ): Promise<readonly string[]> {
@@ -55,7 +55,7 @@ export async function hostFirewallFaults(
     const rules =
       listings.get(name) ?? (await readNft(['list', 'table', ...name.split(' ')], options.netns))
     listings.set(name, rules)
-    if (namesDevice(rules, options.bridge)) continue
+    if (mentionsOurDevice(rules, options.bridge)) continue
     if (policy !== 'drop' && !endsWithCatchAll(rules, chain.name)) continue
     const behaviour = policy === 'drop' ? 'drops by default' : 'blocks all unmatched packets'
     const subject = `chain ${chain.name} of the host's table ${name} ${behaviour}`
@@ -81,7 +81,7 @@ function isIpv6({ table }: BaseChain, { hasIpv6 }: HostFirewallOptions): boolean
   return hasIpv6 && table.family === 'ipv6'
 }
 
-function namesDevice(rules: string, bridge: string | undefined): boolean {
+function mentionsOurDevice(rules: string, bridge: string | undefined): boolean {
   if (/"sk\*"/.test(rules)) return true
   return bridge === undefined ? /"sk[0-9a-z]{8}"/.test(rules) : rules.includes(`"${bridge}"`)
 }

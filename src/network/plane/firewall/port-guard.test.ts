@@ -19,7 +19,7 @@ kernelTest('a task can only send from its own MAC and IP addresses', async (t, s
   overlay.network('front', '10.96.0.0/24', { EnableIPv6: true })
   for (const report of await overlay.apply()) t.deepEqual(report.faults, [])
   const [spoofer, victim, server] = [
-    await overlay.task('liar', node, ['front']),
+    await overlay.task('spoofer', node, ['front']),
     await overlay.task('victim', node, ['front']),
     await overlay.task('server', node, ['front']),
   ]
@@ -49,15 +49,15 @@ kernelTest('a task can only send from its own MAC and IP addresses', async (t, s
     send(macOf(spoofer), victim.address)
     send(macOf(victim), spoofer.address)
     for (const from of [unassigned, victim.address]) {
-      const ends = { fromMac: macOf(spoofer), toMac, from, to: gateway }
-      sendFrame(spoofer.netns, arpFrame(ends, macOf(spoofer)))
-      sendFrame(spoofer.netns, arpFrame({ ...ends, fromMac: macOf(victim) }, macOf(victim)))
-      const ends6 = {
-        ...ends,
+      const addresses = { fromMac: macOf(spoofer), toMac, from, to: gateway }
+      sendFrame(spoofer.netns, arpFrame(addresses, macOf(spoofer)))
+      sendFrame(spoofer.netns, arpFrame({ ...addresses, fromMac: macOf(victim) }, macOf(victim)))
+      const addresses6 = {
+        ...addresses,
         from: toIpv6Address(ipv6Prefix, from),
         to: toIpv6Address(ipv6Prefix, gateway),
       }
-      sendFrame(spoofer.netns, solicitationFrame(ends6, macOf(spoofer)))
+      sendFrame(spoofer.netns, solicitationFrame(addresses6, macOf(spoofer)))
     }
     // The legitimate packet goes last. Once it arrives, all earlier ones have been processed.
     send(macOf(spoofer), spoofer.address)

@@ -39,7 +39,7 @@ import { buildDesiredPlane } from '../desired-plane.ts'
 import type { DesiredPlane } from '../desired-plane.ts'
 
 /** Timeout after which an unanswered packet counts as lost. */
-const ANSWER_SECONDS = 3
+const RESPONSE_TIMEOUT_SECONDS = 3
 export const CLIENT_ADDRESS = '192.168.50.100'
 export const CLIENT_ADDRESS_6 = 'fd50::100'
 
@@ -89,7 +89,7 @@ export class Overlay implements AsyncDisposable {
     const overlay = new Overlay(sandbox, hasIpv6)
     sandbox.run('ip link add switch type bridge; ip link set switch up')
     sandbox.run('echo 0 >/proc/sys/net/bridge/bridge-nf-call-iptables || true')
-    overlay.client = await overlay.#plug(`${CLIENT_ADDRESS}/24`)
+    overlay.client = await overlay.#connectToSwitch(`${CLIENT_ADDRESS}/24`)
     overlay.write({ type: 'create', table: 'cluster', object: clusterDraft() })
     for (let index = 1; index <= nodeCount; index += 1) await overlay.#addNode(index)
     return overlay
@@ -223,12 +223,12 @@ export class Overlay implements AsyncDisposable {
    * timeout.
    */
   ask(netns: string, host: string, port = 80): string {
-    return parseAnswer(this.run(netns, requestCommand(host, port)))
+    return parseResponse(this.run(netns, requestCommand(host, port)))
   }
 
   /** Like `ask`, but does not block this process. */
-  async askAsync(netns: string, host: string, port = 80): Promise<string> {
-    return parseAnswer(await this.runAsync(netns, requestCommand(host, port)))
+  async requestAsync(netns: string, host: string, port = 80): Promise<string> {
+    return parseResponse(await this.runAsync(netns, requestCommand(host, port)))
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -250,20 +250,20 @@ export class Overlay implements AsyncDisposable {
     const id = `node000${index}`
     const address = `192.168.50.${index}`
     const subnet = `10.32.${index}.0/24`
-    const netns = await this.#plug(`${address}/24`)
+    const netns = await this.#connectToSwitch(`${address}/24`)
     const plain = nodeDraft(id, { subnet, advertiseHost: address })
     const addresses = [address, ...(this.#hasIpv6 ? [`fd50::${index}`] : [])]
     const object = { ...plain, description: { ...plain.description, addresses } }
     this.write({ type: 'create', table: 'nodes', object })
     const { native } = this.#sandbox
-    const carrier = this.#carrier(id, netns)
+    const carrier = this.#createCarrier(id, netns)
     const plane = await Plane.open(native, { nodeId: id, netns, carrier })
     const links = await TaskLinks.open(native, { netns, directory: join(this.#directory, 'netns') })
     this.nodes.push({ id, netns, address, subnet, plane, links })
   }
 
   /** Creates a packet carrier that uses in-process pipes instead of the mesh. */
-  #carrier(id: string, netns: string): PacketCarrier {
+  #createCarrier(id: string, netns: string): PacketCarrier {
     const openStream = (to: string): Promise<RemoteConnection> => {
       const pipe = new PassThrough()
       const accepted = this.carriers.get(to)?.accept(id, { source: pipe })
@@ -282,8 +282,8 @@ export class Overlay implements AsyncDisposable {
   }
 
   /** Creates a namespace that is connected to the switch by a veth pair. */
-  async #plug(prefix: string): Promise<string> {
-    const netns = await this.#sandbox.anotherNetns()
+  async #connectToSwitch(prefix: string): Promise<string> {
+    const netns = await this.#sandbox.addNetns()
     const port = `p${prefix.split('/')[0]?.split('.').at(-1) ?? ''}`
     const peer = `peer name eth0 netns ${netns}`
     this.#sandbox.run(`ip link add ${port} up master switch type veth ${peer}`)
@@ -302,10 +302,10 @@ const execute = promisify(execFile)
 function requestCommand(host: string, port: number): string {
   const hostPart = host.includes(':') ? `[${host}]` : host
   const url = `http://${hostPart}:${port}/cgi-bin/who`
-  return `timeout ${ANSWER_SECONDS} busybox wget -qO- ${url} 2>&1; echo " status $?"`
+  return `timeout ${RESPONSE_TIMEOUT_SECONDS} busybox wget -qO- ${url} 2>&1; echo " status $?"`
 }
 
-function parseAnswer(text: string): string {
+function parseResponse(text: string): string {
   if (/status 0/.test(text)) {
     return (text.split('\n')[0] ?? '').replace(/\[(?:::ffff:)?([^\]]*)\]/, '$1')
   }

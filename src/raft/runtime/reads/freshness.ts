@@ -14,8 +14,8 @@
  * - Limitation: if the monotonic clock runs slow or stops while the machine sleeps, the state is
  *   older than reported by that amount.
  *
- * While bounded reads are being made, read indexes are renewed in the background (`isDue`) so that
- * the reads can be served locally. A member with no bounded reads sends no requests.
+ * While bounded reads are being made, read indexes are renewed in the background (`isDirty`) so
+ * that the reads can be served locally. A member with no bounded reads sends no requests.
  */
 import type { Clock } from '../../base/clock.ts'
 import type { Index } from '../../core/log/entry.ts'

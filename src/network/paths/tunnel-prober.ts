@@ -3,50 +3,50 @@
  *
  * ```
  *          large probe answered             no probe answered
- *   open ◄───────────────────── probing ─────────────────────► cut
+ *   open ◄───────────────────── probing ─────────────────────► blocked
  *    │                           ▲   ▲                          │
  *    └─ small probe unanswered ──┘   └── small probe answered ──┘
  * ```
  *
  * Only packets of the overlay's full MTU prove that a tunnel works, because some paths drop them
- * while passing small ones. Late replies count too, so that a slow link is not mistaken for a cut
- * one. The previous state holds until a reply arrives or the probes run out, and initially the
- * tunnel is assumed to work. The peer may still be setting up its end, so probes are repeated for a
- * while.
+ * while passing small ones. Late replies count too, so that a slow link is not mistaken for a
+ * blocked one. The previous state holds until a reply arrives or the probes run out, and initially
+ * the tunnel is assumed to work. The peer may still be setting up its end, so probes are repeated
+ * for a while.
  */
 import { backoffMs } from '../../base/backoff.ts'
 import type { Clock, Timer } from '../../base/clock.ts'
 import { ECHO_BYTES_MIN } from './echo-socket.ts'
 
 /** Interval between probes while the tunnel's state is in doubt. */
-export const TRY_MS = 400
+export const PROBE_INTERVAL_MS = 400
 /**
- * Number of unanswered attempts (ten seconds) after which the tunnel counts as cut. Switching paths
- * breaks masqueraded connections, so a briefly overloaded host must not trigger it. Large probes
- * are only sent on attempts 1, 2, 4, 8 and so on, because sending all of them would saturate a 4
- * kB/s link.
+ * Number of unanswered attempts (ten seconds) after which the tunnel counts as blocked. Switching
+ * paths breaks masqueraded connections, so a briefly overloaded host must not trigger it. Large
+ * probes are only sent on attempts 1, 2, 4, 8 and so on, because sending all of them would saturate
+ * a 4 kB/s link.
  */
-export const TRIES = 25
+export const PROBE_ATTEMPTS = 25
 /**
  * Number of final attempts that also send a small probe, to find out whether size is the problem.
  */
-const SMALL_TRIES = 3
+const SMALL_PROBE_ATTEMPTS = 3
 /**
  * Interval between checks of a working tunnel. Both ends probe, so there is one every ten seconds.
  */
-export const OPEN_MS = 20_000
-/** Interval between checks of a cut tunnel. It doubles while only small packets pass. */
-export const CUT_MS = 10_000
-export const CUT_MS_MAX = 320_000
+export const OPEN_CHECK_MS = 20_000
+/** Interval between checks of a blocked tunnel. It doubles while only small packets pass. */
+export const BLOCKED_CHECK_MS = 10_000
+export const BLOCKED_CHECK_MS_MAX = 320_000
 /**
  * One in this many checks of a working tunnel uses a large packet, that is, one every ten minutes.
  */
-const LARGE_EVERY = 30
+const CHECKS_PER_LARGE_PROBE = 30
 
 /** The packet sizes that a tunnel lets through. */
-export type Passing = 'all' | 'small' | 'none'
+export type PassingSizes = 'all' | 'small' | 'none'
 
-interface TrialComponents {
+interface ProberComponents {
   readonly clock: Pick<Clock, 'after'>
   /** Sends an echo request of the given size. */
   readonly ask: (bytes: number) => void
@@ -57,39 +57,39 @@ interface TrialComponents {
 }
 
 /** The state of one tunnel. */
-export class TunnelTrial {
-  readonly #components: TrialComponents
+export class TunnelProber {
+  readonly #components: ProberComponents
   /** Size of the overlay's largest packets. */
   #largeBytes = 0
-  #passing: Passing
+  #passing: PassingSizes
   /** The current probe size and the remaining attempts; undefined between checks. */
   #probing: { readonly size: 'small' | 'large'; left: number } | undefined
   #timer: Timer | undefined
-  /** How many times the delay between probes of a cut tunnel has doubled. */
-  #cutDoublings = 0
+  /** How many times the delay between probes of a blocked tunnel has doubled. */
+  #backoffSteps = 0
   /** Whether a small packet has passed since the path last changed. */
-  #hasSmall = false
+  #hasSmallReply = false
   #checks = 0
 
-  constructor(components: TrialComponents, presumed: Passing = 'all') {
+  constructor(components: ProberComponents, presumed: PassingSizes = 'all') {
     this.#passing = presumed
     this.#components = components
   }
 
   /** The latest result, or the presumed state until there is one. */
-  get passing(): Passing {
+  get passing(): PassingSizes {
     return this.#passing
   }
 
   /** Starts probing immediately. Call it when the path has changed. */
   begin(largeBytes: number): void {
     this.#largeBytes = largeBytes
-    this.#cutDoublings = 0
-    this.#hasSmall = false
+    this.#backoffSteps = 0
+    this.#hasSmallReply = false
     this.#probe('large')
   }
 
-  /** Adopts the peer's view that the tunnel is cut, until a probe is answered. */
+  /** Adopts the peer's view that the tunnel is blocked, until a probe is answered. */
   doubt(): void {
     if (this.#probing?.size === 'large') this.#set('none')
   }
@@ -103,20 +103,20 @@ export class TunnelTrial {
   /** Handles a reply of the given size. */
   onAnswer(bytes: number): void {
     if (bytes >= this.#largeBytes) {
-      this.#cutDoublings = 0
+      this.#backoffSteps = 0
       this.#set('all')
-      this.#scheduleCheck(OPEN_MS)
+      this.#scheduleCheck(OPEN_CHECK_MS)
       return
     }
-    this.#hasSmall = true
+    this.#hasSmallReply = true
     if (this.#probing?.size === 'large') return
     if (this.#passing !== 'all') this.#probe('large')
-    else if (this.#probing !== undefined) this.#scheduleCheck(OPEN_MS)
+    else if (this.#probing !== undefined) this.#scheduleCheck(OPEN_CHECK_MS)
   }
 
   #probe(size: 'small' | 'large'): void {
-    // The periodic check of a cut tunnel sends a single packet.
-    this.#probing = { size, left: size === 'small' && this.#passing !== 'all' ? 1 : TRIES }
+    // The periodic check of a blocked tunnel sends a single packet.
+    this.#probing = { size, left: size === 'small' && this.#passing !== 'all' ? 1 : PROBE_ATTEMPTS }
     this.#sendAttempt()
   }
 
@@ -130,16 +130,19 @@ export class TunnelTrial {
       return
     }
     probing.left -= 1
-    if (probing.size === 'large' && isPowerOfTwo(TRIES - probing.left)) ask(this.#largeBytes)
-    if (probing.size === 'small' || probing.left < SMALL_TRIES) ask(ECHO_BYTES_MIN)
-    this.#timer = clock.after(TRY_MS, () => this.#sendAttempt())
+    if (probing.size === 'large' && isPowerOfTwo(PROBE_ATTEMPTS - probing.left))
+      ask(this.#largeBytes)
+    if (probing.size === 'small' || probing.left < SMALL_PROBE_ATTEMPTS) ask(ECHO_BYTES_MIN)
+    this.#timer = clock.after(PROBE_INTERVAL_MS, () => this.#sendAttempt())
   }
 
   #onTimeout(size: 'small' | 'large'): void {
-    if (size === 'small') this.#hasSmall = false
-    this.#set(this.#hasSmall ? 'small' : 'none')
-    this.#scheduleCheck(backoffMs(this.#cutDoublings, { minMs: CUT_MS, maxMs: CUT_MS_MAX }))
-    if (this.#hasSmall) this.#cutDoublings += 1
+    if (size === 'small') this.#hasSmallReply = false
+    this.#set(this.#hasSmallReply ? 'small' : 'none')
+    this.#scheduleCheck(
+      backoffMs(this.#backoffSteps, { minMs: BLOCKED_CHECK_MS, maxMs: BLOCKED_CHECK_MS_MAX }),
+    )
+    if (this.#hasSmallReply) this.#backoffSteps += 1
   }
 
   #scheduleCheck(delayMs: number): void {
@@ -151,11 +154,11 @@ export class TunnelTrial {
 
   #check(): void {
     this.#checks += 1
-    const isLarge = this.#passing === 'all' && this.#checks % LARGE_EVERY === 0
+    const isLarge = this.#passing === 'all' && this.#checks % CHECKS_PER_LARGE_PROBE === 0
     this.#probe(isLarge ? 'large' : 'small')
   }
 
-  #set(passing: Passing): void {
+  #set(passing: PassingSizes): void {
     if (passing === this.#passing) return
     this.#passing = passing
     this.#components.changed()

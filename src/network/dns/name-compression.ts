@@ -5,12 +5,12 @@
  */
 
 const HEADER_BYTES = 12
-const QUESTION_COUNT_AT = 4
+const QUESTION_COUNT_OFFSET = 4
 /** Size of a question's type and class. */
 const QUESTION_END_BYTES = 4
 /** Size of a record's type, class, TTL and data length. */
 const RECORD_BYTES = 10
-const LENGTH_AT = 8
+const LENGTH_OFFSET = 8
 const POINTER = 0xc000
 /** A pointer can only refer to offsets below this. */
 const POINTER_OFFSET_LIMIT = 0x4000
@@ -18,30 +18,35 @@ const POINTER_OFFSET_LIMIT = 0x4000
 const POINTER_BYTES = 2
 
 /**
- * Compresses a message. `whole` must not contain pointers, which holds for dns-packet's `encode`.
+ * Compresses a message. `original` must not contain pointers, which holds for dns-packet's
+ * `encode`.
  */
-export function compressed(whole: Buffer): Buffer {
-  const message = Buffer.from(whole)
+export function compressNames(original: Buffer): Buffer {
+  const message = Buffer.from(original)
   const offsets = new Map<string, number>()
   let from = HEADER_BYTES
-  for (let left = whole.readUInt16BE(QUESTION_COUNT_AT); left > 0; left -= 1) {
-    const end = endOfName(whole, from)
-    offsets.set(nameAt(whole, from, end), from)
+  for (
+    let remaining = original.readUInt16BE(QUESTION_COUNT_OFFSET);
+    remaining > 0;
+    remaining -= 1
+  ) {
+    const end = endOfName(original, from)
+    offsets.set(nameAt(original, from, end), from)
     from = end + QUESTION_END_BYTES
   }
   let to = from
-  while (from < whole.length) {
-    const end = endOfName(whole, from)
-    const name = nameAt(whole, from, end)
+  while (from < original.length) {
+    const end = endOfName(original, from)
+    const name = nameAt(original, from, end)
     const offset = offsets.get(name)
     if (offset !== undefined && end - from > POINTER_BYTES) {
       to = message.writeUInt16BE(POINTER | offset, to)
     } else {
       if (to < POINTER_OFFSET_LIMIT) offsets.set(name, to)
-      to += whole.copy(message, to, from, end)
+      to += original.copy(message, to, from, end)
     }
-    const next = end + RECORD_BYTES + whole.readUInt16BE(end + LENGTH_AT)
-    to += whole.copy(message, to, end, next)
+    const next = end + RECORD_BYTES + original.readUInt16BE(end + LENGTH_OFFSET)
+    to += original.copy(message, to, end, next)
     from = next
   }
   return message.subarray(0, to)

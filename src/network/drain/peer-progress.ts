@@ -1,21 +1,24 @@
 /**
- * Asks other nodes how far their kernels have caught up with the store. Each node has one request
- * in flight at a time, for the highest index that any local waiter needs, so the number of requests
- * does not grow with the number of waiters. The remote node responds only once it has reached that
- * index (`drain-request.ts`).
+ * Queries other nodes for the store index that they have applied to their data plane. Each node has
+ * one request in flight at a time, for the highest index that any local waiter needs, so the number
+ * of requests does not grow with the number of waiters. The remote node responds only once it has
+ * reached that index (`drain-request.ts`).
  *
  * Invariants:
- * - A lane exists while its node has waiters.
- * - A node is waited for only while it has a link. Losing the link settles all of its waiters.
+ * - A node has a wait queue only while it has waiters.
+ * - We wait for a node only while it is connected. A disconnect settles all of its waiters.
  * - A node that cannot respond, because it is older or broken, is assumed to be ready after the
  *   fixed delay `FALLBACK_DELAY_MS`.
  */
 import { delay } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
 import { isSwarmError } from '../../base/errors.ts'
-import { ANSWER_MS_MAX, decodeProgrammed } from './drain-request.ts'
+import { RESPONSE_TIMEOUT_MS, decodeProgressMessage } from './drain-request.ts'
 
-/** Limit on in-flight requests across all nodes. A request to a dead node ends with its link. */
+/**
+ * Limit on in-flight requests across all nodes. A request to a dead node fails when the connection
+ * closes.
+ */
 export const CONCURRENT_REQUESTS_MAX = 256
 
 /** Delay after which a node that cannot report its progress is assumed to have caught up. */
@@ -37,27 +40,27 @@ export interface DrainPeers {
 }
 
 /** Waits for a node to reach an index. */
-export interface LaneWaiter {
+export interface IndexWaiter {
   readonly index: number
-  /** Called once, when the node has reached the index or can no longer be waited for. */
+  /** Called once, when the node has reached the index or has become unreachable. */
   settle(): void
 }
 
-interface Lane {
+interface PeerWaitQueue {
   readonly nodeId: string
-  readonly waiters: Set<LaneWaiter>
+  readonly waiters: Set<IndexWaiter>
 }
 
 /** A request's result: waiters up to `settledIndex` are released. Undefined means retry. */
 type Outcome = { readonly settledIndex: number | undefined; readonly pauseMs: number }
 
 /** Tracks the nodes that have waiters. */
-export class PeerLanes {
+export class PeerProgressTracker {
   readonly #components: { readonly clock: Clock; readonly peers: DrainPeers }
   readonly #closing = new AbortController()
-  readonly #lanes = new Map<string, Lane>()
-  /** Lanes that are waiting for a free request slot. */
-  readonly #queue: Lane[] = []
+  readonly #waitQueues = new Map<string, PeerWaitQueue>()
+  /** Nodes that are waiting for a free request slot. */
+  readonly #backlog: PeerWaitQueue[] = []
   #inFlight = 0
 
   constructor(components: { readonly clock: Clock; readonly peers: DrainPeers }) {
@@ -66,69 +69,69 @@ export class PeerLanes {
 
   /** Number of nodes being waited for. */
   get size(): number {
-    return this.#lanes.size
+    return this.#waitQueues.size
   }
 
   /** Adds a waiter and queries the node if needed. The waiter is never settled synchronously. */
-  add(nodeId: string, waiter: LaneWaiter): void {
-    const known = this.#lanes.get(nodeId)
-    if (known !== undefined) {
-      known.waiters.add(waiter)
+  add(nodeId: string, waiter: IndexWaiter): void {
+    const existing = this.#waitQueues.get(nodeId)
+    if (existing !== undefined) {
+      existing.waiters.add(waiter)
       return
     }
-    const lane = { nodeId, waiters: new Set([waiter]) }
-    this.#lanes.set(nodeId, lane)
-    this.#queue.push(lane)
+    const peer = { nodeId, waiters: new Set([waiter]) }
+    this.#waitQueues.set(nodeId, peer)
+    this.#backlog.push(peer)
     this.#pump()
   }
 
   /** Removes a waiter without settling it. A request in flight is left to finish. */
-  remove(nodeId: string, waiter: LaneWaiter): void {
-    this.#lanes.get(nodeId)?.waiters.delete(waiter)
+  remove(nodeId: string, waiter: IndexWaiter): void {
+    this.#waitQueues.get(nodeId)?.waiters.delete(waiter)
   }
 
   /** Settles all waiters and aborts the requests in flight. */
   close(): void {
     this.#closing.abort(new Error('drain: this node is stopping'))
-    for (const lane of this.#lanes.values()) settle(lane, Infinity)
+    for (const peer of this.#waitQueues.values()) settle(peer, Infinity)
   }
 
   #pump(): void {
     while (this.#inFlight < CONCURRENT_REQUESTS_MAX) {
-      const lane = this.#queue.shift()
-      if (lane === undefined) return
+      const peer = this.#backlog.shift()
+      if (peer === undefined) return
       this.#inFlight += 1
       // Safe to leave unawaited: it never rejects, and `close` aborts it.
-      void this.#serve(lane)
+      void this.#poll(peer)
     }
   }
 
-  async #serve(lane: Lane): Promise<void> {
-    const { settledIndex, pauseMs } = await this.#outcome(lane)
+  async #poll(peer: PeerWaitQueue): Promise<void> {
+    const { settledIndex, pauseMs } = await this.#queryPeer(peer)
     this.#inFlight -= 1
     this.#pump()
     if (pauseMs > 0) await this.#pause(pauseMs)
-    if (settledIndex !== undefined) settle(lane, settledIndex)
-    if (lane.waiters.size === 0) {
-      this.#lanes.delete(lane.nodeId)
+    if (settledIndex !== undefined) settle(peer, settledIndex)
+    if (peer.waiters.size === 0) {
+      this.#waitQueues.delete(peer.nodeId)
       return
     }
-    this.#queue.push(lane)
+    this.#backlog.push(peer)
     this.#pump()
   }
 
-  async #outcome({ nodeId, waiters }: Lane): Promise<Outcome> {
-    if (waiters.size === 0 || this.#closing.signal.aborted) return LOST
+  async #queryPeer({ nodeId, waiters }: PeerWaitQueue): Promise<Outcome> {
+    if (waiters.size === 0 || this.#closing.signal.aborted) return UNREACHABLE
     const index = Math.max(...[...waiters].map((waiter) => waiter.index))
     const { peers } = this.#components
-    const options = { signal: this.#closing.signal, timeoutMs: ANSWER_MS_MAX }
+    const options = { signal: this.#closing.signal, timeoutMs: RESPONSE_TIMEOUT_MS }
     try {
-      const answer = decodeProgrammed(await peers.ask(nodeId, { index }, options))
+      const response = decodeProgressMessage(await peers.ask(nodeId, { index }, options))
       // A node that responds with a lower index has not understood the request.
-      if (answer.index >= index) return { settledIndex: answer.index, pauseMs: 0 }
+      if (response.index >= index) return { settledIndex: response.index, pauseMs: 0 }
     } catch (error) {
       if (!isSwarmError(error)) throw error
-      if (!peers.linked().includes(nodeId) || error.code === 'SHUTTING_DOWN') return LOST
+      if (!peers.linked().includes(nodeId) || error.code === 'SHUTTING_DOWN') return UNREACHABLE
       if (TRANSIENT_CODES.has(error.code))
         return { settledIndex: undefined, pauseMs: REQUEST_RETRY_MS }
     }
@@ -145,8 +148,8 @@ export class PeerLanes {
   }
 }
 
-/** The link is down or the node is stopping, so its kernel will not change or report again. */
-const LOST: Outcome = { settledIndex: Infinity, pauseMs: 0 }
+/** The node has disconnected or is stopping, so it will report no further progress. */
+const UNREACHABLE: Outcome = { settledIndex: Infinity, pauseMs: 0 }
 
 /** Error codes that are worth retrying. */
 const TRANSIENT_CODES: ReadonlySet<string> = new Set([
@@ -156,10 +159,10 @@ const TRANSIENT_CODES: ReadonlySet<string> = new Set([
   'RESOURCE_EXHAUSTED',
 ])
 
-function settle(lane: Lane, index: number): void {
-  for (const waiter of lane.waiters) {
+function settle(peer: PeerWaitQueue, index: number): void {
+  for (const waiter of peer.waiters) {
     if (waiter.index > index) continue
-    lane.waiters.delete(waiter)
+    peer.waiters.delete(waiter)
     waiter.settle()
   }
 }

@@ -6,22 +6,22 @@ import { delay } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
 
 /** The outcome of draining. */
-export interface Drained {
+export interface DrainResult {
   /** Number of connections that were open when draining began. */
   readonly open: number
   /** Number of those that were still open at the deadline. */
   readonly cut: number
 }
 
-/** Waits up to `limitMs` for all connections to end. The caller must stop accepting new ones. */
-export async function drained(
+/** Waits up to `timeoutMs` for all connections to end. The caller must stop accepting new ones. */
+export async function drainConnections(
   clock: Clock,
-  limitMs: number,
+  timeoutMs: number,
   connections: { count(): number; ended(): Promise<unknown> },
-): Promise<Drained> {
+): Promise<DrainResult> {
   const open = connections.count()
   const ended = new AbortController()
-  const limit = delay(clock, limitMs, ended.signal).catch((error: unknown) => {
+  const limit = delay(clock, timeoutMs, ended.signal).catch((error: unknown) => {
     if (!ended.signal.aborted) throw error
   })
   await Promise.race([connections.ended(), limit])

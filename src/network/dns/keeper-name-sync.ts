@@ -21,20 +21,20 @@ export interface NameKeeper {
   /** See `renew`. */
   ready(): void
   /** Selects which process answers queries. */
-  giveNames(to: 'daemon' | 'keeper'): void
+  setResponder(to: 'daemon' | 'keeper'): void
 }
 
 /**
- * What may be a key, or a field of a value, in the keeper's line protocol. Anything else would add
- * a field or a command, or exceed the keeper's line limit, and is not a usable name or address.
+ * Matches a valid key or value field in the keeper's line protocol. Anything else would inject a
+ * field or a command, or exceed the keeper's line limit, and is not a usable name or address.
  */
-const WORD = /^[^\s\p{Cc}]{1,512}$/u
+const SAFE_TOKEN = /^[^\s\p{Cc}]{1,512}$/u
 
 /** The keeper queries only this many of a caller's DNS servers (`native/keeper/forward.c`). */
 const SERVERS_MAX = 3
 
 /** Keeps the keeper's table in sync with the names. */
-export class KeptNames implements NamesListener {
+export class KeeperNameSync implements NamesListener {
   readonly #keeper: NameKeeper
   readonly #ipv6Of: ((address: string) => string | undefined) | undefined
   /** The last entries sent for networks (`w`) and callers (`c`), which arrive as full sets. */
@@ -51,7 +51,7 @@ export class KeptNames implements NamesListener {
   }
 
   onReverse(key: string, name: string | undefined): void {
-    this.#set(`r${key}`, name !== undefined && WORD.test(name) ? name : undefined)
+    this.#set(`r${key}`, name !== undefined && SAFE_TOKEN.test(name) ? name : undefined)
   }
 
   onNetworks(networks: ReadonlyMap<string, Network>): void {
@@ -77,16 +77,16 @@ export class KeptNames implements NamesListener {
   }
 
   #set(key: string, value: string | undefined): void {
-    if (WORD.test(key)) this.#keeper.set(key, value)
+    if (SAFE_TOKEN.test(key)) this.#keeper.set(key, value)
   }
 }
 
 function networkLine(network: Network): string {
-  const name = WORD.test(network.spec.Name) ? network.spec.Name.toLowerCase() : network.id
+  const name = SAFE_TOKEN.test(network.spec.Name) ? network.spec.Name.toLowerCase() : network.id
   return `${name} ${isIpv6Network(network) ? 1 : 0}`
 }
 
 function callerLine({ outside, networkIds, servers = [] }: Caller): string {
-  const usable = servers.filter((server) => WORD.test(server)).slice(0, SERVERS_MAX)
+  const usable = servers.filter((server) => SAFE_TOKEN.test(server)).slice(0, SERVERS_MAX)
   return [outside ? 1 : 0, networkIds.join(','), ...usable].join(' ')
 }

@@ -1,12 +1,12 @@
 /** Tests that stored values cannot inject lines or fields into the keeper's protocol. */
 import test from 'ava'
-import { KeptNames } from './kept-names.ts'
-import type { NameKeeper } from './kept-names.ts'
+import { KeeperNameSync } from './keeper-name-sync.ts'
+import type { NameKeeper } from './keeper-name-sync.ts'
 
-test('values that would break a line are left out, and the rest is kept', (t) => {
+test('values that would corrupt a protocol line are omitted, and valid ones are sent', (t) => {
   const table = new Map<string, string | undefined>()
   const keeper: Partial<NameKeeper> = { renew() {}, set: (key, value) => table.set(key, value) }
-  const names = new KeptNames(keeper as NameKeeper)
+  const names = new KeeperNameSync(keeper as NameKeeper)
   const servers = ['10.0.0.1\nend', '10.0.0.2 10.0.0.3', 'x'.repeat(1 << 20), '10.0.0.4']
   const caller = { taskId: 'web', outside: true, networkIds: ['front'], servers }
   names.onCallers(new Map([['10.1.0.2', caller]]))
