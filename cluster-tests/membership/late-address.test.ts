@@ -26,9 +26,9 @@ hostTest('a node becomes active as soon as its address is assigned', async (t) =
   const { pid } = worker
   const info = await skeinOk(worker, 'info')
   t.log(/Error: .*/.exec(info)?.[0])
-  t.regex(info, /Swarm: error[^]* Error: .*keeps trying.*does not have that address now/)
+  t.regex(info, /Swarm: error[^]* Error: .*keeps trying.*address is not assigned to any interface/)
   const inspected = await skein(worker, 'node', 'inspect', 'self')
-  t.regex(inspected.stderr, /does not have that address now/)
+  t.regex(inspected.stderr, /address is not assigned to any interface/)
   for (const containerPid of before)
     t.notThrows(() => process.kill(containerPid, 0), 'the container must keep running')
 

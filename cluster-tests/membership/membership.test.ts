@@ -108,14 +108,14 @@ test.serial('a one-time token admits exactly one node (long)', async (t) => {
   t.regex(token, /^SWMTKN-1-[0-9a-z]{50}-[0-9a-z]{25}$/)
   await skeinOk(second, 'swarm', 'join', '--token', token, address)
   await swarm.untilReady(first, 2)
-  await assertRejected(token, /join token: has already been used; ask a manager for a new one/)
+  await assertRejected(token, /the join token has already been used; ask a manager for a new one/)
   t.is((await swarm.nodes(first)).length, 2)
   t.is(await roles(swarm), 'manager manager')
 
   const invalidatedToken = await once(second, 'worker')
   const validToken = await once(first, 'manager')
   await skeinOk(first, 'swarm', 'join-token', '--rotate', '--quiet', 'worker')
-  await assertRejected(invalidatedToken, /join token: the secret is wrong or was rotated/)
+  await assertRejected(invalidatedToken, /join token: invalid or rotated secret/)
 
   // Two nodes race with the same token. One joins and the other gets an error.
   const results = await Promise.all(

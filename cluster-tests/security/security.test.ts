@@ -185,7 +185,7 @@ test.serial(
         first.socket,
       ])
     }
-    t.regex((await unlock('SWMKEY-1-x')).stderr, /must have the form/)
+    t.regex((await unlock('SWMKEY-1-x')).stderr, /expected the form/)
     t.regex((await unlock(key.replace(/.{4}$/, 'AAAA'))).stderr, /invalid key provided/)
     t.is((await unlock(key)).code, 0)
     // The other manager reads its key file as soon as it appears, whatever encoding the editor

@@ -128,7 +128,7 @@ test('a node whose port is in use recovers when the port is released', async (t)
   const swarm = await fixture.open()
   const { state, error, nodeId: reportedId } = swarm.status()
   t.deepEqual([state, reportedId], ['error', nodeId])
-  t.regex(error, /cannot listen on 127\.0\.0\.1:\d+: another program has that port/)
+  t.regex(error, /cannot listen on 127\.0\.0\.1:\d+: the port is in use by another program/)
   await t.throwsAsync(swarm.management.joinTokens(), {
     code: 'UNAVAILABLE',
     message: /keeps trying/,

@@ -22,7 +22,7 @@ import { ApiClient } from '../cli/client/connection.ts'
 import { readFrames } from '../cli/client/log-stream.ts'
 import type { Mesh } from '../mesh/ports.ts'
 import { FaultyLinks } from '../mesh/testing/faulty-links.ts'
-import { connected, failure } from '../mesh/testing/swarm.ts'
+import { waitUntilConnected, rejectionOf } from '../mesh/testing/swarm.ts'
 import { HostOperations } from './testing/host-operations.ts'
 import { AllContainers, taskContainers } from './all-containers.ts'
 import { CONTAINERS_METHOD, ContainerRelay, RelayListener } from './container-relay.ts'
@@ -94,7 +94,7 @@ async function startRelayFixture(overrides: Partial<ContainerOperations> = {}) {
     })
   }
   net.join()
-  await connected(net.meshes)
+  await waitUntilConnected(net.meshes)
   return {
     net,
     host,
@@ -199,15 +199,17 @@ test.serial(
 
     t.is(fixture.state.opened, 7)
     await fixture.idle()
-    fixture.net.set([0, 1], 'cut')
+    fixture.net.set([0, 1], 'down')
     await until(() => fixture.net.path(0, 1) === 'none')
-    await t.throwsAsync(client.get('/containers/web.1/top'), { message: /cannot be reached now/ })
+    await t.throwsAsync(client.get('/containers/web.1/top'), {
+      message: /is currently unreachable/,
+    })
   },
 )
 
 const FAULTS: Readonly<Record<string, (fixture: RelayFixture) => void | Promise<void>>> = {
-  'the link is reset': ({ net }) => net.set([0, 1], 'cut'),
-  'the link drops all packets': ({ net }) => net.set([0, 1], 'silent'),
+  'the link is reset': ({ net }) => net.set([0, 1], 'down'),
+  'the link drops all packets': ({ net }) => net.set([0, 1], 'blackhole'),
   'the worker stops': (fixture) => fixture.stopWorker(),
 }
 
@@ -225,11 +227,11 @@ for (const [name, inject] of Object.entries(FAULTS)) {
     })
     const download = await open(socketPath, { path: '/containers/web.1/archive?path=/f' })
     const wait = await open(socketPath, { method: 'POST', path: '/containers/web.1/wait' })
-    const top = failure(client.get('/containers/web.1/top'))
+    const top = rejectionOf(client.get('/containers/web.1/top'))
     const { request, response } = upload(fixture)
     request.write(BLOCK)
     await until(() => seen.begun === 4)
-    const abortedBodies = [download, wait].map((message) => failure(buffer(message)))
+    const abortedBodies = [download, wait].map((message) => rejectionOf(buffer(message)))
 
     await inject(fixture)
     const lost = new RegExp(`lost the connection to node ${fixture.net.id(1)}`)
@@ -295,7 +297,7 @@ test.serial(
     }
     const frames = readFrames(await fixture.client.openSession('/containers/web.1/attach'))
     t.like(await frames.next(), { value: { bytes: Buffer.from('whole') } })
-    fixture.net.set([0, 1], 'cut')
+    fixture.net.set([0, 1], 'down')
     await t.throwsAsync(frames.next(), { message: /lost the connection/ })
   },
 )
@@ -307,7 +309,7 @@ test.serial(
     const { net, client } = fixture
     const errorCode = async (from: number, header: unknown): Promise<string | undefined> => {
       const stream = await net.mesh(from).openStream(net.id(1 - from), CONTAINERS_METHOD, header)
-      return (await failure(buffer(stream.source))).code
+      return (await rejectionOf(buffer(stream.source))).code
     }
     const caller = { user: 'ann', access: 'change' }
     t.is(await errorCode(1, caller), 'PERMISSION_DENIED')
@@ -409,13 +411,13 @@ test.serial('an exec whose final output was lost fails even after the link recov
   const { Id } = (await client.call('POST', '/containers/web.1/exec', { body })) as { Id: string }
   const session = await client.openSession(`/exec/${Id}/start`)
   const child = await started.promise
-  net.set([0, 1], 'silent')
+  net.set([0, 1], 'blackhole')
   child.input.write('last\n')
   await child.exitCode
   await until(() => child.output.readableEnded)
-  net.set([0, 1], 'cut')
+  net.set([0, 1], 'down')
   t.regex(await text(session), /^\s*skein: lost the connection/)
-  net.set([0, 1], 'whole')
+  net.set([0, 1], 'up')
   await until(() => net.path(0, 1) !== 'none')
   await t.throwsAsync(client.get(`/exec/${Id}/json`), { message: /session was interrupted/ })
 })

@@ -20,9 +20,9 @@ export function encryptBackup(
 }
 
 /** Reverses {@link encryptBackup}. @throws INVALID_ARGUMENT */
-export function decryptBackup(key: string, box: Uint8Array): Uint8Array {
+export function decryptBackup(key: string, ciphertext: Uint8Array): Uint8Array {
   try {
-    return unseal(deriveKey(key.trim().toLowerCase()), PURPOSE, box)
+    return unseal(deriveKey(key.trim().toLowerCase()), PURPOSE, ciphertext)
   } catch (cause) {
     const message = 'backup: the key is wrong, or the file is not a swarm backup'
     throw new SwarmError('INVALID_ARGUMENT', message, { cause })

@@ -75,5 +75,5 @@ function signedBytes(certificate: Certificate): Uint8Array {
 }
 
 function unauthenticated(reason: string): SwarmError {
-  return new SwarmError('UNAUTHENTICATED', `manager certificate: ${reason}`)
+  return new SwarmError('UNAUTHENTICATED', `the manager certificate ${reason}`)
 }

@@ -46,7 +46,7 @@ const components = { random: systemRandom }
 const bytes32 = fc.uint8Array({ minLength: 32, maxLength: 32 })
 
 /** Returns the code of the SwarmError that `work` throws. */
-function codeOf(work: () => unknown): string | undefined {
+function errorCodeOf(work: () => unknown): string | undefined {
   try {
     work()
   } catch (error) {
@@ -55,7 +55,9 @@ function codeOf(work: () => unknown): string | undefined {
   return undefined
 }
 
-async function directory(teardown: (clean: () => Promise<void>) => void): Promise<string> {
+async function createTempDirectory(
+  teardown: (clean: () => Promise<void>) => void,
+): Promise<string> {
   const path = await mkdtemp(join(tmpdir(), 'skein-identity-'))
   teardown(() => rm(path, { recursive: true }))
   return path
@@ -79,7 +81,7 @@ test('Ed25519 keys match the test vector in RFC 8032', (t) => {
 })
 
 test('the node key is created once, is private, and always yields the same IDs', async (t) => {
-  const path = join(await directory(t.teardown), 'node.key')
+  const path = join(await createTempDirectory(t.teardown), 'node.key')
   const first = await loadOrCreateNodeKey({ path }, systemRandom)
   const second = await loadOrCreateNodeKey({ path }, systemRandom)
   t.deepEqual(second.publicKey, first.publicKey)
@@ -92,7 +94,7 @@ test('the node key is created once, is private, and always yields the same IDs',
 })
 
 test('a key file of the wrong length is reported as corrupt instead of being replaced', async (t) => {
-  const path = join(await directory(t.teardown), 'node.key')
+  const path = join(await createTempDirectory(t.teardown), 'node.key')
   await writeFile(path, 'short')
   await t.throwsAsync(loadOrCreateNodeKey({ path }, systemRandom), { code: 'STORAGE_CORRUPT' })
 })
@@ -112,7 +114,7 @@ test('invalid tokens are rejected, and the error never contains the secret', (t)
   fc.assert(
     fc.property(fc.string(), (text) => {
       t.is(
-        codeOf(() => parseJoinToken(text)),
+        errorCodeOf(() => parseJoinToken(text)),
         'INVALID_ARGUMENT',
       )
     }),
@@ -144,7 +146,7 @@ test('a certificate identifies its peer and verifies only with its own root key'
   t.deepEqual<unknown, unknown>(verifyCertificate(root.publicKey, ciphertext), certificate)
   const other = newClusterRoot(systemRandom)
   t.is(
-    codeOf(() => verifyCertificate(other.publicKey, ciphertext)),
+    errorCodeOf(() => verifyCertificate(other.publicKey, ciphertext)),
     'UNAUTHENTICATED',
   )
   fc.assert(
@@ -153,7 +155,7 @@ test('a certificate identifies its peer and verifies only with its own root key'
         index === at ? byte ^ flip : byte,
       )
       t.is(
-        codeOf(() => verifyCertificate(root.publicKey, changed)),
+        errorCodeOf(() => verifyCertificate(root.publicKey, changed)),
         'UNAUTHENTICATED',
       )
     }),
@@ -219,10 +221,12 @@ test('a one-time secret can be used once, and records the node that used it', (t
   for (const peerId of ['first', 'second']) {
     t.throws(() => withUsedOneTimeSecret(used, 'a', peerId), {
       code: 'UNAUTHENTICATED',
-      message: 'join token: has already been used; ask a manager for a new one',
+      message: 'the join token has already been used; ask a manager for a new one',
     })
   }
-  t.throws(() => withUsedOneTimeSecret(used, 'b', 'first'), { message: /wrong or was rotated/ })
+  t.throws(() => withUsedOneTimeSecret(used, 'b', 'first'), {
+    message: /invalid or rotated secret/,
+  })
 })
 
 test('rotation revokes only the unused one-time secrets of that role', (t) => {
@@ -231,10 +235,11 @@ test('rotation revokes only the unused one-time secrets of that role', (t) => {
     { role: 'worker', secret: 'b', usedBy: 'p' },
     { role: 'manager', secret: 'c' },
   ]
-  const secretsOf = (left: readonly OneTimeSecret[]) => left.map(({ secret }) => secret).join('')
-  t.is(secretsOf(withoutUnused(list, { worker: true, manager: false })), 'bc')
-  t.is(secretsOf(withoutUnused(list, { worker: false, manager: true })), 'ab')
-  t.is(secretsOf(withoutUnused(list, { worker: false, manager: false })), 'abc')
+  const joinSecrets = (remaining: readonly OneTimeSecret[]) =>
+    remaining.map(({ secret }) => secret).join('')
+  t.is(joinSecrets(withoutUnused(list, { worker: true, manager: false })), 'bc')
+  t.is(joinSecrets(withoutUnused(list, { worker: false, manager: true })), 'ab')
+  t.is(joinSecrets(withoutUnused(list, { worker: false, manager: false })), 'abc')
 })
 
 test('a full list evicts the oldest used one-time secret, but never an unused one', (t) => {
@@ -268,7 +273,7 @@ test('sealed data decrypts only with the same key and purpose, and tampering is 
         () => unseal(newDataKey(systemRandom), purpose, ciphertext),
         () => unseal(key, purpose, ciphertext.subarray(0, ciphertext.length - 1)),
       ]) {
-        t.is(codeOf(work), 'STORAGE_CORRUPT')
+        t.is(errorCodeOf(work), 'STORAGE_CORRUPT')
       }
     }),
     { numRuns: 50 },
@@ -301,33 +306,34 @@ test('cluster secrets without one-time tokens decrypt, and malformed ones are re
   t.deepEqual(unsealClusterSecrets(key, encrypt(old)), { ...old, once: [], formerDataKeys: [] })
   for (const once of [null, {}, ['a'], [{ role: 'x', secret: 'a' }], [{ role: 'worker' }]]) {
     t.is(
-      codeOf(() => unsealClusterSecrets(key, encrypt({ ...old, once }))),
+      errorCodeOf(() => unsealClusterSecrets(key, encrypt({ ...old, once }))),
       'STORAGE_CORRUPT',
     )
   }
 })
 
 test('data sealed for a node decrypts only on that node, for the same purpose and unmodified', (t) => {
-  const [one, other] = [systemRandom.bytes(32), systemRandom.bytes(32)]
-  const { peerId, publicKey } = nodeKey(one)
+  const [recipientSeed, other] = [systemRandom.bytes(32), systemRandom.bytes(32)]
+  const { peerId, publicKey } = nodeKey(recipientSeed)
   t.deepEqual(publicKeyOf(peerId), publicKey)
   t.is(
-    codeOf(() => publicKeyOf('12D3KooW0')),
+    errorCodeOf(() => publicKeyOf('12D3KooW0')),
     'INVALID_ARGUMENT',
   )
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 100 }), fc.nat(), (plain, position) => {
       const ciphertext = sealForNode(components, peerId, 'a', plain)
-      t.deepEqual(unsealForNode(one, 'a', ciphertext), plain)
+      t.deepEqual(unsealForNode(recipientSeed, 'a', ciphertext), plain)
       const changed = Uint8Array.from(ciphertext)
       changed.set([1 ^ Number(changed[position % changed.length])], position % changed.length)
       for (const attempt of [
         () => unsealForNode(other, 'a', ciphertext),
-        () => unsealForNode(one, 'b', ciphertext),
-        () => unsealForNode(one, 'a', changed),
-        () => unsealForNode(one, 'a', ciphertext.subarray(0, position % ciphertext.length)),
+        () => unsealForNode(recipientSeed, 'b', ciphertext),
+        () => unsealForNode(recipientSeed, 'a', changed),
+        () =>
+          unsealForNode(recipientSeed, 'a', ciphertext.subarray(0, position % ciphertext.length)),
       ]) {
-        t.is(codeOf(attempt), 'STORAGE_CORRUPT')
+        t.is(errorCodeOf(attempt), 'STORAGE_CORRUPT')
       }
     }),
     { numRuns: 50 },
@@ -335,7 +341,7 @@ test('data sealed for a node decrypts only on that node, for the same purpose an
 })
 
 test('a locked node key needs its unlock key, which may be saved in any common encoding', async (t) => {
-  const path = join(await directory(t.teardown), 'node.key')
+  const path = join(await createTempDirectory(t.teardown), 'node.key')
   const { seed } = await loadOrCreateNodeKey({ path }, systemRandom)
   const unlockKey = systemRandom.bytes(32)
   await storeNodeKey(components, { path, unlockKey }, seed)
@@ -358,7 +364,7 @@ test('a locked node key needs its unlock key, which may be saved in any common e
   }
   for (const bad of ['', 'SWMKEY-1-', text.slice(0, -1), `${text}a`]) {
     t.is(
-      codeOf(() => parseUnlockKey(bad)),
+      errorCodeOf(() => parseUnlockKey(bad)),
       'INVALID_ARGUMENT',
     )
   }
@@ -373,14 +379,17 @@ test('any former root key leads to the current one, and forged successions are i
   for (const { publicKey } of roots) t.deepEqual(newestRoot(publicKey, successions), last)
   const unrelated = newClusterRoot(systemRandom)
   t.deepEqual(newestRoot(unrelated.publicKey, successions), unrelated.publicKey)
-  const forged = successions.map((one) => ({ ...one, publicKey: unrelated.publicKey }))
+  const forged = successions.map((succession) => ({
+    ...succession,
+    publicKey: unrelated.publicKey,
+  }))
   for (const { publicKey } of roots) t.deepEqual(newestRoot(publicKey, forged), publicKey)
   t.deepEqual(decodeSuccessions([...successions, {}, null, { publicKey: 'a' }]), successions)
   t.deepEqual(decodeSuccessions('x'), [])
 })
 
 test('the data key is stored in a private file, and no temporary file remains', async (t) => {
-  const folder = await directory(t.teardown)
+  const folder = await createTempDirectory(t.teardown)
   const path = join(folder, 'data.key')
   t.is(await readDataKey(path), undefined)
   const key = newDataKey(systemRandom)

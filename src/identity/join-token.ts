@@ -37,12 +37,12 @@ export function parseJoinToken(text: string): JoinToken {
   const [prefix, version, digest, secret, ...rest] = text.trim().split('-')
   if (prefix !== PREFIX) {
     throw invalid(
-      `must start with ${PREFIX}; run \`skein swarm join-token\` on a manager to get one`,
+      `expected the prefix ${PREFIX}; run \`skein swarm join-token\` on a manager to get one`,
     )
   }
   if (version !== VERSION) throw invalid(`version ${version ?? ''} is not supported`)
   if (digest === undefined || secret === undefined || rest.length > 0) {
-    throw invalid('must have the form SWMTKN-1-<digest>-<secret>')
+    throw invalid('expected the form SWMTKN-1-<digest>-<secret>')
   }
   checkPart('digest', digest, ROOT_DIGEST_DIGITS)
   checkPart('secret', secret, IDENTIFIER_DIGITS)

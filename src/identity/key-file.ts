@@ -9,7 +9,7 @@ export async function readPrivateFile(path: string): Promise<Uint8Array | undefi
     return new Uint8Array(await readFile(path))
   } catch (error) {
     if (systemCode(error) === 'ENOENT') return undefined
-    throw new SwarmError('INTERNAL', `file ${path}: not readable`, { cause: error })
+    throw new SwarmError('INTERNAL', `cannot read file ${path}`, { cause: error })
   }
 }
 

@@ -42,12 +42,12 @@ export function withUsedOneTimeSecret(
   secret: string,
   peerId: string,
 ): readonly OneTimeSecret[] {
-  const found = list.find((one) => one.secret === secret)
+  const found = list.find((entry) => entry.secret === secret)
   if (found === undefined) {
-    throw new SwarmError('UNAUTHENTICATED', 'join token: the secret is wrong or was rotated')
+    throw new SwarmError('UNAUTHENTICATED', 'join token: invalid or rotated secret')
   }
   if (found.usedBy !== undefined) throw alreadyUsedError()
-  return list.map((one) => (one === found ? { ...one, usedBy: peerId } : one))
+  return list.map((entry) => (entry === found ? { ...entry, usedBy: peerId } : entry))
 }
 
 /** Removes the unused secrets of the roles whose tokens are being rotated. */
@@ -55,12 +55,12 @@ export function withoutUnused(
   list: readonly OneTimeSecret[],
   roles: { readonly [R in JoinRole]: boolean },
 ): readonly OneTimeSecret[] {
-  return list.filter((one) => one.usedBy !== undefined || !roles[one.role])
+  return list.filter((entry) => entry.usedBy !== undefined || !roles[entry.role])
 }
 
 /** Whether the node `peerId` was admitted with `secret`. */
 export function isUsedBy(list: readonly OneTimeSecret[], secret: string, peerId: string): boolean {
-  return list.some((one) => one.secret === secret && one.usedBy === peerId)
+  return list.some((entry) => entry.secret === secret && entry.usedBy === peerId)
 }
 
 /** Decodes the list from the decrypted cluster secrets. Returns undefined if it is malformed. */
@@ -82,12 +82,12 @@ export function decodeOneTimeSecrets(value: unknown): readonly OneTimeSecret[] |
 function alreadyUsedError(): SwarmError {
   return new SwarmError(
     'UNAUTHENTICATED',
-    'join token: has already been used; ask a manager for a new one',
+    'the join token has already been used; ask a manager for a new one',
   )
 }
 
 function withoutOldestUsed(list: readonly OneTimeSecret[]): readonly OneTimeSecret[] {
-  const oldest = list.findIndex((one) => one.usedBy !== undefined)
+  const oldest = list.findIndex((entry) => entry.usedBy !== undefined)
   if (oldest < 0) {
     throw new SwarmError(
       'RESOURCE_EXHAUSTED',

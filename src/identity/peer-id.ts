@@ -26,10 +26,10 @@ export function publicKeyOf(peerId: string): Uint8Array {
   if (bytes?.length === PEER_ID_BYTES && bytes.subarray(0, 6).equals(PEER_ID_PREFIX)) {
     return Uint8Array.from(bytes.subarray(PEER_ID_PREFIX.length))
   }
-  throw new SwarmError('INVALID_ARGUMENT', `peer id ${peerId}: does not contain an Ed25519 key`)
+  throw new SwarmError('INVALID_ARGUMENT', `peer ID ${peerId} does not contain an Ed25519 key`)
 }
 
-/** The node id: 25 base-36 digits of the first 16 bytes of the key's SHA-256. */
+/** Returns the node ID: the first 16 bytes of the key's SHA-256 as 25 base-36 digits. */
 export function nodeIdOf(publicKey: Uint8Array): string {
   const hash = createHash('sha256').update(publicKey).digest()
   return base36(hash.subarray(0, IDENTIFIER_BYTES), IDENTIFIER_DIGITS)

@@ -33,9 +33,12 @@ export function withSuccessor(
   return [...successions, { publicKey: next, signature }].slice(-SUCCESSIONS_MAX)
 }
 
-/** Follows the chain from `known` to the newest root, which may be `known` itself. */
-export function newestRoot(known: Uint8Array, successions: readonly RootSuccession[]): Uint8Array {
-  let root = known
+/** Follows the chain from `trustedRoot` to the newest root, which may be `trustedRoot` itself. */
+export function newestRoot(
+  trustedRoot: Uint8Array,
+  successions: readonly RootSuccession[],
+): Uint8Array {
+  let root = trustedRoot
   for (const { publicKey, signature } of successions) {
     const signed = lengthPrefixed([PURPOSE, root, publicKey])
     if (verifySignature(root, signed, signature)) root = publicKey

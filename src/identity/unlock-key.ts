@@ -24,7 +24,7 @@ export function parseUnlockKey(content: string | Uint8Array): Uint8Array {
   const bytes = Buffer.from(PATTERN.exec(text)?.[1] ?? '', 'base64')
   if (bytes.length === KEY_BYTES) return new Uint8Array(bytes)
   const hint = 'run `skein swarm unlock-key` on another manager to get it'
-  throw new SwarmError('INVALID_ARGUMENT', `unlock key: must have the form ${PREFIX}…; ${hint}`)
+  throw new SwarmError('INVALID_ARGUMENT', `unlock key: expected the form ${PREFIX}…; ${hint}`)
 }
 
 /**

@@ -12,7 +12,7 @@ import { systemClock } from '../base/clock.ts'
 import { SwarmError } from '../base/errors.ts'
 import type { MeshHost } from '../mesh/mesh.ts'
 import type { Duplex } from '../mesh/ports.ts'
-import { connectAll, connected, failure, loopbackMesh } from '../mesh/testing/swarm.ts'
+import { connectAll, waitUntilConnected, rejectionOf, loopbackMesh } from '../mesh/testing/swarm.ts'
 import { Store } from '../store/store.ts'
 import { nodeDraft, serviceDraft, serviceSpec, taskDraft } from '../store/testing/fixtures.ts'
 import { transactionOf } from '../store/testing/fixtures.ts'
@@ -130,7 +130,7 @@ async function startCluster(t: ExecutionContext): Promise<TestCluster> {
   }
   apply({ type: 'create', table: 'services', object: serviceDraft('service', serviceSpec('web')) })
   connectAll([manager.mesh, worker.mesh])
-  await connected([manager.mesh, worker.mesh])
+  await waitUntilConnected([manager.mesh, worker.mesh])
   return { manager, worker, store, apply }
 }
 
@@ -206,8 +206,8 @@ test("following a log fails when the node's replica shuts down", async (t) => {
   const following = new LogCollector(manager, SERVICE, { follow: true })
   await until(() => following.lines.length === 1)
   manager.reader.close()
-  t.like(await failure(following.done), { code: 'SHUTTING_DOWN' })
-  t.like(await failure(new LogCollector(manager, SERVICE).done), { code: 'SHUTTING_DOWN' })
+  t.like(await rejectionOf(following.done), { code: 'SHUTTING_DOWN' })
+  t.like(await rejectionOf(new LogCollector(manager, SERVICE).done), { code: 'SHUTTING_DOWN' })
 })
 
 test('a reader limits the tasks it follows, and a node limits the logs it serves', async (t) => {
@@ -245,12 +245,12 @@ test('a log request from a worker is rejected', async (t) => {
   const { manager, worker } = cluster
   manager.logs.write('local', logLine('secret'))
   const request = { taskId: 'local', ...OPTIONS }
-  const denied = await failure(
+  const denied = await rejectionOf(
     worker.mesh.openStream(manager.nodeId, LOGS_METHOD, request).then(readAll),
   )
   t.like(denied, { code: 'PERMISSION_DENIED' })
   const malformed = { ...request, taskId: '../../etc' }
-  const other = await failure(
+  const other = await rejectionOf(
     manager.mesh.openStream(worker.nodeId, LOGS_METHOD, malformed).then(readAll),
   )
   t.like(other, { code: 'INVALID_ARGUMENT' })
@@ -268,7 +268,7 @@ test('an unreachable node does not block the other logs, and is named at the end
   addTask(cluster, 'remote', worker, logLine('two'))
   await worker.mesh.close()
   const reading = new LogCollector(manager, SERVICE)
-  const error = await failure(reading.done)
+  const error = await rejectionOf(reading.done)
   t.deepEqual(reading.lines, ['local: one'])
   t.like(error, { code: 'UNAVAILABLE' })
   t.regex(
@@ -404,6 +404,6 @@ test('small writes are batched, and a failed write is reported to the caller', a
   t.true(chunks.length <= Math.ceil(300_000 / BATCH_BYTES_MAX) + 1)
   const broken = new BatchWriter({ write: () => Promise.reject(new Error('reset')) })
   await broken.write(Buffer.alloc(1))
-  t.is((await failure(broken.flush())).message, 'reset')
-  t.is((await failure(broken.write(Buffer.alloc(1)))).message, 'reset')
+  t.is((await rejectionOf(broken.flush())).message, 'reset')
+  t.is((await rejectionOf(broken.write(Buffer.alloc(1)))).message, 'reset')
 })

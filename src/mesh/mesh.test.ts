@@ -11,10 +11,17 @@ import type { Member } from './ports.ts'
 import { CONTROL_PROTOCOL, RAFT_PROTOCOL, type LossReason } from './links/session.ts'
 import { STREAM_PROTOCOL } from './streams/stream-lane.ts'
 import { JOIN_PROTOCOL } from './join/join-message.ts'
-import { components, connectAll, connected, failure, loopbackMesh, pause } from './testing/swarm.ts'
+import {
+  components,
+  connectAll,
+  waitUntilConnected,
+  rejectionOf,
+  loopbackMesh,
+  pause,
+} from './testing/swarm.ts'
 import { DUPLICATE_REPORT_MS, DuplicateDetector } from './links/duplicate-identity.ts'
 
-test.serial('three members answer each other, and the caller is authenticated', async (t) => {
+test.serial('three members exchange requests, and the caller is authenticated', async (t) => {
   await using a = await loopbackMesh()
   await using b = await loopbackMesh()
   await using c = await loopbackMesh()
@@ -23,7 +30,7 @@ test.serial('three members answer each other, and the caller is authenticated', 
     mesh.handle('who', (body, from) => Promise.resolve({ body, from, me: mesh.self.nodeId }))
   }
   connectAll(meshes)
-  await connected(meshes)
+  await waitUntilConnected(meshes)
   for (const from of meshes) {
     for (const to of meshes.filter((mesh) => mesh !== from)) {
       const response = await from.request(to.self.nodeId, 'who', { x: [1, 'two', true] })
@@ -42,7 +49,7 @@ test.serial(
     await using a = await loopbackMesh({ format: 7 })
     await using b = await loopbackMesh()
     connectAll([a, b])
-    await connected([a, b])
+    await waitUntilConnected([a, b])
     t.is(b.peers()[0]?.format, 7)
     t.is(b.peers()[0]?.address, '127.0.0.1')
     t.is(b.raft.formatOf(a.self.nodeId), 7)
@@ -74,16 +81,16 @@ test.serial('a handler’s error arrives with its code, any other error as INTER
   b.handle('stale', () => Promise.reject(new SwarmError('OUT_OF_SEQUENCE', 'service "x": changed')))
   b.handle('odd', () => Promise.reject(new TypeError('odd')))
   connectAll([a, b])
-  await connected([a, b])
+  await waitUntilConnected([a, b])
   const to = b.self.nodeId
-  const stale = await failure(a.request(to, 'stale', null))
+  const stale = await rejectionOf(a.request(to, 'stale', null))
   t.is(stale.code, 'OUT_OF_SEQUENCE')
   t.is(stale.message, 'service "x": changed')
-  t.is((await failure(a.request(to, 'odd', null))).code, 'INTERNAL')
-  t.is((await failure(a.request(to, 'absent', null))).code, 'UNIMPLEMENTED')
-  t.is((await failure(a.request('nobody', 'stale', null))).code, 'UNAVAILABLE')
+  t.is((await rejectionOf(a.request(to, 'odd', null))).code, 'INTERNAL')
+  t.is((await rejectionOf(a.request(to, 'absent', null))).code, 'UNIMPLEMENTED')
+  t.is((await rejectionOf(a.request('nobody', 'stale', null))).code, 'UNAVAILABLE')
   const tooLarge = new Uint8Array(3 * 1024 * 1024)
-  t.is((await failure(a.request(to, 'stale', tooLarge))).code, 'INVALID_ARGUMENT')
+  t.is((await rejectionOf(a.request(to, 'stale', tooLarge))).code, 'INVALID_ARGUMENT')
 })
 
 test.serial('a request ends at its deadline or when aborted, and the link survives', async (t) => {
@@ -92,11 +99,11 @@ test.serial('a request ends at its deadline or when aborted, and the link surviv
   b.handle('never', () => new Promise(() => {}))
   b.handle('now', () => Promise.resolve('now'))
   connectAll([a, b])
-  await connected([a, b])
+  await waitUntilConnected([a, b])
   const to = b.self.nodeId
-  t.is((await failure(a.request(to, 'never', null, { timeoutMs: 50 }))).code, 'TIMED_OUT')
+  t.is((await rejectionOf(a.request(to, 'never', null, { timeoutMs: 50 }))).code, 'TIMED_OUT')
   const controller = new AbortController()
-  const aborted = failure(a.request(to, 'never', null, { signal: controller.signal }))
+  const aborted = rejectionOf(a.request(to, 'never', null, { signal: controller.signal }))
   controller.abort()
   t.is((await aborted).code, 'ABORTED')
   t.is(await a.request(to, 'now', null), 'now')
@@ -107,7 +114,7 @@ test.serial('hundreds of concurrent requests each get their own response', async
   await using b = await loopbackMesh()
   b.handle('double', (body) => Promise.resolve(Number(body) * 2))
   connectAll([a, b])
-  await connected([a, b])
+  await waitUntilConnected([a, b])
   const numbers = Array.from({ length: 500 }, (_, index) => index)
   const responses = await Promise.all(
     numbers.map((number) => a.request(b.self.nodeId, 'double', number)),
@@ -124,34 +131,34 @@ test.serial('a response of one megabyte arrives intact', async (t) => {
   const large = systemRandom.bytes(1024 * 1024)
   b.handle('large', () => Promise.resolve(large))
   connectAll([a, b])
-  await connected([a, b])
+  await waitUntilConnected([a, b])
   const response = await a.request(b.self.nodeId, 'large', null)
   t.true(response instanceof Uint8Array && Buffer.from(large).equals(response))
 })
 
 test.serial('simultaneous dials from both sides result in one connection', async (t) => {
-  let doubled = 0
+  let duplicateRounds = 0
   for (let round = 0; round < 4; round += 1) {
     await using a = await loopbackMesh({ timers: { dialYieldMs: 0 } })
     await using b = await loopbackMesh({ timers: { dialYieldMs: 0 } })
     b.handle('ping', () => Promise.resolve('pong'))
     connectAll([a, b])
-    await connected([a, b])
+    await waitUntilConnected([a, b])
     await pause(50)
-    if (a.connectionCount() > 1) doubled += 1
+    if (a.connectionCount() > 1) duplicateRounds += 1
     t.is(await a.request(b.self.nodeId, 'ping', null), 'pong')
     await until(() => a.connectionCount() === 1 && b.connectionCount() === 1)
     t.true(a.peers()[0]?.reachable)
     t.is(await a.request(b.self.nodeId, 'ping', null), 'pong')
   }
-  t.log(`${doubled} of 4 rounds had two connections at first`)
+  t.log(`${duplicateRounds} of 4 rounds had two connections at first`)
 })
 
-test.serial('a non-member’s dial may succeed, but it can open no protocol', async (t) => {
+test.serial('a non-member may connect, but cannot open a stream for any protocol', async (t) => {
   await using member = await loopbackMesh()
   await using other = await loopbackMesh()
   connectAll([member, other])
-  await connected([member, other])
+  await waitUntilConnected([member, other])
   const nonMember = await startHost(
     components,
     { privateKeySeed: systemRandom.bytes(32), listenAddresses: [] },
@@ -227,14 +234,14 @@ test.serial('a removed member is disconnected immediately and cannot reconnect',
   await using b = await loopbackMesh()
   a.handle('x', () => Promise.resolve('x'))
   connectAll([a, b])
-  await connected([a, b])
+  await waitUntilConnected([a, b])
   a.setMembers([a.self])
   await until(() => b.peers().every((peer) => !peer.reachable))
   await pause(700)
   t.false(b.peers()[0]?.reachable)
   t.deepEqual(a.peers(), [])
   connectAll([a, b])
-  await connected([a, b])
+  await waitUntilConnected([a, b])
   t.is(await b.request(a.self.nodeId, 'x', null), 'x')
 })
 
@@ -246,7 +253,7 @@ test.serial(
     const first = await loopbackMesh({ privateKeySeed })
     const b = first.self
     connectAll([a, first])
-    await connected([a, first])
+    await waitUntilConnected([a, first])
     const changes: boolean[] = []
     const unsubscribe = a.onPeer((peer) => changes.push(peer.reachable))
     const reasons: LossReason[] = []
@@ -256,7 +263,7 @@ test.serial(
     t.deepEqual(reasons, ['closed'], 'the loss was detected without a timeout')
     await using second = await loopbackMesh({ privateKeySeed, listenAddresses: b.addresses })
     connectAll([a, second])
-    await connected([a, second])
+    await waitUntilConnected([a, second])
     t.deepEqual(changes.slice(0, 2), [false, true])
     unsubscribe()
   },
@@ -267,14 +274,14 @@ test.serial('a pending request fails when the peer stops', async (t) => {
   const b = await loopbackMesh()
   b.handle('never', () => new Promise(() => {}))
   connectAll([a, b])
-  await connected([a, b])
-  const pending = failure(a.request(b.self.nodeId, 'never', null))
+  await waitUntilConnected([a, b])
+  const pending = rejectionOf(a.request(b.self.nodeId, 'never', null))
   await pause(50)
   await b.close()
   t.is((await pending).code, 'UNAVAILABLE')
 })
 
-test.serial('twelve members behind one address reach a thirteenth', async (t) => {
+test.serial('twelve members behind one IP address can all connect to the same node', async (t) => {
   await using hub = await loopbackMesh()
   const others = await Promise.all(Array.from({ length: 12 }, () => loopbackMesh()))
   t.teardown(() => Promise.all(others.map((mesh) => mesh.close())))
@@ -289,7 +296,7 @@ test.serial('a member is reached at its second address when the first is dead', 
   await using b = await loopbackMesh()
   b.setMembers([{ ...a.self, addresses: [] }])
   a.setMembers([{ ...b.self, addresses: ['/ip4/127.0.0.1/tcp/1', ...b.self.addresses] }])
-  await connected([a, b])
+  await waitUntilConnected([a, b])
   t.pass()
 })
 
@@ -335,7 +342,7 @@ test.serial('a non-member can make an inquiry, and its key is authenticated', as
   await using mesh = await loopbackMesh()
   const inquire = (body: unknown): Promise<unknown> =>
     requester.inquire(mesh.self, { body, signal: timeoutSignal() })
-  t.is((await failure(inquire(1))).code, 'UNAVAILABLE')
+  t.is((await rejectionOf(inquire(1))).code, 'UNAVAILABLE')
   const authority = { secrets: () => ({ worker: '', manager: '', once: [] }) }
   mesh.serveJoins(authority as never)
   mesh.serveInquiries((body, nodeId) => Promise.resolve([body, nodeId]))
@@ -343,10 +350,10 @@ test.serial('a non-member can make an inquiry, and its key is authenticated', as
 })
 
 test.serial('two machines with the same identity are distinguished from one that restarts', (t) => {
-  const watch = new DuplicateDetector()
+  const detector = new DuplicateDetector()
   const starts = ['first', 'second', 'first', 'second', 'third', 'fourth']
-  const found = starts.map((incarnation, at) => watch.record(incarnation, incarnation, at))
+  const found = starts.map((incarnation, at) => detector.record(incarnation, incarnation, at))
   t.deepEqual(found, [false, false, true, false, false, false])
-  t.deepEqual(watch.duplicateAddresses(10), ['first', 'second'])
-  t.is(watch.duplicateAddresses(DUPLICATE_REPORT_MS + 10), undefined)
+  t.deepEqual(detector.duplicateAddresses(10), ['first', 'second'])
+  t.is(detector.duplicateAddresses(DUPLICATE_REPORT_MS + 10), undefined)
 })

@@ -2,8 +2,8 @@
  * One node's mesh: a libp2p host, a link to every member, and the traffic on those links (requests,
  * byte streams and Raft frames), plus the join lane for non-members.
  *
- * `createMesh` starts listening immediately, but only members get past the gate and there are none
- * until `setMembers` is called. Handlers registered between those two calls therefore miss nothing.
+ * `createMesh` starts listening immediately, but only members are accepted and there are none until
+ * `setMembers` is called. Handlers registered between those two calls therefore miss nothing.
  */
 import { assert } from '../base/assert.ts'
 import type { Clock, Timer } from '../base/clock.ts'
@@ -22,8 +22,8 @@ import type { InquiryHandler, Inquiry } from './join/inquiry.ts'
 import { JOIN_PROTOCOL } from './join/join-message.ts'
 import { JoinServer, type JoinAuthority } from './join/join-server.ts'
 import { Link } from './links/link.ts'
-import { DEFAULT_LINK_TIMERS, type LinkSelf, type LinkTimers } from './links/link-parts.ts'
-import { meteredBeatMs } from './links/heartbeat-intervals.ts'
+import { DEFAULT_LINK_TIMERS, type LinkSelf, type LinkTimers } from './links/link-interfaces.ts'
+import { meteredHeartbeatMs } from './links/heartbeat-intervals.ts'
 import {
   type Duplex,
   type Member,
@@ -50,10 +50,10 @@ const TICKS_PER_DEADLINE = 6
 const PARALLEL_DIALS_MAX = 8
 
 /**
- * With more unreachable members than this, each waits for its own backoff timer. Otherwise this
- * node would do nothing but dial.
+ * If more members than this are unreachable, they are not redialled early and each waits for its
+ * own backoff timer. Otherwise this node would do nothing but dial.
  */
-const NUDGED_LINKS_MAX = 32
+const EARLY_REDIAL_LINKS_MAX = 32
 
 /** Round-trip time above which compression is worth its CPU cost. */
 const COMPRESSION_RTT_MS = 50
@@ -153,7 +153,7 @@ class NodeMesh implements MeshHost {
   /** Links by node ID, and the same links by peer ID. */
   readonly #links = new Map<string, Link>()
   readonly #linksByPeerId = new Map<string, Link>()
-  readonly #slots = new Semaphore(PARALLEL_DIALS_MAX)
+  readonly #dialSlots = new Semaphore(PARALLEL_DIALS_MAX)
   readonly #tunnelSlots = new Semaphore(PARALLEL_DIALS_MAX)
   #tunnels: Tunnels | undefined
   #host: Host | undefined
@@ -218,7 +218,7 @@ class NodeMesh implements MeshHost {
     await host.handle(INQUIRY_PROTOCOL, onInquiry, 1)
     const { clock } = this.#components
     const onLinksChanged = (): void =>
-      this.#unreachableLinks().forEach((link) => link.nudgeTunnel())
+      this.#unreachableLinks().forEach((link) => link.retryTunnelSoon())
     const transport = this.#tunnelTransport()
     const parts = { clock, log: this.#log, transport, host, onLinksChanged }
     this.#tunnels = new Tunnels(this.#self, parts)
@@ -275,27 +275,31 @@ class NodeMesh implements MeshHost {
   ): Promise<Duplex> {
     const session = this.#links.get(nodeId)?.session
     if (session === undefined) throw this.#unreachable(nodeId)
-    return this.#openOn(session, { method, header }, options)
+    return this.#openStreamOn(session, { method, header }, options)
   }
 
-  async #openOn(session: Session, opening: StreamHeader, options: RequestOptions): Promise<Duplex> {
+  async #openStreamOn(
+    session: Session,
+    streamHeader: StreamHeader,
+    options: RequestOptions,
+  ): Promise<Duplex> {
     const timeoutMs = options.timeoutMs ?? REQUEST_TIMEOUT_MS
-    const subject = `stream ${opening.method} to node ${session.nodeId}`
-    using limit = deadline(this.#components.clock, timeoutMs, subject, options.signal)
-    const { signal } = limit
+    const subject = `stream ${streamHeader.method} to node ${session.nodeId}`
+    using timeout = deadline(this.#components.clock, timeoutMs, subject, options.signal)
+    const { signal } = timeout
     const stream = await session.connection
       .newStream(STREAM_PROTOCOL, { signal })
       .catch((error: unknown) => {
         if (signal.aborted) throw signal.reason
-        throw new SwarmError('UNAVAILABLE', `${subject}: not opened`, { cause: error })
+        throw new SwarmError('UNAVAILABLE', `${subject} could not be opened`, { cause: error })
       })
-    this.#host?.unread.note(session.connection)
-    const duplex = this.#duplex(session, stream)
+    this.#host?.readLimiter.onStreamOpened(session.connection)
+    const duplex = this.#createDuplex(session, stream)
     const onAbort = (): void => duplex.abort(signal.reason as Error)
     signal.addEventListener('abort', onAbort, { once: true })
     try {
       signal.throwIfAborted()
-      await duplex.requestOpening(opening)
+      await duplex.sendHeader(streamHeader)
       return duplex
     } catch (error) {
       duplex.abort(error as Error)
@@ -335,19 +339,19 @@ class NodeMesh implements MeshHost {
     return inquire({ host, clock: this.#components.clock }, member, inquiry)
   }
 
-  async identify(address: string, caller?: AbortSignal): Promise<string> {
+  async identify(address: string, callerSignal?: AbortSignal): Promise<string> {
     const host = this.#host
     assert(host !== undefined, 'the mesh must be started before it dials')
     const { clock } = this.#components
-    using limit = deadline(clock, UPGRADE_TIMEOUT_MS, `dial ${address}`, caller)
-    const { signal } = limit
+    using timeout = deadline(clock, UPGRADE_TIMEOUT_MS, `dial ${address}`, callerSignal)
+    const { signal } = timeout
     try {
       const connection = await host.dial(address, undefined, signal)
       connection.abort(new SwarmError('ABORTED', 'identify: done'))
       return connection.remotePeer.toString()
     } catch (error) {
       if (signal.aborted) throw signal.reason
-      throw new SwarmError('UNAVAILABLE', `${address}: does not answer`, { cause: error })
+      throw new SwarmError('UNAVAILABLE', `no response from ${address}`, { cause: error })
     }
   }
 
@@ -355,7 +359,7 @@ class NodeMesh implements MeshHost {
     if (this.#status === 'closed') return
     this.#status = 'closed'
     this.#tickTimer?.cancel()
-    this.#slots.close()
+    this.#dialSlots.close()
     this.#tunnelSlots.close()
     this.#tunnels?.close()
     this.#joins = undefined
@@ -376,14 +380,14 @@ class NodeMesh implements MeshHost {
       ...this.#components,
       log: this.#log,
       handlers: this.#handlers,
-      slots: this.#slots,
+      slots: this.#dialSlots,
       dial: (peerId: string, address: string, { signal, extend }: Deadline) =>
         host.dial(address, peerId, signal, extend),
       tunnel: async (nodeId: string) => this.#tunnels?.open(nodeId),
       tunnelSlots: this.#tunnelSlots,
-      beatMs: ({ isMetered = false }: Member) =>
-        isMetered || this.#isMetered ? meteredBeatMs(this.#links.size) : 0,
-      hangUp: (peerId: string) => host.hangUp(peerId, 'no longer a member'),
+      heartbeatMs: ({ isMetered = false }: Member) =>
+        isMetered || this.#isMetered ? meteredHeartbeatMs(this.#links.size) : 0,
+      disconnect: (peerId: string) => host.hangUp(peerId, 'no longer a member'),
     }
     const link = new Link(member, this.#self, components, {
       timers: this.#timers,
@@ -406,7 +410,7 @@ class NodeMesh implements MeshHost {
 
   #onReachable(state: PeerState, reason: LossReason | undefined): void {
     if (!state.reachable && reason !== undefined) this.#raftReceiver?.onLost(state.nodeId, reason)
-    if (state.reachable) this.#nudgeOthers()
+    if (state.reachable) this.#redialOthers()
   }
 
   #onPathChange(state: PeerState): void {
@@ -428,17 +432,17 @@ class NodeMesh implements MeshHost {
       request: async (nodeId, method, body, options) =>
         direct(nodeId).control?.request(method, body, options),
       openStream: async (nodeId, method, header, options) =>
-        this.#openOn(direct(nodeId), { method, header }, options),
+        this.#openStreamOn(direct(nodeId), { method, header }, options),
       handle: (method, handler) => this.handle(method, handler),
       handleStream: (method, handler) => this.handleStream(method, handler),
     }
   }
 
   /** When one peer returns, others behind the same uplink may have returned too. */
-  #nudgeOthers(): void {
+  #redialOthers(): void {
     const links = [...this.#links.values()].filter((link) => link.direct === undefined)
-    if (links.length > NUDGED_LINKS_MAX) return
-    for (const link of links) link.nudge()
+    if (links.length > EARLY_REDIAL_LINKS_MAX) return
+    for (const link of links) link.retrySoon()
   }
 
   #unreachableLinks(): readonly Link[] {
@@ -451,18 +455,18 @@ class NodeMesh implements MeshHost {
     connection: Session['connection'],
   ): Session | undefined {
     const link = this.#linksByPeerId.get(connection.remotePeer.toString())
-    if (link !== undefined) return link.sessionOf(connection)
+    if (link !== undefined) return link.getOrCreateSession(connection)
     stream.abort(notMember())
     return undefined
   }
 
   #onStream(session: Session, stream: Parameters<Session['attachRaft']>[0]): void {
-    const duplex = this.#duplex(session, stream)
+    const duplex = this.#createDuplex(session, stream)
     // This promise settles when the stream ends, and every operating error is sent to the peer.
     void serveStream(duplex, this.#streamHandlers, this.#log)
   }
 
-  #duplex(session: Session, stream: Parameters<Session['attachRaft']>[0]): DuplexStream {
+  #createDuplex(session: Session, stream: Parameters<Session['attachRaft']>[0]): DuplexStream {
     const duplex = new DuplexStream(session.nodeId, stream, {
       clock: this.#components.clock,
       window: session.congestionWindow,
@@ -488,8 +492,8 @@ class NodeMesh implements MeshHost {
   }
 
   #unreachable(nodeId: string): SwarmError {
-    const reason = this.#links.has(nodeId) ? 'cannot be reached now' : 'is not a member'
-    return new SwarmError('UNAVAILABLE', `node ${nodeId}: ${reason}`)
+    const reason = this.#links.has(nodeId) ? 'is currently unreachable' : 'is not a member'
+    return new SwarmError('UNAVAILABLE', `node ${nodeId} ${reason}`)
   }
 }
 

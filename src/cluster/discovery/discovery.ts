@@ -166,7 +166,7 @@ export class Discovery {
     const { nodeId, listen } = this.#options
     if (this.#components.store.get('nodes', nodeId)?.certificate === undefined) return
     const reply = encodeBeacon({ type: 'answer', port: listen.port, nonce, nodeId }, key)
-    void this.#listener?.then((listener) => listener.answer(reply, to))
+    void this.#listener?.then((listener) => listener.reply(reply, to))
   }
 
   #acceptHint(nodeId: string): boolean {

@@ -104,7 +104,7 @@ function newNode(role: JoinRole, once?: string, addresses = ['/ip4/127.0.0.1/tcp
 
 const ALREADY_USED = {
   code: 'UNAUTHENTICATED',
-  message: 'join token: has already been used; ask a manager for a new one',
+  message: 'the join token has already been used; ask a manager for a new one',
 }
 
 test('a new cluster has two tokens with its root digest, and a certified first manager', async (t) => {

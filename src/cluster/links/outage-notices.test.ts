@@ -1,7 +1,7 @@
 /** Tests outage notices between real meshes. */
 import test from 'ava'
 import { until } from '../../base/testing/until.ts'
-import { connectAll, connected, loopbackMesh } from '../../mesh/testing/swarm.ts'
+import { connectAll, waitUntilConnected, loopbackMesh } from '../../mesh/testing/swarm.ts'
 import { Store } from '../../store/store.ts'
 import { nodeDraft, transactionOf } from '../../store/testing/fixtures.ts'
 import { OutageNotices } from './outage-notices.ts'
@@ -23,7 +23,7 @@ test('managers keep a disconnected node’s reason until it reconnects', async (
   ]
   const reasons = () => notices.map((each) => each.reasonOf(failing ?? ''))
   connectAll(meshes)
-  await connected(meshes)
+  await waitUntilConnected(meshes)
 
   await notices[2]?.notify(`the disk is full:\n  ${'0 bytes '.repeat(100)}`)
   const [reason = '', ...others] = reasons()

@@ -57,7 +57,7 @@ export class FetchGuard {
     }
     const reason =
       index > access.index
-        ? 'the node that has the image cannot reach the leader and has not yet seen the task that needs it'
+        ? 'the node that has the image cannot reach the leader and has not seen the task yet'
         : 'a worker may only fetch the images of its own tasks, and none of them uses this image'
     throw new SwarmError('PERMISSION_DENIED', reason)
   }

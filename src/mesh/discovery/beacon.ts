@@ -68,10 +68,10 @@ export class BeaconAnnouncer implements Disposable {
   static async open(
     log: Logger,
     addresses: readonly HostAddress[],
-    onAnswer: OnDatagram = () => {},
+    onReply: OnDatagram = () => {},
   ): Promise<BeaconAnnouncer> {
     const announcer = new BeaconAnnouncer(log)
-    for (const from of addresses) await announcer.#add(from, onAnswer)
+    for (const from of addresses) await announcer.#add(from, onReply)
     return announcer
   }
 
@@ -85,7 +85,7 @@ export class BeaconAnnouncer implements Disposable {
     for (const { socket } of this.#sockets) socket.close()
   }
 
-  async #add({ name, address }: HostAddress, onAnswer: OnDatagram): Promise<void> {
+  async #add({ name, address }: HostAddress, onReply: OnDatagram): Promise<void> {
     const isV4 = isIPv4(address)
     const socket = createSocket({ type: isV4 ? 'udp4' : 'udp6' })
     try {
@@ -98,7 +98,7 @@ export class BeaconAnnouncer implements Disposable {
       return
     }
     socket.on('error', (error) => this.#log.debug({ address, err: errorText(error) }, 'beacon'))
-    socket.on('message', onAnswer)
+    socket.on('message', onReply)
     this.#sockets.push({ socket, target: isV4 ? BROADCAST_IPV4 : `${ALL_NODES_IPV6}%${name}` })
   }
 }
@@ -125,7 +125,7 @@ export class BeaconListener implements Disposable {
   }
 
   /** Sends a unicast reply. */
-  async answer(bytes: Uint8Array, to: Sender): Promise<void> {
+  async reply(bytes: Uint8Array, to: Sender): Promise<void> {
     const socket = this.#sockets.get(isIPv4(to.address) ? 'udp4' : 'udp6')
     const { log } = this.#components
     if (socket !== undefined)
@@ -178,7 +178,7 @@ function sendTo(
   const { target, port = BEACON_PORT, log } = to
   return new Promise((resolve) => {
     sendDatagram(socket, bytes, { address: target, port }, (error) => {
-      if (error !== null) log.debug({ target, err: errorText(error) }, 'beacon was not sent')
+      if (error !== null) log.debug({ target, err: errorText(error) }, 'failed to send beacon')
       resolve()
     })
   })

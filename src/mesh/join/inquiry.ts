@@ -10,7 +10,7 @@ import { errorText, isSwarmError, SwarmError } from '../../base/errors.ts'
 import type { Host } from '../transport/host.ts'
 import { JoinExchange } from './join-exchange.ts'
 import { JOIN_MESSAGE_BYTES_MAX } from './join-message.ts'
-import { callerOf, expectType } from './join-server.ts'
+import { callerIdentity, expectType } from './join-server.ts'
 import type { MuxedStream } from '../transport/muxed-stream.ts'
 import type { Member } from '../ports.ts'
 
@@ -51,13 +51,14 @@ export class InquiryServer {
     const exchange = new JoinExchange(stream, JOIN_MESSAGE_BYTES_MAX)
     this.#running += 1
     try {
-      if (this.#running > INQUIRIES_MAX) throw new SwarmError('RESOURCE_EXHAUSTED', 'inquiry: busy')
-      using limit = deadline(this.#clock, INQUIRY_TIMEOUT_MS, 'inquiry')
-      const { signal } = limit
+      if (this.#running > INQUIRIES_MAX)
+        throw new SwarmError('RESOURCE_EXHAUSTED', 'inquiry: too many concurrent inquiries')
+      using timeout = deadline(this.#clock, INQUIRY_TIMEOUT_MS, 'inquiry')
+      const { signal } = timeout
       const { body } = expectType(await exchange.receive(signal), 'inquiry')
-      const { nodeId } = callerOf(connection)
-      const finding = await within(signal, this.#handler(body, nodeId))
-      await exchange.send({ type: 'finding', body: finding })
+      const { nodeId } = callerIdentity(connection)
+      const result = await within(signal, this.#handler(body, nodeId))
+      await exchange.send({ type: 'finding', body: result })
       await exchange.close(signal)
     } catch (error) {
       exchange.abort(error instanceof Error ? error : new Error(errorText(error)))
@@ -72,26 +73,26 @@ export class InquiryServer {
  * @throws UNAVAILABLE if the member is unreachable or does not respond, or the signal's reason
  */
 export async function inquire(
-  parts: { readonly host: Host; readonly clock: Clock },
+  components: { readonly host: Host; readonly clock: Clock },
   member: Member,
   inquiry: Inquiry,
 ): Promise<unknown> {
-  const subject = `inquiry at node ${member.nodeId}`
+  const subject = `inquiry to node ${member.nodeId}`
   let cause: unknown
   for (const address of member.addresses) {
-    using limit = deadline(parts.clock, INQUIRY_TIMEOUT_MS, subject, inquiry.signal)
+    using timeout = deadline(components.clock, INQUIRY_TIMEOUT_MS, subject, inquiry.signal)
     try {
-      const connection = await parts.host.dial(address, member.peerId, limit.signal)
-      return await inquireOn(connection, inquiry.body, limit.signal)
+      const connection = await components.host.dial(address, member.peerId, timeout.signal)
+      return await sendInquiry(connection, inquiry.body, timeout.signal)
     } catch (error) {
       if (isSwarmError(inquiry.signal.reason)) throw inquiry.signal.reason
       cause = error
     }
   }
-  throw new SwarmError('UNAVAILABLE', `${subject}: no answer`, { cause })
+  throw new SwarmError('UNAVAILABLE', `${subject}: no response`, { cause })
 }
 
-async function inquireOn(
+async function sendInquiry(
   connection: Connection,
   body: unknown,
   signal: AbortSignal,

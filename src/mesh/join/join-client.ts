@@ -87,16 +87,17 @@ export async function join(components: JoinComponents, options: JoinOptions): Pr
   const host = await startHost(components, { privateKeySeed, listenAddresses: [] }, gate)
   try {
     const attempt = new JoinAttempt(components, host, token, options)
-    return await firstAdmission(attempt, addresses, options.areHints === true)
+    return await joinFirstAvailable(attempt, addresses, options.areHints === true)
   } finally {
     await host.stop()
   }
 }
 
 /**
- * Tries each address in turn, but moves on only after an error that another manager might not have.
+ * Tries each address in turn, but moves on only after an error that might not occur with another
+ * manager.
  */
-async function firstAdmission(
+async function joinFirstAvailable(
   attempt: JoinAttempt,
   addresses: readonly string[],
   areHints: boolean,
@@ -149,15 +150,15 @@ class JoinAttempt {
   async joinVia(address: string): Promise<JoinResult> {
     const { clock } = this.#components
     // The deadline is extended for each step, because each can take seconds on a slow link.
-    using limit = deadline(clock, JOIN_PROOF_TIMEOUT_MS, `join ${address}`, this.#options.signal)
-    const connection = await this.#connect(address, limit)
+    using timeout = deadline(clock, JOIN_PROOF_TIMEOUT_MS, `join ${address}`, this.#options.signal)
+    const connection = await this.#connect(address, timeout)
     try {
-      limit.extend()
-      const stream = await connection.newStream(JOIN_PROTOCOL, { signal: limit.signal })
-      limit.extend()
+      timeout.extend()
+      const stream = await connection.newStream(JOIN_PROTOCOL, { signal: timeout.signal })
+      timeout.extend()
       const exchange = new JoinExchange(stream, ADMISSION_BYTES_MAX)
-      const rootPublicKey = await this.#prove(exchange, connection, limit.signal)
-      const admission = await this.#admission(exchange, address)
+      const rootPublicKey = await this.#authenticate(exchange, connection, timeout.signal)
+      const admission = await this.#receiveAdmission(exchange, address)
       const managerPeerId = connection.remotePeer.toString()
       return { admission, rootPublicKey, address, managerPeerId }
     } catch (error) {
@@ -179,7 +180,7 @@ class JoinAttempt {
   }
 
   /** Authenticates the manager, then sends this node's proof. Returns the cluster's root key. */
-  async #prove(
+  async #authenticate(
     exchange: JoinExchange,
     connection: Connection,
     signal: AbortSignal,
@@ -205,26 +206,26 @@ class JoinAttempt {
     if (actual !== this.#token.rootDigest) {
       throw new SwarmError(
         'UNAUTHENTICATED',
-        `join token: is for cluster ${this.#token.rootDigest}, but the manager is in ${actual}`,
+        `the join token is for cluster ${this.#token.rootDigest}, but the manager is in ${actual}`,
       )
     }
     const { peerId } = verifyCertificate(challenge.rootPublicKey, challenge.certificate)
     if (peerId !== context.managerPeerId) {
-      throw new SwarmError('UNAUTHENTICATED', 'manager certificate: belongs to another node')
+      throw new SwarmError('UNAUTHENTICATED', 'the manager certificate belongs to another node')
     }
     const { secret } = this.#token
     const { workerProof, managerProof, onceProofs } = challenge
     const proofs = [workerProof, managerProof, ...onceProofs]
     if (!proofs.some((proof) => isJoinProof(proof, secret, 'manager', context))) {
-      throw new SwarmError('UNAUTHENTICATED', 'join token: the secret is wrong or was rotated')
+      throw new SwarmError('UNAUTHENTICATED', 'join token: invalid or rotated secret')
     }
   }
 
-  async #admission(exchange: JoinExchange, address: string): Promise<unknown> {
+  async #receiveAdmission(exchange: JoinExchange, address: string): Promise<unknown> {
     const { clock } = this.#components
     const { signal } = this.#options
-    using limit = deadline(clock, JOIN_ADMIT_TIMEOUT_MS, `join ${address}: admission`, signal)
-    const message = throwIfRefused(await exchange.receive(limit.signal))
+    using timeout = deadline(clock, JOIN_ADMIT_TIMEOUT_MS, `join ${address}: admission`, signal)
+    const message = throwIfRefused(await exchange.receive(timeout.signal))
     return expectType(message, 'admitted').admission
   }
 }
@@ -235,7 +236,7 @@ function throwIfRefused(message: JoinMessage): JoinMessage {
 }
 
 function unreachable(address: string, cause: unknown): SwarmError {
-  return new SwarmError('UNAVAILABLE', `manager ${address}: cannot be reached`, { cause })
+  return new SwarmError('UNAVAILABLE', `manager ${address} cannot be reached`, { cause })
 }
 
 function normaliseAddress(address: string): string {

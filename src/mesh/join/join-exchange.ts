@@ -9,15 +9,15 @@ import { decodeJoin, encodeJoin, type JoinMessage } from './join-message.ts'
 import { type MuxedStream, type StreamBytes, writable } from '../transport/muxed-stream.ts'
 
 /** Maximum number of messages that may arrive before `receive` is called. */
-const EARLY_MESSAGES_MAX = 1
+const BUFFERED_MESSAGES_MAX = 1
 
 /** A stream of join messages. */
 export class JoinExchange {
   readonly #stream: MuxedStream
   readonly #reader: FrameReader
-  readonly #early: JoinMessage[] = []
-  #waiting: PromiseWithResolvers<JoinMessage> | undefined
-  #ended: SwarmError | undefined
+  readonly #buffered: JoinMessage[] = []
+  #pendingReceive: PromiseWithResolvers<JoinMessage> | undefined
+  #closeError: SwarmError | undefined
 
   constructor(stream: MuxedStream, limitBytes: number) {
     this.#stream = stream
@@ -37,7 +37,9 @@ export class JoinExchange {
     try {
       this.#stream.send(encodeFrame(encodeJoin(message)))
     } catch (error) {
-      throw this.#ended ?? new SwarmError('UNAVAILABLE', 'join: stream closed', { cause: error })
+      throw (
+        this.#closeError ?? new SwarmError('UNAVAILABLE', 'join: stream closed', { cause: error })
+      )
     }
     await writable(this.#stream)
   }
@@ -47,11 +49,11 @@ export class JoinExchange {
    * @throws UNAVAILABLE, UNAUTHENTICATED if it is malformed, or the signal's reason
    */
   receive(signal: AbortSignal): Promise<JoinMessage> {
-    const early = this.#early.shift()
-    if (early !== undefined) return Promise.resolve(early)
-    if (this.#ended !== undefined) return Promise.reject(this.#ended)
-    this.#waiting = Promise.withResolvers()
-    return within(signal, this.#waiting.promise)
+    const buffered = this.#buffered.shift()
+    if (buffered !== undefined) return Promise.resolve(buffered)
+    if (this.#closeError !== undefined) return Promise.reject(this.#closeError)
+    this.#pendingReceive = Promise.withResolvers()
+    return within(signal, this.#pendingReceive.promise)
   }
 
   /** Closes the exchange gracefully, so that everything sent is delivered. */
@@ -76,13 +78,13 @@ export class JoinExchange {
   }
 
   #deliver(message: JoinMessage): void {
-    if (this.#waiting !== undefined) {
-      this.#waiting.resolve(message)
-      this.#waiting = undefined
-    } else if (this.#early.length < EARLY_MESSAGES_MAX) {
-      this.#early.push(message)
+    if (this.#pendingReceive !== undefined) {
+      this.#pendingReceive.resolve(message)
+      this.#pendingReceive = undefined
+    } else if (this.#buffered.length < BUFFERED_MESSAGES_MAX) {
+      this.#buffered.push(message)
     } else {
-      throw new SwarmError('RESOURCE_EXHAUSTED', 'join: messages out of turn')
+      throw new SwarmError('RESOURCE_EXHAUSTED', 'join: received a message out of turn')
     }
   }
 
@@ -91,9 +93,9 @@ export class JoinExchange {
   }
 
   #fail(error: SwarmError): void {
-    this.#ended ??= error
-    this.#waiting?.reject(error)
-    this.#waiting = undefined
+    this.#closeError ??= error
+    this.#pendingReceive?.reject(error)
+    this.#pendingReceive = undefined
     if (error.code !== 'UNAVAILABLE') this.#stream.abort(error)
   }
 }

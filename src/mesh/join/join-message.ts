@@ -13,7 +13,7 @@
 import { decode, encode } from 'msgpackr'
 import { errorText, isSwarmError, SwarmError } from '../../base/errors.ts'
 import { ONE_TIME_TOKENS_MAX } from '../../identity/one-time-secrets.ts'
-import { asFields, binary, integer, text } from '../streams/control-message.ts'
+import { asFields, bytesField, integerField, stringField } from '../streams/control-message.ts'
 
 /** Non-members can reach only this protocol and the one in `inquiry.ts`. */
 export const JOIN_PROTOCOL = '/skein/join/1'
@@ -82,26 +82,30 @@ function decodeFields(fields: Readonly<Record<string, unknown>>): JoinMessage {
     case 'hello':
       return {
         type: 'hello',
-        version: integer(fields, 'version'),
-        nonce: binary(fields, 'nonce'),
-        ...(fields['token'] === undefined ? {} : { token: binary(fields, 'token') }),
+        version: integerField(fields, 'version'),
+        nonce: bytesField(fields, 'nonce'),
+        ...(fields['token'] === undefined ? {} : { token: bytesField(fields, 'token') }),
       }
     case 'challenge':
       return {
         type: 'challenge',
-        rootPublicKey: binary(fields, 'rootPublicKey'),
-        certificate: binary(fields, 'certificate'),
-        nonce: binary(fields, 'nonce'),
-        workerProof: binary(fields, 'workerProof'),
-        managerProof: binary(fields, 'managerProof'),
-        onceProofs: onceProofs(fields['onceProofs']),
+        rootPublicKey: bytesField(fields, 'rootPublicKey'),
+        certificate: bytesField(fields, 'certificate'),
+        nonce: bytesField(fields, 'nonce'),
+        workerProof: bytesField(fields, 'workerProof'),
+        managerProof: bytesField(fields, 'managerProof'),
+        onceProofs: decodeOneTimeProofs(fields['onceProofs']),
       }
     case 'proof':
-      return { type: 'proof', proof: binary(fields, 'proof'), details: fields['details'] }
+      return { type: 'proof', proof: bytesField(fields, 'proof'), details: fields['details'] }
     case 'admitted':
       return { type: 'admitted', admission: fields['admission'] }
     case 'refused':
-      return { type: 'refused', code: text(fields, 'code'), message: text(fields, 'message') }
+      return {
+        type: 'refused',
+        code: stringField(fields, 'code'),
+        message: stringField(fields, 'message'),
+      }
     case 'inquiry':
     case 'finding':
       return { type: fields['type'], body: fields['body'] }
@@ -111,10 +115,10 @@ function decodeFields(fields: Readonly<Record<string, unknown>>): JoinMessage {
 }
 
 /** The field is missing if the manager does not support one-time tokens. */
-function onceProofs(value: unknown): readonly Uint8Array[] {
+function decodeOneTimeProofs(value: unknown): readonly Uint8Array[] {
   if (value === undefined) return []
   if (!Array.isArray(value) || value.length > ONE_TIME_TOKENS_MAX) {
-    throw new SwarmError('UNAUTHENTICATED', 'field onceProofs is not a list, or too long')
+    throw new SwarmError('UNAUTHENTICATED', 'field onceProofs is not a list or is too long')
   }
-  return value.map((proof: unknown) => binary({ proof }, 'proof'))
+  return value.map((proof: unknown) => bytesField({ proof }, 'proof'))
 }

@@ -47,7 +47,7 @@ const JOIN_ADMISSIONS_MAX = 16
  * requires trying up to 258 secrets twice. Further joins wait, and are rejected once the wait gets
  * too long.
  */
-const UNNAMED_PAUSE_MS = 100
+const LEGACY_JOIN_INTERVAL_MS = 100
 
 /** A node that has proved that it knows a secret. */
 export interface JoiningNode {
@@ -88,9 +88,9 @@ export class JoinServer {
   readonly #peerId: string
   readonly #backoff: FailureBackoff
   readonly #admissions = new Semaphore(JOIN_ADMISSIONS_MAX)
-  readonly #named = new NamedSecrets()
+  readonly #secretIndex = new SecretIndex()
   /** Earliest time at which the next join without a token name may proceed. */
-  #unnamedAtMs = 0
+  #nextLegacyJoinMs = 0
 
   constructor(components: JoinServerComponents, self: { readonly peerId: string }) {
     this.#clock = components.clock
@@ -113,14 +113,14 @@ export class JoinServer {
     let secretProven = false
     try {
       this.#checkLimits(source)
-      const proven = await this.#prove(exchange, joinerPeerId)
+      const proven = await this.#authenticate(exchange, joinerPeerId)
       secretProven = true
       this.#backoff.forget(source)
       await this.#admit(exchange, connection, proven)
     } catch (error) {
-      if (!secretProven && countsAsFailure(error)) this.#backoff.failed(source)
+      if (!secretProven && countsAsFailure(error)) this.#backoff.recordFailure(source)
       this.#log.info({ source, joinerPeerId, err: errorText(error) }, 'join refused')
-      await this.#refuse(exchange, error)
+      await this.#reject(exchange, error)
     }
   }
 
@@ -139,9 +139,9 @@ export class JoinServer {
    * Exchanges proofs with the joining node.
    * @throws UNAUTHENTICATED, FAILED_PRECONDITION, TIMED_OUT, UNAVAILABLE
    */
-  async #prove(exchange: JoinExchange, joinerPeerId: string): Promise<ProofResult> {
-    using limit = deadline(this.#clock, JOIN_PROOF_TIMEOUT_MS, 'join')
-    const hello = expectType(await exchange.receive(limit.signal), 'hello')
+  async #authenticate(exchange: JoinExchange, joinerPeerId: string): Promise<ProofResult> {
+    using timeout = deadline(this.#clock, JOIN_PROOF_TIMEOUT_MS, 'join')
+    const hello = expectType(await exchange.receive(timeout.signal), 'hello')
     if (hello.version !== JOIN_VERSION) {
       throw new SwarmError(
         'FAILED_PRECONDITION',
@@ -157,13 +157,13 @@ export class JoinServer {
       managerNonce: new Uint8Array(randomBytes(JOIN_NONCE_BYTES)),
       joinerNonce: hello.nonce,
     }
-    const candidates = await this.#candidates(hello, limit.signal)
-    await exchange.send(this.#challenge(context, candidates))
-    limit.extend()
-    const { proof, details } = expectType(await exchange.receive(limit.signal), 'proof')
+    const candidates = await this.#candidates(hello, timeout.signal)
+    await exchange.send(this.#buildChallenge(context, candidates))
+    timeout.extend()
+    const { proof, details } = expectType(await exchange.receive(timeout.signal), 'proof')
     const proven = provenSecret(proof, candidates, context)
     if (proven === undefined) {
-      throw new SwarmError('UNAUTHENTICATED', 'join token: the secret is wrong or was rotated')
+      throw new SwarmError('UNAUTHENTICATED', 'join token: invalid or rotated secret')
     }
     return { ...proven, details }
   }
@@ -174,16 +174,16 @@ export class JoinServer {
    */
   async #candidates(hello: JoinHello, signal: AbortSignal): Promise<readonly JoinCandidate[]> {
     const secrets = this.#authority.secrets()
-    if (hello.token !== undefined) return this.#named.find(secrets, hello.token)
+    if (hello.token !== undefined) return this.#secretIndex.find(secrets, hello.token)
     const now = this.#clock.monotonicMs()
-    const waitMs = Math.max(0, this.#unnamedAtMs - now)
+    const waitMs = Math.max(0, this.#nextLegacyJoinMs - now)
     if (waitMs > JOIN_PROOF_TIMEOUT_MS / 2) {
       throw new SwarmError(
         'RESOURCE_EXHAUSTED',
         'join: too many nodes are joining; try again shortly',
       )
     }
-    this.#unnamedAtMs = now + waitMs + UNNAMED_PAUSE_MS
+    this.#nextLegacyJoinMs = now + waitMs + LEGACY_JOIN_INTERVAL_MS
     if (waitMs > 0) await delay(this.#clock, waitMs, signal)
     return joinCandidates(secrets)
   }
@@ -192,7 +192,7 @@ export class JoinServer {
    * Builds the challenge. With no candidates the proofs are random, so that the joining node still
    * gets to check the root key first.
    */
-  #challenge(context: ProofContext, candidates: readonly JoinCandidate[]): JoinMessage {
+  #buildChallenge(context: ProofContext, candidates: readonly JoinCandidate[]): JoinMessage {
     const certificate = this.#authority.certificate()
     if (certificate === undefined) {
       throw new SwarmError(
@@ -214,27 +214,27 @@ export class JoinServer {
   }
 
   async #admit(exchange: JoinExchange, connection: Connection, proven: ProofResult): Promise<void> {
-    using limit = deadline(this.#clock, JOIN_ADMIT_TIMEOUT_MS, 'join')
-    const caller = callerOf(connection)
+    using timeout = deadline(this.#clock, JOIN_ADMIT_TIMEOUT_MS, 'join')
+    const caller = callerIdentity(connection)
     const { nodeId } = caller
     const admit = (): Promise<unknown> => this.#authority.admit({ ...caller, ...proven })
-    const admission = await this.#admissions.run(limit.signal, admit)
+    const admission = await this.#admissions.run(timeout.signal, admit)
     this.#log.info({ nodeId, role: proven.role }, 'node admitted')
     await exchange.send({ type: 'admitted', admission })
-    await this.#close(exchange, limit.signal)
+    await this.#close(exchange, timeout.signal)
   }
 
   /** Sends the reason for the rejection, if the peer is still connected. */
-  async #refuse(exchange: JoinExchange, error: unknown): Promise<void> {
+  async #reject(exchange: JoinExchange, error: unknown): Promise<void> {
     const wire = toWireError(mapNotManager(error))
-    using limit = deadline(this.#clock, JOIN_PROOF_TIMEOUT_MS, 'join')
+    using timeout = deadline(this.#clock, JOIN_PROOF_TIMEOUT_MS, 'join')
     try {
       await exchange.send({ type: 'refused', ...wire })
     } catch (sendError) {
       if (!isSwarmError(sendError, 'UNAVAILABLE')) throw sendError
       return
     }
-    await this.#close(exchange, limit.signal)
+    await this.#close(exchange, timeout.signal)
   }
 
   /** Flushes and closes the exchange. The peer may disconnect first. */
@@ -248,7 +248,7 @@ export class JoinServer {
 }
 
 /** Indexes the secrets by token name, and rebuilds the index only when they change. */
-class NamedSecrets {
+class SecretIndex {
   #secrets: JoinSecrets | undefined
   #byName: ReadonlyMap<string, JoinCandidate> = new Map()
 
@@ -275,10 +275,10 @@ function hex(bytes: Uint8Array): string {
  * Returns the caller's identity, derived from its key.
  * @throws UNAUTHENTICATED
  */
-export function callerOf({ remotePeer }: Connection): Pick<JoiningNode, 'nodeId' | 'peerId'> {
+export function callerIdentity({ remotePeer }: Connection): Pick<JoiningNode, 'nodeId' | 'peerId'> {
   const publicKey = remotePeer.publicKey?.raw
   if (publicKey === undefined) {
-    throw new SwarmError('UNAUTHENTICATED', 'join: the peer id contains no Ed25519 key')
+    throw new SwarmError('UNAUTHENTICATED', 'join: the peer ID does not contain an Ed25519 key')
   }
   return { nodeId: nodeIdOf(publicKey), peerId: remotePeer.toString() }
 }
@@ -297,7 +297,9 @@ export function expectType<T extends JoinMessage['type']>(
   return message as Extract<JoinMessage, { readonly type: T }>
 }
 
-/** An authority that cannot decrypt its secrets belongs to a node that is not a manager. */
+/**
+ * A node that cannot decrypt the join secrets is not a manager, so the error is reported as such.
+ */
 function mapNotManager(error: unknown): unknown {
   if (!isSwarmError(error, 'NOT_MANAGER')) return error
   return new SwarmError(

@@ -28,7 +28,13 @@ import {
 import { expectType, type JoinAuthority, JoinServer, type JoiningNode } from './join-server.ts'
 import type { MeshHost } from '../mesh.ts'
 import type { MuxedStream } from '../transport/muxed-stream.ts'
-import { components, connectAll, connected, failure, loopbackMesh } from '../testing/swarm.ts'
+import {
+  components,
+  connectAll,
+  waitUntilConnected,
+  rejectionOf,
+  loopbackMesh,
+} from '../testing/swarm.ts'
 
 interface Cluster {
   readonly root: SigningKey
@@ -58,7 +64,7 @@ function createAuthority(cluster: Cluster, certifiedPeerId: string): JoinAuthori
   }
 }
 
-async function manager(cluster: Cluster): Promise<MeshHost> {
+async function startManager(cluster: Cluster): Promise<MeshHost> {
   const mesh = await loopbackMesh()
   mesh.serveJoins(createAuthority(cluster, mesh.self.peerId))
   return mesh
@@ -68,7 +74,7 @@ function token(cluster: Cluster, role: 'worker' | 'manager' = 'worker'): string 
   return formatJoinToken(cluster.root.publicKey, cluster.secrets[role])
 }
 
-function attempt(
+function tryJoin(
   mesh: Pick<MeshHost, 'self'>,
   joinToken: string,
   privateKeySeed = systemRandom.bytes(32),
@@ -81,10 +87,10 @@ test.serial(
   'the token’s secret determines the role, and the joining node is authenticated',
   async (t) => {
     const cluster = newCluster()
-    await using mesh = await manager(cluster)
+    await using mesh = await startManager(cluster)
     for (const role of ['worker', 'manager'] as const) {
       const seed = systemRandom.bytes(32)
-      const joined = await attempt(mesh, token(cluster, role), seed)
+      const joined = await tryJoin(mesh, token(cluster, role), seed)
       t.deepEqual(joined.admission, { clusterId: 'c', role })
       t.deepEqual(joined.rootPublicKey, cluster.root.publicKey)
       const { nodeId, peerId } = nodeKey(seed)
@@ -95,7 +101,7 @@ test.serial(
 
 test.serial('host:port works like a multiaddr, and a dead address is skipped', async (t) => {
   const cluster = newCluster()
-  await using mesh = await manager(cluster)
+  await using mesh = await startManager(cluster)
   const { host, port } = parseMultiaddr(mesh.self.addresses[0] ?? '')
   const joined = await join(components, {
     privateKeySeed: systemRandom.bytes(32),
@@ -128,51 +134,51 @@ needing('ipv6')('a manager is found by name and over IPv6', async (t) => {
 
 test.serial('an admitted node becomes a member with the same key', async (t) => {
   const cluster = newCluster()
-  await using mesh = await manager(cluster)
+  await using mesh = await startManager(cluster)
   mesh.handle('hello', (_body, from) => Promise.resolve(from))
   const privateKeySeed = systemRandom.bytes(32)
-  await attempt(mesh, token(cluster), privateKeySeed)
+  await tryJoin(mesh, token(cluster), privateKeySeed)
   await using member = await loopbackMesh({ privateKeySeed })
   connectAll([mesh, member])
-  await connected([mesh, member])
+  await waitUntilConnected([mesh, member])
   t.is(await member.request(mesh.self.nodeId, 'hello', null), cluster.admitted[0]?.nodeId)
 })
 
 test.serial('a wrong or rotated secret is rejected and no node is admitted', async (t) => {
   const cluster = newCluster()
-  await using mesh = await manager(cluster)
+  await using mesh = await startManager(cluster)
   const old = token(cluster)
   const wrong = formatJoinToken(cluster.root.publicKey, newJoinSecret(systemRandom))
-  const error = await failure(attempt(mesh, wrong))
+  const error = await rejectionOf(tryJoin(mesh, wrong))
   t.is(error.code, 'UNAUTHENTICATED')
-  t.regex(error.message, /^join token: the secret is wrong or was rotated/)
+  t.regex(error.message, /^join token: invalid or rotated secret/)
   cluster.secrets = { ...cluster.secrets, worker: newJoinSecret(systemRandom) }
-  t.is((await failure(attempt(mesh, old))).code, 'UNAUTHENTICATED')
+  t.is((await rejectionOf(tryJoin(mesh, old))).code, 'UNAUTHENTICATED')
   t.deepEqual(cluster.admitted, [])
-  await attempt(mesh, token(cluster))
+  await tryJoin(mesh, token(cluster))
   t.is(cluster.admitted.length, 1)
 })
 
-test.serial('a one-time token is recognised among the maximum number of them', async (t) => {
+test.serial('a one-time token is recognised even when the token list is full', async (t) => {
   const cluster = newCluster()
-  await using mesh = await manager(cluster)
+  await using mesh = await startManager(cluster)
   const once = Array.from({ length: ONE_TIME_TOKENS_MAX }, (_, n): OneTimeSecret => {
     return { role: n === 200 ? 'manager' : 'worker', secret: newJoinSecret(systemRandom) }
   })
   cluster.secrets = { ...cluster.secrets, once }
   const secret = once[200]?.secret ?? ''
   const seed = systemRandom.bytes(32)
-  const joined = await attempt(mesh, formatJoinToken(cluster.root.publicKey, secret), seed)
+  const joined = await tryJoin(mesh, formatJoinToken(cluster.root.publicKey, secret), seed)
   t.deepEqual(joined.admission, { clusterId: 'c', role: 'manager' })
   const { nodeId, peerId } = nodeKey(seed)
   const expected = { nodeId, peerId, role: 'manager', once: secret, details: { port: 1 } } as const
   t.deepEqual(cluster.admitted, [expected])
   cluster.secrets = { ...cluster.secrets, once: [] }
-  const late = await failure(
-    attempt(mesh, formatJoinToken(cluster.root.publicKey, once[0]?.secret ?? '')),
+  const late = await rejectionOf(
+    tryJoin(mesh, formatJoinToken(cluster.root.publicKey, once[0]?.secret ?? '')),
   )
   t.is(late.code, 'UNAUTHENTICATED')
-  t.regex(late.message, /^join token: the secret is wrong or was rotated/)
+  t.regex(late.message, /^join token: invalid or rotated secret/)
 })
 
 /**
@@ -220,10 +226,10 @@ async function requestChallenge(
 }
 
 test.serial(
-  'a manager proves only the named token, or every token if the hello names none',
+  'a manager sends a proof only for the named token, or for all if none is named',
   async (t) => {
     const cluster = newCluster()
-    await using mesh = await manager(cluster)
+    await using mesh = await startManager(cluster)
     const once = [{ role: 'worker', secret: newJoinSecret(systemRandom) }] as const
     cluster.secrets = { ...cluster.secrets, once }
     const { secret } = once[0]
@@ -265,12 +271,12 @@ test.serial('a challenge is bounded in size and may omit the one-time proofs', (
 })
 
 test.serial(
-  'the joining node rejects another cluster’s token and names both digests',
+  'the joining node rejects another cluster’s token and reports both digests',
   async (t) => {
     const cluster = newCluster()
-    await using mesh = await manager(cluster)
+    await using mesh = await startManager(cluster)
     const foreign = newClusterRoot(systemRandom).publicKey
-    const error = await failure(attempt(mesh, formatJoinToken(foreign, cluster.secrets.worker)))
+    const error = await rejectionOf(tryJoin(mesh, formatJoinToken(foreign, cluster.secrets.worker)))
     t.is(error.code, 'UNAUTHENTICATED')
     t.true(error.message.includes(rootDigest(foreign)))
     t.true(error.message.includes(rootDigest(cluster.root.publicKey)))
@@ -280,10 +286,10 @@ test.serial(
 
 test.serial('a certificate that belongs to another node is rejected', async (t) => {
   const cluster = newCluster()
-  await using real = await manager(cluster)
+  await using real = await startManager(cluster)
   await using thief = await loopbackMesh()
   thief.serveJoins(createAuthority(cluster, real.self.peerId))
-  const error = await failure(attempt(thief, token(cluster)))
+  const error = await rejectionOf(tryJoin(thief, token(cluster)))
   t.is(error.code, 'UNAUTHENTICATED')
   t.regex(error.message, /belongs to another node/)
 })
@@ -296,7 +302,7 @@ test.serial('a certificate from another root is rejected', async (t) => {
     ...createAuthority(impostor, mesh.self.peerId),
     rootPublicKey: () => cluster.root.publicKey,
   })
-  const error = await failure(attempt(mesh, token(cluster)))
+  const error = await rejectionOf(tryJoin(mesh, token(cluster)))
   t.is(error.code, 'UNAUTHENTICATED')
   t.regex(error.message, /not signed by the root key/)
 })
@@ -309,7 +315,7 @@ test.serial('a manager that does not know the secret gets no proof', async (t) =
     ...createAuthority(cluster, mesh.self.peerId),
     secrets: () => unrelated.secrets,
   })
-  t.is((await failure(attempt(mesh, token(cluster)))).code, 'UNAUTHENTICATED')
+  t.is((await rejectionOf(tryJoin(mesh, token(cluster)))).code, 'UNAUTHENTICATED')
   t.deepEqual(cluster.admitted, [])
 })
 
@@ -320,7 +326,7 @@ test.serial('a worker replies that it is not a manager', async (t) => {
     ...createAuthority(cluster, worker.self.peerId),
     certificate: () => undefined,
   })
-  const error = await failure(attempt(worker, token(cluster)))
+  const error = await rejectionOf(tryJoin(worker, token(cluster)))
   t.is(error.code, 'FAILED_PRECONDITION')
   worker.serveJoins({
     ...createAuthority(cluster, worker.self.peerId),
@@ -328,13 +334,13 @@ test.serial('a worker replies that it is not a manager', async (t) => {
       throw new SwarmError('NOT_MANAGER', 'no data key')
     },
   })
-  t.is((await failure(attempt(worker, token(cluster)))).code, 'FAILED_PRECONDITION')
+  t.is((await rejectionOf(tryJoin(worker, token(cluster)))).code, 'FAILED_PRECONDITION')
 })
 
 test.serial('the error for an unreachable address names the address and the cause', async (t) => {
   const cluster = newCluster()
   const unreachable = { self: { nodeId: '', peerId: '', addresses: ['/ip4/127.0.0.1/tcp/1'] } }
-  const error = await failure(attempt(unreachable, token(cluster)))
+  const error = await rejectionOf(tryJoin(unreachable, token(cluster)))
   t.is(error.code, 'UNAVAILABLE')
   t.regex(error.message, /127\.0\.0\.1\/tcp\/1/)
   t.regex(String(error.cause), /ECONNREFUSED/)
@@ -342,8 +348,8 @@ test.serial('the error for an unreachable address names the address and the caus
 
 test.serial('a malformed token is rejected before any dial', async (t) => {
   const cluster = newCluster()
-  await using mesh = await manager(cluster)
-  t.is((await failure(attempt(mesh, 'SWMTKN-1-abc-def'))).code, 'INVALID_ARGUMENT')
+  await using mesh = await startManager(cluster)
+  t.is((await rejectionOf(tryJoin(mesh, 'SWMTKN-1-abc-def'))).code, 'INVALID_ARGUMENT')
 })
 
 test.serial('an admission that fails is reported with its own code', async (t) => {
@@ -353,7 +359,7 @@ test.serial('an admission that fails is reported with its own code', async (t) =
     ...createAuthority(cluster, mesh.self.peerId),
     admit: () => Promise.reject(new SwarmError('NO_LEADER', 'swarm: no leader')),
   })
-  t.is((await failure(attempt(mesh, token(cluster)))).code, 'NO_LEADER')
+  t.is((await rejectionOf(tryJoin(mesh, token(cluster)))).code, 'NO_LEADER')
 })
 
 test.serial('losing the connection during admission fails only the join', async (t) => {
@@ -368,7 +374,7 @@ test.serial('losing the connection during admission fails only the join', async 
         return admission.promise
       },
     })
-    const joining = failure(attempt(mesh, token(cluster)))
+    const joining = rejectionOf(tryJoin(mesh, token(cluster)))
     await started.promise
     await mesh.close()
     admission[outcome](new SwarmError('NO_LEADER', 'swarm: no leader'))
@@ -378,15 +384,16 @@ test.serial('losing the connection during admission fails only the join', async 
 
 test.serial('an address is throttled after many failures', async (t) => {
   const cluster = newCluster()
-  await using mesh = await manager(cluster)
+  await using mesh = await startManager(cluster)
   const wrong = formatJoinToken(cluster.root.publicKey, newJoinSecret(systemRandom))
   const codes: unknown[] = []
-  for (let round = 0; round < 12; round += 1) codes.push((await failure(attempt(mesh, wrong))).code)
+  for (let round = 0; round < 12; round += 1)
+    codes.push((await rejectionOf(tryJoin(mesh, wrong))).code)
   t.is(codes[0], 'UNAUTHENTICATED')
   t.is(codes.at(-1), 'RESOURCE_EXHAUSTED')
 })
 
-test.serial('neither secret nor role is on the wire before the admission', async (t) => {
+test.serial('neither the secret nor the role is sent before admission', async (t) => {
   const cluster = newCluster()
   const seed = systemRandom.bytes(32)
   const { peerId } = nodeKey(seed)
@@ -402,10 +409,10 @@ test.serial('neither secret nor role is on the wire before the admission', async
   t.teardown(() => host.stop())
   const wire: Uint8Array[] = []
   await host.handle(JOIN_PROTOCOL, (stream, connection) => {
-    server.onStream(recorded(stream, wire), connection)
+    server.onStream(recordTraffic(stream, wire), connection)
   })
   const self = { nodeId: '', peerId, addresses: host.addresses() }
-  await attempt({ self }, token(cluster))
+  await tryJoin({ self }, token(cluster))
   t.is(cluster.admitted.length, 1)
   t.true(wire.length >= 4)
   const bytes = Buffer.concat(wire)
@@ -419,7 +426,7 @@ test.serial('neither secret nor role is on the wire before the admission', async
 })
 
 /** Wraps `stream` so that every byte sent or received is appended to `wire`. */
-function recorded(stream: Stream, wire: Uint8Array[]): MuxedStream {
+function recordTraffic(stream: Stream, wire: Uint8Array[]): MuxedStream {
   stream.addEventListener('message', (event) => wire.push(Uint8Array.from(event.data.subarray())))
   return new Proxy(stream, {
     get: (target, key) => {

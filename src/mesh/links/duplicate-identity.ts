@@ -16,25 +16,25 @@ export const DUPLICATE_REPORT_MS = 10 * 60_000
 export class DuplicateDetector {
   /** Incarnation → its address, most recent last. */
   readonly #addresses = new BoundedMap<string, string>(INCARNATIONS_MAX)
-  #last = ''
+  #lastIncarnation = ''
   #duplicates: readonly string[] | undefined
-  #returnedMs = 0
+  #lastDetectedMs = 0
 
   /** Records a ping response. Returns true if it newly reveals a duplicate identity. */
   record(incarnation: string, address: string | undefined, nowMs: number): boolean {
     const location = address ?? this.#addresses.get(incarnation) ?? 'an unknown address'
-    const hasReappeared = this.#addresses.has(incarnation) && incarnation !== this.#last
-    this.#last = incarnation
+    const hasReappeared = this.#addresses.has(incarnation) && incarnation !== this.#lastIncarnation
+    this.#lastIncarnation = incarnation
     this.#addresses.set(incarnation, location)
     if (!hasReappeared) return false
     const isNew = this.duplicateAddresses(nowMs) === undefined
     this.#duplicates = [...this.#addresses.values()].slice(-2).toSorted()
-    this.#returnedMs = nowMs
+    this.#lastDetectedMs = nowMs
     return isNew
   }
 
   /** Returns the addresses of the two machines, or undefined if no duplicate was seen recently. */
   duplicateAddresses(nowMs: number): readonly string[] | undefined {
-    return nowMs - this.#returnedMs > DUPLICATE_REPORT_MS ? undefined : this.#duplicates
+    return nowMs - this.#lastDetectedMs > DUPLICATE_REPORT_MS ? undefined : this.#duplicates
   }
 }

@@ -10,9 +10,9 @@
 import type { KeepaliveIntervals } from '../transport/idle-keepalive.ts'
 
 /** Raft's heartbeat interval when the link itself monitors the peer's liveness. */
-export const WATCHED_BEAT_MS = 20_000
+export const MONITORED_HEARTBEAT_MS = 20_000
 /** The same interval on metered links, as a multiple of the link's heartbeat interval. */
-export const WATCHED_BEATS = 10
+export const MONITORED_HEARTBEAT_FACTOR = 10
 /** Keepalive interval of an idle connection, as a fraction of the ping interval. */
 const KEEPALIVE_FRACTION = 0.8
 /**
@@ -21,16 +21,16 @@ const KEEPALIVE_FRACTION = 0.8
  */
 const IDLE_SILENCE_FRACTION = 0.4
 /** Each of a node's links lengthens its metered heartbeat interval by this much. */
-const BEAT_PER_LINK_MS = 5_000
+const INTERVAL_PER_LINK_MS = 5_000
 /** Bounds of the metered heartbeat interval. */
-const BEAT_MIN_MS = 10_000
-const BEAT_MAX_MS = 300_000
+const MIN_METERED_INTERVAL_MS = 10_000
+const MAX_METERED_INTERVAL_MS = 300_000
 /** Pings are this much less frequent than Raft's heartbeats, which already show liveness. */
 const PING_FACTOR = 1.25
 /** Time allowed for a response on a metered link, on top of the link's usual latency. */
 const METERED_RESPONSE_MS = 10_000
 /** Latency allowance for a peer that has not responded yet. */
-const UNKNOWN_LATE_MS = 5_000
+const INITIAL_ALLOWANCE_MS = 5_000
 /** Interval between RTT measurements, even if the peer is never silent. */
 const RTT_INTERVAL_MS = 10_000
 /** Interval between RTT measurements while the samples still vary. */
@@ -54,15 +54,18 @@ export interface HeartbeatIntervals {
   readonly measureAfterMs: number
 }
 
-/** Returns the heartbeat interval on a metered link of a node with `links` links. */
-export function meteredBeatMs(links: number): number {
-  return Math.min(BEAT_MAX_MS, Math.max(BEAT_MIN_MS, links * BEAT_PER_LINK_MS))
+/** Returns the heartbeat interval on a metered link, given the node's number of links. */
+export function meteredHeartbeatMs(linkCount: number): number {
+  return Math.min(
+    MAX_METERED_INTERVAL_MS,
+    Math.max(MIN_METERED_INTERVAL_MS, linkCount * INTERVAL_PER_LINK_MS),
+  )
 }
 
 /** Derives a link's intervals from the defaults for a fast link and its own measurements. */
 export function heartbeatIntervals(
   timers: Pick<HeartbeatIntervals, 'pingIntervalMs' | 'deadAfterMs'>,
-  { lateMs = UNKNOWN_LATE_MS, isSettled, beatMs }: LinkMeasurements,
+  { lateMs = INITIAL_ALLOWANCE_MS, isSettled, beatMs }: LinkMeasurements,
 ): HeartbeatIntervals {
   const measureAfterMs = isSettled ? RTT_INTERVAL_MS : RTT_UNSETTLED_MS
   const { pingIntervalMs, deadAfterMs } = timers

@@ -27,11 +27,11 @@ import { deadline } from '../../base/deadline.ts'
 import type { FrameChannel } from '../streams/frame-channel.ts'
 import { heartbeatIntervals, keepaliveIntervals } from './heartbeat-intervals.ts'
 import type { HeartbeatIntervals } from './heartbeat-intervals.ts'
-import { WATCHED_BEAT_MS, WATCHED_BEATS } from './heartbeat-intervals.ts'
-import type { LinkComponents, LinkEvents, LinkSelf, LinkTimers } from './link-parts.ts'
+import { MONITORED_HEARTBEAT_MS, MONITORED_HEARTBEAT_FACTOR } from './heartbeat-intervals.ts'
+import type { LinkComponents, LinkEvents, LinkSelf, LinkTimers } from './link-interfaces.ts'
 import type { Member, PeerState } from '../ports.ts'
 import type { Line } from '../../raft/runtime/ports.ts'
-import { RoundTrips } from './round-trips.ts'
+import { RttEstimator } from './rtt-estimator.ts'
 import { HELLO_TIMEOUT_MS, Session, type LossReason } from './session.ts'
 import type { Neighbour } from '../tunnel/link-states.ts'
 import { DuplicateDetector } from './duplicate-identity.ts'
@@ -63,7 +63,7 @@ const DUPLICATE_GRACE_MS = 2_000
  * Head start that a direct dial gets before a tunnel is tried. The larger peer ID waits twice as
  * long.
  */
-const TUNNEL_YIELD_MS = 300
+const TUNNEL_DELAY_MS = 300
 /**
  * Tunnel attempts back off this many times further than dials, because link updates from other
  * members trigger a retry anyway.
@@ -87,7 +87,7 @@ export class Link {
   #current: Session | undefined
   /** The last session for which a replacement was started. */
   #renewing: Session | undefined
-  /** The newest format that the member last said it can read. */
+  /** The newest format that the member can read, as last advertised. */
   #format: number | undefined
   /** The member's protocol version, while it differs from ours. */
   #foreignVersion: number | undefined
@@ -101,13 +101,13 @@ export class Link {
   /** When the most recently closed session last received anything. */
   #lastReceivedMs: number
   /** Kept across sessions, because the next one usually takes the same network path. */
-  readonly #roundTrips = new RoundTrips()
+  readonly #roundTrips = new RttEstimator()
   /** Dials the member's addresses while there is no direct session. */
-  readonly #dials: RetryLoop
+  readonly #dialLoop: RetryLoop
   /** Addresses already tried in this round. */
   readonly #dialled = new Set<string>()
   /** Tries to open a tunnel through other members while there is no session. */
-  readonly #tunnels: RetryLoop
+  readonly #tunnelLoop: RetryLoop
 
   constructor(
     member: Member,
@@ -123,20 +123,20 @@ export class Link {
     this.#log = components.log.child({ peer: member.nodeId })
     this.#sinceMs = components.clock.monotonicMs()
     this.#lastReceivedMs = this.#sinceMs
-    this.#dials = new RetryLoop(components, this.#timers, {
+    this.#dialLoop = new RetryLoop(components, this.#timers, {
       isNeeded: () => !this.#freshSessions().some((session) => session.via === undefined),
       attempt: (failures) => this.#dialAddresses(failures),
     })
     const tunnelComponents = { ...components, slots: components.tunnelSlots }
     const { backoffMinMs, backoffMaxMs } = this.#timers
     const tunnelTimers = { backoffMinMs, backoffMaxMs: TUNNEL_BACKOFF_FACTOR * backoffMaxMs }
-    this.#tunnels = new RetryLoop(tunnelComponents, tunnelTimers, {
+    this.#tunnelLoop = new RetryLoop(tunnelComponents, tunnelTimers, {
       isNeeded: () =>
         this.direct === undefined && this.#freshSessions().every(({ via }) => via === undefined),
       attempt: () => this.#openTunnel(),
     })
-    this.#dials.schedule(this.#yieldMs())
-    this.#tunnels.schedule(this.#tunnelYieldMs())
+    this.#dialLoop.schedule(this.#dialDelayMs())
+    this.#tunnelLoop.schedule(this.#tunnelDelayMs())
   }
 
   get state(): PeerState {
@@ -193,9 +193,9 @@ export class Link {
     const lateMs = this.#roundTrips.lateMs ?? 0
     const { meteredMs } = this
     if (!this.supportsPacing) return { lateMs, beatMs: 0 }
-    const beatMs = Math.max(WATCHED_BEAT_MS, WATCHED_BEATS * meteredMs)
-    const usualMs = this.#intervals.deadAfterMs - lateMs - this.#timers.deadAfterMs
-    const silentMs = Math.max(0, this.#silentMs - (meteredMs === 0 ? 0 : usualMs))
+    const beatMs = Math.max(MONITORED_HEARTBEAT_MS, MONITORED_HEARTBEAT_FACTOR * meteredMs)
+    const expectedSilenceMs = this.#intervals.deadAfterMs - lateMs - this.#timers.deadAfterMs
+    const silentMs = Math.max(0, this.#silentMs - (meteredMs === 0 ? 0 : expectedSilenceMs))
     const canIdle = this.#current?.supportsIdleMode === true
     return { lateMs, beatMs: canIdle ? beatMs : meteredMs, watched: { silentMs, beatMs } }
   }
@@ -207,7 +207,7 @@ export class Link {
 
   /** The heartbeat interval if the link is metered, otherwise 0. */
   get meteredMs(): number {
-    return this.supportsPacing ? this.#components.beatMs(this.#member) : 0
+    return this.supportsPacing ? this.#components.heartbeatMs(this.#member) : 0
   }
 
   /** Whether `tick` has nothing to do until the next `onBusy`. */
@@ -233,7 +233,7 @@ export class Link {
     this.#member = member
     if (!changed) return
     this.#dialled.clear()
-    this.#dials.schedule(this.#yieldMs())
+    this.#dialLoop.schedule(this.#dialDelayMs())
   }
 
   /** Applies a new heartbeat interval after the number of links or their metering has changed. */
@@ -243,20 +243,20 @@ export class Link {
   }
 
   /** Dials soon regardless of backoff, because the network seems to be back. */
-  nudge(): void {
-    this.#dials.nudge()
-    this.#tunnels.nudge()
+  retrySoon(): void {
+    this.#dialLoop.nudge()
+    this.#tunnelLoop.nudge()
   }
 
   /** Tries a tunnel soon, because other members have new links. */
-  nudgeTunnel(): void {
-    this.#tunnels.nudge()
+  retryTunnelSoon(): void {
+    this.#tunnelLoop.nudge()
   }
 
   /** Returns the session of `connection`, creating it for the connection's first stream. */
-  sessionOf(connection: Connection): Session {
-    const known = this.#sessions.get(connection.id)
-    if (known !== undefined) return known
+  getOrCreateSession(connection: Connection): Session {
+    const existing = this.#sessions.get(connection.id)
+    if (existing !== undefined) return existing
     const { nodeId, peerId } = this.#member
     const session: Session = new Session(
       connection,
@@ -289,10 +289,10 @@ export class Link {
   /** Closes the link permanently and aborts every connection to the peer. */
   close(cause: string): void {
     this.#closed = true
-    this.#dials.stop()
-    this.#tunnels.stop()
+    this.#dialLoop.stop()
+    this.#tunnelLoop.stop()
     for (const session of this.#sessions.values()) session.close('closed', cause)
-    this.#components.hangUp(this.#member.peerId)
+    this.#components.disconnect(this.#member.peerId)
   }
 
   #checkLiveness(session: Session, stalledMs: number): void {
@@ -361,9 +361,9 @@ export class Link {
     const current = this.#current
     if (current === undefined || current === this.#renewing || !this.#needsRenewal(current)) return
     this.#renewing = current
-    this.#choose()
-    const attempts = current.via === undefined ? this.#dials : this.#tunnels
-    attempts.restart(this.#yieldMs())
+    this.#updateCurrent()
+    const attempts = current.via === undefined ? this.#dialLoop : this.#tunnelLoop
+    attempts.restart(this.#dialDelayMs())
   }
 
   /** Never true for a 0.1.0 peer, which would keep the old session and close the new one. */
@@ -388,7 +388,7 @@ export class Link {
         session.idle &&
         age > DUPLICATE_GRACE_MS
       ) {
-        session.close('closed', 'second session to the same peer')
+        session.close('closed', 'duplicate session')
       }
     }
   }
@@ -407,9 +407,9 @@ export class Link {
       const stale = other.incarnation !== undefined && other.incarnation !== session.incarnation
       if (stale) other.close('closed', 'the peer restarted')
     }
-    this.#tunnels.pause()
-    if (session.via === undefined) this.#dials.pause()
-    this.#choose()
+    this.#tunnelLoop.pause()
+    if (session.via === undefined) this.#dialLoop.pause()
+    this.#updateCurrent()
     // The response provides the first RTT sample, which sets the liveness timeout.
     this.#ping(session)
     this.#events.onBusy()
@@ -419,7 +419,10 @@ export class Link {
     const now = this.#components.clock.monotonicMs()
     if (!this.#duplicates.record(incarnation, address, now)) return
     const places = this.#duplicates.duplicateAddresses(now)
-    this.#log.warn({ places }, 'two machines are running as this peer; a disk was cloned')
+    this.#log.warn(
+      { places },
+      'two machines are running as this peer; its disk may have been cloned',
+    )
     this.#events.onPathChange(this.state)
   }
 
@@ -428,54 +431,60 @@ export class Link {
     const nowMs = this.#components.clock.monotonicMs()
     if (session.upSinceMs > 0) this.#lastReceivedMs = nowMs - session.silence(0).silentMs
     const livedMs = nowMs - session.upSinceMs
-    const lasted = session.upSinceMs > 0 && livedMs >= STABLE_SESSION_MS
+    const wasStable = session.upSinceMs > 0 && livedMs >= STABLE_SESSION_MS
     this.#log.debug({ reason, cause, dialled: session.dialled }, 'session closed')
     // The way a relayed session ended says nothing about the member behind the relay.
-    this.#choose(session.via === undefined ? reason : 'timeout')
+    this.#updateCurrent(session.via === undefined ? reason : 'timeout')
     if (session.via === undefined) {
-      if (lasted) this.#dials.restart(this.#yieldMs())
-      else this.#dials.failed()
-      this.#tunnels.scheduleWithin(this.#tunnelYieldMs())
-    } else if (lasted) this.#tunnels.restart(this.#yieldMs())
-    else this.#tunnels.failed()
+      if (wasStable) this.#dialLoop.restart(this.#dialDelayMs())
+      else this.#dialLoop.failed()
+      this.#tunnelLoop.scheduleWithin(this.#tunnelDelayMs())
+    } else if (wasStable) this.#tunnelLoop.restart(this.#dialDelayMs())
+    else this.#tunnelLoop.failed()
   }
 
   /** Selects `#current` and reports any change. No other method assigns it. */
-  #choose(reason?: LossReason): void {
+  #updateCurrent(reason?: LossReason): void {
     const before = this.#current
-    const now = this.#best()
+    const now = this.#bestSession()
     this.#current = now
     this.#format = now?.format ?? this.#format
     const reachable = now !== undefined
-    const flipped = reachable !== (before !== undefined)
-    if (flipped) this.#sinceMs = this.#components.clock.monotonicMs()
-    if (flipped || now?.via !== before?.via || now?.incarnation !== before?.incarnation) {
+    const reachabilityChanged = reachable !== (before !== undefined)
+    if (reachabilityChanged) this.#sinceMs = this.#components.clock.monotonicMs()
+    if (
+      reachabilityChanged ||
+      now?.via !== before?.via ||
+      now?.incarnation !== before?.incarnation
+    ) {
       this.#log.info({ reachable, via: now?.via, reason }, 'peer reachability changed')
       this.#events.onPathChange(this.state)
     }
-    if (flipped) this.#events.onReachable(this.state, reason)
+    if (reachabilityChanged) this.#events.onReachable(this.state, reason)
   }
 
-  #best(): Session | undefined {
+  #bestSession(): Session | undefined {
     const up = this.#sessionList().filter((session) => session.status === 'up')
     const direct = up.filter((session) => session.via === undefined)
-    const kind = direct.length > 0 ? direct : up
+    const candidates = direct.length > 0 ? direct : up
     const preferDialled = this.#self.peerId < this.#member.peerId
-    const fresh = kind.filter((session) => !this.#needsRenewal(session))
-    return fresh.find((session) => session.dialled === preferDialled) ?? fresh[0] ?? kind.at(-1)
+    const fresh = candidates.filter((session) => !this.#needsRenewal(session))
+    return (
+      fresh.find((session) => session.dialled === preferDialled) ?? fresh[0] ?? candidates.at(-1)
+    )
   }
 
   #sessionList(): Session[] {
     return [...this.#sessions.values()]
   }
 
-  #yieldMs(): number {
+  #dialDelayMs(): number {
     return this.#self.peerId < this.#member.peerId ? 0 : this.#timers.dialYieldMs
   }
 
   /** The smaller peer ID goes first, so that only one tunnel is opened. */
-  #tunnelYieldMs(): number {
-    return this.#self.peerId < this.#member.peerId ? TUNNEL_YIELD_MS : 2 * TUNNEL_YIELD_MS
+  #tunnelDelayMs(): number {
+    return this.#self.peerId < this.#member.peerId ? TUNNEL_DELAY_MS : 2 * TUNNEL_DELAY_MS
   }
 
   async #dialAddresses(failures: number): Promise<void> {
@@ -487,9 +496,9 @@ export class Link {
       if (address === undefined) break
       this.#dialled.add(address)
       if (this.#closed || (this.direct !== undefined && !this.#needsRenewal(this.direct))) return
-      using limit = deadline(this.#components.clock, timeoutMs, `dial ${address}`)
+      using timeout = deadline(this.#components.clock, timeoutMs, `dial ${address}`)
       const { peerId } = this.#member
-      const dial = (): Promise<Connection> => this.#components.dial(peerId, address, limit)
+      const dial = (): Promise<Connection> => this.#components.dial(peerId, address, timeout)
       if (await this.#connect(dial, address)) {
         this.#dialled.clear()
         return
@@ -502,8 +511,8 @@ export class Link {
     const { clock } = this.#components
     const connect = (): Promise<Connection | undefined> =>
       this.#components.tunnel(this.#member.nodeId)
-    using limit = deadline(clock, TUNNEL_STREAMS_TIMEOUT_MS, 'tunnel')
-    await this.#connect(connect, 'tunnel', limit.signal)
+    using timeout = deadline(clock, TUNNEL_STREAMS_TIMEOUT_MS, 'tunnel')
+    await this.#connect(connect, 'tunnel', timeout.signal)
   }
 
   /**
@@ -524,13 +533,13 @@ export class Link {
         connection.abort(new SwarmError('ABORTED', 'link: closed while dialling'))
         return false
       }
-      session = this.sessionOf(connection)
+      session = this.getOrCreateSession(connection)
       using hello = deadline(this.#components.clock, HELLO_TIMEOUT_MS, `hello to ${how}`, signal)
       await session.openStreams(hello.signal)
       return session.status !== 'closed'
     } catch (error) {
       this.#log.debug({ how, err: errorText(error) }, 'dial failed')
-      session?.close('closed', `streams not opened: ${errorText(error)}`)
+      session?.close('closed', `failed to open streams: ${errorText(error)}`)
       return false
     }
   }

@@ -11,7 +11,7 @@ import { systemRandom } from '../../base/random.ts'
 import { missingAddon } from '../../network/netlink/testing/sandbox.ts'
 import { testUnless } from '../../base/testing/needs.ts'
 import { SimulatedClock } from '../../raft/runtime/in-memory/simulated-clock.ts'
-import { DEFAULT_LINK_TIMERS, type LinkTimers } from './link-parts.ts'
+import { DEFAULT_LINK_TIMERS, type LinkTimers } from './link-interfaces.ts'
 import type { MeshHost } from '../mesh.ts'
 import type { Member } from '../ports.ts'
 import type { LossReason } from './session.ts'
@@ -86,7 +86,7 @@ test.serial(
 )
 
 /** An interval that is certain to contain a ping. */
-const BEAT_MS = 2 * DEFAULT_LINK_TIMERS.pingIntervalMs
+const PING_WINDOW_MS = 2 * DEFAULT_LINK_TIMERS.pingIntervalMs
 
 /** A live peer and a mesh with a simulated clock. */
 interface TimedFixture extends Omit<Fixture, 'start'> {
@@ -112,14 +112,14 @@ async function createTimedFixture(
   const receivedBytes = (): number => mesh.measure(peer.self.nodeId)?.receivedBytes ?? 0
   const beat = async (): Promise<void> => {
     const before = receivedBytes()
-    await clock.advance(BEAT_MS)
+    await clock.advance(PING_WINDOW_MS)
     await until(() => receivedBytes() > before)
   }
   return { mesh, lost, clock, peer, beat }
 }
 
 /** Returns the liveness timeout of the link, given its measured latency. */
-function silenceMs({ mesh, peer }: TimedFixture): number {
+function livenessTimeoutMs({ mesh, peer }: TimedFixture): number {
   return DEFAULT_LINK_TIMERS.deadAfterMs + (mesh.raft.lineOf(peer.self.nodeId)?.lateMs ?? 0)
 }
 
@@ -140,10 +140,13 @@ timedTest.serial(
     const { mesh, lost, clock, peer, beat } = fixture
     await beat()
     await suspend(fixture)
-    const [stoppedMs, limitMs] = [clock.monotonicMs(), silenceMs(fixture)]
+    const [stoppedMs, limitMs] = [clock.monotonicMs(), livenessTimeoutMs(fixture)]
     t.true(await clock.advanceUntil(() => !reachable(mesh), 2 * limitMs))
-    const noticedMs = clock.monotonicMs() - stoppedMs
-    t.true(noticedMs > limitMs / 3 && noticedMs < limitMs + 500, `${noticedMs} of ${limitMs} ms`)
+    const detectionMs = clock.monotonicMs() - stoppedMs
+    t.true(
+      detectionMs > limitMs / 3 && detectionMs < limitMs + 500,
+      `${detectionMs} of ${limitMs} ms`,
+    )
     t.deepEqual(lost, [{ peer: peer.self.nodeId, reason: 'timeout' }])
     peer.process.kill('SIGCONT')
     await until(async () => {
@@ -164,7 +167,7 @@ test.serial('a process exits on its own after closing its mesh', async (t) => {
 
 timedTest.serial('pings keep an idle link up and measure its round-trip time', async (t) => {
   // A wait may be ended by the response to the previous ping, which is at most two intervals old.
-  const deadAfterMs = 3 * BEAT_MS
+  const deadAfterMs = 3 * PING_WINDOW_MS
   const { mesh, lost, beat } = await createTimedFixture(t, { deadAfterMs })
   for (let beats = 0; beats < 20; beats += 1) await beat()
   t.deepEqual(lost, [])
@@ -183,15 +186,15 @@ timedTest.serial('a process that stalls repeatedly still detects a dead peer', a
   const { mesh, lost, clock, peer, beat } = fixture
   await beat()
   await suspend(fixture)
-  const [stoppedMs, limitMs] = [clock.monotonicMs(), silenceMs(fixture)]
+  const [stoppedMs, limitMs] = [clock.monotonicMs(), livenessTimeoutMs(fixture)]
   while (reachable(mesh) && clock.monotonicMs() < stoppedMs + 10 * limitMs) {
     clock.stall(1_000)
     await clock.advance(50)
   }
-  const noticedMs = clock.monotonicMs() - stoppedMs
+  const detectionMs = clock.monotonicMs() - stoppedMs
   // Each stall delays a timer by 0.8 s. If stalls never counted, detection would take four times as
   // long.
-  t.true(noticedMs < limitMs + 2_500, `${noticedMs} of ${limitMs} ms`)
+  t.true(detectionMs < limitMs + 2_500, `${detectionMs} of ${limitMs} ms`)
   t.deepEqual(lost, [{ peer: peer.self.nodeId, reason: 'timeout' }])
 })
 

@@ -26,9 +26,9 @@ export const NON_MEMBER_STREAMS_MAX = 6
 /** Interval between checks of a non-member's connection. */
 export const NON_MEMBER_CHECK_MS = 250
 /** A non-member that has no stream after this long is disconnected. */
-export const NON_MEMBER_IDLE_MS = 5_000
+export const NON_MEMBER_IDLE_TIMEOUT_MS = 5_000
 /** A peer that is still not a member after this long is disconnected. No join takes longer. */
-export const NON_MEMBER_MAX_MS = 60_000
+export const NON_MEMBER_TIMEOUT_MS = 60_000
 
 /** A raw connection whose handshake has not finished. */
 type RawConnection = Pick<MultiaddrConnection, 'remoteAddr' | 'addEventListener'>
@@ -60,32 +60,32 @@ export class NonMembers {
   /**
    * Whether another connection from `source` is allowed. May evict an existing one to make space.
    */
-  admits(source: string): boolean {
+  tryAdmit(source: string): boolean {
     if (this.#nonMembers.size < NON_MEMBERS_MAX) return true
     const bySource = Map.groupBy(this.#nonMembers.values(), (nonMember) => nonMember.source)
     const [largest] = [...bySource.values()].toSorted((a, b) => b.length - a.length)
     const oldest = largest?.[0]
     if (oldest === undefined || largest === undefined) return false
     if (largest.length <= (bySource.get(source)?.length ?? 0) + 1) return false
-    this.closed(oldest.connection)
+    this.onClose(oldest.connection)
     disconnect(oldest.connection, 'evicted for another connection')
     return true
   }
 
-  opened(connection: Connection): void {
+  onOpen(connection: Connection): void {
     if (connection.direction === 'outbound' || this.#isMember(connection)) return
     const source = rateLimitKey(connection.remoteAddr.toString())
     const nonMember: NonMember = { connection, source, timer: undefined }
     this.#nonMembers.set(connection.id, nonMember)
-    this.#watch(nonMember, this.#clock.monotonicMs())
+    this.#scheduleCheck(nonMember, this.#clock.monotonicMs())
   }
 
-  closed(connection: Connection): void {
+  onClose(connection: Connection): void {
     this.#nonMembers.get(connection.id)?.timer?.cancel()
     this.#nonMembers.delete(connection.id)
   }
 
-  #watch(nonMember: NonMember, sinceMs: number): void {
+  #scheduleCheck(nonMember: NonMember, sinceMs: number): void {
     const { connection } = nonMember
     nonMember.timer = this.#clock.after(NON_MEMBER_CHECK_MS, () => {
       const isMember = this.#isMember(connection)
@@ -93,7 +93,7 @@ export class NonMembers {
         ? undefined
         : limitExceeded(connection, this.#clock.monotonicMs() - sinceMs)
       if (isMember || reason !== undefined) this.#nonMembers.delete(connection.id)
-      else this.#watch(nonMember, sinceMs)
+      else this.#scheduleCheck(nonMember, sinceMs)
       if (reason !== undefined) disconnect(connection, reason)
     })
   }
@@ -137,7 +137,7 @@ export class Handshakes {
 /** Returns the reason to disconnect a non-member, if it has exceeded a limit. */
 function limitExceeded(connection: Connection, ageMs: number): string | undefined {
   const { length } = connection.streams
-  if (length > NON_MEMBER_STREAMS_MAX) return `has ${length} streams open`
-  if (length === 0 && ageMs >= NON_MEMBER_IDLE_MS) return 'opened no stream'
-  return ageMs >= NON_MEMBER_MAX_MS ? 'stayed too long' : undefined
+  if (length > NON_MEMBER_STREAMS_MAX) return `too many open streams (${length})`
+  if (length === 0 && ageMs >= NON_MEMBER_IDLE_TIMEOUT_MS) return 'no stream was opened'
+  return ageMs >= NON_MEMBER_TIMEOUT_MS ? 'connection time limit exceeded' : undefined
 }

@@ -2,14 +2,14 @@
 import test from 'ava'
 import { systemClock } from '../../base/clock.ts'
 import { probePath, servePathProbes } from './path-probe.ts'
-import { connectAll, connected, loopbackMesh } from '../testing/swarm.ts'
+import { connectAll, waitUntilConnected, loopbackMesh } from '../testing/swarm.ts'
 
-test('a link is measured by the kernel, and by packets of several sizes', async (t) => {
+test('kernel statistics and the path MTU are available for a direct link', async (t) => {
   await using a = await loopbackMesh()
   await using b = await loopbackMesh()
   servePathProbes(b)
   connectAll([a, b])
-  await connected([a, b])
+  await waitUntilConnected([a, b])
   const stats = a.measure(b.self.nodeId)
   if (stats === undefined) t.log('the addon is not built')
   else t.true(stats.sentPackets > 0 && stats.receivedBytes > 0 && stats.packetBytes >= 1500)

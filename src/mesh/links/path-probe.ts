@@ -14,7 +14,7 @@ import { isIPv6 } from 'node:net'
 import { delay } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
-import { asFields, integer } from '../streams/control-message.ts'
+import { asFields, integerField } from '../streams/control-message.ts'
 import type { MeshHost } from '../mesh.ts'
 
 const METHOD = 'mesh.packet'
@@ -25,9 +25,9 @@ const ETHERNET_BYTES = 1500
 const COMMON_MTU_BYTES = [1400, 1420, 1450, 1480, 1492]
 const PACKET_BYTES_MAX = 65_535
 /** Attempts per size, because a packet can be lost for reasons other than its size. */
-const TRIES = 2
-/** How long to wait for a datagram that the response has overtaken. */
-const LATE_MS = 150
+const ATTEMPTS = 2
+/** How long to wait for a datagram that arrives after the response. */
+const DATAGRAM_GRACE_MS = 150
 const PROBE_TIMEOUT_MS = 10_000
 /** Combined size of the IP and UDP headers. */
 const HEADER_BYTES = { ipv4: 28, ipv6: 48 } as const
@@ -39,17 +39,20 @@ type ProbeMesh = Pick<MeshHost, 'handle' | 'peers' | 'request' | 'measure'>
 export function servePathProbes(mesh: ProbeMesh): void {
   mesh.handle(METHOD, async (body, nodeId) => {
     const fields = asFields(body)
-    const port = integer(fields, 'port')
+    const port = integerField(fields, 'port')
     const address = addressOf(mesh, nodeId)
     if (address === undefined || port === 0 || port > PORT_MAX) {
-      throw new SwarmError('FAILED_PRECONDITION', 'packet: there is no direct link to send it on')
+      throw new SwarmError(
+        'FAILED_PRECONDITION',
+        'path probe: no direct link to the requesting node',
+      )
     }
     const maxBytes = mesh.measure(nodeId)?.packetBytes ?? ETHERNET_BYTES
-    const bytes = Math.min(maxBytes, Math.max(MIN_MTU_BYTES, integer(fields, 'bytes')))
+    const bytes = Math.min(maxBytes, Math.max(MIN_MTU_BYTES, integerField(fields, 'bytes')))
     await using socket = await openSocket(address)
     // A packet that the kernel rejects simply counts as lost.
     await new Promise((resolve) => {
-      socket.udp.send(Buffer.alloc(bytes - headerBytesOf(address)), port, address, resolve)
+      socket.udp.send(Buffer.alloc(bytes - headerBytes(address)), port, address, resolve)
     })
     return bytes
   })
@@ -70,19 +73,19 @@ export async function probePath(
   await using socket = await openSocket(address)
   let arrived = 0
   socket.udp.on('message', (content, sender) => {
-    if (sender.address === address) arrived = content.length + headerBytesOf(address)
+    if (sender.address === address) arrived = content.length + headerBytes(address)
   })
   const { port } = socket.udp.address()
   /** Requests a packet of `bytes` and returns the size that arrived, or undefined if none did. */
   const probe = async (bytes: number): Promise<number | undefined> => {
-    for (let tries = 0; tries < TRIES; tries++) {
+    for (let attempt = 0; attempt < ATTEMPTS; attempt++) {
       const sent = await mesh.request(
         nodeId,
         METHOD,
         { port, bytes },
         { timeoutMs: PROBE_TIMEOUT_MS },
       )
-      if (arrived !== sent) await delay(clock, LATE_MS)
+      if (arrived !== sent) await delay(clock, DATAGRAM_GRACE_MS)
       if (arrived === sent) return arrived
     }
     return undefined
@@ -113,7 +116,7 @@ function addressOf(mesh: ProbeMesh, nodeId: string): string | undefined {
   return address?.replace(/^::ffff:(?=\d+\.)/, '')
 }
 
-function headerBytesOf(address: string): number {
+function headerBytes(address: string): number {
   return isIPv6(address) ? HEADER_BYTES.ipv6 : HEADER_BYTES.ipv4
 }
 

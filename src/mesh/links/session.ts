@@ -104,20 +104,20 @@ export class Session {
   #raft: FrameChannel | undefined
   #peerHello: Hello | undefined
   /** Monotonic time at which anything was last received. */
-  #receivedMs: number
+  #lastReceivedMs: number
   /** When the last frame was received. Other bytes only show that the peer is alive. */
-  #frameMs: number
+  #lastFrameMs: number
   /** Bytes read from the socket when anything was last received, whether decrypted yet or not. */
   #receivedBytes = 0
   /** Total reported stall time of this process since anything was last received. */
   #stalledMs = 0
   #upSinceMs = 0
   #rttMs: number | undefined
-  /** The send count when `#sentMs` was last set. */
+  /** The send count when `#lastSentMs` was last set. */
   #sends = 0
-  #sentMs: number
+  #lastSentMs: number
   /** Number of open duplex streams on this connection. */
-  #duplexes = 0
+  #openStreamCount = 0
 
   constructor(
     connection: Connection,
@@ -141,12 +141,12 @@ export class Session {
     this.#components = components
     this.#peers = peers
     this.#events = events
-    this.#receivedMs = components.clock.monotonicMs()
-    this.#frameMs = this.#receivedMs
-    this.#sentMs = this.#receivedMs
+    this.#lastReceivedMs = components.clock.monotonicMs()
+    this.#lastFrameMs = this.#lastReceivedMs
+    this.#lastSentMs = this.#lastReceivedMs
     this.#keepalive = keepaliveOf(connection)
     this.#helloTimer = components.clock.after(HELLO_TIMEOUT_MS, () => {
-      this.close('timeout', 'no hello in time')
+      this.close('timeout', 'timed out waiting for hello')
     })
     connection.addEventListener('close', (event) => {
       const cause = event.error === undefined ? 'connection closed' : errorText(event.error)
@@ -198,7 +198,7 @@ export class Session {
 
   /** Whether the session has no open streams and no requests in flight. */
   get idle(): boolean {
-    return this.#duplexes === 0 && (this.#control?.inFlight ?? 0) === 0
+    return this.#openStreamCount === 0 && (this.#control?.inFlight ?? 0) === 0
   }
 
   /** Opens both streams and sends the hello. Only the dialling side calls this. */
@@ -214,7 +214,7 @@ export class Session {
 
   attachRaft(stream: MuxedStream): void {
     if (this.#raft !== undefined || this.#status === 'closed') {
-      stream.abort(new SwarmError('FAILED_PRECONDITION', 'raft stream: a session has only one'))
+      stream.abort(new SwarmError('FAILED_PRECONDITION', 'this session already has a raft stream'))
       return
     }
     const options = { frameBytesMax: RAFT_FRAME_BYTES_MAX, queueBytesMax: RAFT_QUEUE_BYTES_MAX }
@@ -228,7 +228,9 @@ export class Session {
 
   attachControl(stream: MuxedStream): void {
     if (this.#control !== undefined || this.#status === 'closed') {
-      stream.abort(new SwarmError('FAILED_PRECONDITION', 'control stream: a session has only one'))
+      stream.abort(
+        new SwarmError('FAILED_PRECONDITION', 'this session already has a control stream'),
+      )
       return
     }
     const { clock, handlers } = this.#components
@@ -244,9 +246,9 @@ export class Session {
 
   /** Counts a duplex stream until `closed` resolves. */
   async trackDuplex(closed: Promise<unknown>): Promise<void> {
-    this.#duplexes += 1
+    this.#openStreamCount += 1
     await closed
-    this.#duplexes -= 1
+    this.#openStreamCount -= 1
   }
 
   /**
@@ -267,10 +269,10 @@ export class Session {
    */
   beginIdle(intervals: KeepaliveIntervals, afterMs: number, onEnd: () => void): boolean {
     const nowMs = this.#components.clock.monotonicMs()
-    const isActive = nowMs - this.#frameMs < afterMs || this.sinceLastSendMs() < afterMs
+    const isActive = nowMs - this.#lastFrameMs < afterMs || this.sinceLastSendMs() < afterMs
     if (isActive || this.#keepalive === undefined) return false
     return this.#keepalive.begin(intervals, !this.dialled, (silentMs) => {
-      this.#receivedMs = this.#components.clock.monotonicMs() - silentMs
+      this.#lastReceivedMs = this.#components.clock.monotonicMs() - silentMs
       this.#stalledMs = 0
       onEnd()
     })
@@ -288,12 +290,12 @@ export class Session {
 
   /** Records that all or part of a frame arrived from the peer. */
   recordFrame(): void {
-    this.#frameMs = this.#components.clock.monotonicMs()
+    this.#lastFrameMs = this.#components.clock.monotonicMs()
     this.#onBytes()
   }
 
   #onBytes(): void {
-    this.#receivedMs = this.#components.clock.monotonicMs()
+    this.#lastReceivedMs = this.#components.clock.monotonicMs()
     this.#receivedBytes = this.socket?.bytesRead ?? 0
     this.#stalledMs = 0
   }
@@ -308,7 +310,7 @@ export class Session {
     // On a slow link a message takes seconds to arrive and cannot be decrypted until it is
     // complete.
     if ((this.socket?.bytesRead ?? 0) > this.#receivedBytes) this.#onBytes()
-    const sinceMs = this.#components.clock.monotonicMs() - this.#receivedMs
+    const sinceMs = this.#components.clock.monotonicMs() - this.#lastReceivedMs
     this.#stalledMs += Math.min(stalledMs, sinceMs)
     return {
       silentMs: Math.max(0, sinceMs - stalledMs),
@@ -322,9 +324,9 @@ export class Session {
   sinceLastSendMs(): number {
     const now = this.#components.clock.monotonicMs()
     const sends = (this.#control?.sends ?? 0) + (this.#raft?.sends ?? 0)
-    if (sends !== this.#sends) this.#sentMs = now
+    if (sends !== this.#sends) this.#lastSentMs = now
     this.#sends = sends
-    return now - this.#sentMs
+    return now - this.#lastSentMs
   }
 
   /** Aborts the connection immediately. */
@@ -344,7 +346,7 @@ export class Session {
       this.#events.onVersionMismatch(hello.version)
       throw new SwarmError(
         'FAILED_PRECONDITION',
-        `node ${this.#peers.nodeId}: speaks version ${hello.version} of the mesh's protocol`,
+        `node ${this.#peers.nodeId} uses mesh protocol version ${hello.version}`,
       )
     }
     if (hello.nodeId !== this.#peers.nodeId || this.#peerHello !== undefined) {
@@ -381,10 +383,10 @@ export class Session {
 /**
  * Errors with which the kernel gives up on a silent peer. Any other error means a deliberate close.
  */
-const SILENCE_CODES: ReadonlySet<unknown> = new Set(['ETIMEDOUT', 'EHOSTUNREACH', 'ENETUNREACH'])
+const TIMEOUT_CODES: ReadonlySet<unknown> = new Set(['ETIMEDOUT', 'EHOSTUNREACH', 'ENETUNREACH'])
 
 function lossReason(error: Error | undefined): LossReason {
-  return error !== undefined && 'code' in error && SILENCE_CODES.has(error.code)
+  return error !== undefined && 'code' in error && TIMEOUT_CODES.has(error.code)
     ? 'timeout'
     : 'closed'
 }

@@ -15,7 +15,7 @@ interface CachedAppend {
 }
 
 /** Returns the SHA-256 digest in base64url. */
-export function digestOf(bytes: Uint8Array): string {
+export function hashAppend(bytes: Uint8Array): string {
   return createHash('sha256').update(bytes).digest('base64url')
 }
 
@@ -27,9 +27,9 @@ export class AppendCache {
 
   /** Caches a copy of `bytes`, unless it is already cached. */
   put(bytes: Uint8Array): CachedAppend {
-    const digest = digestOf(bytes)
-    const known = this.#appends.get(digest)
-    if (known !== undefined) return known
+    const digest = hashAppend(bytes)
+    const cached = this.#appends.get(digest)
+    if (cached !== undefined) return cached
     const append = { digest, bytes: new Uint8Array(bytes), holders: new Set<string>() }
     this.#appends.set(digest, append)
     this.#sizeBytes += bytes.length + OVERHEAD_BYTES

@@ -10,10 +10,10 @@ import { MemoryLogStore, MemorySnapshotStore, Raft } from '../../raft/index.ts'
 import { COMMAND_BYTES_MAX } from '../../raft/runtime/options.ts'
 import type { MeshHost } from '../mesh.ts'
 import { RaftTransport } from './raft-transport.ts'
-import { components, connectAll, connected, loopbackMesh } from '../testing/swarm.ts'
+import { components, connectAll, waitUntilConnected, loopbackMesh } from '../testing/swarm.ts'
 
 /** A state machine that records the length of every command. */
-class Lengths implements StateMachine<number> {
+class LengthRecorder implements StateMachine<number> {
   lengths: number[] = []
   restores = 0
 
@@ -35,12 +35,16 @@ class Lengths implements StateMachine<number> {
 
 interface Member {
   readonly mesh: MeshHost
-  readonly machine: Lengths
+  readonly machine: LengthRecorder
   readonly raft: Raft<number>
 }
 
-async function member(t: ExecutionContext, mesh: MeshHost, voters?: string[]): Promise<Member> {
-  const machine = new Lengths()
+async function startMember(
+  t: ExecutionContext,
+  mesh: MeshHost,
+  voters?: string[],
+): Promise<Member> {
+  const machine = new LengthRecorder()
   const stores = { logStore: new MemoryLogStore(), snapshotStore: new MemorySnapshotStore() }
   const servers = voters?.map((id) => ({ id, address: '', suffrage: 'voter' }) as const)
   if (servers !== undefined) await Raft.bootstrap(stores, servers)
@@ -53,13 +57,13 @@ async function member(t: ExecutionContext, mesh: MeshHost, voters?: string[]): P
   return { mesh, machine, raft }
 }
 
-async function group(t: ExecutionContext, size: number): Promise<Member[]> {
+async function startGroup(t: ExecutionContext, size: number): Promise<Member[]> {
   const meshes = await Promise.all(Array.from({ length: size }, () => loopbackMesh()))
   t.teardown(() => Promise.all(meshes.map((mesh) => mesh.close())))
   connectAll(meshes)
-  await connected(meshes)
+  await waitUntilConnected(meshes)
   const voters = meshes.map((mesh) => mesh.self.nodeId)
-  const members = await Promise.all(meshes.map((mesh) => member(t, mesh, voters)))
+  const members = await Promise.all(meshes.map((mesh) => startMember(t, mesh, voters)))
   await until(() => leaderOf(members) !== undefined)
   return members
 }
@@ -69,7 +73,7 @@ function leaderOf(members: readonly Member[]): Member | undefined {
 }
 
 test.serial('a group replicates commands of every size over the mesh', async (t) => {
-  const members = await group(t, 3)
+  const members = await startGroup(t, 3)
   const leader = leaderOf(members)
   const lengths = [...Array.from({ length: 200 }, (_, n) => n + 1), 100_000, COMMAND_BYTES_MAX]
   await Promise.all(lengths.map(async (length) => leader?.raft.apply(new Uint8Array(length))))
@@ -79,21 +83,21 @@ test.serial('a group replicates commands of every size over the mesh', async (t)
 })
 
 test.serial('when the leader stops, another is elected quickly and nothing is lost', async (t) => {
-  const members = await group(t, 3)
+  const members = await startGroup(t, 3)
   const leader = leaderOf(members)
   await leader?.raft.apply(new Uint8Array(1))
-  const rest = members.filter((other) => other !== leader)
+  const survivors = members.filter((other) => other !== leader)
   const startMs = systemClock.monotonicMs()
   await leader?.mesh.close()
-  await until(() => leaderOf(rest) !== undefined)
+  await until(() => leaderOf(survivors) !== undefined)
   t.log(`a new leader after ${Math.round(systemClock.monotonicMs() - startMs)} ms`)
-  await leaderOf(rest)?.raft.apply(new Uint8Array(2))
-  await until(() => rest.every(({ machine }) => machine.lengths.length === 2))
-  t.deepEqual(rest[0]?.machine.lengths, [1, 2])
+  await leaderOf(survivors)?.raft.apply(new Uint8Array(2))
+  await until(() => survivors.every(({ machine }) => machine.lengths.length === 2))
+  t.deepEqual(survivors[0]?.machine.lengths, [1, 2])
 })
 
-test.serial('a late member gets the state as a snapshot', async (t) => {
-  const members = await group(t, 1)
+test.serial('a member that joins later receives the state as a snapshot', async (t) => {
+  const members = await startGroup(t, 1)
   const [leader] = members
   if (leader === undefined) throw new Error('no member')
   for (let n = 1; n <= 100; n += 1) await leader.raft.apply(new Uint8Array(n))
@@ -101,11 +105,11 @@ test.serial('a late member gets the state as a snapshot', async (t) => {
   const mesh = await loopbackMesh()
   t.teardown(() => mesh.close())
   connectAll([leader.mesh, mesh])
-  const late = await member(t, mesh)
+  const newMember = await startMember(t, mesh)
   await leader.raft.addLearner(mesh.self.nodeId, '')
-  await until(() => late.machine.lengths.length === 100)
-  t.is(late.machine.restores, 1)
+  await until(() => newMember.machine.lengths.length === 100)
+  t.is(newMember.machine.restores, 1)
   await leader.raft.apply(new Uint8Array(101))
-  await until(() => late.machine.lengths.length === 101)
-  t.deepEqual(late.machine.lengths, leader.machine.lengths)
+  await until(() => newMember.machine.lengths.length === 101)
+  t.deepEqual(newMember.machine.lengths, leader.machine.lengths)
 })

@@ -9,7 +9,13 @@ import type { SnapshotTransfer, TransportHandler } from '../../raft/runtime/port
 import { contentOf, sampleTransfer } from '../../raft/testing/sample-transfer.ts'
 import { RaftTransport } from './raft-transport.ts'
 import type { MeshHost } from '../mesh.ts'
-import { components, connectAll, connected, failure, loopbackMesh } from '../testing/swarm.ts'
+import {
+  components,
+  connectAll,
+  waitUntilConnected,
+  rejectionOf,
+  loopbackMesh,
+} from '../testing/swarm.ts'
 
 interface Received {
   readonly messages: { from: string; message: Message }[]
@@ -37,7 +43,7 @@ async function pair(format = 1): Promise<[MeshHost, MeshHost]> {
     await loopbackMesh({ format }),
   ]
   connectAll(meshes)
-  await connected(meshes)
+  await waitUntilConnected(meshes)
   return meshes
 }
 
@@ -192,7 +198,7 @@ test.serial('sending a snapshot fails if it is truncated, rejected or aborted', 
   const local = transport(a)
   local.start(receiver().handler)
   const send = (transfer: SnapshotTransfer, signal = new AbortController().signal) =>
-    failure(local.sendSnapshot(b.self.nodeId, transfer, { signal }))
+    rejectionOf(local.sendSnapshot(b.self.nodeId, transfer, { signal }))
   const truncated = sampleTransfer([new Uint8Array(10)])
   const read = async function* read(offset: number) {
     for await (const chunk of truncated.read(offset)) yield chunk.subarray(1)

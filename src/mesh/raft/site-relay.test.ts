@@ -12,7 +12,7 @@ import { AppendCache } from './append-cache.ts'
 import type { MeshHost } from '../mesh.ts'
 import { RaftTransport } from './raft-transport.ts'
 import { RELAY_FETCH_METHOD, SiteRelay } from './site-relay.ts'
-import { components, connectAll, connected, loopbackMesh } from '../testing/swarm.ts'
+import { components, connectAll, waitUntilConnected, loopbackMesh } from '../testing/swarm.ts'
 
 function append(index: number, sizeBytes = 1_000): AppendRequest {
   const data = new Uint8Array(systemRandom.bytes(sizeBytes))
@@ -21,53 +21,53 @@ function append(index: number, sizeBytes = 1_000): AppendRequest {
 }
 
 /** Adds a site relay to a mesh and records the messages that Raft would receive. */
-function member(mesh: MeshHost, leader: MeshHost) {
+function attachRelay(mesh: MeshHost, leader: MeshHost) {
   const mayLead = (nodeId: string) => nodeId === leader.self.nodeId
   const siteRelay = new SiteRelay({ ...components, mesh, siteOf: () => 'buoy', mayLead })
   const transport = new RaftTransport({ ...components, mesh, relay: siteRelay })
-  const got: (readonly [from: string, Message])[] = []
+  const received: (readonly [from: string, Message])[] = []
   transport.start({
-    onMessage: (from, message) => got.push([from, message]),
+    onMessage: (from, message) => received.push([from, message]),
     onSnapshot: () => Promise.resolve(),
     onUnreachable: () => {},
   })
-  return { id: mesh.self.nodeId, transport, got }
+  return { id: mesh.self.nodeId, transport, received }
 }
 
-async function site(t: ExecutionContext) {
+async function createSite(t: ExecutionContext) {
   const start = () => loopbackMesh({ timers: { deadAfterMs: 600_000 } })
   const meshes = await Promise.all([start(), start(), start(), start()])
   t.teardown(() => Promise.all(meshes.map((mesh) => mesh.close())))
   connectAll(meshes)
-  await connected(meshes)
+  await waitUntilConnected(meshes)
   const [leaderMesh, relay, second, third] = meshes
-  const leader = member(leaderMesh, leaderMesh)
-  const workers = [member(second, leaderMesh), member(third, leaderMesh)] as const
+  const leader = attachRelay(leaderMesh, leaderMesh)
+  const workers = [attachRelay(second, leaderMesh), attachRelay(third, leaderMesh)] as const
   /** Sends to all workers and checks what the second and third receive. */
   const replicate = async (...messages: readonly Message[]): Promise<void> => {
     for (const { self } of meshes.slice(1)) leader.transport.send(self.nodeId, messages)
-    await until(() => workers.every(({ got }) => got.length >= messages.length))
+    await until(() => workers.every(({ received }) => received.length >= messages.length))
     const expected = messages.map((message) => [leader.id, message])
-    for (const { got } of workers) t.deepEqual(got.splice(0), expected)
+    for (const { received } of workers) t.deepEqual(received.splice(0), expected)
   }
-  return { head: leaderMesh, relay, workers, replicate }
+  return { leaderMesh, relay, workers, replicate }
 }
 
 test('relayed appends arrive as the leader sent them, and small ones do not overtake them', async (t) => {
-  const { head: leaderMesh, relay, replicate } = await site(t)
-  member(relay, leaderMesh)
+  const { leaderMesh, relay, replicate } = await createSite(t)
+  attachRelay(relay, leaderMesh)
   await replicate(append(1), append(2, 5), append(3), { ...append(4), entries: [] })
 })
 
 const FAILURES: Readonly<Record<string, (relay: MeshHost) => Promise<unknown>>> = {
   'forges entries': () => Promise.resolve(encodeMessages([append(1)])),
-  'never answers': () => new Promise(() => {}),
+  'never responds': () => new Promise(() => {}),
   dies: (relay) => relay.close(),
 }
 
 for (const [failure, respond] of Object.entries(FAILURES)) {
   test(`the leader takes over from a relay that ${failure}, and picks another`, async (t) => {
-    const { relay, replicate } = await site(t)
+    const { relay, replicate } = await createSite(t)
     const requests = new Set<string>()
     relay.handle(RELAY_FETCH_METHOD, (body) => {
       requests.add(JSON.stringify(body))
@@ -80,18 +80,18 @@ for (const [failure, respond] of Object.entries(FAILURES)) {
 }
 
 test('a worker cannot make another one fetch entries, or send any as the leader', async (t) => {
-  const { head: leaderMesh, relay, workers } = await site(t)
-  const rogue = member(relay, leaderMesh)
+  const { leaderMesh, relay, workers } = await createSite(t)
+  const rogue = attachRelay(relay, leaderMesh)
   const [large, small] = [append(1), append(2, 5)]
   for (const { id } of workers) rogue.transport.send(id, [large, small])
-  const [whole, referred] = workers
-  await until(() => whole.got.length === 2 && referred.got.length > 0)
+  const [fullReceiver, digestReceiver] = workers
+  await until(() => fullReceiver.received.length === 2 && digestReceiver.received.length > 0)
   t.deepEqual(
-    whole.got[0],
+    fullReceiver.received[0],
     [rogue.id, large],
     'attributed to the worker itself, which the gate rejects',
   )
-  t.deepEqual(referred.got, [[rogue.id, small]])
+  t.deepEqual(digestReceiver.received, [[rogue.id, small]])
 })
 
 test('the cache delivers a later append to its waiter, and evicts the oldest when full', async (t) => {

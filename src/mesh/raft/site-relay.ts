@@ -21,7 +21,7 @@ import { SerialQueue } from '../../base/serial-queue.ts'
 import type { AppendRequest, Message } from '../../raft/core/message.ts'
 import { decodeMessages, encodeMessages } from '../../raft/runtime/wire/codec.ts'
 import { Row } from '../../raft/runtime/wire/row-reader.ts'
-import { AppendCache, digestOf } from './append-cache.ts'
+import { AppendCache, hashAppend } from './append-cache.ts'
 import { decodeMessagePack } from '../streams/control-message.ts'
 import { CONTROL_MESSAGE_BYTES_MAX, type Mesh } from '../ports.ts'
 
@@ -43,12 +43,12 @@ const RELAY_TIMEOUT_MS = 5_000
 /** Timeout for the leader's response, which crosses the slow link. */
 const LEADER_TIMEOUT_MS = 60_000
 /** How long a relay that failed a worker is not offered to that worker. */
-const EXCLUDE_MS = 5 * 60_000
+const EXCLUSION_MS = 5 * 60_000
 /**
  * Maximum number of appends per sender that are waiting for their own or an earlier fetch. Further
  * ones are dropped.
  */
-const WAITING_MAX = 512
+const QUEUED_APPENDS_MAX = 512
 
 interface SiteRelayComponents {
   readonly mesh: Pick<Mesh, 'handle' | 'request' | 'peers'>
@@ -69,7 +69,7 @@ export class SiteRelay {
   /** Worker and relay → monotonic time until which the relay is not offered to the worker. */
   readonly #excluded = new Map<string, number>()
   /** One queue per sender, because Raft would reject an append that overtakes another. */
-  readonly #waiting = new Map<string, SerialQueue>()
+  readonly #queues = new Map<string, SerialQueue>()
   readonly #stop = new AbortController()
   #deliver: ((from: string, message: Message) => void) | undefined
 
@@ -136,21 +136,21 @@ export class SiteRelay {
 
   /** Handles a message that was sent normally. */
   onMessage(from: string, message: Message): void {
-    const mustWait = message.type === 'app' && this.#waiting.has(from)
+    const mustWait = message.type === 'app' && this.#queues.has(from)
     if (mustWait) this.#enqueue(from, () => Promise.resolve(message))
     else this.#deliver?.(from, message)
   }
 
   /** Fetches run concurrently, so that the delays of a slow relay do not add up. */
-  #enqueue(from: string, obtain: () => Promise<Message | undefined>): void {
-    const queue = this.#waiting.get(from) ?? new SerialQueue()
-    if (queue.size >= WAITING_MAX) return
-    this.#waiting.set(from, queue)
-    const obtained = obtain()
+  #enqueue(from: string, getMessage: () => Promise<Message | undefined>): void {
+    const queue = this.#queues.get(from) ?? new SerialQueue()
+    if (queue.size >= QUEUED_APPENDS_MAX) return
+    this.#queues.set(from, queue)
+    const pendingMessage = getMessage()
     // This promise settles with the fetch, which handles every operating error.
     void queue.run(async () => {
-      const message = await obtained
-      if (queue.size === 1) this.#waiting.delete(from)
+      const message = await pendingMessage
+      if (queue.size === 1) this.#queues.delete(from)
       if (message !== undefined) this.#deliver?.(from, message)
     })
   }
@@ -170,7 +170,7 @@ export class SiteRelay {
     const timeoutMs = method === RELAY_FETCH_METHOD ? RELAY_TIMEOUT_MS : LEADER_TIMEOUT_MS
     try {
       const bytes = await mesh.request(peer, method, [source.digest, source.relay], { timeoutMs })
-      if (bytes instanceof Uint8Array && digestOf(bytes) === source.digest)
+      if (bytes instanceof Uint8Array && hashAppend(bytes) === source.digest)
         return decodeAppend(bytes)
       log.warn({ peer }, 'rejected relayed log entries that differ from what the leader sent')
     } catch (error) {
@@ -185,8 +185,8 @@ export class SiteRelay {
     // Use a derived signal, because hundreds of requests may wait and Node warns about so many
     // listeners.
     const stop = AbortSignal.any([this.#stop.signal])
-    using limit = deadline(this.#components.clock, RELAY_TIMEOUT_MS, 'relayed append', stop)
-    return (this.#cache.get(digest) ?? (await this.#cache.waitFor(digest, limit.signal))).bytes
+    using timeout = deadline(this.#components.clock, RELAY_TIMEOUT_MS, 'relayed append', stop)
+    return (this.#cache.get(digest) ?? (await this.#cache.waitFor(digest, timeout.signal))).bytes
   }
 
   /** A failure report affects only the worker that sent it. */
@@ -195,7 +195,7 @@ export class SiteRelay {
     const [append, relay] = [this.#cache.get(row.text()), row.text()]
     const nowMs = clock.monotonicMs()
     for (const [pair, untilMs] of this.#excluded) if (untilMs <= nowMs) this.#excluded.delete(pair)
-    if (siteOf(relay) !== undefined) this.#excluded.set(`${from} ${relay}`, nowMs + EXCLUDE_MS)
+    if (siteOf(relay) !== undefined) this.#excluded.set(`${from} ${relay}`, nowMs + EXCLUSION_MS)
     if (append === undefined) throw new SwarmError('NOT_FOUND', 'relayed append: no longer cached')
     return append.bytes
   }

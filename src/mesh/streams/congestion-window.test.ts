@@ -6,7 +6,7 @@ import {
   TARGET_DELAY_MS,
   WINDOW_BYTES_MAX,
   WINDOW_BYTES_MIN,
-  WINDOW_BYTES_SMALL,
+  SMALL_WINDOW_BYTES,
 } from './congestion-window.ts'
 
 const FROZEN_CLOCK = { monotonicMs: () => 0 }
@@ -22,14 +22,14 @@ interface SimulatedLink {
 function run(
   window: CongestionWindow,
   { bytesPerMs, delayMs, busyMs = 1 }: SimulatedLink,
-  forMs: number,
+  durationMs: number,
 ): { bytes: number; queueMs: number } {
   const inFlight: { readonly size: number; readonly sentMs: number; readonly arrivesMs: number }[] =
     []
   let linkFreeMs = 0
   let bytes = 0
   let queueMs = 0
-  for (let now = 0; now < forMs; now += busyMs) {
+  for (let now = 0; now < durationMs; now += busyMs) {
     let size = window.chunkBytes
     while (window.inFlightBytes === 0 || window.inFlightBytes + size <= window.limitBytes) {
       void window.acquire(size)
@@ -64,7 +64,7 @@ test('on a slow link a heartbeat waits less than 0.7 s, and the link stays satur
 test('CPUs that are busy for 0.1 s at a time leave the window open', (t) => {
   const window = new CongestionWindow(FROZEN_CLOCK)
   const { bytes } = run(window, { bytesPerMs: 100_000, delayMs: 1, busyMs: 100 }, 20_000)
-  t.true(window.limitBytes >= WINDOW_BYTES_SMALL)
+  t.true(window.limitBytes >= SMALL_WINDOW_BYTES)
   t.true(bytes > 2_000 * 20_000, `${bytes}`)
 })
 

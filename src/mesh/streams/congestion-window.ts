@@ -8,25 +8,25 @@
  * below or above the target. Source: RFC 6817 (LEDBAT), without its handling of packet loss.
  *
  * A busy CPU at either end looks like queueing, and a smaller window would make it worse. So the
- * window also consults the kernel, whose measurements do not include process delays. For when the
- * kernel cannot tell, a small window tolerates a longer queue: it still carries 2.5 MB/s with both
- * ends busy for 0.1 s at a time, while a heartbeat on a slow link waits less than 0.7 s, which is
- * below every timeout.
+ * window also consults the kernel, whose measurements do not include process delays. In case the
+ * kernel has no measurement, a small window tolerates a longer queue: it still carries 2.5 MB/s
+ * with both ends busy for 0.1 s at a time, while a heartbeat on a slow link waits less than 0.7 s,
+ * which is below every timeout.
  */
 import type { Clock } from '../../base/clock.ts'
 import { SEND_BYTES_MAX } from './frames.ts'
 
-/** Target queueing delay when the window is larger than `WINDOW_BYTES_SMALL`. */
+/** Target queueing delay when the window is larger than `SMALL_WINDOW_BYTES`. */
 export const TARGET_DELAY_MS = 100
 /** Target queueing delay when the window is small. */
 const SMALL_TARGET_DELAY_MS = 300
 /** Bounds of the window, and the threshold for a small one. It starts at the minimum. */
 export const WINDOW_BYTES_MIN = 16 * 1024
-export const WINDOW_BYTES_SMALL = 256 * 1024
+export const SMALL_WINDOW_BYTES = 256 * 1024
 export const WINDOW_BYTES_MAX = 2 * 1024 * 1024
 
 /** The window shrinks by at most half per round trip. */
-const SHRINK_MAX = -0.5
+const MIN_GAIN = -0.5
 /** Rate at which the base delay drifts upwards, because a route change can increase it. */
 const BASE_DRIFT = 0.000_01
 /**
@@ -47,11 +47,11 @@ export class CongestionWindow {
   #limitBytes = WINDOW_BYTES_MIN
   #inFlightBytes = 0
   /** The smallest delay seen, which slowly drifts upwards. */
-  #baseMs = Number.POSITIVE_INFINITY
+  #baseDelayMs = Number.POSITIVE_INFINITY
   /** When bytes were last released. */
   #releasedMs = 0
   readonly #clock: Pick<Clock, 'monotonicMs'>
-  readonly #waiting: Waiter[] = []
+  readonly #waiters: Waiter[] = []
   readonly #networkQueueMs: () => number | undefined
 
   /** `networkQueueMs` returns the queueing delay of the network alone, if it is known. */
@@ -66,7 +66,7 @@ export class CongestionWindow {
   /** The current size of the window. */
   get limitBytes(): number {
     const idleMs = this.#inFlightBytes > 0 ? 0 : this.#clock.monotonicMs() - this.#releasedMs
-    return idleMs > IDLE_RESET_MS + IDLE_RESET_ROUND_TRIPS * this.#baseMs
+    return idleMs > IDLE_RESET_MS + IDLE_RESET_ROUND_TRIPS * this.#baseDelayMs
       ? WINDOW_BYTES_MIN
       : this.#limitBytes
   }
@@ -86,25 +86,27 @@ export class CongestionWindow {
    */
   acquire(bytes: number): Promise<void> | undefined {
     this.#limitBytes = this.limitBytes
-    if (this.#waiting.length === 0 && this.#fits(bytes)) {
+    if (this.#waiters.length === 0 && this.#fits(bytes)) {
       this.#inFlightBytes += bytes
       return undefined
     }
-    return new Promise((grant) => this.#waiting.push({ bytes, grant }))
+    return new Promise((grant) => this.#waiters.push({ bytes, grant }))
   }
 
   /** Records that `bytes` were acknowledged after `delayMs`. */
   onAcknowledged(bytes: number, delayMs: number): void {
-    this.#baseMs =
-      delayMs < this.#baseMs ? delayMs : this.#baseMs + (delayMs - this.#baseMs) * BASE_DRIFT
-    const waitedMs = delayMs - this.#baseMs
-    const isSmall = this.#limitBytes <= WINDOW_BYTES_SMALL
+    this.#baseDelayMs =
+      delayMs < this.#baseDelayMs
+        ? delayMs
+        : this.#baseDelayMs + (delayMs - this.#baseDelayMs) * BASE_DRIFT
+    const waitedMs = delayMs - this.#baseDelayMs
+    const isSmall = this.#limitBytes <= SMALL_WINDOW_BYTES
     const targetMs = isSmall ? SMALL_TARGET_DELAY_MS : TARGET_DELAY_MS
     const queueMs =
       waitedMs > targetMs ? Math.min(waitedMs, this.#networkQueueMs() ?? waitedMs) : waitedMs
-    const gain = Math.max(SHRINK_MAX, (targetMs - queueMs) / targetMs)
-    const used = this.#waiting.length > 0 || this.#inFlightBytes >= this.#limitBytes / 2
-    if (gain < 0 || used) this.#resize(this.#limitBytes + gain * bytes)
+    const gain = Math.max(MIN_GAIN, (targetMs - queueMs) / targetMs)
+    const isUtilised = this.#waiters.length > 0 || this.#inFlightBytes >= this.#limitBytes / 2
+    if (gain < 0 || isUtilised) this.#resize(this.#limitBytes + gain * bytes)
     this.release(bytes)
   }
 
@@ -112,12 +114,12 @@ export class CongestionWindow {
   release(bytes: number): void {
     this.#inFlightBytes -= bytes
     this.#releasedMs = this.#clock.monotonicMs()
-    let [next] = this.#waiting
+    let [next] = this.#waiters
     while (next !== undefined && this.#fits(next.bytes)) {
-      this.#waiting.shift()
+      this.#waiters.shift()
       this.#inFlightBytes += next.bytes
       next.grant()
-      next = this.#waiting[0]
+      next = this.#waiters[0]
     }
   }
 

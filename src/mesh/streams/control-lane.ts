@@ -63,7 +63,7 @@ export class ControlLane {
   readonly #pending = new Map<number, PendingRequest>()
   #nextId = 1
   /** Number of handlers that are running. */
-  #handling = 0
+  #runningHandlers = 0
   /** Unanswered pings and their send times, oldest first. */
   #pings: readonly { readonly id: number; readonly sentMs: number }[] = []
   #closed = false
@@ -87,7 +87,7 @@ export class ControlLane {
 
   /** Number of pending requests in both directions. */
   get inFlight(): number {
-    return this.#pending.size + this.#handling
+    return this.#pending.size + this.#runningHandlers
   }
 
   /** Number of sends on the control stream so far. */
@@ -181,10 +181,10 @@ export class ControlLane {
   }
 
   #onRequest(request: Request): void {
-    if (this.#handling >= INBOUND_REQUESTS_MAX) {
+    if (this.#runningHandlers >= INBOUND_REQUESTS_MAX) {
       const error = new SwarmError(
         'RESOURCE_EXHAUSTED',
-        `node: already handling ${this.#handling} requests`,
+        `node: already handling ${this.#runningHandlers} requests`,
       )
       this.#reply({ type: 'failure', id: request.id, ...toWireError(error) })
       return
@@ -194,9 +194,9 @@ export class ControlLane {
   }
 
   async #serve(request: Request): Promise<void> {
-    this.#handling += 1
+    this.#runningHandlers += 1
     const reply = await this.#handle(request)
-    this.#handling -= 1
+    this.#runningHandlers -= 1
     this.#reply(reply)
   }
 
@@ -205,7 +205,7 @@ export class ControlLane {
     try {
       const handler = this.#handlers.get(method)
       if (handler === undefined) {
-        throw new SwarmError('UNIMPLEMENTED', `method "${method}": has no handler on this node`)
+        throw new SwarmError('UNIMPLEMENTED', `no handler for method "${method}" on this node`)
       }
       return { type: 'answer', id, body: await handler(request.body, this.#nodeId) }
     } catch (error) {
@@ -235,7 +235,7 @@ export class ControlLane {
 
   #onClose(reason: string): void {
     this.#closed = true
-    const error = `node ${this.#nodeId}: link lost before the answer (${reason})`
+    const error = `node ${this.#nodeId}: link lost while waiting for a response (${reason})`
     for (const { settle } of this.#pending.values()) {
       settle(new SwarmError('UNAVAILABLE', error))
     }

@@ -34,14 +34,14 @@ export interface Request {
 }
 
 /** The handler's return value. */
-interface Answer {
+interface SuccessResponse {
   readonly type: 'answer'
   readonly id: number
   readonly body: unknown
 }
 
 /** The error that the handler threw. */
-interface Failure {
+interface ErrorResponse {
   readonly type: 'failure'
   readonly id: number
   readonly code: string
@@ -49,7 +49,7 @@ interface Failure {
 }
 
 /** Any message of the control stream. */
-export type ControlMessage = Hello | Ping | Request | Answer | Failure
+export type ControlMessage = Hello | Ping | Request | SuccessResponse | ErrorResponse
 
 export function encodeControl(message: ControlMessage): Uint8Array {
   return encode(message)
@@ -66,23 +66,28 @@ export function decodeControl(bytes: Uint8Array): ControlMessage {
     case 'hello':
       return {
         type: 'hello',
-        version: integer(message, 'version'),
-        nodeId: text(message, 'nodeId'),
-        incarnation: text(message, 'incarnation'),
-        format: message['format'] === undefined ? 1 : integer(message, 'format'),
+        version: integerField(message, 'version'),
+        nodeId: stringField(message, 'nodeId'),
+        incarnation: stringField(message, 'incarnation'),
+        format: message['format'] === undefined ? 1 : integerField(message, 'format'),
       }
     case 'ping':
     case 'pong':
-      return { type: message['type'], id: integer(message, 'id') }
+      return { type: message['type'], id: integerField(message, 'id') }
     case 'request': {
-      const id = integer(message, 'id')
-      return { type: 'request', id, method: text(message, 'method'), body: message['body'] }
+      const id = integerField(message, 'id')
+      return { type: 'request', id, method: stringField(message, 'method'), body: message['body'] }
     }
     case 'answer':
-      return { type: 'answer', id: integer(message, 'id'), body: message['body'] }
+      return { type: 'answer', id: integerField(message, 'id'), body: message['body'] }
     case 'failure': {
-      const id = integer(message, 'id')
-      return { type: 'failure', id, code: text(message, 'code'), message: text(message, 'message') }
+      const id = integerField(message, 'id')
+      return {
+        type: 'failure',
+        id,
+        code: stringField(message, 'code'),
+        message: stringField(message, 'message'),
+      }
     }
     default:
       throw malformed('unknown type')
@@ -111,7 +116,7 @@ export function asFields(value: unknown): Readonly<Record<string, unknown>> {
  * Reads a string field.
  * @throws INVALID_ARGUMENT
  */
-export function text(fields: Readonly<Record<string, unknown>>, name: string): string {
+export function stringField(fields: Readonly<Record<string, unknown>>, name: string): string {
   const value = fields[name]
   if (typeof value !== 'string') throw malformed(`field ${name} is not a string`)
   return value
@@ -121,10 +126,10 @@ export function text(fields: Readonly<Record<string, unknown>>, name: string): s
  * Reads a non-negative integer field.
  * @throws INVALID_ARGUMENT
  */
-export function integer(fields: Readonly<Record<string, unknown>>, name: string): number {
+export function integerField(fields: Readonly<Record<string, unknown>>, name: string): number {
   const value = fields[name]
   if (typeof value !== 'number' || !Number.isSafeInteger(value) || value < 0) {
-    throw malformed(`field ${name} is not a count`)
+    throw malformed(`field ${name} is not a non-negative integer`)
   }
   return value
 }
@@ -133,9 +138,9 @@ export function integer(fields: Readonly<Record<string, unknown>>, name: string)
  * Reads a binary field.
  * @throws INVALID_ARGUMENT
  */
-export function binary(fields: Readonly<Record<string, unknown>>, name: string): Uint8Array {
+export function bytesField(fields: Readonly<Record<string, unknown>>, name: string): Uint8Array {
   const value = fields[name]
-  if (!(value instanceof Uint8Array)) throw malformed(`field ${name} is not bytes`)
+  if (!(value instanceof Uint8Array)) throw malformed(`field ${name} is not a byte array`)
   return value
 }
 

@@ -9,7 +9,7 @@
  */
 import { encode } from 'msgpackr'
 import { errorText, isSwarmError, SwarmError } from '../../base/errors.ts'
-import { asFields, decodeMessagePack, text } from './control-message.ts'
+import { asFields, decodeMessagePack, stringField } from './control-message.ts'
 import {
   decodeAcknowledgement,
   DUPLEX_FRAME_BYTES_MAX,
@@ -26,7 +26,7 @@ import { fromWireError, toWireError } from './wire-errors.ts'
 /** Maximum size of a header. */
 const STREAM_HEADER_BYTES_MAX = DUPLEX_FRAME_BYTES_MAX - 1
 /** The reader acknowledges after consuming this much, even if nothing new has arrived. */
-const CONSUMED_STEP_BYTES = STREAM_CREDIT_BYTES / 4
+const ACK_THRESHOLD_BYTES = STREAM_CREDIT_BYTES / 4
 
 const NO_BODY = new Uint8Array(0)
 
@@ -43,7 +43,7 @@ export class DuplexStream implements Duplex {
   readonly #writer: DuplexWriter
   readonly #onBytes: () => void
   readonly #reader = new FrameReader(DUPLEX_FRAME_BYTES_MAX)
-  readonly #opening = Promise.withResolvers<StreamHeader | 'accepted'>()
+  readonly #handshake = Promise.withResolvers<StreamHeader | 'accepted'>()
   readonly #closed = Promise.withResolvers<Error | undefined>()
   /** Data not yet consumed. `#inboxBytes` is its total size. */
   #inbox: Uint8Array[] = []
@@ -67,7 +67,7 @@ export class DuplexStream implements Duplex {
     this.#stream = stream
     this.#writer = new DuplexWriter(stream, components)
     this.#onBytes = components.onBytes
-    this.#opening.promise.catch(() => {})
+    this.#handshake.promise.catch(() => {})
     stream.addEventListener('message', (event) => this.#onMessage(event.data))
     stream.addEventListener('close', (event) => {
       this.#onLost(lostError(nodeId, event.error === undefined ? 'closed' : errorText(event.error)))
@@ -83,23 +83,24 @@ export class DuplexStream implements Duplex {
    * Sends the header on the opening side. Resolves once the peer has found a handler.
    * @throws the peer's error
    */
-  async requestOpening(opening: StreamHeader): Promise<void> {
-    const body = encode(opening)
+  async sendHeader(streamHeader: StreamHeader): Promise<void> {
+    const body = encode(streamHeader)
     if (body.length > STREAM_HEADER_BYTES_MAX) {
-      throw new SwarmError('INVALID_ARGUMENT', `stream ${opening.method}: header is too large`)
+      throw new SwarmError('INVALID_ARGUMENT', `stream ${streamHeader.method}: header is too large`)
     }
     this.#writer.send(encodeDuplexFrame(FRAME_KIND.header, body))
-    await this.#opening.promise
+    await this.#handshake.promise
   }
 
   /**
    * Receives the header on the accepting side.
    * @throws UNAVAILABLE, INVALID_ARGUMENT
    */
-  async opening(): Promise<StreamHeader> {
-    const opening = await this.#opening.promise
-    if (opening === 'accepted') throw new SwarmError('INVALID_ARGUMENT', 'stream: has no header')
-    return opening
+  async receiveHeader(): Promise<StreamHeader> {
+    const streamHeader = await this.#handshake.promise
+    if (streamHeader === 'accepted')
+      throw new SwarmError('INVALID_ARGUMENT', 'stream: missing header')
+    return streamHeader
   }
 
   /** Confirms to the opener that a handler has taken the stream. */
@@ -161,7 +162,7 @@ export class DuplexStream implements Duplex {
       if (chunk !== undefined) {
         this.#inboxBytes -= chunk.length
         this.#consumedBytes += chunk.length
-        if (this.#consumedBytes >= CONSUMED_STEP_BYTES) this.#acknowledge()
+        if (this.#consumedBytes >= ACK_THRESHOLD_BYTES) this.#acknowledge()
         yield chunk
       } else if (this.#outcome === 'ended') {
         return
@@ -200,16 +201,16 @@ export class DuplexStream implements Duplex {
         return
       case FRAME_KIND.failure: {
         const fields = asFields(decodeMessagePack(body, 'stream failure'))
-        this.abort(fromWireError(text(fields, 'code'), text(fields, 'message')))
+        this.abort(fromWireError(stringField(fields, 'code'), stringField(fields, 'message')))
         return
       }
       case FRAME_KIND.header: {
         const fields = asFields(decodeMessagePack(Uint8Array.from(body), 'stream header'))
-        this.#opening.resolve({ method: text(fields, 'method'), header: fields['header'] })
+        this.#handshake.resolve({ method: stringField(fields, 'method'), header: fields['header'] })
         return
       }
       case FRAME_KIND.accepted:
-        this.#opening.resolve('accepted')
+        this.#handshake.resolve('accepted')
         return
       default:
         throw new SwarmError('INVALID_ARGUMENT', `stream frame: unknown kind ${frame[0]}`)
@@ -226,7 +227,7 @@ export class DuplexStream implements Duplex {
     this.#inbox.push(body)
     this.#inboxBytes += body.length
     if (this.#inboxBytes > STREAM_CREDIT_BYTES) {
-      throw new SwarmError('RESOURCE_EXHAUSTED', 'stream: the writer exceeds its credit')
+      throw new SwarmError('RESOURCE_EXHAUSTED', 'stream: the writer exceeded its credit')
     }
     this.#wakeReader()
   }
@@ -246,8 +247,8 @@ export class DuplexStream implements Duplex {
   }
 
   #onLost(error: SwarmError): void {
-    this.#writer.lose(error)
-    this.#opening.reject(error)
+    this.#writer.destroy(error)
+    this.#handshake.reject(error)
     this.#closed.resolve(this.#isFinished ? undefined : error)
     this.#onOutcome(error)
   }

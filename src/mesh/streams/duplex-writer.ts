@@ -35,9 +35,9 @@ export class DuplexWriter {
   readonly #chunks: { readonly endBytes: number; readonly sentMs: number }[] = []
   #ended = false
   /** Set once the stream is gone and nothing more can be written. */
-  #lost: SwarmError | undefined
+  #error: SwarmError | undefined
   /** Writes that are waiting for credit. */
-  readonly #waiting: (() => void)[] = []
+  readonly #creditWaiters: (() => void)[] = []
 
   constructor(stream: MuxedStream, components: DuplexComponents) {
     this.#stream = stream
@@ -51,7 +51,7 @@ export class DuplexWriter {
   }
 
   get lost(): SwarmError | undefined {
-    return this.#lost
+    return this.#error
   }
 
   /** @throws UNAVAILABLE */
@@ -64,7 +64,7 @@ export class DuplexWriter {
       await this.#sendChunk(slice)
       offset += slice.length
     }
-    if (this.#lost !== undefined) throw this.#lost
+    if (this.#error !== undefined) throw this.#error
   }
 
   /** Sends the last frame of this direction. @throws UNAVAILABLE */
@@ -76,7 +76,7 @@ export class DuplexWriter {
 
   /** Sends a frame that needs no credit. @throws UNAVAILABLE */
   send(frame: Uint8Array): void {
-    if (this.#lost !== undefined) throw this.#lost
+    if (this.#error !== undefined) throw this.#error
     try {
       this.#stream.send(frame)
     } catch (error) {
@@ -99,21 +99,21 @@ export class DuplexWriter {
   }
 
   /** Marks the stream as gone, so that every further write fails. */
-  lose(error: SwarmError): void {
-    if (this.#lost !== undefined) return
-    this.#lost = error
+  destroy(error: SwarmError): void {
+    if (this.#error !== undefined) return
+    this.#error = error
     this.#window.release(this.#sentBytes - this.#arrivedBytes)
     this.#wakeWriter()
   }
 
   async #sendChunk(slice: Uint8Array): Promise<void> {
-    while (this.#lost === undefined && this.#creditBytes() < slice.length) {
-      await new Promise<void>((resolve) => this.#waiting.push(resolve))
+    while (this.#error === undefined && this.#creditBytes() < slice.length) {
+      await new Promise<void>((resolve) => this.#creditWaiters.push(resolve))
     }
     await this.#window.acquire(slice.length)
-    if (this.#lost !== undefined) {
+    if (this.#error !== undefined) {
       this.#window.release(slice.length)
-      throw this.#lost
+      throw this.#error
     }
     this.#sentBytes += slice.length
     this.#chunks.push({ endBytes: this.#sentBytes, sentMs: this.#clock.monotonicMs() })
@@ -138,6 +138,6 @@ export class DuplexWriter {
   }
 
   #wakeWriter(): void {
-    for (const wake of this.#waiting.splice(0)) wake()
+    for (const wake of this.#creditWaiters.splice(0)) wake()
   }
 }

@@ -20,9 +20,9 @@ import {
 import { decodeControl, encodeControl } from './control-message.ts'
 import {
   FailureBackoff,
-  FREE_FAILURES,
+  FAILURES_BEFORE_BACKOFF,
   SOURCES_MAX,
-  WAIT_MAX_MS,
+  MAX_BACKOFF_MS,
 } from '../links/failure-backoff.ts'
 import { FrameWriter } from './frame-writer.ts'
 import { encodeFrame, encodeParts, FrameReader, SEND_BYTES_MAX } from './frames.ts'
@@ -31,8 +31,8 @@ import {
   Handshakes,
   NON_MEMBERS_MAX,
   NON_MEMBER_CHECK_MS,
-  NON_MEMBER_IDLE_MS,
-  NON_MEMBER_MAX_MS,
+  NON_MEMBER_IDLE_TIMEOUT_MS,
+  NON_MEMBER_TIMEOUT_MS,
   NON_MEMBER_STREAMS_MAX,
   NonMembers,
 } from '../links/non-members.ts'
@@ -44,13 +44,13 @@ test('frames round-trip however the bytes are split', (t) => {
     fc.property(
       bodies,
       fc.array(fc.integer({ min: 1, max: 97 }), { minLength: 1 }),
-      (list, cuts) => {
+      (list, splitSizes) => {
         const bytes = Buffer.concat(list.map((body) => encodeFrame(body)))
         const reader = new FrameReader(300)
         const out: Uint8Array[] = []
         let offset = 0
         for (let turn = 0; offset < bytes.length; turn += 1) {
-          const end = offset + (cuts[turn % cuts.length] ?? 1)
+          const end = offset + (splitSizes[turn % splitSizes.length] ?? 1)
           out.push(...reader.push(Uint8Array.from(bytes.subarray(offset, end))))
           offset = end
         }
@@ -76,11 +76,11 @@ class CongestedStream extends EventTarget {
   writableNeedsDrain = false
   writeBufferLength = 0
   /** Whether every send congests the stream. */
-  narrow = false
+  congestsOnSend = false
   send(data: Uint8Array): boolean {
     this.sent.push(Uint8Array.from(data))
-    this.writableNeedsDrain = this.narrow
-    return !this.narrow
+    this.writableNeedsDrain = this.congestsOnSend
+    return !this.congestsOnSend
   }
   drain(): void {
     this.writableNeedsDrain = false
@@ -130,7 +130,7 @@ test('a long body is sent in parts, and a heartbeat can pass between them', asyn
   const { fake, stream } = congestedStream()
   const writer = new FrameWriter(stream, { queueBytesMax: 10 * SEND_BYTES_MAX })
   const body = systemRandom.bytes(4 * SEND_BYTES_MAX)
-  fake.narrow = true
+  fake.congestsOnSend = true
   writer.write(body)
   await turn()
   writer.writeLatest('beat', Uint8Array.of(7))
@@ -206,7 +206,7 @@ test('host:port and multiaddrs convert in both directions', (t) => {
   }
 })
 
-test('an address that keeps failing waits longer and longer', (t) => {
+test('the backoff grows for an address that keeps failing', (t) => {
   let now = 0
   const clock: Clock = {
     monotonicMs: () => now,
@@ -214,31 +214,31 @@ test('an address that keeps failing waits longer and longer', (t) => {
     after: () => ({ cancel: () => {} }),
   }
   const backoff = new FailureBackoff(clock)
-  for (let n = 0; n < FREE_FAILURES; n += 1) backoff.failed('a')
+  for (let n = 0; n < FAILURES_BEFORE_BACKOFF; n += 1) backoff.recordFailure('a')
   t.is(backoff.waitMs('a'), 0)
-  backoff.failed('a')
+  backoff.recordFailure('a')
   t.is(backoff.waitMs('a'), 1_000)
-  backoff.failed('a')
+  backoff.recordFailure('a')
   t.is(backoff.waitMs('a'), 2_000)
   now += 1_500
   t.is(backoff.waitMs('a'), 500)
-  for (let n = 0; n < 40; n += 1) backoff.failed('a')
-  t.is(backoff.waitMs('a'), WAIT_MAX_MS)
+  for (let n = 0; n < 40; n += 1) backoff.recordFailure('a')
+  t.is(backoff.waitMs('a'), MAX_BACKOFF_MS)
   t.is(backoff.waitMs('b'), 0)
-  for (let n = 0; n < SOURCES_MAX; n += 1) backoff.failed(`x${n}`)
+  for (let n = 0; n < SOURCES_MAX; n += 1) backoff.recordFailure(`x${n}`)
   t.is(backoff.waitMs('a'), 0)
 })
 
-test('a non-member is disconnected for too many streams, for none, or for staying too long', (t) => {
+test('a non-member is disconnected if it opens too many streams, idles or times out', (t) => {
   let now = 0
-  let due: { readonly atMs: number; readonly run: () => void }[] = []
+  let timers: { readonly atMs: number; readonly run: () => void }[] = []
   const clock: Clock = {
     monotonicMs: () => now,
     wallMs: () => 0,
     after: (delayMs, run) => {
       const timer = { atMs: now + delayMs, run }
-      due.push(timer)
-      return { cancel: () => (due = due.filter((other) => other !== timer)) }
+      timers.push(timer)
+      return { cancel: () => (timers = timers.filter((other) => other !== timer)) }
     },
   }
   const nonMembers = new NonMembers(clock, { isMember: (peerId) => peerId === 'member' })
@@ -253,23 +253,23 @@ test('a non-member is disconnected for too many streams, for none, or for stayin
       streams: Array.from({ length: streams }),
       abort: () => disconnectsMs.push(now - startMs),
     } as unknown as Connection
-    nonMembers.opened(connection)
+    nonMembers.onOpen(connection)
     for (
       ;
-      disconnectsMs.length === 0 && now - startMs < 2 * NON_MEMBER_MAX_MS;
+      disconnectsMs.length === 0 && now - startMs < 2 * NON_MEMBER_TIMEOUT_MS;
       now += NON_MEMBER_CHECK_MS
     ) {
-      const ready = due.filter(({ atMs }) => atMs <= now)
-      due = due.filter(({ atMs }) => atMs > now)
+      const ready = timers.filter(({ atMs }) => atMs <= now)
+      timers = timers.filter(({ atMs }) => atMs > now)
       for (const { run } of ready) run()
     }
     return disconnectsMs[0]
   }
   t.is(disconnectAfterMs('outsider', NON_MEMBER_STREAMS_MAX + 1), NON_MEMBER_CHECK_MS)
-  t.is(disconnectAfterMs('outsider', 0), NON_MEMBER_IDLE_MS)
-  t.is(disconnectAfterMs('outsider', 1), NON_MEMBER_MAX_MS)
+  t.is(disconnectAfterMs('outsider', 0), NON_MEMBER_IDLE_TIMEOUT_MS)
+  t.is(disconnectAfterMs('outsider', 1), NON_MEMBER_TIMEOUT_MS)
   t.is(disconnectAfterMs('member', 50), undefined)
-  t.deepEqual(due, [])
+  t.deepEqual(timers, [])
 })
 
 test('connection slots for non-members are shared fairly between sources', (t) => {
@@ -278,11 +278,11 @@ test('connection slots for non-members are shared fairly between sources', (t) =
   let serial = 0
   const connect = (host: string): boolean => {
     const remoteAddr = multiaddr(`/ip4/${host}/tcp/1`)
-    if (!nonMembers.admits(rateLimitKey(remoteAddr.toString()))) return false
+    if (!nonMembers.tryAdmit(rateLimitKey(remoteAddr.toString()))) return false
     serial += 1
     const [id, abort] = [`${host} ${serial}`, () => evicted.push(id)]
     const remotePeer = { toString: () => id }
-    nonMembers.opened({ id, remoteAddr, remotePeer, streams: [], abort } as unknown as Connection)
+    nonMembers.onOpen({ id, remoteAddr, remotePeer, streams: [], abort } as unknown as Connection)
     return true
   }
   const fill = (host: string, count: number): number =>

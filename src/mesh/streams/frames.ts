@@ -18,8 +18,8 @@ export const SEND_BYTES_MAX = 64 * 1024
 /** Maximum size of one part of a long body. */
 const PART_BYTES_MAX = SEND_BYTES_MAX - FRAME_HEADER_BYTES
 
-const PART = 0x8000_0000
-const LAST = 0x4000_0000
+const PART_FLAG = 0x8000_0000
+const LAST_PART_FLAG = 0x4000_0000
 const LENGTH_MASK = 0x3fff_ffff
 
 /** Encodes `body` as one frame. */
@@ -34,7 +34,10 @@ export function encodeParts(body: Uint8Array): Uint8Array[] {
   for (let offset = 0; offset < body.length; offset += PART_BYTES_MAX) {
     const last = offset + PART_BYTES_MAX >= body.length
     parts.push(
-      buildFrame(body.subarray(offset, offset + PART_BYTES_MAX), last ? PART | LAST : PART),
+      buildFrame(
+        body.subarray(offset, offset + PART_BYTES_MAX),
+        last ? PART_FLAG | LAST_PART_FLAG : PART_FLAG,
+      ),
     )
   }
   return parts
@@ -78,8 +81,8 @@ export class FrameReader {
       if (header === undefined || this.#size < FRAME_HEADER_BYTES + header.length) return frames
       this.#take(FRAME_HEADER_BYTES)
       const body = this.#take(header.length)
-      const whole = header.isPart ? this.#append(body, header.isLast) : body
-      if (whole !== undefined) frames.push(whole)
+      const completeBody = header.isPart ? this.#append(body, header.isLast) : body
+      if (completeBody !== undefined) frames.push(completeBody)
     }
   }
 
@@ -92,16 +95,16 @@ export class FrameReader {
     if (this.#size < FRAME_HEADER_BYTES) return undefined
     const bytes = this.#peekHeader()
     const word = new DataView(bytes.buffer, bytes.byteOffset).getUint32(0)
-    const isPart = (word & PART) !== 0
+    const isPart = (word & PART_FLAG) !== 0
     const length = word & LENGTH_MASK
     const totalBytes = isPart ? this.#partsBytes + length : length
     if (totalBytes > this.#limitBytes) {
       throw new SwarmError(
         'RESOURCE_EXHAUSTED',
-        `frame: ${totalBytes} bytes announced, ${this.#limitBytes} allowed`,
+        `frame of ${totalBytes} bytes exceeds the limit of ${this.#limitBytes}`,
       )
     }
-    return { length, isPart, isLast: (word & LAST) !== 0 }
+    return { length, isPart, isLast: (word & LAST_PART_FLAG) !== 0 }
   }
 
   /** Buffers a part, and returns the whole body after the last one. */
@@ -109,31 +112,31 @@ export class FrameReader {
     this.#parts.push(part)
     this.#partsBytes += part.length
     if (!isLast) return undefined
-    const whole = Buffer.concat(this.#parts, this.#partsBytes)
+    const completeBody = Buffer.concat(this.#parts, this.#partsBytes)
     this.#parts = []
     this.#partsBytes = 0
-    return whole
+    return completeBody
   }
 
   #peekHeader(): Uint8Array {
     const [first] = this.#chunks
     if (first !== undefined && first.length >= FRAME_HEADER_BYTES) return first
-    const joined = this.#joined()
+    const joined = this.#concatChunks()
     this.#chunks = [joined]
     return joined
   }
 
   #take(length: number): Uint8Array {
     let [first] = this.#chunks
-    if (first === undefined || first.length < length) first = this.#joined()
-    const rest = first.subarray(length)
+    if (first === undefined || first.length < length) first = this.#concatChunks()
+    const remainder = first.subarray(length)
     this.#chunks = first === this.#chunks[0] ? this.#chunks.slice(1) : []
-    if (rest.length > 0) this.#chunks.unshift(rest)
+    if (remainder.length > 0) this.#chunks.unshift(remainder)
     this.#size -= length
     return first.subarray(0, length)
   }
 
-  #joined(): Uint8Array {
+  #concatChunks(): Uint8Array {
     const joined = new Uint8Array(this.#size)
     let offset = 0
     for (const chunk of this.#chunks) {

@@ -21,10 +21,10 @@ export async function serveStream(
   log: Logger,
 ): Promise<void> {
   try {
-    const { method, header } = await stream.opening()
+    const { method, header } = await stream.receiveHeader()
     const handler = handlers.get(method)
     if (handler === undefined) {
-      throw new SwarmError('UNIMPLEMENTED', `stream "${method}": has no handler on this node`)
+      throw new SwarmError('UNIMPLEMENTED', `no handler for stream "${method}" on this node`)
     }
     stream.accept()
     await handler(header, stream)

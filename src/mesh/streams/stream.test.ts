@@ -22,14 +22,20 @@ import type { MeshHost } from '../mesh.ts'
 import type { MuxedStream } from '../transport/muxed-stream.ts'
 import type { Duplex } from '../ports.ts'
 import { serveStream } from './stream-lane.ts'
-import { connectAll, connected, failure, loopbackMesh, pause } from '../testing/swarm.ts'
+import {
+  connectAll,
+  waitUntilConnected,
+  rejectionOf,
+  loopbackMesh,
+  pause,
+} from '../testing/swarm.ts'
 
 const MIB = 1024 * 1024
 
 async function pair(): Promise<[MeshHost, MeshHost]> {
   const meshes: [MeshHost, MeshHost] = [await loopbackMesh(), await loopbackMesh()]
   connectAll(meshes)
-  await connected(meshes)
+  await waitUntilConnected(meshes)
   return meshes
 }
 
@@ -65,8 +71,8 @@ test.serial('a stream without a handler is rejected with UNIMPLEMENTED', async (
   const [a, b] = await pair()
   await using _a = a
   await using _b = b
-  t.is((await failure(a.openStream(b.self.nodeId, 'absent', null))).code, 'UNIMPLEMENTED')
-  t.is((await failure(a.openStream('nobody', 'absent', null))).code, 'UNAVAILABLE')
+  t.is((await rejectionOf(a.openStream(b.self.nodeId, 'absent', null))).code, 'UNIMPLEMENTED')
+  t.is((await rejectionOf(a.openStream('nobody', 'absent', null))).code, 'UNAVAILABLE')
 })
 
 test.serial('a handler’s error reaches the reader after the data before it', async (t) => {
@@ -75,11 +81,11 @@ test.serial('a handler’s error reaches the reader after the data before it', a
   await using _b = b
   b.handleStream('half', async (_header, stream) => {
     await stream.write(new Uint8Array(300_000))
-    throw new SwarmError('NOT_FOUND', 'chunk: is not here')
+    throw new SwarmError('NOT_FOUND', 'chunk not found')
   })
   const stream = await a.openStream(b.self.nodeId, 'half', null)
   let bytes = 0
-  const error = await failure(
+  const error = await rejectionOf(
     (async () => {
       for await (const chunk of stream.source) {
         bytes += chunk.length
@@ -97,13 +103,13 @@ test.serial('an aborted stream throws on both sides', async (t) => {
   await using _b = b
   const remoteError = Promise.withResolvers<Error & { readonly code?: string }>()
   b.handleStream('sink', async (_header, stream) => {
-    remoteError.resolve(await failure(collect(stream.source)))
+    remoteError.resolve(await rejectionOf(collect(stream.source)))
   })
   const stream = await a.openStream(b.self.nodeId, 'sink', null)
   await stream.write(new Uint8Array(10))
   stream.abort(new Error('enough'))
   t.is((await remoteError.promise).code, 'UNAVAILABLE')
-  t.is((await failure(stream.write(new Uint8Array(1)))).code, 'UNAVAILABLE')
+  t.is((await rejectionOf(stream.write(new Uint8Array(1)))).code, 'UNAVAILABLE')
 })
 
 test.serial('a lost connection is never mistaken for the end of a stream', async (t) => {
@@ -114,7 +120,7 @@ test.serial('a lost connection is never mistaken for the end of a stream', async
     await new Promise(() => {})
   })
   const stream = await a.openStream(b.self.nodeId, 'source', null)
-  const reading = failure(collect(stream.source))
+  const reading = rejectionOf(collect(stream.source))
   await pause(50)
   await b.close()
   t.is((await reading).code, 'UNAVAILABLE')
@@ -194,17 +200,17 @@ test.serial('a slow stream blocks neither other streams nor requests', async (t)
     const { length } = await collect(stream.source)
     await stream.write(Buffer.from(String(length)))
   })
-  const clogged = await Promise.all(
+  const stalledStreams = await Promise.all(
     Array.from({ length: 8 }, () => a.openStream(b.self.nodeId, 'stuck', null)),
   )
-  const writes = clogged.map((stream) => failure(stream.write(new Uint8Array(4 * MIB))))
+  const writes = stalledStreams.map((stream) => rejectionOf(stream.write(new Uint8Array(4 * MIB))))
   await until(() => stuck.length === 8)
   const stream = await a.openStream(b.self.nodeId, 'count', null)
   await stream.write(new Uint8Array(5 * MIB))
   await stream.end()
   t.is((await collect(stream.source)).toString(), String(5 * MIB))
   t.is(await a.request(b.self.nodeId, 'ping', null), 'pong')
-  for (const blocked of clogged) blocked.abort(new Error('done'))
+  for (const blocked of stalledStreams) blocked.abort(new Error('done'))
   await Promise.all(writes)
 })
 
@@ -248,7 +254,7 @@ test.serial('opening a stream fails if its signal is aborted', async (t) => {
   const controller = new AbortController()
   controller.abort()
   const opening = a.openStream(b.self.nodeId, 'x', null, { signal: controller.signal })
-  t.is((await failure(opening)).code, 'ABORTED')
+  t.is((await rejectionOf(opening)).code, 'ABORTED')
 })
 
 test.serial(
@@ -269,28 +275,31 @@ test.serial(
   },
 )
 
-test.serial('a handler that fails on a closing connection causes no rejection', async (t) => {
-  // libp2p refuses to send before it reports that the stream is closed.
-  const aborts: Error[] = []
-  const closing = Object.assign(new EventTarget(), {
-    status: 'open',
-    writeStatus: 'closing',
-    send() {
-      throw new Error('Cannot write to a stream that is closing')
-    },
-    abort: (reason: Error) => aborts.push(reason),
-  })
-  const stream = new DuplexStream('peer', closing as unknown as MuxedStream, {
-    clock: systemClock,
-    window: new CongestionWindow(systemClock, () => undefined),
-    onBytes() {},
-  })
-  const data = encodeDuplexFrame(FRAME_KIND.header, encode({ method: 'absent' }))
-  closing.dispatchEvent(new MessageEvent('message', { data }))
-  await serveStream(stream, new Map(), silentLogger)
-  t.is(aborts.length, 1)
-  t.like(await stream.closed(), { code: 'UNAVAILABLE' })
-})
+test.serial(
+  'a handler that fails on a closing connection causes no unhandled rejection',
+  async (t) => {
+    // libp2p refuses to send before it reports that the stream is closed.
+    const aborts: Error[] = []
+    const closing = Object.assign(new EventTarget(), {
+      status: 'open',
+      writeStatus: 'closing',
+      send() {
+        throw new Error('Cannot write to a stream that is closing')
+      },
+      abort: (reason: Error) => aborts.push(reason),
+    })
+    const stream = new DuplexStream('peer', closing as unknown as MuxedStream, {
+      clock: systemClock,
+      window: new CongestionWindow(systemClock, () => undefined),
+      onBytes() {},
+    })
+    const data = encodeDuplexFrame(FRAME_KIND.header, encode({ method: 'absent' }))
+    closing.dispatchEvent(new MessageEvent('message', { data }))
+    await serveStream(stream, new Map(), silentLogger)
+    t.is(aborts.length, 1)
+    t.like(await stream.closed(), { code: 'UNAVAILABLE' })
+  },
+)
 
 test.serial('the stream’s buffer limits are consistent with its window', (t) => {
   t.true(STREAM_WINDOW_BYTES * 2 <= READ_BUFFER_BYTES_MAX)

@@ -1,9 +1,9 @@
 /** Connects two meshes and closes them, after which nothing should keep this process alive. */
-import { connectAll, connected, loopbackMesh } from './swarm.ts'
+import { connectAll, waitUntilConnected, loopbackMesh } from './swarm.ts'
 
 const meshes = [await loopbackMesh(), await loopbackMesh()]
 for (const mesh of meshes) mesh.handle('x', () => Promise.resolve('x'))
 connectAll(meshes)
-await connected(meshes)
+await waitUntilConnected(meshes)
 await meshes[0]?.request(meshes[1]?.self.nodeId ?? '', 'x', null)
 await Promise.all(meshes.map((mesh) => mesh.close()))

@@ -1,24 +1,24 @@
 /**
- * Meshes in which each pair has its own connections, which a test can cut, silence and restore.
+ * Meshes in which each pair has its own connections, which a test can reset, blackhole and restore.
  * Each node dials each other node through a small TCP forwarder on 127.x.y.z and knows no other
  * address, so a fault in the forwarder acts like a firewall, a broken cable or a lost route.
  */
 import { createServer, connect, type Server, type Socket } from 'node:net'
 import { once } from 'node:events'
-import { DEFAULT_LINK_TIMERS } from '../links/link-parts.ts'
+import { DEFAULT_LINK_TIMERS } from '../links/link-interfaces.ts'
 import type { MeshOptions, MeshHost } from '../mesh.ts'
 import { loopbackMesh } from './swarm.ts'
 
 type Pair = readonly [number, number]
 
-/** How a wire treats its traffic: forward it, reset it, or silently drop it. */
-type WireState = 'whole' | 'cut' | 'silent'
+/** How a forwarder treats its traffic: forward it, reset it, or silently drop it. */
+type LinkState = 'up' | 'down' | 'blackhole'
 
 class Forwarder {
   readonly #server: Server
   readonly #sockets = new Set<Socket>()
   readonly address: string
-  #state: WireState = 'whole'
+  #state: LinkState = 'up'
 
   private constructor(server: Server, host: string, target: { host: string; port: number }) {
     this.#server = server
@@ -34,10 +34,10 @@ class Forwarder {
     return new Forwarder(server, host, target)
   }
 
-  set(state: WireState): void {
+  set(state: LinkState): void {
     this.#state = state
     for (const socket of this.#sockets) {
-      if (state === 'silent') socket.pause()
+      if (state === 'blackhole') socket.pause()
       else socket.destroy()
     }
   }
@@ -49,14 +49,14 @@ class Forwarder {
 
   #onConnection(socket: Socket, target: { host: string; port: number }): void {
     this.#track(socket)
-    if (this.#state === 'cut') socket.destroy()
-    if (this.#state !== 'whole') return
-    const onward = connect(target)
-    this.#track(onward)
-    socket.pipe(onward)
-    onward.pipe(socket)
-    socket.on('close', () => onward.destroy())
-    onward.on('close', () => socket.destroy())
+    if (this.#state === 'down') socket.destroy()
+    if (this.#state !== 'up') return
+    const upstream = connect(target)
+    this.#track(upstream)
+    socket.pipe(upstream)
+    upstream.pipe(socket)
+    socket.on('close', () => upstream.destroy())
+    upstream.on('close', () => socket.destroy())
   }
 
   #track(socket: Socket): void {
@@ -66,46 +66,49 @@ class Forwarder {
   }
 }
 
-/** Meshes and the wires between them. */
+/** Meshes and the forwarders between them. */
 export class FaultyLinks implements AsyncDisposable {
   readonly meshes: readonly MeshHost[]
   /** Forwarders keyed by `from-to`, using the meshes' indexes. */
-  readonly #wires: ReadonlyMap<string, Forwarder>
+  readonly #forwarders: ReadonlyMap<string, Forwarder>
 
-  private constructor(meshes: readonly MeshHost[], wires: ReadonlyMap<string, Forwarder>) {
+  private constructor(meshes: readonly MeshHost[], forwarders: ReadonlyMap<string, Forwarder>) {
     this.meshes = meshes
-    this.#wires = wires
+    this.#forwarders = forwarders
   }
 
   /**
-   * Creates `size` meshes with per-index options. The pairs in `cut` start disconnected. Call
-   * `join` to make the meshes members of each other.
+   * Creates `size` meshes with per-index options. The pairs in `disconnected` start with their
+   * links down. Call `join` to make the meshes members of each other.
    */
   static async create(
     size: number,
-    cut: readonly Pair[] = [],
+    disconnected: readonly Pair[] = [],
     options: (index: number) => Partial<MeshOptions> = () => ({}),
   ): Promise<FaultyLinks> {
     const meshes: MeshHost[] = []
     for (let index = 0; index < size; index += 1) {
       const listenAddresses = [`/ip4/127.70.0.${index + 1}/tcp/0`]
       const { timers, ...rest } = options(index)
-      // A silent wire swallows dials, so they need a short timeout.
+      // A blackholed link never completes a dial, so dials need a short timeout.
       const { dialTimeoutMs } = DEFAULT_LINK_TIMERS
       const meshOptions = { ...rest, listenAddresses, timers: { dialTimeoutMs, ...timers } }
       meshes.push(await loopbackMesh(meshOptions))
     }
-    const wires = new Map<string, Forwarder>()
+    const forwarders = new Map<string, Forwarder>()
     for (const from of meshes.keys()) {
       for (const [to, mesh] of meshes.entries()) {
         if (from === to) continue
         const port = Number(mesh.self.addresses[0]?.split('/').at(-1))
         const target = { host: `127.70.0.${to + 1}`, port }
-        wires.set(`${from}-${to}`, await Forwarder.start(`127.70.${from + 1}.${to + 1}`, target))
+        forwarders.set(
+          `${from}-${to}`,
+          await Forwarder.start(`127.70.${from + 1}.${to + 1}`, target),
+        )
       }
     }
-    const net = new FaultyLinks(meshes, wires)
-    for (const pair of cut) net.set(pair, 'cut')
+    const net = new FaultyLinks(meshes, forwarders)
+    for (const pair of disconnected) net.set(pair, 'down')
     return net
   }
 
@@ -113,21 +116,21 @@ export class FaultyLinks implements AsyncDisposable {
   join(): void {
     for (const [from, mesh] of this.meshes.entries()) {
       const others = this.meshes.flatMap((other, to) => {
-        const address = this.#wires.get(`${from}-${to}`)?.address
+        const address = this.#forwarders.get(`${from}-${to}`)?.address
         return address === undefined ? [] : [{ ...other.self, addresses: [address] }]
       })
       mesh.setMembers(others)
     }
   }
 
-  /** Sets the state of both wires of a pair. */
-  set([a, other]: Pair, state: WireState): void {
-    this.#wires.get(`${a}-${other}`)?.set(state)
-    this.#wires.get(`${other}-${a}`)?.set(state)
+  /** Sets the state of a pair's link in both directions. */
+  set([a, other]: Pair, state: LinkState): void {
+    this.#forwarders.get(`${a}-${other}`)?.set(state)
+    this.#forwarders.get(`${other}-${a}`)?.set(state)
   }
 
-  /** Sets the state of all wires of one node. */
-  setNode(index: number, state: WireState): void {
+  /** Sets the state of all links of one node. */
+  setNode(index: number, state: LinkState): void {
     for (const other of this.meshes.keys()) if (other !== index) this.set([index, other], state)
   }
 
@@ -154,6 +157,6 @@ export class FaultyLinks implements AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     await Promise.all(this.meshes.map((mesh) => mesh.close()))
-    for (const wire of this.#wires.values()) wire.close()
+    for (const forwarder of this.#forwarders.values()) forwarder.close()
   }
 }

@@ -33,9 +33,9 @@ export async function securedPair(
   return [outboundResult.connection, inboundResult.connection]
 }
 
-async function encrypter(make: EncrypterFactory): Promise<ReturnType<EncrypterFactory>> {
+async function encrypter(factory: EncrypterFactory): Promise<ReturnType<EncrypterFactory>> {
   const privateKey = await generateKeyPair('Ed25519')
   const upgrader = { getStreamMuxers: () => new Map() }
   const components = { privateKey, peerId: peerIdFromPrivateKey(privateKey), logger, upgrader }
-  return make(components as never)
+  return factory(components as never)
 }

@@ -36,7 +36,7 @@ export function connectAll(meshes: readonly MeshHost[]): void {
 }
 
 /** Resolves when every mesh reaches every other. */
-export async function connected(meshes: readonly MeshHost[]): Promise<void> {
+export async function waitUntilConnected(meshes: readonly MeshHost[]): Promise<void> {
   await until(() =>
     meshes.every((mesh) => {
       const peers = mesh.peers()
@@ -51,7 +51,7 @@ export function pause(delayMs: number): Promise<void> {
 }
 
 /** Returns the error that `promise` rejects with. Rejects if it resolves. */
-export async function failure(
+export async function rejectionOf(
   promise: Promise<unknown>,
 ): Promise<Error & { readonly code?: string }> {
   try {

@@ -23,10 +23,10 @@ const INCOMPLETE_LENGTH = 0x1_0000
 
 /** Wraps an encrypter so that it writes less often. `windowBytes` is the smallest stream window. */
 export function coalesceWrites<C, E>(
-  make: EncrypterFactory<C, E>,
+  factory: EncrypterFactory<C, E>,
   windowBytes: number,
 ): EncrypterFactory<C, E> {
-  return withHandshakeHooks(make, {
+  return withHandshakeHooks(factory, {
     before: (connection) => {
       joinWrites(connection)
       skipEventsWithoutListeners(connection)

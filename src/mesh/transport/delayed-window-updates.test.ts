@@ -15,39 +15,39 @@ function update(stream: number, length: number, flags = 0): Uint8Array {
 
 function setUp() {
   const sent: string[] = []
-  const credit = new DelayedWindowUpdates(WINDOW_BYTES, (bytes) => {
+  const updates = new DelayedWindowUpdates(WINDOW_BYTES, (bytes) => {
     sent.push(Buffer.from(bytes).toString('hex'))
     return true
   })
-  return { credit, sent }
+  return { credit: updates, sent }
 }
 
 const hex = (...frames: readonly Uint8Array[]): string => Buffer.concat(frames).toString('hex')
 
 test('window updates wait for the next frame and are summed per stream', (t) => {
-  const { credit, sent } = setUp()
-  t.is(credit.send(update(1, 10)), undefined)
-  t.is(credit.send(update(3, 5)), undefined)
-  t.is(credit.send(update(1, 20)), undefined)
+  const { credit: updates, sent } = setUp()
+  t.is(updates.send(update(1, 10)), undefined)
+  t.is(updates.send(update(3, 5)), undefined)
+  t.is(updates.send(update(1, 20)), undefined)
   t.deepEqual(sent, [])
   const data = Uint8Array.from([0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 1, 42])
-  t.true(credit.send(data))
+  t.true(updates.send(data))
   t.deepEqual(sent, [hex(update(1, 30), update(3, 5), data)])
-  t.true(credit.send(data))
+  t.true(updates.send(data))
   t.is(sent[1], hex(data))
 })
 
 test('updates are sent once they reach a quarter of a window', (t) => {
-  const { credit, sent } = setUp()
-  t.is(credit.send(update(1, 249)), undefined)
-  t.true(credit.send(update(2, 1)))
+  const { credit: updates, sent } = setUp()
+  t.is(updates.send(update(1, 249)), undefined)
+  t.true(updates.send(update(2, 1)))
   t.deepEqual(sent, [hex(update(1, 249), update(2, 1))])
 })
 
 test('stream opens and closes, pings and go-aways are not delayed', (t) => {
-  const { credit, sent } = setUp()
-  for (const flags of [1, 2, 4, 8]) credit.send(update(1, 0, flags))
-  credit.send(Uint8Array.from([0, 2, 0, 1, 0, 0, 0, 0, 0, 0, 0, 9]))
-  credit.send(Uint8Array.from([0, 3, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]))
+  const { credit: updates, sent } = setUp()
+  for (const flags of [1, 2, 4, 8]) updates.send(update(1, 0, flags))
+  updates.send(Uint8Array.from([0, 2, 0, 1, 0, 0, 0, 0, 0, 0, 0, 9]))
+  updates.send(Uint8Array.from([0, 3, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]))
   t.is(sent.length, 6)
 })

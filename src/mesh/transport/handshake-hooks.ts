@@ -12,11 +12,11 @@ interface HandshakeHooks {
 
 /** Wraps an encrypter so that these hooks run around each handshake. */
 export function withHandshakeHooks<C, E>(
-  make: EncrypterFactory<C, E>,
+  factory: EncrypterFactory<C, E>,
   { before, after }: HandshakeHooks,
 ): EncrypterFactory<C, E> {
   return (components) => {
-    const encrypter = make(components)
+    const encrypter = factory(components)
     const secureInbound = encrypter.secureInbound.bind(encrypter)
     const secureOutbound = encrypter.secureOutbound.bind(encrypter)
     return Object.assign(encrypter, {

@@ -33,7 +33,7 @@ import { HANDSHAKES_PER_SOURCE_MAX, Handshakes, NonMembers } from '../links/non-
 import type { Membership } from '../links/non-members.ts'
 import { coalesceWrites } from './coalesced-writes.ts'
 import { withSmallSegments } from './tcp-options.ts'
-import { UnreadBytes } from './unread-bytes.ts'
+import { ReadBufferLimiter } from './read-buffer-limiter.ts'
 
 /** The fixed Yamux window of each stream, which bounds the memory that an unread stream can use. */
 export const STREAM_WINDOW_BYTES = 256 * 1024
@@ -85,12 +85,12 @@ export interface Host {
   /** Returns the number of open connections, both inbound and outbound. */
   connectionCount(): number
   /** Must be notified of streams that this side opens. */
-  readonly unread: Pick<UnreadBytes, 'note'>
+  readonly readLimiter: Pick<ReadBufferLimiter, 'onStreamOpened'>
   /**
-   * `streamsMax` limits the inbound streams of this protocol per connection. It defaults to the
+   * `maxStreams` limits the inbound streams of this protocol per connection. It defaults to the
    * overall limit.
    */
-  handle(protocol: string, handler: StreamHandler, streamsMax?: number): Promise<void>
+  handle(protocol: string, handler: StreamHandler, maxStreams?: number): Promise<void>
   /**
    * Opens a new connection. If `peerId` is undefined, any peer is accepted. `onProgress` is called
    * once the address has answered, and after each handshake step.
@@ -128,9 +128,9 @@ export async function startHost(
     const nonMembers = new NonMembers(components.clock, gate)
     const gater = gateHooks(gate, nonMembers)
     const node = await createNode(options, { privateKey, gater, keepalives })
-    node.addEventListener('connection:open', ({ detail }) => nonMembers.opened(detail))
-    node.addEventListener('connection:close', ({ detail }) => nonMembers.closed(detail))
-    return wrapNode(node, { keepalives, unread: new UnreadBytes(components.clock) })
+    node.addEventListener('connection:open', ({ detail }) => nonMembers.onOpen(detail))
+    node.addEventListener('connection:close', ({ detail }) => nonMembers.onClose(detail))
+    return wrapNode(node, { keepalives, readLimiter: new ReadBufferLimiter(components.clock) })
   } catch (error) {
     keepalives.close()
     throw listenError(options.listenAddresses, error)
@@ -139,9 +139,9 @@ export async function startHost(
 
 /** Explanations of the most common listen errors. */
 const LISTEN_ERRORS: Readonly<Record<string, string>> = {
-  EADDRNOTAVAIL: 'this machine does not have that address now',
-  EADDRINUSE: 'another program has that port',
-  EACCES: 'this user may not use that port',
+  EADDRNOTAVAIL: 'the address is not assigned to any interface',
+  EADDRINUSE: 'the port is in use by another program',
+  EACCES: 'permission denied for this port',
 }
 
 /** Extracts the error code from libp2p's message, which has it only as text among stack traces. */
@@ -155,7 +155,7 @@ function listenError(addresses: readonly string[], cause: unknown): SwarmError {
 }
 
 /** A libp2p node that exposes its connection upgrader. */
-type SkeinNode = Libp2p<{ readonly wires: { readonly upgrader: Upgrader } }>
+type SkeinNode = Libp2p<{ readonly internals: { readonly upgrader: Upgrader } }>
 
 interface NodeParts {
   readonly privateKey: PrivateKey
@@ -176,7 +176,7 @@ function createNode(
     streamMuxers: [muxer()],
     connectionGater: gater,
     connectionMonitor: { enabled: false },
-    services: { wires: ({ upgrader }: { readonly upgrader: Upgrader }) => ({ upgrader }) },
+    services: { internals: ({ upgrader }: { readonly upgrader: Upgrader }) => ({ upgrader }) },
     datastore: noDatastore,
     connectionManager: {
       maxConnections: CONNECTIONS_MAX,
@@ -217,7 +217,9 @@ function gateHooks(gate: Gate, nonMembers: NonMembers): GateHooks {
     denyInboundEncryptedConnection: (peerId, raw) => {
       handshakes.end(raw)
       if (gate.isMember(peerId.toString())) return false
-      return !gate.admitsNonMembers() || !nonMembers.admits(rateLimitKey(raw.remoteAddr.toString()))
+      return (
+        !gate.admitsNonMembers() || !nonMembers.tryAdmit(rateLimitKey(raw.remoteAddr.toString()))
+      )
     },
   }
 }
@@ -225,22 +227,22 @@ function gateHooks(gate: Gate, nonMembers: NonMembers): GateHooks {
 /** The state that a host manages besides libp2p. */
 interface HostParts {
   readonly keepalives: IdleKeepalives
-  readonly unread: UnreadBytes
+  readonly readLimiter: ReadBufferLimiter
 }
 
-function wrapNode(node: SkeinNode, { keepalives, unread }: HostParts): Host {
-  const { upgrader } = node.services.wires
+function wrapNode(node: SkeinNode, { keepalives, readLimiter }: HostParts): Host {
+  const { upgrader } = node.services.internals
   return {
     addresses: () => node.getMultiaddrs().map((address) => withoutPeerId(address.toString())),
     connectionCount: () => node.getConnections().length,
-    unread,
-    handle: (protocol, handler, streamsMax = STREAMS_PER_CONNECTION_MAX) => {
+    readLimiter,
+    handle: (protocol, handler, maxStreams = STREAMS_PER_CONNECTION_MAX) => {
       const onStream: StreamHandler = (stream, connection) => {
-        unread.note(connection)
+        readLimiter.onStreamOpened(connection)
         handler(stream, connection)
       }
       const limits = {
-        maxInboundStreams: streamsMax,
+        maxInboundStreams: maxStreams,
         maxOutboundStreams: STREAMS_PER_CONNECTION_MAX,
       }
       return node.handle(protocol, onStream, limits)

@@ -61,11 +61,11 @@ test('keepalives flow without JavaScript, and no data sent meanwhile is lost', a
   const silences = await Promise.all(
     keepalives.map((keepalive, index) => runIdle(keepalive, index === 1)),
   )
-  const tookMs = components.clock.monotonicMs() - startMs
-  t.true(Math.max(...silences) < tookMs, 'keepalives were received')
-  t.is(await echo('after all'), 'after all')
+  const elapsedMs = components.clock.monotonicMs() - startMs
+  t.true(Math.max(...silences) < elapsedMs, 'keepalives were received')
+  t.is(await echo('after idle'), 'after idle')
   const [local, remote] = [runIdle(keepalives[0], false), runIdle(keepalives[1], true)]
-  t.is(await echo('in between'), 'in between')
+  t.is(await echo('during idle'), 'during idle')
   await Promise.all([local, remote])
   t.deepEqual(
     keepalives.map(({ inIdleMode }) => inIdleMode),
@@ -73,10 +73,10 @@ test('keepalives flow without JavaScript, and no data sent meanwhile is lost', a
   )
   keepalives[0].sendKeepalive()
   keepalives[1].sendKeepalive()
-  t.is(await echo('and by itself'), 'and by itself')
+  t.is(await echo('after single keepalives'), 'after single keepalives')
 })
 
-test('an end that is in idle mode on its own detects that its peer has stopped', async (t) => {
+test('idle mode ends when the peer stops, even if only one side is idle', async (t) => {
   const { keepalives, echo, hosts } = await createFixture()
   t.teardown(() => hosts[0].stop())
   await echo('hello')
@@ -93,16 +93,16 @@ test('a peer with libp2p’s own Noise reads all data and ignores keepalives', a
     const pair = isDialled
       ? await securedPair(keepaliveNoise(keepalives), noise())
       : await securedPair(noise(), keepaliveNoise(keepalives))
-    const [own, other] = isDialled ? pair : [pair[1], pair[0]]
+    const [local, peer] = isDialled ? pair : [pair[1], pair[0]]
     const keepalive =
-      'stream' in own ? (own.stream as { readonly idleKeepalive?: unknown }).idleKeepalive : 0
+      'stream' in local ? (local.stream as { readonly idleKeepalive?: unknown }).idleKeepalive : 0
     if (!(keepalive instanceof IdleKeepalive))
       throw new Error('the connection should support idle mode')
-    t.is(await transfer(own, other, 'one'), 'one')
+    t.is(await transfer(local, peer, 'one'), 'one')
     keepalive.sendKeepalive()
     keepalive.sendKeepalive()
-    t.is(await transfer(own, other, 'two'), 'two')
-    t.is(await transfer(other, own, 'three'), 'three')
+    t.is(await transfer(local, peer, 'two'), 'two')
+    t.is(await transfer(peer, local, 'three'), 'three')
   }
 })
 

@@ -14,15 +14,15 @@ import { withHandshakeHooks } from './handshake-hooks.ts'
 import { CapturingCrypto, type TransportCiphers } from './transport-cipher.ts'
 
 /** Number of keepalives prepared at a time, enough for half a minute on a fast link. */
-const MESSAGES = 64
+const DEFAULT_BATCH_SIZE = 64
 /** Number prepared after an idle period used them all, since such a link may stay idle for days. */
-const MESSAGES_MAX = 512
+const MAX_BATCH_SIZE = 512
 /**
  * On a metered link, the second end sends slightly later so that its keepalive also acknowledges
  * the first. On other links all keepalives are sent together, so the process wakes only once.
  */
-const SECOND_AFTER_MS = 30
-const METERED_BEAT_MS = 5_000
+const SECOND_SENDER_DELAY_MS = 30
+const METERED_THRESHOLD_MS = 5_000
 
 /** The timing of idle mode. */
 export interface KeepaliveIntervals {
@@ -119,8 +119,10 @@ export function keepaliveNoise(keepalives: IdleKeepalives): ReturnType<typeof no
 /** Returns a connection's keepalive controller, or undefined if it does not support idle mode. */
 export function keepaliveOf(connection: Connection): IdleKeepalive | undefined {
   const wire = 'maConn' in connection ? connection.maConn : undefined
-  const isKnown = typeof wire === 'object' && wire !== null && 'idleKeepalive' in wire
-  return isKnown && wire.idleKeepalive instanceof IdleKeepalive ? wire.idleKeepalive : undefined
+  const hasKeepalive = typeof wire === 'object' && wire !== null && 'idleKeepalive' in wire
+  return hasKeepalive && wire.idleKeepalive instanceof IdleKeepalive
+    ? wire.idleKeepalive
+    : undefined
 }
 
 /** The layers of one connection. */
@@ -135,17 +137,17 @@ interface ConnectionLayers {
 /** Controls idle mode on one connection. */
 export class IdleKeepalive {
   readonly #keepalives: IdleKeepalives
-  readonly #parts: ConnectionLayers
+  readonly #layers: ConnectionLayers
   readonly #socket: Socket | undefined
   #id: number | undefined
   /** Number of keepalives to prepare in each direction for the next idle period. */
-  #count = MESSAGES
+  #batchSize = DEFAULT_BATCH_SIZE
   #onEnd: ((silentMs: number) => void) | undefined
 
-  constructor(keepalives: IdleKeepalives, parts: ConnectionLayers) {
+  constructor(keepalives: IdleKeepalives, layers: ConnectionLayers) {
     this.#keepalives = keepalives
-    this.#parts = parts
-    const socket = 'socket' in parts.wire ? parts.wire.socket : undefined
+    this.#layers = layers
+    const socket = 'socket' in layers.wire ? layers.wire.socket : undefined
     this.#socket = socket instanceof Socket ? socket : undefined
     this.#socket?.once('close', () => this.end())
   }
@@ -156,7 +158,7 @@ export class IdleKeepalive {
 
   /** Number of messages so far in the busier direction. */
   get messageCount(): number {
-    const { sending, receiving } = this.#parts.ciphers
+    const { sending, receiving } = this.#layers.ciphers
     return Math.max(sending.count, receiving.count)
   }
 
@@ -174,7 +176,7 @@ export class IdleKeepalive {
     isSecond: boolean,
     onEnd: (silentMs: number) => void,
   ): boolean {
-    const { secured, ciphers } = this.#parts
+    const { secured, ciphers } = this.#layers
     const socket = this.#socket
     if (socket === undefined || this.inIdleMode || !this.#keepalives.isAvailable) return false
     const fd = descriptorOf(socket)
@@ -183,10 +185,11 @@ export class IdleKeepalive {
     if (!setReading(socket, false)) return false
     const { sending, receiving } = ciphers
     const messages = Buffer.concat([
-      sending.emptyMessages(this.#count),
-      receiving.emptyMessages(this.#count),
+      sending.emptyMessages(this.#batchSize),
+      receiving.emptyMessages(this.#batchSize),
     ])
-    const afterMs = isSecond && intervals.beatMs >= METERED_BEAT_MS ? SECOND_AFTER_MS : 0
+    const afterMs =
+      isSecond && intervals.beatMs >= METERED_THRESHOLD_MS ? SECOND_SENDER_DELAY_MS : 0
     const id = this.#keepalives.begin(fd, messages, { ...intervals, afterMs }, () => this.end())
     if (id === undefined) return !setReading(socket, true)
     this.#id = id
@@ -203,16 +206,16 @@ export class IdleKeepalive {
     this.#id = undefined
     // Both ends start at about the same time, so the peer's keepalives may run out just before
     // ours.
-    this.#count = sent >= MESSAGES - 4 ? MESSAGES_MAX : MESSAGES
-    this.#parts.ciphers.sending.skip(sent)
-    this.#parts.ciphers.receiving.skip(received)
+    this.#batchSize = sent >= DEFAULT_BATCH_SIZE - 4 ? MAX_BATCH_SIZE : DEFAULT_BATCH_SIZE
+    this.#layers.ciphers.sending.skip(sent)
+    this.#layers.ciphers.receiving.skip(received)
     if (this.#socket !== undefined) setReading(this.#socket, true)
     this.#onEnd?.(silentMs)
   }
 
   /** Sends a single keepalive, which is the cheapest possible message. */
   sendKeepalive(): void {
-    const { wire, ciphers } = this.#parts
+    const { wire, ciphers } = this.#layers
     if (this.inIdleMode || wire.status !== 'open' || wire.writableNeedsDrain) return
     const message = ciphers.sending.emptyMessages(1)
     ciphers.sending.skip(1)

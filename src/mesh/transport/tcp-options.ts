@@ -17,16 +17,16 @@ import { descriptorOf } from '../../host/socket-descriptor.ts'
 
 /** 1280 bytes less the IPv6 and TCP headers. */
 const SEGMENT_BYTES = 1220
-/** `TCP_MAXSEG` */
-const MAX_SEGMENT = 2
+/** The option number from `netinet/tcp.h`. */
+const TCP_MAXSEG = 2
 
 /** Offsets in `struct tcp_info` (`include/uapi/linux/tcp.h`). */
-const INFO = {
+const TCP_INFO_OFFSETS = {
   packetBytes: 60,
   rttUs: 68,
-  repeated: 100,
+  retransmissions: 100,
   unsentBytes: 144,
-  leastRttUs: 148,
+  minRttUs: 148,
   sentSegments: 156,
   bytesPerSecond: 160,
 } as const
@@ -54,10 +54,10 @@ export interface TcpStats {
 
 /** Wraps libp2p's TCP transport to use small segments in both directions. */
 export function withSmallSegments<C, T extends Transport>(
-  make: (components: C) => T,
+  factory: (components: C) => T,
 ): (components: C) => T {
   return (components) => {
-    const transport = make(components)
+    const transport = factory(components)
     const dial = transport.dial.bind(transport)
     const createListener = transport.createListener.bind(transport)
     transport.dial = (address, options) => {
@@ -74,7 +74,7 @@ export function withSmallSegments<C, T extends Transport>(
         const server = 'server' in listener ? listener.server : undefined
         const fd = server instanceof Server ? descriptorOf(server) : undefined
         // Accepted connections inherit the option from their listener.
-        if (fd !== undefined) addon()?.setTcpOption(fd, MAX_SEGMENT, SEGMENT_BYTES)
+        if (fd !== undefined) addon()?.setTcpOption(fd, TCP_MAXSEG, SEGMENT_BYTES)
       })
       return listener
     }
@@ -94,24 +94,24 @@ export function readTcpStats(socket: Socket): TcpStats | undefined {
   const fd = descriptorOf(socket)
   const info = fd === undefined ? undefined : addon()?.tcpInfo(fd)
   if (info === undefined) return undefined
-  const rttMs = info.readUInt32LE(INFO.rttUs) / 1_000
-  const bytesPerMs = Number(info.readBigUInt64LE(INFO.bytesPerSecond)) / 1_000
-  const unsentMs = info.readUInt32LE(INFO.unsentBytes) / Math.max(bytesPerMs, 1)
+  const rttMs = info.readUInt32LE(TCP_INFO_OFFSETS.rttUs) / 1_000
+  const bytesPerMs = Number(info.readBigUInt64LE(TCP_INFO_OFFSETS.bytesPerSecond)) / 1_000
+  const unsentMs = info.readUInt32LE(TCP_INFO_OFFSETS.unsentBytes) / Math.max(bytesPerMs, 1)
   return {
     rttMs,
-    queueMs: unsentMs + rttMs - info.readUInt32LE(INFO.leastRttUs) / 1_000,
-    sentPackets: info.readUInt32LE(INFO.sentSegments),
-    repeatedPackets: info.readUInt32LE(INFO.repeated),
+    queueMs: unsentMs + rttMs - info.readUInt32LE(TCP_INFO_OFFSETS.minRttUs) / 1_000,
+    sentPackets: info.readUInt32LE(TCP_INFO_OFFSETS.sentSegments),
+    repeatedPackets: info.readUInt32LE(TCP_INFO_OFFSETS.retransmissions),
     sentBytes: socket.bytesWritten,
     receivedBytes: socket.bytesRead,
-    packetBytes: info.readUInt32LE(INFO.packetBytes),
+    packetBytes: info.readUInt32LE(TCP_INFO_OFFSETS.packetBytes),
   }
 }
 
 function smallSegmentSocket(isIPv6: boolean): number | undefined {
   const native = addon()
   const fd = native?.tcpSocket(isIPv6)
-  if (fd !== undefined) native?.setTcpOption(fd, MAX_SEGMENT, SEGMENT_BYTES)
+  if (fd !== undefined) native?.setTcpOption(fd, TCP_MAXSEG, SEGMENT_BYTES)
   return fd
 }
 

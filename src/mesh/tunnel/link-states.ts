@@ -11,7 +11,7 @@
 import type { Clock, Timer } from '../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
-import { asFields, integer, text } from '../streams/control-message.ts'
+import { asFields, integerField, stringField } from '../streams/control-message.ts'
 
 /** A member with a direct session. */
 export interface Neighbour {
@@ -87,8 +87,8 @@ export class LinkStates {
    */
   record(nodeId: string, body: unknown): boolean {
     const claim = decodeClaim(body)
-    const before = this.#claims.get(nodeId)
-    const stale = before?.epoch === claim.epoch && before.sequence >= claim.sequence
+    const previous = this.#claims.get(nodeId)
+    const stale = previous?.epoch === claim.epoch && previous.sequence >= claim.sequence
     if (!stale) this.#claims.set(nodeId, claim)
     return !stale
   }
@@ -114,7 +114,7 @@ export class LinkStates {
   }
 
   #announce(): void {
-    const links = this.#ownLinks()
+    const links = this.#localLinks()
     const content = JSON.stringify(links)
     if (content !== this.#announced) this.#sequence += 1
     this.#announced = content
@@ -146,7 +146,7 @@ export class LinkStates {
     return new Set(this.#components.neighbours().map(({ nodeId }) => nodeId))
   }
 
-  #ownLinks(): { readonly kind: Claim['kind']; readonly ids: readonly string[] } {
+  #localLinks(): { readonly kind: Claim['kind']; readonly ids: readonly string[] } {
     const linked = this.#neighbourIds()
     const missing = this.#components.members().filter((id) => !linked.has(id))
     if (missing.length <= linked.size) return { kind: 'allBut', ids: missing.toSorted() }
@@ -161,9 +161,14 @@ function decodeClaim(body: unknown): Claim {
     throw new SwarmError('INVALID_ARGUMENT', 'announcement: unknown kind')
   }
   if (!Array.isArray(ids) || ids.length > ANNOUNCED_IDS_MAX) {
-    throw new SwarmError('INVALID_ARGUMENT', 'announcement: not a list of nodes, or too long')
+    throw new SwarmError('INVALID_ARGUMENT', 'announcement: the node list is malformed or too long')
   }
   const nodeIds = new Set<string>()
   for (const id of ids) if (typeof id === 'string') nodeIds.add(id)
-  return { epoch: text(fields, 'epoch'), sequence: integer(fields, 'sequence'), kind, ids: nodeIds }
+  return {
+    epoch: stringField(fields, 'epoch'),
+    sequence: integerField(fields, 'sequence'),
+    kind,
+    ids: nodeIds,
+  }
 }

@@ -4,7 +4,7 @@
  * entry is its authenticated caller, and no node appears twice.
  */
 import { SwarmError } from '../../base/errors.ts'
-import { asFields, integer } from '../streams/control-message.ts'
+import { asFields, integerField } from '../streams/control-message.ts'
 
 /** Maximum number of relays in a path. Each costs two links, plus CPU and memory. */
 const RELAYS_MAX = 2
@@ -30,18 +30,24 @@ interface Hop {
 export function parsePosition(header: unknown, { self, caller }: Hop): TunnelPosition {
   const fields = asFields(header)
   const path = parseIds(fields['path'])
-  const at = integer(fields, 'at')
+  const at = integerField(fields, 'at')
   if (path.length > RELAYS_MAX + 2) {
     throw new SwarmError('INVALID_ARGUMENT', `tunnel: more than ${RELAYS_MAX} relays`)
   }
   if (new Set(path).size !== path.length) {
-    throw new SwarmError('INVALID_ARGUMENT', 'tunnel: its path is a loop')
+    throw new SwarmError('INVALID_ARGUMENT', 'tunnel: the path contains a loop')
   }
   if (at < 1 || path[at] !== self || path.length < 3) {
-    throw new SwarmError('INVALID_ARGUMENT', 'tunnel: this node is not where the path says')
+    throw new SwarmError(
+      'INVALID_ARGUMENT',
+      'tunnel: this node is not at the stated position in the path',
+    )
   }
   if (path[at - 1] !== caller) {
-    throw new SwarmError('PERMISSION_DENIED', 'tunnel: the caller is not where the path says')
+    throw new SwarmError(
+      'PERMISSION_DENIED',
+      'tunnel: the caller is not the previous hop in the path',
+    )
   }
   return { path, at }
 }
@@ -50,5 +56,5 @@ function parseIds(value: unknown): readonly string[] {
   if (Array.isArray(value) && value.every((id): id is string => typeof id === 'string')) {
     return value
   }
-  throw new SwarmError('INVALID_ARGUMENT', 'tunnel: its path is not a list of nodes')
+  throw new SwarmError('INVALID_ARGUMENT', 'tunnel: the path is not a list of node IDs')
 }

@@ -70,7 +70,7 @@ export class Relay {
   }
 
   /** Total bytes relayed so far. */
-  get carriedBytes(): number {
+  get relayedBytes(): number {
     return this.#bytes
   }
 
@@ -78,8 +78,8 @@ export class Relay {
    * Relays one tunnel until it ends.
    * @throws RESOURCE_EXHAUSTED, PERMISSION_DENIED, or the next hop's error
    */
-  async carry(position: TunnelPosition, stream: Duplex): Promise<void> {
-    this.#admit(position, stream.nodeId)
+  async forward(position: TunnelPosition, stream: Duplex): Promise<void> {
+    this.#checkAllowed(position, stream.nodeId)
     const tunnel: RelayedTunnel = { position, ends: [stream] }
     this.#active.add(tunnel)
     try {
@@ -89,7 +89,7 @@ export class Relay {
         { timeoutMs: HOP_TIMEOUT_MS },
       )
       tunnel.ends.push(next)
-      await this.#join(stream, next)
+      await this.#pipeBothWays(stream, next)
     } finally {
       this.#active.delete(tunnel)
     }
@@ -99,29 +99,31 @@ export class Relay {
   prune(): void {
     for (const { position, ends } of this.#active) {
       if (position.path.every((id) => this.#components.isMember(id))) continue
-      for (const end of ends) end.abort(new SwarmError('PERMISSION_DENIED', NOT_MEMBERS))
+      for (const end of ends) end.abort(new SwarmError('PERMISSION_DENIED', NON_MEMBER_MESSAGE))
     }
   }
 
-  #admit(position: TunnelPosition, caller: string): void {
+  #checkAllowed(position: TunnelPosition, caller: string): void {
     if (!position.path.every((id) => this.#components.isMember(id))) {
-      throw new SwarmError('PERMISSION_DENIED', NOT_MEMBERS)
+      throw new SwarmError('PERMISSION_DENIED', NON_MEMBER_MESSAGE)
     }
     const { tunnels, tunnelsPerPeer } = this.#limits
-    const callerCount = [...this.#active].filter((first) => first.ends[0]?.nodeId === caller).length
+    const callerCount = [...this.#active].filter(
+      (tunnel) => tunnel.ends[0]?.nodeId === caller,
+    ).length
     if (this.#active.size >= tunnels || callerCount >= tunnelsPerPeer) {
       throw new SwarmError('RESOURCE_EXHAUSTED', 'tunnel: this node has reached its tunnel limit')
     }
   }
 
-  async #join(first: Duplex, second: Duplex): Promise<void> {
+  async #pipeBothWays(first: Duplex, second: Duplex): Promise<void> {
     try {
       await Promise.all([this.#copy(first, second), this.#copy(second, first)])
     } catch (error) {
       const reason = new SwarmError('UNAVAILABLE', `tunnel: ${errorText(error)}`, { cause: error })
       first.abort(reason)
       second.abort(reason)
-      this.#components.log.debug({ err: errorText(error) }, 'tunnel was cut')
+      this.#components.log.debug({ err: errorText(error) }, 'tunnel interrupted')
     }
   }
 
@@ -134,4 +136,4 @@ export class Relay {
   }
 }
 
-const NOT_MEMBERS = 'tunnel: its path contains non-members'
+const NON_MEMBER_MESSAGE = 'tunnel: the path contains non-members'

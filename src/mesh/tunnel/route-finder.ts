@@ -10,11 +10,11 @@ import type { Logger } from '../../base/log.ts'
 import type { LinkStates, Neighbour } from './link-states.ts'
 
 /** Maximum number of neighbours to query for relays, nearest first. */
-const QUERIED_MAX = 16
+const QUERIED_NEIGHBOURS_MAX = 16
 /** Timeout for those queries. */
 export const QUERY_TIMEOUT_MS = 1_000
 /** Maximum number of relays in a neighbour's response. */
-export const NAMED_RELAYS_MAX = 8
+export const RELAYS_PER_RESPONSE_MAX = 8
 /** How long a failed path is avoided. */
 export const AVOID_MS = 5_000
 /** Maximum number of failed paths remembered. The oldest is evicted first. */
@@ -54,8 +54,8 @@ export class RouteFinder {
 
   /** Returns the best path that has not failed recently: this node, the relays, then `target`. */
   async find(target: string): Promise<readonly string[] | undefined> {
-    const short = this.relaysTo(target).map((relay) => [this.#self, relay, target])
-    const best = short.find((path) => !this.#isAvoided(path))
+    const oneRelayPaths = this.relaysTo(target).map((relay) => [this.#self, relay, target])
+    const best = oneRelayPaths.find((path) => !this.#isAvoided(path))
     return best ?? (await this.#queryNeighbours(target))
   }
 
@@ -68,7 +68,7 @@ export class RouteFinder {
   async #queryNeighbours(target: string): Promise<readonly string[] | undefined> {
     const queried = this.#nearest()
       .filter(({ nodeId }) => nodeId !== target)
-      .slice(0, QUERIED_MAX)
+      .slice(0, QUERIED_NEIGHBOURS_MAX)
     const responses = await Promise.all(queried.map(({ nodeId }) => this.#query(nodeId, target)))
     const paths = queried.flatMap(({ nodeId }, index) =>
       (responses[index] ?? []).map((second) => [this.#self, nodeId, second, target]),

@@ -79,7 +79,7 @@ test('a lost announcement is resent', async (t) => {
   net.links.close()
 })
 
-test('a claim lasts until a newer one or the end of the link, and never covers its sender', (t) => {
+test('a claim lasts until it is replaced or the link closes, and excludes its sender', (t) => {
   const net = createFixture(['b', 'c', 'd'])
   net.neighbours = [neighbour('b')]
   const claim = { epoch: 'x', sequence: 2, kind: 'allBut', ids: ['d'] }
@@ -109,7 +109,7 @@ test('the nearest relay is preferred, failed ones are skipped, then two relays a
     neighbours: () => [neighbour('b', 9), neighbour('c', 2), neighbour('d', 5)],
     queryRelays: (nodeId) => {
       queried.push(nodeId)
-      if (nodeId === 'c') return Promise.reject(new SwarmError('TIMED_OUT', 'no answer'))
+      if (nodeId === 'c') return Promise.reject(new SwarmError('TIMED_OUT', 'timed out'))
       return Promise.resolve(nodeId === 'd' ? ['a', 'e'] : [])
     },
   })
@@ -143,6 +143,6 @@ test('a node accepts only a path in which it follows its caller', (t) => {
   ]) {
     t.throws(() => parsePosition(header, hop), { code: 'INVALID_ARGUMENT' }, JSON.stringify(header))
   }
-  const elsewhere = { path: ['x', 'b', 'c'], at: 1 }
-  t.throws(() => parsePosition(elsewhere, hop), { code: 'PERMISSION_DENIED' })
+  const wrongCaller = { path: ['x', 'b', 'c'], at: 1 }
+  t.throws(() => parsePosition(wrongCaller, hop), { code: 'PERMISSION_DENIED' })
 })

@@ -7,14 +7,14 @@ import { systemRandom } from '../../base/random.ts'
 import { nodeKey } from '../../identity/node-key.ts'
 import { type Host, startHost } from '../transport/host.ts'
 import type { Duplex } from '../ports.ts'
-import { components, failure } from '../testing/swarm.ts'
+import { components, rejectionOf } from '../testing/swarm.ts'
 import { TunnelWire, WIRE_QUEUE_BYTES, relayOf } from './tunnel-wire.ts'
 
 const PROTOCOL = '/skein/test/1'
 
 /** One direction of a stream, with a queue of one chunk and a record of everything sent. */
 class Pipe {
-  readonly passed: Uint8Array[] = []
+  readonly written: Uint8Array[] = []
   #chunk: Uint8Array | undefined
   #outcome: 'ended' | Error | undefined
   readonly #wake: (() => void)[] = []
@@ -22,7 +22,7 @@ class Pipe {
   async write(data: Uint8Array): Promise<void> {
     while (this.#chunk !== undefined && this.#outcome === undefined) await this.#nextChange()
     if (this.#outcome instanceof Error) throw this.#outcome
-    this.passed.push(Uint8Array.from(data))
+    this.written.push(Uint8Array.from(data))
     this.#chunk = Uint8Array.from(data)
     this.#changed()
   }
@@ -64,12 +64,12 @@ function duplexOver(out: Pipe, back: Pipe): Duplex {
   }
 }
 
-interface Party {
+interface TestPeer {
   readonly host: Host
   readonly peerId: string
 }
 
-async function party(t: ExecutionContext): Promise<Party> {
+async function startPeer(t: ExecutionContext): Promise<TestPeer> {
   const privateKeySeed = systemRandom.bytes(32)
   const gate = { isMember: () => true, admitsNonMembers: () => false }
   const host = await startHost(components, { privateKeySeed, listenAddresses: [] }, gate)
@@ -81,14 +81,14 @@ interface Fixture {
   readonly forward: Pipe
   /** The caller's connection. Rejects if the handshake fails. */
   readonly connection: Promise<Connection>
-  readonly answered: Promise<void>
+  readonly accepted: Promise<void>
 }
 
 /** Connects `caller`, which expects `expected`, to `acceptor`, which expects `claimed`. */
 function connect(
-  caller: Party,
-  acceptor: Party,
-  { expected, claimed }: { readonly expected: Party; readonly claimed: Party },
+  caller: TestPeer,
+  acceptor: TestPeer,
+  { expected, claimed }: { readonly expected: TestPeer; readonly claimed: TestPeer },
 ): Fixture {
   const [forward, back] = [new Pipe(), new Pipe()]
   const relayPeerId = nodeKey(systemRandom.bytes(32)).peerId
@@ -112,44 +112,44 @@ function connect(
   return {
     forward,
     connection: caller.host.upgradeOutbound(out, signal).catch(abortOn(out)),
-    answered: acceptor.host.upgradeInbound(into, signal).catch(abortOn(into)),
+    accepted: acceptor.host.upgradeInbound(into, signal).catch(abortOn(into)),
   }
 }
 
 test.serial('the relay cannot read the bytes that it carries', async (t) => {
-  const [a, c] = [await party(t), await party(t)]
+  const [a, c] = [await startPeer(t), await startPeer(t)]
   const received: Uint8Array[] = []
   await c.host.handle(PROTOCOL, (stream) => {
     stream.addEventListener('message', ({ data }) => received.push(data.subarray()))
   })
   const fixture = connect(a, c, { expected: c, claimed: a })
   const connection = await fixture.connection
-  await fixture.answered
+  await fixture.accepted
   t.is(connection.remotePeer.toString(), c.peerId)
   t.not(relayOf(connection), undefined)
   const stream = await connection.newStream(PROTOCOL)
   const secret = 'the password of the database'
   stream.send(Buffer.from(secret))
   await until(() => Buffer.concat(received).toString() === secret)
-  const seen = Buffer.concat(fixture.forward.passed)
+  const seen = Buffer.concat(fixture.forward.written)
   t.true(seen.length > secret.length)
   t.false(seen.includes(secret))
   t.false(seen.includes(PROTOCOL), 'even the protocol ID is hidden')
 })
 
 test.serial('a caller disconnects if the wrong peer answers', async (t) => {
-  const [a, b, c] = [await party(t), await party(t), await party(t)]
+  const [a, b, c] = [await startPeer(t), await startPeer(t), await startPeer(t)]
   const fixture = connect(a, b, { expected: c, claimed: a })
-  fixture.answered.catch(() => {})
-  await failure(fixture.connection)
+  fixture.accepted.catch(() => {})
+  await rejectionOf(fixture.connection)
   t.is(a.host.connectionCount(), 0)
 })
 
 test.serial('a caller with a false identity is rejected', async (t) => {
-  const [a, b, c] = [await party(t), await party(t), await party(t)]
+  const [a, b, c] = [await startPeer(t), await startPeer(t), await startPeer(t)]
   const fixture = connect(b, c, { expected: c, claimed: a })
   fixture.connection.catch(() => {})
-  await failure(fixture.answered)
+  await rejectionOf(fixture.accepted)
   t.is(c.host.connectionCount(), 0)
 })
 

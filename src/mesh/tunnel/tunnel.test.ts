@@ -1,11 +1,11 @@
-/* Tests tunnels between real meshes whose connections are cut, silenced and restored. */
+/* Tests tunnels between real meshes whose connections are reset, blackholed and restored. */
 import { createHash } from 'node:crypto'
 import test from 'ava'
 import { until } from '../../base/testing/until.ts'
 import { systemRandom } from '../../base/random.ts'
 import type { MeshHost } from '../mesh.ts'
 import { FaultyLinks } from '../testing/faulty-links.ts'
-import { failure, pause } from '../testing/swarm.ts'
+import { rejectionOf, pause } from '../testing/swarm.ts'
 import { TUNNELS_PER_PEER_MAX } from './relay.ts'
 import { AVOID_MS } from './route-finder.ts'
 import { TUNNEL_STREAM, TUNNEL_TIMEOUT_MS } from './tunnels.ts'
@@ -13,17 +13,17 @@ import { TUNNEL_STREAM, TUNNEL_TIMEOUT_MS } from './tunnels.ts'
 const [A, B, C, D] = [0, 1, 2, 3] as const
 const MIB = 1024 * 1024
 
-function answerWho(meshes: readonly MeshHost[]): void {
+function serveWhoAmI(meshes: readonly MeshHost[]): void {
   for (const mesh of meshes) {
     mesh.handle('who', (body, from) => Promise.resolve({ body, from, me: mesh.self.nodeId }))
   }
 }
 
 test.serial(
-  'a member behind another is reached through it, and sees the real caller',
+  'a member without a direct link is reached through a relay and sees the real caller',
   async (t) => {
     await using net = await FaultyLinks.create(3, [[A, C]])
-    answerWho(net.meshes)
+    serveWhoAmI(net.meshes)
     net.join()
     await until(() => net.path(A, C) === B && net.path(C, A) === B)
     t.is(net.path(A, B), 'direct')
@@ -93,14 +93,14 @@ test.serial('20 MB reach a slow reader intact, and the writer waits for it', asy
 
 test.serial('a relay that dies silently is replaced by another', async (t) => {
   await using net = await FaultyLinks.create(4, [[A, C]])
-  answerWho(net.meshes)
+  serveWhoAmI(net.meshes)
   net.join()
   await until(() => net.path(A, C) !== 'none' && net.path(C, A) !== 'none')
   await until(() => net.path(A, B) === 'direct' && net.path(A, D) === 'direct')
   await until(() => net.path(C, B) === 'direct' && net.path(C, D) === 'direct')
   const relay = net.path(A, C) as number
   const other = relay === B ? D : B
-  net.setNode(relay, 'silent')
+  net.setNode(relay, 'blackhole')
   // Until C has noticed too, it may close the new tunnel as a duplicate.
   await until(() => net.path(A, C) === other && net.path(C, A) === other)
   const response = await net.mesh(A).request(net.id(C), 'who', 1)
@@ -134,7 +134,7 @@ test.serial(
       }
     }
     const clients = Promise.all(Array.from({ length: 8 }, client))
-    net.set([A, C], 'whole')
+    net.set([A, C], 'up')
     await until(() => net.path(A, C) === 'direct' && net.path(C, A) === 'direct')
     const before = requests
     await until(() => requests > before + 100)
@@ -148,13 +148,13 @@ test.serial(
   },
 )
 
-test.serial('a cut link is replaced by a tunnel on both ends', async (t) => {
+test.serial('a broken link is replaced by a tunnel on both ends', async (t) => {
   await using net = await FaultyLinks.create(3)
-  answerWho(net.meshes)
+  serveWhoAmI(net.meshes)
   net.join()
   await until(() => net.path(A, C) === 'direct' && net.path(B, C) === 'direct')
   await until(() => net.path(A, B) === 'direct')
-  net.set([A, C], 'cut')
+  net.set([A, C], 'down')
   await until(() => net.path(A, C) === B && net.path(C, A) === B)
   t.like(await net.mesh(A).request(net.id(C), 'who', 1), { me: net.id(C) })
 })
@@ -162,10 +162,10 @@ test.serial('a cut link is replaced by a tunnel on both ends', async (t) => {
 test.serial(
   'a dead member is not reported reachable through a relay that has not noticed',
   async (t) => {
-    const late = { timers: { deadAfterMs: 60_000 } }
-    // C is slow to notice too, because its close would pass through a silent forwarder, unlike a cut
-    // cable.
-    await using net = await FaultyLinks.create(3, [], (index) => (index === A ? {} : late))
+    const slowDetection = { timers: { deadAfterMs: 60_000 } }
+    // C also detects the loss slowly, because its close would pass through a blackholed forwarder,
+    // unlike a cut cable.
+    await using net = await FaultyLinks.create(3, [], (index) => (index === A ? {} : slowDetection))
     net.join()
     await until(() => net.path(A, C) === 'direct' && net.path(B, C) === 'direct')
     await until(() => net.path(A, B) === 'direct')
@@ -173,24 +173,24 @@ test.serial(
     net.mesh(A).onPeer(({ nodeId, reachable, via }) => {
       if (nodeId === net.id(C)) paths.push(reachable ? (via ?? 'direct') : 'none')
     })
-    net.setNode(C, 'silent')
+    net.setNode(C, 'blackhole')
     await until(() => net.path(A, C) === 'none')
     // The path through B fails, is avoided for a while, and is then retried.
     await pause(TUNNEL_TIMEOUT_MS + AVOID_MS + 2_000)
     t.is(net.path(B, C), 'direct', 'B still claims a link to C')
     t.deepEqual(paths, ['none'])
-    net.set([B, C], 'whole')
+    net.set([B, C], 'up')
     await until(() => net.path(A, C) === B)
   },
 )
 
-test.serial('two relays in a row carry a tunnel', async (t) => {
+test.serial('a tunnel can pass through two relays', async (t) => {
   await using net = await FaultyLinks.create(4, [
     [A, C],
     [A, D],
     [B, D],
   ])
-  answerWho(net.meshes)
+  serveWhoAmI(net.meshes)
   net.join()
   await until(() => net.path(A, D) === B && net.path(D, A) === C)
   t.like(await net.mesh(A).request(net.id(D), 'who', 1), { from: net.id(A), me: net.id(D) })
@@ -218,12 +218,12 @@ test.serial('a non-member can neither use a relay nor be reached through one', a
     [[a, c, b], 'INVALID_ARGUMENT'],
   ] as const) {
     const stream = await net.mesh(A).openStream(b, TUNNEL_STREAM, { path, at: 1 })
-    const error = await failure(stream.source[Symbol.asyncIterator]().next())
+    const error = await rejectionOf(stream.source[Symbol.asyncIterator]().next())
     t.is(error.code, code, path.join())
   }
 })
 
-test.serial('a relay cannot pose as one of the ends', async (t) => {
+test.serial('a relay cannot impersonate a tunnel endpoint', async (t) => {
   await using net = await FaultyLinks.create(3, [[A, C]])
   net.join()
   await until(() => net.path(B, C) === 'direct' && net.path(A, C) === B)
@@ -235,7 +235,7 @@ test.serial('a relay cannot pose as one of the ends', async (t) => {
   await stream.write(Buffer.from('\u0013/multistream/1.0.0\n\u0007/noise\n'))
   await stream.write(Buffer.concat([Buffer.from([0, 32]), Buffer.from(systemRandom.bytes(32))]))
   await stream.write(Buffer.concat([Buffer.from([0, 200]), Buffer.from(systemRandom.bytes(200))]))
-  const error = await failure(
+  const error = await rejectionOf(
     (async () => {
       for await (const chunk of stream.source) t.true(chunk.length > 0)
       throw new Error('the stream ended normally')
@@ -253,7 +253,7 @@ test.serial('a relay carries a limited number of tunnels for one neighbour', asy
   const ends: Promise<string>[] = []
   for (let index = 0; index <= TUNNELS_PER_PEER_MAX; index += 1) {
     const stream = await net.mesh(A).openStream(net.id(B), TUNNEL_STREAM, position)
-    ends.push(failure(stream.source[Symbol.asyncIterator]().next()).then((e) => e.message))
+    ends.push(rejectionOf(stream.source[Symbol.asyncIterator]().next()).then((e) => e.message))
   }
   const first = await Promise.race(ends)
   t.regex(first, /reached its tunnel limit/)
@@ -269,18 +269,18 @@ test.serial('a removed member loses its tunnels', async (t) => {
   t.is(net.path(C, B), 'direct')
 })
 
-for (const [kind, cut] of [
+for (const [kind, disconnected] of [
   ['direct', []],
   ['relayed', [[A, C]]],
 ] as const) {
   test(`a ${kind} connection at its message limit is replaced while the link stays up`, async (t) => {
     const timers = { renewAfterMessages: 50, deadAfterMs: 6_000 }
     // Connections to B, which has the first release's format, are not replaced.
-    await using net = await FaultyLinks.create(3, cut, (index) => ({
+    await using net = await FaultyLinks.create(3, disconnected, (index) => ({
       format: index === B ? 1 : 2,
       timers,
     }))
-    answerWho(net.meshes)
+    serveWhoAmI(net.meshes)
     net.join()
     // B does not dial, because a second connection to it would stay for as long as it carried the
     // tunnel.
@@ -295,15 +295,15 @@ for (const [kind, cut] of [
     await local.request(net.id(C), 'who', new Uint8Array(MIB / 16))
     // Only direct connections have statistics. A third connection could also be a late initial
     // dial.
-    const isOnNew = () => (local.measure(net.id(C))?.sentBytes ?? MIB) < MIB / 16
+    const usesNewConnection = () => (local.measure(net.id(C))?.sentBytes ?? MIB) < MIB / 16
     await until(async () => {
       await local.request(net.id(C), 'who', null)
-      return kind === 'direct' ? isOnNew() : local.connectionCount() > 2
+      return kind === 'direct' ? usesNewConnection() : local.connectionCount() > 2
     })
     await until(isSettled)
     await local.request(net.id(C), 'who', null)
     t.deepEqual(lost, [])
     t.is(net.path(A, C), expectedPath)
-    if (kind === 'direct') t.true(isOnNew(), 'the new connection is kept')
+    if (kind === 'direct') t.true(usesNewConnection(), 'the new connection is kept')
   })
 }

@@ -15,14 +15,14 @@ import type { Connection, MultiaddrConnection } from '@libp2p/interface'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError, errorText } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
-import { asFields, text } from '../streams/control-message.ts'
+import { asFields, stringField } from '../streams/control-message.ts'
 import { deadline } from '../../base/deadline.ts'
 import { UPGRADE_TIMEOUT_MS } from '../transport/host.ts'
 import type { Duplex, Mesh, RequestOptions } from '../ports.ts'
 import { LinkStates } from './link-states.ts'
 import { parsePosition, type TunnelPosition } from './path.ts'
 import { Relay } from './relay.ts'
-import { QUERY_TIMEOUT_MS, NAMED_RELAYS_MAX, RouteFinder } from './route-finder.ts'
+import { QUERY_TIMEOUT_MS, RELAYS_PER_RESPONSE_MAX, RouteFinder } from './route-finder.ts'
 import { TunnelWire } from './tunnel-wire.ts'
 import type { Neighbour } from './link-states.ts'
 
@@ -82,11 +82,11 @@ export class Tunnels {
   /** `incarnation` distinguishes different starts of this node. */
   constructor(
     self: { readonly nodeId: string; readonly incarnation: string },
-    parts: TunnelsComponents,
+    components: TunnelsComponents,
   ) {
-    const { clock, log, transport } = parts
+    const { clock, log, transport } = components
     this.#self = self.nodeId
-    this.#components = parts
+    this.#components = components
     this.#links = new LinkStates(self.incarnation, {
       clock,
       log,
@@ -121,7 +121,7 @@ export class Tunnels {
     const path = await this.#routes.find(target)
     if (path === undefined) return undefined
     try {
-      return await this.#openAlong(path)
+      return await this.#openPath(path)
     } catch (error) {
       this.#routes.avoid(path)
       throw error
@@ -139,16 +139,16 @@ export class Tunnels {
       return Promise.resolve(null)
     })
     transport.handle(RELAYS_METHOD, (body, from) => {
-      const target = text(asFields(body), 'target')
+      const target = stringField(asFields(body), 'target')
       const relays = this.#routes.relaysTo(target).filter((id) => id !== from)
-      return Promise.resolve(relays.slice(0, NAMED_RELAYS_MAX))
+      return Promise.resolve(relays.slice(0, RELAYS_PER_RESPONSE_MAX))
     })
     transport.handleStream(TUNNEL_STREAM, (header, stream) => this.#onStream(header, stream))
   }
 
   async #onStream(header: unknown, stream: Duplex): Promise<void> {
     const position = parsePosition(header, { self: this.#self, caller: stream.nodeId })
-    if (position.at < position.path.length - 1) await this.relay.carry(position, stream)
+    if (position.at < position.path.length - 1) await this.relay.forward(position, stream)
     else await this.#accept(position, stream)
   }
 
@@ -162,9 +162,9 @@ export class Tunnels {
     }
     const wire = new TunnelWire(stream, { ...ends, direction: 'inbound' })
     const { clock, host } = this.#components
-    using limit = deadline(clock, UPGRADE_TIMEOUT_MS, 'tunnel')
+    using timeout = deadline(clock, UPGRADE_TIMEOUT_MS, 'tunnel')
     try {
-      await host.upgradeInbound(wire, limit.signal)
+      await host.upgradeInbound(wire, timeout.signal)
     } catch (error) {
       const failure = new SwarmError('PERMISSION_DENIED', `tunnel: ${errorText(error)}`)
       wire.abort(failure)
@@ -173,11 +173,11 @@ export class Tunnels {
     await wire.closed
   }
 
-  async #openAlong(path: readonly string[]): Promise<Connection> {
+  async #openPath(path: readonly string[]): Promise<Connection> {
     const { clock, transport, host } = this.#components
     const target = path.at(-1) ?? ''
-    using limit = deadline(clock, TUNNEL_TIMEOUT_MS, `tunnel to node ${target}`)
-    const { signal } = limit
+    using timeout = deadline(clock, TUNNEL_TIMEOUT_MS, `tunnel to node ${target}`)
+    const { signal } = timeout
     const ends = { peerId: this.#peerIdOf(target), relayPeerId: this.#peerIdOf(path[1]) }
     const position: TunnelPosition = { path, at: 1 }
     const stream = await transport.openStream(path[1] ?? '', TUNNEL_STREAM, position, { signal })
@@ -197,7 +197,7 @@ export class Tunnels {
     const response = await transport.request(neighbour, RELAYS_METHOD, { target }, options)
     if (!Array.isArray(response)) return []
     return response
-      .slice(0, NAMED_RELAYS_MAX)
+      .slice(0, RELAYS_PER_RESPONSE_MAX)
       .filter((id) => typeof id === 'string' && transport.peerIdOf(id) !== undefined)
   }
 

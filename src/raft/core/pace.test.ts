@@ -11,7 +11,7 @@ const TICKS_PER_SECOND = 10
 const DELAY = 3
 const RETRANSMIT_DELAYS = [9, 10, 20, 40, 80]
 const LOSS = 0.05
-/** Ten round trips, as computed by `mesh/links/round-trips.ts`. */
+/** Ten round trips, as computed by `mesh/links/rtt-estimator.ts`. */
 const SATELLITE = { lateTicks: 50, beatTicks: 0 }
 
 /** Three members connected by ordered links, so a lost packet delays everything behind it. */

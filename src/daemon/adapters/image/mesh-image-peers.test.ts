@@ -4,7 +4,7 @@ import type { AddressInfo } from 'node:net'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import type { NetworkRate } from '../../options.ts'
-import { connectAll, connected, loopbackMesh } from '../../../mesh/testing/swarm.ts'
+import { connectAll, waitUntilConnected, loopbackMesh } from '../../../mesh/testing/swarm.ts'
 import type { Duplex, Mesh, PeerState } from '../../../mesh/ports.ts'
 import { SimulatedClock } from '../../../raft/runtime/in-memory/simulated-clock.ts'
 import { ImageRates } from './image-rates.ts'
@@ -49,7 +49,7 @@ async function connectPair(
   first?.attach(meshes[0])
   second?.attach(meshes[1])
   connectAll(meshes)
-  await connected(meshes)
+  await waitUntilConnected(meshes)
   const { signal } = new AbortController()
   return () => countBytes(first?.download(meshes[1].self.nodeId, 'blob', {}, { signal }) ?? [])
 }

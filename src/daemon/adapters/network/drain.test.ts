@@ -20,7 +20,7 @@ import type { MeshHost } from '../../../mesh/mesh.ts'
 import {
   components,
   connectAll,
-  connected,
+  waitUntilConnected,
   loopbackMesh,
   pause,
 } from '../../../mesh/testing/swarm.ts'
@@ -182,7 +182,7 @@ async function createFixture(t: ExecutionContext, clock = unlimitedClock): Promi
     startBalancer(mesh, replicas[index] ?? store, onRequest),
   )
   connectAll(meshes)
-  await connected(meshes)
+  await waitUntilConnected(meshes)
   const peers = new MeshPeerLinks(first)
   const barrier = new DrainBarrier({ ...components, clock, store, peers, own: local.own })
   const agent = await startAgent(cluster, nodeId, barrier)

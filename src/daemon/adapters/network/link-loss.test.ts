@@ -13,7 +13,7 @@ import { unlimitedClock, until } from '../../../base/testing/until.ts'
 import type { MeshHost } from '../../../mesh/mesh.ts'
 import { RaftTransport } from '../../../mesh/raft/raft-transport.ts'
 import { FaultyLinks } from '../../../mesh/testing/faulty-links.ts'
-import { connected, failure } from '../../../mesh/testing/swarm.ts'
+import { waitUntilConnected, rejectionOf } from '../../../mesh/testing/swarm.ts'
 import { PacketQueue } from '../../../network/carrier/packet-queue.ts'
 import {
   TestBackend,
@@ -60,7 +60,7 @@ const requests: Traffic = async (t, { localMesh, remoteMesh, to }) => {
     return response.promise
   })
   t.is(await localMesh.request(to, 'echo', 1), 1)
-  const pending = failure(localMesh.request(to, 'slow', null, { timeoutMs: 300_000 }))
+  const pending = rejectionOf(localMesh.request(to, 'slow', null, { timeoutMs: 300_000 }))
   await started.promise
   return async () => {
     t.is((await pending).code, 'UNAVAILABLE')
@@ -88,7 +88,7 @@ const imageDownloads: Traffic = async (t, { localMesh, remoteMesh, to }) => {
   const endless = client.download(to, 'blob', Infinity, { signal })
   await endless[Symbol.asyncIterator]().next()
   return async () => {
-    t.is((await failure(buffer(endless))).code, 'UNAVAILABLE')
+    t.is((await rejectionOf(buffer(endless))).code, 'UNAVAILABLE')
     await until(() => sending === 0, 'the sender has closed its source')
   }
 }
@@ -113,12 +113,12 @@ const snapshots: Traffic = async (t, { localMesh, remoteMesh, to }) => {
     return transport
   }) as [RaftTransport, RaftTransport]
   const transfer = sampleTransfer(Array.from({ length: 20 }, () => BLOCK))
-  const sent = failure(sender.sendSnapshot(to, transfer, { signal }))
+  const sent = rejectionOf(sender.sendSnapshot(to, transfer, { signal }))
   await started.promise
   return async () => {
     t.is((await sent).code, 'UNAVAILABLE')
     lost.resolve()
-    t.is((await failure(received.promise)).code, 'UNAVAILABLE')
+    t.is((await rejectionOf(received.promise)).code, 'UNAVAILABLE')
   }
 }
 
@@ -144,7 +144,9 @@ const serviceLogs: Traffic = async (t, { localMesh, remoteMesh, to }) => {
   })
   remoteMesh.handleStream(LOGS_METHOD, (header, stream) => server.serve(header, stream))
   const request = { taskId: 'a'.repeat(25), stdout: true, stderr: true, follow: true }
-  const followed = failure(buffer((await localMesh.openStream(to, LOGS_METHOD, request)).source))
+  const followed = rejectionOf(
+    buffer((await localMesh.openStream(to, LOGS_METHOD, request)).source),
+  )
   await until(() => reading === 1)
   return async () => {
     t.is((await followed).code, 'UNAVAILABLE')
@@ -199,7 +201,7 @@ const packets: Traffic = async (t, { localMesh, remoteMesh, to }) => {
     received.resolve(buffer(source))
     await received.promise
   })
-  const broken = failure(received.promise)
+  const broken = rejectionOf(received.promise)
   const lane = new PacketQueue(systemClock, async (closing) => {
     opened += 1
     const stream = await localMesh.openStream(to, 'packets', {}, { signal: closing })
@@ -221,8 +223,8 @@ const packets: Traffic = async (t, { localMesh, remoteMesh, to }) => {
 const TRAFFIC = [requests, imageDownloads, snapshots, serviceLogs, balancedFlows, packets]
 
 const FAULTS: Readonly<Record<string, (net: FaultyLinks) => void | Promise<void>>> = {
-  'the link is reset': (net) => net.set([0, 1], 'cut'),
-  'the link drops all packets': (net) => net.set([0, 1], 'silent'),
+  'the link is reset': (net) => net.set([0, 1], 'down'),
+  'the link drops all packets': (net) => net.set([0, 1], 'blackhole'),
   'the calling node stops': (net) => net.mesh(0).close(),
   'the serving node stops': (net) => net.mesh(1).close(),
 }
@@ -233,7 +235,7 @@ async function checkLinkLoss(
   inject: () => unknown,
 ): Promise<void> {
   net.join()
-  await connected(net.meshes)
+  await waitUntilConnected(net.meshes)
   const ends = { localMesh: net.mesh(0), remoteMesh: net.mesh(1), to: net.id(1) }
   const checks = await Promise.all(TRAFFIC.map((start) => start(t, ends)))
   await inject()
@@ -251,6 +253,6 @@ test.serial(
   'all traffic in a tunnel fails and is released when its relay is disconnected',
   async (t) => {
     await using net = await FaultyLinks.create(3, [[0, 1]])
-    await checkLinkLoss(t, net, () => net.setNode(2, 'cut'))
+    await checkLinkLoss(t, net, () => net.setNode(2, 'down'))
   },
 )

@@ -10,7 +10,7 @@ import type { NetworkProfile } from './sim-network.ts'
 
 /** Fraction of seeds that use slow links. */
 const SLOW_LINKS_CHANCE = 0.15
-/** How many round trips late a message may be, as in the mesh (`mesh/links/round-trips.ts`). */
+/** How many round trips late a message may be, as in the mesh (`mesh/links/rtt-estimator.ts`). */
 const LATE_ROUND_TRIPS = 10
 /** Range of the random factor that is applied to each member's estimate of that delay. */
 const ESTIMATE_FACTOR_RANGE = [0.2, 1.5] as const

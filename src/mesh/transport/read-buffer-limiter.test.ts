@@ -1,11 +1,15 @@
 import test from 'ava'
 import type { Connection } from '@libp2p/interface'
 import { ManualClock } from '../../control/testing/manual-clock.ts'
-import { STREAMS_UNWATCHED, UNREAD_BYTES_MAX, UnreadBytes } from './unread-bytes.ts'
+import {
+  MONITORING_THRESHOLD_STREAMS,
+  UNREAD_BYTES_MAX,
+  ReadBufferLimiter,
+} from './read-buffer-limiter.ts'
 
-test('the fullest of many unread streams are reset, and idle ones stay', async (t) => {
+test('resets the streams with the most unread data and leaves idle streams open', async (t) => {
   const clock = new ManualClock()
-  const unread = new UnreadBytes(clock)
+  const limiter = new ReadBufferLimiter(clock)
   const streams: { readBufferLength: number; abort(): void }[] = []
   const connection = { streams } as unknown as Connection
   const open = (readBufferLength: number): void => {
@@ -14,17 +18,17 @@ test('the fullest of many unread streams are reset, and idle ones stay', async (
       abort: () => void streams.splice(streams.indexOf(stream), 1),
     }
     streams.push(stream)
-    unread.note(connection)
+    limiter.onStreamOpened(connection)
   }
-  for (let count = 0; count < 3 * STREAMS_UNWATCHED; count += 1) open(0)
+  for (let count = 0; count < 3 * MONITORING_THRESHOLD_STREAMS; count += 1) open(0)
   await clock.advance(1_000)
-  t.is(streams.length, 3 * STREAMS_UNWATCHED)
-  const part = UNREAD_BYTES_MAX / 4
-  for (const size of [part, part, 2 * part, part]) open(size)
+  t.is(streams.length, 3 * MONITORING_THRESHOLD_STREAMS)
+  const quarter = UNREAD_BYTES_MAX / 4
+  for (const size of [quarter, quarter, 2 * quarter, quarter]) open(size)
   await clock.advance(1_000)
   t.deepEqual(
     streams.slice(-3).map(({ readBufferLength }) => readBufferLength),
-    [part, part, part],
+    [quarter, quarter, quarter],
   )
   streams.length = 0
   await clock.advance(1_000)

@@ -13,8 +13,9 @@ import type { LossReason } from './session.ts'
 /** A link's intervals and timeouts. */
 export interface LinkTimers {
   /**
-   * A ping is sent after either side has been silent for this long. It asks the peer for a sign of
-   * life, or gives one to a peer whose own pings are queued behind a long upload.
+   * A ping is sent after either side has been silent for this long. It checks that the peer is
+   * alive, and shows that this node is alive to a peer whose own pings are queued behind a long
+   * upload.
    */
   readonly pingIntervalMs: number
   /** A peer that has been silent for this long is considered dead. */
@@ -60,9 +61,9 @@ export interface LinkComponents {
   tunnel(nodeId: string): Promise<Connection | undefined>
   readonly tunnelSlots: Semaphore
   /** Returns the heartbeat interval for this member if the link is metered, otherwise 0. */
-  beatMs(member: Member): number
+  heartbeatMs(member: Member): number
   /** Aborts every connection to `peerId`. */
-  hangUp(peerId: string): void
+  disconnect(peerId: string): void
 }
 
 /** This node's identity, as sent in its hello. */

@@ -1,17 +1,17 @@
 /* Tests how a link's timeouts follow from its RTT samples. */
 import test from 'ava'
-import { heartbeatIntervals, meteredBeatMs } from './heartbeat-intervals.ts'
-import { DEFAULT_LINK_TIMERS } from './link-parts.ts'
-import { LATE_MAX_MS, RoundTrips } from './round-trips.ts'
+import { heartbeatIntervals, meteredHeartbeatMs } from './heartbeat-intervals.ts'
+import { DEFAULT_LINK_TIMERS } from './link-interfaces.ts'
+import { MAX_ALLOWANCE_MS, RttEstimator } from './rtt-estimator.ts'
 
 /** Returns a link's intervals after these RTT samples. */
 function intervalsAfter(
   samples: readonly number[],
   beatMs = 0,
 ): ReturnType<typeof heartbeatIntervals> {
-  const trips = new RoundTrips()
-  for (const sampleMs of samples) trips.record(sampleMs)
-  const { lateMs, isSettled } = trips
+  const estimator = new RttEstimator()
+  for (const sampleMs of samples) estimator.record(sampleMs)
+  const { lateMs, isSettled } = estimator
   return heartbeatIntervals(DEFAULT_LINK_TIMERS, { lateMs, isSettled, beatMs })
 }
 
@@ -28,13 +28,13 @@ test('a fast link keeps the default timeout, even if a busy machine sometimes re
 test('a slow or lossy link is allowed ten round trips, up to a limit', (t) => {
   t.is(intervalsAfter([600, 600, 1_500, 600, 600, 600, 600, 600]).deadAfterMs, 6_500)
   t.true(intervalsAfter([20, 250, 20, 450, 20, 250, 20, 250]).deadAfterMs > 2_500)
-  t.is(intervalsAfter([60_000]).deadAfterMs, DEFAULT_LINK_TIMERS.deadAfterMs + LATE_MAX_MS)
+  t.is(intervalsAfter([60_000]).deadAfterMs, DEFAULT_LINK_TIMERS.deadAfterMs + MAX_ALLOWANCE_MS)
 })
 
 test('a metered link is pinged rarely, and less often the more links there are', (t) => {
-  t.is(meteredBeatMs(2), 10_000)
-  t.is(meteredBeatMs(6), 30_000)
-  t.is(meteredBeatMs(500), 300_000)
+  t.is(meteredHeartbeatMs(2), 10_000)
+  t.is(meteredHeartbeatMs(6), 30_000)
+  t.is(meteredHeartbeatMs(500), 300_000)
   const intervals = intervalsAfter([1, 1, 1, 1], 10_000)
   t.true(intervals.pingIntervalMs > 10_000, "Raft's heartbeats come first")
   t.is(intervals.deadAfterMs, 22_500)
@@ -44,7 +44,7 @@ test('up to 60 links of a metered node use less than 1 kbit/s in total', (t) => 
   /** Wire sizes of one ping with its response, and of one overlay tunnel probe from each end. */
   const [beatBytes, probeBytes] = [290, 400]
   for (let links = 1; links <= 60; links += 1) {
-    const beats = 1_000 / meteredBeatMs(links)
+    const beats = 1_000 / meteredHeartbeatMs(links)
     t.true(links * beats * (beatBytes + probeBytes / 8) < 125, `${links} links`)
   }
 })

@@ -9,26 +9,26 @@
 /** Number of samples kept. */
 const SAMPLES = 8
 /** The percentile used, so that a quarter of the samples may be slower. */
-const RANK = 0.75
+const PERCENTILE = 0.75
 /** Number of samples after which a fast link needs no more frequent measurements. */
 const SETTLED_SAMPLES = 4
 /** A link with an RTT up to this is fast: ten round trips take less than any timeout. */
-const FAST_MS = 100
+const FAST_RTT_MS = 100
 /** The allowance in round trips, which covers losing a packet three times in a row. */
-const LATE_ROUND_TRIPS = 10
+const ALLOWED_ROUND_TRIPS = 10
 /** Maximum allowance. A link that is slower than this has some other problem. */
-export const LATE_MAX_MS = 15_000
+export const MAX_ALLOWANCE_MS = 15_000
 
 /** The recent RTT samples of one link. */
-export class RoundTrips {
+export class RttEstimator {
   #samples: readonly number[] = []
-  /** The sample at the `RANK` percentile. */
+  /** The sample at `PERCENTILE`. */
   #typicalMs = 0
 
   record(sampleMs: number): void {
     this.#samples = [...this.#samples, sampleMs].slice(-SAMPLES)
     const ascending = this.#samples.toSorted((a, b) => a - b)
-    this.#typicalMs = ascending[Math.ceil(RANK * ascending.length) - 1] ?? 0
+    this.#typicalMs = ascending[Math.ceil(PERCENTILE * ascending.length) - 1] ?? 0
   }
 
   /**
@@ -38,14 +38,14 @@ export class RoundTrips {
   get isSettled(): boolean {
     const last = this.#samples.at(-1) ?? 0
     const { length } = this.#samples
-    if (this.#typicalMs > FAST_MS) return length === SAMPLES && last > FAST_MS
-    return length >= SETTLED_SAMPLES && last <= FAST_MS
+    if (this.#typicalMs > FAST_RTT_MS) return length === SAMPLES && last > FAST_RTT_MS
+    return length >= SETTLED_SAMPLES && last <= FAST_RTT_MS
   }
 
   /** The extra delay to allow compared with a fast network. Undefined before the first sample. */
   get lateMs(): number | undefined {
     if (this.#samples.length === 0) return undefined
-    const lateMs = LATE_ROUND_TRIPS * Math.max(0, this.#typicalMs - FAST_MS)
-    return Math.min(LATE_MAX_MS, Math.round(lateMs))
+    const lateMs = ALLOWED_ROUND_TRIPS * Math.max(0, this.#typicalMs - FAST_RTT_MS)
+    return Math.min(MAX_ALLOWANCE_MS, Math.round(lateMs))
   }
 }

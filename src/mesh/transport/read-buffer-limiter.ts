@@ -9,40 +9,44 @@ import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 
 /** A connection with up to this many streams is not checked, even if all of them are full. */
-export const STREAMS_UNWATCHED = 512
-/** Maximum unread bytes per connection, equal to `STREAMS_UNWATCHED` full windows. */
+export const MONITORING_THRESHOLD_STREAMS = 512
+/** Maximum unread bytes per connection, equal to `MONITORING_THRESHOLD_STREAMS` full windows. */
 export const UNREAD_BYTES_MAX = 128 << 20
 const CHECK_INTERVAL_MS = 500
 
 /** Monitors connections that have many streams. */
-export class UnreadBytes {
+export class ReadBufferLimiter {
   readonly #clock: Clock
-  readonly #watched = new Set<Pick<Connection, 'streams'>>()
+  readonly #monitored = new Set<Pick<Connection, 'streams'>>()
 
   constructor(clock: Clock) {
     this.#clock = clock
   }
 
   /** Call when a stream is opened on the connection. */
-  note(connection: Pick<Connection, 'streams'>): void {
-    if (connection.streams.length <= STREAMS_UNWATCHED || this.#watched.has(connection)) return
-    this.#watched.add(connection)
+  onStreamOpened(connection: Pick<Connection, 'streams'>): void {
+    if (
+      connection.streams.length <= MONITORING_THRESHOLD_STREAMS ||
+      this.#monitored.has(connection)
+    )
+      return
+    this.#monitored.add(connection)
     this.#scheduleCheck(connection)
   }
 
   #scheduleCheck(connection: Pick<Connection, 'streams'>): void {
     this.#clock.after(CHECK_INTERVAL_MS, () => {
-      if (connection.streams.length <= STREAMS_UNWATCHED) {
-        this.#watched.delete(connection)
+      if (connection.streams.length <= MONITORING_THRESHOLD_STREAMS) {
+        this.#monitored.delete(connection)
         return
       }
-      resetFullest(connection.streams)
+      resetLargestBuffers(connection.streams)
       this.#scheduleCheck(connection)
     })
   }
 }
 
-function resetFullest(streams: Connection['streams']): void {
+function resetLargestBuffers(streams: Connection['streams']): void {
   let unread = streams.reduce((sum, { readBufferLength }) => sum + readBufferLength, 0)
   if (unread <= UNREAD_BYTES_MAX) return
   const largestFirst = streams.toSorted((a, b) => b.readBufferLength - a.readBufferLength)
