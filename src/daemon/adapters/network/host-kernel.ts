@@ -272,16 +272,16 @@ async function selectDriver(
     const choice = { driver: 'userspace', reason } as const
     return { choice, guardsPorts: false, encrypts: false, missingSchedulers: [] }
   }
-  const capabilities = await probeCapabilities(load)
+  const probed = await probeCapabilities(load)
   const { balancer = 'auto' } = options
-  const choice = chooseDriver(capabilities, balancer === 'auto' ? 'ipvs' : balancer)
-  const guardsPorts = capabilities.portGuard.isAvailable
-  const { missingSchedulers } = capabilities
-  const encrypts = choice.driver !== 'userspace' && capabilities.encryption.isAvailable
+  const choice = chooseDriver(probed, balancer === 'auto' ? 'ipvs' : balancer)
+  const guardsPorts = probed.portGuard.isAvailable
+  const { missingSchedulers } = probed
+  const encrypts = choice.driver !== 'userspace' && probed.encryption.isAvailable
   if (guardsPorts || choice.driver === 'userspace') {
     return { choice, guardsPorts, encrypts, missingSchedulers }
   }
-  const reason = `${choice.reason}; packets sent by tasks are not checked: ${capabilities.portGuard.text}`
+  const reason = `${choice.reason}; packets sent by tasks are not checked: ${probed.portGuard.text}`
   return { choice: { ...choice, reason }, guardsPorts, encrypts, missingSchedulers }
 }
 
