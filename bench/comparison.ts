@@ -1,7 +1,7 @@
 /** Command-line options and result tables for the benchmarks that compare Skein with Docker. */
 import { parseArgs } from 'node:util'
 import type { PeerName } from './peer.ts'
-import { markdownTable, rangeText, summarise } from './statistics.ts'
+import { markdownTable, formatRange, summarise } from './statistics.ts'
 
 interface ComparisonOptions<K extends string> {
   readonly peers: readonly PeerName[]
@@ -28,23 +28,23 @@ export function parseComparisonOptions<K extends string>(
   )
   const { values } = parseArgs({ options })
   const textOf = (name: string): string => String(values[name])
-  const numbers = (name: K): readonly number[] => textOf(name).split(',').map(positiveInteger)
+  const numbers = (name: K): readonly number[] => textOf(name).split(',').map(parsePositiveInteger)
   return {
-    peers: textOf('peers').split(',').map(peerName),
+    peers: textOf('peers').split(',').map(parsePeerName),
     numbers,
     count: (name) => numbers(name)[0] ?? 1,
   }
 }
 
-function peerName(name: string): PeerName {
+function parsePeerName(name: string): PeerName {
   if (name !== 'skein' && name !== 'docker')
-    throw new Error(`peer "${name}": must be skein or docker`)
+    throw new Error(`peer must be skein or docker, got "${name}"`)
   return name
 }
 
-function positiveInteger(text: string): number {
+function parsePositiveInteger(text: string): number {
   const value = Number(text)
-  if (!Number.isInteger(value) || value < 1) throw new Error(`"${text}": not a positive integer`)
+  if (!Number.isInteger(value) || value < 1) throw new Error(`"${text}" is not a positive integer`)
   return value
 }
 
@@ -71,7 +71,7 @@ export class Results {
     const rows = [...this.#values].map(([label, byPeer]) => {
       const summaryOf = (peer: PeerName): ReturnType<typeof summarise> =>
         summarise(byPeer.get(peer) ?? [])
-      const cells = peers.map((peer) => rangeText(summaryOf(peer), divisor, unit))
+      const cells = peers.map((peer) => formatRange(summaryOf(peer), divisor, unit))
       if (!both) return [label, ...cells]
       const [ours, theirs] = [summaryOf('skein').median, summaryOf('docker').median]
       return [label, ...cells, theirs === 0 ? '–' : `${(ours / theirs).toFixed(2)}×`]

@@ -8,10 +8,10 @@ import { once } from 'node:events'
 import { openSync, closeSync, readFileSync, rmSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { EngineClient, poll } from './engine-client.ts'
-import { processesOf, removeCgroups, unmountBelow } from './process-table.ts'
+import { findProcesses, removeCgroups, unmountBelow } from './process-table.ts'
 
-const START_DEADLINE_MS = 60_000
-const STOP_DEADLINE_MS = 60_000
+const START_TIMEOUT_MS = 60_000
+const STOP_TIMEOUT_MS = 60_000
 /** Polling interval during startup, and therefore the resolution of startup times. */
 const START_POLL_MS = 5
 
@@ -52,7 +52,7 @@ export class Daemon {
     this.#child = child
     await once(child, 'spawn')
     try {
-      const timing = { everyMs: START_POLL_MS, deadlineMs: START_DEADLINE_MS }
+      const timing = { intervalMs: START_POLL_MS, timeoutMs: START_TIMEOUT_MS }
       await poll('daemon startup', timing, async () => {
         if (hasExited(child)) throw new Error('the daemon exited during startup')
         return (await this.client.ping()) || undefined
@@ -71,7 +71,7 @@ export class Daemon {
     this.#child = undefined
     if (child === undefined || hasExited(child)) return
     child.kill('SIGTERM')
-    const killTimer = setTimeout(() => child.kill('SIGKILL'), STOP_DEADLINE_MS)
+    const killTimer = setTimeout(() => child.kill('SIGKILL'), STOP_TIMEOUT_MS)
     await once(child, 'exit')
     clearTimeout(killTimer)
   }
@@ -80,10 +80,10 @@ export class Daemon {
   async remove(): Promise<void> {
     await this.stop()
     this.client.close()
-    const leftovers = processesOf(this.#directory)
+    const leftovers = findProcesses(this.#directory)
     for (const { pid } of leftovers) killIfRunning(pid)
-    await poll('exit of leftover processes', { everyMs: 50, deadlineMs: 10_000 }, () =>
-      Promise.resolve(processesOf(this.#directory).length === 0 || undefined),
+    await poll('exit of leftover processes', { intervalMs: 50, timeoutMs: 10_000 }, () =>
+      Promise.resolve(findProcesses(this.#directory).length === 0 || undefined),
     )
     unmountBelow(this.#directory)
     removeCgroups(basename(this.#directory))

@@ -9,7 +9,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { z } from 'zod'
 
 /**
- * An API version that all peers support. With older ones, dockerd queries a registry per create.
+ * An API version that all peers support. With older versions, dockerd queries a registry every time
+ * a service is created.
  */
 const API_VERSION = 'v1.41'
 
@@ -156,20 +157,20 @@ async function readBody(response: IncomingMessage, description: string): Promise
 }
 
 /**
- * Calls `probe` every `everyMs` until it returns a value.
+ * Calls `probe` every `intervalMs` until it returns a value.
  * @throws if the deadline passes first
  */
 export async function poll<T>(
   description: string,
-  timing: { readonly everyMs: number; readonly deadlineMs: number },
+  timing: { readonly intervalMs: number; readonly timeoutMs: number },
   probe: () => Promise<T | undefined>,
 ): Promise<T> {
-  const endMs = performance.now() + timing.deadlineMs
+  const endMs = performance.now() + timing.timeoutMs
   for (;;) {
     const value = await probe()
     if (value !== undefined) return value
     if (performance.now() > endMs)
-      throw new Error(`${description}: timed out after ${timing.deadlineMs} ms`)
-    await sleep(timing.everyMs)
+      throw new Error(`${description}: timed out after ${timing.timeoutMs} ms`)
+    await sleep(timing.intervalMs)
   }
 }

@@ -9,12 +9,12 @@ import { Results, parseComparisonOptions } from './comparison.ts'
 import { poll } from './engine-client.ts'
 import { BENCH_IMAGE } from './image.ts'
 import type { Peer, PeerName } from './peer.ts'
-import { cpuSecondsOf, memoryOf, processesOf } from './process-table.ts'
+import { readCpuSeconds, readMemory, findProcesses } from './process-table.ts'
 import { progress, record, recordEnvironment, withPeers } from './session.ts'
 
 /** Idle time before memory is read. */
 const SETTLE_MS = 10_000
-const TIMING = { everyMs: 100, deadlineMs: 120_000 }
+const TIMING = { intervalMs: 100, timeoutMs: 120_000 }
 
 interface Options {
   readonly peers: readonly PeerName[]
@@ -65,7 +65,7 @@ async function measure(peer: Peer, options: Options, results: Results): Promise<
     await measureMemory(peer, count, results)
     await peer.client.removeService(id)
     await poll(`removal of ${count} tasks`, TIMING, async () => {
-      const remaining = processesOf(peer.directory).filter(isContainerMonitor).length
+      const remaining = findProcesses(peer.directory).filter(isContainerMonitor).length
       return remaining === 0 || undefined
     })
   }
@@ -82,8 +82,8 @@ async function measureMemory(peer: Peer, tasks: number, results: Results): Promi
   const programs: Record<string, { count: number; rssMiB: number; pssMiB: number }> = {}
   let rssMiB = 0
   let pssMiB = 0
-  for (const { pid, program } of processesOf(peer.directory)) {
-    const memory = memoryOf(pid)
+  for (const { pid, program } of findProcesses(peer.directory)) {
+    const memory = readMemory(pid)
     if (memory === undefined) continue
     const sum = (programs[program] ??= { count: 0, rssMiB: 0, pssMiB: 0 })
     sum.count += 1
@@ -101,7 +101,7 @@ async function measureMemory(peer: Peer, tasks: number, results: Results): Promi
 }
 
 function cpuSeconds(peer: Peer): number {
-  return processesOf(peer.directory).reduce((sum, { pid }) => sum + (cpuSecondsOf(pid) ?? 0), 0)
+  return findProcesses(peer.directory).reduce((sum, { pid }) => sum + (readCpuSeconds(pid) ?? 0), 0)
 }
 
 /** Returns whether a process is a container monitor, which runs until its container is gone. */

@@ -17,7 +17,7 @@ const PT_INTERP = 3
 interface TarEntry {
   readonly name: string
   readonly mode: number
-  /** `0` file, `2` link, `5` directory. */
+  /** The ustar type flag: `0` for a file, `2` for a symlink, `5` for a directory. */
   readonly kind: '0' | '2' | '5'
   readonly data?: Buffer
   readonly target?: string

@@ -26,7 +26,7 @@ await using swarm = new HostSwarm(hosts)
 for (const daemon of swarm.daemons) await daemon.start()
 await swarm.form(isSite ? 1 : 3)
 const first = swarm.node(0)
-const bytesOf = (index: number): number => hosts.bytes(index, 'tx') + hosts.bytes(index, 'rx')
+const totalBytes = (index: number): number => hosts.bytes(index, 'tx') + hosts.bytes(index, 'rx')
 
 /** Adds a label to every node from index `from` onwards. */
 async function label(from: number, text: string): Promise<void> {
@@ -38,12 +38,12 @@ async function label(from: number, text: string): Promise<void> {
 
 /** Deploys a service whose tasks run on the leader, and returns the leader's traffic in bytes. */
 async function deploy(name: string): Promise<number> {
-  const before = bytesOf(0)
+  const before = totalBytes(0)
   const placement = ['--replicas', String(REPLICAS), '--constraint', 'node.role==manager']
   const running = (await swarm.running(first)).length
   await skeinOk(first, 'service', 'create', '--detach', '--name', name, ...placement, IMAGE)
   await swarm.untilRunning(first, running + REPLICAS, 120_000)
-  return bytesOf(0) - before
+  return totalBytes(0) - before
 }
 
 if (isSite) {
@@ -56,8 +56,8 @@ if (isSite) {
   process.stdout.write(`workers labelled as one site: ${await deploy('third')} bytes\n`)
 } else {
   await label(size - 1, 'skein.link=metered')
-  const [before, seconds] = [bytesOf(size - 1), Number(values.seconds)]
+  const [before, seconds] = [totalBytes(size - 1), Number(values.seconds)]
   await sleep(1_000 * seconds)
-  const bits = (8 * (bytesOf(size - 1) - before)) / seconds
+  const bits = (8 * (totalBytes(size - 1) - before)) / seconds
   process.stdout.write(`one idle metered worker in a swarm of ${size}: ${bits.toFixed(0)} bit/s\n`)
 }

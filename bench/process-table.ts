@@ -17,7 +17,7 @@ interface Memory {
 }
 
 /** Returns processes whose command line contains `directory`. This excludes container processes. */
-export function processesOf(directory: string): PeerProcess[] {
+export function findProcesses(directory: string): PeerProcess[] {
   const found: PeerProcess[] = []
   for (const name of readdirSync('/proc')) {
     const pid = Number(name)
@@ -30,7 +30,7 @@ export function processesOf(directory: string): PeerProcess[] {
 }
 
 /** Returns the RSS and PSS of a process, or undefined if it has exited. */
-export function memoryOf(pid: number): Memory | undefined {
+export function readMemory(pid: number): Memory | undefined {
   const text = readProc(`/proc/${pid}/smaps_rollup`)
   if (text === undefined || text === '') return undefined
   const field = (name: string): number =>
@@ -67,8 +67,8 @@ function readProc(path: string): string | undefined {
   try {
     return readFileSync(path, 'utf8')
   } catch (error) {
-    const gone = ['ENOENT', 'ESRCH']
-    if (error instanceof Error && 'code' in error && gone.includes(String(error.code)))
+    const exitedCodes = ['ENOENT', 'ESRCH']
+    if (error instanceof Error && 'code' in error && exitedCodes.includes(String(error.code)))
       return undefined
     throw error
   }
@@ -78,7 +78,7 @@ function readProc(path: string): string | undefined {
 const TICKS_PER_SECOND = 100
 
 /** Returns the CPU time that a process has used, or undefined if it has exited. */
-export function cpuSecondsOf(pid: number): number | undefined {
+export function readCpuSeconds(pid: number): number | undefined {
   const stat = readProc(`/proc/${pid}/stat`)
   if (stat === undefined) return undefined
   const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ')

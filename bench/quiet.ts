@@ -13,7 +13,7 @@ import { earlierRelease } from '../cluster-tests/harness/releases.ts'
 import { HostSwarm, TestHosts } from '../cluster-tests/harness/hosts.ts'
 import { IMAGE } from '../cluster-tests/harness/swarm.ts'
 import { countWakeups } from '../cluster-tests/harness/wakeups.ts'
-import { cpuSecondsOf } from './process-table.ts'
+import { readCpuSeconds } from './process-table.ts'
 import { markdownTable } from './statistics.ts'
 
 const { values } = parseArgs({
@@ -37,7 +37,7 @@ async function measure(label: string, hosts: TestHosts, swarm: HostSwarm): Promi
   const read = (): readonly (readonly number[])[] =>
     swarm.daemons.map(({ pid }, index) => {
       const bytes = [hosts.bytes(index, 'tx'), hosts.bytes(index, 'rx')]
-      return [cpuSecondsOf(pid) ?? 0, countWakeups(pid), ...bytes]
+      return [readCpuSeconds(pid) ?? 0, countWakeups(pid), ...bytes]
     })
   const before = read()
   await sleep(1_000 * seconds)

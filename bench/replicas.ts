@@ -14,8 +14,8 @@ import { isAlive } from './process-table.ts'
 import { progress, record, recordEnvironment, withPeers } from './session.ts'
 
 const POLL_MS = 20
-const DEADLINE_MS = 180_000
-const TIMING = { everyMs: POLL_MS, deadlineMs: DEADLINE_MS }
+const TIMEOUT_MS = 180_000
+const TIMING = { intervalMs: POLL_MS, timeoutMs: TIMEOUT_MS }
 /** Idle time before each measurement, so that the previous one does not affect it. */
 const SETTLE_MS = 1_000
 

@@ -9,7 +9,7 @@ import { BENCH_IMAGE } from './image.ts'
 import type { Peer } from './peer.ts'
 import { progress, record, recordEnvironment, withPeers } from './session.ts'
 
-/** The network mode accounts for most of the variation between runs on the same peer. */
+/** On a given peer, the network mode has the largest effect on the result. */
 const NETWORKS = ['bridge', 'none'] as const
 
 async function runOnce(peer: Peer, network: string): Promise<number> {

@@ -8,8 +8,8 @@ import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { Daemon, run } from '../scripts/daemon-process.ts'
 import { HELP, exitWithUsage, parseCommandLine } from '../scripts/usage.ts'
-import { cpuSecondsOf } from './process-table.ts'
-import { markdownTable, rangeText, summarise } from './statistics.ts'
+import { readCpuSeconds } from './process-table.ts'
+import { markdownTable, formatRange, summarise } from './statistics.ts'
 
 const USAGE = `Usage: node bench/starts.ts [--rounds N] PROGRAM...
 
@@ -41,7 +41,7 @@ async function measure(program: string, round: number, times: Times): Promise<vo
       startMs = performance.now()
       await daemon.start()
       add(`${phase} daemon start, elapsed (s)`, (performance.now() - startMs) / 1_000)
-      add(`${phase} daemon start, CPU time (s)`, cpuSecondsOf(daemon.pid) ?? 0)
+      add(`${phase} daemon start, CPU time (s)`, readCpuSeconds(daemon.pid) ?? 0)
       await daemon.kill('SIGTERM')
     }
   } finally {
@@ -61,6 +61,6 @@ for (let round = 0; round < Number(values.rounds); round += 1) {
 }
 const rows = [...([...results.values()][0]?.keys() ?? [])].map((label) => [
   label,
-  ...[...results.values()].map((times) => rangeText(summarise(times.get(label) ?? []), 1, '')),
+  ...[...results.values()].map((times) => formatRange(summarise(times.get(label) ?? []), 1, '')),
 ])
 process.stdout.write(`${markdownTable([['', ...positionals], ...rows])}\n`)

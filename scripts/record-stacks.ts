@@ -100,8 +100,10 @@ async function docker(socket: string, args: readonly string[]): Promise<Outcome>
 async function record(socket: string, name: string): Promise<void> {
   objects.clear()
   creations.length = 0
-  const more = existsSync(join(FOLDER, `${name}.more.yml`)) ? ['-c', `${name}.more.yml`] : []
-  const files = ['-c', `${name}.yml`, ...more]
+  const overrideFlags = existsSync(join(FOLDER, `${name}.more.yml`))
+    ? ['-c', `${name}.more.yml`]
+    : []
+  const files = ['-c', `${name}.yml`, ...overrideFlags]
   const config = await docker(socket, ['stack', 'config', ...files])
   const deploy = await docker(socket, ['stack', 'deploy', '--detach=true', ...files, 'st'])
   const sorted = creations.toSorted((a, b) => (sortKey(a) < sortKey(b) ? -1 : 1))

@@ -16,7 +16,7 @@ import { IMAGE } from '../../cluster-tests/harness/swarm.ts'
 import { namespaceOf } from '../../cluster-tests/harness/task-dns.ts'
 import { runningTasks } from '../../cluster-tests/harness/running-tasks.ts'
 import { runWithDaemons } from '../../cluster-tests/guest/daemon-guest.ts'
-import { markdownTable, rangeText, summarise } from '../statistics.ts'
+import { markdownTable, formatRange, summarise } from '../statistics.ts'
 import { otherLoadCores, readOtherLoad } from './other-load.ts'
 
 const run = promisify(execFile)
@@ -114,7 +114,7 @@ function report(results: Readonly<Record<Name, readonly Measurement[]>>): void {
     const cells = (['megabytesPerSecond', 'requestMs'] as const).flatMap((field) => {
       const samples = results[name].map((result) => result[field])
       const ratios = samples.map((value, round) => value / at(results.plain, round)[field])
-      return [rangeText(summarise(samples), 1, ''), rangeText(summarise(ratios), 1, '')]
+      return [formatRange(summarise(samples), 1, ''), formatRange(summarise(ratios), 1, '')]
     })
     rows.push([name, ...cells])
   }

@@ -10,7 +10,7 @@ import { systemClock } from '../../src/base/clock.ts'
 import { silentLogger } from '../../src/base/log.ts'
 import { IpvsBalancer } from '../../src/network/ipvs/ipvs-balancer.ts'
 import { NO_MARKS } from '../../cluster-tests/ipvs/case.ts'
-import { markdownTable, rangeText, summarise } from '../statistics.ts'
+import { markdownTable, formatRange, summarise } from '../statistics.ts'
 import { fakeKernel } from './fake-kernel.ts'
 import { DAEMON_OPTIONS } from './daemon-options.ts'
 import { LoopMonitor } from './loop-monitor.ts'
@@ -52,7 +52,7 @@ async function runBenchmark(): Promise<void> {
   }
   const row = (label: string, stats: readonly LoopStats[]): string[] => {
     const text = (select: (sample: LoopStats) => number): string =>
-      rangeText(summarise(stats.map(select)), 1, '')
+      formatRange(summarise(stats.map(select)), 1, '')
     return [label, text(({ ms }) => ms), text(({ lagMs }) => lagMs), text(({ cpuMs }) => cpuMs)]
   }
   const heading = `IPVS driver only, ${SERVICES} services × ${BACKENDS} backends`

@@ -20,7 +20,7 @@ import {
   writeTo,
 } from '../../src/store/testing/fixtures.ts'
 import type { Action } from '../../src/store/transactions/transaction.ts'
-import { markdownTable, rangeText, summarise } from '../statistics.ts'
+import { markdownTable, formatRange, summarise } from '../statistics.ts'
 import { LoopMonitor } from './loop-monitor.ts'
 import type { LoopStats } from './loop-monitor.ts'
 
@@ -130,8 +130,8 @@ for (let round = 0; round < ROUNDS; round += 1) {
 }
 const row = (label: string, rows: readonly LoopStats[]): string[] => [
   label,
-  rangeText(summarise(rows.map(({ ms }) => ms)), 1, 'ms'),
-  rangeText(summarise(rows.map(({ cpuMs }) => cpuMs)), 1, 'ms'),
+  formatRange(summarise(rows.map(({ ms }) => ms)), 1, 'ms'),
+  formatRange(summarise(rows.map(({ cpuMs }) => cpuMs)), 1, 'ms'),
 ]
 process.stdout.write(
   `${markdownTable([

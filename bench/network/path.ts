@@ -9,7 +9,7 @@
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { missingGuest, runInGuest } from '../../cluster-tests/guest/run-in-guest.ts'
-import { markdownTable, rangeText, summarise } from '../statistics.ts'
+import { markdownTable, formatRange, summarise } from '../statistics.ts'
 import { GUEST_TIMEOUT_MS } from './guest-time.ts'
 import { LoopMonitor } from './loop-monitor.ts'
 import type { LoopStats } from './loop-monitor.ts'
@@ -82,7 +82,7 @@ function report(kernel: PathKernel, plan: Plan, rows: Rows): void {
   const table = [[heading, 'Time (ms)', 'Timer lag (ms)', 'Event loop blocked (ms)']]
   for (const [label, stats] of rows) {
     const text = (select: (sample: LoopStats) => number): string =>
-      rangeText(summarise(stats.map(select)), 1, '')
+      formatRange(summarise(stats.map(select)), 1, '')
     table.push([
       label,
       text(({ ms }) => ms),

@@ -18,7 +18,7 @@ import type { BalancerFailure } from '../../src/network/ports.ts'
 import type { GuestTier } from '../../cluster-tests/guest/guest-run.ts'
 import { missingGuest, runInGuest } from '../../cluster-tests/guest/run-in-guest.ts'
 import { NO_MARKS, freshNamespace } from '../../cluster-tests/ipvs/case.ts'
-import { markdownTable, rangeText, summarise } from '../statistics.ts'
+import { markdownTable, formatRange, summarise } from '../statistics.ts'
 import { DAEMON_OPTIONS } from './daemon-options.ts'
 import { GUEST_TIMEOUT_MS } from './guest-time.ts'
 import { BACKENDS, SERVICES, server, servers } from './large-table.ts'
@@ -123,7 +123,7 @@ function report(rows: Series, lags: Series): void {
   const { driver = [], ipvsadm: ipvsadmMs = [], change = [] } = rows
   const row = (label: string, values: readonly number[], unit = 'ms'): string[] => [
     label,
-    rangeText(summarise(values), 1, unit),
+    formatRange(summarise(values), 1, unit),
   ]
   const ratios = driver.map((ms, index) => ms / (ipvsadmMs[index] ?? NaN))
   const table = [

@@ -8,7 +8,7 @@
 import { execFileSync } from 'node:child_process'
 import { parseArgs } from 'node:util'
 import { missingGuest, runInGuest } from '../../cluster-tests/guest/run-in-guest.ts'
-import { markdownTable, rangeText, summarise } from '../statistics.ts'
+import { markdownTable, formatRange, summarise } from '../statistics.ts'
 import { otherLoadCores, readOtherLoad } from './other-load.ts'
 import { GUEST_TIMEOUT_MS } from './guest-time.ts'
 import { sendLoad } from './load.ts'
@@ -155,16 +155,18 @@ function report(plan: Plan, results: Results): void {
           const base = direct[round]
           return base === undefined ? NaN : select(result) / select(base)
         })
-        return rangeText(summarise(ratios), 1, '')
+        return formatRange(summarise(ratios), 1, '')
       }
       rows.push([
         `${plan.kernel}, ${kind}`,
         name,
         summarise(samples.map(({ perSecond }) => perSecond)).median.toFixed(0),
         ratio(({ perSecond }) => perSecond),
-        rangeText(summarise(samples.map(({ p99Ms }) => p99Ms)), 1, ''),
+        formatRange(summarise(samples.map(({ p99Ms }) => p99Ms)), 1, ''),
         ratio(({ p99Ms }) => p99Ms),
-        name === 'userspace' ? rangeText(summarise(samples.map(({ cpuUs }) => cpuUs)), 1, '') : '',
+        name === 'userspace'
+          ? formatRange(summarise(samples.map(({ cpuUs }) => cpuUs)), 1, '')
+          : '',
       ])
     }
   }

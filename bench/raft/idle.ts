@@ -12,7 +12,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import { skeinOk } from '../../scripts/daemon-process.ts'
 import { IMAGE, TestSwarm } from '../../cluster-tests/harness/swarm.ts'
-import { processesOf } from '../process-table.ts'
+import { findProcesses } from '../process-table.ts'
 import { markdownTable } from '../statistics.ts'
 import { FileWatch, type FileWrites } from './file-writes.ts'
 import { Generator } from './generator.ts'
@@ -112,7 +112,7 @@ async function startSwarm(subject: 'swarm' | 'service'): Promise<Cluster> {
   }
   return {
     directory: swarm.directory,
-    pids: () => processesOf(swarm.directory).map(({ pid }) => pid),
+    pids: () => findProcesses(swarm.directory).map(({ pid }) => pid),
     write: async () => {
       const args = ['node', 'update', '--label-add', `written=${Date.now()}`]
       const nodeId = await skeinOk(swarm.node(0), 'node', 'ls', '--quiet')

@@ -11,7 +11,7 @@ export function fetchText(host: string, port: number, timeoutMs = 3_000): Promis
       response.on('end', () => resolve(body.trim()))
       response.on('error', reject)
     })
-    request.on('timeout', () => request.destroy(new Error(`${host}:${port}: no answer in time`)))
+    request.on('timeout', () => request.destroy(new Error(`${host}:${port}: request timed out`)))
     request.on('error', reject)
   })
 }

@@ -24,12 +24,12 @@ export interface LoadRequest {
   readonly port: number | undefined
   /** Undefined if the request succeeded. */
   readonly error: string | undefined
-  readonly answer: string
+  readonly responseBody: string
 }
 
 /** Statistics for one distinct response body. */
 interface ResponseStats {
-  readonly answer: string
+  readonly responseBody: string
   readonly count: number
   /** When the first and the last request with this response finished. */
   readonly firstMs: number
@@ -97,7 +97,7 @@ export class Load {
       requests: this.#requests,
       failures: this.#failures,
       slowest: this.#slowest,
-      responses: [...this.#responses].map(([answer, stats]) => ({ answer, ...stats })),
+      responses: [...this.#responses].map(([responseBody, stats]) => ({ responseBody, ...stats })),
     }
   }
 
@@ -117,8 +117,12 @@ export class Load {
     }
     if (request.durationMs > (this.#slowest?.durationMs ?? 0)) this.#slowest = request
     const endedMs = request.startedMs + request.durationMs
-    const stats = this.#responses.get(request.answer) ?? { count: 0, firstMs: endedMs, lastMs: 0 }
-    this.#responses.set(request.answer, { ...stats, count: stats.count + 1, lastMs: endedMs })
+    const stats = this.#responses.get(request.responseBody) ?? {
+      count: 0,
+      firstMs: endedMs,
+      lastMs: 0,
+    }
+    this.#responses.set(request.responseBody, { ...stats, count: stats.count + 1, lastMs: endedMs })
   }
 }
 
@@ -133,9 +137,9 @@ function requestOnce(target: {
   let connectedAfterMs: number | undefined
   let clientPort: number | undefined
   return new Promise((resolve) => {
-    const end = (error: string | undefined, answer: string): void => {
+    const end = (error: string | undefined, responseBody: string): void => {
       const durationMs = nowMs() - startedMs
-      resolve({ startedMs, durationMs, connectedAfterMs, port: clientPort, error, answer })
+      resolve({ startedMs, durationMs, connectedAfterMs, port: clientPort, error, responseBody })
     }
     const signal = AbortSignal.timeout(timeoutMs)
     const request = get({ host, port, agent: false, signal }, (response) => {
@@ -153,6 +157,6 @@ function requestOnce(target: {
         clientPort = socket.localPort
       })
     })
-    request.on('error', (error) => end(signal.aborted ? 'no answer in time' : String(error), ''))
+    request.on('error', (error) => end(signal.aborted ? 'request timed out' : String(error), ''))
   })
 }

@@ -223,9 +223,9 @@ function logReport(
   t.log(
     `host ${host + 1}, ${kind.name}: ${counts}, longest ${slowestMs} ms, started at ${slowestAt} ms`,
   )
-  for (const { answer, count, firstMs, lastMs } of responses) {
+  for (const { responseBody, count, firstMs, lastMs } of responses) {
     const [from, to] = [firstMs - deathMs, lastMs - deathMs].map((ms) => Math.round(ms))
-    t.log(`  ${count} × ${answer}, from ${from} to ${to} ms`)
+    t.log(`  ${count} × ${responseBody}, from ${from} to ${to} ms`)
   }
   for (const failure of failures) {
     t.log(`  ${describeFailure(failure, deathMs)}; ${tracker.describe(host, failure)}`)
