@@ -166,7 +166,9 @@ test('rotation changes one role’s token, keeps the root, and revokes its one-t
   t.is(after.manager, before.manager)
   const remaining = keys.secrets(store).once.map(({ secret }) => secret)
   t.deepEqual(remaining, [manager, used])
-  await t.throwsAsync(cluster.admit(newNode('worker', worker)), { message: /was rotated/ })
+  await t.throwsAsync(cluster.admit(newNode('worker', worker)), {
+    message: /invalid or rotated secret/,
+  })
   t.is(store.list('nodes').length, 2)
 })
 
