@@ -19,9 +19,9 @@ import { isTerminal } from '../store/tables/tasks.ts'
 import type { Task, TaskStatus } from '../store/tables/tasks.ts'
 import {
   restartDelayNs,
-  successorOf,
+  buildSuccessor,
   successorTaskId,
-  wantsRestart,
+  shouldRestart,
 } from '../store/specs/restart-policy.ts'
 import type { Proposer, RestartTaskAction } from '../store/transactions/transaction.ts'
 import { observe, reportable } from './observations.ts'
@@ -59,7 +59,7 @@ interface EndedTask {
 export function restartsLocally({ task, status }: EndedTask): boolean {
   if (status.state === 'rejected' || status.state === 'orphaned') return false
   if (task.desiredState !== 'running' || isTerminal(task.status.state)) return false
-  return wantsRestart({ ...task, status })
+  return shouldRestart({ ...task, status })
 }
 
 /** Builds the record of a finished task's successor. */
@@ -75,7 +75,7 @@ export function successorRecord(
   const accepted = observe(context.clock, 'accepted', { message: 'restarted by its node' })
   const { networking, imageStopSignal } = ended.record
   return {
-    task: { ...successorOf({ ...task, status }, accepted, context.features), meta: task.meta },
+    task: { ...buildSuccessor({ ...task, status }, accepted, context.features), meta: task.meta },
     origin: 'local',
     seenIndex: context.seenIndex,
     status: accepted,

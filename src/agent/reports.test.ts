@@ -5,7 +5,7 @@ import { silentLogger } from '../base/log.ts'
 import { seededRandom } from '../base/random.ts'
 import { featuresAt } from '../store/features.ts'
 import type { Task, TaskState, TaskStatus } from '../store/tables/tasks.ts'
-import { firstRestarts, successorTaskId } from '../store/specs/restart-policy.ts'
+import { initialRestarts, successorTaskId } from '../store/specs/restart-policy.ts'
 import type { RestartPolicy } from '../store/specs/spec.ts'
 import { FIXTURE_TIME, taskDraft, taskSpec } from '../store/testing/fixtures.ts'
 import type { Action, ProposeOptions } from '../store/transactions/transaction.ts'
@@ -165,12 +165,12 @@ test('with a window, only restarts inside it count as attempts', (t) => {
     }
     return seconds.length
   }
-  const first = taskWith(policy, { restarts: firstRestarts(policy, featuresAt(2)) ?? [] })
+  const first = taskWith(policy, { restarts: initialRestarts(policy, featuresAt(2)) ?? [] })
   t.is(followed(first, 10, 20, 30, 40), 2)
   t.is(followed(first, 10, 50, 90, 130, 170, 180), 5)
   t.is(followed(first, 100, 110, 5, 6), 4, 'a clock that was set back costs no attempts')
   t.is(followed(taskWith(policy), 10, 500, 5_000), 2, 'tasks of format 1 have no window')
-  t.is(firstRestarts(policy, featuresAt(1)), undefined)
+  t.is(initialRestarts(policy, featuresAt(1)), undefined)
 })
 
 function successorOf(fields: Partial<Task>, ranMs: number | undefined): TaskRecord {

@@ -13,7 +13,7 @@ import { TABLES } from './tables.ts'
 import type { TableName } from './tables.ts'
 import { clusterDraft, transactionOf } from './testing/fixtures.ts'
 import type { Sample } from './testing/record-sample.ts'
-import { Replica, bytesOf, chunked, assertRejected } from './testing/replica.ts'
+import { Replica, snapshotBytes, chunked, assertRejected } from './testing/replica.ts'
 import { sampleLog } from './testing/sample-log.ts'
 import type { Action, TransactionResult } from './transactions/transaction.ts'
 
@@ -49,13 +49,13 @@ for (const format of [1, 2]) {
       t.deepEqual(withoutMessage(result), withoutMessage(recorded), `entry ${position + 1}`)
     }
     // The snapshot also holds the error messages, which are returned again for repeated requests.
-    t.true(snapshot.equals(await bytesOf(machine)))
+    t.true(snapshot.equals(await snapshotBytes(machine)))
   })
 
   test(`a snapshot of format ${format} opens and is written again byte for byte`, async (t) => {
     const machine = new StoreStateMachine()
     await machine.restore(chunked(snapshot, 500), entries.length)
-    t.true(snapshot.equals(await bytesOf(machine)))
+    t.true(snapshot.equals(await snapshotBytes(machine)))
   })
 
   test(`transactions are encoded as in format ${format}`, (t) => {
@@ -114,9 +114,13 @@ test('each entry is applied by the rules of its own format, including in replays
     const before = new StoreStateMachine(new Store(tables))
     before.apply(log.slice(0, split))
     const after = new StoreStateMachine(new Store(tables))
-    await after.restore(chunked(await bytesOf(before), 100), split)
+    await after.restore(chunked(await snapshotBytes(before), 100), split)
     after.apply(log.slice(split))
-    t.deepEqual(await bytesOf(after), await bytesOf(machine), `restored at index ${split}`)
+    t.deepEqual(
+      await snapshotBytes(after),
+      await snapshotBytes(machine),
+      `restored at index ${split}`,
+    )
   }
 })
 

@@ -9,7 +9,7 @@ import type { StoreView } from './view.ts'
  * A node's relation to an image, in ascending order of certainty: it had the image, is fetching it,
  * could not store it, or has it.
  */
-const HOLDINGS = ['former', 'coming', 'refused', 'present'] as const
+const HOLDINGS = ['former', 'fetching', 'rejected', 'present'] as const
 
 /** See {@link HOLDINGS}. */
 export type Holding = (typeof HOLDINGS)[number]
@@ -18,29 +18,29 @@ export type Holding = (typeof HOLDINGS)[number]
 export type ImageHolders = ReadonlyMap<string, ReadonlyMap<string, Holding>>
 
 const BY_COPY_STATE: Readonly<Record<CopyState, Holding>> = {
-  wanted: 'coming',
+  wanted: 'fetching',
   present: 'present',
-  full: 'refused',
+  full: 'rejected',
 }
 
 /** A task only becomes ready once its node has the image. */
 const BY_TASK_STATE: Readonly<Partial<Record<TaskState, Holding>>> = {
-  assigned: 'coming',
-  accepted: 'coming',
-  preparing: 'coming',
+  assigned: 'fetching',
+  accepted: 'fetching',
+  preparing: 'fetching',
   ready: 'present',
   starting: 'present',
   running: 'present',
   complete: 'former',
   shutdown: 'former',
   failed: 'former',
-  rejected: 'refused',
+  rejected: 'rejected',
 }
 
 /** Combines all sources: images that managers loaded, the images of tasks, and image copies. */
 export function imageHolders(store: Pick<StoreView, 'get' | 'list'>): ImageHolders {
   const holders = new Map<string, Map<string, Holding>>()
-  /** The same maps by image reference, as a cache, because thousands of tasks share a reference. */
+  /** Caches the same maps by image reference, because thousands of tasks share one reference. */
   const byReference = new Map<string, Map<string, Holding>>()
   const getOrCreateHoldings = (reference: string): Map<string, Holding> => {
     const key = imageKey(reference)
@@ -71,6 +71,6 @@ export function imageHolders(store: Pick<StoreView, 'get' | 'list'>): ImageHolde
 /** Returns what a task's state implies about the image on its node. */
 function holdingOf({ status, desiredState }: Task): Holding | undefined {
   const holding = BY_TASK_STATE[status.state]
-  const isAbandoned = holding === 'coming' && compareTaskStates(desiredState, 'running') > 0
+  const isAbandoned = holding === 'fetching' && compareTaskStates(desiredState, 'running') > 0
   return isAbandoned ? undefined : holding
 }

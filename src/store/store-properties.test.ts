@@ -6,7 +6,7 @@ import { serviceDraft, serviceSpec, taskDraft, transactionOf } from './testing/f
 import type { TaskState } from './tables/tasks.ts'
 import { StoreStateMachine } from './state-machine.ts'
 import { type Action } from './transactions/transaction.ts'
-import { Replica, create, status, observe, bytesOf, chunked } from './testing/replica.ts'
+import { Replica, create, status, observe, snapshotBytes, chunked } from './testing/replica.ts'
 
 /** Generates random actions over a few IDs, so that they conflict. */
 function arbitraryActions(): fc.Arbitrary<Action[]> {
@@ -127,9 +127,9 @@ test('the same log produces the same bytes, with or without a snapshot in betwee
         const at = split % entries.length
         first.apply(entries.slice(0, at))
         const second = new StoreStateMachine()
-        await second.restore(chunked(await bytesOf(first), chunkBytes), at)
+        await second.restore(chunked(await snapshotBytes(first), chunkBytes), at)
         second.apply(entries.slice(at))
-        t.deepEqual(await bytesOf(second), await bytesOf(replayed))
+        t.deepEqual(await snapshotBytes(second), await snapshotBytes(replayed))
         t.deepEqual(second.store.image(), replayed.store.image())
       },
     ),

@@ -20,7 +20,7 @@ import {
   AT,
   Replica,
   create,
-  bytesOf,
+  snapshotBytes,
   collect,
   chunked,
   assertRejected,
@@ -178,7 +178,7 @@ test('a snapshot does not include entries applied after it was taken', async (t)
   for (let position = 0; position < 250; position += 1) {
     replica.apply([create.task(taskDraft(`t${position}`))])
   }
-  const before = await bytesOf(replica.machine)
+  const before = await snapshotBytes(replica.machine)
   const source = replica.machine.snapshot()
   replica.apply([{ type: 'remove', table: 'tasks', id: 't7' }, create.service('s', 'web')])
   t.deepEqual(await collect(source), before)
@@ -187,7 +187,7 @@ test('a snapshot does not include entries applied after it was taken', async (t)
 test('a corrupt snapshot is rejected and leaves the store unchanged', async (t) => {
   const replica = new Replica()
   replica.apply([create.task(taskDraft('t1')), create.service('s1', 'web')])
-  const bytes = await bytesOf(replica.machine)
+  const bytes = await snapshotBytes(replica.machine)
   const other = new Replica()
   other.apply([create.service('s9', 'kept')])
   const restore = (damaged: Uint8Array) => other.machine.restore(chunked(damaged, 64), 5)

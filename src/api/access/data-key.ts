@@ -7,7 +7,7 @@
 import { deadline } from '../../base/deadline.ts'
 import { isSwarmError } from '../../base/errors.ts'
 import { features } from '../../store/features.ts'
-import { noDataKey } from '../../store/tables/manager-keys.ts'
+import { noDataKeyError } from '../../store/tables/manager-keys.ts'
 import { requireManager } from './manager.ts'
 import type { ApiComponents, SwarmContext } from '../ports.ts'
 import type { Route } from '../http/router.ts'
@@ -35,7 +35,7 @@ async function waitForDataKey(components: ApiComponents, signal: AbortSignal): P
   try {
     while (!hasDataKey(context)) await store.waitForIndex(store.index + 1, limit)
   } catch (error) {
-    throw isSwarmError(error, 'TIMED_OUT') ? noDataKey() : error
+    throw isSwarmError(error, 'TIMED_OUT') ? noDataKeyError() : error
   }
 }
 

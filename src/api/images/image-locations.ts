@@ -38,7 +38,7 @@ function imageLocator(
       (reference) => store.get('imageCopies', imageCopyId(node.id, reference)) ?? [],
     )
     if (copy !== undefined) return { node, state: copy.state, message: copy.message }
-    return holdings.includes('coming') ? { node, state: 'wanted', message: '' } : undefined
+    return holdings.includes('fetching') ? { node, state: 'wanted', message: '' } : undefined
   }
   return (references) => {
     const ids = new Set(

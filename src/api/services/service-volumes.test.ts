@@ -56,7 +56,7 @@ test('a skein label is either applied, rejected or reported in a warning', async
   const TaskTemplate = { ContainerSpec: { Image: 'web:1', Labels: PIN } }
   t.regex(
     await create({ ...DATABASE, TaskTemplate }),
-    /^container label skein\.volumes: has no effect/,
+    /^container label skein\.volumes has no effect/,
   )
 })
 

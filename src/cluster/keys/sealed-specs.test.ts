@@ -23,7 +23,7 @@ import {
   taskDraft,
   transactionOf,
 } from '../../store/testing/fixtures.ts'
-import { bytesOf } from '../../store/testing/replica.ts'
+import { snapshotBytes } from '../../store/testing/replica.ts'
 import { CONTENT } from '../../store/tables/secrets.ts'
 import { versionOfSpec } from '../../store/specs/spec-version.ts'
 import type { Task } from '../../store/tables/tasks.ts'
@@ -152,7 +152,7 @@ class TestCluster {
   }
 
   async isInSnapshot(text: string): Promise<boolean> {
-    return Buffer.from(await bytesOf(this.machine)).includes(text)
+    return Buffer.from(await snapshotBytes(this.machine)).includes(text)
   }
 }
 

@@ -21,11 +21,15 @@ import type { Random } from '../../base/random.ts'
 import { sealForNode } from '../../identity/node-encryption.ts'
 import { newDataKey, unseal, seal } from '../../identity/sealing.ts'
 import { features } from '../../store/features.ts'
-import { FORMERLY_CLEAR, PARTS, isClear } from '../../store/specs/sealed-parts.ts'
-import type { Part, Plain } from '../../store/specs/sealed-parts.ts'
+import {
+  FORMERLY_CLEAR_PARTS,
+  SEALED_PARTS,
+  isInClearText,
+} from '../../store/specs/sealed-parts.ts'
+import type { SealedPart, Plaintext } from '../../store/specs/sealed-parts.ts'
 import type { ContainerSpec, ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
 import type { SealedKey } from '../../store/tables/keys.ts'
-import { noDataKey } from '../../store/tables/manager-keys.ts'
+import { noDataKeyError } from '../../store/tables/manager-keys.ts'
 import { CONTENT } from '../../store/tables/secrets.ts'
 import type { Secret } from '../../store/tables/secrets.ts'
 import type { Service } from '../../store/tables/services.ts'
@@ -123,7 +127,7 @@ export class SealedSpecs {
   }
 
   #decryptTemplate(template: TaskSpec): TaskSpec {
-    const parts = PARTS.filter(({ sealed }) => template.ContainerSpec[sealed] !== undefined)
+    const parts = SEALED_PARTS.filter(({ sealed }) => template.ContainerSpec[sealed] !== undefined)
     if (parts.length === 0) return template
     const existing = this.#decrypted.get(template)
     if (existing !== undefined) return existing
@@ -142,7 +146,7 @@ export class SealedSpecs {
   }
 
   /** Returns undefined if this node may not read the value. */
-  #decrypt(part: Part, sealed: string): Plain | undefined {
+  #decrypt(part: SealedPart, sealed: string): Plaintext | undefined {
     const key = this.#findKey(keyIdOf(sealed))
     return key === undefined ? undefined : decryptPart(part, sealed, key)
   }
@@ -164,7 +168,7 @@ export class SealedSpecs {
     })
     const added: Action[] = []
     let { ContainerSpec } = draft.spec.TaskTemplate
-    for (const part of PARTS) {
+    for (const part of SEALED_PARTS) {
       const existing = before.flatMap((container) => container[part.sealed] ?? [])
       const { box, key } = this.#sealPart(part, ContainerSpec, existing)
       ContainerSpec = withCiphertext(part, ContainerSpec, box)
@@ -190,7 +194,7 @@ export class SealedSpecs {
    * ciphertexts that the service already has.
    */
   #sealPart(
-    part: Part,
+    part: SealedPart,
     container: ContainerSpec,
     existing: readonly string[],
   ): { readonly box?: string | undefined; readonly key?: NewKey } {
@@ -200,7 +204,7 @@ export class SealedSpecs {
       const { store, keys } = this.#components
       // Without the key, this node read the spec without that part and would now erase it.
       const mayErase = supplied === undefined && existing.length > 0
-      if (mayErase && keys.dataKey(store) === undefined) throw noDataKey()
+      if (mayErase && keys.dataKey(store) === undefined) throw noDataKeyError()
       // Only the control plane passes in a service that still has its stored ciphertext.
       return { box: existing.find((box) => box === supplied) }
     }
@@ -223,8 +227,8 @@ export class SealedSpecs {
     const templates = [...templatesByLocation.values()].filter(
       (candidate) => candidate !== undefined,
     )
-    const part = FORMERLY_CLEAR.find((candidate) =>
-      templates.some((template) => isClear(candidate, template.ContainerSpec)),
+    const part = FORMERLY_CLEAR_PARTS.find((candidate) =>
+      templates.some((template) => isInClearText(candidate, template.ContainerSpec)),
     )
     if (part === undefined) return []
     const boxes: { readonly place: string; readonly box: string }[] = []
@@ -258,13 +262,16 @@ export class SealedSpecs {
     return { type: 'update', table: 'keys', object, version: row.meta.version }
   }
 
-  #sealWithNewKey(part: Part, secret: Plain): { readonly key: NewKey; readonly box: string } {
+  #sealWithNewKey(
+    part: SealedPart,
+    secret: Plaintext,
+  ): { readonly key: NewKey; readonly box: string } {
     const key = this.#newKey()
     return { key, box: this.#seal(part, key, secret) }
   }
 
   /** Encrypts `secret` with a new key. */
-  #seal({ purpose }: Part, { id, key }: NewKey, secret: Plain): string {
+  #seal({ purpose }: SealedPart, { id, key }: NewKey, secret: Plaintext): string {
     // Compression offsets the 33% overhead of base64, so a spec that fitted in a log entry still
     // fits.
     const plain = deflateRawSync(JSON.stringify(secret))
@@ -286,7 +293,7 @@ export class SealedSpecs {
   /** Adds the missing keys to a task that is assigned to a node. */
   #withKeys(task: Draft<Task>): Draft<Task> {
     if (task.nodeId === '') return task
-    const grants = PARTS.flatMap(({ sealed, taskKey }) => {
+    const grants = SEALED_PARTS.flatMap(({ sealed, taskKey }) => {
       const box = task.spec.ContainerSpec[sealed]
       if (box === undefined || task[taskKey] !== undefined) return []
       const grant = this.#grant(keyIdOf(box), task.nodeId)
@@ -331,13 +338,13 @@ export class SealedSpecs {
   }
 }
 
-function isEmpty(secret: Plain): boolean {
+function isEmpty(secret: Plaintext): boolean {
   return secret.length === 0
 }
 
 /** Replaces a part with its ciphertext. Without a ciphertext, the clear text is kept. */
 function withCiphertext(
-  part: Part,
+  part: SealedPart,
   container: ContainerSpec,
   box: string | undefined,
 ): ContainerSpec {
@@ -355,5 +362,5 @@ export function templatesOf({ spec, previousSpec }: Service): readonly TaskSpec[
 
 /** Returns the IDs of the keys that decrypt a template's sealed parts. */
 export function keyIdsOf({ ContainerSpec: container }: TaskSpec): readonly string[] {
-  return PARTS.flatMap(({ sealed }) => container[sealed] ?? []).map(keyIdOf)
+  return SEALED_PARTS.flatMap(({ sealed }) => container[sealed] ?? []).map(keyIdOf)
 }

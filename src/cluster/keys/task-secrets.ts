@@ -11,7 +11,7 @@ import {
   REGISTRY_CREDENTIALS,
   VOLUME_OPTIONS,
 } from '../../store/specs/sealed-parts.ts'
-import type { Part, Plain } from '../../store/specs/sealed-parts.ts'
+import type { SealedPart, Plaintext } from '../../store/specs/sealed-parts.ts'
 import type { MountSpec } from '../../store/specs/spec.ts'
 import type { Secret } from '../../store/tables/secrets.ts'
 import type { Task } from '../../store/tables/tasks.ts'
@@ -98,8 +98,8 @@ export function keyIdOf(sealed: string): string {
 }
 
 /** Decrypts a part that `sealed-specs.ts` sealed. @throws STORAGE_CORRUPT */
-export function decryptPart({ purpose }: Part, sealed: string, key: Uint8Array): Plain {
+export function decryptPart({ purpose }: SealedPart, sealed: string, key: Uint8Array): Plaintext {
   const ciphertext = new Uint8Array(Buffer.from(sealed.slice(IDENTIFIER_DIGITS + 1), 'base64'))
   const plain = inflateRawSync(unseal(key, purpose, ciphertext))
-  return JSON.parse(plain.toString('utf8')) as Plain
+  return JSON.parse(plain.toString('utf8')) as Plaintext
 }

@@ -6,7 +6,7 @@ import test from 'ava'
 import * as fc from 'fast-check'
 import { defined } from '../../base/assert.ts'
 import { FORMAT_NEWEST as NEW, formatOf, releaseOf } from '../../store/format.ts'
-import { bytesOf, create } from '../../store/testing/replica.ts'
+import { snapshotBytes, create } from '../../store/testing/replica.ts'
 import { MixedSwarm, makeLeader, type MixedNode } from '../testing/mixed-swarm.ts'
 
 function formatsOf(swarm: MixedSwarm): readonly number[] {
@@ -17,7 +17,7 @@ test('a mixed swarm keeps its format until every node can read a newer one', asy
   const swarm = await MixedSwarm.start(3, 1, [1, NEW, 1, NEW])
   await swarm.write(create.service('a', 'a'))
   await swarm.clock.advance(10_000)
-  const replicas = await Promise.all(swarm.nodes.map(({ machine }) => bytesOf(machine)))
+  const replicas = await Promise.all(swarm.nodes.map(({ machine }) => snapshotBytes(machine)))
   for (const bytes of replicas) t.deepEqual(bytes, replicas[0])
   for (const id of ['n1', 'n3']) {
     t.deepEqual(formatsOf(swarm), [1, 1, 1, 1])
@@ -170,7 +170,7 @@ test('during any upgrade, old nodes never receive a newer format and all replica
       }
       await swarm.until(() => swarm.nodes.every(hasLastWrite), 'the last write to reach every node')
       const [reference, ...others] = await Promise.all(
-        swarm.nodes.map(({ machine }) => bytesOf(machine)),
+        swarm.nodes.map(({ machine }) => snapshotBytes(machine)),
       )
       for (const other of others) t.deepEqual(other, reference)
       t.deepEqual(await swarm.stopAll(), [])

@@ -3,7 +3,7 @@
  * transaction. When none are left, it records the index in the cluster object, which tells every
  * node to erase its older history (`clear-text.ts`). The leader runs it from `keys/resealing.ts`.
  */
-import { FORMERLY_CLEAR, isClear } from '../../store/specs/sealed-parts.ts'
+import { FORMERLY_CLEAR_PARTS, isInClearText } from '../../store/specs/sealed-parts.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'
 import type { Cluster } from '../../store/tables/cluster.ts'
 import type { Service } from '../../store/tables/services.ts'
@@ -44,5 +44,5 @@ function hasClearText(store: StoreView, service: Service): boolean {
 }
 
 function hasClearPart({ ContainerSpec: container }: TaskSpec): boolean {
-  return FORMERLY_CLEAR.some((part) => isClear(part, container))
+  return FORMERLY_CLEAR_PARTS.some((part) => isInClearText(part, container))
 }

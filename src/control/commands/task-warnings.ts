@@ -2,7 +2,7 @@
 import { requiredRelease } from '../../store/features.ts'
 import type { Features, Feature } from '../../store/features.ts'
 import { maxLogBytes } from '../../store/specs/log-driver.ts'
-import { WINDOW_ATTEMPTS_MAX, firstRestarts } from '../../store/specs/restart-policy.ts'
+import { WINDOW_ATTEMPTS_MAX, initialRestarts } from '../../store/specs/restart-policy.ts'
 import { labelWarnings } from '../../store/specs/service-labels.ts'
 import type { ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
 import { pinWarnings } from '../volumes/volume-notices.ts'
@@ -67,7 +67,7 @@ function when(condition: boolean, text: string): readonly string[] {
 
 function windowWarning(policy: TaskSpec['RestartPolicy'], available: Features): readonly string[] {
   const { MaxAttempts: attempts = 0, Window: window = 0 } = policy ?? {}
-  if (attempts === 0 || window === 0 || firstRestarts(policy, available) !== undefined) return []
+  if (attempts === 0 || window === 0 || initialRestarts(policy, available) !== undefined) return []
   const reason = available.restartWindow
     ? `with more than ${WINDOW_ATTEMPTS_MAX} attempts`
     : untilUpgraded('restartWindow')

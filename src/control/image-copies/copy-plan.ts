@@ -113,7 +113,7 @@ function chooseNodes(state: PlanningState, needed: NeededImage): readonly Node[]
   const missingManagers = MANAGERS_MIN - counted.filter(isManager).length
   const hasSource = nodes.some((node) => isUp(node) && holdings.get(node.id) === 'present')
   if ((missing <= 0 && missingManagers <= 0) || !hasSource) return []
-  const rejections = [...holdings.values()].filter((holding) => holding === 'refused').length
+  const rejections = [...holdings.values()].filter((holding) => holding === 'rejected').length
   if (rejections >= REJECTIONS_MAX) return []
   const candidates = nodes
     .filter(
@@ -161,7 +161,7 @@ function canReceive(
 function sortKey(node: Node, needed: NeededImage, holdings: ReadonlyMap<string, Holding>): string {
   const penalties = [
     !isManager(node) && !couldRun(node, needed),
-    holdings.get(node.id) === 'refused',
+    holdings.get(node.id) === 'rejected',
     holdings.get(node.id) !== 'former',
     !isManager(node),
   ]
@@ -175,7 +175,7 @@ function couldRun(node: Node, { templates }: NeededImage): boolean {
 
 function hasOrIsFetching(holdings: ReadonlyMap<string, Holding>, { id }: Node): boolean {
   const holding = holdings.get(id)
-  return holding === 'present' || holding === 'coming'
+  return holding === 'present' || holding === 'fetching'
 }
 
 function isUp({ status }: Node): boolean {

@@ -15,8 +15,8 @@ import { features } from '../../store/features.ts'
 import {
   isInterrupted,
   restartDelayNs,
-  successorOf,
-  wantsRestart,
+  buildSuccessor,
+  shouldRestart,
 } from '../../store/specs/restart-policy.ts'
 import type { Plan } from '../plan.ts'
 import type { Observations } from '../observations.ts'
@@ -62,7 +62,7 @@ function onLost(context: ServiceContext, slot: Slot, task: Task): void {
     return
   }
   const ended = isTerminal(task.status.state)
-  const isFinal = ended && !wantsRestart(task)
+  const isFinal = ended && !shouldRestart(task)
   // A global slot belongs to its node, so its task is never replaced elsewhere.
   if (isFinal || slot.nodeId !== '' || !isNewestLive(slot, task)) shutDown(context, task)
   else replace(context, slot, task, task.attempt + Number(ended && !isInterrupted(task)))
@@ -70,7 +70,7 @@ function onLost(context: ServiceContext, slot: Slot, task: Task): void {
 
 function onEnded(context: ServiceContext, slot: Slot, task: Task): void {
   const { plan, service, observations } = context
-  if (!wantsRestart(task)) {
+  if (!shouldRestart(task)) {
     shutDown(context, task)
     return
   }
@@ -113,7 +113,7 @@ function createSuccessor(
  */
 function restartOnNode(context: ServiceContext, task: Task): void {
   const { plan } = context
-  const successor = successorOf(
+  const successor = buildSuccessor(
     task,
     plan.status('assigned', 'restarted by the leader'),
     features(plan.store),

@@ -9,7 +9,11 @@ import type { Service } from '../../store/tables/services.ts'
 import { compareTaskStates, isTerminal } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { features } from '../../store/features.ts'
-import { firstRestarts, restartsWith, wantsRestart } from '../../store/specs/restart-policy.ts'
+import {
+  initialRestarts,
+  successorRestarts,
+  shouldRestart,
+} from '../../store/specs/restart-policy.ts'
 import type { StoreView } from '../../store/view.ts'
 import { isUnassigned, type Plan } from '../plan.ts'
 import { isJob, iterationOf } from './service-mode.ts'
@@ -73,7 +77,7 @@ export function shouldRun(task: Task): boolean {
 function isFinished(task: Task): boolean {
   const { state } = task.status
   const endedOnItsOwn = state === 'complete' || state === 'failed' || state === 'rejected'
-  return endedOnItsOwn && !wantsRestart(task)
+  return endedOnItsOwn && !shouldRestart(task)
 }
 
 /**
@@ -178,10 +182,10 @@ function restartCounters(
 ): Partial<Pick<Task, 'restarts' | 'interruptions'>> {
   if (attempt === 0 || predecessor === undefined) {
     const policy = service.spec.TaskTemplate.RestartPolicy
-    return withoutUndefined({ restarts: firstRestarts(policy, features(plan.store)) })
+    return withoutUndefined({ restarts: initialRestarts(policy, features(plan.store)) })
   }
   const { interruptions } = predecessor
   const isNew = attempt > predecessor.attempt
-  const restarts = isNew ? restartsWith(predecessor) : predecessor.restarts
+  const restarts = isNew ? successorRestarts(predecessor) : predecessor.restarts
   return withoutUndefined({ restarts, interruptions })
 }

@@ -15,7 +15,7 @@ import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { compareTaskStates, isTerminal } from '../../store/tables/tasks.ts'
 import type { Task, TaskState, TaskStatus } from '../../store/tables/tasks.ts'
-import { wantsRestart } from '../../store/specs/restart-policy.ts'
+import { shouldRestart } from '../../store/specs/restart-policy.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { StoreStateMachine } from '../../store/state-machine.ts'
 import type { Store } from '../../store/store.ts'
@@ -303,7 +303,7 @@ export class FakeSwarm implements Proposer {
 
   #maybeRestart(task: Task): void {
     if (this.withoutRestarts.has(task.nodeId) || task.status.state === 'rejected') return
-    if (!wantsRestart(task)) return
+    if (!shouldRestart(task)) return
     const successorStatus = { state: 'accepted', timestamp: '', message: 'restarted' } as const
     const { nodeId, status } = task
     this.#apply(

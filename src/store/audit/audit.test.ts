@@ -10,7 +10,7 @@ import {
   serviceSpec,
   taskDraft,
 } from '../testing/fixtures.ts'
-import { AT, Replica, bytesOf, chunked, create, assertRejected } from '../testing/replica.ts'
+import { AT, Replica, snapshotBytes, chunked, create, assertRejected } from '../testing/replica.ts'
 import type { Action, TransactionResult } from '../transactions/transaction.ts'
 
 const ANN = { user: 'ann', nodeId: 'n1', command: 'service update' }
@@ -131,10 +131,10 @@ test('the most recent events are kept and are included in snapshots', async (t) 
   t.is(events.length, AUDIT_EVENTS_MAX)
   t.is(events.at(-1)?.index, replica.store.index)
   const restored = new StoreStateMachine()
-  const bytes = await bytesOf(replica.machine)
+  const bytes = await snapshotBytes(replica.machine)
   await restored.restore(chunked(bytes, 10_000), replica.store.index)
   t.deepEqual(restored.store.audit(), events)
-  t.true(bytes.equals(await bytesOf(restored)))
+  t.true(bytes.equals(await snapshotBytes(restored)))
   t.log(`${JSON.stringify(events).length} characters`)
 })
 

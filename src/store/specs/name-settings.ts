@@ -48,7 +48,7 @@ function findProblems({ Hostname, Hosts, DNSConfig: dns }: ContainerSpec): strin
   return rules.flatMap(([setting, values, isValid, rule]) =>
     (values ?? [])
       .filter((value) => !isValid(value))
-      .map((value) => `${setting} ${JSON.stringify(value.slice(0, QUOTED_MAX))}: ${rule}`),
+      .map((value) => `${setting} ${JSON.stringify(value.slice(0, QUOTED_MAX))} ${rule}`),
   )
 }
 

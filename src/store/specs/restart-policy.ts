@@ -32,9 +32,9 @@ export function isInterrupted({ status }: Pick<Task, 'status'>): boolean {
  * Builds the task that replaces `task` on restart, with the same slot, node, spec and address. The
  * state machine creates it from a node's report, so every field is part of the log format.
  */
-export function successorOf(task: Task, status: TaskStatus, available: Features): Draft<Task> {
+export function buildSuccessor(task: Task, status: TaskStatus, available: Features): Draft<Task> {
   const { meta: _meta, ...inherited } = task
-  const restarts = restartsWith(task)
+  const restarts = successorRestarts(task)
   const isCounted = !available.interruptions || !isInterrupted(task)
   return {
     ...inherited,
@@ -55,7 +55,7 @@ export const WINDOW_ATTEMPTS_MAX = 100
 const TIMESTAMP_LENGTH_MAX = 35
 
 /** Returns `Task.restarts` for a slot's first task. It is only set if the policy has a window. */
-export function firstRestarts(
+export function initialRestarts(
   policy: RestartPolicy | undefined,
   available: Features,
 ): readonly string[] | undefined {
@@ -65,7 +65,7 @@ export function firstRestarts(
 }
 
 /** Returns `Task.restarts` for the successor of `task`, which has ended. */
-export function restartsWith(
+export function successorRestarts(
   task: Pick<Task, 'restarts' | 'status' | 'spec'>,
 ): readonly string[] | undefined {
   const { restarts, status, spec } = task
@@ -89,7 +89,7 @@ type EndedTask = Pick<
  * Whether the policy's condition and attempt limit allow a successor for the ended `task`. A job's
  * task is not restarted after it completes.
  */
-export function wantsRestart(task: EndedTask): boolean {
+export function shouldRestart(task: EndedTask): boolean {
   if (isInterrupted(task)) return true
   if (task.jobIteration !== undefined && task.status.state === 'complete') return false
   const policy = task.spec.RestartPolicy
@@ -99,8 +99,9 @@ export function wantsRestart(task: EndedTask): boolean {
 }
 
 /**
- * Without a window all attempts count, and with one only those within it. The times come from the
- * node that saw the tasks end, so a task may get a few extra attempts if that clock is changed.
+ * Without a restart window, every attempt counts; with one, only the attempts inside it count. The
+ * timestamps come from the node that saw the tasks end, so a task may get a few extra attempts if
+ * that node's clock changes.
  */
 function isOutOfAttempts(task: EndedTask): boolean {
   const { spec, status, attempt, interruptions = 0, restarts } = task

@@ -6,22 +6,22 @@ import { CREDENTIALS } from './spec.ts'
 import type { ContainerSpec, Labels, MountSpec } from './spec.ts'
 
 /** One sealed part of a container spec. */
-export interface Part {
+export interface SealedPart {
   /** The spec field that holds the ciphertext. */
   readonly sealed: 'SealedEnv' | 'SealedAccount' | 'SealedOptions'
   /** The task field that holds the key. */
   readonly taskKey: 'environmentKey' | 'accountKey' | 'optionsKey'
   readonly purpose: string
   /** Returns undefined or an empty value if the container does not have this part. */
-  readonly read: (container: ContainerSpec) => Plain | undefined
+  readonly read: (container: ContainerSpec) => Plaintext | undefined
   readonly without: (container: ContainerSpec) => ContainerSpec
-  readonly with: (container: ContainerSpec, plain: Plain) => ContainerSpec
+  readonly with: (container: ContainerSpec, plain: Plaintext) => ContainerSpec
 }
 
 /** A part in clear text. */
-export type Plain = readonly (string | Labels)[] | string
+export type Plaintext = readonly (string | Labels)[] | string
 
-export const ENVIRONMENT: Part = {
+export const ENVIRONMENT: SealedPart = {
   sealed: 'SealedEnv',
   taskKey: 'environmentKey',
   purpose: 'skein environment',
@@ -30,7 +30,7 @@ export const ENVIRONMENT: Part = {
   with: (container, plain) => ({ ...container, Env: plain as readonly string[] }),
 }
 
-export const REGISTRY_CREDENTIALS: Part = {
+export const REGISTRY_CREDENTIALS: SealedPart = {
   sealed: 'SealedAccount',
   taskKey: 'accountKey',
   purpose: 'skein registry account',
@@ -40,7 +40,7 @@ export const REGISTRY_CREDENTIALS: Part = {
 }
 
 /** The volume options of each mount, in order. A sealed spec keeps empty objects in their place. */
-export const VOLUME_OPTIONS: Part = {
+export const VOLUME_OPTIONS: SealedPart = {
   sealed: 'SealedOptions',
   taskKey: 'optionsKey',
   purpose: 'skein volume options',
@@ -53,7 +53,11 @@ export const VOLUME_OPTIONS: Part = {
     withOptions(container, (index) => (plain as readonly Labels[])[index] ?? {}),
 }
 
-export const PARTS: readonly Part[] = [ENVIRONMENT, REGISTRY_CREDENTIALS, VOLUME_OPTIONS]
+export const SEALED_PARTS: readonly SealedPart[] = [
+  ENVIRONMENT,
+  REGISTRY_CREDENTIALS,
+  VOLUME_OPTIONS,
+]
 
 function optionsOf({ VolumeOptions }: MountSpec): Labels {
   return VolumeOptions?.DriverConfig?.Options ?? {}
@@ -75,10 +79,10 @@ function withOptions(
 }
 
 /** The parts that were stored in clear text before `sealedSpecs`. */
-export const FORMERLY_CLEAR: readonly Part[] = [ENVIRONMENT, VOLUME_OPTIONS]
+export const FORMERLY_CLEAR_PARTS: readonly SealedPart[] = [ENVIRONMENT, VOLUME_OPTIONS]
 
 /** Whether the container has this part in clear text. */
-export function isClear(part: Part, container: ContainerSpec): boolean {
+export function isInClearText(part: SealedPart, container: ContainerSpec): boolean {
   // Go clients send null for an empty list.
   return (part.read(container) ?? []).length > 0
 }

@@ -88,19 +88,21 @@ export function formatForLabels(labels: Labels = {}, before: Labels = {}): numbe
 
 /** Warnings about `skein.*` labels that are unknown, or are set on the containers by mistake. */
 export function labelWarnings(spec: ServiceSpec): readonly string[] {
-  const own = spec.Labels ?? {}
-  const known = [...SERVICE_LABELS.keys()].join(', ')
-  const unknown = Object.keys(own).filter((label) => {
+  const serviceLabels = spec.Labels ?? {}
+  const supported = [...SERVICE_LABELS.keys()].join(', ')
+  const unknown = Object.keys(serviceLabels).filter((label) => {
     return label.startsWith('skein.') && !SERVICE_LABELS.has(label)
   })
   const misplaced = Object.keys(spec.TaskTemplate.ContainerSpec.Labels ?? {}).filter((label) => {
-    return SERVICE_LABELS.has(label) && own[label] === undefined
+    return SERVICE_LABELS.has(label) && serviceLabels[label] === undefined
   })
   return [
-    ...unknown.map((label) => `label ${label}: is unknown and has no effect; Skein knows ${known}`),
+    ...unknown.map(
+      (label) => `label ${label} is unknown and has no effect; supported labels: ${supported}`,
+    ),
     ...misplaced.map(
       (label) =>
-        `container label ${label}: has no effect; set it on the service (--label, or deploy.labels in a stack file)`,
+        `container label ${label} has no effect; set it on the service (--label, or deploy.labels in a stack file)`,
     ),
   ]
 }

@@ -10,7 +10,8 @@
  */
 
 /**
- * Free text by key. Skein features that have no Docker field are configured with `skein.*` labels.
+ * Free-form key-value pairs. Skein features that have no Docker field are configured with `skein.*`
+ * labels.
  */
 export type Labels = Readonly<Record<string, string>>
 

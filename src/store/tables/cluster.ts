@@ -64,10 +64,10 @@ export const cluster: TableDefinition<Cluster, never> = {
     subnetSize: natural,
     clearUntil: maybe(natural),
   }),
-  complete: completed,
+  complete: completeCluster,
 }
 
-function completed(object: Cluster, before: Cluster | undefined): Cluster {
+function completeCluster(object: Cluster, before: Cluster | undefined): Cluster {
   const next = withFormat(object, before)
   return withSpecVersion(next, before, next.format ?? FORMAT_FIRST)
 }

@@ -58,7 +58,7 @@ function isNewer(record: ImageName, other: ImageName): boolean {
 }
 
 /** The error for exceeding {@link IMAGE_NAMES_MAX}. */
-export function tooManyNames(): SwarmError {
+export function tooManyNamesError(): SwarmError {
   return new SwarmError(
     'RESOURCE_EXHAUSTED',
     `image names: managers have ${IMAGE_NAMES_MAX} of them, and no more are possible; ` +
@@ -75,5 +75,5 @@ function assertCapacity({ written, stored, allStored }: TableWrites<ImageName>):
     ([id, record]) => record === undefined && stored(id) !== undefined,
   )
   const growth = created.length - removed.length
-  if (growth > 0 && allStored().length + growth > IMAGE_NAMES_MAX) throw tooManyNames()
+  if (growth > 0 && allStored().length + growth > IMAGE_NAMES_MAX) throw tooManyNamesError()
 }

@@ -22,7 +22,7 @@ export const managerKeys: TableDefinition<ManagerKey, never> = {
 }
 
 /** The error for a manager that has not received its key yet. */
-export function noDataKey(): SwarmError {
+export function noDataKeyError(): SwarmError {
   return new SwarmError(
     'UNAVAILABLE',
     "this node was promoted but has not received the swarm's data key from the leader yet, so it " +

@@ -68,7 +68,7 @@ export const networkAttachments = maybe(
 )
 
 export const networks: TableDefinition<Network, 'name'> = {
-  // Names cannot contain spaces, so the key of a removed network never collides with one.
+  // Names cannot contain spaces, so the key of a removed network never collides with a name.
   indexes: { name: ({ id, spec, isRemoved }) => (isRemoved === true ? ` ${id}` : spec.Name) },
   unique: {
     index: 'name',

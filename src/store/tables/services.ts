@@ -123,11 +123,14 @@ export const services: TableDefinition<Service, 'name'> = {
     awaitedVolumes: maybe(listOf(fields({ slot: natural, hostname: text, volumes: listOf(text) }))),
     updateStatus: maybe(fields({ state: text, startedAt: text, message: text })),
   }),
-  complete: versioned,
+  complete: completeService,
 }
 
-/** Sets the service's spec version and previous spec. A new spec ends the old update. */
-function versioned(service: Service, before: Service | undefined): Service {
+/**
+ * Sets the service's spec version and previous spec. A new spec clears the previous update's
+ * status.
+ */
+function completeService(service: Service, before: Service | undefined): Service {
   const rest = without(service, ['previousSpec', 'previousSpecVersion', 'updateStatus'])
   const { updateStatus, meta } = service
   if (before === undefined) return { ...rest, specVersion: meta.version }

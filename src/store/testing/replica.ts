@@ -60,7 +60,7 @@ export function observe(id: string, nodeId: string, reported: TaskStatus): Actio
 }
 
 /** Returns the machine's snapshot as one buffer. */
-export async function bytesOf(machine: StoreStateMachine): Promise<Buffer> {
+export async function snapshotBytes(machine: StoreStateMachine): Promise<Buffer> {
   return collect(machine.snapshot())
 }
 

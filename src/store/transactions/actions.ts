@@ -10,7 +10,7 @@ import { assertNotAttached, attachContainer, detachNode } from './attach-contain
 import { featuresAt } from '../features.ts'
 import { FORMAT_FIRST } from '../format.ts'
 import { sealClearText } from './seal-clear-text.ts'
-import { successorOf, successorTaskId } from '../specs/restart-policy.ts'
+import { buildSuccessor, successorTaskId } from '../specs/restart-policy.ts'
 import type { Staging } from './staging.ts'
 import type {
   Action,
@@ -145,7 +145,7 @@ function restartTask(staging: Staging, action: RestartTaskAction): void {
   const { format } = staging.stamp
   staging.create(
     'tasks',
-    successorOf({ ...task, status }, action.successorStatus, featuresAt(format)),
+    buildSuccessor({ ...task, status }, action.successorStatus, featuresAt(format)),
   )
 }
 

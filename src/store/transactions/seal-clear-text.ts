@@ -1,7 +1,7 @@
 /** Implements the `seal` action; see `SealAction` in `transaction.ts`. */
 import { isDeepStrictEqual } from 'node:util'
-import { FORMERLY_CLEAR } from '../specs/sealed-parts.ts'
-import type { Part, Plain } from '../specs/sealed-parts.ts'
+import { FORMERLY_CLEAR_PARTS } from '../specs/sealed-parts.ts'
+import type { SealedPart, Plaintext } from '../specs/sealed-parts.ts'
 import type { Staging } from './staging.ts'
 import type { TaskSpec } from '../specs/spec.ts'
 import type { Service } from '../tables/services.ts'
@@ -10,13 +10,13 @@ import type { SealAction } from './transaction.ts'
 
 /** A part in clear text, and its ciphertext. */
 interface SealedValue {
-  readonly plain: Plain
+  readonly plain: Plaintext
   readonly box: string
 }
 
 /** @throws NOT_FOUND, OUT_OF_SEQUENCE */
 export function sealClearText(staging: Staging, action: SealAction): void {
-  const part = FORMERLY_CLEAR.find(({ sealed }) => sealed === action.part)
+  const part = FORMERLY_CLEAR_PARTS.find(({ sealed }) => sealed === action.part)
   if (part === undefined) return
   const service = staging.expect('services', action.service, action.version)
   const tasks = staging.stored('tasks', 'serviceId', service.id)
@@ -47,7 +47,11 @@ function templateAt(place: string, service: Service, tasks: readonly Task[]): Ta
 }
 
 /** Returns the template unchanged if there is no ciphertext for its value. */
-function sealedTemplate(part: Part, template: TaskSpec, boxes: readonly SealedValue[]): TaskSpec {
+function sealedTemplate(
+  part: SealedPart,
+  template: TaskSpec,
+  boxes: readonly SealedValue[],
+): TaskSpec {
   const plain = part.read(template.ContainerSpec)
   const found = boxes.find((item) => isDeepStrictEqual(item.plain, plain))
   if (found === undefined) return template

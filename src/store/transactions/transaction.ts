@@ -11,7 +11,7 @@
 import type { ErrorCode } from '../../base/errors.ts'
 import type { Requester } from '../../identity/requester.ts'
 import type { Origin } from '../audit/audit-event.ts'
-import type { Part } from '../specs/sealed-parts.ts'
+import type { SealedPart } from '../specs/sealed-parts.ts'
 import type { ConfigReference } from '../specs/spec.ts'
 import type { TableName, Tables } from '../tables.ts'
 import type { ContainerEndpoint } from '../tables/attachments.ts'
@@ -153,7 +153,7 @@ export interface SealAction {
   readonly service: string
   readonly version: number
   /** The part to seal (`sealed-parts.ts`). */
-  readonly part: Part['sealed']
+  readonly part: SealedPart['sealed']
   /** The location and ciphertext of each distinct value. All its occurrences are replaced. */
   readonly boxes: readonly {
     /** `spec`, `previousSpec` or a task ID. */

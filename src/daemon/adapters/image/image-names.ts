@@ -22,7 +22,7 @@ import {
   IMAGE_NAMES_MAX,
   imageNameId,
   newestImage,
-  tooManyNames,
+  tooManyNamesError,
 } from '../../../store/tables/image-names.ts'
 import type { ImageName } from '../../../store/tables/image-names.ts'
 import { TRANSACTION_ACTIONS_MAX, onBehalf } from '../../../store/transactions/transaction.ts'
@@ -111,7 +111,7 @@ export class SwarmImageNames implements SwarmNames {
     if (published === undefined) return
     const newNames = [...names].filter((name) => !published.has(name))
     const total = this.#member?.store.list('imageNames').length ?? 0
-    if (newNames.length > 0 && total + newNames.length > IMAGE_NAMES_MAX) throw tooManyNames()
+    if (newNames.length > 0 && total + newNames.length > IMAGE_NAMES_MAX) throw tooManyNamesError()
   }
 
   async publish(requester?: Requester): Promise<boolean> {
