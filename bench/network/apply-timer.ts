@@ -69,8 +69,8 @@ export class ApplyTimer {
     this.#running += 1
     try {
       const result = await work()
-      const faults = Array.isArray(result) ? result : (result as { faults: unknown[] }).faults
-      if (faults.length > 0) this.#failures = faults
+      const problems = Array.isArray(result) ? result : (result as { problems: unknown[] }).problems
+      if (problems.length > 0) this.#failures = problems
       return result
     } finally {
       this.#running -= 1

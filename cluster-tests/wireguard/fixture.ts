@@ -65,9 +65,9 @@ export class WireguardFixture {
     return this.#applyQueue.run(async () => {
       const paths = defined(this.#paths.get(node.id), 'a node that was started')
       const desired = { ...this.overlay.desired(node), wireguard: paths.peers }
-      const { faults } = await node.plane.apply(desired)
+      const { problems } = await node.plane.apply(desired)
       await paths.follow(desired, node.plane.tunnels)
-      return faults
+      return problems
     })
   }
 

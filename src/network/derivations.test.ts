@@ -124,7 +124,7 @@ class BalancerState {
     const [frontends, placements] = [this.#frontends, this.#placements]
     return {
       servers: this.#servers,
-      frontends: [frontends.placements, frontends.ipv6, new Set(frontends.faults())],
+      frontends: [frontends.placements, frontends.ipv6, new Set(frontends.problems())],
       services: new Map([...placements.texts()].map((text) => [text, placements.service(text)])),
       marks: new Map([...placements.marks()].map((mark) => [mark, placements.owner(mark)?.marks])),
       failures: new Set(placements.failures()),

@@ -34,8 +34,8 @@ export function droppedFlows(before: Placement, after: Placement | undefined): D
     const target = { ...key, address: canonicalAddress(key.address) }
     const isKept = after?.service.destinations.has(text) === true
     // For a removed backend, only UDP flows need flushing; see above.
-    if (!isKept && carriesUdp(frontend)) dropped.push({ frontend, target, why: 'draining' })
-    if (lost.has(text) && !lostBefore.has(text)) dropped.push({ frontend, target, why: 'lost' })
+    if (!isKept && carriesUdp(frontend)) dropped.push({ frontend, target, reason: 'draining' })
+    if (lost.has(text) && !lostBefore.has(text)) dropped.push({ frontend, target, reason: 'lost' })
   }
   return dropped
 }

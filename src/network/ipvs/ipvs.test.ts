@@ -156,7 +156,7 @@ test('UDP flows to a removed backend are flushed, and TCP connections are left a
   t.deepEqual((await update(set(1, 2))).dropped, [])
   const frontend = { kind: 'port', family: 'ipv4', protocol: 'udp', port: 80 } as const
   const target = { address: '10.32.0.1', port: 8_080 }
-  t.deepEqual((await update(set(2))).dropped, [{ frontend, target, why: 'draining' }])
+  t.deepEqual((await update(set(2))).dropped, [{ frontend, target, reason: 'draining' }])
   const { dropped } = await desired.change({ set: [], removed: ['s/tcp', 's/udp'] })
   t.deepEqual(
     dropped.map((healthy) => healthy.target.address),
@@ -175,7 +175,8 @@ test('connections to a lost backend are flushed once, and those to a draining on
   ]
   const reasons = async (servers: VirtualServer[]): Promise<string[]> =>
     (await update(servers)).dropped.map(
-      ({ frontend, target, why }) => `${frontend.kind} ${target.address}:${target.port} ${why}`,
+      ({ frontend, target, reason }) =>
+        `${frontend.kind} ${target.address}:${target.port} ${reason}`,
     )
   t.deepEqual(await reasons(set(healthy, other)), [])
   t.deepEqual(await reasons(set(healthy, { ...other, weight: 0 })), [])
@@ -201,7 +202,7 @@ test('flows are flushed using the kernel’s canonical address format', async (t
   await update(set(healthy, other))
   const { dropped } = await update(set(healthy, { ...other, weight: 0, lost: true }))
   const frontend = { kind: 'vip', address: 'fd12::a60:2' } as const
-  t.deepEqual(dropped, [{ frontend, target: { address: 'fd12::a20:2', port: 0 }, why: 'lost' }])
+  t.deepEqual(dropped, [{ frontend, target: { address: 'fd12::a20:2', port: 0 }, reason: 'lost' }])
 })
 
 test('a draining backend on a UDP port is omitted while another backend is serving', (t) => {

@@ -100,7 +100,7 @@ export class LocalLinks implements AsyncDisposable {
   /** Creates or updates a bridge. @throws NetlinkError, FAILED_PRECONDITION if it is not ours */
   async ensureBridge({ name, cidr, mtu }: DesiredBridge): Promise<void> {
     if (await this.#isForeign(name)) {
-      const message = `device "${name}" already exists and was not created by Skein; choose another name`
+      const message = `device "${name}" exists and was not created by Skein; choose another name`
       throw new SwarmError('FAILED_PRECONDITION', message)
     }
     const { link } = await ensureDevice(this.#socket, {
@@ -131,8 +131,8 @@ export class LocalLinks implements AsyncDisposable {
 
   /** Routes these subnets to the bridge ahead of any VPN's routing rules. @throws UNAVAILABLE */
   async routeFirst(bridge: string, subnets: readonly string[]): Promise<void> {
-    const { faults } = await ensureSubnetRules(this.#socket, bridge, subnets)
-    if (faults.length > 0) throw new SwarmError('UNAVAILABLE', faults.join('; '))
+    const { problems } = await ensureSubnetRules(this.#socket, bridge, subnets)
+    if (problems.length > 0) throw new SwarmError('UNAVAILABLE', problems.join('; '))
   }
 
   /** Returns the path of a container's namespace, whether or not it exists. */

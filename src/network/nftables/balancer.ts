@@ -170,9 +170,9 @@ export class NftablesBalancer implements LoadBalancer {
   async #change(change: ServerChange): Promise<readonly BalancerFailure[]> {
     for (const key of await this.#desired.change(change)) this.#dirty.add(key)
     this.#hasDesired = true
-    const faults = await this.#ensureIpv6()
+    const problems = await this.#ensureIpv6()
     await this.#reconcile()
-    return [...this.#desired.faults(), ...faults]
+    return [...this.#desired.problems(), ...problems]
   }
 
   /**

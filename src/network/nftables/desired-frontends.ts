@@ -24,7 +24,7 @@ export class DesiredFrontends {
   /** Maps each IPv6 frontend to its server's ID. */
   readonly #ipv6 = new Map<string, string>()
   /** Error messages by server ID. */
-  readonly #faults = new Map<string, readonly string[]>()
+  readonly #problems = new Map<string, readonly string[]>()
 
   constructor(slices: TimeSlices, { hasSctp }: { readonly hasSctp: () => boolean }) {
     this.#slices = slices
@@ -46,8 +46,8 @@ export class DesiredFrontends {
     return this.#ipv6
   }
 
-  faults(): BalancerFailure[] {
-    return [...this.#faults].flatMap(([id, messages]) =>
+  problems(): BalancerFailure[] {
+    return [...this.#problems].flatMap(([id, messages]) =>
       messages.map((message) => ({ id, message })),
     )
   }
@@ -74,14 +74,14 @@ export class DesiredFrontends {
       return []
     }
     this.#compiled.delete(id)
-    this.#faults.delete(id)
+    this.#problems.delete(id)
     if (before !== undefined) this.#release(before.owner, id)
     if (server === undefined) return frontendKeys(before)
     const compiled = this.#isUnsupportedSctp(server)
       ? unsupportedSctp(server)
       : compileServer(server)
     this.#compiled.set(id, compiled)
-    if (compiled.placement === undefined) this.#setFaults(id, compiled)
+    if (compiled.placement === undefined) this.#setProblems(id, compiled)
     else this.#claim(compiled.owner, id)
     return [...new Set([...frontendKeys(before), ...frontendKeys(compiled)])]
   }
@@ -102,17 +102,17 @@ export class DesiredFrontends {
       if (id === first) {
         this.#placements.set(frontendKey, compiled.placement)
         if (frontendFamily(compiled.placement.frontend) === 'ipv6') this.#ipv6.set(frontendKey, id)
-        this.#setFaults(id, compiled)
+        this.#setProblems(id, compiled)
       } else {
-        this.#setFaults(id, compiled, `${frontendKey}: already in use by ${first}`)
+        this.#setProblems(id, compiled, `${frontendKey}: already in use by ${first}`)
       }
     }
   }
 
-  #setFaults(id: string, { fault }: CompiledServer, conflict?: string): void {
-    const messages = [fault, conflict].filter((message) => message !== undefined)
-    if (messages.length === 0) this.#faults.delete(id)
-    else this.#faults.set(id, messages)
+  #setProblems(id: string, { problem }: CompiledServer, conflict?: string): void {
+    const messages = [problem, conflict].filter((message) => message !== undefined)
+    if (messages.length === 0) this.#problems.delete(id)
+    else this.#problems.set(id, messages)
   }
 
   #claim(frontendKey: string, id: string): void {
@@ -134,6 +134,6 @@ function frontendKeys(compiled: CompiledServer | undefined): string[] {
 
 function unsupportedSctp(server: VirtualServer): CompiledServer {
   const reason = 'this kernel does not track SCTP (CONFIG_NF_CT_PROTO_SCTP)'
-  const fault = `port ${server.port}/sctp: ${reason}`
-  return { server, owner: '', placement: undefined, fault }
+  const problem = `port ${server.port}/sctp: ${reason}`
+  return { server, owner: '', placement: undefined, problem }
 }

@@ -23,14 +23,14 @@ export type Element =
     }
 
 /**
- * A target that was removed from a frontend or accepts no new connections. `why` selects the
+ * A target that was removed from a frontend or accepts no new connections. `reason` selects the
  * connections to flush: all of them for `removed`, UDP flows for `draining`, and UDP flows plus
  * unanswered connections for `lost`.
  */
 export interface DroppedTarget {
   readonly frontend: Frontend
   readonly target: Target
-  readonly why: 'gone' | 'draining' | 'lost'
+  readonly reason: 'removed' | 'draining' | 'lost'
 }
 
 /** The changes to one frontend. An element whose value changes appears in both lists. */
@@ -70,8 +70,8 @@ export function stillDropped(
   const slots = [...(desired?.slots ?? [])].filter(([, target]) => targetText(target) === text)
   if (slots.some(([slot]) => slot < DRAINING_SLOTS)) return undefined
   if (slots.length === 0) return dropped
-  if (dropped.why === 'gone') return undefined
-  return desired?.lost.has(text) === true ? dropped : { ...dropped, why: 'draining' }
+  if (dropped.reason === 'removed') return undefined
+  return desired?.lost.has(text) === true ? dropped : { ...dropped, reason: 'draining' }
 }
 
 // Yields the elements of `placement` that are missing from `other` or have a different value there.
@@ -104,8 +104,8 @@ function findDropped(before: Placement, after: Placement | undefined): DroppedTa
   }
   const dropped = new Map<string, DroppedTarget>()
   for (const [slot, target] of before.slots) {
-    const why = flushReason({ slot, text: targetText(target) }, context)
-    if (why !== undefined) dropped.set(targetText(target), { frontend, target, why })
+    const reason = flushReason({ slot, text: targetText(target) }, context)
+    if (reason !== undefined) dropped.set(targetText(target), { frontend, target, reason })
   }
   return [...dropped.values()]
 }
@@ -120,10 +120,10 @@ function flushReason(
     readonly serving: ReadonlySet<string>
     readonly lost: ReadonlySet<string>
   },
-): DroppedTarget['why'] | undefined {
+): DroppedTarget['reason'] | undefined {
   const { before, wasServed, kept, serving, lost } = context
   if (serving.has(text)) return undefined
-  if (!kept.has(text)) return 'gone'
+  if (!kept.has(text)) return 'removed'
   // There is no other backend for the connections to move to.
   if (serving.size === 0) return undefined
   if (lost.has(text) && !(before.lost.has(text) && wasServed)) return 'lost'

@@ -82,9 +82,9 @@ async function unwantedConnections(
 }
 
 /** Whether a connection arrived at the frontend and was forwarded to the target. */
-function leadsTo(connection: Connection, { frontend, target, why }: DroppedTarget): boolean {
+function leadsTo(connection: Connection, { frontend, target, reason }: DroppedTarget): boolean {
   const { original, reply, protocol } = connection
-  if (reply.source !== target.address || !shouldFlush(connection, why)) return false
+  if (reply.source !== target.address || !shouldFlush(connection, reason)) return false
   if (frontend.kind === 'vip') return original.destination === frontend.address
   const isViaFrontend =
     frontend.kind === 'bound'
@@ -99,15 +99,15 @@ function leadsTo(connection: Connection, { frontend, target, why }: DroppedTarge
 }
 
 /** Whether a connection must be flushed for this reason; see {@link Dropped}. */
-function shouldFlush(connection: Connection, why: DroppedTarget['why']): boolean {
-  switch (why) {
-    case 'gone':
+function shouldFlush(connection: Connection, reason: DroppedTarget['reason']): boolean {
+  switch (reason) {
+    case 'removed':
       return true
     case 'draining':
       return connection.protocol === PROTOCOL_NUMBER.udp
     case 'lost':
       return connection.protocol === PROTOCOL_NUMBER.udp || !isAnswered(connection)
     default:
-      return why satisfies never
+      return reason satisfies never
   }
 }

@@ -114,12 +114,12 @@ test('a port that the kernel cannot serve is left to userspace, and one without 
 
 test('a virtual address without usable replicas refuses connections and reports an error', (t) => {
   const vip = { protocol: 'any', address: '10.96.0.2', port: 0 } as const
-  const { placement, fault } = compileServer(
+  const { placement, problem } = compileServer(
     server({ ...vip, backends: [backend(0, { local: false })] }),
   )
   t.is(placement?.chain, 'refuse')
-  t.regex(fault ?? '', /cannot reach any/)
-  t.is(compileServer(server({ ...vip, backends: [] })).fault, undefined)
+  t.regex(problem ?? '', /cannot reach any/)
+  t.is(compileServer(server({ ...vip, backends: [] })).problem, undefined)
 })
 
 test('a draining backend gets an unreachable slot and is only dropped when it is removed', (t) => {
@@ -140,7 +140,7 @@ function reasons(before: readonly Backend[], after: readonly Backend[], protocol
     return compileServer(server({ ...(protocol === 'any' ? vip : {}), backends })).placement
   })
   const dropped = diffPlacements(previous, other)?.dropped ?? []
-  return dropped.map(({ target, why }) => `${target.address} ${why}`).join(', ')
+  return dropped.map(({ target, reason }) => `${target.address} ${reason}`).join(', ')
 }
 
 test('a lost backend is flushed once, and only while another backend serves', (t) => {
@@ -152,7 +152,7 @@ test('a lost backend is flushed once, and only while another backend serves', (t
   t.is(reasons([backend(0), lost], [backend(0), draining]), '')
   t.is(reasons([backend(0), backend(1)], [{ ...backend(0), weight: 0 }, lost]), '')
   t.is(reasons([{ ...backend(0), weight: 0 }, lost], [backend(0), lost]), '10.32.0.1 lost')
-  t.is(reasons([backend(0), lost], [backend(0)]), '10.32.0.1 gone')
+  t.is(reasons([backend(0), lost], [backend(0)]), '10.32.0.1 removed')
   t.is(reasons([backend(0), backend(1)], [backend(0), draining], 'any'), '10.32.0.1 draining')
   t.is(reasons([backend(0), backend(1)], [backend(0), lost], 'any'), '10.32.0.1 lost')
 })
@@ -160,29 +160,29 @@ test('a lost backend is flushed once, and only while another backend serves', (t
 test('a pending flush is cancelled when its target returns', (t) => {
   const placement = (...backends: Backend[]) => compileServer(server({ backends })).placement
   const frontend = { kind: 'port', family: 'ipv4', protocol: 'tcp', port: 80 } as const
-  const dropped = (why: DroppedTarget['why']): DroppedTarget => {
-    return { frontend, target: { address: '10.32.0.1', port: 80 }, why }
+  const dropped = (reason: DroppedTarget['reason']): DroppedTarget => {
+    return { frontend, target: { address: '10.32.0.1', port: 80 }, reason }
   }
-  const remaining = (why: DroppedTarget['why'], ...backends: Backend[]): string | undefined =>
-    stillDropped(dropped(why), placement(backend(0), ...backends))?.why
+  const remaining = (reason: DroppedTarget['reason'], ...backends: Backend[]): string | undefined =>
+    stillDropped(dropped(reason), placement(backend(0), ...backends))?.reason
   const draining = backend(1, { weight: 0 })
-  for (const why of ['gone', 'draining', 'lost'] as const) {
-    t.is(remaining(why, backend(1)), undefined)
-    t.is(remaining(why), why)
+  for (const reason of ['removed', 'draining', 'lost'] as const) {
+    t.is(remaining(reason, backend(1)), undefined)
+    t.is(remaining(reason), reason)
   }
-  t.is(remaining('gone', draining), undefined)
+  t.is(remaining('removed', draining), undefined)
   t.is(remaining('draining', draining), 'draining')
   t.is(remaining('lost', draining), 'draining')
   t.is(remaining('lost', { ...draining, lost: true }), 'lost')
-  t.is(stillDropped(dropped('lost'), undefined)?.why, 'lost')
+  t.is(stillDropped(dropped('lost'), undefined)?.reason, 'lost')
 })
 
 test('replicas beyond the slot limit get no traffic and are reported', (t) => {
   const backends = Array.from({ length: 4_100 }, (_, index) => backend(index))
-  const { placement, fault } = compileServer(server({ backends }))
+  const { placement, problem } = compileServer(server({ backends }))
   t.is(placement?.chain, 'port_spread_4096')
   t.is(placement?.slots.size, 4_100)
-  t.regex(fault ?? '', /^4 of 4100/)
+  t.regex(problem ?? '', /^4 of 4100/)
 })
 
 test('elements round-trip through the codec', (t) => {

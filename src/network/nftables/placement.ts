@@ -69,7 +69,7 @@ export interface CompiledServer {
   readonly owner: string
   /** Undefined if the server is left to userspace. */
   readonly placement: Placement | undefined
-  readonly fault: string | undefined
+  readonly problem: string | undefined
 }
 
 /** Formats a frontend for messages. The result also serves as its key. */
@@ -98,7 +98,7 @@ export function targetText({ address, port }: Target): string {
 
 /** Computes the kernel state for a server. */
 export function compileServer(server: VirtualServer): CompiledServer {
-  const unplaced = { server, owner: '', placement: undefined, fault: undefined }
+  const unplaced = { server, owner: '', placement: undefined, problem: undefined }
   const family = addressFamily(server.address)
   const usable = server.backends.filter((backend) => isUsable(backend, family))
   // A stable order keeps the number of changed slots small.
@@ -120,9 +120,9 @@ export function compileServer(server: VirtualServer): CompiledServer {
   const lost = new Set(
     draining.flatMap((backend) => (backend.lost ? [targetText(toTarget(backend))] : [])),
   )
-  const fault = describeProblem(server, { usable, overflow })
+  const problem = describeProblem(server, { usable, overflow })
   const owner = frontendText(frontend)
-  return { server, owner, placement: { frontend, chain, slots, lost }, fault }
+  return { server, owner, placement: { frontend, chain, slots, lost }, problem }
 }
 
 /** Whether two servers need the same kernel state. */

@@ -77,7 +77,7 @@ const LAST_PRIORITY = 1000
 const BEFORE_MANGLE = -160
 
 const TO_TUNNEL = 'meta l4proto udp th dport @tunnel_port'
-const STREAM_PROTOCOLS = 'meta l4proto { tcp, sctp }'
+const TCP_SCTP = 'meta l4proto { tcp, sctp }'
 /** Source ports for SNAT, below the ephemeral port ranges of Linux, Windows and macOS. */
 const SNAT_PORTS = '1024-32767'
 
@@ -226,7 +226,7 @@ function egressChains(names: KernelNames, { ip }: FamilySyntax): string {
     type nat hook postrouting priority srcnat; policy accept;
     ${ip} saddr . ${ip} daddr @selves masquerade
     oifname ${tunnels} ${ip} saddr @nodes masquerade
-    oifname ${tunnels} ${ip} saddr != @inside ${STREAM_PROTOCOLS} snat to ${ip} saddr:${SNAT_PORTS} random
+    oifname ${tunnels} ${ip} saddr != @inside ${TCP_SCTP} snat to ${ip} saddr:${SNAT_PORTS} random
     oifname { "${bridge}", "${vxlan}", ${encryptingDevices(names)}, "lo" } accept
     ${ip} saddr @subnet ${ip} daddr != @inside masquerade
   }`

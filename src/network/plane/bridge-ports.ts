@@ -45,7 +45,7 @@ export async function ensurePorts(
   const failures = (await socket.batch(requests)).filter(
     (failure) => !isNetlinkError(failure.error, 'ENODEV'),
   )
-  return { changes: requests.length, faults: failures.map(({ error }) => error.message) }
+  return { changes: requests.length, problems: failures.map(({ error }) => error.message) }
 }
 
 /** Re-enables the host's bridge filter if release 0.1.0 disabled it. @throws NetlinkError */

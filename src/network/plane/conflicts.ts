@@ -21,7 +21,7 @@ export interface ForeignAddress {
 /** A range that cannot be used on this host. */
 export interface Conflict {
   readonly range: string
-  readonly fault: string
+  readonly problem: string
 }
 
 /** Returns the desired ranges that overlap the host's addresses and routes. */
@@ -41,8 +41,8 @@ export function findConflicts(
     )
     if (overlap === undefined) return []
     const { prefix, device } = overlap
-    const fault = `range ${range} overlaps with ${prefix} on ${device}; choose another`
-    return [{ range, fault }]
+    const problem = `range ${range} overlaps with ${prefix} on ${device}; choose another`
+    return [{ range, problem }]
   })
 }
 

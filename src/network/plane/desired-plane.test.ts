@@ -318,7 +318,7 @@ test('ranges that conflict with the host are skipped and reported', (t) => {
     { device: 'eth1', prefix: '10.95.255.255/32' },
   ])
   t.deepEqual(conflicts.map(({ range }) => range).toSorted(), ['10.32.2.0/24', '192.168.7.0/24'])
-  t.regex(conflicts.map(({ fault }) => fault).join(), /192\.168\.7\.20\/16 on eth0/)
+  t.regex(conflicts.map(({ problem }) => problem).join(), /192\.168\.7\.20\/16 on eth0/)
   const safe = withoutRanges(desired, ['10.32.2.0/24', '192.168.7.0/24'])
   t.deepEqual(safe?.virtualRanges, ['10.96.0.0/24'])
   t.deepEqual(safe?.insideRanges, ['10.32.1.0/24', '10.96.0.0/24'])
@@ -331,7 +331,7 @@ test('ranges that conflict with the host are skipped and reported', (t) => {
 class RecordingPlane {
   readonly applied: DesiredPlane[] = []
   forgotten = 0
-  report: PlaneReport = { changes: 0, faults: [] }
+  report: PlaneReport = { changes: 0, problems: [] }
 
   apply(desired: DesiredPlane): Promise<PlaneReport> {
     this.applied.push(desired)
@@ -379,12 +379,12 @@ test('the reconciler follows the store but ignores task status updates', async (
   t.is(plane.forgotten, 1)
   t.is(plane.applied.length, settled + 1)
 
-  plane.report = { changes: 0, faults: ['nft: not found'] }
+  plane.report = { changes: 0, problems: ['nft: not found'] }
   await reconciler.ensure()
-  t.deepEqual(reconciler.faults, ['nft: not found'])
-  plane.report = { changes: 1, faults: [] }
+  t.deepEqual(reconciler.problems, ['nft: not found'])
+  plane.report = { changes: 1, problems: [] }
   await clock.advance(FAILURE_RETRY_MS + 1_000)
-  t.deepEqual(reconciler.faults, [])
+  t.deepEqual(reconciler.problems, [])
   await reconciler.stop()
   const stopped = plane.applied.length
   fixture.node('late', 3)
@@ -415,7 +415,7 @@ test('progress advances after an apply, even a failed one, and immediately for i
   fixture.node('remote', 2)
   await clock.advance(100)
   t.is(reconciler.progress.index, before)
-  pendingApply.resolve({ changes: 0, faults: ['no device'] })
+  pendingApply.resolve({ changes: 0, problems: ['no device'] })
   await clock.advance(0)
   t.is(reconciler.progress.index, store.index)
   store.skip(store.index + 1)

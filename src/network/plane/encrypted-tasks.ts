@@ -103,7 +103,7 @@ export class EncryptedTasks {
     }
     this.#ruleSources = local.join()
     const outcome = await sendBatch(this.#socket, requests)
-    if (outcome.faults.length > 0) this.forget()
+    if (outcome.problems.length > 0) this.forget()
     return outcome
   }
 

@@ -21,13 +21,13 @@ kernelTest(
     overlay.network('secure', '10.96.0.0/24', { Options: { encrypted: '' }, EnableIPv6: true })
     overlay.network('open', '10.97.0.0/24')
     overlay.service('web', { secure: '10.96.0.2' })
-    for (const report of await overlay.apply()) t.deepEqual(report.faults, [])
+    for (const report of await overlay.apply()) t.deepEqual(report.problems, [])
     const s1 = await overlay.task('s1', n1, ['secure'])
     const o1 = await overlay.task('o1', n1, ['open'])
     const s2 = await overlay.task('s2', n2, ['secure'])
     const m2 = await overlay.task('m2', n2, ['secure', 'open'])
     const o2 = await overlay.task('o2', n2, ['open'])
-    for (const report of await overlay.apply()) t.deepEqual(report.faults, [])
+    for (const report of await overlay.apply()) t.deepEqual(report.problems, [])
     for (const task of [s1, o1, s2, m2, o2]) await overlay.serve(task.netns, task.id)
     await overlay.serve(n1.netns, 'n1', 2222)
     sandbox.run(`nft -f - <<N
@@ -114,7 +114,7 @@ kernelTest('an encrypted network never sends or accepts clear text', async (t, s
 
   n1.plane.forget()
   overlay.run(n1.netns, `ip route del ${s2.address}`)
-  t.deepEqual((await n1.plane.apply(overlay.desired(n1))).faults, [])
+  t.deepEqual((await n1.plane.apply(overlay.desired(n1))).problems, [])
   t.is(
     await overlay.requestAsync(s1.netns, s2.address),
     `s2 ${s1.address}`,

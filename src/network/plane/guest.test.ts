@@ -32,7 +32,7 @@ kernelTest(
       const read = (): string => overlay.run(node.netns, `cat ${FILTER} || echo ${value}`).trim()
       overlay.run(node.netns, `[ ! -e ${FILTER} ] || echo ${value} >${FILTER}`)
       node.plane.forget()
-      t.deepEqual(at(await overlay.apply(), 0).faults, [])
+      t.deepEqual(at(await overlay.apply(), 0).problems, [])
       t.is(read(), value)
       const ends = { fromMac: taskMac(`${outsider.address}/24`), from: outsider.address }
       for (const toMac of [taskMac(`${server.address}/24`), 'ff:ff:ff:ff:ff:ff']) {

@@ -72,7 +72,7 @@ kernelTest(
     const tasks = await startWeb(overlay)
     const [n1, n2, n3] = [at(overlay.nodes, 0), at(overlay.nodes, 1), at(overlay.nodes, 2)]
     const outsider = await overlay.task('outsider', n1, ['back'])
-    for (const report of await overlay.apply()) t.deepEqual(report.faults, [])
+    for (const report of await overlay.apply()) t.deepEqual(report.problems, [])
     await applyBalancers(t, sandbox, overlay)
     const prefix = overlay.desired(n1).ipv6Prefix ?? ''
     const toIpv6 = (address: string): string => toIpv6Address(prefix, address)
@@ -133,7 +133,7 @@ kernelTest(
 kernelTest('IPv6 replies return through the ingress node', async (t, sandbox) => {
   await using overlay = await Overlay.create(sandbox, 2, { hasIpv6: true })
   await startWeb(overlay)
-  for (const report of await overlay.apply()) t.deepEqual(report.faults, [])
+  for (const report of await overlay.apply()) t.deepEqual(report.problems, [])
   await applyBalancers(t, sandbox, overlay)
   const [n1, n2] = [at(overlay.nodes, 0), at(overlay.nodes, 1)]
   // Count the packets that n2 sends straight to the client instead of back through n1.

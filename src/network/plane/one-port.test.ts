@@ -47,9 +47,9 @@ const CLIENT = `
 kernelTest('one client port reaches the same replica through every node', async (t, sandbox) => {
   await using overlay = await Overlay.create(sandbox, 3)
   overlay.network('front', '10.96.0.0/24')
-  for (const report of await overlay.apply()) t.deepEqual(report.faults, [])
+  for (const report of await overlay.apply()) t.deepEqual(report.problems, [])
   const replica = await overlay.task('a3', at(overlay.nodes, 2), ['front'])
-  for (const report of await overlay.apply()) t.deepEqual(report.faults, [])
+  for (const report of await overlay.apply()) t.deepEqual(report.problems, [])
   overlay.start(replica.netns, [process.execPath, '-e', SERVER])
   overlay.run(replica.netns, `until ss -Hltn sport = 80 | grep -q .; do sleep 0.05; done`)
   for (const { netns, address } of overlay.nodes) {

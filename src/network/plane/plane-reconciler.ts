@@ -56,7 +56,7 @@ export class PlaneReconciler {
   readonly #derivation: PlaneDerivation
   readonly #follower: StoreFollower
   #verifyTimer: Timer | undefined
-  #faults: readonly string[] = []
+  #problems: readonly string[] = []
   #desired: DesiredPlane | undefined
 
   constructor(components: PlaneComponents, { nodeId }: { readonly nodeId: string }) {
@@ -77,8 +77,8 @@ export class PlaneReconciler {
   }
 
   /** Human-readable descriptions of the current problems, including nodes that are not peers. */
-  get faults(): readonly string[] {
-    return [...this.#faults, ...(this.#desired?.notes ?? [])]
+  get problems(): readonly string[] {
+    return [...this.#problems, ...(this.#desired?.notes ?? [])]
   }
 
   /** The store index that the plane has caught up with. */
@@ -123,21 +123,22 @@ export class PlaneReconciler {
       const derived = await this.#derivation.derive()
       this.#desired = derived?.desired
       if (derived !== undefined) {
-        this.#reportFaults((await plane.apply(derived.desired, derived.touched)).faults)
+        this.#reportProblems((await plane.apply(derived.desired, derived.touched)).problems)
       }
     } catch (error) {
       // A malformed record must not crash the agent, whose tasks are still running.
       plane.forget()
-      this.#reportFaults([errorText(error)])
+      this.#reportProblems([errorText(error)])
     }
-    return this.#faults.length === 0
+    return this.#problems.length === 0
   }
 
-  #reportFaults(faults: readonly string[]): void {
-    const hasChanged = faults.join() !== this.#faults.join()
-    this.#faults = faults
+  #reportProblems(problems: readonly string[]): void {
+    const hasChanged = problems.join() !== this.#problems.join()
+    this.#problems = problems
     if (!hasChanged) return
-    if (faults.length > 0) this.#components.log.warn({ faults }, 'the data plane has problems')
+    if (problems.length > 0)
+      this.#components.log.warn({ faults: problems }, 'the data plane has problems')
     else this.#components.log.info({}, 'the data plane has recovered')
   }
 

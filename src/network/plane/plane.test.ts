@@ -41,7 +41,7 @@ kernelTest(
     overlay.service('web', { front: '10.96.0.2' })
     overlay.service('self', { front: '10.96.0.3' })
     overlay.service('db', { back: '10.97.0.2' })
-    for (const report of await overlay.apply()) t.deepEqual(report.faults, [])
+    for (const report of await overlay.apply()) t.deepEqual(report.problems, [])
     const a1 = await overlay.task('a1', n1, ['front'])
     const b1 = await overlay.task('b1', n1, ['back'])
     const m1 = await overlay.task('m1', n1, ['front', 'back'])
@@ -49,7 +49,7 @@ kernelTest(
     const i1 = await overlay.task('i1', n1, ['vault'])
     const a2 = await overlay.task('a2', n2, ['front'])
     const b2 = await overlay.task('b2', n2, ['back'])
-    for (const report of await overlay.apply()) t.deepEqual(report.faults, [])
+    for (const report of await overlay.apply()) t.deepEqual(report.problems, [])
     for (const task of [a1, b1, m1, x1, i1, a2, b2]) await overlay.serve(task.netns, task.id)
     await overlay.serve(n1.netns, 'n1', 2222)
     await overlay.serve(overlay.client, 'client', 9000)
@@ -170,7 +170,7 @@ kernelTest('applying is idempotent, and removal leaves nothing behind', async (t
   overlay.network('front', '10.96.0.0/24', { EnableIPv6: true })
   overlay.network('back', '10.97.0.0/24')
   overlay.service('web', { front: '10.96.0.2' })
-  for (const report of await overlay.apply()) t.deepEqual(report.faults, [])
+  for (const report of await overlay.apply()) t.deepEqual(report.problems, [])
   // Otherwise the kernel announces each port again after 15 s, which would look like a change in a
   // slow run.
   overlay.run(n1.netns, 'ip link set dev sknode0001 type bridge forward_delay 0')
@@ -202,12 +202,12 @@ kernelTest('applying is idempotent, and removal leaves nothing behind', async (t
   const applied = snapshot(overlay, n1)
   t.not(applied, before)
   const rules = ruleset()
-  t.deepEqual(await n1.plane.apply(overlay.desired(n1)), { changes: 0, faults: [] })
+  t.deepEqual(await n1.plane.apply(overlay.desired(n1)), { changes: 0, problems: [] })
   n1.plane.forget()
-  t.deepEqual(await n1.plane.apply(overlay.desired(n1)), { changes: 0, faults: [] })
+  t.deepEqual(await n1.plane.apply(overlay.desired(n1)), { changes: 0, problems: [] })
   await n1.plane[Symbol.asyncDispose]()
   n1.plane = await Plane.open(sandbox.native, { nodeId: n1.id, netns: n1.netns })
-  t.deepEqual(await n1.plane.apply(overlay.desired(n1)), { changes: 0, faults: [] })
+  t.deepEqual(await n1.plane.apply(overlay.desired(n1)), { changes: 0, problems: [] })
   t.is(ruleset(), rules)
   t.deepEqual(messages, [], 'the kernel reports no changes')
   monitor.close()
@@ -235,12 +235,12 @@ kernelTest(
     const [n1, n2] = [at(overlay.nodes, 0), at(overlay.nodes, 1)]
     overlay.network('front', '10.96.0.0/24', { EnableIPv6: true })
     overlay.network('back', '10.97.0.0/24')
-    for (const report of await overlay.apply()) t.deepEqual(report.faults, [])
+    for (const report of await overlay.apply()) t.deepEqual(report.problems, [])
     const a1 = await overlay.task('a1', n1, ['front'])
     const b1 = await overlay.task('b1', n1, ['back'])
     const a2 = await overlay.task('a2', n2, ['front'])
     const m1 = await overlay.task('m1', n1, ['front', 'back'])
-    for (const report of await overlay.apply()) t.deepEqual(report.faults, [])
+    for (const report of await overlay.apply()) t.deepEqual(report.problems, [])
     for (const task of [a1, b1, a2, m1]) await overlay.serve(task.netns, task.id)
     await overlay.serve(n1.netns, 'n1', 2222)
     const prefix = overlay.desired(n1).ipv6Prefix ?? ''
@@ -297,7 +297,7 @@ kernelTest(
     await using overlay = await Overlay.create(sandbox, 1)
     const n1 = at(overlay.nodes, 0)
     overlay.network('front', '10.96.0.0/24')
-    t.deepEqual((await n1.plane.apply(overlay.desired(n1))).faults, [])
+    t.deepEqual((await n1.plane.apply(overlay.desired(n1))).problems, [])
     t.is(n1.plane.mtu, 1450)
     const before = overlay.run(n1.netns, 'ip -o link | cut -d: -f2')
     const { bridge } = kernelNames(n1.id)
@@ -358,33 +358,33 @@ kernelTest('failures are reported, and everything else is still applied', async 
   const [n1, n2] = [at(overlay.nodes, 0), at(overlay.nodes, 1)]
   overlay.network('front', '10.96.0.0/24')
   overlay.run(n1.netns, `ip link add ${kernelNames(n1.id).bridge} type veth peer name other`)
-  const { faults } = await n1.plane.apply(overlay.desired(n1))
-  t.is(faults.length, 1)
-  t.regex(faults[0] ?? '', /exists and is not a bridge/)
+  const { problems } = await n1.plane.apply(overlay.desired(n1))
+  t.is(problems.length, 1)
+  t.regex(problems[0] ?? '', /exists and is not a bridge/)
   t.notRegex(overlay.run(n1.netns, 'ip route show table local'), /10\.96/)
   overlay.run(n1.netns, 'ip link del other')
-  t.deepEqual((await n1.plane.apply(overlay.desired(n1))).faults, [])
+  t.deepEqual((await n1.plane.apply(overlay.desired(n1))).problems, [])
   t.regex(overlay.run(n1.netns, 'ip route show table local'), /local 10\.96\.0\.0\/24/)
 
   overlay.network('lan', '192.168.50.0/24')
   const report = await n1.plane.apply(overlay.desired(n1))
   t.regex(
-    report.faults.join(),
+    report.problems.join(),
     /^range 192\.168\.50\.0\/24 overlaps with 192\.168\.50\.1\/24 on eth0/,
   )
-  t.deepEqual(await n1.plane.apply(overlay.desired(n1)), { changes: 0, faults: report.faults })
+  t.deepEqual(await n1.plane.apply(overlay.desired(n1)), { changes: 0, problems: report.problems })
   overlay.run(
     n1.netns,
     `ip route add blackhole 10.77.0.0/16; ip route add throw 10.78.0.0/16; ip route add 10.0.0.0/8 dev lo
      ip route add 10.96.0.128/25 dev lo table 52`,
   )
   n1.plane.forget()
-  const conflicts = (await n1.plane.apply(overlay.desired(n1))).faults
+  const conflicts = (await n1.plane.apply(overlay.desired(n1))).problems
   t.regex(conflicts.join('\n'), /^range 10\.96\.0\.0\/24 overlaps with 10\.96\.0\.128\/25 on lo/m)
   t.is(conflicts.length, 2, 'a narrower VPN route conflicts and a wider one does not')
   overlay.run(n1.netns, 'ip route del 10.96.0.128/25 table 52')
   n1.plane.forget()
-  t.deepEqual((await n1.plane.apply(overlay.desired(n1))).faults, report.faults)
+  t.deepEqual((await n1.plane.apply(overlay.desired(n1))).problems, report.problems)
   await overlay.serve(n1.netns, 'n1', 2222)
   t.is(overlay.ask(overlay.client, n1.address, 2222), `n1 ${CLIENT_ADDRESS}`)
 

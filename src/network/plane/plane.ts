@@ -68,7 +68,7 @@ export interface PlaneReport {
   /** Number of requests, settings and scripts that were needed; 0 if everything was up to date. */
   readonly changes: number
   /** Human-readable descriptions of what could not be applied. */
-  readonly faults: readonly string[]
+  readonly problems: readonly string[]
 }
 
 /** Existing host configuration that interferes with the plane. */
@@ -78,7 +78,7 @@ interface HostFindings {
   /**
    * Human-readable descriptions of those conflicts and of the traffic that host firewalls block.
    */
-  readonly faults: readonly string[]
+  readonly problems: readonly string[]
 }
 
 /** Applies the desired plane to the kernel. Dispose of it explicitly or with `await using`. */
@@ -92,8 +92,8 @@ export class Plane implements AsyncDisposable {
   readonly #encryptedTasks: EncryptedTasks
   readonly #tunnels: KernelTunnels
   /** WireGuard failures do not hold up the rest of the plane, because the mesh is the fallback. */
-  #wireguard: { readonly tunnels?: Tunnels | undefined; readonly faults: readonly string[] } = {
-    faults: [],
+  #wireguard: { readonly tunnels?: Tunnels | undefined; readonly problems: readonly string[] } = {
+    problems: [],
   }
   /** The devices, settings and routes that were last applied; undefined if they must be checked. */
   #applied:
@@ -206,11 +206,11 @@ export class Plane implements AsyncDisposable {
         steps,
       )
     }
-    if (steps.faults.length > 0 || devices === undefined) this.forget()
+    if (steps.problems.length > 0 || devices === undefined) this.forget()
     else this.#applied = { requested, devices, host }
     return {
       changes: steps.changes,
-      faults: [...steps.faults, ...host.faults, ...this.#wireguard.faults],
+      problems: [...steps.problems, ...host.problems, ...this.#wireguard.problems],
     }
   }
 
@@ -257,8 +257,8 @@ export class Plane implements AsyncDisposable {
         this.#options.guardsPorts === false ? await findIsolationProblems(this.#settings) : []
       blocked = [...(await findHostFirewallProblems(this.#netfilter, options)), ...isolated]
     })
-    const faults = [...conflicts.map(({ fault }) => fault), ...blocked]
-    return { takenRanges: conflicts.map(({ range }) => range), faults }
+    const problems = [...conflicts.map(({ problem }) => problem), ...blocked]
+    return { takenRanges: conflicts.map(({ range }) => range), problems }
   }
 
   async #ensureBase(desired: DesiredPlane, steps: StepRunner): Promise<PlaneDevices | undefined> {
@@ -335,7 +335,7 @@ export class Plane implements AsyncDisposable {
       )
     }
     // A transient failure must not discard the key and all working tunnels.
-    if (steps.faults.length > 0) {
+    if (steps.problems.length > 0) {
       await steps.run('WireGuard', async () => {
         const inner = await findLink(this.#route, kernelNames(desired.nodeId).inWireguard)
         if (inner?.index === this.tunnels?.inner.index) tunnels = this.tunnels
@@ -343,7 +343,7 @@ export class Plane implements AsyncDisposable {
     }
     if (tunnels === undefined)
       await steps.run('WireGuard', () => this.#tunnels.remove(desired.nodeId))
-    this.#wireguard = { tunnels, faults: steps.faults }
+    this.#wireguard = { tunnels, problems: steps.problems }
     return tunnels
   }
 
@@ -411,7 +411,7 @@ export class Plane implements AsyncDisposable {
       await steps.run(`firewall (${family})`, () => firewall.remove())
     }
     await steps.run('task port guard', () => this.#guard.remove())
-    return steps.faults
+    return steps.problems
   }
 }
 

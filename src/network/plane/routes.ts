@@ -56,7 +56,7 @@ export type RouteDevices = Pick<PlaneDevices, 'bridge' | 'vxlan' | 'encrypted' |
 /** The outcome of a batch of kernel requests. */
 export interface RouteChanges {
   readonly changes: number
-  readonly faults: readonly string[]
+  readonly problems: readonly string[]
 }
 
 /** Returns the routing table that local tasks on encrypted networks use to reach other nodes. */
@@ -173,7 +173,7 @@ export async function sendBatch(
   requests: readonly NetlinkRequest[],
 ): Promise<RouteChanges> {
   const failures = await socket.batch(requests)
-  return { changes: requests.length, faults: failures.map(({ error }) => error.message) }
+  return { changes: requests.length, problems: failures.map(({ error }) => error.message) }
 }
 
 interface FamilyDevices {

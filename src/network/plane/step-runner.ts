@@ -4,22 +4,22 @@ import { errorText, isSwarmError } from '../../base/errors.ts'
 /** Accumulates the changes and failures of one `apply`. */
 export class StepRunner {
   changes = 0
-  readonly faults: string[] = []
+  readonly problems: string[] = []
 
   /** Runs a step and returns whether it succeeded. */
   async run(subject: string, step: () => Promise<unknown>): Promise<boolean> {
-    const before = this.faults.length
+    const before = this.problems.length
     try {
       await step()
     } catch (error) {
       if (!isSwarmError(error)) throw error
-      this.faults.push(`${subject}: ${errorText(error)}`)
+      this.problems.push(`${subject}: ${errorText(error)}`)
     }
-    return this.faults.length === before
+    return this.problems.length === before
   }
 
-  add(outcome: { readonly changes: number; readonly faults: readonly string[] }): void {
+  add(outcome: { readonly changes: number; readonly problems: readonly string[] }): void {
     this.changes += outcome.changes
-    this.faults.push(...outcome.faults)
+    this.problems.push(...outcome.problems)
   }
 }

@@ -170,7 +170,7 @@ export class MembershipNetwork {
   /** Returns human-readable descriptions of this node's network problems. */
   problems(): readonly string[] {
     const ports = this.#network.status().failures.map(({ message }) => message)
-    return [...(this.#kernel?.reconciler.faults ?? []), ...new Set(ports)]
+    return [...(this.#kernel?.reconciler.problems ?? []), ...new Set(ports)]
   }
 
   /** Tracks the store index up to which the data plane and balancers are fully programmed. */

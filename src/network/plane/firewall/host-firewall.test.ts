@@ -18,29 +18,29 @@ function table(hook: 'forward' | 'input', rules = '', family = 'ip'): string {
 kernelTest('a firewall that drops by default is reported with a remedy', async (t, sandbox) => {
   const { native, netns, run } = sandbox
   await using socket = await NetlinkSocket.open(native, { protocol: 'netfilter', netns })
-  const faults = (
+  const problems = (
     fields: { bridge?: string; hasIpv6?: boolean } = {},
   ): Promise<readonly string[]> =>
     findHostFirewallProblems(socket, { netns, hasIpv6: false, ...fields })
-  t.deepEqual(await faults(), [])
+  t.deepEqual(await problems(), [])
   run(table('forward'))
-  const [forward = '', ...more] = await faults()
+  const [forward = '', ...more] = await problems()
   t.regex(forward, /^chain HOST of the host's table ip filter drops by default: .*published ports/)
   t.regex(forward, /accept forwarded traffic from and to sk\* and sv\*$/)
   t.deepEqual(more, [])
   run('nft delete table ip filter')
   run(table('input', 'tcp dport 22 accept', 'inet'))
   t.regex(
-    (await faults()).join(),
+    (await problems()).join(),
     /table inet filter drops by default: containers cannot resolve names/,
   )
   run('nft delete table inet filter')
   run(table('forward', '', 'ip6'))
-  t.deepEqual(await faults(), [], 'IPv6 tables are ignored while the plane does not use IPv6')
-  t.is((await faults({ hasIpv6: true })).length, 1)
+  t.deepEqual(await problems(), [], 'IPv6 tables are ignored while the plane does not use IPv6')
+  t.is((await problems({ hasIpv6: true })).length, 1)
   run('nft delete table ip6 filter')
   run(`nft 'table ip nat { chain pre { type nat hook prerouting priority -100; policy drop; }; }'`)
-  t.deepEqual(await faults(), [], 'other hooks are ignored')
+  t.deepEqual(await problems(), [], 'other hooks are ignored')
   run('nft delete table ip nat')
 
   const firewalld = (last: string): string => `nft 'table inet firewalld {
@@ -53,19 +53,26 @@ kernelTest('a firewall that drops by default is reported with a remedy', async (
       chain filter_FORWARD { type filter hook forward priority filter + 10; policy accept; }
     }'`
   run(firewalld('reject with icmpx admin-prohibited'))
-  t.regex((await faults()).join(), /^chain filter_INPUT of the host's table inet firewalld blocks/)
+  t.regex(
+    (await problems()).join(),
+    /^chain filter_INPUT of the host's table inet firewalld blocks/,
+  )
   run('nft delete table inet firewalld')
   run(firewalld('tcp dport 23 reject'))
-  t.deepEqual(await faults(), [], 'a chain that only blocks some packets is fine')
+  t.deepEqual(await problems(), [], 'a chain that only blocks some packets is fine')
   run('nft delete table inet firewalld')
 
   run(table('forward', 'iifname "sk*" accept; oifname "sk*" accept'))
-  t.deepEqual(await faults({ bridge: 'sk12345678' }), [], 'a table that names our devices is fine')
+  t.deepEqual(
+    await problems({ bridge: 'sk12345678' }),
+    [],
+    'a table that names our devices is fine',
+  )
   run('nft delete table ip filter')
   run(table('forward', 'oifname "sk12345678" accept'))
-  t.deepEqual(await faults({ bridge: 'sk12345678' }), [])
+  t.deepEqual(await problems({ bridge: 'sk12345678' }), [])
   t.is(
-    (await faults({ bridge: 'sk87654321' })).length,
+    (await problems({ bridge: 'sk87654321' })).length,
     1,
     "a rule for another node's bridge does not count",
   )
@@ -76,7 +83,7 @@ kernelTest('the plane reports a blocking host firewall until it is fixed', async
   const node = at(overlay.nodes, 0)
   const applied = async (): Promise<readonly string[]> => {
     node.plane.forget()
-    return at(await overlay.apply(), 0).faults
+    return at(await overlay.apply(), 0).problems
   }
   t.deepEqual(await applied(), [])
   overlay.run(node.netns, table('forward'))

@@ -45,7 +45,7 @@ export async function findHostFirewallProblems(
     (message) => decodeBaseChain(message) ?? [],
   )
   const listings = new Map<string, string>()
-  const faults: string[] = []
+  const problems: string[] = []
   // Skip our own tables. They can be large, and listing them would run `nft` every minute.
   for (const chain of chains.filter(({ table }) => !table.name.startsWith('skein_'))) {
     const { hook, policy, table } = chain
@@ -59,9 +59,9 @@ export async function findHostFirewallProblems(
     if (policy !== 'drop' && !endsWithCatchAll(rules, chain.name)) continue
     const behaviour = policy === 'drop' ? 'drops by default' : 'blocks all unmatched packets'
     const subject = `chain ${chain.name} of the host's table ${name} ${behaviour}`
-    faults.push(`${subject}: ${EFFECTS[hook]}; ${REMEDIES[hook]}`)
+    problems.push(`${subject}: ${EFFECTS[hook]}; ${REMEDIES[hook]}`)
   }
-  return faults
+  return problems
 }
 
 const FAMILY_KEYWORDS: Readonly<Partial<Record<BaseChain['table']['family'], string>>> = {

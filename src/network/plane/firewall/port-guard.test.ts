@@ -17,13 +17,13 @@ kernelTest('a task can only send from its own MAC and IP addresses', async (t, s
   await using overlay = await Overlay.create(sandbox, 1)
   const node = at(overlay.nodes, 0)
   overlay.network('front', '10.96.0.0/24', { EnableIPv6: true })
-  for (const report of await overlay.apply()) t.deepEqual(report.faults, [])
+  for (const report of await overlay.apply()) t.deepEqual(report.problems, [])
   const [spoofer, victim, server] = [
     await overlay.task('spoofer', node, ['front']),
     await overlay.task('victim', node, ['front']),
     await overlay.task('server', node, ['front']),
   ]
-  for (const report of await overlay.apply()) t.deepEqual(report.faults, [])
+  for (const report of await overlay.apply()) t.deepEqual(report.problems, [])
   const { bridge, table } = kernelNames(node.id)
   const toMac = bridgeMac(node.id)
   const { gateway, ipv6Prefix = '' } = overlay.desired(node)
@@ -81,7 +81,7 @@ kernelTest('a task can only send from its own MAC and IP addresses', async (t, s
   t.not(entries(toIpv6Address(ipv6Prefix, unassigned)), '')
   t.true(portOf(victim).includes(vethName(victim.id)), 'ports still do not learn addresses')
   node.plane.forget()
-  for (const report of await overlay.apply()) t.deepEqual(report.faults, [])
+  for (const report of await overlay.apply()) t.deepEqual(report.problems, [])
   const received = seen()
   sendForgeries()
   t.is(seen(), received + 1, 'the guard is restored')

@@ -46,12 +46,12 @@ export async function ensureSubnetRules(
   const requests = [...surplus.map(deleteRule), ...missing.map(newRule)]
   // A kernel without policy routing has no other table that could take precedence.
   const failures = await socket.batch(requests)
-  const faults = failures.filter(
+  const problems = failures.filter(
     ({ error }) => !isNetlinkError(error, 'EOPNOTSUPP', 'EAFNOSUPPORT'),
   )
   return {
     changes: requests.length - failures.length,
-    faults: faults.map(({ error }) => error.message),
+    problems: problems.map(({ error }) => error.message),
   }
 }
 
