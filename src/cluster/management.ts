@@ -3,7 +3,7 @@ import type { NodeRevocation, SwarmManagement, SwarmUpgrade } from '../api/ports
 import { decryptBackup } from '../identity/backup-encryption.ts'
 import { updateCluster } from '../control/commands/commands.ts'
 import type { Requester } from '../identity/requester.ts'
-import { onBehalf } from '../store/transactions/transaction.ts'
+import { onBehalfOf } from '../store/transactions/transaction.ts'
 import type { Action } from '../store/transactions/transaction.ts'
 import type { StoreView } from '../store/view.ts'
 import type { ClusterKeys } from './keys/cluster-keys.ts'
@@ -90,6 +90,6 @@ export class Management implements SwarmManagement {
     derive: (keys: ClusterKeys, store: StoreView) => readonly Action[],
   ): Promise<void> {
     const { store, keys, proposer, nodeId } = this.#manager()
-    await proposeContended(onBehalf(proposer, requester, nodeId), () => derive(keys, store))
+    await proposeContended(onBehalfOf(proposer, requester, nodeId), () => derive(keys, store))
   }
 }

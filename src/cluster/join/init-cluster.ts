@@ -6,7 +6,7 @@
 import type { InitRequest } from '../../api/ports.ts'
 import { newIdentifier } from '../../base/identifiers.ts'
 import type { Requester } from '../../identity/requester.ts'
-import { onBehalf } from '../../store/transactions/transaction.ts'
+import { onBehalfOf } from '../../store/transactions/transaction.ts'
 import type { Action, Draft, Proposer } from '../../store/transactions/transaction.ts'
 import type { Cluster } from '../../store/tables/cluster.ts'
 import type { Node } from '../../store/tables/nodes.ts'
@@ -60,7 +60,7 @@ export async function initCluster(
   const cluster = clusterObject(clusterId, keys, { ...request, addressPools })
   const member = await openMember(start, record, { bootstrap: true })
   try {
-    const proposer = onBehalf(member.proposer, requester, nodeId)
+    const proposer = onBehalfOf(member.proposer, requester, nodeId)
     await firstTransaction(proposer, cluster, { self: node, dataKey: keys.dataKey })
     await writeMembership(start.directory, record)
   } catch (error) {

@@ -11,7 +11,7 @@ import { isUsedBy } from '../../identity/one-time-secrets.ts'
 import type { Member } from '../../mesh/ports.ts'
 import type { JoinAuthority, JoiningNode } from '../../mesh/join/join-server.ts'
 import type { Node, NodeDescription } from '../../store/tables/nodes.ts'
-import { onBehalf } from '../../store/transactions/transaction.ts'
+import { onBehalfOf } from '../../store/transactions/transaction.ts'
 import type { Action, Draft, Proposer } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { dataKeyForNewManager } from '../upgrade/data-key-exchange.ts'
@@ -75,7 +75,7 @@ export function joinAuthority(components: Components, nodeId: string): JoinAutho
     },
     admit: (joining) =>
       admit(
-        { ...components, proposer: onBehalf(components.proposer, JOIN_REQUESTER, nodeId) },
+        { ...components, proposer: onBehalfOf(components.proposer, JOIN_REQUESTER, nodeId) },
         joining,
       ),
   }

@@ -8,7 +8,7 @@ import { parseRequester } from '../../store/audit/audit-event.ts'
 import type { Requester } from '../../identity/requester.ts'
 import { isOutOfSequence } from '../../store/transactions/contended-proposal.ts'
 import { waitForDemotion } from '../../store/demotion.ts'
-import { onBehalf } from '../../store/transactions/transaction.ts'
+import { onBehalfOf } from '../../store/transactions/transaction.ts'
 import type { Action, Proposer } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { managerCannotLeave, voterCannotLeave } from '../membership-errors.ts'
@@ -79,7 +79,7 @@ export async function announceLeave(
       },
     ]
     try {
-      await onBehalf(member.proposer, requester, node.id).propose(actions, { signal })
+      await onBehalfOf(member.proposer, requester, node.id).propose(actions, { signal })
     } catch (error) {
       if (!isOutOfSequence(error) && !isSwarmError(error, 'PERMISSION_DENIED')) throw error
       // The record has changed, perhaps by a demotion that this replica has not seen yet.
@@ -110,7 +110,7 @@ export async function onLeave(
   if (node === undefined) return
   const { meta, ...draft } = node
   const status = { state: 'down', message: 'left the swarm' } as const
-  await onBehalf(member.proposer, parseRequester(requester), nodeId).propose([
+  await onBehalfOf(member.proposer, parseRequester(requester), nodeId).propose([
     { type: 'update', table: 'nodes', object: { ...draft, status }, version: meta.version },
   ])
 }

@@ -13,7 +13,7 @@ import type { Requester } from '../../identity/requester.ts'
 import { CREDENTIALS } from '../../store/specs/spec.ts'
 import type { MountSpec } from '../../store/specs/spec.ts'
 import type { Service } from '../../store/tables/services.ts'
-import { TRANSACTION_ACTIONS_MAX, onBehalf } from '../../store/transactions/transaction.ts'
+import { TRANSACTION_ACTIONS_MAX, onBehalfOf } from '../../store/transactions/transaction.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { ClusterKeys } from '../keys/cluster-keys.ts'
 import { proposeContended } from '../../store/transactions/contended-proposal.ts'
@@ -77,7 +77,7 @@ export async function expel(
   requester: Requester | undefined,
 ): Promise<void> {
   const { store, keys, nodeId } = member
-  const proposer = onBehalf(member.proposer, requester, nodeId)
+  const proposer = onBehalfOf(member.proposer, requester, nodeId)
   const removal: Action = { type: 'remove', table: 'nodes', id }
   if (features(store).managerKeys) {
     const rotation = { without: [id], tokens: true }

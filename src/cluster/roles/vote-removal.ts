@@ -16,7 +16,7 @@ import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { features } from '../../store/features.ts'
 import { isOutOfSequence, proposeContended } from '../../store/transactions/contended-proposal.ts'
 import { waitForDemotion, withRole } from '../../store/demotion.ts'
-import { onBehalf } from '../../store/transactions/transaction.ts'
+import { onBehalfOf } from '../../store/transactions/transaction.ts'
 import type { Action, Proposer } from '../../store/transactions/transaction.ts'
 import type { ClusterKeys } from '../keys/cluster-keys.ts'
 import { PROPOSE_TIMEOUT_MS } from '../limits.ts'
@@ -116,7 +116,7 @@ function demote(
       ? keys.rotateDataKey(store, { without: ids, root: true, tokens: true })
       : []),
   ]
-  return proposeContended(onBehalf(proposer, requester, nodeId), derive, isKeyContention)
+  return proposeContended(onBehalfOf(proposer, requester, nodeId), derive, isKeyContention)
 }
 
 /** While managers change, the leader also creates and removes their copies of the data key. */
@@ -134,7 +134,7 @@ function promoteAgain(
   ids: readonly string[],
   requester: Requester | undefined,
 ): Promise<void> {
-  return proposeContended(onBehalf(proposer, requester, nodeId), () =>
+  return proposeContended(onBehalfOf(proposer, requester, nodeId), () =>
     ids
       .flatMap((id) => store.get('nodes', id) ?? [])
       .map(({ certificate: _old, ...node }) => withRole(node, 'manager')),

@@ -3,7 +3,7 @@ import { SwarmError } from '../../base/errors.ts'
 import { FORMAT_FIRST, formatOf, releaseOf } from '../../store/format.ts'
 import type { TableDefinitions } from '../../store/tables.ts'
 import type { NodeDescription } from '../../store/tables/nodes.ts'
-import { formatNeeded } from '../../store/transactions/transaction-shape.ts'
+import { minimumFormatFor } from '../../store/transactions/transaction-shape.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { MemberFormats } from './member-formats.ts'
@@ -29,7 +29,7 @@ export function proposalFormat(
   const needed = Math.max(
     current,
     minimum,
-    ...actions.map((action) => formatNeeded(action, tables)),
+    ...actions.map((action) => minimumFormatFor(action, tables)),
   )
   if (needed === current) return current
   const lacking = formats.lacking(needed).join(', ') || 'the last node has only just been upgraded'

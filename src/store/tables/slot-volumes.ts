@@ -23,9 +23,9 @@ export interface SlotVolumes extends StoredObject {
   /** Empty once the service has been removed. */
   readonly serviceId: string
   readonly slot: number
-  /** Where the slot ran last. */
+  /** The location where the slot last ran. */
   readonly current: VolumeLocation
-  /** Where it ran before, oldest first, until a user accepts the move. */
+  /** Earlier locations, oldest first. They are kept until a user accepts the move. */
   readonly abandoned: readonly VolumeLocation[]
 }
 

@@ -94,7 +94,7 @@ function reloadTask(staging: Staging, { id, configs, reload }: ReloadTaskAction)
 function observeTask(staging: Staging, action: ObserveTaskAction): void {
   const task = staging.get('tasks', action.id)
   if (task === undefined) return
-  assertHolder(task, action.nodeId)
+  assertAssignedTo(task, action.nodeId)
   assertReportableState(action.status)
   if (!isNewerStatus(task.status, action.status)) return
   staging.write('tasks', { ...task, status: action.status }, task.meta)
@@ -128,7 +128,7 @@ function restartTask(staging: Staging, action: RestartTaskAction): void {
   if (task === undefined) {
     throw new SwarmError('FAILED_PRECONDITION', `task ${action.predecessor}: it is gone`)
   }
-  assertHolder(task, action.nodeId)
+  assertAssignedTo(task, action.nodeId)
   assertReportableState(action.successorStatus)
   if (!isTerminal(action.status.state)) {
     throw new SwarmError('INVALID_ARGUMENT', `task ${task.id}: it has not ended`)
@@ -166,7 +166,7 @@ function isNewerStatus(stored: TaskStatus, next: TaskStatus): boolean {
   return !isDeepStrictEqual({ ...stored, timestamp: '' }, { ...next, timestamp: '' })
 }
 
-function assertHolder(task: Task, nodeId: string): void {
+function assertAssignedTo(task: Task, nodeId: string): void {
   if (task.nodeId === nodeId) return
   throw new SwarmError('PERMISSION_DENIED', `task ${task.id}: node ${nodeId} does not hold it`)
 }

@@ -4,7 +4,8 @@
  * and that the size is within the limit.
  *
  * The leader assigns task addresses from the same subnet. The later of two conflicting writes is
- * rejected with OUT_OF_SEQUENCE, and its writer picks another address.
+ * rejected with OUT_OF_SEQUENCE, and its writer picks another address. The error messages are
+ * stored in snapshots, so they are part of the format and must not be reworded.
  */
 import { SwarmError } from '../../base/errors.ts'
 import { ipv4Number, ipv4Range, ipv4Text, isInRange } from '../../base/ipv4.ts'
@@ -38,7 +39,7 @@ export function attachContainer(staging: Staging, endpoint: ContainerEndpoint): 
     const limit = `the limit is ${ATTACHMENT_LENGTH_MAX} characters`
     throw new SwarmError('INVALID_ARGUMENT', `container ${name}: has too many aliases; ${limit}`)
   }
-  if (before?.address !== address) assertFree(staging, endpoint)
+  if (before?.address !== address) assertAddressFree(staging, endpoint)
   if (before !== undefined) {
     staging.write('attachments', draft, before.meta)
     return
@@ -53,7 +54,7 @@ export function attachContainer(staging: Staging, endpoint: ContainerEndpoint): 
 /** @throws OUT_OF_SEQUENCE if the task is being given the address of an attached container */
 export function assertNotAttached(staging: Staging, { id, address }: Draft<Task>): void {
   if (address === undefined || staging.get('tasks', id)?.address === address) return
-  if (staging.stored('attachments', 'address', address).length > 0) throw addressTaken(address)
+  if (staging.stored('attachments', 'address', address).length > 0) throw addressTakenError(address)
 }
 
 /** Removes the attachments of a node that is being removed. */
@@ -63,27 +64,27 @@ export function detachNode(staging: Staging, nodeId: string): void {
   }
 }
 
-function assertFree(staging: Staging, { nodeId, address }: ContainerEndpoint): void {
+function assertAddressFree(staging: Staging, { nodeId, address }: ContainerEndpoint): void {
   const { subnet } = staging.expect('nodes', nodeId)
-  if (subnet === undefined || !isHostOf(subnet, address)) {
+  if (subnet === undefined || !isHostAddress(subnet, address)) {
     const message = `address ${address}: is not for containers of node ${nodeId}`
     throw new SwarmError('PERMISSION_DENIED', message)
   }
   const tasks = staging.stored('tasks', 'nodeId', nodeId)
   if (tasks.some((task) => task.address === address && holdsResources(task)))
-    throw addressTaken(address)
-  if (staging.stored('attachments', 'address', address).length > 0) throw addressTaken(address)
+    throw addressTakenError(address)
+  if (staging.stored('attachments', 'address', address).length > 0) throw addressTakenError(address)
 }
 
 /**
  * Whether the address is canonical and is not the subnet's network, gateway or broadcast address.
  */
-function isHostOf(subnet: string, address: string): boolean {
+function isHostAddress(subnet: string, address: string): boolean {
   const { base, size } = ipv4Range(subnet)
   const number = ipv4Number(address)
   return ipv4Text(number) === address && isInRange(number, { base: base + 2, size: size - 3 })
 }
 
-function addressTaken(address: string): SwarmError {
+function addressTakenError(address: string): SwarmError {
   return new SwarmError('OUT_OF_SEQUENCE', `address ${address}: was taken meanwhile`)
 }

@@ -24,7 +24,7 @@ export async function proposeContended(
   derive: () => readonly Action[],
   isContention: (error: unknown) => boolean = isOutOfSequence,
 ): Promise<void> {
-  let last: unknown
+  let lastError: unknown
   for (let attempt = 0; attempt < CONTENDED_ATTEMPTS_MAX; attempt += 1) {
     const actions = derive()
     try {
@@ -32,11 +32,11 @@ export async function proposeContended(
       return
     } catch (error) {
       if (!isContention(error)) throw error
-      last = error
+      lastError = error
     }
   }
   const message = 'swarm: too many concurrent changes; try again shortly'
-  throw new SwarmError('RESOURCE_EXHAUSTED', message, { cause: last })
+  throw new SwarmError('RESOURCE_EXHAUSTED', message, { cause: lastError })
 }
 
 /** Whether the object changed since it was read. */

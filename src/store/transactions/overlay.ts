@@ -8,9 +8,9 @@ export class Overlay {
 
   /** Returns the writes to `table`, in write order. An undefined value is a removal. */
   of<T extends TableName>(table: T): Map<string, Tables[T] | undefined> {
-    const known = this.#tables.get(table)
-    const written = known ?? new Map<string, StoredObject | undefined>()
-    if (known === undefined) this.#tables.set(table, written)
+    const existing = this.#tables.get(table)
+    const written = existing ?? new Map<string, StoredObject | undefined>()
+    if (existing === undefined) this.#tables.set(table, written)
     // Each map only ever holds objects of its own table.
     return written as Map<string, Tables[T] | undefined>
   }

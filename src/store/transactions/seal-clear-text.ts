@@ -20,40 +20,44 @@ export function sealClearText(staging: Staging, action: SealAction): void {
   if (part === undefined) return
   const service = staging.expect('services', action.service, action.version)
   const tasks = staging.stored('tasks', 'serviceId', service.id)
-  const boxes = action.boxes.flatMap(({ place, box }): SealedValue[] => {
-    const container = templateAt(place, service, tasks)?.ContainerSpec
+  const sealedValues = action.boxes.flatMap(({ place: location, box }): SealedValue[] => {
+    const container = templateAt(location, service, tasks)?.ContainerSpec
     const plain = container && part.read(container)
     return plain ? [{ plain, box }] : []
   })
   const { spec, previousSpec } = service
   const sealed = <S extends { readonly TaskTemplate: TaskSpec }>(item: S): S => {
-    return { ...item, TaskTemplate: sealedTemplate(part, item.TaskTemplate, boxes) }
+    return { ...item, TaskTemplate: sealedTemplate(part, item.TaskTemplate, sealedValues) }
   }
   const previous = previousSpec === undefined ? {} : { previousSpec: sealed(previousSpec) }
   staging.rewrite('services', { ...service, spec: sealed(spec), ...previous })
   for (const task of tasks) {
     const key = action.taskKeys[task.id]
-    const template = sealedTemplate(part, task.spec, boxes)
+    const template = sealedTemplate(part, task.spec, sealedValues)
     if (template === task.spec && key === undefined) continue
     const keyField = key === undefined ? {} : { [part.taskKey]: key }
     staging.rewrite('tasks', { ...task, spec: template, ...keyField })
   }
 }
 
-function templateAt(place: string, service: Service, tasks: readonly Task[]): TaskSpec | undefined {
-  if (place === 'spec') return service.spec.TaskTemplate
-  if (place === 'previousSpec') return service.previousSpec?.TaskTemplate
-  return tasks.find((task) => task.id === place)?.spec
+function templateAt(
+  location: string,
+  service: Service,
+  tasks: readonly Task[],
+): TaskSpec | undefined {
+  if (location === 'spec') return service.spec.TaskTemplate
+  if (location === 'previousSpec') return service.previousSpec?.TaskTemplate
+  return tasks.find((task) => task.id === location)?.spec
 }
 
 /** Returns the template unchanged if there is no ciphertext for its value. */
 function sealedTemplate(
   part: SealedPart,
   template: TaskSpec,
-  boxes: readonly SealedValue[],
+  sealedValues: readonly SealedValue[],
 ): TaskSpec {
   const plain = part.read(template.ContainerSpec)
-  const found = boxes.find((item) => isDeepStrictEqual(item.plain, plain))
+  const found = sealedValues.find((item) => isDeepStrictEqual(item.plain, plain))
   if (found === undefined) return template
   const ContainerSpec = { ...part.without(template.ContainerSpec), [part.sealed]: found.box }
   return { ...template, ContainerSpec }

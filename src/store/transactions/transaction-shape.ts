@@ -76,7 +76,7 @@ export interface TransactionRules {
 }
 
 /** Returns the oldest format that supports `action`. */
-export function formatNeeded(action: Action, tables: TableDefinitions = TABLES): number {
+export function minimumFormatFor(action: Action, tables: TableDefinitions = TABLES): number {
   const table = 'table' in action ? definitionOf(tables, action.table).since : undefined
   return Math.max(ACTION_SINCE[action.type] ?? FORMAT_FIRST, table ?? FORMAT_FIRST)
 }
@@ -102,7 +102,7 @@ export function asTransaction(
   for (const [position, action] of transaction.actions.entries()) {
     const problem = actionProblem(action as unknown as PlainRecord, tables)
     if (problem !== undefined) throw invalidTransaction(`action ${position} ${problem}`)
-    if (formatNeeded(action, tables) > format) {
+    if (minimumFormatFor(action, tables) > format) {
       throw invalidTransaction(`action ${position} is unknown to format ${format}`)
     }
   }
@@ -116,7 +116,7 @@ function actionProblem(action: PlainRecord, tables: TableDefinitions): string | 
   const shapeProblem = rule(action)
   if (shapeProblem !== undefined) return shapeProblem
   if (type !== 'create' && type !== 'update' && type !== 'remove') return undefined
-  const name = tableNames(tables).find((known) => known === table)
+  const name = tableNames(tables).find((candidate) => candidate === table)
   if (name === undefined) return `has an unknown table "${String(table)}"`
   const problem = type === 'remove' ? undefined : definitionOf(tables, name).shape(object)
   return problem === undefined ? undefined : `object ${problem}`

@@ -17,7 +17,7 @@ import { Store } from '../store.ts'
 import type { Action } from './transaction.ts'
 import { AT, Replica, create, status, observe, assertRejected } from '../testing/replica.ts'
 
-test('a created object has the index as version and the proposer’s time', (t) => {
+test('a new object gets the entry’s index as its version and the proposer’s timestamp', (t) => {
   const replica = new Replica()
   t.deepEqual(replica.apply([create.node(nodeDraft('n1'))]), { ok: true, index: 1 })
   const node = replica.store.get('nodes', 'n1')

@@ -243,7 +243,7 @@ export interface Proposer {
 }
 
 /** Wraps `proposer` so that its proposals are attributed to `requester` on the node `nodeId`. */
-export function onBehalf(
+export function onBehalfOf(
   proposer: Proposer,
   requester: Requester | undefined,
   nodeId: string,

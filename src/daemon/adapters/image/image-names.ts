@@ -25,7 +25,7 @@ import {
   tooManyNamesError,
 } from '../../../store/tables/image-names.ts'
 import type { ImageName } from '../../../store/tables/image-names.ts'
-import { TRANSACTION_ACTIONS_MAX, onBehalf } from '../../../store/transactions/transaction.ts'
+import { TRANSACTION_ACTIONS_MAX, onBehalfOf } from '../../../store/transactions/transaction.ts'
 import type { Action, Proposer } from '../../../store/transactions/transaction.ts'
 import type { Commit } from '../../../store/view.ts'
 
@@ -137,7 +137,7 @@ export class SwarmImageNames implements SwarmNames {
       .slice(0, TRANSACTION_ACTIONS_MAX)
     if (orphaned.length === 0) return false
     const { signal } = this.#detached
-    await onBehalf(proposer, requester, localNodeId).propose(orphaned.map(removal), { signal })
+    await onBehalfOf(proposer, requester, localNodeId).propose(orphaned.map(removal), { signal })
     return true
   }
 
@@ -163,7 +163,9 @@ export class SwarmImageNames implements SwarmNames {
       const member = this.#member
       if (actions.length === 0 || signal.aborted || member === undefined) break
       try {
-        await onBehalf(member.proposer, this.#requester, member.nodeId).propose(actions, { signal })
+        await onBehalfOf(member.proposer, this.#requester, member.nodeId).propose(actions, {
+          signal,
+        })
       } catch (error) {
         if (!isSwarmError(error)) throw error
         this.#log.debug({ err: errorText(error) }, 'cannot publish image names yet')
