@@ -50,14 +50,14 @@ export class Archives {
     const reference = canonicalTag(parseReference(tag))
     const documents = archiveDocuments([{ root, manifest, names: [reference] }])
     const members = [...documents, ...blobs].map(([path, bytes]) => tarMember({ path }, bytes))
-    const path = this.#pathOf(tag)
+    const path = this.#archivePath(tag)
     writeFileSync(path, Buffer.concat([...members, tarEnd()]))
     return { path, tag, layerBytes: layers.map(({ size }) => size) }
   }
 
   /** Builds an image with `sizeBytes` of incompressible data. */
   async random(tag: string, sizeBytes: number): Promise<Archive> {
-    const path = this.#pathOf(tag)
+    const path = this.#archivePath(tag)
     await makeDemoImage({ output: path, tag, content: randomBytes(sizeBytes) })
     return { path, tag, layerBytes: [sizeBytes] }
   }
@@ -66,7 +66,7 @@ export class Archives {
     return readFileSync(join(this.#layers, file))
   }
 
-  #pathOf(tag: string): string {
+  #archivePath(tag: string): string {
     return join(this.#output, `${tag.replace(':', '-')}.tar`)
   }
 }

@@ -7,7 +7,7 @@ import { HostSwarm, TestHosts } from '../../cluster-tests/harness/hosts.ts'
 import { progress, record } from '../session.ts'
 import type { Archive, Archives } from './archives.ts'
 
-/** Applies both to one node's fetch and to all nodes fetching at once. */
+/** Applies both to a single node's fetch and to all nodes fetching concurrently. */
 const FETCH_TIMEOUT_MS = 900_000
 const NETWORK = '10.66.0'
 
@@ -68,7 +68,7 @@ export async function measureUpdates(archives: Archives): Promise<UpdateBytes> {
 }
 
 /** Options for many nodes fetching an image from a single source. */
-interface CrowdOptions {
+interface ConcurrentFetchOptions {
   readonly nodes: number
   readonly megabytes: number
   /** Speed of each node's link. */
@@ -78,7 +78,10 @@ interface CrowdOptions {
 /**
  * Returns the time for all nodes to fetch at once, divided by the time to fetch one after another.
  */
-export async function measureCrowd(archives: Archives, options: CrowdOptions): Promise<number> {
+export async function measureConcurrentFetch(
+  archives: Archives,
+  options: ConcurrentFetchOptions,
+): Promise<number> {
   const { nodes, megabytes } = options
   using hosts = new TestHosts('bimg', NETWORK, nodes + 1)
   await using swarm = new HostSwarm(hosts)

@@ -10,7 +10,7 @@ import { recordEnvironment } from '../session.ts'
 import { markdownTable, summarise } from '../statistics.ts'
 import { Archives } from './archives.ts'
 import { measureImport } from './import.ts'
-import { measureCrowd, measureUpdates } from './links.ts'
+import { measureConcurrentFetch, measureUpdates } from './links.ts'
 
 const USAGE = `Usage: npm run bench:images [-- OPTION... [PART...]]
 
@@ -87,7 +87,7 @@ async function main(): Promise<void> {
         Number(values.megabytes),
         Number(values.megabits),
       ]
-      const ratio = await measureCrowd(archives, { nodes, megabytes, megabits })
+      const ratio = await measureConcurrentFetch(archives, { nodes, megabytes, megabits })
       const label = `Time for ${nodes} nodes to fetch ${megabytes} MB at once ÷ one after another`
       rows.push(cells([label, 0.3, 0.15, [ratio]], factor))
     }

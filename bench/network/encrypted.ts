@@ -30,7 +30,7 @@ const BULK_BYTES = 20_000_000
 const REQUESTS = 200
 
 /** A transfer that takes longer than this aborts the benchmark. */
-const CURL_SECONDS = '600'
+const CURL_TIMEOUT_SECONDS = '600'
 
 /** Responds to `/bulk` with `BULK_BYTES`, and to any other path with one byte. */
 const SERVER = `
@@ -91,7 +91,7 @@ async function fetchAll({ client, url }: Pair, path: string): Promise<number> {
     'curl',
     '-sf',
     '-m',
-    CURL_SECONDS,
+    CURL_TIMEOUT_SECONDS,
     '-o',
     '/dev/null',
     '-w',

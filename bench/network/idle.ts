@@ -48,8 +48,8 @@ async function measure(testbed: Testbed, connections: number): Promise<readonly 
     await read('Idle connections')
     const reply = once(clients, 'message')
     clients.send('again')
-    const [again] = (await reply) as [ClientReport]
-    check(again, { answered: connections, reset: 0 })
+    const [secondReport] = (await reply) as [ClientReport]
+    check(secondReport, { answered: connections, reset: 0 })
     await read('After another request on each')
   } finally {
     await stop(clients)

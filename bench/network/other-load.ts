@@ -37,7 +37,7 @@ export function otherLoadCores(before: LoadReading, after: LoadReading): number 
 }
 
 /** Returns the CPU time that a process has used so far. */
-export function cpuMsOf(pid: number): number {
+export function readCpuMs(pid: number): number {
   const ticks = readTicks(String(pid)).reduce((sum, entry) => sum + entry.ticks, 0)
   return (ticks * 1_000) / TICKS_PER_SECOND
 }

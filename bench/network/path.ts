@@ -10,7 +10,7 @@ import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { missingGuest, runInGuest } from '../../cluster-tests/guest/run-in-guest.ts'
 import { markdownTable, formatRange, summarise } from '../statistics.ts'
-import { GUEST_TIMEOUT_MS } from './guest-time.ts'
+import { GUEST_TIMEOUT_MS } from './guest-timeout.ts'
 import { LoopMonitor } from './loop-monitor.ts'
 import type { LoopStats } from './loop-monitor.ts'
 import { PathFixture } from './path-fixture.ts'
@@ -47,7 +47,7 @@ function parsePlan(): Plan {
 
 function parseKernel(name: string): PathKernel {
   if (name === 'host' || name === 'uml' || name === 'qemu') return name
-  throw new Error(`kernel "${name}": must be host, uml or qemu`)
+  throw new Error(`kernel must be host, uml or qemu, got "${name}"`)
 }
 
 type Rows = Map<string, LoopStats[]>

@@ -20,7 +20,7 @@ import { missingGuest, runInGuest } from '../../cluster-tests/guest/run-in-guest
 import { NO_MARKS, freshNamespace } from '../../cluster-tests/ipvs/case.ts'
 import { markdownTable, formatRange, summarise } from '../statistics.ts'
 import { DAEMON_OPTIONS } from './daemon-options.ts'
-import { GUEST_TIMEOUT_MS } from './guest-time.ts'
+import { GUEST_TIMEOUT_MS } from './guest-timeout.ts'
 import { BACKENDS, SERVICES, server, servers } from './large-table.ts'
 
 const ROUNDS = 5

@@ -12,7 +12,7 @@ import { NftablesBalancer } from '../../src/network/nftables/balancer.ts'
 import type { VirtualServer } from '../../src/network/ports.ts'
 import { NODE_ADDRESS } from '../../src/network/testing/kernel-stage.ts'
 import { IptablesMarks } from '../../cluster-tests/ipvs/iptables-marks.ts'
-import { cpuMsOf } from './other-load.ts'
+import { readCpuMs } from './other-load.ts'
 import { Proxy, TARGET_PORT, publishedPort } from './testbed.ts'
 import type { Testbed } from './testbed.ts'
 
@@ -69,7 +69,7 @@ export class RequestPaths {
       case 'userspace':
         return {
           url: `http://${NODE_ADDRESS}:${PROXY_PORT}/`,
-          cpuMs: () => cpuMsOf(this.#proxy.process.pid ?? NaN),
+          cpuMs: () => readCpuMs(this.#proxy.process.pid ?? NaN),
           close: noop,
         }
       case 'nftables':

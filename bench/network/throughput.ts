@@ -10,7 +10,7 @@ import { parseArgs } from 'node:util'
 import { missingGuest, runInGuest } from '../../cluster-tests/guest/run-in-guest.ts'
 import { markdownTable, formatRange, summarise } from '../statistics.ts'
 import { otherLoadCores, readOtherLoad } from './other-load.ts'
-import { GUEST_TIMEOUT_MS } from './guest-time.ts'
+import { GUEST_TIMEOUT_MS } from './guest-timeout.ts'
 import { sendLoad } from './load.ts'
 import type { LoadKind, LoadResult } from './load.ts'
 import { createTestbed } from './testbed.ts'
@@ -61,7 +61,7 @@ function parsePlans(): readonly Plan[] {
 
 function parseKernel(name: string): Kernel {
   if (name === 'host' || name === 'uml' || name === 'qemu') return name
-  throw new Error(`kernel "${name}": must be host, uml or qemu`)
+  throw new Error(`kernel must be host, uml or qemu, got "${name}"`)
 }
 
 /** Measures one window of load, and checks that every backend received its share. */
@@ -81,9 +81,9 @@ async function measure(
     const after = await testbed.accepted()
     const shares = after.map((count, index) => count - (before[index] ?? 0))
     const total = shares.reduce((sum, count) => sum + count, 0)
-    const least = name === 'direct' ? total : Math.min(...shares) * shares.length
+    const totalAtLowestShare = name === 'direct' ? total : Math.min(...shares) * shares.length
     // Keep-alive load opens too few connections to judge the distribution.
-    if (kind !== 'keep-alive' && least < total * FAIR_SHARE_MIN) {
+    if (kind !== 'keep-alive' && totalAtLowestShare < total * FAIR_SHARE_MIN) {
       throw new Error(
         `${name}: uneven distribution; the backends received ${shares.join(', ')} connections`,
       )

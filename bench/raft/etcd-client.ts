@@ -6,15 +6,15 @@ const LENGTH_DELIMITED = 2
 
 function varint(value: bigint): number[] {
   const bytes: number[] = []
-  let rest = value
-  for (; rest >= 0x80n; rest >>= 7n) bytes.push(Number(rest & 0x7fn) | 0x80)
-  bytes.push(Number(rest))
+  let remaining = value
+  for (; remaining >= 0x80n; remaining >>= 7n) bytes.push(Number(remaining & 0x7fn) | 0x80)
+  bytes.push(Number(remaining))
   return bytes
 }
 
 function bytesField(number: number, value: Uint8Array): Buffer {
-  const head = [(number << 3) | LENGTH_DELIMITED, ...varint(BigInt(value.length))]
-  return Buffer.concat([Buffer.from(head), value])
+  const prefix = [(number << 3) | LENGTH_DELIMITED, ...varint(BigInt(value.length))]
+  return Buffer.concat([Buffer.from(prefix), value])
 }
 
 /** Decodes the varint and length-delimited fields of a message, keyed by field number. */

@@ -22,7 +22,7 @@ const CREATES = /O_CREAT|O_TRUNC/
 /** Time for strace to attach to all threads. */
 const ATTACH_MS = 2000
 /** Maximum number of distinct calls in `details`. */
-const LISTED_MAX = 12
+const DETAILS_MAX = 12
 
 /** The file writes observed during a watch. */
 export interface FileWrites {
@@ -83,7 +83,7 @@ export class FileWatch {
       .flatMap((line) => this.#parseCall(line))
     const counts = new Map<string, number>()
     for (const call of calls) counts.set(call, (counts.get(call) ?? 0) + 1)
-    const listed = [...counts].toSorted((a, b) => b[1] - a[1]).slice(0, LISTED_MAX)
+    const listed = [...counts].toSorted((a, b) => b[1] - a[1]).slice(0, DETAILS_MAX)
     return {
       calls: calls.length,
       syncs: calls.filter((call) => /^(?:fsync|fdatasync|sync)/.test(call)).length,

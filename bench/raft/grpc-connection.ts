@@ -1,13 +1,14 @@
 /**
  * A minimal client for unary gRPC calls over HTTP/2, with only what etcd needs. It writes frames by
  * hand and does not decode response headers, because a client that costs as much as the server
- * would distort the results (`node:http2` takes about 60 µs per call, and this about 6). A response
- * without a message counts as a failure (RFC 9113; gRPC over HTTP2, "Trailers-Only").
+ * would distort the results: `node:http2` takes about 60 µs per call, whereas this client takes
+ * about 6 µs. A response without a message counts as a failure (RFC 9113; gRPC over HTTP2,
+ * "Trailers-Only").
  */
 import { connect, type Socket } from 'node:net'
 
 const PREFACE = 'PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n'
-const FRAME_HEAD_BYTES = 9
+const FRAME_HEADER_BYTES = 9
 const DATA = 0
 const HEADERS = 1
 const RST_STREAM = 3
@@ -18,11 +19,11 @@ const WINDOW_UPDATE = 8
 const END_STREAM = 1
 const ACK = 1
 const END_HEADERS = 4
-const WINDOW_BYTES_START = 65_535
+const INITIAL_WINDOW_BYTES = 65_535
 /** Our receive windows have the maximum size, so they never limit throughput. */
 const WINDOW_BYTES_MAX = 0x7fff_ffff
 const INITIAL_WINDOW_SETTING = 4
-const MESSAGE_HEAD_BYTES = 5
+const MESSAGE_PREFIX_BYTES = 5
 /** First index of HPACK's dynamic table. */
 const DYNAMIC_TABLE_START = 62
 
@@ -32,12 +33,12 @@ interface Call {
 }
 
 function frame(type: number, flags: number, stream: number, body: Uint8Array): Buffer {
-  const bytes = Buffer.allocUnsafe(FRAME_HEAD_BYTES + body.length)
+  const bytes = Buffer.allocUnsafe(FRAME_HEADER_BYTES + body.length)
   bytes.writeUIntBE(body.length, 0, 3)
   bytes[3] = type
   bytes[4] = flags
   bytes.writeUInt32BE(stream, 5)
-  bytes.set(body, FRAME_HEAD_BYTES)
+  bytes.set(body, FRAME_HEADER_BYTES)
   return bytes
 }
 
@@ -84,9 +85,9 @@ export class GrpcConnection {
   readonly #calls = new Map<number, Call>()
   #nextStream = 1
   #queue: Buffer[] = []
-  #rest: Buffer = Buffer.alloc(0)
+  #unparsed: Buffer = Buffer.alloc(0)
   /** Remaining size of the server's connection-level flow control window. */
-  #windowBytes = WINDOW_BYTES_START
+  #windowBytes = INITIAL_WINDOW_BYTES
   /** Messages waiting for the window to open. */
   readonly #blocked: { readonly stream: number; readonly body: Buffer }[] = []
   /** Bytes received since our last WINDOW_UPDATE. */
@@ -103,7 +104,7 @@ export class GrpcConnection {
     settings.writeUInt16BE(INITIAL_WINDOW_SETTING)
     settings.writeUInt32BE(WINDOW_BYTES_MAX, 2)
     this.#socket.write(Buffer.concat([Buffer.from(PREFACE), frame(SETTINGS, 0, 0, settings)]))
-    this.#renewWindow(WINDOW_BYTES_MAX - WINDOW_BYTES_START)
+    this.#sendWindowUpdate(WINDOW_BYTES_MAX - INITIAL_WINDOW_BYTES)
   }
 
   /** Calls `done` with the response message, or with undefined if the call failed. */
@@ -115,10 +116,10 @@ export class GrpcConnection {
     const stream = this.#nextStream
     this.#nextStream += 2
     this.#calls.set(stream, { done, message: undefined })
-    const body = Buffer.allocUnsafe(MESSAGE_HEAD_BYTES + message.length)
+    const body = Buffer.allocUnsafe(MESSAGE_PREFIX_BYTES + message.length)
     body[0] = 0
     body.writeUInt32BE(message.length, 1)
-    body.set(message, MESSAGE_HEAD_BYTES)
+    body.set(message, MESSAGE_PREFIX_BYTES)
     this.#write(frame(HEADERS, END_HEADERS, stream, this.#headers.encode(path)))
     this.#blocked.push({ stream, body })
     this.#sendBlocked()
@@ -151,17 +152,17 @@ export class GrpcConnection {
   }
 
   #onData(chunk: Buffer): void {
-    const bytes = this.#rest.length === 0 ? chunk : Buffer.concat([this.#rest, chunk])
+    const bytes = this.#unparsed.length === 0 ? chunk : Buffer.concat([this.#unparsed, chunk])
     let offset = 0
-    while (bytes.length - offset >= FRAME_HEAD_BYTES) {
-      const end = offset + FRAME_HEAD_BYTES + bytes.readUIntBE(offset, 3)
+    while (bytes.length - offset >= FRAME_HEADER_BYTES) {
+      const end = offset + FRAME_HEADER_BYTES + bytes.readUIntBE(offset, 3)
       if (end > bytes.length) break
-      const body = bytes.subarray(offset + FRAME_HEAD_BYTES, end)
+      const body = bytes.subarray(offset + FRAME_HEADER_BYTES, end)
       const flags = bytes[offset + 4] ?? 0
       this.#onFrame(bytes[offset + 3] ?? 0, flags, bytes.readUInt32BE(offset + 5), body)
       offset = end
     }
-    this.#rest = bytes.subarray(offset)
+    this.#unparsed = bytes.subarray(offset)
   }
 
   #onFrame(type: number, flags: number, stream: number, body: Buffer): void {
@@ -169,7 +170,7 @@ export class GrpcConnection {
       const call = this.#calls.get(stream)
       if (call !== undefined) call.message = concat(call.message, body)
       this.#received += body.length
-      if (this.#received > 0x100_0000) this.#renewWindow(this.#received)
+      if (this.#received > 0x100_0000) this.#sendWindowUpdate(this.#received)
     } else if (type === PING && (flags & ACK) === 0) this.#write(frame(PING, ACK, 0, body))
     else if (type === SETTINGS && (flags & ACK) === 0) {
       this.#write(frame(SETTINGS, ACK, 0, new Uint8Array()))
@@ -177,17 +178,17 @@ export class GrpcConnection {
       this.#windowBytes += body.readUInt32BE(0)
       this.#sendBlocked()
     } else if (type === GOAWAY) this.close()
-    const ends = (type === DATA || type === HEADERS) && (flags & END_STREAM) !== 0
-    if (ends || type === RST_STREAM) this.#end(stream)
+    const endsStream = (type === DATA || type === HEADERS) && (flags & END_STREAM) !== 0
+    if (endsStream || type === RST_STREAM) this.#end(stream)
   }
 
   #end(stream: number): void {
     const call = this.#calls.get(stream)
     this.#calls.delete(stream)
-    call?.done(call.message?.subarray(MESSAGE_HEAD_BYTES))
+    call?.done(call.message?.subarray(MESSAGE_PREFIX_BYTES))
   }
 
-  #renewWindow(bytes: number): void {
+  #sendWindowUpdate(bytes: number): void {
     const body = Buffer.alloc(4)
     body.writeUInt32BE(bytes)
     this.#write(frame(WINDOW_UPDATE, 0, 0, body))

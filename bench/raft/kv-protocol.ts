@@ -7,16 +7,16 @@
 export const OPERATION = { put: 1, get: 2, status: 3, transfer: 4 } as const
 export const OUTCOME = { ok: 0, notLeader: 1, failed: 2 } as const
 
-const HEAD_BYTES = 9
+const HEADER_BYTES = 9
 const KEY_LENGTH_BYTES = 2
 
 /** Encodes a frame. */
 export function frame(id: number, code: number, content: Uint8Array = new Uint8Array()): Buffer {
-  const bytes = Buffer.allocUnsafe(HEAD_BYTES + content.length)
-  bytes.writeUInt32BE(HEAD_BYTES - 4 + content.length)
+  const bytes = Buffer.allocUnsafe(HEADER_BYTES + content.length)
+  bytes.writeUInt32BE(HEADER_BYTES - 4 + content.length)
   bytes.writeUInt32BE(id, 4)
   bytes[8] = code
-  bytes.set(content, HEAD_BYTES)
+  bytes.set(content, HEADER_BYTES)
   return bytes
 }
 
@@ -40,17 +40,17 @@ export function parsePut(command: Uint8Array): readonly [string, string] {
 export function frameParser(
   onFrame: (id: number, code: number, content: Buffer) => void,
 ): (chunk: Buffer) => void {
-  let rest: Buffer = Buffer.alloc(0)
+  let unparsed: Buffer = Buffer.alloc(0)
   return (chunk) => {
-    const bytes = rest.length === 0 ? chunk : Buffer.concat([rest, chunk])
+    const bytes = unparsed.length === 0 ? chunk : Buffer.concat([unparsed, chunk])
     let offset = 0
-    while (bytes.length - offset >= HEAD_BYTES) {
+    while (bytes.length - offset >= HEADER_BYTES) {
       const end = offset + 4 + bytes.readUInt32BE(offset)
       if (end > bytes.length) break
-      const content = bytes.subarray(offset + HEAD_BYTES, end)
+      const content = bytes.subarray(offset + HEADER_BYTES, end)
       onFrame(bytes.readUInt32BE(offset + 4), bytes[offset + 8] ?? 0, content)
       offset = end
     }
-    rest = bytes.subarray(offset)
+    unparsed = bytes.subarray(offset)
   }
 }

@@ -124,7 +124,7 @@ raft.onFatal((error) => {
   process.exit(1)
 })
 
-/** Maximum time that a rejection is delayed so that it can name the new leader. */
+/** Maximum time to delay a rejection so that it can name the new leader. */
 const HINT_WAIT_MS = 100
 
 /** Waits until `isKnown` returns true, for at most `HINT_WAIT_MS`. */

@@ -75,7 +75,7 @@ const KEYS = 10_000
 const VALUE_BYTES = 256
 /** With at least this many requests in flight, the load uses four connections instead of one. */
 const MULTI_CONNECTION_THRESHOLD = 64
-const CONNECTIONS_MANY = 4
+const MULTI_CONNECTION_COUNT = 4
 const PROBE_MS = 15
 const TRANSFER_IN_FLIGHT = 16
 /** Gaps later than this after a transfer are caused by the machine, not by the transfer. */
@@ -103,9 +103,9 @@ async function findLeader(target: Target): Promise<number> {
 
 async function etcdLeader(target: Target): Promise<number | undefined> {
   const statuses = await Promise.all(target.ports.map(etcdStatus))
-  const known = statuses.filter((status) => status !== undefined)
-  const leaders = new Set(known.map(({ leader }) => leader))
-  if (known.length < target.ports.length || leaders.size !== 1) return undefined
+  const available = statuses.filter((status) => status !== undefined)
+  const leaders = new Set(available.map(({ leader }) => leader))
+  if (available.length < target.ports.length || leaders.size !== 1) return undefined
   const leader = statuses.findIndex((status) => status?.member === status?.leader)
   return leader === -1 ? undefined : leader
 }
@@ -159,7 +159,7 @@ function percentile(sorted: Float64Array, fraction: number): number {
 }
 
 async function loop(command: Extract<Command, { type: 'loop' }>): Promise<LoopResult> {
-  const count = command.inFlight < MULTI_CONNECTION_THRESHOLD ? 1 : CONNECTIONS_MANY
+  const count = command.inFlight < MULTI_CONNECTION_THRESHOLD ? 1 : MULTI_CONNECTION_COUNT
   const clients = Array.from({ length: count }, () => connectTo(command.target, command.leader))
   const latencies: number[] = []
   let [failures, measuring, stopped] = [0, false, false]

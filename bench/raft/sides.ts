@@ -14,7 +14,7 @@ const serverProgram = new URL('kv-server.ts', import.meta.url).pathname
 /**
  * The flags of the `skein` script, except that the young generation may grow to 3 × 8 MiB, which is
  * as fast as no limit. The old generation at most doubles between collections and includes buffers
- * (otherwise 64 MiB of dead ones could accumulate), and threads share one malloc arena.
+ * (otherwise 64 MiB of unreachable buffers could accumulate), and threads share one malloc arena.
  */
 const NODE_FLAGS = [
   '--max-semi-space-size=8',

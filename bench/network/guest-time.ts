@@ -1,4 +1,0 @@
-/**
- * Time limit for a benchmark in a guest, which is ten times slower without hardware acceleration.
- */
-export const GUEST_TIMEOUT_MS = 1_800_000
