@@ -1,8 +1,8 @@
 /** Runs the part of `npm run compare` that covers containers, a new swarm and its nodes. */
 import test from 'ava'
 import { needing } from '../../src/base/testing/needs.ts'
-import { ReplayCluster } from './lab.ts'
-import { replaySequences } from './play.ts'
+import { ReplayCluster } from './replay-cluster.ts'
+import { replaySequences } from './replay-sequences.ts'
 
 async function differencesIn(...sequences: readonly string[]): Promise<readonly string[]> {
   await using cluster = new ReplayCluster()

@@ -3,8 +3,8 @@
  * reports where their responses differ from dockerd's.
  */
 import { HELP, exitWithUsage, parseCommandLine } from '../../scripts/usage.ts'
-import { ReplayCluster } from './lab.ts'
-import { replaySequences } from './play.ts'
+import { ReplayCluster } from './replay-cluster.ts'
+import { replaySequences } from './replay-sequences.ts'
 import { readRecordings } from './recordings.ts'
 import type { Outcome } from './replay.ts'
 import { NOT_REPLAYED, SEQUENCES } from './sequences.ts'

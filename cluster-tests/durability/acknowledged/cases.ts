@@ -12,7 +12,7 @@ import { api, skeinOk, until } from '../../../scripts/daemon-process.ts'
 import type { Daemon } from '../../../scripts/daemon-process.ts'
 import { IMAGE } from '../../harness/swarm.ts'
 import type { TaskJson } from '../../harness/swarm.ts'
-import { PowerCutNode, REGISTRIES, transfer } from './power-node.ts'
+import { PowerCutNode, REGISTRIES, transfer } from './power-cut-node.ts'
 
 type Case = (t: ExecutionContext, node: PowerCutNode) => Promise<void>
 

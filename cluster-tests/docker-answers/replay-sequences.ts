@@ -1,7 +1,7 @@
 /** Replays sequences of recordings, setting up the swarm that each one requires. */
 import { createService } from './client.ts'
-import { SETUP_STEPS } from './history.ts'
-import type { ReplayCluster } from './lab.ts'
+import { SETUP_STEPS } from './setup-steps.ts'
+import type { ReplayCluster } from './replay-cluster.ts'
 import { readRecordings } from './recordings.ts'
 import { replay } from './replay.ts'
 import type { Outcome } from './replay.ts'

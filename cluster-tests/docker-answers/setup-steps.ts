@@ -2,7 +2,7 @@
  * Setup steps that reproduce what happened to the recorded swarm between commands, keyed by the
  * number of the next command.
  */
-import type { ReplayCluster } from './lab.ts'
+import type { ReplayCluster } from './replay-cluster.ts'
 
 /** Indexes of the managers in the list of daemons. */
 const [FIRST, SECOND] = [0, 2]
