@@ -70,5 +70,6 @@ export function voterCannotLeave(store: StoreView, down: readonly string[]): Swa
 
 function quorumWarning(store: StoreView, down: readonly string[]): string {
   if (down.length === 0) return ''
-  return `The swarm will lose its quorum, because these managers are down: ${formatNodeNames(store, down)}. `
+  const names = formatNodeNames(store, down)
+  return `The swarm will lose its quorum, because these managers are down: ${names}. `
 }
