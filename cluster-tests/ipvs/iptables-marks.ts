@@ -30,10 +30,10 @@ export class IptablesMarks implements PacketMarks {
     return Promise.resolve()
   }
 
-  change({ given, taken }: MarkChange): Promise<void> {
+  change({ added, removed: taken }: MarkChange): Promise<void> {
     const removed = new Set(taken.map((mark) => JSON.stringify(mark)))
     const kept = this.#desired.filter((mark) => !removed.has(JSON.stringify(mark)))
-    return this.apply([...kept, ...given])
+    return this.apply([...kept, ...added])
   }
 
   check(): Promise<boolean> {

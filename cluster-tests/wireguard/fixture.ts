@@ -52,7 +52,8 @@ export class WireguardFixture {
       log: silentLogger,
       links: { linkTo: () => 'direct', meteredMs: () => 0, onChange: () => () => {} },
       openEcho: (address, onAnswer) => openEcho(this.#native, { address, netns }, onAnswer),
-      exchangeKeys: (to, key) => Promise.resolve(this.#paths.get(to)?.answer(id, key) ?? ''),
+      exchangeKeys: (to, key) =>
+        Promise.resolve(this.#paths.get(to)?.handleKeyExchange(id, key) ?? ''),
       changed: () => void this.apply(node),
     })
     this.#paths.set(id, paths)

@@ -154,9 +154,9 @@ interface OverlayPathReport {
    * - `host`: both nodes are on the same host.
    * - `none`: only published ports are reachable.
    */
-  readonly way: 'tunnel' | 'mesh' | 'wireguard' | 'host' | 'none'
+  readonly kind: 'tunnel' | 'mesh' | 'wireguard' | 'host' | 'none'
   /** Why no tunnel is used. For a tunnel, this is empty or names the path of encrypted networks. */
-  readonly why: string
+  readonly reason: string
 }
 
 /** How this node reaches another. */

@@ -90,7 +90,7 @@ export class MemberServices implements AttachedServices {
     const links = new MeshPeerLinks(mesh)
     const own = () => this.#network?.programmed
     const programmed = new ProgressServer({ clock, own })
-    mesh.handle(PROGRAMMED_METHOD, (body) => programmed.answer(body))
+    mesh.handle(PROGRAMMED_METHOD, (body) => programmed.handle(body))
     this.#drainBarrier = new DrainBarrier({ store, clock, log, own, peers: links })
     this.agent = new Agent(
       {

@@ -125,7 +125,9 @@ class BalancerState {
     return {
       servers: this.#servers,
       frontends: [frontends.placements, frontends.ipv6, new Set(frontends.problems())],
-      services: new Map([...placements.texts()].map((text) => [text, placements.service(text)])),
+      services: new Map(
+        [...placements.serviceKeys()].map((text) => [text, placements.service(text)]),
+      ),
       marks: new Map([...placements.marks()].map((mark) => [mark, placements.owner(mark)?.marks])),
       failures: new Set(placements.failures()),
     }

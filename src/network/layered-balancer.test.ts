@@ -46,7 +46,7 @@ class RecordingBalancer implements LoadBalancer {
     this.hasVirtualAddresses = name !== 'userspace'
   }
 
-  get given(): readonly VirtualServer[] {
+  get servers(): readonly VirtualServer[] {
     return [...this.#servers.values()]
   }
 
@@ -111,9 +111,9 @@ test('userspace gets every published port but no virtual addresses', async (t) =
   const port = server([serving(ROUTED), serving(TUNNELLED)])
   const sctp = server([serving(ROUTED)], { id: 's/sctp', protocol: 'sctp' })
   t.deepEqual(await layered.apply([virtual, port, sctp]), [])
-  t.deepEqual(userspace.given, [port])
+  t.deepEqual(userspace.servers, [port])
   t.deepEqual(
-    kernel.given.map(({ id }) => id),
+    kernel.servers.map(({ id }) => id),
     ['s/net', 's/tcp', 's/sctp'],
   )
   t.deepEqual([layered.name, layered.hasVirtualAddresses], ['ipvs', true])
@@ -136,12 +136,12 @@ test('the kernel does not intercept a port that another program is using', async
   userspace.failures = [{ id: 's/tcp', message: 'port 80/tcp: EADDRINUSE' }]
   const other = server([serving(ROUTED)], { id: 'o/tcp', port: 81 })
   t.deepEqual(await layered.apply([server([serving(ROUTED)]), other]), userspace.failures)
-  t.deepEqual(kernel.given, [other])
+  t.deepEqual(kernel.servers, [other])
 })
 
 test('each driver receives only its part of a change', async (t) => {
   const { kernel, userspace, layered } = createFixture()
-  const ids = (driver: RecordingBalancer): string[] => driver.given.map(({ id }) => id)
+  const ids = (driver: RecordingBalancer): string[] => driver.servers.map(({ id }) => id)
   await layered.apply([server([serving(ROUTED)]), server([serving(ROUTED)], { id: 'o', port: 81 })])
   t.deepEqual(
     [ids(userspace), ids(kernel)],

@@ -44,7 +44,7 @@ test('traffic follows the store as replicas start and stop and the service is re
   await until(() => reconciler.status().servers === 1, 'the port is listening')
   t.deepEqual([...(await countResponses(published, 4)).values()], [2, 2])
   const old = await TestClient.open(published)
-  const name = await old.ask()
+  const name = await old.request()
   fixture.update(name, { status: ended() })
   await until(() => old.closed, 'the connection to the stopped task is closed')
   const other = name === 'a' ? 'b' : 'a'

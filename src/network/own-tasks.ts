@@ -25,7 +25,7 @@ export class TaskSnapshot {
   }
 
   /** Whether the snapshot needs a refresh. */
-  get isDue(): boolean {
+  get isStale(): boolean {
     return this.#isStale
   }
 
@@ -37,12 +37,12 @@ export class TaskSnapshot {
     return this.#tasks.get(id)
   }
 
-  ofService(id: string): readonly Task[] {
+  forService(id: string): readonly Task[] {
     return this.#byService.get(id) ?? []
   }
 
   /** Marks the snapshot as stale. */
-  note(): void {
+  markStale(): void {
     this.#isStale = true
   }
 

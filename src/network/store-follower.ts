@@ -63,23 +63,23 @@ export class StoreFollower {
     const { store, ownTasks, links, derivation } = this.#components
     this.#unsubscribes = [
       store.onCommit((commit) => {
-        if (derivation.onStoreCommit(commit)) this.note()
+        if (derivation.onStoreCommit(commit)) this.markDirty()
       }),
       ownTasks?.onChange(() => {
         derivation.onOwnTasksChanged()
-        this.note()
+        this.markDirty()
       }),
       links?.onChange(() => {
         derivation.onLinksChanged()
-        this.note()
+        this.markDirty()
       }),
     ]
     this.#startPass()
   }
 
   /** Schedules a pass because something changed. */
-  note(): void {
-    this.#progress.note()
+  markDirty(): void {
+    this.#progress.markDirty()
     const isScheduled = this.#isDirty
     this.#isDirty = true
     if (!isScheduled && this.#running === undefined) this.#schedule(COALESCE_MS)

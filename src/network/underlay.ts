@@ -16,9 +16,9 @@ export interface OverlayPath {
    * - `host`: the node is on this host.
    * - `none`: only published ports are reachable, through userspace.
    */
-  readonly way: 'tunnel' | 'mesh' | 'wireguard' | 'host' | 'none'
+  readonly kind: 'tunnel' | 'mesh' | 'wireguard' | 'host' | 'none'
   /** The reason for the choice. It may be empty for a tunnel. */
-  readonly why: string
+  readonly reason: string
 }
 
 /** Returns which packets get through the tunnel to a node. If undefined, all of them do. */
@@ -26,18 +26,18 @@ export type TunnelPassing = ((nodeId: string) => PassingSizes) | undefined
 
 /** Returns the path from `self` to `node`. */
 export function overlayPath(node: Node, self: Node, passingTo?: TunnelPassing): OverlayPath {
-  if (!hasPlane(node)) return { way: 'none', why: 'it balances in userspace' }
-  if (isOnOneHost(node, self)) return { way: 'host', why: 'it is on this host' }
-  const why = tunnelBlocker(node, self) ?? describeLoss(node, passingTo?.(node.id))
-  if (why === undefined) return { way: 'tunnel', why: '' }
+  if (!hasPlane(node)) return { kind: 'none', reason: 'it balances in userspace' }
+  if (isOnOneHost(node, self)) return { kind: 'host', reason: 'it is on this host' }
+  const reason = tunnelBlocker(node, self) ?? describeLoss(node, passingTo?.(node.id))
+  if (reason === undefined) return { kind: 'tunnel', reason: '' }
   const canCarry = node.description.encrypts === true && self.description.encrypts === true
-  return { way: canCarry ? 'mesh' : 'none', why }
+  return { kind: canCarry ? 'mesh' : 'none', reason }
 }
 
 /** Adjusts a path for a node that is reachable over WireGuard. */
-export function withWireguard({ way, why }: OverlayPath): OverlayPath {
-  if (way === 'tunnel') return { way, why: 'encrypted networks use WireGuard' }
-  return { way: way === 'mesh' ? 'wireguard' : way, why }
+export function withWireguard({ kind, reason }: OverlayPath): OverlayPath {
+  if (kind === 'tunnel') return { kind, reason: 'encrypted networks use WireGuard' }
+  return { kind: kind === 'mesh' ? 'wireguard' : kind, reason }
 }
 
 function describeLoss(node: Node, passing: PassingSizes = 'all'): string | undefined {

@@ -14,7 +14,7 @@ test('an unreachable name server fails the query without crashing the process', 
   const servers = () => Promise.resolve([REFUSED])
   const upstream = new Upstream({ clock: systemClock, random: seededRandom(1), servers })
   const question = { type: 'A', name: 'example.org' } as const
-  await t.throwsAsync(upstream.ask(question, new AbortController().signal), {
+  await t.throwsAsync(upstream.query(question, new AbortController().signal), {
     code: 'UNAVAILABLE',
     message: /EACCES/,
   })

@@ -31,7 +31,7 @@ async function list(components: ApiComponents, { query }: ApiRequest): Promise<R
       const containers = node.id === localNodeId ? undefined : components.overlayPathTo?.(node.id)
       return {
         ...linkJson(node, node.id === localNodeId ? 'self' : link, hostnameOf),
-        ...(containers && { Containers: { Way: containers.way, Why: containers.why } }),
+        ...(containers && { Containers: { Way: containers.kind, Why: containers.reason } }),
       }
     }),
   )

@@ -52,7 +52,7 @@ interface CarrierState {
 }
 
 interface Peer {
-  readonly lane: PacketQueue
+  readonly queue: PacketQueue
   readonly subnet: Ipv4Range
   readonly mac: number
 }
@@ -99,13 +99,13 @@ export class PacketCarrier {
     const before = this.#peers
     this.#peers = new Map(
       desired.peers.map(({ nodeId, subnet, macAddress }) => {
-        const existing = before.get(nodeId)?.lane
-        const lane = existing ?? new PacketQueue(clock, (signal) => openStream(nodeId, signal))
-        return [nodeId, { lane, subnet: ipv4Range(subnet), mac: macNumber(macAddress) }]
+        const existing = before.get(nodeId)?.queue
+        const queue = existing ?? new PacketQueue(clock, (signal) => openStream(nodeId, signal))
+        return [nodeId, { queue, subnet: ipv4Range(subnet), mac: macNumber(macAddress) }]
       }),
     )
-    for (const [nodeId, { lane }] of before) if (!this.#peers.has(nodeId)) lane.close()
-    this.#queuesByMac = new Map([...this.#peers.values()].map(({ mac, lane }) => [mac, lane]))
+    for (const [nodeId, { queue }] of before) if (!this.#peers.has(nodeId)) queue.close()
+    this.#queuesByMac = new Map([...this.#peers.values()].map(({ mac, queue }) => [mac, queue]))
     this.#inside = insideRanges(desired)
     this.#ownMac = macNumber(nodeMac(desired.nodeId))
   }
@@ -130,7 +130,7 @@ export class PacketCarrier {
   /** Stops carrying packets but leaves the device in place. */
   close(): void {
     this.#closeDevice()
-    for (const { lane } of this.#peers.values()) lane.close()
+    for (const { queue } of this.#peers.values()) queue.close()
     this.#peers = new Map()
     this.#queuesByMac = new Map()
   }

@@ -249,7 +249,7 @@ export class TestClient {
   }
 
   /** Sends a line and returns the response. @throws if the connection closes first */
-  async ask(): Promise<string> {
+  async request(): Promise<string> {
     const before = this.text.length
     this.socket.write('who\n')
     await until(
@@ -266,7 +266,7 @@ export class TestClient {
 export async function requestOnce(port: number, from: ClientHost = ON_LOOPBACK): Promise<string> {
   const client = await TestClient.open(port, { from })
   try {
-    return await client.ask()
+    return await client.request()
   } finally {
     client.socket.destroy()
   }
@@ -308,7 +308,7 @@ export async function udpBackend(
 
 interface DatagramClient {
   /** Sends a datagram and waits for the reply. */
-  ask(text: string): Promise<string>
+  request(text: string): Promise<string>
   send(text: string): void
   close(): void
 }
@@ -325,7 +325,7 @@ export async function datagramClient(
   socket.connect(port, from.dialAddress)
   await once(socket, 'connect')
   return {
-    async ask(text) {
+    async request(text) {
       let response: string | undefined
       socket.once('message', (datagram) => {
         response = String(datagram)

@@ -92,14 +92,14 @@ const CASES: readonly Case[] = [
       const clients = await Promise.all(
         Array.from({ length: 24 }, () => TestClient.open(port, { from })),
       )
-      const names = await Promise.all(clients.map((client) => client.ask()))
+      const names = await Promise.all(clients.map((client) => client.request()))
       t.true(names.includes('b'))
       const applied = set(peers.slice(0, 1).map((peer) => peer.backend()))
       if (fixture.stage.driver === 'kernel') await applied
       t.deepEqual(await countResponses(port, 20, from), new Map([['a', 20]]))
       await applied
       for (const [i, client] of clients.entries()) {
-        if (names[i] === 'a') t.is(await client.ask(), 'a')
+        if (names[i] === 'a') t.is(await client.request(), 'a')
         else await untilClosed(fixture, client)
       }
       for (const client of clients) client.socket.destroy()
@@ -129,10 +129,10 @@ const CASES: readonly Case[] = [
       const { port, peers, set } = await publishBackends(t, fixture, ['a'])
       const from = fixture.stage.clients
       const old = await TestClient.open(port, { from })
-      t.is(await old.ask(), 'a')
+      t.is(await old.request(), 'a')
       await set(peers.map((peer) => peer.backend(0)))
       await t.throwsAsync(requestOnce(port, from))
-      t.is(await old.ask(), 'a')
+      t.is(await old.request(), 'a')
       old.socket.destroy()
     },
   },
@@ -153,13 +153,13 @@ const CASES: readonly Case[] = [
       const lost = { weight: 0, lost: true }
       await set(old)
       const established = await TestClient.open(port, { from })
-      t.is(await established.ask(), 'old')
+      t.is(await established.request(), 'old')
       await set({ ...old, weight: 0 }, silent)
       const pending = requestOnce(port, from)
       await pause(FIRST_PACKET_MS)
       await set({ ...old, ...lost }, { ...silent, ...lost }, fresh)
       t.is(await pending, 'new')
-      t.is(await established.ask(), 'old')
+      t.is(await established.request(), 'old')
       established.socket.destroy()
     },
   },
@@ -188,10 +188,10 @@ const CASES: readonly Case[] = [
       await balancer.change({ set: [buildServer(fixture, port, only(0))], removed: [] })
       t.deepEqual(await countResponses(port, 10, from), new Map([['a', 10]]))
       const established = await TestClient.open(port, { from })
-      t.is(await established.ask(), 'a')
+      t.is(await established.request(), 'a')
       await balancer.change({ set: [], removed: [buildServer(fixture, other, []).id] })
       await t.throwsAsync(requestOnce(other, from))
-      t.is(await established.ask(), 'a')
+      t.is(await established.request(), 'a')
       established.socket.destroy()
       await balancer.apply([buildServer(fixture, other, only(0))])
       await t.throwsAsync(requestOnce(port, from))
@@ -275,7 +275,7 @@ const CASES: readonly Case[] = [
       const connected = (): number => peers.reduce((sum, peer) => sum + peer.sockets.size, 0)
       await until(() => connected() === 1_000, 'every connection reaches a replica')
       await pause(500)
-      const responses = await Promise.all(clients.map((client) => client.ask()))
+      const responses = await Promise.all(clients.map((client) => client.request()))
       t.is(responses.length, 1_000)
       for (const client of clients) client.socket.destroy()
       await until(() => connected() === 0, 'every backend connection is closed')
@@ -312,7 +312,7 @@ const CASES: readonly Case[] = [
       const { port } = await publishBackends(t, fixture, ['a'])
       const from = fixture.stage.clients
       const client = await TestClient.open(port, { from })
-      t.is(await client.ask(), 'a')
+      t.is(await client.request(), 'a')
       await fixture.balancer.apply([])
       await untilClosed(fixture, client)
       await t.throwsAsync(requestOnce(port, from))
@@ -358,12 +358,12 @@ const CASES: readonly Case[] = [
         Array.from({ length: 24 }, () => datagramClient(port, fixture.stage.clients)),
       )
       t.teardown(() => clients.forEach((client) => client.close()))
-      const first = await Promise.all(clients.map((client) => client.ask('1')))
+      const first = await Promise.all(clients.map((client) => client.request('1')))
       t.deepEqual([...new Set(first)].toSorted(), ['a 1', 'b 1'])
-      const again = await Promise.all(clients.map((client) => client.ask('1')))
+      const again = await Promise.all(clients.map((client) => client.request('1')))
       t.deepEqual(again, first)
       await fixture.balancer.apply([buildServer(fixture, port, backends.slice(1), 'udp')])
-      const after = await Promise.all(clients.map((client) => client.ask('2')))
+      const after = await Promise.all(clients.map((client) => client.request('2')))
       t.deepEqual([...new Set(after)], ['b 2'])
     },
   },

@@ -35,7 +35,7 @@ export class Claims<T> {
   }
 
   /** Returns the values claimed for a key, sorted by owner ID. */
-  of(key: string): readonly T[] {
+  get(key: string): readonly T[] {
     return (this.#claims.get(key) ?? []).map(({ value }) => value)
   }
 

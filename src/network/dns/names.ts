@@ -66,10 +66,10 @@ export class Names {
   readonly #options: NamesOptions
   readonly #listener: NamesListener | undefined
   readonly #forward = new Claims<NameEntry>((key) => {
-    this.#listener?.onName(key, mergeEntries(this.#forward.of(key)))
+    this.#listener?.onName(key, mergeEntries(this.#forward.get(key)))
   })
   readonly #reverse = new Claims<string>((key) => {
-    this.#listener?.onReverse(key, this.#reverse.of(key)[0])
+    this.#listener?.onReverse(key, this.#reverse.get(key)[0])
   })
   #networks: ReadonlyMap<string, Network> = new Map()
   /** This node's tasks, by address. */
@@ -105,14 +105,14 @@ export class Names {
   }
 
   onOwnTasksChanged(): void {
-    this.#ownTasks.note()
+    this.#ownTasks.markStale()
   }
 
   /** Derives any stale names. Returns immediately if there are none. */
   async refresh(): Promise<void> {
     while (
       this.#isAllStale ||
-      this.#ownTasks.isDue ||
+      this.#ownTasks.isStale ||
       this.#stale.size > 0 ||
       this.#running !== undefined
     ) {
@@ -139,14 +139,14 @@ export class Names {
   /** Returns the name of an address, if it is on one of the caller's networks. */
   reverse(caller: Caller, address: string): string | undefined {
     for (const id of caller.networkIds) {
-      const [name] = this.#reverse.of(nameKey(id, address))
+      const [name] = this.#reverse.get(nameKey(id, address))
       if (name !== undefined) return `${name}.${this.#networks.get(id)?.spec.Name ?? id}`
     }
     return undefined
   }
 
   #lookupOn(networkId: string, name: string): NamedAddresses | undefined {
-    const found = mergeEntries(this.#forward.of(nameKey(networkId, name)))
+    const found = mergeEntries(this.#forward.get(nameKey(networkId, name)))
     if (found === undefined) return undefined
     return { ...found, hasIpv6: isIpv6Network(this.#networks.get(networkId)) }
   }
@@ -172,12 +172,12 @@ export class Names {
         for (const task of [change.before, change.after]) {
           if (task === undefined) continue
           this.#invalidateOwner(task.serviceId)
-          if (task.nodeId === nodeId) this.#ownTasks.note()
+          if (task.nodeId === nodeId) this.#ownTasks.markStale()
         }
         return
       case 'attachments':
         this.#invalidateOwner(change.id)
-        this.#ownTasks.note()
+        this.#ownTasks.markStale()
         return
       case 'nodes':
         if (change.before?.status.state !== change.after?.status.state)
@@ -215,7 +215,7 @@ export class Names {
     const { store, slices } = this.#sources
     if (this.#isAllStale) {
       this.#isAllStale = false
-      this.#ownTasks.note()
+      this.#ownTasks.markStale()
       this.#networks = withAnnexes(store.list('networks'))
       this.#listener?.onNetworks(this.#networks)
       for (const { id } of store.list('services')) this.#stale.add(id)
@@ -279,7 +279,7 @@ export class Names {
   #serviceNames(id: string): ServiceNames | undefined {
     const { store, ownTasks } = this.#sources
     const service = store.get('services', id)
-    const own = ownTasks && this.#ownTasks.ofService(id)
+    const own = ownTasks && this.#ownTasks.forService(id)
     return service && buildServiceNames({ ...this.#options, store, own }, service)
   }
 

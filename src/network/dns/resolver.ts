@@ -139,7 +139,7 @@ export class Resolver {
     const query = tryDecode(bytes)
     if (query === undefined) return undefined
     try {
-      const response = await this.#responder.answer(query, from)
+      const response = await this.#responder.respond(query, from)
       return response === undefined ? undefined : encodeToFit(response, maxBytes(query))
     } catch (error) {
       this.#log.warn({ from, error: errorText(error) }, 'could not answer DNS query')

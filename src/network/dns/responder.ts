@@ -48,7 +48,7 @@ export interface ResponderComponents {
   readonly random: Random
   /** Returns the current names. */
   readonly names: () => Promise<KnownNames>
-  readonly upstream: Pick<Upstream, 'ask'>
+  readonly upstream: Pick<Upstream, 'query'>
   /** Maps one of the swarm's IPv4 addresses to its IPv6 counterpart. Omitted without IPv6. */
   readonly ipv6Of?: ((address: string) => string | undefined) | undefined
 }
@@ -67,7 +67,7 @@ export class Responder {
   }
 
   /** Returns the response to `query` from `address`, or undefined if it should be ignored. */
-  async answer(query: DecodedPacket, address: string): Promise<Packet | undefined> {
+  async respond(query: DecodedPacket, address: string): Promise<Packet | undefined> {
     if (query.type !== 'query') return undefined
     const { opcode } = query as { readonly opcode?: string }
     if (opcode !== undefined && opcode !== 'QUERY') return reply(query, 'NOTIMP')
@@ -155,7 +155,7 @@ export class Responder {
     this.#pending += 1
     const stale = (): Packet | undefined => this.#cache.get(key, { stale: true })
     try {
-      const upstreamResponse = await this.#components.upstream.ask(
+      const upstreamResponse = await this.#components.upstream.query(
         question,
         this.#stopping.signal,
         options,

@@ -74,7 +74,7 @@ export class Upstream {
    * Tries the servers until one answers. If they all report failures, returns the first failure.
    * @throws UNAVAILABLE if there are no servers or none responds
    */
-  async ask(
+  async query(
     question: Question,
     signal: AbortSignal,
     options: QueryOptions = {},

@@ -90,7 +90,7 @@ export class DrainBarrier {
 
   /** Whether this node has a link to any other node. */
   hasPeers(): boolean {
-    return this.#components.peers.linked().length > 0
+    return this.#components.peers.connectedPeers().length > 0
   }
 
   /**
@@ -118,7 +118,7 @@ export class DrainBarrier {
     const { clock, log, own, store } = this.#components
     using limit = deadline(clock, ACK_TIMEOUT_MS, 'local balancers', signal)
     try {
-      await own()?.reached(store.index, limit)
+      await own()?.waitForIndex(store.index, limit)
     } catch (error) {
       signal.throwIfAborted()
       if (isSwarmError(error, 'TIMED_OUT'))
@@ -154,7 +154,7 @@ export class DrainBarrier {
     const { clock, log, peers } = this.#components
     const startMs = clock.monotonicMs()
     const waiting = new Map<string, IndexWaiter>()
-    const nodes = this.#closed ? [] : peers.linked()
+    const nodes = this.#closed ? [] : peers.connectedPeers()
     const end = (): void => {
       timer.cancel()
       for (const [nodeId, waiter] of waiting) this.#tracker.remove(nodeId, waiter)

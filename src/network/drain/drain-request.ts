@@ -48,7 +48,7 @@ export class ProgressServer {
   }
 
   /** @throws INVALID_ARGUMENT, UNAVAILABLE, RESOURCE_EXHAUSTED, TIMED_OUT, SHUTTING_DOWN */
-  async answer(body: unknown): Promise<ProgressMessage> {
+  async handle(body: unknown): Promise<ProgressMessage> {
     const { index } = decodeProgressMessage(body)
     const own = this.#localProgress()
     if (own === undefined) throw new SwarmError('UNAVAILABLE', 'network: not started yet')
@@ -66,7 +66,7 @@ export class ProgressServer {
       `network: applying entry ${index} to the balancers`,
     )
     try {
-      await own.reached(index, limit)
+      await own.waitForIndex(index, limit)
       return { index: own.index }
     } finally {
       this.#waiting -= 1

@@ -46,7 +46,7 @@ test('progress is 0 before the first pass, and later no-op entries count immedia
   t.is(progress.index, 0)
   progress.end()
   t.is(progress.index, 7)
-  const reached = progress.reached(9, { signal: neverAborted })
+  const reached = progress.waitForIndex(9, { signal: neverAborted })
   store.skip(8)
   t.false(await isSettled(reached))
   store.skip(9)
@@ -56,12 +56,12 @@ test('progress is 0 before the first pass, and later no-op entries count immedia
 test('an entry counts once the first pass that began after it has ended', async (t) => {
   const { store, progress } = createProgress(4)
   store.skip(5)
-  progress.note()
-  const reached = [5, 6].map((index) => progress.reached(index, { signal: neverAborted }))
+  progress.markDirty()
+  const reached = [5, 6].map((index) => progress.waitForIndex(index, { signal: neverAborted }))
   t.is(progress.index, 4)
   progress.begin()
   store.skip(6)
-  progress.note()
+  progress.markDirty()
   t.is(progress.index, 4)
   progress.end()
   t.is(progress.index, 5)
@@ -76,10 +76,10 @@ test('an entry counts once the first pass that began after it has ended', async 
 test('a local change during a pass counts only after the next pass', async (t) => {
   const { store, progress } = createProgress(4)
   store.skip(5)
-  progress.note()
+  progress.markDirty()
   progress.begin()
-  progress.note()
-  const reached = progress.reached(store.index, { signal: neverAborted })
+  progress.markDirty()
+  const reached = progress.waitForIndex(store.index, { signal: neverAborted })
   progress.end()
   t.is(progress.index, 4)
   t.false(await isSettled(reached))
@@ -92,19 +92,19 @@ test('a local change during a pass counts only after the next pass', async (t) =
 test('combined progress waits for all parts, and rejects on abort or stop', async (t) => {
   const [item, other] = [createProgress(3), createProgress(3)]
   const both = combineProgress([item.progress, other.progress])
-  other.progress.note()
+  other.progress.markDirty()
   t.is(both.index, 2)
   const controller = new AbortController()
   const reached = [
-    both.reached(3, { signal: controller.signal }),
-    both.reached(3, { signal: neverAborted }),
+    both.waitForIndex(3, { signal: controller.signal }),
+    both.waitForIndex(3, { signal: neverAborted }),
   ]
   t.false(await isSettled(Promise.race(reached)))
   controller.abort(new SwarmError('ABORTED', 'gone'))
   other.progress.stop()
   const codes = await Promise.all(reached.map((promise) => errorCode(promise)))
   t.deepEqual(codes, ['ABORTED', 'SHUTTING_DOWN'])
-  t.is(await errorCode(both.reached(1, { signal: neverAborted })), 'SHUTTING_DOWN')
+  t.is(await errorCode(both.waitForIndex(1, { signal: neverAborted })), 'SHUTTING_DOWN')
 })
 
 async function errorCode(promise: Promise<unknown>): Promise<string> {
@@ -120,32 +120,32 @@ test('a lagging node responds once it has caught up, or times out', async (t) =>
   const clock = new ManualClock()
   const { store, progress } = createProgress(3)
   const server = new ProgressServer({ clock, own: () => progress })
-  t.deepEqual(await server.answer({ index: 2 }), { index: 3 })
-  const answer = server.answer({ index: 5 })
+  t.deepEqual(await server.handle({ index: 2 }), { index: 3 })
+  const answer = server.handle({ index: 5 })
   t.false(await isSettled(answer))
   store.skip(5)
-  progress.note()
+  progress.markDirty()
   t.false(await isSettled(answer), 'the replica has caught up but the kernel has not')
   progress.begin()
   store.skip(6)
   progress.end()
   t.deepEqual(await answer, { index: 6 })
-  const late = server.answer({ index: 7 })
+  const late = server.handle({ index: 7 })
   const code = errorCode(late)
   await clock.advance(RESPONSE_TIMEOUT_MS)
   t.is(await code, 'TIMED_OUT')
   t.is(clock.pending, 0)
   for (const body of [undefined, {}, { index: '3' }, { index: -1 }, { index: 1.5 }]) {
-    t.is(await errorCode(server.answer(body)), 'INVALID_ARGUMENT')
+    t.is(await errorCode(server.handle(body)), 'INVALID_ARGUMENT')
   }
   const notStarted = new ProgressServer({ clock, own: () => undefined })
-  t.is(await errorCode(notStarted.answer({ index: 0 })), 'UNAVAILABLE')
+  t.is(await errorCode(notStarted.handle({ index: 0 })), 'UNAVAILABLE')
 })
 
 interface PendingRequest {
   readonly nodeId: string
   readonly index: number
-  answer(index?: number): void
+  respond(index?: number): void
   fail(code: ErrorCode): void
 }
 
@@ -161,18 +161,22 @@ class FakePeers {
     this.nodes = new Set(Array.from({ length: count }, (_, index) => `n${index}`))
   }
 
-  linked(): readonly string[] {
+  connectedPeers(): readonly string[] {
     return [...this.nodes]
   }
 
-  ask(nodeId: string, body: unknown, options: { readonly signal: AbortSignal }): Promise<unknown> {
+  request(
+    nodeId: string,
+    body: unknown,
+    options: { readonly signal: AbortSignal },
+  ): Promise<unknown> {
     const { index } = body as { readonly index: number }
     const { promise, resolve, reject } = Promise.withResolvers<unknown>()
     const close = (): void => void (this.open = this.open.filter((item) => item !== request))
     const request = {
       nodeId,
       index,
-      answer: (reached = index) => (close(), resolve({ index: reached })),
+      respond: (reached = index) => (close(), resolve({ index: reached })),
       fail: (code: ErrorCode) => (close(), reject(new SwarmError(code, `node ${nodeId}`))),
     }
     options.signal.addEventListener('abort', () => request.fail('ABORTED'))
@@ -183,7 +187,7 @@ class FakePeers {
   }
 
   /** Returns the open request to a node. */
-  of(nodeId: string): PendingRequest {
+  requestTo(nodeId: string): PendingRequest {
     const found = this.open.find((item) => item.nodeId === nodeId)
     if (found === undefined) throw new Error(`no open request to ${nodeId}`)
     return found
@@ -214,7 +218,7 @@ test('a task waits for every connected node, and then for in-flight connections'
       ['n2', 9],
     ],
   )
-  for (const request of peers.open) request.answer()
+  for (const request of peers.open) request.respond()
   await clock.advance(GRACE_MS_MIN - 1)
   t.false(await isSettled(waiting))
   await clock.advance(1)
@@ -228,7 +232,7 @@ test('tasks that stop at the same time share one request per node', async (t) =>
   await clock.advance(BATCH_WINDOW_MS)
   t.is(peers.requests, 10)
   t.true(peers.open.every(({ index }) => index === 100))
-  for (const request of peers.open) request.answer()
+  for (const request of peers.open) request.respond()
   await clock.advance(GRACE_MS_MAX)
   t.true(await isSettled(waiting))
 })
@@ -243,7 +247,7 @@ test('a node has one request at a time, and later waiters share the next one', a
     await clock.advance(BATCH_WINDOW_MS)
   }
   t.is(peers.requests, 1)
-  peers.of('n0').answer(7)
+  peers.requestTo('n0').respond(7)
   await clock.advance(GRACE_MS_MAX)
   t.true(
     await isSettled(Promise.all([first, ...later.slice(0, 2)])),
@@ -251,9 +255,9 @@ test('a node has one request at a time, and later waiters share the next one', a
   )
   t.false(await isSettled(later[2] ?? Promise.resolve()))
   t.is(peers.requests, 2)
-  t.true(peers.of('n0').index >= 5 + CONCURRENT_ROUNDS_MAX)
+  t.true(peers.requestTo('n0').index >= 5 + CONCURRENT_ROUNDS_MAX)
   while (peers.open.length > 0) {
-    peers.of('n0').answer()
+    peers.requestTo('n0').respond()
     await clock.advance(BATCH_WINDOW_MS)
   }
   await clock.advance(GRACE_MS_MAX)
@@ -267,7 +271,7 @@ test('requests to a thousand nodes are sent with limited concurrency', async (t)
   await clock.advance(BATCH_WINDOW_MS)
   t.is(peers.open.length, CONCURRENT_REQUESTS_MAX)
   while (peers.open.length > 0) {
-    for (const request of peers.open) request.answer()
+    for (const request of peers.open) request.respond()
     await setImmediate()
   }
   await clock.advance(GRACE_MS_MAX)
@@ -280,9 +284,9 @@ test('a task does not wait for a node that is disconnected or disconnects', asyn
   const { clock, peers, passed } = createFixture(2)
   const waiting = passed(9)
   await clock.advance(BATCH_WINDOW_MS)
-  peers.of('n0').answer()
+  peers.requestTo('n0').respond()
   peers.nodes.delete('n1')
-  peers.of('n1').fail('UNAVAILABLE')
+  peers.requestTo('n1').fail('UNAVAILABLE')
   await clock.advance(GRACE_MS_MAX)
   t.true(await isSettled(waiting))
   peers.nodes.clear()
@@ -297,10 +301,10 @@ test('a request is retried if the node is busy or its link has changed', async (
   const waiting = passed(9)
   await clock.advance(BATCH_WINDOW_MS)
   for (const code of ['UNAVAILABLE', 'RESOURCE_EXHAUSTED'] as const) {
-    peers.of('n0').fail(code)
+    peers.requestTo('n0').fail(code)
     await clock.advance(REQUEST_RETRY_MS)
   }
-  peers.of('n0').answer()
+  peers.requestTo('n0').respond()
   await clock.advance(GRACE_MS_MAX)
   t.true(await isSettled(waiting))
   t.is(peers.requests, 3)
@@ -310,7 +314,7 @@ test('an older node that does not support the request gets a fixed delay', async
   const { clock, peers, passed } = createFixture(1)
   const waiting = passed(9)
   await clock.advance(BATCH_WINDOW_MS)
-  peers.of('n0').fail('UNIMPLEMENTED')
+  peers.requestTo('n0').fail('UNIMPLEMENTED')
   await clock.advance(FALLBACK_DELAY_MS - 1)
   await clock.advance(GRACE_MS_MIN - 1)
   t.false(await isSettled(waiting))
@@ -323,7 +327,7 @@ test('a task waits for an unresponsive node until the timeout, which is logged',
   const { clock, peers, passed, warnings } = createFixture(2)
   const waiting = passed(9)
   await clock.advance(BATCH_WINDOW_MS)
-  peers.of('n0').answer()
+  peers.requestTo('n0').respond()
   await clock.advance(ACK_TIMEOUT_MS - 1)
   t.false(await isSettled(waiting))
   await clock.advance(1 + GRACE_MS_MAX)
@@ -333,7 +337,7 @@ test('a task waits for an unresponsive node until the timeout, which is logged',
 
 test('a task that only this node routes to waits only for the local balancers', async (t) => {
   const { clock, peers, progress, barrier } = createFixture(1)
-  progress.note()
+  progress.markDirty()
   const waiting = barrier.passed(3, { reach: 'node', signal: neverAborted })
   await clock.advance(GRACE_MS_MAX)
   t.false(await isSettled(waiting))
@@ -342,7 +346,7 @@ test('a task that only this node routes to waits only for the local balancers', 
   await clock.advance(GRACE_MS_MAX)
   t.true(await isSettled(waiting))
   t.is(peers.requests, 0)
-  progress.note()
+  progress.markDirty()
   const late = barrier.passed(3, { reach: 'node', signal: neverAborted })
   await clock.advance(ACK_TIMEOUT_MS + GRACE_MS_MAX)
   t.true(await isSettled(late), 'a hung kernel does not keep a task alive')

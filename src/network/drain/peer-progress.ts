@@ -30,9 +30,9 @@ export const REQUEST_RETRY_MS = 100
 /** The part of the mesh that is needed to query peers. */
 export interface DrainPeers {
   /** Returns the nodes that have a live link. */
-  linked(): readonly string[]
+  connectedPeers(): readonly string[]
   /** Calls `PROGRAMMED_METHOD`. @throws UNAVAILABLE, TIMED_OUT or UNIMPLEMENTED, among others */
-  ask(
+  request(
     nodeId: string,
     body: unknown,
     options: { readonly signal: AbortSignal; readonly timeoutMs: number },
@@ -126,12 +126,13 @@ export class PeerProgressTracker {
     const { peers } = this.#components
     const options = { signal: this.#closing.signal, timeoutMs: RESPONSE_TIMEOUT_MS }
     try {
-      const response = decodeProgressMessage(await peers.ask(nodeId, { index }, options))
+      const response = decodeProgressMessage(await peers.request(nodeId, { index }, options))
       // A node that responds with a lower index has not understood the request.
       if (response.index >= index) return { settledIndex: response.index, pauseMs: 0 }
     } catch (error) {
       if (!isSwarmError(error)) throw error
-      if (!peers.linked().includes(nodeId) || error.code === 'SHUTTING_DOWN') return UNREACHABLE
+      if (!peers.connectedPeers().includes(nodeId) || error.code === 'SHUTTING_DOWN')
+        return UNREACHABLE
       if (TRANSIENT_CODES.has(error.code))
         return { settledIndex: undefined, pauseMs: REQUEST_RETRY_MS }
     }

@@ -26,7 +26,7 @@ export interface AppliedProgress {
    * Resolves once `index` is reached, waiting for the replica too if necessary.
    * @throws the signal's reason, or SHUTTING_DOWN if the reconciler has stopped
    */
-  reached(index: number, options: { readonly signal: AbortSignal }): Promise<void>
+  waitForIndex(index: number, options: { readonly signal: AbortSignal }): Promise<void>
 }
 
 interface Waiter {
@@ -57,7 +57,7 @@ export class Progress implements AppliedProgress {
   }
 
   /** Records that a pass is needed, because of the store's latest entry or a local change. */
-  note(): void {
+  markDirty(): void {
     if (this.#status === 'idle') {
       this.#status = 'dirty'
       this.#doneIndex = this.#store.index - 1
@@ -68,7 +68,7 @@ export class Progress implements AppliedProgress {
 
   /** Marks the start of a pass, which covers all changes so far. */
   begin(): void {
-    this.note()
+    this.markDirty()
     if (this.#status === 'stopped') return
     this.#status = 'working'
     this.#startIndex = this.#store.index
@@ -90,7 +90,7 @@ export class Progress implements AppliedProgress {
     for (const waiter of this.#waiters) waiter.reject(stoppedError())
   }
 
-  async reached(index: number, options: { readonly signal: AbortSignal }): Promise<void> {
+  async waitForIndex(index: number, options: { readonly signal: AbortSignal }): Promise<void> {
     const { signal } = options
     await this.#store.waitForIndex(index, { signal })
     if (this.#status === 'stopped') throw stoppedError()
@@ -122,8 +122,8 @@ export function combineProgress(parts: readonly AppliedProgress[]): AppliedProgr
     get index() {
       return Math.min(...parts.map((part) => part.index))
     },
-    async reached(index, options) {
-      await Promise.all(parts.map((part) => part.reached(index, options)))
+    async waitForIndex(index, options) {
+      await Promise.all(parts.map((part) => part.waitForIndex(index, options)))
     },
   }
 }

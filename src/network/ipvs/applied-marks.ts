@@ -36,12 +36,12 @@ export class AppliedMarks {
   /**
    * Flags marks that were added or removed, or whose service has since been accepted or rejected.
    */
-  note(marks: Iterable<number>): void {
+  markDirty(marks: Iterable<number>): void {
     for (const mark of marks) this.#dirty.add(mark)
   }
 
   /** Removes the marks that are no longer desired. Call it before deleting their services. */
-  async withdraw(): Promise<void> {
+  async removeStale(): Promise<void> {
     const installed = this.#installed
     if (installed === undefined) return
     await this.#change(
@@ -81,8 +81,8 @@ export class AppliedMarks {
     // The model is invalid until the change succeeds.
     this.#installed = undefined
     await this.#components.marks.change({
-      given: added.flatMap((mark) => this.#desiredMarks(mark)),
-      taken: removed.flatMap((mark) => installed.get(mark) ?? []),
+      added: added.flatMap((mark) => this.#desiredMarks(mark)),
+      removed: removed.flatMap((mark) => installed.get(mark) ?? []),
     })
     for (const mark of removed) installed.delete(mark)
     for (const mark of added) installed.set(mark, this.#desiredMarks(mark))

@@ -88,7 +88,7 @@ export class DesiredPlacements {
   }
 
   /** Returns the `serviceText` of every desired service. */
-  texts(): IterableIterator<string> {
+  serviceKeys(): IterableIterator<string> {
     return this.#services.keys()
   }
 

@@ -173,8 +173,8 @@ export class IpvsBalancer implements LoadBalancer {
   check(): Promise<void> {
     return this.#enqueue(async () => {
       if (!this.#hasApplied) return
-      const { repaired, refused } = await this.#reconciler.check()
-      this.#setRejected(refused)
+      const { repaired, rejected } = await this.#reconciler.check()
+      this.#setRejected(rejected)
       await this.#marks.install()
       const areMarksRepaired = await this.#components.marks.check()
       if (repaired === 0 && !areMarksRepaired) return
@@ -202,10 +202,10 @@ export class IpvsBalancer implements LoadBalancer {
     const { services, marks, dropped } = await this.#desired.change(change)
     this.#dropped.push(...dropped)
     this.#hasApplied = true
-    this.#reconciler.note(services)
-    this.#marks.note(marks)
-    await this.#marks.withdraw()
-    this.#setRejected((await this.#reconciler.reconcile()).refused)
+    this.#reconciler.markDirty(services)
+    this.#marks.markDirty(marks)
+    await this.#marks.removeStale()
+    this.#setRejected((await this.#reconciler.reconcile()).rejected)
     await this.#marks.install()
     await this.#flushDroppedFlows()
     const refused = [...this.#rejections].map(([id, message]) => ({ id, message }))
@@ -227,7 +227,7 @@ export class IpvsBalancer implements LoadBalancer {
   #setRejected(refused: Rejections): void {
     const ids = new Set(refused.keys()).symmetricDifference(new Set(this.#rejections.keys()))
     this.#rejections = refused
-    this.#marks.note([...ids].flatMap((id) => this.#desired.markOf(id) ?? []))
+    this.#marks.markDirty([...ids].flatMap((id) => this.#desired.markOf(id) ?? []))
   }
 
   /** Runs periodic checks until closed. A failed check is logged and does not stop the next. */

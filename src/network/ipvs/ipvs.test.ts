@@ -236,7 +236,7 @@ test('both families of a published port are placed', async (t) => {
   const backends = [{ ...backend(1), address: 'fd00::a20:1' }]
   await update([server(), server({ id: 's/tcp/ipv6', address: '::', backends })])
   t.deepEqual(desired.failures(), [])
-  t.deepEqual([...desired.texts()], ['mark 4261806160 ipv4', 'mark 4228251728 ipv6'])
+  t.deepEqual([...desired.serviceKeys()], ['mark 4261806160 ipv4', 'mark 4228251728 ipv6'])
 })
 
 test('a backend of the wrong family fails its server, and a port conflict fails the second one', async (t) => {
@@ -283,8 +283,8 @@ test('no marks are retained for removed servers, whether they were serving or no
   }
   const applied = new AppliedMarks({ marks, desired, isRejected: () => false })
   const reconcile = async (servers: readonly VirtualServer[]): Promise<number> => {
-    applied.note((await update(servers)).marks)
-    await applied.withdraw()
+    applied.markDirty((await update(servers)).marks)
+    await applied.removeStale()
     await applied.install()
     return applied.size
   }
@@ -312,10 +312,10 @@ kernelTest(
     t.regex(list(), /tcp . 80 : 0xfe060050/)
     await first.apply(MARKS.slice(1))
     t.notRegex(list(), /10\.96\.0\.2/)
-    await first.change({ given: MARKS.slice(0, 1), taken: MARKS.slice(2) })
+    await first.change({ added: MARKS.slice(0, 1), removed: MARKS.slice(2) })
     t.regex(list(), /10\.96\.0\.2 : 0x0a600002/)
     t.notRegex(list(), /fe060050/)
-    await first.change({ given: MARKS.slice(2), taken: MARKS.slice(0, 1) })
+    await first.change({ added: MARKS.slice(2), removed: MARKS.slice(0, 1) })
     t.false(await first.check())
     first.close()
     const second = await NftMarks.open(native, options)
@@ -343,7 +343,7 @@ kernelTest('flushed rules are restored, and other tables are left alone', async 
   t.regex(run('nft list map inet skein_test_lb ports6'), /udp . 53 : 0x00000009/)
   t.regex(run('nft list tables'), /table ip other/)
   run('nft flush ruleset')
-  await marks.change({ given: [], taken: MARKS.slice(0, 1) })
+  await marks.change({ added: [], removed: MARKS.slice(0, 1) })
   t.regex(run('nft list table inet skein_test_lb'), /udp . 53 : 0x00000009/)
   t.notRegex(run('nft list table inet skein_test_lb'), /10\.96\.0\.2/)
   await marks.remove()

@@ -52,9 +52,11 @@ export class NftMarks implements PacketMarks {
     await this.#table.change({ whole })
   }
 
-  async change({ given, taken }: MarkChange): Promise<void> {
-    const removed = taken.flatMap(markElements).map((entry) => ({ ...entry, isDesired: false }))
-    const added = given.flatMap(markElements).map((entry) => ({ ...entry, isDesired: true }))
+  async change(change: MarkChange): Promise<void> {
+    const removed = change.removed
+      .flatMap(markElements)
+      .map((entry) => ({ ...entry, isDesired: false }))
+    const added = change.added.flatMap(markElements).map((entry) => ({ ...entry, isDesired: true }))
     await this.#table.change({ single: [...removed, ...added] })
   }
 

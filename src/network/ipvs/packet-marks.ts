@@ -6,8 +6,8 @@ import type { PacketMark } from './placement.ts'
 
 /** Marks to install and to remove. */
 export interface MarkChange {
-  readonly given: readonly PacketMark[]
-  readonly taken: readonly PacketMark[]
+  readonly added: readonly PacketMark[]
+  readonly removed: readonly PacketMark[]
 }
 
 export interface PacketMarks {

@@ -35,7 +35,7 @@ export type Rejections = ReadonlyMap<string, string>
 interface CheckResult {
   /** Number of operations sent. */
   readonly repaired: number
-  readonly refused: Rejections
+  readonly rejected: Rejections
 }
 
 /** Reconciles the table. Calls must not overlap. */
@@ -53,7 +53,7 @@ export class TableReconciler {
   }
 
   /** Marks services as changed until the next reconciliation. */
-  note(changed: ReadonlySet<string>): void {
+  markDirty(changed: ReadonlySet<string>): void {
     for (const text of changed) this.#dirty.add(text)
   }
 
@@ -74,7 +74,7 @@ export class TableReconciler {
       }
       if (failures.length === 0) break
     }
-    return { repaired, refused: this.#collectRejections(failures) }
+    return { repaired, rejected: this.#collectRejections(failures) }
   }
 
   /** Reads the table and reconciles all services. @throws NetlinkError */
@@ -96,7 +96,7 @@ export class TableReconciler {
     const { desired, table, slices, isOurs } = this.#components
     let keys: Iterable<string> = this.#dirty
     const model = this.#model ?? (await table.read(isOurs))
-    if (this.#model === undefined) keys = new Set([...model.keys(), ...desired.texts()])
+    if (this.#model === undefined) keys = new Set([...model.keys(), ...desired.serviceKeys()])
     else await this.#rereadUntrusted(model)
     this.#model = model
     this.#untrusted.clear()
@@ -139,12 +139,12 @@ export class TableReconciler {
   }
 
   #collectRejections(failures: readonly OperationFailure[]): Rejections {
-    const refused = new Map<string, string>()
+    const rejected = new Map<string, string>()
     for (const { operation, error } of failures) {
       const text = serviceText(operation.service.key)
       const id = this.#components.desired.serverOf(text) ?? text
-      if (!refused.has(id)) refused.set(id, error.message)
+      if (!rejected.has(id)) rejected.set(id, error.message)
     }
-    return refused
+    return rejected
   }
 }

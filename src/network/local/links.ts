@@ -125,12 +125,12 @@ export class LocalLinks implements AsyncDisposable {
 
   /** Removes a bridge created by {@link ensureBridge}, if it exists. @throws NetlinkError */
   async removeBridge(name: string): Promise<void> {
-    await this.routeFirst(name, [])
+    await this.setPriorityRoutes(name, [])
     if (!(await this.#isForeign(name))) await this.remove(name)
   }
 
   /** Routes these subnets to the bridge ahead of any VPN's routing rules. @throws UNAVAILABLE */
-  async routeFirst(bridge: string, subnets: readonly string[]): Promise<void> {
+  async setPriorityRoutes(bridge: string, subnets: readonly string[]): Promise<void> {
     const { problems } = await ensureSubnetRules(this.#socket, bridge, subnets)
     if (problems.length > 0) throw new SwarmError('UNAVAILABLE', problems.join('; '))
   }

@@ -144,7 +144,7 @@ export class LocalKernel {
     try {
       await this.#components.enableForwarding()
       if (!(await kernel.areCurrent())) await kernel.load(rules.script)
-      for (const { bridge, subnet } of bridged) await this.links.routeFirst(bridge, [subnet])
+      for (const { bridge, subnet } of bridged) await this.links.setPriorityRoutes(bridge, [subnet])
       this.#problem = undefined
     } catch (error) {
       if (!isSwarmError(error)) throw error

@@ -343,7 +343,7 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
     const existing = this.#containers.get(id)
     if (typeof this.#drivers === 'string') return
     const { kernel, ports } = this.#drivers
-    await ports.withdraw(id)
+    await ports.unpublish(id)
     for (const member of existing?.places ?? []) await kernel.links.remove(hostVethName(id, member))
     await kernel.links.removeNamespace(id)
     if (!this.#containers.delete(id)) return
@@ -382,7 +382,7 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
     }
     const network = kernel.has(request.network)
       ? this.#registry.get(request.network)
-      : await this.#registry.usable(request.network)
+      : await this.#registry.ensureSubnetFree(request.network)
     await kernel.ensure(network)
     const inUse = [...this.endpointsOf(network.id).values()].map((member) => member.address)
     const address = chooseAddress(network, request.address || undefined, new Set(inUse))

@@ -104,7 +104,7 @@ export class NetworkRegistry {
    * the user did not choose it, the network moves to another subnet.
    * @throws FAILED_PRECONDITION if a subnet that the user chose is no longer free
    */
-  async usable(id: string): Promise<LocalNetwork> {
+  async ensureSubnetFree(id: string): Promise<LocalNetwork> {
     const network = this.get(id)
     try {
       chooseRange(network, await this.#takenRanges(id))

@@ -88,21 +88,21 @@ export class PublishedPorts {
     if (existing?.container.address === container.address && existing?.ports === requests) {
       return existing.ports
     }
-    await this.withdraw(container.id)
+    await this.unpublish(container.id)
     const ports: HostPort[] = []
     try {
       for (const request of requests) {
         ports.push(await this.#openPort({ container, ports: [...ports] }, request))
       }
     } catch (error) {
-      await this.withdraw(container.id)
+      await this.unpublish(container.id)
       throw error
     }
     return ports
   }
 
   /** Closes a container's ports and their connections. */
-  async withdraw(containerId: string): Promise<void> {
+  async unpublish(containerId: string): Promise<void> {
     const existing = this.#published.get(containerId)
     if (existing === undefined) return
     this.#published.delete(containerId)

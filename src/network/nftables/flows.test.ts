@@ -162,7 +162,7 @@ kernelTest(
     const from = fixture.clients
     const established = await TestClient.open(fixture.living.port, { from })
     t.teardown(() => established.socket.destroy())
-    t.is(await established.ask(), 'living')
+    t.is(await established.request(), 'living')
     await fixture.apply({ ...other, weight: 0 }, silent)
     await fixture.begin()
     const lost = { weight: 0, lost: true }
@@ -176,7 +176,7 @@ kernelTest(
     await fixture.apply({ ...silent, ...lost }, { ...other, ...lost }, third)
     t.deepEqual(await fixture.flowsTo(silent.address), [])
     t.deepEqual(await fixture.flowsTo(other.address), ['tcp!'])
-    t.is(await established.ask(), 'living')
+    t.is(await established.request(), 'living')
   },
 )
 

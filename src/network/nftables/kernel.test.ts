@@ -59,7 +59,7 @@ kernelTest('a draining replica keeps its connections but not its UDP flows', asy
   const connection = await TestClient.open(first.port, { from: vip })
   const flow = await datagramClient(echo.backend.port, vip)
   t.teardown(() => [connection.socket.destroy(), flow.close()])
-  t.is(await connection.ask(), 'p0')
+  t.is(await connection.request(), 'p0')
   flow.send('nothing listens on this port at p0')
   const leadsTo = async (): Promise<string[]> =>
     (await flowsToVip(stage()))
@@ -68,8 +68,8 @@ kernelTest('a draining replica keeps its connections but not its UDP flows', asy
   await until(async () => (await leadsTo()).length === 1)
   t.deepEqual(await leadsTo(), [first.address])
   await balancer.apply([virtualAddress(others(0))])
-  t.is(await flow.ask('1'), 'datagrams 1', 'the next datagram goes to the active replica')
-  t.is(await connection.ask(), 'p0', 'the connection survives')
+  t.is(await flow.request('1'), 'datagrams 1', 'the next datagram goes to the active replica')
+  t.is(await connection.request(), 'p0', 'the connection survives')
 })
 
 for (const family of ['ipv4', 'ipv6'] as const) {
@@ -155,13 +155,13 @@ for (const family of ['ipv4', 'ipv6'] as const) {
     await apply([a])
     const client = await datagramClient(port, clients)
     t.teardown(() => client.close())
-    t.is(await client.ask('1'), 'u0 1')
+    t.is(await client.request('1'), 'u0 1')
     await apply([{ ...a, weight: 0 }])
-    t.is(await client.ask('2'), 'u0 2', 'the flow stays while there is no other replica')
+    t.is(await client.request('2'), 'u0 2', 'the flow stays while there is no other replica')
     await apply([{ ...a, weight: 0 }, b])
-    t.is(await client.ask('3'), 'u1 3')
+    t.is(await client.request('3'), 'u1 3')
     await apply([a])
-    t.is(await client.ask('4'), 'u0 4')
+    t.is(await client.request('4'), 'u0 4')
   })
 }
 
@@ -185,7 +185,7 @@ kernelTest(
       await TestClient.open(8_082, { from: stage().clients }),
       await TestClient.open(8_083, { from: stage().clients }),
     ]
-    for (const client of clients) await client.ask()
+    for (const client of clients) await client.request()
     await before.apply([at(desired, 0), serverAt(8_083, [leaving.backend(0), staying.backend()])])
     const table = stage().run(`nft -a list table ip ${TABLE}`)
     await before.close()
@@ -193,11 +193,11 @@ kernelTest(
     t.teardown(() => after.close())
     t.is(await after.verify(), 0)
     t.is(stage().run(`nft -a list table ip ${TABLE}`), table)
-    t.is(await at(clients, 0).ask(), 'p0')
-    t.is(await at(clients, 1).ask(), 'p1')
+    t.is(await at(clients, 0).request(), 'p0')
+    t.is(await at(clients, 1).request(), 'p1')
     await after.apply([serverAt(8_082, [staying.backend()]), serverAt(8_083, [staying.backend()])])
-    t.is(await at(clients, 0).ask(), 'p0')
-    await t.throwsAsync(at(clients, 1).ask())
+    t.is(await at(clients, 0).request(), 'p0')
+    await t.throwsAsync(at(clients, 1).request())
     t.is(await requestOnce(8_083, stage().clients), 'p0')
     for (const client of clients) client.socket.destroy()
   },

@@ -178,8 +178,8 @@ function assignSlots(
   active: readonly Backend[],
 ): { readonly picked: readonly number[]; readonly chain: string } {
   if (active.length === 0) return { picked: [], chain: REFUSE_CHAIN }
-  const { how, slots } = distributeSlots(active, server.scheduler === 'mh')
-  return { picked: slots, chain: pickChain(kind, how, slots.length) }
+  const { method, slots } = distributeSlots(active, server.scheduler === 'mh')
+  return { picked: slots, chain: pickChain(kind, method, slots.length) }
 }
 
 function toTarget({ address, port }: Backend): Target {

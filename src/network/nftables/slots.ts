@@ -25,7 +25,7 @@ const SHARE_ERROR_MAX = 0.1
 
 /** An assignment of slots to backends. */
 interface SlotAssignment {
-  readonly how: 'spread' | 'hash'
+  readonly method: 'spread' | 'hash'
   /** The backend index for each slot. */
   readonly slots: readonly number[]
 }
@@ -39,11 +39,11 @@ export function distributeSlots(
   hasAffinity: boolean,
 ): SlotAssignment {
   if (hasAffinity) {
-    return { how: 'hash', slots: affinityTable(backends.map(({ taskId }) => taskId)) }
+    return { method: 'hash', slots: affinityTable(backends.map(({ taskId }) => taskId)) }
   }
   const counts = slotCounts(backends.slice(0, WIDE_SLOTS[2]).map(({ weight }) => weight))
   const slots = counts.flatMap((count, index) => Array.from({ length: count }, () => index))
-  return { how: 'spread', slots }
+  return { method: 'spread', slots }
 }
 
 /** Returns the number of slots for each weight. Weights must be positive. */

@@ -30,7 +30,7 @@ export interface EchoSocket {
   /**
    * Sends a packet with a total size of `bytes`. It is dropped if the kernel does not accept it.
    */
-  ask(to: string, bytes: number): void
+  send(to: string, bytes: number): void
   close(): void
 }
 
@@ -50,7 +50,7 @@ export async function openEcho(
     for (const reply of parseReplies(Buffer.from(bytes))) onReply(reply)
   })
   return {
-    ask: (to, bytes) => void native.send(socket, buildRequest(to, bytes)),
+    send: (to, bytes) => void native.send(socket, buildRequest(to, bytes)),
     close: () => native.close(socket),
   }
 }

@@ -42,7 +42,7 @@ export interface PathComponents {
 type TunnelledPlane = Pick<DesiredPlane, 'tunnelAddress' | 'vxlan' | 'peers'>
 
 interface Peer {
-  readonly trial: TunnelProber
+  readonly prober: TunnelProber
   tunnelAddress: string
   /**
    * A key for everything that the tunnel depends on. When it changes, the tunnel is probed again.
@@ -85,7 +85,7 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
 
   /** Returns which packets the tunnel to a node is known to let through. */
   passingTo(nodeId: string): PassingSizes {
-    return this.#peers.get(nodeId)?.trial.passing ?? 'all'
+    return this.#peers.get(nodeId)?.prober.passing ?? 'all'
   }
 
   onChange(listener: () => void): () => void {
@@ -98,8 +98,8 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
   }
 
   /** Records that a node is sending packets over the mesh, so this node must accept them. */
-  carryFrom(nodeId: string): void {
-    this.#peers.get(nodeId)?.trial.doubt()
+  onMeshPackets(nodeId: string): void {
+    this.#peers.get(nodeId)?.prober.assumeBlocked()
     if (this.#usesMeshCarrier) return
     this.#usesMeshCarrier = true
     this.#notify()
@@ -137,7 +137,7 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
       const peer = this.#peers.get(nodeId) ?? this.#addPeer(nodeId, tunnelAddress)
       if (pathKey === peer.pathKey) continue
       Object.assign(peer, { pathKey, tunnelAddress })
-      if (pathKey === '') peer.trial.pause()
+      if (pathKey === '') peer.prober.pause()
       else void this.#startProbing(peer, desired.tunnelAddress, mtu)
     }
   }
@@ -146,18 +146,18 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
     const peer = this.#peers.get(nodeId)
     if (peer === undefined) return
     peer.pathKey = ''
-    peer.trial.pause()
+    peer.prober.pause()
     this.#peers.delete(nodeId)
   }
 
   #addPeer(nodeId: string, tunnelAddress: string): Peer {
-    const trial = new TunnelProber({
+    const prober = new TunnelProber({
       clock: this.#components.clock,
-      ask: (bytes) => this.#openedEcho?.ask(peer.tunnelAddress, bytes),
+      sendProbe: (bytes) => this.#openedEcho?.send(peer.tunnelAddress, bytes),
       changed: () => this.#onProbeResult(nodeId),
-      restMs: () => METERED_PROBE_INTERVALS * this.#components.links.meteredMs(nodeId),
+      minIntervalMs: () => METERED_PROBE_INTERVALS * this.#components.links.meteredMs(nodeId),
     })
-    const peer: Peer = { trial, tunnelAddress, pathKey: '' }
+    const peer: Peer = { prober, tunnelAddress, pathKey: '' }
     this.#peers.set(nodeId, peer)
     return peer
   }
@@ -170,7 +170,7 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
       this.#echo = { address, opened: this.#open(address) }
     }
     this.#openedEcho = await this.#echo.opened
-    if (this.#openedEcho !== undefined && peer.pathKey === pathKey) peer.trial.begin(mtu)
+    if (this.#openedEcho !== undefined && peer.pathKey === pathKey) peer.prober.begin(mtu)
   }
 
   async #open(address: string): Promise<EchoSocket | undefined> {
@@ -192,8 +192,8 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
   }
 
   #onReply(from: string, bytes: number): void {
-    for (const { tunnelAddress, trial, pathKey } of this.#peers.values()) {
-      if (tunnelAddress === from && pathKey !== '') trial.onAnswer(bytes)
+    for (const { tunnelAddress, prober, pathKey } of this.#peers.values()) {
+      if (tunnelAddress === from && pathKey !== '') prober.onReply(bytes)
     }
   }
 

@@ -43,7 +43,7 @@ class Fixture {
     const { clock } = this
     const openEcho = (_address: string, onReply: (reply: EchoReply) => void) =>
       Promise.resolve({
-        ask: (from: string, bytes: number) => {
+        send: (from: string, bytes: number) => {
           this.probes.push(bytes)
           if (this.passes(bytes)) clock.after(this.delayMs, () => onReply({ from, bytes }))
         },
@@ -148,12 +148,12 @@ test('without a link, no probes are sent and the state is unchanged', async (t) 
   fixture.setLink('direct')
   await fixture.clock.advance(PROBE_INTERVAL_MS)
   t.is(fixture.passing, 'all')
-  fixture.paths.carryFrom('remote')
+  fixture.paths.onMeshPackets('remote')
   t.is(fixture.passing, 'none', 'the peer’s view is adopted while probes go unanswered')
   fixture.passes = () => true
   await fixture.clock.advance(4 * PROBE_INTERVAL_MS)
   t.is(fixture.passing, 'all')
-  fixture.paths.carryFrom('remote')
+  fixture.paths.onMeshPackets('remote')
   t.is(fixture.passing, 'all')
   fixture.passes = () => false
   await fixture.clock.advance(OPEN_CHECK_MS + (PROBE_ATTEMPTS + 1) * PROBE_INTERVAL_MS)

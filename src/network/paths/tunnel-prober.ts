@@ -49,11 +49,11 @@ export type PassingSizes = 'all' | 'small' | 'none'
 interface ProberComponents {
   readonly clock: Pick<Clock, 'after'>
   /** Sends an echo request of the given size. */
-  readonly ask: (bytes: number) => void
+  readonly sendProbe: (bytes: number) => void
   /** Called when `passing` changes. */
   readonly changed: () => void
   /** Returns the minimum interval between checks, for metered links. */
-  readonly restMs: () => number
+  readonly minIntervalMs: () => number
 }
 
 /** The state of one tunnel. */
@@ -63,7 +63,7 @@ export class TunnelProber {
   #largeBytes = 0
   #passing: PassingSizes
   /** The current probe size and the remaining attempts; undefined between checks. */
-  #probing: { readonly size: 'small' | 'large'; left: number } | undefined
+  #probing: { readonly size: 'small' | 'large'; remaining: number } | undefined
   #timer: Timer | undefined
   /** How many times the delay between probes of a blocked tunnel has doubled. */
   #backoffSteps = 0
@@ -90,7 +90,7 @@ export class TunnelProber {
   }
 
   /** Adopts the peer's view that the tunnel is blocked, until a probe is answered. */
-  doubt(): void {
+  assumeBlocked(): void {
     if (this.#probing?.size === 'large') this.#set('none')
   }
 
@@ -101,7 +101,7 @@ export class TunnelProber {
   }
 
   /** Handles a reply of the given size. */
-  onAnswer(bytes: number): void {
+  onReply(bytes: number): void {
     if (bytes >= this.#largeBytes) {
       this.#backoffSteps = 0
       this.#set('all')
@@ -116,23 +116,27 @@ export class TunnelProber {
 
   #probe(size: 'small' | 'large'): void {
     // The periodic check of a blocked tunnel sends a single packet.
-    this.#probing = { size, left: size === 'small' && this.#passing !== 'all' ? 1 : PROBE_ATTEMPTS }
+    this.#probing = {
+      size,
+      remaining: size === 'small' && this.#passing !== 'all' ? 1 : PROBE_ATTEMPTS,
+    }
     this.#sendAttempt()
   }
 
   #sendAttempt(): void {
     this.#timer?.cancel()
-    const { ask, clock } = this.#components
+    const { sendProbe, clock } = this.#components
     const probing = this.#probing
     if (probing === undefined) return
-    if (probing.left === 0) {
+    if (probing.remaining === 0) {
       this.#onTimeout(probing.size)
       return
     }
-    probing.left -= 1
-    if (probing.size === 'large' && isPowerOfTwo(PROBE_ATTEMPTS - probing.left))
-      ask(this.#largeBytes)
-    if (probing.size === 'small' || probing.left < SMALL_PROBE_ATTEMPTS) ask(ECHO_BYTES_MIN)
+    probing.remaining -= 1
+    if (probing.size === 'large' && isPowerOfTwo(PROBE_ATTEMPTS - probing.remaining))
+      sendProbe(this.#largeBytes)
+    if (probing.size === 'small' || probing.remaining < SMALL_PROBE_ATTEMPTS)
+      sendProbe(ECHO_BYTES_MIN)
     this.#timer = clock.after(PROBE_INTERVAL_MS, () => this.#sendAttempt())
   }
 
@@ -148,8 +152,8 @@ export class TunnelProber {
   #scheduleCheck(delayMs: number): void {
     this.#timer?.cancel()
     this.#probing = undefined
-    const restMs = Math.max(delayMs, this.#components.restMs())
-    this.#timer = this.#components.clock.after(restMs, () => this.#check())
+    const intervalMs = Math.max(delayMs, this.#components.minIntervalMs())
+    this.#timer = this.#components.clock.after(intervalMs, () => this.#check())
   }
 
   #check(): void {

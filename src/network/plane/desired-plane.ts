@@ -333,11 +333,11 @@ function buildPeers(
     const { id, subnet } = node
     if (id === self.id || subnet === undefined) continue
     const obstacle = tunnelBlocker(node, self)
-    const { way, why } = overlayPath(node, self, inputs.passingTo)
-    const isCarried = way === 'mesh'
-    if (isCarried) notes.push(`node ${id}: ${SLOW_PATH_NOTE}: ${why}`)
-    else if (obstacle !== undefined || (way === 'none' && hasPlane(node))) {
-      notes.push(`node ${id}: not reached over the overlay: ${obstacle ?? why}`)
+    const { kind, reason } = overlayPath(node, self, inputs.passingTo)
+    const isCarried = kind === 'mesh'
+    if (isCarried) notes.push(`node ${id}: ${SLOW_PATH_NOTE}: ${reason}`)
+    else if (obstacle !== undefined || (kind === 'none' && hasPlane(node))) {
+      notes.push(`node ${id}: not reached over the overlay: ${obstacle ?? reason}`)
     }
     if (!isCarried && obstacle !== undefined) continue
     const tunnel = obstacle === undefined ? { underlayAddress: node.advertiseHost } : {}

@@ -40,9 +40,9 @@ kernelTest(
           sendFrame(outsider.netns, udpFrame({ ...ends, toMac, to }, 99))
         }
       }
-      t.is(overlay.ask(member.netns, '10.96.0.2'), `server ${member.address}`)
-      t.is(overlay.ask(server.netns, '10.96.0.2'), 'server 10.32.1.1')
-      t.is(overlay.ask(outsider.netns, '10.96.0.2'), 'refused')
+      t.is(overlay.request(member.netns, '10.96.0.2'), `server ${member.address}`)
+      t.is(overlay.request(server.netns, '10.96.0.2'), 'server 10.32.1.1')
+      t.is(overlay.request(outsider.netns, '10.96.0.2'), 'refused')
       t.regex(overlay.run(server.netns, 'nft list table ip seen'), /packets 0 /)
     }
   },
@@ -65,13 +65,13 @@ kernelTest(
     await overlay.apply()
     await overlay.serve(task.netns, 'task')
     await overlay.serve(overlay.client, 'client', 9000)
-    t.is(overlay.ask(task.netns, CLIENT_ADDRESS, 9000), `client ${backend.address}`)
+    t.is(overlay.request(task.netns, CLIENT_ADDRESS, 9000), `client ${backend.address}`)
     overlay.run(ingress.netns, dnat(`tcp dport 8080 dnat to ${task.address}:80`))
-    t.is(overlay.ask(overlay.client, ingress.address, 8080), `task ${CLIENT_ADDRESS}`)
+    t.is(overlay.request(overlay.client, ingress.address, 8080), `task ${CLIENT_ADDRESS}`)
     // Tailscale routes to its peers in this way.
     const vpn = `ip route add ${CLIENT_ADDRESS} dev eth0 table 52; ip rule add priority 5270 table 52`
     overlay.run(backend.netns, vpn)
-    t.is(overlay.ask(overlay.client, ingress.address, 8080), `task ${CLIENT_ADDRESS}`)
+    t.is(overlay.request(overlay.client, ingress.address, 8080), `task ${CLIENT_ADDRESS}`)
   },
 )
 
@@ -89,9 +89,9 @@ kernelTest(
     for (const { netns } of overlay.nodes) {
       overlay.run(netns, `${EXIT_NODE}; ip route add throw 192.168.0.0/16 table 52`)
     }
-    t.is(overlay.ask(local.netns, remote.address), `remote ${local.address}`)
+    t.is(overlay.request(local.netns, remote.address), `remote ${local.address}`)
     overlay.run(ingress.netns, dnat(`tcp dport 8080 dnat to ${remote.address}:80`))
-    t.is(overlay.ask(overlay.client, ingress.address, 8080), `remote ${CLIENT_ADDRESS}`)
+    t.is(overlay.request(overlay.client, ingress.address, 8080), `remote ${CLIENT_ADDRESS}`)
     ingress.plane.forget()
     t.is(at(await overlay.apply(), 0).changes, 0)
   },
@@ -116,7 +116,8 @@ kernelTest(
       await overlay.serve(lanHost, `lan${index}`)
     }
     await overlay.apply()
-    const requestLan = (index: number): string => overlay.ask(overlay.client, `172.30.${index}.2`)
+    const requestLan = (index: number): string =>
+      overlay.request(overlay.client, `172.30.${index}.2`)
     t.deepEqual([0, 1, 2].map(requestLan), [
       'lost',
       `lan1 ${CLIENT_ADDRESS}`,

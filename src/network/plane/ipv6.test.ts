@@ -78,7 +78,7 @@ kernelTest(
     const toIpv6 = (address: string): string => toIpv6Address(prefix, address)
     const w1 = at(tasks, 0)
     const distinctResponses = (netns: string, host: string, port: number): string[] => {
-      const all = Array.from({ length: REQUEST_COUNT }, () => overlay.ask(netns, host, port))
+      const all = Array.from({ length: REQUEST_COUNT }, () => overlay.request(netns, host, port))
       return [...new Set(all)].toSorted()
     }
 
@@ -119,13 +119,17 @@ kernelTest(
     t.regex(overlay.run(w1.netns, ping), / 0% packet loss/, 'a member can ping the virtual address')
     t.regex(overlay.run(outsider.netns, ping), /100% packet loss/, 'a non-member cannot ping it')
     t.is(
-      overlay.ask(outsider.netns, toIpv6(VIP)),
+      overlay.request(outsider.netns, toIpv6(VIP)),
       'refused',
       'a task on another network is refused',
     )
     overlay.run(overlay.client, `ip -6 route add ${toIpv6(VIP)} via fd50::1`)
-    t.is(overlay.ask(overlay.client, toIpv6(VIP)), 'refused', 'an external client is refused')
-    t.is(overlay.ask(w1.netns, toIpv6(VIP), 2222), 'refused', 'a port without a service is refused')
+    t.is(overlay.request(overlay.client, toIpv6(VIP)), 'refused', 'an external client is refused')
+    t.is(
+      overlay.request(w1.netns, toIpv6(VIP), 2222),
+      'refused',
+      'a port without a service is refused',
+    )
     t.truthy(n2.id && n3.id)
   },
 )
@@ -145,7 +149,7 @@ kernelTest('IPv6 replies return through the ingress node', async (t, sandbox) =>
   )
   const responses = new Set<string>()
   for (let i = 0; i < REQUEST_COUNT; i += 1)
-    responses.add(overlay.ask(overlay.client, 'fd50::1', PORT))
+    responses.add(overlay.request(overlay.client, 'fd50::1', PORT))
   t.deepEqual([...responses].toSorted(), [`w1 ${CLIENT_ADDRESS_6}`, `w2 ${CLIENT_ADDRESS_6}`])
   t.regex(overlay.run(n2.netns, 'nft list counter ip6 seen direct'), /packets 0 /)
   const rules = overlay.run(n2.netns, 'ip -6 rule')

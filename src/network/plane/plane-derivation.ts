@@ -87,14 +87,14 @@ export class PlaneDerivation {
     if (commit.type === 'restored') {
       this.#base = undefined
       this.#isAllDirty = true
-      this.#ownTasks.note()
+      this.#ownTasks.markStale()
       return true
     }
     return commit.changes.filter((change) => this.#onChange(change)).length > 0
   }
 
   onOwnTasksChanged(): void {
-    this.#ownTasks.note()
+    this.#ownTasks.markStale()
   }
 
   /** Records that the paths to other nodes have changed. */
@@ -162,11 +162,11 @@ export class PlaneDerivation {
     switch (change.table) {
       case 'tasks':
         this.#dirtyTasks.add(change.id)
-        if (this.#sources.ownTasks === undefined) this.#ownTasks.note()
+        if (this.#sources.ownTasks === undefined) this.#ownTasks.markStale()
         return true
       case 'attachments':
         this.#dirtyTasks.add(change.id)
-        this.#ownTasks.note()
+        this.#ownTasks.markStale()
         return true
       case 'services':
         this.#dirtyServices.add(change.id)
@@ -177,7 +177,7 @@ export class PlaneDerivation {
       default:
     }
     this.#base = undefined
-    this.#ownTasks.note()
+    this.#ownTasks.markStale()
     return true
   }
 

@@ -98,8 +98,8 @@ export class PlaneReconciler {
   }
 
   /** Signals that one of the plane's inputs outside the store has changed. */
-  note(): void {
-    this.#follower.note()
+  markDirty(): void {
+    this.#follower.markDirty()
   }
 
   /**
@@ -145,7 +145,7 @@ export class PlaneReconciler {
   #scheduleVerify(): void {
     this.#verifyTimer = this.#components.clock.after(PLANE_VERIFY_MS, () => {
       this.#components.plane.forget()
-      this.#follower.note()
+      this.#follower.markDirty()
       this.#scheduleVerify()
     })
   }

@@ -62,7 +62,7 @@ kernelTest(
     ): void => {
       const route = `${from.id} → ${host}:${port}`
       expected[route] = response
-      found[route] = overlay.ask(from.netns, host, port)
+      found[route] = overlay.request(from.netns, host, port)
     }
 
     expect(a1, [m1.address, 80], `m1 ${a1.address}`)
@@ -245,15 +245,15 @@ kernelTest(
     await overlay.serve(n1.netns, 'n1', 2222)
     const prefix = overlay.desired(n1).ipv6Prefix ?? ''
     const toIpv6 = (address: string): string => toIpv6Address(prefix, address)
-    t.is(overlay.ask(a1.netns, toIpv6(a2.address)), `a2 ${toIpv6(a1.address)}`)
-    t.is(overlay.ask(a2.netns, toIpv6(m1.address)), `m1 ${toIpv6(a2.address)}`)
-    t.is(overlay.ask(a1.netns, toIpv6(m1.address)), `m1 ${toIpv6(a1.address)}`)
-    t.is(overlay.ask(n1.netns, toIpv6(a2.address)), `a2 ${toIpv6('10.32.1.1')}`)
-    t.is(overlay.ask(b1.netns, toIpv6(a2.address)), 'refused')
-    t.is(overlay.ask(m1.netns, toIpv6(b1.address)), 'refused', 'the network `back` has no IPv6')
-    t.is(overlay.ask(a1.netns, toIpv6('10.96.0.2'), 2222), 'refused')
-    t.is(overlay.ask(n1.netns, toIpv6('10.96.0.2'), 2222), 'refused')
-    t.is(overlay.ask(a1.netns, toIpv6('10.32.1.1'), 2222), 'refused')
+    t.is(overlay.request(a1.netns, toIpv6(a2.address)), `a2 ${toIpv6(a1.address)}`)
+    t.is(overlay.request(a2.netns, toIpv6(m1.address)), `m1 ${toIpv6(a2.address)}`)
+    t.is(overlay.request(a1.netns, toIpv6(m1.address)), `m1 ${toIpv6(a1.address)}`)
+    t.is(overlay.request(n1.netns, toIpv6(a2.address)), `a2 ${toIpv6('10.32.1.1')}`)
+    t.is(overlay.request(b1.netns, toIpv6(a2.address)), 'refused')
+    t.is(overlay.request(m1.netns, toIpv6(b1.address)), 'refused', 'the network `back` has no IPv6')
+    t.is(overlay.request(a1.netns, toIpv6('10.96.0.2'), 2222), 'refused')
+    t.is(overlay.request(n1.netns, toIpv6('10.96.0.2'), 2222), 'refused')
+    t.is(overlay.request(a1.netns, toIpv6('10.32.1.1'), 2222), 'refused')
 
     overlay.run(
       a2.netns,
@@ -265,10 +265,10 @@ kernelTest(
     overlay.run(b1.netns, `ip addr add ${a1.address}/32 dev lo`)
     const defaultRoute = `default via 10.32.1.1 dev eth0 onlink src ${a1.address}`
     overlay.run(b1.netns, `ip route replace ${defaultRoute}`)
-    t.is(overlay.ask(b1.netns, a2.address), 'lost')
+    t.is(overlay.request(b1.netns, a2.address), 'lost')
     t.is(seen(), '0', 'a task cannot spoof another task')
     t.is(
-      overlay.ask(a1.netns, a2.address),
+      overlay.request(a1.netns, a2.address),
       `a2 ${a1.address}`,
       'a task cannot intercept the replies to another task',
     )
@@ -320,7 +320,7 @@ kernelTest(
     t.regex(overlay.run(n1.netns, 'bridge -d link show dev skvtask1'), /isolated on/)
     await overlay.serve(overlay.client, 'client')
     t.is(
-      overlay.ask(netns, CLIENT_ADDRESS),
+      overlay.request(netns, CLIENT_ADDRESS),
       'client 192.168.50.77',
       'the task uses its own macvlan address',
     )
@@ -386,7 +386,7 @@ kernelTest('failures are reported, and everything else is still applied', async 
   n1.plane.forget()
   t.deepEqual((await n1.plane.apply(overlay.desired(n1))).problems, report.problems)
   await overlay.serve(n1.netns, 'n1', 2222)
-  t.is(overlay.ask(overlay.client, n1.address, 2222), `n1 ${CLIENT_ADDRESS}`)
+  t.is(overlay.request(overlay.client, n1.address, 2222), `n1 ${CLIENT_ADDRESS}`)
 
   overlay.run(n2.netns, 'echo 1 >/proc/sys/net/ipv4/conf/all/rp_filter')
   await n2.plane.apply(overlay.desired(n2))

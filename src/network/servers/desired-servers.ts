@@ -190,7 +190,7 @@ function buildBackends(
 function isRouted(inputs: NetworkInputs, node: Node, options: NetworkOptions): boolean {
   if (inputs.routed !== true) return false
   const self = inputs.store.get('nodes', options.nodeId)
-  return self === undefined || overlayPath(node, self, inputs.passingTo).way !== 'none'
+  return self === undefined || overlayPath(node, self, inputs.passingTo).kind !== 'none'
 }
 
 /** Marks backends behind dead links as lost, unless no other backend is serving. */

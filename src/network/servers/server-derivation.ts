@@ -84,7 +84,7 @@ export class ServerDerivation {
   }
 
   onOwnTasksChanged(): void {
-    this.#ownTasks.note()
+    this.#ownTasks.markStale()
   }
 
   onLinksChanged(): void {
@@ -188,7 +188,7 @@ export class ServerDerivation {
       store,
       linkTo: (nodeId: string) => this.#linkTo(nodeId).state,
       passingTo: (nodeId: string) => this.#linkTo(nodeId).passing,
-      own: ownTasks && this.#ownTasks.ofService(serviceId),
+      own: ownTasks && this.#ownTasks.forService(serviceId),
     }
     const servers = service === undefined ? [] : serviceServers(inputs, service, this.#options)
     const ids = servers.map(({ id }) => id)

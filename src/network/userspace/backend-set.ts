@@ -101,7 +101,7 @@ export class BackendSet {
   }
 
   /** Avoids a backend for a short time, because it could not be dialled. */
-  bench(slot: Slot): void {
+  startCooldown(slot: Slot): void {
     const state = this.#slots.find((candidate) => candidate === slot)
     if (state === undefined) return
     state.cooldownUntilMs = this.#components.clock.monotonicMs() + this.#options.cooldownMs

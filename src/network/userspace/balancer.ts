@@ -95,7 +95,7 @@ export class UserspaceBalancer implements LoadBalancer {
 
   /** Number of open proxied TCP connections. */
   get connections(): number {
-    return this.#context.budget.taken
+    return this.#context.budget.inUse
   }
 
   /** @throws SHUTTING_DOWN after `close` */
@@ -147,7 +147,7 @@ export class UserspaceBalancer implements LoadBalancer {
     for (const { frontend } of this.#entries.values()) frontend.stopAccepting()
     const { clock, budget } = this.#context
     return drainConnections(clock, timeoutMs, {
-      count: () => budget.taken,
+      count: () => budget.inUse,
       ended: () => budget.untilIdle(),
     })
   }

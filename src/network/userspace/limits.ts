@@ -80,12 +80,12 @@ export class ConnectionBudget {
   }
 
   /** Number of open connections. */
-  get taken(): number {
+  get inUse(): number {
     return this.#inUse
   }
 
   /** Reserves a connection. Returns false if the limit has been reached. */
-  take(): boolean {
+  tryAcquire(): boolean {
     if (this.#inUse >= this.#max) return false
     this.#inUse += 1
     return true

@@ -115,7 +115,7 @@ export class TcpConnection implements SlotUser {
 
   #onDialFailed(slot: Slot, error: unknown): void {
     this.#dial = undefined
-    if (this.#dropped === undefined && isBackendFailure(error)) this.#backends.bench(slot)
+    if (this.#dropped === undefined && isBackendFailure(error)) this.#backends.startCooldown(slot)
     const { log } = this.#context
     log.debug({ task: slot.backend.taskId, reason: errorText(error) }, 'could not reach backend')
     this.#tryAnother(slot)

@@ -92,7 +92,7 @@ export class TcpFrontend implements Frontend {
 
   #onClient(client: Socket): void {
     const { budget } = this.#context
-    if (this.#closed || !budget.take()) {
+    if (this.#closed || !budget.tryAcquire()) {
       // An error just closes the socket.
       client.on('error', () => {})
       resetSocket(client)

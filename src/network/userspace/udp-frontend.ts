@@ -112,7 +112,7 @@ export class UdpFrontend implements Frontend {
         if (!this.#closed) sendDatagram(socket, reply, client, () => {})
       },
       onClose: (failed) => {
-        if (failed) this.#backends.bench(slot)
+        if (failed) this.#backends.startCooldown(slot)
         if (this.#sessions.get(key) === session) this.#sessions.delete(key)
       },
     })

@@ -94,7 +94,7 @@ test('a backend in cooldown is avoided unless it is the last one', (t) => {
   set.update({ backends: [backendNamed('a'), backendNamed('b')] })
   const failed = set.pick(new Set(), CLIENT)
   if (failed === undefined) return t.fail()
-  set.bench(failed)
+  set.startCooldown(failed)
   const other = failed.backend.taskId === 'a' ? 'b' : 'a'
   t.is(pickMany(set, 3), other.repeat(3))
   set.update({ backends: [failed.backend] })
@@ -110,7 +110,7 @@ test('with affinity, a client has one fallback replica and later returns to its 
   if (preferred === undefined) return t.fail()
   const next = set.pick(new Set([preferred.key]), CLIENT)
   t.not(next?.key, preferred.key)
-  set.bench(preferred)
+  set.startCooldown(preferred)
   t.is(pickMany(set, 3), (next?.backend.taskId ?? '').repeat(3))
   set.update({
     backends: backends.filter(({ taskId }) => taskId !== preferred.backend.taskId),
@@ -222,9 +222,9 @@ test('at the connection limit, a new client is reset and existing ones stay', as
   const port = await freePort()
   await balancer.apply([virtualServer(port, [peer.backend()])])
   const clients = [await TestClient.open(port), await TestClient.open(port)]
-  for (const client of clients) t.is(await client.ask(), 'a')
+  for (const client of clients) t.is(await client.request(), 'a')
   await t.throwsAsync(requestOnce(port))
-  for (const client of clients) t.is(await client.ask(), 'a')
+  for (const client of clients) t.is(await client.request(), 'a')
   clients[0]?.socket.destroy()
   await until(() => balancer.connections === 1, 'a connection slot is free')
   t.is(await requestOnce(port), 'a')
@@ -247,10 +247,10 @@ test('draining lets connections finish and counts those that do not', async (t) 
   const port = await freePort()
   await balancer.apply([virtualServer(port, [peer.backend()])])
   const [first, second] = [await TestClient.open(port), await TestClient.open(port)]
-  t.deepEqual([await first.ask(), await second.ask()], ['a', 'a'])
+  t.deepEqual([await first.request(), await second.request()], ['a', 'a'])
   const draining = balancer.drain(limitMs)
   await t.throwsAsync(requestOnce(port), undefined, 'new connections are refused')
-  t.is(await first.ask(), 'a', 'an existing connection still works')
+  t.is(await first.request(), 'a', 'an existing connection still works')
   first.socket.end()
   await until(() => balancer.connections === 1, 'the first connection has ended')
   limit.resolve()
@@ -329,7 +329,7 @@ test('remote replicas share the load with local ones, and are dropped the same w
   const counts = await countResponses(port, 10)
   t.deepEqual([counts.get('near'), counts.get('far')], [5, 5])
   const clients = [await TestClient.open(port), await TestClient.open(port)]
-  const names = await Promise.all(clients.map((client) => client.ask()))
+  const names = await Promise.all(clients.map((client) => client.request()))
   await balancer.apply([virtualServer(port, backends.slice(0, 1))])
   const far = clients[names.indexOf('far')]
   await until(() => far?.closed === true, 'the remote connection is closed')

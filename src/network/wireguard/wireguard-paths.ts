@@ -30,7 +30,7 @@ export interface WireguardComponents extends Omit<PathComponents, 'links'> {
 
 interface Peer {
   readonly key: string | undefined
-  readonly trial: TunnelProber
+  readonly prober: TunnelProber
   /** A key for the inputs of the running probe. When it changes, probing restarts. */
   probeKey: string
 }
@@ -59,14 +59,14 @@ export class WireguardPaths {
 
   /** Whether packets to the node use WireGuard. */
   isOpen(nodeId: string): boolean {
-    return this.#peers.get(nodeId)?.trial.passing === 'all'
+    return this.#peers.get(nodeId)?.prober.passing === 'all'
   }
 
   /**
    * Records a node's key and returns ours. A node without a key starts its own exchange once it has
    * one.
    */
-  answer(nodeId: string, key: unknown): string {
+  handleKeyExchange(nodeId: string, key: unknown): string {
     this.#recordKey(nodeId, key)
     return this.#keyFor(nodeId)
   }
@@ -111,7 +111,7 @@ export class WireguardPaths {
     const probeKey = `${underlayAddress} ${mtu}`
     if (peer.key === undefined || peer.key !== configured?.key || peer.probeKey === probeKey) return
     peer.probeKey = probeKey
-    peer.trial.begin(mtu)
+    peer.prober.begin(mtu)
   }
 
   #reset(): void {
@@ -124,7 +124,7 @@ export class WireguardPaths {
   }
 
   #forget(nodeId: string): void {
-    this.#peers.get(nodeId)?.trial.pause()
+    this.#peers.get(nodeId)?.prober.pause()
     this.#peers.delete(nodeId)
     this.#sentKeys.delete(nodeId)
   }
@@ -133,16 +133,16 @@ export class WireguardPaths {
     const { clock, log, changed } = this.#components
     const components = {
       clock,
-      ask: (bytes: number) => this.#own?.echo.ask(this.#addresses.get(nodeId) ?? '', bytes),
+      sendProbe: (bytes: number) => this.#own?.echo.send(this.#addresses.get(nodeId) ?? '', bytes),
       changed: () => {
         log.info({ peer: nodeId, isOpen: this.isOpen(nodeId) }, 'WireGuard tunnel state changed')
         changed()
       },
-      restMs: () => 0,
+      minIntervalMs: () => 0,
     }
     const peer: Peer = {
       key,
-      trial: new TunnelProber(components, isOpen ? 'all' : 'none'),
+      prober: new TunnelProber(components, isOpen ? 'all' : 'none'),
       probeKey: '',
     }
     this.#peers.set(nodeId, peer)
@@ -188,14 +188,14 @@ export class WireguardPaths {
     // The kernel identifies peers by key, so accepting a duplicate would hijack another node's
     // tunnel.
     if (key !== undefined && this.#peers.values().some((peer) => peer.key === key)) return
-    existing.trial.pause()
+    existing.prober.pause()
     this.#add(nodeId, key)
     this.#components.changed()
   }
 
   #onReply({ from, bytes }: EchoReply): void {
-    for (const [nodeId, { trial, probeKey }] of this.#peers) {
-      if (this.#addresses.get(nodeId) === from && probeKey !== '') trial.onAnswer(bytes)
+    for (const [nodeId, { prober, probeKey }] of this.#peers) {
+      if (this.#addresses.get(nodeId) === from && probeKey !== '') prober.onReply(bytes)
     }
   }
 }

@@ -135,7 +135,7 @@ function startBalancer(mesh: MeshHost, store: Store, onRequest: () => void) {
   const server = new ProgressServer({ ...components, own })
   mesh.handle(PROGRAMMED_METHOD, (body) => {
     onRequest()
-    return server.answer(body)
+    return server.handle(body)
   })
   network.start()
   const close = async (): Promise<void> => {

@@ -184,7 +184,7 @@ const balancedFlows: Traffic = async (t, { localMesh, remoteMesh, to }) => {
     for (const part of [server, udp, datagrams]) part.close()
     tcp.stop()
   })
-  const responses = [await finished.ask(), await open.ask(), await datagrams.ask('1')]
+  const responses = [await finished.request(), await open.request(), await datagrams.request('1')]
   t.deepEqual(responses, ['tcp', 'tcp', 'udp 1'])
   finished.socket.end()
   await until(() => serving === 2)

@@ -146,14 +146,14 @@ export class MembershipNetwork {
   /** Accepts packets that another node sends over the mesh. @throws UNAVAILABLE */
   async accept(nodeId: string, stream: Pick<RemoteConnection, 'source'>): Promise<void> {
     const { carrier, paths } = this.#kernel ?? {}
-    paths?.carryFrom(nodeId)
+    paths?.onMeshPackets(nodeId)
     if (carrier !== undefined) return carrier.accept(nodeId, stream)
     throw new SwarmError('UNAVAILABLE', 'packets: this node does not accept packets over the mesh')
   }
 
   /** Accepts another node's WireGuard key and returns ours, or an empty string if we have none. */
   exchangeKeys(nodeId: string, key: unknown): string {
-    return this.#kernel?.wireguard.answer(nodeId, key) ?? ''
+    return this.#kernel?.wireguard.handleKeyExchange(nodeId, key) ?? ''
   }
 
   /** Returns the path from this node's containers to another node's, if that node exists. */
@@ -162,7 +162,7 @@ export class MembershipNetwork {
     const [self, node] = [this.#options.nodeId, nodeId].map((id) => store.get('nodes', id))
     if (self === undefined || node === undefined) return undefined
     const { paths, wireguard } = this.#kernel ?? {}
-    if (paths === undefined) return { way: 'none', why: 'this node balances in userspace' }
+    if (paths === undefined) return { kind: 'none', reason: 'this node balances in userspace' }
     const path = overlayPath(node, self, (id) => paths.passingTo(id))
     return wireguard?.isOpen(nodeId) === true ? withWireguard(path) : path
   }
@@ -257,7 +257,7 @@ async function openKernel(
     if (plane === undefined || balancer === undefined) return undefined
     const openEcho = kernel.openEcho.bind(kernel)
     const paths = new OverlayPaths({ clock, log, links, openEcho })
-    const changed = (): void => reconciler.note()
+    const changed = (): void => reconciler.markDirty()
     const wireguard = new WireguardPaths({ clock, log, links, openEcho, exchangeKeys, changed })
     const reconciler = new PlaneReconciler(
       {

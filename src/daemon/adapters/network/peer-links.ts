@@ -13,11 +13,11 @@ export class MeshPeerLinks implements PathLinks, DrainPeers {
     this.#mesh = mesh
   }
 
-  linked(): readonly string[] {
+  connectedPeers(): readonly string[] {
     return this.#mesh.peers().flatMap(({ nodeId, reachable }) => (reachable ? [nodeId] : []))
   }
 
-  ask(nodeId: string, body: unknown, options: RequestOptions): Promise<unknown> {
+  request(nodeId: string, body: unknown, options: RequestOptions): Promise<unknown> {
     return this.#mesh.request(nodeId, PROGRAMMED_METHOD, body, options)
   }
 

@@ -71,7 +71,7 @@ kernelTest('a task can only send from its own MAC and IP addresses', async (t, s
   t.deepEqual([victim.address, toIpv6Address(ipv6Prefix, victim.address)].map(entries), before)
   t.true(portOf(victim).includes(vethName(victim.id)), "the MAC address stays on the victim's port")
   await overlay.serve(victim.netns, 'victim')
-  t.is(overlay.ask(server.netns, victim.address), `victim ${server.address}`)
+  t.is(overlay.request(server.netns, victim.address), `victim ${server.address}`)
 
   // Repeat without the guard, to prove that the forged frames would otherwise get through.
   overlay.run(node.netns, `nft delete table bridge ${table}`)

@@ -222,11 +222,11 @@ export class Overlay implements AsyncDisposable {
    * Sends an HTTP request. Returns `name address` from the server, `refused`, or `lost` on a
    * timeout.
    */
-  ask(netns: string, host: string, port = 80): string {
+  request(netns: string, host: string, port = 80): string {
     return parseResponse(this.run(netns, requestCommand(host, port)))
   }
 
-  /** Like `ask`, but does not block this process. */
+  /** Like `request`, but does not block this process. */
   async requestAsync(netns: string, host: string, port = 80): Promise<string> {
     return parseResponse(await this.runAsync(netns, requestCommand(host, port)))
   }
