@@ -1,6 +1,6 @@
 /**
  * A program for the crash test that loads an archive, or fetches its image from another store,
- * until it is killed. Usage: `work-and-die.ts load|fetch DIRECTORY SEED ARCHIVE`. It prints
+ * until it is killed. Usage: `run-until-killed.ts load|fetch DIRECTORY SEED ARCHIVE`. It prints
  * `ready`, and then `done` with the number of bytes fetched if it finishes.
  */
 import { createReadStream } from 'node:fs'

@@ -42,7 +42,8 @@ export const READ_BUFFER_BYTES_MAX = 4 * 1024 * 1024
 /** Larger than every writer's own limit. A stream that exceeds it has a bug and is reset. */
 export const WRITE_BUFFER_BYTES_MAX = 8 * 1024 * 1024
 /**
- * Maximum open streams per peer, such as one per proxied client connection. See `unread-bytes.ts`.
+ * Maximum open streams per peer, such as one per proxied client connection
+ * (`read-buffer-limiter.ts`).
  */
 const STREAMS_PER_CONNECTION_MAX = 16_384
 /** Enough for 1,000 members dialled from both sides, plus non-members. */
