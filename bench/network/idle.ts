@@ -8,7 +8,7 @@ import { once } from 'node:events'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
-import { NODE_ADDRESS } from '../../src/network/testing/kernel-stage.ts'
+import { NODE_ADDRESS } from '../../src/network/testing/kernel-topology.ts'
 import { markdownTable } from '../statistics.ts'
 import type { ClientReport } from './idle-clients.ts'
 import { Proxy, createTestbed, publishedPort, startIn, stop } from './testbed.ts'
@@ -31,7 +31,7 @@ interface Row {
 /** The proxy needs two file descriptors per connection, plus a few of its own. */
 async function measure(testbed: Testbed, connections: number): Promise<readonly Row[]> {
   const servers = [publishedPort(PORT)]
-  const proxy = await Proxy.start(testbed.stage, { servers, connectionsMax: connections })
+  const proxy = await Proxy.start(testbed.topology, { servers, connectionsMax: connections })
   const rows: Row[] = []
   const read = async (what: string): Promise<void> => {
     await sleep(SETTLE_MS)
@@ -41,7 +41,7 @@ async function measure(testbed: Testbed, connections: number): Promise<readonly 
   const program = join(import.meta.dirname, 'idle-clients.ts')
   const count = connections + EXCESS_CLIENTS
   const argv = [process.execPath, program, NODE_ADDRESS, String(PORT), String(count)]
-  const clients = startIn(testbed.stage.clientNetns, argv)
+  const clients = startIn(testbed.topology.clientNetns, argv)
   try {
     const [opened] = (await once(clients, 'message')) as [ClientReport]
     check(opened, { answered: connections, reset: EXCESS_CLIENTS })

@@ -10,7 +10,7 @@ import { NftMarks } from '../../src/network/ipvs/nft-marks.ts'
 import type { PacketMarks } from '../../src/network/ipvs/packet-marks.ts'
 import { NftablesBalancer } from '../../src/network/nftables/balancer.ts'
 import type { VirtualServer } from '../../src/network/ports.ts'
-import { NODE_ADDRESS } from '../../src/network/testing/kernel-stage.ts'
+import { NODE_ADDRESS } from '../../src/network/testing/kernel-topology.ts'
 import { IptablesMarks } from '../../cluster-tests/ipvs/iptables-marks.ts'
 import { readCpuMs } from './other-load.ts'
 import { Proxy, TARGET_PORT, publishedPort } from './testbed.ts'
@@ -57,7 +57,7 @@ export class RequestPaths {
   /** Starts the proxy, which keeps running throughout because it costs nothing while idle. */
   static async open(testbed: Testbed, kernel: Kernel): Promise<RequestPaths> {
     const servers = [publishedPort(PROXY_PORT)]
-    const proxy = await Proxy.start(testbed.stage, { servers, connectionsMax: CONNECTIONS_MAX })
+    const proxy = await Proxy.start(testbed.topology, { servers, connectionsMax: CONNECTIONS_MAX })
     return new RequestPaths(testbed, kernel, proxy)
   }
 
@@ -97,14 +97,14 @@ export class RequestPaths {
   }
 
   #nftables(): Promise<NftablesBalancer> {
-    const { native, stage } = this.#testbed
+    const { native, topology } = this.#testbed
     const components = { native, clock: systemClock, log: silentLogger }
-    return NftablesBalancer.open(components, { table: TABLE, netns: stage.netns })
+    return NftablesBalancer.open(components, { table: TABLE, netns: topology.netns })
   }
 
   async #ipvs(): Promise<IpvsBalancer> {
-    const { native, stage } = this.#testbed
-    const { netns } = stage
+    const { native, topology } = this.#testbed
+    const { netns } = topology
     const marks: PacketMarks =
       this.#kernel === 'uml'
         ? new IptablesMarks(netns)

@@ -14,8 +14,8 @@ import { createInterface } from 'node:readline'
 import { loadNative } from '../../src/host/addon.ts'
 import type { Native } from '../../src/host/addon.ts'
 import type { VirtualServer } from '../../src/network/ports.ts'
-import { makeKernelStage } from '../../src/network/testing/kernel-stage.ts'
-import type { KernelStage } from '../../src/network/testing/kernel-stage.ts'
+import { makeKernelTopology } from '../../src/network/testing/kernel-topology.ts'
+import type { KernelTopology } from '../../src/network/testing/kernel-topology.ts'
 import { DAEMON_OPTIONS } from './daemon-options.ts'
 import type { ProxyConfig, ProxyState } from './proxy.ts'
 
@@ -38,7 +38,7 @@ const NODE_SETTINGS = [
 /** The namespaces and the backend server that runs in them. */
 export interface Testbed {
   readonly native: Native
-  readonly stage: KernelStage
+  readonly topology: KernelTopology
   /** Returns the number of connections that each backend has accepted. */
   readonly accepted: () => Promise<readonly number[]>
   readonly remove: () => Promise<void>
@@ -51,13 +51,13 @@ export async function createTestbed(): Promise<Testbed> {
   const folder = mkdtempSync(join(tmpdir(), 'skein-bench-network-'))
   const program = join(folder, 'backend')
   execFileSync('cc', ['-O2', '-o', program, join(import.meta.dirname, 'backend.c')])
-  const stage = await makeKernelStage(load.native, BACKENDS)
+  const topology = await makeKernelTopology(load.native, BACKENDS)
   const backendNamespaces = Array.from({ length: BACKENDS }, (_unused, index) =>
-    join(dirname(stage.netns), `task${index}`),
+    join(dirname(topology.netns), `task${index}`),
   )
-  for (const netns of [stage.clientNetns, ...backendNamespaces])
+  for (const netns of [topology.clientNetns, ...backendNamespaces])
     applySysctls(netns, CLIENT_SETTINGS)
-  applySysctls(stage.netns, NODE_SETTINGS)
+  applySysctls(topology.netns, NODE_SETTINGS)
   const backend = start(
     [program, String(TARGET_PORT), ...backendNamespaces],
     ['ignore', 'pipe', 'inherit'],
@@ -73,14 +73,14 @@ export async function createTestbed(): Promise<Testbed> {
   if ((await nextLine()).length !== BACKENDS) throw new Error('backend: failed to start')
   return {
     native: load.native,
-    stage,
+    topology,
     accepted: () => {
       backend.kill('SIGUSR1')
       return nextLine()
     },
     async remove() {
       await stop(backend)
-      await stage.remove()
+      await topology.remove()
       rmSync(folder, { recursive: true })
     },
   }
@@ -107,12 +107,12 @@ export class Proxy {
     this.process = child
   }
 
-  static async start(stage: KernelStage, config: ProxyConfig): Promise<Proxy> {
+  static async start(topology: KernelTopology, config: ProxyConfig): Promise<Proxy> {
     const program = join(import.meta.dirname, 'proxy.ts')
     const { PROXY_OPTIONS: extra = '' } = process.env
     const options = [...DAEMON_OPTIONS, ...extra.split(' ').filter((option) => option !== '')]
     const argv = [process.execPath, ...options, program, JSON.stringify(config)]
-    const child = startIn(stage.netns, argv)
+    const child = startIn(topology.netns, argv)
     await once(child, 'message')
     return new Proxy(child)
   }

@@ -75,7 +75,7 @@ async function measure(
   try {
     const before = await testbed.accepted()
     const { connections, seconds } = plan
-    const netns = testbed.stage.clientNetns
+    const netns = testbed.topology.clientNetns
     const cpuBeforeMs = path.cpuMs?.() ?? NaN
     const result = await sendLoad({ netns, url: path.url, kind, connections, seconds })
     const after = await testbed.accepted()

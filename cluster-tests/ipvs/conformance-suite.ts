@@ -9,14 +9,14 @@ import { testLoadBalancer } from '../../src/network/conformance/conformance.ts'
 import { IpvsBalancer } from '../../src/network/ipvs/ipvs-balancer.ts'
 import { loadNative } from '../../src/host/addon.ts'
 import type { Native } from '../../src/host/addon.ts'
-import { makeKernelStage } from '../../src/network/testing/kernel-stage.ts'
-import type { KernelStage } from '../../src/network/testing/kernel-stage.ts'
+import { makeKernelTopology } from '../../src/network/testing/kernel-topology.ts'
+import type { KernelTopology } from '../../src/network/testing/kernel-topology.ts'
 import { sh } from './case.ts'
 import { openMarks } from './marks.ts'
 
 const IPV6_SUFFIX = ', in IPv6'
-const stages: KernelStage[] = []
-const stage = (): KernelStage => at(stages, 0)
+const topologies: KernelTopology[] = []
+const topology = (): KernelTopology => at(topologies, 0)
 
 function native(): Native {
   const load = loadNative()
@@ -25,7 +25,7 @@ function native(): Native {
 }
 
 async function open(): Promise<IpvsBalancer> {
-  const { netns } = stage()
+  const { netns } = topology()
   const marks = await openMarks(native(), netns)
   const components = { native: native(), clock: systemClock, log: silentLogger, marks }
   return IpvsBalancer.open(components, { netns })
@@ -34,7 +34,11 @@ async function open(): Promise<IpvsBalancer> {
 test.before(async () => {
   // On some kernels IPv6 is a module, and nothing loads it before its settings are written.
   sh('modprobe -q ipv6 || true')
-  stages.push(await makeKernelStage(native(), 2))
+  topologies.push(await makeKernelTopology(native(), 2))
 })
-testLoadBalancer(test, open, { driver: 'kernel', stage })
-testLoadBalancer(test, open, { driver: 'kernel', stage: () => stage().ipv6, suffix: IPV6_SUFFIX })
+testLoadBalancer(test, open, { driver: 'kernel', topology })
+testLoadBalancer(test, open, {
+  driver: 'kernel',
+  topology: () => topology().ipv6,
+  suffix: IPV6_SUFFIX,
+})

@@ -8,7 +8,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { firstMissing, testUnless } from '../../src/base/testing/needs.ts'
 import { rawSocket, netnsHost } from '../../src/network/testing/netns-sockets.ts'
-import { LOOPBACK_STAGE } from '../../src/network/conformance/conformance-peers.ts'
+import { LOOPBACK_TOPOLOGY } from '../../src/network/conformance/conformance-peers.ts'
 import type { TestHost } from '../../src/network/conformance/conformance-peers.ts'
 import { IPPROTO_SCTP, requestOverSctp, serveSctp } from '../../src/network/testing/sctp.ts'
 import { skeinOk, until } from '../../scripts/daemon-process.ts'
@@ -394,7 +394,7 @@ kernelTest('UDP and affinity also work with the userspace balancer (long)', asyn
   const hosts = swarm.daemons.map((daemon) => daemon.host)
 
   const replicas = new Set<string>()
-  for (const client of LOOPBACK_STAGE.neighbours) {
+  for (const client of LOOPBACK_TOPOLOGY.neighbours) {
     const chosen = new Set<string>()
     for (const host of hosts) {
       const { names, failed } = await census(client, host, PORT.sticky, 4)
@@ -404,10 +404,10 @@ kernelTest('UDP and affinity also work with the userspace balancer (long)', asyn
     t.is(chosen.size, 1, `${client.address} must stick to one replica through every node`)
     for (const name of chosen) replicas.add(name)
   }
-  t.log(`${LOOPBACK_STAGE.neighbours.length} clients use ${replicas.size} of 4 replicas`)
+  t.log(`${LOOPBACK_TOPOLOGY.neighbours.length} clients use ${replicas.size} of 4 replicas`)
   t.true(replicas.size >= 3)
 
-  const flows = await openFlows(hosts, LOOPBACK_STAGE.clients, PORT.udp)
+  const flows = await openFlows(hosts, LOOPBACK_TOPOLOGY.clients, PORT.udp)
   t.teardown(() => flows.forEach((flow) => flow[Symbol.dispose]()))
   const responses = await Promise.all(flows.map((flow) => flow.query()))
   t.is(new Set(responses.map((response) => response?.split(' ')[0])).size, 4)

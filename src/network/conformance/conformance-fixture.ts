@@ -7,50 +7,50 @@ import type { ExecutionContext } from 'ava'
 import { until } from '../../base/testing/until.ts'
 import { at } from '../../base/assert.ts'
 import { TestBackend, requestOnce, freePort, virtualServer } from './conformance-peers.ts'
-import type { Stage, TestClient } from './conformance-peers.ts'
+import type { Topology, TestClient } from './conformance-peers.ts'
 import type { Backend, LoadBalancer, VirtualServer } from '../ports.ts'
 
 /** A conformance test case. */
 export interface Case {
   readonly title: string
   /** Restricts the case to one kind of driver. */
-  readonly only?: Stage['driver']
+  readonly only?: Topology['driver']
   readonly run: (t: ExecutionContext, fixture: Fixture) => Promise<void>
 }
 
 /** A fresh driver and its test environment. */
 interface Fixture {
   readonly balancer: LoadBalancer
-  readonly stage: Stage
+  readonly topology: Topology
 }
 
-/** Starts a backend on the stage's backend host with this index. */
+/** Starts a backend on the topology's backend host with this index. */
 export function startBackend(
-  { stage }: Fixture,
+  { topology }: Fixture,
   index: number,
   name: string,
   onClient?: (socket: Socket, name: string) => void,
 ): Promise<TestBackend> {
-  return TestBackend.start(name, onClient, backendHost(stage, index))
+  return TestBackend.start(name, onClient, backendHost(topology, index))
 }
 
-export function backendHost({ backends }: Stage, index: number): Stage['backends'][number] {
+export function backendHost({ backends }: Topology, index: number): Topology['backends'][number] {
   return at(backends, index % backends.length)
 }
 
-/** Builds a virtual server on the stage's listen address. */
+/** Builds a virtual server on the topology's listen address. */
 export function buildServer(
-  { stage }: Fixture,
+  { topology }: Fixture,
   port: number,
   backends: readonly Backend[],
   protocol: 'tcp' | 'udp' = 'tcp',
 ): VirtualServer {
-  return virtualServer(port, backends, protocol, stage.listenAddress)
+  return virtualServer(port, backends, protocol, topology.listenAddress)
 }
 
 /** Resolves once the client sees that the driver has closed its connection. */
-export async function untilClosed({ stage }: Fixture, client: TestClient): Promise<void> {
-  if (stage.driver === 'kernel') client.socket.write('who\n')
+export async function untilClosed({ topology }: Fixture, client: TestClient): Promise<void> {
+  if (topology.driver === 'kernel') client.socket.write('who\n')
   await until(() => client.closed, 'the connection is closed')
 }
 
@@ -80,7 +80,7 @@ export async function publishBackends(
 
 /** Sends requests from `clients` concurrent loops until `stop` is called. */
 export function startLoad(
-  { stage }: Fixture,
+  { topology }: Fixture,
   port: number,
   clients: number,
 ): {
@@ -94,7 +94,7 @@ export function startLoad(
   const failed: Error[] = []
   const loops = Array.from({ length: clients }, async () => {
     while (!stopping.signal.aborted) {
-      await requestOnce(port, stage.clients).catch((error: Error) => failed.push(error))
+      await requestOnce(port, topology.clients).catch((error: Error) => failed.push(error))
       completed += 1
     }
   })

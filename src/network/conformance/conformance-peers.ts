@@ -14,10 +14,10 @@ import { until } from '../../base/testing/until.ts'
 import type { Backend, RemoteConnection, VirtualServer } from '../ports.ts'
 import { resetSocket } from '../userspace/relay.ts'
 
-/** The default listen address, unless a {@link Stage} overrides it. */
+/** The default listen address, unless a {@link Topology} overrides it. */
 export const LOOPBACK = '127.0.0.1'
 const LOOPBACK_6 = '::1'
-/** Number of additional clients in a stage. */
+/** Number of additional clients in a topology. */
 export const NEIGHBOURS = 16
 
 /** A host, or a network namespace acting as one, on which tests open sockets. */
@@ -38,7 +38,7 @@ export interface ClientHost extends TestHost {
 }
 
 /** The environment that a driver is tested in. */
-export interface Stage {
+export interface Topology {
   /**
    * - `sockets`: the driver listens in this process and sees every byte.
    * - `kernel`: the driver programs a kernel. Changes take effect by the time `apply` resolves, and
@@ -52,7 +52,7 @@ export interface Stage {
   readonly neighbours: readonly ClientHost[]
   /** Backends are assigned to these hosts round-robin. */
   readonly backends: readonly TestHost[]
-  /** An address that silently drops all packets. Kernel stages only. */
+  /** An address that silently drops all packets. Kernel topologies only. */
   readonly silentAddress?: string
 }
 
@@ -80,8 +80,8 @@ function loopbackHost(address: string, dialAddress = address): ClientHost {
 const ON_LOOPBACK = loopbackHost(LOOPBACK)
 const ON_LOOPBACK_6 = loopbackHost(LOOPBACK_6)
 
-/** A stage that is entirely on loopback, for drivers that use sockets. */
-export const LOOPBACK_STAGE: Stage = {
+/** A topology that is entirely on loopback, for drivers that use sockets. */
+export const LOOPBACK_TOPOLOGY: Topology = {
   driver: 'sockets',
   listenAddress: LOOPBACK,
   clients: ON_LOOPBACK,
@@ -91,8 +91,8 @@ export const LOOPBACK_STAGE: Stage = {
   backends: [ON_LOOPBACK],
 }
 
-/** The IPv6 loopback stage. It has no neighbours because there is only one loopback address. */
-export const LOOPBACK_STAGE_6: Stage = {
+/** The IPv6 loopback topology. It has no neighbours because there is only one loopback address. */
+export const LOOPBACK_TOPOLOGY_6: Topology = {
   driver: 'sockets',
   listenAddress: LOOPBACK_6,
   clients: ON_LOOPBACK_6,

@@ -11,7 +11,7 @@ import type { ConditionalTest } from '../../base/testing/needs.ts'
 import { at } from '../../base/assert.ts'
 import {
   LOOPBACK,
-  LOOPBACK_STAGE,
+  LOOPBACK_TOPOLOGY,
   TestClient,
   requestOnce,
   countResponses,
@@ -21,7 +21,7 @@ import {
   untilStalled,
   udpBackend,
 } from './conformance-peers.ts'
-import type { Stage } from './conformance-peers.ts'
+import type { Topology } from './conformance-peers.ts'
 import {
   IN_FLIGHT_GRACE_MS,
   publishBackends,
@@ -34,10 +34,10 @@ import {
 import type { Case } from './conformance-fixture.ts'
 import type { Backend, LoadBalancer } from '../ports.ts'
 
-/** Provides a stage that is set up before the tests run. */
-interface StageSource {
-  readonly driver: Stage['driver']
-  readonly stage: () => Stage
+/** Provides a topology that is set up before the tests run. */
+interface TopologySource {
+  readonly driver: Topology['driver']
+  readonly topology: () => Topology
   /** Suffix for the test titles, for drivers that run the suite twice. */
   readonly suffix?: string
 }
@@ -45,7 +45,7 @@ interface StageSource {
 /** Time allowed for a client to send its first packet. */
 const FIRST_PACKET_MS = 300
 
-const ON_LOOPBACK: StageSource = { driver: 'sockets', stage: () => LOOPBACK_STAGE }
+const ON_LOOPBACK: TopologySource = { driver: 'sockets', topology: () => LOOPBACK_TOPOLOGY }
 
 /**
  * Registers the suite. `create` returns a driver that is empty or has the previous case's state.
@@ -53,23 +53,26 @@ const ON_LOOPBACK: StageSource = { driver: 'sockets', stage: () => LOOPBACK_STAG
 export function testLoadBalancer(
   test: Pick<ConditionalTest, 'serial'>,
   create: () => Promise<LoadBalancer>,
-  { driver, stage, suffix = '' }: StageSource = ON_LOOPBACK,
+  { driver, topology, suffix = '' }: TopologySource = ON_LOOPBACK,
 ): void {
   for (const { title, run } of casesFor(driver)) {
     test.serial(`${title}${suffix}`, async (t) => {
       const balancer = await create()
       t.teardown(() => balancer.close())
-      await run(t, { balancer, stage: stage() })
+      await run(t, { balancer, topology: topology() })
     })
   }
 }
 
 /** Returns the titles that {@link testLoadBalancer} registers, for running the suite elsewhere. */
-export function conformanceTitles({ driver, suffix = '' }: Omit<StageSource, 'stage'>): string[] {
+export function conformanceTitles({
+  driver,
+  suffix = '',
+}: Omit<TopologySource, 'topology'>): string[] {
   return casesFor(driver).map(({ title }) => `${title}${suffix}`)
 }
 
-function casesFor(driver: Stage['driver']): readonly Case[] {
+function casesFor(driver: Topology['driver']): readonly Case[] {
   return CASES.filter(({ only }) => only === undefined || only === driver)
 }
 
@@ -79,7 +82,7 @@ const CASES: readonly Case[] = [
     async run(t, fixture) {
       const { port } = await publishBackends(t, fixture, ['a', 'b', 'c'])
       // Kernels pick at random. A backend gets fewer than 22 of 150 once in 5 million runs.
-      const responses = await countResponses(port, 150, fixture.stage.clients)
+      const responses = await countResponses(port, 150, fixture.topology.clients)
       t.deepEqual([...responses.keys()].toSorted(), ['a', 'b', 'c'])
       for (const count of responses.values()) t.true(count >= 22, `${count} of 150`)
     },
@@ -88,14 +91,14 @@ const CASES: readonly Case[] = [
     title: 'a removed replica immediately gets no new connections and loses its existing ones',
     async run(t, fixture) {
       const { port, peers, set } = await publishBackends(t, fixture, ['a', 'b'])
-      const from = fixture.stage.clients
+      const from = fixture.topology.clients
       const clients = await Promise.all(
         Array.from({ length: 24 }, () => TestClient.open(port, { from })),
       )
       const names = await Promise.all(clients.map((client) => client.request()))
       t.true(names.includes('b'))
       const applied = set(peers.slice(0, 1).map((peer) => peer.backend()))
-      if (fixture.stage.driver === 'kernel') await applied
+      if (fixture.topology.driver === 'kernel') await applied
       t.deepEqual(await countResponses(port, 20, from), new Map([['a', 20]]))
       await applied
       for (const [i, client] of clients.entries()) {
@@ -113,7 +116,7 @@ const CASES: readonly Case[] = [
       for (let round = 0; round < 5; round += 1) {
         for (const leaving of peers) {
           await set(peers.map((peer) => peer.backend(peer === leaving ? 0 : 1)))
-          if (fixture.stage.driver === 'kernel') await pause(IN_FLIGHT_GRACE_MS)
+          if (fixture.topology.driver === 'kernel') await pause(IN_FLIGHT_GRACE_MS)
           await until(() => leaving.sockets.size === 0, 'the replica is drained')
           await set(peers.filter((peer) => peer !== leaving).map((peer) => peer.backend()))
           await clients.more(8)
@@ -127,7 +130,7 @@ const CASES: readonly Case[] = [
     title: 'a draining replica keeps its connections and gets no new ones',
     async run(t, fixture) {
       const { port, peers, set } = await publishBackends(t, fixture, ['a'])
-      const from = fixture.stage.clients
+      const from = fixture.topology.clients
       const old = await TestClient.open(port, { from })
       t.is(await old.request(), 'a')
       await set(peers.map((peer) => peer.backend(0)))
@@ -140,7 +143,7 @@ const CASES: readonly Case[] = [
     only: 'kernel',
     title: 'unanswered connections to a lost replica move to another, and established ones stay',
     async run(t, fixture) {
-      const from = fixture.stage.clients
+      const from = fixture.topology.clients
       const peers = await Promise.all(
         ['old', 'new'].map((name, i) => startBackend(fixture, i, name)),
       )
@@ -149,7 +152,7 @@ const CASES: readonly Case[] = [
       const set = (...backends: Backend[]): Promise<unknown> =>
         fixture.balancer.apply([buildServer(fixture, port, backends)])
       const [old, fresh] = [at(peers, 0).backend(), at(peers, 1).backend()]
-      const silent = { ...old, taskId: 'silent', address: fixture.stage.silentAddress ?? '' }
+      const silent = { ...old, taskId: 'silent', address: fixture.topology.silentAddress ?? '' }
       const lost = { weight: 0, lost: true }
       await set(old)
       const established = await TestClient.open(port, { from })
@@ -168,9 +171,9 @@ const CASES: readonly Case[] = [
     async run(t, fixture) {
       const { port, peers, set } = await publishBackends(t, fixture, ['a'])
       await set([])
-      await t.throwsAsync(requestOnce(port, fixture.stage.clients))
+      await t.throwsAsync(requestOnce(port, fixture.topology.clients))
       await set(peers.map((peer) => peer.backend()))
-      t.is(await requestOnce(port, fixture.stage.clients), 'a')
+      t.is(await requestOnce(port, fixture.topology.clients), 'a')
     },
   },
   {
@@ -178,7 +181,7 @@ const CASES: readonly Case[] = [
     async run(t, fixture) {
       const { port, peers } = await publishBackends(t, fixture, ['a', 'b'])
       const { balancer } = fixture
-      const from = fixture.stage.clients
+      const from = fixture.topology.clients
       const other = await freePort()
       const only = (index: number): Backend[] => [at(peers, index).backend()]
       const set = [buildServer(fixture, other, only(1))]
@@ -216,7 +219,7 @@ const CASES: readonly Case[] = [
         socket.on('end', () => socket.end(`${size}\n`))
       })
       t.teardown(() => [peer, lateCloser].forEach((each) => each.stop()))
-      const from = fixture.stage.clients
+      const from = fixture.topology.clients
       const ports = [await freePort(), await freePort()] as const
       await fixture.balancer.apply([
         buildServer(fixture, ports[0], [peer.backend()]),
@@ -250,7 +253,7 @@ const CASES: readonly Case[] = [
       t.teardown(() => peer.stop())
       const port = await freePort()
       await fixture.balancer.apply([buildServer(fixture, port, [peer.backend()])])
-      const client = await TestClient.open(port, { read: false, from: fixture.stage.clients })
+      const client = await TestClient.open(port, { read: false, from: fixture.topology.clients })
       const stalledAt = await untilStalled(() => written)
       t.true(stalledAt < 24 * 1024 * 1024, `${stalledAt} bytes are in flight`)
       let received = 0
@@ -268,7 +271,9 @@ const CASES: readonly Case[] = [
       const clients: TestClient[] = []
       for (let batch = 0; batch < 20; batch += 1) {
         const opened = await Promise.all(
-          Array.from({ length: 50 }, () => TestClient.open(port, { from: fixture.stage.clients })),
+          Array.from({ length: 50 }, () =>
+            TestClient.open(port, { from: fixture.topology.clients }),
+          ),
         )
         clients.push(...opened)
       }
@@ -287,7 +292,7 @@ const CASES: readonly Case[] = [
     async run(t, fixture) {
       const peer = await startBackend(fixture, 0, 'a')
       t.teardown(() => peer.stop())
-      const { listenAddress, clients } = fixture.stage
+      const { listenAddress, clients } = fixture.topology
       const occupant = createServer().listen(0, listenAddress)
       await once(occupant, 'listening')
       const address = occupant.address()
@@ -310,7 +315,7 @@ const CASES: readonly Case[] = [
     title: 'a removed server frees its port and drops its connections',
     async run(t, fixture) {
       const { port } = await publishBackends(t, fixture, ['a'])
-      const from = fixture.stage.clients
+      const from = fixture.topology.clients
       const client = await TestClient.open(port, { from })
       t.is(await client.request(), 'a')
       await fixture.balancer.apply([])
@@ -333,7 +338,7 @@ const CASES: readonly Case[] = [
         peers.map((peer) => peer.backend()),
       )
       t.deepEqual(await fixture.balancer.apply([{ ...server, scheduler: 'mh' }]), [])
-      const { clients, neighbours } = fixture.stage
+      const { clients, neighbours } = fixture.topology
       const seen = new Set<string>()
       for (const client of [clients, ...neighbours]) {
         const [only, ...others] = (await countResponses(port, 6, client)).keys()
@@ -348,14 +353,14 @@ const CASES: readonly Case[] = [
     title: 'datagrams reach a replica, replies reach the client, and a removed replica gets none',
     async run(t, fixture) {
       const peers = await Promise.all(
-        ['a', 'b'].map((name, index) => udpBackend(name, backendHost(fixture.stage, index))),
+        ['a', 'b'].map((name, index) => udpBackend(name, backendHost(fixture.topology, index))),
       )
       t.teardown(() => peers.forEach((peer) => peer.close()))
       const port = await freePort()
       const backends = peers.map((peer) => peer.backend)
       t.deepEqual(await fixture.balancer.apply([buildServer(fixture, port, backends, 'udp')]), [])
       const clients = await Promise.all(
-        Array.from({ length: 24 }, () => datagramClient(port, fixture.stage.clients)),
+        Array.from({ length: 24 }, () => datagramClient(port, fixture.topology.clients)),
       )
       t.teardown(() => clients.forEach((client) => client.close()))
       const first = await Promise.all(clients.map((client) => client.request('1')))

@@ -20,8 +20,8 @@ import type { Native } from '../../host/addon.ts'
 import { NetlinkSocket } from '../netlink/socket.ts'
 import { missingKernelSupport, loadedNative } from '../netlink/testing/sandbox.ts'
 import type { Backend, VirtualServer } from '../ports.ts'
-import { makeKernelStage } from '../testing/kernel-stage.ts'
-import type { KernelStage } from '../testing/kernel-stage.ts'
+import { makeKernelTopology } from '../testing/kernel-topology.ts'
+import type { KernelTopology } from '../testing/kernel-topology.ts'
 import { NftablesBalancer } from './balancer.ts'
 
 const TABLE = 'skein_87654321_lb'
@@ -36,7 +36,7 @@ const kernelTest = testUnless(missingKernelSupport).serial
 /** A node with its own driver, and helpers for the flows to its virtual address. */
 class Fixture implements AsyncDisposable {
   readonly native: Native
-  readonly stage: KernelStage
+  readonly topology: KernelTopology
   /** A replica that serves on any port, and one whose host is down. */
   readonly living: TestBackend
   readonly silent: Backend
@@ -45,30 +45,30 @@ class Fixture implements AsyncDisposable {
   private constructor(
     native: Native,
     parts: {
-      readonly stage: KernelStage
+      readonly topology: KernelTopology
       readonly living: TestBackend
       readonly balancer: NftablesBalancer
     },
   ) {
     this.native = native
-    this.stage = parts.stage
+    this.topology = parts.topology
     this.living = parts.living
     this.balancer = parts.balancer
-    const { silentAddress: address = '' } = this.stage
+    const { silentAddress: address = '' } = this.topology
     this.silent = { ...this.living.backend(), taskId: 'silent', address, port: 0 }
   }
 
   static async create(): Promise<Fixture> {
     const native = loadedNative()
-    const stage = await makeKernelStage(native, 1)
-    const living = await TestBackend.start('living', undefined, at(stage.backends, 0))
-    return new Fixture(native, { stage, living, balancer: await open(native, stage) })
+    const topology = await makeKernelTopology(native, 1)
+    const living = await TestBackend.start('living', undefined, at(topology.backends, 0))
+    return new Fixture(native, { topology, living, balancer: await open(native, topology) })
   }
 
   /** Replaces the driver with a new one, as a daemon restart does. */
   async restart(): Promise<void> {
     await this.balancer.close()
-    this.balancer = await open(this.native, this.stage)
+    this.balancer = await open(this.native, this.topology)
   }
 
   apply(...backends: readonly Backend[]): Promise<unknown> {
@@ -81,13 +81,13 @@ class Fixture implements AsyncDisposable {
     return { ...this.living.backend(), port: 0 }
   }
 
-  get clients(): KernelStage['clients'] {
-    return { ...this.stage.clients, dialAddress: VIP }
+  get clients(): KernelTopology['clients'] {
+    return { ...this.topology.clients, dialAddress: VIP }
   }
 
   /** Lists the protocols of the tracked connections to an address. Answered ones end in `!`. */
   async flowsTo(address: string): Promise<string[]> {
-    const options = { protocol: 'netfilter', netns: this.stage.netns } as const
+    const options = { protocol: 'netfilter', netns: this.topology.netns } as const
     await using socket = await NetlinkSocket.open(this.native, options)
     const messages = await socket.dump(dumpConnections({ family: 'ipv4', replySource: address }))
     return messages
@@ -112,7 +112,7 @@ class Fixture implements AsyncDisposable {
   async [Symbol.asyncDispose](): Promise<void> {
     this.living.stop()
     await this.balancer.close()
-    await this.stage.remove()
+    await this.topology.remove()
   }
 }
 
@@ -124,11 +124,11 @@ function connects(fixture: Fixture): boolean {
     // Let a process that was starved of CPU handle pending events before it gives up.
     socket.setTimeout(${CONNECT_TIMEOUT_MS}, () => setTimeout(() => process.exit(1), 20))
     socket.once('connect', () => process.exit(0))`
-  const args = [`--net=${fixture.stage.clientNetns}`, process.execPath, '-e', script]
+  const args = [`--net=${fixture.topology.clientNetns}`, process.execPath, '-e', script]
   return spawnSync('nsenter', args).status === 0
 }
 
-function open(native: Native, { netns }: KernelStage): Promise<NftablesBalancer> {
+function open(native: Native, { netns }: KernelTopology): Promise<NftablesBalancer> {
   const components = { native, clock: systemClock, log: silentLogger }
   return NftablesBalancer.open(components, { table: TABLE, netns })
 }

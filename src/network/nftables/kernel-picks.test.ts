@@ -14,12 +14,12 @@ import {
   fakeBackend,
   kernelTest,
   openDriver,
-  sharedStage,
+  sharedTopology,
   virtualAddress,
 } from './testing/kernel-fixture.ts'
 
-const stage = sharedStage()
-const open = (target = stage()): Promise<NftablesBalancer> => openDriver(target)
+const topology = sharedTopology()
+const open = (target = topology()): Promise<NftablesBalancer> => openDriver(target)
 
 /** Sends one datagram to each port of the virtual address and returns the count per backend. */
 async function countPicks(ports: {
@@ -27,7 +27,7 @@ async function countPicks(ports: {
   readonly count: number
 }): Promise<number[]> {
   const socket = createSocket('udp4')
-  await stage().clients.bind(socket)
+  await topology().clients.bind(socket)
   const end = ports.first + ports.count
   for (let port = ports.first; port < end; port += 1) {
     await new Promise((resolve) => {
@@ -36,7 +36,7 @@ async function countPicks(ports: {
   }
   socket.close()
   const counts = new Map<string, number>()
-  for (const { original, reply } of await flowsToVip(stage())) {
+  for (const { original, reply } of await flowsToVip(topology())) {
     if (original.destinationPort < ports.first || original.destinationPort >= end) continue
     counts.set(reply.source, (counts.get(reply.source) ?? 0) + 1)
   }
@@ -55,7 +55,7 @@ kernelTest('10,000 picks are spread evenly over five replicas', async (t) => {
   // With four degrees of freedom, this bound is exceeded once in 1.3 million runs.
   t.true(chiSquare < 34, `${chiSquare}`)
   const { address } = fakeBackend(0)
-  const firstFlows = await flowsToVip(stage(), { replySource: address })
+  const firstFlows = await flowsToVip(topology(), { replySource: address })
   t.is(firstFlows.length, at(counts, 0))
   t.true(firstFlows.every(({ reply }) => reply.source === address))
 })
@@ -74,20 +74,20 @@ kernelTest('weights of 7 and 3 split 10,000 picks 7:3, and weight 0 gets none', 
 kernelTest('the kernel and userspace pick the same replica for each client', async (t) => {
   const balancer = await open()
   t.teardown(() => balancer.close())
-  const { ipv6 } = stage()
-  for (const familyStage of [stage(), ipv6]) {
+  const { ipv6 } = topology()
+  for (const familyTopology of [topology(), ipv6]) {
     const peers = await Promise.all(
       ['a', 'b', 'c', 'd', 'e'].map((name, index) =>
-        TestBackend.start(name, undefined, at(familyStage.backends, index % 2)),
+        TestBackend.start(name, undefined, at(familyTopology.backends, index % 2)),
       ),
     )
     t.teardown(() => peers.forEach((peer) => peer.stop()))
     const names = peers.map(({ name }) => name)
     const table = affinityTable(names)
     const backends = peers.map((peer) => peer.backend())
-    const server = virtualServer(8_090, backends, 'tcp', familyStage.listenAddress)
+    const server = virtualServer(8_090, backends, 'tcp', familyTopology.listenAddress)
     t.deepEqual(await balancer.apply([{ ...server, scheduler: 'mh' }]), [])
-    for (const client of familyStage.neighbours) {
+    for (const client of familyTopology.neighbours) {
       const expected = at(names, at(table, clientSlot(client.address, table.length)))
       t.is(await requestOnce(8_090, client), expected, client.address)
     }
@@ -98,13 +98,13 @@ kernelTest('the kernel and userspace pick the same replica for each client', asy
 async function backendsByClient(port: number): Promise<ReadonlyMap<string, string>> {
   for (let index = 0; index < CLIENT_ADDRESSES; index += 1) {
     const socket = createSocket('udp4')
-    await netnsHost(stage().clientNetns, `10.9.0.${100 + index}`).bind(socket)
+    await netnsHost(topology().clientNetns, `10.9.0.${100 + index}`).bind(socket)
     await new Promise((resolve) => {
       socket.send('x', port, VIP, resolve)
     })
     socket.close()
   }
-  const flows = await flowsToVip(stage())
+  const flows = await flowsToVip(topology())
   return new Map(
     flows
       .filter(({ original }) => original.destinationPort === port)
@@ -119,7 +119,7 @@ kernelTest(
   'affinity is stable, independent of backend order, and moves few clients on removal',
   async (t) => {
     const addresses = Array.from({ length: CLIENT_ADDRESSES }, (_, i) => `10.9.0.${100 + i}`)
-    const { clientNetns } = stage()
+    const { clientNetns } = topology()
     const commands = addresses.map((address) => `ip addr add ${address}/24 dev eth0`).join(';')
     execFileSync('nsenter', [`--net=${clientNetns}`, 'sh', '-c', commands])
     const backends = [0, 1, 2, 3, 4, 5, 6, 7].map((index) => fakeBackend(index))

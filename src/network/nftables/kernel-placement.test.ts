@@ -8,7 +8,7 @@ import { TEST_SEED } from '../../base/testing/seed.ts'
 import { NetlinkSocket } from '../netlink/socket.ts'
 import { loadedNative } from '../netlink/testing/sandbox.ts'
 import type { Backend, VirtualServer } from '../ports.ts'
-import { NODE_ADDRESS, NODE_ADDRESS_6, makeKernelStage } from '../testing/kernel-stage.ts'
+import { NODE_ADDRESS, NODE_ADDRESS_6, makeKernelTopology } from '../testing/kernel-topology.ts'
 import { TimeSlices } from '../time-slices.ts'
 import type { NftablesBalancer } from './balancer.ts'
 import { KernelTable } from './kernel-table.ts'
@@ -20,11 +20,11 @@ import {
   fakeBackend,
   kernelTest,
   openDriver,
-  sharedStage,
+  sharedTopology,
 } from './testing/kernel-fixture.ts'
 
-const stage = sharedStage()
-const open = (target = stage()): Promise<NftablesBalancer> => openDriver(target)
+const topology = sharedTopology()
+const open = (target = topology()): Promise<NftablesBalancer> => openDriver(target)
 
 function manyServers(round: number): VirtualServer[] {
   return Array.from({ length: 1_000 }, (_, service) => ({
@@ -141,9 +141,9 @@ kernelTest('the kernel matches the model after each of 1,000 random updates', as
   t.timeout(LONG_TEST_MS)
   t.log(`seed ${TEST_SEED}`)
   const random = seededRandom(TEST_SEED)
-  // Use a separate stage, because every step would read the connections that other tests leave
+  // Use a separate topology, because every step would read the connections that other tests leave
   // behind.
-  const own = await makeKernelStage(loadedNative(), 0)
+  const own = await makeKernelTopology(loadedNative(), 0)
   t.teardown(() => own.remove())
   const { netns } = own
   const balancer = await open(own)

@@ -19,7 +19,7 @@ import {
 import { testLoadBalancer } from '../conformance/conformance.ts'
 import { missingKernelSupport } from '../netlink/testing/sandbox.ts'
 import type { Backend } from '../ports.ts'
-import { NODE_ADDRESS } from '../testing/kernel-stage.ts'
+import { NODE_ADDRESS } from '../testing/kernel-topology.ts'
 import { netnsHost, rawSocket } from '../testing/netns-sockets.ts'
 import { IPPROTO_SCTP, requestOverSctp, serveSctp } from '../testing/sctp.ts'
 import type { NftablesBalancer } from './balancer.ts'
@@ -31,38 +31,38 @@ import {
   kernelTest,
   openDriver,
   serverAt,
-  sharedStage,
+  sharedTopology,
   virtualAddress,
 } from './testing/kernel-fixture.ts'
 
-const stage = sharedStage()
-const open = (target = stage()): Promise<NftablesBalancer> => openDriver(target)
+const topology = sharedTopology()
+const open = (target = topology()): Promise<NftablesBalancer> => openDriver(target)
 
 const inKernel = testUnless(missingKernelSupport)
-testLoadBalancer(inKernel, () => open(), { driver: 'kernel', stage })
+testLoadBalancer(inKernel, () => open(), { driver: 'kernel', topology })
 testLoadBalancer(inKernel, () => open(), {
   driver: 'kernel',
-  stage: () => stage().ipv6,
+  topology: () => topology().ipv6,
   suffix: ', in IPv6',
 })
 
 kernelTest('a draining replica keeps its connections but not its UDP flows', async (t) => {
   const balancer = await open()
   t.teardown(() => balancer.close())
-  const first = await TestBackend.start('p0', undefined, at(stage().backends, 0))
-  const echo = await udpBackend('datagrams', at(stage().backends, 1))
+  const first = await TestBackend.start('p0', undefined, at(topology().backends, 0))
+  const echo = await udpBackend('datagrams', at(topology().backends, 1))
   t.teardown(() => [first.stop(), echo.close()])
   const second = { ...echo.backend, port: 0, taskId: 'second' }
   const others = (weight: number): Backend[] => [{ ...first.backend(weight), port: 0 }, second]
   await balancer.apply([virtualAddress([{ ...first.backend(), port: 0 }])])
-  const vip = { ...stage().clients, dialAddress: VIP }
+  const vip = { ...topology().clients, dialAddress: VIP }
   const connection = await TestClient.open(first.port, { from: vip })
   const flow = await datagramClient(echo.backend.port, vip)
   t.teardown(() => [connection.socket.destroy(), flow.close()])
   t.is(await connection.request(), 'p0')
   flow.send('nothing listens on this port at p0')
   const leadsTo = async (): Promise<string[]> =>
-    (await flowsToVip(stage()))
+    (await flowsToVip(topology()))
       .filter(({ original }) => original.destinationPort === echo.backend.port)
       .map(({ reply }) => reply.source)
   await until(async () => (await leadsTo()).length === 1)
@@ -77,9 +77,9 @@ for (const family of ['ipv4', 'ipv6'] as const) {
     const balancer = await open()
     t.teardown(() => balancer.close())
     const { backends, clients, listenAddress, neighbours } =
-      family === 'ipv4' ? stage() : stage().ipv6
+      family === 'ipv4' ? topology() : topology().ipv6
     const replicas = backends.map((endpoint, index): Backend => {
-      const socket = rawSocket(at(stage().taskNetns, index), endpoint.address, IPPROTO_SCTP)
+      const socket = rawSocket(at(topology().taskNetns, index), endpoint.address, IPPROTO_SCTP)
       t.teardown(() => socket.close())
       void serveSctp(socket, `s${index}`, 9_100)
       const { address } = endpoint
@@ -87,7 +87,7 @@ for (const family of ['ipv4', 'ipv6'] as const) {
     })
     const server = virtualServer(9_000, replicas, 'sctp', listenAddress)
     t.deepEqual(await balancer.apply([server]), [])
-    const client = rawSocket(stage().clientNetns, clients.address, IPPROTO_SCTP)
+    const client = rawSocket(topology().clientNetns, clients.address, IPPROTO_SCTP)
     t.teardown(() => client.close())
     const seen = new Set<string>()
     for (let port = 20_000; port < 20_000 + neighbours.length; port += 1) {
@@ -107,11 +107,13 @@ kernelTest('a virtual address answers clients and the node itself, on every port
   const balancer = await open()
   t.teardown(() => balancer.close())
   const peers = await Promise.all(
-    stage().backends.map((endpoint, index) => TestBackend.start(`p${index}`, undefined, endpoint)),
+    topology().backends.map((endpoint, index) =>
+      TestBackend.start(`p${index}`, undefined, endpoint),
+    ),
   )
   t.teardown(() => peers.forEach((peer) => peer.stop()))
-  const clients = { ...stage().clients, dialAddress: VIP }
-  const node = { ...netnsHost(stage().netns, NODE_ADDRESS), dialAddress: VIP }
+  const clients = { ...topology().clients, dialAddress: VIP }
+  const node = { ...netnsHost(topology().netns, NODE_ADDRESS), dialAddress: VIP }
   for (const peer of peers) {
     await balancer.apply([virtualAddress([{ ...peer.backend(), port: 0 }])])
     t.is(await requestOnce(peer.port, clients), peer.name)
@@ -131,8 +133,8 @@ kernelTest('a server without replicas refuses clients and the node immediately',
   const balancer = await open()
   t.teardown(() => balancer.close())
   await balancer.apply([virtualAddress([]), serverAt(8_081, [])])
-  const node = netnsHost(stage().netns, NODE_ADDRESS)
-  for (const from of [stage().clients, node]) {
+  const node = netnsHost(topology().netns, NODE_ADDRESS)
+  for (const from of [topology().clients, node]) {
     for (const dialAddress of [VIP, NODE_ADDRESS]) {
       await t.throwsAsync(requestOnce(8_081, { ...from, dialAddress }), { message: /refused$/ })
     }
@@ -143,7 +145,7 @@ for (const family of ['ipv4', 'ipv6'] as const) {
   kernelTest(`a UDP flow moves away from a draining or dead replica (${family})`, async (t) => {
     const balancer = await open()
     t.teardown(() => balancer.close())
-    const { backends, clients, listenAddress } = family === 'ipv4' ? stage() : stage().ipv6
+    const { backends, clients, listenAddress } = family === 'ipv4' ? topology() : topology().ipv6
     const peers = await Promise.all(
       backends.map((endpoint, index) => udpBackend(`u${index}`, endpoint)),
     )
@@ -169,7 +171,7 @@ kernelTest(
   'a new driver adopts the table, keeps open connections and ends dropped ones',
   async (t) => {
     const peers = await Promise.all(
-      stage().backends.map((endpoint, index) =>
+      topology().backends.map((endpoint, index) =>
         TestBackend.start(`p${index}`, undefined, endpoint),
       ),
     )
@@ -182,23 +184,23 @@ kernelTest(
     const before = await open()
     await before.apply(desired)
     const clients = [
-      await TestClient.open(8_082, { from: stage().clients }),
-      await TestClient.open(8_083, { from: stage().clients }),
+      await TestClient.open(8_082, { from: topology().clients }),
+      await TestClient.open(8_083, { from: topology().clients }),
     ]
     for (const client of clients) await client.request()
     await before.apply([at(desired, 0), serverAt(8_083, [leaving.backend(0), staying.backend()])])
-    const table = stage().run(`nft -a list table ip ${TABLE}`)
+    const table = topology().run(`nft -a list table ip ${TABLE}`)
     await before.close()
     const after = await open()
     t.teardown(() => after.close())
     t.is(await after.verify(), 0)
-    t.is(stage().run(`nft -a list table ip ${TABLE}`), table)
+    t.is(topology().run(`nft -a list table ip ${TABLE}`), table)
     t.is(await at(clients, 0).request(), 'p0')
     t.is(await at(clients, 1).request(), 'p1')
     await after.apply([serverAt(8_082, [staying.backend()]), serverAt(8_083, [staying.backend()])])
     t.is(await at(clients, 0).request(), 'p0')
     await t.throwsAsync(at(clients, 1).request())
-    t.is(await requestOnce(8_083, stage().clients), 'p0')
+    t.is(await requestOnce(8_083, topology().clients), 'p0')
     for (const client of clients) client.socket.destroy()
   },
 )
@@ -206,7 +208,7 @@ kernelTest(
 kernelTest(
   'external changes are repaired, other tables are untouched, and remove cleans up',
   async (t) => {
-    const { run } = stage()
+    const { run } = topology()
     run('nft add table ip foreign; nft add chain ip foreign theirs')
     const balancer = await open()
     await balancer.apply([

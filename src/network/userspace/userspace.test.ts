@@ -14,7 +14,7 @@ import { seededRandom } from '../../base/random.ts'
 import { needing } from '../../base/testing/needs.ts'
 import {
   LOOPBACK,
-  LOOPBACK_STAGE_6,
+  LOOPBACK_TOPOLOGY_6,
   TestBackend,
   TestClient,
   requestOnce,
@@ -51,7 +51,7 @@ function createBalancer(
 testLoadBalancer(test, () => Promise.resolve(createBalancer()))
 testLoadBalancer(needing('ipv6'), () => Promise.resolve(createBalancer()), {
   driver: 'sockets',
-  stage: () => LOOPBACK_STAGE_6,
+  topology: () => LOOPBACK_TOPOLOGY_6,
   suffix: ', in IPv6',
 })
 

@@ -1,6 +1,6 @@
 /**
- * Shared helpers for the nftables driver's tests: one kernel stage per test file, a driver on it,
- * and virtual servers whose backends need not exist. The tests are skipped without root or the
+ * Shared helpers for the nftables driver's tests: one kernel topology per test file, a driver on
+ * it, and virtual servers whose backends need not exist. The tests are skipped without root or the
  * addon.
  */
 import test from 'ava'
@@ -14,8 +14,8 @@ import type { Connection } from '../../netlink/netfilter/conntrack.ts'
 import { NetlinkSocket } from '../../netlink/socket.ts'
 import { missingKernelSupport, loadedNative } from '../../netlink/testing/sandbox.ts'
 import type { Backend, VirtualServer } from '../../ports.ts'
-import { makeKernelStage } from '../../testing/kernel-stage.ts'
-import type { KernelStage } from '../../testing/kernel-stage.ts'
+import { makeKernelTopology } from '../../testing/kernel-topology.ts'
+import type { KernelTopology } from '../../testing/kernel-topology.ts'
 import { NftablesBalancer } from '../balancer.ts'
 
 /** Name of the table that the tests use. */
@@ -27,21 +27,21 @@ export const VIP = '10.96.0.10'
 export const kernelTest = testUnless(missingKernelSupport).serial
 
 /**
- * Returns a getter for a stage that all tests in a file share. It is created before the first test
- * and removed after the last.
+ * Returns a getter for a topology that all tests in a file share. It is created before the first
+ * test and removed after the last.
  */
-export function sharedStage(): () => KernelStage {
-  const stages: KernelStage[] = []
+export function sharedTopology(): () => KernelTopology {
+  const topologies: KernelTopology[] = []
   if (missingKernelSupport === undefined) {
     test.before(async () => {
-      stages.push(await makeKernelStage(loadedNative(), 2))
+      topologies.push(await makeKernelTopology(loadedNative(), 2))
     })
-    test.after.always(() => stages[0]?.remove())
+    test.after.always(() => topologies[0]?.remove())
   }
-  return () => at(stages, 0)
+  return () => at(topologies, 0)
 }
 
-/** Opens a driver in the namespace of the stage's node. */
+/** Opens a driver in the namespace of the topology's node. */
 export function openDriver({ netns }: { readonly netns: string }): Promise<NftablesBalancer> {
   return NftablesBalancer.open(
     { native: loadedNative(), clock: systemClock, log: silentLogger },

@@ -13,7 +13,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { SYSTEM_PATH } from '../../base/testing/system-path.ts'
 import { NEIGHBOURS } from '../conformance/conformance-peers.ts'
-import type { ClientHost, Stage } from '../conformance/conformance-peers.ts'
+import type { ClientHost, Topology } from '../conformance/conformance-peers.ts'
 import type { Native } from '../../host/addon.ts'
 import { netnsHost } from './netns-sockets.ts'
 
@@ -25,8 +25,8 @@ const VIRTUAL_RANGE = '10.96.0.0/16'
 const VIRTUAL_RANGE_6 = 'fd96::/64'
 const SILENT = { ipv4: '10.32.0.66', ipv6: 'fd32:0::66', mac: '02:00:00:00:00:66' } as const
 
-/** A kernel stage, with extra members for driver tests. */
-export interface KernelStage extends Stage {
+/** A kernel topology, with extra members for driver tests. */
+export interface KernelTopology extends Topology {
   /** Path of the node's namespace, in which the driver runs. */
   readonly netns: string
   /** Path of the clients' namespace. */
@@ -35,13 +35,13 @@ export interface KernelStage extends Stage {
   readonly taskNetns: readonly string[]
   /** Runs a shell command in the node's namespace and returns its output. */
   readonly run: (command: string) => string
-  /** The same stage with IPv6 addresses. */
-  readonly ipv6: Stage
+  /** The same topology with IPv6 addresses. */
+  readonly ipv6: Topology
   readonly remove: () => Promise<void>
 }
 
 /** Creates a node with one client namespace and `tasks` task namespaces. */
-export async function makeKernelStage(native: Native, tasks: number): Promise<KernelStage> {
+export async function makeKernelTopology(native: Native, tasks: number): Promise<KernelTopology> {
   const namespaces = new Namespaces(native)
   const node = await namespaces.make('node')
   runIn(node, 'ip link set lo up && echo 1 > /proc/sys/net/ipv4/ip_forward')
@@ -85,10 +85,10 @@ export async function makeKernelStage(native: Native, tasks: number): Promise<Ke
   }
 }
 
-/** The namespaces of one stage. */
+/** The namespaces of one topology. */
 class Namespaces {
   readonly #native: Native
-  readonly #directory = mkdtempSync(join(tmpdir(), 'skein-stage-'))
+  readonly #directory = mkdtempSync(join(tmpdir(), 'skein-topology-'))
   readonly #created: string[] = []
 
   constructor(native: Native) {
