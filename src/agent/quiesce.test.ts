@@ -60,7 +60,7 @@ interface Wait {
 function createBalancers(links: { areUp: boolean }, waits: Wait[]): Balancers {
   return {
     hasPeers: () => links.areUp,
-    passed(index, { reach }) {
+    waitUntilDrained(index, { reach }) {
       waits.push({ index, reach })
       return Promise.resolve()
     },

@@ -26,7 +26,7 @@ export interface Balancers {
    * before store index `index`, or after a timeout. With reach `node`, only this node is checked.
    * @throws the signal's reason
    */
-  passed(
+  waitUntilDrained(
     index: number,
     options: { readonly reach: 'node' | 'swarm'; readonly signal: AbortSignal },
   ): Promise<void>
@@ -57,7 +57,7 @@ export async function quiesce(
       await delay(clock, REPORT_POLL_MS, signal)
     }
   }
-  await balancers.passed(record().seenIndex, { reach, signal })
+  await balancers.waitUntilDrained(record().seenIndex, { reach, signal })
 }
 
 /**

@@ -1,8 +1,8 @@
 /**
  * Holds back a task's stop signal until no balancer routes new connections to it. That is the case
  * once this node's balancers have reached the store's index, and every node with a live link has
- * confirmed the same (`peer-lanes.ts`). Any fixed delay would be too long for a healthy cluster and
- * too short for an overloaded host.
+ * confirmed the same (`peer-progress.ts`). Any fixed delay would be too long for a healthy cluster
+ * and too short for an overloaded host.
  *
  * All linked nodes are queried, because every node balances published ports and any node may start
  * balancing a virtual address. Each *round* costs one request and one response of about forty bytes
@@ -98,7 +98,7 @@ export class DrainBarrier {
    * entry `index`, or once waiting is no longer possible.
    * @throws the signal's reason
    */
-  async passed(index: number, { reach, signal }: DrainOptions): Promise<void> {
+  async waitUntilDrained(index: number, { reach, signal }: DrainOptions): Promise<void> {
     const { clock } = this.#components
     const startMs = clock.monotonicMs()
     const others = reach === 'swarm' && this.hasPeers() ? this.#joinRound(index) : undefined

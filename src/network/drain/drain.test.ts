@@ -201,14 +201,14 @@ function createFixture(count: number) {
   const warnings: object[] = []
   const log = { ...silentLogger, warn: (fields: object) => void warnings.push(fields) }
   const barrier = new DrainBarrier({ clock, peers, store, log, own: () => progress })
-  const passed = (index: number): Promise<void> =>
-    barrier.passed(index, { reach: 'swarm', signal: neverAborted })
-  return { clock, peers, store, progress, warnings, barrier, passed }
+  const waitForDrain = (index: number): Promise<void> =>
+    barrier.waitUntilDrained(index, { reach: 'swarm', signal: neverAborted })
+  return { clock, peers, store, progress, warnings, barrier, waitForDrain }
 }
 
 test('a task waits for every connected node, and then for in-flight connections', async (t) => {
-  const { clock, peers, passed } = createFixture(3)
-  const waiting = passed(9)
+  const { clock, peers, waitForDrain } = createFixture(3)
+  const waiting = waitForDrain(9)
   await clock.advance(BATCH_WINDOW_MS)
   t.deepEqual(
     peers.open.map(({ nodeId, index }) => [nodeId, index]),
@@ -227,8 +227,8 @@ test('a task waits for every connected node, and then for in-flight connections'
 })
 
 test('tasks that stop at the same time share one request per node', async (t) => {
-  const { clock, peers, passed } = createFixture(10)
-  const waiting = Promise.all(Array.from({ length: 100 }, (_, index) => passed(1 + index)))
+  const { clock, peers, waitForDrain } = createFixture(10)
+  const waiting = Promise.all(Array.from({ length: 100 }, (_, index) => waitForDrain(1 + index)))
   await clock.advance(BATCH_WINDOW_MS)
   t.is(peers.requests, 10)
   t.true(peers.open.every(({ index }) => index === 100))
@@ -238,12 +238,12 @@ test('tasks that stop at the same time share one request per node', async (t) =>
 })
 
 test('a node has one request at a time, and later waiters share the next one', async (t) => {
-  const { clock, peers, passed } = createFixture(1)
-  const first = passed(5)
+  const { clock, peers, waitForDrain } = createFixture(1)
+  const first = waitForDrain(5)
   await clock.advance(BATCH_WINDOW_MS)
   const later: Promise<void>[] = []
   for (let index = 6; index < 6 + 2 * CONCURRENT_ROUNDS_MAX; index += 1) {
-    later.push(passed(index))
+    later.push(waitForDrain(index))
     await clock.advance(BATCH_WINDOW_MS)
   }
   t.is(peers.requests, 1)
@@ -266,8 +266,8 @@ test('a node has one request at a time, and later waiters share the next one', a
 })
 
 test('requests to a thousand nodes are sent with limited concurrency', async (t) => {
-  const { clock, peers, passed } = createFixture(1_000)
-  const waiting = passed(9)
+  const { clock, peers, waitForDrain } = createFixture(1_000)
+  const waiting = waitForDrain(9)
   await clock.advance(BATCH_WINDOW_MS)
   t.is(peers.open.length, CONCURRENT_REQUESTS_MAX)
   while (peers.open.length > 0) {
@@ -281,8 +281,8 @@ test('requests to a thousand nodes are sent with limited concurrency', async (t)
 })
 
 test('a task does not wait for a node that is disconnected or disconnects', async (t) => {
-  const { clock, peers, passed } = createFixture(2)
-  const waiting = passed(9)
+  const { clock, peers, waitForDrain } = createFixture(2)
+  const waiting = waitForDrain(9)
   await clock.advance(BATCH_WINDOW_MS)
   peers.requestTo('n0').respond()
   peers.nodes.delete('n1')
@@ -290,15 +290,15 @@ test('a task does not wait for a node that is disconnected or disconnects', asyn
   await clock.advance(GRACE_MS_MAX)
   t.true(await isSettled(waiting))
   peers.nodes.clear()
-  const alone = passed(9)
+  const alone = waitForDrain(9)
   await clock.advance(GRACE_MS_MAX)
   t.true(await isSettled(alone))
   t.is(peers.requests, 2)
 })
 
 test('a request is retried if the node is busy or its link has changed', async (t) => {
-  const { clock, peers, passed } = createFixture(1)
-  const waiting = passed(9)
+  const { clock, peers, waitForDrain } = createFixture(1)
+  const waiting = waitForDrain(9)
   await clock.advance(BATCH_WINDOW_MS)
   for (const code of ['UNAVAILABLE', 'RESOURCE_EXHAUSTED'] as const) {
     peers.requestTo('n0').fail(code)
@@ -311,8 +311,8 @@ test('a request is retried if the node is busy or its link has changed', async (
 })
 
 test('an older node that does not support the request gets a fixed delay', async (t) => {
-  const { clock, peers, passed } = createFixture(1)
-  const waiting = passed(9)
+  const { clock, peers, waitForDrain } = createFixture(1)
+  const waiting = waitForDrain(9)
   await clock.advance(BATCH_WINDOW_MS)
   peers.requestTo('n0').fail('UNIMPLEMENTED')
   await clock.advance(FALLBACK_DELAY_MS - 1)
@@ -324,8 +324,8 @@ test('an older node that does not support the request gets a fixed delay', async
 })
 
 test('a task waits for an unresponsive node until the timeout, which is logged', async (t) => {
-  const { clock, peers, passed, warnings } = createFixture(2)
-  const waiting = passed(9)
+  const { clock, peers, waitForDrain, warnings } = createFixture(2)
+  const waiting = waitForDrain(9)
   await clock.advance(BATCH_WINDOW_MS)
   peers.requestTo('n0').respond()
   await clock.advance(ACK_TIMEOUT_MS - 1)
@@ -338,7 +338,7 @@ test('a task waits for an unresponsive node until the timeout, which is logged',
 test('a task that only this node routes to waits only for the local balancers', async (t) => {
   const { clock, peers, progress, barrier } = createFixture(1)
   progress.markDirty()
-  const waiting = barrier.passed(3, { reach: 'node', signal: neverAborted })
+  const waiting = barrier.waitUntilDrained(3, { reach: 'node', signal: neverAborted })
   await clock.advance(GRACE_MS_MAX)
   t.false(await isSettled(waiting))
   progress.begin()
@@ -347,26 +347,28 @@ test('a task that only this node routes to waits only for the local balancers', 
   t.true(await isSettled(waiting))
   t.is(peers.requests, 0)
   progress.markDirty()
-  const late = barrier.passed(3, { reach: 'node', signal: neverAborted })
+  const late = barrier.waitUntilDrained(3, { reach: 'node', signal: neverAborted })
   await clock.advance(ACK_TIMEOUT_MS + GRACE_MS_MAX)
   t.true(await isSettled(late), 'a hung kernel does not keep a task alive')
   progress.stop()
-  const stopped = barrier.passed(3, { reach: 'node', signal: neverAborted })
+  const stopped = barrier.waitUntilDrained(3, { reach: 'node', signal: neverAborted })
   await clock.advance(GRACE_MS_MAX)
   t.true(await isSettled(stopped))
 })
 
 test('an abort takes effect immediately, and closing releases all waiters and timers', async (t) => {
-  const { clock, peers, barrier, passed } = createFixture(1)
+  const { clock, peers, barrier, waitForDrain } = createFixture(1)
   const shutdown = new AbortController()
-  const abortedCode = errorCode(barrier.passed(9, { reach: 'swarm', signal: shutdown.signal }))
-  const waiting = passed(9)
+  const abortedCode = errorCode(
+    barrier.waitUntilDrained(9, { reach: 'swarm', signal: shutdown.signal }),
+  )
+  const waiting = waitForDrain(9)
   await clock.advance(BATCH_WINDOW_MS)
   shutdown.abort(new SwarmError('SHUTTING_DOWN', 'agent: stopping'))
   t.is(await abortedCode, 'SHUTTING_DOWN')
   t.is(peers.open.length, 1)
   barrier.close()
-  const after = passed(10)
+  const after = waitForDrain(10)
   await clock.advance(GRACE_MS_MAX)
   t.true(await isSettled(Promise.all([waiting, after])))
   t.is(peers.open.length, 0)

@@ -41,15 +41,15 @@ export class NftMarks implements PacketMarks {
   }
 
   async apply(desired: readonly PacketMark[]): Promise<void> {
-    const whole: Record<MarkMap, SetElement[]> = {
+    const fullSets: Record<MarkMap, SetElement[]> = {
       vips: [],
       vips6: [],
       ports: [],
       ports6: [],
       given: [],
     }
-    for (const { set, element } of desired.flatMap(markElements)) whole[set].push(element)
-    await this.#table.change({ whole })
+    for (const { set, element } of desired.flatMap(markElements)) fullSets[set].push(element)
+    await this.#table.change({ fullSets })
   }
 
   async change(change: MarkChange): Promise<void> {
@@ -57,7 +57,7 @@ export class NftMarks implements PacketMarks {
       .flatMap(markElements)
       .map((entry) => ({ ...entry, isDesired: false }))
     const added = change.added.flatMap(markElements).map((entry) => ({ ...entry, isDesired: true }))
-    await this.#table.change({ single: [...removed, ...added] })
+    await this.#table.change({ updates: [...removed, ...added] })
   }
 
   async check(): Promise<boolean> {

@@ -32,18 +32,18 @@ kernelTest(
     const { netns, run } = sandbox
     const list = (): string => run('nft -s list table ip skein_test')
     const table = new MirroredTable({ socket, netns }, rulesWith())
-    const whole = { ranges: [range('10.1.0.0-10.1.0.255')], members: [member(1), member(2)] }
-    t.is(await table.change({ whole }), 1)
-    t.is(await table.change({ whole }), 0)
-    await table.change({ single: [touched(1, false), touched(2, true), touched(3, true)] })
+    const fullSets = { ranges: [range('10.1.0.0-10.1.0.255')], members: [member(1), member(2)] }
+    t.is(await table.change({ fullSets }), 1)
+    t.is(await table.change({ fullSets }), 0)
+    await table.change({ updates: [touched(1, false), touched(2, true), touched(3, true)] })
     t.regex(list(), /0x00000007 \. 10\.0\.0\.2/)
     t.regex(list(), /0x00000007 \. 10\.0\.0\.3/)
     t.notRegex(list(), /10\.0\.0\.1\b/)
-    await table.change({ whole: { ranges: [range('10.1.0.0-10.1.1.255')] } })
+    await table.change({ fullSets: { ranges: [range('10.1.0.0-10.1.1.255')] } })
     t.regex(list(), /10\.1\.0\.0\/23/)
     const marks = (value: string) => [{ key: ['tcp', '80'], data: value }]
-    await table.change({ whole: { marks: marks('1') } })
-    await table.change({ whole: { marks: marks('2') } })
+    await table.change({ fullSets: { marks: marks('1') } })
+    await table.change({ fullSets: { marks: marks('2') } })
     t.regex(list(), /tcp \. 80 : 0x00000002/)
     t.is(await table.check(), 0)
 
@@ -63,7 +63,7 @@ kernelTest(
     }
     // After an unnoticed external change, the next change fails and the table is read again.
     run('nft flush set ip skein_test members')
-    await table.change({ single: [touched(2, false)] })
+    await table.change({ updates: [touched(2, false)] })
     t.is(await table.check(), 0)
     t.true(await table.remove())
     t.false(await table.remove())
@@ -74,17 +74,17 @@ kernelTest('a new daemon adopts matching rules and replaces different ones', asy
   await using socket = await openIn(sandbox, 'netfilter')
   const target = { socket, netns: sandbox.netns }
   const list = (): string => sandbox.run('nft -a list table ip skein_test')
-  const whole = { members: [member(1)] }
-  await new MirroredTable(target, rulesWith()).change({ whole })
+  const fullSets = { members: [member(1)] }
+  await new MirroredTable(target, rulesWith()).change({ fullSets })
   const before = list()
   const again = new MirroredTable(target, rulesWith())
   await again.ensure()
-  t.is(await again.change({ whole }), 0)
+  t.is(await again.change({ fullSets }), 0)
   t.is(list(), before)
   const newer = new MirroredTable(target, rulesWith(CHAINS.replace('drop', 'accept')))
   await newer.ensure()
   t.is(list(), before, "the older daemon's table stays in force")
-  await newer.change({ whole: { members: [member(2)] } })
+  await newer.change({ fullSets: { members: [member(2)] } })
   t.notRegex(list(), /drop|10\.0\.0\.1\b/)
   t.regex(list(), /10\.0\.0\.2/)
 })

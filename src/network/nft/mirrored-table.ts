@@ -25,9 +25,9 @@ const ELEMENTS_PER_SLICE = 150
 /** A change to a table. Sets that are not mentioned stay unchanged. */
 interface TableChange<Name extends string> {
   /** The complete new contents of sets. */
-  readonly whole?: Readonly<Partial<Record<Name, Iterable<SetElement>>>>
+  readonly fullSets?: Readonly<Partial<Record<Name, Iterable<SetElement>>>>
   /** Individual elements to add or remove. */
-  readonly single?: readonly TouchedElement<Name>[]
+  readonly updates?: readonly TouchedElement<Name>[]
 }
 
 /** An element that may have been added or removed. */
@@ -111,11 +111,11 @@ export class MirroredTable<Name extends string> {
 
   /** Updates the desired elements and returns the differences from the previous ones. */
   async #updateDesired({
-    whole,
-    single = [],
+    fullSets,
+    updates = [],
   }: TableChange<Name>): Promise<SetDifference<Name, SetElement>[]> {
     const differences: SetDifference<Name, SetElement>[] = []
-    for (const [set, elements] of entriesOf(whole)) {
+    for (const [set, elements] of entriesOf(fullSets)) {
       const [before, after] = [this.#elementsOf(set), new Map<string, SetElement>()]
       for (const element of elements) {
         after.set(elementText(element), element)
@@ -124,7 +124,7 @@ export class MirroredTable<Name extends string> {
       this.#desired.set(set, after)
       differences.push({ set, removed: without(before, after), added: without(after, before) })
     }
-    for (const [set, touched] of Map.groupBy(single, (entry) => entry.set)) {
+    for (const [set, touched] of Map.groupBy(updates, (entry) => entry.set)) {
       const elements = this.#elementsOf(set)
       const [removed, added]: [SetElement[], SetElement[]] = [[], []]
       for (const { element, isDesired } of touched) {

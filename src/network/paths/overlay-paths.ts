@@ -1,7 +1,7 @@
 /**
  * Chooses the path by which this node's kernel reaches the tasks on each other node. The default is
  * the overlay tunnel. If NAT, two sites with the same private range or a firewall block the tunnel,
- * the mesh is used instead. A tunnel is probed (`tunnel-trial.ts`) only while the nodes have a
+ * the mesh is used instead. A tunnel is probed (`tunnel-prober.ts`) only while the nodes have a
  * link. Without a link there is no alternative path either, so nothing changes.
  *
  * This class wraps the mesh's links, and reports a path change to their listeners as a link change.

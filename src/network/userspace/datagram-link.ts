@@ -25,7 +25,7 @@ interface DatagramEvents {
   onEnd(): void
 }
 
-/** A link over a local socket. The socket is connected so that refusals are reported. */
+/** A link over a local socket. The socket is connected so that ECONNREFUSED is reported. */
 export class SocketLink implements DatagramLink {
   readonly #socket: Socket
   readonly #pendingMax: number

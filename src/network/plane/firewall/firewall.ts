@@ -55,8 +55,8 @@ export class Firewall {
     }
     const changes = await this.#table.change(
       touched !== undefined && last?.reach === access
-        ? { whole: small, single: touchedElements(desired, family, touched) }
-        : { whole: { ...small, ...large } },
+        ? { fullSets: small, updates: touchedElements(desired, family, touched) }
+        : { fullSets: { ...small, ...large } },
     )
     this.#last = { desired, reach: access }
     return changes

@@ -95,7 +95,7 @@ export class PortGuard {
     const last = this.#last
     if (last?.tasks === desired.tasks && last.ipv6Prefix === desired.ipv6Prefix) return 0
     this.#last = undefined
-    const changes = await this.#table.change({ whole: guardElements(desired) })
+    const changes = await this.#table.change({ fullSets: guardElements(desired) })
     this.#last = desired
     this.#tasks = desired.tasks
     return changes
