@@ -134,9 +134,11 @@ export interface SwarmManagement {
     requester?: Requester,
   ): Promise<NodeRevocation>
   /** Encrypts a backup of the swarm's definitions with a new key. */
-  sealBackup(content: Uint8Array): Promise<{ readonly key: string; readonly box: Uint8Array }>
+  sealBackup(
+    content: Uint8Array,
+  ): Promise<{ readonly key: string; readonly ciphertext: Uint8Array }>
   /** @throws INVALID_ARGUMENT */
-  openBackup(key: string, box: Uint8Array): Promise<Uint8Array>
+  openBackup(key: string, ciphertext: Uint8Array): Promise<Uint8Array>
   /**
    * Enables the features that only newer releases support.
    * @throws FAILED_PRECONDITION if some nodes run an older release. With `force` the upgrade

@@ -20,8 +20,8 @@ test('skein audit shows who changed what, on which node and with which command',
 
   const all = await skein(fixture, 'audit')
   t.is(all.err, '')
-  const [head = '', ...lines] = all.out.trimEnd().split('\n')
-  t.regex(head, /^TIME +USER +NODE +COMMAND +CHANGE$/)
+  const [header = '', ...lines] = all.out.trimEnd().split('\n')
+  t.regex(header, /^TIME +USER +NODE +COMMAND +CHANGE$/)
   const expected = [
     /^\d{4}-\d\d-\d\d \d\d:\d\d:\d\d +ann +\S+ +service create +service web created$/,
     / bob as root +\S+ +service scale +service web changed \(Replicas\)$/,

@@ -36,7 +36,7 @@ test('--host overrides SKEIN_HOST, which overrides DOCKER_HOST', async (t) => {
   t.regex(remote.err, /does not serve its API over TCP/)
 })
 
-test('the shim works through a symbolic link and from another directory', async (t) => {
+test('the launcher script works through a symbolic link and from another directory', async (t) => {
   const directory = await mkdtemp(join(tmpdir(), 'skein-link-'))
   t.teardown(() => removeAll(directory, { recursive: true, force: true }))
   const program = join(directory, 'skein')
@@ -124,30 +124,33 @@ test('registry password prints only the password on standard output', async (t) 
     ['skein', false],
     ['ci', true],
   ])
-  t.regex((await skein(fixture, 'info')).out, /Registry: not reachable\n {2}Reason: it is taken\n/)
+  t.regex(
+    (await skein(fixture, 'info')).out,
+    /Registry: not reachable\n {2}Reason: address in use\n/,
+  )
   const other = await startFixture()
   t.teardown(() => other.close())
   t.regex((await skein(other, 'registry', 'password')).err, /without --registry-listen off/)
 })
 
-test('swarm upgrade --force lists the nodes that it leaves behind', async (t) => {
+test('swarm upgrade --force lists the nodes that it excludes', async (t) => {
   const fixture = await startFixture()
   t.teardown(() => fixture.close())
   t.regex((await skein(fixture, 'swarm', 'upgrade')).err, /This node is not a swarm manager/)
   await skein(fixture, 'swarm', 'init', '--advertise-addr', '127.0.0.1')
-  const done = 'The swarm now uses the features of Skein 7.8.9.\n'
-  t.is((await skein(fixture, 'swarm', 'upgrade')).out, done)
+  const successMessage = 'The swarm now uses the features of Skein 7.8.9.\n'
+  t.is((await skein(fixture, 'swarm', 'upgrade')).out, successMessage)
   fixture.swarm.outdatedNodes = ['n2 (runs Skein 0.1.0)', 'n3 (is offline)']
-  const refused = await skein(fixture, 'swarm', 'upgrade')
-  t.is(refused.exitCode, 1)
-  t.regex(refused.err, /lacks n2/)
+  const rejected = await skein(fixture, 'swarm', 'upgrade')
+  t.is(rejected.exitCode, 1)
+  t.regex(rejected.err, /lacks n2/)
   t.is(
     (await skein(fixture, 'swarm', 'upgrade', '--force')).out,
-    `${done}These nodes are excluded until they are upgraded: n2 (runs Skein 0.1.0), n3 (is offline)\n`,
+    `${successMessage}These nodes are excluded until they are upgraded: n2 (runs Skein 0.1.0), n3 (is offline)\n`,
   )
 })
 
-test('swarm init, join-token, join and leave', async (t) => {
+test('swarm init, join-token, join and leave print the expected messages', async (t) => {
   const fixture = await startFixture()
   t.teardown(() => fixture.close())
   const init = await skein(fixture, 'swarm', 'init', '--advertise-addr', '127.0.0.1')
@@ -178,7 +181,7 @@ test('swarm init, join-token, join and leave', async (t) => {
   t.is(joined.out, 'This node joined a swarm as a worker.\n', joined.err)
 })
 
-test('node ls, inspect, ps, update, promote, demote and rm', async (t) => {
+test('nodes can be listed, inspected, updated, promoted, demoted and removed', async (t) => {
   const fixture = await manager()
   t.teardown(() => fixture.close())
   const worker = await fixture.swarm.addNode({
@@ -263,7 +266,7 @@ test('networks can be created, listed, inspected and removed', async (t) => {
   t.regex(rangeOnly.err, /require --subnet/)
 })
 
-test('image load, ls and rm', async (t) => {
+test('images can be loaded, listed and removed', async (t) => {
   const fixture = await manager()
   t.teardown(() => fixture.close())
   const archive = join(dirname(fixture.socketPath), 'image.tar')
@@ -340,7 +343,7 @@ test('--with-registry-auth sends the credentials for the image’s registry', as
   t.is(await user('update -d --label-add a=1 web'), 'bob')
 })
 
-test('info and version', async (t) => {
+test('info and version describe the client and the daemon', async (t) => {
   const fixture = await manager()
   t.teardown(() => fixture.close())
   const info = await skein(fixture, 'info')

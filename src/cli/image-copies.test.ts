@@ -10,7 +10,6 @@ import { SKEIN, manager, skein } from './testing/skein.ts'
 
 const IMAGE = `web:1@sha256:${'a'.repeat(64)}`
 
-/** An image reference pinned to a digest, as nodes of this release write it. */
 /** Starts a manager with three more nodes: `n2`, `n3` (down) and `n4`. */
 async function fourNodeSwarm(): Promise<ApiFixture> {
   const fixture = await manager()
@@ -35,7 +34,7 @@ test('image ls counts the copies of an image, and info warns when there is only 
   t.notRegex(
     await warnings(),
     /image/,
-    'a single-node swarm should not warn, because there is nowhere to copy to',
+    'a single-node swarm should not warn, because there is no other node to copy to',
   )
 
   const copy = {

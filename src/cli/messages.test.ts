@@ -1,6 +1,4 @@
-/**
- * Tests the user experience of the CLI: help, typos, formats, colours, contexts and remote hosts.
- */
+/** Tests the CLI's user experience: help, typos, formats, colours, contexts and remote hosts. */
 import { execFile } from 'node:child_process'
 import { chmod, mkdir, mkdtemp, rm, readFile, symlink, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -150,16 +148,16 @@ test('states are coloured only on a terminal that allows colour', async (t) => {
 test('a context selects a daemon by name', async (t) => {
   const { type, fixture } = await setUp(t)
   const host = `unix://${fixture.socketPath}`
-  const none = { SKEIN_HOST: '' }
+  const noHost = { SKEIN_HOST: '' }
   const create = await type(`context create goose --description here --host ${host}`)
   t.is(create.out, 'goose\n', create.err)
   t.regex((await type(`context create goose --host ${host}`)).err, /already exists/)
-  t.is((await type('-c goose node ls --format {{.Hostname}}', none)).out, 'goose\n')
-  t.is((await type('context use goose', none)).err, '')
-  t.is((await type('node ls --format {{.Hostname}}', none)).out, 'goose\n')
-  t.regex((await type('context ls', none)).out, /\ngoose \* {3}here +unix:/)
+  t.is((await type('-c goose node ls --format {{.Hostname}}', noHost)).out, 'goose\n')
+  t.is((await type('context use goose', noHost)).err, '')
+  t.is((await type('node ls --format {{.Hostname}}', noHost)).out, 'goose\n')
+  t.regex((await type('context ls', noHost)).out, /\ngoose \* {3}here +unix:/)
   const SKEIN_CONTEXT = 'default'
-  t.is((await type('context show', { ...none, SKEIN_CONTEXT })).out, 'default\n')
+  t.is((await type('context show', { ...noHost, SKEIN_CONTEXT })).out, 'default\n')
   t.regex((await type('context use goose')).err, /^WARNING: SKEIN_HOST is set/)
   t.regex((await type('context rm goose')).err, /is in use/)
   t.is((await type('context rm -f goose')).out, 'goose\n')
@@ -180,7 +178,7 @@ async function fakeRemoteHost(
   await mkdir(remoteBin)
   t.teardown(() => promisify(execFile)('flock', ['--exclusive', remoteBin, 'true']))
   await symlink(SKEIN, join(remoteBin, 'skein'))
-  // On the remote host, `docker` is an alias for Skein.
+  // On the remote host, `docker` is a symbolic link to Skein.
   await symlink(SKEIN, join(remoteBin, 'docker'))
   const lines = [
     'while [ "$1" != -- ]; do shift; done; shift 2',
@@ -245,13 +243,13 @@ needing('docker')('service create and update have the flags of the docker CLI', 
     ['update', SERVICE_UPDATE_FLAGS],
   ] as const) {
     const { stdout } = await promisify(execFile)('docker', ['service', command, '--help'], { env })
-    const known = new Set(flags.map(({ name }) => name))
+    const supported = new Set(flags.map(({ name }) => name))
     const dockerFlags = [...stdout.matchAll(/^ +(?:-\w, )?--([\w-]+)/gm)].map(
       ([, name = '']) => name,
     )
     t.true(dockerFlags.length > 50, stdout)
     t.deepEqual(
-      dockerFlags.filter((name) => !known.has(name) && UNSUPPORTED_FLAGS[name] === undefined),
+      dockerFlags.filter((name) => !supported.has(name) && UNSUPPORTED_FLAGS[name] === undefined),
       [],
     )
   }
@@ -342,7 +340,7 @@ test('ps, status and logs show the state of the swarm and explain its problems',
   )
 })
 
-test('shells complete commands, flags and names', async (t) => {
+test('shell completion suggests commands, flags and names', async (t) => {
   const { type, directory } = await setUp(t)
   await type('service create -d --name gateway web:1')
   const complete = async (line: string): Promise<string> =>
@@ -360,8 +358,9 @@ test('shells complete commands, flags and names', async (t) => {
   const script = join(directory, 'completion')
   await writeFile(script, (await type('completion bash')).out)
   const skein = `skein() { shift 2; printf '<%s>' "$@" >${directory}/asked; echo web:1; }`
-  const typed = 'COMP_WORDS=(skein rmi -f web : "") COMP_CWORD=5; _skein; echo "${COMPREPLY[*]}"'
-  const lines = `${skein}; . ${script}; ${typed}; cat ${directory}/asked`
+  const completionCall =
+    'COMP_WORDS=(skein rmi -f web : "") COMP_CWORD=5; _skein; echo "${COMPREPLY[*]}"'
+  const lines = `${skein}; . ${script}; ${completionCall}; cat ${directory}/asked`
   const { stdout } = await promisify(execFile)('bash', ['-c', lines])
   t.is(stdout, '1\n<rmi><-f><web:>')
 })

@@ -149,8 +149,8 @@ test('--mount parses valid mounts and rejects invalid ones', (t) => {
       },
     },
   )
-  const bound = 'type=bind,src=/a,dst=/b,ro,bind-recursive=readonly,bind-propagation=rslave'
-  t.deepEqual(parseMount(`${bound},bind-create-src`).BindOptions, {
+  const bindMount = 'type=bind,src=/a,dst=/b,ro,bind-recursive=readonly,bind-propagation=rslave'
+  t.deepEqual(parseMount(`${bindMount},bind-create-src`).BindOptions, {
     ReadOnlyForceRecursive: true,
     Propagation: 'rslave',
     CreateMountpoint: true,
@@ -205,11 +205,11 @@ test('times and sizes are formatted as in Docker', (t) => {
 
 const NON_ROOT = { isRoot: false, isTerminal: false }
 
-function socket(args: readonly string[], isRoot: boolean): string {
+function parseSocketPath(args: readonly string[], isRoot: boolean): string {
   return daemonOptions(daemonFlags(...args), {}, { isRoot, isTerminal: true }).socketPath
 }
 
-function listen(text: string): string {
+function parseListenAddress(text: string): string {
   return daemonOptions(daemonFlags('--listen-addr', text), {}, NON_ROOT).listenAddress
 }
 
@@ -286,8 +286,12 @@ test('insecure registries must be hosts, and registry mirrors must be URLs', (t)
   )
   t.deepEqual(parsed.insecureRegistries, ['a:5000', 'b'])
   t.deepEqual(parsed.registryMirrors, ['http://c'])
-  const listed = daemonOptions(daemonFlags(), { SKEIN_INSECURE_REGISTRY: 'a:5000,b' }, NON_ROOT)
-  t.deepEqual(listed.insecureRegistries, ['a:5000', 'b'])
+  const fromEnvironment = daemonOptions(
+    daemonFlags(),
+    { SKEIN_INSECURE_REGISTRY: 'a:5000,b' },
+    NON_ROOT,
+  )
+  t.deepEqual(fromEnvironment.insecureRegistries, ['a:5000', 'b'])
   t.throws(() => options('--insecure-registry', 'http://a'), {
     message: /must be HOST or HOST:PORT/,
   })
@@ -311,13 +315,15 @@ test('the built-in registry listens only on loopback addresses', (t) => {
   }
 })
 
-test('weaker isolation must be enabled explicitly, which a variable can also do', (t) => {
-  const allowed = (environment: Readonly<Record<string, string>>): string | undefined =>
+test('weaker isolation is off by default and can be enabled through an environment variable', (t) => {
+  const parseIsolation = (environment: Readonly<Record<string, string>>): string | undefined =>
     daemonOptions(daemonFlags(), environment, NON_ROOT).isolation
-  t.is(allowed({}), undefined)
-  t.is(allowed({ SKEIN_ISOLATION: '' }), undefined)
-  t.is(allowed({ SKEIN_ISOLATION: 'chroot' }), 'chroot')
-  t.throws(() => allowed({ SKEIN_ISOLATION: 'none' }), { message: /must be one of container, / })
+  t.is(parseIsolation({}), undefined)
+  t.is(parseIsolation({ SKEIN_ISOLATION: '' }), undefined)
+  t.is(parseIsolation({ SKEIN_ISOLATION: 'chroot' }), 'chroot')
+  t.throws(() => parseIsolation({ SKEIN_ISOLATION: 'none' }), {
+    message: /must be one of container, /,
+  })
 })
 
 test('a boolean daemon flag can be set through an environment variable', (t) => {
@@ -350,10 +356,10 @@ test('the host name must be a valid DNS name', (t) => {
 })
 
 test('only root with the default data directory uses the well-known socket', (t) => {
-  t.is(socket([], true), '/run/skein/skein.sock')
-  t.is(socket([], false), '/var/lib/skein/skein.sock')
-  t.is(socket(['--data-dir', '/d'], true), '/d/skein.sock')
-  t.is(socket(['--socket', 'unix:///s.sock'], true), '/s.sock')
+  t.is(parseSocketPath([], true), '/run/skein/skein.sock')
+  t.is(parseSocketPath([], false), '/var/lib/skein/skein.sock')
+  t.is(parseSocketPath(['--data-dir', '/d'], true), '/d/skein.sock')
+  t.is(parseSocketPath(['--socket', 'unix:///s.sock'], true), '/s.sock')
 })
 
 test('a non-root daemon uses the home directory, and the client finds it there', async (t) => {
@@ -377,10 +383,10 @@ test('a non-root daemon uses the home directory, and the client finds it there',
 })
 
 test('a listen address without a port gets Docker’s default port', (t) => {
-  t.is(listen('127.0.0.1'), '127.0.0.1:2377')
-  t.is(listen('127.0.0.1:7'), '127.0.0.1:7')
-  t.is(listen('[::1]:7'), '[::1]:7')
-  t.is(listen('[::1]'), '[::1]:2377')
+  t.is(parseListenAddress('127.0.0.1'), '127.0.0.1:2377')
+  t.is(parseListenAddress('127.0.0.1:7'), '127.0.0.1:7')
+  t.is(parseListenAddress('[::1]:7'), '[::1]:7')
+  t.is(parseListenAddress('[::1]'), '[::1]:2377')
 })
 
 test('a timestamp can be a date, Unix seconds or a relative duration, and 0 is the epoch', (t) => {

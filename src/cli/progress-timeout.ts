@@ -23,15 +23,15 @@ export function progressTimeoutMs(args: Arguments): number {
   return timeoutNs === undefined ? TIMEOUT_DEFAULT_MS : timeoutNs / 1e6
 }
 
-/** Measures how long no task has started running and none has been making progress. */
+/** Tracks the time since any task last started or made progress. */
 export class ProgressTimeout {
   readonly limitMs: number
-  #lastMs: number
+  #lastCheckMs: number
   #idleMs = 0
-  #mostDone = 0
+  #maxDone = 0
 
   constructor(nowMs: number, limitMs: number) {
-    this.#lastMs = nowMs
+    this.#lastCheckMs = nowMs
     this.limitMs = limitMs
   }
 
@@ -47,10 +47,10 @@ export class ProgressTimeout {
       readonly done: number
     },
   ): boolean {
-    const elapsedMs = nowMs - this.#lastMs
-    this.#lastMs = nowMs
-    if (snapshot.done > this.#mostDone) {
-      this.#mostDone = snapshot.done
+    const elapsedMs = nowMs - this.#lastCheckMs
+    this.#lastCheckMs = nowMs
+    if (snapshot.done > this.#maxDone) {
+      this.#maxDone = snapshot.done
       this.#idleMs = 0
     } else if (!isAnyInProgress(snapshot.tasks)) {
       this.#idleMs += elapsedMs
@@ -82,8 +82,8 @@ function isAnyInProgress(tasks: readonly TaskJson[]): boolean {
   const failed = new Set(tasks.filter((task) => (task.Status.Err ?? '') !== '').map(slotKey))
   return tasks.some((task) => {
     const { Status, DesiredState } = task
-    const isWorking = DesiredState === 'complete' && Status.State === 'running'
-    return isWorking || (Status.State === 'preparing' && !failed.has(slotKey(task)))
+    const isRunningJob = DesiredState === 'complete' && Status.State === 'running'
+    return isRunningJob || (Status.State === 'preparing' && !failed.has(slotKey(task)))
   })
 }
 

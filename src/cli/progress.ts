@@ -14,7 +14,7 @@ import { SwarmApi, filterQuery } from './client/swarm-api.ts'
 import type { NodeJson, ServiceJson, TaskJson } from './client/swarm-api.ts'
 
 /** Interval between polls of the daemon. */
-export const POLL_MS = 100
+export const POLL_INTERVAL_MS = 100
 
 /** How long tasks must stay up if the service does not set a monitor period. */
 const MONITOR_DEFAULT_MS = 5000
@@ -29,7 +29,8 @@ const TASK_LINES_MAX = 20
 const LINE_REPETITIONS_MAX = 3
 
 /** The states that a task passes through, in order. The progress bar is full at the last one. */
-const STEPS = 'new allocated pending assigned accepted preparing ready starting running'.split(' ')
+const PROGRESS_STATES =
+  'new allocated pending assigned accepted preparing ready starting running'.split(' ')
 
 /** A snapshot of a service's progress. */
 interface ServiceProgress {
@@ -57,7 +58,7 @@ export async function waitForService(
     if (!signal.aborted) throw error
     screen.finish()
     context.console.writeError(
-      `Operation continuing in background${screen.head === '' ? '' : ` (${screen.head})`}.\n` +
+      `Operation continuing in background${screen.summary === '' ? '' : ` (${screen.summary})`}.\n` +
         `Use \`skein service ps ${id}\` to check progress.\n`,
     )
     return 0
@@ -96,13 +97,13 @@ async function watch(
     if (stableSince !== undefined) {
       const remainingMs = monitorMs(service) - (context.now() - stableSince)
       if (remainingMs <= 0) {
-        screen.verify(`Service ${service.Spec.Name} converged`, { isCountdown: false })
+        screen.showVerification(`Service ${service.Spec.Name} converged`, { isCountdown: false })
         screen.finish()
         return 0
       }
       const seconds = Math.ceil(remainingMs / 1000)
       const text = `Waiting ${seconds} seconds to verify that tasks are stable...`
-      screen.verify(text, { isCountdown: true })
+      screen.showVerification(text, { isCountdown: true })
     } else if (
       timeout.hasExpired(context.now(), { services: [service], tasks, done: progress.done })
     ) {
@@ -114,7 +115,7 @@ async function watch(
       context.console.writeError(timeout.message([reason], `skein service ps --no-trunc ${name}`))
       return 1
     }
-    await sleep(POLL_MS, undefined, { signal })
+    await sleep(POLL_INTERVAL_MS, undefined, { signal })
   }
 }
 
@@ -155,9 +156,12 @@ export function serviceProgress(
   nodes: readonly NodeJson[],
 ): ServiceProgress {
   const goal = targetState(service)
-  const up = new Set(nodes.filter((node) => node.Status.State !== 'down').map((node) => node.ID))
+  const liveNodeIds = new Set(
+    nodes.filter((node) => node.Status.State !== 'down').map((node) => node.ID),
+  )
   const desiredTasks = tasks.filter(
-    (task) => task.DesiredState === goal && (task.NodeID === undefined || up.has(task.NodeID)),
+    (task) =>
+      task.DesiredState === goal && (task.NodeID === undefined || liveNodeIds.has(task.NodeID)),
   )
   const { Replicated, ReplicatedJob: job } = service.Spec.Mode ?? {}
   const replicas =
@@ -191,9 +195,9 @@ function globalCount(tasks: readonly TaskJson[], nodes: readonly NodeJson[]): nu
 function taskText(task: TaskJson | undefined): string {
   if (task === undefined) return ''
   if (task.Status.Err !== undefined && task.Status.State !== 'running') return task.Status.Err
-  const step = STEPS.indexOf(task.Status.State) + 1
+  const step = PROGRESS_STATES.indexOf(task.Status.State) + 1
   if (step === 0) return task.Status.State
-  return `${task.Status.State.padEnd(9)} ${barText(step / STEPS.length)}`
+  return `${task.Status.State.padEnd(9)} ${barText(step / PROGRESS_STATES.length)}`
 }
 
 /**
@@ -204,9 +208,9 @@ export class Screen {
   readonly #console: Console
   readonly #quiet: boolean
   readonly #canvas: Canvas
-  /** The lines that were shown last. */
-  #last: string[] = []
-  #verifying = ''
+  /** The most recently displayed lines. */
+  #lastLines: string[] = []
+  #verifyLine = ''
   /** Number of times each line has been printed. */
   readonly #printCounts = new Map<string, number>()
   #lastPrinted = ''
@@ -217,28 +221,28 @@ export class Screen {
     this.#quiet = quiet
   }
 
-  /** The first of the lines that were shown last. */
-  get head(): string {
-    return this.#last[0] ?? ''
+  /** The first of the most recently displayed lines. */
+  get summary(): string {
+    return this.#lastLines[0] ?? ''
   }
 
   draw(progress: ServiceProgress): void {
     const prefix = progress.rollingBack ? 'rolling back update: ' : ''
-    const head = `overall progress: ${prefix}${progress.done} out of ${progress.desired} tasks`
-    this.show([head, ...progress.tasks])
+    const summary = `overall progress: ${prefix}${progress.done} out of ${progress.desired} tasks`
+    this.show([summary, ...progress.tasks])
   }
 
   /**
-   * Shows the final "verify" line. Without a terminal a countdown is printed only once; the next
-   * line reports either convergence or a setback.
+   * Shows the final "verify" line. Without a terminal, a countdown is printed only once; the next
+   * line reports that the service has converged or that a task has stopped.
    */
-  verify(text: string, options: { readonly isCountdown: boolean }): void {
+  showVerification(text: string, options: { readonly isCountdown: boolean }): void {
     const line = `verify: ${text}`
-    if (this.#quiet || line === this.#verifying) return
-    const isRepetition = options.isCountdown && this.#verifying !== ''
-    this.#verifying = line
-    if (this.#console.isTerminal) this.#redraw(this.#last)
-    else if (!isRepetition) this.#print(line)
+    if (this.#quiet || line === this.#verifyLine) return
+    const isRepeat = options.isCountdown && this.#verifyLine !== ''
+    this.#verifyLine = line
+    if (this.#console.isTerminal) this.#redraw(this.#lastLines)
+    else if (!isRepeat) this.#print(line)
   }
 
   /** Stops redrawing and leaves the current output on the terminal. */
@@ -248,11 +252,11 @@ export class Screen {
 
   /** Replaces the previous output. The first line is the summary. */
   show(lines: readonly string[]): void {
-    const changed = lines.filter((line, index) => line !== this.#last[index])
+    const changed = lines.filter((line, index) => line !== this.#lastLines[index])
     if (this.#quiet || changed.length === 0) return
-    const isNewSummary = lines[0] !== this.#last[0]
-    if (isNewSummary) this.#verifying = ''
-    this.#last = [...lines]
+    const isNewSummary = lines[0] !== this.#lastLines[0]
+    if (isNewSummary) this.#verifyLine = ''
+    this.#lastLines = [...lines]
     if (this.#console.isTerminal) this.#redraw(lines)
     else for (const line of changed) if (isInformative(line)) this.#print(line)
   }
@@ -266,7 +270,7 @@ export class Screen {
   }
 
   #redraw(lines: readonly string[]): void {
-    this.#canvas.draw(this.#verifying === '' ? lines : [...lines, this.#verifying])
+    this.#canvas.draw(this.#verifyLine === '' ? lines : [...lines, this.#verifyLine])
   }
 }
 

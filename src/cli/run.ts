@@ -57,13 +57,13 @@ export async function run(
   try {
     return await dispatch(args, cli)
   } catch (error) {
-    return report(error, cli.console)
+    return reportError(error, cli.console)
   }
 }
 
 async function dispatch(args: readonly string[], cli: CliEnvironment): Promise<number> {
   const { console } = cli
-  const globals = globalFlags(args)
+  const globals = parseGlobalFlags(args)
   const words = globals.positionals
   const [first, second] = words
   if (globals.flag('version')) {
@@ -92,7 +92,7 @@ async function dispatch(args: readonly string[], cli: CliEnvironment): Promise<n
 async function helpText([first, second]: readonly string[]): Promise<string> {
   if (first === undefined) {
     const short = `${PROGRAM.short}\n\nGlobal options (before COMMAND):\n${optionsText(PROGRAM)}`
-    return groupHelp('skein', { short, entries: topEntries() })
+    return groupHelp('skein', { short, entries: topLevelEntries() })
   }
   const entry = findEntry(COMMANDS, first)
   if (entry !== undefined) return commandHelp(`skein ${first}`, await entry.load())
@@ -119,11 +119,11 @@ async function runCommand(
       return 0
     }
     checkCount(command, path, parsed)
-    const host = hostFor(command, globals, environment)
+    const host = selectHost(command, globals, environment)
     using tunnel = await openTunnel(host)
     const client = new ApiClient(host, path.replace('skein ', ''), tunnel?.socketPath)
-    const isPlain = globals.flag('no-color') || parsed.flag('no-color')
-    const hasColours = !isPlain && mayColour(environment, console.isTerminal)
+    const isColourDisabled = globals.flag('no-color') || parsed.flag('no-color')
+    const hasColours = !isColourDisabled && mayColour(environment, console.isTerminal)
     const context = { ...cli, client, console: { ...console, hasColours } }
     try {
       return await command.run(context, parsed)
@@ -147,7 +147,7 @@ async function openTunnel(
  * Parses the global flags. The command and its arguments are returned as positionals.
  * @throws CommandError
  */
-function globalFlags(args: readonly string[]): Arguments {
+function parseGlobalFlags(args: readonly string[]): Arguments {
   try {
     return parseArguments(PROGRAM, args)
   } catch (error) {
@@ -156,7 +156,7 @@ function globalFlags(args: readonly string[]): Arguments {
 }
 
 /** @throws CommandError */
-function hostFor(
+function selectHost(
   command: Command,
   globals: Arguments,
   environment: CliEnvironment['environment'],
@@ -192,7 +192,7 @@ function summaries(group: Group): ReadonlyMap<string, string> {
   return new Map(Object.entries(group.entries).map(([name, entry]) => [name, entry.short]))
 }
 
-function topEntries(): ReadonlyMap<string, string> {
+function topLevelEntries(): ReadonlyMap<string, string> {
   const groups = Object.entries(GROUPS).map(([name, group]) => [name, group.short] as const)
   const commands = Object.entries(COMMANDS)
     .filter(([, entry]) => entry.isHidden !== true)
@@ -225,7 +225,7 @@ function withUsage(error: unknown, path: string, command: Command): unknown {
   )
 }
 
-function report(error: unknown, console: Console): number {
+function reportError(error: unknown, console: Console): number {
   if (error instanceof CommandError) {
     if (error.message !== '') console.writeError(`${error.message}\n`)
     return error.exitCode

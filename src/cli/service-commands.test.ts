@@ -114,7 +114,7 @@ test('service update changes only the settings that its flags specify', async (t
   t.regex((await service('update', '-d', 'nosuch')).err, /no such service|not found/)
 })
 
-test('service ls, ps, inspect, scale and rm', async (t) => {
+test('services can be listed, inspected, scaled and removed, and their tasks listed', async (t) => {
   const fixture = await manager()
   t.teardown(() => fixture.close())
   await skein(fixture, 'service', 'create', '-d', '--name', 'web', '-p', '8080:80', 'web:1')
@@ -137,7 +137,7 @@ test('service ls, ps, inspect, scale and rm', async (t) => {
   t.is(rm.exitCode, 1)
 })
 
-test('an unschedulable service is explained, and Ctrl-C does not remove it', async (t) => {
+test('service create explains why a task cannot be scheduled, and Ctrl-C keeps the service', async (t) => {
   const fixture = await manager()
   t.teardown(() => fixture.close())
   const child = spawn(

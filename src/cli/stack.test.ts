@@ -121,22 +121,37 @@ test('a stack is deployed, listed, updated and removed as a whole', async (t) =>
 test('an invalid stack file is reported with its line number and changes nothing', async (t) => {
   const { run, write, fixture } = await setUp(t)
   const { store } = fixture.swarm
-  const fails = async (text: string, message: RegExp): Promise<void> => {
+  const expectDeployError = async (text: string, message: RegExp): Promise<void> => {
     const path = await write(text)
     await t.throwsAsync(run(deploy, '-c', path, 'shop'), { message })
   }
-  await fails(
+  await expectDeployError(
     SHOP.replace('[site]', '[side]'),
     /stack\.yml:7: services\.web\.configs\[0\]: .*"side"/,
   )
-  await fails(`${SHOP}  other:\n    external: true\n`.replace('[key]', '[other]'), /"other"/)
-  await fails(SHOP.replace('front:\n', 'front: {external: true}\n'), /network create front/)
-  await fails(SHOP.replace('web:1', 'web:1\n    replicas: 2'), /:5: services\.web\.replicas: /)
+  await expectDeployError(
+    `${SHOP}  other:\n    external: true\n`.replace('[key]', '[other]'),
+    /"other"/,
+  )
+  await expectDeployError(
+    SHOP.replace('front:\n', 'front: {external: true}\n'),
+    /network create front/,
+  )
+  await expectDeployError(
+    SHOP.replace('web:1', 'web:1\n    replicas: 2'),
+    /:5: services\.web\.replicas: /,
+  )
   t.deepEqual([...store.list('networks'), ...store.list('services')], [])
 
   await run(deploy, '-d', '-c', await write(SHOP), 'shop')
-  await fails(SHOP.replace('content: one', 'content: two'), /:14: configs\.site: .*another name/)
-  await fails(SHOP.replace('content: hidden', 'content: new'), /:17: secrets\.key: .*another name/)
+  await expectDeployError(
+    SHOP.replace('content: one', 'content: two'),
+    /:14: configs\.site: .*another name/,
+  )
+  await expectDeployError(
+    SHOP.replace('content: hidden', 'content: new'),
+    /:17: secrets\.key: .*another name/,
+  )
 })
 
 test('a service is deployed after a timeout if its dependency never becomes ready', async (t) => {

@@ -2,8 +2,8 @@
 import type { ServiceJson, TaskJson } from './client/swarm-api.ts'
 
 /** Terminal task states, split into normal and abnormal ones. */
-const DONE = new Set(['complete', 'shutdown', 'remove'])
-const FAILED = new Set(['failed', 'rejected', 'orphaned'])
+const FINISHED_STATES = new Set(['complete', 'shutdown', 'remove'])
+const FAILED_STATES = new Set(['failed', 'rejected', 'orphaned'])
 
 /** Returns a key that identifies the task's slot. */
 export function slotKey({ ServiceID, Slot, NodeID }: TaskJson): string {
@@ -19,14 +19,14 @@ export function currentTasks(
   tasks: readonly TaskJson[],
   services: ReadonlyMap<string, ServiceJson>,
 ): readonly TaskJson[] {
-  const known = tasks.filter(({ ServiceID: id }) => services.has(id))
-  return [...Map.groupBy(known, slotKey).values()].flatMap((slotTasks) => {
+  const serviceTasks = tasks.filter(({ ServiceID: id }) => services.has(id))
+  return [...Map.groupBy(serviceTasks, slotKey).values()].flatMap((slotTasks) => {
     const alive = slotTasks.filter(
-      ({ Status: { State } }) => !DONE.has(State) && !FAILED.has(State),
+      ({ Status: { State } }) => !FINISHED_STATES.has(State) && !FAILED_STATES.has(State),
     )
     if (alive.length > 0) return alive
-    const last = latest(slotTasks)
-    const isFailed = last !== undefined && FAILED.has(last.Status.State)
+    const last = latestTask(slotTasks)
+    const isFailed = last !== undefined && FAILED_STATES.has(last.Status.State)
     return isFailed && isSlotInUse(last, services.get(last.ServiceID)) ? [last] : []
   })
 }
@@ -36,7 +36,9 @@ function isSlotInUse({ Slot }: TaskJson, service: ServiceJson | undefined): bool
   return (Slot ?? 0) <= (service?.Spec.Mode?.Replicated?.Replicas ?? Infinity)
 }
 
-/** Explains why a task is not running, using its own error or that of the task it replaces. */
+/**
+ * Explains why a task is not running, using its own error or the error from the task it replaces.
+ */
 export function taskReason(task: TaskJson, all: readonly TaskJson[]): string {
   const error = task.Status.Err ?? ''
   if (error !== '' || task.Status.State === 'running') return error
@@ -46,11 +48,11 @@ export function taskReason(task: TaskJson, all: readonly TaskJson[]): string {
       other.CreatedAt < task.CreatedAt &&
       (other.Status.Err ?? '') !== '',
   )
-  const last = latest(earlierFailures)
+  const last = latestTask(earlierFailures)
   return last === undefined ? '' : `restarting after: ${last.Status.Err}`
 }
 
 /** Returns the most recently created task. */
-export function latest(tasks: readonly TaskJson[]): TaskJson | undefined {
+export function latestTask(tasks: readonly TaskJson[]): TaskJson | undefined {
   return tasks.toSorted((a, b) => b.CreatedAt.localeCompare(a.CreatedAt))[0]
 }

@@ -14,9 +14,9 @@ const PURPOSE = 'skein backup'
 export function encryptBackup(
   components: { readonly random: Random },
   content: Uint8Array,
-): { readonly key: string; readonly box: Uint8Array } {
+): { readonly key: string; readonly ciphertext: Uint8Array } {
   const key = newIdentifier(components.random)
-  return { key, box: seal(components, deriveKey(key), PURPOSE, content) }
+  return { key, ciphertext: seal(components, deriveKey(key), PURPOSE, content) }
 }
 
 /** Reverses {@link encryptBackup}. @throws INVALID_ARGUMENT */

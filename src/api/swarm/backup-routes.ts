@@ -59,9 +59,7 @@ export function backupRoutes(components: ApiComponents): readonly Route[] {
 
 async function save(components: ApiComponents): Promise<Reply> {
   const { store } = requireManager(components)
-  const { key, box: ciphertext } = await components.swarm.management.sealBackup(
-    saveDefinitions(store),
-  )
+  const { key, ciphertext } = await components.swarm.management.sealBackup(saveDefinitions(store))
   if (`${key}\n`.length + ciphertext.length > BACKUP_BYTES_MAX) {
     const problem = `too large to be restored; the limit is ${BACKUP_BYTES_MAX} bytes`
     throw new SwarmError(

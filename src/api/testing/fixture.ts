@@ -193,8 +193,10 @@ export class LocalSwarm implements SwarmControl, SwarmManagement {
     return Promise.resolve()
   }
 
-  sealBackup(ciphertext: Uint8Array): Promise<{ readonly key: string; readonly box: Uint8Array }> {
-    return Promise.resolve({ key: 'key', box: ciphertext })
+  sealBackup(
+    ciphertext: Uint8Array,
+  ): Promise<{ readonly key: string; readonly ciphertext: Uint8Array }> {
+    return Promise.resolve({ key: 'key', ciphertext })
   }
 
   openBackup(key: string, ciphertext: Uint8Array): Promise<Uint8Array> {

@@ -102,7 +102,7 @@ export class ApiClient {
     try {
       yield* message as AsyncIterable<Uint8Array>
     } catch (error) {
-      throw this.unreachable(error as NodeJS.ErrnoException)
+      throw this.toConnectionError(error as NodeJS.ErrnoException)
     }
   }
 
@@ -126,7 +126,7 @@ export class ApiClient {
       const status = response.statusCode ?? 0
       readAll(response).then((text) => reject(apiError(status, text)), reject)
     })
-    request.once('error', (error) => reject(this.unreachable(error)))
+    request.once('error', (error) => reject(this.toConnectionError(error)))
     request.end(body)
     return promise
   }
@@ -153,7 +153,7 @@ export class ApiClient {
         },
       )
       request.once('error', (error) => {
-        reject(options.signal?.aborted === true ? error : this.unreachable(error))
+        reject(options.signal?.aborted === true ? error : this.toConnectionError(error))
       })
       finish(request)
     })
@@ -178,7 +178,7 @@ export class ApiClient {
   }
 
   /** Turns a socket error into a message for the user. */
-  unreachable(error: NodeJS.ErrnoException): ConnectionError {
+  toConnectionError(error: NodeJS.ErrnoException): ConnectionError {
     const options = { cause: error }
     if (error.code === 'EACCES') {
       const text =
@@ -204,10 +204,10 @@ export class ApiClient {
 }
 
 async function* jsonLines(message: IncomingMessage): AsyncGenerator {
-  let rest = ''
+  let partialLine = ''
   for await (const chunk of message.setEncoding('utf8') as AsyncIterable<string>) {
-    const lines = (rest + chunk).split('\n')
-    rest = lines.pop() ?? ''
+    const lines = (partialLine + chunk).split('\n')
+    partialLine = lines.pop() ?? ''
     for (const line of lines) if (line !== '') yield JSON.parse(line) as unknown
   }
 }
@@ -226,7 +226,7 @@ function queryText(query: Query): string {
   return text === '' ? '' : `?${text}`
 }
 
-/** Every write carries a request ID, so that it takes effect once however often it is retried. */
+/** Every write carries a request ID, so that retries are idempotent. */
 async function requestHeaders(
   method: string,
   options: CallOptions,

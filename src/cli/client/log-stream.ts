@@ -43,19 +43,19 @@ export async function* readRecords(
  * @throws CommandError if the daemon reports an error, after yielding every frame that preceded it
  */
 export async function* readFrames(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<StreamFrame> {
-  let rest: Buffer = Buffer.alloc(0)
+  let buffered: Buffer = Buffer.alloc(0)
   for await (const chunk of chunks) {
-    rest = rest.length === 0 ? Buffer.from(chunk) : Buffer.concat([rest, chunk])
-    for (let end = frameEnd(rest); end <= rest.length; end = frameEnd(rest)) {
-      const bytes = rest.subarray(HEADER_BYTES, end)
-      if (rest[0] === ERROR_STREAM) {
+    buffered = buffered.length === 0 ? Buffer.from(chunk) : Buffer.concat([buffered, chunk])
+    for (let end = frameEnd(buffered); end <= buffered.length; end = frameEnd(buffered)) {
+      const bytes = buffered.subarray(HEADER_BYTES, end)
+      if (buffered[0] === ERROR_STREAM) {
         throw new CommandError(`error from daemon in stream: ${bytes.toString('utf8').trimEnd()}`)
       }
-      yield { stream: rest[0] === 2 ? 'stderr' : 'stdout', bytes }
-      rest = rest.subarray(end)
+      yield { stream: buffered[0] === 2 ? 'stderr' : 'stdout', bytes }
+      buffered = buffered.subarray(end)
     }
   }
-  if (rest.length > 0) throw new CommandError('the log stream ended in the middle of a record')
+  if (buffered.length > 0) throw new CommandError('the log stream ended in the middle of a record')
 }
 
 /**

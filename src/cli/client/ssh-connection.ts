@@ -11,11 +11,11 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 
 /**
- * The connection timeout of `ssh`, and how long it keeps an idle login open if this process fails
- * to close it.
+ * The `ssh` connection timeout, and how long an idle login stays open if this process fails to
+ * close it.
  */
-const CONNECT_SECONDS_MAX = 30
-const IDLE_SECONDS_MAX = 30
+const CONNECT_TIMEOUT_SECONDS = 30
+const IDLE_TIMEOUT_SECONDS = 30
 
 /** A local socket that forwards to a remote daemon. */
 interface SshTunnel extends Disposable {
@@ -30,12 +30,12 @@ export async function openSshTunnel(host: string): Promise<SshTunnel> {
   const control = join(directory, 'login')
   const target = hostname.replace(/^\[(.*)\]$/, '$1')
   const options = [
-    `-oConnectTimeout=${CONNECT_SECONDS_MAX}`,
+    `-oConnectTimeout=${CONNECT_TIMEOUT_SECONDS}`,
     `-oControlPath=${control}`,
     ...(username === '' ? [] : ['-l', decodeURIComponent(username)]),
     ...(port === '' ? [] : ['-p', port]),
   ]
-  const login = ['-oControlMaster=auto', `-oControlPersist=${IDLE_SECONDS_MAX}`, '-T']
+  const login = ['-oControlMaster=auto', `-oControlPersist=${IDLE_TIMEOUT_SECONDS}`, '-T']
   const socket = pathname.length > 1 ? ['-H', shellQuote(decodeURIComponent(pathname))] : []
   const remote = ['skein', ...socket, 'system', 'dial-stdio']
   const clients = new Set<Socket>()

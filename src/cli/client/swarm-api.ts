@@ -75,7 +75,7 @@ export interface TaskJson extends ObjectJson {
   readonly Slot?: number
   readonly NodeID?: string
   readonly DesiredState: string
-  /** Present if the task's slot left data on the node `NodeID`. */
+  /** Present if an earlier task in this slot left volume data on the node `NodeID`. */
   readonly SkeinVolumeMove?: { readonly Message: string; readonly NodeID: string }
   readonly Status: {
     readonly Timestamp: string
@@ -326,7 +326,7 @@ export class SwarmApi {
     spec: ServiceSpec,
     headers: CallOptions['headers'] = {},
   ): Promise<{ readonly ID: string; readonly Warnings?: string[] }> {
-    return decoded(this.client.call('POST', '/services/create', { body: spec, headers }))
+    return castResponse(this.client.call('POST', '/services/create', { body: spec, headers }))
   }
 
   updateService(
@@ -336,7 +336,7 @@ export class SwarmApi {
   ): Promise<{ readonly Warnings: readonly string[] | null }> {
     const query = { version: String(service.Version.Index) }
     const path = `/services/${service.ID}/update`
-    return decoded(this.client.call('POST', path, { query, body: spec, headers }))
+    return castResponse(this.client.call('POST', path, { query, body: spec, headers }))
   }
 
   /** Reverts a service to the spec that it had before its last update. */
@@ -360,12 +360,12 @@ export class SwarmApi {
   }
 
   createNetwork(spec: NetworkSpec): Promise<{ readonly Id: string }> {
-    return decoded(this.client.call('POST', '/networks/create', { body: spec }))
+    return castResponse(this.client.call('POST', '/networks/create', { body: spec }))
   }
 
   /** Returns the names of the removed networks. */
   async pruneNetworks(query: Query = {}): Promise<readonly string[]> {
-    const response: { readonly NetworksDeleted: readonly string[] | null } = await decoded(
+    const response: { readonly NetworksDeleted: readonly string[] | null } = await castResponse(
       this.client.call('POST', '/networks/prune', { query }),
     )
     return response.NetworksDeleted ?? []
@@ -380,7 +380,7 @@ export class SwarmApi {
   }
 
   createFile(table: 'secrets' | 'configs', body: FileBody): Promise<{ readonly ID: string }> {
-    return decoded(this.client.call('POST', `/${table}/create`, { body }))
+    return castResponse(this.client.call('POST', `/${table}/create`, { body }))
   }
 
   async updateFile(
@@ -405,7 +405,7 @@ export class SwarmApi {
   }
 
   createVolume(body: object): Promise<VolumeJson> {
-    return decoded(this.client.call('POST', '/volumes/create', { body }))
+    return castResponse(this.client.call('POST', '/volumes/create', { body }))
   }
 
   async pruneVolumes(
@@ -414,7 +414,7 @@ export class SwarmApi {
     const response: {
       readonly VolumesDeleted: readonly string[] | null
       readonly SpaceReclaimed: number
-    } = await decoded(this.client.call('POST', '/volumes/prune', { query }))
+    } = await castResponse(this.client.call('POST', '/volumes/prune', { query }))
     return { removed: response.VolumesDeleted ?? [], freedBytes: response.SpaceReclaimed }
   }
 
@@ -424,12 +424,12 @@ export class SwarmApi {
     const response: {
       readonly ImagesDeleted: readonly RemovalJson[] | null
       readonly SpaceReclaimed: number
-    } = await decoded(this.client.call('POST', '/images/prune', { query }))
+    } = await castResponse(this.client.call('POST', '/images/prune', { query }))
     return { removed: response.ImagesDeleted ?? [], freedBytes: response.SpaceReclaimed }
   }
 
   removeImage(reference: string, query: Query): Promise<RemovalJson[]> {
-    return decoded(
+    return castResponse(
       this.client.call('DELETE', `/images/${encodeURIComponent(reference)}`, { query }),
     )
   }
@@ -440,10 +440,10 @@ export class SwarmApi {
 
   prefetchImage(reference: string, constraints: readonly string[]): Promise<PrefetchJson> {
     const body = { Image: reference, Constraints: constraints }
-    return decoded(this.client.call('POST', PREFETCH_PATH, { body }))
+    return castResponse(this.client.call('POST', PREFETCH_PATH, { body }))
   }
 
-  prefetched(image: string): Promise<readonly PrefetchStatusJson[]> {
+  prefetchStatus(image: string): Promise<readonly PrefetchStatusJson[]> {
     return this.#get(PREFETCH_PATH, { image })
   }
 
@@ -452,17 +452,17 @@ export class SwarmApi {
   }
 
   /** Resolves `self` to the ID of this daemon's node. */
-  async nodeReference(reference: string): Promise<string> {
+  async resolveNodeReference(reference: string): Promise<string> {
     if (reference !== 'self') return reference
     const { Swarm: swarm } = await this.info()
     return swarm.NodeID === '' ? reference : swarm.NodeID
   }
 
   #get<T>(path: string, query: Query = {}): Promise<T> {
-    return decoded(this.client.get(path, query))
+    return castResponse(this.client.get(path, query))
   }
 }
-async function decoded<T>(response: Promise<unknown>): Promise<T> {
+async function castResponse<T>(response: Promise<unknown>): Promise<T> {
   return (await response) as T
 }
 

@@ -19,7 +19,7 @@ export function assertTerminal(): void {
 }
 
 /** Resolves when the process's output ends or the user detaches. */
-export async function joinSession(connection: Duplex, options: SessionOptions): Promise<void> {
+export async function attachSession(connection: Duplex, options: SessionOptions): Promise<void> {
   const { hasInput, hasTerminal } = options
   const { stdin, stdout, stderr } = process
   const resize = (): void => {

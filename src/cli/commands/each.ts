@@ -6,16 +6,16 @@ import type { CommandContext } from '../parser/command.ts'
 import { ApiError } from '../client/connection.ts'
 import { suggestObject } from '../parser/object-names.ts'
 
-/** Calls `act` for each reference and prints its result. Resolves to the exit code. */
-export async function forEach(
+/** Calls `action` for each reference and prints its result. Resolves to the exit code. */
+export async function runForEach(
   { client, console }: CommandContext,
   references: readonly string[],
-  act: (reference: string) => Promise<string>,
+  action: (reference: string) => Promise<string>,
 ): Promise<number> {
   let exitCode = 0
   for (const reference of references) {
     try {
-      console.write(`${await act(reference)}\n`)
+      console.write(`${await action(reference)}\n`)
     } catch (error) {
       if (!(error instanceof ApiError)) throw error
       const suggestion = error.status === 404 ? await suggestObject(client, error.message) : ''

@@ -22,7 +22,7 @@ export const INSPECT_FLAGS: readonly Flag[] = [
  * Describes how to load an object and how to report a missing one (by default, with the daemon's
  * message).
  */
-interface Inspection<T> {
+interface InspectOptions<T> {
   /** The objects to inspect. Defaults to the positional arguments. */
   readonly names?: readonly string[]
   readonly load: (reference: string) => Promise<T>
@@ -55,17 +55,17 @@ export async function printObject(
 export async function inspectAll<T>(
   { client, console }: CommandContext,
   args: Arguments,
-  inspection: Inspection<T>,
+  options: InspectOptions<T>,
 ): Promise<number> {
-  const print = await printer(console, args, inspection)
+  const print = await createPrinter(console, args, options)
   const found: T[] = []
   const problems: string[] = []
-  for (const reference of inspection.names ?? args.positionals) {
+  for (const reference of options.names ?? args.positionals) {
     try {
-      found.push(await inspection.load(reference))
+      found.push(await options.load(reference))
     } catch (error) {
       if (!(error instanceof ApiError)) throw error
-      const notFound = error.status === 404 ? inspection.missing?.(reference) : undefined
+      const notFound = error.status === 404 ? options.missing?.(reference) : undefined
       const problem = notFound ?? `Error response from daemon: ${error.message}`
       problems.push(problem + (error.status === 404 ? await suggestObject(client, problem) : ''))
     }
@@ -76,10 +76,10 @@ export async function inspectAll<T>(
 }
 
 /** @throws CommandError if both `--format` and `--pretty` are given */
-async function printer<T>(
+async function createPrinter<T>(
   console: Console,
   args: Arguments,
-  { text }: Inspection<T>,
+  { text }: InspectOptions<T>,
 ): Promise<(found: readonly T[]) => void> {
   const format = args.text('format')
   if (format !== undefined && format !== 'json' && !args.flag('pretty')) {

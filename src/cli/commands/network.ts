@@ -14,7 +14,7 @@ import { parseFilters } from '../flags/filters.ts'
 import { byName, labelsText } from '../output/human.ts'
 import { SwarmApi, filterQuery } from '../client/swarm-api.ts'
 import { printRows } from '../output/table.ts'
-import { forEach } from './each.ts'
+import { runForEach } from './each.ts'
 import { INSPECT_FLAGS, inspectAll } from './inspect.ts'
 import { PRUNE_FLAGS } from './prune-flags.ts'
 
@@ -139,7 +139,7 @@ export const remove: Command = {
   minimum: 1,
   flags: [],
   run: (context, args) =>
-    forEach(context, args.positionals, async (reference) => {
+    runForEach(context, args.positionals, async (reference) => {
       await context.client.call('DELETE', `/networks/${encodeURIComponent(reference)}`)
       return reference
     }),

@@ -8,7 +8,7 @@ import { parsePairs } from '../flags/service-parts.ts'
 import { SwarmApi, filterQuery } from '../client/swarm-api.ts'
 import type { FileJson } from '../client/swarm-api.ts'
 import { printRows } from '../output/table.ts'
-import { forEach } from './each.ts'
+import { runForEach } from './each.ts'
 import { openInput } from './image/image.ts'
 import { INSPECT_FLAGS, inspectAll } from './inspect.ts'
 
@@ -127,7 +127,7 @@ function removeCommand(kind: Kind): Command {
     minimum: 1,
     flags: [],
     run: (context, args) =>
-      forEach(context, args.positionals, async (reference) => {
+      runForEach(context, args.positionals, async (reference) => {
         await context.client.call('DELETE', `/${kind}s/${encodeURIComponent(reference)}`)
         return reference
       }),

@@ -6,7 +6,7 @@ import { byName, labelsText, sizeText } from '../output/human.ts'
 import { parsePairs } from '../flags/service-parts.ts'
 import { SwarmApi, filterQuery } from '../client/swarm-api.ts'
 import { printRows } from '../output/table.ts'
-import { forEach } from './each.ts'
+import { runForEach } from './each.ts'
 import { INSPECT_FLAGS, inspectAll } from './inspect.ts'
 import { PRUNE_FLAGS } from './prune-flags.ts'
 
@@ -113,7 +113,7 @@ export const remove: Command = {
   ],
   run: (context, args) => {
     const query = args.flag('force') ? { force: '1' } : {}
-    return forEach(context, args.positionals, async (name) => {
+    return runForEach(context, args.positionals, async (name) => {
       await context.client.call('DELETE', `/volumes/${encodeURIComponent(name)}`, { query })
       return name
     })

@@ -6,7 +6,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { CommandContext } from '../parser/command.ts'
 import {
-  POLL_MS,
+  POLL_INTERVAL_MS,
   Screen,
   isUpdating,
   monitorMs,
@@ -56,13 +56,13 @@ export async function waitForServices(
       if (remainingMs <= 0) return finish(context, screen, states, stack)
       const seconds = Math.ceil(remainingMs / 1000)
       const text = `Waiting ${seconds} seconds to verify that tasks are stable...`
-      screen.verify(text, { isCountdown: true })
+      screen.showVerification(text, { isCountdown: true })
     } else if (timeout.hasExpired(context.now(), { services, tasks, done: totalDone(states) })) {
       screen.finish()
       context.console.writeError(timeout.message(missingLines(states), `skein stack ps ${stack}`))
       return 1
     }
-    await sleep(POLL_MS, undefined, { signal }).catch(() => undefined)
+    await sleep(POLL_INTERVAL_MS, undefined, { signal }).catch(() => undefined)
   }
   screen.finish()
   context.console.writeError(
@@ -79,7 +79,8 @@ function finish(
   stack: string,
 ): number {
   const failures = states.filter((state) => state.failure !== undefined)
-  if (failures.length === 0) screen.verify(`Stack ${stack} converged`, { isCountdown: false })
+  if (failures.length === 0)
+    screen.showVerification(`Stack ${stack} converged`, { isCountdown: false })
   screen.finish()
   for (const { name, failure } of failures) console.writeError(`${name}: ${failure ?? ''}\n`)
   return failures.length === 0 ? 0 : 1

@@ -119,7 +119,7 @@ export class ClusterKeys {
   }
 
   /** Encrypts `content` with a new key, which the user must keep. */
-  sealBackup(content: Uint8Array): { readonly key: string; readonly box: Uint8Array } {
+  sealBackup(content: Uint8Array): { readonly key: string; readonly ciphertext: Uint8Array } {
     return encryptBackup({ random: this.#random }, content)
   }
 

@@ -1,6 +1,6 @@
 /** `skein attach` works like `docker attach`, but reaches containers on any node. */
 import type { Command, CommandContext } from '../../parser/command.ts'
-import { assertTerminal, joinSession } from '../../client/terminal-session.ts'
+import { assertTerminal, attachSession } from '../../client/terminal-session.ts'
 
 /** Signals that are forwarded to the container instead of terminating the CLI. */
 const FORWARDED_SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP', 'SIGQUIT'] as const
@@ -39,7 +39,7 @@ export const attach: Command = {
     const connection = await client.openSession(`/containers/${name}/attach`, { query })
     const stopForwarding = config.Tty ? () => {} : forwardSignals(client, name)
     try {
-      await joinSession(connection, {
+      await attachSession(connection, {
         hasInput,
         hasTerminal: config.Tty,
         resize: (rows, columns) => {

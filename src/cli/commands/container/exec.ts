@@ -5,7 +5,7 @@
 import type { Arguments } from '../../parser/arguments.ts'
 import { CommandError } from '../../parser/command.ts'
 import type { Command } from '../../parser/command.ts'
-import { assertTerminal, joinSession } from '../../client/terminal-session.ts'
+import { assertTerminal, attachSession } from '../../client/terminal-session.ts'
 
 export const exec: Command = {
   usage: '[OPTIONS] CONTAINER COMMAND [ARG...]',
@@ -46,7 +46,7 @@ export const exec: Command = {
       const query = { h: String(rows), w: String(columns) }
       return client.call('POST', `/exec/${id}/resize`, { query })
     }
-    await joinSession(connection, { hasInput, hasTerminal, resize })
+    await attachSession(connection, { hasInput, hasTerminal, resize })
     const { ExitCode: code } = (await client.get(`/exec/${id}/json`)) as {
       readonly ExitCode: number | null
     }

@@ -71,7 +71,7 @@ async function waitForNodes(
   const screen = new Screen(console, args.flag('quiet'))
   try {
     for (;;) {
-      const nodes = (await api.prefetched(image)).filter((node) => ids.includes(node.NodeID))
+      const nodes = (await api.prefetchStatus(image)).filter((node) => ids.includes(node.NodeID))
       const present = nodes.filter(({ State: state }) => state === 'present')
       const head = `overall progress: ${present.length} out of ${nodes.length} nodes have the image`
       screen.show([head, ...nodes.map(nodeText)])

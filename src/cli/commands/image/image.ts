@@ -15,7 +15,7 @@ import { SwarmApi, filterQuery } from '../../client/swarm-api.ts'
 import type { ImageJson, RemovalJson } from '../../client/swarm-api.ts'
 import { printRows } from '../../output/table.ts'
 import type { Row } from '../../output/table.ts'
-import { forEach } from '../each.ts'
+import { runForEach } from '../each.ts'
 import { PRUNE_FLAGS } from '../prune-flags.ts'
 
 export const load: Command = {
@@ -86,7 +86,7 @@ export const remove: Command = {
   run(context, args) {
     const api = new SwarmApi(context.client)
     const query = args.flag('force') ? { force: '1' } : {}
-    return forEach(context, args.positionals, async (reference) =>
+    return runForEach(context, args.positionals, async (reference) =>
       (await api.removeImage(reference, query)).map(removalText).join('\n'),
     )
   },

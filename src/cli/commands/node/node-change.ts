@@ -3,7 +3,7 @@ import type { NodeSpec } from '../../../store/specs/spec.ts'
 import { CommandError } from '../../parser/command.ts'
 import type { Command, CommandContext } from '../../parser/command.ts'
 import { SwarmApi } from '../../client/swarm-api.ts'
-import { forEach } from '../each.ts'
+import { runForEach } from '../each.ts'
 
 export const promote: Command = {
   usage: 'NODE [NODE...]',
@@ -49,7 +49,7 @@ export const update: Command = {
   async run(context, args) {
     const api = new SwarmApi(context.client)
     const [reference = ''] = args.positionals
-    const node = await api.node(await api.nodeReference(reference))
+    const node = await api.node(await api.resolveNodeReference(reference))
     const labels: Record<string, string> = { ...node.Spec.Labels }
     for (const text of args.list('label-add')) {
       const [key = '', ...value] = text.split('=')
@@ -87,7 +87,7 @@ export const remove: Command = {
   ],
   run(context, args) {
     const query = args.flag('force') ? { force: '1' } : {}
-    return forEach(context, args.positionals, async (reference) => {
+    return runForEach(context, args.positionals, async (reference) => {
       await context.client.call('DELETE', `/nodes/${encodeURIComponent(reference)}`, { query })
       return reference
     })
@@ -127,7 +127,7 @@ export const revoke: Command = {
     },
   ],
   run: (context, args) =>
-    forEach(context, args.positionals, async (reference) => {
+    runForEach(context, args.positionals, async (reference) => {
       const path = `/skein/nodes/${encodeURIComponent(reference)}/revoke`
       const query = args.flag('force') ? { force: '1' } : {}
       return revocationText((await context.client.call('POST', path, { query })) as RevocationJson)
@@ -197,8 +197,8 @@ function changeRole(
   change: RoleChange,
 ): Promise<number> {
   const api = new SwarmApi(context.client)
-  return forEach(context, references, async (reference) => {
-    const node = await api.node(await api.nodeReference(reference))
+  return runForEach(context, references, async (reference) => {
+    const node = await api.node(await api.resolveNodeReference(reference))
     if (node.Spec.Role === change.role) return change.already(reference)
     await api.updateNode(node, { ...node.Spec, Role: change.role })
     return change.done(reference)

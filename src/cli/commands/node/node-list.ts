@@ -82,7 +82,7 @@ export const inspect: Command = {
   async run(context, args) {
     const api = new SwarmApi(context.client)
     return inspectAll<NodeJson>(context, args, {
-      load: async (reference) => api.node(await api.nodeReference(reference)),
+      load: async (reference) => api.node(await api.resolveNodeReference(reference)),
       text: nodeText,
     })
   },

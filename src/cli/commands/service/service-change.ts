@@ -7,7 +7,7 @@ import { TIMEOUT_FLAG } from '../../progress-timeout.ts'
 import { waitForService } from '../../progress.ts'
 import { parseUint } from '../../../formats/quantity.ts'
 import { SwarmApi } from '../../client/swarm-api.ts'
-import { forEach } from '../each.ts'
+import { runForEach } from '../each.ts'
 
 export const remove: Command = {
   usage: 'SERVICE [SERVICE...]',
@@ -15,7 +15,7 @@ export const remove: Command = {
   minimum: 1,
   flags: [],
   run: (context, args) =>
-    forEach(context, args.positionals, async (reference) => {
+    runForEach(context, args.positionals, async (reference) => {
       await context.client.call('DELETE', `/services/${encodeURIComponent(reference)}`)
       return reference
     }),
@@ -27,7 +27,7 @@ export const acceptVolumes: Command = {
   minimum: 1,
   flags: [],
   run: (context, args) =>
-    forEach(context, args.positionals, async (reference) => {
+    runForEach(context, args.positionals, async (reference) => {
       const path = `/skein/services/${encodeURIComponent(reference)}/accept-volumes`
       await context.client.call('POST', path)
       return reference

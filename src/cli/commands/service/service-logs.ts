@@ -12,7 +12,7 @@ import { shortId } from '../../output/human.ts'
 import { readRecords } from '../../client/log-stream.ts'
 import { TIMESTAMP_EXAMPLES, toUnixSeconds } from '../../flags/timestamp.ts'
 import { SwarmApi, filterQuery, ifManager } from '../../client/swarm-api.ts'
-import { latest } from '../../task-slots.ts'
+import { latestTask } from '../../task-slots.ts'
 import type { ServiceJson, TaskJson } from '../../client/swarm-api.ts'
 
 export const logs: Command = {
@@ -93,7 +93,7 @@ async function findAnything(api: SwarmApi, reference: string): Promise<Target> {
     findTarget(api, reference).catch(async (error: unknown) => {
       const tasks = slot === '' ? [] : await ifFound(api.tasks(filterQuery({ service: [service] })))
       const slotTasks = (tasks ?? []).filter((task) => String(task.Slot ?? task.NodeID) === slot)
-      const last = latest(slotTasks)
+      const last = latestTask(slotTasks)
       if (last !== undefined) return findTarget(api, last.ID)
       if (error instanceof CommandError) return undefined
       throw error

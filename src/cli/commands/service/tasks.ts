@@ -66,7 +66,7 @@ export const nodeTasks: Command = {
     const references = args.positionals.length === 0 ? ['self'] : args.positionals
     const ids: string[] = []
     for (const reference of references) {
-      ids.push((await api.node(await api.nodeReference(reference))).ID)
+      ids.push((await api.node(await api.resolveNodeReference(reference))).ID)
     }
     const filters = { ...parseFilters(args), node: ids }
     const services = await api.services()

@@ -6,7 +6,7 @@ import type { Command } from '../../parser/command.ts'
 import { TIMEOUT_FLAG } from '../../progress-timeout.ts'
 import { waitForService } from '../../progress.ts'
 import { SwarmApi } from '../../client/swarm-api.ts'
-import { forEach } from '../each.ts'
+import { runForEach } from '../each.ts'
 import { openError } from '../image/image.ts'
 import { writeAtomically } from '../../client/save-archive.ts'
 import { readKey } from './swarm-lock.ts'
@@ -94,7 +94,7 @@ export const resume: Command = {
   async run(context, args) {
     const body = buildResumeRequest(args.list('node'))
     const starting: string[] = []
-    let exitCode = await forEach(context, args.positionals, async (reference) => {
+    let exitCode = await runForEach(context, args.positionals, async (reference) => {
       const {
         ID: id,
         Spec: { Mode: mode },

@@ -201,7 +201,7 @@ export const joinToken: Command = {
       context.console.write(`${token}\n`)
       return 0
     }
-    const node = await api.node(await api.nodeReference('self'))
+    const node = await api.node(await api.resolveNodeReference('self'))
     context.console.write(joinText(role, token, node.ManagerStatus?.Addr ?? node.Status.Addr))
     if (args.flag('once')) context.console.write('This token can be used by only one node.\n\n')
     return 0

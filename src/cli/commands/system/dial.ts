@@ -11,7 +11,7 @@ export const dialStdio: Command = {
   run: ({ client }) =>
     new Promise((resolve, reject) => {
       const daemon = createConnection({ path: client.socketPath, allowHalfOpen: true })
-      daemon.once('error', (error) => reject(client.unreachable(error)))
+      daemon.once('error', (error) => reject(client.toConnectionError(error)))
       daemon.once('connect', () => {
         process.stdin.pipe(daemon)
         daemon.pipe(process.stdout)
