@@ -2,12 +2,12 @@
 import { AssertionError } from '../base/assert.ts'
 import type { PeerId } from '../core/log/entry.ts'
 import type { Server } from '../runtime/ports.ts'
-import { Dice } from './dice.ts'
+import { Rng } from './rng.ts'
 import type { EventLoop } from './environment/event-loop.ts'
-import { SimDisk, type DiskProfile, type DiskWatch } from './environment/sim-disk.ts'
+import { SimDisk, type DiskProfile, type DiskObserver } from './environment/sim-disk.ts'
 import type { SimNetwork } from './environment/sim-network.ts'
 import { SimNode, type NodeEnvironment } from './environment/sim-node.ts'
-import type { Who } from './scenarios/actions.ts'
+import type { Target } from './scenarios/actions.ts'
 
 /** Maximum number of nodes in a run, including permanently removed ones. */
 const NODES_MAX = 14
@@ -15,7 +15,7 @@ const NODES_MAX = 14
 interface ClusterComponents {
   readonly environment: NodeEnvironment
   readonly diskProfile: DiskProfile
-  readonly diskWatch: DiskWatch
+  readonly diskObserver: DiskObserver
 }
 
 export class Cluster {
@@ -41,7 +41,7 @@ export class Cluster {
   }
 
   /** Nodes that have not been decommissioned or lost their disk. */
-  get present(): readonly SimNode[] {
+  get activeNodes(): readonly SimNode[] {
     return this.#nodes.filter(({ isGone }) => !isGone)
   }
 
@@ -49,7 +49,7 @@ export class Cluster {
   get leader(): SimNode | undefined {
     let leader: SimNode | undefined
     for (const node of this.#nodes) {
-      if (!node.leads) continue
+      if (!node.isLeader) continue
       if ((leader?.raft?.term ?? -1) < (node.raft?.term ?? 0)) leader = node
     }
     return leader
@@ -59,10 +59,10 @@ export class Cluster {
     return this.#nodes.length >= NODES_MAX
   }
 
-  find(who: Who): SimNode | undefined {
-    if (who === 'leader') return this.leader
-    const { present } = this
-    return present[who % present.length]
+  find(target: Target): SimNode | undefined {
+    if (target === 'leader') return this.leader
+    const { activeNodes } = this
+    return activeNodes[target % activeNodes.length]
   }
 
   byNumber(number: PeerId): SimNode | undefined {
@@ -76,12 +76,12 @@ export class Cluster {
   /** Creates a node with an empty disk and an unused ID. */
   create(): SimNode {
     const id = `n${this.#nodes.length + 1}`
-    const { environment, diskProfile, diskWatch } = this.#components
+    const { environment, diskProfile, diskObserver } = this.#components
     const disk = new SimDisk(id, {
       loop: environment.loop,
-      dice: new Dice(environment.seed, `disk ${id}`),
+      rng: new Rng(environment.seed, `disk ${id}`),
       profile: diskProfile,
-      watch: diskWatch,
+      observer: diskObserver,
     })
     const node = new SimNode(id, disk, environment)
     this.#nodes.push(node)
@@ -101,7 +101,7 @@ export class Cluster {
   }
 
   /** Schedules `run` outside of any simulated process. */
-  later(delayMs: number, run: () => void): void {
+  schedule(delayMs: number, run: () => void): void {
     this.loop.after(delayMs, 'script', { run })
   }
 
@@ -112,8 +112,8 @@ export class Cluster {
   }
 
   /** Like `find`, for a node that must exist. @throws AssertionError if there are no nodes */
-  require(who: number): SimNode {
-    const node = this.find(who)
+  require(target: number): SimNode {
+    const node = this.find(target)
     if (node === undefined) throw new AssertionError('there is no node')
     return node
   }

@@ -3,12 +3,12 @@
  * but which kinds can happen at all and how often (swarm testing: Groce et al., ISSTA 2012;
  * TigerBeetle's `vopr.zig`). A plan is plain data so that it can be saved in a trace file.
  */
-import type { Dice } from './dice.ts'
+import type { Rng } from './rng.ts'
 import type { DiskProfile } from './environment/sim-disk.ts'
 import type { NetworkProfile } from './environment/sim-network.ts'
-import type { Focus } from './scenarios/foci.ts'
+import type { Scenario } from './scenarios/scenario-names.ts'
 
-export type OperationKind = 'leaseRead' | 'cutLeader' | 'stage' | 'restore' | 'reload' | 'leave'
+export type OperationKind = 'leaseRead' | 'leaseRace' | 'stage' | 'restore' | 'reload' | 'leave'
 
 /** Parameters of the operator actions that run alongside the faults. */
 export interface OperationsPlan {
@@ -16,7 +16,7 @@ export interface OperationsPlan {
   readonly leases: boolean
   readonly heartbeatTicks: number
   /** Mean time between two operations, in election timeouts. */
-  readonly gap: number
+  readonly meanInterval: number
   readonly weights: Readonly<Record<OperationKind, number>>
 }
 
@@ -53,10 +53,10 @@ export interface Plan {
   readonly snapshotThreshold: number
   readonly trailingEntries: number
   /** Length of the safety phase, in election timeouts. */
-  readonly timeouts: number
+  readonly durationInTimeouts: number
   /** Mean time between client calls (and, below, between faults), in election timeouts. */
-  readonly callGap: number
-  readonly faultGap: number
+  readonly meanCallInterval: number
+  readonly meanFaultInterval: number
   readonly reads: number
   readonly keys: number
   readonly padding: number
@@ -71,11 +71,11 @@ export interface Plan {
   /** Operator actions. Only some runs have them. */
   readonly operations?: OperationsPlan
   /** The scenario that this run is biased towards, if any. */
-  readonly focus?: Focus
+  readonly scenario?: Scenario
   /** Timeout of a client call, in election timeouts. */
-  readonly callTimeouts?: number
+  readonly callTimeoutFactor?: number
   /** Set if timeouts adapt to slow links. */
-  readonly slowLines?: SlowLinks
+  readonly slowLinks?: SlowLinks
   /** Overrides for the default size limits. */
   readonly limits?: { readonly messageBytes: number; readonly writeBytes: number }
 }
@@ -89,40 +89,41 @@ export function electionMs({ tickMs, electionTicks }: Plan): number {
 const LARGE_BYTES = 60_000
 
 /** Probability that a kind of fault is disabled for an entire run. */
-const DISABLED_CHANCE = 0.45
+const DISABLED_PROBABILITY = 0.45
 
-export function drawPlan(dice: Dice): Plan {
-  const tickMs = dice.integer(5, 50)
-  const electionTicks = dice.integer(4, 10)
+export function randomPlan(rng: Rng): Plan {
+  const tickMs = rng.integer(5, 50)
+  const electionTicks = rng.integer(4, 10)
   const timeoutMs = tickMs * electionTicks
   return {
-    voters: dice.pick([1, 2, 3, 3, 3, 3, 4, 5, 5, 5, 7]),
-    learners: dice.chance(0.3) ? dice.integer(1, 2) : 0,
+    voters: rng.pick([1, 2, 3, 3, 3, 3, 4, 5, 5, 5, 7]),
+    learners: rng.chance(0.3) ? rng.integer(1, 2) : 0,
     tickMs,
     electionTicks,
-    snapshotThreshold: dice.pick([4, 10, 25, 60, 500]),
-    trailingEntries: dice.pick([0, 0, 1, 5, 20]),
-    timeouts: dice.integer(25, 60),
-    callGap: dice.between(0.05, 0.4),
-    faultGap: dice.between(0.3, 4),
-    reads: dice.pick([0.1, 0.3, 0.5, 0.8]),
-    keys: dice.integer(1, 4),
-    padding: dice.pick([0, 0, 0, 0, 20, 20, 300, 300, 300, LARGE_BYTES]),
-    applyMs: dice.chance(0.25) ? dice.between(0, timeoutMs / 50) : 0,
-    drift: dice.pick([0, 0.01, 0.1, 0.3]),
-    timersFirst: dice.chance(0.6),
-    weights: drawWeights(dice),
-    network: drawNetwork(dice, timeoutMs),
+    snapshotThreshold: rng.pick([4, 10, 25, 60, 500]),
+    trailingEntries: rng.pick([0, 0, 1, 5, 20]),
+    durationInTimeouts: rng.integer(25, 60),
+    meanCallInterval: rng.between(0.05, 0.4),
+    meanFaultInterval: rng.between(0.3, 4),
+    reads: rng.pick([0.1, 0.3, 0.5, 0.8]),
+    keys: rng.integer(1, 4),
+    padding: rng.pick([0, 0, 0, 0, 20, 20, 300, 300, 300, LARGE_BYTES]),
+    applyMs: rng.chance(0.25) ? rng.between(0, timeoutMs / 50) : 0,
+    drift: rng.pick([0, 0.01, 0.1, 0.3]),
+    timersFirst: rng.chance(0.6),
+    weights: randomWeights(rng),
+    network: randomNetwork(rng, timeoutMs),
     disk: {
-      meanWriteMs: dice.pick([0.1, 1, timeoutMs / 40, timeoutMs / 8]),
-      keepUnsynced: dice.pick([0, 0.3, 0.7, 1]),
-      torn: dice.pick([0, 0.5, 1]),
+      meanWriteMs: rng.pick([0.1, 1, timeoutMs / 40, timeoutMs / 8]),
+      keepUnsyncedProbability: rng.pick([0, 0.3, 0.7, 1]),
+      tornWriteProbability: rng.pick([0, 0.5, 1]),
     },
   }
 }
 
-function drawWeights(dice: Dice): Weights {
-  const weight = (max: number): number => (dice.chance(DISABLED_CHANCE) ? 0 : dice.between(0, max))
+function randomWeights(rng: Rng): Weights {
+  const weight = (max: number): number =>
+    rng.chance(DISABLED_PROBABILITY) ? 0 : rng.between(0, max)
   return {
     crash: weight(4),
     blackout: weight(1),
@@ -141,15 +142,15 @@ function drawWeights(dice: Dice): Weights {
   }
 }
 
-function drawNetwork(dice: Dice, timeoutMs: number): NetworkProfile {
-  const isCalm = dice.chance(0.3)
+function randomNetwork(rng: Rng, timeoutMs: number): NetworkProfile {
+  const isReliable = rng.chance(0.3)
   return {
-    minDelayMs: dice.between(0, timeoutMs / 40),
-    meanDelayMs: dice.pick([timeoutMs / 200, timeoutMs / 50, timeoutMs / 12]),
-    loss: isCalm ? 0 : dice.pick([0, 0.01, 0.05, 0.2]),
-    duplication: isCalm ? 0 : dice.pick([0, 0.02, 0.1, 0.4]),
-    reorders: !isCalm && dice.chance(0.5),
-    capacity: dice.pick([4, 16, 1000]),
-    closeNotice: dice.pick([0, 0.5, 1]),
+    minDelayMs: rng.between(0, timeoutMs / 40),
+    meanDelayMs: rng.pick([timeoutMs / 200, timeoutMs / 50, timeoutMs / 12]),
+    loss: isReliable ? 0 : rng.pick([0, 0.01, 0.05, 0.2]),
+    duplication: isReliable ? 0 : rng.pick([0, 0.02, 0.1, 0.4]),
+    reorders: !isReliable && rng.chance(0.5),
+    capacity: rng.pick([4, 16, 1000]),
+    disconnectNotificationProbability: rng.pick([0, 0.5, 1]),
   }
 }

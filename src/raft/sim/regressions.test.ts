@@ -15,7 +15,7 @@ const DIRECTORY = new URL('regressions/', import.meta.url)
 
 for (const file of readdirSync(DIRECTORY).toSorted()) {
   const trace = readTrace(readFileSync(new URL(file, DIRECTORY), 'utf8'))
-  test.serial(`${file} passes: ${trace.why.slice(0, 80)}`, async (t) => {
+  test.serial(`${file} passes: ${trace.reason.slice(0, 80)}`, async (t) => {
     t.is((await simulate(trace)).failure, undefined)
   })
 }
@@ -53,6 +53,6 @@ test('a failing run is shrunk to the actions that cause the failure', async (t) 
 test('a trace file reproduces a run exactly', async (t) => {
   const script = buildScript(11)
   const read = readTrace(writeTrace(script, 'a test'))
-  t.is(read.why, 'a test')
+  t.is(read.reason, 'a test')
   t.is((await simulate(read)).hash, (await simulate(script)).hash)
 })

@@ -10,25 +10,21 @@ import type { Invariant } from './checks/verdict.ts'
 type RunScript = (script: Script) => Promise<Invariant | undefined>
 
 /** Maximum number of runs spent on shrinking. */
-const TRIES_MAX = 600
+const RUNS_MAX = 600
 
 /** Returns the smallest script found that violates the same invariant. */
-export async function shrink(
-  script: Script,
-  run: RunScript,
-  triesMax = TRIES_MAX,
-): Promise<Script> {
-  return new Shrinker(run, triesMax).shrink(script)
+export async function shrink(script: Script, run: RunScript, maxRuns = RUNS_MAX): Promise<Script> {
+  return new Shrinker(run, maxRuns).shrink(script)
 }
 
 class Shrinker {
   readonly #run: RunScript
-  #triesLeft: number
+  #runsLeft: number
   #invariant: Invariant | undefined
 
-  constructor(run: RunScript, triesMax: number) {
+  constructor(run: RunScript, maxRuns: number) {
     this.#run = run
-    this.#triesLeft = triesMax
+    this.#runsLeft = maxRuns
   }
 
   async shrink(script: Script): Promise<Script> {
@@ -41,21 +37,24 @@ class Shrinker {
   }
 
   async #stillFails(script: Script): Promise<boolean> {
-    if (this.#triesLeft === 0) return false
-    this.#triesLeft -= 1
+    if (this.#runsLeft === 0) return false
+    this.#runsLeft -= 1
     return (await this.#run(script)) === this.#invariant
   }
 
   /** Ends the run earlier. */
   async #shorten(script: Script): Promise<Script> {
     let smallest = script
-    for (let timeouts = Math.floor(script.plan.timeouts / 2); timeouts > 1;) {
-      const endMs = timeouts * script.plan.tickMs * script.plan.electionTicks
+    for (
+      let durationInTimeouts = Math.floor(script.plan.durationInTimeouts / 2);
+      durationInTimeouts > 1;
+    ) {
+      const endMs = durationInTimeouts * script.plan.tickMs * script.plan.electionTicks
       const actions = smallest.actions.filter(({ atMs }) => atMs < endMs)
-      const shorter = { ...smallest, plan: { ...smallest.plan, timeouts }, actions }
+      const shorter = { ...smallest, plan: { ...smallest.plan, durationInTimeouts }, actions }
       if (!(await this.#stillFails(shorter))) break
       smallest = shorter
-      timeouts = Math.floor(timeouts / 2)
+      durationInTimeouts = Math.floor(durationInTimeouts / 2)
     }
     return smallest
   }
@@ -88,7 +87,7 @@ const SIMPLIFICATIONS: readonly ((plan: Plan) => Partial<Plan>)[] = [
   ({ network }) => ({ network: { ...network, duplication: 0 } }),
   ({ network }) => ({ network: { ...network, reorders: false } }),
   ({ network }) => ({ network: { ...network, capacity: 1000 } }),
-  ({ network }) => ({ network: { ...network, closeNotice: 0 } }),
+  ({ network }) => ({ network: { ...network, disconnectNotificationProbability: 0 } }),
   () => ({ drift: 0 }),
   () => ({ applyMs: 0 }),
   () => ({ learners: 0 }),

@@ -53,16 +53,16 @@ test.serial('a seed always produces the same run, event for event', async (t) =>
 })
 
 test.serial('simulated code cannot use real time or randomness', async (t) => {
-  const { sealRealm } = await import('./sealed-realm.ts')
+  const { blockNondeterminism } = await import('./determinism-guard.ts')
   const before = Date.now()
-  const unseal = sealRealm()
+  const unblock = blockNondeterminism()
   try {
     t.throws(() => Date.now(), { message: /is not deterministic/ })
     t.throws(() => setTimeout(() => {}, 1), { message: /is not deterministic/ })
     t.throws(() => Math.random(), { message: /is not deterministic/ })
     t.throws(() => performance.now(), { message: /is not deterministic/ })
   } finally {
-    unseal()
+    unblock()
   }
   t.true(Date.now() >= before)
 })

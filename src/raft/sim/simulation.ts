@@ -9,23 +9,23 @@ import type { ConfState, Index, PeerId, Term } from '../core/log/entry.ts'
 import { checkRegister } from './checks/checker.ts'
 import { Clients } from './scenarios/clients.ts'
 import { Cluster } from './cluster.ts'
-import { Dice } from './dice.ts'
+import { Rng } from './rng.ts'
 import { Disaster } from './scenarios/disaster.ts'
 import { DiskChecks } from './checks/disk-checks.ts'
 import { EventLoop } from './environment/event-loop.ts'
-import { GlobalLog, quorumHas } from './checks/global-log.ts'
+import { GlobalLog, quorumSatisfies } from './checks/global-log.ts'
 import { History } from './checks/history.ts'
-import { Housekeeping } from './scenarios/housekeeping.ts'
+import { MembershipAdmin } from './scenarios/membership-admin.ts'
 import { Liveness } from './checks/liveness.ts'
 import { MachineChecks } from './checks/machine-checks.ts'
 import { Nemesis } from './scenarios/nemesis.ts'
 import { NodeChecks } from './checks/node-checks.ts'
-import { addEpisodes } from './scenarios/episodes.ts'
-import { withFocus } from './scenarios/focus.ts'
+import { addScenarioActions } from './scenarios/scenario-actions.ts'
+import { withScenario } from './scenarios/scenario-bias.ts'
 import { addBoundedReads, addOperations, withOperations } from './scenarios/operations.ts'
 import { Operators } from './scenarios/operators.ts'
-import { drawPlan, electionMs, type Plan } from './plan.ts'
-import { drawSchedule } from './schedule.ts'
+import { randomPlan, electionMs, type Plan } from './plan.ts'
+import { randomSchedule } from './schedule.ts'
 import type { SimDisk } from './environment/sim-disk.ts'
 import { estimateLink, withSlowLinks } from './environment/slow-links.ts'
 import { SimNetwork } from './environment/sim-network.ts'
@@ -76,19 +76,22 @@ const ROUND_TIMEOUTS = 2
 /** Default timeout of a client call, in election timeouts. */
 const CALL_TIMEOUTS = 3
 /** One in this many registers is checked for linearizability by search. */
-const SEARCHED_ONE_IN = 3
+const SEARCH_SAMPLE_INTERVAL = 3
 /** Registers with more operations than this are not searched. */
 const SEARCHED_OPERATIONS_MAX = 400
 
-/** Builds the script for a seed. */
+/**
+ * Builds the script for a seed. Stream names are hashed into the generators, so changing a name
+ * changes the run of every seed.
+ */
 export function buildScript(seed: number): Script {
-  const drawn = withFocus(drawPlan(new Dice(seed, 'plan')), new Dice(seed, 'focus'))
-  const operated = withOperations(drawn, new Dice(seed, 'what operators do'))
-  const plan = withSlowLinks(operated, new Dice(seed, 'slow lines'))
-  const faults = drawSchedule(new Dice(seed, 'schedule'), plan)
-  const actions = addEpisodes(faults, plan, new Dice(seed, 'episodes'))
-  const all = addOperations(actions, plan, new Dice(seed, 'operations'))
-  return { seed, plan, actions: addBoundedReads(all, plan, new Dice(seed, 'bounded reads')) }
+  const basePlan = withScenario(randomPlan(new Rng(seed, 'plan')), new Rng(seed, 'focus'))
+  const withOperators = withOperations(basePlan, new Rng(seed, 'what operators do'))
+  const plan = withSlowLinks(withOperators, new Rng(seed, 'slow lines'))
+  const faults = randomSchedule(new Rng(seed, 'schedule'), plan)
+  const actions = addScenarioActions(faults, plan, new Rng(seed, 'episodes'))
+  const all = addOperations(actions, plan, new Rng(seed, 'operations'))
+  return { seed, plan, actions: addBoundedReads(all, plan, new Rng(seed, 'bounded reads')) }
 }
 
 /** Runs a script. Runs in the same process must not overlap. */
@@ -107,7 +110,7 @@ class Simulation {
   readonly #history: History
   readonly #clients: Clients
   readonly #cluster: Cluster
-  readonly #housekeeping: Housekeeping
+  readonly #admin: MembershipAdmin
   readonly #nemesis: Nemesis
   readonly #confs = new Map<Index, ConfState>()
   #liveness: Liveness | undefined
@@ -126,15 +129,15 @@ class Simulation {
       lastIndex: (id) => this.#cluster.byId(id)?.raft?.lastIndex ?? 0,
       instance: (id) => this.#cluster.byId(id)?.instanceName ?? id,
     })
-    const parts = { loop: this.#loop, watch: this.#wire }
+    const parts = { loop: this.#loop, observer: this.#wire }
     this.#network = new SimNetwork(parts, seed, { ...plan.network })
     this.#cluster = this.#newCluster()
     const inFlightMs = IN_FLIGHT_TIMEOUTS * electionMs(plan)
-    this.#housekeeping = new Housekeeping(this.#cluster, new Dice(seed, 'operators'), inFlightMs)
+    this.#admin = new MembershipAdmin(this.#cluster, new Rng(seed, 'operators'), inFlightMs)
     const shared = {
       cluster: this.#cluster,
       clients: this.#clients,
-      housekeeping: this.#housekeeping,
+      admin: this.#admin,
       verdict: this.#verdict,
     }
     this.#nemesis = new Nemesis({ ...shared, operators: new Operators({ ...shared, plan }) })
@@ -142,19 +145,20 @@ class Simulation {
 
   async run(): Promise<Outcome> {
     const { plan, actions } = this.#script
-    const unitMs = electionMs(plan)
+    const electionTimeoutMs = electionMs(plan)
     const onRejection = (error: unknown): void => {
       this.#verdict.fail('crash', `an assertion failed: ${errorText(error)}`)
     }
     process.on('unhandledRejection', onRejection)
     try {
       await this.#start()
-      for (const action of actions) this.#at(action.atMs, () => this.#nemesis.perform(action))
-      this.#scheduleHousekeeping(unitMs)
-      const endMs = plan.timeouts * unitMs
+      for (const action of actions)
+        this.#scheduleAt(action.atMs, () => this.#nemesis.perform(action))
+      this.#scheduleMaintenance(electionTimeoutMs)
+      const endMs = plan.durationInTimeouts * electionTimeoutMs
       await this.#runUntil(endMs, () => false)
-      if (this.#verdict.failure === undefined) await this.#proveLiveness(endMs)
-      if (this.#verdict.failure === undefined) this.#search()
+      if (this.#verdict.failure === undefined) await this.#checkLiveness(endMs)
+      if (this.#verdict.failure === undefined) this.#checkLinearizability()
       await new Promise((resolve) => setImmediate(resolve))
     } catch (error) {
       this.#verdict.fail('crash', errorText(error))
@@ -181,7 +185,7 @@ class Simulation {
           electionTicks,
           snapshotThreshold,
           trailingEntries,
-          timeoutMs: (plan.callTimeouts ?? CALL_TIMEOUTS) * electionMs(plan),
+          timeoutMs: (plan.callTimeoutFactor ?? CALL_TIMEOUTS) * electionMs(plan),
           leaseReads: operations?.leases ?? false,
           heartbeatTicks: operations?.heartbeatTicks ?? 1,
           ...plan.limits,
@@ -193,47 +197,47 @@ class Simulation {
         onCrash: (instance) => this.#clients.onCrash(instance),
       },
       diskProfile: { ...plan.disk },
-      diskWatch: new DiskChecks(this.#verdict, this.#log, {
+      diskObserver: new DiskChecks(this.#verdict, this.#log, {
         durableIndex: ({ id }) => this.#cluster.byId(id)?.driver?.core.durableIndex ?? 0,
-        isElsewhere: (disk, index, term) => this.#isElsewhere(disk, index, term),
+        isHeldElsewhere: (disk, index, term) => this.#isHeldElsewhere(disk, index, term),
       }),
     })
   }
 
-  #isElsewhere(excluded: SimDisk, index: Index, term: Term): boolean {
+  #isHeldElsewhere(excluded: SimDisk, index: Index, term: Term): boolean {
     const conf = this.#confs.get(Math.max(...this.#confs.keys()))
     const holds = (peer: PeerId): boolean => {
       const disk = this.#cluster.diskOf(peer)
       return disk === 'lost' || (disk !== excluded && disk?.holds(index, term) === true)
     }
-    return conf !== undefined && quorumHas(conf, holds)
+    return conf !== undefined && quorumSatisfies(conf, holds)
   }
 
   async #start(): Promise<void> {
     const { plan } = this.#script
     const { voters, learners } = plan
     const onError = (error: unknown): void => this.#verdict.fail('crash', errorText(error))
-    this.#cluster.later(0, () => {
+    this.#cluster.schedule(0, () => {
       this.#cluster.bootstrap(voters, learners).catch(onError)
     })
     const isStarted = (): boolean => {
-      return this.#loop.count > 1 && this.#cluster.present.every(({ isUp }) => isUp)
+      return this.#loop.count > 1 && this.#cluster.activeNodes.every(({ isUp }) => isUp)
     }
     await this.#runUntil(START_TIMEOUTS * electionMs(plan), isStarted)
     assert(isStarted(), 'the simulated group starts in time')
   }
 
-  #at(atMs: number, run: () => void): void {
-    this.#cluster.later(atMs - this.#loop.nowMs, run)
+  #scheduleAt(atMs: number, run: () => void): void {
+    this.#cluster.schedule(atMs - this.#loop.nowMs, run)
   }
 
-  #scheduleHousekeeping(unitMs: number): void {
+  #scheduleMaintenance(electionTimeoutMs: number): void {
     const round = (): void => {
       if (this.#liveness !== undefined) return
-      this.#housekeeping.round()
-      this.#cluster.later(ROUND_TIMEOUTS * unitMs, round)
+      this.#admin.round()
+      this.#cluster.schedule(ROUND_TIMEOUTS * electionTimeoutMs, round)
     }
-    this.#cluster.later(ROUND_TIMEOUTS * unitMs, round)
+    this.#cluster.schedule(ROUND_TIMEOUTS * electionTimeoutMs, round)
   }
 
   /** Runs until `untilMs`, a failure, or `isDone`. */
@@ -255,50 +259,50 @@ class Simulation {
     }
   }
 
-  async #proveLiveness(fromMs: number): Promise<void> {
+  async #checkLiveness(fromMs: number): Promise<void> {
     const { plan, seed } = this.#script
     const timeoutMs = electionMs(plan)
     const liveness = new Liveness({
       cluster: this.#cluster,
       clients: this.#clients,
-      housekeeping: this.#housekeeping,
-      dice: new Dice(seed, 'victims'),
+      admin: this.#admin,
+      rng: new Rng(seed, 'victims'),
       timeoutMs,
       newId: () => this.#history.newId(),
     })
     this.#liveness = liveness
     this.#nemesis.end()
     liveness.begin(this.#confs)
-    await this.#runUntil(fromMs + LIVENESS_TIMEOUTS * timeoutMs, () => liveness.isProven)
-    if (!this.#verify(liveness.isProven, 'liveness', liveness)) return
+    await this.#runUntil(fromMs + LIVENESS_TIMEOUTS * timeoutMs, () => liveness.hasProgressed)
+    if (!this.#verify(liveness.hasProgressed, 'liveness', liveness)) return
     // Reconnect the nodes that were left isolated.
     liveness.rejoin()
     const rejoinMs = this.#loop.nowMs
     await this.#runUntil(rejoinMs + REJOIN_TIMEOUTS * timeoutMs, () => false)
-    await this.#runUntil(rejoinMs + LIVENESS_TIMEOUTS * timeoutMs, () => liveness.isProven)
-    if (!this.#verify(liveness.isProven, 'liveness', liveness)) return
+    await this.#runUntil(rejoinMs + LIVENESS_TIMEOUTS * timeoutMs, () => liveness.hasProgressed)
+    if (!this.#verify(liveness.hasProgressed, 'liveness', liveness)) return
     if (!this.#verify(liveness.isStable, 'stability', liveness)) return
     liveness.drill()
     const drillMs = this.#loop.nowMs
-    await this.#runUntil(drillMs + LIVENESS_TIMEOUTS * timeoutMs, () => liveness.isProven)
-    if (!this.#verify(liveness.isProven, 'liveness', liveness)) return
-    await this.#surviveDisaster(liveness)
+    await this.#runUntil(drillMs + LIVENESS_TIMEOUTS * timeoutMs, () => liveness.hasProgressed)
+    if (!this.#verify(liveness.hasProgressed, 'liveness', liveness)) return
+    await this.#checkDisasterRecovery(liveness)
   }
 
-  async #surviveDisaster(liveness: Liveness): Promise<void> {
+  async #checkDisasterRecovery(liveness: Liveness): Promise<void> {
     const { plan, seed } = this.#script
-    const dice = new Dice(seed, 'disaster')
-    if (!Disaster.strikes(dice)) return
+    const rng = new Rng(seed, 'disaster')
+    if (!Disaster.shouldOccur(rng)) return
     const timeoutMs = electionMs(plan)
     const parts = { cluster: this.#cluster, clients: this.#clients, verdict: this.#verdict }
-    const disaster = new Disaster({ ...parts, dice, keys: plan.keys, timeoutMs })
+    const disaster = new Disaster({ ...parts, rng, keys: plan.keys, timeoutMs })
     disaster.begin()
-    for (const act of [() => {}, () => disaster.aftermath()]) {
-      act()
+    for (const phase of [() => {}, () => disaster.exerciseSurvivor()]) {
+      phase()
       liveness.reset()
       const endMs = this.#loop.nowMs + LIVENESS_TIMEOUTS * timeoutMs
-      await this.#runUntil(endMs, () => disaster.isRepaired && liveness.isProven)
-      const isDone = disaster.isRepaired && liveness.isProven
+      await this.#runUntil(endMs, () => disaster.isRecovered && liveness.hasProgressed)
+      const isDone = disaster.isRecovered && liveness.hasProgressed
       if (!this.#verify(isDone, 'liveness', liveness)) return
     }
     this.#recoveries = 1
@@ -314,10 +318,10 @@ class Simulation {
   #gaveUp = 0
 
   /** Checks some histories for linearizability by search, without using log indexes. */
-  #search(): void {
+  #checkLinearizability(): void {
     const { seed, plan } = this.#script
     for (let key = 1; key <= plan.keys; key += 1) {
-      if ((seed + key) % SEARCHED_ONE_IN !== 0) continue
+      if ((seed + key) % SEARCH_SAMPLE_INTERVAL !== 0) continue
       const operations = this.#history.operations(key)
       if (operations.length === 0 || operations.length > SEARCHED_OPERATIONS_MAX) continue
       this.#searched += 1
@@ -339,7 +343,7 @@ class Simulation {
       virtualMs: this.#loop.nowMs,
       committed: this.#log.last,
       leaders: this.#log.leaders,
-      changes: this.#housekeeping.changes,
+      changes: this.#admin.changes,
       writes,
       reads,
       boundedReads: bounded,

@@ -11,24 +11,24 @@ import type { Action } from './scenarios/actions.ts'
 interface Header {
   readonly seed: number
   /** Describes the bug that this run exposed. */
-  readonly why: string
+  readonly reason: string
   readonly plan: Plan
 }
 
 /** Serialises a script as a trace file. */
-export function writeTrace({ seed, plan, actions }: Script, why: string): string {
-  const header: Header = { seed, why, plan }
+export function writeTrace({ seed, plan, actions }: Script, reason: string): string {
+  const header: Header = { seed, reason, plan }
   return `${[header, ...actions].map((line) => JSON.stringify(line)).join('\n')}\n`
 }
 
 /** Parses a trace file. @throws INVALID_ARGUMENT */
-export function readTrace(text: string): Script & { readonly why: string } {
+export function readTrace(text: string): Script & { readonly reason: string } {
   const [header, ...lines] = text.trimEnd().split('\n')
   if (header === undefined || header === '') {
     throw new RaftError('INVALID_ARGUMENT', 'the trace file is empty')
   }
-  const { seed, why, plan } = JSON.parse(header) as Header
-  return { seed, why, plan, actions: lines.map((line) => JSON.parse(line) as Action) }
+  const { seed, reason, plan } = JSON.parse(header) as Header
+  return { seed, reason, plan, actions: lines.map((line) => JSON.parse(line) as Action) }
 }
 
 /** Formats a failure, for use as the reason in a trace file. */

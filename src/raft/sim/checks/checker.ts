@@ -43,9 +43,9 @@ interface Event {
 /** Searches for a valid linearization of `operations`. */
 export function checkRegister(
   operations: readonly Operation[],
-  stepsMax = STEPS_MAX,
+  maxSteps = STEPS_MAX,
 ): Linearizability {
-  return new Search(withoutUnseen(operations)).run(stepsMax)
+  return new Search(withoutUnobservedWrites(operations)).run(maxSteps)
 }
 
 /**
@@ -53,21 +53,21 @@ export function checkRegister(
  * valid without such a write: the next operation either overwrites it unobserved, or is a failed
  * swap of unknown outcome, which can be removed too.
  */
-function withoutUnseen(operations: readonly Operation[]): readonly Operation[] {
+function withoutUnobservedWrites(operations: readonly Operation[]): readonly Operation[] {
   const isSwapWithoutOutput = (operation: Operation): boolean => {
     const { expected, output } = operation
-    return isKnown(operation) && expected !== undefined && output === undefined
+    return hasKnownOutcome(operation) && expected !== undefined && output === undefined
   }
   if (operations.some(isSwapWithoutOutput)) return operations
   const seen = new Set(operations.map(({ output }) => output))
   // A value that only unobserved swaps expect counts as unobserved too.
   for (;;) {
-    const kept = operations.filter((operation) => {
-      return isKnown(operation) || operation.kind === 'read' || seen.has(operation.id)
+    const retained = operations.filter((operation) => {
+      return hasKnownOutcome(operation) || operation.kind === 'read' || seen.has(operation.id)
     })
     const before = seen.size
-    for (const { expected } of kept) if (expected !== undefined) seen.add(expected)
-    if (seen.size === before) return kept
+    for (const { expected } of retained) if (expected !== undefined) seen.add(expected)
+    if (seen.size === before) return retained
   }
 }
 
@@ -77,25 +77,25 @@ class Search {
   readonly #events: Event[]
   readonly #done: Uint32Array
   /** A 16-bit view of `#done`. Each element becomes one character, which keeps keys short. */
-  readonly #halves: Uint16Array
-  readonly #tried = new Set<string>()
+  readonly #doneAsUint16: Uint16Array
+  readonly #visited = new Set<string>()
   readonly #path: { readonly call: number; readonly value: number }[] = []
   #value = 0
   /** Number of operations with a known outcome that are not yet linearized. */
-  #missing: number
+  #remaining: number
 
   constructor(operations: readonly Operation[]) {
     this.#operations = operations
     this.#events = toEvents(operations)
     this.#done = new Uint32Array(Math.ceil(operations.length / 32))
-    this.#halves = new Uint16Array(this.#done.buffer)
-    this.#missing = operations.filter(isKnown).length
+    this.#doneAsUint16 = new Uint16Array(this.#done.buffer)
+    this.#remaining = operations.filter(hasKnownOutcome).length
   }
 
-  run(stepsMax: number): Linearizability {
+  run(maxSteps: number): Linearizability {
     let position = this.#event(0).next
-    for (let step = 0; this.#missing > 0; step += 1) {
-      if (step > stepsMax) return 'gaveUp'
+    for (let step = 0; this.#remaining > 0; step += 1) {
+      if (step > maxSteps) return 'gaveUp'
       const event = position === 0 ? undefined : this.#event(position)
       if (event?.isCall === true) {
         position = this.#tryLinearize(position) ? this.#event(0).next : event.next
@@ -115,31 +115,31 @@ class Search {
    */
   #tryLinearize(position: number): boolean {
     const { operation } = this.#event(position)
-    const after = outcome(at(this.#operations, operation), this.#value)
+    const after = applyOperation(at(this.#operations, operation), this.#value)
     if (after === undefined) return false
-    this.#flip(operation)
-    const state = `${after} ${String.fromCharCode(...this.#halves)}`
-    if (this.#tried.has(state)) {
-      this.#flip(operation)
+    this.#toggleDone(operation)
+    const state = `${after} ${String.fromCharCode(...this.#doneAsUint16)}`
+    if (this.#visited.has(state)) {
+      this.#toggleDone(operation)
       return false
     }
-    this.#tried.add(state)
+    this.#visited.add(state)
     this.#path.push({ call: position, value: this.#value })
     this.#value = after
     this.#unlink(position)
-    if (isKnown(at(this.#operations, operation))) this.#missing -= 1
+    if (hasKnownOutcome(at(this.#operations, operation))) this.#remaining -= 1
     return true
   }
 
   #undo({ call, value }: { readonly call: number; readonly value: number }): void {
     const { operation } = this.#event(call)
     this.#value = value
-    this.#flip(operation)
+    this.#toggleDone(operation)
     this.#relink(call)
-    if (isKnown(at(this.#operations, operation))) this.#missing += 1
+    if (hasKnownOutcome(at(this.#operations, operation))) this.#remaining += 1
   }
 
-  #flip(operation: number): void {
+  #toggleDone(operation: number): void {
     const word = operation >> 5
     this.#done[word] = (this.#done[word] ?? 0) ^ (1 << (operation & 31))
   }
@@ -167,13 +167,16 @@ class Search {
 }
 
 /** Returns the value after `operation`, or `undefined` if its output is impossible. */
-function outcome({ kind, id, expected, output }: Operation, value: number): number | undefined {
+function applyOperation(
+  { kind, id, expected, output }: Operation,
+  value: number,
+): number | undefined {
   if (output !== undefined && output !== value) return undefined
   if (kind === 'read' || (expected !== undefined && expected !== value)) return value
   return id
 }
 
-function isKnown({ returnedAt }: Operation): boolean {
+function hasKnownOutcome({ returnedAt }: Operation): boolean {
   return Number.isFinite(returnedAt)
 }
 

@@ -2,7 +2,7 @@
 import type { HardState, Index, Term } from '../../core/log/entry.ts'
 import type { AppendBatch, LogContents } from '../../storage/ports.ts'
 import type { GlobalLog } from './global-log.ts'
-import type { DiskWatch, SimDisk } from '../environment/sim-disk.ts'
+import type { DiskObserver, SimDisk } from '../environment/sim-disk.ts'
 import type { Verdict } from './verdict.ts'
 
 /** Access to the nodes that own the disks. */
@@ -10,10 +10,10 @@ interface DiskView {
   /** The highest index that the disk's process considers durable, or 0 if it is not running. */
   readonly durableIndex: (disk: SimDisk) => Index
   /** Whether a quorum of the newest configuration holds an entry, not counting this disk. */
-  readonly isElsewhere: (disk: SimDisk, index: Index, term: Term) => boolean
+  readonly isHeldElsewhere: (disk: SimDisk, index: Index, term: Term) => boolean
 }
 
-export class DiskChecks implements DiskWatch {
+export class DiskChecks implements DiskObserver {
   readonly #verdict: Verdict
   readonly #log: GlobalLog
   readonly #view: DiskView
@@ -30,8 +30,8 @@ export class DiskChecks implements DiskWatch {
     this.#verdict.mix(disk.lastIndex * 31 + entries.length)
     if (disk.hardState.term === 0 && this.#log.last === 0) this.#log.bootstrap(entries)
     if (first !== undefined) {
-      const inside = first.index > base.index && first.index <= lastIndex + 1
-      this.#check(inside, `${id} writes entry ${first.index} into (${base.index}, ${lastIndex}]`)
+      const isInRange = first.index > base.index && first.index <= lastIndex + 1
+      this.#check(isInRange, `${id} writes entry ${first.index} into (${base.index}, ${lastIndex}]`)
       this.#checkNotYetDurable(disk, first.index)
       this.#checkNothingLost(disk, first.index, (index) => entries[index - first.index]?.term)
       let previous = disk.term(first.index - 1)
@@ -41,7 +41,7 @@ export class DiskChecks implements DiskWatch {
       }
     }
     if (hardState === undefined) return
-    if (disk.isForced) this.#log.force(disk, entries, hardState.term)
+    if (disk.isRecovering) this.#log.force(disk, entries, hardState.term)
     const newLast = first === undefined ? lastIndex : first.index + entries.length - 1
     this.#checkHardState(disk, hardState, newLast)
   }
@@ -100,10 +100,10 @@ export class DiskChecks implements DiskWatch {
     replacement: (index: number) => number | undefined,
   ): void {
     for (let index = from; index <= disk.lastIndex; index += 1) {
-      if (!this.#log.isSafeOn(disk, index)) continue
+      if (!this.#log.isCommittedOn(disk, index)) continue
       const term = disk.term(index)
       if (replacement(index) === term) continue
-      if (term !== undefined && this.#view.isElsewhere(disk, index, term)) continue
+      if (term !== undefined && this.#view.isHeldElsewhere(disk, index, term)) continue
       this.#verdict.fail('committed-entry-lost', `${disk.id} drops the committed entry ${index}`)
       return
     }

@@ -20,15 +20,15 @@ interface CommittedRecord {
   readonly hash: number
   readonly isCommand: boolean
   /** Whether it changes the membership. */
-  readonly isChange: boolean
+  readonly isConfChangeEntry: boolean
   /** Term of the leader that committed it. */
-  readonly inTerm: Term
+  readonly commitTerm: Term
 }
 
-interface Seen {
+interface SeenEntry {
   readonly hash: number
   readonly isCommand: boolean
-  readonly isChange: boolean
+  readonly isConfChangeEntry: boolean
   previousTerm: Term | undefined
 }
 
@@ -43,7 +43,7 @@ const PRIME = 0x01000193
 /** The committed log, and every entry that has been in any log. */
 export class GlobalLog {
   readonly #verdict: Verdict
-  readonly #seen = new Map<number, Seen>()
+  readonly #seen = new Map<number, SeenEntry>()
   readonly #committed: CommittedRecord[] = []
   readonly #leaderEntries = new Map<number, Term>()
   readonly #leaders = new Map<Term, string>()
@@ -69,8 +69,8 @@ export class GlobalLog {
         term,
         hash: hashEntry(entry),
         isCommand: false,
-        isChange: false,
-        inTerm: term,
+        isConfChangeEntry: false,
+        commitTerm: term,
       })
     }
   }
@@ -79,17 +79,17 @@ export class GlobalLog {
   lastBefore(term: Term): Index {
     for (let index = this.last; index > 0; index -= 1) {
       const record = this.committed(index)
-      if (record !== undefined && record.inTerm < term) return index
+      if (record !== undefined && record.commitTerm < term) return index
     }
     return 0
   }
 
   /** Records that `leader` is acting as the leader of `term`. */
   recordLeader(term: Term, leader: string): void {
-    const known = this.#leaders.get(term)
-    if (known === undefined) this.#leaders.set(term, leader)
-    else if (known !== leader) {
-      this.#verdict.fail('election-safety', `term ${term} is led by ${known} and ${leader}`)
+    const existing = this.#leaders.get(term)
+    if (existing === undefined) this.#leaders.set(term, leader)
+    else if (existing !== leader) {
+      this.#verdict.fail('election-safety', `term ${term} is led by ${existing} and ${leader}`)
     }
   }
 
@@ -105,17 +105,23 @@ export class GlobalLog {
   recordEntry(entry: Entry, previousTerm: Term | undefined): void {
     const key = entry.index * TERM_LIMIT + entry.term
     const hash = hashEntry(entry)
-    const known = this.#seen.get(key)
-    if (known === undefined) {
+    const existing = this.#seen.get(key)
+    if (existing === undefined) {
       const isCommand = entry.type === 'normal' && entry.data.length > 0
-      this.#seen.set(key, { hash, isCommand, isChange: isConfChange(entry.type), previousTerm })
+      this.#seen.set(key, {
+        hash,
+        isCommand,
+        isConfChangeEntry: isConfChange(entry.type),
+        previousTerm,
+      })
       return
     }
     const label = `entry ${entry.index} of term ${entry.term}`
-    if (known.hash !== hash) this.#verdict.fail('log-matching', `${label} has two different values`)
-    if (known.previousTerm === undefined) known.previousTerm = previousTerm
-    else if (previousTerm !== undefined && previousTerm !== known.previousTerm) {
-      const terms = `${known.previousTerm} and ${previousTerm}`
+    if (existing.hash !== hash)
+      this.#verdict.fail('log-matching', `${label} has two different values`)
+    if (existing.previousTerm === undefined) existing.previousTerm = previousTerm
+    else if (previousTerm !== undefined && previousTerm !== existing.previousTerm) {
+      const terms = `${existing.previousTerm} and ${previousTerm}`
       this.#verdict.fail('log-matching', `${label} follows entries of terms ${terms}`)
     }
   }
@@ -123,16 +129,16 @@ export class GlobalLog {
   /** Records that the leader of `term` has an entry of `entryTerm` at `index`. */
   recordLeaderEntry(term: Term, index: Index, entryTerm: Term): void {
     const key = index * TERM_LIMIT + term
-    const known = this.#leaderEntries.get(key)
-    if (known === entryTerm) return
-    if (known !== undefined) {
-      const detail = `the leader of term ${term} changed entry ${index} from term ${known} to`
+    const existing = this.#leaderEntries.get(key)
+    if (existing === entryTerm) return
+    if (existing !== undefined) {
+      const detail = `the leader of term ${term} changed entry ${index} from term ${existing} to`
       this.#verdict.fail('leader-append-only', `${detail} ${entryTerm}`)
       return
     }
     this.#leaderEntries.set(key, entryTerm)
     const record = this.committed(index)
-    if (record !== undefined && record.inTerm < term && record.term !== entryTerm) {
+    if (record !== undefined && record.commitTerm < term && record.term !== entryTerm) {
       const detail = `the leader of term ${term} replaced the committed entry ${index} of term`
       this.#verdict.fail('leader-completeness', `${detail} ${record.term} with term ${entryTerm}`)
     }
@@ -143,25 +149,31 @@ export class GlobalLog {
     return this.#leaderEntries.get(index * TERM_LIMIT + term)
   }
 
-  /** Records that the leader of `inTerm` committed everything on `disk` up to `index`. */
-  commit(disk: SimDisk, index: Index, inTerm: Term): void {
+  /** Records that the leader of `commitTerm` committed everything on `disk` up to `index`. */
+  commit(disk: SimDisk, index: Index, commitTerm: Term): void {
     for (let next = this.last + 1; next <= index; next += 1) {
       const term = disk.term(next)
       const seen = term === undefined ? undefined : this.#seen.get(next * TERM_LIMIT + term)
       if (term === undefined || seen === undefined) return
-      const { hash, isCommand, isChange } = seen
-      this.#committed.push({ term, hash, isCommand, isChange, inTerm })
+      const { hash, isCommand, isConfChangeEntry } = seen
+      this.#committed.push({ term, hash, isCommand, isConfChangeEntry, commitTerm })
     }
   }
 
   /** Records that an operator declared everything on `disk`, followed by `entries`, committed. */
-  force(disk: SimDisk, entries: readonly Entry[], inTerm: Term): void {
-    this.commit(disk, disk.lastIndex, inTerm)
+  force(disk: SimDisk, entries: readonly Entry[], commitTerm: Term): void {
+    this.commit(disk, disk.lastIndex, commitTerm)
     for (const entry of entries) {
       if (entry.index !== this.last + 1) continue
-      const isChange = isConfChange(entry.type)
+      const isConfChangeEntry = isConfChange(entry.type)
       const { term } = entry
-      this.#committed.push({ term, hash: hashEntry(entry), isCommand: false, isChange, inTerm })
+      this.#committed.push({
+        term,
+        hash: hashEntry(entry),
+        isCommand: false,
+        isConfChangeEntry,
+        commitTerm,
+      })
     }
   }
 
@@ -172,16 +184,16 @@ export class GlobalLog {
   }
 
   /** Whether `disk` holds the committed entry at `index`. */
-  isSafeOn(disk: SimDisk, index: Index): boolean {
+  isCommittedOn(disk: SimDisk, index: Index): boolean {
     const record = this.committed(index)
     return record !== undefined && index > disk.base.index && disk.term(index) === record.term
   }
 }
 
-/** Whether a majority of each half of `conf` satisfies `has`. */
-export function quorumHas(conf: ConfState, has: (peer: PeerId) => boolean): boolean {
+/** Whether a majority of each half of `conf` satisfies `predicate`. */
+export function quorumSatisfies(conf: ConfState, predicate: (peer: PeerId) => boolean): boolean {
   return [conf.voters, conf.votersOutgoing].every(
-    (half) => half.length === 0 || 2 * half.filter(has).length > half.length,
+    (half) => half.length === 0 || 2 * half.filter(predicate).length > half.length,
   )
 }
 

@@ -11,7 +11,7 @@ import type { ExternalState } from './restore-checks.ts'
 import type { Verdict } from './verdict.ts'
 
 /** A call that has started and not yet returned. It may never return. */
-export interface OpenCall {
+export interface PendingCall {
   /** A restore writes all registers. */
   readonly kind: 'read' | 'write' | 'restore'
   readonly key: number
@@ -33,15 +33,15 @@ export class History {
   readonly #verdict: Verdict
   readonly #machines: MachineChecks
   readonly #operations: Operation[] = []
-  readonly #open = new Set<OpenCall>()
+  readonly #pending = new Set<PendingCall>()
   readonly #nowMs: () => number
   /** Each increase of the highest index seen by a client, with its time, in ascending order. */
-  readonly #marks: { readonly atMs: number; readonly highest: Index }[] = []
+  readonly #highWaterMarks: { readonly atMs: number; readonly highest: Index }[] = []
   #highest: Index = 0
   #clock = 0
   readonly #lastValues = new Map<number, number>()
-  #ids = 0
-  counts = { reads: 0, bounded: 0, writes: 0, restores: 0, refused: 0, unknown: 0 }
+  #lastId = 0
+  counts = { reads: 0, bounded: 0, writes: 0, restores: 0, rejected: 0, unknown: 0 }
 
   /** `nowMs` returns the true time, which is hidden from the nodes. */
   constructor(verdict: Verdict, machines: MachineChecks, nowMs: () => number) {
@@ -51,8 +51,8 @@ export class History {
   }
 
   newId(): number {
-    this.#ids += 1
-    return this.#ids
+    this.#lastId += 1
+    return this.#lastId
   }
 
   /** Returns the value that a client last saw in a register. */
@@ -60,31 +60,31 @@ export class History {
     return this.#lastValues.get(key) ?? 0
   }
 
-  begin(call: Omit<OpenCall, 'invokedAt' | 'floor'>): OpenCall {
+  begin(call: Omit<PendingCall, 'invokedAt' | 'floor'>): PendingCall {
     this.#clock += 1
-    const open = { ...call, invokedAt: this.#clock, floor: this.#highest }
-    this.#open.add(open)
-    return open
+    const pending = { ...call, invokedAt: this.#clock, floor: this.#highest }
+    this.#pending.add(pending)
+    return pending
   }
 
-  onWritten(call: OpenCall, index: Index, result: CommandResult): void {
+  onWritten(call: PendingCall, index: Index, result: CommandResult): void {
     this.counts.writes += 1
     this.#end(call, index, result.before)
     this.#lastValues.set(call.key, result.wrote ? call.id : result.before)
     if (this.#machines.indexOf(call.id) !== index) {
       const detail = `command ${call.id} returned index ${index}, but was applied at`
-      this.#verdict.fail('client-truth', `${detail} ${this.#machines.indexOf(call.id)}`)
+      this.#verdict.fail('client-result', `${detail} ${this.#machines.indexOf(call.id)}`)
     }
     const before = this.#machines.valueAt(call.key, index - 1)
     if (result.before !== before) {
       this.#verdict.fail(
-        'client-truth',
+        'client-result',
         `command ${call.id} returned the wrong value ${result.before}`,
       )
     }
   }
 
-  onRead(call: OpenCall, index: Index, value: number): void {
+  onRead(call: PendingCall, index: Index, value: number): void {
     this.counts.reads += 1
     this.#lastValues.set(call.key, value)
     this.#end(call, index, value)
@@ -97,14 +97,14 @@ export class History {
 
   /** Checks a local read that was allowed to be at most `boundMs` stale by the node's own clock. */
   onBoundedRead(
-    call: OpenCall,
+    call: PendingCall,
     { index, boundMs }: { readonly index: Index; readonly boundMs: number },
     value: number,
   ): void {
     this.counts.bounded += 1
-    this.#open.delete(call)
+    this.#pending.delete(call)
     const sinceMs = this.#nowMs() - boundMs / SLOWEST_CLOCK
-    const floor = this.#marks.findLast(({ atMs }) => atMs < sinceMs)?.highest ?? 0
+    const floor = this.#highWaterMarks.findLast(({ atMs }) => atMs < sinceMs)?.highest ?? 0
     const expected = this.#machines.valueAt(call.key, index)
     if (index >= floor && value === expected) return
     const detail = `a bounded read of ${call.key} at ${index} returned ${value}`
@@ -120,48 +120,50 @@ export class History {
   }
 
   /** Records that a restore was reported as successful. */
-  onRestored(call: OpenCall, index: Index): void {
+  onRestored(call: PendingCall, index: Index): void {
     this.counts.restores += 1
     this.#end(call, index, undefined)
     for (const [key, value] of call.values ?? []) this.#lastValues.set(key, value)
     const appliedAt = this.#machines.restores.indexOf(call.id)
     if (appliedAt === index) return
     this.#verdict.fail(
-      'client-truth',
+      'client-result',
       `restore ${call.id} returned index ${index}, not ${appliedAt}`,
     )
   }
 
   /** Records a call that definitely had no effect. */
-  onRefused(call: OpenCall): void {
-    this.counts.refused += 1
-    this.#open.delete(call)
-    if (call.kind === 'write') this.#machines.onRefused(call.id)
-    if (call.kind === 'restore') this.#machines.restores.onRefused(call.id)
+  onRejected(call: PendingCall): void {
+    this.counts.rejected += 1
+    this.#pending.delete(call)
+    if (call.kind === 'write') this.#machines.onRejected(call.id)
+    if (call.kind === 'restore') this.#machines.restores.onRejected(call.id)
   }
 
   /** Records a call whose outcome is unknown. */
-  onUnknown(call: OpenCall): void {
+  onUnknown(call: PendingCall): void {
     this.counts.unknown += 1
-    if (!this.#open.delete(call) || call.kind === 'read') return
+    if (!this.#pending.delete(call) || call.kind === 'read') return
     this.#operations.push(...toOperations(call, Number.POSITIVE_INFINITY, undefined))
   }
 
   /** Calls whose outcome is not known yet. */
-  get openCalls(): readonly OpenCall[] {
-    return [...this.#open]
+  get pendingCalls(): readonly PendingCall[] {
+    return [...this.#pending]
   }
 
   /** Returns the operations on one register, for a search that does not use log indexes. */
   operations(key: number): readonly Operation[] {
-    const open = [...this.#open].filter((call) => call.kind !== 'read')
-    const unknown = open.flatMap((call) => toOperations(call, Number.POSITIVE_INFINITY, undefined))
+    const pending = [...this.#pending].filter((call) => call.kind !== 'read')
+    const unknown = pending.flatMap((call) =>
+      toOperations(call, Number.POSITIVE_INFINITY, undefined),
+    )
     return [...this.#operations, ...unknown].filter((operation) => operation.key === key)
   }
 
-  #end(call: OpenCall, index: Index, output: number | undefined): void {
+  #end(call: PendingCall, index: Index, output: number | undefined): void {
     this.#clock += 1
-    this.#open.delete(call)
+    this.#pending.delete(call)
     this.#operations.push(...toOperations(call, this.#clock, output))
     const inOrder = call.kind === 'read' ? index >= call.floor : index > call.floor
     if (!inOrder) {
@@ -170,13 +172,13 @@ export class History {
     }
     if (index <= this.#highest) return
     this.#highest = index
-    this.#marks.push({ atMs: this.#nowMs(), highest: index })
+    this.#highWaterMarks.push({ atMs: this.#nowMs(), highest: index })
   }
 }
 
 /** Converts a call into one operation for each register that it touches. */
 function toOperations(
-  call: OpenCall,
+  call: PendingCall,
   returnedAt: number,
   output: number | undefined,
 ): readonly Operation[] {

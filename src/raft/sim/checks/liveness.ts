@@ -7,9 +7,9 @@ import { errorText } from '../../base/errors.ts'
 import type { ConfState, Index, Term } from '../../core/log/entry.ts'
 import type { Clients } from '../scenarios/clients.ts'
 import type { Cluster } from '../cluster.ts'
-import type { Dice } from '../dice.ts'
-import { quorumHas } from './global-log.ts'
-import { hasChangesAfter, type Housekeeping } from '../scenarios/housekeeping.ts'
+import type { Rng } from '../rng.ts'
+import { quorumSatisfies } from './global-log.ts'
+import { hasChangesAfter, type MembershipAdmin } from '../scenarios/membership-admin.ts'
 import { encodeCommand } from '../environment/register-machine.ts'
 import type { SimNode } from '../environment/sim-node.ts'
 import { expectRaftError } from './expected-errors.ts'
@@ -17,11 +17,11 @@ import { expectRaftError } from './expected-errors.ts'
 /** Time between two probes, in election timeouts. */
 const PROBE_TIMEOUTS = 0.5
 /** Probability that a node which is not needed for quorum becomes a victim. */
-const VICTIM_CHANCE = 0.5
+const VICTIM_PROBABILITY = 0.5
 /** Probability that a victim is down rather than just isolated. */
-const DOWN_CHANCE = 0.4
+const DOWN_PROBABILITY = 0.4
 /** Probability that the victims can still reach one of the other nodes. */
-const BRIDGE_CHANCE = 0.5
+const BRIDGE_PROBABILITY = 0.5
 /** Operator actions that must succeed in a healthy cluster. */
 const DRILLS = ['nothing', 'transfer', 'remove', 'demote'] as const
 /** The register used by probes. No client uses it. */
@@ -30,8 +30,8 @@ const PROBE_KEY = 0
 interface LivenessComponents {
   readonly cluster: Cluster
   readonly clients: Clients
-  readonly housekeeping: Housekeeping
-  readonly dice: Dice
+  readonly admin: MembershipAdmin
+  readonly rng: Rng
   readonly timeoutMs: number
   readonly newId: () => number
 }
@@ -46,11 +46,11 @@ export class Liveness {
   #victimTerm: Term = 0
   /** The leader at the time the victims rejoined. */
   #leaderAtRejoin: { readonly leader: SimNode; readonly term: Term } | undefined
-  #drilling = false
+  #isDrilling = false
   #drillError = ''
-  #written: Index = 0
-  #readable = false
-  #probing = false
+  #writtenIndex: Index = 0
+  #hasRead = false
+  #isProbing = false
 
   constructor(components: LivenessComponents) {
     this.#components = components
@@ -67,28 +67,33 @@ export class Liveness {
       duplication: 0,
       reorders: false,
       capacity: 10_000,
-      closeNotice: 0,
+      disconnectNotificationProbability: 0,
     }
     cluster.network.unclog()
     const isolated = new Set([...this.#victims].map(({ id }) => id))
     cluster.network.block((from, to) => {
       return isolated.has(from) !== isolated.has(to) && from !== this.#bridge && to !== this.#bridge
     })
-    for (const node of cluster.present) this.#heal(node)
+    for (const node of cluster.activeNodes) this.#heal(node)
     this.#probe()
   }
 
   /** Whether the group has served a write and a read, and all reachable members have caught up. */
-  get isProven(): boolean {
+  get hasProgressed(): boolean {
     const { cluster, clients } = this.#components
-    if (this.#drilling || this.#written === 0 || !this.#readable || clients.waiting.length > 0)
+    if (
+      this.#isDrilling ||
+      this.#writtenIndex === 0 ||
+      !this.#hasRead ||
+      clients.waiting.length > 0
+    )
       return false
     const configuration = cluster.leader?.raft?.configuration
     if (configuration === undefined || configuration.joint) return false
     return configuration.servers.every(({ id }) => {
       const node = cluster.byId(id)
       if (node === undefined || node.isGone || this.#victims.has(node)) return true
-      return (node.raft?.appliedIndex ?? 0) >= this.#written
+      return (node.raft?.appliedIndex ?? 0) >= this.#writtenIndex
     })
   }
 
@@ -98,13 +103,13 @@ export class Liveness {
     const { leader } = cluster
     const term = leader?.raft?.term
     // A leadership transfer started in this term may arrive late and legitimately take effect.
-    const mayHandOver = leader?.driver?.core.leaseRounds === undefined || leader.leaving
-    if (leader !== undefined && term !== undefined && !mayHandOver && !leader.isStopped) {
+    const mayTransfer = leader?.driver?.core.leaseRounds === undefined || leader.leaving
+    if (leader !== undefined && term !== undefined && !mayTransfer && !leader.isPaused) {
       this.#leaderAtRejoin = { leader, term }
     }
     this.#victims.clear()
     cluster.network.block(() => false)
-    for (const node of cluster.present) if (!node.isUp) node.start()
+    for (const node of cluster.activeNodes) if (!node.isUp) node.start()
   }
 
   /**
@@ -115,7 +120,7 @@ export class Liveness {
     if (this.#leaderAtRejoin === undefined || this.#victimTerm > this.#leaderAtRejoin.term)
       return true
     const { leader, term } = this.#leaderAtRejoin
-    return leader.leads && leader.raft?.term === term
+    return leader.isLeader && leader.raft?.term === term
   }
 
   /**
@@ -123,24 +128,24 @@ export class Liveness {
    * demoting the leader. The group must then demonstrate progress again.
    */
   drill(): void {
-    const { cluster, dice } = this.#components
+    const { cluster, rng } = this.#components
     const leader = cluster.leader?.raft
     const others = leader?.configuration.servers.filter(({ id, suffrage }) => {
       return id !== leader.id && suffrage === 'voter' && !isGone(cluster, id)
     })
-    const kind = dice.pick(DRILLS)
+    const kind = rng.pick(DRILLS)
     if (leader === undefined || others === undefined || others.length === 0) return
     // Do not remove or demote the leader while another voter is permanently lost.
     const isComplete = leader.configuration.servers.every(({ id }) => !isGone(cluster, id))
     if (kind === 'nothing' || (kind !== 'transfer' && !isComplete)) return
-    this.#drilling = true
+    this.#isDrilling = true
     const act = async (): Promise<void> => {
-      if (kind === 'transfer') await leader.transferLeadership(dice.pick(others).id)
+      if (kind === 'transfer') await leader.transferLeadership(rng.pick(others).id)
       else if (kind === 'remove') await leader.removeServer(leader.id)
       else await leader.demoteVoter(leader.id)
-      this.#drilling = false
-      this.#written = 0
-      this.#readable = false
+      this.#isDrilling = false
+      this.#writtenIndex = 0
+      this.#hasRead = false
     }
     act().catch((error: unknown) => {
       this.#drillError = `${kind}: ${errorText(expectRaftError(error))}`
@@ -149,23 +154,23 @@ export class Liveness {
 
   /** Requires the group to demonstrate progress again. */
   reset(): void {
-    this.#drilling = false
-    this.#written = 0
-    this.#readable = false
+    this.#isDrilling = false
+    this.#writtenIndex = 0
+    this.#hasRead = false
   }
 
   /** Describes the state of the cluster for a failure report. */
   describe(): string {
     const { cluster, clients } = this.#components
-    const nodes = cluster.present.map((node) => {
+    const nodes = cluster.activeNodes.map((node) => {
       const { raft, id, disk } = node
       const state = raft === undefined ? 'down' : `${raft.role} ${raft.term}`
       const indexes = `${raft?.appliedIndex ?? 0}/${raft?.commitIndex ?? 0}/${disk.lastIndex}`
       const members = raft?.configuration.servers.map((server) => server.id).join('+') ?? ''
-      return `${id}${this.#victims.has(node) ? ' (cut)' : ''}: ${state} ${indexes} [${members}]`
+      return `${id}${this.#victims.has(node) ? ' (isolated)' : ''}: ${state} ${indexes} [${members}]`
     })
     const waiting = `${this.#drillError} ${clients.waiting.length} calls waiting`
-    return `written ${this.#written}, read ${this.#readable}, ${waiting}; ${nodes.join('; ')}`
+    return `written ${this.#writtenIndex}, read ${this.#hasRead}, ${waiting}; ${nodes.join('; ')}`
   }
 
   #heal(node: SimNode): void {
@@ -177,19 +182,19 @@ export class Liveness {
     }
     const term = Math.max(node.disk.hardState.term, node.raft?.term ?? 0)
     this.#victimTerm = Math.max(this.#victimTerm, term)
-    if (this.#components.dice.chance(DOWN_CHANCE)) node.crash()
+    if (this.#components.rng.chance(DOWN_PROBABILITY)) node.crash()
   }
 
   /** Periodically writes and reads through the leader. */
   #probe(): void {
     const { cluster, timeoutMs } = this.#components
-    cluster.later(PROBE_TIMEOUTS * timeoutMs, () => this.#probe())
+    cluster.schedule(PROBE_TIMEOUTS * timeoutMs, () => this.#probe())
     const { leader } = cluster
-    if (leader?.raft === undefined || this.#probing) return
-    this.#probing = true
+    if (leader?.raft === undefined || this.#isProbing) return
+    this.#isProbing = true
     this.#check(leader).catch(expectRaftError)
-    cluster.later(4 * timeoutMs, () => {
-      this.#probing = false
+    cluster.schedule(4 * timeoutMs, () => {
+      this.#isProbing = false
     })
   }
 
@@ -203,50 +208,51 @@ export class Liveness {
         padding: 0,
       }
       const { index } = await raft.apply(encodeCommand(command))
-      this.#written = index
+      this.#writtenIndex = index
       await raft.waitApplied(await raft.readIndex())
-      this.#readable = true
+      this.#hasRead = true
     } finally {
-      this.#probing = false
+      this.#isProbing = false
     }
   }
 
   #chooseVictims(confs: ReadonlyMap<Index, ConfState>): void {
-    const { cluster, dice, housekeeping } = this.#components
+    const { cluster, rng, admin } = this.#components
     const newest = Math.max(...confs.keys())
     // A pending membership change might need whichever node we would choose here.
-    if (!housekeeping.isQuiet() || hasChangesAfter(cluster, newest)) return
-    const needed = this.#relevantConfs(confs)
-    for (const node of cluster.present) {
-      if (!dice.chance(VICTIM_CHANCE)) continue
+    if (!admin.isQuiescent() || hasChangesAfter(cluster, newest)) return
+    const requiredConfs = this.#relevantConfs(confs)
+    for (const node of cluster.activeNodes) {
+      if (!rng.chance(VICTIM_PROBABILITY)) continue
       this.#victims.add(node)
-      const remains = (peer: number): boolean => {
+      const isAvailable = (peer: number): boolean => {
         const member = cluster.byNumber(peer)
         return member !== undefined && !member.isGone && !this.#victims.has(member)
       }
-      if (!needed.every((conf) => quorumHas(conf, remains))) this.#victims.delete(node)
+      if (!requiredConfs.every((conf) => quorumSatisfies(conf, isAvailable)))
+        this.#victims.delete(node)
     }
-    this.#chooseBridge(needed)
+    this.#chooseBridge(requiredConfs)
   }
 
   /**
    * The victims and the bridge must not form a quorum, or they could legitimately elect a leader.
    */
-  #chooseBridge(needed: readonly ConfState[]): void {
-    const { cluster, dice } = this.#components
-    const core = cluster.present.filter((node) => !this.#victims.has(node))
-    if (core.length === 0 || !dice.chance(BRIDGE_CHANCE)) return
-    const bridge = dice.pick(core)
-    const reaches = (peer: number): boolean => {
+  #chooseBridge(requiredConfs: readonly ConfState[]): void {
+    const { cluster, rng } = this.#components
+    const core = cluster.activeNodes.filter((node) => !this.#victims.has(node))
+    if (core.length === 0 || !rng.chance(BRIDGE_PROBABILITY)) return
+    const bridge = rng.pick(core)
+    const isReachable = (peer: number): boolean => {
       const node = cluster.byNumber(peer)
       return node !== undefined && (node === bridge || this.#victims.has(node))
     }
-    if (!needed.some((conf) => quorumHas(conf, reaches))) this.#bridge = bridge.id
+    if (!requiredConfs.some((conf) => quorumSatisfies(conf, isReachable))) this.#bridge = bridge.id
   }
 
   /** Returns the configurations that some member may still be using. */
   #relevantConfs(confs: ReadonlyMap<Index, ConfState>): readonly ConfState[] {
-    const commits = this.#components.cluster.present.map(({ disk }) => disk.hardState.commit)
+    const commits = this.#components.cluster.activeNodes.map(({ disk }) => disk.hardState.commit)
     const oldest = Math.min(...commits)
     const indexes = [...confs.keys()].toSorted((a, b) => a - b)
     const first = indexes.findLast((index) => index <= oldest) ?? 0

@@ -38,9 +38,9 @@ export class MachineChecks {
     if (!this.#log.isCommitted({ ...entry, type: 'normal' })) {
       this.#verdict.fail('state-machine-safety', `${node} applied an uncommitted entry at ${index}`)
     }
-    const known = this.#hashes.get(index)
-    if (known === undefined) this.#onFirstApply(index, command, machine)
-    else if (known !== machine.hash) {
+    const expectedHash = this.#hashes.get(index)
+    if (expectedHash === undefined) this.#onFirstApply(index, command, machine)
+    else if (expectedHash !== machine.hash) {
       this.#verdict.fail(
         'state-machine-safety',
         `${node} has a different state after entry ${index}`,
@@ -60,9 +60,9 @@ export class MachineChecks {
   onReplaced(node: string, index: Index, machine: RegisterMachine): void {
     this.#verdict.mix(index * 5 + machine.hash)
     this.restores.onReplaced(node, index, machine)
-    const known = this.#hashes.get(index)
-    if (known !== undefined) {
-      if (known === machine.hash) return
+    const expectedHash = this.#hashes.get(index)
+    if (expectedHash !== undefined) {
+      if (expectedHash === machine.hash) return
       this.#verdict.fail('state-machine-safety', `${node} has a different state at entry ${index}`)
       return
     }
@@ -100,7 +100,7 @@ export class MachineChecks {
   }
 
   /** Records that a client was told that command `id` had no effect. */
-  onRefused(id: number): void {
+  onRejected(id: number): void {
     this.#rejected.add(id)
     if (this.#indexes.has(id)) this.#failRejectedButApplied(id)
   }
@@ -113,7 +113,7 @@ export class MachineChecks {
     this.#hashes.set(index, machine.hash)
     if (this.#indexes.has(command.id)) {
       const indexes = `${this.#indexes.get(command.id)} and ${index}`
-      this.#verdict.fail('client-truth', `command ${command.id} was applied at ${indexes}`)
+      this.#verdict.fail('client-result', `command ${command.id} was applied at ${indexes}`)
     }
     this.#indexes.set(command.id, index)
     if (this.#rejected.has(command.id)) this.#failRejectedButApplied(command.id)
@@ -131,6 +131,6 @@ export class MachineChecks {
   }
 
   #failRejectedButApplied(id: number): void {
-    this.#verdict.fail('client-truth', `command ${id} was reported as rejected but took effect`)
+    this.#verdict.fail('client-result', `command ${id} was reported as rejected but took effect`)
   }
 }

@@ -4,7 +4,7 @@ import type { Role } from '../../core/ready.ts'
 import type { RaftCore } from '../../core/raft-core.ts'
 import type { CoreStatus } from '../../core/status.ts'
 import { INFLIGHT_MESSAGES_MAX } from '../../runtime/options.ts'
-import { quorumHas, type GlobalLog } from './global-log.ts'
+import { quorumSatisfies, type GlobalLog } from './global-log.ts'
 import type { SimDisk } from '../environment/sim-disk.ts'
 import type { Verdict } from './verdict.ts'
 
@@ -57,18 +57,18 @@ export class NodeChecks {
       if (before.role === 'leader') this.#checkWindows(instance, core.progress())
       return before
     }
-    return this.#examine({ ...node, status: core.status() })
+    return this.#checkStatus({ ...node, status: core.status() })
   }
 
-  #examine(node: ObservedStatus): NodeView {
+  #checkStatus(node: ObservedStatus): NodeView {
     const { status, before, instance, appliedIndex, membership } = node
     const { hard, role, conf } = status
     const commitChanged = before === undefined || before.commit !== hard.commit
     if (commitChanged) this.#verdict.mix(hard.commit)
     this.#checkOrder(node)
     if (hard.commit > this.#log.last) this.#checkCommit(node)
-    const campaigns = role === 'preCandidate' || role === 'candidate'
-    if (campaigns && before?.role !== role) this.#checkConfiguration(node)
+    const isCampaigning = role === 'preCandidate' || role === 'candidate'
+    if (isCampaigning && before?.role !== role) this.#checkConfiguration(node)
     if (role === 'leader') {
       this.#log.recordLeader(hard.term, instance)
       this.#checkWindows(instance, status.progress)
@@ -99,7 +99,7 @@ export class NodeChecks {
   #checkCommit({ instance, status, before }: ObservedStatus): void {
     const { commit } = status.hard
     if (before?.role !== 'leader') {
-      const detail = `${instance} considers entry ${commit} committed, but the commit index is ${this.#log.last}`
+      const detail = `${instance} reports commit index ${commit}, expected at most ${this.#log.last}`
       this.#verdict.fail('commit-durability', detail)
       return
     }
@@ -107,7 +107,7 @@ export class NodeChecks {
       const disk = this.#diskOf(peer)
       return disk === 'lost' || disk?.holds(commit, before.term) === true
     }
-    const isSafe = quorumHas(before.conf, holds) || quorumHas(status.conf, holds)
+    const isSafe = quorumSatisfies(before.conf, holds) || quorumSatisfies(status.conf, holds)
     if (!isSafe) {
       const detail = `${instance} commits entry ${commit} in term ${before.term} without a quorum`
       this.#verdict.fail('commit-durability', detail)
@@ -127,7 +127,7 @@ export class NodeChecks {
   #checkConfiguration({ instance, status }: ObservedStatus): void {
     const { applied, hard } = status
     for (let index = applied + 1; index <= hard.commit; index += 1) {
-      if (this.#log.committed(index)?.isChange !== true) continue
+      if (this.#log.committed(index)?.isConfChangeEntry !== true) continue
       const detail = `${instance} campaigns without applying the committed change at ${index}`
       this.#verdict.fail('configuration', detail)
     }
@@ -141,12 +141,12 @@ export class NodeChecks {
       const { term, vote } = disk.hardState
       return term > hard.term || (term === hard.term && vote === id)
     }
-    if (!quorumHas(conf, voted)) {
+    if (!quorumSatisfies(conf, voted)) {
       this.#verdict.fail('election-safety', `${instance} leads term ${hard.term} without a quorum`)
     }
-    const needed = this.#log.lastBefore(hard.term)
-    if (lastIndex >= needed) return
-    const detail = `${instance} leads term ${hard.term} with ${lastIndex} entries, ${needed}`
+    const requiredIndex = this.#log.lastBefore(hard.term)
+    if (lastIndex >= requiredIndex) return
+    const detail = `${instance} leads term ${hard.term} with ${lastIndex} entries, ${requiredIndex}`
     this.#verdict.fail('leader-completeness', `${detail} are committed`)
   }
 

@@ -52,12 +52,12 @@ export class RestoreChecks {
   }
 
   /** Records that the restore was reported as having had no effect. */
-  onRefused(id: number): void {
+  onRejected(id: number): void {
     this.#rejected.add(id)
     if (this.#indexes.has(id)) this.#failRejectedButApplied(id)
   }
 
   #failRejectedButApplied(id: number): void {
-    this.#verdict.fail('client-truth', `restore ${id} was reported as rejected but took effect`)
+    this.#verdict.fail('client-result', `restore ${id} was reported as rejected but took effect`)
   }
 }

@@ -13,7 +13,7 @@ import type { Verdict } from './verdict.ts'
 /** Election timeouts allowed for a catch-up round, on any clock, including its final response. */
 const ROUND_TIMEOUTS = 2
 
-interface StagingWatchComponents {
+interface StagingCheckerComponents {
   readonly raft: Raft<CommandResult>
   readonly server: SimNode
   readonly verdict: Verdict
@@ -22,8 +22,8 @@ interface StagingWatchComponents {
 }
 
 /** Watches one leader while it stages one server. */
-export class StagingWatch {
-  readonly #components: StagingWatchComponents
+export class StagingChecker {
+  readonly #components: StagingCheckerComponents
   readonly #unsubscribe: () => void
   /** The leader's last index over time. */
   readonly #samples: { readonly atMs: number; readonly lastIndex: Index }[] = []
@@ -32,7 +32,7 @@ export class StagingWatch {
   /** Whether the server was removed while it was being staged. */
   #removed = false
 
-  constructor(components: StagingWatchComponents) {
+  constructor(components: StagingCheckerComponents) {
     this.#components = components
     this.#wasMember = this.#suffrageIn(components.raft.configuration) !== undefined
     this.#unsubscribe = components.raft.onConfiguration((configuration) =>
@@ -66,14 +66,14 @@ export class StagingWatch {
     this.#isVoter = true
     const { server } = this.#components
     if (this.#removed) this.#fail(`${server.id} was removed, then promoted`)
-    const needed = this.#neededAt(configuration.index)
+    const requiredIndex = this.#requiredIndex(configuration.index)
     const { lastIndex } = server.disk
-    if (lastIndex >= needed) return
-    this.#fail(`${server.id} was promoted with ${lastIndex} of ${needed} entries`)
+    if (lastIndex >= requiredIndex) return
+    this.#fail(`${server.id} was promoted with ${lastIndex} of ${requiredIndex} entries`)
   }
 
   /** Returns the leader's last index one round before it proposed the entry at `index`. */
-  #neededAt(index: Index): Index {
+  #requiredIndex(index: Index): Index {
     const { timeoutMs } = this.#components
     const before = this.#samples.findLast(({ lastIndex }) => lastIndex < index)
     if (before === undefined) return 0

@@ -33,7 +33,7 @@ export type Invariant =
   /** A member campaigned in a configuration that it knows to be outdated. */
   | 'configuration'
   /** Leadership was transferred to a member that cannot take over. */
-  | 'hand-over'
+  | 'leadership-transfer'
   /** A returning member disrupted a leader that all others could reach. */
   | 'stability'
   /** A staged server became a voter too early, twice, or after its removal. */
@@ -43,7 +43,7 @@ export type Invariant =
   /** A caller violated the contract of the storage interface. */
   | 'storage-contract'
   /** A client received a wrong result. */
-  | 'client-truth'
+  | 'client-result'
   /** A read or write contradicts real-time order. */
   | 'linearizability'
   /** A bounded read returned data older than its bound. */

@@ -13,7 +13,7 @@ import type { Index, Term } from '../../core/log/entry.ts'
 import type { ServerId } from '../../runtime/ports.ts'
 import type { GlobalLog } from './global-log.ts'
 import type { SimDisk } from '../environment/sim-disk.ts'
-import type { WireWatch } from '../environment/sim-network.ts'
+import type { WireObserver } from '../environment/sim-network.ts'
 import type { Verdict } from './verdict.ts'
 
 /** Only the leader of a term sends these. */
@@ -39,12 +39,12 @@ interface WireView {
   readonly instance: (id: ServerId) => string
 }
 
-export class WireChecks implements WireWatch {
+export class WireChecks implements WireObserver {
   readonly #verdict: Verdict
   readonly #log: GlobalLog
   readonly #view: WireView
   /** The lowest rejected index and the remaining steps, by follower and term. */
-  readonly #backOffs = new Map<string, { readonly lowest: Index; readonly left: number }>()
+  readonly #backOffs = new Map<string, { readonly lowest: Index; readonly remaining: number }>()
   /** Messages by type, for statistics. */
   readonly sent = new Map<Message['type'], number>()
 
@@ -64,7 +64,7 @@ export class WireChecks implements WireWatch {
     if (type === 'appResp' && message.reject) this.#checkBackOff(disk, message)
     else if (type === 'appResp') this.#checkAcceptance(disk, message)
     else if (type === 'voteResp') this.#checkVote(disk, to, message)
-    else if (type === 'timeoutNow') this.#checkHandOver(from, to, term)
+    else if (type === 'timeoutNow') this.#checkTransfer(from, to, term)
     else if (type === 'app') this.#checkAppend(message)
     else if (type === 'snap') this.#checkSnapshot(message)
   }
@@ -107,13 +107,13 @@ export class WireChecks implements WireWatch {
   }
 
   /** The target of a leadership transfer must have all of the leader's entries. */
-  #checkHandOver(from: ServerId, to: ServerId, term: Term): void {
+  #checkTransfer(from: ServerId, to: ServerId, term: Term): void {
     const target = this.#view.disk(to)
     const lastIndex = this.#view.lastIndex(from)
     if (target === undefined || target.hardState.term > term) return
     if (target.lastIndex >= lastIndex) return
     const detail = `${from} hands over to ${to}, which has ${target.lastIndex} of ${lastIndex}`
-    this.#verdict.fail('hand-over', `${detail} entries`)
+    this.#verdict.fail('leadership-transfer', `${detail} entries`)
   }
 
   /**
@@ -122,11 +122,12 @@ export class WireChecks implements WireWatch {
    */
   #checkBackOff(disk: SimDisk, { term, index }: AppendResponse): void {
     const key = `${disk.id} ${term}`
-    const known = this.#backOffs.get(key)
-    if (known !== undefined && index >= known.lowest) return
-    const left = known === undefined ? BACK_OFFS_MAX + tailTerms(disk) : known.left - 1
-    this.#backOffs.set(key, { lowest: index, left })
-    if (left > 0) return
+    const previous = this.#backOffs.get(key)
+    if (previous !== undefined && index >= previous.lowest) return
+    const remaining =
+      previous === undefined ? BACK_OFFS_MAX + countTailTerms(disk) : previous.remaining - 1
+    this.#backOffs.set(key, { lowest: index, remaining })
+    if (remaining > 0) return
     const detail = `the leader of term ${term} backs off one entry at a time for ${disk.id}`
     this.#verdict.fail('bounds', detail)
   }
@@ -158,7 +159,7 @@ export class WireChecks implements WireWatch {
 }
 
 /** Counts the terms in the uncommitted tail of a log. */
-function tailTerms({ entries, hardState }: SimDisk): number {
+function countTailTerms({ entries, hardState }: SimDisk): number {
   return new Set(entries.flatMap(({ index, term }) => (index > hardState.commit ? [term] : [])))
     .size
 }

@@ -29,11 +29,11 @@ export class EventHeap {
     const first = events[0]
     const last = events.pop()
     if (last === undefined || events.length === 0) return first
-    this.#sink(last)
+    this.#siftDown(last)
     return first
   }
 
-  #sink(event: SimEvent): void {
+  #siftDown(event: SimEvent): void {
     const events = this.#events
     let position = 0
     for (;;) {

@@ -10,7 +10,7 @@
 import { nextTick } from 'node:process'
 import { setImmediate } from 'node:timers'
 import { EventHeap } from './event-heap.ts'
-import { sealRealm } from '../sealed-realm.ts'
+import { blockNondeterminism } from '../determinism-guard.ts'
 import type { Host, EventKind, SimEvent } from '../event.ts'
 
 /** A scheduled event that can be cancelled. */
@@ -29,7 +29,7 @@ export class EventLoop {
   readonly #timersFirst: boolean
   nowMs = 0
   /** The process that the current event runs in. */
-  touched: Host | undefined
+  currentHost: Host | undefined
   /** Events run so far. */
   count = 0
 
@@ -67,25 +67,25 @@ export class EventLoop {
   run(untilMs: number, observe: (host: Host | undefined) => boolean): Promise<void> {
     const { promise, resolve, reject } = Promise.withResolvers<void>()
     let event: SimEvent | undefined
-    let unseal = sealRealm()
+    let unblock = blockNondeterminism()
     const settled = Promise.resolve()
     const finish = (end: () => void): void => {
-      unseal()
+      unblock()
       end()
     }
     const step = (): void => {
       try {
-        if (event !== undefined && !observe(this.touched)) return finish(resolve)
-        event = this.#take(untilMs)
+        if (event !== undefined && !observe(this.currentHost)) return finish(resolve)
+        event = this.#nextEvent(untilMs)
         if (event === undefined) return finish(resolve)
         event.run()
       } catch (error) {
         return finish(() => reject(error))
       }
       if (this.count % EVENTS_PER_TURN === 0) {
-        unseal()
+        unblock()
         setImmediate(() => {
-          unseal = sealRealm()
+          unblock = blockNondeterminism()
           step()
         })
       } else void settled.then(barrier)
@@ -96,7 +96,7 @@ export class EventLoop {
     return promise
   }
 
-  #take(untilMs: number): SimEvent | undefined {
+  #nextEvent(untilMs: number): SimEvent | undefined {
     for (;;) {
       const event = this.#heap.peek()
       if (event === undefined || event.timeMs > untilMs) {
@@ -111,7 +111,7 @@ export class EventLoop {
         continue
       }
       this.nowMs = event.timeMs
-      this.touched = host
+      this.currentHost = host
       this.count += 1
       return event
     }

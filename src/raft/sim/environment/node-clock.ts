@@ -15,7 +15,7 @@ export class NodeClock implements Clock {
   #sinceMs: number
   #baseMs: number
   /** Offset of the wall clock, which can jump independently. */
-  #wallAheadMs = 0
+  #wallOffsetMs = 0
 
   constructor(
     loop: EventLoop,
@@ -35,7 +35,7 @@ export class NodeClock implements Clock {
   }
 
   wallMs(): number {
-    return this.monotonicMs() + this.#wallAheadMs
+    return this.monotonicMs() + this.#wallOffsetMs
   }
 
   after(delayMs: number, callback: () => void): Timer {
@@ -53,7 +53,7 @@ export class NodeClock implements Clock {
 
   /** Moves the wall clock forward or back. */
   jumpWall(durationMs: number): void {
-    this.#wallAheadMs += durationMs
+    this.#wallOffsetMs += durationMs
   }
 
   /** Jumps the clock forward. Pending timers keep their remaining delay. */

@@ -24,7 +24,7 @@ export interface CommandResult {
 }
 
 const HEADER_BYTES = 16
-const ALWAYS = 0xffff_ffff
+const UNCONDITIONAL = 0xffff_ffff
 const HASH_PRIME = 0x01000193
 /** Sentinel that replaces the index in an external state. */
 const EXTERNAL = 0xffff_ffff
@@ -34,7 +34,7 @@ export function encodeCommand({ id, key, expected, padding }: Command): Uint8Arr
   const view = new DataView(bytes.buffer)
   view.setUint32(0, id)
   view.setUint32(4, key)
-  view.setUint32(8, expected ?? ALWAYS)
+  view.setUint32(8, expected ?? UNCONDITIONAL)
   view.setUint32(12, padding)
   return bytes
 }
@@ -45,7 +45,7 @@ function decodeCommand(bytes: Uint8Array): Command {
   return {
     id: view.getUint32(0),
     key: view.getUint32(4),
-    expected: expected === ALWAYS ? undefined : expected,
+    expected: expected === UNCONDITIONAL ? undefined : expected,
     padding: view.getUint32(12),
   }
 }
@@ -65,7 +65,7 @@ function toChunks(words: readonly number[]): Uint8Array[] {
 }
 
 /** Observes everything that happens to a machine. */
-interface MachineWatch {
+interface MachineObserver {
   onApply(entry: CommittedEntry, command: Command, machine: RegisterMachine): void
   onRestore(index: Index, machine: RegisterMachine): void
   /** Called when an external state has replaced the whole state. */
@@ -76,15 +76,15 @@ interface MachineWatch {
 
 /** A state machine of numbered registers. */
 export class RegisterMachine implements StateMachine<CommandResult> {
-  readonly #watch: MachineWatch
+  readonly #observer: MachineObserver
   readonly #registers = new Map<number, number>()
   /** Hash of every command applied, in order. */
   hash = 0
   /** Index of the last applied command or restored snapshot. */
   index: Index = 0
 
-  constructor(watch: MachineWatch) {
-    this.#watch = watch
+  constructor(observer: MachineObserver) {
+    this.#observer = observer
   }
 
   get keys(): readonly number[] {
@@ -103,7 +103,7 @@ export class RegisterMachine implements StateMachine<CommandResult> {
 
   apply(entries: readonly CommittedEntry[]): readonly CommandResult[] {
     const results = entries.map((entry) => this.#apply(entry))
-    this.#watch.onApplied(entries.length)
+    this.#observer.onApplied(entries.length)
     return results
   }
 
@@ -116,16 +116,16 @@ export class RegisterMachine implements StateMachine<CommandResult> {
     for await (const chunk of source) {
       words.push(...new Uint32Array(chunk.slice().buffer))
     }
-    const [hash = 0, at = 0, ...rest] = words
-    if (rest.length % 2 !== 0) throw new AssertionError('the snapshot is incomplete')
+    const [hash = 0, at = 0, ...pairs] = words
+    if (pairs.length % 2 !== 0) throw new AssertionError('the snapshot is incomplete')
     this.hash = hash
     this.index = at === EXTERNAL ? index : Math.max(at, index)
     this.#registers.clear()
-    for (let position = 0; position < rest.length; position += 2) {
-      this.#registers.set(rest[position] ?? 0, rest[position + 1] ?? 0)
+    for (let position = 0; position < pairs.length; position += 2) {
+      this.#registers.set(pairs[position] ?? 0, pairs[position + 1] ?? 0)
     }
-    if (at === EXTERNAL) this.#watch.onReplaced(index, this)
-    else this.#watch.onRestore(index, this)
+    if (at === EXTERNAL) this.#observer.onReplaced(index, this)
+    else this.#observer.onRestore(index, this)
   }
 
   #apply(entry: CommittedEntry): CommandResult {
@@ -135,7 +135,7 @@ export class RegisterMachine implements StateMachine<CommandResult> {
     if (wrote) this.#registers.set(command.key, command.id)
     this.hash = Math.imul(this.hash ^ command.id, HASH_PRIME) >>> 0
     this.index = entry.index
-    this.#watch.onApply(entry, command, this)
+    this.#observer.onApply(entry, command, this)
     return { before, wrote }
   }
 }

@@ -15,7 +15,7 @@ import type {
   StoredSnapshot,
 } from '../../storage/ports.ts'
 import { SnapshotPins, isSameSnapshot, newestFirst } from '../../storage/snapshot-generations.ts'
-import type { Dice } from '../dice.ts'
+import type { Rng } from '../rng.ts'
 import type { EventLoop } from './event-loop.ts'
 import type { Host } from '../event.ts'
 
@@ -24,13 +24,13 @@ export interface DiskProfile {
   /** Mean duration of a durable write. */
   meanWriteMs: number
   /** Probability that an unsynced write survives a crash. */
-  keepUnsynced: number
+  keepUnsyncedProbability: number
   /** Probability that a lost write leaves a torn record. */
-  torn: number
+  tornWriteProbability: number
 }
 
 /** Hooks that check the invariants before each change to the synced state. */
-export interface DiskWatch {
+export interface DiskObserver {
   beforeAppend(disk: SimDisk, batch: AppendBatch): void
   beforeCompact(disk: SimDisk, base: LogContents['base']): void
   beforeReset(disk: SimDisk, base: LogContents['base'], hardState: HardState): void
@@ -62,9 +62,9 @@ interface Write {
 
 interface DiskComponents {
   readonly loop: EventLoop
-  readonly dice: Dice
+  readonly rng: Rng
   readonly profile: DiskProfile
-  readonly watch: DiskWatch
+  readonly observer: DiskObserver
 }
 
 /** Durable state of one node. */
@@ -85,7 +85,7 @@ export class SimDisk {
   /** Triggered when the next write of the given kind starts. */
   trap: { readonly kind: WriteKind; readonly trigger: () => void } | undefined
   /** Set while a forced recovery marks this disk's contents as committed. */
-  isForced = false
+  isRecovering = false
   /** Makes the next log write fail. */
   failNext = false
   #snapshotSerial = 0
@@ -125,7 +125,7 @@ export class SimDisk {
       kind: 'append',
       entries: batch.entries.length,
       apply: () => {
-        this.#components.watch.beforeAppend(this, batch)
+        this.#components.observer.beforeAppend(this, batch)
         const first = batch.entries[0]
         if (first !== undefined) {
           this.entries.length = Math.max(0, first.index - this.base.index - 1)
@@ -142,7 +142,7 @@ export class SimDisk {
       entries: 0,
       apply: () => {
         if (base.index <= this.base.index) return
-        this.#components.watch.beforeCompact(this, base)
+        this.#components.observer.beforeCompact(this, base)
         this.entries.splice(0, base.index - this.base.index)
         this.base = base
       },
@@ -154,7 +154,7 @@ export class SimDisk {
       kind: 'reset',
       entries: 0,
       apply: () => {
-        this.#components.watch.beforeReset(this, base, hardState)
+        this.#components.observer.beforeReset(this, base, hardState)
         this.entries = []
         this.base = base
         this.hardState = hardState
@@ -163,7 +163,7 @@ export class SimDisk {
   }
 
   /** Stores a finished snapshot so that `list` returns it. Keeps two generations. */
-  keepSnapshot(
+  storeSnapshot(
     host: Host,
     content: SnapshotIdentity,
     chunks: readonly Uint8Array[],
@@ -196,8 +196,9 @@ export class SimDisk {
 
   /** Returns the chunks received so far, to append to. Drops any other partial snapshot. */
   resumePartial(identity: SnapshotIdentity): Uint8Array[] {
-    const known = this.#partial
-    if (known !== undefined && isSameSnapshot(known.identity, identity)) return known.chunks
+    const existing = this.#partial
+    if (existing !== undefined && isSameSnapshot(existing.identity, identity))
+      return existing.chunks
     const chunks: Uint8Array[] = []
     this.#partial = { identity, chunks }
     return chunks
@@ -222,11 +223,11 @@ export class SimDisk {
 
   /** Handles a crash of the process. Each write in flight is randomly kept, lost or torn. */
   crash(): void {
-    const { dice, profile } = this.#components
+    const { rng, profile } = this.#components
     this.tornEntries = 0
     for (const write of this.#writes) {
-      if (dice.chance(profile.keepUnsynced)) write.apply()
-      else if (dice.chance(profile.torn)) this.tornEntries += write.entries
+      if (rng.chance(profile.keepUnsyncedProbability)) write.apply()
+      else if (rng.chance(profile.tornWriteProbability)) this.tornEntries += write.entries
     }
     this.#writes.clear()
     this.#crashPartial()
@@ -236,12 +237,12 @@ export class SimDisk {
 
   /** A partial snapshot is never synced, so any prefix of it may survive. */
   #crashPartial(): void {
-    const { dice } = this.#components
+    const { rng } = this.#components
     this.#pins = new SnapshotPins()
     this.#reap()
     const partial = this.#partial
     if (partial === undefined || partial.chunks.length === 0) return
-    const count = dice.integer(0, partial.chunks.length)
+    const count = rng.integer(0, partial.chunks.length)
     this.#partial = { ...partial, chunks: partial.chunks.slice(0, count) }
   }
 
@@ -251,15 +252,15 @@ export class SimDisk {
   }
 
   #write(host: Host, write: Omit<Write, 'host'>): Promise<void> {
-    const { watch, dice } = this.#components
+    const { observer, rng } = this.#components
     if ([...this.#writes].some(({ kind }) => kind !== 'snapshot')) {
-      watch.onViolation(`${this.id} writes to its log while another write is in flight`)
+      observer.onViolation(`${this.id} writes to its log while another write is in flight`)
     }
-    if (this.#failedHost === host) watch.onViolation(`${this.id} writes after a failed write`)
+    if (this.#failedHost === host) observer.onViolation(`${this.id} writes after a failed write`)
     if (this.failNext) {
       this.failNext = false
       this.#failedHost = host
-      return this.#fail(host, dice.chance(0.5) ? write.apply : undefined)
+      return this.#fail(host, rng.chance(0.5) ? write.apply : undefined)
     }
     return this.#startWrite({ host, ...write })
   }
@@ -285,10 +286,10 @@ export class SimDisk {
 
   /** Resolves after the duration of a write, or never if the host dies first. */
   #delay(host: Host, done = (): void => {}): Promise<void> {
-    const { loop, dice, profile } = this.#components
-    const usualMs = this.#isHealed ? profile.meanWriteMs * HEALED_FACTOR : profile.meanWriteMs
-    const meanMs = Math.max(usualMs, this.slowMeanMs)
-    const delayMs = Math.min(dice.exponential(meanMs), WRITE_TIME_FACTOR_MAX * meanMs)
+    const { loop, rng, profile } = this.#components
+    const normalMs = this.#isHealed ? profile.meanWriteMs * HEALED_FACTOR : profile.meanWriteMs
+    const meanMs = Math.max(normalMs, this.slowMeanMs)
+    const delayMs = Math.min(rng.exponential(meanMs), WRITE_TIME_FACTOR_MAX * meanMs)
     const { promise, resolve } = Promise.withResolvers<void>()
     loop.after(delayMs, 'disk', {
       host,

@@ -7,11 +7,11 @@
 import type { Message } from '../../core/message.ts'
 import { decodeMessages, encodeMessages } from '../../runtime/wire/codec.ts'
 import type { ServerId, SnapshotTransfer } from '../../runtime/ports.ts'
-import { Dice } from '../dice.ts'
+import { Rng } from '../rng.ts'
 import type { EventLoop } from './event-loop.ts'
 import { streamSnapshot } from './snapshot-stream.ts'
 import type { Host } from '../event.ts'
-import type { Station } from './station.ts'
+import type { Endpoint } from './endpoint.ts'
 
 /** How the network behaves. */
 export interface NetworkProfile {
@@ -24,17 +24,17 @@ export interface NetworkProfile {
   /** Maximum frames in flight on one link. Further frames are dropped. */
   capacity: number
   /** Probability that a peer sees the connection close when a process exits. */
-  closeNotice: number
+  disconnectNotificationProbability: number
   /** Probability that a frame is delivered again much later. Defaults to 0. */
-  straggling?: number
+  stragglerProbability?: number
   /** Maximum delay of such a late duplicate. */
-  stragglesMs?: number
+  stragglerDelayMs?: number
 }
 
 /** A period of heavy packet loss. */
-interface Storm {
+interface PacketLoss {
   /** Whether frames sent to this member are affected. */
-  readonly hits: (to: ServerId) => boolean
+  readonly affects: (to: ServerId) => boolean
   /** Probability that a frame is lost. */
   readonly loss: number
   /** Frames with entries never arrive, as on a path that loses all large packets. */
@@ -42,13 +42,13 @@ interface Storm {
 }
 
 /** Observes every message that is sent or delivered. */
-export interface WireWatch {
+export interface WireObserver {
   onSend(from: ServerId, to: ServerId, message: Message): void
   onDeliver(from: ServerId, to: ServerId, messages: readonly Message[]): void
 }
 
 interface Link {
-  readonly dice: Dice
+  readonly rng: Rng
   cloggedUntilMs: number
   lastArrivalMs: number
   queued: number
@@ -67,31 +67,31 @@ const STREAM_TIMEOUT_DELAYS = 20
 export class SimNetwork {
   readonly #loop: EventLoop
   readonly #seed: number
-  readonly #watch: WireWatch
-  readonly #stations = new Map<ServerId, Station>()
+  readonly #observer: WireObserver
+  readonly #endpoints = new Map<ServerId, Endpoint>()
   readonly #links = new Map<string, Link>()
-  #storm: Storm | undefined
+  #packetLoss: PacketLoss | undefined
   #isBlocked: (from: ServerId, to: ServerId) => boolean = () => false
   profile: NetworkProfile
 
   constructor(
-    components: { readonly loop: EventLoop; readonly watch: WireWatch },
+    components: { readonly loop: EventLoop; readonly observer: WireObserver },
     seed: number,
     profile: NetworkProfile,
   ) {
     this.#loop = components.loop
-    this.#watch = components.watch
+    this.#observer = components.observer
     this.#seed = seed
     this.profile = profile
   }
 
-  attach(station: Station): void {
-    this.#stations.set(station.id, station)
+  attach(endpoint: Endpoint): void {
+    this.#endpoints.set(endpoint.id, endpoint)
   }
 
   detach(host: Host): void {
-    for (const [id, station] of this.#stations) {
-      if (station.host === host) this.#stations.delete(id)
+    for (const [id, endpoint] of this.#endpoints) {
+      if (endpoint.host === host) this.#endpoints.delete(id)
     }
   }
 
@@ -106,8 +106,8 @@ export class SimNetwork {
   }
 
   /** Starts a period of heavy loss, or ends it if the argument is `undefined`. */
-  setStorm(storm: Storm | undefined): void {
-    this.#storm = storm
+  setPacketLoss(packetLoss: PacketLoss | undefined): void {
+    this.#packetLoss = packetLoss
   }
 
   unclog(): void {
@@ -116,13 +116,13 @@ export class SimNetwork {
 
   /** Reports that the process of `id` has exited. Peers may see its connections close. */
   announceExit(id: ServerId): void {
-    for (const station of this.#stations.values()) {
-      if (station.id === id || this.#isBlocked(id, station.id)) continue
-      const { dice } = this.#link(id, station.id)
-      if (!dice.chance(this.profile.closeNotice)) continue
-      this.#loop.after(this.#delayMs(dice), 'network', {
-        host: station.host,
-        run: () => station.handler.onUnreachable(id, 'closed'),
+    for (const endpoint of this.#endpoints.values()) {
+      if (endpoint.id === id || this.#isBlocked(id, endpoint.id)) continue
+      const { rng } = this.#link(id, endpoint.id)
+      if (!rng.chance(this.profile.disconnectNotificationProbability)) continue
+      this.#loop.after(this.#delayMs(rng), 'network', {
+        host: endpoint.host,
+        run: () => endpoint.handler.onUnreachable(id, 'closed'),
       })
     }
   }
@@ -136,60 +136,60 @@ export class SimNetwork {
       [a, b],
       [b, a],
     ] as const) {
-      const station = this.#stations.get(to)
-      if (station === undefined) continue
+      const endpoint = this.#endpoints.get(to)
+      if (endpoint === undefined) continue
       const isSilent =
         this.#isBlocked(from, to) || this.#link(from, to).cloggedUntilMs > this.#loop.nowMs
       const reason = isSilent ? 'timeout' : 'closed'
-      const run = (): void => station.handler.onUnreachable(from, reason)
-      this.#loop.after(0, 'network', { host: station.host, run })
+      const run = (): void => endpoint.handler.onUnreachable(from, reason)
+      this.#loop.after(0, 'network', { host: endpoint.host, run })
     }
   }
 
   send(from: ServerId, to: ServerId, messages: readonly Message[]): void {
-    for (const message of messages) this.#watch.onSend(from, to, message)
+    for (const message of messages) this.#observer.onSend(from, to, message)
     const link = this.#link(from, to)
-    const { dice } = link
+    const { rng } = link
     const { loss, duplication, capacity } = this.profile
-    if (dice.chance(loss) || link.queued >= capacity || this.#isBlocked(from, to)) return
+    if (rng.chance(loss) || link.queued >= capacity || this.#isBlocked(from, to)) return
     const frame = encodeMessages(messages)
-    if (this.#isLostInStorm(dice, to, messages)) return
-    const copies = dice.chance(duplication) ? 2 : 1
+    if (this.#isDropped(rng, to, messages)) return
+    const copies = rng.chance(duplication) ? 2 : 1
     for (let copy = 0; copy < copies; copy += 1) this.#transmit(link, { from, to, frame })
-    const { straggling = 0, stragglesMs = 0 } = this.profile
-    if (!dice.chance(straggling)) return
-    this.#loop.after(dice.between(0, stragglesMs), 'network', {
+    const { stragglerProbability = 0, stragglerDelayMs = 0 } = this.profile
+    if (!rng.chance(stragglerProbability)) return
+    this.#loop.after(rng.between(0, stragglerDelayMs), 'network', {
       run: () => this.#arrive({ from, to, frame }),
     })
   }
 
-  #isLostInStorm(dice: Dice, to: ServerId, messages: readonly Message[]): boolean {
-    if (this.#storm?.hits(to) !== true) return false
-    const { loss, blackHole } = this.#storm
-    return (blackHole && messages.some(hasEntries)) || dice.chance(loss)
+  #isDropped(rng: Rng, to: ServerId, messages: readonly Message[]): boolean {
+    if (this.#packetLoss?.affects(to) !== true) return false
+    const { loss, blackHole } = this.#packetLoss
+    return (blackHole && messages.some(hasEntries)) || rng.chance(loss)
   }
 
   /** Streams a snapshot. If the stream breaks, both ends see an error. */
   sendSnapshot(
-    from: Station,
+    from: Endpoint,
     to: ServerId,
     content: { readonly transfer: SnapshotTransfer; readonly signal: AbortSignal },
   ): Promise<void> {
-    this.#watch.onSend(from.id, to, content.transfer.message)
+    this.#observer.onSend(from.id, to, content.transfer.message)
     return streamSnapshot(this.#loop, content, {
       from,
-      to: this.#stations.get(to),
+      to: this.#endpoints.get(to),
       isBlocked: () => this.#isBlocked(from.id, to) || this.#isBlocked(to, from.id),
-      breaks: () => this.#link(from.id, to).dice.chance(this.profile.loss / 2),
-      repeats: () => this.#link(from.id, to).dice.chance(this.profile.duplication),
-      delayMs: () => this.#delayMs(this.#link(from.id, to).dice),
+      shouldBreak: () => this.#link(from.id, to).rng.chance(this.profile.loss / 2),
+      shouldDuplicate: () => this.#link(from.id, to).rng.chance(this.profile.duplication),
+      delayMs: () => this.#delayMs(this.#link(from.id, to).rng),
       timeoutMs: STREAM_TIMEOUT_DELAYS * this.profile.meanDelayMs + 1,
-      stragglesMs: this.profile.stragglesMs ?? 0,
+      stragglerDelayMs: this.profile.stragglerDelayMs ?? 0,
     })
   }
 
   #transmit(link: Link, frame: Frame): void {
-    let arrivalMs = this.#loop.nowMs + this.#delayMs(link.dice)
+    let arrivalMs = this.#loop.nowMs + this.#delayMs(link.rng)
     arrivalMs = Math.max(arrivalMs, link.cloggedUntilMs)
     if (!this.profile.reorders) arrivalMs = Math.max(arrivalMs, link.lastArrivalMs)
     link.lastArrivalMs = Math.max(link.lastArrivalMs, arrivalMs)
@@ -203,34 +203,34 @@ export class SimNetwork {
   }
 
   #arrive(frame: Frame): void {
-    const station = this.#stations.get(frame.to)
-    if (station !== undefined && !this.#isBlocked(frame.from, frame.to))
-      this.#deliver(station, frame)
+    const endpoint = this.#endpoints.get(frame.to)
+    if (endpoint !== undefined && !this.#isBlocked(frame.from, frame.to))
+      this.#deliver(endpoint, frame)
   }
 
   /** Delivers a frame once the process is no longer busy. */
-  #deliver(station: Station, arrived: Frame): void {
-    const { host, handler } = station
+  #deliver(endpoint: Endpoint, arrived: Frame): void {
+    const { host, handler } = endpoint
     if (host.busyUntilMs > this.#loop.nowMs) {
-      this.#loop.after(0, 'network', { host, run: () => this.#deliver(station, arrived) })
+      this.#loop.after(0, 'network', { host, run: () => this.#deliver(endpoint, arrived) })
       return
     }
-    this.#loop.touched = host
+    this.#loop.currentHost = host
     const messages = decodeMessages(arrived.frame)
-    this.#watch.onDeliver(arrived.from, arrived.to, messages)
+    this.#observer.onDeliver(arrived.from, arrived.to, messages)
     for (const message of messages) handler.onMessage(arrived.from, message)
   }
 
-  #delayMs(dice: Dice): number {
-    return this.profile.minDelayMs + dice.exponential(this.profile.meanDelayMs)
+  #delayMs(rng: Rng): number {
+    return this.profile.minDelayMs + rng.exponential(this.profile.meanDelayMs)
   }
 
   #link(from: ServerId, to: ServerId): Link {
     const name = `${from}>${to}`
-    const known = this.#links.get(name)
-    if (known !== undefined) return known
-    const dice = new Dice(this.#seed, name)
-    const link = { dice, cloggedUntilMs: 0, lastArrivalMs: 0, queued: 0 }
+    const existing = this.#links.get(name)
+    if (existing !== undefined) return existing
+    const rng = new Rng(this.#seed, name)
+    const link = { rng, cloggedUntilMs: 0, lastArrivalMs: 0, queued: 0 }
     this.#links.set(name, link)
     return link
   }

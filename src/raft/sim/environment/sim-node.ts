@@ -10,7 +10,7 @@ import { memberNumber } from '../../runtime/membership/member-numbers.ts'
 import type { RaftOptions } from '../../runtime/options.ts'
 import type { Line, Server, ServerId, Transport } from '../../runtime/ports.ts'
 import { Raft } from '../../runtime/raft.ts'
-import { Dice } from '../dice.ts'
+import { Rng } from '../rng.ts'
 import type { EventLoop } from './event-loop.ts'
 import type { MachineChecks } from '../checks/machine-checks.ts'
 import { NodeClock } from './node-clock.ts'
@@ -57,7 +57,7 @@ export class SimNode {
   readonly number: number
   readonly disk: SimDisk
   readonly #environment: NodeEnvironment
-  readonly #dice: Dice
+  readonly #rng: Rng
   #instance: Instance | undefined
   #instanceCount = 0
   #rate = 1
@@ -73,8 +73,8 @@ export class SimNode {
     this.number = memberNumber(id)
     this.disk = disk
     this.#environment = environment
-    this.#dice = new Dice(environment.seed, `node ${id}`)
-    this.#rate = 1 + this.#dice.between(-environment.drift, environment.drift)
+    this.#rng = new Rng(environment.seed, `node ${id}`)
+    this.#rate = 1 + this.#rng.between(-environment.drift, environment.drift)
   }
 
   get isUp(): boolean {
@@ -107,7 +107,7 @@ export class SimNode {
   }
 
   /** Whether this node is running, has not failed and considers itself the leader. */
-  get leads(): boolean {
+  get isLeader(): boolean {
     return this.driver?.isRunning === true && this.raft?.role === 'leader'
   }
 
@@ -122,19 +122,19 @@ export class SimNode {
   }
 
   /** Forces a configuration onto the disk, as an operator would. `kill` interrupts the recovery. */
-  recover(servers: readonly Server[]): { readonly done: Promise<void>; readonly die: () => void } {
+  recover(servers: readonly Server[]): { readonly done: Promise<void>; readonly kill: () => void } {
     assert(!this.isUp && !this.isGone, `${this.id} cannot be recovered`)
     const host = { alive: true, busyUntilMs: this.#environment.loop.nowMs }
     const logStore = new SimLogStore(this.disk, host)
     const snapshotStore = new SimSnapshotStore(this.disk, host)
-    this.disk.isForced = true
+    this.disk.isRecovering = true
     const recover = async (): Promise<void> => {
       await Raft.recover({ logStore, snapshotStore }, servers)
-      this.disk.isForced = false
+      this.disk.isRecovering = false
     }
     return {
       done: recover(),
-      die: () => {
+      kill: () => {
         host.alive = false
         this.disk.crash()
       },
@@ -149,7 +149,7 @@ export class SimNode {
     const { id } = this
     const { loop, seed, options } = this.#environment
     const host = { alive: true, busyUntilMs: loop.nowMs }
-    const start = { rate: this.#rate, atMs: this.#dice.integer(0, 1_000_000) }
+    const start = { rate: this.#rate, atMs: this.#rng.integer(0, 1_000_000) }
     const clock = new NodeClock(loop, host, start)
     const machine = this.#newMachine(host)
     const name = `${this.id}#${this.#instanceCount}`
@@ -169,7 +169,7 @@ export class SimNode {
       transport: this.#newTransport(instance),
       stateMachine: machine,
       clock,
-      random: new Dice(seed, name).random,
+      random: new Rng(seed, name).random,
       log: silentLogger,
     }
     const open = async (): Promise<void> => {
@@ -205,20 +205,20 @@ export class SimNode {
   }
 
   /** Whether the process is paused or busy. */
-  get isStopped(): boolean {
+  get isPaused(): boolean {
     return (this.host?.busyUntilMs ?? 0) > this.#environment.loop.nowMs
   }
 
-  /** Sets the rate of the node's clocks and jumps them forward by `leapMs`. */
-  setClock(rate: number, leapMs: number): void {
+  /** Sets the rate of the node's clocks and jumps them forward by `jumpMs`. */
+  setClock(rate: number, jumpMs: number): void {
     this.#rate = rate
     this.#instance?.clock.setRate(rate)
-    if (leapMs > 0) this.#instance?.clock.jump(leapMs)
+    if (jumpMs > 0) this.#instance?.clock.jump(jumpMs)
   }
 
-  /** Moves the wall clock by `leapMs`. */
-  setWallClock(leapMs: number): void {
-    this.#instance?.clock.jumpWall(leapMs)
+  /** Moves the wall clock by `jumpMs`. */
+  jumpWallClock(jumpMs: number): void {
+    this.#instance?.clock.jumpWall(jumpMs)
   }
 
   /** Runs `run` in the process as soon as it is not busy, unless it crashes first. */
@@ -226,7 +226,7 @@ export class SimNode {
     const { host } = this
     const { loop } = this.#environment
     if (host === undefined) return
-    if (!this.isStopped) run()
+    if (!this.isPaused) run()
     else loop.after(0, 'network', { host, run })
   }
 
@@ -286,8 +286,8 @@ export class SimNode {
         if (host.alive) network.send(this.id, to, messages)
       },
       sendSnapshot: (to, transfer, { signal }) => {
-        const station = { id: this.id, host, handler: instance.driver ?? notStarted() }
-        return network.sendSnapshot(station, to, { transfer, signal })
+        const endpoint = { id: this.id, host, handler: instance.driver ?? notStarted() }
+        return network.sendSnapshot(endpoint, to, { transfer, signal })
       },
       line: (peer) => this.#environment.linkEstimate(this.id, peer),
       close: async () => network.detach(host),

@@ -78,7 +78,7 @@ export class SimSnapshotStore implements SnapshotStore {
         if (cancelled) throw new RaftError('ABORTED', 'the snapshot was cancelled')
         const sizeBytes = chunks.reduce((sum, { length }) => sum + length, 0)
         const identity = { metadata, membership, sizeBytes, digest: computeDigest(chunks) }
-        return this.#disk.keepSnapshot(this.#host, identity, chunks)
+        return this.#disk.storeSnapshot(this.#host, identity, chunks)
       },
       cancel: async () => {
         cancelled = true
@@ -107,7 +107,7 @@ export class SimSnapshotStore implements SnapshotStore {
         disk.dropPartial()
         end()
         if (computeDigest(chunks) !== identity.digest) throw snapshotMismatch(identity)
-        return disk.keepSnapshot(this.#host, identity, chunks)
+        return disk.storeSnapshot(this.#host, identity, chunks)
       },
       suspend: async () => end(),
     }

@@ -4,44 +4,44 @@
  * between members. Leases and votes must be safe regardless.
  */
 import type { Line, ServerId } from '../../runtime/ports.ts'
-import { Dice } from '../dice.ts'
+import { Rng } from '../rng.ts'
 import { electionMs, type Plan } from '../plan.ts'
 import type { NetworkProfile } from './sim-network.ts'
 
 /** Fraction of seeds that use slow links. */
-const SLOW_LINKS_CHANCE = 0.15
+const SLOW_LINKS_PROBABILITY = 0.15
 /** How many round trips late a message may be, as in the mesh (`mesh/links/rtt-estimator.ts`). */
 const LATE_ROUND_TRIPS = 10
 /** Range of the random factor that is applied to each member's estimate of that delay. */
 const ESTIMATE_FACTOR_RANGE = [0.2, 1.5] as const
 
 /** Returns `plan`, with slow links for some seeds. */
-export function withSlowLinks(plan: Plan, dice: Dice): Plan {
-  if (plan.focus !== undefined || !dice.chance(SLOW_LINKS_CHANCE)) return plan
-  const unitMs = electionMs(plan)
-  const delayMs = unitMs * dice.between(0.1, 0.6)
+export function withSlowLinks(plan: Plan, rng: Rng): Plan {
+  if (plan.scenario !== undefined || !rng.chance(SLOW_LINKS_PROBABILITY)) return plan
+  const electionTimeoutMs = electionMs(plan)
+  const delayMs = electionTimeoutMs * rng.between(0.1, 0.6)
   const network = {
     ...plan.network,
     minDelayMs: delayMs,
     meanDelayMs: delayMs / 10,
-    loss: dice.pick([0, 0.05, 0.1]),
+    loss: rng.pick([0, 0.05, 0.1]),
     capacity: 1000,
   }
-  return { ...plan, network, slowLines: { beatMs: dice.pick([0, 0.5, 1]) * unitMs } }
+  return { ...plan, network, slowLinks: { beatMs: rng.pick([0, 0.5, 1]) * electionTimeoutMs } }
 }
 
 /** Returns the estimate that `from` has for its link to `to` under the current network profile. */
 export function estimateLink(
-  { slowLines }: Plan,
+  { slowLinks }: Plan,
   { seed, profile }: { readonly seed: number; readonly profile: NetworkProfile },
   [from, to]: readonly [from: ServerId, to: ServerId],
 ): Line | undefined {
-  if (slowLines === undefined) return undefined
+  if (slowLinks === undefined) return undefined
   const roundTripMs = 2 * (profile.minDelayMs + profile.meanDelayMs)
-  const factor = new Dice(seed, `belief ${from}>${to}`).between(...ESTIMATE_FACTOR_RANGE)
-  const isMetered = new Dice(seed, `price ${[from, to].toSorted().join('-')}`).chance(0.3)
+  const factor = new Rng(seed, `belief ${from}>${to}`).between(...ESTIMATE_FACTOR_RANGE)
+  const isMetered = new Rng(seed, `price ${[from, to].toSorted().join('-')}`).chance(0.3)
   return {
     lateMs: factor * LATE_ROUND_TRIPS * roundTripMs,
-    beatMs: isMetered ? slowLines.beatMs : 0,
+    beatMs: isMetered ? slowLinks.beatMs : 0,
   }
 }

@@ -7,22 +7,22 @@ import { decodeMessages, encodeMessages } from '../../runtime/wire/codec.ts'
 import type { SnapshotTransfer } from '../../runtime/ports.ts'
 import type { EventLoop } from './event-loop.ts'
 import type { Host } from '../event.ts'
-import type { Station } from './station.ts'
+import type { Endpoint } from './endpoint.ts'
 
 /** The path between the two ends. */
 interface StreamPath {
-  readonly from: Station
+  readonly from: Endpoint
   /** `undefined` if the receiver is down. */
-  readonly to: Station | undefined
+  readonly to: Endpoint | undefined
   readonly isBlocked: () => boolean
   /** Decides whether the stream breaks at this point. */
-  readonly breaks: () => boolean
+  readonly shouldBreak: () => boolean
   /** Decides whether the snapshot is delivered twice, as when a sender gives up too early. */
-  readonly repeats: () => boolean
+  readonly shouldDuplicate: () => boolean
   readonly delayMs: () => number
   readonly timeoutMs: number
   /** Additional delay of the second delivery. */
-  readonly stragglesMs: number
+  readonly stragglerDelayMs: number
 }
 
 interface Content {
@@ -37,15 +37,15 @@ export async function streamSnapshot(
   path: StreamPath,
 ): Promise<void> {
   const { from, to } = path
-  const ended = Promise.withResolvers<void>()
-  let open = true
+  const completion = Promise.withResolvers<void>()
+  let isOpen = true
   const isStarted = to !== undefined && !path.isBlocked()
-  const end = (run: () => void): void => {
+  const notifySender = (run: () => void): void => {
     loop.after(path.delayMs(), 'network', { host: from.host, run })
   }
   const poll = (): void => {
-    if (!open) return
-    if (!isStarted || !to.host.alive || path.isBlocked()) ended.reject(streamError())
+    if (!isOpen) return
+    if (!isStarted || !to.host.alive || path.isBlocked()) completion.reject(streamError())
     else loop.after(path.timeoutMs, 'network', { host: from.host, run: poll })
   }
   loop.after(path.timeoutMs, 'network', { host: from.host, run: poll })
@@ -55,32 +55,32 @@ export async function streamSnapshot(
       const read = (offset: number): AsyncIterable<Uint8Array> =>
         receiveChunks(loop, { source: transfer.read(offset), signal }, { ...path, to })
       to.handler.onSnapshot(from.id, { ...transfer, message, read }).then(
-        () => end(ended.resolve),
-        (error: unknown) => end(() => ended.reject(error)),
+        () => notifySender(completion.resolve),
+        (error: unknown) => notifySender(() => completion.reject(error)),
       )
     }
     loop.after(path.delayMs(), 'network', { host: to.host, run: arrive })
-    if (path.repeats()) {
-      const repeatMs = path.timeoutMs + path.stragglesMs
+    if (path.shouldDuplicate()) {
+      const repeatMs = path.timeoutMs + path.stragglerDelayMs
       loop.after(repeatMs, 'network', { host: to.host, run: arrive })
     }
   }
   try {
-    await ended.promise
+    await completion.promise
   } finally {
-    open = false
+    isOpen = false
   }
 }
 
 async function* receiveChunks(
   loop: EventLoop,
   { source, signal }: { readonly source: AsyncIterable<Uint8Array>; readonly signal: AbortSignal },
-  path: StreamPath & { readonly to: Station },
+  path: StreamPath & { readonly to: Endpoint },
 ): AsyncGenerator<Uint8Array> {
   const { from, to } = path
   for await (const chunk of source) {
     await sleep(loop, to.host, path.delayMs())
-    if (signal.aborted || !from.host.alive || path.isBlocked() || path.breaks()) {
+    if (signal.aborted || !from.host.alive || path.isBlocked() || path.shouldBreak()) {
       await sleep(loop, to.host, path.timeoutMs)
       throw streamError()
     }

@@ -5,51 +5,57 @@ import { type WriteKind } from '../environment/sim-disk.ts'
 export const PRELUDES = ['nothing', 'transfer', 'stall', 'reset', 'restart'] as const
 
 /** `restartFollowers` restarts the members that are still in contact with the leader. */
-export type Prelude = (typeof PRELUDES)[number] | 'restartHearing'
+export type Prelude = (typeof PRELUDES)[number] | 'restartFollowers'
 
 /** Outcomes of reading the source of a restore. Repeated values are more likely. */
-export const RESTORE_FATES = ['whole', 'whole', 'whole', 'broken', 'wrongSize'] as const
+export const SOURCE_BEHAVIOURS = [
+  'complete',
+  'complete',
+  'complete',
+  'failing',
+  'wrongSize',
+] as const
 
 /** An operator action. Times are virtual milliseconds. See `schedule.ts` for targets. */
 export type Operation = { readonly atMs: number } & (
-  | { readonly type: 'leaseRead'; readonly who: number; readonly key: number }
+  | { readonly type: 'leaseRead'; readonly target: number; readonly key: number }
   | {
-      readonly type: 'cutLeader'
+      readonly type: 'leaseRace'
       readonly prelude: Prelude
-      readonly who: number
+      readonly target: number
       readonly key: number
       /** Delay between the prelude and the partition. */
       readonly delayMs: number
-      readonly forMs: number
+      readonly durationMs: number
       /** How far the leader's wall clock is set back beforehand. */
-      readonly wallBackMs: number
+      readonly wallClockRewindMs: number
     }
-  | { readonly type: 'wallClock'; readonly who: Who; readonly leapMs: number }
+  | { readonly type: 'wallClock'; readonly target: Target; readonly jumpMs: number }
   | {
       readonly type: 'stage'
-      readonly who: number
+      readonly target: number
       /** Whether staging is requested twice concurrently. */
       readonly twice: boolean
       /** Delay after which the server is removed. 0 means never. */
-      readonly removeMs: number
+      readonly removeAfterMs: number
     }
   | {
       readonly type: 'restore'
-      readonly fate: (typeof RESTORE_FATES)[number]
+      readonly sourceBehaviour: (typeof SOURCE_BEHAVIOURS)[number]
       /** Delay between chunks of the source. */
-      readonly gapMs: number
+      readonly chunkDelayMs: number
     }
   | {
       readonly type: 'reload'
-      readonly who: Who
+      readonly target: Target
       readonly electionTicks: number
       readonly heartbeatTicks: number
       readonly snapshotThreshold: number
     }
-  | { readonly type: 'leave'; readonly who: Who; readonly forMs: number }
+  | { readonly type: 'leave'; readonly target: Target; readonly durationMs: number }
   | {
       readonly type: 'boundedRead'
-      readonly who: Who
+      readonly target: Target
       readonly key: number
       readonly boundMs: number
       /** How long the read waits for proof of freshness. 0 means that it does not wait. */
@@ -58,16 +64,24 @@ export type Operation = { readonly atMs: number } & (
 )
 
 /** The current leader, or a node by index. */
-export type Who = number | 'leader'
+export type Target = number | 'leader'
 
 /** Shapes of partitions; see `partitions.ts`. */
-export const SHAPES = ['split', 'oneWay', 'isolate', 'mute', 'deaf', 'bridge', 'ring'] as const
+export const SHAPES = [
+  'split',
+  'oneWay',
+  'isolate',
+  'dropOutbound',
+  'dropInbound',
+  'bridge',
+  'ring',
+] as const
 
 /**
  * `oldVersusNew` separates the old nodes from the new ones and the target node. With `pair`, the
  * target node and one other node can reach only each other.
  */
-export type Shape = (typeof SHAPES)[number] | 'generations' | 'pair'
+export type Shape = (typeof SHAPES)[number] | 'oldVersusNew' | 'pair'
 
 /** Kinds of membership change. */
 export const CHANGES = ['learner', 'voter', 'promote', 'demote', 'remove', 'swap'] as const
@@ -81,49 +95,68 @@ export type Action = Operation | Fault
 type Fault = { readonly atMs: number } & (
   | {
       readonly type: 'write'
-      readonly who: Who
+      readonly target: Target
       readonly key: number
       readonly count: number
       readonly swap: boolean
       readonly padding: number
     }
-  | { readonly type: 'read'; readonly who: Who; readonly key: number }
-  | { readonly type: 'crash' | 'failWrite' | 'pause'; readonly who: Who; readonly forMs: number }
+  | { readonly type: 'read'; readonly target: Target; readonly key: number }
+  | {
+      readonly type: 'crash' | 'failWrite' | 'pause'
+      readonly target: Target
+      readonly durationMs: number
+    }
   | {
       readonly type: 'crashAtWrite'
-      readonly who: Who
+      readonly target: Target
       readonly write: WriteKind
-      readonly forMs: number
+      readonly durationMs: number
     }
-  | { readonly type: 'blackout'; readonly forMs: number }
+  | { readonly type: 'blackout'; readonly durationMs: number }
   | {
       readonly type: 'partition'
       readonly shape: Shape
-      readonly who: Who
-      readonly sides: number
-      readonly forMs: number
+      readonly target: Target
+      readonly sideMask: number
+      readonly durationMs: number
     }
   | {
       /** Heavy loss of frames sent to some nodes. */
-      readonly type: 'storm'
+      readonly type: 'lossy'
       /** Bit n is set if frames sent to the n-th node are affected. */
-      readonly machines: number
+      readonly nodeMask: number
       readonly loss: number
       /** Drops all frames with entries, like a path that loses all large packets. */
       readonly blackHole: boolean
-      readonly forMs: number
+      readonly durationMs: number
     }
-  | { readonly type: 'clog'; readonly from: Who; readonly to: Who; readonly forMs: number }
-  | { readonly type: 'resetLink'; readonly from: Who; readonly to: Who; readonly forMs: number }
+  | {
+      readonly type: 'clog'
+      readonly from: Target
+      readonly to: Target
+      readonly durationMs: number
+    }
+  | {
+      readonly type: 'resetLink'
+      readonly from: Target
+      readonly to: Target
+      readonly durationMs: number
+    }
   | {
       readonly type: 'slowDisk'
-      readonly who: Who
+      readonly target: Target
       /** Mean duration of a write while the disk is slow. */
       readonly meanMs: number
-      readonly forMs: number
+      readonly durationMs: number
     }
-  | { readonly type: 'clock'; readonly who: Who; readonly rate: number; readonly leapMs: number }
-  | { readonly type: 'member'; readonly change: Change; readonly who: number }
-  | { readonly type: 'snapshot' | 'transfer'; readonly who: Who }
-  | { readonly type: 'loseDisk'; readonly who: Who }
+  | {
+      readonly type: 'clock'
+      readonly target: Target
+      readonly rate: number
+      readonly jumpMs: number
+    }
+  | { readonly type: 'member'; readonly change: Change; readonly target: number }
+  | { readonly type: 'snapshot' | 'transfer'; readonly target: Target }
+  | { readonly type: 'loseDisk'; readonly target: Target }
 )

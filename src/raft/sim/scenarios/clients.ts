@@ -5,7 +5,7 @@
  */
 import { RaftError, isRaftError, type RaftErrorCode } from '../../base/errors.ts'
 import type { Index } from '../../core/log/entry.ts'
-import type { History, OpenCall } from '../checks/history.ts'
+import type { History, PendingCall } from '../checks/history.ts'
 import {
   encodeCommand,
   encodeExternalState,
@@ -16,7 +16,7 @@ import type { Verdict } from '../checks/verdict.ts'
 import type { Action, Operation } from './actions.ts'
 
 /** Error codes that guarantee that a write or restore had no effect. */
-const WITHOUT_EFFECT: readonly RaftErrorCode[] = [
+const NO_EFFECT_CODES: readonly RaftErrorCode[] = [
   'NOT_LEADER',
   'UNAVAILABLE',
   'RESOURCE_EXHAUSTED',
@@ -30,7 +30,7 @@ export class Clients {
   readonly #history: History
   readonly #verdict: Verdict
   /** Open calls, with the node instance that serves each. A call ends if its instance crashes. */
-  readonly #calls = new Map<OpenCall, string>()
+  readonly #calls = new Map<PendingCall, string>()
 
   constructor(history: History, verdict: Verdict) {
     this.#history = history
@@ -66,7 +66,7 @@ export class Clients {
     node.runWhenFree(() => this.#settle(call, this.#leaseRead(node, call)))
   }
 
-  async #leaseRead({ raft, machine }: SimNode, call: OpenCall): Promise<void> {
+  async #leaseRead({ raft, machine }: SimNode, call: PendingCall): Promise<void> {
     if (raft === undefined || machine === undefined) return
     const readState = (index: Index): [Index, number] => {
       return [stateIndex(machine, index), machine.get(call.key)]
@@ -95,7 +95,7 @@ export class Clients {
   }
 
   /** Replaces the entire state through `node`. */
-  restore(node: SimNode, { fate, gapMs }: RestoreAction, keys: number): void {
+  restore(node: SimNode, { sourceBehaviour, chunkDelayMs }: RestoreAction, keys: number): void {
     const { raft } = node
     if (raft === undefined) return
     const values = new Map<number, number>()
@@ -106,11 +106,14 @@ export class Clients {
     const chunks = encodeExternalState(id, values)
     const sizeBytes = chunks.reduce((sum, { length }) => sum + length, 0)
     const restore = async (): Promise<void> => {
-      const announced = fate === 'wrongSize' ? sizeBytes + 1 : sizeBytes
-      const source = slowSource(node, chunks, { fate, gapMs })
-      const index = await raft.restore(source, { sizeBytes: announced })
-      if (fate !== 'whole')
-        this.#verdict.fail('client-truth', `a restore with a bad source (${fate}) was accepted`)
+      const declaredBytes = sourceBehaviour === 'wrongSize' ? sizeBytes + 1 : sizeBytes
+      const source = slowSource(node, chunks, { sourceBehaviour, chunkDelayMs })
+      const index = await raft.restore(source, { sizeBytes: declaredBytes })
+      if (sourceBehaviour !== 'complete')
+        this.#verdict.fail(
+          'client-result',
+          `a restore with a bad source (${sourceBehaviour}) was accepted`,
+        )
       this.#finish(call, () => this.#history.onRestored(call, index))
     }
     this.#history.onRestoreStarted({ id, values })
@@ -125,7 +128,7 @@ export class Clients {
   }
 
   /** Calls that have not returned. */
-  get waiting(): readonly OpenCall[] {
+  get waiting(): readonly PendingCall[] {
     return [...this.#calls.keys()]
   }
 
@@ -142,23 +145,23 @@ export class Clients {
     this.#settle(call, write())
   }
 
-  #begin(node: SimNode, call: Omit<OpenCall, 'invokedAt' | 'floor'>): OpenCall {
-    const open = this.#history.begin(call)
-    this.#calls.set(open, node.instanceName)
-    return open
+  #begin(node: SimNode, call: Omit<PendingCall, 'invokedAt' | 'floor'>): PendingCall {
+    const pending = this.#history.begin(call)
+    this.#calls.set(pending, node.instanceName)
+    return pending
   }
 
-  #settle(call: OpenCall, outcome: Promise<void>): void {
+  #settle(call: PendingCall, outcome: Promise<void>): void {
     outcome.catch((error: unknown) => {
       if (!isRaftError(error)) {
         this.#verdict.fail('crash', `a ${call.kind} threw ${String(error)}`)
-      } else if (WITHOUT_EFFECT.includes(error.code)) {
-        this.#finish(call, () => this.#history.onRefused(call))
+      } else if (NO_EFFECT_CODES.includes(error.code)) {
+        this.#finish(call, () => this.#history.onRejected(call))
       } else this.#finish(call, () => this.#history.onUnknown(call))
     })
   }
 
-  #finish(call: OpenCall, record: () => void): void {
+  #finish(call: PendingCall, record: () => void): void {
     if (this.#calls.delete(call)) record()
   }
 }
@@ -174,14 +177,15 @@ function stateIndex(machine: RegisterMachine, appliedIndex: Index): Index {
 async function* slowSource(
   node: SimNode,
   chunks: readonly Uint8Array[],
-  { fate, gapMs }: Pick<RestoreAction, 'fate' | 'gapMs'>,
+  { sourceBehaviour, chunkDelayMs }: Pick<RestoreAction, 'sourceBehaviour' | 'chunkDelayMs'>,
 ): AsyncGenerator<Uint8Array> {
   for (const [position, chunk] of chunks.entries()) {
-    if (fate === 'broken' && position > 0) {
+    if (sourceBehaviour === 'failing' && position > 0) {
       throw new RaftError('INVALID_ARGUMENT', 'the restore source failed')
     }
-    if (gapMs > 0) await node.sleep(gapMs)
+    if (chunkDelayMs > 0) await node.sleep(chunkDelayMs)
     yield chunk
   }
-  if (fate === 'broken') throw new RaftError('INVALID_ARGUMENT', 'the restore source failed')
+  if (sourceBehaviour === 'failing')
+    throw new RaftError('INVALID_ARGUMENT', 'the restore source failed')
 }

@@ -13,21 +13,21 @@ import { errorText } from '../../base/errors.ts'
 import type { Server } from '../../runtime/ports.ts'
 import type { Clients } from './clients.ts'
 import type { Cluster } from '../cluster.ts'
-import type { Dice } from '../dice.ts'
+import type { Rng } from '../rng.ts'
 import type { SimNode } from '../environment/sim-node.ts'
 import type { Verdict } from '../checks/verdict.ts'
 
 /** Fraction of runs that end in a disaster. */
-const DISASTER_CHANCE = 0.25
+const DISASTER_PROBABILITY = 0.25
 /** Probability that the machine dies during recovery. */
-const DIE_CHANCE = 0.4
+const RECOVERY_CRASH_PROBABILITY = 0.4
 /** Maximum number of write actions started around the time of the crash. */
 const WRITES_MAX = 8
 
 interface DisasterComponents {
   readonly cluster: Cluster
   readonly clients: Clients
-  readonly dice: Dice
+  readonly rng: Rng
   readonly verdict: Verdict
   readonly keys: number
   readonly timeoutMs: number
@@ -36,33 +36,33 @@ interface DisasterComponents {
 /** A disaster and the recovery from it. */
 export class Disaster {
   readonly #components: DisasterComponents
-  #isRepaired = false
+  #isRecovered = false
 
   constructor(components: DisasterComponents) {
     this.#components = components
   }
 
   /** Decides whether this run has a disaster. */
-  static strikes(dice: Dice): boolean {
-    return dice.chance(DISASTER_CHANCE)
+  static shouldOccur(rng: Rng): boolean {
+    return rng.chance(DISASTER_PROBABILITY)
   }
 
   /** Whether the survivor has been recovered and is running. */
-  get isRepaired(): boolean {
-    return this.#isRepaired
+  get isRecovered(): boolean {
+    return this.#isRecovered
   }
 
   /** Schedules some writes and the crash of all nodes. */
   begin(): void {
-    const { cluster, dice, timeoutMs } = this.#components
-    for (let count = dice.integer(0, WRITES_MAX); count > 0; count -= 1) {
-      cluster.later(dice.between(0, 0.1) * timeoutMs, () => this.#write())
+    const { cluster, rng, timeoutMs } = this.#components
+    for (let count = rng.integer(0, WRITES_MAX); count > 0; count -= 1) {
+      cluster.schedule(rng.between(0, 0.1) * timeoutMs, () => this.#write())
     }
-    cluster.later(dice.between(0, 0.15) * timeoutMs, () => this.#strike())
+    cluster.schedule(rng.between(0, 0.15) * timeoutMs, () => this.#crashAll())
   }
 
   /** Reads every register from the survivor and adds a new machine. */
-  aftermath(): void {
+  exerciseSurvivor(): void {
     const { cluster, clients, keys } = this.#components
     const { leader } = cluster
     if (leader?.raft === undefined) return
@@ -79,41 +79,41 @@ export class Disaster {
   }
 
   #write(): void {
-    const { cluster, clients, dice, keys } = this.#components
+    const { cluster, clients, rng, keys } = this.#components
     const { leader } = cluster
     if (leader === undefined) return
-    const key = dice.integer(1, keys)
-    const common = { atMs: 0, type: 'write', who: 0, swap: false, padding: 0 } as const
-    clients.write(leader, { ...common, key, count: dice.integer(1, 3) })
+    const key = rng.integer(1, keys)
+    const common = { atMs: 0, type: 'write', target: 0, swap: false, padding: 0 } as const
+    clients.write(leader, { ...common, key, count: rng.integer(1, 3) })
   }
 
-  #strike(): void {
+  #crashAll(): void {
     const { cluster } = this.#components
     const members = new Set(cluster.leader?.raft?.configuration.servers.map(({ id }) => id))
-    for (const node of cluster.present) node.crash()
-    const candidates = cluster.present.filter(({ id }) => members.size === 0 || members.has(id))
+    for (const node of cluster.activeNodes) node.crash()
+    const candidates = cluster.activeNodes.filter(({ id }) => members.size === 0 || members.has(id))
     const [survivor] = candidates.toSorted(byMostUpToDate)
-    for (const node of cluster.present) node.lost = node !== survivor
+    for (const node of cluster.activeNodes) node.lost = node !== survivor
     if (survivor !== undefined) this.#recover(survivor)
   }
 
   #recover(survivor: SimNode): void {
-    const { cluster, dice, verdict, timeoutMs } = this.#components
+    const { cluster, rng, verdict, timeoutMs } = this.#components
     const { id } = survivor
     const servers: readonly Server[] = [{ id, address: `at-${id}`, suffrage: 'voter' }]
     const attempt = survivor.recover(servers)
     const wait = async (): Promise<void> => {
       await attempt.done
       survivor.start()
-      this.#isRepaired = true
+      this.#isRecovered = true
     }
     wait().catch((error: unknown) => {
       verdict.fail('crash', `the recovery of ${id} failed: ${errorText(error)}`)
     })
-    if (dice.chance(DIE_CHANCE)) {
-      cluster.later(dice.exponential(0.002 * timeoutMs), () => {
+    if (rng.chance(RECOVERY_CRASH_PROBABILITY)) {
+      cluster.schedule(rng.exponential(0.002 * timeoutMs), () => {
         if (survivor.isUp) return
-        attempt.die()
+        attempt.kill()
         this.#recover(survivor)
       })
     }

@@ -2,29 +2,29 @@
 import { at } from '../../base/assert.ts'
 import type { Clients } from './clients.ts'
 import type { Cluster } from '../cluster.ts'
-import type { Housekeeping } from './housekeeping.ts'
+import type { MembershipAdmin } from './membership-admin.ts'
 import { isOperation } from './operations.ts'
 import type { Operators } from './operators.ts'
 import { partition } from './partitions.ts'
 import type { SimNode } from '../environment/sim-node.ts'
 import type { Verdict } from '../checks/verdict.ts'
 import { expectRaftError } from '../checks/expected-errors.ts'
-import type { Action, Who } from './actions.ts'
+import type { Action, Target } from './actions.ts'
 
 interface NemesisComponents {
   readonly cluster: Cluster
   readonly clients: Clients
-  readonly housekeeping: Housekeeping
+  readonly admin: MembershipAdmin
   readonly operators: Operators
   readonly verdict: Verdict
 }
 
 export class Nemesis {
   readonly #components: NemesisComponents
-  #partitions = 0
-  #storms = 0
+  #partitionSerial = 0
+  #packetLossSerial = 0
   /** Set once all faults have ended. Pending undo timers must then leave the cluster alone. */
-  #isOver = false
+  #hasEnded = false
 
   constructor(components: NemesisComponents) {
     this.#components = components
@@ -32,72 +32,74 @@ export class Nemesis {
 
   /** Ends the fault phase. */
   end(): void {
-    this.#isOver = true
+    this.#hasEnded = true
     this.#components.operators.end()
-    this.#components.cluster.network.setStorm(undefined)
+    this.#components.cluster.network.setPacketLoss(undefined)
   }
 
   perform(action: Action): void {
-    const { cluster, clients, housekeeping, operators, verdict } = this.#components
+    const { cluster, clients, admin, operators, verdict } = this.#components
     verdict.mix(action.type.length)
     if (isOperation(action)) {
       operators.perform(action)
       return
     }
     const { type } = action
-    if (type === 'write') this.#at(action.who, (node) => clients.write(node, action))
-    else if (type === 'read') this.#at(action.who, (node) => clients.read(node, action.key))
-    else if (type === 'member') housekeeping.change(action.change, action.who)
-    else if (type === 'loseDisk') this.#at(action.who, (node) => housekeeping.maybeLose(node))
+    if (type === 'write') this.#withNode(action.target, (node) => clients.write(node, action))
+    else if (type === 'read')
+      this.#withNode(action.target, (node) => clients.read(node, action.key))
+    else if (type === 'member') admin.change(action.change, action.target)
+    else if (type === 'loseDisk')
+      this.#withNode(action.target, (node) => admin.maybeDestroyDisk(node))
     else if (type === 'blackout') {
-      for (const node of cluster.present) this.#crash(node, action.forMs)
+      for (const node of cluster.activeNodes) this.#crash(node, action.durationMs)
     } else if (
       type === 'partition' ||
       type === 'clog' ||
       type === 'resetLink' ||
-      type === 'storm'
+      type === 'lossy'
     ) {
-      this.#performOnLinks(action)
-    } else this.#performAt(action)
+      this.#injectLinkFault(action)
+    } else this.#injectNodeFault(action)
   }
 
   /** Injects a network fault. */
-  #performOnLinks(action: LinkFault): void {
+  #injectLinkFault(action: LinkFault): void {
     const { network } = this.#components.cluster
     if (action.type === 'partition') this.#partition(action)
     else if (action.type === 'clog') this.#clog(action)
-    else if (action.type === 'storm') this.#storm(action)
-    else this.#between(action, (from, to) => network.reset(from.id, to.id))
+    else if (action.type === 'lossy') this.#injectPacketLoss(action)
+    else this.#withNodePair(action, (from, to) => network.reset(from.id, to.id))
   }
 
   /** Injects a fault into one node. */
-  #performAt(action: OneNodeFault): void {
+  #injectNodeFault(action: NodeFault): void {
     const { cluster } = this.#components
-    this.#at(action.who, (node) => {
+    this.#withNode(action.target, (node) => {
       switch (action.type) {
         case 'crash':
-          this.#crash(node, action.forMs)
+          this.#crash(node, action.durationMs)
           break
         case 'crashAtWrite':
           node.disk.trap = {
             kind: action.write,
-            trigger: () => cluster.later(0, () => this.#crash(node, action.forMs)),
+            trigger: () => cluster.schedule(0, () => this.#crash(node, action.durationMs)),
           }
           break
         case 'failWrite':
           node.disk.failNext = true
           break
         case 'pause':
-          node.pause(action.forMs)
+          node.pause(action.durationMs)
           break
         case 'slowDisk':
           node.disk.slowMeanMs = action.meanMs
-          cluster.later(action.forMs, () => {
+          cluster.schedule(action.durationMs, () => {
             node.disk.slowMeanMs = 0
           })
           break
         case 'clock':
-          node.setClock(action.rate, action.leapMs)
+          node.setClock(action.rate, action.jumpMs)
           break
         case 'transfer':
           this.#transfer(node)
@@ -111,65 +113,65 @@ export class Nemesis {
     })
   }
 
-  #at(who: Who, act: (node: SimNode) => void): void {
-    const node = this.#components.cluster.find(who)
-    if (node !== undefined) act(node)
+  #withNode(target: Target, callback: (node: SimNode) => void): void {
+    const node = this.#components.cluster.find(target)
+    if (node !== undefined) callback(node)
   }
 
-  #between(
-    { from, to }: { readonly from: Who; readonly to: Who },
-    act: (from: SimNode, to: SimNode) => void,
+  #withNodePair(
+    { from, to }: { readonly from: Target; readonly to: Target },
+    callback: (from: SimNode, to: SimNode) => void,
   ): void {
-    this.#at(from, (a) => {
-      this.#at(to, (b) => {
-        if (a !== b) act(a, b)
+    this.#withNode(from, (a) => {
+      this.#withNode(to, (b) => {
+        if (a !== b) callback(a, b)
       })
     })
   }
 
-  #crash(node: SimNode, forMs: number): void {
+  #crash(node: SimNode, durationMs: number): void {
     node.crash()
-    this.#components.cluster.later(forMs, () => {
-      if (!this.#isOver && !node.isUp && !node.isGone) node.start()
+    this.#components.cluster.schedule(durationMs, () => {
+      if (!this.#hasEnded && !node.isUp && !node.isGone) node.start()
     })
   }
 
   #clog(action: Action & { readonly type: 'clog' }): void {
     const { cluster } = this.#components
-    this.#between(action, (from, to) => {
-      cluster.network.clog(from.id, to.id, cluster.loop.nowMs + action.forMs)
+    this.#withNodePair(action, (from, to) => {
+      cluster.network.clog(from.id, to.id, cluster.loop.nowMs + action.durationMs)
     })
   }
 
   #partition(action: Action & { readonly type: 'partition' }): void {
     const { cluster } = this.#components
-    const nodes = cluster.present
+    const nodes = cluster.activeNodes
     if (nodes.length === 0) return
-    const middle = cluster.find(action.who) ?? at(nodes, 0)
-    const center = nodes.indexOf(middle)
-    const blocks = partition({ ...action, center, nodes: nodes.length })
+    const centerNode = cluster.find(action.target) ?? at(nodes, 0)
+    const center = nodes.indexOf(centerNode)
+    const isBlocked = partition({ ...action, center, nodes: nodes.length })
     const positions = new Map(nodes.map(({ id }, position) => [id, position]))
     cluster.network.block((from, to) => {
       const [a, b] = [positions.get(from), positions.get(to)]
-      return a !== undefined && b !== undefined && blocks(a, b)
+      return a !== undefined && b !== undefined && isBlocked(a, b)
     })
-    this.#partitions += 1
-    const serial = this.#partitions
-    cluster.later(action.forMs, () => {
-      if (!this.#isOver && this.#partitions === serial) cluster.network.block(() => false)
+    this.#partitionSerial += 1
+    const serial = this.#partitionSerial
+    cluster.schedule(action.durationMs, () => {
+      if (!this.#hasEnded && this.#partitionSerial === serial) cluster.network.block(() => false)
     })
   }
 
-  #storm(action: Action & { readonly type: 'storm' }): void {
+  #injectPacketLoss(action: Action & { readonly type: 'lossy' }): void {
     const { cluster } = this.#components
-    const { machines, loss, blackHole } = action
+    const { nodeMask, loss, blackHole } = action
     const positions = new Map(cluster.all.map(({ id }, position) => [id, position]))
-    const hits = (to: string): boolean => ((machines >> (positions.get(to) ?? 0)) & 1) === 1
-    cluster.network.setStorm({ hits, loss, blackHole })
-    this.#storms += 1
-    const serial = this.#storms
-    cluster.later(action.forMs, () => {
-      if (this.#storms === serial) cluster.network.setStorm(undefined)
+    const affects = (to: string): boolean => ((nodeMask >> (positions.get(to) ?? 0)) & 1) === 1
+    cluster.network.setPacketLoss({ affects, loss, blackHole })
+    this.#packetLossSerial += 1
+    const serial = this.#packetLossSerial
+    cluster.schedule(action.durationMs, () => {
+      if (this.#packetLossSerial === serial) cluster.network.setPacketLoss(undefined)
     })
   }
 
@@ -181,9 +183,9 @@ export class Nemesis {
 
 type LinkFault = Extract<
   Action,
-  { readonly type: 'partition' | 'storm' } | { readonly type: 'clog' | 'resetLink' }
+  { readonly type: 'partition' | 'lossy' } | { readonly type: 'clog' | 'resetLink' }
 >
-type OneNodeFault = Extract<
+type NodeFault = Extract<
   Action,
   {
     readonly type:

@@ -6,10 +6,10 @@
 import { isRaftError } from '../../base/errors.ts'
 import type { Clients } from './clients.ts'
 import type { Cluster } from '../cluster.ts'
-import type { Housekeeping } from './housekeeping.ts'
+import type { MembershipAdmin } from './membership-admin.ts'
 import { electionMs, type Plan } from '../plan.ts'
 import type { SimNode } from '../environment/sim-node.ts'
-import { StagingWatch } from '../checks/staging-checks.ts'
+import { StagingChecker } from '../checks/staging-checks.ts'
 import type { Verdict } from '../checks/verdict.ts'
 import type { Operation } from './actions.ts'
 
@@ -26,17 +26,17 @@ const SHORT_RESTART_TIMEOUTS = 0.02
 interface OperatorComponents {
   readonly cluster: Cluster
   readonly clients: Clients
-  readonly housekeeping: Housekeeping
+  readonly admin: MembershipAdmin
   readonly verdict: Verdict
   readonly plan: Plan
 }
 
-type OperationOf<T extends Operation['type']> = Operation & { readonly type: T }
+type OperationOfType<T extends Operation['type']> = Operation & { readonly type: T }
 
 export class Operators {
   readonly #components: OperatorComponents
   readonly #timeoutMs: number
-  #isOver = false
+  #hasEnded = false
 
   constructor(components: OperatorComponents) {
     this.#components = components
@@ -45,20 +45,20 @@ export class Operators {
 
   /** Ends the fault phase. No more leaders are isolated. */
   end(): void {
-    this.#isOver = true
+    this.#hasEnded = true
   }
 
   perform(operation: Operation): void {
     const { cluster, clients, plan } = this.#components
     switch (operation.type) {
       case 'leaseRead':
-        this.#leaseRead(operation.who, operation.key)
+        this.#leaseRead(operation.target, operation.key)
         break
-      case 'cutLeader':
-        this.#cutLeader(operation)
+      case 'leaseRace':
+        this.#isolateLeader(operation)
         break
       case 'wallClock':
-        cluster.find(operation.who)?.setWallClock(operation.leapMs)
+        cluster.find(operation.target)?.jumpWallClock(operation.jumpMs)
         break
       case 'stage':
         this.#stage(operation)
@@ -80,55 +80,58 @@ export class Operators {
     }
   }
 
-  #boundedRead({ who, key, boundMs, waitMs }: OperationOf<'boundedRead'>): void {
-    const node = this.#components.cluster.find(who)
+  #boundedRead({ target, key, boundMs, waitMs }: OperationOfType<'boundedRead'>): void {
+    const node = this.#components.cluster.find(target)
     if (node !== undefined) this.#components.clients.boundedRead(node, { key, boundMs, waitMs })
   }
 
   /** Reads from a node that believes it is the leader, preferring the one with the oldest term. */
-  #leaseRead(who: number, key: number): void {
+  #leaseRead(target: number, key: number): void {
     const { cluster, clients } = this.#components
-    const leaders = cluster.all.filter(({ leads }) => leads)
+    const leaders = cluster.all.filter(({ isLeader }) => isLeader)
     leaders.sort((a, b) => (a.raft?.term ?? 0) - (b.raft?.term ?? 0))
-    const node = leaders[0] ?? cluster.require(who)
+    const node = leaders[0] ?? cluster.require(target)
     clients.leaseRead(node, key)
   }
 
   /** Isolates the leader from the other nodes, but not from its clients, and probes its lease. */
-  #cutLeader(cut: OperationOf<'cutLeader'>): void {
+  #isolateLeader(operation: OperationOfType<'leaseRace'>): void {
     const { cluster } = this.#components
     const { leader } = cluster
     if (leader === undefined) return
-    leader.setWallClock(-cut.wallBackMs)
-    this.#prelude(leader, cut)
+    leader.jumpWallClock(-operation.wallClockRewindMs)
+    this.#prelude(leader, operation)
     const instance = leader.instanceName
-    cluster.later(cut.delayMs, () => {
-      if (this.#isOver || !leader.isUp || leader.instanceName !== instance) return
-      const endMs = cluster.loop.nowMs + cut.forMs
-      for (const { id } of cluster.present) {
+    cluster.schedule(operation.delayMs, () => {
+      if (this.#hasEnded || !leader.isUp || leader.instanceName !== instance) return
+      const endMs = cluster.loop.nowMs + operation.durationMs
+      for (const { id } of cluster.activeNodes) {
         if (id === leader.id) continue
         cluster.network.clog(id, leader.id, endMs)
-        if (cut.prelude !== 'transfer') cluster.network.clog(leader.id, id, endMs)
+        if (operation.prelude !== 'transfer') cluster.network.clog(leader.id, id, endMs)
       }
-      this.#chase({ leader, instance, key: cut.key, endMs })
+      this.#probeStaleReads({ leader, instance, key: operation.key, endMs })
     })
   }
 
-  #prelude(leader: SimNode, { prelude, who, key, forMs }: OperationOf<'cutLeader'>): void {
+  #prelude(
+    leader: SimNode,
+    { prelude, target, key, durationMs }: OperationOfType<'leaseRace'>,
+  ): void {
     const { cluster } = this.#components
-    const others = cluster.present.filter((node) => node !== leader)
+    const others = cluster.activeNodes.filter((node) => node !== leader)
     switch (prelude) {
       case 'nothing':
         break
       case 'transfer': {
-        const target = others[who % Math.max(1, others.length)]
-        leader.raft?.transferLeadership(target?.id).catch(ignoreRaftError)
+        const peer = others[target % Math.max(1, others.length)]
+        leader.raft?.transferLeadership(peer?.id).catch(ignoreRaftError)
         break
       }
       case 'stall':
-        leader.pause(forMs)
+        leader.pause(durationMs)
         // Requests waiting in its sockets may be handled before its timers.
-        cluster.later(forMs, () => this.#components.clients.leaseRead(leader, key))
+        cluster.schedule(durationMs, () => this.#components.clients.leaseRead(leader, key))
         break
       case 'reset':
         for (const { id } of others) cluster.network.reset(id, leader.id)
@@ -136,9 +139,9 @@ export class Operators {
       case 'restart':
         for (const node of others) this.#restart(node, RESTART_TIMEOUTS)
         break
-      case 'restartHearing': {
-        const hearing = others.filter(({ raft }) => raft?.leader === leader.id)
-        for (const node of hearing) this.#restart(node, SHORT_RESTART_TIMEOUTS)
+      case 'restartFollowers': {
+        const followers = others.filter(({ raft }) => raft?.leader === leader.id)
+        for (const node of followers) this.#restart(node, SHORT_RESTART_TIMEOUTS)
         break
       }
       default:
@@ -146,22 +149,22 @@ export class Operators {
     }
   }
 
-  #restart(node: SimNode, timeouts: number): void {
+  #restart(node: SimNode, downtimeInTimeouts: number): void {
     const { cluster } = this.#components
     node.crash()
-    cluster.later(timeouts * this.#timeoutMs, () => {
+    cluster.schedule(downtimeInTimeouts * this.#timeoutMs, () => {
       if (!node.isUp && !node.isGone) node.start()
     })
   }
 
   /** Repeatedly writes to the new leader, if there is one, and reads from the isolated one. */
-  #chase(target: { leader: SimNode; instance: string; key: number; endMs: number }): void {
+  #probeStaleReads(probe: { leader: SimNode; instance: string; key: number; endMs: number }): void {
     const { cluster, clients } = this.#components
-    const { leader, instance, key, endMs } = target
+    const { leader, instance, key, endMs } = probe
     if (
       cluster.loop.nowMs > endMs + this.#timeoutMs ||
       leader.instanceName !== instance ||
-      !leader.leads
+      !leader.isLeader
     ) {
       return
     }
@@ -171,25 +174,25 @@ export class Operators {
       clients.write(other, {
         atMs: 0,
         type: 'write',
-        who: 0,
+        target: 0,
         key,
         count: 1,
         swap: false,
         padding: 0,
       })
     }
-    cluster.later(this.#timeoutMs / POLLS_PER_TIMEOUT, () => this.#chase(target))
+    cluster.schedule(this.#timeoutMs / POLLS_PER_TIMEOUT, () => this.#probeStaleReads(probe))
   }
 
   /** Stages a new server or a learner as a voter, and possibly removes it partway through. */
-  #stage({ who, twice, removeMs }: OperationOf<'stage'>): void {
-    const { cluster, housekeeping, verdict } = this.#components
+  #stage({ target, twice, removeAfterMs }: OperationOfType<'stage'>): void {
+    const { cluster, admin, verdict } = this.#components
     const leader = cluster.leader
     const raft = leader?.raft
-    const server = housekeeping.candidate(who)
+    const server = admin.candidate(target)
     if (leader === undefined || raft === undefined || server === undefined) return
     const nowMs = (): number => cluster.loop.nowMs
-    const watch = new StagingWatch({ raft, server, verdict, nowMs, timeoutMs: this.#timeoutMs })
+    const checker = new StagingChecker({ raft, server, verdict, nowMs, timeoutMs: this.#timeoutMs })
     const options = { staging: true, timeoutMs: STAGING_TIMEOUTS * this.#timeoutMs }
     const attempt = async (): Promise<boolean> => {
       try {
@@ -200,32 +203,37 @@ export class Operators {
         return false
       }
     }
-    let open = true
+    let isStaging = true
     const stage = async (): Promise<void> => {
       const attempts = twice ? [attempt(), attempt()] : [attempt()]
       const promoted = (await Promise.all(attempts)).filter(Boolean)
-      open = false
-      watch.end(promoted.length)
+      isStaging = false
+      checker.end(promoted.length)
     }
-    housekeeping.track({ node: leader, instance: leader.instanceName, server: server.id }, stage())
+    admin.track({ node: leader, instance: leader.instanceName, server: server.id }, stage())
     const sample = (): void => {
-      if (!open || leader.raft !== raft) return
-      watch.sample()
-      cluster.later(this.#components.plan.tickMs, sample)
+      if (!isStaging || leader.raft !== raft) return
+      checker.sample()
+      cluster.schedule(this.#components.plan.tickMs, sample)
     }
     sample()
-    if (removeMs > 0) {
-      cluster.later(removeMs, () => {
-        if (open && leader.raft === raft && leader.leads)
+    if (removeAfterMs > 0) {
+      cluster.schedule(removeAfterMs, () => {
+        if (isStaging && leader.raft === raft && leader.isLeader)
           raft.removeServer(server.id).catch(ignoreRaftError)
       })
     }
   }
 
   /** Reloads options at run time. Either all of them change, or none do and the call fails. */
-  #reload({ who, electionTicks, heartbeatTicks, snapshotThreshold }: OperationOf<'reload'>): void {
+  #reload({
+    target,
+    electionTicks,
+    heartbeatTicks,
+    snapshotThreshold,
+  }: OperationOfType<'reload'>): void {
     const { cluster, plan, verdict } = this.#components
-    const node = cluster.find(who)
+    const node = cluster.find(target)
     const { raft } = node ?? {}
     if (node === undefined || raft === undefined) return
     const before = raft.reloadableConfig
@@ -242,34 +250,35 @@ export class Operators {
     const isAsExpected = Object.entries(raft.reloadableConfig).every(([name, value]) => {
       return expected[name as keyof typeof expected] === value
     })
-    const isLeaseKept = plan.operations?.leases !== true || electionTicks === before.electionTicks
-    if (isAsExpected && (isLeaseKept || !isAccepted)) return
-    verdict.fail('client-truth', `${node.id} applied only some of the reloaded options`)
+    const isLeaseUnchanged =
+      plan.operations?.leases !== true || electionTicks === before.electionTicks
+    if (isAsExpected && (isLeaseUnchanged || !isAccepted)) return
+    verdict.fail('client-result', `${node.id} applied only some of the reloaded options`)
   }
 
   /** Shuts a member down gracefully (a leader transfers leadership first) and restarts it later. */
-  #leave({ who, forMs }: OperationOf<'leave'>): void {
+  #leave({ target, durationMs }: OperationOfType<'leave'>): void {
     const { cluster } = this.#components
-    const node = cluster.find(who)
+    const node = cluster.find(target)
     const raft = node?.raft
     if (node === undefined || raft === undefined) return
     const instance = node.instanceName
     node.leaving = true
-    const isSame = (): boolean => node.isUp && node.instanceName === instance
+    const isSameInstance = (): boolean => node.isUp && node.instanceName === instance
     const leave = async (): Promise<void> => {
       await raft.shutdown({ transfer: true })
-      if (isSame()) node.crash()
-      cluster.later(forMs, () => {
+      if (isSameInstance()) node.crash()
+      cluster.schedule(durationMs, () => {
         if (!node.isUp && !node.isGone) node.start()
       })
     }
     leave().catch(ignoreRaftError)
-    this.#expectEnd(isSame, `${instance} did not shut down`)
+    this.#expectShutdown(isSameInstance, `${instance} did not shut down`)
   }
 
-  #expectEnd(isUp: () => boolean, detail: string): void {
+  #expectShutdown(isUp: () => boolean, detail: string): void {
     const { cluster, verdict } = this.#components
-    cluster.later(LEAVE_TIMEOUTS * this.#timeoutMs, () => {
+    cluster.schedule(LEAVE_TIMEOUTS * this.#timeoutMs, () => {
       if (isUp()) verdict.fail('lost-call', detail)
     })
   }

@@ -2,21 +2,21 @@
 import type { Shape } from './actions.ts'
 
 /** Whether traffic from the node at position `from` to the node at `to` is blocked. */
-type Blocks = (from: number, to: number) => boolean
+type BlockRule = (from: number, to: number) => boolean
 
-interface Cut {
+interface PartitionOptions {
   readonly shape: Shape
   /** Bit n gives the side of the n-th node. */
-  readonly sides: number
+  readonly sideMask: number
   /** The node that bridges the sides or is isolated, depending on the partition's shape. */
   readonly center: number
   readonly nodes: number
 }
 
 /** Builds the blocking rule for a partition. */
-export function partition({ shape, sides, center, nodes }: Cut): Blocks {
-  const side = (node: number): number => (sides >> (node % 12)) & 1
-  const other = sides % Math.max(1, nodes)
+export function partition({ shape, sideMask, center, nodes }: PartitionOptions): BlockRule {
+  const side = (node: number): number => (sideMask >> (node % 12)) & 1
+  const other = sideMask % Math.max(1, nodes)
   const isNew = (node: number): boolean => node === center || node > other
   switch (shape) {
     case 'split':
@@ -25,14 +25,14 @@ export function partition({ shape, sides, center, nodes }: Cut): Blocks {
       return (from, to) => side(from) === 1 && side(to) === 0
     case 'isolate':
       return (from, to) => (from === center) !== (to === center)
-    case 'mute':
+    case 'dropOutbound':
       return (from, to) => from === center && to !== center
-    case 'deaf':
+    case 'dropInbound':
       return (from, to) => to === center && from !== center
     case 'bridge':
       // Both sides can reach the centre but not each other (`partial-partition`).
       return (from, to) => from !== center && to !== center && side(from) !== side(to)
-    case 'generations':
+    case 'oldVersusNew':
       // The new nodes are at a different site from the old ones.
       return (from, to) => isNew(from) !== isNew(to)
     case 'pair':

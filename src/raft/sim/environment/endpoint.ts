@@ -2,7 +2,7 @@
 import type { ServerId, TransportHandler } from '../../runtime/ports.ts'
 import type { Host } from '../event.ts'
 
-export interface Station {
+export interface Endpoint {
   readonly id: ServerId
   readonly host: Host
   readonly handler: TransportHandler

@@ -12,7 +12,7 @@ import type { MembershipChange } from '../../runtime/membership/membership-chang
 import type { Configuration, Server } from '../../runtime/ports.ts'
 import type { Raft } from '../../runtime/raft.ts'
 import type { Cluster } from '../cluster.ts'
-import type { Dice } from '../dice.ts'
+import type { Rng } from '../rng.ts'
 import type { CommandResult } from '../environment/register-machine.ts'
 import type { SimNode } from '../environment/sim-node.ts'
 import { expectRaftError } from '../checks/expected-errors.ts'
@@ -28,25 +28,25 @@ interface PendingChange {
 }
 
 /** Probability that an eligible node is discarded in a round. */
-const RETIRE_CHANCE = 0.3
+const RETIRE_PROBABILITY = 0.3
 
 /** Manages membership the way operators would. */
-export class Housekeeping {
+export class MembershipAdmin {
   readonly #cluster: Cluster
-  readonly #dice: Dice
+  readonly #rng: Rng
   /** Changes whose outcome is not yet known. */
   readonly #pending = new Set<PendingChange>()
   /** How long a message can still arrive after its sender has crashed. */
   readonly #inFlightMs: number
   /** Until this time, a change from a crashed node may still be in flight. */
-  #quietFromMs = 0
+  #quiescentFromMs = 0
   /** Number of changes that took effect. */
   changes = 0
 
-  constructor(cluster: Cluster, dice: Dice, inFlightMs: number) {
+  constructor(cluster: Cluster, rng: Rng, inFlightMs: number) {
     this.#cluster = cluster
     this.#inFlightMs = inFlightMs
-    this.#dice = dice
+    this.#rng = rng
   }
 
   /** Removes lost members and discards unneeded nodes. Called periodically. */
@@ -60,22 +60,22 @@ export class Housekeeping {
   }
 
   /** Proposes a membership change of the given kind, if one is possible. */
-  change(kind: Change, who: number): void {
+  change(kind: Change, selector: number): void {
     const leader = this.#cluster.leader?.raft
     if (leader === undefined) return
-    const changes = this.#changesFor(kind, who, leader.configuration)
+    const changes = this.#buildChanges(kind, selector, leader.configuration)
     if (changes.length > 0) this.#propose(leader, changes)
   }
 
   /** Picks a server to stage: a learner, or an existing or new non-member. */
-  candidate(who: number): SimNode | undefined {
+  candidate(selector: number): SimNode | undefined {
     const configuration = this.#cluster.leader?.raft?.configuration
     if (configuration === undefined) return undefined
     const learners = this.#learners(configuration).flatMap(({ id }) => {
       return this.#cluster.byId(id) ?? []
     })
-    if (learners.length > 0 && who % 2 === 0) return at(learners, who % learners.length)
-    return this.#spare(who, configuration.servers)
+    if (learners.length > 0 && selector % 2 === 0) return at(learners, selector % learners.length)
+    return this.#findSpare(selector, configuration.servers)
   }
 
   /** Tracks `change` as pending until `outcome` settles. `outcome` must not reject. */
@@ -85,9 +85,9 @@ export class Housekeeping {
   }
 
   /** Destroys the disk of `node`, provided that the group can survive it. */
-  maybeLose(node: SimNode): void {
+  maybeDestroyDisk(node: SimNode): void {
     const configuration = this.#cluster.leader?.raft?.configuration
-    if (configuration === undefined || configuration.joint || !this.isQuiet()) return
+    if (configuration === undefined || configuration.joint || !this.isQuiescent()) return
     if (!this.#isSettled(configuration)) return
     const voters = configuration.servers.filter(({ suffrage }) => suffrage === 'voter')
     const remaining = voters.filter(({ id }) => id !== node.id && !this.#isGone(id))
@@ -98,46 +98,50 @@ export class Housekeeping {
 
   /** Whether every member has durably committed the configuration and no change is in flight. */
   #isSettled({ index, servers }: Configuration): boolean {
-    const isKnown = servers.every(({ id }) => {
+    const isCommittedEverywhere = servers.every(({ id }) => {
       const node = this.#cluster.byId(id)
       return node?.isGone === true || (node?.disk.hardState.commit ?? 0) >= index
     })
-    return isKnown && !hasChangesAfter(this.#cluster, index)
+    return isCommittedEverywhere && !hasChangesAfter(this.#cluster, index)
   }
 
   /** Whether every change that could still take effect is already in some log. */
-  isQuiet(): boolean {
+  isQuiescent(): boolean {
     const { nowMs } = this.#cluster.loop
     for (const change of this.#pending) {
       if (change.node.isUp && change.node.instanceName === change.instance) continue
       // The node crashed before it responded.
       this.#pending.delete(change)
-      this.#quietFromMs = nowMs + this.#inFlightMs
+      this.#quiescentFromMs = nowMs + this.#inFlightMs
     }
-    return this.#pending.size === 0 && nowMs >= this.#quietFromMs
+    return this.#pending.size === 0 && nowMs >= this.#quiescentFromMs
   }
 
   #retire(configuration: Configuration): void {
-    if (!this.isQuiet() || configuration.joint || !this.#isSettled(configuration)) return
+    if (!this.isQuiescent() || configuration.joint || !this.#isSettled(configuration)) return
     const members = new Set(configuration.servers.map(({ id }) => id))
-    for (const node of this.#cluster.present) {
-      if (members.has(node.id) || !this.#dice.chance(RETIRE_CHANCE)) continue
+    for (const node of this.#cluster.activeNodes) {
+      if (members.has(node.id) || !this.#rng.chance(RETIRE_PROBABILITY)) continue
       node.crash()
       node.retired = true
     }
   }
 
-  #changesFor(kind: Change, who: number, { servers }: Configuration): readonly MembershipChange[] {
+  #buildChanges(
+    kind: Change,
+    selector: number,
+    { servers }: Configuration,
+  ): readonly MembershipChange[] {
     const lost = this.#lostMembers({ servers })
     const voters = servers.filter(({ suffrage }) => suffrage === 'voter')
     const learners = this.#learners({ servers })
-    const voter = voters[who % voters.length]
-    const learner = learners[who % Math.max(1, learners.length)]
+    const voter = voters[selector % voters.length]
+    const learner = learners[selector % Math.max(1, learners.length)]
     const mayShrink = lost.length === 0 && voters.length > 1 && voter !== undefined
     switch (kind) {
       case 'learner':
       case 'voter':
-        return this.#addition(kind, who, servers)
+        return this.#buildAddition(kind, selector, servers)
       case 'promote':
         return learner === undefined ? [] : [addVoter(learner)]
       case 'demote':
@@ -147,7 +151,7 @@ export class Housekeeping {
       case 'swap':
         if (!mayShrink || learner === undefined) return []
         return [
-          { type: who % 2 === 0 ? 'demoteVoter' : 'removeServer', id: voter.id },
+          { type: selector % 2 === 0 ? 'demoteVoter' : 'removeServer', id: voter.id },
           addVoter(learner),
         ]
       default:
@@ -156,12 +160,12 @@ export class Housekeeping {
   }
 
   /** Builds the change that adds an existing or new non-member. */
-  #addition(
+  #buildAddition(
     kind: 'learner' | 'voter',
-    who: number,
+    selector: number,
     servers: readonly Server[],
   ): readonly MembershipChange[] {
-    const spare = this.#spare(who, servers)
+    const spare = this.#findSpare(selector, servers)
     if (spare === undefined) return []
     const { id } = spare
     const type = kind === 'learner' ? 'addLearner' : 'addVoter'
@@ -169,10 +173,10 @@ export class Housekeeping {
   }
 
   /** Picks or creates a node that is neither a member nor being staged. */
-  #spare(who: number, servers: readonly Server[]): SimNode | undefined {
-    const taken = new Set([...servers.map(({ id }) => id), ...this.#staged])
-    const spares = this.#cluster.present.filter(({ id }) => !taken.has(id))
-    if (spares.length > 0) return at(spares, who % spares.length)
+  #findSpare(selector: number, servers: readonly Server[]): SimNode | undefined {
+    const usedIds = new Set([...servers.map(({ id }) => id), ...this.#staged])
+    const spares = this.#cluster.activeNodes.filter(({ id }) => !usedIds.has(id))
+    if (spares.length > 0) return at(spares, selector % spares.length)
     if (this.#cluster.isFull) return undefined
     const node = this.#cluster.create()
     node.start()
@@ -223,7 +227,7 @@ function addVoter({ id, address }: Server): MembershipChange {
 
 /** Whether any log holds a membership change after `index`, or has entries not yet on disk. */
 export function hasChangesAfter(cluster: Cluster, index: number): boolean {
-  return cluster.present.some(({ disk, raft }) => {
+  return cluster.activeNodes.some(({ disk, raft }) => {
     if ((raft?.lastIndex ?? 0) > disk.lastIndex) return true
     return disk.entries.some((entry) => entry.index > index && entry.type !== 'normal')
   })

@@ -11,7 +11,7 @@ const FNV_OFFSET = 0x811c9dc5
 const FNV_PRIME = 0x01000193
 
 /** A reproducible random number generator. */
-export class Dice {
+export class Rng {
   readonly random: Random
 
   constructor(seed: number, name: string) {
