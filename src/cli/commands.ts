@@ -68,7 +68,7 @@ export const COMMANDS: Readonly<Record<string, Entry>> = {
   },
   logs: {
     short: 'Fetch the logs of a service, task or container',
-    load: async () => (await import('./commands/service/service-logs.ts')).anyLogs,
+    load: async () => (await import('./commands/service/service-logs.ts')).topLevelLogs,
   },
   ps: {
     short: 'List containers across the swarm, including tasks that cannot start',

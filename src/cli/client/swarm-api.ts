@@ -295,7 +295,7 @@ export class SwarmApi {
   }
 
   /**
-   * For the benefit of Docker clients, the daemon reports a Docker version in `ServerVersion`. This
+   * The daemon reports a Docker version in `ServerVersion`, because Docker clients expect one. This
    * method replaces it with Skein's own version.
    */
   async info(): Promise<InfoJson> {

@@ -14,7 +14,7 @@ import { parseFilters } from '../flags/filters.ts'
 import { byName, labelsText } from '../output/human.ts'
 import { SwarmApi, filterQuery } from '../client/swarm-api.ts'
 import { printRows } from '../output/table.ts'
-import { runForEach } from './each.ts'
+import { runForEach } from './run-for-each.ts'
 import { INSPECT_FLAGS, inspectAll } from './inspect.ts'
 import { PRUNE_FLAGS } from './prune-flags.ts'
 
@@ -153,8 +153,8 @@ function buildNetworkSpec(args: Arguments): NetworkSpec {
   const gateway = args.text('gateway')
   const ipRange = args.text('ip-range')
   const reserved = parseAuxAddresses(args.list('aux-address'))
-  const parts = [gateway, ipRange, Object.keys(reserved)[0]]
-  if (subnet === undefined && parts.some((value) => value !== undefined)) {
+  const subnetOptions = [gateway, ipRange, Object.keys(reserved)[0]]
+  if (subnet === undefined && subnetOptions.some((value) => value !== undefined)) {
     throw new CommandError('--gateway, --ip-range and --aux-address require --subnet')
   }
   const range = {

@@ -8,7 +8,7 @@ import { parsePairs } from '../flags/service-parts.ts'
 import { SwarmApi, filterQuery } from '../client/swarm-api.ts'
 import type { FileJson } from '../client/swarm-api.ts'
 import { printRows } from '../output/table.ts'
-import { runForEach } from './each.ts'
+import { runForEach } from './run-for-each.ts'
 import { openInput } from './image/image.ts'
 import { INSPECT_FLAGS, inspectAll } from './inspect.ts'
 

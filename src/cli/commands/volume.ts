@@ -6,7 +6,7 @@ import { byName, labelsText, sizeText } from '../output/human.ts'
 import { parsePairs } from '../flags/service-parts.ts'
 import { SwarmApi, filterQuery } from '../client/swarm-api.ts'
 import { printRows } from '../output/table.ts'
-import { runForEach } from './each.ts'
+import { runForEach } from './run-for-each.ts'
 import { INSPECT_FLAGS, inspectAll } from './inspect.ts'
 import { PRUNE_FLAGS } from './prune-flags.ts'
 
@@ -62,10 +62,16 @@ export const list: Command = {
       .map(({ Name, Driver, Scope, Mountpoint, Labels }) => {
         return { Name, Driver, Scope, Mountpoint, Labels: labelsText(Labels) }
       })
-    const none = { Links: 'N/A', Size: 'N/A', Status: 'N/A', Availability: 'N/A', Group: 'N/A' }
+    const unavailableFields = {
+      Links: 'N/A',
+      Size: 'N/A',
+      Status: 'N/A',
+      Availability: 'N/A',
+      Group: 'N/A',
+    }
     await printRows(context, rows, {
       args,
-      more: rows.map(() => none),
+      more: rows.map(() => unavailableFields),
       identifier: 'Name',
       columns: [
         ['DRIVER', 'Driver'],

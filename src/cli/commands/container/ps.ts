@@ -1,6 +1,6 @@
 /**
- * `skein ps` lists the swarm's running tasks, along with those that should be running and the
- * reason why they are not. A node that is not a manager lists only its own containers.
+ * `skein ps` lists the swarm's running tasks, plus any that should be running and why they are not.
+ * On a non-manager node it lists only that node's containers.
  */
 import {
   CommandError,
@@ -60,18 +60,18 @@ export const ps: Command = {
   async run(context, args) {
     const matchesFilters = buildFilter(parseFilters(args))
     const last = args.number('last', 'uint')
-    const isAll = args.flag('all') || last !== undefined
-    const view = { noTrunc: args.flag('no-trunc'), nowMs: context.now() }
+    const showAll = args.flag('all') || last !== undefined
+    const display = { noTrunc: args.flag('no-trunc'), nowMs: context.now() }
     const api = new SwarmApi(context.client)
     const [tasks, containers] = await Promise.all([
-      ifManager(taskRows(api, isAll, view)),
-      api.containers({ all: isAll ? 'true' : undefined }),
+      ifManager(taskRows(api, showAll, display)),
+      api.containers({ all: showAll ? 'true' : undefined }),
     ])
     const isListedAsTask = ({ Labels }: ContainerJson): boolean =>
       tasks !== undefined && Labels['com.docker.swarm.task.id'] !== undefined
     const standalone = containers.filter((item) => !isListedAsTask(item))
     const node = standalone.length === 0 ? '' : (await api.info()).Name
-    const rows = [...(tasks ?? []), ...standalone.map((item) => containerRow(item, node, view))]
+    const rows = [...(tasks ?? []), ...standalone.map((item) => containerRow(item, node, display))]
       .filter(matchesFilters)
       .toSorted((a, b) =>
         last === undefined ? byName(a.Name, b.Name) : b.CreatedAt.localeCompare(a.CreatedAt),
@@ -93,14 +93,18 @@ export const ps: Command = {
   },
 }
 
-interface View {
+interface DisplayOptions {
   readonly noTrunc: boolean
   readonly nowMs: number
 }
 
 type PsRow = Row & { readonly Name: string; readonly CreatedAt: string }
 
-async function taskRows(api: SwarmApi, isAll: boolean, view: View): Promise<PsRow[]> {
+async function taskRows(
+  api: SwarmApi,
+  showAll: boolean,
+  display: DisplayOptions,
+): Promise<PsRow[]> {
   const [tasks, services, nodes] = await Promise.all([api.tasks(), api.services(), api.nodes()])
   const byId = new Map(services.map((service) => [service.ID, service]))
   const downNodes = new Set(
@@ -108,17 +112,17 @@ async function taskRows(api: SwarmApi, isAll: boolean, view: View): Promise<PsRo
   )
   const namer = resolvedNames(services, nodes)
   const slots = Map.groupBy(tasks, slotKey)
-  return (isAll ? tasks : currentTasks(tasks, byId)).map((task) => {
+  return (showAll ? tasks : currentTasks(tasks, byId)).map((task) => {
     const reason = taskReason(task, slots.get(slotKey(task)) ?? [])
     const service = byId.get(task.ServiceID)
-    const row = taskRow(task, { names: namer(task), service, reason, view })
+    const row = taskRow(task, { names: namer(task), service, reason, view: display })
     const isNodeDown = task.Status.State === 'running' && downNodes.has(task.NodeID ?? '')
-    return isNodeDown ? { ...row, ...UNKNOWN } : row
+    return isNodeDown ? { ...row, ...UNKNOWN_STATUS } : row
   })
 }
 
-/** Overrides for a task that was running when its node was last heard from. */
-const UNKNOWN = { State: 'unknown', Status: 'Unknown', Reason: 'its node is not responding' }
+/** Column overrides for a task that was running when its node stopped responding. */
+const UNKNOWN_STATUS = { State: 'unknown', Status: 'Unknown', Reason: 'its node is not responding' }
 
 function taskRow(
   task: TaskJson,
@@ -126,12 +130,12 @@ function taskRow(
     names,
     service,
     reason,
-    view,
+    view: display,
   }: {
     readonly names: { readonly task: string; readonly node: NodeJson['ID'] }
     readonly service: ServiceJson | undefined
     readonly reason: string
-    readonly view: View
+    readonly view: DisplayOptions
   },
 ): PsRow {
   const { Status: status, Spec: spec } = task
@@ -140,9 +144,9 @@ function taskRow(
     portsText(service?.Endpoint.Ports, 'ingress'),
     portsText(status.PortStatus.Ports, 'host'),
   ]
-  const elapsedMs = Math.max(0, view.nowMs - Date.parse(status.Timestamp))
+  const elapsedMs = Math.max(0, display.nowMs - Date.parse(status.Timestamp))
   return {
-    ...commonColumns(view, { id: task.ID, image, labels, created: task.CreatedAt }),
+    ...commonColumns(display, { id: task.ID, image, labels, created: task.CreatedAt }),
     Name: names.task,
     Names: names.task,
     Node: names.node,
@@ -151,14 +155,14 @@ function taskRow(
     Status:
       status.State === 'running'
         ? `Up ${durationText(elapsedMs).toLowerCase()}`
-        : `${capitalized(status.State)} ${agoText(status.Timestamp, view.nowMs).toLowerCase()}`,
+        : `${capitalized(status.State)} ${agoText(status.Timestamp, display.nowMs).toLowerCase()}`,
     Ports: ports.filter((text) => text !== '').join(', '),
-    Reason: view.noTrunc ? reason : shortened(reason, REASON_LENGTH_MAX),
+    Reason: display.noTrunc ? reason : shortened(reason, REASON_LENGTH_MAX),
     Command: [...Command, ...Args].join(' '),
   }
 }
 
-function containerRow(container: ContainerJson, node: string, view: View): PsRow {
+function containerRow(container: ContainerJson, node: string, display: DisplayOptions): PsRow {
   const names = container.Names.map((name) => name.replace(/^\//, '')).join(',')
   const ports = container.Ports.map(({ IP = '', PrivatePort, PublicPort, Type }) => {
     const target = `${PrivatePort}/${Type}`
@@ -167,7 +171,7 @@ function containerRow(container: ContainerJson, node: string, view: View): PsRow
   const { Id: id, Image: image, Labels: labels } = container
   const created = new Date(container.Created * 1000).toISOString()
   return {
-    ...commonColumns(view, { id, image, labels, created }),
+    ...commonColumns(display, { id, image, labels, created }),
     Name: names,
     Names: names,
     Node: node,
@@ -182,7 +186,7 @@ function containerRow(container: ContainerJson, node: string, view: View): PsRow
 
 /** Builds the columns that tasks and containers have in common. */
 function commonColumns(
-  { noTrunc, nowMs }: View,
+  { noTrunc, nowMs }: DisplayOptions,
   source: {
     readonly id: string
     readonly image: string

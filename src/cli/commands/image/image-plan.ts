@@ -38,9 +38,9 @@ export const plan: Command = {
       ],
     })
     if (!isQuiet && args.text('format') === undefined) {
-      const known = sorted.map(({ Bytes }) => Bytes ?? 0)
-      const total = known.reduce((sum, bytes) => sum + bytes, 0)
-      const count = known.filter((bytes) => bytes > 0).length
+      const sizes = sorted.map(({ Bytes }) => Bytes ?? 0)
+      const total = sizes.reduce((sum, bytes) => sum + bytes, 0)
+      const count = sizes.filter((bytes) => bytes > 0).length
       context.console.write(
         `\nAbout ${sizeText(total)} over ${count === 1 ? 'one link' : `${count} links`}\n`,
       )

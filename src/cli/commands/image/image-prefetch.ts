@@ -8,7 +8,7 @@ import { SwarmApi } from '../../client/swarm-api.ts'
 import type { PrefetchStatusJson, PrefetchJson } from '../../client/swarm-api.ts'
 
 /** Interval between polls of the daemon. */
-const POLL_MS = 500
+const POLL_INTERVAL_MS = 500
 
 export const prefetch: Command = {
   usage: '[OPTIONS] IMAGE',
@@ -73,14 +73,14 @@ async function waitForNodes(
     for (;;) {
       const nodes = (await api.prefetchStatus(image)).filter((node) => ids.includes(node.NodeID))
       const present = nodes.filter(({ State: state }) => state === 'present')
-      const head = `overall progress: ${present.length} out of ${nodes.length} nodes have the image`
-      screen.show([head, ...nodes.map(nodeText)])
-      const up = nodes.filter(isUp)
-      if (up.every(({ State: state }) => state !== 'wanted')) {
+      const summary = `overall progress: ${present.length} out of ${nodes.length} nodes have the image`
+      screen.show([summary, ...nodes.map(nodeText)])
+      const liveNodes = nodes.filter(isUp)
+      if (liveNodes.every(({ State: state }) => state !== 'wanted')) {
         screen.finish()
-        return up.every(({ State: state }) => state === 'present') ? 0 : 1
+        return liveNodes.every(({ State: state }) => state === 'present') ? 0 : 1
       }
-      await sleep(POLL_MS, undefined, { signal })
+      await sleep(POLL_INTERVAL_MS, undefined, { signal })
     }
   } catch (error) {
     if (!signal.aborted) throw error

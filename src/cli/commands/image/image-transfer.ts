@@ -51,7 +51,8 @@ export const push: Command = {
 }
 
 /**
- * Returns the image reference from the command line. If it has no tag, adds `latest` and says so.
+ * Returns the image reference from the command line. If it has no tag, appends `latest` and prints
+ * a notice.
  */
 function withTag({ console }: CommandContext, args: Arguments): string {
   const [name = ''] = args.positionals
@@ -60,7 +61,7 @@ function withTag({ console }: CommandContext, args: Arguments): string {
   return `${name}:latest`
 }
 
-interface Transfer {
+interface TransferOptions {
   readonly path: string
   readonly query: Query
   readonly reference: string
@@ -68,7 +69,7 @@ interface Transfer {
 }
 
 /** A progress message from the daemon, in Docker's format. */
-interface StepJson {
+interface ProgressJson {
   readonly status?: string
   readonly id?: string
   readonly progressDetail?: { readonly current?: number; readonly total?: number }
@@ -78,14 +79,14 @@ interface StepJson {
 /** Asks the daemon to pull or push an image and shows the progress. */
 async function transfer(
   { client, console, environment }: CommandContext,
-  { path, query, reference, quiet }: Transfer,
+  { path, query, reference, quiet }: TransferOptions,
 ): Promise<void> {
   const headers = registryAuthHeader(reference, environment)
   const screen = new TransferScreen(console)
   for await (const line of client.follow(path, { query, headers })) {
-    const step = printableData(line as StepJson)
-    if (step.error !== undefined) throw new CommandError(step.error)
-    if (!quiet && step.status !== undefined) screen.show(step)
+    const message = printableData(line as ProgressJson)
+    if (message.error !== undefined) throw new CommandError(message.error)
+    if (!quiet && message.status !== undefined) screen.show(message)
   }
 }
 
@@ -103,7 +104,7 @@ class TransferScreen {
     this.#canvas = new Canvas(console)
   }
 
-  show({ status = '', id, progressDetail }: StepJson): void {
+  show({ status = '', id, progressDetail }: ProgressJson): void {
     if (id === undefined || progressDetail === undefined) {
       this.#canvas.release()
       this.#layers.clear()
@@ -111,12 +112,12 @@ class TransferScreen {
       return
     }
     const { current, total } = progressDetail
-    const isCount = current !== undefined && total !== undefined
+    const hasByteCount = current !== undefined && total !== undefined
     if (!this.#console.isTerminal) {
-      if (!isCount) this.#console.write(`${id}: ${status}\n`)
+      if (!hasByteCount) this.#console.write(`${id}: ${status}\n`)
       return
     }
-    const size = isCount
+    const size = hasByteCount
       ? ` ${barText(current / total)} ${sizeText(current)}/${sizeText(total)}`
       : ''
     this.#layers.set(id, `${id}: ${status}${size}`)

@@ -15,7 +15,7 @@ import { SwarmApi, filterQuery } from '../../client/swarm-api.ts'
 import type { ImageJson, RemovalJson } from '../../client/swarm-api.ts'
 import { printRows } from '../../output/table.ts'
 import type { Row } from '../../output/table.ts'
-import { runForEach } from '../each.ts'
+import { runForEach } from '../run-for-each.ts'
 import { PRUNE_FLAGS } from '../prune-flags.ts'
 
 export const load: Command = {

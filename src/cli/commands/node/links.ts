@@ -61,7 +61,7 @@ export async function printLinks(context: CommandContext, args: Arguments): Prom
 }
 
 /** Returns the `doctor` findings for the link to one node. */
-export async function examineLink(
+export async function checkLink(
   { client }: CommandContext,
   node: string,
 ): Promise<readonly Finding[]> {

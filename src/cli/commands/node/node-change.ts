@@ -3,7 +3,7 @@ import type { NodeSpec } from '../../../store/specs/spec.ts'
 import { CommandError } from '../../parser/command.ts'
 import type { Command, CommandContext } from '../../parser/command.ts'
 import { SwarmApi } from '../../client/swarm-api.ts'
-import { runForEach } from '../each.ts'
+import { runForEach } from '../run-for-each.ts'
 
 export const promote: Command = {
   usage: 'NODE [NODE...]',
@@ -13,8 +13,8 @@ export const promote: Command = {
   run: (context, args) =>
     changeRole(context, args.positionals, {
       role: 'manager',
-      already: (name) => `Node ${name} is already a manager.`,
-      done: (name) => `Node ${name} promoted to a manager in the swarm.`,
+      unchangedMessage: (name) => `Node ${name} is already a manager.`,
+      successMessage: (name) => `Node ${name} promoted to a manager in the swarm.`,
     }),
 }
 
@@ -26,8 +26,8 @@ export const demote: Command = {
   run: (context, args) =>
     changeRole(context, args.positionals, {
       role: 'worker',
-      already: (name) => `Node ${name} is already a worker.`,
-      done: (name) => `Manager ${name} demoted in the swarm.`,
+      unchangedMessage: (name) => `Node ${name} is already a worker.`,
+      successMessage: (name) => `Manager ${name} demoted in the swarm.`,
     }),
 }
 
@@ -187,8 +187,8 @@ const ROLES = ['worker', 'manager'] as const
 
 interface RoleChange {
   readonly role: NodeSpec['Role']
-  readonly already: (name: string) => string
-  readonly done: (name: string) => string
+  readonly unchangedMessage: (name: string) => string
+  readonly successMessage: (name: string) => string
 }
 
 function changeRole(
@@ -199,9 +199,9 @@ function changeRole(
   const api = new SwarmApi(context.client)
   return runForEach(context, references, async (reference) => {
     const node = await api.node(await api.resolveNodeReference(reference))
-    if (node.Spec.Role === change.role) return change.already(reference)
+    if (node.Spec.Role === change.role) return change.unchangedMessage(reference)
     await api.updateNode(node, { ...node.Spec, Role: change.role })
-    return change.done(reference)
+    return change.successMessage(reference)
   })
 }
 

@@ -98,7 +98,7 @@ function nodeRow(node: NodeJson, info: InfoJson | undefined): Row {
     ManagerStatus: manager?.Leader === true ? 'Leader' : capitalized(manager?.Reachability ?? ''),
     Self: node.ID === info?.Swarm.NodeID,
     Status: statusText(node),
-    TLSStatus: trustText(node, info),
+    TLSStatus: tlsStatusText(node, info),
   }
 }
 
@@ -109,7 +109,7 @@ function statusText({ Status: { State, ForeignVersion: foreign } }: NodeJson): s
 /**
  * Returns Docker's TLS status, which shows whether the node trusts the swarm's current root key.
  */
-function trustText(node: NodeJson, info: InfoJson | undefined): string {
+function tlsStatusText(node: NodeJson, info: InfoJson | undefined): string {
   const trusted = node.Description.TLSInfo?.TrustRoot
   if (trusted === undefined || info?.Swarm.Cluster === undefined) return 'Unknown'
   return trusted === info.Swarm.Cluster.TLSInfo.TrustRoot ? 'Ready' : 'Needs Rotation'

@@ -7,7 +7,7 @@ import { TIMEOUT_FLAG } from '../../progress-timeout.ts'
 import { waitForService } from '../../progress.ts'
 import { parseUint } from '../../../formats/quantity.ts'
 import { SwarmApi } from '../../client/swarm-api.ts'
-import { runForEach } from '../each.ts'
+import { runForEach } from '../run-for-each.ts'
 
 export const remove: Command = {
   usage: 'SERVICE [SERVICE...]',

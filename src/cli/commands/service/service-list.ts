@@ -23,7 +23,7 @@ export const list: Command = {
   },
 }
 
-/** Prints the services that match the filters and resolves to their number. */
+/** Prints the services that match the filters and resolves to the number printed. */
 export async function printServices(
   context: CommandContext,
   args: Arguments,

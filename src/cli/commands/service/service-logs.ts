@@ -42,11 +42,11 @@ export const logs: Command = {
   run: (context, args) => printLogs(context, args, findTarget),
 }
 
-export const anyLogs: Command = {
+export const topLevelLogs: Command = {
   ...logs,
   usage: '[OPTIONS] SERVICE|TASK|CONTAINER',
   short: 'Fetch the logs of a service, task (such as web.1) or container',
-  run: (context, args) => printLogs(context, args, findAnything),
+  run: (context, args) => printLogs(context, args, findTargetOrContainer),
 }
 
 async function printLogs(
@@ -63,7 +63,7 @@ async function printLogs(
   const query = logQuery(args, context.now())
   const details = target.isContainer === true ? undefined : query['details']
   const chunks = context.client.download(target.path, { ...query, details })
-  if (target.terminal) return copy(context, chunks)
+  if (target.terminal) return printRaw(context, chunks)
   const names = new TaskNames(api, args, target.slotWidth)
   for await (const { stream, text } of readRecords(chunks)) {
     const line =
@@ -87,7 +87,7 @@ interface Target {
  * Finds a service, a task, the latest task in a slot (`web.1`) or a container.
  * @throws CommandError
  */
-async function findAnything(api: SwarmApi, reference: string): Promise<Target> {
+async function findTargetOrContainer(api: SwarmApi, reference: string): Promise<Target> {
   const [, service = '', slot = ''] = /^(.+)\.(\w+)$/.exec(reference) ?? []
   const target = await ifManager(
     findTarget(api, reference).catch(async (error: unknown) => {
@@ -158,7 +158,10 @@ function logQuery(args: Arguments, nowMs: number): Record<string, string | undef
   }
 }
 
-async function copy(context: CommandContext, chunks: AsyncIterable<Uint8Array>): Promise<number> {
+async function printRaw(
+  context: CommandContext,
+  chunks: AsyncIterable<Uint8Array>,
+): Promise<number> {
   const decoder = new TextDecoder()
   for await (const chunk of chunks)
     context.console.write(decoder.decode(chunk, { stream: true }), 'verbatim')
@@ -186,9 +189,9 @@ class TaskNames {
   }
 
   async get(details: string): Promise<string> {
-    const known = this.#byDetails.get(details)
-    if (known !== undefined) return known
-    const name = printableLine(await this.#build(new Map(details.split(',').map(nameAndValue))))
+    const cached = this.#byDetails.get(details)
+    if (cached !== undefined) return cached
+    const name = printableLine(await this.#build(new Map(details.split(',').map(parseDetail))))
     this.#byDetails.set(details, name)
     return name
   }
@@ -213,7 +216,7 @@ class TaskNames {
   }
 }
 
-function nameAndValue(text: string): readonly [name: string, value: string] {
+function parseDetail(text: string): readonly [name: string, value: string] {
   const separator = text.indexOf('=')
   return [text.slice(0, separator), text.slice(separator + 1)]
 }

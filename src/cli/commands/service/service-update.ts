@@ -35,7 +35,7 @@ export const update: Command = {
     const service = await api.service(args.positionals[0] ?? '')
     if (isRollback) await api.rollBackService(service)
     else await applyUpdate(context, { api, args, service })
-    return finish(context, args, service)
+    return printNameAndWait(context, args, service)
   },
 }
 
@@ -49,7 +49,7 @@ export const rollback: Command = {
     const api = new SwarmApi(context.client)
     const service = await api.service(args.positionals[0] ?? '')
     await api.rollBackService(service)
-    return finish(context, args, service)
+    return printNameAndWait(context, args, service)
   },
 }
 
@@ -58,9 +58,11 @@ export const rollback: Command = {
  * spec unchanged
  */
 function rejectSpecFlags(args: Arguments): void {
-  const other = SERVICE_UPDATE_FLAGS.find(({ name }) => !COMMAND_FLAGS.has(name) && args.has(name))
-  if (other === undefined) return
-  throw new CommandError(`other flags may not be combined with --rollback: --${other.name}`)
+  const conflicting = SERVICE_UPDATE_FLAGS.find(
+    ({ name }) => !COMMAND_FLAGS.has(name) && args.has(name),
+  )
+  if (conflicting === undefined) return
+  throw new CommandError(`other flags may not be combined with --rollback: --${conflicting.name}`)
 }
 
 async function applyUpdate(
@@ -93,7 +95,7 @@ async function resolveNetworks(
   return names
 }
 
-async function finish(
+async function printNameAndWait(
   context: CommandContext,
   args: Arguments,
   service: ServiceJson,

@@ -6,7 +6,7 @@ import { OBJECT_FORMAT_FLAG } from '../../parser/command.ts'
 import type { Command, CommandContext } from '../../parser/command.ts'
 import type { Finding } from '../../../daemon/doctor/doctor.ts'
 import { printObject } from '../inspect.ts'
-import { examineLink } from '../node/links.ts'
+import { checkLink } from '../node/links.ts'
 import { defaultDataDirectory } from '../../default-paths.ts'
 
 const MARKS = { pass: 'ok  ', warn: 'WARN', fail: 'FAIL' } as const
@@ -29,7 +29,7 @@ export const doctor: Command = {
     const { environment } = context
     const [node] = args.positionals
     if (node !== undefined) {
-      return print(context, args, await examineLink(context, node))
+      return print(context, args, await checkLink(context, node))
     }
     const options = daemonOptions(args, environment, {
       isRoot: process.getuid?.() === 0,
