@@ -45,40 +45,43 @@ export const CONTAINER_FLAGS: readonly Flag[] = [
  * Returns the fields of `before` that the flags change, with the changes applied.
  * @throws CommandError
  */
-export function containerExtras(args: Arguments, before: ContainerSpec): Partial<ContainerSpec> {
+export function applyContainerFlags(
+  args: Arguments,
+  before: ContainerSpec,
+): Partial<ContainerSpec> {
   const list = (name: string, old: readonly string[] | undefined, key = identity): OptionalList => {
-    return changedList(args, { name, key, before: old ?? [] })
+    return applyListFlags(args, { name, key, before: old ?? [] })
   }
   const { DNSConfig: dns, Sysctls: sysctls } = before
-  const names = {
+  const dnsChanges = {
     Nameservers: list('dns', dns?.Nameservers),
     Search: list('dns-search', dns?.Search),
     Options: list('dns-option', dns?.Options),
   }
-  const hasDnsChange = Object.values(names).some((item) => item !== undefined)
+  const hasDnsChange = Object.values(dnsChanges).some((item) => item !== undefined)
   const lines = Object.entries(sysctls ?? {}).map(([name, value]) => `${name}=${value}`)
   const sysctl = list('sysctl', lines, nameOf)
   return withoutUndefined({
     Groups: list('group', before.Groups),
-    Hosts: changedHosts(args, before.Hosts)?.map(hostLine),
-    DNSConfig: hasDnsChange ? { ...dns, ...withoutUndefined(names) } : undefined,
+    Hosts: applyHostFlags(args, before.Hosts)?.map(hostLine),
+    DNSConfig: hasDnsChange ? { ...dns, ...withoutUndefined(dnsChanges) } : undefined,
     Sysctls: sysctl === undefined ? undefined : Object.fromEntries(sysctl.map(splitPair)),
     Ulimits: list('ulimit', before.Ulimits?.map(ulimitText), nameOf)?.map(parseUlimit),
-    OomScoreAdj: oomScore(args.text('oom-score-adj')),
+    OomScoreAdj: parseOomScore(args.text('oom-score-adj')),
   })
 }
 
 /**
  * Applies `--log-driver` and `--log-opt`. Changing the driver discards the old driver's options.
  */
-export function logDriver(
+export function applyLogDriverFlags(
   args: Arguments,
   before: TaskSpec['LogDriver'],
 ): Pick<TaskSpec, 'LogDriver'> {
   const driver = args.text('log-driver')
   if (driver === undefined && !args.has('log-opt')) return {}
-  const kept = driver === undefined || driver === before?.Name ? before?.Options : {}
-  const Options = { ...kept, ...Object.fromEntries(args.list('log-opt').map(splitPair)) }
+  const remaining = driver === undefined || driver === before?.Name ? before?.Options : {}
+  const Options = { ...remaining, ...Object.fromEntries(args.list('log-opt').map(splitPair)) }
   return { LogDriver: { ...withoutUndefined({ Name: driver ?? before?.Name }), Options } }
 }
 
@@ -86,14 +89,14 @@ export function logDriver(
  * Reads the variables from the `--env-file` files. A later definition overrides an earlier one, and
  * variables that `--env` also sets are omitted.
  */
-export function fileEnvironment(
+export function readEnvFiles(
   args: Arguments,
   environment: Readonly<Record<string, string | undefined>>,
 ): readonly string[] {
   const variables = new Map<string, string | undefined>()
   for (const path of args.list('env-file')) {
     for (const [name, value] of Object.entries(readEnvFile(path))) {
-      variables.set(name, value === null ? environment[name] : unquoted(value))
+      variables.set(name, value === null ? environment[name] : unquote(value))
     }
   }
   for (const entry of args.list('env')) variables.delete(nameOf(entry))
@@ -101,7 +104,7 @@ export function fileEnvironment(
 }
 
 /** Strips the whitespace and quotes around a value. Whitespace inside the quotes is kept. */
-function unquoted(value: string): string {
+function unquote(value: string): string {
   const [, , inner] = /^(["'])((?:(?!\1).)*)\1$/s.exec(value.trim()) ?? []
   return inner ?? value.trim()
 }
@@ -112,7 +115,7 @@ type OptionalList = readonly string[] | undefined
  * Applies a list's flags, or returns undefined if none is set. An added item replaces any item with
  * the same key.
  */
-function changedList(
+function applyListFlags(
   args: Arguments,
   list: {
     readonly name: string
@@ -145,10 +148,12 @@ function splitPair(entry: string): readonly [string, string] {
  * A host may have several addresses. `--host-rm host` removes all of them, and `--host-rm host:ip`
  * only one.
  */
-function changedHosts(args: Arguments, before: readonly string[] = []): OptionalList {
+function applyHostFlags(args: Arguments, before: readonly string[] = []): OptionalList {
   const removed = args.list('host-rm')
-  const kept = before.map(hostText).filter((text) => !removed.includes(text.split(':', 1)[0] ?? ''))
-  return changedList(args, { name: 'host', before: kept, key: identity })
+  const remaining = before
+    .map(hostText)
+    .filter((text) => !removed.includes(text.split(':', 1)[0] ?? ''))
+  return applyListFlags(args, { name: 'host', before: remaining, key: identity })
 }
 
 /**
@@ -162,8 +167,8 @@ function hostLine(text: string): string {
 }
 
 function hostText(line: string): string {
-  const [address = '', ...names] = line.split(/\s+/)
-  return `${names.join(' ')}:${address}`
+  const [address = '', ...dnsChanges] = line.split(/\s+/)
+  return `${dnsChanges.join(' ')}:${address}`
 }
 
 /**
@@ -180,7 +185,7 @@ function ulimitText({ Name, Soft, Hard }: NonNullable<ContainerSpec['Ulimits']>[
   return `${Name}=${Soft}:${Hard}`
 }
 
-function oomScore(text: string | undefined): number | undefined {
+function parseOomScore(text: string | undefined): number | undefined {
   if (text === undefined) return undefined
   const score = /^-?\d+$/.test(text) ? Number(text) : Infinity
   if (Math.abs(score) <= 1000) return score

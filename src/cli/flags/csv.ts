@@ -4,13 +4,13 @@
  * Splits a line into fields. A quoted field may contain commas: `a,"b=c,d"`. Returns undefined if
  * the quotes are unbalanced.
  */
-export function csvFields(line: string): readonly string[] | undefined {
+export function parseCsvLine(line: string): readonly string[] | undefined {
   const fields: string[] = []
   const field = /(?:"((?:[^"]|"")*)"|([^",]*))(,|$)/y
   for (;;) {
-    const found = field.exec(line)
-    if (found === null) return undefined
-    const [, quoted, bare = '', end] = found
+    const match = field.exec(line)
+    if (match === null) return undefined
+    const [, quoted, bare = '', end] = match
     fields.push(quoted?.replaceAll('""', '"') ?? bare)
     if (end === '') return fields
   }

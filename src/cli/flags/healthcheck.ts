@@ -8,8 +8,8 @@ import type { Arguments } from '../parser/arguments.ts'
 import { CommandError } from '../parser/command.ts'
 
 /** Returns an empty object if no flag is set, so that the image's own health check applies. */
-export function healthcheckMember(args: Arguments): Pick<ContainerSpec, 'Healthcheck'> {
-  const spec = healthcheck(args)
+export function parseHealthcheckFlags(args: Arguments): Pick<ContainerSpec, 'Healthcheck'> {
+  const spec = buildHealthcheck(args)
   if (!args.flag('no-healthcheck')) {
     return Object.keys(spec).length === 0 ? {} : { Healthcheck: spec }
   }
@@ -20,22 +20,22 @@ export function healthcheckMember(args: Arguments): Pick<ContainerSpec, 'Healthc
 }
 
 /**
- * Applies the flags to the existing health check. Returns undefined if the service still has none
- * of its own.
+ * Applies the flags to the existing health check. Returns undefined if the service still does not
+ * define one.
  */
-export function changedHealthcheck(
+export function updateHealthcheck(
   args: Arguments,
-  before: HealthcheckSpec | undefined,
+  previous: HealthcheckSpec | undefined,
 ): HealthcheckSpec | undefined {
-  const { Healthcheck: change } = healthcheckMember(args)
-  if (change === undefined || args.flag('no-healthcheck')) return change ?? before
-  const { Test: test, ...kept } = before ?? {}
+  const { Healthcheck: change } = parseHealthcheckFlags(args)
+  if (change === undefined || args.flag('no-healthcheck')) return change ?? previous
+  const { Test: test, ...settings } = previous ?? {}
   // Setting any health check option re-enables a disabled check.
-  const isKept = test !== undefined && test[0] !== 'NONE'
-  return { ...kept, ...(isKept ? { Test: test } : {}), ...change }
+  const keepsTest = test !== undefined && test[0] !== 'NONE'
+  return { ...settings, ...(keepsTest ? { Test: test } : {}), ...change }
 }
 
-function healthcheck(args: Arguments): HealthcheckSpec {
+function buildHealthcheck(args: Arguments): HealthcheckSpec {
   const line = args.text('health-cmd') ?? ''
   return withoutUndefined({
     Test: line === '' ? undefined : ['CMD-SHELL', line],

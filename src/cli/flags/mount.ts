@@ -6,7 +6,7 @@ import { isAbsolute, resolve } from 'node:path'
 import { parseBytes } from '../../formats/quantity.ts'
 import type { Labels, MountSpec } from '../../store/specs/spec.ts'
 import { CommandError, EXIT_INVALID_FLAG } from '../parser/command.ts'
-import { csvFields } from './csv.ts'
+import { parseCsvLine } from './csv.ts'
 
 type Volume = NonNullable<MountSpec['VolumeOptions']>
 
@@ -14,27 +14,31 @@ type Volume = NonNullable<MountSpec['VolumeOptions']>
  * Applies the value of one field to a mount.
  * @throws Error if the value is invalid
  */
-type Field = (mount: Partial<MountSpec>, value: string) => Partial<MountSpec>
+type FieldParser = (mount: Partial<MountSpec>, value: string) => Partial<MountSpec>
 
-const source: Field = (_, value) => ({ Source: /^\.(?:\/|$)/.test(value) ? resolve(value) : value })
-const target: Field = (_, value) => ({ Target: value })
-const readOnly: Field = (_, value) => ({ ReadOnly: parseBoolean(value) })
+const source: FieldParser = (_, value) => ({
+  Source: /^\.(?:\/|$)/.test(value) ? resolve(value) : value,
+})
+const target: FieldParser = (_, value) => ({ Target: value })
+const readOnly: FieldParser = (_, value) => ({ ReadOnly: parseBoolean(value) })
 
-function bind(change: (value: string) => MountSpec['BindOptions']): Field {
-  return ({ BindOptions: before }, value) => ({ BindOptions: { ...before, ...change(value) } })
+function bind(change: (value: string) => MountSpec['BindOptions']): FieldParser {
+  return ({ BindOptions: previous }, value) => ({ BindOptions: { ...previous, ...change(value) } })
 }
 
-function volume(change: (value: string, before: Volume) => Volume): Field {
-  return ({ VolumeOptions: before = {} }, value) => ({
-    VolumeOptions: { ...before, ...change(value, before) },
+function volume(change: (value: string, previous: Volume) => Volume): FieldParser {
+  return ({ VolumeOptions: previous = {} }, value) => ({
+    VolumeOptions: { ...previous, ...change(value, previous) },
   })
 }
 
-function tmpfs(change: (value: string) => MountSpec['TmpfsOptions']): Field {
-  return ({ TmpfsOptions: before }, value) => ({ TmpfsOptions: { ...before, ...change(value) } })
+function tmpfs(change: (value: string) => MountSpec['TmpfsOptions']): FieldParser {
+  return ({ TmpfsOptions: previous }, value) => ({
+    TmpfsOptions: { ...previous, ...change(value) },
+  })
 }
 
-const FIELDS: Readonly<Record<string, Field>> = {
+const FIELDS: Readonly<Record<string, FieldParser>> = {
   type: (_, value) => ({ Type: parseType(value.toLowerCase()) }),
   source,
   src: source,
@@ -51,12 +55,12 @@ const FIELDS: Readonly<Record<string, Field>> = {
   'bind-recursive': bind(parseRecursion),
   'volume-nocopy': volume((value) => ({ NoCopy: parseBoolean(value) })),
   'volume-subpath': volume((value) => ({ Subpath: value })),
-  'volume-label': volume((value, { Labels: before }) => ({ Labels: withPair(before, value) })),
-  'volume-driver': volume((value, { DriverConfig: before }) => ({
-    DriverConfig: { ...before, Name: value },
+  'volume-label': volume((value, { Labels: previous }) => ({ Labels: withPair(previous, value) })),
+  'volume-driver': volume((value, { DriverConfig: previous }) => ({
+    DriverConfig: { ...previous, Name: value },
   })),
-  'volume-opt': volume((value, { DriverConfig: before }) => ({
-    DriverConfig: { ...before, Options: withPair(before?.Options, value) },
+  'volume-opt': volume((value, { DriverConfig: previous }) => ({
+    DriverConfig: { ...previous, Options: withPair(previous?.Options, value) },
   })),
   'tmpfs-size': tmpfs((value) => {
     const SizeBytes = parseBytes(value)
@@ -84,13 +88,13 @@ export function parseMount(text: string): MountSpec {
 
 function buildMount(text: string): MountSpec {
   let mount: Partial<MountSpec> = {}
-  const parts = csvFields(text)
+  const parts = parseCsvLine(text)
   if (parts === undefined) throw new Error('a quoted field must begin and end with a quote')
   for (const part of parts) {
-    const [key = '', ...rest] = part.split('=')
+    const [key = '', ...valueParts] = part.split('=')
     const field = FIELDS[key.trim().toLowerCase()]
     if (field === undefined) throw new Error(`unexpected key "${key}"`)
-    mount = { ...mount, ...field(mount, rest.length === 0 ? 'true' : rest.join('=')) }
+    mount = { ...mount, ...field(mount, valueParts.length === 0 ? 'true' : valueParts.join('=')) }
   }
   const { Type: type = 'volume', Target: targetPath } = mount
   if (targetPath === undefined || targetPath === '') throw new Error('target is required')
@@ -116,11 +120,11 @@ function validateMount(mount: MountSpec): void {
     throw new Error('a bind mount requires an absolute source path')
   }
   if (type === 'tmpfs' && from !== undefined) throw new Error('a tmpfs mount cannot have a source')
-  const depth = options.ReadOnlyForceRecursive === true ? 'readonly' : 'writable'
-  const needsReadOnly = depth === 'readonly' || options.ReadOnlyNonRecursive === true
+  const recursion = options.ReadOnlyForceRecursive === true ? 'readonly' : 'writable'
+  const needsReadOnly = recursion === 'readonly' || options.ReadOnlyNonRecursive === true
   if (needsReadOnly && mount.ReadOnly !== true) {
     throw new Error(
-      `option 'bind-recursive=${depth}' requires 'readonly' to be specified in conjunction`,
+      `option 'bind-recursive=${recursion}' requires 'readonly' to be specified in conjunction`,
     )
   }
 }
@@ -148,9 +152,9 @@ function parseRecursion(value: string): MountSpec['BindOptions'] {
   }
 }
 
-function withPair(before: Labels | undefined, text: string): Labels {
+function withPair(previous: Labels | undefined, text: string): Labels {
   const [key = '', ...value] = text.split('=')
-  return { ...before, [key]: value.join('=') }
+  return { ...previous, [key]: value.join('=') }
 }
 
 function parseBoolean(value: string): boolean {

@@ -11,10 +11,10 @@ const PORT_MAX = 65_535
 
 /** @throws CommandError */
 export function parsePublish(text: string): readonly PortConfig[] {
-  return text.includes('=') ? [longForm(text)] : shortForm(text)
+  return text.includes('=') ? [parseLongForm(text)] : parseShortForm(text)
 }
 
-function longForm(text: string): PortConfig {
+function parseLongForm(text: string): PortConfig {
   let target: number | undefined
   let published: number | undefined
   let protocol: PortConfig['Protocol'] = 'tcp'
@@ -32,13 +32,13 @@ function longForm(text: string): PortConfig {
         checkHostAddress(value, text)
         break
       case 'target':
-        target = portNumber(value, text)
+        target = parsePort(value, text)
         break
       case 'published':
-        published = portNumber(value, text)
+        published = parsePort(value, text)
         break
       case 'protocol':
-        protocol = protocolName(value, text)
+        protocol = parseProtocol(value, text)
         break
       case 'mode':
         if (value !== 'ingress' && value !== 'host')
@@ -58,14 +58,14 @@ function longForm(text: string): PortConfig {
   }
 }
 
-function shortForm(text: string): PortConfig[] {
+function parseShortForm(text: string): PortConfig[] {
   const [ports = '', protocolText = 'tcp', extra] = text.split('/')
   if (extra !== undefined) throw invalidPublish(text, 'more than one protocol')
-  const protocol = protocolName(protocolText, text)
+  const protocol = parseProtocol(protocolText, text)
   const parts = ports.split(':')
   checkHostAddress(parts.slice(0, -2).join(':'), text)
-  const targets = portRange(parts.at(-1) ?? '', text)
-  const published = parts.length >= 2 ? portRange(parts.at(-2) ?? '', text) : undefined
+  const targets = parsePortRange(parts.at(-1) ?? '', text)
+  const published = parts.length >= 2 ? parsePortRange(parts.at(-2) ?? '', text) : undefined
   if (published !== undefined && published.length !== targets.length) {
     throw invalidPublish(text, 'the port ranges must have the same length')
   }
@@ -82,21 +82,21 @@ function checkHostAddress(address: string, argument: string): void {
   if (reason !== undefined) throw invalidPublish(argument, reason)
 }
 
-function portRange(text: string, argument: string): number[] {
+function parsePortRange(text: string, argument: string): number[] {
   const [firstText = '', lastText = firstText, extra] = text.split('-')
-  const first = portNumber(firstText, argument)
-  const last = portNumber(lastText, argument)
+  const first = parsePort(firstText, argument)
+  const last = parsePort(lastText, argument)
   if (last < first || extra !== undefined) throw invalidPublish(argument, `invalid range ${text}`)
   return Array.from({ length: last - first + 1 }, (_, index) => first + index)
 }
 
-function portNumber(text: string, argument: string): number {
+function parsePort(text: string, argument: string): number {
   const port = /^\d{1,5}$/.test(text) ? Number(text) : NaN
   if (port >= 1 && port <= PORT_MAX) return port
   throw invalidPublish(argument, `invalid port "${text}"`)
 }
 
-function protocolName(text: string, argument: string): 'tcp' | 'udp' | 'sctp' {
+function parseProtocol(text: string, argument: string): 'tcp' | 'udp' | 'sctp' {
   if (text === 'tcp' || text === 'udp' || text === 'sctp') return text
   throw invalidPublish(argument, `invalid protocol "${text}"`)
 }

@@ -6,10 +6,10 @@ import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { ContainerSpec, Placement, ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
 import type { Arguments } from '../parser/arguments.ts'
 import { CommandError } from '../parser/command.ts'
-import { containerExtras, fileEnvironment, logDriver } from './container-flags.ts'
+import { applyContainerFlags, readEnvFiles, applyLogDriverFlags } from './container-flags.ts'
 import { filesMember } from './secret-flags.ts'
 import type { FileReferences } from './secret-flags.ts'
-import { healthcheckMember } from './healthcheck.ts'
+import { parseHealthcheckFlags } from './healthcheck.ts'
 import { parseMount } from './mount.ts'
 import { parseNetworkAttachment } from './network-attachment.ts'
 import { parsePublish } from './publish.ts'
@@ -65,7 +65,7 @@ function taskTemplate(args: Arguments, environment: Environment, files: FileRefe
     ...(Object.keys(restart).length === 0 ? {} : { RestartPolicy: restart }),
     Placement: placement(args),
     ...networksMember(args),
-    ...logDriver(args, undefined),
+    ...applyLogDriverFlags(args, undefined),
     ForceUpdate: 0,
     Runtime: 'container',
   }
@@ -74,7 +74,7 @@ function taskTemplate(args: Arguments, environment: Environment, files: FileRefe
 function containerSpec(args: Arguments, environment: Environment): ContainerSpec {
   const [image = '', ...containerArgs] = args.positionals
   const flagEnv = args.list('env').flatMap((text) => environmentEntry(text, environment))
-  const env = [...fileEnvironment(args, environment), ...flagEnv]
+  const env = [...readEnvFiles(args, environment), ...flagEnv]
   const mounts = args.list('mount').map(parseMount)
   return {
     Image: image,
@@ -83,8 +83,8 @@ function containerSpec(args: Arguments, environment: Environment): ContainerSpec
     ...(mounts.length === 0 ? {} : { Mounts: mounts }),
     ...(args.has('container-label') ? { Labels: parsePairs(args.list('container-label')) } : {}),
     ...containerSettings(args),
-    ...containerExtras(args, { Image: image }),
-    ...healthcheckMember(args),
+    ...applyContainerFlags(args, { Image: image }),
+    ...parseHealthcheckFlags(args),
     ...listMember('CapabilityAdd', args.list('cap-add')),
     ...listMember('CapabilityDrop', args.list('cap-drop')),
   }

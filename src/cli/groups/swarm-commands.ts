@@ -18,7 +18,7 @@ export const swarm: Group = {
     },
     ca: {
       short: "Display and rotate the swarm's root key",
-      load: async () => (await import('../commands/swarm/swarm.ts')).authority,
+      load: async () => (await import('../commands/swarm/swarm.ts')).ca,
     },
     'join-token': {
       short: 'Manage join tokens',

@@ -19,7 +19,7 @@ import type { ContainerJson, NodeJson, ServiceJson, TaskJson } from '../../clien
 import { printRows } from '../../output/table.ts'
 import type { Row } from '../../output/table.ts'
 import { currentTasks, slotKey, taskReason } from '../../task-slots.ts'
-import { resolvedNames } from '../service/tasks.ts'
+import { createNameResolver } from '../service/tasks.ts'
 
 /** Reasons are truncated to this length unless `--no-trunc` is set. */
 const REASON_LENGTH_MAX = 60
@@ -110,7 +110,7 @@ async function taskRows(
   const downNodes = new Set(
     nodes.flatMap(({ ID, Status }) => (Status.State === 'ready' ? [] : [ID])),
   )
-  const namer = resolvedNames(services, nodes)
+  const namer = createNameResolver(services, nodes)
   const slots = Map.groupBy(tasks, slotKey)
   return (showAll ? tasks : currentTasks(tasks, byId)).map((task) => {
     const reason = taskReason(task, slots.get(slotKey(task)) ?? [])

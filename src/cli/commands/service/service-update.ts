@@ -5,7 +5,7 @@
  */
 import { indentedMessage } from '../../../base/printable.ts'
 import type { Arguments } from '../../parser/arguments.ts'
-import { changedSpec } from '../../flags/changed-spec.ts'
+import { applyUpdateFlags } from '../../flags/spec-update.ts'
 import { CommandError } from '../../parser/command.ts'
 import type { Command, CommandContext } from '../../parser/command.ts'
 import { serviceAuthHeader } from '../../client/docker-credentials.ts'
@@ -72,7 +72,7 @@ async function applyUpdate(
   const { api, args, service } = options
   const networkNames = await resolveNetworks(api, args)
   const files = await findFiles(api, args, '-add')
-  const spec = changedSpec(args, service.Spec, { environment, networkNames, files })
+  const spec = applyUpdateFlags(args, service.Spec, { environment, networkNames, files })
   const headers = serviceAuthHeader(args, spec.TaskTemplate.ContainerSpec, environment)
   const { Warnings } = await api.updateService(service, spec, headers)
   for (const warning of Warnings ?? []) console.writeError(`${indentedMessage(warning)}\n`)

@@ -91,7 +91,7 @@ interface TaskQuery {
   readonly fullIds: boolean
 }
 
-/** Prints the tasks that match the filters and resolves to their number. */
+/** Prints the tasks that match the filters and resolves to the number printed. */
 export async function printTasks(
   context: CommandContext,
   args: Arguments,
@@ -99,9 +99,11 @@ export async function printTasks(
 ): Promise<number> {
   const api = new SwarmApi(context.client)
   const [tasks, nodes] = await Promise.all([api.tasks(filterQuery(filters)), api.nodes()])
-  const namer = args.flag('no-resolve') ? plainNames : resolvedNames(services, nodes)
+  const resolveNames = args.flag('no-resolve')
+    ? unresolvedNames
+    : createNameResolver(services, nodes)
   const named = tasks
-    .map((task) => ({ task, names: namer(task) }))
+    .map((task) => ({ task, names: resolveNames(task) }))
     .toSorted(
       (a, b) =>
         byName(a.names.task, b.names.task) || b.task.CreatedAt.localeCompare(a.task.CreatedAt),
@@ -136,22 +138,22 @@ const COLUMNS = [
 ] as const
 
 /** Display names of a task and its node. */
-interface Names {
+interface TaskNames {
   readonly task: string
   readonly node: string
 }
 
-function plainNames(task: TaskJson): Names {
+function unresolvedNames(task: TaskJson): TaskNames {
   return { task: `${task.ServiceID}.${slotText(task)}`, node: task.NodeID ?? '' }
 }
 
 /**
  * Returns a function that names a task and its node by service name and host name instead of by ID.
  */
-export function resolvedNames(
+export function createNameResolver(
   services: readonly ServiceJson[],
   nodes: readonly NodeJson[],
-): (task: TaskJson) => Names {
+): (task: TaskJson) => TaskNames {
   const serviceNames = new Map(services.map((service) => [service.ID, service.Spec.Name]))
   const hostnames = new Map(nodes.map((node) => [node.ID, node.Description.Hostname]))
   return (task) => ({
@@ -167,7 +169,7 @@ function slotText(task: TaskJson): string {
 
 function taskRow(
   task: TaskJson,
-  names: Names,
+  names: TaskNames,
   view: { readonly isHistory: boolean; readonly noTrunc: boolean; readonly nowMs: number },
 ): Row {
   const { Status: status } = task

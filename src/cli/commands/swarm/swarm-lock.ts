@@ -4,7 +4,7 @@ import { CommandError } from '../../parser/command.ts'
 import type { Command, CommandContext } from '../../parser/command.ts'
 import type { ClusterSpec } from '../../../store/specs/spec.ts'
 import { SwarmApi } from '../../client/swarm-api.ts'
-import { SETTING_FLAGS, changedSettings } from './swarm-settings.ts'
+import { SETTING_FLAGS, applySettingFlags } from './swarm-settings.ts'
 
 const CTRL_C = '\u0003'
 
@@ -26,7 +26,7 @@ export const update: Command = {
     const api = new SwarmApi(context.client)
     const { Spec: spec, Version: version } = await api.swarm()
     const changes: Partial<ClusterSpec> = {
-      ...changedSettings(args, spec),
+      ...applySettingFlags(args, spec),
       ...(autolock === undefined ? {} : { EncryptionConfig: { AutoLockManagers: autolock } }),
     }
     if (Object.keys(changes).length === 0)

@@ -39,13 +39,10 @@ export const SETTING_FLAGS: readonly Flag[] = [
   },
 ]
 
-/**
- * Returns the sections of `before` that the flags change, with the changes applied.
- * @throws CommandError
- */
-export function changedSettings(
+/** Returns the sections of `current` that the flags change, with the changes applied. */
+export function applySettingFlags(
   args: Arguments,
-  before: Partial<ClusterSpec>,
+  current: Partial<ClusterSpec>,
 ): Partial<ClusterSpec> {
   if (args.has('external-ca')) {
     throw new CommandError(
@@ -55,22 +52,22 @@ export function changedSettings(
   const number = (name: string, kind: 'uint' | 'duration'): number | undefined =>
     args.number(name, kind)
   return withoutUndefined({
-    Orchestration: mergeSection(before.Orchestration, {
+    Orchestration: mergeSection(current.Orchestration, {
       TaskHistoryRetentionLimit: number('task-history-limit', 'uint'),
     }),
-    Dispatcher: mergeSection(before.Dispatcher, {
+    Dispatcher: mergeSection(current.Dispatcher, {
       HeartbeatPeriod: number('dispatcher-heartbeat', 'duration'),
     }),
-    Raft: mergeSection(before.Raft, {
+    Raft: mergeSection(current.Raft, {
       SnapshotInterval: number('snapshot-interval', 'uint'),
       KeepOldSnapshots: number('max-snapshots', 'uint'),
     }),
-    CAConfig: mergeSection(before.CAConfig, { NodeCertExpiry: number('cert-expiry', 'duration') }),
+    CAConfig: mergeSection(current.CAConfig, { NodeCertExpiry: number('cert-expiry', 'duration') }),
   })
 }
 
 /** Merges changes into one section of the settings. Returns undefined if there are none. */
-function mergeSection(before: object | undefined, change: object): object | undefined {
+function mergeSection(current: object | undefined, change: object): object | undefined {
   const changes = withoutUndefined(change)
-  return Object.keys(changes).length === 0 ? undefined : { ...before, ...changes }
+  return Object.keys(changes).length === 0 ? undefined : { ...current, ...changes }
 }

@@ -6,11 +6,11 @@ import { CommandError } from '../../parser/command.ts'
 import type { Command, CommandContext, Flag } from '../../parser/command.ts'
 import { FULL_ACCESS_GROUP, HIDDEN } from '../../../api/access/callers.ts'
 import { SwarmApi } from '../../client/swarm-api.ts'
-import { SETTING_FLAGS, changedSettings } from './swarm-settings.ts'
+import { SETTING_FLAGS, applySettingFlags } from './swarm-settings.ts'
 import { unlockKeyText, fetchUnlockKey } from './swarm-lock.ts'
 
 /** Interval between progress messages while joining. */
-const PROGRESS_MS = 5_000
+const PROGRESS_INTERVAL_MS = 5_000
 
 const ADDRESS_FLAGS: readonly Flag[] = [
   {
@@ -75,13 +75,13 @@ export const init: Command = {
     const { client, console } = context
     const nodeId = await client.call('POST', '/swarm/init', {
       body: {
-        ...addresses(args),
+        ...addressFields(args),
         AutoLockManagers: args.flag('autolock'),
         ForceNewCluster: args.flag('force-new-cluster'),
         DefaultAddrPool: args.list('default-addr-pool'),
         SubnetSize: args.number('default-addr-pool-mask-length', 'uint') ?? 0,
         DataPathPort: args.number('data-path-port', 'uint') ?? 0,
-        Spec: changedSettings(args, {}),
+        Spec: applySettingFlags(args, {}),
       },
     })
     const api = new SwarmApi(client)
@@ -117,10 +117,10 @@ export const join: Command = {
     const { client, console } = context
     const token = args.text('token') ?? ''
     if (token === '') throw new CommandError('a join token is required: --token SWMTKN-1-…')
-    const joined = client.call('POST', '/swarm/join', {
-      body: { ...addresses(args), RemoteAddrs: args.positionals, JoinToken: token },
+    const joinRequest = client.call('POST', '/swarm/join', {
+      body: { ...addressFields(args), RemoteAddrs: args.positionals, JoinToken: token },
     })
-    await awaitWithProgress(context, joined)
+    await awaitWithProgress(context, joinRequest)
     const { Swarm: swarm } = await new SwarmApi(client).info()
     const role = swarm.ControlAvailable ? 'manager' : 'worker'
     console.write(`This node joined a swarm as a ${role}.\n`)
@@ -134,11 +134,11 @@ export const join: Command = {
  */
 async function awaitWithProgress(
   { client, console }: CommandContext,
-  joined: Promise<unknown>,
+  joinRequest: Promise<unknown>,
 ): Promise<void> {
   const finished = new AbortController()
   const reportProgress = async (): Promise<void> => {
-    for await (const _ of every(PROGRESS_MS, undefined, { signal: finished.signal })) {
+    for await (const _ of every(PROGRESS_INTERVAL_MS, undefined, { signal: finished.signal })) {
       const { Swarm: swarm } = await new SwarmApi(client).info()
       if (!finished.signal.aborted && swarm.Error !== '')
         console.writeError(`${printableLine(swarm.Error)}\n`)
@@ -147,7 +147,7 @@ async function awaitWithProgress(
   // Errors while polling are ignored, because the join request reports any real failure.
   const reporting = reportProgress().catch(() => undefined)
   try {
-    await joined
+    await joinRequest
   } finally {
     finished.abort()
     await reporting
@@ -193,7 +193,7 @@ export const joinToken: Command = {
     if (args.flag('once') && args.flag('rotate')) {
       throw new CommandError('--once and --rotate cannot be used together')
     }
-    if (args.flag('rotate')) await rotate(context, api, { role, quiet: args.flag('quiet') })
+    if (args.flag('rotate')) await rotateToken(context, api, { role, quiet: args.flag('quiet') })
     const token = args.flag('once')
       ? await createSingleUseToken(context, role)
       : await roleToken(api, role)
@@ -240,7 +240,7 @@ export const upgrade: Command = {
   },
 }
 
-export const authority: Command = {
+export const ca: Command = {
   usage: '[OPTIONS]',
   short: "Display and rotate the swarm's root key",
   minimum: 0,
@@ -284,7 +284,7 @@ async function createSingleUseToken({ client }: CommandContext, role: string): P
   return (response as { readonly Token: string }).Token
 }
 
-async function rotate(
+async function rotateToken(
   { client, console }: CommandContext,
   api: SwarmApi,
   { role, quiet }: { readonly role: 'worker' | 'manager'; readonly quiet: boolean },
@@ -301,7 +301,7 @@ async function rotate(
   if (!quiet) console.write(`Successfully rotated ${role} join token.\n\n`)
 }
 
-function addresses(args: Arguments): object {
+function addressFields(args: Arguments): object {
   return {
     ListenAddr: args.text('listen-addr') ?? '',
     AdvertiseAddr: args.text('advertise-addr') ?? '',

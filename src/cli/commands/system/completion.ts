@@ -30,7 +30,7 @@ export const complete: Command = {
   minimum: 0,
   flags: [],
   async run({ console, environment }, { positionals }) {
-    const { choice, words } = withoutGlobals(positionals)
+    const { choice, words } = splitHostFlag(positionals)
     const contexts = [DEFAULT_CONTEXT, ...Object.keys(readContexts(environment).contexts)]
     const host = resolveHost(choice, environment)
     const client = new ApiClient(host, 'completion')
@@ -42,16 +42,16 @@ export const complete: Command = {
 /**
  * Splits a leading `--host` or `--context` flag, long or short, from the rest of the command line.
  */
-function withoutGlobals(typed: readonly string[]): {
+function splitHostFlag(commandLine: readonly string[]): {
   readonly choice: { readonly host?: string; readonly context?: string }
   readonly words: readonly string[]
 } {
-  const [flag = '', value = ''] = typed
-  if (typed.length > 2 && ['-H', '--host'].includes(flag)) {
-    return { choice: { host: value }, words: typed.slice(2) }
+  const [flag = '', value = ''] = commandLine
+  if (commandLine.length > 2 && ['-H', '--host'].includes(flag)) {
+    return { choice: { host: value }, words: commandLine.slice(2) }
   }
-  if (typed.length > 2 && ['-c', '--context'].includes(flag)) {
-    return { choice: { context: value }, words: typed.slice(2) }
+  if (commandLine.length > 2 && ['-c', '--context'].includes(flag)) {
+    return { choice: { context: value }, words: commandLine.slice(2) }
   }
-  return { choice: {}, words: typed }
+  return { choice: {}, words: commandLine }
 }

@@ -7,7 +7,7 @@ import { byName } from '../../output/human.ts'
 import { isTable, printRows } from '../../output/table.ts'
 import { inspectAll } from '../inspect.ts'
 
-const NAME = /^[a-zA-Z0-9][\w.+-]*$/
+const NAME_PATTERN = /^[a-zA-Z0-9][\w.+-]*$/
 
 export const create: Command = {
   usage: '[OPTIONS] CONTEXT',
@@ -27,7 +27,7 @@ export const create: Command = {
   ],
   run({ environment, console }, args) {
     const [name = ''] = args.positionals
-    if (!NAME.test(name)) {
+    if (!NAME_PATTERN.test(name)) {
       throw new CommandError(`context name "${name}" is invalid: use letters, digits and _.+-`)
     }
     const address = args.text('host') ?? /^host=(.+)$/.exec(args.text('docker') ?? '')?.[1]
@@ -135,9 +135,9 @@ export const remove: Command = {
           `context "${name}" is in use: switch to another one first, or use --force`,
         )
       }
-      const { [name]: _removed, ...rest } = contexts
+      const { [name]: _removed, ...remaining } = contexts
       const next = name === current ? DEFAULT_CONTEXT : current
-      writeContexts(environment, { current: next, contexts: rest })
+      writeContexts(environment, { current: next, contexts: remaining })
       console.write(`${name}\n`)
     }
     return Promise.resolve(0)

@@ -9,7 +9,7 @@ import { printObject } from '../inspect.ts'
 import { checkLink } from '../node/links.ts'
 import { defaultDataDirectory } from '../../default-paths.ts'
 
-const MARKS = { pass: 'ok  ', warn: 'WARN', fail: 'FAIL' } as const
+const LEVEL_LABELS = { pass: 'ok  ', warn: 'WARN', fail: 'FAIL' } as const
 
 export const doctor: Command = {
   usage: '[OPTIONS] [NODE]',
@@ -29,7 +29,7 @@ export const doctor: Command = {
     const { environment } = context
     const [node] = args.positionals
     if (node !== undefined) {
-      return print(context, args, await checkLink(context, node))
+      return printFindings(context, args, await checkLink(context, node))
     }
     const options = daemonOptions(args, environment, {
       isRoot: process.getuid?.() === 0,
@@ -37,11 +37,11 @@ export const doctor: Command = {
       dataDirectory: defaultDataDirectory(environment),
     })
     const { runDoctorChecks } = await import('../../../daemon/doctor/doctor.ts')
-    return print(context, args, await runDoctorChecks(options))
+    return printFindings(context, args, await runDoctorChecks(options))
   },
 }
 
-async function print(
+async function printFindings(
   context: CommandContext,
   args: Arguments,
   findings: readonly Finding[],
@@ -50,8 +50,8 @@ async function print(
   const level = worstLevel(findings)
   const exitCode = level === 'fail' ? 1 : 0
   if (await printObject(context, args, { level, findings })) return exitCode
-  for (const { check, level: found, message, advice } of printableData(findings)) {
-    context.console.write(`${MARKS[found]}  ${check}: ${message}\n`)
+  for (const { check, level: findingLevel, message, advice } of printableData(findings)) {
+    context.console.write(`${LEVEL_LABELS[findingLevel]}  ${check}: ${message}\n`)
     if (advice !== undefined) context.console.write(`      ${advice}\n`)
   }
   return exitCode

@@ -50,8 +50,8 @@ export const status: Command = {
     )
     const report = swarmState === undefined ? localReport(info) : swarmReport(info, ...swarmState)
     if (await printObject(context, args, report)) return 0
-    const paint = console.hasColours === true ? coloured : (text: string): string => text
-    console.write(reportText(printableData(report), paint), 'verbatim')
+    const colourise = console.hasColours === true ? coloured : (text: string): string => text
+    console.write(reportText(printableData(report), colourise), 'verbatim')
     return 0
   },
 }
@@ -85,8 +85,10 @@ function swarmReport(
   tasks: readonly TaskJson[],
 ): Report {
   const managers = nodes.filter(({ ManagerStatus: manager }) => manager !== undefined)
-  const up = managers.filter(({ ManagerStatus }) => ManagerStatus?.Reachability === 'reachable')
-  const spare = up.length - (Math.floor(managers.length / 2) + 1)
+  const reachable = managers.filter(
+    ({ ManagerStatus }) => ManagerStatus?.Reachability === 'reachable',
+  )
+  const failureTolerance = reachable.length - (Math.floor(managers.length / 2) + 1)
   const leader = managers.find(({ ManagerStatus }) => ManagerStatus?.Leader === true)
   const ready = nodes.filter(({ Status }) => Status.State === 'ready')
   const serviceProblems = services.flatMap((service) => serviceProblem(service, tasks))
@@ -99,7 +101,9 @@ function swarmReport(
       ...(info.Swarm.Error === ''
         ? []
         : [{ Subject: info.Name, State: 'error', Reason: info.Swarm.Error, Advice: 'skein info' }]),
-      ...(managers.length === 1 && nodes.length === 1 ? [] : quorumProblem(spare, managers.length)),
+      ...(managers.length === 1 && nodes.length === 1
+        ? []
+        : quorumProblem(failureTolerance, managers.length)),
       ...nodes.toSorted(byHostname).flatMap(nodeProblem),
       ...moveProblems(services, tasks),
       ...serviceProblems.toSorted((a, b) => byName(a.Subject, b.Subject)),
@@ -107,22 +111,19 @@ function swarmReport(
   }
 }
 
-function byHostname(
-  { Description: first }: NodeJson,
-  { Description: alternative }: NodeJson,
-): number {
-  return byName(first.Hostname, alternative.Hostname)
+function byHostname({ Description: first }: NodeJson, { Description: second }: NodeJson): number {
+  return byName(first.Hostname, second.Hostname)
 }
 
 function pluralise(count: number, noun: string): string {
   return `${count} ${noun}${count === 1 ? '' : 's'}`
 }
 
-/** @param spare number of managers that can fail before quorum is lost */
-function quorumProblem(spare: number, count: number): Problem[] {
-  if (spare > 0) return []
+/** @param failureTolerance number of managers that can fail before quorum is lost */
+function quorumProblem(failureTolerance: number, count: number): Problem[] {
+  if (failureTolerance > 0) return []
   const Subject = 'managers'
-  if (spare < 0) {
+  if (failureTolerance < 0) {
     const Reason = 'quorum is lost: services keep running, but the swarm cannot be changed'
     const Advice =
       'bring the managers back; if they are gone for good: skein swarm init --force-new-cluster'
@@ -179,13 +180,13 @@ function moveProblems(services: readonly ServiceJson[], tasks: readonly TaskJson
   const problems = services.flatMap(({ ID, Spec: { Name: name, Mode: mode, Labels: labels } }) => {
     const move = byService.get(ID)?.[0]?.SkeinVolumeMove
     if (move === undefined) return []
-    // A pin would keep the task waiting for the node that it moved to.
+    // A pinned task would keep waiting for the node it moved to.
     const unpin = labels?.['skein.volumes'] === 'pin' ? ' --label-rm skein.volumes' : ''
-    const back = `--constraint-add node.id==${move.NodeID}${unpin}`
+    const moveBackFlags = `--constraint-add node.id==${move.NodeID}${unpin}`
     // A constraint would apply to every replica.
     const alternative =
       (mode?.Replicated?.Replicas ?? 1) === 1
-        ? `to move back: skein service update ${back} ${name}`
+        ? `to move back: skein service update ${moveBackFlags} ${name}`
         : `to see all tasks: skein service ps ${name}`
     const Advice = `to accept: skein service accept-volumes ${name}; ${alternative}`
     return [{ Subject: name, State: 'moved', Reason: move.Message, Advice }]
@@ -213,15 +214,17 @@ function adviceFor(
   return `skein service ps --no-trunc ${name}`
 }
 
-function reportText(report: Report, paint: (text: string) => string): string {
-  const facts = (['Swarm', 'Leader', 'Nodes', 'Services'] as const)
+function reportText(report: Report, colourise: (text: string) => string): string {
+  const summaryLines = (['Swarm', 'Leader', 'Nodes', 'Services'] as const)
     .filter((name) => report[name] !== '')
-    .map((name) => `${`${name}:`.padEnd(10)}${paint(report[name])}\n`)
-  const shown = report.Problems.slice(0, PROBLEMS_MAX).map(({ Subject, State, Reason, Advice }) => {
-    const reason = Reason === '' ? '' : `: ${shortened(Reason, REASON_LENGTH_MAX)}`
-    return `\n${Subject} ${paint(State)}${reason}\n${Advice === '' ? '' : `  → ${Advice}\n`}`
-  })
-  const more = report.Problems.length - shown.length
-  const rest = more > 0 ? `\nand ${more} more: skein status --json\n` : ''
-  return facts.join('') + shown.join('') + rest
+    .map((name) => `${`${name}:`.padEnd(10)}${colourise(report[name])}\n`)
+  const problemLines = report.Problems.slice(0, PROBLEMS_MAX).map(
+    ({ Subject, State, Reason, Advice }) => {
+      const reason = Reason === '' ? '' : `: ${shortened(Reason, REASON_LENGTH_MAX)}`
+      return `\n${Subject} ${colourise(State)}${reason}\n${Advice === '' ? '' : `  → ${Advice}\n`}`
+    },
+  )
+  const hiddenCount = report.Problems.length - problemLines.length
+  const footer = hiddenCount > 0 ? `\nand ${hiddenCount} more: skein status --json\n` : ''
+  return summaryLines.join('') + problemLines.join('') + footer
 }

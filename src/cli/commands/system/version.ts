@@ -17,11 +17,11 @@ export const version: Command = {
     const { client, console } = context
     const local = clientVersion()
     // Print the client section first, so that it appears even if no daemon is running.
-    if (!args.has('format')) console.write(`Client:\n${lines(clientFacts(local), 1)}`)
+    if (!args.has('format')) console.write(`Client:\n${formatFields(clientFields(local), 1)}`)
     const server = withSkeinVersion((await client.get('/version')) as VersionJson)
     if (await printObject(context, args, { Client: local, Server: server })) return 0
     const { Platform, Components } = printableData(server)
-    console.write(`\nServer: ${Platform.Name}\n${Components.map(section).join('')}`)
+    console.write(`\nServer: ${Platform.Name}\n${Components.map(formatComponent).join('')}`)
     return 0
   },
 }
@@ -49,7 +49,7 @@ function withSkeinVersion(server: VersionJson): VersionJson {
   return { ...server, Version, Components }
 }
 
-type Facts = readonly (readonly [name: string, value: string])[]
+type Fields = readonly (readonly [name: string, value: string])[]
 
 function clientVersion(): Readonly<
   Record<'Version' | 'ApiVersion' | 'NodeVersion' | 'Os' | 'Arch', string>
@@ -66,7 +66,7 @@ function clientVersion(): Readonly<
 /** Docker clients print Go's architecture names. */
 const GO_ARCHITECTURES: Readonly<Record<string, string>> = { x64: 'amd64', ia32: '386' }
 
-function clientFacts(local: ReturnType<typeof clientVersion>): Facts {
+function clientFields(local: ReturnType<typeof clientVersion>): Fields {
   return [
     ['Version', local.Version],
     ['API version', local.ApiVersion],
@@ -75,19 +75,19 @@ function clientFacts(local: ReturnType<typeof clientVersion>): Facts {
   ]
 }
 
-function section({
+function formatComponent({
   Name: name,
   Version: text,
   Details: details,
 }: VersionJson['Components'][0]): string {
-  const facts: Facts = [
+  const fields: Fields = [
     ['Version', text],
-    ...(name === 'Engine' ? engineFacts(details) : Object.entries(details)),
+    ...(name === 'Engine' ? engineFields(details) : Object.entries(details)),
   ]
-  return ` ${name}:\n${lines(facts, 2)}`
+  return ` ${name}:\n${formatFields(fields, 2)}`
 }
 
-function engineFacts(details: Readonly<Record<string, string>>): Facts {
+function engineFields(details: Readonly<Record<string, string>>): Fields {
   return [
     ['API version', `${details['ApiVersion']} (minimum version ${details['MinAPIVersion']})`],
     ['Node version', (details['GoVersion'] ?? '').replace(/^node /, '')],
@@ -96,8 +96,8 @@ function engineFacts(details: Readonly<Record<string, string>>): Facts {
   ]
 }
 
-function lines(facts: Facts, indentation: number): string {
-  return facts
+function formatFields(fields: Fields, indentation: number): string {
+  return fields
     .map(
       ([name, value]) =>
         `${' '.repeat(indentation)}${`${name}:`.padEnd(VALUE_COLUMN - indentation)}${value}\n`,

@@ -17,10 +17,10 @@ import type {
 } from '../../store/specs/spec.ts'
 import type { Arguments } from '../parser/arguments.ts'
 import { CommandError } from '../parser/command.ts'
-import { containerExtras, logDriver } from './container-flags.ts'
+import { applyContainerFlags, applyLogDriverFlags } from './container-flags.ts'
 import { changedFiles } from './secret-flags.ts'
 import type { FileReferences } from './secret-flags.ts'
-import { changedHealthcheck } from './healthcheck.ts'
+import { updateHealthcheck } from './healthcheck.ts'
 import { parseMount } from './mount.ts'
 import { parseNetworkAttachment } from './network-attachment.ts'
 import { parsePublish } from './publish.ts'
@@ -47,7 +47,7 @@ interface UpdateInputs {
 }
 
 /** @throws CommandError */
-export function changedSpec(
+export function applyUpdateFlags(
   args: Arguments,
   spec: ServiceSpec,
   { environment, networkNames, files }: UpdateInputs,
@@ -55,25 +55,25 @@ export function changedSpec(
   const { TaskTemplate: template } = spec
   return {
     ...spec,
-    ...labelsMember(args, 'label', spec.Labels),
+    ...updateLabels(args, 'label', spec.Labels),
     TaskTemplate: {
       ...template,
       ContainerSpec: {
-        ...changedContainer(args, template.ContainerSpec, environment),
+        ...updateContainer(args, template.ContainerSpec, environment),
         ...changedFiles(args, template.ContainerSpec, files),
       },
-      ...resourcesMember(args, template),
-      ...restartMember(args, template),
-      ...placementMember(args, template.Placement),
-      ...networksMember(args, template, networkNames),
-      ...logDriver(args, template.LogDriver),
+      ...updateResources(args, template),
+      ...updateRestartPolicy(args, template),
+      ...updatePlacement(args, template.Placement),
+      ...updateNetworks(args, template, networkNames),
+      ...applyLogDriverFlags(args, template.LogDriver),
       ForceUpdate: nextForceUpdate(template.ForceUpdate ?? 0, args.flag('force')),
     },
-    ...modeMember(args, spec),
-    ...endpointMember(args, spec),
+    ...updateMode(args, spec),
+    ...updateEndpoint(args, spec),
     ...withoutUndefined({
-      UpdateConfig: changedUpdateConfig(args, 'update', spec.UpdateConfig),
-      RollbackConfig: changedUpdateConfig(args, 'rollback', spec.RollbackConfig),
+      UpdateConfig: applyUpdateConfigFlags(args, 'update', spec.UpdateConfig),
+      RollbackConfig: applyUpdateConfigFlags(args, 'rollback', spec.RollbackConfig),
     }),
   }
 }
@@ -85,25 +85,25 @@ function nextForceUpdate(count: number | string, isForced: boolean): number | st
 }
 
 /** Returns undefined if no flag affects this configuration. */
-function changedUpdateConfig(
+function applyUpdateConfigFlags(
   args: Arguments,
   kind: 'update' | 'rollback',
-  before: UpdateConfig | undefined,
+  previous: UpdateConfig | undefined,
 ): UpdateConfig | undefined {
   const requested = parseUpdateConfig(args, kind)
-  if (requested === undefined || before === undefined) return requested
+  if (requested === undefined || previous === undefined) return requested
   const { Parallelism: parallelism, ...change } = requested
   const isExplicit = args.has(`${kind}-parallelism`) && parallelism !== undefined
-  return { ...before, ...change, ...(isExplicit ? { Parallelism: parallelism } : {}) }
+  return { ...previous, ...change, ...(isExplicit ? { Parallelism: parallelism } : {}) }
 }
 
-function changedContainer(
+function updateContainer(
   args: Arguments,
   container: ContainerSpec,
   environment: Environment,
 ): ContainerSpec {
   const containerArgs = args.text('args')?.split(/\s+/)
-  const { Healthcheck: before, ...rest } = container
+  const { Healthcheck: previous, ...rest } = container
   return {
     ...rest,
     ...withoutUndefined({
@@ -111,36 +111,36 @@ function changedContainer(
       Args: containerArgs?.filter((word) => word !== ''),
     }),
     ...containerSettings(args),
-    ...containerExtras(args, container),
-    ...labelsMember(args, 'container-label', container.Labels),
-    ...envMember(args, container.Env ?? [], environment),
-    ...mountsMember(args, container.Mounts ?? []),
-    ...capabilitiesMember(args, container),
-    ...withoutUndefined({ Healthcheck: changedHealthcheck(args, before) }),
+    ...applyContainerFlags(args, container),
+    ...updateLabels(args, 'container-label', container.Labels),
+    ...updateEnv(args, container.Env ?? [], environment),
+    ...updateMounts(args, container.Mounts ?? []),
+    ...updateCapabilities(args, container),
+    ...withoutUndefined({ Healthcheck: updateHealthcheck(args, previous) }),
   }
 }
 
-function labelsMember(
+function updateLabels(
   args: Arguments,
   flag: 'label' | 'container-label',
-  before: Labels | undefined,
+  previous: Labels | undefined,
 ): { readonly Labels?: Labels } {
   const added = parsePairs(args.list(`${flag}-add`))
   const removals = new Set(args.list(`${flag}-rm`))
   if (removals.size === 0 && Object.keys(added).length === 0) return {}
-  const kept = Object.entries(before ?? {}).filter(([key]) => !removals.has(key))
-  return { Labels: { ...Object.fromEntries(kept), ...added } }
+  const remaining = Object.entries(previous ?? {}).filter(([key]) => !removals.has(key))
+  return { Labels: { ...Object.fromEntries(remaining), ...added } }
 }
 
-function envMember(
+function updateEnv(
   args: Arguments,
-  before: readonly string[],
+  previous: readonly string[],
   environment: Environment,
 ): Pick<ContainerSpec, 'Env'> {
   const added = args.list('env-add').flatMap((text) => environmentEntry(text, environment))
   const removals = new Set([...args.list('env-rm'), ...added.map(nameOf)])
   if (removals.size === 0) return {}
-  return { Env: [...before.filter((entry) => !removals.has(nameOf(entry))), ...added] }
+  return { Env: [...previous.filter((entry) => !removals.has(nameOf(entry))), ...added] }
 }
 
 function nameOf(entry: string): string {
@@ -148,18 +148,18 @@ function nameOf(entry: string): string {
 }
 
 /** An added mount replaces an existing one with the same target. */
-function mountsMember(
+function updateMounts(
   args: Arguments,
-  before: NonNullable<ContainerSpec['Mounts']>,
+  previous: NonNullable<ContainerSpec['Mounts']>,
 ): Pick<ContainerSpec, 'Mounts'> {
   const added = args.list('mount-add').map(parseMount)
   const removals = new Set([...args.list('mount-rm'), ...added.map(({ Target: target }) => target)])
   if (removals.size === 0) return {}
-  return { Mounts: [...before.filter(({ Target: target }) => !removals.has(target)), ...added] }
+  return { Mounts: [...previous.filter(({ Target: target }) => !removals.has(target)), ...added] }
 }
 
 /** A capability that is added is no longer dropped, and vice versa. */
-function capabilitiesMember(
+function updateCapabilities(
   args: Arguments,
   container: ContainerSpec,
 ): Pick<ContainerSpec, 'CapabilityAdd' | 'CapabilityDrop'> {
@@ -168,85 +168,85 @@ function capabilitiesMember(
   if (added.length + dropped.length === 0) return {}
   const { CapabilityAdd: addedBefore = [], CapabilityDrop: droppedBefore = [] } = container
   return {
-    CapabilityAdd: merged(addedBefore, added, dropped),
-    CapabilityDrop: merged(droppedBefore, dropped, added),
+    CapabilityAdd: mergeCapabilities(addedBefore, added, dropped),
+    CapabilityDrop: mergeCapabilities(droppedBefore, dropped, added),
   }
 }
 
-function merged(
-  before: readonly string[],
+function mergeCapabilities(
+  previous: readonly string[],
   additions: readonly string[],
   removals: readonly string[],
 ): readonly string[] {
-  return [...new Set([...before, ...additions])].filter((name) => !removals.includes(name))
+  return [...new Set([...previous, ...additions])].filter((name) => !removals.includes(name))
 }
 
-function resourcesMember(args: Arguments, template: TaskSpec): Pick<TaskSpec, 'Resources'> {
+function updateResources(args: Arguments, template: TaskSpec): Pick<TaskSpec, 'Resources'> {
   const limits = resources(args, 'limit')
   const reservations = {
     ...resources(args, 'reserve'),
-    ...genericMember(args, template.Resources?.Reservations),
+    ...updateGenericResources(args, template.Resources?.Reservations),
   }
   if (Object.keys({ ...limits, ...reservations }).length === 0) return {}
-  const { Resources: before } = template
+  const { Resources: previous } = template
   return {
     Resources: {
-      ...before,
-      Limits: { ...before?.Limits, ...limits },
-      Reservations: { ...before?.Reservations, ...reservations },
+      ...previous,
+      Limits: { ...previous?.Limits, ...limits },
+      Reservations: { ...previous?.Reservations, ...reservations },
     },
   }
 }
 
 /** An added reservation replaces an existing one of the same kind. */
-function genericMember(
+function updateGenericResources(
   args: Arguments,
-  { GenericResources: before = [] }: ResourceSpec = {},
+  { GenericResources: previous = [] }: ResourceSpec = {},
 ): Pick<ResourceSpec, 'GenericResources'> {
   const added = args.list('generic-resource-add').map(parseGenericResource)
   const removals = new Set([...args.list('generic-resource-rm'), ...added.map(kindOf)])
   if (removals.size === 0) return {}
-  return { GenericResources: [...before.filter((item) => !removals.has(kindOf(item))), ...added] }
+  return { GenericResources: [...previous.filter((item) => !removals.has(kindOf(item))), ...added] }
 }
 
 function kindOf({ DiscreteResourceSpec, NamedResourceSpec }: GenericResourceSpec): string {
   return DiscreteResourceSpec?.Kind ?? NamedResourceSpec?.Kind ?? ''
 }
 
-function restartMember(args: Arguments, template: TaskSpec): Pick<TaskSpec, 'RestartPolicy'> {
+function updateRestartPolicy(args: Arguments, template: TaskSpec): Pick<TaskSpec, 'RestartPolicy'> {
   const change = restartPolicy(args)
   if (Object.keys(change).length === 0) return {}
   return { RestartPolicy: { ...template.RestartPolicy, ...change } }
 }
 
-function placementMember(args: Arguments, before: Placement = {}): Pick<TaskSpec, 'Placement'> {
-  const constraints = changedList(before.Constraints ?? [], {
+function updatePlacement(args: Arguments, previous: Placement = {}): Pick<TaskSpec, 'Placement'> {
+  const constraints = updateList(previous.Constraints ?? [], {
     added: args.list('constraint-add'),
     removals: args.list('constraint-rm'),
   })
-  const preferences = changedList(before.Preferences ?? [], {
+  const preferences = updateList(previous.Preferences ?? [], {
     added: args.list('placement-pref-add').map(parsePreference),
     removals: args.list('placement-pref-rm').map(parsePreference),
   })
   const maxPerNode = args.number('replicas-max-per-node', 'uint')
   if (constraints === undefined && preferences === undefined && maxPerNode === undefined) return {}
   const change = { Constraints: constraints, Preferences: preferences, MaxReplicas: maxPerNode }
-  return { Placement: { ...before, ...withoutUndefined(change) } }
+  return { Placement: { ...previous, ...withoutUndefined(change) } }
 }
 
 /** Returns undefined if there are no changes. Items are compared by value. */
-function changedList<T>(
-  before: readonly T[],
+function updateList<T>(
+  previous: readonly T[],
   change: { readonly added: readonly T[]; readonly removals: readonly T[] },
 ): readonly T[] | undefined {
   const { added, removals } = change
   if (added.length + removals.length === 0) return undefined
   const excluded = new Set([...removals, ...added].map((item) => JSON.stringify(item)))
-  return [...before.filter((item) => !excluded.has(JSON.stringify(item))), ...added]
+  return [...previous.filter((item) => !excluded.has(JSON.stringify(item))), ...added]
 }
 
 /** A spec may refer to a network by name or by ID. */
-function networksMember(
+function updateNetworks(
   args: Arguments,
   template: TaskSpec,
   networkNames: UpdateInputs['networkNames'],
@@ -260,36 +260,36 @@ function networksMember(
       ...(networkNames.get(name) ?? []),
     ]),
   )
-  const before = template.Networks ?? []
-  return { Networks: [...before.filter(({ Target: target }) => !excluded.has(target)), ...added] }
+  const previous = template.Networks ?? []
+  return { Networks: [...previous.filter(({ Target: target }) => !excluded.has(target)), ...added] }
 }
 
-function endpointMember(args: Arguments, spec: ServiceSpec): Pick<ServiceSpec, 'EndpointSpec'> {
+function updateEndpoint(args: Arguments, spec: ServiceSpec): Pick<ServiceSpec, 'EndpointSpec'> {
   const mode = endpointMode(args)
   const added = args.list('publish-add').flatMap(parsePublish)
   const removed = args.list('publish-rm').flatMap(parsePublish)
   if (mode === undefined && added.length + removed.length === 0) return {}
-  const before = spec.EndpointSpec?.Ports ?? []
-  const kept = before.filter(
+  const previous = spec.EndpointSpec?.Ports ?? []
+  const remaining = previous.filter(
     (port) =>
-      !removed.some((removals) => sameTarget(port, removals)) &&
-      !added.some((additions) => samePublished(port, additions)),
+      !removed.some((removals) => hasSameTarget(port, removals)) &&
+      !added.some((additions) => hasSamePublishedPort(port, additions)),
   )
   return {
     EndpointSpec: {
       ...spec.EndpointSpec,
       ...withoutUndefined({ Mode: mode }),
-      Ports: [...kept, ...added],
+      Ports: [...remaining, ...added],
     },
   }
 }
 
-function sameTarget(item: PortConfig, other: PortConfig): boolean {
+function hasSameTarget(item: PortConfig, other: PortConfig): boolean {
   return item.TargetPort === other.TargetPort && protocolOf(item) === protocolOf(other)
 }
 
 /** A published port maps to a single target, so the latest mapping replaces an earlier one. */
-function samePublished(item: PortConfig, other: PortConfig): boolean {
+function hasSamePublishedPort(item: PortConfig, other: PortConfig): boolean {
   return (
     item.PublishedPort !== undefined &&
     item.PublishedPort !== 0 &&
@@ -303,7 +303,7 @@ function protocolOf({ Protocol: protocol = 'tcp' }: PortConfig): string {
 }
 
 /** @throws CommandError if the service is not replicated */
-function modeMember(args: Arguments, spec: ServiceSpec): Pick<ServiceSpec, 'Mode'> {
+function updateMode(args: Arguments, spec: ServiceSpec): Pick<ServiceSpec, 'Mode'> {
   const replicas = args.number('replicas', 'uint')
   if (replicas === undefined) return {}
   const { ReplicatedJob: job } = spec.Mode ?? {}
