@@ -10,14 +10,7 @@ import type { Command } from './parser/command.ts'
 import { daemon, daemonOptions } from './daemon.ts'
 import type { DaemonOptions } from '../daemon/options.ts'
 import { defaultDataDirectory, defaultSocketPath } from './default-paths.ts'
-import {
-  agoText,
-  durationText,
-  imageText,
-  memoryText,
-  shortened,
-  sizeText,
-} from './output/human.ts'
+import { agoText, durationText, imageText, memoryText, truncate, sizeText } from './output/human.ts'
 import { parseMount } from './flags/mount.ts'
 import { parsePublish } from './flags/publish.ts'
 import {
@@ -199,7 +192,7 @@ test('times and sizes are formatted as in Docker', (t) => {
   t.is(sizeText(1_984_132), '1.98MB')
   t.is(sizeText(0), '0B')
   t.is(memoryText(25_276_514_304), '23.54GiB')
-  t.is(shortened('abcdef', 4), 'abc…')
+  t.is(truncate('abcdef', 4), 'abc…')
   t.is(imageText('127.0.0.1:5000/web:1@sha256:abc'), '127.0.0.1:5000/web:1')
 })
 

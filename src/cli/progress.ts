@@ -7,7 +7,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { printableLine } from '../base/printable.ts'
 import type { Arguments } from './parser/arguments.ts'
-import { Canvas, barText } from './output/canvas.ts'
+import { Canvas, progressBar } from './output/canvas.ts'
 import type { CommandContext, Console } from './parser/command.ts'
 import { ProgressTimeout, progressTimeoutMs, latestTaskError } from './progress-timeout.ts'
 import { SwarmApi, filterQuery } from './client/swarm-api.ts'
@@ -197,7 +197,7 @@ function taskText(task: TaskJson | undefined): string {
   if (task.Status.Err !== undefined && task.Status.State !== 'running') return task.Status.Err
   const step = PROGRESS_STATES.indexOf(task.Status.State) + 1
   if (step === 0) return task.Status.State
-  return `${task.Status.State.padEnd(9)} ${barText(step / PROGRESS_STATES.length)}`
+  return `${task.Status.State.padEnd(9)} ${progressBar(step / PROGRESS_STATES.length)}`
 }
 
 /**

@@ -4,8 +4,8 @@
  */
 import { errorText, isSwarmError } from '../base/errors.ts'
 import type { Arguments } from './parser/arguments.ts'
-import { NO_COLOUR_FLAG, checkCount, parseArguments } from './parser/parse-arguments.ts'
-import { mayColour } from './output/colours.ts'
+import { NO_COLOUR_FLAG, checkArgumentCount, parseArguments } from './parser/parse-arguments.ts'
+import { supportsColour } from './output/colours.ts'
 import { CommandError } from './parser/command.ts'
 import type { Command, Console } from './parser/command.ts'
 import { COMMANDS, GROUPS } from './commands.ts'
@@ -118,12 +118,12 @@ async function runCommand(
       console.write(commandHelp(path, command))
       return 0
     }
-    checkCount(command, path, parsed)
+    checkArgumentCount(command, path, parsed)
     const host = selectHost(command, globals, environment)
     using tunnel = await openTunnel(host)
     const client = new ApiClient(host, path.replace('skein ', ''), tunnel?.socketPath)
     const isColourDisabled = globals.flag('no-color') || parsed.flag('no-color')
-    const hasColours = !isColourDisabled && mayColour(environment, console.isTerminal)
+    const hasColours = !isColourDisabled && supportsColour(environment, console.isTerminal)
     const context = { ...cli, client, console: { ...console, hasColours } }
     try {
       return await command.run(context, parsed)

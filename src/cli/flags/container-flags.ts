@@ -167,8 +167,8 @@ function hostLine(text: string): string {
 }
 
 function hostText(line: string): string {
-  const [address = '', ...dnsChanges] = line.split(/\s+/)
-  return `${dnsChanges.join(' ')}:${address}`
+  const [address = '', ...names] = line.split(/\s+/)
+  return `${names.join(' ')}:${address}`
 }
 
 /**

@@ -38,8 +38,8 @@ type Kind = 'secret' | 'config'
  * Parses `NAME` or `source=NAME,target=PATH,uid=1000,gid=1000,mode=0400`.
  * @throws CommandError
  */
-export function parseFile(text: string, kind: Kind): FileRequest {
-  const fields = /[,=]/.test(text) ? longForm(text, kind) : { source: text }
+export function parseFileFlag(text: string, kind: Kind): FileRequest {
+  const fields = /[,=]/.test(text) ? parseLongForm(text, kind) : { source: text }
   const { source = '', target = '', uid = '0', gid = '0', mode = MODE_DEFAULT } = fields
   if (source === '') throw invalidFlag(text, kind, 'source is required')
   const Mode = parseMode(mode)
@@ -52,7 +52,7 @@ export function parseFile(text: string, kind: Kind): FileRequest {
 
 const FIELDS = ['source', 'target', 'uid', 'gid', 'mode'] as const
 
-function longForm(text: string, kind: Kind): { [name in (typeof FIELDS)[number]]?: string } {
+function parseLongForm(text: string, kind: Kind): { [name in (typeof FIELDS)[number]]?: string } {
   const entries = text.split(',').map((field) => {
     const [key = '', ...value] = field.split('=')
     if (key === '' || value.length === 0) {
@@ -85,13 +85,13 @@ function invalidFlag(text: string, kind: Kind, reason: string): CommandError {
  * Resolves `--secret` and `--config`, or their `-add` forms for an update.
  * @throws CommandError
  */
-export async function findFiles(
+export async function resolveFileFlags(
   api: SwarmApi,
   args: Arguments,
   suffix: '' | '-add' = '',
 ): Promise<FileReferences> {
   const requested = (kind: Kind): readonly FileRequest[] => {
-    return args.list(`${kind}${suffix}`).map((text) => parseFile(text, kind))
+    return args.list(`${kind}${suffix}`).map((text) => parseFileFlag(text, kind))
   }
   const [secrets, configs] = [requested('secret'), requested('config')]
   const secretIds = await lookUpIds(api, 'secret', secrets)
@@ -125,7 +125,7 @@ async function lookUpIds(
 }
 
 /** Returns the `Secrets` and `Configs` fields of a container spec, omitting empty ones. */
-export function filesMember({ secrets, configs }: FileReferences): Partial<ContainerSpec> {
+export function fileFields({ secrets, configs }: FileReferences): Partial<ContainerSpec> {
   return {
     ...(secrets.length === 0 ? {} : { Secrets: secrets }),
     ...(configs.length === 0 ? {} : { Configs: configs }),
@@ -136,7 +136,7 @@ export function filesMember({ secrets, configs }: FileReferences): Partial<Conta
  * Applies an update to the secrets and configs. An added file replaces an existing one with the
  * same target.
  */
-export function changedFiles(
+export function updateFiles(
   args: Arguments,
   { Secrets, Configs }: ContainerSpec,
   { secrets, configs }: FileReferences,
@@ -145,19 +145,25 @@ export function changedFiles(
   return {
     ...(removedSecrets.length + secrets.length === 0
       ? {}
-      : { Secrets: merged(Secrets, secrets, (item) => removedSecrets.includes(item.SecretName)) }),
+      : {
+          Secrets: mergeFiles(Secrets, secrets, (item) => removedSecrets.includes(item.SecretName)),
+        }),
     ...(removedConfigs.length + configs.length === 0
       ? {}
-      : { Configs: merged(Configs, configs, (item) => removedConfigs.includes(item.ConfigName)) }),
+      : {
+          Configs: mergeFiles(Configs, configs, (item) => removedConfigs.includes(item.ConfigName)),
+        }),
   }
 }
 
-function merged<T extends { readonly File?: FileTarget }>(
-  before: readonly T[] | undefined,
+function mergeFiles<T extends { readonly File?: FileTarget }>(
+  previous: readonly T[] | undefined,
   added: readonly T[],
   isRemoved: (item: T) => boolean,
 ): readonly T[] {
   const targets = new Set(added.map(({ File: file }) => file?.Name))
-  const kept = (before ?? []).filter((item) => !isRemoved(item) && !targets.has(item.File?.Name))
-  return [...kept, ...added]
+  const remaining = (previous ?? []).filter(
+    (item) => !isRemoved(item) && !targets.has(item.File?.Name),
+  )
+  return [...remaining, ...added]
 }

@@ -18,7 +18,7 @@ import { CommandError, EXIT_INVALID_FLAG } from '../parser/command.ts'
 export type Environment = Readonly<Record<string, string | undefined>>
 
 /** Returns the container settings that single-valued flags specify, omitting the rest. */
-export function containerSettings(args: Arguments): Partial<ContainerSpec> {
+export function parseContainerSettings(args: Arguments): Partial<ContainerSpec> {
   const entrypoint = args.text('entrypoint')
   const flag = (name: string): boolean | undefined => (args.has(name) ? args.flag(name) : undefined)
   return withoutUndefined({
@@ -35,7 +35,7 @@ export function containerSettings(args: Arguments): Partial<ContainerSpec> {
 }
 
 /** @throws CommandError */
-export function endpointMode(args: Arguments): 'vip' | 'dnsrr' | undefined {
+export function parseEndpointMode(args: Arguments): 'vip' | 'dnsrr' | undefined {
   const mode = args.text('endpoint-mode')
   if (mode === undefined || mode === 'vip' || mode === 'dnsrr') return mode
   throw new CommandError(
@@ -45,7 +45,7 @@ export function endpointMode(args: Arguments): 'vip' | 'dnsrr' | undefined {
 }
 
 /** Reads the `--limit-…` or `--reserve-…` flags. */
-export function resources(args: Arguments, kind: 'limit' | 'reserve'): ResourceSpec {
+export function parseResources(args: Arguments, kind: 'limit' | 'reserve'): ResourceSpec {
   return withoutUndefined({
     NanoCPUs: args.number(`${kind}-cpu`, 'decimal'),
     MemoryBytes: args.number(`${kind}-memory`, 'bytes'),
@@ -74,16 +74,16 @@ export function parseGenericResource(text: string): GenericResourceSpec {
  * Reads the `--restart-…` flags.
  * @throws CommandError
  */
-export function restartPolicy(args: Arguments): RestartPolicy {
+export function parseRestartPolicy(args: Arguments): RestartPolicy {
   return withoutUndefined({
-    Condition: restartCondition(args.text('restart-condition')),
+    Condition: parseRestartCondition(args.text('restart-condition')),
     Delay: args.number('restart-delay', 'duration'),
     MaxAttempts: args.number('restart-max-attempts', 'uint'),
     Window: args.number('restart-window', 'duration'),
   })
 }
 
-function restartCondition(text: string | undefined): RestartPolicy['Condition'] | undefined {
+function parseRestartCondition(text: string | undefined): RestartPolicy['Condition'] | undefined {
   if (text === undefined || text === 'none' || text === 'on-failure' || text === 'any') return text
   throw new CommandError(
     `invalid argument "${text}" for "--restart-condition" flag: must be none, on-failure or any`,
@@ -105,7 +105,7 @@ export function parsePreference(text: string): NonNullable<Placement['Preference
  * Returns `NAME=value` unchanged. A bare `NAME` takes its value from the CLI's environment, and is
  * dropped if it is not set there.
  */
-export function environmentEntry(text: string, environment: Environment): string[] {
+export function resolveEnvEntry(text: string, environment: Environment): string[] {
   if (text.includes('=')) return [text]
   const value = environment[text]
   return value === undefined ? [] : [`${text}=${value}`]
@@ -129,7 +129,7 @@ function parseEntrypoint(text: string): string[] {
 }
 
 /** Returns an object with one list field, or an empty object if the list is empty. */
-export function listMember<K extends string>(
+export function optionalListField<K extends string>(
   name: K,
   values: readonly string[],
 ): { [P in K]?: readonly string[] } {

@@ -7,22 +7,22 @@ import type { ContainerSpec, Placement, ServiceSpec, TaskSpec } from '../../stor
 import type { Arguments } from '../parser/arguments.ts'
 import { CommandError } from '../parser/command.ts'
 import { applyContainerFlags, readEnvFiles, applyLogDriverFlags } from './container-flags.ts'
-import { filesMember } from './secret-flags.ts'
+import { fileFields } from './secret-flags.ts'
 import type { FileReferences } from './secret-flags.ts'
 import { parseHealthcheckFlags } from './healthcheck.ts'
 import { parseMount } from './mount.ts'
 import { parseNetworkAttachment } from './network-attachment.ts'
 import { parsePublish } from './publish.ts'
 import {
-  containerSettings,
-  endpointMode,
-  environmentEntry,
+  parseContainerSettings,
+  parseEndpointMode,
+  resolveEnvEntry,
   parseGenericResource,
-  listMember,
+  optionalListField,
   parsePairs,
   parsePreference,
-  resources,
-  restartPolicy,
+  parseResources,
+  parseRestartPolicy,
 } from './service-parts.ts'
 import type { Environment } from './service-parts.ts'
 import { parseUpdateConfig } from './update-config.ts'
@@ -37,60 +37,64 @@ export function buildServiceSpec(
   return {
     Name: args.text('name') ?? '',
     Labels: parsePairs(args.list('label')),
-    TaskTemplate: taskTemplate(args, environment, files),
+    TaskTemplate: buildTaskTemplate(args, environment, files),
     Mode: buildMode(args),
     ...withoutUndefined({
       UpdateConfig: parseUpdateConfig(args, 'update'),
       RollbackConfig: parseUpdateConfig(args, 'rollback'),
     }),
     EndpointSpec: {
-      Mode: endpointMode(args) ?? 'vip',
+      Mode: parseEndpointMode(args) ?? 'vip',
       ...(ports.length === 0 ? {} : { Ports: ports }),
     },
   }
 }
 
-function taskTemplate(args: Arguments, environment: Environment, files: FileReferences): TaskSpec {
-  const restart = restartPolicy(args)
+function buildTaskTemplate(
+  args: Arguments,
+  environment: Environment,
+  files: FileReferences,
+): TaskSpec {
+  const restart = parseRestartPolicy(args)
   const generic = args.list('generic-resource').map(parseGenericResource)
   return {
-    ContainerSpec: { ...containerSpec(args, environment), ...filesMember(files) },
+    ContainerSpec: { ...buildContainerSpec(args, environment), ...fileFields(files) },
     Resources: {
-      Limits: resources(args, 'limit'),
+      Limits: parseResources(args, 'limit'),
       Reservations: {
-        ...resources(args, 'reserve'),
+        ...parseResources(args, 'reserve'),
         ...(generic.length === 0 ? {} : { GenericResources: generic }),
       },
     },
     ...(Object.keys(restart).length === 0 ? {} : { RestartPolicy: restart }),
-    Placement: placement(args),
-    ...networksMember(args),
+    Placement: buildPlacement(args),
+    ...buildNetworks(args),
     ...applyLogDriverFlags(args, undefined),
     ForceUpdate: 0,
     Runtime: 'container',
   }
 }
 
-function containerSpec(args: Arguments, environment: Environment): ContainerSpec {
+function buildContainerSpec(args: Arguments, environment: Environment): ContainerSpec {
   const [image = '', ...containerArgs] = args.positionals
-  const flagEnv = args.list('env').flatMap((text) => environmentEntry(text, environment))
+  const flagEnv = args.list('env').flatMap((text) => resolveEnvEntry(text, environment))
   const env = [...readEnvFiles(args, environment), ...flagEnv]
   const mounts = args.list('mount').map(parseMount)
   return {
     Image: image,
     ...(containerArgs.length === 0 ? {} : { Args: containerArgs }),
-    ...listMember('Env', env),
+    ...optionalListField('Env', env),
     ...(mounts.length === 0 ? {} : { Mounts: mounts }),
     ...(args.has('container-label') ? { Labels: parsePairs(args.list('container-label')) } : {}),
-    ...containerSettings(args),
+    ...parseContainerSettings(args),
     ...applyContainerFlags(args, { Image: image }),
     ...parseHealthcheckFlags(args),
-    ...listMember('CapabilityAdd', args.list('cap-add')),
-    ...listMember('CapabilityDrop', args.list('cap-drop')),
+    ...optionalListField('CapabilityAdd', args.list('cap-add')),
+    ...optionalListField('CapabilityDrop', args.list('cap-drop')),
   }
 }
 
-function networksMember(args: Arguments): Pick<TaskSpec, 'Networks'> {
+function buildNetworks(args: Arguments): Pick<TaskSpec, 'Networks'> {
   const networks = args.list('network').map(parseNetworkAttachment)
   return networks.length === 0 ? {} : { Networks: networks }
 }
@@ -123,7 +127,7 @@ function buildMode(args: Arguments): NonNullable<ServiceSpec['Mode']> {
   }
 }
 
-function placement(args: Arguments): Placement {
+function buildPlacement(args: Arguments): Placement {
   const constraints = args.list('constraint')
   const preferences = args.list('placement-pref').map(parsePreference)
   return {

@@ -18,21 +18,21 @@ import type {
 import type { Arguments } from '../parser/arguments.ts'
 import { CommandError } from '../parser/command.ts'
 import { applyContainerFlags, applyLogDriverFlags } from './container-flags.ts'
-import { changedFiles } from './secret-flags.ts'
+import { updateFiles } from './secret-flags.ts'
 import type { FileReferences } from './secret-flags.ts'
 import { updateHealthcheck } from './healthcheck.ts'
 import { parseMount } from './mount.ts'
 import { parseNetworkAttachment } from './network-attachment.ts'
 import { parsePublish } from './publish.ts'
 import {
-  containerSettings,
-  endpointMode,
-  environmentEntry,
+  parseContainerSettings,
+  parseEndpointMode,
+  resolveEnvEntry,
   parseGenericResource,
   parsePairs,
   parsePreference,
-  resources,
-  restartPolicy,
+  parseResources,
+  parseRestartPolicy,
 } from './service-parts.ts'
 import type { Environment } from './service-parts.ts'
 import { parseUpdateConfig } from './update-config.ts'
@@ -60,7 +60,7 @@ export function applyUpdateFlags(
       ...template,
       ContainerSpec: {
         ...updateContainer(args, template.ContainerSpec, environment),
-        ...changedFiles(args, template.ContainerSpec, files),
+        ...updateFiles(args, template.ContainerSpec, files),
       },
       ...updateResources(args, template),
       ...updateRestartPolicy(args, template),
@@ -110,7 +110,7 @@ function updateContainer(
       Image: args.text('image'),
       Args: containerArgs?.filter((word) => word !== ''),
     }),
-    ...containerSettings(args),
+    ...parseContainerSettings(args),
     ...applyContainerFlags(args, container),
     ...updateLabels(args, 'container-label', container.Labels),
     ...updateEnv(args, container.Env ?? [], environment),
@@ -137,7 +137,7 @@ function updateEnv(
   previous: readonly string[],
   environment: Environment,
 ): Pick<ContainerSpec, 'Env'> {
-  const added = args.list('env-add').flatMap((text) => environmentEntry(text, environment))
+  const added = args.list('env-add').flatMap((text) => resolveEnvEntry(text, environment))
   const removals = new Set([...args.list('env-rm'), ...added.map(nameOf)])
   if (removals.size === 0) return {}
   return { Env: [...previous.filter((entry) => !removals.has(nameOf(entry))), ...added] }
@@ -182,9 +182,9 @@ function mergeCapabilities(
 }
 
 function updateResources(args: Arguments, template: TaskSpec): Pick<TaskSpec, 'Resources'> {
-  const limits = resources(args, 'limit')
+  const limits = parseResources(args, 'limit')
   const reservations = {
-    ...resources(args, 'reserve'),
+    ...parseResources(args, 'reserve'),
     ...updateGenericResources(args, template.Resources?.Reservations),
   }
   if (Object.keys({ ...limits, ...reservations }).length === 0) return {}
@@ -214,7 +214,7 @@ function kindOf({ DiscreteResourceSpec, NamedResourceSpec }: GenericResourceSpec
 }
 
 function updateRestartPolicy(args: Arguments, template: TaskSpec): Pick<TaskSpec, 'RestartPolicy'> {
-  const change = restartPolicy(args)
+  const change = parseRestartPolicy(args)
   if (Object.keys(change).length === 0) return {}
   return { RestartPolicy: { ...template.RestartPolicy, ...change } }
 }
@@ -265,15 +265,15 @@ function updateNetworks(
 }
 
 function updateEndpoint(args: Arguments, spec: ServiceSpec): Pick<ServiceSpec, 'EndpointSpec'> {
-  const mode = endpointMode(args)
+  const mode = parseEndpointMode(args)
   const added = args.list('publish-add').flatMap(parsePublish)
   const removed = args.list('publish-rm').flatMap(parsePublish)
   if (mode === undefined && added.length + removed.length === 0) return {}
   const previous = spec.EndpointSpec?.Ports ?? []
   const remaining = previous.filter(
     (port) =>
-      !removed.some((removals) => hasSameTarget(port, removals)) &&
-      !added.some((additions) => hasSamePublishedPort(port, additions)),
+      !removed.some((other) => hasSameTarget(port, other)) &&
+      !added.some((other) => hasSamePublishedPort(port, other)),
   )
   return {
     EndpointSpec: {

@@ -26,7 +26,8 @@ export function parseUpdateConfig(
     MaxFailureRatio: parseRatio(args, `${kind}-max-failure-ratio`),
   })
   if (Object.keys(config).length === 0) return undefined
-  // Docker treats a missing parallelism as 0 (all at once), so its CLI always sends the default.
+  // Docker treats a missing parallelism as 0 (all at once), so the Docker CLI always sends the
+  // default explicitly.
   return { Parallelism: 1, ...config }
 }
 

@@ -76,7 +76,7 @@ export const node: Group = {
       load: async () => (await import('../commands/service/tasks.ts')).nodeTasks,
     },
     reach: {
-      short: 'Give this node an address at which to reach another node',
+      short: 'Tell this node the address of another node',
       load: async () => (await import('../commands/node/node-change.ts')).reach,
     },
     revoke: {
@@ -181,7 +181,7 @@ export const stack: Group = {
 }
 
 /** Secrets and configs have the same commands. */
-export function files(kind: 'secret' | 'config'): Group {
+export function fileGroup(kind: 'secret' | 'config'): Group {
   const load = (command: 'create' | 'inspect' | 'list' | 'remove') => async () =>
     (await import('../commands/secret.ts'))[kind][command]
   return {

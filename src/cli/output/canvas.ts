@@ -1,7 +1,7 @@
 /** Redraws lines in place on a terminal, and renders progress bars. */
 import { printableLine } from '../../base/printable.ts'
 import type { Console } from '../parser/command.ts'
-import { shortened } from './human.ts'
+import { truncate } from './human.ts'
 
 /** Width of a bar in characters. */
 const BAR_WIDTH = 50
@@ -20,10 +20,10 @@ export class Canvas {
   draw(lines: readonly string[]): void {
     // Truncate long lines. A wrapped line takes two rows, so the next frame would overwrite the
     // wrong ones.
-    const rows = lines.map((line) => shortened(printableLine(line), this.#console.columns - 1))
-    const up = this.#height === 0 ? '' : `\u001B[${this.#height}A`
+    const rows = lines.map((line) => truncate(printableLine(line), this.#console.columns - 1))
+    const cursorUp = this.#height === 0 ? '' : `\u001B[${this.#height}A`
     this.#console.write(
-      up + rows.map((line) => `\u001B[2K\r${line}\n`).join('') + '\u001B[0J',
+      cursorUp + rows.map((line) => `\u001B[2K\r${line}\n`).join('') + '\u001B[0J',
       'verbatim',
     )
     this.#height = rows.length
@@ -36,7 +36,7 @@ export class Canvas {
 }
 
 /** Renders a fraction between 0 and 1 as a progress bar: `[=====>    ]`. */
-export function barText(fraction: number): string {
+export function progressBar(fraction: number): string {
   const filled = Math.min(BAR_WIDTH, Math.max(1, Math.round(BAR_WIDTH * fraction)))
   return `[${`${'='.repeat(filled - 1)}>`.padEnd(BAR_WIDTH)}]`
 }

@@ -1,7 +1,7 @@
 /** Colours the states in tables on a terminal. */
 
 /** Returns whether output may be coloured. Source: no-color.org, bixense.com/clicolors. */
-export function mayColour(
+export function supportsColour(
   environment: Readonly<Record<string, string | undefined>>,
   isTerminal: boolean,
 ): boolean {
@@ -9,9 +9,9 @@ export function mayColour(
   return isTerminal && noColour === '' && term !== 'dumb'
 }
 
-const CODES = { good: 32, bad: 31, busy: 33 } as const
+const COLOUR_CODES = { good: 32, bad: 31, busy: 33 } as const
 
-const STATE_PATTERNS: readonly (readonly [keyof typeof CODES, RegExp])[] = [
+const STATE_PATTERNS: readonly (readonly [keyof typeof COLOUR_CODES, RegExp])[] = [
   ['good', /^(?:running|ready|complete|active|leader|reachable|up|healthy|yes)\b/i],
   ['bad', /^(?:failed|rejected|down|error|unreachable|unhealthy|dead|exited \([1-9]|")/i],
   [
@@ -21,10 +21,10 @@ const STATE_PATTERNS: readonly (readonly [keyof typeof CODES, RegExp])[] = [
 ]
 
 /** Colours text according to the state that it names. Other text is returned unchanged. */
-export function coloured(text: string): string {
+export function colouriseState(text: string): string {
   const [, running, desired] = /^(\d+)\/(\d+)/.exec(text) ?? []
   const replicas = running === desired ? 'good' : Number(running) === 0 ? 'bad' : 'busy'
   const tone =
     running === undefined ? STATE_PATTERNS.find(([, pattern]) => pattern.test(text))?.[0] : replicas
-  return tone === undefined ? text : `\u001B[${CODES[tone]}m${text}\u001B[0m`
+  return tone === undefined ? text : `\u001B[${COLOUR_CODES[tone]}m${text}\u001B[0m`
 }

@@ -23,22 +23,30 @@ export function durationText(durationMs: number): string {
 
 /** Formats an RFC 3339 time, or Unix milliseconds, relative to now: `2 minutes ago`. */
 export function agoText(time: string | number, nowMs: number): string {
-  const then = typeof time === 'number' ? time : Date.parse(time)
-  if (Number.isNaN(then)) return 'N/A'
-  return `${durationText(Math.max(0, nowMs - then))} ago`
+  const timeMs = typeof time === 'number' ? time : Date.parse(time)
+  if (Number.isNaN(timeMs)) return 'N/A'
+  return `${durationText(Math.max(0, nowMs - timeMs))} ago`
 }
 
 /** Formats a size in decimal units with three significant digits: `1.98MB`. */
 export function sizeText(bytes: number): string {
-  return scaled(bytes, { base: 1000, digits: 3, units: ['B', 'kB', 'MB', 'GB', 'TB', 'PB'] })
+  return formatWithUnit(bytes, {
+    base: 1000,
+    digits: 3,
+    units: ['B', 'kB', 'MB', 'GB', 'TB', 'PB'],
+  })
 }
 
 /** Formats a size in binary units with four significant digits: `23.54GiB`. */
 export function memoryText(bytes: number): string {
-  return scaled(bytes, { base: 1024, digits: 4, units: ['B', 'KiB', 'MiB', 'GiB', 'TiB', 'PiB'] })
+  return formatWithUnit(bytes, {
+    base: 1024,
+    digits: 4,
+    units: ['B', 'KiB', 'MiB', 'GiB', 'TiB', 'PiB'],
+  })
 }
 
-function scaled(
+function formatWithUnit(
   amount: number,
   scale: { readonly base: number; readonly digits: number; readonly units: readonly string[] },
 ): string {
@@ -51,12 +59,14 @@ function scaled(
   return `${Number(value.toPrecision(scale.digits))}${scale.units[step] ?? ''}`
 }
 
-export function capitalized(text: string): string {
+export function capitalize(text: string): string {
   return text.charAt(0).toUpperCase() + text.slice(1)
 }
 
-/** Truncates text to at most `length` characters, ending with an ellipsis if it was cut. */
-export function shortened(text: string, length: number): string {
+/**
+ * Truncates text to at most `length` characters, ending with an ellipsis if anything was removed.
+ */
+export function truncate(text: string, length: number): string {
   return text.length <= length ? text : `${text.slice(0, length - 1)}…`
 }
 

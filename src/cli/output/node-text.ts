@@ -3,7 +3,7 @@
  * and load balancer and why each was chosen. The daemon reports those in engine labels
  * (`skein.executor` …).
  */
-import { capitalized, memoryText } from './human.ts'
+import { capitalize, memoryText } from './human.ts'
 import type { NodeJson } from '../client/swarm-api.ts'
 
 /** Column at which values begin. */
@@ -17,9 +17,9 @@ export function nodeText(node: NodeJson): string {
     field('Hostname', description.Hostname),
     field('Joined at', node.CreatedAt),
     'Status:',
-    field(' State', capitalized(status.State)),
+    field(' State', capitalize(status.State)),
     ...(status.Message === undefined ? [] : [field(' Message', status.Message)]),
-    field(' Availability', capitalized(spec.Availability)),
+    field(' Availability', capitalize(spec.Availability)),
     field(' Address', status.Addr),
     ...managerLines(node),
     'Platform:',
@@ -40,7 +40,7 @@ function managerLines({ ManagerStatus: manager }: NodeJson): string[] {
   return [
     'Manager Status:',
     field(' Address', manager.Addr),
-    field(' Raft Status', capitalized(manager.Reachability)),
+    field(' Raft Status', capitalize(manager.Reachability)),
     field(' Leader', manager.Leader === true ? 'Yes' : 'No'),
   ]
 }

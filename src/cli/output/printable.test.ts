@@ -1,6 +1,6 @@
 /**
- * Checks that text from users, images and other nodes cannot control the terminal or pass for the
- * CLI's own output.
+ * Checks that text from users, images and other nodes cannot control the terminal or be mistaken
+ * for the CLI's own output.
  */
 import { once } from 'node:events'
 import { writeFile } from 'node:fs/promises'
@@ -23,7 +23,7 @@ const ESCAPED = String.raw`x\u001b]0;title\u0007\u009b2J\u202e\r`
 /** Fields that a user, an image or another node can fill with arbitrary text. */
 const FREE_TEXT = new Set(['Name', 'Hostname', 'Image', 'Command', 'Error', 'message', 'note'])
 
-function tainted(name: string, value: unknown): unknown {
+function taint(name: string, value: unknown): unknown {
   const isResponseObject = name === '' && !Array.isArray(value)
   if (isResponseObject) return { ...(value as object), Warnings: [HOSTILE] }
   return typeof value === 'string' && FREE_TEXT.has(name) ? value + HOSTILE : value
@@ -36,10 +36,10 @@ async function setUp(t: ExecutionContext) {
   const proxy = createServer((request, response) => {
     const forward = async (): Promise<void> => {
       const { method = 'GET', url: path = '' } = request
-      const sent = await readText(request)
-      const body = sent === '' ? {} : { body: JSON.parse(sent) as unknown }
+      const requestBody = await readText(request)
+      const body = requestBody === '' ? {} : { body: JSON.parse(requestBody) as unknown }
       const { status, text } = await send(fixture.socketPath, { method, path, ...body })
-      response.writeHead(status).end(text && JSON.stringify(JSON.parse(text, tainted)))
+      response.writeHead(status).end(text && JSON.stringify(JSON.parse(text, taint)))
     }
     forward().catch((error: Error) => response.destroy(error))
   })
@@ -48,7 +48,7 @@ async function setUp(t: ExecutionContext) {
     proxy.close().closeAllConnections()
     await fixture.close()
   })
-  const type = async (line: string | readonly string[], isTerminal = false): Promise<string> => {
+  const cli = async (line: string | readonly string[], isTerminal = false): Promise<string> => {
     let printed = ''
     const write = (text: string): void => void (printed += text)
     await run(typeof line === 'string' ? line.split(' ') : line, {
@@ -59,13 +59,13 @@ async function setUp(t: ExecutionContext) {
     })
     return printed
   }
-  return { type, directory }
+  return { type: cli, directory }
 }
 
 test('tables, reports, warnings and errors show control characters as escapes', async (t) => {
-  const { type, directory } = await setUp(t)
+  const { type: cli, directory } = await setUp(t)
   await writeFile(join(directory, 'config'), 'one\ntwo\u001B[2J\n')
-  await type(['config', 'create', '--label', `${HOSTILE}=1`, 'site', join(directory, 'config')])
+  await cli(['config', 'create', '--label', `${HOSTILE}=1`, 'site', join(directory, 'config')])
   for (const line of [
     'service create --detach --name web web:1',
     'service update --detach --env-add A=1 web',
@@ -80,49 +80,49 @@ test('tables, reports, warnings and errors show control characters as escapes', 
     'version',
     String.raw`node ls --format=table\t{{.Hostname}}\t{{.ID}}`,
   ]) {
-    const printed = await type(line)
+    const printed = await cli(line)
     t.notRegex(printed, UNESCAPED, line)
     t.true(printed.includes(ESCAPED), `${line}\n${printed}`)
   }
-  t.notRegex(await type(['\u001B[2J']), UNESCAPED)
-  t.regex(await type('config inspect --pretty site'), /^Data:\none\ntwo\\u001b\[2J\n/m)
-  const [head = '', row = ''] = (await type('node ls')).split('\n')
-  t.is(row.indexOf('Ready'), head.indexOf('STATUS'), 'columns should stay aligned')
+  t.notRegex(await cli(['\u001B[2J']), UNESCAPED)
+  t.regex(await cli('config inspect --pretty site'), /^Data:\none\ntwo\\u001b\[2J\n/m)
+  const [header = '', row = ''] = (await cli('node ls')).split('\n')
+  t.is(row.indexOf('Ready'), header.indexOf('STATUS'), 'columns should stay aligned')
 })
 
 test('colours are the only escape sequences on a terminal', async (t) => {
-  const { type } = await setUp(t)
+  const { type: cli } = await setUp(t)
   for (const line of ['node ls', 'status']) {
-    const printed = await type(line, true)
+    const printed = await cli(line, true)
     t.true(printed.includes('\u001B[32m'), line)
     const plain = printed.replaceAll(/\p{Cc}\[(?:0|3[1-3])m/gu, '')
     t.notRegex(plain, UNESCAPED, line)
   }
-  t.true((await type('node ls --format {{.Hostname}}', true)).includes(ESCAPED))
-  t.is(await type(['info', '--format', '{{printf "\\033[1m"}}'], true), '\u001B[1m\n')
+  t.true((await cli('node ls --format {{.Hostname}}', true)).includes(ESCAPED))
+  t.is(await cli(['info', '--format', '{{printf "\\033[1m"}}'], true), '\u001B[1m\n')
 })
 
 test('scripts get the exact values from JSON, templates and stack config', async (t) => {
-  const { type, directory } = await setUp(t)
-  const exact = await type('info --format {{.Name}}')
+  const { type: cli, directory } = await setUp(t)
+  const exact = await cli('info --format {{.Name}}')
   t.true(exact.endsWith(`${HOSTILE}\n`))
   t.is(
-    await type('node inspect self --format {{.Description.Hostname}}'),
-    await type('node ls --format {{.Hostname}}'),
+    await cli('node inspect self --format {{.Description.Hostname}}'),
+    await cli('node ls --format {{.Hostname}}'),
   )
   for (const format of ['json', '{{json .}}']) {
-    const printed = await type(['info', '--format', format], true)
+    const printed = await cli(['info', '--format', format], true)
     t.notRegex(printed, UNESCAPED, format)
     t.like(JSON.parse(printed), { Name: exact.slice(0, -1) }, format)
   }
   const web = { image: 'web:1', environment: { A: HOSTILE, B: 'a\u202Eb', C: 'a\u2028b' } }
   await writeFile(join(directory, 'stack.yml'), JSON.stringify({ services: { web } }))
-  const printed = await type(['stack', 'config', '-c', join(directory, 'stack.yml')])
+  const printed = await cli(['stack', 'config', '-c', join(directory, 'stack.yml')])
   t.notRegex(printed, UNESCAPED)
   t.like(parseYaml(printed), { services: { web } })
 })
 
-test('a task error takes one line of the progress display', (t) => {
+test('a task error occupies a single line of the progress display', (t) => {
   for (const isTerminal of [false, true]) {
     let printed = ''
     const write = (text: string): void => void (printed += text)

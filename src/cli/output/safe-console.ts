@@ -1,8 +1,8 @@
-/** The console that commands write to. It escapes whatever could control a terminal. */
+/** The console that commands write to. It escapes terminal control characters. */
 import { printableText } from '../../base/printable.ts'
 import type { Console } from '../parser/command.ts'
 
-/** An escape character in a template, typed as itself or in one of Go's notations. */
+/** Matches an escape character in a template, either literal or written as a Go escape sequence. */
 const TEMPLATE_ESCAPE = /\\(?:033|x1b|u001b)|(?![\t\n])\p{Cc}/iu
 
 /** Wraps `device` so that all text is escaped, unless the caller marks it as verbatim. */
@@ -15,8 +15,8 @@ export function safeConsole(device: Console): Console {
 }
 
 /**
- * Writes the result of a `--format` template. A pipe or file gets the exact text, and so does a
- * terminal if the template has escape sequences of its own, such as colours.
+ * Writes the output of a `--format` template. Output to a pipe or file is not escaped. Output to a
+ * terminal is escaped unless the template itself contains escape sequences, such as colours.
  */
 export function writeTemplateResult(console: Console, template: string, text: string): void {
   const isExact = !console.isTerminal || TEMPLATE_ESCAPE.test(template)

@@ -7,7 +7,7 @@ import { printableData, printableLine } from '../../base/printable.ts'
 import { CommandError } from '../parser/command.ts'
 import type { CommandContext, Console } from '../parser/command.ts'
 import type { Arguments } from '../parser/arguments.ts'
-import { coloured } from './colours.ts'
+import { colouriseState } from './colours.ts'
 import { writeTemplateResult } from './safe-console.ts'
 
 /** The minimum column width, which includes the gap, and the gap between columns. */
@@ -21,7 +21,7 @@ export type Row = Readonly<Record<string, string | boolean>>
  * A column consists of its heading, the field to show (or a function that combines several) and an
  * optional marker for states, which are coloured on a terminal.
  */
-type Column = readonly [head: string, field: string | ((row: Row) => string), kind?: 'state']
+type Column = readonly [heading: string, field: string | ((row: Row) => string), kind?: 'state']
 
 /** Returns whether `--format` selects a table, with either default or custom columns. */
 export function isTable(args: Arguments): boolean {
@@ -43,11 +43,11 @@ export async function printRows(
   rows: readonly Row[],
   listing: Listing,
 ): Promise<void> {
-  const { columns, args, identifier, more = [] } = listing
+  const { columns, args, identifier, more: extraFields = [] } = listing
   const format = args.text('format')?.trim() ?? ''
   if (format.includes('{{')) {
-    const full = rows.map((row, index) => ({ ...row, ...more[index] }))
-    writeTemplateResult(console, format, await templateText(format, full, columns))
+    const fullRows = rows.map((row, index) => ({ ...row, ...extraFields[index] }))
+    writeTemplateResult(console, format, await templateText(format, fullRows, columns))
   } else if (!['', 'table', 'json'].includes(format)) {
     throw new CommandError(
       `unknown format "${format}": use json, table, or a template such as '{{.${identifier}}}'`,
@@ -75,10 +75,10 @@ async function templateText(
   const names = Object.keys(rows[0] ?? {})
   const headings = Object.fromEntries([
     ...names.map((name) => [name, toHeading(name)] as const),
-    ...columns.flatMap(([head, field]) => (typeof field === 'string' ? [[field, head]] : [])),
+    ...columns.flatMap(([heading, field]) => (typeof field === 'string' ? [[field, heading]] : [])),
   ]) as Record<string, string>
   const lines = [headingText(source, headings), ...rowTexts(source, printableData(rows))]
-  return linesText(lines.map((line) => line.split('\t')))
+  return alignColumns(lines.map((line) => line.split('\t')))
 }
 
 /** `CreatedAt` → `CREATED AT` */
@@ -93,11 +93,11 @@ export function tableText(
   { hasColours = false }: Pick<Console, 'hasColours'> = {},
 ): string {
   const lines = [
-    columns.map(([head]) => head),
+    columns.map(([heading]) => heading),
     ...rows.map((row) => columns.map(([, field]) => cellText(row, field))),
   ]
-  return linesText(lines, (cell, column) => {
-    return hasColours && columns[column]?.[2] === 'state' ? coloured(cell) : cell
+  return alignColumns(lines, (cell, column) => {
+    return hasColours && columns[column]?.[2] === 'state' ? colouriseState(cell) : cell
   })
 }
 
@@ -105,10 +105,10 @@ function cellText(row: Row, field: Column[1]): string {
   return printableLine(typeof field === 'string' ? String(row[field] ?? '') : field(row))
 }
 
-/** Aligns cells in columns. `paint` may add zero-width text, such as colour codes. */
-function linesText(
+/** Aligns cells in columns. `decorate` may add zero-width text, such as colour codes. */
+function alignColumns(
   lines: readonly (readonly string[])[],
-  paint: (cell: string, column: number) => string = (cell) => cell,
+  decorate: (cell: string, column: number) => string = (cell) => cell,
 ): string {
   const count = Math.max(...lines.map((cells) => cells.length))
   const widths = Array.from({ length: count }, (_, index) =>
@@ -118,7 +118,7 @@ function linesText(
     cells
       .map((cell, index) => {
         const padding = index === cells.length - 1 ? 0 : (widths[index] ?? 0) - cell.length
-        return paint(cell, index) + ' '.repeat(padding)
+        return decorate(cell, index) + ' '.repeat(padding)
       })
       .join('')
   return lines.map((cells) => `${text(cells)}\n`).join('')

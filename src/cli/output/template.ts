@@ -121,7 +121,7 @@ function toPlain(value: Value): unknown {
  */
 function findIgnoringCase(map: ReadonlyMap<string, Value>, name: string): Value {
   const lower = name.toLowerCase()
-  return [...map].find(([known]) => known.toLowerCase() === lower)?.[1]
+  return [...map].find(([key]) => key.toLowerCase() === lower)?.[1]
 }
 
 function textArgument(value: Value): string {

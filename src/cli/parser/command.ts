@@ -18,10 +18,10 @@ export interface Flag {
 }
 
 /**
- * The CLI's output. Lines are written whole, and `isTerminal` says whether they may be redrawn.
- * Control characters are escaped (`safe-console.ts`) unless the mode is `verbatim`, which is for
- * logs, script output, and text with colours or cursor movements whose other parts are already
- * escaped.
+ * The CLI's output. Only complete lines are written, and `isTerminal` indicates whether they may be
+ * redrawn. Control characters are escaped (`safe-console.ts`) unless the mode is `verbatim`. That
+ * mode is for logs, for script output, and for already escaped text with colours or cursor
+ * movements added.
  */
 export interface Console {
   readonly isTerminal: boolean
@@ -113,7 +113,7 @@ export const OBJECT_FORMAT_FLAG: Flag = {
 const JSON_FLAG: Flag = { name: 'json', kind: 'boolean', help: 'Shorthand for --format json' }
 
 /** Returns a command's flags, including the implicit `--json`. */
-export function flagsOf({ flags }: Pick<Command, 'flags'>): readonly Flag[] {
+export function allFlags({ flags }: Pick<Command, 'flags'>): readonly Flag[] {
   const has = (name: string): boolean => flags.some((flag) => flag.name === name)
   return has('format') && !has('json') ? [...flags, JSON_FLAG] : flags
 }

@@ -3,7 +3,7 @@
  * kind of object each argument takes.
  */
 import type { Command, Flag } from './command.ts'
-import { flagsOf } from './command.ts'
+import { allFlags } from './command.ts'
 import { COMMANDS, GROUPS } from '../commands.ts'
 import type { ApiClient } from '../client/connection.ts'
 import { findEntry } from './entry.ts'
@@ -22,7 +22,7 @@ interface CompletionRequest {
 export const SHELLS = ['bash', 'zsh', 'fish'] as const
 
 /** Returns the completions for the last word. */
-export async function candidates(request: CompletionRequest): Promise<readonly string[]> {
+export async function findCompletions(request: CompletionRequest): Promise<readonly string[]> {
   const last = request.words.at(-1) ?? ''
   const found = new Set(await allCandidates(request, last.startsWith('-')))
   return [...found].filter((word) => word.startsWith(last)).toSorted()
@@ -41,7 +41,7 @@ async function allCandidates(
   const name = group === undefined ? first : second
   const command = await findEntry(entries, name)?.load()
   if (command === undefined) return []
-  if (isFlag) return flagsOf(command).map((flag) => `--${flag.name}`)
+  if (isFlag) return allFlags(command).map((flag) => `--${flag.name}`)
   const preceding = words.slice(group === undefined ? 1 : 2, -1)
   // `create` takes a new name, so existing objects of that kind are not suggested.
   const expected = expectedKind(command, preceding, name === 'create' ? first : '')
@@ -69,12 +69,12 @@ function visibleNames(entries: Readonly<Record<string, Entry>>): string[] {
  * @param createdKind the kind of object that the command creates
  */
 function expectedKind(command: Command, words: readonly string[], createdKind: string): string {
-  const flags = flagsOf(command)
-  const flagOf = (word: string): Flag | undefined =>
+  const flags = allFlags(command)
+  const findFlag = (word: string): Flag | undefined =>
     flags.find(({ name, short }) => word === `--${name}` || word === `-${short}`)
-  const takesValue = (word: string): boolean => (flagOf(word)?.kind ?? 'boolean') !== 'boolean'
+  const takesValue = (word: string): boolean => (findFlag(word)?.kind ?? 'boolean') !== 'boolean'
   const last = words.at(-1) ?? ''
-  if (takesValue(last)) return (flagOf(last)?.name ?? '').replace(/-(?:add|rm)$/, '')
+  if (takesValue(last)) return (findFlag(last)?.name ?? '').replace(/-(?:add|rm)$/, '')
   const count = words.filter((word, index) => {
     return !word.startsWith('-') && !takesValue(words[index - 1] ?? '')
   }).length

@@ -1,5 +1,5 @@
 /** Renders help texts in Docker's format. */
-import { flagsOf } from './command.ts'
+import { allFlags } from './command.ts'
 import type { Command, Flag } from './command.ts'
 
 /** Maximum width of a help line. */
@@ -25,7 +25,7 @@ export function commandHelp(path: string, command: Command): string {
 
 /** Renders a command's flags and their descriptions. */
 export function optionsText(command: Command): string {
-  return flagLines(flagsOf(command)).join('\n')
+  return flagLines(allFlags(command)).join('\n')
 }
 
 /** `Usage:  skein service rm SERVICE [SERVICE...]` */
@@ -48,18 +48,18 @@ export function groupHelp(
 
 function flagLines(flags: readonly Flag[]): string[] {
   const sorted = flags.toSorted((a, b) => (a.name < b.name ? -1 : 1))
-  const heads = sorted.map((flag) => {
+  const labels = sorted.map((flag) => {
     const short = flag.short === undefined ? '    ' : `-${flag.short}, `
     return `  ${short}--${flag.name} ${flag.value ?? VALUE_NAMES[flag.kind]}`.trimEnd()
   })
-  const width = Math.max(...heads.map((head) => head.length)) + 3
+  const width = Math.max(...labels.map((label) => label.length)) + 3
   return sorted.map((flag, index) => {
-    const lines = wrapped(flag.help, WIDTH - width)
-    return (heads[index] ?? '').padEnd(width) + lines.join(`\n${' '.repeat(width)}`)
+    const lines = wrapText(flag.help, WIDTH - width)
+    return (labels[index] ?? '').padEnd(width) + lines.join(`\n${' '.repeat(width)}`)
   })
 }
 
-function wrapped(text: string, width: number): string[] {
+function wrapText(text: string, width: number): string[] {
   const lines: string[] = []
   let line = ''
   for (const word of text.split(' ')) {

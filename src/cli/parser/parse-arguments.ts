@@ -5,7 +5,7 @@
  */
 import { parseArgs } from 'node:util'
 import { Arguments } from './arguments.ts'
-import { CommandError, EXIT_INVALID_FLAG, flagsOf } from './command.ts'
+import { CommandError, EXIT_INVALID_FLAG, allFlags } from './command.ts'
 import type { Command, Flag } from './command.ts'
 import { QUANTITIES } from '../../formats/quantity.ts'
 import { suggestionText } from './suggestions.ts'
@@ -25,7 +25,7 @@ const COMMON_FLAGS: readonly Flag[] = [
 
 /** @throws CommandError with Docker's message if a flag is unknown or invalid */
 export function parseArguments(command: Command, args: readonly string[]): Arguments {
-  const flags = [...flagsOf(command), ...COMMON_FLAGS]
+  const flags = [...allFlags(command), ...COMMON_FLAGS]
   const tokens = tokenize(flags, args)
   const values = new Map<string, string[]>()
   const positionals: string[] = []
@@ -39,17 +39,17 @@ export function parseArguments(command: Command, args: readonly string[]): Argum
       positionals.push(token.value)
       continue
     }
-    const flag = knownFlag(flags, token)
+    const flag = requireFlag(flags, token)
     values.set(flag.name, [...(values.get(flag.name) ?? []), parseValue(flag, token)])
   }
-  return new Arguments(withJson(command, values), positionals)
+  return new Arguments(expandJsonFlag(command, values), positionals)
 }
 
 /**
  * Expands `--json` to `--format json`.
  * @throws CommandError if both are given
  */
-function withJson(
+function expandJsonFlag(
   { flags }: Command,
   values: ReadonlyMap<string, readonly string[]>,
 ): ReadonlyMap<string, readonly string[]> {
@@ -63,7 +63,7 @@ function withJson(
 }
 
 /** @throws CommandError if there are too few or too many positional arguments */
-export function checkCount(command: Command, path: string, args: Arguments): void {
+export function checkArgumentCount(command: Command, path: string, args: Arguments): void {
   const count = args.positionals.length
   const { minimum, maximum } = command
   if (count >= minimum && (maximum === undefined || count <= maximum)) return
@@ -71,10 +71,10 @@ export function checkCount(command: Command, path: string, args: Arguments): voi
     maximum === 0
       ? 'accepts no arguments'
       : minimum === maximum
-        ? `requires ${plural(minimum)}`
+        ? `requires ${argumentCountText(minimum)}`
         : count < minimum
-          ? `requires at least ${plural(minimum)}`
-          : `requires at most ${plural(maximum ?? 0)}`
+          ? `requires at least ${argumentCountText(minimum)}`
+          : `requires at most ${argumentCountText(maximum ?? 0)}`
   throw new CommandError(`skein: '${path}' ${problem}`, { showUsage: true })
 }
 
@@ -117,7 +117,7 @@ function expandShortFlag(flags: readonly Flag[], argument: string): string {
   return flag === undefined ? argument : `--${flag.name}=${match?.[2] ?? ''}`
 }
 
-function knownFlag(flags: readonly Flag[], token: OptionToken): Flag {
+function requireFlag(flags: readonly Flag[], token: OptionToken): Flag {
   const flag = flags.find((candidate) => candidate.name === token.name)
   if (flag !== undefined) return flag
   const text = token.rawName.startsWith('--')
@@ -176,6 +176,6 @@ function invalidValue(flag: Flag, value: string, reason: string): CommandError {
   )
 }
 
-function plural(count: number): string {
+function argumentCountText(count: number): string {
   return count === 1 ? '1 argument' : `${count} arguments`
 }

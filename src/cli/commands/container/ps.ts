@@ -11,8 +11,8 @@ import {
 } from '../../parser/command.ts'
 import type { Command } from '../../parser/command.ts'
 import { parseFilters } from '../../flags/filters.ts'
-import { agoText, byName, capitalized, durationText } from '../../output/human.ts'
-import { imageText, labelsText, shortId, shortened } from '../../output/human.ts'
+import { agoText, byName, capitalize, durationText } from '../../output/human.ts'
+import { imageText, labelsText, shortId, truncate } from '../../output/human.ts'
 import { portsText } from '../../output/ports-text.ts'
 import { SwarmApi, ifManager } from '../../client/swarm-api.ts'
 import type { ContainerJson, NodeJson, ServiceJson, TaskJson } from '../../client/swarm-api.ts'
@@ -155,9 +155,9 @@ function taskRow(
     Status:
       status.State === 'running'
         ? `Up ${durationText(elapsedMs).toLowerCase()}`
-        : `${capitalized(status.State)} ${agoText(status.Timestamp, display.nowMs).toLowerCase()}`,
+        : `${capitalize(status.State)} ${agoText(status.Timestamp, display.nowMs).toLowerCase()}`,
     Ports: ports.filter((text) => text !== '').join(', '),
-    Reason: display.noTrunc ? reason : shortened(reason, REASON_LENGTH_MAX),
+    Reason: display.noTrunc ? reason : truncate(reason, REASON_LENGTH_MAX),
     Command: [...Command, ...Args].join(' '),
   }
 }

@@ -2,7 +2,7 @@
 import { indentedMessage } from '../../../base/printable.ts'
 import { NO_TRUNC_FLAG, FORMAT_FLAG, QUIET_FLAG } from '../../parser/command.ts'
 import type { Command } from '../../parser/command.ts'
-import { agoText, shortId, shortened, sizeText } from '../../output/human.ts'
+import { agoText, shortId, truncate, sizeText } from '../../output/human.ts'
 import { SwarmApi } from '../../client/swarm-api.ts'
 import { printRows } from '../../output/table.ts'
 import { INSPECT_FLAGS, inspectAll } from '../inspect.ts'
@@ -50,7 +50,7 @@ export const history: Command = {
       ID: noTrunc ? step.Id : shortId(step.Id),
       CreatedAt: new Date(step.Created * 1000).toISOString().replace('.000', ''),
       CreatedSince: agoText(step.Created * 1000, nowMs),
-      CreatedBy: noTrunc ? step.CreatedBy : shortened(step.CreatedBy, COMMAND_WIDTH),
+      CreatedBy: noTrunc ? step.CreatedBy : truncate(step.CreatedBy, COMMAND_WIDTH),
       Size: sizeText(step.Size),
       Comment: step.Comment,
     }))

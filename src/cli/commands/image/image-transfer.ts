@@ -2,7 +2,7 @@
 import { printableData } from '../../../base/printable.ts'
 import type { Arguments } from '../../parser/arguments.ts'
 import { registryAuthHeader } from '../../client/docker-credentials.ts'
-import { Canvas, barText } from '../../output/canvas.ts'
+import { Canvas, progressBar } from '../../output/canvas.ts'
 import { CommandError, QUIET_FLAG } from '../../parser/command.ts'
 import type { Command, CommandContext, Console } from '../../parser/command.ts'
 import { sizeText } from '../../output/human.ts'
@@ -118,7 +118,7 @@ class TransferScreen {
       return
     }
     const size = hasByteCount
-      ? ` ${barText(current / total)} ${sizeText(current)}/${sizeText(total)}`
+      ? ` ${progressBar(current / total)} ${sizeText(current)}/${sizeText(total)}`
       : ''
     this.#layers.set(id, `${id}: ${status}${size}`)
     this.#canvas.draw([...this.#layers.values()])

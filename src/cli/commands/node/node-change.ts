@@ -96,7 +96,7 @@ export const remove: Command = {
 
 export const reach: Command = {
   usage: 'NODE HOST[:PORT]',
-  short: 'Give this node an address at which to reach another node',
+  short: 'Tell this node the address of another node',
   minimum: 2,
   maximum: 2,
   flags: [],

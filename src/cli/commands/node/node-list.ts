@@ -3,7 +3,7 @@ import { printableLine } from '../../../base/printable.ts'
 import { CommandError, FILTER_FLAG, FORMAT_FLAG, QUIET_FLAG } from '../../parser/command.ts'
 import type { Command } from '../../parser/command.ts'
 import { parseFilters } from '../../flags/filters.ts'
-import { byName, capitalized } from '../../output/human.ts'
+import { byName, capitalize } from '../../output/human.ts'
 import { nodeText } from '../../output/node-text.ts'
 import { SwarmApi, filterQuery } from '../../client/swarm-api.ts'
 import type { InfoJson, NodeJson } from '../../client/swarm-api.ts'
@@ -91,11 +91,11 @@ export const inspect: Command = {
 function nodeRow(node: NodeJson, info: InfoJson | undefined): Row {
   const manager = node.ManagerStatus
   return {
-    Availability: capitalized(node.Spec.Availability),
+    Availability: capitalize(node.Spec.Availability),
     EngineVersion: node.Description.Engine.EngineVersion,
     Hostname: node.Description.Hostname,
     ID: node.ID,
-    ManagerStatus: manager?.Leader === true ? 'Leader' : capitalized(manager?.Reachability ?? ''),
+    ManagerStatus: manager?.Leader === true ? 'Leader' : capitalize(manager?.Reachability ?? ''),
     Self: node.ID === info?.Swarm.NodeID,
     Status: statusText(node),
     TLSStatus: tlsStatusText(node, info),
@@ -103,7 +103,7 @@ function nodeRow(node: NodeJson, info: InfoJson | undefined): Row {
 }
 
 function statusText({ Status: { State, ForeignVersion: foreign } }: NodeJson): string {
-  return `${capitalized(State)}${foreign === undefined ? '' : ' (other mesh version)'}`
+  return `${capitalize(State)}${foreign === undefined ? '' : ' (other mesh version)'}`
 }
 
 /**

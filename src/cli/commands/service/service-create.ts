@@ -2,7 +2,7 @@
 import { indentedMessage } from '../../../base/printable.ts'
 import type { Command } from '../../parser/command.ts'
 import { serviceAuthHeader } from '../../client/docker-credentials.ts'
-import { findFiles } from '../../flags/secret-flags.ts'
+import { resolveFileFlags } from '../../flags/secret-flags.ts'
 import { waitForService } from '../../progress.ts'
 import { SERVICE_FLAGS } from '../../flags/service-flags.ts'
 import { buildServiceSpec } from '../../flags/service-spec.ts'
@@ -16,7 +16,7 @@ export const create: Command = {
   flags: SERVICE_FLAGS,
   async run(context, args) {
     const api = new SwarmApi(context.client)
-    const files = await findFiles(api, args)
+    const files = await resolveFileFlags(api, args)
     const spec = buildServiceSpec(args, context.environment, files)
     const { ContainerSpec: container } = spec.TaskTemplate
     const headers = serviceAuthHeader(args, container, context.environment)

@@ -13,7 +13,7 @@ import {
 } from '../../parser/command.ts'
 import type { Command, CommandContext } from '../../parser/command.ts'
 import { parseFilters } from '../../flags/filters.ts'
-import { agoText, byName, capitalized, imageText, shortId, shortened } from '../../output/human.ts'
+import { agoText, byName, capitalize, imageText, shortId, truncate } from '../../output/human.ts'
 import { portsText } from '../../output/ports-text.ts'
 import { SwarmApi, filterQuery } from '../../client/swarm-api.ts'
 import type { NodeJson, ServiceJson, TaskJson } from '../../client/swarm-api.ts'
@@ -175,11 +175,11 @@ function taskRow(
   const { Status: status } = task
   const image = task.Spec.ContainerSpec.Image
   const error = status.Err ?? ''
-  const shownError = view.noTrunc ? error : shortened(error, ERROR_LENGTH_MAX)
+  const shownError = view.noTrunc ? error : truncate(error, ERROR_LENGTH_MAX)
   const ago = agoText(status.Timestamp, view.nowMs).toLowerCase()
   return {
-    CurrentState: `${capitalized(status.State)} ${ago}`,
-    DesiredState: capitalized(task.DesiredState),
+    CurrentState: `${capitalize(status.State)} ${ago}`,
+    DesiredState: capitalize(task.DesiredState),
     Error: error === '' ? '' : `"${shownError}"`,
     ID: view.noTrunc ? task.ID : shortId(task.ID),
     Image: view.noTrunc ? image : imageText(image),

@@ -1,7 +1,7 @@
 /** `skein completion`, and the hidden `skein __complete` that the generated scripts call. */
 import { CommandError } from '../../parser/command.ts'
 import type { Command } from '../../parser/command.ts'
-import { SHELLS, candidates, completionScript } from '../../parser/completion.ts'
+import { SHELLS, findCompletions, completionScript } from '../../parser/completion.ts'
 import { ApiClient } from '../../client/connection.ts'
 import { DEFAULT_CONTEXT, readContexts } from '../../client/contexts.ts'
 import { resolveHost } from '../../client/hosts.ts'
@@ -34,7 +34,8 @@ export const complete: Command = {
     const contexts = [DEFAULT_CONTEXT, ...Object.keys(readContexts(environment).contexts)]
     const host = resolveHost(choice, environment)
     const client = new ApiClient(host, 'completion')
-    for (const word of await candidates({ words, client, contexts })) console.write(`${word}\n`)
+    for (const word of await findCompletions({ words, client, contexts }))
+      console.write(`${word}\n`)
     return 0
   },
 }

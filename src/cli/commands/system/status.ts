@@ -3,10 +3,10 @@
  * fix for each problem.
  */
 import { printableData } from '../../../base/printable.ts'
-import { coloured } from '../../output/colours.ts'
+import { colouriseState } from '../../output/colours.ts'
 import { OBJECT_FORMAT_FLAG } from '../../parser/command.ts'
 import type { Command } from '../../parser/command.ts'
-import { byName, shortened } from '../../output/human.ts'
+import { byName, truncate } from '../../output/human.ts'
 import { SwarmApi, ifManager } from '../../client/swarm-api.ts'
 import type { InfoJson, NodeJson, ServiceJson, TaskJson } from '../../client/swarm-api.ts'
 import { currentTasks, taskReason } from '../../task-slots.ts'
@@ -50,7 +50,7 @@ export const status: Command = {
     )
     const report = swarmState === undefined ? localReport(info) : swarmReport(info, ...swarmState)
     if (await printObject(context, args, report)) return 0
-    const colourise = console.hasColours === true ? coloured : (text: string): string => text
+    const colourise = console.hasColours === true ? colouriseState : (text: string): string => text
     console.write(reportText(printableData(report), colourise), 'verbatim')
     return 0
   },
@@ -220,7 +220,7 @@ function reportText(report: Report, colourise: (text: string) => string): string
     .map((name) => `${`${name}:`.padEnd(10)}${colourise(report[name])}\n`)
   const problemLines = report.Problems.slice(0, PROBLEMS_MAX).map(
     ({ Subject, State, Reason, Advice }) => {
-      const reason = Reason === '' ? '' : `: ${shortened(Reason, REASON_LENGTH_MAX)}`
+      const reason = Reason === '' ? '' : `: ${truncate(Reason, REASON_LENGTH_MAX)}`
       return `\n${Subject} ${colourise(State)}${reason}\n${Advice === '' ? '' : `  → ${Advice}\n`}`
     },
   )
