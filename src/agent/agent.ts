@@ -34,7 +34,7 @@ import {
   restartsLocally,
   successorRecord,
 } from './local-restarts.ts'
-import { cannotEncrypt } from '../runtime/cannot-encrypt.ts'
+import { cannotEncrypt } from '../runtime/encryption-error.ts'
 import { hostNameservers } from './nameservers.ts'
 import type { Executor, TaskPlan } from '../runtime/executor.ts'
 import type { Balancers } from './quiesce.ts'

@@ -245,7 +245,7 @@ export class TaskRunner {
           await classifyUnwatchedExit(new TaskFiles(directory), presence.exit, this.task),
         )
       case 'running':
-        return this.#logRotation().during(() => this.#watch(presence))
+        return this.#logRotation().rotateWhile(() => this.#watch(presence))
       case 'created':
         // The process never ran, whatever our record says, so prepare the task again.
         return this.#stopping.signal.aborted ? this.#observe('shutdown') : this.#prepareAndRun()
@@ -276,7 +276,7 @@ export class TaskRunner {
     await this.#until(() => this.task.desiredState !== 'ready' || stopping.aborted)
     if (!isDelayedFirst) await this.#wait(delayMs, either)
     either.throwIfAborted()
-    return this.#logRotation().during(async () =>
+    return this.#logRotation().rotateWhile(async () =>
       this.#watch(await slots.run(either, () => this.#start(plan))),
     )
   }

@@ -23,7 +23,7 @@ import {
 import type { Logger } from '../base/log.ts'
 import { runCommand, runTool } from '../host/run-command.ts'
 import { runNft } from '../host/run-nft.ts'
-import { cannotEncrypt } from './cannot-encrypt.ts'
+import { cannotEncrypt } from './encryption-error.ts'
 import type { TaskNetworking, TaskNetworks } from './executor.ts'
 
 export function bridgeName(nodeId: string): string {
@@ -99,9 +99,9 @@ export class BridgeTaskNetworks implements TaskNetworks {
   async probe(id: string): Promise<void> {
     const bridge = probeBridgeName(id)
     const peer = `peer name eth0 netns ${namespaceName(id)}`
-    const clear = (): Promise<void> =>
+    const cleanUp = (): Promise<void> =>
       runDeletions([`link delete ${bridge}`, ...detachLines(id)], `network probe ${id}`)
-    await clear()
+    await cleanUp()
     try {
       await ip([
         `link add ${bridge} type bridge`,
@@ -109,7 +109,7 @@ export class BridgeTaskNetworks implements TaskNetworks {
         `link add ${vethName(id)} master ${bridge} type veth ${peer}`,
       ])
     } finally {
-      await clear()
+      await cleanUp()
     }
   }
 
@@ -148,7 +148,7 @@ export class BridgeTaskNetworks implements TaskNetworks {
       await ip([...create, address, `link set ${bridge} up`])
       await (this.#options.enableForwarding ?? enableForwarding)()
     } catch (cause) {
-      throw new SwarmError('RUNTIME_FAILED', `bridge ${bridge}: cannot be created`, { cause })
+      throw new SwarmError('RUNTIME_FAILED', `cannot create bridge ${bridge}`, { cause })
     }
     await this.#createTable(bridge, gatewayCidr)
   }
@@ -180,8 +180,8 @@ table ip ${table} {
 }
 
 async function ip(lines: readonly string[], namespace?: string): Promise<void> {
-  const where = namespace === undefined ? [] : ['-n', namespace]
-  await runTool(['ip', ...where, '-batch', '-'], { input: `${lines.join('\n')}\n` })
+  const namespaceArgs = namespace === undefined ? [] : ['-n', namespace]
+  await runTool(['ip', ...namespaceArgs, '-batch', '-'], { input: `${lines.join('\n')}\n` })
 }
 
 /** Runs delete commands, ignoring errors about objects that do not exist. */

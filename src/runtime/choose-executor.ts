@@ -26,7 +26,7 @@ import { tryScopes } from './shared/task-scope.ts'
 import { ProcessExecutor } from './process/process-executor.ts'
 import type { ProcessOptions, ProcessTools } from './process/process-executor.ts'
 
-interface ChooseComponents {
+interface ExecutorComponents {
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
@@ -68,7 +68,7 @@ export interface SwarmSettings {
  * rejects tasks with the reasons.
  */
 export async function chooseExecutor(
-  components: ChooseComponents,
+  components: ExecutorComponents,
   options: ChooseOptions,
 ): Promise<Executor> {
   const { dataDirectory, swarm, noNewPrivileges, apiSocket } = options
@@ -97,15 +97,15 @@ export async function chooseExecutor(
 }
 
 async function chooseProcessExecutor(
-  components: ChooseComponents,
+  components: ExecutorComponents,
   options: ChooseOptions & { readonly hasScopes: boolean },
   rejections: string[],
 ): Promise<Executor> {
   const { dataDirectory, isolation, hasScopes } = options
-  const isGrandfathered = isolation === undefined && (await ranProcesses(dataDirectory))
+  const isGrandfathered = isolation === undefined && (await hasRunProcessTasks(dataDirectory))
   const accepted: readonly IsolationLevel[] = isGrandfathered
     ? ['chroot']
-    : ACCEPTED[isolation ?? 'container']
+    : ACCEPTED_LEVELS[isolation ?? 'container']
   const tools = findTools()
   const createExecutor = (mode: ProcessOptions['mode'], needs?: WeakIsolation): ProcessExecutor => {
     const volumesDirectory = join(dataDirectory, 'volumes')
@@ -138,7 +138,7 @@ async function chooseProcessExecutor(
   return createExecutor('none')
 }
 
-const ACCEPTED: Readonly<Record<IsolationLevel, readonly IsolationLevel[]>> = {
+const ACCEPTED_LEVELS: Readonly<Record<IsolationLevel, readonly IsolationLevel[]>> = {
   container: [],
   chroot: ['chroot'],
   copy: ['chroot', 'copy'],
@@ -157,7 +157,7 @@ function availableModes(): readonly (readonly [ProcessMode, WeakIsolation])[] {
 }
 
 /** Whether the task directories show that this node has run a task without a container. */
-async function ranProcesses(dataDirectory: string): Promise<boolean> {
+async function hasRunProcessTasks(dataDirectory: string): Promise<boolean> {
   const directories = new TaskDirectories(dataDirectory)
   const { records } = await directories.list()
   return records.some(({ task }) => new TaskFiles(directories.path(task.id)).ranAsProcess())

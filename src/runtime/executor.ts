@@ -103,7 +103,9 @@ export interface TaskExit {
   /** 0–255, where values above 128 mean a signal. Undefined if the exit was not recorded. */
   readonly exitCode: number | undefined
   readonly outOfMemory: boolean
-  /** The task ended because its node (a machine, or a container acting as one) went down. */
+  /**
+   * True if the task ended because its node (a machine, or a container acting as one) went down.
+   */
   readonly isNodesEnd?: boolean
 }
 
@@ -114,7 +116,7 @@ export interface CheckResult {
   /** The check's output, truncated to 4096 bytes, or the reason why it has no exit code. */
   readonly output: string
   /** Whether the check's process has exited. False only if it could not be killed. */
-  isGone(): boolean
+  hasExited(): boolean
 }
 
 /** A task's process as found on disk and in the kernel. */
@@ -162,7 +164,7 @@ export interface Executor {
     options: { readonly timeoutMs: number; readonly signal: AbortSignal },
   ): Promise<CheckResult>
   /** Updates a running task's limits. Without this method, new limits apply from the next start. */
-  limit?(directory: string, limits: TaskLimits): Promise<void>
+  updateLimits?(directory: string, limits: TaskLimits): Promise<void>
   /** Returns the task's current state. Used to adopt tasks after a daemon restart. */
   inspect(directory: string): Promise<TaskPresence>
   /** Resolves when the task has exited. Supports concurrent callers. */

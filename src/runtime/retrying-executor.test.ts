@@ -9,7 +9,7 @@ import type { Executor } from './executor.ts'
 const components = { clock: systemClock, random: systemRandom, log: silentLogger }
 const timers = { backoffMinMs: 5, backoffMaxMs: 10 }
 
-test('a node that cannot run tasks probes again until it can, and then stops', async (t) => {
+test('a node that cannot run tasks keeps probing until a runtime works', async (t) => {
   let probes = 0
   const choose = (): Promise<Executor> => {
     probes += 1

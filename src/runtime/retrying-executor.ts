@@ -21,7 +21,7 @@ import type {
 const TIMERS: BackoffTimers = { backoffMinMs: 60_000, backoffMaxMs: 600_000 }
 
 /** Probes the host and returns the best executor that works. */
-type Choose = () => Promise<Executor>
+type ExecutorFactory = () => Promise<Executor>
 
 interface Components {
   readonly clock: Clock
@@ -32,14 +32,14 @@ interface Components {
 /** Returns an executor that delegates to `choose`'s result, retrying until that can run tasks. */
 export async function openExecutor(
   components: Components,
-  choose: Choose,
+  choose: ExecutorFactory,
   timers: BackoffTimers = TIMERS,
 ): Promise<Executor & AsyncDisposable> {
   return new RetryingExecutor(components, { first: await choose(), choose, timers })
 }
 
 class RetryingExecutor implements Executor, AsyncDisposable {
-  #chosen: Executor
+  #delegate: Executor
   readonly #loop: RetryLoop
 
   constructor(
@@ -48,18 +48,22 @@ class RetryingExecutor implements Executor, AsyncDisposable {
       first,
       choose,
       timers,
-    }: { readonly first: Executor; readonly choose: Choose; readonly timers: BackoffTimers },
+    }: {
+      readonly first: Executor
+      readonly choose: ExecutorFactory
+      readonly timers: BackoffTimers
+    },
   ) {
-    this.#chosen = first
+    this.#delegate = first
     this.#loop = new RetryLoop(components, timers, {
       isNeeded: () => this.name === 'none',
       attempt: async () => {
         try {
-          this.#chosen = await choose()
+          this.#delegate = await choose()
         } catch (error) {
           components.log.error({ err: error }, 'could not probe for an executor')
         }
-        const { name, reason } = this.#chosen
+        const { name, reason } = this.#delegate
         if (name !== 'none')
           components.log.info({ executor: name, reason }, 'executor is available')
       },
@@ -73,70 +77,70 @@ class RetryingExecutor implements Executor, AsyncDisposable {
   }
 
   get name(): string {
-    return this.#chosen.name
+    return this.#delegate.name
   }
 
   get isolation(): string {
-    return this.#chosen.isolation
+    return this.#delegate.isolation
   }
 
   get hasNetwork(): boolean {
-    return this.#chosen.hasNetwork
+    return this.#delegate.hasNetwork
   }
 
   get canReload(): boolean {
-    return this.#chosen.canReload
+    return this.#delegate.canReload
   }
 
   get operations(): Executor['operations'] {
-    return this.#chosen.operations
+    return this.#delegate.operations
   }
 
   get reason(): string {
-    return this.#chosen.reason
+    return this.#delegate.reason
   }
 
   get needs(): Executor['needs'] {
-    return this.#chosen.needs
+    return this.#delegate.needs
   }
 
   prepare(plan: TaskPlan, options: { readonly signal: AbortSignal }): Promise<void> {
-    return this.#chosen.prepare(plan, options)
+    return this.#delegate.prepare(plan, options)
   }
 
   start(plan: TaskPlan): ReturnType<Executor['start']> {
-    return this.#chosen.start(plan)
+    return this.#delegate.start(plan)
   }
 
   check(directory: string, options: Parameters<Executor['check']>[1]): Promise<CheckResult> {
-    return this.#chosen.check(directory, options)
+    return this.#delegate.check(directory, options)
   }
 
-  async limit(directory: string, limits: TaskLimits): Promise<void> {
-    await this.#chosen.limit?.(directory, limits)
+  async updateLimits(directory: string, limits: TaskLimits): Promise<void> {
+    await this.#delegate.updateLimits?.(directory, limits)
   }
 
   inspect(directory: string): Promise<TaskPresence> {
-    return this.#chosen.inspect(directory)
+    return this.#delegate.inspect(directory)
   }
 
   wait(directory: string, options: { readonly signal: AbortSignal }): Promise<TaskExit> {
-    return this.#chosen.wait(directory, options)
+    return this.#delegate.wait(directory, options)
   }
 
   stop(directory: string, options: Parameters<Executor['stop']>[1]): Promise<void> {
-    return this.#chosen.stop(directory, options)
+    return this.#delegate.stop(directory, options)
   }
 
   release(directory: string): Promise<void> {
-    return this.#chosen.release(directory)
+    return this.#delegate.release(directory)
   }
 
   remove(directory: string): Promise<void> {
-    return this.#chosen.remove(directory)
+    return this.#delegate.remove(directory)
   }
 
   dispose(): Promise<void> {
-    return this.#chosen.dispose()
+    return this.#delegate.dispose()
   }
 }

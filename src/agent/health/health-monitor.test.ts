@@ -141,7 +141,7 @@ test('checks never overlap: while one cannot be killed, every round fails', asyn
   let runs = 0
   const stuck = (): Promise<CheckResult> => {
     runs += 1
-    return Promise.resolve({ exitCode: undefined, output: 'killed', isGone: () => false })
+    return Promise.resolve({ exitCode: undefined, output: 'killed', hasExited: () => false })
   }
   const monitor = startMonitor(t, CHECK, stuck)
   t.is(await monitor.ended, 'unhealthy container: the last check could not be killed')
@@ -152,7 +152,7 @@ test('checks never overlap: while one cannot be killed, every round fails', asyn
 test('the last check’s output becomes the reason, as one line of bounded length', async (t) => {
   const output = `no   connection\n\n${'x'.repeat(5_000)}`
   const monitor = startMonitor(t, CHECK, () =>
-    Promise.resolve({ exitCode: 1, output, isGone: () => true }),
+    Promise.resolve({ exitCode: 1, output, hasExited: () => true }),
   )
   const reason = (await monitor.ended) ?? ''
   t.regex(reason, /^unhealthy container: no connection x+$/)

@@ -166,7 +166,7 @@ async function nextCheck(
   signal: AbortSignal,
 ): Promise<Round | undefined> {
   const { task, check, last } = request
-  if (last !== undefined && !last.isGone()) {
+  if (last !== undefined && !last.hasExited()) {
     const result = { ...last, exitCode: undefined, output: 'the last check could not be killed' }
     return { begunMs: clock.monotonicMs(), result }
   }

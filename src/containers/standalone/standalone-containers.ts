@@ -279,7 +279,7 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
       const request = applyChanges(definition.wish, changes)
       if (container.isAlive && changesLimits(changes)) {
         const limits = { resources: request.spec.Resources, kernel: request.local.limits }
-        await this.#components.executor.limit?.(this.directoryOf(id), limits)
+        await this.#components.executor.updateLimits?.(this.directoryOf(id), limits)
       }
       return { wish: request }
     })

@@ -39,34 +39,34 @@ export async function runCheck(clock: Clock, command: CheckCommand): Promise<Che
   try {
     child = start(command)
   } catch (error) {
-    return { exitCode: undefined, output: errorText(error), isGone: () => true }
+    return { exitCode: undefined, output: errorText(error), hasExited: () => true }
   }
   // Use the bare PID, not a process identity: a check may exit before its start time can be read
   // and still leave children behind.
   const group = child.pid
   const output = new Output(child)
-  const ended = waitForExit(child)
-  let hasEnded = false
-  const isGone = (): boolean => hasEnded
+  const exited = waitForExit(child)
+  let exitSeen = false
+  const hasExited = (): boolean => exitSeen
   const reason = await waitForExitOrAbort(
     clock,
-    ended.finally(() => (hasEnded = true)),
+    exited.finally(() => (exitSeen = true)),
     command,
   )
   if (reason === undefined) {
-    const { exitCode, startError } = await ended
+    const { exitCode, startError } = await exited
     // If the event loop stalled, the timer fires before the buffered output has been read.
     if (!(await settlesWithin(clock, output.closed, DRAIN_MS))) await setImmediate()
     if (group !== undefined) killOrphanedGroup(group)
     await command.sweep?.()
     output.close()
-    return { exitCode, output: output.text(startError), isGone }
+    return { exitCode, output: output.text(startError), hasExited }
   }
-  if (group !== undefined && !isGone()) killGroup(group)
+  if (group !== undefined && !hasExited()) killGroup(group)
   await command.sweep?.()
-  await settlesWithin(clock, ended, KILL_WAIT_MS)
+  await settlesWithin(clock, exited, KILL_WAIT_MS)
   output.close()
-  return { exitCode: undefined, output: output.text(reason), isGone }
+  return { exitCode: undefined, output: output.text(reason), hasExited }
 }
 
 /** @throws TypeError if the arguments cannot be passed to a program */
@@ -97,7 +97,7 @@ function waitForExit(child: ChildProcess): Promise<CheckExit> {
 /** Returns undefined if the check exits in time, and otherwise the reason for killing it. */
 async function waitForExitOrAbort(
   clock: Clock,
-  ended: Promise<CheckExit>,
+  exited: Promise<CheckExit>,
   { timeoutMs, signal }: CheckCommand,
 ): Promise<string | undefined> {
   const interrupted = Promise.withResolvers<string>()
@@ -108,7 +108,7 @@ async function waitForExitOrAbort(
     interrupted.resolve(`health check exceeded timeout (${timeoutMs} ms)`)
   })
   try {
-    return await Promise.race([ended.then(() => undefined), interrupted.promise])
+    return await Promise.race([exited.then(() => undefined), interrupted.promise])
   } finally {
     timer.cancel()
     signal.removeEventListener('abort', cancel)

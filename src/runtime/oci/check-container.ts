@@ -85,13 +85,13 @@ async function killCheckProcesses(files: TaskFiles): Promise<void> {
   for (let round = 0; round < SWEEP_ROUNDS_MAX; round += 1) {
     let found = 0
     for (const pid of await containerProcesses(init.pid, files.id)) {
-      if (await killMarked(pid)) found += 1
+      if (await killIfMarked(pid)) found += 1
     }
     if (found === 0) return
   }
 }
 
-async function killMarked(pid: number): Promise<boolean> {
+async function killIfMarked(pid: number): Promise<boolean> {
   const SIGKILL = 9
   const identity = identifyProcess(pid)
   const environment = await readTextFile(`/proc/${pid}/environ`)

@@ -30,11 +30,11 @@ const START_DESCRIPTOR = 4
 /** The byte that conmon waits for. It is sent immediately, because no setup remains. */
 const START_BYTE = '\0'
 
-/** Timeout for conmon's answer, which includes the time to create the container. */
+/** Timeout for conmon's response, which includes the time to create the container. */
 const CREATE_TIMEOUT_MS = 120_000
 
-/** Maximum size of conmon's answer. */
-const ANSWER_BYTES_MAX = 64 * 1024
+/** Maximum size of conmon's response. */
+const RESPONSE_BYTES_MAX = 64 * 1024
 
 interface ConmonRequest {
   readonly argv: readonly string[]
@@ -53,15 +53,15 @@ export class ConmonMonitor implements Monitor {
 
   async create(runtime: OciRuntime, files: TaskFiles, options: MonitorOptions): Promise<number> {
     const argv = inScope(options.scope, [this.#path, ...conmonArguments(runtime, files, options)])
-    const answer = parseAnswer(await this.#run(argv, files))
-    const pid = answer['data'] ?? answer['pid']
+    const response = parseResponse(await this.#run(argv, files))
+    const pid = response['data'] ?? response['pid']
     if (typeof pid === 'number' && pid > 0) return pid
-    const { message } = answer
-    // conmon does not answer if it fails to start, so fall back to its log.
+    const { message } = response
+    // conmon does not respond if it fails to start, so fall back to its log.
     const reason = typeof message === 'string' ? message : await readTextFile(files.monitorLog)
     throw new SwarmError(
       'RUNTIME_FAILED',
-      `container ${files.id}: ${reason?.trim() || 'no answer'}`,
+      `container ${files.id}: ${reason?.trim() || 'no response from conmon'}`,
     )
   }
 
@@ -96,13 +96,13 @@ export class ConmonMonitor implements Monitor {
       })
       const failure = new Promise<never>((_, reject) => {
         child.once('error', (cause) => {
-          reject(new SwarmError('RUNTIME_FAILED', `${file}: cannot be run`, { cause }))
+          reject(new SwarmError('RUNTIME_FAILED', `cannot run ${file}`, { cause }))
         })
       })
       child.unref()
       // Node types the extra descriptors loosely. The 'pipe' entries above make these casts safe.
       sendStartByte(child.stdio[START_DESCRIPTOR] as Writable)
-      return Promise.race([readAnswer(child.stdio[SYNC_DESCRIPTOR] as Readable), failure])
+      return Promise.race([readResponse(child.stdio[SYNC_DESCRIPTOR] as Readable), failure])
     } finally {
       closeSync(output)
     }
@@ -153,16 +153,16 @@ function syncAfterExit({ directory }: TaskFiles): string[] {
 }
 
 function sendStartByte(pipe: Writable): void {
-  // conmon may already have failed. Its answer reports that, so errors on this pipe are ignored.
+  // conmon may already have failed. Its response reports that, so errors on this pipe are ignored.
   pipe.on('error', () => {})
   pipe.end(START_BYTE)
 }
 
-async function readAnswer(pipe: Readable): Promise<string> {
+async function readResponse(pipe: Readable): Promise<string> {
   let text = ''
   for await (const chunk of pipe as AsyncIterable<Buffer>) {
     text += chunk.toString('utf8')
-    if (text.includes('\n') || text.length > ANSWER_BYTES_MAX) break
+    if (text.includes('\n') || text.length > RESPONSE_BYTES_MAX) break
   }
   return firstLine(text)
 }
@@ -171,13 +171,13 @@ function firstLine(text: string): string {
   return text.split('\n')[0] ?? ''
 }
 
-function parseAnswer(
-  answer: string,
+function parseResponse(
+  response: string,
 ): Readonly<Partial<Record<'data' | 'pid' | 'message', unknown>>> {
   try {
-    return JSON.parse(answer) as ReturnType<typeof parseAnswer>
+    return JSON.parse(response) as ReturnType<typeof parseResponse>
   } catch {
-    // conmon died before it could answer. The caller reports that.
+    // conmon died before it could respond. The caller reports that.
     return {}
   }
 }

@@ -57,24 +57,27 @@ export async function replaceNameservers(
  * is, so that `web` resolves to the swarm's service.
  */
 async function resolverFile(plan: TaskPlan): Promise<string> {
-  const { Nameservers: servers = [], ...rest } = plan.task.spec.ContainerSpec.DNSConfig ?? {}
+  const { Nameservers: servers = [], ...dnsOptions } = plan.task.spec.ContainerSpec.DNSConfig ?? {}
   const host = (await readTextFile('/etc/resolv.conf')) ?? ''
   if (!isOnHostNetwork(plan.task)) {
     const Nameservers = plan.networking?.nameservers ?? []
-    if (rest.Search !== undefined) return resolverLines({ ...rest, Nameservers })
-    const { Options: options = [] } = rest
+    if (dnsOptions.Search !== undefined) return resolverLines({ ...dnsOptions, Nameservers })
+    const { Options: options = [] } = dnsOptions
     const Search = searchDomains(host)
     const needsNdots = Search.length > 0 && !options.some((option) => option.startsWith('ndots:'))
     const Options = needsNdots ? [...options, 'ndots:0'] : options
     return resolverLines({ Nameservers, Search, Options })
   }
-  const kept = host.split('\n').filter((line) => {
+  const hostLines = host.split('\n').filter((line) => {
     const isReplaced =
       (servers.length > 0 && /^\s*nameserver\s/.test(line)) ||
-      (rest.Search !== undefined && /^\s*(search|domain)\s/.test(line))
+      (dnsOptions.Search !== undefined && /^\s*(search|domain)\s/.test(line))
     return !isReplaced && line !== ''
   })
-  return kept.map((line) => `${line}\n`).join('') + resolverLines({ ...rest, Nameservers: servers })
+  return (
+    hostLines.map((line) => `${line}\n`).join('') +
+    resolverLines({ ...dnsOptions, Nameservers: servers })
+  )
 }
 
 /** Returns the domains of the last `search` or `domain` line, as resolv.conf(5) specifies. */

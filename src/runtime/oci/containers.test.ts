@@ -393,7 +393,7 @@ withContainers('many layers with long paths can be mounted as one root', async (
   t.deepEqual(await outputOf(plan.directory), ['stdout:59', 'stdout:60'])
 })
 
-withContainers('a log is restarted at its size limit and stays readable', async (t) => {
+withContainers('a log is rotated at its size limit and stays readable', async (t) => {
   const script = 'yes 0123456789012345678901234567890123456789 | head -n 250000; echo last'
   const { output, exitCode } = await runTask(t, fixture(), { script })
   t.is(exitCode, 0)

@@ -44,11 +44,11 @@ const PRIVATE_ENTRIES: ReadonlySet<string> = new Set(['pts', 'shm', 'fd', 'mqueu
  */
 export async function resolveDevices(settings: StandaloneSettings = {}): Promise<ContainerDevices> {
   const { isPrivileged = false, devices = [], deviceRules = [] } = settings
-  const everything = { source: '/dev', target: '/dev', access: 'rwm' }
+  const allDevices = { source: '/dev', target: '/dev', access: 'rwm' }
   const nodes: DeviceNode[] = []
   const rules: DeviceRule[] = []
   if (isPrivileged) {
-    nodes.push(...(await nodesIn(everything)))
+    nodes.push(...(await listDeviceNodes(allDevices)))
     rules.push({ allow: true, access: 'rwm' })
   }
   for (const mapping of devices) {
@@ -67,7 +67,7 @@ async function resolveNodes(mapping: DeviceMapping): Promise<DeviceNode[]> {
   const { source, target } = mapping
   try {
     const found = await stat(source)
-    if (found.isDirectory()) return await nodesIn(mapping)
+    if (found.isDirectory()) return await listDeviceNodes(mapping)
     const node = toDeviceNode(resolve('/', target), found)
     if (node !== undefined) return [node]
   } catch (error) {
@@ -77,12 +77,12 @@ async function resolveNodes(mapping: DeviceMapping): Promise<DeviceNode[]> {
   throw new SwarmError('INVALID_ARGUMENT', `${message}: no such device`)
 }
 
-async function nodesIn({ source, target, access }: DeviceMapping): Promise<DeviceNode[]> {
+async function listDeviceNodes({ source, target, access }: DeviceMapping): Promise<DeviceNode[]> {
   const nodes: DeviceNode[] = []
   for (const entry of await readdir(source, { withFileTypes: true })) {
     const child = { source: join(source, entry.name), target: join(target, entry.name), access }
     if (entry.isDirectory()) {
-      if (!PRIVATE_ENTRIES.has(entry.name)) nodes.push(...(await nodesIn(child)))
+      if (!PRIVATE_ENTRIES.has(entry.name)) nodes.push(...(await listDeviceNodes(child)))
     } else if (entry.isCharacterDevice() || entry.isBlockDevice()) {
       const node = toDeviceNode(child.target, await stat(child.source))
       if (node !== undefined && !PRIVATE_ENTRIES.has(entry.name)) nodes.push(node)

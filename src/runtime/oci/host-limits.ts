@@ -22,7 +22,7 @@ export interface HostLimits {
   /** The daemon's OOM score adjustment, from −1000 to 1000. */
   readonly oomScoreAdj: number
   /** Whether containers can have their own network sysctls. */
-  readonly setsNetwork: boolean
+  readonly canSetNetworkSysctls: boolean
   /** Thermal throttling files, which leak what other processes compute on a CPU. */
   readonly thermalPaths: readonly string[]
 }
@@ -61,7 +61,7 @@ export function readHostLimits(): HostLimits {
     capabilities: mask === undefined ? new Set(ALL_CAPABILITIES) : decodeCapabilityMask(mask),
     hard: parseLimits(readFileSync('/proc/self/limits', 'utf8')),
     oomScoreAdj: Number(readFileSync('/proc/self/oom_score_adj', 'utf8')),
-    setsNetwork: isWritable('/proc/sys/net/ipv4/ping_group_range'),
+    canSetNetworkSysctls: isWritable('/proc/sys/net/ipv4/ping_group_range'),
     thermalPaths: readdirSync(CPU_DIRECTORY)
       .map((name) => `${CPU_DIRECTORY}/${name}/thermal_throttle`)
       .filter((path) => existsSync(path)),

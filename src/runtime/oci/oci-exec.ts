@@ -83,16 +83,16 @@ const NOT_FOUND = 127
 
 /** Caches the PID, because the file is deleted when the process exits. */
 function pidReader(file: string): () => number | undefined {
-  let known: number | undefined
+  let cachedPid: number | undefined
   return () => {
-    if (known !== undefined) return known
+    if (cachedPid !== undefined) return cachedPid
     try {
       const pid = Number.parseInt(readFileSync(file, 'latin1'), 10)
-      if (pid > 1) known = pid
+      if (pid > 1) cachedPid = pid
     } catch (error) {
       if (!hasErrno(error, 'ENOENT')) throw error
     }
-    return known
+    return cachedPid
   }
 }
 

@@ -49,7 +49,7 @@ import type { MountContext } from '../shared/mounts.ts'
 import { createRoot } from './overlay.ts'
 import type { RootComponents } from './overlay.ts'
 import type { CgroupInfo } from './resources.ts'
-import { containerState, deleteContainer, limitContainer, liveState } from './runtime.ts'
+import { containerState, deleteContainer, updateContainerLimits, liveState } from './runtime.ts'
 import type { OciRuntime } from './runtime.ts'
 import type { SeccompFilter } from './security/seccomp.ts'
 import { containerLabels, relabel } from './security/selinux.ts'
@@ -118,13 +118,13 @@ export class OciExecutor implements Executor {
 
   async prepare(plan: TaskPlan, options: { readonly signal: AbortSignal }): Promise<void> {
     const files = new TaskFiles(plan.directory)
-    await this.#clear(files)
+    await this.#resetAttempt(files)
     options.signal.throwIfAborted()
     await mkdir(files.exitDirectory)
     const labels = this.#labels(plan)
     await createRoot(this.#components.roots, { plan, label: labels?.files }, options.signal)
     const [inputs, networkNamespace] = await awaitBoth(
-      this.#inputs(plan, labels),
+      this.#buildSpecInputs(plan, labels),
       this.#attach(plan),
     )
     const spec = ociSpec(networkNamespace === undefined ? inputs : { ...inputs, networkNamespace })
@@ -161,10 +161,10 @@ export class OciExecutor implements Executor {
     return checkContainer(this.#components, directory, options)
   }
 
-  async limit(directory: string, { resources, kernel }: TaskLimits): Promise<void> {
+  async updateLimits(directory: string, { resources, kernel }: TaskLimits): Promise<void> {
     const { runtime, cgroups } = this.#components
     const { devices: _devices, ...limits } = allLimits(resources, kernel, cgroups)
-    await limitContainer(runtime, new TaskFiles(directory), limits)
+    await updateContainerLimits(runtime, new TaskFiles(directory), limits)
   }
 
   async inspect(directory: string): Promise<TaskPresence> {
@@ -172,9 +172,9 @@ export class OciExecutor implements Executor {
     const exit = await files.readExit()
     if (exit !== undefined) return { state: 'exited', exit }
     const identity = await files.readProcess()
-    if (identity !== undefined && !isAlive(identity)) return this.#lost(files)
+    if (identity !== undefined && !isAlive(identity)) return this.#exitedPresence(files)
     if (identity === undefined && !existsSync(join(directory, 'config.json'))) {
-      return files.wasStarted() ? this.#lost(files) : { state: 'absent' }
+      return files.wasStarted() ? this.#exitedPresence(files) : { state: 'absent' }
     }
     if (identity !== undefined) {
       const state = liveState(this.#components.runtime, files.id)
@@ -182,7 +182,9 @@ export class OciExecutor implements Executor {
     }
     const state = await containerState(this.#components.runtime, files.id)
     if (state === undefined || state.pid <= 0) {
-      return identity === undefined && !files.wasStarted() ? { state: 'absent' } : this.#lost(files)
+      return identity === undefined && !files.wasStarted()
+        ? { state: 'absent' }
+        : this.#exitedPresence(files)
     }
     if (identity === undefined) await this.#recordProcess(files, state.pid)
     return { state: state.status === 'created' ? 'created' : 'running', pid: state.pid }
@@ -236,7 +238,7 @@ export class OciExecutor implements Executor {
   }
 
   /** Cleans up after a failed attempt, so that `prepare` starts with only the agent's record. */
-  async #clear(files: TaskFiles): Promise<void> {
+  async #resetAttempt(files: TaskFiles): Promise<void> {
     // Wait for the old monitor's exit file, which would otherwise be attributed to the new run.
     await this.stop(files.directory, { signalName: 'SIGKILL', graceMs: 0 })
     await this.release(files.directory)
@@ -268,7 +270,7 @@ export class OciExecutor implements Executor {
     return this.#components.network.attach(plan.task.id, plan.networking)
   }
 
-  async #inputs(plan: TaskPlan, labels: SelinuxLabels | undefined): Promise<SpecInputs> {
+  async #buildSpecInputs(plan: TaskPlan, labels: SelinuxLabels | undefined): Promise<SpecInputs> {
     const container = plan.task.spec.ContainerSpec
     const config = plan.image.config
     const mountContext = {
@@ -292,7 +294,7 @@ export class OciExecutor implements Executor {
       await relabel(labels.files, sources)
     }
     const cwd = container.Dir ?? config.workingDirectory
-    const taken = new Set([...mounts, ...injected].map((mount) => mount.destination))
+    const usedDestinations = new Set([...mounts, ...injected].map((mount) => mount.destination))
     const { hasTerminal } = this.#monitorOptions(plan)
     const init = container.Init === true ? initMount() : undefined
     const command = commandLine(config, container)
@@ -310,7 +312,7 @@ export class OciExecutor implements Executor {
       devices,
       rootPath: 'rootfs',
       mounts: [
-        ...etcFiles.filter((mount) => !taken.has(mount.destination)),
+        ...etcFiles.filter((mount) => !usedDestinations.has(mount.destination)),
         ...mounts,
         ...injected,
         ...(init === undefined ? [] : [init]),
@@ -336,7 +338,7 @@ export class OciExecutor implements Executor {
     return identity
   }
 
-  async #lost(files: TaskFiles): Promise<TaskPresence> {
+  async #exitedPresence(files: TaskFiles): Promise<TaskPresence> {
     const exit = await readExitOrLoss(files, this.#components.clock)
     return { state: 'exited', exit: exit ?? { exitCode: undefined, outOfMemory: false } }
   }

@@ -13,8 +13,8 @@ import { OpenReaders } from '../output/open-readers.ts'
 import { isAlive } from '../../host/process-identity.ts'
 import { TaskFiles } from '../shared/task-files.ts'
 import { openAttachSocket } from '../operations/attach-socket.ts'
-import { AwaitedStarts } from '../operations/awaited-starts.ts'
-import { followLog } from '../operations/followed-log.ts'
+import { PendingAttachments } from '../operations/pending-attachments.ts'
+import { followLog } from '../operations/follow-log.ts'
 import { isFrozen, setFrozen } from '../operations/freezer.ts'
 import { containerProcesses } from '../operations/processes.ts'
 import { runningProcess, signalTask } from '../operations/running-process.ts'
@@ -27,7 +27,7 @@ import type { ExecComponents } from './oci-exec.ts'
 export class OciOperations implements TaskOperations {
   readonly logReaders = new OpenReaders()
   readonly #components: ExecComponents
-  readonly #starts = new AwaitedStarts()
+  readonly #pendingAttachments = new PendingAttachments()
 
   constructor(components: ExecComponents) {
     this.#components = components
@@ -47,12 +47,14 @@ export class OciOperations implements TaskOperations {
   }
 
   attachAtStart(directory: string, signal: AbortSignal): Promise<ProcessSession> {
-    return this.#starts.next(directory, signal)
+    return this.#pendingAttachments.waitForStart(directory, signal)
   }
 
   /** Must be called after the container is created and just before its process starts. */
   async onStart(directory: string): Promise<void> {
-    await this.#starts.begin(directory, () => this.#attach(new TaskFiles(directory)))
+    await this.#pendingAttachments.attachAll(directory, () =>
+      this.#attach(new TaskFiles(directory)),
+    )
   }
 
   async resize(directory: string, size: TerminalSize): Promise<void> {

@@ -36,11 +36,11 @@ export async function createRoot(
   signal: AbortSignal,
 ): Promise<void> {
   const target = join(plan.directory, 'rootfs')
-  const isKept = ['upper', 'root'].some((name) => existsSync(join(plan.directory, name)))
+  const hasSavedRoot = ['upper', 'root'].some((name) => existsSync(join(plan.directory, name)))
   if (canOverlay && plan.image.isCopyOnly !== true) {
     await mountRoot(plan, mounter, label === undefined ? '' : `,context="${label}"`)
-  } else if (existsSync(keptCopy(plan.directory))) {
-    await rename(keptCopy(plan.directory), target)
+  } else if (existsSync(savedRootPath(plan.directory))) {
+    await rename(savedRootPath(plan.directory), target)
   } else {
     const staging = `${target}.new`
     await mkdir(staging, { mode: 0o755 })
@@ -48,19 +48,19 @@ export async function createRoot(
     if (label !== undefined) await relabel(label, [staging])
     await rename(staging, target)
   }
-  if (!isKept) await applyDirectoryAttributes(target, plan.image)
+  if (!hasSavedRoot) await applyDirectoryAttributes(target, plan.image)
 }
 
 /** Preserves the files of an exited container for its next start. */
-export async function keepRoot(directory: string): Promise<void> {
+export async function saveRoot(directory: string): Promise<void> {
   const root = join(directory, 'rootfs')
   // An overlay keeps them in its upper directory, and its root is just an empty mount point.
   if (existsSync(root) && !existsSync(join(directory, 'upper'))) {
-    await rename(root, keptCopy(directory))
+    await rename(root, savedRootPath(directory))
   }
 }
 
-function keptCopy(directory: string): string {
+function savedRootPath(directory: string): string {
   return join(directory, 'root')
 }
 

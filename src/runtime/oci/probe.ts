@@ -59,7 +59,7 @@ interface ProbeOptions {
   readonly hasScopes?: boolean | undefined
   /** Known limitations of this host, which are included in the executor's `reason`. */
   readonly limitations?: readonly string[]
-  /** Tries only these candidates, in this order. For tests and operator overrides. */
+  /** Tries only these candidates, in this order. Used by tests and operator overrides. */
   readonly candidates?: readonly RuntimeCandidate[]
 }
 
@@ -135,7 +135,10 @@ export async function probeRuntimes(
   return { executor: undefined, rejections }
 }
 
-/** Detects AppArmor and SELinux support. If the profile fails to load, adds why to `rejections`. */
+/**
+ * Detects AppArmor and SELinux support. If the profile fails to load, the reason is added to
+ * `rejections`.
+ */
 async function findConfinement(rejections: string[]): Promise<Confinement> {
   const labels = await readSelinuxLabels()
   try {

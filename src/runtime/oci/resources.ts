@@ -80,9 +80,9 @@ export function readCgroupInfo(
   const limitsMemory = rows.some((row) => {
     return row[2] === 'cgroup' && row[3]?.split(',').includes('memory') === true
   })
-  const extra = rows.some((row) => row[1] === `${root}/unified` && row[2] === 'cgroup2')
+  const hasUnifiedTree = rows.some((row) => row[1] === `${root}/unified` && row[2] === 'cgroup2')
   const limitsSwap = existsSync(`${root}/memory/memory.memsw.limit_in_bytes`)
-  return { mode: extra ? 'hybrid' : 'v1', limitsMemory, limitsSwap, isReadOnly }
+  return { mode: hasUnifiedTree ? 'hybrid' : 'v1', limitsMemory, limitsSwap, isReadOnly }
 }
 
 function hasMemoryController(root: string): boolean {

@@ -24,7 +24,7 @@ const HOST = {
   capabilities: ALL,
   hard: new Map(),
   oomScoreAdj: -500,
-  setsNetwork: true,
+  canSetNetworkSysctls: true,
   thermalPaths: ['/hot'],
 }
 const CGROUPS = { mode: 'v2', limitsMemory: true, limitsSwap: true, isReadOnly: false } as const
@@ -97,8 +97,8 @@ test('the cgroup layout is recognised: version 2, version 1, hybrid, none', (t) 
   t.deepEqual(readCgroupInfo(v2.replace('/sys/fs/cgroup', '/none/cg'), '/none/cg'), CGROUPS)
   t.is(readCgroupInfo(v1, '/none/cg').mode, 'v1')
   t.true(readCgroupInfo(v1, '/none/cg').limitsMemory)
-  const board = v1.replaceAll('memory', 'cpu')
-  t.false(readCgroupInfo(board, '/none/cg').limitsMemory, 'as on a Raspberry Pi')
+  const withoutMemory = v1.replaceAll('memory', 'cpu')
+  t.false(readCgroupInfo(withoutMemory, '/none/cg').limitsMemory, 'as on a Raspberry Pi')
   t.is(readCgroupInfo(hybrid, '/none/cg').mode, 'hybrid')
   t.is(readCgroupInfo('', '/none/cg').mode, 'none')
   t.true(readCgroupInfo(v2.replace('rw', 'ro,nosuid')).isReadOnly, 'as in a container')
@@ -289,13 +289,13 @@ test('mount errors match Docker’s, and read-only binds are recursive', async (
 test('mounting Docker’s socket gives this node’s API if dockerd is not installed', async (t) => {
   const base = { volumesDirectory: '/none', taskDirectory: '/none', queues: new SerialQueues() }
   const context = { ...base, apiSocket: () => Promise.resolve('/run/skein/skein.sock') }
-  const sourceOf = async (Source: string, at: Parameters<typeof specMounts>[1] = context) => {
+  const resolveSource = async (Source: string, at: Parameters<typeof specMounts>[1] = context) => {
     return (await specMounts([{ Type: 'bind', Source, Target: '/x' }], at))[0]?.source
   }
   for (const path of ['/var/run/docker.sock', '/run/docker.sock']) {
-    t.is(await sourceOf(path), existsSync(path) ? path : '/run/skein/skein.sock')
+    t.is(await resolveSource(path), existsSync(path) ? path : '/run/skein/skein.sock')
   }
-  await t.throwsAsync(sourceOf('/run/other.sock'), { message: /does not exist/ })
+  await t.throwsAsync(resolveSource('/run/other.sock'), { message: /does not exist/ })
 })
 
 test('an image’s volumes do not hide the service’s mounts', (t) => {
@@ -316,12 +316,12 @@ function names(capabilities: readonly string[], architecture = 'x64'): ReadonlyS
 }
 
 test('the system call filter allows ordinary calls and widens only with capabilities', (t) => {
-  const plain = names(DEFAULT_CAPABILITIES)
+  const defaults = names(DEFAULT_CAPABILITIES)
   for (const name of ['read', 'openat', 'futex', 'epoll_wait', 'chroot', 'arch_prctl']) {
-    t.true(plain.has(name), name)
+    t.true(defaults.has(name), name)
   }
   for (const name of ['mount', 'bpf', 'init_module', 'kexec_load', 'keyctl', 'reboot', 'unshare']) {
-    t.false(plain.has(name), name)
+    t.false(defaults.has(name), name)
   }
   t.true(names([...DEFAULT_CAPABILITIES, 'CAP_SYS_ADMIN']).has('mount'))
   t.false(names([]).has('chroot'))

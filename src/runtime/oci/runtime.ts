@@ -95,7 +95,7 @@ export async function startContainer(runtime: OciRuntime, id: string): Promise<v
  * Updates a running container's limits, which are given in OCI form.
  * @throws RUNTIME_FAILED
  */
-export async function limitContainer(
+export async function updateContainerLimits(
   runtime: OciRuntime,
   { id, directory }: Pick<TaskFiles, 'id' | 'directory'>,
   resources: object,
@@ -108,7 +108,7 @@ export async function limitContainer(
 /** Kills and deletes a container, including its cgroup. Does nothing if it does not exist. */
 export async function deleteContainer(runtime: OciRuntime, id: string): Promise<void> {
   const result = await runCommand(runtimeCommand(runtime, 'delete', '--force', id))
-  if (result.code === 0 || isUnknown(result.stderr)) return
+  if (result.code === 0 || isNotFoundError(result.stderr)) return
   throw new SwarmError('RUNTIME_FAILED', `container ${id}: ${result.stderr.trim()}`)
 }
 
@@ -119,7 +119,7 @@ export async function containerState(
 ): Promise<RuntimeState | undefined> {
   const result = await runCommand(runtimeCommand(runtime, 'state', id))
   if (result.code !== 0) {
-    if (isUnknown(result.stderr)) return undefined
+    if (isNotFoundError(result.stderr)) return undefined
     throw new SwarmError('RUNTIME_FAILED', `container ${id}: ${result.stderr.trim()}`)
   }
   const state: unknown = JSON.parse(result.stdout)
@@ -129,6 +129,6 @@ export async function containerState(
   return { status: state.status, pid }
 }
 
-function isUnknown(stderr: string): boolean {
+function isNotFoundError(stderr: string): boolean {
   return /does not exist|No such file or directory|not found/i.test(stderr)
 }

@@ -50,18 +50,18 @@ export class ShOciMonitor implements Monitor {
     const deadline = this.#clock.monotonicMs() + START_TIMEOUT_MS
     while (this.#clock.monotonicMs() < deadline) {
       // The order matters: a short-lived task may write both files between the two reads.
-      const ended = (await files.readExit()) !== undefined
+      const hasExited = (await files.readExit()) !== undefined
       const pid = await readPidFile(files.pid)
       if (pid !== undefined) return pid
-      if (ended) {
+      if (hasExited) {
         const reason = (await readTextFile(errorLog))?.trim() ?? ''
         throw new SwarmError(
           'RUNTIME_FAILED',
-          `container ${files.id}: ${reason || 'it did not start'}`,
+          `container ${files.id}: ${reason || 'failed to start'}`,
         )
       }
       await delay(this.#clock, POLL_MS)
     }
-    throw new SwarmError('RUNTIME_FAILED', `container ${files.id}: did not report its pid in time`)
+    throw new SwarmError('RUNTIME_FAILED', `container ${files.id} did not report its pid in time`)
   }
 }

@@ -9,7 +9,12 @@ import { containerCapabilities } from './security/capabilities.ts'
 import type { ContainerDevices } from './devices.ts'
 import { clampLimits } from './host-limits.ts'
 import type { HostLimits } from './host-limits.ts'
-import { guardedPaths, allLimits, namespaceEntries, withSettings } from './standalone-spec.ts'
+import {
+  restrictedPaths,
+  allLimits,
+  namespaceEntries,
+  applyMountSettings,
+} from './standalone-spec.ts'
 import { sortMounts, systemMounts } from '../shared/mounts.ts'
 import type { OciMount } from '../shared/mounts.ts'
 import { customSeccompFilter } from './security/custom-seccomp.ts'
@@ -48,7 +53,7 @@ const READONLY_PATHS: readonly string[] = [
  * As in Docker, non-root users in a container with its own network namespace may listen on any port
  * and use ping.
  */
-const NETWORK_SETTINGS: Readonly<Record<string, string>> = {
+const DEFAULT_NETWORK_SYSCTLS: Readonly<Record<string, string>> = {
   'net.ipv4.ip_unprivileged_port_start': '0',
   'net.ipv4.ping_group_range': '0 2147483647',
 }
@@ -100,7 +105,7 @@ export function ociSpec(inputs: SpecInputs): OciSpec {
     isPrivileged ? [] : (container.CapabilityDrop ?? []),
     host.capabilities,
   )
-  const mounts = withSettings(systemMounts(inputs.cgroups), plan)
+  const mounts = applyMountSettings(systemMounts(inputs.cgroups), plan)
   return {
     ociVersion: '1.0.2',
     process: processSection(inputs, capabilities),
@@ -172,10 +177,10 @@ function linuxSection(inputs: SpecInputs, capabilities: readonly string[]): obje
     devices: devices.nodes,
     resources: resourcesSection(inputs),
     cgroupsPath: inputs.cgroupsPath,
-    ...guardedPaths(local, { masked, readonly: READONLY_PATHS }),
+    ...restrictedPaths(local, { masked, readonly: READONLY_PATHS }),
     seccomp: seccompSection(inputs, capabilities),
     mountLabel: inputs.labels?.files,
-    sysctl: { ...networkSettings(inputs), ...task.spec.ContainerSpec.Sysctls },
+    sysctl: { ...networkSysctls(inputs), ...task.spec.ContainerSpec.Sysctls },
   }
 }
 
@@ -197,6 +202,6 @@ function seccompSection(
   return customSeccompFilter(requested.Profile ?? '', { capabilities, architecture: process.arch })
 }
 
-function networkSettings({ plan, host }: SpecInputs): Readonly<Record<string, string>> {
-  return host.setsNetwork && !isOnHostNetwork(plan.task) ? NETWORK_SETTINGS : {}
+function networkSysctls({ plan, host }: SpecInputs): Readonly<Record<string, string>> {
+  return host.canSetNetworkSysctls && !isOnHostNetwork(plan.task) ? DEFAULT_NETWORK_SYSCTLS : {}
 }

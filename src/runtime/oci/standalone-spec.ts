@@ -18,7 +18,7 @@ export function namespaceEntries(
 }
 
 /** Applies the container's settings to the system mounts. */
-export function withSettings(
+export function applyMountSettings(
   mounts: readonly OciMount[],
   { local = {}, namespaces = {} }: Pick<TaskPlan, 'local' | 'namespaces'>,
 ): OciMount[] {
@@ -72,7 +72,7 @@ function defined(fields: Readonly<Record<string, unknown>>): object {
 }
 
 /** Returns the masked and read-only paths: the defaults, unless the container overrides them. */
-export function guardedPaths(
+export function restrictedPaths(
   local: StandaloneSettings = {},
   defaults: { readonly masked: readonly string[]; readonly readonly: readonly string[] },
 ): { readonly maskedPaths: readonly string[]; readonly readonlyPaths: readonly string[] } {

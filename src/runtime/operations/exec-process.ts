@@ -17,7 +17,7 @@ import { ProcessOutput } from './process-output.ts'
 import { Terminal, resizeProcessTerminal } from './terminal.ts'
 
 /** As in shells, a process that is killed by a signal exits with 128 plus the signal number. */
-const SIGNALLED = 128
+const SIGNAL_EXIT_BASE = 128
 /** Signal numbers by name. Node reports only the name. */
 const { signals } = process.getBuiltinModule('node:os').constants
 
@@ -41,11 +41,11 @@ interface ExecCommand extends Pick<ExecProcessRequest, 'streams' | 'terminal'> {
  */
 export async function startExecProcess(clock: Clock, command: ExecCommand): Promise<ExecProcess> {
   return command.terminal === undefined
-    ? await withPipes(command)
-    : await withTerminal(clock, command, command.terminal)
+    ? await startWithPipes(command)
+    : await startWithTerminal(clock, command, command.terminal)
 }
 
-async function withPipes(command: ExecCommand): Promise<ExecProcess> {
+async function startWithPipes(command: ExecCommand): Promise<ExecProcess> {
   const { argv, env, streams } = command
   const [file = '', ...args] = argv
   const stdio = streams === 'none' ? 'ignore' : 'pipe'
@@ -61,7 +61,7 @@ async function withPipes(command: ExecCommand): Promise<ExecProcess> {
   const { stdin, stdout, stderr } = child
   // The process may exit without reading all its input.
   stdin?.on('error', () => {})
-  const [output, errors] = [retained(stdout), retained(stderr)]
+  const [output, errors] = [bufferOutput(stdout), bufferOutput(stderr)]
   return {
     input: stdin ?? discardingStream(),
     output,
@@ -83,7 +83,7 @@ async function withPipes(command: ExecCommand): Promise<ExecProcess> {
 }
 
 /** Node discards the output of a child that exits before anything reads it. */
-function retained(stream: Readable | null): Readable {
+function bufferOutput(stream: Readable | null): Readable {
   if (stream === null) return Readable.from([])
   const copy = new PassThrough()
   // The reader of the copy gets the error.
@@ -91,7 +91,7 @@ function retained(stream: Readable | null): Readable {
   return copy
 }
 
-async function withTerminal(
+async function startWithTerminal(
   clock: Clock,
   { argv, env, ...command }: ExecCommand,
   size: TerminalSize,
@@ -112,10 +112,10 @@ async function withTerminal(
     output.destroy()
     throw error
   } finally {
-    terminal.handOver()
+    terminal.closeChildSide()
   }
   let desiredSize = size
-  const resizeInside = async (): Promise<void> => {
+  const resizeInnerTerminal = async (): Promise<void> => {
     const end = clock.monotonicMs() + START_WAIT_MS
     while (pid() === undefined && clock.monotonicMs() < end) await delay(clock, POLL_MS)
     const found = pid()
@@ -129,7 +129,7 @@ async function withTerminal(
     resize: (next) => {
       desiredSize = next
       terminal.resize(next)
-      void resizeInside()
+      void resizeInnerTerminal()
     },
     hangUp: () => streams.end(),
     pid,
@@ -154,7 +154,7 @@ function terminalOutput(
   })
   output.on('data', (chunk: Uint8Array) => streams.write('stdout', chunk))
   output.once('end', () => {
-    streams.write('stdout', Buffer.concat([...terminal.readRest()]))
+    streams.write('stdout', Buffer.concat([...terminal.readRemaining()]))
     streams.end()
   })
   // A terminal reports the program's exit as EIO.
@@ -167,7 +167,7 @@ async function untilStarted(child: ChildProcess): Promise<void> {
   child.once('spawn', started.resolve)
   child.once('error', (cause) => {
     started.reject(
-      new SwarmError('UNAVAILABLE', `${child.spawnfile}: could not be started`, { cause }),
+      new SwarmError('UNAVAILABLE', `${child.spawnfile} could not be started`, { cause }),
     )
   })
   await started.promise
@@ -176,7 +176,7 @@ async function untilStarted(child: ChildProcess): Promise<void> {
 function waitForExitCode(child: ChildProcess): Promise<number> {
   return new Promise((resolve) => {
     child.once('exit', (code, signal) => {
-      resolve(code ?? SIGNALLED + (signal === null ? 0 : signals[signal]))
+      resolve(code ?? SIGNAL_EXIT_BASE + (signal === null ? 0 : signals[signal]))
     })
   })
 }

@@ -16,7 +16,7 @@ interface Freezer {
   readonly file: string
   readonly values: { readonly frozen: string; readonly thawed: string }
   /** The file that reports whether freezing has completed. */
-  readonly reached: { readonly file: string; readonly frozen: RegExp }
+  readonly status: { readonly file: string; readonly frozen: RegExp }
 }
 
 async function findFreezer(pid: number, id: string): Promise<Freezer | undefined> {
@@ -25,14 +25,14 @@ async function findFreezer(pid: number, id: string): Promise<Freezer | undefined
   if (legacy !== undefined) {
     const file = join(legacy, 'freezer.state')
     const values = { frozen: 'FROZEN', thawed: 'THAWED' }
-    return { file, values, reached: { file, frozen: /^FROZEN/ } }
+    return { file, values, status: { file, frozen: /^FROZEN/ } }
   }
   const unified = cgroups.get('unified')
   if (unified === undefined) return undefined
   return {
     file: join(unified, 'cgroup.freeze'),
     values: { frozen: '1', thawed: '0' },
-    reached: { file: join(unified, 'cgroup.events'), frozen: /^frozen 1$/m },
+    status: { file: join(unified, 'cgroup.events'), frozen: /^frozen 1$/m },
   }
 }
 
@@ -51,7 +51,7 @@ export async function setFrozen(
   const freezer = await findFreezer(pid, id)
   if (freezer === undefined) {
     const reason = 'this node has no cgroups for its containers'
-    throw new SwarmError('UNAVAILABLE', `container ${id}: cannot be paused: ${reason}`)
+    throw new SwarmError('UNAVAILABLE', `cannot pause container ${id}: ${reason}`)
   }
   const { file, values } = freezer
   const end = clock.monotonicMs() + FREEZE_TIMEOUT_MS
@@ -65,6 +65,6 @@ export async function setFrozen(
   }
 }
 
-async function hasFrozen({ reached: { file, frozen } }: Freezer): Promise<boolean> {
+async function hasFrozen({ status: { file, frozen } }: Freezer): Promise<boolean> {
   return frozen.test((await readTextFile(file)) ?? '')
 }

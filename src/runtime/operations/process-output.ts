@@ -11,8 +11,8 @@ import type { Clock, Timer } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 
 /**
- * Limit of each stream's buffer; beyond it the streams fail. Only a process that outlives the
- * program and keeps writing to its output can reach it.
+ * Maximum size of each stream's buffer; the streams fail if it is exceeded. Only a process that
+ * outlives the program and keeps writing to its output can reach it.
  */
 const BUFFER_BYTES_MAX = 16 * 1024 * 1024
 

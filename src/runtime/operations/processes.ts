@@ -15,26 +15,26 @@ export async function containerProcesses(initPid: number, id: string): Promise<r
     return (list?.split('\n') ?? []).filter((pid) => pid !== '').map(Number)
   }
   // The container has no cgroup, so list the processes in its PID namespace.
-  return processesWith(initPid, readPidNamespace)
+  return processesSharing(initPid, readPidNamespace)
 }
 
 /** Lists the processes in the session that `leader` leads. */
 export function sessionProcesses(leader: number): Promise<readonly number[]> {
-  return processesWith(leader, async (pid) => {
+  return processesSharing(leader, async (pid) => {
     const stat = (await readTextFile(`/proc/${pid}/stat`)) ?? ''
     return stat.slice(stat.lastIndexOf(')') + 2).split(' ')[SESSION_INDEX]
   })
 }
 
-/** Lists the processes for which `readTrait` returns the same value as for `initPid`. */
-async function processesWith(
+/** Lists the processes for which `readAttribute` returns the same value as for `initPid`. */
+async function processesSharing(
   initPid: number,
-  readTrait: (pid: number) => Promise<string | undefined>,
+  readAttribute: (pid: number) => Promise<string | undefined>,
 ): Promise<readonly number[]> {
   const pids = (await readdir('/proc')).filter((name) => /^\d+$/.test(name)).map(Number)
-  const expected = await readTrait(initPid)
-  const traits = await Promise.all(pids.map(readTrait))
-  return pids.filter((_, index) => expected !== undefined && traits[index] === expected)
+  const expected = await readAttribute(initPid)
+  const attributes = await Promise.all(pids.map(readAttribute))
+  return pids.filter((_, index) => expected !== undefined && attributes[index] === expected)
 }
 
 async function readPidNamespace(pid: number): Promise<string | undefined> {

@@ -13,7 +13,7 @@ import type { OpenReaders } from '../output/open-readers.ts'
 
 /** Unless noted otherwise, methods throw FAILED_PRECONDITION if the task is not running. */
 export interface TaskOperations {
-  /** The clients that are reading the tasks' logs. */
+  /** The open readers of the tasks' logs. */
   readonly logReaders: OpenReaders
   /**
    * Starts an exec process in the task's namespaces.

@@ -22,7 +22,7 @@ interface Terminals {
 
 /** A pseudo-terminal for a child process. */
 export class Terminal {
-  /** The process's side. Pass it to the child, then close it with {@link handOver}. */
+  /** The process's side. Pass it to the child, then close it with {@link closeChildSide}. */
   readonly descriptor: number
   /**
    * The process's output. Fails with EIO once it has exited. Destroying it hangs up the terminal.
@@ -59,7 +59,7 @@ export class Terminal {
   }
 
   /** Closes our copy of the process's side once the child has inherited it. */
-  handOver(): void {
+  closeChildSide(): void {
     closeSync(this.descriptor)
   }
 
@@ -72,7 +72,7 @@ export class Terminal {
    * hang-up as the end, but a terminal returns at most 4 KiB at a time.
    * @yields the rest of the program's output
    */
-  *readRest(): Generator<Uint8Array> {
+  *readRemaining(): Generator<Uint8Array> {
     try {
       for (;;) {
         const buffer = Buffer.alloc(READ_BYTES)

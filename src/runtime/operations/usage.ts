@@ -27,7 +27,7 @@ export async function readUsage(
 ): Promise<ContainerUsage> {
   const cgroups = await findCgroups(initPid, id)
   const usage = await (cgroups.size === 0
-    ? usageOfProcesses(processes)
+    ? sumProcessUsage(processes)
     : cgroups.has('memory') || cgroups.has('cpuacct')
       ? readUsageV1(cgroups)
       : readUsageV2(cgroups.get('unified')))
@@ -90,8 +90,8 @@ async function readIoBytes(
   }
 }
 
-async function usageOfProcesses(pids: readonly number[]): Promise<ResourceUsage> {
-  const all = await Promise.all(pids.map(usageOfProcess))
+async function sumProcessUsage(pids: readonly number[]): Promise<ResourceUsage> {
+  const all = await Promise.all(pids.map(readProcessUsage))
   const sum = (pick: (usage: ProcessUsage) => number): number =>
     all.reduce((total, usage) => total + pick(usage), 0)
   const [cpuUserNs, cpuSystemNs] = [sum((usage) => usage.userNs), sum((usage) => usage.systemNs)]
@@ -115,7 +115,7 @@ interface ProcessUsage {
   readonly writtenBytes: number
 }
 
-async function usageOfProcess(pid: number): Promise<ProcessUsage> {
+async function readProcessUsage(pid: number): Promise<ProcessUsage> {
   const stat = (await readTextFile(`/proc/${pid}/stat`)) ?? ''
   // The list starts at the state field, after the name. `utime` is field 14 and `rss` field 24.
   const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
@@ -154,12 +154,15 @@ async function readNetworkUsage(pid: number): Promise<Readonly<Record<string, Ne
   return Object.fromEntries(
     rows.map(([, name = '', values = '']) => {
       const numbers = values.trim().split(/ +/).map(Number)
-      return [name, { received: countFrom(numbers, 0), sent: countFrom(numbers, 8) }]
+      return [
+        name,
+        { received: parseTrafficCount(numbers, 0), sent: parseTrafficCount(numbers, 8) },
+      ]
     }),
   )
 }
 
-function countFrom(numbers: readonly number[], offset: number): TrafficCount {
+function parseTrafficCount(numbers: readonly number[], offset: number): TrafficCount {
   const [bytes = 0, packets = 0, errors = 0, dropped = 0] = numbers.slice(offset)
   return { bytes, packets, errors, dropped }
 }

@@ -6,7 +6,7 @@ import { openIfExists, readChunk, statIfExists } from './log-file.ts'
 import type { LogChunk, LogReader } from './log-file.ts'
 import { READER_LAG_BYTES_MAX } from './log-limits.ts'
 
-/** Limit of deleted files that one reader holds open; it skips the oldest beyond that. */
+/** Maximum number of deleted files that one reader holds open. Beyond that, it skips the oldest. */
 const DELETED_FILES_MAX = 256
 
 /**
@@ -45,7 +45,7 @@ export class ConmonReader implements LogReader {
       if (number > expected) file.followsGap = true
       this.#lastNumber = number
     }
-    // Opened before the next file is checked, because conmon can move on at any moment.
+    // Open this before checking the next file, because conmon can switch files at any moment.
     const current = openIfExists(this.#files.log)
     const nextPath = nextFilePath(this.#files)
     if ((statIfExists(nextPath)?.size ?? 0) > 0) this.#add(openIfExists(nextPath))
@@ -82,9 +82,9 @@ export class ConmonReader implements LogReader {
   #add(descriptor: number | undefined): OpenFile | undefined {
     if (descriptor === undefined) return undefined
     const { ino: inode } = fstatSync(descriptor)
-    const known = [...this.#open].findLast((file) => file.inode === inode)
-    if (known !== undefined) closeSync(descriptor)
-    const file = known ?? { descriptor, inode, position: 0, followsGap: false }
+    const existing = [...this.#open].findLast((file) => file.inode === inode)
+    if (existing !== undefined) closeSync(descriptor)
+    const file = existing ?? { descriptor, inode, position: 0, followsGap: false }
     this.#open.add(file)
     return file
   }

@@ -29,7 +29,7 @@ import type { LogLimits } from './log-limits.ts'
 /** The message on conmon's `ctl` pipe that makes it reopen its log. */
 const REOPEN = '2 0 0\n'
 
-/** conmon cannot fill and replace a whole file in this time. */
+/** conmon takes at least this long to fill and replace a file. */
 const FILL_MS_MIN = 10
 
 /**
@@ -145,7 +145,8 @@ export class ConmonRotation {
   #numberNewFiles(): void {
     const { log, logDirectory } = this.#files
     if (!existsSync(logDirectory)) mkdirSync(logDirectory, { mode: 0o700 })
-    // Linked before the next file is checked, because conmon can move on at any moment.
+    // Create this link before checking the next file, because conmon can switch files at any
+    // moment.
     const currentPath = join(logDirectory, 'current')
     rmSync(currentPath, { force: true })
     linkSync(log, currentPath)

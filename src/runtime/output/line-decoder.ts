@@ -39,7 +39,7 @@ export class LineDecoder {
   /** The stream of a raw log, or undefined if the log is in conmon's format. */
   readonly #rawStream: Stream | undefined
   /** The start of one of conmon's records whose end has not been read yet. */
-  #rest: Buffer = Buffer.alloc(0)
+  #partialRecord: Buffer = Buffer.alloc(0)
   /** Lines that are not terminated yet, oldest first. */
   readonly #unfinished = new Map<Stream, string>()
   readonly #text = { stdout: new StringDecoder(), stderr: new StringDecoder() }
@@ -64,7 +64,7 @@ export class LineDecoder {
       for (const line of lines) this.#append(this.#rawStream, line, true)
       if (rest.length > 0) this.#append(this.#rawStream, rest, false)
     }
-    return this.#take()
+    return this.#takeLines()
   }
 
   /**
@@ -73,12 +73,12 @@ export class LineDecoder {
   end({ isFinished }: { readonly isFinished: boolean }): LogLine[] {
     if (isFinished) this.#flush()
     this.#reportGap()
-    return this.#take()
+    return this.#takeLines()
   }
 
   #pushRecords(bytes: Buffer): void {
-    const { lines: records, rest } = splitLines(Buffer.concat([this.#rest, bytes]))
-    this.#rest = rest.subarray(-RECORD_BYTES_MAX)
+    const { lines: records, rest } = splitLines(Buffer.concat([this.#partialRecord, bytes]))
+    this.#partialRecord = rest.subarray(-RECORD_BYTES_MAX)
     for (const record of records) {
       const textStart = record.indexOf(' ') + HEADER_BYTES_AFTER_TIME
       const [, time, stream, kind] = HEADER.exec(record.toString('latin1', 0, textStart)) ?? []
@@ -110,7 +110,7 @@ export class LineDecoder {
       this.#lines.push({ stream, time: this.#time, line, isPartial: true })
     }
     this.#unfinished.clear()
-    this.#rest = Buffer.alloc(0)
+    this.#partialRecord = Buffer.alloc(0)
   }
 
   #reportGap(): void {
@@ -119,7 +119,7 @@ export class LineDecoder {
     this.#lines.push({ stream: 'stderr', time: this.#time, line: GAP_TEXT, isGap: true })
   }
 
-  #take(): LogLine[] {
+  #takeLines(): LogLine[] {
     const lines = this.#lines
     this.#lines = []
     return lines

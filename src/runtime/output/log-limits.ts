@@ -3,7 +3,7 @@ import { parseUint } from '../../formats/quantity.ts'
 import { maxLogBytes } from '../../store/specs/log-driver.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'
 
-/** The limit if `max-size` is not set. An unbounded log could fill a flash card. */
+/** The limit if `max-size` is not set. An unbounded log could fill an SD card. */
 const TOTAL_BYTES_DEFAULT = 10 * 1024 * 1024
 const FILES_DEFAULT = 5
 

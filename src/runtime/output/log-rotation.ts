@@ -47,7 +47,7 @@ export class LogRotation {
   }
 
   /** Rotates the log until `work` has settled. */
-  async during<Result>(work: () => Promise<Result>): Promise<Result> {
+  async rotateWhile<Result>(work: () => Promise<Result>): Promise<Result> {
     const done = new AbortController()
     // Use two loops, because conmon's files must be saved immediately, even during a slow trim.
     const loops = [
@@ -108,7 +108,9 @@ export class LogRotation {
 
 /** Watches a directory for one change only, so that a busy log does not wake us for every line. */
 class NextChange implements Disposable {
-  /** Resolves at the change or when the signal aborts; undefined if watching is not possible. */
+  /**
+   * Resolves on the next change or when the signal aborts. Undefined if watching is not possible.
+   */
   readonly seen: Promise<void> | undefined
   readonly #signal: AbortSignal
   readonly #watcher: FSWatcher | undefined

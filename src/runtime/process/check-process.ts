@@ -42,7 +42,7 @@ export async function checkProcess(
   const check = await readProcessCheck(files)
   const identity = await files.readProcess()
   if (check === undefined || identity === undefined || !isAlive(identity)) {
-    return { exitCode: undefined, output: 'the task is not running', isGone: () => true }
+    return { exitCode: undefined, output: 'the task is not running', hasExited: () => true }
   }
   const task = { pid: identity.pid, directory: files.directory }
   return runCheck(clock, { ...commandInTask(check, tools, task), ...options })

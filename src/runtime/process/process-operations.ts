@@ -15,9 +15,9 @@ import { mergeEnvironment } from '../shared/command-line.ts'
 import { OpenReaders } from '../output/open-readers.ts'
 import { resolveUser } from '../shared/user.ts'
 import { TaskFiles } from '../shared/task-files.ts'
-import { AwaitedStarts } from '../operations/awaited-starts.ts'
+import { PendingAttachments } from '../operations/pending-attachments.ts'
 import { startExecProcess } from '../operations/exec-process.ts'
-import { followLog } from '../operations/followed-log.ts'
+import { followLog } from '../operations/follow-log.ts'
 import { sessionProcesses } from '../operations/processes.ts'
 import { runningProcess, signalTask } from '../operations/running-process.ts'
 import type { TaskOperations } from '../operations/task-operations.ts'
@@ -35,7 +35,7 @@ interface ProcessOperationsComponents {
 export class ProcessOperations implements TaskOperations {
   readonly logReaders = new OpenReaders()
   readonly #components: ProcessOperationsComponents
-  readonly #starts = new AwaitedStarts()
+  readonly #starts = new PendingAttachments()
 
   constructor(components: ProcessOperationsComponents) {
     this.#components = components
@@ -59,13 +59,13 @@ export class ProcessOperations implements TaskOperations {
   }
 
   attachAtStart(directory: string, signal: AbortSignal): Promise<ProcessSession> {
-    return this.#starts.next(directory, signal)
+    return this.#starts.waitForStart(directory, signal)
   }
 
   /** Must be called just before the process starts. */
   async onStart(directory: string): Promise<void> {
     const files = new TaskFiles(directory)
-    await this.#starts.begin(directory, () => Promise.resolve(this.#follow(files)))
+    await this.#starts.attachAll(directory, () => Promise.resolve(this.#follow(files)))
   }
 
   /** Supervised processes never have a terminal. */

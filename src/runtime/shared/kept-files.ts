@@ -6,7 +6,7 @@
 import { existsSync } from 'node:fs'
 import { readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import { keepRoot } from '../oci/overlay.ts'
+import { saveRoot } from '../oci/overlay.ts'
 
 /** The record of a standalone container; see `containers/standalone/`. */
 export const CONTAINER_FILE = 'container.json'
@@ -36,7 +36,7 @@ export function isStandaloneDirectory(directory: string): boolean {
 /** Deletes the files that an exited task no longer needs. Everything must already be unmounted. */
 export async function cleanUpAfterExit(directory: string): Promise<void> {
   const isKept = isStandaloneDirectory(directory)
-  if (isKept) await keepRoot(directory)
+  if (isKept) await saveRoot(directory)
   await removeAllBut(directory, [
     ...RECORDS,
     ...EXITED_TASK_FILES,

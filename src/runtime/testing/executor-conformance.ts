@@ -233,7 +233,7 @@ function checkTests(test: Declare, name: string, fixture: () => ExecutorFixture)
     t.is(result.exitCode, 7)
     const [taskLine = ''] = await outputOf(plan.directory)
     t.deepEqual(result.output.split('\n').toSorted(), [taskLine.replace('stdout:', ''), 'yes'])
-    t.true(result.isGone())
+    t.true(result.hasExited())
   })
 
   test(`${name}: a check that times out is killed together with its children`, async (t) => {
@@ -248,7 +248,7 @@ function checkTests(test: Declare, name: string, fixture: () => ExecutorFixture)
     const { plan, result } = last
     t.is(result.exitCode, undefined)
     t.true(result.output.endsWith(`exceeded timeout (${timeoutMs} ms): begun`), result.output)
-    t.true(result.isGone())
+    t.true(result.hasExited())
     await untilGone(seconds)
     t.is((await fixture().executor.inspect(plan.directory)).state, 'running')
   })

@@ -99,7 +99,7 @@ function rotationTests(test: Declare, name: string, fixture: () => ExecutorFixtu
     const isFinished = async (): Promise<boolean> => (await files.readExit()) !== undefined
     const follower = readTaskLog(files, { follow: true }, { ...components, isFinished })
     const followed: Promise<LogLine[]> = Readable.from(follower).toArray()
-    await rotation.during(async () => {
+    await rotation.rotateWhile(async () => {
       await executor.start(plan)
       await executor.wait(plan.directory, { signal: timeoutSignal() })
     })

@@ -4,7 +4,7 @@
  * and removing work the same way for either.
  */
 import type { TaskNetworking, TaskNetworks } from '../../../runtime/executor.ts'
-import { cannotEncrypt } from '../../../runtime/cannot-encrypt.ts'
+import { cannotEncrypt } from '../../../runtime/encryption-error.ts'
 import { SwarmError } from '../../../base/errors.ts'
 import type { Native } from '../../../host/addon.ts'
 import { toIpv6Address } from '../../../store/ipv6.ts'

@@ -21,7 +21,7 @@ const SKEIN_PROFILE = 'skein-default'
 const ENABLED_FILE = '/sys/module/apparmor/parameters/enabled'
 /** This file is missing inside a container, where profiles belong to the host. */
 const PROFILES_FILE = '/sys/kernel/security/apparmor/profiles'
-const ADMINISTRATORS_FILE = `/etc/apparmor.d/${DOCKER_PROFILE}`
+const ADMIN_PROFILE_FILE = `/etc/apparmor.d/${DOCKER_PROFILE}`
 /** Unless a profile names this ABI, parsers from 3.0 on may leave its network rules unenforced. */
 const ABI = 'abi/3.0'
 
@@ -75,7 +75,7 @@ export async function loadAppArmorProfile(
   if (loaded === undefined) return undefined
   const parser = host.findTool('apparmor_parser')
   const isLoaded = loaded.split('\n').some((line) => line.startsWith(`${DOCKER_PROFILE} `))
-  if (isLoaded && (parser === undefined || has(ADMINISTRATORS_FILE))) return DOCKER_PROFILE
+  if (isLoaded && (parser === undefined || has(ADMIN_PROFILE_FILE))) return DOCKER_PROFILE
   if (parser === undefined) {
     throw new SwarmError('UNAVAILABLE', 'apparmor_parser is not installed (package apparmor)')
   }

@@ -21,7 +21,7 @@ export interface SyscallGroup {
 /** System calls that are allowed regardless of their arguments. */
 export const SYSCALL_GROUPS: readonly SyscallGroup[] = [
   {
-    about: 'opening, reading, writing files',
+    about: 'opening, reading and writing files',
     names: `close close_range copy_file_range creat dup dup2 dup3 fadvise64 fadvise64_64 fallocate
       fcntl fcntl64 fdatasync flock fsync ftruncate ftruncate64 ioctl _llseek lseek open openat
       openat2 pread64 preadv preadv2 pwrite64 pwritev pwritev2 read readahead readv sendfile
@@ -82,7 +82,7 @@ export const SYSCALL_GROUPS: readonly SyscallGroup[] = [
       sigpending sigprocmask sigreturn sigsuspend alarm`,
   },
   {
-    about: 'time, read only, and timers',
+    about: 'reading clocks, and timers',
     names: `adjtimex clock_adjtime clock_adjtime64 clock_getres clock_getres_time64 clock_gettime
       clock_gettime64 clock_nanosleep clock_nanosleep_time64 gettimeofday nanosleep setitimer
       timer_create timer_delete timer_getoverrun timer_gettime timer_gettime64 timer_settime
@@ -148,7 +148,7 @@ export const SYSCALL_GROUPS: readonly SyscallGroup[] = [
   },
   { about: 'terminals', names: 'vhangup', capabilities: ['CAP_SYS_TTY_CONFIG'] },
   {
-    about: 'memory placement',
+    about: 'NUMA memory policy',
     names: 'get_mempolicy mbind set_mempolicy set_mempolicy_home_node',
     capabilities: ['CAP_SYS_NICE'],
   },

@@ -51,10 +51,10 @@ export function seccompFilter(
   architecture: string,
 ): SeccompFilter {
   const architectures = ARCHITECTURES[architecture]
-  const held = new Set(capabilities)
+  const granted = new Set(capabilities)
   const names = new Set<string>()
   for (const group of SYSCALL_GROUPS) {
-    if (applies(group, held, architecture)) {
+    if (applies(group, granted, architecture)) {
       for (const name of group.names.split(/\s+/)) names.add(name)
     }
   }
@@ -65,16 +65,16 @@ export function seccompFilter(
     syscalls: [
       { names: [...names].toSorted(), action: 'SCMP_ACT_ALLOW' },
       ...argumentRules(),
-      ...(held.has('CAP_SYS_ADMIN') ? [] : cloneRules(architecture)),
+      ...(granted.has('CAP_SYS_ADMIN') ? [] : cloneRules(architecture)),
     ],
   }
 }
 
-function applies(group: SyscallGroup, held: ReadonlySet<string>, architecture: string): boolean {
+function applies(group: SyscallGroup, granted: ReadonlySet<string>, architecture: string): boolean {
   if (group.architectures !== undefined && !group.architectures.includes(architecture)) {
     return false
   }
-  return group.capabilities === undefined || group.capabilities.some((name) => held.has(name))
+  return group.capabilities === undefined || group.capabilities.some((name) => granted.has(name))
 }
 
 function argumentRules(): SeccompRule[] {

@@ -10,14 +10,14 @@ interface Waiter {
 }
 
 /** The waiting clients of all tasks, keyed by task directory. */
-export class AwaitedStarts {
+export class PendingAttachments {
   readonly #waiters = new Map<string, Set<Waiter>>()
 
   /**
    * Resolves with a session when the task next starts.
    * @throws the signal's reason
    */
-  next(directory: string, signal: AbortSignal): Promise<ProcessSession> {
+  waitForStart(directory: string, signal: AbortSignal): Promise<ProcessSession> {
     const { promise, resolve, reject } = Promise.withResolvers<ProcessSession>()
     const waiters = this.#waiters.get(directory) ?? new Set()
     const waiter = { resolve, reject }
@@ -33,7 +33,7 @@ export class AwaitedStarts {
   }
 
   /** Opens one session for each waiting client. Call it just before the process starts. */
-  async begin(directory: string, open: () => Promise<ProcessSession>): Promise<void> {
+  async attachAll(directory: string, open: () => Promise<ProcessSession>): Promise<void> {
     const waiters = this.#waiters.get(directory)
     this.#waiters.delete(directory)
     await Promise.all(

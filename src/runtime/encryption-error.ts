@@ -6,6 +6,6 @@ export function cannotEncrypt(taskId: string): SwarmError {
   const problem = 'is on an encrypted network, but this node cannot encrypt traffic'
   return new SwarmError(
     'FAILED_PRECONDITION',
-    `task ${taskId}: ${problem}; run skein doctor on this node to see why`,
+    `task ${taskId} ${problem}; run skein doctor on this node to see why`,
   )
 }
