@@ -5,8 +5,8 @@
  */
 import { Lexer, LineCounter, isAlias, isMap, isScalar, isSeq, parseDocument } from 'yaml'
 import type { Alias, Document, Node, ParsedNode, Scalar as YamlScalar, YAMLMap } from 'yaml'
-import { fileProblem, pathText, problem } from './problem.ts'
-import type { Path, SourceLocation } from './problem.ts'
+import { fileError, pathText, sourceError } from './errors.ts'
+import type { Path, SourceLocation } from './errors.ts'
 import { plainScalar } from './scalar.ts'
 import type { Scalar } from './scalar.ts'
 
@@ -56,7 +56,7 @@ const MERGE_KEY = '<<'
 
 /** @throws INVALID_ARGUMENT with file and line */
 export function parseSource(text: string, file: string): Source {
-  if (hasTooManyValues(text)) throw fileProblem(file, TOO_MANY_VALUES)
+  if (hasTooManyValues(text)) throw fileError(file, TOO_MANY_VALUES)
   const lines = new LineCounter()
   const document = parseDocument(text, {
     schema: 'failsafe',
@@ -70,13 +70,16 @@ export function parseSource(text: string, file: string): Source {
   if (error !== undefined) {
     const location = reader.locationAt(error.pos[0])
     const line = text.split('\n')[location.line - 1] ?? ''
-    throw problem(location, syntaxMessage(error.code, error.message, line))
+    throw sourceError(location, syntaxMessage(error.code, error.message, line))
   }
   const tree = reader.read(document.contents, [])
   if (tree?.kind === 'mapping') return { file, tree, cleared: reader.cleared }
   const isEmpty = tree === undefined || (tree.kind === 'leaf' && tree.text === null)
   const found = isEmpty ? 'is empty' : 'does not contain a mapping'
-  throw problem({ file, line: tree?.line ?? 1 }, `the file ${found}: expected a "services:" key`)
+  throw sourceError(
+    { file, line: tree?.line ?? 1 },
+    `the file ${found}: expected a "services:" key`,
+  )
 }
 
 /**
@@ -133,17 +136,20 @@ class Reader {
     if (node === null) return { kind: 'leaf', line: 1, value: null, text: null }
     const location = this.locationAt(node.range?.[0] ?? 0)
     if (++this.#count > VALUES_MAX) {
-      throw problem(location, TOO_MANY_VALUES)
+      throw sourceError(location, TOO_MANY_VALUES)
     }
     if (isAlias(node)) return this.read(this.#resolveAlias(node, location), path)
     if (node.tag === '!reset' || node.tag === '!override') {
       if (path.some((part) => typeof part === 'number')) {
-        throw problem(location, `${node.tag} can be used only on mapping values, not inside a list`)
+        throw sourceError(
+          location,
+          `${node.tag} can be used only on mapping values, not inside a list`,
+        )
       }
       this.cleared.push(path)
       if (node.tag === '!reset') return undefined
     }
-    if (isMap(node)) return this.#mapping(node, path, location)
+    if (isMap(node)) return this.#readMapping(node, path, location)
     if (isSeq(node)) {
       const items = node.items.map((item, index) => this.read(item as Node, [...path, index]))
       return {
@@ -157,32 +163,32 @@ class Reader {
 
   #resolveAlias(node: Alias, location: SourceLocation): Node {
     const target = this.#targets.get(node) ?? node.resolve(this.#document)
-    if (target === undefined) throw problem(location, `anchor &${node.source} is not defined`)
+    if (target === undefined) throw sourceError(location, `anchor &${node.source} is not defined`)
     // An anchor precedes its aliases, so it contains any alias that starts before the anchor ends.
     if ((node.range?.[0] ?? 0) < (target.range?.[1] ?? 0)) {
-      throw problem(location, `*${node.source} is inside its own anchor: move it out`)
+      throw sourceError(location, `*${node.source} is inside its own anchor: move it out`)
     }
     this.#targets.set(node, target)
     return target
   }
 
-  #mapping(node: YAMLMap, path: Path, location: SourceLocation): Mapping {
+  #readMapping(node: YAMLMap, path: Path, location: SourceLocation): Mapping {
     const entries = new Map<string, Tree>()
     const merged: Mapping[] = []
     for (const pair of node.items) {
       const key = pair.key as Node | null
       const keyLocation =
         key?.range === undefined || key.range === null ? location : this.locationAt(key.range[0])
-      if (!isScalar(key)) throw problem(keyLocation, 'a key must be a string')
+      if (!isScalar(key)) throw sourceError(keyLocation, 'a key must be a string')
       const name = String(key.value)
       if (name === MERGE_KEY && key.type === 'PLAIN') {
-        merged.push(...this.#merged(pair.value as Node | null, path, keyLocation))
+        merged.push(...this.#readMergeSources(pair.value as Node | null, path, keyLocation))
         continue
       }
-      const before = entries.get(name)
-      if (before !== undefined) {
-        const first = `first defined on line ${before.line}`
-        throw problem(keyLocation, `${pathText([...path, name])} is defined twice; ${first}`)
+      const duplicate = entries.get(name)
+      if (duplicate !== undefined) {
+        const first = `first defined on line ${duplicate.line}`
+        throw sourceError(keyLocation, `${pathText([...path, name])} is defined twice; ${first}`)
       }
       const value = this.read(pair.value as Node | null, [...path, name])
       if (value !== undefined) entries.set(name, { ...value, line: keyLocation.line })
@@ -194,12 +200,12 @@ class Reader {
     return { kind: 'mapping', line: location.line, entries }
   }
 
-  #merged(node: Node | null, path: Path, location: SourceLocation): readonly Mapping[] {
+  #readMergeSources(node: Node | null, path: Path, location: SourceLocation): readonly Mapping[] {
     const tree = this.read(node, path)
     const found = tree?.kind === 'list' ? tree.items : [tree]
     return found.map((item) => {
       if (item?.kind === 'mapping') return item
-      throw problem(location, '"<<" requires a mapping, such as *common, or a list of mappings')
+      throw sourceError(location, '"<<" requires a mapping, such as *common, or a list of mappings')
     })
   }
 }
@@ -207,7 +213,7 @@ class Reader {
 function toScalar(node: YamlScalar, location: SourceLocation): Omit<Leaf, 'kind' | 'line'> {
   const text = String(node.value)
   if (node.tag === '!!binary' || node.tag === 'tag:yaml.org,2002:binary') {
-    throw problem(location, 'binary values are not supported')
+    throw sourceError(location, 'binary values are not supported')
   }
   const isText = node.type !== 'PLAIN' || /(?:^!!|:)str$/.test(node.tag ?? '')
   if (isText && !/(?:^!!|:)(?:int|float|bool)$/.test(node.tag ?? '')) return { value: text, text }
@@ -238,15 +244,15 @@ export function hasPath(tree: Tree, path: Path): boolean {
 }
 
 /** Converts a tree to plain data in which every scalar is a string or null. */
-export function textData(tree: Tree): unknown {
+export function toStringData(tree: Tree): unknown {
   if (tree.kind === 'leaf') return tree.text
-  if (tree.kind === 'list') return tree.items.map(textData)
-  return Object.fromEntries([...tree.entries].map(([name, value]) => [name, textData(value)]))
+  if (tree.kind === 'list') return tree.items.map(toStringData)
+  return Object.fromEntries([...tree.entries].map(([name, value]) => [name, toStringData(value)]))
 }
 
 /** Converts a tree to plain data, keeping numbers and booleans. */
-export function typedData(tree: Tree): unknown {
+export function toTypedData(tree: Tree): unknown {
   if (tree.kind === 'leaf') return tree.value
-  if (tree.kind === 'list') return tree.items.map(typedData)
-  return Object.fromEntries([...tree.entries].map(([name, value]) => [name, typedData(value)]))
+  if (tree.kind === 'list') return tree.items.map(toTypedData)
+  return Object.fromEntries([...tree.entries].map(([name, value]) => [name, toTypedData(value)]))
 }

@@ -11,17 +11,19 @@ import { shellWords } from '../formats/shell-words.ts'
 const TYPO_DISTANCE_MAX = 2
 
 /** A string that cannot be parsed. `listOf` adds its position. */
-export class FormError extends Error {
+export class ParseError extends Error {
   override readonly name = 'FormError'
 }
 
-/** Builds a string schema from a parser that throws `FormError`. */
-export function read<T>(reader: (text: string) => T): z.ZodPipe<z.ZodString, z.ZodTransform<T>> {
+/** Builds a string schema from a parser that throws `ParseError`. */
+export function parsedString<T>(
+  parse: (text: string) => T,
+): z.ZodPipe<z.ZodString, z.ZodTransform<T>> {
   return z.string().transform((text, context): T => {
     try {
-      return reader(text)
+      return parse(text)
     } catch (error) {
-      if (!(error instanceof FormError)) throw error
+      if (!(error instanceof ParseError)) throw error
       context.addIssue({ code: 'custom', message: error.message })
       return z.NEVER
     }
@@ -30,43 +32,43 @@ export function read<T>(reader: (text: string) => T): z.ZodPipe<z.ZodString, z.Z
 
 export const text = z.string()
 
-export const integer = read((input) => {
+export const integer = parsedString((input) => {
   const value = /^[-+]?\d+$/.test(input.trim()) ? Number(input) : NaN
   if (Number.isSafeInteger(value)) return value
-  throw new FormError(`must be an integer, not "${input}"`)
+  throw new ParseError(`must be an integer, not "${input}"`)
 })
 
-export const count = read((input) => {
+export const count = parsedString((input) => {
   const value = /^\+?\d+$/.test(input.trim()) ? Number(input) : NaN
   if (Number.isSafeInteger(value)) return value
-  throw new FormError(`must be a non-negative integer, not "${input}"`)
+  throw new ParseError(`must be a non-negative integer, not "${input}"`)
 })
 
-export const ratio = read((input) => {
+export const ratio = parsedString((input) => {
   const value = input.trim() === '' ? NaN : Number(input)
   if (value >= 0 && value <= 1) return value
-  throw new FormError(`must be between 0 and 1, not "${input}"`)
+  throw new ParseError(`must be between 0 and 1, not "${input}"`)
 })
 
 /** A boolean in any of the YAML 1.1 spellings. */
-export const flag = read((input) => {
+export const flag = parsedString((input) => {
   if (/^(?:y|yes|true|on)$/i.test(input)) return true
   if (/^(?:n|no|false|off)$/i.test(input)) return false
-  throw new FormError(`must be true or false, not "${input}"`)
+  throw new ParseError(`must be true or false, not "${input}"`)
 })
 
 /** A duration, parsed to nanoseconds. */
-export const duration = read((input) => {
+export const duration = parsedString((input) => {
   const value = parseDuration(input.trim())
   if (!Number.isNaN(value)) return value
-  throw new FormError(`must be a duration such as 1m30s, not "${input}"`)
+  throw new ParseError(`must be a duration such as 1m30s, not "${input}"`)
 })
 
 /** A size, parsed to bytes. */
-export const size = read((input) => {
+export const size = parsedString((input) => {
   const value = parseBytes(input.trim())
   if (!Number.isNaN(value)) return value
-  throw new FormError(`must be a size such as 512m, not "${input}"`)
+  throw new ParseError(`must be a size such as 512m, not "${input}"`)
 })
 
 export const stringList = z.array(z.string())
@@ -89,7 +91,7 @@ export const command = z.preprocess((value, context) => {
 
 /** `{a: 1}` or `[a=1]`. A name without a value maps to null. */
 export const variables = z.preprocess(
-  (value) => (Array.isArray(value) ? pairs(value, '=') : value),
+  (value) => (Array.isArray(value) ? parsePairs(value, '=') : value),
   z.record(z.string(), z.string().nullable()),
 )
 
@@ -98,7 +100,7 @@ export const labels = variables.transform((found) =>
   Object.fromEntries(Object.entries(found).map(([name, value]) => [name, value ?? ''])),
 )
 
-function pairs(items: readonly unknown[], separator: string): unknown {
+function parsePairs(items: readonly unknown[], separator: string): unknown {
   const invalid = items.find((item) => typeof item !== 'string')
   if (invalid !== undefined) return invalid
   return Object.fromEntries(
@@ -113,21 +115,21 @@ function pairs(items: readonly unknown[], separator: string): unknown {
 export function members<S extends z.ZodRawShape>(
   shape: S,
 ): z.ZodPreprocess<z.ZodObject<{ [K in keyof S]: z.ZodExactOptional<S[K]> }>> {
-  const known = Object.keys(shape)
+  const validKeys = Object.keys(shape)
   const schema = z.object(shape).exactPartial()
   return z.preprocess((value, context) => {
     if (typeof value !== 'object' || value === null || Array.isArray(value)) return value
     for (const name of Object.keys(value)) {
-      if (known.includes(name) || name.startsWith('x-')) continue
-      const message = `unknown option${typoHint(name, known)}`
+      if (validKeys.includes(name) || name.startsWith('x-')) continue
+      const message = `unknown option${typoHint(name, validKeys)}`
       context.addIssue({ code: 'custom', path: [name], message })
     }
     return Object.fromEntries(Object.entries(value).filter(([, member]) => member !== null))
   }, schema)
 }
 
-function typoHint(name: string, known: readonly string[]): string {
-  const similar = known.find(
+function typoHint(name: string, validKeys: readonly string[]): string {
+  const similar = validKeys.find(
     (candidate) => editDistance(name.toLowerCase(), candidate) <= TYPO_DISTANCE_MAX,
   )
   return similar === undefined ? '' : `; did you mean "${similar}"?`
@@ -157,7 +159,7 @@ export function listOf<T>(
 ): z.ZodPipe<z.ZodArray<z.ZodUnknown>, z.ZodTransform<T[], unknown[]>> {
   return z.array(z.unknown()).transform((items, context): T[] =>
     items.flatMap((item, index) => {
-      const result = (typeof item === 'string' ? read(short) : long).safeParse(item)
+      const result = (typeof item === 'string' ? parsedString(short) : long).safeParse(item)
       if (result.success) return result.data
       for (const issue of result.error.issues) {
         context.addIssue({

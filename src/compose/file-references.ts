@@ -1,8 +1,8 @@
 /** Converts a service's secrets and configs to API references. */
 import type { ConfigReference, FileTarget, SecretReference } from '../store/specs/spec.ts'
 import type { Stack } from './load.ts'
-import { PathError } from './problem.ts'
-import type { Path } from './problem.ts'
+import { PathError } from './errors.ts'
+import type { Path } from './errors.ts'
 import type { Service } from './schema.ts'
 import type { FileReference } from './service-schema.ts'
 import { nameInSwarm } from './stack-names.ts'
@@ -33,7 +33,7 @@ export function secretReferences(
   context: StackContext,
   path: Path,
 ): SecretReference[] {
-  return references(secrets, 'secrets', { context, path }).map(({ id, name, file }) => ({
+  return buildReferences(secrets, 'secrets', { context, path }).map(({ id, name, file }) => ({
     File: file,
     SecretID: id,
     SecretName: name,
@@ -46,11 +46,13 @@ export function configReferences(
   context: StackContext,
   path: Path,
 ): (ConfigReference & { readonly Runtime?: object })[] {
-  const files = references(configs, 'configs', { context, path }).map(({ id, name, file }) => ({
-    File: file,
-    ConfigID: id,
-    ConfigName: name,
-  }))
+  const files = buildReferences(configs, 'configs', { context, path }).map(
+    ({ id, name, file }) => ({
+      File: file,
+      ConfigID: id,
+      ConfigName: name,
+    }),
+  )
   if (credentials?.config === undefined) return files
   const { id, name } = resolveFileObject(credentials.config, 'configs', {
     context,
@@ -59,7 +61,7 @@ export function configReferences(
   return [...files, { Runtime: {}, ConfigID: id, ConfigName: name }]
 }
 
-interface Position {
+interface ReferenceScope {
   readonly context: StackContext
   readonly path: Path
 }
@@ -67,10 +69,10 @@ interface Position {
 /**
  * Sorts the references by name, so that reordering them in the file does not update the service.
  */
-function references(
+function buildReferences(
   entries: readonly FileReference[],
   kind: 'secrets' | 'configs',
-  { context, path }: Position,
+  { context, path }: ReferenceScope,
 ): Reference[] {
   return entries
     .map((entry, index) => {
@@ -89,7 +91,7 @@ function references(
 export function resolveFileObject(
   source: string,
   kind: 'secrets' | 'configs',
-  { context, path }: Position,
+  { context, path }: ReferenceScope,
 ): { readonly id: string; readonly name: string } {
   const noun = kind.slice(0, -1)
   const object = context.stack[kind][source]

@@ -96,20 +96,23 @@ function hasDevices({ deploy }: Service): boolean {
   return deploy?.resources?.reservations?.devices !== undefined
 }
 
-/** `docker stack` sends no restart policy for this, so the default applies: always restart. */
+/**
+ * `docker stack` sends no restart policy for `restart: "no"`, so the default applies: always
+ * restart.
+ */
 function disablesRestart({ restart, deploy }: Service): boolean {
   return (restart === 'no' || restart === 'false') && deploy?.restart_policy === undefined
 }
 
 function hasAddresses({ networks = {} }: Service): boolean {
-  const known = new Set(['aliases', 'driver_opts'])
+  const supported = new Set(['aliases', 'driver_opts'])
   return Object.values(networks).some((item) =>
-    Object.keys(item ?? {}).some((key) => !known.has(key)),
+    Object.keys(item ?? {}).some((key) => !supported.has(key)),
   )
 }
 
 /** Returns notices about the options that deploying these services will ignore. */
-export function ignoredMessages(services: Readonly<Record<string, Service>>): string[] {
+export function ignoredOptionNotices(services: Readonly<Record<string, Service>>): string[] {
   const all = Object.entries(services)
   const servicesWhere = (has: (service: Service) => boolean): string =>
     all.flatMap(([name, service]) => (has(service) ? [name] : [])).join(', ')

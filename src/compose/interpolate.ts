@@ -5,13 +5,13 @@
  * files use the same rules. Source: compose-spec `12-interpolation.md`.
  */
 import type { Tree } from './document.ts'
-import { pathText, problem } from './problem.ts'
-import type { Path, SourceLocation } from './problem.ts'
+import { pathText, sourceError } from './errors.ts'
+import type { Path, SourceLocation } from './errors.ts'
 
 export type Variables = Readonly<Record<string, string | undefined>>
 
 /** Options for substituting variables in one string. */
-interface Substitution {
+interface SubstitutionOptions {
   readonly variables: Variables
   /** Called for a variable that is unset and has no default. */
   readonly onMissing: (name: string) => void
@@ -23,7 +23,7 @@ interface Substitution {
 }
 
 /** Options for interpolating a whole tree. */
-interface Interpolation extends Omit<Substitution, 'rejectsAmbiguity'> {
+interface InterpolationOptions extends Omit<SubstitutionOptions, 'rejectsAmbiguity'> {
   readonly file: string
 }
 
@@ -31,7 +31,7 @@ interface Interpolation extends Omit<Substitution, 'rejectsAmbiguity'> {
  * Returns the tree with all variables substituted.
  * @throws INVALID_ARGUMENT with file and line
  */
-export function interpolate(tree: Tree, options: Interpolation, path: Path = []): Tree {
+export function interpolate(tree: Tree, options: InterpolationOptions, path: Path = []): Tree {
   if (tree.kind === 'list') {
     const items = tree.items.map((item, index) => interpolate(item, options, [...path, index]))
     return { ...tree, items }
@@ -55,13 +55,13 @@ export function interpolate(tree: Tree, options: Interpolation, path: Path = [])
 export function interpolateText(
   text: string,
   at: SourceLocation & { readonly subject: string },
-  options: Substitution,
+  options: SubstitutionOptions,
 ): string {
   try {
     return substitute(text, options)
   } catch (error) {
     if (!(error instanceof VariableError)) throw error
-    throw problem(at, `${at.subject}: ${error.message}`)
+    throw sourceError(at, `${at.subject}: ${error.message}`)
   }
 }
 
@@ -74,7 +74,7 @@ const NAME = /^[A-Za-z_]\w*/
 const OPERATOR = /^(:?[-?+])/
 
 /** @throws VariableError */
-function substitute(text: string, options: Substitution): string {
+function substitute(text: string, options: SubstitutionOptions): string {
   let result = ''
   for (let at = 0; at < text.length;) {
     const dollar = text.indexOf('$', at)
@@ -86,7 +86,9 @@ function substitute(text: string, options: Substitution): string {
       at = dollar + 2
       continue
     }
-    const { value, length } = rest.startsWith('{') ? braced(rest, options) : bare(rest, options)
+    const { value, length } = rest.startsWith('{')
+      ? expandBraced(rest, options)
+      : expandBare(rest, options)
     result += value
     at = dollar + 1 + length
   }
@@ -99,7 +101,7 @@ interface Replacement {
   readonly length: number
 }
 
-function bare(rest: string, options: Substitution): Replacement {
+function expandBare(rest: string, options: SubstitutionOptions): Replacement {
   const name = NAME.exec(rest)?.[0]
   if (name === undefined) return { value: '$', length: 0 }
   // `docker stack` treats the rest of the string as a default value here, but Compose does not.
@@ -113,8 +115,8 @@ function bare(rest: string, options: Substitution): Replacement {
   return { value: lookUp(name, options), length: name.length }
 }
 
-function braced(rest: string, options: Substitution): Replacement {
-  const end = closingBrace(rest)
+function expandBraced(rest: string, options: SubstitutionOptions): Replacement {
+  const end = findClosingBrace(rest)
   const name = NAME.exec(rest.slice(1))?.[0]
   if (end === -1 || name === undefined) {
     const expression = rest.slice(0, end === -1 ? undefined : end + 1)
@@ -127,12 +129,12 @@ function braced(rest: string, options: Substitution): Replacement {
   if (operator === '' && tail !== '') {
     throw new VariableError(`"$${rest.slice(0, end + 1)}": "${tail}" cannot follow the name`)
   }
-  const word = tail.slice(operator.length)
-  return { value: applyOperator(name, operator, word, options), length: end + 1 }
+  const operand = tail.slice(operator.length)
+  return { value: applyOperator(name, operator, operand, options), length: end + 1 }
 }
 
 /** Returns the index of the brace that closes the leading one, or -1. */
-function closingBrace(text: string): number {
+function findClosingBrace(text: string): number {
   let depth = 0
   for (let index = 0; index < text.length; index++) {
     if (text[index] === '}' && --depth === 0) return index
@@ -144,19 +146,19 @@ function closingBrace(text: string): number {
 function applyOperator(
   name: string,
   operator: string,
-  word: string,
-  options: Substitution,
+  operand: string,
+  options: SubstitutionOptions,
 ): string {
   const value = options.variables[name]
   const isSet = operator.startsWith(':') ? (value ?? '') !== '' : value !== undefined
   switch (operator.replace(':', '')) {
     case '-':
-      return isSet ? (value ?? '') : substitute(word, options)
+      return isSet ? (value ?? '') : substitute(operand, options)
     case '+':
-      return isSet ? substitute(word, options) : ''
+      return isSet ? substitute(operand, options) : ''
     case '?': {
       if (isSet) return value ?? ''
-      const reason = word === '' ? '' : `: ${substitute(word, options)}`
+      const reason = operand === '' ? '' : `: ${substitute(operand, options)}`
       throw new VariableError(`required variable ${name} is missing a value${reason}`)
     }
     default:
@@ -164,7 +166,7 @@ function applyOperator(
   }
 }
 
-function lookUp(name: string, { variables, onMissing }: Substitution): string {
+function lookUp(name: string, { variables, onMissing }: SubstitutionOptions): string {
   const value = variables[name]
   if (value === undefined) onMissing(name)
   return value ?? ''

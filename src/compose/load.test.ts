@@ -13,14 +13,14 @@ import { startOrder } from './start-order.ts'
 const directory = mkdtempSync(join(tmpdir(), 'skein-compose-'))
 test.after.always(() => rmSync(directory, { recursive: true }))
 
-let folders = 0
+let folderCount = 0
 
 /** Writes the files to a new directory and loads those whose names start with `stack`. */
 function load(
   files: Readonly<Record<string, string | Buffer>>,
   environment: Readonly<Record<string, string>> = {},
 ): LoadedStack {
-  const folder = join(directory, String(++folders))
+  const folder = join(directory, String(++folderCount))
   for (const [name, content] of Object.entries(files)) {
     mkdirSync(dirname(join(folder, name)), { recursive: true })
     writeFileSync(join(folder, name), content)
@@ -149,11 +149,11 @@ test('a notice reports values that Docker overrides silently', (t) => {
   t.regex(loaded.notices[1] ?? '', /restart: "no" \(web\).*condition: none/)
 })
 
-test('a port bound to one host address is rejected instead of being opened on all', (t) => {
+test('a port bound to one host address is rejected instead of being published on all addresses', (t) => {
   const published = (port: string): unknown => {
-    const { stack, located } = load({ stack: `${WEB}    ports: [${port}]\n` })
+    const { stack, withLocation } = load({ stack: `${WEB}    ports: [${port}]\n` })
     const context = { stack, name: 'shop', secrets: new Map(), configs: new Map() }
-    const spec = located(() => serviceSpec('web', context))
+    const spec = withLocation(() => serviceSpec('web', context))
     return spec.EndpointSpec?.Ports?.map((config) => config.PublishedPort)
   }
   for (const port of [
@@ -288,14 +288,14 @@ test('notices report ignored options and numbers that lose their leading zeros',
   t.regex(notices[2] ?? '', /^Ignoring deprecated option container_name: /)
 })
 
-test('services start after their dependencies, and a cycle is rejected with its members named', (t) => {
+test('services start after their dependencies, and the error for a cycle names its services', (t) => {
   const text = (dependencies: Readonly<Record<string, string>>): string =>
     `services:\n${Object.entries(dependencies)
       .map(([name, others]) => `  ${name}: {image: x, depends_on: ${others}}\n`)
       .join('')}`
   const order = (dependencies: Readonly<Record<string, string>>): string[][] => {
-    const { stack, located } = load({ stack: text(dependencies) })
-    return located(() => startOrder(stack.services))
+    const { stack, withLocation } = load({ stack: text(dependencies) })
+    return withLocation(() => startOrder(stack.services))
   }
   const dependencies = { a: '[b, c]', b: '{c: {condition: service_healthy}}', c: '[]', d: '[]' }
   t.deepEqual(order(dependencies), [['c', 'd'], ['b'], ['a']])
@@ -306,19 +306,19 @@ test('services start after their dependencies, and a cycle is rejected with its 
   t.deepEqual(order({ a: '{x: {required: false}}' }), [['a']])
 })
 
-test('options that docker stack does not support still reach the service', (t) => {
-  const { stack, located } = load({
+test('options that docker stack does not support are still applied to the service', (t) => {
+  const { stack, withLocation } = load({
     stack: `${WEB}    group_add: [20]\n    oom_score_adj: 5\n    dns_opt: [ndots:1]\n    scale: 3\n`,
   })
-  const none = new Map<string, string>()
-  const context = { stack, name: 'st', secrets: none, configs: none }
-  const spec = located(() => serviceSpec('web', context))
+  const noIds = new Map<string, string>()
+  const context = { stack, name: 'st', secrets: noIds, configs: noIds }
+  const spec = withLocation(() => serviceSpec('web', context))
   const { Groups, OomScoreAdj, DNSConfig } = spec.TaskTemplate.ContainerSpec
   t.deepEqual([Groups, OomScoreAdj, DNSConfig], [['20'], 5, { Options: ['ndots:1'] }])
   t.deepEqual(spec.Mode, { Replicated: { Replicas: 3 } })
 })
 
-test('a command survives being quoted word by word and split again', (t) => {
+test('quoting a command word by word and splitting it again returns the same words', (t) => {
   const quoted = (word: string): string => `"${word.replaceAll(/["\\]/g, '\\$&')}"`
   assert(
     property(array(string()), (words) => {

@@ -5,13 +5,13 @@
  */
 import { existsSync, statSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
-import { typedData } from './document.ts'
-import { ignoredMessages } from './ignored.ts'
+import { toTypedData } from './document.ts'
+import { ignoredOptionNotices } from './ignored.ts'
 import type { Variables } from './interpolate.ts'
 import { mergeFiles } from './merge.ts'
 import { absolutePath, resolveContent } from './specs/resolve-content.ts'
-import { PathError } from './problem.ts'
-import type { Path } from './problem.ts'
+import { PathError } from './errors.ts'
+import type { Path } from './errors.ts'
 import type { Service, StackFile } from './schema.ts'
 import { problemAt, readStackSource } from './stack-source.ts'
 import type { StackSource } from './stack-source.ts'
@@ -30,11 +30,8 @@ export interface LoadedStack {
   readonly variables: Variables
   /** Notices for the user, such as which options are ignored. */
   readonly notices: readonly string[]
-  /**
-   * Calls `act` and adds the file and line to any `PathError` that it throws.
-   * @throws INVALID_ARGUMENT
-   */
-  readonly located: <T>(act: () => T) => T
+  /** Calls `action` and adds the file and line to any `PathError` that it throws. */
+  readonly withLocation: <T>(action: () => T) => T
   /** Builds an error that names the file and line of a path. */
   readonly errorAt: (path: Path, message: string) => Error
 }
@@ -57,7 +54,7 @@ export function loadStack(files: readonly string[], options: LoadOptions): Loade
   const [first = '-'] = files
   const directory = first === '-' ? process.cwd() : dirname(resolve(first))
   const loader = new Loader(options.skipInterpolation === true)
-  const variables = loader.variablesIn(directory, options.environment)
+  const variables = loader.loadVariables(directory, options.environment)
   const load = (): Stack => {
     const {
       include: _include,
@@ -70,12 +67,12 @@ export function loadStack(files: readonly string[], options: LoadOptions): Loade
     const stack = { ...EMPTY, ...merged, extensions: loader.extensions }
     return { ...stack, services: loader.enabledServices(stack.services, variables) }
   }
-  const stack = loader.located(load)
+  const stack = loader.withLocation(load)
   return {
     stack,
     variables,
-    notices: [...loader.notices, ...ignoredMessages(stack.services)],
-    located: (act) => loader.located(act),
+    notices: [...loader.notices, ...ignoredOptionNotices(stack.services)],
+    withLocation: (action) => loader.withLocation(action),
     errorAt: (path, message) => loader.errorAt(path, message),
   }
 }
@@ -113,7 +110,7 @@ class Loader {
    * Adds the variables from the directory's `.env` to `outer`, unless `.env` is missing or is a
    * directory (such as a Python venv).
    */
-  variablesIn(directory: string, outer: Variables): Variables {
+  loadVariables(directory: string, outer: Variables): Variables {
     const path = join(directory, '.env')
     const isFile = existsSync(path) && !statSync(path).isDirectory()
     return isFile ? withDotEnv(path, outer, this.#notice) : copyVariables(outer)
@@ -126,9 +123,9 @@ class Loader {
       const source = readStackSource(path, variables, this.#notice)
       this.#sources.push(source)
       for (const [name, value] of source.tree.entries) {
-        if (name.startsWith('x-')) this.extensions[name] = typedData(value)
+        if (name.startsWith('x-')) this.extensions[name] = toTypedData(value)
       }
-      merged = mergeFiles(merged, this.#included(source, scope), [])
+      merged = mergeFiles(merged, this.#loadIncludes(source, scope), [])
       merged = mergeFiles(
         merged,
         resolveContent(source.content, { ...scope, notice: this.#notice }),
@@ -138,7 +135,7 @@ class Loader {
     return merged
   }
 
-  #included({ content: { include = [] } }: StackSource, scope: FileScope): StackFile {
+  #loadIncludes({ content: { include = [] } }: StackSource, scope: FileScope): StackFile {
     const { depth = 0 } = scope
     if (include.length > 0 && depth >= DEPTH_MAX) {
       throw new PathError(['include'], 'includes are circular or nested too deeply')
@@ -151,7 +148,7 @@ class Loader {
         variableFiles?.reduceRight(
           (outer, path) => withDotEnv(path, outer, this.#notice),
           scope.variables,
-        ) ?? this.variablesIn(directory, scope.variables)
+        ) ?? this.loadVariables(directory, scope.variables)
       return mergeFiles(merged, this.load(files, { directory, variables, depth: depth + 1 }), [])
     }, {})
   }
@@ -172,9 +169,9 @@ class Loader {
     return Object.fromEntries(Object.entries(services).filter(isEnabled))
   }
 
-  located<T>(act: () => T): T {
+  withLocation<T>(action: () => T): T {
     try {
-      return act()
+      return action()
     } catch (error) {
       throw error instanceof PathError ? this.errorAt(error.path, error.message) : error
     }

@@ -4,7 +4,7 @@
  * published port. Source: compose-spec `13-merge.md`; docker/cli `cli/compose/loader/merge.go` for
  * ports and secrets.
  */
-import type { Path } from './problem.ts'
+import type { Path } from './errors.ts'
 import type { Mount, Port } from './short-forms.ts'
 import type { FileReference } from './service-schema.ts'
 
@@ -16,7 +16,7 @@ const REPLACED_LISTS: ReadonlySet<string> = new Set(['command', 'entrypoint', 'h
 const REPLACED_MAPPINGS = /^ulimits\.|^build$/
 
 /** Service lists in which an entry replaces earlier entries with the same key. */
-const KEYED: Readonly<Record<string, (entry: unknown) => string | undefined>> = {
+const ENTRY_KEYS: Readonly<Record<string, (entry: unknown) => string | undefined>> = {
   ports: (entry) => {
     const { published, protocol = 'tcp' } = entry as Port
     return published === undefined ? undefined : `${published}/${protocol}`
@@ -27,7 +27,7 @@ const KEYED: Readonly<Record<string, (entry: unknown) => string | undefined>> = 
 }
 
 /** Sort keys for the keyed lists, applied after two of them are merged. */
-const ORDERED: Readonly<Record<string, (entry: unknown) => string | number>> = {
+const SORT_KEYS: Readonly<Record<string, (entry: unknown) => string | number>> = {
   ports: (entry) => (entry as Port).published ?? 0,
   volumes: (entry) => (entry as Mount).target ?? '',
   secrets: (entry) => (entry as FileReference).source ?? '',
@@ -36,14 +36,14 @@ const ORDERED: Readonly<Record<string, (entry: unknown) => string | number>> = {
 
 /** Merges `later` into `earlier`, after removing the `cleared` paths from `earlier`. */
 export function mergeFiles<T extends Mapping>(earlier: T, later: T, cleared: readonly Path[]): T {
-  const base = cleared.reduce<Mapping>((rest, path) => without(rest, path), earlier)
+  const base = cleared.reduce<Mapping>((rest, path) => withoutPath(rest, path), earlier)
   return mergeMappings(base, later, []) as T
 }
 
-function without(mapping: Mapping, [name = '', ...rest]: Path): Mapping {
+function withoutPath(mapping: Mapping, [name = '', ...rest]: Path): Mapping {
   const { [name]: inner, ...others } = mapping
   if (inner === undefined || rest.length === 0) return others
-  return isMapping(inner) ? { ...mapping, [name]: without(inner, rest) } : mapping
+  return isMapping(inner) ? { ...mapping, [name]: withoutPath(inner, rest) } : mapping
 }
 
 function mergeMappings(earlier: Mapping, later: Mapping, path: readonly string[]): Mapping {
@@ -55,30 +55,30 @@ function mergeMappings(earlier: Mapping, later: Mapping, path: readonly string[]
 }
 
 function mergeValues(earlier: unknown, later: unknown, path: readonly string[]): unknown {
-  const inService = path[0] === 'services' ? path.slice(2).join('.') : ''
+  const servicePath = path[0] === 'services' ? path.slice(2).join('.') : ''
   if (Array.isArray(earlier) && Array.isArray(later)) {
-    if (REPLACED_LISTS.has(inService)) return later.length === 0 ? earlier : later
-    return mergeLists(earlier, later, inService)
+    if (REPLACED_LISTS.has(servicePath)) return later.length === 0 ? earlier : later
+    return mergeLists(earlier, later, servicePath)
   }
-  if (!isMapping(earlier) || !isMapping(later) || REPLACED_MAPPINGS.test(inService))
+  if (!isMapping(earlier) || !isMapping(later) || REPLACED_MAPPINGS.test(servicePath))
     return later ?? earlier
   // Logging options do not carry over to a different driver.
-  const driver = inService === 'logging' ? later['driver'] : undefined
+  const driver = servicePath === 'logging' ? later['driver'] : undefined
   if (driver !== undefined && driver !== (earlier['driver'] ?? driver)) return later
   return mergeMappings(earlier, later, path)
 }
 
 function mergeLists(earlier: readonly unknown[], later: readonly unknown[], name: string): unknown {
-  const keyOf = KEYED[name]
-  const orderOf = ORDERED[name]
+  const keyOf = ENTRY_KEYS[name]
+  const orderOf = SORT_KEYS[name]
   if (keyOf === undefined || orderOf === undefined) {
     const isNew = (entry: unknown): boolean => typeof entry !== 'string' || !earlier.includes(entry)
     return [...earlier, ...later.filter(isNew)]
   }
   const replaced = new Set(later.map(keyOf))
   replaced.delete(undefined)
-  const kept = earlier.filter((entry) => !replaced.has(keyOf(entry)))
-  return [...kept, ...later].toSorted((a, b) => {
+  const remaining = earlier.filter((entry) => !replaced.has(keyOf(entry)))
+  return [...remaining, ...later].toSorted((a, b) => {
     const [first, second] = [orderOf(a), orderOf(b)]
     return first < second ? -1 : Number(first > second)
   })

@@ -2,7 +2,7 @@
  * Parses the short syntax for ports and mounts. Source: compose-spec `05-services.md`; the
  * behaviour follows docker/cli `cli/compose/loader/volume.go` and `opts/port.go`.
  */
-import { FormError } from './fields.ts'
+import { ParseError } from './fields.ts'
 
 export interface Port {
   readonly name?: string
@@ -20,20 +20,20 @@ const PROPAGATIONS = ['rprivate', 'private', 'rshared', 'shared', 'rslave', 'sla
 
 /**
  * Parses `[[HOST-ADDRESS:]PUBLISHED:]TARGET[/PROTOCOL]`, where the ports may be ranges.
- * @throws FormError
+ * @throws ParseError
  */
 export function parsePorts(text: string): Port[] {
   const [, address, publishedText, targetText = '', protocolText = 'tcp'] =
     /^(?:(?:(\[[^\]]*\]|[\w.:%-]*):)?([\d-]*):)?([\d-]+)(?:\/(\w+))?$/.exec(text.trim()) ?? []
   const protocol = PROTOCOLS.find((item) => item === protocolText.toLowerCase())
   if (targetText === '' || protocol === undefined) {
-    throw new FormError(`invalid port "${text}": use 8080:80, 80, 8080:80/udp or 8000-8002:80-82`)
+    throw new ParseError(`invalid port "${text}": use 8080:80, 80, 8080:80/udp or 8000-8002:80-82`)
   }
   const targets = portRange(targetText, text)
   const published = (publishedText ?? '') === '' ? [] : portRange(publishedText ?? '', text)
   const isSpread = targets.length === 1 && published.length > 1
   if (published.length !== 0 && published.length !== targets.length && !isSpread) {
-    throw new FormError(`"${text}": both ranges must have the same length`)
+    throw new ParseError(`"${text}": both ranges must have the same length`)
   }
   const all = isSpread ? published.map(() => targets[0] ?? 0) : targets
   return all.map((target, index) => {
@@ -54,7 +54,7 @@ function portRange(text: string, entry: string): number[] {
   const to = Number(last)
   const isRange = first !== '' && last !== '' && extra === undefined && from <= to
   if (!isRange || from < 1 || to > PORT_MAX) {
-    throw new FormError(`"${entry}": ports must be numbers from 1 to ${PORT_MAX}`)
+    throw new ParseError(`"${entry}": ports must be numbers from 1 to ${PORT_MAX}`)
   }
   return Array.from({ length: to - from + 1 }, (_, index) => from + index)
 }
@@ -78,7 +78,7 @@ export function parseMount(text: string): Mount[] {
   const parts = text.split(':')
   const [first = '', second, options, extra] = parts
   if (extra !== undefined || parts.includes('')) {
-    throw new FormError(`invalid mount "${text}": use SOURCE:TARGET or SOURCE:TARGET:ro`)
+    throw new ParseError(`invalid mount "${text}": use SOURCE:TARGET or SOURCE:TARGET:ro`)
   }
   if (second === undefined) return [{ type: 'volume', target: first }]
   const type = /^[./~]/.test(first) ? 'bind' : 'volume'
@@ -92,7 +92,7 @@ function mountOptions(options: string, entry: string): Mount {
     else if (option === 'nocopy') mount = { ...mount, volume: { nocopy: true } }
     else if (PROPAGATIONS.includes(option)) mount = { ...mount, bind: { propagation: option } }
     else if (!['rw', 'z', 'Z', 'cached', 'delegated', 'consistent'].includes(option)) {
-      throw new FormError(`"${entry}": unknown option "${option}"`)
+      throw new ParseError(`"${entry}": unknown option "${option}"`)
     }
   }
   return mount

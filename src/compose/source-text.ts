@@ -3,7 +3,7 @@
  * PowerShell, with or without a byte-order mark.
  */
 import { closeSync, openSync, readSync } from 'node:fs'
-import { fileProblem, problem } from './problem.ts'
+import { fileError, sourceError } from './errors.ts'
 
 /** Maximum file size. Anything larger cannot be a stack file. */
 const FILE_BYTES_MAX = 16 * 1024 * 1024
@@ -22,10 +22,10 @@ export function readBytes(path: string): Buffer {
   try {
     bytes = readStart(path, FILE_BYTES_MAX + 1)
   } catch (error) {
-    throw fileProblem(path, describeError(error as NodeJS.ErrnoException))
+    throw fileError(path, describeError(error as NodeJS.ErrnoException))
   }
   if (bytes.length <= FILE_BYTES_MAX) return bytes
-  throw fileProblem(path, `file is too large (the limit is ${FILE_BYTES_MAX} bytes)`)
+  throw fileError(path, `file is too large (the limit is ${FILE_BYTES_MAX} bytes)`)
 }
 
 /** Reads at most `bytesMax` bytes, because the file may be a pipe that never ends. */
@@ -66,7 +66,7 @@ function decode(bytes: Uint8Array, file: string): string {
     return new TextDecoder(encoding ?? 'utf-8', { fatal: true }).decode(bytes)
   } catch {
     const line = encoding === undefined ? firstInvalidLine(bytes) : 1
-    throw problem({ file, line }, 'invalid UTF-8: save the file with UTF-8 encoding')
+    throw sourceError({ file, line }, 'invalid UTF-8: save the file with UTF-8 encoding')
   }
 }
 

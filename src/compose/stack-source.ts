@@ -1,12 +1,12 @@
 /** Decodes, interpolates and validates one stack file, keeping the line number of every value. */
-import { NO_BREAK_SPACE, hasPath, lineOf, parseSource, textData } from './document.ts'
+import { NO_BREAK_SPACE, hasPath, lineOf, parseSource, toStringData } from './document.ts'
 import type { Leaf, Source, Tree } from './document.ts'
 import { issueText } from './fields.ts'
 import { FORBIDDEN } from './ignored.ts'
 import { interpolate } from './interpolate.ts'
 import type { Variables } from './interpolate.ts'
-import { pathText, problem } from './problem.ts'
-import type { Path } from './problem.ts'
+import { pathText, sourceError } from './errors.ts'
+import type { Path } from './errors.ts'
 import { stackFile } from './schema.ts'
 import type { StackFile } from './schema.ts'
 import { readSource } from './source-text.ts'
@@ -50,7 +50,7 @@ export function readStackSource(
         'as in Docker; quote it to keep it as written.',
     )
   }
-  const result = stackFile.safeParse(textData(tree))
+  const result = stackFile.safeParse(toStringData(tree))
   if (result.success) return { ...source, content: result.data }
   const issues = result.error.issues.map((issue) => [issue.path as Path, issueText(issue)] as const)
   throw combinedError(source, issues)
@@ -73,7 +73,7 @@ export function problemAt(sources: readonly Source[], path: Path, message: strin
     const source = sources.findLast(({ tree }) => hasPath(tree, path.slice(0, length)))
     if (source === undefined) continue
     const location = { file: source.file, line: lineOf(source.tree, path) }
-    return problem(location, path.length === 0 ? message : `${pathText(path)}: ${message}`)
+    return sourceError(location, path.length === 0 ? message : `${pathText(path)}: ${message}`)
   }
   throw new Error('no source file for the error', { cause: message })
 }

@@ -42,14 +42,14 @@ function loadCase(name: string): LoadedStack {
 }
 
 function buildRequests(name: string): object[] {
-  const { stack, located } = loadCase(name)
+  const { stack, withLocation } = loadCase(name)
   const scope = { name: 'st', variables: ENVIRONMENT }
   const secrets = fileObjectBodies(stack, 'secrets', scope)
   const configs = fileObjectBodies(stack, 'configs', scope)
   const ids = { get: (item: string) => `id-of-${item}` } as unknown as ReadonlyMap<string, string>
   const context = { stack, name: 'st', secrets: ids, configs: ids }
   const services = Object.keys(stack.services).toSorted()
-  const creations = located(() => [
+  const creations = withLocation(() => [
     ...configs.map((body) => ({ path: '/configs/create', body })),
     ...networkSpecs(stack, 'st').own.map((body) => ({ path: '/networks/create', body })),
     ...secrets.map((body) => ({ path: '/secrets/create', body })),

@@ -1,5 +1,5 @@
 /** Orders services for deployment so that each one follows its dependencies. */
-import { PathError } from './problem.ts'
+import { PathError } from './errors.ts'
 import type { Service } from './service-schema.ts'
 
 /** An entry of `depends_on`. */

@@ -6,8 +6,8 @@
  */
 import { interpolateText } from './interpolate.ts'
 import type { Variables } from './interpolate.ts'
-import { problem } from './problem.ts'
-import type { SourceLocation } from './problem.ts'
+import { sourceError } from './errors.ts'
+import type { SourceLocation } from './errors.ts'
 import { readSource } from './source-text.ts'
 
 /**
@@ -75,7 +75,8 @@ function* assignments(file: string): Generator<Assignment> {
     if (start < valueEnd || /^\s*(#|$)/.test(content)) continue
     const line = index + 1
     const [, name, value] = LINE.exec(content) ?? []
-    if (name === undefined) throw problem({ file, line }, 'a line must have the form NAME=value')
+    if (name === undefined)
+      throw sourceError({ file, line }, 'a line must have the form NAME=value')
     if (value === undefined) continue
     if (/^["']/.test(value)) {
       const valueStart = end - value.length
@@ -108,7 +109,7 @@ function quotedValue(
       closed.length === 0
         ? `the closing ${quote} is missing`
         : `there is text after the closing ${quote}; write a quote inside the value as \\${quote}`
-    throw problem(location, `${name}: ${reason}`)
+    throw sourceError(location, `${name}: ${reason}`)
   }
   const inner = literal.slice(1, -1)
   const template =
@@ -134,7 +135,7 @@ export function readEnvFile(path: string): Readonly<Record<string, string | null
         name === ''
           ? 'missing variable name before "="'
           : `the variable name "${name}" contains whitespace`
-      throw problem({ file: path, line: index + 1 }, message)
+      throw sourceError({ file: path, line: index + 1 }, message)
     }
     // `NAME = value` is accepted and trimmed, although Docker rejects it. In `NAME= value` the
     // space is part of the value.

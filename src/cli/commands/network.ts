@@ -79,13 +79,13 @@ export const list: Command = {
       const Subnet = IPAM.Config?.map((range) => range.Subnet).join(', ') ?? ''
       return { ID, Name, Driver, Scope, Internal, Subnet }
     })
-    const more = networks.map(({ Created, EnableIPv6, Labels }) => {
+    const extraFields = networks.map(({ Created, EnableIPv6, Labels }) => {
       const IPv6 = String(EnableIPv6)
       return { CreatedAt: Created, IPv4: 'true', IPv6, Labels: labelsText(Labels) }
     })
     await printRows(context, rows, {
       args,
-      more,
+      extraFields,
       identifier: 'ID',
       columns: [
         ['NETWORK ID', 'ID'],

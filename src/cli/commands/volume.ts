@@ -71,7 +71,7 @@ export const list: Command = {
     }
     await printRows(context, rows, {
       args,
-      more: rows.map(() => unavailableFields),
+      extraFields: rows.map(() => unavailableFields),
       identifier: 'Name',
       columns: [
         ['DRIVER', 'Driver'],

@@ -34,7 +34,7 @@ interface Listing {
   /** The field that `--quiet` prints. */
   readonly identifier: string
   /** Additional fields for each row that only templates can use. */
-  readonly more?: readonly Row[]
+  readonly extraFields?: readonly Row[]
 }
 
 /** Prints rows as a table, as JSON, through a template, or as identifiers only (`--quiet`). */
@@ -43,7 +43,7 @@ export async function printRows(
   rows: readonly Row[],
   listing: Listing,
 ): Promise<void> {
-  const { columns, args, identifier, more: extraFields = [] } = listing
+  const { columns, args, identifier, extraFields = [] } = listing
   const format = args.text('format')?.trim() ?? ''
   if (format.includes('{{')) {
     const fullRows = rows.map((row, index) => ({ ...row, ...extraFields[index] }))
@@ -66,9 +66,9 @@ async function templateText(
   rows: readonly Row[],
   columns: readonly Column[],
 ): Promise<string> {
-  const { headingText, rowTexts } = await import('./template.ts')
+  const { renderHeading, renderRows } = await import('./template.ts')
   if (!format.startsWith('table'))
-    return rowTexts(format, rows)
+    return renderRows(format, rows)
       .map((row) => `${row}\n`)
       .join('')
   const source = format.slice('table'.length)
@@ -77,7 +77,7 @@ async function templateText(
     ...names.map((name) => [name, toHeading(name)] as const),
     ...columns.flatMap(([heading, field]) => (typeof field === 'string' ? [[field, heading]] : [])),
   ]) as Record<string, string>
-  const lines = [headingText(source, headings), ...rowTexts(source, printableData(rows))]
+  const lines = [renderHeading(source, headings), ...renderRows(source, printableData(rows))]
   return alignColumns(lines.map((line) => line.split('\t')))
 }
 

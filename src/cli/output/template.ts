@@ -25,7 +25,7 @@ type Fields = Readonly<Record<string, string | boolean>>
  * Renders the template once for each row.
  * @throws CommandError
  */
-export function rowTexts(source: string, rows: readonly Fields[]): readonly string[] {
+export function renderRows(source: string, rows: readonly Fields[]): readonly string[] {
   const template = unescapeTemplate(source)
   return rows.map((row) => expand(template, { data: toStruct(row), functions: FUNCTIONS }, row))
 }
@@ -34,7 +34,7 @@ export function rowTexts(source: string, rows: readonly Fields[]): readonly stri
  * Renders the heading line of a `table …` format whose template is `source`.
  * @throws CommandError
  */
-export function headingText(source: string, headings: Readonly<Record<string, string>>): string {
+export function renderHeading(source: string, headings: Readonly<Record<string, string>>): string {
   const scope = {
     data: toStruct(headings),
     functions: HEADING_FUNCTIONS,

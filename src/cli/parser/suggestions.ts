@@ -1,14 +1,14 @@
 /** "Did you mean" suggestions for mistyped words. */
 
-/** Returns the closest known word, or undefined if none is close enough. */
-function nearest(word: string, known: Iterable<string>): string | undefined {
-  const typed = word.toLowerCase()
-  const candidates = [...new Set(known)].filter((candidate) => candidate !== word)
-  const prefixMatches = candidates.filter((candidate) => candidate.toLowerCase().startsWith(typed))
-  if (typed.length > 1 && prefixMatches.length === 1) return prefixMatches[0]
-  const maxDistance = Math.max(1, Math.floor(typed.length / 3))
+/** Returns the closest of the valid words, or undefined if none is close enough. */
+function findClosest(word: string, validWords: Iterable<string>): string | undefined {
+  const input = word.toLowerCase()
+  const candidates = [...new Set(validWords)].filter((candidate) => candidate !== word)
+  const prefixMatches = candidates.filter((candidate) => candidate.toLowerCase().startsWith(input))
+  if (input.length > 1 && prefixMatches.length === 1) return prefixMatches[0]
+  const maxDistance = Math.max(1, Math.floor(input.length / 3))
   const [best] = candidates
-    .map((candidate) => ({ name: candidate, steps: distance(typed, candidate.toLowerCase()) }))
+    .map((candidate) => ({ name: candidate, steps: editDistance(input, candidate.toLowerCase()) }))
     .filter(({ name: candidate, steps }) => steps <= maxDistance && steps < candidate.length)
     .toSorted((a, b) => a.steps - b.steps)
   return best?.name
@@ -18,13 +18,13 @@ function nearest(word: string, known: Iterable<string>): string | undefined {
  * Returns a "Did you mean" line with a leading newline, or an empty string if there is no
  * suggestion.
  */
-export function suggestionText(word: string, known: Iterable<string>, prefix = ''): string {
-  const found = nearest(word, known)
+export function suggestionText(word: string, validWords: Iterable<string>, prefix = ''): string {
+  const found = findClosest(word, validWords)
   return found === undefined ? '' : `\nDid you mean '${prefix}${found}'?`
 }
 
 /** Edit distance, counting insertions, deletions, substitutions and swaps of adjacent letters. */
-function distance(source: string, target: string): number {
+function editDistance(source: string, target: string): number {
   const rows: number[][] = [Array.from({ length: target.length + 1 }, (_, column) => column)]
   const at = (row: number, column: number): number => rows[row]?.[column] ?? Infinity
   for (let row = 1; row <= source.length; row++) {

@@ -16,9 +16,9 @@ import { ApiError } from '../client/connection.ts'
 import { registryAuthHeader } from '../client/docker-credentials.ts'
 import { SwarmApi } from '../client/swarm-api.ts'
 import type { ServiceJson } from '../client/swarm-api.ts'
-import { DependencyWait } from './dependency-wait.ts'
+import { DependencyWaiter } from './dependency-waiter.ts'
 import { StackFiles } from './files.ts'
-import { stackObjects } from './objects.ts'
+import { fetchStackObjects } from './objects.ts'
 import type { StackObjects } from './objects.ts'
 
 export interface DeployOptions {
@@ -61,23 +61,23 @@ export class Deployment {
    * @throws ApiError, INVALID_ARGUMENT
    */
   async run(): Promise<string[]> {
-    const { stack, located, variables } = this.#loaded
+    const { stack, withLocation, variables } = this.#loaded
     const { name } = this.#options
     const scope = { name, variables }
-    const groups = located(() => startOrder(stack.services))
-    const bodies = located(() => ({
+    const groups = withLocation(() => startOrder(stack.services))
+    const bodies = withLocation(() => ({
       secrets: fileObjectBodies(stack, 'secrets', scope),
       configs: fileObjectBodies(stack, 'configs', scope),
     }))
-    const existing = await stackObjects(this.#api, name)
+    const existing = await fetchStackObjects(this.#api, name)
     await this.#checkNetworks()
     const planned = await this.#files.find(bodies)
     // Build every spec first to surface errors early. The IDs of objects that do not exist yet are
     // not needed for that.
-    for (const service of Object.keys(stack.services)) this.#spec(service, planned)
+    for (const service of Object.keys(stack.services)) this.#buildSpec(service, planned)
     if (this.#options.prune) await this.#prune(existing)
     await this.#createNetworks(existing)
-    const files = await this.#files.put(bodies)
+    const files = await this.#files.createOrUpdate(bodies)
     return this.#deployServices(groups, existing, files)
   }
 
@@ -85,9 +85,9 @@ export class Deployment {
     this.#context.console.write(`${line}\n`)
   }
 
-  #spec(service: string, files: Pick<StackContext, 'secrets' | 'configs'>): ServiceSpec {
+  #buildSpec(service: string, files: Pick<StackContext, 'secrets' | 'configs'>): ServiceSpec {
     const context = { ...files, stack: this.#loaded.stack, name: this.#options.name }
-    return this.#loaded.located(() => serviceSpec(service, context))
+    return this.#loaded.withLocation(() => serviceSpec(service, context))
   }
 
   async #checkNetworks(): Promise<void> {
@@ -147,17 +147,17 @@ export class Deployment {
   ): Promise<string[]> {
     const existing = new Map(services.map((service) => [service.Spec.Name, service]))
     const ids = new Map<string, string>()
-    const wait = new DependencyWait(this.#context, this.#api)
+    const waiter = new DependencyWaiter(this.#context, this.#api)
     for (const name of groups.flat()) {
       const fullName = nameInSwarm(this.#options.name, name)
       if (!this.#options.detach) {
         for (const dependency of dependenciesOf(this.#loaded.stack.services, name)) {
-          await wait.until(ids.get(dependency.name) ?? '', dependency.condition, fullName)
+          await waiter.waitFor(ids.get(dependency.name) ?? '', dependency.condition, fullName)
         }
       }
       ids.set(
         name,
-        await this.#deployService(name, this.#spec(name, files), existing.get(fullName)),
+        await this.#deployService(name, this.#buildSpec(name, files), existing.get(fullName)),
       )
     }
     return [...ids.values()]
@@ -166,11 +166,11 @@ export class Deployment {
   async #deployService(
     name: string,
     spec: ServiceSpec,
-    before: ServiceJson | undefined,
+    current: ServiceJson | undefined,
   ): Promise<string> {
     try {
       const { id, warnings } =
-        before === undefined ? await this.#create(spec) : await this.#update(spec, before)
+        current === undefined ? await this.#create(spec) : await this.#update(spec, current)
       for (const warning of warnings)
         this.#context.console.writeError(`${indentedMessage(warning)}\n`)
       return id
@@ -180,18 +180,18 @@ export class Deployment {
     }
   }
 
-  async #create(spec: ServiceSpec): Promise<Deployed> {
+  async #create(spec: ServiceSpec): Promise<DeployResult> {
     this.#print(`Creating service ${spec.Name}`)
     const created = await this.#api.createService(spec, this.#authHeader(spec))
     return { id: created.ID, warnings: created.Warnings ?? [] }
   }
 
-  async #update(spec: ServiceSpec, found: ServiceJson): Promise<Deployed> {
+  async #update(spec: ServiceSpec, found: ServiceJson): Promise<DeployResult> {
     this.#print(`Updating service ${spec.Name} (id: ${found.ID})`)
-    for (let attempt = 1, before = found; ; attempt++) {
-      const next = this.#withKnownImage(spec, before.Spec)
+    for (let attempt = 1, current = found; ; attempt++) {
+      const next = this.#withPreservedFields(spec, current.Spec)
       try {
-        const response = await this.#api.updateService(before, next, this.#authHeader(spec))
+        const response = await this.#api.updateService(current, next, this.#authHeader(spec))
         return { id: found.ID, warnings: response.Warnings ?? [] }
       } catch (error) {
         if (
@@ -201,7 +201,7 @@ export class Deployment {
         ) {
           throw error
         }
-        before = await this.#api.service(found.ID)
+        current = await this.#api.service(found.ID)
       }
     }
   }
@@ -210,12 +210,12 @@ export class Deployment {
    * Carries over the values that a stack file does not specify: the force-update counter and,
    * unless the image must be resolved again, its digest and platforms.
    */
-  #withKnownImage(spec: ServiceSpec, before: ServiceSpec): ServiceSpec {
-    const template = { ...spec.TaskTemplate, ForceUpdate: before.TaskTemplate.ForceUpdate ?? 0 }
-    const isSame = spec.Labels?.[IMAGE_LABEL] === before.Labels?.[IMAGE_LABEL]
-    if (this.#options.resolveImage === 'always' || !isSame)
+  #withPreservedFields(spec: ServiceSpec, current: ServiceSpec): ServiceSpec {
+    const template = { ...spec.TaskTemplate, ForceUpdate: current.TaskTemplate.ForceUpdate ?? 0 }
+    const isSameImage = spec.Labels?.[IMAGE_LABEL] === current.Labels?.[IMAGE_LABEL]
+    if (this.#options.resolveImage === 'always' || !isSameImage)
       return { ...spec, TaskTemplate: template }
-    const { ContainerSpec: container, Placement: placement } = before.TaskTemplate
+    const { ContainerSpec: container, Placement: placement } = current.TaskTemplate
     const platforms = placement?.Platforms
     return {
       ...spec,
@@ -237,7 +237,7 @@ export class Deployment {
 }
 
 /** The result of creating or updating a service. */
-interface Deployed {
+interface DeployResult {
   readonly id: string
   readonly warnings: readonly string[]
 }

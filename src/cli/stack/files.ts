@@ -60,34 +60,37 @@ export class StackFiles {
   }
 
   /** Creates the missing objects and updates the labels of the existing ones. */
-  async put(bodies: Bodies): Promise<Ids> {
+  async createOrUpdate(bodies: Bodies): Promise<Ids> {
     return {
-      secrets: await this.#put('secrets', bodies.secrets),
-      configs: await this.#put('configs', bodies.configs),
+      secrets: await this.#createOrUpdate('secrets', bodies.secrets),
+      configs: await this.#createOrUpdate('configs', bodies.configs),
     }
   }
 
-  async #put(kind: Kind, bodies: readonly FileObjectBody[]): Promise<ReadonlyMap<string, string>> {
+  async #createOrUpdate(
+    kind: Kind,
+    bodies: readonly FileObjectBody[],
+  ): Promise<ReadonlyMap<string, string>> {
     const ids = new Map(this.#ids(kind))
     const noun = kind.slice(0, -1)
     for (const body of bodies) {
-      const before = this.#existing[kind].get(body.Name)
+      const current = this.#existing[kind].get(body.Name)
       try {
-        if (before !== undefined) await this.#update(kind, body, before)
+        if (current !== undefined) await this.#update(kind, body, current)
         else {
           this.#context.console.write(`Creating ${noun} ${body.Name}\n`)
           ids.set(body.Name, (await this.#api.createFile(kind, body)).ID)
         }
       } catch (error) {
         if (!(error instanceof ApiError)) throw error
-        throw this.#rejection(kind, body.Name, error, before !== undefined)
+        throw this.#toLocatedError(kind, body.Name, error, current !== undefined)
       }
     }
     return ids
   }
 
-  async #update(kind: Kind, body: FileObjectBody, before: FileJson): Promise<void> {
-    const { Name, Labels, Data, Templating } = before.Spec
+  async #update(kind: Kind, body: FileObjectBody, current: FileJson): Promise<void> {
+    const { Name, Labels, Data, Templating } = current.Spec
     // A secret cannot be read back, so only the daemon can tell whether it has changed.
     if (
       kind === 'configs' &&
@@ -95,10 +98,10 @@ export class StackFiles {
     ) {
       return
     }
-    await this.#api.updateFile(kind, before, body)
+    await this.#api.updateFile(kind, current, body)
   }
 
-  #rejection(kind: Kind, fullName: string, error: ApiError, exists: boolean): Error {
+  #toLocatedError(kind: Kind, fullName: string, error: ApiError, exists: boolean): Error {
     const { stack, errorAt } = this.#loaded
     const key = Object.keys(stack[kind]).find(
       (name) => nameInSwarm(this.#stack, name, stack[kind][name]) === fullName,

@@ -25,7 +25,7 @@ export function stackFilters(stack: string, others: Filters = {}): Filters {
   return { ...others, label: [...(others['label'] ?? []), `${NAMESPACE_LABEL}=${stack}`] }
 }
 
-export async function stackObjects(api: SwarmApi, stack: string): Promise<StackObjects> {
+export async function fetchStackObjects(api: SwarmApi, stack: string): Promise<StackObjects> {
   const query = filterQuery(stackFilters(stack))
   const [services, networks, secrets, configs] = await Promise.all([
     api.services(query),

@@ -53,13 +53,15 @@ export async function waitForServices(
       : undefined
     if (stableSinceMs !== undefined) {
       const remainingMs = Math.max(0, ...services.map(monitorMs)) - (context.now() - stableSinceMs)
-      if (remainingMs <= 0) return finish(context, screen, states, stack)
+      if (remainingMs <= 0) return reportResult(context, screen, states, stack)
       const seconds = Math.ceil(remainingMs / 1000)
       const text = `Waiting ${seconds} seconds to verify that tasks are stable...`
       screen.showVerification(text, { isCountdown: true })
     } else if (timeout.hasExpired(context.now(), { services, tasks, done: totalDone(states) })) {
       screen.finish()
-      context.console.writeError(timeout.message(missingLines(states), `skein stack ps ${stack}`))
+      context.console.writeError(
+        timeout.message(unconvergedLines(states), `skein stack ps ${stack}`),
+      )
       return 1
     }
     await sleep(POLL_INTERVAL_MS, undefined, { signal }).catch(() => undefined)
@@ -72,7 +74,7 @@ export async function waitForServices(
   return 0
 }
 
-function finish(
+function reportResult(
   { console }: CommandContext,
   screen: Screen,
   states: readonly ServiceState[],
@@ -105,7 +107,7 @@ function serviceState(
   }
 }
 
-function missingLines(states: readonly ServiceState[]): string[] {
+function unconvergedLines(states: readonly ServiceState[]): string[] {
   const stuck = states.filter((state) => !state.isSettled || state.failure !== undefined)
   return stuck.map(({ name, done, desired, failure, taskError }) => {
     const reason = failure ?? taskError

@@ -3,13 +3,15 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { CommandContext } from '../parser/command.ts'
 import { ApiError } from '../client/connection.ts'
 import { SwarmApi, filterQuery } from '../client/swarm-api.ts'
-import { FILE_KINDS, stackObjects, stackFilters } from './objects.ts'
+import { FILE_KINDS, fetchStackObjects, stackFilters } from './objects.ts'
 
-/** Maximum wait for tasks to stop. A limit is needed because a node that is down never reports. */
-const STOP_MS_MAX = 120_000
+/**
+ * Timeout for tasks to stop. It is needed because a node that is down never reports task status.
+ */
+const STOP_TIMEOUT_MS = 120_000
 
 /** Interval between polls of the daemon. */
-const POLL_MS = 250
+const POLL_INTERVAL_MS = 250
 
 /** States in which a task no longer has a container. */
 const TERMINAL_STATES: ReadonlySet<string> = new Set([
@@ -35,7 +37,7 @@ export async function removeStack(
   options: { readonly detach: boolean },
 ): Promise<boolean> {
   const api = new SwarmApi(context.client)
-  const found = await stackObjects(api, stack)
+  const found = await fetchStackObjects(api, stack)
   const services = found.services.map(({ ID, Spec }) => {
     return { kind: 'service', path: `/services/${ID}`, name: Spec.Name }
   })
@@ -86,19 +88,19 @@ async function removeAll(
  */
 async function waitForTasks(context: CommandContext, api: SwarmApi, stack: string): Promise<void> {
   const signal = context.interruption()
-  const endMs = context.now() + STOP_MS_MAX
+  const deadlineMs = context.now() + STOP_TIMEOUT_MS
   for (let isAnnounced = false; !signal.aborted; isAnnounced = true) {
     const tasks = await api.tasks(filterQuery(stackFilters(stack)))
     const stopping = tasks.filter((task) => !TERMINAL_STATES.has(task.Status.State))
     if (stopping.length === 0) return
     if (!isAnnounced) context.console.write(`Waiting for ${stopping.length} tasks to stop\n`)
-    if (context.now() >= endMs) {
+    if (context.now() >= deadlineMs) {
       context.console.writeError(
-        `${stopping.length} tasks have not stopped after ${STOP_MS_MAX / 1000} s, ` +
+        `${stopping.length} tasks have not stopped after ${STOP_TIMEOUT_MS / 1000} s, ` +
           'possibly because their nodes are down; removing the rest of the stack.\n',
       )
       return
     }
-    await sleep(POLL_MS, undefined, { signal }).catch(() => undefined)
+    await sleep(POLL_INTERVAL_MS, undefined, { signal }).catch(() => undefined)
   }
 }

@@ -14,14 +14,18 @@ interface Outcome {
   readonly err: string
 }
 
-interface Run {
+interface RunOptions {
   readonly args: readonly string[]
   readonly environment?: Readonly<Record<string, string>>
   readonly program?: string
 }
 
 /** Runs `skein` and waits for it to exit. */
-export function runSkein({ args, environment = {}, program = SKEIN }: Run): Promise<Outcome> {
+export function runSkein({
+  args,
+  environment = {},
+  program = SKEIN,
+}: RunOptions): Promise<Outcome> {
   return new Promise((resolve) => {
     const env = { PATH: process.env['PATH'] ?? '', HOME: tmpdir(), ...environment }
     execFile(program, args, { env, encoding: 'utf8' }, (error, out, err) => {

@@ -2,8 +2,8 @@
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { MountSpec } from '../../store/specs/spec.ts'
 import type { Stack } from '../load.ts'
-import { PathError } from '../problem.ts'
-import type { Path } from '../problem.ts'
+import { PathError } from '../errors.ts'
+import type { Path } from '../errors.ts'
 import type { Mount } from '../short-forms.ts'
 import { nameInSwarm, stackLabels } from '../stack-names.ts'
 

@@ -6,7 +6,7 @@
 import { existsSync } from 'node:fs'
 import { isAbsolute, join } from 'node:path'
 import type { Variables } from '../interpolate.ts'
-import { PathError } from '../problem.ts'
+import { PathError } from '../errors.ts'
 import type { Service, StackFile } from '../schema.ts'
 import type { Mount } from '../short-forms.ts'
 import { readEnvFile } from '../variable-files.ts'

@@ -18,12 +18,12 @@ export function pathText(path: Path): string {
 }
 
 /** Builds an error with a location: `stack.yml:12: services.web.image: …`. */
-export function problem(location: SourceLocation, message: string): SwarmError {
+export function sourceError(location: SourceLocation, message: string): SwarmError {
   return new SwarmError('INVALID_ARGUMENT', `${location.file}:${location.line}: ${message}`)
 }
 
 /** Builds an error about a whole file, such as one that does not exist. */
-export function fileProblem(file: string, message: string): SwarmError {
+export function fileError(file: string, message: string): SwarmError {
   return new SwarmError('INVALID_ARGUMENT', `${file}: ${message}`)
 }
 

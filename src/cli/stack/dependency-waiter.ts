@@ -10,16 +10,16 @@ import { filterQuery } from '../client/swarm-api.ts'
 import type { ServiceJson, SwarmApi, TaskJson } from '../client/swarm-api.ts'
 
 /**
- * Maximum wait for one service. It is generous because an image may first have to cross a slow
- * link.
+ * Timeout for one service. It is generous because the image may have to be downloaded over a slow
+ * link first.
  */
-const WAIT_MS_MAX = 120_000
+const WAIT_TIMEOUT_MS = 120_000
 
 /** Interval between polls of the daemon. */
-const POLL_MS = 250
+const POLL_INTERVAL_MS = 250
 
 /** Tracks the dependency waits of one deployment. */
-export class DependencyWait {
+export class DependencyWaiter {
   readonly #context: CommandContext
   readonly #api: SwarmApi
   readonly #signal: AbortSignal
@@ -33,21 +33,23 @@ export class DependencyWait {
   }
 
   /** Waits until a task of the service's current spec is running or has completed. */
-  async until(id: string, condition: Dependency['condition'], dependent: string): Promise<void> {
+  async waitFor(id: string, condition: Dependency['condition'], dependent: string): Promise<void> {
     const key = `${id} ${condition}`
     if (this.#settled.has(key) || this.#signal.aborted) return
     this.#settled.add(key)
     const service = await this.#api.service(id)
     // A service with no replicas has nothing to wait for.
     if (service.Spec.Mode?.Replicated?.Replicas === 0) return
-    const endMs = this.#context.now() + WAIT_MS_MAX
+    const deadlineMs = this.#context.now() + WAIT_TIMEOUT_MS
     for (let isAnnounced = false; ; isAnnounced = true) {
       const tasks = await this.#api.tasks(filterQuery({ service: [id], '_up-to-date': ['true'] }))
       if (isReady(service, tasks, condition)) return
       if (!isAnnounced)
         this.#print(`Waiting for service ${service.Spec.Name}: ${dependent} depends on it`)
-      if (this.#context.now() >= endMs) return this.#giveUp(service, tasks, dependent)
-      const isInterrupted = await sleep(POLL_MS, false, { signal: this.#signal }).catch(() => true)
+      if (this.#context.now() >= deadlineMs) return this.#reportTimeout(service, tasks, dependent)
+      const isInterrupted = await sleep(POLL_INTERVAL_MS, false, { signal: this.#signal }).catch(
+        () => true,
+      )
       if (isInterrupted) return this.#print('Interrupted; no longer waiting for dependencies')
     }
   }
@@ -56,10 +58,10 @@ export class DependencyWait {
     this.#context.console.write(`${line}\n`)
   }
 
-  #giveUp({ Spec }: ServiceJson, tasks: readonly TaskJson[], dependent: string): void {
+  #reportTimeout({ Spec }: ServiceJson, tasks: readonly TaskJson[], dependent: string): void {
     const reason = tasks.map((task) => task.Status.Err ?? '').find((text) => text !== '')
     this.#context.console.writeError(
-      `Service ${Spec.Name} is not ready after ${WAIT_MS_MAX / 1000} s` +
+      `Service ${Spec.Name} is not ready after ${WAIT_TIMEOUT_MS / 1000} s` +
         `${reason === undefined ? '' : ` (${printableLine(reason)})`}; continuing with ${dependent}. ` +
         `Use \`skein service ps ${Spec.Name}\` to see its tasks.\n`,
     )
