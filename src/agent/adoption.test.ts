@@ -16,7 +16,7 @@ import { identifyProcess } from '../host/process-identity.ts'
 import { TaskFiles } from '../runtime/shared/task-files.ts'
 import type { DaemonArguments } from './testing/agent-daemon.ts'
 import { TestCluster } from './testing/test-cluster.ts'
-import { AgentSuite, AT_ONCE, NEVER, collect } from './testing/agent-fixture.ts'
+import { AgentSuite, RESTART_IMMEDIATELY, NEVER, collect } from './testing/agent-fixture.ts'
 
 const suite = await AgentSuite.prepare('adoption', '10.213.44')
 const taskTest = suite.test
@@ -79,10 +79,10 @@ taskTest(
 )
 
 suite.containerTest(
-  'a container that was lost with its monitor is failed and restarted, as after a reboot',
+  'a container that dies along with its monitor fails and is restarted, as after a reboot',
   async (t) => {
     const fixture = await suite.createFixture(t)
-    const id = await fixture.run({ script: 'sleep 600', RestartPolicy: AT_ONCE })
+    const id = await fixture.run({ script: 'sleep 600', RestartPolicy: RESTART_IMMEDIATELY })
     const { status } = await fixture.cluster.untilState(id, 'running')
     await fixture.agent.stop()
     const directory = join(fixture.dataDirectory, 'tasks', id)
@@ -99,22 +99,28 @@ suite.containerTest(
 
 taskTest('chained restarts happen without a leader and are later reported in order', async (t) => {
   const fixture = await suite.createFixture(t)
-  const id = await fixture.run({ script: 'sleep 600', RestartPolicy: AT_ONCE })
+  const id = await fixture.run({ script: 'sleep 600', RestartPolicy: RESTART_IMMEDIATELY })
   await fixture.cluster.untilState(id, 'running')
   fixture.cluster.partitioned = true
   let current = id
   for (let round = 0; round < 3; round += 1) {
     const directory = join(fixture.dataDirectory, 'tasks', current)
-    await until(() => existsSync(join(directory, 'started')), `round ${round} started`)
-    await until(() => fixture.agent.containerCounts().running === 1, `round ${round} running`)
+    await until(() => existsSync(join(directory, 'started')), `attempt ${round} to start`)
+    await until(
+      () => fixture.agent.containerCounts().running === 1,
+      `attempt ${round} to be running`,
+    )
     process.kill(Number(readFileSync(join(directory, 'pid'), 'utf8')), 'SIGKILL')
     current = successorTaskId(current)
   }
   const last = join(fixture.dataDirectory, 'tasks', current, 'started')
-  await until(() => existsSync(last), 'the last successor')
+  await until(() => existsSync(last), 'the last successor to start')
   t.is(fixture.cluster.store.list('tasks').length, 1)
   fixture.cluster.partitioned = false
-  await until(() => fixture.cluster.store.get('tasks', current) !== undefined, 'the chain')
+  await until(
+    () => fixture.cluster.store.get('tasks', current) !== undefined,
+    'the restarts to be reported',
+  )
   const task = await fixture.cluster.untilState(current, 'running')
   t.is(task.attempt, 3)
   const states = fixture.cluster.store.list('tasks').map((entry) => entry.status.state)
@@ -132,9 +138,9 @@ suite.containerTest(
     const attempts = (): number =>
       readFileSync(join(fixture.dataDirectory, 'attempts'), 'utf8').split('\n').length - 1
     const directories = (): string[] => readdirSync(join(fixture.dataDirectory, 'tasks'))
-    const id = await fixture.run({ script, ContainerSpec, RestartPolicy: AT_ONCE })
+    const id = await fixture.run({ script, ContainerSpec, RestartPolicy: RESTART_IMMEDIATELY })
     fixture.cluster.partitioned = true
-    const chain = chainOf(id, UNREPORTED_RESTARTS_MAX)
+    const chain = successorChain(id, UNREPORTED_RESTARTS_MAX)
     await until(() => directories().length === chain.length && attempts() >= 7, 'seven attempts')
     await fixture.restart()
     await until(() => attempts() >= 9, 'nine attempts')
@@ -167,20 +173,20 @@ suite.containerTest(
 
 taskTest('a local successor survives a restart of the agent in a partition', async (t) => {
   const fixture = await suite.createFixture(t)
-  const id = await fixture.run({ script: 'sleep 600', RestartPolicy: AT_ONCE })
+  const id = await fixture.run({ script: 'sleep 600', RestartPolicy: RESTART_IMMEDIATELY })
   const { status } = await fixture.cluster.untilState(id, 'running')
   fixture.cluster.partitioned = true
   process.kill(status.container?.pid ?? 0, 'SIGKILL')
   const directory = join(fixture.dataDirectory, 'tasks', successorTaskId(id))
   await until(() => existsSync(join(directory, 'started')), 'successor')
-  await until(() => fixture.agent.containerCounts().running === 1, 'successor runs')
+  await until(() => fixture.agent.containerCounts().running === 1, 'the successor to be running')
   const identity = identifyProcess(Number(readFileSync(join(directory, 'pid'), 'utf8')))
   await fixture.restart()
   await until(() => fixture.agent.containerCounts().running === 1, 'adopted')
   fixture.cluster.partitioned = false
   await until(
     () => fixture.cluster.store.get('tasks', successorTaskId(id)) !== undefined,
-    'the report',
+    'the restart to be reported',
   )
   const task = await fixture.cluster.untilState(successorTaskId(id), 'running')
   t.is(task.status.container?.pid, identity?.pid)
@@ -193,15 +199,19 @@ taskTest('a stale replica does not cause a task to be removed', async (t) => {
   const { status } = await fixture.cluster.untilState(id, 'running')
   await fixture.agent.stop()
   const identity = identifyProcess(status.container?.pid ?? 0)
-  const behind = new TestCluster()
-  await behind.begin(suite.nodeId, suite.subnet)
-  const later = await suite.createFixture(t, behind, fixture.dataDirectory)
-  await until(() => later.agent.containerCounts().running === 1, 'adoption')
+  const staleCluster = new TestCluster()
+  await staleCluster.bootstrap(suite.nodeId, suite.subnet)
+  const staleFixture = await suite.createFixture(t, staleCluster, fixture.dataDirectory)
+  await until(() => staleFixture.agent.containerCounts().running === 1, 'adoption')
   t.deepEqual(identifyProcess(status.container?.pid ?? 0), identity)
   // Once the replica is as new as the record and still lacks the task, the task is removed.
-  while (behind.store.index < fixture.cluster.store.index) behind.store.skip(behind.store.index + 1)
-  behind.store.load(behind.store.image())
-  await until(() => !existsSync(join(fixture.dataDirectory, 'tasks', id)), 'cleaned up')
+  while (staleCluster.store.index < fixture.cluster.store.index)
+    staleCluster.store.skip(staleCluster.store.index + 1)
+  staleCluster.store.load(staleCluster.store.image())
+  await until(
+    () => !existsSync(join(fixture.dataDirectory, 'tasks', id)),
+    'the task directory to be removed',
+  )
 })
 
 for (const wanted of ['auto', 'process'] as const) {
@@ -231,16 +241,16 @@ for (const wanted of ['auto', 'process'] as const) {
     const { id, pid } = JSON.parse(line) as { id: string; pid: number }
     const identity = identifyProcess(pid)
     t.truthy(identity)
-    const dead = new Promise((resolve) => {
+    const exited = new Promise((resolve) => {
       daemon.once('exit', resolve)
     })
     daemon.kill('SIGKILL')
-    await dead
+    await exited
 
     const cluster = new TestCluster()
-    await cluster.begin(suite.nodeId, suite.subnet)
-    const again = await suite.chooseExecutor(dataDirectory, wanted)
-    const agent = await suite.start(cluster, dataDirectory, again)
+    await cluster.bootstrap(suite.nodeId, suite.subnet)
+    const executor = await suite.chooseExecutor(dataDirectory, wanted)
+    const agent = await suite.start(cluster, dataDirectory, executor)
     t.teardown(() => agent.removeAll())
     await until(() => agent.containerCounts().running === 1, 'adoption')
     t.deepEqual(identifyProcess(pid), identity)
@@ -302,7 +312,7 @@ async function* firstLine(stream: NodeJS.ReadableStream): AsyncGenerator<string>
 }
 
 /** Returns the IDs of a task and its next `length` successors. */
-function chainOf(id: string, length: number): string[] {
+function successorChain(id: string, length: number): string[] {
   const chain = [id]
   while (chain.length <= length) chain.push(successorTaskId(chain.at(-1) ?? ''))
   return chain

@@ -7,7 +7,13 @@ import { newIdentifier } from '../base/identifiers.ts'
 import { systemRandom } from '../base/random.ts'
 import { successorTaskId } from '../store/specs/restart-policy.ts'
 import { networkNamespacePath } from '../runtime/bridge-task-networks.ts'
-import { AgentSuite, AT_ONCE, NEVER, collect, readLogLines } from './testing/agent-fixture.ts'
+import {
+  AgentSuite,
+  RESTART_IMMEDIATELY,
+  NEVER,
+  collect,
+  readLogLines,
+} from './testing/agent-fixture.ts'
 
 const suite = await AgentSuite.prepare('tasks', '10.213.42')
 const taskTest = suite.test
@@ -25,7 +31,7 @@ taskTest('an assigned task is run and reported with its container', async (t) =>
   t.regex(line?.time ?? '', /^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}/)
 })
 
-taskTest('exit codes become complete and failed', async (t) => {
+taskTest('a task completes on exit code 0 and fails otherwise', async (t) => {
   const fixture = await suite.createFixture(t)
   const good = await fixture.run({ script: 'exit 0', RestartPolicy: NEVER })
   const bad = await fixture.run({ script: 'exit 9', RestartPolicy: NEVER })
@@ -43,7 +49,7 @@ suite.containerTest(
     const image = await fixture.run({
       script: '',
       ContainerSpec: container,
-      RestartPolicy: AT_ONCE,
+      RestartPolicy: RESTART_IMMEDIATELY,
     })
     const rejected = await fixture.cluster.untilState(image, 'rejected')
     t.is(rejected.status.err, 'No such image: nothing:1')
@@ -61,7 +67,7 @@ taskTest('a desired shutdown stops the container and removal deletes its directo
   const fixture = await suite.createFixture(t)
   const id = await fixture.run({ script: 'sleep 600' })
   const { status } = await fixture.cluster.untilState(id, 'running')
-  await fixture.cluster.desire(id, 'shutdown')
+  await fixture.cluster.setDesiredState(id, 'shutdown')
   const ended = await fixture.cluster.untilState(id, 'shutdown')
   // A container's init process ignores signals for which it has no handler.
   const isContainer = suite.executors[0]?.isolation === 'container'
@@ -78,7 +84,10 @@ taskTest('a task removed while it runs is stopped and cleaned up', async (t) => 
   const id = await fixture.run({ script: 'sleep 600' })
   const { status } = await fixture.cluster.untilState(id, 'running')
   await fixture.cluster.propose([{ type: 'remove', table: 'tasks', id }])
-  await until(() => !existsSync(join(fixture.dataDirectory, 'tasks', id)), 'directory gone')
+  await until(
+    () => !existsSync(join(fixture.dataDirectory, 'tasks', id)),
+    'the task directory to be removed',
+  )
   t.false(existsSync(`/proc/${status.container?.pid ?? 0}`))
 })
 
@@ -89,12 +98,12 @@ taskTest('a task with desired state "ready" is prepared but not started', async 
   const id = await fixture.cluster.assign(suite.nodeId, { ContainerSpec }, fields)
   await fixture.cluster.untilState(id, 'ready')
   t.deepEqual(fixture.agent.containerCounts(), { running: 0, total: 1 })
-  await fixture.cluster.desire(id, 'running')
+  await fixture.cluster.setDesiredState(id, 'running')
   await fixture.cluster.untilState(id, 'running')
   t.pass()
 })
 
-taskTest('many tasks at once are reported in few proposals', async (t) => {
+taskTest('concurrent task statuses are batched into few proposals', async (t) => {
   const fixture = await suite.createFixture(t)
   const before = fixture.cluster.proposals.length
   const script = 'trap "exit 0" TERM; while :; do sleep 0.1; done'
@@ -109,7 +118,7 @@ suite.containerTest(
   async (t) => {
     const fixture = await suite.createFixture(t)
     const script = 'ip -o -4 address show eth0 | grep -o "10[.0-9]*/24"; sleep 600'
-    const id = await fixture.run({ script, RestartPolicy: AT_ONCE })
+    const id = await fixture.run({ script, RestartPolicy: RESTART_IMMEDIATELY })
     const { status, address } = await fixture.cluster.untilState(id, 'running')
     process.kill(status.container?.pid ?? 0, 'SIGKILL')
     const successor = successorTaskId(id)
@@ -131,7 +140,7 @@ suite.containerTest(
 
 taskTest('a rejected restart stops the successor and leaves no trace of it', async (t) => {
   const fixture = await suite.createFixture(t)
-  const id = await fixture.run({ script: 'sleep 600', RestartPolicy: AT_ONCE })
+  const id = await fixture.run({ script: 'sleep 600', RestartPolicy: RESTART_IMMEDIATELY })
   const { status } = await fixture.cluster.untilState(id, 'running')
   fixture.cluster.partitioned = true
   process.kill(status.container?.pid ?? 0, 'SIGKILL')
@@ -148,7 +157,7 @@ taskTest('a rejected restart stops the successor and leaves no trace of it', asy
   const transaction = { requestId: newIdentifier(systemRandom), at: '', actions: [action] }
   fixture.cluster.store.applyTransaction(transaction, fixture.cluster.store.index + 1)
   fixture.cluster.partitioned = false
-  await until(() => !existsSync(successor), 'successor gone')
+  await until(() => !existsSync(successor), 'the successor to be removed')
   await fixture.cluster.untilState(id, 'failed')
   t.is(fixture.cluster.store.get('tasks', successorTaskId(id)), undefined)
 })
@@ -168,11 +177,13 @@ taskTest('a node that leaves reports how its last tasks ended', async (t) => {
   t.is(fixture.cluster.store.get('tasks', id)?.status.state, 'shutdown')
 })
 
-taskTest('a node that leaves while its tasks are restarting keeps none of them', async (t) => {
+taskTest('a node that leaves while its tasks are restarting removes them all', async (t) => {
   for (let round = 0; round < 4; round += 1) {
     const fixture = await suite.createFixture(t)
     const ids = await Promise.all(
-      Array.from({ length: 4 }, () => fixture.run({ script: 'exit 1', RestartPolicy: AT_ONCE })),
+      Array.from({ length: 4 }, () =>
+        fixture.run({ script: 'exit 1', RestartPolicy: RESTART_IMMEDIATELY }),
+      ),
     )
     await Promise.all(ids.map((id) => fixture.cluster.untilState(id, 'failed')))
     await fixture.agent.removeAll()

@@ -26,7 +26,7 @@ import type { MountSpec } from '../store/specs/spec.ts'
 import { successorTaskId } from '../store/specs/restart-policy.ts'
 import type { Proposer } from '../store/transactions/transaction.ts'
 import type { Commit, StoreView } from '../store/view.ts'
-import { CHECKS_AT_ONCE_MAX } from './health/health-monitor.ts'
+import { CONCURRENT_CHECKS_MAX } from './health/health-monitor.ts'
 import type { OpenPortReader } from './health/listening.ts'
 import {
   RestartReporter,
@@ -71,14 +71,14 @@ interface AgentComponents {
    * Decrypts a task's environment. By default the spec's environment is used as it is.
    * @throws UNAVAILABLE if it cannot be decrypted yet
    */
-  readonly environmentOf?: (task: Task) => readonly string[]
+  readonly decryptTaskEnvironment?: (task: Task) => readonly string[]
   /** Returns a task's mounts including their volume options. Defaults to the spec's mounts. */
   readonly mountsOf?: (task: Task) => readonly MountSpec[]
   /**
    * Decrypts a secret for a task. May be omitted if there are no secrets.
    * @throws UNAVAILABLE if it cannot be decrypted yet
    */
-  readonly secretOf?: (task: Task, secret: Secret) => Uint8Array
+  readonly decryptTaskSecret?: (task: Task, secret: Secret) => Uint8Array
   /** Returns the registry credentials for pulling a task's image, if any. */
   readonly credentialsOf?: (task: Task) => RegistryCredentials | undefined
 }
@@ -92,7 +92,7 @@ interface AgentOptions {
 }
 
 /** How long a leaving node waits for its tasks' final statuses to be reported. */
-const LAST_REPORTS_MS = 2_000
+const FINAL_REPORT_TIMEOUT_MS = 2_000
 
 interface TrackedRunner {
   readonly runner: TaskRunner
@@ -142,14 +142,14 @@ export class Agent {
       volumes,
       directories: this.#directories,
       slots: new Semaphore(options.startConcurrency ?? START_CONCURRENCY_DEFAULT),
-      checkSlots: new Semaphore(CHECKS_AT_ONCE_MAX),
+      checkSlots: new Semaphore(CONCURRENT_CHECKS_MAX),
       openPorts,
       checkHostPorts: components.checkHostPorts,
       signal: this.#stopping.signal,
       plan: (record, signal) => this.#plan(record, signal),
       files: (task) => buildTaskFiles(this.#taskContext(task)),
       predecessorReleased: (task, signal) => this.#predecessorReleased(task, signal),
-      onUnwanted: () => this.#notify(),
+      onStopRequested: () => this.#notify(),
       onStatus: (runner) => this.#onStatus(runner),
       onEnded: (runner) => this.#onEnded(runner),
     }
@@ -186,7 +186,7 @@ export class Agent {
       await Promise.all([...this.#runners.values()].map(({ finished }) => finished))
     }
     // Without the final statuses, the swarm would consider the tasks running forever.
-    const timeout = pause(this.#components.clock, LAST_REPORTS_MS, this.#stopping.signal)
+    const timeout = pause(this.#components.clock, FINAL_REPORT_TIMEOUT_MS, this.#stopping.signal)
     await Promise.race([this.#reporter.settled(), timeout])
     await this.stop()
     await this.#components.executor.dispose()
@@ -195,8 +195,8 @@ export class Agent {
   /** Returns this node's tasks with their latest status, including those not yet in the store. */
   tasks(): readonly Task[] {
     return [...this.#runners.values()].map(({ runner }) => {
-      const { task, presumedStatus: status, isWanted } = runner
-      return isWanted ? { ...task, status } : { ...task, status, desiredState: 'shutdown' }
+      const { task, presumedStatus: status, shouldRun } = runner
+      return shouldRun ? { ...task, status } : { ...task, status, desiredState: 'shutdown' }
     })
   }
 
@@ -285,8 +285,9 @@ export class Agent {
     for (const { runner } of this.#runners.values()) {
       const { id, record } = runner
       // A replica that is older than our record cannot prove that the task was removed.
-      const known = record.origin === 'store' && store.index >= record.seenIndex
-      if (known && store.index > 0 && store.get('tasks', id) === undefined) this.#onRemoved(id)
+      const isReplicaCurrent = record.origin === 'store' && store.index >= record.seenIndex
+      if (isReplicaCurrent && store.index > 0 && store.get('tasks', id) === undefined)
+        this.#onRemoved(id)
     }
   }
 
@@ -445,12 +446,16 @@ export class Agent {
   }
 
   #taskContext(task: Task): TaskContext {
-    const { store, environmentOf, secretOf = () => new Uint8Array() } = this.#components
-    const env = environmentOf?.(task) ?? task.spec.ContainerSpec.Env ?? []
+    const {
+      store,
+      decryptTaskEnvironment,
+      decryptTaskSecret = () => new Uint8Array(),
+    } = this.#components
+    const env = decryptTaskEnvironment?.(task) ?? task.spec.ContainerSpec.Env ?? []
     return {
       task,
       environment: [...env, ...resourceVariables(task.genericResources)],
-      contents: { store, secretOf },
+      contents: { store, decryptTaskSecret },
       node: store.get('nodes', this.#options.nodeId),
       service: store.get('services', task.serviceId),
     }

@@ -21,7 +21,7 @@ import type { TaskRecord } from '../runtime/task-directory.ts'
 import { TaskFiles } from '../runtime/shared/task-files.ts'
 
 /** Time after a program's start at which the signal is sent even if there is no handler. */
-const HANDLER_WAIT_MS_MAX = 10_000
+const HANDLER_TIMEOUT_MS = 10_000
 const POLL_MS = 100
 
 export interface ReloadComponents {
@@ -35,7 +35,7 @@ export interface ReloadComponents {
 }
 
 /** A task whose process is running. */
-export interface ReloadedTask {
+export interface ReloadableTask {
   readonly directory: string
   /** Monotonic time at which the process started or, for an adopted task, was adopted. */
   readonly startedMs: number
@@ -47,7 +47,7 @@ export interface ReloadedTask {
    * Resolves when the task's `reload` in the store differs from `known`.
    * @throws the signal's reason
    */
-  untilReload(known: TaskReload | undefined, signal: AbortSignal): Promise<void>
+  untilReloadRequested(known: TaskReload | undefined, signal: AbortSignal): Promise<void>
 }
 
 /**
@@ -56,7 +56,7 @@ export interface ReloadedTask {
  */
 export async function watchConfigReloads(
   components: ReloadComponents,
-  task: ReloadedTask,
+  task: ReloadableTask,
   signal: AbortSignal,
 ): Promise<void> {
   for (;;) {
@@ -66,13 +66,13 @@ export async function watchConfigReloads(
       signal.throwIfAborted()
       await report(task, { specVersion: reload.specVersion, ...failure })
     }
-    await task.untilReload(reload, signal)
+    await task.untilReloadRequested(reload, signal)
   }
 }
 
 async function maybeReload(
   components: ReloadComponents,
-  task: ReloadedTask,
+  task: ReloadableTask,
   request: { readonly reload: TaskReload; readonly signal: AbortSignal },
 ): Promise<{ readonly err?: string }> {
   const record = task.record().task
@@ -93,7 +93,7 @@ async function maybeReload(
 
 async function reloadFiles(
   { clock, files }: ReloadComponents,
-  task: ReloadedTask,
+  task: ReloadableTask,
   { reload, signal }: { readonly reload: TaskReload; readonly signal: AbortSignal },
 ): Promise<void> {
   const { directory, startedMs } = task
@@ -103,7 +103,7 @@ async function reloadFiles(
   if (!(await replaceMemoryFiles(directory, { pid, files: files(task.record().task) }))) return
   const number = signalNumber(reload.signal)
   while (!(await isHandled(pid, number))) {
-    if (clock.monotonicMs() - startedMs >= HANDLER_WAIT_MS_MAX) break
+    if (clock.monotonicMs() - startedMs >= HANDLER_TIMEOUT_MS) break
     if (!(await pause(clock, POLL_MS, signal))) return
   }
   signalProcess(identity, number)
@@ -118,8 +118,8 @@ async function isHandled(pid: number, number: number): Promise<boolean> {
   })
 }
 
-function report(task: ReloadedTask, reload: TaskStatus['reload'] & object): Promise<void> {
+function report(task: ReloadableTask, reload: TaskStatus['reload'] & object): Promise<void> {
   const { state, timestamp: _timestamp, reload: last, err, ...rest } = task.record().status
-  const other = err === undefined || err === last?.err ? {} : { err }
-  return task.enter(state, { ...rest, ...other, reload })
+  const unrelatedError = err === undefined || err === last?.err ? {} : { err }
+  return task.enter(state, { ...rest, ...unrelatedError, reload })
 }

@@ -24,16 +24,16 @@ import {
   shouldRestart,
 } from '../store/specs/restart-policy.ts'
 import type { Proposer, RestartTaskAction } from '../store/transactions/transaction.ts'
-import { observe, reportable } from './observations.ts'
+import { observe, truncateStatus } from './observations.ts'
 import { pause, retryDelayMs } from './status-reporter.ts'
 import type { TaskRecord } from '../runtime/task-directory.ts'
 
 /** A task that runs for less than this counts as having exited rapidly. */
 const RAPID_EXIT_MS = 1_000
 /** Minimum delay after a rapid exit, so that a broken program cannot overload the node. */
-export const RAPID_RESTART_NS = 1_000_000_000
+export const CRASH_LOOP_DELAY_NS = 1_000_000_000
 /** Number of restarts per slot that use only the policy's delay, even after a rapid exit. */
-export const RAPID_FREE_ATTEMPTS = 3
+export const ATTEMPTS_BEFORE_THROTTLING = 3
 
 /**
  * Maximum number of unreported successors of one task. It matches the number of finished tasks that
@@ -69,9 +69,9 @@ export function successorRecord(
 ): TaskRecord {
   const { task, status } = ended
   const policyNs = restartDelayNs(task.spec.RestartPolicy)
-  const brief = ended.ranMs !== undefined && ended.ranMs < RAPID_EXIT_MS
-  const rapid = brief && task.attempt >= RAPID_FREE_ATTEMPTS
-  const delayNs = Math.max(policyNs, rapid ? RAPID_RESTART_NS : 0)
+  const isShortLived = ended.ranMs !== undefined && ended.ranMs < RAPID_EXIT_MS
+  const isCrashLooping = isShortLived && task.attempt >= ATTEMPTS_BEFORE_THROTTLING
+  const delayNs = Math.max(policyNs, isCrashLooping ? CRASH_LOOP_DELAY_NS : 0)
   const accepted = observe(context.clock, 'accepted', { message: 'restarted by its node' })
   const { networking, imageStopSignal } = ended.record
   return {
@@ -87,8 +87,9 @@ export function successorRecord(
 }
 
 /**
- * Whether a finished successor must be discarded to make space for the next. If the policy limits
- * attempts and has no window, they are counted by their tasks, so all are kept, as on the leader.
+ * Whether a finished successor must be discarded to make space for the next. A policy that limits
+ * attempts without a window counts the attempts by their tasks, so in that case all tasks are kept,
+ * as on the leader.
  */
 export function isHistoryFull(
   record: TaskRecord,
@@ -175,12 +176,12 @@ export class RestartReporter {
       type: 'restartTask',
       predecessor,
       nodeId: this.#nodeId,
-      status: reportable(record.predecessorStatus),
-      successorStatus: ended ? observe(clock, 'accepted') : reportable(record.status),
+      status: truncateStatus(record.predecessorStatus),
+      successorStatus: ended ? observe(clock, 'accepted') : truncateStatus(record.status),
     }
   }
 
-  /** Retries until the cluster answers. Returns false if a rejected batch must be split. */
+  /** Retries until the cluster responds. Returns false if a rejected batch must be split. */
   async #report(batch: readonly RestartTaskAction[], signal: AbortSignal): Promise<boolean> {
     const requestId = newIdentifier(this.#components.random)
     for (let failures = 0; ; failures += 1) {
@@ -224,7 +225,7 @@ export class RestartReporter {
   }
 }
 
-/** Whether the cluster rejected the proposal, as opposed to not answering. */
+/** Whether the cluster rejected the proposal, as opposed to not responding. */
 function isRejection(error: unknown): boolean {
   return (
     isSwarmError(error, 'FAILED_PRECONDITION') ||

@@ -42,7 +42,7 @@ export function observeExit(clock: Clock, exit: TaskExit, last: TaskStatus): Tas
   const exitCode = withoutUndefined({ exitCode: exit.exitCode })
   const container =
     last.container === undefined ? {} : { container: { ...last.container, ...exitCode } }
-  if (exit.isNodesEnd === true)
+  if (exit.isNodeShutdown === true)
     return observe(clock, 'shutdown', { ...container, err: NODE_DOWN_ERROR })
   if (exit.exitCode === 0 && healthError === undefined) return observe(clock, 'complete', container)
   return observe(clock, 'failed', { ...container, err: exitText(exit, healthError) })
@@ -57,7 +57,7 @@ function exitText(exit: TaskExit, healthError: string | undefined): string {
 }
 
 /** Truncates a status for reporting. A runtime's message may exceed what the cluster accepts. */
-export function reportable(status: TaskStatus): TaskStatus {
+export function truncateStatus(status: TaskStatus): TaskStatus {
   const { message, err } = status
   return {
     ...status,

@@ -5,7 +5,7 @@ import { ManualClock } from '../control/testing/manual-clock.ts'
 import type { AllocatedPort, Service } from '../store/tables/services.ts'
 import type { Task, TaskStatus } from '../store/tables/tasks.ts'
 import { FIXTURE_TIME, serviceDraft, serviceSpec, taskDraft } from '../store/testing/fixtures.ts'
-import { quiesce, reachOf } from './quiesce.ts'
+import { quiesce, drainScope } from './quiesce.ts'
 import type { Balancers } from './quiesce.ts'
 import type { TaskRecord } from '../runtime/task-directory.ts'
 import { TestCluster } from './testing/test-cluster.ts'
@@ -18,7 +18,7 @@ const HOST: AllocatedPort = { ...PORT, publishMode: 'host' }
 /** Creates a store with a service that has this endpoint, and a record of one of its tasks. */
 async function createFixture(endpoint?: Partial<Service['endpoint']>, fields: Partial<Task> = {}) {
   const cluster = new TestCluster()
-  await cluster.begin('here', '10.0.0.0/24')
+  await cluster.bootstrap('here', '10.0.0.0/24')
   const fullEndpoint = { ports: [], allocatedFor: 0, ...endpoint }
   const object = { ...serviceDraft('web', serviceSpec('of-test')), endpoint: fullEndpoint }
   if (endpoint !== undefined) await cluster.propose([{ type: 'create', table: 'services', object }])
@@ -31,24 +31,24 @@ async function createFixture(endpoint?: Partial<Service['endpoint']>, fields: Pa
 
 test('a task waits for the balancers that route connections to it', async (t) => {
   const virtualAddresses = [{ networkId: 'net', address: '10.96.0.2' }]
-  const reaches = async (endpoint?: Partial<Service['endpoint']>): Promise<string> => {
+  const scopeFor = async (endpoint?: Partial<Service['endpoint']>): Promise<string> => {
     const { record, store } = await createFixture(endpoint)
-    return reachOf(record, store)
+    return drainScope(record, store)
   }
-  t.is(await reaches({ ports: [INGRESS] }), 'swarm')
-  t.is(await reaches({ ports: [HOST, INGRESS] }), 'swarm')
-  t.is(await reaches({ virtualAddresses }), 'swarm')
-  t.is(await reaches({ ports: [HOST] }), 'node')
-  t.is(await reaches({ networks: [{ networkId: 'net', aliases: [] }] }), 'none', 'dnsrr')
-  t.is(await reaches({}), 'none')
-  t.is(await reaches(), 'none', 'the service is gone')
+  t.is(await scopeFor({ ports: [INGRESS] }), 'swarm')
+  t.is(await scopeFor({ ports: [HOST, INGRESS] }), 'swarm')
+  t.is(await scopeFor({ virtualAddresses }), 'swarm')
+  t.is(await scopeFor({ ports: [HOST] }), 'node')
+  t.is(await scopeFor({ networks: [{ networkId: 'net', aliases: [] }] }), 'none', 'dnsrr')
+  t.is(await scopeFor({}), 'none')
+  t.is(await scopeFor(), 'none', 'the service is gone')
 })
 
 test('if the replica is older than the record, the task’s own ports decide', async (t) => {
   const { record, store } = await createFixture(undefined, { ports: [INGRESS] })
   const newer = { ...record, seenIndex: store.index + 5 }
-  t.is(reachOf(newer, store), 'swarm')
-  t.is(reachOf({ ...newer, task: { ...newer.task, ports: [] } }, store), 'none')
+  t.is(drainScope(newer, store), 'swarm')
+  t.is(drainScope({ ...newer, task: { ...newer.task, ports: [] } }, store), 'none')
 })
 
 interface Wait {
@@ -93,9 +93,9 @@ test('an unhealthy task waits for the store entry that reports it, up to a limit
   t.is(waits.splice(0).length, 1, 'an unresponsive cluster does not keep an unhealthy task alive')
 
   links.areUp = false
-  const alone = quiesce(components, () => current)
+  const isolated = quiesce(components, () => current)
   await setImmediate()
-  await alone
+  await isolated
   t.is(waits.length, 1)
   t.is(clock.pending, 0)
 })

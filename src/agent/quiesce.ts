@@ -3,9 +3,9 @@
  * `network/drain/` determines whether they have. This module decides which balancers matter and
  * which store index they must have reached.
  *
- * Other nodes learn from the store that a task should stop, just as this node does. That a task is
- * unhealthy is known here first, so this node must report it. A node with no link to any other
- * neither reports nor waits.
+ * Other nodes learn from the store that a task should stop, just as this node does. Only this node
+ * knows when a task becomes unhealthy, so it must report that first. A node with no link to any
+ * other neither reports nor waits.
  */
 import { delay } from '../base/clock.ts'
 import type { Clock } from '../base/clock.ts'
@@ -14,7 +14,7 @@ import type { StoreView } from '../store/view.ts'
 import type { TaskRecord } from '../runtime/task-directory.ts'
 
 /** How long to wait for the cluster to record that a task is unhealthy before stopping it. */
-const REPORT_WAIT_MS_MAX = 2_000
+const REPORT_TIMEOUT_MS = 2_000
 const REPORT_POLL_MS = 20
 
 /** The balancers that send connections to this node's tasks: its own and other nodes'. */
@@ -49,10 +49,10 @@ export async function quiesce(
   record: () => TaskRecord,
 ): Promise<void> {
   const { clock, store, balancers, signal } = components
-  const reach = reachOf(record(), store)
+  const reach = drainScope(record(), store)
   if (balancers === undefined || reach === 'none') return
   if (reach === 'swarm') {
-    const deadlineMs = clock.monotonicMs() + REPORT_WAIT_MS_MAX
+    const deadlineMs = clock.monotonicMs() + REPORT_TIMEOUT_MS
     while (isUnreported(record()) && balancers.hasPeers() && clock.monotonicMs() < deadlineMs) {
       await delay(clock, REPORT_POLL_MS, signal)
     }
@@ -64,21 +64,23 @@ export async function quiesce(
  * Returns which balancers send connections to a task. For a removed service there are none, because
  * its ports and addresses refuse connections regardless of its tasks.
  */
-export function reachOf(
+export function drainScope(
   { task, seenIndex }: TaskRecord,
   store: Pick<StoreView, 'index' | 'get'>,
 ): 'none' | 'node' | 'swarm' {
   const service = store.get('services', task.serviceId)
-  if (service !== undefined) return reachOfService(service)
+  if (service !== undefined) return serviceDrainScope(service)
   // A replica that is older than the record may not have the service yet.
-  const isKnown = store.index >= seenIndex
-  return isKnown || task.ports.length + (task.networks ?? []).length === 0 ? 'none' : 'swarm'
+  const isReplicaCurrent = store.index >= seenIndex
+  return isReplicaCurrent || task.ports.length + (task.networks ?? []).length === 0
+    ? 'none'
+    : 'swarm'
 }
 
-function reachOfService({ endpoint }: Service): 'none' | 'node' | 'swarm' {
+function serviceDrainScope({ endpoint }: Service): 'none' | 'node' | 'swarm' {
   const { ports = [], virtualAddresses = [] } = endpoint ?? {}
-  const isEverywhere = ports.some(({ publishMode }) => publishMode === 'ingress')
-  if (virtualAddresses.length > 0 || isEverywhere) return 'swarm'
+  const hasIngressPort = ports.some(({ publishMode }) => publishMode === 'ingress')
+  if (virtualAddresses.length > 0 || hasIngressPort) return 'swarm'
   return ports.length > 0 ? 'node' : 'none'
 }
 

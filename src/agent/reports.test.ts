@@ -10,8 +10,8 @@ import type { RestartPolicy } from '../store/specs/spec.ts'
 import { FIXTURE_TIME, taskDraft, taskSpec } from '../store/testing/fixtures.ts'
 import type { Action, ProposeOptions } from '../store/transactions/transaction.ts'
 import {
-  RAPID_FREE_ATTEMPTS,
-  RAPID_RESTART_NS,
+  ATTEMPTS_BEFORE_THROTTLING,
+  CRASH_LOOP_DELAY_NS,
   RestartReporter,
   restartsLocally,
   successorRecord,
@@ -135,7 +135,7 @@ test('a node restarts a task only if it should be running and exited by itself',
   t.false(decide('rejected', {}), 'the leader may find a better node')
   t.true(
     decide('shutdown', { attempt: 2 }, { Condition: 'none', MaxAttempts: 2 }),
-    'a task that its node interrupted is always restarted',
+    'a task interrupted by a node shutdown is always restarted',
   )
   t.false(decide('failed', { desiredState: 'shutdown' }))
   t.false(decide('failed', { desiredState: 'ready' }))
@@ -152,7 +152,7 @@ test('with a window, only restarts inside it count as attempts', (t) => {
     return { ...status('failed'), timestamp: new Date(second * 1_000).toISOString() }
   }
   /** Counts how many tasks get a successor when they exit at the given times. */
-  const followed = (task: Task, ...seconds: readonly number[]): number => {
+  const countRestarts = (task: Task, ...seconds: readonly number[]): number => {
     let last = task
     for (const [count, second] of seconds.entries()) {
       const ended = { task: last, status: at(second), ranMs: 5_000 }
@@ -166,14 +166,14 @@ test('with a window, only restarts inside it count as attempts', (t) => {
     return seconds.length
   }
   const first = taskWith(policy, { restarts: initialRestarts(policy, featuresAt(2)) ?? [] })
-  t.is(followed(first, 10, 20, 30, 40), 2)
-  t.is(followed(first, 10, 50, 90, 130, 170, 180), 5)
-  t.is(followed(first, 100, 110, 5, 6), 4, 'a clock that was set back costs no attempts')
-  t.is(followed(taskWith(policy), 10, 500, 5_000), 2, 'tasks of format 1 have no window')
+  t.is(countRestarts(first, 10, 20, 30, 40), 2)
+  t.is(countRestarts(first, 10, 50, 90, 130, 170, 180), 5)
+  t.is(countRestarts(first, 100, 110, 5, 6), 4, 'a clock that was set back costs no attempts')
+  t.is(countRestarts(taskWith(policy), 10, 500, 5_000), 2, 'tasks of format 1 have no window')
   t.is(initialRestarts(policy, featuresAt(1)), undefined)
 })
 
-function successorOf(fields: Partial<Task>, ranMs: number | undefined): TaskRecord {
+function buildSuccessorRecord(fields: Partial<Task>, ranMs: number | undefined): TaskRecord {
   const task = taskWith({ Delay: 0 }, fields)
   const record: TaskRecord = { task, origin: 'store', seenIndex: 1, status: status('failed') }
   const ended = { record, task, status: status('failed'), ranMs }
@@ -181,7 +181,7 @@ function successorOf(fields: Partial<Task>, ranMs: number | undefined): TaskReco
 }
 
 test('a successor inherits slot, node, spec and address, and counts the attempt', (t) => {
-  const record = successorOf({ address: '10.0.0.9', attempt: 4 }, 60_000)
+  const record = buildSuccessorRecord({ address: '10.0.0.9', attempt: 4 }, 60_000)
   t.is(record.task.id, successorTaskId('t'.repeat(25)))
   t.is(record.task.address, '10.0.0.9')
   t.is(record.task.attempt, 5)
@@ -190,13 +190,16 @@ test('a successor inherits slot, node, spec and address, and counts the attempt'
 })
 
 test('a crash loop is slowed down, a single crash is not', (t) => {
-  t.is(successorOf({ attempt: 0 }, 10).delayNs, 0)
-  t.is(successorOf({ attempt: RAPID_FREE_ATTEMPTS }, 60_000).delayNs, 0)
-  t.is(successorOf({ attempt: RAPID_FREE_ATTEMPTS }, undefined).delayNs, 0)
-  t.is(successorOf({ attempt: RAPID_FREE_ATTEMPTS }, 10).delayNs, RAPID_RESTART_NS)
-  t.false(successorOf({}, 10).isDelayedFirst)
+  t.is(buildSuccessorRecord({ attempt: 0 }, 10).delayNs, 0)
+  t.is(buildSuccessorRecord({ attempt: ATTEMPTS_BEFORE_THROTTLING }, 60_000).delayNs, 0)
+  t.is(buildSuccessorRecord({ attempt: ATTEMPTS_BEFORE_THROTTLING }, undefined).delayNs, 0)
+  t.is(
+    buildSuccessorRecord({ attempt: ATTEMPTS_BEFORE_THROTTLING }, 10).delayNs,
+    CRASH_LOOP_DELAY_NS,
+  )
+  t.false(buildSuccessorRecord({}, 10).isDelayedFirst)
   t.true(
-    successorOf({}, 0).isDelayedFirst,
+    buildSuccessorRecord({}, 0).isDelayedFirst,
     'after a task that never ran, the delay comes before preparing',
   )
 })
@@ -217,12 +220,12 @@ test('one rejected restart in a batch does not affect the others', async (t) => 
     })
     records.set(next.task.id, next)
   }
-  const gone: string[] = []
+  const rejectedIds: string[] = []
   const reporter = new RestartReporter(
     {
       ...components(proposer),
       pending: (id) => records.get(id),
-      onRejected: (id) => gone.push(id),
+      onRejected: (id) => rejectedIds.push(id),
     },
     { nodeId: 'node' },
   )
@@ -236,5 +239,5 @@ test('one rejected restart in a batch does not affect the others', async (t) => 
     proposer.proposals.map(({ actions }) => actions.length),
     [2, 1, 1],
   )
-  t.deepEqual(gone, [successorTaskId('a'.repeat(25))])
+  t.deepEqual(rejectedIds, [successorTaskId('a'.repeat(25))])
 })

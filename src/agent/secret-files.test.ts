@@ -41,7 +41,7 @@ function buildFiles(container: Partial<ContainerSpec>): readonly InjectedFile[] 
   }
   return buildInjectedFiles(
     { ...taskDraft('task', { spec }), meta },
-    { store, secretOf: (_, secret) => secret.box },
+    { store, decryptTaskSecret: (_, secret) => secret.box },
     { values, environment: ['HOST=a=b'] },
   )
 }
@@ -101,7 +101,7 @@ test('template errors do not reveal secret contents', (t) => {
       { Configs: [config('odd')] },
       'config "odd": "jinja" is not a template language; use "golang"',
     ],
-    [{ Configs: [config('gone')] }, 'config "gone": no longer exists'],
+    [{ Configs: [config('gone')] }, 'config "gone" no longer exists'],
   ]
   for (const [container, message] of cases) t.throws(() => buildFiles(container), { message })
 })

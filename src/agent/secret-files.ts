@@ -27,7 +27,7 @@ export interface ContentSources {
    * Decrypts a secret for one of this node's tasks.
    * @throws UNAVAILABLE if the key has not arrived yet
    */
-  readonly secretOf: (task: Task, secret: Secret) => Uint8Array
+  readonly decryptTaskSecret: (task: Task, secret: Secret) => Uint8Array
 }
 
 /** The values that a secret or config template can refer to. */
@@ -55,7 +55,7 @@ export function buildInjectedFiles(
   sources: ContentSources,
   context: ContentValues,
 ): readonly InjectedFile[] {
-  const references = referencesOf(task)
+  const references = listReferences(task)
   return references.map((reference) => {
     const { kind, name, target } = reference
     const { bytes, templating } = readContent(task, sources, reference)
@@ -86,7 +86,7 @@ export function buildInjectedFiles(
   })
 }
 
-function referencesOf({ spec }: Task): readonly Reference[] {
+function listReferences({ spec }: Task): readonly Reference[] {
   return fileReferences(spec.ContainerSpec).map((entry) => {
     return { ...entry, target: entry.target ?? { Name: entry.name } }
   })
@@ -94,13 +94,13 @@ function referencesOf({ spec }: Task): readonly Reference[] {
 
 function readContent(
   task: Task,
-  { store, secretOf }: ContentSources,
+  { store, decryptTaskSecret }: ContentSources,
   { kind, id, name }: Reference,
 ): Content {
   if (kind === 'secret') {
     const secret = store.get('secrets', id)
     if (secret === undefined) throw missingError(kind, name)
-    return { bytes: secretOf(task, secret), templating: secret.spec.Templating }
+    return { bytes: decryptTaskSecret(task, secret), templating: secret.spec.Templating }
   }
   const config = store.get('configs', id)
   if (config === undefined) throw missingError(kind, name)
@@ -109,7 +109,7 @@ function readContent(
 
 /** Either the replica is behind and will have the object soon, or the object was removed. */
 function missingError(kind: Reference['kind'], name: string): SwarmError {
-  return new SwarmError('UNAVAILABLE', `${kind} "${name}": no longer exists`)
+  return new SwarmError('UNAVAILABLE', `${kind} "${name}" no longer exists`)
 }
 
 /** @throws INVALID_ARGUMENT */

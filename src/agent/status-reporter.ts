@@ -14,7 +14,7 @@ import type { Random } from '../base/random.ts'
 import type { TaskStatus } from '../store/tables/tasks.ts'
 import { TRANSACTION_ACTIONS_MAX } from '../store/transactions/transaction.ts'
 import type { ObserveTaskAction, Proposer } from '../store/transactions/transaction.ts'
-import { reportable } from './observations.ts'
+import { truncateStatus } from './observations.ts'
 
 /** How long a report waits for others to batch with. */
 const COALESCE_MS = 10
@@ -33,7 +33,7 @@ export class StatusReporter {
   readonly #components: ReporterComponents
   readonly #nodeId: string
   /** The newest unreported status of each task. Bounded by the number of tasks on this node. */
-  readonly #waiting = new Map<string, TaskStatus>()
+  readonly #pending = new Map<string, TaskStatus>()
   #wake: (() => void) | undefined
   #isReporting = false
   /** Backs {@link settled}. */
@@ -46,18 +46,18 @@ export class StatusReporter {
 
   /** Queues `status` for reporting, replacing any pending status of the same task. */
   observe(taskId: string, status: TaskStatus): void {
-    this.#waiting.set(taskId, status)
+    this.#pending.set(taskId, status)
     this.#wake?.()
   }
 
   /** Drops a task's pending report. */
   forget(taskId: string): void {
-    this.#waiting.delete(taskId)
+    this.#pending.delete(taskId)
   }
 
   /** Resolves when every observed status has been reported. */
   settled(): Promise<void> {
-    const isDone = this.#waiting.size === 0 && !this.#isReporting
+    const isDone = this.#pending.size === 0 && !this.#isReporting
     return isDone ? Promise.resolve() : this.#settled.promise
   }
 
@@ -69,7 +69,7 @@ export class StatusReporter {
       if (!(await pause(this.#components.clock, COALESCE_MS, signal))) return
       await this.#report(signal)
       this.#isReporting = false
-      if (this.#waiting.size > 0) continue
+      if (this.#pending.size > 0) continue
       this.#settled.resolve()
       this.#settled = Promise.withResolvers()
     }
@@ -89,7 +89,7 @@ export class StatusReporter {
           if (batch.size === 1) return
           // The batch is too large or has one invalid report. Send them singly, so the rest
           // succeed.
-          this.#putBack(batch)
+          this.#requeue(batch)
           batch = this.#takeBatch(1)
           requestId = newIdentifier(this.#components.random)
           continue
@@ -97,8 +97,8 @@ export class StatusReporter {
       }
       const waitMs = retryDelayMs(failures, this.#components.random)
       if (!(await pause(this.#components.clock, waitMs, signal))) return
-      if (this.#waiting.size > 0) {
-        this.#putBack(batch)
+      if (this.#pending.size > 0) {
+        this.#requeue(batch)
         batch = this.#takeBatch()
         requestId = newIdentifier(this.#components.random)
       }
@@ -116,22 +116,22 @@ export class StatusReporter {
       type: 'observeTask',
       id,
       nodeId: this.#nodeId,
-      status: reportable(status),
+      status: truncateStatus(status),
     }))
   }
 
   #takeBatch(limit = TRANSACTION_ACTIONS_MAX): Map<string, TaskStatus> {
-    const batch = new Map([...this.#waiting].slice(0, limit))
-    for (const id of batch.keys()) this.#waiting.delete(id)
+    const batch = new Map([...this.#pending].slice(0, limit))
+    for (const id of batch.keys()) this.#pending.delete(id)
     return batch
   }
 
-  #putBack(batch: ReadonlyMap<string, TaskStatus>): void {
-    for (const [id, status] of batch) if (!this.#waiting.has(id)) this.#waiting.set(id, status)
+  #requeue(batch: ReadonlyMap<string, TaskStatus>): void {
+    for (const [id, status] of batch) if (!this.#pending.has(id)) this.#pending.set(id, status)
   }
 
   #untilQueued(signal: AbortSignal): Promise<void> {
-    if (this.#waiting.size > 0 || signal.aborted) return Promise.resolve()
+    if (this.#pending.size > 0 || signal.aborted) return Promise.resolve()
     return new Promise((resolve) => {
       const finish = (): void => {
         this.#wake = undefined

@@ -102,8 +102,8 @@ export function taskNetworking(
   })
   const isPublished = task.ports.some(({ publishMode }) => publishMode === 'ingress')
   const mtus = [
-    ...networks.flatMap(({ network }) => (isExtra(network) ? [] : mtuOf(network))),
-    ...(isPublished && context.ingress !== undefined ? mtuOf(context.ingress) : []),
+    ...networks.flatMap(({ network }) => (hasOwnInterface(network) ? [] : parseMtu(network))),
+    ...(isPublished && context.ingress !== undefined ? parseMtu(context.ingress) : []),
   ]
   const extras = networks.flatMap(({ network, address }) => extraInterface(network, address))
   const prefix = node.subnet.split('/')[1] ?? '32'
@@ -129,23 +129,23 @@ function isIpv6Overlay({ spec }: Network): boolean {
   return spec.EnableIPv6 === true && (driver === '' || driver === 'overlay')
 }
 
-function mtuOf({ spec }: Network): number[] {
+function parseMtu({ spec }: Network): number[] {
   const mtu = Number(spec.Options?.[MTU_OPTION])
   return Number.isInteger(mtu) && mtu >= MTU_MIN ? [mtu] : []
 }
 
 function extraInterface(network: Network, address: string | undefined): ExtraInterface[] {
   const { Driver: kind, Options: options } = network.spec
-  if (!isExtra(network) || (kind !== 'macvlan' && kind !== 'ipvlan')) return []
+  if (!hasOwnInterface(network) || (kind !== 'macvlan' && kind !== 'ipvlan')) return []
   if (address === undefined || network.subnet === undefined) return []
   const mode = options?.[`${kind}_mode`]
   const cidr = `${address}/${network.subnet.split('/')[1] ?? '32'}`
-  const [mtu] = mtuOf(network)
+  const [mtu] = parseMtu(network)
   const parent = options?.['parent'] ?? ''
   return [{ kind, parent, cidr, ...withoutUndefined({ mode, mtu }) }]
 }
 
 /** Whether the network gets its own interface, with its own MTU. */
-function isExtra({ spec }: Network): boolean {
+function hasOwnInterface({ spec }: Network): boolean {
   return spec.Driver === 'macvlan' || spec.Driver === 'ipvlan'
 }

@@ -59,7 +59,7 @@ export interface RunnerComponents extends WatchComponents {
   /** Resolves when the task's predecessor has freed its address. */
   predecessorReleased(task: Task, signal: AbortSignal): Promise<void>
   /** Called when the task should no longer be running. */
-  onUnwanted(): void
+  onStopRequested(): void
   /** Called when the task's status changes. */
   onStatus(runner: TaskRunner): void
   /**
@@ -67,7 +67,7 @@ export interface RunnerComponents extends WatchComponents {
    * decision is on disk. If it returns a fresh start, this run is discarded and the task runs
    * again.
    */
-  onEnded(runner: TaskRunner): Promise<FreshStart | undefined>
+  onEnded(runner: TaskRunner): Promise<RestartState | undefined>
 }
 
 /** Prepares and releases a task's volumes. Implemented by `volumes/volume-store.ts`. */
@@ -78,7 +78,7 @@ export interface TaskVolumes {
 }
 
 /** The state with which a task starts again under the same ID. */
-type FreshStart = Pick<TaskRecord, 'task' | 'status' | 'delayNs' | 'isDelayedFirst'>
+type RestartState = Pick<TaskRecord, 'task' | 'status' | 'delayNs' | 'isDelayedFirst'>
 
 /** Runs one task. */
 export class TaskRunner {
@@ -90,9 +90,9 @@ export class TaskRunner {
   #removed = false
   #startedMs: number | undefined
   /** Whether the task failed before it could be started. */
-  #isUnprepared = false
+  #failedBeforeStart = false
   /** Whether the status is still the one that was read from disk. */
-  #isUnobserved = true
+  #isStatusFromDisk = true
   #wake: (() => void) | undefined
 
   constructor(record: TaskRecord, components: RunnerComponents) {
@@ -120,7 +120,8 @@ export class TaskRunner {
    */
   get presumedStatus(): TaskStatus {
     const { status, readiness } = this.#record
-    const isPresumed = this.#isUnobserved && status.state === 'starting' && readiness === undefined
+    const isPresumed =
+      this.#isStatusFromDisk && status.state === 'starting' && readiness === undefined
     return isPresumed ? { ...status, state: 'running' } : status
   }
 
@@ -129,7 +130,7 @@ export class TaskRunner {
   }
 
   /** Whether the task should keep running. Becomes false as soon as it is asked to stop. */
-  get isWanted(): boolean {
+  get shouldRun(): boolean {
     return !this.#stopping.signal.aborted
   }
 
@@ -153,7 +154,7 @@ export class TaskRunner {
    * How long the process has run: 0 if it never started, undefined if its start was not observed.
    */
   ranMs(): number | undefined {
-    if (this.#isUnprepared) return 0
+    if (this.#failedBeforeStart) return 0
     if (this.#startedMs !== undefined) return this.#components.clock.monotonicMs() - this.#startedMs
     return this.#wasStarted() ? undefined : 0
   }
@@ -176,9 +177,9 @@ export class TaskRunner {
   }
 
   #stop(): void {
-    if (!this.isWanted) return
+    if (!this.shouldRun) return
     this.#stopping.abort()
-    this.#components.onUnwanted()
+    this.#components.onStopRequested()
   }
 
   /** Runs the task's loop. Resolves when its directory has been deleted or the agent stops. */
@@ -210,7 +211,7 @@ export class TaskRunner {
     await this.#runAttempt()
   }
 
-  async #runAttempt(): Promise<FreshStart | undefined> {
+  async #runAttempt(): Promise<RestartState | undefined> {
     if (isTerminal(this.status.state)) return this.#releaseAndReport()
     let last: TaskStatus
     try {
@@ -219,17 +220,17 @@ export class TaskRunner {
       this.#components.signal.throwIfAborted()
       last = await this.#failureStatus(error)
     }
-    return this.#end(last)
+    return this.#finish(last)
   }
 
-  async #restart(next: FreshStart): Promise<void> {
+  async #restart(next: RestartState): Promise<void> {
     await this.#components.executor.remove(this.#components.directories.path(this.id))
     const { status, delayNs = 0, isDelayedFirst = false } = next
     const { restarts } = next.task
     const task = { ...this.task, ...withoutUndefined({ restarts }) }
     this.#record = { ...this.#record, task, status, delayNs, isDelayedFirst }
     this.#startedMs = undefined
-    this.#isUnprepared = false
+    this.#failedBeforeStart = false
     this.#released = Promise.withResolvers()
   }
 
@@ -251,7 +252,7 @@ export class TaskRunner {
         return this.#stopping.signal.aborted ? this.#observe('shutdown') : this.#prepareAndRun()
       case 'absent':
         if (this.#stopping.signal.aborted) return this.#observe('shutdown')
-        return this.#wasStarted() ? this.#exitStatus(LOST) : this.#prepareAndRun()
+        return this.#wasStarted() ? this.#exitStatus(LOST_EXIT) : this.#prepareAndRun()
       default:
         return presence satisfies never
     }
@@ -259,25 +260,25 @@ export class TaskRunner {
 
   async #prepareAndRun(): Promise<TaskStatus> {
     const stopping = this.#stopping.signal
-    const either = AbortSignal.any([this.#components.signal, stopping])
-    await this.#enter('accepted')
-    await this.#components.predecessorReleased(this.task, either)
+    const combinedSignal = AbortSignal.any([this.#components.signal, stopping])
+    await this.#transition('accepted')
+    await this.#components.predecessorReleased(this.task, combinedSignal)
     const { delayNs = 0, isDelayedFirst = false } = this.#record
     const delayMs = delayNs / NANOSECONDS_PER_MS
     // Otherwise a task that cannot be prepared would be retried in a tight loop.
-    if (isDelayedFirst) await this.#wait(delayMs, either)
-    await this.#enter('preparing')
-    const plan = await this.#planWithRetries(either)
+    if (isDelayedFirst) await this.#wait(delayMs, combinedSignal)
+    await this.#transition('preparing')
+    const plan = await this.#planWithRetries(combinedSignal)
     this.#recordPlan(plan)
     const { executor, slots, volumes } = this.#components
-    if (volumes !== undefined) await within(either, volumes.prepare(plan))
-    await slots.run(either, () => executor.prepare(plan, { signal: either }))
-    await this.#enter('ready')
+    if (volumes !== undefined) await within(combinedSignal, volumes.prepare(plan))
+    await slots.run(combinedSignal, () => executor.prepare(plan, { signal: combinedSignal }))
+    await this.#transition('ready')
     await this.#until(() => this.task.desiredState !== 'ready' || stopping.aborted)
-    if (!isDelayedFirst) await this.#wait(delayMs, either)
-    either.throwIfAborted()
+    if (!isDelayedFirst) await this.#wait(delayMs, combinedSignal)
+    combinedSignal.throwIfAborted()
     return this.#logRotation().rotateWhile(async () =>
-      this.#watch(await slots.run(either, () => this.#start(plan))),
+      this.#watch(await slots.run(combinedSignal, () => this.#start(plan))),
     )
   }
 
@@ -309,7 +310,7 @@ export class TaskRunner {
         return await this.#components.plan(this.#record, signal)
       } catch (error) {
         if (!isSwarmError(error, 'UNAVAILABLE') || attempt >= IMAGE_ATTEMPTS_MAX) throw error
-        await this.#enter('preparing', { err: errorText(error) })
+        await this.#transition('preparing', { err: errorText(error) })
       }
       await delay(this.#components.clock, IMAGE_RETRY_MS, signal)
     }
@@ -317,7 +318,7 @@ export class TaskRunner {
 
   async #start(plan: TaskPlan): Promise<TaskProcess> {
     await this.#components.checkHostPorts?.(this.task)
-    await this.#enter('starting')
+    await this.#transition('starting')
     const process = await this.#components.executor.start(plan)
     this.#startedMs = this.#components.clock.monotonicMs()
     return process
@@ -334,15 +335,15 @@ export class TaskRunner {
       startedMs: this.#startedMs ?? this.#components.clock.monotonicMs(),
       stopping: this.#stopping.signal,
       record: () => this.#record,
-      enter: (state, details) => this.#enter(state, details),
-      untilReload: (known, signal) => {
+      enter: (state, details) => this.#transition(state, details),
+      untilReloadRequested: (known, signal) => {
         return this.#until(() => this.task.reload?.specVersion !== known?.specVersion, signal)
       },
     })
     return this.#exitStatus(exit)
   }
 
-  /** An exit that we requested counts as a shutdown, whatever its code. */
+  /** An exit that we requested counts as a shutdown, regardless of its exit code. */
   #exitStatus(exit: TaskExit): TaskStatus {
     const ended = observeExit(this.#components.clock, exit, this.status)
     if (!this.#stopping.signal.aborted) return ended
@@ -350,7 +351,7 @@ export class TaskRunner {
   }
 
   async #failureStatus(error: unknown): Promise<TaskStatus> {
-    this.#isUnprepared = !this.#wasStarted()
+    this.#failedBeforeStart = !this.#wasStarted()
     const directory = this.#components.directories.path(this.id)
     await this.#components.executor.stop(directory, { signalName: 'SIGKILL', graceMs: 0 })
     if (this.#stopping.signal.aborted) return this.#observe('shutdown')
@@ -364,9 +365,10 @@ export class TaskRunner {
   }
 
   /**
-   * Frees the address before a successor starts, and saves the final status after the successor.
+   * Releases the task's address before a successor starts. The final status is saved only after the
+   * successor has been recorded.
    */
-  async #end(status: TaskStatus): Promise<FreshStart | undefined> {
+  async #finish(status: TaskStatus): Promise<RestartState | undefined> {
     this.#record = { ...this.#record, status }
     const next = await this.#releaseAndReport()
     await this.#save()
@@ -376,12 +378,12 @@ export class TaskRunner {
   /**
    * Also runs after a restart, because the previous agent may have died before reporting the exit.
    */
-  async #releaseAndReport(): Promise<FreshStart | undefined> {
-    const byItself = !this.#stopping.signal.aborted
+  async #releaseAndReport(): Promise<RestartState | undefined> {
+    const exitedByItself = !this.#stopping.signal.aborted
     await this.#release()
     // A stopping agent tracks only some of its tasks, so leave the decision to the next one.
     this.#components.signal.throwIfAborted()
-    if (byItself) return this.#components.onEnded(this)
+    if (exitedByItself) return this.#components.onEnded(this)
     this.#components.onStatus(this)
     return undefined
   }
@@ -401,8 +403,8 @@ export class TaskRunner {
     this.#released.resolve()
   }
 
-  async #enter(state: TaskState, details: Partial<TaskStatus> = {}): Promise<void> {
-    this.#isUnobserved = false
+  async #transition(state: TaskState, details: Partial<TaskStatus> = {}): Promise<void> {
+    this.#isStatusFromDisk = false
     // Carry over the result of the last config reload.
     const { reload = this.status.reload ?? this.task.status.reload } = details
     const kept = withoutUndefined({ reload, err: reload?.err })
@@ -459,8 +461,8 @@ export class TaskRunner {
   }
 }
 
-/** The exit of a started task of which the node has no trace left. */
-const LOST: TaskExit = { exitCode: undefined, outOfMemory: false, isNodesEnd: true }
+/** The exit status of a task that was started but has left no trace on this node. */
+const LOST_EXIT: TaskExit = { exitCode: undefined, outOfMemory: false, isNodeShutdown: true }
 
 function shouldStop(task: Task): boolean {
   return compareTaskStates(task.desiredState, 'running') > 0

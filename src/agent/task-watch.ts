@@ -14,7 +14,7 @@ import type { TaskState, TaskStatus } from '../store/tables/tasks.ts'
 import { monitorTask } from './health/health-monitor.ts'
 import type { MonitorComponents } from './health/health-monitor.ts'
 import { watchConfigReloads } from './config-reload.ts'
-import type { ReloadComponents, ReloadedTask } from './config-reload.ts'
+import type { ReloadComponents, ReloadableTask } from './config-reload.ts'
 import type { Executor, TaskExit } from '../runtime/executor.ts'
 import { quiesce } from './quiesce.ts'
 import type { QuiesceComponents } from './quiesce.ts'
@@ -36,7 +36,7 @@ export interface TaskProcess {
   readonly ports?: TaskStatus['ports']
 }
 
-interface WatchedTask extends ReloadedTask {
+interface WatchedTask extends ReloadableTask {
   readonly process: TaskProcess
   /** Aborts when the task should no longer be running. */
   readonly stopping: AbortSignal
@@ -62,12 +62,12 @@ export async function watchTask(components: WatchComponents, task: WatchedTask):
       'stopped reloading the configs of a task',
     )
   })
-  const ends = AbortSignal.any([signal, task.stopping, unhealthy.signal])
+  const interruptSignal = AbortSignal.any([signal, task.stopping, unhealthy.signal])
   try {
-    return await executor.wait(task.directory, { signal: ends })
+    return await executor.wait(task.directory, { signal: interruptSignal })
   } catch (error) {
     signal.throwIfAborted()
-    if (!ends.aborted) throw error
+    if (!interruptSignal.aborted) throw error
   } finally {
     done.abort()
     await Promise.all([monitored, reloaded])
@@ -88,10 +88,10 @@ async function monitorHealth(
   const record = task.record()
   const { id } = record.task
   const { pid, ports } = task.process
-  const found = { container: { id, pid }, ...withoutUndefined({ ports }) }
+  const processDetails = { container: { id, pid }, ...withoutUndefined({ ports }) }
   const { readiness } = record
   if (readiness === undefined) {
-    await task.enter('running', found)
+    await task.enter('running', processDetails)
     return true
   }
   const wasReady = isRunning(record.status) || isRunning(record.task.status)
@@ -100,7 +100,7 @@ async function monitorHealth(
     !keepsUnhealthy &&
     [record.status, record.task.status].some((status) => status.health === 'unhealthy')
   const enter = (state: TaskState) => (details: Partial<TaskStatus>) => {
-    return task.enter(state, { ...found, ...details })
+    return task.enter(state, { ...processDetails, ...details })
   }
   const target = {
     id,

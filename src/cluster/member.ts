@@ -281,7 +281,7 @@ export class SwarmMember {
    * Returns the decrypted environment of a task on this node.
    * @throws UNAVAILABLE if the node has not received its key yet; STORAGE_CORRUPT
    */
-  environmentOf(task: Task): readonly string[] {
+  decryptTaskEnvironment(task: Task): readonly string[] {
     return decryptEnvironment(task, this.keys)
   }
 
@@ -296,7 +296,7 @@ export class SwarmMember {
   }
 
   /** Decrypts a secret that a task on this node references. @throws UNAVAILABLE, STORAGE_CORRUPT */
-  secretOf(task: Task, secret: Secret): Uint8Array {
+  decryptTaskSecret(task: Task, secret: Secret): Uint8Array {
     return decryptSecretContent(task, secret, this.keys)
   }
 

@@ -7,7 +7,7 @@ import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { startTask, untilOutput } from '../runtime/testing/executor-conformance.ts'
 import { chooseTestExecutor } from '../runtime/testing/executors.ts'
-import { buildTestImage, makeRootfs, oneImage } from '../runtime/testing/rootfs.ts'
+import { buildTestImage, makeRootfs, singleImageStore } from '../runtime/testing/rootfs.ts'
 import type { PlanOptions } from '../runtime/testing/test-plans.ts'
 import type { NodeContainer } from '../api/containers/container-ports.ts'
 import { systemClock } from '../base/clock.ts'
@@ -48,7 +48,7 @@ function operationsFor(
     pauses,
     clock: systemClock,
     containers: new AllContainers([() => list]),
-    images: oneImage(buildTestImage(rootfs)),
+    images: singleImageStore(buildTestImage(rootfs)),
     lifecycle: {
       openRoot: () => Promise.resolve(undefined),
       onChange: () => () => {},

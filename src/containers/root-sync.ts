@@ -1,6 +1,6 @@
 /** Makes files that were copied into a container survive a power cut. */
 import { access, constants } from 'node:fs/promises'
-import { mountPointsOf } from '../volumes/volume-mount.ts'
+import { readMountPoints } from '../volumes/volume-mount.ts'
 import { syncFileSystems } from '../host/files/durable-directory.ts'
 import { hasErrno } from '../base/json-file.ts'
 
@@ -11,7 +11,7 @@ import { hasErrno } from '../base/json-file.ts'
 export async function syncRoot(root: string): Promise<void> {
   const [, pid] = /^\/proc\/(\d+)\/root$/.exec(root) ?? []
   const directories = [root]
-  for (const point of pid === undefined ? [] : await mountPointsOf(pid)) {
+  for (const point of pid === undefined ? [] : await readMountPoints(pid)) {
     const path = `${root}${point}/.`
     if (!/^\/(proc|sys)(\/|$)/.test(point) && (await isReadable(path))) directories.push(path)
   }

@@ -47,7 +47,7 @@ export async function unpackInRoot(
   await using writer = new TreeWriter(directory, {
     target,
     setsOwners,
-    makesHoles: false,
+    isSparse: false,
     makeNode,
   })
   const reader = copyReader()

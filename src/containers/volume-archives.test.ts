@@ -6,7 +6,7 @@ import type { ExecutionContext } from 'ava'
 import type { StandaloneContainers } from './standalone/standalone-containers.ts'
 import { AgentSuite, NEVER } from '../agent/testing/agent-fixture.ts'
 import { COMPONENTS } from '../runtime/testing/executors.ts'
-import { buildTestImage, oneImage } from '../runtime/testing/rootfs.ts'
+import { buildTestImage, singleImageStore } from '../runtime/testing/rootfs.ts'
 import { TestCluster } from '../agent/testing/test-cluster.ts'
 import { VolumeStore } from '../volumes/volume-store.ts'
 import { at } from '../base/assert.ts'
@@ -36,7 +36,7 @@ async function setUp(t: ExecutionContext) {
     ...COMPONENTS,
     executor: at(suite.executors, 0),
     containers: new AllContainers([taskContainers(() => fixture.agent.tasks())]),
-    images: oneImage(buildTestImage(suite.rootfs)),
+    images: singleImageStore(buildTestImage(suite.rootfs)),
     // Only standalone containers need it.
     lifecycle: {} as StandaloneContainers,
     seal: createOptionsCipher(COMPONENTS, directory),

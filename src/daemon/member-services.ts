@@ -101,9 +101,9 @@ export class MemberServices implements AttachedServices {
         balancers: this.#drainBarrier,
         openPorts,
         checkHostPorts: async (task) => await this.#network?.checkHostPorts(task),
-        environmentOf: (task) => member.environmentOf(task),
+        decryptTaskEnvironment: (task) => member.decryptTaskEnvironment(task),
         mountsOf: (task) => member.mountsOf(task),
-        secretOf: (task, secret) => member.secretOf(task, secret),
+        decryptTaskSecret: (task, secret) => member.decryptTaskSecret(task, secret),
         credentialsOf: (task) => decodeRegistryAuth(member.credentialsOf(task) ?? ''),
       },
       {

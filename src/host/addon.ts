@@ -98,6 +98,6 @@ export function loadNative(path: string = ADDON_PATH): NativeLoad {
 }
 
 /** Returns the path of a process's network namespace. */
-export function netnsOfProcess(pid: number): string {
+export function processNetnsPath(pid: number): string {
   return `/proc/${pid}/ns/net`
 }

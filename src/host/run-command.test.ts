@@ -43,7 +43,7 @@ for (const [method, signal] of Object.entries(METHODS)) {
       [['true'], '/no/such/place'],
     ] as const) {
       const error = await t.throwsAsync(runCommand(argv, { cwd, signal }))
-      t.like(error, { code: 'UNAVAILABLE', message: `${argv[0]}: could not be started` })
+      t.like(error, { code: 'UNAVAILABLE', message: `${argv[0]} could not be started` })
     }
   })
 }

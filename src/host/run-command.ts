@@ -79,7 +79,7 @@ function spawnCommand(argv: readonly string[], options: CommandOptions): Promise
     const stderr = collect(child.stderr)
     child.once('error', (cause) => {
       const code = options.signal?.aborted === true ? 'ABORTED' : 'UNAVAILABLE'
-      reject(new SwarmError(code, `${file}: could not be started`, { cause }))
+      reject(new SwarmError(code, `${file} could not be started`, { cause }))
     })
     child.once('close', (code) => {
       resolve({ code: code ?? undefined, stdout: stdout(), stderr: stderr() })

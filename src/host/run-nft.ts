@@ -46,7 +46,7 @@ async function start(argv: readonly string[], input: string): Promise<CommandRes
 }
 
 function notInstalled(cause?: unknown): SwarmError {
-  return new SwarmError('UNAVAILABLE', 'nft: could not be started; install the nftables package', {
+  return new SwarmError('UNAVAILABLE', 'nft could not be started; install the nftables package', {
     cause,
   })
 }

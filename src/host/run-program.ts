@@ -65,7 +65,7 @@ async function runProgram(runner: Runner, request: ProgramRequest): Promise<Prog
       errors: errors.toString(),
     }
   } catch (cause) {
-    throw new SwarmError('UNAVAILABLE', `${argv[0]}: could not be started`, { cause })
+    throw new SwarmError('UNAVAILABLE', `${argv[0]} could not be started`, { cause })
   }
 }
 

@@ -2,11 +2,13 @@
 import { readdir, readlink } from 'node:fs/promises'
 import { systemCode } from '../base/storage-error.ts'
 
-/** Returns the owner's PID, checking `likely` first, or undefined if no visible process owns it. */
-export async function processWithSocket(inode: number, likely = 0): Promise<number | undefined> {
+/**
+ * Returns the owner's PID, checking `likelyPid` first, or undefined if no visible process owns it.
+ */
+export async function findSocketOwner(inode: number, likelyPid = 0): Promise<number | undefined> {
   const all = (await readdir('/proc')).map(Number).filter((pid) => pid > 0)
-  const others = all.filter((pid) => pid !== likely).toReversed()
-  for (const pid of [likely, ...others]) {
+  const others = all.filter((pid) => pid !== likelyPid).toReversed()
+  for (const pid of [likelyPid, ...others]) {
     if (await hasSocket(pid, inode)) return pid
   }
   return undefined

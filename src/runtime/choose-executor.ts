@@ -22,7 +22,7 @@ import type { Executor, TaskNetworks } from './executor.ts'
 import type { ProcessMode } from './process/launch-script.ts'
 import { TaskDirectories } from './task-directory.ts'
 import { TaskFiles } from './shared/task-files.ts'
-import { tryScopes } from './shared/task-scope.ts'
+import { probeScopes } from './shared/task-scope.ts'
 import { ProcessExecutor } from './process/process-executor.ts'
 import type { ProcessOptions, ProcessTools } from './process/process-executor.ts'
 
@@ -72,7 +72,7 @@ export async function chooseExecutor(
   options: ChooseOptions,
 ): Promise<Executor> {
   const { dataDirectory, swarm, noNewPrivileges, apiSocket } = options
-  const scopes = await tryScopes(newIdentifier(components.random))
+  const scopes = await probeScopes(newIdentifier(components.random))
   const hasScopes = scopes === true
   const limitations =
     typeof scopes === 'string' ? [`systemd scopes are unavailable: ${scopes}`] : []

@@ -106,7 +106,7 @@ export interface TaskExit {
   /**
    * True if the task ended because its node (a machine, or a container acting as one) went down.
    */
-  readonly isNodesEnd?: boolean
+  readonly isNodeShutdown?: boolean
 }
 
 /** The result of one health check. */

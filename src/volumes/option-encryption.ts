@@ -17,8 +17,8 @@ export function createOptionsCipher(
   const path = join(dataDirectory, 'volumes.key')
   let keyPromise: Promise<Uint8Array> | undefined
   const loadOrCreateKey = async (): Promise<Uint8Array> => {
-    const known = await readDataKey(path)
-    if (known !== undefined) return known
+    const existing = await readDataKey(path)
+    if (existing !== undefined) return existing
     const key = newDataKey(components.random)
     await writeDataKey(path, key)
     return key

@@ -32,28 +32,28 @@ export class VolumeMounter {
 
   /**
    * Mounts the volume unless it is already mounted. The options are passed in a temporary fstab
-   * file at `table`, because they may contain a password and any user can read a process's
+   * file at `fstabPath`, because they may contain a password and any user can read a process's
    * arguments.
    * @throws RUNTIME_FAILED with the reason
    */
-  async mount(volume: Volume, table: string): Promise<void> {
+  async mount(volume: Volume, fstabPath: string): Promise<void> {
     const { name, mountpoint, options = {} } = volume
     const { type = '', device = '' } = options
     const subject = `volume "${name}": ${type} ${withoutPasswords(device)}`
     if (!(await isMountPoint(mountpoint))) {
-      const line = await this.#tableLine(volume)
-      await writeFile(table, line, { mode: 0o600 })
+      const line = await this.#fstabLine(volume)
+      await writeFile(fstabPath, line, { mode: 0o600 })
       try {
         // Without `--read-write`, mount(8) silently falls back to read-only if writing is denied.
         const access = (options['o'] ?? '').split(',').includes('ro') ? [] : ['--read-write']
-        const argv = ['mount', '--internal-only', ...access, '--fstab', table, mountpoint]
+        const argv = ['mount', '--internal-only', ...access, '--fstab', fstabPath, mountpoint]
         assertSucceeded(subject, await this.#run(subject, argv))
       } finally {
-        await rm(table, { force: true })
+        await rm(fstabPath, { force: true })
       }
       // With the `nofail` option, mount(8) reports success even if it failed.
       if (!(await isMountPoint(mountpoint))) {
-        throw new SwarmError('RUNTIME_FAILED', `${subject}: could not be mounted`)
+        throw new SwarmError('RUNTIME_FAILED', `${subject}: mount failed`)
       }
     }
     // Check that the server responds. The kernel never caches the result of statfs.
@@ -77,7 +77,7 @@ export class VolumeMounter {
   }
 
   /** Builds the volume's fstab(5) line. */
-  async #tableLine(volume: Volume): Promise<string> {
+  async #fstabLine(volume: Volume): Promise<string> {
     const { type = '', device = '', o = '' } = volume.options ?? {}
     const requested = { device, o }
     const { device: source, o: options } = NETWORK_TYPES.has(type)
@@ -135,12 +135,12 @@ interface MountSource {
 
 /** Lists the mount points at or below `directory`. It reads mountinfo and contacts no server. */
 export async function mountsIn(directory: string): Promise<readonly string[]> {
-  const points = await mountPointsOf('self')
+  const points = await readMountPoints('self')
   return points.filter((point) => point === directory || point.startsWith(`${directory}/`))
 }
 
 /** All mount points that a process sees, relative to its root. */
-export async function mountPointsOf(pid: string): Promise<readonly string[]> {
+export async function readMountPoints(pid: string): Promise<readonly string[]> {
   const lines = (await readFile(`/proc/${pid}/mountinfo`, 'utf8')).trimEnd().split('\n')
   return lines.map((line) => unescapeField(line.split(' ')[4] ?? ''))
 }
@@ -149,7 +149,8 @@ async function isMountPoint(directory: string): Promise<boolean> {
   return (await mountsIn(directory)).includes(directory)
 }
 
-const DENIED = 'permission denied: the credentials are wrong or allow only reading (use option ro)'
+const PERMISSION_DENIED_MESSAGE =
+  'permission denied: the credentials are wrong or allow only reading (use option ro)'
 
 /** @throws RUNTIME_FAILED with the tool's error message, minus its prefix */
 function assertSucceeded(subject: string, { code, stderr }: CommandResult): void {
@@ -157,7 +158,7 @@ function assertSucceeded(subject: string, { code, stderr }: CommandResult): void
   const [line = ''] = stderr.trim().split('\n')
   const reason = line.replace(/^\w+: (?:\/[^:]*: )?/, '') || `exit code ${code}`
   // mount(8) reports every EACCES this way.
-  const text = reason.includes('is write-protected') ? DENIED : reason
+  const text = reason.includes('is write-protected') ? PERMISSION_DENIED_MESSAGE : reason
   throw new SwarmError('RUNTIME_FAILED', `${subject}: ${withoutPasswords(text)}`)
 }
 

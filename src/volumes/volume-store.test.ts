@@ -46,32 +46,32 @@ test('volumes from 0.1.0 are listed, and new ones keep labels and options', asyn
   await writeFile(at('old/file'), 'kept')
   const options = { type: 'tmpfs', device: 'tmpfs' }
   const created = await volumes.create({ name: 'new', labels: { a: 'b' }, options })
-  const again = await open()
+  const reopened = await open()
   t.deepEqual(
-    (await again.list()).map(({ name, labels }) => [name, labels]),
+    (await reopened.list()).map(({ name, labels }) => [name, labels]),
     [
       ['new', { a: 'b' }],
       ['old', undefined],
     ],
   )
-  t.deepEqual(await again.find('new'), created)
+  t.deepEqual(await reopened.find('new'), created)
   t.notRegex(readFileSync(at('.records/new'), 'utf8'), /tmpfs/, 'options may hold passwords')
-  t.deepEqual(await again.create({ name: 'new' }), created)
-  await t.throwsAsync(again.create({ name: 'new', options: { ...options, o: 'size=1m' } }), {
+  t.deepEqual(await reopened.create({ name: 'new' }), created)
+  await t.throwsAsync(reopened.create({ name: 'new', options: { ...options, o: 'size=1m' } }), {
     code: 'ALREADY_EXISTS',
   })
-  await t.throwsAsync(again.create({ name: '../x' }), {
+  await t.throwsAsync(reopened.create({ name: '../x' }), {
     message: /^create \.\.\/x: .*invalid char/,
   })
-  await t.throwsAsync(again.create({ name: 'x', driver: 'nfs' }), {
+  await t.throwsAsync(reopened.create({ name: 'x', driver: 'nfs' }), {
     message: /plugin "nfs" not fo/,
   })
-  t.regex((await again.create({ name: '' })).name, /^[0-9a-f]{64}$/)
+  t.regex((await reopened.create({ name: '' })).name, /^[0-9a-f]{64}$/)
   // Services from that release keep their existing directories, whatever driver they name.
   const VolumeOptions = { DriverConfig: { Name: 'nfs', Options: { share: 'x' } } }
-  await again.prepare(await createPlan({ Source: 'old', VolumeOptions }))
+  await reopened.prepare(await createPlan({ Source: 'old', VolumeOptions }))
   const otherPlan = await createPlan({ Source: 'other', VolumeOptions })
-  await t.throwsAsync(again.prepare(otherPlan), { message: /plugin "nfs" not found/ })
+  await t.throwsAsync(reopened.prepare(otherPlan), { message: /plugin "nfs" not found/ })
 })
 
 test('a volume is in use for as long as a task that refers to it exists', async (t) => {
@@ -127,7 +127,7 @@ test('removing a volume that is a symlink does not delete its target', async (t)
   t.is(readFileSync(join(dataDirectory, 'disk/file'), 'utf8'), 'kept')
 })
 
-withMounts('a volume with options is mounted from the first container to the last', async (t) => {
+withMounts('a volume with options stays mounted until its last container exits', async (t) => {
   const { dataDirectory, volumes, open, at, planOf: createPlan } = await createFixture(t)
   const device = join(dataDirectory, 'a disk')
   await mkdir(device)
@@ -159,11 +159,15 @@ withMounts('a failed mount reports the reason without the password', async (t) =
     const plan = await createPlan({ Source, VolumeOptions: { DriverConfig: { Options } } })
     return await t.throwsAsync(volumes.prepare(plan), { code: 'RUNTIME_FAILED' })
   }
-  const gone = await attempt('gone', { type: 'none', o: 'bind,nofail', device: '/does/not/exist' })
-  t.regex(gone.message, /^volume "gone": none \/does\/not\/exist: /)
+  const missingDevice = await attempt('gone', {
+    type: 'none',
+    o: 'bind,nofail',
+    device: '/does/not/exist',
+  })
+  t.regex(missingDevice.message, /^volume "gone": none \/does\/not\/exist: /)
   const o = 'username=ann,password=secret,nofail'
-  const odd = await attempt('odd', { type: 'nosuchfs', o, device: '//127.0.0.1/x' })
-  t.false(odd.message.includes('secret'))
+  const unknownType = await attempt('odd', { type: 'nosuchfs', o, device: '//127.0.0.1/x' })
+  t.false(unknownType.message.includes('secret'))
   t.deepEqual((await readdir(at('.records'))).toSorted(), ['gone', 'odd'])
   // Files that someone mounted inside a volume by hand must not be deleted.
   await volumes.create({ name: 'own' })
@@ -194,26 +198,26 @@ test('replacing a volume’s files is atomic and fails while it is in use', asyn
   const { volumes, open, at, planOf: createPlan } = await createFixture(t)
   await volumes.create({ name: 'data' })
   await writeFile(at('data/old'), '1')
-  const filled = (name: string) => (directory: string) => writeFile(join(directory, name), '2')
+  const writeEntry = (name: string) => (directory: string) => writeFile(join(directory, name), '2')
   const broken = async (directory: string): Promise<void> => {
-    await filled('half')(directory)
+    await writeEntry('half')(directory)
     throw new Error('cut')
   }
   await t.throwsAsync(volumes.replace('data', broken), { message: 'cut' })
   await t.throwsAsync(volumes.replace('other', broken), { message: 'cut' })
   t.deepEqual(await readdir(at('data')), ['old'])
   t.is(await volumes.find('other'), undefined)
-  await volumes.replace('data', filled('new'))
-  await volumes.replace('other', filled('new'))
+  await volumes.replace('data', writeEntry('new'))
+  await volumes.replace('other', writeEntry('new'))
   t.deepEqual([await readdir(at('data')), await readdir(at('other'))], [['new'], ['new']])
 
   const plan = await createPlan({ Source: 'data' })
   await volumes.prepare(plan)
-  await t.throwsAsync(volumes.replace('data', filled('x')), { message: /is in use.*stop its/ })
+  await t.throwsAsync(volumes.replace('data', writeEntry('x')), { message: /is in use.*stop its/ })
   await volumes.release(plan.task.id)
-  await volumes.replace('data', filled('newer'))
+  await volumes.replace('data', writeEntry('newer'))
   await volumes.create({ name: 'far', options: { type: 'tmpfs', device: 'tmpfs' } })
-  await t.throwsAsync(volumes.replace('far', filled('x')), {
+  await t.throwsAsync(volumes.replace('far', writeEntry('x')), {
     message: /files are on mounted storage/,
   })
   await mkdir(at('.restored/data'), { recursive: true })

@@ -62,7 +62,7 @@ type VolumeOptions = NonNullable<MountSpec['VolumeOptions']>
 type VolumeRecord = Pick<Volume, 'createdAt' | 'labels'> & { readonly sealedOptions?: string }
 
 /** Placeholder for options whose key is lost. The volume cannot be mounted, but can be removed. */
-const UNREADABLE: NonNullable<Volume['options']> = {
+const UNREADABLE_OPTIONS: NonNullable<Volume['options']> = {
   type: 'none',
   device: 'unreadable: its options were encrypted on another node; remove and recreate the volume',
 }
@@ -88,7 +88,7 @@ export class VolumeStore implements NodeVolumes {
   readonly #clock: Clock
   readonly #log: Logger
   readonly #mounter: VolumeMounter
-  readonly #seal: OptionsCipher
+  readonly #cipher: OptionsCipher
   /** The volumes directory with symbolic links resolved, to match the kernel's mount table. */
   readonly #root: string
   readonly #users: VolumeUsers
@@ -100,7 +100,7 @@ export class VolumeStore implements NodeVolumes {
     const { clock, log, mounter = new VolumeMounter(clock) } = components
     this.#clock = clock
     this.#log = log
-    this.#seal = components.seal
+    this.#cipher = components.seal
     this.#mounter = mounter
     this.#root = root
     this.#users = new VolumeUsers(join(root, '.users'), dataDirectory)
@@ -114,7 +114,7 @@ export class VolumeStore implements NodeVolumes {
     const root = join(dataDirectory, 'volumes')
     await makeDirectoryDurably(root, 0o755)
     const store = new VolumeStore(components, await realpath(root), dataDirectory)
-    for (const name of await entriesOf(join(root, '.restored'))) await store.#undoRestore(name)
+    for (const name of await listEntries(join(root, '.restored'))) await store.#undoRestore(name)
     for (const name of ['.removed', '.restored']) {
       await rm(join(root, name), { recursive: true, force: true })
     }
@@ -151,7 +151,7 @@ export class VolumeStore implements NodeVolumes {
     await this.#queues.run(name, async () => {
       const volume = await this.find(name)
       if (volume === undefined) throw new SwarmError('NOT_FOUND', `get ${name}: no such volume`)
-      const users = (await this.#users.all())(name)
+      const users = (await this.#users.buildLookup())(name)
       if (users.length > 0) {
         const message = `remove ${name}: volume is in use - [${users.join(', ')}]`
         throw new SwarmError('FAILED_PRECONDITION', message)
@@ -170,35 +170,35 @@ export class VolumeStore implements NodeVolumes {
   async replace(name: string, fill: (directory: string) => Promise<void>): Promise<void> {
     assertName(name)
     await this.#queues.run(name, async () => {
-      const known = await this.find(name)
-      if (known !== undefined) await this.#assertReplaceable(known)
+      const existing = await this.find(name)
+      if (existing !== undefined) await this.#assertReplaceable(existing)
       // Files left by an earlier removal must not be mistaken for this volume's old files.
       await removeDurably(this.#removedPath(name))
-      const fresh = join(this.#root, '.restored', name)
-      await makeDirectoryDurably(dirname(fresh), 0o700)
+      const staging = join(this.#root, '.restored', name)
+      await makeDirectoryDurably(dirname(staging), 0o700)
       try {
-        await mkdir(fresh, { mode: 0o755 })
-        await fill(fresh)
+        await mkdir(staging, { mode: 0o755 })
+        await fill(staging)
         await syncFileSystems([this.#root])
-        if (known === undefined) await this.#createVolume(name, {}, fresh)
-        else await this.#swap(known, fresh)
+        if (existing === undefined) await this.#createVolume(name, {}, staging)
+        else await this.#swap(existing, staging)
       } finally {
         await this.#undoRestore(name)
-        await removeDurably(fresh)
+        await removeDurably(staging)
       }
     })
   }
 
-  async #swap(volume: Volume, fresh: string): Promise<void> {
+  async #swap(volume: Volume, staging: string): Promise<void> {
     // A container may have started while the archive was unpacked.
     await this.#assertReplaceable(volume)
-    await this.#discardFiles(volume, () => renameDurably(fresh, volume.mountpoint))
+    await this.#discardFiles(volume, () => renameDurably(staging, volume.mountpoint))
   }
 
   /** Moves the old files back if a restore moved them away and did not put new ones in place. */
   async #undoRestore(name: string): Promise<void> {
     const removed = this.#removedPath(name)
-    if (!(await entriesOf(dirname(removed))).includes(name)) return
+    if (!(await listEntries(dirname(removed))).includes(name)) return
     if ((await this.#names()).includes(name)) return
     await renameDurably(removed, this.#path(name))
     this.#log.warn({ volume: name }, 'a restore was interrupted; the volume keeps its old files')
@@ -206,14 +206,14 @@ export class VolumeStore implements NodeVolumes {
 
   async #assertReplaceable({ name, options }: Volume): Promise<void> {
     if (isExternalVolume(options)) throw mountedStorageError(name)
-    if (!(await this.#users.opened()).has(name)) return
-    const users = (await this.#users.all())(name).join(', ')
-    const message = `volume ${name}: is in use - [${users}]; stop its containers first`
+    if (!(await this.#users.activeVolumes()).has(name)) return
+    const users = (await this.#users.buildLookup())(name).join(', ')
+    const message = `volume ${name} is in use - [${users}]; stop its containers first`
     throw new SwarmError('FAILED_PRECONDITION', message)
   }
 
   users(): Promise<(name: string) => readonly string[]> {
-    return this.#users.all()
+    return this.#users.buildLookup()
   }
 
   async sizeOf({ mountpoint }: Volume): Promise<number> {
@@ -224,7 +224,7 @@ export class VolumeStore implements NodeVolumes {
   }
 
   /**
-   * Creates and mounts the named volumes that a task needs. A server may be slow to answer, so do
+   * Creates and mounts the named volumes that a task needs. A server may be slow to respond, so do
    * not call this while blocking other work.
    * @throws INVALID_ARGUMENT, RUNTIME_FAILED
    */
@@ -247,10 +247,10 @@ export class VolumeStore implements NodeVolumes {
   async #findOrCreateForTask(name: string, volumeOptions: VolumeOptions): Promise<Volume> {
     const { Labels: labels, DriverConfig: { Name: driver = '', Options: options } = {} } =
       volumeOptions
-    const known = await this.find(name)
+    const existing = await this.find(name)
     // Release 0.1.0 used a plain directory whatever the options were. Services keep using that
     // data.
-    if (known !== undefined && !existsSync(this.#recordPath(name))) return known
+    if (existing !== undefined && !existsSync(this.#recordPath(name))) return existing
     assertDriver(name, driver)
     return this.#findOrCreate(name, { labels, options })
   }
@@ -295,12 +295,12 @@ export class VolumeStore implements NodeVolumes {
       await this.#queues.run(name, async () => {
         const volume = await this.#read(name)
         if (!isExternalVolume(volume?.options) || volume === undefined) return
-        if ((await this.#users.opened()).has(name)) return
+        if ((await this.#users.activeVolumes()).has(name)) return
         try {
           await this.#mounter.unmount(volume)
         } catch (error) {
           // The unmount is retried when the volume is next released and when the daemon starts.
-          this.#log.warn({ volume: name, err: errorText(error) }, 'a volume could not be unmounted')
+          this.#log.warn({ volume: name, err: errorText(error) }, 'could not unmount a volume')
         }
       })
     }
@@ -315,10 +315,10 @@ export class VolumeStore implements NodeVolumes {
     const problem = volumeOptionProblem(options)
     if (problem !== undefined)
       throw new SwarmError('INVALID_ARGUMENT', `create ${name}: ${problem}`)
-    const known = await this.find(name)
-    if (known !== undefined) {
-      const isSame = isDeepStrictEqual({ ...known.options }, { ...options })
-      if (isSame || Object.keys(options).length === 0) return known
+    const existing = await this.find(name)
+    if (existing !== undefined) {
+      const isSame = isDeepStrictEqual({ ...existing.options }, { ...options })
+      if (isSame || Object.keys(options).length === 0) return existing
       throw new SwarmError('ALREADY_EXISTS', conflictingOptionsMessage(name))
     }
     return this.#createVolume(name, { labels, options })
@@ -334,7 +334,7 @@ export class VolumeStore implements NodeVolumes {
     const fields = { createdAt, ...(labels === undefined ? {} : { labels }) }
     const hasOptions = Object.keys(options).length > 0
     const record: VolumeRecord = hasOptions
-      ? { ...fields, sealedOptions: await this.#seal.seal(JSON.stringify(options)) }
+      ? { ...fields, sealedOptions: await this.#cipher.seal(JSON.stringify(options)) }
       : fields
     await makeDirectoryDurably(join(this.#root, '.records'), 0o700)
     await writeFileDurably(this.#recordPath(name), Buffer.from(JSON.stringify(record)))
@@ -399,8 +399,10 @@ export class VolumeStore implements NodeVolumes {
   }
 
   async #decryptOptions(sealed: string): Promise<NonNullable<Volume['options']>> {
-    const text = await this.#seal.open(sealed)
-    return text === undefined ? UNREADABLE : (JSON.parse(text) as NonNullable<Volume['options']>)
+    const text = await this.#cipher.open(sealed)
+    return text === undefined
+      ? UNREADABLE_OPTIONS
+      : (JSON.parse(text) as NonNullable<Volume['options']>)
   }
 
   #path(name: string): string {
@@ -416,7 +418,7 @@ export class VolumeStore implements NodeVolumes {
   }
 }
 
-async function entriesOf(directory: string): Promise<readonly string[]> {
+async function listEntries(directory: string): Promise<readonly string[]> {
   return existsSync(directory) ? await readdir(directory) : []
 }
 

@@ -11,7 +11,7 @@ import { readJsonFile, writeJsonFile } from '../base/json-file.ts'
 import { TaskDirectories } from '../runtime/task-directory.ts'
 
 /** The volumes that one task uses. */
-interface Use {
+interface UsageRecord {
   readonly names: readonly string[]
   /** Whether the task's container exists and needs the volumes mounted. */
   readonly isOpen: boolean
@@ -35,7 +35,10 @@ export class VolumeUsers {
     this.#containers = join(dataDirectory, 'containers')
   }
 
-  /** Keeps an existing record, so that a new daemon can repeat claims that a power cut lost. */
+  /**
+   * Records a container as a user. An existing record is kept, so that a new daemon can safely
+   * repeat claims that were lost in a power failure.
+   */
   async claim(containerId: string, names: readonly string[]): Promise<void> {
     if ((await this.#read(containerId)) !== undefined) return
     await mkdir(this.#directory, { recursive: true, mode: 0o700 })
@@ -49,31 +52,31 @@ export class VolumeUsers {
 
   /** Records that the task's container is gone, and returns the names of its volumes. */
   async close(taskId: string): Promise<readonly string[]> {
-    const use = await this.#read(taskId)
-    if (use?.isOpen !== true) return []
-    await this.#write(taskId, { ...use, isOpen: false })
-    return use.names
+    const usage = await this.#read(taskId)
+    if (usage?.isOpen !== true) return []
+    await this.#write(taskId, { ...usage, isOpen: false })
+    return usage.names
   }
 
   /** Returns the names of the volumes that containers currently need. */
-  async opened(): Promise<ReadonlySet<string>> {
+  async activeVolumes(): Promise<ReadonlySet<string>> {
     const uses = await Promise.all((await this.#taskIds()).map((id) => this.#read(id)))
-    return new Set(uses.flatMap((use) => (use?.isOpen === true ? use.names : [])))
+    return new Set(uses.flatMap((usage) => (usage?.isOpen === true ? usage.names : [])))
   }
 
   /** Returns a function that lists the IDs of the tasks that use a volume. */
-  async all(): Promise<(name: string) => readonly string[]> {
-    const known = new Map<string, (name: string) => boolean>()
+  async buildLookup(): Promise<(name: string) => readonly string[]> {
+    const matchers = new Map<string, (name: string) => boolean>()
     const { records } = await this.#tasks.list()
     for (const { task } of records) {
       const sources = namedVolumes(task.spec.ContainerSpec.Mounts).map(({ Source = '' }) => Source)
-      known.set(task.id, (name) => sources.some((source) => mayMatch(source, name)))
+      matchers.set(task.id, (name) => sources.some((source) => mayMatch(source, name)))
     }
     for (const id of await this.#taskIds()) {
-      const use = await this.#read(id)
-      if (use !== undefined) known.set(id, (name) => use.names.includes(name))
+      const usage = await this.#read(id)
+      if (usage !== undefined) matchers.set(id, (name) => usage.names.includes(name))
     }
-    return (name) => [...known].filter(([, uses]) => uses(name)).map(([id]) => id)
+    return (name) => [...matchers].filter(([, uses]) => uses(name)).map(([id]) => id)
   }
 
   /** Lists the users whose directory still exists, and deletes the records of all others. */
@@ -90,13 +93,13 @@ export class VolumeUsers {
     return present
   }
 
-  async #read(taskId: string): Promise<Use | undefined> {
+  async #read(taskId: string): Promise<UsageRecord | undefined> {
     // Only this module writes the file.
-    return (await readJsonFile(join(this.#directory, taskId))) as Use | undefined
+    return (await readJsonFile(join(this.#directory, taskId))) as UsageRecord | undefined
   }
 
-  #write(taskId: string, use: Use): Promise<void> {
-    return writeJsonFile(join(this.#directory, taskId), use)
+  #write(taskId: string, usage: UsageRecord): Promise<void> {
+    return writeJsonFile(join(this.#directory, taskId), usage)
   }
 }
 

@@ -18,7 +18,7 @@ import type { Agent } from '../agent.ts'
 import type { CheckResult, Executor } from '../../runtime/executor.ts'
 import { AgentSuite, NEVER } from '../testing/agent-fixture.ts'
 import { TestCluster } from '../testing/test-cluster.ts'
-import { LISTEN_REST_MS_MAX, LISTEN_WAIT_MS_MAX, monitorTask } from './health-monitor.ts'
+import { REMAINING_PORTS_TIMEOUT_MS, LISTEN_TIMEOUT_MS, monitorTask } from './health-monitor.ts'
 import { HEALTH_DEFAULTS } from '../../runtime/health/health-check.ts'
 import type { Readiness } from '../../runtime/health/readiness.ts'
 
@@ -93,7 +93,7 @@ test('a program that never listens counts as running after the deadline', async 
   t.regex(monitor.details[1]?.err ?? '', /^nothing listens on port 1 \(\$SKEIN_PORT_1\): /)
   t.regex(monitor.details[0]?.message ?? '', /waiting for it to listen on/)
   t.regex(monitor.details[1]?.message ?? '', /does not listen on/)
-  t.true(fastClock.monotonicMs() - startedMs >= LISTEN_WAIT_MS_MAX)
+  t.true(fastClock.monotonicMs() - startedMs >= LISTEN_TIMEOUT_MS)
 })
 
 test('the error is cleared when a program starts listening late', async (t) => {
@@ -117,7 +117,7 @@ test('once one port is open, the deadline for the others is shortened', async (t
   const monitor = monitorPorts(t, [server.port, 1])
   await until(() => monitor.calls.length === 2 || none.calls.length === 2, 'a deadline to pass')
   t.regex(monitor.details[1]?.message ?? '', /does not listen on 1\/tcp/)
-  t.true(fastClock.monotonicMs() - startedMs >= LISTEN_REST_MS_MAX)
+  t.true(fastClock.monotonicMs() - startedMs >= REMAINING_PORTS_TIMEOUT_MS)
 })
 
 test('a program that is already listening is never reported as waiting', async (t) => {
@@ -178,7 +178,7 @@ interface Fixture {
 async function createFixture(t: ExecutionContext, executor?: Executor): Promise<Fixture> {
   const dataDirectory = await mkdtemp(join(suite.base, 'data-'))
   const cluster = new TestCluster()
-  await cluster.begin(suite.nodeId, suite.subnet)
+  await cluster.bootstrap(suite.nodeId, suite.subnet)
   const seen = new Map<string, string[]>()
   cluster.store.onCommit((commit) => {
     if (commit.type === 'restored') return
@@ -317,7 +317,7 @@ for (const executor of executors.length === 0 ? [undefined] : executors) {
       await delay(systemClock, 200)
       await fixture.cluster.untilState(await fixture.run(SLEEP), 'running')
       // The checks outlast every timeout in this test.
-      for (const id of slow) await fixture.cluster.desire(id, 'shutdown')
+      for (const id of slow) await fixture.cluster.setDesiredState(id, 'shutdown')
       for (const id of slow) await fixture.cluster.untilState(id, 'shutdown')
       t.pass()
     },

@@ -3,8 +3,8 @@
  * when it becomes unhealthy. It runs concurrently with the wait for the task's exit and holds no
  * start slot, so neither a slow program nor a slow check delays other tasks.
  *
- * A task's checks never overlap, even if one cannot be killed. All tasks share `CHECKS_AT_ONCE_MAX`
- * slots, and waiting for a slot does not count against a check's timeout.
+ * A task's checks never overlap, even if one cannot be killed. All tasks share
+ * `CONCURRENT_CHECKS_MAX` slots, and waiting for a slot does not count against a check's timeout.
  */
 import type { Clock } from '../../base/clock.ts'
 import type { Logger } from '../../base/log.ts'
@@ -14,19 +14,19 @@ import type { CheckResult, Executor } from '../../runtime/executor.ts'
 import { pause } from '../status-reporter.ts'
 import type { HealthCheck } from '../../runtime/health/health-check.ts'
 import { HealthState } from './health-state.ts'
-import { isServed, missingPorts } from './listening.ts'
+import { isConditionMet, missingPorts } from './listening.ts'
 import type { OpenPortReader } from './listening.ts'
 import { formatListenCondition } from '../../runtime/health/readiness.ts'
 import type { ListenCondition, Readiness, ServedPort } from '../../runtime/health/readiness.ts'
 
 /** Maximum number of concurrent health checks on a node. Each uses one or two processes. */
-export const CHECKS_AT_ONCE_MAX = 16
+export const CONCURRENT_CHECKS_MAX = 16
 
 /** How long a task may take to start listening. After that, it counts as running anyway. */
-export const LISTEN_WAIT_MS_MAX = 15_000
+export const LISTEN_TIMEOUT_MS = 15_000
 
 /** How long to wait for the remaining ports once one is open. A task need not use them all. */
-export const LISTEN_REST_MS_MAX = 5_000
+export const REMAINING_PORTS_TIMEOUT_MS = 5_000
 
 /**
  * The interval for polling a task's ports grows from the minimum to the maximum. A poll through
@@ -52,7 +52,7 @@ export interface MonitorComponents {
   }
   readonly clock: Clock
   readonly log: Logger
-  /** `CHECKS_AT_ONCE_MAX` slots, shared by all tasks. */
+  /** `CONCURRENT_CHECKS_MAX` slots, shared by all tasks. */
   readonly checkSlots: Semaphore
   /** Reads a task's open ports. Defaults to reading them from /proc. */
   readonly openPorts?: OpenPortReader | undefined
@@ -102,9 +102,9 @@ async function untilListeningLate(
   condition: ListenCondition,
   signal: AbortSignal,
 ): Promise<void> {
-  const query = { pid: task.pid, condition: toHostPorts(condition, task.ports), byLoopback: true }
+  const query = { pid: task.pid, condition: toHostPorts(condition, task.ports), viaLoopback: true }
   while (await pause(clock, LATE_POLL_MS, signal)) {
-    if (!isServed(query.condition, await missingPorts(query, openPorts))) continue
+    if (!isConditionMet(query.condition, await missingPorts(query, openPorts))) continue
     await task.onReady({})
     return
   }
@@ -128,10 +128,10 @@ async function runHealthChecks(
     if (!(await pause(clock, state.delayMs(clock.monotonicMs()), signal))) return undefined
     await untilResumed(components, task, signal)
     const before = state.status
-    const round = await nextCheck(components, { task, check, last }, signal)
-    if (signal.aborted || round === undefined) return undefined
-    last = round.result
-    const status = state.onResult(last.exitCode === 0, round.begunMs)
+    const run = await nextCheck(components, { task, check, last }, signal)
+    if (signal.aborted || run === undefined) return undefined
+    last = run.result
+    const status = state.onResult(last.exitCode === 0, run.begunMs)
     if (status === before) continue
     if (status !== 'unhealthy') await task.onReady({ health: status })
     else if (task.onUnhealthy === undefined) return describeFailure(components, task, last)
@@ -139,7 +139,7 @@ async function runHealthChecks(
   }
 }
 
-/** A paused container cannot answer a check, which must not make it unhealthy. */
+/** Waits while the container is paused, because checks would fail and make it unhealthy. */
 async function untilResumed(
   { executor, clock }: MonitorComponents,
   { directory }: MonitoredTask,
@@ -150,7 +150,7 @@ async function untilResumed(
   }
 }
 
-interface Round {
+interface CheckRun {
   readonly begunMs: number
   readonly result: CheckResult
 }
@@ -164,7 +164,7 @@ async function nextCheck(
     readonly last: CheckResult | undefined
   },
   signal: AbortSignal,
-): Promise<Round | undefined> {
+): Promise<CheckRun | undefined> {
   const { task, check, last } = request
   if (last !== undefined && !last.hasExited()) {
     const result = { ...last, exitCode: undefined, output: 'the last check could not be killed' }
@@ -202,18 +202,18 @@ async function untilListening(
   const query = {
     pid: task.pid,
     condition: toHostPorts(condition, task.ports),
-    byLoopback: isMapped(task),
+    viaLoopback: isMapped(task),
   }
-  let deadlineMs = clock.monotonicMs() + LISTEN_WAIT_MS_MAX
+  let deadlineMs = clock.monotonicMs() + LISTEN_TIMEOUT_MS
   let pollMs = POLL_MS_MIN
   let missing: readonly ServedPort[] = query.condition.ports
   for (let polls = 0; ; polls += 1) {
     const before = missing.length
     missing = await missingPorts(query, openPorts)
-    if (isServed(query.condition, missing)) return {}
+    if (isConditionMet(query.condition, missing)) return {}
     const nowMs = clock.monotonicMs()
     if (before === query.condition.ports.length && missing.length < before) {
-      deadlineMs = Math.min(deadlineMs, nowMs + LISTEN_REST_MS_MAX)
+      deadlineMs = Math.min(deadlineMs, nowMs + REMAINING_PORTS_TIMEOUT_MS)
     }
     if (nowMs >= deadlineMs) break
     const text = formatListenCondition({ ...condition, ports: missing })

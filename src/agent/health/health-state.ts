@@ -35,11 +35,11 @@ export class HealthState {
   /** `known` is the initial status, which may have been recorded by an earlier daemon. */
   constructor(
     check: HealthCheck,
-    begin: { readonly startedMs: number; readonly known: HealthStatus },
+    initial: { readonly startedMs: number; readonly known: HealthStatus },
   ) {
     this.#check = check
-    this.#startedMs = begin.startedMs
-    this.#status = begin.known
+    this.#startedMs = initial.startedMs
+    this.#status = initial.known
   }
 
   get status(): HealthStatus {
@@ -52,14 +52,14 @@ export class HealthState {
     return this.#isStartPeriod(nowMs) ? startIntervalMs : intervalMs
   }
 
-  /** Records the result of a check that started at `begunMs`, and returns the new status. */
-  onResult(passed: boolean, begunMs: number): HealthStatus {
+  /** Records the result of a check that started at `checkStartedMs`, and returns the new status. */
+  onResult(passed: boolean, checkStartedMs: number): HealthStatus {
     if (passed) {
       this.#failures = 0
-      this.#become('healthy')
-    } else if (!this.#isStartPeriod(begunMs)) {
+      this.#transition('healthy')
+    } else if (!this.#isStartPeriod(checkStartedMs)) {
       this.#failures += 1
-      if (this.#failures >= this.#check.retries) this.#become('unhealthy')
+      if (this.#failures >= this.#check.retries) this.#transition('unhealthy')
     }
     return this.#status
   }
@@ -68,7 +68,7 @@ export class HealthState {
     return this.#status === 'starting' && nowMs - this.#startedMs < this.#check.startPeriodMs
   }
 
-  #become(status: HealthStatus): void {
+  #transition(status: HealthStatus): void {
     if (status === this.#status) return
     assert(TRANSITIONS[this.#status].includes(status), `health: ${this.#status} to ${status}`)
     this.#status = status

@@ -9,7 +9,7 @@ import { buildTestImage } from '../../runtime/testing/rootfs.ts'
 import { HEALTH_DEFAULTS, effectiveCheck } from '../../runtime/health/health-check.ts'
 import type { HealthCheck } from '../../runtime/health/health-check.ts'
 import { HealthState } from './health-state.ts'
-import { isServed, missingPorts, openPorts } from './listening.ts'
+import { isConditionMet, missingPorts, openPorts } from './listening.ts'
 import { readinessCondition, formatListenCondition } from '../../runtime/health/readiness.ts'
 import type { Readiness } from '../../runtime/health/readiness.ts'
 
@@ -159,10 +159,10 @@ test('all published ports must be open, but one exposed port is enough', (t) => 
   const ports = [80, 81].map((number) => ({ protocol: 'tcp' as const, port: number }))
   const [first, second] = ports
   if (first === undefined || second === undefined) throw new Error('expected two ports')
-  t.false(isServed({ ports, enough: 'all' }, [second]))
-  t.true(isServed({ ports, enough: 'all' }, []))
-  t.true(isServed({ ports, enough: 'any' }, [second]))
-  t.false(isServed({ ports, enough: 'any' }, ports))
+  t.false(isConditionMet({ ports, enough: 'all' }, [second]))
+  t.true(isConditionMet({ ports, enough: 'all' }, []))
+  t.true(isConditionMet({ ports, enough: 'any' }, [second]))
+  t.false(isConditionMet({ ports, enough: 'any' }, ports))
 })
 
 test('the kernel’s socket tables are parsed', (t) => {
@@ -176,11 +176,11 @@ test('the kernel’s socket tables are parsed', (t) => {
    1: 0000000000000000FFFF00000100007F:1F92 0:0 0A
    2: 00000000000000000000000000000000:01BB 0:0 0A
 `
-  const options = { protocol: 'tcp', byLoopback: false } as const
+  const options = { protocol: 'tcp', viaLoopback: false } as const
   t.deepEqual([...openPorts(tcp, options)], [80], 'connections and loopback sockets are ignored')
-  t.deepEqual([...openPorts(tcp, { ...options, byLoopback: true })], [8080, 80])
+  t.deepEqual([...openPorts(tcp, { ...options, viaLoopback: true })], [8080, 80])
   t.deepEqual([...openPorts(tcp6, options)], [443])
-  t.deepEqual([...openPorts(tcp6, { ...options, byLoopback: true })], [8081, 8082, 443])
+  t.deepEqual([...openPorts(tcp6, { ...options, viaLoopback: true })], [8081, 8082, 443])
   t.deepEqual([...openPorts('', options)], [])
 })
 
@@ -195,9 +195,13 @@ test('a port is reported as open exactly while a program listens on it', async (
     { protocol: 'tcp' as const, port: tcp },
     { protocol: 'udp' as const, port: udp },
   ]
-  const query = { pid: process.pid, condition: { ports, enough: 'all' as const }, byLoopback: true }
+  const query = {
+    pid: process.pid,
+    condition: { ports, enough: 'all' as const },
+    viaLoopback: true,
+  }
   t.deepEqual(await missingPorts(query), [])
-  t.deepEqual(await missingPorts({ ...query, byLoopback: false }), ports.slice(0, 1))
+  t.deepEqual(await missingPorts({ ...query, viaLoopback: false }), ports.slice(0, 1))
   await new Promise((resolve) => server.close(resolve))
   t.deepEqual(await missingPorts(query), ports.slice(0, 1))
   socket.close()

@@ -21,7 +21,7 @@ interface ListenQuery {
   readonly pid: number
   readonly condition: ListenCondition
   /** Whether clients connect through loopback. */
-  readonly byLoopback: boolean
+  readonly viaLoopback: boolean
 }
 
 /** A port with a socket that accepts clients. */
@@ -48,7 +48,7 @@ export async function missingPorts(
   const open = new Map<ServedPort['protocol'], ReadonlySet<number>>()
   for (const protocol of new Set(query.condition.ports.map((entry) => entry.protocol))) {
     const reported = await reader?.(query.pid, protocol)
-    const usable = reported?.filter(({ isLoopback: only }) => query.byLoopback || !only)
+    const usable = reported?.filter(({ isLoopback: only }) => query.viaLoopback || !only)
     const ports = usable && new Set(usable.map(({ port }) => port))
     open.set(protocol, ports ?? (await readProcPorts(query, protocol)))
   }
@@ -59,21 +59,24 @@ export async function missingPorts(
 
 /** Reads open ports from /proc. Skips the IPv6 table if all required ports have been found. */
 async function readProcPorts(
-  { pid, condition, byLoopback }: ListenQuery,
+  { pid, condition, viaLoopback }: ListenQuery,
   protocol: ServedPort['protocol'],
 ): Promise<ReadonlySet<number>> {
   const required = condition.ports.filter((entry) => entry.protocol === protocol)
   const open = new Set<number>()
   for (const table of [protocol, `${protocol}6`]) {
     const text = (await readTextFile(`/proc/${pid}/net/${table}`)) ?? ''
-    for (const port of openPorts(text, { protocol, byLoopback })) open.add(port)
+    for (const port of openPorts(text, { protocol, viaLoopback })) open.add(port)
     if (required.every(({ port }) => open.has(port))) break
   }
   return open
 }
 
 /** Whether the condition is met, given the ports that are still missing. */
-export function isServed(condition: ListenCondition, missing: readonly ServedPort[]): boolean {
+export function isConditionMet(
+  condition: ListenCondition,
+  missing: readonly ServedPort[],
+): boolean {
   return (
     missing.length === 0 || (condition.enough === 'any' && missing.length < condition.ports.length)
   )
@@ -82,14 +85,14 @@ export function isServed(condition: ListenCondition, missing: readonly ServedPor
 /** Parses the open ports from one of the kernel's socket tables. */
 export function openPorts(
   table: string,
-  options: { readonly protocol: ServedPort['protocol']; readonly byLoopback: boolean },
+  options: { readonly protocol: ServedPort['protocol']; readonly viaLoopback: boolean },
 ): Set<number> {
   const ports = new Set<number>()
   for (const line of table.split('\n').slice(1)) {
     const columns = line.trim().split(/\s+/)
     if (columns[STATE_COLUMN] !== OPEN_STATES[options.protocol]) continue
     const [address = '', port = ''] = (columns[LOCAL_COLUMN] ?? '').split(':')
-    if (!options.byLoopback && isLoopback(address)) continue
+    if (!options.viaLoopback && isLoopback(address)) continue
     ports.add(Number.parseInt(port, 16))
   }
   return ports

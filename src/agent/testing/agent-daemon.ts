@@ -9,7 +9,7 @@ import { copyLayers } from '../../image/storage/layer-copy.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'
 import { Agent } from '../agent.ts'
 import { chooseExecutor } from '../../runtime/choose-executor.ts'
-import { buildTestImage, oneImage } from '../../runtime/testing/rootfs.ts'
+import { buildTestImage, singleImageStore } from '../../runtime/testing/rootfs.ts'
 import { TestCluster } from './test-cluster.ts'
 
 /** The program's only argument, as JSON. */
@@ -26,7 +26,7 @@ export interface DaemonArguments {
 const args = JSON.parse(process.argv[2] ?? '{}') as DaemonArguments
 const components = { clock: systemClock, random: systemRandom, log: silentLogger, copyLayers }
 const cluster = new TestCluster()
-await cluster.begin(args.nodeId, args.subnet)
+await cluster.bootstrap(args.nodeId, args.subnet)
 const executor = await chooseExecutor(components, {
   dataDirectory: args.dataDirectory,
   wanted: args.wanted,
@@ -39,7 +39,7 @@ const agent = new Agent(
     store: cluster.store,
     proposer: cluster,
     executor,
-    images: oneImage(buildTestImage(args.rootfs)),
+    images: singleImageStore(buildTestImage(args.rootfs)),
   },
   args,
 )

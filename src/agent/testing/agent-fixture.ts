@@ -19,11 +19,11 @@ import {
   chooseTestExecutor,
   missingContainerSupport,
 } from '../../runtime/testing/executors.ts'
-import { buildTestImage, makeRootfs, oneImage } from '../../runtime/testing/rootfs.ts'
+import { buildTestImage, makeRootfs, singleImageStore } from '../../runtime/testing/rootfs.ts'
 import { TestCluster } from './test-cluster.ts'
 
 export const NEVER: RestartPolicy = { Condition: 'none' }
-export const AT_ONCE: RestartPolicy = { Condition: 'any', Delay: 0 }
+export const RESTART_IMMEDIATELY: RestartPolicy = { Condition: 'any', Delay: 0 }
 
 /** The values of `daemon --executor`. */
 type ExecutorKind = 'auto' | 'process'
@@ -107,7 +107,7 @@ export class AgentSuite {
     executor = this.executors[0],
   ): Promise<Agent> {
     if (executor === undefined) throw new Error('no executor')
-    const images = oneImage(buildTestImage(this.rootfs))
+    const images = singleImageStore(buildTestImage(this.rootfs))
     const components = { ...COMPONENTS, store: cluster.store, proposer: cluster, images, executor }
     const agent = new Agent(components, { nodeId: this.nodeId, dataDirectory })
     await agent.start()
@@ -121,7 +121,7 @@ export class AgentSuite {
     directory?: string,
   ): Promise<AgentFixture> {
     const dataDirectory = directory ?? (await mkdtemp(join(this.base, 'data-')))
-    if (cluster.store.index === 0) await cluster.begin(this.nodeId, this.subnet)
+    if (cluster.store.index === 0) await cluster.bootstrap(this.nodeId, this.subnet)
     const fixture = new AgentFixture(
       this,
       cluster,

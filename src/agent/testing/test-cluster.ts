@@ -46,7 +46,7 @@ export class TestCluster implements Proposer {
   }
 
   /** Creates node `id` with a subnet, and the service that the tasks belong to. */
-  async begin(id: string, subnet: string): Promise<void> {
+  async bootstrap(id: string, subnet: string): Promise<void> {
     await this.propose([
       { type: 'create', table: 'nodes', object: nodeDraft(id, { subnet }) },
       { type: 'create', table: 'services', object: serviceDraft('service', serviceSpec('web')) },
@@ -63,7 +63,7 @@ export class TestCluster implements Proposer {
   }
 
   /** Sets a task's desired state, as the leader does. */
-  async desire(id: string, desiredState: Task['desiredState']): Promise<void> {
+  async setDesiredState(id: string, desiredState: Task['desiredState']): Promise<void> {
     const task = this.task(id)
     const { meta, ...object } = task
     await this.propose([

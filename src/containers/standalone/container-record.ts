@@ -18,7 +18,7 @@ import { makeDirectoryDurably, removeDurably } from '../../host/files/durable-di
 import { writeFileDurably } from '../../base/durable-file.ts'
 import type { ContainerCreateRequest, ImageDefaults } from '../../runtime/standalone-container.ts'
 import { readJsonFile } from '../../base/json-file.ts'
-import { CONTAINER_FILE } from '../../runtime/shared/kept-files.ts'
+import { CONTAINER_FILE } from '../../runtime/shared/task-cleanup.ts'
 import type { TaskRecord } from '../../runtime/task-directory.ts'
 
 /** The record format version. Records of any other version are not read. */

@@ -390,7 +390,7 @@ export class StandaloneContainer {
       },
       plan: (record, signal) =>
         this.#changes.run(() => this.#components.plan(this.#definition, record, signal)),
-      onUnwanted: () => {},
+      onStopRequested: () => {},
       onStatus: ({ status }) => this.#onStatus(status),
       onEnded: () => Promise.resolve(undefined),
     }

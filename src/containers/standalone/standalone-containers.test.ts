@@ -10,10 +10,10 @@ import { until } from '../../base/testing/until.ts'
 import type { Images, ImageSummary } from '../../image/ports.ts'
 import { createOptionsCipher } from '../../volumes/option-encryption.ts'
 import type { StandaloneContainerState } from '../../runtime/standalone-container.ts'
-import { cleanUpAttempt } from '../../runtime/shared/kept-files.ts'
+import { cleanUpAttempt } from '../../runtime/shared/task-cleanup.ts'
 import { AgentSuite } from '../../agent/testing/agent-fixture.ts'
 import { COMPONENTS } from '../../runtime/testing/executors.ts'
-import { buildTestImage, oneImage } from '../../runtime/testing/rootfs.ts'
+import { buildTestImage, singleImageStore } from '../../runtime/testing/rootfs.ts'
 import { VolumeStore } from '../../volumes/volume-store.ts'
 import { StandaloneContainers } from './standalone-containers.ts'
 
@@ -40,7 +40,7 @@ async function startNode(t: ExecutionContext) {
   const seal = createOptionsCipher(COMPONENTS, directory)
   const volumes = await VolumeStore.open({ ...COMPONENTS, seal }, directory)
   const images: Images = {
-    ...oneImage(buildTestImage(suite.rootfs)),
+    ...singleImageStore(buildTestImage(suite.rootfs)),
     find: (id) => Promise.resolve({ id } as ImageSummary),
   }
   const executor = at(suite.executors, 0)

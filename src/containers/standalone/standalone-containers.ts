@@ -28,7 +28,7 @@ import type {
 import type { Task } from '../../store/tables/tasks.ts'
 import { START_CONCURRENCY_DEFAULT } from '../../agent/agent.ts'
 import { commandLine } from '../../runtime/shared/command-line.ts'
-import { CHECKS_AT_ONCE_MAX } from '../../agent/health/health-monitor.ts'
+import { CONCURRENT_CHECKS_MAX } from '../../agent/health/health-monitor.ts'
 import type { OpenPortReader } from '../../agent/health/listening.ts'
 import type { Executor, TaskPlan } from '../../runtime/executor.ts'
 import type { TaskRecord } from '../../runtime/task-directory.ts'
@@ -118,7 +118,7 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
         // No service routes connections to these containers, and they have no predecessor task.
         store: { index: 0, get: () => undefined },
         slots: new Semaphore(START_CONCURRENCY_DEFAULT),
-        checkSlots: new Semaphore(CHECKS_AT_ONCE_MAX),
+        checkSlots: new Semaphore(CONCURRENT_CHECKS_MAX),
         files: () => [],
         predecessorReleased: () => Promise.resolve(),
       },

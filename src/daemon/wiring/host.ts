@@ -43,7 +43,7 @@ export async function openHost({ options, base, started, refs }: Startup): Promi
   )
 
   const found = await Keeper.open({ load: native, log: base.log, link }, dataDirectory)
-  const keeper = found.type === 'there' ? found.keeper : undefined
+  const keeper = found.type === 'running' ? found.keeper : undefined
   if (keeper !== undefined) started.defer(() => keeper.close())
   return { membership, kernel, native, addressWatch, keeper, keeperStatus: describeKeeper(found) }
 }

@@ -177,14 +177,14 @@ class Walk {
       if (!isLast && (await this.#maybeDescend(name))) continue
       const location = await this.#current.entry(name)
       if (location.stats?.isSymbolicLink() === true && (this.#options.followsLast || !isLast)) {
-        if (++links > LINKS_MAX) throw this.#invalid('too many symbolic links')
+        if (++links > LINKS_MAX) throw this.#invalidPathError('too many symbolic links')
         const target = await this.#root.calls.readlink(this.#current.at(name), 'latin1')
         if (target.startsWith('/')) await this.ascend(Infinity)
         pending.push(...reversedComponents(target))
-      } else if (isLast) return this.#handOver(location)
+      } else if (isLast) return this.#transfer(location)
       else await this.#create(location)
     }
-    return this.#handOver(await this.#current.entry('.'))
+    return this.#transfer(await this.#current.entry('.'))
   }
 
   /** Goes up by closing directories, but never above the root. */
@@ -202,7 +202,7 @@ class Walk {
     if (inner === undefined) return false
     this.#opened.push(inner)
     if (this.#opened.length <= DEPTH_MAX) return true
-    throw this.#invalid(`more than ${DEPTH_MAX} directories deep`)
+    throw this.#invalidPathError(`more than ${DEPTH_MAX} directories deep`)
   }
 
   /** Handles a parent that could not be opened: creates and enters it if that is allowed. */
@@ -217,18 +217,18 @@ class Walk {
       await onCreate(parent)
     }
     if (await this.#maybeDescend(parent.name)) return
-    throw this.#invalid(`parent ${fromByteString(parent.path)} is not a directory`)
+    throw this.#invalidPathError(`parent ${fromByteString(parent.path)} is not a directory`)
   }
 
   /** Transfers ownership of the current directory to the caller. */
-  async #handOver(location: FileLocation): Promise<OpenLocation> {
+  async #transfer(location: FileLocation): Promise<OpenLocation> {
     const directory = this.#opened.pop() ?? (await this.#root.open('.'))
     if (directory === undefined)
       throw new SwarmError('NOT_FOUND', 'the root directory no longer exists')
     return { ...location, directory, [Symbol.asyncDispose]: () => directory[Symbol.asyncDispose]() }
   }
 
-  #invalid(reason: string): SwarmError {
+  #invalidPathError(reason: string): SwarmError {
     return new SwarmError('INVALID_ARGUMENT', `${fromByteString(this.#path)}: ${reason}`)
   }
 }

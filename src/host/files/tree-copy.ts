@@ -14,7 +14,7 @@ import { TreeWriter } from './tree-writer.ts'
  */
 export async function copyTree(source: Directory, target: string): Promise<void> {
   await using root = await Directory.openRoot(target)
-  const rules = { setsOwners: process.geteuid?.() === 0, makesHoles: true, makeNode }
+  const rules = { setsOwners: process.geteuid?.() === 0, isSparse: true, makeNode }
   await using writer = new TreeWriter(root, { ...rules, setXattr: copyXattr })
   const items = new TreeReader().read(await source.entry('.'), '.')
   for await (const { entry, location, content } of items) {

@@ -20,8 +20,8 @@ import type { SpecialFile } from '../system-calls.ts'
 const NAME_BYTES_MAX = 255
 const CREATE_FLAGS =
   constants.O_WRONLY | constants.O_CREAT | constants.O_EXCL | constants.O_NOFOLLOW
-const PRIVATE_FILE = 0o600
-const OWNER_DIRECTORY = 0o700
+const PRIVATE_FILE_MODE = 0o600
+const OWNER_DIRECTORY_MODE = 0o700
 const PERMISSIONS = 0o777
 const PAGE_BYTES = 4_096
 const ZERO_PAGE = Buffer.alloc(PAGE_BYTES)
@@ -49,13 +49,13 @@ export interface WriteRules {
   /** Whether to set the owner of each entry, which requires root. */
   readonly setsOwners: boolean
   /** Whether pages of zeros become holes, so that a small archive of zeros cannot fill a disk. */
-  readonly makesHoles: boolean
+  readonly isSparse: boolean
   /** mknod(2), which Node lacks. */
   readonly makeNode: (path: Uint8Array, mode: number, node: SpecialFile) => void | Promise<void>
   /** If omitted, extended attributes are ignored. */
   readonly setXattr?: (path: Uint8Array, name: string, value: Uint8Array) => void
   /** Called with the resolved path of each parent that had to be created. */
-  readonly onImplied?: (path: string) => void
+  readonly onParentCreated?: (path: string) => void
 }
 
 interface OpenFile {
@@ -97,7 +97,7 @@ export class TreeWriter implements AsyncDisposable {
     if (this.#parent === undefined || parentPath !== this.#parentPath) {
       await this.#closeParent()
       this.#parent = await this.#root.findDirectory(parentPath, (parent) =>
-        this.#rules.onImplied?.(parent.path),
+        this.#rules.onParentCreated?.(parent.path),
       )
       this.#parentPath = parentPath
     }
@@ -109,17 +109,18 @@ export class TreeWriter implements AsyncDisposable {
     const { calls } = this.#root
     const { type, mode, modifiedSeconds } = entry
     if (type === 'hardlink') return this.#link(entry, location)
-    const isKept = type === 'directory' && location.stats?.isDirectory() === true
-    if (location.stats !== undefined && !isKept) await this.remove(location)
+    const isExistingDirectory = type === 'directory' && location.stats?.isDirectory() === true
+    if (location.stats !== undefined && !isExistingDirectory) await this.remove(location)
     const path = location.directory.at(location.name)
     switch (type) {
       case 'file': {
-        const descriptor = await calls.open(path, CREATE_FLAGS, PRIVATE_FILE)
+        const descriptor = await calls.open(path, CREATE_FLAGS, PRIVATE_FILE_MODE)
         this.#file = { descriptor, entry, location, position: 0, sizeBytes: 0 }
         return
       }
       case 'directory':
-        if (!isKept) await calls.mkdir(path, (mode & PERMISSIONS) | OWNER_DIRECTORY)
+        if (!isExistingDirectory)
+          await calls.mkdir(path, (mode & PERMISSIONS) | OWNER_DIRECTORY_MODE)
         this.#directories.delete(location.path)
         this.#directories.set(location.path, { mode, modifiedSeconds })
         break
@@ -129,7 +130,7 @@ export class TreeWriter implements AsyncDisposable {
       case 'fifo':
       case 'characterDevice':
       case 'blockDevice':
-        await this.#rules.makeNode(path, PRIVATE_FILE, { ...entry, type })
+        await this.#rules.makeNode(path, PRIVATE_FILE_MODE, { ...entry, type })
         break
       default:
         return type satisfies never
@@ -155,7 +156,7 @@ export class TreeWriter implements AsyncDisposable {
     const file = this.#file
     if (file === undefined) return
     const { descriptor, position } = file
-    const ranges = this.#rules.makesHoles
+    const ranges = this.#rules.isSparse
       ? nonZeroRanges(bytes, position)
       : [[0, bytes.length] as const]
     for (const [start, end] of ranges) {

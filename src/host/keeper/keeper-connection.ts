@@ -46,7 +46,7 @@ export class KeeperConnection {
       if (version !== undefined) return new KeeperConnection(path, socket, version)
       await sleep(BUSY_PAUSE_MS)
     }
-    throw new SwarmError('UNAVAILABLE', `keeper ${path}: keeps closing new connections`)
+    throw new SwarmError('UNAVAILABLE', `keeper ${path} keeps closing new connections`)
   }
 
   /** Sends one command. @throws INVALID_ARGUMENT if it is not a single line */

@@ -15,7 +15,9 @@ const PROGRAM = `./build/native/skein-keeper-${machine()}`
 /** Timeout for a keeper to start. */
 const TIMEOUT_MS = 5_000
 
-/** Under systemd the keeper gets its own scope, so that stopping the daemon's unit spares it. */
+/**
+ * Under systemd the keeper gets its own scope, so that it survives when the daemon's unit stops.
+ */
 const SCOPE = ['systemd-run', '--scope', '--quiet', '--collect', '--slice=skein.slice']
 
 /** Open sockets for the new keeper to hold: descriptors by name, such as `udp 10.0.0.1 53`. */

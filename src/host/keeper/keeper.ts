@@ -23,8 +23,8 @@ import { KeeperConnection } from './keeper-connection.ts'
 const SOCKET = 'keeper.sock'
 
 /** A keeper, or the reason why there is none. */
-type FoundKeeper =
-  | { readonly type: 'there'; readonly keeper: Keeper }
+type KeeperLookup =
+  | { readonly type: 'running'; readonly keeper: Keeper }
   | { readonly type: 'absent'; readonly reason: string }
 
 interface KeeperComponents {
@@ -82,7 +82,7 @@ export class Keeper {
   static async open(
     { load, log, link: existing }: KeeperComponents,
     dataDirectory: string,
-  ): Promise<FoundKeeper> {
+  ): Promise<KeeperLookup> {
     const path = resolve(dataDirectory, SOCKET)
     try {
       if (load.type === 'absent') {
@@ -91,7 +91,7 @@ export class Keeper {
         return load
       }
       const link = existing ?? (await KeeperConnection.connect(path)) ?? (await launchKeeper(path))
-      return { type: 'there', keeper: new Keeper({ native: load.native, log }, path, link) }
+      return { type: 'running', keeper: new Keeper({ native: load.native, log }, path, link) }
     } catch (error) {
       return { type: 'absent', reason: errorText(error) }
     }
@@ -101,7 +101,7 @@ export class Keeper {
     return this.#queue.run(async () => {
       const fd = await this.#connection.borrow(this.#native, socketName)
       this.#sockets.add(socketName)
-      this.#replaceSoon()
+      this.#scheduleReplacement()
       return fd
     })
   }
@@ -122,7 +122,7 @@ export class Keeper {
 
   ready(): void {
     this.#send('ready', 'ready')
-    this.#replaceSoon()
+    this.#scheduleReplacement()
   }
 
   setResponder(to: 'daemon' | 'keeper'): void {
@@ -156,7 +156,7 @@ export class Keeper {
     this.#commands?.set(subject, command)
   }
 
-  #replaceSoon(): void {
+  #scheduleReplacement(): void {
     if (this.#commands === undefined) return
     this.#queue
       .run(() => this.#maybeReplace())
@@ -208,11 +208,11 @@ export class Keeper {
 }
 
 /** Describes the keeper's state for `skein info`. */
-export function describeKeeper(found: FoundKeeper): {
+export function describeKeeper(found: KeeperLookup): {
   readonly state: string
   readonly reason?: string
 } {
-  if (found.type === 'there') return { state: 'running' }
+  if (found.type === 'running') return { state: 'running' }
   const reason = `${found.reason}; containers cannot resolve names while the daemon is down`
   return { state: 'none', reason }
 }

@@ -68,10 +68,10 @@ export class LayerWriter implements AsyncDisposable {
     this.#root = root
     this.#tree = new TreeWriter(root, {
       setsOwners: options.mode === 'overlay',
-      makesHoles: true,
+      isSparse: true,
       makeNode,
       setXattr: (path, name, value) => this.#setXattr(path, name, value),
-      onImplied: (path) => {
+      onParentCreated: (path) => {
         assertPathLength(path)
         this.#retain(path)
         this.#implied.add(path)

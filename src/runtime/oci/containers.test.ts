@@ -17,7 +17,7 @@ import { BridgeTaskNetworks, bridgeName, networkNamespacePath } from '../bridge-
 import type { TaskNetworking } from '../executor.ts'
 import {
   executorConformance,
-  outputOf,
+  readOutput,
   runTask,
   startTask,
   untilOutput,
@@ -390,7 +390,7 @@ withContainers('many layers with long paths can be mounted as one root', async (
   await executor.prepare(plan, { signal })
   await executor.start(plan)
   t.is((await executor.wait(plan.directory, { signal })).exitCode, 0)
-  t.deepEqual(await outputOf(plan.directory), ['stdout:59', 'stdout:60'])
+  t.deepEqual(await readOutput(plan.directory), ['stdout:59', 'stdout:60'])
 })
 
 withContainers('a log is rotated at its size limit and stays readable', async (t) => {

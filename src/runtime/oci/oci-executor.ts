@@ -16,7 +16,7 @@ import type { Clock } from '../../base/clock.ts'
 import { readTextInRoot } from '../../host/files/rooted-files.ts'
 import { SerialQueues } from '../../base/serial-queue.ts'
 import { commandLine, CONTAINER_PATH_DEFAULT, mergeEnvironment } from '../shared/command-line.ts'
-import { readExitOrLoss, waitForExit } from '../shared/exit-watch.ts'
+import { readExitIfDead, waitForExit } from '../shared/exit-watch.ts'
 import { logLimits } from '../output/log-limits.ts'
 import { removeMemoryFiles, writeSensitiveFile, writeMemoryFiles } from '../shared/memory-files.ts'
 import type {
@@ -41,7 +41,7 @@ import { resolveDevices } from './devices.ts'
 import { initMount } from './init.ts'
 import { allLimits } from './standalone-spec.ts'
 import { runtimeJson } from './host-limits.ts'
-import { cleanUpAttempt, cleanUpAfterExit, isStandaloneDirectory } from '../shared/kept-files.ts'
+import { cleanUpAttempt, cleanUpAfterExit, isStandaloneDirectory } from '../shared/task-cleanup.ts'
 import type { HostLimits } from './host-limits.ts'
 import type { Monitor, MonitorOptions } from './monitor.ts'
 import { specMounts, withImageVolumes } from '../shared/mounts.ts'
@@ -339,7 +339,7 @@ export class OciExecutor implements Executor {
   }
 
   async #exitedPresence(files: TaskFiles): Promise<TaskPresence> {
-    const exit = await readExitOrLoss(files, this.#components.clock)
+    const exit = await readExitIfDead(files, this.#components.clock)
     return { state: 'exited', exit: exit ?? { exitCode: undefined, outOfMemory: false } }
   }
 }

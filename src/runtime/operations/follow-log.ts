@@ -7,7 +7,7 @@ import { Readable, Writable } from 'node:stream'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { ProcessSession } from './process-session.ts'
-import { readExitOrLoss } from '../shared/exit-watch.ts'
+import { readExitIfDead } from '../shared/exit-watch.ts'
 import type { OpenReaders } from '../output/open-readers.ts'
 import { RawLog, RawReader } from '../output/raw-log.ts'
 import type { TaskFiles } from '../shared/task-files.ts'
@@ -66,7 +66,7 @@ async function hasEnded(files: TaskFiles, clock: Clock): Promise<boolean> {
   // The task's directory may be gone by now.
   if (!files.wasStarted() || (await files.readExit()) !== undefined) return true
   const isLaunched = (await files.readProcess()) !== undefined
-  return isLaunched && (await readExitOrLoss(files, clock)) !== undefined
+  return isLaunched && (await readExitIfDead(files, clock)) !== undefined
 }
 
 function incompleteOutputError(): SwarmError {

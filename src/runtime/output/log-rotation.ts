@@ -39,7 +39,7 @@ export class LogRotation {
       const log = new RawLog(files, stream)
       const readers = (): RawReader[] =>
         components.readers
-          .of(files)
+          .forTask(files)
           .filter((reader) => reader instanceof RawReader)
           .filter((reader) => reader.path === log.path)
       return new RawRotation(log, limits, readers)
@@ -96,7 +96,7 @@ export class LogRotation {
   }
 
   #openNewFiles(): void {
-    for (const reader of this.#components.readers.of(this.#files)) reader.openNewFiles()
+    for (const reader of this.#components.readers.forTask(this.#files)) reader.openNewFiles()
   }
 
   #warn(error: unknown): void {

@@ -44,7 +44,7 @@ class TestLog {
   /** Creates a rotation in the state that a freshly started daemon would have. */
   rotation(): ConmonRotation {
     return new ConmonRotation(this.files, LIMITS, () => {
-      for (const reader of this.components.readers.of(this.files)) reader.openNewFiles()
+      for (const reader of this.components.readers.forTask(this.files)) reader.openNewFiles()
     })
   }
 
@@ -104,7 +104,7 @@ test('a last line without a newline appears unchanged once the task has ended', 
   }
 })
 
-test('a long line and a character stay whole across records and files', async (t) => {
+test('long lines and multi-byte characters stay intact across records and files', async (t) => {
   const log = new TestLog(t)
   const part = 'x'.repeat(8000)
   writeFileSync(log.files.log, `${TIME} stdout P ${part}\n`.repeat(20))
@@ -121,7 +121,7 @@ test('a tail can be longer than 100,000 lines', async (t) => {
   t.is((await log.text({ tail: 100_005 })).length, 100_005)
 })
 
-test('a stalled follower keeps the files that the rotation deletes', async (t) => {
+test('a stalled follower can still read files that rotation has deleted', async (t) => {
   const log = new TestLog(t)
   const rotation = log.rotation()
   log.isFinished = false
@@ -141,10 +141,10 @@ test('a stalled follower keeps the files that the rotation deletes', async (t) =
   )
   t.is(await log.text(), `${numbers(1160, 40).join('\n')}\n`)
   t.is(await log.text({ tail: 21 }), `${numbers(1179, 21).join('\n')}\n`)
-  t.deepEqual(log.components.readers.of(log.files), [])
+  t.deepEqual(log.components.readers.forTask(log.files), [])
 })
 
-test('a follower that falls too far behind gets a notice, the rest, and an error', async (t) => {
+test('a follower that falls too far behind gets a gap notice, the remaining lines and an error', async (t) => {
   const log = new TestLog(t)
   const rotation = log.rotation()
   log.isFinished = false
@@ -176,7 +176,7 @@ test('a tail is complete however much the task writes while it is read', async (
   const tail = log.read({ tail: 2 })
   const first = tail.next()
   // The reader opens its files immediately, and reads them only in later turns of the event loop.
-  while (log.components.readers.of(log.files).length === 0) await Promise.resolve()
+  while (log.components.readers.forTask(log.files).length === 0) await Promise.resolve()
   truncateSync(log.files.log, READER_LAG_BYTES_MAX + 1)
   for (const from of [1000, 1020, 1040, 1060, 1080]) {
     rotation.step()
@@ -206,7 +206,7 @@ test('a tail of a raw log reports the lines that it had to skip', async (t) => {
   const path = log.files.rawLog('stdout')
   writeFileSync(path, 'a\nb\nc\n')
   const tail = readIncomplete(t, log.read({ tail: 1 }))
-  const readers = (): LogReader[] => log.components.readers.of(log.files)
+  const readers = (): LogReader[] => log.components.readers.forTask(log.files)
   while (readers().length === 0) await Promise.resolve()
   readers()
     .findLast((reader): reader is RawReader => reader instanceof RawReader && reader.path === path)

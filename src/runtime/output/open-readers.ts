@@ -1,4 +1,6 @@
-/** The readers of each task's log, which rotation consults before it deletes anything. */
+/**
+ * Tracks the open readers of each task's log. Rotation consults them before it deletes anything.
+ */
 import type { LogReader } from './log-file.ts'
 
 interface TaskDirectory {
@@ -21,7 +23,7 @@ export class OpenReaders {
     return scope.use(reader)
   }
 
-  of(files: TaskDirectory): LogReader[] {
+  forTask(files: TaskDirectory): LogReader[] {
     const entries = [...this.#directories].filter(([, directory]) => directory === files.directory)
     return entries.map(([reader]) => reader)
   }

@@ -74,7 +74,7 @@ export class RawReader implements LogReader {
     return this.#position
   }
 
-  /** Continues at `offset`, because what this reader needs next is about to be deleted. */
+  /** Continues at `offset`, because the data that this reader needs next is about to be deleted. */
   skipTo(offset: number): void {
     this.#position = offset
     this.#hasGap = true

@@ -79,8 +79,8 @@ async function* readBatches(
     decode(reader.read(), decoder, { isFinished, since })
   using scope = new DisposableStack()
   using countingScope = new DisposableStack()
-  // An extra pass counts the lines first, so that a long tail needs no memory. It is opened first
-  // too: the task may write in between, and every line that it counts must also be read.
+  // An extra pass counts the lines first, so that a long tail needs no memory. The counting readers
+  // are opened first: the task may write in between, and every counted line must also be read.
   const counted = tail === undefined ? [] : openCursors(files, components, countingScope).map(read)
   const cursors = openCursors(files, components, scope)
   const existing = cursors.map(read)

@@ -13,12 +13,12 @@ import { isAlive } from '../../host/process-identity.ts'
 import type { TaskFiles } from '../shared/task-files.ts'
 import { withSafeEnvironment } from './guest-environment.ts'
 import { canMount, enterRoot, joinNamespaces } from './launch-script.ts'
-import type { Entry, EntryTools, ProcessMode } from './launch-script.ts'
+import type { ProcessEntry, EntryTools, ProcessMode } from './launch-script.ts'
 
 const CHECK_FILE = 'check.json'
 
 /** The settings stored in the task directory. Only this module writes the file. */
-export interface ProcessCheck extends Omit<Entry, 'root'> {
+export interface ProcessCheck extends Omit<ProcessEntry, 'root'> {
   /** The health check command, or empty if the task has none. */
   readonly argv: readonly string[]
   readonly env: readonly string[]
@@ -61,7 +61,7 @@ export function commandInTask(
 ): Pick<CheckCommand, 'argv' | 'env'> {
   const { cwd, user, shown } = check
   const { argv, env: variables } = withSafeEnvironment(check)
-  const mode = modeOf(check)
+  const mode = effectiveMode(check)
   const env = Object.fromEntries(variables.map(splitVariable))
   const root = canMount(mode) ? `/proc/${pid}/root` : join(directory, 'rootfs')
   const [tool = '', ...args] = enterRoot(mode, tools, { root, cwd, user, shown }, 'check')
@@ -70,7 +70,7 @@ export function commandInTask(
 }
 
 /** Older releases did not record a mode, and did not have the copy modes. */
-export function modeOf({ mode }: ProcessCheck): ProcessMode {
+export function effectiveMode({ mode }: ProcessCheck): ProcessMode {
   return mode ?? (process.getuid?.() === 0 ? 'chroot' : 'user-chroot')
 }
 

@@ -36,7 +36,7 @@ export interface EntryTools {
 }
 
 /** The root directory, working directory and user of a process. */
-export interface Entry {
+export interface ProcessEntry {
   readonly root: string
   /** An absolute path inside the root. */
   readonly cwd: string
@@ -46,7 +46,7 @@ export interface Entry {
   readonly shown?: readonly string[] | undefined
 }
 
-interface LaunchRequest extends Omit<Entry, 'root'> {
+interface LaunchRequest extends Omit<ProcessEntry, 'root'> {
   readonly mode: ProcessMode
   readonly tools: EntryTools
   /** Absolute path of the task directory. */
@@ -68,7 +68,7 @@ export function joinNamespaces(mode: MountingMode, pid: number): readonly string
 export function enterRoot(
   mode: ProcessMode,
   tools: EntryTools,
-  entry: Entry,
+  entry: ProcessEntry,
   purpose: 'task' | 'check',
 ): string[] {
   const { root, cwd, user, shown = [] } = entry
@@ -91,7 +91,7 @@ export function launchScript(request: LaunchRequest): string {
     'set -e',
     'umask 022',
     `cd ${quote(request.directory)}`,
-    ...(mode === 'copy' ? COPIED_DEVICES : []),
+    ...(mode === 'copy' ? DEVICE_SETUP_LINES : []),
     // With proot, the init script writes the PID to descriptor 3.
     ...(mode === 'proot' ? ['exec 3>pid'] : ['echo $$ >pid.tmp', 'mv pid.tmp pid']),
     `exec env -i -- ${[...env, ...command].map(quote).join(' ')}`,
@@ -104,7 +104,7 @@ export function launchScript(request: LaunchRequest): string {
  * `/dev/stdout` and `/dev/stderr` are FIFOs that feed the task's streams, which have no other path
  * without /proc.
  */
-const COPIED_DEVICES = [
+const DEVICE_SETUP_LINES = [
   'at=rootfs/dev',
   'for device in null:3 zero:5 full:7 random:8 urandom:9; do',
   '  rm -rf "$at/${device%:*}"',

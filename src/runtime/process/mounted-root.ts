@@ -21,8 +21,8 @@ import { joinNamespaces } from './launch-script.ts'
 import type { MountingMode } from './launch-script.ts'
 import { RESOLVER_FILE, findResolverFile, makeDirectoryInRoot, makeReadable } from './root-files.ts'
 
-const HOLDER = 'mount -t overlay overlay -o "$1" rootfs && echo mounted && read -r nothing'
-const UNSHARE: Readonly<Record<MountingMode, readonly string[]>> = {
+const HOLDER_SCRIPT = 'mount -t overlay overlay -o "$1" rootfs && echo mounted && read -r nothing'
+const UNSHARE_ARGS: Readonly<Record<MountingMode, readonly string[]>> = {
   chroot: ['--mount', '--propagation', 'private'],
   'user-chroot': ['--map-root-user', '--mount'],
 }
@@ -48,13 +48,13 @@ export class MountedRoot implements Disposable {
   readonly enter: readonly string[]
   /** The path through which the daemon accesses the root directory. */
   readonly path: string
-  readonly #holder: string
+  readonly #holderProcPath: string
   readonly #release: () => void
 
   private constructor({ mode, nsenter }: OverlayRequest, pid: number, release: () => void) {
     this.enter = [nsenter, ...joinNamespaces(mode, pid)]
-    this.#holder = `/proc/${pid}`
-    this.path = `${this.#holder}/cwd/rootfs`
+    this.#holderProcPath = `/proc/${pid}`
+    this.path = `${this.#holderProcPath}/cwd/rootfs`
     this.#release = release
   }
 
@@ -63,7 +63,7 @@ export class MountedRoot implements Disposable {
     const { mode, directory, lower } = request
     const extra = mode === 'user-chroot' ? ',userxattr' : ''
     const options = `lowerdir=${lower.join(':')},upperdir=upper,workdir=work${extra}`
-    const args = [...UNSHARE[mode], 'sh', '-c', HOLDER, 'skein-mounts', options]
+    const args = [...UNSHARE_ARGS[mode], 'sh', '-c', HOLDER_SCRIPT, 'skein-mounts', options]
     const holder = spawn('unshare', args, { cwd: directory, env: toolEnvironment() })
     let errors = ''
     holder.stderr.setEncoding('utf8').on('data', (chunk: string) => (errors += chunk))
@@ -71,7 +71,7 @@ export class MountedRoot implements Disposable {
       holder.stdout.once('data', () => resolve(true))
       holder.once('close', () => resolve(false))
       holder.once('error', (cause) => {
-        reject(new SwarmError('RUNTIME_FAILED', 'unshare: cannot be run', { cause }))
+        reject(new SwarmError('RUNTIME_FAILED', 'cannot run unshare', { cause }))
       })
     })
     if (!isMounted || holder.pid === undefined) {
@@ -84,9 +84,9 @@ export class MountedRoot implements Disposable {
 
   /** Mounts the host's `/proc`, `/sys` and `/dev`, and its `resolv.conf` if the image has one. */
   async mountSystem(): Promise<void> {
-    for (const path of ['/proc', '/sys', '/dev']) await this.mount(sharedPath(path))
+    for (const path of ['/proc', '/sys', '/dev']) await this.mount(hostBindMount(path))
     await using resolver = await findResolverFile(this.path)
-    if (resolver !== undefined) await this.mount(sharedPath(RESOLVER_FILE))
+    if (resolver !== undefined) await this.mount(hostBindMount(RESOLVER_FILE))
   }
 
   /** Creates the mount point if it is missing. @throws INVALID_ARGUMENT, RUNTIME_FAILED */
@@ -101,13 +101,13 @@ export class MountedRoot implements Disposable {
     await using subdirectory =
       subpath === undefined
         ? undefined
-        : await openSubpath(`${this.#holder}/root${await realpath(source)}`, subpath)
+        : await openSubpath(`${this.#holderProcPath}/root${await realpath(source)}`, subpath)
     const stats = await stat(subdirectory?.at('.') ?? source)
     await using location = await this.#mountPoint(destination, stats.isDirectory())
     await using target = await pinMountPoint(location, destination)
     if (subdirectory === undefined) await this.#run(['--rbind', source], [target.fd])
     else await this.#run(['--rbind', SOURCE], [target.fd, subdirectory.descriptor])
-    if (options.includes('ro')) await this.#restrict(mount, location, stats)
+    if (options.includes('ro')) await this.#remountReadOnly(mount, location, stats)
   }
 
   [Symbol.dispose](): void {
@@ -132,7 +132,7 @@ export class MountedRoot implements Disposable {
   }
 
   /** Makes a new bind mount read-only. The earlier descriptor refers to the file beneath it. */
-  async #restrict(mount: TaskMount, location: OpenLocation, source: Stats): Promise<void> {
+  async #remountReadOnly(mount: TaskMount, location: OpenLocation, source: Stats): Promise<void> {
     await using mounted = await pinMountPoint(location, mount.destination)
     const { dev, ino } = await mounted.stat()
     if (dev !== source.dev || ino !== source.ino) throw mountPointChangedError(mount.destination)
@@ -144,7 +144,7 @@ export class MountedRoot implements Disposable {
   /** Reads a mount's options, because a remount drops any that it does not repeat. See proc(5). */
   async #readMountOptions({ fd }: FileHandle): Promise<readonly string[]> {
     const id = /^mnt_id:\s*(\d+)/m.exec(await readFile(`/proc/self/fdinfo/${fd}`, 'utf8'))?.[1]
-    const table = await readFile(`${this.#holder}/mountinfo`, 'utf8')
+    const table = await readFile(`${this.#holderProcPath}/mountinfo`, 'utf8')
     const line = table.split('\n').find((entry) => entry.startsWith(`${id} `))
     return line?.split(' ')[5]?.split(',') ?? []
   }
@@ -155,7 +155,7 @@ export class MountedRoot implements Disposable {
   }
 }
 
-function sharedPath(path: string): TaskMount {
+function hostBindMount(path: string): TaskMount {
   return { type: 'bind', source: path, destination: path, options: [] }
 }
 

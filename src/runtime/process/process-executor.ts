@@ -21,9 +21,9 @@ import { SerialQueues } from '../../base/serial-queue.ts'
 import type { LayerCopier } from '../../image/ports.ts'
 import type { TaskStatus } from '../../store/tables/tasks.ts'
 import { CONTAINER_PATH_DEFAULT, commandLine, mergeEnvironment } from '../shared/command-line.ts'
-import { cleanUpAttempt, cleanUpAfterExit } from '../shared/kept-files.ts'
+import { cleanUpAttempt, cleanUpAfterExit } from '../shared/task-cleanup.ts'
 import { applyDirectoryAttributes } from '../shared/image-directories.ts'
-import { readExitOrLoss, waitForExit } from '../shared/exit-watch.ts'
+import { readExitIfDead, waitForExit } from '../shared/exit-watch.ts'
 import { readJsonFile, readTextFile, writeJsonFile } from '../../base/json-file.ts'
 import { removeMemoryFiles, writeSensitiveFile, writeMemoryFiles } from '../shared/memory-files.ts'
 import { sortMounts, specMounts } from '../shared/mounts.ts'
@@ -50,7 +50,7 @@ import type { EntryTools, MountingMode, ProcessMode } from './launch-script.ts'
 import { freeLoopbackPort } from './loopback-ports.ts'
 import { MountedRoot } from './mounted-root.ts'
 import { ProcessOperations } from './process-operations.ts'
-import { completeCopy, makeWorkingDirectory, writeInRoot } from './root-files.ts'
+import { prepareCopiedRoot, makeWorkingDirectory, writeInRoot } from './root-files.ts'
 
 /** How long to wait for the launch script to start the task's program. */
 const START_TIMEOUT_MS = 30_000
@@ -132,7 +132,7 @@ export class ProcessExecutor implements Executor {
       throw new SwarmError('UNAVAILABLE', `this node cannot run tasks: ${this.reason}`)
     }
     await removeMemoryFiles(directory)
-    await unlockWork(directory)
+    await unlockWorkDirectory(directory)
     await cleanUpAttempt(directory)
     options.signal.throwIfAborted()
     for (const name of ['exits', 'rootfs', 'upper', 'work', 'l']) {
@@ -143,7 +143,7 @@ export class ProcessExecutor implements Executor {
     await writeJsonFile(join(directory, 'ports.json'), ports)
     const injected = await this.#injectFiles(plan, mode)
     const shown = injected.map(({ source, destination }) => `${source}:${destination}`)
-    const identity = { ...(await this.#identity(plan, ports, mode)), shown }
+    const identity = { ...(await this.#processSettings(plan, ports, mode)), shown }
     await assertEnvironmentSupported(identity.env, plan.image.layerDirectories)
     const check = plan.readiness?.type === 'check' ? plan.readiness.check.argv : []
     await writeProcessCheck(directory, { ...identity, mode, argv: check })
@@ -194,8 +194,8 @@ export class ProcessExecutor implements Executor {
       return { state: 'running', pid: mainProcess.pid, ports: await readPorts(directory) }
     }
     if (mainProcess === undefined && !files.wasStarted()) return { state: 'absent' }
-    const late = await readExitOrLoss(files, this.#components.clock)
-    return { state: 'exited', exit: late ?? { exitCode: undefined, outOfMemory: false } }
+    const finalExit = await readExitIfDead(files, this.#components.clock)
+    return { state: 'exited', exit: finalExit ?? { exitCode: undefined, outOfMemory: false } }
   }
 
   wait(directory: string, options: { readonly signal: AbortSignal }): Promise<TaskExit> {
@@ -220,7 +220,7 @@ export class ProcessExecutor implements Executor {
     if (mainProcess !== undefined) killOrphans(mainProcess)
     await removeMemoryFiles(directory)
     if (!existsSync(join(directory, 'rootfs'))) return
-    await unlockWork(directory)
+    await unlockWorkDirectory(directory)
     await cleanUpAfterExit(directory)
   }
 
@@ -228,7 +228,7 @@ export class ProcessExecutor implements Executor {
     if (!existsSync(directory)) return
     await this.stop(directory, { signalName: 'SIGKILL', graceMs: 0 })
     await removeMemoryFiles(directory)
-    await unlockWork(directory)
+    await unlockWorkDirectory(directory)
     await rm(directory, { recursive: true, force: true })
   }
 
@@ -242,7 +242,7 @@ export class ProcessExecutor implements Executor {
     await this.#components.copyLayers(plan.image.layerDirectories, root, signal)
     await applyDirectoryAttributes(root, plan.image)
     if (mode === 'proot') await writeGuestInit(root, this.#options.tools.busybox)
-    else await completeCopy(root)
+    else await prepareCopiedRoot(root)
   }
 
   /** Mounts the image and all of the task's mounts in a new namespace. */
@@ -295,7 +295,7 @@ export class ProcessExecutor implements Executor {
   }
 
   /** Determines the process's user, environment and working directory. */
-  async #identity(
+  async #processSettings(
     plan: TaskPlan,
     ports: TaskPorts,
     mode: ProcessMode,
@@ -313,18 +313,18 @@ export class ProcessExecutor implements Executor {
     const cwd = isAbsolute(directory) ? directory : `/${directory}`
     const { uid, gid } = user
     // A user namespace maps only one ID, and without root the user cannot be changed either.
-    const canChange = mode === 'chroot' || mode === 'copy'
-    return canChange && uid !== 0 ? { env, cwd, user: { uid, gid } } : { env, cwd }
+    const canSwitchUser = mode === 'chroot' || mode === 'copy'
+    return canSwitchUser && uid !== 0 ? { env, cwd, user: { uid, gid } } : { env, cwd }
   }
 
   async #awaitPid(files: TaskFiles): Promise<number> {
     const deadline = this.#components.clock.monotonicMs() + START_TIMEOUT_MS
     for (;;) {
       // The order matters: a short-lived task may write both files between the two reads.
-      const ended = (await files.readExit()) !== undefined
+      const hasExited = (await files.readExit()) !== undefined
       const pid = await readPidFile(files.pid)
       if (pid !== undefined) return pid
-      if (ended || this.#components.clock.monotonicMs() > deadline) {
+      if (hasExited || this.#components.clock.monotonicMs() > deadline) {
         const reason = (await readTextFile(files.rawLog('stderr')))?.trim() ?? ''
         throw new SwarmError(
           'RUNTIME_FAILED',
@@ -339,7 +339,7 @@ export class ProcessExecutor implements Executor {
 /**
  * overlayfs leaves whiteouts in a directory of mode 0, which only root can delete without a chmod.
  */
-async function unlockWork(directory: string): Promise<void> {
+async function unlockWorkDirectory(directory: string): Promise<void> {
   const work = join(directory, 'work/work')
   if (existsSync(work)) await chmod(work, 0o700)
 }

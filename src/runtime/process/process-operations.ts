@@ -22,7 +22,7 @@ import { sessionProcesses } from '../operations/processes.ts'
 import { runningProcess, signalTask } from '../operations/running-process.ts'
 import type { TaskOperations } from '../operations/task-operations.ts'
 import { readUsage } from '../operations/usage.ts'
-import { commandInTask, modeOf, readProcessCheck } from './check-process.ts'
+import { commandInTask, effectiveMode, readProcessCheck } from './check-process.ts'
 import type { ProcessCheck } from './check-process.ts'
 import { canMount } from './launch-script.ts'
 import type { EntryTools } from './launch-script.ts'
@@ -35,7 +35,7 @@ interface ProcessOperationsComponents {
 export class ProcessOperations implements TaskOperations {
   readonly logReaders = new OpenReaders()
   readonly #components: ProcessOperationsComponents
-  readonly #starts = new PendingAttachments()
+  readonly #pendingAttachments = new PendingAttachments()
 
   constructor(components: ProcessOperationsComponents) {
     this.#components = components
@@ -46,7 +46,7 @@ export class ProcessOperations implements TaskOperations {
     const { pid } = await runningProcess(files)
     const settings = await readSettings(files)
     const { cwd = settings.cwd, streams, terminal } = request
-    const { env, user } = await identityFor(settings, await this.root(directory), request)
+    const { env, user } = await resolveExecUser(settings, await this.root(directory), request)
     const entry = { ...settings, argv: request.argv, cwd, env, user }
     const command = commandInTask(entry, this.#components.tools, { pid, directory })
     return startExecProcess(this.#components.clock, { ...command, streams, terminal })
@@ -59,13 +59,13 @@ export class ProcessOperations implements TaskOperations {
   }
 
   attachAtStart(directory: string, signal: AbortSignal): Promise<ProcessSession> {
-    return this.#starts.waitForStart(directory, signal)
+    return this.#pendingAttachments.waitForStart(directory, signal)
   }
 
   /** Must be called just before the process starts. */
   async onStart(directory: string): Promise<void> {
     const files = new TaskFiles(directory)
-    await this.#starts.attachAll(directory, () => Promise.resolve(this.#follow(files)))
+    await this.#pendingAttachments.attachAll(directory, () => Promise.resolve(this.#follow(files)))
   }
 
   /** Supervised processes never have a terminal. */
@@ -80,7 +80,7 @@ export class ProcessOperations implements TaskOperations {
   freeze(directory: string): Promise<void> {
     const { id } = new TaskFiles(directory)
     const reason = 'this node runs tasks without containers'
-    const message = `container ${id}: cannot be paused: ${reason}`
+    const message = `cannot pause container ${id}: ${reason}`
     return Promise.reject(new SwarmError('UNAVAILABLE', message))
   }
 
@@ -101,7 +101,7 @@ export class ProcessOperations implements TaskOperations {
   async root(directory: string): Promise<string> {
     const files = new TaskFiles(directory)
     const { pid } = await runningProcess(files)
-    const isMounted = canMount(modeOf(await readSettings(files)))
+    const isMounted = canMount(effectiveMode(await readSettings(files)))
     return isMounted ? `/proc/${pid}/root` : join(directory, 'rootfs')
   }
 
@@ -118,7 +118,7 @@ async function readSettings(files: TaskFiles): Promise<ProcessCheck> {
 }
 
 /** @throws INVALID_ARGUMENT if the image has no such user, or this node cannot switch to it */
-async function identityFor(
+async function resolveExecUser(
   settings: ProcessCheck,
   root: string,
   { env, user: name, isPrivileged, terminal }: ExecProcessRequest,
@@ -132,8 +132,8 @@ async function identityFor(
     readTextInRoot(root, '/etc/group'),
   ])
   const { uid, gid, home } = resolveUser({ user: name ?? '', groups: [], passwd, group })
-  const canChange = ['chroot', 'copy'].includes(modeOf(settings))
-  if (uid !== 0 && !canChange) {
+  const canSwitchUser = ['chroot', 'copy'].includes(effectiveMode(settings))
+  if (uid !== 0 && !canSwitchUser) {
     const reason = 'this node cannot switch users, because its daemon is not running as root'
     throw new SwarmError('INVALID_ARGUMENT', `user ${name}: ${reason}`)
   }

@@ -20,7 +20,7 @@ import { findTool } from '../../host/find-tool.ts'
 import { runProbe } from '../shared/probe-run.ts'
 import {
   executorConformance,
-  outputOf,
+  readOutput,
   runTask,
   startTask,
   untilOutput,
@@ -106,7 +106,7 @@ for (const [mode, prerequisite] of missingByMode) {
         env,
       })
       await untilOutput(directory, expected)
-      t.deepEqual(await outputOf(directory), [`stdout:${expected}`])
+      t.deepEqual(await readOutput(directory), [`stdout:${expected}`])
       const request = { argv: ['/bin/sh', '-c', script], isPrivileged: false } as const
       const terminal = { rows: 24, columns: 80 }
       for (const [added, printed] of [
@@ -191,7 +191,7 @@ for (const [mode, prerequisite] of missingByMode) {
     const output = await readFile(join(plan.directory, 'stdout.log'), 'utf8')
     const child = /child (\d+)/.exec(output)?.[1] ?? '0'
     await fixture.executor.stop(plan.directory, { signalName: 'SIGTERM', graceMs: 5_000 })
-    await untilGone(t, child)
+    await untilExited(t, child)
   })
 
   modeTest(`${mode}: releasing a short-lived task kills its background processes`, async (t) => {
@@ -200,11 +200,11 @@ for (const [mode, prerequisite] of missingByMode) {
     await fixture.executor.wait(plan.directory, { signal: timeoutSignal() })
     const child = (await readFile(join(plan.directory, 'stdout.log'), 'utf8')).trim()
     await fixture.executor.release(plan.directory)
-    await untilGone(t, child)
+    await untilExited(t, child)
   })
 }
 
-async function untilGone(t: ExecutionContext, pid: string): Promise<void> {
+async function untilExited(t: ExecutionContext, pid: string): Promise<void> {
   const state = (): Promise<string> => readFile(`/proc/${pid}/stat`, 'utf8').catch(() => 'gone Z ')
   await until(async () => / [ZX] /.test(await state()))
   t.pass()
@@ -252,7 +252,7 @@ withMounts('files and tmpfs are mounted, and a missing subpath is reported', asy
     script,
     container: { Mounts: [subpathMount] },
   })
-  await t.throwsAsync(attempt, { message: 'volume "empty": has no directory "x"' })
+  await t.throwsAsync(attempt, { message: 'volume "empty" has no directory "x"' })
 })
 
 withMounts.serial('a mount point in a shared volume is never created on the host', async (t) => {

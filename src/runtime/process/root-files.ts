@@ -8,7 +8,7 @@ import {
 } from '../../host/files/rooted-files.ts'
 import type { OpenLocation, FileLocation } from '../../host/files/rooted-files.ts'
 import { readTextFile } from '../../base/json-file.ts'
-import { writeOwned } from '../shared/memory-files.ts'
+import { writeWithOwner } from '../shared/memory-files.ts'
 import type { InjectedFile } from '../executor.ts'
 
 /** This path is the same on the host and inside a root. */
@@ -21,8 +21,8 @@ export function makeReadable({ directory, name }: FileLocation): Promise<void> {
 
 /** Opens the directory at `path`, creating it and its parents. @throws INVALID_ARGUMENT */
 export async function makeDirectoryInRoot(root: string, path: string): Promise<Directory> {
-  await using top = await Directory.openRoot(root)
-  return await top.findDirectory(toByteString(path), makeReadable)
+  await using rootDirectory = await Directory.openRoot(root)
+  return await rootDirectory.findDirectory(toByteString(path), makeReadable)
 }
 
 /** Creates the task's working directory if the image lacks it. @throws INVALID_ARGUMENT */
@@ -44,12 +44,12 @@ export async function findResolverFile(root: string): Promise<OpenLocation | und
  * Prepares a copied root in which nothing is running yet. Adds the host's `resolv.conf` and ensures
  * that `/dev` is a real directory, because the launch script populates it by path.
  */
-export async function completeCopy(root: string): Promise<void> {
-  await using top = await Directory.openRoot(root)
-  const devices = await top.entry('dev')
+export async function prepareCopiedRoot(root: string): Promise<void> {
+  await using rootDirectory = await Directory.openRoot(root)
+  const devices = await rootDirectory.entry('dev')
   if (devices.stats?.isDirectory() !== true) {
-    if (devices.stats !== undefined) await top.remove('dev')
-    await mkdir(top.at('dev'))
+    if (devices.stats !== undefined) await rootDirectory.remove('dev')
+    await mkdir(rootDirectory.at('dev'))
     await makeReadable(devices)
   }
   await using resolver = await findResolverFile(root)
@@ -68,5 +68,5 @@ export async function writeInRoot(root: string, file: InjectedFile): Promise<voi
   })
   const { directory, name, stats } = location
   if (stats !== undefined) await directory.calls.unlink(directory.at(name))
-  await writeOwned(directory.at(name), file)
+  await writeWithOwner(directory.at(name), file)
 }

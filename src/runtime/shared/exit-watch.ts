@@ -31,22 +31,22 @@ export async function waitForExit(
   clock: Clock,
   signal: AbortSignal,
 ): Promise<TaskExit> {
-  using hints = new ExitHints(files.exitDirectory)
+  using watcher = new ExitFileWatcher(files.exitDirectory)
   for (;;) {
     signal.throwIfAborted()
-    const exit = await readExitOrLoss(files, clock)
+    const exit = await readExitIfDead(files, clock)
     if (exit !== undefined) return exit
     const identity = await files.readProcess()
     // This check is cheap: it neither uses the thread pool nor creates error objects.
     const isRunning = () => identity !== undefined && isAlive(identity) && !existsSync(files.exit)
     do {
-      await hints.next(clock, signal)
+      await watcher.next(clock, signal)
     } while (isRunning())
   }
 }
 
 /** Returns the task's exit status, or undefined while its process is alive. */
-export async function readExitOrLoss(
+export async function readExitIfDead(
   files: TaskFiles,
   clock: Clock,
 ): Promise<TaskExit | undefined> {
@@ -56,8 +56,8 @@ export async function readExitOrLoss(
   if (identity !== undefined && isAlive(identity)) return undefined
   for (let waited = 0; waited < EXIT_FILE_GRACE_MS; waited += GRACE_POLL_MS) {
     await delay(clock, GRACE_POLL_MS)
-    const late = await files.readExit()
-    if (late !== undefined) return late
+    const finalExit = await files.readExit()
+    if (finalExit !== undefined) return finalExit
   }
   return { exitCode: undefined, outOfMemory: false }
 }
@@ -76,21 +76,21 @@ export async function classifyUnwatchedExit(
 ): Promise<TaskExit> {
   if (jobIteration !== undefined && exit.exitCode === 0) return exit
   const identity = await files.readProcess()
-  const isNodesEnd =
+  const isNodeShutdown =
     identity === undefined ? exit.exitCode === undefined : predatesNodeRestart(identity)
-  return { ...exit, isNodesEnd }
+  return { ...exit, isNodeShutdown }
 }
 
 /** Wakes a single waiter when a directory changes. Changes between waits are not lost. */
-class ExitHints implements Disposable {
+class ExitFileWatcher implements Disposable {
   readonly #watcher: FSWatcher | undefined
   #changed = false
   #wake: (() => void) | undefined
 
   constructor(directory: string) {
     try {
-      this.#watcher = watch(directory, { persistent: false }, () => this.#hint())
-      this.#watcher.on('error', () => this.#hint())
+      this.#watcher = watch(directory, { persistent: false }, () => this.#onChange())
+      this.#watcher.on('error', () => this.#onChange())
     } catch (error) {
       // inotify is exhausted or the directory does not exist yet. The rescan still finds the exit.
       if (!hasErrno(error, 'ENOSPC', 'EMFILE', 'ENOENT')) throw error
@@ -130,7 +130,7 @@ class ExitHints implements Disposable {
     this.#watcher?.close()
   }
 
-  #hint(): void {
+  #onChange(): void {
     this.#changed = true
     this.#wake?.()
   }

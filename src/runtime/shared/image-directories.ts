@@ -3,11 +3,11 @@ import { lchown } from 'node:fs/promises'
 import { Directory, ignoreUnresolved } from '../../host/files/rooted-files.ts'
 import type { ReadyImage } from '../../image/ports.ts'
 
-/** Must be called after the root is complete. */
+/** Must be called once the root file system has been fully assembled. */
 export async function applyDirectoryAttributes(root: string, image: ReadyImage): Promise<void> {
-  await using top = await Directory.openRoot(root)
+  await using rootDirectory = await Directory.openRoot(root)
   for (const { path, uid, gid, mode } of image.directories ?? []) {
-    await using directory = await top.findDirectory(path).catch(ignoreUnresolved)
+    await using directory = await rootDirectory.findDirectory(path).catch(ignoreUnresolved)
     // A later layer may have replaced the directory, or one of its parents, with a symlink.
     if (directory?.path !== path) continue
     if (process.getuid?.() === 0) await lchown(directory.at('.'), uid, gid)

@@ -35,7 +35,7 @@ const MEMORY_TYPES: ReadonlySet<number> = new Set([0x01_02_19_94, 0x85_84_58_f6]
 const NOTIFY_MARKER = 'untold'
 
 /** The file that records the path. A symlink would be followed by backup and search tools. */
-const POINTER = 'memory'
+const POINTER_FILE = 'memory'
 
 /**
  * Writes the files to memory and returns their mounts.
@@ -57,7 +57,7 @@ export async function writeMemoryFiles(
   return Promise.all(
     files.map(async (file) => {
       const source = join(location, storedName(file))
-      await writeOwned(source, file)
+      await writeWithOwner(source, file)
       const options = ['rbind', 'ro', 'nosuid', 'nodev', 'noexec', 'rprivate']
       return { destination: file.path, type: 'bind', source, options }
     }),
@@ -82,7 +82,7 @@ export async function writeSensitiveFile(
 
 /** Deletes the task's in-memory files. The task must not be running. Idempotent. */
 export async function removeMemoryFiles(directory: string): Promise<void> {
-  const pointer = join(directory, POINTER)
+  const pointer = join(directory, POINTER_FILE)
   const location = await readTextFile(pointer)
   if (location === undefined) return
   if (MEMORY_ROOTS.some((root) => location.startsWith(`${root}/`))) {
@@ -100,14 +100,14 @@ export async function replaceMemoryFiles(
   directory: string,
   { pid, files }: { readonly pid: number; readonly files: readonly InjectedFile[] },
 ): Promise<boolean> {
-  const location = await readTextFile(join(directory, POINTER))
+  const location = await readTextFile(join(directory, POINTER_FILE))
   if (location === undefined) return false
   const marker = join(location, NOTIFY_MARKER)
   for (const file of files) {
     const path = join(location, storedName(file))
     if (Buffer.compare(await readFile(path), file.content) === 0) continue
     await writeFile(marker, '')
-    await writeOwned(`${path}.new`, file)
+    await writeWithOwner(`${path}.new`, file)
     await copyLabel(path, `${path}.new`)
     await replaceMount(pid, `${path}.new`, file.path)
     // Rename last. If the daemon crashes before this point, the mount is replaced again.
@@ -118,7 +118,7 @@ export async function replaceMemoryFiles(
 
 /** Records that the process has been notified of its new files. */
 export async function markNotified(directory: string): Promise<void> {
-  const location = await readTextFile(join(directory, POINTER))
+  const location = await readTextFile(join(directory, POINTER_FILE))
   if (location !== undefined) await rm(join(location, NOTIFY_MARKER), { force: true })
 }
 
@@ -132,9 +132,9 @@ function storedName({ path }: InjectedFile): string {
  * in-memory file system.
  */
 async function ensureLocation(directory: string): Promise<string | undefined> {
-  const pointer = join(directory, POINTER)
-  const known = await readTextFile(pointer)
-  if (known !== undefined) return known
+  const pointer = join(directory, POINTER_FILE)
+  const existing = await readTextFile(pointer)
+  if (existing !== undefined) return existing
   const location = await maybeCreateLocation()
   if (location !== undefined) await writeFile(pointer, location, { mode: 0o600 })
   return location
@@ -155,7 +155,7 @@ async function maybeCreateLocation(): Promise<string | undefined> {
 }
 
 /** Only root can change a file's owner. Without root, the container has only one user anyway. */
-export async function writeOwned(
+export async function writeWithOwner(
   path: string | Buffer,
   { content, uid, gid, mode }: InjectedFile,
 ): Promise<void> {

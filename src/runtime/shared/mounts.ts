@@ -47,7 +47,7 @@ const TMPFS_MODE_DEFAULT = 0o1777
 
 /** Returns the file systems that every container has. */
 export function systemMounts(cgroups: CgroupInfo): OciMount[] {
-  const guarded = ['nosuid', 'noexec', 'nodev']
+  const secureOptions = ['nosuid', 'noexec', 'nodev']
   const cgroup: OciMount[] =
     cgroups.mode === 'none'
       ? []
@@ -56,11 +56,11 @@ export function systemMounts(cgroups: CgroupInfo): OciMount[] {
             destination: '/sys/fs/cgroup',
             type: 'cgroup',
             source: 'cgroup',
-            options: [...guarded, 'ro'],
+            options: [...secureOptions, 'ro'],
           },
         ]
   return [
-    { destination: '/proc', type: 'proc', source: 'proc', options: guarded },
+    { destination: '/proc', type: 'proc', source: 'proc', options: secureOptions },
     {
       destination: '/dev',
       type: 'tmpfs',
@@ -77,10 +77,10 @@ export function systemMounts(cgroups: CgroupInfo): OciMount[] {
       destination: '/dev/shm',
       type: 'tmpfs',
       source: 'shm',
-      options: [...guarded, 'mode=1777', 'size=65536k'],
+      options: [...secureOptions, 'mode=1777', 'size=65536k'],
     },
-    { destination: '/dev/mqueue', type: 'mqueue', source: 'mqueue', options: guarded },
-    { destination: '/sys', type: 'sysfs', source: 'sysfs', options: [...guarded, 'ro'] },
+    { destination: '/dev/mqueue', type: 'mqueue', source: 'mqueue', options: secureOptions },
+    { destination: '/sys', type: 'sysfs', source: 'sysfs', options: [...secureOptions, 'ro'] },
     ...cgroup,
   ]
 }
@@ -94,9 +94,9 @@ export function withImageVolumes(
   mounts: readonly MountSpec[],
   directories: readonly string[],
 ): readonly MountSpec[] {
-  const taken = mounts.map(({ Target: target }) => resolve('/', target))
+  const targets = mounts.map(({ Target: target }) => resolve('/', target))
   const isCovered = (path: string): boolean => {
-    return taken.some((target) => path === target || path.startsWith(`${target}/`))
+    return targets.some((target) => path === target || path.startsWith(`${target}/`))
   }
   const missing = new Set(
     directories.map((path) => resolve('/', path)).filter((path) => !isCovered(path)),
@@ -133,9 +133,9 @@ async function specMount(mount: MountSpec, context: MountContext): Promise<TaskM
     case 'bind':
       return bindMount(mount, destination, await bindSource(mount, context))
     case 'volume': {
-      const whole = bindMount(mount, destination, await volumeDirectory(mount, context))
+      const volumeMount = bindMount(mount, destination, await volumeDirectory(mount, context))
       const subpath = subpathOf(mount)
-      return subpath === undefined ? whole : { ...whole, subpath }
+      return subpath === undefined ? volumeMount : { ...volumeMount, subpath }
     }
     case 'tmpfs':
       return tmpfsMount(mount, destination)

@@ -49,7 +49,7 @@ export function spawnShMonitor(files: TaskFiles, request: ShMonitorRequest): Pro
     child.unref()
     return new Promise((resolve, reject) => {
       child.once('error', (cause) => {
-        reject(new SwarmError('RUNTIME_FAILED', 'sh monitor: cannot be run', { cause }))
+        reject(new SwarmError('RUNTIME_FAILED', 'cannot run the sh monitor', { cause }))
       })
       child.once('spawn', () => {
         resolve(child.pid ?? 0)

@@ -31,13 +31,13 @@ export async function stopTask(
 ): Promise<void> {
   if ((await files.readExit()) !== undefined) return
   if (request.send(signalNumber(request.signalName)) && request.graceMs > 0) {
-    if (await endsWithin(files, clock, request.graceMs)) return
+    if (await exitsWithin(files, clock, request.graceMs)) return
   }
   request.send(SIGKILL)
   await waitForExit(files, clock, new AbortController().signal)
 }
 
-async function endsWithin(files: TaskFiles, clock: Clock, graceMs: number): Promise<boolean> {
+async function exitsWithin(files: TaskFiles, clock: Clock, graceMs: number): Promise<boolean> {
   const controller = new AbortController()
   const timer = clock.after(graceMs, () => controller.abort())
   try {

@@ -20,7 +20,7 @@ const SLICE = 'skein.slice'
 const CGROUPS = '/sys/fs/cgroup'
 
 /** Creates and joins the cgroup $0, then executes the command. */
-const ENTER = 'mkdir "$0" && echo $$ >"$0/cgroup.procs" && exec "$@"'
+const ENTER_CGROUP_SCRIPT = 'mkdir "$0" && echo $$ >"$0/cgroup.procs" && exec "$@"'
 
 export interface TaskScope {
   readonly taskId: string
@@ -37,7 +37,7 @@ export interface TaskScope {
  * @param id an unused task ID for the test scope
  * @returns false if the host does not support scopes, or systemd's error message if the test fails
  */
-export async function tryScopes(id: string): Promise<boolean | string> {
+export async function probeScopes(id: string): Promise<boolean | string> {
   const isPossible =
     process.getuid?.() === 0 &&
     existsSync('/run/systemd/system') &&
@@ -87,7 +87,7 @@ export function inScope(scope: TaskScope | undefined, argv: readonly string[]): 
     ...properties.map((property) => `--property=${property}`),
     'sh',
     '-c',
-    ENTER,
+    ENTER_CGROUP_SCRIPT,
     `${CGROUPS}${scopeCgroup(taskId)}/monitor`,
     ...argv,
   ]

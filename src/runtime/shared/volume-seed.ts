@@ -15,13 +15,15 @@ import { hasErrno } from '../../base/json-file.ts'
 /** Timeout for the copy. It allows for gigabytes on a slow SD card. */
 const COPY_TIMEOUT_MS = 60 * 60_000
 
-/** Fills a directory that no container has mounted, and copies the owner and mode of `source`. */
+/**
+ * Populates a directory that no container has mounted, and copies the owner and mode of `source`.
+ */
 export async function seedPrivate(source: Directory, directory: string): Promise<void> {
   const argv = ['cp', '--archive', '--reflink=auto', '--', '/proc/self/fd/3/.', directory]
   await runTool(argv, { timeoutMs: COPY_TIMEOUT_MS, descriptors: [source.descriptor] })
 }
 
-/** Fills a volume that running containers may have mounted, staging the copy in `scratch`. */
+/** Populates a volume that running containers may have mounted, staging the copy in `scratch`. */
 export async function seedShared(
   source: Directory,
   volume: string,

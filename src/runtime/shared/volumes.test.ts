@@ -70,15 +70,15 @@ test('an interrupted initial copy is repeated, and other volumes are left unchan
   const { base, open } = await createFixture(t)
   const volumes = join(base, 'volumes')
   await mkdir(join(volumes, '.unfinished'), { recursive: true })
-  await writeFile(join(volumes, '.unfinished/cut'), '')
-  for (const name of ['cut', 'whole']) {
+  await writeFile(join(volumes, '.unfinished/interrupted'), '')
+  for (const name of ['interrupted', 'complete']) {
     await mkdir(join(volumes, name))
     await writeFile(join(volumes, name, 'seed'), 'im')
     await open({ Source: name })
   }
-  t.is(await readFile(join(volumes, 'cut/seed'), 'utf8'), 'image')
-  t.is(await readFile(join(volumes, 'whole/seed'), 'utf8'), 'im')
-  t.false(existsSync(join(volumes, '.unfinished/cut')))
+  t.is(await readFile(join(volumes, 'interrupted/seed'), 'utf8'), 'image')
+  t.is(await readFile(join(volumes, 'complete/seed'), 'utf8'), 'im')
+  t.false(existsSync(join(volumes, '.unfinished/interrupted')))
 })
 
 test('a subpath must be a directory inside the volume', async (t) => {
@@ -90,12 +90,12 @@ test('a subpath must be a directory inside the volume', async (t) => {
   await using opened = await part('part')
   t.is((await stat(opened.at('.'))).ino, (await stat(join(directory, 'part'))).ino)
   for (const path of ['none', 'seed', 'out']) {
-    await t.throwsAsync(part(path), { message: `volume "db": has no directory "${path}"` })
+    await t.throwsAsync(part(path), { message: `volume "db" has no directory "${path}"` })
   }
 })
 
-/** Fills the volume at the fixture's root from `image/data`. */
-function fill({ base }: RaceFixture): Promise<string> {
+/** Populates the volume at the fixture's root from `image/data`. */
+function populateVolume({ base }: RaceFixture): Promise<string> {
   const context = { volumesDirectory: base, taskDirectory: base, queues: new SerialQueues() }
   const mount = { Type: 'volume', Source: 'root', Target: '/data' } as const
   return volumeDirectory(mount, { ...context, root: join(base, 'image') })
@@ -113,8 +113,8 @@ needing('root').serial(
     execFileSync('sh', ['-ec', script], { cwd: data })
     const capability = Buffer.from('0100000200040000000000000000000000000000', 'hex')
     setXattr(Buffer.from(join(data, 'alias')), 'security.capability', capability)
-    await fill(files)
-    // A volume on another file system is filled in a different way.
+    await populateVolume(files)
+    // A volume on another file system is populated by a different code path.
     const share = join(files.base, 'share')
     mkdirSync(share)
     await using image = await Directory.openRoot(data)
@@ -142,7 +142,7 @@ test.serial('an interrupted copy is completed without following the volume’s l
   for (const name of ['secret', 'inner'])
     symlinkSync(join(files.host, name), join(files.root, name))
   const before = files.hostState()
-  await fill(files)
+  await populateVolume(files)
   t.deepEqual(files.hostState(), before)
   for (const path of ['secret', 'inner/secret', 'zone/new', 'zone/old']) {
     t.is(await readFile(join(files.root, path), 'utf8'), 'text')

@@ -26,11 +26,14 @@ export interface VolumeContext {
   readonly volumesDirectory: string
   /** Holds the task's anonymous volumes. */
   readonly taskDirectory: string
-  /** The container's complete root, with nothing running in it. Without it, volumes start empty. */
+  /**
+   * The container's root file system, fully assembled but not yet in use. If omitted, volumes start
+   * empty.
+   */
   readonly root?: string | undefined
   /** SELinux label for files that containers share. */
   readonly label?: string | undefined
-  /** One queue per volume name, so that two tasks never fill the same volume concurrently. */
+  /** One queue per volume name, so that two tasks never populate the same volume concurrently. */
   readonly queues: SerialQueues
 }
 
@@ -74,15 +77,15 @@ export function subpathOf({
  * containers may share the volume. @throws INVALID_ARGUMENT
  */
 export async function openSubpath(directory: string, subpath: string): Promise<Directory> {
-  const inside = await openInRoot(directory, subpath)
-  if (inside !== undefined) return inside
-  const message = `volume "${basename(directory)}": has no directory "${subpath}"`
+  const subdirectory = await openInRoot(directory, subpath)
+  if (subdirectory !== undefined) return subdirectory
+  const message = `volume "${basename(directory)}" has no directory "${subpath}"`
   throw new SwarmError('INVALID_ARGUMENT', message)
 }
 
 /**
  * Copies the image's files into an empty volume. A marker in `.unfinished` exists until they are
- * durable, so that a copy that a power cut interrupted is repeated.
+ * durable, so that the copy is redone after a power failure.
  */
 async function initialiseVolume(
   directory: string,

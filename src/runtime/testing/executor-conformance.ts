@@ -20,7 +20,7 @@ export interface ExecutorFixture {
 }
 
 /** Returns all of a task's output lines as `stream:text`. */
-export async function outputOf(directory: string): Promise<string[]> {
+export async function readOutput(directory: string): Promise<string[]> {
   const components = { clock: systemClock, isFinished: () => Promise.resolve(true) }
   const lines: string[] = []
   for await (const { stream, line } of readTaskLog(new TaskFiles(directory), {}, components)) {
@@ -50,7 +50,7 @@ export async function runTask(
 ): Promise<{ readonly output: string[]; readonly exitCode: number | undefined }> {
   const plan = await startTask(t, fixture, options)
   const { exitCode } = await fixture.executor.wait(plan.directory, { signal: timeoutSignal() })
-  return { output: await outputOf(plan.directory), exitCode }
+  return { output: await readOutput(plan.directory), exitCode }
 }
 
 /** Resolves when the task has printed `line`. */
@@ -79,7 +79,7 @@ export function executorConformance(
 }
 
 function lifecycleTests(test: Declare, name: string, fixture: () => ExecutorFixture): void {
-  test(`${name}: environment, streams and exit code come through`, async (t) => {
+  test(`${name}: the environment, output streams and exit code are passed through`, async (t) => {
     const script = 'echo "$FROM_IMAGE $FROM_SPEC"; echo problem >&2; exit 42'
     const { output, exitCode } = await runTask(t, fixture(), { script, env: ['FROM_SPEC=it is'] })
     t.deepEqual(output.toSorted(), ['stderr:problem', 'stdout:yes it is'])
@@ -110,7 +110,7 @@ function lifecycleTests(test: Declare, name: string, fixture: () => ExecutorFixt
     await executor.wait(plan.directory, { signal: timeoutSignal() })
     await executor.release(plan.directory)
     await executor.release(plan.directory)
-    t.deepEqual(await outputOf(plan.directory), ['stdout:kept'])
+    t.deepEqual(await readOutput(plan.directory), ['stdout:kept'])
     t.is((await executor.inspect(plan.directory)).state, 'exited')
     await executor.remove(plan.directory)
     await executor.remove(plan.directory)
@@ -130,13 +130,13 @@ function lifecycleTests(test: Declare, name: string, fixture: () => ExecutorFixt
 
 function fileTests(test: Declare, name: string, fixture: () => ExecutorFixture): void {
   test(`${name}: configs and secrets are files, and secrets stay off disk`, async (t) => {
-    const word = `secret-${systemRandom.integer(1e9)}`
+    const marker = `secret-${systemRandom.integer(1e9)}`
     const buildFile = (path: string, text: string): InjectedFile => {
       const content = new TextEncoder().encode(text)
-      return { path, uid: 0, gid: 0, mode: 0o440, content, isSecret: text === word }
+      return { path, uid: 0, gid: 0, mode: 0o440, content, isSecret: text === marker }
     }
     const config = buildFile('/link/new/app.conf', 'port 1')
-    const files = [config, buildFile('/run/secrets/db', word)]
+    const files = [config, buildFile('/run/secrets/db', marker)]
     const script = 'echo up; sleep 600'
     const check = 'cat /etc/new/app.conf; stat -c " %a" /etc/new/app.conf; wc -c </run/secrets/db'
     if (name.endsWith('copy')) {
@@ -147,10 +147,10 @@ function fileTests(test: Declare, name: string, fixture: () => ExecutorFixture):
       return
     }
     const { plan, result } = await checkOnce(t, fixture(), { script, files, check })
-    t.is(result.output.trim(), `port 1 440\n${word.length}`)
+    t.is(result.output.trim(), `port 1 440\n${marker.length}`)
     const onDisk = readdirSync(plan.directory, { recursive: true, withFileTypes: true })
       .filter((entry) => entry.isFile())
-      .filter((entry) => readFileSync(join(entry.parentPath, entry.name)).includes(word))
+      .filter((entry) => readFileSync(join(entry.parentPath, entry.name)).includes(marker))
     t.deepEqual(onDisk, [])
     const memory = readFileSync(join(plan.directory, 'memory'), 'utf8')
     t.true(existsSync(memory))
@@ -168,7 +168,7 @@ function stopTests(test: Declare, name: string, fixture: () => ExecutorFixture):
     await fixture().executor.stop(plan.directory, { signalName: 'SIGTERM', graceMs: 10_000 })
     const exit = await fixture().executor.wait(plan.directory, { signal: timeoutSignal() })
     t.is(exit.exitCode, 3)
-    t.deepEqual(await outputOf(plan.directory), ['stdout:up', 'stdout:bye'])
+    t.deepEqual(await readOutput(plan.directory), ['stdout:up', 'stdout:bye'])
   })
 
   test(`${name}: ignoring the stop signal leads to SIGKILL after the grace period`, async (t) => {
@@ -208,11 +208,11 @@ async function checkOnce(
   return { plan, result: await fixture.executor.check(plan.directory, limits) }
 }
 
-/** Waits until no process has `word` as its last argument. Killing one takes a moment. */
-function untilGone(word: string): Promise<void> {
+/** Waits until no process has `marker` as its last argument. Killing one takes a moment. */
+function untilProcessesExit(marker: string): Promise<void> {
   const hasArgument = (pid: string): boolean => {
     try {
-      return readFileSync(`/proc/${pid}/cmdline`, 'utf8').endsWith(`${word}\0`)
+      return readFileSync(`/proc/${pid}/cmdline`, 'utf8').endsWith(`${marker}\0`)
     } catch {
       // The entry is not a process, or the process has exited.
       return false
@@ -220,7 +220,7 @@ function untilGone(word: string): Promise<void> {
   }
   return until(
     () => !readdirSync('/proc').some(hasArgument),
-    `all processes with the argument ${word} to exit`,
+    `all processes with the argument ${marker} to exit`,
   )
 }
 
@@ -231,7 +231,7 @@ function checkTests(test: Declare, name: string, fixture: () => ExecutorFixture)
     const options = { script, check, env: ['FROM_SPEC=it is'] }
     const { plan, result } = await checkOnce(t, fixture(), options)
     t.is(result.exitCode, 7)
-    const [taskLine = ''] = await outputOf(plan.directory)
+    const [taskLine = ''] = await readOutput(plan.directory)
     t.deepEqual(result.output.split('\n').toSorted(), [taskLine.replace('stdout:', ''), 'yes'])
     t.true(result.hasExited())
   })
@@ -249,7 +249,7 @@ function checkTests(test: Declare, name: string, fixture: () => ExecutorFixture)
     t.is(result.exitCode, undefined)
     t.true(result.output.endsWith(`exceeded timeout (${timeoutMs} ms): begun`), result.output)
     t.true(result.hasExited())
-    await untilGone(seconds)
+    await untilProcessesExit(seconds)
     t.is((await fixture().executor.inspect(plan.directory)).state, 'running')
   })
 
@@ -261,7 +261,7 @@ function checkTests(test: Declare, name: string, fixture: () => ExecutorFixture)
     const { result } = await checkOnce(t, fixture(), { check })
     t.is(result.exitCode, 0)
     t.is(result.output, 'well')
-    await untilGone(seconds)
+    await untilProcessesExit(seconds)
   })
 
   test(`${name}: a check’s output is read to the end but truncated to the limit`, async (t) => {
@@ -280,10 +280,13 @@ function checkTests(test: Declare, name: string, fixture: () => ExecutorFixture)
     }
     const { plan, result } = await checkOnce(t, fixture(), options)
     t.is(result.exitCode, undefined)
-    await untilGone(seconds)
+    await untilProcessesExit(seconds)
     const { executor } = fixture()
     await executor.stop(plan.directory, { signalName: 'KILL', graceMs: 0 })
-    const late = await executor.check(plan.directory, { timeoutMs: 5_000, signal: timeoutSignal() })
-    t.not(late.exitCode, 0)
+    const afterExit = await executor.check(plan.directory, {
+      timeoutMs: 5_000,
+      signal: timeoutSignal(),
+    })
+    t.not(afterExit.exitCode, 0)
   })
 }

@@ -7,15 +7,15 @@ import { startTask, untilOutput } from './executor-conformance.ts'
 import type { ExecutorFixture } from './executor-conformance.ts'
 import { outputConformance } from './output-conformance.ts'
 
-const PLAIN = { env: [], isPrivileged: false, streams: 'all' } as const
+const DEFAULT_REQUEST = { env: [], isPrivileged: false, streams: 'all' } as const
 const SIZE = { rows: 31, columns: 97 }
 
 function shell(script: string, overrides: Partial<ExecProcessRequest> = {}): ExecProcessRequest {
-  return { ...PLAIN, argv: ['sh', '-c', script], ...overrides }
+  return { ...DEFAULT_REQUEST, argv: ['sh', '-c', script], ...overrides }
 }
 
 /** Waits until the terminal has printed `expected`, and returns everything it printed. */
-async function untilShown({ output }: ExecProcess, expected: string): Promise<string> {
+async function untilPrinted({ output }: ExecProcess, expected: string): Promise<string> {
   let shown = ''
   for await (const chunk of output.iterator({ destroyOnReturn: false })) {
     shown += String(chunk)
@@ -49,7 +49,10 @@ export function operationsConformance(
     t.deepEqual(printed, ['typed spec more /tmp here\n', 'bad\n'])
     t.is(await exec.exitCode, 7)
 
-    const missing = await operations.run(directory, { ...PLAIN, argv: ['no-such-program'] })
+    const missing = await operations.run(directory, {
+      ...DEFAULT_REQUEST,
+      argv: ['no-such-program'],
+    })
     t.true([126, 127].includes(await missing.exitCode))
     t.is(
       (
@@ -70,17 +73,17 @@ export function operationsConformance(
     const { directory } = await startTask(t, fixture(), { script: 'echo up; sleep 600' })
     await untilOutput(directory, 'up')
     const exec = await operations.run(directory, shell('stty size; exec sh', { terminal: SIZE }))
-    t.regex(await untilShown(exec, '31 97'), /31 97/)
+    t.regex(await untilPrinted(exec, '31 97'), /31 97/)
     exec.resize({ rows: 12, columns: 34 })
     // Resizing is asynchronous, so the shell polls until the new size arrives.
     exec.input.write("until [ \"$(stty size)\" = '12 34' ]; do sleep 0.05; done; echo new'ly'\n")
-    t.regex(await untilShown(exec, 'newly'), /newly/)
+    t.regex(await untilPrinted(exec, 'newly'), /newly/)
     // After printing, this is a single process, so Ctrl-C reaches it before or after the exec.
     exec.input.write('sh -c \'echo sl"eeps"; exec sleep 600\'\n')
-    await untilShown(exec, 'sleeps')
+    await untilPrinted(exec, 'sleeps')
     exec.input.write('\u0003')
     exec.input.write("echo an'swers'\n")
-    t.regex(await untilShown(exec, 'answers'), /answers/)
+    t.regex(await untilPrinted(exec, 'answers'), /answers/)
     exec.hangUp()
   })
 }

@@ -14,7 +14,7 @@ import { LogRotation } from '../output/log-rotation.ts'
 import { TaskFiles } from '../shared/task-files.ts'
 import { readTaskLog } from '../output/task-log.ts'
 import type { LogLine } from '../output/task-log.ts'
-import { outputOf, startTask } from './executor-conformance.ts'
+import { readOutput, startTask } from './executor-conformance.ts'
 import type { ExecutorFixture } from './executor-conformance.ts'
 import { testPlan } from './test-plans.ts'
 import type { PlanOptions } from './test-plans.ts'
@@ -39,7 +39,7 @@ export function outputConformance(
 }
 
 function attachTests(test: Declare, name: string, fixture: () => ExecutorFixture): void {
-  test(`${name}: a client that reads late gets every byte, with input left unread`, async (t) => {
+  test(`${name}: a slow client gets every byte, even if the task ignores its input`, async (t) => {
     const script = String.raw`head -c 9000000 /dev/zero; printf '\377no newline'`
     const session = await startAttached(t, fixture(), { script, container: { OpenStdin: true } })
     session.input.on('error', () => {}).write(Buffer.alloc(1_000_000))
@@ -49,14 +49,14 @@ function attachTests(test: Declare, name: string, fixture: () => ExecutorFixture
     t.is(bytes.toString('latin1', 9_000_000), '\u00FFno newline')
   })
 
-  test(`${name}: a task is killed and removed while its client does not read`, async (t) => {
+  test(`${name}: a task can be killed and removed while its client is not reading`, async (t) => {
     const { executor } = fixture()
     const script = 'head -c 9000000 /dev/zero; sleep 600'
     const { directory, output } = await startAttached(t, fixture(), { script })
     await untilFull(output)
     await executor.stop(directory, KILL)
     t.is((await executor.wait(directory, { signal: timeoutSignal() })).exitCode, 137)
-    const logged = (await outputOf(directory)).join('').replaceAll(/[^\0]/g, '')
+    const logged = (await readOutput(directory)).join('').replaceAll(/[^\0]/g, '')
     await executor.remove(directory)
     t.is((await readAll(output)).length, logged.length)
   })
@@ -108,11 +108,11 @@ function rotationTests(test: Declare, name: string, fixture: () => ExecutorFixtu
 
     await rotation.finish()
     await executor.release(plan.directory)
-    const kept = (await outputOf(plan.directory)).map((line) => line.slice('stdout:'.length))
+    const retained = (await readOutput(plan.directory)).map((line) => line.slice('stdout:'.length))
     // The oldest line may have lost its beginning.
-    t.deepEqual(kept.slice(1), all.slice(1 - kept.length))
+    t.deepEqual(retained.slice(1), all.slice(1 - retained.length))
     // conmon adds 45 bytes to each line; raw logs add nothing.
-    t.true(kept.length > 7000 / 51 && kept.length < 13_500 / 6, `${kept.length} lines`)
+    t.true(retained.length > 7000 / 51 && retained.length < 13_500 / 6, `${retained.length} lines`)
     t.true(diskBytes(files) < 290_000, `${diskBytes(files)} bytes`)
   })
 }

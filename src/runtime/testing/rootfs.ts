@@ -58,7 +58,7 @@ function unused(): never {
 }
 
 /** Creates an image store that contains only `image`, under the name `busybox:1`. */
-export function oneImage(image: ReadyImage): Images {
+export function singleImageStore(image: ReadyImage): Images {
   return {
     ensure: (reference) =>
       reference === 'busybox:1'

@@ -7,7 +7,7 @@ import type { Declare } from '../../base/testing/needs.ts'
 import { timeoutSignal } from '../../base/testing/until.ts'
 import type { MountSpec } from '../../store/specs/spec.ts'
 import { mountsIn } from '../../volumes/volume-mount.ts'
-import { outputOf, runTask } from './executor-conformance.ts'
+import { readOutput, runTask } from './executor-conformance.ts'
 import type { ExecutorFixture } from './executor-conformance.ts'
 import { testPlan } from './test-plans.ts'
 
@@ -27,7 +27,7 @@ export function subpathConformance(
   name: string,
   fixture: () => ExecutorFixture,
 ): void {
-  test(`${name}: a subpath is mounted, read-only on request, and outlives its task`, async (t) => {
+  test(`${name}: a subpath is mounted, read-only if requested, and outlives its task`, async (t) => {
     const { volume, mount } = await makeVolume(fixture())
     const Mounts = [mount, { ...mount, Target: '/kept', ReadOnly: true }]
     const script = 'echo more >>/data/word; cat /kept/word; touch /kept/x 2>/dev/null; echo $?'
@@ -36,7 +36,7 @@ export function subpathConformance(
     t.is(await readFile(join(volume, 'part/word'), 'utf8'), 'volume\nmore\n')
   })
 
-  test(`${name}: a subpath swapped for a symbolic link does not leave its volume`, async (t) => {
+  test(`${name}: replacing a subpath with a symlink cannot escape the volume`, async (t) => {
     const { executor, dataDirectory } = fixture()
     const { volume, mount } = await makeVolume(fixture())
     const host = join(dataDirectory, newIdentifier(systemRandom))
@@ -52,11 +52,11 @@ export function subpathConformance(
     if (start.status === 'rejected') t.regex(String(start.reason), /"part"/)
     else {
       await executor.wait(plan.directory, { signal: timeoutSignal() })
-      t.deepEqual(await outputOf(plan.directory), ['stdout:volume'])
+      t.deepEqual(await readOutput(plan.directory), ['stdout:volume'])
     }
     await executor.remove(plan.directory)
-    const left = await mountsIn(dataDirectory)
-    t.false(left.some((point) => point.includes(plan.task.id)))
+    const remainingMounts = await mountsIn(dataDirectory)
+    t.false(remainingMounts.some((point) => point.includes(plan.task.id)))
     t.is(await readFile(join(volume, 'moved/word'), 'utf8'), 'volume\n')
   })
 }

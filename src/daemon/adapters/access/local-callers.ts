@@ -16,7 +16,7 @@ import type { ConnectionOwner } from '../../../network/netlink/sock-diag.ts'
 import { NetlinkSocket } from '../../../network/netlink/socket.ts'
 import { AccessPolicy, UNKNOWN_CALLER } from './callers.ts'
 import type { ProcessCredentials, UserFiles } from './callers.ts'
-import { ignoreProcErrors, processWithSocket } from '../../../host/socket-process.ts'
+import { ignoreProcErrors, findSocketOwner } from '../../../host/socket-process.ts'
 
 type LocalCaller = Awaited<ReturnType<LocalCallers['identify']>>
 
@@ -51,7 +51,7 @@ class ConnectionCallers implements LocalCallers {
 
   async #lookUp(connection: Socket): Promise<LocalCaller> {
     const owner = await this.#findOwner(connection)
-    const pid = owner && (await processWithSocket(owner.inode, this.#lastPid))
+    const pid = owner && (await findSocketOwner(owner.inode, this.#lastPid))
     this.#lastPid = pid ?? this.#lastPid
     const credentials = pid === undefined ? undefined : await readCredentials(pid)
     const isVerified = credentials !== undefined && credentials.uid === owner?.uid

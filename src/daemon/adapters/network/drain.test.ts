@@ -11,7 +11,7 @@ import { systemClock } from '../../../base/clock.ts'
 import { unlimitedClock, until } from '../../../base/testing/until.ts'
 import { Agent } from '../../../agent/agent.ts'
 import { chooseExecutor } from '../../../runtime/choose-executor.ts'
-import { buildTestImage, makeRootfs, oneImage } from '../../../runtime/testing/rootfs.ts'
+import { buildTestImage, makeRootfs, singleImageStore } from '../../../runtime/testing/rootfs.ts'
 import { TestCluster } from '../../../agent/testing/test-cluster.ts'
 import { newIdentifier } from '../../../base/identifiers.ts'
 import { firstMissing, testUnless } from '../../../base/testing/needs.ts'
@@ -154,7 +154,7 @@ async function startAgent(cluster: TestCluster, nodeId: string, balancers: Drain
     { ...components, copyLayers },
     { dataDirectory, wanted: 'process', isolation: 'copy', swarm },
   )
-  const images = oneImage(buildTestImage(rootfs))
+  const images = singleImageStore(buildTestImage(rootfs))
   const { store } = cluster
   const parts = { ...components, store, proposer: cluster, images, executor, balancers }
   const agent = new Agent(parts, { nodeId, dataDirectory })
@@ -168,7 +168,7 @@ async function createFixture(t: ExecutionContext, clock = unlimitedClock): Promi
   const meshes = [first, ...others]
   const { nodeId } = first.self
   const cluster = new ReplicatedCluster()
-  await cluster.begin(nodeId, SUBNET)
+  await cluster.bootstrap(nodeId, SUBNET)
   const published = { protocol: 'tcp', targetPort: 80, publishMode: 'ingress' } as const
   const ports = [{ ...published, publishedPort: await freePort() }]
   const endpoint = { ports, allocatedFor: 0 }
@@ -205,7 +205,7 @@ async function createFixture(t: ExecutionContext, clock = unlimitedClock): Promi
     },
     async stop(id) {
       const requestedMs = performance.now()
-      await cluster.desire(id, 'shutdown')
+      await cluster.setDesiredState(id, 'shutdown')
       await cluster.untilState(id, 'shutdown')
       return { requestedMs, endedMs: performance.now() }
     },

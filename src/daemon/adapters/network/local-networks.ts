@@ -11,7 +11,7 @@ import { decodeOpenSocket, dumpOpenSockets } from '../../../network/netlink/sock
 import { NetlinkSocket } from '../../../network/netlink/socket.ts'
 import type { StoreView } from '../../../store/view.ts'
 import type { HostKernel } from './host-kernel.ts'
-import { ignoreProcErrors, processWithSocket } from '../../../host/socket-process.ts'
+import { ignoreProcErrors, findSocketOwner } from '../../../host/socket-process.ts'
 import type { LatestMembership } from '../latest-membership.ts'
 import { readFile } from 'node:fs/promises'
 
@@ -80,7 +80,7 @@ async function describeListener(native: Native, port: HostPort): Promise<string 
     for (const family of ['ipv4', 'ipv6'] as const) {
       const open = (await socket.dump(dumpOpenSockets({ protocol, family }))).map(decodeOpenSocket)
       const found = open.find((entry) => entry.port === hostPort)
-      const pid = found && (await processWithSocket(found.inode))
+      const pid = found && (await findSocketOwner(found.inode))
       if (pid === undefined) continue
       const name =
         (await ignoreProcErrors(readFile(`/proc/${pid}/comm`, 'utf8')))?.trim() ?? 'a program'

@@ -59,10 +59,10 @@ testUnless(missingAddon ?? firstMissing('ipv6'))(
       ...[...datagrams, ...connected].map((port) => `${port}/udp`),
     )
     for (const reader of [openPorts, undefined]) {
-      const query = { pid: process.pid, condition: requested, byLoopback: true }
+      const query = { pid: process.pid, condition: requested, viaLoopback: true }
       const busy = connected.map((port) => `${port}/udp`)
       t.deepEqual(texts(await missingPorts(query, reader)), busy)
-      t.deepEqual(texts(await missingPorts({ ...query, byLoopback: false }, reader)), [
+      t.deepEqual(texts(await missingPorts({ ...query, viaLoopback: false }, reader)), [
         ...loopback.map((port) => `${port}/tcp`),
         ...busy,
       ])
@@ -77,7 +77,7 @@ kernelTest('ports are read from the process’s own namespace', async (t, { nati
   const args = [`--net=${netns}`, 'busybox', 'httpd', '-f', '-p', '0.0.0.0:8079']
   const child = spawn('nsenter', args, { stdio: 'ignore' })
   t.teardown(() => child.kill('SIGKILL'))
-  const query = { pid: child.pid ?? 0, condition: condition('8079/tcp'), byLoopback: false }
+  const query = { pid: child.pid ?? 0, condition: condition('8079/tcp'), viaLoopback: false }
   await until(
     async () => (await missingPorts(query, openPorts)).length === 0,
     'the server is listening',

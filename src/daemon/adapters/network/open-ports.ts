@@ -3,7 +3,7 @@
  * only the listeners, whereas reading `/proc` makes the kernel walk every connection.
  */
 import type { OpenPort, OpenPortReader } from '../../../agent/health/listening.ts'
-import { netnsOfProcess } from '../../../host/addon.ts'
+import { processNetnsPath } from '../../../host/addon.ts'
 import type { NativeLoad } from '../../../host/addon.ts'
 import { isNetlinkError } from '../../../network/netlink/netlink-error.ts'
 import { decodeOpenSocket, dumpOpenSockets } from '../../../network/netlink/sock-diag.ts'
@@ -19,7 +19,7 @@ export function openPortReader(load: NativeLoad): { readonly openPorts?: OpenPor
   const { native } = load
   const openPorts: OpenPortReader = async (pid, protocol) => {
     try {
-      const options = { protocol: 'diag', netns: netnsOfProcess(pid) } as const
+      const options = { protocol: 'diag', netns: processNetnsPath(pid) } as const
       await using socket = await NetlinkSocket.open(native, options)
       const ports: OpenPort[] = []
       for (const family of ['ipv4', 'ipv6'] as const) {

@@ -11,7 +11,9 @@ import { saveRoot } from '../oci/overlay.ts'
 /** The record of a standalone container; see `containers/standalone/`. */
 export const CONTAINER_FILE = 'container.json'
 
-/** A container can be renamed or updated at any time, so a new record may be being written. */
+/**
+ * Includes the temporary file, because a rename or update may be writing a new record at any time.
+ */
 const RECORDS = [CONTAINER_FILE, `.${CONTAINER_FILE}.new`, 'state.json', 'task.json']
 const STANDALONE_FILES = ['upper', 'root', 'log', 'logs', 'stdout.log', 'stderr.log']
 
@@ -35,25 +37,25 @@ export function isStandaloneDirectory(directory: string): boolean {
 
 /** Deletes the files that an exited task no longer needs. Everything must already be unmounted. */
 export async function cleanUpAfterExit(directory: string): Promise<void> {
-  const isKept = isStandaloneDirectory(directory)
-  if (isKept) await saveRoot(directory)
-  await removeAllBut(directory, [
+  const isStandalone = isStandaloneDirectory(directory)
+  if (isStandalone) await saveRoot(directory)
+  await removeAllExcept(directory, [
     ...RECORDS,
     ...EXITED_TASK_FILES,
-    ...(isKept ? STANDALONE_FILES : []),
+    ...(isStandalone ? STANDALONE_FILES : []),
   ])
 }
 
 /** Deletes the files of an earlier attempt. Call it after {@link cleanUpAfterExit}. */
 export async function cleanUpAttempt(directory: string): Promise<void> {
-  await removeAllBut(directory, [
+  await removeAllExcept(directory, [
     ...RECORDS,
     ...(isStandaloneDirectory(directory) ? STANDALONE_FILES : []),
   ])
 }
 
-async function removeAllBut(directory: string, kept: readonly string[]): Promise<void> {
-  const unneeded = (await readdir(directory)).filter((name) => !kept.includes(name))
+async function removeAllExcept(directory: string, exceptions: readonly string[]): Promise<void> {
+  const unneeded = (await readdir(directory)).filter((name) => !exceptions.includes(name))
   await Promise.all(
     unneeded.map((name) => rm(join(directory, name), { recursive: true, force: true })),
   )
