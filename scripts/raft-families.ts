@@ -10,7 +10,12 @@
 import { spawnSync } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
-import { familiesPage, mutantOf, DETECTIONS, type Detection } from '../src/raft/testing/families.ts'
+import {
+  familiesPage,
+  getMutant,
+  DETECTIONS,
+  type Detection,
+} from '../src/raft/testing/families.ts'
 import { HELP, parseCommandLine } from './usage.ts'
 
 const ROOT = fileURLToPath(new URL('..', import.meta.url))
@@ -59,7 +64,7 @@ function isDetected(detection: Detection): boolean {
   const { passed, failed } = runTests(file, [title], mutant)
   const detected = failed > 0 && passed === 0
   process.stdout.write(
-    `${mutantOf(detection).family} ${mutant}: ${detected ? 'detected' : 'NOT DETECTED'}\n`,
+    `${getMutant(detection).family} ${mutant}: ${detected ? 'detected' : 'NOT DETECTED'}\n`,
   )
   return detected
 }

@@ -8,7 +8,7 @@ import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { Mesh, PeerState } from '../../mesh/ports.ts'
 import { DUPLICATE_REPORT_MS } from '../../mesh/links/duplicate-identity.ts'
-import { Row } from '../../raft/runtime/wire/row-reader.ts'
+import { RowReader } from '../../raft/runtime/wire/row-reader.ts'
 import type { StoreView } from '../../store/view.ts'
 
 const METHOD = 'cluster.twins'
@@ -63,9 +63,9 @@ export class DuplicateNotices {
         `notice from node ${from}: the sender is not a manager`,
       )
     }
-    const row = new Row(body)
+    const row = new RowReader(body)
     const atMs = this.#components.clock.monotonicMs()
-    this.#received.set(row.text(), { locations: [row.text(), row.text()], atMs })
+    this.#received.set(row.string(), { locations: [row.string(), row.string()], atMs })
   }
 
   #isManager(nodeId: string): boolean {

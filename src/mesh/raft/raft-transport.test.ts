@@ -6,7 +6,7 @@ import { systemRandom } from '../../base/random.ts'
 import type { Entry } from '../../raft/core/log/entry.ts'
 import type { AppendRequest, HeartbeatRequest, Message } from '../../raft/core/message.ts'
 import type { SnapshotTransfer, TransportHandler } from '../../raft/runtime/ports.ts'
-import { contentOf, sampleTransfer } from '../../raft/testing/sample-transfer.ts'
+import { readTransfer, sampleTransfer } from '../../raft/testing/sample-transfer.ts'
 import { RaftTransport } from './raft-transport.ts'
 import type { MeshHost } from '../mesh.ts'
 import {
@@ -110,7 +110,7 @@ test.serial('a heartbeat is not blocked by a concurrent snapshot', async (t) => 
   const gate = Promise.withResolvers<void>()
   remote.onSnapshot = async (transfer) => {
     await gate.promise
-    for await (const _chunk of contentOf(transfer));
+    for await (const _chunk of readTransfer(transfer));
   }
   transport(b).start(remote.handler)
   const local = transport(a)
@@ -139,7 +139,7 @@ test.serial(
     let stored = false
     remote.onSnapshot = async (transfer) => {
       const chunks: Uint8Array[] = []
-      for await (const chunk of contentOf(transfer)) chunks.push(chunk)
+      for await (const chunk of readTransfer(transfer)) chunks.push(chunk)
       t.true(Buffer.concat(chunks).equals(content))
       t.deepEqual(transfer.metadata, sent.metadata)
       t.deepEqual(transfer.message, sent.message)
@@ -172,7 +172,7 @@ test.serial(
     remote.onSnapshot = async (transfer) => {
       if (startOffset === undefined) return
       const chunks: Uint8Array[] = []
-      for await (const chunk of contentOf(transfer, startOffset)) chunks.push(chunk)
+      for await (const chunk of readTransfer(transfer, startOffset)) chunks.push(chunk)
       t.true(Buffer.concat(chunks).equals(content.subarray(startOffset)))
     }
     transport(b).start(remote.handler)
@@ -192,7 +192,7 @@ test.serial('sending a snapshot fails if it is truncated, rejected or aborted', 
   await using _b = b
   const remote = receiver()
   remote.onSnapshot = async (transfer) => {
-    for await (const _chunk of contentOf(transfer));
+    for await (const _chunk of readTransfer(transfer));
   }
   transport(b).start(remote.handler)
   const local = transport(a)

@@ -20,7 +20,7 @@ import type { Logger } from '../../base/log.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
 import type { AppendRequest, Message } from '../../raft/core/message.ts'
 import { decodeMessages, encodeMessages } from '../../raft/runtime/wire/codec.ts'
-import { Row } from '../../raft/runtime/wire/row-reader.ts'
+import { RowReader } from '../../raft/runtime/wire/row-reader.ts'
 import { AppendCache, hashAppend } from './append-cache.ts'
 import { decodeMessagePack } from '../streams/control-message.ts'
 import { CONTROL_MESSAGE_BYTES_MAX, type Mesh } from '../ports.ts'
@@ -81,9 +81,9 @@ export class SiteRelay {
   start(deliver: (from: string, message: Message) => void): void {
     const { mesh } = this.#components
     this.#deliver = deliver
-    mesh.handle(RELAY_FETCH_METHOD, (body) => this.#onRelayFetch(new Row(body)))
+    mesh.handle(RELAY_FETCH_METHOD, (body) => this.#onRelayFetch(new RowReader(body)))
     mesh.handle(LEADER_FETCH_METHOD, (body, from) =>
-      Promise.resolve(this.#onLeaderFetch(new Row(body), from)),
+      Promise.resolve(this.#onLeaderFetch(new RowReader(body), from)),
     )
   }
 
@@ -118,15 +118,15 @@ export class SiteRelay {
    * @throws INVALID_ARGUMENT
    */
   onFrame(from: string, frame: Uint8Array): void {
-    const row = new Row(decodeMessagePack(frame.subarray(1), 'relayed append'))
-    const receiverFields = { to: row.count(), commit: row.count() }
+    const row = new RowReader(decodeMessagePack(frame.subarray(1), 'relayed append'))
+    const receiverFields = { to: row.uint(), commit: row.uint() }
     const bytes = row.optionalBytes()
     const mayLead = this.#components.mayLead(from)
     if (bytes !== undefined) {
       if (mayLead) this.#cache.put(bytes)
       this.onMessage(from, { ...decodeAppend(bytes), ...receiverFields })
     } else if (mayLead) {
-      const source = { leader: from, digest: row.text(), relay: row.text() }
+      const source = { leader: from, digest: row.string(), relay: row.string() }
       this.#enqueue(from, async () => {
         const append = await this.#fetch(source)
         return append && { ...append, ...receiverFields }
@@ -180,8 +180,8 @@ export class SiteRelay {
     return undefined
   }
 
-  async #onRelayFetch(row: Row): Promise<Uint8Array> {
-    const digest = row.text()
+  async #onRelayFetch(row: RowReader): Promise<Uint8Array> {
+    const digest = row.string()
     // Use a derived signal, because hundreds of requests may wait and Node warns about so many
     // listeners.
     const stop = AbortSignal.any([this.#stop.signal])
@@ -190,9 +190,9 @@ export class SiteRelay {
   }
 
   /** A failure report affects only the worker that sent it. */
-  #onLeaderFetch(row: Row, from: string): Uint8Array {
+  #onLeaderFetch(row: RowReader, from: string): Uint8Array {
     const { clock, siteOf } = this.#components
-    const [append, relay] = [this.#cache.get(row.text()), row.text()]
+    const [append, relay] = [this.#cache.get(row.string()), row.string()]
     const nowMs = clock.monotonicMs()
     for (const [pair, untilMs] of this.#excluded) if (untilMs <= nowMs) this.#excluded.delete(pair)
     if (siteOf(relay) !== undefined) this.#excluded.set(`${from} ${relay}`, nowMs + EXCLUSION_MS)

@@ -21,7 +21,7 @@ export function at<T>(list: readonly T[], index: number): T {
 }
 
 /** Returns `value`, asserting that it is defined. */
-export function defined<T>(value: T | undefined, what: string): T {
-  assert(value !== undefined, `${what} is undefined`)
+export function defined<T>(value: T | undefined, description: string): T {
+  assert(value !== undefined, `${description} is undefined`)
   return value
 }

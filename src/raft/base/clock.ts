@@ -22,14 +22,14 @@ export interface Clock {
 }
 
 /** Maximum timer delay, about 24 days. Node fires a timer with a longer delay immediately. */
-const DELAY_MS_MAX = 2 ** 31 - 1
+const MAX_TIMER_DELAY_MS = 2 ** 31 - 1
 
 /** The system clock. */
 export const systemClock: Clock = {
   monotonicMs: () => performance.now(),
   wallMs: () => Date.now(),
   after(delayMs, callback) {
-    const handle = setTimeout(callback, Math.min(delayMs, DELAY_MS_MAX))
+    const handle = setTimeout(callback, Math.min(delayMs, MAX_TIMER_DELAY_MS))
     return { cancel: () => clearTimeout(handle) }
   },
 }

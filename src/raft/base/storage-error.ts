@@ -11,16 +11,16 @@ export function asStorageError(subject: string, error: unknown): RaftError {
   if (error instanceof RaftError) return error
   const codes = errorCodes(error)
   if (codes.includes('LEVEL_CORRUPTION')) {
-    return new RaftError('STORAGE_CORRUPT', `${subject}: is damaged`, { cause: error })
+    return new RaftError('STORAGE_CORRUPT', `${subject} is corrupt`, { cause: error })
   }
   if (FULL_DISK.test(errorText(error))) {
     return new RaftError('STORAGE_FULL', `${subject}: the disk is full`, { cause: error })
   }
   if (codes.includes('LEVEL_LOCKED')) {
-    const message = `${subject}: is in use by another process`
+    const message = `${subject} is in use by another process`
     return new RaftError('FAILED_PRECONDITION', message, { cause: error })
   }
-  return new RaftError('INTERNAL', `${subject}: storage failed`, { cause: error })
+  return new RaftError('INTERNAL', `${subject}: storage operation failed`, { cause: error })
 }
 
 /** Returns the `code` of a system error, such as `ENOENT`. */

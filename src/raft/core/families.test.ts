@@ -67,7 +67,7 @@ test('a leader with one follower steps down so that the others can form a quorum
     [2, 4],
     [3, 4],
   ].flatMap(([a, b]) => [`${a} ${b}`, `${b} ${a}`])
-  group.lost = ({ from, to }) => from !== to && !pairs.includes(`${from} ${to}`)
+  group.shouldDrop = ({ from, to }) => from !== to && !pairs.includes(`${from} ${to}`)
   group.tick(8 * TEST_TICKS.electionTicks)
   const [leader] = group.leaders().filter((id) => id !== 1)
   t.truthy(leader)
@@ -130,7 +130,7 @@ test('after a change enlarges the quorum, the old quorum can no longer commit', 
 test('responses from a minority do not confirm a read', (t) => {
   const group = TestGroup.of(5)
   const leader = group.elect(1)
-  group.lost = ({ from, to }) => from > 2 || to > 2
+  group.shouldDrop = ({ from, to }) => from > 2 || to > 2
   leader.core.readIndex(7)
   group.tick(3)
   t.deepEqual(leader.reads, [])

@@ -52,7 +52,7 @@ export class Outbox {
     if (ready.soft !== undefined) this.#soft = ready.soft
     if (ready.hard !== undefined) this.#hard = ready.hard
     const raft = this.#raft
-    if (!raft.options.asyncStorageWrites) this.#stepsOnAdvance = this.#ownSteps(ready)
+    if (!raft.options.asyncStorageWrites) this.#stepsOnAdvance = this.#selfAddressedMessages(ready)
     raft.messages = []
     raft.afterAppend = []
     raft.readStates = []
@@ -89,10 +89,10 @@ export class Outbox {
     if (soft !== undefined) ready.soft = soft
     if (hard !== undefined) ready.hard = hard
     if (snapshot !== undefined) ready.snapshot = snapshot
-    const rest = options.asyncStorageWrites
+    const extraMessages = options.asyncStorageWrites
       ? this.#threadMessages(ready)
       : afterAppend.filter(({ to }) => to !== id)
-    if (rest.length > 0) ready.messages = [...messages, ...rest]
+    if (extraMessages.length > 0) ready.messages = [...messages, ...extraMessages]
     return ready
   }
 
@@ -113,7 +113,7 @@ export class Outbox {
 
   #storageAppend({ entries, hard, snapshot }: Omit<Ready, 'messages'>): StorageAppend {
     const { id, afterAppend } = this.#raft
-    const done = this.#appendDone({ snapshot })
+    const done = this.#appendResponses({ snapshot })
     return {
       type: 'storageAppend',
       from: id,
@@ -135,7 +135,9 @@ export class Outbox {
    * ABA problem, `overtaken-write`). It is sent whenever there are unstable entries, even if
    * nothing new is written, since an earlier one may have been dropped for its stale term.
    */
-  #appendDone({ snapshot }: Pick<Ready, 'snapshot'> | { snapshot: undefined }): readonly Message[] {
+  #appendResponses({
+    snapshot,
+  }: Pick<Ready, 'snapshot'> | { snapshot: undefined }): readonly Message[] {
     const { log, id, term } = this.#raft
     const unstable = log.unstable.length > 0
     if (!unstable && snapshot === undefined) return []
@@ -155,20 +157,20 @@ export class Outbox {
 
   #storageApply(entries: readonly Entry[]): StorageApply {
     const { id } = this.#raft
-    const responses = [this.#applyDone(entries)]
+    const responses = [this.#applyResponse(entries)]
     return { type: 'storageApply', from: id, to: APPLY_THREAD, term: 0, entries, responses }
   }
 
-  #applyDone(entries: readonly Entry[]): StorageApplyResponse {
+  #applyResponse(entries: readonly Entry[]): StorageApplyResponse {
     const { id } = this.#raft
     return { type: 'storageApplyResp', from: APPLY_THREAD, to: id, term: 0, entries }
   }
 
-  #ownSteps(ready: Ready): readonly Message[] {
+  #selfAddressedMessages(ready: Ready): readonly Message[] {
     const { id, afterAppend } = this.#raft
     const steps = afterAppend.filter(({ to }) => to === id)
-    steps.push(...this.#appendDone({ snapshot: ready.snapshot }))
-    if (ready.committed.length > 0) steps.push(this.#applyDone(ready.committed))
+    steps.push(...this.#appendResponses({ snapshot: ready.snapshot }))
+    if (ready.committed.length > 0) steps.push(this.#applyResponse(ready.committed))
     return steps
   }
 

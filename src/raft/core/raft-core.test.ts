@@ -31,7 +31,7 @@ test('a partitioned member rejoins without disrupting the leader', (t) => {
 test('a leader that reaches only a bridge node yields to the connected majority', (t) => {
   const group = TestGroup.of(5, SAFE)
   group.elect(1)
-  group.lost = ({ from, to }) => (from === 1 && to > 2) || (to === 1 && from > 2)
+  group.shouldDrop = ({ from, to }) => (from === 1 && to > 2) || (to === 1 && from > 2)
   group.tick(6 * electionTicks)
   const [leader] = group.leaders().filter((id) => id !== 1)
   t.truthy(leader)
@@ -140,7 +140,7 @@ test('entries that are temporarily unavailable are sent after the next heartbeat
   leader.core.reportUnreachable(2)
   leader.log.entries = () => 'unavailable' as never
   group.heal()
-  group.lost = ({ to, from }) => to === 3 || from === 3
+  group.shouldDrop = ({ to, from }) => to === 3 || from === 3
   group.tick()
   t.is(group.member(2).log.lastIndex(), 1)
   leader.log.entries = entries

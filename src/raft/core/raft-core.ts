@@ -19,7 +19,7 @@ import { NO_PEER, type ConfChange, type ConfState } from './log/entry.ts'
 import type { Index, PeerId, Term } from './log/entry.ts'
 import type { LocalMessage, Message, ProposedEntry } from './message.ts'
 import { Outbox } from './outbox.ts'
-import type { Pace } from './pace.ts'
+import type { PeerTiming } from './peer-timing.ts'
 import { Raft } from './raft.ts'
 import type { LogView, Ready, Role } from './ready.ts'
 import type { LeaseRounds } from './reads/reads.ts'
@@ -30,7 +30,7 @@ import type { StepResult } from './step-result.ts'
 import { skipTicks, idleTicks, tick } from './ticking.ts'
 
 /** Message types that only this member and its storage threads may send. */
-const LOCAL: ReadonlySet<Message['type']> = new Set<Message['type']>([
+const LOCAL_TYPES: ReadonlySet<Message['type']> = new Set<Message['type']>([
   'hup',
   'beat',
   'checkQuorum',
@@ -44,7 +44,7 @@ const LOCAL: ReadonlySet<Message['type']> = new Set<Message['type']>([
 ])
 
 /** Response types, which are ignored unless they come from a member. */
-const RESPONSES: ReadonlySet<Message['type']> = new Set<Message['type']>([
+const RESPONSE_TYPES: ReadonlySet<Message['type']> = new Set<Message['type']>([
   'appResp',
   'voteResp',
   'preVoteResp',
@@ -86,15 +86,15 @@ export class RaftCore {
   step(message: Message): StepResult {
     const { type, from } = message
     const fromThread = from < NO_PEER
-    if (LOCAL.has(type) && !fromThread) return 'localMessage'
-    if (RESPONSES.has(type) && this.#raft.tracker.progress(from) === undefined)
+    if (LOCAL_TYPES.has(type) && !fromThread) return 'localMessage'
+    if (RESPONSE_TYPES.has(type) && this.#raft.tracker.progress(from) === undefined)
       return 'peerNotFound'
     return step(this.#raft, message)
   }
 
   /** Starts an election now, as if the election timeout had passed. */
   campaign(): void {
-    this.#local('hup')
+    this.#stepLocal('hup')
   }
 
   /**
@@ -136,7 +136,7 @@ export class RaftCore {
 
   /** Makes a follower forget its leader so that it can vote at once. Ignored with lease reads. */
   forgetLeader(): void {
-    this.#local('forgetLeader')
+    this.#stepLocal('forgetLeader')
   }
 
   /** Reports that recent messages to `peer` may have been lost. */
@@ -230,8 +230,8 @@ export class RaftCore {
   /**
    * Sets the link timing for each peer. Peers that are not listed are assumed to have fast links.
    */
-  setPaces(paces: ReadonlyMap<PeerId, Pace>): void {
-    this.#raft.paces = paces
+  setPeerTimings(peerTimings: ReadonlyMap<PeerId, PeerTiming>): void {
+    this.#raft.peerTimings = peerTimings
   }
 
   /** Last index considered durable, or 0 while a snapshot is being installed. */
@@ -264,7 +264,7 @@ export class RaftCore {
     return copy
   }
 
-  #local(type: LocalMessage['type']): void {
+  #stepLocal(type: LocalMessage['type']): void {
     const { id } = this.#raft
     step(this.#raft, { type, from: id, to: id, term: 0 })
   }

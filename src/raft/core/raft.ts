@@ -24,7 +24,7 @@ import type { ResolvedOptions } from './core-options.ts'
 import { restoreTracker } from './membership/conf-changer.ts'
 import { NO_PEER, type HardState, type Index, type PeerId, type Term } from './log/entry.ts'
 import { ForwardedReads } from './reads/forwarded-reads.ts'
-import { isSilent, leaderTimeoutTicks, type Pace } from './pace.ts'
+import { isSilent, leaderTimeoutTicks, type PeerTiming } from './peer-timing.ts'
 import { LeaderReads, type PendingRead } from './reads/reads.ts'
 import type { Message } from './message.ts'
 import { RaftLog } from './log/raft-log.ts'
@@ -68,8 +68,8 @@ export class Raft {
   /** Replaced as a whole by `RaftCore.reconfigure`. */
   options: ResolvedOptions
   readonly id: PeerId
-  /** Link timing by peer, where known. Replaced as a whole by `RaftCore.setPaces`. */
-  paces: ReadonlyMap<PeerId, Pace> = new Map()
+  /** Link timing by peer, where known. Replaced as a whole by `RaftCore.setPeerTimings`. */
+  peerTimings: ReadonlyMap<PeerId, PeerTiming> = new Map()
   readonly log: RaftLog
   tracker: Tracker
   term: Term = 0
@@ -205,10 +205,10 @@ export class Raft {
     this.lead = this.id
     const leader = new LeaderState(this.log.lastIndex)
     this.leader = leader
-    const own = this.tracker.progress(this.id)
-    assert(own !== undefined, 'a leader must be a member')
-    own.becomeReplicate()
-    own.recentActive = true
+    const selfProgress = this.tracker.progress(this.id)
+    assert(selfProgress !== undefined, 'a leader must be a member')
+    selfProgress.becomeReplicate()
+    selfProgress.recentActive = true
     this.emit({ type: 'roleChanged', role: 'leader', term: this.term })
     return leader
   }

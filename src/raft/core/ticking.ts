@@ -2,7 +2,7 @@
 import { maybeLeaveJoint } from './log/applied.ts'
 import { hup, informVoters, defaultCampaignKind } from './roles/elections.ts'
 import { NO_PEER } from './log/entry.ts'
-import { responseTimeoutTicks, leaderTimeoutTicks, silentTicks } from './pace.ts'
+import { responseTimeoutTicks, leaderTimeoutTicks, silentTicks } from './peer-timing.ts'
 import { needsNoHeartbeat } from './roles/leader.ts'
 import type { LeaderState, Raft } from './raft.ts'
 import { step } from './step.ts'
@@ -28,15 +28,15 @@ export function tick(raft: Raft): void {
 }
 
 /**
- * Returns the ticks left until the election timeout. The randomised timeout is scaled by the link
- * allowances, and applies both to the leader's next Raft message and, if the leader is monitored,
- * to any traffic from it.
+ * Returns the ticks left until the election timeout. The randomised timeout is scaled up for slow
+ * links. It applies both to the leader's next Raft message and, if the leader is monitored, to any
+ * traffic from it.
  */
 function ticksLeft(raft: Raft): number {
   const { electionTimeout, electionElapsed, lead, options } = raft
   const scaled = (ticks: number): number => (electionTimeout * ticks) / options.electionTicks
   const untilMessageDue = scaled(leaderTimeoutTicks(raft)) - electionElapsed
-  if (raft.paces.get(lead)?.watched === undefined) return untilMessageDue
+  if (raft.peerTimings.get(lead)?.watched === undefined) return untilMessageDue
   return Math.min(
     untilMessageDue,
     scaled(responseTimeoutTicks(raft, lead)) - silentTicks(raft, lead),
@@ -48,14 +48,14 @@ function tickLeader(raft: Raft, leader: LeaderState): void {
   raft.heartbeatElapsed += 1
   if (raft.electionElapsed >= electionTicks) {
     raft.electionElapsed = 0
-    if (checkQuorum) step(raft, local(raft, 'checkQuorum'))
+    if (checkQuorum) step(raft, localMessage(raft, 'checkQuorum'))
     if (raft.leader === leader && hasTransferTimedOut(raft, leader)) {
       leader.transferee = NO_PEER
       maybeLeaveJoint(raft)
     }
   }
   if (raft.leader === leader && raft.heartbeatElapsed >= heartbeatTicks) {
-    step(raft, local(raft, 'beat'))
+    step(raft, localMessage(raft, 'beat'))
     raft.heartbeatElapsed = 0
   }
 }
@@ -67,7 +67,7 @@ function hasTransferTimedOut(raft: Raft, { transferee, transferSince }: LeaderSt
 }
 
 /** Builds a self-addressed message. */
-function local(
+function localMessage(
   raft: Raft,
   type: 'beat' | 'checkQuorum',
 ): { type: 'beat' | 'checkQuorum'; from: number; to: number; term: 0 } {

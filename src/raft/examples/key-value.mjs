@@ -12,7 +12,7 @@ import { createServer } from 'node:http'
 import { text } from 'node:stream/consumers'
 import { JsonMachine, Raft } from 'raft-ts'
 
-const [id, listen, port, ...first] = process.argv.slice(2)
+const [id, listen, port, ...peers] = process.argv.slice(2)
 const machine = new JsonMachine({}, (state, { key, value }) => {
   state[key] = value
 })
@@ -21,12 +21,12 @@ const raft = await Raft.start({
   listen,
   directory: `data/${id}`,
   stateMachine: machine,
-  ...(first.length > 0
-    ? { bootstrap: Object.fromEntries(first.map((each) => each.split('='))) }
+  ...(peers.length > 0
+    ? { bootstrap: Object.fromEntries(peers.map((peer) => peer.split('='))) }
     : { join: true }),
 })
 
-async function answer(request) {
+async function handle(request) {
   const [, key, member] = request.url.split('/')
   if (request.method === 'PUT') {
     await raft.submit(machine.encode({ key, value: await text(request) }))
@@ -40,7 +40,7 @@ async function answer(request) {
 }
 
 createServer((request, response) => {
-  answer(request).then(
+  handle(request).then(
     (body) => response.end(`${body}\n`),
     (error) => response.writeHead(503).end(`${error.code}: ${error.message}\n`),
   )

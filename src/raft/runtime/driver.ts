@@ -19,7 +19,7 @@ import type { Message, SnapshotRequest } from '../core/message.ts'
 import { RaftCore } from '../core/raft-core.ts'
 import type { Ready, Role, SoftState } from '../core/ready.ts'
 import type { SnapshotMetadata } from '../core/log/entry.ts'
-import { Announcer } from './leadership/announcer.ts'
+import { ObservationEmitter } from './leadership/observation-emitter.ts'
 import { AppendWriter } from './log/append-writer.ts'
 import { coreOptions } from './core-settings.ts'
 import { Applier } from './log/applier.ts'
@@ -28,7 +28,7 @@ import { EventReporter } from './observability/event-reporter.ts'
 import { Failover } from './leadership/failover.ts'
 import { removalNotices } from './membership/removal-notice.ts'
 import { collectStats, type DriverStats } from './observability/stats.ts'
-import { HeldCommits } from './log/held-commits.ts'
+import { DeferredCommits } from './log/deferred-commits.ts'
 import { LogCache } from './log/log-cache.ts'
 import { install } from './snapshots/install.ts'
 import { LeaderLease } from './reads/lease.ts'
@@ -46,7 +46,7 @@ import { Proposals } from './log/proposals.ts'
 import { Reads } from './reads/reads.ts'
 import { RecentResponses } from './wire/recent-responses.ts'
 import type { Recovered } from './recovery/recovery.ts'
-import { SnapshotKeeper } from './snapshots/snapshot-keeper.ts'
+import { SnapshotManager } from './snapshots/snapshot-manager.ts'
 import { SnapshotTransfers } from './snapshots/snapshot-transfers.ts'
 import { Ticker } from './ticker.ts'
 
@@ -63,17 +63,17 @@ export class Driver<R> implements TransportHandler {
   readonly reads: Reads
   /** The state machine's responses to commands that were proposed through another member. */
   readonly responses = new RecentResponses<R>()
-  readonly snapshots: SnapshotKeeper
+  readonly snapshots: SnapshotManager
   readonly #cache: LogCache
   readonly #writer: AppendWriter
   readonly #applier: Applier<R>
   readonly #transfers: SnapshotTransfers
   readonly #failover: Failover
   readonly ticker: Ticker
-  readonly #held: HeldCommits
+  readonly #deferredCommits: DeferredCommits
   readonly #lease: LeaderLease
   readonly links: LinkTimings
-  readonly announcer: Announcer
+  readonly announcer: ObservationEmitter
   #options: limits.ResolvedRaftOptions
   #soft: SoftState = { lead: NO_PEER, role: 'follower' }
   #status: Status = 'running'
@@ -92,11 +92,11 @@ export class Driver<R> implements TransportHandler {
     this.#hooks = hooks
     this.#options = options
     this.#members = new Members(options.id, recovered.membership)
-    this.#held = new HeldCommits(components.clock, (peer, messages) => {
+    this.#deferredCommits = new DeferredCommits(components.clock, (peer, messages) => {
       const name = this.#members.nameOf(peer)
       if (name !== undefined) components.transport.send(name, messages)
     })
-    this.announcer = new Announcer(components.clock, this.#members, hooks.onObservation)
+    this.announcer = new ObservationEmitter(components.clock, this.#members, hooks.onObservation)
     this.calls = new PendingCalls(components.clock, options.timeoutMs, () => {
       this.ticker.reschedule()
     })
@@ -111,7 +111,7 @@ export class Driver<R> implements TransportHandler {
       onEnd: (peer, ok) => this.#onSnapshotSent(peer, ok),
       emit: hooks.onObservation,
     })
-    this.snapshots = this.#newKeeper(options, recovered)
+    this.snapshots = this.#newSnapshotManager(options, recovered)
     const identity = { id: this.#members.self, applied: recovered.applied.index }
     const { random } = components
     const events = new EventReporter(components, (peer) => this.#members.nameOf(peer))
@@ -163,16 +163,16 @@ export class Driver<R> implements TransportHandler {
     })
   }
 
-  #newKeeper(options: limits.ResolvedRaftOptions, recovered: Recovered): SnapshotKeeper {
+  #newSnapshotManager(options: limits.ResolvedRaftOptions, recovered: Recovered): SnapshotManager {
     const parts = { ...this.#components, cache: this.#cache }
-    return new SnapshotKeeper(parts, options, {
+    return new SnapshotManager(parts, options, {
       newest: recovered.snapshot,
       hooks: {
         position: () => ({ ...this.#applier.snapshotPosition, membership: this.membership }),
         exclusive: (run) => this.#writer.exclusive(run),
         heldIndex: () => this.#transfers.heldIndex(this.#options.trailingEntries),
-        mayTake: () => !this.#applier.restoring,
-        onTaken: (stored) => this.announcer.snapshot('snapshotTaken', stored),
+        canSnapshot: () => !this.#applier.restoring,
+        onTaken: (stored) => this.announcer.onSnapshot('snapshotTaken', stored),
       },
     })
   }
@@ -264,7 +264,7 @@ export class Driver<R> implements TransportHandler {
   #halt(error: RaftError): void {
     this.ticker.stop()
     this.#failover.stop()
-    this.#held.stop()
+    this.#deferredCommits.stop()
     this.#applier.stop()
     this.calls.close(error)
   }
@@ -297,12 +297,12 @@ export class Driver<R> implements TransportHandler {
       return
     }
     if (message.type === 'preVote' || message.type === 'vote') this.links.poll(this.#options)
-    if (message.type === 'timeoutNow') void this.#campaignSoon(message)
+    if (message.type === 'timeoutNow') void this.#campaignAfterApplying(message)
     else this.act(() => this.core.step(message))
   }
 
   /** Applies committed entries first, since an unapplied membership change blocks a campaign. */
-  async #campaignSoon(message: Message): Promise<void> {
+  async #campaignAfterApplying(message: Message): Promise<void> {
     await Promise.resolve() // Let the pending turn deliver what was just committed.
     await this.#applier.drained()
     this.act(() => this.core.step(message))
@@ -320,13 +320,13 @@ export class Driver<R> implements TransportHandler {
       message.type !== 'snap' ||
       !this.#isValidEnvelope(from, message)
     ) {
-      throw new RaftError('UNAVAILABLE', 'snapshot: this node cannot accept it now')
+      throw new RaftError('UNAVAILABLE', 'this node cannot accept a snapshot at the moment')
     }
     if (this.#writer.installing) {
-      throw new RaftError('UNAVAILABLE', 'snapshot: another one is being installed')
+      throw new RaftError('UNAVAILABLE', 'another snapshot is being installed')
     }
-    const isUseful = metadata.index > this.core.commitIndex && message.term >= this.core.term
-    if (isUseful) await this.#transfers.receive(transfer)
+    const isNeeded = metadata.index > this.core.commitIndex && message.term >= this.core.term
+    if (isNeeded) await this.#transfers.receive(transfer)
     this.act(() => this.core.step(message))
   }
 
@@ -354,9 +354,9 @@ export class Driver<R> implements TransportHandler {
     this.announcer.checkContacts({
       limitMs,
       allowanceMs: (peer) => this.links.allowanceMs(peer),
-      heardMs: (peer) => this.links.heardMs(peer),
+      lastTrafficMs: (peer) => this.links.lastTrafficMs(peer),
     })
-    if (this.reads.freshness.isDue(this.appliedIndex)) this.reads.renew()
+    if (this.reads.freshness.needsRenewal(this.appliedIndex)) this.reads.renew()
     this.reads.retry()
     this.calls.sweep()
     this.#hooks.onTick()
@@ -397,7 +397,7 @@ export class Driver<R> implements TransportHandler {
   #deliver(messages: readonly Message[]): void {
     const sorted = sortMessages(messages, this.#members.self)
     // Send to peers first, because the commit waits for their writes.
-    for (const [peer, group] of sorted.toOthers) this.#held.send(peer, group)
+    for (const [peer, group] of sorted.toOthers) this.#deferredCommits.send(peer, group)
     for (const message of sorted.toWrite) this.#writer.enqueue(message)
     for (const message of sorted.toSelf) this.core.step(message)
     for (const message of sorted.snapshots) this.#sendSnapshot(message)
@@ -424,7 +424,7 @@ export class Driver<R> implements TransportHandler {
     if (soft.role === before.role && soft.lead === before.lead) return
     const fields = { role: soft.role, term, leader: this.leader }
     this.#components.log.info(fields, 'raft role changed')
-    this.announcer.softState(before, soft, term)
+    this.announcer.onSoftState(before, soft, term)
     this.#hooks.onLeadership()
   }
 
@@ -446,10 +446,10 @@ export class Driver<R> implements TransportHandler {
 
   async #install(metadata: SnapshotMetadata, hardState: HardState): Promise<void> {
     const { proposals, snapshots } = this
-    const own = { transfers: this.#transfers, applier: this.#applier, cache: this.#cache }
-    const parts = { ...own, components: this.#components, members: this.#members }
+    const driverParts = { transfers: this.#transfers, applier: this.#applier, cache: this.#cache }
+    const parts = { ...driverParts, components: this.#components, members: this.#members }
     const stored = await install({ ...parts, proposals, snapshots }, metadata, hardState)
-    this.announcer.snapshot('snapshotInstalled', stored)
+    this.announcer.onSnapshot('snapshotInstalled', stored)
     this.#onNewMembers()
     this.#hooks.onApplied()
   }

@@ -12,7 +12,7 @@ import type { Message } from '../core/message.ts'
 import { MemoryLogStore } from '../storage/memory-log-store.ts'
 import {
   SMALL_SNAPSHOTS as small,
-  agree,
+  isConsistent,
   bytes,
   codeOf,
   settledCode,
@@ -20,7 +20,7 @@ import {
   numbered,
   others,
   writeAll,
-} from './membership/cluster-steps.ts'
+} from './membership/cluster-helpers.ts'
 import { MemoryCluster } from './in-memory/memory-cluster.ts'
 import { memberNumber } from './membership/member-numbers.ts'
 import { Raft } from './raft.ts'
@@ -100,7 +100,7 @@ test('a cluster recovers from the loss of its quorum with and without a snapshot
 test('100 concurrent commands are each applied once, in the same order everywhere', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   await cluster.apply(await cluster.leader(), numbered(0, 100))
-  t.true(await agree(cluster, numbered(0, 100)))
+  t.true(await isConsistent(cluster, numbered(0, 100)))
 })
 
 test('a call fails at its deadline, regardless of what happens to its entry', async (t) => {
@@ -118,7 +118,7 @@ test('a follower that was cut off catches up with thousands of entries', async (
   await cluster.apply(leader, numbered(0, 3000))
   t.deepEqual(cluster.commands(behind), [])
   cluster.network.heal()
-  t.true(await agree(cluster, numbered(0, 3000)))
+  t.true(await isConsistent(cluster, numbered(0, 3000)))
 })
 
 test('a partitioned leader eventually fails the commands that it cannot commit', async (t) => {
@@ -131,20 +131,20 @@ test('a partitioned leader eventually fails the commands that it cannot commit',
   t.is(await codeOf(leader.apply(bytes('late'))), 'NOT_LEADER')
   cluster.network.heal()
   t.is(await cluster.settled(outcome), 'NOT_LEADER')
-  t.true(await agree(cluster, ['kept']))
+  t.true(await isConsistent(cluster, ['kept']))
 })
 
 test('a deposed leader discards its unreplicated entries when it rejoins', async (t) => {
   await using cluster = await MemoryCluster.start(5)
   const leader = await cluster.leader()
-  const rest = others(cluster, leader.id)
-  cluster.network.cut([leader.id], rest)
+  const remaining = others(cluster, leader.id)
+  cluster.network.cut([leader.id], remaining)
   const lost: string[] = []
   writeAll(leader, numbered(1000, 50), lost)
-  const next = await cluster.leader(rest)
+  const next = await cluster.leader(remaining)
   await cluster.apply(next, numbered(0, 5))
   cluster.network.heal()
-  t.true(await agree(cluster, numbered(0, 5)))
+  t.true(await isConsistent(cluster, numbered(0, 5)))
   t.deepEqual(lost, [])
   t.deepEqual(cluster.commands(leader.id), numbered(0, 5))
 })
@@ -152,8 +152,8 @@ test('a deposed leader discards its unreplicated entries when it rejoins', async
 test('a barrier resolves after all earlier commands are applied', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
-  const done: string[] = []
-  writeAll(leader, numbered(0, 100), done)
+  const acknowledged: string[] = []
+  writeAll(leader, numbered(0, 100), acknowledged)
   await cluster.settled(leader.barrier())
   t.is(cluster.commands(leader.id).length, 100)
 })
@@ -176,11 +176,11 @@ test('a server receives the whole log when it joins, and again when it rejoins',
   await cluster.apply(leader, numbered(0, 50))
   await cluster.up('n2')
   await cluster.settled(leader.addVoter('n2', 'at-n2', { staging: true }))
-  t.true(await agree(cluster, numbered(0, 50)))
+  t.true(await isConsistent(cluster, numbered(0, 50)))
   await cluster.settled(leader.removeServer('n2'))
   await cluster.apply(leader, ['alone'])
   await cluster.settled(leader.addLearner('n2', 'at-n2'))
-  t.true(await agree(cluster, ['alone']))
+  t.true(await isConsistent(cluster, ['alone']))
 })
 
 test('a removed follower does not disrupt the cluster', async (t) => {
@@ -199,8 +199,8 @@ test('a removed leader steps down and never becomes leader again', async (t) => 
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   await cluster.settled(leader.removeServer(leader.id))
-  const rest = others(cluster, leader.id)
-  const next = await cluster.leader(rest)
+  const remaining = others(cluster, leader.id)
+  const next = await cluster.leader(remaining)
   await cluster.apply(next, ['a'])
   await cluster.clock.advance(10_000)
   t.is(leader.role, 'follower')
@@ -224,10 +224,10 @@ test('in an even split, neither side can remove members of the other', async (t)
 test('adding an existing voter again is harmless', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
-  const known = follower(cluster, leader).id
-  await cluster.settled(leader.addVoter(known, `at-${known}`))
+  const voterId = follower(cluster, leader).id
+  await cluster.settled(leader.addVoter(voterId, `at-${voterId}`))
   t.is(leader.configuration.servers.length, 3)
-  t.is(await settledCode(cluster, leader.addLearner(known, 'x')), 'FAILED_PRECONDITION')
+  t.is(await settledCode(cluster, leader.addLearner(voterId, 'x')), 'FAILED_PRECONDITION')
 })
 
 test('an unknown server cannot be removed or demoted', async (t) => {
@@ -298,7 +298,7 @@ test('the cluster stabilises after a learner with a higher term joins', async (t
   t.true(next.term >= 40)
   t.not(next.id, 'n4')
   await cluster.apply(next, ['a'])
-  t.true(await agree(cluster, ['a']))
+  t.true(await isConsistent(cluster, ['a']))
 })
 
 // Timeouts and failures

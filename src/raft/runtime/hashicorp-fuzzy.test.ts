@@ -7,48 +7,48 @@ import { at } from '../base/assert.ts'
 import { seededRandom } from '../base/random.ts'
 import {
   SMALL_SNAPSHOTS as small,
-  agree,
+  isConsistent,
   numbered,
   others,
   writeAll,
-} from './membership/cluster-steps.ts'
+} from './membership/cluster-helpers.ts'
 import { MemoryCluster } from './in-memory/memory-cluster.ts'
 
 test('fuzzy: the leader and other members are partitioned repeatedly', async (t) => {
   await using cluster = await MemoryCluster.start(5, { seed: 11 })
   const random = seededRandom(5)
-  const done: string[] = []
+  const acknowledged: string[] = []
   for (let round = 0; round < 10; round += 1) {
     const leader = await cluster.leader()
-    const rest = others(cluster, leader.id)
-    const isolated = [leader.id, ...rest.slice(0, random.integer(2))]
-    writeAll(leader, numbered(round * 100, 20), done)
+    const followers = others(cluster, leader.id)
+    const isolated = [leader.id, ...followers.slice(0, random.integer(2))]
+    writeAll(leader, numbered(round * 100, 20), acknowledged)
     await cluster.clock.advance(random.integer(5))
     cluster.network.cut(
       isolated,
       others(cluster, '').filter((id) => !isolated.includes(id)),
     )
     const next = await cluster.leader(others(cluster, '').filter((id) => !isolated.includes(id)))
-    writeAll(next, numbered(round * 100 + 50, 20), done)
+    writeAll(next, numbered(round * 100 + 50, 20), acknowledged)
     await cluster.clock.advance(random.integer(2000))
     cluster.network.heal()
   }
   await cluster.clock.advance(30_000)
-  t.true(await agree(cluster, done))
-  t.true(done.length >= 200)
+  t.true(await isConsistent(cluster, acknowledged))
+  t.true(acknowledged.length >= 200)
 })
 
 test('fuzzy: a group grows from three to five and shrinks again without its leader', async (t) => {
   await using cluster = await MemoryCluster.start(3)
-  const done: string[] = []
+  const acknowledged: string[] = []
   const leader = await cluster.leader()
-  writeAll(leader, numbered(0, 50), done)
+  writeAll(leader, numbered(0, 50), acknowledged)
   for (const id of ['n4', 'n5']) {
     await cluster.up(id)
     await cluster.settled(leader.addVoter(id, `at-${id}`, { staging: true }))
-    writeAll(leader, numbered(leader.lastIndex * 10, 50), done)
+    writeAll(leader, numbered(leader.lastIndex * 10, 50), acknowledged)
   }
-  t.true(await agree(cluster, done))
+  t.true(await isConsistent(cluster, acknowledged))
   await cluster.settled(leader.removeServer(leader.id))
   const next = await cluster.leader(others(cluster, leader.id))
   await cluster.down(leader.id)
@@ -58,9 +58,9 @@ test('fuzzy: a group grows from three to five and shrinks again without its lead
   )
   await cluster.settled(next.removeServer(removed))
   await cluster.down(removed)
-  writeAll(next, numbered(9000, 50), done)
+  writeAll(next, numbered(9000, 50), acknowledged)
   await cluster.clock.advance(25_000)
-  t.true(await agree(cluster, done))
+  t.true(await isConsistent(cluster, acknowledged))
   t.is(next.configuration.servers.length, 3)
 })
 
@@ -76,14 +76,14 @@ test('fuzzy: a member removed while partitioned does not disrupt the cluster lat
   await cluster.clock.advance(30_000)
   t.is(leader.term, term)
   await cluster.down(removed)
-  t.true(await agree(cluster, numbered(0, 20)))
+  t.true(await isConsistent(cluster, numbered(0, 20)))
 })
 
-for (const [what, type] of [
+for (const [kind, type] of [
   ['requests', 'vote'],
   ['responses', 'voteResp'],
 ] as const) {
-  test(`fuzzy: slow vote ${what} only delay an election`, async (t) => {
+  test(`fuzzy: slow vote ${kind} only delay an election`, async (t) => {
     await using cluster = await MemoryCluster.start(5)
     const random = seededRandom(3)
     const leader = await cluster.leader()
@@ -91,24 +91,24 @@ for (const [what, type] of [
     cluster.network.drop((_from, _to, message) => message.type === type && random.integer(3) > 0)
     await cluster.down(leader.id)
     await cluster.apply(await cluster.leader(), ['b'])
-    t.true(await agree(cluster, ['a', 'b']))
+    t.true(await isConsistent(cluster, ['a', 'b']))
   })
 }
 
 test('integ: a rolling restart under load loses nothing', async (t) => {
   await using cluster = await MemoryCluster.start(3, { raft: small })
-  const done: string[] = []
+  const acknowledged: string[] = []
   for (const [turn, id] of [...cluster.nodes.keys(), 'n1', 'n2'].entries()) {
     const leader = await cluster.leader()
-    writeAll(leader, numbered(turn * 100, 80), done)
+    writeAll(leader, numbered(turn * 100, 80), acknowledged)
     await cluster.clock.advance(3)
     await cluster.down(id)
     const next = await cluster.leader()
-    writeAll(next, numbered(turn * 100 + 80, 20), done)
+    writeAll(next, numbered(turn * 100 + 80, 20), acknowledged)
     await cluster.clock.advance(500)
     await cluster.up(id)
   }
   await cluster.clock.advance(25_000)
-  t.true(await agree(cluster, done))
-  t.true(done.length > 300)
+  t.true(await isConsistent(cluster, acknowledged))
+  t.true(acknowledged.length > 300)
 })

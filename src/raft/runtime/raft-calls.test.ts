@@ -8,7 +8,7 @@ import {
   numbered,
   others,
   source,
-} from './membership/cluster-steps.ts'
+} from './membership/cluster-helpers.ts'
 import { MemoryCluster } from './in-memory/memory-cluster.ts'
 
 test('a batch of commands is appended contiguously and in order', async (t) => {
@@ -79,12 +79,12 @@ test('writes and further transfers are rejected during a leadership transfer', a
 test('a transfer interrupted by quorum loss does not outlive its term', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
-  const rest = others(cluster, leader.id)
+  const followers = others(cluster, leader.id)
   cluster.network.drop((_from, _to, { type }) => type === 'timeoutNow')
-  const transfer = codeOf(leader.transferLeadership(rest[0]))
-  cluster.network.cut([leader.id], rest)
+  const transfer = codeOf(leader.transferLeadership(followers[0]))
+  cluster.network.cut([leader.id], followers)
   t.is(await cluster.settled(transfer), 'TIMED_OUT')
-  await cluster.until(() => leader.role !== 'leader', 'stepping down')
+  await cluster.until(() => leader.role !== 'leader', 'the leader to step down')
   cluster.network.heal()
   let next = await cluster.leader()
   for (let turn = 0; next.id !== leader.id && turn < 10; turn += 1) {
@@ -163,17 +163,17 @@ test('learners can get fewer heartbeats than voters and still know the leader', 
   await cluster.settled(leader.addLearner('n4', 'at-n4'))
   const learner = await cluster.up('n4')
   await cluster.converged()
-  const beats = new Map<string, number>()
+  const heartbeats = new Map<string, number>()
   cluster.network.drop((_from, to, { type }) => {
-    if (type === 'heartbeat') beats.set(to, (beats.get(to) ?? 0) + 1)
+    if (type === 'heartbeat') heartbeats.set(to, (heartbeats.get(to) ?? 0) + 1)
     return false
   })
   for (let turn = 0; turn < 100; turn += 1) {
     await cluster.clock.advance(100)
     t.is(learner.leader, leader.id)
   }
-  t.true((beats.get('n4') ?? 0) <= 26)
-  t.true((beats.get(at(others(cluster, leader.id), 0)) ?? 0) >= 99)
+  t.true((heartbeats.get('n4') ?? 0) <= 26)
+  t.true((heartbeats.get(at(others(cluster, leader.id), 0)) ?? 0) >= 99)
   await cluster.apply(leader, ['a'])
   await cluster.converged()
   t.deepEqual(cluster.commands('n4'), ['a'])

@@ -13,7 +13,7 @@ import {
   codeOf,
   numbered,
   others,
-} from './membership/cluster-steps.ts'
+} from './membership/cluster-helpers.ts'
 import { MemoryCluster } from './in-memory/memory-cluster.ts'
 import { Raft } from './raft.ts'
 
@@ -83,8 +83,8 @@ test('a leader whose connections close is replaced within a fifth of a second', 
     const endMs = cluster.clock.monotonicMs()
     await cluster.down(leader.id, { closed: true })
     await cluster.until(() => cluster.running.some(({ role }) => role === 'leader'), 'a successor')
-    const tookMs = cluster.clock.monotonicMs() - endMs
-    t.true(tookMs < 300, `seed ${seed}: took ${tookMs} ms`)
+    const elapsedMs = cluster.clock.monotonicMs() - endMs
+    t.true(elapsedMs < 300, `seed ${seed}: took ${elapsedMs} ms`)
   }
 })
 
@@ -102,9 +102,9 @@ test('a minority rejects writes, the majority continues, and they converge on he
   await using cluster = await MemoryCluster.start(5)
   const leader = await cluster.leader()
   await cluster.apply(leader, ['a'])
-  const rest = others(cluster, leader.id)
-  const minority = [leader.id, at(rest, 0)]
-  const majority = rest.slice(1)
+  const followers = others(cluster, leader.id)
+  const minority = [leader.id, at(followers, 0)]
+  const majority = followers.slice(1)
   cluster.network.cut(minority, majority)
   const lost = leader.apply(bytes('lost'), { timeoutMs: 5000 })
   const outcome = codeOf(lost)
@@ -136,10 +136,10 @@ test('a partitioned member does not disrupt the leader when it rejoins', async (
 test('a proposal overwritten by another leader fails with NOT_LEADER', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
-  const rest = others(cluster, leader.id)
-  cluster.network.cut([leader.id], rest)
+  const followers = others(cluster, leader.id)
+  cluster.network.cut([leader.id], followers)
   const outcome = codeOf(leader.apply(bytes('replaced'), { timeoutMs: 60_000 }))
-  const next = await cluster.leader(rest)
+  const next = await cluster.leader(followers)
   await cluster.apply(next, ['kept'])
   cluster.network.heal()
   t.is(await cluster.settled(outcome), 'NOT_LEADER')
@@ -149,13 +149,13 @@ test('a proposal overwritten by another leader fails with NOT_LEADER', async (t)
 test('a proposal committed by the next leader still returns its result', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
-  const rest = others(cluster, leader.id)
+  const followers = others(cluster, leader.id)
   await cluster.clock.advance(500) // let the leader finish probing
   const outcome = leader.apply(bytes('survives'), { timeoutMs: 60_000 })
   await Promise.resolve()
   await cluster.clock.advance(1) // the followers have the entry, but have not responded
-  cluster.network.cut([leader.id], rest)
-  await cluster.leader(rest)
+  cluster.network.cut([leader.id], followers)
+  await cluster.leader(followers)
   cluster.network.heal()
   t.is((await cluster.settled(outcome)).response, 1)
 })
@@ -227,7 +227,7 @@ test('shutdown with transfer leaves the others with a leader', async (t) => {
   t.true(cluster.clock.monotonicMs() - startMs < 500)
 })
 
-test('leadership can be followed as a stream and by listeners', async (t) => {
+test('leadership changes are reported through a stream and to listeners', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   const stop = new AbortController()
@@ -244,7 +244,7 @@ test('leadership can be followed as a stream and by listeners', async (t) => {
   t.is(seen.at(-1), target)
 })
 
-test('an idle group writes nothing durable', async (t) => {
+test('an idle group writes nothing to disk', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   await cluster.apply(leader, ['a'])
@@ -307,7 +307,7 @@ test('bootstrap is rejected the second time, and without a voter', async (t) => 
   t.is(await codeOf(Raft.bootstrap(cluster.node('n2'), [])), 'INVALID_ARGUMENT')
 })
 
-test('on LevelDB and files, nothing is lost when a follower and then all restart', async (t) => {
+test('with LevelDB and files, no data is lost when one follower and then all members restart', async (t) => {
   const directory = await mkdtemp(join(tmpdir(), 'skein-raft-'))
   t.teardown(() => rm(directory, { recursive: true }))
   await using cluster = await MemoryCluster.start(3, {

@@ -38,13 +38,13 @@ import { resolveRaftOptions, type OpenComponents, type RaftComponents } from './
 import type { RaftOptions, ResolvedRaftOptions } from './options.ts'
 import type { CallOptions } from './log/pending-calls.ts'
 import type { Configuration, ServerId } from './ports.ts'
-import { assertCommand, assertAccepted, BARRIER, changePending } from './log/proposals.ts'
-import { restoreRunning } from './log/proposals.ts'
+import { assertCommand, assertAccepted, BARRIER, changePendingError } from './log/proposals.ts'
+import { restoreInProgressError } from './log/proposals.ts'
 import type { Applied } from './log/proposals.ts'
 import { recover, type Recovered } from './recovery/recovery.ts'
 import { pickReloadable, applyReload, type ReloadableConfig } from './reloadable-config.ts'
 import { Restore, type RestoreOptions } from './recovery/restore.ts'
-import { notCaughtUp, Staging } from './membership/staging.ts'
+import { notCaughtUpError, Staging } from './membership/staging.ts'
 import { prepareStart, type StartSettings } from './start.ts'
 import { submit, applyForwarded } from './log/submission.ts'
 import { hasNoReachableSuccessor, type MemberProgress } from './leadership/succession.ts'
@@ -99,7 +99,7 @@ export class Raft<R> implements AsyncDisposable {
   /** The fatal error that stopped this member, if any. */
   #failure: RaftError | undefined
   /** The last configuration change proposed by this member. Only relevant during its term. */
-  #change: { readonly index: Index; readonly term: Term } = { index: 0, term: 0 }
+  #lastProposedChange: { readonly index: Index; readonly term: Term } = { index: 0, term: 0 }
   #isRestoring = false
 
   /**
@@ -204,7 +204,7 @@ export class Raft<R> implements AsyncDisposable {
   lastContactMs(id: ServerId): number | undefined {
     const { announcer, links } = this.#driver
     const lastMs = announcer.contacts.lastMs(id)
-    return lastMs && Math.max(lastMs, links.heardMs(id) ?? lastMs)
+    return lastMs && Math.max(lastMs, links.lastTrafficMs(id) ?? lastMs)
   }
 
   get reloadableConfig(): ReloadableConfig {
@@ -218,9 +218,9 @@ export class Raft<R> implements AsyncDisposable {
   /** Returns the replication progress of `id`; `undefined` if not leading or `id` is unknown. */
   progressOf(id: ServerId): MemberProgress | undefined {
     if (!this.#driver.isRunning) return undefined
-    const found = this.#driver.core.progressOf(memberNumber(id))
-    if (found === undefined) return undefined
-    const { match, recentActive, mode } = found
+    const progress = this.#driver.core.progressOf(memberNumber(id))
+    if (progress === undefined) return undefined
+    const { match, recentActive, mode } = progress
     return { match, recentActive, mode, behind: Math.max(0, this.lastIndex - match) }
   }
 
@@ -374,7 +374,7 @@ export class Raft<R> implements AsyncDisposable {
     assertUnchanged(this.configuration.index, call)
     const isVoter = this.#driver.membership.suffrageOf(id) === 'voter'
     if (staging && !isVoter) return this.#staging.run(id, address, call)
-    if (!force && !isVoter && !this.#staging.isCaughtUp(id)) throw notCaughtUp(id)
+    if (!force && !isVoter && !this.#staging.isCaughtUp(id)) throw notCaughtUpError(id)
     return this.changeMembership([{ type: 'addVoter', id, address }], call)
   }
 
@@ -411,16 +411,16 @@ export class Raft<R> implements AsyncDisposable {
     // Apply any changes left in the log by the previous leader first (`overlapping-changes`).
     await this.waitApplied(this.#driver.leadershipIndex, options)
     this.#assertLeader()
-    if (this.#isRestoring) throw restoreRunning('UNAVAILABLE')
-    if (this.#isChangePending()) throw changePending()
+    if (this.#isRestoring) throw restoreInProgressError('UNAVAILABLE')
+    if (this.#isChangePending()) throw changePendingError()
     assertUnchanged(this.configuration.index, options)
     const change = toConfChange(this.#driver.membership, changes)
     const proposed = this.#driver.proposals.proposeChange(this.#driver.core, change, options)
-    if (proposed.index > 0) this.#change = { index: proposed.index, term: this.term }
+    if (proposed.index > 0) this.#lastProposedChange = { index: proposed.index, term: this.term }
     this.#driver.schedule()
     const { index } = await proposed.promise
-    if (this.configuration.index < index) throw changePending()
-    await this.#whenNotJoint(options)
+    if (this.configuration.index < index) throw changePendingError()
+    await this.#waitForJointExit(options)
     return index
   }
 
@@ -495,7 +495,7 @@ export class Raft<R> implements AsyncDisposable {
    */
   async restore(source: AsyncIterable<Uint8Array>, options: RestoreOptions = {}): Promise<Index> {
     this.#assertLeader()
-    if (this.#isRestoring) throw restoreRunning('FAILED_PRECONDITION')
+    if (this.#isRestoring) throw restoreInProgressError('FAILED_PRECONDITION')
     this.#isRestoring = true
     try {
       return await new Restore(this.#driver, options).run(source)
@@ -520,8 +520,9 @@ export class Raft<R> implements AsyncDisposable {
     options: { readonly transfer?: boolean; readonly signal?: AbortSignal } = {},
   ): Promise<void> {
     const { transfer = false, signal } = options
-    if (transfer && this.role === 'leader' && this.#driver.isRunning) await this.#handOver(signal)
-    this.#end(new RaftError('SHUTTING_DOWN', 'raft: shutting down'))
+    if (transfer && this.role === 'leader' && this.#driver.isRunning)
+      await this.#tryTransfer(signal)
+    this.#closeObservers(new RaftError('SHUTTING_DOWN', 'raft: shutting down'))
     await this.#driver.stop()
     markFree(this.#components.logStore)
   }
@@ -553,7 +554,7 @@ export class Raft<R> implements AsyncDisposable {
   }
 
   /** Ends the observation streams and background work. */
-  #end(reason: RaftError): void {
+  #closeObservers(reason: RaftError): void {
     this.#stopped.abort(reason)
     this.#observers.close()
   }
@@ -567,10 +568,10 @@ export class Raft<R> implements AsyncDisposable {
     this.#failure = error
     this.#emit({ type: 'fatal', error })
     this.#onFatal.notify(error)
-    this.#end(error)
+    this.#closeObservers(error)
   }
 
-  async #handOver(signal: AbortSignal | undefined): Promise<void> {
+  async #tryTransfer(signal: AbortSignal | undefined): Promise<void> {
     if (hasNoReachableSuccessor(this, this.#driver.announcer.contacts)) return
     try {
       await this.transferLeadership(undefined, { signal })
@@ -583,13 +584,13 @@ export class Raft<R> implements AsyncDisposable {
 
   #propose(data: Uint8Array, options: CallOptions): ReturnType<Driver<R>['proposals']['add']> {
     this.#assertLeader()
-    if (this.#isRestoring) throw restoreRunning('UNAVAILABLE')
+    if (this.#isRestoring) throw restoreInProgressError('UNAVAILABLE')
     const promise = this.#driver.proposals.add(data, options)
     this.#driver.schedule()
     return promise
   }
 
-  async #whenNotJoint(options: CallOptions): Promise<void> {
+  async #waitForJointExit(options: CallOptions): Promise<void> {
     if (!this.configuration.joint) return
     const message =
       'raft: timed out waiting to leave the joint configuration; the leader will still leave it'
@@ -623,7 +624,9 @@ export class Raft<R> implements AsyncDisposable {
   }
 
   #isChangePending(): boolean {
-    const isOpen = this.#change.term === this.term && this.#change.index > this.appliedIndex
+    const isOpen =
+      this.#lastProposedChange.term === this.term &&
+      this.#lastProposedChange.index > this.appliedIndex
     if (isOpen || this.configuration.joint) return true
     return false
   }

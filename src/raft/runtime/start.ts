@@ -37,24 +37,33 @@ export interface StartSettings<R> extends Omit<RaftOptions, 'address'>, Partial<
 }
 
 /** The arguments for `Raft.open`. */
-interface Prepared<R> {
+interface OpenArguments<R> {
   readonly components: RaftComponents<R>
   readonly options: RaftOptions
 }
 
 /** Bootstraps the stores if necessary and starts listening. Throws like `Raft.start`. */
-export async function prepareStart<R>(settings: StartSettings<R>): Promise<Prepared<R>> {
-  const { directory, listen, bootstrap: first, join: joins, tls, ...rest } = settings
-  const { clock, random, log, stateMachine, metrics, ...options } = withDefaultEnvironment(rest)
+export async function prepareStart<R>(settings: StartSettings<R>): Promise<OpenArguments<R>> {
+  const {
+    directory,
+    listen,
+    bootstrap: initialMembers,
+    join: shouldJoin,
+    tls,
+    ...otherSettings
+  } = settings
+  const { clock, random, log, stateMachine, metrics, ...options } =
+    withDefaultEnvironment(otherSettings)
   const stores = {
     logStore: new FileLogStore({ location: join(directory, 'log'), random, log }),
     snapshotStore: new FileSnapshotStore({ directory: join(directory, 'snapshots'), log }),
   }
   if (!(await hasExistingState(stores))) {
-    if (first !== undefined) await bootstrap(stores, initialServers(settings.id, first))
-    else if (joins !== true) throw noBootstrapError(directory)
+    if (initialMembers !== undefined)
+      await bootstrap(stores, initialServers(settings.id, initialMembers))
+    else if (shouldJoin !== true) throw noBootstrapError(directory)
   }
-  const address = settings.address ?? first?.[settings.id] ?? listen
+  const address = settings.address ?? initialMembers?.[settings.id] ?? listen
   const security = tls === undefined ? {} : { tls }
   const endpoint = { id: settings.id, listen, address, ...security }
   const transport = await TcpTransport.listen({ clock, random, log }, endpoint)
@@ -68,7 +77,7 @@ function initialServers(
   addresses: Readonly<Record<ServerId, string>>,
 ): readonly Server[] {
   if (addresses[self] === undefined) {
-    throw new RaftError('INVALID_ARGUMENT', `server ${self}: is missing from \`bootstrap\``)
+    throw new RaftError('INVALID_ARGUMENT', `server ${self} is missing from \`bootstrap\``)
   }
   return Object.entries(addresses).map(([id, address]) => ({ id, address, suffrage: 'voter' }))
 }

@@ -16,7 +16,7 @@ import { memberNumber } from './membership/member-numbers.ts'
 import { decodeContext, encodeContext, Membership } from './membership/membership.ts'
 import { INFLIGHT_BYTES_MAX, INFLIGHT_MESSAGES_MAX } from './options.ts'
 import type { Configuration, Server } from './ports.ts'
-import { align } from './recovery/recovery.ts'
+import { alignLog } from './recovery/recovery.ts'
 import { assertNotInUse } from './stores-in-use.ts'
 
 /** A member's stores. They must be closed, because each call opens and closes them. */
@@ -25,7 +25,7 @@ export interface Stores {
   readonly snapshotStore: SnapshotStore
 }
 
-const WINDOW = {
+const INFLIGHT_LIMITS = {
   maxInflightMessages: INFLIGHT_MESSAGES_MAX,
   maxInflightBytes: INFLIGHT_BYTES_MAX,
 }
@@ -66,8 +66,8 @@ export function readConfiguration(stores: Stores): Promise<Configuration | undef
  */
 export async function recoverCluster(stores: Stores, servers: readonly Server[]): Promise<void> {
   checkServers(servers)
-  await withOpenStores(stores, async (found) => {
-    const contents = await alignWithSnapshot(stores, found)
+  await withOpenStores(stores, async (storedContents) => {
+    const contents = await alignWithSnapshot(stores, storedContents)
     const { hardState, lastIndex } = contents
     const membership = await membershipAt(stores, contents, lastIndex)
     if (membership === Membership.none) {
@@ -104,7 +104,7 @@ async function alignWithSnapshot(
 ): Promise<LogContents> {
   const [newest] = await snapshotStore.list()
   if (newest === undefined || newest.metadata.index < contents.base.index) return contents
-  return align({ logStore, log: silentLogger }, contents, newest)
+  return alignLog({ logStore, log: silentLogger }, contents, newest)
 }
 
 /** Returns the membership after all stored changes up to `index`. */
@@ -135,10 +135,10 @@ export function membershipAfter(from: Membership, entries: readonly Entry[]): Me
 
 function applyChange(membership: Membership, { index, data }: Entry): Membership {
   const change = decodeConfChange(data)
-  const tracker = restoreTracker(new Tracker(WINDOW), membership.conf, index)
+  const tracker = restoreTracker(new Tracker(INFLIGHT_LIMITS), membership.conf, index)
   const result = new ConfChanger(tracker, index).change(change)
   assert(result.ok, 'a logged configuration change must be valid')
-  return membership.changed(result.tracker.confState(), decodeContext(change.context), index)
+  return membership.withChange(result.tracker.confState(), decodeContext(change.context), index)
 }
 
 /**

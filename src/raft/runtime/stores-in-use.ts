@@ -5,18 +5,18 @@
 import { RaftError } from '../base/errors.ts'
 import type { LogStore } from '../storage/ports.ts'
 
-const used = new WeakSet<LogStore>()
+const storesInUse = new WeakSet<LogStore>()
 
 export function markInUse(store: LogStore): void {
-  used.add(store)
+  storesInUse.add(store)
 }
 
 export function markFree(store: LogStore): void {
-  used.delete(store)
+  storesInUse.delete(store)
 }
 
 /** @throws FAILED_PRECONDITION */
 export function assertNotInUse(store: LogStore): void {
-  if (!used.has(store)) return
+  if (!storesInUse.has(store)) return
   throw new RaftError('FAILED_PRECONDITION', 'raft: these stores are in use; stop the member first')
 }

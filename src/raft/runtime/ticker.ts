@@ -25,8 +25,8 @@ export class Ticker {
   readonly #tickMs: number
   readonly #hooks: TickerHooks
   /** When the next non-idle tick is due. */
-  #dueMs = 0
-  /** Idle ticks before `#dueMs` that have not been accounted for yet. */
+  #nextTickAtMs = 0
+  /** Idle ticks before `#nextGaugeUpdateMs` that have not been accounted for yet. */
   #idleTicks = 0
   #timer: Timer | undefined
 
@@ -37,7 +37,7 @@ export class Ticker {
   }
 
   start(): void {
-    this.#dueMs = this.#clock.monotonicMs() + this.#tickMs
+    this.#nextTickAtMs = this.#clock.monotonicMs() + this.#tickMs
     this.#arm()
   }
 
@@ -50,11 +50,14 @@ export class Ticker {
   /** Accounts for elapsed idle ticks. Must be called before accessing the core. */
   catchUp(): void {
     if (this.#idleTicks === 0) return
-    const leftMs = this.#dueMs - this.#clock.monotonicMs()
-    const left = Math.min(this.#idleTicks, Math.max(0, Math.ceil(leftMs / this.#tickMs) - 1))
-    const passed = this.#idleTicks - left
-    this.#idleTicks = left
-    if (passed > 0) this.#hooks.onIdleTicks(passed)
+    const remainingMs = this.#nextTickAtMs - this.#clock.monotonicMs()
+    const remainingTicks = Math.min(
+      this.#idleTicks,
+      Math.max(0, Math.ceil(remainingMs / this.#tickMs) - 1),
+    )
+    const elapsedTicks = this.#idleTicks - remainingTicks
+    this.#idleTicks = remainingTicks
+    if (elapsedTicks > 0) this.#hooks.onIdleTicks(elapsedTicks)
   }
 
   /** Shortens the idle period if there is now something to do sooner. */
@@ -64,22 +67,22 @@ export class Ticker {
     const excess = this.#idleTicks - this.#hooks.idleTicks()
     if (excess <= 0) return
     this.#idleTicks -= excess
-    this.#dueMs -= excess * this.#tickMs
+    this.#nextTickAtMs -= excess * this.#tickMs
     this.#timer?.cancel()
     this.#arm()
   }
 
   #arm(): void {
-    const delayMs = Math.max(0, this.#dueMs - this.#clock.monotonicMs())
+    const delayMs = Math.max(0, this.#nextTickAtMs - this.#clock.monotonicMs())
     this.#timer = this.#clock.after(delayMs, () => this.#onTimer())
   }
 
   #onTimer(): void {
-    const lateMs = this.#clock.monotonicMs() - this.#dueMs
+    const lateMs = this.#clock.monotonicMs() - this.#nextTickAtMs
     const wasIdle = this.#idleTicks > 0
     this.catchUp()
     const isLate = lateMs >= this.#tickMs
-    this.#dueMs += isLate ? lateMs + this.#tickMs : this.#tickMs
+    this.#nextTickAtMs += isLate ? lateMs + this.#tickMs : this.#tickMs
     this.#arm()
     if (isLate && wasIdle) return
     this.#hooks.onTick()
@@ -91,7 +94,7 @@ export class Ticker {
     const ticks = this.#hooks.idleTicks()
     if (ticks === 0) return
     this.#idleTicks = ticks
-    this.#dueMs += ticks * this.#tickMs
+    this.#nextTickAtMs += ticks * this.#tickMs
     this.#timer?.cancel()
     this.#arm()
   }

@@ -34,7 +34,7 @@ const claimed = new Set<string>()
 export function claimDirectory(location: string, subject: string): () => void {
   const path = realpathSync(location)
   if (claimed.has(path)) {
-    throw new RaftError('FAILED_PRECONDITION', `${subject}: is in use by another store`)
+    throw new RaftError('FAILED_PRECONDITION', `${subject} is in use by another store`)
   }
   claimed.add(path)
   return () => claimed.delete(path)

@@ -21,9 +21,9 @@ import { corrupt } from './log-records.ts'
 import type { AppendBatch, LogContents } from './ports.ts'
 
 const SEGMENT_MAGIC = Buffer.from('SKRLOG01')
-const SALT_AT = SEGMENT_MAGIC.length
-const NUMBER_AT = SALT_AT + 4
-const HEADER_CRC_AT = NUMBER_AT + 8
+const SALT_OFFSET = SEGMENT_MAGIC.length
+const NUMBER_OFFSET = SALT_OFFSET + 4
+const HEADER_CRC_OFFSET = NUMBER_OFFSET + 8
 /** Bytes before the first record. */
 export const SEGMENT_HEADER_BYTES = 32
 
@@ -31,14 +31,14 @@ export const SEGMENT_HEADER_BYTES = 32
 export const RECORD_MAGIC: Buffer = Buffer.from('rLg1')
 /** Records start at multiples of this size. */
 export const ALIGNMENT_BYTES = 16
-const CRC_AT = 4
-const LENGTH_AT = 8
-const TYPE_AT = 12
-const SEQUENCE_AT = 16
-const CONTENT_AT = 24
-const ENTRIES_AT = CONTENT_AT + 3 * 8
-const ENTRIES_HEAD_BYTES = 8 + 4
-const ENTRY_HEAD_BYTES = 8 + 1 + 4
+const CRC_OFFSET = 4
+const LENGTH_OFFSET = 8
+const TYPE_OFFSET = 12
+const SEQUENCE_OFFSET = 16
+const CONTENT_OFFSET = 24
+const ENTRIES_OFFSET = CONTENT_OFFSET + 3 * 8
+const ENTRIES_HEADER_BYTES = 8 + 4
+const ENTRY_HEADER_BYTES = 8 + 1 + 4
 const STATE_BYTES = 6 * 8
 
 const ENTRY_TYPES: readonly EntryType[] = ['normal', 'confChange', 'confChangeV2', 'restore']
@@ -71,9 +71,9 @@ export interface SegmentHeader {
 export function encodeSegmentHeader({ salt, number }: SegmentHeader): Buffer {
   const bytes = Buffer.alloc(SEGMENT_HEADER_BYTES)
   SEGMENT_MAGIC.copy(bytes)
-  bytes.writeUInt32BE(salt, SALT_AT)
-  bytes.writeDoubleBE(number, NUMBER_AT)
-  bytes.writeUInt32BE(crc32(bytes.subarray(0, HEADER_CRC_AT)), HEADER_CRC_AT)
+  bytes.writeUInt32BE(salt, SALT_OFFSET)
+  bytes.writeDoubleBE(number, NUMBER_OFFSET)
+  bytes.writeUInt32BE(crc32(bytes.subarray(0, HEADER_CRC_OFFSET)), HEADER_CRC_OFFSET)
   return bytes
 }
 
@@ -81,16 +81,16 @@ export function encodeSegmentHeader({ salt, number }: SegmentHeader): Buffer {
 export function decodeSegmentHeader(bytes: Buffer): SegmentHeader {
   const isIntact =
     bytes.length >= SEGMENT_HEADER_BYTES &&
-    bytes.subarray(0, SALT_AT).equals(SEGMENT_MAGIC) &&
-    crc32(bytes.subarray(0, HEADER_CRC_AT)) === bytes.readUInt32BE(HEADER_CRC_AT)
+    bytes.subarray(0, SALT_OFFSET).equals(SEGMENT_MAGIC) &&
+    crc32(bytes.subarray(0, HEADER_CRC_OFFSET)) === bytes.readUInt32BE(HEADER_CRC_OFFSET)
   if (!isIntact) throw corrupt('a segment header is damaged')
-  return { salt: bytes.readUInt32BE(SALT_AT), number: bytes.readDoubleBE(NUMBER_AT) }
+  return { salt: bytes.readUInt32BE(SALT_OFFSET), number: bytes.readDoubleBE(NUMBER_OFFSET) }
 }
 
 /** Returns the size of the append record for `entries`, in bytes. */
 export function appendRecordBytes(entries: readonly Entry[]): number {
-  let size = ENTRIES_AT + ENTRIES_HEAD_BYTES
-  for (const { data } of entries) size += ENTRY_HEAD_BYTES + data.length
+  let size = ENTRIES_OFFSET + ENTRIES_HEADER_BYTES
+  for (const { data } of entries) size += ENTRY_HEADER_BYTES + data.length
   return aligned(size)
 }
 
@@ -107,9 +107,9 @@ export interface RecordTarget {
 /** Writes an append record and returns its size. The buffer must fit `appendRecordBytes`. */
 export function writeAppendRecord(target: RecordTarget, batch: Required<AppendBatch>): number {
   const { buffer, offset } = target
-  writeHardState(buffer, offset + CONTENT_AT, batch.hardState)
+  writeHardState(buffer, offset + CONTENT_OFFSET, batch.hardState)
   const { entries } = batch
-  let cursor = buffer.writeDoubleBE(entries[0]?.index ?? 0, offset + ENTRIES_AT)
+  let cursor = buffer.writeDoubleBE(entries[0]?.index ?? 0, offset + ENTRIES_OFFSET)
   cursor = buffer.writeUInt32BE(entries.length, cursor)
   for (const { term, type, data } of entries) {
     cursor = buffer.writeDoubleBE(term, cursor)
@@ -118,7 +118,7 @@ export function writeAppendRecord(target: RecordTarget, batch: Required<AppendBa
     buffer.set(data, cursor)
     cursor += data.length
   }
-  return seal(target, 'append', cursor - offset)
+  return finishRecord(target, 'append', cursor - offset)
 }
 
 /** Encodes a record that holds the log's entire state apart from its entries. */
@@ -130,13 +130,13 @@ export function encodeStateRecord(
   const { hardState, base, lastIndex } = state
   const { voters, votersOutgoing, learners, learnersNext, autoLeave } = base.conf
   const conf = packr.pack([voters, votersOutgoing, learners, learnersNext, autoLeave])
-  const size = CONTENT_AT + STATE_BYTES + conf.length
+  const size = CONTENT_OFFSET + STATE_BYTES + conf.length
   const buffer = Buffer.alloc(aligned(size))
-  let cursor = writeHardState(buffer, CONTENT_AT, hardState)
+  let cursor = writeHardState(buffer, CONTENT_OFFSET, hardState)
   for (const value of [lastIndex, base.index, base.term])
     cursor = buffer.writeDoubleBE(value, cursor)
   buffer.set(conf, cursor)
-  seal({ buffer, offset: 0, salt, sequence }, type, size)
+  finishRecord({ buffer, offset: 0, salt, sequence }, type, size)
   return buffer
 }
 
@@ -147,33 +147,33 @@ function writeHardState(buffer: Buffer, offset: number, hardState: HardState): n
 }
 
 /** Adds the header, checksum and padding to a record of `size` bytes. Returns the padded size. */
-function seal(target: RecordTarget, type: LogRecord['type'], size: number): number {
+function finishRecord(target: RecordTarget, type: LogRecord['type'], size: number): number {
   const { buffer, offset, salt, sequence } = target
   RECORD_MAGIC.copy(buffer, offset)
-  buffer.writeUInt32BE(size - CONTENT_AT, offset + LENGTH_AT)
-  buffer.writeUInt32BE(RECORD_TYPES.indexOf(type) * 0x100_0000, offset + TYPE_AT)
-  buffer.writeDoubleBE(sequence, offset + SEQUENCE_AT)
-  const checksum = crc32(buffer.subarray(offset + LENGTH_AT, offset + size), salt)
-  buffer.writeUInt32BE(checksum, offset + CRC_AT)
+  buffer.writeUInt32BE(size - CONTENT_OFFSET, offset + LENGTH_OFFSET)
+  buffer.writeUInt32BE(RECORD_TYPES.indexOf(type) * 0x100_0000, offset + TYPE_OFFSET)
+  buffer.writeDoubleBE(sequence, offset + SEQUENCE_OFFSET)
+  const checksum = crc32(buffer.subarray(offset + LENGTH_OFFSET, offset + size), salt)
+  buffer.writeUInt32BE(checksum, offset + CRC_OFFSET)
   buffer.fill(0, offset + size, offset + aligned(size))
   return aligned(size)
 }
 
 /** Returns the record at `offset`, or `undefined` if there is no intact record there. */
 export function readRecord(bytes: Buffer, offset: number, salt: number): LogRecord | undefined {
-  if (offset + CONTENT_AT > bytes.length) return undefined
-  if (!bytes.subarray(offset, offset + CRC_AT).equals(RECORD_MAGIC)) return undefined
-  const end = offset + CONTENT_AT + bytes.readUInt32BE(offset + LENGTH_AT)
+  if (offset + CONTENT_OFFSET > bytes.length) return undefined
+  if (!bytes.subarray(offset, offset + CRC_OFFSET).equals(RECORD_MAGIC)) return undefined
+  const end = offset + CONTENT_OFFSET + bytes.readUInt32BE(offset + LENGTH_OFFSET)
   if (end > bytes.length) return undefined
-  const checksum = crc32(bytes.subarray(offset + LENGTH_AT, end), salt)
-  if (checksum !== bytes.readUInt32BE(offset + CRC_AT)) return undefined
+  const checksum = crc32(bytes.subarray(offset + LENGTH_OFFSET, end), salt)
+  if (checksum !== bytes.readUInt32BE(offset + CRC_OFFSET)) return undefined
   const envelope = {
-    sequence: bytes.readDoubleBE(offset + SEQUENCE_AT),
+    sequence: bytes.readDoubleBE(offset + SEQUENCE_OFFSET),
     sizeBytes: aligned(end - offset),
   }
-  const type = RECORD_TYPES[bytes.readUInt8(offset + TYPE_AT)]
+  const type = RECORD_TYPES[bytes.readUInt8(offset + TYPE_OFFSET)]
   if (type === undefined) throw corrupt('a record has a type that is unknown to this version')
-  const content = bytes.subarray(offset + CONTENT_AT, end)
+  const content = bytes.subarray(offset + CONTENT_OFFSET, end)
   const hardState = readHardState(content)
   if (type === 'append') return { type, ...envelope, hardState, entries: readEntries(content) }
   return { type, ...envelope, state: { hardState, ...readPosition(content) } }
@@ -198,14 +198,14 @@ function readPosition(content: Buffer): Pick<LogState, 'base' | 'lastIndex'> {
 
 /** Entry data is copied so that it does not keep the segment's buffer alive. */
 function readEntries(content: Buffer): readonly Entry[] {
-  const first = content.readDoubleBE(ENTRIES_AT - CONTENT_AT)
-  const count = content.readUInt32BE(ENTRIES_AT - CONTENT_AT + 8)
+  const first = content.readDoubleBE(ENTRIES_OFFSET - CONTENT_OFFSET)
+  const count = content.readUInt32BE(ENTRIES_OFFSET - CONTENT_OFFSET + 8)
   const entries: Entry[] = []
-  let offset = ENTRIES_AT - CONTENT_AT + ENTRIES_HEAD_BYTES
+  let offset = ENTRIES_OFFSET - CONTENT_OFFSET + ENTRIES_HEADER_BYTES
   for (let position = 0; position < count; position += 1) {
     const term = content.readDoubleBE(offset)
     const type = at(ENTRY_TYPES, content.readUInt8(offset + 8))
-    const start = offset + ENTRY_HEAD_BYTES
+    const start = offset + ENTRY_HEADER_BYTES
     offset = start + content.readUInt32BE(offset + 9)
     const data = new Uint8Array(content.subarray(start, offset))
     entries.push({ index: first + position, term, type, data })

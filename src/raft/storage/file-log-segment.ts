@@ -15,7 +15,7 @@ import { assert } from '../base/assert.ts'
 import { syncPath } from '../base/durable-file.ts'
 
 /** Size of each write that zero-fills a new segment. Small enough not to delay log writes. */
-const ZEROS_BYTES = 512 * 1024
+const ZERO_FILL_BYTES = 512 * 1024
 const NAME_DIGITS = 16
 const SUFFIX = '.segment'
 const SPARE_NAME = 'spare'
@@ -79,15 +79,16 @@ export class SegmentDirectory {
 
   /**
    * Opens a segment for writing at `end`. Its contents may exist only in the page cache, so they
-   * are synced before anything relies on them. `cut` truncates the file at `end`.
+   * are synced before anything relies on them. If `truncate` is set, the file is truncated at
+   * `end`.
    */
   async resume(
     number: number,
-    tail: { readonly salt: number; readonly end: number; readonly cut: boolean },
+    tail: { readonly salt: number; readonly end: number; readonly truncate: boolean },
   ): Promise<Segment> {
     const file = await open(this.#path(number), constants.O_RDWR | constants.O_DSYNC)
     try {
-      if (tail.cut) await file.truncate(tail.end)
+      if (tail.truncate) await file.truncate(tail.end)
       await file.sync()
     } catch (error) {
       await file.close()
@@ -96,26 +97,28 @@ export class SegmentDirectory {
     return new Segment(file, { ...tail, number })
   }
 
-  /** Creates a segment that starts with `head`. Resolves once its contents and name are durable. */
-  async create(number: number, salt: number, head: Buffer): Promise<Segment> {
+  /**
+   * Creates a segment that starts with `header`. Resolves once its contents and name are durable.
+   */
+  async create(number: number, salt: number, header: Buffer): Promise<Segment> {
     await this.#takeSpare()
     const spare = join(this.#location, SPARE_NAME)
     const file = await open(spare, constants.O_RDWR | constants.O_DSYNC)
     try {
-      await writeFully(file, head, 0)
+      await writeFully(file, header, 0)
       await rename(spare, this.#path(number))
       await syncPath(this.#location)
     } catch (error) {
       await file.close()
       throw error
     }
-    return new Segment(file, { number, salt, end: head.length })
+    return new Segment(file, { number, salt, end: header.length })
   }
 
   /**
    * Starts preparing the spare, unless one exists. A failure is reported when the spare is needed.
    */
-  prepare(): void {
+  prepareSpare(): void {
     if (this.#spare !== undefined) return
     this.#spare = this.#makeSpare()
     this.#spare.catch(() => {}) // `create` retries and reports any failure.
@@ -142,7 +145,7 @@ export class SegmentDirectory {
   async #makeSpare(): Promise<void> {
     const { O_RDWR, O_CREAT, O_TRUNC } = constants
     await using file = await open(join(this.#location, SPARE_NAME), O_RDWR | O_CREAT | O_TRUNC)
-    const zeros = Buffer.alloc(Math.min(ZEROS_BYTES, this.#segmentBytes))
+    const zeros = Buffer.alloc(Math.min(ZERO_FILL_BYTES, this.#segmentBytes))
     for (let offset = 0; offset < this.#segmentBytes; offset += zeros.length) {
       const length = Math.min(zeros.length, this.#segmentBytes - offset)
       await writeFully(file, zeros.subarray(0, length), offset)
@@ -167,7 +170,7 @@ function writeFully(file: FileHandle, bytes: Buffer, position: number): Promise<
         if (error !== null) reject(error)
         else if (done + written >= bytes.length) resolve()
         else {
-          assert(written > 0, 'a write makes progress or fails')
+          assert(written > 0, 'a successful write must write at least one byte')
           writeFrom(done + written)
         }
       })

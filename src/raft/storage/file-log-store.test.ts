@@ -10,7 +10,7 @@ import { needing } from '../../base/testing/needs.ts'
 import type { Entry } from '../core/log/entry.ts'
 import { entriesFrom, logStoreConformance } from './conformance/store-conformance.ts'
 import { EMPTY_CONFIGURATION } from './empty-log.ts'
-import { readFileLog } from './file-log-opening.ts'
+import { readFileLog } from './file-log-recovery.ts'
 import { readRecord } from './file-log-records.ts'
 import { FileLogStore } from './file-log-store.ts'
 
@@ -158,7 +158,7 @@ async function parseSegment(segment: Buffer) {
   }
 }
 
-/** Every this many bytes, the test also opens a real store on the damaged files. */
+/** The test also opens a real store on the damaged files at this interval, in bytes. */
 const STORE_STRIDE = 97
 
 /**
@@ -270,7 +270,7 @@ diskTest(
       'mount -t tmpfs -o size=1m tmpfs "$1"',
       `${writer} write file`,
       'mount -o remount,size=20m "$1"',
-      `${writer} look file`,
+      `${writer} read file`,
     ]
     const shell = ['-m', 'sh', '-ec', commands.join(' && '), 'sh', disk]
     const lines = execFileSync('unshare', shell, { encoding: 'utf8' }).trim().split('\n')

@@ -22,7 +22,7 @@ import { withDefaultEnvironment } from '../base/environment.ts'
 import type { Entry, Index } from '../core/log/entry.ts'
 import { DirectoryLock } from './directory-lock.ts'
 import { EMPTY_BASE, EMPTY_HARD_STATE } from './empty-log.ts'
-import { readFileLog, spansBefore, type FileSpan } from './file-log-opening.ts'
+import { readFileLog, spansBefore, type FileSpan } from './file-log-recovery.ts'
 import * as records from './file-log-records.ts'
 import { SegmentDirectory, type Segment } from './file-log-segment.ts'
 import { corrupt } from './log-records.ts'
@@ -30,11 +30,11 @@ import type { AppendBatch, LogContents, LogStore } from './ports.ts'
 import { asStorageError } from '../base/storage-error.ts'
 import { WriteMark } from './write-mark.ts'
 
-const SEGMENT_BYTES_DEFAULT = 16 * 1024 * 1024
+const DEFAULT_SEGMENT_BYTES = 16 * 1024 * 1024
 /** The record buffer is reused up to this size. Larger buffers are released after use. */
-const BUFFER_BYTES_KEPT = 1024 * 1024
+const REUSED_BUFFER_BYTES_MAX = 1024 * 1024
 /** The next segment is prepared once this fraction of the current one is full. */
-const PREPARE_FROM = 0.5
+const PREPARE_THRESHOLD = 0.5
 /** Exclusive upper bound of a salt (32 bits). */
 const SALT_LIMIT = 0x1_0000_0000
 
@@ -68,7 +68,7 @@ export class FileLogStore implements LogStore {
 
   constructor(options: FileLogStoreOptions) {
     this.#options = {
-      segmentBytes: SEGMENT_BYTES_DEFAULT,
+      segmentBytes: DEFAULT_SEGMENT_BYTES,
       ...options,
       ...withDefaultEnvironment(options),
     }
@@ -89,12 +89,12 @@ export class FileLogStore implements LogStore {
   }
 
   async #recover(acknowledged: number): Promise<LogContents> {
-    const found = await readFileLog(this.#directory)
-    const { hardState, base, lastIndex, sequence, tornEntries, segments, tail } = found
+    const recovered = await readFileLog(this.#directory)
+    const { hardState, base, lastIndex, sequence, tornEntries, segments, tail } = recovered
     if (sequence < acknowledged) {
       throw corrupt(`write ${acknowledged} was acknowledged, but the newest found is ${sequence}`)
     }
-    this.#spans = [...found.spans]
+    this.#spans = [...recovered.spans]
     this.#state = { hardState, base, lastIndex }
     this.#sequence = sequence
     this.#failure = undefined
@@ -103,13 +103,13 @@ export class FileLogStore implements LogStore {
     if (newest === undefined || tail === undefined) await this.#rotate(1)
     else {
       if (tornEntries > 0) this.#options.log.warn({ lastIndex }, 'truncated torn raft log')
-      this.#segment = await this.#directory.resume(newest, { ...tail, cut: tornEntries > 0 })
+      this.#segment = await this.#directory.resume(newest, { ...tail, truncate: tornEntries > 0 })
     }
     return { hardState, base, lastIndex, tornEntries }
   }
 
   async read(low: Index, high: Index): Promise<readonly Entry[]> {
-    this.#usable()
+    this.#requireOpen()
     if (low >= high) return []
     const { base, lastIndex } = this.#state
     assert(low > base.index && high <= lastIndex + 1, `invalid range [${low}, ${high})`)
@@ -131,9 +131,9 @@ export class FileLogStore implements LogStore {
   }
 
   async append({ entries, hardState = this.#state.hardState }: AppendBatch): Promise<void> {
-    this.#usable()
+    this.#requireOpen()
     const first = entries[0]?.index
-    if (first !== undefined) this.#assertFits(entries, first)
+    if (first !== undefined) this.#assertContiguous(entries, first)
     const sizeBytes = records.appendRecordBytes(entries)
     const segment = await this.#segmentFor(sizeBytes)
     const sequence = this.#sequence + 1
@@ -151,11 +151,11 @@ export class FileLogStore implements LogStore {
     this.#state = { ...this.#state, lastIndex: last }
   }
 
-  #assertFits(entries: readonly Entry[], first: Index): void {
+  #assertContiguous(entries: readonly Entry[], first: Index): void {
     const { base, lastIndex } = this.#state
     assert(first > base.index && first <= lastIndex + 1, `entry ${first} leaves a gap`)
     const last = at(entries, entries.length - 1).index
-    assert(last === first + entries.length - 1, 'entries of one append are contiguous')
+    assert(last === first + entries.length - 1, 'the entries of one append must be contiguous')
   }
 
   async compact(base: LogContents['base']): Promise<void> {
@@ -193,41 +193,41 @@ export class FileLogStore implements LogStore {
   }
 
   async #writeState(type: 'compact' | 'reset', state: records.LogState): Promise<void> {
-    this.#usable()
+    this.#requireOpen()
     const sizeBytes = records.encodeStateRecord(type, state, { salt: 0, sequence: 0 }).length
     const { salt } = await this.#segmentFor(sizeBytes)
     const sequence = this.#sequence + 1
     const record = records.encodeStateRecord(type, state, { salt, sequence })
-    await this.#write(this.#usable(), record, sequence)
+    await this.#write(this.#requireOpen(), record, sequence)
     this.#state = state
   }
 
   /** Returns the segment for the next record, rotating if `sizeBytes` does not fit. */
   async #segmentFor(sizeBytes: number): Promise<Segment> {
-    const segment = this.#usable()
+    const segment = this.#requireOpen()
     const { segmentBytes } = this.#options
     if (segment.end + sizeBytes > segmentBytes) {
-      await this.#guarded(() => this.#rotate(segment.number + 1))
+      await this.#runWrite(() => this.#rotate(segment.number + 1))
       await segment.close()
-    } else if (segment.end > segmentBytes * PREPARE_FROM) this.#directory.prepare()
-    return this.#usable()
+    } else if (segment.end > segmentBytes * PREPARE_THRESHOLD) this.#directory.prepareSpare()
+    return this.#requireOpen()
   }
 
   /** Starts segment `number` with the current state. */
   async #rotate(number: number): Promise<void> {
     const salt = this.#options.random.integer(SALT_LIMIT)
     const sequence = this.#sequence + 1
-    const head = Buffer.concat([
+    const header = Buffer.concat([
       records.encodeSegmentHeader({ salt, number }),
       records.encodeStateRecord('rotate', this.#state, { salt, sequence }),
     ])
-    this.#segment = await this.#directory.create(number, salt, head)
+    this.#segment = await this.#directory.create(number, salt, header)
     this.#sequence = sequence
     this.#mark.record(sequence)
   }
 
   async #write(segment: Segment, bytes: Buffer, sequence: number): Promise<void> {
-    await this.#guarded(async () => {
+    await this.#runWrite(async () => {
       if (this.#mark.failure !== undefined) throw this.#mark.failure
       await segment.write(bytes)
     })
@@ -236,15 +236,15 @@ export class FileLogStore implements LogStore {
   }
 
   async #dropOldSegments(): Promise<void> {
-    const newest = this.#usable().number
+    const newest = this.#requireOpen().number
     const needed = Math.min(this.#spans[0]?.segment ?? newest, newest)
     const dropped = Array.from({ length: needed - this.#oldest }, (_, n) => this.#oldest + n)
-    await this.#guarded(() => this.#directory.remove(dropped))
+    await this.#runWrite(() => this.#directory.remove(dropped))
     this.#oldest = needed
   }
 
   /** Runs a write operation. If it fails, the store becomes unusable. */
-  async #guarded(run: () => Promise<void>): Promise<void> {
+  async #runWrite(run: () => Promise<void>): Promise<void> {
     try {
       await run()
     } catch (error) {
@@ -257,13 +257,14 @@ export class FileLogStore implements LogStore {
   #recordBuffer(sizeBytes: number): Buffer {
     if (this.#buffer.length >= sizeBytes) return this.#buffer
     const buffer = Buffer.allocUnsafeSlow(Math.max(sizeBytes, 2 * this.#buffer.length))
-    if (buffer.length <= BUFFER_BYTES_KEPT) this.#buffer = buffer
+    if (buffer.length <= REUSED_BUFFER_BYTES_MAX) this.#buffer = buffer
     return buffer
   }
 
-  #usable(): Segment {
+  #requireOpen(): Segment {
     if (this.#failure !== undefined) throw this.#failure
-    if (this.#segment === undefined) throw new RaftError('SHUTTING_DOWN', 'raft log: is not open')
+    if (this.#segment === undefined)
+      throw new RaftError('SHUTTING_DOWN', 'the raft log is not open')
     return this.#segment
   }
 }

@@ -43,12 +43,12 @@ export class FileSink implements SnapshotSink {
     this.#checksum = crc32(chunk, this.#checksum)
     this.#hash.update(chunk)
     this.#sizeBytes += chunk.length
-    await guarded(() => this.#file.writeFile(chunk))
+    await withStorageErrors(() => this.#file.writeFile(chunk))
   }
 
   async commit(): Promise<StoredSnapshot> {
-    if (this.#finished) throw new RaftError('ABORTED', 'snapshot: was cancelled')
-    return guarded(async () => {
+    if (this.#finished) throw new RaftError('ABORTED', 'the snapshot was cancelled')
+    return withStorageErrors(async () => {
       const digest = this.#hash.digest('hex')
       await this.#file.writeFile(encodeFooter(this.#sizeBytes, this.#checksum, digest))
       await this.#file.sync()
@@ -71,7 +71,7 @@ interface FilePartialActions {
   /** Renames the complete, synced file to its final name. */
   readonly publish: () => Promise<StoredSnapshot>
   /** Called once the sink has stopped writing. */
-  readonly released: () => Promise<void>
+  readonly onRelease: () => Promise<void>
 }
 
 /** A partial snapshot being written. `file` is open until `commit` or `suspend`. */
@@ -91,16 +91,16 @@ export class FilePartialSink implements PartialSink {
 
   async write(chunk: Uint8Array): Promise<void> {
     this.#checkOpen()
-    await guarded(() => this.#file.write(chunk))
+    await withStorageErrors(() => this.#file.write(chunk))
   }
 
   async commit(): Promise<StoredSnapshot> {
     this.#checkOpen()
-    return guarded(async () => {
+    return withStorageErrors(async () => {
       await this.#file.finish()
       this.#status = 'ended'
       const stored = await this.#actions.publish()
-      await this.#actions.released()
+      await this.#actions.onRelease()
       return stored
     })
   }
@@ -108,18 +108,19 @@ export class FilePartialSink implements PartialSink {
   async suspend(): Promise<void> {
     if (this.#status === 'ended') return
     this.#status = 'ended'
-    await guarded(async () => {
+    await withStorageErrors(async () => {
       await this.#file.close()
-      await this.#actions.released()
+      await this.#actions.onRelease()
     })
   }
 
   #checkOpen(): void {
-    if (this.#status !== 'open') throw new RaftError('ABORTED', 'snapshot: was suspended')
+    if (this.#status !== 'open')
+      throw new RaftError('ABORTED', 'the snapshot transfer was suspended')
   }
 }
 
-async function guarded<T>(action: () => Promise<T>): Promise<T> {
+async function withStorageErrors<T>(action: () => Promise<T>): Promise<T> {
   try {
     return await action()
   } catch (error) {

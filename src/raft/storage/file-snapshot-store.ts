@@ -74,7 +74,7 @@ export class FileSnapshotStore implements SnapshotStore {
     for (const name of names) {
       const id = name.slice(0, -SUFFIX.length)
       this.#serial = Math.max(this.#serial, parseSerial(id) || 0)
-      const stored = await this.#describe(id)
+      const stored = await this.#readMetadata(id)
       if (stored !== undefined) found.push(stored)
     }
     this.#snapshots = found.toSorted(newestFirst)
@@ -83,12 +83,13 @@ export class FileSnapshotStore implements SnapshotStore {
   /**
    * Returns `undefined` if the file is damaged. The caller decides whether an older one will do.
    */
-  async #describe(id: string): Promise<StoredSnapshot | undefined> {
+  async #readMetadata(id: string): Promise<StoredSnapshot | undefined> {
     const file = await open(this.#path(id), 'r')
     try {
       const frame = await readFrame(file, id)
       const { metadata, membership, sizeBytes } = frame
-      const digest = frame.digest ?? (await digestOfContent(readContent(file, frame, { name: id })))
+      const digest =
+        frame.digest ?? (await computeStreamDigest(readContent(file, frame, { name: id })))
       return { id, metadata, membership, sizeBytes, digest }
     } catch (error) {
       if (!isRaftError(error, 'STORAGE_CORRUPT')) throw error
@@ -119,7 +120,7 @@ export class FileSnapshotStore implements SnapshotStore {
 
   async resume(identity: SnapshotIdentity): Promise<PartialSink> {
     if (this.#receiving !== undefined) {
-      throw new RaftError('FAILED_PRECONDITION', 'snapshot: another one is being received')
+      throw new RaftError('FAILED_PRECONDITION', 'another snapshot is being received')
     }
     const { term, index } = identity.metadata
     const name = `${term}-${index}-${identity.digest}`
@@ -130,7 +131,7 @@ export class FileSnapshotStore implements SnapshotStore {
       const file = await PartialSnapshotFile.open(path, identity)
       const sink = new FilePartialSink(file, {
         publish: () => this.#publishPartial(path + PARTIAL_SUFFIX, identity),
-        released: () => this.#released(),
+        onRelease: () => this.#onPartialReleased(),
       })
       this.#partial = sink
       return sink
@@ -146,7 +147,7 @@ export class FileSnapshotStore implements SnapshotStore {
 
   pin(id: string): SnapshotPin {
     if (!this.#snapshots.some((each) => each.id === id)) {
-      throw new RaftError('NOT_FOUND', `snapshot ${id}: does not exist`)
+      throw new RaftError('NOT_FOUND', `snapshot ${id} does not exist`)
     }
     this.#pins.add(id)
     let isHeld = true
@@ -196,18 +197,18 @@ export class FileSnapshotStore implements SnapshotStore {
     return this.#publish(from, { id, metadata, membership, sizeBytes, digest })
   }
 
-  async #released(): Promise<void> {
+  async #onPartialReleased(): Promise<void> {
     this.#receiving = undefined
     await this.#dropPartials((name) => parseIndex(name) <= this.#newestIndex)
   }
 
-  /** Deletes the partial snapshots that match `isUnwanted`, except the one being written. */
-  async #dropPartials(isUnwanted: (name: string) => boolean): Promise<void> {
+  /** Deletes the partial snapshots that match `shouldDrop`, except the one being written. */
+  async #dropPartials(shouldDrop: (name: string) => boolean): Promise<void> {
     for (const each of await readdir(this.#directory)) {
       const suffix = [PARTIAL_SUFFIX, MARKS_SUFFIX].find((candidate) => each.endsWith(candidate))
       if (suffix === undefined) continue
       const name = each.slice(0, -suffix.length)
-      if (name === this.#receiving || !isUnwanted(name)) continue
+      if (name === this.#receiving || !shouldDrop(name)) continue
       await rm(join(this.#directory, each), { force: true })
     }
   }
@@ -229,7 +230,7 @@ function parseIndex(name: string): number {
   return Number(name.split('-')[1]) || 0
 }
 
-async function digestOfContent(content: AsyncIterable<Uint8Array>): Promise<string> {
+async function computeStreamDigest(content: AsyncIterable<Uint8Array>): Promise<string> {
   const hash = createHash('sha256')
   for await (const chunk of content) hash.update(chunk)
   return hash.digest('hex')

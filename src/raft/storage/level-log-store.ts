@@ -19,7 +19,7 @@ import { silentLogger, type Logger } from '../base/log.ts'
 import type { Entry, HardState, Index } from '../core/log/entry.ts'
 import { claimDirectory } from './directory-lock.ts'
 import { EMPTY_BASE, EMPTY_HARD_STATE } from './empty-log.ts'
-import { readLogRecords, type BatchSpan } from './log-opening.ts'
+import { readLogRecords, type BatchSpan } from './level-log-recovery.ts'
 import * as records from './log-records.ts'
 import type { AppendBatch, LogContents, LogStore } from './ports.ts'
 import { asStorageError } from '../base/storage-error.ts'
@@ -89,28 +89,28 @@ export class LevelLogStore implements LogStore {
   }
 
   async #recover(database: Database, acknowledged: number): Promise<LogContents> {
-    const found = await readLogRecords(database)
-    if (found.sequence < acknowledged) {
+    const recovered = await readLogRecords(database)
+    if (recovered.sequence < acknowledged) {
       throw records.corrupt(
-        `write ${acknowledged} was acknowledged, but the newest one found is ${found.sequence}`,
+        `write ${acknowledged} was acknowledged, but the newest one found is ${recovered.sequence}`,
       )
     }
-    this.#spans = [...found.spans]
-    this.#base = found.base
-    this.#hardState = found.hardState
-    this.#lastIndex = found.lastIndex
-    this.#sequence = found.sequence
+    this.#spans = [...recovered.spans]
+    this.#base = recovered.base
+    this.#hardState = recovered.hardState
+    this.#lastIndex = recovered.lastIndex
+    this.#sequence = recovered.sequence
     this.#failure = undefined
-    const { hardState, base, lastIndex, tornEntries } = found
-    if (found.tornKeys.length > 0) {
+    const { hardState, base, lastIndex, tornEntries } = recovered
+    if (recovered.tornKeys.length > 0) {
       this.#log.warn({ tornEntries, lastIndex }, 'truncated torn raft log')
-      await this.#write(found.tornKeys.map((key) => ({ type: 'del', key })))
+      await this.#write(recovered.tornKeys.map((key) => ({ type: 'del', key })))
     }
     return { hardState, base, lastIndex, tornEntries }
   }
 
   async read(low: Index, high: Index): Promise<readonly Entry[]> {
-    const database = this.#usable()
+    const database = this.#requireOpen()
     if (low >= high) return []
     assert(low > this.#base.index && high <= this.#lastIndex + 1, `invalid range [${low}, ${high})`)
     const spans = this.#spans.filter((span) => span.last >= low && span.first < high)
@@ -132,9 +132,9 @@ export class LevelLogStore implements LogStore {
     if (first !== undefined) {
       assert(first > this.#base.index && first <= lastIndex + 1, `entry ${first} leaves a gap`)
       assertContiguous(batch.entries)
-      const kept = await this.#keepBefore(first, operations)
+      const retained = await this.#truncateFrom(first, operations)
       lastIndex = first + batch.entries.length - 1
-      spans = [...kept, { first, last: lastIndex }]
+      spans = [...retained, { first, last: lastIndex }]
       operations.push(put(records.batchKey(first), records.encodeBatch(batch.entries)))
     }
     await this.#commit(operations, { hardState: batch.hardState ?? this.#hardState, lastIndex })
@@ -142,24 +142,24 @@ export class LevelLogStore implements LogStore {
   }
 
   /** Returns the spans left after truncating from `first` on, and adds the required operations. */
-  async #keepBefore(first: Index, operations: Operation[]): Promise<readonly BatchSpan[]> {
+  async #truncateFrom(first: Index, operations: Operation[]): Promise<readonly BatchSpan[]> {
     const last = this.#spans.at(-1)
     if (last === undefined || last.last < first) return this.#spans
-    const kept = this.#spans.filter((span) => span.last < first)
-    for (const span of this.#spans.slice(kept.length)) {
+    const retained = this.#spans.filter((span) => span.last < first)
+    for (const span of this.#spans.slice(retained.length)) {
       if (span.first < first) {
-        const head = await this.#readBefore(span, first)
-        operations.push(put(records.batchKey(span.first), records.encodeBatch(head)))
-        kept.push({ first: span.first, last: first - 1 })
+        const prefix = await this.#readBefore(span, first)
+        operations.push(put(records.batchKey(span.first), records.encodeBatch(prefix)))
+        retained.push({ first: span.first, last: first - 1 })
       } else if (span.first !== first) {
         operations.push({ type: 'del', key: records.batchKey(span.first) })
       }
     }
-    return kept
+    return retained
   }
 
   async #readBefore(span: BatchSpan, end: Index): Promise<readonly Entry[]> {
-    const value = await this.#usable().get(records.batchKey(span.first))
+    const value = await this.#requireOpen().get(records.batchKey(span.first))
     const batch = decodeIfPresent(value)
     if (batch === undefined) throw records.corrupt(`the batch at ${span.first} is damaged`)
     return batch.slice(0, end - span.first)
@@ -171,12 +171,12 @@ export class LevelLogStore implements LogStore {
       'compaction must not go beyond the end of the log; use reset',
     )
     if (base.index <= this.#base.index) return
-    const kept = this.#spans.filter((span) => span.last > base.index)
-    const dropped = this.#spans.slice(0, this.#spans.length - kept.length)
+    const retained = this.#spans.filter((span) => span.last > base.index)
+    const dropped = this.#spans.slice(0, this.#spans.length - retained.length)
     const operations = dropped.map(deletion)
     operations.push(put(records.BASE_KEY, records.encodeBase(base)))
     await this.#commit(operations, { hardState: this.#hardState, lastIndex: this.#lastIndex })
-    this.#spans = kept
+    this.#spans = retained
     this.#base = base
   }
 
@@ -190,7 +190,7 @@ export class LevelLogStore implements LogStore {
 
   /** Forces a compaction, because LevelDB keeps deleted data on disk until it merges its files. */
   async purge(): Promise<void> {
-    const database = this.#usable() as Database & Compactable
+    const database = this.#requireOpen() as Database & Compactable
     try {
       await database.compactRange(new Uint8Array(), LAST_KEY)
     } catch (error) {
@@ -227,7 +227,7 @@ export class LevelLogStore implements LogStore {
   }
 
   async #write(operations: readonly Operation[]): Promise<void> {
-    const database = this.#usable()
+    const database = this.#requireOpen()
     try {
       if (this.#mark.failure !== undefined) throw this.#mark.failure
       await database.batch([...operations], { sync: true })
@@ -238,10 +238,10 @@ export class LevelLogStore implements LogStore {
     }
   }
 
-  #usable(): Database {
+  #requireOpen(): Database {
     if (this.#failure !== undefined) throw this.#failure
     if (this.#database === undefined) {
-      throw new RaftError('SHUTTING_DOWN', 'raft log: is not open')
+      throw new RaftError('SHUTTING_DOWN', 'the raft log is not open')
     }
     return this.#database
   }
@@ -272,5 +272,5 @@ function deletion(span: BatchSpan): Operation {
 function assertContiguous(entries: readonly Entry[]): void {
   const first = at(entries, 0).index
   const contiguous = entries.every((entry, position) => entry.index === first + position)
-  assert(contiguous, 'entries of one append are contiguous')
+  assert(contiguous, 'the entries of one append must be contiguous')
 }

@@ -60,15 +60,15 @@ export function parseBatchKey(key: Uint8Array): Index | undefined {
 }
 
 /** Prefixes `payload` with its CRC-32. */
-export function seal(payload: Uint8Array): Uint8Array {
+export function addChecksum(payload: Uint8Array): Uint8Array {
   const record = new Uint8Array(CRC_BYTES + payload.length)
   new DataView(record.buffer).setUint32(0, crc32(payload))
   record.set(payload, CRC_BYTES)
   return record
 }
 
-/** The payload of a sealed record, or `undefined` when its CRC-32 does not match. */
-export function unseal(record: Uint8Array): Uint8Array | undefined {
+/** Returns the payload of a checksummed record, or `undefined` if its CRC-32 does not match. */
+export function verifyChecksum(record: Uint8Array): Uint8Array | undefined {
   if (record.length < CRC_BYTES) return undefined
   const expected = new DataView(record.buffer, record.byteOffset, CRC_BYTES).getUint32(0)
   const payload = new Uint8Array(
@@ -82,12 +82,12 @@ export function unseal(record: Uint8Array): Uint8Array | undefined {
 /** Encodes a non-empty batch of contiguous entries. */
 export function encodeBatch(entries: readonly Entry[]): Uint8Array {
   const rows = entries.map(({ term, type, data }) => [term, ENTRY_TYPES.indexOf(type), data])
-  return seal(packr.pack([entries[0]?.index ?? 0, rows]))
+  return addChecksum(packr.pack([entries[0]?.index ?? 0, rows]))
 }
 
 /** Decodes a batch record. Returns `undefined` if it is damaged. */
 export function decodeBatch(record: Uint8Array): readonly Entry[] | undefined {
-  const payload = unseal(record)
+  const payload = verifyChecksum(record)
   if (payload === undefined) return undefined
   const [first, rows]: BatchRow = packr.unpack(payload)
   return rows.map(([term, code, data], offset) => ({
@@ -106,7 +106,7 @@ function entryType(code: number): EntryType {
 
 export function encodeState({ hardState, lastIndex, sequence }: StateRecord): Uint8Array {
   const { term, vote, commit } = hardState
-  return seal(packr.pack([LAYOUT_VERSION, term, vote, commit, lastIndex, sequence]))
+  return addChecksum(packr.pack([LAYOUT_VERSION, term, vote, commit, lastIndex, sequence]))
 }
 
 /** @throws STORAGE_CORRUPT */
@@ -120,7 +120,7 @@ export function decodeState(record: Uint8Array): StateRecord {
 export function encodeBase({ index, term, conf }: LogContents['base']): Uint8Array {
   const { voters, votersOutgoing, learners, learnersNext, autoLeave } = conf
   const lists = [voters, votersOutgoing, learners, learnersNext, autoLeave]
-  return seal(packr.pack([LAYOUT_VERSION, index, term, lists]))
+  return addChecksum(packr.pack([LAYOUT_VERSION, index, term, lists]))
 }
 
 /** @throws STORAGE_CORRUPT */
@@ -133,7 +133,7 @@ export function decodeBase(record: Uint8Array): LogContents['base'] {
 }
 
 function verifiedPayload(record: Uint8Array, name: string): Uint8Array {
-  const payload = unseal(record)
+  const payload = verifyChecksum(record)
   if (payload === undefined) throw corrupt(`${name} fails its checksum`)
   return payload
 }

@@ -87,6 +87,6 @@ export class MemoryLogStore implements LogStore {
   }
 
   #assertUsable(): void {
-    if (!this.#open) throw new RaftError('SHUTTING_DOWN', 'raft log: is not open')
+    if (!this.#open) throw new RaftError('SHUTTING_DOWN', 'the raft log is not open')
   }
 }

@@ -24,7 +24,7 @@ interface MemorySnapshot {
   readonly chunks: readonly Uint8Array[]
 }
 
-interface Partial {
+interface PartialSnapshot {
   readonly identity: SnapshotIdentity
   readonly chunks: Uint8Array[]
 }
@@ -34,7 +34,7 @@ export class MemorySnapshotStore implements SnapshotStore {
   #snapshots: readonly MemorySnapshot[] = []
   #serial = 0
   readonly #pins = new SnapshotPins()
-  #partial: Partial | undefined
+  #partial: PartialSnapshot | undefined
   /** Whether a sink is writing to `#partial`. */
   #receiving = false
 
@@ -50,9 +50,9 @@ export class MemorySnapshotStore implements SnapshotStore {
         chunks.push(new Uint8Array(chunk))
       },
       commit: async () => {
-        if (cancelled) throw new RaftError('ABORTED', 'snapshot: was cancelled')
-        const sizeBytes = sizeOf(chunks)
-        return this.#keep(
+        if (cancelled) throw new RaftError('ABORTED', 'the snapshot was cancelled')
+        const sizeBytes = totalBytes(chunks)
+        return this.#store(
           { metadata, membership, sizeBytes, digest: computeDigest(chunks) },
           chunks,
         )
@@ -65,12 +65,12 @@ export class MemorySnapshotStore implements SnapshotStore {
 
   async resume(identity: SnapshotIdentity): Promise<PartialSink> {
     if (this.#receiving) {
-      throw new RaftError('FAILED_PRECONDITION', 'snapshot: another one is being received')
+      throw new RaftError('FAILED_PRECONDITION', 'another snapshot is being received')
     }
     this.#receiving = true
-    const known = this.#partial
-    const isKnown = known !== undefined && isSameSnapshot(known.identity, identity)
-    const partial = isKnown ? known : { identity, chunks: [] }
+    const existing = this.#partial
+    const isSame = existing !== undefined && isSameSnapshot(existing.identity, identity)
+    const partial = isSame ? existing : { identity, chunks: [] }
     this.#partial = partial
     return this.#createSink(partial)
   }
@@ -106,13 +106,13 @@ export class MemorySnapshotStore implements SnapshotStore {
   #find(id: string): MemorySnapshot {
     const snapshot = this.#snapshots.find((each) => each.id === id)
     if (snapshot !== undefined) return snapshot
-    throw new RaftError('NOT_FOUND', `snapshot ${id}: does not exist`)
+    throw new RaftError('NOT_FOUND', `snapshot ${id} does not exist`)
   }
 
-  #createSink({ identity, chunks }: Partial): PartialSink {
+  #createSink({ identity, chunks }: PartialSnapshot): PartialSink {
     let status: 'open' | 'ended' = 'open'
     const checkOpen = (): void => {
-      if (status !== 'open') throw new RaftError('ABORTED', 'snapshot: was suspended')
+      if (status !== 'open') throw new RaftError('ABORTED', 'the snapshot transfer was suspended')
     }
     const end = (): void => {
       status = 'ended'
@@ -120,7 +120,7 @@ export class MemorySnapshotStore implements SnapshotStore {
     }
     return {
       get offset() {
-        return sizeOf(chunks)
+        return totalBytes(chunks)
       },
       write: async (chunk) => {
         checkOpen()
@@ -130,10 +130,10 @@ export class MemorySnapshotStore implements SnapshotStore {
         checkOpen()
         end()
         this.#partial = undefined
-        const isComplete = sizeOf(chunks) === identity.sizeBytes
+        const isComplete = totalBytes(chunks) === identity.sizeBytes
         if (!isComplete || computeDigest(chunks) !== identity.digest)
           throw snapshotMismatch(identity)
-        return this.#keep(identity, chunks)
+        return this.#store(identity, chunks)
       },
       suspend: async () => {
         if (status !== 'open') return
@@ -143,7 +143,7 @@ export class MemorySnapshotStore implements SnapshotStore {
     }
   }
 
-  #keep(identity: SnapshotIdentity, chunks: readonly Uint8Array[]): StoredSnapshot {
+  #store(identity: SnapshotIdentity, chunks: readonly Uint8Array[]): StoredSnapshot {
     this.#serial += 1
     const { metadata, membership, sizeBytes, digest } = identity
     const id = `${metadata.term}-${metadata.index}-${this.#serial}`
@@ -156,13 +156,13 @@ export class MemorySnapshotStore implements SnapshotStore {
 
   #reap(): void {
     const surplus = this.#pins.surplus(this.#snapshots)
-    this.#snapshots = this.#snapshots.filter((each) => !surplus.includes(each))
+    this.#snapshots = this.#snapshots.filter((snapshot) => !surplus.includes(snapshot))
     const newest = this.#snapshots[0]?.stored.metadata.index ?? 0
     const isStale = (this.#partial?.identity.metadata.index ?? 0) <= newest
     if (isStale && !this.#receiving) this.#partial = undefined
   }
 }
 
-function sizeOf(chunks: readonly Uint8Array[]): number {
+function totalBytes(chunks: readonly Uint8Array[]): number {
   return chunks.reduce((sum, { length }) => sum + length, 0)
 }

@@ -24,7 +24,7 @@ export const MARKS_SUFFIX = '.marks'
 const CRC_OFFSET = 4
 const MARK_BYTES = 8
 /** Number of marks to read at a time. */
-const MARKS_AT_ONCE = 4096
+const MARKS_PER_READ = 4096
 /** Largest chunk length accepted in a mark. Real transfers use far smaller chunks. */
 const CHUNK_BYTES_MAX = 64 * 1024 * 1024
 
@@ -79,7 +79,7 @@ export class PartialSnapshotFile {
     view.setUint32(CRC_OFFSET, crc32(chunk))
     await writeAt(this.#content, chunk, this.#header.length + this.sizeBytes)
     await writeAt(this.#marks, mark, this.#markCount * MARK_BYTES)
-    this.#count(chunk)
+    this.#recordChunk(chunk)
   }
 
   /**
@@ -88,8 +88,8 @@ export class PartialSnapshotFile {
    */
   async finish(): Promise<void> {
     const { sizeBytes, digest } = this.#identity
-    const found = this.#hash.digest('hex')
-    if (this.sizeBytes !== sizeBytes || found !== digest) {
+    const actualDigest = this.#hash.digest('hex')
+    if (this.sizeBytes !== sizeBytes || actualDigest !== digest) {
       await this.close()
       await this.remove()
       throw snapshotMismatch(this.#identity)
@@ -125,14 +125,14 @@ export class PartialSnapshotFile {
     const count = Math.floor((await this.#marks.stat()).size / MARK_BYTES)
     while (this.#markCount < count) {
       const from = this.#markCount
-      const batch = Math.min(MARKS_AT_ONCE, count - from)
+      const batch = Math.min(MARKS_PER_READ, count - from)
       const marks = await readExactly(this.#marks, from * MARK_BYTES, batch * MARK_BYTES)
       if (marks === undefined) return
       const view = new DataView(marks.buffer, marks.byteOffset)
       for (let at = 0; at < marks.length; at += MARK_BYTES) {
         const chunk = await this.#readChunk(view.getUint32(at), view.getUint32(at + CRC_OFFSET))
         if (chunk === undefined) return
-        this.#count(chunk)
+        this.#recordChunk(chunk)
       }
     }
   }
@@ -144,7 +144,7 @@ export class PartialSnapshotFile {
     return chunk !== undefined && crc32(chunk) === checksum ? chunk : undefined
   }
 
-  #count(chunk: Uint8Array): void {
+  #recordChunk(chunk: Uint8Array): void {
     this.#hash.update(chunk)
     this.#checksum = crc32(chunk, this.#checksum)
     this.sizeBytes += chunk.length
@@ -155,7 +155,7 @@ export class PartialSnapshotFile {
 async function writeAt(file: FileHandle, bytes: Uint8Array, position: number): Promise<void> {
   let written = 0
   while (written < bytes.length) {
-    const rest = bytes.length - written
-    written += (await file.write(bytes, written, rest, position + written)).bytesWritten
+    const remaining = bytes.length - written
+    written += (await file.write(bytes, written, remaining, position + written)).bytesWritten
   }
 }

@@ -1,7 +1,7 @@
 /**
  * The format of a snapshot file, which is specific to this library.
  *
- *   magic (8) · header length (4) · header (sealed msgpack) · content …
+ *   magic (8) · header length (4) · header (checksummed msgpack) · content …
  *   · SHA-256 of the content (32) · size (8) · CRC-32 (4) · magic (8)
  *
  * A file without a footer is not a snapshot, and a header or content that fails its CRC-32 is
@@ -13,7 +13,7 @@ import type { FileHandle } from 'node:fs/promises'
 import { Packr } from 'msgpackr'
 import { RaftError } from '../base/errors.ts'
 import type { ConfState, SnapshotMetadata } from '../core/log/entry.ts'
-import { seal, unseal } from './log-records.ts'
+import { addChecksum, verifyChecksum } from './log-records.ts'
 
 const MAGIC = new TextEncoder().encode('SKSNAP02')
 const MAGIC_WITHOUT_DIGEST = new TextEncoder().encode('SKSNAP01')
@@ -45,7 +45,7 @@ interface SnapshotFrame {
 export function encodeHeader(metadata: SnapshotMetadata, membership: Uint8Array): Uint8Array {
   const { voters, votersOutgoing, learners, learnersNext, autoLeave } = metadata.conf
   const conf = [voters, votersOutgoing, learners, learnersNext, autoLeave]
-  const header = seal(packr.pack([metadata.index, metadata.term, conf, membership]))
+  const header = addChecksum(packr.pack([metadata.index, metadata.term, conf, membership]))
   const bytes = new Uint8Array(PREFIX_BYTES + header.length)
   bytes.set(MAGIC)
   new DataView(bytes.buffer).setUint32(MAGIC.length, header.length)
@@ -70,21 +70,21 @@ export async function readFrame(file: FileHandle, name: string): Promise<Snapsho
   const prefix = await readExactly(file, 0, PREFIX_BYTES)
   const tail = await readExactly(file, fileBytes - TAIL_BYTES, TAIL_BYTES)
   const digestBytes = isFramed(MAGIC, prefix, tail) ? DIGEST_BYTES : 0
-  const known = digestBytes > 0 || isFramed(MAGIC_WITHOUT_DIGEST, prefix, tail)
-  if (prefix === undefined || tail === undefined || !known) {
-    throw damaged(name, 'is not a finished snapshot')
+  const hasKnownMagic = digestBytes > 0 || isFramed(MAGIC_WITHOUT_DIGEST, prefix, tail)
+  if (prefix === undefined || tail === undefined || !hasKnownMagic) {
+    throw corruptError(name, 'the file is incomplete')
   }
-  const headerBytes = viewOf(prefix).getUint32(MAGIC.length)
+  const headerBytes = toDataView(prefix).getUint32(MAGIC.length)
   const header =
     headerBytes > HEADER_BYTES_MAX ? undefined : await readExactly(file, PREFIX_BYTES, headerBytes)
-  const payload = header === undefined ? undefined : unseal(header)
-  if (payload === undefined) throw damaged(name, 'header fails its checksum')
+  const payload = header === undefined ? undefined : verifyChecksum(header)
+  if (payload === undefined) throw corruptError(name, 'header checksum mismatch')
   const contentStart = PREFIX_BYTES + headerBytes
-  const sizeBytes = Number(viewOf(tail).getBigUint64(0))
+  const sizeBytes = Number(toDataView(tail).getBigUint64(0))
   const contentEnd = contentStart + sizeBytes
   if (contentEnd + digestBytes + TAIL_BYTES !== fileBytes)
-    throw damaged(name, 'size does not match its footer')
-  const checksum = viewOf(tail).getUint32(SIZE_BYTES)
+    throw corruptError(name, 'the file size does not match the footer')
+  const checksum = toDataView(tail).getUint32(SIZE_BYTES)
   const bytes = await readExactly(file, contentEnd, digestBytes)
   const digest = digestBytes === 0 || bytes === undefined ? undefined : toHex(bytes)
   return { ...decodeHeader(payload), contentStart, sizeBytes, checksum, digest }
@@ -106,12 +106,12 @@ export async function* readContent(
   let checksum = 0
   while (remaining > 0) {
     const chunk = await readExactly(file, position, Math.min(CHUNK_BYTES, remaining))
-    if (chunk === undefined) throw damaged(name, 'is truncated')
+    if (chunk === undefined) throw corruptError(name, 'the file is truncated')
     checksum = crc32(chunk, checksum)
     position += chunk.length
     remaining -= chunk.length
     const isBad = remaining === 0 && offset === 0 && checksum !== frame.checksum
-    if (isBad) throw damaged(name, 'fails its checksum')
+    if (isBad) throw corruptError(name, 'content checksum mismatch')
     yield chunk
   }
 }
@@ -156,10 +156,10 @@ export async function readExactly(
   return bytes
 }
 
-function viewOf(bytes: Uint8Array): DataView {
+function toDataView(bytes: Uint8Array): DataView {
   return new DataView(bytes.buffer, bytes.byteOffset, bytes.length)
 }
 
-function damaged(name: string, problem: string): RaftError {
+function corruptError(name: string, problem: string): RaftError {
   return new RaftError('STORAGE_CORRUPT', `snapshot ${name}: ${problem}`)
 }

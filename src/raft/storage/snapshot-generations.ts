@@ -41,7 +41,7 @@ export function computeDigest(chunks: readonly Uint8Array[]): string {
 
 /** Creates the error for a received snapshot that differs from the announced one. */
 export function snapshotMismatch({ metadata: { term, index } }: SnapshotIdentity): RaftError {
-  const message = `snapshot ${term}-${index}: discarded because its size or digest is wrong`
+  const message = `snapshot ${term}-${index} was discarded because its size or digest is wrong`
   return new RaftError('UNAVAILABLE', message)
 }
 

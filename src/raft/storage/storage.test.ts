@@ -56,7 +56,7 @@ snapshotStoreConformance(test, 'file', async () => {
   }
 })
 
-async function openingCode(location: string): Promise<string> {
+async function tryOpen(location: string): Promise<string> {
   const store = new LevelLogStore({ location })
   try {
     await store.open()
@@ -70,7 +70,7 @@ async function openingCode(location: string): Promise<string> {
 /**
  * Writes a log of three batches (1–3, 4–6, 7–9; commit 6) and runs `change` on the raw database.
  */
-async function tampered(
+async function createTamperedLog(
   t: ExecutionContext,
   change: (database: Level<Uint8Array, Uint8Array>) => Promise<unknown>,
 ): Promise<string> {
@@ -100,53 +100,53 @@ const flipped = (bytes: Uint8Array): Uint8Array => {
 }
 
 test('an untouched log opens', async (t) => {
-  t.is(await openingCode(await tampered(t, async () => {})), 'ok')
+  t.is(await tryOpen(await createTamperedLog(t, async () => {})), 'ok')
 })
 
 test('any damaged batch is reported as corruption, because it was acknowledged', async (t) => {
   for (const first of [1, 4, 7]) {
-    const location = await tampered(t, async (database) => {
+    const location = await createTamperedLog(t, async (database) => {
       const value = await database.get(batchKey(first))
       await database.put(batchKey(first), flipped(value))
     })
-    t.is(await openingCode(location), 'STORAGE_CORRUPT')
+    t.is(await tryOpen(location), 'STORAGE_CORRUPT')
   }
 })
 
 test('a gap or a missing tail is reported as corruption', async (t) => {
   for (const first of [1, 4, 7]) {
-    const location = await tampered(t, (database) => database.del(batchKey(first)))
-    t.is(await openingCode(location), 'STORAGE_CORRUPT')
+    const location = await createTamperedLog(t, (database) => database.del(batchKey(first)))
+    t.is(await tryOpen(location), 'STORAGE_CORRUPT')
   }
 })
 
 test('a damaged or missing state record is corruption, because the vote is lost', async (t) => {
-  const missing = await tampered(t, (database) => database.del(STATE_KEY))
-  t.is(await openingCode(missing), 'STORAGE_CORRUPT')
-  const damaged = await tampered(t, async (database) => {
+  const missing = await createTamperedLog(t, (database) => database.del(STATE_KEY))
+  t.is(await tryOpen(missing), 'STORAGE_CORRUPT')
+  const damaged = await createTamperedLog(t, async (database) => {
     const value = await database.get(STATE_KEY)
     await database.put(STATE_KEY, flipped(value))
   })
-  t.is(await openingCode(damaged), 'STORAGE_CORRUPT')
+  t.is(await tryOpen(damaged), 'STORAGE_CORRUPT')
 })
 
 test('a misplaced batch, an overlap or a decreasing term is reported as corruption', async (t) => {
-  const misplaced = await tampered(t, (database) => {
+  const misplaced = await createTamperedLog(t, (database) => {
     return database.put(batchKey(4), encodeBatch(entriesFrom(5, 2, 1)))
   })
-  t.is(await openingCode(misplaced), 'STORAGE_CORRUPT')
-  const overlapping = await tampered(t, (database) => {
+  t.is(await tryOpen(misplaced), 'STORAGE_CORRUPT')
+  const overlapping = await createTamperedLog(t, (database) => {
     return database.put(batchKey(4), encodeBatch(entriesFrom(4, 4, 1)))
   })
-  t.is(await openingCode(overlapping), 'STORAGE_CORRUPT')
-  const decreasing = await tampered(t, (database) => {
+  t.is(await tryOpen(overlapping), 'STORAGE_CORRUPT')
+  const decreasing = await createTamperedLog(t, (database) => {
     return database.put(batchKey(4), encodeBatch(entriesFrom(4, 3, 0)))
   })
-  t.is(await openingCode(decreasing), 'STORAGE_CORRUPT')
+  t.is(await tryOpen(decreasing), 'STORAGE_CORRUPT')
 })
 
 test('unacknowledged entries beyond the last index are truncated and reported', async (t) => {
-  const location = await tampered(t, async (database) => {
+  const location = await createTamperedLog(t, async (database) => {
     await database.put(batchKey(10), encodeBatch(entriesFrom(10, 4, 1)))
     await database.put(batchKey(14), flipped(encodeBatch(entriesFrom(14, 1, 1))))
   })
@@ -176,7 +176,7 @@ test('restoring an older database is detected as a loss of acknowledged writes',
   await reopened.close()
   await rm(level, { recursive: true })
   await cp(older, level, { recursive: true })
-  t.is(await openingCode(location), 'STORAGE_CORRUPT')
+  t.is(await tryOpen(location), 'STORAGE_CORRUPT')
 })
 
 test("writes lost by truncating LevelDB's own log are detected", async (t) => {
@@ -193,7 +193,7 @@ test("writes lost by truncating LevelDB's own log are detected", async (t) => {
   const { size } = await file.stat()
   await file.truncate(size - 40)
   await file.close()
-  t.is(await openingCode(location), 'STORAGE_CORRUPT')
+  t.is(await tryOpen(location), 'STORAGE_CORRUPT')
 })
 
 test("damage in the middle of LevelDB's own log is detected", async (t) => {
@@ -210,14 +210,14 @@ test("damage in the middle of LevelDB's own log is detected", async (t) => {
   const file = await open(join(level, name), 'r+')
   await file.write(new Uint8Array(100).fill(0xee), 0, 100, 70_000)
   await file.close()
-  t.is(await openingCode(location), 'STORAGE_CORRUPT')
+  t.is(await tryOpen(location), 'STORAGE_CORRUPT')
 })
 
 test('a log that is already in use cannot be opened', async (t) => {
   const location = await temporaryDirectory(t)
   const store = new LevelLogStore({ location })
   await store.open()
-  t.is(await openingCode(location), 'FAILED_PRECONDITION')
+  t.is(await tryOpen(location), 'FAILED_PRECONDITION')
   await store.close()
 })
 
@@ -227,8 +227,10 @@ test('a state record in an unknown layout is rejected', async (t) => {
     lastIndex: 9,
     sequence: 3,
   })
-  const location = await tampered(t, (database) => database.put(STATE_KEY, flipped(record)))
-  t.is(await openingCode(location), 'STORAGE_CORRUPT')
+  const location = await createTamperedLog(t, (database) =>
+    database.put(STATE_KEY, flipped(record)),
+  )
+  t.is(await tryOpen(location), 'STORAGE_CORRUPT')
 })
 
 test('a full disk is distinguished from other failures', (t) => {
@@ -289,7 +291,11 @@ test('the verified part of a damaged or torn partial snapshot is kept', async (t
   const [metadata, membership] = [{ index: 5, term: 1, conf }, new Uint8Array(3)]
   const identity = { metadata, membership, sizeBytes: 4000, digest: computeDigest(chunks) }
   const headerBytes = encodeHeader(metadata, membership).length
-  const damages: readonly (readonly [string, number, (file: FileHandle) => Promise<unknown>])[] = [
+  const corruptions: readonly (readonly [
+    string,
+    number,
+    (file: FileHandle) => Promise<unknown>,
+  ])[] = [
     ['.part', 2, (file) => file.write(Uint8Array.of(9), 0, 1, headerBytes + 2500)],
     ['.part', 2, (file) => file.truncate(headerBytes + 2999)],
     ['.part', 0, (file) => file.write(Uint8Array.of(9), 0, 1, headerBytes - 1)],
@@ -298,7 +304,7 @@ test('the verified part of a damaged or torn partial snapshot is kept', async (t
     ['.marks', 1, (file) => file.write(new Uint8Array(8), 0, 8, 8)],
     ['.marks', 3, (file) => file.write(new Uint8Array(8).fill(255), 0, 8, 24)],
   ]
-  for (const [suffix, verified, damage] of damages) {
+  for (const [suffix, verified, damage] of corruptions) {
     const directory = await temporaryDirectory(t)
     const first = new FileSnapshotStore({ directory })
     await first.open()
@@ -349,7 +355,7 @@ diskTest(
       'mount -t tmpfs -o size=2m tmpfs "$1"',
       writer,
       'mount -o remount,size=20m "$1"',
-      `${writer} look`,
+      `${writer} read`,
     ]
     const shell = ['-m', 'sh', '-ec', commands.join(' && '), 'sh', disk]
     const lines = execFileSync('unshare', shell, { encoding: 'utf8' }).trim().split('\n')

@@ -86,7 +86,7 @@ export class WriteMark {
       if (this.#file !== undefined) await writeAt(this.#file, bytes, this.#slot * SLOT_BYTES)
       this.#slot = (this.#slot + 1) % SLOTS
     } catch (error) {
-      this.failure = new Error('write mark: cannot be written', { cause: error })
+      this.failure = new Error('cannot update the write mark', { cause: error })
     }
   }
 }

@@ -18,8 +18,8 @@ export function ofType<T extends MessageType>(
 
 /** Builds a follower's response to member 1 that accepts everything up to `index`. */
 export function acceptance(from: PeerId, term: Term, index: Index): Message {
-  const rest = { reject: false, rejectHint: 0, logTerm: 0, commit: 0 }
-  return { type: 'appResp', from, to: 1, term, index, ...rest }
+  const defaults = { reject: false, rejectHint: 0, logTerm: 0, commit: 0 }
+  return { type: 'appResp', from, to: 1, term, index, ...defaults }
 }
 
 /** Builds a vote request from candidate 3 to member 2, with a log newer than any other. */

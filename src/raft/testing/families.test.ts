@@ -3,12 +3,12 @@ import test from 'ava'
 import { BUG_FAMILIES, type BugFamily } from '../sim/mutants/bug-families.ts'
 import { identifiersIn, renameIdentifiers } from '../sim/mutants/code-location.ts'
 import { applyPatch } from '../sim/mutants/mutation-loader.ts'
-import { familiesPage, mutantOf, ALL_MUTANTS, DETECTIONS } from './families.ts'
+import { familiesPage, getMutant, ALL_MUTANTS, DETECTIONS } from './families.ts'
 
 const read = (file: string): string => readFileSync(new URL(`../${file}`, import.meta.url), 'utf8')
 
 test('every bug family has a mutant and a test that detects it', (t) => {
-  const covered = new Set(DETECTIONS.map((detection) => mutantOf(detection).family))
+  const covered = new Set(DETECTIONS.map((detection) => getMutant(detection).family))
   for (const family of Object.keys(BUG_FAMILIES)) t.true(covered.has(family as BugFamily), family)
 })
 
@@ -42,11 +42,11 @@ test('a mutant still applies when any identifier in its match is renamed', (t) =
 
 test('a replacement uses only identifiers that its pattern contains', (t) => {
   const builtIn = [globalThis, Math, Array.prototype, Map.prototype, Promise.prototype]
-  const known = new Set(['CODE', ...builtIn.flatMap((each) => Object.getOwnPropertyNames(each))])
+  const allowed = new Set(['CODE', ...builtIn.flatMap((each) => Object.getOwnPropertyNames(each))])
   for (const { name, patches } of ALL_MUTANTS) {
     for (const { file, find, replace } of patches) {
       const others = new Set(identifiersIn(read(file))).difference(new Set(identifiersIn(find)))
-      const used = identifiersIn(replace).filter((each) => others.has(each) && !known.has(each))
+      const used = identifiersIn(replace).filter((each) => others.has(each) && !allowed.has(each))
       t.deepEqual(used, [], `${name}: pass it to CODE, or extend the pattern`)
     }
   }
@@ -55,9 +55,9 @@ test('a replacement uses only identifiers that its pattern contains', (t) => {
 test('every test that is listed for a mutant exists', (t) => {
   const scripts = "etcd's 383 cases in testdata pass byte for byte"
   for (const { file, title } of DETECTIONS) {
-    const own = title.replace(/^additional script: /, '').replaceAll(' ', '_')
+    const scriptName = title.replace(/^additional script: /, '').replaceAll(' ', '_')
     const named = read(file).includes(title) || title === scripts
-    t.true(named || existsSync(new URL(`testdata-own/${own}.txt`, import.meta.url)), title)
+    t.true(named || existsSync(new URL(`testdata-own/${scriptName}.txt`, import.meta.url)), title)
   }
 })
 

@@ -213,17 +213,17 @@ export const DETECTIONS: readonly Detection[] = Object.entries(DETECTED_BY)
       mutants.map((mutant) => ({ mutant, file, title })),
     ),
   )
-  .toSorted((a, b) => byFamily(mutantOf(a), mutantOf(b)))
+  .toSorted((a, b) => byFamily(getMutant(a), getMutant(b)))
 
 /** Returns the mutant of a detection. */
-export function mutantOf({ mutant }: Detection): Mutant {
+export function getMutant({ mutant }: Detection): Mutant {
   return defined(findAnyMutant(mutant), `the mutant "${mutant}"`)
 }
 
 /** Generates `docs/internals/raft-bug-families.md`. */
 export function familiesPage(): string {
   const rows = DETECTIONS.map((detection) => {
-    const { family, name, description } = mutantOf(detection)
+    const { family, name, description } = getMutant(detection)
     return `| \`${family}\` | \`${name}\`: ${description} | \`${detection.file}\`: ${detection.title} |`
   })
   return [

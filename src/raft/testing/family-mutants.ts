@@ -1,7 +1,7 @@
 /**
  * Mutants for the bug families (`../sim/mutants/bug-families.ts`) that are not in the simulator's
- * list (`../sim/mutants/mutants.ts`). Most concern things that it does not simulate, leases,
- * LevelDB or a single branch.
+ * list (`../sim/mutants/mutants.ts`). Most of them affect leases, LevelDB, a single branch, or
+ * something else that the simulator does not model.
  */
 import type { StorageAppendResponse } from '../core/message.ts'
 import type { Progress } from '../core/membership/progress.ts'
@@ -85,7 +85,8 @@ export const familyMutants: readonly Mutant[] = [
   {
     name: 'idle-follower-stays-probed',
     family: 'stuck-follower',
-    description: 'an up-to-date follower is never sent the probe that ends probing (etcd 10308)',
+    description:
+      'an up-to-date follower is never sent the append that would end probing (etcd 10308)',
     patches: [
       {
         file: 'core/roles/leader.ts',
@@ -278,7 +279,7 @@ export const familyMutants: readonly Mutant[] = [
     description: 'a batch that LevelDB lost from the middle of the log is not detected',
     patches: [
       {
-        file: 'storage/log-opening.ts',
+        file: 'storage/level-log-recovery.ts',
         find: 'if (!fits) throw records.corrupt(`expected entry ${expected}, found ${first}`)',
         replace: 'void fits',
       },

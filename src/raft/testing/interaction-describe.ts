@@ -83,7 +83,7 @@ export function describeMessage(message: Message, indent = ''): string {
   const vote = fields.hardState?.vote ?? NO_PEER
   if (vote !== NO_PEER) parts.push(`Vote:${vote}`)
   const list = entriesOf(message)
-  if (list.length > 0) parts.push(`Entries:[${inList(list.map(describeEntry), indent)}]`)
+  if (list.length > 0) parts.push(`Entries:[${formatList(list.map(describeEntry), indent)}]`)
   let text = parts.join(' ')
   const { snapshot, responses } = fields
   if (snapshot !== undefined && snapshot.metadata.index > 0)
@@ -131,9 +131,9 @@ function describeSnapshot({ metadata: { index, term, conf } }: Snapshot): string
 }
 
 /** Formats a single item inline, and multiple items on separate lines. */
-function inList(texts: readonly string[], indent: string): string {
-  if (texts.length === 1) return texts.join('')
-  return `${texts.map((text) => `\n${indent}  ${text}`).join('')}\n${indent}`
+function formatList(items: readonly string[], indent: string): string {
+  if (items.length === 1) return items.join('')
+  return `${items.map((text) => `\n${indent}  ${text}`).join('')}\n${indent}`
 }
 
 /** Only these message types carry a commit index in etcd. */

@@ -99,8 +99,8 @@ export class InteractionGroup {
   }
 
   /** Runs the given members, or all if none are given, until they have no work left. */
-  stabilize(chosen: readonly ScriptNode[]): void {
-    const nodes = chosen.length > 0 ? chosen : this.nodes
+  stabilize(selected: readonly ScriptNode[]): void {
+    const nodes = selected.length > 0 ? selected : this.nodes
     while (this.#stabilizeOnce(nodes));
   }
 
@@ -158,8 +158,8 @@ export class InteractionGroup {
       message.to === id &&
       !(drop && (message.from === message.to || message.from < 0)) &&
       (type === undefined || messageName(message.type) === type)
-    const taken = this.#messages.filter(matches)
+    const matching = this.#messages.filter(matches)
     this.#messages = this.#messages.filter((message) => !matches(message))
-    return taken
+    return matching
   }
 }

@@ -48,12 +48,12 @@ const snapshotAt = ({ term, index }: EntryId): string => `[index: ${index}, term
 const electionFormatters = {
   roleChanged: (id, { role, term }) => ['info', `${id} became ${ROLE_NAMES[role]} at term ${term}`],
   electionStarted: (id, { term }) => ['info', `${id} is starting a new election at term ${term}`],
-  campaignRefused: (id, { reason, term }) => refusedCampaign(id, reason, term),
+  campaignRefused: (id, { reason, term }) => formatBlockedCampaign(id, reason, term),
   voteRequested: (id, { kind, to, last, term }) => [
     'info',
     `${id} ${logPosition(last)} sent ${messageName(kind)} request to ${hex(to)} at term ${term}`,
   ],
-  voteAnswered: (id, event) => answeredVote(id, event),
+  voteAnswered: (id, event) => formatVoteDecision(id, event),
   voteReceived: (id, { kind, from, granted, term }) => [
     'info',
     `${id} received ${messageName(kind)}${granted ? '' : ' rejection'} from ${hex(from)} at term ${term}`,
@@ -99,7 +99,8 @@ const DROPPED = {
 } as const
 
 const proposalFormatters = {
-  proposalDropped: (id, { reason, peer, term }) => droppedProposal(id, { reason, peer, term }),
+  proposalDropped: (id, { reason, peer, term }) =>
+    formatDroppedProposal(id, { reason, peer, term }),
   confChangeIgnored: (id, { entryType, change, conf, reason }) => [
     'info',
     `${id} ignoring conf change ${CHANGE_FORMATTERS[entryType](change)} at config ${describeConf(conf)}: ${reason}`,
@@ -165,7 +166,7 @@ const logFormatters = {
     'info',
     `truncate the unstable entries before index ${from}`,
   ],
-  stableIgnored: (_id, { reason, id, entryTerm }) => ignoredStable(reason, id, entryTerm),
+  stableIgnored: (_id, { reason, id, entryTerm }) => formatIgnoredStable(reason, id, entryTerm),
   logRestoring: (_id, event) => [
     'info',
     `log [committed=${event.committed}, applied=${event.applied}, applying=${event.applying}, ` +
@@ -234,7 +235,7 @@ const FORMATTERS: Formatters = {
   ...membershipFormatters,
 }
 
-function refusedCampaign(
+function formatBlockedCampaign(
   id: string,
   reason: EventOf<'campaignRefused'>['reason'],
   term: number,
@@ -257,18 +258,18 @@ function refusedCampaign(
   }
 }
 
-function answeredVote(id: string, event: EventOf<'voteAnswered'>): LogLine {
+function formatVoteDecision(id: string, event: EventOf<'voteAnswered'>): LogLine {
   const { decision, kind, candidate, candidateLast, last, vote, term, leaseTicks } = event
   const verb = { granted: 'cast', refused: 'rejected', ignored: 'ignored' }[decision]
-  const own = `[logterm: ${last.term}, index: ${last.index}, vote: ${hex(vote)}]`
+  const localState = `[logterm: ${last.term}, index: ${last.index}, vote: ${hex(vote)}]`
   const direction = decision === 'granted' ? 'for' : 'from'
   const target = `${direction} ${hex(candidate)} ${logPosition(candidateLast)}`
-  const text = `${id} ${own} ${verb} ${messageName(kind)} ${target} at term ${term}`
+  const text = `${id} ${localState} ${verb} ${messageName(kind)} ${target} at term ${term}`
   const lease = `: lease is not expired (remaining ticks: ${leaseTicks})`
   return ['info', decision === 'ignored' ? text + lease : text]
 }
 
-function droppedProposal(
+function formatDroppedProposal(
   id: string,
   { reason, peer, term }: Pick<EventOf<'proposalDropped'>, 'reason' | 'peer' | 'term'>,
 ): LogLine | undefined {
@@ -296,7 +297,7 @@ function droppedProposal(
   }
 }
 
-function ignoredStable(
+function formatIgnoredStable(
   reason: EventOf<'stableIgnored'>['reason'],
   { term, index }: EntryId,
   entryTerm: number,
@@ -322,17 +323,17 @@ function formatTransfer(
   { phase, peer, term }: Pick<EventOf<'transfer'>, 'phase' | 'peer' | 'term'>,
 ): LogLine {
   const to = hex(peer)
-  const head = `${id} [term ${term}]`
+  const prefix = `${id} [term ${term}]`
   switch (phase) {
     case 'started':
-      return ['info', `${head} starts to transfer leadership to ${to}`]
+      return ['info', `${prefix} starts to transfer leadership to ${to}`]
     case 'repeated':
       return [
         'info',
-        `${head} transfer leadership to ${to} is in progress, ignores request to same node ${to}`,
+        `${prefix} transfer leadership to ${to} is in progress, ignores request to same node ${to}`,
       ]
     case 'replaced':
-      return ['info', `${head} abort previous transferring leadership to ${to}`]
+      return ['info', `${prefix} abort previous transferring leadership to ${to}`]
     case 'toSelf':
       return ['debug', `${id} is already leader. Ignored transferring leadership to self`]
     case 'toLearner':

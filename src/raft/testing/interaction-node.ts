@@ -68,7 +68,7 @@ export class ScriptNode {
       this.log.append(entries)
       return
     }
-    assert(entries.length === 0, 'a snapshot is installed without entries')
+    assert(entries.length === 0, 'a snapshot must be installed without entries')
     this.log.install(snapshot)
   }
 

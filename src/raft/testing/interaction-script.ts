@@ -29,10 +29,10 @@ export class InteractionScript {
    */
   run(test: ScriptCase): string {
     const { output } = this.group
-    const later =
+    const extraCommands =
       test.command === 'propose-conf-change' ? [] : test.input.split('\n').filter(Boolean)
     let text = ''
-    for (const [position, each] of [test, ...later.map(parseDirective)].entries()) {
+    for (const [position, each] of [test, ...extraCommands.map(parseDirective)].entries()) {
       const failure = this.#runOne({ ...test, ...each })
       text += output.take() + failure
       if (failure !== '' && (position === 0 || output.isSilent)) break
@@ -78,22 +78,22 @@ const COMMANDS: Readonly<Record<string, Command>> = {
     setLevel(group, test.args[0]?.key)
   },
   'process-append-thread': ({ group }, test) => {
-    eachNode(group, test, (node, alone) => {
-      withHeading(group, alone, `> ${node.id} processing append thread`, () => {
+    eachNode(group, test, (node, isOnlyNode) => {
+      withHeading(group, isOnlyNode, `> ${node.id} processing append thread`, () => {
         group.processAppendThread(node)
       })
     })
   },
   'process-apply-thread': ({ group }, test) => {
-    eachNode(group, test, (node, alone) => {
-      withHeading(group, alone, `> ${node.id} processing apply thread`, () => {
+    eachNode(group, test, (node, isOnlyNode) => {
+      withHeading(group, isOnlyNode, `> ${node.id} processing apply thread`, () => {
         group.processApplyThread(node)
       })
     })
   },
   'process-ready': ({ group }, test) => {
-    eachNode(group, test, (node, alone) => {
-      withHeading(group, alone, `> ${node.id} handling Ready`, () => {
+    eachNode(group, test, (node, isOnlyNode) => {
+      withHeading(group, isOnlyNode, `> ${node.id} handling Ready`, () => {
         group.processReady(node)
       })
     })
@@ -119,8 +119,8 @@ const COMMANDS: Readonly<Record<string, Command>> = {
   },
   stabilize: ({ group }, test) => {
     const { level } = group.output
-    const during = argumentValue(test, 'log-level')
-    if (during !== undefined) setLevel(group, during)
+    const temporaryLevel = argumentValue(test, 'log-level')
+    if (temporaryLevel !== undefined) setLevel(group, temporaryLevel)
     group.stabilize(namedNodes(group, test))
     group.output.level = level
   },
@@ -155,7 +155,7 @@ function firstNode(group: InteractionGroup, test: ScriptCase): ScriptNode {
 function eachNode(
   group: InteractionGroup,
   test: ScriptCase,
-  work: (node: ScriptNode, alone: boolean) => void,
+  work: (node: ScriptNode, isOnlyNode: boolean) => void,
 ): void {
   const nodes = namedNodes(group, test)
   for (const node of nodes) work(node, nodes.length === 1)
@@ -166,11 +166,11 @@ function eachNode(
  */
 function withHeading(
   group: InteractionGroup,
-  alone: boolean,
+  isOnlyNode: boolean,
   title: string,
   work: () => void,
 ): void {
-  if (alone) {
+  if (isOnlyNode) {
     work()
     return
   }
@@ -208,10 +208,10 @@ function addNodes({ group }: InteractionScript, test: ScriptCase): void {
 }
 
 function startSnapshot(test: ScriptCase): Snapshot {
-  const given = ['voters', 'learners', 'index', 'content'].some(
+  const hasSnapshotArgs = ['voters', 'learners', 'index', 'content'].some(
     (key) => argument(test, key) !== undefined,
   )
-  if (!given) return EMPTY_SNAPSHOT
+  if (!hasSnapshotArgs) return EMPTY_SNAPSHOT
   const index = Number(argumentValue(test, 'index') ?? 0)
   if (index <= 1) throw new CommandError('index must be specified as > 1 due to bootstrap')
   const conf = {
@@ -266,9 +266,9 @@ function proposeConfChange({ group }: InteractionScript, test: ScriptCase): void
     ({ key, values }) => values.length > 0 && key !== 'v1' && key !== 'transition',
   )
   if (unknown !== undefined) throw new CommandError(`unknown command ${unknown.key}`)
-  const named = argumentValue(test, 'transition') ?? 'auto'
-  const transition = TRANSITIONS[named]
-  if (transition === undefined) throw new CommandError(`unknown transition ${named}`)
+  const transitionName = argumentValue(test, 'transition') ?? 'auto'
+  const transition = TRANSITIONS[transitionName]
+  if (transition === undefined) throw new CommandError(`unknown transition ${transitionName}`)
   const changes = parseChanges(test.input)
   const change = { transition, changes }
   if (!flag(test, 'v1')) {
@@ -288,7 +288,7 @@ const TRANSITIONS: Readonly<Record<string, ConfChange['transition']>> = {
 
 function sendSnapshot({ group }: InteractionScript, test: ScriptCase): void {
   const [from, to] = namedNodes(group, test)
-  assert(from !== undefined && to !== undefined, 'send-snapshot names two members')
+  assert(from !== undefined && to !== undefined, 'send-snapshot requires two members')
   const message: SnapshotRequest = {
     type: 'snap',
     from: from.id,
@@ -308,7 +308,7 @@ function printLog(group: InteractionGroup, { log }: ScriptNode): void {
     return
   }
   const entries = log.entries(first, last + 1, Number.MAX_SAFE_INTEGER)
-  assert(entries !== 'compacted', 'the requested entries are not compacted')
+  assert(entries !== 'compacted', 'the requested entries must not be compacted')
   for (const entry of entries) group.output.line(describeEntry(entry))
 }
 

@@ -57,7 +57,7 @@ export class MemoryLog implements LogView {
 
   entries(low: Index, high: Index, maxBytes: number): readonly Entry[] | 'compacted' {
     if (low < this.firstIndex()) return 'compacted'
-    assert(high <= this.lastIndex() + 1, `entries up to ${high} are within the log`)
+    assert(high <= this.lastIndex() + 1, `entry ${high} is beyond the end of the log`)
     const all = this.#entries.slice(low - this.firstIndex(), high - this.firstIndex())
     let count = all.length
     while (count > 1 && totalBytes(all.slice(0, count), this.#size) > maxBytes) count -= 1
@@ -83,7 +83,7 @@ export class MemoryLog implements LogView {
   append(entries: readonly Entry[]): void {
     if (entries.length === 0) return
     const position = at(entries, 0).index - this.firstIndex()
-    assert(position >= 0 && position <= this.#entries.length, 'an append leaves no gap')
+    assert(position >= 0 && position <= this.#entries.length, 'an append must not leave a gap')
     this.#entries = [...this.#entries.slice(0, position), ...entries]
   }
 

@@ -46,7 +46,7 @@ function readQuorum(test: ScriptCase): QuorumCase {
 
 /** Assigns the values to members in order. `_` skips a member. */
 function assign(order: readonly PeerId[], values: readonly string[]): Map<PeerId, string> {
-  assert(values.length === order.length, 'every voter has one value or _')
+  assert(values.length === order.length, 'every voter needs one value or _')
   const assigned = new Map<PeerId, string>()
   for (const [position, id] of order.entries()) {
     const value = at(values, position)
@@ -56,9 +56,9 @@ function assign(order: readonly PeerId[], values: readonly string[]): Map<PeerId
 }
 
 function committed(quorum: QuorumCase, values: readonly string[]): string {
-  const known = assign(quorum.order, values)
+  const assigned = assign(quorum.order, values)
   const acked = (id: PeerId): Index | undefined => {
-    const value = known.get(id)
+    const value = assigned.get(id)
     return value === undefined || Number(value) === 0 ? undefined : Number(value)
   }
   const { incoming, outgoing, joint } = quorum
@@ -66,7 +66,10 @@ function committed(quorum: QuorumCase, values: readonly string[]): string {
   let output = plot(ascending(quorum.order), acked)
   const alternatives: Record<string, Index> = {
     symmetric: new JointConfig(outgoing, incoming).committedIndex(acked),
-    definition: Math.min(byDefinition(incoming, acked), byDefinition(outgoing, acked)),
+    definition: Math.min(
+      bruteForceCommitted(incoming, acked),
+      bruteForceCommitted(outgoing, acked),
+    ),
   }
   if (!joint) {
     alternatives['plain'] = incoming.committedIndex(acked)
@@ -79,7 +82,10 @@ function committed(quorum: QuorumCase, values: readonly string[]): string {
 }
 
 /** Finds the highest index that a majority of voters has reached, by brute force. */
-function byDefinition(config: MajorityConfig, acked: (id: PeerId) => Index | undefined): Index {
+function bruteForceCommitted(
+  config: MajorityConfig,
+  acked: (id: PeerId) => Index | undefined,
+): Index {
   if (config.size === 0) return Number.POSITIVE_INFINITY
   const reached = (index: Index): number =>
     config.ids.filter((id) => (acked(id) ?? 0) >= index).length
@@ -116,11 +122,11 @@ function plot(ids: readonly PeerId[], acked: (id: PeerId) => Index | undefined):
   const rows = ids.map((id) => {
     const index = acked(id)
     const bar = indexes.filter((other) => other < (index ?? 0)).length
-    const picture =
+    const chart =
       index === undefined
         ? `?${' '.repeat(width)}`
         : `${'x'.repeat(bar)}>${' '.repeat(width - bar)}`
-    return `${picture} ${String(index ?? 0).padStart(5)}    (id=${id})\n`
+    return `${chart} ${String(index ?? 0).padStart(5)}    (id=${id})\n`
   })
   return `${' '.repeat(width)}    idx\n${rows.join('')}`
 }

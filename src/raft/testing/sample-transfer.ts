@@ -34,7 +34,7 @@ export function sampleTransfer(
  * Reads the content of an incoming transfer from `offset`.
  * @yields the decoded chunks
  */
-export async function* contentOf(
+export async function* readTransfer(
   transfer: SnapshotTransfer,
   offset = 0,
 ): AsyncGenerator<Uint8Array> {

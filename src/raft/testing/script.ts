@@ -140,7 +140,10 @@ function readDoubleExpected(lines: Lines): string {
     if (line === SEPARATOR && lines.peek() === SEPARATOR) {
       lines.next()
       const after = lines.next()
-      assert(after === undefined || after.trim() === '', 'output is followed by a blank line')
+      assert(
+        after === undefined || after.trim() === '',
+        'the output must be followed by a blank line',
+      )
       return output
     }
     output += `${line}\n`

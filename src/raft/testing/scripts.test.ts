@@ -4,7 +4,7 @@ import test from 'ava'
 import { replayScript } from './replay.ts'
 import { argument, parseScript } from './script.ts'
 
-const DATA = fileURLToPath(new URL('../core/testdata/etcd', import.meta.url))
+const ETCD_SCRIPTS = fileURLToPath(new URL('../core/testdata/etcd', import.meta.url))
 
 /** Expected file and case counts, so that a missing file or a lenient parser is detected. */
 const SUITES = [
@@ -15,12 +15,12 @@ const SUITES = [
 
 for (const { directory, files, cases } of SUITES) {
   test(`etcd's ${cases} cases in ${directory} pass byte for byte`, (t) => {
-    const names = readdirSync(`${DATA}/${directory}`)
+    const names = readdirSync(`${ETCD_SCRIPTS}/${directory}`)
     t.is(names.length, files)
     let total = 0
     for (const name of names) {
       for (const { test: scriptCase, actual } of replayScript(
-        readFileSync(`${DATA}/${directory}/${name}`, 'utf8'),
+        readFileSync(`${ETCD_SCRIPTS}/${directory}/${name}`, 'utf8'),
       )) {
         total += 1
         t.is(actual, scriptCase.expected, `${directory}/${name}:${scriptCase.line}`)
@@ -30,12 +30,12 @@ for (const { directory, files, cases } of SUITES) {
   })
 }
 
-const OWN = fileURLToPath(new URL('testdata-own', import.meta.url))
+const EXTRA_SCRIPTS = fileURLToPath(new URL('testdata-own', import.meta.url))
 
-for (const name of readdirSync(OWN)) {
+for (const name of readdirSync(EXTRA_SCRIPTS)) {
   const title = name.replace('.txt', '').replaceAll('_', ' ')
   test(`additional script: ${title}`, (t) => {
-    const results = replayScript(readFileSync(`${OWN}/${name}`, 'utf8'))
+    const results = replayScript(readFileSync(`${EXTRA_SCRIPTS}/${name}`, 'utf8'))
     t.true(results.length > 0)
     for (const { test: scriptCase, actual } of results)
       t.is(actual, scriptCase.expected, `${name}:${scriptCase.line}`)

@@ -14,7 +14,7 @@ import { snapshotAt } from './core-messages.ts'
 import { EMPTY_SNAPSHOT, MemoryLog } from './memory-log.ts'
 
 /** The initial state of a member. */
-interface MemberStart {
+interface InitialState {
   readonly voters: readonly PeerId[]
   readonly learners?: readonly PeerId[]
   /** Terms of entries 1, 2, ... */
@@ -44,11 +44,11 @@ export function entry(index: number, term: Term, text = ''): Entry {
 }
 
 /** Returns the IDs 1 to `size`. */
-export function firstPeers(size: number): PeerId[] {
+export function peerIds(size: number): PeerId[] {
   return Array.from({ length: size }, (_, position) => position + 1)
 }
 
-function buildConf({ voters, learners = [] }: MemberStart): ConfState {
+function buildConf({ voters, learners = [] }: InitialState): ConfState {
   return { ...EMPTY_SNAPSHOT.metadata.conf, voters, learners }
 }
 
@@ -61,7 +61,7 @@ export class TestMember {
   readonly reads: ReadState[] = []
   #snapshot: Snapshot
 
-  constructor(id: PeerId, start: MemberStart, options: Partial<CoreOptions> = {}) {
+  constructor(id: PeerId, start: InitialState, options: Partial<CoreOptions> = {}) {
     this.id = id
     const conf = buildConf(start)
     this.#snapshot = { metadata: { index: 0, term: 0, conf } }
@@ -100,7 +100,7 @@ export class TestMember {
     const last = this.log.lastIndex()
     if (last < first) return []
     const entries = this.log.entries(first, last + 1, Number.MAX_SAFE_INTEGER)
-    assert(entries !== 'compacted', 'the requested entries are not compacted')
+    assert(entries !== 'compacted', 'the requested entries must not be compacted')
     return entries.map(({ term }) => term)
   }
 
@@ -150,10 +150,10 @@ export class TestMember {
   }
 }
 
-/** A group of members whose network drops the messages for which `lost` returns true. */
+/** A group of members whose network drops the messages for which `shouldDrop` returns true. */
 export class TestGroup {
   readonly members: ReadonlyMap<PeerId, TestMember>
-  lost: (message: Message) => boolean = () => false
+  shouldDrop: (message: Message) => boolean = () => false
 
   constructor(members: readonly TestMember[]) {
     this.members = new Map(members.map((member) => [member.id, member]))
@@ -161,7 +161,7 @@ export class TestGroup {
 
   /** Creates a group of `size` voters with empty logs. */
   static of(size: number, options: Partial<CoreOptions> = {}): TestGroup {
-    const voters = firstPeers(size)
+    const voters = peerIds(size)
     return new TestGroup(voters.map((id) => new TestMember(id, { voters }, options)))
   }
 
@@ -179,12 +179,12 @@ export class TestGroup {
 
   /** Isolates the given members and connects all others. */
   isolate(...ids: readonly PeerId[]): void {
-    this.lost = ({ from, to }) => ids.includes(from) || ids.includes(to)
+    this.shouldDrop = ({ from, to }) => ids.includes(from) || ids.includes(to)
   }
 
   /** Reconnects all members. */
   heal(): void {
-    this.lost = () => false
+    this.shouldDrop = () => false
   }
 
   /** Ticks every member in order and lets the group settle, `count` times. */
@@ -202,7 +202,7 @@ export class TestGroup {
       const sent = [...this.members.values()].flatMap((member) => member.drain())
       if (sent.length === 0) return delivered
       for (const message of sent) {
-        if (this.lost(message)) continue
+        if (this.shouldDrop(message)) continue
         delivered.push(message)
         this.members.get(message.to)?.core.step(message)
       }

@@ -117,7 +117,7 @@ async function growGroup(
   const machine = newCounter()
   await t.throwsAsync(start('a', machine, {}), { message: /is empty; pass `bootstrap`/ })
   await t.throwsAsync(start('a', machine, { bootstrap: { b: members.b } }), {
-    message: /server a: is missing/,
+    message: /server a is missing/,
   })
   await using a = await start('a', machine, { bootstrap: { a: members.a } })
   t.is((await a.submit(machine.encode(1))).response, 1)
@@ -134,7 +134,7 @@ async function growGroup(
   await a.shutdown({ transfer: true })
 }
 
-test('a first-release hello is accepted, and one with no common format is rejected', (t) => {
+test('a hello from the first release is accepted; one with no common format is rejected', (t) => {
   const hello = { from: 'a', to: 'b', lane: 'bulk', address: undefined } as const
   const pack = (...fields: unknown[]): Uint8Array => new Packr({ useRecords: false }).pack(fields)
   t.deepEqual(decodeHello(pack(1, 'a', 'b', 'bulk')), hello)

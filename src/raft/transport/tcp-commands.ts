@@ -23,8 +23,8 @@ type Opener = (events: ConnectionEvents, signal: AbortSignal) => Promise<Connect
 export class OutgoingCommands {
   readonly #open: Opener
   readonly #closing = new AbortController()
-  readonly #waiting = new Map<number, PromiseWithResolvers<EntryId>>()
-  #number = 0
+  readonly #pending = new Map<number, PromiseWithResolvers<EntryId>>()
+  #lastRequestId = 0
   #connection: Connection | undefined
   #ready: Promise<Connection> | undefined
 
@@ -39,19 +39,19 @@ export class OutgoingCommands {
     const onAbort = (): void => aborted.reject(signal.reason as Error)
     signal.addEventListener('abort', onAbort, { once: true })
     if (signal.aborted) onAbort()
-    this.#number += 1
-    const number = this.#number
+    this.#lastRequestId += 1
+    const number = this.#lastRequestId
     try {
       const connection = await this.#awaitConnection(aborted.promise)
-      const answer = Promise.withResolvers<EntryId>()
+      const response = Promise.withResolvers<EntryId>()
       const row: CommandRow = [number, command]
       if (!connection.send(FRAME.command, packr.pack(row))) {
         throw new RaftError('UNAVAILABLE', 'raft: too many commands are queued for the leader')
       }
-      this.#waiting.set(number, answer)
-      return await Promise.race([answer.promise, aborted.promise])
+      this.#pending.set(number, response)
+      return await Promise.race([response.promise, aborted.promise])
     } finally {
-      this.#waiting.delete(number)
+      this.#pending.delete(number)
       signal.removeEventListener('abort', onAbort)
     }
   }
@@ -104,11 +104,11 @@ export class OutgoingCommands {
   }
 
   #onResponse(kind: FrameKind, body: Uint8Array): void {
-    if (kind !== FRAME.answer) {
+    if (kind !== FRAME.response) {
       throw new RaftError('INVALID_ARGUMENT', 'raft connection: unexpected response')
     }
     const [number, first, second] = packr.unpack(new Uint8Array(body)) as ResponseRow
-    const call = this.#waiting.get(number)
+    const call = this.#pending.get(number)
     if (typeof first === 'number') call?.resolve({ index: first, term: Number(second) })
     else call?.reject(new RaftError(isCode(first) ? first : 'INTERNAL', String(second)))
   }
@@ -117,7 +117,7 @@ export class OutgoingCommands {
     this.#connection = undefined
     this.#ready = undefined
     const message = 'raft: lost the connection to the leader; the command may still take effect'
-    for (const call of this.#waiting.values()) call.reject(new RaftError('TIMED_OUT', message))
+    for (const call of this.#pending.values()) call.reject(new RaftError('TIMED_OUT', message))
   }
 }
 
@@ -126,7 +126,7 @@ export function serveCommands(
   connection: Connection,
   run: (command: Uint8Array) => Promise<EntryId>,
 ): (kind: FrameKind, body: Uint8Array) => void {
-  const answer = async (number: number, command: Uint8Array): Promise<void> => {
+  const respond = async (number: number, command: Uint8Array): Promise<void> => {
     const row = await run(command).then(
       ({ index, term }): ResponseRow => [number, index, term],
       (error: unknown): ResponseRow => [
@@ -135,7 +135,7 @@ export function serveCommands(
         errorText(error),
       ],
     )
-    connection.send(FRAME.answer, packr.pack(row))
+    connection.send(FRAME.response, packr.pack(row))
   }
   connection.send(FRAME.ready, new Uint8Array())
   return (kind, body) => {
@@ -144,7 +144,7 @@ export function serveCommands(
     }
     // The log retains the command, so copy it to avoid retaining the socket's buffers too.
     const [number, command] = packr.unpack(new Uint8Array(body)) as CommandRow
-    void answer(number, command)
+    void respond(number, command)
   }
 }
 

@@ -40,7 +40,7 @@ export class Connection {
   #silentTicks = 0
   #paused = false
   /** Number of frames sent since the last tick. */
-  #sends = 0
+  #framesSent = 0
 
   constructor(socket: Socket, events: ConnectionEvents) {
     this.#socket = socket
@@ -64,8 +64,8 @@ export class Connection {
    * Queues a frame. Returns false if it was dropped because the queue is full or the connection is
    * closed.
    */
-  send(kind: FrameKind, body: Uint8Array, queueBytesMax = QUEUE_BYTES_MAX): boolean {
-    if (this.#closed || this.#socket.writableLength + body.length > queueBytesMax) return false
+  send(kind: FrameKind, body: Uint8Array, maxQueueBytes = QUEUE_BYTES_MAX): boolean {
+    if (this.#closed || this.#socket.writableLength + body.length > maxQueueBytes) return false
     if (!this.#corked) {
       this.#corked = true
       this.#socket.cork()
@@ -76,7 +76,7 @@ export class Connection {
     }
     this.#socket.write(frameHeader(kind, body.length))
     if (body.length > 0) this.#socket.write(body)
-    this.#sends += 1
+    this.#framesSent += 1
     return true
   }
 
@@ -97,7 +97,7 @@ export class Connection {
   }
 
   /** Pauses or resumes reading. */
-  pause(paused: boolean): void {
+  setPaused(paused: boolean): void {
     if (paused === this.#paused) return
     this.#paused = paused
     this.#silentTicks = 0
@@ -113,8 +113,8 @@ export class Connection {
       this.close('timeout', 'silent')
       return
     }
-    if (this.#sends === 0) this.send(FRAME.ping, EMPTY)
-    this.#sends = 0
+    if (this.#framesSent === 0) this.send(FRAME.ping, EMPTY)
+    this.#framesSent = 0
   }
 
   /** Closes the connection immediately. */
@@ -148,8 +148,8 @@ export class Connection {
 }
 
 /** Errors that mean the kernel gave up, which count as timeouts. Any other counts as a close. */
-const SILENCE_CODES: ReadonlySet<unknown> = new Set(['ETIMEDOUT', 'EHOSTUNREACH', 'ENETUNREACH'])
+const TIMEOUT_CODES: ReadonlySet<unknown> = new Set(['ETIMEDOUT', 'EHOSTUNREACH', 'ENETUNREACH'])
 
 function closeReason(error: Error): CloseReason {
-  return 'code' in error && SILENCE_CODES.has(error.code) ? 'timeout' : 'closed'
+  return 'code' in error && TIMEOUT_CODES.has(error.code) ? 'timeout' : 'closed'
 }

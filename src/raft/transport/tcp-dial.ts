@@ -39,7 +39,7 @@ export function parseAddress(address: string): { readonly host: string; readonly
   const found = ADDRESS.exec(address)?.groups
   const host = found?.['v6'] ?? found?.['name']
   if (host === undefined) {
-    throw new RaftError('INVALID_ARGUMENT', `address ${address}: is not host:port`)
+    throw new RaftError('INVALID_ARGUMENT', `address ${address} is not in host:port format`)
   }
   return { host, port: Number(found?.['port']) }
 }
@@ -58,14 +58,14 @@ export function returnAddress(address: string | undefined, socket: Socket): stri
 
 /** Connects to a peer and sends the hello frame. @throws UNAVAILABLE, ABORTED */
 export async function connectTo(
-  caller: Dialer,
+  dialer: Dialer,
   { id, address, lane }: DialTarget,
   events: ConnectionEvents,
   signal: AbortSignal,
 ): Promise<Connection> {
-  const socket = await dial(caller, { id, address }, signal)
+  const socket = await dial(dialer, { id, address }, signal)
   const connection = new Connection(socket, events)
-  const { id: from, address: listenAddress } = caller
+  const { id: from, address: listenAddress } = dialer
   connection.send(FRAME.hello, encodeHello({ from, to: id, lane, address: listenAddress }))
   return connection
 }
@@ -94,7 +94,7 @@ function dial(
       reject(error)
     }
     const onError = (cause: Error): void =>
-      fail(new RaftError('UNAVAILABLE', `server at ${address}: cannot be reached`, { cause }))
+      fail(new RaftError('UNAVAILABLE', `cannot reach the server at ${address}`, { cause }))
     const onAbort = (): void => fail(new RaftError('ABORTED', 'raft connection: aborted'))
     const timer = clock.after(CONNECT_TIMEOUT_MS, () => {
       fail(new RaftError('UNAVAILABLE', `server at ${address}: connection timed out`))

@@ -20,7 +20,7 @@ export const FRAME = {
   /** Command forwarding: the leader's readiness, a numbered command, and its result. */
   ready: 10,
   command: 11,
-  answer: 12,
+  response: 12,
 } as const
 
 /** A value of `FRAME`. */
@@ -45,7 +45,7 @@ export class FrameReader {
   #chunks: Buffer[] = []
   #size = 0
   /** Bytes needed to complete the current frame, or its header if the length is not yet known. */
-  #needed = HEADER_BYTES
+  #neededBytes = HEADER_BYTES
 
   constructor(limitBytes: number, onFrame: (kind: FrameKind, body: Uint8Array) => void) {
     this.#limitBytes = limitBytes
@@ -60,19 +60,19 @@ export class FrameReader {
   push(chunk: Buffer): void {
     this.#chunks.push(chunk)
     this.#size += chunk.length
-    if (this.#size < this.#needed) return
-    let rest = this.#chunks.length === 1 ? chunk : Buffer.concat(this.#chunks, this.#size)
+    if (this.#size < this.#neededBytes) return
+    let unparsed = this.#chunks.length === 1 ? chunk : Buffer.concat(this.#chunks, this.#size)
     this.#chunks = []
-    this.#needed = this.#frameBytes(rest)
-    while (rest.length >= this.#needed) {
-      const frame = rest.subarray(0, this.#needed)
-      rest = rest.subarray(this.#needed)
-      this.#needed = HEADER_BYTES
+    this.#neededBytes = this.#frameBytes(unparsed)
+    while (unparsed.length >= this.#neededBytes) {
+      const frame = unparsed.subarray(0, this.#neededBytes)
+      unparsed = unparsed.subarray(this.#neededBytes)
+      this.#neededBytes = HEADER_BYTES
       this.#onFrame(frame[LENGTH_BYTES] ?? 0, frame.subarray(HEADER_BYTES))
-      this.#needed = this.#frameBytes(rest)
+      this.#neededBytes = this.#frameBytes(unparsed)
     }
-    if (rest.length > 0) this.#chunks.push(rest)
-    this.#size = rest.length
+    if (unparsed.length > 0) this.#chunks.push(unparsed)
+    this.#size = unparsed.length
   }
 
   /** Returns the size of the first frame in `bytes`, or of a header if that is incomplete. */

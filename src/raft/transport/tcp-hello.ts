@@ -42,7 +42,7 @@ export function decodeHello(bytes: Uint8Array): Hello {
     : []
   const lane = LANES.find((known) => known === name)
   if (version !== HELLO_VERSION || typeof from !== 'string' || typeof to !== 'string') {
-    throw new RaftError('INVALID_ARGUMENT', 'raft hello: is malformed or has an unknown version')
+    throw new RaftError('INVALID_ARGUMENT', 'raft hello: malformed frame or unknown version')
   }
   if (lane === undefined) throw new RaftError('INVALID_ARGUMENT', 'raft hello: unknown lane')
   assertCommonFormat(from, formats)
@@ -54,7 +54,7 @@ function assertCommonFormat(from: ServerId, formats: unknown): void {
   const [oldest, newest] = Array.isArray(formats) ? (formats as unknown[]) : [1, 1]
   if (Number(oldest) <= FORMATS[1] && Number(newest) >= FORMATS[0]) return
   const message =
-    `server ${from}: reads formats ${String(oldest)} to ${String(newest)}, but this server reads ` +
+    `server ${from} reads formats ${String(oldest)} to ${String(newest)}, but this server reads ` +
     `${FORMATS[0]} to ${FORMATS[1]}; upgrade one major version at a time`
   throw new RaftError('INVALID_ARGUMENT', message)
 }
@@ -63,6 +63,6 @@ function unpack(bytes: Uint8Array): unknown {
   try {
     return packr.unpack(bytes)
   } catch (error) {
-    throw new RaftError('INVALID_ARGUMENT', 'raft hello: is malformed', { cause: error })
+    throw new RaftError('INVALID_ARGUMENT', 'raft hello: malformed frame', { cause: error })
   }
 }

@@ -44,7 +44,7 @@ export interface PeerComponents {
 
 /** The two ends of the connection, and the callback for when it is lost. */
 interface PeerSettings {
-  readonly caller: Dialer
+  readonly dialer: Dialer
   readonly id: ServerId
   readonly address: string
   readonly onUnreachable: (reason: CloseReason) => void
@@ -64,9 +64,9 @@ export class TcpPeer {
   constructor(components: PeerComponents, settings: PeerSettings) {
     this.#components = components
     this.#settings = settings
-    const { caller, id, address } = settings
+    const { dialer, id, address } = settings
     this.#commands = new OutgoingCommands((events, signal) =>
-      connectTo(caller, { id, address, lane: 'commands' }, events, signal),
+      connectTo(dialer, { id, address, lane: 'commands' }, events, signal),
     )
     this.#dial()
   }
@@ -86,7 +86,7 @@ export class TcpPeer {
         lanes.urgent.send(FRAME.messages, encodeMessages([message]), URGENT_QUEUE_BYTES_MAX)
         continue
       }
-      const bytes = sizeOf(message)
+      const bytes = estimateBytes(message)
       if (batch.length > 0 && batchBytes + bytes > BATCH_BYTES_MAX) {
         lanes.bulk.send(FRAME.messages, encodeMessages(batch))
         batch = []
@@ -151,7 +151,7 @@ export class TcpPeer {
   }
 
   async #open(lane: 'bulk' | 'urgent', dialling: AbortController): Promise<Connection> {
-    const { caller, id, address } = this.#settings
+    const { dialer, id, address } = this.#settings
     const events: ConnectionEvents = {
       onFrame: () => {
         throw new RaftError('INVALID_ARGUMENT', 'raft connection: unexpected response')
@@ -161,7 +161,7 @@ export class TcpPeer {
         this.#onLost(reason)
       },
     }
-    return connectTo(caller, { id, address, lane }, events, dialling.signal)
+    return connectTo(dialer, { id, address, lane }, events, dialling.signal)
   }
 
   #onLost(reason: CloseReason): void {
@@ -178,7 +178,7 @@ export class TcpPeer {
   }
 }
 
-function sizeOf(message: Message): number {
+function estimateBytes(message: Message): number {
   if (message.type !== 'app' && message.type !== 'prop') return MESSAGE_OVERHEAD_BYTES
   let size = MESSAGE_OVERHEAD_BYTES
   for (const entry of message.entries) size += ENTRY_OVERHEAD_BYTES + entry.data.length

@@ -12,7 +12,7 @@ import { TcpPeer, type PeerComponents } from './tcp-peer.ts'
 
 /** The local identity, and the callback for lost connections. */
 interface PeersSettings {
-  readonly caller: Dialer
+  readonly dialer: Dialer
   readonly onUnreachable: (id: ServerId, reason: CloseReason) => void
 }
 
@@ -41,7 +41,7 @@ export class TcpPeers {
   }
 
   /** Updates the peers from the configuration, unless they were set explicitly. */
-  follow(addresses: ReadonlyMap<ServerId, string>): void {
+  setFromConfiguration(addresses: ReadonlyMap<ServerId, string>): void {
     if (this.#isExplicit) return
     for (const [id, peer] of this.#replace(addresses)) {
       if (addresses.has(id)) peer.close()
@@ -51,9 +51,9 @@ export class TcpPeers {
 
   /** Handles an incoming connection from `id`, which listens on `address`. */
   onIncoming(id: ServerId, address: string | undefined): void {
-    const known = this.get(id)
-    known?.resetBackoff()
-    if (known === undefined && address !== undefined)
+    const existing = this.get(id)
+    existing?.resetBackoff()
+    if (existing === undefined && address !== undefined)
       this.#addNonMember(id, this.#connect(id, address))
   }
 
@@ -76,10 +76,10 @@ export class TcpPeers {
     const before = this.#members
     this.#members = new Map()
     for (const [id, address] of addresses) {
-      if (id === this.#settings.caller.id) continue
-      const known = before.get(id) ?? this.#nonMembers.get(id)
-      if (known?.address === address) {
-        this.#members.set(id, known)
+      if (id === this.#settings.dialer.id) continue
+      const existing = before.get(id) ?? this.#nonMembers.get(id)
+      if (existing?.address === address) {
+        this.#members.set(id, existing)
         before.delete(id)
       } else {
         this.#nonMembers.get(id)?.close()
@@ -91,9 +91,9 @@ export class TcpPeers {
   }
 
   #connect(id: ServerId, address: string): TcpPeer {
-    const { caller, onUnreachable } = this.#settings
+    const { dialer, onUnreachable } = this.#settings
     return new TcpPeer(this.#components, {
-      caller,
+      dialer,
       id,
       address,
       onUnreachable: (reason) => {

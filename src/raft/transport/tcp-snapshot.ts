@@ -36,7 +36,7 @@ export class OutgoingSnapshot {
   }
 
   onClose(cause: string): void {
-    const error = new RaftError('UNAVAILABLE', `snapshot: not stored: ${cause}`)
+    const error = new RaftError('UNAVAILABLE', `the snapshot was not stored: ${cause}`)
     this.#startOffset.reject(error)
     this.#result.reject(error)
   }
@@ -79,7 +79,7 @@ export class IncomingSnapshot {
     } else if (kind === FRAME.snapshotChunk && this.#status === 'open') {
       this.#chunks.push(new Uint8Array(body))
       this.#bytes += body.length
-      if (this.#bytes > RECEIVED_BYTES_MAX) this.#connection.pause(true)
+      if (this.#bytes > RECEIVED_BYTES_MAX) this.#connection.setPaused(true)
     } else if (kind === FRAME.snapshotEnd && this.#status === 'open') this.#status = 'ended'
     else throw new RaftError('INVALID_ARGUMENT', 'snapshot: unexpected frame')
     this.#wake?.resolve()
@@ -109,7 +109,7 @@ export class IncomingSnapshot {
       const chunk = this.#chunks.shift()
       if (chunk !== undefined) {
         this.#bytes -= chunk.length
-        if (this.#bytes <= RECEIVED_BYTES_MAX / 2) this.#connection.pause(false)
+        if (this.#bytes <= RECEIVED_BYTES_MAX / 2) this.#connection.setPaused(false)
         yield chunk
       } else if (this.#status === 'open') {
         this.#wake = Promise.withResolvers<void>()

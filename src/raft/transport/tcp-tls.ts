@@ -51,6 +51,6 @@ function commonName(certificate: PeerCertificate): unknown {
 }
 
 function identityMismatch(id: ServerId, certificate: PeerCertificate): RaftError {
-  const message = `server ${id}: presented the certificate of ${String(commonName(certificate))}`
+  const message = `server ${id} presented the certificate of ${String(commonName(certificate))}`
   return new RaftError('INVALID_ARGUMENT', message)
 }

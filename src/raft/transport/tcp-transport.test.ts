@@ -13,7 +13,7 @@ import type { CommittedEntry, SnapshotTransfer, StateMachine } from '../runtime/
 import { parseAddress } from './tcp-dial.ts'
 import { FRAME, FrameReader, frameHeader } from './tcp-frames.ts'
 import { TcpTransport } from './tcp-transport.ts'
-import { contentOf, sampleTransfer } from '../testing/sample-transfer.ts'
+import { readTransfer, sampleTransfer } from '../testing/sample-transfer.ts'
 
 const components = { clock: systemClock, random: systemRandom, log: silentLogger }
 
@@ -62,9 +62,12 @@ async function waitUntilReachable(a: Endpoint, b: Endpoint): Promise<void> {
   b.messages.length = 0
 }
 
-function connectAll(ends: readonly Pick<Endpoint, 'transport'>[], ids: readonly string[]): void {
-  const addresses = new Map(ends.map(({ transport }, n) => [ids[n] ?? '', transport.address]))
-  for (const { transport } of ends) transport.setPeers(addresses)
+function connectAll(
+  endpoints: readonly Pick<Endpoint, 'transport'>[],
+  ids: readonly string[],
+): void {
+  const addresses = new Map(endpoints.map(({ transport }, n) => [ids[n] ?? '', transport.address]))
+  for (const { transport } of endpoints) transport.setPeers(addresses)
 }
 
 function append(index: number, sizeBytes: number): AppendRequest {
@@ -87,12 +90,12 @@ test('frames of any size are reassembled however the stream is split', (t) => {
       t.is(kind, 2)
       received.push(Uint8Array.from(body))
     })
-    const cut = step === 1 ? 64 : step
+    const chunkSize = step === 1 ? 64 : step
     for (let offset = 0; offset < 700; offset += step) {
       reader.push(stream.subarray(offset, Math.min(offset + step, 700)))
     }
-    for (let offset = 700; offset < stream.length; offset += cut) {
-      reader.push(stream.subarray(offset, offset + cut))
+    for (let offset = 700; offset < stream.length; offset += chunkSize) {
+      reader.push(stream.subarray(offset, offset + chunkSize))
     }
     t.is(Buffer.compare(Buffer.concat(received), Buffer.concat(bodies)), 0)
     t.is(received.length, bodies.length)
@@ -155,7 +158,7 @@ test('a peer that exits is reported as closed once, and is reconnected later', a
 })
 
 /** A TCP proxy to `target` that can hold back all traffic. */
-async function relay(t: ExecutionContext, target: string) {
+async function startProxy(t: ExecutionContext, target: string) {
   const sockets: Socket[] = []
   const { host, port } = parseAddress(target)
   const server: Server = createServer((client) => {
@@ -190,7 +193,7 @@ async function relay(t: ExecutionContext, target: string) {
 
 test('a peer that falls silent is reported as timed out', async (t) => {
   const [a, b] = [await startEndpoint(t, 'a'), await startEndpoint(t, 'b')]
-  const { address, hold } = await relay(t, b.transport.address)
+  const { address, hold } = await startProxy(t, b.transport.address)
   a.transport.setPeers(new Map([['b', address]]))
   await waitUntilReachable(a, b)
   hold()
@@ -200,7 +203,7 @@ test('a peer that falls silent is reported as timed out', async (t) => {
 
 test('the queue to a stalled peer is bounded, and heartbeats bypass it', async (t) => {
   const [a, b] = [await startEndpoint(t, 'a'), await startEndpoint(t, 'b')]
-  const { address, hold, release } = await relay(t, b.transport.address)
+  const { address, hold, release } = await startProxy(t, b.transport.address)
   a.transport.setPeers(new Map([['b', address]]))
   await waitUntilReachable(a, b)
   hold()
@@ -210,8 +213,10 @@ test('the queue to a stalled peer is bounded, and heartbeats bypass it', async (
     a.transport.send('b', [append(999, 1)])
     return b.messages.some(({ message }) => message.type === 'app' && message.index === 999)
   })
-  const passed = b.messages.filter(({ message }) => message.type === 'app' && message.index < 200)
-  t.true(passed.length >= 10 && passed.length <= 60, `${passed.length} of 200 passed`)
+  const delivered = b.messages.filter(
+    ({ message }) => message.type === 'app' && message.index < 200,
+  )
+  t.true(delivered.length >= 10 && delivered.length <= 60, `${delivered.length} of 200 passed`)
   const [c, d] = await pair(t)
   for (let n = 0; n < 16; n += 1) c.transport.send('b', [append(n, 500_000)])
   c.transport.send('b', [heartbeat(9)])
@@ -226,7 +231,7 @@ test('a slowly read snapshot arrives intact, and sending resolves once it is sto
   let stored = false
   b.onSnapshot = async (from, transfer) => {
     const chunks: Uint8Array[] = []
-    for await (const chunk of contentOf(transfer)) {
+    for await (const chunk of readTransfer(transfer)) {
       chunks.push(chunk)
       await delay(systemClock, 2)
     }
@@ -252,7 +257,7 @@ test('the receiver chooses the start offset, or declines the content', async (t)
   b.onSnapshot = async (_from, transfer) => {
     if (startOffset === undefined) return
     const chunks: Uint8Array[] = []
-    for await (const chunk of contentOf(transfer, startOffset)) chunks.push(chunk)
+    for await (const chunk of readTransfer(transfer, startOffset)) chunks.push(chunk)
     t.true(Buffer.concat(chunks).equals(content.subarray(startOffset)))
   }
   const { signal } = new AbortController()
@@ -262,10 +267,10 @@ test('the receiver chooses the start offset, or declines the content', async (t)
   t.deepEqual(requestedOffsets, [600_001, 700_000])
 })
 
-test('sending a snapshot fails if it is cut short, rejected, aborted or to an unknown peer', async (t) => {
+test('sending a snapshot fails on truncation, rejection, abort or an unknown peer', async (t) => {
   const [a, b] = await pair(t)
   const drain = async (_from: string, transfer: SnapshotTransfer): Promise<void> => {
-    for await (const _chunk of contentOf(transfer));
+    for await (const _chunk of readTransfer(transfer));
   }
   const send = async (transfer: SnapshotTransfer, signal = new AbortController().signal) => {
     const failure = await t.throwsAsync(a.transport.sendSnapshot('b', transfer, { signal }))
@@ -273,12 +278,12 @@ test('sending a snapshot fails if it is cut short, rejected, aborted or to an un
     return failure
   }
   b.onSnapshot = drain
-  const whole = sampleTransfer([new Uint8Array(10)])
+  const complete = sampleTransfer([new Uint8Array(10)])
   const read = async function* read(offset: number) {
-    for await (const chunk of whole.read(offset)) yield chunk.subarray(1)
+    for await (const chunk of complete.read(offset)) yield chunk.subarray(1)
   }
   t.regex(
-    (await send({ ...whole, read })).message,
+    (await send({ ...complete, read })).message,
     /ends in the middle of a chunk|unexpected chunk/,
   )
   b.onSnapshot = () => Promise.reject(new RaftError('STORAGE_FULL', 'disk: full'))
@@ -288,12 +293,12 @@ test('sending a snapshot fails if it is cut short, rejected, aborted or to an un
   const aborted = send(sampleTransfer([new Uint8Array(10)], 10), controller.signal)
   setImmediate(() => controller.abort())
   await aborted
-  let ended: unknown
+  let receiveError: unknown
   const started = Promise.withResolvers<void>()
   b.onSnapshot = async (from, transfer) => {
     started.resolve()
-    await drain(from, transfer).catch((error: unknown) => (ended = error))
-    throw new RaftError('UNAVAILABLE', 'broken off')
+    await drain(from, transfer).catch((error: unknown) => (receiveError = error))
+    throw new RaftError('UNAVAILABLE', 'transfer interrupted')
   }
   const broken = sampleTransfer([], 10)
   const breaking = async function* breaking() {
@@ -303,7 +308,7 @@ test('sending a snapshot fails if it is cut short, rejected, aborted or to an un
     yield new Uint8Array(5)
   }
   await send({ ...broken, read: breaking })
-  await until(() => ended !== undefined)
+  await until(() => receiveError !== undefined)
   const toUnknownPeer = a.transport.sendSnapshot('x', broken, { signal: controller.signal })
   t.true(isRaftError(await t.throwsAsync(toUnknownPeer), 'UNAVAILABLE'))
 })
@@ -326,7 +331,7 @@ test('clients that send malformed frames are disconnected', async (t) => {
   t.deepEqual(b.messages, [])
 })
 
-class Lengths implements StateMachine<number> {
+class LengthRecorder implements StateMachine<number> {
   lengths: number[] = []
 
   apply(entries: readonly CommittedEntry[]): readonly number[] {
@@ -344,7 +349,7 @@ class Lengths implements StateMachine<number> {
   }
 }
 
-test('a group replicates over TCP, a late member gets a snapshot, a lost leader is replaced', async (t) => {
+test('a TCP group replicates, sends a new member a snapshot and replaces a lost leader', async (t) => {
   const ids = ['1', '2', '3', '4']
   const transports = await Promise.all(
     ids.map((id) => TcpTransport.listen(components, { id, listen: '127.0.0.1:0' })),
@@ -358,7 +363,7 @@ test('a group replicates over TCP, a late member gets a snapshot, a lost leader 
     transports.map(async (transport, n) => {
       const stores = { logStore: new MemoryLogStore(), snapshotStore: new MemorySnapshotStore() }
       if (n < 3) await Raft.bootstrap(stores, servers)
-      const stateMachine = new Lengths()
+      const stateMachine = new LengthRecorder()
       const parts = { ...stores, ...components, transport, stateMachine }
       const raft = await Raft.open(parts, { id: ids[n] ?? '', address: '', trailingEntries: 10 })
       t.teardown(() => raft.shutdown())
@@ -374,11 +379,11 @@ test('a group replicates over TCP, a late member gets a snapshot, a lost leader 
   await until(() => members.every(({ stateMachine }) => stateMachine.lengths.length === 100))
   const startMs = systemClock.monotonicMs()
   await leader?.raft.shutdown()
-  const rest = members.filter((member) => member !== leader)
-  const next = () => rest.find(({ raft }) => raft.role === 'leader')
+  const survivors = members.filter((member) => member !== leader)
+  const next = () => survivors.find(({ raft }) => raft.role === 'leader')
   await until(() => next() !== undefined)
   t.log(`a new leader after ${Math.round(systemClock.monotonicMs() - startMs)} ms`)
   await next()?.raft.apply(new Uint8Array(1))
-  await until(() => rest.every(({ stateMachine }) => stateMachine.lengths.length === 101))
+  await until(() => survivors.every(({ stateMachine }) => stateMachine.lengths.length === 101))
   t.pass()
 })

@@ -88,7 +88,7 @@ export class TcpTransport implements Transport {
   get address(): string {
     const { host } = parseAddress(this.#options.listen)
     const bound = this.#server.address()
-    assert(bound !== null && typeof bound === 'object', 'the transport is listening')
+    assert(bound !== null && typeof bound === 'object', 'the transport must be listening')
     return `${host.includes(':') ? `[${host}]` : host}:${bound.port}`
   }
 
@@ -108,11 +108,11 @@ export class TcpTransport implements Transport {
   setMembers(servers: readonly Server[]): void {
     // If the addresses are not `host:port`, the owner is expected to call `setPeers`.
     const dialable = servers.filter(({ address }) => isAddress(address))
-    this.#peers?.follow(new Map(dialable.map(({ id, address }) => [id, address])))
+    this.#peers?.setFromConfiguration(new Map(dialable.map(({ id, address }) => [id, address])))
   }
 
   start(handler: TransportHandler): void {
-    assert(this.#status === 'new', 'a raft transport is started only once')
+    assert(this.#status === 'new', 'a raft transport can be started only once')
     this.#status = 'started'
     this.#handler = handler
     this.#arm()
@@ -134,8 +134,8 @@ export class TcpTransport implements Transport {
       onClose: (_reason, cause) => snapshot.onClose(cause),
     }
     const target = { id: to, address, lane: 'snapshot' } as const
-    const connection = await connectTo(this.#caller, target, events, signal)
-    const onAbort = (): void => connection.close('closed', 'withdrawn')
+    const connection = await connectTo(this.#dialer, target, events, signal)
+    const onAbort = (): void => connection.close('closed', 'aborted')
     this.#connections.add(connection)
     signal.addEventListener('abort', onAbort, { once: true })
     try {
@@ -169,14 +169,14 @@ export class TcpTransport implements Transport {
   /** @throws UNAVAILABLE */
   #requirePeer(id: ServerId): TcpPeer {
     const peer = this.#peers?.get(id)
-    if (peer === undefined) throw new RaftError('UNAVAILABLE', `server ${id}: is unknown`)
+    if (peer === undefined) throw new RaftError('UNAVAILABLE', `unknown server ${id}`)
     return peer
   }
 
-  get #caller(): Dialer {
+  get #dialer(): Dialer {
     const { id, tls } = this.#options
-    const caller = { clock: this.#components.clock, id, address: this.advertised }
-    return tls === undefined ? caller : { ...caller, tls }
+    const dialer = { clock: this.#components.clock, id, address: this.advertised }
+    return tls === undefined ? dialer : { ...dialer, tls }
   }
 
   async #listen(): Promise<void> {
@@ -189,7 +189,7 @@ export class TcpTransport implements Transport {
       this.#server.listen(port, host, resolve)
     })
     this.#peers = new TcpPeers(this.#components, {
-      caller: this.#caller,
+      dialer: this.#dialer,
       onUnreachable: (id, reason) => this.#handler?.onUnreachable(id, reason),
     })
   }
@@ -230,10 +230,11 @@ export class TcpTransport implements Transport {
   }
 
   #onHello(socket: Socket, kind: FrameKind, body: Uint8Array): Hello {
-    if (kind !== FRAME.hello) throw new RaftError('INVALID_ARGUMENT', 'raft hello: is missing')
+    if (kind !== FRAME.hello)
+      throw new RaftError('INVALID_ARGUMENT', 'raft connection: expected a hello frame')
     const hello = decodeHello(body)
     if (hello.to !== this.#options.id) {
-      throw new RaftError('INVALID_ARGUMENT', `raft hello: is addressed to ${hello.to}`)
+      throw new RaftError('INVALID_ARGUMENT', `the raft hello is addressed to ${hello.to}`)
     }
     assertIdentity(socket, hello.from)
     this.#peers?.onIncoming(hello.from, returnAddress(hello.address, socket))

@@ -30,7 +30,7 @@ import {
   running,
   userspace,
 } from '../../../network/testing/service-fixture.ts'
-import { contentOf, sampleTransfer } from '../../../raft/testing/sample-transfer.ts'
+import { readTransfer, sampleTransfer } from '../../../raft/testing/sample-transfer.ts'
 import { Store } from '../../../store/store.ts'
 import { nodeDraft, writeTo } from '../../../store/testing/fixtures.ts'
 import { ImageRates } from '../image/image-rates.ts'
@@ -102,7 +102,7 @@ const snapshots: Traffic = async (t, { localMesh, remoteMesh, to }) => {
       onMessage() {},
       onUnreachable() {},
       async onSnapshot(_from, transfer) {
-        const content = contentOf(transfer)
+        const content = readTransfer(transfer)
         await content[Symbol.asyncIterator]().next()
         started.resolve()
         await lost.promise

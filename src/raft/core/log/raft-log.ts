@@ -116,9 +116,10 @@ export class RaftLog {
     const { entrySize } = this.#options
     const offset = this.unstable.offset
     if (low >= offset) return this.#unstablePrefix(low, high, maxBytes)
-    const cut = Math.min(high, offset)
-    const stable = this.#view.entries(low, cut, maxBytes)
-    if (typeof stable === 'string' || high <= offset || stable.length < cut - low) return stable
+    const stableEnd = Math.min(high, offset)
+    const stable = this.#view.entries(low, stableEnd, maxBytes)
+    if (typeof stable === 'string' || high <= offset || stable.length < stableEnd - low)
+      return stable
     const remainingBytes = maxBytes - totalBytes(stable, entrySize)
     if (remainingBytes < entrySize(this.unstable.entry(offset))) return stable
     return [...stable, ...this.#unstablePrefix(offset, high, remainingBytes)]
@@ -157,9 +158,9 @@ export class RaftLog {
    */
   findConflictByTerm(index: Index, term: Term): EntryId {
     for (let candidate = index; candidate > 0; candidate -= 1) {
-      const own = this.term(candidate)
-      if (typeof own !== 'number') return { index: candidate, term: 0 }
-      if (own <= term) return { index: candidate, term: own }
+      const localTerm = this.term(candidate)
+      if (typeof localTerm !== 'number') return { index: candidate, term: 0 }
+      if (localTerm <= term) return { index: candidate, term: localTerm }
     }
     return { index: 0, term: 0 }
   }
@@ -236,7 +237,7 @@ export class RaftLog {
   }
 
   /** Reports whether (after, to] contains a configuration change. The range must be readable. */
-  changesConf(after: Index, to: Index): boolean {
+  containsConfChange(after: Index, to: Index): boolean {
     let low = after + 1
     while (low <= to) {
       const page = this.slice(low, to + 1, SCAN_PAGE_BYTES)

@@ -28,28 +28,28 @@ test('votes and acknowledgements are not sent until their write completes', (t) 
     messages.map(({ type }) => type),
     ['storageAppend'],
   )
-  const [work] = ofType(messages, 'storageAppend')
-  t.deepEqual(work?.hardState, { term: 1, vote: 3, commit: 0 })
+  const [request] = ofType(messages, 'storageAppend')
+  t.deepEqual(request?.hardState, { term: 1, vote: 3, commit: 0 })
   t.deepEqual(
-    work?.responses.map(({ type }) => type),
+    request?.responses.map(({ type }) => type),
     ['voteResp', 'appResp', 'storageAppendResp'],
   )
 })
 
 test('the acknowledgement of a superseded write does not mark anything durable', (t) => {
   const { core, log } = bareCore(1, { asyncStorageWrites: true })
-  const written = (): Message[] => {
-    const [work] = ofType(core.ready().messages, 'storageAppend')
-    log.append(work?.entries ?? [])
-    return [...(work?.responses ?? [])]
+  const completeWrite = (): Message[] => {
+    const [request] = ofType(core.ready().messages, 'storageAppend')
+    log.append(request?.entries ?? [])
+    return [...(request?.responses ?? [])]
   }
   core.step(append({ term: 1, entries: [entry(1, 1, 'a')] }))
-  const first = written()
+  const first = completeWrite()
   // A second leader replaces the entry, then the first returns in a later term and restores it.
   core.step(append({ term: 2, from: 3, entries: [entry(1, 2, 'b')] }))
-  const second = written()
+  const second = completeWrite()
   core.step(append({ term: 3, entries: [entry(1, 1, 'a')] }))
-  const third = written()
+  const third = completeWrite()
   const commit = append({ term: 3, index: 1, logTerm: 1, commit: 1 })
   core.step(commit)
   for (const late of [...first, ...second]) if (late.to === 1) core.step(late)
@@ -105,31 +105,31 @@ test('a snapshot goes through the append thread, and nothing is applied before i
   core.step(snap(snapshotAt(7, 2, [1, 2]), 2))
   core.step(append({ term: 2, index: 7, logTerm: 2, entries: [entry(8, 2)], commit: 8 }))
   const ready = core.ready()
-  const [work] = ofType(ready.messages, 'storageAppend')
-  t.is(work?.snapshot?.metadata.index, 7)
+  const [request] = ofType(ready.messages, 'storageAppend')
+  t.is(request?.snapshot?.metadata.index, 7)
   t.deepEqual(ready.committed, [])
   t.is(core.status().applied, 0)
   t.deepEqual(core.applyConfChange(change('v9')).voters, [1, 2])
-  log.install(work?.snapshot ?? EMPTY_SNAPSHOT)
-  log.append(work?.entries ?? [])
-  for (const done of work?.responses ?? []) if (done.to === 1) core.step(done)
+  log.install(request?.snapshot ?? EMPTY_SNAPSHOT)
+  log.append(request?.entries ?? [])
+  for (const done of request?.responses ?? []) if (done.to === 1) core.step(done)
   t.is(core.status().applied, 7)
   t.deepEqual(core.ready().committed, [entry(8, 2)])
 })
 
 test('a log that conflicts with the snapshot is discarded entirely', (t) => {
   const member = new TestMember(1, { voters: [1, 2, 3], terms: [1, 1, 1, 1] })
-  const [answer] = ofType(member.receive(snap(snapshotAt(3, 2, [1, 2, 3]), 2)), 'appResp')
-  t.is(answer?.index, 3)
+  const [response] = ofType(member.receive(snap(snapshotAt(3, 2, [1, 2, 3]), 2)), 'appResp')
+  t.is(response?.index, 3)
   t.deepEqual(member.terms, [])
   t.is(member.log.firstIndex(), 4)
   t.is(member.commit, 3)
 })
 
-test("a log that contains the snapshot's entry is kept and only commits further", (t) => {
+test("a log that contains the snapshot's last entry is kept, and its commit index advances", (t) => {
   const member = new TestMember(1, { voters: [1, 2, 3], terms: [1, 1, 1, 1] })
-  const [answer] = ofType(member.receive(snap(snapshotAt(3, 1, [1, 2, 3]), 2)), 'appResp')
-  t.is(answer?.index, 3)
+  const [response] = ofType(member.receive(snap(snapshotAt(3, 1, [1, 2, 3]), 2)), 'appResp')
+  t.is(response?.index, 3)
   t.deepEqual(member.terms, [1, 1, 1, 1])
   t.is(member.commit, 3)
 })
@@ -150,7 +150,7 @@ test('a lagging follower gets a snapshot, resent if lost, and then the rest', (t
   group.settle()
   leader.log.compactTo(leader.snapshot)
   group.heal()
-  group.lost = ({ type }) => type === 'snap'
+  group.shouldDrop = ({ type }) => type === 'snap'
   group.tick(2)
   t.is(leader.core.progress().get(3)?.mode, 'snapshot')
   t.is(leader.core.progress().get(3)?.pendingSnapshot, 6)

@@ -58,12 +58,12 @@ function malformed(reason: string): RaftError {
 }
 
 function pushVarint(bytes: number[], value: number): void {
-  let rest = value
-  while (rest >= CONTINUE) {
-    bytes.push((rest % CONTINUE) + CONTINUE)
-    rest = Math.floor(rest / CONTINUE)
+  let remaining = value
+  while (remaining >= CONTINUE) {
+    bytes.push((remaining % CONTINUE) + CONTINUE)
+    remaining = Math.floor(remaining / CONTINUE)
   }
-  bytes.push(rest)
+  bytes.push(remaining)
 }
 
 class Reader {

@@ -4,7 +4,7 @@ import { append, change } from '../../testing/core-messages.ts'
 import {
   SAFE,
   bareCore,
-  firstPeers,
+  peerIds,
   normal,
   TestGroup,
   TestMember,
@@ -31,7 +31,7 @@ test('a voter learns from a departed member that it is now the only voter', (t) 
   const group = new TestGroup(voters.map((id) => new TestMember(id, { voters }, options)))
   const leader = group.elect(1)
   // Member 2 receives the change, but never learns that it is committed.
-  group.lost = (message) => message.type === 'app' && message.entries.length === 0
+  group.shouldDrop = (message) => message.type === 'app' && message.entries.length === 0
   leader.core.proposeConfChange(change('l1'))
   group.settle()
   t.is(leader.role, 'follower')
@@ -81,7 +81,7 @@ test('an invalid configuration change never enters the log', (t) => {
 })
 
 test('a joint configuration needs both majorities to commit and to elect', (t) => {
-  const ids = firstPeers(5)
+  const ids = peerIds(5)
   const start = { voters: [1, 2, 3] }
   const group = new TestGroup(ids.map((id) => new TestMember(id, start)))
   const leader = group.elect(1)
@@ -89,11 +89,11 @@ test('a joint configuration needs both majorities to commit and to elect', (t) =
   group.settle()
   t.deepEqual(leader.core.status().conf.voters, [1, 4, 5])
   t.deepEqual(leader.core.status().conf.votersOutgoing, [1, 2, 3])
-  for (const cut of [
+  for (const isolated of [
     [2, 3],
     [4, 5],
   ]) {
-    group.isolate(...cut)
+    group.isolate(...isolated)
     leader.core.propose([normal()])
     const { commit } = leader
     group.settle()
@@ -102,11 +102,11 @@ test('a joint configuration needs both majorities to commit and to elect', (t) =
     group.tick()
     t.true(leader.commit > commit)
   }
-  for (const [id, cut] of [
+  for (const [id, isolated] of [
     [2, [4, 5]],
     [4, [2, 3]],
   ] as const) {
-    group.isolate(...cut)
+    group.isolate(...isolated)
     t.is(group.elect(id).role, 'candidate')
     group.heal()
   }

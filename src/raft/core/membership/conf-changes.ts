@@ -10,7 +10,7 @@ import { decodeConfChange } from './conf-change-codec.ts'
 import { isConfChange, NO_PEER, type ConfChange, type ConfState } from '../log/entry.ts'
 import type { ProposedEntry } from '../message.ts'
 import type { LeaderState, Raft } from '../raft.ts'
-import { answerConfirmed, serveEarlyReads } from '../reads/read-requests.ts'
+import { respondToConfirmedReads, serveEarlyReads } from '../reads/read-requests.ts'
 import { broadcastAppend, maybeCommit, maybeSendEntries } from '../roles/replication.ts'
 
 /** Placeholder in events for a change that could not be decoded. */
@@ -21,15 +21,15 @@ const NO_CHANGE: ConfChange = { transition: 'auto', changes: [] }
  * the others keep their indexes. Only one change may be pending: the next is rejected until the
  * previous one is applied.
  */
-export function admitConfChanges(
+export function validateConfChanges(
   raft: Raft,
   leader: LeaderState,
   proposals: readonly ProposedEntry[],
 ): { readonly admitted: readonly ProposedEntry[]; readonly refused: boolean } {
   if (!proposals.some(({ type }) => isConfChange(type)))
     return { admitted: proposals, refused: false }
-  let refused = false
-  const admitted = proposals.map((proposal, position): ProposedEntry => {
+  let hasRejectedChange = false
+  const accepted = proposals.map((proposal, position): ProposedEntry => {
     if (!isConfChange(proposal.type)) return proposal
     const change = tryDecode(proposal.data)
     const reason = change === undefined ? 'it is malformed' : rejectionReason(raft, leader, change)
@@ -37,7 +37,7 @@ export function admitConfChanges(
       leader.pendingConfIndex = raft.log.lastIndex + position + 1
       return proposal
     }
-    refused = true
+    hasRejectedChange = true
     const conf = raft.tracker.confState()
     const entryType = proposal.type
     raft.emit({
@@ -49,7 +49,7 @@ export function admitConfChanges(
     })
     return { type: 'normal', data: new Uint8Array() }
   })
-  return { admitted, refused }
+  return { admitted: accepted, refused: hasRejectedChange }
 }
 
 /** Returns `undefined` for malformed data, which a peer may send and must not enter the log. */
@@ -89,8 +89,8 @@ export function applyConfChange(raft: Raft, change: ConfChange): ConfState {
   raft.emit({ type: 'configurationChanged', conf })
   const { leader } = raft
   if (leader === undefined) return conf
-  const own = raft.tracker.progress(raft.id)
-  if (own === undefined || own.isLearner) {
+  const selfProgress = raft.tracker.progress(raft.id)
+  if (selfProgress === undefined || selfProgress.isLearner) {
     if (raft.options.stepDownOnRemoval) raft.becomeFollower(raft.term, NO_PEER)
     return conf
   }
@@ -108,6 +108,6 @@ function onNewConfiguration(raft: Raft, leader: LeaderState): void {
       if (id !== raft.id) maybeSendEntries(raft, id, progress)
     }
   }
-  answerConfirmed(raft, leader)
+  respondToConfirmedReads(raft, leader)
   if (!raft.tracker.membership.voters.has(leader.transferee)) leader.transferee = NO_PEER
 }

@@ -33,7 +33,7 @@ export class Progress {
   /** Ticks since the member was last heard from, updated at each quorum check. */
   silentTicks = 0
   /** Ticks since the last regular heartbeat to the member. */
-  beatElapsed = 0
+  ticksSinceHeartbeat = 0
   /** Whether sending is paused until an append or heartbeat response arrives. */
   flowPaused = false
   isLearner: boolean
@@ -135,7 +135,7 @@ export class Progress {
     copy.pendingSnapshot = this.pendingSnapshot
     copy.recentActive = this.recentActive
     copy.silentTicks = this.silentTicks
-    copy.beatElapsed = this.beatElapsed
+    copy.ticksSinceHeartbeat = this.ticksSinceHeartbeat
     copy.flowPaused = this.flowPaused
     copy.#sentCommit = this.#sentCommit
     return copy

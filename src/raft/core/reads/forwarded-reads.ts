@@ -1,5 +1,5 @@
 /**
- * Tracks the reads that a follower forwards to its leader, under IDs of its own. IDs start at a
+ * Tracks the reads that a follower forwards to its leader, and assigns each an ID. IDs start at a
  * random offset, so that a response to a read from before a restart cannot match a new one, and are
  * never reused (`reused-read-number`).
  */
@@ -27,19 +27,19 @@ export class ForwardedReads {
   register(context: number): number {
     if (this.#next % READS_PER_EPOCH === 0)
       this.#next = this.#random.integer(EPOCHS) * READS_PER_EPOCH + 1
-    const number = this.#next
+    const readId = this.#next
     this.#next += 1
-    this.#contexts.set(number, context)
+    this.#contexts.set(readId, context)
     const oldest = this.#contexts.keys().next()
     if (this.#contexts.size > MAX_FORWARDED_READS && oldest.done !== true)
       this.#contexts.delete(oldest.value)
-    return number
+    return readId
   }
 
   /** Removes a read and returns its context, or `undefined` if it is not pending. */
-  take(number: number): number | undefined {
-    const context = this.#contexts.get(number)
-    this.#contexts.delete(number)
+  take(readId: number): number | undefined {
+    const context = this.#contexts.get(readId)
+    this.#contexts.delete(readId)
     return context
   }
 }

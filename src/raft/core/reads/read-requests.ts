@@ -28,9 +28,9 @@ export function serveEarlyReads(raft: Raft, leader: LeaderState): void {
 }
 
 /** Answers all confirmed reads. Call after a heartbeat response and when the voters change. */
-export function answerConfirmed(raft: Raft, leader: LeaderState): void {
+export function respondToConfirmedReads(raft: Raft, leader: LeaderState): void {
   for (const read of leader.reads.confirm(raft.tracker.membership.voters, raft.id))
-    answer(raft, read, read.index)
+    respond(raft, read, read.index)
 }
 
 /** Returns the round for a regular heartbeat: a new one with leases, otherwise the pending one. */
@@ -45,7 +45,7 @@ function serve(raft: Raft, leader: LeaderState, reads: readonly PendingRead[]): 
   const leased = readOnly === 'lease' && leader.reads.holdsLease(raft.now, leaseTicks)
   const { voters } = raft.tracker.membership
   if (leased || (voters.isSingleton && voters.has(raft.id))) {
-    for (const read of reads) answer(raft, read, index)
+    for (const read of reads) respond(raft, read, index)
     return
   }
   const round = leader.reads.openRound(raft.now)
@@ -55,7 +55,7 @@ function serve(raft: Raft, leader: LeaderState, reads: readonly PendingRead[]): 
   broadcastHeartbeat(raft, round, (_, { isLearner }) => toLearners || !isLearner)
 }
 
-function answer(raft: Raft, { from, context }: PendingRead, index: Index): void {
+function respond(raft: Raft, { from, context }: PendingRead, index: Index): void {
   if (from === raft.id) raft.readStates.push({ index, context })
   else raft.send({ type: 'readIndexResp', ...raft.envelope(from), index, context })
 }

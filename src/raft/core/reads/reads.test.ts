@@ -31,7 +31,7 @@ test("a read waits for the leader's first commit", (t) => {
     const group = TestGroup.of(size)
     const leader = group.member(1)
     leader.core.campaign()
-    group.lost = ({ type }) => type === 'app'
+    group.shouldDrop = ({ type }) => type === 'app'
     if (size > 1) group.settle()
     else leader.core.advance(leader.core.ready())
     t.is(leader.role, 'leader')
@@ -113,7 +113,7 @@ test('a transfer ends the lease for the rest of the term, even if it fails', (t)
   const group = TestGroup.of(3, LEASE)
   const leader = group.elect(1)
   group.tick(2)
-  group.lost = ({ type }) => type === 'timeoutNow'
+  group.shouldDrop = ({ type }) => type === 'timeoutNow'
   leader.core.transferLeader(2)
   group.tick(2 * electionTicks)
   t.is(leader.core.status().transferee, 0)
@@ -126,16 +126,16 @@ test('a transfer ends the lease for the rest of the term, even if it fails', (t)
 
 test('a restarted member honours a lease that it may have acknowledged', (t) => {
   const start = { voters: [1, 2, 3], hard: { term: 4 } }
-  for (const [options, refuses] of [
+  for (const [options, honoursLease] of [
     [LEASE, true],
     [SAFE, false],
   ] as const) {
     const member = new TestMember(2, start, options)
     member.core.step(vote({ term: 5, transfer: false }))
-    t.is(member.term, refuses ? 4 : 5)
+    t.is(member.term, honoursLease ? 4 : 5)
     member.core.campaign()
-    t.is(member.role === 'follower', refuses)
-    if (!refuses) continue
+    t.is(member.role === 'follower', honoursLease)
+    if (!honoursLease) continue
     member.tick(electionTicks)
     member.core.step(vote({ term: 5, transfer: false }))
     t.is(member.term, 5)

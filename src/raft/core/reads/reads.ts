@@ -23,7 +23,7 @@ export interface PendingRead {
   readonly context: number
 }
 
-/** A read that may be answered. */
+/** A read whose index is confirmed. */
 interface ConfirmedRead extends PendingRead {
   readonly index: Index
 }

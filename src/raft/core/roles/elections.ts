@@ -37,7 +37,7 @@ function campaignBlocker(
   if (raft.role === 'leader') return 'leader'
   if (!raft.promotable) return 'unpromotable'
   const { applied, committed } = raft.log
-  if (raft.log.changesConf(applied, committed)) return 'unappliedConfChange'
+  if (raft.log.containsConfChange(applied, committed)) return 'unappliedConfChange'
   return undefined
 }
 
@@ -66,10 +66,10 @@ function campaign(raft: Raft, kind: CampaignKind): void {
 export function ignoresVote(raft: Raft, request: VoteRequest): boolean {
   const { from } = request
   // Heartbeats on a monitored link are rare, so act on leader changes without waiting for one.
-  const isWatched = raft.paces.get(from)?.watched !== undefined
-  if (isWatched && raft.lead === from && raft.options.readOnly !== 'lease') raft.lead = NO_PEER
+  const isMonitored = raft.peerTimings.get(from)?.watched !== undefined
+  if (isMonitored && raft.lead === from && raft.options.readOnly !== 'lease') raft.lead = NO_PEER
   if (request.transfer || !raft.inLease) return false
-  if (isWatched && raft.leader !== undefined) broadcastHeartbeat(raft, 0, (peer) => peer === from)
+  if (isMonitored && raft.leader !== undefined) broadcastHeartbeat(raft, 0, (peer) => peer === from)
   emitVoteDecision(raft, request, 'ignored')
   return true
 }
@@ -134,12 +134,12 @@ export function onVoteResponse(raft: Raft, { type, from, reject }: VoteResponse)
  * A commit is permanent, so the message's term does not matter. Any campaign in the old
  * configuration is abandoned.
  */
-export function learnCommit(raft: Raft, known: EntryId | undefined): void {
+export function learnCommit(raft: Raft, committed: EntryId | undefined): void {
   const { log, options } = raft
-  if (!options.informVoters || known === undefined || raft.leader !== undefined) return
-  if (known.index <= log.committed) return
-  if (!log.matches(known) || !log.changesConf(log.committed, known.index)) return
-  log.commitTo(known.index)
+  if (!options.informVoters || committed === undefined || raft.leader !== undefined) return
+  if (committed.index <= log.committed) return
+  if (!log.matches(committed) || !log.containsConfChange(log.committed, committed.index)) return
+  log.commitTo(committed.index)
   if (raft.role !== 'follower') raft.becomeFollower(raft.term, NO_PEER)
 }
 

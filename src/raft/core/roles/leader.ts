@@ -3,7 +3,7 @@
  * (`stepLeader`).
  */
 import { assert } from '../../base/assert.ts'
-import { admitConfChanges } from '../membership/conf-changes.ts'
+import { validateConfChanges } from '../membership/conf-changes.ts'
 import { NO_PEER, type PeerId } from '../log/entry.ts'
 import { isOneOf } from '../message.ts'
 import type {
@@ -13,11 +13,11 @@ import type {
   MessageOf,
   ProposedEntry,
 } from '../message.ts'
-import { isSilent, allowedSilenceTicks } from '../pace.ts'
+import { isSilent, allowedSilenceTicks } from '../peer-timing.ts'
 import type { Progress } from '../membership/progress.ts'
 import type { LeaderState, Raft } from '../raft.ts'
 import {
-  answerConfirmed,
+  respondToConfirmedReads,
   onReadIndex,
   heartbeatRound,
   serveEarlyReads,
@@ -102,15 +102,15 @@ function onMemberMessage(raft: Raft, leader: LeaderState, message: MemberMessage
   }
 }
 
-/** Sends a heartbeat to every member that is due one. */
+/** Sends a heartbeat to every member that needs one. */
 function sendHeartbeats(raft: Raft, leader: LeaderState): void {
   const elapsed = Math.max(raft.options.heartbeatTicks, raft.heartbeatElapsed)
   const toLearners = learnersAreDue(raft, leader, elapsed)
   broadcastHeartbeat(raft, heartbeatRound(raft, leader), (peer, progress) => {
-    progress.beatElapsed += elapsed
+    progress.ticksSinceHeartbeat += elapsed
     if (progress.isLearner && !toLearners) return false
     if (canSkipHeartbeat(raft, leader, { peer, progress })) return false
-    progress.beatElapsed = 0
+    progress.ticksSinceHeartbeat = 0
     return true
   })
 }
@@ -124,19 +124,24 @@ function canSkipHeartbeat(
   leader: LeaderState,
   { peer, progress }: { readonly peer: PeerId; readonly progress: Progress },
 ): boolean {
-  const beatTicks = raft.paces.get(peer)?.beatTicks ?? 0
+  const idleHeartbeatTicks = raft.peerTimings.get(peer)?.idleHeartbeatTicks ?? 0
   const isBehind = progress.match < raft.log.lastIndex || progress.mode !== 'replicate'
-  return progress.beatElapsed < beatTicks && leader.reads.pendingRound === 0 && !isBehind
+  return (
+    progress.ticksSinceHeartbeat < idleHeartbeatTicks &&
+    leader.reads.pendingRound === 0 &&
+    !isBehind
+  )
 }
 
 /** Reports whether no member will need a heartbeat in the next `ticks`, if the group stays idle. */
 export function needsNoHeartbeat(raft: Raft, leader: LeaderState, ticks: number): boolean {
-  if (raft.paces.size === 0 || raft.options.readOnly === 'lease') return false
+  if (raft.peerTimings.size === 0 || raft.options.readOnly === 'lease') return false
   return raft.tracker.entries().every(([peer, progress]) => {
     if (peer === raft.id) return true
-    const beatTicks = raft.paces.get(peer)?.beatTicks ?? 0
+    const idleHeartbeatTicks = raft.peerTimings.get(peer)?.idleHeartbeatTicks ?? 0
     return (
-      progress.beatElapsed + ticks < beatTicks && canSkipHeartbeat(raft, leader, { peer, progress })
+      progress.ticksSinceHeartbeat + ticks < idleHeartbeatTicks &&
+      canSkipHeartbeat(raft, leader, { peer, progress })
     )
   })
 }
@@ -162,7 +167,7 @@ export function propose(
     raft.emit({ type: 'proposalDropped', reason, peer: leader.transferee, term: raft.term })
     return 'dropped'
   }
-  const { admitted, refused } = admitConfChanges(raft, leader, proposals)
+  const { admitted, refused } = validateConfChanges(raft, leader, proposals)
   if (!appendEntries(raft, leader, admitted)) return 'dropped'
   broadcastAppend(raft)
   return refused ? 'refused' : 'ok'
@@ -251,10 +256,13 @@ function onHeartbeatResponse(
     sendAppend(raft, from, progress)
   if (context === 0) return
   leader.reads.acknowledge(from, context)
-  answerConfirmed(raft, leader)
+  respondToConfirmedReads(raft, leader)
 }
 
-/** Returns to probing, paused until the member's own response or, on failure, a heartbeat. */
+/**
+ * Returns to probing. Sending stays paused until the member responds or, if the transfer failed,
+ * until the next heartbeat.
+ */
 function onSnapshotStatus(
   raft: Raft,
   peer: PeerId,

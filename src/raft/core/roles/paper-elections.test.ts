@@ -2,8 +2,8 @@
 import test from 'ava'
 import { seededRandom } from '../../base/random.ts'
 import { append, ofType, voteRequest, voteResponse } from '../../testing/core-messages.ts'
-import { leaderOf } from '../../testing/scripted-group.ts'
-import { entry, firstPeers, TestMember, TEST_TICKS } from '../../testing/test-member.ts'
+import { createLeader } from '../../testing/scripted-group.ts'
+import { entry, peerIds, TestMember, TEST_TICKS } from '../../testing/test-member.ts'
 
 const { electionTicks, heartbeatTicks } = TEST_TICKS
 
@@ -42,17 +42,17 @@ test('§5.2: a member starts as a follower', (t) => {
 })
 
 test('§5.2: a leader sends empty heartbeats to all others every interval', (t) => {
-  const leader = leaderOf(3)
+  const leader = createLeader(3)
   leader.tick(heartbeatTicks)
-  const beats = leader.drain()
+  const heartbeats = leader.drain()
   t.deepEqual(
-    beats.map(({ type, to }) => [type, to]),
+    heartbeats.map(({ type, to }) => [type, to]),
     [
       ['heartbeat', 2],
       ['heartbeat', 3],
     ],
   )
-  t.false('entries' in (beats[0] ?? {}))
+  t.false('entries' in (heartbeats[0] ?? {}))
 })
 
 for (const role of ['follower', 'candidate'] as const) {
@@ -92,7 +92,7 @@ const ELECTIONS = [
 
 test('§5.2: an election is won by a majority, lost by a majority, or undecided', (t) => {
   for (const { size, votes, role } of ELECTIONS) {
-    const member = new TestMember(1, { voters: firstPeers(size) })
+    const member = new TestMember(1, { voters: peerIds(size) })
     member.core.campaign()
     member.drain()
     for (const [id, granted] of Object.entries(votes))
@@ -119,9 +119,9 @@ test('§5.2: a member votes for the first candidate in a term, and only for that
 })
 
 test('§5.2: a candidate follows a leader of the same or a later term', (t) => {
-  for (const later of [0, 1]) {
+  for (const termOffset of [0, 1]) {
     const member = memberAs('candidate')
-    const term = member.term + later
+    const term = member.term + termOffset
     member.receive(append({ term }))
     t.is(member.role, 'follower')
     t.is(member.term, term)
@@ -130,7 +130,7 @@ test('§5.2: a candidate follows a leader of the same or a later term', (t) => {
 })
 
 /** Returns the distinct election timeouts, in ticks, seen in a three-member group. */
-function timeouts(role: 'follower' | 'candidate', rounds: number): Set<number> {
+function observedTimeouts(role: 'follower' | 'candidate', rounds: number): Set<number> {
   const member = new TestMember(1, { voters: [1, 2, 3] }, { random: seededRandom(7) })
   const seen = new Set<number>()
   for (let round = 0; round < rounds; round += 1) {
@@ -150,7 +150,7 @@ function timeouts(role: 'follower' | 'candidate', rounds: number): Set<number> {
 
 for (const role of ['follower', 'candidate'] as const) {
   test(`§5.2: a ${role}'s election timeout takes every value in [T, 2T)`, (t) => {
-    const seen = [...timeouts(role, 50 * electionTicks)].toSorted((a, b) => a - b)
+    const seen = [...observedTimeouts(role, 50 * electionTicks)].toSorted((a, b) => a - b)
     t.deepEqual(
       seen,
       Array.from({ length: electionTicks }, (_, i) => electionTicks + i),
@@ -159,7 +159,7 @@ for (const role of ['follower', 'candidate'] as const) {
 
   test(`§5.2: five ${role}s rarely campaign in the same tick`, (t) => {
     const random = seededRandom(11)
-    const voters = firstPeers(5)
+    const voters = peerIds(5)
     const rounds = 300
     let conflicts = 0
     for (let round = 0; round < rounds; round += 1) {

@@ -1,12 +1,12 @@
 /** One test for each rule in the Raft paper about replication and safety (§5.3 and §5.4). */
 import test from 'ava'
 import { acceptance, append, ofType, voteRequest } from '../../testing/core-messages.ts'
-import { campaignTo, commitEverything, leaderOf } from '../../testing/scripted-group.ts'
+import { winElection, commitEverything, createLeader } from '../../testing/scripted-group.ts'
 import { entry, normal, TestGroup, TestMember } from '../../testing/test-member.ts'
 import type { Entry, Index } from '../log/entry.ts'
 
 test('§5.3: a leader appends a proposal and sends it with the previous index and term', (t) => {
-  const leader = leaderOf(3)
+  const leader = createLeader(3)
   const last = leader.log.lastIndex()
   leader.core.propose([normal('data')])
   const ready = leader.core.ready()
@@ -24,7 +24,7 @@ test('§5.3: a leader appends a proposal and sends it with the previous index an
 })
 
 test('§5.3: a leader applies a committed entry and broadcasts the commit index', (t) => {
-  const leader = leaderOf(3)
+  const leader = createLeader(3)
   const last = leader.log.lastIndex()
   leader.core.propose([normal('data')])
   leader.drain()
@@ -53,7 +53,7 @@ test('§5.3: an entry is committed once a majority has it', (t) => {
     { size: 5, others: [2, 3, 4, 5], committed: true },
   ]
   for (const { size, others, committed } of rows) {
-    const leader = leaderOf(size)
+    const leader = createLeader(size)
     leader.core.propose([normal('data')])
     leader.drain()
     const last = leader.log.lastIndex()
@@ -65,7 +65,7 @@ test('§5.3: an entry is committed once a majority has it', (t) => {
 test('§5.3: committing an entry also commits preceding entries from earlier terms', (t) => {
   for (const terms of [[], [2], [1, 2], [1]]) {
     const leader = new TestMember(1, { voters: [1, 2, 3], terms, hard: { term: 2 } })
-    campaignTo(leader, 3)
+    winElection(leader, 3)
     leader.core.propose([normal('data')])
     leader.drain()
     commitEverything(leader, 3)
@@ -102,8 +102,11 @@ test('§5.3: a follower that lacks the previous entry rejects the append with a 
   for (const { term, index, accepts, reject, hint, hintTerm } of rows) {
     const start = { voters: [1, 2, 3], terms: [1, 2], hard: { commit: 1 } }
     const follower = new TestMember(1, start)
-    const [answer] = ofType(follower.receive(append({ term: 2, logTerm: term, index })), 'appResp')
-    t.like(answer, { index: accepts, reject, rejectHint: hint, logTerm: hintTerm })
+    const [response] = ofType(
+      follower.receive(append({ term: 2, logTerm: term, index })),
+      'appResp',
+    )
+    t.like(response, { index: accepts, reject, rejectHint: hint, logTerm: hintTerm })
   }
 })
 
@@ -181,8 +184,8 @@ test('§5.4.1: a voter with a more up-to-date log rejects the candidate', (t) =>
   ]
   for (const { terms, last, refused } of rows) {
     const member = new TestMember(1, { voters: [1, 2], terms })
-    const [answer] = ofType(member.receive(voteRequest(2, 3, last)), 'voteResp')
-    t.is(answer?.reject, refused, JSON.stringify({ terms, last }))
+    const [response] = ofType(member.receive(voteRequest(2, 3, last)), 'voteResp')
+    t.is(response?.reject, refused, JSON.stringify({ terms, last }))
   }
 })
 
@@ -194,7 +197,7 @@ test('§5.4.2: a leader commits by counting replicas only for entries of its ter
   ]) {
     const start = { voters: [1, 2], terms: [1, 2], hard: { term: 2 } }
     const leader = new TestMember(1, start)
-    campaignTo(leader, 2)
+    winElection(leader, 2)
     t.is(leader.term, 3)
     leader.core.propose([normal()])
     leader.drain()

@@ -30,7 +30,8 @@ export class JsonMachine<State, Command, Response = void> implements StateMachin
   encode(command: Command): Uint8Array {
     // Despite its declared type, this returns `undefined` for a function or `undefined`.
     const text = JSON.stringify(command) as string | undefined
-    if (text === undefined) throw new RaftError('INVALID_ARGUMENT', 'command: is not a JSON value')
+    if (text === undefined)
+      throw new RaftError('INVALID_ARGUMENT', 'the command is not a JSON value')
     return new TextEncoder().encode(text)
   }
 

@@ -17,7 +17,7 @@ import { Raft } from '../raft.ts'
 import { SimulatedClock } from './simulated-clock.ts'
 
 /** Timeout for `until`, in simulated time. */
-const LIMIT_MS = 60_000
+const WAIT_TIMEOUT_MS = 60_000
 
 /** Records every command in order, and responds with the number recorded so far. */
 export class ListMachine implements StateMachine<number> {
@@ -100,8 +100,8 @@ export class MemoryCluster implements AsyncDisposable {
 
   /** Returns the node for `id`, creating it if necessary. */
   node(id: ServerId): ClusterNode {
-    const known = this.nodes.get(id)
-    if (known !== undefined) return known
+    const existing = this.nodes.get(id)
+    if (existing !== undefined) return existing
     const stores = this.#options.stores?.(id, this.clock) ?? {
       logStore: new MemoryLogStore(),
       snapshotStore: new MemorySnapshotStore(),
@@ -150,45 +150,50 @@ export class MemoryCluster implements AsyncDisposable {
   }
 
   /** Advances the clock until `condition` holds. */
-  async until(condition: () => boolean, what: string): Promise<void> {
-    assert(await this.clock.advanceUntil(condition, LIMIT_MS), `${what} within ${LIMIT_MS} ms`)
+  async until(condition: () => boolean, description: string): Promise<void> {
+    assert(
+      await this.clock.advanceUntil(condition, WAIT_TIMEOUT_MS),
+      `timed out after ${WAIT_TIMEOUT_MS} ms waiting for ${description}`,
+    )
   }
 
   /** Waits until all running members in `ids` (by default, all) agree on a leader among them. */
   async leader(ids?: readonly ServerId[]): Promise<Raft<number>> {
-    const among = (): readonly Raft<number>[] =>
+    const candidates = (): readonly Raft<number>[] =>
       this.running.filter(({ id }) => ids === undefined || ids.includes(id))
-    const agreed = (): Raft<number> | undefined => {
-      const leader = among().find(({ role }) => role === 'leader')
-      return among().every((raft) => raft.leader === leader?.id) ? leader : undefined
+    const agreedLeader = (): Raft<number> | undefined => {
+      const leader = candidates().find(({ role }) => role === 'leader')
+      return candidates().every((raft) => raft.leader === leader?.id) ? leader : undefined
     }
-    await this.until(() => agreed() !== undefined, 'a leader')
-    return defined(agreed(), 'leader')
+    await this.until(() => agreedLeader() !== undefined, 'a leader')
+    return defined(agreedLeader(), 'leader')
   }
 
   /** Applies `commands` through `raft`, advancing the clock as needed. */
   async apply(raft: Raft<number>, commands: readonly string[]): Promise<void> {
-    const all = Promise.all(commands.map((each) => raft.apply(new TextEncoder().encode(each))))
+    const all = Promise.all(
+      commands.map((command) => raft.apply(new TextEncoder().encode(command))),
+    )
     await this.settled(all)
   }
 
   /** Advances the clock until `promise` settles, and returns its result. */
   async settled<T>(promise: Promise<T>): Promise<T> {
     let done = false
-    const watched = promise.finally(() => {
+    const tracked = promise.finally(() => {
       done = true
     })
-    watched.catch(() => {})
-    await this.until(() => done, 'an outcome')
-    return watched
+    tracked.catch(() => {})
+    await this.until(() => done, 'the promise to settle')
+    return tracked
   }
 
   /** Waits until every running member has applied the longest log. */
   async converged(ids?: readonly ServerId[]): Promise<void> {
-    const among = this.running.filter(({ id }) => ids === undefined || ids.includes(id))
+    const candidates = this.running.filter(({ id }) => ids === undefined || ids.includes(id))
     await this.until(() => {
-      const last = Math.max(...among.map(({ lastIndex }) => lastIndex))
-      return among.every(({ appliedIndex }) => appliedIndex === last)
+      const last = Math.max(...candidates.map(({ lastIndex }) => lastIndex))
+      return candidates.every(({ appliedIndex }) => appliedIndex === last)
     }, 'convergence')
   }
 

@@ -22,7 +22,7 @@ type DropRule = (from: ServerId, to: ServerId, message: Message) => boolean
 export class MemoryNetwork {
   readonly #clock: Clock
   readonly #handlers = new Map<ServerId, TransportHandler>()
-  readonly #cut = new Set<string>()
+  readonly #blockedLinks = new Set<string>()
   #drop: DropRule = () => false
   #snapshotsToBreak = 0
   #chunksBeforeBreak: () => number = () => 0
@@ -47,7 +47,7 @@ export class MemoryNetwork {
 
   /** Blocks all traffic from `from` to `to`. */
   cutOneWay(from: ServerId, to: ServerId): void {
-    this.#cut.add(linkName(from, to))
+    this.#blockedLinks.add(linkName(from, to))
   }
 
   /** Blocks all traffic between the nodes in `left` and those in `right`. */
@@ -62,7 +62,7 @@ export class MemoryNetwork {
 
   /** Restores all links and removes the drop rule. */
   heal(): void {
-    this.#cut.clear()
+    this.#blockedLinks.clear()
     this.#drop = () => false
   }
 
@@ -133,7 +133,7 @@ export class MemoryNetwork {
   }
 
   isCut(from: ServerId, to: ServerId): boolean {
-    return this.#cut.has(linkName(from, to))
+    return this.#blockedLinks.has(linkName(from, to))
   }
 
   /** Returns the handler of `to`, or `undefined` if the link is cut or the node is down. */
@@ -142,13 +142,13 @@ export class MemoryNetwork {
   }
 
   deliver(from: ServerId, to: ServerId, messages: readonly Message[]): void {
-    const passing = messages.filter((message) => !this.#drop(from, to, message))
-    if (passing.length === 0 || this.isCut(from, to)) return
-    const frame = encodeMessages(passing)
+    const undropped = messages.filter((message) => !this.#drop(from, to, message))
+    if (undropped.length === 0 || this.isCut(from, to)) return
+    const frame = encodeMessages(undropped)
     this.#clock.after(this.latencyMs, () => {
       const handler = this.reach(from, to)
       if (handler === undefined) return
-      this.delivered += passing.length
+      this.delivered += undropped.length
       for (const message of decodeMessages(frame)) handler.onMessage(from, message)
     })
   }
@@ -179,11 +179,11 @@ class MemoryTransport implements Transport {
     { signal }: { readonly signal: AbortSignal },
   ): Promise<void> {
     const handler = this.#network.reach(this.#id, to)
-    if (handler === undefined) throw new RaftError('UNAVAILABLE', `server ${to}: is unreachable`)
+    if (handler === undefined) throw new RaftError('UNAVAILABLE', `server ${to} is unreachable`)
     const offer = decodeTransferHeader(encodeTransferHeader(transfer))
     await handler.onSnapshot(this.#id, {
       ...offer,
-      read: (offset) => this.#carry(to, transfer.read(offset), signal),
+      read: (offset) => this.#streamChunks(to, transfer.read(offset), signal),
     })
   }
 
@@ -195,7 +195,7 @@ class MemoryTransport implements Transport {
     await this.#network.carry()
     const handler = this.#network.reach(this.#id, to)
     if (handler?.onCommand === undefined) {
-      throw new RaftError('UNAVAILABLE', `server ${to}: is unreachable`)
+      throw new RaftError('UNAVAILABLE', `server ${to} is unreachable`)
     }
     const entryId = await handler.onCommand(this.#id, new Uint8Array(command))
     await this.#network.carry()
@@ -204,7 +204,7 @@ class MemoryTransport implements Transport {
     throw new RaftError('TIMED_OUT', `server ${to}: the response was lost`)
   }
 
-  async *#carry(
+  async *#streamChunks(
     to: ServerId,
     source: AsyncIterable<Uint8Array>,
     signal: AbortSignal,
@@ -214,7 +214,7 @@ class MemoryTransport implements Transport {
       signal.throwIfAborted()
       await this.#network.carryChunk()
       if (chunksLeft <= 0 || this.#network.reach(this.#id, to) === undefined) {
-        throw new RaftError('UNAVAILABLE', `server ${to}: is unreachable`)
+        throw new RaftError('UNAVAILABLE', `server ${to} is unreachable`)
       }
       chunksLeft -= 1
       yield this.#network.carried(chunk)

@@ -6,7 +6,7 @@
 import { setImmediate as turn, setTimeout as sleep } from 'node:timers/promises'
 import type { Clock, Timer } from '../../base/clock.ts'
 
-interface Pending {
+interface PendingTimer {
   readonly dueMs: number
   readonly serial: number
   readonly callback: () => void
@@ -19,7 +19,7 @@ const POLL_INTERVAL_MS = 100
 export class SimulatedClock implements Clock {
   #nowMs = 0
   #serial = 0
-  readonly #pending = new Set<Pending>()
+  readonly #pending = new Set<PendingTimer>()
   readonly #pace: number
 
   constructor(options: { readonly pace?: number } = {}) {
@@ -50,13 +50,13 @@ export class SimulatedClock implements Clock {
   async advance(durationMs: number): Promise<void> {
     const endMs = this.#nowMs + durationMs
     await turn()
-    for (let next = this.#next(endMs); next !== undefined; next = this.#next(endMs)) {
-      await this.#pass(next.dueMs)
+    for (let next = this.#nextTimer(endMs); next !== undefined; next = this.#nextTimer(endMs)) {
+      await this.#elapse(next.dueMs)
       if (!this.#pending.delete(next)) continue
       next.callback()
       await turn()
     }
-    await this.#pass(endMs)
+    await this.#elapse(endMs)
   }
 
   /** Advances the clock without firing timers, as if the process had been suspended. */
@@ -71,24 +71,24 @@ export class SimulatedClock implements Clock {
     const endMs = this.#nowMs + limitMs
     await turn()
     while (!condition() && this.#nowMs < endMs) {
-      const next = this.#next(endMs)
+      const next = this.#nextTimer(endMs)
       const dueMs = Math.min(next?.dueMs ?? endMs, endMs, this.#nowMs + POLL_INTERVAL_MS)
       await this.advance(dueMs - this.#nowMs)
     }
     return condition()
   }
 
-  async #pass(untilMs: number): Promise<void> {
+  async #elapse(untilMs: number): Promise<void> {
     const durationMs = Math.max(0, untilMs - this.#nowMs)
     if (this.#pace > 0 && durationMs > 0) await sleep(durationMs * this.#pace)
     this.#nowMs += durationMs
   }
 
-  #next(endMs: number): Pending | undefined {
-    let first: Pending | undefined
-    for (const each of this.#pending) {
-      if (each.dueMs > endMs) continue
-      if (first === undefined || each.dueMs < first.dueMs) first = each
+  #nextTimer(endMs: number): PendingTimer | undefined {
+    let first: PendingTimer | undefined
+    for (const timer of this.#pending) {
+      if (timer.dueMs > endMs) continue
+      if (first === undefined || timer.dueMs < first.dueMs) first = timer
     }
     return first
   }

@@ -40,22 +40,22 @@ export class SlowLogStore implements LogStore {
   }
 
   append(batch: AppendBatch): Promise<void> {
-    return this.#later(() => this.#components.disk.append(batch))
+    return this.#delayed(() => this.#components.disk.append(batch))
   }
 
   compact(base: LogContents['base']): Promise<void> {
-    return this.#later(() => this.#components.disk.compact(base))
+    return this.#delayed(() => this.#components.disk.compact(base))
   }
 
   reset(base: LogContents['base'], hardState: HardState): Promise<void> {
-    return this.#later(() => this.#components.disk.reset(base, hardState))
+    return this.#delayed(() => this.#components.disk.reset(base, hardState))
   }
 
   close(): Promise<void> {
     return this.#components.disk.close()
   }
 
-  async #later(write: () => Promise<void>): Promise<void> {
+  async #delayed(write: () => Promise<void>): Promise<void> {
     const { clock, random } = this.#components
     this.#assertPowered()
     await delay(clock, random.integer(this.#maxWriteMs + 1))

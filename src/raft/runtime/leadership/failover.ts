@@ -24,7 +24,7 @@ interface FailoverHooks {
   /** Reports whether no leader is known, including this node itself. */
   readonly isLeaderless: () => boolean
   readonly campaign: () => void
-  /** Returns the slowest link's delay allowance. Vote requests that cross split the vote. */
+  /** Returns the slowest link's extra delay. Overlapping vote requests split the vote. */
   readonly lateMs: () => number
 }
 

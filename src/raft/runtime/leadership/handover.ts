@@ -25,7 +25,7 @@ interface HandoverMember extends Leader {
   onLeadership(listener: (leadership: Leadership) => void): () => void
 }
 
-export interface HandoverParts {
+export interface HandoverComponents {
   readonly raft: HandoverMember
   readonly driver: Pick<
     Driver<unknown>,
@@ -35,17 +35,17 @@ export interface HandoverParts {
 
 /** Transfers leadership to `to` or the best voter. The caller must check that this member leads. */
 export async function transferLeadership(
-  { raft, driver }: HandoverParts,
+  { raft, driver }: HandoverComponents,
   to: ServerId | undefined,
   options: CallOptions,
 ): Promise<void> {
   const target = to ?? bestSuccessor(raft, driver.announcer.contacts)
   if (target === raft.id) return
   if (driver.membership.suffrageOf(target) !== 'voter') {
-    throw new RaftError('NOT_FOUND', `server ${target}: is not a voter`)
+    throw new RaftError('NOT_FOUND', `server ${target} is not a voter`)
   }
-  const number = memberNumber(target)
-  if (driver.core.transferee !== NO_PEER && driver.core.transferee !== number) {
+  const peerId = memberNumber(target)
+  if (driver.core.transferee !== NO_PEER && driver.core.transferee !== peerId) {
     throw new RaftError('FAILED_PRECONDITION', 'raft: another leadership transfer is in progress')
   }
   const message = `raft: server ${target} did not take over in time`
@@ -55,7 +55,7 @@ export async function transferLeadership(
     if (!isLeader && leader !== undefined) call.resolve()
   })
   try {
-    driver.act(() => driver.core.transferLeader(number))
+    driver.act(() => driver.core.transferLeader(peerId))
     await call.promise
   } finally {
     unsubscribe()
@@ -63,7 +63,7 @@ export async function transferLeadership(
 }
 
 /** Tries to transfer leadership, and steps down even if no voter takes over. */
-export async function stepDown(parts: HandoverParts, options: CallOptions): Promise<void> {
+export async function stepDown(parts: HandoverComponents, options: CallOptions): Promise<void> {
   const { raft, driver } = parts
   if (driver.membership.conf.voters.length < 2) {
     throw new RaftError('FAILED_PRECONDITION', 'raft: there is no other voter to take over')
@@ -79,12 +79,12 @@ export async function stepDown(parts: HandoverParts, options: CallOptions): Prom
 
 /** Starts an election immediately. */
 export async function campaign(
-  { raft, driver }: HandoverParts,
+  { raft, driver }: HandoverComponents,
   options: CallOptions,
 ): Promise<void> {
   if (raft.role === 'leader') return
   if (driver.membership.suffrageOf(raft.id) !== 'voter') {
-    throw new RaftError('FAILED_PRECONDITION', `server ${raft.id}: is not a voter`)
+    throw new RaftError('FAILED_PRECONDITION', `server ${raft.id} is not a voter`)
   }
   const timeoutMs = options.timeoutMs ?? 2 * electionMs(driver)
   const message = `raft: server ${raft.id} was not elected in time`
@@ -100,6 +100,6 @@ export async function campaign(
   }
 }
 
-function electionMs({ options, links }: HandoverParts['driver']): number {
+function electionMs({ options, links }: HandoverComponents['driver']): number {
   return options.tickMs * options.electionTicks + links.lateMs
 }

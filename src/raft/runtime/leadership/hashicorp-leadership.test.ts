@@ -5,7 +5,7 @@
 import test from 'ava'
 import { at } from '../../base/assert.ts'
 import {
-  agree,
+  isConsistent,
   bytes,
   codeOf,
   settledCode,
@@ -13,7 +13,7 @@ import {
   numbered,
   others,
   writeAll,
-} from '../membership/cluster-steps.ts'
+} from '../membership/cluster-helpers.ts'
 import { MemoryCluster } from '../in-memory/memory-cluster.ts'
 import type { Leadership } from './handover.ts'
 
@@ -22,7 +22,7 @@ test('a leader that loses its quorum steps down within two election timeouts', a
   const leader = await cluster.leader()
   const startMs = cluster.clock.monotonicMs()
   await cluster.down(at(others(cluster, leader.id), 0))
-  await cluster.until(() => leader.role !== 'leader', 'stepping down')
+  await cluster.until(() => leader.role !== 'leader', 'the leader to step down')
   t.true(cluster.clock.monotonicMs() - startMs <= 2100)
   t.is(leader.leader, undefined)
 })
@@ -52,7 +52,7 @@ test('listeners are notified when leadership is lost', async (t) => {
   const seen: boolean[] = []
   first.onLeadership(({ isLeader }) => seen.push(isLeader))
   group.network.cut([first.id], others(group, first.id))
-  await group.until(() => first.role !== 'leader', 'stepping down')
+  await group.until(() => first.role !== 'leader', 'the leader to step down')
   group.network.heal()
   await group.leader()
   t.is(seen[0], false)
@@ -97,8 +97,8 @@ test('a member that can send but not receive never deposes the leader', async (t
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   const { term } = leader
-  const deaf = at(others(cluster, leader.id), 0)
-  for (const id of others(cluster, deaf)) cluster.network.cutOneWay(id, deaf)
+  const sendOnly = at(others(cluster, leader.id), 0)
+  for (const id of others(cluster, sendOnly)) cluster.network.cutOneWay(id, sendOnly)
   await cluster.clock.advance(30_000)
   t.is(leader.term, term)
   await cluster.apply(leader, ['a'])
@@ -141,17 +141,17 @@ test('a transfer in a group of seven succeeds', async (t) => {
 
 test('transfers under write load lose no acknowledged writes', async (t) => {
   await using cluster = await MemoryCluster.start(3)
-  const done: string[] = []
+  const acknowledged: string[] = []
   for (let turn = 0; turn < 5; turn += 1) {
     const leader = await cluster.leader()
-    writeAll(leader, numbered(turn * 100, 50), done)
+    writeAll(leader, numbered(turn * 100, 50), acknowledged)
     await cluster.clock.advance(1)
     await settledCode(cluster, leader.transferLeadership())
-    writeAll(leader, numbered(turn * 100 + 50, 10), done)
+    writeAll(leader, numbered(turn * 100 + 50, 10), acknowledged)
   }
   await cluster.clock.advance(30_000)
-  t.true(await agree(cluster, done))
-  t.true(done.length > 100)
+  t.true(await isConsistent(cluster, acknowledged))
+  t.true(acknowledged.length > 100)
 })
 
 test('a transfer to a non-member or a learner is rejected', async (t) => {
@@ -179,7 +179,7 @@ test('a transfer waits until its target has caught up', async (t) => {
   cluster.network.heal()
   await cluster.settled(leader.transferLeadership(target))
   t.is(cluster.raft(target).role, 'leader')
-  t.true(await agree(cluster, numbered(0, 500)))
+  t.true(await isConsistent(cluster, numbered(0, 500)))
 })
 
 test('a transfer to an unreachable member is aborted, and writes resume', async (t) => {

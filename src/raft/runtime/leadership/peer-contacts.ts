@@ -9,7 +9,7 @@ import type { ServerId } from '../ports.ts'
 /** Callbacks for when contact with a member is lost and regained. */
 interface ContactHooks {
   readonly onLost: (peer: ServerId, lastContactMs: number) => void
-  readonly onBack: (peer: ServerId) => void
+  readonly onRegained: (peer: ServerId) => void
 }
 
 /** How long a member may be silent. */
@@ -18,7 +18,7 @@ export interface SilenceLimits {
   /** Returns the extra time allowed for a peer. */
   readonly allowanceMs: (peer: ServerId) => number
   /** Returns when the transport last received traffic from a peer, if it monitors that. */
-  readonly heardMs: (peer: ServerId) => number | undefined
+  readonly lastTrafficMs: (peer: ServerId) => number | undefined
 }
 
 /** One member's record of contact with its peers. */
@@ -26,12 +26,12 @@ export class PeerContacts {
   readonly #clock: Clock
   readonly #hooks: ContactHooks
   /** Monotonic time of the last contact with each peer. */
-  readonly #heardMs = new Map<ServerId, number>()
+  readonly #lastContactMs = new Map<ServerId, number>()
   readonly #lost = new Set<ServerId>()
   /** Peers whose connection broke and that have not been heard from since. */
-  readonly #cutOff = new Set<ServerId>()
+  readonly #disconnected = new Set<ServerId>()
   /** When this member became leader. Silence is only counted from then on. */
-  #sinceMs: number | undefined
+  #leaderSinceMs: number | undefined
 
   constructor(clock: Clock, hooks: ContactHooks) {
     this.#clock = clock
@@ -40,40 +40,44 @@ export class PeerContacts {
 
   /** Records that a message arrived from `peer`. */
   recordContact(peer: ServerId): void {
-    this.#heardMs.set(peer, this.#clock.monotonicMs())
-    if (this.#cutOff.size > 0) this.#cutOff.delete(peer)
-    if (this.#lost.size > 0 && this.#lost.delete(peer)) this.#hooks.onBack(peer)
+    this.#lastContactMs.set(peer, this.#clock.monotonicMs())
+    if (this.#disconnected.size > 0) this.#disconnected.delete(peer)
+    if (this.#lost.size > 0 && this.#lost.delete(peer)) this.#hooks.onRegained(peer)
   }
 
   /** Records that the connection to `peer` broke. */
   onUnreachable(peer: ServerId): void {
-    this.#cutOff.add(peer)
+    this.#disconnected.add(peer)
   }
 
   /** Reports whether the connection to `peer` broke and nothing has arrived since. */
-  isCutOff(peer: ServerId): boolean {
-    return this.#cutOff.has(peer)
+  isDisconnected(peer: ServerId): boolean {
+    return this.#disconnected.has(peer)
   }
 
   /** Returns the monotonic time of the last contact with `peer`. */
   lastMs(peer: ServerId): number | undefined {
-    return this.#heardMs.get(peer)
+    return this.#lastContactMs.get(peer)
   }
 
   /** Records whether this member is the leader. */
-  onRole(leads: boolean): void {
-    if (leads === (this.#sinceMs !== undefined)) return
-    this.#sinceMs = leads ? this.#clock.monotonicMs() : undefined
+  onRole(isLeader: boolean): void {
+    if (isLeader === (this.#leaderSinceMs !== undefined)) return
+    this.#leaderSinceMs = isLeader ? this.#clock.monotonicMs() : undefined
     this.#lost.clear()
   }
 
   /** On the leader, reports peers that have been silent for `limitMs` plus their allowance. */
-  check(others: readonly ServerId[], { limitMs, allowanceMs, heardMs }: SilenceLimits): void {
-    const sinceMs = this.#sinceMs
+  check(others: readonly ServerId[], { limitMs, allowanceMs, lastTrafficMs }: SilenceLimits): void {
+    const sinceMs = this.#leaderSinceMs
     if (sinceMs === undefined) return
     const nowMs = this.#clock.monotonicMs()
     for (const peer of others) {
-      const lastMs = Math.max(sinceMs, this.#heardMs.get(peer) ?? sinceMs, heardMs(peer) ?? sinceMs)
+      const lastMs = Math.max(
+        sinceMs,
+        this.#lastContactMs.get(peer) ?? sinceMs,
+        lastTrafficMs(peer) ?? sinceMs,
+      )
       if (nowMs - lastMs < limitMs || this.#lost.has(peer)) continue
       if (nowMs - lastMs < limitMs + allowanceMs(peer)) continue
       this.#lost.add(peer)
@@ -83,9 +87,10 @@ export class PeerContacts {
 
   /** Forgets all peers that are not in `members`. */
   retain(members: readonly ServerId[]): void {
-    const kept = new Set(members)
-    for (const peer of this.#heardMs.keys()) if (!kept.has(peer)) this.#heardMs.delete(peer)
-    for (const peer of this.#lost) if (!kept.has(peer)) this.#lost.delete(peer)
-    for (const peer of this.#cutOff) if (!kept.has(peer)) this.#cutOff.delete(peer)
+    const memberIds = new Set(members)
+    for (const peer of this.#lastContactMs.keys())
+      if (!memberIds.has(peer)) this.#lastContactMs.delete(peer)
+    for (const peer of this.#lost) if (!memberIds.has(peer)) this.#lost.delete(peer)
+    for (const peer of this.#disconnected) if (!memberIds.has(peer)) this.#disconnected.delete(peer)
   }
 }

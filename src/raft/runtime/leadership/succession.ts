@@ -23,7 +23,7 @@ export interface Leader {
 }
 
 /** Identifies unreachable peers sooner than an election timeout would. */
-type Contacts = Pick<PeerContacts, 'isCutOff'>
+type Contacts = Pick<PeerContacts, 'isDisconnected'>
 
 /** Returns the voters other than the leader. */
 function otherVoters({ id: self, configuration }: Leader): readonly ServerId[] {
@@ -34,13 +34,13 @@ function otherVoters({ id: self, configuration }: Leader): readonly ServerId[] {
 
 /** Reports whether a transfer is pointless because no other voter is reachable. */
 export function hasNoReachableSuccessor(leader: Leader, contacts: Contacts): boolean {
-  return otherVoters(leader).every((id) => contacts.isCutOff(id))
+  return otherVoters(leader).every((id) => contacts.isDisconnected(id))
 }
 
 /** @throws FAILED_PRECONDITION when there is no other voter */
 export function bestSuccessor(leader: Leader, contacts: Contacts): ServerId {
   const rankOf = (id: ServerId): number =>
-    contacts.isCutOff(id) ? -1 : rank(leader.progressOf(id))
+    contacts.isDisconnected(id) ? -1 : rank(leader.progressOf(id))
   const [best] = otherVoters(leader)
     .map((id) => ({ id, rank: rankOf(id) }))
     .toSorted((a, b) => b.rank - a.rank)

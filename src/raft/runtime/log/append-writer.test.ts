@@ -60,7 +60,7 @@ interface Fixture {
   readonly cache: LogCache
   readonly clock: SimulatedClock
   readonly writer: AppendWriter
-  readonly answered: Index[]
+  readonly acknowledged: Index[]
   readonly failures: unknown[]
 }
 
@@ -71,42 +71,42 @@ async function setUp(): Promise<Fixture> {
   const base = { index: 0, term: 0 }
   const conf = EMPTY_CONFIGURATION
   const cache = new LogCache({ hardState, conf, base, entries: [] }, () => undefined)
-  const answered: Index[] = []
+  const acknowledged: Index[] = []
   const failures: unknown[] = []
   const writer = new AppendWriter(
     { logStore: store, cache, clock, writeBytes: WRITE_BYTES_MAX },
     hardState,
     {
       onDurable: (responses) => {
-        for (const each of responses)
-          if (each.type === 'storageAppendResp') answered.push(each.index)
+        for (const response of responses)
+          if (response.type === 'storageAppendResp') acknowledged.push(response.index)
       },
       install: async () => {},
       onIdle: () => {},
       onFailure: (error) => failures.push(error),
     },
   )
-  return { store, cache, clock, writer, answered, failures }
+  return { store, cache, clock, writer, acknowledged, failures }
 }
 
-const termsOf = (entries: readonly Entry[] | undefined): Term[] =>
+const toTerms = (entries: readonly Entry[] | undefined): Term[] =>
   (entries ?? []).map(({ term }) => term)
 
 test('appends that arrive during a write are batched into the next one', async (t) => {
-  const { store, cache, clock, writer, answered } = await setUp()
+  const { store, cache, clock, writer, acknowledged } = await setUp()
   for (let index = 1; index <= 5; index += 1) writer.enqueue(write(entriesFrom(index, 1, 1)))
   await clock.advance(0)
   t.is(store.batches.length, 1)
-  t.deepEqual(answered, [], 'no response should be sent before the write is durable')
+  t.deepEqual(acknowledged, [], 'no response should be sent before the write is durable')
   t.is(cache.lastIndex(), 0, 'the core should only see durable entries')
   store.release()
   await clock.advance(0)
-  t.deepEqual(answered, [1])
+  t.deepEqual(acknowledged, [1])
   t.is(store.batches.length, 2)
   t.is(store.batches[1]?.entries.length, 4)
   store.release()
   await clock.advance(0)
-  t.deepEqual(answered, [1, 2, 3, 4, 5])
+  t.deepEqual(acknowledged, [1, 2, 3, 4, 5])
   t.is(cache.lastIndex(), 5)
 })
 
@@ -119,17 +119,17 @@ test('a later append replaces batched entries from its first index onwards', asy
   await clock.advance(0)
   store.releaseAll()
   await clock.advance(0)
-  t.deepEqual(termsOf(store.batches[1]?.entries), [1, 1, 2, 3])
+  t.deepEqual(toTerms(store.batches[1]?.entries), [1, 1, 2, 3])
   t.is(cache.lastIndex(), 5)
   t.is(cache.term(5), 3)
 })
 
 test('a commit index alone is written with the next write or after a delay', async (t) => {
-  const { store, clock, writer, answered } = await setUp()
+  const { store, clock, writer, acknowledged } = await setUp()
   store.releaseAll()
   writer.enqueue(write([], { ...hardState, commit: 7 }))
   await clock.advance(0)
-  t.deepEqual(answered, [0])
+  t.deepEqual(acknowledged, [0])
   t.is(store.batches.length, 0)
   await clock.advance(COMMIT_WRITE_DELAY_MS)
   t.deepEqual(store.batches[0]?.hardState, { ...hardState, commit: 7 })
@@ -138,29 +138,29 @@ test('a commit index alone is written with the next write or after a delay', asy
 })
 
 test('a vote is written before its response is sent', async (t) => {
-  const { store, clock, writer, answered } = await setUp()
+  const { store, clock, writer, acknowledged } = await setUp()
   writer.enqueue(write([], { term: 2, vote: 3, commit: 0 }))
   await clock.advance(0)
-  t.deepEqual(answered, [])
+  t.deepEqual(acknowledged, [])
   store.releaseAll()
   await clock.advance(0)
-  t.deepEqual(answered, [0])
+  t.deepEqual(acknowledged, [0])
   t.is(store.batches.length, 1)
 })
 
 test('a vote in the same term is also written before its response is sent', async (t) => {
-  const { store, clock, writer, answered } = await setUp()
+  const { store, clock, writer, acknowledged } = await setUp()
   writer.enqueue(write([], { ...hardState, vote: 3 }))
   await clock.advance(0)
-  t.deepEqual(answered, [])
+  t.deepEqual(acknowledged, [])
   store.releaseAll()
   await clock.advance(0)
-  t.deepEqual(answered, [0])
+  t.deepEqual(acknowledged, [0])
   t.is(store.batches[0]?.hardState?.vote, 3)
 })
 
 test('after a failed write, there are no more responses or writes', async (t) => {
-  const { store, clock, writer, answered, failures } = await setUp()
+  const { store, clock, writer, acknowledged, failures } = await setUp()
   store.failWith(new RaftError('STORAGE_FULL', 'disk: full'))
   store.releaseAll()
   writer.enqueue(write(entriesFrom(1, 1, 1)))
@@ -169,7 +169,7 @@ test('after a failed write, there are no more responses or writes', async (t) =>
   writer.enqueue(write(entriesFrom(3, 1, 1)))
   await clock.advance(10 * COMMIT_WRITE_DELAY_MS)
   t.is(failures.length, 1)
-  t.deepEqual(answered, [])
+  t.deepEqual(acknowledged, [])
   t.is(store.batches.length, 1)
 })
 
@@ -255,10 +255,10 @@ test('byte limits can be lowered from their defaults but not raised', (t) => {
   const required = { id: 'a', address: 'at-a' }
   t.is(resolveRaftOptions(required).writeBytes, WRITE_BYTES_MAX)
   t.is(resolveRaftOptions({ ...required, messageBytes: 1 }).messageBytes, 1)
-  for (const over of [
+  for (const oversized of [
     { messageBytes: MESSAGE_BYTES_MAX + 1 },
     { writeBytes: WRITE_BYTES_MAX + 1 },
   ]) {
-    t.throws(() => resolveRaftOptions({ ...required, ...over }), { code: 'INVALID_ARGUMENT' })
+    t.throws(() => resolveRaftOptions({ ...required, ...oversized }), { code: 'INVALID_ARGUMENT' })
   }
 })

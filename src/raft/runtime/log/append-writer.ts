@@ -45,7 +45,7 @@ export class AppendWriter {
   #jobs: Job[] = []
   #running: Promise<void> | undefined
   #stopped = false
-  #installs = 0
+  #pendingInstalls = 0
   /** The latest hard state, which may not be on disk yet. */
   #latest: HardState
   /** The latest hard state on disk. */
@@ -66,11 +66,11 @@ export class AppendWriter {
 
   /** Whether a received snapshot is waiting to be installed. */
   get installing(): boolean {
-    return this.#installs > 0
+    return this.#pendingInstalls > 0
   }
 
   enqueue(message: StorageAppend): void {
-    if (message.snapshot !== undefined) this.#installs += 1
+    if (message.snapshot !== undefined) this.#pendingInstalls += 1
     this.#push({ type: 'append', message })
   }
 
@@ -103,7 +103,7 @@ export class AppendWriter {
 
   async #run(): Promise<void> {
     try {
-      while (this.#jobs.length > 0 && !this.#stopped) await this.#next()
+      while (this.#jobs.length > 0 && !this.#stopped) await this.#runNextJob()
     } catch (error) {
       this.abort()
       this.#hooks.onFailure(error)
@@ -115,7 +115,7 @@ export class AppendWriter {
     this.#hooks.onIdle()
   }
 
-  async #next(): Promise<void> {
+  async #runNextJob(): Promise<void> {
     const [job] = this.#jobs
     if (job?.type === 'task') {
       this.#jobs.shift()
@@ -161,7 +161,7 @@ export class AppendWriter {
     // Entries after the snapshot are not in the log yet, so the stored commit must not cover them.
     const hardState = { ...latest, commit: metadata.index }
     await this.#hooks.install(metadata, hardState)
-    this.#installs -= 1
+    this.#pendingInstalls -= 1
     this.#written = hardState
     this.#latest = { ...latest, commit: Math.max(latest.commit, metadata.index) }
     if (message.entries.length > 0) await this.#write([message])

@@ -2,14 +2,14 @@
 import type { Index } from '../../core/log/entry.ts'
 import type { CallOptions, PendingCall, PendingCalls } from './pending-calls.ts'
 
-interface Waiting {
+interface Waiter {
   readonly index: Index
   readonly call: PendingCall<void>
 }
 
 export class AppliedWaiters {
   readonly #calls: PendingCalls
-  #waiting: Waiting[] = []
+  #waiters: Waiter[] = []
 
   constructor(calls: PendingCalls) {
     this.#calls = calls
@@ -19,13 +19,13 @@ export class AppliedWaiters {
   add(index: Index, options: CallOptions): Promise<void> {
     const message = `raft: timed out waiting for entry ${index} to be applied`
     const call = this.#calls.start<void>(options, message)
-    this.#waiting.push({ index, call })
+    this.#waiters.push({ index, call })
     return call.promise
   }
 
   onApplied(appliedIndex: Index): void {
-    if (this.#waiting.length === 0) return
-    for (const { index, call } of this.#waiting) if (index <= appliedIndex) call.resolve()
-    this.#waiting = this.#waiting.filter(({ call }) => !call.settled)
+    if (this.#waiters.length === 0) return
+    for (const { index, call } of this.#waiters) if (index <= appliedIndex) call.resolve()
+    this.#waiters = this.#waiters.filter(({ call }) => !call.settled)
   }
 }

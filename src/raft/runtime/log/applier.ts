@@ -11,7 +11,7 @@ import type { Entry, EntryId, Index, Term } from '../../core/log/entry.ts'
 import type { Message, StorageApply } from '../../core/message.ts'
 import { APPLY_CHUNK_ENTRIES, APPLY_SLICE_MS } from '../options.ts'
 import type { StateMachine } from '../ports.ts'
-import { contentOf, RestoreAssembler, type RestoredState } from '../recovery/restore-entries.ts'
+import { streamPieces, RestoreAssembler, type RestoredState } from '../recovery/restore-entries.ts'
 
 interface ApplierHooks<R> {
   /** Called after each entry is applied. */
@@ -61,7 +61,7 @@ export class Applier<R> {
   enqueue(message: StorageApply): void {
     if (this.#stopped) return
     this.#queue.push(message)
-    if (this.#timer === undefined && !this.#busy && !this.#isRestoring) this.#slice()
+    if (this.#timer === undefined && !this.#busy && !this.#isRestoring) this.#runSlice()
   }
 
   /** Whether the state machine is being replaced by a restore. */
@@ -100,13 +100,13 @@ export class Applier<R> {
     this.#idle?.resolve()
   }
 
-  #slice(): void {
+  #runSlice(): void {
     this.#timer = undefined
     this.#busy = true
     const endMs = this.#clock.monotonicMs() + APPLY_SLICE_MS
     try {
       while (this.#queue.length > 0 && !this.#isRestoring) {
-        this.#chunk()
+        this.#applyChunk()
         if (this.#clock.monotonicMs() >= endMs) break
       }
     } catch (error) {
@@ -117,14 +117,14 @@ export class Applier<R> {
       this.#busy = false
     }
     if (this.#isRestoring) return
-    if (this.#queue.length > 0) this.#timer = this.#clock.after(0, () => this.#slice())
+    if (this.#queue.length > 0) this.#timer = this.#clock.after(0, () => this.#runSlice())
     else if (this.#idle !== undefined) {
       this.#idle.resolve()
       this.#idle = undefined
     }
   }
 
-  #chunk(): void {
+  #applyChunk(): void {
     const message = at(this.#queue, 0)
     const chunk = message.entries.slice(this.#offset, this.#offset + APPLY_CHUNK_ENTRIES)
     const end = chunk.findIndex((entry) => entry.type !== 'normal')
@@ -132,17 +132,17 @@ export class Applier<R> {
     if (first !== undefined) {
       assert(first.index === this.appliedIndex + 1, `entry ${first.index} is applied out of order`)
       const part = end === -1 ? chunk : chunk.slice(0, Math.max(1, end))
-      if (first.type !== 'restore') this.#restores.onOther()
+      if (first.type !== 'restore') this.#restores.onOtherEntry()
       if (first.type === 'restore') this.#applyRestore(first)
       else if (end === 0) this.#applyConfChange(first)
       else this.#applyNormal(part)
       if (this.#isRestoring) return
       this.#hooks.onProgress(part.reduce((sum, { data }) => sum + data.length, 0))
     }
-    this.#endMessage()
+    this.#finishRequest()
   }
 
-  #endMessage(): void {
+  #finishRequest(): void {
     const message = at(this.#queue, 0)
     if (this.#offset < message.entries.length) return
     this.#queue.shift()
@@ -152,7 +152,7 @@ export class Applier<R> {
 
   #applyRestore(entry: Entry): void {
     const before = { index: this.appliedIndex, term: this.appliedTerm }
-    const state = this.#restores.take(entry, before)
+    const state = this.#restores.consume(entry, before)
     if (state !== undefined) {
       this.#isRestoring = true
       void this.#restore(entry, state)
@@ -165,7 +165,7 @@ export class Applier<R> {
   /** Replaces the state, then resumes applying. */
   async #restore(entry: Entry, state: RestoredState): Promise<void> {
     try {
-      await this.#stateMachine.restore(contentOf(state), entry.index)
+      await this.#stateMachine.restore(streamPieces(state), entry.index)
     } catch (error) {
       this.stop()
       const message = `raft: the state machine failed to restore at entry ${entry.index}`
@@ -178,8 +178,8 @@ export class Applier<R> {
     this.#hooks.onEntry(entry, undefined)
     this.#hooks.onProgress(entry.data.length)
     this.#hooks.onRestored(entry, state.sizeBytes)
-    this.#endMessage()
-    this.#slice()
+    this.#finishRequest()
+    this.#runSlice()
   }
 
   #applyConfChange(entry: Entry): void {
@@ -190,7 +190,7 @@ export class Applier<R> {
 
   #applyNormal(entries: readonly Entry[]): void {
     const commands = entries.filter(({ data }) => data.length > 0)
-    const responses = commands.length === 0 ? [] : this.#run(commands)
+    const responses = commands.length === 0 ? [] : this.#applyCommands(commands)
     let next = 0
     for (const entry of entries) {
       const isCommand = entry.data.length > 0
@@ -200,7 +200,7 @@ export class Applier<R> {
     }
   }
 
-  #run(commands: readonly Entry[]): readonly R[] {
+  #applyCommands(commands: readonly Entry[]): readonly R[] {
     try {
       const responses = this.#stateMachine.apply(commands)
       assert(responses.length === commands.length, 'apply must return one result per entry')

@@ -1,5 +1,5 @@
 import test from 'ava'
-import { bytes, codeOf, follower, others } from '../membership/cluster-steps.ts'
+import { bytes, codeOf, follower, others } from '../membership/cluster-helpers.ts'
 import { BOUNDED_READS_IDLE_MS, Freshness } from '../reads/freshness.ts'
 import { MemoryCluster } from '../in-memory/memory-cluster.ts'
 import type { Raft } from '../raft.ts'

@@ -43,7 +43,7 @@ export class LogCache implements LogView {
     this.#initial = { hard: log.hardState, conf: log.conf }
     this.#base = log.base
     this.#entries = [...log.entries]
-    this.#sizeBytes = sizeOf(log.entries)
+    this.#sizeBytes = totalDataBytes(log.entries)
     this.#newestSnapshot = newestSnapshot
   }
 
@@ -96,10 +96,13 @@ export class LogCache implements LogView {
   append(entries: readonly Entry[]): void {
     const first = entries[0]?.index
     if (first === undefined) return
-    const kept = first - this.#base.index - 1
-    assert(kept >= 0 && kept <= this.#entries.length, `entry ${first} leaves a gap in the cache`)
-    this.#sizeBytes += sizeOf(entries) - sizeOf(this.#entries.slice(kept))
-    this.#entries.length = kept
+    const retainedCount = first - this.#base.index - 1
+    assert(
+      retainedCount >= 0 && retainedCount <= this.#entries.length,
+      `entry ${first} leaves a gap in the cache`,
+    )
+    this.#sizeBytes += totalDataBytes(entries) - totalDataBytes(this.#entries.slice(retainedCount))
+    this.#entries.length = retainedCount
     for (const entry of entries) this.#entries.push(entry)
   }
 
@@ -109,7 +112,7 @@ export class LogCache implements LogView {
     const term = this.term(index)
     assert(typeof term === 'number', `no entry ${index} to compact to`)
     const dropped = this.#entries.slice(0, index - this.#base.index)
-    this.#sizeBytes -= sizeOf(dropped)
+    this.#sizeBytes -= totalDataBytes(dropped)
     this.#entries = this.#entries.slice(dropped.length)
     this.#base = { index, term }
   }
@@ -132,6 +135,6 @@ export class LogCache implements LogView {
   }
 }
 
-function sizeOf(entries: readonly Entry[]): number {
+function totalDataBytes(entries: readonly Entry[]): number {
   return entries.reduce((sum, entry) => sum + entry.data.length, 0)
 }

@@ -22,7 +22,7 @@ export interface PendingCall<T> {
 
 interface TrackedCall {
   readonly deadlineMs: number
-  readonly timedOut: string
+  readonly timeoutMessage: string
   readonly reject: (error: Error) => void
 }
 
@@ -33,7 +33,7 @@ export class PendingCalls {
   readonly #tracked = new Set<TrackedCall>()
   readonly #onStart: () => void
   /** Set once closed. Later calls fail immediately with this error. */
-  #closed: Error | undefined
+  #closeError: Error | undefined
 
   /** `onStart` is called for each new call, since its deadline needs ticks to be running. */
   constructor(clock: Clock, defaultTimeoutMs: number, onStart = (): void => {}) {
@@ -46,8 +46,8 @@ export class PendingCalls {
     return this.#tracked.size === 0
   }
 
-  /** Starts a call. `timedOut` is the message for its TIMED_OUT error. */
-  start<T>(options: CallOptions, timedOut: string): PendingCall<T> {
+  /** Starts a call. `timeoutMessage` is the message for its TIMED_OUT error. */
+  start<T>(options: CallOptions, timeoutMessage: string): PendingCall<T> {
     const { promise, resolve, reject } = Promise.withResolvers<T>()
     const { signal, timeoutMs = this.#defaultTimeoutMs } = options
     let settled = false
@@ -60,7 +60,7 @@ export class PendingCalls {
     }
     const tracked: TrackedCall = {
       deadlineMs: this.#clock.monotonicMs() + timeoutMs,
-      timedOut,
+      timeoutMessage,
       reject: (error) => {
         if (settle()) reject(error)
       },
@@ -69,7 +69,7 @@ export class PendingCalls {
     this.#tracked.add(tracked)
     this.#onStart()
     signal?.addEventListener('abort', onAbort, { once: true })
-    if (this.#closed !== undefined) tracked.reject(this.#closed)
+    if (this.#closeError !== undefined) tracked.reject(this.#closeError)
     else if (signal?.aborted === true) onAbort()
     return {
       promise,
@@ -87,13 +87,14 @@ export class PendingCalls {
   sweep(): void {
     const nowMs = this.#clock.monotonicMs()
     for (const tracked of this.#tracked) {
-      if (tracked.deadlineMs <= nowMs) tracked.reject(new RaftError('TIMED_OUT', tracked.timedOut))
+      if (tracked.deadlineMs <= nowMs)
+        tracked.reject(new RaftError('TIMED_OUT', tracked.timeoutMessage))
     }
   }
 
   /** Rejects all current and future calls. */
   close(error: Error): void {
-    this.#closed ??= error
+    this.#closeError ??= error
     for (const tracked of this.#tracked) tracked.reject(error)
   }
 }

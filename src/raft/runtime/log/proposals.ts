@@ -34,9 +34,10 @@ type ProposalCore = Pick<
 >
 type Calls<R> = Map<Index, PendingCall<Outcome<R>>>
 
-const TIMED_OUT =
+const TIMEOUT_MESSAGE =
   'raft proposal: timed out; it may still take effect, so retry with the same request ID'
-const LOST = 'raft proposal: leadership was lost and the entry was replaced; it had no effect'
+const LEADERSHIP_LOST_MESSAGE =
+  'raft proposal: leadership was lost and the entry was replaced; it had no effect'
 
 const NO_DATA = new Uint8Array()
 
@@ -56,7 +57,7 @@ export class Proposals<R> {
 
   /** Queues a validated command. Empty `data` is a barrier. */
   add(data: Uint8Array, options: CallOptions): Promise<Outcome<R>> {
-    const call = this.#calls.start<Outcome<R>>(options, TIMED_OUT)
+    const call = this.#calls.start<Outcome<R>>(options, TIMEOUT_MESSAGE)
     if (!call.settled) this.#queued.push({ data, call })
     return call.promise
   }
@@ -85,7 +86,7 @@ export class Proposals<R> {
         continue
       }
       const first = core.lastIndex - batch.length + 1
-      const calls = this.#callsOf(core.term)
+      const calls = this.#callsForTerm(core.term)
       batch.forEach(({ call }, offset) => calls.set(first + offset, call))
     }
   }
@@ -96,15 +97,15 @@ export class Proposals<R> {
     change: ConfChange,
     options: CallOptions,
   ): { readonly index: Index; readonly promise: Promise<Outcome<R>> } {
-    const call = this.#calls.start<Outcome<R>>(options, TIMED_OUT)
+    const call = this.#calls.start<Outcome<R>>(options, TIMEOUT_MESSAGE)
     if (call.settled) return { index: 0, promise: call.promise }
     const result = core.proposeConfChange(change)
     if (result !== 'ok') {
-      call.reject(result === 'refused' ? changePending() : rejectionError(core))
+      call.reject(result === 'refused' ? changePendingError() : rejectionError(core))
       return { index: 0, promise: call.promise }
     }
     const { lastIndex, term } = core
-    this.#callsOf(term).set(lastIndex, call)
+    this.#callsForTerm(term).set(lastIndex, call)
     return { index: lastIndex, promise: call.promise }
   }
 
@@ -114,9 +115,9 @@ export class Proposals<R> {
     entry: ProposedEntry,
     options: CallOptions,
   ): Promise<Outcome<R>> {
-    const call = this.#calls.start<Outcome<R>>(options, TIMED_OUT)
+    const call = this.#calls.start<Outcome<R>>(options, TIMEOUT_MESSAGE)
     if (call.settled) return call.promise
-    if (core.propose([entry]) === 'ok') this.#callsOf(core.term).set(core.lastIndex, call)
+    if (core.propose([entry]) === 'ok') this.#callsForTerm(core.term).set(core.lastIndex, call)
     else call.reject(rejectionError(core))
     return call.promise
   }
@@ -146,7 +147,8 @@ export class Proposals<R> {
     for (const [older, calls] of this.#waiting) {
       if (older >= term) continue
       this.#waiting.delete(older)
-      for (const call of calls.values()) call.reject(new RaftError('NOT_LEADER', LOST))
+      for (const call of calls.values())
+        call.reject(new RaftError('NOT_LEADER', LEADERSHIP_LOST_MESSAGE))
     }
   }
 
@@ -156,14 +158,14 @@ export class Proposals<R> {
       for (const [at, call] of calls) {
         if (at > index) continue
         calls.delete(at)
-        call.reject(new RaftError('TIMED_OUT', TIMED_OUT))
+        call.reject(new RaftError('TIMED_OUT', TIMEOUT_MESSAGE))
       }
     }
   }
 
-  #callsOf(term: Term): Calls<R> {
-    const known = this.#waiting.get(term)
-    if (known !== undefined) return known
+  #callsForTerm(term: Term): Calls<R> {
+    const existing = this.#waiting.get(term)
+    if (existing !== undefined) return existing
     const calls: Calls<R> = new Map()
     this.#waiting.set(term, calls)
     return calls
@@ -221,13 +223,13 @@ function invalidCommand(reason: string): RaftError {
 export const BARRIER: Uint8Array = NO_DATA
 
 /** Builds the error for a membership change made while another is pending. */
-export function changePending(): RaftError {
+export function changePendingError(): RaftError {
   const message = 'membership: another change is in progress; retry when it completes'
   return new RaftError('FAILED_PRECONDITION', message)
 }
 
 /** Builds the error for a call made while this leader is running a restore. */
-export function restoreRunning(code: 'FAILED_PRECONDITION' | 'UNAVAILABLE'): RaftError {
+export function restoreInProgressError(code: 'FAILED_PRECONDITION' | 'UNAVAILABLE'): RaftError {
   return new RaftError(code, 'raft: a restore is in progress; retry when it completes')
 }
 

@@ -4,7 +4,7 @@ import { at } from '../../base/assert.ts'
 import { isRaftError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import { silentLogger } from '../../base/log.ts'
-import { bytes, codeOf, settledCode, follower, others } from '../membership/cluster-steps.ts'
+import { bytes, codeOf, settledCode, follower, others } from '../membership/cluster-helpers.ts'
 import { JsonMachine } from '../in-memory/json-machine.ts'
 import { MemoryCluster } from '../in-memory/memory-cluster.ts'
 import { MemoryLogStore } from '../../storage/memory-log-store.ts'
@@ -15,7 +15,7 @@ test('a command that is not a Uint8Array is rejected and changes nothing', async
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   const { lastIndex } = leader
-  const wrong: unknown[] = [
+  const invalidCommands: unknown[] = [
     'text',
     { add: 1 },
     [1, 2],
@@ -25,10 +25,13 @@ test('a command that is not a Uint8Array is rejected and changes nothing', async
     new Uint16Array(4),
     new ArrayBuffer(4),
   ]
-  for (const each of wrong) {
-    t.is(await codeOf(leader.apply(each as Uint8Array)), 'INVALID_ARGUMENT')
-    t.is(await codeOf(leader.submit(each as Uint8Array)), 'INVALID_ARGUMENT')
-    t.is(await codeOf(leader.applyBatch([bytes('good'), each as Uint8Array])), 'INVALID_ARGUMENT')
+  for (const command of invalidCommands) {
+    t.is(await codeOf(leader.apply(command as Uint8Array)), 'INVALID_ARGUMENT')
+    t.is(await codeOf(leader.submit(command as Uint8Array)), 'INVALID_ARGUMENT')
+    t.is(
+      await codeOf(leader.applyBatch([bytes('good'), command as Uint8Array])),
+      'INVALID_ARGUMENT',
+    )
   }
   await cluster.clock.advance(500)
   t.is(leader.lastIndex, lastIndex)
@@ -83,7 +86,7 @@ test('on shutdown, a leader transfers to a live voter, and the last one does not
     const leader = await cluster.leader()
     const startMs = cluster.clock.monotonicMs()
     const stopped = cluster.settled(leader.shutdown({ transfer: true }))
-    if (expected === 'follower') await cluster.until(() => leader.role === expected, 'a hand-over')
+    if (expected === 'follower') await cluster.until(() => leader.role === expected, 'the transfer')
     await stopped
     t.true(
       cluster.clock.monotonicMs() - startMs < 500,
@@ -127,7 +130,7 @@ test('a JsonMachine applies commands, rejects invalid JSON and restores a snapsh
   t.is((await cluster.settled(raft.submit(machine.encode(3)))).response, 5)
   await cluster.settled(raft.shutdown())
   const second = newMachine()
-  const again = await cluster.settled(open(second))
-  await cluster.until(() => second.state.value === 5, 'the state')
-  await cluster.settled(again.shutdown())
+  const restarted = await cluster.settled(open(second))
+  await cluster.until(() => second.state.value === 5, 'the state to be restored')
+  await cluster.settled(restarted.shutdown())
 })

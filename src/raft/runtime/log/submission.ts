@@ -24,7 +24,7 @@ interface Submitter<R> {
   waitApplied(index: Index, options: CallOptions): Promise<void>
 }
 
-interface SubmissionParts<R> {
+interface SubmissionComponents<R> {
   readonly raft: Submitter<R>
   readonly driver: Pick<Driver<R>, 'isRunning' | 'options' | 'responses'>
   readonly clock: Clock
@@ -33,22 +33,22 @@ interface SubmissionParts<R> {
 
 /** Delivers `data` to the current leader. Throws like `Raft.submit`. */
 export async function submit<R>(
-  parts: SubmissionParts<R>,
+  parts: SubmissionComponents<R>,
   data: Uint8Array,
   { signal, timeoutMs = parts.driver.options.timeoutMs }: CallOptions,
 ): Promise<Applied<R>> {
   assertCommand(data)
   const { clock, driver } = parts
   const endMs = clock.monotonicMs() + timeoutMs
-  const leftMs = (): number => Math.max(0, endMs - clock.monotonicMs())
-  const remaining = (): CallOptions => ({ signal, timeoutMs: leftMs() })
-  return driver.responses.during(async () => {
+  const remainingMs = (): number => Math.max(0, endMs - clock.monotonicMs())
+  const callOptions = (): CallOptions => ({ signal, timeoutMs: remainingMs() })
+  return driver.responses.recordWhile(async () => {
     for (;;) {
       try {
-        return await attempt(parts, data, remaining)
+        return await attempt(parts, data, callOptions)
       } catch (error) {
         const hadNoEffect = isRaftError(error, 'NOT_LEADER') || isRaftError(error, 'UNAVAILABLE')
-        if (!hadNoEffect || leftMs() <= RETRY_MS) throw error
+        if (!hadNoEffect || remainingMs() <= RETRY_MS) throw error
       }
       await waitToRetry(clock, signal)
     }
@@ -80,15 +80,15 @@ export async function applyForwarded(
 }
 
 async function attempt<R>(
-  parts: SubmissionParts<R>,
+  parts: SubmissionComponents<R>,
   data: Uint8Array,
-  remaining: () => CallOptions,
+  callOptions: () => CallOptions,
 ): Promise<Applied<R>> {
   const { raft, driver } = parts
   // On a stopped member, `apply` throws the appropriate error.
-  if (raft.role === 'leader' || !driver.isRunning) return raft.apply(data, remaining())
-  const entryId = await forward(parts, data, remaining())
-  await raft.waitApplied(entryId.index, remaining())
+  if (raft.role === 'leader' || !driver.isRunning) return raft.apply(data, callOptions())
+  const entryId = await forward(parts, data, callOptions())
+  await raft.waitApplied(entryId.index, callOptions())
   const recorded = driver.responses.get(entryId)
   if (recorded !== undefined) return { ...entryId, response: recorded.response as R }
   const message = 'raft: the command took effect, but its response was lost to a snapshot'
@@ -96,7 +96,7 @@ async function attempt<R>(
 }
 
 async function forward<R>(
-  { raft, clock, transport }: SubmissionParts<R>,
+  { raft, clock, transport }: SubmissionComponents<R>,
   data: Uint8Array,
   { signal, timeoutMs = 0 }: CallOptions,
 ): Promise<EntryId> {

@@ -22,12 +22,12 @@ export function memberNumber(id: ServerId): PeerId {
 
 /** Maps numbers back to server IDs, for the members and a few recent non-member senders. */
 export class MemberNames {
-  readonly #nonMembersMax: number
+  readonly #maxNonMembers: number
   readonly #members = new Map<PeerId, ServerId>()
   readonly #nonMembers = new Map<PeerId, ServerId>()
 
-  constructor(nonMembersMax: number) {
-    this.#nonMembersMax = nonMembersMax
+  constructor(maxNonMembers: number) {
+    this.#maxNonMembers = maxNonMembers
   }
 
   nameOf(number: PeerId): ServerId | undefined {
@@ -42,9 +42,9 @@ export class MemberNames {
 
   /** Records a sender and returns its number. Evicts the oldest non-member when at the limit. */
   recordSender(id: ServerId): PeerId {
-    const known = this.#numbers.get(id)
-    const number = known ?? memberNumber(id)
-    if (known === undefined) this.#remember(id, number)
+    const cached = this.#numbers.get(id)
+    const number = cached ?? memberNumber(id)
+    if (cached === undefined) this.#cacheNumber(id, number)
     if (!this.#members.has(number)) this.#addNonMember(id, number)
     return number
   }
@@ -52,14 +52,14 @@ export class MemberNames {
   /** Caches recent hashes, because every message needs one. */
   readonly #numbers = new Map<ServerId, PeerId>()
 
-  #remember(id: ServerId, number: PeerId): void {
-    if (this.#numbers.size >= NUMBERS_MAX) this.#numbers.clear()
+  #cacheNumber(id: ServerId, number: PeerId): void {
+    if (this.#numbers.size >= CACHED_NUMBERS_MAX) this.#numbers.clear()
     this.#numbers.set(id, number)
   }
 
   #addNonMember(id: ServerId, number: PeerId): void {
     if (this.#nonMembers.has(number)) return
-    if (this.#nonMembers.size >= this.#nonMembersMax) {
+    if (this.#nonMembers.size >= this.#maxNonMembers) {
       const oldest = this.#nonMembers.keys().next().value
       if (oldest !== undefined) this.#nonMembers.delete(oldest)
     }
@@ -68,4 +68,4 @@ export class MemberNames {
 }
 
 /** Size of the hash cache, which is cleared when it is full. */
-const NUMBERS_MAX = 4096
+const CACHED_NUMBERS_MAX = 4096

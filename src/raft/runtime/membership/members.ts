@@ -52,7 +52,7 @@ export class Members {
 
   /** Applies the configuration change at `index`, which yields `conf` and lists `servers`. */
   change(conf: ConfState, servers: readonly NamedAddress[], index: Index): void {
-    this.replace(this.#membership.changed(conf, servers, index))
+    this.replace(this.#membership.withChange(conf, servers, index))
   }
 
   replace(membership: Membership): void {

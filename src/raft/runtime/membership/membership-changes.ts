@@ -77,10 +77,10 @@ function checkIds(membership: Membership, changes: readonly MembershipChange[]):
   for (const { type, id } of changes) {
     if (type === 'addVoter' || type === 'addLearner') membership.assertDistinct(id)
     else if (!membership.has(id)) {
-      throw new RaftError('NOT_FOUND', `server ${id}: is not a member`)
+      throw new RaftError('NOT_FOUND', `server ${id} is not a member`)
     }
     if (type === 'addLearner' && membership.suffrageOf(id) === 'voter') {
-      throw new RaftError('FAILED_PRECONDITION', `server ${id}: is a voter; demote it instead`)
+      throw new RaftError('FAILED_PRECONDITION', `server ${id} is a voter; demote it instead`)
     }
   }
 }

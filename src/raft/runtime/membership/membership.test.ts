@@ -1,7 +1,7 @@
 /* Adding, removing, promoting and demoting members. */
 import test from 'ava'
 import { at } from '../../base/assert.ts'
-import { codeOf, others } from './cluster-steps.ts'
+import { codeOf, others } from './cluster-helpers.ts'
 import { MemoryCluster } from '../in-memory/memory-cluster.ts'
 
 test('an empty learner joins and is promoted, demoted and removed', async (t) => {
@@ -17,7 +17,10 @@ test('an empty learner joins and is promoted, demoted and removed', async (t) =>
   const suffrage = (): string | undefined =>
     learner.configuration.servers.find(({ id }) => id === 'n4')?.suffrage
   t.is(suffrage(), 'learner')
-  await cluster.until(() => leader.progressOf('n4')?.behind === 0, 'progress known')
+  await cluster.until(
+    () => leader.progressOf('n4')?.behind === 0,
+    'the leader to see that n4 has caught up',
+  )
   t.true(leader.progressOf('n4')?.recentActive)
   await cluster.settled(leader.addVoter('n4', 'at-n4-new'))
   await cluster.converged()
@@ -27,7 +30,7 @@ test('an empty learner joins and is promoted, demoted and removed', async (t) =>
   await cluster.converged()
   t.is(suffrage(), 'learner')
   await cluster.settled(leader.removeServer('n4'))
-  await cluster.until(() => suffrage() === undefined, 'the removed member knows it')
+  await cluster.until(() => suffrage() === undefined, 'n4 to learn of its removal')
   const { term } = leader
   await cluster.clock.advance(20_000)
   t.is(learner.role, 'follower', 'a non-member should never campaign')
@@ -78,12 +81,12 @@ test('a leader that removes itself steps down and is replaced', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   await cluster.settled(leader.removeServer(leader.id))
-  const rest = others(cluster, leader.id)
-  const next = await cluster.leader(rest)
+  const remaining = others(cluster, leader.id)
+  const next = await cluster.leader(remaining)
   await cluster.apply(next, ['a'])
   t.not(leader.role, 'leader')
   t.deepEqual(
     next.configuration.servers.map(({ id }) => id),
-    rest,
+    remaining,
   )
 })

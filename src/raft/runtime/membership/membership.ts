@@ -51,9 +51,9 @@ export class Membership {
 
   /** Decodes the membership stored in a snapshot. */
   static decode(conf: ConfState, bytes: Uint8Array): Membership {
-    if (bytes.length === 0) return Membership.none.changed(conf, [], 0)
+    if (bytes.length === 0) return Membership.none.withChange(conf, [], 0)
     const [index, rows]: MembershipRow = packr.unpack(bytes)
-    return Membership.none.changed(
+    return Membership.none.withChange(
       conf,
       rows.map(([id, address]) => ({ id, address })),
       index,
@@ -68,17 +68,17 @@ export class Membership {
   /**
    * Returns the membership after the change at `index`, which yields `conf` and lists `servers`.
    */
-  changed(conf: ConfState, servers: readonly NamedAddress[], index: Index): Membership {
+  withChange(conf: ConfState, servers: readonly NamedAddress[], index: Index): Membership {
     const names = new Map(this.#names)
     for (const server of servers) names.set(memberNumber(server.id), server)
-    const members = new Set(peersOf(conf))
+    const members = new Set(allPeers(conf))
     for (const number of names.keys()) if (!members.has(number)) names.delete(number)
     return new Membership(conf, names, index)
   }
 
   get configuration(): Configuration {
     const servers: Server[] = []
-    for (const number of peersOf(this.conf)) {
+    for (const number of allPeers(this.conf)) {
       const named = this.#names.get(number)
       if (named === undefined) continue
       servers.push({ ...named, suffrage: isVoter(this.conf, number) ? 'voter' : 'learner' })
@@ -102,9 +102,9 @@ export class Membership {
 
   /** @throws INVALID_ARGUMENT if `id` hashes to the same number as another member */
   assertDistinct(id: ServerId): void {
-    const holder = this.#names.get(memberNumber(id))
-    if (holder !== undefined && holder.id !== id) {
-      const message = `server ${id}: ID collides with server ${holder.id}; choose another ID`
+    const existing = this.#names.get(memberNumber(id))
+    if (existing !== undefined && existing.id !== id) {
+      const message = `server ${id}: ID collides with server ${existing.id}; choose another ID`
       throw new RaftError('INVALID_ARGUMENT', message)
     }
   }
@@ -115,7 +115,7 @@ function isVoter(conf: ConfState, number: PeerId): boolean {
 }
 
 /** Returns the distinct numbers of all members. */
-function peersOf(conf: ConfState): readonly PeerId[] {
+function allPeers(conf: ConfState): readonly PeerId[] {
   const { voters, votersOutgoing, learners, learnersNext } = conf
   return [...new Set([...voters, ...votersOutgoing, ...learners, ...learnersNext])]
 }

@@ -1,6 +1,6 @@
 /** Staging of new voters, tested through the public API. */
 import test from 'ava'
-import { codeOf, collect, settledCode, numbered, others } from './cluster-steps.ts'
+import { codeOf, collect, settledCode, numbered, others } from './cluster-helpers.ts'
 import { MemoryCluster } from '../in-memory/memory-cluster.ts'
 import type { Observation } from '../observability/observations.ts'
 

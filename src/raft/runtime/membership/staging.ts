@@ -8,7 +8,7 @@
  *   not a member ─► learner ─► round ─► … ─► round within an election timeout ─► voter
  *                                 └─► no progress, time over, leader lost: stays a learner
  *
- * Source: Ongaro §4.2.1; LogCabin's staging; etcd, which refuses to promote a lagging learner.
+ * Source: Ongaro §4.2.1; LogCabin's staging; etcd, which does not promote a lagging learner.
  */
 import { delay, type Clock } from '../../base/clock.ts'
 import { RaftError, isRaftError } from '../../base/errors.ts'
@@ -41,7 +41,7 @@ interface StagingMember {
   ): Promise<Index>
 }
 
-interface StagingParts {
+interface StagingComponents {
   readonly raft: StagingMember
   readonly clock: Clock
   readonly options: () => ResolvedRaftOptions
@@ -68,11 +68,11 @@ interface Candidate {
 
 /** Tracks the servers that this leader is staging. */
 export class Staging {
-  readonly #parts: StagingParts
+  readonly #components: StagingComponents
   readonly #candidates = new Set<ServerId>()
 
-  constructor(parts: StagingParts) {
-    this.#parts = parts
+  constructor(components: StagingComponents) {
+    this.#components = components
   }
 
   /**
@@ -82,7 +82,7 @@ export class Staging {
    */
   async run(id: ServerId, address: string, options: CallOptions): Promise<Index> {
     if (this.#candidates.has(id)) {
-      throw new RaftError('FAILED_PRECONDITION', `server ${id}: is already being staged`)
+      throw new RaftError('FAILED_PRECONDITION', `server ${id} is already being staged`)
     }
     const candidate = this.#begin(id, address, options)
     this.#candidates.add(id)
@@ -101,7 +101,7 @@ export class Staging {
 
   /** Reports whether `id` was heard from within an election timeout and is nearly up to date. */
   isCaughtUp(id: ServerId): boolean {
-    const { raft } = this.#parts
+    const { raft } = this.#components
     const progress = raft.progressOf(id)
     if (progress === undefined || progress.mode === 'snapshot' || !this.#hasRecentContact(id))
       return false
@@ -109,7 +109,7 @@ export class Staging {
   }
 
   #begin(id: ServerId, address: string, options: CallOptions): Candidate {
-    const { clock, raft, stopped } = this.#parts
+    const { clock, raft, stopped } = this.#components
     const nowMs = clock.monotonicMs()
     const { signal, timeoutMs = STAGING_TIMEOUT_MS } = options
     return {
@@ -125,109 +125,109 @@ export class Staging {
   }
 
   async #stage(candidate: Candidate): Promise<Index> {
-    const { raft, clock } = this.#parts
+    const { raft, clock } = this.#components
     const { id } = candidate
     if (!this.#isMember(id)) {
-      await this.#whenSettled(candidate)
-      await this.#change(candidate, 'addLearner')
+      await this.#waitForPendingChange(candidate)
+      await this.#proposeChange(candidate, 'addLearner')
     }
     for (;;) {
       // Wait before timing the round, because progress made before a long wait proves nothing.
-      await this.#whenSettled(candidate)
+      await this.#waitForPendingChange(candidate)
       const startMs = clock.monotonicMs()
-      await this.#reach(candidate, raft.lastIndex)
+      await this.#waitForCatchUp(candidate, raft.lastIndex)
       candidate.rounds += 1
       this.#emit(candidate, 'caughtUpRound')
-      if (this.#parts.isChangePending()) continue
+      if (this.#components.isChangePending()) continue
       if (clock.monotonicMs() - startMs <= this.#electionMs) break
     }
-    return this.#change(candidate, 'addVoter')
+    return this.#proposeChange(candidate, 'addVoter')
   }
 
   #isMember(id: ServerId): boolean {
-    return this.#parts.raft.configuration.servers.some((server) => server.id === id)
+    return this.#components.raft.configuration.servers.some((server) => server.id === id)
   }
 
   /** Waits until no other membership change is pending. */
-  async #whenSettled(candidate: Candidate): Promise<void> {
-    while (this.#parts.isChangePending()) await this.#pause(candidate)
+  async #waitForPendingChange(candidate: Candidate): Promise<void> {
+    while (this.#components.isChangePending()) await this.#waitOneTick(candidate)
   }
 
-  #change(candidate: Candidate, type: 'addLearner' | 'addVoter'): Promise<Index> {
-    this.#check(candidate)
+  #proposeChange(candidate: Candidate, type: 'addLearner' | 'addVoter'): Promise<Index> {
+    this.#assertCanContinue(candidate)
     const { id, address } = candidate
     const { signal, endMs } = candidate
-    const timeoutMs = endMs - this.#parts.clock.monotonicMs()
-    return this.#parts.raft.changeMembership([{ type, id, address }], { signal, timeoutMs })
+    const timeoutMs = endMs - this.#components.clock.monotonicMs()
+    return this.#components.raft.changeMembership([{ type, id, address }], { signal, timeoutMs })
   }
 
   /** Runs one round: waits until the candidate has all entries up to `target`. */
-  async #reach(candidate: Candidate, target: Index): Promise<void> {
+  async #waitForCatchUp(candidate: Candidate, target: Index): Promise<void> {
     for (;;) {
       if (!this.#isMember(candidate.id)) throw removedError(candidate)
-      const progress = this.#parts.raft.progressOf(candidate.id)
+      const progress = this.#components.raft.progressOf(candidate.id)
       const match = progress?.match ?? 0
       if (match >= target && this.#hasRecentContact(candidate.id)) return
       if (match > candidate.match || progress?.mode === 'snapshot') {
         candidate.match = match
-        candidate.sinceMs = this.#parts.clock.monotonicMs()
+        candidate.sinceMs = this.#components.clock.monotonicMs()
       }
-      await this.#pause(candidate)
+      await this.#waitOneTick(candidate)
     }
   }
 
-  async #pause(candidate: Candidate): Promise<void> {
-    this.#check(candidate)
-    const { tickMs } = this.#parts.options()
+  async #waitOneTick(candidate: Candidate): Promise<void> {
+    this.#assertCanContinue(candidate)
+    const { tickMs } = this.#components.options()
     try {
-      await delay(this.#parts.clock, tickMs, candidate.signal)
+      await delay(this.#components.clock, tickMs, candidate.signal)
     } catch (error) {
       throw abortedError(candidate, error)
     }
   }
 
-  #check(candidate: Candidate): void {
-    const { raft, clock } = this.#parts
+  #assertCanContinue(candidate: Candidate): void {
+    const { raft, clock } = this.#components
     const { id, term, endMs, sinceMs, signal } = candidate
     if (signal.aborted) throw abortedError(candidate, signal.reason)
     if (raft.role !== 'leader' || raft.term !== term) {
       throw new RaftError('NOT_LEADER', `server ${id}: leadership was lost during staging`)
     }
     const nowMs = clock.monotonicMs()
-    if (nowMs >= endMs) throw new RaftError('TIMED_OUT', `server ${id}: did not catch up in time`)
+    if (nowMs >= endMs) throw new RaftError('TIMED_OUT', `server ${id} did not catch up in time`)
     if (nowMs - sinceMs >= STAGING_STALL_ELECTIONS * this.#electionMs) {
-      throw new RaftError('TIMED_OUT', `server ${id}: is not making progress; it remains a learner`)
+      throw new RaftError('TIMED_OUT', `server ${id} is not making progress; it remains a learner`)
     }
   }
 
   #hasRecentContact(id: ServerId): boolean {
-    const lastMs = this.#parts.raft.lastContactMs(id)
-    return lastMs !== undefined && this.#parts.clock.monotonicMs() - lastMs <= this.#electionMs
+    const lastMs = this.#components.raft.lastContactMs(id)
+    return lastMs !== undefined && this.#components.clock.monotonicMs() - lastMs <= this.#electionMs
   }
 
   get #electionMs(): number {
-    const { tickMs, electionTicks } = this.#parts.options()
+    const { tickMs, electionTicks } = this.#components.options()
     return tickMs * electionTicks
   }
 
   #emit({ id, rounds }: Candidate, phase: StagingPhase, error?: RaftError): void {
-    const behind = this.#parts.raft.progressOf(id)?.behind
+    const behind = this.#components.raft.progressOf(id)?.behind
     const base = { type: 'staging', id, phase, rounds, behind } as const
-    this.#parts.emit(error === undefined ? base : { ...base, error })
+    this.#components.emit(error === undefined ? base : { ...base, error })
   }
 }
 
 /** Builds the error for adding a lagging voter without `staging` or `force`. */
-export function notCaughtUp(id: ServerId): RaftError {
+export function notCaughtUpError(id: ServerId): RaftError {
   const message =
-    `server ${id}: is unreachable or far behind, so adding it could cost the cluster its ` +
+    `server ${id} is unreachable or far behind, so adding it could cost the cluster its ` +
     'quorum; use staging or force'
   return new RaftError('FAILED_PRECONDITION', message)
 }
 
 /** A server that was removed during staging must not be re-added as a voter. */
 function removedError({ id }: Candidate): RaftError {
-  return new RaftError('NOT_FOUND', `server ${id}: was removed during staging`)
+  return new RaftError('NOT_FOUND', `server ${id} was removed during staging`)
 }
 
 function abortedError({ id }: Candidate, reason: unknown): RaftError {

@@ -23,7 +23,7 @@ export class LatestValue<T> {
     try {
       while (!isAborted(signal)) {
         const unread = this.#unread
-        if (unread === undefined) await this.#change()
+        if (unread === undefined) await this.#nextChange()
         else {
           this.#unread = undefined
           yield unread.value
@@ -35,7 +35,7 @@ export class LatestValue<T> {
     }
   }
 
-  #change(): Promise<void> {
+  #nextChange(): Promise<void> {
     const woken = Promise.withResolvers<void>()
     this.#wake = woken.resolve
     return woken.promise

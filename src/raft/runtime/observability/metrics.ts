@@ -137,7 +137,7 @@ function countTransfer(
 export class MetricsReporter {
   readonly #sink: MetricsSink
   readonly #clock: Clock
-  #dueMs = 0
+  #nextGaugeUpdateMs = 0
 
   constructor(sink: MetricsSink, clock: Clock) {
     this.#sink = sink
@@ -151,8 +151,8 @@ export class MetricsReporter {
   /** Updates the gauges if they are due. */
   onTick(stats: () => DriverStats): void {
     const nowMs = this.#clock.monotonicMs()
-    if (nowMs < this.#dueMs) return
-    this.#dueMs = nowMs + GAUGE_INTERVAL_MS
+    if (nowMs < this.#nextGaugeUpdateMs) return
+    this.#nextGaugeUpdateMs = nowMs + GAUGE_INTERVAL_MS
     setGauges(this.#sink, stats())
   }
 }

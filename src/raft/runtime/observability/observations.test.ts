@@ -2,16 +2,16 @@
 import test from 'ava'
 import { RaftError } from '../../base/errors.ts'
 import { MemoryLogStore } from '../../storage/memory-log-store.ts'
-import { bytes, codeOf, collect, others } from '../membership/cluster-steps.ts'
+import { bytes, codeOf, collect, others } from '../membership/cluster-helpers.ts'
 import { MemoryCluster } from '../in-memory/memory-cluster.ts'
 
 test('observations report leaders, roles, members, lost contact and snapshots', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
-  const [quiet = '', other = ''] = others(cluster, leader.id)
+  const [partitioned = '', other = ''] = others(cluster, leader.id)
   const stream = leader.observe()
   await cluster.clock.advance(1000)
-  cluster.network.cut([leader.id], [quiet])
+  cluster.network.cut([leader.id], [partitioned])
   await cluster.clock.advance(3000)
   cluster.network.heal()
   await cluster.clock.advance(500)
@@ -23,7 +23,7 @@ test('observations report leaders, roles, members, lost contact and snapshots', 
   const seen = await collect(stream, [])
   const types = seen.map(({ type }) => type)
   t.deepEqual(types.slice(0, 2), ['failedHeartbeat', 'resumedHeartbeat'])
-  t.like(seen[0], { peer: quiet })
+  t.like(seen[0], { peer: partitioned })
   for (const type of ['snapshotTaken', 'configuration', 'role', 'leader'] as const) {
     t.true(types.includes(type), type)
   }
@@ -66,22 +66,22 @@ test('a stream ends on abort, when its loop exits, and on shutdown', async (t) =
   const aborted = collect(leader.observe(undefined, { signal: stop.signal }), [])
   stop.abort()
   t.deepEqual(await aborted, [])
-  const left = leader.observe(['configuration'])
+  const exitedEarly = leader.observe(['configuration'])
   await cluster.settled(leader.addLearner('n2', 'nowhere'))
-  for await (const { type } of left) {
+  for await (const { type } of exitedEarly) {
     t.is(type, 'configuration')
     break
   }
   await cluster.settled(leader.addLearner('n3', 'nowhere'))
-  t.deepEqual(await collect(left, []), [], 'the stream should have stopped collecting')
-  const ended = collect(leader.observe(), [])
+  t.deepEqual(await collect(exitedEarly, []), [], 'the stream should have stopped collecting')
+  const untilShutdown = collect(leader.observe(), [])
   const leadership = (async () => {
     let count = 0
     for await (const _ of leader.leadership()) count += 1
     return count
   })()
   await cluster[Symbol.asyncDispose]()
-  await ended
+  await untilShutdown
   t.true((await leadership) >= 1)
   t.deepEqual(await collect(leader.observe(), []), [])
 })
@@ -99,12 +99,12 @@ test('a fatal error is the last observation', async (t) => {
 })
 
 test('metrics are reported to the sink', async (t) => {
-  const counted = new Map<string, number>()
+  const counters = new Map<string, number>()
   const gauges = new Map<string, number>()
   const timings: number[] = []
   await using cluster = await MemoryCluster.start(1, {
     metrics: {
-      count: (name, value) => counted.set(name, (counted.get(name) ?? 0) + value),
+      count: (name, value) => counters.set(name, (counters.get(name) ?? 0) + value),
       gauge: (name, value) => gauges.set(name, value),
       timing: (_name, seconds) => void timings.push(seconds),
     },
@@ -113,13 +113,13 @@ test('metrics are reported to the sink', async (t) => {
   await cluster.apply(leader, ['abc', 'de'])
   await cluster.settled(leader.snapshot())
   await cluster.clock.advance(2000)
-  t.is(counted.get('raft_log_write_bytes_total'), 5)
-  t.true((counted.get('raft_log_writes_total') ?? 0) >= 2)
-  t.is(counted.get('raft_leadership_won_total'), 1)
-  t.is(counted.get('raft_snapshots_taken_total'), 1)
+  t.is(counters.get('raft_log_write_bytes_total'), 5)
+  t.true((counters.get('raft_log_writes_total') ?? 0) >= 2)
+  t.is(counters.get('raft_leadership_won_total'), 1)
+  t.is(counters.get('raft_snapshots_taken_total'), 1)
   t.is(gauges.get('raft_is_leader'), 1)
   t.is(gauges.get('raft_applied_index'), leader.appliedIndex)
-  t.is(timings.length, counted.get('raft_log_writes_total') ?? 0)
+  t.is(timings.length, counters.get('raft_log_writes_total') ?? 0)
 })
 
 test('observers are notified of added and removed peers', async (t) => {

@@ -11,7 +11,10 @@ import type { Configuration, Server, ServerId } from '../ports.ts'
 /** A phase of staging. After `abandoned`, a server that was added as a learner remains one. */
 export type StagingPhase = 'started' | 'caughtUpRound' | 'promoted' | 'abandoned'
 
-/** A phase of a snapshot transfer. `resumed` means a retry or a start from a non-zero offset. */
+/**
+ * A phase of a snapshot transfer. `resumed` means a retry or a start from a non-zero offset, and
+ * `moved` reports progress.
+ */
 export type TransferPhase = 'started' | 'resumed' | 'moved' | 'finished' | 'failed'
 
 /** An event reported by `Raft.observe`. */
@@ -88,7 +91,7 @@ export class ObservationStream implements AsyncIterable<Observation> {
   readonly #limit: number
   readonly #release: (stream: ObservationStream) => void
   readonly #signal: AbortSignal | undefined
-  readonly #waiting: Observation[] = []
+  readonly #queue: Observation[] = []
   readonly #onAbort = (): void => this.close()
   #wake: (() => void) | undefined
   #closed = false
@@ -109,11 +112,11 @@ export class ObservationStream implements AsyncIterable<Observation> {
 
   push(observation: Observation): void {
     if (this.#closed) return
-    if (this.#waiting.length >= this.#limit) {
-      this.#waiting.shift()
+    if (this.#queue.length >= this.#limit) {
+      this.#queue.shift()
       this.#dropped += 1
     }
-    this.#waiting.push(observation)
+    this.#queue.push(observation)
     this.#wake?.()
   }
 
@@ -130,17 +133,17 @@ export class ObservationStream implements AsyncIterable<Observation> {
   async *[Symbol.asyncIterator](): AsyncGenerator<Observation> {
     try {
       for (;;) {
-        const next = this.#waiting.shift()
+        const next = this.#queue.shift()
         if (next !== undefined) yield next
         else if (this.#closed) return
-        else await this.#change()
+        else await this.#nextChange()
       }
     } finally {
       this.close()
     }
   }
 
-  #change(): Promise<void> {
+  #nextChange(): Promise<void> {
     const woken = Promise.withResolvers<void>()
     this.#wake = woken.resolve
     return woken.promise

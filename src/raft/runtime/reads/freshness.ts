@@ -14,14 +14,14 @@
  * - Limitation: if the monotonic clock runs slow or stops while the machine sleeps, the state is
  *   older than reported by that amount.
  *
- * While bounded reads are being made, read indexes are renewed in the background (`isDirty`) so
- * that the reads can be served locally. A member with no bounded reads sends no requests.
+ * While bounded reads are being made, read indexes are renewed in the background (`needsRenewal`)
+ * so that the reads can be served locally. A member with no bounded reads sends no requests.
  */
 import type { Clock } from '../../base/clock.ts'
 import type { Index } from '../../core/log/entry.ts'
 
 /** Maximum read indexes waiting to be applied. Further ones are ignored until there is space. */
-const WAITING_MAX = 64
+const UNAPPLIED_MAX = 64
 /** A new read index is requested once the state's age exceeds this fraction of the bound. */
 const RENEWAL_FRACTION = 0.5
 /** How long background renewal continues after the last bounded read. */
@@ -35,9 +35,9 @@ interface ReadIndexResult {
 export class Freshness {
   readonly #clock: Clock
   /** Unapplied read indexes. One is dropped if a later request returned the same or a lower one. */
-  #waiting: ReadIndexResult[] = []
+  #unapplied: ReadIndexResult[] = []
   /** Every write acknowledged before this time has been applied locally. */
-  #provenMs = Number.NEGATIVE_INFINITY
+  #freshAsOfMs = Number.NEGATIVE_INFINITY
   #demand = { boundMs: 0, untilMs: Number.NEGATIVE_INFINITY }
 
   constructor(clock: Clock) {
@@ -46,41 +46,41 @@ export class Freshness {
 
   /** Records that a request made at `requestedAtMs` returned `index`. */
   record(requestedAtMs: number, index: Index): void {
-    const isRedundant = this.#waiting.some(
+    const isRedundant = this.#unapplied.some(
       (other) => other.requestedAtMs >= requestedAtMs && other.index <= index,
     )
     if (isRedundant) return
-    this.#waiting = this.#waiting.filter(
+    this.#unapplied = this.#unapplied.filter(
       (other) => other.requestedAtMs > requestedAtMs || other.index < index,
     )
-    if (this.#waiting.length < WAITING_MAX) this.#waiting.push({ requestedAtMs, index })
+    if (this.#unapplied.length < UNAPPLIED_MAX) this.#unapplied.push({ requestedAtMs, index })
   }
 
   /** Returns the maximum age of a state that has applied `appliedIndex`. May be infinite. */
   ageMs(appliedIndex: Index): number {
     const isApplied = ({ index }: ReadIndexResult): boolean => index <= appliedIndex
-    for (const result of this.#waiting) {
-      if (isApplied(result)) this.#provenMs = Math.max(this.#provenMs, result.requestedAtMs)
+    for (const result of this.#unapplied) {
+      if (isApplied(result)) this.#freshAsOfMs = Math.max(this.#freshAsOfMs, result.requestedAtMs)
     }
-    this.#waiting = this.#waiting.filter((result) => !isApplied(result))
-    return this.#clock.monotonicMs() - this.#provenMs
+    this.#unapplied = this.#unapplied.filter((result) => !isApplied(result))
+    return this.#clock.monotonicMs() - this.#freshAsOfMs
   }
 
   /** Records a read with this staleness bound. */
   requireBound(boundMs: number): void {
     const nowMs = this.#clock.monotonicMs()
-    const least = this.isInDemand ? Math.min(boundMs, this.#demand.boundMs) : boundMs
-    this.#demand = { boundMs: least, untilMs: nowMs + BOUNDED_READS_IDLE_MS }
+    const tightestBoundMs = this.hasRecentReads ? Math.min(boundMs, this.#demand.boundMs) : boundMs
+    this.#demand = { boundMs: tightestBoundMs, untilMs: nowMs + BOUNDED_READS_IDLE_MS }
   }
 
   /** Whether there was a bounded read recently. */
-  get isInDemand(): boolean {
+  get hasRecentReads(): boolean {
     return this.#clock.monotonicMs() < this.#demand.untilMs
   }
 
   /** Reports whether a new read index should be requested now. */
-  isDue(appliedIndex: Index): boolean {
-    if (!this.isInDemand) return false
+  needsRenewal(appliedIndex: Index): boolean {
+    if (!this.hasRecentReads) return false
     return this.ageMs(appliedIndex) > this.#demand.boundMs * RENEWAL_FRACTION
   }
 }

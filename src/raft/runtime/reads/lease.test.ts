@@ -13,10 +13,10 @@ function isHeldAfterTick(openedRound: number): boolean {
   return lease.isHeld(options, false)
 }
 
-test('a lease starts from a round that a tick sent', (t) => {
+test('a lease starts when a tick sends a heartbeat round', (t) => {
   t.true(isHeldAfterTick(2))
 })
 
-test('a tick without heartbeats does not timestamp a round that a read sent earlier', (t) => {
+test('a tick without heartbeats does not timestamp a round sent by an earlier read', (t) => {
   t.false(isHeldAfterTick(3))
 })

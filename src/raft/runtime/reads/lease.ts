@@ -24,13 +24,13 @@ import type { LeaseRounds } from '../../core/reads/reads.ts'
 import type { ResolvedRaftOptions } from '../options.ts'
 
 /** Ticks that may be partly over already: one on the leader and one on the follower. */
-const EDGE_TICKS = 2
+const PARTIAL_TICKS = 2
 /** Fraction of the lease given up to allow for clock drift. */
 const DRIFT_FRACTION = 0.1
 /** Maximum unconfirmed rounds. Dropping the oldest only delays the start of the lease. */
 const ROUNDS_MAX = 64
 
-interface Sent {
+interface SentRound {
   readonly round: number
   /** A monotonic time no later than when the round was sent. */
   readonly atMs: number
@@ -40,11 +40,11 @@ interface Sent {
 class Lease {
   #term: Term = 0
   /** Sorted by round. */
-  #sent: Sent[] = []
+  #sent: SentRound[] = []
 
   /** Records that all new rounds up to `rounds.openedRound` were sent at or after `atMs`. */
   record(term: Term, rounds: LeaseRounds, atMs: number): void {
-    this.#enter(term)
+    this.#resetIfNewTerm(term)
     const round = rounds.openedRound
     if (round <= (this.#sent.at(-1)?.round ?? 0)) return
     this.#sent.push({ round, atMs })
@@ -62,12 +62,12 @@ class Lease {
     rounds: LeaseRounds,
     { nowMs, durationMs }: { readonly nowMs: number; readonly durationMs: number },
   ): boolean {
-    this.#enter(term)
+    this.#resetIfNewTerm(term)
     const start = this.#sent.findLast(({ round }) => round <= rounds.confirmedRound)
     return start !== undefined && nowMs - start.atMs < durationMs
   }
 
-  #enter(term: Term): void {
+  #resetIfNewTerm(term: Term): void {
     if (term === this.#term) return
     this.#term = term
     this.#sent = []
@@ -133,5 +133,5 @@ export class LeaderLease {
 
 /** Returns how long a lease lasts after its round was sent. */
 function leaseDurationMs(tickMs: number, electionTicks: number): number {
-  return Math.max(0, electionTicks - EDGE_TICKS) * tickMs * (1 - DRIFT_FRACTION)
+  return Math.max(0, electionTicks - PARTIAL_TICKS) * tickMs * (1 - DRIFT_FRACTION)
 }

@@ -8,7 +8,7 @@ import {
   follower,
   numbered,
   others,
-} from '../membership/cluster-steps.ts'
+} from '../membership/cluster-helpers.ts'
 import { MemoryCluster } from '../in-memory/memory-cluster.ts'
 
 test('a linearizable read on any member sees all previously acknowledged writes', async (t) => {
@@ -86,19 +86,19 @@ test("a partitioned leader's lease expires before another leader is elected", as
     const leader = await cluster.leader()
     await cluster.apply(leader, ['a'])
     await cluster.clock.advance(500)
-    const rest = others(cluster, leader.id)
-    cluster.network.cut([leader.id], rest)
-    const elected = (): boolean => rest.some((id) => cluster.raft(id).role === 'leader')
-    const answers: string[] = []
+    const followers = others(cluster, leader.id)
+    cluster.network.cut([leader.id], followers)
+    const elected = (): boolean => followers.some((id) => cluster.raft(id).role === 'leader')
+    const outcomes: string[] = []
     while (!elected()) {
-      const read = leader.read(() => 'answered', { consistency: 'lease', timeoutMs: 1 })
+      const read = leader.read(() => 'served', { consistency: 'lease', timeoutMs: 1 })
       read.then(
-        () => answers.push('answered'),
-        () => answers.push('refused'),
+        () => outcomes.push('served'),
+        () => outcomes.push('failed'),
       )
       await cluster.clock.advance(5)
     }
-    t.true(answers.includes('answered'))
+    t.true(outcomes.includes('served'))
     const after = codeOf(leader.read(() => 1, { consistency: 'lease', timeoutMs: 100 }))
     t.not(await cluster.settled(after), 'ok', `seed ${seed}: the old leader should not serve reads`)
   }

@@ -20,7 +20,7 @@ interface ReadRequest {
   readonly calls: readonly PendingCall<Index>[]
   readonly requestedAtMs: number
   /** Whether its calls were also added to a later request. A late response is still valid. */
-  repeated: boolean
+  isRetried: boolean
 }
 
 /** The pending read index requests of this node. */
@@ -31,7 +31,7 @@ export class Reads {
   /** Calls that are not part of a request yet. */
   #queued: PendingCall<Index>[] = []
   readonly #requests = new Map<number, ReadRequest>()
-  #number: number
+  #lastRequestId: number
   /** Whether to send a request even if no call is waiting. */
   #isRenewing = false
   /** The bound on the local state's age that the responses establish. */
@@ -45,12 +45,12 @@ export class Reads {
     this.#clock = components.clock
     this.#retryMs = retryMs
     this.freshness = new Freshness(components.clock)
-    this.#number = components.random.integer(EPOCHS) * IDS_PER_EPOCH
+    this.#lastRequestId = components.random.integer(EPOCHS) * IDS_PER_EPOCH
   }
 
   /** Whether no request is pending or expected soon. */
   get isIdle(): boolean {
-    return this.#requests.size === 0 && !this.#isRenewing && !this.freshness.isInDemand
+    return this.#requests.size === 0 && !this.#isRenewing && !this.freshness.hasRecentReads
   }
 
   add(options: CallOptions): Promise<Index> {
@@ -75,13 +75,13 @@ export class Reads {
     this.#queued = []
     if (calls.length === 0 && !this.#isRenewing) return
     this.#isRenewing = false
-    this.#number += 1
-    this.#requests.set(this.#number, {
+    this.#lastRequestId += 1
+    this.#requests.set(this.#lastRequestId, {
       calls,
       requestedAtMs: this.#clock.monotonicMs(),
-      repeated: false,
+      isRetried: false,
     })
-    send(this.#number)
+    send(this.#lastRequestId)
   }
 
   onReadStates(states: readonly ReadState[]): void {
@@ -96,11 +96,11 @@ export class Reads {
   /** Requeues unanswered requests and returns whether any calls are queued. Call on every tick. */
   retry(): boolean {
     const overdueMs = this.#clock.monotonicMs() - this.#retryMs
-    for (const [number, request] of this.#requests) {
+    for (const [requestId, request] of this.#requests) {
       if (request.requestedAtMs > overdueMs) continue
-      if (request.calls.every((call) => call.settled)) this.#requests.delete(number)
-      else if (!request.repeated) {
-        request.repeated = true
+      if (request.calls.every((call) => call.settled)) this.#requests.delete(requestId)
+      else if (!request.isRetried) {
+        request.isRetried = true
         this.#queued.push(...request.calls)
       }
     }

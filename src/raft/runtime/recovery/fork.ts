@@ -18,7 +18,7 @@ import { memberNumber } from '../membership/member-numbers.ts'
 import type { Membership } from '../membership/membership.ts'
 import type { ServerId, StateMachine } from '../ports.ts'
 import { restoreStored } from './recovery.ts'
-import { contentOf, RestoreAssembler } from './restore-entries.ts'
+import { streamPieces, RestoreAssembler } from './restore-entries.ts'
 import { membershipAfter, withOpenStores, type Stores } from '../stored-state.ts'
 
 /** Terms and indexes per history: enough for ten entries a second for 13 years. */
@@ -56,14 +56,14 @@ export interface ForkOptions {
 export function forkCluster(stores: Stores, options: ForkOptions): Promise<void> {
   const { id, stateMachine, random, committedOnly = false } = options
   return withOpenStores(stores, async (contents) => {
-    const found = await restoreStored({ ...stores, stateMachine, log: silentLogger }, contents)
-    const { term, commit } = found.hardState
-    const entries = found.entries.filter(({ index }) => {
-      return index > found.applied.index && (!committedOnly || index <= commit)
+    const recovered = await restoreStored({ ...stores, stateMachine, log: silentLogger }, contents)
+    const { term, commit } = recovered.hardState
+    const entries = recovered.entries.filter(({ index }) => {
+      return index > recovered.applied.index && (!committedOnly || index <= commit)
     })
     await replay(stateMachine, entries)
     const start = nextHistoryStart(Math.max(term, commit, contents.lastIndex), random)
-    const membership = withOnlyVoter(membershipAfter(found.membership, entries), id, start)
+    const membership = withOnlyVoter(membershipAfter(recovered.membership, entries), id, start)
     options.amend?.(start)
     const metadata = { index: start, term: start, conf: membership.conf }
     await writeSnapshot(
@@ -78,11 +78,11 @@ async function replay(machine: StateMachine<unknown>, entries: readonly Entry[])
   const restores = new RestoreAssembler()
   for (const entry of entries) {
     if (entry.type === 'restore') {
-      const state = restores.take(entry, entry)
-      if (state !== undefined) await machine.restore(contentOf(state), entry.index)
+      const state = restores.consume(entry, entry)
+      if (state !== undefined) await machine.restore(streamPieces(state), entry.index)
       continue
     }
-    restores.onOther()
+    restores.onOtherEntry()
     if (entry.type === 'normal' && entry.data.length > 0) machine.apply([entry])
   }
 }
@@ -106,7 +106,7 @@ function withOnlyVoter(membership: Membership, id: ServerId, index: Index): Memb
     learnersNext: [],
     autoLeave: false,
   }
-  return membership.changed(conf, [], index)
+  return membership.withChange(conf, [], index)
 }
 
 async function writeSnapshot(sink: SnapshotSink, machine: StateMachine<unknown>): Promise<void> {

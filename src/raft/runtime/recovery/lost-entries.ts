@@ -13,29 +13,29 @@ import type { EntryId } from '../../core/log/entry.ts'
 import type { AppendRequest, Message } from '../../core/message.ts'
 import type { RaftCore } from '../../core/raft-core.ts'
 
-type OwnLog = Pick<RaftCore, 'term' | 'lastIndex' | 'commitIndex' | 'termAt'>
+type LocalLog = Pick<RaftCore, 'term' | 'lastIndex' | 'commitIndex' | 'termAt'>
 
 /** Returns a fatal error if `message` proves that entries were lost. */
-export function detectLostEntries(message: Message, log: OwnLog): RaftError | undefined {
+export function detectLostEntries(message: Message, log: LocalLog): RaftError | undefined {
   const { term, lastIndex } = log
   if (message.term < term) return undefined
   if (message.type === 'app') return detectConflict(message, log)
   if (message.type !== 'heartbeat' || message.commit <= lastIndex) return undefined
-  const facts = `it ends at entry ${lastIndex}, and this member has acknowledged ${message.commit}`
+  const problem = `the log ends at entry ${lastIndex}, but this member has acknowledged ${message.commit}`
   const cause = 'its disk was restored from a backup, cloned, or lost writes'
-  return new RaftError('STORAGE_CORRUPT', `raft log: ${facts}: ${cause}`)
+  return new RaftError('STORAGE_CORRUPT', `raft: ${problem}: ${cause}`)
 }
 
-function detectConflict(append: AppendRequest, log: OwnLog): RaftError | undefined {
+function detectConflict(append: AppendRequest, log: LocalLog): RaftError | undefined {
   if (append.index > log.commitIndex) return undefined
   const conflicts = ({ index, term }: EntryId): boolean => {
-    const own = index <= log.commitIndex ? log.termAt(index) : 0
-    return own !== 0 && own !== term
+    const localTerm = index <= log.commitIndex ? log.termAt(index) : 0
+    return localTerm !== 0 && localTerm !== term
   }
   const previous = { index: append.index, term: append.logTerm }
   const conflict = conflicts(previous) ? previous : append.entries.find(conflicts)
   if (conflict === undefined) return undefined
-  const facts = `entry ${conflict.index} is committed here, and the leader has a different one`
+  const problem = `entry ${conflict.index} is committed here, and the leader has a different one`
   const cause = 'a new cluster was forced on a member that lacked it'
-  return new RaftError('STORAGE_CORRUPT', `raft log: ${facts}: ${cause}`)
+  return new RaftError('STORAGE_CORRUPT', `raft log: ${problem}: ${cause}`)
 }

@@ -3,7 +3,7 @@ import test from 'ava'
 import { seededRandom } from '../../base/random.ts'
 import { MemoryLogStore } from '../../storage/memory-log-store.ts'
 import { MemorySnapshotStore } from '../../storage/memory-snapshot-store.ts'
-import { bytes, codeOf, numbered, others } from '../membership/cluster-steps.ts'
+import { bytes, codeOf, numbered, others } from '../membership/cluster-helpers.ts'
 import { forkCluster, historyOf } from './fork.ts'
 import { ListMachine, MemoryCluster } from '../in-memory/memory-cluster.ts'
 import { Raft } from '../raft.ts'
@@ -21,7 +21,7 @@ test('stopped stores report whether they have state, and their configuration', a
   await cluster.settled(leader.snapshot())
   await cluster.settled(leader.addLearner('n3', 'at-n3'))
   const { configuration } = leader
-  t.is(await codeOf(Raft.hasExistingState(node)), 'FAILED_PRECONDITION', 'in use')
+  t.is(await codeOf(Raft.hasExistingState(node)), 'FAILED_PRECONDITION', 'the stores are in use')
   await cluster.down('n1')
   t.deepEqual(await Raft.readConfiguration(node), configuration)
 })
@@ -71,11 +71,11 @@ test("recovery treats every entry in the survivor's log as committed", async (t)
 test('a recovery leaves a joint configuration and can keep several members', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
-  const [kept = '', lost = ''] = others(cluster, leader.id)
+  const [otherSurvivor = '', lost = ''] = others(cluster, leader.id)
   await cluster.settled(leader.addLearner('n4', 'at-n4'))
   await cluster.converged()
   // The leader appends the joint change and nothing after it.
-  cluster.network.cut([leader.id], [kept, lost])
+  cluster.network.cut([leader.id], [otherSurvivor, lost])
   void codeOf(
     leader.changeMembership([
       { type: 'removeServer', id: lost },
@@ -84,15 +84,15 @@ test('a recovery leaves a joint configuration and can keep several members', asy
   )
   await cluster.clock.advance(50)
   for (const { id } of cluster.running) await cluster.down(id)
-  const servers = [leader.id, kept].map(
+  const servers = [leader.id, otherSurvivor].map(
     (id) => ({ id, address: `at-${id}`, suffrage: 'voter' }) as const,
   )
   await Raft.recover(cluster.node(leader.id), servers)
   cluster.network.heal()
   await cluster.up(leader.id)
-  await cluster.up(kept)
+  await cluster.up(otherSurvivor)
   const next = await cluster.leader()
-  t.is(next.id, leader.id, 'the other has the shorter log')
+  t.is(next.id, leader.id, 'the other voter has a shorter log')
   t.false(next.configuration.joint)
   t.deepEqual(
     next.configuration.servers.map(({ id }) => id),
@@ -103,7 +103,7 @@ test('a recovery leaves a joint configuration and can keep several members', asy
 })
 
 /** Returns a stopped cluster in which `survivor` has only 'a' and the others also have `lost`. */
-async function diverged(lost: readonly string[]) {
+async function createDivergedCluster(lost: readonly string[]) {
   const cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   await cluster.apply(leader, ['a'])
@@ -120,7 +120,7 @@ async function diverged(lost: readonly string[]) {
 
 test('members that are ahead of a forked survivor replace their state with its own', async (t) => {
   for (const count of [1, 4, 60]) {
-    const fixture = await diverged(numbered(0, count))
+    const fixture = await createDivergedCluster(numbered(0, count))
     await using cluster = fixture.cluster
     // Among themselves, the others also reach a higher term.
     for (let round = 0; round < 3; round += 1) {
@@ -140,7 +140,7 @@ test('members that are ahead of a forked survivor replace their state with its o
 })
 
 test('an interrupted fork leaves either the old history or the complete new one', async (t) => {
-  const fixture = await diverged(['lost'])
+  const fixture = await createDivergedCluster(['lost'])
   await using cluster = fixture.cluster
   const node = cluster.node(fixture.survivor)
   const crash = (): never => {
@@ -167,17 +167,17 @@ test('an interrupted fork leaves either the old history or the complete new one'
 })
 
 test('a member stops when a recovered leader lacks entries that it has committed', async (t) => {
-  const fixture = await diverged(numbered(0, 12))
+  const fixture = await createDivergedCluster(numbered(0, 12))
   await using cluster = fixture.cluster
-  const [back = ''] = fixture.returning
+  const [returningId = ''] = fixture.returning
   await Raft.recover(cluster.node(fixture.survivor), [
     { id: fixture.survivor, address: 'x', suffrage: 'voter' },
-    { id: back, address: 'y', suffrage: 'learner' },
+    { id: returningId, address: 'y', suffrage: 'learner' },
   ])
   await cluster.up(fixture.survivor)
   await cluster.leader()
   const failure = Promise.withResolvers<Error>()
-  ;(await cluster.up(back)).onFatal(failure.resolve)
+  ;(await cluster.up(returningId)).onFatal(failure.resolve)
   const { message } = await cluster.settled(failure.promise)
   t.regex(message, /entry \d+ is committed here, and the leader has a different one/)
 })
@@ -209,7 +209,7 @@ test('a member whose disk is an outdated copy stops and reports why', async (t) 
   const failure = Promise.withResolvers<Error>()
   restored.onFatal(failure.resolve)
   const { message } = await cluster.settled(failure.promise)
-  t.regex(message, /ends at entry \d+, and this member has acknowledged \d+: its disk was restored/)
+  t.regex(message, /ends at entry \d+, but this member has acknowledged \d+: its disk was restored/)
   t.is(await codeOf(restored.readIndex()), 'STORAGE_CORRUPT')
   await cluster.apply(leader, ['e'])
 })

@@ -14,7 +14,7 @@ import { Membership, decodeContext, encodeContext } from '../membership/membersh
 import { recover, type Recovered } from './recovery.ts'
 
 const conf = { ...EMPTY_CONFIGURATION, voters: [memberNumber('a')] }
-const membership = Membership.none.changed(conf, [{ id: 'a', address: 'here' }], 3)
+const membership = Membership.none.withChange(conf, [{ id: 'a', address: 'here' }], 3)
 
 class Stores {
   readonly logStore = new MemoryLogStore()
@@ -110,13 +110,13 @@ test('a compacted log without a snapshot is corrupt', async (t) => {
 
 test('memberships and change contexts round-trip through their encodings', (t) => {
   const learners = [memberNumber('b')]
-  const changed = membership.changed({ ...conf, learners }, [{ id: 'b', address: 'there' }], 9)
+  const changed = membership.withChange({ ...conf, learners }, [{ id: 'b', address: 'there' }], 9)
   const decoded = Membership.decode(changed.conf, changed.encode())
   t.deepEqual(decoded.configuration, changed.configuration)
   t.is(decoded.suffrageOf('b'), 'learner')
   t.is(decoded.suffrageOf('c'), undefined)
   t.is(
-    changed.changed(conf, [], 10).suffrageOf('b'),
+    changed.withChange(conf, [], 10).suffrageOf('b'),
     undefined,
     'a removed server should be forgotten',
   )

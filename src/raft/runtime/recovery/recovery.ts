@@ -51,7 +51,7 @@ export async function restoreStored(
   const snapshot = await restoreNewest(components, contents)
   if (snapshot === undefined) return withoutSnapshot(logStore, contents)
   const { metadata } = snapshot
-  const aligned = await align(components, contents, snapshot)
+  const aligned = await alignLog(components, contents, snapshot)
   const { base, lastIndex, hardState } = aligned
   return {
     hardState,
@@ -105,7 +105,7 @@ async function restoreNewest(
 }
 
 /** Ensures that the log continues from the snapshot, resetting it if necessary. */
-export async function align(
+export async function alignLog(
   { logStore, log }: Pick<RecoveryComponents, 'logStore' | 'log'>,
   contents: LogContents,
   { metadata }: StoredSnapshot,

@@ -23,14 +23,14 @@ const KINDS = ['begin', 'piece', 'end', 'cancel'] as const
 export type RestoreKind = (typeof KINDS)[number]
 
 /** Encodes the data of a `restore` entry. */
-export function encodeRestore(kind: RestoreKind, content: Uint8Array = NOTHING): Uint8Array {
+export function encodeRestore(kind: RestoreKind, content: Uint8Array = EMPTY): Uint8Array {
   const data = new Uint8Array(1 + content.length)
   data[0] = KINDS.indexOf(kind)
   data.set(content, 1)
   return data
 }
 
-const NOTHING = new Uint8Array()
+const EMPTY = new Uint8Array()
 
 /** A fully assembled state. */
 export interface RestoredState {
@@ -38,7 +38,7 @@ export interface RestoredState {
   readonly sizeBytes: number
 }
 
-interface OpenRestore {
+interface PendingRestore {
   readonly term: Term
   readonly before: EntryId
   readonly pieces: Uint8Array[]
@@ -46,34 +46,37 @@ interface OpenRestore {
 
 /** Assembles the pieces of a restore. */
 export class RestoreAssembler {
-  #open: OpenRestore | undefined
+  #current: PendingRestore | undefined
 
   /** The log position before the restore in progress, if there is one. */
   get before(): EntryId | undefined {
-    return this.#open?.before
+    return this.#current?.before
   }
 
   /** Abandons any restore in progress, because an entry of another type was applied. */
-  onOther(): void {
-    this.#open = undefined
+  onOtherEntry(): void {
+    this.#current = undefined
   }
 
   /**
    * Consumes a `restore` entry that follows the entry at `before`. Returns the state if this entry
    * completes a restore.
    */
-  take({ term, data }: Pick<Entry, 'term' | 'data'>, before: EntryId): RestoredState | undefined {
-    if (this.#open !== undefined && term !== this.#open.term) this.#open = undefined
+  consume(
+    { term, data }: Pick<Entry, 'term' | 'data'>,
+    before: EntryId,
+  ): RestoredState | undefined {
+    if (this.#current !== undefined && term !== this.#current.term) this.#current = undefined
     switch (KINDS[data[0] ?? KINDS.length]) {
       case 'begin':
-        this.#open = { term, before: this.#open?.before ?? before, pieces: [] }
+        this.#current = { term, before: this.#current?.before ?? before, pieces: [] }
         return undefined
       case 'piece':
-        this.#open?.pieces.push(data.subarray(1))
+        this.#current?.pieces.push(data.subarray(1))
         return undefined
       case 'end': {
-        const pieces = this.#open?.pieces
-        this.#open = undefined
+        const pieces = this.#current?.pieces
+        this.#current = undefined
         if (pieces === undefined) return undefined
         return { pieces, sizeBytes: pieces.reduce((sum, piece) => sum + piece.length, 0) }
       }
@@ -81,18 +84,18 @@ export class RestoreAssembler {
       case undefined:
       default:
         // A kind from a later version is treated as a cancellation rather than guessed at.
-        this.#open = undefined
+        this.#current = undefined
         return undefined
     }
   }
 
   /** Discards any restore in progress, after a snapshot was installed. */
   reset(): void {
-    this.#open = undefined
+    this.#current = undefined
   }
 }
 
 /** @yields the pieces, for `StateMachine.restore` */
-export async function* contentOf({ pieces }: RestoredState): AsyncGenerator<Uint8Array> {
+export async function* streamPieces({ pieces }: RestoredState): AsyncGenerator<Uint8Array> {
   for (const piece of pieces) yield piece
 }

@@ -9,7 +9,7 @@ import {
   numbered,
   others,
   source,
-} from '../membership/cluster-steps.ts'
+} from '../membership/cluster-helpers.ts'
 import { MemoryCluster } from '../in-memory/memory-cluster.ts'
 
 test('a restore replaces the state on every member, and writes continue after it', async (t) => {
@@ -65,9 +65,9 @@ test('a failed or incomplete restore changes nothing', async (t) => {
   await cluster.apply(leader, ['kept'])
   async function* broken(): AsyncGenerator<Uint8Array> {
     yield bytes('x\n')
-    throw new Error('tape torn')
+    throw new Error('source failed')
   }
-  t.is(await settledCode(cluster, leader.restore(broken())), 'Error: tape torn')
+  t.is(await settledCode(cluster, leader.restore(broken())), 'Error: source failed')
   t.is(
     await settledCode(cluster, leader.restore(source('x\n'), { sizeBytes: 3 })),
     'INVALID_ARGUMENT',

@@ -5,7 +5,7 @@ import { silentLogger } from '../../base/log.ts'
 import { seededRandom } from '../../base/random.ts'
 import {
   SMALL_SNAPSHOTS as small,
-  agree,
+  isConsistent,
   bytes,
   codeOf,
   settledCode,
@@ -13,7 +13,7 @@ import {
   numbered,
   others,
   source,
-} from '../membership/cluster-steps.ts'
+} from '../membership/cluster-helpers.ts'
 import { ListMachine, MemoryCluster } from '../in-memory/memory-cluster.ts'
 import { memberNumber } from '../membership/member-numbers.ts'
 import { Raft } from '../raft.ts'
@@ -59,8 +59,8 @@ test('snapshots are taken automatically', async (t) => {
 })
 
 for (const withLogs of [false, true]) {
-  const what = withLogs ? 'a snapshot and the entries after it' : 'a snapshot'
-  test(`a follower that is far behind is sent ${what}`, async (t) => {
+  const description = withLogs ? 'a snapshot and the entries after it' : 'a snapshot'
+  test(`a follower that is far behind is sent ${description}`, async (t) => {
     await using cluster = await MemoryCluster.start(3)
     const leader = await cluster.leader()
     const behind = at(others(cluster, leader.id), 0)
@@ -71,7 +71,7 @@ for (const withLogs of [false, true]) {
     await cluster.until(() => leader.stats().firstIndex > 100, 'compaction')
     if (withLogs) await cluster.apply(leader, numbered(100, 100))
     await cluster.up(behind)
-    t.true(await agree(cluster, numbered(0, withLogs ? 200 : 100)))
+    t.true(await isConsistent(cluster, numbered(0, withLogs ? 200 : 100)))
     t.is(cluster.node(behind).machine.restores, 1)
   })
 }
@@ -112,12 +112,12 @@ test('a snapshot from a non-member that excludes its receiver changes nothing', 
   }
   const metadata = { index: 1000, term: leader.term, conf }
   const to = memberNumber('n1')
-  const head = { from: memberNumber('outsider'), to, term: leader.term }
-  const message = { type: 'snap', ...head, snapshot: { metadata } } as const
-  const evil = { ...sampleTransfer([bytes('evil\n')]), membership: new Uint8Array() }
+  const envelope = { from: memberNumber('outsider'), to, term: leader.term }
+  const message = { type: 'snap', ...envelope, snapshot: { metadata } } as const
+  const forged = { ...sampleTransfer([bytes('evil\n')]), membership: new Uint8Array() }
   const sent = transport.sendSnapshot(
     'n1',
-    { ...evil, message, metadata },
+    { ...forged, message, metadata },
     { signal: new AbortController().signal },
   )
   await settledCode(cluster, sent)

@@ -7,35 +7,35 @@ import type { Members } from '../membership/members.ts'
 import { Membership } from '../membership/membership.ts'
 import type { RaftComponents } from '../options.ts'
 import type { Proposals } from '../log/proposals.ts'
-import type { SnapshotKeeper } from './snapshot-keeper.ts'
+import type { SnapshotManager } from './snapshot-manager.ts'
 import type { SnapshotTransfers } from './snapshot-transfers.ts'
 
-interface InstallParts<R> {
+interface InstallContext<R> {
   readonly components: RaftComponents<R>
   readonly transfers: SnapshotTransfers
   readonly applier: Applier<R>
   readonly cache: LogCache
   readonly members: Members
-  readonly snapshots: SnapshotKeeper
+  readonly snapshots: SnapshotManager
   readonly proposals: Proposals<R>
 }
 
 /** Runs between two log writes. The log is reset first; `recovery.ts` handles a crash here. */
 export async function install<R>(
-  parts: InstallParts<R>,
+  context: InstallContext<R>,
   metadata: SnapshotMetadata,
   hardState: HardState,
 ): Promise<StoredSnapshot> {
-  await parts.applier.drained()
-  const { logStore, snapshotStore, stateMachine, log } = parts.components
-  const stored = await parts.transfers.find(metadata)
+  await context.applier.drained()
+  const { logStore, snapshotStore, stateMachine, log } = context.components
+  const stored = await context.transfers.find(metadata)
   await logStore.reset(metadata, hardState)
   await stateMachine.restore(snapshotStore.read(stored.id), metadata.index)
-  parts.cache.reset(metadata)
-  parts.applier.restored(metadata.index, metadata.term)
-  parts.members.replace(Membership.decode(metadata.conf, stored.membership))
-  parts.snapshots.installed(stored)
-  parts.proposals.onRestored(metadata.index)
+  context.cache.reset(metadata)
+  context.applier.restored(metadata.index, metadata.term)
+  context.members.replace(Membership.decode(metadata.conf, stored.membership))
+  context.snapshots.installed(stored)
+  context.proposals.onRestored(metadata.index)
   log.info({ index: metadata.index, sizeBytes: stored.sizeBytes }, 'installed a snapshot')
   return stored
 }

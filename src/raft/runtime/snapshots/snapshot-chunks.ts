@@ -49,28 +49,28 @@ export async function* decodeChunks(
   pieces: AsyncIterable<Uint8Array>,
   range: { readonly offset: number; readonly end: number },
 ): AsyncGenerator<Uint8Array> {
-  const waiting: Uint8Array[] = []
-  let waitingBytes = 0
+  const buffered: Uint8Array[] = []
+  let bufferedBytes = 0
   let position = range.offset
   let neededBytes = HEADER_BYTES
   for await (const piece of pieces) {
-    waiting.push(piece)
-    waitingBytes += piece.length
-    if (waitingBytes < neededBytes) continue
-    let rest = waiting.length === 1 ? piece : Buffer.concat(waiting, waitingBytes)
+    buffered.push(piece)
+    bufferedBytes += piece.length
+    if (bufferedBytes < neededBytes) continue
+    let unparsed = buffered.length === 1 ? piece : Buffer.concat(buffered, bufferedBytes)
     for (;;) {
-      neededBytes = chunkBytes(rest, { position, end: range.end })
-      if (rest.length < neededBytes) break
-      const data = verifyChunk(rest.subarray(0, neededBytes))
-      rest = rest.subarray(neededBytes)
+      neededBytes = chunkBytes(unparsed, { position, end: range.end })
+      if (unparsed.length < neededBytes) break
+      const data = verifyChunk(unparsed.subarray(0, neededBytes))
+      unparsed = unparsed.subarray(neededBytes)
       position += data.length
       yield data
     }
-    waiting.length = 0
-    if (rest.length > 0) waiting.push(rest)
-    waitingBytes = rest.length
+    buffered.length = 0
+    if (unparsed.length > 0) buffered.push(unparsed)
+    bufferedBytes = unparsed.length
   }
-  if (waitingBytes > 0) throw streamError('ends in the middle of a chunk')
+  if (bufferedBytes > 0) throw streamError('ends in the middle of a chunk')
 }
 
 function encodeChunk(position: number, data: Uint8Array): Uint8Array {
@@ -109,5 +109,5 @@ function checksum(header: Uint8Array, data: Uint8Array): number {
 }
 
 function streamError(problem: string): RaftError {
-  return new RaftError('UNAVAILABLE', `snapshot: the stream ${problem}`)
+  return new RaftError('UNAVAILABLE', `the snapshot stream ${problem}`)
 }

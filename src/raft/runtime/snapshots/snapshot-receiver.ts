@@ -10,22 +10,22 @@ import type { PartialSink, SnapshotStore } from '../../storage/ports.ts'
 import { isSameSnapshot } from '../../storage/snapshot-generations.ts'
 import type { SnapshotTransfer } from '../ports.ts'
 import { decodeChunks } from './snapshot-chunks.ts'
-import { STALL_MS } from './snapshot-sender.ts'
-import { StallWatch } from '../log/stall-watch.ts'
+import { STALL_TIMEOUT_MS } from './snapshot-sender.ts'
+import { StallDetector } from '../log/stall-detector.ts'
 
 interface ReceiverComponents {
   readonly clock: Clock
   readonly snapshotStore: SnapshotStore
 }
 
-interface Reception {
+interface IncomingTransfer {
   readonly abort: AbortController
-  readonly ended: Promise<unknown>
+  readonly finished: Promise<unknown>
 }
 
 export class SnapshotReceiver {
   readonly #components: ReceiverComponents
-  #running: Reception | undefined
+  #running: IncomingTransfer | undefined
   #stopped = false
 
   constructor(components: ReceiverComponents) {
@@ -35,15 +35,15 @@ export class SnapshotReceiver {
   /** Stores an incoming snapshot. @throws UNAVAILABLE, or any error from the store */
   async receive(transfer: SnapshotTransfer): Promise<void> {
     while (this.#running !== undefined) {
-      await this.#end(
+      await this.#cancel(
         this.#running,
-        new RaftError('UNAVAILABLE', 'snapshot: superseded by another transfer'),
+        new RaftError('UNAVAILABLE', 'the snapshot was superseded by another transfer'),
       )
     }
     if (this.#stopped) throw new RaftError('SHUTTING_DOWN', 'raft: shutting down')
     const abort = new AbortController()
     const work = this.#store(transfer, abort.signal)
-    const running = { abort, ended: Promise.allSettled([work]) }
+    const running = { abort, finished: Promise.allSettled([work]) }
     this.#running = running
     await work.finally(() => {
       if (this.#running === running) this.#running = undefined
@@ -54,12 +54,12 @@ export class SnapshotReceiver {
   async stop(): Promise<void> {
     this.#stopped = true
     if (this.#running === undefined) return
-    await this.#end(this.#running, new RaftError('SHUTTING_DOWN', 'raft: shutting down'))
+    await this.#cancel(this.#running, new RaftError('SHUTTING_DOWN', 'raft: shutting down'))
   }
 
-  async #end({ abort, ended }: Reception, reason: RaftError): Promise<void> {
+  async #cancel({ abort, finished }: IncomingTransfer, reason: RaftError): Promise<void> {
     abort.abort(reason)
-    await ended
+    await finished
   }
 
   async #store(transfer: SnapshotTransfer, signal: AbortSignal): Promise<void> {
@@ -70,30 +70,34 @@ export class SnapshotReceiver {
     if (all.some((stored) => isSameSnapshot(stored, identity))) return
     const sink = await snapshotStore.resume(identity)
     try {
-      if (sink.offset < sizeBytes) await this.#fill(sink, transfer, signal)
+      if (sink.offset < sizeBytes) await this.#receiveContent(sink, transfer, signal)
       await sink.commit()
     } finally {
       await sink.suspend()
     }
   }
 
-  async #fill(sink: PartialSink, transfer: SnapshotTransfer, signal: AbortSignal): Promise<void> {
-    const watch = new StallWatch(this.#components.clock, signal, {
-      limitMs: STALL_MS,
-      stalled: () => new RaftError('TIMED_OUT', 'snapshot: the transfer has stalled'),
+  async #receiveContent(
+    sink: PartialSink,
+    transfer: SnapshotTransfer,
+    signal: AbortSignal,
+  ): Promise<void> {
+    const stallDetector = new StallDetector(this.#components.clock, signal, {
+      timeoutMs: STALL_TIMEOUT_MS,
+      createError: () => new RaftError('TIMED_OUT', 'the snapshot transfer has stalled'),
     })
     const { sizeBytes } = transfer
     const { offset } = sink
     const content = decodeChunks(transfer.read(offset), { offset, end: sizeBytes })
     try {
       for (;;) {
-        const step = await watch.race(content.next())
+        const step = await stallDetector.race(content.next())
         if (step.done === true) break
-        watch.recordProgress()
+        stallDetector.recordProgress()
         await sink.write(step.value)
       }
     } finally {
-      watch.stop()
+      stallDetector.stop()
       // Do not await this: the stream may be blocked until the transport learns of the failure.
       content.return(undefined).catch(() => {})
     }

@@ -3,7 +3,7 @@
  * snapshot is pinned until the last attempt ends, so that a busy leader's newer snapshots do not
  * restart the transfer (NuRaft 118, `snapshot-race`). The transfer ends when it completes, is no
  * longer needed, or has made no progress for `RESUME_WINDOW_MS`. A single attempt ends after
- * `STALL_MS` without progress.
+ * `STALL_TIMEOUT_MS` without progress.
  */
 import { delay, type Clock } from '../../base/clock.ts'
 import { RaftError, errorText } from '../../base/errors.ts'
@@ -12,12 +12,12 @@ import type { SnapshotRequest } from '../../core/message.ts'
 import type { SnapshotStore, StoredSnapshot } from '../../storage/ports.ts'
 import type { ServerId, SnapshotTransfer, Transport } from '../ports.ts'
 import { contentBytes, encodeChunks } from './snapshot-chunks.ts'
-import { StallWatch } from '../log/stall-watch.ts'
+import { StallDetector } from '../log/stall-detector.ts'
 
 /** How long a transfer is retried without progress before its snapshot is unpinned. */
 export const RESUME_WINDOW_MS = 60_000
 /** An attempt is aborted after this long without progress. */
-export const STALL_MS = 30_000
+export const STALL_TIMEOUT_MS = 30_000
 /** Delay before the next attempt. It doubles each time, and resets after progress. */
 const RETRY_MIN_MS = 100
 export const RETRY_MAX_MS = 5_000
@@ -45,7 +45,7 @@ interface SenderSettings {
   readonly stored: StoredSnapshot
   readonly signal: AbortSignal
   /** Reports whether the receiver still needs this snapshot from this member. */
-  readonly isWanted: () => boolean
+  readonly isNeeded: () => boolean
   readonly onProgress: (phase: 'started' | 'resumed' | 'moved', progress: TransferProgress) => void
 }
 
@@ -80,14 +80,14 @@ export class SnapshotSender {
   /** Resolves when the receiver has stored the snapshot. @throws the last attempt's error */
   async run(): Promise<void> {
     const { snapshotStore, clock, log } = this.#components
-    const { stored, signal, to, isWanted } = this.#settings
+    const { stored, signal, to, isNeeded } = this.#settings
     const pin = snapshotStore.pin(stored.id)
     try {
       while (!(await this.#trySend())) {
         log.info({ peer: to, ...this.progress }, 'snapshot transfer was interrupted, will resume')
         await delay(clock, this.#retryMs, signal)
         this.#retryMs = Math.min(2 * this.#retryMs, RETRY_MAX_MS)
-        if (!isWanted()) throw new RaftError('ABORTED', 'snapshot: is no longer needed')
+        if (!isNeeded()) throw new RaftError('ABORTED', 'the snapshot is no longer needed')
       }
     } finally {
       await pin.release()
@@ -98,40 +98,41 @@ export class SnapshotSender {
   async #trySend(): Promise<boolean> {
     const { clock } = this.#components
     const { signal, to } = this.#settings
-    const watch = new StallWatch(clock, signal, {
-      limitMs: STALL_MS,
-      stalled: () =>
-        new RaftError('TIMED_OUT', `snapshot to server ${to}: the transfer has stalled`),
+    const stallDetector = new StallDetector(clock, signal, {
+      timeoutMs: STALL_TIMEOUT_MS,
+      createError: () =>
+        new RaftError('TIMED_OUT', `the snapshot transfer to server ${to} has stalled`),
     })
     this.#attempts += 1
     try {
-      await watch.race(this.#attempt(watch))
+      await stallDetector.race(this.#attempt(stallDetector))
       return true
     } catch (error) {
       if (!this.#mayTryAgain()) throw error
       this.#components.log.debug({ peer: to, err: errorText(error) }, 'snapshot attempt failed')
       return false
     } finally {
-      watch.stop()
+      stallDetector.stop()
     }
   }
 
-  #attempt(watch: StallWatch): Promise<void> {
+  #attempt(stallDetector: StallDetector): Promise<void> {
     const { message, stored, to } = this.#settings
     const { metadata, membership, sizeBytes, digest } = stored
-    const read = (offset: number): AsyncIterable<Uint8Array> => this.#content(offset, watch)
+    const read = (offset: number): AsyncIterable<Uint8Array> =>
+      this.#streamContent(offset, stallDetector)
     const transfer: SnapshotTransfer = { message, metadata, membership, sizeBytes, digest, read }
-    return this.#components.transport.sendSnapshot(to, transfer, { signal: watch.signal })
+    return this.#components.transport.sendSnapshot(to, transfer, { signal: stallDetector.signal })
   }
 
   #mayTryAgain(): boolean {
-    const { signal, isWanted } = this.#settings
+    const { signal, isNeeded } = this.#settings
     const stalledMs = this.#components.clock.monotonicMs() - this.#lastProgressMs
-    const isOver = this.#isUnreadable || signal.aborted || stalledMs >= RESUME_WINDOW_MS
-    return !isOver && isWanted()
+    const shouldGiveUp = this.#isUnreadable || signal.aborted || stalledMs >= RESUME_WINDOW_MS
+    return !shouldGiveUp && isNeeded()
   }
 
-  async *#content(offset: number, watch: StallWatch): AsyncGenerator<Uint8Array> {
+  async *#streamContent(offset: number, stallDetector: StallDetector): AsyncGenerator<Uint8Array> {
     const { stored, onProgress } = this.#settings
     if (offset > stored.sizeBytes) {
       throw new RaftError('INVALID_ARGUMENT', `snapshot: offset ${offset} is beyond its end`)
@@ -139,8 +140,8 @@ export class SnapshotSender {
     this.#offset = offset
     onProgress(this.#attempts > 1 || offset > 0 ? 'resumed' : 'started', this.progress)
     for await (const chunk of encodeChunks(this.#read(offset), offset)) {
-      if (watch.signal.aborted) return
-      watch.recordProgress()
+      if (stallDetector.signal.aborted) return
+      stallDetector.recordProgress()
       this.#lastProgressMs = this.#components.clock.monotonicMs()
       this.#retryMs = RETRY_MIN_MS
       this.#sentBytes += contentBytes(chunk)

@@ -24,9 +24,15 @@ import type { SnapshotTransfer, Transport } from '../ports.ts'
 import { SimulatedClock } from '../in-memory/simulated-clock.ts'
 import { SNAPSHOT_CHUNK_BYTES_MAX } from './snapshot-chunks.ts'
 import { SnapshotReceiver } from './snapshot-receiver.ts'
-import { RESUME_WINDOW_MS, RETRY_MAX_MS, SnapshotSender, STALL_MS } from './snapshot-sender.ts'
+import {
+  RESUME_WINDOW_MS,
+  RETRY_MAX_MS,
+  SnapshotSender,
+  STALL_TIMEOUT_MS,
+} from './snapshot-sender.ts'
 
-const receiverScript = new URL('../../testing/snapshot-taker.ts', import.meta.url).pathname
+const receiverScript = new URL('../../testing/snapshot-receiver-process.ts', import.meta.url)
+  .pathname
 const CONTENT_BYTES = 8 * 1024 * 1024
 
 async function tempDirectory(t: ExecutionContext): Promise<string> {
@@ -43,7 +49,7 @@ async function storeSnapshot(store: SnapshotStore, content: Uint8Array, index = 
   return sink.commit()
 }
 
-async function contentOf(store: SnapshotStore, id: string): Promise<Buffer> {
+async function readSnapshot(store: SnapshotStore, id: string): Promise<Buffer> {
   const chunks: Uint8Array[] = []
   for await (const chunk of store.read(id)) chunks.push(chunk)
   return Buffer.concat(chunks)
@@ -56,7 +62,7 @@ const noBackoffClock: Clock = {
 }
 
 /** Counts received bytes, and lets a test wait for a given total. */
-class Arrivals {
+class ByteCounter {
   bytes = 0
   readonly #waiting: (() => void)[] = []
 
@@ -65,7 +71,7 @@ class Arrivals {
     for (const wake of this.#waiting.splice(0)) wake()
   }
 
-  async reach(bytes: number): Promise<void> {
+  async waitFor(bytes: number): Promise<void> {
     while (this.bytes < bytes) await new Promise<void>((wake) => this.#waiting.push(wake))
   }
 }
@@ -75,10 +81,10 @@ interface SenderSetup {
   readonly store: SnapshotStore
   readonly transport: Transport
   readonly snapshot: StoredSnapshot
-  readonly isWanted?: () => boolean
+  readonly isNeeded?: () => boolean
 }
 
-function createSender({ clock, store, transport, snapshot, isWanted = () => true }: SenderSetup) {
+function createSender({ clock, store, transport, snapshot, isNeeded = () => true }: SenderSetup) {
   const { message } = sampleTransfer([])
   if (message.type !== 'snap') throw new AssertionError('expected a snapshot message')
   const phases: string[] = []
@@ -90,24 +96,24 @@ function createSender({ clock, store, transport, snapshot, isWanted = () => true
       message,
       stored: snapshot,
       signal: new AbortController().signal,
-      isWanted,
+      isNeeded,
       onProgress: (phase) => phases.push(phase),
     },
   )
   return { sender, phases }
 }
 
-/** Wraps `transport` so that its snapshot streams pass through `change`. */
+/** Wraps `transport` so that its snapshot streams pass through `transform`. */
 function intercept(
   transport: Transport,
-  change: (chunks: AsyncIterable<Uint8Array>) => AsyncIterable<Uint8Array>,
+  transform: (chunks: AsyncIterable<Uint8Array>) => AsyncIterable<Uint8Array>,
 ): Transport {
   return {
     start: (handler) => transport.start(handler),
     send: (to, messages) => transport.send(to, messages),
     close: () => transport.close(),
     sendSnapshot: (to, transfer, options) => {
-      const read = (offset: number): AsyncIterable<Uint8Array> => change(transfer.read(offset))
+      const read = (offset: number): AsyncIterable<Uint8Array> => transform(transfer.read(offset))
       return transport.sendSnapshot(to, { ...transfer, read }, options)
     },
   }
@@ -122,10 +128,10 @@ async function tcpPair(t: ExecutionContext) {
   t.teardown(() => Promise.all([a.close(), b.close()]))
   const [senderStore, receiverStore] = await Promise.all([openStore(t), openStore(t)])
   const receiver = new SnapshotReceiver({ clock: systemClock, snapshotStore: receiverStore })
-  const quiet = { onMessage: () => {}, onUnreachable: () => {} }
-  const received = new Arrivals()
+  const noopHandlers = { onMessage: () => {}, onUnreachable: () => {} }
+  const received = new ByteCounter()
   a.start({
-    ...quiet,
+    ...noopHandlers,
     onSnapshot: () => Promise.reject(new AssertionError('a should not receive a snapshot')),
   })
   const onSnapshot = (_from: string, transfer: SnapshotTransfer): Promise<void> => {
@@ -137,7 +143,7 @@ async function tcpPair(t: ExecutionContext) {
     }
     return receiver.receive({ ...transfer, read })
   }
-  b.start({ ...quiet, onSnapshot })
+  b.start({ ...noopHandlers, onSnapshot })
   a.setPeers(new Map([['b', b.address]]))
   return { a, senderStore, receiverStore, received }
 }
@@ -155,7 +161,7 @@ test('a transfer that breaks at random offsets resumes instead of restarting', a
   const random = seededRandom(7)
   const breaks = 7
   let broken = 0
-  const transport = intercept(a, async function* change(chunks) {
+  const transport = intercept(a, async function* transform(chunks) {
     const end = broken < breaks ? 1 + random.integer(6) : Number.POSITIVE_INFINITY
     let sentBytes = received.bytes
     let count = 0
@@ -164,8 +170,8 @@ test('a transfer that breaks at random offsets resumes instead of restarting', a
         broken += 1
         const part = chunk.subarray(0, random.integer(chunk.length))
         yield part
-        await received.reach(sentBytes + part.length)
-        throw new RaftError('UNAVAILABLE', 'the cable is cut')
+        await received.waitFor(sentBytes + part.length)
+        throw new RaftError('UNAVAILABLE', 'simulated connection failure')
       }
       count += 1
       sentBytes += chunk.length
@@ -181,7 +187,7 @@ test('a transfer that breaks at random offsets resumes instead of restarting', a
   t.true(lostBytes <= breaks * SNAPSHOT_CHUNK_BYTES_MAX, `${lostBytes} bytes were sent again`)
   t.true(phases.filter((phase) => phase === 'resumed').length >= breaks)
   const arrived = at(await receiverStore.list(), 0)
-  t.true((await contentOf(receiverStore, arrived.id)).equals(content))
+  t.true((await readSnapshot(receiverStore, arrived.id)).equals(content))
   t.is(arrived.digest, snapshot.digest)
 })
 
@@ -190,7 +196,7 @@ test('chunks damaged in transit are rejected and fetched again', async (t) => {
   const content = Buffer.from(systemRandom.bytes(CONTENT_BYTES))
   const snapshot = await storeSnapshot(senderStore, content)
   const damagedAt = [5, 20_000, 15]
-  const transport = intercept(a, async function* change(chunks) {
+  const transport = intercept(a, async function* transform(chunks) {
     const position = damagedAt.pop()
     let count = 0
     for await (const chunk of chunks) {
@@ -203,7 +209,7 @@ test('chunks damaged in transit are rejected and fetched again', async (t) => {
   const { sender } = createSender({ store: senderStore, transport, snapshot })
   await sender.run()
   t.is(sender.progress.attempts, 4)
-  t.true((await contentOf(receiverStore, at(await receiverStore.list(), 0).id)).equals(content))
+  t.true((await readSnapshot(receiverStore, at(await receiverStore.list(), 0).id)).equals(content))
 })
 
 test('nothing is sent to a receiver that already has the snapshot', async (t) => {
@@ -223,19 +229,19 @@ test('a new leader resumes a transfer only if its snapshot is identical', async 
     const { a, senderStore, receiverStore, received } = await tcpPair(t)
     const snapshot = await storeSnapshot(senderStore, content)
     let sentBytes = 0
-    const cut = intercept(a, async function* change(chunks) {
+    const interrupted = intercept(a, async function* transform(chunks) {
       for await (const chunk of chunks) {
         yield chunk
         sentBytes += chunk.length
       }
-      await received.reach(sentBytes)
+      await received.waitFor(sentBytes)
       throw new RaftError('UNAVAILABLE', 'the leader died')
     })
     const first = createSender({
       store: senderStore,
-      transport: cut,
+      transport: interrupted,
       snapshot,
-      isWanted: () => false,
+      isNeeded: () => false,
     })
     await t.throwsAsync(first.sender.run())
     const other = await openStore(t)
@@ -246,7 +252,9 @@ test('a new leader resumes a transfer only if its snapshot is identical', async 
     await sender.run()
     t.is(sender.progress.sentBytes, isSame ? 0 : content.length)
     t.true(
-      (await contentOf(receiverStore, at(await receiverStore.list(), 0).id)).equals(otherContent),
+      (await readSnapshot(receiverStore, at(await receiverStore.list(), 0).id)).equals(
+        otherContent,
+      ),
     )
   }
 })
@@ -268,24 +276,24 @@ test('a receiver that is killed with SIGKILL resumes where it stopped', async (t
       stdio: ['ignore', 'pipe', 'inherit'],
     })
     const exited = once(child, 'exit')
-    let took = 0
+    let chunkCount = 0
     for await (const line of createInterface({ input: child.stdout })) {
       if (line.startsWith('127.')) {
         a.setPeers(new Map([['b', line]]))
         sending ??= sender.run()
       } else if (line === 'stored') void sending?.finally(() => child.kill('SIGKILL'))
       else {
-        took += 1
-        receivedBytes += Number(line.slice('took '.length))
+        chunkCount += 1
+        receivedBytes += Number(line.slice('received '.length))
       }
-      if (run < kills && took === 6) child.kill('SIGKILL')
+      if (run < kills && chunkCount === 6) child.kill('SIGKILL')
     }
     await exited
   }
   await sending
   const receiverStore = new FileSnapshotStore({ directory })
   await receiverStore.open()
-  t.true((await contentOf(receiverStore, at(await receiverStore.list(), 0).id)).equals(content))
+  t.true((await readSnapshot(receiverStore, at(await receiverStore.list(), 0).id)).equals(content))
   t.true(sender.progress.attempts > kills)
   // Data in socket buffers is lost. Of the data already read, each kill loses two chunks at most.
   const lostBytes = receivedBytes - CONTENT_BYTES
@@ -295,20 +303,20 @@ test('a receiver that is killed with SIGKILL resumes where it stopped', async (t
   )
 })
 
-test('an unanswered transfer ends after the resume window and unpins its snapshot', async (t) => {
+test('a transfer that gets no response ends after the resume window and unpins its snapshot', async (t) => {
   const clock = new SimulatedClock({ pace: 0 })
   const network = new MemoryNetwork(clock)
   const store = new MemorySnapshotStore()
   const snapshot = await storeSnapshot(store, new Uint8Array(10), 1)
   const { sender } = createSender({ clock, store, transport: network.transport('a'), snapshot })
-  let ended: unknown
-  sender.run().catch((error: unknown) => (ended = error))
+  let failure: unknown
+  sender.run().catch((error: unknown) => (failure = error))
   await clock.advance(RESUME_WINDOW_MS - 1000)
   for (const index of [2, 3, 4]) await storeSnapshot(store, new Uint8Array(10), index)
   t.is((await store.list()).length, 3)
-  t.is(ended, undefined)
+  t.is(failure, undefined)
   await clock.advance(10_000)
-  t.true(isRaftError(ended, 'UNAVAILABLE'))
+  t.true(isRaftError(failure, 'UNAVAILABLE'))
   t.is((await store.list()).length, 2)
 })
 
@@ -322,18 +330,18 @@ test('a stalled attempt is aborted at both ends', async (t) => {
     sendSnapshot: () => new Promise(() => {}),
     close: () => Promise.resolve(),
   }
-  const isWanted = (): boolean => false
-  const { sender } = createSender({ clock, store, transport: silent, snapshot, isWanted })
+  const isNeeded = (): boolean => false
+  const { sender } = createSender({ clock, store, transport: silent, snapshot, isNeeded })
   const receiver = new SnapshotReceiver({ clock, snapshotStore: new MemorySnapshotStore() })
   const transfer = sampleTransfer([new Uint8Array(10)])
   const never = { [Symbol.asyncIterator]: () => ({ next: () => new Promise<never>(() => {}) }) }
-  const ends: unknown[] = []
-  sender.run().catch((error: unknown) => ends.push(error))
-  receiver.receive({ ...transfer, read: () => never }).catch((error: unknown) => ends.push(error))
-  await clock.advance(STALL_MS - 1000)
-  t.deepEqual(ends, [])
+  const errors: unknown[] = []
+  sender.run().catch((error: unknown) => errors.push(error))
+  receiver.receive({ ...transfer, read: () => never }).catch((error: unknown) => errors.push(error))
+  await clock.advance(STALL_TIMEOUT_MS - 1000)
+  t.deepEqual(errors, [])
   await clock.advance(2000)
-  t.true(ends.length === 2 && ends.every((error) => isRaftError(error, 'TIMED_OUT')))
+  t.true(errors.length === 2 && errors.every((error) => isRaftError(error, 'TIMED_OUT')))
   await receiver.receive(transfer)
   t.pass('the next transfer is accepted')
 })
@@ -343,14 +351,16 @@ test('a new offer supersedes one whose sender is gone', async (t) => {
   const store = new MemorySnapshotStore()
   const receiver = new SnapshotReceiver({ clock, snapshotStore: store })
   const transfer = sampleTransfer([new Uint8Array(10), new Uint8Array(20).fill(1)])
-  const half = async function* half(offset: number): AsyncGenerator<Uint8Array> {
+  const firstChunkOnly = async function* firstChunkOnly(
+    offset: number,
+  ): AsyncGenerator<Uint8Array> {
     for await (const chunk of transfer.read(offset)) {
       yield chunk
       await new Promise(() => {})
     }
   }
-  const first = receiver.receive({ ...transfer, read: half })
-  const refused = t.throwsAsync(first)
+  const first = receiver.receive({ ...transfer, read: firstChunkOnly })
+  const superseded = t.throwsAsync(first)
   await clock.advance(10)
   const offsets: number[] = []
   const read = (offset: number): AsyncIterable<Uint8Array> => {
@@ -358,7 +368,7 @@ test('a new offer supersedes one whose sender is gone', async (t) => {
     return transfer.read(offset)
   }
   await receiver.receive({ ...transfer, read })
-  t.true(isRaftError(await refused, 'UNAVAILABLE'))
+  t.true(isRaftError(await superseded, 'UNAVAILABLE'))
   t.deepEqual(offsets, [10])
   t.is((await store.list()).length, 1)
 })

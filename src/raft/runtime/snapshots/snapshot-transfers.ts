@@ -64,11 +64,11 @@ export class SnapshotTransfers {
     this.#sending.add(peer)
     this.#holds.begin(peer, metadata.index)
     const transfer = this.#send(to, message).then(
-      () => this.#ended(peer, true),
+      () => this.#onTransferEnded(peer, true),
       (error: unknown) => {
         const fields = { peer: to, index: metadata.index, err: errorText(error) }
         this.#components.log.warn(fields, 'snapshot transfer failed')
-        this.#ended(peer, false)
+        this.#onTransferEnded(peer, false)
       },
     )
     this.#running.add(transfer)
@@ -95,7 +95,7 @@ export class SnapshotTransfers {
       message,
       stored,
       signal: this.#abort.signal,
-      isWanted: () => this.#isWanted(message),
+      isNeeded: () => this.#isNeeded(message),
       onProgress: (phase, progress) => reporter.onProgress(phase, progress),
     })
     try {
@@ -108,10 +108,10 @@ export class SnapshotTransfers {
   }
 
   /** Reports whether this member still leads in the message's term and awaits this snapshot. */
-  #isWanted({ to, term, snapshot }: SnapshotRequest): boolean {
+  #isNeeded({ to, term, snapshot }: SnapshotRequest): boolean {
     const { hard, progress } = this.#hooks.status()
-    const waitsFor = progress.get(to)?.pendingSnapshot
-    return hard.term === term && waitsFor === snapshot.metadata.index
+    const pendingIndex = progress.get(to)?.pendingSnapshot
+    return hard.term === term && pendingIndex === snapshot.metadata.index
   }
 
   /** Returns the stored snapshot at a position. @throws NOT_FOUND */
@@ -119,10 +119,10 @@ export class SnapshotTransfers {
     const all = await this.#components.snapshotStore.list()
     const stored = all.find(({ metadata }) => metadata.index === index && metadata.term === term)
     if (stored !== undefined) return stored
-    throw new RaftError('NOT_FOUND', `snapshot ${term}-${index}: no longer exists`)
+    throw new RaftError('NOT_FOUND', `snapshot ${term}-${index} no longer exists`)
   }
 
-  #ended(peer: PeerId, ok: boolean): void {
+  #onTransferEnded(peer: PeerId, ok: boolean): void {
     this.#sending.delete(peer)
     if (ok) this.#holds.transferred(peer)
     else this.#holds.release(peer)

@@ -4,7 +4,7 @@ import { at } from '../../base/assert.ts'
 import { seededRandom } from '../../base/random.ts'
 import { MemoryLogStore } from '../../storage/memory-log-store.ts'
 import { MemorySnapshotStore } from '../../storage/memory-snapshot-store.ts'
-import { SMALL_SNAPSHOTS as small, numbered, others } from '../membership/cluster-steps.ts'
+import { SMALL_SNAPSHOTS as small, numbered, others } from '../membership/cluster-helpers.ts'
 import { MemoryCluster } from '../in-memory/memory-cluster.ts'
 import { SlowLogStore } from '../in-memory/slow-log-store.ts'
 
@@ -112,9 +112,9 @@ test('eraseHistory leaves no older snapshots or log entries', async (t) => {
   const { firstIndex, snapshotIndex, appliedIndex } = leader.stats()
   t.is(snapshotIndex, appliedIndex)
   t.is(firstIndex, snapshotIndex + 1)
-  const kept = await cluster.node(leader.id).snapshotStore.list()
+  const retained = await cluster.node(leader.id).snapshotStore.list()
   t.deepEqual(
-    kept.map(({ metadata }) => metadata.index),
+    retained.map(({ metadata }) => metadata.index),
     [snapshotIndex, snapshotIndex],
   )
   await cluster.apply(leader, ['later'])

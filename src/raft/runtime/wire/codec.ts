@@ -6,9 +6,9 @@ import { Packr } from 'msgpackr'
 import { RaftError } from '../../base/errors.ts'
 import type { SnapshotMetadata } from '../../core/log/entry.ts'
 import type { Message } from '../../core/message.ts'
-import { confFrom, confRow, fromRow, toRow, type WireMessage } from './message-rows.ts'
+import { decodeConf, encodeConf, fromRow, toRow, type WireMessage } from './message-rows.ts'
 import type { SnapshotOffer } from '../ports.ts'
-import { Row } from './row-reader.ts'
+import { RowReader } from './row-reader.ts'
 
 /** First byte of every frame. A node rejects frames with an unknown version. */
 export const CODEC_VERSION = 1
@@ -36,7 +36,7 @@ export function decodeMessages(bytes: Uint8Array): WireMessage[] {
 export function encodeTransferHeader(offer: SnapshotOffer): Uint8Array {
   const { message, metadata, membership, sizeBytes, digest } = offer
   const { index, term, conf } = metadata
-  const row = [toRow(message), index, term, confRow(conf), membership, sizeBytes, digest]
+  const row = [toRow(message), index, term, encodeConf(conf), membership, sizeBytes, digest]
   return frame(row, TRANSFER_VERSION)
 }
 
@@ -45,10 +45,10 @@ export function decodeTransferHeader(bytes: Uint8Array): SnapshotOffer {
   const value = unframe(bytes, TRANSFER_VERSION)
   if (!Array.isArray(value)) throw new RaftError('INVALID_ARGUMENT', 'raft frame: expected a list')
   const message = fromRow(value[0])
-  const row = new Row(value.slice(1))
-  const [index, term] = [row.count(), row.count()]
-  const metadata: SnapshotMetadata = { index, term, conf: confFrom(row.nested()) }
-  const [membership, sizeBytes, digest] = [row.bytes(), row.count(), row.text()]
+  const row = new RowReader(value.slice(1))
+  const [index, term] = [row.uint(), row.uint()]
+  const metadata: SnapshotMetadata = { index, term, conf: decodeConf(row.nested()) }
+  const [membership, sizeBytes, digest] = [row.bytes(), row.uint(), row.string()]
   if (!DIGEST.test(digest)) throw new RaftError('INVALID_ARGUMENT', 'raft frame: invalid digest')
   return { message, metadata, membership, sizeBytes, digest }
 }
@@ -68,6 +68,6 @@ function unframe(bytes: Uint8Array, version = CODEC_VERSION): unknown {
   try {
     return packr.unpack(new Uint8Array(bytes.buffer, bytes.byteOffset + 1, bytes.length - 1))
   } catch (error) {
-    throw new RaftError('INVALID_ARGUMENT', 'raft frame: is malformed', { cause: error })
+    throw new RaftError('INVALID_ARGUMENT', 'malformed raft frame', { cause: error })
   }
 }

@@ -4,7 +4,7 @@
  */
 import type { Clock } from '../../base/clock.ts'
 import type { PeerId } from '../../core/log/entry.ts'
-import { MISSED_HEARTBEATS_MAX, type Pace } from '../../core/pace.ts'
+import { MISSED_HEARTBEATS_MAX, type PeerTiming } from '../../core/peer-timing.ts'
 import type { RaftCore } from '../../core/raft-core.ts'
 import type { Members } from '../membership/members.ts'
 import type { ResolvedRaftOptions } from '../options.ts'
@@ -17,15 +17,15 @@ interface LinkTimingsComponents {
   readonly clock: Clock
   readonly transport: Transport
   readonly members: Pick<Members, 'others' | 'recordSender'>
-  readonly core: Pick<RaftCore, 'setPaces'>
+  readonly core: Pick<RaftCore, 'setPeerTimings'>
 }
 
-/** Keeps the core's paces in sync with the transport's link timings. */
+/** Keeps the core's peer timings in sync with the transport's link measurements. */
 export class LinkTimings {
   readonly #components: LinkTimingsComponents
-  #polledMs = Number.NEGATIVE_INFINITY
-  /** Whether the core currently has a pace for any peer. */
-  #isPaced = false
+  #lastPollMs = Number.NEGATIVE_INFINITY
+  /** Whether the core currently has timings for any peer. */
+  #hasPeerTimings = false
 
   constructor(components: LinkTimingsComponents) {
     this.#components = components
@@ -35,45 +35,51 @@ export class LinkTimings {
   poll({ tickMs }: Pick<ResolvedRaftOptions, 'tickMs'>): void {
     const { clock, transport, members, core } = this.#components
     const nowMs = clock.monotonicMs()
-    if (transport.line === undefined || nowMs - this.#polledMs < POLL_INTERVAL_MS) return
-    this.#polledMs = nowMs
-    const paces = new Map<PeerId, Pace>()
+    if (transport.line === undefined || nowMs - this.#lastPollMs < POLL_INTERVAL_MS) return
+    this.#lastPollMs = nowMs
+    const peerTimings = new Map<PeerId, PeerTiming>()
     for (const peer of members.others) {
-      const line = this.#line(peer)
-      if (line.lateMs === 0 && line.beatMs === 0 && line.watched === undefined) continue
-      paces.set(members.recordSender(peer), toPace(line, tickMs))
+      const link = this.#link(peer)
+      if (link.lateMs === 0 && link.beatMs === 0 && link.watched === undefined) continue
+      peerTimings.set(members.recordSender(peer), toPeerTiming(link, tickMs))
     }
-    if (paces.size > 0 || this.#isPaced) core.setPaces(paces)
-    this.#isPaced = paces.size > 0
+    if (peerTimings.size > 0 || this.#hasPeerTimings) core.setPeerTimings(peerTimings)
+    this.#hasPeerTimings = peerTimings.size > 0
   }
 
   /** Returns the extra time for which `peer` may be silent. */
   allowanceMs(peer: ServerId): number {
-    const { lateMs, beatMs, watched } = this.#line(peer)
+    const { lateMs, beatMs, watched } = this.#link(peer)
     return watched === undefined ? lateMs + MISSED_HEARTBEATS_MAX * beatMs : lateMs
   }
 
   /** Returns the monotonic time of the last traffic from `peer`; `undefined` if not monitored. */
-  heardMs(peer: ServerId): number | undefined {
-    const { watched } = this.#line(peer)
+  lastTrafficMs(peer: ServerId): number | undefined {
+    const { watched } = this.#link(peer)
     return watched && this.#components.clock.monotonicMs() - watched.silentMs
   }
 
   /** The largest delay allowance of any peer. */
   get lateMs(): number {
-    return Math.max(0, ...this.#components.members.others.map((peer) => this.#line(peer).lateMs))
+    return Math.max(0, ...this.#components.members.others.map((peer) => this.#link(peer).lateMs))
   }
 
-  #line(peer: ServerId): Line {
-    return this.#components.transport.line?.(peer) ?? FAST
+  #link(peer: ServerId): Line {
+    return this.#components.transport.line?.(peer) ?? FAST_LINK
   }
 }
 
-const FAST: Line = { lateMs: 0, beatMs: 0 }
+const FAST_LINK: Line = { lateMs: 0, beatMs: 0 }
 
-function toPace({ lateMs, beatMs, watched }: Line, tickMs: number): Pace {
-  const pace = { lateTicks: Math.ceil(lateMs / tickMs), beatTicks: Math.ceil(beatMs / tickMs) }
-  if (watched === undefined) return pace
+function toPeerTiming({ lateMs, beatMs, watched }: Line, tickMs: number): PeerTiming {
+  const timing = {
+    extraDelayTicks: Math.ceil(lateMs / tickMs),
+    idleHeartbeatTicks: Math.ceil(beatMs / tickMs),
+  }
+  if (watched === undefined) return timing
   const silentTicks = Math.floor(watched.silentMs / tickMs)
-  return { ...pace, watched: { beatTicks: Math.ceil(watched.beatMs / tickMs), silentTicks } }
+  return {
+    ...timing,
+    watched: { idleHeartbeatTicks: Math.ceil(watched.beatMs / tickMs), silentTicks },
+  }
 }

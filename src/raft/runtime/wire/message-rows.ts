@@ -6,7 +6,7 @@
 import { assert } from '../../base/assert.ts'
 import type { ConfState, Entry, EntryId, EntryType, Snapshot } from '../../core/log/entry.ts'
 import type { Message, MessageType, ProposedEntry } from '../../core/message.ts'
-import { Row } from './row-reader.ts'
+import { RowReader } from './row-reader.ts'
 
 const TYPES = [
   'vote',
@@ -49,13 +49,13 @@ function encodeFields(message: WireMessage): unknown[] {
   switch (message.type) {
     case 'vote':
     case 'preVote':
-      return [message.logTerm, message.index, message.transfer, ...committedRow(message)]
+      return [message.logTerm, message.index, message.transfer, ...encodeCommitted(message)]
     case 'voteResp':
     case 'preVoteResp':
-      return [message.reject, ...committedRow(message)]
+      return [message.reject, ...encodeCommitted(message)]
     case 'app': {
       const { logTerm, index, commit, entries } = message
-      return [logTerm, index, commit, entries.map(entryRow)]
+      return [logTerm, index, commit, entries.map(encodeEntry)]
     }
     case 'appResp': {
       const { index, reject, rejectHint, logTerm, commit } = message
@@ -66,7 +66,7 @@ function encodeFields(message: WireMessage): unknown[] {
     case 'heartbeatResp':
       return [message.context]
     case 'snap':
-      return snapshotRow(message.snapshot)
+      return encodeSnapshot(message.snapshot)
     case 'prop':
       return [message.entries.map(({ type, data }) => [ENTRY_TYPES.indexOf(type), data])]
     case 'readIndex':
@@ -83,27 +83,27 @@ function encodeFields(message: WireMessage): unknown[] {
 
 /** Decodes a row. @throws INVALID_ARGUMENT if it is malformed */
 export function fromRow(value: unknown): WireMessage {
-  const row = new Row(value)
+  const row = new RowReader(value)
   const type = row.oneOf(TYPES)
-  const envelope = { from: row.count(), to: row.count(), term: row.count() }
+  const envelope = { from: row.uint(), to: row.uint(), term: row.uint() }
   switch (type) {
     case 'vote':
     case 'preVote': {
-      const position = { logTerm: row.count(), index: row.count() }
-      const transfer = row.flag()
-      return { type, ...envelope, ...position, transfer, ...committedFrom(row) }
+      const position = { logTerm: row.uint(), index: row.uint() }
+      const transfer = row.boolean()
+      return { type, ...envelope, ...position, transfer, ...decodeCommitted(row) }
     }
     case 'voteResp':
     case 'preVoteResp':
-      return { type, ...envelope, reject: row.flag(), ...committedFrom(row) }
+      return { type, ...envelope, reject: row.boolean(), ...decodeCommitted(row) }
     case 'app':
-      return appendFrom(row, envelope)
+      return decodeAppend(row, envelope)
     case 'appResp':
-      return appendResponseFrom(row, envelope)
+      return decodeAppendResponse(row, envelope)
     case 'snap':
-      return { type, ...envelope, snapshot: snapshotFrom(row) }
+      return { type, ...envelope, snapshot: decodeSnapshot(row) }
     case 'prop':
-      return { type, ...envelope, entries: row.list(proposedFrom) }
+      return { type, ...envelope, entries: row.list(decodeProposedEntry) }
     case 'timeoutNow':
     case 'transferLeader':
       return { type, ...envelope }
@@ -111,45 +111,45 @@ export function fromRow(value: unknown): WireMessage {
     case 'heartbeatResp':
     case 'readIndex':
     case 'readIndexResp':
-      return roundFrom(type, envelope, row)
+      return decodeReadMessage(type, envelope, row)
     default:
       return type satisfies never
   }
 }
 
 /** Encodes the last committed entry that a vote message carries, or zeros if it has none. */
-function committedRow({ committed }: { readonly committed?: EntryId }): unknown[] {
+function encodeCommitted({ committed }: { readonly committed?: EntryId }): unknown[] {
   return [committed?.index ?? 0, committed?.term ?? 0]
 }
 
-function committedFrom(row: Row): { readonly committed?: EntryId } {
-  const committed = { index: row.count(), term: row.count() }
+function decodeCommitted(row: RowReader): { readonly committed?: EntryId } {
+  const committed = { index: row.uint(), term: row.uint() }
   return committed.index === 0 ? {} : { committed }
 }
 
 type Envelope = Pick<WireMessage, 'from' | 'to' | 'term'>
-type RoundType = 'heartbeat' | 'heartbeatResp' | 'readIndex' | 'readIndexResp'
+type ReadMessageType = 'heartbeat' | 'heartbeatResp' | 'readIndex' | 'readIndexResp'
 
 /** Decodes the messages that carry a read `context`. */
-function roundFrom(type: RoundType, envelope: Envelope, row: Row): WireMessage {
+function decodeReadMessage(type: ReadMessageType, envelope: Envelope, row: RowReader): WireMessage {
   switch (type) {
     case 'heartbeat':
-      return { type, ...envelope, commit: row.count(), context: row.count() }
+      return { type, ...envelope, commit: row.uint(), context: row.uint() }
     case 'readIndexResp':
-      return { type, ...envelope, index: row.count(), context: row.count() }
+      return { type, ...envelope, index: row.uint(), context: row.uint() }
     case 'heartbeatResp':
     case 'readIndex':
-      return { type, ...envelope, context: row.count() }
+      return { type, ...envelope, context: row.uint() }
     default:
       return type satisfies never
   }
 }
 
-function appendFrom(row: Row, envelope: Envelope): WireMessage {
-  const position = { logTerm: row.count(), index: row.count(), commit: row.count() }
+function decodeAppend(row: RowReader, envelope: Envelope): WireMessage {
+  const position = { logTerm: row.uint(), index: row.uint(), commit: row.uint() }
   const entries: Entry[] = []
   row.list((item) => {
-    const [term, type, data] = [item.count(), item.oneOf(ENTRY_TYPES), item.bytes()]
+    const [term, type, data] = [item.uint(), item.oneOf(ENTRY_TYPES), item.bytes()]
     entries.push({ index: position.index + 1 + entries.length, term, type, data })
   })
   // No spread here or below: it would cost more than the rest of building the message.
@@ -158,50 +158,50 @@ function appendFrom(row: Row, envelope: Envelope): WireMessage {
   return { type: 'app', from, to, term, logTerm, index, commit, entries }
 }
 
-function appendResponseFrom(row: Row, envelope: Envelope): WireMessage {
+function decodeAppendResponse(row: RowReader, envelope: Envelope): WireMessage {
   return {
     type: 'appResp',
     from: envelope.from,
     to: envelope.to,
     term: envelope.term,
-    index: row.count(),
-    reject: row.flag(),
-    rejectHint: row.count(),
-    logTerm: row.count(),
-    commit: row.count(),
+    index: row.uint(),
+    reject: row.boolean(),
+    rejectHint: row.uint(),
+    logTerm: row.uint(),
+    commit: row.uint(),
   }
 }
 
 /** The index is omitted, because the entries in a message are contiguous. */
-function entryRow({ term, type, data }: Entry): unknown[] {
+function encodeEntry({ term, type, data }: Entry): unknown[] {
   return [term, ENTRY_TYPES.indexOf(type), data]
 }
 
-function proposedFrom(item: Row): ProposedEntry {
+function decodeProposedEntry(item: RowReader): ProposedEntry {
   return { type: item.oneOf(ENTRY_TYPES), data: item.bytes() }
 }
 
-function snapshotRow({ metadata, data }: Snapshot): unknown[] {
+function encodeSnapshot({ metadata, data }: Snapshot): unknown[] {
   const { index, term, conf } = metadata
-  return [index, term, confRow(conf), data ?? null]
+  return [index, term, encodeConf(conf), data ?? null]
 }
 
-function snapshotFrom(row: Row): Snapshot {
-  const [index, term] = [row.count(), row.count()]
-  const conf = confFrom(row.nested())
+function decodeSnapshot(row: RowReader): Snapshot {
+  const [index, term] = [row.uint(), row.uint()]
+  const conf = decodeConf(row.nested())
   const data = row.optionalBytes()
   const metadata = { index, term, conf }
   return data === undefined ? { metadata } : { metadata, data }
 }
 
 /** Encodes a configuration. Snapshot transfer headers use this too. */
-export function confRow(conf: ConfState): unknown[] {
+export function encodeConf(conf: ConfState): unknown[] {
   return [conf.voters, conf.votersOutgoing, conf.learners, conf.learnersNext, conf.autoLeave]
 }
 
 /** @throws INVALID_ARGUMENT */
-export function confFrom(row: Row): ConfState {
-  const [voters, votersOutgoing] = [row.counts(), row.counts()]
-  const [learners, learnersNext] = [row.counts(), row.counts()]
-  return { voters, votersOutgoing, learners, learnersNext, autoLeave: row.flag() }
+export function decodeConf(row: RowReader): ConfState {
+  const [voters, votersOutgoing] = [row.uints(), row.uints()]
+  const [learners, learnersNext] = [row.uints(), row.uints()]
+  return { voters, votersOutgoing, learners, learnersNext, autoLeave: row.boolean() }
 }

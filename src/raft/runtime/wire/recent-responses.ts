@@ -19,7 +19,7 @@ export class RecentResponses<R> {
   #waiting = 0
 
   /** Buffers responses while `use` runs. */
-  async during<T>(use: () => Promise<T>): Promise<T> {
+  async recordWhile<T>(use: () => Promise<T>): Promise<T> {
     this.#waiting += 1
     try {
       return await use()

@@ -2,7 +2,7 @@
 import { RaftError } from '../../base/errors.ts'
 
 /** A cursor over one untrusted array. */
-export class Row {
+export class RowReader {
   readonly #fields: readonly unknown[]
   #next = 0
 
@@ -12,7 +12,7 @@ export class Row {
   }
 
   /** Reads an integer from 0 to 2^53 - 1. */
-  count(): number {
+  uint(): number {
     const value = this.#take()
     if (typeof value !== 'number' || !Number.isSafeInteger(value) || value < 0) {
       throw malformed('a non-negative integer')
@@ -20,12 +20,12 @@ export class Row {
     return value
   }
 
-  counts(): readonly number[] {
+  uints(): readonly number[] {
     const row = this.nested()
-    return Array.from({ length: row.#fields.length }, () => row.count())
+    return Array.from({ length: row.#fields.length }, () => row.uint())
   }
 
-  flag(): boolean {
+  boolean(): boolean {
     const value = this.#take()
     if (typeof value !== 'boolean') throw malformed('a boolean')
     return value
@@ -44,7 +44,7 @@ export class Row {
     return undefined
   }
 
-  text(): string {
+  string(): string {
     const value = this.#take()
     if (typeof value !== 'string') throw malformed('a string')
     return value
@@ -52,16 +52,16 @@ export class Row {
 
   /** Reads an index and returns that element of `choices`. */
   oneOf<T>(choices: readonly T[]): T {
-    const choice = choices[this.count()]
+    const choice = choices[this.uint()]
     if (choice === undefined) throw malformed('a known type')
     return choice
   }
 
-  nested(): Row {
-    return new Row(this.#take())
+  nested(): RowReader {
+    return new RowReader(this.#take())
   }
 
-  list<T>(read: (item: Row) => T): T[] {
+  list<T>(read: (item: RowReader) => T): T[] {
     const row = this.nested()
     return Array.from({ length: row.#fields.length }, () => read(row.nested()))
   }

@@ -69,7 +69,7 @@ export const runtimeMutants: readonly Mutant[] = [
     description: 'the log is compacted beyond its snapshot',
     patches: [
       {
-        file: 'runtime/snapshots/snapshot-keeper.ts',
+        file: 'runtime/snapshots/snapshot-manager.ts',
         find: `
           const target = Math.max(
             snapshotIndex - trailingEntries, cache.indexBeforeBytes(trailingBytes))
@@ -88,7 +88,7 @@ export const runtimeMutants: readonly Mutant[] = [
     description: 'the log is compacted while the snapshot is still being written',
     patches: [
       {
-        file: 'runtime/snapshots/snapshot-keeper.ts',
+        file: 'runtime/snapshots/snapshot-manager.ts',
         find: `
           metadata, membership.encode())
           const stored = await this.#write(sink, chunks, first)
@@ -137,7 +137,7 @@ export const runtimeMutants: readonly Mutant[] = [
     description: 'a snapshot is labelled with an earlier index than its state',
     patches: [
       {
-        file: 'runtime/snapshots/snapshot-keeper.ts',
+        file: 'runtime/snapshots/snapshot-manager.ts',
         find: 'const metadata = { index, term, conf: membership.conf }',
         replace: 'const metadata = { index: Math.max(1, index - 1), term, conf: membership.conf }',
       },

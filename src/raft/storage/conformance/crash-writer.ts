@@ -1,7 +1,7 @@
 /**
  * The process that the crash tests kill. It appends batches of varying size to the log at
  * `process.argv[2]` forever and prints the last index of each acknowledged write. If a write fails,
- * it prints the error code and exits. With `look` as the second argument, it only prints the log's
+ * it prints the error code and exits. With `read` as the second argument, it only prints the log's
  * last index. With `file` as the third, it uses the file log.
  */
 import { argv, stdout } from 'node:process'

@@ -14,7 +14,7 @@ import type { LogStore } from '../ports.ts'
 const writer = new URL('crash-writer.ts', import.meta.url).pathname
 
 /** Opens and closes the store. Returns 'opened' or the error code. */
-async function openingCode(store: LogStore): Promise<string> {
+async function tryOpen(store: LogStore): Promise<string> {
   try {
     await store.open()
     return 'opened'
@@ -42,14 +42,14 @@ export function logLockConformance(
     const location = await parts.location(t)
     const first = parts.store(location)
     await first.open()
-    t.is(await openingCode(parts.store(location)), 'FAILED_PRECONDITION')
+    t.is(await tryOpen(parts.store(location)), 'FAILED_PRECONDITION')
     await first.append({ entries: entriesFrom(1, 3, 1) })
-    const competitor = spawn(process.execPath, [writer, location, 'look', kind], {
+    const competitor = spawn(process.execPath, [writer, location, 'read', kind], {
       stdio: ['ignore', 'pipe', 'inherit'],
     })
     t.is(String((await once(competitor.stdout, 'data'))[0]).trim(), 'FAILED_PRECONDITION')
     await first.close()
-    t.is(await openingCode(parts.store(location)), 'opened')
+    t.is(await tryOpen(parts.store(location)), 'opened')
   })
 
   test(`${kind}: SIGKILL in the middle of writing frees the log and loses nothing`, async (t) => {
@@ -65,7 +65,7 @@ export function logLockConformance(
       for await (const line of createInterface({ input: child.stdout })) {
         acknowledged = Number(line)
         seen += 1
-        if (seen === 1) t.is(await openingCode(parts.store(location)), 'FAILED_PRECONDITION')
+        if (seen === 1) t.is(await tryOpen(parts.store(location)), 'FAILED_PRECONDITION')
         if (seen === writes) child.kill('SIGKILL')
       }
       await exited

@@ -84,9 +84,9 @@ export const PARTIAL_SCENARIOS: readonly Scenario[] = [
       t.is(listed.id, stored.id)
       t.deepEqual(listed.metadata, identity.metadata)
       t.is(listed.digest, identity.digest)
-      const whole = Buffer.concat(buildContent(10))
-      t.true((await readContent(store, listed.id)).equals(whole))
-      t.true((await readContent(store, listed.id, 1234)).equals(whole.subarray(1234)))
+      const expected = Buffer.concat(buildContent(10))
+      t.true((await readContent(store, listed.id)).equals(expected))
+      t.true((await readContent(store, listed.id, 1234)).equals(expected.subarray(1234)))
       await store.close()
     },
   ],
@@ -113,20 +113,20 @@ export const PARTIAL_SCENARIOS: readonly Scenario[] = [
     'a partial snapshot with a different position, content, size or membership is dropped',
     async (t, storage) => {
       const store = await openStore(storage)
-      const known = buildIdentity(5, 10)
+      const original = buildIdentity(5, 10)
       for (const other of [
         buildIdentity(6, 10),
         buildIdentity(5, 11),
         buildIdentity(5, 10, 'others'),
-        { ...known, metadata: { ...known.metadata, term: 3 } },
+        { ...original, metadata: { ...original.metadata, term: 3 } },
       ]) {
-        await writePartial(store, known, 10)
+        await writePartial(store, original, 10)
         const sink = await store.resume(other)
         t.is(sink.offset, 0)
         await sink.suspend()
-        const again = await store.resume(known)
-        t.is(again.offset, 0, 'the store keeps only one partial snapshot')
-        await again.suspend()
+        const resumed = await store.resume(original)
+        t.is(resumed.offset, 0, 'the store keeps only one partial snapshot')
+        await resumed.suspend()
       }
       await store.close()
     },

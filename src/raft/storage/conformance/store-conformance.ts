@@ -111,10 +111,10 @@ const LOG_SCENARIOS: readonly LogScenario[] = [
       t.deepEqual(plain(await store.read(1, 10)), plain(expected))
       await store.append({ entries: entriesFrom(8, 1, 3) })
       await store.append({ entries: entriesFrom(1, 3, 4) })
-      const again = await reopen(store)
-      t.is(again.found.lastIndex, 3)
-      t.deepEqual(plain(await again.store.read(1, 4)), plain(entriesFrom(1, 3, 4)))
-      await again.store.close()
+      const reopened = await reopen(store)
+      t.is(reopened.found.lastIndex, 3)
+      t.deepEqual(plain(await reopened.store.read(1, 4)), plain(entriesFrom(1, 3, 4)))
+      await reopened.store.close()
     },
   ],
 
@@ -133,11 +133,11 @@ const LOG_SCENARIOS: readonly LogScenario[] = [
       t.deepEqual(plain(await store.read(8, 11)), plain(entriesFrom(6, 5, 2).slice(2)))
       await store.append({ entries: entriesFrom(8, 1, 3) })
       await store.compact({ ...base, index: 8, term: 3 })
-      const again = await reopen(store)
-      t.is(again.found.lastIndex, 8)
-      t.is(again.found.base.index, 8)
-      await again.store.append({ entries: entriesFrom(9, 1, 3) })
-      await again.store.close()
+      const reopened = await reopen(store)
+      t.is(reopened.found.lastIndex, 8)
+      t.is(reopened.found.base.index, 8)
+      await reopened.store.append({ entries: entriesFrom(9, 1, 3) })
+      await reopened.store.close()
     },
   ],
 
@@ -171,7 +171,7 @@ const LOG_SCENARIOS: readonly LogScenario[] = [
   ],
 
   [
-    'any sequence of writes reads back as a plain list would',
+    'any sequence of writes reads back the same as an in-memory model',
     async (t, reopen) => {
       let { store } = await reopen()
       let model: Entry[] = []
@@ -202,11 +202,11 @@ const LOG_SCENARIOS: readonly LogScenario[] = [
 export function logStoreConformance(
   test: TestFn,
   name: string,
-  makePlace: () => Promise<StoragePlace<LogStore>>,
+  createStorage: () => Promise<StoragePlace<LogStore>>,
 ): void {
   for (const [title, run] of LOG_SCENARIOS) {
     test(`${name}: ${title}`, async (t) => {
-      const storage = await makePlace()
+      const storage = await createStorage()
       t.teardown(() => storage.dispose())
       await run(t, async (from) => {
         await from?.close()
@@ -329,11 +329,11 @@ const SNAPSHOT_SCENARIOS: readonly SnapshotScenario[] = [
 export function snapshotStoreConformance(
   test: TestFn,
   name: string,
-  makePlace: () => Promise<SnapshotStorage>,
+  createStorage: () => Promise<SnapshotStorage>,
 ): void {
   for (const [title, run] of [...SNAPSHOT_SCENARIOS, ...PARTIAL_SCENARIOS]) {
     test(`${name}: ${title}`, async (t) => {
-      const storage = await makePlace()
+      const storage = await createStorage()
       t.teardown(() => storage.dispose())
       await run(t, storage)
     })

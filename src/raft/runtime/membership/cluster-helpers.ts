@@ -22,7 +22,7 @@ export function numbered(from: number, count: number): string[] {
 
 /** Returns the IDs of all members except `id`. */
 export function others(cluster: MemoryCluster, id: ServerId): ServerId[] {
-  return [...cluster.nodes.keys()].filter((each) => each !== id)
+  return [...cluster.nodes.keys()].filter((other) => other !== id)
 }
 
 /** Returns a member other than the leader. */
@@ -52,25 +52,28 @@ async function logs(cluster: MemoryCluster): Promise<readonly (readonly Entry[])
   return Promise.all(cluster.running.map(({ id }) => cluster.node(id).logStore.read(from, to + 1)))
 }
 
-/** Runs the checks that end each of hashicorp's fuzzy tests. */
-export async function agree(
+/**
+ * Returns true if all members have the same log and state, including every acknowledged command.
+ * Each of hashicorp's fuzzy tests ends with these checks.
+ */
+export async function isConsistent(
   cluster: MemoryCluster,
   acknowledged: readonly string[],
 ): Promise<boolean> {
   await cluster.leader()
   await cluster.converged()
-  const [first, ...rest] = (await logs(cluster)).map((entries) => JSON.stringify(entries))
+  const [first, ...otherLogs] = (await logs(cluster)).map((entries) => JSON.stringify(entries))
   const machines = cluster.running.map(({ id }) => cluster.commands(id).join())
   const applied = new Set(cluster.commands(at(cluster.running, 0).id))
-  const isSame = rest.every((item) => item === first) && new Set(machines).size === 1
+  const isSame = otherLogs.every((item) => item === first) && new Set(machines).size === 1
   return isSame && acknowledged.every((command) => applied.has(command))
 }
 
-/** Applies `commands` in the background, and adds the acknowledged ones to `into`. */
-export function writeAll(raft: Raft<number>, commands: readonly string[], into: string[]): void {
+/** Applies `commands` in the background, and adds the acknowledged ones to `results`. */
+export function writeAll(raft: Raft<number>, commands: readonly string[], results: string[]): void {
   for (const command of commands) {
     raft.apply(bytes(command), { timeoutMs: 20_000 }).then(
-      () => into.push(command),
+      () => results.push(command),
       () => undefined,
     )
   }
@@ -88,8 +91,8 @@ export async function* source(...chunks: readonly string[]): AsyncGenerator<Uint
 /** Reads a stream of observations into a list. */
 export async function collect(
   stream: AsyncIterable<Observation>,
-  into: Observation[],
+  results: Observation[],
 ): Promise<readonly Observation[]> {
-  for await (const item of stream) into.push(item)
-  return into
+  for await (const item of stream) results.push(item)
+  return results
 }

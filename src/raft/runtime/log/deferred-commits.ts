@@ -1,7 +1,8 @@
 /**
  * Briefly delays appends that have no entries. Such a message only advances a follower's commit
- * index or probes it, and new entries that carry the same information usually follow immediately,
- * which saves the message and its response. With one write at a time, that is half of all traffic.
+ * index or probes it. New entries that carry the same information usually follow immediately, so
+ * the message and its response can be saved. When clients write one at a time, these make up half
+ * of all traffic.
  *
  * This is safe because it looks like a delayed or lost message, and a message is only dropped if
  * the next one supersedes it: same term, no lower commit index, and entries that start no earlier.
@@ -17,17 +18,17 @@ const HOLD_MS = 2
 /** Timer resolution. A message that is due within this time is sent now. */
 const TIMER_STEP_MS = 0.5
 
-interface Held {
+interface DeferredAppend {
   readonly message: AppendRequest
   /** Monotonic time since which the peer's update has been held. */
   readonly sinceMs: number
 }
 
 /** Holds back at most one empty append per peer. */
-export class HeldCommits {
+export class DeferredCommits {
   readonly #clock: Clock
   readonly #send: (to: PeerId, messages: readonly Message[]) => void
-  readonly #held = new Map<PeerId, Held>()
+  readonly #deferred = new Map<PeerId, DeferredAppend>()
   #timer: Timer | undefined
 
   constructor(clock: Clock, send: (to: PeerId, messages: readonly Message[]) => void) {
@@ -37,18 +38,18 @@ export class HeldCommits {
 
   /** Sends `messages` to one peer, or holds them back if they are a single empty append. */
   send(to: PeerId, messages: readonly Message[]): void {
-    const waiting = this.#held.get(to)
+    const waiting = this.#deferred.get(to)
     const held = waiting?.message
     const [first] = messages
     const isEmptyAppend =
       messages.length === 1 && first?.type === 'app' && first.entries.length === 0
     if (isEmptyAppend && (held === undefined || supersedes(first, held))) {
       const sinceMs = waiting?.sinceMs ?? this.#clock.monotonicMs()
-      this.#held.set(to, { message: first, sinceMs })
+      this.#deferred.set(to, { message: first, sinceMs })
       this.#arm(HOLD_MS)
       return
     }
-    this.#held.delete(to)
+    this.#deferred.delete(to)
     const isSuperseded =
       held === undefined ||
       messages.some((message) => message.type === 'app' && supersedes(message, held))
@@ -59,7 +60,7 @@ export class HeldCommits {
   stop(): void {
     this.#timer?.cancel()
     this.#timer = undefined
-    this.#held.clear()
+    this.#deferred.clear()
   }
 
   #arm(delayMs: number): void {
@@ -70,16 +71,16 @@ export class HeldCommits {
     this.#timer = undefined
     const now = this.#clock.monotonicMs()
     let nextDueMs = Number.POSITIVE_INFINITY
-    for (const [to, { message, sinceMs }] of this.#held) {
-      const leftMs = sinceMs + HOLD_MS - now
-      if (leftMs > TIMER_STEP_MS) {
-        nextDueMs = Math.min(nextDueMs, leftMs)
+    for (const [to, { message, sinceMs }] of this.#deferred) {
+      const remainingMs = sinceMs + HOLD_MS - now
+      if (remainingMs > TIMER_STEP_MS) {
+        nextDueMs = Math.min(nextDueMs, remainingMs)
         continue
       }
-      this.#held.delete(to)
+      this.#deferred.delete(to)
       this.#send(to, [message])
     }
-    if (this.#held.size > 0) this.#arm(nextDueMs)
+    if (this.#deferred.size > 0) this.#arm(nextDueMs)
   }
 }
 

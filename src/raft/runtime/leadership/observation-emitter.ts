@@ -9,7 +9,7 @@ import { PeerContacts, type SilenceLimits } from './peer-contacts.ts'
 import type { Server } from '../ports.ts'
 
 /** Emits the observations of one member. */
-export class Announcer {
+export class ObservationEmitter {
   readonly #emit: (observation: Observation) => void
   readonly #members: Members
   readonly contacts: PeerContacts
@@ -22,7 +22,7 @@ export class Announcer {
     this.#servers = members.membership.configuration.servers
     this.contacts = new PeerContacts(clock, {
       onLost: (peer, lastContactMs) => emit({ type: 'failedHeartbeat', peer, lastContactMs }),
-      onBack: (peer) => emit({ type: 'resumedHeartbeat', peer }),
+      onRegained: (peer) => emit({ type: 'resumedHeartbeat', peer }),
     })
   }
 
@@ -31,14 +31,14 @@ export class Announcer {
     this.contacts.check(this.#members.others, limits)
   }
 
-  softState(before: SoftState, { role, lead }: SoftState, term: Term): void {
+  onSoftState(before: SoftState, { role, lead }: SoftState, term: Term): void {
     this.contacts.onRole(role === 'leader')
     if (role !== before.role) this.#emit({ type: 'role', role, term })
     const leader = this.#members.nameOf(lead)
     if (lead !== before.lead) this.#emit({ type: 'leader', leader, term })
   }
 
-  snapshot(type: 'snapshotTaken' | 'snapshotInstalled', stored: StoredSnapshot): void {
+  onSnapshot(type: 'snapshotTaken' | 'snapshotInstalled', stored: StoredSnapshot): void {
     const { index, term } = stored.metadata
     this.#emit({ type, index, term, sizeBytes: stored.sizeBytes })
   }

@@ -1,6 +1,6 @@
 import test from 'ava'
 import type { AppendRequest, Message } from '../../core/message.ts'
-import { HeldCommits } from './held-commits.ts'
+import { DeferredCommits } from './deferred-commits.ts'
 import { SimulatedClock } from '../in-memory/simulated-clock.ts'
 
 function append(index: number, count: number, commit: number, term = 3): AppendRequest {
@@ -15,14 +15,18 @@ function append(index: number, count: number, commit: number, term = 3): AppendR
 
 const heartbeat: Message = { type: 'heartbeat', from: 1, to: 2, term: 3, commit: 5, context: 0 }
 
-function holder() {
+function setUp() {
   const clock = new SimulatedClock()
   const sent: (readonly [number, readonly Message[]])[] = []
-  return { clock, sent, held: new HeldCommits(clock, (to, messages) => sent.push([to, messages])) }
+  return {
+    clock,
+    sent,
+    held: new DeferredCommits(clock, (to, messages) => sent.push([to, messages])),
+  }
 }
 
 test('an empty append is dropped when entries follow immediately', async (t) => {
-  const { clock, held, sent } = holder()
+  const { clock, held, sent } = setUp()
   held.send(2, [append(10, 0, 9)])
   held.send(2, [append(10, 0, 10)])
   held.send(2, [append(10, 2, 10)])
@@ -31,7 +35,7 @@ test('an empty append is dropped when entries follow immediately', async (t) => 
 })
 
 test('an empty append is sent to each peer after a short delay', async (t) => {
-  const { clock, held, sent } = holder()
+  const { clock, held, sent } = setUp()
   held.send(2, [append(10, 0, 9)])
   held.send(3, [append(11, 0, 9)])
   t.deepEqual(sent, [])
@@ -43,7 +47,7 @@ test('an empty append is sent to each peer after a short delay', async (t) => {
 })
 
 test('each message is held for the full delay, regardless of earlier ones', async (t) => {
-  const { clock, held, sent } = holder()
+  const { clock, held, sent } = setUp()
   held.send(2, [append(10, 0, 9)])
   held.send(2, [append(10, 1, 9)])
   await clock.advance(1)
@@ -62,19 +66,19 @@ test('each message is held for the full delay, regardless of earlier ones', asyn
 
 test('a held message is sent first if the next one does not supersede it', (t) => {
   for (const next of [append(8, 3, 9), append(10, 1, 8), append(10, 1, 9, 4), append(8, 0, 9)]) {
-    const { held, sent } = holder()
+    const { held, sent } = setUp()
     held.send(2, [append(10, 0, 9)])
     held.send(2, [next])
     t.deepEqual(sent, [[2, [append(10, 0, 9), next]]])
   }
-  const { held, sent } = holder()
+  const { held, sent } = setUp()
   held.send(2, [append(10, 0, 9)])
   held.send(2, [heartbeat])
   t.deepEqual(sent, [[2, [append(10, 0, 9), heartbeat]]])
 })
 
 test('nothing is sent after stop', async (t) => {
-  const { clock, held, sent } = holder()
+  const { clock, held, sent } = setUp()
   held.send(2, [append(10, 0, 9)])
   held.stop()
   await clock.advance(10)

@@ -3,15 +3,15 @@ import type { Clock, Timer } from '../../base/clock.ts'
 import type { RaftError } from '../../base/errors.ts'
 
 /** The stall timeout, and the error to abort with. */
-interface StallWatchOptions {
-  readonly limitMs: number
-  readonly stalled: () => RaftError
+interface StallDetectorOptions {
+  readonly timeoutMs: number
+  readonly createError: () => RaftError
 }
 
 /** Watches one operation. Aborts when `parent` does, or when the operation stalls. */
-export class StallWatch {
+export class StallDetector {
   readonly #clock: Clock
-  readonly #options: StallWatchOptions
+  readonly #options: StallDetectorOptions
   readonly #parent: AbortSignal
   readonly #controller = new AbortController()
   readonly #failed = Promise.withResolvers<never>()
@@ -19,13 +19,13 @@ export class StallWatch {
   #timer: Timer
   #lastProgressMs: number
 
-  constructor(clock: Clock, parent: AbortSignal, options: StallWatchOptions) {
+  constructor(clock: Clock, parent: AbortSignal, options: StallDetectorOptions) {
     this.#clock = clock
     this.#options = options
     this.#parent = parent
     this.#lastProgressMs = clock.monotonicMs()
     this.#failed.promise.catch(() => {}) // There may be no `race` waiting when it rejects.
-    this.#timer = this.#arm(options.limitMs)
+    this.#timer = this.#arm(options.timeoutMs)
     parent.addEventListener('abort', this.#onAbort, { once: true })
     if (parent.aborted) this.#onAbort()
   }
@@ -39,7 +39,7 @@ export class StallWatch {
     this.#lastProgressMs = this.#clock.monotonicMs()
   }
 
-  /** Waits for `work`, but rejects with the abort reason if the watch aborts first. */
+  /** Waits for `work`, but rejects with the abort reason if the detector aborts first. */
   race<T>(work: Promise<T>): Promise<T> {
     return Promise.race([work, this.#failed.promise])
   }
@@ -52,9 +52,9 @@ export class StallWatch {
 
   #arm(delayMs: number): Timer {
     return this.#clock.after(delayMs, () => {
-      const remainingMs = this.#lastProgressMs + this.#options.limitMs - this.#clock.monotonicMs()
+      const remainingMs = this.#lastProgressMs + this.#options.timeoutMs - this.#clock.monotonicMs()
       if (remainingMs > 0) this.#timer = this.#arm(remainingMs)
-      else this.#abort(this.#options.stalled())
+      else this.#abort(this.#options.createError())
     })
   }
 

@@ -21,7 +21,7 @@ function throttled(transfer: SnapshotTransfer): SnapshotTransfer {
   const read = async function* read(offset: number): AsyncGenerator<Uint8Array> {
     for await (const chunk of transfer.read(offset)) {
       await new Promise((resolve) => systemClock.after(2, () => resolve(undefined)))
-      print(`took ${chunk.length}`)
+      print(`received ${chunk.length}`)
       yield chunk
     }
   }

@@ -16,66 +16,69 @@ import type { Tracker } from './membership/tracker.ts'
  * Liveness of a peer that the transport monitors itself. The peer counts as alive as long as any
  * traffic arrives, however rarely Raft exchanges messages with it.
  */
-interface Watched {
+interface PeerLiveness {
   /** Minimum interval between heartbeats from the peer. */
-  readonly beatTicks: number
+  readonly idleHeartbeatTicks: number
   /** Ticks since any traffic arrived from the peer. */
   readonly silentTicks: number
 }
 
-/** Timing of the link to one peer. Both values default to 0. */
-export interface Pace {
+/** Timing of the link to one peer. Both tick counts default to 0. */
+export interface PeerTiming {
   /** Extra delay to allow, compared with a fast link. */
-  readonly lateTicks: number
+  readonly extraDelayTicks: number
   /** Minimum interval between heartbeats to the peer while idle. */
-  readonly beatTicks: number
-  readonly watched?: Watched
+  readonly idleHeartbeatTicks: number
+  readonly watched?: PeerLiveness
 }
 
 /** The member state that timeouts depend on. */
-interface PacedMember {
+interface MemberTimingState {
   readonly id: PeerId
   readonly lead: PeerId
   readonly options: Pick<ResolvedOptions, 'electionTicks'>
   readonly tracker: Pick<Tracker, 'membership'>
   /** Link timing by peer, where known. */
-  readonly paces: ReadonlyMap<PeerId, Pace>
+  readonly peerTimings: ReadonlyMap<PeerId, PeerTiming>
 }
 
 /** Missed heartbeats to tolerate: one in flight, and one that a busy machine sends late. */
 export const MISSED_HEARTBEATS_MAX = 2
 
 /** Returns the number of ticks within which a live `peer` responds. */
-export function responseTimeoutTicks({ options, paces }: PacedMember, peer: PeerId): number {
-  return options.electionTicks + (paces.get(peer)?.lateTicks ?? 0)
+export function responseTimeoutTicks(
+  { options, peerTimings }: MemberTimingState,
+  peer: PeerId,
+): number {
+  return options.electionTicks + (peerTimings.get(peer)?.extraDelayTicks ?? 0)
 }
 
 /** Returns the number of ticks for which a live `peer` may send no Raft message. */
-export function allowedSilenceTicks(raft: PacedMember, peer: PeerId): number {
-  const { beatTicks = 0, watched } = raft.paces.get(peer) ?? {}
+export function allowedSilenceTicks(raft: MemberTimingState, peer: PeerId): number {
+  const { idleHeartbeatTicks = 0, watched } = raft.peerTimings.get(peer) ?? {}
   return (
     responseTimeoutTicks(raft, peer) +
-    MISSED_HEARTBEATS_MAX * Math.max(beatTicks, watched?.beatTicks ?? 0)
+    MISSED_HEARTBEATS_MAX * Math.max(idleHeartbeatTicks, watched?.idleHeartbeatTicks ?? 0)
   )
 }
 
 /** Reports whether no traffic has arrived from `peer` for longer than its response timeout. */
-export function isSilent(raft: PacedMember, peer: PeerId): boolean {
+export function isSilent(raft: MemberTimingState, peer: PeerId): boolean {
   return silentTicks(raft, peer) >= responseTimeoutTicks(raft, peer)
 }
 
 /** Returns the ticks since any traffic arrived from `peer`, or 0 if it is not monitored. */
-export function silentTicks({ paces }: PacedMember, peer: PeerId): number {
-  return paces.get(peer)?.watched?.silentTicks ?? 0
+export function silentTicks({ peerTimings }: MemberTimingState, peer: PeerId): number {
+  return peerTimings.get(peer)?.watched?.silentTicks ?? 0
 }
 
 /**
  * Returns how many ticks this member waits for the leader's next message or, if there is no leader,
  * for votes. It waits up to twice as long before campaigning.
  */
-export function leaderTimeoutTicks(raft: PacedMember): number {
-  const { lead, id, options, paces, tracker } = raft
-  if (paces.size === 0 || lead === id) return options.electionTicks
+export function leaderTimeoutTicks(raft: MemberTimingState): number {
+  const { lead, id, options, peerTimings, tracker } = raft
+  if (peerTimings.size === 0 || lead === id) return options.electionTicks
   if (lead !== NO_PEER) return allowedSilenceTicks(raft, lead)
   const { ids } = tracker.membership.voters
   return Math.max(options.electionTicks, ...ids.map((voter) => responseTimeoutTicks(raft, voter)))

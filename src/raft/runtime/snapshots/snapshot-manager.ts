@@ -17,7 +17,7 @@ import type { Membership } from '../membership/membership.ts'
 import { LOG_BYTES_MAX, SNAPSHOT_RETRY_MS, type ResolvedRaftOptions } from '../options.ts'
 import type { StateMachine } from '../ports.ts'
 
-interface KeeperComponents {
+interface SnapshotManagerComponents {
   readonly snapshotStore: SnapshotStore
   readonly logStore: LogStore
   readonly stateMachine: StateMachine<unknown>
@@ -26,7 +26,7 @@ interface KeeperComponents {
   readonly log: Logger
 }
 
-interface KeeperHooks {
+interface SnapshotManagerHooks {
   /** Returns the state machine's position and the membership at that position. */
   readonly position: () => Pick<SnapshotMetadata, 'index' | 'term'> & {
     readonly membership: Membership
@@ -36,7 +36,7 @@ interface KeeperHooks {
   /** Returns the lowest index that a transfer still needs, or `undefined` if there is none. */
   readonly heldIndex: () => Index | undefined
   /** Reports whether a snapshot can be taken at the state machine's current position. */
-  readonly mayTake: () => boolean
+  readonly canSnapshot: () => boolean
   readonly onTaken: (stored: StoredSnapshot) => void
 }
 
@@ -47,24 +47,24 @@ type SnapshotLimits = Pick<
 >
 
 /** Manages the snapshots of this node's state machine. */
-export class SnapshotKeeper {
-  readonly #components: KeeperComponents
+export class SnapshotManager {
+  readonly #components: SnapshotManagerComponents
   #limits: SnapshotLimits
-  readonly #hooks: KeeperHooks
+  readonly #hooks: SnapshotManagerHooks
   /** The latest durable snapshot. */
   #newest: StoredSnapshot | undefined
   /** The snapshot in progress. */
-  #taking: Promise<StoredSnapshot> | undefined
+  #inProgress: Promise<StoredSnapshot> | undefined
   /** Entry bytes applied since the last snapshot was started. */
-  #bytesSince = 0
+  #bytesSinceSnapshot = 0
   /** Earliest monotonic time for a retry after a failure. */
   #retryAtMs = 0
   #stopped = false
 
   constructor(
-    components: KeeperComponents,
+    components: SnapshotManagerComponents,
     limits: SnapshotLimits,
-    start: { readonly newest: StoredSnapshot | undefined; readonly hooks: KeeperHooks },
+    start: { readonly newest: StoredSnapshot | undefined; readonly hooks: SnapshotManagerHooks },
   ) {
     this.#components = components
     this.#limits = limits
@@ -95,10 +95,13 @@ export class SnapshotKeeper {
 
   /** Records `bytes` of applied entries, and takes a snapshot if a threshold is reached. */
   onApplied(bytes: number): void {
-    this.#bytesSince += bytes
-    const since = this.#hooks.position().index - (this.#newest?.metadata.index ?? 0)
+    this.#bytesSinceSnapshot += bytes
+    const entriesSinceSnapshot = this.#hooks.position().index - (this.#newest?.metadata.index ?? 0)
     const { snapshotThreshold, snapshotThresholdBytes } = this.#limits
-    if (since >= snapshotThreshold || this.#bytesSince >= snapshotThresholdBytes) {
+    if (
+      entriesSinceSnapshot >= snapshotThreshold ||
+      this.#bytesSinceSnapshot >= snapshotThresholdBytes
+    ) {
       this.#takeInBackground()
     }
   }
@@ -110,13 +113,13 @@ export class SnapshotKeeper {
    */
   async take({ force = false } = {}): Promise<StoredSnapshot> {
     if (this.#stopped) throw new RaftError('SHUTTING_DOWN', 'raft: shutting down')
-    if (!this.#hooks.mayTake()) {
+    if (!this.#hooks.canSnapshot()) {
       throw new RaftError('UNAVAILABLE', 'snapshot: a restore is in progress; retry later')
     }
-    this.#taking ??= this.#take(force).finally(() => {
-      this.#taking = undefined
+    this.#inProgress ??= this.#take(force).finally(() => {
+      this.#inProgress = undefined
     })
-    return this.#taking
+    return this.#inProgress
   }
 
   /**
@@ -125,11 +128,11 @@ export class SnapshotKeeper {
    */
   async eraseHistory(): Promise<void> {
     for (let generation = 0; generation < SNAPSHOT_GENERATIONS; generation += 1) {
-      await this.#taking
+      await this.#inProgress
       this.#newest = await this.take({ force: true })
     }
     if (this.#hooks.heldIndex() !== undefined) {
-      throw new RaftError('UNAVAILABLE', 'raft log: is still needed by a snapshot transfer')
+      throw new RaftError('UNAVAILABLE', 'the raft log is still needed by a snapshot transfer')
     }
     this.compact({ all: true })
     const erased = Promise.withResolvers<void>()
@@ -148,13 +151,13 @@ export class SnapshotKeeper {
   /** Records that a snapshot from the leader was installed. */
   installed(stored: StoredSnapshot): void {
     this.#newest = stored
-    this.#bytesSince = 0
+    this.#bytesSinceSnapshot = 0
   }
 
   /** Stops taking snapshots, and waits for the one in progress to succeed or fail. */
   async stop(): Promise<void> {
     this.#stopped = true
-    await Promise.allSettled([this.#taking])
+    await Promise.allSettled([this.#inProgress])
   }
 
   /**
@@ -186,7 +189,7 @@ export class SnapshotKeeper {
 
   #takeInBackground(): void {
     const { clock, log } = this.#components
-    if (this.#taking !== undefined || this.#stopped || !this.#hooks.mayTake()) return
+    if (this.#inProgress !== undefined || this.#stopped || !this.#hooks.canSnapshot()) return
     if (clock.monotonicMs() < this.#retryAtMs || this.#hooks.position().index === 0) return
     this.take().catch((error: unknown) => {
       this.#retryAtMs = clock.monotonicMs() + SNAPSHOT_RETRY_MS
@@ -199,7 +202,7 @@ export class SnapshotKeeper {
     if (index === 0)
       throw new RaftError('FAILED_PRECONDITION', 'snapshot: nothing has been applied yet')
     if (!force && this.#newest?.metadata.index === index) return this.#newest
-    this.#bytesSince = 0
+    this.#bytesSinceSnapshot = 0
     const chunks = this.#components.stateMachine.snapshot()[Symbol.asyncIterator]()
     // Start the iterator now, so that a lazily captured view still reflects the current state.
     const first = chunks.next()

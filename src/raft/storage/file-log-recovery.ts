@@ -45,14 +45,14 @@ interface RecoveredFileLog extends records.LogState {
 }
 
 /** A span with the terms of its entries, which are only kept while the log is being read. */
-interface FoundSpan extends FileSpan {
+interface ScannedSpan extends FileSpan {
   readonly terms: readonly Term[]
 }
 
 interface Replay {
   state: records.LogState
   sequence: number
-  spans: FoundSpan[]
+  spans: ScannedSpan[]
 }
 
 /** @throws STORAGE_CORRUPT */
@@ -90,7 +90,7 @@ export async function readFileLog(
   }
 }
 
-function withoutTerms({ terms: _terms, ...span }: FoundSpan): FileSpan {
+function withoutTerms({ terms: _terms, ...span }: ScannedSpan): FileSpan {
   return span
 }
 
@@ -147,10 +147,10 @@ function addEntries(
   const first = at(entries, 0).index
   if (first > replay.state.lastIndex + 1) throw corrupt(`entry ${first} leaves a gap`)
   const last = first + entries.length - 1
-  const kept = spansBefore(replay.spans, first)
+  const retained = spansBefore(replay.spans, first)
   const terms = entries.map(({ term }) => term)
-  replay.spans = kept
-  kept.push({ ...location, sizeBytes, first, last, terms })
+  replay.spans = retained
+  retained.push({ ...location, sizeBytes, first, last, terms })
   replay.state = { ...replay.state, lastIndex: last }
 }
 
@@ -158,10 +158,11 @@ function addEntries(
 export function spansBefore<T extends FileSpan>(spans: T[], first: Index): T[] {
   const newest = spans.at(-1)
   if (newest === undefined || newest.last < first) return spans
-  const kept = spans.filter((span) => span.first < first)
-  const cut = kept.at(-1)
-  if (cut !== undefined && cut.last >= first) kept[kept.length - 1] = { ...cut, last: first - 1 }
-  return kept
+  const retained = spans.filter((span) => span.first < first)
+  const lastSpan = retained.at(-1)
+  if (lastSpan !== undefined && lastSpan.last >= first)
+    retained[retained.length - 1] = { ...lastSpan, last: first - 1 }
+  return retained
 }
 
 /** Checks that every entry after the base is present and that terms never decrease. */
@@ -171,8 +172,8 @@ function checkComplete(replay: Replay): void {
   let next = base.index + 1
   let lastTerm = base.term
   for (const { first, last, terms } of replay.spans) {
-    const fits = next === base.index + 1 ? first <= next : first === next
-    if (!fits) throw corrupt(`expected entry ${next}, found ${first}`)
+    const isContiguous = next === base.index + 1 ? first <= next : first === next
+    if (!isContiguous) throw corrupt(`expected entry ${next}, found ${first}`)
     for (; next <= last; next += 1) {
       const term = at(terms, next - first)
       if (term < lastTerm) throw corrupt(`the term decreases at entry ${next}`)

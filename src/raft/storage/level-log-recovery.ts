@@ -39,7 +39,7 @@ interface Scan {
 export async function readLogRecords(
   database: Level<Uint8Array, Uint8Array>,
 ): Promise<RecoveredLog> {
-  const { state, base } = await readHead(database)
+  const { state, base } = await readStateAndBase(database)
   const scan: Scan = { spans: [], tornKeys: [], tornEntries: 0, lastTerm: base.term }
   const { lastIndex, sequence, hardState } = state
   for await (const [key, value] of database.iterator({ gte: records.batchKey(0) })) {
@@ -59,7 +59,7 @@ export async function readLogRecords(
 }
 
 /** Reads the state and base records. Returns those of an empty log if neither exists. */
-async function readHead(
+async function readStateAndBase(
   database: Level<Uint8Array, Uint8Array>,
 ): Promise<{ readonly state: records.StateRecord; readonly base: LogContents['base'] }> {
   const keys = [records.STATE_KEY, records.BASE_KEY]
@@ -70,14 +70,14 @@ async function readHead(
   return { state: { hardState: EMPTY_HARD_STATE, lastIndex: 0, sequence: 0 }, base }
 }
 
-interface FoundBatch {
+interface ScannedBatch {
   readonly first: Index
   readonly value: Uint8Array
   readonly base: Index
   readonly lastIndex: Index
 }
 
-function addBatch(scan: Scan, { first, value, base, lastIndex }: FoundBatch): void {
+function addBatch(scan: Scan, { first, value, base, lastIndex }: ScannedBatch): void {
   const entries = records.decodeBatch(value)
   if (first > lastIndex) {
     scan.tornKeys.push(records.batchKey(first))
