@@ -12,7 +12,7 @@ const TYPO_DISTANCE_MAX = 2
 
 /** A string that cannot be parsed. `listOf` adds its position. */
 export class ParseError extends Error {
-  override readonly name = 'FormError'
+  override readonly name = 'ParseError'
 }
 
 /** Builds a string schema from a parser that throws `ParseError`. */

@@ -7,7 +7,7 @@ import { array, assert, property, string } from 'fast-check'
 import { shellWords } from '../formats/shell-words.ts'
 import { loadStack } from './load.ts'
 import type { LoadedStack } from './load.ts'
-import { serviceSpec } from './specs/service-spec.ts'
+import { buildServiceSpec } from './specs/service-spec.ts'
 import { startOrder } from './start-order.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'skein-compose-'))
@@ -153,7 +153,7 @@ test('a port bound to one host address is rejected instead of being published on
   const published = (port: string): unknown => {
     const { stack, withLocation } = load({ stack: `${WEB}    ports: [${port}]\n` })
     const context = { stack, name: 'shop', secrets: new Map(), configs: new Map() }
-    const spec = withLocation(() => serviceSpec('web', context))
+    const spec = withLocation(() => buildServiceSpec('web', context))
     return spec.EndpointSpec?.Ports?.map((config) => config.PublishedPort)
   }
   for (const port of [
@@ -312,7 +312,7 @@ test('options that docker stack does not support are still applied to the servic
   })
   const noIds = new Map<string, string>()
   const context = { stack, name: 'st', secrets: noIds, configs: noIds }
-  const spec = withLocation(() => serviceSpec('web', context))
+  const spec = withLocation(() => buildServiceSpec('web', context))
   const { Groups, OomScoreAdj, DNSConfig } = spec.TaskTemplate.ContainerSpec
   t.deepEqual([Groups, OomScoreAdj, DNSConfig], [['20'], 5, { Options: ['ndots:1'] }])
   t.deepEqual(spec.Mode, { Replicated: { Replicas: 3 } })

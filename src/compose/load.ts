@@ -13,7 +13,7 @@ import { absolutePath, resolveContent } from './specs/resolve-content.ts'
 import { PathError } from './errors.ts'
 import type { Path } from './errors.ts'
 import type { Service, StackFile } from './schema.ts'
-import { problemAt, readStackSource } from './stack-source.ts'
+import { errorAtPath, readStackSource } from './stack-source.ts'
 import type { StackSource } from './stack-source.ts'
 import { copyVariables, withDotEnv } from './variable-files.ts'
 
@@ -178,6 +178,6 @@ class Loader {
   }
 
   errorAt(path: Path, message: string): Error {
-    return problemAt(this.#sources, path, message)
+    return errorAtPath(this.#sources, path, message)
   }
 }

@@ -4,7 +4,7 @@ import * as field from './fields.ts'
 import { service } from './service-schema.ts'
 import type { Service } from './service-schema.ts'
 
-const { flag, labels, members, text } = field
+const { flag, labels, members: mapping, text } = field
 
 /** `external: {name: x}` is the legacy form of `external: true` with `name: x`. */
 function maybeExternal<S extends z.ZodType>(schema: S): z.ZodPreprocess<S> {
@@ -19,13 +19,13 @@ function maybeExternal<S extends z.ZodType>(schema: S): z.ZodPreprocess<S> {
   }, schema)
 }
 
-const pool = members({ subnet: text, ip_range: text, gateway: text, aux_addresses: labels })
+const pool = mapping({ subnet: text, ip_range: text, gateway: text, aux_addresses: labels })
 
-const network = members({
+const network = mapping({
   name: text,
   driver: text,
   driver_opts: labels,
-  ipam: members({ driver: text, config: z.array(pool), options: labels }),
+  ipam: mapping({ driver: text, config: z.array(pool), options: labels }),
   external: flag,
   internal: flag,
   attachable: flag,
@@ -34,7 +34,7 @@ const network = members({
   labels,
 })
 
-const volume = members({
+const volume = mapping({
   name: text,
   driver: text,
   driver_opts: labels,
@@ -42,7 +42,7 @@ const volume = members({
   labels,
 })
 
-const fileObject = members({
+const fileObject = mapping({
   name: text,
   file: text,
   content: text,
@@ -57,7 +57,7 @@ const fileObject = members({
 /** The `include` list of other stack files. */
 const includes = field.listOf<Include>(
   (path) => [{ path: [path] }],
-  members({ path: field.stringOrList, project_directory: text, env_file: field.stringOrList }),
+  mapping({ path: field.stringOrList, project_directory: text, env_file: field.stringOrList }),
 )
 
 /** A group of files that are merged together and have their own project directory. */
@@ -68,7 +68,9 @@ interface Include {
 }
 
 /** A mapping of named objects. A name without a value is an empty object. */
-function objects<S extends z.ZodType>(schema: S): z.ZodPreprocess<z.ZodRecord<z.ZodString, S>> {
+function namedObjects<S extends z.ZodType>(
+  schema: S,
+): z.ZodPreprocess<z.ZodRecord<z.ZodString, S>> {
   return z.preprocess(
     (value) => {
       if (typeof value !== 'object' || value === null || Array.isArray(value)) return value
@@ -86,15 +88,15 @@ function objects<S extends z.ZodType>(schema: S): z.ZodPreprocess<z.ZodRecord<z.
 }
 
 /** The schema of a whole file. */
-export const stackFile = members({
+export const stackFile = mapping({
   version: text,
   name: text,
   include: includes,
-  services: objects(service),
-  networks: objects(maybeExternal(network)),
-  volumes: objects(maybeExternal(volume)),
-  secrets: objects(maybeExternal(fileObject)),
-  configs: objects(maybeExternal(fileObject)),
+  services: namedObjects(service),
+  networks: namedObjects(maybeExternal(network)),
+  volumes: namedObjects(maybeExternal(volume)),
+  secrets: namedObjects(maybeExternal(fileObject)),
+  configs: namedObjects(maybeExternal(fileObject)),
 })
 
 export type { Service }

@@ -8,7 +8,17 @@ import * as field from './fields.ts'
 import { PROTOCOLS, parseMount, parsePorts } from './short-forms.ts'
 import type { Mount, Port } from './short-forms.ts'
 
-const { count, duration, flag, integer, labels, members, text, stringList, stringOrList } = field
+const {
+  count,
+  duration,
+  flag,
+  integer,
+  labels,
+  members: mapping,
+  text,
+  stringList,
+  stringOrList,
+} = field
 
 /** A service's reference to a secret or config. */
 export interface FileReference {
@@ -21,10 +31,10 @@ export interface FileReference {
 
 const fileReferences = field.listOf<FileReference>(
   (source) => [{ source }],
-  members({ source: text, target: text, uid: text, gid: text, mode: count }),
+  mapping({ source: text, target: text, uid: text, gid: text, mode: count }),
 )
 
-const updateConfig = members({
+const updateConfig = mapping({
   parallelism: count,
   delay: duration,
   failure_action: z.enum(['pause', 'continue', 'rollback']),
@@ -33,38 +43,38 @@ const updateConfig = members({
   order: z.enum(['start-first', 'stop-first']),
 })
 
-const genericResource = members({ discrete_resource_spec: members({ kind: text, value: count }) })
+const genericResource = mapping({ discrete_resource_spec: mapping({ kind: text, value: count }) })
 
-const deploy = members({
+const deploy = mapping({
   mode: z.enum(['replicated', 'global', 'replicated-job', 'global-job']),
   replicas: count,
   labels,
   update_config: updateConfig,
   rollback_config: updateConfig,
-  resources: members({
-    limits: members({ cpus: text, memory: field.size, pids: count }),
-    reservations: members({
+  resources: mapping({
+    limits: mapping({ cpus: text, memory: field.size, pids: count }),
+    reservations: mapping({
       cpus: text,
       memory: field.size,
       generic_resources: z.array(genericResource),
       devices: z.unknown(),
     }),
   }),
-  restart_policy: members({
+  restart_policy: mapping({
     condition: z.enum(['none', 'on-failure', 'any']),
     delay: duration,
     max_attempts: count,
     window: duration,
   }),
-  placement: members({
+  placement: mapping({
     constraints: stringList,
-    preferences: z.array(members({ spread: text })),
+    preferences: z.array(mapping({ spread: text })),
     max_replicas_per_node: count,
   }),
   endpoint_mode: z.enum(['vip', 'dnsrr']),
 })
 
-const healthcheck = members({
+const healthcheck = mapping({
   test: z.preprocess(
     (value) => (typeof value === 'string' ? ['CMD-SHELL', value] : value),
     stringList,
@@ -83,7 +93,7 @@ const dependencies = z.preprocess(
     Array.isArray(value) ? Object.fromEntries(value.map((name) => [String(name), {}])) : value,
   z.record(
     z.string(),
-    members({
+    mapping({
       condition: z.enum(['service_started', 'service_healthy', 'service_completed_successfully']),
       required: flag,
       restart: flag,
@@ -96,7 +106,7 @@ const networks = z.preprocess(
     Array.isArray(value) ? Object.fromEntries(value.map((name) => [String(name), null])) : value,
   z.record(
     z.string(),
-    members({
+    mapping({
       aliases: stringList,
       driver_opts: labels,
       ipv4_address: text,
@@ -109,7 +119,7 @@ const networks = z.preprocess(
   ),
 )
 
-const port: z.ZodType<Port> = members({
+const port: z.ZodType<Port> = mapping({
   name: text,
   mode: z.enum(['ingress', 'host']),
   host_ip: text,
@@ -119,15 +129,15 @@ const port: z.ZodType<Port> = members({
   app_protocol: text,
 })
 
-const mount: z.ZodType<Mount> = members({
+const mount: z.ZodType<Mount> = mapping({
   type: text,
   source: text,
   target: text,
   read_only: flag,
   consistency: text,
-  bind: members({ propagation: text, create_host_path: flag, selinux: text }),
-  volume: members({ nocopy: flag, subpath: text }),
-  tmpfs: members({ size: field.size, mode: count }),
+  bind: mapping({ propagation: text, create_host_path: flag, selinux: text }),
+  volume: mapping({ nocopy: flag, subpath: text }),
+  tmpfs: mapping({ size: field.size, mode: count }),
 })
 
 /** `name:address` and `name=address`, as a list or a mapping. */
@@ -144,7 +154,7 @@ const hosts = z.preprocess(
 
 const ulimit = z.preprocess(
   (value) => (typeof value === 'string' ? { single: value } : value),
-  members({ single: integer, soft: integer, hard: integer }),
+  mapping({ single: integer, soft: integer, hard: integer }),
 )
 
 /** An `env_file` entry: either a path, or a path with a `required` flag. */
@@ -152,7 +162,7 @@ type EnvironmentFile = string | { readonly path?: string; readonly required?: bo
 
 const environmentFiles = z.preprocess(
   (value) => (typeof value === 'string' ? [value] : value),
-  field.listOf<EnvironmentFile>((path) => [path], members({ path: text, required: flag })),
+  field.listOf<EnvironmentFile>((path) => [path], mapping({ path: text, required: flag })),
 )
 
 const build = z.preprocess(
@@ -166,7 +176,7 @@ const build = z.preprocess(
  */
 const ignored = z.unknown()
 
-export const service = members({
+export const service = mapping({
   build,
   cap_add: stringList,
   cap_drop: stringList,
@@ -175,7 +185,7 @@ export const service = members({
   command: field.command,
   configs: fileReferences,
   container_name: text,
-  credential_spec: members({ config: text, file: text, registry: text }),
+  credential_spec: mapping({ config: text, file: text, registry: text }),
   depends_on: dependencies,
   deploy,
   devices: ignored,
@@ -198,7 +208,7 @@ export const service = members({
   isolation: text,
   labels,
   links: ignored,
-  logging: members({ driver: text, options: labels }),
+  logging: mapping({ driver: text, options: labels }),
   mac_address: ignored,
   network_mode: ignored,
   networks,

@@ -29,14 +29,14 @@ export function parsePorts(text: string): Port[] {
   if (targetText === '' || protocol === undefined) {
     throw new ParseError(`invalid port "${text}": use 8080:80, 80, 8080:80/udp or 8000-8002:80-82`)
   }
-  const targets = portRange(targetText, text)
-  const published = (publishedText ?? '') === '' ? [] : portRange(publishedText ?? '', text)
-  const isSpread = targets.length === 1 && published.length > 1
-  if (published.length !== 0 && published.length !== targets.length && !isSpread) {
+  const targets = parsePortRange(targetText, text)
+  const published = (publishedText ?? '') === '' ? [] : parsePortRange(publishedText ?? '', text)
+  const isManyToOne = targets.length === 1 && published.length > 1
+  if (published.length !== 0 && published.length !== targets.length && !isManyToOne) {
     throw new ParseError(`"${text}": both ranges must have the same length`)
   }
-  const all = isSpread ? published.map(() => targets[0] ?? 0) : targets
-  return all.map((target, index) => {
+  const targetPorts = isManyToOne ? published.map(() => targets[0] ?? 0) : targets
+  return targetPorts.map((target, index) => {
     const port = published[index]
     return {
       mode: 'ingress',
@@ -48,7 +48,7 @@ export function parsePorts(text: string): Port[] {
   })
 }
 
-function portRange(text: string, entry: string): number[] {
+function parsePortRange(text: string, entry: string): number[] {
   const [first = '', last = first, extra] = text.split('-')
   const from = Number(first)
   const to = Number(last)
@@ -82,10 +82,10 @@ export function parseMount(text: string): Mount[] {
   }
   if (second === undefined) return [{ type: 'volume', target: first }]
   const type = /^[./~]/.test(first) ? 'bind' : 'volume'
-  return [{ type, source: first, target: second, ...mountOptions(options ?? '', text) }]
+  return [{ type, source: first, target: second, ...parseMountOptions(options ?? '', text) }]
 }
 
-function mountOptions(options: string, entry: string): Mount {
+function parseMountOptions(options: string, entry: string): Mount {
   let mount: Mount = {}
   for (const option of options.split(',').filter((item) => item !== '')) {
     if (option === 'ro') mount = { ...mount, read_only: true }

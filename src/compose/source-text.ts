@@ -20,7 +20,7 @@ export function readSource(path: string): string {
 export function readBytes(path: string): Buffer {
   let bytes: Buffer
   try {
-    bytes = readStart(path, FILE_BYTES_MAX + 1)
+    bytes = readAtMost(path, FILE_BYTES_MAX + 1)
   } catch (error) {
     throw fileError(path, describeError(error as NodeJS.ErrnoException))
   }
@@ -28,16 +28,16 @@ export function readBytes(path: string): Buffer {
   throw fileError(path, `file is too large (the limit is ${FILE_BYTES_MAX} bytes)`)
 }
 
-/** Reads at most `bytesMax` bytes, because the file may be a pipe that never ends. */
-function readStart(path: string, bytesMax: number): Buffer {
+/** Reads at most `maxBytes` bytes, because the file may be a pipe that never ends. */
+function readAtMost(path: string, maxBytes: number): Buffer {
   const file = path === '-' ? 0 : openSync(path, 'r')
   try {
-    const buffer = Buffer.allocUnsafe(bytesMax)
+    const buffer = Buffer.allocUnsafe(maxBytes)
     let length = 0
     for (;;) {
-      const count = readSync(file, buffer, length, bytesMax - length, null)
+      const count = readSync(file, buffer, length, maxBytes - length, null)
       length += count
-      if (count === 0 || length === bytesMax) return Buffer.from(buffer.subarray(0, length))
+      if (count === 0 || length === maxBytes) return Buffer.from(buffer.subarray(0, length))
     }
   } finally {
     if (path !== '-') closeSync(file)

@@ -24,28 +24,28 @@ export function readStackSource(
   path: string,
   /** If undefined, variables are left unexpanded. */
   variables: Variables | undefined,
-  notice: (message: string) => void,
+  onNotice: (message: string) => void,
 ): StackSource {
   const file = path === '-' ? 'standard input' : path
   const text = readSource(path)
   const parsed = parseSource(text, file)
   for (const [index, line] of text.split('\n').entries()) {
     if (!NO_BREAK_SPACE.test(line.replace(/(^|\s)#.*/, ''))) continue
-    notice(
+    onNotice(
       `${file}:${index + 1}: this line contains a non-breaking space, which does not separate words.`,
     )
   }
   const onMissing = (name: string): void =>
-    notice(`The variable ${name} is not set. Defaulting to an empty string.`)
+    onNotice(`The variable ${name} is not set. Defaulting to an empty string.`)
   const tree =
     variables === undefined
       ? parsed.tree
       : (interpolate(parsed.tree, { file, variables, onMissing }) as Source['tree'])
   const source = { ...parsed, tree }
-  const forbidden = forbiddenOptions(tree)
+  const forbidden = findForbiddenOptions(tree)
   if (forbidden.length > 0) throw combinedError(source, forbidden)
-  for (const { path: numberPath, leaf } of changedNumbers(tree)) {
-    notice(
+  for (const { path: numberPath, leaf } of findChangedNumbers(tree)) {
+    onNotice(
       `${file}:${leaf.line}: ${pathText(numberPath)}: the number ${leaf.source} becomes ${leaf.text}, ` +
         'as in Docker; quote it to keep it as written.',
     )
@@ -61,14 +61,15 @@ type Issue = readonly [path: Path, message: string]
 function combinedError(source: Source, found: readonly Issue[]): Error {
   const [first, ...others] = found
     .slice(0, ISSUES_MAX)
-    .map(([path, message]) => problemAt([source], path, message))
-  if (first === undefined || others.length === 0) return first ?? problemAt([source], [], 'invalid')
+    .map(([path, message]) => errorAtPath([source], path, message))
+  if (first === undefined || others.length === 0)
+    return first ?? errorAtPath([source], [], 'invalid')
   first.message = [first, ...others].map((error) => error.message).join('\n')
   return first
 }
 
 /** Builds an error for a path, located in the last file that contains the path. */
-export function problemAt(sources: readonly Source[], path: Path, message: string): Error {
+export function errorAtPath(sources: readonly Source[], path: Path, message: string): Error {
   for (let length = path.length; length >= 0; length--) {
     const source = sources.findLast(({ tree }) => hasPath(tree, path.slice(0, length)))
     if (source === undefined) continue
@@ -83,7 +84,7 @@ function servicesOf(tree: Source['tree']): readonly (readonly [string, Tree])[] 
   return services?.kind === 'mapping' ? [...services.entries] : []
 }
 
-function forbiddenOptions(tree: Source['tree']): Issue[] {
+function findForbiddenOptions(tree: Source['tree']): Issue[] {
   return servicesOf(tree).flatMap(([name, service]) =>
     Object.entries(FORBIDDEN).flatMap(([option, reason]) =>
       hasPath(service, [option]) ? [[['services', name, option], reason] as const] : [],
@@ -92,7 +93,7 @@ function forbiddenOptions(tree: Source['tree']): Issue[] {
 }
 
 /** Finds unquoted numbers in `environment` whose text changes when they are parsed. */
-function changedNumbers(tree: Source['tree']): { readonly path: Path; readonly leaf: Leaf }[] {
+function findChangedNumbers(tree: Source['tree']): { readonly path: Path; readonly leaf: Leaf }[] {
   return servicesOf(tree).flatMap(([name, service]) => {
     const found = service.kind === 'mapping' ? service.entries.get('environment') : undefined
     if (found?.kind !== 'mapping') return []

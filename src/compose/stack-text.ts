@@ -1,6 +1,6 @@
 /**
  * Prints a stack as a single file, as `docker stack config` does. Short syntax is expanded, names
- * are sorted, and strings are quoted where an older YAML parser would read another type.
+ * are sorted, and strings are quoted if an older YAML parser would read them as another type.
  */
 import { Document, Scalar, visit } from 'yaml'
 import type { z } from 'zod'
@@ -87,7 +87,7 @@ function toPrintable(schema: Schema, value: unknown, path: readonly string[] = [
         key,
         toPrintable(definition.valueType, withName(value[key], key), [...path, key]),
       ])
-    return shortForm(name, Object.fromEntries(entries) as Mapping)
+    return toShortForm(name, Object.fromEntries(entries) as Mapping)
   }
   if (definition.type !== 'object') return value
   const entries = Object.entries(definition.shape)
@@ -112,7 +112,7 @@ function withName(value: unknown, name: string): unknown {
 }
 
 /** Prints `depends_on` and `ulimits` in their short syntax where possible. */
-function shortForm(name: string, mapping: Mapping): unknown {
+function toShortForm(name: string, mapping: Mapping): unknown {
   const values = Object.values(mapping)
   if (
     name === 'depends_on' &&

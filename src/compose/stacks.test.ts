@@ -4,14 +4,14 @@ import test from 'ava'
 import { loadStack } from './load.ts'
 import type { LoadedStack } from './load.ts'
 import { fileObjectBodies, networkSpecs } from './specs/object-specs.ts'
-import { serviceSpec } from './specs/service-spec.ts'
+import { buildServiceSpec } from './specs/service-spec.ts'
 import { stackText } from './stack-text.ts'
 import { ENVIRONMENT } from './testdata/environment.ts'
 
 const FOLDER = join(import.meta.dirname, 'testdata/stacks')
 const NAMES = readdirSync(FOLDER).flatMap((file) => /^([^.]+)\.json$/.exec(file)?.[1] ?? [])
 
-interface Recorded {
+interface Recording {
   readonly config: { readonly stdout: string }
   readonly creations: readonly { readonly path: string; readonly body: { readonly Name: string } }[]
 }
@@ -53,7 +53,10 @@ function buildRequests(name: string): object[] {
     ...configs.map((body) => ({ path: '/configs/create', body })),
     ...networkSpecs(stack, 'st').own.map((body) => ({ path: '/networks/create', body })),
     ...secrets.map((body) => ({ path: '/secrets/create', body })),
-    ...services.map((item) => ({ path: '/services/create', body: serviceSpec(item, context) })),
+    ...services.map((item) => ({
+      path: '/services/create',
+      body: buildServiceSpec(item, context),
+    })),
   ])
   const keyOf = ({ path, body }: (typeof creations)[number]): string => `${path} ${body.Name}`
   return creations.toSorted((a, b) => (keyOf(a) < keyOf(b) ? -1 : 1))
@@ -65,7 +68,7 @@ for (const name of NAMES.filter((item) => item !== 'forbidden')) {
       '/stacks/',
       `${FOLDER}/`,
     )
-    const recorded = JSON.parse(text) as Recorded
+    const recorded = JSON.parse(text) as Recording
     t.deepEqual(
       withoutUnset(JSON.parse(JSON.stringify(buildRequests(name)))),
       withoutUnset(recorded.creations),

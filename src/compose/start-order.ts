@@ -31,22 +31,22 @@ export function dependenciesOf(
  */
 export function startOrder(services: Readonly<Record<string, Service>>): string[][] {
   const groups: string[][] = []
-  const placed = new Set<string>()
-  let rest = Object.keys(services).toSorted()
-  while (rest.length > 0) {
+  const ordered = new Set<string>()
+  let remaining = Object.keys(services).toSorted()
+  while (remaining.length > 0) {
     const isReady = (name: string): boolean =>
-      dependenciesOf(services, name).every((dependency) => placed.has(dependency.name))
-    const group = rest.filter(isReady)
-    if (group.length === 0) throw cycleError(services, rest)
+      dependenciesOf(services, name).every((dependency) => ordered.has(dependency.name))
+    const group = remaining.filter(isReady)
+    if (group.length === 0) throw cycleError(services, remaining)
     groups.push(group)
-    for (const name of group) placed.add(name)
-    rest = rest.filter((name) => !placed.has(name))
+    for (const name of group) ordered.add(name)
+    remaining = remaining.filter((name) => !ordered.has(name))
   }
   return groups
 }
 
 /**
- * Builds the error for a cycle. Every service in `names` depends on another one of them, so
+ * Builds the error for a cycle. Every service in `names` depends on another service in `names`, so
  * following dependencies always leads to a cycle.
  */
 function cycleError(

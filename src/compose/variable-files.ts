@@ -43,13 +43,13 @@ interface Assignment {
 export function withDotEnv(
   file: string,
   outer: Variables,
-  notice: (message: string) => void,
+  onNotice: (message: string) => void,
 ): Variables {
   const variables = copyVariables(outer)
-  for (const { name, line, template } of assignments(file)) {
+  for (const { name, line, template } of parseAssignments(file)) {
     if (Object.hasOwn(outer, name) && outer[name] !== undefined) continue
     const onMissing = (missing: string): void =>
-      notice(
+      onNotice(
         `${file}:${line}: ${name}: the variable ${missing} is not set and is replaced by an ` +
           'empty string. For a literal "$", write "$$" or put the value in single quotes.',
       )
@@ -59,12 +59,12 @@ export function withDotEnv(
   return variables
 }
 
-/** A copy without a prototype, so that names such as `constructor` are unset. */
+/** Returns a copy without a prototype, so that names such as `constructor` are unset. */
 export function copyVariables(variables: Variables): Record<string, string | undefined> {
   return Object.assign(Object.create(null) as Record<string, string | undefined>, variables)
 }
 
-function* assignments(file: string): Generator<Assignment> {
+function* parseAssignments(file: string): Generator<Assignment> {
   const text = readSource(file)
   const lines = text.split('\n')
   let end = -1
@@ -80,7 +80,7 @@ function* assignments(file: string): Generator<Assignment> {
     if (value === undefined) continue
     if (/^["']/.test(value)) {
       const valueStart = end - value.length
-      const quoted = quotedValue(text.slice(valueStart), { file, line }, name)
+      const quoted = parseQuotedValue(text.slice(valueStart), { file, line }, name)
       valueEnd = valueStart + quoted.length
       yield { name, line, template: quoted.template }
     } else {
@@ -94,15 +94,15 @@ function* assignments(file: string): Generator<Assignment> {
  * Parses the quoted value at the start of `text`, which may span lines, and returns it with its
  * length in `text`.
  */
-function quotedValue(
+function parseQuotedValue(
   text: string,
   location: SourceLocation,
   name: string,
 ): { readonly template: string; readonly length: number } {
   const quote = text.charAt(0)
-  // A shell ends `'C:\dir\'` at the second quote; Compose continues past the one in `'it\'s'`.
-  const forms = quote === '"' ? [/^"(?:[^"\\]|\\.)*"/s] : [/^'[^']*'/, /^'(?:[^'\\]|\\.)*'/s]
-  const closed = forms.flatMap((form) => form.exec(text)?.[0] ?? [])
+  // A shell ends `'C:\dir\'` at the second quote, but Compose skips the escaped quote in `'it\'s'`.
+  const patterns = quote === '"' ? [/^"(?:[^"\\]|\\.)*"/s] : [/^'[^']*'/, /^'(?:[^'\\]|\\.)*'/s]
+  const closed = patterns.flatMap((pattern) => pattern.exec(text)?.[0] ?? [])
   const literal = closed.find(({ length }) => LINE_END.test(text.slice(length)))
   if (literal === undefined) {
     const reason =
@@ -114,7 +114,7 @@ function quotedValue(
   const inner = literal.slice(1, -1)
   const template =
     quote === '"'
-      ? inner.replaceAll(/\\(.)/gs, (escape, sign: string) => ESCAPES[sign] ?? escape)
+      ? inner.replaceAll(/\\(.)/gs, (escape, character: string) => ESCAPES[character] ?? escape)
       : inner.replaceAll("\\'", "'").replaceAll('$', () => '$$')
   return { template, length: literal.length }
 }

@@ -10,29 +10,29 @@ const SIGNAL_MAX = 64
 /** The first real-time signal available to programs. The C library reserves 32 and 33. */
 const SIGNAL_RTMIN = 34
 
-const NUMBERS: ReadonlyMap<string, number> = new Map(Object.entries(constants.signals))
+const SIGNAL_NUMBERS: ReadonlyMap<string, number> = new Map(Object.entries(constants.signals))
 
 /** Whether `name` is a Linux signal. */
 export function isSignal(name: string): boolean {
-  return maybeNumber(name) !== undefined
+  return parseSignal(name) !== undefined
 }
 
 /** Returns a signal's number. @throws INVALID_ARGUMENT for an unknown name */
 export function signalNumber(name: string): number {
-  const number = maybeNumber(name)
+  const number = parseSignal(name)
   if (number !== undefined) return number
   throw new SwarmError('INVALID_ARGUMENT', `signal "${name}": no such signal`)
 }
 
-function maybeNumber(name: string): number | undefined {
+function parseSignal(name: string): number | undefined {
   const upper = name.trim().toUpperCase()
   if (/^\d+$/.test(upper)) {
     const number = Number(upper)
     if (number >= 1 && number <= SIGNAL_MAX) return number
   }
   const full = upper.startsWith('SIG') ? upper : `SIG${upper}`
-  const known = NUMBERS.get(full)
-  if (known !== undefined) return known
+  const standard = SIGNAL_NUMBERS.get(full)
+  if (standard !== undefined) return standard
   const realTime = /^SIGRTM(IN|AX)(?:([+-])(\d+))?$/.exec(full)
   if (realTime !== null) {
     const base = realTime[1] === 'IN' ? SIGNAL_RTMIN : SIGNAL_MAX

@@ -17,7 +17,7 @@ export interface GroupEntry {
 export const ID_MAX = 2 ** 31 - 1
 
 export function parsePasswd(text: string): PasswdEntry[] {
-  return rows(text).flatMap(([name = '', , uidText = '', gidText = '', , home = '']) => {
+  return splitRows(text).flatMap(([name = '', , uidText = '', gidText = '', , home = '']) => {
     const uid = parseId(uidText)
     const gid = parseId(gidText)
     if (uid === undefined || gid === undefined) return []
@@ -26,7 +26,7 @@ export function parsePasswd(text: string): PasswdEntry[] {
 }
 
 export function parseGroups(text: string): GroupEntry[] {
-  return rows(text).flatMap(([name = '', , gidText = '', members = '']) => {
+  return splitRows(text).flatMap(([name = '', , gidText = '', members = '']) => {
     const gid = parseId(gidText)
     return gid === undefined ? [] : [{ name, gid, members: members.split(',') }]
   })
@@ -39,7 +39,7 @@ export function parseId(text: string): number | undefined {
   return id <= ID_MAX ? id : undefined
 }
 
-function rows(text: string): string[][] {
+function splitRows(text: string): string[][] {
   return text
     .split('\n')
     .filter((line) => line !== '' && !line.startsWith('#'))

@@ -7,7 +7,7 @@ import { indentedMessage } from '../../base/printable.ts'
 import type { StackContext } from '../../compose/file-references.ts'
 import type { LoadedStack } from '../../compose/load.ts'
 import { fileObjectBodies, networkSpecs } from '../../compose/specs/object-specs.ts'
-import { serviceSpec } from '../../compose/specs/service-spec.ts'
+import { buildServiceSpec } from '../../compose/specs/service-spec.ts'
 import { IMAGE_LABEL, nameInSwarm } from '../../compose/stack-names.ts'
 import { dependenciesOf, startOrder } from '../../compose/start-order.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
@@ -87,7 +87,7 @@ export class Deployment {
 
   #buildSpec(service: string, files: Pick<StackContext, 'secrets' | 'configs'>): ServiceSpec {
     const context = { ...files, stack: this.#loaded.stack, name: this.#options.name }
-    return this.#loaded.withLocation(() => serviceSpec(service, context))
+    return this.#loaded.withLocation(() => buildServiceSpec(service, context))
   }
 
   async #checkNetworks(): Promise<void> {

@@ -3,7 +3,7 @@ import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { ContainerSpec, HealthcheckSpec } from '../../store/specs/spec.ts'
 import { configReferences, resolveFileObject, secretReferences } from '../file-references.ts'
 import type { StackContext } from '../file-references.ts'
-import { mountSpec } from './mount-spec.ts'
+import { buildMountSpec } from './mount-spec.ts'
 import { PathError } from '../errors.ts'
 import type { Path } from '../errors.ts'
 import type { Service } from '../schema.ts'
@@ -11,7 +11,11 @@ import { stackLabels } from '../stack-names.ts'
 import { withoutEmpty } from './without-empty.ts'
 
 /** @throws PathError */
-export function containerSpec(service: Service, context: StackContext, path: Path): ContainerSpec {
+export function buildContainerSpec(
+  service: Service,
+  context: StackContext,
+  path: Path,
+): ContainerSpec {
   const environment = Object.entries(service.environment ?? {})
   return {
     Image: taggedImage(service.image ?? ''),
@@ -24,26 +28,28 @@ export function containerSpec(service: Service, context: StackContext, path: Pat
         .toSorted(),
       Groups: service.group_add,
       Mounts: service.volumes?.map((mount, index) =>
-        mountSpec(mount, { ...context, path: [...path, 'volumes', index] }),
+        buildMountSpec(mount, { ...context, path: [...path, 'volumes', index] }),
       ),
       Hosts: service.extra_hosts?.map(hostLine),
       Secrets: secretReferences(service, context, path),
       Configs: configReferences(service, context, path),
-      Ulimits: ulimits(service),
-      CapabilityAdd: capabilities(service.cap_add),
+      Ulimits: buildUlimits(service),
+      CapabilityAdd: normaliseCapabilities(service.cap_add),
       CapabilityDrop: droppedCapabilities(service),
     }),
-    ...settings(service),
+    ...simpleSettings(service),
     ...withoutUndefined({
-      Healthcheck: healthcheck(service, path),
+      Healthcheck: buildHealthcheck(service, path),
       DNSConfig: dnsConfig(service),
     }),
     Privileges: { NoNewPrivileges: false, ...credentialSpec(service, context, path) },
   }
 }
 
-/** Copies the settings that differ only in name. */
-function settings(service: Service): Partial<ContainerSpec> & { readonly Isolation?: string } {
+/** Copies the settings that need no conversion. */
+function simpleSettings(
+  service: Service,
+): Partial<ContainerSpec> & { readonly Isolation?: string } {
   return {
     ...withoutEmpty({
       Hostname: service.hostname,
@@ -73,7 +79,7 @@ function hostLine(entry: string): string {
   return `${address.join(':')} ${name}`
 }
 
-function ulimits({ ulimits: limits = {} }: Service): NonNullable<ContainerSpec['Ulimits']> {
+function buildUlimits({ ulimits: limits = {} }: Service): NonNullable<ContainerSpec['Ulimits']> {
   return Object.entries(limits)
     .map(([Name, { single, soft = 0, hard = 0 }]) => {
       return { Name, Soft: single ?? soft, Hard: single ?? hard }
@@ -82,7 +88,7 @@ function ulimits({ ulimits: limits = {} }: Service): NonNullable<ContainerSpec['
 }
 
 /** Normalises `NET_ADMIN` to `CAP_NET_ADMIN`. `ALL` replaces all other names. */
-function capabilities(names: readonly string[] = []): readonly string[] {
+function normaliseCapabilities(names: readonly string[] = []): readonly string[] {
   const full = names.map((name) => {
     const upper = name.trim().toUpperCase()
     return upper === 'ALL' || upper.startsWith('CAP_') ? upper : `CAP_${upper}`
@@ -90,13 +96,16 @@ function capabilities(names: readonly string[] = []): readonly string[] {
   return full.includes('ALL') ? ['ALL'] : [...new Set(full)].toSorted()
 }
 
-/** A capability that is both added and dropped is added. */
+/** If a capability is both added and dropped, adding takes precedence. */
 function droppedCapabilities({ cap_add: add, cap_drop: drop }: Service): readonly string[] {
-  const added = capabilities(add)
-  return capabilities(drop).filter((name) => !added.includes(name))
+  const added = normaliseCapabilities(add)
+  return normaliseCapabilities(drop).filter((name) => !added.includes(name))
 }
 
-function healthcheck({ healthcheck: check }: Service, path: Path): HealthcheckSpec | undefined {
+function buildHealthcheck(
+  { healthcheck: check }: Service,
+  path: Path,
+): HealthcheckSpec | undefined {
   if (check === undefined) return undefined
   if (check.disable === true) {
     if ((check.test ?? []).length === 0) return { Test: ['NONE'] }

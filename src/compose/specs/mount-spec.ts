@@ -10,11 +10,11 @@ import { nameInSwarm, stackLabels } from '../stack-names.ts'
 const TYPES = ['volume', 'bind', 'tmpfs', 'npipe', 'cluster'] as const
 type MountType = (typeof TYPES)[number]
 
-/** The mount types that have a section of options under the same name. */
+/** The mount types that have an options section named after the type. */
 const OPTIONS = ['volume', 'bind', 'tmpfs'] as const
 
 /** @throws PathError */
-export function mountSpec(
+export function buildMountSpec(
   mount: Mount,
   scope: { readonly stack: Stack; readonly name: string; readonly path: Path },
 ): MountSpec {

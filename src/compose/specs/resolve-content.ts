@@ -1,5 +1,5 @@
 /**
- * Resolves a stack file's references to its surroundings. Relative paths become absolute, and each
+ * Resolves a stack file's paths and environment variables. Relative paths become absolute, and each
  * service's environment is assembled from its `env_file` entries, its `environment` and the CLI's
  * environment.
  */
@@ -61,7 +61,7 @@ function buildEnvironment(
   scope: ResolveScope,
 ): Record<string, string | null> {
   // As with `docker stack`, the CLI's environment supplies any value that is missing or empty.
-  const clientValue = (value: string | null, variable: string): string | null => {
+  const resolveValue = (value: string | null, variable: string): string | null => {
     const result = (value ?? '') === '' ? (scope.variables[variable] ?? value) : value
     if (value === '' && result !== '') {
       scope.notice(
@@ -81,18 +81,18 @@ function buildEnvironment(
       throw new PathError(entryPath, `file not found: ${file}`)
     }
     for (const [variable, value] of Object.entries(readEnvFile(file))) {
-      const known = clientValue(value, variable)
-      if (known !== null) found[variable] = known
+      const resolved = resolveValue(value, variable)
+      if (resolved !== null) found[variable] = resolved
     }
   }
-  return { ...found, ...mapValues(declared, clientValue) }
+  return { ...found, ...mapValues(declared, resolveValue) }
 }
 
 function mapValues<T, R>(
   record: Readonly<Record<string, T>>,
-  change: (value: T, name: string) => R,
+  transform: (value: T, name: string) => R,
 ): Record<string, R> {
   return Object.fromEntries(
-    Object.entries(record).map(([name, value]) => [name, change(value, name)]),
+    Object.entries(record).map(([name, value]) => [name, transform(value, name)]),
   )
 }

@@ -7,7 +7,7 @@ import { hostAddressError } from '../../formats/published-address.ts'
 import { parseCpus } from '../../formats/quantity.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { PortConfig, ServiceSpec, TaskSpec, UpdateConfig } from '../../store/specs/spec.ts'
-import { containerSpec } from './container-spec.ts'
+import { buildContainerSpec } from './container-spec.ts'
 import type { StackContext } from '../file-references.ts'
 import { networkNames } from './object-specs.ts'
 import { PathError } from '../errors.ts'
@@ -25,7 +25,7 @@ const NODE_NETWORKS: ReadonlySet<string> = new Set(['host', 'bridge', 'none', 'd
  * Builds the spec of the stack's service `name`.
  * @throws PathError
  */
-export function serviceSpec(name: string, context: StackContext): ServiceSpec {
+export function buildServiceSpec(name: string, context: StackContext): ServiceSpec {
   const service = context.stack.services[name] ?? {}
   const path = ['services', name]
   const { image = '', deploy = {}, logging } = service
@@ -39,40 +39,43 @@ export function serviceSpec(name: string, context: StackContext): ServiceSpec {
     Name: nameInSwarm(context.name, name),
     Labels: { ...stackLabels(context.name, deploy.labels), [IMAGE_LABEL]: image },
     TaskTemplate: {
-      ContainerSpec: containerSpec(service, context, path),
-      Resources: resources(deploy, path),
+      ContainerSpec: buildContainerSpec(service, context, path),
+      Resources: buildResources(deploy, path),
       ...withoutUndefined({
-        RestartPolicy: restartPolicy(service, path),
+        RestartPolicy: buildRestartPolicy(service, path),
         LogDriver: logging && withoutUndefined({ Name: logging.driver, Options: logging.options }),
       }),
-      Placement: placement(deploy),
-      Networks: networks(name, context),
+      Placement: buildPlacement(deploy),
+      Networks: buildNetworks(name, context),
       ForceUpdate: 0,
     },
     Mode: buildMode(service, path),
     ...withoutUndefined({
-      UpdateConfig: updateConfig(deploy.update_config),
-      RollbackConfig: updateConfig(deploy.rollback_config),
+      UpdateConfig: buildUpdateConfig(deploy.update_config),
+      RollbackConfig: buildUpdateConfig(deploy.rollback_config),
     }),
-    EndpointSpec: endpointSpec(service, path),
+    EndpointSpec: buildEndpointSpec(service, path),
   }
 }
 
-function resources({ resources: config }: Deploy, path: Path): NonNullable<TaskSpec['Resources']> {
+function buildResources(
+  { resources: config }: Deploy,
+  path: Path,
+): NonNullable<TaskSpec['Resources']> {
   const resourcesPath = [...path, 'deploy', 'resources']
   const { limits, reservations } = config ?? {}
   return withoutUndefined({
     Limits:
       limits &&
       withoutEmpty({
-        NanoCPUs: cpus(limits.cpus, [...resourcesPath, 'limits', 'cpus']),
+        NanoCPUs: toNanoCpus(limits.cpus, [...resourcesPath, 'limits', 'cpus']),
         MemoryBytes: limits.memory,
         Pids: limits.pids,
       }),
     Reservations:
       reservations &&
       withoutEmpty({
-        NanoCPUs: cpus(reservations.cpus, [...resourcesPath, 'reservations', 'cpus']),
+        NanoCPUs: toNanoCpus(reservations.cpus, [...resourcesPath, 'reservations', 'cpus']),
         MemoryBytes: reservations.memory,
         GenericResources: reservations.generic_resources?.map((item) => ({
           DiscreteResourceSpec: {
@@ -84,13 +87,13 @@ function resources({ resources: config }: Deploy, path: Path): NonNullable<TaskS
   })
 }
 
-function cpus(text: string | undefined, path: Path): number | undefined {
+function toNanoCpus(text: string | undefined, path: Path): number | undefined {
   const value = text === undefined ? undefined : parseCpus(text)
   if (!Number.isNaN(value)) return value
   throw new PathError(path, `must be a number of CPUs such as 0.5, not "${text ?? ''}"`)
 }
 
-function restartPolicy(
+function buildRestartPolicy(
   { restart = '', deploy }: Service,
   path: Path,
 ): TaskSpec['RestartPolicy'] | undefined {
@@ -107,8 +110,8 @@ function restartPolicy(
   const [, condition, attempts] =
     /^(always|unless-stopped|on-failure)(?::(\d+))?$/.exec(restart) ?? []
   if (condition === undefined) {
-    const known = 'no, always, unless-stopped, on-failure or on-failure:3'
-    throw new PathError([...path, 'restart'], `must be ${known}, not "${restart}"`)
+    const validValues = 'no, always, unless-stopped, on-failure or on-failure:3'
+    throw new PathError([...path, 'restart'], `must be ${validValues}, not "${restart}"`)
   }
   return {
     Condition: condition === 'on-failure' ? 'on-failure' : 'any',
@@ -116,7 +119,7 @@ function restartPolicy(
   }
 }
 
-function placement({ placement: config = {} }: Deploy): NonNullable<TaskSpec['Placement']> {
+function buildPlacement({ placement: config = {} }: Deploy): NonNullable<TaskSpec['Placement']> {
   return withoutEmpty({
     Constraints: config.constraints,
     Preferences: config.preferences?.map(({ spread = '' }) => ({
@@ -126,7 +129,7 @@ function placement({ placement: config = {} }: Deploy): NonNullable<TaskSpec['Pl
   })
 }
 
-function networks(
+function buildNetworks(
   name: string,
   { stack, name: stackName }: StackContext,
 ): NonNullable<TaskSpec['Networks']> {
@@ -173,7 +176,7 @@ function buildMode({ deploy = {}, scale }: Service, path: Path): NonNullable<Ser
   }
 }
 
-function updateConfig(config: Deploy['update_config']): UpdateConfig | undefined {
+function buildUpdateConfig(config: Deploy['update_config']): UpdateConfig | undefined {
   if (config === undefined) return undefined
   return {
     Parallelism: config.parallelism ?? 1,
@@ -187,11 +190,11 @@ function updateConfig(config: Deploy['update_config']): UpdateConfig | undefined
   }
 }
 
-function endpointSpec(
+function buildEndpointSpec(
   { ports = [], deploy }: Service,
   path: Path,
 ): NonNullable<ServiceSpec['EndpointSpec']> {
-  const found = ports.map((port, index): PortConfig => {
+  const portConfigs = ports.map((port, index): PortConfig => {
     const { target, protocol } = port
     if (target === undefined) throw new PathError([...path, 'ports', index], 'a target is required')
     const reason = hostAddressError(port.host_ip ?? '')
@@ -203,7 +206,7 @@ function endpointSpec(
       ...withoutEmpty({ PublishedPort: port.published, PublishMode: port.mode }),
     }
   })
-  const sorted = found.toSorted((a, b) => (a.PublishedPort ?? 0) - (b.PublishedPort ?? 0))
+  const sorted = portConfigs.toSorted((a, b) => (a.PublishedPort ?? 0) - (b.PublishedPort ?? 0))
   return {
     ...withoutUndefined({ Mode: deploy?.endpoint_mode }),
     ...(sorted.length === 0 ? {} : { Ports: sorted }),

@@ -39,7 +39,7 @@ interface Variable {
 /** Evaluates one template once. */
 export class Evaluator {
   readonly #parsed: Parsed
-  readonly #names: TemplateFunctions
+  readonly #functions: TemplateFunctions
   readonly #position: Position
   readonly #output: string[] = []
   #bytes = 0
@@ -47,20 +47,20 @@ export class Evaluator {
   #depth = 0
   #variables: Variable[] = []
 
-  constructor(parsed: Parsed, names: TemplateFunctions, position: Position) {
+  constructor(parsed: Parsed, functions: TemplateFunctions, position: Position) {
     this.#parsed = parsed
-    this.#names = names
+    this.#functions = functions
     this.#position = position
   }
 
   /** Returns the template's output for `data`. @throws TemplateError */
   run(data: Value): string {
-    this.#enter(this.#parsed.steps, data)
+    this.#evalTemplate(this.#parsed.steps, data)
     return this.#output.join('')
   }
 
   /** Runs a template in a new scope, whose only variable is its data. */
-  #enter(steps: readonly Step[], data: Value): void {
+  #evalTemplate(steps: readonly Step[], data: Value): void {
     this.#depth += 1
     if (this.#depth > TEMPLATE_DEPTH_MAX)
       throw new TemplateError('template calls are nested too deeply')
@@ -72,19 +72,19 @@ export class Evaluator {
   }
 
   #walk(steps: readonly Step[], dot: Value): Jump {
-    const known = this.#variables.length
+    const scopeStart = this.#variables.length
     for (const step of steps) {
-      const jump = this.#step(step, dot)
+      const jump = this.#evalStep(step, dot)
       if (jump === undefined) continue
-      this.#variables.length = known
+      this.#variables.length = scopeStart
       return jump
     }
-    this.#variables.length = known
+    this.#variables.length = scopeStart
     return undefined
   }
 
-  #step(step: Step, dot: Value): Jump {
-    this.#count()
+  #evalStep(step: Step, dot: Value): Jump {
+    this.#countStep()
     if (step.type === 'text') {
       this.#write(step.text)
       return undefined
@@ -92,23 +92,26 @@ export class Evaluator {
     this.#position.action = step.action
     switch (step.type) {
       case 'print': {
-        const value = this.#pipe(step.pipe, dot)
+        const value = this.#evalPipe(step.pipe, dot)
         if (step.pipe.variables.length === 0) this.#write(formatted(value))
         return undefined
       }
       case 'if':
       case 'with':
-        return this.#scoped(() => {
-          const value = this.#pipe(step.pipe, dot)
+        return this.#withScope(() => {
+          const value = this.#evalPipe(step.pipe, dot)
           if (!isTrue(value)) return this.#walk(step.otherwise, dot)
           return this.#walk(step.body, step.type === 'with' ? value : dot)
         })
       case 'range':
-        return this.#scoped(() => this.#range(step, dot))
+        return this.#withScope(() => this.#evalRange(step, dot))
       case 'template': {
         const steps = this.#parsed.defined.get(step.name)
         if (steps === undefined) throw new TemplateError('unknown template')
-        this.#enter(steps, step.pipe === undefined ? undefined : this.#pipe(step.pipe, dot))
+        this.#evalTemplate(
+          steps,
+          step.pipe === undefined ? undefined : this.#evalPipe(step.pipe, dot),
+        )
         return undefined
       }
       case 'break':
@@ -119,81 +122,81 @@ export class Evaluator {
     }
   }
 
-  #scoped(walk: () => Jump): Jump {
-    const known = this.#variables.length
+  #withScope(walk: () => Jump): Jump {
+    const scopeStart = this.#variables.length
     const jump = walk()
-    this.#variables.length = known
+    this.#variables.length = scopeStart
     return jump
   }
 
-  #range({ pipe, body, otherwise }: Control, dot: Value): Jump {
-    const value = this.#pipe({ ...pipe, variables: [] }, dot)
+  #evalRange({ pipe, body, otherwise }: Control, dot: Value): Jump {
+    const value = this.#evalPipe({ ...pipe, variables: [] }, dot)
     const [first, second] = pipe.variables
     let isEmpty = true
     for (const [key, item] of rangeEntries(value)) {
       isEmpty = false
-      this.#count()
-      const known = this.#variables.length
+      this.#countStep()
+      const scopeStart = this.#variables.length
       if (second !== undefined) this.#assign(pipe, second, item)
       if (first !== undefined) this.#assign(pipe, first, second === undefined ? item : key)
       const jump = this.#walk(body, item)
-      this.#variables.length = known
+      this.#variables.length = scopeStart
       if (jump === 'break') break
     }
     return isEmpty ? this.#walk(otherwise, dot) : undefined
   }
 
-  #pipe(pipe: Pipe, dot: Value): Value {
+  #evalPipe(pipe: Pipe, dot: Value): Value {
     let result: readonly Value[] = []
-    for (const command of pipe.commands) result = [this.#command(command, dot, result)]
+    for (const command of pipe.commands) result = [this.#evalCommand(command, dot, result)]
     const [value] = result
     for (const name of pipe.variables) this.#assign(pipe, name, value)
     return value
   }
 
   #assign({ isAssignment }: Pipe, name: string, value: Value): void {
-    const known = isAssignment ? this.#variable(name) : undefined
-    if (known === undefined) this.#variables.push({ name, value })
-    else known.value = value
+    const existing = isAssignment ? this.#findVariable(name) : undefined
+    if (existing === undefined) this.#variables.push({ name, value })
+    else existing.value = value
   }
 
-  #variable(name: string): Variable | undefined {
+  #findVariable(name: string): Variable | undefined {
     return this.#variables.findLast((variable) => variable.name === name)
   }
 
-  /** Evaluates a command. `last` holds the result of the previous command, if any. */
-  #command(
+  /** Evaluates a command. `piped` holds the result of the previous command, if any. */
+  #evalCommand(
     [first, ...rest]: readonly [Operand, ...Operand[]],
     dot: Value,
-    last: readonly Value[],
+    piped: readonly Value[],
   ): Value {
-    if (first.type === 'function') return this.#call(first.name, rest, dot, last)
-    if (rest.length + last.length === 0) return this.#operand(first, dot)
-    const method = first.type === 'field' ? this.#names.methods?.get(first.name) : undefined
+    if (first.type === 'function') return this.#call(first.name, rest, dot, piped)
+    if (rest.length + piped.length === 0) return this.#evalOperand(first, dot)
+    const method = first.type === 'field' ? this.#functions.methods?.get(first.name) : undefined
     if (first.type === 'field' && method !== undefined) {
-      return this.#apply(method, [first.of, ...rest], dot, last)
+      return this.#apply(method, [first.of, ...rest], dot, piped)
     }
     throw new TemplateError('only functions accept arguments')
   }
 
-  #call(name: string, operands: readonly Operand[], dot: Value, last: readonly Value[]): Value {
-    this.#count()
-    if (name === 'and' || name === 'or') return this.#shortCircuit(name, operands, dot, last)
-    return this.#apply(this.#names.functions.get(name), operands, dot, last)
+  #call(name: string, operands: readonly Operand[], dot: Value, piped: readonly Value[]): Value {
+    this.#countStep()
+    if (name === 'and' || name === 'or') return this.#shortCircuit(name, operands, dot, piped)
+    return this.#apply(this.#functions.functions.get(name), operands, dot, piped)
   }
 
   #apply(
-    known: TemplateFunction | undefined,
+    callee: TemplateFunction | undefined,
     operands: readonly Operand[],
     dot: Value,
-    last: readonly Value[],
+    piped: readonly Value[],
   ): Value {
-    const count = operands.length + last.length
-    if (known === undefined || count < known.arity[0] || count > known.arity[1]) {
+    const count = operands.length + piped.length
+    if (callee === undefined || count < callee.arity[0] || count > callee.arity[1]) {
       throw new TemplateError('wrong number of arguments')
     }
-    const values = operands.map((operand) => this.#operand(operand, dot))
-    return known.call(...values, ...last)
+    const values = operands.map((operand) => this.#evalOperand(operand, dot))
+    return callee.call(...values, ...piped)
   }
 
   /** Evaluates `and` or `or` with short-circuiting. */
@@ -201,38 +204,38 @@ export class Evaluator {
     name: 'and' | 'or',
     operands: readonly Operand[],
     dot: Value,
-    last: readonly Value[],
+    piped: readonly Value[],
   ): Value {
-    if (operands.length + last.length === 0) throw new TemplateError('wrong number of arguments')
+    if (operands.length + piped.length === 0) throw new TemplateError('wrong number of arguments')
     let value: Value
     for (const operand of operands) {
-      value = this.#operand(operand, dot)
+      value = this.#evalOperand(operand, dot)
       if (isTrue(value) === (name === 'or')) return value
     }
-    return last.length === 0 ? value : last[0]
+    return piped.length === 0 ? value : piped[0]
   }
 
-  #operand(operand: Operand, dot: Value): Value {
+  #evalOperand(operand: Operand, dot: Value): Value {
     switch (operand.type) {
       case 'constant':
         return operand.value
       case 'dot':
         return dot
       case 'variable':
-        return this.#variable(operand.name)?.value
+        return this.#findVariable(operand.name)?.value
       case 'function':
         return this.#call(operand.name, [], dot, [])
       case 'pipe':
-        return this.#pipe(operand.pipe, dot)
+        return this.#evalPipe(operand.pipe, dot)
       case 'field':
-        return this.#field(this.#operand(operand.of, dot), operand.name)
+        return this.#evalField(this.#evalOperand(operand.of, dot), operand.name)
       default:
         return operand satisfies never
     }
   }
 
-  #field(value: Value, name: string): Value {
-    const { missing } = this.#names
+  #evalField(value: Value, name: string): Value {
+    const { missing } = this.#functions
     if (missing !== undefined && isMap(value) && !value.has(name)) return missing(value, name)
     return getField(value, name)
   }
@@ -243,7 +246,7 @@ export class Evaluator {
     this.#output.push(text)
   }
 
-  #count(): void {
+  #countStep(): void {
     this.#steps += 1
     if (this.#steps > STEPS_MAX) throw new TemplateError('the template takes too many steps')
   }

@@ -4,25 +4,25 @@ import { print, printFormat, printLine } from './printing.ts'
 import { TemplateError, isList, isMap, isTrue, fromByteString } from './value.ts'
 import type { Value } from './value.ts'
 
-const MANY = 1_000
+const ARITY_MAX = 1_000
 
 /** `and` and `or` are listed only so that they parse; the evaluator implements them. */
 export const FUNCTIONS: ReadonlyMap<string, TemplateFunction> = new Map(
   Object.entries({
-    and: { arity: [1, MANY], call: (...values) => values.at(-1) },
-    or: { arity: [1, MANY], call: (...values) => values.at(-1) },
+    and: { arity: [1, ARITY_MAX], call: (...values) => values.at(-1) },
+    or: { arity: [1, ARITY_MAX], call: (...values) => values.at(-1) },
     not: { arity: [1, 1], call: (value) => !isTrue(value) },
     len: { arity: [1, 1], call: lengthOf },
-    index: { arity: [1, MANY], call: (value, ...keys) => keys.reduce(indexInto, value) },
+    index: { arity: [1, ARITY_MAX], call: (value, ...keys) => keys.reduce(indexInto, value) },
     slice: { arity: [1, 3], call: sliceValue },
-    print: { arity: [0, MANY], call: print },
-    println: { arity: [0, MANY], call: printLine },
-    printf: { arity: [1, MANY], call: printFormat },
-    html: { arity: [0, MANY], call: (...values) => escaped(print(...values), HTML) },
-    js: { arity: [0, MANY], call: (...values) => escaped(print(...values), JAVASCRIPT) },
-    urlquery: { arity: [0, MANY], call: (...values) => urlQuery(print(...values)) },
+    print: { arity: [0, ARITY_MAX], call: print },
+    println: { arity: [0, ARITY_MAX], call: printLine },
+    printf: { arity: [1, ARITY_MAX], call: printFormat },
+    html: { arity: [0, ARITY_MAX], call: (...values) => escapeWith(print(...values), HTML) },
+    js: { arity: [0, ARITY_MAX], call: (...values) => escapeWith(print(...values), JAVASCRIPT) },
+    urlquery: { arity: [0, ARITY_MAX], call: (...values) => urlQuery(print(...values)) },
     eq: {
-      arity: [2, MANY],
+      arity: [2, ARITY_MAX],
       call: (left, ...others) => others.some((right) => isEqual(left, right)),
     },
     ne: { arity: [2, 2], call: (left, right) => !isEqual(left, right) },
@@ -107,7 +107,7 @@ const JAVASCRIPT: Readonly<Record<string, string>> = {
   ),
 }
 
-function escaped(text: string, escapes: Readonly<Record<string, string>>): string {
+function escapeWith(text: string, escapes: Readonly<Record<string, string>>): string {
   return text.replaceAll(/[^]/g, (character) => escapes[character] ?? character)
 }
 

@@ -26,7 +26,7 @@ const BEGIN = '{{'
 const END = '}}'
 
 const SPACE = /[ \t\r\n]*/y
-/** Includes the space that a trimming action requires inside its braces. */
+/** Matches a closing delimiter with a trim marker, including the space that must precede it. */
 const TRIMMING_END = /[ \t\r\n]+-\}\}/y
 const LETTER = String.raw`[A-Za-z_\x80-\xff]`
 
@@ -54,49 +54,50 @@ export function tokenize(source: string, position: Position): Token[] {
   for (;;) {
     const begin = source.indexOf(BEGIN, at)
     const raw = source.slice(at, begin === -1 ? undefined : begin)
-    const trims = begin !== -1 && /^-[ \t\r\n]/.test(source.slice(begin + 2, begin + 4))
+    const hasTrimMarker = begin !== -1 && /^-[ \t\r\n]/.test(source.slice(begin + 2, begin + 4))
     const left = isTrimmed ? raw.replace(/^[ \t\r\n]+/, '') : raw
-    const text = trims ? trimmedEnd(left) : left
+    const text = hasTrimMarker ? trimEnd(left) : left
     if (text !== '') tokens.push({ kind: 'text', text, action: at, hasSpaceBefore: false })
     if (begin === -1) return tokens
     position.action = begin
-    const inside = begin + BEGIN.length + (trims ? 1 : 0)
-    const end = endOfComment(source, inside) ?? readAction(source, inside, begin, tokens)
+    const contentStart = begin + BEGIN.length + (hasTrimMarker ? 1 : 0)
+    const end =
+      endOfComment(source, contentStart) ?? readAction(source, contentStart, begin, tokens)
     isTrimmed = source[end - END.length - 1] === '-'
     at = end
   }
 }
 
 /** Scans from the end, because a regular expression would take quadratic time on long text. */
-function trimmedEnd(text: string): string {
+function trimEnd(text: string): string {
   let length = text.length
   while (length > 0 && ' \t\r\n'.includes(text.charAt(length - 1))) length -= 1
   return text.slice(0, length)
 }
 
 /** Returns the end offset of a comment action, or undefined if the action is not a comment. */
-function endOfComment(source: string, inside: number): number | undefined {
-  const start = inside + matchAt(SPACE, source, inside).length
+function endOfComment(source: string, contentStart: number): number | undefined {
+  const start = contentStart + matchAt(SPACE, source, contentStart).length
   if (!source.startsWith('/*', start)) return undefined
   const last = source.indexOf('*/', start + 2)
   if (last === -1) throw new TemplateError('unclosed comment')
-  const end = last + 2 + (endAt(source, last + 2) ?? 0)
+  const end = last + 2 + (closingDelimiterLength(source, last + 2) ?? 0)
   if (end === last + 2) throw new TemplateError('comment ends before closing delimiter')
   return end
 }
 
 /** Returns the length of the closing delimiter at `at`, or undefined if there is none. */
-function endAt(source: string, at: number): number | undefined {
+function closingDelimiterLength(source: string, at: number): number | undefined {
   const trimming = matchAt(TRIMMING_END, source, at)
   if (trimming !== '') return trimming.length
   return source.startsWith(END, at) ? END.length : undefined
 }
 
 /** Appends an action's tokens and returns its end offset. */
-function readAction(source: string, inside: number, action: number, tokens: Token[]): number {
+function readAction(source: string, contentStart: number, action: number, tokens: Token[]): number {
   tokens.push({ kind: 'begin', text: BEGIN, action, hasSpaceBefore: false })
-  for (let at = inside; at < source.length;) {
-    const end = endAt(source, at)
+  for (let at = contentStart; at < source.length;) {
+    const end = closingDelimiterLength(source, at)
     if (end !== undefined) {
       tokens.push({ kind: 'end', text: END, action, hasSpaceBefore: false })
       return at + end
@@ -104,7 +105,7 @@ function readAction(source: string, inside: number, action: number, tokens: Toke
     const space = matchAt(SPACE, source, at).length
     if (space > 0) {
       at += space
-      if (at === source.length || endAt(source, at) !== undefined) continue
+      if (at === source.length || closingDelimiterLength(source, at) !== undefined) continue
     }
     const [kind, text] = tokenAt(source, at)
     tokens.push({ kind, text: tokenText(kind, text), action, hasSpaceBefore: space > 0 })
