@@ -53,7 +53,7 @@ async function createFixture(): Promise<Fixture> {
   const mounter = new VolumeMounter(systemClock, MOUNT_TIMEOUT_MS)
   const executor = await chooseExecutor(components, {
     dataDirectory,
-    wanted: 'process',
+    kind: 'process',
     isolation: 'chroot',
     swarm: { nodeId: () => 'guest', addressPools: () => [] },
   })

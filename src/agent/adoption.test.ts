@@ -214,8 +214,8 @@ taskTest('a stale replica does not cause a task to be removed', async (t) => {
   )
 })
 
-for (const wanted of ['auto', 'process'] as const) {
-  taskTest(`a task survives SIGKILL of the daemon and is adopted (${wanted})`, async (t) => {
+for (const kind of ['auto', 'process'] as const) {
+  taskTest(`a task survives SIGKILL of the daemon and is adopted (${kind})`, async (t) => {
     const dataDirectory = await mkdtemp(join(suite.base, 'killed-'))
     const script = 'while [ ! -e /tmp/go ]; do sleep 0.05; done; exit 31'
     const spec: TaskSpec = {
@@ -229,7 +229,7 @@ for (const wanted of ['auto', 'process'] as const) {
       rootfs: suite.rootfs,
       subnet: suite.subnet,
       address,
-      wanted,
+      kind,
       spec,
     }
     const program = join(import.meta.dirname, 'testing/agent-daemon.ts')
@@ -249,7 +249,7 @@ for (const wanted of ['auto', 'process'] as const) {
 
     const cluster = new TestCluster()
     await cluster.bootstrap(suite.nodeId, suite.subnet)
-    const executor = await suite.chooseExecutor(dataDirectory, wanted)
+    const executor = await suite.chooseExecutor(dataDirectory, kind)
     const agent = await suite.start(cluster, dataDirectory, executor)
     t.teardown(() => agent.removeAll())
     await until(() => agent.containerCounts().running === 1, 'adoption')
@@ -274,7 +274,7 @@ needing('root', 'busybox', 'nobody').serial(
       rootfs: suite.rootfs,
       subnet: suite.subnet,
       address: suite.nextAddress(),
-      wanted: 'auto',
+      kind: 'auto',
       spec: { ContainerSpec: { Image: 'busybox:1', Command: ['sleep', '600'] } },
     }
     const program = join(import.meta.dirname, 'testing/agent-daemon.ts')

@@ -61,7 +61,7 @@ export class NodeContainerOperations implements ContainerOperations {
   }
 
   run(container: NodeContainer, request: ExecProcessRequest): Promise<ExecProcess> {
-    return this.#operations.run(this.#directory(container), request)
+    return this.#operations.exec(this.#directory(container), request)
   }
 
   attach(
@@ -95,7 +95,7 @@ export class NodeContainerOperations implements ContainerOperations {
     await this.#operations.signal(directory, signal)
     // A frozen process handles signals only once it is thawed, and KILL must take effect now.
     if (signal === signalNumber('KILL') && (await this.#operations.isFrozen(directory))) {
-      await this.#operations.freeze(directory, false)
+      await this.#operations.setFrozen(directory, false)
     }
   }
 

@@ -17,7 +17,7 @@ import { SerialQueues } from '../base/serial-queue.ts'
 const MARKER_FILE = 'paused-for-backup'
 
 interface Components {
-  readonly executor: { readonly operations: Pick<Executor['operations'], 'freeze' | 'isFrozen'> }
+  readonly executor: { readonly operations: Pick<Executor['operations'], 'setFrozen' | 'isFrozen'> }
   readonly log: Logger
 }
 
@@ -53,7 +53,7 @@ export class ContainerPauses {
   pause(directory: string): Promise<boolean> {
     return this.#queues.run(directory, async () => {
       if (await this.#isPausedByUser(directory)) return false
-      await this.#operations.freeze(directory, true)
+      await this.#operations.setFrozen(directory, true)
       await rm(markerPath(directory), { force: true })
       return true
     })
@@ -86,7 +86,7 @@ export class ContainerPauses {
         this.#holds.set(directory, (this.#holds.get(directory) ?? 0) + 1)
         if (await this.#operations.isFrozen(directory)) return
         await writeFile(markerPath(directory), '')
-        await this.#operations.freeze(directory, true)
+        await this.#operations.setFrozen(directory, true)
       })
     } catch (error) {
       await release()
@@ -119,7 +119,7 @@ export class ContainerPauses {
 
   async #thaw(directory: string): Promise<void> {
     try {
-      await this.#operations.freeze(directory, false)
+      await this.#operations.setFrozen(directory, false)
     } catch (error) {
       // A container that has exited, or that cannot be paused on this node, is not frozen.
       const codes = ['FAILED_PRECONDITION', 'UNAVAILABLE'] as const

@@ -51,7 +51,7 @@ export interface ChooseOptions {
   /** See `oci-executor.ts`. Processes without a container keep their user's privileges. */
   readonly noNewPrivileges?: boolean | undefined
   /** `auto` picks the best executor that works; `process` skips containers even if they work. */
-  readonly wanted?: 'auto' | 'process'
+  readonly kind?: 'auto' | 'process'
 }
 
 /**
@@ -77,7 +77,7 @@ export async function chooseExecutor(
   const limitations =
     typeof scopes === 'string' ? [`systemd scopes are unavailable: ${scopes}`] : []
   const rejections: string[] = []
-  if (options.wanted === 'process') {
+  if (options.kind === 'process') {
     rejections.push(...limitations, 'containers: disabled by configuration')
   } else {
     const network =

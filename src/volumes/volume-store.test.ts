@@ -37,11 +37,11 @@ async function createFixture(t: ExecutionContext) {
     const Mounts = [{ Type: 'volume' as const, Target: '/x', ...mount }]
     return testPlan({ dataDirectory, rootfs: '/none' }, { container: { Mounts } })
   }
-  return { dataDirectory, volumes, open, at, planOf: createPlan }
+  return { dataDirectory, volumes, open, at, createPlan }
 }
 
 test('volumes from 0.1.0 are listed, and new ones keep labels and options', async (t) => {
-  const { volumes, open, at, planOf: createPlan } = await createFixture(t)
+  const { volumes, open, at, createPlan } = await createFixture(t)
   await mkdir(at('old'))
   await writeFile(at('old/file'), 'kept')
   const options = { type: 'tmpfs', device: 'tmpfs' }
@@ -75,7 +75,7 @@ test('volumes from 0.1.0 are listed, and new ones keep labels and options', asyn
 })
 
 test('a volume is in use for as long as a task that refers to it exists', async (t) => {
-  const { dataDirectory, volumes, at, planOf: createPlan } = await createFixture(t)
+  const { dataDirectory, volumes, at, createPlan } = await createFixture(t)
   const seen: VolumeEvent['action'][] = []
   volumes.onEvent(({ action }) => seen.push(action))
   const plan = await createPlan({ Source: 'db', VolumeOptions: { Labels: { stack: 's' } } })
@@ -107,7 +107,7 @@ test('a volume is in use for as long as a task that refers to it exists', async 
 })
 
 test('a volume whose options cannot be decrypted can only be removed', async (t) => {
-  const { dataDirectory, volumes, planOf: createPlan } = await createFixture(t)
+  const { dataDirectory, volumes, createPlan } = await createFixture(t)
   await volumes.create({ name: 'nas', options: { type: 'nfs', device: ':/x', o: 'addr=nas' } })
   await rm(join(dataDirectory, 'volumes.key'))
   const plan = await createPlan({ Source: 'nas' })
@@ -128,7 +128,7 @@ test('removing a volume that is a symlink does not delete its target', async (t)
 })
 
 withMounts('a volume with options stays mounted until its last container exits', async (t) => {
-  const { dataDirectory, volumes, open, at, planOf: createPlan } = await createFixture(t)
+  const { dataDirectory, volumes, open, at, createPlan } = await createFixture(t)
   const device = join(dataDirectory, 'a disk')
   await mkdir(device)
   await writeFile(join(device, 'file'), 'kept')
@@ -154,7 +154,7 @@ withMounts('a volume with options stays mounted until its last container exits',
 })
 
 withMounts('a failed mount reports the reason without the password', async (t) => {
-  const { volumes, at, planOf: createPlan } = await createFixture(t)
+  const { volumes, at, createPlan } = await createFixture(t)
   const attempt = async (Source: string, Options: Record<string, string>): Promise<Error> => {
     const plan = await createPlan({ Source, VolumeOptions: { DriverConfig: { Options } } })
     return await t.throwsAsync(volumes.prepare(plan), { code: 'RUNTIME_FAILED' })
@@ -195,16 +195,16 @@ test('options are validated with dockerd’s messages', (t) => {
 })
 
 test('replacing a volume’s files is atomic and fails while it is in use', async (t) => {
-  const { volumes, open, at, planOf: createPlan } = await createFixture(t)
+  const { volumes, open, at, createPlan } = await createFixture(t)
   await volumes.create({ name: 'data' })
   await writeFile(at('data/old'), '1')
   const writeEntry = (name: string) => (directory: string) => writeFile(join(directory, name), '2')
   const broken = async (directory: string): Promise<void> => {
     await writeEntry('half')(directory)
-    throw new Error('cut')
+    throw new Error('interrupted')
   }
-  await t.throwsAsync(volumes.replace('data', broken), { message: 'cut' })
-  await t.throwsAsync(volumes.replace('other', broken), { message: 'cut' })
+  await t.throwsAsync(volumes.replace('data', broken), { message: 'interrupted' })
+  await t.throwsAsync(volumes.replace('other', broken), { message: 'interrupted' })
   t.deepEqual(await readdir(at('data')), ['old'])
   t.is(await volumes.find('other'), undefined)
   await volumes.replace('data', writeEntry('new'))
@@ -216,8 +216,8 @@ test('replacing a volume’s files is atomic and fails while it is in use', asyn
   await t.throwsAsync(volumes.replace('data', writeEntry('x')), { message: /is in use.*stop its/ })
   await volumes.release(plan.task.id)
   await volumes.replace('data', writeEntry('newer'))
-  await volumes.create({ name: 'far', options: { type: 'tmpfs', device: 'tmpfs' } })
-  await t.throwsAsync(volumes.replace('far', writeEntry('x')), {
+  await volumes.create({ name: 'external', options: { type: 'tmpfs', device: 'tmpfs' } })
+  await t.throwsAsync(volumes.replace('external', writeEntry('x')), {
     message: /files are on mounted storage/,
   })
   await mkdir(at('.restored/data'), { recursive: true })

@@ -19,7 +19,7 @@ export interface DaemonArguments {
   readonly rootfs: string
   readonly subnet: string
   readonly address: string
-  readonly wanted: 'auto' | 'process'
+  readonly kind: 'auto' | 'process'
   readonly spec: TaskSpec
 }
 
@@ -29,7 +29,7 @@ const cluster = new TestCluster()
 await cluster.bootstrap(args.nodeId, args.subnet)
 const executor = await chooseExecutor(components, {
   dataDirectory: args.dataDirectory,
-  wanted: args.wanted,
+  kind: args.kind,
   isolation: 'copy',
   swarm: { nodeId: () => args.nodeId, addressPools: () => [] },
 })

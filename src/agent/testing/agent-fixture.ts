@@ -96,8 +96,8 @@ export class AgentSuite {
   }
 
   /** Chooses an executor for this directory the way a daemon does. */
-  chooseExecutor(dataDirectory: string, wanted: ExecutorKind = 'auto'): Promise<Executor> {
-    return chooseTestExecutor({ dataDirectory, wanted }, this.nodeId)
+  chooseExecutor(dataDirectory: string, kind: ExecutorKind = 'auto'): Promise<Executor> {
+    return chooseTestExecutor({ dataDirectory, kind }, this.nodeId)
   }
 
   /** Starts an agent. It uses the shared executor by default. */

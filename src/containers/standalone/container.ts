@@ -68,7 +68,7 @@ export interface ContainerComponents {
   /** The task runner's dependencies that all containers share. */
   readonly runner: Omit<
     RunnerComponents,
-    'directories' | 'plan' | 'onUnwanted' | 'onStatus' | 'onEnded'
+    'directories' | 'plan' | 'onStopRequested' | 'onStatus' | 'onEnded'
   >
   plan(definition: ContainerDefinition, record: TaskRecord, signal: AbortSignal): Promise<TaskPlan>
   /** Called whenever the container's state or definition changes. */

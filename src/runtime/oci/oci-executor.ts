@@ -202,7 +202,7 @@ export class OciExecutor implements Executor {
     const identity = await files.readProcess()
     if (identity === undefined) return
     // A frozen process cannot receive signals.
-    if (await this.operations.isFrozen(directory)) await this.operations.freeze(directory, false)
+    if (await this.operations.isFrozen(directory)) await this.operations.setFrozen(directory, false)
     const send = (signal: number): boolean => signalProcess(identity, signal)
     // A created container is not running the user's program yet, so nothing handles a signal.
     const graceMs = files.wasStarted() ? options.graceMs : 0

@@ -33,7 +33,7 @@ export class OciOperations implements TaskOperations {
     this.#components = components
   }
 
-  async run(directory: string, request: ExecProcessRequest): Promise<ExecProcess> {
+  async exec(directory: string, request: ExecProcessRequest): Promise<ExecProcess> {
     const files = new TaskFiles(directory)
     const { pid } = await runningProcess(files)
     if (await isFrozen(pid, files.id)) throw pausedError(files.id)
@@ -67,7 +67,7 @@ export class OciOperations implements TaskOperations {
     return signalTask(new TaskFiles(directory), signalNumber)
   }
 
-  async freeze(directory: string, frozen: boolean): Promise<void> {
+  async setFrozen(directory: string, frozen: boolean): Promise<void> {
     const files = new TaskFiles(directory)
     const { pid } = await runningProcess(files)
     await setFrozen(this.#components.clock, { pid, id: files.id }, frozen)

@@ -19,7 +19,7 @@ export interface TaskOperations {
    * Starts an exec process in the task's namespaces.
    * @throws INVALID_ARGUMENT
    */
-  run(directory: string, request: ExecProcessRequest): Promise<ExecProcess>
+  exec(directory: string, request: ExecProcessRequest): Promise<ExecProcess>
   /** Attaches to the main process. Earlier output is not replayed. */
   attach(directory: string): Promise<ProcessSession>
   /**
@@ -32,7 +32,7 @@ export interface TaskOperations {
   /** Sends a signal to the main process. */
   signal(directory: string, signalNumber: number): Promise<void>
   /** Pauses or resumes all of the task's processes. */
-  freeze(directory: string, isFrozen: boolean): Promise<void>
+  setFrozen(directory: string, isFrozen: boolean): Promise<void>
   /** Returns false if the task is not running. */
   isFrozen(directory: string): Promise<boolean>
   /** Returns the host PIDs of the task's processes. */

@@ -41,7 +41,7 @@ export class ProcessOperations implements TaskOperations {
     this.#components = components
   }
 
-  async run(directory: string, request: ExecProcessRequest): Promise<ExecProcess> {
+  async exec(directory: string, request: ExecProcessRequest): Promise<ExecProcess> {
     const files = new TaskFiles(directory)
     const { pid } = await runningProcess(files)
     const settings = await readSettings(files)
@@ -77,7 +77,7 @@ export class ProcessOperations implements TaskOperations {
     return signalTask(new TaskFiles(directory), signalNumber)
   }
 
-  freeze(directory: string): Promise<void> {
+  setFrozen(directory: string): Promise<void> {
     const { id } = new TaskFiles(directory)
     const reason = 'this node runs tasks without containers'
     const message = `cannot pause container ${id}: ${reason}`

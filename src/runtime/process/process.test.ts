@@ -114,7 +114,7 @@ for (const [mode, prerequisite] of missingByMode) {
         [['LD_PRELOAD'], ' /nowhere'],
       ] as const) {
         const { operations } = fixture.executor
-        const program = await operations.run(directory, {
+        const program = await operations.exec(directory, {
           ...request,
           env: added,
           streams: 'output',
@@ -289,7 +289,7 @@ function missing(): never {
 
 const choose = (options: Partial<ChooseOptions>): ReturnType<typeof chooseExecutor> => {
   const swarm = { nodeId: () => 'process-test', addressPools: () => [] }
-  return chooseExecutor(components, { dataDirectory, wanted: 'process', swarm, ...options })
+  return chooseExecutor(components, { dataDirectory, kind: 'process', swarm, ...options })
 }
 
 test('isolation is reported accurately and is never weaker than requested', async (t) => {

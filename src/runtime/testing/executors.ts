@@ -20,7 +20,7 @@ export const COMPONENTS = {
 
 /** Chooses the best executor for a node outside a swarm, allowing the weakest isolation. */
 export function chooseTestExecutor(
-  options: Pick<ChooseOptions, 'dataDirectory' | 'wanted'>,
+  options: Pick<ChooseOptions, 'dataDirectory' | 'kind'>,
   nodeId = '',
 ): Promise<Executor> {
   const swarm = { nodeId: () => nodeId, addressPools: () => [] }

@@ -38,7 +38,7 @@ export function operationsConformance(
     const { directory } = await startTask(t, fixture(), { script, env: ['FROM_SPEC=spec'] })
     await untilOutput(directory, 'up')
     const command = 'cat; echo "$FROM_SPEC $MORE $(pwd) $(cat note)"; echo bad >&2; exit 7'
-    const exec = await operations.run(
+    const exec = await operations.exec(
       directory,
       shell(command, { env: ['MORE=more'], cwd: '/tmp' }),
     )
@@ -49,7 +49,7 @@ export function operationsConformance(
     t.deepEqual(printed, ['typed spec more /tmp here\n', 'bad\n'])
     t.is(await exec.exitCode, 7)
 
-    const missing = await operations.run(directory, {
+    const missing = await operations.exec(directory, {
       ...DEFAULT_REQUEST,
       argv: ['no-such-program'],
     })
@@ -65,14 +65,14 @@ export function operationsConformance(
     t.true(usage.memoryBytes > 0 && usage.processes > 0)
     await operations.signal(directory, 9)
     await fixture().executor.wait(directory, { signal: AbortSignal.timeout(60_000) })
-    await t.throwsAsync(operations.run(directory, shell('true')), { code: 'FAILED_PRECONDITION' })
+    await t.throwsAsync(operations.exec(directory, shell('true')), { code: 'FAILED_PRECONDITION' })
   })
 
   test(`${name}: an exec process’s terminal supports resizing and Ctrl-C`, async (t) => {
     const { operations } = fixture().executor
     const { directory } = await startTask(t, fixture(), { script: 'echo up; sleep 600' })
     await untilOutput(directory, 'up')
-    const exec = await operations.run(directory, shell('stty size; exec sh', { terminal: SIZE }))
+    const exec = await operations.exec(directory, shell('stty size; exec sh', { terminal: SIZE }))
     t.regex(await untilPrinted(exec, '31 97'), /31 97/)
     exec.resize({ rows: 12, columns: 34 })
     // Resizing is asynchronous, so the shell polls until the new size arrives.

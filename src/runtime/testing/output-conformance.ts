@@ -67,10 +67,10 @@ function terminalTests(test: Declare, name: string, fixture: () => ExecutorFixtu
     const { executor } = fixture()
     const { directory } = await startTask(t, fixture(), { script: 'sleep 600' })
     const finite = ['head', '-c', '500000', '/dev/zero']
-    const { output } = await executor.operations.run(directory, { ...TERMINAL, argv: finite })
+    const { output } = await executor.operations.exec(directory, { ...TERMINAL, argv: finite })
     await untilFull(output)
     t.is((await buffer(output)).length, 500_000)
-    const endless = await executor.operations.run(directory, {
+    const endless = await executor.operations.exec(directory, {
       ...TERMINAL,
       argv: ['cat', '/dev/zero'],
     })

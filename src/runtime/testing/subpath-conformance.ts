@@ -27,7 +27,7 @@ export function subpathConformance(
   name: string,
   fixture: () => ExecutorFixture,
 ): void {
-  test(`${name}: a subpath is mounted, read-only if requested, and outlives its task`, async (t) => {
+  test(`${name}: a subpath can be mounted read-only and outlives its task`, async (t) => {
     const { volume, mount } = await makeVolume(fixture())
     const Mounts = [mount, { ...mount, Target: '/kept', ReadOnly: true }]
     const script = 'echo more >>/data/word; cat /kept/word; touch /kept/x 2>/dev/null; echo $?'

@@ -152,7 +152,7 @@ async function startAgent(cluster: TestCluster, nodeId: string, balancers: Drain
   const dataDirectory = await mkdtemp(join(base, 'data-'))
   const executor = await chooseExecutor(
     { ...components, copyLayers },
-    { dataDirectory, wanted: 'process', isolation: 'copy', swarm },
+    { dataDirectory, kind: 'process', isolation: 'copy', swarm },
   )
   const images = singleImageStore(buildTestImage(rootfs))
   const { store } = cluster
