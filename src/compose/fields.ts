@@ -112,7 +112,7 @@ function parsePairs(items: readonly unknown[], separator: string): unknown {
 }
 
 /** A mapping with the given keys, all of them optional. Extension keys (`x-…`) are also allowed. */
-export function members<S extends z.ZodRawShape>(
+export function mapping<S extends z.ZodRawShape>(
   shape: S,
 ): z.ZodPreprocess<z.ZodObject<{ [K in keyof S]: z.ZodExactOptional<S[K]> }>> {
   const validKeys = Object.keys(shape)

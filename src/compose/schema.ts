@@ -4,7 +4,7 @@ import * as field from './fields.ts'
 import { service } from './service-schema.ts'
 import type { Service } from './service-schema.ts'
 
-const { flag, labels, members: mapping, text } = field
+const { flag, labels, mapping, text } = field
 
 /** `external: {name: x}` is the legacy form of `external: true` with `name: x`. */
 function maybeExternal<S extends z.ZodType>(schema: S): z.ZodPreprocess<S> {

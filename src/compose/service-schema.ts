@@ -8,17 +8,7 @@ import * as field from './fields.ts'
 import { PROTOCOLS, parseMount, parsePorts } from './short-forms.ts'
 import type { Mount, Port } from './short-forms.ts'
 
-const {
-  count,
-  duration,
-  flag,
-  integer,
-  labels,
-  members: mapping,
-  text,
-  stringList,
-  stringOrList,
-} = field
+const { count, duration, flag, integer, labels, mapping, text, stringList, stringOrList } = field
 
 /** A service's reference to a secret or config. */
 export interface FileReference {

@@ -1,7 +1,7 @@
 /** Evaluates a parsed template. Source: Go, package `text/template`. */
 import type { Position } from './lexer.ts'
-import type { Control, Operand, Parsed, Pipe, Step } from './parser.ts'
-import { formatted } from './printing.ts'
+import type { Control, Operand, ParsedTemplate, Pipe, Step } from './parser.ts'
+import { formatOutput } from './printing.ts'
 import { TemplateError, isList, isMap, isStruct, isTrue, sortedEntries } from './value.ts'
 import type { Value } from './value.ts'
 
@@ -38,7 +38,7 @@ interface Variable {
 
 /** Evaluates one template once. */
 export class Evaluator {
-  readonly #parsed: Parsed
+  readonly #parsed: ParsedTemplate
   readonly #functions: TemplateFunctions
   readonly #position: Position
   readonly #output: string[] = []
@@ -47,7 +47,7 @@ export class Evaluator {
   #depth = 0
   #variables: Variable[] = []
 
-  constructor(parsed: Parsed, functions: TemplateFunctions, position: Position) {
+  constructor(parsed: ParsedTemplate, functions: TemplateFunctions, position: Position) {
     this.#parsed = parsed
     this.#functions = functions
     this.#position = position
@@ -93,7 +93,7 @@ export class Evaluator {
     switch (step.type) {
       case 'print': {
         const value = this.#evalPipe(step.pipe, dot)
-        if (step.pipe.variables.length === 0) this.#write(formatted(value))
+        if (step.pipe.variables.length === 0) this.#write(formatOutput(value))
         return undefined
       }
       case 'if':

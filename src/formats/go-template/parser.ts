@@ -43,7 +43,7 @@ export type Step =
     ))
 
 /** A parsed template, with the named templates that it defines. */
-export interface Parsed {
+export interface ParsedTemplate {
   readonly steps: readonly Step[]
   readonly defined: ReadonlyMap<string, readonly Step[]>
 }
@@ -59,9 +59,9 @@ export class Parser {
   readonly #defined = new Map<string, readonly Step[]>()
   /** The variables in scope at the current position. */
   #variables: string[] = ['$']
-  #at = 0
+  #offset = 0
   #depth = 0
-  #ranges = 0
+  #rangeDepth = 0
 
   constructor(tokens: readonly Token[], position: Position, functions: ReadonlySet<string>) {
     this.#tokens = tokens
@@ -70,14 +70,14 @@ export class Parser {
   }
 
   /** @throws TemplateError */
-  parse(): Parsed {
-    const { steps, closing } = this.#steps()
+  parse(): ParsedTemplate {
+    const { steps, closing } = this.#parseSteps()
     if (closing !== undefined) throw new TemplateError(`unexpected ${closing}`)
     return { steps, defined: this.#defined }
   }
 
   /** Parses steps up to the closing `end` or `else`, leaving the rest of that action unread. */
-  #steps(): { readonly steps: readonly Step[]; readonly closing?: 'end' | 'else' } {
+  #parseSteps(): { readonly steps: readonly Step[]; readonly closing?: 'end' | 'else' } {
     const steps: Step[] = []
     for (let token = this.#next(); token !== undefined; token = this.#next()) {
       if (token.kind === 'text') {
@@ -90,97 +90,97 @@ export class Parser {
         this.#next()
         return { steps, closing: name }
       }
-      steps.push(...this.#action(name, token.action))
+      steps.push(...this.#parseAction(name, token.action))
     }
     return { steps }
   }
 
-  #action(name: string, action: number): readonly Step[] {
+  #parseAction(name: string, action: number): readonly Step[] {
     switch (name) {
       case 'if':
       case 'with':
       case 'range':
         this.#next()
-        return [this.#control(name, action)]
+        return [this.#parseControl(name, action)]
       case 'define':
       case 'block':
         this.#next()
-        return this.#definition(name, action)
+        return this.#parseDefinition(name, action)
       case 'template': {
         this.#next()
-        const target = this.#string()
-        const pipe = this.#peek()?.kind === 'end' ? undefined : this.#pipe()
-        this.#end()
+        const target = this.#expectString()
+        const pipe = this.#peek()?.kind === 'end' ? undefined : this.#parsePipe()
+        this.#expectEnd()
         return [{ type: 'template', action, name: target, pipe }]
       }
       case 'break':
       case 'continue':
         if (this.#functions.has(name)) break
         this.#next()
-        if (this.#ranges === 0) throw new TemplateError(`${name} outside range`)
-        this.#end()
+        if (this.#rangeDepth === 0) throw new TemplateError(`${name} outside range`)
+        this.#expectEnd()
         return [{ type: name, action }]
       default:
     }
-    const pipe = this.#pipe()
-    this.#end()
+    const pipe = this.#parsePipe()
+    this.#expectEnd()
     return [{ type: 'print', action, pipe }]
   }
 
-  #control(type: 'if' | 'with' | 'range', action: number): Step {
+  #parseControl(type: 'if' | 'with' | 'range', action: number): Step {
     return this.#nested(() => {
-      const known = this.#variables.length
-      const pipe = this.#pipe(type === 'range')
-      this.#end()
-      if (type === 'range') this.#ranges += 1
-      const { steps: body, closing } = this.#steps()
-      if (type === 'range') this.#ranges -= 1
-      const otherwise = this.#otherwise(type, closing)
-      this.#variables.length = known
+      const scopeStart = this.#variables.length
+      const pipe = this.#parsePipe(type === 'range')
+      this.#expectEnd()
+      if (type === 'range') this.#rangeDepth += 1
+      const { steps: body, closing } = this.#parseSteps()
+      if (type === 'range') this.#rangeDepth -= 1
+      const otherwise = this.#parseElse(type, closing)
+      this.#variables.length = scopeStart
       return { type, action, pipe, body, otherwise }
     })
   }
 
-  #otherwise(type: 'if' | 'with' | 'range', closing: 'end' | 'else' | undefined): readonly Step[] {
+  #parseElse(type: 'if' | 'with' | 'range', closing: 'end' | 'else' | undefined): readonly Step[] {
     if (closing === undefined) throw new TemplateError(`${type} without end`)
     const next = this.#peek()
     if (closing === 'else' && next?.kind === 'name' && next.text === type && type !== 'range') {
       this.#next()
-      return [this.#control(type, next.action)]
+      return [this.#parseControl(type, next.action)]
     }
-    this.#end()
+    this.#expectEnd()
     if (closing === 'end') return []
-    const { steps, closing: last } = this.#steps()
+    const { steps, closing: last } = this.#parseSteps()
     if (last !== 'end') throw new TemplateError(`${type} without end`)
-    this.#end()
+    this.#expectEnd()
     return steps
   }
 
   /** Parses a definition. A `block` also calls the template that it defines. */
-  #definition(type: 'define' | 'block', action: number): readonly Step[] {
+  #parseDefinition(type: 'define' | 'block', action: number): readonly Step[] {
     return this.#nested(() => {
-      const name = this.#string()
-      const pipe = type === 'block' ? this.#pipe() : undefined
-      this.#end()
+      const name = this.#expectString()
+      const pipe = type === 'block' ? this.#parsePipe() : undefined
+      this.#expectEnd()
       const variables = this.#variables
-      const ranges = this.#ranges
+      const ranges = this.#rangeDepth
       this.#variables = ['$']
-      this.#ranges = 0
-      const { steps, closing } = this.#steps()
+      this.#rangeDepth = 0
+      const { steps, closing } = this.#parseSteps()
       if (closing !== 'end') throw new TemplateError(`${type} without end`)
-      this.#end()
+      this.#expectEnd()
       this.#variables = variables
-      this.#ranges = ranges
+      this.#rangeDepth = ranges
       this.#defined.set(name, steps)
       return type === 'block' ? [{ type: 'template', action, name, pipe }] : []
     })
   }
 
-  #pipe(isRange = false): Pipe {
-    const { variables, isAssignment } = this.#targets(isRange)
+  #parsePipe(isRange = false): Pipe {
+    const { variables, isAssignment } = this.#parseTargets(isRange)
     const commands: [Operand, ...Operand[]][] = []
     do {
-      const command = this.#command()
+      const command = this.#parseCommand()
       const [first] = command
       if (commands.length > 0 && (first.type === 'constant' || first.type === 'dot')) {
         throw new TemplateError('cannot pipe into a constant')
@@ -192,27 +192,27 @@ export class Parser {
   }
 
   /** Parses `$x :=` or `$x =`, and in a range also `$i, $x :=`. */
-  #targets(isRange: boolean): Pick<Pipe, 'variables' | 'isAssignment'> {
-    const [first, second, third, fourth] = this.#tokens.slice(this.#at, this.#at + 4)
-    const none = { variables: [], isAssignment: false }
-    if (first?.kind !== 'variable') return none
-    const isPair = isRange && isSign(second, ',') && third?.kind === 'variable'
+  #parseTargets(isRange: boolean): Pick<Pipe, 'variables' | 'isAssignment'> {
+    const [first, second, third, fourth] = this.#tokens.slice(this.#offset, this.#offset + 4)
+    const noTargets = { variables: [], isAssignment: false }
+    if (first?.kind !== 'variable') return noTargets
+    const isPair = isRange && isPunctuation(second, ',') && third?.kind === 'variable'
     const sign = isPair ? fourth : second
-    if (!isSign(sign, ':=') && !isSign(sign, '=')) return none
-    this.#at += isPair ? 4 : 2
+    if (!isPunctuation(sign, ':=') && !isPunctuation(sign, '=')) return noTargets
+    this.#offset += isPair ? 4 : 2
     const variables = isPair ? [first.text, third.text] : [first.text]
     const isAssignment = sign?.text === '='
-    if (isAssignment) for (const name of variables) this.#assertKnown(name)
+    if (isAssignment) for (const name of variables) this.#assertDeclared(name)
     return { variables, isAssignment }
   }
 
-  #command(): [Operand, ...Operand[]] {
+  #parseCommand(): [Operand, ...Operand[]] {
     const operands: Operand[] = []
     for (let token = this.#peek(); token !== undefined; token = this.#peek()) {
-      if (token.kind === 'end' || isSign(token, '|') || isSign(token, ')')) break
+      if (token.kind === 'end' || isPunctuation(token, '|') || isPunctuation(token, ')')) break
       if (operands.length > 0 && !token.hasSpaceBefore)
         throw new TemplateError('unexpected character')
-      operands.push(this.#operand())
+      operands.push(this.#parseOperand())
     }
     const [first, ...rest] = operands
     if (first === undefined) throw new TemplateError('missing value')
@@ -222,8 +222,8 @@ export class Parser {
     return [first, ...rest]
   }
 
-  #operand(): Operand {
-    let operand = this.#term()
+  #parseOperand(): Operand {
+    let operand = this.#parseTerm()
     for (
       let next = this.#peek();
       next?.kind === 'field' && !next.hasSpaceBefore;
@@ -235,7 +235,7 @@ export class Parser {
     return operand
   }
 
-  #term(): Operand {
+  #parseTerm(): Operand {
     const token = this.#next()
     switch (token?.kind) {
       case 'string':
@@ -247,53 +247,53 @@ export class Parser {
       case 'field':
         return { type: 'field', of: { type: 'dot' }, name: token.text }
       case 'variable':
-        this.#assertKnown(token.text)
+        this.#assertDeclared(token.text)
         return { type: 'variable', name: token.text }
       case 'name':
-        return this.#named(token.text)
+        return this.#parseIdentifier(token.text)
       default:
     }
-    if (isSign(token, '.')) return { type: 'dot' }
-    if (!isSign(token, '(')) throw new TemplateError('unexpected character')
-    const pipe = this.#nested(() => this.#pipe())
+    if (isPunctuation(token, '.')) return { type: 'dot' }
+    if (!isPunctuation(token, '(')) throw new TemplateError('unexpected character')
+    const pipe = this.#nested(() => this.#parsePipe())
     if (!this.#accept(')')) throw new TemplateError('unclosed left parenthesis')
     return { type: 'pipe', pipe }
   }
 
-  #named(name: string): Operand {
+  #parseIdentifier(name: string): Operand {
     if (name === 'nil') return { type: 'constant', value: undefined }
     if (name === 'true' || name === 'false') return { type: 'constant', value: name === 'true' }
     if (this.#functions.has(name)) return { type: 'function', name }
     throw new TemplateError('unknown function')
   }
 
-  #assertKnown(name: string): void {
+  #assertDeclared(name: string): void {
     if (!this.#variables.includes(name)) throw new TemplateError('undefined variable')
   }
 
-  #string(): string {
+  #expectString(): string {
     const token = this.#next()
     if (token?.kind === 'string') return token.text
     throw new TemplateError('a template name must be a quoted string')
   }
 
-  #end(): void {
+  #expectEnd(): void {
     if (this.#next()?.kind !== 'end') throw new TemplateError('unexpected text')
   }
 
   #accept(sign: string): boolean {
-    if (!isSign(this.#peek(), sign)) return false
-    this.#at += 1
+    if (!isPunctuation(this.#peek(), sign)) return false
+    this.#offset += 1
     return true
   }
 
   #peek(): Token | undefined {
-    return this.#tokens[this.#at]
+    return this.#tokens[this.#offset]
   }
 
   #next(): Token | undefined {
-    const token = this.#tokens[this.#at]
-    this.#at += 1
+    const token = this.#tokens[this.#offset]
+    this.#offset += 1
     if (token !== undefined) this.#position.action = token.action
     return token
   }
@@ -307,7 +307,7 @@ export class Parser {
   }
 }
 
-function isSign(token: Token | undefined, text: string): boolean {
+function isPunctuation(token: Token | undefined, text: string): boolean {
   return token?.kind === 'sign' && token.text === text
 }
 

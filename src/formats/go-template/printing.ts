@@ -15,24 +15,24 @@ import type { Value } from './value.ts'
 const WIDTH_MAX = 10_000
 /** JavaScript's limit on decimal places. A float64 has no more significant digits than that. */
 const PRECISION_MAX = 100
-/** From this exponent on, Go prints a float64 in scientific notation unless given a precision. */
-const EXPONENT_AT = 6
+/** Exponent at which Go switches a float64 to scientific notation, unless a precision is given. */
+const SCIENTIFIC_EXPONENT_MIN = 6
 
 /** Formats a value as an action prints it. */
-export function formatted(value: Value): string {
-  return value === undefined ? '<no value>' : plain(value)
+export function formatOutput(value: Value): string {
+  return value === undefined ? '<no value>' : formatDefault(value)
 }
 
 /** Formats a value like `%v`. */
-function plain(value: Value): string {
+function formatDefault(value: Value): string {
   if (value === undefined) return '<nil>'
   if (typeof value === 'string') return value
   if (typeof value === 'number') return floatText(value, 'g')
   if (typeof value !== 'object') return String(value)
-  return composite(value, plain)
+  return formatComposite(value, formatDefault)
 }
 
-function composite(value: Value, item: (value: Value) => string): string {
+function formatComposite(value: Value, item: (value: Value) => string): string {
   if (isList(value)) return `[${value.map(item).join(' ')}]`
   if (isMap(value)) {
     return `map[${sortedEntries(value)
@@ -47,14 +47,14 @@ export function print(...values: readonly Value[]): string {
   return values
     .map((value, at) => {
       const needsSpace = at > 0 && typeof value !== 'string' && typeof values[at - 1] !== 'string'
-      return (needsSpace ? ' ' : '') + plain(value)
+      return (needsSpace ? ' ' : '') + formatDefault(value)
     })
     .join('')
 }
 
 /** Go's `Sprintln`. */
 export function printLine(...values: readonly Value[]): string {
-  return `${values.map(plain).join(' ')}\n`
+  return `${values.map(formatDefault).join(' ')}\n`
 }
 
 /** A parsed formatting directive such as `%-8.2f`. */
@@ -71,18 +71,18 @@ const DIRECTIVE = /%([-+# 0]*)(\d+|\*)?(?:\.(\d+|\*)?)?([^]|$)/g
 export function printFormat(format: Value, ...values: readonly Value[]): string {
   if (typeof format !== 'string') throw new TemplateError('printf requires a format string')
   let used = 0
-  const star = (text: string | undefined): number | undefined => {
+  const resolveWidth = (text: string | undefined): number | undefined => {
     const number = text === '*' ? Number(values[used++]) : Number(text)
     if (text === undefined || Number.isNaN(number)) return undefined
     if (Math.abs(number) > WIDTH_MAX) throw new TemplateError('printf: a field is too wide')
     return number
   }
-  const text = format.replaceAll(DIRECTIVE, (whole, ...groups: readonly string[]) => {
+  const text = format.replaceAll(DIRECTIVE, (match, ...groups: readonly string[]) => {
     const [flags = '', widthText, precisionText, verb = ''] = groups
     if (verb === '%') return '%'
     if (verb === '') return '%!(NOVERB)'
-    const width = star(widthText)
-    const precision = star(precisionText) ?? (whole.includes('.') ? 0 : undefined)
+    const width = resolveWidth(widthText)
+    const precision = resolveWidth(precisionText) ?? (match.includes('.') ? 0 : undefined)
     if (used >= values.length) return `%!${verb}(MISSING)`
     const isLeft = width !== undefined && width < 0
     const directive = {
@@ -93,20 +93,21 @@ export function printFormat(format: Value, ...values: readonly Value[]): string 
     }
     return formatValue(values[used++], directive)
   })
-  const extra = values.slice(used).map((value) => `${typeName(value)}=${plain(value)}`)
+  const extra = values.slice(used).map((value) => `${typeName(value)}=${formatDefault(value)}`)
   return extra.length === 0 ? text : `${text}%!(EXTRA ${extra.join(', ')})`
 }
 
 function formatValue(value: Value, directive: Directive): string {
   const { verb, width = 0, flags } = directive
-  if (verb === 'T') return padded(typeName(value), directive)
+  if (verb === 'T') return pad(typeName(value), directive)
   const isComposite = typeof value === 'object'
-  if (isComposite && verb !== 'p') return composite(value, (item) => formatValue(item, directive))
+  if (isComposite && verb !== 'p')
+    return formatComposite(value, (item) => formatValue(item, directive))
   const text = verbText(value, directive)
-  if (text === undefined) return `%!${verb}(${typeName(value)}=${plain(value)})`
+  if (text === undefined) return `%!${verb}(${typeName(value)}=${formatDefault(value)})`
   const isNumber = typeof value === 'bigint' || typeof value === 'number'
   const signed = isNumber ? withSign(text, flags) : text
-  if (!flags.includes('0') || flags.includes('-') || !isNumber) return padded(signed, directive)
+  if (!flags.includes('0') || flags.includes('-') || !isNumber) return pad(signed, directive)
   const [sign = ''] = /^[-+ ]?/.exec(signed) ?? []
   return sign + signed.slice(sign.length).padStart(width - sign.length, '0')
 }
@@ -118,7 +119,7 @@ function withSign(text: string, flags: string): string {
 }
 
 /** Widths count characters, not bytes. */
-function padded(text: string, { width = 0, flags }: Directive): string {
+function pad(text: string, { width = 0, flags }: Directive): string {
   const fill = ' '.repeat(Math.max(0, width - Array.from(fromByteString(text)).length))
   return flags.includes('-') ? text + fill : fill + text
 }
@@ -172,10 +173,10 @@ function integerText(value: bigint, { verb, precision = 0, flags }: Directive): 
   if (verb === 'c') return encodeCodePoint(Number(value))
   if (verb === 'q') return quote(encodeCodePoint(Number(value)), "'")
   if (verb === 'U') return `U+${value.toString(16).toUpperCase().padStart(4, '0')}`
-  const known = Object.hasOwn(BASES, verb) ? BASES[verb] : undefined
-  if (known === undefined) return undefined
-  const [base, mark] = known
-  const prefix = flags.includes('#') || verb === 'O' ? mark : ''
+  const radix = Object.hasOwn(BASES, verb) ? BASES[verb] : undefined
+  if (radix === undefined) return undefined
+  const [base, basePrefix] = radix
+  const prefix = flags.includes('#') || verb === 'O' ? basePrefix : ''
   const digits = (value < 0n ? -value : value).toString(base).padStart(precision, '0')
   const text = (value < 0n ? '-' : '') + prefix + digits
   return verb === 'X' ? text.toUpperCase() : text
@@ -192,7 +193,7 @@ function floatText(value: number, verb: string, precision?: number): string {
       : value.toExponential(Math.max(0, digits - 1)).replace(/\.?0+(?=e)/, '')
   const [mantissa = '', exponentText = ''] = short.split('e')
   const exponent = Number(exponentText)
-  const threshold = precision === undefined ? EXPONENT_AT : Math.max(1, digits)
+  const threshold = precision === undefined ? SCIENTIFIC_EXPONENT_MIN : Math.max(1, digits)
   if (exponent < -4 || exponent >= threshold) return twoDigitExponent(short)
   const decimals = Math.max(0, mantissa.replace(/^-?\d\.?/, '').length - exponent)
   return value.toFixed(Math.min(decimals, PRECISION_MAX))

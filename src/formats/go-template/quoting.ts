@@ -24,8 +24,8 @@ export function unquote(quoted: string): string {
     const [byte, short, long, octal, letter = ''] = groups
     if (byte !== undefined) return String.fromCodePoint(Number.parseInt(byte, 16))
     if (octal !== undefined) return String.fromCodePoint(Number.parseInt(octal, 8))
-    const point = short ?? long
-    if (point !== undefined) return encodeCodePoint(Number.parseInt(point, 16))
+    const codePoint = short ?? long
+    if (codePoint !== undefined) return encodeCodePoint(Number.parseInt(codePoint, 16))
     const unescaped = Object.hasOwn(ESCAPES, letter) ? ESCAPES[letter] : undefined
     if (unescaped === undefined) throw new TemplateError('unknown escape in a string')
     return unescaped
@@ -33,23 +33,24 @@ export function unquote(quoted: string): string {
 }
 
 /** Encodes a code point as bytes. An invalid one becomes the replacement character. */
-export function encodeCodePoint(point: number): string {
-  const isValid = point >= 0 && point <= 0x10_ff_ff && (point < 0xd8_00 || point > 0xdf_ff)
-  return toByteString(String.fromCodePoint(isValid ? point : 0xff_fd))
+export function encodeCodePoint(codePoint: number): string {
+  const isValid =
+    codePoint >= 0 && codePoint <= 0x10_ff_ff && (codePoint < 0xd8_00 || codePoint > 0xdf_ff)
+  return toByteString(String.fromCodePoint(isValid ? codePoint : 0xff_fd))
 }
 
-/** Formats `bytes` as a Go constant, quoted with `mark`. */
-export function quote(bytes: string, mark = '"'): string {
+/** Formats `bytes` as a Go constant, enclosed in `delimiter`. */
+export function quote(bytes: string, delimiter = '"'): string {
   const escaped = Array.from(fromByteString(bytes), (character) => {
-    if (character === mark || character === '\\') return `\\${character}`
+    if (character === delimiter || character === '\\') return `\\${character}`
     const name = Object.entries(ESCAPES).find(([, unescaped]) => unescaped === character)?.[0]
     if (name !== undefined && !`'"`.includes(character)) return `\\${name}`
     if (!/[\p{C}\p{Z}]/u.test(character) || character === ' ') return character
-    const point = character.codePointAt(0) ?? 0
-    if (point < 0x80) return `\\x${hex(point, 2)}`
-    return point > 0xff_ff ? `\\U${hex(point, 8)}` : `\\u${hex(point, 4)}`
+    const codePoint = character.codePointAt(0) ?? 0
+    if (codePoint < 0x80) return `\\x${hex(codePoint, 2)}`
+    return codePoint > 0xff_ff ? `\\U${hex(codePoint, 8)}` : `\\u${hex(codePoint, 4)}`
   })
-  return mark + toByteString(escaped.join('')) + mark
+  return delimiter + toByteString(escaped.join('')) + delimiter
 }
 
 function hex(value: number, digits: number): string {

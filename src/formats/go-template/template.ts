@@ -1,10 +1,10 @@
 /**
- * Go templates, as Docker users know them. This implements what package `text/template` does with
- * plain data; methods, channels and function values are not supported.
+ * Implements Go templates, which Docker users are familiar with. It covers the behaviour of package
+ * `text/template` on plain data; methods, channels and function values are not supported.
  *
  *   text ─lexer─► tokens ─parser─► tree ─evaluator + functions─► text
  *
- * Templates are untrusted: an expansion is limited in steps and can access only its data.
+ * Templates are untrusted, so an expansion has a step limit and can access only its own data.
  */
 import { SwarmError } from '../../base/errors.ts'
 import { Evaluator } from './evaluator.ts'
@@ -36,15 +36,15 @@ export function expandGoTemplate(source: string, context: TemplateContext): stri
     if (!(error instanceof TemplateError)) throw error
     const line = source.slice(0, position.action).split('\n').length
     const [action = ''] = source.slice(position.action).split('}}')
-    const where = context.isSecret === true ? `, line ${line}` : ` ${shortened(action)}}}`
-    throw new SwarmError('INVALID_ARGUMENT', `expanding template${where}: ${error.message}`)
+    const location = context.isSecret === true ? `, line ${line}` : ` ${excerpt(action)}}}`
+    throw new SwarmError('INVALID_ARGUMENT', `expanding template${location}: ${error.message}`)
   }
 }
 
 /** Maximum length of a template excerpt in an error. */
-const QUOTED_MAX = 80
+const EXCERPT_LENGTH_MAX = 80
 
-function shortened(action: string): string {
+function excerpt(action: string): string {
   const text = Buffer.from(action, 'latin1').toString('utf8')
-  return text.length > QUOTED_MAX ? `${text.slice(0, QUOTED_MAX)}…` : text
+  return text.length > EXCERPT_LENGTH_MAX ? `${text.slice(0, EXCERPT_LENGTH_MAX)}…` : text
 }

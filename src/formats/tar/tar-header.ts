@@ -8,7 +8,7 @@
  * archive/tar, which Docker uses.
  */
 import { badTar } from './tar-error.ts'
-import { decimal as sparseNumber, pairs } from './tar-sparse.ts'
+import { parseSparseNumber, toExtents } from './tar-sparse.ts'
 import type { Extent, SparseHeader } from './tar-sparse.ts'
 
 export const BLOCK_BYTES = 512
@@ -93,7 +93,7 @@ export function typeFlag(block: Uint8Array): string {
 
 /** Returns the size field of a header block. Used for the extension headers before an entry. */
 export function rawSize(block: Uint8Array): number {
-  return number(block, FIELDS.size, 'size')
+  return decodeNumber(block, FIELDS.size, 'size')
 }
 
 /** Whether a block has the ustar magic, which all but the oldest archives use. */
@@ -102,41 +102,44 @@ export function hasMagic(block: Uint8Array): boolean {
 }
 
 /** Whether a header block's checksum is correct. */
-export function hasChecksum(block: Uint8Array): boolean {
+export function hasValidChecksum(block: Uint8Array): boolean {
   const [start, end] = FIELDS.checksum
   let sum = (end - start) * 0x20
   for (let index = 0; index < BLOCK_BYTES; index++) {
     if (index < start || index >= end) sum += block[index] ?? 0
   }
-  const stated = untilNul(block.subarray(start, end)).trim()
-  return /^[0-7]+$/.test(stated) && Number.parseInt(stated, 8) === sum
+  const stored = untilNul(block.subarray(start, end)).trim()
+  return /^[0-7]+$/.test(stored) && Number.parseInt(stored, 8) === sum
 }
 
 /** The extension headers that precede an entry: PAX records and GNU long names. */
-interface HeaderPrefix {
+interface ExtensionHeaders {
   readonly pax: PaxRecords
   readonly longPath?: string | undefined
   readonly longLink?: string | undefined
 }
 
 /** Decodes a header block together with its extension headers. @throws INVALID_ARGUMENT */
-export function decodeHeader(block: Uint8Array, before: HeaderPrefix): TarEntry {
-  const { pax } = before
+export function decodeHeader(block: Uint8Array, extensions: ExtensionHeaders): TarEntry {
+  const { pax } = extensions
   const path =
-    text(pax, 'GNU.sparse.name') ?? text(pax, 'path') ?? before.longPath ?? headerPath(block)
+    paxText(pax, 'GNU.sparse.name') ??
+    paxText(pax, 'path') ??
+    extensions.longPath ??
+    headerPath(block)
   const type = entryType(typeFlag(block), path)
   const sparse = type === 'file' ? sparseHeader(block, pax) : undefined
   return {
     type,
-    path: withoutNul(path),
-    linkPath: type === 'symlink' || type === 'hardlink' ? decodeLinkPath(block, before) : '',
-    sizeBytes: type === 'file' ? (decimal(pax, 'size') ?? rawSize(block)) : 0,
-    mode: number(block, FIELDS.mode, 'mode') & MODE_MASK,
-    uid: identifier(decimal(pax, 'uid') ?? number(block, FIELDS.uid, 'uid')),
-    gid: identifier(decimal(pax, 'gid') ?? number(block, FIELDS.gid, 'gid')),
+    path: checkNoNul(path),
+    linkPath: type === 'symlink' || type === 'hardlink' ? decodeLinkPath(block, extensions) : '',
+    sizeBytes: type === 'file' ? (paxNumber(pax, 'size') ?? rawSize(block)) : 0,
+    mode: decodeNumber(block, FIELDS.mode, 'mode') & MODE_MASK,
+    uid: checkId(paxNumber(pax, 'uid') ?? decodeNumber(block, FIELDS.uid, 'uid')),
+    gid: checkId(paxNumber(pax, 'gid') ?? decodeNumber(block, FIELDS.gid, 'gid')),
     modifiedSeconds: modifiedSeconds(block, pax),
-    major: number(block, FIELDS.major, 'major'),
-    minor: number(block, FIELDS.minor, 'minor'),
+    major: decodeNumber(block, FIELDS.major, 'major'),
+    minor: decodeNumber(block, FIELDS.minor, 'minor'),
     xattrs: extendedAttributes(pax),
     ...(sparse === undefined ? {} : { sparse }),
   }
@@ -149,11 +152,13 @@ function entryType(flag: string, path: string): TarEntryType {
   return type === 'file' && flag !== '7' && path.endsWith('/') ? 'directory' : type
 }
 
-function decodeLinkPath(block: Uint8Array, before: HeaderPrefix): string {
-  return withoutNul(text(before.pax, 'linkpath') ?? before.longLink ?? cString(block, FIELDS.link))
+function decodeLinkPath(block: Uint8Array, extensions: ExtensionHeaders): string {
+  return checkNoNul(
+    paxText(extensions.pax, 'linkpath') ?? extensions.longLink ?? cString(block, FIELDS.link),
+  )
 }
 
-function withoutNul(path: string): string {
+function checkNoNul(path: string): string {
   if (path.includes('\0')) throw badTar('a name contains a NUL byte')
   return path
 }
@@ -206,7 +211,11 @@ function headerPath(block: Uint8Array): string {
 }
 
 /** Decodes a numeric field: octal, or GNU's base 256 if the high bit is set. */
-function number(block: Uint8Array, field: readonly [number, number], fieldName: string): number {
+function decodeNumber(
+  block: Uint8Array,
+  field: readonly [number, number],
+  fieldName: string,
+): number {
   const bytes = block.subarray(field[0], field[1])
   const first = bytes[0] ?? 0
   if ((first & 0x80) !== 0) return base256(bytes, fieldName)
@@ -228,13 +237,13 @@ function base256(bytes: Uint8Array, fieldName: string): number {
   return Number(value)
 }
 
-function text(pax: PaxRecords, keyword: string): string | undefined {
+function paxText(pax: PaxRecords, keyword: string): string | undefined {
   const value = pax.get(keyword)
   return value === undefined || value.length === 0 ? undefined : latin1(value)
 }
 
-function decimal(pax: PaxRecords, keyword: string): number | undefined {
-  const digits = text(pax, keyword)
+function paxNumber(pax: PaxRecords, keyword: string): number | undefined {
+  const digits = paxText(pax, keyword)
   if (digits === undefined) return undefined
   const value = Number(digits)
   if (!/^[0-9]+$/.test(digits) || !Number.isSafeInteger(value)) {
@@ -243,14 +252,14 @@ function decimal(pax: PaxRecords, keyword: string): number | undefined {
   return value
 }
 
-function identifier(value: number): number {
+function checkId(value: number): number {
   if (value > MAX_ID) throw badTar('user or group id is out of range')
   return value
 }
 
 function modifiedSeconds(block: Uint8Array, pax: PaxRecords): number {
-  const digits = text(pax, 'mtime')
-  const seconds = digits === undefined ? number(block, FIELDS.time, 'time') : Number(digits)
+  const digits = paxText(pax, 'mtime')
+  const seconds = digits === undefined ? decodeNumber(block, FIELDS.time, 'time') : Number(digits)
   if (!Number.isFinite(seconds)) throw badTar('PAX mtime is malformed')
   return Math.min(Math.max(seconds, 0), MAX_SECONDS)
 }
@@ -273,26 +282,26 @@ const BLOCK_EXTENTS = { offset: 0, count: 21, more: 504 } as const
 
 function sparseHeader(block: Uint8Array, pax: PaxRecords): SparseHeader | undefined {
   if (typeFlag(block) === 'S') {
-    const { extents, hasMore } = extentsIn(block, HEADER_EXTENTS)
-    const sizeBytes = number(block, FIELDS.sparseSize, 'size')
+    const { extents, hasMore } = decodeExtents(block, HEADER_EXTENTS)
+    const sizeBytes = decodeNumber(block, FIELDS.sparseSize, 'size')
     return { sizeBytes, extents, rest: hasMore ? 'blocks' : 'none' }
   }
-  if (text(pax, 'GNU.sparse.major') === '1') {
-    const sizeBytes = decimal(pax, 'GNU.sparse.realsize') ?? 0
+  if (paxText(pax, 'GNU.sparse.major') === '1') {
+    const sizeBytes = paxNumber(pax, 'GNU.sparse.realsize') ?? 0
     return { sizeBytes, extents: [], rest: 'content' }
   }
-  const sizeBytes = decimal(pax, 'GNU.sparse.size')
+  const sizeBytes = paxNumber(pax, 'GNU.sparse.size')
   if (sizeBytes === undefined) return undefined
-  const numbers = text(pax, SPARSE_MAP)?.split(',').map(sparseNumber) ?? []
-  return { sizeBytes, extents: pairs(numbers), rest: 'none' }
+  const numbers = paxText(pax, SPARSE_MAP)?.split(',').map(parseSparseNumber) ?? []
+  return { sizeBytes, extents: toExtents(numbers), rest: 'none' }
 }
 
 /** Returns the extents of a continuation block, and whether another block follows. */
-export function moreExtents(block: Uint8Array): ReturnType<typeof extentsIn> {
-  return extentsIn(block, BLOCK_EXTENTS)
+export function decodeContinuationBlock(block: Uint8Array): ReturnType<typeof decodeExtents> {
+  return decodeExtents(block, BLOCK_EXTENTS)
 }
 
-function extentsIn(
+function decodeExtents(
   block: Uint8Array,
   layout: { readonly offset: number; readonly count: number; readonly more: number },
 ): { readonly extents: readonly Extent[]; readonly hasMore: boolean } {
@@ -303,8 +312,8 @@ function extentsIn(
     // An empty slot ends the list.
     if (block[start] === 0) break
     extents.push({
-      offset: number(block, [start, middle], 'offset'),
-      sizeBytes: number(block, [middle, middle + NUMBER_BYTES], 'size'),
+      offset: decodeNumber(block, [start, middle], 'offset'),
+      sizeBytes: decodeNumber(block, [middle, middle + NUMBER_BYTES], 'size'),
     })
   }
   return { extents, hasMore: block[layout.more] !== 0 }

@@ -21,14 +21,14 @@ import type { TarEntry } from './tar-header.ts'
 import { TarReader } from './tar-reader.ts'
 import { tarEnd, tarHeader } from './tar-writer.ts'
 
-interface Read {
+interface ReadEntry {
   readonly entry: TarEntry
   readonly content: Buffer
 }
 
-function read(tar: Uint8Array, chunkSize = tar.length, maxEntries = 1000): Read[] {
+function read(tar: Uint8Array, chunkSize = tar.length, maxEntries = 1000): ReadEntry[] {
   const reader = new TarReader({ maxEntries })
-  const entries: Read[] = []
+  const entries: ReadEntry[] = []
   let parts: Buffer[] = []
   let current: TarEntry | undefined
   for (let offset = 0; offset < tar.length; offset += chunkSize) {
@@ -116,7 +116,7 @@ for (const format of SPARSE_FORMATS) {
     writeFileSync(`${directory.path}/plain`, 'after it')
     const args = ['-C', directory.path, '-S', ...format, '-cf', '-', 'holes', 'plain']
     const tar = execFileSync('tar', args, { maxBuffer: 64 * KIB * KIB })
-    t.true(tar.length < 600 * KIB, 'the archive itself is sparse')
+    t.true(tar.length < 600 * KIB, 'the archive should be sparse')
     for (const chunkSize of [tar.length, 511]) {
       const [holes, plain] = read(tar, chunkSize)
       t.is(holes?.entry.path, 'holes')
@@ -127,7 +127,7 @@ for (const format of SPARSE_FORMATS) {
   })
 }
 
-test('binary attribute values, long names and names that are not UTF-8 survive', (t) => {
+test('binary attribute values, long names and non-UTF-8 names are preserved', (t) => {
   const capability = Buffer.from('0100000200202080000000000000000000000000', 'hex')
   const path = `${'long/'.repeat(40)}name`
   const [first] = read(buildTar([{ path, xattrs: { 'security.capability': capability } }]))

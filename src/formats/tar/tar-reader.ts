@@ -18,18 +18,18 @@ import { assert } from '../../base/assert.ts'
 import { SwarmError } from '../../base/errors.ts'
 import {
   BLOCK_BYTES,
-  hasChecksum,
+  hasValidChecksum,
   hasMagic,
   decodeHeader,
   decodePax,
-  moreExtents,
+  decodeContinuationBlock,
   rawSize,
   typeFlag,
   untilNul,
 } from './tar-header.ts'
 import type { PaxRecords, TarEntry } from './tar-header.ts'
 import { badTar } from './tar-error.ts'
-import { SparseContent, SparseMapText, addExtents } from './tar-sparse.ts'
+import { SparseContent, SparseMapParser, addExtents } from './tar-sparse.ts'
 import type { Extent, SparseHeader, FileSegment } from './tar-sparse.ts'
 
 /**
@@ -83,7 +83,7 @@ export class TarReader {
   #metadataHeaders = 0
   /** The state of the sparse map that is being read. */
   #extents: Extent[] = []
-  #mapText = new SparseMapText()
+  #mapParser = new SparseMapParser()
   #mapBytes = 0
 
   constructor(limits: TarLimits) {
@@ -96,33 +96,33 @@ export class TarReader {
    * @throws INVALID_ARGUMENT, RESOURCE_EXHAUSTED
    */
   *push(chunk: Uint8Array): Generator<TarEvent, void> {
-    let rest = chunk
-    while (rest.length > 0) {
+    let input = chunk
+    while (input.length > 0) {
       const state = this.#state
       switch (state.name) {
         case 'header':
-          rest = this.#fillBlock(rest)
+          input = this.#fillBlock(input)
           if (this.#blockFilled === BLOCK_BYTES) yield* this.#onBlock()
           break
         case 'metadata':
-          rest = this.#onMetadataBytes(state, rest)
+          input = this.#onMetadataBytes(state, input)
           break
         case 'map':
-          rest = this.#fillBlock(rest)
+          input = this.#fillBlock(input)
           if (this.#blockFilled === BLOCK_BYTES) yield* this.#onMapBlock(state)
           break
         case 'body': {
-          const bytes = rest.subarray(0, state.remaining)
-          rest = rest.subarray(bytes.length)
+          const bytes = input.subarray(0, state.remaining)
+          input = input.subarray(bytes.length)
           state.remaining -= bytes.length
           if (state.sparse === undefined) yield { type: 'data', bytes }
-          else yield* state.sparse.take(bytes)
+          else yield* state.sparse.push(bytes)
           if (state.remaining === 0) yield* this.#endBody(state)
           break
         }
         case 'padding': {
-          const skipped = Math.min(rest.length, state.remaining)
-          rest = rest.subarray(skipped)
+          const skipped = Math.min(input.length, state.remaining)
+          input = input.subarray(skipped)
           state.remaining -= skipped
           if (state.remaining === 0) this.#state = { name: 'header' }
           break
@@ -147,11 +147,11 @@ export class TarReader {
     if (needsEndMarker) throw badTar('archive is truncated: its end marker is missing')
   }
 
-  #fillBlock(rest: Uint8Array): Uint8Array {
-    const bytes = rest.subarray(0, BLOCK_BYTES - this.#blockFilled)
+  #fillBlock(input: Uint8Array): Uint8Array {
+    const bytes = input.subarray(0, BLOCK_BYTES - this.#blockFilled)
     this.#block.set(bytes, this.#blockFilled)
     this.#blockFilled += bytes.length
-    return rest.subarray(bytes.length)
+    return input.subarray(bytes.length)
   }
 
   *#onBlock(): Generator<TarEvent, void> {
@@ -161,7 +161,7 @@ export class TarReader {
       this.#state = { name: 'ended' }
       return
     }
-    if (!hasChecksum(this.#block)) {
+    if (!hasValidChecksum(this.#block)) {
       const isOtherFormat = this.#entries + this.#metadataHeaders === 0 && !hasMagic(this.#block)
       throw badTar(isOtherFormat ? 'not a tar archive' : 'header checksum is wrong')
     }
@@ -170,25 +170,25 @@ export class TarReader {
       this.#beginMetadata(flag)
       return
     }
-    const entry = this.#takeEntry()
+    const entry = this.#decodeEntry()
     yield { type: 'entry', entry }
     const { sparse } = entry
     if (sparse === undefined || sparse.rest === 'none') yield* this.#beginBody(entry)
     else {
       this.#extents = [...sparse.extents]
-      this.#mapText = new SparseMapText()
+      this.#mapParser = new SparseMapParser()
       this.#mapBytes = 0
       this.#state = { name: 'map', entry, sparse }
     }
   }
 
   /**
-   * Starts an entry's content, of which a sparse map has already used `before` bytes.
+   * Starts an entry's content. The first `mapBytes` bytes have already been read as a sparse map.
    * @yields the closing events if the content is empty
    */
-  *#beginBody(entry: TarEntry, extents = entry.sparse?.extents, before = 0): Generator<TarEvent> {
+  *#beginBody(entry: TarEntry, extents = entry.sparse?.extents, mapBytes = 0): Generator<TarEvent> {
     const { sparse } = entry
-    const remaining = entry.sizeBytes - before
+    const remaining = entry.sizeBytes - mapBytes
     const content =
       sparse === undefined
         ? undefined
@@ -201,14 +201,14 @@ export class TarReader {
   *#onMapBlock({ entry, sparse }: State & { name: 'map' }): Generator<TarEvent> {
     this.#blockFilled = 0
     if (sparse.rest === 'blocks') {
-      const { extents, hasMore } = moreExtents(this.#block)
+      const { extents, hasMore } = decodeContinuationBlock(this.#block)
       addExtents(this.#extents, extents)
       if (!hasMore) yield* this.#beginBody(entry, this.#extents)
       return
     }
     this.#mapBytes += BLOCK_BYTES
     if (this.#mapBytes > entry.sizeBytes) throw badTar('the map of a sparse file is truncated')
-    const extents = this.#mapText.take(this.#block)
+    const extents = this.#mapParser.push(this.#block)
     if (extents !== undefined) yield* this.#beginBody(entry, extents, this.#mapBytes)
   }
 
@@ -225,18 +225,18 @@ export class TarReader {
     this.#state = { name: 'metadata', flag, body: new Uint8Array(size), filled: 0 }
   }
 
-  #onMetadataBytes(state: State & { name: 'metadata' }, rest: Uint8Array): Uint8Array {
-    const bytes = rest.subarray(0, state.body.length - state.filled)
+  #onMetadataBytes(state: State & { name: 'metadata' }, input: Uint8Array): Uint8Array {
+    const bytes = input.subarray(0, state.body.length - state.filled)
     state.body.set(bytes, state.filled)
     state.filled += bytes.length
     if (state.filled === state.body.length) {
-      this.#takeMetadata(state.flag, state.body)
-      this.#state = afterBody(paddingBytes(state.body.length))
+      this.#applyMetadata(state.flag, state.body)
+      this.#state = stateAfterBody(paddingBytes(state.body.length))
     }
-    return rest.subarray(bytes.length)
+    return input.subarray(bytes.length)
   }
 
-  #takeMetadata(flag: string, body: Uint8Array): void {
+  #applyMetadata(flag: string, body: Uint8Array): void {
     if (flag === 'x') this.#pax = decodePax(body)
     else if (flag === 'L') this.#longPath = untilNul(body)
     else if (flag === 'K') this.#longLink = untilNul(body)
@@ -247,7 +247,7 @@ export class TarReader {
     }
   }
 
-  #takeEntry(): TarEntry {
+  #decodeEntry(): TarEntry {
     this.#entries++
     if (this.#entries > this.#limits.maxEntries) {
       throw badTar(`more than ${this.#limits.maxEntries} entries`)
@@ -271,7 +271,7 @@ export class TarReader {
 
   #endEntry(padding: number): TarEvent {
     assert(padding < BLOCK_BYTES, 'padding must be shorter than a block')
-    this.#state = afterBody(padding)
+    this.#state = stateAfterBody(padding)
     return { type: 'entryEnd' }
   }
 }
@@ -280,6 +280,6 @@ function paddingBytes(sizeBytes: number): number {
   return (BLOCK_BYTES - (sizeBytes % BLOCK_BYTES)) % BLOCK_BYTES
 }
 
-function afterBody(padding: number): State {
+function stateAfterBody(padding: number): State {
   return padding === 0 ? { name: 'header' } : { name: 'padding', remaining: padding }
 }

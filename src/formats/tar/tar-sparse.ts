@@ -1,8 +1,8 @@
 /**
- * Sparse files in GNU tar archives, which store the data between holes and a map of where it
- * belongs. The map is in the header (type `S`, with continuation blocks), in PAX records (versions
- * 0.0 and 0.1), or at the start of the content (1.0). Source: GNU tar manual, "Storing Sparse
- * Files".
+ * Reads sparse files in GNU tar archives. An archive stores only a file's data extents, plus a map
+ * of their offsets. The map is in the header (type `S`, with continuation blocks), in PAX records
+ * (versions 0.0 and 0.1), or at the start of the content (1.0). Source: GNU tar manual, "Storing
+ * Sparse Files".
  */
 import type { SwarmError } from '../../base/errors.ts'
 import { badTar } from './tar-error.ts'
@@ -54,17 +54,17 @@ export class SparseContent {
    * Consumes the next stored bytes.
    * @yields the data, with the holes that precede it
    */
-  *take(bytes: Uint8Array): Generator<FileSegment, void> {
-    let rest = bytes
-    while (rest.length > 0) {
+  *push(bytes: Uint8Array): Generator<FileSegment, void> {
+    let input = bytes
+    while (input.length > 0) {
       const extent = this.#extents[this.#next]
       // Cannot happen, because the constructor compared the sizes.
       if (extent === undefined) return
-      yield* this.#holeTo(extent.offset)
+      yield* this.#yieldHoleUpTo(extent.offset)
       const end = extent.offset + extent.sizeBytes
-      const part = rest.subarray(0, end - this.#position)
+      const part = input.subarray(0, end - this.#position)
       yield { type: 'data', bytes: part }
-      rest = rest.subarray(part.length)
+      input = input.subarray(part.length)
       this.#position += part.length
       if (this.#position === end) this.#next += 1
     }
@@ -75,10 +75,10 @@ export class SparseContent {
    * @yields the trailing hole, if any
    */
   *end(): Generator<FileSegment, void> {
-    yield* this.#holeTo(this.#sizeBytes)
+    yield* this.#yieldHoleUpTo(this.#sizeBytes)
   }
 
-  *#holeTo(offset: number): Generator<FileSegment, void> {
+  *#yieldHoleUpTo(offset: number): Generator<FileSegment, void> {
     const sizeBytes = offset - this.#position
     // There is no hole in the middle of an extent.
     if (sizeBytes <= 0) return
@@ -93,25 +93,25 @@ const EXTENTS_MAX = 1_000_000
 const LINE_DIGITS_MAX = 20
 
 /** Appends extents to a file's list. @throws INVALID_ARGUMENT if there are too many */
-export function addExtents(all: Extent[], more: readonly Extent[]): void {
-  all.push(...more)
-  if (all.length > EXTENTS_MAX) throw badTar('a sparse file has too many extents')
+export function addExtents(extents: Extent[], additions: readonly Extent[]): void {
+  extents.push(...additions)
+  if (extents.length > EXTENTS_MAX) throw badTar('a sparse file has too many extents')
 }
 
 /** Parses a version 1.0 map block by block. It has one decimal number per line. */
-export class SparseMapText {
+export class SparseMapParser {
   #text = ''
   readonly #numbers: number[] = []
 
   /** Consumes a block, and returns the map once it is complete. @throws INVALID_ARGUMENT */
-  take(block: Uint8Array): readonly Extent[] | undefined {
+  push(block: Uint8Array): readonly Extent[] | undefined {
     const lines = (this.#text + Buffer.from(block).toString('latin1')).split('\n')
     this.#text = lines.pop() ?? ''
     for (const line of lines) {
-      this.#numbers.push(decimal(line))
+      this.#numbers.push(parseSparseNumber(line))
       const [count = 0] = this.#numbers
       if (count > EXTENTS_MAX) throw badTar('a sparse file has too many extents')
-      if (this.#numbers.length === 1 + 2 * count) return pairs(this.#numbers.slice(1))
+      if (this.#numbers.length === 1 + 2 * count) return toExtents(this.#numbers.slice(1))
     }
     if (this.#text.length > LINE_DIGITS_MAX) throw malformed()
     return undefined
@@ -119,7 +119,7 @@ export class SparseMapText {
 }
 
 /** Converts alternating offsets and sizes to extents. @throws INVALID_ARGUMENT for an odd count */
-export function pairs(numbers: readonly number[]): readonly Extent[] {
+export function toExtents(numbers: readonly number[]): readonly Extent[] {
   if (numbers.length % 2 !== 0) throw badTar('the map of a sparse file is truncated')
   return Array.from({ length: numbers.length / 2 }, (_, index) => ({
     offset: numbers[2 * index] ?? 0,
@@ -128,7 +128,7 @@ export function pairs(numbers: readonly number[]): readonly Extent[] {
 }
 
 /** @throws INVALID_ARGUMENT */
-export function decimal(text: string): number {
+export function parseSparseNumber(text: string): number {
   const value = Number(text)
   if (/^[0-9]+$/.test(text) && Number.isSafeInteger(value)) return value
   throw malformed()

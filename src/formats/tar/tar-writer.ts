@@ -46,8 +46,8 @@ export function tarHeader(member: TarMember): Uint8Array {
   const header = headerBlock(member)
   if (records.length === 0) return header
   const body = Buffer.concat(records)
-  const before = headerBlock({ path: 'PaxHeader', sizeBytes: body.length }, 'x')
-  return Buffer.concat([before, body, tarPadding(body.length), header])
+  const paxHeader = headerBlock({ path: 'PaxHeader', sizeBytes: body.length }, 'x')
+  return Buffer.concat([paxHeader, body, tarPadding(body.length), header])
 }
 
 /** Returns the zeros that pad `sizeBytes` of content to a whole block. */

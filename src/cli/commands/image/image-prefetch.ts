@@ -73,8 +73,8 @@ async function waitForNodes(
     for (;;) {
       const nodes = (await api.prefetchStatus(image)).filter((node) => ids.includes(node.NodeID))
       const present = nodes.filter(({ State: state }) => state === 'present')
-      const summary =
-        `overall progress: ${present.length} out of ${nodes.length} nodes ` + 'have the image'
+      const count = `${present.length} out of ${nodes.length}`
+      const summary = `overall progress: ${count} nodes have the image`
       screen.show([summary, ...nodes.map(nodeText)])
       const liveNodes = nodes.filter(isUp)
       if (liveNodes.every(({ State: state }) => state !== 'wanted')) {
