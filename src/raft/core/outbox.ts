@@ -132,7 +132,7 @@ export class Outbox {
    * Builds the acknowledgement for this write. Writes complete in order, so it covers the log up to
    * its current end. The term and entry are checked on delivery, because the tail may have been
    * replaced in the meantime, possibly by the same entries, with other writes still in flight (the
-   * ABA problem, `overtaken-write`). It is sent whenever there are unstable entries, even if
+   * ABA problem, `stale-write-ack`). It is sent whenever there are unstable entries, even if
    * nothing new is written, since an earlier one may have been dropped for its stale term.
    */
   #appendResponses({

@@ -73,7 +73,7 @@ export class Driver<R> implements TransportHandler {
   readonly #deferredCommits: DeferredCommits
   readonly #lease: LeaderLease
   readonly links: LinkTimings
-  readonly announcer: ObservationEmitter
+  readonly emitter: ObservationEmitter
   #options: limits.ResolvedRaftOptions
   #soft: SoftState = { lead: NO_PEER, role: 'follower' }
   #status: Status = 'running'
@@ -96,7 +96,7 @@ export class Driver<R> implements TransportHandler {
       const name = this.#members.nameOf(peer)
       if (name !== undefined) components.transport.send(name, messages)
     })
-    this.announcer = new ObservationEmitter(components.clock, this.#members, hooks.onObservation)
+    this.emitter = new ObservationEmitter(components.clock, this.#members, hooks.onObservation)
     this.calls = new PendingCalls(components.clock, options.timeoutMs, () => {
       this.ticker.reschedule()
     })
@@ -172,7 +172,7 @@ export class Driver<R> implements TransportHandler {
         exclusive: (run) => this.#writer.exclusive(run),
         heldIndex: () => this.#transfers.heldIndex(this.#options.trailingEntries),
         canSnapshot: () => !this.#applier.restoring,
-        onTaken: (stored) => this.announcer.onSnapshot('snapshotTaken', stored),
+        onTaken: (stored) => this.emitter.onSnapshot('snapshotTaken', stored),
       },
     })
   }
@@ -290,7 +290,7 @@ export class Driver<R> implements TransportHandler {
       this.#components.log.warn({ peer: from, type: message.type }, 'rejected a raft message')
       return
     }
-    this.announcer.contacts.recordContact(from)
+    this.emitter.contacts.recordContact(from)
     const loss = detectLostEntries(message, this.core)
     if (loss !== undefined) {
       this.fail(loss)
@@ -337,7 +337,7 @@ export class Driver<R> implements TransportHandler {
   onUnreachable(peer: ServerId, reason: 'closed' | 'timeout'): void {
     if (this.#status !== 'running') return
     const number = memberNumber(peer)
-    this.announcer.contacts.onUnreachable(peer)
+    this.emitter.contacts.onUnreachable(peer)
     this.act(() => this.core.reportUnreachable(number))
     if (reason !== 'closed' || this.#soft.lead !== number || this.#soft.role !== 'follower') return
     this.act(() => this.core.forgetLeader())
@@ -351,7 +351,7 @@ export class Driver<R> implements TransportHandler {
     this.act(() => (this.#canCampaignAlone() ? this.core.campaign() : this.core.tick()))
     this.#lease.onTick(this.#options, { startMs, openedRound })
     const limitMs = this.#options.tickMs * this.#options.electionTicks
-    this.announcer.checkContacts({
+    this.emitter.checkContacts({
       limitMs,
       allowanceMs: (peer) => this.links.allowanceMs(peer),
       lastTrafficMs: (peer) => this.links.lastTrafficMs(peer),
@@ -424,13 +424,13 @@ export class Driver<R> implements TransportHandler {
     if (soft.role === before.role && soft.lead === before.lead) return
     const fields = { role: soft.role, term, leader: this.leader }
     this.#components.log.info(fields, 'raft role changed')
-    this.announcer.onSoftState(before, soft, term)
+    this.emitter.onSoftState(before, soft, term)
     this.#hooks.onLeadership()
   }
 
   #onNewMembers(): void {
     this.#lease.forget()
-    this.announcer.membersChanged()
+    this.emitter.membersChanged()
     this.#hooks.onConfiguration()
   }
 
@@ -449,7 +449,7 @@ export class Driver<R> implements TransportHandler {
     const driverParts = { transfers: this.#transfers, applier: this.#applier, cache: this.#cache }
     const parts = { ...driverParts, components: this.#components, members: this.#members }
     const stored = await install({ ...parts, proposals, snapshots }, metadata, hardState)
-    this.announcer.onSnapshot('snapshotInstalled', stored)
+    this.emitter.onSnapshot('snapshotInstalled', stored)
     this.#onNewMembers()
     this.#hooks.onApplied()
   }

@@ -202,8 +202,8 @@ export class Raft<R> implements AsyncDisposable {
 
   /** Returns the monotonic time of the last contact with `id`, like hashicorp's `LastContact`. */
   lastContactMs(id: ServerId): number | undefined {
-    const { announcer, links } = this.#driver
-    const lastMs = announcer.contacts.lastMs(id)
+    const { emitter, links } = this.#driver
+    const lastMs = emitter.contacts.lastMs(id)
     return lastMs && Math.max(lastMs, links.lastTrafficMs(id) ?? lastMs)
   }
 
@@ -572,7 +572,7 @@ export class Raft<R> implements AsyncDisposable {
   }
 
   async #tryTransfer(signal: AbortSignal | undefined): Promise<void> {
-    if (hasNoReachableSuccessor(this, this.#driver.announcer.contacts)) return
+    if (hasNoReachableSuccessor(this, this.#driver.emitter.contacts)) return
     try {
       await this.transferLeadership(undefined, { signal })
     } catch (error) {

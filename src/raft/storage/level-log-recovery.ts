@@ -86,8 +86,8 @@ function addBatch(scan: Scan, { first, value, base, lastIndex }: ScannedBatch): 
   }
   if (entries === undefined) throw records.corrupt(`the batch at ${first} fails its checksum`)
   const expected = (scan.spans.at(-1)?.last ?? base) + 1
-  const fits = scan.spans.length === 0 ? first <= expected : first === expected
-  if (!fits) throw records.corrupt(`expected entry ${expected}, found ${first}`)
+  const isContiguous = scan.spans.length === 0 ? first <= expected : first === expected
+  if (!isContiguous) throw records.corrupt(`expected entry ${expected}, found ${first}`)
   const last = first + entries.length - 1
   if (entries.length === 0 || entries[0]?.index !== first || last > lastIndex || last <= base) {
     throw records.corrupt(`the batch at ${first} does not match its key`)

@@ -1,6 +1,6 @@
 /**
  * The storage interfaces of raft-ts. Each write is one atomic, durable batch of entries, truncation
- * and hard state (`torn-vote`, `unsynced-promise`). A failed write is fatal, because the node must
+ * and hard state (`torn-vote`, `unsynced-ack`). A failed write is fatal, because the node must
  * not guess what was stored (`failed-write`). Storage has its own folder so that file-based and
  * in-memory logs are interchangeable. Source: hashicorp/raft `LogStore`, `SnapshotStore`.
  */

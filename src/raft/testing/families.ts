@@ -29,9 +29,9 @@ export function findAnyMutant(name: string): Mutant | undefined {
 const DETECTED_BY: Readonly<Record<string, Readonly<Record<string, readonly string[]>>>> = {
   'core/roles/paper-elections.test.ts': {
     '§5.2: a member votes for the first candidate in a term, and only for that one': [
-      'any-vote',
+      'double-vote',
       'vote-not-loaded',
-      'repeated-vote-refused',
+      'repeated-vote-rejected',
     ],
   },
   'core/roles/paper-replication.test.ts': {
@@ -48,13 +48,13 @@ const DETECTED_BY: Readonly<Record<string, Readonly<Record<string, readonly stri
   },
   'core/families.test.ts': {
     'a stale pre-vote is rejected with the current term, which the sender adopts': [
-      'old-pre-vote-unanswered',
+      'stale-pre-vote-ignored',
     ],
     'a pre-candidate forgets its leader and grants pre-votes to others': [
       'pre-candidate-keeps-leader',
     ],
     'a member stuck in a higher term recovers by responding to the stale leader': [
-      'old-leader-unanswered',
+      'stale-leader-ignored',
     ],
     'a leader with one follower steps down so that the others can form a quorum': ['no-step-down'],
     'a candidate that loses an election keeps its vote for the rest of the term': [
@@ -70,7 +70,7 @@ const DETECTED_BY: Readonly<Record<string, Readonly<Record<string, readonly stri
   'core/raft-core.test.ts': {
     'a long divergent tail costs one rejection per term, not one per entry': ['one-step-back'],
     'a follower whose in-flight appends were lost catches up after a heartbeat': [
-      'full-window-is-silent',
+      'no-probe-when-window-full',
     ],
     'in-flight appends to a follower are limited by count and by bytes': ['window-unlimited'],
     'a follower commits no entry that the leader has not confirmed': ['commits-beyond-match'],
@@ -97,12 +97,12 @@ const DETECTED_BY: Readonly<Record<string, Readonly<Record<string, readonly stri
   'core/reads/reads.test.ts': {
     "a read waits for the leader's first commit": [
       'reads-before-first-commit',
-      'only-voter-reads-at-once',
+      'sole-voter-reads-early',
       'no-empty-entry',
     ],
     'a late response for one read does not confirm a later one': ['read-round-reused'],
     'a follower forwards reads and ignores responses from before a restart': [
-      'forwarded-read-numbers-reused',
+      'forwarded-read-ids-reused',
     ],
     'a transfer ends the lease for the rest of the term, even if it fails': [
       'lease-outlives-transfer',
@@ -119,13 +119,15 @@ const DETECTED_BY: Readonly<Record<string, Readonly<Record<string, readonly stri
     'within a term, an acknowledgement only counts for the entry that was written': [
       'completion-of-replaced-entries',
     ],
-    'a log that conflicts with the snapshot is discarded entirely': ['snapshot-over-other-log'],
+    'a log that conflicts with the snapshot is discarded entirely': [
+      'snapshot-keeps-conflicting-log',
+    ],
     'votes and acknowledgements are not sent until their write completes': ['vote-before-sync'],
   },
   'core/roles/transfer.test.ts': {
-    'a failed transfer is aborted after an election timeout': ['transfer-never-given-up'],
+    'a failed transfer is aborted after an election timeout': ['transfer-never-aborted'],
     'the target catches up first, even when a follower requests the transfer': [
-      'transfer-to-one-behind',
+      'transfer-to-lagging-member',
     ],
     'leadership is transferred immediately and the old leader becomes a follower': [
       'writes-during-transfer',
@@ -136,19 +138,21 @@ const DETECTED_BY: Readonly<Record<string, Readonly<Record<string, readonly stri
       'half-is-a-quorum',
     ],
     'an election is decided once the outstanding votes cannot change the result': ['half-elects'],
-    'the quorums before and after a configuration change always overlap': ['simple-change-of-many'],
+    'the quorums before and after a configuration change always overlap': [
+      'multiple-changes-without-joint',
+    ],
   },
   'testing/scripts.test.ts': {
     "etcd's 383 cases in testdata pass byte for byte": [
       'learner-does-not-vote',
       'window-never-freed',
-      'own-copy-counts-at-once',
+      'unsynced-self-ack',
     ],
-    'additional script: answer to heartbeat ends probing': ['idle-follower-stays-probed'],
+    'additional script: heartbeat response ends probing': ['idle-follower-stays-probed'],
   },
   'runtime/log/append-writer.test.ts': {
     'a vote in the same term is also written before its response is sent': ['vote-not-written'],
-    'after a failed write, there are no more responses or writes': ['goes-on-after-failed-write'],
+    'after a failed write, there are no more responses or writes': ['continues-after-failed-write'],
     'appends that arrive during a write are batched into the next one': [
       'acknowledged-before-sync',
       'two-writes-at-once',
@@ -156,16 +160,16 @@ const DETECTED_BY: Readonly<Record<string, Readonly<Record<string, readonly stri
   },
   'runtime/recovery/recovery.test.ts': {
     'a snapshot beyond the log or with a different term replaces the log': ['log-not-aligned'],
-    'a compacted log without a snapshot is corrupt': ['log-without-beginning-opened'],
+    'a compacted log without a snapshot is corrupt': ['log-gap-accepted'],
   },
   'runtime/log/proposals.test.ts': {
-    'a command that times out while queued is never proposed': ['withdrawn-batch-proposed'],
+    'a command that times out while queued is never proposed': ['empty-batch-proposed'],
   },
   'runtime/raft.test.ts': {
     'a partitioned member does not disrupt the leader when it rejoins': ['no-pre-vote'],
-    'a proposal overwritten by another leader fails with NOT_LEADER': ['answer-of-another-entry'],
+    'a proposal overwritten by another leader fails with NOT_LEADER': ['result-of-wrong-entry'],
     'a proposal committed by the next leader still returns its result': [
-      'refused-though-in-the-log',
+      'appended-proposal-rejected',
     ],
   },
   'runtime/membership/membership.test.ts': {
@@ -180,7 +184,7 @@ const DETECTED_BY: Readonly<Record<string, Readonly<Record<string, readonly stri
   },
   'runtime/reads/reads.test.ts': {
     'a leader that was suspended for longer than its lease does not serve a read': [
-      'lease-not-looked-at',
+      'lease-expiry-unchecked',
     ],
   },
   'runtime/raft-calls.test.ts': {
@@ -192,14 +196,14 @@ const DETECTED_BY: Readonly<Record<string, Readonly<Record<string, readonly stri
     'any damaged batch is reported as corruption, because it was acknowledged': [
       'checksum-not-compared',
     ],
-    'a gap or a missing tail is reported as corruption': ['gap-not-noticed'],
+    'a gap or a missing tail is reported as corruption': ['gap-undetected'],
     'restoring an older database is detected as a loss of acknowledged writes': [
-      'lost-tail-not-noticed',
+      'lost-tail-undetected',
     ],
   },
   'storage/synced-writes.test.ts': {
     'each write is one synced LevelDB batch that includes the term and vote': [
-      'vote-in-a-second-write',
+      'vote-written-separately',
       'written-without-sync',
     ],
     'segments of the file log are open for synchronous writes': ['segment-without-sync'],

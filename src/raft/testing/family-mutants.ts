@@ -54,7 +54,7 @@ export const familyMutants: readonly Mutant[] = [
   },
   {
     name: 'completion-of-old-term',
-    family: 'overtaken-write',
+    family: 'stale-write-ack',
     description: 'a write from an earlier term counts while the same entries are being rewritten',
     patches: [
       {
@@ -67,7 +67,7 @@ export const familyMutants: readonly Mutant[] = [
     ],
   },
   {
-    name: 'vote-in-a-second-write',
+    name: 'vote-written-separately',
     family: 'torn-vote',
     description: 'term and vote are stored in a separate write after the entries',
     patches: [
@@ -96,7 +96,7 @@ export const familyMutants: readonly Mutant[] = [
     ],
   },
   {
-    name: 'full-window-is-silent',
+    name: 'no-probe-when-window-full',
     family: 'stuck-follower',
     description: 'nothing at all is sent while the window is full (etcd 14633)',
     patches: [
@@ -151,8 +151,8 @@ export const familyMutants: readonly Mutant[] = [
     ],
   },
   {
-    name: 'log-without-beginning-opened',
-    family: 'lost-beginning',
+    name: 'log-gap-accepted',
+    family: 'log-gap',
     description: 'a log that starts after every snapshot is opened (hashicorp 85)',
     patches: [
       {
@@ -164,7 +164,7 @@ export const familyMutants: readonly Mutant[] = [
   },
   {
     name: 'empty-log-not-aligned',
-    family: 'lost-beginning',
+    family: 'log-gap',
     description: 'an empty log is not recognised as continuing its snapshot (hashicorp 86)',
     patches: [
       {
@@ -176,7 +176,7 @@ export const familyMutants: readonly Mutant[] = [
   },
   {
     name: 'no-empty-entry',
-    family: 'wrong-answer',
+    family: 'wrong-result',
     description: 'a new leader appends no entry of its own term (redisraft)',
     patches: [
       {
@@ -197,15 +197,15 @@ export const familyMutants: readonly Mutant[] = [
         file: 'core/membership/quorum.ts',
         find: 'return at(indexes, this.size - (Math.floor(this.size / 2) + 1))',
         replace: `
-          const heard = indexes.filter((each) => each > 0)
-          const majority = Math.floor(heard.length / 2) + 1
-          return heard.length === 0 ? 0 : at(heard, heard.length - majority)`,
+          const acknowledged = indexes.filter((each) => each > 0)
+          const majority = Math.floor(acknowledged.length / 2) + 1
+          return acknowledged.length === 0 ? 0 : at(acknowledged, acknowledged.length - majority)`,
       },
     ],
   },
 
   {
-    name: 'lease-not-looked-at',
+    name: 'lease-expiry-unchecked',
     family: 'long-lease',
     description:
       'the lease is not checked against the clock at the time of the read (sofa-jraft 25)',
@@ -245,7 +245,7 @@ export const familyMutants: readonly Mutant[] = [
       {
         file: 'core/raft.ts',
         find: 'const leader = new LeaderState(this.log.lastIndex)',
-        replace: 'const leader = (this.kept ??= new LeaderState(this.log.lastIndex))',
+        replace: 'const leader = (this.previousLeader ??= new LeaderState(this.log.lastIndex))',
       },
     ],
   },
@@ -274,26 +274,26 @@ export const familyMutants: readonly Mutant[] = [
     ],
   },
   {
-    name: 'gap-not-noticed',
+    name: 'gap-undetected',
     family: 'silent-loss',
     description: 'a batch that LevelDB lost from the middle of the log is not detected',
     patches: [
       {
         file: 'storage/level-log-recovery.ts',
-        find: 'if (!fits) throw records.corrupt(`expected entry ${expected}, found ${first}`)',
-        replace: 'void fits',
+        find: 'if (!isContiguous) throw records.corrupt(`expected entry ${expected}, found ${first}`)',
+        replace: 'void isContiguous',
       },
     ],
   },
   {
-    name: 'lost-tail-not-noticed',
+    name: 'lost-tail-undetected',
     family: 'silent-loss',
     description: "LevelDB's silent truncation of its own log is not detected",
     patches: [
       {
         file: 'storage/level-log-store.ts',
-        find: 'if (found.sequence < acknowledged) {',
-        replace: 'if (found.sequence < 0 * acknowledged) {',
+        find: 'if (recovered.sequence < acknowledged) {',
+        replace: 'if (recovered.sequence < 0 * acknowledged) {',
       },
     ],
   },
@@ -311,7 +311,7 @@ export const familyMutants: readonly Mutant[] = [
   },
   {
     name: 'segment-without-sync',
-    family: 'unsynced-promise',
+    family: 'unsynced-ack',
     description: 'segments of the file log are not opened for synchronous writes',
     patches: [
       {

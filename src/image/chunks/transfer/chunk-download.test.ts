@@ -135,7 +135,7 @@ test('a blob with a failed write is not resumed and stored with a hole', async (
   content.stage = async () => failingOnce(await stage(), nodes.here.reserve)
   const fetcher = new PeerFetcher(nodes.here.components, { content, exchange: nodes.here.exchange })
   const fetched = fetcher.fetchBlob(sha256(LAYER), LAYER.length, signal)
-  await t.throwsAsync(fetched, { message: 'blob: storage failed' })
+  await t.throwsAsync(fetched, { message: 'blob: storage operation failed' })
   t.false(content.has(sha256(LAYER)))
 })
 

@@ -95,7 +95,7 @@ export class Unstable {
 
   /**
    * Marks entries up to `id` as durable. Ignored if the tail has been replaced and the entry is no
-   * longer the one that was written (`overtaken-write`).
+   * longer the one that was written (`stale-write-ack`).
    */
   stableTo(id: EntryId): void {
     const term = this.term(id.index)

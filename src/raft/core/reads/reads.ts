@@ -4,7 +4,7 @@
  *
  * Leadership is confirmed by a round of heartbeats. Round numbers increase and are never reused, so
  * a late response to an earlier round cannot confirm a later one (etcd-io/etcd#20418,
- * `reused-read-number`). A response to one round also confirms all earlier rounds, because the
+ * `reused-read-id`). A response to one round also confirms all earlier rounds, because the
  * member heard from this leader, in this term, after those reads arrived.
  *
  * With leases, a confirmed round also lets the leader serve reads locally for a while, measured

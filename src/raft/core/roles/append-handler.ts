@@ -80,7 +80,7 @@ function onSnapshot(raft: Raft, message: SnapshotRequest): void {
  * Replaces the log and configuration with the snapshot. Returns false if the snapshot is not
  * needed: it is behind the commit index, or the log already contains its last entry, in which case
  * only the commit index advances. A log with a different term at that index is discarded entirely
- * (`other-log`).
+ * (`conflicting-log`).
  */
 function restore(raft: Raft, snapshot: Snapshot): boolean {
   const { index, term, conf } = snapshot.metadata

@@ -1,7 +1,7 @@
 /**
  * Leadership transfer: the leader stops accepting proposals, brings the target up to date, and
  * tells it to campaign immediately. The transfer is aborted after one election timeout, or longer
- * if the target is on a slow link (`pace.ts`). Source: Ongaro §3.10, etcd-io/raft `raft.go`.
+ * if the target is on a slow link (`peer-timing.ts`). Source: Ongaro §3.10, etcd-io/raft `raft.go`.
  */
 import { NO_PEER, type PeerId } from '../log/entry.ts'
 import type { Progress } from '../membership/progress.ts'

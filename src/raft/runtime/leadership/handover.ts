@@ -29,7 +29,7 @@ export interface HandoverComponents {
   readonly raft: HandoverMember
   readonly driver: Pick<
     Driver<unknown>,
-    'announcer' | 'calls' | 'act' | 'core' | 'links' | 'membership' | 'options' | 'isRunning'
+    'emitter' | 'calls' | 'act' | 'core' | 'links' | 'membership' | 'options' | 'isRunning'
   >
 }
 
@@ -39,7 +39,7 @@ export async function transferLeadership(
   to: ServerId | undefined,
   options: CallOptions,
 ): Promise<void> {
-  const target = to ?? bestSuccessor(raft, driver.announcer.contacts)
+  const target = to ?? bestSuccessor(raft, driver.emitter.contacts)
   if (target === raft.id) return
   if (driver.membership.suffrageOf(target) !== 'voter') {
     throw new RaftError('NOT_FOUND', `server ${target} is not a voter`)
@@ -63,13 +63,16 @@ export async function transferLeadership(
 }
 
 /** Tries to transfer leadership, and steps down even if no voter takes over. */
-export async function stepDown(parts: HandoverComponents, options: CallOptions): Promise<void> {
-  const { raft, driver } = parts
+export async function stepDown(
+  components: HandoverComponents,
+  options: CallOptions,
+): Promise<void> {
+  const { raft, driver } = components
   if (driver.membership.conf.voters.length < 2) {
     throw new RaftError('FAILED_PRECONDITION', 'raft: there is no other voter to take over')
   }
   try {
-    await transferLeadership(parts, undefined, options)
+    await transferLeadership(components, undefined, options)
   } catch (error) {
     if (!isRaftError(error, 'TIMED_OUT') && !isRaftError(error, 'FAILED_PRECONDITION')) throw error
     if (raft.role !== 'leader' || !driver.isRunning) return

@@ -21,23 +21,23 @@ function setUp() {
   return {
     clock,
     sent,
-    held: new DeferredCommits(clock, (to, messages) => sent.push([to, messages])),
+    commits: new DeferredCommits(clock, (to, messages) => sent.push([to, messages])),
   }
 }
 
 test('an empty append is dropped when entries follow immediately', async (t) => {
-  const { clock, held, sent } = setUp()
-  held.send(2, [append(10, 0, 9)])
-  held.send(2, [append(10, 0, 10)])
-  held.send(2, [append(10, 2, 10)])
+  const { clock, commits, sent } = setUp()
+  commits.send(2, [append(10, 0, 9)])
+  commits.send(2, [append(10, 0, 10)])
+  commits.send(2, [append(10, 2, 10)])
   await clock.advance(10)
   t.deepEqual(sent, [[2, [append(10, 2, 10)]]])
 })
 
 test('an empty append is sent to each peer after a short delay', async (t) => {
-  const { clock, held, sent } = setUp()
-  held.send(2, [append(10, 0, 9)])
-  held.send(3, [append(11, 0, 9)])
+  const { clock, commits, sent } = setUp()
+  commits.send(2, [append(10, 0, 9)])
+  commits.send(3, [append(11, 0, 9)])
   t.deepEqual(sent, [])
   await clock.advance(2)
   t.deepEqual(sent, [
@@ -47,15 +47,15 @@ test('an empty append is sent to each peer after a short delay', async (t) => {
 })
 
 test('each message is held for the full delay, regardless of earlier ones', async (t) => {
-  const { clock, held, sent } = setUp()
-  held.send(2, [append(10, 0, 9)])
-  held.send(2, [append(10, 1, 9)])
+  const { clock, commits, sent } = setUp()
+  commits.send(2, [append(10, 0, 9)])
+  commits.send(2, [append(10, 1, 9)])
   await clock.advance(1)
-  held.send(2, [append(11, 0, 11)])
+  commits.send(2, [append(11, 0, 11)])
   await clock.advance(1)
   t.deepEqual(sent, [[2, [append(10, 1, 9)]]], 'the first timer should not flush a newer message')
   await clock.advance(0.5)
-  held.send(2, [append(11, 0, 12)])
+  commits.send(2, [append(11, 0, 12)])
   await clock.advance(0.5)
   t.deepEqual(
     sent.slice(1),
@@ -66,21 +66,21 @@ test('each message is held for the full delay, regardless of earlier ones', asyn
 
 test('a held message is sent first if the next one does not supersede it', (t) => {
   for (const next of [append(8, 3, 9), append(10, 1, 8), append(10, 1, 9, 4), append(8, 0, 9)]) {
-    const { held, sent } = setUp()
-    held.send(2, [append(10, 0, 9)])
-    held.send(2, [next])
+    const { commits, sent } = setUp()
+    commits.send(2, [append(10, 0, 9)])
+    commits.send(2, [next])
     t.deepEqual(sent, [[2, [append(10, 0, 9), next]]])
   }
-  const { held, sent } = setUp()
-  held.send(2, [append(10, 0, 9)])
-  held.send(2, [heartbeat])
+  const { commits, sent } = setUp()
+  commits.send(2, [append(10, 0, 9)])
+  commits.send(2, [heartbeat])
   t.deepEqual(sent, [[2, [append(10, 0, 9), heartbeat]]])
 })
 
 test('nothing is sent after stop', async (t) => {
-  const { clock, held, sent } = setUp()
-  held.send(2, [append(10, 0, 9)])
-  held.stop()
+  const { clock, commits, sent } = setUp()
+  commits.send(2, [append(10, 0, 9)])
+  commits.stop()
   await clock.advance(10)
   t.deepEqual(sent, [])
 })

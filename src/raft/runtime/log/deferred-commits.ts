@@ -6,7 +6,7 @@
  *
  * This is safe because it looks like a delayed or lost message, and a message is only dropped if
  * the next one supersedes it: same term, no lower commit index, and entries that start no earlier.
- * Each message is held for its own `HOLD_MS` (within the timer's half millisecond). Flushing it on
+ * Each message is held for its own `DEFER_MS` (within the timer's half millisecond). Flushing it on
  * an earlier message's timer would send one every few writes under closed-loop load.
  */
 import type { Clock, Timer } from '../../base/clock.ts'
@@ -14,7 +14,7 @@ import type { PeerId } from '../../core/log/entry.ts'
 import type { AppendRequest, Message } from '../../core/message.ts'
 
 /** How long a commit index may wait for entries to carry it. */
-const HOLD_MS = 2
+const DEFER_MS = 2
 /** Timer resolution. A message that is due within this time is sent now. */
 const TIMER_STEP_MS = 0.5
 
@@ -38,22 +38,22 @@ export class DeferredCommits {
 
   /** Sends `messages` to one peer, or holds them back if they are a single empty append. */
   send(to: PeerId, messages: readonly Message[]): void {
-    const waiting = this.#deferred.get(to)
-    const held = waiting?.message
+    const existing = this.#deferred.get(to)
+    const deferred = existing?.message
     const [first] = messages
     const isEmptyAppend =
       messages.length === 1 && first?.type === 'app' && first.entries.length === 0
-    if (isEmptyAppend && (held === undefined || supersedes(first, held))) {
-      const sinceMs = waiting?.sinceMs ?? this.#clock.monotonicMs()
+    if (isEmptyAppend && (deferred === undefined || supersedes(first, deferred))) {
+      const sinceMs = existing?.sinceMs ?? this.#clock.monotonicMs()
       this.#deferred.set(to, { message: first, sinceMs })
-      this.#arm(HOLD_MS)
+      this.#arm(DEFER_MS)
       return
     }
     this.#deferred.delete(to)
     const isSuperseded =
-      held === undefined ||
-      messages.some((message) => message.type === 'app' && supersedes(message, held))
-    this.#send(to, isSuperseded ? messages : [held, ...messages])
+      deferred === undefined ||
+      messages.some((message) => message.type === 'app' && supersedes(message, deferred))
+    this.#send(to, isSuperseded ? messages : [deferred, ...messages])
   }
 
   /** Discards the held messages on shutdown. */
@@ -72,7 +72,7 @@ export class DeferredCommits {
     const now = this.#clock.monotonicMs()
     let nextDueMs = Number.POSITIVE_INFINITY
     for (const [to, { message, sinceMs }] of this.#deferred) {
-      const remainingMs = sinceMs + HOLD_MS - now
+      const remainingMs = sinceMs + DEFER_MS - now
       if (remainingMs > TIMER_STEP_MS) {
         nextDueMs = Math.min(nextDueMs, remainingMs)
         continue
@@ -84,7 +84,9 @@ export class DeferredCommits {
   }
 }
 
-/** Reports whether `next` carries all the information in `held`. */
-function supersedes(next: AppendRequest, held: AppendRequest): boolean {
-  return next.term === held.term && next.commit >= held.commit && next.index >= held.index
+/** Reports whether `next` carries all the information in `deferred`. */
+function supersedes(next: AppendRequest, deferred: AppendRequest): boolean {
+  return (
+    next.term === deferred.term && next.commit >= deferred.commit && next.index >= deferred.index
+  )
 }

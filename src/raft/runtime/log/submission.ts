@@ -33,19 +33,19 @@ interface SubmissionComponents<R> {
 
 /** Delivers `data` to the current leader. Throws like `Raft.submit`. */
 export async function submit<R>(
-  parts: SubmissionComponents<R>,
+  components: SubmissionComponents<R>,
   data: Uint8Array,
-  { signal, timeoutMs = parts.driver.options.timeoutMs }: CallOptions,
+  { signal, timeoutMs = components.driver.options.timeoutMs }: CallOptions,
 ): Promise<Applied<R>> {
   assertCommand(data)
-  const { clock, driver } = parts
+  const { clock, driver } = components
   const endMs = clock.monotonicMs() + timeoutMs
   const remainingMs = (): number => Math.max(0, endMs - clock.monotonicMs())
   const callOptions = (): CallOptions => ({ signal, timeoutMs: remainingMs() })
   return driver.responses.recordWhile(async () => {
     for (;;) {
       try {
-        return await attempt(parts, data, callOptions)
+        return await attempt(components, data, callOptions)
       } catch (error) {
         const hadNoEffect = isRaftError(error, 'NOT_LEADER') || isRaftError(error, 'UNAVAILABLE')
         if (!hadNoEffect || remainingMs() <= RETRY_MS) throw error
@@ -80,14 +80,14 @@ export async function applyForwarded(
 }
 
 async function attempt<R>(
-  parts: SubmissionComponents<R>,
+  components: SubmissionComponents<R>,
   data: Uint8Array,
   callOptions: () => CallOptions,
 ): Promise<Applied<R>> {
-  const { raft, driver } = parts
+  const { raft, driver } = components
   // On a stopped member, `apply` throws the appropriate error.
   if (raft.role === 'leader' || !driver.isRunning) return raft.apply(data, callOptions())
-  const entryId = await forward(parts, data, callOptions())
+  const entryId = await forward(components, data, callOptions())
   await raft.waitApplied(entryId.index, callOptions())
   const recorded = driver.responses.get(entryId)
   if (recorded !== undefined) return { ...entryId, response: recorded.response as R }

@@ -2,7 +2,7 @@
  * Linearizable reads. The leader picks an index and confirms its leadership with a round of
  * heartbeats; a read at or after that index sees every write acknowledged before the request.
  * Requests and responses can be lost, so they are retried, each time with a new ID: reusing one
- * would let responses to an old round confirm a new one (etcd 20418, `reused-read-number`). IDs
+ * would let responses to an old round confirm a new one (etcd 20418, `reused-read-id`). IDs
  * start at a random offset, so that those from before a restart are not reused.
  */
 import type { Clock } from '../../base/clock.ts'

@@ -21,9 +21,9 @@ export function detectLostEntries(message: Message, log: LocalLog): RaftError | 
   if (message.term < term) return undefined
   if (message.type === 'app') return detectConflict(message, log)
   if (message.type !== 'heartbeat' || message.commit <= lastIndex) return undefined
-  const problem = `the log ends at entry ${lastIndex}, but this member has acknowledged ${message.commit}`
+  const problem = `the last entry is ${lastIndex}, but this member acknowledged ${message.commit}`
   const cause = 'its disk was restored from a backup, cloned, or lost writes'
-  return new RaftError('STORAGE_CORRUPT', `raft: ${problem}: ${cause}`)
+  return new RaftError('STORAGE_CORRUPT', `raft log: ${problem}: ${cause}`)
 }
 
 function detectConflict(append: AppendRequest, log: LocalLog): RaftError | undefined {

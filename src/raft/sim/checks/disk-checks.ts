@@ -80,7 +80,7 @@ export class DiskChecks implements DiskObserver {
 
   /**
    * Entries being written must not already count as durable, because the last of several writes to
-   * one index wins (`overtaken-write`).
+   * one index wins (`stale-write-ack`).
    */
   #checkNotYetDurable(disk: SimDisk, first: Index): void {
     const durable = this.#view.durableIndex(disk)

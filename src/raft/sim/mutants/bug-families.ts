@@ -32,20 +32,20 @@ export const BUG_FAMILIES = {
   'early-commit':
     'an entry is committed too early: one from an earlier term by counting replicas ' +
     '(Raft, figure 8), or one that the leader has not confirmed',
-  'overtaken-write':
+  'stale-write-ack':
     'a completed write is credited to the entries that have since replaced the ones it wrote ' +
     '(canonical/raft 355, 356, 450, 471, 478, goraft 168)',
   'failed-write': 'a member continues after a failed disk write, with a wrong view of its log',
-  'other-log':
+  'conflicting-log':
     'a snapshot is installed but a log with a different term at its index is kept ' +
     '(hashicorp/raft 697, 704, openraft 559, 561, camunda 10463)',
   'snapshot-race':
     'a snapshot races with appends, a newer log or a newer snapshot: state regresses or transfers ' +
     'never finish (akka-entity-replication 134, NuRaft 118)',
-  'lost-beginning':
+  'log-gap':
     'the log is compacted beyond the snapshot that should replace it, or is not recognised after a ' +
     'restart (hashicorp/raft 85, 86)',
-  'wrong-answer':
+  'wrong-result':
     'clients are wrongly told that a call did or did not take effect (redisraft 17, ' +
     '18, 19, 28, 43, 44)',
   'overlapping-changes':
@@ -59,7 +59,7 @@ export const BUG_FAMILIES = {
   'old-quorum':
     'a quorum is counted over too few members, such as those from before a change (openraft 364)',
   'early-read': 'a new leader serves reads before it knows what is committed (etcd-io/etcd 7331)',
-  'reused-read-number':
+  'reused-read-id':
     'a late response to one read confirms a later read with the same number (etcd-io/etcd 20418)',
   'long-lease':
     'a lease outlives a transfer, a pause or a clock change (etcd-io/etcd 12704, sofa-jraft 25, ' +
@@ -72,7 +72,7 @@ export const BUG_FAMILIES = {
   'early-transfer':
     'a transfer target is told to campaign although it lacks entries (hashicorp/raft 487, 581, ' +
     'redpanda 2606)',
-  'unsynced-promise':
+  'unsynced-ack':
     'a vote or an acknowledgement is sent before the state behind it is on disk (etcd-io/etcd 14143, ' +
     '14370)',
   'silent-loss': 'LevelDB silently drops damaged or unsynced records (google/leveldb 193, 251)',

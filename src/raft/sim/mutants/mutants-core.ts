@@ -25,7 +25,7 @@ export const coreMutants: readonly Mutant[] = [
     ],
   },
   {
-    name: 'old-pre-vote-unanswered',
+    name: 'stale-pre-vote-ignored',
     family: 'pre-vote-lock',
     description:
       'a pre-vote with a lower term gets no response, so its sender never learns the term',
@@ -40,7 +40,7 @@ export const coreMutants: readonly Mutant[] = [
     ],
   },
   {
-    name: 'old-leader-unanswered',
+    name: 'stale-leader-ignored',
     family: 'pre-vote-lock',
     description: 'a leader with a lower term is not told about the higher one',
     patches: [{ file: 'core/step.ts', find: 'sendAcceptance(raft, from, 0)', replace: '' }],
@@ -61,7 +61,7 @@ export const coreMutants: readonly Mutant[] = [
     patches: [{ file: 'core/raft.ts', find: 'if (term !== this.term) {', replace: '{' }],
   },
   {
-    name: 'any-vote',
+    name: 'double-vote',
     family: 'erased-vote',
     description: 'a member also votes for a second candidate in the same term',
     patches: [
@@ -99,7 +99,7 @@ export const coreMutants: readonly Mutant[] = [
     ],
   },
   {
-    name: 'repeated-vote-refused',
+    name: 'repeated-vote-rejected',
     family: 'repeated-request',
     description: 'a candidate that already has the vote is rejected when it asks again',
     patches: [{ file: 'core/roles/elections.ts', find: 'raft.vote === from ||', replace: '' }],
@@ -181,7 +181,7 @@ export const coreMutants: readonly Mutant[] = [
     ],
   },
   {
-    name: 'commits-though-refused',
+    name: 'commit-after-rejection',
     family: 'early-commit',
     description: 'a follower adopts the commit index although its own entries may differ',
     patches: [
@@ -209,7 +209,7 @@ export const coreMutants: readonly Mutant[] = [
   },
   {
     name: 'any-predecessor',
-    family: 'overtaken-write',
+    family: 'stale-write-ack',
     description: 'entries are appended after an entry with the wrong term',
     patches: [
       {
@@ -222,7 +222,7 @@ export const coreMutants: readonly Mutant[] = [
   },
   {
     name: 'conflict-kept',
-    family: 'overtaken-write',
+    family: 'stale-write-ack',
     description: 'entries that conflict with the leader are kept',
     patches: [
       {
@@ -235,7 +235,7 @@ export const coreMutants: readonly Mutant[] = [
   },
   {
     name: 'completion-of-replaced-entries',
-    family: 'overtaken-write',
+    family: 'stale-write-ack',
     description: 'a write counts as complete although its entries have since been replaced',
     patches: [
       {
@@ -254,7 +254,7 @@ export const coreMutants: readonly Mutant[] = [
   },
   {
     name: 'completion-of-later-entries',
-    family: 'overtaken-write',
+    family: 'stale-write-ack',
     description: 'a completed write also marks later entries as durable',
     patches: [
       {
@@ -266,8 +266,8 @@ export const coreMutants: readonly Mutant[] = [
     ],
   },
   {
-    name: 'own-copy-counts-at-once',
-    family: 'unsynced-promise',
+    name: 'unsynced-self-ack',
+    family: 'unsynced-ack',
     description: 'a leader counts its own entry before it is durable',
     patches: [
       {
@@ -282,7 +282,7 @@ export const coreMutants: readonly Mutant[] = [
   },
   {
     name: 'leads-before-own-vote',
-    family: 'unsynced-promise',
+    family: 'unsynced-ack',
     description: 'a candidate becomes leader while its own vote is still being written',
     patches: [
       {
@@ -294,7 +294,7 @@ export const coreMutants: readonly Mutant[] = [
   },
   {
     name: 'vote-before-sync',
-    family: 'unsynced-promise',
+    family: 'unsynced-ack',
     description: 'a vote is sent before it is durable',
     patches: [{ file: 'core/raft.ts', find: "type === 'voteResp' || ", replace: '' }],
   },
@@ -311,8 +311,8 @@ export const coreMutants: readonly Mutant[] = [
     ],
   },
   {
-    name: 'snapshot-over-other-log',
-    family: 'other-log',
+    name: 'snapshot-keeps-conflicting-log',
+    family: 'conflicting-log',
     description: 'a snapshot keeps a log that has a different term at its index',
     patches: [
       {
@@ -341,7 +341,7 @@ export const coreMutants: readonly Mutant[] = [
   },
   {
     name: 'read-round-reused',
-    family: 'reused-read-number',
+    family: 'reused-read-id',
     description: 'heartbeat rounds share one number, so late responses confirm later reads',
     patches: [
       { file: 'core/reads/reads.ts', find: 'this.#round += 1\n', replace: 'this.#round = 1\n' },
@@ -354,7 +354,7 @@ export const coreMutants: readonly Mutant[] = [
   },
   {
     name: 'read-without-quorum',
-    family: 'reused-read-number',
+    family: 'reused-read-id',
     description: 'a response from a single member confirms a read',
     patches: [
       {
@@ -365,7 +365,7 @@ export const coreMutants: readonly Mutant[] = [
     ],
   },
   {
-    name: 'transfer-never-given-up',
+    name: 'transfer-never-aborted',
     family: 'endless-transfer',
     description: 'a failed transfer is never abandoned, which blocks all writes',
     patches: [
@@ -377,7 +377,7 @@ export const coreMutants: readonly Mutant[] = [
     ],
   },
   {
-    name: 'transfer-to-one-behind',
+    name: 'transfer-to-lagging-member',
     family: 'early-transfer',
     description: 'the target of a transfer is told to campaign before it has caught up',
     patches: [

@@ -39,7 +39,7 @@ export const leaseMutants: readonly Mutant[] = [
       {
         file: 'runtime/reads/lease.ts',
         find: 'const nowMs = this.#components.clock.monotonicMs()',
-        replace: 'const nowMs = this.lookedMs ?? 0',
+        replace: 'const nowMs = this.lastTickMs ?? 0',
       },
       {
         file: 'runtime/reads/lease.ts',
@@ -51,7 +51,7 @@ export const leaseMutants: readonly Mutant[] = [
           }: { readonly startMs: number; readonly openedRound: number | undefined },
           ): void {
             if (!leaseReads) return
-            this.lookedMs = startMs`,
+            this.lastTickMs = startMs`,
       },
     ],
   },
@@ -62,8 +62,8 @@ export const leaseMutants: readonly Mutant[] = [
     patches: [
       {
         file: 'runtime/reads/lease.ts',
-        find: 'return Math.max(0, electionTicks - EDGE_TICKS) * tickMs * (1 - DRIFT_FRACTION)',
-        replace: 'return (2 * electionTicks - EDGE_TICKS) * tickMs * (1 - DRIFT_FRACTION)',
+        find: 'return Math.max(0, electionTicks - PARTIAL_TICKS) * tickMs * (1 - DRIFT_FRACTION)',
+        replace: 'return (2 * electionTicks - PARTIAL_TICKS) * tickMs * (1 - DRIFT_FRACTION)',
       },
     ],
   },
@@ -74,14 +74,14 @@ export const leaseMutants: readonly Mutant[] = [
     patches: [
       {
         file: 'runtime/reads/lease.ts',
-        find: 'return Math.max(0, electionTicks - EDGE_TICKS) * tickMs * (1 - DRIFT_FRACTION)',
+        find: 'return Math.max(0, electionTicks - PARTIAL_TICKS) * tickMs * (1 - DRIFT_FRACTION)',
         replace:
-          'return Math.max(0, electionTicks - 0 * EDGE_TICKS) * tickMs * (1 - 0 * DRIFT_FRACTION)',
+          'return Math.max(0, electionTicks - 0 * PARTIAL_TICKS) * tickMs * (1 - 0 * DRIFT_FRACTION)',
       },
     ],
   },
   {
-    name: 'bounded-from-the-answer',
+    name: 'staleness-from-response',
     family: 'long-lease',
     description: 'staleness is measured from the response instead of from the request',
     patches: [
@@ -113,7 +113,7 @@ export const leaseMutants: readonly Mutant[] = [
     ],
   },
   {
-    name: 'lease-from-the-answer',
+    name: 'lease-from-response',
     family: 'long-lease',
     description: 'a lease starts when a round is acknowledged instead of when it is sent',
     patches: [
@@ -123,10 +123,10 @@ export const leaseMutants: readonly Mutant[] = [
           const start = this.#sent.findLast(({ round }) => round <= rounds.confirmedRound)
           return start !== undefined && nowMs - start.atMs < durationMs`,
         replace: `
-          if ((this.seen?.of === rounds ? this.seen.upTo : 0) < rounds.confirmedRound) {
-            this.seen = { of: rounds, upTo: rounds.confirmedRound, atMs: nowMs }
+          if ((this.seen?.source === rounds ? this.seen.upTo : 0) < rounds.confirmedRound) {
+            this.seen = { source: rounds, upTo: rounds.confirmedRound, atMs: nowMs }
           }
-          const start = this.seen?.of === rounds ? this.seen : undefined
+          const start = this.seen?.source === rounds ? this.seen : undefined
           return start !== undefined && nowMs - start.atMs < durationMs`,
       },
     ],
@@ -185,7 +185,7 @@ export const leaseMutants: readonly Mutant[] = [
     ],
   },
   {
-    name: 'only-voter-reads-at-once',
+    name: 'sole-voter-reads-early',
     family: 'lone-voter',
     description: 'a restarted sole voter returns a read index before it has committed anything',
     patches: [
@@ -202,7 +202,7 @@ export const leaseMutants: readonly Mutant[] = [
     ],
   },
   {
-    name: 'only-voter-holds-lease-at-once',
+    name: 'sole-voter-holds-lease-early',
     family: 'lone-voter',
     description: 'a sole voter holds its lease before it knows what is committed',
     patches: [

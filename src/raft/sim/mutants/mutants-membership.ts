@@ -77,7 +77,7 @@ export const membershipMutants: readonly Mutant[] = [
     ],
   },
   {
-    name: 'simple-change-of-many',
+    name: 'multiple-changes-without-joint',
     family: 'joint-configuration',
     description: 'several changes are applied together without a joint configuration',
     patches: [
@@ -100,7 +100,7 @@ export const membershipMutants: readonly Mutant[] = [
     patches: [
       {
         file: 'core/roles/elections.ts',
-        find: "if (raft.log.changesConf(applied, committed)) return 'unappliedConfChange'",
+        find: "if (raft.log.containsConfChange(applied, committed)) return 'unappliedConfChange'",
         replace: "if (applied > committed) return 'unappliedConfChange'",
       },
     ],

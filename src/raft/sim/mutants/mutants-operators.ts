@@ -4,7 +4,7 @@ import type { Mutant } from './mutant.ts'
 
 export const operatorMutants: readonly Mutant[] = [
   {
-    name: 'recovery-keeps-the-lost',
+    name: 'recovery-keeps-lost-member',
     family: 'joint-configuration',
     description: 'a survivor that is forced to continue alone still depends on lost members',
     patches: [
@@ -126,8 +126,8 @@ export const operatorMutants: readonly Mutant[] = [
     ],
   },
   {
-    name: 'restore-end-denied',
-    family: 'wrong-answer',
+    name: 'restore-outcome-misreported',
+    family: 'wrong-result',
     description: 'a restore with an unknown outcome is reported as having had no effect',
     patches: [
       {
@@ -150,8 +150,8 @@ export const operatorMutants: readonly Mutant[] = [
     ],
   },
   {
-    name: 'restore-interrupted-unseen',
-    family: 'wrong-answer',
+    name: 'restore-interruption-missed',
+    family: 'wrong-result',
     description: 'a restore that another entry interrupted is reported as successful',
     patches: [
       {
@@ -162,8 +162,8 @@ export const operatorMutants: readonly Mutant[] = [
     ],
   },
   {
-    name: 'restore-in-part',
-    family: 'wrong-answer',
+    name: 'partial-restore',
+    family: 'wrong-result',
     description: 'a restore whose source failed is completed instead of cancelled',
     patches: [
       {
@@ -174,8 +174,8 @@ export const operatorMutants: readonly Mutant[] = [
     ],
   },
   {
-    name: 'restore-of-another-size',
-    family: 'wrong-answer',
+    name: 'restore-size-unchecked',
+    family: 'wrong-result',
     description: 'a restore takes effect although its size differs from the announced one',
     patches: [
       {
@@ -186,8 +186,8 @@ export const operatorMutants: readonly Mutant[] = [
     ],
   },
   {
-    name: 'restore-denies-open-writes',
-    family: 'wrong-answer',
+    name: 'restore-misreports-pending-writes',
+    family: 'wrong-result',
     description:
       'writes still in the log when a restore starts are reported as having had no effect',
     patches: [
@@ -199,26 +199,26 @@ export const operatorMutants: readonly Mutant[] = [
     ],
   },
   {
-    name: 'restore-goes-on-after-others',
+    name: 'restore-not-aborted',
     family: 'snapshot-race',
     description: 'other kinds of entry do not abort a restore in progress',
     patches: [
       {
         file: 'runtime/recovery/restore-entries.ts',
         find: `
-          return this.#open?.before
+          return this.#current?.before
           }
-          onOther(): void {
-            this.#open = undefined`,
+          onOtherEntry(): void {
+            this.#current = undefined`,
         replace: `
-          return this.#open?.before
+          return this.#current?.before
           }
-          onOther(): void {`,
+          onOtherEntry(): void {`,
       },
       {
         file: 'runtime/recovery/restore-entries.ts',
-        find: 'if (this.#open !== undefined && term !== this.#open.term) this.#open = undefined',
-        replace: 'if (term < 0) this.#open = undefined',
+        find: 'if (this.#current !== undefined && term !== this.#current.term) this.#current = undefined',
+        replace: 'if (term < 0) this.#current = undefined',
       },
     ],
   },

@@ -37,7 +37,7 @@ export const runtimeMutants: readonly Mutant[] = [
     ],
   },
   {
-    name: 'goes-on-after-failed-write',
+    name: 'continues-after-failed-write',
     family: 'failed-write',
     description: 'a node continues after a write to its log has failed',
     patches: [
@@ -52,7 +52,7 @@ export const runtimeMutants: readonly Mutant[] = [
   },
   {
     name: 'log-not-aligned',
-    family: 'other-log',
+    family: 'conflicting-log',
     description:
       'the old log is kept after a crash between storing a snapshot and resetting the log',
     patches: [
@@ -64,8 +64,8 @@ export const runtimeMutants: readonly Mutant[] = [
     ],
   },
   {
-    name: 'compacts-what-no-snapshot-holds',
-    family: 'lost-beginning',
+    name: 'compacts-beyond-snapshot',
+    family: 'log-gap',
     description: 'the log is compacted beyond its snapshot',
     patches: [
       {
@@ -84,7 +84,7 @@ export const runtimeMutants: readonly Mutant[] = [
   },
   {
     name: 'compacts-before-snapshot-is-stored',
-    family: 'lost-beginning',
+    family: 'log-gap',
     description: 'the log is compacted while the snapshot is still being written',
     patches: [
       {
@@ -115,7 +115,7 @@ export const runtimeMutants: readonly Mutant[] = [
         file: 'runtime/log/append-writer.ts',
         find: `
           await this.#hooks.install(metadata, hardState)
-          this.#installs -= 1
+          this.#pendingInstalls -= 1
           this.#written = hardState
           this.#latest = { ...latest, commit: Math.max(latest.commit, metadata.index) }
           if (message.entries.length > 0) await this.#write([message])
@@ -123,7 +123,7 @@ export const runtimeMutants: readonly Mutant[] = [
         replace: `
           this.#hooks.onDurable(message.responses)
           await this.#hooks.install(metadata, hardState)
-          this.#installs -= 1
+          this.#pendingInstalls -= 1
           this.#written = hardState
           this.#latest = { ...latest, commit: Math.max(latest.commit, metadata.index) }
           if (message.entries.length > 0) await this.#write([message])
@@ -132,7 +132,7 @@ export const runtimeMutants: readonly Mutant[] = [
     ],
   },
   {
-    name: 'snapshot-of-a-moving-state',
+    name: 'snapshot-index-too-low',
     family: 'snapshot-race',
     description: 'a snapshot is labelled with an earlier index than its state',
     patches: [
@@ -144,8 +144,8 @@ export const runtimeMutants: readonly Mutant[] = [
     ],
   },
   {
-    name: 'forwarded-read-numbers-reused',
-    family: 'reused-read-number',
+    name: 'forwarded-read-ids-reused',
+    family: 'reused-read-id',
     description: 'a restarted member reuses its read numbers',
     patches: [
       {
@@ -161,7 +161,7 @@ export const runtimeMutants: readonly Mutant[] = [
     ],
   },
   {
-    name: 'read-answered-before-applied',
+    name: 'read-served-before-applied',
     family: 'early-read',
     description: 'a read does not wait until its index is applied',
     patches: [
@@ -176,7 +176,7 @@ export const runtimeMutants: readonly Mutant[] = [
   },
   {
     name: 'acknowledged-before-sync',
-    family: 'unsynced-promise',
+    family: 'unsynced-ack',
     description: 'responses that depend on a write are sent before it completes',
     patches: [
       {
@@ -193,7 +193,7 @@ export const runtimeMutants: readonly Mutant[] = [
   },
   {
     name: 'two-writes-at-once',
-    family: 'unsynced-promise',
+    family: 'unsynced-ack',
     description: 'a write starts before the previous one completes',
     patches: [
       {
@@ -206,8 +206,8 @@ export const runtimeMutants: readonly Mutant[] = [
     ],
   },
   {
-    name: 'refused-though-in-the-log',
-    family: 'wrong-answer',
+    name: 'appended-proposal-rejected',
+    family: 'wrong-result',
     description: 'a deposed leader reports that pending proposals had no effect',
     patches: [
       {
@@ -226,8 +226,8 @@ export const runtimeMutants: readonly Mutant[] = [
     ],
   },
   {
-    name: 'answer-of-another-entry',
-    family: 'wrong-answer',
+    name: 'result-of-wrong-entry',
+    family: 'wrong-result',
     description: 'a proposal gets the result of the entry that another leader put at its index',
     patches: [
       {
@@ -242,8 +242,8 @@ export const runtimeMutants: readonly Mutant[] = [
     ],
   },
   {
-    name: 'withdrawn-batch-proposed',
-    family: 'wrong-answer',
+    name: 'empty-batch-proposed',
+    family: 'wrong-result',
     description: 'a batch whose calls have all timed out is proposed, which crashes the process',
     patches: [
       {
