@@ -104,7 +104,7 @@ export class DesiredFrontends {
         if (frontendFamily(compiled.placement.frontend) === 'ipv6') this.#ipv6.set(frontendKey, id)
         this.#setProblems(id, compiled)
       } else {
-        this.#setProblems(id, compiled, `${frontendKey}: already in use by ${first}`)
+        this.#setProblems(id, compiled, `${frontendKey}: conflicts with ${first}`)
       }
     }
   }
