@@ -44,13 +44,13 @@ export class PeerTransfer {
 
   /** Starts serving peer requests. */
   serve(
-    lookups: Pick<GuardComponents, 'local' | 'lookup'>,
+    { local, lookup }: Pick<GuardComponents, 'local' | 'lookup'>,
     onPeerRequest: ServerComponents['onPeerRequest'],
   ): void {
     const { peers, access } = this.#components
     const { content } = this.#parts
-    const guard = new FetchGuard({ content, access, ...lookups })
-    serveImages({ peers, content, guard, onPeerRequest, local: lookups.local })
+    const guard = new FetchGuard({ content, access, local, lookup })
+    serveImages({ peers, content, guard, onPeerRequest, local })
     serveLinks(peers)
     this.exchange.serve(
       (nodeId, { diffId, index }) => guard.assertMayFetch(nodeId, { digest: diffId, index }),
