@@ -11,7 +11,7 @@ export function asStorageError(subject: string, error: unknown): RaftError {
   if (error instanceof RaftError) return error
   const codes = errorCodes(error)
   if (codes.includes('LEVEL_CORRUPTION')) {
-    return new RaftError('STORAGE_CORRUPT', `${subject} is corrupt`, { cause: error })
+    return new RaftError('STORAGE_CORRUPT', `${subject} is damaged`, { cause: error })
   }
   if (FULL_DISK.test(errorText(error))) {
     return new RaftError('STORAGE_FULL', `${subject}: the disk is full`, { cause: error })

@@ -1,6 +1,6 @@
 /**
  * The external inputs of a run: timed client calls and faults, all generated before the run starts.
- * Shrinking only has to remove items from this list. An action's target (`leaderProbability`, or the n-th node
+ * Shrinking only has to remove items from this list. An action's target (`leader`, or the n-th node
  * modulo the number of nodes) is resolved when it runs, so the remaining actions stay meaningful
  * when some are removed.
  */

@@ -3,8 +3,8 @@
  * the log with it; the core then reapplies the rest of the log.
  *
  * After a crash between storing a received snapshot and resetting the log, the log ends before the
- * snapshot or has a different term at its index, so it is reset here (`conflicting-log`). If the snapshot
- * is older than the start of the log, there is a gap and the node refuses to start
+ * snapshot or has a different term at its index, so it is reset here (`conflicting-log`). If the
+ * snapshot is older than the start of the log, there is a gap and the node refuses to start
  * (`log-gap`).
  */
 import { RaftError, errorText, isRaftError } from '../../base/errors.ts'

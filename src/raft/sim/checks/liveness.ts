@@ -167,7 +167,8 @@ export class Liveness {
       const state = raft === undefined ? 'down' : `${raft.role} ${raft.term}`
       const indexes = `${raft?.appliedIndex ?? 0}/${raft?.commitIndex ?? 0}/${disk.lastIndex}`
       const members = raft?.configuration.servers.map((server) => server.id).join('+') ?? ''
-      return `${id}${this.#victims.has(node) ? ' (isolated)' : ''}: ${state} ${indexes} [${members}]`
+      const label = this.#victims.has(node) ? `${id} (isolated)` : id
+      return `${label}: ${state} ${indexes} [${members}]`
     })
     const waiting = `${this.#drillError} ${clients.waiting.length} calls waiting`
     return `written ${this.#writtenIndex}, read ${this.#hasRead}, ${waiting}; ${nodes.join('; ')}`

@@ -99,7 +99,7 @@ export class NodeChecks {
   #checkCommit({ instance, status, before }: ObservedStatus): void {
     const { commit } = status.hard
     if (before?.role !== 'leader') {
-      const detail = `${instance} reports commit index ${commit}, expected at most ${this.#log.last}`
+      const detail = `${instance} has commit index ${commit}, expected at most ${this.#log.last}`
       this.#verdict.fail('commit-durability', detail)
       return
     }
