@@ -17,7 +17,7 @@ import { printObject } from '../inspect.ts'
  * one screen.
  */
 const PROBLEMS_MAX = 8
-const REASON_LENGTH_MAX = 110
+const REASON_LENGTH_MAX = 240
 
 interface Problem {
   readonly Subject: string
@@ -57,19 +57,27 @@ export const status: Command = {
 }
 
 /** Builds the report for a node that is not a manager and knows only its own state. */
-function localReport({ Swarm: swarm, Name: name }: InfoJson): Report {
+export function localReport({ Swarm: swarm, Name: name }: InfoJson): Report {
   const { LocalNodeState: state, Error: error, RemoteManagers: managers } = swarm
   const isWorker = state === 'active'
   const addresses = (managers ?? []).map(({ Addr: address }) => address)
   const Advice = isWorker ? '' : (ADVICE_BY_STATE[state] ?? 'for details: skein info')
   return {
-    Swarm: isWorker ? `${name} is a worker` : `${name} is not part of a swarm (${state})`,
-    Leader: isWorker ? `run this command on a manager: ${addresses.join(', ')}` : '',
+    Swarm: `${name} ${MEMBERSHIP_BY_STATE[state] ?? `is in the ${state} state`}`,
+    Leader: isWorker ? `unknown; run skein status on a manager (${addresses.join(', ')})` : '',
     Nodes: '',
     Services: '',
     Problems:
       isWorker && error === '' ? [] : [{ Subject: name, State: state, Reason: error, Advice }],
   }
+}
+
+const MEMBERSHIP_BY_STATE: Readonly<Record<string, string>> = {
+  active: 'is a worker',
+  inactive: 'is not part of a swarm',
+  pending: 'is joining or leaving a swarm',
+  locked: 'is part of a swarm, but must be unlocked',
+  error: 'is part of a swarm, but an error keeps it from participating',
 }
 
 const ADVICE_BY_STATE: Readonly<Record<string, string>> = {
@@ -78,33 +86,42 @@ const ADVICE_BY_STATE: Readonly<Record<string, string>> = {
   pending: 'wait for the node to finish joining; for details: skein info',
 }
 
-function swarmReport(
+export function swarmReport(
   info: InfoJson,
   nodes: readonly NodeJson[],
   services: readonly ServiceJson[],
   tasks: readonly TaskJson[],
 ): Report {
   const managers = nodes.filter(({ ManagerStatus: manager }) => manager !== undefined)
-  const reachable = managers.filter(
-    ({ ManagerStatus }) => ManagerStatus?.Reachability === 'reachable',
-  )
-  const failureTolerance = reachable.length - (Math.floor(managers.length / 2) + 1)
+  const unreachable = managers
+    .filter(({ ManagerStatus }) => ManagerStatus?.Reachability !== 'reachable')
+    .toSorted(byHostname)
+    .map(({ Description }) => Description.Hostname)
+  const quorum = Math.floor(managers.length / 2) + 1
+  const failureTolerance = managers.length - unreachable.length - quorum
+  const hasQuorum = failureTolerance >= 0
   const leader = managers.find(({ ManagerStatus }) => ManagerStatus?.Leader === true)
   const ready = nodes.filter(({ Status }) => Status.State === 'ready')
   const serviceProblems = services.flatMap((service) => serviceProblem(service, tasks))
+  // Without a quorum, this node's copy of the swarm's state receives no updates.
+  const describeCount = (count: string): string =>
+    hasQuorum ? count : `unknown (${count} at last contact)`
+  const noLeader = hasQuorum ? 'none (the swarm cannot be changed)' : 'unknown'
   return {
     Swarm: `${pluralise(nodes.length, 'node')}, ${pluralise(managers.length, 'manager')}`,
-    Leader: leader?.Description.Hostname ?? 'none (the swarm cannot be changed)',
-    Nodes: `${ready.length}/${nodes.length} ready`,
-    Services: `${services.length - serviceProblems.length}/${services.length} converged`,
+    Leader: leader?.Description.Hostname ?? noLeader,
+    Nodes: describeCount(`${ready.length}/${nodes.length} ready`),
+    Services: describeCount(
+      `${services.length - serviceProblems.length}/${services.length} converged`,
+    ),
     Problems: [
       ...(info.Swarm.Error === ''
         ? []
         : [{ Subject: info.Name, State: 'error', Reason: info.Swarm.Error, Advice: 'skein info' }]),
       ...(managers.length === 1 && nodes.length === 1
         ? []
-        : quorumProblem(failureTolerance, managers.length)),
-      ...nodes.toSorted(byHostname).flatMap(nodeProblem),
+        : quorumProblem(failureTolerance, managers.length, unreachable)),
+      ...nodes.toSorted(byHostname).flatMap((node) => nodeProblem(node, { hasQuorum })),
       ...moveProblems(services, tasks),
       ...serviceProblems.toSorted((a, b) => byName(a.Subject, b.Subject)),
     ],
@@ -119,17 +136,33 @@ function pluralise(count: number, noun: string): string {
   return `${count} ${noun}${count === 1 ? '' : 's'}`
 }
 
-/** @param failureTolerance number of managers that can fail before quorum is lost */
-function quorumProblem(failureTolerance: number, count: number): Problem[] {
+/**
+ * @param failureTolerance number of managers that can fail before quorum is lost
+ * @param unreachable hostnames of the managers that this node cannot reach
+ */
+function quorumProblem(
+  failureTolerance: number,
+  count: number,
+  unreachable: readonly string[],
+): Problem[] {
   if (failureTolerance > 0) return []
   const Subject = 'managers'
   if (failureTolerance < 0) {
-    const Reason = 'quorum is lost: services keep running, but the swarm cannot be changed'
+    // This node cannot tell whether the other managers are down or it is cut off from them.
+    // Forcing a new cluster while they still have a quorum would split the swarm.
+    const Reason =
+      `this node cannot reach a majority of the managers (unreachable: ${unreachable.join(', ')}); ` +
+      'services keep running, but the swarm cannot be changed from here'
     const Advice =
-      'bring the managers back; if they are gone for good: skein swarm init --force-new-cluster'
+      "check this node's network, and run skein status on another manager; " +
+      'if the managers are down, start them; ' +
+      'only if they are gone for good: skein swarm init --force-new-cluster'
     return [{ Subject, State: 'down', Reason, Advice }]
   }
-  const Reason = `losing one more manager will lose quorum (${count} in total)`
+  const Reason =
+    count === 1
+      ? 'the swarm has only one manager'
+      : `${count - unreachable.length} of ${count} managers are reachable; one more failure loses the quorum`
   const Advice =
     count < 3
       ? 'run at least three managers: skein node promote NODE'
@@ -137,11 +170,17 @@ function quorumProblem(failureTolerance: number, count: number): Problem[] {
   return [{ Subject, State: 'at risk', Reason, Advice }]
 }
 
-function nodeProblem({ Description, Status, Spec }: NodeJson): Problem[] {
+function nodeProblem(
+  { Description, Status, Spec }: NodeJson,
+  { hasQuorum }: { readonly hasQuorum: boolean },
+): Problem[] {
   const Subject = Description.Hostname
   const { State, Message = '', Refuses } = Status
   if (State !== 'ready') {
-    const Advice = `start the node; if it is gone for good: skein node rm --force ${Subject}`
+    const demote = Spec.Role === 'manager' ? `skein node demote ${Subject}, then ` : ''
+    const removal = `if it is gone for good: ${demote}skein node rm --force ${Subject}`
+    // Removing a node requires a quorum.
+    const Advice = hasQuorum ? `start the node; ${removal}` : 'start the node'
     return [{ Subject, State, Reason: Message, Advice }]
   }
   if (Refuses !== undefined) {
@@ -149,7 +188,11 @@ function nodeProblem({ Description, Status, Spec }: NodeJson): Problem[] {
   }
   if (Spec.Availability === 'active') return []
   const Advice = `skein node update --availability active ${Subject}`
-  return [{ Subject, State: Spec.Availability, Reason: 'no new tasks are scheduled on it', Advice }]
+  const Reason =
+    Spec.Availability === 'drain'
+      ? 'the node is drained, so it runs no tasks'
+      : 'the node is paused, so it accepts no new tasks'
+  return [{ Subject, State: Spec.Availability, Reason, Advice }]
 }
 
 function serviceProblem(service: ServiceJson, tasks: readonly TaskJson[]): Problem[] {

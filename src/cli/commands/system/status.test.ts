@@ -1,0 +1,64 @@
+import test from 'ava'
+import type { InfoJson, NodeJson } from '../../client/swarm-api.ts'
+import { localReport, swarmReport } from './status.ts'
+
+function info(state: string, error = ''): InfoJson {
+  return { Name: 'n1', Swarm: { LocalNodeState: state, Error: error } } as InfoJson
+}
+
+function manager(hostname: string, { state = 'ready', isReachable = true } = {}): NodeJson {
+  return {
+    Description: { Hostname: hostname },
+    Spec: { Role: 'manager', Availability: 'active' },
+    Status: { State: state },
+    ManagerStatus: { Reachability: isReachable ? 'reachable' : 'unreachable' },
+  } as NodeJson
+}
+
+const DOWN = { state: 'down', isReachable: false }
+
+test('a manager that is down must be demoted before it is removed', (t) => {
+  const nodes = [manager('n1'), manager('n2'), manager('n3', DOWN)]
+  t.like(swarmReport(info('active'), nodes, [], []), {
+    Nodes: '2/3 ready',
+    Problems: [
+      { Reason: '2 of 3 managers are reachable; one more failure loses the quorum' },
+      {
+        Subject: 'n3',
+        Advice:
+          'start the node; if it is gone for good: skein node demote n3, then skein node rm --force n3',
+      },
+    ],
+  })
+})
+
+test('a manager without a quorum advises forcing a new cluster only as a last resort', (t) => {
+  const cutOff = { isReachable: false }
+  const nodes = [manager('n1'), manager('n3', cutOff), manager('n2', cutOff)]
+  const report = swarmReport(info('active'), nodes, [], [])
+  t.like(report, { Leader: 'unknown', Nodes: 'unknown (3/3 ready at last contact)' })
+  const [problem] = report.Problems
+  t.regex(problem?.Reason ?? '', /cannot reach a majority .*\(unreachable: n2, n3\)/)
+  t.regex(
+    problem?.Advice ?? '',
+    /^check this node's network, and run skein status on another manager;.* only if .*--force-new-cluster$/,
+  )
+})
+
+test('removing a node is not advised without a quorum', (t) => {
+  const nodes = [manager('n1'), manager('n2', DOWN)]
+  const { Problems: problems } = swarmReport(info('active'), nodes, [], [])
+  t.like(problems.at(-1), { Subject: 'n2', Advice: 'start the node' })
+})
+
+test('a node that is locked or has an error is still part of its swarm', (t) => {
+  t.like(localReport(info('locked')), {
+    Swarm: 'n1 is part of a swarm, but must be unlocked',
+    Problems: [{ Advice: 'skein swarm unlock' }],
+  })
+  t.like(localReport(info('error', 'mesh: cannot listen')), {
+    Swarm: 'n1 is part of a swarm, but an error keeps it from participating',
+    Problems: [{ Reason: 'mesh: cannot listen' }],
+  })
+  t.is(localReport(info('inactive')).Swarm, 'n1 is not part of a swarm')
+})
