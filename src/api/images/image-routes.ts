@@ -273,7 +273,7 @@ async function distribution(components: ApiComponents, request: ApiRequest): Pro
   const resolved = await resolveReference(components, name, { signal, credentials }).catch(
     (error: unknown) => {
       if (signal.aborted || !isUnresolvedError(error)) throw error
-      throw new SwarmError('NOT_FOUND', errorText(error), { cause: error })
+      throw new SwarmError('NOT_FOUND', errorText(error))
     },
   )
   if (resolved === undefined) {

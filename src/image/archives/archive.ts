@@ -3,7 +3,7 @@
  * arrives. As a result no file is trusted by its name, nothing is buffered in memory, and nothing
  * enters the store until the whole archive has been parsed.
  */
-import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import { documentTooLarge } from '../storage/content-store.ts'
 import type { ContentStore, StagedBlob } from '../storage/content-store.ts'
 import type { Digest } from '../oci/digest.ts'
@@ -51,7 +51,7 @@ export class Archive implements BlobReader {
     } catch (error) {
       await archive.discard()
       if (!isSwarmError(error, 'INVALID_ARGUMENT')) throw error
-      throw new SwarmError('INVALID_ARGUMENT', `image archive: ${error.message}`, { cause: error })
+      throw new SwarmError('INVALID_ARGUMENT', `image archive: ${errorText(error)}`)
     }
   }
 

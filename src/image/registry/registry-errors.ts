@@ -54,7 +54,7 @@ export function unreachable({ subject, host }: ErrorContext, error: unknown): Sw
     ? 'add its CA certificate to the file in NODE_EXTRA_CA_CERTS and restart the daemon'
     : 'check the name and the network'
   const problem = `${subject}: ${host} cannot be reached: ${describeCause(cause)}; ${advice}`
-  return new SwarmError('UNAVAILABLE', problem, { cause: error })
+  return new SwarmError('UNAVAILABLE', problem)
 }
 
 /** Whether the request failed because this node does not trust the server's TLS certificate. */

@@ -136,7 +136,7 @@ export class RegistrySource implements ImageSource {
     } catch (error) {
       if (signal.aborted) throw abortError(subject, signal)
       if (!isSwarmError(error)) {
-        return new SwarmError('UNAVAILABLE', `${subject}: ${errorText(error)}`, { cause: error })
+        return new SwarmError('UNAVAILABLE', `${subject}: ${errorText(error)}`)
       }
       if (error.code === 'UNAVAILABLE' || error.code === 'TIMED_OUT') return error
       throw error

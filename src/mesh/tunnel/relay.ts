@@ -120,7 +120,7 @@ export class Relay {
     try {
       await Promise.all([this.#copy(first, second), this.#copy(second, first)])
     } catch (error) {
-      const reason = new SwarmError('UNAVAILABLE', `tunnel: ${errorText(error)}`, { cause: error })
+      const reason = new SwarmError('UNAVAILABLE', `tunnel: ${errorText(error)}`)
       first.abort(reason)
       second.abort(reason)
       this.#components.log.debug({ err: errorText(error) }, 'tunnel interrupted')

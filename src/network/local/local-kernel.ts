@@ -185,5 +185,5 @@ export function toUnavailable(error: unknown): SwarmError | undefined {
   const message =
     `container networks: the daemon cannot create networks on this host (${errorText(error)}); ` +
     'run it as root with CAP_NET_ADMIN, or run the container with --network host'
-  return new SwarmError('UNAVAILABLE', message, { cause: error })
+  return new SwarmError('UNAVAILABLE', message)
 }

@@ -55,7 +55,7 @@ export async function openAttachSocket(
     return createSession(sockets, socket, streams)
   } catch (cause) {
     const [reason] = errorText(cause).split('\n')
-    throw new SwarmError('UNAVAILABLE', `cannot attach to the container: ${reason}`, { cause })
+    throw new SwarmError('UNAVAILABLE', `cannot attach to the container: ${reason}`)
   }
 }
 

@@ -54,7 +54,7 @@ export class Terminal {
     } catch (cause) {
       const [reason] = errorText(cause).split('\n')
       const message = `this node cannot allocate a terminal: ${reason}; run the command without one`
-      throw new SwarmError('UNAVAILABLE', message, { cause })
+      throw new SwarmError('UNAVAILABLE', message)
     }
   }
 

@@ -23,7 +23,7 @@ export async function replaceMount(pid: number, source: string, target: string):
   try {
     await replacer.replaceMount(pid, source, target)
   } catch (cause) {
-    throw new SwarmError('UNAVAILABLE', `cannot replace ${target}: ${errorText(cause)}`, { cause })
+    throw new SwarmError('UNAVAILABLE', `cannot replace ${target}: ${errorText(cause)}`)
   }
 }
 
