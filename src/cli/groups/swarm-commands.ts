@@ -8,6 +8,10 @@ export const swarm: Group = {
       short: 'Back up services, networks, configs and secrets to an encrypted file',
       load: async () => (await import('../commands/swarm/swarm-backup.ts')).backup,
     },
+    ca: {
+      short: "Display and rotate the swarm's root key",
+      load: async () => (await import('../commands/swarm/swarm.ts')).ca,
+    },
     init: {
       short: 'Initialize a swarm',
       load: async () => (await import('../commands/swarm/swarm.ts')).init,
@@ -15,10 +19,6 @@ export const swarm: Group = {
     join: {
       short: 'Join a swarm as a node and/or manager',
       load: async () => (await import('../commands/swarm/swarm.ts')).join,
-    },
-    ca: {
-      short: "Display and rotate the swarm's root key",
-      load: async () => (await import('../commands/swarm/swarm.ts')).ca,
     },
     'join-token': {
       short: 'Manage join tokens',
