@@ -61,7 +61,7 @@ needing('docker', 'root', 'namespaces', 'nftables').serial(
     t.regex(await expectFailure('network', 'rm', 'front'), /network front has active endpoints/)
     t.regex(
       await expectFailure('run', '-d', '--name', 'late', '-p', `${port}:80`, IMAGE),
-      /port is already allocated, by container web/,
+      /port is already allocated to container web/,
     )
 
     await node.kill('SIGKILL')

@@ -49,7 +49,7 @@ export function taskReason(task: TaskJson, all: readonly TaskJson[]): string {
       (other.Status.Err ?? '') !== '',
   )
   const last = latestTask(earlierFailures)
-  return last === undefined ? '' : `restarting after: ${last.Status.Err}`
+  return last === undefined ? '' : `restarting; last error: ${last.Status.Err}`
 }
 
 /** Returns the most recently created task. */

@@ -23,9 +23,10 @@ export function encryptBackup(
 export function decryptBackup(key: string, ciphertext: Uint8Array): Uint8Array {
   try {
     return unseal(deriveKey(key.trim().toLowerCase()), PURPOSE, ciphertext)
-  } catch (cause) {
-    const message = 'backup: the key is wrong, or the file is not a swarm backup'
-    throw new SwarmError('INVALID_ARGUMENT', message, { cause })
+  } catch {
+    // Authenticated encryption cannot tell these cases apart, so the cause adds nothing.
+    const reason = 'the key is wrong, or the file is damaged or is not a swarm backup'
+    throw new SwarmError('INVALID_ARGUMENT', `cannot decrypt the backup: ${reason}`)
   }
 }
 

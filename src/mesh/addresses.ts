@@ -31,7 +31,7 @@ export function parseHostPort(text: string, defaultPort: number = DEFAULT_MESH_P
   const match = /^(?:\[([^\]]+)\]|([^:[\]]+))(?::(\d{1,5}))?$/.exec(text)
   const host = match?.[1] ?? match?.[2] ?? ''
   if (match?.[1] !== undefined ? isIP(host) !== 6 : !isHost(host)) {
-    throw new SwarmError('INVALID_ARGUMENT', `address "${text}" is not in host:port form`)
+    throw new SwarmError('INVALID_ARGUMENT', `invalid address "${text}": expected HOST[:PORT]`)
   }
   const port = match?.[3] === undefined ? defaultPort : Number(match[3])
   if (port > 65_535) {
@@ -64,6 +64,12 @@ export function buildMultiaddr({ host, port }: HostPort): string {
   if (host.includes('%')) return `/dns6/${host}/tcp/${port}`
   const version = isIP(host)
   return `/${version === 0 ? 'dns' : `ip${version}`}/${host}/tcp/${port}`
+}
+
+/** Formats a TCP multiaddr as `host:port` for a message. Other text is returned unchanged. */
+export function describeMultiaddr(text: string): string {
+  const [, , host, port] = MULTIADDR.exec(withoutPeerId(text)) ?? []
+  return host === undefined ? text : formatHostPort({ host, port: Number(port) })
 }
 
 /**

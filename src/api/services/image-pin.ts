@@ -147,7 +147,7 @@ function unknownImageWarning(image: string, reason: SwarmError | undefined): str
   if (isSwarmError(reason, 'PERMISSION_DENIED')) return reason.message
   return (
     `image ${image} was not found on any reachable node, so its digest is not recorded. ` +
-    'Its tasks are retried until a node has it; nodes may then run different versions of it.' +
+    'Tasks are retried until a node has the image, and different nodes may run different versions of it.' +
     hubAdvice(image)
   )
 }

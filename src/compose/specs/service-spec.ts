@@ -32,7 +32,7 @@ export function buildServiceSpec(name: string, context: StackContext): ServiceSp
   if (image === '') {
     throw new PathError(
       path,
-      'no image specified: build one, push it to a registry and set "image"',
+      'no image specified: build one, load it with skein image load or push it to a registry, and set "image"',
     )
   }
   return {

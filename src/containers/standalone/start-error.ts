@@ -15,8 +15,10 @@ const MESSAGE_PREFIX = 'failed to create task for container'
 export function describeStartFailure(error: string): StartFailure {
   const reason = error.replace(/^(?:starting container failed: )?(?:container \w+: )?/, '')
   if (/executable file .* not found|exec.*no such file or directory/i.test(reason)) {
-    const message = `${MESSAGE_PREFIX}: executable file not found in $PATH: ${reason}`
-    return { message, exitCode: 127 }
+    const phrase = 'executable file not found in $PATH'
+    const program = /^executable file `(.*)` not found/.exec(reason)?.[1]
+    const detail = program === undefined ? `${phrase}: ${reason}` : `exec: "${program}": ${phrase}`
+    return { message: `${MESSAGE_PREFIX}: ${detail}`, exitCode: 127 }
   }
   if (/exec.*permission denied|is a directory/i.test(reason)) {
     return { message: `${MESSAGE_PREFIX}: ${reason.toLowerCase()}`, exitCode: 126 }

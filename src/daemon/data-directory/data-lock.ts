@@ -11,7 +11,7 @@
 import { mkdir, readFile, readdir, readlink, rm, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 
 const FILE = 'daemon.lock'
 const CLAIM = `${FILE}.`
@@ -56,8 +56,8 @@ export async function lockDataDirectory(directory: string): Promise<DataLock> {
     return await lock(directory)
   } catch (error) {
     if (isSwarmError(error)) throw error
-    const message = `data directory ${directory} cannot be used; choose another with --data-dir`
-    throw new SwarmError('FAILED_PRECONDITION', message, { cause: error })
+    const message = `data directory ${directory} cannot be used (${errorText(error)})`
+    throw new SwarmError('FAILED_PRECONDITION', `${message}; choose another with --data-dir`)
   }
 }
 

@@ -127,13 +127,13 @@ async function readCgroupLimits({ proc, sys }: HostPaths): Promise<readonly Memo
 }
 
 function mebibytes(bytes: number): string {
-  return `${Math.round(bytes / 1024 ** 2)} MiB`
+  return `${Math.round(bytes / 1024 ** 2).toLocaleString('en')} MiB`
 }
 
 async function checkOpenFiles(paths: HostPaths): Promise<Finding> {
   const limits = await readFile(join(paths.proc, 'self/limits'), 'utf8')
   const soft = /^Max open files\s+(\S+)/m.exec(limits)?.[1] ?? ''
-  const message = `the limit is ${soft} open files`
+  const message = `the limit is ${soft}`
   const enough = soft === 'unlimited' || Number(soft) >= RECOMMENDED_OPEN_FILES
   if (enough) return pass('open files', message)
   return warn(

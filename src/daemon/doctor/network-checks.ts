@@ -63,7 +63,7 @@ async function checkKernel(): Promise<readonly Finding[]> {
     const check = CHECK_NAMES.get(name) ?? name
     return isAvailable ? pass(check, text) : warn(check, text, advice[name])
   })
-  const summary = `${driver}: ${reason}`
+  const summary = `${driver} (${reason})`
   const overall =
     driver === 'userspace' ? warn(KERNEL, summary, advice.root) : pass(KERNEL, summary)
   return [...parts, overall]

@@ -20,7 +20,7 @@ import {
 } from '../../identity/join-proof.ts'
 import { parseJoinToken, type JoinToken } from '../../identity/join-token.ts'
 import { nodeKey } from '../../identity/node-key.ts'
-import { buildMultiaddr, parseHostPort } from '../addresses.ts'
+import { buildMultiaddr, describeMultiaddr, parseHostPort } from '../addresses.ts'
 import { deadline, type Deadline } from '../../base/deadline.ts'
 import { startHost, type Host } from '../transport/host.ts'
 import { JoinExchange } from './join-exchange.ts'
@@ -175,7 +175,7 @@ class JoinAttempt {
       return await this.#host.dial(address, undefined, signal, extend)
     } catch (error) {
       if (isSwarmError(signal.reason, 'ABORTED')) throw signal.reason
-      throw unreachable(address, signal.aborted ? signal.reason : error)
+      throw unreachable(address, signal.aborted ? signal.reason : simplifyDialError(error))
     }
   }
 
@@ -217,7 +217,10 @@ class JoinAttempt {
     const { workerProof, managerProof, onceProofs } = challenge
     const proofs = [workerProof, managerProof, ...onceProofs]
     if (!proofs.some((proof) => isJoinProof(proof, secret, 'manager', context))) {
-      throw new SwarmError('UNAUTHENTICATED', 'join token: invalid or rotated secret')
+      throw new SwarmError(
+        'UNAUTHENTICATED',
+        'join token: invalid or rotated secret; get a current token with skein swarm join-token',
+      )
     }
   }
 
@@ -235,8 +238,15 @@ function throwIfRefused(message: JoinMessage): JoinMessage {
   return message
 }
 
+/** Shortens libp2p's error for a refused connection, which states the address twice. */
+function simplifyDialError(error: unknown): unknown {
+  const isRefused = errorText(error).includes('ECONNREFUSED')
+  return isRefused ? new Error('connection refused (ECONNREFUSED)') : error
+}
+
 function unreachable(address: string, cause: unknown): SwarmError {
-  return new SwarmError('UNAVAILABLE', `manager ${address} cannot be reached`, { cause })
+  const message = `cannot reach the manager at ${describeMultiaddr(address)}`
+  return new SwarmError('UNAVAILABLE', message, { cause })
 }
 
 function normaliseAddress(address: string): string {

@@ -229,7 +229,6 @@ function isSamePort(a: HostPort, b: HostPort): boolean {
 
 /** Scripts match on "port is already allocated", which is Docker's wording. */
 function portTakenError({ hostPort, protocol }: HostPort, holder: string | undefined): SwarmError {
-  const usedBy = holder === undefined ? 'by another program' : `by ${holder}`
-  const message = `port ${hostPort}/${protocol}: port is already allocated, ${usedBy}`
+  const message = `cannot publish ${hostPort}/${protocol}: port is already allocated to ${holder ?? 'another program'}`
   return new SwarmError('FAILED_PRECONDITION', message)
 }

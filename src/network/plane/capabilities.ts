@@ -170,7 +170,10 @@ async function probeIpvs(
   )
   if (absent.length === 0) return { ipvs, missingSchedulers: absent }
   if (schedulerFor('wrr', absent) === undefined) {
-    return { ipvs: missing('no IPVS: no scheduler is available'), missingSchedulers: absent }
+    return {
+      ipvs: missing('cannot use IPVS: no scheduler is available'),
+      missingSchedulers: absent,
+    }
   }
   const text = `${ipvs.text} without ${absent.join(', ')}; other schedulers are used instead`
   return { ipvs: { ...ipvs, text }, missingSchedulers: absent }
@@ -206,7 +209,7 @@ async function attempt(subject: string, step: () => Promise<unknown>): Promise<C
     await step()
     return available(`the kernel has ${subject}`)
   } catch (error) {
-    return missing(`no ${subject}: ${errorText(error)}`)
+    return missing(`cannot use ${subject}: ${errorText(error)}`)
   }
 }
 

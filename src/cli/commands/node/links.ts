@@ -167,7 +167,7 @@ function packetFinding(link: LinkJson): readonly Finding[] {
   if (route !== 'direct') return []
   const check = 'packet size'
   if (bytes === undefined) {
-    const message = 'unknown: no datagrams from the other node are arriving'
+    const message = 'the path MTU was not measured, because no datagrams arrive from the other node'
     return [{ check, level: 'pass', message }]
   }
   if (bytes >= interfaceMtu)

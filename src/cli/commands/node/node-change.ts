@@ -65,8 +65,9 @@ export const update: Command = {
       ...node.Spec,
       Labels: labels,
       Availability:
-        parseChoice(args.text('availability'), AVAILABILITIES) ?? node.Spec.Availability,
-      Role: parseChoice(args.text('role'), ROLES) ?? node.Spec.Role,
+        parseChoice('availability', args.text('availability'), AVAILABILITIES) ??
+        node.Spec.Availability,
+      Role: parseChoice('role', args.text('role'), ROLES) ?? node.Spec.Role,
     })
     context.console.write(`${reference}\n`)
     return 0
@@ -207,11 +208,12 @@ function changeRole(
 
 /** @throws CommandError if `text` is not one of `choices` */
 function parseChoice<T extends string>(
+  name: string,
   text: string | undefined,
   choices: readonly T[],
 ): T | undefined {
   if (text === undefined) return undefined
   const found = choices.find((item) => item === text.toLowerCase())
   if (found !== undefined) return found
-  throw new CommandError(`invalid value "${text}", only ${choices.join(', ')} are supported`)
+  throw new CommandError(`invalid ${name} "${text}": must be one of ${choices.join(', ')}`)
 }
