@@ -342,7 +342,7 @@ test.serial('the error for an unreachable address names the address and the caus
   const unreachable = { self: { nodeId: '', peerId: '', addresses: ['/ip4/127.0.0.1/tcp/1'] } }
   const error = await rejectionOf(tryJoin(unreachable, token(cluster)))
   t.is(error.code, 'UNAVAILABLE')
-  t.regex(error.message, /127\.0\.0\.1\/tcp\/1/)
+  t.is(error.message, 'cannot reach the manager at 127.0.0.1:1')
   t.regex(String(error.cause), /ECONNREFUSED/)
 })
 
