@@ -11,7 +11,8 @@ import { UNPACK_COMMAND } from './image/unpack/protocol.ts'
 const [, , command] = process.argv
 if (command === UNPACK_COMMAND) await import('./image/unpack/child.ts')
 else if (command === 'daemon' && process.env['MALLOC_ARENA_MAX'] === undefined) {
-  // Same as `./skein`: the allocator reads this variable only at process start.
+  // Re-execute with the variable set, as `./skein` does: the allocator reads it only at process
+  // start.
   const environment = { ...process.env, MALLOC_ARENA_MAX: '2' }
   process.execve?.(process.execPath, [process.execPath, ...process.argv.slice(2)], environment)
 } else {

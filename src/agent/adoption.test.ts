@@ -160,7 +160,7 @@ suite.containerTest(
   'a task that cannot be prepared is retried only after the restart delay',
   async (t) => {
     const fixture = await suite.createFixture(t)
-    // A directory cannot be created below a file.
+    // Preparation fails because a directory cannot be created under a regular file.
     const Mounts = [{ Type: 'tmpfs', Target: '/bin/busybox/x' }] as const
     const ContainerSpec = { Image: 'busybox:1', Command: ['true'], Mounts }
     const RestartPolicy = { Delay: 1_500_000_000, MaxAttempts: 1 }
@@ -204,7 +204,8 @@ taskTest('a stale replica does not cause a task to be removed', async (t) => {
   const staleFixture = await suite.createFixture(t, staleCluster, fixture.dataDirectory)
   await until(() => staleFixture.agent.containerCounts().running === 1, 'adoption')
   t.deepEqual(identifyProcess(status.container?.pid ?? 0), identity)
-  // Once the replica is as new as the record and still lacks the task, the task is removed.
+  // Once the replica has caught up with the task's record on disk and still lacks the task, the
+  // task is removed.
   while (staleCluster.store.index < fixture.cluster.store.index)
     staleCluster.store.skip(staleCluster.store.index + 1)
   staleCluster.store.load(staleCluster.store.image())

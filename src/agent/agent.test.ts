@@ -18,7 +18,7 @@ import {
 const suite = await AgentSuite.prepare('tasks', '10.213.42')
 const taskTest = suite.test
 
-taskTest('an assigned task is run and reported with its container', async (t) => {
+taskTest('an assigned task is run, and its status identifies its container', async (t) => {
   const fixture = await suite.createFixture(t)
   const id = await fixture.run({ script: 'echo hello; sleep 600' })
   const { status } = await fixture.cluster.untilState(id, 'running')
@@ -63,21 +63,24 @@ suite.containerTest(
   },
 )
 
-taskTest('a desired shutdown stops the container and removal deletes its directory', async (t) => {
-  const fixture = await suite.createFixture(t)
-  const id = await fixture.run({ script: 'sleep 600' })
-  const { status } = await fixture.cluster.untilState(id, 'running')
-  await fixture.cluster.setDesiredState(id, 'shutdown')
-  const ended = await fixture.cluster.untilState(id, 'shutdown')
-  // A container's init process ignores signals for which it has no handler.
-  const isContainer = suite.executors[0]?.isolation === 'container'
-  t.is(ended.status.container?.exitCode, isContainer ? 137 : 143)
-  t.false(existsSync(`/proc/${status.container?.pid ?? 0}`))
-  t.true(existsSync(join(fixture.dataDirectory, 'tasks', id)))
-  await fixture.cluster.propose([{ type: 'remove', table: 'tasks', id }])
-  await until(() => fixture.agent.containerCounts().total === 0, 'the task to be forgotten')
-  t.false(existsSync(join(fixture.dataDirectory, 'tasks', id)))
-})
+taskTest(
+  'desired state "shutdown" stops the container, and removal deletes its directory',
+  async (t) => {
+    const fixture = await suite.createFixture(t)
+    const id = await fixture.run({ script: 'sleep 600' })
+    const { status } = await fixture.cluster.untilState(id, 'running')
+    await fixture.cluster.setDesiredState(id, 'shutdown')
+    const ended = await fixture.cluster.untilState(id, 'shutdown')
+    // A container's init process ignores signals for which it has no handler.
+    const isContainer = suite.executors[0]?.isolation === 'container'
+    t.is(ended.status.container?.exitCode, isContainer ? 137 : 143)
+    t.false(existsSync(`/proc/${status.container?.pid ?? 0}`))
+    t.true(existsSync(join(fixture.dataDirectory, 'tasks', id)))
+    await fixture.cluster.propose([{ type: 'remove', table: 'tasks', id }])
+    await until(() => fixture.agent.containerCounts().total === 0, 'the task to be forgotten')
+    t.false(existsSync(join(fixture.dataDirectory, 'tasks', id)))
+  },
+)
 
 taskTest('a task removed while it runs is stopped and cleaned up', async (t) => {
   const fixture = await suite.createFixture(t)
@@ -122,8 +125,8 @@ suite.containerTest(
     const { status, address } = await fixture.cluster.untilState(id, 'running')
     process.kill(status.container?.pid ?? 0, 'SIGKILL')
     const successor = successorTaskId(id)
-    const present = (): boolean => fixture.cluster.store.get('tasks', successor) !== undefined
-    await fixture.cluster.until(present, 'a successor')
+    const hasSuccessor = (): boolean => fixture.cluster.store.get('tasks', successor) !== undefined
+    await fixture.cluster.until(hasSuccessor, 'a successor')
     const next = await fixture.cluster.untilState(successor, 'running')
     t.is(next.predecessor, id)
     t.is(next.attempt, 1)

@@ -2,9 +2,10 @@
  * The agent runs the tasks that the store assigns to this node, reports their status and restarts
  * tasks that exit, even when no other node can be reached.
  *
- * Data path: commits on the local replica → one runner per task (`task-runner.ts`) → executor;
+ * Data flow: commits on the local replica → one runner per task (`task-runner.ts`) → executor;
  * statuses → `status-reporter.ts` → proposer. The task directories (`task-directory.ts`) record
- * what is running, so the daemon may die at any moment: the next agent lists them and carries on.
+ * what is running, so the daemon may die at any moment: the next agent lists the directories and
+ * carries on.
  *
  * Stopping the agent does not stop any container.
  */
@@ -50,7 +51,10 @@ import { stopOptions } from './task-watch.ts'
 import { TaskRunner } from './task-runner.ts'
 import type { RunnerComponents, TaskVolumes } from './task-runner.ts'
 
-/** Number of tasks that are prepared or started concurrently. More do not help on two cores. */
+/**
+ * Number of tasks that are prepared or started concurrently. A higher limit is no faster on two
+ * cores.
+ */
 export const START_CONCURRENCY_DEFAULT = 4
 
 interface AgentComponents {
@@ -109,11 +113,14 @@ export class Agent {
   readonly #restarts: RestartReporter
   readonly #runnerComponents: RunnerComponents
   readonly #stopping = new AbortController()
-  /** A runner for every task directory. Finished tasks stay until the store deletes them. */
+  /**
+   * One runner per task directory. A finished task keeps its runner until the task is deleted from
+   * the store.
+   */
   readonly #runners = new Map<string, TrackedRunner>()
-  readonly #running = new Set<Promise<void>>()
+  readonly #activeLoops = new Set<Promise<void>>()
   /** Tasks that have changed in the store since they were last processed. */
-  readonly #changed = new Set<string>()
+  readonly #changedTaskIds = new Set<string>()
   #changedTimer: Timer | undefined
   readonly #listeners = new Set<() => void>()
   #unwatch: (() => void) | undefined
@@ -148,7 +155,7 @@ export class Agent {
       signal: this.#stopping.signal,
       plan: (record, signal) => this.#plan(record, signal),
       files: (task) => buildTaskFiles(this.#taskContext(task)),
-      predecessorReleased: (task, signal) => this.#predecessorReleased(task, signal),
+      predecessorReleased: (task, signal) => this.#untilPredecessorReleased(task, signal),
       onStopRequested: () => this.#notify(),
       onStatus: (runner) => this.#onStatus(runner),
       onEnded: (runner) => this.#onEnded(runner),
@@ -174,7 +181,7 @@ export class Agent {
   async stop(): Promise<void> {
     this.#unwatchStore()
     this.#stopping.abort(new SwarmError('SHUTTING_DOWN', 'agent: stopping'))
-    while (this.#running.size > 0) await Promise.all(this.#running)
+    while (this.#activeLoops.size > 0) await Promise.all(this.#activeLoops)
   }
 
   /** Stops every task and removes all traces of them. Called when the node leaves its swarm. */
@@ -259,9 +266,9 @@ export class Agent {
     for (const change of commit.changes) {
       if (change.table !== 'tasks') continue
       const { before, after } = change
-      if ((after ?? before)?.nodeId === this.#options.nodeId) this.#changed.add(change.id)
+      if ((after ?? before)?.nodeId === this.#options.nodeId) this.#changedTaskIds.add(change.id)
     }
-    if (this.#changed.size === 0) return
+    if (this.#changedTaskIds.size === 0) return
     // Defer the work: a replica that is catching up applies many entries in a row, and only a
     // task's last state is worth acting on.
     this.#changedTimer ??= this.#components.clock.after(0, () => this.#onChanged())
@@ -269,8 +276,8 @@ export class Agent {
 
   #onChanged(): void {
     this.#changedTimer = undefined
-    const ids = [...this.#changed]
-    this.#changed.clear()
+    const ids = [...this.#changedTaskIds]
+    this.#changedTaskIds.clear()
     for (const id of ids) {
       const task = this.#components.store.get('tasks', id)
       if (task === undefined) this.#onRemoved(id)
@@ -330,8 +337,8 @@ export class Agent {
       .catch((error: unknown) => {
         this.#components.log.error({ err: error }, 'an agent loop failed')
       })
-      .finally(() => this.#running.delete(tracked))
-    this.#running.add(tracked)
+      .finally(() => this.#activeLoops.delete(tracked))
+    this.#activeLoops.add(tracked)
     return tracked
   }
 
@@ -342,7 +349,8 @@ export class Agent {
   #onStatus(runner: TaskRunner): void {
     this.#notify()
     const { record } = runner
-    // A task that is not in the store yet is reported with its restart, then by `#reportIfAhead`.
+    // Skip a task that is not in the store yet. Its status is first reported together with the
+    // restart that created it, and after that by `#reportIfAhead`.
     if (record.origin === 'local') return
     this.#reporter.observe(runner.id, record.status)
   }
@@ -373,7 +381,7 @@ export class Agent {
     const exists = (): boolean => this.#runners.has(id) || store.get('tasks', id) !== undefined
     if (exists()) return undefined
     await this.#directories.write(successor)
-    // The leader may have created the same successor in the meantime, and then it is already
+    // The leader may have created the same successor in the meantime, in which case it is already
     // running.
     if (exists()) return undefined
     this.#restarts.enqueue(id)
@@ -401,7 +409,7 @@ export class Agent {
     runner.remove()
   }
 
-  async #predecessorReleased(task: Task, signal: AbortSignal): Promise<void> {
+  async #untilPredecessorReleased(task: Task, signal: AbortSignal): Promise<void> {
     const before = this.#predecessorOf(task)
     if (before !== undefined && !keepsRunning(before)) await before.untilReleased(signal)
   }
@@ -414,8 +422,8 @@ export class Agent {
     const node = store.get('nodes', this.#options.nodeId)
     const resolver = await this.#options.resolver?.()
     const { Nameservers: configured = [] } = task.spec.ContainerSpec.DNSConfig ?? {}
-    const others = configured.length > 0 ? configured : await hostNameservers()
-    const nameservers = resolver === undefined ? others : [resolver]
+    const fallbackNameservers = configured.length > 0 ? configured : await hostNameservers()
+    const nameservers = resolver === undefined ? fallbackNameservers : [resolver]
     const attachment =
       taskNetworking(task, node, {
         nameservers,
@@ -436,7 +444,8 @@ export class Agent {
   }
 
   /**
-   * Adds the volume options. The result must stay in memory, because they may contain passwords.
+   * Returns the task with volume options added to its mounts. The options may contain passwords, so
+   * the result must never be written to disk.
    */
   #withVolumeOptions(task: Task): Task {
     const Mounts = this.#components.mountsOf?.(task) ?? []

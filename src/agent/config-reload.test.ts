@@ -7,7 +7,10 @@ import type { AgentFixture } from './testing/agent-fixture.ts'
 
 const suite = await AgentSuite.prepare('reload', '10.213.46')
 
-/** The contents are large so that a write in place would be observed half done. */
+/**
+ * The contents are large so that a reader would see a partly written file if it were overwritten in
+ * place.
+ */
 const CONTENTS = ['a', 'b'].map((letter) => `${letter.repeat(300_000)}\n`)
 
 function config(name: string, content: string, templating = {}): Action {
@@ -67,13 +70,13 @@ suite.containerTest(
     await untilLogged('reloaded a')
 
     await fixture.agent.stop()
-    const late = await reload(fixture, id, 'c1')
+    const offlineVersion = await reload(fixture, id, 'c1')
     await fixture.restart()
-    t.is(await untilReloaded(fixture, id, late), undefined)
+    t.is(await untilReloaded(fixture, id, offlineVersion), undefined)
 
-    const bad = await reload(fixture, id, 'bad')
+    const badVersion = await reload(fixture, id, 'bad')
     t.regex(
-      (await untilReloaded(fixture, id, bad)) ?? '',
+      (await untilReloaded(fixture, id, badVersion)) ?? '',
       /previous configs: config "bad": expanding/,
     )
     const now = fixture.cluster.task(id)

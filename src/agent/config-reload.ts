@@ -4,7 +4,7 @@
  * is reported.
  *
  * A program that has just started may have read the old files but not yet installed a handler, so
- * the signal is delayed until the program handles it.
+ * the signal is delayed until the program has a handler for it.
  */
 import type { Clock } from '../base/clock.ts'
 import { errorText } from '../base/errors.ts'
@@ -20,7 +20,7 @@ import { pause } from './status-reporter.ts'
 import type { TaskRecord } from '../runtime/task-directory.ts'
 import { TaskFiles } from '../runtime/shared/task-files.ts'
 
-/** Time after a program's start at which the signal is sent even if there is no handler. */
+/** How long after a program starts we wait for its handler before sending the signal anyway. */
 const HANDLER_TIMEOUT_MS = 10_000
 const POLL_MS = 100
 
@@ -62,7 +62,7 @@ export async function watchConfigReloads(
   for (;;) {
     const { reload } = task.record().task
     if (reload !== undefined) {
-      const failure = await maybeReload(components, task, { reload, signal })
+      const failure = await tryReload(components, task, { reload, signal })
       signal.throwIfAborted()
       await report(task, { specVersion: reload.specVersion, ...failure })
     }
@@ -70,7 +70,7 @@ export async function watchConfigReloads(
   }
 }
 
-async function maybeReload(
+async function tryReload(
   components: ReloadComponents,
   task: ReloadableTask,
   request: { readonly reload: TaskReload; readonly signal: AbortSignal },
@@ -102,7 +102,7 @@ async function reloadFiles(
   const { pid } = identity
   if (!(await replaceMemoryFiles(directory, { pid, files: files(task.record().task) }))) return
   const number = signalNumber(reload.signal)
-  while (!(await isHandled(pid, number))) {
+  while (!(await handlesSignal(pid, number))) {
     if (clock.monotonicMs() - startedMs >= HANDLER_TIMEOUT_MS) break
     if (!(await pause(clock, POLL_MS, signal))) return
   }
@@ -111,7 +111,7 @@ async function reloadFiles(
 }
 
 /** Whether the process has a handler for the signal, or blocks it to receive it synchronously. */
-async function isHandled(pid: number, number: number): Promise<boolean> {
+async function handlesSignal(pid: number, number: number): Promise<boolean> {
   const text = (await readTextFile(`/proc/${pid}/status`)) ?? ''
   return [...text.matchAll(/^Sig(?:Cgt|Blk):\s*([\da-f]+)$/gm)].some(([, mask]) => {
     return ((BigInt(`0x${mask}`) >> BigInt(number - 1)) & 1n) === 1n
