@@ -30,7 +30,7 @@ import { toHttpError } from './http/status.ts'
 import { openSocket } from './http/socket.ts'
 import type { SocketKeeper } from './http/socket.ts'
 import { auditContainerRequest } from './access/audit-event.ts'
-import { API_VERSION_MAX, readsJsonErrors, splitVersion } from './http/version.ts'
+import { API_VERSION_MAX, expectsJsonErrors, splitVersion } from './http/version.ts'
 
 /** Header with a client-chosen request ID, which makes a retried write take effect only once. */
 const REQUEST_ID_HEADER = 'skein-request-id'
@@ -129,7 +129,7 @@ class DockerApiServer implements ApiServer {
       if (!isSwarmError(error) && !signal.aborted) {
         this.#components.log.error({ err: error, url: message.url }, 'api request failed')
       }
-      if (readsJsonErrors(message.url ?? '')) return errorReply(error)
+      if (expectsJsonErrors(message.url ?? '')) return errorReply(error)
       const { status, message: text } = toHttpError(error)
       return { type: 'text', status, text: `${text}\n` }
     }

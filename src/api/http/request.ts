@@ -8,13 +8,15 @@ import type { Requester } from '../../identity/requester.ts'
 import { parseJson } from './go-json.ts'
 
 /**
- * Maximum size of a JSON body; a larger one is INVALID_ARGUMENT. A transaction is at most 1.5 MiB.
+ * Maximum size of a JSON body; larger bodies are rejected with INVALID_ARGUMENT. For comparison, a
+ * transaction is at most 1.5 MiB.
  */
 const JSON_BODY_BYTES_MAX = 4 * 1024 * 1024
 
 /**
- * Maximum number of values in a JSON body; more is INVALID_ARGUMENT. This bounds CPU time, as the
- * size limit bounds memory. Large stacks have a few hundred values per service.
+ * Maximum number of values in a JSON body; bodies with more are rejected with INVALID_ARGUMENT.
+ * This limits CPU time, whereas the size limit only protects memory. Large stacks have a few
+ * hundred values per service.
  */
 const JSON_VALUES_MAX = 20_000
 
@@ -50,7 +52,10 @@ export function parameter(request: ApiRequest, name: string): string {
   return request.parameters[name] ?? ''
 }
 
-/** Docker's boolean query values: anything but empty, `0`, `false`, `no`, `none` is true. */
+/**
+ * Parses a boolean query parameter as Docker does: every value is true except the empty string,
+ * `0`, `false`, `no` and `none`.
+ */
 export function flag(request: ApiRequest, name: string): boolean {
   const value = (request.query.get(name) ?? '').trim().toLowerCase()
   return !['', '0', 'no', 'false', 'none'].includes(value)

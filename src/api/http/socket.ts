@@ -38,7 +38,7 @@ async function claimSocketPath(path: string): Promise<void> {
   await unlink(path)
 }
 
-/** Holds sockets that outlive this process. */
+/** The keeper process, which holds sockets open so that they outlive the daemon. */
 export interface SocketKeeper {
   /**
    * Returns the keeper's listening socket for an address such as `unix /run/skein.sock`, and opens

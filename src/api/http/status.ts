@@ -1,7 +1,7 @@
 /**
  * The single mapping from error codes to HTTP statuses. It follows Docker where Docker has a
- * specific status (not a manager, already a member and locked are all 503). Where Docker returns a
- * plain 500, it is more precise: a stale version is 409 and a missing leader is 503.
+ * specific status ("not a manager", "already a member" and "locked" are all 503). Where Docker
+ * returns a plain 500, Skein is more precise: a stale version is 409 and a missing leader is 503.
  *
  * Source: moby `daemon/cluster/errors.go`; `npm run compare`: 003, 208, 223, 282, 605-614.
  */
@@ -40,7 +40,9 @@ export const LOCKED_TEXT =
   'Swarm is encrypted and needs to be unlocked before it can be used. Please use "docker swarm ' +
   'unlock" to unlock it.'
 
-/** Docker's messages for errors that clients recognise by text. Other codes keep their own. */
+/**
+ * Docker's messages for errors that clients recognise by text. Other errors keep Skein's message.
+ */
 const DOCKER_TEXT: Partial<Record<ErrorCode, string>> = {
   ALREADY_SWARM_MEMBER:
     'This node is already part of a swarm. Use "docker swarm leave" to leave this swarm and join another one.',

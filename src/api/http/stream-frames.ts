@@ -7,7 +7,10 @@ import { SwarmError } from '../../base/errors.ts'
 import type { ApiRequest } from './request.ts'
 import { compareVersions } from './version.ts'
 
-/** Older clients ignore the content type and infer the framing from the container's config. */
+/**
+ * The API version that introduced the multiplexed content type. Older clients ignore the content
+ * type and infer the framing from the container's config.
+ */
 const FRAMED_TYPE_SINCE = '1.42'
 
 /** The first byte of a frame. Errors have their own stream, as the HTTP status is already sent. */
@@ -36,7 +39,9 @@ export function streamType({ apiVersion }: ApiRequest, hasTerminal: boolean): st
   return knowsFramedType && !hasTerminal ? FRAMED_TYPE : RAW_TYPE
 }
 
-/** The last bytes of a session that failed: an error frame, or a line for the terminal. */
+/**
+ * Builds the final output of a failed session: an error frame, or a line of text for a terminal.
+ */
 export function failureNotice(contentType: string, message: string): Uint8Array {
   return contentType === FRAMED_TYPE
     ? frame(FRAME_STREAMS.error, Buffer.from(message))

@@ -7,13 +7,16 @@ import { SwarmError } from '../../base/errors.ts'
 /** The newest supported version. The docker CLI negotiates down to it. */
 export const API_VERSION_MAX = '1.50'
 
-/** The Docker release with that API version. Clients refuse a daemon that looks too old. */
+/**
+ * The Docker release that corresponds to `API_VERSION_MAX`. Clients refuse a daemon that looks too
+ * old.
+ */
 export const DOCKER_VERSION = '28.2.2'
 
 /** The oldest supported version. */
 export const API_VERSION_MIN = '1.12'
 
-/** Older clients print an error body verbatim. */
+/** The first API version with JSON errors. Older clients print an error body verbatim. */
 const JSON_ERRORS_SINCE = '1.23'
 
 const VERSION_PREFIX = /^\/v(\d+\.\d+)(?=\/|$)/
@@ -31,7 +34,7 @@ export function fieldsUntil(version: string, clientVersion: string, fields: obje
 }
 
 /** Reports whether the API version in `path` expects errors as JSON. */
-export function readsJsonErrors(path: string): boolean {
+export function expectsJsonErrors(path: string): boolean {
   const [, version = API_VERSION_MAX] = VERSION_PREFIX.exec(path) ?? []
   return compareVersions(version, JSON_ERRORS_SINCE) >= 0
 }

@@ -13,7 +13,10 @@ import { failureNotice } from './stream-frames.ts'
 export interface ReplyTarget {
   readonly message: IncomingMessage
   readonly response: ServerResponse
-  /** Aborts when the client disconnects. A closing server instead ends streams at their source. */
+  /**
+   * Aborts when the client disconnects, but not when the server closes. In that case streams are
+   * ended at their source.
+   */
   readonly disconnected: AbortSignal
   /** Aborts when the server closes. */
   readonly closing: AbortSignal
@@ -23,7 +26,8 @@ export interface ReplyTarget {
 /** Writes the reply. Resolves once it has been handed to the socket or the client disconnects. */
 export async function writeReply(reply: Reply, target: ReplyTarget): Promise<void> {
   const { response } = target
-  // A session has already started its process, which only `proxy` releases.
+  // A session's process is already running and only `proxy` cleans it up, so a session must proceed
+  // even if the client has disconnected.
   if (response.destroyed && reply.type !== 'session') return
   switch (reply.type) {
     case 'json':
@@ -70,8 +74,9 @@ function writeBody(target: ReplyTarget, status: number, text: string, contentTyp
 }
 
 /**
- * Maximum number of unread request bytes to discard (1 GiB, about a second) before the connection
- * is closed. Discarding lets a client that sends everything before it reads get the reply.
+ * Maximum number of unread request bytes to discard before closing the connection. Discarding 1 GiB
+ * takes about a second. A client that sends its whole request before it reads only gets the reply
+ * if the body is consumed.
  */
 const DISCARDED_BYTES_MAX = 2 ** 30
 
@@ -129,7 +134,7 @@ function toDuplex(message: IncomingMessage, response: ServerResponse): Duplex {
   message.on('data', (chunk: Uint8Array) => connection.push(chunk) || message.pause())
   message.once('end', () => connection.push(null))
   response.once('close', () => connection.destroy())
-  // A `close` event always follows an error.
+  // Errors can be ignored here, because a `close` event always follows.
   connection.on('error', () => {})
   return connection
 }

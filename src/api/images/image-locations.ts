@@ -82,12 +82,14 @@ export function lastCopyWarnings(store: StoreView): readonly string[] {
     return spec.TaskTemplate.ContainerSpec.Image
   })
   const locations = imageLocator(store)
-  const warnings = [...services].flatMap(([image, users]) => {
+  const warnings = [...services].flatMap(([image, imageServices]) => {
     const found = locations([image])
     const isKnown = found.some(({ state }) => state === 'present')
     if (!isKnown || countLiveCopies(found) > 1) return []
-    const names = users.map(({ spec }) => spec.Name)
-    return [`image ${image.replace(/@.*$/, '')} of service ${names.join(', ')} ${riskText(found)}`]
+    const names = imageServices.map(({ spec }) => spec.Name)
+    return [
+      `image ${image.replace(/@.*$/, '')} of service ${names.join(', ')} ${describeRisk(found)}`,
+    ]
   })
   const omitted = warnings.length - WARNINGS_MAX
   return omitted > 0
@@ -95,19 +97,19 @@ export function lastCopyWarnings(store: StoreView): readonly string[] {
     : warnings
 }
 
-function riskText(locations: readonly ImageLocation[]): string {
+function describeRisk(locations: readonly ImageLocation[]): string {
   const present = locations.filter(({ state }) => state === 'present')
   const up = present.find(({ node }) => isUp(node))
   if (up === undefined) {
     const names = present.map(({ node }) => node.description.hostname)
     return `is only on nodes that are down: start ${names.join(' or ')}`
   }
-  const others = locations.filter((location) => location !== up).map(locationText)
+  const others = locations.filter((location) => location !== up).map(describeLocation)
   const details = others.length === 0 ? '' : ` (${others.join(', ')})`
   return `is on one node only, ${up.node.description.hostname}${details}`
 }
 
-function locationText({ node, state, message }: ImageLocation): string {
+function describeLocation({ node, state, message }: ImageLocation): string {
   const { hostname } = node.description
   if (!isUp(node)) return `${hostname} is down`
   if (state === 'full') return `${hostname} has no disk space`
