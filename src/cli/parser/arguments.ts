@@ -31,8 +31,8 @@ export class Arguments {
   }
 
   /**
-   * The last value of a numeric flag. Depending on `kind`, it is an integer, nanoseconds, bytes or
-   * billionths.
+   * The last value of a numeric flag. Depending on `kind`, the result is a plain integer, a
+   * duration in nanoseconds, a size in bytes, or a decimal number scaled by 10^9.
    */
   number(name: string, kind: keyof typeof QUANTITIES): number | undefined {
     const text = this.text(name)

@@ -20,14 +20,14 @@ export interface Flag {
 /**
  * The CLI's output. Only complete lines are written, and `isTerminal` indicates whether they may be
  * redrawn. Control characters are escaped (`safe-console.ts`) unless the mode is `verbatim`. That
- * mode is for logs, for script output, and for already escaped text with colours or cursor
- * movements added.
+ * mode is for logs, for output that scripts read, and for text that was escaped before colours or
+ * cursor movements were added to it.
  */
 export interface Console {
   readonly isTerminal: boolean
   /** Width of the terminal in characters. */
   readonly columns: number
-  /** Whether states may be coloured. Defaults to false. */
+  /** Whether status values may be shown in colour. Defaults to false. */
   readonly hasColours?: boolean
   /** Writes to standard output. */
   write(text: string, mode?: 'verbatim'): void
@@ -40,7 +40,7 @@ export interface CommandContext {
   readonly client: ApiClient
   readonly console: Console
   readonly environment: Readonly<Record<string, string | undefined>>
-  /** Wall time in milliseconds, for relative times. */
+  /** Returns the wall-clock time in milliseconds, which is used to display relative times. */
   now(): number
   /**
    * Returns a signal that Ctrl-C aborts. After this call, Ctrl-C no longer terminates the process.

@@ -91,7 +91,10 @@ export function completionScript(shell: (typeof SHELLS)[number]): string {
   return SCRIPTS[shell]
 }
 
-/** Bash splits words at `:` and `=`, and replaces only the text after the last separator. */
+/**
+ * The completion script for each shell. The Bash script rejoins words, because Bash splits them at
+ * `:` and `=` and replaces only the text after the last separator.
+ */
 const SCRIPTS = {
   bash: `_skein() {
   local IFS=$'\\n' word= part before=

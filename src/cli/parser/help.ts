@@ -28,7 +28,7 @@ export function optionsText(command: Command): string {
   return flagLines(allFlags(command)).join('\n')
 }
 
-/** `Usage:  skein service rm SERVICE [SERVICE...]` */
+/** Renders the usage line, such as `Usage:  skein service rm SERVICE [SERVICE...]`. */
 export function usageLine(path: string, command: Command): string {
   return `Usage:  ${`${path} ${command.usage}`.trimEnd()}`
 }

@@ -108,7 +108,10 @@ function tokenize(flags: readonly Flag[], args: readonly string[]): readonly Tok
     .tokens
 }
 
-/** `-d=false` means `--detach=false`; `parseArgs` would read it as a group of short flags. */
+/**
+ * Expands `-d=false` to `--detach=false`, because `parseArgs` would read the short form as a group
+ * of flags.
+ */
 function expandShortFlag(flags: readonly Flag[], argument: string): string {
   const match = /^-([a-zA-Z])=(.*)$/s.exec(argument)
   const flag = flags.find(
@@ -135,7 +138,7 @@ function suggestFlag(flags: readonly Flag[], name: string): string {
 }
 
 function parseValue(flag: Flag, token: OptionToken): string {
-  if (flag.kind === 'boolean') return booleanText(flag, token.value)
+  if (flag.kind === 'boolean') return normalizeBoolean(flag, token.value)
   if (token.value === undefined) {
     throw new CommandError(`flag needs an argument: ${token.rawName}`, {
       exitCode: EXIT_INVALID_FLAG,
@@ -159,7 +162,7 @@ const KIND_DESCRIPTIONS = {
   duration: 'duration such as 1m30s (ns|us|ms|s|m|h)',
 } as const
 
-function booleanText(flag: Flag, value: string | undefined): string {
+function normalizeBoolean(flag: Flag, value: string | undefined): string {
   if (value === undefined || /^(1|t|true)$/i.test(value)) return 'true'
   if (/^(0|f|false)$/i.test(value)) return 'false'
   throw invalidValue(flag, value, 'must be true or false')

@@ -69,8 +69,8 @@ export class DependencyWaiter {
 }
 
 /**
- * One running or completed task is enough, except that `service_completed_successfully` needs every
- * task of the job to complete.
+ * Whether a dependency meets its condition. One running or completed task is enough, except that
+ * `service_completed_successfully` needs every task of the job to complete.
  */
 function isReady(
   { Spec: { Mode: mode } }: ServiceJson,

@@ -17,7 +17,7 @@ import { registryAuthHeader } from '../client/docker-credentials.ts'
 import { SwarmApi } from '../client/swarm-api.ts'
 import type { ServiceJson } from '../client/swarm-api.ts'
 import { DependencyWaiter } from './dependency-waiter.ts'
-import { StackFiles } from './files.ts'
+import { StackSecretsAndConfigs } from './files.ts'
 import { fetchStackObjects } from './objects.ts'
 import type { StackObjects } from './objects.ts'
 
@@ -26,7 +26,8 @@ export interface DeployOptions {
   /** Whether to remove services that are no longer in the files. */
   readonly prune: boolean
   /**
-   * When to resolve an image tag again. `changed` means only if the files name a different image.
+   * When to resolve an image tag again. With `changed`, it is resolved only if the stack files name
+   * a different image.
    */
   readonly resolveImage: 'always' | 'changed' | 'never'
   readonly withRegistryAuth: boolean
@@ -46,14 +47,14 @@ export class Deployment {
   readonly #api: SwarmApi
   readonly #loaded: LoadedStack
   readonly #options: DeployOptions
-  readonly #files: StackFiles
+  readonly #secretsAndConfigs: StackSecretsAndConfigs
 
   constructor(context: CommandContext, loaded: LoadedStack, options: DeployOptions) {
     this.#context = context
     this.#api = new SwarmApi(context.client)
     this.#loaded = loaded
     this.#options = options
-    this.#files = new StackFiles(context, loaded, options.name)
+    this.#secretsAndConfigs = new StackSecretsAndConfigs(context, loaded, options.name)
   }
 
   /**
@@ -71,22 +72,25 @@ export class Deployment {
     }))
     const existing = await fetchStackObjects(this.#api, name)
     await this.#checkNetworks()
-    const planned = await this.#files.find(bodies)
+    const planned = await this.#secretsAndConfigs.find(bodies)
     // Build every spec first to surface errors early. The IDs of objects that do not exist yet are
     // not needed for that.
     for (const service of Object.keys(stack.services)) this.#buildSpec(service, planned)
     if (this.#options.prune) await this.#prune(existing)
     await this.#createNetworks(existing)
-    const files = await this.#files.createOrUpdate(bodies)
-    return this.#deployServices(groups, existing, files)
+    const secretAndConfigIds = await this.#secretsAndConfigs.createOrUpdate(bodies)
+    return this.#deployServices(groups, existing, secretAndConfigIds)
   }
 
   #print(line: string): void {
     this.#context.console.write(`${line}\n`)
   }
 
-  #buildSpec(service: string, files: Pick<StackContext, 'secrets' | 'configs'>): ServiceSpec {
-    const context = { ...files, stack: this.#loaded.stack, name: this.#options.name }
+  #buildSpec(
+    service: string,
+    secretAndConfigIds: Pick<StackContext, 'secrets' | 'configs'>,
+  ): ServiceSpec {
+    const context = { ...secretAndConfigIds, stack: this.#loaded.stack, name: this.#options.name }
     return this.#loaded.withLocation(() => buildServiceSpec(service, context))
   }
 
@@ -143,7 +147,7 @@ export class Deployment {
   async #deployServices(
     groups: readonly (readonly string[])[],
     { services }: StackObjects,
-    files: Pick<StackContext, 'secrets' | 'configs'>,
+    secretAndConfigIds: Pick<StackContext, 'secrets' | 'configs'>,
   ): Promise<string[]> {
     const existing = new Map(services.map((service) => [service.Spec.Name, service]))
     const ids = new Map<string, string>()
@@ -157,7 +161,11 @@ export class Deployment {
       }
       ids.set(
         name,
-        await this.#deployService(name, this.#buildSpec(name, files), existing.get(fullName)),
+        await this.#deployService(
+          name,
+          this.#buildSpec(name, secretAndConfigIds),
+          existing.get(fullName),
+        ),
       )
     }
     return [...ids.values()]

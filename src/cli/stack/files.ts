@@ -18,7 +18,7 @@ type Bodies = Readonly<Record<Kind, readonly FileObjectBody[]>>
 type Ids = Pick<StackContext, Kind>
 
 /** The secrets and configs of one deployment. */
-export class StackFiles {
+export class StackSecretsAndConfigs {
   readonly #context: CommandContext
   readonly #api: SwarmApi
   readonly #loaded: LoadedStack
@@ -83,7 +83,7 @@ export class StackFiles {
         }
       } catch (error) {
         if (!(error instanceof ApiError)) throw error
-        throw this.#toLocatedError(kind, body.Name, error, current !== undefined)
+        throw this.#errorWithLocation(kind, body.Name, error, current !== undefined)
       }
     }
     return ids
@@ -91,7 +91,8 @@ export class StackFiles {
 
   async #update(kind: Kind, body: FileObjectBody, current: FileJson): Promise<void> {
     const { Name, Labels, Data, Templating } = current.Spec
-    // A secret cannot be read back, so only the daemon can tell whether it has changed.
+    // Skip the update if a config is unchanged. A secret cannot be read back, so it is always sent
+    // and the daemon decides whether it has changed.
     if (
       kind === 'configs' &&
       isDeepStrictEqual(body, { ...body, Name, Labels, Data, Templating })
@@ -101,7 +102,7 @@ export class StackFiles {
     await this.#api.updateFile(kind, current, body)
   }
 
-  #toLocatedError(kind: Kind, fullName: string, error: ApiError, exists: boolean): Error {
+  #errorWithLocation(kind: Kind, fullName: string, error: ApiError, exists: boolean): Error {
     const { stack, errorAt } = this.#loaded
     const key = Object.keys(stack[kind]).find(
       (name) => nameInSwarm(this.#stack, name, stack[kind][name]) === fullName,

@@ -20,7 +20,7 @@ export interface StackObjects {
 /** API filters: the accepted values for each key. */
 type Filters = Readonly<Record<string, readonly string[]>>
 
-/** Adds the filter for a stack's objects to other filters. */
+/** Returns the given filters plus a label filter that selects the stack's objects. */
 export function stackFilters(stack: string, others: Filters = {}): Filters {
   return { ...others, label: [...(others['label'] ?? []), `${NAMESPACE_LABEL}=${stack}`] }
 }

@@ -1,7 +1,7 @@
 /**
  * Shows the combined progress of a stack's services, then verifies that their tasks stay up. If
- * there is no progress for a while, it explains why and stops waiting; the services are left in
- * place.
+ * there is no progress for a while, the command reports the reason and stops waiting; the services
+ * are left in place.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { CommandContext } from '../parser/command.ts'

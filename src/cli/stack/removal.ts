@@ -6,7 +6,8 @@ import { SwarmApi, filterQuery } from '../client/swarm-api.ts'
 import { FILE_KINDS, fetchStackObjects, stackFilters } from './objects.ts'
 
 /**
- * Timeout for tasks to stop. It is needed because a node that is down never reports task status.
+ * How long to wait for tasks to stop. The wait needs a limit because a node that is down never
+ * reports task status.
  */
 const STOP_TIMEOUT_MS = 120_000
 
@@ -41,7 +42,7 @@ export async function removeStack(
   const services = found.services.map(({ ID, Spec }) => {
     return { kind: 'service', path: `/services/${ID}`, name: Spec.Name }
   })
-  const files = FILE_KINDS.map((kind) =>
+  const secretsAndConfigs = FILE_KINDS.map((kind) =>
     found[kind].map(({ ID, Spec }) => {
       return { kind: kind.slice(0, -1), path: `/${kind}/${ID}`, name: Spec.Name }
     }),
@@ -49,13 +50,14 @@ export async function removeStack(
   const networks = found.networks.map(({ Id, Name }) => {
     return { kind: 'network', path: `/networks/${Id}`, name: Name }
   })
-  if (services.length + files.flat().length + networks.length === 0) {
+  if (services.length + secretsAndConfigs.flat().length + networks.length === 0) {
     context.console.writeError(`Nothing found in stack: ${stack}\n`)
     return true
   }
   let failures = 0
   // Remove the services first, because they use the other objects.
-  for (const removals of [services, ...files]) failures += await removeAll(context, removals)
+  for (const removals of [services, ...secretsAndConfigs])
+    failures += await removeAll(context, removals)
   if (!options.detach) await waitForTasks(context, api, stack)
   failures += await removeAll(context, networks)
   return failures === 0
