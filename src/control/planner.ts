@@ -42,7 +42,8 @@ export function planPass(
     const reason = planService(plan, serviceId, components.observations)
     if (reason !== undefined) blocked.set(serviceId, reason)
   }
-  // A pending task can only become schedulable through a change, which marks something dirty.
+  // A pending task can only become schedulable through a change, and every change marks something
+  // dirty, so the scheduler is skipped when nothing is dirty.
   if (dirty.services.size > 0 || dirty.nodes.size > 0) {
     scheduleTasks(plan, components.observations, blocked)
   }
@@ -50,8 +51,10 @@ export function planPass(
 
 /** Sorts services oldest first, so that the older one wins when two request the same port. */
 function oldestFirst(plan: Plan, serviceIds: ReadonlySet<string>): string[] {
-  const age = (id: string): number => plan.get('services', id)?.meta.createdVersion ?? 0
-  return [...serviceIds].toSorted((a, b) => age(a) - age(b) || (a < b ? -1 : 1))
+  const createdVersion = (id: string): number => plan.get('services', id)?.meta.createdVersion ?? 0
+  return [...serviceIds].toSorted(
+    (a, b) => createdVersion(a) - createdVersion(b) || (a < b ? -1 : 1),
+  )
 }
 
 function planNode(plan: Plan, nodeId: string): void {
@@ -59,7 +62,7 @@ function planNode(plan: Plan, nodeId: string): void {
   if (node !== undefined) enforceConstraints(plan, node)
 }
 
-/** Returns the reason if the service's endpoint cannot be allocated. */
+/** Plans the changes for one service. Returns the reason if its endpoint cannot be allocated. */
 function planService(
   plan: Plan,
   serviceId: string,
@@ -71,7 +74,7 @@ function planService(
     releaseVolumes(plan, serviceId)
     return undefined
   }
-  // No task may be replaced or reaped before the location of its data is on record.
+  // No task may be replaced or reaped until the location of its data has been recorded.
   if (!recordVolumes(plan, service)) return undefined
   const blocked = allocateEndpoint(plan, service)
   const current = plan.get('services', serviceId) ?? service

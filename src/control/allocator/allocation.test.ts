@@ -86,11 +86,11 @@ test('addresses are allocated round-robin so that reuse is delayed', (t) => {
   t.deepEqual(allocated, ['10.0.0.10', '10.0.0.11', '10.0.0.12', '10.0.0.13', '10.0.0.14'])
   held.delete('10.0.0.11')
   held.delete('10.0.0.13')
-  const use = { held, recent: new Set(['10.0.0.11']), last: '10.0.0.14' }
-  t.is(nextAddress('10.0.0.8/29', use), '10.0.0.13', 'a recently used address is skipped')
+  const addressUsage = { held, recent: new Set(['10.0.0.11']), last: '10.0.0.14' }
+  t.is(nextAddress('10.0.0.8/29', addressUsage), '10.0.0.13', 'a recently used address is skipped')
   held.add('10.0.0.13')
-  t.is(nextAddress('10.0.0.8/29', use), '10.0.0.11', 'unless it is the only free one')
-  t.is(nextAddress('10.0.0.8/31', { ...use, held: new Set() }), undefined)
+  t.is(nextAddress('10.0.0.8/29', addressUsage), '10.0.0.11', 'unless it is the only free one')
+  t.is(nextAddress('10.0.0.8/31', { ...addressUsage, held: new Set() }), undefined)
 })
 
 test('a finished task keeps its address while its node may restart it', (t) => {

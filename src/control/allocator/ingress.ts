@@ -1,8 +1,9 @@
 /**
- * The ingress network carries published ports. A new swarm has a default one without a range of its
- * own. Users can remove it and create another with their own range and MTU. Without an ingress
- * network, ports can only be published on the replicas' nodes (`mode=host`). The behaviour follows
- * SwarmKit's `manager/allocator/networkallocator` and `controlapi/network.go`.
+ * The ingress network carries traffic for published ports. A new swarm has a default ingress
+ * network, which has no address range of its own. Users can remove it and create another with their
+ * own range and MTU. Without an ingress network, ports can only be published on the replicas' nodes
+ * (`mode=host`). The behaviour follows SwarmKit's `manager/allocator/networkallocator` and
+ * `controlapi/network.go`.
  */
 import { SwarmError } from '../../base/errors.ts'
 import { features, requiredRelease } from '../../store/features.ts'

@@ -1,6 +1,6 @@
 /**
- * Validates a network's address range, as far as the manager can. Conflicts with a node's host
- * networks are reported by that node when it sets up the network (`skein info`).
+ * Runs the checks of a network's address range that are possible on a manager. Conflicts with a
+ * node's host networks are reported by that node when it sets up the network (`skein info`).
  */
 import { SwarmError } from '../../base/errors.ts'
 import {
@@ -69,9 +69,8 @@ export function assertValidRange(store: StoreView, spec: NetworkSpec): void {
 }
 
 /**
- * Rejects pools that cannot be divided into subnets with a `subnetSize`-bit prefix. Nodes would get
- * no subnet, and their tasks no network.
- * @throws INVALID_ARGUMENT
+ * Rejects pools that cannot be divided into subnets with a `subnetSize`-bit prefix. With such a
+ * pool, nodes would get no subnet and their tasks would have no network.
  */
 export function assertValidPools(pools: readonly string[], subnetSize: number): void {
   for (const [index, pool] of pools.entries()) {
@@ -121,11 +120,11 @@ function specialRangeProblem(range: Ipv4Range): string | undefined {
 function assertNoNodeAddress(store: StoreView, spec: NetworkSpec, range: Ipv4Range): void {
   for (const node of store.list('nodes')) {
     const { hostname, addresses = [] } = node.description
-    const inside = [node.advertiseHost, ...addresses].find((address) =>
+    const conflictingAddress = [node.advertiseHost, ...addresses].find((address) =>
       isInRange(parseIpv4(address), range),
     )
-    if (inside === undefined) continue
-    const conflict = `${rangeText(range)} contains ${inside}, an address of node ${hostname}`
+    if (conflictingAddress === undefined) continue
+    const conflict = `${rangeText(range)} contains ${conflictingAddress}, an address of node ${hostname}`
     throw new SwarmError('INVALID_ARGUMENT', `network ${spec.Name}: subnet ${conflict}`)
   }
 }
@@ -154,8 +153,8 @@ function assertOptionsInSubnet(spec: NetworkSpec, config: IpamConfig, range: Ipv
 }
 
 /**
- * Rejects a range that overlaps one in use or the swarm's address pools. A macvlan or ipvlan is
- * part of an external network, so it may overlap the pools.
+ * Rejects a range that overlaps another range in use or the swarm's address pools. A macvlan or
+ * ipvlan network is part of an external network, so it may overlap the pools.
  */
 function assertFree(store: StoreView, spec: NetworkSpec, range: Ipv4Range): void {
   const { addressPools = [] } = store.cluster() ?? {}

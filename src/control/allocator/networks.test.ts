@@ -75,7 +75,7 @@ function fail(subject: string): never {
 }
 
 /** Returns spec fields that attach a service to these networks. */
-function on(...targets: string[]): Partial<ServiceSpec> {
+function attachedTo(...targets: string[]): Partial<ServiceSpec> {
   const { TaskTemplate: template } = serviceSpec('x')
   return { TaskTemplate: { ...template, Networks: targets.map((Target) => ({ Target })) } }
 }
@@ -87,7 +87,7 @@ test('a network gets its own range, and its services get addresses in it', (t) =
   const subnet = fixture.store.get('nodes', 'n1')?.subnet
   t.is(new Set([front.subnet, back.subnet, subnet]).size, 3)
   t.like(front, { subnet: '10.0.1.0/24', gateway: '10.0.1.1' })
-  const web = fixture.service('web', on('front', 'back'))
+  const web = fixture.service('web', attachedTo('front', 'back'))
   const addresses = web.endpoint?.virtualAddresses
   t.deepEqual(addresses, [
     { networkId: 'front', address: '10.0.1.2' },
@@ -98,7 +98,7 @@ test('a network gets its own range, and its services get addresses in it', (t) =
     task?.networks?.map((entry) => entry.networkId),
     ['front', 'back'],
   )
-  t.like(fixture.service('api', on('front')).endpoint?.virtualAddresses?.[0], {
+  t.like(fixture.service('api', attachedTo('front')).endpoint?.virtualAddresses?.[0], {
     address: '10.0.1.3',
   })
 })
@@ -106,8 +106,8 @@ test('a network gets its own range, and its services get addresses in it', (t) =
 test('a service keeps its address across updates and releases it on removal', (t) => {
   const fixture = new Fixture()
   fixture.network({ Name: 'front' })
-  const web = fixture.service('web', on('front'))
-  fixture.service('api', on('front'))
+  const web = fixture.service('web', attachedTo('front'))
+  fixture.service('api', attachedTo('front'))
   const spec = { ...web.spec, Labels: { a: 'b' } }
   const version = web.specVersion
   fixture.write(...updateService(fixture.store, { id: 'web', version, spec, at: AT }))
@@ -115,7 +115,7 @@ test('a service keeps its address across updates and releases it on removal', (t
   const after = fixture.store.get('services', 'web')
   t.deepEqual(after?.endpoint?.virtualAddresses, web.endpoint?.virtualAddresses)
   fixture.write(...removeService(fixture.store, 'web'))
-  const next = fixture.service('next', on('front'))
+  const next = fixture.service('next', attachedTo('front'))
   t.deepEqual(next.endpoint?.virtualAddresses, web.endpoint?.virtualAddresses)
 })
 
@@ -123,10 +123,10 @@ test('a dnsrr service has no address, and changing its network replaces its task
   const fixture = new Fixture()
   fixture.network({ Name: 'front' })
   fixture.network({ Name: 'back' })
-  const web = fixture.service('web', { ...on('front'), EndpointSpec: { Mode: 'dnsrr' } })
+  const web = fixture.service('web', { ...attachedTo('front'), EndpointSpec: { Mode: 'dnsrr' } })
   t.is(web.endpoint?.virtualAddresses, undefined)
   const [before] = fixture.tasks('web')
-  const spec = { ...web.spec, ...on('back') }
+  const spec = { ...web.spec, ...attachedTo('back') }
   const version = web.specVersion
   fixture.write(...updateService(fixture.store, { id: 'web', version, spec, at: AT }))
   fixture.plan()
@@ -146,7 +146,10 @@ test('tasks on a macvlan get their own addresses in its subnet', (t) => {
     IPAM: { Config: [{ Subnet: '192.168.7.0/29', Gateway: '192.168.7.6' }] },
   })
   t.like(network, { subnet: '192.168.7.0/29', gateway: '192.168.7.6' })
-  const web = fixture.service('web', { ...on('lan'), Mode: { Replicated: { Replicas: 6 } } })
+  const web = fixture.service('web', {
+    ...attachedTo('lan'),
+    Mode: { Replicated: { Replicas: 6 } },
+  })
   t.is(web.endpoint?.virtualAddresses, undefined)
   const addresses = fixture.tasks('web').map((task) => task.networks?.[0]?.address)
   const allocated = addresses.filter((address) => address !== undefined)
@@ -163,11 +166,11 @@ test('a task on a macvlan keeps its address while it waits to restart', (t) => {
   const fixture = new Fixture()
   const IPAM = { Config: [{ Subnet: '192.168.7.0/29', Gateway: '192.168.7.6' }] }
   fixture.network({ Name: 'lan', Driver: 'macvlan', Options: { parent: 'eth0' }, IPAM })
-  fixture.service('web', on('lan'))
+  fixture.service('web', attachedTo('lan'))
   const { id, networks } = fixture.tasks('web')[0] ?? fail('web.1')
   const status = { state: 'failed', timestamp: AT, message: 'failed' } as const
   fixture.write({ type: 'observeTask', id, nodeId: 'n1', status })
-  fixture.service('other', on('lan'))
+  fixture.service('other', attachedTo('lan'))
   t.is(networks?.[0]?.address, '192.168.7.2')
   t.is(fixture.tasks('other')[0]?.networks?.[0]?.address, '192.168.7.3')
 })
@@ -178,7 +181,7 @@ test('addresses come from the configured IP range, skipping reserved ones', (t) 
   const range = { Subnet: '172.30.0.0/24', IPRange: '172.30.0.16/30', ...reserved }
   fixture.network({ Name: 'front', IPAM: { Config: [range] } })
   const addresses = ['a', 'b', 'c'].map((name) => {
-    return fixture.service(name, on('front')).endpoint?.virtualAddresses?.[0]?.address
+    return fixture.service(name, attachedTo('front')).endpoint?.virtualAddresses?.[0]?.address
   })
   t.deepEqual(addresses, ['172.30.0.16', '172.30.0.19', undefined])
 })
@@ -190,7 +193,7 @@ test('services waiting for an address are written once and get the next free one
   swarm.write(createNetwork(swarm.store, { id: 'tiny', spec }))
   const ids: string[] = []
   for (const name of ['a', 'b', 'c', 'd', 'e', 'f', 'g', 'h']) {
-    ids.push(swarm.createService({ ...serviceSpec(name), ...on('tiny') }))
+    ids.push(swarm.createService({ ...serviceSpec(name), ...attachedTo('tiny') }))
     await swarm.settle()
   }
   const waiting = (): (string | undefined)[] =>
@@ -211,25 +214,25 @@ test('services waiting for an address are written once and get the next free one
   swarm.write(removeService(swarm.store, ids[0] ?? ''))
   await swarm.settle()
   t.is(waiting().length, 2, 'the removed service freed an address')
-  swarm.updateService(ids[1] ?? '', (current) => ({ ...current, ...on() }))
+  swarm.updateService(ids[1] ?? '', (current) => ({ ...current, ...attachedTo() }))
   await swarm.settle()
   t.is(waiting().length, 1, 'the service that left the network freed another')
 })
 
 test('tasks on the host or none network get no swarm address', (t) => {
   const fixture = new Fixture()
-  for (const name of ['host', 'none', 'bridge']) fixture.service(name, on(name))
+  for (const name of ['host', 'none', 'bridge']) fixture.service(name, attachedTo(name))
   const addresses = ['host', 'none', 'bridge'].map((name) => fixture.tasks(name)[0]?.address)
   t.deepEqual(addresses, [undefined, undefined, '10.0.0.2'])
 })
 
-test('removing a network in use, invalid network specs and unknown networks are rejected', (t) => {
+test('invalid specs, unknown networks and the removal of a network in use are rejected', (t) => {
   const fixture = new Fixture()
   const front = fixture.network({ Name: 'front' })
-  fixture.service('web', on('front'))
+  fixture.service('web', attachedTo('front'))
   const { store } = fixture
   t.throws(() => removeNetwork(store, front), { message: /in use by service web/ })
-  fixture.service('db', on('front'))
+  fixture.service('db', attachedTo('front'))
   t.throws(() => removeNetwork(store, front), { message: /service db \(db\), service web \(web\)/ })
   t.deepEqual(unusedNetworks(store, [front]), [])
   const idle = fixture.network({ Name: 'idle' })
@@ -255,14 +258,20 @@ test('removing a network in use, invalid network specs and unknown networks are 
     /must be one of bridge, private/,
   )
   assertRejected({ ...lan, Options: { parent }, Internal: true }, /cannot be internal/)
-  const inside = (fields: IpamConfig): NetworkSpec => ({
+  const withIpamConfig = (fields: IpamConfig): NetworkSpec => ({
     Name: 'new',
     IPAM: { Config: [{ Subnet: '172.30.0.0/24', ...fields }] },
   })
-  assertRejected(inside({ Gateway: '172.31.0.1' }), /gateway 172.31.0.1 is not in 172.30.0.0.24/)
-  assertRejected(inside({ IPRange: '172.30.1.0/25' }), /ip-range/)
-  assertRejected(inside({ IPRange: '172.30.0.0/16' }), /ip-range/)
-  assertRejected(inside({ AuxiliaryAddresses: { a: '172.30.9.9' } }), /aux-address a=172.30.9.9/)
+  assertRejected(
+    withIpamConfig({ Gateway: '172.31.0.1' }),
+    /gateway 172.31.0.1 is not in 172.30.0.0.24/,
+  )
+  assertRejected(withIpamConfig({ IPRange: '172.30.1.0/25' }), /ip-range/)
+  assertRejected(withIpamConfig({ IPRange: '172.30.0.0/16' }), /ip-range/)
+  assertRejected(
+    withIpamConfig({ AuxiliaryAddresses: { a: '172.30.9.9' } }),
+    /aux-address a=172.30.9.9/,
+  )
   assertRejected({ Name: 'new', IPAM: { Config: [{ Gateway: '172.30.0.1' }] } }, /require a subnet/)
   assertRejected({ ...subnet('172.30.0.0/24'), Driver: 'bridge' }, /addresses from their node/)
   assertRejected(subnet('10.0.200.0/24'), /overlaps/)
@@ -270,7 +279,7 @@ test('removing a network in use, invalid network specs and unknown networks are 
   assertRejected(subnet('172.30.0.0/30'), /invalid subnet/)
   t.notThrows(() => createNetwork(store, { id: 'new', spec: subnet('172.30.0.0/24') }))
   const create = (...targets: string[]): void => {
-    const spec = { ...serviceSpec('x'), ...on(...targets) }
+    const spec = { ...serviceSpec('x'), ...attachedTo(...targets) }
     createService(store, { id: 'x', spec })
   }
   t.throws(() => create('nowhere'), { message: 'network nowhere not found', code: 'NOT_FOUND' })
@@ -279,11 +288,11 @@ test('removing a network in use, invalid network specs and unknown networks are 
   t.notThrows(() => create('host'))
 })
 
-test('a network can be removed while its last tasks stop, and its name and range reused', (t) => {
+test('a network can be removed while its last tasks stop, freeing its name and range', (t) => {
   const fixture = new Fixture()
   const range = { IPAM: { Config: [{ Subnet: '172.30.0.0/24' }] } }
   const front = fixture.network({ Name: 'front', ...range })
-  fixture.service('web', on('front'))
+  fixture.service('web', attachedTo('front'))
   fixture.write(...removeService(fixture.store, 'web'))
   const [task] = fixture.tasks('web')
   fixture.write(...removeNetwork(fixture.store, front))
@@ -293,7 +302,7 @@ test('a network can be removed while its last tasks stop, and its name and range
   fixture.plan()
   t.is(fixture.store.get('networks', 'next')?.subnet, '172.30.0.0/24')
   t.truthy(fixture.store.get('networks', 'front'), 'the task keeps its connections')
-  t.is(fixture.service('api', on('front')).spec.TaskTemplate.Networks?.[0]?.Target, 'next')
+  t.is(fixture.service('api', attachedTo('front')).spec.TaskTemplate.Networks?.[0]?.Target, 'next')
   const status = { state: 'shutdown', timestamp: AT, message: '' } as const
   fixture.write({ type: 'observeTask', id: task?.id ?? '', nodeId: 'n1', status })
   fixture.plan()
@@ -316,7 +325,7 @@ test('the ingress network can be removed and recreated; tasks wait while there i
   const custom = fixture.network(ingress)
   t.is(store.get('services', 'web')?.endpoint?.ports.length, 1)
   t.throws(() => removeNetwork(store, custom), { message: /service web depends on it/ })
-  t.throws(() => fixture.service('api', on('front')), { message: /explicitly attached/ })
+  t.throws(() => fixture.service('api', attachedTo('front')), { message: /explicitly attached/ })
 })
 
 test('invalid values of load-balancing labels are rejected', (t) => {
@@ -344,7 +353,7 @@ test('invalid values of load-balancing labels are rejected', (t) => {
 test('ports cannot be published for replicas on the host or none network', (t) => {
   const fixture = new Fixture()
   const create = (network: string, port: PortConfig): void => {
-    const spec = { ...serviceSpec('web'), ...on(network), EndpointSpec: { Ports: [port] } }
+    const spec = { ...serviceSpec('web'), ...attachedTo(network), EndpointSpec: { Ports: [port] } }
     createService(fixture.store, { id: 'web', spec })
   }
   const ingressPort = { TargetPort: 80, PublishedPort: 8080 }
@@ -404,15 +413,23 @@ test('a service on an overlay gets a warning about nodes without a data plane', 
     const TaskTemplate = { ...spec.TaskTemplate, ...placement }
     return networkWarnings(fixture.store, { ...spec, TaskTemplate })
   }
-  t.deepEqual(warningsFor(on('front')), [], 'all nodes have a data plane')
+  t.deepEqual(warningsFor(attachedTo('front')), [], 'all nodes have a data plane')
   const { description } = nodeDraft('n2')
-  const bare = { ...description, hostname: 'board', balancer: { name: 'userspace', reason: '' } }
-  const object = nodeDraft('n2', { description: bare })
+  const userspaceDescription = {
+    ...description,
+    hostname: 'board',
+    balancer: { name: 'userspace', reason: '' },
+  }
+  const object = nodeDraft('n2', { description: userspaceDescription })
   fixture.write({ type: 'create', table: 'nodes', object })
-  t.deepEqual(warningsFor(on('front', 'local')), [
+  t.deepEqual(warningsFor(attachedTo('front', 'local')), [
     'networks: tasks on board (userspace balancer) cannot join front; run skein doctor to see why',
   ])
-  t.deepEqual(warningsFor(on('front'), 'node.hostname!=board'), [], 'the node will run no tasks')
-  t.deepEqual(warningsFor(on('local')), [])
+  t.deepEqual(
+    warningsFor(attachedTo('front'), 'node.hostname!=board'),
+    [],
+    'the node will run no tasks',
+  )
+  t.deepEqual(warningsFor(attachedTo('local')), [])
   t.deepEqual(warningsFor({}), [])
 })

@@ -105,8 +105,8 @@ export function withNetworkIds(store: Pick<StoreView, 'list'>, spec: ServiceSpec
 }
 
 /**
- * Assigns a range to each network without one: the requested range, or the lowest free one in the
- * cluster's pools.
+ * Assigns a range to each network that has none: the requested range, or else the lowest free
+ * subnet in the cluster's pools.
  */
 export function allocateNetworks(plan: Plan): void {
   const cluster = plan.store.cluster()
@@ -161,8 +161,9 @@ export function withTaskAddresses(
 }
 
 /**
- * Returns the lowest free address of a network, from the configured IP range or else from the
- * subnet after its first address. The gateway and auxiliary addresses are never returned.
+ * Returns the lowest free address of a network. It comes from the configured IP range if there is
+ * one, and otherwise from the subnet, whose first host address is skipped. The gateway and
+ * auxiliary addresses are never returned.
  */
 export function freeAddressOn(network: Network, used: ReadonlySet<string>): string | undefined {
   const { subnet, gateway } = network
@@ -174,10 +175,12 @@ export function freeAddressOn(network: Network, used: ReadonlySet<string>): stri
   if (range === '') return nextAddress(subnet, { held, recent: new Set(), last: undefined })
   const [subnetRange, ipRange] = [parseIpv4Range(subnet), parseIpv4Range(range)]
   if (subnetRange === undefined || ipRange === undefined) return undefined
-  const edges = [subnetRange.base, subnetRange.base + subnetRange.size - 1].map(ipv4Text)
+  const networkAndBroadcast = [subnetRange.base, subnetRange.base + subnetRange.size - 1].map(
+    ipv4Text,
+  )
   for (let number = ipRange.base; number < ipRange.base + ipRange.size; number += 1) {
     const address = ipv4Text(number)
-    if (!held.has(address) && !edges.includes(address)) return address
+    if (!held.has(address) && !networkAndBroadcast.includes(address)) return address
   }
   return undefined
 }

@@ -4,17 +4,17 @@ import type { PortConfig, ServiceSpec } from '../../store/specs/spec.ts'
 import { serviceSpec } from '../../store/testing/fixtures.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
 
-function publishing(name: string, ...Ports: readonly PortConfig[]): ServiceSpec {
+function specWithPorts(name: string, ...Ports: readonly PortConfig[]): ServiceSpec {
   return { ...serviceSpec(name), EndpointSpec: { Ports } }
 }
 
-test('an unspecified port gets a unique number from the dynamic range, in host mode too', async (t) => {
+test('an unspecified port gets a unique number from the dynamic range, even in host mode', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.start(2)
   const unspecified = { TargetPort: 80 }
   const ids = [
-    swarm.createService(publishing('host', { ...unspecified, PublishMode: 'host' })),
-    swarm.createService(publishing('mesh', unspecified)),
+    swarm.createService(specWithPorts('host', { ...unspecified, PublishMode: 'host' })),
+    swarm.createService(specWithPorts('mesh', unspecified)),
   ]
   await swarm.settle()
   const allocated = (): (number | undefined)[] =>
@@ -31,7 +31,7 @@ test('ports that nodes use to talk to each other are rejected', async (t) => {
   await swarm.start(1)
   swarm.updateNode('n0', () => ({ addresses: ['/ip4/192.0.2.1/tcp/2399'] }))
   const create = (port: Partial<PortConfig>): string =>
-    swarm.createService(publishing('web', { TargetPort: 80, ...port }))
+    swarm.createService(specWithPorts('web', { TargetPort: 80, ...port }))
   t.throws(() => create({ PublishedPort: 2399 }), {
     code: 'INVALID_ARGUMENT',
     message: /^port '2399' is already in use by the swarm itself, for node /,
