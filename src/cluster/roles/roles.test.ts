@@ -32,7 +32,10 @@ function node(id: string, role: Role, certified?: boolean): Node {
   return { ...draft(id, role, certified), meta: META }
 }
 
-/** `a! b c.`: voter a, voter b, learner c; `!` marks the leader. */
+/**
+ * Parses a notation such as `a! b c.`, in which `!` marks the leader, `.` marks a learner, and any
+ * other name is a voter.
+ */
 function group(text: string, progress: Readonly<Record<string, MemberProgress>> = {}): Group {
   const names = text.split(' ')
   const servers = names.map((name): Server => {
@@ -43,46 +46,46 @@ function group(text: string, progress: Readonly<Record<string, MemberProgress>> 
   return { servers, self, progressOf: (id) => progress[id] ?? CAUGHT_UP }
 }
 
-function stepText(step: ReturnType<typeof nextRoleStep>): string {
+function formatStep(step: ReturnType<typeof nextRoleStep>): string {
   return step === undefined ? 'none' : `${step.type} ${subjectOf(step) ?? ''}`.trim()
 }
 
-function next(nodes: readonly Node[], members: Group): string {
-  return stepText(nextRoleStep(nodes, members))
+function nextStep(nodes: readonly Node[], members: Group): string {
+  return formatStep(nextRoleStep(nodes, members))
 }
 
 test('a new node becomes a learner, and a certified manager then becomes a voter', (t) => {
   const leader = node('a', 'manager')
-  t.is(next([leader, node('b', 'worker')], group('a!')), 'addLearner b')
-  t.is(next([leader, node('b', 'worker')], group('a! b.')), 'none')
-  t.is(next([leader, node('b', 'manager', false)], group('a! b.')), 'certify b')
-  t.is(next([leader, node('b', 'manager')], group('a! b.')), 'addVoter b')
-  t.is(next([leader, node('b', 'manager')], group('a! b')), 'none')
+  t.is(nextStep([leader, node('b', 'worker')], group('a!')), 'addLearner b')
+  t.is(nextStep([leader, node('b', 'worker')], group('a! b.')), 'none')
+  t.is(nextStep([leader, node('b', 'manager', false)], group('a! b.')), 'certify b')
+  t.is(nextStep([leader, node('b', 'manager')], group('a! b.')), 'addVoter b')
+  t.is(nextStep([leader, node('b', 'manager')], group('a! b')), 'none')
 })
 
 test('a demoted voter becomes a learner and loses its certificate', (t) => {
   const nodes = [node('a', 'manager'), node('b', 'worker', true)]
-  t.is(next(nodes, group('a! b')), 'demoteVoter b')
-  t.is(next(nodes, group('a! b.')), 'uncertify b')
+  t.is(nextStep(nodes, group('a! b')), 'demoteVoter b')
+  t.is(nextStep(nodes, group('a! b.')), 'uncertify b')
 })
 
 test('a voter or learner without a node record is removed', (t) => {
-  t.is(next([node('a', 'manager')], group('a! b')), 'removeServer b')
-  t.is(next([node('a', 'manager')], group('a! b.')), 'removeServer b')
+  t.is(nextStep([node('a', 'manager')], group('a! b')), 'removeServer b')
+  t.is(nextStep([node('a', 'manager')], group('a! b.')), 'removeServer b')
 })
 
 test('a demoted or removed leader transfers leadership after all other steps', (t) => {
   const successor = node('b', 'manager')
-  t.is(next([node('a', 'worker'), successor], group('a! b')), 'transfer')
-  t.is(next([successor], group('a! b')), 'transfer')
+  t.is(nextStep([node('a', 'worker'), successor], group('a! b')), 'transfer')
+  t.is(nextStep([successor], group('a! b')), 'transfer')
   const nodes = [node('a', 'worker'), successor, node('c', 'manager'), node('d', 'worker', false)]
   const members = group('a! b c. e.')
-  const order = roleSteps(nodes, members).map(stepText)
+  const order = roleSteps(nodes, members).map(formatStep)
   t.deepEqual(order, ['addLearner d', 'addVoter c', 'removeServer e', 'transfer'])
 })
 
-test('a swarm that is being initialised has no steps', (t) => {
-  t.is(next([], group('a!')), 'none')
+test('no steps are planned while the swarm is being initialised', (t) => {
+  t.is(nextStep([], group('a!')), 'none')
 })
 
 test('a learner is not promoted if it is unresponsive, lagging or has never replied', (t) => {
@@ -95,18 +98,18 @@ test('a learner is not promoted if it is unresponsive, lagging or has never repl
     { ...CAUGHT_UP, match: META.version - 1, behind: 1 },
   ]
   for (const progress of waiting) {
-    t.is(next(nodes.slice(0, 2), group('a! b.', { b: progress })), 'none')
-    t.is(next(nodes, group('a! b. c.', { b: progress })), 'addVoter c')
+    t.is(nextStep(nodes.slice(0, 2), group('a! b.', { b: progress })), 'none')
+    t.is(nextStep(nodes, group('a! b. c.', { b: progress })), 'addVoter c')
   }
-  t.is(next(nodes, group('a! b. c.', { b: { ...CAUGHT_UP, behind: 3 } })), 'addVoter b')
+  t.is(nextStep(nodes, group('a! b. c.', { b: { ...CAUGHT_UP, behind: 3 } })), 'addVoter b')
 })
 
 test('a voter is not removed if the remaining voters would have no quorum', (t) => {
   const nodes = [node('a', 'manager'), node('b', 'manager'), node('c', 'worker', false)]
-  t.is(next(nodes, group('a! b c', { b: DEAD })), 'none')
-  t.is(next(nodes, group('a! b c', { c: DEAD })), 'demoteVoter c')
-  t.is(next(nodes.slice(0, 2), group('a! b c', { b: DEAD })), 'none')
-  t.is(next(nodes.slice(0, 2), group('a! b c.', { b: DEAD, c: DEAD })), 'removeServer c')
+  t.is(nextStep(nodes, group('a! b c', { b: DEAD })), 'none')
+  t.is(nextStep(nodes, group('a! b c', { c: DEAD })), 'demoteVoter c')
+  t.is(nextStep(nodes.slice(0, 2), group('a! b c', { b: DEAD })), 'none')
+  t.is(nextStep(nodes.slice(0, 2), group('a! b c.', { b: DEAD, c: DEAD })), 'removeServer c')
 })
 
 /**
@@ -251,7 +254,7 @@ test('a node that cannot read the log is not promoted until it can', async (t) =
   await reconciler.stop()
 })
 
-test('nothing changes the membership while exclusive work runs', async (t) => {
+test('the membership does not change while an exclusive operation is running', async (t) => {
   const { raft, clock, reconciler, put, ready } = createFixture('a!', [draft('a', 'manager')])
   await ready
   reconciler.start()

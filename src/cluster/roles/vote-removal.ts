@@ -1,7 +1,7 @@
 /**
  * The first half of revoking a manager. Removing a node cuts its links, so a voter must lose its
- * vote before that, while it can still help to commit the change. It is demoted through the store,
- * which a leader of any release understands.
+ * vote before that, while it can still help to commit the change. The node is demoted by changing
+ * its role in the store, because leaders of all releases act on that.
  *
  *   a majority of the other voters is up       ─► demote it
  *   no such majority is up                     ─► --force: also demote the voters that are down,
@@ -33,7 +33,10 @@ export interface VoteRemover extends VotingMember {
 
 /** Access to this node's membership for manager operations. */
 export interface ManagerAccess<M> {
-  /** Returns the running member, which is a new one after `forceNewCluster`. @throws NOT_MANAGER */
+  /**
+   * Returns the running member. `forceNewCluster` replaces it with a new instance.
+   * @throws NOT_MANAGER
+   */
   readonly manager: () => M
   /** Forces a new cluster on this node. */
   readonly forceNewCluster: (requester: Requester | undefined) => Promise<unknown>
@@ -57,7 +60,7 @@ export async function removeVote(
 ): Promise<void> {
   const { id, force, requester } = request
   if (!(await hasQuorum(swarm.manager()))) {
-    assertMayForceCluster(swarm.manager(), request)
+    assertMayForceNewCluster(swarm.manager(), request)
     await swarm.forceNewCluster(requester)
   }
   const member = swarm.manager()
@@ -83,12 +86,15 @@ async function hasQuorum(member: VoteRemover): Promise<boolean> {
   }
 }
 
-/** With two voters this one has every committed entry, so forcing a cluster loses nothing. */
-function assertMayForceCluster(member: VoteRemover, { id, force }: RevokeRequest): void {
+/**
+ * Throws unless `force` is set and this node and `id` are the only voters. With two voters, this
+ * node has every committed entry, so forcing a new cluster loses nothing.
+ */
+function assertMayForceNewCluster(member: VoteRemover, { id, force }: RevokeRequest): void {
   const voters = votersOf(member)
   const name = formatNodeNames(member.store, [id])
   if (voters.length !== 2 || !voters.includes(id) || !voters.includes(member.nodeId)) {
-    // Not NO_LEADER, whose message the API replaces with Docker's.
+    // Avoid NO_LEADER, because the API replaces that error's message with Docker's.
     throw new SwarmError(
       'UNAVAILABLE',
       `node ${name} cannot be revoked while the swarm has no leader. Bring a majority of the ` +
@@ -104,7 +110,10 @@ function assertMayForceCluster(member: VoteRemover, { id, force }: RevokeRequest
   )
 }
 
-/** The root key is replaced here, because a retried command would see the node as a worker. */
+/**
+ * Demotes the nodes and replaces the root key in the same transaction. The key cannot be replaced
+ * later, because a retried command would see the revoked node as a worker.
+ */
 function demote(
   { store, keys, proposer, nodeId }: VoteRemover,
   ids: readonly string[],
@@ -119,7 +128,10 @@ function demote(
   return proposeContended(onBehalfOf(proposer, requester, nodeId), derive, isKeyContention)
 }
 
-/** While managers change, the leader also creates and removes their copies of the data key. */
+/**
+ * Whether the error may be a conflict with the leader, which creates and removes the managers'
+ * copies of the data key as roles change.
+ */
 export function isKeyContention(error: unknown): boolean {
   return (
     isOutOfSequence(error) ||
@@ -128,7 +140,10 @@ export function isKeyContention(error: unknown): boolean {
   )
 }
 
-/** Drops their certificates, which the old root key signed. The leader issues new ones. */
+/**
+ * Makes the nodes managers again and drops their certificates, which the old root key signed. The
+ * leader issues new certificates.
+ */
 function promoteAgain(
   { store, proposer, nodeId }: VoteRemover,
   ids: readonly string[],

@@ -21,8 +21,8 @@ export function votersOf({ raft }: Pick<VotingMember, 'raft'>): readonly string[
 }
 
 /**
- * Returns the voters that are down if the swarm would have no quorum without `leaving`. Otherwise
- * it returns an empty list.
+ * If the swarm would have no quorum without `leaving`, returns the remaining voters that are down.
+ * Otherwise, returns an empty list.
  */
 export async function downVotersNeeded(
   member: VotingMember,
@@ -54,7 +54,10 @@ async function filterDown(
   return ids.filter((_, position) => areUp[position] === false)
 }
 
-/** Sends a request, because a link that was just cut still looks fine for a few seconds. */
+/**
+ * Probes the node with a request, because a link that was just cut still appears to be up for a few
+ * seconds.
+ */
 async function isUp({ nodeId, mesh, formats }: VotingMember, id: string): Promise<boolean> {
   if (id === nodeId) return true
   if (formats.isBehind(id)) return false

@@ -90,7 +90,10 @@ export class LiveNode {
     return this.member.store.get('nodes', id)
   }
 
-  /** Adds a label to the swarm, which requires a quorum. It also makes nodes go down after 2 s. */
+  /**
+   * Adds a label to the swarm, which requires a quorum. Also shortens the heartbeat period so that
+   * unresponsive nodes are marked as down after 2 s.
+   */
   write(label: string): Promise<void> {
     const { store, proposer } = this.member
     return proposeContended(proposer, () => {
@@ -111,7 +114,8 @@ export class LiveNode {
 type LiveSwarm = Readonly<Record<'a' | 'b' | 'c' | 'd', LiveNode>> & AsyncDisposable
 
 /**
- * Creates the nodes `a` to `d`. `a` initialises the swarm, and only nodes with a role are started.
+ * Creates the nodes `a` to `d` and starts the first `managers + workers` of them. `a` initialises
+ * the swarm and the others join it.
  */
 export async function liveSwarm(managers: number, workers = 0): Promise<LiveSwarm> {
   const directory = await mkdtemp(join(tmpdir(), 'skein-live-'))

@@ -1,7 +1,7 @@
 /**
- * A test swarm of mixed releases, with real Raft, stores and gates on a simulated network. A node
- * of the first release only reads format 1 and has no gates. Only the newest release raises the
- * format.
+ * A test swarm of mixed releases, with real Raft instances, stores and transport gates on a
+ * simulated network. A node that runs release 0.1.0 only reads format 1 and has no gates. Only the
+ * newest release raises the format.
  */
 import { defined } from '../../base/assert.ts'
 import { SwarmError } from '../../base/errors.ts'
@@ -39,8 +39,8 @@ import { MemberFormats } from '../upgrade/member-formats.ts'
 /** Timeout of `until`, in simulated milliseconds. */
 const TIMEOUT_MS = 120_000
 
-/** A replica of the first release. It must never receive an entry that it would skip. */
-class OldMachine implements StateMachine<TransactionResult> {
+/** The state machine of release 0.1.0. It must never receive an entry that it would skip. */
+class LegacyStateMachine implements StateMachine<TransactionResult> {
   readonly inner = new StoreStateMachine()
   readonly unreadable: number[] = []
 
@@ -70,7 +70,7 @@ export class MixedNode {
   readonly snapshotStore = new MemorySnapshotStore()
   format = FORMAT_FIRST
   raft: Raft<TransactionResult> | undefined
-  old = new OldMachine()
+  old = new LegacyStateMachine()
   machine = this.old.inner
   switch: FormatSwitch | undefined
   histories: HistoryWatch | undefined
@@ -143,7 +143,7 @@ export class MixedSwarm {
   async startNode(id: string, format: number): Promise<void> {
     const node = this.node(id)
     node.format = format
-    node.old = new OldMachine()
+    node.old = new LegacyStateMachine()
     node.machine = format === FORMAT_FIRST ? node.old.inner : new StoreStateMachine()
     const stateMachine = format === FORMAT_FIRST ? node.old : node.machine
     const formats = this.#buildFormats(node)
@@ -188,14 +188,14 @@ export class MixedSwarm {
     return this.nodes.find(({ raft }) => raft?.role === 'leader')
   }
 
-  /** Makes a learner a manager, and a voter. */
+  /** Promotes a learner to a manager and a voter. */
   async promote(id: string): Promise<void> {
     const leader = await this.#awaitLeader()
     await this.#setRole(id, this.#asManager(id, leader.machine.store.index))
     await this.settled(defined(leader.raft, id).addVoter(id, id, { force: true }))
   }
 
-  /** Makes a manager a worker, and a learner. */
+  /** Demotes a manager to a worker and a learner. */
   async demote(id: string): Promise<void> {
     const leader = await this.#awaitLeader()
     await this.#setRole(id, { spec: { Role: 'worker', Availability: 'active' } })
@@ -255,7 +255,10 @@ export class MixedSwarm {
     await this.write({ type: 'update', table: 'nodes', object: nodeDraft(id, fields), version })
   }
 
-  /** Requests have a small delay and are subject to the network's partitions. */
+  /**
+   * Builds the node's `ManagerProofs` on a fake mesh, whose requests have a small delay and are
+   * subject to the network's partitions.
+   */
   #buildProofs(self: MixedNode): ManagerProofs {
     self.handlers = new Map()
     const { clock, network } = this
@@ -281,7 +284,10 @@ export class MixedSwarm {
     )
   }
 
-  /** Links follow the simulated network, and each node reports the format that it reads. */
+  /**
+   * Builds the node's `MemberFormats` on a fake mesh, whose links follow the simulated network and
+   * whose peers report the format that they read.
+   */
   #buildFormats(self: MixedNode): MemberFormats {
     const linked = (id: string): number | undefined => {
       const isLinked = this.node(id).raft !== undefined && !this.network.isCut(self.id, id)

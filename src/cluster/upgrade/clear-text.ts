@@ -1,8 +1,8 @@
 /**
- * Releases before 0.2.0 wrote service environments to every node's log in clear text. Once the
- * swarm has sealed them (`seal-clear-text.ts`), each node erases the older history from its disk. A
- * marker file records that this is still pending, so that it survives a crash. `skein doctor` reads
- * the marker.
+ * Releases before 0.2.0 wrote services' environment variables to every node's log in clear text.
+ * Once the swarm has sealed them (`seal-clear-text.ts`), each node erases the older history from
+ * its disk. A marker file records that the erasure is pending, so that it still happens after a
+ * crash. `skein doctor` reads the marker.
  */
 import { existsSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
@@ -19,7 +19,7 @@ import type { SwarmRaft } from '../swarm-raft.ts'
 /** A marker in the swarm directory that means clear text may remain on this disk. */
 export const CLEAR_TEXT_FILE = 'clear-text'
 
-/** Delay before retrying to erase history that a transfer was still using. */
+/** Delay before erasing is retried if a transfer was still using the history. */
 const RETRY_MS = 5_000
 
 interface Components {

@@ -72,7 +72,10 @@ export class DataKeyExchange {
     this.#task.request(desired)
   }
 
-  /** A manager keeps its file until the log holds its copy of the key. */
+  /**
+   * Decides what to do with the key file. A manager keeps the file until the log holds its copy of
+   * the key.
+   */
   #plan(): FileAction {
     const { store, keys } = this.#components
     const node = store.get('nodes', this.#nodeId)

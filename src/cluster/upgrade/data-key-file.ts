@@ -25,7 +25,7 @@ export class DataKeyFile {
     return new DataKeyFile(path, await readDataKey(path))
   }
 
-  /** Undefined if there is no file. */
+  /** The data key, or undefined if there is no file. */
   get key(): Uint8Array | undefined {
     return this.#key
   }

@@ -1,7 +1,7 @@
 /**
- * Never sends a member anything that it cannot read. The first release skips log entries in unknown
- * formats, and its replica would then diverge silently. Such entries are therefore withheld. Once a
- * member cannot read the swarm's format, it gets no Raft messages at all, as if it were
+ * Ensures that a member is never sent anything that it cannot read. Release 0.1.0 skips log entries
+ * in unknown formats, so its replica would diverge silently. Such entries are therefore withheld.
+ * Once a member cannot read the swarm's format, it gets no Raft messages at all, as if it were
  * disconnected. Its tasks keep running, and it catches up when it returns with a newer release.
  */
 import { SwarmError } from '../../base/errors.ts'
@@ -62,7 +62,10 @@ export class FormatGate implements Transport {
   }
 }
 
-/** Configuration changes belong to Raft and are the same in all formats. */
+/**
+ * Whether a member that reads `format` can read every entry in the message. Configuration changes
+ * are encoded by Raft and are the same in all formats.
+ */
 function isReadable(message: Message, format: number): boolean {
   if (message.type !== 'app') return true
   return message.entries.every(
