@@ -5,8 +5,9 @@
  *
  * If a report is rejected because the task was moved or is no longer desired, the successor stops.
  *
- * A crash loop during a partition must not fill the disk. The last of `UNREPORTED_RESTARTS_MAX`
- * unreported successors is therefore discarded when it exits, and starts again under the same ID.
+ * A crash loop during a partition must not fill the disk. Once there are `UNREPORTED_RESTARTS_MAX`
+ * unreported successors, the newest is therefore discarded when it exits, and is started again
+ * under the same ID.
  */
 import type { Clock } from '../base/clock.ts'
 import { isSwarmError } from '../base/errors.ts'
@@ -32,7 +33,10 @@ import type { TaskRecord } from '../runtime/task-directory.ts'
 const RAPID_EXIT_MS = 1_000
 /** Minimum delay after a rapid exit, so that a broken program cannot overload the node. */
 export const CRASH_LOOP_DELAY_NS = 1_000_000_000
-/** Number of restarts per slot that use only the policy's delay, even after a rapid exit. */
+/**
+ * Number of restarts per slot that wait only for the restart policy's delay, even after a rapid
+ * exit.
+ */
 export const ATTEMPTS_BEFORE_THROTTLING = 3
 
 /**
@@ -87,9 +91,9 @@ export function successorRecord(
 }
 
 /**
- * Whether a finished successor must be discarded to make space for the next. A policy that limits
- * attempts without a window counts the attempts by their tasks, so in that case all tasks are kept,
- * as on the leader.
+ * Whether a finished successor must be discarded to make space for the next. If the restart policy
+ * limits attempts but has no window, each task counts as one attempt, so all tasks are kept, as
+ * they are on the leader.
  */
 export function isHistoryFull(
   record: TaskRecord,
@@ -159,7 +163,7 @@ export class RestartReporter {
     const batch: RestartTaskAction[] = []
     for (const id of this.#queue) {
       const record = this.#components.pending(id)
-      const action = record === undefined ? undefined : this.#action(record)
+      const action = record === undefined ? undefined : this.#buildAction(record)
       if (action === undefined) this.#queue.delete(id)
       else batch.push(action)
       if (batch.length >= batchSize) break
@@ -167,7 +171,7 @@ export class RestartReporter {
     return batch
   }
 
-  #action(record: TaskRecord): RestartTaskAction | undefined {
+  #buildAction(record: TaskRecord): RestartTaskAction | undefined {
     const { predecessor } = record.task
     if (predecessor === undefined || record.predecessorStatus === undefined) return undefined
     const { clock } = this.#components
@@ -181,7 +185,10 @@ export class RestartReporter {
     }
   }
 
-  /** Retries until the cluster responds. Returns false if a rejected batch must be split. */
+  /**
+   * Proposes a batch of restarts, retrying until the cluster responds. Returns false if the batch
+   * was rejected and must be split.
+   */
   async #report(batch: readonly RestartTaskAction[], signal: AbortSignal): Promise<boolean> {
     const requestId = newIdentifier(this.#components.random)
     for (let failures = 0; ; failures += 1) {

@@ -28,17 +28,17 @@ import type { Node } from '../store/tables/nodes.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import { nodeDraft, taskDraft } from '../store/testing/fixtures.ts'
 
-test('Command replaces the entry point and arguments; Args only the arguments', (t) => {
+test('Command replaces the entry point and arguments; Args replaces only the arguments', (t) => {
   const { config } = buildTestImage('/', { entrypoint: ['entry'], command: ['default'] })
   t.deepEqual(commandLine(config, { Image: '' }), ['entry', 'default'])
   t.deepEqual(commandLine(config, { Image: '', Args: ['a'] }), ['entry', 'a'])
   t.deepEqual(commandLine(config, { Image: '', Command: ['c'] }), ['c'])
   t.deepEqual(commandLine(config, { Image: '', Command: ['c'], Args: ['a'] }), ['c', 'a'])
-  const nothing = buildTestImage('/', { command: [] }).config
-  t.throws(() => commandLine(nothing, { Image: '' }), { code: 'INVALID_ARGUMENT' })
+  const emptyConfig = buildTestImage('/', { command: [] }).config
+  t.throws(() => commandLine(emptyConfig, { Image: '' }), { code: 'INVALID_ARGUMENT' })
 })
 
-test('a task is on its node’s bridge, plus an interface per macvlan or ipvlan network', (t) => {
+test('a task gets its node’s bridge and one interface per macvlan or ipvlan network', (t) => {
   const meta = { version: 1, createdVersion: 1, createdAt: '', updatedAt: '' }
   const network = (spec: Partial<Network['spec']>, subnet?: string): Network => {
     const fields = subnet === undefined ? {} : { subnet }
@@ -84,7 +84,7 @@ test('a task is on its node’s bridge, plus an interface per macvlan or ipvlan 
   t.is(networking([on('none')]), undefined)
 })
 
-test('environments are merged by name: later entries win and a bare name unsets', (t) => {
+test('environments merge by name: later entries win and a bare name unsets a variable', (t) => {
   t.deepEqual(mergeEnvironment(['A=1', 'B=2'], ['A=3=4', 'B', 'C=']), ['A=3=4', 'C='])
 })
 
@@ -215,7 +215,7 @@ const LOG = `2026-01-01T10:00:00.000000001+00:00 stdout F one
 2026-01-01T12:00:02.000000000+02:00 stdout F three, with spaces
 `
 
-test('log lines keep stream and time, and parts of a line are joined', async (t) => {
+test('log lines keep their stream and time, and partial lines are joined', async (t) => {
   await withLog(async (files, read) => {
     await writeFile(files.log, LOG)
     t.deepEqual(await collect(read()), ['stdout:one', 'stderr:two', 'stdout:three, with spaces'])
@@ -234,7 +234,7 @@ test('"since" compares times of any precision and zone', async (t) => {
   })
 })
 
-test('a follower survives truncation and rotation, and ends with the task', async (t) => {
+test('following a log survives truncation and rotation, and stops when the task ends', async (t) => {
   await withLog(async (files, read) => {
     await writeFile(files.log, LOG)
     let finished = false
@@ -268,7 +268,7 @@ test('a follower survives truncation and rotation, and ends with the task', asyn
   })
 })
 
-test('raw logs of the sh monitor are read by stream', async (t) => {
+test('the shell monitor’s raw logs are read one stream at a time', async (t) => {
   await withLog(async (files, read) => {
     await writeFile(files.rawLog('stdout'), 'a\nb\n')
     await writeFile(files.rawLog('stderr'), 'c\n')
@@ -277,7 +277,7 @@ test('raw logs of the sh monitor are read by stream', async (t) => {
   })
 })
 
-test('a container’s restart delay grows until it has run for a while', (t) => {
+test('a container’s restart delay grows, and is reset once it has run for a while', (t) => {
   const always = { name: 'always', attemptsMax: 0 } as const
   const ended = { exitCode: 0, ranMs: 5, restartCount: 0, delayMs: 0 }
   t.is(restartDelayMs(always, ended), 100)

@@ -1,6 +1,6 @@
 /**
- * The default DNS servers of containers: the host's own, except those on loopback, which answer
- * only in the host's network namespace. Docker does the same.
+ * Finds the default DNS servers for containers. As in Docker, these are the host's servers, except
+ * those on loopback, which answer only in the host's network namespace.
  */
 import { readTextFile } from '../base/json-file.ts'
 

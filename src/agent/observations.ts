@@ -45,10 +45,10 @@ export function observeExit(clock: Clock, exit: TaskExit, last: TaskStatus): Tas
   if (exit.isNodeShutdown === true)
     return observe(clock, 'shutdown', { ...container, err: NODE_DOWN_ERROR })
   if (exit.exitCode === 0 && healthError === undefined) return observe(clock, 'complete', container)
-  return observe(clock, 'failed', { ...container, err: exitText(exit, healthError) })
+  return observe(clock, 'failed', { ...container, err: formatExitError(exit, healthError) })
 }
 
-function exitText(exit: TaskExit, healthError: string | undefined): string {
+function formatExitError(exit: TaskExit, healthError: string | undefined): string {
   if (exit.exitCode === undefined) return 'task: ended unobserved (exit code unknown)'
   if (exit.exitCode === 0) return `task: ${healthError}`
   const causes = [healthError, exit.outOfMemory ? 'out of memory' : undefined]

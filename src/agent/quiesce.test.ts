@@ -1,4 +1,4 @@
-/** Tests which balancers a stopping task waits for, and for which store index. */
+/** Tests which balancers a stopping task waits for, and which store index they must reach. */
 import { setImmediate } from 'node:timers/promises'
 import test from 'ava'
 import { ManualClock } from '../control/testing/manual-clock.ts'
@@ -44,7 +44,7 @@ test('a task waits for the balancers that route connections to it', async (t) =>
   t.is(await scopeFor(), 'none', 'the service is gone')
 })
 
-test('if the replica is older than the record, the task’s own ports decide', async (t) => {
+test('a task’s own ports set the drain scope if the replica is older than its record', async (t) => {
   const { record, store } = await createFixture(undefined, { ports: [INGRESS] })
   const newer = { ...record, seenIndex: store.index + 5 }
   t.is(drainScope(newer, store), 'swarm')
@@ -67,7 +67,7 @@ function createBalancers(links: { areUp: boolean }, waits: Wait[]): Balancers {
   }
 }
 
-test('an unhealthy task waits for the store entry that reports it, up to a limit', async (t) => {
+test('an unhealthy task waits for its status to reach the store, up to a timeout', async (t) => {
   const { store, record } = await createFixture({ ports: [INGRESS] })
   const clock = new ManualClock()
   const waits: Wait[] = []

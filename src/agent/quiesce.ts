@@ -1,11 +1,11 @@
 /**
  * Before a task gets its stop signal, load balancers must stop sending it new connections.
- * `network/drain/` determines whether they have. This module decides which balancers matter and
- * which store index they must have reached.
+ * `network/drain/` determines whether they have stopped. This module decides which balancers matter
+ * and which store index they must have reached.
  *
- * Other nodes learn from the store that a task should stop, just as this node does. Only this node
- * knows when a task becomes unhealthy, so it must report that first. A node with no link to any
- * other neither reports nor waits.
+ * Other nodes learn from the store that a task should stop, just as this node does. But only this
+ * node knows when a task becomes unhealthy, so it must report the task's health before it waits for
+ * the balancers. A node with no link to any other node skips both steps.
  */
 import { delay } from '../base/clock.ts'
 import type { Clock } from '../base/clock.ts'
@@ -17,7 +17,7 @@ import type { TaskRecord } from '../runtime/task-directory.ts'
 const REPORT_TIMEOUT_MS = 2_000
 const REPORT_POLL_MS = 20
 
-/** The balancers that send connections to this node's tasks: its own and other nodes'. */
+/** The load balancers, on this node and on others, that send connections to this node's tasks. */
 export interface Balancers {
   /** Whether any other node is currently reachable. */
   hasPeers(): boolean

@@ -25,7 +25,7 @@ function status(state: TaskState): TaskStatus {
   return { state, timestamp: FIXTURE_TIME, message: state }
 }
 
-function taskWith(policy: RestartPolicy, fields: Partial<Task> = {}): Task {
+function buildTask(policy: RestartPolicy, fields: Partial<Task> = {}): Task {
   return {
     ...taskDraft('t'.repeat(25), { spec: taskSpec({ RestartPolicy: policy }) }),
     meta: META,
@@ -128,36 +128,48 @@ test('a rejected report does not block the others, and long messages are truncat
 })
 
 test('a node restarts a task only if it should be running and exited by itself', (t) => {
-  const decide = (state: TaskState, fields: Partial<Task>, policy: RestartPolicy = {}): boolean =>
-    restartsLocally({ task: taskWith(policy, fields), status: status(state), ranMs: undefined })
-  t.true(decide('failed', {}))
-  t.true(decide('complete', {}))
-  t.false(decide('rejected', {}), 'the leader may find a better node')
+  const wouldRestart = (
+    state: TaskState,
+    fields: Partial<Task>,
+    policy: RestartPolicy = {},
+  ): boolean =>
+    restartsLocally({ task: buildTask(policy, fields), status: status(state), ranMs: undefined })
+  t.true(wouldRestart('failed', {}))
+  t.true(wouldRestart('complete', {}))
+  t.false(wouldRestart('rejected', {}), 'the leader may find a better node')
   t.true(
-    decide('shutdown', { attempt: 2 }, { Condition: 'none', MaxAttempts: 2 }),
+    wouldRestart('shutdown', { attempt: 2 }, { Condition: 'none', MaxAttempts: 2 }),
     'a task interrupted by a node shutdown is always restarted',
   )
-  t.false(decide('failed', { desiredState: 'shutdown' }))
-  t.false(decide('failed', { desiredState: 'ready' }))
-  t.false(decide('failed', { status: status('orphaned') }), 'the leader has given up on the task')
-  t.false(decide('failed', {}, { Condition: 'none' }))
-  t.false(decide('complete', {}, { Condition: 'on-failure' }))
-  t.false(decide('failed', { attempt: 2 }, { MaxAttempts: 2 }))
-  t.true(decide('failed', { attempt: 2, interruptions: 1 }, { MaxAttempts: 2 }))
+  t.false(wouldRestart('failed', { desiredState: 'shutdown' }))
+  t.false(wouldRestart('failed', { desiredState: 'ready' }))
+  t.false(
+    wouldRestart('failed', { status: status('orphaned') }),
+    'the leader has given up on the task',
+  )
+  t.false(wouldRestart('failed', {}, { Condition: 'none' }))
+  t.false(wouldRestart('complete', {}, { Condition: 'on-failure' }))
+  t.false(wouldRestart('failed', { attempt: 2 }, { MaxAttempts: 2 }))
+  t.true(wouldRestart('failed', { attempt: 2, interruptions: 1 }, { MaxAttempts: 2 }))
 })
 
-test('with a window, only restarts inside it count as attempts', (t) => {
+test('with a restart window, only restarts inside the window count as attempts', (t) => {
   const policy = { MaxAttempts: 2, Window: 60e9, Delay: 0 }
-  const at = (second: number): TaskStatus => {
+  const failedAt = (second: number): TaskStatus => {
     return { ...status('failed'), timestamp: new Date(second * 1_000).toISOString() }
   }
   /** Counts how many tasks get a successor when they exit at the given times. */
   const countRestarts = (task: Task, ...seconds: readonly number[]): number => {
     let last = task
     for (const [count, second] of seconds.entries()) {
-      const ended = { task: last, status: at(second), ranMs: 5_000 }
+      const ended = { task: last, status: failedAt(second), ranMs: 5_000 }
       if (!restartsLocally(ended)) return count
-      const record: TaskRecord = { task: last, origin: 'store', seenIndex: 1, status: at(second) }
+      const record: TaskRecord = {
+        task: last,
+        origin: 'store',
+        seenIndex: 1,
+        status: failedAt(second),
+      }
       last = successorRecord(
         { ...ended, record },
         { clock: systemClock, seenIndex: 5, features: featuresAt(2) },
@@ -165,16 +177,16 @@ test('with a window, only restarts inside it count as attempts', (t) => {
     }
     return seconds.length
   }
-  const first = taskWith(policy, { restarts: initialRestarts(policy, featuresAt(2)) ?? [] })
+  const first = buildTask(policy, { restarts: initialRestarts(policy, featuresAt(2)) ?? [] })
   t.is(countRestarts(first, 10, 20, 30, 40), 2)
   t.is(countRestarts(first, 10, 50, 90, 130, 170, 180), 5)
   t.is(countRestarts(first, 100, 110, 5, 6), 4, 'a clock that was set back costs no attempts')
-  t.is(countRestarts(taskWith(policy), 10, 500, 5_000), 2, 'tasks of format 1 have no window')
+  t.is(countRestarts(buildTask(policy), 10, 500, 5_000), 2, 'tasks of format 1 have no window')
   t.is(initialRestarts(policy, featuresAt(1)), undefined)
 })
 
 function buildSuccessorRecord(fields: Partial<Task>, ranMs: number | undefined): TaskRecord {
-  const task = taskWith({ Delay: 0 }, fields)
+  const task = buildTask({ Delay: 0 }, fields)
   const record: TaskRecord = { task, origin: 'store', seenIndex: 1, status: status('failed') }
   const ended = { record, task, status: status('failed'), ranMs }
   return successorRecord(ended, { clock: systemClock, seenIndex: 5, features: featuresAt(2) })
@@ -210,7 +222,7 @@ test('one rejected restart in a batch does not affect the others', async (t) => 
   proposer.failures = [rejection, rejection]
   const records = new Map<string, TaskRecord>()
   for (const letter of ['a', 'b']) {
-    const task = taskWith({ Delay: 0 }, { id: letter.repeat(25) })
+    const task = buildTask({ Delay: 0 }, { id: letter.repeat(25) })
     const record: TaskRecord = { task, origin: 'store', seenIndex: 1, status: status('failed') }
     const ended = { record, task, status: status('failed'), ranMs: undefined }
     const next = successorRecord(ended, {

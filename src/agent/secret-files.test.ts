@@ -11,21 +11,33 @@ const bytes = (text: string): Uint8Array => new TextEncoder().encode(text)
 const store = new Store()
 const golang = { Name: 'golang' }
 
-function add(table: 'secrets' | 'configs', spec: SecretSpec, data: string): Action {
+function buildCreateAction(table: 'secrets' | 'configs', spec: SecretSpec, data: string): Action {
   const content = table === 'secrets' ? { keyId: 'key', box: bytes(data) } : { data: bytes(data) }
   return { type: 'create', table, object: { id: spec.Name, spec, ...content } } as Action
 }
 
 const created = store.applyTransaction(
   transactionOf('content', [
-    add('secrets', { Name: 'db' }, 'hunter2'),
-    add('secrets', { Name: 'url', Templating: golang }, 'db://{{secret "db"}}@{{env "HOST"}}'),
-    add('secrets', { Name: 'bad', Templating: golang }, 'a\n{{"hunter2" | none}}'),
-    add('configs', { Name: 'plain' }, '{{.Nothing}}'),
-    add('configs', { Name: 'app', Templating: golang }, '{{.Task.Slot}} {{config "/etc/plain"}}'),
-    add('configs', { Name: 'open', Templating: golang }, '{{if env "HOST"}}{{secret "db"}}{{end}}'),
-    add('configs', { Name: 'lost', Templating: golang }, '{{secret "plain"}}'),
-    add('configs', { Name: 'odd', Templating: { Name: 'jinja' } }, ''),
+    buildCreateAction('secrets', { Name: 'db' }, 'hunter2'),
+    buildCreateAction(
+      'secrets',
+      { Name: 'url', Templating: golang },
+      'db://{{secret "db"}}@{{env "HOST"}}',
+    ),
+    buildCreateAction('secrets', { Name: 'bad', Templating: golang }, 'a\n{{"hunter2" | none}}'),
+    buildCreateAction('configs', { Name: 'plain' }, '{{.Nothing}}'),
+    buildCreateAction(
+      'configs',
+      { Name: 'app', Templating: golang },
+      '{{.Task.Slot}} {{config "/etc/plain"}}',
+    ),
+    buildCreateAction(
+      'configs',
+      { Name: 'open', Templating: golang },
+      '{{if env "HOST"}}{{secret "db"}}{{end}}',
+    ),
+    buildCreateAction('configs', { Name: 'lost', Templating: golang }, '{{secret "plain"}}'),
+    buildCreateAction('configs', { Name: 'odd', Templating: { Name: 'jinja' } }, ''),
   ]),
   1,
   2,
@@ -72,7 +84,7 @@ test('relative targets are under /run/secrets for secrets and under / for config
   }
 })
 
-test('templates can use the task, its environment and its files; secrets stay secret', (t) => {
+test('templates can use the task, its environment and files; secrets stay marked secret', (t) => {
   const Secrets = [secret('db'), secret('url')]
   const Configs = [config('plain', { Name: '/etc/plain' }), config('app'), config('open')]
   t.deepEqual(

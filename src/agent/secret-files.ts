@@ -37,7 +37,10 @@ interface ContentValues {
   readonly environment: readonly string[]
 }
 
-/** Older releases accepted references without a target. Their target defaults to their name. */
+/**
+ * A secret or config reference with its target filled in. Older releases accepted references
+ * without a target, in which case the target is the name of the secret or config.
+ */
 type Reference = FileReference & { readonly target: FileTarget }
 
 interface Content {
@@ -47,7 +50,7 @@ interface Content {
 
 /**
  * Builds a task's secret and config files.
- * @throws UNAVAILABLE if a secret or config is not available, or not yet
+ * @throws UNAVAILABLE if a secret or config has been removed or is not available yet
  * @throws INVALID_ARGUMENT if a template or target is invalid
  */
 export function buildInjectedFiles(
@@ -60,7 +63,7 @@ export function buildInjectedFiles(
     const { kind, name, target } = reference
     const { bytes, templating } = readContent(task, sources, reference)
     let isSecret = kind === 'secret'
-    const byTarget = (otherKind: Reference['kind'], path: string): Uint8Array => {
+    const readByTarget = (otherKind: Reference['kind'], path: string): Uint8Array => {
       const other = references.find(
         (entry) => entry.kind === otherKind && entry.target.Name === path,
       )
@@ -74,8 +77,8 @@ export function buildInjectedFiles(
         ? expandContent(bytes, context.values, {
             isSecret,
             environment: context.environment,
-            secret: (path) => byTarget('secret', path),
-            config: (path) => byTarget('config', path),
+            secret: (path) => readByTarget('secret', path),
+            config: (path) => readByTarget('config', path),
           })
         : bytes
       return { ...resolveTarget(kind, target), content, isSecret }
@@ -107,7 +110,10 @@ function readContent(
   return { bytes: config.data, templating: config.spec.Templating }
 }
 
-/** Either the replica is behind and will have the object soon, or the object was removed. */
+/**
+ * Builds the error for a secret or config that is not in the store. Either the replica is behind
+ * and will have the object soon, or the object was removed.
+ */
 function missingError(kind: Reference['kind'], name: string): SwarmError {
   return new SwarmError('UNAVAILABLE', `${kind} "${name}" no longer exists`)
 }
