@@ -120,11 +120,11 @@ function specialRangeProblem(range: Ipv4Range): string | undefined {
 function assertNoNodeAddress(store: StoreView, spec: NetworkSpec, range: Ipv4Range): void {
   for (const node of store.list('nodes')) {
     const { hostname, addresses = [] } = node.description
-    const conflictingAddress = [node.advertiseHost, ...addresses].find((address) =>
+    const nodeAddress = [node.advertiseHost, ...addresses].find((address) =>
       isInRange(parseIpv4(address), range),
     )
-    if (conflictingAddress === undefined) continue
-    const conflict = `${rangeText(range)} contains ${conflictingAddress}, an address of node ${hostname}`
+    if (nodeAddress === undefined) continue
+    const conflict = `${rangeText(range)} contains ${nodeAddress}, an address of node ${hostname}`
     throw new SwarmError('INVALID_ARGUMENT', `network ${spec.Name}: subnet ${conflict}`)
   }
 }

@@ -1,9 +1,10 @@
 /**
  * Allocates published ports. An ingress port belongs to one service at a time, per protocol. A
  * host-mode port can be shared only with other host-mode ports. Unspecified ports are allocated
- * from 30000–32767 and stay with the service for its lifetime. In Docker each node picks its own
- * host-mode port, but here it is the same on every node so that clients can know it. Source:
- * SwarmKit's `manager/controlapi/service.go` for conflicts and `portallocator.go` for the range.
+ * from 30000–32767 and stay with the service for its lifetime. In Docker, each node picks its own
+ * number for an unspecified host-mode port. Skein uses the same number on every node, so that
+ * clients know which port to connect to. Source: SwarmKit's `manager/controlapi/service.go` for
+ * conflicts and `portallocator.go` for the range.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { SwarmError } from '../../base/errors.ts'
@@ -50,8 +51,8 @@ export function assertPortsFree(store: StoreView, spec: ServiceSpec, serviceId?:
 }
 
 /**
- * Rejects ports that nodes use to talk to each other. The kernel or the daemon listens there, so no
- * replica would receive the traffic.
+ * Rejects ports that nodes use to talk to each other. The kernel or the daemon listens on these
+ * ports, so no replica would receive the traffic.
  */
 function assertNotSwarmPort(store: StoreView, spec: ServiceSpec): void {
   const swarmPorts = new Map([
@@ -110,7 +111,7 @@ function conflictMode(port: RequestedPort, used: readonly AllocatedPort[]): stri
   return undefined
 }
 
-/** Returns the ports that a service holds or requests by number. */
+/** Returns the ports allocated to a service, plus those that its spec requests by number. */
 function portsOf(service: Service): AllocatedPort[] {
   const requested = requestedPorts(service.spec).filter((port) => port.publishedPort !== 0)
   return [...(service.endpoint?.ports ?? []), ...requested]
@@ -157,10 +158,10 @@ function pickPort(
   used: ReadonlySet<string>,
 ): number | undefined {
   if (port.publishedPort !== 0) return port.publishedPort
-  const before = service.endpoint?.ports.find((held) =>
+  const previous = service.endpoint?.ports.find((held) =>
     isDeepStrictEqual({ ...held, publishedPort: 0 }, port),
   )
-  if (before !== undefined && !used.has(portKey(before))) return before.publishedPort
+  if (previous !== undefined && !used.has(portKey(previous))) return previous.publishedPort
   for (let number = DYNAMIC_PORT_FIRST; number <= DYNAMIC_PORT_LAST; number += 1) {
     if (!used.has(portKey({ ...port, publishedPort: number }))) return number
   }

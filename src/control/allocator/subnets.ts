@@ -38,7 +38,10 @@ export function hostCount(subnet: string): number {
 interface AddressUsage {
   /** Addresses of tasks that are running or that their node may restart. Never reassigned. */
   readonly held: ReadonlySet<string>
-  /** Addresses of finished tasks that are still stored. Reassigned only if no other is free. */
+  /**
+   * Addresses of finished tasks that are still in the store. They are reassigned only if no other
+   * address is free.
+   */
   readonly recent: ReadonlySet<string>
   /** The most recently assigned address. The search starts after it, which delays reuse. */
   readonly last: string | undefined

@@ -64,32 +64,36 @@ async function resume(swarm: FakeSwarm, id: string, slots: Record<number, string
 }
 
 /** Returns the hostnames of the running tasks, ordered by slot. */
-function hosts(swarm: FakeSwarm, id: string): (string | undefined)[] {
+function runningHostnames(swarm: FakeSwarm, id: string): (string | undefined)[] {
   const tasks = swarm.running(id).toSorted((a, b) => a.slot - b.slot)
   return tasks.map(({ nodeId }) => swarm.store.get('nodes', nodeId)?.description.hostname)
 }
 
-function hostsIn(saved: SavedObject): string[] {
+function savedHostnames(saved: SavedObject): string[] {
   return (saved.table === 'services' ? (saved.volumes ?? []) : []).map(({ hostname }) => hostname)
 }
 
 for (const format of [2, FORMAT_NEWEST]) {
   test(`a service saved in format ${format} waits, then starts on the hosts with its data`, async (t) => {
     const saved = await backUp(DATABASE, format)
-    t.deepEqual(hostsIn(saved).toSorted(), ['a', 'b'])
+    t.deepEqual(savedHostnames(saved).toSorted(), ['a', 'b'])
     const swarm = await createSwarm(['empty', 'b', 'other', 'a'])
     t.regex(await restore(swarm, saved), /waiting for volume data on \w; volume data on \w; /)
     t.deepEqual(swarm.tasks(saved.id), [])
     t.throws(() => swarm.updateService(saved.id, (spec) => spec), { message: /service resume db/ })
-    t.deepEqual(hostsIn(savedService(swarm)), hostsIn(saved), 'a second backup loses nothing')
+    t.deepEqual(
+      savedHostnames(savedService(swarm)),
+      savedHostnames(saved),
+      'a second backup loses nothing',
+    )
     await resume(swarm, saved.id)
-    t.deepEqual(hosts(swarm, saved.id), hostsIn(saved))
+    t.deepEqual(runningHostnames(swarm, saved.id), savedHostnames(saved))
   })
 }
 
-test('a service is not resumed where a slot would start without its data', async (t) => {
+test('a service is not resumed if a slot would start without its data', async (t) => {
   const saved = await backUp(DATABASE)
-  const slotOfB = hostsIn(saved).indexOf('b') + 1
+  const slotOfB = savedHostnames(saved).indexOf('b') + 1
   const swarm = await createSwarm(['a', 'new', 'same', 'same'])
   await restore(swarm, saved)
   await t.throwsAsync(resume(swarm, saved.id), { message: /node b is not in this swarm/ })
@@ -100,7 +104,7 @@ test('a service is not resumed where a slot would start without its data', async
   swarm.setAvailability('n1', 'active')
   t.deepEqual(swarm.tasks(saved.id), [])
   await resume(swarm, saved.id, onNew)
-  t.is(hosts(swarm, saved.id)[slotOfB - 1], 'new')
+  t.is(runningHostnames(swarm, saved.id)[slotOfB - 1], 'new')
 
   const duplicates = await createSwarm(['a', 'b', 'b'])
   await restore(duplicates, saved)
@@ -118,7 +122,7 @@ for (const Mode of [{ Replicated: { Replicas: 1 } }, { ReplicatedJob: {} }]) {
     await swarm.settle()
     t.deepEqual(swarm.tasks(saved.id), [])
     await resume(swarm, saved.id, { 1: 'n1' })
-    t.deepEqual(hosts(swarm, saved.id), 'Replicated' in Mode ? ['new'] : [])
+    t.deepEqual(runningHostnames(swarm, saved.id), 'Replicated' in Mode ? ['new'] : [])
   })
 }
 
@@ -131,20 +135,20 @@ test('a service with more slots than fit in one transaction is fully resumed', a
   await restore(swarm, { table: 'services', id: 'db', spec, volumes })
   await resume(swarm, 'db')
   t.is(swarm.store.list('slotVolumes').length, 450)
-  t.deepEqual(hosts(swarm, 'db'), ['b'])
+  t.deepEqual(runningHostnames(swarm, 'db'), ['b'])
 })
 
 test('only node-local volumes make a restored service wait', async (t) => {
   const shared = withMounts(DATABASE, volume('nas', { type: 'nfs', device: ':/nas' }))
-  for (const [spec, isHeld] of [
+  for (const [spec, mustWait] of [
     [serviceSpec('web', 2), false],
     [shared, false],
     [{ ...DATABASE, Mode: { Global: {} } }, true],
   ] as const) {
     const saved = await backUp(spec)
     const swarm = await createSwarm(['a', 'b'])
-    t.is((await restore(swarm, saved)) !== '', isHeld)
-    t.is(swarm.running(saved.id).length, isHeld ? 0 : 2)
+    t.is((await restore(swarm, saved)) !== '', mustWait)
+    t.is(swarm.running(saved.id).length, mustWait ? 0 : 2)
     await resume(swarm, saved.id)
     t.is(swarm.running(saved.id).length, 2)
   }
@@ -163,7 +167,7 @@ for (const Mode of [{ ReplicatedJob: { MaxConcurrent: 2 } }, { GlobalJob: {} }])
   })
 }
 
-test('a 0.2.0 backup starts no job and requires the nodes of its volumes to be named', async (t) => {
+test('restoring a 0.2.0 backup starts no job, and the user must name each volume’s node', async (t) => {
   const swarm = await createSwarm(['a', 'b'])
   const job = { ...serviceSpec('job'), Mode: { ReplicatedJob: {} } }
   t.regex(await restore(swarm, { table: 'services', id: 'job', spec: job }), /not run again;/)
@@ -171,5 +175,5 @@ test('a 0.2.0 backup starts no job and requires the nodes of its volumes to be n
   t.deepEqual(swarm.store.list('tasks'), [])
   await t.throwsAsync(resume(swarm, 'db'), { message: /backup does not record a node/ })
   await resume(swarm, 'db', { 1: 'n1', 2: 'n1' })
-  t.deepEqual(hosts(swarm, 'db'), ['b', 'b'])
+  t.deepEqual(runningHostnames(swarm, 'db'), ['b', 'b'])
 })

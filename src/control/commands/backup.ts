@@ -42,7 +42,7 @@ export type SavedObject =
       readonly spec: ServiceSpec
       /** The service's registry credentials, which are not part of the visible spec. */
       readonly account?: string
-      /** Release 0.2.0 neither saves nor reads `volumes` and `job`. */
+      /** Release 0.2.0 does not save or read `volumes` or `job`. */
       readonly volumes?: readonly SavedVolumes[]
       readonly job?: { readonly completed: number; readonly lastExecution: string }
     }
@@ -105,7 +105,7 @@ interface Restoration {
 /**
  * Restores `saved`, or returns undefined if its name is already taken. `ids` maps saved IDs to the
  * IDs of the existing objects that replace them.
- * @throws the same errors as the command that creates such an object
+ * @throws the same errors as the command that creates this kind of object
  */
 export function restoreDefinition(
   store: StoreView,
@@ -124,15 +124,15 @@ export function restoreDefinition(
   if (saved.table !== 'services') {
     return { actions: createFile(store, saved.table, saved), notes: [] }
   }
-  const spec = withIds(saved.spec, saved.account, ids)
+  const spec = withMappedIds(saved.spec, saved.account, ids)
   const { completed = 0, lastExecution = at } = saved.job ?? {}
   const state = withoutUndefined({
     awaitedVolumes: awaitedVolumes(spec, saved.volumes),
     jobStatus: isJob(spec) ? { iteration: 0, lastExecution, restored: { completed } } : undefined,
   })
-  const hold = holdReason({ spec, ...state })
+  const waitReason = holdReason({ spec, ...state })
   const notes = [
-    ...(hold === undefined ? [] : [`${hold}; ${holdAdvice(spec.Name)}`]),
+    ...(waitReason === undefined ? [] : [`${waitReason}; ${holdAdvice(spec.Name)}`]),
     ...(isJob(spec) ? [jobNote(spec, saved.job?.completed)] : []),
   ]
   return { actions: createService(store, { id, spec, ...state }), notes }
@@ -143,7 +143,7 @@ function jobNote({ Name: name }: ServiceSpec, completed: number | undefined): st
   return `this job is not run again${count}; to run it: skein service update --force ${name}`
 }
 
-function withIds(
+function withMappedIds(
   spec: ServiceSpec,
   account: string | undefined,
   ids: ReadonlyMap<string, string>,

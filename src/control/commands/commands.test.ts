@@ -52,7 +52,10 @@ function node(id: string, role: 'manager' | 'worker', state: 'ready' | 'down' = 
   return { type: 'create', table: 'nodes', object }
 }
 
-function published(port: number, mode: 'ingress' | 'host' = 'ingress'): Partial<ServiceSpec> {
+function withPublishedPort(
+  port: number,
+  mode: 'ingress' | 'host' = 'ingress',
+): Partial<ServiceSpec> {
   const Ports = [{ TargetPort: 80, PublishedPort: port, PublishMode: mode }]
   return { EndpointSpec: { Ports } }
 }
@@ -124,17 +127,22 @@ test('unsupported options produce warnings', (t) => {
     warningsFor({ LogDriver: { Name: 'syslog' } }).join(),
     /^log driver syslog: not supported/,
   )
-  const modes = (seccomp: string, armor: string): string => {
-    const Privileges = { Seccomp: { Mode: seccomp }, AppArmor: { Mode: armor } }
+  const modeWarnings = (seccomp: string, appArmor: string): string => {
+    const Privileges = { Seccomp: { Mode: seccomp }, AppArmor: { Mode: appArmor } }
     return warningsFor({ ContainerSpec: { Image: 'web', Privileges } }).join()
   }
-  t.is(modes('unconfined', 'disabled') + modes('default', 'default') + modes('custom', ''), '')
-  t.regex(modes('own', 'mine'), /^seccomp mode own: .*,AppArmor mode mine: not supported/)
-  const logs = (Options: object): string =>
-    warningsFor({ LogDriver: { Name: 'json-file', Options } }).join()
-  t.is(logs({ 'max-size': '10m', 'max-file': '3', compress: 'true' }), '')
   t.is(
-    logs({ 'max-size': '10x', tag: 'web' }).replaceAll(/: not[^,]*/g, ''),
+    modeWarnings('unconfined', 'disabled') +
+      modeWarnings('default', 'default') +
+      modeWarnings('custom', ''),
+    '',
+  )
+  t.regex(modeWarnings('own', 'mine'), /^seccomp mode own: .*,AppArmor mode mine: not supported/)
+  const logWarnings = (Options: object): string =>
+    warningsFor({ LogDriver: { Name: 'json-file', Options } }).join()
+  t.is(logWarnings({ 'max-size': '10m', 'max-file': '3', compress: 'true' }), '')
+  t.is(
+    logWarnings({ 'max-size': '10x', tag: 'web' }).replaceAll(/: not[^,]*/g, ''),
     'log option tag,log options max-size and max-file',
   )
   const Reservations = { GenericResources: [{ DiscreteResourceSpec: { Kind: 'GPU', Value: 1 } }] }
@@ -152,7 +160,7 @@ test('unsupported options produce warnings', (t) => {
   )
 })
 
-test('creating rejects bad constraints, bad replica counts and unavailable modes', (t) => {
+test('creating a service rejects bad constraints, replica counts and unavailable modes', (t) => {
   const { store } = createFixture()
   const attempt = (spec: ServiceSpec) => () => createService(store, { id: 's', spec })
   const constrained = taskSpec({ Placement: { Constraints: ['node.role=manager'] } })
@@ -235,22 +243,24 @@ test('a null in a spec means unset, as Go clients intend', (t) => {
   t.is(service && serviceCounts(store, service).desiredTasks, 2)
 })
 
-test('ports conflict as in Docker: ingress with any mode, host only with ingress', (t) => {
+test('ingress ports conflict with any port, host ports only with ingress, as in Docker', (t) => {
   const { store, write } = createFixture()
-  write(createService(store, { id: 's1', spec: serviceSpec('web', 1, published(8080)) }))
-  write(createService(store, { id: 's2', spec: serviceSpec('log', 1, published(514, 'host')) }))
+  write(createService(store, { id: 's1', spec: serviceSpec('web', 1, withPublishedPort(8080)) }))
+  write(
+    createService(store, { id: 's2', spec: serviceSpec('log', 1, withPublishedPort(514, 'host')) }),
+  )
   const attempt = (fields: Partial<ServiceSpec>) => () =>
     createService(store, { id: 's3', spec: serviceSpec('new', 1, fields) })
-  t.throws(attempt(published(8080)), {
+  t.throws(attempt(withPublishedPort(8080)), {
     message: "port '8080' is already in use by service 'web' (s1) as an ingress port",
   })
-  t.throws(attempt(published(8080, 'host')), {
+  t.throws(attempt(withPublishedPort(8080, 'host')), {
     message: "port '8080' is already in use by service 'web' (s1) as an ingress port",
   })
-  t.throws(attempt(published(514)), {
+  t.throws(attempt(withPublishedPort(514)), {
     message: "port '514' is already in use by service 'log' (s2) as a host-published port",
   })
-  t.notThrows(attempt(published(514, 'host')))
+  t.notThrows(attempt(withPublishedPort(514, 'host')))
   const udp = [{ TargetPort: 80, PublishedPort: 8080, Protocol: 'udp' as const }]
   t.notThrows(attempt({ EndpointSpec: { Ports: udp } }))
   const duplicate = [
@@ -260,7 +270,7 @@ test('ports conflict as in Docker: ingress with any mode, host only with ingress
   t.throws(attempt({ EndpointSpec: { Ports: duplicate } }), { code: 'INVALID_ARGUMENT' })
 })
 
-test('updating rejects stale versions, renames and mode changes', (t) => {
+test('updating a service rejects stale versions, renames and mode changes', (t) => {
   const { store, write } = createFixture()
   write(createService(store, { id: 's1', spec: serviceSpec('web') }))
   const attempt = (version: number, spec: ServiceSpec) => () =>
