@@ -5,7 +5,7 @@
  */
 import { Lexer, LineCounter, isAlias, isMap, isScalar, isSeq, parseDocument } from 'yaml'
 import type { Alias, Document, Node, ParsedNode, Scalar as YamlScalar, YAMLMap } from 'yaml'
-import { fileError, pathText, sourceError } from './errors.ts'
+import { fileError, formatPath, sourceError } from './errors.ts'
 import type { Path, SourceLocation } from './errors.ts'
 import { plainScalar } from './scalar.ts'
 import type { Scalar } from './scalar.ts'
@@ -17,7 +17,7 @@ export type Tree = Leaf | List | Mapping
 export interface Leaf extends Scalar {
   readonly kind: 'leaf'
   readonly line: number
-  /** The original text, if it differs from the parsed form, as in `0440`. */
+  /** The original text, if it differs from the parsed form (for example, `0440`). */
   readonly source?: string
 }
 
@@ -83,8 +83,9 @@ export function parseSource(text: string, file: string): Source {
 }
 
 /**
- * A cheap check before parsing, which needs about a kilobyte per value. A file has at least as many
- * values as occurrences of any one of these indicators.
+ * A cheap check that runs before parsing, because the parser needs about a kilobyte of memory per
+ * value. Counts each YAML indicator separately: a file has at least as many values as it has
+ * occurrences of any one indicator.
  */
 function hasTooManyValues(text: string): boolean {
   if (text.length <= VALUES_MAX) return false
@@ -164,7 +165,8 @@ class Reader {
   #resolveAlias(node: Alias, location: SourceLocation): Node {
     const target = this.#targets.get(node) ?? node.resolve(this.#document)
     if (target === undefined) throw sourceError(location, `anchor &${node.source} is not defined`)
-    // An anchor precedes its aliases, so it contains any alias that starts before the anchor ends.
+    // An alias always follows the start of its anchored node, so an alias that starts before that
+    // node ends is inside it.
     if ((node.range?.[0] ?? 0) < (target.range?.[1] ?? 0)) {
       throw sourceError(location, `*${node.source} is inside its own anchor: move it out`)
     }
@@ -188,7 +190,7 @@ class Reader {
       const duplicate = entries.get(name)
       if (duplicate !== undefined) {
         const first = `first defined on line ${duplicate.line}`
-        throw sourceError(keyLocation, `${pathText([...path, name])} is defined twice; ${first}`)
+        throw sourceError(keyLocation, `${formatPath([...path, name])} is defined twice; ${first}`)
       }
       const value = this.read(pair.value as Node | null, [...path, name])
       if (value !== undefined) entries.set(name, { ...value, line: keyLocation.line })

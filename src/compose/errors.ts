@@ -12,7 +12,7 @@ export interface SourceLocation {
 export type Path = readonly (string | number)[]
 
 /** Formats a path: `services.web.ports[0]`. */
-export function pathText(path: Path): string {
+export function formatPath(path: Path): string {
   const parts = path.map((part) => (typeof part === 'number' ? `[${part}]` : `.${part}`))
   return parts.join('').replace(/^\./, '')
 }

@@ -10,7 +10,7 @@ import { shellWords } from '../formats/shell-words.ts'
 /** Maximum edit distance at which an unknown key is treated as a typo of a known one. */
 const TYPO_DISTANCE_MAX = 2
 
-/** A string that cannot be parsed. `listOf` adds its position. */
+/** The error thrown for a string that cannot be parsed. `listOf` adds the entry's position. */
 export class ParseError extends Error {
   override readonly name = 'ParseError'
 }
@@ -165,7 +165,7 @@ export function listOf<T>(
         context.addIssue({
           code: 'custom',
           path: [index, ...issue.path],
-          message: issueText(issue),
+          message: describeIssue(issue),
         })
       }
       return []
@@ -173,7 +173,7 @@ export function listOf<T>(
   )
 }
 
-const KINDS: Readonly<Record<string, string>> = {
+const TYPE_DESCRIPTIONS: Readonly<Record<string, string>> = {
   string: 'a single value',
   array: 'a list',
   record: 'a mapping',
@@ -181,8 +181,9 @@ const KINDS: Readonly<Record<string, string>> = {
 }
 
 /** Describes a validation issue, without its location. */
-export function issueText(issue: core.$ZodIssue): string {
-  if (issue.code === 'invalid_type') return `must be ${KINDS[issue.expected] ?? issue.expected}`
+export function describeIssue(issue: core.$ZodIssue): string {
+  if (issue.code === 'invalid_type')
+    return `must be ${TYPE_DESCRIPTIONS[issue.expected] ?? issue.expected}`
   if (issue.code === 'invalid_value') return `must be one of ${issue.values.join(', ')}`
   return issue.message
 }

@@ -1,4 +1,4 @@
-/** Converts a service's secrets and configs to API references. */
+/** Converts a service's secrets and configs to the references that the API expects. */
 import type { ConfigReference, FileTarget, SecretReference } from '../store/specs/spec.ts'
 import type { Stack } from './load.ts'
 import { PathError } from './errors.ts'
@@ -54,7 +54,7 @@ export function configReferences(
     }),
   )
   if (credentials?.config === undefined) return files
-  const { id, name } = resolveFileObject(credentials.config, 'configs', {
+  const { id, name } = resolveSecretOrConfig(credentials.config, 'configs', {
     context,
     path: [...path, 'credential_spec', 'config'],
   })
@@ -77,7 +77,7 @@ function buildReferences(
   return entries
     .map((entry, index) => {
       const { source = '', target = '', uid: UID = '0', gid: GID = '0', mode } = entry
-      const found = resolveFileObject(source, kind, { context, path: [...path, kind, index] })
+      const found = resolveSecretOrConfig(source, kind, { context, path: [...path, kind, index] })
       const file = { Name: target === '' ? source : target, UID, GID, Mode: mode ?? MODE_DEFAULT }
       return { ...found, file }
     })
@@ -88,7 +88,7 @@ function buildReferences(
 }
 
 /** Resolves a name from the stack file to the object's name and ID in the swarm. */
-export function resolveFileObject(
+export function resolveSecretOrConfig(
   source: string,
   kind: 'secrets' | 'configs',
   { context, path }: ReferenceScope,

@@ -48,7 +48,7 @@ const UNSUPPORTED: readonly string[] = [
   'uts',
 ]
 
-const LIMITS = 'Set resource limits using deploy.resources'
+const LIMITS_ADVICE = 'Set resource limits using deploy.resources'
 
 /** Options that are rejected. */
 export const FORBIDDEN: Readonly<Record<string, string>> = {
@@ -61,26 +61,26 @@ export const FORBIDDEN: Readonly<Record<string, string>> = {
   volumes_from:
     'To share a volume between services, define it using the top-level `volumes` option and ' +
     'reference it from each service that shares it using the service-level `volumes` option.',
-  cpu_count: LIMITS,
-  cpu_percent: LIMITS,
-  cpu_period: LIMITS,
-  cpu_quota: LIMITS,
-  cpu_rt_period: LIMITS,
-  cpu_rt_runtime: LIMITS,
-  cpu_shares: LIMITS,
-  cpus: LIMITS,
-  cpuset: LIMITS,
-  mem_limit: LIMITS,
-  mem_reservation: LIMITS,
-  mem_swappiness: LIMITS,
-  memswap_limit: LIMITS,
-  oom_kill_disable: LIMITS,
-  pids_limit: LIMITS,
+  cpu_count: LIMITS_ADVICE,
+  cpu_percent: LIMITS_ADVICE,
+  cpu_period: LIMITS_ADVICE,
+  cpu_quota: LIMITS_ADVICE,
+  cpu_rt_period: LIMITS_ADVICE,
+  cpu_rt_runtime: LIMITS_ADVICE,
+  cpu_shares: LIMITS_ADVICE,
+  cpus: LIMITS_ADVICE,
+  cpuset: LIMITS_ADVICE,
+  mem_limit: LIMITS_ADVICE,
+  mem_reservation: LIMITS_ADVICE,
+  mem_swappiness: LIMITS_ADVICE,
+  memswap_limit: LIMITS_ADVICE,
+  oom_kill_disable: LIMITS_ADVICE,
+  pids_limit: LIMITS_ADVICE,
 }
 
 /**
- * Unsupported nested options: the label used in the notice, and a test for whether a service uses
- * the option.
+ * Unsupported nested options. Each entry has the label used in the notice and a predicate that
+ * reports whether a service uses the option.
  */
 const UNSUPPORTED_NESTED: readonly (readonly [string, (service: Service) => boolean])[] = [
   ['deploy.resources.reservations.devices', hasDevices],
@@ -97,8 +97,8 @@ function hasDevices({ deploy }: Service): boolean {
 }
 
 /**
- * `docker stack` sends no restart policy for `restart: "no"`, so the default applies: always
- * restart.
+ * Whether the service relies on `restart: "no"`. `docker stack` sends no restart policy for that
+ * setting, so the default policy applies and the tasks are always restarted.
  */
 function disablesRestart({ restart, deploy }: Service): boolean {
   return (restart === 'no' || restart === 'false') && deploy?.restart_policy === undefined
@@ -114,13 +114,13 @@ function hasAddresses({ networks = {} }: Service): boolean {
 /** Returns notices about the options that deploying these services will ignore. */
 export function ignoredOptionNotices(services: Readonly<Record<string, Service>>): string[] {
   const all = Object.entries(services)
-  const servicesWhere = (has: (service: Service) => boolean): string =>
-    all.flatMap(([name, service]) => (has(service) ? [name] : [])).join(', ')
+  const servicesWhere = (predicate: (service: Service) => boolean): string =>
+    all.flatMap(([name, service]) => (predicate(service) ? [name] : [])).join(', ')
   const servicesUsing = (option: string): string =>
     servicesWhere((service) => (service as Readonly<Record<string, unknown>>)[option] !== undefined)
   const unsupported = [
     ...UNSUPPORTED.map((option) => [option, servicesUsing(option)] as const),
-    ...UNSUPPORTED_NESTED.map(([option, has]) => [option, servicesWhere(has)] as const),
+    ...UNSUPPORTED_NESTED.map(([option, predicate]) => [option, servicesWhere(predicate)] as const),
   ].filter(([, names]) => names !== '')
   const deprecated = Object.entries(DEPRECATED).filter(([option]) => servicesUsing(option) !== '')
   const restarted = servicesWhere(disablesRestart)

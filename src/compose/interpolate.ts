@@ -5,7 +5,7 @@
  * files use the same rules. Source: compose-spec `12-interpolation.md`.
  */
 import type { Tree } from './document.ts'
-import { pathText, sourceError } from './errors.ts'
+import { formatPath, sourceError } from './errors.ts'
 import type { Path, SourceLocation } from './errors.ts'
 
 export type Variables = Readonly<Record<string, string | undefined>>
@@ -43,7 +43,7 @@ export function interpolate(tree: Tree, options: InterpolationOptions, path: Pat
     return { ...tree, entries: new Map(entries) }
   }
   if (typeof tree.value !== 'string' || !tree.value.includes('$')) return tree
-  const at = { file: options.file, line: tree.line, subject: pathText(path) }
+  const at = { file: options.file, line: tree.line, subject: formatPath(path) }
   const text = interpolateText(tree.value, at, { ...options, rejectsAmbiguity: true })
   return { ...tree, value: text, text }
 }

@@ -1,11 +1,11 @@
 /** Decodes, interpolates and validates one stack file, keeping the line number of every value. */
 import { NO_BREAK_SPACE, hasPath, lineOf, parseSource, toStringData } from './document.ts'
 import type { Leaf, Source, Tree } from './document.ts'
-import { issueText } from './fields.ts'
+import { describeIssue } from './fields.ts'
 import { FORBIDDEN } from './ignored.ts'
 import { interpolate } from './interpolate.ts'
 import type { Variables } from './interpolate.ts'
-import { pathText, sourceError } from './errors.ts'
+import { formatPath, sourceError } from './errors.ts'
 import type { Path } from './errors.ts'
 import { stackFile } from './schema.ts'
 import type { StackFile } from './schema.ts'
@@ -46,13 +46,15 @@ export function readStackSource(
   if (forbidden.length > 0) throw combinedError(source, forbidden)
   for (const { path: numberPath, leaf } of findChangedNumbers(tree)) {
     onNotice(
-      `${file}:${leaf.line}: ${pathText(numberPath)}: the number ${leaf.source} becomes ${leaf.text}, ` +
+      `${file}:${leaf.line}: ${formatPath(numberPath)}: the number ${leaf.source} becomes ${leaf.text}, ` +
         'as in Docker; quote it to keep it as written.',
     )
   }
   const result = stackFile.safeParse(toStringData(tree))
   if (result.success) return { ...source, content: result.data }
-  const issues = result.error.issues.map((issue) => [issue.path as Path, issueText(issue)] as const)
+  const issues = result.error.issues.map(
+    (issue) => [issue.path as Path, describeIssue(issue)] as const,
+  )
   throw combinedError(source, issues)
 }
 
@@ -74,7 +76,7 @@ export function errorAtPath(sources: readonly Source[], path: Path, message: str
     const source = sources.findLast(({ tree }) => hasPath(tree, path.slice(0, length)))
     if (source === undefined) continue
     const location = { file: source.file, line: lineOf(source.tree, path) }
-    return sourceError(location, path.length === 0 ? message : `${pathText(path)}: ${message}`)
+    return sourceError(location, path.length === 0 ? message : `${formatPath(path)}: ${message}`)
   }
   throw new Error('no source file for the error', { cause: message })
 }

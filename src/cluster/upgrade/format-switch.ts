@@ -1,9 +1,9 @@
 /**
- * Raises the swarm's format (`store/format.ts`) on the leader. It automatically raises the format
- * to the newest one that every node is known to read. While some nodes are offline or older, an
- * operator can force a newer format, and those nodes then cannot participate until they are
- * upgraded. A majority of voters must be up and read the new format, or nothing could be committed
- * afterwards. The switch also waits for any change of voters to finish.
+ * Raises the swarm's format (`store/format.ts`) on the leader. The format is raised automatically
+ * to the newest one that every node is known to read. While some nodes are offline or run an older
+ * release, an operator can force a newer format, and those nodes then cannot participate until they
+ * are upgraded. A majority of voters must be up and able to read the new format, or nothing could
+ * be committed afterwards. The switch also waits for any change of voters to finish.
  */
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
@@ -19,7 +19,7 @@ import { FORMAT_RETRY_MAX_MS, FORMAT_RETRY_MIN_MS } from '../limits.ts'
 import type { MemberFormats } from './member-formats.ts'
 import type { SwarmRaft } from '../swarm-raft.ts'
 
-const TIMERS = { backoffMinMs: FORMAT_RETRY_MIN_MS, backoffMaxMs: FORMAT_RETRY_MAX_MS }
+const BACKOFF = { backoffMinMs: FORMAT_RETRY_MIN_MS, backoffMaxMs: FORMAT_RETRY_MAX_MS }
 
 interface Components {
   readonly store: StoreView
@@ -34,7 +34,7 @@ interface Components {
   readonly log: Logger
 }
 
-/** Returns the action that raises the format of the swarm `cluster`. */
+/** Returns the action that raises the format. `cluster` is the ID of the cluster object. */
 export function raiseFormat(cluster: string, format: number = FORMAT_NEWEST): RaiseFormatAction {
   return { type: 'raiseFormat', cluster, format, release: releaseOf(format) }
 }
@@ -48,7 +48,7 @@ export class FormatSwitch {
 
   constructor(components: Components) {
     this.#components = components
-    this.#loop = new RetryLoop(components, TIMERS, {
+    this.#loop = new RetryLoop(components, BACKOFF, {
       isNeeded: () => this.#targetFormat() !== undefined,
       attempt: () => this.#attempt(),
     })

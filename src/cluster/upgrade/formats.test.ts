@@ -78,7 +78,7 @@ test('the format is not raised unless a majority of managers can read it', async
   t.deepEqual(await swarm.stopAll(), [])
 })
 
-test('offline managers do not count towards raising the format, and the others continue', async (t) => {
+test('offline managers do not count towards the majority needed to raise the format', async (t) => {
   const swarm = await MixedSwarm.start(5, 0, [NEW, NEW, NEW, 1, 1])
   const format = await makeLeader(swarm, 'n1')
   await swarm.stopNode('n2')
@@ -132,7 +132,7 @@ async function applyEvent(swarm: MixedSwarm, event: Event, serial: number): Prom
       swarm.heal()
       return
     case 'force':
-      // Only the effects matter here, not whether it succeeds.
+      // It does not matter here whether the attempt succeeds, only what it does to the replicas.
       await swarm.settled(Promise.allSettled([leader?.switch?.raise(NEW)]))
       return
     case 'write':
@@ -146,8 +146,8 @@ async function applyEvent(swarm: MixedSwarm, event: Event, serial: number): Prom
 test('during any upgrade, old nodes never receive a newer format and all replicas converge', async (t) => {
   const formats = fc.array(fc.constantFrom(1, 2, NEW), { minLength: 4, maxLength: 4 })
   await fc.assert(
-    fc.asyncProperty(formats, events(4), async (first, scenario) => {
-      const swarm = await MixedSwarm.start(3, 1, first)
+    fc.asyncProperty(formats, events(4), async (initialFormats, scenario) => {
+      const swarm = await MixedSwarm.start(3, 1, initialFormats)
       for (const [serial, event] of scenario.entries()) {
         await applyEvent(swarm, event, serial)
         await swarm.clock.advance(serial * 37)

@@ -1,7 +1,8 @@
 /**
- * Seals the environments and volume options that format 1 stored in clear text, one service per
- * transaction. When none are left, it records the index in the cluster object, which tells every
- * node to erase its older history (`clear-text.ts`). The leader runs it from `keys/resealing.ts`.
+ * Seals the environment variables and volume options that format 1 stored in clear text, one
+ * service per transaction. When none are left, the current log index is recorded in the cluster
+ * object, which tells every node to erase its older history (`clear-text.ts`). The leader runs
+ * these steps from `keys/resealing.ts`.
  */
 import { FORMERLY_CLEAR_PARTS, isInClearText } from '../../store/specs/sealed-parts.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'
@@ -24,14 +25,15 @@ export function clearTextStep(
   { meta, ...cluster }: Cluster,
   tooLarge: ReadonlySet<string>,
 ): ResealingStep | undefined {
-  const clear = store.list('services').filter((candidate) => hasClearText(store, candidate))
-  const service = clear.find(({ id }) => !tooLarge.has(id))
+  const unsealed = store.list('services').filter((candidate) => hasClearText(store, candidate))
+  const service = unsealed.find(({ id }) => !tooLarge.has(id))
   if (service !== undefined) {
     const actions = () => sealedSpecs.sealingActions(service)
     return { name: 'environment', service: service.id, actions }
   }
-  // Tasks of removed services will be deleted soon.
-  if (clear.length > 0 || store.list('tasks').some(({ spec }) => hasClearPart(spec)))
+  // Wait for any remaining clear text. Tasks of removed services need no sealing, because they will
+  // be deleted soon.
+  if (unsealed.length > 0 || store.list('tasks').some(({ spec }) => hasClearPart(spec)))
     return undefined
   const object = { ...cluster, clearUntil: store.index }
   const mark: Action = { type: 'update', table: 'cluster', object, version: meta.version }

@@ -23,7 +23,7 @@ test('the leader only raises the format to the one that the requesting manager c
     { handle: (_method, handler) => void handlers.push(handler) },
   )
   const request = async (body: unknown): Promise<unknown> => handlers[0]?.(body, 'n1')
-  // The first two are what release 0.2.0 sends.
+  // The first two requests are the forms that release 0.2.0 sends.
   await request(undefined)
   await request({ user: 'root', command: 'swarm upgrade' })
   await request({ format: FORMAT_NEWEST })

@@ -17,13 +17,13 @@ import type { MemberFormats } from './member-formats.ts'
 const RAISE_METHOD = 'cluster.raiseFormat'
 
 /**
- * The format assumed for requests from release 0.2.0, which sends none and has only checked that
- * the nodes read format 2.
+ * The format assumed for requests from release 0.2.0, which does not specify a format and only
+ * checks that the nodes can read format 2.
  */
 const IMPLIED_FORMAT = 2
 
 /** The parts of a member that an upgrade needs. */
-interface Upgrader {
+interface UpgradingMember {
   readonly nodeId: string
   readonly store: StoreView
   readonly mesh: Pick<Mesh, 'request'>
@@ -35,7 +35,7 @@ interface Upgrader {
 
 /** Handles upgrade requests from other managers. */
 export function serveUpgrades(
-  { store, raiseFormat }: Pick<Upgrader, 'store' | 'raiseFormat'>,
+  { store, raiseFormat }: Pick<UpgradingMember, 'store' | 'raiseFormat'>,
   mesh: Pick<Mesh, 'handle'>,
 ): void {
   mesh.handle(RAISE_METHOD, async (body, from) => {
@@ -62,7 +62,7 @@ function requestedFormat(body: unknown): number {
  * @throws FAILED_PRECONDITION, NO_LEADER, or the leader's error
  */
 export async function upgradeSwarm(
-  member: Upgrader,
+  member: UpgradingMember,
   { force, requester }: { readonly force: boolean; readonly requester?: Requester | undefined },
 ): Promise<SwarmUpgrade> {
   const release = releaseOf(FORMAT_NEWEST)
@@ -84,11 +84,11 @@ export async function upgradeSwarm(
 }
 
 async function forwardToLeader(
-  { mesh, store, formats }: Upgrader,
+  { mesh, store, formats }: UpgradingMember,
   leader: string,
   requester: Requester | undefined,
 ): Promise<number> {
-  // An older leader would report success for its own newest format.
+  // An older leader would only raise the format to the newest one it knows, and report success.
   if ((formats.linked(leader) ?? FORMAT_NEWEST) < FORMAT_NEWEST) {
     const name = store.get('nodes', leader)?.description.hostname ?? leader
     const message = `swarm: the leader, ${name}, runs an older release; upgrade that node first`

@@ -1,7 +1,7 @@
 /** Converts a service in a stack file to the API's container spec. */
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { ContainerSpec, HealthcheckSpec } from '../../store/specs/spec.ts'
-import { configReferences, resolveFileObject, secretReferences } from '../file-references.ts'
+import { configReferences, resolveSecretOrConfig, secretReferences } from '../file-references.ts'
 import type { StackContext } from '../file-references.ts'
 import { buildMountSpec } from './mount-spec.ts'
 import { PathError } from '../errors.ts'
@@ -142,6 +142,6 @@ function credentialSpec(
     throw new PathError(specPath, 'must have exactly one of config, file or registry')
   }
   const id =
-    config === '' ? '' : resolveFileObject(config, 'configs', { context, path: specPath }).id
+    config === '' ? '' : resolveSecretOrConfig(config, 'configs', { context, path: specPath }).id
   return { CredentialSpec: { Config: id, File: file, Registry: registry } }
 }
