@@ -91,7 +91,8 @@ function matchesReference(tag: string, pattern: string): boolean {
 }
 
 /**
- * The first line is awaited before the status is sent, so that a bad archive is a 400, not a 200.
+ * Loads an image archive. Waits for the first progress line before sending the status, so that a
+ * bad archive results in a 400 rather than a 200.
  */
 async function load(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const tar = request.body
@@ -128,13 +129,16 @@ async function save(components: ApiComponents, request: ApiRequest): Promise<Rep
   if (names.length === 0) {
     throw new SwarmError('INVALID_ARGUMENT', 'images: specify at least one image to save')
   }
-  const platform = platformText(request.query.get('platform') ?? '')
+  const platform = normalisePlatform(request.query.get('platform') ?? '')
   const chunks = await requireImageCommands(components).save(names, { platform })
   return { type: 'stream', status: 200, contentType: 'application/x-tar', chunks }
 }
 
-/** Accepts Docker's `{"os":"linux","architecture":"arm64"}` and the `linux/arm64` of `skein`. */
-function platformText(text: string): string | undefined {
+/**
+ * Normalises a platform to `os/architecture[/variant]`. Docker sends JSON such as
+ * `{"os":"linux","architecture":"arm64"}`, whereas `skein` sends `linux/arm64`.
+ */
+function normalisePlatform(text: string): string | undefined {
   if (!text.startsWith('{')) return text === '' ? undefined : text
   try {
     const { os, architecture, variant } = platformSchema.parse(JSON.parse(text))
@@ -161,7 +165,10 @@ async function requireImage(components: ApiComponents, request: ApiRequest): Pro
   throw new SwarmError('NOT_FOUND', `No such image: ${name}`)
 }
 
-/** The body warns if services will not use the image. Docker's clients ignore it. */
+/**
+ * Tags an image. If services will not use the image, the response body contains a warning, which
+ * Docker's clients ignore.
+ */
 async function tagImage(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const name = targetName(request)
   const source = await requireImage(components, request)
@@ -173,8 +180,8 @@ async function tagImage(components: ApiComponents, request: ApiRequest): Promise
 function targetName({ query }: ApiRequest): string {
   const repository = query.get('repo') ?? ''
   const version = query.get('tag') ?? ''
-  const isComplete = version === '' || repository.includes('@')
-  return isComplete ? repository : `${repositoryOf(repository)}:${version}`
+  const isFullReference = version === '' || repository.includes('@')
+  return isFullReference ? repository : `${repositoryOf(repository)}:${version}`
 }
 
 /** `POST /images/create?fromSrc=-`: the body is a tar archive of the image's file system. */
@@ -194,7 +201,7 @@ export async function importImage(components: ApiComponents, request: ApiRequest
       name: targetName(request) || undefined,
       message: query.get('message') || undefined,
       changes: query.getAll('changes'),
-      platform: platformText(query.get('platform') ?? ''),
+      platform: normalisePlatform(query.get('platform') ?? ''),
       signal,
       requester,
     })
@@ -239,7 +246,7 @@ function removalJson(removed: RemovalResult): object[] {
   ]
 }
 
-/** Docker returns 409, not 400, for an image that is in use. */
+/** Removes an image. Like Docker, it returns 409 rather than 400 for an image that is in use. */
 async function removeImage(
   components: ApiComponents,
   name: string,
@@ -253,7 +260,10 @@ async function removeImage(
   }
 }
 
-/** Returns the images of this node's live tasks and containers, and those of unfinished updates. */
+/**
+ * Returns the images used by this node's live tasks and containers, and by unfinished service
+ * updates.
+ */
 export function imagesInUse(
   components: Pick<ApiComponents, 'context' | 'containers'>,
 ): ReadonlySet<string> {

@@ -32,7 +32,10 @@ const prefetchBody = z.looseObject({
   Constraints: stringList.default([]),
 })
 
-/** Maximum number of retries when the leader or a node concurrently writes the same copies. */
+/**
+ * Maximum number of retries when the leader or a node concurrently writes the same image copy
+ * records.
+ */
 const CONFLICT_RETRIES_MAX = 20
 
 export function prefetchRoutes(components: ApiComponents): readonly Route[] {
@@ -47,7 +50,7 @@ export function prefetchRoutes(components: ApiComponents): readonly Route[] {
       const { store, propose } = requireWriter(components, request)
       const image = imageParameter(request)
       const copies = copiesJson(store, image)
-      await writeAll(propose, () => cancelActions(store, image))
+      await proposeAll(propose, () => cancelActions(store, image))
       return json(copies)
     }),
   ]
@@ -66,7 +69,7 @@ async function prefetch(components: ApiComponents, request: ApiRequest): Promise
   const image = pinned.ContainerSpec.Image
   const nodes = prefetchNodes(store, pinned)
   const keptUntil = wallTimeText(components.clock.wallMs() + PREFETCH_RETENTION_MS)
-  await writeAll(propose, () => prefetchActions(store, { image, nodes, keptUntil }))
+  await proposeAll(propose, () => prefetchActions(store, { image, nodes, keptUntil }))
   return json({ Image: image, KeptUntil: keptUntil, Nodes: nodes.map(({ id }) => id) })
 }
 
@@ -74,7 +77,7 @@ function imageParameter({ query }: ApiRequest): string {
   return query.get('image') ?? ''
 }
 
-/** @throws NOT_FOUND */
+/** Lists the nodes that hold prefetched copies of an image. @throws NOT_FOUND */
 function copiesJson(store: StoreView, image: string): readonly object[] {
   const copies = prefetchedCopies(store, image)
   if (copies.length === 0) throw new SwarmError('NOT_FOUND', `image ${image}: not prefetched`)
@@ -85,13 +88,16 @@ function copiesJson(store: StoreView, image: string): readonly object[] {
 }
 
 /**
- * Proposes the actions from `next` until it returns none. If this throws, earlier batches stay
- * applied.
+ * Proposes batches of actions until `nextBatch` returns an empty one. If this throws, earlier
+ * batches stay applied.
  */
-async function writeAll(propose: Writer['propose'], next: () => readonly Action[]): Promise<void> {
+async function proposeAll(
+  propose: Writer['propose'],
+  nextBatch: () => readonly Action[],
+): Promise<void> {
   let conflicts = 0
   for (let part = 0; ; part += 1) {
-    const actions = next()
+    const actions = nextBatch()
     if (actions.length === 0) return
     try {
       await propose(actions, part)
@@ -102,7 +108,9 @@ async function writeAll(propose: Writer['propose'], next: () => readonly Action[
   }
 }
 
-/** Reports whether one of the objects was concurrently created, changed or removed. */
+/**
+ * Reports whether a proposal failed because an object was concurrently created, changed or removed.
+ */
 function isContention(error: unknown): boolean {
   return (
     isSwarmError(error, 'OUT_OF_SEQUENCE') ||

@@ -17,7 +17,7 @@ const headerSchema = z.object({
 /** Returns undefined if the client has no credentials for the registry. @throws INVALID_ARGUMENT */
 export function decodeRegistryAuth(header: string): RegistryCredentials | undefined {
   if (header === '') return undefined
-  const json = maybeJson(Buffer.from(header, 'base64url').toString())
+  const json = tryParseJson(Buffer.from(header, 'base64url').toString())
   return decodeCredentials(json, 'X-Registry-Auth: must be JSON in base64url')
 }
 
@@ -47,13 +47,15 @@ export function decodeServerAddress(json: unknown): string {
   return headerSchema.safeParse(withLowerCaseKeys(json)).data?.serveraddress ?? ''
 }
 
-/** dockerd matches keys in any case, and some clients write `serverAddress`. */
+/**
+ * Lower-cases the keys, because dockerd ignores their case and some clients send `serverAddress`.
+ */
 function withLowerCaseKeys(json: unknown): unknown {
   if (!isRecord(json)) return json
   return Object.fromEntries(Object.entries(json).map(([key, value]) => [key.toLowerCase(), value]))
 }
 
-function maybeJson(source: string): unknown {
+function tryParseJson(source: string): unknown {
   try {
     return JSON.parse(source)
   } catch {

@@ -23,7 +23,7 @@ export function localNetworkJson(network: LocalNetwork): NetworkJson {
     Id: id,
     Scope: 'local',
     Driver: 'bridge',
-    // Docker's clients send empty options, whereas the predefined network has none.
+    // As in Docker, user-created networks have empty options and the predefined one has `null`.
     IPAM: {
       Driver: 'default',
       Options: isPredefined(name) ? null : {},
@@ -46,18 +46,21 @@ export function membersJson(members: ReadonlyMap<string, NetworkMember>): object
     }
     return [
       id,
-      { Name: containerName, EndpointID: endpointIdOf(id, network), ...addresses },
+      { Name: containerName, EndpointID: deriveEndpointId(id, network), ...addresses },
     ] as const
   })
   return Object.fromEntries(entries)
 }
 
 /** Derives a Docker-style endpoint ID for a container on a network. */
-function endpointIdOf(containerId: string, networkId: string): string {
+function deriveEndpointId(containerId: string, networkId: string): string {
   return createHash('sha256').update(`${containerId} ${networkId}`).digest('hex')
 }
 
-/** @throws UNIMPLEMENTED for options that node-local networks do not support */
+/**
+ * Converts a network spec to a request for a node-local network.
+ * @throws UNIMPLEMENTED for options that node-local networks do not support
+ */
 export function localNetworkRequest(spec: NetworkSpec): LocalNetworkRequest {
   const { Name: name, IPAM: ipam = {} } = spec
   const [range = {}, ...otherRanges] = ipam.Config ?? []

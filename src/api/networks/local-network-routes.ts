@@ -15,7 +15,7 @@ import type { ApiRequest } from '../http/request.ts'
 import { decodeConnection } from './network-schema.ts'
 import { endpointRequest } from '../containers/schemas/container-network.ts'
 
-/** The label that `stack deploy` sets. Its networks are meant for services. */
+/** The label that `stack deploy` sets. A stack's networks are meant for services. */
 const STACK_LABEL = 'com.docker.stack.namespace'
 /** The label that Compose sets. Since version 2, Compose sends an empty driver for `bridge`. */
 const COMPOSE_LABEL = 'com.docker.compose.project'
@@ -36,10 +36,13 @@ export function mayBeNodeLocal(
   return isDriverNull || !isInSwarm || COMPOSE_LABEL in labels
 }
 
-/** Reports whether services might use such a network too (see `./unscoped-networks.ts`). */
+/**
+ * Reports whether services might also use a network that `mayBeNodeLocal` accepts (see
+ * `./unscoped-networks.ts`).
+ */
 export function isUsableByServices(spec: NetworkSpec): boolean {
   const { Labels: labels = {}, Options: options = {} } = spec
-  // Compose 1 does not label the networks of files in old formats.
+  // Compose 1 does not label a network if the Compose file uses an old format.
   const isFromCompose = COMPOSE_LABEL in labels || (!spec.Driver && spec.Attachable === true)
   return (
     !isFromCompose &&
@@ -50,8 +53,8 @@ export function isUsableByServices(spec: NetworkSpec): boolean {
 }
 
 /**
- * Creates a node-local network. Its name must not clash with a swarm network either.
- * @throws as `create`
+ * Creates a node-local network. Its name must not clash with that of a swarm network.
+ * @throws the errors of `LocalNetworks.create`
  */
 export async function createLocal(
   networks: LocalNetworks,

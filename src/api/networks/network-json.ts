@@ -35,7 +35,7 @@ export interface NetworkJson {
 const PREDEFINED_LABEL = 'com.docker.swarm.predefined'
 
 /** Go's zero time. */
-const NO_TIME = '0001-01-01T00:00:00Z'
+const ZERO_TIME = '0001-01-01T00:00:00Z'
 
 /**
  * Lists the networks that a node shows, sorted by name. `store` is undefined outside a swarm.
@@ -46,7 +46,7 @@ export function networkList(
   nodeLocal: readonly NetworkJson[] = [],
 ): readonly NetworkJson[] {
   const cluster = store?.cluster()
-  const createdAt = cluster?.meta.createdAt ?? NO_TIME
+  const createdAt = cluster?.meta.createdAt ?? ZERO_TIME
   const others = PREDEFINED_NETWORKS.filter((name) => !nodeLocal.some(({ Name }) => Name === name))
   const local = [...nodeLocal, ...others.map((name) => localJson(name, createdAt))]
   if (store === undefined || cluster === undefined) return local.toSorted(byName)
@@ -58,7 +58,7 @@ export function networkList(
 }
 
 /** Returns the swarm-scoped predefined networks, which services refer to. */
-export function swarmPredefined(store: StoreView | undefined): readonly NetworkJson[] {
+export function swarmPredefinedNetworks(store: StoreView | undefined): readonly NetworkJson[] {
   const cluster = store?.cluster()
   if (cluster === undefined) return []
   return PREDEFINED_NETWORKS.map((name) => ({
@@ -91,7 +91,7 @@ function networkJson(network: Network, cluster: Cluster): NetworkJson {
     IPAM: {
       Driver: spec.IPAM?.Driver ?? 'default',
       Options: null,
-      Config: [...rangesOf(network), ...ipv6RangesOf(network, cluster)],
+      Config: [...ipv4RangesJson(network), ...ipv6RangesJson(network, cluster)],
     },
     Internal: spec.Internal ?? false,
     Attachable: spec.Attachable ?? false,
@@ -102,7 +102,7 @@ function networkJson(network: Network, cluster: Cluster): NetworkJson {
 }
 
 /** Returns the allocated subnet, or the requested one until it is allocated. */
-function rangesOf({ spec, subnet, gateway }: Network): object[] {
+function ipv4RangesJson({ spec, subnet, gateway }: Network): object[] {
   const requested = spec.IPAM?.Config?.[0] ?? {}
   const { IPRange: ipRange = '', AuxiliaryAddresses: reserved } = requested
   const range = {
@@ -115,7 +115,7 @@ function rangesOf({ spec, subnet, gateway }: Network): object[] {
 }
 
 /** Derives the IPv6 subnet from the allocated IPv4 subnet. */
-function ipv6RangesOf(network: Network, cluster: Cluster): object[] {
+function ipv6RangesJson(network: Network, cluster: Cluster): object[] {
   const { subnet, gateway } = network
   if (subnet === undefined || !isIpv6Network(network)) return []
   const prefix = deriveIpv6Prefix(cluster.id)

@@ -21,7 +21,7 @@ import {
   localCopyId,
 } from './unscoped-networks.ts'
 import { localNetworkJson, localNetworkRequest, membersJson } from './local-network-json.ts'
-import { isCustom, networkList, swarmPredefined } from './network-json.ts'
+import { isCustom, networkList, swarmPredefinedNetworks } from './network-json.ts'
 import type { NetworkJson } from './network-json.ts'
 import { Filters } from '../http/filters.ts'
 import { taskName } from '../lookup.ts'
@@ -55,7 +55,7 @@ export function networkRoutes(components: ApiComponents): readonly Route[] {
       const name = parameter(request, 'id')
       const local = findAdoptable(components, name)
       const found =
-        findJson(components, name, request.query.get('scope') ?? '') ??
+        findNetworkJson(components, name, request.query.get('scope') ?? '') ??
         (local && localNetworkJson(local))
       if (found === undefined) throw notFound(name)
       const verbose = store !== undefined && flag(request, 'verbose') && isCustom(found)
@@ -71,13 +71,13 @@ export function networkRoutes(components: ApiComponents): readonly Route[] {
         const isDisconnect = verb === 'disconnect'
         const network = parameter(request, 'id')
         if (!isDisconnect) await ensureLocalCopy(components, network)
-        // A container can still refer to a network that was removed, or to one of a swarm that this
-        // node has left.
+        // A container can still refer to a network that was removed, or that belongs to a swarm
+        // that this node has left.
         const isStale =
           isDisconnect &&
           isSwarmEndpoint({ network }) &&
-          findJson(components, network) === undefined
-        const networkId = isStale ? network : attachableId(components, network)
+          findNetworkJson(components, network) === undefined
+        const networkId = isStale ? network : requireAttachableId(components, network)
         return changeConnection(components, request, { networkId, isDisconnect })
       }),
     ),
@@ -145,7 +145,8 @@ async function create(components: ApiComponents, request: ApiRequest): Promise<R
   } catch (error) {
     const isLeaderless = isSwarmError(error, 'NO_LEADER') || isSwarmError(error, 'TIMED_OUT')
     if (local === undefined || !isLeaderless) throw error
-    // Create it as a local copy, because the proposal may still take effect.
+    // Create the network as a local copy of the proposed swarm network, because the proposal may
+    // still take effect.
     const { id: Id } = await local.create({ ...localNetworkRequest(spec), id: localCopyId(id) })
     const Warning = `network ${spec.Name}: the swarm has no leader, so it exists on this node only`
     return json({ Id, Warning }, 201)
@@ -155,8 +156,8 @@ async function create(components: ApiComponents, request: ApiRequest): Promise<R
 /**
  * Returns the ID of a network to which containers can be connected manually. @throws NOT_FOUND …
  */
-function attachableId(components: ApiComponents, reference: string): string {
-  const { Id: id, Name: name } = findJson(components, reference) ?? {}
+function requireAttachableId(components: ApiComponents, reference: string): string {
+  const { Id: id, Name: name } = findNetworkJson(components, reference) ?? {}
   if (id === undefined) throw notFound(reference)
   const inSwarm = components.context()?.store.get('networks', id)
   if (inSwarm !== undefined) assertAttachable(inSwarm)
@@ -170,7 +171,10 @@ function hasNullDriver(body: unknown): boolean {
   return typeof body === 'object' && body !== null && 'Driver' in body && body.Driver === null
 }
 
-/** A retried request yields the same network ID and gets the result of the first attempt. */
+/**
+ * Builds the actions that create a swarm network. The network ID is derived from the request ID, so
+ * a retried request gets the result of the first attempt.
+ */
 function createNetworkActions(
   store: StoreView,
   spec: NetworkSpec,
@@ -187,13 +191,13 @@ function createNetworkActions(
 async function remove(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const name = parameter(request, 'id')
   const { localNetworks } = components
-  const { Id: id, Name: networkName } = findJson(components, name) ?? {}
+  const { Id: id, Name: networkName } = findNetworkJson(components, name) ?? {}
   if (id !== undefined && localNetworks?.find(id)?.id === id) {
-    const original = findSwarmNetwork(components, id)
-    const isIdle = localNetworks.endpointsOf(id).size === 0
-    if (original !== undefined && isIdle && components.swarm.status().controlAvailable) {
+    const swarmNetwork = findSwarmNetwork(components, id)
+    const isUnused = localNetworks.endpointsOf(id).size === 0
+    if (swarmNetwork !== undefined && isUnused && components.swarm.status().controlAvailable) {
       const { store, change } = requireWriter(components, request)
-      await change(() => removeNetwork(store, findSwarmNetwork(components, id) ?? original))
+      await change(() => removeNetwork(store, findSwarmNetwork(components, id) ?? swarmNetwork))
     }
     await localNetworks.remove(id)
     return empty(204)
@@ -237,9 +241,9 @@ async function pruneSwarm(
   let names: readonly string[] = []
   await change(() => {
     const selected = activeNetworks(store).filter(({ id, spec, meta }) => {
-      // A local copy that survived the local prune has containers.
-      const isOrdinary = spec.Ingress !== true && !components.localNetworks?.find(id)
-      return isOrdinary && isSelected({ labels: spec.Labels ?? {}, createdAt: meta.createdAt })
+      // Skip networks whose local copy survived the local prune: they still have containers.
+      const isPrunable = spec.Ingress !== true && !components.localNetworks?.find(id)
+      return isPrunable && isSelected({ labels: spec.Labels ?? {}, createdAt: meta.createdAt })
     })
     const removed = unusedNetworks(store, selected)
     names = removed.map(({ spec }) => spec.Name).toSorted()
@@ -248,8 +252,10 @@ async function pruneSwarm(
   return names
 }
 
-/** Searches only `scope`, or all scopes if it is empty. */
-function findJson(
+/**
+ * Finds a network by ID, name or ID prefix. Searches only `scope`, or all scopes if it is empty.
+ */
+function findNetworkJson(
   components: ApiComponents,
   reference: string,
   scope = '',
@@ -257,7 +263,7 @@ function findJson(
   const store = components.context()?.store
   const candidates =
     scope === 'swarm'
-      ? [...networkList(store), ...swarmPredefined(store)]
+      ? [...networkList(store), ...swarmPredefinedNetworks(store)]
       : visibleNetworks(components)
   const all = candidates.filter((network) => scope === '' || network.Scope === scope)
   const exact =

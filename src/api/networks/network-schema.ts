@@ -37,7 +37,10 @@ export const networkBody = z
   .exactPartial()
   .extend({ Name: text })
 
-/** @throws INVALID_ARGUMENT, or UNIMPLEMENTED for options that Skein does not support */
+/**
+ * Decodes the body of `POST /networks/create`.
+ * @throws INVALID_ARGUMENT, or UNIMPLEMENTED for options that Skein does not support
+ */
 export function decodeNetworkSpec(value: unknown): NetworkSpec {
   const { ConfigOnly: configOnly, ...spec } = decode(networkBody, value)
   if (configOnly === true) {
