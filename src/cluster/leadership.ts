@@ -51,14 +51,14 @@ interface LeaderLoops {
 export class Leadership {
   readonly #components: Components
   readonly #nodeId: string
-  readonly #task: LatestTask<boolean>
+  readonly #roleChangeTask: LatestTask<boolean>
   #loops: LeaderLoops | undefined
   #unsubscribe: (() => void) | undefined
 
   constructor(components: Components, nodeId: string) {
     this.#components = components
     this.#nodeId = nodeId
-    this.#task = new LatestTask(
+    this.#roleChangeTask = new LatestTask(
       (isLeader: boolean) => this.#onRoleChange(isLeader),
       (error) =>
         components.log.error({ err: errorText(error) }, 'could not start or stop the leader loops'),
@@ -67,14 +67,16 @@ export class Leadership {
 
   start(): void {
     const { raft } = this.#components
-    this.#unsubscribe = raft.onLeadership(() => this.#task.request(raft.role === 'leader'))
-    this.#task.request(raft.role === 'leader')
+    this.#unsubscribe = raft.onLeadership(() =>
+      this.#roleChangeTask.request(raft.role === 'leader'),
+    )
+    this.#roleChangeTask.request(raft.role === 'leader')
   }
 
   async stop(): Promise<void> {
     this.#unsubscribe?.()
-    this.#task.request(false)
-    await this.#task.settled()
+    this.#roleChangeTask.request(false)
+    await this.#roleChangeTask.settled()
   }
 
   /** See {@link FormatSwitch.raise}. @throws NOT_LEADER */
@@ -104,10 +106,11 @@ export class Leadership {
     if (raft.role !== 'leader' || raft.term !== term) return
     const control = new ControlPlane(this.#components, { nodeId: this.#nodeId })
     const { formats, store } = this.#components
-    // Raft still counts a member as active for a while after its link has closed.
+    // Raft still counts a member as active for a while after its link has closed, so ask
+    // `MemberFormats` whether the member can commit entries.
     const isBehind = (id: string): boolean => !formats.canCommit(id, formatOf(store))
     const roles = new RoleReconciler({ ...this.#components, isBehind }, this.#nodeId)
-    const exclusive = <T>(work: () => Promise<T>): Promise<T> => roles.exclusive(work)
+    const exclusive = <T>(operation: () => Promise<T>): Promise<T> => roles.exclusive(operation)
     const format = new FormatSwitch({ ...this.#components, exclusive })
     const resealing = new Resealing(this.#components)
     const copies = new CopyLoop(this.#components)

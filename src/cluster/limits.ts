@@ -1,6 +1,9 @@
 /** Timeouts and limits for swarm membership. */
 
-/** Overall timeout for a proposal, including retries. It then fails with TIMED_OUT or NO_LEADER. */
+/**
+ * Overall timeout for a proposal, including retries. When it expires, the proposal fails with
+ * TIMED_OUT or NO_LEADER.
+ */
 export const PROPOSE_TIMEOUT_MS = 8_000
 
 /** Delay before a proposal is retried after a leader change. */
@@ -18,7 +21,10 @@ export const INIT_TIMEOUT_MS = 20_000
  */
 export const JOIN_CATCH_UP_TIMEOUT_MS = 20_000
 
-/** The catch-up timeout while data arrives on a slow link, where one message may take minutes. */
+/**
+ * Upper limit to which the catch-up timeout is extended while data keeps arriving. On a slow link,
+ * one message may take minutes.
+ */
 export const JOIN_SLOW_LINK_TIMEOUT_MS = 1_200_000
 
 /** How long `swarm leave` waits for the leader's reply. The node leaves even without one. */
@@ -34,7 +40,8 @@ export const ROLE_RETRY_MS = 500
 export const ROLE_RETRY_MIN_MS = 25
 
 /**
- * Maximum lag, in entries, at which a learner is promoted. A busy leader always has some in flight.
+ * Maximum lag, in log entries, at which a learner is promoted. Some lag is allowed because a busy
+ * leader always has entries in flight.
  */
 export const PROMOTION_BEHIND_MAX = 100
 
@@ -50,19 +57,20 @@ export const RESEAL_RETRY_MAX_MS = 10_000
 export const ROLE_CHANGE_TIMEOUT_MS = 10_000
 
 /**
- * Bounds of the randomised backoff before a failed membership is resumed. The upper bound doubles
- * with each failure. The cause often clears at once, but it can also last for hours. In that case
- * each attempt reads at most a few files, or the whole log if reading the log is what fails.
+ * Bounds of the randomised backoff before a failed member tries to restart. The range of the delay
+ * doubles with each failure, because the cause often clears at once but can also last for hours.
+ * While it lasts, each attempt reads at most a few files, or the whole log if the failure is in
+ * reading the log.
  */
 export const RESUME_BACKOFF_MIN_MS = 500
 export const RESUME_BACKOFF_MAX_MS = 30_000
 
-/** A membership that has lasted this long is considered to have recovered from its last failure. */
+/** A member that has run for this long is considered to have recovered from its last failure. */
 export const RESUME_STABLE_MS = 60_000
 
 /**
- * How long a node whose Raft has failed tries to report the cause to the managers before it
- * disconnects. They may be waiting for the node until then.
+ * How long a node whose Raft instance has failed tries to report the cause to the managers before
+ * it disconnects. The managers may be waiting for the node during that time.
  */
 export const OUTAGE_NOTICE_TIMEOUT_MS = 250
 
@@ -71,7 +79,8 @@ export const STOP_NOTICE_TIMEOUT_MS = 1_000
 
 /**
  * Timeout for fetching the certificate of a leader that is not known to be a manager, and the delay
- * before requesting it again. It equals one election timeout, so a new manager loses at most one.
+ * before requesting it again. It equals the election timeout, so a newly promoted manager is
+ * delayed by at most one election timeout.
  */
 export const CERTIFICATE_TIMEOUT_MS = 1_000
 
@@ -91,7 +100,7 @@ export const SUBNET_SIZE_DEFAULT = 24
 export const HEARTBEAT_TICKS = 2
 /**
  * Interval between the leader's heartbeats to a worker, in Raft ticks (100 ms). With hundreds of
- * workers, these make up most of an idle leader's messages. Two can be late before a worker
- * concludes that there is no leader.
+ * workers, these make up most of an idle leader's messages. Two heartbeats can be late before a
+ * worker concludes that there is no leader.
  */
 export const WORKER_HEARTBEAT_TICKS = 4

@@ -53,7 +53,8 @@ export class Management implements SwarmManagement {
 
   async newUnlockKey(requester?: Requester): Promise<void> {
     await this.#change(requester, (keys, store) => [keys.newUnlockKey(store)])
-    // The caller may discard the old unlock key as soon as this returns.
+    // Wait for this node's key file to be rewritten, because the caller may discard the old unlock
+    // key as soon as this method returns.
     await this.#manager().untilKeyStored()
   }
 
@@ -87,9 +88,9 @@ export class Management implements SwarmManagement {
 
   async #change(
     requester: Requester | undefined,
-    derive: (keys: ClusterKeys, store: StoreView) => readonly Action[],
+    buildActions: (keys: ClusterKeys, store: StoreView) => readonly Action[],
   ): Promise<void> {
     const { store, keys, proposer, nodeId } = this.#manager()
-    await proposeContended(onBehalfOf(proposer, requester, nodeId), () => derive(keys, store))
+    await proposeContended(onBehalfOf(proposer, requester, nodeId), () => buildActions(keys, store))
   }
 }

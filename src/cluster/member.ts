@@ -4,9 +4,10 @@
  * one, and when `swarm join` succeeds. It is closed by `swarm leave` and at shutdown. Nothing here
  * outlives `close`.
  *
- * Start-up order: mesh (started by the caller) → stores → Raft → followers of the replica (roles,
- * data key, node description) → services from `daemon/` (agent, network) → `connect`. Connecting
- * last ensures that every handler is registered before a request arrives. Shutdown is in reverse.
+ * Start-up order: mesh (started by the caller) → stores → Raft → components that watch the replica
+ * (roles, data key, node description) → services from `daemon/` (agent, network) → `connect`.
+ * Connecting last ensures that every handler is registered before a request arrives. Shutdown runs
+ * in the reverse order.
  */
 import type { SwarmContext } from '../api/ports.ts'
 import type { Clock } from '../base/clock.ts'
@@ -79,9 +80,9 @@ export interface MemberComponents {
   readonly keys: ClusterKeys
   readonly keyFile: LockedKey
   readonly describe: () => NodeDescription
-  /** Without it, changes to the host are only detected by polling. */
+  /** If this is omitted, changes to the host are only detected by polling. */
   readonly onHostChange?: OnHostChange
-  /** Without it, the member only dials known addresses and does not search for others. */
+  /** If this is omitted, the member only dials known addresses and does not search for others. */
   readonly search?: SearchSettings | undefined
 }
 
@@ -95,7 +96,7 @@ interface MemberOptions {
 }
 
 /** The components that `open` builds before it calls the constructor. */
-interface MemberParts {
+interface OpenedComponents {
   readonly raft: SwarmRaft
   readonly store: Store
   readonly formats: MemberFormats
@@ -123,10 +124,10 @@ export class SwarmMember {
   #closing: Promise<void> | undefined
   readonly #log: Logger
   readonly #directory: string
-  readonly #followers: readonly { stop(): Promise<void> }[]
+  readonly #replicaWatchers: readonly { stop(): Promise<void> }[]
   readonly #keyLock: KeyLock
-  readonly #removal: RemovalWatch
-  readonly #histories: HistoryWatch
+  readonly #removalWatch: RemovalWatch
+  readonly #historyWatch: HistoryWatch
   #onRemoved: ((manager: string) => void) | undefined
   readonly #connect: () => Connections
   #connections: Connections | undefined
@@ -134,7 +135,7 @@ export class SwarmMember {
   private constructor(
     components: MemberComponents,
     options: MemberOptions,
-    { raft, store, formats, proofs, histories }: MemberParts,
+    { raft, store, formats, proofs, histories }: OpenedComponents,
   ) {
     const { mesh, keys, clock, random, log, describe, onHostChange } = components
     const { nodeId } = options.record
@@ -145,7 +146,7 @@ export class SwarmMember {
     this.keys = keys
     this.formats = formats
     this.#log = log
-    this.#histories = histories
+    this.#historyWatch = histories
     this.#directory = options.directory
     this.sealedSpecs = new SealedSpecs({ store, keys, random })
     const sealed = (actions: readonly Action[]) => this.sealedSpecs.sealed(actions)
@@ -162,12 +163,12 @@ export class SwarmMember {
     const reachedAt = (node: Node) =>
       publishedAddresses(withOrigin(options.addresses, node), node.advertiseHost)
     const self = onHostChange === undefined ? { describe } : { describe, onHostChange }
-    this.#removal = new RemovalWatch({ ...shared, proofs }, nodeId, (manager) => {
+    this.#removalWatch = new RemovalWatch({ ...shared, proofs }, nodeId, (manager) => {
       this.#onRemoved?.(manager)
     })
     this.#keyLock = new KeyLock(shared, components.keyFile, nodeId)
-    this.#followers = [
-      this.#removal,
+    this.#replicaWatchers = [
+      this.#removalWatch,
       new DataKeyExchange(shared, nodeId),
       new ClearTextEraser(shared, options.directory),
       this.#keyLock,
@@ -224,7 +225,8 @@ export class SwarmMember {
       },
     )
     try {
-      // No decision may be based on a replica that is still replaying its log, so do not time out.
+      // Wait for the log replay without a timeout, because no decision may be based on a replica
+      // that is still replaying its log.
       await raft.waitApplied(raft.commitIndex, { timeoutMs: Number.POSITIVE_INFINITY })
       assertSameSwarm(store, options.record)
     } catch (error) {
@@ -237,7 +239,7 @@ export class SwarmMember {
   /** Opens the links to the other members. Call it once all request handlers are registered. */
   connect(): void {
     this.#connections ??= this.#connect()
-    this.#removal.start()
+    this.#removalWatch.start()
   }
 
   /**
@@ -305,7 +307,10 @@ export class SwarmMember {
     return this.#keyLock.unlockKey
   }
 
-  /** Resolves once this node's key is on disk, locked or unlocked as the replica requires. */
+  /**
+   * Resolves once this node's key is on disk, encrypted or not according to the swarm's autolock
+   * setting.
+   */
   untilKeyStored(): Promise<void> {
     return this.#keyLock.untilStored()
   }
@@ -317,7 +322,7 @@ export class SwarmMember {
 
   /** A user-facing explanation of why this member is isolated although it can reach managers. */
   get notice(): string | undefined {
-    return this.#histories.notice ?? this.#removal.notice
+    return this.#historyWatch.notice ?? this.#removalWatch.notice
   }
 
   /** Sets the single listener that is called when a manager reports that this node was removed. */
@@ -345,13 +350,13 @@ export class SwarmMember {
     this.proposer.close()
     await this.#connections?.discovery?.stop()
     await this.#connections?.links.stop()
-    for (const follower of this.#followers.toReversed()) await follower.stop()
+    for (const follower of this.#replicaWatchers.toReversed()) await follower.stop()
     await this.#leadership.stop()
     try {
       await this.raft.shutdown({ transfer: options.transfer })
     } catch (error) {
-      // A failed disk makes the shutdown fail too. If a store stays open, the next member reports
-      // it.
+      // After a disk failure the shutdown fails too, so only log the error. If a store is left
+      // open, the next `SwarmMember` reports that when it starts.
       if (this.#failure === undefined) throw error
       this.#log.warn({ err: errorText(error) }, 'could not close the stores of a failed member')
     } finally {
@@ -361,10 +366,11 @@ export class SwarmMember {
   }
 
   /**
-   * A member that can no longer persist anything must not appear to be alive: its replica is
-   * frozen, so it would never start the tasks assigned to it. It reports the cause and disconnects,
-   * and the other nodes continue without it. Its containers keep running, as in a partition. This
-   * instance never recovers: `swarm.ts` opens a new one from the data on disk.
+   * Takes this member offline after a fatal Raft error. A member that can no longer persist
+   * anything must not appear to be alive: its replica is frozen, so it would never start the tasks
+   * assigned to it. It reports the cause and disconnects, and the other nodes continue without it.
+   * Its containers keep running, as in a partition. This instance never recovers: `swarm.ts` opens
+   * a new one from the data on disk.
    */
   #onFatal(cause: SwarmError): void {
     this.#failure = outageError('this node is not participating in the swarm', cause)

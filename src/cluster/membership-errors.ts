@@ -5,7 +5,10 @@ import { SwarmError } from '../base/errors.ts'
 import type { StoreView } from '../store/view.ts'
 import { formatNodeNames } from './roles/votes.ts'
 
-/** A member's directory does not vanish by itself, so its disk is probably not mounted. */
+/**
+ * The error for a swarm directory that has lost its membership file. The directory does not vanish
+ * by itself, so its disk is probably not mounted.
+ */
 export function membershipMissing(directory: string): SwarmError {
   const hint = 'is its disk mounted?'
   return new SwarmError(
@@ -42,15 +45,16 @@ export function alreadyInSwarm(): SwarmError {
 }
 
 /**
- * A manager can only leave by force. `down` lists the offline voters that the quorum would need.
+ * The error for a manager that tries to leave without `--force`. `down` lists the offline voters
+ * that the quorum would need.
  */
 export function managerCannotLeave(store: StoreView, down: readonly string[]): SwarmError {
   const managers = store.list('nodes').filter((node) => node.spec.Role === 'manager').length
-  const last = managers <= 1
+  const isLastManager = managers <= 1
   return new SwarmError(
     'FAILED_PRECONDITION',
     'You are attempting to leave the swarm on a node that is participating as a manager. ' +
-      (last
+      (isLastManager
         ? 'Removing the last manager erases all current state of the swarm. '
         : `Removing this node leaves ${managers - 1} managers out of ${managers}. `) +
       quorumWarning(store, down) +
@@ -58,7 +62,10 @@ export function managerCannotLeave(store: StoreView, down: readonly string[]): S
   )
 }
 
-/** A demoted manager also needs `--force` until the leader has removed its vote. */
+/**
+ * The error for a demoted manager that tries to leave. It still needs `--force` until the leader
+ * has removed its vote.
+ */
 export function voterCannotLeave(store: StoreView, down: readonly string[]): SwarmError {
   return new SwarmError(
     'FAILED_PRECONDITION',

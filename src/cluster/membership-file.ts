@@ -1,8 +1,8 @@
 /**
  * The data that a member needs before it can read its replica: its identity, its listen address and
  * the peers to dial. It is one JSON file, replaced atomically (write, fsync, rename, fsync the
- * directory). The node is in a swarm if the file exists. A swarm directory without it is left over
- * from a failed init or join.
+ * directory). The node is in a swarm if the file exists. A swarm directory without this file is
+ * left over from a failed init or join.
  */
 import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -45,15 +45,24 @@ export interface MembershipRecord {
   readonly listenAddress: string
   /** `host:port` */
   readonly advertiseAddress: string
-  /** See `NodeAddresses`. */
+  /**
+   * True if the user gave no address, so the machine's current address is advertised. See
+   * `NodeAddresses`.
+   */
   readonly awaitsAddress?: boolean
-  /** `NodeAddresses.interface` */
+  /** The interface whose address the user chose (`NodeAddresses.interface`). */
   readonly advertiseInterface?: string
-  /** See `NodeAddresses`. */
+  /** True if it is not known how the advertised address was chosen. See `NodeAddresses`. */
   readonly hasUnknownOrigin?: boolean
-  /** The daemon's options when this was written. If they differ later, the new ones apply. */
+  /**
+   * The daemon's options when this record was written. If the daemon later starts with different
+   * options, those take precedence.
+   */
   readonly daemonOptions?: AddressOptions
-  /** True once this node has had a Raft log. If the log is then missing, its Raft state is lost. */
+  /**
+   * True once this node has had a Raft log. If the log is missing after that, the node has lost its
+   * Raft state.
+   */
   readonly hasLog?: boolean
   /** Base64 of the cluster root's public key. */
   readonly rootPublicKey: string
