@@ -72,7 +72,7 @@ test('swarm init rejects invalid or unsupported overlay addresses and ports', as
     400,
     /cannot be divided into subnets of .31/,
   )
-  await expectRejected(pool('127.0.0.0/8'), 400, /which is loopback/)
+  await expectRejected(pool('127.0.0.0/8'), 400, /reserved range 127.0.0.0.8 \(loopback\)/)
   await expectRejected(
     pool('10.0.0.0/8', '10.1.0.0/16'),
     400,

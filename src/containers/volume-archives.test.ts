@@ -64,7 +64,7 @@ async function setUp(t: ExecutionContext) {
       directory,
     )
     const { signal } = new AbortController()
-    return await text(await files.read('db', { isPaused: true, signal }))
+    return await text(await files.read('db', { pause: true, signal }))
   }
   return {
     operations,
@@ -138,7 +138,7 @@ test('a backup fails if its volume is restored in the middle of it', async (t) =
   const { signal } = new AbortController()
   const received: Uint8Array[] = []
   const download = async (): Promise<void> => {
-    for await (const chunk of await files.read('idle', { isPaused: true, signal })) {
+    for await (const chunk of await files.read('idle', { pause: true, signal })) {
       if (received.push(chunk) === 1) await volumes.replace('idle', fill)
     }
   }
@@ -154,7 +154,7 @@ test('a backup that was truncated between two files cannot be restored', async (
     for (const name of ['a', 'b']) await writeFile(join(directory, name), 'rows')
   })
   const { signal } = new AbortController()
-  const archive = await buffer(await files.read('pair', { isPaused: true, signal }))
+  const archive = await buffer(await files.read('pair', { pause: true, signal }))
   const truncated = archive.subarray(0, archive.indexOf('./b\0'))
   t.is(truncated.length % 512, 0)
   await t.throwsAsync(files.replace('pair', stream(truncated)), { message: /truncated/ })

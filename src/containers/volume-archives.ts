@@ -40,12 +40,12 @@ export class NodeVolumeFiles implements VolumeFiles {
 
   async read(
     name: string,
-    { isPaused, signal }: Parameters<VolumeFiles['read']>[1],
+    { pause, signal }: Parameters<VolumeFiles['read']>[1],
   ): Promise<AsyncIterable<Uint8Array>> {
     const volume = await this.#components.volumes.find(name)
     if (volume === undefined) throw new SwarmError('NOT_FOUND', `get ${name}: no such volume`)
     if (isExternalVolume(volume.options)) throw mountedStorageError(name)
-    const users = isPaused ? await this.#runningContainersUsing(name) : []
+    const users = pause ? await this.#runningContainersUsing(name) : []
     const files = packVolume(volume)
     const { operations } = this.#components
     const paused = await Promise.all(users.map((container) => operations.isPausedByUser(container)))

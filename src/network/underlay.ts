@@ -26,7 +26,7 @@ export type TunnelPassing = ((nodeId: string) => PassingSizes) | undefined
 
 /** Returns the path from `self` to `node`. */
 export function overlayPath(node: Node, self: Node, passingTo?: TunnelPassing): OverlayPath {
-  if (!hasPlane(node)) return { kind: 'none', reason: 'it balances in userspace' }
+  if (!hasPlane(node)) return { kind: 'none', reason: 'it uses the userspace load balancer' }
   if (isOnOneHost(node, self)) return { kind: 'host', reason: 'it is on this host' }
   const reason = tunnelBlocker(node, self) ?? describeLoss(node, passingTo?.(node.id))
   if (reason === undefined) return { kind: 'tunnel', reason: '' }
@@ -43,7 +43,7 @@ export function withWireguard({ kind, reason }: OverlayPath): OverlayPath {
 function describeLoss(node: Node, passing: PassingSizes = 'all'): string | undefined {
   if (passing === 'all') return undefined
   const packets = passing === 'small' ? 'large overlay packets' : 'overlay packets'
-  return `${packets} get no reply from ${node.advertiseHost}`
+  return `${node.advertiseHost} does not respond to ${packets}`
 }
 
 /** Returns why there can be no tunnel from `self` to `node`, or undefined if there can be one. */
@@ -52,7 +52,9 @@ export function tunnelBlocker(node: Node, self: Node): string | undefined {
   if (!isTunnelEndpoint(self.advertiseHost)) return `this node advertises ${self.advertiseHost}`
   if (!isTunnelEndpoint(host)) return `it advertises ${host}`
   if (isOnOneHost(node, self)) return `it is on this host`
-  if (host === self.advertiseHost) return `it has this node's address, ${host}, at another site`
+  if (host === self.advertiseHost) {
+    return `it is at another site but has the same address as this node (${host})`
+  }
   if (isIP(host) !== isIP(self.advertiseHost)) return `${host} is in a different address family`
   return undefined
 }

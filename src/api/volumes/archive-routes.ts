@@ -11,7 +11,7 @@ export function volumeFileRoutes({ volumeFiles }: ApiComponents): readonly Route
   const path = '/skein/volumes/{name}/files'
   return [
     route('GET', path, 'change', async (request) => {
-      const options = { isPaused: flag(request, 'pause'), signal: request.signal }
+      const options = { pause: flag(request, 'pause'), signal: request.signal }
       const chunks = await volumeFiles.read(parameter(request, 'name'), options)
       return { type: 'stream', status: 200, contentType: 'application/x-tar', chunks }
     }),

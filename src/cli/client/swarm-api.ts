@@ -371,19 +371,22 @@ export class SwarmApi {
     return response.NetworksDeleted ?? []
   }
 
-  files(table: 'secrets' | 'configs', query: Query = {}): Promise<FileJson[]> {
+  secretsOrConfigs(table: 'secrets' | 'configs', query: Query = {}): Promise<FileJson[]> {
     return this.#get(`/${table}`, query)
   }
 
-  file(table: 'secrets' | 'configs', reference: string): Promise<FileJson> {
+  secretOrConfig(table: 'secrets' | 'configs', reference: string): Promise<FileJson> {
     return this.#get(`/${table}/${encodeURIComponent(reference)}`)
   }
 
-  createFile(table: 'secrets' | 'configs', body: FileBody): Promise<{ readonly ID: string }> {
+  createSecretOrConfig(
+    table: 'secrets' | 'configs',
+    body: FileBody,
+  ): Promise<{ readonly ID: string }> {
     return castResponse(this.client.call('POST', `/${table}/create`, { body }))
   }
 
-  async updateFile(
+  async updateSecretOrConfig(
     table: 'secrets' | 'configs',
     { ID: id, Version: version }: FileJson,
     body: FileBody,

@@ -54,7 +54,7 @@ function createCommand(kind: Kind): Command {
         throw new CommandError(`specify a file that contains the ${kind}, or - for STDIN`)
       }
       const driver = args.text('template-driver')
-      const { ID: id } = await new SwarmApi(client).createFile(`${kind}s`, {
+      const { ID: id } = await new SwarmApi(client).createSecretOrConfig(`${kind}s`, {
         Name,
         Labels: parsePairs(args.list('label')),
         Data: (await readContent(path)).toString('base64'),
@@ -75,7 +75,7 @@ function listCommand(kind: Kind): Command {
     flags: [FILTER_FLAG, FORMAT_FLAG, QUIET_FLAG],
     async run(context, args) {
       const query = filterQuery(parseFilters(args))
-      const files = await new SwarmApi(context.client).files(`${kind}s`, query)
+      const files = await new SwarmApi(context.client).secretsOrConfigs(`${kind}s`, query)
       const nowMs = context.now()
       const rows = files
         .toSorted((a, b) => byName(a.Spec.Name, b.Spec.Name))
@@ -113,7 +113,8 @@ function inspectCommand(kind: Kind): Command {
     ],
     run(context, args) {
       const api = new SwarmApi(context.client)
-      const load = (reference: string): Promise<FileJson> => api.file(`${kind}s`, reference)
+      const load = (reference: string): Promise<FileJson> =>
+        api.secretOrConfig(`${kind}s`, reference)
       return inspectAll(context, args, { load, text: fileText })
     },
   }

@@ -117,7 +117,7 @@ async function lookUpIds(
 ): Promise<ReadonlyMap<string, string>> {
   if (requested.length === 0) return new Map()
   const names = [...new Set(requested.map(({ name }) => name))]
-  const found = await api.files(`${kind}s`, filterQuery({ names }))
+  const found = await api.secretsOrConfigs(`${kind}s`, filterQuery({ names }))
   const ids = new Map(found.map(({ ID, Spec }) => [Spec.Name, ID]))
   const missing = names.find((name) => !ids.has(name))
   if (missing !== undefined) throw new CommandError(`${kind} not found: ${missing}`)

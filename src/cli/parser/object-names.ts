@@ -12,8 +12,10 @@ const NAMES = {
   network: async (api: SwarmApi) => (await api.networks()).map(({ Name }) => Name),
   volume: async (api: SwarmApi) => (await api.volumes()).map(({ Name }) => Name),
   image: async (api: SwarmApi) => (await api.images()).flatMap(({ RepoTags }) => RepoTags),
-  secret: async (api: SwarmApi) => (await api.files('secrets')).map(({ Spec }) => Spec.Name),
-  config: async (api: SwarmApi) => (await api.files('configs')).map(({ Spec }) => Spec.Name),
+  secret: async (api: SwarmApi) =>
+    (await api.secretsOrConfigs('secrets')).map(({ Spec }) => Spec.Name),
+  config: async (api: SwarmApi) =>
+    (await api.secretsOrConfigs('configs')).map(({ Spec }) => Spec.Name),
   stack: async (api: SwarmApi) => {
     const labels = (await api.services()).map(({ Spec }) => Spec.Labels?.[NAMESPACE_LABEL] ?? '')
     return [...new Set(labels.filter((name) => name !== ''))]

@@ -17,7 +17,7 @@ import { registryAuthHeader } from '../client/docker-credentials.ts'
 import { SwarmApi } from '../client/swarm-api.ts'
 import type { ServiceJson } from '../client/swarm-api.ts'
 import { DependencyWaiter } from './dependency-waiter.ts'
-import { StackSecretsAndConfigs } from './files.ts'
+import { StackSecretsAndConfigs } from './secrets-and-configs.ts'
 import { fetchStackObjects } from './objects.ts'
 import type { StackObjects } from './objects.ts'
 

@@ -30,8 +30,8 @@ export async function fetchStackObjects(api: SwarmApi, stack: string): Promise<S
   const [services, networks, secrets, configs] = await Promise.all([
     api.services(query),
     api.networks(query),
-    api.files('secrets', query),
-    api.files('configs', query),
+    api.secretsOrConfigs('secrets', query),
+    api.secretsOrConfigs('configs', query),
   ])
   return { services, networks, secrets, configs }
 }

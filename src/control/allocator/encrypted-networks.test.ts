@@ -22,7 +22,8 @@ test('tasks on an encrypted network run only on nodes that support encryption', 
   const [waiting] = swarm.tasks(web)
   t.regex(waiting?.status.err ?? '', /1 node cannot be on encrypted networks/)
   t.deepEqual(networkWarnings(store, spec), [
-    'networks: no tasks run on host-n0, which cannot encrypt safe; run skein doctor to see why',
+    'networks: tasks will not be scheduled on host-n0, which cannot encrypt traffic on safe; ' +
+      'run skein doctor to see why',
   ])
   const { description } = nodeDraft('n1')
   swarm.addNode('n1', { description: { ...description, encrypts: true } })

@@ -21,11 +21,11 @@ const PREFIX_MAX = 29
 
 /** Special-purpose ranges (RFC 6890) and their descriptions. */
 const SPECIAL_RANGES: Readonly<Record<string, string>> = {
-  '0.0.0.0/8': 'this network',
+  '0.0.0.0/8': '"this network"',
   '127.0.0.0/8': 'loopback',
-  '169.254.0.0/16': 'link-local addresses',
+  '169.254.0.0/16': 'link-local',
   '224.0.0.0/4': 'multicast',
-  '240.0.0.0/4': 'reserved addresses',
+  '240.0.0.0/4': 'future use',
 }
 
 /**
@@ -110,7 +110,7 @@ function specialRangeProblem(range: Ipv4Range): string | undefined {
     const special = parseIpv4Range(text)
     return special !== undefined && rangesOverlap(range, special)
   })
-  return found && `${rangeText(range)} is in ${found[0]}, which is ${found[1]}`
+  return found && `${rangeText(range)} overlaps the reserved range ${found[0]} (${found[1]})`
 }
 
 /**

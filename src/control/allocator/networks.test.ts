@@ -389,7 +389,10 @@ test("special-purpose ranges and ranges that contain a node's address are reject
   const assertRejected = (range: string, message: RegExp): void => {
     t.throws(() => create(range), { code: 'INVALID_ARGUMENT', message })
   }
-  assertRejected('127.0.5.0/24', /subnet 127.0.5.0.24 is in 127.0.0.0.8, which is loopback/)
+  assertRejected(
+    '127.0.5.0/24',
+    /subnet 127.0.5.0.24 overlaps the reserved range 127.0.0.0.8 \(loopback\)/,
+  )
   assertRejected('169.254.0.0/16', /link-local/)
   assertRejected('224.0.1.0/24', /multicast/)
   assertRejected('250.0.0.0/8', /reserved/)

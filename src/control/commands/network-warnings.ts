@@ -34,7 +34,7 @@ export function networkWarnings(store: StoreView, spec: ServiceSpec): readonly s
   const nodeList = `${hosts.join(', ')}${more}`
   const problem =
     encrypted.length > 0
-      ? `no tasks run on ${nodeList}, which cannot encrypt ${names.join(', ')}`
+      ? `tasks will not be scheduled on ${nodeList}, which cannot encrypt traffic on ${names.join(', ')}`
       : `tasks on ${nodeList} (userspace balancer) cannot join ${names.join(', ')}`
   return [`networks: ${problem}; run skein doctor to see why`]
 }

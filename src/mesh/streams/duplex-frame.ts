@@ -27,7 +27,7 @@ const ACKNOWLEDGEMENT_BYTES = 8
 
 /** Byte counts since the previous acknowledgement. */
 export interface Acknowledgement {
-  readonly arrivedBytes: number
+  readonly receivedBytes: number
   readonly consumedBytes: number
 }
 
@@ -42,7 +42,7 @@ export function encodeDuplexFrame(kind: number, body: Uint8Array): Uint8Array {
 export function encodeAcknowledgement(counts: Acknowledgement): Uint8Array {
   const body = new Uint8Array(ACKNOWLEDGEMENT_BYTES)
   const view = new DataView(body.buffer)
-  view.setUint32(0, counts.arrivedBytes)
+  view.setUint32(0, counts.receivedBytes)
   view.setUint32(4, counts.consumedBytes)
   return encodeDuplexFrame(FRAME_KIND.acknowledgement, body)
 }
@@ -53,5 +53,5 @@ export function decodeAcknowledgement(body: Uint8Array): Acknowledgement {
     throw new SwarmError('INVALID_ARGUMENT', 'stream: malformed acknowledgement')
   }
   const view = new DataView(body.buffer, body.byteOffset)
-  return { arrivedBytes: view.getUint32(0), consumedBytes: view.getUint32(4) }
+  return { receivedBytes: view.getUint32(0), consumedBytes: view.getUint32(4) }
 }

@@ -239,8 +239,8 @@ export class DuplexStream implements Duplex {
   /** No acknowledgement is needed once the peer has ended its side or the stream is gone. */
   #acknowledge(): void {
     if (this.#outcome !== undefined || this.#stream.writeStatus !== 'writable') return
-    const counts = { arrivedBytes: this.#arrivedBytes, consumedBytes: this.#consumedBytes }
-    if (counts.arrivedBytes + counts.consumedBytes === 0) return
+    const counts = { receivedBytes: this.#arrivedBytes, consumedBytes: this.#consumedBytes }
+    if (counts.receivedBytes + counts.consumedBytes === 0) return
     this.#arrivedBytes = 0
     this.#consumedBytes = 0
     this.#writer.send(encodeAcknowledgement(counts))

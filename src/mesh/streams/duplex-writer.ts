@@ -85,8 +85,8 @@ export class DuplexWriter {
   }
 
   /** @throws INVALID_ARGUMENT if the peer acknowledges bytes that were never sent */
-  onAcknowledgement({ arrivedBytes, consumedBytes }: Acknowledgement): void {
-    this.#arrivedBytes += arrivedBytes
+  onAcknowledgement({ receivedBytes, consumedBytes }: Acknowledgement): void {
+    this.#arrivedBytes += receivedBytes
     this.#consumedBytes += consumedBytes
     if (this.#arrivedBytes > this.#sentBytes || this.#consumedBytes > this.#arrivedBytes) {
       throw new SwarmError(
@@ -94,7 +94,7 @@ export class DuplexWriter {
         'stream: the peer acknowledged bytes that were not sent',
       )
     }
-    if (arrivedBytes > 0) this.#window.onAcknowledged(arrivedBytes, this.#acknowledgedDelayMs())
+    if (receivedBytes > 0) this.#window.onAcknowledged(receivedBytes, this.#acknowledgedDelayMs())
     this.#wakeWriter()
   }
 

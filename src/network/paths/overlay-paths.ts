@@ -85,7 +85,7 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
 
   /** Returns which packets the tunnel to a node is known to let through. */
   passingTo(nodeId: string): PassingSizes {
-    return this.#peers.get(nodeId)?.prober.passing ?? 'all'
+    return this.#peers.get(nodeId)?.prober.reachability ?? 'all'
   }
 
   onChange(listener: () => void): () => void {

@@ -77,7 +77,7 @@ export class TunnelProber {
   }
 
   /** The latest result, or the presumed state until there is one. */
-  get passing(): PassingSizes {
+  get reachability(): PassingSizes {
     return this.#passing
   }
 

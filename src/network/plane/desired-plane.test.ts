@@ -162,7 +162,7 @@ test('the mesh carries packets when the tunnel is blocked', (t) => {
   t.true(desired?.encrypts)
   t.regex(
     desired?.notes.join('\n') ?? '',
-    /cut: .*mesh.*no reply[^]*old: not reached.*no reply[^]*six: .*family[^]*twin: .*another site/,
+    /cut: .*mesh.*not respond[^]*old: not reached.*not respond[^]*six: .*family[^]*twin: .*another site/,
   )
 })
 

@@ -35,7 +35,7 @@ interface DerivationSources {
 /** The last observed reachability of a node. */
 interface ObservedLink {
   readonly state: LinkState
-  readonly passing: PassingSizes
+  readonly reachability: PassingSizes
 }
 
 /** Identifies the node and its networking capabilities. */
@@ -160,7 +160,7 @@ export class ServerDerivation {
     this.#areLinksStale = false
     for (const [nodeId, previous] of this.#links) {
       const current = this.#readLink(nodeId)
-      if (current.state !== previous.state || current.passing !== previous.passing) {
+      if (current.state !== previous.state || current.reachability !== previous.reachability) {
         this.#links.set(nodeId, current)
         this.#invalidateTasksOn(nodeId)
       }
@@ -170,7 +170,7 @@ export class ServerDerivation {
 
   #readLink(nodeId: string): ObservedLink {
     const { linkTo, passingTo } = this.#sources
-    return { state: linkTo?.(nodeId) ?? 'direct', passing: passingTo?.(nodeId) ?? 'all' }
+    return { state: linkTo?.(nodeId) ?? 'direct', reachability: passingTo?.(nodeId) ?? 'all' }
   }
 
   #linkTo(nodeId: string): ObservedLink {
@@ -187,7 +187,7 @@ export class ServerDerivation {
       ...this.#options,
       store,
       linkTo: (nodeId: string) => this.#linkTo(nodeId).state,
-      passingTo: (nodeId: string) => this.#linkTo(nodeId).passing,
+      passingTo: (nodeId: string) => this.#linkTo(nodeId).reachability,
       own: ownTasks && this.#ownTasks.forService(serviceId),
     }
     const servers = service === undefined ? [] : serviceServers(inputs, service, this.#options)

@@ -59,7 +59,7 @@ export class WireguardPaths {
 
   /** Whether packets to the node use WireGuard. */
   isOpen(nodeId: string): boolean {
-    return this.#peers.get(nodeId)?.prober.passing === 'all'
+    return this.#peers.get(nodeId)?.prober.reachability === 'all'
   }
 
   /**

@@ -69,13 +69,13 @@ export interface NodeVolumes {
 /** The files of volumes as tar archives. Implemented by `containers/volume-archives.ts`. */
 export interface VolumeFiles {
   /**
-   * Streams all files of a volume. With `isPaused`, the containers that use it are paused so that
+   * Streams all files of a volume. With `pause`, the containers that use it are paused so that
    * the archive is consistent.
    * @throws NOT_FOUND; FAILED_PRECONDITION if the files are stored externally; STORAGE_FULL
    */
   read(
     name: string,
-    options: { readonly isPaused: boolean; readonly signal: AbortSignal },
+    options: { readonly pause: boolean; readonly signal: AbortSignal },
   ): Promise<AsyncIterable<Uint8Array>>
   /**
    * Atomically replaces a volume's files, creating the volume if necessary.

@@ -173,7 +173,7 @@ test('the error explains whether the cause is a 0.1.0 node or a node without an 
   }
   for (const [format, message] of [
     [1, /nodes of Skein 0\.1\.0/],
-    [2, /balances in userspace/],
+    [2, /uses the userspace load balancer/],
   ] as const) {
     const networks = new NodeAttachableNetworks()
     networks.start({ ...workerComponents(createStore(format)), network, taskNetworks: undefined })

@@ -140,7 +140,8 @@ export class NodeAttachableNetworks implements AttachableNetworks, OverlayPlane 
       throw new SwarmError('FAILED_PRECONDITION', message)
     }
     if (taskNetworks?.plane !== undefined) return { found, taskNetworks, membership }
-    const reason = 'it balances in userspace and has no overlay; run skein info to see why'
+    const reason =
+      'it uses the userspace load balancer and has no overlay; run skein info to see why'
     throw new SwarmError('FAILED_PRECONDITION', `${subject} on this node: ${reason}`)
   }
 }

@@ -151,7 +151,10 @@ export class HostKernel {
   openEcho(address: string, onAnswer: (answer: EchoReply) => void): Promise<EchoSocket> {
     const { kernel } = this.#parts
     if (kernel !== undefined) return openEcho(kernel.native, { address }, onAnswer)
-    throw new SwarmError('FAILED_PRECONDITION', 'overlay: this node balances in userspace')
+    throw new SwarmError(
+      'FAILED_PRECONDITION',
+      'overlay: this node uses the userspace load balancer',
+    )
   }
 
   /** Opens a node's data plane; undefined in userspace mode. @throws NetlinkError */

@@ -162,7 +162,9 @@ export class MembershipNetwork {
     const [self, node] = [this.#options.nodeId, nodeId].map((id) => store.get('nodes', id))
     if (self === undefined || node === undefined) return undefined
     const { paths, wireguard } = this.#kernel ?? {}
-    if (paths === undefined) return { kind: 'none', reason: 'this node balances in userspace' }
+    if (paths === undefined) {
+      return { kind: 'none', reason: 'this node uses the userspace load balancer' }
+    }
     const path = overlayPath(node, self, (id) => paths.passingTo(id))
     return wireguard?.isOpen(nodeId) === true ? withWireguard(path) : path
   }

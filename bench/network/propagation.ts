@@ -4,7 +4,7 @@
  * namespace. The benchmark also reports how long the event loop is blocked, both as wall time
  * between two turns and as this thread's CPU time, which other load does not affect.
  *
- * `node bench/network/path.ts [host] [uml] [qemu] [--services 1000] [--changes 100]`
+ * `node bench/network/propagation.ts [host] [uml] [qemu] [--services 1000] [--changes 100]`
  */
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
@@ -13,8 +13,8 @@ import { markdownTable, formatRange, summarise } from '../statistics.ts'
 import { GUEST_TIMEOUT_MS } from './guest-timeout.ts'
 import { LoopMonitor } from './loop-monitor.ts'
 import type { LoopStats } from './loop-monitor.ts'
-import { PathFixture } from './path-fixture.ts'
-import type { PathKernel } from './path-fixture.ts'
+import { PathFixture } from './propagation-fixture.ts'
+import type { PathKernel } from './propagation-fixture.ts'
 import { DAEMON_OPTIONS } from './daemon-options.ts'
 
 const IN_GUEST_VARIABLE = 'SKEIN_BENCH_INSIDE'
@@ -68,9 +68,9 @@ async function runBenchmark(kernel: PathKernel, plan: Plan): Promise<void> {
       await time('One backend drains', () => fixture.changeWeight(n))
       await time('One backend is replaced', () => fixture.replaceBackend(n))
       await time('One service is added or removed', () => fixture.toggleService())
-      await time('A report that changes nothing', () => fixture.report(n))
+      await time('No-op task status update', () => fixture.report(n))
     }
-    for (let n = 0; n < CHECKS; n += 1) await time('Full comparison', () => fixture.check())
+    for (let n = 0; n < CHECKS; n += 1) await time('Full resync', () => fixture.check())
     await fixture.close()
     if (round === 0) rows.clear()
   }
@@ -97,7 +97,7 @@ async function launch(kernel: PathKernel, plan: Plan): Promise<void> {
   if (kernel === 'host') return runBenchmark(kernel, plan)
   const missing = missingGuest(kernel)
   if (missing !== undefined) throw new Error(missing)
-  const program = join(import.meta.dirname, 'path.ts')
+  const program = join(import.meta.dirname, 'propagation.ts')
   const numbers = ['--services', String(plan.services), '--changes', String(plan.changes)]
   const { status, stdout, stderr } = await runInGuest({
     tier: kernel,

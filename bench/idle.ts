@@ -3,7 +3,7 @@
  * bytes sent and received, including headers. The daemons run in network namespaces, so this
  * requires root.
  *
- * `node bench/quiet.ts [--rest 300] [--seconds 180] [--tasks 12] [--profile DIRECTORY]`. `--three`
+ * `node bench/idle.ts [--rest 300] [--seconds 180] [--tasks 12] [--profile DIRECTORY]`. `--three`
  * measures only three managers on a fast network. `--first` also measures release 0.1.0.
  */
 import { setTimeout as sleep } from 'node:timers/promises'

@@ -51,7 +51,7 @@ export class StackSecretsAndConfigs {
     const objects = Object.entries(this.#loaded.stack[kind])
     if (objects.length === 0) return
     const names = objects.map(([name, object]) => nameInSwarm(this.#stack, name, object))
-    const found = await this.#api.files(kind, filterQuery({ names }))
+    const found = await this.#api.secretsOrConfigs(kind, filterQuery({ names }))
     this.#existing[kind] = new Map(found.map((file) => [file.Spec.Name, file]))
   }
 
@@ -79,7 +79,7 @@ export class StackSecretsAndConfigs {
         if (current !== undefined) await this.#update(kind, body, current)
         else {
           this.#context.console.write(`Creating ${noun} ${body.Name}\n`)
-          ids.set(body.Name, (await this.#api.createFile(kind, body)).ID)
+          ids.set(body.Name, (await this.#api.createSecretOrConfig(kind, body)).ID)
         }
       } catch (error) {
         if (!(error instanceof ApiError)) throw error
@@ -99,7 +99,7 @@ export class StackSecretsAndConfigs {
     ) {
       return
     }
-    await this.#api.updateFile(kind, current, body)
+    await this.#api.updateSecretOrConfig(kind, current, body)
   }
 
   #errorWithLocation(kind: Kind, fullName: string, error: ApiError, exists: boolean): Error {

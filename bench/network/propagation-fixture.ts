@@ -1,5 +1,5 @@
 /**
- * One node of a large cluster, from its store to its kernel, for `path.ts` to measure. The store is
+ * One node of a large cluster, from its store to its kernel, for `propagation.ts` to measure. The store is
  * written as Raft would write it, and the reconcilers, layered balancer, drivers and data plane are
  * the daemon's own. The reconcilers' 10 ms batching delay is skipped.
  */
