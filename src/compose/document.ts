@@ -7,7 +7,7 @@ import { Lexer, LineCounter, isAlias, isMap, isScalar, isSeq, parseDocument } fr
 import type { Alias, Document, Node, ParsedNode, Scalar as YamlScalar, YAMLMap } from 'yaml'
 import { fileError, formatPath, sourceError } from './errors.ts'
 import type { Path, SourceLocation } from './errors.ts'
-import { plainScalar } from './scalar.ts'
+import { parsePlainScalar } from './scalar.ts'
 import type { Scalar } from './scalar.ts'
 
 /** A YAML value with its line number. */
@@ -219,7 +219,7 @@ function toScalar(node: YamlScalar, location: SourceLocation): Omit<Leaf, 'kind'
   }
   const isText = node.type !== 'PLAIN' || /(?:^!!|:)str$/.test(node.tag ?? '')
   if (isText && !/(?:^!!|:)(?:int|float|bool)$/.test(node.tag ?? '')) return { value: text, text }
-  const scalar = plainScalar(text)
+  const scalar = parsePlainScalar(text)
   const isChanged = typeof scalar.value === 'number' && scalar.text !== text
   return isChanged ? { ...scalar, source: text } : scalar
 }

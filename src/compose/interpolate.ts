@@ -1,8 +1,8 @@
 /**
  * Interpolates variables in the values of a stack file: `$NAME`, `${NAME}`, and the shell operators
  * `:-`, `-`, `:?`, `?`, `:+` and `+`, whose operands may contain variables too. `$$` is a literal
- * dollar sign, and so is a `$` that starts none of these forms. Keys are not interpolated. `.env`
- * files use the same rules. Source: compose-spec `12-interpolation.md`.
+ * dollar sign. A `$` that does not start one of these forms is also left as it is. Keys are not
+ * interpolated. `.env` files use the same rules. Source: compose-spec `12-interpolation.md`.
  */
 import type { Tree } from './document.ts'
 import { formatPath, sourceError } from './errors.ts'
@@ -65,7 +65,7 @@ export function interpolateText(
   }
 }
 
-/** A string that cannot be interpolated. */
+/** The error thrown for a string that cannot be interpolated. */
 class VariableError extends Error {
   override readonly name = 'VariableError'
 }

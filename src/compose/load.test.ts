@@ -34,8 +34,11 @@ function load(
 
 const WEB = 'services:\n  web:\n    image: web:1\n'
 
-/** Returns the interpolated value of a service variable that is written as `text`. */
-function variable(text: string, environment: Readonly<Record<string, string>> = {}): unknown {
+/** Sets a service's environment variable to `text` and returns its interpolated value. */
+function interpolatedValue(
+  text: string,
+  environment: Readonly<Record<string, string>> = {},
+): unknown {
   const { stack } = load({ stack: `${WEB}    environment:\n      V: '${text}'\n` }, environment)
   return stack.services['web']?.environment?.['V']
 }
@@ -55,7 +58,8 @@ test('variables support the shell’s operators and can be nested', (t) => {
     '[ $? -eq 0 ] $1 $(date) $ $$$ 5$': '[ $? -eq 0 ] $1 $(date) $ $$ 5$',
     '[$constructor]${toString:-a}': '[]a',
   }
-  for (const [text, value] of Object.entries(forms)) t.is(variable(text, environment), value, text)
+  for (const [text, value] of Object.entries(forms))
+    t.is(interpolatedValue(text, environment), value, text)
   const rejected: Readonly<Record<string, RegExp>> = {
     '${NONE:?say which}': /:5: services\.web\.environment\.V: .*NONE is missing a value: say which/,
     '${EMPTY:?}': /EMPTY is missing a value$/,
@@ -64,7 +68,7 @@ test('variables support the shell’s operators and can be nested', (t) => {
     '${SET!x}': /"!x" cannot follow/,
   }
   for (const [text, message] of Object.entries(rejected)) {
-    t.throws(() => variable(text, environment), { message }, text)
+    t.throws(() => interpolatedValue(text, environment), { message }, text)
   }
 })
 
@@ -115,7 +119,7 @@ test('.env interpolates like a stack file, and never changes a substituted value
   }
 })
 
-test('.env rejects or warns about a value that would lose text', (t) => {
+test('a .env value that would be partly dropped causes an error or a warning', (t) => {
   const rejected: Readonly<Record<string, RegExp>> = {
     'A="1\n2"\nV=${NONE:?say which}': /\.env:3: V: .*NONE is missing a value: say which/,
     'V=${SET': /\.env:1: V: "\$\{SET" is not a valid variable/,
@@ -139,7 +143,7 @@ test('env_file values reach the container verbatim, as with docker stack', (t) =
   t.is(stack.services['web']?.environment?.['V'], '"pa$$word$X"')
 })
 
-test('a notice reports values that Docker overrides silently', (t) => {
+test('notices report the settings that Docker would silently override', (t) => {
   const stack = `${WEB}    restart: "no"\n    environment: {PROXY: "", OWN: "", constructor: null}\n`
   const loaded = load({ stack }, { PROXY: 'http://proxy' })
   const environment = { PROXY: 'http://proxy', OWN: '', constructor: null }

@@ -1,7 +1,7 @@
 /**
  * Reads and merges the files of a stack. Relative paths are resolved against the first file's
- * directory, or for an included file against its own. A `.env` file next to the first file supplies
- * variables that are not set in the CLI's environment.
+ * directory, except in an included file, where they are resolved against that file's directory. A
+ * `.env` file next to the first file supplies variables that are not set in the CLI's environment.
  */
 import { existsSync, statSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
@@ -32,7 +32,7 @@ export interface LoadedStack {
   readonly notices: readonly string[]
   /** Calls `action` and adds the file and line to any `PathError` that it throws. */
   readonly withLocation: <T>(action: () => T) => T
-  /** Builds an error that names the file and line of a path. */
+  /** Builds an error that names the file and line of the value at `path`. */
   readonly errorAt: (path: Path, message: string) => Error
 }
 
@@ -43,11 +43,11 @@ interface LoadOptions {
   readonly skipInterpolation?: boolean
 }
 
-/** The version that Docker's tools print for files that have none. */
+/** The version that Docker's tools print for files that do not specify one. */
 const VERSION_DEFAULT = '3.13'
 
 /** Maximum nesting depth of `include`. */
-const DEPTH_MAX = 16
+const INCLUDE_DEPTH_MAX = 16
 
 /** @throws INVALID_ARGUMENT with file and line */
 export function loadStack(files: readonly string[], options: LoadOptions): LoadedStack {
@@ -64,7 +64,7 @@ export function loadStack(files: readonly string[], options: LoadOptions): Loade
       directory,
       variables,
     })
-    const stack = { ...EMPTY, ...merged, extensions: loader.extensions }
+    const stack = { ...EMPTY_STACK, ...merged, extensions: loader.extensions }
     return { ...stack, services: loader.enabledServices(stack.services, variables) }
   }
   const stack = loader.withLocation(load)
@@ -77,7 +77,7 @@ export function loadStack(files: readonly string[], options: LoadOptions): Loade
   }
 }
 
-const EMPTY = {
+const EMPTY_STACK = {
   version: VERSION_DEFAULT,
   services: {},
   networks: {},
@@ -137,7 +137,7 @@ class Loader {
 
   #loadIncludes({ content: { include = [] } }: StackSource, scope: FileScope): StackFile {
     const { depth = 0 } = scope
-    if (include.length > 0 && depth >= DEPTH_MAX) {
+    if (include.length > 0 && depth >= INCLUDE_DEPTH_MAX) {
       throw new PathError(['include'], 'includes are circular or nested too deeply')
     }
     return include.reduce<StackFile>((merged, item) => {
@@ -160,8 +160,8 @@ class Loader {
   ): Record<string, Service> {
     const enabled = (variables['COMPOSE_PROFILES'] ?? '').split(',').map((item) => item.trim())
     const isEnabled = ([name, { profiles = [] }]: readonly [string, Service]): boolean => {
-      const found = profiles.length === 0 || enabled.includes('*')
-      if (found || profiles.some((profile) => enabled.includes(profile))) return true
+      const isAlwaysEnabled = profiles.length === 0 || enabled.includes('*')
+      if (isAlwaysEnabled || profiles.some((profile) => enabled.includes(profile))) return true
       const reason = `none of its profiles (${profiles.join(', ')}) is in COMPOSE_PROFILES`
       this.notices.add(`Skipping service ${name}: ${reason}.`)
       return false

@@ -26,7 +26,7 @@ const ENTRY_KEYS: Readonly<Record<string, (entry: unknown) => string | undefined
   configs: (entry) => (entry as FileReference).source,
 }
 
-/** Sort keys for the keyed lists, applied after two of them are merged. */
+/** Sort keys for the lists in `ENTRY_KEYS`, which are sorted after they are merged. */
 const SORT_KEYS: Readonly<Record<string, (entry: unknown) => string | number>> = {
   ports: (entry) => (entry as Port).published ?? 0,
   volumes: (entry) => (entry as Mount).target ?? '',

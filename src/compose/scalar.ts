@@ -33,7 +33,7 @@ const EXPONENT_MAX = 5
 const EXPONENT_MIN = -4
 
 /** Resolves an unquoted scalar to its value. */
-export function plainScalar(source: string): Scalar {
+export function parsePlainScalar(source: string): Scalar {
   const word = KEYWORDS.get(source)
   if (word !== undefined) return { value: word, text: word === null ? null : String(word) }
   const digits = source.replaceAll('_', '')
@@ -41,7 +41,7 @@ export function plainScalar(source: string): Scalar {
   const integer = parseInteger(digits)
   if (integer !== undefined) return { value: Number(integer), text: String(integer) }
   if (!FLOAT.test(digits)) return { value: source, text: source }
-  return { value: Number(digits), text: floatText(Number(digits)) }
+  return { value: Number(digits), text: formatFloat(Number(digits)) }
 }
 
 function parseInteger(text: string): bigint | undefined {
@@ -57,7 +57,7 @@ function parseInteger(text: string): bigint | undefined {
 }
 
 /** Formats a floating-point number as Go does. */
-function floatText(value: number): string {
+function formatFloat(value: number): string {
   const [mantissa = '', power = ''] = value.toExponential().split('e')
   const exponent = Number(power)
   if (exponent >= EXPONENT_MIN && exponent <= EXPONENT_MAX) return String(value)

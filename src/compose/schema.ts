@@ -42,7 +42,7 @@ const volume = mapping({
   labels,
 })
 
-const fileObject = mapping({
+const secretOrConfig = mapping({
   name: text,
   file: text,
   content: text,
@@ -95,11 +95,11 @@ export const stackFile = mapping({
   services: namedObjects(service),
   networks: namedObjects(maybeExternal(network)),
   volumes: namedObjects(maybeExternal(volume)),
-  secrets: namedObjects(maybeExternal(fileObject)),
-  configs: namedObjects(maybeExternal(fileObject)),
+  secrets: namedObjects(maybeExternal(secretOrConfig)),
+  configs: namedObjects(maybeExternal(secretOrConfig)),
 })
 
 export type { Service }
 export type Network = z.output<typeof network>
-export type FileObject = z.output<typeof fileObject>
+export type SecretOrConfig = z.output<typeof secretOrConfig>
 export type StackFile = z.output<typeof stackFile>

@@ -130,7 +130,7 @@ const mount: z.ZodType<Mount> = mapping({
   tmpfs: mapping({ size: field.size, mode: count }),
 })
 
-/** `name:address` and `name=address`, as a list or a mapping. */
+/** `extra_hosts`, as either a mapping or a list of `name:address` or `name=address` entries. */
 const hosts = z.preprocess(
   (value) => {
     if (typeof value !== 'object' || value === null || Array.isArray(value)) return value

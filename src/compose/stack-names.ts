@@ -21,7 +21,7 @@ interface Named {
   readonly external?: boolean
 }
 
-/** Returns the name in the swarm of an object from a stack file. */
+/** Returns the name that an object from a stack file has in the swarm. */
 export function nameInSwarm(stack: string, name: string, object: Named = {}): string {
   const { name: explicitName = '', external = false } = object
   if (explicitName !== '') return explicitName

@@ -5,7 +5,7 @@
 import { Document, Scalar, visit } from 'yaml'
 import type { z } from 'zod'
 import type { Stack } from './load.ts'
-import { plainScalar } from './scalar.ts'
+import { parsePlainScalar } from './scalar.ts'
 import { stackFile } from './schema.ts'
 
 type Mapping = Readonly<Record<string, unknown>>
@@ -61,7 +61,7 @@ export function stackText({ extensions, ...stack }: Stack): string {
 function setStyle(node: Scalar): void {
   const { value } = node
   if (typeof value !== 'string') return
-  const looksLikeOtherType = typeof plainScalar(value).value !== 'string'
+  const looksLikeOtherType = typeof parsePlainScalar(value).value !== 'string'
   if (
     looksLikeOtherType ||
     INVISIBLE.test(value) ||

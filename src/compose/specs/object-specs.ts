@@ -4,7 +4,7 @@ import type { Labels, NetworkSpec, SecretSpec } from '../../store/specs/spec.ts'
 import type { Variables } from '../interpolate.ts'
 import type { Stack } from '../load.ts'
 import { PathError } from '../errors.ts'
-import type { FileObject, Network } from '../schema.ts'
+import type { SecretOrConfig, Network } from '../schema.ts'
 import { readBytes } from '../source-text.ts'
 import { DEFAULT_NETWORK, nameInSwarm, stackLabels } from '../stack-names.ts'
 
@@ -106,7 +106,11 @@ export function fileObjectBodies(
 }
 
 /** Returns the object's content, base64-encoded. */
-function readContent(object: FileObject, path: readonly string[], variables: Variables): string {
+function readContent(
+  object: SecretOrConfig,
+  path: readonly string[],
+  variables: Variables,
+): string {
   const { file, content, environment } = object
   const sources = [file, content, environment].filter((item) => item !== undefined)
   if (sources.length !== 1) {
