@@ -94,14 +94,16 @@ export function updateService(store: StoreView, request: ServiceUpdate): Action[
   assertValidLabels(spec)
   if (request.rollback !== true) assertValidMounts(store, spec, service.spec)
   assertVolumeOptionsUnchanged(store, service, spec)
-  // Unchanged ports are left to the allocator, as in SwarmKit.
+  // The conflict check is skipped if the ports are unchanged. As in SwarmKit, the allocator handles
+  // that case.
   if (!isDeepStrictEqual(spec.EndpointSpec, service.spec.EndpointSpec)) {
     assertPortsFree(store, spec, service.id)
   }
   const {
     meta: _meta,
     updateStatus: _updateStatus,
-    // The state machine sets this. Including it could make a large service exceed a transaction.
+    // The state machine sets `previousSpec`. Including it here could make a large service exceed
+    // the size limit of a transaction.
     previousSpec: _previousSpec,
     ...rest
   } = service
@@ -115,7 +117,8 @@ export function updateService(store: StoreView, request: ServiceUpdate): Action[
     ...rest,
     spec,
     updatedFrom: service.specVersion,
-    // Correcting the constraints of a job on hold must not trigger another run.
+    // Correcting the constraints of a restored job that is waiting for its volumes must not trigger
+    // another run.
     ...(isJob(spec) && service.awaitedVolumes === undefined ? { jobStatus } : {}),
     ...(request.rollback === true ? { updateStatus: rollbackStatus } : {}),
   }
@@ -161,8 +164,8 @@ export function updateNode(
   assertSpecSize(`node ${node.id}`, request.spec, node.spec)
   const problem = nodeLabelProblem(request.spec.Labels, node.spec.Labels)
   if (problem !== undefined) throw new SwarmError('INVALID_ARGUMENT', `node ${node.id}: ${problem}`)
-  const demotes = node.spec.Role === 'manager' && request.spec.Role === 'worker'
-  if (demotes && listManagers(store).length === 1) {
+  const isDemotion = node.spec.Role === 'manager' && request.spec.Role === 'worker'
+  if (isDemotion && listManagers(store).length === 1) {
     throw new SwarmError(
       'FAILED_PRECONDITION',
       'attempting to demote the last manager of the swarm',
@@ -250,7 +253,8 @@ function desiredCounts(
 }
 
 /**
- * The desired count is the concurrency of a replicated job, or the remaining nodes of a global job.
+ * Counts a job's tasks. The desired count is the concurrency of a replicated job, or the number of
+ * nodes on which a global job has yet to complete.
  */
 function jobCounts(
   store: StoreView,
@@ -288,13 +292,14 @@ function assertValidSpec(spec: ServiceSpec): void {
 
 /**
  * Maximum number of tasks of one service, or total completions of a job. Every node stores every
- * task, at one or two kilobytes each. For scale, 300 nodes with 30 replicas each make 9,000.
+ * task, at one or two kilobytes each. For comparison, 300 nodes with 30 replicas each have 9,000
+ * tasks.
  */
 const REPLICAS_MAX = 10_000
 
 /**
- * Enforces {@link REPLICAS_MAX}. A higher count that an older release accepted in `stored` may
- * stay.
+ * Enforces {@link REPLICAS_MAX}. If an older release accepted a higher count in the `stored` spec,
+ * that count may be kept or reduced.
  * @throws INVALID_ARGUMENT
  */
 function assertReplicaLimit(spec: ServiceSpec, stored?: ServiceSpec): void {
@@ -345,7 +350,9 @@ function assertValidNetworks(store: StoreView, spec: ServiceSpec): void {
 }
 
 /**
- * A task on the host network listens on the node's ports directly, and one on `none` has no ports.
+ * Rejects published ports on the `host` and `none` networks. A task on `host` listens on the node's
+ * ports directly, so it may only publish a host-mode port under the same number. A task on `none`
+ * has no ports.
  */
 function assertNothingPublished(spec: ServiceSpec, networkId: string): void {
   for (const port of spec.EndpointSpec?.Ports ?? []) {

@@ -1,5 +1,5 @@
 /**
- * Estimates the size of objects in a log entry, and limits the size of what users write.
+ * Estimates the size of objects in a log entry, and limits the size of the specs that users submit.
  *
  * An entry holds 1.5 MiB. A spec is written more than once: each task carries a copy of its
  * service's spec, and older daemons write a service together with its previous spec.
@@ -34,12 +34,14 @@ const ACTION_BYTES = 64
 const TASK_KEY_BYTES = 192
 
 /**
- * Upper bound on the overhead of one field: the length prefixes of its name and value, or a whole
- * number.
+ * Upper bound on the overhead of one field: the length prefixes of its name and value. It also
+ * covers the value itself if that is a number.
  */
 const HEADER_BYTES = 10
 
-/** Returns `object` as an action carries it, without the fields that the state machine sets. */
+/**
+ * Returns `object` in the form used in an action, without the fields that the state machine sets.
+ */
 export function toDraft(object: Tables[TableName]): object {
   const { meta: _meta, ...draft } = object
   if (!('previousSpec' in draft)) return draft
@@ -48,7 +50,7 @@ export function toDraft(object: Tables[TableName]): object {
 }
 
 /** Caches the encoded sizes of specs, ports and networks, which many objects share. */
-const LENGTHS = new WeakMap<object, number>()
+const ENCODED_LENGTHS = new WeakMap<object, number>()
 
 /** Returns a close upper bound on the size of an action that writes `object`. */
 export function estimateBytes(object: Tables[TableName]): number {
@@ -60,7 +62,7 @@ export function estimateBytes(object: Tables[TableName]): number {
   return sizeBytes
 }
 
-/** Returns the size of the keys that the task may still receive. */
+/** Returns the total size of the sealed keys that the task has not yet received. */
 function keyBytes(task: Task): number {
   const { spec, environmentKey, accountKey } = task
   const hasCredentials = spec.ContainerSpec.SealedAccount !== undefined
@@ -74,10 +76,10 @@ function keyBytes(task: Task): number {
 function encodedLength(value: unknown): number {
   if (typeof value === 'string') return Buffer.byteLength(value)
   if (typeof value !== 'object' || value === null) return 0
-  const cached = LENGTHS.get(value)
+  const cached = ENCODED_LENGTHS.get(value)
   if (cached !== undefined) return cached
   const length = packedLength(value)
-  LENGTHS.set(value, length)
+  ENCODED_LENGTHS.set(value, length)
   return length
 }
 
@@ -87,7 +89,7 @@ function encodedLength(value: unknown): number {
  */
 export function sizeProblem(sizeBytes: number): string | undefined {
   if (sizeBytes <= PLAN_BYTES_MAX) return undefined
-  return `too large to be stored: ${kilobytes(sizeBytes)}, the limit is ${kilobytes(PLAN_BYTES_MAX)}`
+  return `too large to be stored: ${formatKb(sizeBytes)}, the limit is ${formatKb(PLAN_BYTES_MAX)}`
 }
 
 /**
@@ -98,12 +100,15 @@ export function assertSpecSize(subject: string, spec: object, stored?: object): 
   const bytes = packedLength(spec)
   if (bytes <= SPEC_BYTES_MAX) return
   if (stored !== undefined && bytes <= packedLength(stored) + SPEC_GROWTH_BYTES_MAX) return
-  const problem = `spec is ${kilobytes(bytes)}, the limit is ${kilobytes(SPEC_BYTES_MAX)}`
+  const problem = `spec is ${formatKb(bytes)}, the limit is ${formatKb(SPEC_BYTES_MAX)}`
   const advice = 'every node keeps a copy, so put large values into files'
   throw new SwarmError('INVALID_ARGUMENT', `${subject}: ${problem}; ${advice}`)
 }
 
-/** Rounds up, so that a size over the limit is never displayed as equal to it. */
-function kilobytes(bytes: number): string {
+/**
+ * Formats a size in KB. It is rounded up, so that a size over the limit is never displayed as equal
+ * to the limit.
+ */
+function formatKb(bytes: number): string {
   return `${Math.ceil(bytes / 1_000)} KB`
 }

@@ -16,7 +16,7 @@ export function assertValidFileReferences(store: StoreView, spec: ServiceSpec): 
   for (const reference of references) {
     const path = targetPath(reference)
     const other = names.get(path)
-    if (other !== undefined) throw conflict(other, reference)
+    if (other !== undefined) throw conflictError(other, reference)
     names.set(path, reference.name)
   }
   for (const kind of ['secret', 'config'] as const) {
@@ -25,7 +25,7 @@ export function assertValidFileReferences(store: StoreView, spec: ServiceSpec): 
     )
     if (missing.length === 0) continue
     const noun = missing.length === 1 ? kind : `${kind}s`
-    throw invalid(`${noun} not found: ${missing.map(({ name }) => name).join(', ')}`)
+    throw invalidArgument(`${noun} not found: ${missing.map(({ name }) => name).join(', ')}`)
   }
 }
 
@@ -34,21 +34,23 @@ export function assertValidFileReferences(store: StoreView, spec: ServiceSpec): 
  * @throws INVALID_ARGUMENT
  */
 function targetPath({ kind, id, name, target }: FileReference): string {
-  if (id === '' || name === '') throw invalid(`malformed ${kind} reference`)
-  if (target === undefined) throw invalid(`malformed ${kind} reference, no target provided`)
-  // Docker does not check this until the container starts.
+  if (id === '' || name === '') throw invalidArgument(`malformed ${kind} reference`)
+  if (target === undefined) throw invalidArgument(`malformed ${kind} reference, no target provided`)
+  // The owner is validated here, whereas Docker does not check it until the container starts.
   for (const owner of [target.UID ?? '', target.GID ?? '']) {
     if (owner === '' || parseId(owner) !== undefined) continue
-    throw invalid(`${kind} ${name}: owner "${owner}" must be a number between 0 and ${ID_MAX}`)
+    throw invalidArgument(
+      `${kind} ${name}: owner "${owner}" must be a number between 0 and ${ID_MAX}`,
+    )
   }
   const path = filePath(kind, target.Name)
   if (path !== undefined) return path
-  throw invalid(`malformed file ${kind} reference, invalid target file name provided`)
+  throw invalidArgument(`malformed file ${kind} reference, invalid target file name provided`)
 }
 
-function conflict(other: string, { kind, name, target }: FileReference): SwarmError {
+function conflictError(other: string, { kind, name, target }: FileReference): SwarmError {
   const subject = `${kind} references '${other}' and '${name}'`
-  return invalid(`${subject} have a conflicting target: '${target?.Name ?? ''}'`)
+  return invalidArgument(`${subject} have a conflicting target: '${target?.Name ?? ''}'`)
 }
 
 /** Whether an object with both this ID and this name exists. */
@@ -56,6 +58,6 @@ function exists(store: StoreView, { kind, id, name }: FileReference): boolean {
   return store.get(`${kind}s`, id)?.spec.Name === name
 }
 
-function invalid(message: string): SwarmError {
+function invalidArgument(message: string): SwarmError {
   return new SwarmError('INVALID_ARGUMENT', message)
 }

@@ -27,15 +27,15 @@ export function assertValidHealthcheck(spec: HealthcheckSpec | undefined): void 
     const ns = spec[name] ?? 0
     if (ns === 0) continue
     if (ns < HEALTH_DURATION_NS_MIN)
-      throw invalid(`${name} in HealthConfig cannot be less than 1ms`)
+      throw invalidArgument(`${name} in HealthConfig cannot be less than 1ms`)
     if (ns > HEALTH_DURATION_NS_MAX) {
-      throw invalid(`${name} in HealthConfig cannot be more than 336h`)
+      throw invalidArgument(`${name} in HealthConfig cannot be more than 336h`)
     }
   }
   const retries = spec.Retries ?? 0
-  if (retries < 0) throw invalid('Retries in HealthConfig cannot be negative')
+  if (retries < 0) throw invalidArgument('Retries in HealthConfig cannot be negative')
   if (retries > HEALTH_RETRIES_MAX) {
-    throw invalid(`Retries in HealthConfig cannot be more than ${HEALTH_RETRIES_MAX}`)
+    throw invalidArgument(`Retries in HealthConfig cannot be more than ${HEALTH_RETRIES_MAX}`)
   }
   assertValidTest(spec.Test ?? [])
 }
@@ -45,15 +45,17 @@ function assertValidTest(test: readonly string[]): void {
   if (kind === undefined) return
   const length = args.reduce((sum, arg) => sum + arg.length, 0)
   if (length > HEALTH_TEST_LENGTH_MAX) {
-    throw invalid(`Test in HealthConfig cannot be longer than ${HEALTH_TEST_LENGTH_MAX} characters`)
+    throw invalidArgument(
+      `Test in HealthConfig cannot be longer than ${HEALTH_TEST_LENGTH_MAX} characters`,
+    )
   }
   if (kind === 'NONE' && args.length === 0) return
   if (kind !== 'CMD' && kind !== 'CMD-SHELL') {
-    throw invalid(`Test in HealthConfig must be [NONE], [CMD, …] or [CMD-SHELL, line]`)
+    throw invalidArgument(`Test in HealthConfig must be [NONE], [CMD, …] or [CMD-SHELL, line]`)
   }
-  if ((args[0] ?? '') === '') throw invalid(`Test in HealthConfig: ${kind} needs a command`)
+  if ((args[0] ?? '') === '') throw invalidArgument(`Test in HealthConfig: ${kind} needs a command`)
 }
 
-function invalid(detail: string): SwarmError {
+function invalidArgument(detail: string): SwarmError {
   return new SwarmError('INVALID_ARGUMENT', `ContainerSpec: ${detail}`)
 }

@@ -62,7 +62,7 @@ test('a service too large for any entry blocks only itself and reports why', asy
   t.is(swarm.running('filled').length, 2)
 })
 
-test('a large service with a large previous spec is updated', async (t) => {
+test('a large service with a large previous spec can be updated', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.start(1)
   storeUnchecked(swarm, 'large', withEnvironment(serviceSpec('large'), 900_000))
@@ -126,7 +126,7 @@ test('an object is never larger than its estimate', (t) => {
   const meta = { version: 1, createdVersion: 1, createdAt: '', updatedAt: '' }
   fc.assert(
     fc.property(fc.dictionary(fc.string(), fc.jsonValue()), fc.nat(), (spec, specVersion) => {
-      // Such an object is never stored, whatever its size.
+      // A spec that contains `__proto__` is never stored, whatever its size.
       fc.pre(!JSON.stringify(spec).includes('__proto__'))
       const service = { id: 'service', spec, specVersion, meta } as unknown as Service
       const action = {

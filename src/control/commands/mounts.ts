@@ -14,15 +14,15 @@ import { isLost, shouldRun } from '../orchestrator/slots.ts'
 import { hasStarted, persistentMounts, driverOptions } from '../volumes/task-volumes.ts'
 
 /**
- * Rejects mounts that no node can provide. Mounts already present in `before` are allowed.
+ * Rejects mounts that no node can provide. Mounts already present in `previous` are allowed.
  * @throws INVALID_ARGUMENT
  */
 export function assertValidMounts(
   store: Pick<StoreView, 'cluster'>,
   spec: ServiceSpec,
-  before?: ServiceSpec,
+  previous?: ServiceSpec,
 ): void {
-  const currentMounts = mountsOf(before)
+  const currentMounts = mountsOf(previous)
   for (const mount of mountsOf(spec)) {
     const problem = mountProblem(store, mount)
     if (
@@ -91,8 +91,8 @@ function optionsChangedError(
 /**
  * Returns a warning for each volume that keeps its options although `next` no longer lists them.
  */
-export function droppedOptionWarnings(before: ServiceSpec, next: ServiceSpec): readonly string[] {
-  const currentMounts = persistentMounts(before.TaskTemplate).filter(hasOptions)
+export function droppedOptionWarnings(previous: ServiceSpec, next: ServiceSpec): readonly string[] {
+  const currentMounts = persistentMounts(previous.TaskTemplate).filter(hasOptions)
   return persistentMounts(next.TaskTemplate)
     .filter(
       (mount) => !hasOptions(mount) && currentMounts.some((old) => old.Source === mount.Source),

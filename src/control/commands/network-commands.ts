@@ -55,7 +55,7 @@ export function createNetwork(
 
 /**
  * Removes a network: immediately if nothing runs on it, otherwise once its last tasks have stopped.
- * @throws FAILED_PRECONDITION listing the network's users
+ * @throws FAILED_PRECONDITION with a list of the objects that use the network
  */
 export function removeNetwork(store: StoreView, network: Network): Action[] {
   if (network.spec.Ingress === true) assertIngressUnused(store)
@@ -95,7 +95,7 @@ export function reapNetworks(plan: Plan): void {
   }
 }
 
-/** Maximum number of users listed in an error message. */
+/** Maximum number of services, tasks and containers listed in a "network is in use" error. */
 const USERS_LISTED_MAX = 8
 
 /** Lists the services, rollbacks, tasks and containers that use the network or are about to. */
@@ -112,8 +112,8 @@ function listUsers(store: StoreView, id: string): string[] {
     return !serviceIds.has(service.id) && refersToNetwork(rollbackSpec)
   })
   const tasks = tasksOn(store, id).filter((task) => {
-    const isOwned = store.get('services', task.serviceId) !== undefined
-    return isOwned && shouldRun(task) && !serviceIds.has(task.serviceId)
+    const hasService = store.get('services', task.serviceId) !== undefined
+    return hasService && shouldRun(task) && !serviceIds.has(task.serviceId)
   })
   return [
     ...services.map((service) => `service ${service.spec.Name} (${service.id})`).toSorted(),
@@ -218,8 +218,8 @@ function assertValidOptions(spec: NetworkSpec): void {
 }
 
 /**
- * Encryption needs support on every node, and does not apply to an ingress network, which has no
- * tasks.
+ * Rejects an encrypted network unless every node supports encryption. An ingress network has no
+ * tasks, so it cannot be encrypted.
  */
 function assertCanEncrypt(store: StoreView, spec: NetworkSpec): void {
   if (!isEncrypted({ spec })) return

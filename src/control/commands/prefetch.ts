@@ -1,6 +1,7 @@
 /**
- * Prefetches images to nodes before a service needs them. A prefetch is an image copy like those
- * that the leader requests (`copy-plan.ts`), but it is kept for a while even if nothing needs it.
+ * Prefetches images to nodes before a service needs them. A prefetch creates image copy records, as
+ * the leader does (`copy-plan.ts`), but a prefetched copy is kept for a while even if nothing needs
+ * it.
  */
 import { SwarmError } from '../../base/errors.ts'
 import { features } from '../../store/features.ts'
@@ -17,7 +18,10 @@ import { meetsPlatforms } from '../scheduler/filters.ts'
 /** How long an unused prefetched image is kept: one week, to allow time to prepare an update. */
 export const PREFETCH_RETENTION_MS = 7 * 24 * 60 * 60 * 1000
 
-/** Maximum number of image copies that the swarm tracks. This many take 3 MB on each node. */
+/**
+ * Maximum number of image copies that the swarm tracks. At this limit, the records take 3 MB on
+ * each node.
+ */
 const IMAGE_COPIES_MAX = 10_000
 
 /**
@@ -67,9 +71,9 @@ export function prefetchActions(
 ): readonly Action[] {
   const actions = nodes.flatMap(({ id: nodeId }): Action[] => {
     const id = imageCopyId(nodeId, image)
-    const before = store.get('imageCopies', id)
-    if (before?.keptUntil === keptUntil) return []
-    if (before !== undefined) return [updateAction({ ...before, keptUntil })]
+    const existing = store.get('imageCopies', id)
+    if (existing?.keptUntil === keptUntil) return []
+    if (existing !== undefined) return [updateAction({ ...existing, keptUntil })]
     const object = { id, nodeId, image, state: 'wanted', message: '', keptUntil } as const
     return [{ type: 'create', table: 'imageCopies', object }]
   })

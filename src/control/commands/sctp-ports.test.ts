@@ -19,7 +19,7 @@ const SCTP = serviceSpec('web', 1, {
   EndpointSpec: { Ports: [{ Protocol: 'sctp', TargetPort: 9100, PublishedPort: 9000 }] },
 })
 
-test('an SCTP port is rejected without a kernel balancer, and warns about userspace nodes', (t) => {
+test('an SCTP port needs a kernel balancer, and userspace nodes produce a warning', (t) => {
   const error = t.throws(() => sctpWarnings(createStore('userspace', 'userspace'), SCTP), {
     code: 'FAILED_PRECONDITION',
   })
