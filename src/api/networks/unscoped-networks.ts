@@ -1,12 +1,14 @@
 /**
  * A plain `docker network create x` does not say whether services or standalone containers will use
- * the network. On a manager it creates a swarm network, as in release 0.1.0, because `docker stack
- * deploy` accepts no other kind. When a standalone container refers to such a network, its node
- * creates a local copy: a node-local network whose ID starts with the swarm network's ID. This
- * needs no leader. Conversely, the swarm adopts a node-local network when a service refers to it.
+ * the network, so we call the network "unscoped". On a manager the command creates a swarm network,
+ * as in release 0.1.0, because `docker stack deploy` accepts no other kind. When a standalone
+ * container refers to an unscoped network, its node creates a local copy: a node-local network
+ * whose ID starts with the swarm network's ID. This needs no leader. Conversely, when a service
+ * refers to a node-local network, the swarm "adopts" it, that is, replaces it with a swarm network.
  *
- * Tasks and standalone containers could not reach each other on such a network. Whichever kind
- * comes second is therefore rejected, provided that this node knows about the first.
+ * Tasks and standalone containers would not be able to reach each other on an unscoped network.
+ * Once one kind uses the network, the other is therefore rejected, provided that this node knows
+ * about the existing use.
  */
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { IDENTIFIER_DIGITS, identifierFrom } from '../../base/identifiers.ts'
@@ -53,20 +55,23 @@ export async function ensureLocalCopy(components: ApiComponents, reference: stri
       id: localCopyId(network.id),
     })
   } catch (error) {
-    // A concurrent request for another container has created it.
+    // Ignore the error if a concurrent request for another container has created the copy.
     if (!isSwarmError(error, 'ALREADY_EXISTS') || !localNetworks.find(network.id)) throw error
   }
 }
 
-/** A swarm network's name, such as "db", takes precedence over the prefix of a local ID. */
+/**
+ * Finds a node-local network. A swarm network's name, such as "db", takes precedence over a local
+ * ID that starts with the same characters.
+ */
 function findLocal(
   nodeLocal: LocalNetworks,
   store: StoreView,
   reference: string,
 ): LocalNetwork | undefined {
   const found = nodeLocal.find(reference)
-  const isName = store.find('networks', 'name', reference).length > 0
-  return isName && found?.name !== reference ? undefined : found
+  const isSwarmNetworkName = store.find('networks', 'name', reference).length > 0
+  return isSwarmNetworkName && found?.name !== reference ? undefined : found
 }
 
 /**
@@ -78,7 +83,7 @@ function isUnscoped({ spec }: Network): boolean {
   return spec.Driver === 'bridge' || (spec.Driver === undefined && !isSpecial)
 }
 
-/** Stopped containers count too. */
+/** Reports whether any container, running or stopped, is connected to the network. */
 function hasContainers(
   { containers }: ApiComponents,
   nodeLocal: LocalNetwork | undefined,
@@ -128,7 +133,10 @@ export async function withAdoptedNetworks(
   return { ...(await adoptNetworks(spec)), TaskTemplate: await adoptNetworks(spec.TaskTemplate) }
 }
 
-/** Returns the reference by which the swarm knows the network. */
+/**
+ * Adopts the network if it is node-local and adoptable. Returns the reference to use in the service
+ * spec.
+ */
 async function maybeAdopt(
   components: ApiComponents,
   request: ApiRequest,

@@ -1,5 +1,5 @@
 /**
- * Converts nodes to Docker's API format. Source: swarmkit `api/objects.proto`; `npm run compare`:
+ * Converts nodes to Docker's API format. Source: swarmkit `api/objects.proto`; `npm run compare`,
  * 210.
  */
 import { createPublicKey } from 'node:crypto'
@@ -168,7 +168,10 @@ export function driverLabels(description: NodeDescription): Record<string, strin
   }
 }
 
-/** A demoted node still votes, and must not be switched off, until its certificate is removed. */
+/**
+ * Reports whether the node still acts as a manager. A demoted node keeps voting until its
+ * certificate is removed, and must not be switched off before then.
+ */
 function isStillManager({ spec, certificate }: Node): boolean {
   return spec.Role === 'manager' || certificate !== undefined
 }

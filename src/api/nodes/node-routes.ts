@@ -101,8 +101,8 @@ async function remove(components: ApiComponents, request: ApiRequest): Promise<R
 }
 
 /**
- * A Skein extension that gives this node another node's address. It works on any node, even without
- * a leader.
+ * A Skein extension that tells this node the address at which to reach another node. It works on
+ * any node, even without a leader.
  */
 async function reach(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const context = components.context()

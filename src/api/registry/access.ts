@@ -3,10 +3,11 @@
  * user who may save images over the API socket may also pull them here; the kernel identifies that
  * user.
  *
- * Docker clients send credentials only after a 401 challenge, and containerd cannot handle one
- * during a manifest upload. A client without credentials continues only if it gets a token. Every
- * request therefore needs a token, and `GET /token` returns one that grants nothing extra: either
- * the password itself, or a marker that means "identify the local user".
+ * Docker clients send credentials only after a 401 challenge, and containerd cannot handle a
+ * challenge during a manifest upload. After a challenge, a client without credentials continues
+ * only if it gets a token. Every request therefore needs a token. The token that `GET /token`
+ * returns grants no extra rights: it is either the password itself, or a marker that means
+ * "identify the local user".
  */
 import type { IncomingMessage } from 'node:http'
 import { SwarmError } from '../../base/errors.ts'
@@ -39,7 +40,10 @@ export class RegistryAccess {
     this.#components = components
   }
 
-  /** @throws UNAUTHENTICATED, or PERMISSION_DENIED if another token would not help */
+  /**
+   * Identifies the client and checks that it may perform the action.
+   * @throws UNAUTHENTICATED, or PERMISSION_DENIED if another token would not help
+   */
   async authorize(message: IncomingMessage, action: 'pull' | 'push'): Promise<Principal> {
     const { authorization = '' } = message.headers
     const password = parsePassword(authorization)
@@ -88,7 +92,7 @@ function parsePassword(authorization: string): string | undefined {
 
 /**
  * Reports whether a web page may have sent the request through an authorised user's browser. The
- * page could use this machine's address, or its own host name resolving to this machine.
+ * page could use this machine's address, or a host name of its own that resolves to this machine.
  */
 function isFromWebPage({ headers }: IncomingMessage): boolean {
   const isAddress = /^(?:localhost|127(?:\.\d{1,3}){3}|\[::1\])(?::\d+)?$/.test(headers.host ?? '')

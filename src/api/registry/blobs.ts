@@ -45,7 +45,7 @@ export function blobRoutes({
 async function startUpload(endpoint: EndpointImages, request: RegistryRequest): Promise<Reply> {
   const { query, body } = request
   const mountDigest = query.get('mount') ?? ''
-  if (endpoint.sizeOf(mountDigest) !== undefined) return created(request, mountDigest)
+  if (endpoint.sizeOf(mountDigest) !== undefined) return createdReply(request, mountDigest)
   const id = await endpoint.uploads.begin()
   if (!query.has('digest')) return uploadReply(endpoint, request, 202, id)
   try {
@@ -64,10 +64,10 @@ async function finishUpload(
 ): Promise<Reply> {
   const digest = request.query.get('digest') ?? ''
   await uploads.finish(id, digest)
-  return created(request, digest)
+  return createdReply(request, digest)
 }
 
-function created({ parameters }: RegistryRequest, digest: string): Reply {
+function createdReply({ parameters }: RegistryRequest, digest: string): Reply {
   const Location = `/v2/${parameters['name'] ?? ''}/blobs/${digest}`
   return emptyReply(201, { Location, 'Docker-Content-Digest': digest })
 }

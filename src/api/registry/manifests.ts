@@ -18,15 +18,15 @@ export function manifestRoutes(components: RegistryComponents): readonly Route<R
     route('DELETE', manifest, 'change', (request) => remove(components, request)),
     route('GET', '/v2/{name*}/tags/list', 'read', async (request) => {
       const repository = shortName(repositoryOf(request))
-      const tags = (await allNames(components)).get(repository)
+      const tags = (await listRepositories(components)).get(repository)
       if (tags === undefined) throw notFound(`repository ${repository}: no images found`)
-      return page(request, [...tags], (pageItems) => ({
+      return paginatedReply(request, [...tags], (pageItems) => ({
         name: request.parameters['name'],
         tags: pageItems,
       }))
     }),
     route('GET', '/v2/_catalog', 'read', async (request) =>
-      page(request, [...(await allNames(components)).keys()], (pageItems) => ({
+      paginatedReply(request, [...(await listRepositories(components)).keys()], (pageItems) => ({
         repositories: pageItems,
       })),
     ),
@@ -41,7 +41,7 @@ async function read({ endpoint }: RegistryComponents, request: RegistryRequest):
     .catch((error: unknown) => {
       // The digest belongs to a blob that is not a manifest.
       if (isSwarmError(error, 'INVALID_ARGUMENT')) return undefined
-      // On a 404, engines print the reason or try the next mirror.
+      // Use 404, because container engines then print the reason or try the next mirror.
       if (isSwarmError(error, 'UNAVAILABLE')) throw notFound(errorText(error))
       throw error
     })
@@ -75,16 +75,17 @@ async function remove(components: RegistryComponents, request: RegistryRequest):
   const [, digest] = reference.split('@')
   const repository = shortName(repositoryOf(request))
   const image = (await images.list()).find((entry) => entry.digest === digest)
-  const named = image?.tags.filter((tag) => splitTag(tag)[0] === repository) ?? []
-  const names = image?.tags.length === 0 ? [image.digest] : named
-  const all = digest === undefined ? [reference] : names
-  if (all.length === 0) throw notFound(`image ${reference}: not found on this node`)
-  for (const entry of all) await images.remove(entry, { requester, inUse: imagesInUse(components) })
+  const repositoryTags = image?.tags.filter((tag) => splitTag(tag)[0] === repository) ?? []
+  const names = image?.tags.length === 0 ? [image.digest] : repositoryTags
+  const namesToRemove = digest === undefined ? [reference] : names
+  if (namesToRemove.length === 0) throw notFound(`image ${reference}: not found on this node`)
+  for (const entry of namesToRemove)
+    await images.remove(entry, { requester, inUse: imagesInUse(components) })
   return emptyReply(202)
 }
 
 /** Returns the repositories and tags on this node and on the managers, both sorted. */
-async function allNames({
+async function listRepositories({
   images,
   context,
 }: RegistryComponents): Promise<ReadonlyMap<string, ReadonlySet<string>>> {
@@ -109,7 +110,7 @@ function splitTag(name: string): readonly [string, string] {
 }
 
 /** Returns up to `n` items after `last`, with a link to the next page. */
-function page(
+function paginatedReply(
   { query, parameters }: RegistryRequest,
   items: readonly string[],
   body: (pageItems: readonly string[]) => object,

@@ -30,7 +30,8 @@ async function show({ registryEndpoint }: ApiComponents, request: ApiRequest): P
     throw new SwarmError('FAILED_PRECONDITION', `registry: disabled on this node; ${advice}`)
   }
   const { User, Rotate: isNew } = parsed.data
-  // `ann as root` counts as ann. A daemon that cannot identify callers has a single user.
+  // A requester such as `ann as root` counts as `ann`. If the daemon cannot identify callers, they
+  // all share the user `skein`.
   const user = User || request.requester.user.replace(/ as .*/, '') || 'skein'
   const { address, problem } = registryEndpoint
   const Password = await registryEndpoint.password(user, { isNew })

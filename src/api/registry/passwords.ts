@@ -16,7 +16,9 @@ import { asStorageError, systemCode } from '../../base/storage-error.ts'
 
 const FILE_NAME = 'registry-passwords.json'
 const VERSION = 1
-/** Enough for the users of one machine, and a limit on what a faulty script can create. */
+/**
+ * Maximum number of users. It is ample for one machine, and limits what a faulty script can create.
+ */
 const USERS_MAX = 1000
 const USER_PATTERN = /^[\w][\w.@-]{0,63}$/
 
@@ -38,7 +40,7 @@ export class RegistryPasswords {
     this.#random = random
     this.#path = path
     this.#passwords = passwords
-    this.#index()
+    this.#rebuildIndex()
   }
 
   /** @throws STORAGE_CORRUPT if the file is damaged */
@@ -83,7 +85,7 @@ export class RegistryPasswords {
       const file = { version: VERSION, passwords: Object.fromEntries(passwords) }
       await writeFileDurably(this.#path, Buffer.from(JSON.stringify(file)))
       this.#passwords = passwords
-      this.#index()
+      this.#rebuildIndex()
       return password
     })
   }
@@ -93,7 +95,7 @@ export class RegistryPasswords {
     return this.#users.get(hashPassword(password))
   }
 
-  #index(): void {
+  #rebuildIndex(): void {
     this.#users = new Map(
       [...this.#passwords].map(([user, password]) => [hashPassword(password), user]),
     )

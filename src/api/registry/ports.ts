@@ -24,7 +24,10 @@ export interface RegistryRequest {
   readonly body: AsyncIterable<Uint8Array>
   readonly signal: AbortSignal
   readonly requester: Requester
-  /** Reports whether this daemon sent the request, in which case it must not query itself again. */
+  /**
+   * Reports whether this daemon sent the request. If so, the handler must not query this daemon
+   * again.
+   */
   isSelf(): Promise<boolean>
 }
 
