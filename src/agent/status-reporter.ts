@@ -16,7 +16,7 @@ import { TRANSACTION_ACTIONS_MAX } from '../store/transactions/transaction.ts'
 import type { ObserveTaskAction, Proposer } from '../store/transactions/transaction.ts'
 import { truncateStatus } from './observations.ts'
 
-/** How long a report waits for others to batch with. */
+/** How long a report waits so that other reports can be batched with it. */
 const COALESCE_MS = 10
 
 /** Delay after a failed proposal. */
@@ -36,7 +36,7 @@ export class StatusReporter {
   readonly #pending = new Map<string, TaskStatus>()
   #wake: (() => void) | undefined
   #isReporting = false
-  /** Backs {@link settled}. */
+  /** The promise that {@link settled} returns while reports are outstanding. */
   #settled = Promise.withResolvers<void>()
 
   constructor(components: ReporterComponents, options: { readonly nodeId: string }) {
@@ -80,15 +80,15 @@ export class StatusReporter {
     let batch = this.#takeBatch()
     for (let failures = 0; batch.size > 0; failures += 1) {
       try {
-        await this.#components.proposer.propose(this.#actions(batch), { requestId, signal })
+        await this.#components.proposer.propose(this.#buildActions(batch), { requestId, signal })
         return
       } catch (error) {
         if (signal.aborted) return
         this.#onFailure(error, failures)
         if (isSwarmError(error, 'INVALID_ARGUMENT')) {
           if (batch.size === 1) return
-          // The batch is too large or has one invalid report. Send them singly, so the rest
-          // succeed.
+          // The batch is too large or contains an invalid report. Send the first report on its own
+          // and requeue the rest, so that the valid ones still succeed.
           this.#requeue(batch)
           batch = this.#takeBatch(1)
           requestId = newIdentifier(this.#components.random)
@@ -111,7 +111,7 @@ export class StatusReporter {
     else this.#components.log.debug(fields, 'still cannot report task states')
   }
 
-  #actions(batch: ReadonlyMap<string, TaskStatus>): ObserveTaskAction[] {
+  #buildActions(batch: ReadonlyMap<string, TaskStatus>): ObserveTaskAction[] {
     return [...batch].map(([id, status]) => ({
       type: 'observeTask',
       id,

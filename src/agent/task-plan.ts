@@ -105,7 +105,7 @@ export function taskNetworking(
     ...networks.flatMap(({ network }) => (hasOwnInterface(network) ? [] : parseMtu(network))),
     ...(isPublished && context.ingress !== undefined ? parseMtu(context.ingress) : []),
   ]
-  const extras = networks.flatMap(({ network, address }) => extraInterface(network, address))
+  const extras = networks.flatMap(({ network, address }) => buildExtraInterface(network, address))
   const prefix = node.subnet.split('/')[1] ?? '32'
   return {
     cidr: `${task.address}/${prefix}`,
@@ -134,7 +134,7 @@ function parseMtu({ spec }: Network): number[] {
   return Number.isInteger(mtu) && mtu >= MTU_MIN ? [mtu] : []
 }
 
-function extraInterface(network: Network, address: string | undefined): ExtraInterface[] {
+function buildExtraInterface(network: Network, address: string | undefined): ExtraInterface[] {
   const { Driver: kind, Options: options } = network.spec
   if (!hasOwnInterface(network) || (kind !== 'macvlan' && kind !== 'ipvlan')) return []
   if (address === undefined || network.subnet === undefined) return []

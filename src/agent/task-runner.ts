@@ -14,9 +14,9 @@
  * therefore rely on RUNNING. Observed states only advance.
  *
  * A single loop performs all transitions; `update` and `remove` only change the desired state and
- * wake it. The loop starts from what is on disk and in the kernel, so it works the same way after a
- * crash: a running container is adopted untouched. Source: swarmkit `agent/exec/controller.go`,
- * `design/task_model.md`.
+ * wake the loop. The loop starts from what is on disk and in the kernel, so it works the same way
+ * after a crash: a running container is adopted untouched. Source: swarmkit
+ * `agent/exec/controller.go`, `design/task_model.md`.
  */
 import { delay } from '../base/clock.ts'
 import { within } from '../base/deadline.ts'
@@ -40,7 +40,8 @@ import type { TaskProcess, WatchComponents } from './task-watch.ts'
 const IMAGE_RETRY_MS = 2_000
 
 /**
- * Attempts to fetch an unavailable image. After that, the task is rejected and can be rescheduled.
+ * Maximum number of attempts to fetch an unavailable image. After that, the task is rejected and
+ * can be rescheduled.
  */
 const IMAGE_ATTEMPTS_MAX = 5
 
@@ -64,15 +65,18 @@ export interface RunnerComponents extends WatchComponents {
   onStatus(runner: TaskRunner): void
   /**
    * Called when the task has exited by itself, to apply the restart policy. Resolves once the
-   * decision is on disk. If it returns a fresh start, this run is discarded and the task runs
-   * again.
+   * decision is on disk. If the result is a `RestartState`, this run is discarded and the task runs
+   * again under the same ID.
    */
   onEnded(runner: TaskRunner): Promise<RestartState | undefined>
 }
 
 /** Prepares and releases a task's volumes. Implemented by `volumes/volume-store.ts`. */
 export interface TaskVolumes {
-  /** May wait for a server. @throws INVALID_ARGUMENT, RUNTIME_FAILED */
+  /**
+   * Creates and mounts the task's volumes. This may wait for a slow file server.
+   * @throws INVALID_ARGUMENT, RUNTIME_FAILED
+   */
   prepare(plan: TaskPlan): Promise<void>
   release(taskId: string): Promise<void>
 }
@@ -114,9 +118,9 @@ export class TaskRunner {
   }
 
   /**
-   * The status that balancers and DNS use. RUNNING is saved only for tasks with a readiness
-   * condition, so any other started task counts as running until a restarted agent has inspected
-   * it.
+   * The status that balancers and DNS use. RUNNING is saved to disk only for tasks with a readiness
+   * condition. After an agent restart, any other task that was saved as STARTING is therefore
+   * presumed to be running until the agent has inspected it.
    */
   get presumedStatus(): TaskStatus {
     const { status, readiness } = this.#record
@@ -170,7 +174,7 @@ export class TaskRunner {
   /** Stops the task and deletes its directory, because it has been removed from the store. */
   remove(): void {
     this.#removed = true
-    // Other nodes' balancers must reach this index before the task is stopped.
+    // Other nodes' balancers must reach the current store index before the task is stopped.
     this.#record = { ...this.#record, seenIndex: this.#components.store.index }
     this.#stop()
     this.#wake?.()
@@ -246,12 +250,12 @@ export class TaskRunner {
           await classifyUnwatchedExit(new TaskFiles(directory), presence.exit, this.task),
         )
       case 'running':
-        return this.#logRotation().rotateWhile(() => this.#watch(presence))
+        return this.#createLogRotation().rotateWhile(() => this.#watch(presence))
       case 'created':
         // The process never ran, whatever our record says, so prepare the task again.
-        return this.#stopping.signal.aborted ? this.#observe('shutdown') : this.#prepareAndRun()
+        return this.#stopping.signal.aborted ? this.#buildStatus('shutdown') : this.#prepareAndRun()
       case 'absent':
-        if (this.#stopping.signal.aborted) return this.#observe('shutdown')
+        if (this.#stopping.signal.aborted) return this.#buildStatus('shutdown')
         return this.#wasStarted() ? this.#exitStatus(LOST_EXIT) : this.#prepareAndRun()
       default:
         return presence satisfies never
@@ -265,7 +269,8 @@ export class TaskRunner {
     await this.#components.predecessorReleased(this.task, combinedSignal)
     const { delayNs = 0, isDelayedFirst = false } = this.#record
     const delayMs = delayNs / NANOSECONDS_PER_MS
-    // Otherwise a task that cannot be prepared would be retried in a tight loop.
+    // If the predecessor never ran, wait before preparing. Otherwise a task that cannot be prepared
+    // would be retried in a tight loop.
     if (isDelayedFirst) await this.#wait(delayMs, combinedSignal)
     await this.#transition('preparing')
     const plan = await this.#planWithRetries(combinedSignal)
@@ -277,12 +282,12 @@ export class TaskRunner {
     await this.#until(() => this.task.desiredState !== 'ready' || stopping.aborted)
     if (!isDelayedFirst) await this.#wait(delayMs, combinedSignal)
     combinedSignal.throwIfAborted()
-    return this.#logRotation().rotateWhile(async () =>
+    return this.#createLogRotation().rotateWhile(async () =>
       this.#watch(await slots.run(combinedSignal, () => this.#start(plan))),
     )
   }
 
-  #logRotation(): LogRotation {
+  #createLogRotation(): LogRotation {
     const { clock, log, executor, directories } = this.#components
     const components = { clock, log, readers: executor.operations.logReaders }
     const files = new TaskFiles(directories.path(this.id))
@@ -303,7 +308,10 @@ export class TaskRunner {
     }
   }
 
-  /** Retries a few times, because the peer that has the image may be briefly offline. */
+  /**
+   * Builds the task's plan. Retries a few times, because the peer that has the image may be briefly
+   * offline.
+   */
   async #planWithRetries(signal: AbortSignal): Promise<TaskPlan> {
     for (let attempt = 1; ; attempt += 1) {
       try {
@@ -326,7 +334,7 @@ export class TaskRunner {
 
   async #watch(process: TaskProcess): Promise<TaskStatus> {
     const { pid, ports } = process
-    // Recorded here, and reported together with the next change.
+    // The container's details are recorded here, and reported with the next status change.
     const status = { ...this.status, container: { id: this.id, pid } }
     this.#record = { ...this.#record, status: ports === undefined ? status : { ...status, ports } }
     const exit = await watchTask(this.#components, {
@@ -343,30 +351,33 @@ export class TaskRunner {
     return this.#exitStatus(exit)
   }
 
-  /** An exit that we requested counts as a shutdown, regardless of its exit code. */
+  /**
+   * Returns the final status for an exit. An exit that we requested counts as a shutdown,
+   * regardless of its exit code.
+   */
   #exitStatus(exit: TaskExit): TaskStatus {
     const ended = observeExit(this.#components.clock, exit, this.status)
     if (!this.#stopping.signal.aborted) return ended
-    return this.#observe('shutdown', withoutUndefined({ container: ended.container }))
+    return this.#buildStatus('shutdown', withoutUndefined({ container: ended.container }))
   }
 
   async #failureStatus(error: unknown): Promise<TaskStatus> {
     this.#failedBeforeStart = !this.#wasStarted()
     const directory = this.#components.directories.path(this.id)
     await this.#components.executor.stop(directory, { signalName: 'SIGKILL', graceMs: 0 })
-    if (this.#stopping.signal.aborted) return this.#observe('shutdown')
+    if (this.#stopping.signal.aborted) return this.#buildStatus('shutdown')
     const err = errorText(error)
     this.#components.log.warn({ err: error, task: this.id }, 'a task could not be started')
     if (isSwarmError(error, 'RUNTIME_FAILED') || this.status.state === 'starting') {
       const details = { message: 'starting', err: `starting container failed: ${err}` }
-      return this.#observe('failed', details)
+      return this.#buildStatus('failed', details)
     }
-    return this.#observe('rejected', { err })
+    return this.#buildStatus('rejected', { err })
   }
 
   /**
-   * Releases the task's address before a successor starts. The final status is saved only after the
-   * successor has been recorded.
+   * Ends the task with the given status, and releases its address before a successor starts. The
+   * final status is saved only after the successor has been recorded.
    */
   async #finish(status: TaskStatus): Promise<RestartState | undefined> {
     this.#record = { ...this.#record, status }
@@ -376,21 +387,26 @@ export class TaskRunner {
   }
 
   /**
-   * Also runs after a restart, because the previous agent may have died before reporting the exit.
+   * Releases the task's resources and reports its exit. This also runs after an agent restart,
+   * because the previous agent may have died before reporting the exit.
    */
   async #releaseAndReport(): Promise<RestartState | undefined> {
     const exitedByItself = !this.#stopping.signal.aborted
     await this.#release()
-    // A stopping agent tracks only some of its tasks, so leave the decision to the next one.
+    // An agent that is stopping tracks only some of its tasks, so leave the restart decision to the
+    // next agent.
     this.#components.signal.throwIfAborted()
     if (exitedByItself) return this.#components.onEnded(this)
     this.#components.onStatus(this)
     return undefined
   }
 
-  /** A cleanup failure is only logged, so that it does not affect the other tasks. */
+  /**
+   * Releases the finished task's resources. A failure is only logged, so that it does not affect
+   * the other tasks.
+   */
   async #release(): Promise<void> {
-    await this.#logRotation().finish()
+    await this.#createLogRotation().finish()
     try {
       await this.#components.executor.release(this.#components.directories.path(this.id))
       await this.#components.volumes?.release(this.id)
@@ -408,14 +424,17 @@ export class TaskRunner {
     // Carry over the result of the last config reload.
     const { reload = this.status.reload ?? this.task.status.reload } = details
     const kept = withoutUndefined({ reload, err: reload?.err })
-    this.#record = { ...this.#record, status: this.#observe(state, { ...kept, ...details }) }
+    this.#record = { ...this.#record, status: this.#buildStatus(state, { ...kept, ...details }) }
     // Only these states matter to a restarted agent. Skipping the others reduces flash wear.
     if (state === 'accepted' || state === 'starting') await this.#save()
     this.#components.onStatus(this)
     if (state === 'running' && this.#record.readiness !== undefined) await this.#saveReadiness()
   }
 
-  /** A full disk must not stop a running task. A restarted agent simply checks readiness again. */
+  /**
+   * Saves the fact that the task is ready. A failure is only logged, because a full disk must not
+   * stop a running task. A restarted agent then checks readiness again.
+   */
   async #saveReadiness(): Promise<void> {
     try {
       await this.#save()
@@ -427,7 +446,7 @@ export class TaskRunner {
     }
   }
 
-  #observe(state: TaskState, details: Partial<TaskStatus> = {}): TaskStatus {
+  #buildStatus(state: TaskState, details: Partial<TaskStatus> = {}): TaskStatus {
     return observe(this.#components.clock, state, details)
   }
 

@@ -1,7 +1,7 @@
 /**
  * Watches a task while its process is alive. The task is monitored until it is ready, and for its
- * whole life if it has a health check. It ends when it exits, is asked to stop or becomes
- * unhealthy.
+ * whole life if it has a health check. Watching ends when the task exits, is asked to stop or
+ * becomes unhealthy.
  *
  * An unhealthy task is stopped like any other: it is first removed from all balancers
  * (`quiesce.ts`), then gets its stop signal, the grace period and SIGKILL. No state is carried over
@@ -79,7 +79,10 @@ export async function watchTask(components: WatchComponents, task: WatchedTask):
   return executor.wait(task.directory, { signal })
 }
 
-/** Returns false if the task is unhealthy, after recording the reason in its status. */
+/**
+ * Monitors the task's readiness and health. Returns false if the task is unhealthy, after recording
+ * the reason in its status.
+ */
 async function monitorHealth(
   components: WatchComponents,
   task: WatchedTask,

@@ -79,7 +79,7 @@ function listenReadiness(...ports: readonly number[]): Readiness {
   return { type: 'listen', wish: { ports: required, enough: 'all' } }
 }
 
-async function listening(): Promise<Server & { readonly port: number }> {
+async function startServer(): Promise<Server & { readonly port: number }> {
   const server = createServer()
   await new Promise<void>((resolve) => server.listen(0, () => resolve()))
   return Object.assign(server, { port: (server.address() as AddressInfo).port })
@@ -97,31 +97,34 @@ test('a program that never listens counts as running after the deadline', async 
 })
 
 test('the error is cleared when a program starts listening late', async (t) => {
-  const server = await listening()
+  const server = await startServer()
   const { port } = server
   await new Promise((resolve) => server.close(resolve))
   const monitor = monitorPorts(t, [port])
   await until(() => monitor.calls.length === 2, 'the deadline to pass')
-  const late = createServer()
-  t.teardown(() => late.close())
-  await new Promise<void>((resolve) => late.listen(port, () => resolve()))
+  const lateServer = createServer()
+  t.teardown(() => lateServer.close())
+  await new Promise<void>((resolve) => lateServer.listen(port, () => resolve()))
   await monitor.ended
   t.deepEqual([monitor.calls, monitor.details[2]], [['waiting', 'ready', 'ready'], {}])
 })
 
 test('once one port is open, the deadline for the others is shortened', async (t) => {
-  const server = await listening()
+  const server = await startServer()
   t.teardown(() => server.close())
   const startedMs = fastClock.monotonicMs()
-  const none = monitorPorts(t, [1])
+  const noOpenPorts = monitorPorts(t, [1])
   const monitor = monitorPorts(t, [server.port, 1])
-  await until(() => monitor.calls.length === 2 || none.calls.length === 2, 'a deadline to pass')
+  await until(
+    () => monitor.calls.length === 2 || noOpenPorts.calls.length === 2,
+    'a deadline to pass',
+  )
   t.regex(monitor.details[1]?.message ?? '', /does not listen on 1\/tcp/)
   t.true(fastClock.monotonicMs() - startedMs >= REMAINING_PORTS_TIMEOUT_MS)
 })
 
 test('a program that is already listening is never reported as waiting', async (t) => {
-  const server = await listening()
+  const server = await startServer()
   t.teardown(() => server.close())
   const monitor = monitorPorts(t, [server.port])
   await monitor.ended
@@ -137,7 +140,7 @@ const CHECK: Readiness = {
   check: { ...HEALTH_DEFAULTS, intervalMs: 1_000, argv: ['true'] },
 }
 
-test('checks never overlap: while one cannot be killed, every round fails', async (t) => {
+test('checks never overlap: while one cannot be killed, later checks count as failed', async (t) => {
   let runs = 0
   const stuck = (): Promise<CheckResult> => {
     runs += 1
@@ -223,8 +226,8 @@ function fileCheck(overrides: HealthcheckSpec = {}): HealthcheckSpec {
   return { Test, Interval: 50 * MS, Timeout: 5_000 * MS, Retries: 2, ...overrides }
 }
 
-/** A file check with a long start period, for tasks that create the file themselves. */
-function ownFileCheck(): HealthcheckSpec {
+/** A `fileCheck` with a long start period, for tasks that create the file themselves. */
+function delayedFileCheck(): HealthcheckSpec {
   return fileCheck({ StartPeriod: 60_000 * MS, StartInterval: 50 * MS })
 }
 
@@ -233,7 +236,7 @@ const BECOME_UNHEALTHY = `touch /tmp/well
   (while [ ! -e /tmp/seen ]; do sleep 0.05; done; sleep 1; rm /tmp/well) &`
 const SLEEP = 'trap "exit 0" TERM; while :; do sleep 0.05; done'
 
-// Without an executor, the tests are still declared, and reported as skipped.
+// If no executor is available, the tests are still declared, and are reported as skipped.
 for (const executor of executors.length === 0 ? [undefined] : executors) {
   const taskTest = (
     title: string,
@@ -257,7 +260,7 @@ for (const executor of executors.length === 0 ? [undefined] : executors) {
     async (t, fixture) => {
       const restart = { Condition: 'on-failure', Delay: 0 } as const
       const id = await fixture.run(`${BECOME_UNHEALTHY} ${SLEEP}`, {
-        check: ownFileCheck(),
+        check: delayedFileCheck(),
         restart,
       })
       const failed = await fixture.cluster.untilState(id, 'failed')
@@ -284,7 +287,7 @@ for (const executor of executors.length === 0 ? [undefined] : executors) {
   taskTest(
     'a task stays healthy across an agent restart and is still monitored',
     async (t, fixture) => {
-      const check = ownFileCheck()
+      const check = delayedFileCheck()
       const id = await fixture.run(`${BECOME_UNHEALTHY} ${SLEEP}`, { check })
       await fixture.cluster.untilState(id, 'running')
       await fixture.restart()
