@@ -30,7 +30,7 @@ import { truncateReportText } from '../store/report-limits.ts'
 import { readMembership, writeMembership, type MembershipRecord } from './membership-file.ts'
 import { clearFailedAttempt, removeSwarmDirectory } from './swarm-directory.ts'
 
-async function directory(teardown: (clean: () => Promise<void>) => void): Promise<string> {
+async function temporarySwarmPath(teardown: (clean: () => Promise<void>) => void): Promise<string> {
   const path = await mkdtemp(join(tmpdir(), 'skein-membership-'))
   teardown(() => rm(path, { recursive: true, force: true }))
   return join(path, 'swarm')
@@ -47,7 +47,7 @@ const RECORD: MembershipRecord = {
 }
 
 test('a membership record round-trips, and its file is private', async (t) => {
-  const path = await directory(t.teardown)
+  const path = await temporarySwarmPath(t.teardown)
   t.is(await readMembership(path), undefined)
   await writeMembership(path, { ...RECORD, members: [] })
   const full = {
@@ -67,7 +67,7 @@ test('a membership record round-trips, and its file is private', async (t) => {
 })
 
 test('any damage to the membership file is reported as corruption', async (t) => {
-  const path = await directory(t.teardown)
+  const path = await temporarySwarmPath(t.teardown)
   await mkdir(path)
   const valid = JSON.stringify(RECORD)
   const damaged = [
@@ -91,7 +91,7 @@ test('any damage to the membership file is reported as corruption', async (t) =>
 })
 
 test('the error for a membership file from a newer release names that release', async (t) => {
-  const path = await directory(t.teardown)
+  const path = await temporarySwarmPath(t.teardown)
   await mkdir(path)
   const record = { ...RECORD, version: FORMAT_NEWEST + 1, release: '7.8.9', unheardOf: true }
   await writeFile(join(path, 'membership.json'), JSON.stringify(record))
@@ -99,8 +99,8 @@ test('the error for a membership file from a newer release names that release', 
   await t.throwsAsync(readMembership(path), { code: 'NEWER_FORMAT', message })
 })
 
-test('clearing a failed attempt keeps the node key unless there is a Raft log', async (t) => {
-  const path = await directory(t.teardown)
+test('cleaning up a failed init or join keeps the node key unless there is a Raft log', async (t) => {
+  const path = await temporarySwarmPath(t.teardown)
   await clearFailedAttempt(path)
   await writeMembership(path, RECORD)
   await writeFile(join(path, 'node.key'), 'key')
@@ -113,7 +113,7 @@ test('clearing a failed attempt keeps the node key unless there is a Raft log', 
 })
 
 test('leaving removes the membership file and the node key', async (t) => {
-  const path = await directory(t.teardown)
+  const path = await temporarySwarmPath(t.teardown)
   await writeMembership(path, RECORD)
   await writeFile(join(path, 'node.key'), 'key')
   await removeSwarmDirectory(path)
@@ -124,8 +124,8 @@ test('leaving removes the membership file and the node key', async (t) => {
 const LISTEN = { host: '10.0.0.5', port: 2377 }
 const WILDCARD = { host: '0.0.0.0', port: 4000 }
 
-function interfaces(named: Readonly<Record<string, readonly string[]>>): Interfaces {
-  const entries = Object.entries(named).map(([name, addresses]) => {
+function interfaces(addressesByInterface: Readonly<Record<string, readonly string[]>>): Interfaces {
+  const entries = Object.entries(addressesByInterface).map(([name, addresses]) => {
     return [name, addresses.map((address) => ({ address, internal: name === 'lo' }))] as const
   })
   return Object.fromEntries(entries)
@@ -143,7 +143,7 @@ test('the listen address is advertised unless it is a wildcard', (t) => {
 })
 
 test('bridges, container interfaces and link-local addresses are not advertised', (t) => {
-  const named = interfaces({
+  const addressesByInterface = interfaces({
     eth0: ['192.168.1.2'],
     docker0: ['172.17.0.1'],
     'br-1a': ['172.18.0.1'],
@@ -151,7 +151,7 @@ test('bridges, container interfaces and link-local addresses are not advertised'
     sk0: ['10.128.0.1'],
     usb0: ['169.254.3.4'],
   })
-  t.is(chooseAdvertised('', WILDCARD, named).host, '192.168.1.2')
+  t.is(chooseAdvertised('', WILDCARD, addressesByInterface).host, '192.168.1.2')
   t.is(chooseAdvertised('', WILDCARD, interfaces({ lo: ['127.0.0.1'] })).host, '127.0.0.1')
 })
 
@@ -187,8 +187,10 @@ test('a node that started without an address advertises the first one it gets an
 test('an explicitly chosen address follows its interface', (t) => {
   const twoInterfaces = interfaces({ eth0: ['192.168.1.2'], wlan0: ['192.168.2.2'] })
   const node = nodeAddresses(WILDCARD, 'wlan0', twoInterfaces)
-  const now = (previous: string, named: Readonly<Record<string, readonly string[]>>): string =>
-    currentAdvertised(node, previous, interfaces(named)).host
+  const now = (
+    previous: string,
+    addressesByInterface: Readonly<Record<string, readonly string[]>>,
+  ): string => currentAdvertised(node, previous, interfaces(addressesByInterface)).host
   t.is(now('192.168.2.2', { eth0: ['192.168.1.2'], wlan0: ['10.0.0.7'] }), '10.0.0.7')
   t.is(now('10.0.0.7', { eth0: ['192.168.1.2'] }), '10.0.0.7', 'other interfaces are ignored')
   t.is(now('10.0.0.7', { wlan0: ['10.0.0.7', '192.168.2.2'] }), '192.168.2.2')
@@ -254,7 +256,7 @@ test('newly discovered addresses are dialled first, and previously working ones 
   t.deepEqual(known.savedFor([]), {})
 })
 
-test('the user must choose if there are several addresses', (t) => {
+test('the user must choose which address to advertise if there are several', (t) => {
   const twoInterfaces = interfaces({ eth0: ['192.168.1.2'], wlan0: ['192.168.2.2'] })
   t.throws(() => chooseAdvertised('', WILDCARD, twoInterfaces), {
     code: 'INVALID_ARGUMENT',
@@ -263,9 +265,12 @@ test('the user must choose if there are several addresses', (t) => {
 })
 
 test('an address or an interface is chosen by name, with or without a port', (t) => {
-  const named = interfaces({ eth0: ['fe80::1', 'fd00::2', '192.168.1.2'], six: ['fd00::3'] })
+  const addressesByInterface = interfaces({
+    eth0: ['fe80::1', 'fd00::2', '192.168.1.2'],
+    six: ['fd00::3'],
+  })
   const chosen = (advertise: string) => {
-    const { host, port } = chooseAdvertised(advertise, WILDCARD, named)
+    const { host, port } = chooseAdvertised(advertise, WILDCARD, addressesByInterface)
     return `${host} ${port}`
   }
   t.is(chosen('10.1.2.3'), '10.1.2.3 4000')
@@ -278,8 +283,10 @@ test('an address or an interface is chosen by name, with or without a port', (t)
   for (const invalid of ['0.0.0.0', '[::]:1', 'no good']) {
     t.throws(() => chosen(invalid), { code: 'INVALID_ARGUMENT' }, invalid)
   }
-  const bare = interfaces({ tun0: ['fe80::7'] })
-  t.throws(() => chooseAdvertised('tun0', WILDCARD, bare), { message: /^interface tun0 has no/ })
+  const linkLocalOnly = interfaces({ tun0: ['fe80::7'] })
+  t.throws(() => chooseAdvertised('tun0', WILDCARD, linkLocalOnly), {
+    message: /^interface tun0 has no/,
+  })
 })
 
 function storeWithNodes(): Store {
@@ -417,7 +424,7 @@ test('a non-member may not propose anything', (t) => {
   })
 })
 
-test('requests run one at a time, and only the latest waiting request runs', async (t) => {
+test('LatestTask runs one request at a time and skips all but the latest waiting one', async (t) => {
   const events: string[] = []
   const task = new LatestTask<string>(
     async (request) => {
@@ -438,7 +445,7 @@ test('requests run one at a time, and only the latest waiting request runs', asy
   t.is(events.at(-1), 'd ends')
 })
 
-test('a request made by the running task waits until that task finishes', async (t) => {
+test('LatestTask defers a request made by the running task until that task finishes', async (t) => {
   const events: string[] = []
   const task: LatestTask<string> = new LatestTask(
     async (request) => {
@@ -454,7 +461,7 @@ test('a request made by the running task waits until that task finishes', async 
   t.deepEqual(events, ['a begins', 'a ends', 'b begins', 'b ends'])
 })
 
-test('a failure is reported, and the next request still runs', async (t) => {
+test('LatestTask reports a failure and still runs the next request', async (t) => {
   const failures: unknown[] = []
   const done: number[] = []
   const task = new LatestTask<number>(

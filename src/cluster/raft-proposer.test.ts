@@ -86,7 +86,7 @@ function hangUntilAborted(signal: AbortSignal | undefined): Promise<never> {
   })
 }
 
-test('a newer feature is rejected until the format is raised, naming the blocking nodes', async (t) => {
+test('a proposal that needs a newer format is rejected, naming the blocking nodes', async (t) => {
   const node = new TestNode('a')
   await node.proposer.propose([{ type: 'create', table: 'cluster', object: clusterDraft() }])
   const lamp = { type: 'create', table: 'lamps', object: { id: 'lamp' } } as unknown as Action
@@ -106,7 +106,7 @@ test('a newer feature is rejected until the format is raised, naming the blockin
   t.truthy(node.store.get('lamps' as TableName, 'lamp'))
 })
 
-test('the origin is recorded once the format allows it, and only its own node may send it', async (t) => {
+test('the origin is recorded once the format allows it, and must name the sending node', async (t) => {
   const node = new TestNode('a')
   const origin = { user: 'ann', nodeId: 'm', command: 'node update' }
   await node.proposer.propose([{ type: 'create', table: 'cluster', object: clusterDraft() }])
@@ -115,11 +115,11 @@ test('the origin is recorded once the format allows it, and only its own node ma
   await node.proposer.propose([manager], { origin })
   t.deepEqual(node.store.audit(), [])
   await node.proposer.propose([raiseFormat('cluster')])
-  await node.proposer.propose([create('x')], { origin })
+  await node.proposer.propose([createNode('x')], { origin })
   t.like(node.store.audit(), [{ ...origin, nodeName: 'host-m' }])
 
   const forward = async (from: string): Promise<unknown> => {
-    const transaction = { requestId: from, at: FIXTURE_TIME, actions: [create('y')], origin }
+    const transaction = { requestId: from, at: FIXTURE_TIME, actions: [createNode('y')], origin }
     return await node.handler?.(encodeTransaction(transaction, { format: 2 }), from)
   }
   await t.throwsAsync(forward('x'), { code: 'PERMISSION_DENIED', message: /an invalid origin/ })
@@ -127,23 +127,23 @@ test('the origin is recorded once the format allows it, and only its own node ma
   t.is(node.store.audit().length, 2)
 })
 
-function create(id: string): Action {
+function createNode(id: string): Action {
   return { type: 'create', table: 'nodes', object: nodeDraft(id) }
 }
 
 test('the leader proposes to its own log, and other nodes forward to the leader', async (t) => {
   const leader = new TestNode('a')
-  t.deepEqual(await leader.proposer.propose([create('x')]), { index: 1 })
+  t.deepEqual(await leader.proposer.propose([createNode('x')]), { index: 1 })
   t.is(leader.attempts[0]?.at, 'here')
   const follower = new TestNode('b')
-  await follower.proposer.propose([create('x')])
+  await follower.proposer.propose([createNode('x')])
   t.is(follower.attempts[0]?.at, 'b')
   t.truthy(follower.store.get('nodes', 'x'))
 })
 
 test('an unanswered attempt is retried with the same request ID', async (t) => {
   const node = new TestNode('b', ['NOT_LEADER', 'UNAVAILABLE', 'TIMED_OUT', 'applied'])
-  const proposal = node.proposer.propose([create('x')])
+  const proposal = node.proposer.propose([createNode('x')])
   await node.clock.advance(10)
   node.raft.leader = 'c'
   await node.clock.advance(1_000)
@@ -157,9 +157,9 @@ test('an unanswered attempt is retried with the same request ID', async (t) => {
 
 test('the caller’s request ID is used, and separate proposals get different IDs', async (t) => {
   const node = new TestNode('a')
-  await node.proposer.propose([create('x')], { requestId: 'given' })
-  await node.proposer.propose([create('y')])
-  await node.proposer.propose([create('z')])
+  await node.proposer.propose([createNode('x')], { requestId: 'given' })
+  await node.proposer.propose([createNode('y')])
+  await node.proposer.propose([createNode('z')])
   const ids = node.attempts.map(({ requestId }) => requestId)
   t.is(ids[0], 'given')
   t.is(new Set(ids).size, 3)
@@ -167,22 +167,22 @@ test('the caller’s request ID is used, and separate proposals get different ID
 
 test('a proposal that is applied twice returns the first result', async (t) => {
   const node = new TestNode('a')
-  const first = await node.proposer.propose([create('x')], { requestId: 'r' })
-  t.deepEqual(await node.proposer.propose([create('x')], { requestId: 'r' }), first)
+  const first = await node.proposer.propose([createNode('x')], { requestId: 'r' })
+  t.deepEqual(await node.proposer.propose([createNode('x')], { requestId: 'r' }), first)
 })
 
 test('a rejected transaction and other errors are reported immediately', async (t) => {
   const node = new TestNode('a', ['applied', 'applied', 'PERMISSION_DENIED'])
-  await node.proposer.propose([create('x')])
-  await t.throwsAsync(node.proposer.propose([create('x')]), { code: 'ALREADY_EXISTS' })
-  await t.throwsAsync(node.proposer.propose([create('y')]), { code: 'PERMISSION_DENIED' })
+  await node.proposer.propose([createNode('x')])
+  await t.throwsAsync(node.proposer.propose([createNode('x')]), { code: 'ALREADY_EXISTS' })
+  await t.throwsAsync(node.proposer.propose([createNode('y')]), { code: 'PERMISSION_DENIED' })
   t.is(node.attempts.length, 3)
   t.is(node.clock.pendingTimers, 0)
 })
 
 test('without a leader no attempt is made, and the error explains why', async (t) => {
   const node = new TestNode(undefined)
-  const proposal = t.throwsAsync(node.proposer.propose([create('x')]), {
+  const proposal = t.throwsAsync(node.proposer.propose([createNode('x')]), {
     code: 'NO_LEADER',
     message: /^The swarm does not have a leader\..*more than half of the managers are online/,
   })
@@ -192,14 +192,14 @@ test('without a leader no attempt is made, and the error explains why', async (t
   t.is(node.clock.pendingTimers, 0)
 })
 
-test('NOT_LEADER replies end in NO_LEADER, and unanswered attempts in TIMED_OUT', async (t) => {
+test('a proposal fails with NO_LEADER after NOT_LEADER replies, TIMED_OUT after no reply', async (t) => {
   for (const [outcome, code, message] of [
     ['NOT_LEADER', 'NO_LEADER', /does not have a leader/],
     ['TIMED_OUT', 'TIMED_OUT', /^proposal: no answer from the leader; it may still take effect$/],
     ['UNAVAILABLE', 'TIMED_OUT', /may still take effect/],
   ] as const) {
     const node = new TestNode('b', [outcome])
-    const proposal = t.throwsAsync(node.proposer.propose([create('x')]), { code, message })
+    const proposal = t.throwsAsync(node.proposer.propose([createNode('x')]), { code, message })
     await node.clock.advance(PROPOSE_TIMEOUT_MS + 100)
     const error = await proposal
     t.like(error.cause, { code: outcome })
@@ -210,7 +210,7 @@ test('NOT_LEADER replies end in NO_LEADER, and unanswered attempts in TIMED_OUT'
 test('a committed write that this node does not apply in time fails with TIMED_OUT', async (t) => {
   const node = new TestNode('b')
   node.isBehind = true
-  const proposal = t.throwsAsync(node.proposer.propose([create('x')]), {
+  const proposal = t.throwsAsync(node.proposer.propose([createNode('x')]), {
     code: 'TIMED_OUT',
     message: /^proposal: took effect, but this node has not caught up/,
   })
@@ -222,9 +222,9 @@ test('a committed write that this node does not apply in time fails with TIMED_O
 test('a proposal resolves when its effect is in this node’s store', async (t) => {
   const node = new TestNode('b')
   node.isBehind = true
-  const proposal = node.proposer.propose([create('x')])
+  const proposal = node.proposer.propose([createNode('x')])
   await node.clock.advance(1)
-  const transaction = { requestId: 'r', at: FIXTURE_TIME, actions: [create('x')] }
+  const transaction = { requestId: 'r', at: FIXTURE_TIME, actions: [createNode('x')] }
   node.store.applyTransaction(transaction, 1)
   t.deepEqual(await proposal, { index: 1 })
 })
@@ -232,11 +232,13 @@ test('a proposal resolves when its effect is in this node’s store', async (t) 
 test('closing fails pending and future proposals with SHUTTING_DOWN', async (t) => {
   for (const node of [new TestNode(undefined), new TestNode('a', ['silence']), new TestNode('b')]) {
     node.isBehind = true
-    const waiting = t.throwsAsync(node.proposer.propose([create('x')]), { code: 'SHUTTING_DOWN' })
+    const waiting = t.throwsAsync(node.proposer.propose([createNode('x')]), {
+      code: 'SHUTTING_DOWN',
+    })
     await node.clock.advance(1)
     node.proposer.close()
     await waiting
-    await t.throwsAsync(node.proposer.propose([create('y')]), { code: 'SHUTTING_DOWN' })
+    await t.throwsAsync(node.proposer.propose([createNode('y')]), { code: 'SHUTTING_DOWN' })
     t.is(node.clock.pendingTimers, 0)
   }
 })
@@ -246,7 +248,7 @@ test('a caller that cancels gets ABORTED, whatever the abort reason', async (t) 
     const node = new TestNode(leader, ['silence'])
     const caller = new AbortController()
     const options = { signal: caller.signal }
-    const waiting = t.throwsAsync(node.proposer.propose([create('x')], options), {
+    const waiting = t.throwsAsync(node.proposer.propose([createNode('x')], options), {
       code: 'ABORTED',
     })
     await node.clock.advance(1)
@@ -257,10 +259,10 @@ test('a caller that cancels gets ABORTED, whatever the abort reason', async (t) 
 
 test('a forwarded proposal is checked by the leader before it enters the log', async (t) => {
   const node = new TestNode('a')
-  const body = encodeTransaction({ requestId: 'r', at: FIXTURE_TIME, actions: [create('x')] })
+  const body = encodeTransaction({ requestId: 'r', at: FIXTURE_TIME, actions: [createNode('x')] })
   const forward = (data: unknown, from: string) => node.handler?.(data, from) ?? Promise.resolve()
   await t.throwsAsync(forward(body, 'stranger'), { code: 'PERMISSION_DENIED' })
-  await node.proposer.propose([create('worker')])
+  await node.proposer.propose([createNode('worker')])
   await t.throwsAsync(forward(body, 'worker'), { code: 'PERMISSION_DENIED' })
   await t.throwsAsync(forward('text', 'worker'), { code: 'INVALID_ARGUMENT' })
   const manager = nodeDraft('boss', { spec: { Role: 'manager', Availability: 'active' } })
@@ -273,7 +275,7 @@ test('a forwarded proposal is checked by the leader before it enters the log', a
 test('a worker that floods the leader is rate-limited without affecting other workers', async (t) => {
   const node = new TestNode('a')
   await node.proposer.propose([{ type: 'create', table: 'cluster', object: clusterDraft() }])
-  for (const id of ['busy', 'calm']) await node.proposer.propose([create(id)])
+  for (const id of ['busy', 'calm']) await node.proposer.propose([createNode(id)])
   const { description, addresses, advertiseHost } = nodeDraft('busy')
   const engineLabels = { text: 'x'.repeat(60_000) }
   const report = async (id: string, requestId: string): Promise<string> => {

@@ -3,8 +3,8 @@
  * forward it to the leader over the mesh. The request ID makes retries idempotent, so a proposal
  * with an unknown outcome (the leader died, or the reply was lost) is retried until the deadline.
  * The caller gets either a definite result or TIMED_OUT, which means that the write may still take
- * effect. Retries are not left to the user because SwarmKit, which does that, returned 500 for a
- * write that took effect later.
+ * effect. SwarmKit leaves retries to the user, and has been seen to return 500 for a write that
+ * took effect later; retrying here avoids that.
  */
 import { delay, wallTimeText } from '../base/clock.ts'
 import type { Clock } from '../base/clock.ts'
@@ -63,12 +63,12 @@ export class RaftProposer implements Proposer {
   readonly #components: Components
   readonly #nodeId: string
   readonly #closed = new AbortController()
-  readonly #rate: ReportRate
+  readonly #rateLimiter: ReportRate
 
   constructor(components: Components, nodeId: string) {
     this.#components = components
     this.#nodeId = nodeId
-    this.#rate = new ReportRate(components.clock)
+    this.#rateLimiter = new ReportRate(components.clock)
     components.mesh.handle(PROPOSE_METHOD, (body, from) => this.#onForwarded(body, from))
   }
 
@@ -89,7 +89,7 @@ export class RaftProposer implements Proposer {
       ...(origin === undefined ? {} : { origin }),
     }
     const data = encodeTransaction(transaction, { format, tables })
-    const result = await this.#proposeAndWait(data, store, this.#signal(options.signal))
+    const result = await this.#proposeAndWait(data, store, this.#combinedSignal(options.signal))
     if (result.ok) return { index: result.index }
     throw new SwarmError(result.code, result.message)
   }
@@ -104,7 +104,7 @@ export class RaftProposer implements Proposer {
     this.#closed.abort(reason)
   }
 
-  #signal(caller: AbortSignal | undefined): AbortSignal {
+  #combinedSignal(caller: AbortSignal | undefined): AbortSignal {
     return caller === undefined
       ? this.#closed.signal
       : AbortSignal.any([caller, this.#closed.signal])
@@ -132,7 +132,7 @@ export class RaftProposer implements Proposer {
   async #retryUntilDefinite(data: Uint8Array, signal: AbortSignal): Promise<TransactionResult> {
     const { clock } = this.#components
     const endMs = clock.monotonicMs() + PROPOSE_TIMEOUT_MS
-    let attempted = false
+    let mayTakeEffect = false
     let failure: unknown
     while (clock.monotonicMs() < endMs) {
       signal.throwIfAborted()
@@ -142,13 +142,13 @@ export class RaftProposer implements Proposer {
           return await this.#attempt(leader, data, endMs - clock.monotonicMs(), signal)
         } catch (error) {
           if (!isSwarmError(error) || !RETRYABLE_CODES.has(error.code)) throw error
-          attempted ||= error.code !== 'NOT_LEADER'
+          mayTakeEffect ||= error.code !== 'NOT_LEADER'
           failure = error
         }
       }
       await delay(clock, PROPOSE_RETRY_MS, signal)
     }
-    throw deadlineError(attempted, failure)
+    throw deadlineError(mayTakeEffect, failure)
   }
 
   async #attempt(
@@ -176,7 +176,7 @@ export class RaftProposer implements Proposer {
     if (raft.leader !== this.#nodeId) {
       throw new SwarmError('NOT_LEADER', `node ${this.#nodeId} is not the leader`)
     }
-    if (hasReportLimits(store, from)) this.#rate.charge(from, body.length)
+    if (hasReportLimits(store, from)) this.#rateLimiter.charge(from, body.length)
     const { actions, origin } = decodeTransaction(body)
     authorize(store, from, actions, origin)
     return (await raft.apply(body, { timeoutMs: PROPOSE_ATTEMPT_TIMEOUT_MS })).response
@@ -197,8 +197,8 @@ export class RaftProposer implements Proposer {
   }
 }
 
-function deadlineError(attempted: boolean, cause: unknown): SwarmError {
-  if (attempted) {
+function deadlineError(mayTakeEffect: boolean, cause: unknown): SwarmError {
+  if (mayTakeEffect) {
     const message = 'proposal: no answer from the leader; it may still take effect'
     return new SwarmError('TIMED_OUT', message, { cause })
   }

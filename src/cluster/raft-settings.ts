@@ -1,24 +1,25 @@
 /**
  * Applies the swarm's Raft settings (`swarm update --snapshot-interval`) to this member's log.
- * Clients always send Docker's defaults, so those values select Skein's own defaults.
+ * Clients always send Docker's default values, so those are treated as unset and Skein's own
+ * defaults apply.
  */
 import type { Raft } from '../raft/index.ts'
 import type { StoreView } from '../store/view.ts'
 
-const SNAPSHOT_INTERVAL_DEFAULT = 10_000
-const TRAILING_ENTRIES_DEFAULT = 500
+const DOCKER_SNAPSHOT_INTERVAL = 10_000
+const DOCKER_TRAILING_ENTRIES = 500
 
 /** The subset of Raft that is needed to change its configuration. */
-type SettableRaft = Pick<Raft<unknown>, 'reloadableConfig' | 'reloadConfig'>
+type ReloadableRaft = Pick<Raft<unknown>, 'reloadableConfig' | 'reloadConfig'>
 
 /** Reconfigures Raft whenever the swarm's settings change. */
 export class RaftSettings {
-  readonly #raft: SettableRaft
+  readonly #raft: ReloadableRaft
   readonly #store: StoreView
-  readonly #defaults: SettableRaft['reloadableConfig']
+  readonly #defaults: ReloadableRaft['reloadableConfig']
   readonly #unsubscribe: () => void
 
-  constructor({ raft, store }: { readonly raft: SettableRaft; readonly store: StoreView }) {
+  constructor({ raft, store }: { readonly raft: ReloadableRaft; readonly store: StoreView }) {
     this.#raft = raft
     this.#store = store
     this.#defaults = raft.reloadableConfig
@@ -40,8 +41,8 @@ export class RaftSettings {
       this.#store.cluster()?.spec.Raft ?? {}
     const { snapshotThreshold, trailingEntries } = this.#defaults
     const next = {
-      snapshotThreshold: userValue(interval, SNAPSHOT_INTERVAL_DEFAULT) ?? snapshotThreshold,
-      trailingEntries: userValue(trailing, TRAILING_ENTRIES_DEFAULT) ?? trailingEntries,
+      snapshotThreshold: userValue(interval, DOCKER_SNAPSHOT_INTERVAL) ?? snapshotThreshold,
+      trailingEntries: userValue(trailing, DOCKER_TRAILING_ENTRIES) ?? trailingEntries,
     }
     const { reloadableConfig: current } = this.#raft
     const isSame =

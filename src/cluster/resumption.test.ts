@@ -1,4 +1,4 @@
-/** Tests for when a failed membership is retried, and for what is logged. */
+/** Tests for when a failed member tries to restart, and for what is logged. */
 import test from 'ava'
 import { SwarmError } from '../base/errors.ts'
 import type { ErrorCode } from '../base/errors.ts'
@@ -9,12 +9,18 @@ import { RESUME_BACKOFF_MAX_MS, RESUME_BACKOFF_MIN_MS, RESUME_STABLE_MS } from '
 import { Resumption, isTransient, outageError } from './resumption.ts'
 
 /** Returns a logger that appends its messages to `lines`. */
-function recorder(lines: string[]): Logger {
+function recordingLogger(lines: string[]): Logger {
   const record = (_fields: object, message: string): void => void lines.push(message)
-  return { debug: record, info: record, warn: record, error: record, child: () => recorder(lines) }
+  return {
+    debug: record,
+    info: record,
+    warn: record,
+    error: record,
+    child: () => recordingLogger(lines),
+  }
 }
 
-/** A node whose attempts fail with `cause` as long as it is set. */
+/** A node whose restart attempts fail with `cause` for as long as `cause` is set. */
 class Fixture {
   readonly clock = new ManualClock()
   readonly lines: string[] = []
@@ -32,7 +38,7 @@ class Fixture {
       {
         clock: this.clock,
         random: seededRandom(7),
-        log: recorder(this.lines),
+        log: recordingLogger(this.lines),
         onHostChange: (listener) => {
           this.hostChanged = listener
           return () => (this.hostChanged = () => {})
@@ -84,7 +90,7 @@ test('attempts continue with increasing backoff until one succeeds', async (t) =
   await fixture.resumption.stop()
 })
 
-test('each cause is logged once, and an attempt is only logged if its outcome differs', async (t) => {
+test('each cause is logged once, and an attempt is only logged if its outcome is new', async (t) => {
   const fixture = new Fixture()
   const outageMessage = 'this node is not participating in the swarm'
   fixture.fail()
@@ -124,7 +130,7 @@ test('a host change triggers the next attempt early', async (t) => {
   await fixture.resumption.stop()
 })
 
-test('a membership that keeps failing is resumed less and less often', async (t) => {
+test('a member that keeps failing is restarted less and less often', async (t) => {
   const fixture = new Fixture()
   fixture.cause = undefined
   const full = outageError('out', new SwarmError('STORAGE_FULL', 'disk: full'))
