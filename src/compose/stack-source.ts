@@ -70,7 +70,10 @@ function combinedError(source: Source, found: readonly Issue[]): Error {
   return first
 }
 
-/** Builds an error for a path, located in the last file that contains the path. */
+/**
+ * Builds an error for the value at `path`, with its location in the last file that contains that
+ * path.
+ */
 export function errorAtPath(sources: readonly Source[], path: Path, message: string): Error {
   for (let length = path.length; length >= 0; length--) {
     const source = sources.findLast(({ tree }) => hasPath(tree, path.slice(0, length)))

@@ -49,7 +49,7 @@ const OMITTED_IF_EMPTY: ReadonlySet<string> = new Set([
 ])
 
 /** Returns YAML that ends with a newline. */
-export function stackText({ extensions, ...stack }: Stack): string {
+export function formatStack({ extensions, ...stack }: Stack): string {
   const sections = Object.entries(toPrintable(stackFile, stack) as Mapping).filter(
     ([, section]) => typeof section === 'string' || Object.keys(section as object).length > 0,
   )
@@ -77,7 +77,7 @@ function setStyle(node: Scalar): void {
  */
 function toPrintable(schema: Schema, value: unknown, path: readonly string[] = []): unknown {
   const name = path.at(-1) ?? ''
-  if (typeof value === 'number') return numberText(name, value)
+  if (typeof value === 'number') return formatNumber(name, value)
   if (!isMapping(value)) return value
   const definition = definitionOf(schema)
   if (definition.type === 'record') {
@@ -101,12 +101,12 @@ function isMapping(value: unknown): value is Mapping {
 }
 
 /** Prints durations with a unit, and memory sizes as strings. */
-function numberText(name: string, value: number): string | number {
-  if (DURATIONS.has(name)) return durationText(value)
+function formatNumber(name: string, value: number): string | number {
+  if (DURATIONS.has(name)) return formatGoDuration(value)
   return name === 'memory' ? String(value) : value
 }
 
-/** An external object is printed with its name. */
+/** Adds the name to an external object, because external objects are printed with their names. */
 function withName(value: unknown, name: string): unknown {
   return isMapping(value) && value['external'] === true ? { name, ...value } : value
 }
@@ -147,7 +147,7 @@ function definitionOf(schema: Schema): Definition {
 }
 
 /** Formats nanoseconds as Go does: `1m30s`, `500ms`. */
-function durationText(ns: number): string {
+function formatGoDuration(ns: number): string {
   if (ns === 0) return '0s'
   if (ns < 1e3) return `${ns}ns`
   if (ns < 1e6) return `${ns / 1e3}µs`

@@ -3,9 +3,9 @@ import { join } from 'node:path'
 import test from 'ava'
 import { loadStack } from './load.ts'
 import type { LoadedStack } from './load.ts'
-import { fileObjectBodies, networkSpecs } from './specs/object-specs.ts'
+import { secretOrConfigBodies, networkSpecs } from './specs/object-specs.ts'
 import { buildServiceSpec } from './specs/service-spec.ts'
-import { stackText } from './stack-text.ts'
+import { formatStack } from './stack-text.ts'
 import { ENVIRONMENT } from './testdata/environment.ts'
 
 const FOLDER = join(import.meta.dirname, 'testdata/stacks')
@@ -17,7 +17,7 @@ interface Recording {
 }
 
 /**
- * Drops the fields that Go encodes when they are unset: null and, for some fields, an empty string
+ * Removes the values that Go encodes for unset fields: null and, for some fields, an empty string
  * or false.
  */
 function withoutUnset(value: unknown): unknown {
@@ -44,8 +44,8 @@ function loadCase(name: string): LoadedStack {
 function buildRequests(name: string): object[] {
   const { stack, withLocation } = loadCase(name)
   const scope = { name: 'st', variables: ENVIRONMENT }
-  const secrets = fileObjectBodies(stack, 'secrets', scope)
-  const configs = fileObjectBodies(stack, 'configs', scope)
+  const secrets = secretOrConfigBodies(stack, 'secrets', scope)
+  const configs = secretOrConfigBodies(stack, 'configs', scope)
   const ids = { get: (item: string) => `id-of-${item}` } as unknown as ReadonlyMap<string, string>
   const context = { stack, name: 'st', secrets: ids, configs: ids }
   const services = Object.keys(stack.services).toSorted()
@@ -73,6 +73,6 @@ for (const name of NAMES.filter((item) => item !== 'forbidden')) {
       withoutUnset(JSON.parse(JSON.stringify(buildRequests(name)))),
       withoutUnset(recorded.creations),
     )
-    t.is(stackText(loadCase(name).stack), recorded.config.stdout)
+    t.is(formatStack(loadCase(name).stack), recorded.config.stdout)
   })
 }

@@ -1,8 +1,8 @@
 /**
  * Parses files of variables. A `.env` file next to a stack file defines variables for
- * interpolation, in Compose's syntax with quotes, comments and `export`. The files listed in
- * `env_file` are passed to containers verbatim, as by `docker stack deploy` and `docker run
- * --env-file`, so quotes are part of the value.
+ * interpolation, in Compose's syntax with quotes, comments and `export`. The variables in the files
+ * listed in `env_file` are passed to containers verbatim, so quotes are part of the value. `docker
+ * stack deploy` and `docker run` treat such files in the same way.
  */
 import { interpolateText } from './interpolate.ts'
 import type { Variables } from './interpolate.ts'
@@ -120,8 +120,8 @@ function parseQuotedValue(
 }
 
 /**
- * Reads the `NAME=value` lines of an `env_file`. A null value must be taken from the CLI's
- * environment.
+ * Reads the `NAME=value` lines of an `env_file`. A name without a value maps to null, and the
+ * caller must take its value from the CLI's environment.
  */
 export function readEnvFile(path: string): Readonly<Record<string, string | null>> {
   const variables: Record<string, string | null> = {}

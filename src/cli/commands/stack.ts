@@ -2,7 +2,7 @@
 import { loadStack } from '../../compose/load.ts'
 import type { LoadedStack } from '../../compose/load.ts'
 import { NAMESPACE_LABEL } from '../../compose/stack-names.ts'
-import { stackText } from '../../compose/stack-text.ts'
+import { formatStack } from '../../compose/stack-text.ts'
 import type { Arguments } from '../parser/arguments.ts'
 import {
   CommandError,
@@ -52,7 +52,7 @@ export const config: Command = {
   ],
   async run(context, args) {
     const { stack } = load(context, args)
-    context.console.write(stackText(stack))
+    context.console.write(formatStack(stack))
     return Promise.resolve(0)
   },
 }

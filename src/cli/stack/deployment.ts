@@ -6,7 +6,7 @@
 import { indentedMessage } from '../../base/printable.ts'
 import type { StackContext } from '../../compose/file-references.ts'
 import type { LoadedStack } from '../../compose/load.ts'
-import { fileObjectBodies, networkSpecs } from '../../compose/specs/object-specs.ts'
+import { secretOrConfigBodies, networkSpecs } from '../../compose/specs/object-specs.ts'
 import { buildServiceSpec } from '../../compose/specs/service-spec.ts'
 import { IMAGE_LABEL, nameInSwarm } from '../../compose/stack-names.ts'
 import { dependenciesOf, startOrder } from '../../compose/start-order.ts'
@@ -67,8 +67,8 @@ export class Deployment {
     const scope = { name, variables }
     const groups = withLocation(() => startOrder(stack.services))
     const bodies = withLocation(() => ({
-      secrets: fileObjectBodies(stack, 'secrets', scope),
-      configs: fileObjectBodies(stack, 'configs', scope),
+      secrets: secretOrConfigBodies(stack, 'secrets', scope),
+      configs: secretOrConfigBodies(stack, 'configs', scope),
     }))
     const existing = await fetchStackObjects(this.#api, name)
     await this.#checkNetworks()

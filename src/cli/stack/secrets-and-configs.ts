@@ -5,7 +5,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { StackContext } from '../../compose/file-references.ts'
 import type { LoadedStack } from '../../compose/load.ts'
-import type { FileObjectBody } from '../../compose/specs/object-specs.ts'
+import type { SecretOrConfigBody } from '../../compose/specs/object-specs.ts'
 import { nameInSwarm } from '../../compose/stack-names.ts'
 import type { CommandContext } from '../parser/command.ts'
 import { ApiError } from '../client/connection.ts'
@@ -14,7 +14,7 @@ import type { FileJson } from '../client/swarm-api.ts'
 import { FILE_KINDS } from './objects.ts'
 
 type Kind = 'secrets' | 'configs'
-type Bodies = Readonly<Record<Kind, readonly FileObjectBody[]>>
+type Bodies = Readonly<Record<Kind, readonly SecretOrConfigBody[]>>
 type Ids = Pick<StackContext, Kind>
 
 /** The secrets and configs of one deployment. */
@@ -69,7 +69,7 @@ export class StackSecretsAndConfigs {
 
   async #createOrUpdate(
     kind: Kind,
-    bodies: readonly FileObjectBody[],
+    bodies: readonly SecretOrConfigBody[],
   ): Promise<ReadonlyMap<string, string>> {
     const ids = new Map(this.#ids(kind))
     const noun = kind.slice(0, -1)
@@ -89,7 +89,7 @@ export class StackSecretsAndConfigs {
     return ids
   }
 
-  async #update(kind: Kind, body: FileObjectBody, current: FileJson): Promise<void> {
+  async #update(kind: Kind, body: SecretOrConfigBody, current: FileJson): Promise<void> {
     const { Name, Labels, Data, Templating } = current.Spec
     // Skip the update if a config is unchanged. A secret cannot be read back, so it is always sent
     // and the daemon decides whether it has changed.

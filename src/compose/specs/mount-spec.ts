@@ -11,7 +11,7 @@ const TYPES = ['volume', 'bind', 'tmpfs', 'npipe', 'cluster'] as const
 type MountType = (typeof TYPES)[number]
 
 /** The mount types that have an options section named after the type. */
-const OPTIONS = ['volume', 'bind', 'tmpfs'] as const
+const TYPES_WITH_OPTIONS = ['volume', 'bind', 'tmpfs'] as const
 
 /** @throws PathError */
 export function buildMountSpec(
@@ -34,7 +34,7 @@ export function buildMountSpec(
 }
 
 function checkOptions(mount: Mount, type: MountType, path: Path): void {
-  const mismatched = OPTIONS.find(
+  const mismatched = TYPES_WITH_OPTIONS.find(
     (candidate) => candidate !== type && mount[candidate] !== undefined,
   )
   if (mismatched !== undefined) {

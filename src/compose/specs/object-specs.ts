@@ -9,7 +9,7 @@ import { readBytes } from '../source-text.ts'
 import { DEFAULT_NETWORK, nameInSwarm, stackLabels } from '../stack-names.ts'
 
 /** The request body that creates a secret or config. */
-export interface FileObjectBody extends SecretSpec {
+export interface SecretOrConfigBody extends SecretSpec {
   readonly Labels: Labels
   /** Base64-encoded content, or empty if a driver provides it. */
   readonly Data: string
@@ -83,11 +83,11 @@ function networkSpec(network: Network, fullName: string, stack: string): Network
  * Builds the request bodies for the stack's non-external secrets or configs.
  * @throws PathError, INVALID_ARGUMENT
  */
-export function fileObjectBodies(
+export function secretOrConfigBodies(
   stack: Stack,
   kind: 'secrets' | 'configs',
   scope: { readonly name: string; readonly variables: Variables },
-): FileObjectBody[] {
+): SecretOrConfigBody[] {
   return Object.entries(stack[kind])
     .filter(([, object]) => object.external !== true)
     .map(([name, object]) => {

@@ -54,7 +54,10 @@ function resolveService(service: Service, name: string, scope: ResolveScope): Se
   }
 }
 
-/** A null value means that the variable is not set, so the image's value applies. */
+/**
+ * Builds a service's environment. A null value means that the variable is not set, so the image's
+ * value applies.
+ */
 function buildEnvironment(
   { env_file: files = [], environment: declared = {} }: Service,
   name: string,

@@ -198,7 +198,8 @@ function buildEndpointSpec(
     const { target, protocol } = port
     if (target === undefined) throw new PathError([...path, 'ports', index], 'a target is required')
     const reason = hostAddressError(port.host_ip ?? '')
-    // Omit the index, because port ranges and merged files have shifted it.
+    // Omit the index from the path. After port ranges are expanded and files are merged, it no
+    // longer matches the position in the file.
     if (reason !== undefined) throw new PathError([...path, 'ports'], `port ${target}: ${reason}`)
     return {
       ...withoutUndefined({ Name: port.name, Protocol: protocol }),
