@@ -11,7 +11,7 @@ import type { Members } from './testdata/docker-members.ts'
 import { send } from './testing/client.ts'
 import { manager } from './testing/manager-steps.ts'
 import { containerBody } from './containers/schemas/container-body.ts'
-import { fileBody } from './secrets/secret-schema.ts'
+import { secretOrConfigBody } from './secrets/secret-schema.ts'
 import { readAsGo } from './http/go-json.ts'
 import { networkBody } from './networks/network-schema.ts'
 import { serviceSpec } from './services/service-schema.ts'
@@ -23,8 +23,8 @@ const SCHEMAS: Readonly<Record<string, ZodType>> = {
   container: containerBody,
   network: networkBody,
   volume: volumeBody,
-  secret: fileBody,
-  config: fileBody,
+  secret: secretOrConfigBody,
+  config: secretOrConfigBody,
   node: nodeSpec,
   swarm: clusterSpec,
   init: initBody,

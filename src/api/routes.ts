@@ -10,7 +10,7 @@ import { containerRoutes } from './containers/container-routes.ts'
 import { diskUsageRoutes } from './system/disk-usage.ts'
 import { eventRoutes } from './system/event-routes.ts'
 import { execRoutes } from './containers/exec.ts'
-import { fileRoutes } from './secrets/secret-routes.ts'
+import { secretAndConfigRoutes } from './secrets/secret-routes.ts'
 import { imagePlanRoutes } from './images/image-plan.ts'
 import { imageRoutes } from './images/image-routes.ts'
 import { linkRoutes } from './nodes/link-routes.ts'
@@ -47,7 +47,7 @@ export function allRoutes(components: ApiComponents): readonly Route[] {
     ...registryRoutes(components),
     ...registryPasswordRoutes(components),
     ...networkRoutes(components),
-    ...withDataKey(components, fileRoutes(components)),
+    ...withDataKey(components, secretAndConfigRoutes(components)),
     ...volumeRoutes(components),
     ...volumeFileRoutes(components),
     ...containerRoutes(components),

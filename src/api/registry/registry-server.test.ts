@@ -31,7 +31,10 @@ interface RequestOptions {
   readonly body?: Uint8Array | string
 }
 
-/** A node's registry endpoint. `caller` is the local user behind requests without a password. */
+/**
+ * A node's registry endpoint. Requests without a password appear to come from the local user
+ * `caller`.
+ */
 class TestRegistry implements AsyncDisposable {
   caller: Caller & { readonly isSelf: boolean } = { user: 'ann', access: 'change', isSelf: false }
   readonly path: string
@@ -134,8 +137,8 @@ test.serial('a pushed image is stored on the node and served byte for byte', asy
   await using registry = await TestRegistry.create()
   const { layout, manifest } = image()
   const bytes = layout.blobs.get(manifest.digest) ?? Buffer.alloc(0)
-  const early = await registry.request('PUT', 'shop/app/manifests/1', { body: bytes })
-  t.is(await readErrorCode(early), '404 MANIFEST_BLOB_UNKNOWN')
+  const prematurePush = await registry.request('PUT', 'shop/app/manifests/1', { body: bytes })
+  t.is(await readErrorCode(prematurePush), '404 MANIFEST_BLOB_UNKNOWN')
   const blobs = [...layout.blobs.values()].filter((blob) => blob !== bytes)
   await registry.send('shop/app', blobs)
   t.deepEqual(await registry.tags(), [])
@@ -167,16 +170,16 @@ test.serial('a pushed image is stored on the node and served byte for byte', asy
   const path = `other/name/blobs/${sha256(baseLayer)}`
   const head = await registry.request('HEAD', path)
   t.is(head.headers.get('content-length'), String(baseLayer.length))
-  const part = async (Range: string): Promise<readonly [number, string | null, string]> => {
+  const readRange = async (Range: string): Promise<readonly [number, string | null, string]> => {
     const response = await registry.request('GET', path, { headers: { Range } })
     return [response.status, response.headers.get('content-range'), await response.text()]
   }
   const size = baseLayer.length
-  t.deepEqual(await part('bytes=0-7'), [206, `bytes 0-7/${size}`, 'etc/name'])
-  t.deepEqual(await part(`bytes=4-7`), [206, `bytes 4-7/${size}`, 'name'])
-  t.is((await part(`bytes=${size - 3}-`))[1], `bytes ${size - 3}-${size - 1}/${size}`)
-  t.is((await part('bytes=-5'))[1], `bytes ${size - 5}-${size - 1}/${size}`)
-  t.deepEqual(await part(`bytes=${size}-`), [416, `bytes */${size}`, ''])
+  t.deepEqual(await readRange('bytes=0-7'), [206, `bytes 0-7/${size}`, 'etc/name'])
+  t.deepEqual(await readRange(`bytes=4-7`), [206, `bytes 4-7/${size}`, 'name'])
+  t.is((await readRange(`bytes=${size - 3}-`))[1], `bytes ${size - 3}-${size - 1}/${size}`)
+  t.is((await readRange('bytes=-5'))[1], `bytes ${size - 5}-${size - 1}/${size}`)
+  t.deepEqual(await readRange(`bytes=${size}-`), [416, `bytes */${size}`, ''])
   t.is(
     await readErrorCode(await registry.request('GET', 'x/manifests/none')),
     '404 MANIFEST_UNKNOWN',
@@ -277,7 +280,7 @@ test.serial('a node with 10,000 images rejects further pushes', async (t) => {
   t.regex(await response.text(), /this node has reached the limit of 10000; remove some/)
 })
 
-test.serial('abandoned uploads are evicted for new ones', async (t) => {
+test.serial('abandoned uploads are evicted to make room for new ones', async (t) => {
   await using registry = await TestRegistry.create()
   const { uploads } = registry.store.endpoint
   const first = await uploads.begin()
@@ -448,7 +451,7 @@ test.serial(
 test.serial('a web page cannot pull with the permissions of the browser’s user', async (t) => {
   await using registry = await TestRegistry.create()
   const local = { Authorization: 'Bearer local' }
-  const raw = (header: string): Promise<string> =>
+  const rawRequestStatus = (header: string): Promise<string> =>
     new Promise((done) => {
       const client = connect(PORT, HOST)
       client.once('data', (data) => {
@@ -458,9 +461,9 @@ test.serial('a web page cannot pull with the permissions of the browser’s user
       client.write(`GET /v2/ HTTP/1.1\r\nAuthorization: Bearer local\r\n${header}\r\n\r\n`)
     })
   t.is((await registry.request('GET', '/v2/', { headers: local })).status, 200)
-  t.is(await raw(`Host: ${HOST}:5000`), '200')
-  t.is(await raw('Host: evil.test:5000'), '401')
-  t.is(await raw(`Host: ${HOST}:5000\r\nSec-Fetch-Site: cross-site`), '401')
+  t.is(await rawRequestStatus(`Host: ${HOST}:5000`), '200')
+  t.is(await rawRequestStatus('Host: evil.test:5000'), '401')
+  t.is(await rawRequestStatus(`Host: ${HOST}:5000\r\nSec-Fetch-Site: cross-site`), '401')
 })
 
 function occupyPort(): Promise<Server> {
@@ -469,7 +472,7 @@ function occupyPort(): Promise<Server> {
 }
 
 test.serial(
-  'the endpoint binds its address once it is free, and yields it to services',
+  'the endpoint binds its address once it is free, and releases it if a service publishes the port',
   async (t) => {
     const other = await occupyPort()
     await using registry = await TestRegistry.create()
@@ -479,11 +482,11 @@ test.serial(
       /:5000: the address is in use by another program; .*--registry-listen 127.0.0.1:5001/,
     )
     other.close()
-    const untilProblem = async (expected: boolean): Promise<string> => {
+    const waitForProblemState = async (expected: boolean): Promise<string> => {
       while ((server.problem !== undefined) !== expected) await sleep(20)
       return server.problem ?? ''
     }
-    await untilProblem(false)
+    await waitForProblemState(false)
     t.is((await registry.request('GET', '/v2/')).status, 200)
 
     const { fixture } = registry
@@ -502,11 +505,11 @@ test.serial(
     const object = { ...service, endpoint: { mode: 'vip', ports: [port], virtualAddresses: [] } }
     const update = { type: 'update', table: 'services', object, version: meta.version } as const
     await fixture.swarm.proposer.propose([update as never])
-    t.regex(await untilProblem(true), /service registry publishes port 5000/)
+    t.regex(await waitForProblemState(true), /service registry publishes port 5000/)
     ;(await occupyPort()).close()
     const version = fixture.swarm.store.get('services', id)?.meta.version ?? 0
     await fixture.swarm.proposer.propose([{ type: 'remove', table: 'services', id, version }])
-    await untilProblem(false)
+    await waitForProblemState(false)
     t.is((await registry.request('GET', '/v2/')).status, 200)
   },
 )

@@ -1,7 +1,8 @@
 /**
- * Serves this node's images to other engines as a registry (OCI distribution-spec 1.1), over HTTP
- * on a loopback address. A service that publishes the same port takes precedence, as does a program
- * that bound it first. The node then runs without the registry, reports that, and keeps retrying.
+ * Serves this node's images to other container engines as a registry (OCI distribution-spec 1.1),
+ * over HTTP on a loopback address. A service that publishes the same port takes precedence, as does
+ * a program that bound the port first. The node then runs without the registry, reports the
+ * conflict, and keeps retrying.
  */
 import type { IncomingMessage } from 'node:http'
 import { AssertionError } from '../../base/assert.ts'
@@ -72,7 +73,7 @@ export class RegistryServer implements RegistryEndpoint, AsyncDisposable {
       ...manifestRoutes(components),
     ])
     this.#loop = new RetryLoop(components, RETRY_BACKOFF, {
-      isNeeded: () => (this.#server === undefined) === (this.#publisher() === undefined),
+      isNeeded: () => (this.#server === undefined) === (this.#conflictingService() === undefined),
       attempt: () => this.#reconcile(),
     })
     this.#unsubscribe = components.onCommit((commit) => {
@@ -104,9 +105,9 @@ export class RegistryServer implements RegistryEndpoint, AsyncDisposable {
 
   /** Starts listening, or releases the port if a service publishes it. */
   async #reconcile(): Promise<void> {
-    const publisher = this.#publisher()
-    if (publisher !== undefined) {
-      this.#reportProblem(`service ${publisher} publishes port ${this.#bindAddress.port}`)
+    const serviceName = this.#conflictingService()
+    if (serviceName !== undefined) {
+      this.#reportProblem(`service ${serviceName} publishes port ${this.#bindAddress.port}`)
       const server = this.#server
       this.#server = undefined
       await server?.close()
@@ -130,7 +131,7 @@ export class RegistryServer implements RegistryEndpoint, AsyncDisposable {
   }
 
   /** Returns the name of the service that publishes the registry's port, if there is one. */
-  #publisher(): string | undefined {
+  #conflictingService(): string | undefined {
     const services = this.#components.context()?.store.list('services') ?? []
     const isRegistryPort = (port: {
       readonly protocol: string
@@ -173,7 +174,8 @@ export class RegistryServer implements RegistryEndpoint, AsyncDisposable {
     const { method = 'GET', url = '/', headers } = message
     const [path = '/', query = ''] = url.split('?', 2)
     const match = this.#router.match(method, path)
-    // Without a matching route, the reply is either a token or "not found".
+    // A request without a matching route only gets a token or "not found", so infer the required
+    // access from its method.
     const access = match?.access ?? (method === 'GET' || method === 'HEAD' ? 'read' : 'change')
     const { token, user } = await this.#access.authorize(
       message,
@@ -196,7 +198,10 @@ export class RegistryServer implements RegistryEndpoint, AsyncDisposable {
     })
   }
 
-  /** Points the client to the token URL on the host that it used, which may be a tunnel. */
+  /**
+   * Builds the authentication challenge. The token URL uses the host that the client connected to,
+   * which may be a tunnel.
+   */
   #challenge({ headers }: IncomingMessage): Readonly<Record<string, string>> {
     const host = /^[\w.:[\]-]+$/.exec(headers.host ?? '')?.[0] ?? this.address
     return { 'WWW-Authenticate': `Bearer realm="http://${host}/token",service="skein"` }

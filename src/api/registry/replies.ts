@@ -1,6 +1,6 @@
 /**
- * Replies in the registry format: OCI distribution-spec 1.1, "Error Codes". Clients print the
- * message only if the status is below 500.
+ * Builds replies in the registry's format (OCI distribution-spec 1.1, "Error Codes"). Clients print
+ * an error message only if the status is below 500.
  */
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import type { ErrorCode } from '../../base/errors.ts'
@@ -36,17 +36,15 @@ export function registryErrorReply(
   headers: Headers = {},
 ): Reply {
   const code = isSwarmError(error) ? error.code : 'INTERNAL'
-  const [, missing, invalid] = CODES_BY_PATH.find(([pattern]) => pattern.test(requestLine)) ?? [
-    '',
-    'UNKNOWN',
-    'UNKNOWN',
-  ]
-  const special = { NOT_FOUND: missing, INVALID_ARGUMENT: invalid } as Partial<
+  const [, notFoundCode, invalidCode] = CODES_BY_PATH.find(([pattern]) =>
+    pattern.test(requestLine),
+  ) ?? ['', 'UNKNOWN', 'UNKNOWN']
+  const routeCodes = { NOT_FOUND: notFoundCode, INVALID_ARGUMENT: invalidCode } as Partial<
     Record<ErrorCode, string>
   >
   const [status, registryCode] = ERROR_CODES[code] ?? [
     HTTP_STATUS[code],
-    special[code] ?? 'UNKNOWN',
+    routeCodes[code] ?? 'UNKNOWN',
   ]
   return jsonReply({ errors: [{ code: registryCode, message: errorText(error) }] }, status, headers)
 }

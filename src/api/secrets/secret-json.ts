@@ -5,17 +5,17 @@
 import type { Config } from '../../store/tables/configs.ts'
 import type { Secret } from '../../store/tables/secrets.ts'
 
-export function fileJson(file: Secret | Config): object {
-  const { Name, Labels = {}, Templating } = file.spec
+export function secretOrConfigJson(object: Secret | Config): object {
+  const { Name, Labels = {}, Templating } = object.spec
   return {
-    ID: file.id,
-    Version: { Index: file.meta.version },
-    CreatedAt: file.meta.createdAt,
-    UpdatedAt: file.meta.updatedAt,
+    ID: object.id,
+    Version: { Index: object.meta.version },
+    CreatedAt: object.meta.createdAt,
+    UpdatedAt: object.meta.updatedAt,
     Spec: {
       Name,
       Labels,
-      ...('data' in file ? { Data: Buffer.from(file.data).toString('base64') } : {}),
+      ...('data' in object ? { Data: Buffer.from(object.data).toString('base64') } : {}),
       ...(Templating === undefined ? {} : { Templating }),
     },
   }

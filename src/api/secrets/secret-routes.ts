@@ -7,7 +7,7 @@ import {
   updateFile,
 } from '../../control/commands/secret-commands.ts'
 import type { FileTable } from '../../control/commands/secret-commands.ts'
-import { fileJson } from './secret-json.ts'
+import { secretOrConfigJson } from './secret-json.ts'
 import { Filters } from '../http/filters.ts'
 import { findFile } from '../lookup.ts'
 import { requireManager, requireWriter } from '../access/manager.ts'
@@ -18,24 +18,24 @@ import { jsonBody, parameter, versionParameter } from '../http/request.ts'
 import type { ApiRequest } from '../http/request.ts'
 import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
-import { decodeFile } from './secret-schema.ts'
+import { decodeSecretOrConfig } from './secret-schema.ts'
 
-const FILE_FILTERS = ['id', 'name', 'names', 'label'] as const
+const FILTERS = ['id', 'name', 'names', 'label'] as const
 
-export function fileRoutes(components: ApiComponents): readonly Route[] {
+export function secretAndConfigRoutes(components: ApiComponents): readonly Route[] {
   return (['secrets', 'configs'] as const).flatMap((table) => {
-    const files = new FileHandlers(components, table)
+    const handlers = new SecretOrConfigHandlers(components, table)
     return [
-      route('GET', `/${table}`, 'read', (request) => files.list(request)),
-      route('POST', `/${table}/create`, 'change', (request) => files.create(request)),
-      route('GET', `/${table}/{id}`, 'read', (request) => files.inspect(request)),
-      route('POST', `/${table}/{id}/update`, 'change', (request) => files.update(request)),
-      route('DELETE', `/${table}/{id}`, 'change', (request) => files.remove(request)),
+      route('GET', `/${table}`, 'read', (request) => handlers.list(request)),
+      route('POST', `/${table}/create`, 'change', (request) => handlers.create(request)),
+      route('GET', `/${table}/{id}`, 'read', (request) => handlers.inspect(request)),
+      route('POST', `/${table}/{id}/update`, 'change', (request) => handlers.update(request)),
+      route('DELETE', `/${table}/{id}`, 'change', (request) => handlers.remove(request)),
     ]
   })
 }
 
-class FileHandlers {
+class SecretOrConfigHandlers {
   readonly #components: ApiComponents
   readonly #table: FileTable
 
@@ -46,7 +46,7 @@ class FileHandlers {
 
   list(request: ApiRequest): Reply {
     const { store } = requireManager(this.#components)
-    const filters = Filters.parse(request.query, FILE_FILTERS)
+    const filters = Filters.parse(request.query, FILTERS)
     const matching = store.list(this.#table).filter(({ id, spec }) => {
       return (
         filters.prefix('id', id) &&
@@ -55,17 +55,17 @@ class FileHandlers {
         filters.labels('label', spec.Labels)
       )
     })
-    return json(matching.map(fileJson))
+    return json(matching.map(secretOrConfigJson))
   }
 
   inspect(request: ApiRequest): Reply {
     const { store } = requireManager(this.#components)
-    return json(fileJson(findFile(store, this.#table, parameter(request, 'id'))))
+    return json(secretOrConfigJson(findFile(store, this.#table, parameter(request, 'id'))))
   }
 
   async create(request: ApiRequest): Promise<Reply> {
     const { store, propose } = requireWriter(this.#components, request)
-    const { spec, content = new Uint8Array() } = decodeFile(await jsonBody(request))
+    const { spec, content = new Uint8Array() } = decodeSecretOrConfig(await jsonBody(request))
     // A retried request yields the same ID and gets the result of the first attempt.
     const id = identifierFrom(nounOf(this.#table), request.requestId)
     await propose(createFile(store, this.#table, { id, spec, content }))
@@ -77,7 +77,7 @@ class FileHandlers {
     const table = this.#table
     const { id } = findFile(store, table, parameter(request, 'id'))
     const version = versionParameter(request, nounOf(table))
-    const { spec, content } = decodeFile(await jsonBody(request))
+    const { spec, content } = decodeSecretOrConfig(await jsonBody(request))
     await propose(updateFile(store, { table, id }, { version, spec, content }))
     return empty()
   }

@@ -13,7 +13,7 @@ const text = z.string()
 /** Standard Base64 (with `+` and `/`), in which Go clients encode bytes. */
 const BASE64 = /^(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$/
 
-export const fileBody = z
+export const secretOrConfigBody = z
   .looseObject({
     Name: text,
     Labels: labels,
@@ -25,14 +25,17 @@ export const fileBody = z
   .extend({ Name: text.default('') })
 
 /** A decoded secret or config. `content` is undefined if the body has no data. */
-interface DecodedFile {
+interface DecodedSecretOrConfig {
   readonly spec: FileSpec
   readonly content: Uint8Array | undefined
 }
 
-/** @throws INVALID_ARGUMENT, or UNIMPLEMENTED for a secret that needs a driver plugin */
-export function decodeFile(value: unknown): DecodedFile {
-  const { Name, Labels, Data, Driver, Templating } = decode(fileBody, value)
+/**
+ * Decodes the body of a secret or config.
+ * @throws INVALID_ARGUMENT, or UNIMPLEMENTED for a secret that needs a driver plugin
+ */
+export function decodeSecretOrConfig(value: unknown): DecodedSecretOrConfig {
+  const { Name, Labels, Data, Driver, Templating } = decode(secretOrConfigBody, value)
   if (Driver !== undefined) {
     const message = `secret ${Name}: secret drivers are not supported; provide the content instead`
     throw new SwarmError('UNIMPLEMENTED', message)

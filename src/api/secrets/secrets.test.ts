@@ -18,7 +18,7 @@ async function startSwarm(
   return { call, path: fixture.socketPath }
 }
 
-async function createFile(call: Call, kind: string, body: object): Promise<string> {
+async function createSecretOrConfig(call: Call, kind: string, body: object): Promise<string> {
   const response = await call('POST', `/${kind}/create`, body)
   return (response.json() as { readonly ID: string }).ID
 }
@@ -32,7 +32,11 @@ test('secrets and configs can be created, found, labelled and removed as in dock
     const created = await call('POST', `/${kind}/create`, body)
     t.is(created.status, 201, created.text)
     const { ID } = created.json() as { readonly ID: string }
-    await createFile(call, kind, { Name: 'other', Data: 'eA==', Templating: { Name: 'golang' } })
+    await createSecretOrConfig(call, kind, {
+      Name: 'other',
+      Data: 'eA==',
+      Templating: { Name: 'golang' },
+    })
     const again = await call('POST', `/${kind}/create`, body)
     t.is(again.status, 409)
     t.deepEqual(again.json(), { message: `${noun} one already exists` })
@@ -113,8 +117,8 @@ test('invalid secrets and configs are rejected as in dockerd, as are unsupported
 test('a service must refer to existing secrets and configs, each with a distinct target', async (t) => {
   const { call } = await startSwarm(t)
   const ids = {
-    db: await createFile(call, 'secrets', { Name: 'db', Data: 'eA==' }),
-    site: await createFile(call, 'configs', { Name: 'site', Data: 'eA==' }),
+    db: await createSecretOrConfig(call, 'secrets', { Name: 'db', Data: 'eA==' }),
+    site: await createSecretOrConfig(call, 'configs', { Name: 'site', Data: 'eA==' }),
   }
   const secret = (File?: object, SecretID = ids.db, SecretName = 'db') => {
     return { SecretID, SecretName, ...(File === undefined ? {} : { File }) }
@@ -169,7 +173,7 @@ test('a backup that would be too large to restore is rejected', async (t) => {
   const { call } = await startSwarm(t)
   const Data = base64('x'.repeat(1_020_000))
   for (let index = 0; index < 66; index += 1)
-    await createFile(call, 'configs', { Name: `c${index}`, Data })
+    await createSecretOrConfig(call, 'configs', { Name: `c${index}`, Data })
   const { text } = await call('GET', '/skein/backup')
   t.regex(text.slice(0, 200), /too large to be restored; the limit is 67108864 bytes/)
 })
