@@ -1,7 +1,7 @@
 /**
  * Checks published SCTP ports, which the kernel can balance but the userspace balancer cannot.
  * Based on what the nodes report, a port is rejected if no node could serve it. Otherwise the user
- * is warned about the nodes that will not.
+ * is warned about the nodes that cannot serve it.
  */
 import { SwarmError } from '../../base/errors.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
@@ -12,7 +12,7 @@ const NAMES_MAX = 5
 
 /**
  * Returns a warning for each SCTP port that some nodes cannot serve.
- * @throws FAILED_PRECONDITION if no node could serve one
+ * @throws FAILED_PRECONDITION if the spec has an SCTP port and no node could serve it
  */
 export function sctpWarnings(store: StoreView, spec: ServiceSpec): readonly string[] {
   const ports = (spec.EndpointSpec?.Ports ?? []).filter(({ Protocol }) => Protocol === 'sctp')

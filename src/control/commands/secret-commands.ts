@@ -1,7 +1,8 @@
 /**
  * User commands on secrets and configs, as pure functions from the store to the actions to propose.
- * Both are small files for containers, and both are immutable except for their labels. Errors use
- * Docker's messages. The behaviour follows SwarmKit's `manager/controlapi/{secret,config}.go`.
+ * Both are small files for containers, so "file" in this module means a secret or a config. Both
+ * are immutable except for their labels. Errors use Docker's messages. The behaviour follows
+ * SwarmKit's `manager/controlapi/{secret,config}.go`.
  */
 import { SwarmError } from '../../base/errors.ts'
 import { fileReferences } from '../../store/specs/file-references.ts'
@@ -82,11 +83,12 @@ export function updateFile(
   const file = store.get(table, id)
   if (file === undefined) throw new SwarmError('NOT_FOUND', `${nounOf(table)} ${id} not found`)
   const { Name, Templating } = file.spec
-  const isSame =
+  const isUnchangedExceptLabels =
     spec.Name === Name &&
     (spec.Templating === undefined || spec.Templating.Name === Templating?.Name) &&
     (content === undefined || hasContent(file, content))
-  if (!isSame) throw new SwarmError('INVALID_ARGUMENT', 'only updates to Labels are allowed')
+  if (!isUnchangedExceptLabels)
+    throw new SwarmError('INVALID_ARGUMENT', 'only updates to Labels are allowed')
   if (file.meta.version !== version) {
     throw new SwarmError('OUT_OF_SEQUENCE', 'update out of sequence')
   }
@@ -119,8 +121,8 @@ export function removeFile(store: StoreView, table: FileTable, file: Secret | Co
     .toSorted()
   if (users.length > 0) {
     const services = users.length === 1 ? 'service' : 'services'
-    const use = `is in use by the following ${services}: ${users.join(', ')}`
-    throw new SwarmError('INVALID_ARGUMENT', `${nounOf(table)} '${file.spec.Name}' ${use}`)
+    const usage = `is in use by the following ${services}: ${users.join(', ')}`
+    throw new SwarmError('INVALID_ARGUMENT', `${nounOf(table)} '${file.spec.Name}' ${usage}`)
   }
   const update = unfinishedUpdates(store).find(({ templates }) => templates.some(uses))
   if (update !== undefined) {

@@ -31,24 +31,24 @@ export function taskWarnings(spec: ServiceSpec, available: Features): readonly s
     ...labelWarnings(spec),
     ...pinWarnings(spec),
     ...logWarnings(task.LogDriver),
-    ...when(
+    ...warnIf(
       resources.length > 0 && !available.genericResources,
       `generic resources: tasks are placed as if none were reserved ${untilUpgraded('genericResources')}`,
     ),
-    ...when(
+    ...warnIf(
       resources.some(({ NamedResourceSpec }) => NamedResourceSpec !== undefined),
       'named generic resources: not supported; reserve a count instead',
     ),
     ...windowWarning(task.RestartPolicy, available),
-    ...when(
+    ...warnIf(
       runtime !== 'container' || task.PluginSpec !== undefined || isAttachment,
       'plugins and network attachments as services: not supported; tasks are containers',
     ),
-    ...when(
+    ...warnIf(
       networks.some(({ DriverOpts = {} }) => Object.keys(DriverOpts).length > 0),
       "driver options on a service's networks: not supported",
     ),
-    ...when(
+    ...warnIf(
       networks.some(({ Aliases }) => (Aliases ?? []).some((alias) => alias.includes('{{'))),
       'templates in network aliases: not supported, as in Docker; the alias is used literally',
     ),
@@ -61,7 +61,7 @@ function untilUpgraded(feature: Feature): string {
   return `until all nodes have Skein ${requiredRelease(feature)} or later`
 }
 
-function when(condition: boolean, text: string): readonly string[] {
+function warnIf(condition: boolean, text: string): readonly string[] {
   return condition ? [text] : []
 }
 
@@ -74,7 +74,7 @@ function windowWarning(policy: TaskSpec['RestartPolicy'], available: Features): 
   return [`restart window: all restarts of a task count as attempts ${reason}`]
 }
 
-/** Returns warnings about the log driver of a service, or the swarm's default one. */
+/** Returns warnings about a service's log driver or the swarm's default log driver. */
 export function logWarnings(driver: TaskSpec['LogDriver']): readonly string[] {
   const { Name: name = '', Options: options = {} } = driver ?? {}
   if (!LOG_DRIVERS.has(name)) {
@@ -85,16 +85,16 @@ export function logWarnings(driver: TaskSpec['LogDriver']): readonly string[] {
   const unknown = Object.keys(options).filter((option) => !LOG_OPTIONS.has(option))
   return [
     ...unknown.map((option) => `log option ${option}: not supported`),
-    ...when(Number.isNaN(maxLogBytes(driver)), 'log options max-size and max-file: not a size'),
+    ...warnIf(Number.isNaN(maxLogBytes(driver)), 'log options max-size and max-file: not a size'),
   ]
 }
 
-/** Warns about any mode other than Docker's default and `others`. */
+/** Warns about a seccomp or AppArmor mode that is neither Docker's default nor in `supported`. */
 function modeWarning(
   module: string,
   mode: string | undefined,
-  others: readonly string[],
+  supported: readonly string[],
 ): readonly string[] {
-  const isKnown = ['', 'default', ...others].includes(mode?.toLowerCase() ?? '')
-  return when(!isKnown, `${module} mode ${mode}: not supported; the default profile is used`)
+  const isKnown = ['', 'default', ...supported].includes(mode?.toLowerCase() ?? '')
+  return warnIf(!isKnown, `${module} mode ${mode}: not supported; the default profile is used`)
 }

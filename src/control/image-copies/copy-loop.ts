@@ -1,7 +1,8 @@
 /**
  * Runs the image copy planner (`copy-plan.ts`) on the leader. It is separate from the control loop
- * because copies are never urgent. It runs shortly after each change, which gives tasks time to
- * fetch their own images, and also periodically, because deadlines expire without a commit.
+ * because copies are never urgent. A pass runs a short delay after each change, which gives tasks
+ * time to fetch their own images. Passes also run periodically, because a deadline can expire
+ * without any change to the store.
  */
 import type { Clock, Timer } from '../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
@@ -16,13 +17,14 @@ import { planCopies } from './copy-plan.ts'
 /** Delay between a change and the next planning pass. Later changes are batched into that pass. */
 export const COPY_DEBOUNCE_MS = 2_000
 
-const TIMERS = { backoffMinMs: COPY_DEBOUNCE_MS, backoffMaxMs: 5_000 }
+const BACKOFF = { backoffMinMs: COPY_DEBOUNCE_MS, backoffMaxMs: 5_000 }
 
 /** Interval between passes when nothing changes. */
 const POLL_INTERVAL_MS = 60_000
 
 /**
- * How long a node may be down before its copies are replaced. Long enough for a brief power cut.
+ * How long a node may be down before its copies are replaced. This is long enough to ride out a
+ * brief power cut.
  */
 export const LOST_AFTER_MS = 10 * 60_000
 
@@ -34,7 +36,7 @@ interface Components {
   readonly log: Logger
 }
 
-/** Runs while this node is the leader. */
+/** The loop that plans and proposes image copies while this node is the leader. */
 export class CopyLoop {
   readonly #components: Components
   readonly #loop: RetryLoop
@@ -48,7 +50,7 @@ export class CopyLoop {
 
   constructor(components: Components) {
     this.#components = components
-    this.#loop = new RetryLoop(components, TIMERS, {
+    this.#loop = new RetryLoop(components, BACKOFF, {
       isNeeded: () => this.#isDirty && !this.#stop.signal.aborted,
       attempt: () => this.#attempt(),
     })

@@ -1,5 +1,6 @@
 /*
- * For any set of nodes and images, copies end up on the right nodes and the planner then goes idle.
+ * Tests that, for any set of nodes and images, copies end up on the right nodes and the planner
+ * then goes idle.
  */
 import test from 'ava'
 import * as fc from 'fast-check'
@@ -139,8 +140,8 @@ test('each image is kept on two managers and three nodes if enough nodes have sp
           return present.includes(node) || (isUp(node) && fits && !cluster.full.has(node.id))
         })
         if (!present.some(isUp)) continue
-        const counts = isLost ? isUp : () => true
-        const [actual, possible] = [present.filter(counts), eligible.filter(counts)]
+        const isCounted = isLost ? isUp : () => true
+        const [actual, possible] = [present.filter(isCounted), eligible.filter(isCounted)]
         t.true(actual.length >= Math.min(COPIES_MIN, possible.length))
         t.true(
           actual.filter(isManager).length >=
@@ -180,7 +181,7 @@ test('a down node’s copy is not replaced yet while two other nodes have the im
   )
 })
 
-test('a worker excluded by constraints gets an image only if there would be just one copy', (t) => {
+test('a worker excluded by constraints gets an image only if no second copy would exist', (t) => {
   for (const [managers, copies] of [
     [
       ['m1', 'm2'],
@@ -242,7 +243,7 @@ test('an image is not requested if no reachable node has it or too many nodes we
   t.is(cluster.store.list('imageCopies').length, REJECTIONS_MAX)
 })
 
-test('a new image in a swarm of 300 nodes costs one entry for the plan and one for each copy', (t) => {
+test('in a 300-node swarm, a new image adds one log entry for the plan and one per copy', (t) => {
   const cluster = new TestSwarm()
   for (let index = 0; index < 300; index += 1)
     cluster.addNode(`n${index}`, index < 5 ? 'manager' : 'worker')

@@ -1,14 +1,14 @@
 /**
  * Decides which nodes hold copies of images, so that losing the only node with an image cannot stop
  * a service permanently. Each image that a service needs is kept on {@link COPIES_MIN} nodes,
- * {@link MANAGERS_MIN} of them managers, provided that enough nodes have space.
+ * including {@link MANAGERS_MIN} managers, provided that enough nodes have space.
  *
- * Images that managers loaded or tasks fetched count as copies. The leader requests the rest
- * through rows in `imageCopies`, so nothing is written while there are enough. Managers are
- * preferred because they are allowed to have every image anyway, followed by workers that could run
- * the tasks. Workers that the service's constraints exclude get an image only if it would otherwise
- * exist on a single node. Ties are broken by a hash of node and image (rendezvous hashing), which
- * spreads images evenly and makes every leader choose the same nodes.
+ * Images that managers loaded or tasks fetched count as copies. The leader requests any missing
+ * copies through rows in `imageCopies`, so nothing is written while there are enough copies.
+ * Managers are preferred, because they are allowed to have every image anyway. Next come workers
+ * that could run the service's tasks. Workers that the service's constraints exclude get an image
+ * only if it would otherwise exist on a single node. Ties are broken by a hash of node and image
+ * (rendezvous hashing), which spreads images evenly and makes every leader choose the same nodes.
  */
 import type { TaskSpec } from '../../store/specs/spec.ts'
 import { imageHolders } from '../../store/image-holders.ts'
@@ -29,7 +29,10 @@ export const COPIES_MIN = 3
 /** With fewer copies than this, losing one node loses the image. */
 const REDUNDANT_COPIES_MIN = 2
 
-/** Maximum number of full nodes to try for one image. Trying more would only fill the log. */
+/**
+ * The planner stops requesting copies of an image once this many nodes have rejected it for lack of
+ * space. Further requests would only fill the Raft log.
+ */
 export const REJECTIONS_MAX = 20
 
 /** The planner's inputs other than the store. */
@@ -46,7 +49,10 @@ interface NeededImage {
   readonly templates: readonly TaskSpec[]
 }
 
-/** Returns the actions that move the copies towards the desired state. Empty once they match it. */
+/**
+ * Returns the actions that move the copies towards the desired state. The result is empty once that
+ * state is reached.
+ */
 export function planCopies(store: StoreView, context: CopyContext): readonly Action[] {
   const needed = neededImages(store)
   const isRequired = ({ nodeId, image, keptUntil }: ImageCopy): boolean =>
@@ -133,8 +139,9 @@ function chooseNodes(state: PlanningState, needed: NeededImage): readonly Node[]
 }
 
 /**
- * Returns the nodes whose copies count. A node that is down still counts for a while, so that a
- * restart moves no images, unless fewer than two holders are up.
+ * Returns the nodes whose copies count towards the minimum. A node that is down still counts for a
+ * while, so that restarting a node does not cause images to be copied. However, if fewer than two
+ * nodes with the image are up, only those that are up count.
  */
 function countedNodes(
   { nodes, context }: PlanningState,
@@ -147,14 +154,17 @@ function countedNodes(
     : all.filter((node) => isUp(node) || !context.isLost(node.id))
 }
 
-/** A node that is out of space gets no new request, because it keeps retrying the existing one. */
+/**
+ * Whether the node supports the image's platform and has no request for the image yet. A node that
+ * is out of space needs no new request, because it keeps retrying the existing one.
+ */
 function canReceive(
   { store }: PlanningState,
   node: Node,
   { image, templates }: NeededImage,
 ): boolean {
-  const fits = templates.some((spec) => meetsPlatforms({ spec }, node))
-  return fits && store.get('imageCopies', imageCopyId(node.id, image)) === undefined
+  const supportsPlatform = templates.some((spec) => meetsPlatforms({ spec }, node))
+  return supportsPlatform && store.get('imageCopies', imageCopyId(node.id, image)) === undefined
 }
 
 /** Returns a sort key. Lower keys are preferred. */

@@ -10,7 +10,10 @@ import { SECOND_NS, withImage, withTemplate } from '../testing/specs.ts'
 
 const NAMES = ['one', 'two', 'three']
 
-/** Also sets a second, unchanged config. The order varies because `--config-add` appends. */
+/**
+ * Returns `spec` with the config `name` and a second config that never changes. Their order varies
+ * because `--config-add` appends.
+ */
 function withConfig(spec: ServiceSpec, name: string, target = 'app.conf'): ServiceSpec {
   const first = { ConfigID: name, ConfigName: name, File: { Name: target } }
   const other = { ConfigID: 'three', ConfigName: 'three', File: { Name: 'other' } }
@@ -146,7 +149,7 @@ test('a node that was offline reloads when it returns', async (t) => {
   t.is(swarm.service(id).updateStatus?.state, 'completed')
 })
 
-test('the label accepts any signal and nothing else', (t) => {
+test('the config-update label accepts any signal and nothing else', (t) => {
   const validate = (value: string) => labelProblem({ [CONFIG_UPDATE_LABEL]: value })
   for (const name of ['HUP', 'SIGHUP', 'usr1', 'SIGRTMIN+3', '1']) {
     t.is(validate(`signal:${name}`), undefined)

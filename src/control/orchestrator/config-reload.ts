@@ -3,8 +3,9 @@
  * of its configs change, the running containers receive the new contents
  * (`store/specs/service-labels.ts`).
  *
- * The leader writes the configs into the task. The node then delivers them to the container, sends
- * the signal and reports `TaskStatus.reload`. Until that report, the task counts as updating.
+ * The leader writes the new config references into the task. The node then delivers the configs to
+ * the container, sends the signal and reports `TaskStatus.reload`. Until that report, the task
+ * counts as updating.
  */
 import { configSignal } from '../../store/specs/service-labels.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'
@@ -27,7 +28,10 @@ export function canReload(plan: Plan, service: Service, task: Task): boolean {
   return isSameTemplate(withoutSources(task.spec), withoutSources(template))
 }
 
-/** Writes the service's configs into the task. Returns false if that does not fit in the plan. */
+/**
+ * Writes the service's config references into the task. Returns false if the change does not fit in
+ * the plan.
+ */
 export function maybeReload(plan: Plan, service: Service, task: Task): boolean {
   const { specVersion, spec } = service
   const signal = configSignal(spec.Labels) ?? ''
