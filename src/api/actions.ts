@@ -19,9 +19,9 @@ const SERVICE_NAME = /^[a-zA-Z0-9](?:[\w-]*[A-Za-z0-9])?$/
 const SERVICE_NAME_MAX = 63
 
 /**
- * Returns the ID of the service that `requestId` creates, and the actions that create it. A retried
- * request yields the same service: it is proposed again under the same request ID and gets the
- * result of the first attempt.
+ * Returns the ID of the service that `requestId` creates, and the actions that create it. Retrying
+ * a request yields the same service, because the retry is proposed under the same request ID and
+ * gets the result of the first attempt.
  * @throws INVALID_ARGUMENT, ALREADY_EXISTS, UNIMPLEMENTED
  */
 export function createServiceActions(

@@ -1,9 +1,10 @@
 /**
- * Monitors one running task. It reports when the task is ready and, if the task has a health check,
- * when it becomes unhealthy. It runs concurrently with the wait for the task's exit and holds no
- * start slot, so neither a slow program nor a slow check delays other tasks.
+ * Monitors one running task. The monitor reports when the task is ready and, if the task has a
+ * health check, when it becomes unhealthy. Monitoring runs concurrently with the wait for the
+ * task's exit and does not count against the limit on concurrent task starts, so neither a slow
+ * program nor a slow check delays other tasks.
  *
- * A task's checks never overlap, even if one cannot be killed. All tasks share
+ * A task's checks never overlap, even if a check cannot be killed. All tasks share
  * `CONCURRENT_CHECKS_MAX` slots, and waiting for a slot does not count against a check's timeout.
  */
 import type { Clock } from '../../base/clock.ts'
@@ -14,7 +15,7 @@ import type { CheckResult, Executor } from '../../runtime/executor.ts'
 import { pause } from '../status-reporter.ts'
 import type { HealthCheck } from '../../runtime/health/health-check.ts'
 import { HealthState } from './health-state.ts'
-import { isConditionMet, missingPorts } from './listening.ts'
+import { isConditionMet, findMissingPorts } from './listening.ts'
 import type { OpenPortReader } from './listening.ts'
 import { formatListenCondition } from '../../runtime/health/readiness.ts'
 import type { ListenCondition, Readiness, ServedPort } from '../../runtime/health/readiness.ts'
@@ -69,13 +70,19 @@ interface MonitoredTask {
   readonly startedMs: number
   /** Whether the task was ready before this daemon started monitoring it. */
   readonly wasReady: boolean
-  /** The reason if the task was unhealthy at that point. Used only with `onUnhealthy`. */
+  /**
+   * The health error, if the task was already unhealthy when this daemon started monitoring it.
+   * Used only with `onUnhealthy`.
+   */
   readonly lastHealthError?: string | undefined
   /** Reports that the task is not ready yet. Called at most once, before `onReady`. */
   onWaiting(details: Partial<TaskStatus>): Promise<void>
   /** Reports that the task is ready. */
   onReady(details: Partial<TaskStatus>): Promise<void>
-  /** If set, an unhealthy task keeps running and may recover. Otherwise it must be stopped. */
+  /**
+   * Reports that the task is unhealthy. If this callback is set, an unhealthy task keeps running
+   * and may recover. Otherwise the task must be stopped.
+   */
   readonly onUnhealthy?: ((reason: string) => Promise<void>) | undefined
 }
 
@@ -104,7 +111,7 @@ async function untilListeningLate(
 ): Promise<void> {
   const query = { pid: task.pid, condition: toHostPorts(condition, task.ports), viaLoopback: true }
   while (await pause(clock, LATE_POLL_MS, signal)) {
-    if (!isConditionMet(query.condition, await missingPorts(query, openPorts))) continue
+    if (!isConditionMet(query.condition, await findMissingPorts(query, openPorts))) continue
     await task.onReady({})
     return
   }
@@ -128,7 +135,7 @@ async function runHealthChecks(
     if (!(await pause(clock, state.delayMs(clock.monotonicMs()), signal))) return undefined
     await untilResumed(components, task, signal)
     const before = state.status
-    const run = await nextCheck(components, { task, check, last }, signal)
+    const run = await runNextCheck(components, { task, check, last }, signal)
     if (signal.aborted || run === undefined) return undefined
     last = run.result
     const status = state.onResult(last.exitCode === 0, run.begunMs)
@@ -155,8 +162,8 @@ interface CheckRun {
   readonly result: CheckResult
 }
 
-/** Returns undefined if the check was cancelled before it started. */
-async function nextCheck(
+/** Runs the next health check. Returns undefined if the check was cancelled before it started. */
+async function runNextCheck(
   { executor, clock, checkSlots }: MonitorComponents,
   request: {
     readonly task: MonitoredTask
@@ -202,14 +209,14 @@ async function untilListening(
   const query = {
     pid: task.pid,
     condition: toHostPorts(condition, task.ports),
-    viaLoopback: isMapped(task),
+    viaLoopback: hasMappedPorts(task),
   }
   let deadlineMs = clock.monotonicMs() + LISTEN_TIMEOUT_MS
   let pollMs = POLL_MS_MIN
   let missing: readonly ServedPort[] = query.condition.ports
   for (let polls = 0; ; polls += 1) {
     const before = missing.length
-    missing = await missingPorts(query, openPorts)
+    missing = await findMissingPorts(query, openPorts)
     if (isConditionMet(query.condition, missing)) return {}
     const nowMs = clock.monotonicMs()
     if (before === query.condition.ports.length && missing.length < before) {
@@ -225,11 +232,16 @@ async function untilListening(
   const text = formatListenCondition({ ...condition, ports: missing })
   log.warn({ task: task.id, ports: text }, 'a task does not listen on its ports')
   const message = `started, does not listen on ${text}`
-  return isMapped(task) ? { message, err: portError(task.ports, missing) } : { message }
+  return hasMappedPorts(task)
+    ? { message, err: describeClosedPorts(task.ports, missing) }
+    : { message }
 }
 
-/** A program that ignores its assigned port is unreachable, and only the user can fix that. */
-function portError(ports: TaskStatus['ports'], missing: readonly ServedPort[]): string {
+/**
+ * Builds the task error for ports that are still closed. A program that ignores its assigned port
+ * is unreachable, and only the user can fix that.
+ */
+function describeClosedPorts(ports: TaskStatus['ports'], missing: readonly ServedPort[]): string {
   const names = missing.map(({ port }) => {
     const target = ports?.find(({ hostPort }) => hostPort === port)?.targetPort
     return `port ${port} ($SKEIN_PORT_${target})`
@@ -237,8 +249,11 @@ function portError(ports: TaskStatus['ports'], missing: readonly ServedPort[]): 
   return `nothing listens on ${names.join(', ')}: tasks of this node share its network`
 }
 
-/** Processes without their own network are reached through mapped loopback ports. */
-function isMapped({ ports }: MonitoredTask): boolean {
+/**
+ * Whether the task's ports are mapped to loopback ports on the host. This is how clients reach a
+ * process that has no network of its own.
+ */
+function hasMappedPorts({ ports }: MonitoredTask): boolean {
   return ports !== undefined
 }
 

@@ -9,7 +9,7 @@ import { buildTestImage } from '../../runtime/testing/rootfs.ts'
 import { HEALTH_DEFAULTS, effectiveCheck } from '../../runtime/health/health-check.ts'
 import type { HealthCheck } from '../../runtime/health/health-check.ts'
 import { HealthState } from './health-state.ts'
-import { isConditionMet, missingPorts, openPorts } from './listening.ts'
+import { isConditionMet, findMissingPorts, parseOpenPorts } from './listening.ts'
 import { readinessCondition, formatListenCondition } from '../../runtime/health/readiness.ts'
 import type { Readiness } from '../../runtime/health/readiness.ts'
 
@@ -54,20 +54,23 @@ test('each setting that a service omits is inherited from its image', (t) => {
   })
 })
 
-test('NONE and empty tests disable the check, even if the image has one', (t) => {
+test('a Test of NONE or an empty command disables the check, even if the image has one', (t) => {
   const healthcheck = { Test: ['CMD', 'well'] }
   for (const Test of [['NONE'], ['CMD'], ['CMD-SHELL', ''], ['SOMETHING', 'x']]) {
     t.is(effectiveCheck({ Test }, image({ healthcheck })), undefined, Test.join(' '))
   }
   t.is(effectiveCheck({ Interval: SECOND }, image({})), undefined)
-  const odd = { Test: ['CMD', 'x'], Interval: -5, Timeout: 1e30, Retries: -1 }
-  const check = effectiveCheck(undefined, image({ healthcheck: odd }))
+  const outOfRange = { Test: ['CMD', 'x'], Interval: -5, Timeout: 1e30, Retries: -1 }
+  const check = effectiveCheck(undefined, image({ healthcheck: outOfRange }))
   t.is(check?.intervalMs, HEALTH_DEFAULTS.intervalMs)
   t.is(check?.timeoutMs, 2 ** 31 - 1, 'the timeout is clamped to the timer maximum')
   t.is(check?.retries, HEALTH_DEFAULTS.retries)
 })
 
-/** Returns the status after each pass (`+`) or failure (`-`), one per second from second 1. */
+/**
+ * Feeds in one check result per second, starting at second 1, and returns the status after each. In
+ * `results`, `+` is a pass and `-` is a failure.
+ */
 function statuses(results: string, overrides: Partial<HealthCheck>, known?: 'healthy'): string[] {
   const check = { ...CHECK, ...overrides }
   const state = new HealthState(check, { startedMs: 0, known: known ?? 'starting' })
@@ -97,15 +100,15 @@ test('failures in the start period do not count unless the task has been healthy
 
 test('the start interval applies until the task is healthy or the start period ends', (t) => {
   const check = { ...CHECK, startPeriodMs: 60_000, startIntervalMs: 100 }
-  const begin = { startedMs: 1_000, known: 'starting' } as const
-  const state = new HealthState(check, begin)
+  const initial = { startedMs: 1_000, known: 'starting' } as const
+  const state = new HealthState(check, initial)
   t.is(state.delayMs(1_000), 100)
   t.is(state.delayMs(60_999), 100)
   t.is(state.delayMs(61_000), 30_000)
   state.onResult(true, 2_000)
   t.is(state.delayMs(2_000), 30_000)
   t.is(
-    new HealthState(CHECK, begin).delayMs(1_000),
+    new HealthState(CHECK, initial).delayMs(1_000),
     30_000,
     'as in Docker, it needs a start period',
   )
@@ -147,9 +150,9 @@ test('readiness uses the health check, then published ports, then exposed ports'
     },
   })
   t.is(readiness({}, exposed), undefined, 'a task without networks is unreachable')
-  const member = readiness({ networks: ['front'] }, exposed)
+  const onNetwork = readiness({ networks: ['front'] }, exposed)
   t.is(
-    member?.type === 'listen' ? formatListenCondition(member.wish) : '',
+    onNetwork?.type === 'listen' ? formatListenCondition(onNetwork.wish) : '',
     '80/tcp or 53/udp or 8080/tcp',
   )
   t.is(readiness({ networks: ['front'] }), undefined, 'the image exposes no ports')
@@ -177,11 +180,15 @@ test('the kernel’s socket tables are parsed', (t) => {
    2: 00000000000000000000000000000000:01BB 0:0 0A
 `
   const options = { protocol: 'tcp', viaLoopback: false } as const
-  t.deepEqual([...openPorts(tcp, options)], [80], 'connections and loopback sockets are ignored')
-  t.deepEqual([...openPorts(tcp, { ...options, viaLoopback: true })], [8080, 80])
-  t.deepEqual([...openPorts(tcp6, options)], [443])
-  t.deepEqual([...openPorts(tcp6, { ...options, viaLoopback: true })], [8081, 8082, 443])
-  t.deepEqual([...openPorts('', options)], [])
+  t.deepEqual(
+    [...parseOpenPorts(tcp, options)],
+    [80],
+    'connections and loopback sockets are ignored',
+  )
+  t.deepEqual([...parseOpenPorts(tcp, { ...options, viaLoopback: true })], [8080, 80])
+  t.deepEqual([...parseOpenPorts(tcp6, options)], [443])
+  t.deepEqual([...parseOpenPorts(tcp6, { ...options, viaLoopback: true })], [8081, 8082, 443])
+  t.deepEqual([...parseOpenPorts('', options)], [])
 })
 
 test('a port is reported as open exactly while a program listens on it', async (t) => {
@@ -200,11 +207,11 @@ test('a port is reported as open exactly while a program listens on it', async (
     condition: { ports, enough: 'all' as const },
     viaLoopback: true,
   }
-  t.deepEqual(await missingPorts(query), [])
-  t.deepEqual(await missingPorts({ ...query, viaLoopback: false }), ports.slice(0, 1))
+  t.deepEqual(await findMissingPorts(query), [])
+  t.deepEqual(await findMissingPorts({ ...query, viaLoopback: false }), ports.slice(0, 1))
   await new Promise((resolve) => server.close(resolve))
-  t.deepEqual(await missingPorts(query), ports.slice(0, 1))
+  t.deepEqual(await findMissingPorts(query), ports.slice(0, 1))
   socket.close()
-  const none = 2 ** 22 + 1
-  t.deepEqual(await missingPorts({ ...query, pid: none }), ports, 'no such process')
+  const unusedPid = 2 ** 22 + 1
+  t.deepEqual(await findMissingPorts({ ...query, pid: unusedPid }), ports, 'no such process')
 })

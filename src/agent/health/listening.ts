@@ -1,7 +1,7 @@
 /**
  * Finds the open ports in a process's network namespace from the kernel's socket tables. No
- * connection is made, so the program notices nothing. If possible, the kernel is queried for open
- * ports only; otherwise its /proc files, which list every connection, are read.
+ * connection is made, so the program notices nothing. If possible, the kernel is queried for just
+ * the open ports. The fallback is to read the files in /proc, which list every connection.
  *
  * A TCP port is open if a socket listens on it, and a UDP port if a socket is bound but not
  * connected. A socket on a loopback address counts only if clients connect through loopback.
@@ -41,14 +41,16 @@ export type OpenPortReader = (
 ) => Promise<readonly OpenPort[] | undefined>
 
 /** Returns the required ports that are not open yet, or all of them if the process is gone. */
-export async function missingPorts(
+export async function findMissingPorts(
   query: ListenQuery,
   reader?: OpenPortReader,
 ): Promise<ServedPort[]> {
   const open = new Map<ServedPort['protocol'], ReadonlySet<number>>()
   for (const protocol of new Set(query.condition.ports.map((entry) => entry.protocol))) {
     const reported = await reader?.(query.pid, protocol)
-    const usable = reported?.filter(({ isLoopback: only }) => query.viaLoopback || !only)
+    const usable = reported?.filter(
+      ({ isLoopback: isLoopbackOnly }) => query.viaLoopback || !isLoopbackOnly,
+    )
     const ports = usable && new Set(usable.map(({ port }) => port))
     open.set(protocol, ports ?? (await readProcPorts(query, protocol)))
   }
@@ -66,7 +68,7 @@ async function readProcPorts(
   const open = new Set<number>()
   for (const table of [protocol, `${protocol}6`]) {
     const text = (await readTextFile(`/proc/${pid}/net/${table}`)) ?? ''
-    for (const port of openPorts(text, { protocol, viaLoopback })) open.add(port)
+    for (const port of parseOpenPorts(text, { protocol, viaLoopback })) open.add(port)
     if (required.every(({ port }) => open.has(port))) break
   }
   return open
@@ -83,7 +85,7 @@ export function isConditionMet(
 }
 
 /** Parses the open ports from one of the kernel's socket tables. */
-export function openPorts(
+export function parseOpenPorts(
   table: string,
   options: { readonly protocol: ServedPort['protocol']; readonly viaLoopback: boolean },
 ): Set<number> {

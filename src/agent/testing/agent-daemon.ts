@@ -1,6 +1,7 @@
 /**
- * A program that runs only an agent, for tests that kill it with SIGKILL. It has its own store with
- * one task, which its argument describes, and prints one JSON line once the task is running.
+ * A program that runs only an agent, for tests that kill it with SIGKILL. The program has its own
+ * store with a single task, described by the command-line argument. It prints one JSON line once
+ * the task is running.
  */
 import { systemClock } from '../../base/clock.ts'
 import { silentLogger } from '../../base/log.ts'

@@ -1,6 +1,7 @@
 /**
  * Fixtures for agent tests that run real tasks. Each test file gets a directory, an image, a node
- * ID and this machine's executor. It also gets its own subnet, because files run concurrently.
+ * ID and this machine's executor. Each file also gets its own subnet, because test files run
+ * concurrently.
  */
 import { mkdir, mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -34,16 +35,16 @@ export class AgentSuite {
   readonly base: string
   readonly rootfs: string
   /** The first three octets of every address. */
-  readonly #prefix: string
+  readonly #addressPrefix: string
   /** The distinct executors of the requested kinds, in order. Empty if tasks cannot run here. */
   readonly executors: Executor[] = []
-  readonly #missing: MissingPrerequisite | undefined = firstMissing('busybox')
+  readonly #missingPrerequisite: MissingPrerequisite | undefined = firstMissing('busybox')
   #nextHost = 10
 
   private constructor(base: string, prefix: string) {
     this.base = base
     this.rootfs = join(base, 'rootfs')
-    this.#prefix = prefix
+    this.#addressPrefix = prefix
   }
 
   /**
@@ -56,10 +57,10 @@ export class AgentSuite {
   ): Promise<AgentSuite> {
     const base = await mkdtemp(join(tmpdir(), `skein-agent-${name}-`))
     const suite = new AgentSuite(base, prefix)
-    if (suite.#missing === undefined) {
+    if (suite.#missingPrerequisite === undefined) {
       await mkdir(suite.rootfs)
       await makeRootfs(suite.rootfs)
-      for (const kind of kinds) await suite.#add(kind)
+      for (const kind of kinds) await suite.#addExecutor(kind)
     }
     test.after.always(async () => {
       for (const executor of suite.executors) await executor.dispose()
@@ -68,7 +69,7 @@ export class AgentSuite {
     return suite
   }
 
-  async #add(kind: ExecutorKind): Promise<void> {
+  async #addExecutor(kind: ExecutorKind): Promise<void> {
     const executor = await this.chooseExecutor(this.base, kind)
     // On a host without containers, both kinds yield the process executor.
     if (this.executors.some(({ name }) => name === executor.name)) await executor.dispose()
@@ -77,22 +78,22 @@ export class AgentSuite {
 
   /** Declares a test that runs real tasks. */
   get test(): ConditionalTest['serial'] {
-    return testUnless(this.#missing).serial
+    return testUnless(this.#missingPrerequisite).serial
   }
 
   /** Declares a test that needs container features: mounts or a separate network. */
   get containerTest(): ConditionalTest['serial'] {
     const [best] = this.executors
-    return testUnless(this.#missing ?? (best && missingContainerSupport(best))).serial
+    return testUnless(this.#missingPrerequisite ?? (best && missingContainerSupport(best))).serial
   }
 
   get subnet(): string {
-    return `${this.#prefix}.0/24`
+    return `${this.#addressPrefix}.0/24`
   }
 
   nextAddress(): string {
     this.#nextHost += 1
-    return `${this.#prefix}.${this.#nextHost}`
+    return `${this.#addressPrefix}.${this.#nextHost}`
   }
 
   /** Chooses an executor for this directory the way a daemon does. */

@@ -5,7 +5,7 @@ import { createServer } from 'node:net'
 import type { AddressInfo } from 'node:net'
 import test from 'ava'
 import { until } from '../../../base/testing/until.ts'
-import { missingPorts } from '../../../agent/health/listening.ts'
+import { findMissingPorts } from '../../../agent/health/listening.ts'
 import type { ListenCondition, ServedPort } from '../../../runtime/health/readiness.ts'
 import { missingAddon, kernelTest } from '../../../network/netlink/testing/sandbox.ts'
 import { firstMissing, testUnless } from '../../../base/testing/needs.ts'
@@ -61,8 +61,8 @@ testUnless(missingAddon ?? firstMissing('ipv6'))(
     for (const reader of [openPorts, undefined]) {
       const query = { pid: process.pid, condition: requested, viaLoopback: true }
       const busy = connected.map((port) => `${port}/udp`)
-      t.deepEqual(texts(await missingPorts(query, reader)), busy)
-      t.deepEqual(texts(await missingPorts({ ...query, viaLoopback: false }, reader)), [
+      t.deepEqual(texts(await findMissingPorts(query, reader)), busy)
+      t.deepEqual(texts(await findMissingPorts({ ...query, viaLoopback: false }, reader)), [
         ...loopback.map((port) => `${port}/tcp`),
         ...busy,
       ])
@@ -79,10 +79,12 @@ kernelTest('ports are read from the process’s own namespace', async (t, { nati
   t.teardown(() => child.kill('SIGKILL'))
   const query = { pid: child.pid ?? 0, condition: condition('8079/tcp'), viaLoopback: false }
   await until(
-    async () => (await missingPorts(query, openPorts)).length === 0,
+    async () => (await findMissingPorts(query, openPorts)).length === 0,
     'the server is listening',
   )
   t.deepEqual(await openPorts?.(query.pid, 'tcp'), [{ port: 8_079, isLoopback: false }])
   t.deepEqual(await openPorts?.(query.pid, 'udp'), [])
-  t.deepEqual(texts(await missingPorts({ ...query, pid: process.pid }, openPorts)), ['8079/tcp'])
+  t.deepEqual(texts(await findMissingPorts({ ...query, pid: process.pid }, openPorts)), [
+    '8079/tcp',
+  ])
 })
