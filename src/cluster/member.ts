@@ -29,7 +29,7 @@ import type { Secret } from '../store/tables/secrets.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import type { Action } from '../store/transactions/transaction.ts'
 import type { StoreView } from '../store/view.ts'
-import { publishedAddresses, withOrigin } from './discovery/advertise.ts'
+import { publishedAddresses, inferAddressOrigin } from './discovery/advertise.ts'
 import type { NodeAddresses } from './discovery/advertise.ts'
 import { AuthorityGate } from './roles/authority-gate.ts'
 import { ClearTextEraser } from './upgrade/clear-text.ts'
@@ -161,7 +161,7 @@ export class SwarmMember {
     const reachability = buildReachability({ ...shared, histories, notices: this.#notices }, nodeId)
     this.#leadership = new Leadership({ ...shared, reachability }, nodeId)
     const reachedAt = (node: Node) =>
-      publishedAddresses(withOrigin(options.addresses, node), node.advertiseHost)
+      publishedAddresses(inferAddressOrigin(options.addresses, node), node.advertiseHost)
     const self = onHostChange === undefined ? { describe } : { describe, onHostChange }
     this.#removalWatch = new RemovalWatch({ ...shared, proofs }, nodeId, (manager) => {
       this.#onRemoved?.(manager)

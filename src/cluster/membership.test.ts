@@ -19,7 +19,7 @@ import {
   chooseAdvertised,
   nodeAddresses,
   publishedAddresses,
-  withOrigin,
+  inferAddressOrigin,
 } from './discovery/advertise.ts'
 import { authorize } from './roles/authorization.ts'
 import { KnownAddresses } from './discovery/known-addresses.ts'
@@ -232,7 +232,8 @@ test('a member from 0.1.0 follows address changes if it advertised a local addre
   const now = interfaces({ eth0: ['192.168.1.2'] })
   const advertisedAfter = (advertiseHost: string, ...addresses: readonly string[]): string => {
     const previous = { advertiseHost, description: { ...nodeDraft('a').description, addresses } }
-    return currentAdvertised(withOrigin(addressesIn(record), previous), advertiseHost, now).host
+    return currentAdvertised(inferAddressOrigin(addressesIn(record), previous), advertiseHost, now)
+      .host
   }
   t.is(advertisedAfter('fd00::1', '10.0.0.7', 'fd00::1'), '192.168.1.2')
   t.is(

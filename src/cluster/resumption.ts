@@ -1,7 +1,8 @@
 /**
- * Resumes a membership that failed, retrying until it works: until the disk has space again, the
- * machine has its address, or another program has released a port. Each attempt does what a daemon
- * does when it starts, from what is on disk; no state of the failed member is reused.
+ * Restarts this node's swarm member after a failure, retrying until the cause has cleared: for
+ * example, until the disk has space again, the machine has its address back, or another program has
+ * released a port. Each attempt starts from what is on disk, as the daemon does at start-up; no
+ * state of the failed member is reused.
  *
  * Three errors are not retried. After STORAGE_CORRUPT the node's Raft state may be lost, so it must
  * not vote until an operator has intervened (`docs/guides/troubleshooting.md`), and reopening the
@@ -19,7 +20,7 @@ import { RetryLoop } from '../base/retry-loop.ts'
 import { RESUME_BACKOFF_MAX_MS, RESUME_BACKOFF_MIN_MS, RESUME_STABLE_MS } from './limits.ts'
 import type { OnHostChange } from './self-report.ts'
 
-const TIMERS = { backoffMinMs: RESUME_BACKOFF_MIN_MS, backoffMaxMs: RESUME_BACKOFF_MAX_MS }
+const BACKOFF = { backoffMinMs: RESUME_BACKOFF_MIN_MS, backoffMaxMs: RESUME_BACKOFF_MAX_MS }
 
 /** Errors that require an operator. */
 const PERMANENT_CODES: ReadonlySet<ErrorCode> = new Set([
@@ -49,10 +50,11 @@ interface Components {
 
 /** The operation that is retried. */
 interface Resumable {
-  /** Whether this node has a failed membership whose failure may be transient. */
+  /** Whether this node's member has failed with an error that may be transient. */
   isNeeded(): boolean
   /**
-   * Must handle its own operating errors. Output to `log` is dropped if the failure is a repeat.
+   * Makes one attempt, and must handle its own operational errors. Output to `log` is dropped if
+   * the attempt fails with a cause that has already been logged.
    */
   attempt(log: Logger): Promise<void>
 }
@@ -69,15 +71,15 @@ export class Resumption {
   /** Number of `suspendFor` calls in progress. */
   #suspensions = 0
 
-  constructor(components: Components, work: Resumable) {
+  constructor(components: Components, operation: Resumable) {
     this.#components = components
-    this.#loop = new RetryLoop(components, TIMERS, {
-      isNeeded: () => this.#suspensions === 0 && work.isNeeded(),
+    this.#loop = new RetryLoop(components, BACKOFF, {
+      isNeeded: () => this.#suspensions === 0 && operation.isNeeded(),
       attempt: async () => {
         const log = new BufferedLogger(components.log)
         const loggedBefore = this.#loggedCauses.size
-        await work.attempt(log)
-        const isRepeat = work.isNeeded() && this.#loggedCauses.size === loggedBefore
+        await operation.attempt(log)
+        const isRepeat = operation.isNeeded() && this.#loggedCauses.size === loggedBefore
         log.settle(!isRepeat)
       },
     })
@@ -110,13 +112,13 @@ export class Resumption {
     this.#resumedAtMs = this.#components.clock.monotonicMs()
   }
 
-  /** Waits for the current attempt, then runs `work` with further attempts suspended. */
-  async suspendFor<T>(work: () => Promise<T>): Promise<T> {
+  /** Waits for the current attempt, then runs `operation` with further attempts suspended. */
+  async suspendFor<T>(operation: () => Promise<T>): Promise<T> {
     this.#suspensions += 1
     this.#loop.pause()
     try {
       await this.#loop.settled()
-      return await work()
+      return await operation()
     } finally {
       this.#suspensions -= 1
       this.#loop.nudge()
@@ -133,7 +135,7 @@ export class Resumption {
 
 /**
  * Returns a key that identifies the cause: the error text without its numbers. A full disk counts
- * as one cause, whichever operation hit it first.
+ * as one cause, regardless of which operation failed.
  */
 function causeKey(failure: SwarmError): string {
   return failure.code === 'STORAGE_FULL' ? failure.code : errorText(failure).replaceAll(/\d+/g, '')

@@ -44,27 +44,28 @@ export class SelfReport {
   readonly #identity: Identity
   readonly #unsubscribers: readonly (() => void)[]
   readonly #stop = new AbortController()
-  readonly #task: LatestTask<'report'>
+  readonly #reportTask: LatestTask<'report'>
   #timer: Timer | undefined
 
   constructor(components: Components, identity: Identity) {
     this.#components = components
     this.#identity = identity
-    this.#task = new LatestTask<'report'>(
+    this.#reportTask = new LatestTask<'report'>(
       () => this.#report(),
       (error) => {
         if (this.#stop.signal.aborted) return
         components.log.error({ err: errorText(error) }, "could not report this node's description")
       },
     )
-    const offCommit = components.store.onCommit((commit) => {
+    const unsubscribeCommits = components.store.onCommit((commit) => {
       const isRelevant =
         commit.type === 'restored' || commit.changes.some((change) => change.id === identity.nodeId)
-      if (isRelevant) this.#task.request('report')
+      if (isRelevant) this.#reportTask.request('report')
     })
-    const offHost = components.onHostChange?.(() => this.#task.request('report'))
-    this.#unsubscribers = offHost === undefined ? [offCommit] : [offCommit, offHost]
-    this.#task.request('report')
+    const unsubscribeHost = components.onHostChange?.(() => this.#reportTask.request('report'))
+    this.#unsubscribers =
+      unsubscribeHost === undefined ? [unsubscribeCommits] : [unsubscribeCommits, unsubscribeHost]
+    this.#reportTask.request('report')
     this.#schedulePoll()
   }
 
@@ -72,12 +73,12 @@ export class SelfReport {
     for (const unsubscribe of this.#unsubscribers) unsubscribe()
     this.#timer?.cancel()
     this.#stop.abort(new SwarmError('SHUTTING_DOWN', 'self report: node is stopping'))
-    await this.#task.settled()
+    await this.#reportTask.settled()
   }
 
   #schedulePoll(): void {
     this.#timer = this.#components.clock.after(POLL_INTERVAL_MS, () => {
-      this.#task.request('report')
+      this.#reportTask.request('report')
       this.#schedulePoll()
     })
   }
@@ -116,7 +117,10 @@ export class SelfReport {
   }
 }
 
-/** Truncates the reasons, which can contain arbitrary output from host programs. */
+/**
+ * Truncates the executor and balancer `reason` fields, which can contain arbitrary output from host
+ * programs.
+ */
 function truncateReasons(description: NodeDescription): NodeDescription {
   const { executor, balancer } = description
   return {

@@ -10,8 +10,9 @@
  *
  * A node ID is never used with two Raft logs, because acknowledged entries must not vanish under
  * the same ID. A node that leaves therefore deletes its key before its log. However, a node whose
- * join attempt ended before it had a log keeps its key. It may have been admitted without receiving
- * the reply, and the key identifies it when it retries with a one-time token.
+ * join attempt ended before it had a log keeps its key. The node may have been admitted without
+ * receiving the reply, and the key lets the manager recognise the node when it retries with a
+ * one-time token.
  */
 import { mkdir, readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -40,7 +41,7 @@ export function raftStores(directory: string, log: Logger): Stores {
 const REMOVAL_FILE = 'removal.txt'
 
 /** Saves the reason for a removal, so that it can still be shown after a restart. */
-export async function writeRemoval(directory: string, reason: string): Promise<void> {
+export async function writeRemovalReason(directory: string, reason: string): Promise<void> {
   await mkdir(directory, { recursive: true, mode: 0o700 })
   await writeFileDurably(join(directory, REMOVAL_FILE), new TextEncoder().encode(reason))
 }
@@ -49,7 +50,7 @@ export async function writeRemoval(directory: string, reason: string): Promise<v
  * Returns the reason for the removal, or undefined if there has been none since the last init or
  * join.
  */
-export async function readRemoval(directory: string): Promise<string | undefined> {
+export async function readRemovalReason(directory: string): Promise<string | undefined> {
   const bytes = await readPrivateFile(join(directory, REMOVAL_FILE))
   return bytes && new TextDecoder().decode(bytes)
 }
@@ -58,8 +59,8 @@ export async function readRemoval(directory: string): Promise<string | undefined
 const DAMAGE_FILE = 'damage.txt'
 
 /**
- * Persists `cause` if it is corruption. Otherwise a restarted node could vote before it detects the
- * corruption again.
+ * Persists `cause` if it is a corruption error. Without this record, a restarted node could vote
+ * before it detects the corruption again.
  */
 export async function recordDamage(
   directory: string,
@@ -94,8 +95,8 @@ export async function clearFailedAttempt(directory: string): Promise<void> {
 }
 
 /**
- * Checks that a node that had a Raft log still has it. A new log would start from a snapshot or
- * from scratch, and the node could vote twice. @throws STORAGE_CORRUPT
+ * Checks that a node that had a Raft log still has it. Otherwise a new log would start from a
+ * snapshot or from scratch, and the node could vote twice in one term. @throws STORAGE_CORRUPT
  */
 export async function assertLogExists(directory: string): Promise<void> {
   const path = join(directory, RAFT_DIRECTORY)

@@ -1,4 +1,4 @@
-/** Tests how a node's membership handles failures at start-up, using real files and a real port. */
+/** Tests how `Swarm` handles start-up failures, using real files and a real port. */
 import { mkdir, mkdtemp, readFile, rename, rm, writeFile } from 'node:fs/promises'
 import { createServer } from 'node:net'
 import type { Server } from 'node:net'
@@ -148,7 +148,7 @@ test('a node whose port is in use recovers when the port is released', async (t)
   t.deepEqual(fixture.events, ['attaching', 'detached'])
 })
 
-test('a node that cannot resume can leave, and then stops retrying', async (t) => {
+test('a node that cannot restart its member can leave, and then stops retrying', async (t) => {
   const fixture = await Fixture.create(t)
   const nodeId = await fixture.initSwarm()
   fixture.freeBytes = 0
@@ -180,7 +180,7 @@ test('a daemon that shuts down during a retry leaves nothing open', async (t) =>
   await reopened.close()
 })
 
-test('a missing disk is retried instead of being treated as no membership', async (t) => {
+test('a node whose data disk is missing keeps retrying and stays in the swarm', async (t) => {
   const fixture = await Fixture.create(t)
   await fixture.initSwarm()
   fixture.freeBytes = 0
@@ -225,7 +225,7 @@ test('data from another node or swarm is rejected permanently', async (t) => {
   await swarm.close()
 })
 
-test('a newer format stops Raft but not the tasks, and the error names the release', async (t) => {
+test('a newer-format entry stops Raft but leaves tasks running, and names the release', async (t) => {
   const fixture = await Fixture.create(t)
   await fixture.initSwarm()
   const swarm = await fixture.open()

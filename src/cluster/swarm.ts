@@ -12,7 +12,8 @@
  * An active node also leaves when it learns that it was removed (`removal.ts`).
  *
  * In the `error` state the node keeps trying to resume its membership, unless its data is corrupt
- * (`resumption.ts`). The services attached to the failed member keep running until then.
+ * (`resumption.ts`). The services attached to the failed member keep running until the member is
+ * replaced.
  *
  * A failed init or join leaves only the node's key behind. Leaving removes the key, so a machine
  * that rejoins is a new node and a Raft ID is never reused (`swarm-directory.ts`).
@@ -64,9 +65,9 @@ import type { StartContext, StartComponents, StartOptions } from './join/start.t
 import {
   clearFailedAttempt,
   raftStores,
-  readRemoval,
+  readRemovalReason,
   removeSwarmDirectory,
-  writeRemoval,
+  writeRemovalReason,
 } from './swarm-directory.ts'
 
 /** The services that `daemon/` runs on a member, such as the agent and the network. */
@@ -77,7 +78,7 @@ export interface AttachedServices {
 
 interface SwarmComponents<A extends AttachedServices> extends StartComponents {
   readonly attach: (member: SwarmMember, addresses: NodeAddresses) => Promise<A>
-  /** Removes all tasks of a membership that could not be resumed and is being abandoned. */
+  /** Removes all of this node's tasks when it abandons a membership that could not be resumed. */
   readonly abandonTasks: (nodeId: string) => Promise<void>
   /** Whether the host is shutting down. Never rejects. */
   readonly isHostStopping: () => Promise<boolean>
@@ -94,7 +95,7 @@ interface SwarmOptions {
   readonly unlockKeyFile?: string | undefined
 }
 
-interface Active<A extends AttachedServices> {
+interface ActiveMember<A extends AttachedServices> {
   readonly member: SwarmMember
   readonly attachment: A
   readonly addresses: NodeAddresses
@@ -104,15 +105,18 @@ interface Active<A extends AttachedServices> {
 interface Outage<A extends AttachedServices> {
   readonly nodeId: string
   readonly failure: SwarmError
-  /** The failed member. It keeps running, cut off from the swarm, until it is replaced. */
-  readonly stalled: Active<A> | undefined
+  /**
+   * The failed member and its services. They keep running, cut off from the swarm, until they are
+   * replaced.
+   */
+  readonly stalled: ActiveMember<A> | undefined
 }
 
 type State<A extends AttachedServices> =
   /** `reason` is set if the swarm removed this node. */
   | { readonly type: 'inactive'; readonly reason?: string | undefined }
   | { readonly type: 'pending' }
-  | ({ readonly type: 'active' } & Active<A>)
+  | ({ readonly type: 'active' } & ActiveMember<A>)
   | ({ readonly type: 'error' } & Outage<A>)
 
 interface LeaveOptions {
@@ -275,7 +279,8 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
   }
 
   /**
-   * A host shutdown also stops the containers, so in that case the managers must not wait for them.
+   * Tells the managers that only the daemon is stopping. This is skipped during a host shutdown,
+   * which also stops the containers, so that the managers do not wait for them.
    */
   async #announceStop(member: SwarmMember): Promise<void> {
     if (!(await this.#components.isHostStopping())) await member.announceStop()
@@ -314,7 +319,7 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
   }
 
   /** Like `leave`, but for a removed node, which needs no checks and notifies no other node. */
-  async #onRemoved(active: Active<A>, manager: string): Promise<void> {
+  async #onRemoved(active: ActiveMember<A>, manager: string): Promise<void> {
     const { member, attachment } = active
     if (this.#state.type !== 'active' || this.#state.member !== member) return
     const reason = removedReason(manager)
@@ -324,10 +329,11 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
       await attachment.stop({ purge: true })
       await member.close({ transfer: false })
       await removeSwarmDirectory(this.#directory)
-      await writeRemoval(this.#directory, reason)
+      await writeRemovalReason(this.#directory, reason)
       this.#state = { type: 'inactive', reason }
     } catch (error) {
-      // When the membership is resumed, the node learns of its removal again and retries.
+      // Once the membership is resumed, the node learns of its removal again and retries the
+      // clean-up.
       const failure = outageError("could not delete the removed node's swarm data", error)
       this.#enterError({ nodeId: member.nodeId, failure, stalled: undefined })
     }
@@ -335,7 +341,7 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
 
   /** Stops the member and its services, and notifies the swarm if this node is participating. */
   async #stopAndLeave(
-    { member, attachment }: Active<A>,
+    { member, attachment }: ActiveMember<A>,
     requester: Requester | undefined,
   ): Promise<void> {
     this.#state = { type: 'pending' }
@@ -362,7 +368,7 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
   }
 
   /** The running member and its services, whether or not it is participating in the swarm. */
-  get #active(): Active<A> | undefined {
+  get #active(): ActiveMember<A> | undefined {
     const state = this.#state
     if (state.type === 'active') return state
     return state.type === 'error' ? state.stalled : undefined
@@ -399,8 +405,8 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
   }
 
   /**
-   * The common part of init and join. It moves from inactive to active. On failure it returns to
-   * inactive and keeps only the node key.
+   * The common part of init and join. It moves the node from `inactive` to `active`. On failure the
+   * node returns to `inactive` and keeps only its key.
    */
   async #initOrJoin(
     request: AddressOptions,
@@ -412,7 +418,7 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
     try {
       await clearFailedAttempt(this.#directory)
       await mkdir(this.#directory, { recursive: true, mode: 0o700 })
-      const start = await this.#open({ addresses })
+      const start = await this.#openStartContext({ addresses })
       return await this.#activate(start, () => createMember(start))
     } catch (error) {
       await clearFailedAttempt(this.#directory)
@@ -421,7 +427,7 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
     }
   }
 
-  #open(
+  #openStartContext(
     options: Omit<StartOptions, 'daemonOptions'>,
     log = this.#components.log,
   ): Promise<StartContext> {
@@ -439,7 +445,7 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
     let member: SwarmMember | undefined
     try {
       member = await create()
-      await this.#detachStalled()
+      await this.#stopFailedServices()
       const attachment = await this.#components.attach(member, addresses)
       member.connect()
       this.#enterActive({ member, attachment, addresses })
@@ -452,14 +458,14 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
   }
 
   /** Stops the failed member's services so that new ones can start. Containers keep running. */
-  async #detachStalled(): Promise<void> {
+  async #stopFailedServices(): Promise<void> {
     const state = this.#state
     if (state.type !== 'error') return
     this.#state = { ...state, stalled: undefined }
     await state.stalled?.attachment.stop({ purge: false })
   }
 
-  #enterActive(active: Active<A>): void {
+  #enterActive(active: ActiveMember<A>): void {
     const { member } = active
     this.#state = { type: 'active', ...active }
     this.#resumption.succeeded()
@@ -483,12 +489,12 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
 
   /** Resumes the membership on disk, if there is one. A failure moves the node to `error`. */
   async #resume(log: Logger): Promise<void> {
-    const isFirst = this.#state.type === 'inactive'
-    let nodeId = isFirst ? '' : this.status().nodeId
+    const isFirstAttempt = this.#state.type === 'inactive'
+    let nodeId = isFirstAttempt ? '' : this.status().nodeId
     try {
       const stored = await readMembership(this.#directory)
-      if (stored === undefined && isFirst) {
-        this.#state = { type: 'inactive', reason: await readRemoval(this.#directory) }
+      if (stored === undefined && isFirstAttempt) {
+        this.#state = { type: 'inactive', reason: await readRemovalReason(this.#directory) }
         return
       }
       if (stored === undefined) throw membershipMissing(this.#directory)
@@ -503,7 +509,7 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
         this.#unlockKey
       const options = { addresses: addressesIn(record), unlockKey: this.#unlockKey }
       if (!isDeepStrictEqual(record, stored)) await writeMembership(this.#directory, record)
-      const start = await this.#open(options, log)
+      const start = await this.#openStartContext(options, log)
       await this.#activate(start, () => openMember(start, record, { bootstrap: false }))
     } catch (error) {
       const failure = outageError('could not resume the swarm membership', error)

@@ -1,13 +1,13 @@
 /**
- * Chooses the address that this node advertises to its peers. Docker's rule applies: it is the
- * listen address, unless that is a wildcard. In that case it is the machine's only global address,
+ * Chooses the address that this node advertises to its peers. As in Docker, this is the listen
+ * address. If the listen address is a wildcard, the machine's only global address is used instead,
  * and the user must choose if there are several. Source: the behaviour of moby's
  * `daemon/cluster/listen_addr.go`.
  *
- * Unlike in Docker, the choice only holds while the machine has that address. If it was chosen
- * automatically, the node then advertises another of the machine's addresses. If the user chose it,
- * the node follows the interface that had it. An address that this machine never had, such as that
- * of its router, does not change.
+ * Unlike in Docker, the choice only holds while the machine has that address. When an automatically
+ * chosen address disappears, the node advertises another of the machine's addresses. When an
+ * address that the user chose disappears, the node advertises the new address of the same
+ * interface. An address that this machine never had, such as that of its router, does not change.
  */
 import { isIPv4, isIPv6 } from 'node:net'
 import { networkInterfaces } from 'node:os'
@@ -24,13 +24,14 @@ export interface NodeAddresses {
   readonly advertised: HostPort
   /**
    * True if the user gave no address, so the machine's current address is advertised. `advertised`
-   * is the fallback while it has none.
+   * is the fallback while the machine has no address.
    */
   readonly awaitsAddress?: boolean
   /** The interface whose address the user chose. */
   readonly interface?: string | undefined
   /**
-   * True if the membership file does not say how the address was chosen; see {@link withOrigin}.
+   * True if the membership file does not say how the address was chosen; see {@link
+   * inferAddressOrigin}.
    */
   readonly hasUnknownOrigin?: boolean
 }
@@ -41,7 +42,7 @@ export interface NodeAddresses {
  * was the machine's own or its router's. The node's record shows this, because it holds both the
  * advertised host and the addresses that the machine had at the time.
  */
-export function withOrigin(
+export function inferAddressOrigin(
   node: NodeAddresses,
   { advertiseHost, description }: Pick<Node, 'advertiseHost' | 'description'>,
 ): NodeAddresses {
@@ -52,7 +53,10 @@ export function withOrigin(
 /** Advertised while this machine has no address. It works for nodes on the same machine. */
 const FALLBACK_ADDRESS = '127.0.0.1'
 
-/** Maximum number of advertised addresses. Each one costs peers a dial while the node is down. */
+/**
+ * Maximum number of advertised addresses. It is limited because peers dial every address while the
+ * node is down.
+ */
 const ADVERTISED_MAX = 4
 
 /**
@@ -79,7 +83,7 @@ export function chooseAdvertised(
     return { host: interfaceAddress(host, interfaces) ?? host, port }
   }
   if (!isWildcard(listen.host)) return listen
-  return { host: onlyGlobalAddress(interfaces), port: listen.port }
+  return { host: soleGlobalAddress(interfaces), port: listen.port }
 }
 
 /** Returns the address of interface `name`, preferring IPv4, or undefined if it does not exist. */
@@ -108,8 +112,8 @@ export function nodeAddresses(
 }
 
 /**
- * Returns the interface that has `host`, or undefined if it is not a global address of this
- * machine.
+ * Returns the interface that has the address `host`, or undefined if `host` is not a global address
+ * of this machine.
  */
 export function interfaceOf(host: string, interfaces?: Interfaces): string | undefined {
   return globalAddresses(interfaces).find(({ address }) => address === host)?.name
@@ -154,7 +158,7 @@ export function publishedAddresses(
   return { advertiseHost: advertised.host, addresses }
 }
 
-function onlyGlobalAddress(interfaces?: Interfaces): string {
+function soleGlobalAddress(interfaces?: Interfaces): string {
   const found = preferredAddresses(globalAddresses(interfaces))
   const [first, second] = found
   if (first === undefined) return FALLBACK_ADDRESS
