@@ -189,15 +189,18 @@ export const daemon: Command = {
       return 0
     }
     const node = await import('../daemon/daemon.ts')
-    // Flush now instead of at exit: the daemon may be killed at any time, and its next start should
-    // still be fast.
+    // Flush the compile cache now instead of at exit: the daemon may be killed at any time, and its
+    // next start should still be fast.
     flushCompileCache()
     await node.runDaemon(options)
     return 0
   },
 }
 
-/** Imports only about a third of the daemon's code, because the machine may be busy or slow. */
+/**
+ * Runs `--purge`. It imports only the modules that purging needs (about a third of the daemon's
+ * code), because the machine may be busy or slow.
+ */
 async function purge(options: DaemonOptions): Promise<void> {
   const { openLog } = await import('../daemon/system/open-log.ts')
   const { purgeNode } = await import('../daemon/purge.ts')
@@ -209,7 +212,7 @@ async function purge(options: DaemonOptions): Promise<void> {
 interface DaemonHost {
   readonly isRoot: boolean
   readonly isTerminal: boolean
-  /** The current user's default data directory. Defaults to root's. */
+  /** The current user's default data directory. If omitted, the system data directory is used. */
   readonly dataDirectory?: string
 }
 
@@ -238,8 +241,8 @@ export function daemonOptions(
     listenAddress: withPort(option('listen-addr') ?? LISTEN_ADDRESS_DEFAULT),
     advertiseAddress: option('advertise-addr') ?? '',
     discovery: isOn('discovery', option('discovery')),
-    seeds: options('seed').map((text) => hostAndPort('seed', text)),
-    hostname: hostName(option('hostname') ?? ''),
+    seeds: options('seed').map((text) => validateHostAndPort('seed', text)),
+    hostname: validateHostName(option('hostname') ?? ''),
     socketPath: socketPath(
       option('socket') ?? (isSystemDaemon ? SOCKET_PATH_DEFAULT : join(dataDirectory, SOCKET_NAME)),
     ),
@@ -247,11 +250,11 @@ export function daemonOptions(
     balancer: oneOf('balancer', option('balancer') ?? 'auto', BALANCERS),
     isolation:
       isolation === undefined ? undefined : oneOf('isolation', isolation, ISOLATION_LEVELS),
-    noNewPrivileges: isTrue('no-new-privileges', option('no-new-privileges') ?? 'false'),
-    genericResources: nodeResources(options('node-generic-resource')),
+    noNewPrivileges: parseBoolean('no-new-privileges', option('no-new-privileges') ?? 'false'),
+    genericResources: parseGenericResourceFlags(options('node-generic-resource')),
     unlockKeyFile: option('unlock-key-file'),
     insecureRegistries: options('insecure-registry').map((text) =>
-      hostAndPort('insecure-registry', text),
+      validateHostAndPort('insecure-registry', text),
     ),
     registryMirrors: options('registry-mirror').map(parseMirrorUrl),
     registryListen: parseRegistryListen(option('registry-listen')),
@@ -273,11 +276,11 @@ function withPort(address: string): string {
  * Validates a host name: either empty, or dot-separated labels of letters, digits and hyphens (RFC
  * 1123, 2.1).
  */
-function hostName(text: string): string {
+function validateHostName(text: string): string {
   const label = /^[a-z\d](?:[a-z\d-]{0,61}[a-z\d])?$/i
-  const isName =
+  const isValid =
     text.length <= HOST_NAME_CHARACTERS_MAX && text.split('.').every((item) => label.test(item))
-  if (text === '' || isName) return text
+  if (text === '' || isValid) return text
   const rule =
     'must be dot-separated labels of up to 63 letters, digits and hyphens, and at most ' +
     `${HOST_NAME_CHARACTERS_MAX} characters in total`
@@ -285,7 +288,7 @@ function hostName(text: string): string {
 }
 
 /** Validates `host` or `host:port`. IPv6 addresses must be in brackets. */
-function hostAndPort(flag: string, text: string): string {
+function validateHostAndPort(flag: string, text: string): string {
   if (/^([a-z\d.-]+|\[[a-f\d:]+\])(:\d+)?$/i.test(text)) return text
   throw invalidFlag(flag, text, 'must be HOST or HOST:PORT')
 }
@@ -311,7 +314,7 @@ function parseRegistryListen(text = REGISTRY_LISTEN_DEFAULT): DaemonOptions['reg
   throw invalidFlag('registry-listen', text, rule)
 }
 
-function nodeResources(values: readonly string[]): readonly GenericResource[] {
+function parseGenericResourceFlags(values: readonly string[]): readonly GenericResource[] {
   const found = parseNodeResources(values)
   if (found !== undefined) return found
   const rule = 'must be KIND=NUMBER, or KIND=NAME for each unit; a kind cannot use both forms'
@@ -350,7 +353,7 @@ function isOn(name: string, text: string | undefined, fallback = 'on'): boolean 
   return oneOf(name, text ?? fallback, ['on', 'off'] as const) === 'on'
 }
 
-function isTrue(name: string, text: string): boolean {
+function parseBoolean(name: string, text: string): boolean {
   return /^(1|t|true)$/i.test(text) || oneOf(name, text.toLowerCase(), ['true', 'false']) === 'true'
 }
 

@@ -34,7 +34,8 @@ function processConsole(): Console {
 }
 
 /**
- * Returns a signal that the next Ctrl-C aborts. A second Ctrl-C terminates the process as usual.
+ * Returns a signal that is aborted by the next Ctrl-C. A second Ctrl-C terminates the process as
+ * usual.
  */
 function abortOnInterrupt(): AbortSignal {
   const controller = new AbortController()

@@ -105,9 +105,9 @@ test('image prefetch waits until every node that is up has the image', async (t)
   t.regex(other.out, /^overall progress: 0 out of 1 nodes have the image\nhost-n3: node is down/)
 
   reportCopy('full', 'images: the disk is full')
-  const full = await skein(fixture, 'image', 'prefetch', ...CONSTRAINT, 'web:1')
-  t.is(full.exitCode, 1)
-  t.regex(full.out, /host-n2: images: the disk is full\n/)
+  const diskFull = await skein(fixture, 'image', 'prefetch', ...CONSTRAINT, 'web:1')
+  t.is(diskFull.exitCode, 1)
+  t.regex(diskFull.out, /host-n2: images: the disk is full\n/)
 
   t.is((await skein(fixture, 'image', 'prefetch', '--cancel', 'web:1')).out, 'web:1\n')
   t.true(copies().every(({ keptUntil }) => keptUntil === undefined))

@@ -165,9 +165,10 @@ test('a context selects a daemon by name', async (t) => {
 })
 
 /**
- * Puts an `ssh` in the PATH that runs the remote command locally. As with real SSH, that command can
- * outlive the client, and it writes its compile cache when it exits. It therefore holds a lock, which
- * the teardown waits for before the directory is removed.
+ * Puts a fake `ssh` in the PATH that runs the remote command locally. As with real SSH, the remote
+ * command can outlive the client, and it writes its compile cache when it exits. The command
+ * therefore runs under a file lock, and the teardown waits for that lock before removing the
+ * directory.
  */
 async function fakeRemoteHost(
   t: ExecutionContext,
