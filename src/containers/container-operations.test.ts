@@ -1,4 +1,7 @@
-/** Tests with real tasks on the best executor that this machine supports. */
+/**
+ * Tests container operations against real tasks, using the best executor that this machine
+ * supports.
+ */
 import { mkdir, mkdtemp, readFile, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'

@@ -93,7 +93,8 @@ export class NodeContainerOperations implements ContainerOperations {
     const signal = signalNumber(signalName)
     const directory = this.#directory(container)
     await this.#operations.signal(directory, signal)
-    // A frozen process handles signals only once it is thawed, and KILL must take effect now.
+    // A frozen process only handles signals once it is thawed, so thaw it to make KILL take effect
+    // immediately.
     if (signal === signalNumber('KILL') && (await this.#operations.isFrozen(directory))) {
       await this.#operations.setFrozen(directory, false)
     }
@@ -156,12 +157,12 @@ export class NodeContainerOperations implements ContainerOperations {
   }
 
   async stat(container: NodeContainer, path: string): Promise<ContainerFile> {
-    await using root = await this.#root(container, true)
+    await using root = await this.#openRoot(container, true)
     return await statInRoot(root.path, path)
   }
 
   async *read(container: NodeContainer, path?: string): AsyncGenerator<Uint8Array> {
-    await using root = await this.#root(container, path !== undefined)
+    await using root = await this.#openRoot(container, path !== undefined)
     yield* path === undefined ? packRoot(root.path) : packPath(root.path, path)
   }
 
@@ -176,7 +177,7 @@ export class NodeContainerOperations implements ContainerOperations {
       throw new SwarmError('FAILED_PRECONDITION', message)
     }
     const owner = ownedByUser ? (user ?? '') : undefined
-    await using root = await this.#root(container, true)
+    await using root = await this.#openRoot(container, true)
     await unpackInRoot(root.path, path, { tar, noOverwriteDirNonDir, owner })
     await syncRoot(root.path)
   }
@@ -185,7 +186,7 @@ export class NodeContainerOperations implements ContainerOperations {
     return this.#components.executor.operations
   }
 
-  async #root(container: NodeContainer, withMounts: boolean): Promise<OpenRoot> {
+  async #openRoot(container: NodeContainer, withMounts: boolean): Promise<OpenRoot> {
     const stoppedRoot =
       container.local && (await this.#components.lifecycle.openRoot(container.id, withMounts))
     if (stoppedRoot !== undefined) return stoppedRoot
@@ -198,8 +199,8 @@ export class NodeContainerOperations implements ContainerOperations {
   }
 
   /**
-   * Waits for a standalone container. Its restart policy may start it again, and it may be removed
-   * as soon as it exits.
+   * Waits for a standalone container by watching lifecycle events, because its restart policy may
+   * start it again, or it may be removed as soon as it exits.
    */
   #waitForStandalone(
     container: NodeContainer,

@@ -112,7 +112,7 @@ async function startRelayFixture(overrides: Partial<ContainerOperations> = {}) {
       await server[Symbol.asyncDispose]()
       await net.mesh(1).close()
     },
-    /** Waits until neither node has a stream left. */
+    /** Waits until neither node has an open stream. */
     idle: () => until(() => state.open === 0 && state.served === 0),
     [Symbol.asyncDispose]: () => cleanup.disposeAsync(),
   }
@@ -160,7 +160,7 @@ function endlessOperations() {
       seen.begun += 1
       await once(signal, 'abort')
       seen.ended += 1
-      // Like a log that ends quietly when it is cancelled.
+      // Return normally, like a log stream that ends without an error when it is cancelled.
       return 0
     },
     processes() {
@@ -429,7 +429,7 @@ test.serial('an exec without a terminal does not report success after a reset', 
   const { Id } = (await client.call('POST', '/containers/web.1/exec', { body })) as { Id: string }
   const session = await client.openSession(`/exec/${Id}/start`)
   await once(session, 'data')
-  // To the worker this looks like a manager that was killed, and so could not send an error frame.
+  // To the worker, this looks like a manager that was killed before it could send an error frame.
   session.destroy()
   await fixture.idle()
   t.like(await client.get(`/exec/${Id}/json`), { Running: true, ExitCode: 255 })

@@ -61,7 +61,10 @@ export class RelayListener implements Disposable {
     this.#server = server
   }
 
-  /** Serves one stream to its end. @throws PERMISSION_DENIED, INVALID_ARGUMENT, UNAVAILABLE */
+  /**
+   * Serves one stream until it ends.
+   * @throws PERMISSION_DENIED, INVALID_ARGUMENT, UNAVAILABLE
+   */
   async serve(store: StoreView, header: unknown, stream: MeshStream): Promise<void> {
     if (store.get('nodes', stream.nodeId)?.spec.Role !== 'manager') {
       const message = `containers: node ${stream.nodeId} is not a manager`
@@ -77,7 +80,8 @@ export class RelayListener implements Disposable {
     this.#streams.add(stream)
     try {
       server.accept(connection, caller.data)
-      // A session that has read all of its input would not notice a lost link until its next write.
+      // Destroy the connection if the link is lost. Otherwise, a session that has read all of its
+      // input would not notice until its next write.
       const loss = stream.closed().then((error) => error && connection.destroy(error))
       await Promise.all([finished(connection), loss])
     } finally {
@@ -87,8 +91,8 @@ export class RelayListener implements Disposable {
   }
 
   /**
-   * Resets the requests in progress and rejects new ones. Call it before the server closes: closing
-   * ends logs and other streams normally, so a manager would mistake them for complete.
+   * Resets the requests in progress and rejects new ones. Call this before closing the server,
+   * which ends logs and other streams normally, so that a manager would mistake them for complete.
    */
   [Symbol.dispose](): void {
     this.#isClosed = true
@@ -108,7 +112,8 @@ interface ContainerRelayComponents {
 export class ContainerRelay implements RemoteContainers {
   readonly #components: ContainerRelayComponents
   /**
-   * IDs of exec sessions whose output did not fully arrive. Their node may not be aware of that.
+   * IDs of exec sessions whose output did not fully arrive. The node that runs the session may not
+   * know this.
    */
   readonly #interruptedExecs = new BoundedMap<string, true>(INTERRUPTED_EXECS_MAX)
 
@@ -138,7 +143,8 @@ export class ContainerRelay implements RemoteContainers {
     }
     const { caller, signal, path } = request
     const [, execId, action] = EXEC_PATH.exec(path) ?? []
-    // A terminal has no error frames, so its client learns of a failure only from this request.
+    // A terminal session has no error frames, so the client only learns of an interruption when it
+    // inspects the exec session.
     if (execId !== undefined && action === 'json' && this.#interruptedExecs.has(execId)) {
       const message =
         'the exec session was interrupted: its output is incomplete, and it may still be running'

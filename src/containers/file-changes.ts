@@ -1,7 +1,7 @@
 /**
- * Lists a container's changes to its image's files. overlayfs keeps exactly these in the upper
- * directory, where a character device 0,0 (a whiteout) hides a file of the lower layers. Source:
- * the kernel's `filesystems/overlayfs.rst`.
+ * Lists the changes that a container has made to its image's files. The overlayfs upper directory
+ * holds exactly those changes. In it, a character device with device number 0,0 (a whiteout) hides
+ * a file of the lower layers. Source: the kernel's `filesystems/overlayfs.rst`.
  */
 import { existsSync } from 'node:fs'
 import type { Stats } from 'node:fs'
@@ -15,7 +15,8 @@ const MOUNTED_FILES = ['/etc/hosts', '/etc/hostname', '/etc/resolv.conf'] as con
 const MOUNTED_FILE_SET: ReadonlySet<string> = new Set(MOUNTED_FILES)
 
 /**
- * `layers` are directories, lowest first.
+ * Lists the changes in the upper directory. `layers` are the image's layer directories, lowest
+ * first.
  * @throws UNAVAILABLE if the container's files are a copy of the image instead of an overlay
  */
 export async function listFileChanges(
@@ -31,14 +32,15 @@ export async function listFileChanges(
   for (const layer of layers.toReversed())
     lowerDirectories.push(opened.use(await Directory.openRoot(layer)))
   const changes: FileChange[] = []
-  await collect(opened.use(await Directory.openRoot(upper)), lowerDirectories, changes)
+  await collectChanges(opened.use(await Directory.openRoot(upper)), lowerDirectories, changes)
   return changes
 }
 
 /**
- * `lowerDirectories` holds the same directory in each layer that contributes to it, topmost first.
+ * Recursively appends the changes under `upper` to `changes`. `lowerDirectories` holds the
+ * corresponding directory in each layer that contributes to it, topmost first.
  */
-async function collect(
+async function collectChanges(
   upper: Directory,
   lowerDirectories: readonly Directory[],
   changes: FileChange[],
@@ -60,15 +62,15 @@ async function collect(
     const { isOld, directories } = await lookUpInLayers(lowerDirectories, name, opened)
     const count = changes.push({ path, kind: isOld ? 'modified' : 'added' })
     const inner = opened.use(stats.isDirectory() ? await upper.open(name) : undefined)
-    if (inner !== undefined) await collect(inner, directories, changes)
+    if (inner !== undefined) await collectChanges(inner, directories, changes)
     // Omit /etc if it is in the upper directory only because of the placeholders.
     if (changes.length === count && isOld && path === dirname(MOUNTED_FILES[0])) changes.pop()
   }
 }
 
 /**
- * Reports whether the image has `name`, and opens its directories down to the first layer that
- * hides the rest.
+ * Looks up `name` in the image's layers. `isOld` is true if the image contains it. If it is a
+ * directory, also opens it in each layer, stopping at the first layer that hides the ones below.
  */
 async function lookUpInLayers(
   layers: readonly Directory[],

@@ -2,9 +2,10 @@
  * Tracks why a container is paused: because a user paused it, because backups are reading its
  * volumes, or both. It resumes only when no reason is left.
  *
- * While backups are the only reason, the container's directory holds a marker file, written before
- * the freeze and removed after the thaw. A new daemon resumes every container that has one. The
- * marker is not synced, since no container stays frozen through a power cut.
+ * While backups are the only reason, the container's directory holds a marker file, which is
+ * written before the container is frozen and removed after it is thawed. When the daemon starts, it
+ * resumes every container that has a marker. The marker is not synced to disk, since no container
+ * stays frozen through a power cut.
  */
 import { existsSync } from 'node:fs'
 import { readdir, rm, writeFile } from 'node:fs/promises'
@@ -21,12 +22,15 @@ interface Components {
   readonly log: Logger
 }
 
-/** Containers are identified by their directories. */
+/** Pauses and resumes containers, which are identified by their directories. */
 export class ContainerPauses {
   readonly #components: Components
   readonly #queues = new SerialQueues()
-  /** Number of backups that hold each container. Entries are removed when they reach 0. */
-  readonly #holds = new Map<string, number>()
+  /**
+   * Number of backups that are keeping each container paused. Entries are removed when they reach
+   * 0.
+   */
+  readonly #backupCounts = new Map<string, number>()
 
   private constructor(components: Components) {
     this.#components = components
@@ -67,8 +71,8 @@ export class ContainerPauses {
   unpause(directory: string): Promise<boolean> {
     return this.#queues.run(directory, async () => {
       if (!(await this.#operations.isFrozen(directory))) return false
-      if (!this.#holds.has(directory)) await this.#thaw(directory)
-      else if (existsSync(markerPath(directory))) throw pausedForBackup(directory)
+      if (!this.#backupCounts.has(directory)) await this.#thaw(directory)
+      else if (existsSync(markerPath(directory))) throw pausedForBackupError(directory)
       else await writeFile(markerPath(directory), '')
       return true
     })
@@ -83,7 +87,7 @@ export class ContainerPauses {
     const release = (): Promise<void> => this.#queues.run(directory, () => this.#release(directory))
     try {
       await this.#queues.run(directory, async () => {
-        this.#holds.set(directory, (this.#holds.get(directory) ?? 0) + 1)
+        this.#backupCounts.set(directory, (this.#backupCounts.get(directory) ?? 0) + 1)
         if (await this.#operations.isFrozen(directory)) return
         await writeFile(markerPath(directory), '')
         await this.#operations.setFrozen(directory, true)
@@ -100,12 +104,12 @@ export class ContainerPauses {
   }
 
   async #release(directory: string): Promise<void> {
-    const remaining = (this.#holds.get(directory) ?? 1) - 1
+    const remaining = (this.#backupCounts.get(directory) ?? 1) - 1
     if (remaining > 0) {
-      this.#holds.set(directory, remaining)
+      this.#backupCounts.set(directory, remaining)
       return
     }
-    this.#holds.delete(directory)
+    this.#backupCounts.delete(directory)
     await this.#thawIfMarked(directory)
   }
 
@@ -133,7 +137,7 @@ function markerPath(directory: string): string {
   return join(directory, MARKER_FILE)
 }
 
-function pausedForBackup(directory: string): SwarmError {
+function pausedForBackupError(directory: string): SwarmError {
   const reason = 'a volume backup has paused it; it resumes when the backup is done or cancelled'
   return new SwarmError('FAILED_PRECONDITION', `container ${basename(directory)}: ${reason}`)
 }
