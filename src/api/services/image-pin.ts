@@ -16,13 +16,13 @@ import type { ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
 import type { ApiComponents } from '../ports.ts'
 import { decodeRegistryAuth } from '../images/registry-auth.ts'
 
-/** Timeout for resolving an image in the swarm. After it, the image counts as unknown. */
+/** Timeout for resolving an image in the swarm. If it expires, the image is treated as unknown. */
 const RESOLVE_TIMEOUT_MS = 5000
 
 /** A full image ID, which always refers to the same content. */
 const IMAGE_ID = /^(sha256:)?[0-9a-f]{64}$/
 
-/** Matches a tag but not a registry's port, which is followed by a path. */
+/** Matches a tag. It does not match a registry's port, because a port is followed by a path. */
 const TAG = /:[^/]+$/
 
 /** A tagged name followed by its digest, as the docker CLI sends it. */
@@ -126,7 +126,10 @@ export function isUnresolvedError(error: unknown): boolean {
   )
 }
 
-/** Warns if no manager has an image by this name, because another node then decides what runs. */
+/**
+ * Warns if no manager has an image with this name, because a non-manager's copy then determines
+ * which image runs.
+ */
 function originWarnings(
   components: ApiComponents,
   image: string,
@@ -148,12 +151,15 @@ function unknownImageWarning(image: string, reason: SwarmError | undefined): str
   return (
     `image ${image} was not found on any reachable node, so its digest is not recorded. ` +
     'Tasks are retried until a node has the image, and different nodes may run different versions of it.' +
-    hubAdvice(image)
+    dockerHubAdvice(image)
   )
 }
 
-/** Unlike Docker, nodes never look outside the swarm for a name that has no registry host. */
-function hubAdvice(image: string): string {
+/**
+ * Suggests the full Docker Hub name for an image without a registry host. Unlike Docker, Skein
+ * never looks outside the swarm for such an image.
+ */
+function dockerHubAdvice(image: string): string {
   if (registryHost(image) !== undefined) return ''
   const path = image.includes('/') ? image : `library/${image}`
   return ` To pull it from Docker Hub, name it docker.io/${path}.`

@@ -99,7 +99,10 @@ function logReply(
   }
 }
 
-/** @throws INVALID_ARGUMENT with Docker's message if neither stream is requested */
+/**
+ * Parses the log options from the query.
+ * @throws INVALID_ARGUMENT with Docker's message if neither stream is requested
+ */
 function logOptions(request: ApiRequest): LogOptions {
   const stdout = flag(request, 'stdout')
   const stderr = flag(request, 'stderr')
@@ -134,7 +137,8 @@ async function* encode(
       const payload = Buffer.concat([Buffer.from(prefix(record, options)), record.line])
       yield options.terminal ? payload : frame(FRAME_STREAMS[record.stream], payload)
     }
-    // The records also end when the daemon stops. A client must not mistake that for the log's end.
+    // The records also end when the daemon stops. Report an error in that case, so that the client
+    // does not mistake it for the end of the log.
     options.signal.throwIfAborted()
   } catch (error) {
     if (!isSwarmError(error)) throw error

@@ -31,8 +31,8 @@ export function withUpdateCredentials(
   request: ApiRequest,
 ): ServiceSpec {
   if (request.registryAuth !== '') return withRequestCredentials(spec, request)
-  const from = namedSpec(service, request.query.get('registryAuthFrom') ?? '')
-  const { Image: image, [CREDENTIALS]: credentials } = from.TaskTemplate.ContainerSpec
+  const sourceSpec = selectSpec(service, request.query.get('registryAuthFrom') ?? '')
+  const { Image: image, [CREDENTIALS]: credentials } = sourceSpec.TaskTemplate.ContainerSpec
   // Never send one registry's credentials to another.
   const isSameRegistry = registryHost(image) === registryHost(spec.TaskTemplate.ContainerSpec.Image)
   return withCredentials(spec, isSameRegistry ? credentials : undefined)
@@ -55,8 +55,11 @@ function withCredentials(spec: ServiceSpec, credentials: string | undefined): Se
   return { ...spec, TaskTemplate: { ...spec.TaskTemplate, ContainerSpec } }
 }
 
-/** @throws INVALID_ARGUMENT or FAILED_PRECONDITION, with Docker's messages */
-function namedSpec({ spec, previousSpec }: Service, name: string): ServiceSpec {
+/**
+ * Returns the spec that `registryAuthFrom` selects.
+ * @throws INVALID_ARGUMENT or FAILED_PRECONDITION, with Docker's messages
+ */
+function selectSpec({ spec, previousSpec }: Service, name: string): ServiceSpec {
   if (name === '' || name === 'spec') return spec
   if (name !== 'previous-spec') {
     throw new SwarmError('INVALID_ARGUMENT', 'unsupported registryAuthFrom value')

@@ -25,7 +25,8 @@ export function serviceJson(
   options: { readonly insertDefaults?: boolean; readonly counts?: ServiceCounts } = {},
 ): object {
   const { spec } = service
-  // Updaters such as shepherd compare the two specs to learn whether their update changed anything.
+  // Tools such as shepherd compare `Spec` with `PreviousSpec` to learn whether their update changed
+  // anything, so the two must be equal after a no-op update.
   const previousSpec = service.updatedFrom === service.specVersion ? spec : service.previousSpec
   const visibleSpec = options.insertDefaults === true ? withServiceDefaults(spec) : spec
   return {
@@ -67,8 +68,8 @@ function endpointJson(service: Service, store: StoreView): object {
 }
 
 /**
- * Returns an address for the service's published ports, which are open on every node. Clients such
- * as Prometheus look for an address on the ingress network, so one node represents them all.
+ * Returns an address for the service's published ports. Clients such as Prometheus look for one on
+ * the ingress network. The ports are open on every node, so one ready manager's address is used.
  */
 function publishedAddresses({ endpoint }: Service, store: StoreView): object[] {
   const isPublished = endpoint?.ports.some(({ publishMode }) => publishMode === 'ingress')
@@ -137,7 +138,7 @@ function jobStatusJson(service: Service): object | undefined {
   return { JobIteration: iterationJson(iterationOf(service)), LastExecution }
 }
 
-/** Omits a zero, as Go does. */
+/** Formats a job iteration. Like Go's JSON encoding, it omits a zero. */
 export function iterationJson(iteration: number): object {
   return iteration === 0 ? {} : { Index: iteration }
 }

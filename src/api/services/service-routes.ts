@@ -13,7 +13,7 @@ import { taskWarnings } from '../../control/commands/task-warnings.ts'
 import { removeService, serviceCounts, updateService } from '../../control/commands/commands.ts'
 import { serviceMode } from '../../control/orchestrator/service-mode.ts'
 import { assertValidSpecStrings, createServiceActions } from '../actions.ts'
-import { asStored } from './service-spec-json.ts'
+import { toStoredForm } from './service-spec-json.ts'
 import { serviceJson } from './service-json.ts'
 import { Filters } from '../http/filters.ts'
 import { pinImage } from './image-pin.ts'
@@ -110,7 +110,7 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
   const { store } = requireManager(components)
   const service = findService(store, parameter(request, 'id'))
   const version = versionParameter(request, 'service')
-  const submitted = asStored(decodeServiceSpec(await jsonBody(request)), service.spec)
+  const submitted = toStoredForm(decodeServiceSpec(await jsonBody(request)), service.spec)
   const rollback = request.query.get('rollback') === 'previous'
   const requested = rollback ? submitted : withUpdateCredentials(service, submitted, request)
   const pinned = rollback
@@ -130,7 +130,9 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
   return json({ Warnings: warnings.length === 0 ? null : warnings })
 }
 
-/** If the update does not change the image, it stays pinned or unpinned as it was. */
+/**
+ * Pins the image if the update changes it. An unchanged image stays pinned or unpinned as it was.
+ */
 async function pinChangedImage(
   components: ApiComponents,
   request: ApiRequest,
@@ -163,7 +165,8 @@ async function acceptVolumes(components: ApiComponents, request: ApiRequest): Pr
     minimumFormat: requiredFormat('slotVolumes'),
   })
   const { id } = findService(store, parameter(request, 'id'))
-  // The first proposal is made even if it is empty, so that an older swarm rejects it.
+  // Make the first proposal even if it is empty, so that a swarm on an older format rejects the
+  // request.
   let part = 0
   do await propose(acceptMoves(store, id), part++)
   while (acceptMoves(store, id).length > 0)

@@ -161,7 +161,8 @@ export function decodeServiceSpec(body: unknown): ServiceSpec {
 const MODES = ['Replicated', 'Global', 'ReplicatedJob', 'GlobalJob'] as const
 
 /**
- * A missing mode or replica count means one replica. Clients refuse to show a spec without it.
+ * Fills in the default of one replica if the mode or replica count is missing, because clients
+ * refuse to show a spec without an explicit mode.
  * @throws INVALID_ARGUMENT with Docker's message if more than one mode is set
  */
 function explicitMode(requested: ServiceSpec['Mode'] = {}): NonNullable<ServiceSpec['Mode']> {

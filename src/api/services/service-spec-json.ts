@@ -54,7 +54,7 @@ function containerJson(spec: TaskSpec['ContainerSpec']): object {
 /**
  * Maps the parts of `requested` that the client read and left unchanged back to their stored form.
  */
-export function asStored(requested: ServiceSpec, stored: ServiceSpec): ServiceSpec {
+export function toStoredForm(requested: ServiceSpec, stored: ServiceSpec): ServiceSpec {
   return restoreUnchanged(requested, specJson(stored), stored) as ServiceSpec
 }
 

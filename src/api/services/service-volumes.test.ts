@@ -20,7 +20,7 @@ async function start(t: ExecutionContext) {
   const call = (method: string, path: string, body?: unknown) =>
     send(fixture.socketPath, { method, path, body })
   let count = 0
-  /** Resolves to the warnings or the error. */
+  /** Creates a service, and returns the response's warnings or error. */
   const create = async (spec: ServiceSpec): Promise<string> => {
     const response = await call('POST', '/services/create', { ...spec, Name: `s${count++}` })
     const { Warnings = [], message } = response.json() as { Warnings?: string[]; message?: string }

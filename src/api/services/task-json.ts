@@ -42,7 +42,10 @@ export function reportedDesiredState({ desiredState, jobIteration }: Task): Task
   return jobIteration !== undefined && desiredState === 'running' ? 'complete' : desiredState
 }
 
-/** `Err` is the only text that the docker CLI shows for a running task, so notices go there. */
+/**
+ * Formats a task's status. Notices go in `Err`, because it is the only text that the docker CLI
+ * shows for a running task.
+ */
 function statusJson(task: Task, notice: string | undefined): object {
   const { status } = task
   const errors = [status.err, notice].filter((text) => text !== undefined)
@@ -106,7 +109,7 @@ function ingressNetwork(store: StoreView): Omit<TaskNetwork, 'addresses'> {
   return { id, name, labels, driver: 'overlay', isIngress: true }
 }
 
-/** Omits false values, as Go does. */
+/** Formats a network's settings. Like Go's JSON encoding, it omits false values. */
 function settingsJson(network: Network): object {
   const { Internal: internal, Attachable: attachable } = network.spec
   return {
@@ -116,7 +119,7 @@ function settingsJson(network: Network): object {
   }
 }
 
-function addressOptions(network: Network | undefined): object {
+function ipamOptionsJson(network: Network | undefined): object {
   const Driver = { Name: 'default' }
   if (network?.subnet === undefined) return { Driver }
   return { Driver, Configs: [{ Subnet: network.subnet, Gateway: network.gateway }] }
@@ -127,7 +130,7 @@ function attachmentJson(taskNetwork: TaskNetwork, store: StoreView): object {
   const { id, name, labels, driver, isIngress, addresses } = taskNetwork
   const network = store.get('networks', id)
   const meta = network?.meta ?? store.cluster()?.meta
-  const IPAMOptions = addressOptions(network)
+  const IPAMOptions = ipamOptionsJson(network)
   const settings = network === undefined ? { DriverConfiguration: {} } : settingsJson(network)
   const Spec = {
     Name: name,
