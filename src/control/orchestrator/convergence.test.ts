@@ -24,7 +24,10 @@ type Event =
       readonly port: number
       readonly maxPerNode: number
       readonly order: 'start-first' | 'stop-first'
-      /** A resource of which each node has one. Only one service reserves the processors. */
+      /**
+       * A resource that each task reserves, so that only one task fits on a node. At most one
+       * service reserves processors.
+       */
       readonly reserves?: 'processors' | 'host port'
       readonly isGlobal?: boolean
       readonly data?: 'movable' | 'pinned'
@@ -147,11 +150,13 @@ function onUserEvent(
     return
   }
   swarm.updateService(service.id, (spec) =>
-    event.type === 'scale' ? scaled(spec, event.replicas) : withImage(spec, `web:${event.version}`),
+    event.type === 'scale'
+      ? withReplicas(spec, event.replicas)
+      : withImage(spec, `web:${event.version}`),
   )
 }
 
-function scaled(spec: ServiceSpec, Replicas: number): ServiceSpec {
+function withReplicas(spec: ServiceSpec, Replicas: number): ServiceSpec {
   return spec.Mode?.Global === undefined ? { ...spec, Mode: { Replicated: { Replicas } } } : spec
 }
 
@@ -159,7 +164,10 @@ function reservesProcessors({ spec }: Service): boolean {
   return spec.TaskTemplate.Resources !== undefined
 }
 
-/** Creates a service without validation, like two concurrent creations whose ports may conflict. */
+/**
+ * Creates a service without validation. This simulates concurrent create requests, whose ports may
+ * conflict.
+ */
 function createUnchecked(
   swarm: FakeSwarm,
   event: Extract<Event, { readonly type: 'create' }>,
@@ -173,7 +181,7 @@ function createUnchecked(
     { TargetPort: 80, PublishedPort: event.port },
     ...(event.reserves === 'host port' ? [hostPort] : []),
   ]
-  const isHeavy =
+  const shouldReserveProcessors =
     event.reserves === 'processors' && !swarm.store.list('services').some(reservesProcessors)
   const spec = serviceSpec(`s${swarm.store.index}`, event.replicas, {
     ...(event.isGlobal === true ? { Mode: { Global: {} } } : {}),
@@ -185,7 +193,7 @@ function createUnchecked(
     },
     TaskTemplate: taskSpec({
       Placement: { Constraints: ['node.labels.disk!=hdd'], MaxReplicas: event.maxPerNode },
-      ...(isHeavy ? { Resources: { Reservations: { NanoCPUs: 3e9 } } } : {}),
+      ...(shouldReserveProcessors ? { Resources: { Reservations: { NanoCPUs: 3e9 } } } : {}),
     }),
   })
   const withData = event.data === undefined ? spec : withMounts(spec, volume('data-{{.Task.Slot}}'))
@@ -203,7 +211,7 @@ function onNodeEvent(
   const id = pick(swarm.store.list('nodes'), event.target)?.id ?? ''
   if (event.type === 'node') swarm.setAvailability(id, event.do)
   else if (event.type === 'disableRestarts') swarm.withoutRestarts.add(id)
-  else if (event.type === 'kill') killOne(swarm, event.target)
+  else if (event.type === 'kill') killRunningTask(swarm, event.target)
   else if (event.type === 'silence') {
     if (event.silent && id !== 'n0') swarm.unreachable.add(id)
     else swarm.unreachable.delete(id)
@@ -213,13 +221,16 @@ function onNodeEvent(
   }
 }
 
-function killOne(swarm: FakeSwarm, index: number): void {
+function killRunningTask(swarm: FakeSwarm, index: number): void {
   const running = swarm.store.list('tasks').filter((task) => task.status.state === 'running')
   const task = pick(running, index)
   if (task !== undefined && !swarm.unreachable.has(task.nodeId)) swarm.endTask(task, 'failed')
 }
 
-/** Plays `events`, updates all services, then clears every obstacle and checks convergence. */
+/**
+ * Applies `events` and updates all services. Then makes every node healthy and eligible again, and
+ * checks that the services converge.
+ */
 async function converge(
   events: readonly Event[],
   seed: number,
@@ -234,7 +245,7 @@ async function converge(
     await applyEvent(swarm, event)
     await swarm.settle(20)
   }
-  // Start an update while the obstacles are still in place.
+  // Start an update while nodes may still be unreachable, drained or otherwise unusable.
   for (const { id } of swarm.store.list('services')) {
     swarm.updateService(id, (spec) => withImage(spec, 'web:4'))
   }
@@ -396,7 +407,7 @@ function maxPerNode(service: Service): number {
   return limit === 0 ? Infinity : limit
 }
 
-/** Whether another service holds the port that this one requests. */
+/** Whether another service holds the port that `service` requests. */
 function isBlocked(swarm: FakeSwarm, service: Service): boolean {
   const requested = service.spec.EndpointSpec?.Ports?.[0]?.PublishedPort ?? 0
   const others = swarm.store.list('services').filter((other) => other.id !== service.id)

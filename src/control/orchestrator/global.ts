@@ -23,7 +23,7 @@ export function planGlobal(context: ServiceContext): void {
   for (const slot of listSlots(plan, service)) {
     if (eligible.has(slot.nodeId)) restartInSlot(context, slot)
     else if (plan.get('nodes', slot.nodeId) === undefined) removeSlot(plan, slot)
-    else dropSlot(plan, slot.live)
+    else shutDownTasks(plan, slot.live)
   }
   const occupied = new Set(
     listSlots(plan, service)
@@ -54,7 +54,7 @@ export function acceptsNewTasks(node: Node): boolean {
   return node.status.state === 'ready' && node.spec.Availability === 'active'
 }
 
-function dropSlot(plan: Plan, live: readonly Task[]): void {
+function shutDownTasks(plan: Plan, live: readonly Task[]): void {
   for (const task of live) {
     if (!maySurviveOutage(plan, task) && plan.hasCapacity()) plan.setDesiredState(task, 'shutdown')
   }

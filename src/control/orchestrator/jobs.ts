@@ -1,8 +1,9 @@
 /**
  * Orchestrates jobs, which are services whose tasks run to completion. A replicated job has slots
- * 1…n. Each slot completes once, and the spec limits how many run at a time. A global job completes
- * once on each eligible node, including nodes that join later. Every update starts a new iteration,
- * which runs everything again and stops the remaining tasks of the previous one.
+ * numbered from 1. Each slot completes once, and the spec limits how many run at a time. A global
+ * job completes once on each eligible node, including nodes that join later. Every update starts a
+ * new iteration, which runs everything again and stops the remaining tasks of the previous
+ * iteration.
  *
  * A job's task has the desired state `running` until it completes, although clients see `complete`,
  * as in Docker. A task on a lost node is replaced, so a slot may do its work twice but counts once.
@@ -31,7 +32,7 @@ export function planJob(context: ServiceContext): void {
     if (isCompleted(slot)) stopDuplicates(plan, slot)
     else if (!isGlobal || eligible.has(slot.nodeId)) restartInSlot(context, slot)
     else if (plan.get('nodes', slot.nodeId) === undefined) removeSlot(plan, slot)
-    else dropSlot(plan, slot)
+    else shutDownSlot(plan, slot)
   }
   if (!isGlobal) {
     fillSlots(plan, service)
@@ -101,7 +102,7 @@ function stopDuplicates(plan: Plan, { live }: Slot): void {
   }
 }
 
-function dropSlot(plan: Plan, { live }: Slot): void {
+function shutDownSlot(plan: Plan, { live }: Slot): void {
   for (const task of live) {
     if (!maySurviveOutage(plan, task) && plan.hasCapacity()) plan.setDesiredState(task, 'shutdown')
   }

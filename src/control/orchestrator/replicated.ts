@@ -1,9 +1,9 @@
 /**
- * Orchestrates replicated services, which hold one slot per replica. Scaling up fills the lowest
+ * Orchestrates replicated services, which have one slot per replica. Scaling up fills the lowest
  * free slot numbers. Scaling down removes slots from the nodes with the most replicas first, then
- * slots that are not running yet. A service with node-local data instead keeps and refills the
- * lowest slots that have data. The behaviour follows SwarmKit's
- * `manager/orchestrator/replicated/{services,slot}.go`.
+ * slots that are not running yet. A service with node-local data is scaled differently: scaling
+ * down keeps, and scaling up refills, the lowest-numbered slots that have data. The behaviour
+ * follows SwarmKit's `manager/orchestrator/replicated/{services,slot}.go`.
  */
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
@@ -26,19 +26,24 @@ import { hasLocalData, slotsWithData } from '../volumes/volume-records.ts'
 export function planReplicated(context: ServiceContext): void {
   const { plan, service } = context
   for (const slot of listSlots(plan, service)) restartInSlot(context, slot)
-  const held = listSlots(plan, service).filter(isHeld)
+  const occupied = listSlots(plan, service).filter(isHeld)
   const replicas = replicasOf(service.spec)
-  if (held.length > replicas) {
-    for (const slot of surplusSlots(context, held, replicas)) removeSlot(plan, slot)
-  } else if (held.length < replicas) {
-    fillSlots(plan, service, held, replicas)
+  if (occupied.length > replicas) {
+    for (const slot of surplusSlots(context, occupied, replicas)) removeSlot(plan, slot)
+  } else if (occupied.length < replicas) {
+    fillSlots(plan, service, occupied, replicas)
   }
   for (const slot of listSlots(plan, service)) trimSlot(plan, service, slot)
   planUpdate(context)
 }
 
-function fillSlots(plan: Plan, service: Service, held: readonly Slot[], replicas: number): void {
-  const numbers = new Set(held.map((slot) => slot.number))
+function fillSlots(
+  plan: Plan,
+  service: Service,
+  occupied: readonly Slot[],
+  replicas: number,
+): void {
+  const numbers = new Set(occupied.map((slot) => slot.number))
   const preferred = slotsWithData(plan, service).values()
   for (let lowest = 1; numbers.size < replicas;) {
     const number = preferred.next().value ?? lowest++
@@ -50,31 +55,32 @@ function fillSlots(plan: Plan, service: Service, held: readonly Slot[], replicas
 }
 
 /**
- * Chooses the slots to remove, preferring each node's later replicas and those that are not
- * running.
+ * Chooses the slots to remove when scaling down. Slots on the nodes with the most replicas go
+ * first, then slots that are not running. If the service has node-local data, the lowest-numbered
+ * slots with data are kept instead.
  */
 function surplusSlots(
   { plan, service }: ServiceContext,
-  held: readonly Slot[],
+  occupied: readonly Slot[],
   replicas: number,
 ): Slot[] {
-  if (held.some(({ live }) => live.some((task) => hasLocalData(plan, task)))) {
+  if (occupied.some(({ live }) => live.some((task) => hasLocalData(plan, task)))) {
     const withData = new Set(slotsWithData(plan, service))
     const rank = ({ number }: Slot): number => Number(!withData.has(number))
-    return held.toSorted((a, b) => rank(a) - rank(b) || a.number - b.number).slice(replicas)
+    return occupied.toSorted((a, b) => rank(a) - rank(b) || a.number - b.number).slice(replicas)
   }
   const servingRank = (slot: Slot): number =>
     Number(slot.live.some((task) => isServing(plan, task)))
-  const runningFirst = held.toSorted(
+  const runningFirst = occupied.toSorted(
     (a, b) => servingRank(b) - servingRank(a) || a.number - b.number,
   )
   const replicasPerNode = new Map<string, number>()
   const ranked = runningFirst.map((slot, order) => {
     const nodeId = lastTask(slot)?.nodeId ?? ''
-    const copy = replicasPerNode.get(nodeId) ?? 0
-    replicasPerNode.set(nodeId, copy + 1)
+    const indexOnNode = replicasPerNode.get(nodeId) ?? 0
+    replicasPerNode.set(nodeId, indexOnNode + 1)
     // Unassigned slots are removed first, because removing them loses nothing.
-    return { slot, order, copy: nodeId === '' ? Number.MAX_SAFE_INTEGER : copy }
+    return { slot, order, copy: nodeId === '' ? Number.MAX_SAFE_INTEGER : indexOnNode }
   })
   const kept = ranked.toSorted((a, b) => a.copy - b.copy || a.order - b.order)
   return kept.slice(replicas).map(({ slot }) => slot)
@@ -85,21 +91,21 @@ function lastTask(slot: Slot): Task | undefined {
 }
 
 /**
- * Removes a slot and all its tasks. The tasks that hold the slot go last, so that the next pass
- * resumes the removal if the history does not fit in one plan.
+ * Removes a slot and all its tasks. The tasks that keep the slot occupied are removed last, so that
+ * the next pass resumes the removal if the slot's task history does not fit in one plan.
  */
 export function removeSlot(plan: Plan, slot: Slot): void {
-  const holders = new Set([...slot.live, finishedTask(slot)])
-  const history = slot.tasks.filter((task) => !holders.has(task))
-  for (const task of [...history, ...holders]) {
+  const occupants = new Set([...slot.live, finishedTask(slot)])
+  const history = slot.tasks.filter((task) => !occupants.has(task))
+  for (const task of [...history, ...occupants]) {
     if (!plan.hasCapacity()) return
     if (task !== undefined) plan.setDesiredState(task, 'remove')
   }
 }
 
 /**
- * Shuts down duplicate tasks in a slot. Outdated tasks are left to the update, and tasks on a lost
- * node are not counted.
+ * Shuts down duplicate tasks in a slot. Outdated tasks are left to the rolling update, and tasks on
+ * a lost node are not counted.
  */
 export function trimSlot(plan: Plan, service: Service, slot: Slot): void {
   const present = slot.live.filter((task) => !isLost(plan, task))

@@ -48,7 +48,7 @@ test('the leader lets a healthy node restart its own task', async (t) => {
   })
 })
 
-test('the leader creates the identical successor if the node does not', async (t) => {
+test('if a node does not restart its task, the leader creates the same successor', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.start(1)
   swarm.withoutRestarts.add('n0')

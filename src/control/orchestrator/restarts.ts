@@ -47,13 +47,13 @@ export interface ServiceContext {
 /** Restarts or replaces the tasks of `slot` that should be running and are not. */
 export function restartInSlot(context: ServiceContext, slot: Slot): void {
   for (const task of slot.live) {
-    if (isLost(context.plan, task)) onLost(context, slot, task)
+    if (isLost(context.plan, task)) handleLostTask(context, slot, task)
     else if (isTerminal(task.status.state)) onEnded(context, slot, task)
     else if (task.desiredState === 'ready') maybeStart(context, slot, task)
   }
 }
 
-function onLost(context: ServiceContext, slot: Slot, task: Task): void {
+function handleLostTask(context: ServiceContext, slot: Slot, task: Task): void {
   const { plan } = context
   if (maySurviveOutage(plan, task)) {
     const later = slot.live.slice(slot.live.indexOf(task) + 1)
@@ -91,7 +91,10 @@ function shutDown({ plan }: ServiceContext, task: Task): void {
   if (plan.hasCapacity()) plan.setDesiredState(task, 'shutdown')
 }
 
-/** Creates a new task in the slot on any node and shuts down `task`. Does both or neither. */
+/**
+ * Creates a new task in the slot on any node and shuts down `task`. If the two changes do not both
+ * fit in the plan, neither is made.
+ */
 function replace(context: ServiceContext, slot: Slot, task: Task, attempt: number): void {
   if (createSuccessor(context, slot, task, attempt)) context.plan.setDesiredState(task, 'shutdown')
 }

@@ -40,8 +40,8 @@ test('start-first never runs fewer tasks than replicas', async (t) => {
   swarm.updateService(id, (spec) => withImage(spec, 'web:2'))
   for (let step = 0; step < 300; step += 1) {
     await swarm.settle(10)
-    const runs = swarm.tasks(id).filter((task) => task.status.state === 'running')
-    t.true(runs.length >= 3)
+    const running = swarm.tasks(id).filter((task) => task.status.state === 'running')
+    t.true(running.length >= 3)
   }
   t.true(swarm.running(id).every((task) => task.spec.ContainerSpec.Image === 'web:2'))
   t.is(swarm.running(id).length, 3)
@@ -64,7 +64,7 @@ test('a failing update pauses, and a new spec resumes it', async (t) => {
   t.is(swarm.service(id).updateStatus?.state, 'completed')
 })
 
-test('a failing update rolls back to the previous spec, and so does a manual rollback', async (t) => {
+test('both a failing update and a manual rollback restore the previous spec', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.start(2)
   swarm.behaviours.set('bad:1', 'fail')
@@ -90,13 +90,13 @@ test('a constraint-only update keeps the tasks that match and moves the rest', a
   await swarm.start(2)
   const id = swarm.createService(serviceSpec('web', 4))
   await swarm.settle()
-  const fitting = swarm.running(id).filter((task) => task.nodeId === 'n1')
+  const matching = swarm.running(id).filter((task) => task.nodeId === 'n1')
   const constraint = { Placement: { Constraints: ['node.id==n1'] } }
   swarm.updateService(id, (spec) => withTemplate(spec, constraint))
   await swarm.settle(10_000)
   t.deepEqual(perNode(swarm.running(id)), { n1: 4 })
   const runningIds = new Set(swarm.running(id).map((task) => task.id))
-  t.true(fitting.every((task) => runningIds.has(task.id)))
+  t.true(matching.every((task) => runningIds.has(task.id)))
 })
 
 test('a template that only makes defaults explicit replaces no tasks', async (t) => {
