@@ -36,7 +36,7 @@ function docker(fixture: ApiFixture, ...args: readonly string[]): Promise<Outcom
   })
 }
 
-async function manager(): Promise<ApiFixture> {
+async function startManager(): Promise<ApiFixture> {
   const fixture = await startFixture()
   fixture.images.add('web:1')
   const outcome = await docker(fixture, 'swarm', 'init', '--advertise-addr', '127.0.0.1')
@@ -98,7 +98,7 @@ withDocker('docker swarm join adds a worker, which then rejects manager commands
 })
 
 withDocker('docker node ls, inspect, ps, update, promote, demote and rm', async (t) => {
-  const fixture = await manager()
+  const fixture = await startManager()
   t.teardown(() => fixture.close())
   const worker = await fixture.swarm.addNode({
     role: 'worker',
@@ -139,7 +139,7 @@ withDocker('docker node ls, inspect, ps, update, promote, demote and rm', async 
 })
 
 withDocker('docker service create, ls, ps, inspect, scale, update, rollback and rm', async (t) => {
-  const fixture = await manager()
+  const fixture = await startManager()
   t.teardown(() => fixture.close())
   const create = await docker(
     ...([fixture, 'service', 'create', '-d', '--name', 'web', '--replicas', '2'] as const),
@@ -174,7 +174,7 @@ withDocker('docker service create, ls, ps, inspect, scale, update, rollback and 
 withDocker(
   'docker sets, changes and removes a health check, and an invalid one is rejected',
   async (t) => {
-    const fixture = await manager()
+    const fixture = await startManager()
     t.teardown(() => fixture.close())
     const service = (...args: string[]) => docker(fixture, 'service', ...args)
     const flags =
@@ -231,7 +231,7 @@ withDocker(
 )
 
 withDocker('docker service create waits until the service has converged', async (t) => {
-  const fixture = await manager()
+  const fixture = await startManager()
   t.teardown(() => fixture.close())
   const create = await docker(fixture, 'service', 'create', '--update-monitor', '1s', 'web:1')
   t.is(create.exitCode, 0, create.err)
@@ -242,7 +242,7 @@ withDocker('docker service create waits until the service has converged', async 
 withDocker(
   'docker creates, inspects and removes networks, and attaches a service to one',
   async (t) => {
-    const fixture = await manager()
+    const fixture = await startManager()
     t.teardown(() => fixture.close())
     const network = (...args: string[]) => docker(fixture, 'network', ...args)
     const subnet = ['--subnet', '172.30.1.0/24', '--gateway', '172.30.1.254', '--internal']
@@ -278,8 +278,8 @@ withDocker(
     )
     t.is((await network('prune', '-f', '--filter', 'until=24h')).out.trim(), '')
     t.regex((await network('prune', '-f')).out, /near\n/)
-    const safe = ['create', '--opt', 'encrypted', '-d', 'overlay', 'safe']
-    t.is((await network(...safe)).exitCode, 0)
+    const createEncrypted = ['create', '--opt', 'encrypted', '-d', 'overlay', 'safe']
+    t.is((await network(...createEncrypted)).exitCode, 0)
     t.regex((await network('inspect', 'safe')).out, /"encrypted": ""/)
     const range = [
       '--subnet',
@@ -297,7 +297,7 @@ withDocker(
 )
 
 withDocker('docker images, load and rmi', async (t) => {
-  const fixture = await manager()
+  const fixture = await startManager()
   t.teardown(() => fixture.close())
   const archive = join(dirname(fixture.socketPath), 'image.tar')
   await writeFile(archive, 'app:7')
@@ -432,7 +432,7 @@ withDocker(
 withDocker(
   'docker inspect without a type, ps, network ls and events work on a minimal server',
   async (t) => {
-    const fixture = await manager()
+    const fixture = await startManager()
     t.teardown(() => fixture.close())
     await docker(fixture, 'service', 'create', '-d', '--name', 'web', 'web:1')
     t.is((await docker(fixture, 'inspect', 'web')).exitCode, 0)
@@ -447,28 +447,33 @@ withDocker(
 )
 
 withDocker('docker shows both subnets and both addresses on a dual-stack network', async (t) => {
-  const fixture = await manager()
+  const fixture = await startManager()
   t.teardown(() => fixture.close())
   await makeDualStack(fixture.swarm)
   const prefix = deriveIpv6Prefix(fixture.swarm.store.cluster()?.id ?? '')
-  const formatted = async (format: string, ...args: string[]): Promise<string> => {
+  const runWithFormat = async (format: string, ...args: string[]): Promise<string> => {
     const { out, err } = await docker(fixture, ...args, '--format', format)
     return `${out}${err}`.trim()
   }
   const ranges = '{{.EnableIPv6}}{{range .IPAM.Config}} {{.Subnet}}{{end}}'
   t.is(
-    await formatted(ranges, 'network', 'inspect', 'six'),
+    await runWithFormat(ranges, 'network', 'inspect', 'six'),
     `true 10.96.1.0/24 ${prefix}a60:100/120`,
   )
   t.is(
-    await formatted('{{range .Endpoint.VirtualIPs}}{{.Addr}} {{end}}', 'service', 'inspect', 'web'),
+    await runWithFormat(
+      '{{range .Endpoint.VirtualIPs}}{{.Addr}} {{end}}',
+      'service',
+      'inspect',
+      'web',
+    ),
     `10.96.1.2/24 10.96.2.2/24 ${prefix}a60:102/120`,
   )
   t.is(
-    await formatted('{{(index .NetworksAttachments 0).Addresses}}', 'inspect', 'dual-task'),
+    await runWithFormat('{{(index .NetworksAttachments 0).Addresses}}', 'inspect', 'dual-task'),
     `[10.32.3.7/32 ${prefix}a20:307/128]`,
   )
-  const names = (await formatted('{{.Networks}}', 'ps')).split(',')
+  const names = (await runWithFormat('{{.Networks}}', 'ps')).split(',')
   t.deepEqual(names.toSorted(), ['four', 'six'])
 })
 

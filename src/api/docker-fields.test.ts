@@ -1,7 +1,8 @@
 /**
- * No field is silently ignored. Every field of a Docker API request body is either read by the
- * code, answered with a warning, rejected, or listed in `docs/reference/docker-compatibility.md` as
- * having no effect. When you add a field to the list, classify it here.
+ * Checks that no field is silently ignored. Every field of a Docker API request body is either read
+ * by the code, answered with a warning, rejected, or listed in
+ * `docs/reference/docker-compatibility.md` as having no effect. When you add a field to
+ * `DOCKER_MEMBERS`, classify it here.
  */
 import { readFileSync } from 'node:fs'
 import test from 'ava'
@@ -45,7 +46,7 @@ function hostConfigFields(names: string): readonly string[] {
 }
 
 /** Fields that have an effect, grouped by the file under `src/` that reads them. */
-const READ_BY: Readonly<Record<string, readonly string[]>> = {
+const FIELDS_BY_READER: Readonly<Record<string, readonly string[]>> = {
   'control/commands/commands.ts': [
     ...['service.Name', 'node.Name', 'node.Role', 'service.EndpointSpec.Mode'],
     ...['TargetPort', 'PublishedPort', 'PublishMode'].map(
@@ -106,7 +107,7 @@ const READ_BY: Readonly<Record<string, readonly string[]>> = {
     ...containerFields('NetworkDisabled NetworkingConfig'),
     ...hostConfigFields('NetworkMode PublishAllPorts PortBindings'),
   ],
-  // The only values that this file accepts are those that Skein implements.
+  // For these fields, the file accepts only the values that Skein implements.
   'api/containers/schemas/container-validation.ts': [
     ...containerFields('MacAddress'),
     ...hostConfigFields(
@@ -175,7 +176,7 @@ const READ_BY: Readonly<Record<string, readonly string[]>> = {
 }
 
 /** Fields that cause an error or a warning, each with a value that triggers it. */
-const REPORTED: Readonly<Record<string, unknown>> = {
+const UNSUPPORTED_FIELDS: Readonly<Record<string, unknown>> = {
   [`${TASK}.PluginSpec`]: { Name: 'web' },
   [`${TASK}.NetworkAttachmentSpec`]: { ContainerID: 'web' },
   [`${TASK}.Runtime`]: 'plugin',
@@ -210,7 +211,7 @@ const EXPECTED_WARNINGS: Readonly<Record<string, RegExp>> = {
 }
 
 /** Fields that have no effect. `docs/reference/docker-compatibility.md` explains why. */
-const HARMLESS: readonly string[] = [
+const NO_EFFECT_FIELDS: readonly string[] = [
   `${CONTAINER}.Isolation`,
   `${CONTAINER}.Privileges.CredentialSpec`,
   `${CONTAINER}.Configs[].Runtime`,
@@ -266,15 +267,15 @@ test('every Docker API field is read, reported or documented as harmless', (t) =
     }
     return members
   }
-  for (const [file, fields] of Object.entries(READ_BY)) {
+  for (const [file, fields] of Object.entries(FIELDS_BY_READER)) {
     const text = readFileSync(new URL(`../${file}`, import.meta.url), 'utf8')
     for (const member of fields.flatMap((fieldPath) => classify(fieldPath, file))) {
       const name = /\w+$/.exec(member)?.[0] ?? ''
       t.true(new RegExp(`\\b${name}\\b`).test(text), `${file} does not read ${member}`)
     }
   }
-  for (const fieldPath of Object.keys(REPORTED)) classify(fieldPath, 'answer')
-  for (const fieldPath of HARMLESS) {
+  for (const fieldPath of Object.keys(UNSUPPORTED_FIELDS)) classify(fieldPath, 'answer')
+  for (const fieldPath of NO_EFFECT_FIELDS) {
     classify(fieldPath, 'docs')
     const name = fieldPath.split('.').at(-1) ?? ''
     t.true(
@@ -309,7 +310,7 @@ test('unsupported fields cause an error or a warning', async (t) => {
     secret: { Data: '' },
     config: { Data: '' },
   }
-  const swarmResponse = async (settings: object): Promise<string> => {
+  const updateSwarmAndGetMessages = async (settings: object): Promise<string> => {
     const swarm = await send(fixture.socketPath, { method: 'GET', path: '/swarm' })
     const { Version } = swarm.json() as { readonly Version: { readonly Index: number } }
     const path = `/swarm/update?version=${Version.Index}`
@@ -318,11 +319,11 @@ test('unsupported fields cause an error or a warning', async (t) => {
     const info = await send(fixture.socketPath, { method: 'GET', path: '/info' })
     return info.text
   }
-  for (const [index, [fieldPath, value]] of Object.entries(REPORTED).entries()) {
+  for (const [index, [fieldPath, value]] of Object.entries(UNSUPPORTED_FIELDS).entries()) {
     const [kind = '', , member = ''] = fieldPath.split('.')
     if (kind === 'swarm') {
       t.regex(
-        await swarmResponse(bodyWith(fieldPath, value)),
+        await updateSwarmAndGetMessages(bodyWith(fieldPath, value)),
         EXPECTED_WARNINGS[member] ?? /not supported/,
         fieldPath,
       )

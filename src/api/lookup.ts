@@ -1,6 +1,7 @@
 /**
  * Resolves a user-supplied reference to an object: first by full ID, then by name, then by unique
- * ID prefix. The order and the error messages match Docker's (`npm run compare`: 240, 272).
+ * ID prefix. The order and the error messages match Docker's (see cases 240 and 272 of `npm run
+ * compare`).
  */
 import { at } from '../base/assert.ts'
 import { SwarmError } from '../base/errors.ts'
@@ -19,10 +20,10 @@ export function findNode(store: StoreView, reference: string): Node {
   const named = store
     .list('nodes')
     .filter((node) => node.spec.Name === reference || node.description.hostname === reference)
-  return singleMatch(
+  return requireSingleMatch(
     'node',
     reference,
-    named.length > 0 ? named : byPrefix(store, 'nodes', reference),
+    named.length > 0 ? named : findByIdPrefix(store, 'nodes', reference),
   )
 }
 
@@ -31,10 +32,10 @@ export function findService(store: StoreView, reference: string): Service {
   const exact = store.get('services', reference)
   if (exact !== undefined) return exact
   const named = store.find('services', 'name', reference)
-  return singleMatch(
+  return requireSingleMatch(
     'service',
     reference,
-    named.length > 0 ? named : byPrefix(store, 'services', reference),
+    named.length > 0 ? named : findByIdPrefix(store, 'services', reference),
   )
 }
 
@@ -43,15 +44,15 @@ export function findTask(store: StoreView, reference: string): Task {
   const exact = store.get('tasks', reference)
   if (exact !== undefined) return exact
   const named = store.list('tasks').filter((task) => taskName(task) === reference)
-  return singleMatch(
+  return requireSingleMatch(
     'task',
     reference,
-    named.length > 0 ? named : byPrefix(store, 'tasks', reference),
+    named.length > 0 ? named : findByIdPrefix(store, 'tasks', reference),
   )
 }
 
 /** Finds a secret or config. @throws NOT_FOUND, INVALID_ARGUMENT when ambiguous */
-export function findFile<T extends FileTable>(
+export function findSecretOrConfig<T extends FileTable>(
   store: StoreView,
   table: T,
   reference: string,
@@ -59,10 +60,10 @@ export function findFile<T extends FileTable>(
   const exact = store.get(table, reference)
   if (exact !== undefined) return exact
   const named = store.list(table).filter(({ spec }) => spec.Name === reference)
-  return singleMatch(
+  return requireSingleMatch(
     nounOf(table),
     reference,
-    named.length > 0 ? named : byPrefix(store, table, reference),
+    named.length > 0 ? named : findByIdPrefix(store, table, reference),
   )
 }
 
@@ -71,11 +72,15 @@ export function taskName(task: Task): string {
   return `${task.serviceName}.${task.slot > 0 ? task.slot : task.nodeId}.${task.id}`
 }
 
-function byPrefix<T extends TableName>(store: StoreView, table: T, prefix: string): Tables[T][] {
+function findByIdPrefix<T extends TableName>(
+  store: StoreView,
+  table: T,
+  prefix: string,
+): Tables[T][] {
   return prefix === '' ? [] : store.findByIdPrefix(table, prefix)
 }
 
-function singleMatch<T>(kind: string, reference: string, matches: readonly T[]): T {
+function requireSingleMatch<T>(kind: string, reference: string, matches: readonly T[]): T {
   if (matches.length === 0) throw new SwarmError('NOT_FOUND', `${kind} ${reference} not found`)
   if (matches.length > 1) {
     throw new SwarmError(

@@ -9,7 +9,7 @@ import {
 import type { FileTable } from '../../control/commands/secret-commands.ts'
 import { secretOrConfigJson } from './secret-json.ts'
 import { Filters } from '../http/filters.ts'
-import { findFile } from '../lookup.ts'
+import { findSecretOrConfig } from '../lookup.ts'
 import { requireManager, requireWriter } from '../access/manager.ts'
 import type { ApiComponents } from '../ports.ts'
 import { empty, json } from '../http/reply.ts'
@@ -60,7 +60,9 @@ class SecretOrConfigHandlers {
 
   inspect(request: ApiRequest): Reply {
     const { store } = requireManager(this.#components)
-    return json(secretOrConfigJson(findFile(store, this.#table, parameter(request, 'id'))))
+    return json(
+      secretOrConfigJson(findSecretOrConfig(store, this.#table, parameter(request, 'id'))),
+    )
   }
 
   async create(request: ApiRequest): Promise<Reply> {
@@ -75,7 +77,7 @@ class SecretOrConfigHandlers {
   async update(request: ApiRequest): Promise<Reply> {
     const { store, propose } = requireWriter(this.#components, request)
     const table = this.#table
-    const { id } = findFile(store, table, parameter(request, 'id'))
+    const { id } = findSecretOrConfig(store, table, parameter(request, 'id'))
     const version = versionParameter(request, nounOf(table))
     const { spec, content } = decodeSecretOrConfig(await jsonBody(request))
     await propose(updateFile(store, { table, id }, { version, spec, content }))
@@ -84,7 +86,7 @@ class SecretOrConfigHandlers {
 
   async remove(request: ApiRequest): Promise<Reply> {
     const { store, propose } = requireWriter(this.#components, request)
-    const file = findFile(store, this.#table, parameter(request, 'id'))
+    const file = findSecretOrConfig(store, this.#table, parameter(request, 'id'))
     await propose(removeFile(store, this.#table, file))
     return empty(204)
   }
