@@ -107,8 +107,8 @@ export class NodeContainerOperations implements ContainerOperations {
   }
 
   /** Keeps a container paused for a backup until the result is disposed of. */
-  hold(container: NodeContainer): Promise<AsyncDisposable> {
-    return this.#components.pauses.hold(this.#directory(container))
+  pauseTemporarily(container: NodeContainer): Promise<AsyncDisposable> {
+    return this.#components.pauses.pauseTemporarily(this.#directory(container))
   }
 
   isPausedByUser(container: NodeContainer): Promise<boolean> {

@@ -83,7 +83,7 @@ export class ContainerPauses {
   }
 
   /** Keeps a container paused for a backup until the result is disposed of. */
-  async hold(directory: string): Promise<AsyncDisposable> {
+  async pauseTemporarily(directory: string): Promise<AsyncDisposable> {
     const release = (): Promise<void> => this.#queues.run(directory, () => this.#release(directory))
     try {
       await this.#queues.run(directory, async () => {

@@ -53,8 +53,8 @@ async function setUp(t: ExecutionContext) {
     const interrupted = {
       isFrozen: operations.isFrozen.bind(operations),
       isPausedByUser: operations.isPausedByUser.bind(operations),
-      async hold(): Promise<AsyncDisposable> {
-        const hold = await operations.hold(container)
+      async pauseTemporarily(): Promise<AsyncDisposable> {
+        const hold = await operations.pauseTemporarily(container)
         await whileHeld()
         return hold
       },
@@ -79,7 +79,7 @@ async function setUp(t: ExecutionContext) {
 
 test('overlapping backups keep the container paused until the last one ends', async (t) => {
   const { operations, container, backUp, isFrozen } = await setUp(t)
-  const first = await operations.hold(container)
+  const first = await operations.pauseTemporarily(container)
   const archive = await backUp(async () => {
     await first[Symbol.asyncDispose]()
     t.true(await isFrozen())
@@ -114,11 +114,11 @@ test('unpause does not resume a container in the middle of a backup', async (t) 
 
 test('a restarted daemon resumes a container paused by a backup, but not one paused by a user', async (t) => {
   const { operations, container, restart, isFrozen } = await setUp(t)
-  await operations.hold(container)
+  await operations.pauseTemporarily(container)
   await restart()
   t.false(await isFrozen())
   await operations.setPaused(container, true)
-  await operations.hold(container)
+  await operations.pauseTemporarily(container)
   await restart()
   t.true(await isFrozen())
 })

@@ -25,7 +25,10 @@ import { packPath } from './tar-out.ts'
 interface VolumeFilesComponents {
   readonly volumes: Pick<VolumeStore, 'find' | 'users' | 'sizeOf' | 'replace'>
   readonly containers: Pick<NodeContainers, 'list'>
-  readonly operations: Pick<NodeContainerOperations, 'hold' | 'isFrozen' | 'isPausedByUser'>
+  readonly operations: Pick<
+    NodeContainerOperations,
+    'pauseTemporarily' | 'isFrozen' | 'isPausedByUser'
+  >
 }
 
 /** Reads and replaces the files of this node's volumes. */
@@ -87,7 +90,8 @@ export class NodeVolumeFiles implements VolumeFiles {
     try {
       await using holds = new AsyncDisposableStack()
       const users = await this.#runningContainersUsing(volume.name)
-      for (const container of users) holds.use(await this.#components.operations.hold(container))
+      for (const container of users)
+        holds.use(await this.#components.operations.pauseTemporarily(container))
       for await (const chunk of files) {
         signal.throwIfAborted()
         await copy.writeFile(chunk)

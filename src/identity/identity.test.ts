@@ -203,8 +203,8 @@ test('the proven secret determines the role', (t) => {
   }
   t.deepEqual(proven('w'), { role: 'worker' })
   t.deepEqual(proven('m'), { role: 'manager' })
-  t.deepEqual(proven('a'), { role: 'manager', once: 'a' })
-  t.deepEqual(proven('b'), { role: 'worker', once: 'b' })
+  t.deepEqual(proven('a'), { role: 'manager', oneTimeSecret: 'a' })
+  t.deepEqual(proven('b'), { role: 'worker', oneTimeSecret: 'b' })
   t.is(proven('c'), undefined)
   t.is(provenSecret(joinProof('m', 'manager', exchange), candidates, exchange), undefined)
   t.is(provenSecret(new Uint8Array(0), candidates, exchange), undefined)

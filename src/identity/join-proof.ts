@@ -38,7 +38,7 @@ export interface JoinSecrets {
 export interface ProvenSecret {
   readonly role: JoinRole
   /** The one-time secret that was proven, if it was one. It is never logged. */
-  readonly once?: string
+  readonly oneTimeSecret?: string
 }
 
 /** A secret that a joining node may present, with the role that it grants. */
@@ -57,7 +57,7 @@ export function joinCandidates(secrets: JoinSecrets): readonly JoinCandidate[] {
   return [
     { role: 'worker', secret: secrets.worker },
     { role: 'manager', secret: secrets.manager },
-    ...secrets.once.map(({ role, secret }) => ({ role, secret, once: secret })),
+    ...secrets.once.map(({ role, secret }) => ({ role, secret, oneTimeSecret: secret })),
   ]
 }
 
@@ -96,6 +96,6 @@ export function provenSecret(
     return isJoinProof(proof, secret, 'joiner', exchange)
   })
   if (proven === undefined) return undefined
-  const { role, once } = proven
-  return once === undefined ? { role } : { role, once }
+  const { role, oneTimeSecret } = proven
+  return oneTimeSecret === undefined ? { role } : { role, oneTimeSecret }
 }

@@ -19,7 +19,7 @@ import type { LinkState, NetworkOptions } from './servers/desired-servers.ts'
 export interface PeerLinks {
   linkTo(nodeId: string): LinkState
   /** Returns which packets get through the overlay tunnel to a node. Defaults to all. */
-  passingTo?(nodeId: string): PassingSizes
+  reachabilityOf?(nodeId: string): PassingSizes
   /** Calls `listener` after each change. Returns a function that unsubscribes. */
   onChange(listener: () => void): () => void
 }
@@ -68,7 +68,7 @@ export class NetworkReconciler {
         slices: new TimeSlices(clock),
         ownTasks: ownTasks && (() => ownTasks.tasks()),
         linkTo: links && ((id) => links.linkTo(id)),
-        passingTo: links && ((id) => links.passingTo?.(id) ?? 'all'),
+        reachabilityOf: links && ((id) => links.reachabilityOf?.(id) ?? 'all'),
       },
       { ...options, hasVirtualAddresses },
     )

@@ -25,10 +25,10 @@ export interface OverlayPath {
 export type TunnelPassing = ((nodeId: string) => PassingSizes) | undefined
 
 /** Returns the path from `self` to `node`. */
-export function overlayPath(node: Node, self: Node, passingTo?: TunnelPassing): OverlayPath {
+export function overlayPath(node: Node, self: Node, reachabilityOf?: TunnelPassing): OverlayPath {
   if (!hasPlane(node)) return { kind: 'none', reason: 'it uses the userspace load balancer' }
   if (isOnOneHost(node, self)) return { kind: 'host', reason: 'it is on this host' }
-  const reason = tunnelBlocker(node, self) ?? describeLoss(node, passingTo?.(node.id))
+  const reason = tunnelBlocker(node, self) ?? describeLoss(node, reachabilityOf?.(node.id))
   if (reason === undefined) return { kind: 'tunnel', reason: '' }
   const canCarry = node.description.encrypts === true && self.description.encrypts === true
   return { kind: canCarry ? 'mesh' : 'none', reason }

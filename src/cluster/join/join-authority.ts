@@ -134,11 +134,11 @@ function recordActions({ store, keys }: Components, joining: JoiningNode): reado
  * token has already admitted it once.
  */
 function tokenUseActions({ store, keys }: Components, joining: JoiningNode): readonly Action[] {
-  const { once, nodeId, peerId } = joining
-  if (once === undefined) return []
+  const { oneTimeSecret, nodeId, peerId } = joining
+  if (oneTimeSecret === undefined) return []
   const isMember = store.get('nodes', nodeId) !== undefined
-  if (isMember && isUsedBy(keys.secrets(store).once, once, peerId)) return []
-  return [keys.useOneTimeToken(store, once, peerId)]
+  if (isMember && isUsedBy(keys.secrets(store).once, oneTimeSecret, peerId)) return []
+  return [keys.useOneTimeToken(store, oneTimeSecret, peerId)]
 }
 
 /**

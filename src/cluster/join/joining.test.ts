@@ -95,11 +95,21 @@ class TestCluster implements Proposer {
   }
 }
 
-function newNode(role: JoinRole, once?: string, addresses = ['/ip4/127.0.0.1/tcp/1']): JoiningNode {
+function newNode(
+  role: JoinRole,
+  oneTimeSecret?: string,
+  addresses = ['/ip4/127.0.0.1/tcp/1'],
+): JoiningNode {
   const { nodeId, peerId } = nodeKey(systemRandom.bytes(32))
   const { description, advertiseHost } = nodeDraft(nodeId)
   const details = { addresses, advertiseHost, availability: 'active', description }
-  return { nodeId, peerId, role, details, ...(once === undefined ? {} : { once }) }
+  return {
+    nodeId,
+    peerId,
+    role,
+    details,
+    ...(oneTimeSecret === undefined ? {} : { oneTimeSecret }),
+  }
 }
 
 const ALREADY_USED = {
@@ -233,7 +243,7 @@ test('concurrent joins with different one-time tokens all succeed', async (t) =>
   )
   await Promise.all(nodes.map((candidate) => cluster.admit(candidate)))
   t.is(cluster.store.list('nodes').length, 10)
-  for (const { once = '', peerId } of nodes) t.is(cluster.usedBy(once), peerId)
+  for (const { oneTimeSecret = '', peerId } of nodes) t.is(cluster.usedBy(oneTimeSecret), peerId)
 })
 
 test('a rotation between proof and admission revokes the token', async (t) => {
@@ -252,7 +262,7 @@ test('a member that rejoins with another role is rejected, and the token stays u
   const first = newNode('worker')
   await cluster.admit(first)
   const secret = cluster.addOneTimeSecret('manager')
-  const again = cluster.admit({ ...first, role: 'manager', once: secret })
+  const again = cluster.admit({ ...first, role: 'manager', oneTimeSecret: secret })
   await t.throwsAsync(again, { code: 'ALREADY_EXISTS', message: /promote or demote it instead/ })
   t.is(cluster.usedBy(secret), undefined)
 })

@@ -32,9 +32,10 @@ export function networkWarnings(store: StoreView, spec: ServiceSpec): readonly s
   const hosts = unsupported.slice(0, NAMES_MAX).map(({ description }) => description.hostname)
   const more = unsupported.length > NAMES_MAX ? ` and ${unsupported.length - NAMES_MAX} more` : ''
   const nodeList = `${hosts.join(', ')}${more}`
+  const networkList = names.join(', ')
   const problem =
     encrypted.length > 0
-      ? `tasks will not be scheduled on ${nodeList}, which cannot encrypt traffic on ${names.join(', ')}`
-      : `tasks on ${nodeList} (userspace balancer) cannot join ${names.join(', ')}`
+      ? `tasks will not be scheduled on ${nodeList}, which cannot encrypt traffic on ${networkList}`
+      : `tasks on ${nodeList} (userspace balancer) cannot join ${networkList}`
   return [`networks: ${problem}; run skein doctor to see why`]
 }

@@ -56,7 +56,7 @@ export interface JoiningNode {
   /** The role that the secret grants. */
   readonly role: JoinRole
   /** The one-time secret that the node proved. Undefined if it proved the role's regular secret. */
-  readonly once?: string
+  readonly oneTimeSecret?: string
   /** The node's description of itself, unverified. */
   readonly details: unknown
 }

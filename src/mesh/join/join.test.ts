@@ -171,7 +171,13 @@ test.serial('a one-time token is recognised even when the token list is full', a
   const joined = await tryJoin(mesh, formatJoinToken(cluster.root.publicKey, secret), seed)
   t.deepEqual(joined.admission, { clusterId: 'c', role: 'manager' })
   const { nodeId, peerId } = nodeKey(seed)
-  const expected = { nodeId, peerId, role: 'manager', once: secret, details: { port: 1 } } as const
+  const expected = {
+    nodeId,
+    peerId,
+    role: 'manager',
+    oneTimeSecret: secret,
+    details: { port: 1 },
+  } as const
   t.deepEqual(cluster.admitted, [expected])
   cluster.secrets = { ...cluster.secrets, once: [] }
   const late = await rejectionOf(

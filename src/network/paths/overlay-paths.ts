@@ -84,7 +84,7 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
   }
 
   /** Returns which packets the tunnel to a node is known to let through. */
-  passingTo(nodeId: string): PassingSizes {
+  reachabilityOf(nodeId: string): PassingSizes {
     return this.#peers.get(nodeId)?.prober.reachability ?? 'all'
   }
 
@@ -198,7 +198,7 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
   }
 
   #onProbeResult(nodeId: string): void {
-    const passing = this.passingTo(nodeId)
+    const passing = this.reachabilityOf(nodeId)
     if (passing !== 'all') this.#usesMeshCarrier = true
     this.#components.log.info({ peer: nodeId, passing }, 'overlay path to a node changed')
     this.#notify()

@@ -76,7 +76,7 @@ class Fixture {
   }
 
   get passing(): string {
-    return this.paths.passingTo('remote')
+    return this.paths.reachabilityOf('remote')
   }
 }
 

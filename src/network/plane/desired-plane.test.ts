@@ -148,8 +148,8 @@ test('the mesh carries packets when the tunnel is blocked', (t) => {
   fixture.node('old', 3)
   fixture.node('six', 4, { ...carries, advertiseHost: '2001:db8::6' })
   fixture.node('twin', 5, { ...carries, advertiseHost: '192.0.2.1', addresses: [port] })
-  const passingTo = (id: string) => (id === 'cut' || id === 'old' ? 'none' : 'all')
-  const desired = buildDesiredPlane({ store: fixture.store, nodeId: 'here', passingTo })
+  const reachabilityOf = (id: string) => (id === 'cut' || id === 'old' ? 'none' : 'all')
+  const desired = buildDesiredPlane({ store: fixture.store, nodeId: 'here', reachabilityOf })
   t.deepEqual(
     desired?.peers.map((peer) => [peer.nodeId, peer.isCarried === true, peer.underlayAddress]),
     [

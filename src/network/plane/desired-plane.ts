@@ -42,7 +42,7 @@ export interface PlaneInputs {
   readonly own?: readonly Task[] | undefined
   /** Returns the relay node for `nodeId`, or undefined for a direct path, which is the default. */
   readonly relayTo?: ((nodeId: string) => string | undefined) | undefined
-  readonly passingTo?: TunnelPassing
+  readonly reachabilityOf?: TunnelPassing
   /** Whether to run the mesh packet carrier even when no peer needs it. Defaults to false. */
   readonly carries?: () => boolean
 }
@@ -333,7 +333,7 @@ function buildPeers(
     const { id, subnet } = node
     if (id === self.id || subnet === undefined) continue
     const obstacle = tunnelBlocker(node, self)
-    const { kind, reason } = overlayPath(node, self, inputs.passingTo)
+    const { kind, reason } = overlayPath(node, self, inputs.reachabilityOf)
     const isCarried = kind === 'mesh'
     if (isCarried) notes.push(`node ${id}: ${SLOW_PATH_NOTE}: ${reason}`)
     else if (obstacle !== undefined || (kind === 'none' && hasPlane(node))) {

@@ -41,7 +41,7 @@ export interface PeerRelays {
   /** Returns the node that relays packets to `nodeId`, or undefined for a direct path. */
   relayTo(nodeId: string): string | undefined
   /** Returns which packets the tunnel to a node lets through. Defaults to all. */
-  passingTo?(nodeId: string): PassingSizes
+  reachabilityOf?(nodeId: string): PassingSizes
   /**
    * Whether to keep the mesh packet carrier running even when no peer needs it. Defaults to false.
    */
@@ -68,7 +68,7 @@ export class PlaneReconciler {
       slices: new TimeSlices(clock),
       ownTasks: ownTasks && (() => ownTasks.tasks()),
       relayTo: links && ((id) => links.relayTo(id)),
-      passingTo: links && ((id) => links.passingTo?.(id) ?? 'all'),
+      reachabilityOf: links && ((id) => links.reachabilityOf?.(id) ?? 'all'),
       carries: () => links?.carries === true,
     })
     this.#derivation = derivation

@@ -62,7 +62,7 @@ export interface NetworkInputs {
   readonly linkTo?: (nodeId: string) => LinkState
   /** Whether the kernel has routes to the tasks of other nodes that have a data plane. */
   readonly routed?: boolean
-  readonly passingTo?: TunnelPassing
+  readonly reachabilityOf?: TunnelPassing
   /** Whether the driver supports virtual addresses. */
   readonly hasVirtualAddresses?: boolean
 }
@@ -190,7 +190,7 @@ function buildBackends(
 function isRouted(inputs: NetworkInputs, node: Node, options: NetworkOptions): boolean {
   if (inputs.routed !== true) return false
   const self = inputs.store.get('nodes', options.nodeId)
-  return self === undefined || overlayPath(node, self, inputs.passingTo).kind !== 'none'
+  return self === undefined || overlayPath(node, self, inputs.reachabilityOf).kind !== 'none'
 }
 
 /** Marks backends behind dead links as lost, unless no other backend is serving. */

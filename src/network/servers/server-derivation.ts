@@ -29,7 +29,7 @@ interface DerivationSources {
   readonly ownTasks?: (() => readonly Task[]) | undefined
   /** If omitted, every node is assumed to be directly reachable. */
   readonly linkTo?: ((nodeId: string) => LinkState) | undefined
-  readonly passingTo?: TunnelPassing
+  readonly reachabilityOf?: TunnelPassing
 }
 
 /** The last observed reachability of a node. */
@@ -155,8 +155,8 @@ export class ServerDerivation {
   }
 
   async #refreshLinks(): Promise<void> {
-    const { linkTo, passingTo, slices } = this.#sources
-    if (!this.#areLinksStale || (linkTo ?? passingTo) === undefined) return
+    const { linkTo, reachabilityOf, slices } = this.#sources
+    if (!this.#areLinksStale || (linkTo ?? reachabilityOf) === undefined) return
     this.#areLinksStale = false
     for (const [nodeId, previous] of this.#links) {
       const current = this.#readLink(nodeId)
@@ -169,8 +169,8 @@ export class ServerDerivation {
   }
 
   #readLink(nodeId: string): ObservedLink {
-    const { linkTo, passingTo } = this.#sources
-    return { state: linkTo?.(nodeId) ?? 'direct', reachability: passingTo?.(nodeId) ?? 'all' }
+    const { linkTo, reachabilityOf } = this.#sources
+    return { state: linkTo?.(nodeId) ?? 'direct', reachability: reachabilityOf?.(nodeId) ?? 'all' }
   }
 
   #linkTo(nodeId: string): ObservedLink {
@@ -187,7 +187,7 @@ export class ServerDerivation {
       ...this.#options,
       store,
       linkTo: (nodeId: string) => this.#linkTo(nodeId).state,
-      passingTo: (nodeId: string) => this.#linkTo(nodeId).reachability,
+      reachabilityOf: (nodeId: string) => this.#linkTo(nodeId).reachability,
       own: ownTasks && this.#ownTasks.forService(serviceId),
     }
     const servers = service === undefined ? [] : serviceServers(inputs, service, this.#options)

@@ -165,7 +165,7 @@ export class MembershipNetwork {
     if (paths === undefined) {
       return { kind: 'none', reason: 'this node uses the userspace load balancer' }
     }
-    const path = overlayPath(node, self, (id) => paths.passingTo(id))
+    const path = overlayPath(node, self, (id) => paths.reachabilityOf(id))
     return wireguard?.isOpen(nodeId) === true ? withWireguard(path) : path
   }
 
