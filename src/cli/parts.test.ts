@@ -1,4 +1,7 @@
-/** Tests the pure parts of the client: flags, quantities, ports, mounts, tables and times. */
+/**
+ * Tests the client's parsing and formatting functions: flags, quantities, ports, mounts, tables and
+ * times.
+ */
 import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -73,7 +76,7 @@ test('durations use Go’s syntax and are parsed to nanoseconds', (t) => {
   for (const text of ['', '5', 's', '-5s', '5 s', '5d']) t.is(parseDuration(text), NaN, text)
 })
 
-test('sizes use binary units, and CPUs are parsed to billionths', (t) => {
+test('sizes use binary units, and CPU counts are parsed to nano-CPUs', (t) => {
   t.is(parseBytes('64m'), 64 * 1024 ** 2)
   t.is(parseBytes('1.5G'), 1.5 * 1024 ** 3)
   t.is(parseBytes('512KiB'), 512 * 1024)
@@ -320,15 +323,17 @@ test('weaker isolation is off by default and can be enabled through an environme
 })
 
 test('a boolean daemon flag can be set through an environment variable', (t) => {
-  const isStrict = (text: string, ...flags: readonly string[]): boolean | undefined => {
+  const parseNoNewPrivileges = (text: string, ...flags: readonly string[]): boolean | undefined => {
     const environment = { SKEIN_NO_NEW_PRIVILEGES: text }
     return daemonOptions(daemonFlags(...flags), environment, NON_ROOT).noNewPrivileges
   }
-  t.true(isStrict('', '--no-new-privileges'))
-  for (const text of ['1', 'true', 'TRUE']) t.true(isStrict(text))
-  t.false(isStrict('False'))
-  t.false(isStrict('true', '--no-new-privileges=false'))
-  t.throws(() => isStrict('maybe'), { message: /"--no-new-privileges" flag: must be one of/ })
+  t.true(parseNoNewPrivileges('', '--no-new-privileges'))
+  for (const text of ['1', 'true', 'TRUE']) t.true(parseNoNewPrivileges(text))
+  t.false(parseNoNewPrivileges('False'))
+  t.false(parseNoNewPrivileges('true', '--no-new-privileges=false'))
+  t.throws(() => parseNoNewPrivileges('maybe'), {
+    message: /"--no-new-privileges" flag: must be one of/,
+  })
 })
 
 test('the host name must be a valid DNS name', (t) => {

@@ -1,6 +1,6 @@
 /**
- * Decides when the client stops waiting for services that make no progress, and what it prints
- * then.
+ * Decides when the client stops waiting for services that make no progress, and builds the timeout
+ * message.
  */
 import { printableLine } from '../base/printable.ts'
 import type { Arguments } from './parser/arguments.ts'
@@ -28,7 +28,7 @@ export class ProgressTimeout {
   readonly limitMs: number
   #lastCheckMs: number
   #idleMs = 0
-  #maxDone = 0
+  #maxDoneCount = 0
 
   constructor(nowMs: number, limitMs: number) {
     this.#lastCheckMs = nowMs
@@ -49,8 +49,8 @@ export class ProgressTimeout {
   ): boolean {
     const elapsedMs = nowMs - this.#lastCheckMs
     this.#lastCheckMs = nowMs
-    if (snapshot.done > this.#maxDone) {
-      this.#maxDone = snapshot.done
+    if (snapshot.done > this.#maxDoneCount) {
+      this.#maxDoneCount = snapshot.done
       this.#idleMs = 0
     } else if (!isAnyInProgress(snapshot.tasks)) {
       this.#idleMs += elapsedMs
@@ -61,13 +61,13 @@ export class ProgressTimeout {
   }
 
   /**
-   * Builds the timeout message: why the wait ended, what is still missing and how to check
-   * progress.
+   * Builds the timeout message: why the wait ended, which services are still incomplete and how to
+   * check progress.
    */
-  message(missing: readonly string[], command: string): string {
+  message(incomplete: readonly string[], command: string): string {
     return [
       `Timed out: no task has started in the last ${this.limitMs / 1000}s.`,
-      ...missing.map(printableLine),
+      ...incomplete.map(printableLine),
       `Skein will keep trying in the background. Use \`${command}\` to check progress.\n`,
     ].join('\n')
   }
@@ -75,15 +75,15 @@ export class ProgressTimeout {
 
 /**
  * Returns whether any task is pulling its image or running a job, either of which may take hours. A
- * task that replaces a failed one does not count, because it is likely to fail in the same way: an
- * image that no node has is retried indefinitely.
+ * task that replaces a failed task does not count, because it is likely to fail in the same way.
+ * For example, the pull of an image that no node has is retried indefinitely.
  */
 function isAnyInProgress(tasks: readonly TaskJson[]): boolean {
-  const failed = new Set(tasks.filter((task) => (task.Status.Err ?? '') !== '').map(slotKey))
+  const failedSlots = new Set(tasks.filter((task) => (task.Status.Err ?? '') !== '').map(slotKey))
   return tasks.some((task) => {
     const { Status, DesiredState } = task
     const isRunningJob = DesiredState === 'complete' && Status.State === 'running'
-    return isRunningJob || (Status.State === 'preparing' && !failed.has(slotKey(task)))
+    return isRunningJob || (Status.State === 'preparing' && !failedSlots.has(slotKey(task)))
   })
 }
 

@@ -1,8 +1,8 @@
 /**
- * Waits for a service to converge and shows its progress, redrawn in place on a terminal and as one
- * line per change otherwise. Like the Docker CLI, it then verifies that the tasks stay up for the
- * update's monitor period (5 s by default). Ctrl-C stops the waiting but leaves the service
- * running.
+ * Waits for a service to converge and shows its progress. On a terminal the output is redrawn in
+ * place; otherwise each change is printed as a new line. As in the Docker CLI, the tasks must then
+ * stay up for the update's monitor period (5 s by default). Ctrl-C stops waiting but leaves the
+ * service running.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { printableLine } from '../base/printable.ts'
@@ -53,7 +53,7 @@ export async function waitForService(
   const screen = new Screen(context.console, args.flag('quiet'))
   const timeout = new ProgressTimeout(context.now(), progressTimeoutMs(args))
   try {
-    return await watch(context, { id, screen, signal, timeout })
+    return await pollUntilStable(context, { id, screen, signal, timeout })
   } catch (error) {
     if (!signal.aborted) throw error
     screen.finish()
@@ -65,7 +65,7 @@ export async function waitForService(
   }
 }
 
-async function watch(
+async function pollUntilStable(
   context: CommandContext,
   options: {
     readonly id: string
@@ -110,8 +110,8 @@ async function watch(
       screen.finish()
       const { Name: name } = service.Spec
       const taskError = latestTaskError(tasks)
-      const missing = `${name}: ${progress.done} out of ${progress.desired} tasks`
-      const reason = taskError === '' ? missing : `${missing}: ${taskError}`
+      const taskCounts = `${name}: ${progress.done} out of ${progress.desired} tasks`
+      const reason = taskError === '' ? taskCounts : `${taskCounts}: ${taskError}`
       context.console.writeError(timeout.message([reason], `skein service ps --no-trunc ${name}`))
       return 1
     }
@@ -166,7 +166,7 @@ export function serviceProgress(
   const { Replicated, ReplicatedJob: job } = service.Spec.Mode ?? {}
   const replicas =
     job === undefined ? Replicated?.Replicas : job.TotalCompletions || job.MaxConcurrent
-  const desired = replicas ?? globalCount(desiredTasks, nodes)
+  const desired = replicas ?? globalTaskCount(desiredTasks, nodes)
   const bySlot = new Map(desiredTasks.map((task) => [task.Slot ?? task.NodeID, task]))
   const running = [...bySlot.values()].filter((task) => task.Status.State === goal)
   const slots = Array.from({ length: desired }, (_, index) => index + 1)
@@ -185,7 +185,7 @@ export function serviceProgress(
  * Returns the number of tasks that a global service needs: one per eligible node. Until tasks have
  * been created, every active node is assumed to be eligible.
  */
-function globalCount(tasks: readonly TaskJson[], nodes: readonly NodeJson[]): number {
+function globalTaskCount(tasks: readonly TaskJson[], nodes: readonly NodeJson[]): number {
   if (tasks.length > 0) return tasks.length
   return nodes.filter(
     (node) => node.Status.State === 'ready' && node.Spec.Availability === 'active',
@@ -221,7 +221,7 @@ export class Screen {
     this.#quiet = quiet
   }
 
-  /** The first of the most recently displayed lines. */
+  /** The summary line, which is the first line of the most recent output. */
   get summary(): string {
     return this.#lastLines[0] ?? ''
   }
@@ -274,7 +274,10 @@ export class Screen {
   }
 }
 
-/** Progress bars are noise without a terminal, so only counts and errors are printed. */
+/**
+ * Returns whether a line is worth printing without a terminal. Counts and errors are, but progress
+ * bars would only be noise.
+ */
 function isInformative(line: string): boolean {
   return line.startsWith('overall') || !(line.endsWith(']') || line.endsWith(': '))
 }

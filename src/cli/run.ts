@@ -98,7 +98,7 @@ async function helpText([first, second]: readonly string[]): Promise<string> {
   if (entry !== undefined) return commandHelp(`skein ${first}`, await entry.load())
   const group = findGroup(first)
   if (second === undefined) {
-    return groupHelp(`skein ${first}`, { short: group.short, entries: summaries(group) })
+    return groupHelp(`skein ${first}`, { short: group.short, entries: commandSummaries(group) })
   }
   return commandHelp(`skein ${first} ${second}`, await findSubcommand(first, group, second).load())
 }
@@ -155,7 +155,10 @@ function parseGlobalFlags(args: readonly string[]): Arguments {
   }
 }
 
-/** @throws CommandError */
+/**
+ * Returns the address of the daemon to connect to.
+ * @throws CommandError
+ */
 function selectHost(
   command: Command,
   globals: Arguments,
@@ -188,7 +191,7 @@ function findSubcommand(first: string, { entries }: Group, second: string): Entr
   throw unknownCommand(`skein ${first} ${second}`, `skein ${first}`, suggestion)
 }
 
-function summaries(group: Group): ReadonlyMap<string, string> {
+function commandSummaries(group: Group): ReadonlyMap<string, string> {
   return new Map(Object.entries(group.entries).map(([name, entry]) => [name, entry.short]))
 }
 

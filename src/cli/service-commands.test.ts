@@ -77,10 +77,10 @@ test('service create accepts valid health check flags and rejects invalid ones',
   t.deepEqual(check('b'), { Test: ['NONE'] })
   await create('c')
   t.is(check('c'), undefined)
-  const both = await create('d', '--no-healthcheck', '--health-retries', '1')
-  t.regex(both.err, /--no-healthcheck conflicts with --health-\* options/)
-  const short = await create('d', '--health-interval', '1us')
-  t.regex(short.err, /ContainerSpec: Interval in HealthConfig cannot be less than 1ms/)
+  const conflicting = await create('d', '--no-healthcheck', '--health-retries', '1')
+  t.regex(conflicting.err, /--no-healthcheck conflicts with --health-\* options/)
+  const tooShort = await create('d', '--health-interval', '1us')
+  t.regex(tooShort.err, /ContainerSpec: Interval in HealthConfig cannot be less than 1ms/)
 })
 
 test('service update changes only the settings that its flags specify', async (t) => {
