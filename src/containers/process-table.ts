@@ -2,7 +2,7 @@
 import { SwarmError } from '../base/errors.ts'
 import { runCommand } from '../host/run-command.ts'
 
-/** Docker's default. */
+/** The arguments that Docker passes to ps by default. */
 const DEFAULT_PS_ARGUMENTS = '-ef'
 
 /** The output of ps, with one row per process. */

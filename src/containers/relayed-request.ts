@@ -26,7 +26,10 @@ const HOP_BY_HOP_HEADERS = new Set([
   'date',
 ])
 
-/** Takes ownership of `stream`. @throws UNAVAILABLE, or the error that the other node sent */
+/**
+ * Sends the request over `stream` and returns the reply. Takes ownership of `stream`.
+ * @throws UNAVAILABLE, or the error that the other node sent
+ */
 export async function relayRequest(stream: MeshStream, request: RemoteRequest): Promise<Reply> {
   const connection = toDuplex(stream)
   const { signal } = request
@@ -36,17 +39,17 @@ export async function relayRequest(stream: MeshStream, request: RemoteRequest): 
   }
   signal.addEventListener('abort', cancel, { once: true })
   connection.once('close', () => signal.removeEventListener('abort', cancel))
-  const explain = (error: unknown): unknown =>
+  const translateError = (error: unknown): unknown =>
     signal.aborted ? signal.reason : toRelayError(stream.nodeId, error)
   try {
     signal.throwIfAborted()
     const { message, isUpgraded } = await exchange(connection, request)
-    if (isUpgraded) return sessionReply(connection, message, explain)
+    if (isUpgraded) return sessionReply(connection, message, translateError)
     message.once('close', () => connection.destroy())
     return bytesReply(message)
   } catch (error) {
     connection.destroy()
-    throw explain(error)
+    throw translateError(error)
   }
 }
 
@@ -58,7 +61,7 @@ function exchange(
   return new Promise((resolve, reject) => {
     const createConnection = (): Duplex => connection
     const outgoing = httpRequest({ createConnection, method, path, headers: { ...headers } })
-    // Stays attached: errors are also emitted here after the response has begun.
+    // This listener stays attached, because errors are also emitted after the response has begun.
     outgoing.on('error', reject)
     outgoing.once('response', (message) => resolve({ message, isUpgraded: false }))
     outgoing.once('upgrade', (message, _connection, head) => {
@@ -66,7 +69,7 @@ function exchange(
       resolve({ message, isUpgraded: true })
     })
     body.pipe(outgoing)
-    // A client may not read the response until it has sent the whole body.
+    // Drain the rest of the body, because some clients only read the response after sending it all.
     connection.once('close', () => body.unpipe(outgoing).resume())
   })
 }
@@ -74,7 +77,7 @@ function exchange(
 function sessionReply(
   connection: Duplex,
   { headers }: IncomingMessage,
-  explain: (error: unknown) => unknown,
+  translateError: (error: unknown) => unknown,
 ): Reply {
   const contentType = headers['content-type'] ?? ''
   const proxy = async (client: Duplex): Promise<void> => {
@@ -88,8 +91,9 @@ function sessionReply(
       })
     } catch (error) {
       connection.destroy()
-      // Writing to a client that has left can fail before its request is aborted.
-      throw client.errored ?? explain(error)
+      // Prefer the client's own error: a write to a disconnected client can fail before its request
+      // is aborted.
+      throw client.errored ?? translateError(error)
     }
   }
   return { type: 'session', contentType, proxy }

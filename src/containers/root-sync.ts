@@ -5,8 +5,9 @@ import { syncFileSystems } from '../host/files/durable-directory.ts'
 import { hasErrno } from '../base/json-file.ts'
 
 /**
- * Flushes the file system of a container's root and those of its mounts: an archive's paths and the
- * container's symbolic links can lead into any of them. @throws RUNTIME_FAILED
+ * Flushes the file system of a container's root and those of its mounts, because an archive's paths
+ * and the container's symbolic links can lead into any of them.
+ * @throws RUNTIME_FAILED
  */
 export async function syncRoot(root: string): Promise<void> {
   const [, pid] = /^\/proc\/(\d+)\/root$/.exec(root) ?? []

@@ -29,7 +29,7 @@ export interface UnpackOptions {
 type Owner = Pick<TarEntry, 'uid' | 'gid'>
 
 /** Creates a tar reader with the limits of `cp`. */
-export function copyReader(): TarReader {
+export function createCopyReader(): TarReader {
   return new TarReader({ maxEntries: ENTRIES_MAX })
 }
 
@@ -42,7 +42,7 @@ export async function unpackInRoot(
   await using directory = await Directory.openRoot(root)
   const target = await resolveTarget(directory, path)
   const ownership = owner === undefined ? undefined : await lookUpOwner(root, owner)
-  // If the daemon is not root, its containers have only one user.
+  // Only set owners when running as root. Otherwise, containers have only one user.
   const setsOwners = process.geteuid?.() === 0
   await using writer = new TreeWriter(directory, {
     target,
@@ -50,12 +50,12 @@ export async function unpackInRoot(
     isSparse: false,
     makeNode,
   })
-  const reader = copyReader()
+  const reader = createCopyReader()
   try {
     for await (const chunk of tar) {
       for (const event of reader.push(chunk)) {
         if (event.type === 'entry')
-          await begin(writer, { ...event.entry, ...ownership }, noOverwriteDirNonDir)
+          await beginEntry(writer, { ...event.entry, ...ownership }, noOverwriteDirNonDir)
         else if (event.type === 'data') await writer.write(event.bytes)
         else if (event.type === 'hole') writer.skip(event.sizeBytes)
         else await writer.end()
@@ -89,7 +89,7 @@ async function lookUpOwner(root: string, user: string): Promise<Owner> {
   return { uid, gid }
 }
 
-async function begin(
+async function beginEntry(
   writer: TreeWriter,
   entry: TarEntry,
   noOverwriteDirNonDir: boolean,
@@ -106,7 +106,10 @@ function assertSameKind({ path, stats }: FileLocation, isDirectory: boolean): vo
   throw new SwarmError('INVALID_ARGUMENT', message)
 }
 
-/** Loads the system call on first use: few archives contain devices or pipes. */
+/**
+ * Creates a device or named pipe. The system call module is loaded on first use, because few
+ * archives contain either.
+ */
 async function makeNode(...args: Parameters<WriteRules['makeNode']>): Promise<void> {
   const calls = await import('../host/system-calls.ts')
   calls.makeNode(...args)

@@ -37,7 +37,7 @@ async function setUp(t: ExecutionContext) {
     executor: at(suite.executors, 0),
     containers: new AllContainers([taskContainers(() => fixture.agent.tasks())]),
     images: singleImageStore(buildTestImage(suite.rootfs)),
-    // Only standalone containers need it.
+    // Only standalone containers use the lifecycle.
     lifecycle: {} as StandaloneContainers,
     seal: createOptionsCipher(COMPONENTS, directory),
   }
@@ -48,14 +48,14 @@ async function setUp(t: ExecutionContext) {
   )
   const volumes = await VolumeStore.open(components, directory)
   const container = components.containers.find(id)
-  /** Backs up the volume. `whileHeld` runs while the backup holds the container. */
-  const backUp = async (whileHeld: () => Promise<unknown>): Promise<string> => {
+  /** Backs up the volume, and calls `whilePaused` while the backup has the container paused. */
+  const backUp = async (whilePaused: () => Promise<unknown>): Promise<string> => {
     const interrupted = {
       isFrozen: operations.isFrozen.bind(operations),
       isPausedByUser: operations.isPausedByUser.bind(operations),
       async pauseTemporarily(): Promise<AsyncDisposable> {
         const hold = await operations.pauseTemporarily(container)
-        await whileHeld()
+        await whilePaused()
         return hold
       },
     }

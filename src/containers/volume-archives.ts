@@ -86,17 +86,17 @@ export class NodeVolumeFiles implements VolumeFiles {
       const hint = 'stop the containers that use it, or use --no-pause'
       throw new SwarmError('STORAGE_FULL', `${problem}; ${hint}`)
     }
-    const copy = await unnamedFile(this.#dataDirectory)
+    const copy = await openUnlinkedFile(this.#dataDirectory)
     try {
-      await using holds = new AsyncDisposableStack()
+      await using pauses = new AsyncDisposableStack()
       const users = await this.#runningContainersUsing(volume.name)
       for (const container of users)
-        holds.use(await this.#components.operations.pauseTemporarily(container))
+        pauses.use(await this.#components.operations.pauseTemporarily(container))
       for await (const chunk of files) {
         signal.throwIfAborted()
         await copy.writeFile(chunk)
       }
-      await this.#assertUndisturbed(volume.name, users)
+      await this.#assertStillPaused(volume.name, users)
       return readBack(copy)
     } catch (error) {
       await copy.close()
@@ -104,11 +104,18 @@ export class NodeVolumeFiles implements VolumeFiles {
     }
   }
 
-  /** `stop` and `kill` resume a paused container, and a new one starts unpaused. @throws ABORTED */
-  async #assertUndisturbed(name: string, held: readonly NodeContainer[]): Promise<void> {
-    const heldPids = new Set(held.map(pidOf))
-    for (const container of [...held, ...(await this.#runningContainersUsing(name))]) {
-      if (heldPids.has(pidOf(container)) && (await this.#components.operations.isFrozen(container)))
+  /**
+   * Checks that every container using the volume stayed paused during the copy. That can fail
+   * because `stop` and `kill` resume a paused container, and a new container starts unpaused.
+   * @throws ABORTED
+   */
+  async #assertStillPaused(name: string, paused: readonly NodeContainer[]): Promise<void> {
+    const pausedPids = new Set(paused.map(pidOf))
+    for (const container of [...paused, ...(await this.#runningContainersUsing(name))]) {
+      if (
+        pausedPids.has(pidOf(container)) &&
+        (await this.#components.operations.isFrozen(container))
+      )
         continue
       const problem = `container ${container.name} started or stopped during the backup`
       const message = `volume ${name}: ${problem}, so the copy may be inconsistent; try again`
@@ -136,7 +143,7 @@ async function* packVolume({ name, mountpoint }: Volume): AsyncGenerator<Uint8Ar
   if (last !== undefined) yield last
 }
 
-/** Undefined if the directory is gone. */
+/** Returns the directory's inode number, or undefined if the directory no longer exists. */
 async function inodeOf(directory: string): Promise<number | undefined> {
   try {
     return (await stat(directory)).ino
@@ -150,7 +157,7 @@ function pidOf({ task }: NodeContainer): number | undefined {
   return task.status.container?.pid
 }
 
-async function unnamedFile(directory: string): Promise<FileHandle> {
+async function openUnlinkedFile(directory: string): Promise<FileHandle> {
   const path = join(directory, `.volume-${process.pid}-${Math.trunc(performance.now() * 1e3)}`)
   const file = await open(path, 'wx+', 0o600)
   await rm(path)

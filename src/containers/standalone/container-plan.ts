@@ -1,6 +1,6 @@
 /**
- * Builds the task and the plan that run a standalone container. Unlike a service's, its string
- * settings are not expanded as templates.
+ * Builds the task and the plan that run a standalone container. Templates are expanded in a
+ * service's settings, but not in those of a standalone container.
  */
 import { hostname } from 'node:os'
 import type { AttachedContainer } from '../../network/local/local-network.ts'
@@ -66,7 +66,7 @@ export function containerPlan(definition: ContainerDefinition, context: RunConte
 }
 
 /** Returns a container's address on its first network, for its hosts file and resolver. */
-export function primaryNetworking(
+export function primaryNetworkConfig(
   { endpoints, nameservers }: AttachedContainer,
   request: ContainerNetworkMode,
 ): TaskNetworking | undefined {

@@ -31,7 +31,10 @@ export interface ContainerDefinition {
   readonly name: string
   /** An RFC 3339 timestamp. */
   readonly createdAt: string
-  /** The create request, with a source for every mount. The key is part of the disk format. */
+  /**
+   * The create request, with a source filled in for every mount. The name `wish` is part of the
+   * on-disk format.
+   */
   readonly wish: ContainerCreateRequest
   /** A reference that still finds the image if its tag is moved later. */
   readonly image: string
@@ -99,7 +102,10 @@ export class ContainerDirectories {
     await removeDurably(join(this.path(id), CONTAINER_FILE))
   }
 
-  /** `unreadable` lists the directories that have no valid definition. */
+  /**
+   * Reads all containers from disk. `unreadable` lists the directories that have no valid
+   * definition.
+   */
   async list(): Promise<{
     readonly found: readonly StoredContainer[]
     readonly unreadable: readonly string[]
@@ -108,7 +114,7 @@ export class ContainerDirectories {
     const unreadable: string[] = []
     const ids = existsSync(this.#root) ? await readdir(this.#root) : []
     for (const id of ids) {
-      const definition = decode(await readJsonFile(join(this.path(id), CONTAINER_FILE)))
+      const definition = decodeDefinition(await readJsonFile(join(this.path(id), CONTAINER_FILE)))
       const state = await readJsonFile(join(this.path(id), 'state.json'))
       // Only this module writes these files, so the state needs no validation.
       if (definition?.id !== id) unreadable.push(id)
@@ -122,7 +128,7 @@ function writeRecord(path: string, record: object): Promise<void> {
   return writeFileDurably(path, Buffer.from(JSON.stringify(record)))
 }
 
-function decode(value: unknown): ContainerDefinition | undefined {
+function decodeDefinition(value: unknown): ContainerDefinition | undefined {
   if (typeof value !== 'object' || value === null) return undefined
   if (!('version' in value) || value.version !== RECORD_VERSION) return undefined
   return 'id' in value && 'wish' in value ? (value as unknown as ContainerDefinition) : undefined

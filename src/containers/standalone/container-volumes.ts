@@ -8,7 +8,7 @@ import type { NodeVolumes } from '../../store/specs/local-volume.ts'
 import type { MountSpec } from '../../store/specs/spec.ts'
 import { withImageVolumes } from '../../runtime/shared/mounts.ts'
 
-/** A container's mounts, each with a path or a name. */
+/** A container's mounts, in which every volume has been given a name. */
 interface NamedMounts {
   readonly mounts: readonly MountSpec[]
   /** Names of the anonymous volumes that were created for the container. */
@@ -16,7 +16,8 @@ interface NamedMounts {
 }
 
 /**
- * Creates the named volumes of `mounts`, and the anonymous volumes of `mounts` and the image.
+ * Creates the named and anonymous volumes in `mounts`, and an anonymous volume for each directory
+ * that the image declares as a volume.
  * @throws INVALID_ARGUMENT, ALREADY_EXISTS
  */
 export async function createVolumes(
@@ -53,7 +54,7 @@ export function withInheritedMounts(
 }
 
 /** Removes the given volumes, except those that are still in use. */
-export async function removeUnused(
+export async function removeUnusedVolumes(
   volumes: Pick<NodeVolumes, 'remove'>,
   names: readonly string[],
 ): Promise<void> {

@@ -13,7 +13,7 @@ import { isTerminal } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { replaceNameservers } from '../../runtime/oci/container-files.ts'
 import type { SharedNamespaces, TaskNetworking } from '../../runtime/executor.ts'
-import { primaryNetworking } from './container-plan.ts'
+import { primaryNetworkConfig } from './container-plan.ts'
 import type { ContainerDefinition } from './container-record.ts'
 import type { ContainerComponents, StandaloneContainer } from './container.ts'
 
@@ -93,7 +93,7 @@ export class RunNetworks {
       () => this.#localNetworks().attach(container),
     )
     const namespaces = { ...shared, network: attached.namespace }
-    return { networking: primaryNetworking(attached, network), namespaces }
+    return { networking: primaryNetworkConfig(attached, network), namespaces }
   }
 
   connect(container: StandaloneContainer, request: EndpointRequest): Promise<void> {

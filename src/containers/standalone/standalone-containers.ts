@@ -38,7 +38,7 @@ import { applyChanges, changesLimits } from './container-changes.ts'
 import { containerPlan } from './container-plan.ts'
 import { ContainerDirectories } from './container-record.ts'
 import type { ContainerDefinition } from './container-record.ts'
-import { createVolumes, removeUnused, withInheritedMounts } from './container-volumes.ts'
+import { createVolumes, removeUnusedVolumes, withInheritedMounts } from './container-volumes.ts'
 import { generateName } from './generated-name.ts'
 import { StandaloneContainer } from './container.ts'
 import type { ContainerComponents } from './container.ts'
@@ -439,7 +439,7 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
     const { id, definition } = container
     // Two requests may remove the container concurrently.
     if (!this.#containers.delete(id)) return
-    if (withVolumes) await removeUnused(this.#components.volumes, definition.ownVolumes)
+    if (withVolumes) await removeUnusedVolumes(this.#components.volumes, definition.ownVolumes)
     container.emit('destroy')
     this.#notifyChange(id)
   }
