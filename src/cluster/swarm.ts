@@ -36,7 +36,7 @@ import type { Requester } from '../identity/requester.ts'
 import type { Commit } from '../store/view.ts'
 import type { NodeAddresses } from './discovery/advertise.ts'
 import { Management } from './management.ts'
-import { assertForceable, forceNewCluster } from './join/force-new-cluster.ts'
+import { assertCanForceNewCluster, forceNewCluster } from './join/force-new-cluster.ts'
 import { initCluster } from './join/init-cluster.ts'
 import { reportLinks } from './links/link-report.ts'
 import { joinCluster, describeJoinProgress, untilCaughtUp } from './join/join-cluster.ts'
@@ -290,7 +290,7 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
   async #forceNewCluster(requester: Requester | undefined): Promise<string> {
     const member = this.#manager()
     const { nodeId } = member
-    assertForceable(member)
+    assertCanForceNewCluster(member)
     const failure = new SwarmError('UNAVAILABLE', 'swarm: this manager is forcing a new cluster')
     this.#state = { type: 'error', nodeId, failure, stalled: this.#active }
     await member.close({ transfer: false })

@@ -1,8 +1,9 @@
 /**
  * Searches for unreachable members by announcing this node on the local networks and querying the
- * configured seeds. The search starts as soon as a member is lost, backs off over time, and does
- * not run while all members are reachable. A node that has lost contact with the sender of an
- * announcement dials its source address, so one announcement reconnects both sides.
+ * configured seeds. The search starts as soon as a member becomes unreachable, backs off over time,
+ * and does not run while all members are reachable. A node that receives an announcement from a
+ * member that it has lost contact with dials the announcement's source address, so one announcement
+ * reconnects both sides.
  *
  * An announcement only proves that its sender knows the swarm's ID, and it may be a replay. It is
  * therefore only a hint: the dial authenticates the peer, hints for each member are rate-limited,
@@ -30,10 +31,13 @@ import type { StoreView } from '../../store/view.ts'
 import type { MemberLinks } from '../links/member-links.ts'
 import type { OnHostChange } from '../self-report.ts'
 
-/** Bounds of the randomised backoff between searches. The upper bound doubles. */
-const TIMERS = { backoffMinMs: 500, backoffMaxMs: 600_000 }
+/** Bounds of the randomised backoff between searches. The range of the delay doubles each time. */
+const BACKOFF = { backoffMinMs: 500, backoffMaxMs: 600_000 }
 
-/** Maximum hints per member in {@link HINTS_WINDOW_MS}. An announcement can be replayed forever. */
+/**
+ * Maximum number of hints accepted per member in {@link HINTS_WINDOW_MS}. The limit is needed
+ * because an announcement can be replayed indefinitely.
+ */
 const HINTS_MAX = 12
 const HINTS_WINDOW_MS = 60_000
 
@@ -72,9 +76,9 @@ export class Discovery {
   /** Resolves once announcements can be received. Undefined if local discovery is not in use. */
   readonly #listener: Promise<BeaconListener> | undefined
   /** The times at which hints for each member were accepted, oldest first. */
-  readonly #hints = new Map<string, readonly number[]>()
+  readonly #hintTimes = new Map<string, readonly number[]>()
   /** The member that responded at each seed address. */
-  readonly #seedOwners = new Map<string, string>()
+  readonly #nodeIdsBySeed = new Map<string, string>()
 
   constructor(components: Components, options: Options) {
     const { mesh, store, onHostChange } = components
@@ -86,7 +90,7 @@ export class Discovery {
       options.search.isOnLink && !isLoopback
         ? BeaconListener.open(components, (bytes, from) => this.#onDatagram(bytes, from))
         : undefined
-    this.#loop = new RetryLoop(components, TIMERS, {
+    this.#loop = new RetryLoop(components, BACKOFF, {
       isNeeded: () => mesh.peers().some(({ reachable }) => !reachable),
       attempt: () => this.#search(),
     })
@@ -129,7 +133,7 @@ export class Discovery {
   async #querySeed(seed: string): Promise<void> {
     const { mesh, links, log } = this.#components
     const { signal } = this.#stop
-    if (signal.aborted || links.hasDirectLink(this.#seedOwners.get(seed))) return
+    if (signal.aborted || links.hasDirectLink(this.#nodeIdsBySeed.get(seed))) return
     const address = buildMultiaddr(parseHostPort(seed))
     try {
       const nodeId = links.nodeIdForPeer(await mesh.identify(address, signal))
@@ -137,7 +141,7 @@ export class Discovery {
         log.debug({ seed }, 'the peer at a seed address is not a member of this swarm')
         return
       }
-      this.#seedOwners.set(seed, nodeId)
+      this.#nodeIdsBySeed.set(seed, nodeId)
       links.addDiscovered(nodeId, address)
     } catch (error) {
       if (!isSwarmError(error)) throw error
@@ -159,8 +163,8 @@ export class Discovery {
   }
 
   /**
-   * Replies to a joining node. The reply is no larger than the query and requires a token, so it
-   * cannot be used to amplify traffic against a third machine.
+   * Replies to a joining node's query. The reply is no larger than the query, and a valid query
+   * requires a join token, so this cannot be used to amplify traffic against a third machine.
    */
   #replyToSeek(nonce: Uint8Array, key: Uint8Array, to: Sender): void {
     const { nodeId, listen } = this.#options
@@ -172,9 +176,9 @@ export class Discovery {
   #acceptHint(nodeId: string): boolean {
     if (!this.#components.links.isMember(nodeId)) return false
     const nowMs = this.#components.clock.monotonicMs()
-    const recent = (this.#hints.get(nodeId) ?? []).filter((at) => nowMs - at < HINTS_WINDOW_MS)
+    const recent = (this.#hintTimes.get(nodeId) ?? []).filter((at) => nowMs - at < HINTS_WINDOW_MS)
     if (recent.length >= HINTS_MAX) return false
-    this.#hints.set(nodeId, [...recent, nowMs])
+    this.#hintTimes.set(nodeId, [...recent, nowMs])
     return true
   }
 }

@@ -1,7 +1,7 @@
 /**
  * Searches the local networks for managers of the swarm that a join token belongs to. A reply only
- * shows that its sender knows the digest of the root key. The join itself proves that it is a
- * manager.
+ * shows that its sender knows the digest of the root key. The sender is authenticated as a manager
+ * later, during the join.
  */
 import { delay } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
@@ -65,7 +65,8 @@ export async function findManagers(
 }
 
 /**
- * Link-local addresses are tried last, because a machine's other addresses are more widely usable.
+ * Whether the address is link-local. Such addresses are tried last, because a machine's other
+ * addresses are more widely usable.
  */
 function isLinkLocal(address: string): boolean {
   return address.includes('%')

@@ -33,18 +33,21 @@ export function choosePool(random: Random, routes: string): string {
   return rangeText(at(choices, random.integer(choices.length)))
 }
 
-/** Returns the destinations of all routes. */
+/** Returns the destination range of each route. */
 function routedRanges(routes: string): Pick<Ipv4Range, 'base' | 'size'>[] {
   const rows = routes.split('\n').slice(1)
   return rows.flatMap((row) => {
     const columns = row.split('\t')
     const [destination, mask] = [columns[1], columns[7]]
     if (destination === undefined || mask === undefined) return []
-    return [{ base: addressNumber(destination), size: 2 ** 32 - addressNumber(mask) }]
+    return [{ base: parseHexAddress(destination), size: 2 ** 32 - parseHexAddress(mask) }]
   })
 }
 
-/** The kernel prints addresses in host byte order, and all supported hosts are little-endian. */
-function addressNumber(text: string): number {
+/**
+ * Parses a hexadecimal address. The kernel prints addresses in host byte order, and all supported
+ * hosts are little-endian.
+ */
+function parseHexAddress(text: string): number {
   return Buffer.from(text.trim(), 'hex').readUInt32LE()
 }

@@ -1,8 +1,8 @@
 /**
  * `swarm init --force-new-cluster`: after a majority is permanently lost, one manager starts a new
- * history from its own state (`raft/runtime/recovery/fork.ts`). Every other node replaces its
- * replica with that history's first snapshot. This needs nothing new in the log or on the wire, so
- * it works in every format and with nodes of older releases.
+ * Raft history from its own state (`raft/runtime/recovery/fork.ts`). Every other node replaces its
+ * replica with that history's first snapshot. This needs no new log entries or message types, so it
+ * works in every format and with nodes of older releases.
  *
  * The same snapshot demotes the other managers and revokes their certificates. A crash therefore
  * leaves either the old cluster or the complete new one.
@@ -25,14 +25,14 @@ import { votersOf } from '../roles/votes.ts'
 import type { VotingMember } from '../roles/votes.ts'
 
 interface Components {
-  /** The replica on disk, which no member may be using. */
+  /** The replica on disk. It must not be open in a running member. */
   readonly stores: Stores
   readonly clock: Clock
   readonly random: Random
 }
 
 /** @throws FAILED_PRECONDITION for a manager whose promotion was never completed */
-export function assertForceable(
+export function assertCanForceNewCluster(
   member: Pick<VotingMember, 'nodeId' | 'store' | 'raft'> & { readonly keys: ClusterKeys },
 ): void {
   const { nodeId, store, keys } = member
@@ -53,7 +53,8 @@ export async function forceNewCluster(
     await fork(components, { nodeId, requester, committedOnly: false })
   } catch (error) {
     if (!isSwarmError(error, 'NOT_MANAGER')) throw error
-    // The lost leader had started to demote this node, but it may be the only manager left.
+    // The lost leader had started to demote this node. Since this may be the only manager left, try
+    // again without the uncommitted entries.
     await fork(components, { nodeId, requester, committedOnly: true })
   }
 }
@@ -78,7 +79,7 @@ async function fork(
     const transaction = {
       requestId: newIdentifier(random),
       at: wallTimeText(clock.wallMs()),
-      actions: demotionOfOthers(store, nodeId),
+      actions: demoteOtherManagers(store, nodeId),
       ...(requester === undefined ? {} : { origin: { ...requester, nodeId } }),
     }
     const result = store.applyTransaction(transaction, index, formatOf(store))
@@ -87,7 +88,7 @@ async function fork(
   await forkCluster(stores, { id: nodeId, stateMachine, random, committedOnly, amend })
 }
 
-function demotionOfOthers(store: StoreView, nodeId: string): readonly Action[] {
+function demoteOtherManagers(store: StoreView, nodeId: string): readonly Action[] {
   return store
     .list('nodes')
     .filter(({ id, spec, certificate }) => {

@@ -11,8 +11,10 @@ import { withRole } from '../../store/demotion.ts'
 import { forceNewCluster } from './force-new-cluster.ts'
 import { MixedSwarm } from '../testing/mixed-swarm.ts'
 
-/** Starts three current managers and one old worker, which keeps the swarm in format 1. */
-function firstFormatSwarm(): Promise<MixedSwarm> {
+/**
+ * Starts three managers of this release and one 0.1.0 worker, which keeps the swarm in format 1.
+ */
+function startFormat1Swarm(): Promise<MixedSwarm> {
   return MixedSwarm.start(3, 1, [2, 2, 2, 1])
 }
 
@@ -34,9 +36,9 @@ function leaders(swarm: MixedSwarm): readonly string[] {
   return swarm.nodes.flatMap(({ id, raft }) => (raft?.role === 'leader' ? id : []))
 }
 
-/** Partitions `n1` while the others commit the record `lost`, then forces a new cluster on it. */
+/** Partitions `n1` while the others commit the record `lost`, then forces a new cluster on `n1`. */
 async function forceDuringPartition(): Promise<MixedSwarm> {
-  const swarm = await firstFormatSwarm()
+  const swarm = await startFormat1Swarm()
   await swarm.until(() => swarm.nodes.every(({ id }) => hasRecord(swarm, id, 'n4')), 'all records')
   swarm.network.cut(['n1'], ['n2', 'n3', 'n4'])
   await swarm.until(() => leaders(swarm).length === 1 && swarm.leader?.id !== 'n1', 'a new leader')
@@ -92,7 +94,7 @@ test('in format 1, two managers that each forced a new cluster do not depose eac
 })
 
 test('a cluster can be forced on a manager whose log ends with its own demotion', async (t) => {
-  const swarm = await firstFormatSwarm()
+  const swarm = await startFormat1Swarm()
   const { id, raft, machine } = defined(swarm.leader, 'leader')
   for (const other of swarm.nodes) if (other.id !== id) await swarm.stopNode(other.id)
   const demotion = withRole(defined(machine.store.get('nodes', id), id), 'worker')
@@ -104,7 +106,7 @@ test('a cluster can be forced on a manager whose log ends with its own demotion'
 })
 
 test('a node that was removed while it still had its vote is not elected', async (t) => {
-  const swarm = await firstFormatSwarm()
+  const swarm = await startFormat1Swarm()
   const leader = defined(swarm.leader, 'leader').id
   const [removed = '', other = ''] = ['n1', 'n2', 'n3'].filter((id) => id !== leader)
   await swarm.stopNode(other)

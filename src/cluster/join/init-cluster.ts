@@ -48,7 +48,7 @@ export async function initCluster(
   const { random } = start.components
   const clusterId = newIdentifier(random)
   const keys = await start.keys.create(start.key.peerId)
-  const node = firstNode(start, keys, request)
+  const node = buildFirstNode(start, keys, request)
   const { id: nodeId, peerId, addresses } = node
   const record = membershipRecord(start, {
     clusterId,
@@ -57,11 +57,11 @@ export async function initCluster(
   })
   const requestedPools = request.addressPools
   const addressPools = requestedPools.length > 0 ? requestedPools : [await defaultPool(random)]
-  const cluster = clusterObject(clusterId, keys, { ...request, addressPools })
+  const cluster = buildClusterObject(clusterId, keys, { ...request, addressPools })
   const member = await openMember(start, record, { bootstrap: true })
   try {
     const proposer = onBehalfOf(member.proposer, requester, nodeId)
-    await firstTransaction(proposer, cluster, { self: node, dataKey: keys.dataKey })
+    await proposeFirstTransaction(proposer, cluster, { self: node, dataKey: keys.dataKey })
     await writeMembership(start.directory, record)
   } catch (error) {
     await member.close({ transfer: false })
@@ -70,7 +70,11 @@ export async function initCluster(
   return member
 }
 
-function firstNode(start: StartContext, keys: NewClusterKeys, request: InitRequest): Draft<Node> {
+function buildFirstNode(
+  start: StartContext,
+  keys: NewClusterKeys,
+  request: InitRequest,
+): Draft<Node> {
   const { nodeId, peerId } = start.key
   const details = buildJoinDetails(start, request.availability)
   return {
@@ -80,7 +84,11 @@ function firstNode(start: StartContext, keys: NewClusterKeys, request: InitReque
   }
 }
 
-function clusterObject(id: string, keys: NewClusterKeys, request: InitRequest): Draft<Cluster> {
+function buildClusterObject(
+  id: string,
+  keys: NewClusterKeys,
+  request: InitRequest,
+): Draft<Cluster> {
   return {
     id,
     spec: { ...CLUSTER_SPEC_DEFAULT, ...request.spec },
@@ -93,7 +101,7 @@ function clusterObject(id: string, keys: NewClusterKeys, request: InitRequest): 
   }
 }
 
-async function firstTransaction(
+async function proposeFirstTransaction(
   proposer: Proposer,
   cluster: Draft<Cluster>,
   { self, dataKey }: { readonly self: Draft<Node>; readonly dataKey: Uint8Array },

@@ -22,7 +22,10 @@ import type { ClusterKeys } from '../keys/cluster-keys.ts'
 import { isOutOfSequence, proposeContended } from '../../store/transactions/contended-proposal.ts'
 import type { AdmissionRecord } from '../membership-file.ts'
 
-/** The data that a new member receives. It is encrypted for the node that proved the secret. */
+/**
+ * The data that a new member receives. It is encrypted for the node that authenticated with the
+ * join secret.
+ */
 export interface Admission {
   readonly clusterId: string
   readonly rootPublicKey: Uint8Array
@@ -51,7 +54,10 @@ interface Components {
   readonly keys: ClusterKeys
 }
 
-/** A join has no known user, only the holder of a token. */
+/**
+ * The requester recorded for joins. The user is empty because a join is only identified by its
+ * token.
+ */
 const JOIN_REQUESTER = { user: '', command: 'swarm join' }
 
 /** Returns the swarm's members with their peer IDs and addresses. */
@@ -108,12 +114,12 @@ async function recordJoin(components: Components, joining: JoiningNode): Promise
   const { store, proposer } = components
   await proposeContended(
     proposer,
-    () => [...recordActions(components, joining), ...tokenUseActions(components, joining)],
+    () => [...nodeRecordActions(components, joining), ...tokenUseActions(components, joining)],
     (error) => isOutOfSequence(error) || recordChanged(error, store, joining),
   )
 }
 
-function recordActions({ store, keys }: Components, joining: JoiningNode): readonly Action[] {
+function nodeRecordActions({ store, keys }: Components, joining: JoiningNode): readonly Action[] {
   const details = joining.details as JoinDetails
   const existing = store.get('nodes', joining.nodeId)
   if (existing === undefined) {
@@ -130,8 +136,8 @@ function recordActions({ store, keys }: Components, joining: JoiningNode): reado
 }
 
 /**
- * A member may rejoin with the one-time token that it used. A removed node may not, because the
- * token has already admitted it once.
+ * Returns the actions that consume a one-time token. A member may rejoin with the token that it
+ * used before. A removed node may not, because the token has already admitted it once.
  */
 function tokenUseActions({ store, keys }: Components, joining: JoiningNode): readonly Action[] {
   const { oneTimeSecret, nodeId, peerId } = joining
@@ -143,7 +149,7 @@ function tokenUseActions({ store, keys }: Components, joining: JoiningNode): rea
 
 /**
  * Whether the node's record was created by a concurrent join or removed in the meantime. The
- * actions must then be derived again.
+ * actions must then be rebuilt.
  */
 function recordChanged(error: unknown, store: StoreView, { nodeId }: JoiningNode): boolean {
   const exists = store.get('nodes', nodeId) !== undefined

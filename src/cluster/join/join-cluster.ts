@@ -1,7 +1,8 @@
 /**
- * `swarm join`: proves the token to a manager, is admitted, and starts the member. A failure before
- * the membership file is written leaves nothing on this node. The manager may then keep a record
- * for a node that never connected, which shows as down and can be removed like any dead node.
+ * `swarm join`: authenticates to a manager with the token, is admitted, and starts the member. A
+ * failure before the membership file is written leaves nothing on this node. The manager may then
+ * keep a record for a node that never connected, which shows as down and can be removed like any
+ * dead node.
  */
 import type { JoinRequest } from '../../api/ports.ts'
 import type { Clock, Timer } from '../../base/clock.ts'
@@ -18,7 +19,10 @@ import { writeMembership } from '../membership-file.ts'
 import { membershipRecord, openMember, buildJoinDetails } from './start.ts'
 import type { StartContext } from './start.ts'
 
-/** Round trips only take this long on links of a few kilobytes per second or less. */
+/**
+ * Round-trip time from which a link counts as slow. Round trips only take this long on links of a
+ * few kilobytes per second or less.
+ */
 const SLOW_LINK_RTT_MS = 1_000
 const POLL_INTERVAL_MS = 1_000
 
@@ -28,18 +32,19 @@ const POLL_INTERVAL_MS = 1_000
  */
 export async function joinCluster(start: StartContext, request: JoinRequest): Promise<SwarmMember> {
   const { remoteAddresses, token } = request
-  const isSearch = remoteAddresses.length === 0
+  const usesDiscovery = remoteAddresses.length === 0
   const joined = await join(start.components, {
     privateKeySeed: start.key.seed,
-    addresses: isSearch ? await discoverManagers(start, token) : remoteAddresses,
-    areHints: isSearch,
+    addresses: usesDiscovery ? await discoverManagers(start, token) : remoteAddresses,
+    areHints: usesDiscovery,
     token,
     details: buildJoinDetails(start, request.availability),
   })
   const admission = joined.admission as Admission
   if (admission.dataKey !== undefined) await start.keys.file.write(admission.dataKey)
   const manager = admission.members.find(({ peerId }) => peerId === joined.managerPeerId)
-  // A manager behind a NAT router may advertise an address that this node cannot reach.
+  // Save the address that was used for the join if the manager does not advertise it. A manager
+  // behind a NAT router may advertise an address that this node cannot reach.
   const isUnlisted = manager !== undefined && !manager.addresses.includes(joined.address)
   const record = {
     ...membershipRecord(start, admission),
@@ -97,9 +102,9 @@ export async function untilCaughtUp(member: SwarmMember, clock: Clock): Promise<
 }
 
 /**
- * Calls `onProgress` while bytes arrive on a slow link. One message can take longer than the
- * timeout there, and has no visible effect until it is complete. Returns a function that stops
- * polling.
+ * Calls `onProgress` while bytes arrive on a slow link. On such a link, a single message can take
+ * longer than the timeout and has no visible effect until it is complete. Returns a function that
+ * stops polling.
  */
 function onSlowLinkProgress(mesh: MeshHost, clock: Clock, onProgress: () => void): () => void {
   let lastBytes = 0
