@@ -55,14 +55,14 @@ function list(components: ApiComponents, request: ApiRequest): Reply {
     (nodes.size === 0 || nodes.has(task.nodeId)) &&
     matches(store, task, filters)
   return json(
-    candidates(store, services)
+    candidateTasks(store, services)
       .filter(isSelected)
       .map((task) => taskJson(task, store)),
   )
 }
 
 /** Looks up the tasks of the given services in the index, or returns all tasks. */
-function candidates(store: StoreView, services: ReadonlySet<string>): Task[] {
+function candidateTasks(store: StoreView, services: ReadonlySet<string>): Task[] {
   if (services.size === 0) return store.list('tasks')
   return [...services].flatMap((id) => store.find('tasks', 'serviceId', id))
 }
@@ -81,7 +81,9 @@ function matches(store: StoreView, task: Task, filters: Filters): boolean {
   )
 }
 
-/** Reports whether the task matches its service's spec. Scaling alone does not outdate a task. */
+/**
+ * Reports whether the task matches its service's spec. Scaling alone does not make a task outdated.
+ */
 function isUpToDate(store: StoreView, service: Service, task: Task): boolean {
   if (isJob(service.spec)) return task.jobIteration === iterationOf(service)
   return !isDirty(store, service, task)

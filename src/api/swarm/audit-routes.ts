@@ -43,7 +43,10 @@ function list(components: ApiComponents, request: ApiRequest): Reply {
   return json(selected.map(eventJson))
 }
 
-/** The user `ann as root` matches either name. */
+/**
+ * Reports whether an event passes the filters. The user `ann as root` matches both `ann` and
+ * `root`.
+ */
 function matches(event: AuditEvent, filters: Filters): boolean {
   return (
     filters.some('user', (user) => event.user.split(' as ').includes(user)) &&

@@ -1,6 +1,6 @@
 /**
- * `/skein/backup`, a Skein extension: saves and restores an encrypted copy of the swarm's
- * definitions.
+ * `/skein/backup`, a Skein extension: saves and restores an encrypted copy of the swarm's object
+ * definitions, such as services, secrets and configs.
  */
 import { z } from 'zod'
 import { wallTimeText } from '../../base/clock.ts'
@@ -42,7 +42,10 @@ const PER_OBJECT_ERRORS: readonly ErrorCode[] = [
 
 type RestoreResult = Record<'Restored' | 'Kept' | 'Refused' | 'Notes', string[]>
 
-/** Nodes that have a service's data, by slot number; `Node` applies to all other slots. */
+/**
+ * The body of a resume request. `Slots` maps slot numbers to the nodes that hold their data, and
+ * `Node` applies to all other slots.
+ */
 const resumeBody = z
   .looseObject({ Node: z.string(), Slots: z.record(z.string().regex(/^\d+$/), z.string()) })
   .exactPartial()
@@ -70,7 +73,9 @@ async function save(components: ApiComponents): Promise<Reply> {
   return json({ Key: key, Data: Buffer.from(ciphertext).toString('base64') })
 }
 
-/** The body consists of the key, a newline and the encrypted definitions. */
+/**
+ * Restores a backup. The request body consists of the key, a newline and the encrypted definitions.
+ */
 async function restore(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const { store } = requireManager(components)
   const body = Buffer.from(await readBody(request.body, BACKUP_BYTES_MAX))
@@ -107,15 +112,15 @@ async function restore(components: ApiComponents, request: ApiRequest): Promise<
  */
 async function resume(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const { store, propose } = requireWriter(components, request)
-  const { Node: others, Slots: slots = {} } = decode(resumeBody, await jsonBody(request))
+  const { Node: defaultNode, Slots: slots = {} } = decode(resumeBody, await jsonBody(request))
   const chosen = {
-    others: others === undefined ? undefined : findNode(store, others),
+    others: defaultNode === undefined ? undefined : findNode(store, defaultNode),
     bySlot: new Map(
       Object.entries(slots).map(([slot, node]) => [Number(slot), findNode(store, node)]),
     ),
   }
   const { id, spec, awaitedVolumes } = findService(store, parameter(request, 'id'))
-  if (awaitedVolumes === undefined && (others !== undefined || chosen.bySlot.size > 0)) {
+  if (awaitedVolumes === undefined && (defaultNode !== undefined || chosen.bySlot.size > 0)) {
     const problem = 'is not waiting for its volumes; to move it, use a constraint'
     throw new SwarmError('FAILED_PRECONDITION', `service "${spec.Name}" ${problem}`)
   }
@@ -123,7 +128,7 @@ async function resume(components: ApiComponents, request: ApiRequest): Promise<R
     try {
       await propose(resumeService(store, findService(store, id), chosen), part)
     } catch (error) {
-      // The leader updated the service concurrently, for example to allocate its ports.
+      // Retry if the leader updated the service concurrently, for example to allocate its ports.
       if (!isOutOfSequence(error)) throw error
     }
   }

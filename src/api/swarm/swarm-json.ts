@@ -37,7 +37,10 @@ export function swarmJson(
   }
 }
 
-/** Applies Docker's defaults to missing fields, and to the zeros that its client sends for them. */
+/**
+ * Applies Docker's defaults to missing fields, and to fields that Docker's client sends as zero
+ * when they are unset.
+ */
 export function withDefaults(spec: Partial<ClusterSpec>): ClusterSpec {
   return {
     ...spec,

@@ -25,8 +25,8 @@ import type { InitBody } from './swarm-schema.ts'
 import type { ClusterSpec } from '../../store/specs/spec.ts'
 
 /**
- * The docker CLI sends this if the user gives no listen address. It cannot omit the field, so this
- * value selects the daemon's own listen address.
+ * The docker CLI sends this if the user gives no listen address. The CLI cannot omit the field, so
+ * Skein treats this value as "use the daemon's own listen address".
  */
 const DOCKER_DEFAULT_LISTEN_ADDRESS = '0.0.0.0:2377'
 
@@ -88,7 +88,10 @@ async function init(components: ApiComponents, request: ApiRequest): Promise<Rep
 const DATA_PATH_PORT_MIN = 1_024
 const DATA_PATH_PORT_MAX = 49_151
 
-/** Container traffic between nodes always uses the same addresses as swarm traffic. */
+/**
+ * Validates the data path options. A separate address is rejected, because container traffic
+ * between nodes always uses the same addresses as swarm traffic.
+ */
 function assertDataPath(body: {
   readonly AdvertiseAddr: string
   readonly DataPathAddr: string
@@ -139,7 +142,10 @@ function listenAddress(address: string): string {
   return address === DOCKER_DEFAULT_LISTEN_ADDRESS ? '' : address
 }
 
-/** Docker returns 503, not 400, if a manager tries to leave without force. */
+/**
+ * Leaves the swarm. Like Docker, it returns 503 rather than 400 if a manager tries to leave without
+ * force.
+ */
 async function leave(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   try {
     await components.swarm.leave({ force: flag(request, 'force') }, request.requester)
@@ -160,7 +166,7 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
   assertSpecSize('swarm', spec, cluster.spec)
   assertBuiltInCa(spec, cluster.spec)
   await components.swarm.management.update({ spec, version }, request.requester)
-  if (forcedRotations(spec) > forcedRotations(cluster.spec)) {
+  if (forceRotateCounter(spec) > forceRotateCounter(cluster.spec)) {
     await components.swarm.management.rotateRoot(request.requester)
   }
   if (
@@ -179,8 +185,9 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
 }
 
 /**
- * Rejects a custom or external CA, because the root key would not be where the user expects it.
- * Values that an older release accepted may stay. @throws UNIMPLEMENTED
+ * Rejects a custom or external CA. Silently ignoring one would mislead the user about where the
+ * root key is kept. Unchanged values that an older release accepted are allowed. @throws
+ * UNIMPLEMENTED
  */
 function assertBuiltInCa(spec: Partial<ClusterSpec>, before: Partial<ClusterSpec>): void {
   for (const [field, feature] of CUSTOM_CA_FIELDS) {
@@ -201,8 +208,8 @@ function isAutolockEnabled(spec: ClusterSpec | undefined): boolean {
   return spec?.EncryptionConfig?.AutoLockManagers === true
 }
 
-/** Clients increment this counter to request a new root key. */
-function forcedRotations({ CAConfig }: ClusterSpec): number {
+/** Returns the `ForceRotate` counter, which clients increment to request a new root key. */
+function forceRotateCounter({ CAConfig }: ClusterSpec): number {
   return CAConfig?.ForceRotate ?? 0
 }
 

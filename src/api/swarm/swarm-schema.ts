@@ -27,14 +27,14 @@ const raft = z
   })
   .exactPartial()
 
-const externalAuthority = z
+const externalCa = z
   .looseObject({ Protocol: text, URL: text, Options: labels, CACert: text })
   .exactPartial()
 
-const authority = z
+const caConfig = z
   .looseObject({
     NodeCertExpiry: integer,
-    ExternalCAs: z.array(externalAuthority),
+    ExternalCAs: z.array(externalCa),
     SigningCACert: text,
     SigningCAKey: text,
     ForceRotate: nonNegativeInt,
@@ -49,7 +49,7 @@ export const clusterSpec = z
     Orchestration: z.looseObject({ TaskHistoryRetentionLimit: z.int() }).exactPartial(),
     Raft: raft,
     Dispatcher: z.looseObject({ HeartbeatPeriod: nonNegativeInt }).exactPartial(),
-    CAConfig: authority,
+    CAConfig: caConfig,
     TaskDefaults: z.looseObject({ LogDriver: driver }).exactPartial(),
     EncryptionConfig: z.looseObject({ AutoLockManagers: z.boolean() }).exactPartial(),
   })

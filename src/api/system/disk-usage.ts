@@ -39,15 +39,18 @@ async function diskUsage(
   })
 }
 
-/** Each layer is stored and counted once, however many images share it. */
+/**
+ * Reports the disk usage of images. Each layer is stored and counted once, however many images
+ * share it.
+ */
 async function imagesUsage(components: ApiComponents, apiVersion: string): Promise<object> {
-  const images = await allDetails(components)
+  const images = await inspectAllImages(components)
   const sizes = new Map<string, number>()
-  const users = new Map<string, number>()
+  const imageCounts = new Map<string, number>()
   for (const { layers } of images) {
     for (const { diffId, sizeBytes } of layers) {
       sizes.set(diffId, sizeBytes)
-      users.set(diffId, (users.get(diffId) ?? 0) + 1)
+      imageCounts.set(diffId, (imageCounts.get(diffId) ?? 0) + 1)
     }
   }
   const containers = await listContainers(components)
@@ -55,7 +58,7 @@ async function imagesUsage(components: ApiComponents, apiVersion: string): Promi
     LayersSize: sum([...sizes.values()]),
     Images: images.map((image) => {
       const sizeBytes = sum(image.layers.map(sizeOf))
-      const shared = image.layers.filter(({ diffId }) => (users.get(diffId) ?? 0) > 1)
+      const shared = image.layers.filter(({ diffId }) => (imageCounts.get(diffId) ?? 0) > 1)
       return {
         ...imageJson({ ...image, sizeBytes }, apiVersion),
         SharedSize: sum(shared.map(sizeOf)),
@@ -65,7 +68,7 @@ async function imagesUsage(components: ApiComponents, apiVersion: string): Promi
   }
 }
 
-async function allDetails({ images, imageCommands }: ApiComponents): Promise<ImageDetails[]> {
+async function inspectAllImages({ images, imageCommands }: ApiComponents): Promise<ImageDetails[]> {
   const details: ImageDetails[] = []
   for (const { id } of await images.list()) {
     const found = await imageCommands?.inspect(id)
@@ -74,7 +77,10 @@ async function allDetails({ images, imageCommands }: ApiComponents): Promise<Ima
   return details
 }
 
-/** A container refers to its image as its service does: by name, digest or both. */
+/**
+ * Reports whether a container's image reference refers to this image. Like a service, a container
+ * may refer to it by name, digest or both.
+ */
 function matchesImage({ id, digest, tags }: ImageDetails, reference: string): boolean {
   return reference.endsWith(`@${digest}`) || reference === id || tags.includes(reference)
 }

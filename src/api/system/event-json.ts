@@ -26,7 +26,7 @@ export interface DockerEvent {
 /** Returns the event for a change, if its table has events. `wallMs` is when this node saw it. */
 export function changeEvent(change: Change, wallMs: number): DockerEvent | undefined {
   const subject = eventSubject(change)
-  if (subject === undefined || isDerived(change)) return undefined
+  if (subject === undefined || isDerivedChange(change)) return undefined
   const { type, attributes } = subject
   return {
     Type: type,
@@ -39,7 +39,7 @@ export function changeEvent(change: Change, wallMs: number): DockerEvent | undef
 }
 
 /** Reports whether only derived fields of a service changed, such as its addresses. */
-function isDerived({ table, before, after }: Change): boolean {
+function isDerivedChange({ table, before, after }: Change): boolean {
   if (table !== 'services' || before === undefined || after === undefined) return false
   const isSameUpdate = before.updateStatus?.state === after.updateStatus?.state
   return isSameUpdate && before.specVersion === after.specVersion
@@ -109,13 +109,13 @@ function serviceAttributes(before?: Service, after?: Service): Record<string, st
     ...(before === undefined || after === undefined
       ? {}
       : {
-          ...difference('replicas', replicasText(before), replicasText(after)),
-          ...difference(
+          ...changeAttributes('replicas', replicasText(before), replicasText(after)),
+          ...changeAttributes(
             'image',
             before.spec.TaskTemplate.ContainerSpec.Image,
             after.spec.TaskTemplate.ContainerSpec.Image,
           ),
-          ...difference(
+          ...changeAttributes(
             'updatestate',
             before.updateStatus?.state ?? '',
             after.updateStatus?.state ?? '',
@@ -135,14 +135,14 @@ function nodeAttributes(before?: Node, after?: Node): Record<string, string> {
     ...(before === undefined || after === undefined
       ? {}
       : {
-          ...difference('state', before.status.state, after.status.state),
-          ...difference('availability', before.spec.Availability, after.spec.Availability),
-          ...difference('role', before.spec.Role, after.spec.Role),
+          ...changeAttributes('state', before.status.state, after.status.state),
+          ...changeAttributes('availability', before.spec.Availability, after.spec.Availability),
+          ...changeAttributes('role', before.spec.Role, after.spec.Role),
         }),
   }
 }
 
-function difference(name: string, before: string, after: string): Record<string, string> {
+function changeAttributes(name: string, before: string, after: string): Record<string, string> {
   if (before === after) return {}
   return {
     ...(after === '' ? {} : { [`${name}.new`]: after }),

@@ -1,6 +1,6 @@
 /**
- * `GET /events` streams changes in the swarm and on this node. With `since`, it first replays
- * matching events from the last {@link HISTORY_SIZE}. A client that reads too slowly is
+ * `GET /events` streams changes in the swarm and on this node. With `since`, it first replays the
+ * matching events among the last {@link HISTORY_SIZE} events. A client that reads too slowly is
  * disconnected, so that its queue stays bounded.
  */
 import { SwarmError } from '../../base/errors.ts'
@@ -15,7 +15,9 @@ import type { ApiRequest } from '../http/request.ts'
 import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
 
-/** Maximum number of events queued for one client. Any more end its stream with an error. */
+/**
+ * Maximum number of events queued for one client. If it is exceeded, the stream ends with an error.
+ */
 const QUEUED_EVENTS_MAX = 10_000
 
 /** Matches the size of dockerd's event history. */
@@ -86,7 +88,7 @@ function stream(components: ApiComponents, history: EventHistory, request: ApiRe
     type: 'stream',
     status: 200,
     contentType: 'application/json',
-    chunks: events(components, history, {
+    chunks: eventLines(components, history, {
       filters,
       since: timeParameter(request, 'since'),
       until: timeParameter(request, 'until'),
@@ -102,7 +104,7 @@ interface EventOptions {
   readonly signal: AbortSignal
 }
 
-async function* events(
+async function* eventLines(
   { clock }: ApiComponents,
   history: EventHistory,
   { filters, since = Infinity, until = Infinity, signal }: EventOptions,
@@ -143,7 +145,7 @@ async function* events(
 
 function matches(event: DockerEvent, filters: Filters): boolean {
   const { ID, Attributes } = event.Actor
-  const named = (key: string): boolean =>
+  const matchesName = (key: string): boolean =>
     filters.some(
       key,
       (value) => event.Type === key && (ID === value || Attributes['name'] === value),
@@ -153,7 +155,7 @@ function matches(event: DockerEvent, filters: Filters): boolean {
     filters.some('event', (action) => event.Action.split(':')[0] === action.split(':')[0]) &&
     filters.some('scope', (scope) => scope === event.scope) &&
     filters.labels('label', Attributes) &&
-    NAMED_KINDS.every(named) &&
+    NAMED_KINDS.every(matchesName) &&
     KINDS_WITHOUT_EVENTS.every((key) => !filters.has(key))
   )
 }

@@ -86,7 +86,7 @@ const NO_ACCESS_CONTROL_TEXT =
 /** Returns facts about the host, and values that are the same on every Skein node. */
 function hostFacts(components: ApiComponents, apiVersion: string): object {
   const cgroupVersion = existsSync('/sys/fs/cgroup/cgroup.controllers') ? '2' : '1'
-  const hasOldLimits = cgroupVersion === '1'
+  const isCgroupV1 = cgroupVersion === '1'
   return {
     MemoryLimit: true,
     SwapLimit: true,
@@ -97,9 +97,9 @@ function hostFacts(components: ApiComponents, apiVersion: string): object {
     PidsLimit: true,
     IPv4Forwarding: true,
     Debug: false,
-    OomKillDisable: hasOldLimits,
-    KernelMemoryTCP: hasOldLimits,
-    ...fieldsUntil('1.42', apiVersion, { KernelMemory: hasOldLimits }),
+    OomKillDisable: isCgroupV1,
+    KernelMemoryTCP: isCgroupV1,
+    ...fieldsUntil('1.42', apiVersion, { KernelMemory: isCgroupV1 }),
     // Clients print a warning if these are false, although no Skein network needs them.
     ...fieldsUntil('1.50', apiVersion, { BridgeNfIptables: true, BridgeNfIp6tables: true }),
     SystemTime: wallTimeText(components.clock.wallMs()),
@@ -150,12 +150,13 @@ function registryConfig({ registryMirrors = [] }: ApiComponents, apiVersion: str
   }
 }
 
-const APPARMOR = '/sys/module/apparmor/parameters/enabled'
+const APPARMOR_ENABLED_PATH = '/sys/module/apparmor/parameters/enabled'
 
 /** Lists the security features that confine containers. Other isolation levels have none. */
 function securityOptions({ executor }: NodeDescription): readonly string[] {
   if (executor.isolation !== 'container') return []
-  const hasAppArmor = existsSync(APPARMOR) && readFileSync(APPARMOR, 'utf8').startsWith('Y')
+  const hasAppArmor =
+    existsSync(APPARMOR_ENABLED_PATH) && readFileSync(APPARMOR_ENABLED_PATH, 'utf8').startsWith('Y')
   return [...(hasAppArmor ? ['name=apparmor'] : []), 'name=seccomp,profile=default']
 }
 
@@ -242,10 +243,12 @@ function warnings(components: ApiComponents): string[] | null {
   const { controlAvailable } = components.swarm.status()
   const store = controlAvailable ? components.context()?.store : undefined
   const restriction = taskRestriction(executor)
-  const isWeak = restriction === undefined && executor.name === 'process'
+  const usesPlainProcesses = restriction === undefined && executor.name === 'process'
   const nodeWarnings = [
     ...(restriction === undefined ? [] : [`this node ${restriction}`]),
-    ...(isWeak ? [`tasks run as plain processes on this host: ${executor.reason}`] : []),
+    ...(usesPlainProcesses
+      ? [`tasks run as plain processes on this host: ${executor.reason}`]
+      : []),
     ...linkWarnings(components),
     ...(store === undefined ? [] : lastCopyWarnings(store)),
     ...settingWarnings(store?.cluster()?.spec ?? {}),

@@ -18,7 +18,9 @@ export function systemRoutes(components: ApiComponents): readonly Route[] {
   ]
 }
 
-/** The `Swarm` header only hides subcommands in the docker CLI's help. */
+/**
+ * Answers `/_ping`. The docker CLI uses the `Swarm` header only to hide subcommands in its help.
+ */
 function ping(components: ApiComponents): Reply {
   const status = components.swarm.status()
   const role = status.controlAvailable ? 'active/manager' : 'active/worker'
