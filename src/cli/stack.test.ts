@@ -154,7 +154,7 @@ test('an invalid stack file is reported with its line number and changes nothing
   )
 })
 
-test('a service is deployed after a timeout if its dependency never becomes ready', async (t) => {
+test('if a dependency never becomes ready, its dependent service is deployed after a timeout', async (t) => {
   const { run, write, exitCodes } = await setUp(t)
   const unschedulable = 'deploy: {placement: {constraints: [node.id==x]}}'
   const path = await write(SHOP.replace('secrets: [key]', unschedulable))

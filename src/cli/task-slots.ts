@@ -31,7 +31,10 @@ export function currentTasks(
   })
 }
 
-/** A slot that was removed by scaling down keeps its task history for a while. */
+/**
+ * Returns whether the task's slot still exists. A slot that was removed by scaling down keeps its
+ * task history for a while.
+ */
 function isSlotInUse({ Slot }: TaskJson, service: ServiceJson | undefined): boolean {
   return (Slot ?? 0) <= (service?.Spec.Mode?.Replicated?.Replicas ?? Infinity)
 }
@@ -39,10 +42,10 @@ function isSlotInUse({ Slot }: TaskJson, service: ServiceJson | undefined): bool
 /**
  * Explains why a task is not running, using its own error or the error from the task it replaces.
  */
-export function taskReason(task: TaskJson, all: readonly TaskJson[]): string {
+export function taskReason(task: TaskJson, allTasks: readonly TaskJson[]): string {
   const error = task.Status.Err ?? ''
   if (error !== '' || task.Status.State === 'running') return error
-  const earlierFailures = all.filter(
+  const earlierFailures = allTasks.filter(
     (other) =>
       slotKey(other) === slotKey(task) &&
       other.CreatedAt < task.CreatedAt &&

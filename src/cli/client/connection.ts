@@ -9,8 +9,8 @@ import { IDENTIFIER_BYTES, IDENTIFIER_DIGITS, base36 } from '../../base/identifi
 import { parseJson } from '../../api/http/go-json.ts'
 
 /**
- * An `import` would evaluate every export of `node:http`, and some of them load a whole WebSocket
- * client, which takes longer than the rest of a command.
+ * An `import` statement would evaluate every export of `node:http`. Some of those load a whole
+ * WebSocket client, which takes longer than everything else that a CLI command does.
  */
 const { request: httpRequest } = process.getBuiltinModule('node:http')
 
@@ -80,7 +80,7 @@ export class ApiClient {
    * @throws ApiError, ConnectionError
    */
   async *upload(path: string, source: Readable, options: CallOptions = {}): AsyncGenerator {
-    yield* jsonLines(await this.#send('POST', path, options, (request) => source.pipe(request)))
+    yield* readJsonLines(await this.#send('POST', path, options, (request) => source.pipe(request)))
   }
 
   /**
@@ -89,7 +89,7 @@ export class ApiClient {
    * @throws ApiError, ConnectionError
    */
   async *follow(path: string, options: CallOptions = {}): AsyncGenerator {
-    yield* jsonLines(await this.#send('POST', path, options, (request) => request.end()))
+    yield* readJsonLines(await this.#send('POST', path, options, (request) => request.end()))
   }
 
   /**
@@ -135,7 +135,7 @@ export class ApiClient {
     method: string,
     path: string,
     options: CallOptions,
-    finish: (request: ReturnType<typeof httpRequest>) => unknown,
+    sendBody: (request: ReturnType<typeof httpRequest>) => unknown,
   ): Promise<IncomingMessage> {
     const headers = {
       ...(await requestHeaders(method, options)),
@@ -146,8 +146,8 @@ export class ApiClient {
       const request = httpRequest(
         this.#requestOptions(method, path, options, headers),
         (response) => {
-          // The daemon stops reading after an error response, so an unfinished upload must not keep
-          // this process alive.
+          // The daemon stops reading after an error response. Destroy the request, so that an
+          // unfinished upload does not keep this process alive.
           if (isErrorResponse(response)) response.once('close', () => request.destroy())
           resolve(response)
         },
@@ -155,7 +155,7 @@ export class ApiClient {
       request.once('error', (error) => {
         reject(options.signal?.aborted === true ? error : this.toConnectionError(error))
       })
-      finish(request)
+      sendBody(request)
     })
     if (!isErrorResponse(message)) return message
     const status = message.statusCode ?? 0
@@ -203,7 +203,7 @@ export class ApiClient {
   }
 }
 
-async function* jsonLines(message: IncomingMessage): AsyncGenerator {
+async function* readJsonLines(message: IncomingMessage): AsyncGenerator {
   let partialLine = ''
   for await (const chunk of message.setEncoding('utf8') as AsyncIterable<string>) {
     const lines = (partialLine + chunk).split('\n')
@@ -226,7 +226,7 @@ function queryText(query: Query): string {
   return text === '' ? '' : `?${text}`
 }
 
-/** Every write carries a request ID, so that retries are idempotent. */
+/** Builds the request headers. Every write carries a request ID, so that retries are idempotent. */
 async function requestHeaders(
   method: string,
   options: CallOptions,
@@ -239,8 +239,8 @@ async function requestHeaders(
 }
 
 /**
- * Imports `node:crypto` lazily: it takes longer to load than everything else here, and reads do not
- * need it.
+ * Generates a request ID. `node:crypto` is imported lazily, because it takes longer to load than
+ * everything else here and read requests do not need it.
  */
 async function newRequestId(): Promise<string> {
   const { randomBytes } = await import('node:crypto')

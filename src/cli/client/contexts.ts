@@ -42,7 +42,8 @@ export function readContexts(environment: Environment): Contexts {
   try {
     bytes = readFileSync(path)
   } catch {
-    // A user who has never created a context has no such file, or cannot read it.
+    // The file is missing or unreadable, which is normal for a user who has never created a
+    // context.
     return NO_CONTEXTS
   }
   try {

@@ -66,7 +66,7 @@ function readConfig(path: string): DockerConfig {
   try {
     bytes = readFileSync(path)
   } catch {
-    // A user who has never logged in has no such file, or cannot read it.
+    // The file is missing or unreadable, which is normal for a user who has never logged in.
     return {}
   }
   try {

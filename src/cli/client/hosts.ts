@@ -23,10 +23,14 @@ export function resolveHost({ host, context }: HostChoice, environment: Environm
       exitCode: EXIT_INVALID_FLAG,
     })
   }
-  const { SKEIN_HOST: skein = '', DOCKER_HOST: docker = '', SKEIN_CONTEXT = '' } = environment
+  const {
+    SKEIN_HOST: skeinHost = '',
+    DOCKER_HOST: dockerHost = '',
+    SKEIN_CONTEXT = '',
+  } = environment
   if (host !== undefined) return parseHost(host)
   if (context !== undefined) return parseHost(contextHost(environment, context))
-  if (skein !== '' || docker !== '') return parseHost(skein || docker)
+  if (skeinHost !== '' || dockerHost !== '') return parseHost(skeinHost || dockerHost)
   const name = SKEIN_CONTEXT || readContexts(environment).current
   return parseHost(contextHost(environment, name))
 }

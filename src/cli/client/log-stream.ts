@@ -59,8 +59,8 @@ export async function* readFrames(chunks: AsyncIterable<Uint8Array>): AsyncGener
 }
 
 /**
- * Returns the offset at which the first frame ends. It lies beyond the end of `bytes` if the frame
- * is incomplete.
+ * Returns the offset at which the first frame ends. If the frame is incomplete, the offset lies
+ * beyond the end of `bytes`.
  */
 function frameEnd(bytes: Buffer): number {
   if (bytes.length < HEADER_BYTES) return Infinity

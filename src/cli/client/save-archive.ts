@@ -45,16 +45,16 @@ export async function writeAtomically(
   path: string,
   archive: AsyncIterable<Uint8Array>,
 ): Promise<void> {
-  const isSpecial = await stat(path).then(
+  const isSpecialFile = await stat(path).then(
     (stats) => !stats.isFile(),
     () => false,
   )
-  const target = isSpecial ? path : `${path}.part`
+  const target = isSpecialFile ? path : `${path}.part`
   try {
-    await pipeline(archive, createWriteStream(target, { mode: FILE_MODE, flush: !isSpecial }))
-    if (!isSpecial) await moveIntoPlace(target, path)
+    await pipeline(archive, createWriteStream(target, { mode: FILE_MODE, flush: !isSpecialFile }))
+    if (!isSpecialFile) await moveIntoPlace(target, path)
   } catch (error) {
-    if (!isSpecial) await rm(target, { force: true })
+    if (!isSpecialFile) await rm(target, { force: true })
     const { syscall } = error as NodeJS.ErrnoException
     throw syscall === undefined ? error : new CommandError(openError(path, error as Error))
   }

@@ -11,8 +11,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 
 /**
- * The `ssh` connection timeout, and how long an idle login stays open if this process fails to
- * close it.
+ * Timeouts for `ssh`: how long to wait for a connection, and how long an idle login stays open if
+ * this process fails to close it.
  */
 const CONNECT_TIMEOUT_SECONDS = 30
 const IDLE_TIMEOUT_SECONDS = 30
@@ -27,22 +27,22 @@ export async function openSshTunnel(host: string): Promise<SshTunnel> {
   const { hostname, username, port, pathname } = new URL(host)
   // Only the current user can access this directory.
   const directory = mkdtempSync(join(tmpdir(), 'skein-ssh-'))
-  const control = join(directory, 'login')
+  const controlPath = join(directory, 'login')
   const target = hostname.replace(/^\[(.*)\]$/, '$1')
   const options = [
     `-oConnectTimeout=${CONNECT_TIMEOUT_SECONDS}`,
-    `-oControlPath=${control}`,
+    `-oControlPath=${controlPath}`,
     ...(username === '' ? [] : ['-l', decodeURIComponent(username)]),
     ...(port === '' ? [] : ['-p', port]),
   ]
-  const login = ['-oControlMaster=auto', `-oControlPersist=${IDLE_TIMEOUT_SECONDS}`, '-T']
-  const socket = pathname.length > 1 ? ['-H', shellQuote(decodeURIComponent(pathname))] : []
-  const remote = ['skein', ...socket, 'system', 'dial-stdio']
+  const loginOptions = ['-oControlMaster=auto', `-oControlPersist=${IDLE_TIMEOUT_SECONDS}`, '-T']
+  const hostFlags = pathname.length > 1 ? ['-H', shellQuote(decodeURIComponent(pathname))] : []
+  const remote = ['skein', ...hostFlags, 'system', 'dial-stdio']
   const clients = new Set<Socket>()
   // Later connections wait for the first to log in, so that the user is prompted for a password
   // only once.
   let loggedIn: Promise<boolean> | undefined
-  const args = [...options, ...login, '--', target, ...remote]
+  const args = [...options, ...loginOptions, '--', target, ...remote]
   const server = createServer({ allowHalfOpen: true }, (client) => {
     clients.add(client)
     client.once('close', () => clients.delete(client))
@@ -56,7 +56,7 @@ export async function openSshTunnel(host: string): Promise<SshTunnel> {
   // The server must not keep the process alive after the command finishes.
   server.unref()
   const close = (): void => {
-    if (existsSync(control)) {
+    if (existsSync(controlPath)) {
       spawnSync('ssh', [...options, '-O', 'exit', '--', target], { stdio: 'ignore' })
     }
     rmSync(directory, { recursive: true, force: true })
@@ -66,7 +66,7 @@ export async function openSshTunnel(host: string): Promise<SshTunnel> {
     socketPath,
     [Symbol.dispose]: () => {
       server.close()
-      // HTTP clients keep idle connections open for reuse.
+      // HTTP clients keep idle connections open for reuse, so close them explicitly.
       for (const client of clients) client.destroy()
       process.off('exit', close)
       close()
@@ -74,7 +74,10 @@ export async function openSshTunnel(host: string): Promise<SshTunnel> {
   }
 }
 
-/** Forwards a subsequent connection. If the first login failed, closes it without trying again. */
+/**
+ * Forwards any connection after the first. If the first login failed, closes the connection instead
+ * of trying to log in again.
+ */
 function forwardAfterLogin(client: Socket, args: readonly string[], isLoggedIn: boolean): boolean {
   if (isLoggedIn && !client.destroyed) void forward(client, args)
   else client.destroy()
@@ -82,8 +85,8 @@ function forwardAfterLogin(client: Socket, args: readonly string[], isLoggedIn: 
 }
 
 /**
- * Forwards one connection through `ssh`, whose messages go to the user's terminal. Resolves on the
- * first response or when `ssh` exits, to false if `ssh` failed.
+ * Forwards one connection through `ssh`, whose messages go to the user's terminal. Resolves as soon
+ * as the first response arrives or `ssh` exits. The result is false if `ssh` failed.
  */
 function forward(client: Socket, args: readonly string[]): Promise<boolean> {
   const remote = spawn('ssh', args, { stdio: ['pipe', 'pipe', 'inherit'] })

@@ -37,9 +37,13 @@ export interface NodeJson extends ObjectJson {
     readonly State: string
     readonly Addr: string
     readonly Message?: string
-    /** Set if the node is alive but runs an incompatible protocol version. */
+    /**
+     * The node's protocol version. Set only if the node is alive but that version is incompatible.
+     */
     readonly ForeignVersion?: number
-    /** Set if the node rejects some tasks. Describes which ones, why, and what to do. */
+    /**
+     * Set if the node rejects some tasks. Explains which tasks, why, and how to fix the problem.
+     */
     readonly Refuses?: string
   }
   readonly ManagerStatus?: {
@@ -75,7 +79,10 @@ export interface TaskJson extends ObjectJson {
   readonly Slot?: number
   readonly NodeID?: string
   readonly DesiredState: string
-  /** Present if an earlier task in this slot left volume data on the node `NodeID`. */
+  /**
+   * Present if an earlier task in this slot left volume data behind. `NodeID` is the node that has
+   * the data.
+   */
   readonly SkeinVolumeMove?: { readonly Message: string; readonly NodeID: string }
   readonly Status: {
     readonly Timestamp: string
@@ -144,12 +151,15 @@ export interface PrefetchJson {
 }
 
 /** How much of an image a node would have to download. */
-export interface ImageCostJson {
+export interface TransferEstimateJson {
   readonly NodeID: string
   readonly Hostname: string
   /** Null if unknown, in which case `Message` gives the reason. */
   readonly Bytes: number | null
-  /** `From` and `Via` are host names, or empty if there is none. */
+  /**
+   * Host names of the node that the image would come from (`From`) and of the node that relays the
+   * link (`Via`). Each is empty if there is no such node.
+   */
   readonly From: string
   readonly Via: string
   /** Round-trip time in milliseconds. */
@@ -214,7 +224,7 @@ export interface ContainerJson {
 }
 
 /** The request body for a secret or config. `Data` is base64-encoded. */
-interface FileBody {
+interface SecretOrConfigBody {
   readonly Name: string
   readonly Labels: Labels
   readonly Data: string
@@ -222,9 +232,9 @@ interface FileBody {
 }
 
 /** A secret or config. Secrets have no `Data`. */
-export interface FileJson extends ObjectJson {
+export interface SecretOrConfigJson extends ObjectJson {
   readonly UpdatedAt: string
-  readonly Spec: Omit<FileBody, 'Data'> & { readonly Data?: string }
+  readonly Spec: Omit<SecretOrConfigBody, 'Data'> & { readonly Data?: string }
 }
 
 /** A node-local volume. */
@@ -295,8 +305,9 @@ export class SwarmApi {
   }
 
   /**
-   * The daemon reports a Docker version in `ServerVersion`, because Docker clients expect one. This
-   * method replaces it with Skein's own version.
+   * Returns the daemon's system information. The daemon reports a Docker version in
+   * `ServerVersion`, because Docker clients expect one. This method replaces that value with
+   * Skein's own version.
    */
   async info(): Promise<InfoJson> {
     const response = await this.#get<InfoJson>('/info')
@@ -371,25 +382,25 @@ export class SwarmApi {
     return response.NetworksDeleted ?? []
   }
 
-  secretsOrConfigs(table: 'secrets' | 'configs', query: Query = {}): Promise<FileJson[]> {
+  secretsOrConfigs(table: 'secrets' | 'configs', query: Query = {}): Promise<SecretOrConfigJson[]> {
     return this.#get(`/${table}`, query)
   }
 
-  secretOrConfig(table: 'secrets' | 'configs', reference: string): Promise<FileJson> {
+  secretOrConfig(table: 'secrets' | 'configs', reference: string): Promise<SecretOrConfigJson> {
     return this.#get(`/${table}/${encodeURIComponent(reference)}`)
   }
 
   createSecretOrConfig(
     table: 'secrets' | 'configs',
-    body: FileBody,
+    body: SecretOrConfigBody,
   ): Promise<{ readonly ID: string }> {
     return castResponse(this.client.call('POST', `/${table}/create`, { body }))
   }
 
   async updateSecretOrConfig(
     table: 'secrets' | 'configs',
-    { ID: id, Version: version }: FileJson,
-    body: FileBody,
+    { ID: id, Version: version }: SecretOrConfigJson,
+    body: SecretOrConfigBody,
   ): Promise<void> {
     const query = { version: String(version.Index) }
     await this.client.call('POST', `/${table}/${id}/update`, { query, body })
@@ -437,7 +448,10 @@ export class SwarmApi {
     )
   }
 
-  imageCosts(image: string, constraint: readonly string[]): Promise<readonly ImageCostJson[]> {
+  imageCosts(
+    image: string,
+    constraint: readonly string[],
+  ): Promise<readonly TransferEstimateJson[]> {
     return this.#get('/skein/images/plan', { image, constraint })
   }
 
@@ -473,7 +487,7 @@ async function castResponse<T>(response: Promise<unknown>): Promise<T> {
  * Resolves to the response, or to undefined if this node is not a manager and so cannot read the
  * swarm's state.
  */
-export async function ifManager<T>(response: Promise<T>): Promise<T | undefined> {
+export async function ignoreNotManager<T>(response: Promise<T>): Promise<T | undefined> {
   try {
     return await response
   } catch (error) {

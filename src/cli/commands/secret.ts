@@ -6,7 +6,7 @@ import { agoText, byName, labelsText } from '../output/human.ts'
 import { field, labelLines } from '../output/node-text.ts'
 import { parsePairs } from '../flags/service-parts.ts'
 import { SwarmApi, filterQuery } from '../client/swarm-api.ts'
-import type { FileJson } from '../client/swarm-api.ts'
+import type { SecretOrConfigJson } from '../client/swarm-api.ts'
 import { printRows } from '../output/table.ts'
 import { runForEach } from './run-for-each.ts'
 import { openInput } from './image/image.ts'
@@ -113,7 +113,7 @@ function inspectCommand(kind: Kind): Command {
     ],
     run(context, args) {
       const api = new SwarmApi(context.client)
-      const load = (reference: string): Promise<FileJson> =>
+      const load = (reference: string): Promise<SecretOrConfigJson> =>
         api.secretOrConfig(`${kind}s`, reference)
       return inspectAll(context, args, { load, text: fileText })
     },
@@ -147,7 +147,7 @@ async function readContent(path: string): Promise<Buffer> {
   return Buffer.concat(chunks)
 }
 
-function fileText({ ID, Spec, CreatedAt, UpdatedAt }: FileJson): string {
+function fileText({ ID, Spec, CreatedAt, UpdatedAt }: SecretOrConfigJson): string {
   const lines = [
     field('ID', ID),
     field('Name', Spec.Name),

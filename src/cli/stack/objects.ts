@@ -5,7 +5,7 @@
 import { NAMESPACE_LABEL } from '../../compose/stack-names.ts'
 import { CommandError } from '../parser/command.ts'
 import { filterQuery } from '../client/swarm-api.ts'
-import type { FileJson, NetworkJson, ServiceJson, SwarmApi } from '../client/swarm-api.ts'
+import type { SecretOrConfigJson, NetworkJson, ServiceJson, SwarmApi } from '../client/swarm-api.ts'
 
 /** The two kinds of objects that appear as files in containers. */
 export const FILE_KINDS = ['secrets', 'configs'] as const
@@ -13,8 +13,8 @@ export const FILE_KINDS = ['secrets', 'configs'] as const
 export interface StackObjects {
   readonly services: readonly ServiceJson[]
   readonly networks: readonly NetworkJson[]
-  readonly secrets: readonly FileJson[]
-  readonly configs: readonly FileJson[]
+  readonly secrets: readonly SecretOrConfigJson[]
+  readonly configs: readonly SecretOrConfigJson[]
 }
 
 /** API filters: the accepted values for each key. */

@@ -10,7 +10,7 @@ import { nameInSwarm } from '../../compose/stack-names.ts'
 import type { CommandContext } from '../parser/command.ts'
 import { ApiError } from '../client/connection.ts'
 import { SwarmApi, filterQuery } from '../client/swarm-api.ts'
-import type { FileJson } from '../client/swarm-api.ts'
+import type { SecretOrConfigJson } from '../client/swarm-api.ts'
 import { FILE_KINDS } from './objects.ts'
 
 type Kind = 'secrets' | 'configs'
@@ -24,7 +24,7 @@ export class StackSecretsAndConfigs {
   readonly #loaded: LoadedStack
   /** The stack's name. */
   readonly #stack: string
-  readonly #existing: Record<Kind, ReadonlyMap<string, FileJson>> = {
+  readonly #existing: Record<Kind, ReadonlyMap<string, SecretOrConfigJson>> = {
     secrets: new Map(),
     configs: new Map(),
   }
@@ -89,7 +89,7 @@ export class StackSecretsAndConfigs {
     return ids
   }
 
-  async #update(kind: Kind, body: SecretOrConfigBody, current: FileJson): Promise<void> {
+  async #update(kind: Kind, body: SecretOrConfigBody, current: SecretOrConfigJson): Promise<void> {
     const { Name, Labels, Data, Templating } = current.Spec
     // Skip the update if a config is unchanged. A secret cannot be read back, so it is always sent
     // and the daemon decides whether it has changed.

@@ -14,7 +14,7 @@ import { parseFilters } from '../../flags/filters.ts'
 import { agoText, byName, capitalize, durationText } from '../../output/human.ts'
 import { imageText, labelsText, shortId, truncate } from '../../output/human.ts'
 import { portsText } from '../../output/ports-text.ts'
-import { SwarmApi, ifManager } from '../../client/swarm-api.ts'
+import { SwarmApi, ignoreNotManager } from '../../client/swarm-api.ts'
 import type { ContainerJson, NodeJson, ServiceJson, TaskJson } from '../../client/swarm-api.ts'
 import { printRows } from '../../output/table.ts'
 import type { Row } from '../../output/table.ts'
@@ -64,7 +64,7 @@ export const ps: Command = {
     const display = { noTrunc: args.flag('no-trunc'), nowMs: context.now() }
     const api = new SwarmApi(context.client)
     const [tasks, containers] = await Promise.all([
-      ifManager(taskRows(api, showAll, display)),
+      ignoreNotManager(taskRows(api, showAll, display)),
       api.containers({ all: showAll ? 'true' : undefined }),
     ])
     const isListedAsTask = ({ Labels }: ContainerJson): boolean =>

@@ -3,7 +3,7 @@ import { FORMAT_FLAG, QUIET_FLAG } from '../../parser/command.ts'
 import type { Command } from '../../parser/command.ts'
 import { byName, sizeText } from '../../output/human.ts'
 import { SwarmApi } from '../../client/swarm-api.ts'
-import type { ImageCostJson } from '../../client/swarm-api.ts'
+import type { TransferEstimateJson } from '../../client/swarm-api.ts'
 import { printRows } from '../../output/table.ts'
 import type { Row } from '../../output/table.ts'
 
@@ -49,7 +49,15 @@ export const plan: Command = {
   },
 }
 
-function toRow({ NodeID, Hostname, Bytes, From, Via, RoundTrip, Message }: ImageCostJson): Row {
+function toRow({
+  NodeID,
+  Hostname,
+  Bytes,
+  From,
+  Via,
+  RoundTrip,
+  Message,
+}: TransferEstimateJson): Row {
   const route = Via === '' ? 'direct' : `through ${Via}`
   const link = RoundTrip === null ? route : `${route}, ${Math.max(1, Math.round(RoundTrip))} ms`
   return {

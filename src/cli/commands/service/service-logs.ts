@@ -11,7 +11,7 @@ import { ApiError } from '../../client/connection.ts'
 import { shortId } from '../../output/human.ts'
 import { readRecords } from '../../client/log-stream.ts'
 import { TIMESTAMP_EXAMPLES, toUnixSeconds } from '../../flags/timestamp.ts'
-import { SwarmApi, filterQuery, ifManager } from '../../client/swarm-api.ts'
+import { SwarmApi, filterQuery, ignoreNotManager } from '../../client/swarm-api.ts'
 import { latestTask } from '../../task-slots.ts'
 import type { ServiceJson, TaskJson } from '../../client/swarm-api.ts'
 
@@ -89,7 +89,7 @@ interface Target {
  */
 async function findTargetOrContainer(api: SwarmApi, reference: string): Promise<Target> {
   const [, service = '', slot = ''] = /^(.+)\.(\w+)$/.exec(reference) ?? []
-  const target = await ifManager(
+  const target = await ignoreNotManager(
     findTarget(api, reference).catch(async (error: unknown) => {
       const tasks = slot === '' ? [] : await ifFound(api.tasks(filterQuery({ service: [service] })))
       const slotTasks = (tasks ?? []).filter((task) => String(task.Slot ?? task.NodeID) === slot)

@@ -7,7 +7,7 @@ import { colouriseState } from '../../output/colours.ts'
 import { OBJECT_FORMAT_FLAG } from '../../parser/command.ts'
 import type { Command } from '../../parser/command.ts'
 import { byName, truncate } from '../../output/human.ts'
-import { SwarmApi, ifManager } from '../../client/swarm-api.ts'
+import { SwarmApi, ignoreNotManager } from '../../client/swarm-api.ts'
 import type { InfoJson, NodeJson, ServiceJson, TaskJson } from '../../client/swarm-api.ts'
 import { currentTasks, taskReason } from '../../task-slots.ts'
 import { printObject } from '../inspect.ts'
@@ -45,7 +45,7 @@ export const status: Command = {
     const { client, console } = context
     const api = new SwarmApi(client)
     const info = await api.info()
-    const swarmState = await ifManager(
+    const swarmState = await ignoreNotManager(
       Promise.all([api.nodes(), api.services({ status: 'true' }), api.tasks()]),
     )
     const report = swarmState === undefined ? localReport(info) : swarmReport(info, ...swarmState)
