@@ -32,8 +32,8 @@ export interface SwarmStatus {
   /** A human-readable error. Also set if the node was removed or is unknown to a restored swarm. */
   readonly error: string
   /**
-   * In state `error`, the reason why this node is not participating. Its replica is stale and must
-   * not be shown.
+   * In state `error`, the reason why this node is not participating in the swarm. The node's
+   * replica is then stale and must not be shown.
    */
   readonly failure?: SwarmError | undefined
   readonly remoteManagers: readonly { readonly nodeId: string; readonly address: string }[]
@@ -68,7 +68,10 @@ export interface JoinRequest {
 export interface SwarmUpgrade {
   /** The release whose features the whole swarm can use. */
   readonly release: string
-  /** Nodes that cannot participate until they are upgraded, each with a human-readable reason. */
+  /**
+   * The nodes that the upgrade left out, each with a human-readable reason. They cannot participate
+   * until they are upgraded.
+   */
   readonly without: readonly string[]
 }
 
@@ -76,11 +79,14 @@ export interface SwarmUpgrade {
 export interface NodeRevocation {
   readonly name: string
   readonly wasManager: boolean
-  /** The swarm lacks the `managerKeys` feature, so only the join tokens were replaced. */
+  /**
+   * True if only the join tokens were replaced and the keys were kept, because the swarm lacks the
+   * `managerKeys` feature.
+   */
   readonly keepsKeys?: boolean
-  /** Names of the secrets that it could read. */
+  /** Names of the secrets that the node could read. */
   readonly secrets: readonly string[]
-  /** The services whose sensitive settings it could read. */
+  /** The services whose sensitive settings the node could read. */
   readonly services: readonly {
     readonly name: string
     readonly variables: readonly string[]
@@ -111,7 +117,7 @@ export interface SwarmManagement {
     requester?: Requester,
   ): Promise<void>
   /**
-   * Changes the swarm's settings; `version` is that of the spec that the caller read.
+   * Changes the swarm's settings. `version` is the version of the spec that the caller last read.
    * @throws OUT_OF_SEQUENCE
    */
   update(
@@ -125,8 +131,9 @@ export interface SwarmManagement {
   /** Replaces the root key, together with all certificates and join tokens. */
   rotateRoot(requester?: Requester): Promise<void>
   /**
-   * Removes a node that can no longer be trusted, and replaces keys and tokens. A manager on
-   * which the quorum depends requires `force`. @throws NOT_FOUND, FAILED_PRECONDITION, UNAVAILABLE
+   * Removes a node that can no longer be trusted, and replaces keys and tokens. Revoking a manager
+   * on which the quorum depends requires `force`.
+   * @throws NOT_FOUND, FAILED_PRECONDITION, UNAVAILABLE
    */
   revoke(
     nodeId: string,
@@ -137,7 +144,10 @@ export interface SwarmManagement {
   sealBackup(
     content: Uint8Array,
   ): Promise<{ readonly key: string; readonly ciphertext: Uint8Array }>
-  /** @throws INVALID_ARGUMENT */
+  /**
+   * Decrypts a backup that `sealBackup` encrypted.
+   * @throws INVALID_ARGUMENT
+   */
   openBackup(key: string, ciphertext: Uint8Array): Promise<Uint8Array>
   /**
    * Enables the features that only newer releases support.
@@ -151,13 +161,16 @@ export interface SwarmManagement {
 interface OverlayPathReport {
   /**
    * - `tunnel`: overlay packets are sent directly.
-   * - `mesh`: the daemons carry the traffic.
-   * - `wireguard`: the kernels carry it.
+   * - `mesh`: the daemons forward the traffic over the mesh.
+   * - `wireguard`: the kernels send the traffic over WireGuard.
    * - `host`: both nodes are on the same host.
    * - `none`: only published ports are reachable.
    */
   readonly kind: 'tunnel' | 'mesh' | 'wireguard' | 'host' | 'none'
-  /** Why no tunnel is used. For a tunnel, this is empty or names the path of encrypted networks. */
+  /**
+   * Why no tunnel is used. If one is used, this is either empty or a note that encrypted networks
+   * use WireGuard.
+   */
   readonly reason: string
 }
 
@@ -172,7 +185,10 @@ export interface LinkReport {
   readonly delayMs?: number
   /** Size of the largest packet that gets through, including headers, if known. */
   readonly packetBytes?: number
-  /** Kernel counters for the current connection. Only direct links have them. */
+  /**
+   * The kernel's TCP statistics for the current connection, available only for direct links.
+   * `repeatedPackets` counts retransmissions.
+   */
   readonly line?: {
     readonly packetBytes: number
     readonly sentPackets: number
@@ -209,8 +225,8 @@ export interface SwarmControl {
   unlock(text: string): Promise<void>
   readonly management: SwarmManagement
   /**
-   * Gives this node the address (`host[:port]`) of another node. Resolves to false if that node is
-   * not reachable there yet.
+   * Tells this node the address (`host[:port]`) of another node. Resolves to false if that node is
+   * not reachable at the address yet.
    */
   reach(nodeId: string, address: string): Promise<boolean>
   /** Returns the current leader, if this node knows of one. */
@@ -248,7 +264,7 @@ export interface RegistryEndpoint {
   /** If the registry is not listening, explains why and what to do. */
   readonly problem?: string | undefined
   /**
-   * Returns the push password of `user`. With `isNew`, replaces it first.
+   * Returns the push password of `user`. If `isNew` is set, a new password is generated first.
    * @throws INVALID_ARGUMENT, RESOURCE_EXHAUSTED, STORAGE_FULL
    */
   password(user: string, options: { readonly isNew: boolean }): Promise<string>
@@ -297,7 +313,10 @@ export interface ApiComponents {
   networkProblems?(): readonly string[]
   /** Returns the path from containers on this node to those on another, with the reason for it. */
   overlayPathTo?(nodeId: string): OverlayPathReport | undefined
-  /** What keeps working while the daemon is down, and the reason for any limitation. */
+  /**
+   * Describes what the keeper keeps running while the daemon is down, and the reason for any
+   * limitation.
+   */
   readonly keeper?: { readonly state: string; readonly reason?: string }
   /** Bandwidth limits for image transfers, as the operator specified them. */
   readonly imageRates?: readonly string[]

@@ -46,7 +46,9 @@ test('requests from Docker’s SDK for Python are stored and returned as Docker 
   }
 })
 
-/** Docker adds defaults to every service and refers to networks by ID. */
+/**
+ * Returns the spec as Docker would store it: with defaults added and networks referred to by ID.
+ */
 function withDockerDefaults(fixture: ApiFixture, spec: Call['spec']): object {
   const { ContainerSpec, Networks, ...template } = spec.TaskTemplate ?? {}
   const resolved = Networks?.map((network) => {

@@ -1,4 +1,4 @@
-/** Clients read back what they sent, normalised in the same way as by Docker. */
+/** Tests that clients read back what they sent, normalised as Docker would normalise it. */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -28,10 +28,10 @@ test('a service is returned as it was submitted, and only user updates change it
   const Ports = [{ TargetPort: 80, PublishedPort: 8080 }]
   // dockerode sends the body in this form.
   await createService(fixture, { Name: 's', TaskTemplate, EndpointSpec: { Ports }, version: 7 })
-  const show = async (): Promise<ServiceJson> => {
+  const inspectService = async (): Promise<ServiceJson> => {
     return (await send(fixture.socketPath, { path: '/services/s' })).json() as ServiceJson
   }
-  const created = await show()
+  const created = await inspectService()
   t.deepEqual(created.Spec, {
     Name: 's',
     Labels: {},
@@ -108,23 +108,23 @@ test('node-local networks are created alongside swarm networks, as Docker’s cl
     const response = await send(fixture.socketPath, { method, path, body })
     return response.status < 300 ? response.text && response.json() : response.status
   }
-  const scopeOf = async (name: string, fields: object): Promise<unknown> => {
+  const createAndGetScope = async (name: string, fields: object): Promise<unknown> => {
     await call('POST', '/networks/create', { Name: name, ...fields })
     return ((await call('GET', `/networks/${name}`)) as { Scope: string }).Scope
   }
-  t.is(await scopeOf('early', {}), 'local')
+  t.is(await createAndGetScope('early', {}), 'local')
   await call('POST', '/swarm/init', {})
-  t.is(await scopeOf('late', {}), 'swarm')
-  t.is(await scopeOf('compose', { Driver: null, IPAM: null, Attachable: true }), 'local')
-  t.is(await scopeOf('python', { Driver: null, IPAM: null }), 'swarm')
-  t.is(await scopeOf('plain', { Driver: 'bridge' }), 'swarm')
+  t.is(await createAndGetScope('late', {}), 'swarm')
+  t.is(await createAndGetScope('compose', { Driver: null, IPAM: null, Attachable: true }), 'local')
+  t.is(await createAndGetScope('python', { Driver: null, IPAM: null }), 'swarm')
+  t.is(await createAndGetScope('plain', { Driver: 'bridge' }), 'swarm')
   for (const tool of ['com.docker.compose.project', 'org.testcontainers.session-id']) {
-    t.is(await scopeOf(tool, { Driver: 'bridge', Labels: { [tool]: 'a' } }), 'local')
+    t.is(await createAndGetScope(tool, { Driver: 'bridge', Labels: { [tool]: 'a' } }), 'local')
   }
-  t.is(await scopeOf('wide', { Driver: 'bridge', Scope: 'swarm' }), 'swarm')
+  t.is(await createAndGetScope('wide', { Driver: 'bridge', Scope: 'swarm' }), 'swarm')
   const range = { Subnet: '10.7.0.0/24', Gateway: '10.7.0.9' }
   t.is(
-    await scopeOf('own', { Driver: 'bridge', IPAM: { Config: [range] }, Internal: true }),
+    await createAndGetScope('own', { Driver: 'bridge', IPAM: { Config: [range] }, Internal: true }),
     'local',
   )
   t.like(await call('GET', '/networks/own'), {

@@ -8,22 +8,23 @@ import { decodeRegistryAuth, decodeServerAddress } from './images/registry-auth.
 import { send } from './testing/client.ts'
 import { startFixture } from './testing/fixture.ts'
 
-const header = (value: object): string => Buffer.from(JSON.stringify(value)).toString('base64url')
+const encodeAuthHeader = (value: object): string =>
+  Buffer.from(JSON.stringify(value)).toString('base64url')
 
 test('client credentials are decoded in every supported form', (t) => {
   const empty = { username: '', password: '', identityToken: '', registryToken: '' }
   t.is(decodeRegistryAuth(''), undefined)
-  t.is(decodeRegistryAuth(header({})), undefined)
-  t.is(decodeRegistryAuth(header({ serveraddress: 'a.test' })), undefined)
+  t.is(decodeRegistryAuth(encodeAuthHeader({})), undefined)
+  t.is(decodeRegistryAuth(encodeAuthHeader({ serveraddress: 'a.test' })), undefined)
   const ann = { ...empty, username: 'ann', password: 'a:b' }
-  t.deepEqual(decodeRegistryAuth(header({ username: 'ann', password: 'a:b' })), ann)
-  t.deepEqual(decodeRegistryAuth(header({ auth: btoa('ann:a:b') })), ann)
+  t.deepEqual(decodeRegistryAuth(encodeAuthHeader({ username: 'ann', password: 'a:b' })), ann)
+  t.deepEqual(decodeRegistryAuth(encodeAuthHeader({ auth: btoa('ann:a:b') })), ann)
   const mixedCase = { Username: 'ann', Password: 'a:b', serverAddress: 'nas' }
-  t.deepEqual(decodeRegistryAuth(header(mixedCase)), { ...ann, serverAddress: 'nas' })
+  t.deepEqual(decodeRegistryAuth(encodeAuthHeader(mixedCase)), { ...ann, serverAddress: 'nas' })
   t.is(decodeServerAddress(mixedCase), 'nas', 'otherwise the login would go to Docker Hub')
   t.is(decodeServerAddress({ serveraddress: null }), '')
   const token = { ...empty, identityToken: 'x' }
-  t.deepEqual(decodeRegistryAuth(header({ identitytoken: 'x' })), token)
+  t.deepEqual(decodeRegistryAuth(encodeAuthHeader({ identitytoken: 'x' })), token)
   t.throws(() => decodeRegistryAuth('?'), { message: /X-Registry-Auth: must be JSON/ })
 })
 
@@ -52,7 +53,7 @@ test('pull and push stream their progress, and return an error status if they fa
   const fixture = await startFixture({ registries: { pull, push, login: () => Promise.resolve() } })
   t.teardown(() => fixture.close())
   const create = (query: string): ReturnType<typeof send> => {
-    const headers = { 'X-Registry-Auth': header({ username: 'ann', password: 'x' }) }
+    const headers = { 'X-Registry-Auth': encodeAuthHeader({ username: 'ann', password: 'x' }) }
     return send(fixture.socketPath, { method: 'POST', path: `/images/create?${query}`, headers })
   }
   const complete = await create('fromImage=web&tag=1&platform=linux%2Farm64')
@@ -70,9 +71,9 @@ test('pull and push stream their progress, and return an error status if they fa
   const broken = await create('fromImage=broken:1')
   t.is(broken.status, 200)
   t.regex(broken.text, /\{"errorDetail":\{"message":"gone"\},"error":"gone"\}\n$/)
-  const none = await create('fromImage=none&tag=1')
-  t.is(none.status, 404)
-  t.deepEqual(none.json(), { message: 'image not found' })
+  const notFound = await create('fromImage=none&tag=1')
+  t.is(notFound.status, 404)
+  t.deepEqual(notFound.json(), { message: 'image not found' })
   const path = '/images/127.0.0.1:5000/shop/web/push?tag=1'
   const pushed = await send(fixture.socketPath, { method: 'POST', path })
   t.is(
@@ -104,7 +105,7 @@ test('a service keeps its registry credentials until an update supplies new ones
   Object.assign(fixture.images, { resolve })
   const call = async (path: string, Image: string, registryAuth?: object): Promise<unknown> => {
     const body = { Name: 'web', TaskTemplate: { ContainerSpec: { Image } } }
-    const headers = registryAuth && { 'X-Registry-Auth': header(registryAuth) }
+    const headers = registryAuth && { 'X-Registry-Auth': encodeAuthHeader(registryAuth) }
     const response = await send(fixture.socketPath, {
       ...{ method: 'POST', path, body },
       ...(headers && { headers }),
@@ -112,13 +113,13 @@ test('a service keeps its registry credentials until an update supplies new ones
     t.true(response.status < 300, response.text)
     return response.json()
   }
-  const stored = () => fixture.swarm.store.find('services', 'name', 'web')[0]
+  const storedService = () => fixture.swarm.store.find('services', 'name', 'web')[0]
   const user = (): unknown => {
-    const credentials = stored()?.spec.TaskTemplate.ContainerSpec[CREDENTIALS] ?? ''
+    const credentials = storedService()?.spec.TaskTemplate.ContainerSpec[CREDENTIALS] ?? ''
     return decodeRegistryAuth(credentials)?.username
   }
   const update = (Image: string, query = '', registryAuth?: object): Promise<unknown> => {
-    const { id = '', specVersion } = stored() ?? {}
+    const { id = '', specVersion } = storedService() ?? {}
     const path = `/services/${id}/update?version=${specVersion}${query}`
     return call(path, Image, registryAuth)
   }

@@ -37,7 +37,7 @@ async function startRouteFixture(
   }
 }
 
-test('readers can call the listed routes, and all other read-only routes return 501', async (t) => {
+test('read-only users can call the listed routes; other read-only routes return 501', async (t) => {
   const { routes, statusOf } = await startRouteFixture(t, 'read')
   const readOnlyRoutes = routes.filter(({ access }) => access === 'read')
   t.deepEqual([...new Set(readOnlyRoutes.map(({ method }) => method))], ['GET'])
@@ -52,7 +52,7 @@ test('readers can call the listed routes, and all other read-only routes return 
   t.is(await statusOf({ method: 'GET', pattern: '/version' }), 200)
 })
 
-test('readers are denied every route that requires full access', async (t) => {
+test('read-only users are denied every route that requires full access', async (t) => {
   const { routes, statusOf } = await startRouteFixture(t, 'read')
   for (const route of routes.filter(({ access }) => access === 'change')) {
     t.is(await statusOf(route), 403, `${route.method} ${route.pattern}`)
@@ -61,7 +61,7 @@ test('readers are denied every route that requires full access', async (t) => {
   }
 })
 
-test('users in neither group are denied every route, including unknown paths', async (t) => {
+test('users without any access are denied every route, including unknown paths', async (t) => {
   const { routes, statusOf } = await startRouteFixture(t, 'none')
   for (const route of [...routes, { method: 'GET', pattern: '/nonsense' }]) {
     t.is(await statusOf(route), 403, `${route.method} ${route.pattern}`)
