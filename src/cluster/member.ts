@@ -51,7 +51,7 @@ import { joinAuthority } from './join/join-authority.ts'
 import { HEARTBEAT_TICKS, WORKER_HEARTBEAT_TICKS } from './limits.ts'
 import { KeyLock } from './keys/key-lock.ts'
 import type { LockedKey } from './keys/key-lock.ts'
-import { LEAVE_METHOD, onLeave } from './join/leave-cluster.ts'
+import { LEAVE_METHOD, handleLeaveRequest } from './join/leave-cluster.ts'
 import { Leadership } from './leadership.ts'
 import { SelfReport } from './self-report.ts'
 import type { OnHostChange } from './self-report.ts'
@@ -177,7 +177,7 @@ export class SwarmMember {
     ]
     const { search } = components
     this.#connect = () => connectMember({ ...shared, onHostChange, search }, options)
-    mesh.handle(LEAVE_METHOD, (body, from) => onLeave(this, from, body))
+    mesh.handle(LEAVE_METHOD, (body, from) => handleLeaveRequest(this, from, body))
     serveUpgrades(this, mesh)
     servePathProbes(mesh)
     mesh.serveJoins(joinAuthority({ store, keys, proposer: this.proposer }, nodeId))

@@ -24,7 +24,7 @@ import { joinAuthority, type Admission } from './join-authority.ts'
 
 type Teardown = (clean: () => Promise<void>) => void
 
-async function directory(teardown: Teardown): Promise<string> {
+async function temporaryDirectory(teardown: Teardown): Promise<string> {
   const path = await mkdtemp(join(tmpdir(), 'skein-joining-'))
   teardown(() => rm(path, { recursive: true }))
   return path
@@ -36,7 +36,7 @@ function otherKeys(path: string): Promise<ClusterKeys> {
   return ClusterKeys.open(path, { random: systemRandom, self: nodeKey(systemRandom.bytes(32)) })
 }
 
-/** A store with a cluster, whose keys are in `path`, and the manager `boss`. */
+/** A store that holds a cluster object and the manager `boss`. The cluster's keys are in `path`. */
 class TestCluster implements Proposer {
   readonly store = new Store()
   readonly path: string
@@ -52,7 +52,7 @@ class TestCluster implements Proposer {
   }
 
   static async create(teardown: Teardown): Promise<TestCluster> {
-    const path = await directory(teardown)
+    const path = await temporaryDirectory(teardown)
     const keys = await ClusterKeys.open(path, { random: systemRandom, self: MANAGER })
     const { rootPublicKey, sealedSecrets, certificate } = await keys.create(MANAGER.peerId)
     const cluster = new TestCluster(path, keys)
@@ -142,7 +142,7 @@ test('the data key survives a restart, can be copied to another node, and can be
   t.is((await stat(join(path, 'data.key'))).mode & 0o777, 0o600)
   const again = await ClusterKeys.open(path, { random: systemRandom, self: MANAGER })
   t.deepEqual(again.tokens(store), keys.tokens(store))
-  const other = await otherKeys(await directory(t.teardown))
+  const other = await otherKeys(await temporaryDirectory(t.teardown))
   t.throws(() => other.secrets(store), { code: 'NOT_MANAGER' })
   await other.file.write(keys.dataKey(store) ?? new Uint8Array())
   t.deepEqual(other.tokens(store), keys.tokens(store))
@@ -154,7 +154,7 @@ test('the data key survives a restart, can be copied to another node, and can be
 
 test('secrets cannot be decrypted with the wrong data key or without a cluster', async (t) => {
   const { store } = await TestCluster.create(t.teardown)
-  const other = await otherKeys(await directory(t.teardown))
+  const other = await otherKeys(await temporaryDirectory(t.teardown))
   await other.file.write(systemRandom.bytes(32))
   t.throws(() => other.secrets(store), { code: 'STORAGE_CORRUPT' })
   t.throws(() => other.secrets(new Store()), { code: 'UNAVAILABLE' })
@@ -246,7 +246,7 @@ test('concurrent joins with different one-time tokens all succeed', async (t) =>
   for (const { oneTimeSecret = '', peerId } of nodes) t.is(cluster.usedBy(oneTimeSecret), peerId)
 })
 
-test('a rotation between proof and admission revokes the token', async (t) => {
+test('a token that is rotated between authentication and admission is rejected', async (t) => {
   const cluster = await TestCluster.create(t.teardown)
   const secret = cluster.addOneTimeSecret('worker')
   cluster.beforePropose = () => {
@@ -292,7 +292,7 @@ test('the number of unused one-time tokens is limited', async (t) => {
   t.throws(() => cluster.addOneTimeSecret('manager'), { code: 'RESOURCE_EXHAUSTED' })
 })
 
-test('a proposal that always loses to concurrent writes eventually fails', async (t) => {
+test('a proposal that always conflicts with concurrent writes eventually fails', async (t) => {
   let attempts = 0
   const propose = (): Promise<never> => {
     attempts += 1

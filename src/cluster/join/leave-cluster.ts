@@ -26,8 +26,9 @@ interface LeavingMember {
 }
 
 /**
- * Waits for a demotion in progress, because a voter that leaves can break the quorum.
- * @throws FAILED_PRECONDITION if this node is a manager or any other voter and `force` is not set
+ * Checks that this node may leave. It first waits for any demotion in progress, because a voter
+ * that leaves can break the quorum.
+ * @throws FAILED_PRECONDITION if this node is a manager or still a voter, and `force` is not set
  */
 export async function prepareLeave(
   member: VotingMember,
@@ -82,11 +83,13 @@ export async function announceLeave(
       await onBehalfOf(member.proposer, requester, node.id).propose(actions, { signal })
     } catch (error) {
       if (!isOutOfSequence(error) && !isSwarmError(error, 'PERMISSION_DENIED')) throw error
-      // The record has changed, perhaps by a demotion that this replica has not seen yet.
+      // The node's record has changed, perhaps through a demotion that this replica has not seen
+      // yet. Catch up and try again.
       await member.raft.read(() => {}, { signal })
       await announceLeave(member, options)
     }
-    // The leader may need this node's acknowledgement to commit the removal of its vote.
+    // Wait for the demotion, because the leader may need this node's acknowledgement to commit the
+    // removal of its vote.
     await waitForDemotion({ store: member.store, clock }, node.id)
     return
   }
@@ -94,14 +97,17 @@ export async function announceLeave(
   if (leader !== undefined) await member.mesh.request(leader, LEAVE_METHOD, requester, { signal })
 }
 
-/** A worker may not write its own status, so it asks the leader to do that. */
+/**
+ * The mesh method with which a leaving worker asks the leader to mark it as down. A worker may not
+ * write its own status.
+ */
 export const LEAVE_METHOD = 'cluster.leave'
 
 /**
- * Handles {@link LEAVE_METHOD} by marking `nodeId` as down. `requester` is the node's own claim
- * about who requested it.
+ * Handles {@link LEAVE_METHOD} by marking `nodeId` as down. `requester` is the user who ran the
+ * command, as claimed by the leaving node.
  */
-export async function onLeave(
+export async function handleLeaveRequest(
   member: Pick<LeavingMember, 'store' | 'proposer'>,
   nodeId: string,
   requester: unknown,

@@ -73,7 +73,7 @@ class TestNetwork {
 }
 
 /** Removes `w` from a replica. */
-function remove(store: Store): void {
+function removeWorker(store: Store): void {
   const version = store.get('nodes', 'w')?.meta.version ?? 0
   writeTo(store, { type: 'remove', table: 'nodes', id: 'w', version })
 }
@@ -84,7 +84,7 @@ test('a node that cannot reach any manager checks whether it was removed', async
   const watches = [network.watch('m', swarm), network.watch('w', network.replica())]
   await network.clock.advance(200_000)
   t.deepEqual(network.removed, [], 'a member is not removed')
-  remove(swarm)
+  removeWorker(swarm)
   await network.clock.advance(70_000)
   t.is(network.removed[0], 'host-m')
   for (const watch of watches) await watch.stop()
@@ -94,7 +94,7 @@ test('a node that cannot reach any manager checks whether it was removed', async
 test('removal claims from a worker or from a manager without a leader are ignored', async (t) => {
   const network = new TestNetwork()
   const swarm = network.replica()
-  remove(swarm)
+  removeWorker(swarm)
   network.watch('m', swarm, false)
   network.watch('x', swarm)
   // A worker that replies as if it were a manager.
@@ -107,11 +107,11 @@ test('removal claims from a worker or from a manager without a leader are ignore
   t.deepEqual(network.removed, [])
 })
 
-test('a node whose history the manager lacks keeps its data and warns until it reconnects', async (t) => {
+test('a node missing from a restored swarm keeps its data and warns until it reconnects', async (t) => {
   const network = new TestNetwork()
   const swarm = network.replica()
   const workerReplica = network.replica()
-  remove(swarm)
+  removeWorker(swarm)
   // An entry that was committed after the backup. The restored swarm has reused its index.
   workerReplica.applyTransaction(
     transactionOf('lost', [create.service('a', 'a')]),

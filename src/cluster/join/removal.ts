@@ -1,7 +1,7 @@
 /**
- * Detects that this node was removed. The other nodes drop their links to a removed node, which
- * looks like a partition from its side. A node that cannot reach any manager therefore queries the
- * nodes that it knows. It only trusts a reply from a node that proves it is a manager
+ * Detects that this node was removed. The other nodes drop their links to a removed node, which the
+ * removed node cannot distinguish from a partition. A node that cannot reach any manager therefore
+ * queries the nodes that it knows. It only trusts a reply from a node that proves it is a manager
  * (`manager-proofs.ts`) and has confirmed that its replica is current.
  *
  *   no manager reachable ──► query ──► still a member, or no reply: retry later
@@ -21,7 +21,7 @@ import { REMOVAL_CHECK_MAX_MS, REMOVAL_CHECK_MIN_MS } from '../limits.ts'
 import type { ManagerProofs } from '../roles/manager-proofs.ts'
 import type { SwarmRaft } from '../swarm-raft.ts'
 
-const TIMERS = { backoffMinMs: REMOVAL_CHECK_MIN_MS, backoffMaxMs: REMOVAL_CHECK_MAX_MS }
+const BACKOFF = { backoffMinMs: REMOVAL_CHECK_MIN_MS, backoffMaxMs: REMOVAL_CHECK_MAX_MS }
 
 /** Number of workers to query in addition to the known managers, in case one has been promoted. */
 const WORKERS_QUERIED = 2
@@ -38,7 +38,10 @@ interface Components {
 
 /** A manager's verdict on this node. */
 interface Verdict {
-  /** `restored`: not a member either, but the manager's history does not continue this node's. */
+  /**
+   * `restored` means that the manager does not know this node and also lacks this node's latest log
+   * entries, as after a restore from a backup.
+   */
   readonly type: 'removed' | 'restored'
   /** The manager's host name. */
   readonly manager: string
@@ -62,7 +65,7 @@ export class RemovalWatch {
     this.#components = components
     this.#nodeId = nodeId
     this.#onRemoved = onRemoved
-    this.#loop = new RetryLoop(components, TIMERS, {
+    this.#loop = new RetryLoop(components, BACKOFF, {
       isNeeded: () => this.#isIsolated(),
       attempt: () => this.#attempt(),
     })
@@ -115,8 +118,11 @@ export class RemovalWatch {
     const nodes = this.#otherNodes()
     const workers = nodes.filter((node) => !isManager(node))
     const first = random.integer(Math.max(1, workers.length))
-    const others = [...workers.slice(first), ...workers.slice(0, first)].slice(0, WORKERS_QUERIED)
-    for (const node of [...nodes.filter(isManager), ...others]) {
+    const sampledWorkers = [...workers.slice(first), ...workers.slice(0, first)].slice(
+      0,
+      WORKERS_QUERIED,
+    )
+    for (const node of [...nodes.filter(isManager), ...sampledWorkers]) {
       const verdict = await this.#query(node)
       if (this.#stop.signal.aborted) return
       if (verdict === undefined) continue
@@ -134,8 +140,8 @@ export class RemovalWatch {
   }
 
   /**
-   * Asks `node` whether this node is a member. Returns undefined if so, or if there is no
-   * trustworthy reply.
+   * Asks `node` whether this node is a member. Returns undefined if this node still is one, or if
+   * there is no trustworthy reply.
    */
   async #query(node: Node): Promise<Verdict | undefined> {
     const { mesh, store, proofs, log } = this.#components
@@ -160,7 +166,7 @@ export class RemovalWatch {
     const { store, raft, proofs } = this.#components
     const proof = proofs.ownProof()
     if (proof === undefined) throw new SwarmError('NOT_MANAGER', 'this node is not a manager')
-    const mark = decodeMark(body)
+    const mark = decodeHistoryMark(body)
     return raft.read(() => {
       if (store.get('nodes', from) !== undefined) return { isMember: true }
       return {
@@ -173,7 +179,7 @@ export class RemovalWatch {
 }
 
 /** @throws INVALID_ARGUMENT */
-function decodeMark(value: unknown): HistoryMark | undefined {
+function decodeHistoryMark(value: unknown): HistoryMark | undefined {
   if (value === undefined || value === null) return undefined
   const { requestId, index } = isRecord(value) ? value : {}
   if (typeof requestId === 'string' && typeof index === 'number') return { requestId, index }

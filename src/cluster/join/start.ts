@@ -106,7 +106,8 @@ export async function openMember(
 const DOCKER_LISTEN_DEFAULT = '0.0.0.0:2377'
 
 /**
- * The Docker CLI always sends a listen address, so its default selects the daemon's own setting.
+ * Returns the node's addresses for an init or join request. The Docker CLI always sends a listen
+ * address, so its default value is treated as unset and the daemon's own setting applies.
  */
 export function addressesFor(request: AddressOptions, daemon: AddressOptions): NodeAddresses {
   const requested = request.listenAddress
@@ -146,18 +147,20 @@ export function applyOptions(record: MembershipRecord, options: AddressOptions):
       old.interface ?? (listensOnAll ? interfaceOf(old.advertised.host) : undefined)
     const isUnknown = record.daemonOptions === undefined || old.hasUnknownOrigin === true
     const hasUnknownOrigin = listensOnAll && interfaceName === undefined && isUnknown
-    return recordWith(record, { ...old, interface: interfaceName, hasUnknownOrigin }, options)
+    return withAddresses(record, { ...old, interface: interfaceName, hasUnknownOrigin }, options)
   }
   const listen = listenChanged ? parseHostPort(listenAddress) : old.listen
-  if (advertiseChanged) return recordWith(record, nodeAddresses(listen, advertiseAddress), options)
-  const isSame = formatHostPort(old.advertised) === formatHostPort(old.listen)
+  if (advertiseChanged)
+    return withAddresses(record, nodeAddresses(listen, advertiseAddress), options)
+  const advertisesListenAddress = formatHostPort(old.advertised) === formatHostPort(old.listen)
   const hasOwnPort = old.advertised.port !== old.listen.port
   const port = hasOwnPort ? old.advertised.port : listen.port
-  const advertised = isSame && !isWildcard(listen.host) ? listen : { ...old.advertised, port }
-  return recordWith(record, { ...old, listen, advertised }, options)
+  const advertised =
+    advertisesListenAddress && !isWildcard(listen.host) ? listen : { ...old.advertised, port }
+  return withAddresses(record, { ...old, listen, advertised }, options)
 }
 
-function recordWith(
+function withAddresses(
   record: MembershipRecord,
   addresses: NodeAddresses,
   daemonOptions: AddressOptions,

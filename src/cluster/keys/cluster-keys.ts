@@ -1,11 +1,12 @@
 /**
  * This node's access to the cluster's keys. The root key and the join secrets are stored in the
- * replicated cluster object, sealed under the data key. So are the keys of sealed values
- * (`tables/keys.ts`). The log holds a copy of the data key for each manager
- * (`tables/manager-keys.ts`), which only that node can decrypt. When a node stops being a manager,
- * the others get a new data key (`rotateDataKey`).
+ * replicated cluster object, sealed under the data key. The keys that encrypt sealed values
+ * (`tables/keys.ts`) are also sealed under the data key. The log holds a copy of the data key for
+ * each manager (`tables/manager-keys.ts`), which only that node can decrypt. When a node stops
+ * being a manager, the others get a new data key (`rotateDataKey`).
  *
- * A manager that has no such record yet falls back to a file (`upgrade/data-key-file.ts`).
+ * A manager whose copy is not in the log yet reads the data key from a file
+ * (`upgrade/data-key-file.ts`).
  */
 import { SwarmError } from '../../base/errors.ts'
 import type { Random } from '../../base/random.ts'
@@ -67,7 +68,8 @@ interface DataKeyRotation {
   /** Nodes that stop being managers in the same transaction. They must not get the new key. */
   readonly without?: readonly string[]
   /**
-   * Also replaces the root key and all certificates. Join tokens change because they name the root.
+   * Also replaces the root key and all certificates. Join tokens change too, because they contain
+   * the root key's digest.
    */
   readonly root?: boolean
   /** Also replaces the secrets of all join tokens. */
@@ -161,8 +163,8 @@ export class ClusterKeys {
   }
 
   /**
-   * Returns the action that gives a manager the data key, or none without the `managerKeys`
-   * feature. @throws NOT_MANAGER
+   * Returns the action that gives a manager the data key, or an empty list if the swarm lacks the
+   * `managerKeys` feature. @throws NOT_MANAGER
    */
   grantDataKey(store: StoreView, node: Pick<Node, 'id' | 'peerId'>): readonly Action[] {
     return features(store).managerKeys
@@ -233,14 +235,14 @@ export class ClusterKeys {
       ...former.map((id): Action => ({ type: 'remove', table: 'managerKeys', id })),
       this.#updateSecrets(store, () => ({ ...tokens, rootPrivateKey, formerDataKeys }), {
         dataKey,
-        ...(root === undefined ? {} : { more: this.#succession(store, root) }),
+        ...(root === undefined ? {} : { more: this.#rootSuccessionFields(store, root) }),
       }),
       ...managers.map((node) => this.#dataKeyAction(store, node, dataKey)),
       ...(root === undefined ? [] : managers.map((node) => certificateAction(store, root, node))),
     ]
   }
 
-  #succession(store: StoreView, next: SigningKey): Partial<Cluster> {
+  #rootSuccessionFields(store: StoreView, next: SigningKey): Partial<Cluster> {
     const { rootSuccessions = [] } = currentCluster(store)
     const root = signingKey(this.secrets(store).rootPrivateKey)
     return {
@@ -324,12 +326,15 @@ export class ClusterKeys {
    * NOT_MANAGER
    */
   newUnlockKey(store: StoreView): UpdateAction {
-    const isLocking = currentCluster(store).spec.EncryptionConfig?.AutoLockManagers === true
-    const unlockKey = isLocking ? newDataKey(this.#random) : undefined
+    const isAutolockOn = currentCluster(store).spec.EncryptionConfig?.AutoLockManagers === true
+    const unlockKey = isAutolockOn ? newDataKey(this.#random) : undefined
     return this.#updateSecrets(store, () => ({ unlockKey }))
   }
 
-  /** The action fails with OUT_OF_SEQUENCE if the cluster object changes before it is applied. */
+  /**
+   * Returns the action that applies `change` to the cluster secrets. The action fails with
+   * OUT_OF_SEQUENCE if the cluster object changes before it is applied.
+   */
   #updateSecrets(
     store: StoreView,
     change: (secrets: ClusterSecrets) => Partial<ClusterSecrets>,
