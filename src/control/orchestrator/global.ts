@@ -13,7 +13,7 @@ import type { Plan } from '../plan.ts'
 import { removeSlot, trimSlot } from './replicated.ts'
 import { restartInSlot, type ServiceContext } from './restarts.ts'
 import { planUpdate } from './rolling-update.ts'
-import { isHeld, isUsable, maySurviveOutage, maybeCreateTask, listSlots } from './slots.ts'
+import { isOccupied, isUsable, maySurviveOutage, maybeCreateTask, listSlots } from './slots.ts'
 
 /** Reconciles one global service with its spec. */
 export function planGlobal(context: ServiceContext): void {
@@ -27,7 +27,7 @@ export function planGlobal(context: ServiceContext): void {
   }
   const occupied = new Set(
     listSlots(plan, service)
-      .filter(isHeld)
+      .filter(isOccupied)
       .map((slot) => slot.nodeId),
   )
   for (const node of nodes) {

@@ -13,7 +13,7 @@ import { isDirty, planUpdate } from './rolling-update.ts'
 import { replicasOf } from './service-mode.ts'
 import {
   finishedTask,
-  isHeld,
+  isOccupied,
   isLost,
   isServing,
   maybeCreateTask,
@@ -26,7 +26,7 @@ import { hasLocalData, slotsWithData } from '../volumes/volume-records.ts'
 export function planReplicated(context: ServiceContext): void {
   const { plan, service } = context
   for (const slot of listSlots(plan, service)) restartInSlot(context, slot)
-  const occupied = listSlots(plan, service).filter(isHeld)
+  const occupied = listSlots(plan, service).filter(isOccupied)
   const replicas = replicasOf(service.spec)
   if (occupied.length > replicas) {
     for (const slot of surplusSlots(context, occupied, replicas)) removeSlot(plan, slot)

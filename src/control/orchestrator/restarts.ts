@@ -47,13 +47,13 @@ export interface ServiceContext {
 /** Restarts or replaces the tasks of `slot` that should be running and are not. */
 export function restartInSlot(context: ServiceContext, slot: Slot): void {
   for (const task of slot.live) {
-    if (isLost(context.plan, task)) handleLostTask(context, slot, task)
+    if (isLost(context.plan, task)) onLost(context, slot, task)
     else if (isTerminal(task.status.state)) onEnded(context, slot, task)
     else if (task.desiredState === 'ready') maybeStart(context, slot, task)
   }
 }
 
-function handleLostTask(context: ServiceContext, slot: Slot, task: Task): void {
+function onLost(context: ServiceContext, slot: Slot, task: Task): void {
   const { plan } = context
   if (maySurviveOutage(plan, task)) {
     const later = slot.live.slice(slot.live.indexOf(task) + 1)

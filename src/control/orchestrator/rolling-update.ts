@@ -1,18 +1,18 @@
 /**
  * Rolling updates replace tasks whose template or ports differ from their service's spec, or reload
  * their configs (`config-reload.ts`), a few slots at a time. Progress is derived from the tasks
- * themselves, so a new leader continues where the old one stopped. Only the delays and the
- * monitoring period restart.
+ * themselves, so a new leader continues where the old one stopped. Only the timers for the delay
+ * and the monitoring period start over.
  *
  *   (none) ─dirty─► updating ─all new, monitored─► completed
  *                      │ failures over the ratio
  *                      ├─pause────► paused ─new spec─► (none)
  *                      └─rollback─► rollback_started ─► rollback_completed │ rollback_paused
  *
- * A slot does not block the others if its new task cannot be placed, or fails and the failure is
- * tolerated. Once a slot is stuck, only slots whose new tasks can be placed are updated, so a spec
- * that fits nowhere costs one replica instead of all of them. If the new task fits only in place of
- * the old one, even `start-first` stops the old one first.
+ * A slot does not block the others if its new task cannot be placed, or if that task fails and the
+ * failure is tolerated. Once a new task fits on no node, only slots whose new tasks can be placed
+ * are updated, so an unschedulable spec takes down one replica instead of all of them. If the new
+ * task fits only in place of the old one, even `start-first` stops the old task first.
  *
  * The behaviour follows SwarmKit's `manager/orchestrator/update/updater.go`.
  */
@@ -61,8 +61,8 @@ interface SlotProgress {
   readonly outdated: readonly Task[]
   readonly upToDate: readonly Task[]
   /**
-   * `blocked` means that the new task needs the old one's resources, and `stuck` that it fits
-   * nowhere.
+   * `blocked` means that the new task needs the old task's resources. `stuck` means that the new
+   * task fits on no node.
    */
   readonly state: 'dirty' | 'busy' | 'blocked' | 'stuck' | 'done'
 }
@@ -82,7 +82,8 @@ export function planUpdate(context: ServiceContext): void {
   if (state === 'paused' || state === 'rollback_paused') return
   if (isInProgress(state) && maybeFail(context, progress, settings)) return
   if (dirty.length > 0) {
-    // Slots that were paused or refilled late are updated without a status change (SwarmKit G5).
+    // A slot can still be outdated after the update has completed, if its node was paused or the
+    // slot was refilled late. As in SwarmKit, it is updated without a change of update status.
     if (state === undefined) beginUpdate(plan, service)
     const limit = settings.parallelism === 0 ? dirty.length : settings.parallelism - busy.length
     for (const entry of nextSlots(context, progress, limit)) replaceSlot(context, entry, settings)
@@ -118,12 +119,12 @@ function isInProgress(state: string | undefined): boolean {
 
 function slotProgress(context: ServiceContext, slot: Slot, settings: UpdateSettings): SlotProgress {
   const { plan, service } = context
-  const holder = finishedTask(slot)
-  const present = holder === undefined ? slot.live : [holder]
+  const finished = finishedTask(slot)
+  const present = finished === undefined ? slot.live : [finished]
   const outdated = present.filter((task) => isDirty(plan, service, task))
   const upToDate = present.filter((task) => !outdated.includes(task))
-  const parts = { slot, outdated, upToDate }
-  return { ...parts, state: slotState(context, parts, settings) }
+  const slotTasks = { slot, outdated, upToDate }
+  return { ...slotTasks, state: slotState(context, slotTasks, settings) }
 }
 
 function slotState(
@@ -166,9 +167,9 @@ function isUnschedulable(plan: Plan, { tasks }: Slot, task: Task): boolean {
 }
 
 /**
- * Chooses the next slots to update. Unassigned slots are always included, or they would be
- * scheduled with the old version. Up to `limit` others follow. If a slot is stuck, those are
- * restricted to slots whose new tasks can be placed.
+ * Chooses the next slots to update. Slots with unassigned tasks are always included, because those
+ * tasks would otherwise be scheduled with the old spec. Up to `limit` other slots follow. While any
+ * slot is stuck, these are chosen only from the slots whose new tasks can be placed.
  */
 function nextSlots(
   context: ServiceContext,
@@ -184,7 +185,10 @@ function nextSlots(
   return [...waiting, ...candidates.slice(0, Math.max(0, limit))]
 }
 
-/** Whether the slot has no task to lose, or its new task could be placed. */
+/**
+ * Whether replacing the slot's task is safe: either it has no task on a usable node, or its new
+ * task could be placed.
+ */
 function canUpdateSafely({ plan, service }: ServiceContext, { outdated }: SlotProgress): boolean {
   const last = outdated.findLast((task) => !isLost(plan, task))
   if (last === undefined) return true
@@ -197,7 +201,7 @@ function canUpdateSafely({ plan, service }: ServiceContext, { outdated }: SlotPr
 /** Whether the task is out of date with respect to its service's spec. */
 export function isDirty(store: Pick<StoreView, 'get'>, service: Service, task: Task): boolean {
   if (task.specVersion === service.specVersion) return false
-  if (isAllocated(service) && !hasEndpoint(task, service)) return true
+  if (isAllocated(service) && !hasSameEndpoint(task, service)) return true
   const template = service.spec.TaskTemplate
   if (isSameTemplate(task.spec, template)) return isPullingWithOldCredentials(task, template)
   if (!isSameTemplate(withoutPlacement(task.spec), withoutPlacement(template))) return true
@@ -218,7 +222,7 @@ function isPullingWithOldCredentials(
 }
 
 /** Whether the task has the same ports and networks as its service. */
-function hasEndpoint(task: Task, service: Service): boolean {
+function hasSameEndpoint(task: Task, service: Service): boolean {
   if (!isDeepStrictEqual(task.ports, service.endpoint?.ports)) return false
   return isDeepStrictEqual(networkNames(task), networkNames(service.endpoint))
 }
@@ -233,11 +237,13 @@ function withoutPlacement(spec: TaskSpec): Omit<TaskSpec, 'Placement'> {
 }
 
 /**
- * Stops an old task when:
- * - its replacement is running;
- * - its replacement needs its resources, and no other slot is already empty for that reason;
- * - its replacement is waiting for it, because its node restarted it before learning of the update;
- * - with `stop-first`, its node has returned and the replacement is about to use its volume.
+ * Stops an old task in any of these cases:
+ * - Its replacement is running.
+ * - Its replacement needs its resources, and no other slot is already empty for the same reason.
+ * - Its replacement is waiting for it to stop. This happens if the node restarted the old task
+ *   before learning of the update.
+ * - The order is `stop-first`, the old task's node has returned, and the replacement is about to
+ *   use the old task's volume.
  */
 function stopOutdated(
   plan: Plan,
@@ -252,8 +258,8 @@ function stopOutdated(
     const isReplacementReady = entry.upToDate.some(({ status, desiredState }) => {
       return status.state === 'running' || desiredState === 'ready'
     })
-    const mustYield = settings.order === 'stop-first' && blocksVolume(plan, entry)
-    if (entry !== next && !isReplacementReady && !mustYield) continue
+    const mustReleaseVolume = settings.order === 'stop-first' && blocksVolume(plan, entry)
+    if (entry !== next && !isReplacementReady && !mustReleaseVolume) continue
     for (const task of entry.outdated)
       if (plan.hasCapacity()) plan.setDesiredState(task, 'shutdown')
   }
@@ -279,7 +285,7 @@ function replaceSlot(
 ): void {
   const { plan, service } = context
   const { slot, outdated } = progress
-  if (outdated.every((task) => hasEndpoint(task, service) && canReload(plan, service, task))) {
+  if (outdated.every((task) => hasSameEndpoint(task, service) && canReload(plan, service, task))) {
     for (const task of outdated) if (!maybeReload(plan, service, task)) return
     return
   }

@@ -1,7 +1,7 @@
 /**
  * Groups a service's tasks into slots. A replicated service has numbered slots, and a global
- * service has one slot per node. A slot is *held* while it has a task that should run, or while its
- * newest task has ended and the restart policy allows no successor.
+ * service has one slot per node. A slot is *occupied* while it has a task that should run, or while
+ * its newest task has ended and the restart policy allows no successor.
  */
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { Node } from '../../store/tables/nodes.ts'
@@ -31,15 +31,15 @@ export interface Slot {
   readonly live: readonly Task[]
 }
 
-/** Returns the slots of `service` that have a task matching `belongs`, ordered by number. */
+/** Groups the tasks of `service` that match `predicate` into slots, ordered by number. */
 export function listSlots(
   plan: Plan,
   service: Service,
-  belongs: (task: Task) => boolean = () => true,
+  predicate: (task: Task) => boolean = () => true,
 ): Slot[] {
   const groups = new Map<string, Task[]>()
   for (const task of plan.tasksOfService(service.id)) {
-    if (task.desiredState === 'remove' || !belongs(task)) continue
+    if (task.desiredState === 'remove' || !predicate(task)) continue
     const key = task.slot === 0 ? task.nodeId : String(task.slot)
     const group = groups.get(key)
     if (group === undefined) groups.set(key, [task])
@@ -81,8 +81,8 @@ function isFinished(task: Task): boolean {
 }
 
 /**
- * Returns the slot's newest task if it has finished and holds the slot in the absence of a live
- * one.
+ * Returns the slot's newest task if the slot has no live task and that task has finished
+ * permanently. The finished task keeps the slot occupied.
  */
 export function finishedTask(slot: Slot): Task | undefined {
   const newest = slot.tasks.at(-1)
@@ -90,8 +90,8 @@ export function finishedTask(slot: Slot): Task | undefined {
   return isFinished(newest) ? newest : undefined
 }
 
-/** Whether the slot needs no new task. */
-export function isHeld(slot: Slot): boolean {
+/** Whether the slot is occupied, and so needs no new task. */
+export function isOccupied(slot: Slot): boolean {
   return slot.live.length > 0 || finishedTask(slot) !== undefined
 }
 
@@ -103,8 +103,8 @@ export function isLost(store: Pick<StoreView, 'get'>, task: Task): boolean {
 }
 
 /**
- * Whether the task may still be running on a down node, because only the daemon may be offline. If
- * the node returns before a successor is running, it keeps the task.
+ * Whether the task may still be running although its node is down. It is possible that only the
+ * daemon is offline. If the node returns before a successor is running, it keeps the task.
  */
 export function maySurviveOutage(plan: Plan, task: Task): boolean {
   if (task.status.state !== 'running' || !shouldRun(task)) return false
@@ -112,7 +112,7 @@ export function maySurviveOutage(plan: Plan, task: Task): boolean {
   return node?.status.state === 'down' && node.spec.Availability !== 'drain'
 }
 
-/** Whether the task is serving, as far as the leader knows. */
+/** Whether the task is running on a usable node, as far as the leader knows. */
 export function isServing(plan: Plan, task: Task): boolean {
   return task.status.state === 'running' && !isLost(plan, task)
 }
@@ -139,10 +139,15 @@ interface TaskSeed {
 }
 
 /**
- * Creates a pending task from the service's current spec, if it fits in the plan along with
- * `others` more small actions. Returns whether it did.
+ * Creates a pending task from the service's current spec, if the plan has capacity for it and for
+ * `extraActions` more small actions. Returns whether the task was created.
  */
-export function maybeCreateTask(plan: Plan, service: Service, seed: TaskSeed, others = 0): boolean {
+export function maybeCreateTask(
+  plan: Plan,
+  service: Service,
+  seed: TaskSeed,
+  extraActions = 0,
+): boolean {
   const draft = {
     id: plan.newId(),
     serviceId: service.id,
@@ -162,7 +167,7 @@ export function maybeCreateTask(plan: Plan, service: Service, seed: TaskSeed, ot
       logDriver: defaultLogDriver(plan, service),
     }),
   }
-  return plan.maybeCreateTask(draft, others)
+  return plan.maybeCreateTask(draft, extraActions)
 }
 
 function defaultLogDriver({ store }: Plan, { spec }: Service): Task['logDriver'] {
@@ -172,8 +177,8 @@ function defaultLogDriver({ store }: Plan, { spec }: Service): Task['logDriver']
 }
 
 /**
- * Returns the restart counters of a new task. A replacement that is not a new attempt inherits them
- * unchanged.
+ * Returns the restart counters of a new task. A replacement that is not a new attempt inherits its
+ * predecessor's counters unchanged.
  */
 function restartCounters(
   plan: Plan,
@@ -185,7 +190,7 @@ function restartCounters(
     return withoutUndefined({ restarts: initialRestarts(policy, features(plan.store)) })
   }
   const { interruptions } = predecessor
-  const isNew = attempt > predecessor.attempt
-  const restarts = isNew ? successorRestarts(predecessor) : predecessor.restarts
+  const isNewAttempt = attempt > predecessor.attempt
+  const restarts = isNewAttempt ? successorRestarts(predecessor) : predecessor.restarts
   return withoutUndefined({ restarts, interruptions })
 }

@@ -20,9 +20,9 @@ export function reapTasks(plan: Plan, service: Service): void {
   const limit = historyLimit(plan, service)
   if (limit < 0) return
   for (const slot of listSlots(plan, service)) {
-    const holder = finishedTask(slot)
+    const finished = finishedTask(slot)
     const ended = slot.tasks.filter(
-      (task) => !shouldRun(task) && isTerminal(task.status.state) && task.id !== holder?.id,
+      (task) => !shouldRun(task) && isTerminal(task.status.state) && task.id !== finished?.id,
     )
     const surplus = ended.slice(0, Math.max(0, ended.length - limit))
     for (const task of surplus) if (plan.hasCapacity()) plan.remove('tasks', task.id)
@@ -55,8 +55,8 @@ function isAbandoned(plan: Plan, task: Task): boolean {
 }
 
 /**
- * Returns how many finished tasks to keep per slot, where negative means all. If restart attempts
- * are limited, all of them are kept.
+ * Returns how many finished tasks to keep per slot, where a negative number means all. If restart
+ * attempts are limited, the task of every attempt is kept.
  */
 function historyLimit(plan: Plan, service: Service): number {
   const cluster = plan.store.cluster()

@@ -1,8 +1,8 @@
 /**
  * Decides whether two task templates are equivalent. Some clients spell out values that others
  * omit: Go clients write `ForceUpdate: 0`, and Docker's Python SDK sends back the defaults that it
- * was shown when it scales a service. Specs are stored as received, but such differences replace no
- * task.
+ * received when it scales a service. Specs are stored as received, but these differences must not
+ * cause tasks to be replaced.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { isRecord } from '../../store/plain-value.ts'
@@ -39,8 +39,8 @@ export function withTemplateDefaults(template: TaskSpec): TaskSpec {
 
 /**
  * Whether tasks created from the two templates are interchangeable. Registry credentials are
- * ignored because they only affect how the image is fetched. Networks are ignored because endpoints
- * compare them by ID.
+ * ignored because they only affect how the image is fetched. Networks are ignored because they are
+ * compared separately, by ID, as part of the endpoint.
  */
 export function isSameTemplate(a: TaskSpec, b: TaskSpec): boolean {
   return isDeepStrictEqual(a, b) || isEquivalent(normalise(a), normalise(b))

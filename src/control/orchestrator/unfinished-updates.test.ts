@@ -1,5 +1,6 @@
 /*
- * Tests that an update is rejected if it cannot work, and protects what it or its rollback needs.
+ * Tests that an update is rejected if it cannot work, and that objects needed by an unfinished
+ * update or its rollback cannot be removed.
  */
 import test from 'ava'
 import { defined } from '../../base/assert.ts'
@@ -103,32 +104,32 @@ test('an old task’s objects stay protected when a second update replaces the p
   t.deepEqual(protectedObjects(swarm), ALL)
 })
 
-function share(device: string, name = 'web'): ServiceSpec {
+function nfsServiceSpec(device: string, name = 'web'): ServiceSpec {
   return withMounts(serviceSpec(name), volume('nas', { type: 'nfs', device }))
 }
 
-test('the options of a volume change only after its tasks have stopped', async (t) => {
+test('a volume’s options can change only after the tasks that use it have stopped', async (t) => {
   const swarm = new FakeSwarm(1, 24, FORMAT_NEWEST)
   await swarm.start(1)
-  const id = swarm.createService(share(':/one'))
+  const id = swarm.createService(nfsServiceSpec(':/one'))
   const other = swarm.createService(serviceSpec('other'))
   await swarm.settle(200)
   const message =
     /nas exists with other options .* new name; or scale to 0 or remove web, run "skein volume rm nas" on host-n0/
-  t.throws(() => swarm.updateService(id, () => share(':/two')), { message })
-  t.throws(() => swarm.updateService(other, () => share(':/two', 'other')), { message })
+  t.throws(() => swarm.updateService(id, () => nfsServiceSpec(':/two')), { message })
+  t.throws(() => swarm.updateService(other, () => nfsServiceSpec(':/two', 'other')), { message })
   swarm.updateService(id, (spec) => ({ ...spec, Mode: { Replicated: { Replicas: 0 } } }))
   await swarm.settle()
-  swarm.updateService(id, () => share(':/two'))
+  swarm.updateService(id, () => nfsServiceSpec(':/two'))
   await swarm.settle(200)
   t.is(swarm.running(id).length, 1)
   t.throws(() => swarm.updateService(id, (spec) => spec, true), { message })
 })
 
 test('an update that omits a volume’s options gets a warning', (t) => {
-  t.deepEqual(droppedOptionWarnings(share(':/one'), share(':/one')), [])
+  t.deepEqual(droppedOptionWarnings(nfsServiceSpec(':/one'), nfsServiceSpec(':/one')), [])
   t.regex(
-    droppedOptionWarnings(share(':/one'), withMounts(PLAIN, volume('nas'))).join(),
+    droppedOptionWarnings(nfsServiceSpec(':/one'), withMounts(PLAIN, volume('nas'))).join(),
     /keeps its options/,
   )
 })

@@ -2,8 +2,8 @@
  * Works out what an unfinished update needs besides the service's current spec: the specs of the
  * old tasks, which their nodes may have to restart, and the spec that a rollback would restore. The
  * secrets, configs, networks, images and volumes in those specs cannot be removed until the update
- * has finished. After that, a rollback that lacks a secret, config or network is rejected before
- * any task stops.
+ * has finished. If a secret, config or network is removed after that, a rollback that needs it is
+ * rejected before any task stops.
  */
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
@@ -16,10 +16,13 @@ import { isJob } from './service-mode.ts'
 import { isLost, shouldRun } from './slots.ts'
 import { persistentMounts, volumeNames } from '../volumes/task-volumes.ts'
 
-/** A service that is between two specs. */
+/** A service whose update or rollback has not finished. */
 export interface UnfinishedUpdate {
   readonly service: Service
-  /** Undefined during a rollback, when the previous spec is the one that failed. */
+  /**
+   * The spec that a rollback would restore. Undefined during a rollback, because the previous spec
+   * is then the one that failed.
+   */
   readonly rollbackSpec?: ServiceSpec
   /** Templates of the current spec, the rollback spec and the tasks that have not been replaced. */
   readonly templates: readonly TaskSpec[]
@@ -44,11 +47,11 @@ function unfinishedUpdate(store: StoreView, service: Service): UnfinishedUpdate 
   const outdated = tasks.filter((task) => isDirty(store, service, task))
   const state = service.updateStatus?.state
   const isAboutToStart = outdated.length > 0 || (tasks.length > 0 && !isAllocated(service))
-  const isForward =
+  const isUpdating =
     state === undefined ? isAboutToStart : state === 'updating' || state === 'paused'
-  const isBackward = state === 'rollback_started' || state === 'rollback_paused'
-  if (!isForward && !isBackward && outdated.length === 0) return undefined
-  const rollbackSpec = isForward ? service.previousSpec : undefined
+  const isRollingBack = state === 'rollback_started' || state === 'rollback_paused'
+  if (!isUpdating && !isRollingBack && outdated.length === 0) return undefined
+  const rollbackSpec = isUpdating ? service.previousSpec : undefined
   const templates = [
     service.spec.TaskTemplate,
     ...(rollbackSpec === undefined ? [] : [rollbackSpec.TaskTemplate]),

@@ -1,9 +1,10 @@
 /**
  * When a node changes, the constraint enforcer rejects the tasks on it that no longer fit. They
- * stop, and their slots are free immediately. REJECTED is one of the two observed states that the
- * leader may write for an assigned task. The enforcer applies the service's current constraints,
- * evicts only as many tasks as resources require, and ignores nodes that are not active. The
- * behaviour follows SwarmKit's `manager/orchestrator/constraintenforcer/constraint_enforcer.go`.
+ * stop, and their slots are free immediately. REJECTED and ORPHANED are the only observed states
+ * that the leader may write for an assigned task. The enforcer applies the service's current
+ * constraints, evicts only as many tasks as resources require, and ignores nodes that are not
+ * active. The behaviour follows SwarmKit's
+ * `manager/orchestrator/constraintenforcer/constraint_enforcer.go`.
  */
 import { FreeResources } from '../../store/specs/generic-resources.ts'
 import type { Node } from '../../store/tables/nodes.ts'
@@ -53,7 +54,10 @@ function constraintsOf(plan: Plan, task: Task): readonly string[] | undefined {
   return template.Placement?.Constraints
 }
 
-/** A task that is waiting to restart keeps its status but gets no successor on this node. */
+/**
+ * Marks the task as rejected and shuts it down. A task that has already ended and is waiting to
+ * restart keeps its status, but gets no successor on this node.
+ */
 function reject(plan: Plan, task: Task, reason: string): void {
   const status = isTerminal(task.status.state)
     ? task.status

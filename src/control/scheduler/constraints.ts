@@ -30,19 +30,21 @@ export function parseConstraints(expressions: readonly string[]): readonly Const
 
 function parseConstraint(text: string): Constraint {
   if (text.length > CONSTRAINT_LENGTH_MAX) {
-    throw invalid(`constraint is too long; the limit is ${CONSTRAINT_LENGTH_MAX} characters`)
+    throw invalidArgument(
+      `constraint is too long; the limit is ${CONSTRAINT_LENGTH_MAX} characters`,
+    )
   }
   const operator = (['!=', '=='] as const).find((candidate) => text.includes(candidate))
-  if (operator === undefined) throw invalid('constraint expected one operator from ==, !=')
+  if (operator === undefined) throw invalidArgument('constraint expected one operator from ==, !=')
   const position = text.indexOf(operator)
   const key = text.slice(0, position).trim()
   const value = text.slice(position + operator.length).trim()
-  if (!KEY.test(key)) throw invalid(`key '${key}' is invalid`)
-  if (!VALUE.test(value)) throw invalid(`value '${value}' is invalid`)
+  if (!KEY.test(key)) throw invalidArgument(`key '${key}' is invalid`)
+  if (!VALUE.test(value)) throw invalidArgument(`value '${value}' is invalid`)
   return { key, operator, value }
 }
 
-function invalid(message: string): SwarmError {
+function invalidArgument(message: string): SwarmError {
   return new SwarmError('INVALID_ARGUMENT', message)
 }
 
