@@ -95,8 +95,8 @@ export class StandaloneContainer {
   /** The PID and health status that were last reported in an event. */
   #lastReported: { readonly pid?: number | undefined; readonly health?: string | undefined } = {}
   /**
-   * Number of restarts in progress. During a restart, the end of a run does not remove the
-   * container.
+   * Number of `restart` calls in progress. While there are any, auto-remove does not apply when a
+   * run ends.
    */
   #restartsInProgress = 0
   /** Serialises changes to the definition, the planning of runs, and removal. */
@@ -126,7 +126,7 @@ export class StandaloneContainer {
     return this.#loop !== undefined
   }
 
-  /** Whether the last recorded run has no recorded end. */
+  /** Whether the last run was recorded as started but not as finished. */
   get hasUnfinishedRun(): boolean {
     const { run } = this.#state
     return run !== undefined && !isTerminal(run.status.state)
@@ -164,7 +164,10 @@ export class StandaloneContainer {
     }
   }
 
-  /** Resumes the work of an earlier daemon, and applies the restart policy after a reboot. */
+  /**
+   * Picks up where an earlier daemon left off: resumes an unfinished run, completes an auto-remove
+   * (`isBrief`), or applies the restart policy after a reboot.
+   */
   resume(): void {
     const { run, isStopped, bootId: boot } = this.#state
     const { restart, isBrief: isAutoRemove } = this.#definition.wish
@@ -181,7 +184,10 @@ export class StandaloneContainer {
     if (isLeftOpen) await closeFiles(this.#components.runner, files.directory)
   }
 
-  /** @returns false if it is already running. @throws RUNTIME_FAILED … if it cannot start */
+  /**
+   * Starts the container. Returns false if it is already running.
+   * @throws RUNTIME_FAILED or INVALID_ARGUMENT, among others, if it cannot start
+   */
   async start(): Promise<boolean> {
     this.#assertNotRemoving()
     if (this.#loop !== undefined) return false
@@ -190,7 +196,7 @@ export class StandaloneContainer {
     return true
   }
 
-  /** @returns false if it was not running */
+  /** Stops the container. Returns false if it was not running. */
   async stop({ signalName, graceMs }: StopOptions = {}): Promise<boolean> {
     if (this.#loop === undefined) return false
     this.#state = { ...this.#state, isStopped: true }
@@ -221,8 +227,8 @@ export class StandaloneContainer {
   }
 
   /**
-   * Opens the container's files using a plan from `stopped-rootfs.ts`. Returns undefined while it
-   * is running.
+   * Opens the root file system of a stopped container, using a plan from `stopped-rootfs.ts`.
+   * Returns undefined if the container is running or being removed.
    */
   async openRoot(plan: TaskPlan): Promise<OpenRoot | undefined> {
     if (this.#loop !== undefined || this.#isRemoving) return undefined
@@ -302,13 +308,14 @@ export class StandaloneContainer {
       const hasExited = isTerminal(status.state)
       if (status.container !== undefined && !hasExited) return 'running'
       if (this.#state.delayMs > 0) return 'restarting'
-      // It has exited but still holds resources that others may need, such as its networks.
+      // The process has exited, but the container counts as running until it has released resources
+      // that others may need, such as its networks.
       if (hasExited) return 'running'
     }
     return this.#state.startedAt === undefined ? 'created' : 'exited'
   }
 
-  /** `resumedRun` is a run that an earlier daemon started. */
+  /** Starts the run loop. `resumedRun` is a run that an earlier daemon started, if any. */
   #startLoop(resumedRun: TaskRecord | undefined): void {
     this.#started = createStartPromise()
     if (resumedRun === undefined) {
@@ -319,7 +326,9 @@ export class StandaloneContainer {
     this.#loop = this.#supervise(loop)
   }
 
-  /** Awaits the run loop and cleans up after it. The next start cannot happen before that. */
+  /**
+   * Awaits the run loop and cleans up after it. The container cannot be started again until then.
+   */
   async #supervise(loop: Promise<void>): Promise<void> {
     const { signal, log } = this.#components
     try {
@@ -358,7 +367,10 @@ export class StandaloneContainer {
     if (shouldRemove) await this.#components.onAutoRemove(this.id)
   }
 
-  /** Logs failures: the container has exited even if it cannot be detached from its networks. */
+  /**
+   * Detaches the container from its networks. Failures are only logged, because the container has
+   * exited regardless.
+   */
   async #detach(): Promise<void> {
     const { networks, log } = this.#components
     try {
@@ -455,7 +467,7 @@ export class StandaloneContainer {
 
   #restartDelayMs(runner: TaskRunner, hasRun: boolean): number | undefined {
     const { isStopped, restartCount, delayMs, exitCode } = this.#state
-    // If a user's start fails, the user has to fix the cause, so it is not retried.
+    // A failed manual start is not retried, because the user has to fix the cause first.
     if (isStopped || this.#isRemoving || (!hasRun && restartCount === 0)) return undefined
     const run = { exitCode, ranMs: runner.ranMs(), restartCount, delayMs }
     return restartDelayMs(this.#definition.wish.restart, run)
@@ -463,8 +475,8 @@ export class StandaloneContainer {
 }
 
 /**
- * Whether a run had started and was ended by a node failure. A power cut can lose the `started`
- * file.
+ * Whether a run had started and was ended by a node failure. This checks the record, because a
+ * power cut can lose the `started` file.
  */
 function wasInterrupted(resumedRun: TaskRecord, end: TaskStatus): boolean {
   return compareTaskStates(resumedRun.status.state, 'starting') >= 0 && end.state === 'shutdown'

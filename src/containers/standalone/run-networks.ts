@@ -31,7 +31,8 @@ export class RunNetworks {
   }
 
   /**
-   * Validates the mode and replaces network names with IDs. @throws NOT_FOUND, INVALID_ARGUMENT …
+   * Validates the network mode and replaces network names with IDs.
+   * @throws NOT_FOUND or INVALID_ARGUMENT, among others
    */
   resolve(requested: ContainerNetworkMode): ContainerNetworkMode {
     if (requested.type === 'container') this.#findTask(requested.reference)
@@ -69,7 +70,10 @@ export class RunNetworks {
     return { ...requested, ports: [...requested.ports, ...exposed.filter(isNew)] }
   }
 
-  /** Attaches a container to its networks. @throws as `LocalNetworks.attach` */
+  /**
+   * Attaches a container to its networks.
+   * @throws the same errors as `LocalNetworks.attach`
+   */
   async attach(definition: ContainerDefinition): Promise<{
     readonly networking: TaskNetworking | undefined
     readonly namespaces: SharedNamespaces
@@ -88,7 +92,7 @@ export class RunNetworks {
     if (network.type !== 'networks') return { networking: undefined, namespaces: shared }
     const { endpoints, ports } = network
     const container = { ...toJoiningContainer(definition, endpoints), ports }
-    const attached = await this.#join(
+    const attached = await this.#joinNetworks(
       () => container,
       () => this.#localNetworks().attach(container),
     )
@@ -129,7 +133,10 @@ export class RunNetworks {
     })
   }
 
-  /** A container that is about to start has no devices yet; its run will use the new definition. */
+  /**
+   * Whether the container has network devices. One that is about to start has none yet, and its run
+   * will use the new definition.
+   */
   #isAttached({ id, isAlive }: StandaloneContainer): boolean {
     return isAlive && this.#localNetworks().attached(id) !== undefined
   }
@@ -158,20 +165,21 @@ export class RunNetworks {
       const isConnected = current.some(({ network }) => network === endpoint.network)
       return toJoiningContainer(definition, isConnected ? current : [...current, endpoint])
     }
-    await this.#join(read, () => this.#localNetworks().connect(id, endpoint))
+    await this.#joinNetworks(read, () => this.#localNetworks().connect(id, endpoint))
     await this.#onEndpointsChanged(id)
   }
 
   /**
-   * Swarm networks share one veth pair. Until the swarm has recorded the change, a container can
-   * therefore leave only its last swarm network.
+   * Disconnects a running container from a network. All of its swarm networks share one veth pair,
+   * so if any of them remain, the swarm must record the change first. Leaving the last swarm
+   * network does not have to wait.
    */
   async #detachEndpoint(definition: ContainerDefinition, networkId: string): Promise<void> {
     const { id } = definition
     const isOther = ({ network }: EndpointRequest): boolean => network !== networkId
     // The node has left the swarm, so the endpoint is already gone.
     if (this.#localNetworks().attached(id)?.endpoints.every(isOther) === true) return
-    await this.#join(
+    await this.#joinNetworks(
       () => toJoiningContainer(definition, this.#swarmEndpoints(id).filter(isOther)),
       () => this.#localNetworks().disconnect(id, networkId),
     )
@@ -192,7 +200,7 @@ export class RunNetworks {
     )
   }
 
-  #join<T>(read: () => JoiningContainer, connect: () => Promise<T>): Promise<T> {
+  #joinNetworks<T>(read: () => JoiningContainer, connect: () => Promise<T>): Promise<T> {
     const { overlays } = this.#components
     return overlays !== undefined && read().endpoints.some(isSwarmEndpoint)
       ? overlays.join(read, connect)
@@ -205,7 +213,11 @@ export class RunNetworks {
     throw new SwarmError('UNIMPLEMENTED', message)
   }
 
-  /** @throws FAILED_PRECONDITION if the other container is not running */
+  /**
+   * Returns the path of the namespace to share, keyed by `kind`. An empty path means the host's
+   * namespace.
+   * @throws FAILED_PRECONDITION if the other container is not running
+   */
   #sharedNamespace(
     kind: string,
     requested: SharedNamespace | undefined,

@@ -25,8 +25,8 @@ const ALWAYS = { name: 'always', attemptsMax: 0 } as const
 const NO_GRACE = { graceMs: 0 }
 
 /**
- * A stub that treats every name as an existing network. Tests connect only containers that never
- * start.
+ * A stub that treats every name as an existing network. The tests only connect containers that
+ * never start.
  */
 const NETWORK_NAMES = {
   find: (id: string) => ({ id, name: id }),
@@ -113,7 +113,7 @@ test('a change that overlaps a removal does not bring the container back', async
   t.deepEqual(node.names(), [])
 })
 
-test('a change succeeds while a run cleans up the container directory', async (t) => {
+test('renaming succeeds while the files of a run are being cleaned up', async (t) => {
   const node = await startNode(t)
   const id = await node.create('name-0')
   for (let round = 1; round <= 10; round += 1) {
