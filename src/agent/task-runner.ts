@@ -19,7 +19,7 @@
  * `agent/exec/controller.go`, `design/task_model.md`.
  */
 import { delay } from '../base/clock.ts'
-import { within } from '../base/deadline.ts'
+import { rejectOnAbort } from '../base/deadline.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import { errorText, isSwarmError } from '../base/errors.ts'
 import type { Semaphore } from '../base/semaphore.ts'
@@ -276,7 +276,7 @@ export class TaskRunner {
     const plan = await this.#planWithRetries(combinedSignal)
     this.#recordPlan(plan)
     const { executor, slots, volumes } = this.#components
-    if (volumes !== undefined) await within(combinedSignal, volumes.prepare(plan))
+    if (volumes !== undefined) await rejectOnAbort(combinedSignal, volumes.prepare(plan))
     await slots.run(combinedSignal, () => executor.prepare(plan, { signal: combinedSignal }))
     await this.#transition('ready')
     await this.#until(() => this.task.desiredState !== 'ready' || stopping.aborted)

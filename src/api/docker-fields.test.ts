@@ -10,7 +10,7 @@ import type { ZodType } from 'zod'
 import { DOCKER_MEMBERS } from './testdata/docker-members.ts'
 import type { Members } from './testdata/docker-members.ts'
 import { send } from './testing/client.ts'
-import { manager } from './testing/manager-steps.ts'
+import { startManagerFixture } from './testing/manager-steps.ts'
 import { containerBody } from './containers/schemas/container-body.ts'
 import { secretOrConfigBody } from './secrets/secret-schema.ts'
 import { readAsGo } from './http/go-json.ts'
@@ -302,7 +302,7 @@ test('fields have the same names and nesting as in Docker’s API', (t) => {
 })
 
 test('unsupported fields cause an error or a warning', async (t) => {
-  const fixture = await manager()
+  const fixture = await startManagerFixture()
   t.teardown(() => fixture.close())
   fixture.images.add('web:1')
   const bodies: Readonly<Record<string, object>> = {

@@ -7,7 +7,7 @@ import { readFileSync } from 'node:fs'
 import test from 'ava'
 import { send } from './testing/client.ts'
 import type { ApiFixture } from './testing/fixture.ts'
-import { manager } from './testing/manager-steps.ts'
+import { startManagerFixture } from './testing/manager-steps.ts'
 
 interface Call {
   readonly call: string
@@ -27,7 +27,7 @@ const calls = readFileSync(new URL('testdata/python-sdk.jsonl', import.meta.url)
   .map((line) => JSON.parse(line) as Call)
 
 test('requests from Docker’s SDK for Python are stored and returned as Docker would', async (t) => {
-  const fixture = await manager()
+  const fixture = await startManagerFixture()
   t.teardown(() => fixture.close())
   for (const { call, path, body, spec } of calls) {
     const query = path.endsWith('/update') ? `?version=${versionOf(fixture, body.Name)}` : ''

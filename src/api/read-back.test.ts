@@ -10,7 +10,7 @@ import { createNetwork } from '../control/commands/network-commands.ts'
 import { NodeLocalNetworks } from '../network/local/local-networks.ts'
 import { send } from './testing/client.ts'
 import { startFixture } from './testing/fixture.ts'
-import { createService, manager } from './testing/manager-steps.ts'
+import { createService, startManagerFixture } from './testing/manager-steps.ts'
 
 interface ServiceJson {
   readonly ID: string
@@ -19,7 +19,7 @@ interface ServiceJson {
 }
 
 test('a service is returned as it was submitted, and only user updates change its version', async (t) => {
-  const fixture = await manager()
+  const fixture = await startManagerFixture()
   t.teardown(() => fixture.close())
   fixture.images.add('busybox')
   const { proposer, store } = fixture.swarm

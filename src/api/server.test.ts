@@ -9,7 +9,7 @@ import { makeDualStack } from './testing/dual-stack.ts'
 import { DESCRIPTION, startFixture } from './testing/fixture.ts'
 import type { ApiFixture } from './testing/fixture.ts'
 import { send } from './testing/client.ts'
-import { manager, createService } from './testing/manager-steps.ts'
+import { startManagerFixture, createService } from './testing/manager-steps.ts'
 
 test('ping works without a version and with HEAD, and reports the role in the Swarm header', async (t) => {
   const fixture = await startFixture()
@@ -149,7 +149,7 @@ test('layers shared between images count once in the disk usage', async (t) => {
 })
 
 test('a service that only publishes a port has a virtual IP', async (t) => {
-  const fixture = await manager()
+  const fixture = await startManagerFixture()
   t.teardown(() => fixture.close())
   const Ports = [{ TargetPort: 80, PublishedPort: 8080 }]
   await createService(fixture, { Name: 'web', EndpointSpec: { Ports } })
@@ -160,7 +160,7 @@ test('a service that only publishes a port has a virtual IP', async (t) => {
 })
 
 test('a known image is pinned, and an unknown one causes a warning', async (t) => {
-  const fixture = await manager()
+  const fixture = await startManagerFixture()
   t.teardown(() => fixture.close())
   fixture.images.add('web:1', `sha256:${'1'.repeat(64)}`)
   await createService(fixture, { Name: 'known' })
@@ -183,7 +183,7 @@ test('a known image is pinned, and an unknown one causes a warning', async (t) =
 })
 
 test('a repeated create with the same request ID creates one service', async (t) => {
-  const fixture = await manager()
+  const fixture = await startManagerFixture()
   t.teardown(() => fixture.close())
   const request = {
     method: 'POST',
@@ -204,7 +204,7 @@ function healthcheck(Healthcheck: object): object {
 }
 
 test('a malformed spec is rejected with the name of the offending field', async (t) => {
-  const fixture = await manager()
+  const fixture = await startManagerFixture()
   t.teardown(() => fixture.close())
   const bad: readonly (readonly [object, RegExp])[] = [
     [{ Name: 5 }, /^Name: /],
@@ -238,7 +238,7 @@ test('a malformed spec is rejected with the name of the offending field', async 
 })
 
 test('an invalid constraint is rejected', async (t) => {
-  const fixture = await manager()
+  const fixture = await startManagerFixture()
   t.teardown(() => fixture.close())
   const template = {
     ContainerSpec: { Image: 'a' },
@@ -248,7 +248,7 @@ test('an invalid constraint is rejected', async (t) => {
 })
 
 test('tasks stay up to date after scaling, but not after a template change', async (t) => {
-  const fixture = await manager()
+  const fixture = await startManagerFixture()
   t.teardown(() => fixture.close())
   await createService(fixture, { Name: 's' })
   await waitForTasks(fixture)
@@ -281,7 +281,7 @@ async function countUpToDate(fixture: ApiFixture): Promise<number> {
 }
 
 test('both filter encodings are equivalent, and malformed filters are rejected', async (t) => {
-  const fixture = await manager()
+  const fixture = await startManagerFixture()
   t.teardown(() => fixture.close())
   await fixture.swarm.addNode({ role: 'worker', host: '127.0.0.2', hostname: 'gosling' })
   const count = async (filters: string): Promise<number> => {
@@ -303,7 +303,7 @@ test('both filter encodings are equivalent, and malformed filters are rejected',
 })
 
 test('a node is found by ID, by name and by unique ID prefix', async (t) => {
-  const fixture = await manager()
+  const fixture = await startManagerFixture()
   t.teardown(() => fixture.close())
   const id = await fixture.swarm.addNode({ role: 'worker', host: '127.0.0.2', hostname: 'twin' })
   const status = async (reference: string): Promise<number> =>
@@ -318,7 +318,7 @@ test('a node is found by ID, by name and by unique ID prefix', async (t) => {
 })
 
 test('rotating one token leaves the other unchanged', async (t) => {
-  const fixture = await manager()
+  const fixture = await startManagerFixture()
   t.teardown(() => fixture.close())
   const before = await fixture.swarm.joinTokens()
   const version = fixture.swarm.store.cluster()?.meta.version
@@ -334,7 +334,7 @@ test('rotating one token leaves the other unchanged', async (t) => {
 })
 
 test('only managers create one-time tokens, and only for a valid role', async (t) => {
-  const fixture = await manager()
+  const fixture = await startManagerFixture()
   t.teardown(() => fixture.close())
   const createToken = (body: unknown) => {
     return send(fixture.socketPath, { method: 'POST', path: '/skein/swarm/join-tokens', body })
@@ -362,7 +362,7 @@ test('an unreadable archive is a client error', async (t) => {
 })
 
 test('a body over the size limit is rejected', async (t) => {
-  const fixture = await manager()
+  const fixture = await startManagerFixture()
   t.teardown(() => fixture.close())
   const response = await createService(fixture, {
     Name: 'big',
@@ -373,7 +373,7 @@ test('a body over the size limit is rejected', async (t) => {
 })
 
 test('a body with too many values is rejected immediately', async (t) => {
-  const fixture = await manager()
+  const fixture = await startManagerFixture()
   t.teardown(() => fixture.close())
   const Labels = Object.fromEntries(Array.from({ length: 60_000 }, (_, key) => [`l${key}`, '']))
   const response = await createService(fixture, { Name: 'many', Labels })
@@ -382,7 +382,7 @@ test('a body with too many values is rejected immediately', async (t) => {
 })
 
 test('a client that sends 100 MB before reading still receives the error', async (t) => {
-  const fixture = await manager()
+  const fixture = await startManagerFixture()
   t.teardown(() => fixture.close())
   const socket = connect(fixture.socketPath)
   const head = 'POST /services/create HTTP/1.1\r\nHost: skein\r\nContent-Length: 104857600\r\n\r\n'
@@ -397,7 +397,7 @@ test('a client that sends 100 MB before reading still receives the error', async
 })
 
 test('a filter can list many objects', async (t) => {
-  const fixture = await manager()
+  const fixture = await startManagerFixture()
   t.teardown(() => fixture.close())
   const ids = Array.from({ length: 1000 }, (_, index) => `n${index}`.padEnd(25, '0'))
   const path = `/nodes?filters=${encodeURIComponent(JSON.stringify({ id: ids }))}`
@@ -407,7 +407,7 @@ test('a filter can list many objects', async (t) => {
 })
 
 test('a dual-stack network shows both subnets, and its endpoints show both addresses', async (t) => {
-  const fixture = await manager()
+  const fixture = await startManagerFixture()
   t.teardown(() => fixture.close())
   await makeDualStack(fixture.swarm)
   const prefix = deriveIpv6Prefix(fixture.swarm.store.cluster()?.id ?? '')
@@ -461,7 +461,7 @@ test('a dual-stack network shows both subnets, and its endpoints show both addre
 })
 
 test('swarm settings that are too large for the Raft log are rejected', async (t) => {
-  const fixture = await manager()
+  const fixture = await startManagerFixture()
   t.teardown(() => fixture.close())
   const cluster = fixture.swarm.store.cluster()
   const response = await send(fixture.socketPath, {

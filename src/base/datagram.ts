@@ -2,8 +2,9 @@
 import type { Socket } from 'node:dgram'
 
 /**
- * Sends `bytes` and calls `onSent` with the error, or null. A sender that does not want a reply may
- * use source port 0 (RFC 768), for which Node's `send` would throw.
+ * Sends `bytes` and calls `onSent` with the error, or null. A peer that does not want a reply may
+ * use source port 0 (RFC 768). Node's `send` would throw for that port, so the error is passed to
+ * `onSent` instead.
  */
 export function sendDatagram(
   socket: Socket,

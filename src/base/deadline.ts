@@ -23,10 +23,10 @@ export function deadline(
 ): Deadline {
   const controller = new AbortController()
   const start = (): Timer =>
-    clock.after(timeoutMs, () => controller.abort(timedOut(subject, timeoutMs)))
+    clock.after(timeoutMs, () => controller.abort(timeoutError(subject, timeoutMs)))
   let timer = start()
   let isDisposed = false
-  const onParentAbort = (): void => controller.abort(cancelled(subject, parent))
+  const onParentAbort = (): void => controller.abort(cancellationError(subject, parent))
   if (parent?.aborted === true) onParentAbort()
   else parent?.addEventListener('abort', onParentAbort, { once: true })
   return {
@@ -45,12 +45,12 @@ export function deadline(
 }
 
 /** Builds the error for an expired deadline. */
-export function timedOut(subject: string, timeoutMs: number): SwarmError {
+export function timeoutError(subject: string, timeoutMs: number): SwarmError {
   return new SwarmError('TIMED_OUT', `${subject}: no answer within ${timeoutMs} ms`)
 }
 
 /** Rejects with the signal's reason when it aborts before `work` is done. */
-export function within<T>(signal: AbortSignal, work: Promise<T>): Promise<T> {
+export function rejectOnAbort<T>(signal: AbortSignal, work: Promise<T>): Promise<T> {
   return new Promise((resolve, reject) => {
     const onAbort = (): void => reject(signal.reason as Error)
     if (signal.aborted) onAbort()
@@ -60,7 +60,7 @@ export function within<T>(signal: AbortSignal, work: Promise<T>): Promise<T> {
 }
 
 /** Builds the error for a deadline whose `parent` signal was aborted. */
-export function cancelled(subject: string, parent: AbortSignal | undefined): SwarmError {
+export function cancellationError(subject: string, parent: AbortSignal | undefined): SwarmError {
   return new SwarmError('ABORTED', `${subject}: cancelled by the caller`, {
     cause: parent?.reason as unknown,
   })

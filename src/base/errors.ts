@@ -1,15 +1,16 @@
 /**
- * Operating errors: everything that can go wrong without a bug. Callers compare `code`, never
- * messages. A message begins with its subject (`service "web": name is taken`). One table in
- * `src/api/http/status.ts` maps codes to HTTP statuses and exit codes. The codes include those of
- * raft-ts, whose errors also count as instances of `SwarmError`.
+ * Operational errors: everything that can go wrong without a bug. Callers compare `code`, never
+ * messages. A message begins with its subject (`service "web": name is taken`). A table in
+ * `src/api/http/status.ts` maps codes to HTTP statuses. The codes include those of raft-ts, whose
+ * errors also count as instances of `SwarmError`.
  */
 import { RAFT_ERROR_CODES, RaftError } from '../raft/base/errors.ts'
 
 export { errorText } from '../raft/base/errors.ts'
 
 /**
- * When each code occurs and what to do about it. Add one only if callers must react differently.
+ * Describes when each code occurs and what to do about it. Add a code only if callers must react to
+ * it differently.
  */
 export const ERROR_CODES = {
   ...RAFT_ERROR_CODES,
@@ -30,10 +31,10 @@ export const ERROR_CODES = {
   RUNTIME_FAILED: 'the container runtime failed; see its message',
 } as const
 
-/** Stable identifier of an operating error. */
+/** Stable identifier of an operational error. */
 export type ErrorCode = keyof typeof ERROR_CODES
 
-/** An operating error with a stable code. */
+/** An operational error with a stable code. */
 export class SwarmError extends RaftError<ErrorCode> {
   override readonly name: string = 'SwarmError'
 

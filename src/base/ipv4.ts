@@ -58,13 +58,13 @@ export function ipv4Range(text: string): Ipv4Range {
 }
 
 /** Formats a number as `a.b.c.d`. */
-export function ipv4Text(number: number): string {
+export function formatIpv4(number: number): string {
   return new ipaddr.IPv4([24, 16, 8, 0].map((shift) => (number >>> shift) & 0xff)).toString()
 }
 
 /** Formats a range as `a.b.c.d/n`. */
-export function rangeText({ base, prefix }: Ipv4Range): string {
-  return `${ipv4Text(base)}/${prefix}`
+export function formatCidr({ base, prefix }: Ipv4Range): string {
+  return `${formatIpv4(base)}/${prefix}`
 }
 
 /** Whether the address `number` is in `range`. */
@@ -85,17 +85,23 @@ export function rangesOverlap(
 
 /** Returns the subnet of an address: `10.1.2.0/24` for `10.1.2.3/24`. @throws INVALID_ARGUMENT */
 export function subnetOf(cidr: string): string {
-  return rangeText(ipv4Range(cidr))
+  return formatCidr(ipv4Range(cidr))
 }
 
-/** Returns the first address of a node's subnet, its tunnel endpoint. @throws INVALID_ARGUMENT */
-export function baseOf(subnet: string): string {
-  return ipv4Text(ipv4Range(subnet).base)
+/**
+ * Returns a node subnet's first address, which is the node's tunnel endpoint.
+ * @throws INVALID_ARGUMENT
+ */
+export function baseAddressOf(subnet: string): string {
+  return formatIpv4(ipv4Range(subnet).base)
 }
 
-/** Returns the second address of a node's subnet, its gateway and DNS. @throws INVALID_ARGUMENT */
+/**
+ * Returns a node subnet's second address, which is its gateway and DNS server.
+ * @throws INVALID_ARGUMENT
+ */
 export function gatewayOf(subnet: string): string {
-  return ipv4Text(ipv4Range(subnet).base + 1)
+  return formatIpv4(ipv4Range(subnet).base + 1)
 }
 
 /** An inclusive range of addresses, as numbers. */
@@ -122,8 +128,8 @@ export function mergedRanges(ranges: readonly string[]): AddressSpan[] {
 const NETWORK_SIZE_MAX = 2 ** 24
 
 /**
- * Whether a route to this range is a default route, or one of the halves with which VPNs override
- * it. Such a route does not indicate which ranges are in use.
+ * Whether a route to this range is a default route, or one of the `/1` routes with which VPNs
+ * override the default route. Such a route does not indicate which ranges are in use.
  */
 export function isDefaultRoute({ size }: Pick<Ipv4Range, 'size'>): boolean {
   return size > NETWORK_SIZE_MAX

@@ -3,7 +3,7 @@
  * gets, and what happens to the tasks of a node that is permanently lost. Only state changes are
  * written. Heartbeats never enter the Raft log.
  */
-import { rangeText } from '../base/ipv4.ts'
+import { formatCidr } from '../base/ipv4.ts'
 import type { Node } from '../store/tables/nodes.ts'
 import { isTerminal } from '../store/tables/tasks.ts'
 import type { Task } from '../store/tables/tasks.ts'
@@ -173,7 +173,7 @@ function allocateSubnets(plan: Plan): void {
     if (node.subnet !== undefined) continue
     const subnet = lowestFreeSubnet(cluster.addressPools, cluster.subnetSize, used)
     if (subnet === undefined) return
-    if (plan.maybePut('nodes', { ...node, subnet: rangeText(subnet) })) used.push(subnet)
+    if (plan.maybePut('nodes', { ...node, subnet: formatCidr(subnet) })) used.push(subnet)
   }
 }
 

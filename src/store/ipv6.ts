@@ -5,7 +5,7 @@
  */
 import { createHash } from 'node:crypto'
 import ipaddr from 'ipaddr.js'
-import { ipv4Number, ipv4Range, ipv4Text } from '../base/ipv4.ts'
+import { ipv4Number, ipv4Range, formatIpv4 } from '../base/ipv4.ts'
 import type { Network } from './tables/networks.ts'
 import type { Task } from './tables/tasks.ts'
 import type { StoreView } from './view.ts'
@@ -48,5 +48,5 @@ export function toIpv6Address(prefix: string, address: string): string {
 /** Maps an IPv4 range to its IPv6 range, dropping any host bits. @throws INVALID_ARGUMENT */
 export function toIpv6Range(prefix: string, cidr: string): string {
   const { base, prefix: bits } = ipv4Range(cidr)
-  return `${toIpv6Address(prefix, ipv4Text(base))}/${PREFIX_BITS + bits}`
+  return `${toIpv6Address(prefix, formatIpv4(base))}/${PREFIX_BITS + bits}`
 }

@@ -7,7 +7,7 @@
 import { readFile, rm, writeFile } from 'node:fs/promises'
 import { isIP, isIPv4 } from 'node:net'
 import type { Clock } from '../base/clock.ts'
-import { deadline, within } from '../base/deadline.ts'
+import { deadline, rejectOnAbort } from '../base/deadline.ts'
 import { SwarmError } from '../base/errors.ts'
 import { withoutPasswords } from '../store/specs/local-volume.ts'
 import type { Volume } from '../store/specs/local-volume.ts'
@@ -70,7 +70,7 @@ export class VolumeMounter {
   async #run(subject: string, argv: readonly string[]): Promise<CommandResult> {
     const timeoutMs = this.#timeoutMs
     using limit = deadline(this.#clock, timeoutMs + KILL_TIMEOUT_MS, subject)
-    const result = await within(limit.signal, runCommand(argv, { timeoutMs }))
+    const result = await rejectOnAbort(limit.signal, runCommand(argv, { timeoutMs }))
     if (result.code !== undefined) return result
     const message = `${subject}: no answer within ${timeoutMs / 1000} s`
     throw new SwarmError('RUNTIME_FAILED', message)

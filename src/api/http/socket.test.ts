@@ -10,7 +10,7 @@ import { isSwarmError } from '../../base/errors.ts'
 import { startFixture } from '../testing/fixture.ts'
 import { createApiServer } from '../server.ts'
 import { open, send } from '../testing/client.ts'
-import { manager, withTimeout } from '../testing/manager-steps.ts'
+import { startManagerFixture, withTimeout } from '../testing/manager-steps.ts'
 
 test('the socket has mode 0660', async (t) => {
   const fixture = await startFixture()
@@ -57,7 +57,7 @@ async function leaveStaleSocket(path: string): Promise<void> {
 }
 
 test('closing ends open streams and frees the socket', async (t) => {
-  const fixture = await manager()
+  const fixture = await startManagerFixture()
   const stream = await open(fixture.socketPath, { path: '/events' })
   stream.on('error', () => {})
   const ended = once(stream, 'close')

@@ -6,10 +6,10 @@ import { startFixture } from '../testing/fixture.ts'
 import { parseDetachKeys, withoutDetachKeys } from '../containers/detach-keys.ts'
 import type { LogRecord } from '../services/log-ports.ts'
 import { open, send } from '../testing/client.ts'
-import { manager, createService, withTimeout } from '../testing/manager-steps.ts'
+import { startManagerFixture, createService, withTimeout } from '../testing/manager-steps.ts'
 
 test('filtered events are streamed as they are committed, until the client disconnects', async (t) => {
-  const fixture = await manager()
+  const fixture = await startManagerFixture()
   t.teardown(() => fixture.close())
   const disconnect = new AbortController()
   const filters = encodeURIComponent('{"type":["service"]}')
@@ -31,7 +31,7 @@ test('filtered events are streamed as they are committed, until the client disco
 })
 
 test('events end at `until`', async (t) => {
-  const fixture = await manager()
+  const fixture = await startManagerFixture()
   t.teardown(() => fixture.close())
   const response = await send(fixture.socketPath, { path: '/events?until=1' })
   t.is(response.status, 200)
@@ -39,7 +39,7 @@ test('events end at `until`', async (t) => {
 })
 
 test('past events are replayed from `since`, including network events', async (t) => {
-  const fixture = await manager()
+  const fixture = await startManagerFixture()
   t.teardown(() => fixture.close())
   const body = { Name: 'back', Driver: 'overlay' }
   await send(fixture.socketPath, { method: 'POST', path: '/networks/create', body })
@@ -51,7 +51,7 @@ test('past events are replayed from `since`, including network events', async (t
 })
 
 test('a container is found by its ID or its name, but not by its service’s name', async (t) => {
-  const fixture = await manager()
+  const fixture = await startManagerFixture()
   t.teardown(() => fixture.close())
   await createService(fixture, { Name: 'web' })
   const inspect = (name: string): ReturnType<typeof send> =>
@@ -104,7 +104,7 @@ test('logs are framed as Docker does, with details after the timestamp', async (
 })
 
 test('log requests return 501 if the node has no log reader', async (t) => {
-  const fixture = await manager()
+  const fixture = await startManagerFixture()
   t.teardown(() => fixture.close())
   await createService(fixture, { Name: 's' })
   t.is((await send(fixture.socketPath, { path: '/services/s/logs?stdout=1' })).status, 501)

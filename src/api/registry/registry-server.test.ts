@@ -18,7 +18,7 @@ import type { Blob } from '../../image/testing/image-fixtures.ts'
 import { appLayer, baseLayer, load, open } from '../../image/testing/store-helpers.ts'
 import { dockerArchive } from '../../image/testing/image-fixtures.ts'
 import type { Caller } from '../access/callers.ts'
-import { createService, manager } from '../testing/manager-steps.ts'
+import { createService, startManagerFixture } from '../testing/manager-steps.ts'
 import { startRegistryServer } from './registry-server.ts'
 import type { RegistryServer } from './registry-server.ts'
 
@@ -66,7 +66,7 @@ class TestRegistry implements AsyncDisposable {
   }
 
   async start(overrides: Partial<ImageComponents> = {}): Promise<void> {
-    const fixture = await manager()
+    const fixture = await startManagerFixture()
     this.#cleanup.defer(() => fixture.close())
     this.#store = await open(`${this.path}/images`, undefined, overrides)
     const components = {
@@ -82,7 +82,7 @@ class TestRegistry implements AsyncDisposable {
     this.fixture = fixture
   }
 
-  fixture: Awaited<ReturnType<typeof manager>> | undefined
+  fixture: Awaited<ReturnType<typeof startManagerFixture>> | undefined
 
   async stop(): Promise<void> {
     await this.#server?.[Symbol.asyncDispose]()

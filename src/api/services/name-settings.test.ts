@@ -3,14 +3,14 @@ import test from 'ava'
 import { serviceDraft, serviceSpec } from '../../store/testing/fixtures.ts'
 import { decodeContainerCreate } from '../containers/schemas/container-create.ts'
 import { send } from '../testing/client.ts'
-import { createService, manager } from '../testing/manager-steps.ts'
+import { createService, startManagerFixture } from '../testing/manager-steps.ts'
 
 const template = (container: object): object => ({
   TaskTemplate: { ContainerSpec: { Image: 'web:1', ...container } },
 })
 
 test('a service is rejected with an error that names the setting and the invalid value', async (t) => {
-  const fixture = await manager()
+  const fixture = await startManagerFixture()
   t.teardown(() => fixture.close())
   for (const [container, start] of [
     [{ DNSConfig: { Nameservers: ['10.0.0.1\nend'] } }, 'DNS server "10.0.0.1\\nend"'],
@@ -35,7 +35,7 @@ test('a service is rejected with an error that names the setting and the invalid
 })
 
 test('an update may keep a bad value that an earlier release stored, but not add one', async (t) => {
-  const fixture = await manager()
+  const fixture = await startManagerFixture()
   t.teardown(() => fixture.close())
   const stored = { Hostname: 'my web' }
   const object = serviceDraft('web', { ...serviceSpec('web'), ...template(stored) })
@@ -67,7 +67,7 @@ test('a standalone container with the same invalid values is rejected', (t) => {
 })
 
 test('a long service name with one invalid character is rejected', async (t) => {
-  const fixture = await manager()
+  const fixture = await startManagerFixture()
   t.teardown(() => fixture.close())
   // A backtracking pattern would make this request hang.
   t.is((await createService(fixture, { Name: `${'a'.repeat(62)}!` })).status, 400)

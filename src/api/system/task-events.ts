@@ -1,4 +1,7 @@
-/** Derives events for this node's task containers from the status that it reported to the swarm. */
+/**
+ * Derives events for this node's task containers from the task statuses that the node reported to
+ * the swarm.
+ */
 import type { ContainerEvent } from '../../runtime/standalone-container.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
@@ -20,8 +23,9 @@ export function taskEvents(change: Change, nodeId: string | undefined): readonly
   return actions
     .filter((action) => !previousActions.includes(action))
     .map((action) => {
-      const end = action === 'die' && exitCode !== undefined && { exitCode: String(exitCode) }
-      return { id, action, attributes: { ...attributes, ...end } }
+      const exitAttributes = action === 'die' &&
+        exitCode !== undefined && { exitCode: String(exitCode) }
+      return { id, action, attributes: { ...attributes, ...exitAttributes } }
     })
 }
 

@@ -11,7 +11,7 @@ import type { Route } from '../http/router.ts'
 
 const METHODS = ['GET', 'POST', 'PUT', 'DELETE'] as const
 
-/** The first path segments of Docker's API. */
+/** The first path segment of each group of routes in Docker's API. */
 const AREAS =
   'auth build commit containers distribution exec grpc images networks plugins ' +
   'services session system volumes'
@@ -33,10 +33,12 @@ const ADVICE: Readonly<Record<string, string>> = {
 /** Fallback routes, which must come after all others. */
 export function unsupportedRoutes(): readonly Route[] {
   return [
-    // `docker inspect` without a type tries each kind of object for as long as it gets "not found".
+    // `docker inspect` without a type tries each kind of object in turn, and only continues after a
+    // "not found".
     route('GET', '/plugins/{name*}/json', 'read', pluginNotFound),
     route('DELETE', '/plugins/{name*}', 'change', pluginNotFound),
-    // A node has no plugins or build cache, but an error would make `docker system prune` fail.
+    // A node has no plugins or build cache. Return empty results, because an error would make
+    // `docker system prune` fail.
     route('GET', '/plugins', 'read', () => json([])),
     route('POST', '/build/prune', 'change', () => json({ CachesDeleted: null, SpaceReclaimed: 0 })),
     ...unsupportedAreas(),

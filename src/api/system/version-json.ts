@@ -21,8 +21,8 @@ export function goArchitecture(architecture: string): string {
 }
 
 /**
- * Skein has no build step and is not written in Go, so those fields are empty or show Node's
- * version.
+ * Builds the version response. Skein has no build step and is not written in Go, so the build
+ * fields are empty and `GoVersion` shows the Node.js version.
  */
 export function versionJson(description: NodeDescription): object {
   const common = {

@@ -1,4 +1,7 @@
-/** A fixture with a service on two networks, one of them dual-stack, as the allocator writes it. */
+/**
+ * A fixture with a service on two networks, one of them dual-stack. The records look as they would
+ * after allocation.
+ */
 import { serviceDraft, serviceSpec, taskDraft } from '../../store/testing/fixtures.ts'
 import type { LocalSwarm } from './fixture.ts'
 

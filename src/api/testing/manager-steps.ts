@@ -9,7 +9,7 @@ import type { TestResponse } from './client.ts'
 const DEADLINE_MS = 5000
 
 /** Starts a server whose node is the manager of a new swarm. */
-export async function manager(): Promise<ApiFixture> {
+export async function startManagerFixture(): Promise<ApiFixture> {
   const fixture = await startFixture()
   await send(fixture.socketPath, { method: 'POST', path: '/swarm/init', body: {} })
   return fixture

@@ -38,14 +38,14 @@ function taskActions(swarm: Swarm, serviceId: string, service?: Service): Action
     (slot) => !slots.has(slot),
   )
   return [
-    ...allocation(service),
+    ...allocationActions(service),
     ...surplus.map((task) => ({ type: 'remove', table: 'tasks', id: task.id }) as const),
     ...(service === undefined ? [] : missing.map((slot) => newTask(swarm, service, slot))),
   ]
 }
 
 /** Stands in for the allocator by publishing the ports as requested. */
-function allocation(service?: Service): Action[] {
+function allocationActions(service?: Service): Action[] {
   const ports = service?.spec.EndpointSpec?.Ports ?? []
   if (service === undefined || service.endpoint !== undefined || ports.length === 0) return []
   const { meta, ...draft } = service

@@ -5,7 +5,10 @@ import { flag, parameter } from '../http/request.ts'
 import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
 
-/** Read-only users cannot fetch files, because files may contain secrets. */
+/**
+ * Both routes require `change` access. Read-only users must not download a volume, because its
+ * files may contain secrets.
+ */
 export function volumeFileRoutes({ volumeFiles }: ApiComponents): readonly Route[] {
   if (volumeFiles === undefined) return []
   const path = '/skein/volumes/{name}/files'

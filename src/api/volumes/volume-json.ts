@@ -14,7 +14,10 @@ export function volumeJson({ name, createdAt, mountpoint, labels, options }: Vol
   }
 }
 
-/** Reports whether a volume's files are stored on this node. Options place them elsewhere. */
+/**
+ * Reports whether a volume's files are stored on this node. A volume with driver options stores
+ * them elsewhere.
+ */
 export function isStoredLocally({ options = {} }: Volume): boolean {
   return Object.keys(options).length === 0
 }

@@ -63,8 +63,8 @@ async function list(volumes: NodeVolumes, request: ApiRequest): Promise<Reply> {
 }
 
 /**
- * Returns the volumes that unfinished updates need. No container holds them between the exit of an
- * old task and the start of its replacement or rollback.
+ * Returns the volumes that unfinished updates need. Such a volume looks unused between the exit of
+ * an old task and the start of its replacement or rollback.
  */
 function neededByUpdates(components: ApiComponents): ReadonlyMap<string, UnfinishedUpdate> {
   const context = components.context()

@@ -8,7 +8,7 @@
  */
 import { readFile } from 'node:fs/promises'
 import { at } from '../../base/assert.ts'
-import { isDefaultRoute, rangeText, rangesOverlap } from '../../base/ipv4.ts'
+import { isDefaultRoute, formatCidr, rangesOverlap } from '../../base/ipv4.ts'
 import type { Ipv4Range } from '../../base/ipv4.ts'
 import type { Random } from '../../base/random.ts'
 
@@ -30,7 +30,7 @@ export function choosePool(random: Random, routes: string): string {
   })
   const free = all.filter((pool) => !used.some((range) => rangesOverlap(range, pool)))
   const choices = free.length > 0 ? free : all
-  return rangeText(at(choices, random.integer(choices.length)))
+  return formatCidr(at(choices, random.integer(choices.length)))
 }
 
 /** Returns the destination range of each route. */

@@ -6,7 +6,7 @@
  */
 import type { JoinRequest } from '../../api/ports.ts'
 import type { Clock, Timer } from '../../base/clock.ts'
-import { deadline, within } from '../../base/deadline.ts'
+import { deadline, rejectOnAbort } from '../../base/deadline.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { join } from '../../mesh/join/join-client.ts'
 import { findManagers } from '../discovery/find-managers.ts'
@@ -88,7 +88,7 @@ export async function untilCaughtUp(member: SwarmMember, clock: Clock): Promise<
   ]
   check()
   try {
-    await within(limit.signal, caughtUp.promise)
+    await rejectOnAbort(limit.signal, caughtUp.promise)
   } catch (cause) {
     throw new SwarmError(
       'TIMED_OUT',

@@ -1,6 +1,6 @@
 import test from 'ava'
 import * as fc from 'fast-check'
-import { ipv4Text, parseIpv4, parseIpv4Range, rangeText } from '../../base/ipv4.ts'
+import { formatIpv4, parseIpv4, parseIpv4Range, formatCidr } from '../../base/ipv4.ts'
 import type { Ipv4Range } from '../../base/ipv4.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { nodeDraft, taskDraft } from '../../store/testing/fixtures.ts'
@@ -21,9 +21,9 @@ function task(address: string, fields: Partial<Task>): Task {
 
 test('addresses and CIDR blocks are parsed and formatted', (t) => {
   for (const text of ['0.0.0.0', '10.1.2.3', '255.255.255.255']) {
-    t.is(ipv4Text(parseIpv4(text) ?? -1), text)
+    t.is(formatIpv4(parseIpv4(text) ?? -1), text)
   }
-  t.is(rangeText(cidr('192.168.77.1/20')), '192.168.64.0/20')
+  t.is(formatCidr(cidr('192.168.77.1/20')), '192.168.64.0/20')
   t.is(cidr('0.0.0.0/0').size, 2 ** 32)
   for (const text of ['1.2.3', '1.2.3.256', '1.2.3.4.5', 'a.b.c.d', '1.2.3.-4', '']) {
     t.is(parseIpv4(text), undefined, text)
@@ -41,7 +41,7 @@ test('the lowest subnet that overlaps no other is allocated', (t) => {
     const subnet = lowestFreeSubnet(pools, 24, usedRanges)
     if (subnet === undefined) break
     usedRanges.push(subnet)
-    allocated.push(rangeText(subnet))
+    allocated.push(formatCidr(subnet))
   }
   t.deepEqual(allocated, [
     '10.1.0.0/24',
@@ -53,7 +53,7 @@ test('the lowest subnet that overlaps no other is allocated', (t) => {
   ])
   t.is(lowestFreeSubnet(['10.0.0.0/23'], 24, [cidr('10.0.0.0/16')]), undefined)
   const between = lowestFreeSubnet(['10.0.0.0/8'], 24, [cidr('10.0.0.0/25'), cidr('10.0.1.128/25')])
-  t.is(between && rangeText(between), '10.0.2.0/24')
+  t.is(between && formatCidr(between), '10.0.2.0/24')
 })
 
 test('an allocated subnet never overlaps a range in use', (t) => {

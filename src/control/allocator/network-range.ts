@@ -9,7 +9,7 @@ import {
   parseIpv4,
   parseIpv4Range,
   rangesOverlap,
-  rangeText,
+  formatCidr,
 } from '../../base/ipv4.ts'
 import type { IpamConfig, NetworkSpec } from '../../store/specs/spec.ts'
 import type { StoreView } from '../../store/view.ts'
@@ -110,7 +110,7 @@ function specialRangeProblem(range: Ipv4Range): string | undefined {
     const special = parseIpv4Range(text)
     return special !== undefined && rangesOverlap(range, special)
   })
-  return found && `${rangeText(range)} overlaps the reserved range ${found[0]} (${found[1]})`
+  return found && `${formatCidr(range)} overlaps the reserved range ${found[0]} (${found[1]})`
 }
 
 /**
@@ -124,7 +124,7 @@ function assertNoNodeAddress(store: StoreView, spec: NetworkSpec, range: Ipv4Ran
       isInRange(parseIpv4(address), range),
     )
     if (nodeAddress === undefined) continue
-    const conflict = `${rangeText(range)} contains ${nodeAddress}, an address of node ${hostname}`
+    const conflict = `${formatCidr(range)} contains ${nodeAddress}, an address of node ${hostname}`
     throw new SwarmError('INVALID_ARGUMENT', `network ${spec.Name}: subnet ${conflict}`)
   }
 }
@@ -138,7 +138,7 @@ function assertNoSubnetOptions(spec: NetworkSpec, config: IpamConfig): void {
 
 function assertOptionsInSubnet(spec: NetworkSpec, config: IpamConfig, range: Ipv4Range): void {
   const reject = (detail: string): never => {
-    const message = `network ${spec.Name}: ${detail} is not in ${rangeText(range)}`
+    const message = `network ${spec.Name}: ${detail} is not in ${formatCidr(range)}`
     throw new SwarmError('INVALID_ARGUMENT', message)
   }
   const { Gateway: gateway = '', IPRange: ipRange = '', AuxiliaryAddresses: reserved = {} } = config
@@ -162,7 +162,7 @@ function assertFree(store: StoreView, spec: NetworkSpec, range: Ipv4Range): void
   const used = [...usedRanges(store), ...(assignsTaskAddresses({ spec }) ? [] : pools)]
   const overlapping = used.find((other) => rangesOverlap(range, other))
   if (overlapping === undefined) return
-  const conflict = `${rangeText(range)} overlaps with ${rangeText(overlapping)}, which is in use`
+  const conflict = `${formatCidr(range)} overlaps with ${formatCidr(overlapping)}, which is in use`
   const message = `network ${spec.Name}: subnet ${conflict}`
   throw new SwarmError('INVALID_ARGUMENT', message)
 }

@@ -5,7 +5,7 @@
  * The behaviour follows SwarmKit's `manager/allocator/network.go` and `controlapi/network.go`.
  * Decision 0006 describes the network model.
  */
-import { ipv4Text, parseIpv4Range, rangeText } from '../../base/ipv4.ts'
+import { formatIpv4, parseIpv4Range, formatCidr } from '../../base/ipv4.ts'
 import type { Ipv4Range } from '../../base/ipv4.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { Network, NetworkAttachment } from '../../store/tables/networks.ts'
@@ -120,8 +120,8 @@ export function allocateNetworks(plan: Plan): void {
         ? lowestFreeSubnet(cluster.addressPools, cluster.subnetSize, usedRanges(plan))
         : parseIpv4Range(requested.Subnet)
     if (subnet === undefined) continue
-    const gateway = requested?.Gateway || ipv4Text(subnet.base + 1)
-    plan.maybePut('networks', { ...network, subnet: rangeText(subnet), gateway })
+    const gateway = requested?.Gateway || formatIpv4(subnet.base + 1)
+    plan.maybePut('networks', { ...network, subnet: formatCidr(subnet), gateway })
   }
 }
 
@@ -176,10 +176,10 @@ export function freeAddressOn(network: Network, used: ReadonlySet<string>): stri
   const [subnetRange, ipRange] = [parseIpv4Range(subnet), parseIpv4Range(range)]
   if (subnetRange === undefined || ipRange === undefined) return undefined
   const networkAndBroadcast = [subnetRange.base, subnetRange.base + subnetRange.size - 1].map(
-    ipv4Text,
+    formatIpv4,
   )
   for (let number = ipRange.base; number < ipRange.base + ipRange.size; number += 1) {
-    const address = ipv4Text(number)
+    const address = formatIpv4(number)
     if (!held.has(address) && !networkAndBroadcast.includes(address)) return address
   }
   return undefined

@@ -2,7 +2,7 @@
  * Allocates container subnets to nodes and addresses to tasks. In each subnet, `.0` is the network
  * address, `.1` is the gateway and the last address is the broadcast address.
  */
-import { ipv4Text, parseIpv4, parseIpv4Range, rangesOverlap } from '../../base/ipv4.ts'
+import { formatIpv4, parseIpv4, parseIpv4Range, rangesOverlap } from '../../base/ipv4.ts'
 import type { Ipv4Range } from '../../base/ipv4.ts'
 
 /** Addresses in each subnet that tasks cannot use: network, gateway and broadcast. */
@@ -57,7 +57,7 @@ export function nextAddress(subnet: string, usage: AddressUsage): string | undef
   const start = last !== undefined && last >= first && last - first < count ? last - first + 1 : 0
   let fallback: string | undefined
   for (let step = 0; step < count; step += 1) {
-    const address = ipv4Text(first + ((start + step) % count))
+    const address = formatIpv4(first + ((start + step) % count))
     if (usage.held.has(address)) continue
     if (!usage.recent.has(address)) return address
     fallback ??= address

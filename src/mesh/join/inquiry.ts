@@ -5,7 +5,7 @@
  */
 import type { Connection } from '@libp2p/interface'
 import type { Clock } from '../../base/clock.ts'
-import { deadline, within } from '../../base/deadline.ts'
+import { deadline, rejectOnAbort } from '../../base/deadline.ts'
 import { errorText, isSwarmError, SwarmError } from '../../base/errors.ts'
 import type { Host } from '../transport/host.ts'
 import { JoinExchange } from './join-exchange.ts'
@@ -57,7 +57,7 @@ export class InquiryServer {
       const { signal } = timeout
       const { body } = expectType(await exchange.receive(signal), 'inquiry')
       const { nodeId } = callerIdentity(connection)
-      const result = await within(signal, this.#handler(body, nodeId))
+      const result = await rejectOnAbort(signal, this.#handler(body, nodeId))
       await exchange.send({ type: 'finding', body: result })
       await exchange.close(signal)
     } catch (error) {

@@ -3,7 +3,7 @@
  * reply. An unexpected or oversized message ends the exchange.
  */
 import { errorText, SwarmError } from '../../base/errors.ts'
-import { within } from '../../base/deadline.ts'
+import { rejectOnAbort } from '../../base/deadline.ts'
 import { encodeFrame, FrameReader } from '../streams/frames.ts'
 import { decodeJoin, encodeJoin, type JoinMessage } from './join-message.ts'
 import { type MuxedStream, type StreamBytes, writable } from '../transport/muxed-stream.ts'
@@ -53,7 +53,7 @@ export class JoinExchange {
     if (buffered !== undefined) return Promise.resolve(buffered)
     if (this.#closeError !== undefined) return Promise.reject(this.#closeError)
     this.#pendingReceive = Promise.withResolvers()
-    return within(signal, this.#pendingReceive.promise)
+    return rejectOnAbort(signal, this.#pendingReceive.promise)
   }
 
   /** Closes the exchange gracefully, so that everything sent is delivered. */

@@ -1,6 +1,6 @@
 /** Caches recently sent or received appends by their digest (`site-relay.ts`). */
 import { createHash } from 'node:crypto'
-import { within } from '../../base/deadline.ts'
+import { rejectOnAbort } from '../../base/deadline.ts'
 import { INFLIGHT_BYTES_MAX } from '../../raft/runtime/options.ts'
 
 /** A generous estimate of the memory overhead per cached append. */
@@ -56,6 +56,6 @@ export class AppendCache {
       if (append.digest === digest) resolve(append)
     }
     this.#waiters.add(waiter)
-    return within(signal, promise).finally(() => this.#waiters.delete(waiter))
+    return rejectOnAbort(signal, promise).finally(() => this.#waiters.delete(waiter))
   }
 }

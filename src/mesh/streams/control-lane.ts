@@ -3,7 +3,7 @@
  * that check liveness. A lane ends with its session, and pending requests then fail immediately.
  */
 import type { Clock, Timer } from '../../base/clock.ts'
-import { cancelled, timedOut } from '../../base/deadline.ts'
+import { cancellationError, timeoutError } from '../../base/deadline.ts'
 import { SwarmError } from '../../base/errors.ts'
 import {
   decodeControl,
@@ -118,7 +118,7 @@ export class ControlLane {
       throw new SwarmError('INVALID_ARGUMENT', `${subject}: ${frame.length} bytes is too large`)
     }
     if (this.#closed) throw new SwarmError('UNAVAILABLE', `${subject}: the link is closed`)
-    if (options.signal?.aborted === true) throw cancelled(subject, options.signal)
+    if (options.signal?.aborted === true) throw cancellationError(subject, options.signal)
     if (this.#pending.size >= OUTBOUND_REQUESTS_MAX || !this.#channel.write(frame)) {
       throw new SwarmError(
         'RESOURCE_EXHAUSTED',
@@ -133,9 +133,9 @@ export class ControlLane {
   #awaitResponse(id: number, subject: string, options: RequestOptions): Promise<ControlMessage> {
     const { promise, resolve, reject } = Promise.withResolvers<ControlMessage>()
     const timeoutMs = options.timeoutMs ?? REQUEST_TIMEOUT_MS
-    const onAbort = (): void => settle(cancelled(subject, options.signal))
+    const onAbort = (): void => settle(cancellationError(subject, options.signal))
     const timer: Timer = this.#clock.after(timeoutMs, () => {
-      settle(timedOut(subject, timeoutMs))
+      settle(timeoutError(subject, timeoutMs))
     })
     const settle = (result: ControlMessage | SwarmError): void => {
       timer.cancel()

@@ -31,7 +31,7 @@ import type { StoreView } from '../../store/view.ts'
 import { PeerProgressTracker } from './peer-progress.ts'
 import type { DrainPeers, IndexWaiter } from './peer-progress.ts'
 import type { AppliedProgress } from './progress.ts'
-import { deadline, within } from '../../base/deadline.ts'
+import { deadline, rejectOnAbort } from '../../base/deadline.ts'
 
 /** Maximum time to wait for other nodes or for this node's own balancers. */
 export const ACK_TIMEOUT_MS = 3_000
@@ -102,7 +102,7 @@ export class DrainBarrier {
     const { clock } = this.#components
     const startMs = clock.monotonicMs()
     const others = reach === 'swarm' && this.hasPeers() ? this.#joinRound(index) : undefined
-    await within(signal, Promise.all([this.#waitForLocal(signal), others]))
+    await rejectOnAbort(signal, Promise.all([this.#waitForLocal(signal), others]))
     const scaledMs = GRACE_FACTOR * (clock.monotonicMs() - startMs)
     await delay(clock, Math.min(Math.max(GRACE_MS_MIN, scaledMs), GRACE_MS_MAX), signal)
   }

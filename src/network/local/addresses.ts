@@ -8,10 +8,10 @@ import { SwarmError } from '../../base/errors.ts'
 import {
   ipv4Number,
   ipv4Range,
-  ipv4Text,
+  formatIpv4,
   isInRange,
   parseIpv4Range,
-  rangeText,
+  formatCidr,
   rangesOverlap,
 } from '../../base/ipv4.ts'
 import type { LocalNetwork, LocalNetworkRequest } from './local-network.ts'
@@ -64,7 +64,7 @@ export function chooseRange(
     const message = `network ${name}: subnet ${subnet} overlaps with ${holder}; choose another`
     throw new SwarmError('FAILED_PRECONDITION', message)
   }
-  const chosen = { subnet: rangeText(range), gateway: gateway ?? firstAddress(subnet) }
+  const chosen = { subnet: formatCidr(range), gateway: gateway ?? firstAddress(subnet) }
   assertInside(chosen.gateway, chosen, `network ${name}: gateway`)
   return chosen
 }
@@ -87,7 +87,7 @@ export function chooseAddress(
   }
   const { base, size } = ipv4Range(network.subnet)
   for (let number = base + 1; number < base + size - 1; number += 1) {
-    const address = ipv4Text(number)
+    const address = formatIpv4(number)
     if (isFree(address)) return address
   }
   const message = `network ${network.name}: all addresses of ${network.subnet} are in use`
@@ -95,7 +95,7 @@ export function chooseAddress(
 }
 
 function firstAddress(subnet: string): string {
-  return ipv4Text(ipv4Range(subnet).base + 1)
+  return formatIpv4(ipv4Range(subnet).base + 1)
 }
 
 function describeOverlap(subnet: string, taken: readonly TakenRange[]): string | undefined {

@@ -24,7 +24,7 @@
  * that is aborted after it was sent is still executed.
  */
 import { at } from '../../base/assert.ts'
-import { cancelled } from '../../base/deadline.ts'
+import { cancellationError } from '../../base/deadline.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
 import { MessageWriter } from './message-writer.ts'
@@ -305,7 +305,7 @@ export class NetlinkSocket implements AsyncDisposable {
     }
     const result = this.#queue.run(() => {
       if (this.#isClosed) throw new SwarmError('SHUTTING_DOWN', 'netlink socket is closed')
-      if (options.signal?.aborted === true) throw cancelled('netlink', options.signal)
+      if (options.signal?.aborted === true) throw cancellationError('netlink', options.signal)
       return task()
     })
     return options.signal === undefined ? result : abortable(result, options.signal)
@@ -348,7 +348,7 @@ function throwIfRejected(replies: Replies, exchange: Exchange): void {
 /** Settles like `result`, but rejects with ABORTED as soon as the signal aborts. */
 function abortable<T>(result: Promise<T>, signal: AbortSignal): Promise<T> {
   return new Promise((resolve, reject) => {
-    const onAbort = (): void => reject(cancelled('netlink', signal))
+    const onAbort = (): void => reject(cancellationError('netlink', signal))
     signal.addEventListener('abort', onAbort, { once: true })
     result.then(resolve, reject).finally(() => signal.removeEventListener('abort', onAbort))
   })

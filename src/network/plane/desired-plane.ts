@@ -18,7 +18,7 @@ import type { StoreView } from '../../store/view.ts'
 import { deriveIpv6Prefix } from '../../store/ipv6.ts'
 import { hasPlane, isTunnelEndpoint, overlayPath, tunnelBlocker } from '../underlay.ts'
 import type { TunnelPassing } from '../underlay.ts'
-import { baseOf, gatewayOf, ipv4Number } from '../../base/ipv4.ts'
+import { baseAddressOf, gatewayOf, ipv4Number } from '../../base/ipv4.ts'
 import { nodeMac, taskMac, clusterVxlanId } from '../../host/kernel-names.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 
@@ -183,7 +183,7 @@ export function buildPlaneBase(inputs: PlaneInputs): PlaneBase | undefined {
     nodeId,
     subnet,
     gateway: gatewayOf(subnet),
-    tunnelAddress: baseOf(subnet),
+    tunnelAddress: baseAddressOf(subnet),
     vxlan: {
       id: clusterVxlanId(cluster.id),
       port: cluster.dataPathPort ?? VXLAN_PORT,
@@ -357,7 +357,7 @@ function buildPeer(
   node: Node & { readonly subnet: string },
 ): PlanePeer {
   const { id: nodeId, subnet, advertiseHost, description } = node
-  const tunnelAddress = baseOf(subnet)
+  const tunnelAddress = baseAddressOf(subnet)
   const relay = store.get('nodes', relayTo?.(nodeId) ?? nodeId)
   const isUsable = relay?.subnet !== undefined && tunnelBlocker(relay, self) === undefined
   const addresses = [advertiseHost, ...(description.addresses ?? [])]
@@ -365,7 +365,7 @@ function buildPeer(
     nodeId,
     subnet,
     tunnelAddress,
-    nextHop: isUsable ? baseOf(relay.subnet) : tunnelAddress,
+    nextHop: isUsable ? baseAddressOf(relay.subnet) : tunnelAddress,
     addresses: [...new Set(addresses)].filter(isTunnelEndpoint),
     macAddress: nodeMac(nodeId),
     mark: ipv4Number(tunnelAddress),

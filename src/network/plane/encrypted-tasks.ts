@@ -5,7 +5,7 @@
  * the task at the other end. The firewall drops anything that would still take another path
  * (`base-ruleset.ts`).
  */
-import { rangeText, ipv4Range } from '../../base/ipv4.ts'
+import { formatCidr, ipv4Range } from '../../base/ipv4.ts'
 import { kernelNames } from '../../host/kernel-names.ts'
 import type { NetlinkRequest } from '../netlink/message-writer.ts'
 import { deleteRoute, setRoute } from '../netlink/rtnetlink/route.ts'
@@ -154,7 +154,7 @@ function ruleKey({ source, table }: Rule): string {
 
 /** Returns the node subnet that contains the address. All node subnets are the same size. */
 function subnetOf(address: string, { subnet }: DesiredPlane): string {
-  return rangeText(ipv4Range(`${address}/${subnet.split('/')[1] ?? ''}`))
+  return formatCidr(ipv4Range(`${address}/${subnet.split('/')[1] ?? ''}`))
 }
 
 function routesTo({ desired, links }: RouteContext, address: string): Route[] {

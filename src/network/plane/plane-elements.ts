@@ -7,7 +7,7 @@ import { isIPv6 } from 'node:net'
 import type { TouchedElement } from '../nft/mirrored-table.ts'
 import type { SetElement, SetType } from '../nft/set-element.ts'
 import { toIpv6Address } from '../../store/ipv6.ts'
-import { ipv4Text, mergedRanges } from '../../base/ipv4.ts'
+import { formatIpv4, mergedRanges } from '../../base/ipv4.ts'
 import { ENCRYPTED, encryptedMark } from './desired-plane.ts'
 import type { PlaneNetwork, PlaneTask, DesiredPlane } from './desired-plane.ts'
 
@@ -62,7 +62,7 @@ export function planeElements(desired: DesiredPlane, family: PlaneFamily): Plane
   const address = addressConverter(desired, family)
   const ranges = (prefixes: readonly string[]): SetElement[] =>
     mergedRanges(prefixes).map(({ first, last }) => ({
-      key: [`${address(ipv4Text(first))}-${address(ipv4Text(last))}`],
+      key: [`${address(formatIpv4(first))}-${address(formatIpv4(last))}`],
     }))
   const profiles = assignProfiles(tasks)
   return {

@@ -5,7 +5,7 @@
 import { Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
 import type { Clock, Timer } from '../../base/clock.ts'
-import { deadline, timedOut } from '../../base/deadline.ts'
+import { deadline, timeoutError } from '../../base/deadline.ts'
 import type { Backend, RemoteConnection, RemoteDialer } from '../ports.ts'
 import { abortReason } from './abort-reason.ts'
 import { DirectSocket } from './direct-socket.ts'
@@ -136,7 +136,7 @@ class LocalDial implements Dial {
     events: DialEvents<Socket>,
   ) {
     this.#events = events
-    this.#timer = clock.after(timeoutMs, () => this.cancel(timedOut('dial', timeoutMs)))
+    this.#timer = clock.after(timeoutMs, () => this.cancel(timeoutError('dial', timeoutMs)))
     this.#socket = socket
     socket.connect({ host: address, port })
     socket.once('connect', () => {

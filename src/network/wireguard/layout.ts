@@ -6,7 +6,7 @@
  * their own address. WireGuard therefore only connects one address per node, and a second VXLAN
  * network runs between those addresses.
  */
-import { ipv4Number, ipv4Text } from '../../base/ipv4.ts'
+import { ipv4Number, formatIpv4 } from '../../base/ipv4.ts'
 import type { DesiredPlane } from '../plane/desired-plane.ts'
 
 /** 240.0.0.0/4, which is reserved and never routed. */
@@ -14,7 +14,7 @@ const RESERVED_RANGE = 0xf000_0000
 
 /** Returns a node's address inside WireGuard, such as 250.32.1.0 for the subnet 10.32.1.0/24. */
 export function wireguardAddress({ tunnelAddress }: { readonly tunnelAddress: string }): string {
-  return ipv4Text((ipv4Number(tunnelAddress) | RESERVED_RANGE) >>> 0)
+  return formatIpv4((ipv4Number(tunnelAddress) | RESERVED_RANGE) >>> 0)
 }
 
 /** Returns the UDP port that WireGuard uses on every node. */

@@ -8,7 +8,7 @@
  * stored in snapshots, so they are part of the format and must not be reworded.
  */
 import { SwarmError } from '../../base/errors.ts'
-import { ipv4Number, ipv4Range, ipv4Text, isInRange } from '../../base/ipv4.ts'
+import { ipv4Number, ipv4Range, formatIpv4, isInRange } from '../../base/ipv4.ts'
 import type { Staging } from './staging.ts'
 import { attachmentId } from '../tables/attachments.ts'
 import type { ContainerEndpoint } from '../tables/attachments.ts'
@@ -82,7 +82,7 @@ function assertAddressFree(staging: Staging, { nodeId, address }: ContainerEndpo
 function isHostAddress(subnet: string, address: string): boolean {
   const { base, size } = ipv4Range(subnet)
   const number = ipv4Number(address)
-  return ipv4Text(number) === address && isInRange(number, { base: base + 2, size: size - 3 })
+  return formatIpv4(number) === address && isInRange(number, { base: base + 2, size: size - 3 })
 }
 
 function addressTakenError(address: string): SwarmError {

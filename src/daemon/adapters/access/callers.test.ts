@@ -12,7 +12,7 @@ import { replyFor } from '../../../api/access/reader-view.ts'
 import { json } from '../../../api/http/reply.ts'
 import { createApiServer } from '../../../api/server.ts'
 import { send } from '../../../api/testing/client.ts'
-import { manager } from '../../../api/testing/manager-steps.ts'
+import { startManagerFixture } from '../../../api/testing/manager-steps.ts'
 import { firstMissing, testUnless } from '../../../base/testing/needs.ts'
 import { loadNative } from '../../../host/addon.ts'
 import { createCallers, openToGroups } from './callers.ts'
@@ -44,7 +44,7 @@ interface Fixture {
 
 /** Starts a manager with the groups above and a service that has a secret environment variable. */
 async function createFixture(t: ExecutionContext): Promise<Fixture> {
-  const node = await manager()
+  const node = await startManagerFixture()
   const directory = await mkdtemp(join(tmpdir(), 'skein-callers-'))
   const files = { passwd: join(directory, 'passwd'), group: join(directory, 'group') }
   await writeFile(files.passwd, `ann:x:${ANN}:${ANN}::/:/bin/sh\n`)

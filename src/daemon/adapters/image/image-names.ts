@@ -9,7 +9,7 @@
 import type { Requester } from '../../../identity/requester.ts'
 import type { Clock } from '../../../base/clock.ts'
 import { delay } from '../../../base/clock.ts'
-import { deadline, within } from '../../../base/deadline.ts'
+import { deadline, rejectOnAbort } from '../../../base/deadline.ts'
 import { errorText, isSwarmError } from '../../../base/errors.ts'
 import type { Logger } from '../../../base/log.ts'
 import { LatestTask } from '../../../base/latest-task.ts'
@@ -120,7 +120,7 @@ export class SwarmImageNames implements SwarmNames {
     this.#task.request('publish')
     if (this.#member.raft.leader !== undefined) {
       using limit = deadline(this.#clock, PUBLISH_TIMEOUT_MS, 'image names')
-      await within(limit.signal, this.#task.settled()).catch((error: unknown) => {
+      await rejectOnAbort(limit.signal, this.#task.settled()).catch((error: unknown) => {
         if (!isSwarmError(error, 'TIMED_OUT')) throw error
       })
     }
