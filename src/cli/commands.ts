@@ -56,7 +56,7 @@ export const COMMANDS: Readonly<Record<string, Entry>> = {
   },
   import: {
     short: 'Import the contents from a tarball to create a filesystem image',
-    load: async () => (await import('./commands/image/image-import.ts')).importFiles,
+    load: async () => (await import('./commands/image/image-import.ts')).importImage,
   },
   info: {
     short: 'Display system-wide information',

@@ -75,7 +75,10 @@ export async function inspectAll<T>(
   return problems.length === 0 ? 0 : 1
 }
 
-/** @throws CommandError if both `--format` and `--pretty` are given */
+/**
+ * Returns a function that prints the objects in the requested format.
+ * @throws CommandError if both `--format` and `--pretty` are given
+ */
 async function createPrinter<T>(
   console: Console,
   args: Arguments,

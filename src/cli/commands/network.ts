@@ -164,7 +164,7 @@ function buildNetworkSpec(args: Arguments): NetworkSpec {
   return {
     Name: name,
     Driver: driver,
-    // A bridge network would otherwise be node-local, and services cannot use those.
+    // A bridge network would otherwise be node-local, and services cannot use node-local networks.
     ...(driver === 'bridge' ? { Scope: 'swarm' } : {}),
     Internal: args.flag('internal'),
     ...(args.flag('ingress') ? { Ingress: true } : {}),

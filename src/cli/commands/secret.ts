@@ -13,8 +13,8 @@ import { openInput } from './image/image.ts'
 import { INSPECT_FLAGS, inspectAll } from './inspect.ts'
 
 /**
- * Reading stops at this size. The daemon's limit is lower, so it will reject the content with its
- * own error.
+ * Maximum amount of content to read. The daemon's limit is lower, so the daemon rejects oversized
+ * content with its own error message.
  */
 const CONTENT_BYTES_MAX = 1024 * 1024
 
@@ -75,9 +75,9 @@ function listCommand(kind: Kind): Command {
     flags: [FILTER_FLAG, FORMAT_FLAG, QUIET_FLAG],
     async run(context, args) {
       const query = filterQuery(parseFilters(args))
-      const files = await new SwarmApi(context.client).secretsOrConfigs(`${kind}s`, query)
+      const objects = await new SwarmApi(context.client).secretsOrConfigs(`${kind}s`, query)
       const nowMs = context.now()
-      const rows = files
+      const rows = objects
         .toSorted((a, b) => byName(a.Spec.Name, b.Spec.Name))
         .map(({ ID, Spec, CreatedAt, UpdatedAt }) => ({
           ID,
@@ -115,7 +115,7 @@ function inspectCommand(kind: Kind): Command {
       const api = new SwarmApi(context.client)
       const load = (reference: string): Promise<SecretOrConfigJson> =>
         api.secretOrConfig(`${kind}s`, reference)
-      return inspectAll(context, args, { load, text: fileText })
+      return inspectAll(context, args, { load, text: prettyText })
     },
   }
 }
@@ -147,7 +147,7 @@ async function readContent(path: string): Promise<Buffer> {
   return Buffer.concat(chunks)
 }
 
-function fileText({ ID, Spec, CreatedAt, UpdatedAt }: SecretOrConfigJson): string {
+function prettyText({ ID, Spec, CreatedAt, UpdatedAt }: SecretOrConfigJson): string {
   const lines = [
     field('ID', ID),
     field('Name', Spec.Name),

@@ -51,7 +51,7 @@ export const config: Command = {
     },
   ],
   async run(context, args) {
-    const { stack } = load(context, args)
+    const { stack } = loadStackFiles(context, args)
     context.console.write(formatStack(stack))
     return Promise.resolve(0)
   },
@@ -85,8 +85,8 @@ export const deploy: Command = {
     },
   ],
   async run(context, args) {
-    const options = deployOptions(args)
-    const ids = await new Deployment(context, load(context, args), options).run()
+    const options = parseDeployOptions(args)
+    const ids = await new Deployment(context, loadStackFiles(context, args), options).run()
     if (options.detach || ids.length === 0) return 0
     return waitForServices(context, options.name, ids, {
       quiet: args.flag('quiet'),
@@ -96,7 +96,7 @@ export const deploy: Command = {
 }
 
 /** @throws CommandError */
-function deployOptions(args: Arguments): DeployOptions {
+function parseDeployOptions(args: Arguments): DeployOptions {
   const text = args.text('resolve-image') ?? 'always'
   const resolveImage = RESOLVE_CHOICES.find((choice) => choice === text)
   if (resolveImage === undefined) {
@@ -119,7 +119,7 @@ function deployOptions(args: Arguments): DeployOptions {
  * Loads the stack files and prints a notice for each ignored setting.
  * @throws CommandError, INVALID_ARGUMENT
  */
-function load({ console, environment }: CommandContext, args: Arguments): LoadedStack {
+function loadStackFiles({ console, environment }: CommandContext, args: Arguments): LoadedStack {
   const files = args.list('compose-file').flatMap((text) => text.split(','))
   if (files.length === 0) throw new CommandError('Specify a Compose file (with --compose-file)')
   const skipInterpolation = args.flag('skip-interpolation')
@@ -140,7 +140,7 @@ export const list: Command = {
     const stacks = Map.groupBy(services, ({ Spec }) => Spec.Labels?.[NAMESPACE_LABEL] ?? '')
     const rows = [...stacks]
       .toSorted(([a], [b]) => byName(a, b))
-      .map(([Name, members]) => ({ Name, Services: String(members.length) }))
+      .map(([Name, stackServices]) => ({ Name, Services: String(stackServices.length) }))
     const columns = [
       ['NAME', 'Name'],
       ['SERVICES', 'Services'],

@@ -10,7 +10,7 @@ export const image: Group = {
     },
     import: {
       short: 'Import the contents from a tarball to create a filesystem image',
-      load: async () => (await import('../commands/image/image-import.ts')).importFiles,
+      load: async () => (await import('../commands/image/image-import.ts')).importImage,
     },
     inspect: {
       short: 'Display detailed information on one or more images',

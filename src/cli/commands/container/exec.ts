@@ -36,12 +36,12 @@ export const exec: Command = {
     const path = `/containers/${encodeURIComponent(container)}/exec`
     const body = buildExecRequest(args, { argv, hasTerminal, hasInput, isDetached })
     const { Id: id } = (await client.call('POST', path, { body })) as { readonly Id: string }
-    const start = { Detach: isDetached, Tty: hasTerminal }
+    const startRequest = { Detach: isDetached, Tty: hasTerminal }
     if (isDetached) {
-      await client.call('POST', `/exec/${id}/start`, { body: start })
+      await client.call('POST', `/exec/${id}/start`, { body: startRequest })
       return 0
     }
-    const connection = await client.openSession(`/exec/${id}/start`, { body: start })
+    const connection = await client.openSession(`/exec/${id}/start`, { body: startRequest })
     const resize = (rows: number, columns: number): Promise<unknown> => {
       const query = { h: String(rows), w: String(columns) }
       return client.call('POST', `/exec/${id}/resize`, { query })
@@ -51,7 +51,8 @@ export const exec: Command = {
       readonly ExitCode: number | null
     }
     if (code !== null) return code
-    // Only the detach keys end a session normally while its command still runs.
+    // The command is still running. That is expected only if the user pressed the detach keys,
+    // which requires an interactive terminal.
     if (hasTerminal && hasInput) return 0
     throw new CommandError(
       'the connection was lost before the command finished; it may still be running',
@@ -72,7 +73,8 @@ function buildExecRequest(
   const env = args.list('env').flatMap((entry) => {
     if (entry.startsWith('=')) throw new CommandError(`invalid environment variable: ${entry}`)
     const value = process.env[entry]
-    // A name without a value is taken from the CLI's own environment, if it is set there.
+    // A variable given without a value takes its value from the CLI's own environment, if it is set
+    // there.
     if (entry.includes('=')) return [entry]
     return value === undefined ? [] : [`${entry}=${value}`]
   })

@@ -1,6 +1,6 @@
 /**
- * `skein ps` lists the swarm's running tasks, plus any that should be running and why they are not.
- * On a non-manager node it lists only that node's containers.
+ * `skein ps` lists the swarm's running tasks. It also lists tasks that should be running but are
+ * not, with the reason. On a non-manager node it lists only that node's containers.
  */
 import {
   CommandError,
@@ -106,16 +106,16 @@ async function taskRows(
   display: DisplayOptions,
 ): Promise<PsRow[]> {
   const [tasks, services, nodes] = await Promise.all([api.tasks(), api.services(), api.nodes()])
-  const byId = new Map(services.map((service) => [service.ID, service]))
+  const servicesById = new Map(services.map((service) => [service.ID, service]))
   const downNodes = new Set(
     nodes.flatMap(({ ID, Status }) => (Status.State === 'ready' ? [] : [ID])),
   )
-  const namer = createNameResolver(services, nodes)
+  const resolveNames = createNameResolver(services, nodes)
   const slots = Map.groupBy(tasks, slotKey)
-  return (showAll ? tasks : currentTasks(tasks, byId)).map((task) => {
+  return (showAll ? tasks : currentTasks(tasks, servicesById)).map((task) => {
     const reason = taskReason(task, slots.get(slotKey(task)) ?? [])
-    const service = byId.get(task.ServiceID)
-    const row = taskRow(task, { names: namer(task), service, reason, view: display })
+    const service = servicesById.get(task.ServiceID)
+    const row = taskRow(task, { names: resolveNames(task), service, reason, view: display })
     const isNodeDown = task.Status.State === 'running' && downNodes.has(task.NodeID ?? '')
     return isNodeDown ? { ...row, ...UNKNOWN_STATUS } : row
   })
@@ -216,11 +216,11 @@ function buildFilter(filters: Readonly<Record<string, readonly string[]>>): (row
     Object.entries(FILTERS).every(([key, column]) => {
       const values = filters[key] ?? []
       const text = String(row[column])
-      return values.length === 0 || values.some((value) => matches(key, value, text))
+      return values.length === 0 || values.some((value) => matchesFilterValue(key, value, text))
     })
 }
 
-function matches(key: string, value: string, text: string): boolean {
+function matchesFilterValue(key: string, value: string, text: string): boolean {
   if (key === 'name') return text.includes(value)
   if (key === 'id' || key === 'ancestor') return text.startsWith(value)
   if (key !== 'label') return text.toLowerCase() === value.toLowerCase()

@@ -4,7 +4,7 @@ import { CommandError } from '../../parser/command.ts'
 import type { Command } from '../../parser/command.ts'
 import { openInput } from './image.ts'
 
-export const importFiles: Command = {
+export const importImage: Command = {
   usage: '[OPTIONS] FILE|- [REPOSITORY[:TAG]]',
   short: 'Import the contents from a tarball to create a filesystem image',
   minimum: 1,

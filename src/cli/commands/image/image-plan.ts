@@ -24,8 +24,8 @@ export const plan: Command = {
   async run(context, args) {
     const [reference = ''] = args.positionals
     const api = new SwarmApi(context.client)
-    const costs = await api.imageCosts(reference, args.list('constraint'))
-    const sorted = costs.toSorted((a, b) => byName(a.Hostname, b.Hostname))
+    const estimates = await api.imageCosts(reference, args.list('constraint'))
+    const sorted = estimates.toSorted((a, b) => byName(a.Hostname, b.Hostname))
     const isQuiet = args.flag('quiet')
     await printRows(context, sorted.filter(({ Bytes }) => !isQuiet || Bytes !== 0).map(toRow), {
       args,
@@ -45,7 +45,7 @@ export const plan: Command = {
         `\nAbout ${sizeText(total)} over ${count === 1 ? 'one link' : `${count} links`}\n`,
       )
     }
-    return costs.every(({ Bytes }) => Bytes !== null) ? 0 : 1
+    return estimates.every(({ Bytes }) => Bytes !== null) ? 0 : 1
   },
 }
 
