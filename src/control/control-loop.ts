@@ -114,7 +114,7 @@ export class ControlLoop {
   async #run(): Promise<void> {
     const { signal } = this.#abort
     for (;;) {
-      await this.#idle()
+      await this.#waitForWork()
       if (signal.aborted) return
       this.#markExpiredTimers()
       const pass = this.#plan()
@@ -130,7 +130,7 @@ export class ControlLoop {
    * Waits until the loop ends, a timer or node check is due, or something becomes dirty. In the
    * last case it waits slightly longer to batch related changes.
    */
-  async #idle(): Promise<void> {
+  async #waitForWork(): Promise<void> {
     if (!this.#dirty) await this.#sleep(this.#idleMs(), true)
     if (this.#abort.signal.aborted || !this.#dirty) return
     await this.#sleep(this.#failures === 0 ? DEBOUNCE_MS : this.#retryMs(), false)
@@ -233,22 +233,23 @@ export class ControlLoop {
         return
       case 'services':
         this.#markService(change.id)
-        if (!isDeepStrictEqual(change.before?.endpoint, change.after?.endpoint)) this.#markBlocked()
+        if (!isDeepStrictEqual(change.before?.endpoint, change.after?.endpoint))
+          this.#markUnallocatedServices()
         return
       case 'nodes':
         this.#dirtyNodes.add(change.id)
         if (change.after === undefined) this.#observations.forgetNode(change.id)
-        this.#markServices()
+        this.#markAllServices()
         // This includes services that have been removed but still have tasks on the node.
-        this.#markOwners(this.#components.store.find('tasks', 'nodeId', change.id))
+        this.#markOwningServices(this.#components.store.find('tasks', 'nodeId', change.id))
         return
       case 'cluster':
       case 'networks':
-        this.#markServices()
+        this.#markAllServices()
         return
       case 'attachments':
         // A task may be waiting for the attachment's address.
-        this.#markServices()
+        this.#markAllServices()
         return
       default:
       // No planner reads the other tables.
@@ -267,7 +268,7 @@ export class ControlLoop {
     this.#dirty = true
   }
 
-  #markOwners(objects: readonly { readonly serviceId: string }[]): void {
+  #markOwningServices(objects: readonly { readonly serviceId: string }[]): void {
     for (const { serviceId } of objects) if (serviceId !== '') this.#dirtyServices.add(serviceId)
   }
 
@@ -275,13 +276,13 @@ export class ControlLoop {
    * Marks services that are waiting for ports or addresses, which another service may have
    * released.
    */
-  #markBlocked(): void {
+  #markUnallocatedServices(): void {
     for (const service of this.#components.store.list('services')) {
       if (!isAllocated(service)) this.#markService(service.id)
     }
   }
 
-  #markServices(): void {
+  #markAllServices(): void {
     this.#dirty = true
     for (const service of this.#components.store.list('services')) {
       this.#dirtyServices.add(service.id)
@@ -292,9 +293,9 @@ export class ControlLoop {
   #markAll(): void {
     const { store } = this.#components
     this.#observations.syncWithStore(store)
-    this.#markServices()
-    this.#markOwners(store.list('tasks'))
-    this.#markOwners(store.list('slotVolumes'))
+    this.#markAllServices()
+    this.#markOwningServices(store.list('tasks'))
+    this.#markOwningServices(store.list('slotVolumes'))
     for (const node of store.list('nodes')) this.#dirtyNodes.add(node.id)
   }
 

@@ -45,7 +45,7 @@ test('an idle swarm writes nothing', async (t) => {
   t.is(swarm.store.index, index)
 })
 
-test('fifty replicas take one transaction and four hundred take a few', async (t) => {
+test('creating fifty replicas takes one transaction, and four hundred take only a few', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.start(3)
   const before = swarm.controlTransactions
@@ -226,7 +226,7 @@ test('tasks of a removed node are orphaned and replaced', async (t) => {
   t.like(orphan, { desiredState: 'shutdown', status: { state: 'orphaned' } })
 })
 
-test('a published port goes to the first service, then to the second once it is free', async (t) => {
+test('a port that two services publish goes to the first, and to the second once it is free', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.start(1)
   const EndpointSpec = { Ports: [{ TargetPort: 80, PublishedPort: 8080 }] }
@@ -314,7 +314,7 @@ test('only the most recent finished tasks of a slot are kept', async (t) => {
   t.is(swarm.running(id)[0]?.attempt, 9)
 })
 
-test('a rejected plan is recomputed, and an unknown outcome creates no duplicates', async (t) => {
+test('a rejected plan is recomputed, and a timed-out proposal creates no duplicate tasks', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.start(2)
   swarm.rejections.push(

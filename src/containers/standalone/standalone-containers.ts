@@ -1,7 +1,8 @@
 /**
- * Manages all standalone containers (`docker run`), in or outside a swarm. They are stored in the
- * node's data directory (`container-record.ts`), so joining or leaving a swarm and stopping the
- * daemon do not affect them. Each one runs independently (`container.ts`).
+ * Manages all standalone containers (`docker run`), whether or not the node is in a swarm. They are
+ * stored in the node's data directory (`container-record.ts`), so they are not affected when the
+ * node joins or leaves a swarm or when the daemon stops. Each container runs independently
+ * (`container.ts`).
  */
 import { wallTimeText } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
@@ -42,7 +43,7 @@ import { createVolumes, removeUnusedVolumes, withInheritedMounts } from './conta
 import { generateName } from './generated-name.ts'
 import { StandaloneContainer } from './container.ts'
 import type { ContainerComponents } from './container.ts'
-import { filesPlan } from './stopped-rootfs.ts'
+import { buildFileAccessPlan } from './stopped-rootfs.ts'
 import type { OpenRoot } from './stopped-rootfs.ts'
 import { RunNetworks } from './run-networks.ts'
 
@@ -53,7 +54,7 @@ interface StandaloneContainersComponents {
   readonly executor: Executor
   readonly images: Images
   readonly volumes: NodeVolumes & TaskVolumes & VolumeClaims
-  /** If omitted, containers can use only the host's network or none. */
+  /** If omitted, containers can only use the network modes `host` and `none`. */
   readonly networks?: LocalNetworks | undefined
   /** If omitted, containers cannot join swarm networks. */
   readonly overlays?: AttachableNetworks | undefined
@@ -83,7 +84,7 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
   readonly #directories: ContainerDirectories
   readonly #networks: RunNetworks
   readonly #containers = new Map<string, StandaloneContainer>()
-  /** Names that containers are being created with or renamed to. */
+  /** Names that are reserved by a create or rename in progress. */
   readonly #reservedNames = new Set<string>()
   readonly #listeners = new Set<(id: string) => void>()
   readonly #eventListeners = new Set<(event: ContainerEvent) => void>()
@@ -166,7 +167,7 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
     this.#assertCanRunContainers()
     const image = await this.#components.images.ensure(definition.image, { signal })
     const directory = this.directoryOf(id)
-    return container.openRoot(filesPlan(definition, { image, directory, withMounts }))
+    return container.openRoot(buildFileAccessPlan(definition, { image, directory, withMounts }))
   }
 
   async create(
@@ -341,7 +342,9 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
   }
 
   /**
-   * Requires real containers, as plain processes keep no files between runs. @throws UNAVAILABLE
+   * Throws unless this node runs real containers, because plain processes keep no files between
+   * runs.
+   * @throws UNAVAILABLE
    */
   #assertCanRunContainers(): void {
     const { isolation, reason } = this.#components.executor
@@ -351,8 +354,8 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
   }
 
   /**
-   * Finds the image, fetching it from another node if needed. Clients pull from registries
-   * themselves.
+   * Finds the image, fetching it from another node if needed. It is never pulled from a registry
+   * here, because clients request that pull themselves.
    */
   async #findImage(reference: string, signal: AbortSignal): Promise<ImageSummary> {
     const { images } = this.#components

@@ -1,7 +1,7 @@
 /**
  * Opens the files of a stopped container, for `cp` and `export`. The runtime creates the container
  * but never starts it. Its volumes therefore appear where its process would see them, and only its
- * root is mounted in the host's tree.
+ * root file system is mounted on the host.
  */
 import { join } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
@@ -12,7 +12,9 @@ import type { RunnerComponents } from '../../agent/task-runner.ts'
 import { containerTask } from './container-plan.ts'
 import type { ContainerDefinition } from './container-record.ts'
 
-/** Runtimes reject a container whose executable is missing. This one always exists. */
+/**
+ * The runtime rejects a container whose executable is missing, so use a path that always exists.
+ */
 const PLACEHOLDER_COMMAND = '/proc/self/exe'
 
 type Components = Pick<RunnerComponents, 'executor' | 'volumes' | 'signal'>
@@ -23,7 +25,7 @@ export interface OpenRoot extends AsyncDisposable {
 }
 
 /** Builds a plan with only the container's files: no network, user, limits or log. */
-export function filesPlan(
+export function buildFileAccessPlan(
   definition: ContainerDefinition,
   {
     image,
@@ -56,8 +58,9 @@ export function filesPlan(
 }
 
 /**
- * Returns the root's path. The caller must call {@link closeFiles} afterwards, even if this throws.
- * @throws UNAVAILABLE …
+ * Creates the container without starting it, and returns the path of its root. The caller must call
+ * {@link closeFiles} afterwards, even if this throws.
+ * @throws UNAVAILABLE, among others
  */
 export async function openFiles(
   { executor, volumes, signal }: Components,

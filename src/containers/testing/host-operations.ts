@@ -1,4 +1,7 @@
-/** For tests of the container API: runs exec and attach sessions as processes of this host. */
+/**
+ * A fake for tests of the container API that runs exec and attach sessions as processes on this
+ * host.
+ */
 import { startExecProcess } from '../../runtime/operations/exec-process.ts'
 import type { ContainerOperations } from '../../api/containers/container-ports.ts'
 import { systemClock } from '../../base/clock.ts'
