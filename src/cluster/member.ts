@@ -50,7 +50,7 @@ import { HistoryWatch } from './links/history-watch.ts'
 import { joinAuthority } from './join/join-authority.ts'
 import { HEARTBEAT_TICKS, WORKER_HEARTBEAT_TICKS } from './limits.ts'
 import { KeyLock } from './keys/key-lock.ts'
-import type { LockedKey } from './keys/key-lock.ts'
+import type { NodeKeyFileState } from './keys/key-lock.ts'
 import { LEAVE_METHOD, handleLeaveRequest } from './join/leave-cluster.ts'
 import { Leadership } from './leadership.ts'
 import { SelfReport } from './self-report.ts'
@@ -78,7 +78,7 @@ export interface MemberComponents {
   /** Must already be listening. It is closed with the member. */
   readonly mesh: MeshHost
   readonly keys: ClusterKeys
-  readonly keyFile: LockedKey
+  readonly keyFile: NodeKeyFileState
   readonly describe: () => NodeDescription
   /** If this is omitted, changes to the host are only detected by polling. */
   readonly onHostChange?: OnHostChange

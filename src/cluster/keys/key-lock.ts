@@ -21,7 +21,7 @@ interface Components {
 }
 
 /** The node key file and its current state. */
-export interface LockedKey {
+export interface NodeKeyFileState {
   readonly path: string
   readonly seed: Uint8Array
   /** The unlock key that currently encrypts the file. */
@@ -32,23 +32,23 @@ export interface LockedKey {
 export class KeyLock {
   readonly #components: Components
   readonly #nodeId: string
-  readonly #key: LockedKey
+  readonly #key: NodeKeyFileState
   readonly #unsubscribe: () => void
-  readonly #task: LatestTask<Uint8Array | undefined>
-  #current: Uint8Array | undefined
-  /** The error of the last write, if it failed. The next commit retries it. */
+  readonly #writeTask: LatestTask<Uint8Array | undefined>
+  #currentUnlockKey: Uint8Array | undefined
+  /** The error from the last write, if it failed. The write is retried on the next commit. */
   #failure: Error | undefined
 
-  constructor(components: Components, key: LockedKey, nodeId: string) {
+  constructor(components: Components, key: NodeKeyFileState, nodeId: string) {
     this.#components = components
     this.#nodeId = nodeId
     this.#key = key
-    this.#current = key.unlockKey
-    this.#task = new LatestTask(
-      (unlockKey: Uint8Array | undefined) => this.#store(unlockKey),
+    this.#currentUnlockKey = key.unlockKey
+    this.#writeTask = new LatestTask(
+      (unlockKey: Uint8Array | undefined) => this.#writeKeyFile(unlockKey),
       (error) => {
         components.log.error({ err: errorText(error) }, "could not lock or unlock this node's key")
-        this.#current = undefined
+        this.#currentUnlockKey = undefined
         this.#failure = asStorageError("this node's key", error)
       },
     )
@@ -58,18 +58,18 @@ export class KeyLock {
 
   /** The unlock key that encrypts the file, if any. */
   get unlockKey(): Uint8Array | undefined {
-    return this.#current
+    return this.#currentUnlockKey
   }
 
-  /** Waits for the write that the last commit caused. @throws the error of that write */
+  /** Waits until the key file reflects the last commit. @throws the write's error if it failed */
   async untilStored(): Promise<void> {
-    await this.#task.settled()
+    await this.#writeTask.settled()
     if (this.#failure !== undefined) throw this.#failure
   }
 
   async stop(): Promise<void> {
     this.#unsubscribe()
-    await this.#task.settled()
+    await this.#writeTask.settled()
   }
 
   #reconcile(): void {
@@ -77,15 +77,16 @@ export class KeyLock {
     const node = store.get('nodes', this.#nodeId)
     const cluster = store.cluster()
     if (node === undefined || cluster === undefined) return
-    const isLocked = cluster.spec.EncryptionConfig?.AutoLockManagers === true
-    const desired = isLocked && node.spec.Role === 'manager' ? this.#unlockKey() : undefined
-    if (desired === 'unknown' || isSame(desired, this.#current)) return
-    this.#current = desired
-    this.#task.request(desired)
+    const isAutolockOn = cluster.spec.EncryptionConfig?.AutoLockManagers === true
+    const desired =
+      isAutolockOn && node.spec.Role === 'manager' ? this.#swarmUnlockKey() : undefined
+    if (desired === 'unknown' || isSameKey(desired, this.#currentUnlockKey)) return
+    this.#currentUnlockKey = desired
+    this.#writeTask.request(desired)
   }
 
-  /** Returns `unknown` if this manager has no data key yet. */
-  #unlockKey(): Uint8Array | 'unknown' | undefined {
+  /** Returns the swarm's unlock key, or `unknown` if this manager has no data key yet. */
+  #swarmUnlockKey(): Uint8Array | 'unknown' | undefined {
     const { keys, store } = this.#components
     try {
       return keys.secrets(store).unlockKey
@@ -95,7 +96,7 @@ export class KeyLock {
     }
   }
 
-  async #store(unlockKey: Uint8Array | undefined): Promise<void> {
+  async #writeKeyFile(unlockKey: Uint8Array | undefined): Promise<void> {
     const { path, seed } = this.#key
     await storeNodeKey(this.#components, { path, unlockKey }, seed)
     this.#failure = undefined
@@ -103,7 +104,7 @@ export class KeyLock {
   }
 }
 
-function isSame(left: Uint8Array | undefined, right: Uint8Array | undefined): boolean {
+function isSameKey(left: Uint8Array | undefined, right: Uint8Array | undefined): boolean {
   if (left === undefined || right === undefined) return left === right
   return Buffer.compare(left, right) === 0
 }

@@ -26,7 +26,7 @@ import { keyIdsOf, templatesOf } from './sealed-specs.ts'
 import type { SealedSpecs } from './sealed-specs.ts'
 import { RESEAL_RETRY_MAX_MS, RESEAL_RETRY_MIN_MS } from '../limits.ts'
 
-const TIMERS = { backoffMinMs: RESEAL_RETRY_MIN_MS, backoffMaxMs: RESEAL_RETRY_MAX_MS }
+const BACKOFF = { backoffMinMs: RESEAL_RETRY_MIN_MS, backoffMaxMs: RESEAL_RETRY_MAX_MS }
 
 /** Maximum number of keys that one transaction writes or removes. */
 const KEYS_PER_TRANSACTION = 100
@@ -41,20 +41,20 @@ interface Components {
   readonly log: Logger
 }
 
-/** Runs only on the leader. */
+/** The resealing loop. It runs only on the leader. */
 export class Resealing {
   readonly #components: Components
   readonly #loop: RetryLoop
   readonly #stop = new AbortController()
   #unsubscribe: () => void = () => {}
   /** Services whose sealed environment does not fit in a log entry. */
-  readonly #tooLarge = new Set<string>()
+  readonly #oversizedServices = new Set<string>()
 
   constructor(components: Components) {
     this.#components = components
-    this.#loop = new RetryLoop(components, TIMERS, {
+    this.#loop = new RetryLoop(components, BACKOFF, {
       isNeeded: () =>
-        !this.#stop.signal.aborted && nextStep(components, this.#tooLarge) !== undefined,
+        !this.#stop.signal.aborted && nextStep(components, this.#oversizedServices) !== undefined,
       attempt: () => this.#attempt(),
     })
   }
@@ -78,7 +78,7 @@ export class Resealing {
     const { log } = this.#components
     try {
       for (;;) {
-        const step = nextStep(this.#components, this.#tooLarge)
+        const step = nextStep(this.#components, this.#oversizedServices)
         if (step === undefined) return
         await this.#runStep(step)
       }
@@ -98,7 +98,7 @@ export class Resealing {
       log.debug({ step: name }, 'completed a resealing step')
     } catch (error) {
       if (service === undefined || !isSwarmError(error, 'INVALID_ARGUMENT')) throw error
-      this.#tooLarge.add(service)
+      this.#oversizedServices.add(service)
       log.warn(
         { service, err: errorText(error) },
         'could not encrypt a service environment; it remains in clear text',
@@ -107,7 +107,10 @@ export class Resealing {
   }
 }
 
-/** Tasks change often, and are only relevant while some of them contain clear text. */
+/**
+ * Whether a commit may require resealing. Tasks change often, so task changes only count while some
+ * tasks still contain clear text.
+ */
 function isRelevant(store: StoreView, commit: Commit): boolean {
   if (commit.type === 'restored') return true
   const isMigrating = store.cluster()?.clearUntil === undefined
@@ -117,7 +120,7 @@ function isRelevant(store: StoreView, commit: Commit): boolean {
 /** Returns the next step, or undefined if there is nothing to do. */
 export function nextStep(
   components: Pick<Components, 'store' | 'keys' | 'sealedSpecs'>,
-  tooLarge: ReadonlySet<string> = new Set(),
+  oversizedServices: ReadonlySet<string> = new Set(),
 ): ResealingStep | undefined {
   const { store, keys } = components
   const cluster = store.cluster()
@@ -134,7 +137,7 @@ export function nextStep(
     return { name: 'data key', actions: () => keys.rotateDataKey(store, { without }) }
   }
   if (cluster.clearUntil !== undefined) return keyStep(components)
-  return clearTextStep(components, cluster, tooLarge) ?? keyStep(components)
+  return clearTextStep(components, cluster, oversizedServices) ?? keyStep(components)
 }
 
 function keyStep({ store, keys, sealedSpecs }: Pick<Components, 'store' | 'keys' | 'sealedSpecs'>) {
@@ -154,7 +157,10 @@ function removeAction({ id, meta }: SealedKey): Action {
   return { type: 'remove', table: 'keys', id, version: meta.version }
 }
 
-/** Returns the keys that no secret, service or task uses. Tasks are checked last. */
+/**
+ * Returns the keys that no secret, service or task uses. Tasks are only scanned if a key is not
+ * used by any secret or service.
+ */
 function unneededKeys(store: StoreView, rows: readonly SealedKey[]): readonly SealedKey[] {
   const usedBySecrets = store.list('secrets').map(({ keyId }) => keyId)
   const usedByServices = store.list('services').flatMap(templatesOf).flatMap(keyIdsOf)

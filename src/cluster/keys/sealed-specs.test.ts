@@ -131,7 +131,7 @@ class TestCluster {
     if (result?.ok === false) throw new SwarmError(result.code, result.message)
   }
 
-  /** Proposes on a manager. */
+  /** Seals the actions on manager `a` and applies them. */
   write(...actions: readonly Action[]): void {
     this.apply(this.sealedSpecs().sealed(actions))
   }
@@ -180,7 +180,7 @@ function updateWeb(swarm: TestCluster, Env: readonly string[] | undefined): Acti
   }
 }
 
-const webWith = (credentials: string, Env: readonly string[] = ENV): ServiceSpec => {
+const specWithCredentials = (credentials: string, Env: readonly string[] = ENV): ServiceSpec => {
   const ContainerSpec = { Image: 'web:1', Env, [CREDENTIALS]: credentials }
   return serviceSpec('web', 1, { TaskTemplate: { ContainerSpec } })
 }
@@ -294,7 +294,7 @@ test('a demoted manager cannot read later data, and the other managers can read 
   swarm.write({
     type: 'create',
     table: 'services',
-    object: serviceDraft('web', webWith(ANN_CREDENTIALS)),
+    object: serviceDraft('web', specWithCredentials(ANN_CREDENTIALS)),
   })
   const former = swarm.keysOf('b').dataKey(swarm.store) ?? fail()
   setRole(swarm, 'b', 'worker')
@@ -325,7 +325,7 @@ test('registry credentials are sealed like the environment, but separately', asy
   swarm.write({
     type: 'create',
     table: 'services',
-    object: serviceDraft('web', webWith(ANN_CREDENTIALS)),
+    object: serviceDraft('web', specWithCredentials(ANN_CREDENTIALS)),
   })
   swarm.write(createTask(swarm, 'one', 'c'))
   const container = () => swarm.store.get('services', 'web')?.spec.TaskTemplate.ContainerSpec
@@ -354,12 +354,12 @@ test('registry credentials are sealed like the environment, but separately', asy
     const object = { ...service, spec }
     swarm.write({ type: 'update', table: 'services', object, version: meta.version })
   }
-  update(webWith(ANN_CREDENTIALS))
+  update(specWithCredentials(ANN_CREDENTIALS))
   t.deepEqual(container(), first)
-  update(webWith('other'))
+  update(specWithCredentials('other'))
   t.is(container()?.SealedEnv, first?.SealedEnv)
   t.not(container()?.SealedAccount, first?.SealedAccount)
-  // As `service rollback` does.
+  // Restore the previous spec, as `service rollback` does.
   update(swarm.view().get('services', 'web')?.previousSpec ?? fail())
   t.deepEqual(container(), first)
   swarm.write(
@@ -474,7 +474,7 @@ test('format 1 does not store registry credentials', async (t) => {
   swarm.write({
     type: 'create',
     table: 'services',
-    object: serviceDraft('web', webWith(ANN_CREDENTIALS)),
+    object: serviceDraft('web', specWithCredentials(ANN_CREDENTIALS)),
   })
   t.false(swarm.log.some((entry) => Buffer.from(entry).includes(ANN_CREDENTIALS)))
   t.deepEqual(swarm.store.get('services', 'web')?.spec, withEnv(ENV))

@@ -1,6 +1,6 @@
 /**
  * Service specs contain passwords, and every node has the whole log. Environments, registry
- * credentials and volume options are therefore encrypted before they enter it:
+ * credentials and volume options are therefore encrypted before they enter the log:
  *
  *   API ──Env──► sealed(actions) ──► log and replicas: ContainerSpec.SealedEnv
  *                                      ├─ its key in the table of keys, for managers
@@ -40,7 +40,10 @@ import type { StoreView } from '../../store/view.ts'
 import type { ClusterKeys } from './cluster-keys.ts'
 import { SECRET_PURPOSE, TASK_PURPOSE, keyIdOf, decryptPart } from './task-secrets.ts'
 
-/** Maximum number of cached per-node keys. A full cache is cleared and refilled on demand. */
+/**
+ * Maximum number of cached grants (keys sealed for one node). A full cache is cleared and refilled
+ * on demand.
+ */
 const GRANTS_MAX = 10_000
 
 const KEY_PURPOSE = 'skein key'
@@ -60,7 +63,10 @@ interface NewKey {
 /** Seals and decrypts a swarm's specs on a manager. */
 export class SealedSpecs {
   readonly #components: Components
-  /** Maps key ID and node ID to the key sealed for that node. The tasks of a service share it. */
+  /**
+   * Cache of grants, by key ID and node ID. A grant is a key sealed for one node, and a service's
+   * tasks on that node share it.
+   */
   readonly #grants = new Map<string, string>()
   /** Cache of decrypted templates. It stays valid because objects in the store are immutable. */
   readonly #decrypted = new WeakMap<TaskSpec, TaskSpec>()
@@ -88,7 +94,7 @@ export class SealedSpecs {
     })
   }
 
-  /** Returns the service with every part decrypted that this node may read. */
+  /** Returns the service, with the parts that this node may read decrypted. */
   decryptService(service: Service): Service {
     const { spec, previousSpec } = service
     const decrypted = this.#decryptSpec(spec)
@@ -145,7 +151,7 @@ export class SealedSpecs {
     return decrypted
   }
 
-  /** Returns undefined if this node may not read the value. */
+  /** Decrypts one part. Returns undefined if this node may not read it. */
   #decrypt(part: SealedPart, sealed: string): Plaintext | undefined {
     const key = this.#findKey(keyIdOf(sealed))
     return key === undefined ? undefined : decryptPart(part, sealed, key)
@@ -163,13 +169,13 @@ export class SealedSpecs {
     readonly added: readonly Action[]
   } {
     const stored = this.#components.store.get('services', draft.id)
-    const before = [stored?.spec, stored?.previousSpec].flatMap((spec) => {
+    const storedContainers = [stored?.spec, stored?.previousSpec].flatMap((spec) => {
       return spec?.TaskTemplate.ContainerSpec ?? []
     })
     const added: Action[] = []
     let { ContainerSpec } = draft.spec.TaskTemplate
     for (const part of SEALED_PARTS) {
-      const existing = before.flatMap((container) => container[part.sealed] ?? [])
+      const existing = storedContainers.flatMap((container) => container[part.sealed] ?? [])
       const { box, key } = this.#sealPart(part, ContainerSpec, existing)
       ContainerSpec = withCiphertext(part, ContainerSpec, box)
       if (key !== undefined) added.push(this.#storeKeyAction(key))
@@ -178,7 +184,7 @@ export class SealedSpecs {
     return { spec: { ...draft.spec, TaskTemplate }, added }
   }
 
-  /** An existing secret keeps its ciphertext. */
+  /** Seals a new secret's content. An existing secret keeps its ciphertext. */
   #sealSecret({ [CONTENT]: content, ...secret }: Draft<Secret>): {
     readonly object: Draft<Secret>
     readonly added: readonly Action[]
@@ -190,7 +196,7 @@ export class SealedSpecs {
   }
 
   /**
-   * Returns the part's ciphertext, if any, and its key if that is new. `existing` lists the
+   * Returns the part's ciphertext, if any, and its key if the key is new. `existing` lists the
    * ciphertexts that the service already has.
    */
   #sealPart(
@@ -202,10 +208,12 @@ export class SealedSpecs {
     const secret = part.read(container) ?? ''
     if (isEmpty(secret)) {
       const { store, keys } = this.#components
-      // Without the key, this node read the spec without that part and would now erase it.
-      const mayErase = supplied === undefined && existing.length > 0
-      if (mayErase && keys.dataKey(store) === undefined) throw noDataKeyError()
-      // Only the control plane passes in a service that still has its stored ciphertext.
+      // A node without the data key sees the spec with this part omitted, so writing that spec back
+      // would erase the part.
+      const wouldErase = supplied === undefined && existing.length > 0
+      if (wouldErase && keys.dataKey(store) === undefined) throw noDataKeyError()
+      // Keep a supplied ciphertext only if it is already stored. Only the control plane passes in a
+      // service that still has its stored ciphertext.
       return { box: existing.find((box) => box === supplied) }
     }
     const unchanged = existing.find((box) => isDeepStrictEqual(this.#decrypt(part, box), secret))
@@ -214,8 +222,8 @@ export class SealedSpecs {
   }
 
   /**
-   * Returns the actions that seal one part that a service and its tasks have in clear text. Other
-   * parts may need further calls. @throws NOT_MANAGER
+   * Returns the actions that seal one clear-text part (such as the environment) of a service and
+   * its tasks. Other parts may need further calls. @throws NOT_MANAGER
    */
   sealingActions(service: Service): readonly Action[] {
     const tasks = this.#components.store.find('tasks', 'serviceId', service.id)
@@ -270,7 +278,7 @@ export class SealedSpecs {
     return { key, box: this.#seal(part, key, secret) }
   }
 
-  /** Encrypts `secret` with a new key. */
+  /** Encrypts `secret` with the given key. */
   #seal({ purpose }: SealedPart, { id, key }: NewKey, secret: Plaintext): string {
     // Compression offsets the 33% overhead of base64, so a spec that fitted in a log entry still
     // fits.
@@ -299,7 +307,7 @@ export class SealedSpecs {
       const grant = this.#grant(keyIdOf(box), task.nodeId)
       return grant === undefined ? [] : [[taskKey, grant] as const]
     })
-    const secretKeys = this.#secretKeys(task)
+    const secretKeys = this.#missingSecretKeys(task)
     return {
       ...task,
       ...Object.fromEntries(grants),
@@ -310,7 +318,7 @@ export class SealedSpecs {
   }
 
   /** Returns the secret keys that a task is missing. */
-  #secretKeys(task: Draft<Task>): readonly (readonly [string, string])[] {
+  #missingSecretKeys(task: Draft<Task>): readonly (readonly [string, string])[] {
     return missingSecrets(task).flatMap((id) => {
       const secret = this.#components.store.get('secrets', id)
       const grant = secret === undefined ? undefined : this.#grant(secret.keyId, task.nodeId)

@@ -19,7 +19,10 @@ interface Components {
   readonly sealedSpecs: SealedSpecs
 }
 
-/** Returns the next step, if any. Skips services in `tooLarge`, which do not fit in a log entry. */
+/**
+ * Returns the next step, if any. Skips services in `oversizedServices`, which do not fit in a log
+ * entry.
+ */
 export function clearTextStep(
   { store, sealedSpecs }: Components,
   { meta, ...cluster }: Cluster,
