@@ -108,7 +108,7 @@ test('network problems on the node appear as warnings in info', async (t) => {
 })
 
 test('layers shared between images count once in the disk usage', async (t) => {
-  const named = {
+  const taggedImage = {
     id: `sha256:${'b'.repeat(64)}`,
     digest: `sha256:${'a'.repeat(64)}`,
     tags: ['web:1'],
@@ -118,9 +118,9 @@ test('layers shared between images count once in the disk usage', async (t) => {
   const buildLayers = (...sizes: number[]): ImageDetails['layers'] =>
     sizes.map((sizeBytes) => ({ diffId: sha256(Buffer.from(String(sizeBytes))), sizeBytes }))
   const details: Record<string, ImageDetails> = {
-    [named.id]: { ...named, ...metadata, ...defaults, layers: buildLayers(100, 20) },
+    [taggedImage.id]: { ...taggedImage, ...metadata, ...defaults, layers: buildLayers(100, 20) },
     other: {
-      ...named,
+      ...taggedImage,
       ...metadata,
       ...defaults,
       id: 'other',
@@ -387,9 +387,9 @@ test('a client that sends 100 MB before reading still receives the error', async
   const socket = connect(fixture.socketPath)
   const head = 'POST /services/create HTTP/1.1\r\nHost: skein\r\nContent-Length: 104857600\r\n\r\n'
   socket.write(head)
-  const part = Buffer.alloc(2 ** 20, ' ')
+  const chunk = Buffer.alloc(2 ** 20, ' ')
   for (let sent = 0; sent < 100; sent += 1) {
-    if (!socket.write(part)) await once(socket, 'drain')
+    if (!socket.write(chunk)) await once(socket, 'drain')
   }
   const [response] = (await once(socket, 'data')) as [Buffer]
   socket.destroy()

@@ -3,7 +3,7 @@
  * dispatches requests to the handlers listed in `routes.ts`.
  *
  * Invariants: a socket path is taken over only if nothing is listening on it; every reply has
- * Docker's headers; if there is a keeper, it owns the socket file.
+ * Docker's headers; if there is a keeper, the keeper owns the socket file.
  */
 import type { IncomingMessage } from 'node:http'
 import type { Duplex } from 'node:stream'
@@ -18,7 +18,7 @@ import type { RemoteRequest } from './containers/remote-containers.ts'
 import { containerRoutes } from './containers/container-routes.ts'
 import { HttpServer } from './http/http-server.ts'
 import type { ApiComponents } from './ports.ts'
-import { replyFor } from './access/reader-view.ts'
+import { redactReply } from './access/reader-view.ts'
 import { errorReply } from './http/reply.ts'
 import type { Reply } from './http/reply.ts'
 import { drainableBody } from './http/request.ts'
@@ -37,7 +37,10 @@ const REQUEST_ID_HEADER = 'skein-request-id'
 
 const REQUEST_ID = /^[0-9a-z]{25}$/
 
-/** Header in which `skein` sends its command name. For other clients, the route is recorded. */
+/**
+ * Header in which `skein` sends its command name for the audit log. For other clients, the
+ * request's method and path are recorded instead.
+ */
 const COMMAND_HEADER = 'skein-command'
 
 const COMMAND = /^[a-z][a-z -]{1,40}$/
@@ -77,7 +80,9 @@ export class ContainerApiServer implements AsyncDisposable {
     this.#server = new DockerApiServer(localComponents, routes, '')
   }
 
-  /** `caller` is the user who sent the request to the manager. */
+  /**
+   * Serves a connection from a manager. `caller` is the user who sent the request to that manager.
+   */
   accept(connection: Duplex, caller: Caller): void {
     this.#callers.set(connection, caller)
     this.#server.accept(connection)
@@ -173,7 +178,7 @@ class DockerApiServer implements ApiServer {
       registryAuth: String(message.headers['x-registry-auth'] ?? ''),
       requester,
     }
-    return replyFor(caller, await match.handler(request))
+    return redactReply(caller, await match.handler(request))
   }
 
   /**
@@ -231,7 +236,11 @@ interface RequestTarget {
   readonly nodeId: string | undefined
 }
 
-/** Readers may learn that a path does not exist. @throws PERMISSION_DENIED */
+/**
+ * Checks that the caller may use the route. An unknown path requires only read access, so read-only
+ * users get a 404 for it.
+ * @throws PERMISSION_DENIED
+ */
 function authorize(caller: Caller, match: Match | undefined, query: URLSearchParams): void {
   assertAccess(caller, match?.access ?? 'read')
   if (caller.access === 'read') match?.assertReaderQuery?.(query)

@@ -1,8 +1,8 @@
 /**
  * Records an audit event when a user operates on a task's container, alongside the events for
- * changes to the store. The manager that received the request records it, wherever the container
- * runs; a worker cannot. The request does not wait for the event, so containers remain accessible
- * while the swarm has no leader.
+ * changes to the store. The manager that received the request records the event, wherever the
+ * container runs. Workers cannot record events. The request does not wait for the event, so
+ * containers remain accessible while the swarm has no leader.
  */
 import type { Requester } from '../../identity/requester.ts'
 import { isSwarmError } from '../../base/errors.ts'

@@ -6,7 +6,7 @@
 import type { Socket } from 'node:net'
 import { SwarmError } from '../../base/errors.ts'
 
-/** Members of the first group have full access; members of the second have read-only access. */
+/** Members of this group have full access. Members of `READER_GROUP` have read-only access. */
 export const FULL_ACCESS_GROUP = 'skein'
 export const READER_GROUP = 'skein-readers'
 
@@ -15,7 +15,7 @@ export const HIDDEN = '******'
 
 /**
  * The access that a route requires. `read` is for routes that change nothing and return no secrets
- * other than those that `replyFor` masks. Every other route requires `change`.
+ * other than those that `redactReply` masks. Every other route requires `change`.
  */
 export type Access = 'read' | 'change'
 

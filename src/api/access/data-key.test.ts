@@ -10,8 +10,8 @@ import { send } from '../testing/client.ts'
 const WEB = { Name: 'web', TaskTemplate: { ContainerSpec: { Image: 'web:1', Env: ['A=1'] } } }
 
 /**
- * Starts a manager that lacks the key. Each request that waits for it adds its timeout callback to
- * `timeouts`.
+ * Starts a manager that lacks the data key. Each request that waits for the key adds its timeout
+ * callback to `timeouts`.
  */
 async function startPromotedManager(t: ExecutionContext) {
   const timeouts: (() => void)[] = []

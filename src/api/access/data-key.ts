@@ -1,8 +1,8 @@
 /**
  * A promoted node starts serving manager requests before the leader has sent it the data key. Until
- * then it cannot decrypt environments, registry credentials, volume options or secrets, and would
- * show specs without them. A client that wrote such a spec back would erase them, so reads wait as
- * well.
+ * then it cannot decrypt environment variables, registry credentials, volume options or secrets,
+ * and would show specs without those values. A client that wrote such a spec back would erase the
+ * values, so both reads and writes wait for the key.
  */
 import { deadline } from '../../base/deadline.ts'
 import { isSwarmError } from '../../base/errors.ts'
@@ -30,10 +30,10 @@ async function waitForDataKey(components: ApiComponents, signal: AbortSignal): P
   if (!components.swarm.status().controlAvailable) return
   const context = requireManager(components)
   if (hasDataKey(context)) return
-  using limit = deadline(components.clock, DATA_KEY_TIMEOUT_MS, 'data key', signal)
+  using timeoutSignal = deadline(components.clock, DATA_KEY_TIMEOUT_MS, 'data key', signal)
   const { store } = context
   try {
-    while (!hasDataKey(context)) await store.waitForIndex(store.index + 1, limit)
+    while (!hasDataKey(context)) await store.waitForIndex(store.index + 1, timeoutSignal)
   } catch (error) {
     throw isSwarmError(error, 'TIMED_OUT') ? noDataKeyError() : error
   }

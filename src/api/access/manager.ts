@@ -1,7 +1,7 @@
 /**
- * Guards every request that reads or changes the cluster: only managers serve them, and other nodes
- * return Docker's errors. Reads use this manager's replica and work without a leader; writes need
- * one.
+ * Guards every request that reads or changes the cluster. Only managers serve these requests; other
+ * nodes return the same errors as Docker. Reads use this manager's replica and work without a
+ * leader, but writes need a leader.
  */
 import { SwarmError } from '../../base/errors.ts'
 import { identifierFrom } from '../../base/identifiers.ts'
@@ -20,17 +20,18 @@ export function requireManager(components: ApiComponents): Omit<SwarmContext, 'p
   return managerContext(components)
 }
 
-/** Gives access to the replica and changes it on behalf of the requester. */
+/** Gives access to the replica and proposes changes on behalf of the requester. */
 export interface Writer {
   readonly store: StoreView
   /**
-   * Proposes under the request ID, so that a retried request takes effect once. A request that
-   * needs several transactions numbers them from 0 in `part`.
+   * Proposes the actions under the request ID, so that a retried request takes effect only once. A
+   * request that needs several transactions numbers them from 0 in `part`.
    */
   readonly propose: (actions: readonly Action[], part?: number) => Promise<void>
   /**
    * Proposes the actions that `derive` computes from the store, and retries if the swarm itself
-   * wrote the object in the meantime. Only changes by users conflict with each other.
+   * modified the object in the meantime. A conflict is therefore reported only between changes made
+   * by users.
    */
   readonly change: (derive: () => readonly Action[]) => Promise<void>
 }

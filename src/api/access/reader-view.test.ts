@@ -9,7 +9,7 @@ import { assertSafePsArguments } from './reader-view.ts'
 
 const ALLOWED = ['-e', '-ef', '-eF', '-el', '-elf', '-eLf', '-efww', 'aux', '-aux', 'ax ww']
 const WITH_COLUMNS = ['-eo pid,etime,args', '-e -o user,pid,%cpu,cmd', 'axo pid,user,command']
-const REVEALING = ['axeww', 'e -A ww', '-exww', 'axwwo pid,args e']
+const REVEALS_ENVIRONMENT = ['axeww', 'e -A ww', '-exww', 'axwwo pid,args e']
 
 const check = (args: string): void => assertSafePsArguments(new URLSearchParams({ ps_args: args }))
 
@@ -18,10 +18,10 @@ async function ps(args: string): Promise<string> {
   return (await runCommand(['ps', ...args.split(' ').filter(Boolean)])).stdout
 }
 
-test('readers may pass common ps options, but none that could print environments', (t) => {
+test('read-only users may pass common ps options, but none that reveal the environment', (t) => {
   for (const args of ['', ...ALLOWED, ...WITH_COLUMNS]) t.notThrows(() => check(args), args)
   for (const args of [
-    ...REVEALING,
+    ...REVEALS_ENVIRONMENT,
     '-ef -o pid,args',
     '-A -o pid,environ',
     '-eo pid --format=environ',
@@ -36,9 +36,9 @@ needing('ps')('only the rejected options make ps print environments', async (t) 
   const child = spawn('sleep', ['600'], { env: { PASSWORD: marker, PATH: SYSTEM_PATH } })
   t.teardown(() => void child.kill())
   await once(child, 'spawn')
-  for (const args of [...ALLOWED, ...WITH_COLUMNS, ...REVEALING]) {
+  for (const args of [...ALLOWED, ...WITH_COLUMNS, ...REVEALS_ENVIRONMENT]) {
     const table = await ps(args)
     t.regex(table, new RegExp(`\\b${child.pid}\\b`), args)
-    t.is(table.includes(marker), REVEALING.includes(args), args)
+    t.is(table.includes(marker), REVEALS_ENVIRONMENT.includes(args), args)
   }
 })

@@ -10,7 +10,7 @@ import { json } from '../http/reply.ts'
 import type { Reply } from '../http/reply.ts'
 
 /** Returns the reply with everything masked that `caller` may not see. */
-export function replyFor(caller: Caller | undefined, reply: Reply): Reply {
+export function redactReply(caller: Caller | undefined, reply: Reply): Reply {
   if (caller?.access !== 'read' || reply.type !== 'json') return reply
   return json(JSON.parse(JSON.stringify(reply.body ?? null), hideSecrets), reply.status)
 }
@@ -40,7 +40,10 @@ function hideSecrets(name: string, value: unknown): unknown {
   }
 }
 
-/** Masks what `pattern` matches after its first group, in a string or a list of strings. */
+/**
+ * Masks the text that `pattern` matches, except for its first capture group. `value` is a string or
+ * a list of strings.
+ */
 function hide(value: unknown, pattern: RegExp): unknown {
   if (Array.isArray(value)) return value.map((item) => hide(item, pattern))
   return typeof value === 'string' ? value.replace(pattern, `$1${HIDDEN}`) : value

@@ -59,8 +59,8 @@ async function attach(
   }
   const { TTY: hasTerminal = false } = task.spec.ContainerSpec
   const detachKeys = hasTerminal ? parseDetachKeys(query.get('detachKeys') ?? '') : undefined
-  // If the container is not running yet, this resolves when it starts. The client starts it only
-  // after our reply, so it must not be awaited in that case.
+  // If the container is not running yet, this promise resolves when it starts. The client starts
+  // the container only after our reply, so the promise must not be awaited here in that case.
   const attached = operations.attach(container, { signal })
   if (isUp(container)) await attached
   return {
@@ -80,9 +80,9 @@ async function attach(
 }
 
 /**
- * Sends the headers immediately, because clients wait for them before starting the container.
- * `docker run` uses `next-exit` or `removed`, so those conditions also wait for the output to reach
- * attached clients.
+ * Handles `docker wait`. The headers are sent immediately, because clients wait for them before
+ * starting the container. `docker run` uses `next-exit` or `removed`, so those conditions also wait
+ * for the output to reach attached clients.
  */
 function wait(
   { operations, clients }: AttachComponents,

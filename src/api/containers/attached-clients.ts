@@ -16,7 +16,10 @@ interface Session {
 export class AttachedClients {
   readonly #sessions = new Set<Session>()
 
-  /** Settles when `proxied` does. `signal` is the request's abort signal. */
+  /**
+   * Tracks an attach session until `proxied` settles, and settles with it. `signal` is the
+   * request's abort signal.
+   */
   async track(containerId: string, proxied: Promise<void>, signal: AbortSignal): Promise<void> {
     const failure = proxied.then(
       () => (isSwarmError(signal.reason, 'SHUTTING_DOWN') ? errorText(signal.reason) : undefined),

@@ -8,7 +8,7 @@ import { dirname, join } from 'node:path'
 import { promisify } from 'node:util'
 import plainTest from 'ava'
 import type { ExecutionContext } from 'ava'
-import { replyFor } from '../../../api/access/reader-view.ts'
+import { redactReply } from '../../../api/access/reader-view.ts'
 import { json } from '../../../api/http/reply.ts'
 import { createApiServer } from '../../../api/server.ts'
 import { send } from '../../../api/testing/client.ts'
@@ -82,7 +82,7 @@ const network = { Name: 'back' }
 plainTest('readers see image history with the values of variables redacted', (t) => {
   const body = [{ CreatedBy: `ENV PASSWORD=${MARKER}` }, { CreatedBy: 'COPY app /' }]
   t.deepEqual(
-    replyFor({ user: 'ann', access: 'read' }, json(body)),
+    redactReply({ user: 'ann', access: 'read' }, json(body)),
     json([{ CreatedBy: 'ENV PASSWORD=******' }, { CreatedBy: 'COPY app /' }]),
   )
 })
