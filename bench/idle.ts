@@ -58,7 +58,7 @@ const env = { NODE_OPTIONS: [process.env['NODE_OPTIONS'] ?? '', ...profiled].joi
 const settings = [0, 1, 2].map(() => ({ env }))
 
 /** Starts three managers with running tasks, and returns the first. */
-async function formThree(swarm: HostSwarm): Promise<Daemon> {
+async function startThreeManagers(swarm: HostSwarm): Promise<Daemon> {
   await swarm.start()
   await swarm.form(3)
   await swarm.loadImage()
@@ -80,7 +80,7 @@ if (!values.three) {
 {
   using hosts = new TestHosts('skb-q', '172.31.87', 3)
   await using swarm = new HostSwarm(hosts, 3, settings)
-  const first = await formThree(swarm)
+  const first = await startThreeManagers(swarm)
   await measure('three managers', hosts, swarm)
   if (!values.three) {
     for (const { name } of swarm.daemons.map(({ options }) => options)) {
@@ -99,7 +99,7 @@ if (values.first) {
     3,
     settings.map((item) => ({ ...item, program })),
   )
-  await formThree(swarm)
+  await startThreeManagers(swarm)
   await measure('three managers, release 0.1.0', hosts, swarm)
   await Promise.all(swarm.daemons.map((item) => item.kill('SIGTERM')))
 }

@@ -3,11 +3,12 @@
  * scripts/make-image.ts OUTPUT [TAG [BUSYBOX ARCH]]`. The last two arguments build it for another
  * architecture.
  *
- * The archive is both an OCI layout and a docker-archive. Its programs come from the first
- * available of: a static BusyBox, a dynamic BusyBox with its libraries, or this Node and `sh` with
- * their libraries. By default, a container serves `replica <hostname> on <$NODE>` over HTTP on port
- * 80 (or `$PORT`). The image can also run commands such as `sleep 1000` and `sh -c …`. PID 1 exits
- * immediately on SIGTERM. The same input files always produce the same digest.
+ * The archive is both an OCI layout and a docker-archive. Its binaries come from the first of these
+ * that is available: a static BusyBox, a dynamic BusyBox with its libraries, or the running Node.js
+ * binary and `sh` with their libraries. By default, a container serves
+ * `replica <hostname> on <$NODE>` over HTTP on port 80 (or `$PORT`). The image can also run
+ * commands such as `sleep 1000` and `sh -c …`. PID 1 exits immediately on SIGTERM. The same input
+ * files always produce the same digest.
  */
 import { execFile } from 'node:child_process'
 import { access, mkdir, readFile, realpath, writeFile } from 'node:fs/promises'

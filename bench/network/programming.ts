@@ -16,7 +16,7 @@ import { loadNative } from '../../src/host/addon.ts'
 import type { Native } from '../../src/host/addon.ts'
 import type { BalancerFailure } from '../../src/network/ports.ts'
 import type { GuestTier } from '../../cluster-tests/guest/guest-run.ts'
-import { missingGuest, runInGuest } from '../../cluster-tests/guest/run-in-guest.ts'
+import { guestUnavailableReason, runInGuest } from '../../cluster-tests/guest/run-in-guest.ts'
 import { NO_MARKS, freshNamespace } from '../../cluster-tests/ipvs/case.ts'
 import { markdownTable, formatRange, summarise } from '../statistics.ts'
 import { DAEMON_OPTIONS } from './daemon-options.ts'
@@ -141,7 +141,7 @@ function report(rows: Series, lags: Series): void {
 }
 
 async function launch(tier: GuestTier): Promise<void> {
-  const missing = missingGuest(tier)
+  const missing = guestUnavailableReason(tier)
   if (missing !== undefined) throw new Error(missing)
   const command = [process.execPath, ...DAEMON_OPTIONS, join(import.meta.dirname, 'programming.ts')]
   const { status, stdout, stderr } = await runInGuest({

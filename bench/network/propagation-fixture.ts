@@ -37,7 +37,7 @@ import { NO_MARKS, within } from '../../cluster-tests/ipvs/case.ts'
 import { NO_BATCHING_CLOCK, ApplyTimer } from './apply-timer.ts'
 
 /** The kernel to measure: this machine's with nftables, or a guest's with IPVS. */
-export type PathKernel = 'host' | 'uml' | 'qemu'
+export type KernelKind = 'host' | 'uml' | 'qemu'
 
 const BACKENDS = 10
 const NODES = 100
@@ -61,7 +61,7 @@ interface Components {
 }
 
 /** Each operation returns the milliseconds until it has reached the kernel. */
-export class PathFixture {
+export class PropagationFixture {
   readonly #store = new Store()
   readonly #services: number
   readonly #components: Components
@@ -96,7 +96,7 @@ export class PathFixture {
   }
 
   /** Populates the store and opens the drivers, without programming the kernel yet. */
-  static async create(tier: PathKernel, services: number): Promise<PathFixture> {
+  static async create(tier: KernelKind, services: number): Promise<PropagationFixture> {
     const load = loadNative()
     if (load.type === 'absent') throw new Error(load.reason)
     const { native } = load
@@ -119,9 +119,9 @@ export class PathFixture {
       rmSync(folder, { recursive: true })
     }
     const parts = { balancer, kernel, timer, remove }
-    if (tier === 'uml') return new PathFixture(services, parts)
+    if (tier === 'uml') return new PropagationFixture(services, parts)
     const plane = await Plane.open(native, { nodeId: LOCAL_NODE, netns })
-    return new PathFixture(services, { ...parts, plane })
+    return new PropagationFixture(services, { ...parts, plane })
   }
 
   /** Starts the reconcilers, which program the empty kernel. */
@@ -267,7 +267,7 @@ export class PathFixture {
 }
 
 async function openKernel(
-  tier: PathKernel,
+  tier: KernelKind,
   native: Native,
   netns: string,
 ): Promise<NftablesBalancer | IpvsBalancer> {

@@ -8,23 +8,23 @@
  */
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
-import { missingGuest, runInGuest } from '../../cluster-tests/guest/run-in-guest.ts'
+import { guestUnavailableReason, runInGuest } from '../../cluster-tests/guest/run-in-guest.ts'
 import { markdownTable, formatRange, summarise } from '../statistics.ts'
 import { GUEST_TIMEOUT_MS } from './guest-timeout.ts'
 import { LoopMonitor } from './loop-monitor.ts'
 import type { LoopStats } from './loop-monitor.ts'
-import { PathFixture } from './propagation-fixture.ts'
-import type { PathKernel } from './propagation-fixture.ts'
+import { PropagationFixture } from './propagation-fixture.ts'
+import type { KernelKind } from './propagation-fixture.ts'
 import { DAEMON_OPTIONS } from './daemon-options.ts'
 
 const IN_GUEST_VARIABLE = 'SKEIN_BENCH_INSIDE'
-/** Number of uncounted changes that warm up the JIT compiler. */
+/** Number of changes that warm up the JIT compiler. They are excluded from the results. */
 const WARM_UP = 60
-/** Number of full comparisons with the kernel to time. */
-const CHECKS = 5
+/** Number of full resyncs to measure. */
+const RESYNCS = 5
 
 interface Plan {
-  readonly kernels: readonly PathKernel[]
+  readonly kernels: readonly KernelKind[]
   readonly services: number
   readonly changes: number
 }
@@ -45,21 +45,21 @@ function parsePlan(): Plan {
   }
 }
 
-function parseKernel(name: string): PathKernel {
+function parseKernel(name: string): KernelKind {
   if (name === 'host' || name === 'uml' || name === 'qemu') return name
   throw new Error(`kernel must be host, uml or qemu, got "${name}"`)
 }
 
 type Rows = Map<string, LoopStats[]>
 
-async function runBenchmark(kernel: PathKernel, plan: Plan): Promise<void> {
+async function runBenchmark(kernel: KernelKind, plan: Plan): Promise<void> {
   const rows: Rows = new Map()
   const time = async (label: string, work: () => Promise<number>): Promise<void> => {
     const stats = await LoopMonitor.during(work)
     rows.set(label, [...(rows.get(label) ?? []), stats])
   }
   for (let round = 0; round < 2; round += 1) {
-    const fixture = await PathFixture.create(kernel, plan.services)
+    const fixture = await PropagationFixture.create(kernel, plan.services)
     // Round 0 is a warm-up.
     if (round === 0) rows.clear()
     await time('Initial programming', () => fixture.start())
@@ -70,14 +70,14 @@ async function runBenchmark(kernel: PathKernel, plan: Plan): Promise<void> {
       await time('One service is added or removed', () => fixture.toggleService())
       await time('No-op task status update', () => fixture.report(n))
     }
-    for (let n = 0; n < CHECKS; n += 1) await time('Full resync', () => fixture.check())
+    for (let n = 0; n < RESYNCS; n += 1) await time('Full resync', () => fixture.check())
     await fixture.close()
     if (round === 0) rows.clear()
   }
   report(kernel, plan, rows)
 }
 
-function report(kernel: PathKernel, plan: Plan, rows: Rows): void {
+function report(kernel: KernelKind, plan: Plan, rows: Rows): void {
   const heading = `${kernel}, ${plan.services} services × 10 backends`
   const table = [[heading, 'Time (ms)', 'Timer lag (ms)', 'Event loop blocked (ms)']]
   for (const [label, stats] of rows) {
@@ -93,10 +93,10 @@ function report(kernel: PathKernel, plan: Plan, rows: Rows): void {
   process.stdout.write(`${markdownTable(table)}\n\n`)
 }
 
-async function launch(kernel: PathKernel, plan: Plan): Promise<void> {
+async function launch(kernel: KernelKind, plan: Plan): Promise<void> {
   if (kernel === 'host') return runBenchmark(kernel, plan)
-  const missing = missingGuest(kernel)
-  if (missing !== undefined) throw new Error(missing)
+  const reason = guestUnavailableReason(kernel)
+  if (reason !== undefined) throw new Error(reason)
   const program = join(import.meta.dirname, 'propagation.ts')
   const numbers = ['--services', String(plan.services), '--changes', String(plan.changes)]
   const { status, stdout, stderr } = await runInGuest({

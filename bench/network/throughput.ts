@@ -7,7 +7,7 @@
  */
 import { execFileSync } from 'node:child_process'
 import { parseArgs } from 'node:util'
-import { missingGuest, runInGuest } from '../../cluster-tests/guest/run-in-guest.ts'
+import { guestUnavailableReason, runInGuest } from '../../cluster-tests/guest/run-in-guest.ts'
 import { markdownTable, formatRange, summarise } from '../statistics.ts'
 import { otherLoadCores, readOtherLoad } from './other-load.ts'
 import { GUEST_TIMEOUT_MS } from './guest-timeout.ts'
@@ -180,7 +180,7 @@ function reportOtherLoad(cores: number): void {
 async function launch(plan: Plan): Promise<void> {
   const { kernel } = plan
   if (kernel === 'host') return runBenchmark(plan)
-  const missing = missingGuest(kernel)
+  const missing = guestUnavailableReason(kernel)
   if (missing !== undefined) throw new Error(missing)
   const loadBefore = readOtherLoad()
   const numbers = ['rounds', 'seconds', 'connections'] as const

@@ -16,7 +16,7 @@ import { HistoryWatch } from '../../src/cluster/links/history-watch.ts'
 import { ManagerProofs } from '../../src/cluster/roles/manager-proofs.ts'
 import { MemberFormats } from '../../src/cluster/upgrade/member-formats.ts'
 import { RaftTransport } from '../../src/mesh/raft/raft-transport.ts'
-import { FORMAT_NEWEST } from '../../src/store/format.ts'
+import { LATEST_FORMAT } from '../../src/store/format.ts'
 import { Store } from '../../src/store/store.ts'
 import { FileLogStore, FileSnapshotStore, LevelLogStore, Raft } from '../../src/raft/index.ts'
 import {
@@ -69,7 +69,7 @@ async function openTransport(): Promise<Transport> {
     return { nodeId, peerId, addresses: [`/ip4/127.0.0.1/tcp/${peerPorts[n]}`] }
   })
   const parts = { clock: systemClock, log: silentLogger }
-  const membership = { version: FORMAT_NEWEST, nodeId: id, rootPublicKey: '', members }
+  const membership = { version: LATEST_FORMAT, nodeId: id, rootPublicKey: '', members }
   const store = new Store()
   const proofs = new ManagerProofs({ ...parts, store, mesh }, membership)
   const formats = new MemberFormats({ mesh, store }, id)

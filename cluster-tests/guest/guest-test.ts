@@ -2,10 +2,10 @@
 import { testUnless } from '../../src/base/testing/needs.ts'
 import type { ConditionalTest } from '../../src/base/testing/needs.ts'
 import type { GuestTier } from './guest-run.ts'
-import { missingGuest } from './run-in-guest.ts'
+import { guestUnavailableReason } from './run-in-guest.ts'
 
 /** Returns a serial test function that skips its tests if this tier is unavailable. */
 export function guestTest(tier: GuestTier): ConditionalTest['serial'] {
-  const reason = missingGuest(tier)
+  const reason = guestUnavailableReason(tier)
   return testUnless(reason === undefined ? undefined : { need: tier, reason }).serial
 }

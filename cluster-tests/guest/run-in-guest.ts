@@ -1,6 +1,6 @@
 /**
  * Runs a command in a disposable kernel that can read this machine's files but not change them. The
- * kernels come from Debian packages. If one is unavailable, `missingGuest` returns the reason and
+ * kernels come from Debian packages. If one is unavailable, `guestUnavailableReason` returns the reason and
  * tests are skipped with it.
  */
 import type { GuestResult, GuestRun, GuestTier } from './guest-run.ts'
@@ -8,7 +8,7 @@ import { missingQemu, runInQemu } from './qemu.ts'
 import { missingUml, runInUml } from './uml.ts'
 
 /** Returns the reason why a tier cannot run here, or undefined if it can. May fetch packages. */
-export function missingGuest(tier: GuestTier): string | undefined {
+export function guestUnavailableReason(tier: GuestTier): string | undefined {
   return tier === 'uml' ? missingUml() : missingQemu()
 }
 

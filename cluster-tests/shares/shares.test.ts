@@ -1,12 +1,12 @@
 /** Tests NFS and CIFS volumes in User Mode Linux, because few test machines support both. */
 import { testUnless } from '../../src/base/testing/needs.ts'
-import { missingGuest } from '../guest/run-in-guest.ts'
+import { guestUnavailableReason } from '../guest/run-in-guest.ts'
 import { GUEST_TIMEOUT_MS, runCasesInGuest } from '../ipvs/in-guest.ts'
 import type { CaseResult } from '../ipvs/run.ts'
 import { SHARE_CASES } from './cases.ts'
 import { missingServers } from './servers.ts'
 
-const reason = missingGuest('uml') ?? missingServers()
+const reason = guestUnavailableReason('uml') ?? missingServers()
 const shareTest = testUnless(reason === undefined ? undefined : { need: 'uml', reason }).serial
 
 let running: Promise<ReadonlyMap<string, CaseResult>> | undefined

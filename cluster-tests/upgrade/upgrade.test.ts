@@ -7,7 +7,7 @@ import { mkdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'ava'
 import { testUnless } from '../../src/base/testing/needs.ts'
-import { FORMAT_NEWEST, releaseOf } from '../../src/store/format.ts'
+import { LATEST_FORMAT, releaseOf } from '../../src/store/format.ts'
 import { api, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
 import { filesWith } from '../harness/disk-search.ts'
@@ -81,7 +81,7 @@ upgradeTest('a 0.1.0 swarm is upgraded node by node', async (t) => {
     await swarm.untilReady(third, 3)
   }
   await until('all nodes to have the new format', async () => {
-    return Promise.resolve(members.every((daemon) => readFormat(daemon) === FORMAT_NEWEST))
+    return Promise.resolve(members.every((daemon) => readFormat(daemon) === LATEST_FORMAT))
   })
   const after = (await swarm.untilRunning(third, 5)).map((task) => task.ID)
   for (const { ID } of before) t.true(after.includes(ID), 'existing tasks must keep running')
@@ -121,7 +121,7 @@ upgradeTest('a 0.1.0 swarm is upgraded node by node', async (t) => {
   )
   t.regex(
     rejected.stderr,
-    new RegExp(`this swarm needs Skein ${releaseOf(FORMAT_NEWEST)} or later, and n4 runs 0.1.0`),
+    new RegExp(`this swarm needs Skein ${releaseOf(LATEST_FORMAT)} or later, and n4 runs 0.1.0`),
   )
   await joining.upgrade()
   await swarm.join(joining, 'worker')
@@ -197,7 +197,7 @@ testUnless('need' in previous ? previous : undefined).serial(
 
     await leader.upgrade()
     await until('both nodes to have the new format', () =>
-      Promise.resolve(swarm.daemons.every((daemon) => readFormat(daemon) === FORMAT_NEWEST)),
+      Promise.resolve(swarm.daemons.every((daemon) => readFormat(daemon) === LATEST_FORMAT)),
     )
     t.deepEqual(swarm.containerPids(), pids)
     t.regex(await skeinOk(follower, 'service', 'inspect', 'web'), /"mixed": "yes"[^]*A=correct/)
@@ -223,7 +223,7 @@ test.serial('a 0.1.0 data directory opens with all its contents', async (t) => {
   await until('the node to become the leader', async () => {
     return /a5ub66uzbtiis1g89t78k8bro \*.* Leader /.test(await skeinOk(node, 'node', 'ls'))
   })
-  await until('the new format', () => Promise.resolve(readFormat(node) === FORMAT_NEWEST))
+  await until('the new format', () => Promise.resolve(readFormat(node) === LATEST_FORMAT))
   t.regex(await skeinOk(node, 'service', 'ls'), /web +replicated +0\/0 +web:1 +\*:8092->80\/tcp/)
   t.regex(await skeinOk(node, 'service', 'inspect', 'web'), /"made-by": "0\.1\.0"/)
   t.regex(await skeinOk(node, 'network', 'ls'), /back +overlay/)

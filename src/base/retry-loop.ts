@@ -9,17 +9,17 @@ import type { Clock, Timer } from './clock.ts'
 import type { Random } from './random.ts'
 
 /** The minimum and maximum delay between attempts. */
-export interface BackoffTimers {
+export interface BackoffOptions {
   readonly backoffMinMs: number
   readonly backoffMaxMs: number
 }
 
 /** The operation that a loop retries. */
-interface RetriedWork {
+interface RetryableOperation {
   /** Whether another attempt is needed. It is checked before and after each attempt. */
   isNeeded(): boolean
   /**
-   * Makes one attempt, after `failures` failed ones. It must handle all operating errors itself.
+   * Makes one attempt, after `failures` failed ones. It must handle all operational errors itself.
    */
   attempt(failures: number): Promise<void>
 }
@@ -39,8 +39,8 @@ interface RetryLoopComponents {
 
 export class RetryLoop {
   readonly #components: RetryLoopComponents
-  readonly #timers: BackoffTimers
-  readonly #work: RetriedWork
+  readonly #backoff: BackoffOptions
+  readonly #operation: RetryableOperation
   /** Number of consecutive attempts that failed or whose success was short-lived. */
   #failures = 0
   /** The attempt in progress. It never rejects. */
@@ -50,10 +50,14 @@ export class RetryLoop {
   /** The time of the next attempt, or infinity if none is scheduled. */
   #nextAttemptMs = Number.POSITIVE_INFINITY
 
-  constructor(components: RetryLoopComponents, timers: BackoffTimers, work: RetriedWork) {
+  constructor(
+    components: RetryLoopComponents,
+    backoff: BackoffOptions,
+    operation: RetryableOperation,
+  ) {
     this.#components = components
-    this.#timers = timers
-    this.#work = work
+    this.#backoff = backoff
+    this.#operation = operation
   }
 
   /** Schedules an attempt after `delayMs`, replacing any scheduled one. */
@@ -110,20 +114,20 @@ export class RetryLoop {
   }
 
   get #maySchedule(): boolean {
-    return !this.#stopped && this.#running === undefined && this.#work.isNeeded()
+    return !this.#stopped && this.#running === undefined && this.#operation.isNeeded()
   }
 
   async #run(): Promise<void> {
     using slot = await this.#components.slots?.take()
     const isGranted = slot?.granted ?? true
-    if (isGranted && this.#work.isNeeded()) await this.#work.attempt(this.#failures)
+    if (isGranted && this.#operation.isNeeded()) await this.#operation.attempt(this.#failures)
     this.#running = undefined
     this.failed()
   }
 
   /** Picks a random delay below an upper bound that doubles with each failure. */
   #jitteredDelayMs(): number {
-    const { backoffMinMs: minMs, backoffMaxMs: maxMs } = this.#timers
+    const { backoffMinMs: minMs, backoffMaxMs: maxMs } = this.#backoff
     const bound = backoffMs(Math.min(this.#failures, 16), { minMs, maxMs })
     const floor = Math.min(minMs / 5, bound)
     return floor + this.#components.random.integer(Math.max(1, Math.floor(bound - floor)))

@@ -13,7 +13,7 @@ import { isRecord } from '../identity/fields.ts'
 import { readPrivateFile } from '../identity/key-file.ts'
 import type { Member } from '../mesh/ports.ts'
 import type { AddressesByNode } from './discovery/known-addresses.ts'
-import { FORMAT_FIRST, FORMAT_NEWEST, newerFormatError, releaseOf } from '../store/format.ts'
+import { FORMAT_FIRST, LATEST_FORMAT, newerFormatError, releaseOf } from '../store/format.ts'
 
 /** The state of the swarm when a node was admitted. */
 export interface AdmissionRecord {
@@ -107,7 +107,7 @@ function decodeMembership(value: unknown): MembershipRecord {
   if (!isRecord(value)) throw new Error('not an object')
   const { version } = value
   if (typeof version !== 'number') throw new Error('version is missing')
-  if (version > FORMAT_NEWEST) throw newerFormatError('membership file', value['release'])
+  if (version > LATEST_FORMAT) throw newerFormatError('membership file', value['release'])
   const members: unknown = value['members']
   if (!Array.isArray(members)) throw new Error('members is not a list')
   return {

@@ -25,7 +25,7 @@ import { authorize } from './roles/authorization.ts'
 import { KnownAddresses } from './discovery/known-addresses.ts'
 import { LatestTask } from '../base/latest-task.ts'
 import { addressesIn, applyOptions } from './join/start.ts'
-import { FORMAT_NEWEST } from '../store/format.ts'
+import { LATEST_FORMAT } from '../store/format.ts'
 import { truncateReportText } from '../store/report-limits.ts'
 import { readMembership, writeMembership, type MembershipRecord } from './membership-file.ts'
 import { clearFailedAttempt, removeSwarmDirectory } from './swarm-directory.ts'
@@ -93,7 +93,7 @@ test('any damage to the membership file is reported as corruption', async (t) =>
 test('the error for a membership file from a newer release names that release', async (t) => {
   const path = await temporarySwarmPath(t.teardown)
   await mkdir(path)
-  const record = { ...RECORD, version: FORMAT_NEWEST + 1, release: '7.8.9', unheardOf: true }
+  const record = { ...RECORD, version: LATEST_FORMAT + 1, release: '7.8.9', unheardOf: true }
   await writeFile(join(path, 'membership.json'), JSON.stringify(record))
   const message = 'membership file requires Skein 7.8.9 or later'
   await t.throwsAsync(readMembership(path), { code: 'NEWER_FORMAT', message })

@@ -14,7 +14,7 @@ import { systemRandom } from '../base/random.ts'
 import { until } from '../base/testing/until.ts'
 import { freePort } from '../network/conformance/conformance-peers.ts'
 import { pack } from '../store/codec.ts'
-import { FORMAT_NEWEST } from '../store/format.ts'
+import { LATEST_FORMAT } from '../store/format.ts'
 import { nodeDraft } from '../store/testing/fixtures.ts'
 import { Swarm } from './swarm.ts'
 import type { AttachedServices } from './swarm.ts'
@@ -112,7 +112,7 @@ class Fixture {
 
 /** Returns the first entry that a newer release writes when it upgrades the swarm. */
 function newerFormatEntry(): Uint8Array {
-  const format = FORMAT_NEWEST + 1
+  const format = LATEST_FORMAT + 1
   const raise = { type: 'raiseFormat', cluster: 'c', format, release: '7.8.9' }
   return Uint8Array.of(format, ...pack({ requestId: 'r', at: '', actions: [raise] }))
 }

@@ -1,6 +1,6 @@
 /**
  * Loads the C addon (`native/`) and declares the types of its functions. The addon is optional: if
- * it was not built, Skein reports why and balances in userspace.
+ * it was not built, Skein reports why and uses the userspace load balancer.
  */
 import { errorText } from '../base/errors.ts'
 import { ADDON_PATH, loadAddon } from './program-files.ts'

@@ -14,7 +14,7 @@ import {
   joinCandidates,
   isJoinProof,
   joinProof,
-  provenSecret,
+  findMatchingSecret,
   type JoinExchange,
 } from './join-proof.ts'
 import { formatJoinToken, newJoinSecret, parseJoinToken } from './join-token.ts'
@@ -199,15 +199,15 @@ test('the proven secret determines the role', (t) => {
   ]
   const candidates = joinCandidates({ worker: 'w', manager: 'm', once })
   const proven = (secret: string) => {
-    return provenSecret(joinProof(secret, 'joiner', exchange), candidates, exchange)
+    return findMatchingSecret(joinProof(secret, 'joiner', exchange), candidates, exchange)
   }
   t.deepEqual(proven('w'), { role: 'worker' })
   t.deepEqual(proven('m'), { role: 'manager' })
   t.deepEqual(proven('a'), { role: 'manager', oneTimeSecret: 'a' })
   t.deepEqual(proven('b'), { role: 'worker', oneTimeSecret: 'b' })
   t.is(proven('c'), undefined)
-  t.is(provenSecret(joinProof('m', 'manager', exchange), candidates, exchange), undefined)
-  t.is(provenSecret(new Uint8Array(0), candidates, exchange), undefined)
+  t.is(findMatchingSecret(joinProof('m', 'manager', exchange), candidates, exchange), undefined)
+  t.is(findMatchingSecret(new Uint8Array(0), candidates, exchange), undefined)
 })
 
 test('a one-time secret can be used once, and records the node that used it', (t) => {

@@ -35,21 +35,21 @@ export interface JoinSecrets {
 }
 
 /** The result of verifying a joining node's proof. */
-export interface ProvenSecret {
+export interface MatchedSecret {
   readonly role: JoinRole
-  /** The one-time secret that was proven, if it was one. It is never logged. */
+  /** The matched secret, if it is a one-time secret. It is never logged. */
   readonly oneTimeSecret?: string
 }
 
 /** A secret that a joining node may present, with the role that it grants. */
-export type JoinCandidate = ProvenSecret & { readonly secret: string }
+export type JoinCandidate = MatchedSecret & { readonly secret: string }
 
 const PURPOSE = 'skein join 1'
-const NAME_PURPOSE = 'skein join token name 1'
+const TOKEN_ID_PURPOSE = 'skein join token name 1'
 
-/** Derives a 32-byte name that identifies a token without revealing its secret. */
-export function tokenName(secret: string): Uint8Array {
-  return new Uint8Array(createHmac('sha256', secret).update(NAME_PURPOSE).digest())
+/** Derives a 32-byte ID that identifies a token without revealing its secret. */
+export function tokenId(secret: string): Uint8Array {
+  return new Uint8Array(createHmac('sha256', secret).update(TOKEN_ID_PURPOSE).digest())
 }
 
 /** Lists every secret that a joining node may present. */
@@ -87,15 +87,15 @@ export function isJoinProof(
  * Returns the candidate that produced the joining node's `proof`, if any. It always tries every
  * candidate.
  */
-export function provenSecret(
+export function findMatchingSecret(
   proof: Uint8Array,
   candidates: readonly JoinCandidate[],
   exchange: JoinExchange,
-): ProvenSecret | undefined {
-  const [proven] = candidates.filter(({ secret }) => {
+): MatchedSecret | undefined {
+  const [matched] = candidates.filter(({ secret }) => {
     return isJoinProof(proof, secret, 'joiner', exchange)
   })
-  if (proven === undefined) return undefined
-  const { role, oneTimeSecret } = proven
+  if (matched === undefined) return undefined
+  const { role, oneTimeSecret } = matched
   return oneTimeSecret === undefined ? { role } : { role, oneTimeSecret }
 }

@@ -16,7 +16,7 @@ import type { LoadOptions } from './archives/image-loader.ts'
 import { planRemoval } from './gc/image-removal.ts'
 import { noMatchingPlatform, unreadableTree } from './oci/image-tree.ts'
 import type { PlatformImage } from './oci/image-tree.ts'
-import type { ImageParts, LocalImages } from './storage/local-images.ts'
+import type { ImageStorage, LocalImages } from './storage/local-images.ts'
 import type { NameLookup } from './name-lookup.ts'
 import { parsePlatform, formatPlatform } from './oci/platform.ts'
 import type { ImageCommands, ImageDetails, ImageSummary, Images } from './ports.ts'
@@ -33,7 +33,7 @@ export interface CommandComponents {
   readonly names: SwarmNames
   readonly lookup: NameLookup
   readonly retention: Retention
-  readonly parts: ImageParts
+  readonly parts: ImageStorage
   readonly local: LocalImages
   readonly lock: CollectionLock
   /**
@@ -47,7 +47,7 @@ export interface CommandComponents {
     requester: Requester | undefined,
   ) => Promise<readonly string[]>
   /** Queries other nodes for the cost of transferring layers; undefined without peers. */
-  readonly costs: PeerTransfer['costs'] | undefined
+  readonly costs: PeerTransfer['estimateCosts'] | undefined
   /** Deletes unreferenced content and returns the number of bytes freed. */
   readonly collect: () => Promise<number>
 }

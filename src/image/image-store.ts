@@ -33,7 +33,7 @@ import { imageForHost, noMatchingPlatform } from './oci/image-tree.ts'
 import type { PlatformImage } from './oci/image-tree.ts'
 import { LayerStore } from './storage/layer-store.ts'
 import { LocalImages } from './storage/local-images.ts'
-import type { ImageParts } from './storage/local-images.ts'
+import type { ImageStorage } from './storage/local-images.ts'
 import { NameLookup } from './name-lookup.ts'
 import type { PeerFetcher } from './peers/peer-fetcher.ts'
 import { PeerTransfer } from './peers/peer-transfer.ts'
@@ -97,7 +97,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
   readonly endpoint: ImageEndpoint
   readonly #log: Logger
   readonly #clock: Clock
-  readonly #parts: ImageParts
+  readonly #parts: ImageStorage
   readonly #local: LocalImages
   readonly #fetcher: PeerFetcher | undefined
   readonly #names: SwarmNames
@@ -115,7 +115,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
 
   private constructor(
     components: ImageComponents,
-    parts: ImageParts,
+    parts: ImageStorage,
     opened: { readonly pending: PendingBlobs; readonly unfinished: UnfinishedImages },
     options: ImageOptions,
   ) {
@@ -159,7 +159,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
       lookup: this.#lookup,
       naming: () => this.#namingOptions(),
       publish: (named, requester) => publishNames(names, named, requester),
-      costs: transfer && ((...args) => transfer.costs(...args)),
+      costs: transfer && ((...args) => transfer.estimateCosts(...args)),
       collect: () => this.#collector.collect(),
     }
     this.commands = new LocalImageCommands(shared)
@@ -182,7 +182,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     const { directory, limits = DEFAULT_UNPACK_LIMITS } = options
     await mkdir(directory, { recursive: true, mode: 0o700 })
     const layers = await LayerStore.open(components, { directory, limits })
-    const parts: ImageParts = {
+    const parts: ImageStorage = {
       content: await ContentStore.open({ ...components, layers }, { directory }),
       layers,
       tags: await TagTable.open(directory),

@@ -462,7 +462,7 @@ class NodeMesh implements MeshHost {
 
   #onStream(session: Session, stream: Parameters<Session['attachRaft']>[0]): void {
     const duplex = this.#createDuplex(session, stream)
-    // This promise settles when the stream ends, and every operating error is sent to the peer.
+    // This promise settles when the stream ends, and every operational error is sent to the peer.
     void serveStream(duplex, this.#streamHandlers, this.#log)
   }
 

@@ -18,7 +18,7 @@ import {
   touchedElements,
 } from './plane/plane-elements.ts'
 import { buildDesiredPlane } from './plane/desired-plane.ts'
-import type { DesiredPlane } from './plane/desired-plane.ts'
+import type { DesiredDataPlane } from './plane/desired-plane.ts'
 import type { ServerChange, VirtualServer } from './ports.ts'
 import { applyChange } from './servers/server-change.ts'
 import { ServerDerivation } from './servers/server-derivation.ts'
@@ -159,7 +159,7 @@ test('virtual servers stay correct under concurrent changes', async (t) => {
 })
 
 /** Converts the plane's member lists to sets, so that order does not affect comparisons. */
-function withMemberSets(desired: DesiredPlane | undefined): unknown {
+function withMemberSets(desired: DesiredDataPlane | undefined): unknown {
   const networks = desired?.networks.map((network) => ({
     ...network,
     members: new Set(network.members),
@@ -172,7 +172,7 @@ class MemberTable {
   texts = new Set<string>()
   #reachability: string | undefined
 
-  apply(desired: DesiredPlane, touched: ReadonlyMap<string, ReadonlySet<string>>): void {
+  apply(desired: DesiredDataPlane, touched: ReadonlyMap<string, ReadonlySet<string>>): void {
     const reachability = accessKey(desired, 'ipv4')
     if (reachability !== this.#reachability) this.texts = memberTexts(desired)
     this.#reachability = reachability
@@ -184,7 +184,7 @@ class MemberTable {
   }
 }
 
-function memberTexts(desired: DesiredPlane): Set<string> {
+function memberTexts(desired: DesiredDataPlane): Set<string> {
   const members = [...memberElements(desired, 'ipv4')].map(elementText)
   const encrypted = [...encryptedElements(desired, 'ipv4')].map(elementText)
   return new Set([
@@ -205,7 +205,7 @@ test('the data plane stays correct under concurrent changes', async (t) => {
       onLinksChanged: () => derivation.onLinksChanged(),
     })
     const table = new MemberTable()
-    let desired: DesiredPlane | undefined
+    let desired: DesiredDataPlane | undefined
     return {
       refresh: async () => {
         while (cluster.takeChanges()) {

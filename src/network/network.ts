@@ -12,14 +12,14 @@ import type { OwnTasks } from './own-tasks.ts'
 import { ServerDerivation } from './servers/server-derivation.ts'
 import { StoreFollower } from './store-follower.ts'
 import { TimeSlices } from './time-slices.ts'
-import type { PassingSizes } from './paths/tunnel-prober.ts'
+import type { TunnelReachability } from './paths/tunnel-prober.ts'
 import type { LinkState, NetworkOptions } from './servers/desired-servers.ts'
 
 /** Reports the reachability of other nodes. */
 export interface PeerLinks {
   linkTo(nodeId: string): LinkState
   /** Returns which packets get through the overlay tunnel to a node. Defaults to all. */
-  reachabilityOf?(nodeId: string): PassingSizes
+  reachabilityOf?(nodeId: string): TunnelReachability
   /** Calls `listener` after each change. Returns a function that unsubscribes. */
   onChange(listener: () => void): () => void
 }

@@ -1,11 +1,11 @@
 /**
  * Pure functions that decide which path one node's kernel uses to reach the tasks of another. The
- * decision depends on their advertised addresses and on which packets were found to get through the
- * tunnel (`paths/overlay-paths.ts`).
+ * decision depends on their advertised addresses and on which packet sizes the tunnel delivers,
+ * according to the probes (`paths/overlay-paths.ts`).
  */
 import { isIP } from 'node:net'
 import type { Node } from '../store/tables/nodes.ts'
-import type { PassingSizes } from './paths/tunnel-prober.ts'
+import type { TunnelReachability } from './paths/tunnel-prober.ts'
 
 /** The path to another node's tasks, with a human-readable reason. */
 export interface OverlayPath {
@@ -21,17 +21,22 @@ export interface OverlayPath {
   readonly reason: string
 }
 
-/** Returns which packets get through the tunnel to a node. If undefined, all of them do. */
-export type TunnelPassing = ((nodeId: string) => PassingSizes) | undefined
+/** Returns which packet sizes the tunnel delivers to a node. If undefined, all are delivered. */
+export type ReachabilityLookup = ((nodeId: string) => TunnelReachability) | undefined
 
 /** Returns the path from `self` to `node`. */
-export function overlayPath(node: Node, self: Node, reachabilityOf?: TunnelPassing): OverlayPath {
-  if (!hasPlane(node)) return { kind: 'none', reason: 'it uses the userspace load balancer' }
-  if (isOnOneHost(node, self)) return { kind: 'host', reason: 'it is on this host' }
+export function overlayPath(
+  node: Node,
+  self: Node,
+  reachabilityOf?: ReachabilityLookup,
+): OverlayPath {
+  if (!hasKernelDataPlane(node))
+    return { kind: 'none', reason: 'it uses the userspace load balancer' }
+  if (isOnSameHost(node, self)) return { kind: 'host', reason: 'it is on this host' }
   const reason = tunnelBlocker(node, self) ?? describeLoss(node, reachabilityOf?.(node.id))
   if (reason === undefined) return { kind: 'tunnel', reason: '' }
-  const canCarry = node.description.encrypts === true && self.description.encrypts === true
-  return { kind: canCarry ? 'mesh' : 'none', reason }
+  const canUseMesh = node.description.encrypts === true && self.description.encrypts === true
+  return { kind: canUseMesh ? 'mesh' : 'none', reason }
 }
 
 /** Adjusts a path for a node that is reachable over WireGuard. */
@@ -40,9 +45,9 @@ export function withWireguard({ kind, reason }: OverlayPath): OverlayPath {
   return { kind: kind === 'mesh' ? 'wireguard' : kind, reason }
 }
 
-function describeLoss(node: Node, passing: PassingSizes = 'all'): string | undefined {
-  if (passing === 'all') return undefined
-  const packets = passing === 'small' ? 'large overlay packets' : 'overlay packets'
+function describeLoss(node: Node, reachability: TunnelReachability = 'all'): string | undefined {
+  if (reachability === 'all') return undefined
+  const packets = reachability === 'small' ? 'large overlay packets' : 'overlay packets'
   return `${node.advertiseHost} does not respond to ${packets}`
 }
 
@@ -51,7 +56,7 @@ export function tunnelBlocker(node: Node, self: Node): string | undefined {
   const host = node.advertiseHost
   if (!isTunnelEndpoint(self.advertiseHost)) return `this node advertises ${self.advertiseHost}`
   if (!isTunnelEndpoint(host)) return `it advertises ${host}`
-  if (isOnOneHost(node, self)) return `it is on this host`
+  if (isOnSameHost(node, self)) return `it is on this host`
   if (host === self.advertiseHost) {
     return `it is at another site but has the same address as this node (${host})`
   }
@@ -59,8 +64,8 @@ export function tunnelBlocker(node: Node, self: Node): string | undefined {
   return undefined
 }
 
-/** Whether the node has a kernel data plane. A node that balances in userspace has no tunnel. */
-export function hasPlane({ description }: Node): boolean {
+/** Whether the node has a kernel data plane. The userspace load balancer has no tunnel. */
+export function hasKernelDataPlane({ description }: Node): boolean {
   return description.balancer.name !== 'userspace'
 }
 
@@ -71,10 +76,10 @@ export function isTunnelEndpoint(host: string): boolean {
 
 /**
  * Whether two nodes share a kernel, which can then route to the tasks of both without a tunnel.
- * Hosts at different sites may use the same private address. We detect that case when both nodes
- * also use the same port, which two daemons on one host cannot, or have no other address in common.
+ * Hosts at different sites may use the same private address. We treat them as separate hosts if the
+ * nodes use the same port (impossible on one host) or have no other address in common.
  */
-function isOnOneHost(node: Node, self: Node): boolean {
+function isOnSameHost(node: Node, self: Node): boolean {
   const host = self.advertiseHost
   if (node.advertiseHost !== host) return false
   if (!isTunnelEndpoint(host)) return true

@@ -7,7 +7,7 @@ import type { Clock } from '../base/clock.ts'
 import type { Logger } from '../base/log.ts'
 import type { Random } from '../base/random.ts'
 import { RetryLoop } from '../base/retry-loop.ts'
-import type { BackoffTimers } from '../base/retry-loop.ts'
+import type { BackoffOptions } from '../base/retry-loop.ts'
 import type {
   CheckResult,
   Executor,
@@ -18,7 +18,7 @@ import type {
 } from './executor.ts'
 
 /** Backoff between probes. A probe takes about a second on a small CPU. */
-const TIMERS: BackoffTimers = { backoffMinMs: 60_000, backoffMaxMs: 600_000 }
+const TIMERS: BackoffOptions = { backoffMinMs: 60_000, backoffMaxMs: 600_000 }
 
 /** Probes the host and returns the best executor that works. */
 type ExecutorFactory = () => Promise<Executor>
@@ -33,7 +33,7 @@ interface Components {
 export async function openExecutor(
   components: Components,
   choose: ExecutorFactory,
-  timers: BackoffTimers = TIMERS,
+  timers: BackoffOptions = TIMERS,
 ): Promise<Executor & AsyncDisposable> {
   return new RetryingExecutor(components, { first: await choose(), choose, timers })
 }
@@ -51,7 +51,7 @@ class RetryingExecutor implements Executor, AsyncDisposable {
     }: {
       readonly first: Executor
       readonly choose: ExecutorFactory
-      readonly timers: BackoffTimers
+      readonly timers: BackoffOptions
     },
   ) {
     this.#delegate = first

@@ -5,7 +5,7 @@
  */
 import { Packr } from 'msgpackr'
 import { SwarmError, errorText, isSwarmError } from '../base/errors.ts'
-import { FORMAT_FIRST, FORMAT_NEWEST, newerFormatError } from './format.ts'
+import { FORMAT_FIRST, LATEST_FORMAT, newerFormatError } from './format.ts'
 import { isRecord, toPlain } from './plain-value.ts'
 import type { TableDefinitions } from './tables.ts'
 import { asTransaction } from './transactions/transaction-shape.ts'
@@ -64,7 +64,7 @@ export function readFormatByte(bytes: Uint8Array): number {
 export function decodeTransaction(bytes: Uint8Array, tables?: TableDefinitions): Transaction {
   assertSize(bytes)
   const format = readFormatByte(bytes)
-  if (format < FORMAT_FIRST || format > FORMAT_NEWEST) throw unknownFormatError(bytes)
+  if (format < FORMAT_FIRST || format > LATEST_FORMAT) throw unknownFormatError(bytes)
   return asTransaction(unpack(bytes.subarray(1)), { format, tables })
 }
 

@@ -6,7 +6,7 @@
  * Never change the number of a released feature: replicas also use this table to apply old log
  * entries, and must reach the same state as the release that wrote them.
  */
-import { FORMAT_NEWEST, formatOf, releaseOf } from './format.ts'
+import { LATEST_FORMAT, formatOf, releaseOf } from './format.ts'
 import type { FormatSource } from './format.ts'
 
 /** The first format that has each feature. */
@@ -77,7 +77,7 @@ function buildFeatures(format: number): Features {
 }
 
 /** Indexed by format, and built once because hot paths ask for features. */
-const BY_FORMAT = Array.from({ length: FORMAT_NEWEST + 1 }, (_, format) => buildFeatures(format))
+const BY_FORMAT = Array.from({ length: LATEST_FORMAT + 1 }, (_, format) => buildFeatures(format))
 
 /** The features of a log entry's format, or of the newest format that a peer reads. */
 export function featuresAt(format: number): Features {

@@ -18,7 +18,7 @@ const RELEASES = ['0.1.0', '0.2.0', '0.3.0'] as const
 export const FORMAT_FIRST = 1
 
 /** The newest format that this release reads and writes. */
-export const FORMAT_NEWEST = RELEASES.length
+export const LATEST_FORMAT = RELEASES.length
 
 /** Returns the oldest release that reads `format`, or '' if this release does not know it. */
 export function releaseOf(format: number): string {

@@ -4,7 +4,7 @@ import test from 'ava'
 import { packageVersion } from '../host/program-files.ts'
 import { decodeTransaction, encodeTransaction, pack } from './codec.ts'
 import { featuresAt } from './features.ts'
-import { FORMAT_NEWEST, formatOf, releaseOf } from './format.ts'
+import { LATEST_FORMAT, formatOf, releaseOf } from './format.ts'
 import { fields, text } from './transactions/shape.ts'
 import { StoreStateMachine } from './state-machine.ts'
 import { Store } from './store.ts'
@@ -29,8 +29,8 @@ function missingFeatures(format: number): readonly string[] {
 test('each feature is available from its own format on, including in unknown newer formats', (t) => {
   t.deepEqual(missingFeatures(1), Object.keys(featuresAt(1)))
   t.deepEqual(missingFeatures(2), ['restoreHold', 'slotVolumes'])
-  t.deepEqual(missingFeatures(FORMAT_NEWEST), [])
-  t.deepEqual(missingFeatures(FORMAT_NEWEST + 1), [])
+  t.deepEqual(missingFeatures(LATEST_FORMAT), [])
+  t.deepEqual(missingFeatures(LATEST_FORMAT + 1), [])
 })
 
 // Written by the commits 3e7b31b and 4849041; see `record-sample.ts`.
@@ -135,7 +135,7 @@ test('updating the cluster object does not lower the format', (t) => {
 
 test('data from a newer release stops a replica with an error that names the release', async (t) => {
   const replica = new Replica()
-  const format = FORMAT_NEWEST + 1
+  const format = LATEST_FORMAT + 1
   const expected = { code: 'NEWER_FORMAT', message: /Skein 7\.8\.9 or later/ }
   t.throws(
     () => replica.feed(newerFormatEntry(format, [{ type: 'futureField' }, raise(format, '7.8.9')])),
@@ -150,8 +150,8 @@ test('data from a newer release stops a replica with an error that names the rel
 
 test('a corrupt entry that looks like a newer format is skipped', (t) => {
   const replica = new Replica()
-  const format = FORMAT_NEWEST + 1
-  for (const actions of [[], 'none', [raise(FORMAT_NEWEST)], [null], { type: 'raiseFormat' }]) {
+  const format = LATEST_FORMAT + 1
+  for (const actions of [[], 'none', [raise(LATEST_FORMAT)], [null], { type: 'raiseFormat' }]) {
     assertRejected(
       t,
       replica.feed(newerFormatEntry(format, actions as readonly unknown[])),
@@ -163,6 +163,6 @@ test('a corrupt entry that looks like a newer format is skipped', (t) => {
 
 test('the package version is at least the release of the newest format', (t) => {
   const [major = 0, minor = 0] = packageVersion().split('.').map(Number)
-  const [neededMajor = 0, neededMinor = 0] = releaseOf(FORMAT_NEWEST).split('.').map(Number)
+  const [neededMajor = 0, neededMinor = 0] = releaseOf(LATEST_FORMAT).split('.').map(Number)
   t.true(major > neededMajor || (major === neededMajor && minor >= neededMinor))
 })

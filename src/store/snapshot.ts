@@ -8,7 +8,7 @@ import { SwarmError } from '../base/errors.ts'
 import { auditEventShape } from './audit/audit-event.ts'
 import type { AuditEvent } from './audit/audit-event.ts'
 import { pack, unpack } from './codec.ts'
-import { FORMAT_FIRST, FORMAT_NEWEST, formatOf, newerFormatError, releaseOf } from './format.ts'
+import { FORMAT_FIRST, LATEST_FORMAT, formatOf, newerFormatError, releaseOf } from './format.ts'
 import { isRecord } from './plain-value.ts'
 import type { StoreImage } from './store.ts'
 import { TABLES, definitionOf, tableNames } from './tables.ts'
@@ -89,7 +89,7 @@ class ImageReader {
     if (!Number.isSafeInteger(format) || Number(format) < FORMAT_FIRST) {
       throw corrupt(`unknown format ${String(format)}`)
     }
-    if (Number(format) > FORMAT_NEWEST) {
+    if (Number(format) > LATEST_FORMAT) {
       throw newerFormatError(`store snapshot of format ${String(format)}`, release)
     }
     if (typeof index !== 'number') throw corrupt('the index is missing')

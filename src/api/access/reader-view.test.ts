@@ -31,7 +31,7 @@ test('read-only users may pass common ps options, but none that reveal the envir
   }
 })
 
-needing('ps')('only the rejected options make ps print environments', async (t) => {
+needing('ps')('only the rejected options make ps print environment variables', async (t) => {
   const marker = `marker-${process.pid}`
   const child = spawn('sleep', ['600'], { env: { PASSWORD: marker, PATH: SYSTEM_PATH } })
   t.teardown(() => void child.kill())

@@ -41,7 +41,7 @@ interface HttpHandler {
   /** Returns the headers that every reply includes. */
   headers(): Readonly<Record<string, string>>
   /**
-   * Must handle operating errors itself. The signal aborts when the client disconnects or the
+   * Must handle operational errors itself. The signal aborts when the client disconnects or the
    * server closes.
    */
   handle(message: IncomingMessage, signal: AbortSignal): Promise<Reply>

@@ -18,7 +18,7 @@ import { createOptionsCipher } from '../../volumes/option-encryption.ts'
 import { VolumeStore } from '../../volumes/volume-store.ts'
 import { updateCluster } from '../../control/commands/commands.ts'
 import type { NodeDescription } from '../../store/tables/nodes.ts'
-import { FORMAT_NEWEST } from '../../store/format.ts'
+import { LATEST_FORMAT } from '../../store/format.ts'
 import { Store } from '../../store/store.ts'
 import type { Action, ProposeOptions, Proposer } from '../../store/transactions/transaction.ts'
 import type {
@@ -78,7 +78,7 @@ class LocalProposer implements Proposer {
         origin: options.origin,
       },
       this.store.index + 1,
-      FORMAT_NEWEST,
+      LATEST_FORMAT,
     )
     if (result.ok) return Promise.resolve({ index: result.index })
     return Promise.reject(new SwarmError(result.code, result.message))
@@ -99,7 +99,7 @@ export class LocalSwarm implements SwarmControl, SwarmManagement {
   /** Nodes that do not run the newest release. */
   outdatedNodes: readonly string[] = []
   /** The format of the next swarm that `init` creates. */
-  format: number = FORMAT_NEWEST
+  format: number = LATEST_FORMAT
 
   status(): SwarmStatus {
     return this.#status

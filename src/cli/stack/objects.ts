@@ -8,7 +8,7 @@ import { filterQuery } from '../client/swarm-api.ts'
 import type { SecretOrConfigJson, NetworkJson, ServiceJson, SwarmApi } from '../client/swarm-api.ts'
 
 /** The two kinds of objects that appear as files in containers. */
-export const FILE_KINDS = ['secrets', 'configs'] as const
+export const SECRET_AND_CONFIG_KINDS = ['secrets', 'configs'] as const
 
 export interface StackObjects {
   readonly services: readonly ServiceJson[]

@@ -3,7 +3,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { CommandContext } from '../parser/command.ts'
 import { ApiError } from '../client/connection.ts'
 import { SwarmApi, filterQuery } from '../client/swarm-api.ts'
-import { FILE_KINDS, fetchStackObjects, stackFilters } from './objects.ts'
+import { SECRET_AND_CONFIG_KINDS, fetchStackObjects, stackFilters } from './objects.ts'
 
 /**
  * How long to wait for tasks to stop. The wait needs a limit because a node that is down never
@@ -42,7 +42,7 @@ export async function removeStack(
   const services = found.services.map(({ ID, Spec }) => {
     return { kind: 'service', path: `/services/${ID}`, name: Spec.Name }
   })
-  const secretsAndConfigs = FILE_KINDS.map((kind) =>
+  const secretsAndConfigs = SECRET_AND_CONFIG_KINDS.map((kind) =>
     found[kind].map(({ ID, Spec }) => {
       return { kind: kind.slice(0, -1), path: `/${kind}/${ID}`, name: Spec.Name }
     }),

@@ -11,7 +11,7 @@ import type { CommandContext } from '../parser/command.ts'
 import { ApiError } from '../client/connection.ts'
 import { SwarmApi, filterQuery } from '../client/swarm-api.ts'
 import type { SecretOrConfigJson } from '../client/swarm-api.ts'
-import { FILE_KINDS } from './objects.ts'
+import { SECRET_AND_CONFIG_KINDS } from './objects.ts'
 
 type Kind = 'secrets' | 'configs'
 type Bodies = Readonly<Record<Kind, readonly SecretOrConfigBody[]>>
@@ -41,7 +41,7 @@ export class StackSecretsAndConfigs {
    * empty ID.
    */
   async find(bodies: Bodies): Promise<Ids> {
-    await Promise.all(FILE_KINDS.map((kind) => this.#find(kind)))
+    await Promise.all(SECRET_AND_CONFIG_KINDS.map((kind) => this.#find(kind)))
     const ids = (kind: Kind): ReadonlyMap<string, string> =>
       new Map([...bodies[kind].map(({ Name }) => [Name, ''] as const), ...this.#ids(kind)])
     return { secrets: ids('secrets'), configs: ids('configs') }

@@ -18,7 +18,7 @@ import { createMesh } from '../../mesh/mesh.ts'
 import type { MeshHost } from '../../mesh/mesh.ts'
 import { interfaceOf, nodeAddresses, publishedAddresses } from '../discovery/advertise.ts'
 import type { NodeAddresses } from '../discovery/advertise.ts'
-import { FORMAT_FIRST, FORMAT_NEWEST } from '../../store/format.ts'
+import { FORMAT_FIRST, LATEST_FORMAT } from '../../store/format.ts'
 import { ClusterKeys } from '../keys/cluster-keys.ts'
 import type { Admission, JoinDetails } from './join-authority.ts'
 import { SwarmMember } from '../member.ts'
@@ -68,7 +68,7 @@ export async function openStartContext(
       privateKeySeed: key.seed,
       listenAddresses: listenMultiaddrs(addresses.listen),
       announceAddresses: [buildMultiaddr(addresses.advertised)],
-      format: FORMAT_NEWEST,
+      format: LATEST_FORMAT,
     },
   )
   const keyFile = { ...location, seed: key.seed }
@@ -194,7 +194,7 @@ export function buildJoinDetails(
     ...publishedAddresses(start.addresses, start.addresses.advertised.host),
     availability,
     description: start.components.describe(),
-    format: FORMAT_NEWEST,
+    format: LATEST_FORMAT,
   }
 }
 

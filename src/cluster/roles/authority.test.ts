@@ -8,7 +8,7 @@ import { SimulatedClock } from '../../raft/index.ts'
 import type { Message } from '../../raft/index.ts'
 import { memberNumber } from '../../raft/runtime/membership/member-numbers.ts'
 import { sampleTransfer } from '../../raft/testing/sample-transfer.ts'
-import { FORMAT_NEWEST } from '../../store/format.ts'
+import { LATEST_FORMAT } from '../../store/format.ts'
 import { Store } from '../../store/store.ts'
 import { clusterDraft, nodeDraft, writeTo } from '../../store/testing/fixtures.ts'
 import { create } from '../../store/testing/replica.ts'
@@ -54,10 +54,10 @@ function takeoverMessages(
 }
 
 async function startUpgraded(voters: number, learners: number): Promise<MixedSwarm> {
-  const formats = Array.from({ length: voters + learners }, () => FORMAT_NEWEST)
+  const formats = Array.from({ length: voters + learners }, () => LATEST_FORMAT)
   const swarm = await MixedSwarm.start(voters, learners, formats)
   const isUpgraded = (): boolean =>
-    swarm.nodes.every(({ machine }) => machine.store.cluster()?.format === FORMAT_NEWEST)
+    swarm.nodes.every(({ machine }) => machine.store.cluster()?.format === LATEST_FORMAT)
   await swarm.until(isUpgraded, 'the newest format')
   return swarm
 }
@@ -119,13 +119,13 @@ test('nodes that were down during a promotion follow the new manager', async (t)
   for (const id of ['n3', 'n5']) await swarm.stopNode(id)
   await swarm.promote('n4')
   await makeLeader(swarm, 'n4')
-  for (const id of ['n3', 'n5']) await swarm.startNode(id, FORMAT_NEWEST)
+  for (const id of ['n3', 'n5']) await swarm.startNode(id, LATEST_FORMAT)
   const follow = (id: string): boolean => swarm.node(id).raft?.leader === 'n4'
   await swarm.until(() => follow('n3') && follow('n5'), 'both nodes to follow the new leader')
   // Write enough entries to require a snapshot.
   await swarm.stopNode('n5')
   for (let name = 0; name < 40; name += 1) await swarm.write(create.service(`s${name}`, `s${name}`))
-  await swarm.startNode('n5', FORMAT_NEWEST)
+  await swarm.startNode('n5', LATEST_FORMAT)
   await swarm.until(() => swarm.node('n5').machine.store.list('services').length === 40, 'all')
   t.is(swarm.leader?.id, 'n4')
   await swarm.stopAll()

@@ -18,7 +18,7 @@ import {
 } from '../../raft/index.ts'
 import type { CommittedEntry, Server, StateMachine, Transport } from '../../raft/index.ts'
 import { encodeTransaction, readFormatByte } from '../../store/codec.ts'
-import { FORMAT_FIRST, FORMAT_NEWEST, formatOf } from '../../store/format.ts'
+import { FORMAT_FIRST, LATEST_FORMAT, formatOf } from '../../store/format.ts'
 import { StoreStateMachine } from '../../store/state-machine.ts'
 import { clusterDraft, nodeDraft, transactionOf } from '../../store/testing/fixtures.ts'
 import { create } from '../../store/testing/replica.ts'
@@ -170,7 +170,7 @@ export class MixedSwarm {
       { id, address: id, snapshotThreshold: 15, trailingEntries: 5 },
     )
     node.raft = raft
-    if (format === FORMAT_NEWEST) raft.onLeadership(() => this.#onLeadership(node, formats))
+    if (format === LATEST_FORMAT) raft.onLeadership(() => this.#onLeadership(node, formats))
     for (const listener of this.#listeners) listener()
   }
 

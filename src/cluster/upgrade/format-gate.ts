@@ -8,7 +8,7 @@ import { SwarmError } from '../../base/errors.ts'
 import type { Line, Message, SnapshotTransfer, Transport } from '../../raft/index.ts'
 import type { TransportHandler } from '../../raft/index.ts'
 import { readFormatByte } from '../../store/codec.ts'
-import { FORMAT_NEWEST } from '../../store/format.ts'
+import { LATEST_FORMAT } from '../../store/format.ts'
 import type { MemberFormats } from './member-formats.ts'
 
 /** Wraps a transport and filters the messages for each member. */
@@ -33,9 +33,9 @@ export class FormatGate implements Transport {
 
   send(to: string, messages: readonly Message[]): void {
     if (this.#formats.isBehind(to)) return
-    const format = this.#formats.linked(to) ?? FORMAT_NEWEST
+    const format = this.#formats.linked(to) ?? LATEST_FORMAT
     const readable =
-      format >= FORMAT_NEWEST ? messages : messages.filter((message) => isReadable(message, format))
+      format >= LATEST_FORMAT ? messages : messages.filter((message) => isReadable(message, format))
     if (readable.length > 0) this.#transport.send(to, readable)
   }
 

@@ -12,7 +12,7 @@ import type { Random } from '../../base/random.ts'
 import { RetryLoop } from '../../base/retry-loop.ts'
 import type { Mesh } from '../../mesh/ports.ts'
 import type { Origin } from '../../store/audit/audit-event.ts'
-import { FORMAT_NEWEST, formatOf, releaseOf } from '../../store/format.ts'
+import { LATEST_FORMAT, formatOf, releaseOf } from '../../store/format.ts'
 import type { Proposer, RaiseFormatAction } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { FORMAT_RETRY_MAX_MS, FORMAT_RETRY_MIN_MS } from '../limits.ts'
@@ -35,7 +35,7 @@ interface Components {
 }
 
 /** Returns the action that raises the format. `cluster` is the ID of the cluster object. */
-export function raiseFormat(cluster: string, format: number = FORMAT_NEWEST): RaiseFormatAction {
+export function raiseFormat(cluster: string, format: number = LATEST_FORMAT): RaiseFormatAction {
   return { type: 'raiseFormat', cluster, format, release: releaseOf(format) }
 }
 
@@ -97,7 +97,7 @@ export class FormatSwitch {
   /** Returns the newest format that every node reads, if the swarm does not use it yet. */
   #targetFormat(): number | undefined {
     const { store, formats } = this.#components
-    for (let format = FORMAT_NEWEST; format > formatOf(store); format -= 1) {
+    for (let format = LATEST_FORMAT; format > formatOf(store); format -= 1) {
       if (formats.lacking(format).length === 0) return format
     }
     return undefined

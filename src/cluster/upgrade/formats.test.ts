@@ -5,7 +5,7 @@
 import test from 'ava'
 import * as fc from 'fast-check'
 import { defined } from '../../base/assert.ts'
-import { FORMAT_NEWEST as NEW, formatOf, releaseOf } from '../../store/format.ts'
+import { LATEST_FORMAT as NEW, formatOf, releaseOf } from '../../store/format.ts'
 import { snapshotBytes, create } from '../../store/testing/replica.ts'
 import { MixedSwarm, makeLeader, type MixedNode } from '../testing/mixed-swarm.ts'
 

@@ -5,7 +5,7 @@
  */
 import type { RaftLane } from '../../mesh/mesh.ts'
 import type { Mesh } from '../../mesh/ports.ts'
-import { FORMAT_NEWEST, formatOf, releaseOf } from '../../store/format.ts'
+import { LATEST_FORMAT, formatOf, releaseOf } from '../../store/format.ts'
 import type { StoreView } from '../../store/view.ts'
 
 interface Components {
@@ -52,7 +52,7 @@ export class MemberFormats {
   lacking(format: number): readonly string[] {
     const { mesh, store } = this.#components
     const announced = new Map(mesh.peers().map((peer) => [peer.nodeId, peer.format]))
-    announced.set(this.#self, FORMAT_NEWEST)
+    announced.set(this.#self, LATEST_FORMAT)
     const lacking = store.list('nodes').flatMap(({ id, description }) => {
       const newest = announced.get(id)
       if (newest !== undefined && newest >= format) return []

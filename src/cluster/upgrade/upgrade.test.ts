@@ -1,6 +1,6 @@
 /** Tests `swarm upgrade` between managers of different releases. */
 import test from 'ava'
-import { FORMAT_NEWEST } from '../../store/format.ts'
+import { LATEST_FORMAT } from '../../store/format.ts'
 import { clusterDraft, nodeDraft } from '../../store/testing/fixtures.ts'
 import { Replica, create } from '../../store/testing/replica.ts'
 import { serveUpgrades, upgradeSwarm } from './upgrade.ts'
@@ -26,11 +26,11 @@ test('the leader only raises the format to the one that the requesting manager c
   // The first two requests are the forms that release 0.2.0 sends.
   await request(undefined)
   await request({ user: 'root', command: 'swarm upgrade' })
-  await request({ format: FORMAT_NEWEST })
-  for (const format of [FORMAT_NEWEST + 1, 0, 1.5, '3']) {
+  await request({ format: LATEST_FORMAT })
+  for (const format of [LATEST_FORMAT + 1, 0, 1.5, '3']) {
     await t.throwsAsync(request({ format }), { code: 'INVALID_ARGUMENT' })
   }
-  t.deepEqual(raised, [2, 2, FORMAT_NEWEST])
+  t.deepEqual(raised, [2, 2, LATEST_FORMAT])
 })
 
 test('an upgrade is rejected while the leader runs an older release', async (t) => {

@@ -8,7 +8,7 @@ import type { Mesh } from '../../mesh/ports.ts'
 import { parseRequester } from '../../store/audit/audit-event.ts'
 import type { Requester } from '../../identity/requester.ts'
 import type { Origin } from '../../store/audit/audit-event.ts'
-import { FORMAT_NEWEST, formatOf, releaseOf } from '../../store/format.ts'
+import { LATEST_FORMAT, formatOf, releaseOf } from '../../store/format.ts'
 import { isRecord } from '../../store/plain-value.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { MemberFormats } from './member-formats.ts'
@@ -65,9 +65,9 @@ export async function upgradeSwarm(
   member: UpgradingMember,
   { force, requester }: { readonly force: boolean; readonly requester?: Requester | undefined },
 ): Promise<SwarmUpgrade> {
-  const release = releaseOf(FORMAT_NEWEST)
-  const without = member.formats.lacking(FORMAT_NEWEST)
-  if (formatOf(member.store) >= FORMAT_NEWEST) return { release, without: [] }
+  const release = releaseOf(LATEST_FORMAT)
+  const without = member.formats.lacking(LATEST_FORMAT)
+  if (formatOf(member.store) >= LATEST_FORMAT) return { release, without: [] }
   if (without.length > 0 && !force) {
     const message = `swarm: not every node runs Skein ${release} or later: ${without.join(', ')}`
     const advice = 'upgrade them first, or continue without them: --force'
@@ -78,7 +78,7 @@ export async function upgradeSwarm(
     throw new SwarmError('NO_LEADER', 'the swarm has no leader at the moment')
   const { nodeId } = member
   if (leader === nodeId)
-    await member.raiseFormat(FORMAT_NEWEST, requester && { ...requester, nodeId })
+    await member.raiseFormat(LATEST_FORMAT, requester && { ...requester, nodeId })
   else await member.store.waitForIndex(await forwardToLeader(member, leader, requester))
   return { release, without }
 }
@@ -89,10 +89,10 @@ async function forwardToLeader(
   requester: Requester | undefined,
 ): Promise<number> {
   // An older leader would only raise the format to the newest one it knows, and report success.
-  if ((formats.linked(leader) ?? FORMAT_NEWEST) < FORMAT_NEWEST) {
+  if ((formats.linked(leader) ?? LATEST_FORMAT) < LATEST_FORMAT) {
     const name = store.get('nodes', leader)?.description.hostname ?? leader
     const message = `swarm: the leader, ${name}, runs an older release; upgrade that node first`
     throw new SwarmError('FAILED_PRECONDITION', message)
   }
-  return Number(await mesh.request(leader, RAISE_METHOD, { ...requester, format: FORMAT_NEWEST }))
+  return Number(await mesh.request(leader, RAISE_METHOD, { ...requester, format: LATEST_FORMAT }))
 }

@@ -68,10 +68,10 @@ export function containerPlan(definition: ContainerDefinition, context: RunConte
 /** Returns a container's address on its first network, for its hosts file and resolver. */
 export function primaryNetworkConfig(
   { endpoints, nameservers }: AttachedContainer,
-  request: ContainerNetworkMode,
+  mode: ContainerNetworkMode,
 ): TaskNetworking | undefined {
   const [first] = endpoints
-  if (first === undefined || request.type !== 'networks') return undefined
+  if (first === undefined || mode.type !== 'networks') return undefined
   const { address, prefixLength, gateway } = first
   return { cidr: `${address}/${prefixLength}`, gateway, bridge: '', nameservers }
 }

@@ -1,7 +1,7 @@
 /** Tests restored services against the real store and control loop. */
 import test from 'ava'
 import { defined } from '../../base/assert.ts'
-import { FORMAT_NEWEST } from '../../store/format.ts'
+import { LATEST_FORMAT } from '../../store/format.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { nodeDraft, serviceSpec } from '../../store/testing/fixtures.ts'
 import { restoreDefinition, saveDefinitions, parseDefinitions } from './backup.ts'
@@ -16,7 +16,7 @@ const DATABASE = withMounts(serviceSpec('db', 2), volume('data'))
 /** Creates a swarm whose nodes n0, n1, … have these hostnames. */
 async function createSwarm(
   hostnames: readonly string[],
-  format: number = FORMAT_NEWEST,
+  format: number = LATEST_FORMAT,
 ): Promise<FakeSwarm> {
   const swarm = new FakeSwarm(1, 24, format)
   for (const [index, hostname] of hostnames.entries()) {
@@ -73,7 +73,7 @@ function savedHostnames(saved: SavedObject): string[] {
   return (saved.table === 'services' ? (saved.volumes ?? []) : []).map(({ hostname }) => hostname)
 }
 
-for (const format of [2, FORMAT_NEWEST]) {
+for (const format of [2, LATEST_FORMAT]) {
   test(`a service saved in format ${format} waits, then starts on the hosts with its data`, async (t) => {
     const saved = await backUp(DATABASE, format)
     t.deepEqual(savedHostnames(saved).toSorted(), ['a', 'b'])

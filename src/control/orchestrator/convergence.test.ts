@@ -6,7 +6,7 @@ import test from 'ava'
 import * as fc from 'fast-check'
 import { assert } from '../../base/assert.ts'
 import { SwarmError } from '../../base/errors.ts'
-import { FORMAT_FIRST, FORMAT_NEWEST } from '../../store/format.ts'
+import { FORMAT_FIRST, LATEST_FORMAT } from '../../store/format.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { serviceSpec, taskSpec } from '../../store/testing/fixtures.ts'
@@ -294,7 +294,7 @@ test('a slot moves away from its data only when it must, and the move is reporte
           { data: 'movable', ...creation },
           { type: 'wait', durationMs: 300 },
         ]
-        return converge([...start, ...events], seed, latencyMs, FORMAT_NEWEST)
+        return converge([...start, ...events], seed, latencyMs, LATEST_FORMAT)
       },
     ),
     { numRuns: 40 },
@@ -318,7 +318,7 @@ const REGRESSIONS: Readonly<Record<string, Parameters<typeof converge>>> = {
     ],
     1,
     7,
-    FORMAT_NEWEST,
+    LATEST_FORMAT,
   ],
   'an update while a task waits for its restart on a full node': [
     [

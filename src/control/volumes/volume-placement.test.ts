@@ -1,7 +1,7 @@
 /* Tests that a service stays with its data, and reports when it cannot. */
 import test from 'ava'
 import { defined } from '../../base/assert.ts'
-import { FORMAT_NEWEST, releaseOf } from '../../store/format.ts'
+import { LATEST_FORMAT, releaseOf } from '../../store/format.ts'
 import type { MountSpec, ServiceSpec } from '../../store/specs/spec.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { serviceSpec } from '../../store/testing/fixtures.ts'
@@ -33,11 +33,11 @@ class Fixture {
     this.swarm = new FakeSwarm(1, 24, format)
   }
 
-  static async start(spec = database(), format: number = FORMAT_NEWEST): Promise<Fixture> {
+  static async start(spec = database(), format: number = LATEST_FORMAT): Promise<Fixture> {
     const fixture = new Fixture(format)
     const { swarm } = fixture
     await swarm.start(3)
-    if (format === FORMAT_NEWEST) fixture.keepNoHistory()
+    if (format === LATEST_FORMAT) fixture.keepNoHistory()
     for (const id of ['n0', 'n2']) swarm.setAvailability(id, 'pause')
     fixture.id = swarm.createService(spec)
     swarm.createService(onNode(serviceSpec('other', 3), 'n1'))
@@ -108,7 +108,7 @@ for (const [name, spec] of Object.entries({
   'stop-first without capacity for two': withCpuReservation(database()),
   'start-first without capacity for two': withCpuReservation(database(START_FIRST)),
 })) {
-  for (const format of [1, 2, FORMAT_NEWEST]) {
+  for (const format of [1, 2, LATEST_FORMAT]) {
     test(`updates and rollbacks keep the node: ${name}, format ${format}`, async (t) => {
       const fixture = await Fixture.start(spec, format)
       for (const rollback of [false, true]) {
@@ -118,7 +118,7 @@ for (const [name, spec] of Object.entries({
         t.not(fixture.task.id, before)
       }
       t.is(fixture.notice, undefined)
-      t.is(fixture.swarm.store.list('slotVolumes').length, Number(format === FORMAT_NEWEST))
+      t.is(fixture.swarm.store.list('slotVolumes').length, Number(format === LATEST_FORMAT))
     })
   }
 }
@@ -288,7 +288,7 @@ test('a service created before the upgrade gets volume records, including for an
   await fixture.setAvailability('n1', 'active')
   t.regex(fixture.notice ?? '', /host-n1/)
   const { id: cluster } = defined(swarm.store.cluster(), 'cluster')
-  const format = FORMAT_NEWEST
+  const format = LATEST_FORMAT
   swarm.write([{ type: 'raiseFormat', cluster, format, release: releaseOf(format) }])
   fixture.keepNoHistory()
   await fixture.scale(0)
@@ -335,7 +335,7 @@ test('every run of a job uses the same node', async (t) => {
 })
 
 test('a task that is evicted before the leader has seen it run still leaves a record', async (t) => {
-  const swarm = new FakeSwarm(1, 24, FORMAT_NEWEST)
+  const swarm = new FakeSwarm(1, 24, LATEST_FORMAT)
   await swarm.start(2)
   const Placement = { Constraints: ['node.labels.disk!=hdd'] }
   const id = swarm.createService(withTemplate(database(), { Placement }))

@@ -1,7 +1,10 @@
 import { resolve } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
 
-/** Makes tasks that mount the API socket wait for it: they can start before the API listens. */
+/**
+ * Delays tasks that mount the API socket until the API is listening. Otherwise they could start
+ * before the socket exists.
+ */
 export class ApiSocket implements Disposable {
   readonly #path: string
   readonly #listening = Promise.withResolvers<string>()
@@ -12,7 +15,7 @@ export class ApiSocket implements Disposable {
     this.#listening.promise.catch(() => {})
   }
 
-  /** Resolves to the socket's absolute path once the API listens. @throws SHUTTING_DOWN */
+  /** Resolves to the socket's absolute path once the API is listening. @throws SHUTTING_DOWN */
   readonly whenListening = (): Promise<string> => this.#listening.promise
 
   onListening(): void {

@@ -14,7 +14,7 @@ import { decompress } from './decompression.ts'
 import { commitImages } from './image-loader.ts'
 import type { LoadOptions } from './image-loader.ts'
 import { readImageTree } from '../oci/image-tree.ts'
-import type { ImageParts, LocalImages } from '../storage/local-images.ts'
+import type { ImageStorage, LocalImages } from '../storage/local-images.ts'
 import { MEDIA_TYPES, toDescriptor, encodeManifest } from '../oci/oci-document.ts'
 import type { ConfigDocument } from '../oci/oci-document.ts'
 import type { Platform } from '../oci/platform.ts'
@@ -47,7 +47,7 @@ interface ImportResult {
  * @throws INVALID_ARGUMENT, STORAGE_FULL, ABORTED …
  */
 export async function importFiles(
-  parts: ImageParts,
+  parts: ImageStorage,
   local: LocalImages,
   tar: AsyncIterable<Uint8Array>,
   options: ImportOptions,

@@ -14,7 +14,7 @@ import { forEachConcurrently } from '../for-each-concurrently.ts'
 import type { ImageLayer } from './image-conversion.ts'
 import { layersOf } from '../oci/image-tree.ts'
 import type { ImageTree, PlatformImage } from '../oci/image-tree.ts'
-import type { ImageParts, LocalImages } from '../storage/local-images.ts'
+import type { ImageStorage, LocalImages } from '../storage/local-images.ts'
 import { DEFAULT_TAG, familiarName } from '../oci/reference.ts'
 import { abortError } from '../single-flight.ts'
 import type { Tag, TagTarget } from '../storage/tag-table.ts'
@@ -48,7 +48,7 @@ export interface LoadOptions {
 
 /** Loads an archive. @throws INVALID_ARGUMENT, STORAGE_FULL, ABORTED … */
 export async function loadArchive(
-  parts: ImageParts,
+  parts: ImageStorage,
   local: LocalImages,
   tar: AsyncIterable<Uint8Array>,
   options: LoadOptions,
@@ -64,7 +64,7 @@ export async function loadArchive(
 
 /** Adds the images of a staged archive to this node and assigns their names. */
 export async function commitImages(
-  parts: ImageParts,
+  parts: ImageStorage,
   local: LocalImages,
   { archive, images }: { readonly archive: Archive; readonly images: readonly ArchiveImage[] },
   options: LoadOptions,
@@ -78,7 +78,7 @@ export async function commitImages(
 
 /** Commits the complete images of a tree, for every platform. */
 async function commitTree(
-  parts: ImageParts,
+  parts: ImageStorage,
   { archive, known }: LoadContext,
   tree: ImageTree,
   signal: AbortSignal | undefined,
@@ -102,7 +102,7 @@ interface LoadContext {
 }
 
 async function commitLayer(
-  parts: ImageParts,
+  parts: ImageStorage,
   { archive, known }: LoadContext,
   { layer, signal }: { readonly layer: ImageLayer; readonly signal: AbortSignal | undefined },
 ): Promise<void> {
@@ -121,7 +121,10 @@ async function commitLayer(
 }
 
 /** Returns the blob/diff ID pairs of the images on this node. */
-async function verifiedLayerPairs({ tags }: ImageParts, local: LocalImages): Promise<Set<string>> {
+async function verifiedLayerPairs(
+  { tags }: ImageStorage,
+  local: LocalImages,
+): Promise<Set<string>> {
   const known = new Set<string>()
   for (const root of tags.images()) {
     for (const image of (await local.maybeTree(root))?.images ?? []) {
@@ -137,7 +140,7 @@ function pairKey({ digest, diffId }: ImageLayer): string {
 
 /** Unpacks all layers of an image whose blobs are stored, calling `onUnpacked` for each blob. */
 export async function unpackImage(
-  parts: ImageParts,
+  parts: ImageStorage,
   image: PlatformImage,
   options: {
     readonly signal?: AbortSignal | undefined
@@ -151,14 +154,17 @@ export async function unpackImage(
 }
 
 /** Reads a layer from its original blob if that is stored, and from its plain tar otherwise. */
-export function layerSource({ content }: ImageParts, { digest, diffId }: ImageLayer): LayerSource {
+export function layerSource(
+  { content }: ImageStorage,
+  { digest, diffId }: ImageLayer,
+): LayerSource {
   const blobDigest = content.has(digest) ? digest : diffId
   return { digest: blobDigest, diffId, read: () => content.read(blobDigest) }
 }
 
 /** Registers images whose content is stored, and assigns their names. */
 export async function nameImages(
-  parts: ImageParts,
+  parts: ImageStorage,
   local: LocalImages,
   images: readonly ArchiveImage[],
   { resolveLatest, validateNames }: LoadOptions,
@@ -196,7 +202,7 @@ function nextGeneration(digest: Digest, known: readonly (TagTarget | undefined)[
 
 /** Returns Docker's message for a name that moves from another image. */
 async function renamingLines(
-  parts: ImageParts,
+  parts: ImageStorage,
   local: LocalImages,
   name: string,
   digest: Digest,

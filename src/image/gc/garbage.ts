@@ -8,7 +8,7 @@ import type { Logger } from '../../base/log.ts'
 import type { Digest } from '../oci/digest.ts'
 import { layersOf } from '../oci/image-tree.ts'
 import type { ImageTree } from '../oci/image-tree.ts'
-import type { ImageParts, LocalImages } from '../storage/local-images.ts'
+import type { ImageStorage, LocalImages } from '../storage/local-images.ts'
 
 /** The number of blobs and layers that a collection deleted. */
 interface CollectionResult {
@@ -43,7 +43,7 @@ interface LiveSet {
  * @throws any error from reading an image, in which case nothing is deleted
  */
 export async function collectGarbage(
-  parts: ImageParts,
+  parts: ImageStorage,
   local: LocalImages,
   options: CollectionOptions,
 ): Promise<CollectionResult> {

@@ -13,7 +13,7 @@ import type { PartialLayers } from './garbage.ts'
 import type { ImageLayer } from '../archives/image-conversion.ts'
 import { layerSource } from '../archives/image-loader.ts'
 import { layersOf } from '../oci/image-tree.ts'
-import type { ImageParts, LocalImages } from '../storage/local-images.ts'
+import type { ImageStorage, LocalImages } from '../storage/local-images.ts'
 import type { ImageAccess } from '../swarm-ports.ts'
 import type { Retention } from './retention.ts'
 import type { UnfinishedImages } from '../storage/unfinished-images.ts'
@@ -24,7 +24,7 @@ export const COLLECTION_INTERVAL_MS = 10 * 60_000
 interface CollectorComponents {
   readonly clock: Clock
   readonly log: Logger
-  readonly parts: ImageParts
+  readonly parts: ImageStorage
   readonly local: LocalImages
   readonly lock: CollectionLock
   readonly retention: Retention

@@ -19,7 +19,7 @@ interface CostComponents {
 }
 
 /** Estimates each node's cost for `layers`, which must all be local. Results follow `nodeIds`. */
-export async function imageCosts(
+export async function estimateTransferCosts(
   { clock, peers, exchange }: CostComponents,
   layers: ReadonlySet<Digest>,
   {

@@ -35,7 +35,7 @@ export function linkCost({ rttMs = 0, via }: ImageLink = {}): number {
 }
 
 /** Registers the handler that reports which holder is nearest to this node. */
-export function serveLinks(peers: ImagePeers): void {
+export function serveProximityQueries(peers: ImagePeers): void {
   peers.handle(METHOD, (body) => {
     const { holders } = decode('linkRequest', body)
     const reachable = new Set(peers.peers())

@@ -5,9 +5,9 @@ import type { Digest } from '../oci/digest.ts'
 import { DiskReserve } from '../storage/disk-reserve.ts'
 import { FetchGuard } from './fetch-guard.ts'
 import type { GuardComponents } from './fetch-guard.ts'
-import { imageCosts } from './image-costs.ts'
-import { serveLinks } from './links.ts'
-import type { ImageParts } from '../storage/local-images.ts'
+import { estimateTransferCosts } from './image-costs.ts'
+import { serveProximityQueries } from './links.ts'
+import type { ImageStorage } from '../storage/local-images.ts'
 import { PeerFetcher } from './peer-fetcher.ts'
 import { serveImages } from './peer-server.ts'
 import type { ServerComponents } from './peer-server.ts'
@@ -17,29 +17,29 @@ export class PeerTransfer {
   readonly exchange: LayerExchange
   readonly fetcher: PeerFetcher
   readonly #components: ExchangeComponents & { readonly access: ImageAccess }
-  readonly #parts: ImageParts
+  readonly #storage: ImageStorage
 
   /** Partial layers are stored under `directory`. */
   constructor(
     components: ExchangeComponents & { readonly access: ImageAccess },
-    parts: ImageParts,
+    storage: ImageStorage,
     directory: string,
   ) {
     this.#components = components
-    this.#parts = parts
-    const { content, layers } = parts
-    const storage = { reserve: new DiskReserve(directory), directory: `${directory}/arriving` }
-    this.exchange = new LayerExchange(components, { ...storage, layers })
+    this.#storage = storage
+    const { content, layers } = storage
+    const incoming = { reserve: new DiskReserve(directory), directory: `${directory}/arriving` }
+    this.exchange = new LayerExchange(components, { ...incoming, layers })
     this.fetcher = new PeerFetcher(components, { content, exchange: this.exchange })
   }
 
-  /** See {@link imageCosts}. */
-  costs(
+  /** Estimates how much of `layers` each node would have to fetch, and over which link. */
+  estimateCosts(
     layers: ReadonlySet<Digest>,
-    options: Parameters<typeof imageCosts>[2],
-  ): ReturnType<typeof imageCosts> {
+    options: Parameters<typeof estimateTransferCosts>[2],
+  ): ReturnType<typeof estimateTransferCosts> {
     const { clock, peers } = this.#components
-    return imageCosts({ clock, peers, exchange: this.exchange }, layers, options)
+    return estimateTransferCosts({ clock, peers, exchange: this.exchange }, layers, options)
   }
 
   /** Starts serving peer requests. */
@@ -48,10 +48,10 @@ export class PeerTransfer {
     onPeerRequest: ServerComponents['onPeerRequest'],
   ): void {
     const { peers, access } = this.#components
-    const { content } = this.#parts
+    const { content } = this.#storage
     const guard = new FetchGuard({ content, access, local, lookup })
     serveImages({ peers, content, guard, onPeerRequest, local })
-    serveLinks(peers)
+    serveProximityQueries(peers)
     this.exchange.serve(
       (nodeId, { diffId, index }) => guard.assertMayFetch(nodeId, { digest: diffId, index }),
       // Managers may fetch everything.

@@ -6,7 +6,7 @@ import { fetchImage } from '../image-fetch.ts'
 import { nameImages, unpackImage } from '../archives/image-loader.ts'
 import type { LoadOptions } from '../archives/image-loader.ts'
 import { selectImage, noMatchingPlatform } from '../oci/image-tree.ts'
-import type { ImageParts, LocalImages } from '../storage/local-images.ts'
+import type { ImageStorage, LocalImages } from '../storage/local-images.ts'
 import type { Platform } from '../oci/platform.ts'
 import { DEFAULT_TAG, canonicalTag, familiarName, parseReference } from '../oci/reference.ts'
 import { LayerProgress } from './progress.ts'
@@ -18,7 +18,7 @@ import { splitName } from './endpoints.ts'
 interface PullComponents {
   readonly clock: Clock
   readonly log: Logger
-  readonly parts: ImageParts
+  readonly parts: ImageStorage
   readonly local: LocalImages
 }
 

@@ -16,7 +16,7 @@ import { convertImage } from '../archives/image-conversion.ts'
 import type { BlobSource } from '../archives/image-conversion.ts'
 import { layersOf, readImageTree } from '../oci/image-tree.ts'
 import type { ImageTree, PlatformImage } from '../oci/image-tree.ts'
-import type { ImageParts, LocalImages } from '../storage/local-images.ts'
+import type { ImageStorage, LocalImages } from '../storage/local-images.ts'
 import { MEDIA_TYPES, decodeImageDocument } from '../oci/oci-document.ts'
 import type { ProgressHandler } from '../ports.ts'
 import { canonicalTag, familiarName, parseReference } from '../oci/reference.ts'
@@ -28,7 +28,7 @@ const MAX_CONCURRENT_UPLOADS = 3
 
 interface PushComponents {
   readonly clock: Clock
-  readonly parts: ImageParts
+  readonly parts: ImageStorage
   readonly local: LocalImages
 }
 
@@ -95,7 +95,7 @@ export async function pushImage(
  * Converts the image if necessary, so that every layer is either stored here or in the registry.
  */
 async function toPushableForm(
-  { content }: ImageParts,
+  { content }: ImageStorage,
   tree: ImageTree,
   { repository, signal }: { readonly repository: Repository; readonly signal: AbortSignal },
 ): Promise<{ readonly content: BlobSource; readonly tree: ImageTree }> {

@@ -18,7 +18,7 @@ import { canonicalTag, familiarName, tryParseReference } from '../oci/reference.
 import type { Tag, TagTable } from './tag-table.ts'
 
 /** The storage components of the image store. */
-export interface ImageParts {
+export interface ImageStorage {
   readonly content: ContentStore
   readonly layers: LayerStore
   readonly tags: TagTable
@@ -40,10 +40,10 @@ const ID_PATTERN = /^(?:sha256:)?[0-9a-f]{1,64}$/
 
 export class LocalImages {
   readonly #log: Logger
-  readonly #parts: ImageParts
+  readonly #parts: ImageStorage
   readonly #trees = new Map<Digest, ImageTree>()
 
-  constructor(log: Logger, parts: ImageParts) {
+  constructor(log: Logger, parts: ImageStorage) {
     this.#log = log
     this.#parts = parts
   }

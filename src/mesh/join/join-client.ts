@@ -15,7 +15,7 @@ import {
   isJoinProof,
   JOIN_NONCE_BYTES,
   joinProof,
-  tokenName,
+  tokenId,
   type JoinExchange as ProofContext,
 } from '../../identity/join-proof.ts'
 import { parseJoinToken, type JoinToken } from '../../identity/join-token.ts'
@@ -186,7 +186,7 @@ class JoinAttempt {
     signal: AbortSignal,
   ): Promise<Uint8Array> {
     const joinerNonce = this.#components.random.bytes(JOIN_NONCE_BYTES)
-    const token = tokenName(this.#token.secret)
+    const token = tokenId(this.#token.secret)
     await exchange.send({ type: 'hello', version: JOIN_VERSION, nonce: joinerNonce, token })
     const challenge = expectType(throwIfRefused(await exchange.receive(signal)), 'challenge')
     const context: ProofContext = {

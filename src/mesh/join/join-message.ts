@@ -40,7 +40,7 @@ export interface JoinHello {
   readonly type: 'hello'
   readonly version: number
   readonly nonce: Uint8Array
-  /** The `tokenName` of the node's secret. The first release omits it. */
+  /** The `tokenId` of the node's secret. The first release omits it. */
   readonly token?: Uint8Array
 }
 

@@ -1,8 +1,9 @@
 /**
- * The manager's side of the join protocol. Non-members are tightly limited: only a few at a time,
- * ten seconds to prove that they know a secret, small messages, and a growing backoff for addresses
- * that fail. Nothing changes and nothing expensive happens before the proof, so an unknown token
- * costs only a random number. After the proof, the authority proposes the node record.
+ * The manager's side of the join protocol. Unauthenticated peers are subject to strict limits: a
+ * cap on concurrent joins, a ten-second authentication deadline, a maximum message size and a
+ * growing backoff for addresses that fail. No state changes and no expensive work is done before
+ * authentication: for an unknown token, the manager only has to generate a few random bytes. After
+ * authentication, `JoinAuthority` proposes the new node's record to Raft.
  */
 import { randomBytes } from 'node:crypto'
 import type { Connection } from '@libp2p/interface'
@@ -14,12 +15,12 @@ import {
   JOIN_NONCE_BYTES,
   joinCandidates,
   joinProof,
-  provenSecret,
-  tokenName,
+  findMatchingSecret,
+  tokenId,
   type JoinCandidate,
   type JoinExchange as ProofContext,
   type JoinSecrets,
-  type ProvenSecret,
+  type MatchedSecret,
 } from '../../identity/join-proof.ts'
 import type { JoinRole } from '../../identity/join-token.ts'
 import { nodeIdOf } from '../../identity/peer-id.ts'
@@ -43,26 +44,25 @@ export const JOIN_ADMIT_TIMEOUT_MS = 30_000
 /** Maximum number of concurrent admissions, which contend for the log. Further ones are queued. */
 const JOIN_ADMISSIONS_MAX = 16
 /**
- * Minimum interval between joins that do not name their token, as in the first release. Each one
- * requires trying up to 258 secrets twice. Further joins wait, and are rejected once the wait gets
- * too long.
+ * Minimum interval between legacy (0.1.0) join requests, which carry no token ID. Each one requires
+ * trying up to 258 secrets twice. Further requests wait, and are rejected if the wait is too long.
  */
 const LEGACY_JOIN_INTERVAL_MS = 100
 
-/** A node that has proved that it knows a secret. */
+/** A node that has authenticated with a join secret. */
 export interface JoiningNode {
   readonly nodeId: string
   readonly peerId: string
   /** The role that the secret grants. */
   readonly role: JoinRole
-  /** The one-time secret that the node proved. Undefined if it proved the role's regular secret. */
+  /** The secret that the node authenticated with, if it was a one-time secret. */
   readonly oneTimeSecret?: string
   /** The node's description of itself, unverified. */
   readonly details: unknown
 }
 
 /** The result of a successful proof. */
-type ProofResult = ProvenSecret & { readonly details: unknown }
+type ProofResult = MatchedSecret & { readonly details: unknown }
 
 /** The cluster's side of a join. Results may change from one call to the next. */
 export interface JoinAuthority {
@@ -89,7 +89,7 @@ export class JoinServer {
   readonly #backoff: FailureBackoff
   readonly #admissions = new Semaphore(JOIN_ADMISSIONS_MAX)
   readonly #secretIndex = new SecretIndex()
-  /** Earliest time at which the next join without a token name may proceed. */
+  /** Earliest time at which the next join without a token ID may proceed. */
   #nextLegacyJoinMs = 0
 
   constructor(components: JoinServerComponents, self: { readonly peerId: string }) {
@@ -103,22 +103,22 @@ export class JoinServer {
   /** Serves one join stream. */
   onStream(stream: MuxedStream, connection: Connection): void {
     const exchange = new JoinExchange(stream, JOIN_MESSAGE_BYTES_MAX)
-    // This promise settles within the deadlines, and every operating error is sent to the peer.
+    // This promise settles within the deadlines, and every operational error is sent to the peer.
     void this.#serve(exchange, connection)
   }
 
   async #serve(exchange: JoinExchange, connection: Connection): Promise<void> {
     const joinerPeerId = connection.remotePeer.toString()
     const source = rateLimitKey(connection.remoteAddr.toString())
-    let secretProven = false
+    let isAuthenticated = false
     try {
       this.#checkLimits(source)
-      const proven = await this.#authenticate(exchange, joinerPeerId)
-      secretProven = true
+      const matched = await this.#authenticate(exchange, joinerPeerId)
+      isAuthenticated = true
       this.#backoff.forget(source)
-      await this.#admit(exchange, connection, proven)
+      await this.#admit(exchange, connection, matched)
     } catch (error) {
-      if (!secretProven && countsAsFailure(error)) this.#backoff.recordFailure(source)
+      if (!isAuthenticated && countsAsFailure(error)) this.#backoff.recordFailure(source)
       this.#log.info({ source, joinerPeerId, err: errorText(error) }, 'join refused')
       await this.#reject(exchange, error)
     }
@@ -161,11 +161,11 @@ export class JoinServer {
     await exchange.send(this.#buildChallenge(context, candidates))
     timeout.extend()
     const { proof, details } = expectType(await exchange.receive(timeout.signal), 'proof')
-    const proven = provenSecret(proof, candidates, context)
-    if (proven === undefined) {
+    const matched = findMatchingSecret(proof, candidates, context)
+    if (matched === undefined) {
       throw new SwarmError('UNAUTHENTICATED', 'join token: invalid or rotated secret')
     }
-    return { ...proven, details }
+    return { ...matched, details }
   }
 
   /**
@@ -213,13 +213,17 @@ export class JoinServer {
     }
   }
 
-  async #admit(exchange: JoinExchange, connection: Connection, proven: ProofResult): Promise<void> {
+  async #admit(
+    exchange: JoinExchange,
+    connection: Connection,
+    matched: ProofResult,
+  ): Promise<void> {
     using timeout = deadline(this.#clock, JOIN_ADMIT_TIMEOUT_MS, 'join')
     const caller = callerIdentity(connection)
     const { nodeId } = caller
-    const admit = (): Promise<unknown> => this.#authority.admit({ ...caller, ...proven })
+    const admit = (): Promise<unknown> => this.#authority.admit({ ...caller, ...matched })
     const admission = await this.#admissions.run(timeout.signal, admit)
-    this.#log.info({ nodeId, role: proven.role }, 'node admitted')
+    this.#log.info({ nodeId, role: matched.role }, 'node admitted')
     await exchange.send({ type: 'admitted', admission })
     await this.#close(exchange, timeout.signal)
   }
@@ -247,22 +251,22 @@ export class JoinServer {
   }
 }
 
-/** Indexes the secrets by token name, and rebuilds the index only when they change. */
+/** Indexes the secrets by token ID, and rebuilds the index only when they change. */
 class SecretIndex {
   #secrets: JoinSecrets | undefined
-  #byName: ReadonlyMap<string, JoinCandidate> = new Map()
+  #byId: ReadonlyMap<string, JoinCandidate> = new Map()
 
-  /** Returns the secret with this name, or an empty list if there is no such token. */
-  find(secrets: JoinSecrets, name: Uint8Array): readonly JoinCandidate[] {
+  /** Returns the secret with this token ID, or an empty list if there is no such token. */
+  find(secrets: JoinSecrets, id: Uint8Array): readonly JoinCandidate[] {
     const { worker, manager, once } = this.#secrets ?? {}
     if (worker !== secrets.worker || manager !== secrets.manager || once !== secrets.once) {
-      const named = joinCandidates(secrets).map(
-        (candidate) => [hex(tokenName(candidate.secret)), candidate] as const,
+      const entries = joinCandidates(secrets).map(
+        (candidate) => [hex(tokenId(candidate.secret)), candidate] as const,
       )
-      this.#byName = new Map(named)
+      this.#byId = new Map(entries)
       this.#secrets = secrets
     }
-    const found = this.#byName.get(hex(name))
+    const found = this.#byId.get(hex(id))
     return found === undefined ? [] : [found]
   }
 }
@@ -297,9 +301,7 @@ export function expectType<T extends JoinMessage['type']>(
   return message as Extract<JoinMessage, { readonly type: T }>
 }
 
-/**
- * A node that cannot decrypt the join secrets is not a manager, so the error is reported as such.
- */
+/** Only managers can decrypt the join secrets, so a failure is reported as "not a manager". */
 function mapNotManager(error: unknown): unknown {
   if (!isSwarmError(error, 'NOT_MANAGER')) return error
   return new SwarmError(

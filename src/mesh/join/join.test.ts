@@ -9,7 +9,7 @@ import { needing } from '../../base/testing/needs.ts'
 import { issueCertificate } from '../../identity/certificate.ts'
 import { newClusterRoot, rootDigest } from '../../identity/cluster-root.ts'
 import type { SigningKey } from '../../identity/ed25519.ts'
-import { isJoinProof, joinProof, tokenName, type JoinSecrets } from '../../identity/join-proof.ts'
+import { isJoinProof, joinProof, tokenId, type JoinSecrets } from '../../identity/join-proof.ts'
 import { formatJoinToken, newJoinSecret } from '../../identity/join-token.ts'
 import { nodeKey } from '../../identity/node-key.ts'
 import { ONE_TIME_TOKENS_MAX, type OneTimeSecret } from '../../identity/one-time-secrets.ts'
@@ -239,12 +239,12 @@ test.serial(
     const once = [{ role: 'worker', secret: newJoinSecret(systemRandom) }] as const
     cluster.secrets = { ...cluster.secrets, once }
     const { secret } = once[0]
-    const named = await requestChallenge(t, mesh, { secret, name: tokenName(secret) })
+    const named = await requestChallenge(t, mesh, { secret, name: tokenId(secret) })
     t.true(named.isProven)
     t.deepEqual(named.challenge.onceProofs, [])
     t.is(await named.admitted(), 'admitted')
     const unknown = newJoinSecret(systemRandom)
-    const wrong = await requestChallenge(t, mesh, { secret: unknown, name: tokenName(unknown) })
+    const wrong = await requestChallenge(t, mesh, { secret: unknown, name: tokenId(unknown) })
     t.false(wrong.isProven)
     t.is(await wrong.admitted(), 'refused')
     const old = await requestChallenge(t, mesh, { secret })

@@ -147,7 +147,7 @@ export class SiteRelay {
     if (queue.size >= QUEUED_APPENDS_MAX) return
     this.#queues.set(from, queue)
     const pendingMessage = getMessage()
-    // This promise settles with the fetch, which handles every operating error.
+    // This promise settles with the fetch, which handles every operational error.
     void queue.run(async () => {
       const message = await pendingMessage
       if (queue.size === 1) this.#queues.delete(from)

@@ -10,7 +10,7 @@ export const FRAME_KIND = {
   end: 1,
   /** The handler failed. The body is a wire error in msgpack. */
   failure: 2,
-  /** The opener's first frame. The body is a `StreamHeader` in msgpack. */
+  /** The initiator's first frame. The body is a `StreamHeader` in msgpack. */
   header: 3,
   /** The acceptor's first frame, which confirms that a handler has taken the stream. */
   accepted: 4,

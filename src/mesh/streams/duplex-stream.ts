@@ -49,7 +49,7 @@ export class DuplexStream implements Duplex {
   #inbox: Uint8Array[] = []
   #inboxBytes = 0
   /** Byte counts that have not been acknowledged yet. */
-  #arrivedBytes = 0
+  #receivedBytes = 0
   #consumedBytes = 0
   /** How reading ended. Set only once. */
   #outcome: 'ended' | SwarmError | undefined
@@ -219,7 +219,7 @@ export class DuplexStream implements Duplex {
 
   #onData(body: Uint8Array): void {
     if (this.#outcome !== undefined) return
-    this.#arrivedBytes += body.length
+    this.#receivedBytes += body.length
     if (this.#discarding) {
       this.#consumedBytes += body.length
       return
@@ -233,15 +233,15 @@ export class DuplexStream implements Duplex {
   }
 
   #acknowledgeArrived(): void {
-    if (this.#arrivedBytes > 0) this.#acknowledge()
+    if (this.#receivedBytes > 0) this.#acknowledge()
   }
 
   /** No acknowledgement is needed once the peer has ended its side or the stream is gone. */
   #acknowledge(): void {
     if (this.#outcome !== undefined || this.#stream.writeStatus !== 'writable') return
-    const counts = { receivedBytes: this.#arrivedBytes, consumedBytes: this.#consumedBytes }
+    const counts = { receivedBytes: this.#receivedBytes, consumedBytes: this.#consumedBytes }
     if (counts.receivedBytes + counts.consumedBytes === 0) return
-    this.#arrivedBytes = 0
+    this.#receivedBytes = 0
     this.#consumedBytes = 0
     this.#writer.send(encodeAcknowledgement(counts))
   }

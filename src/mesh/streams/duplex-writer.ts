@@ -29,7 +29,7 @@ export class DuplexWriter {
   readonly #clock: Clock
   readonly #window: CongestionWindow
   #sentBytes = 0
-  #arrivedBytes = 0
+  #receivedBytes = 0
   #consumedBytes = 0
   /** Chunks in flight, oldest first, with their end offset in the stream and their send time. */
   readonly #chunks: { readonly endBytes: number; readonly sentMs: number }[] = []
@@ -86,9 +86,9 @@ export class DuplexWriter {
 
   /** @throws INVALID_ARGUMENT if the peer acknowledges bytes that were never sent */
   onAcknowledgement({ receivedBytes, consumedBytes }: Acknowledgement): void {
-    this.#arrivedBytes += receivedBytes
+    this.#receivedBytes += receivedBytes
     this.#consumedBytes += consumedBytes
-    if (this.#arrivedBytes > this.#sentBytes || this.#consumedBytes > this.#arrivedBytes) {
+    if (this.#receivedBytes > this.#sentBytes || this.#consumedBytes > this.#receivedBytes) {
       throw new SwarmError(
         'INVALID_ARGUMENT',
         'stream: the peer acknowledged bytes that were not sent',
@@ -102,7 +102,7 @@ export class DuplexWriter {
   destroy(error: SwarmError): void {
     if (this.#error !== undefined) return
     this.#error = error
-    this.#window.release(this.#sentBytes - this.#arrivedBytes)
+    this.#window.release(this.#sentBytes - this.#receivedBytes)
     this.#wakeWriter()
   }
 
@@ -129,7 +129,7 @@ export class DuplexWriter {
     const now = this.#clock.monotonicMs()
     let delayMs = 0
     let [oldest] = this.#chunks
-    while (oldest !== undefined && oldest.endBytes <= this.#arrivedBytes) {
+    while (oldest !== undefined && oldest.endBytes <= this.#receivedBytes) {
       delayMs = now - oldest.sentMs
       this.#chunks.shift()
       oldest = this.#chunks[0]

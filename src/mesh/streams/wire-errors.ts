@@ -1,6 +1,6 @@
 /**
  * Errors on the wire consist of a code that both sides know and a message. Anything other than an
- * operating error becomes INTERNAL. A failed assertion is never sent, and crashes this process
+ * operational error becomes INTERNAL. A failed assertion is never sent, and crashes this process
  * instead.
  */
 import { AssertionError } from '../../base/assert.ts'

@@ -30,7 +30,7 @@ export const ANNOUNCED_IDS_MAX = 2_048
 
 /**
  * Sends one announcement to a neighbour.
- * @throws operating errors
+ * @throws operational errors
  */
 type SendAnnouncement = (nodeId: string, body: unknown) => Promise<unknown>
 
@@ -123,7 +123,7 @@ export class LinkStates {
       const lastSent = this.#lastSent.get(nodeId)
       if (lastSent?.sequence === this.#sequence && lastSent.incarnation === incarnation) continue
       this.#lastSent.set(nodeId, { incarnation, sequence: this.#sequence })
-      // This promise settles by the request's deadline and handles every operating error.
+      // This promise settles by the request's deadline and handles every operational error.
       void this.#send(nodeId, body)
     }
   }

@@ -27,7 +27,7 @@ interface RouteFinderComponents {
   neighbours(): readonly Neighbour[]
   /**
    * Asks a neighbour for the relays that it knows to `target`.
-   * @throws operating errors
+   * @throws operational errors
    */
   queryRelays(neighbour: string, target: string): Promise<readonly string[]>
 }

@@ -98,7 +98,7 @@ function leadsTo(connection: Connection, { frontend, target, reason }: DroppedTa
   )
 }
 
-/** Whether a connection must be flushed for this reason; see {@link Dropped}. */
+/** Whether a connection must be flushed for this reason; see {@link DroppedTarget}. */
 function shouldFlush(connection: Connection, reason: DroppedTarget['reason']): boolean {
   switch (reason) {
     case 'removed':

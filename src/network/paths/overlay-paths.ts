@@ -11,11 +11,11 @@ import { errorText, isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { PeerLinks } from '../network.ts'
 import type { PeerRelays } from '../plane/plane-reconciler.ts'
-import type { DesiredPlane } from '../plane/desired-plane.ts'
+import type { DesiredDataPlane } from '../plane/desired-plane.ts'
 import type { LinkState } from '../servers/desired-servers.ts'
 import type { EchoSocket, EchoReply } from './echo-socket.ts'
 import { TunnelProber } from './tunnel-prober.ts'
-import type { PassingSizes } from './tunnel-prober.ts'
+import type { TunnelReachability } from './tunnel-prober.ts'
 
 /** On a metered link, a tunnel is probed at most once in this many keepalive intervals. */
 const METERED_PROBE_INTERVALS = 8
@@ -39,7 +39,7 @@ export interface PathComponents {
 }
 
 /** The part of the plane that tunnels depend on. */
-type TunnelledPlane = Pick<DesiredPlane, 'tunnelAddress' | 'vxlan' | 'peers'>
+type TunnelledPlane = Pick<DesiredDataPlane, 'tunnelAddress' | 'vxlan' | 'peers'>
 
 interface Peer {
   readonly prober: TunnelProber
@@ -84,7 +84,7 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
   }
 
   /** Returns which packets the tunnel to a node is known to let through. */
-  reachabilityOf(nodeId: string): PassingSizes {
+  reachabilityOf(nodeId: string): TunnelReachability {
     return this.#peers.get(nodeId)?.prober.reachability ?? 'all'
   }
 

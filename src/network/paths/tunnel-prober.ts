@@ -44,13 +44,13 @@ export const BLOCKED_CHECK_MS_MAX = 320_000
 const CHECKS_PER_LARGE_PROBE = 30
 
 /** The packet sizes that a tunnel lets through. */
-export type PassingSizes = 'all' | 'small' | 'none'
+export type TunnelReachability = 'all' | 'small' | 'none'
 
 interface ProberComponents {
   readonly clock: Pick<Clock, 'after'>
   /** Sends an echo request of the given size. */
   readonly sendProbe: (bytes: number) => void
-  /** Called when `passing` changes. */
+  /** Called when `reachability` changes. */
   readonly changed: () => void
   /** Returns the minimum interval between checks, for metered links. */
   readonly minIntervalMs: () => number
@@ -61,7 +61,7 @@ export class TunnelProber {
   readonly #components: ProberComponents
   /** Size of the overlay's largest packets. */
   #largeBytes = 0
-  #passing: PassingSizes
+  #reachability: TunnelReachability
   /** The current probe size and the remaining attempts; undefined between checks. */
   #probing: { readonly size: 'small' | 'large'; remaining: number } | undefined
   #timer: Timer | undefined
@@ -71,14 +71,14 @@ export class TunnelProber {
   #hasSmallReply = false
   #checks = 0
 
-  constructor(components: ProberComponents, presumed: PassingSizes = 'all') {
-    this.#passing = presumed
+  constructor(components: ProberComponents, presumed: TunnelReachability = 'all') {
+    this.#reachability = presumed
     this.#components = components
   }
 
   /** The latest result, or the presumed state until there is one. */
-  get reachability(): PassingSizes {
-    return this.#passing
+  get reachability(): TunnelReachability {
+    return this.#reachability
   }
 
   /** Starts probing immediately. Call it when the path has changed. */
@@ -110,7 +110,7 @@ export class TunnelProber {
     }
     this.#hasSmallReply = true
     if (this.#probing?.size === 'large') return
-    if (this.#passing !== 'all') this.#probe('large')
+    if (this.#reachability !== 'all') this.#probe('large')
     else if (this.#probing !== undefined) this.#scheduleCheck(OPEN_CHECK_MS)
   }
 
@@ -118,7 +118,7 @@ export class TunnelProber {
     // The periodic check of a blocked tunnel sends a single packet.
     this.#probing = {
       size,
-      remaining: size === 'small' && this.#passing !== 'all' ? 1 : PROBE_ATTEMPTS,
+      remaining: size === 'small' && this.#reachability !== 'all' ? 1 : PROBE_ATTEMPTS,
     }
     this.#sendAttempt()
   }
@@ -158,13 +158,13 @@ export class TunnelProber {
 
   #check(): void {
     this.#checks += 1
-    const isLarge = this.#passing === 'all' && this.#checks % CHECKS_PER_LARGE_PROBE === 0
+    const isLarge = this.#reachability === 'all' && this.#checks % CHECKS_PER_LARGE_PROBE === 0
     this.#probe(isLarge ? 'large' : 'small')
   }
 
-  #set(passing: PassingSizes): void {
-    if (passing === this.#passing) return
-    this.#passing = passing
+  #set(reachability: TunnelReachability): void {
+    if (reachability === this.#reachability) return
+    this.#reachability = reachability
     this.#components.changed()
   }
 }

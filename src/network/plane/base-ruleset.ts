@@ -53,7 +53,7 @@ import type { KernelNames } from '../../host/kernel-names.ts'
 import { setRules } from '../nft/table-rules.ts'
 import type { SetRules } from '../nft/table-rules.ts'
 import { PLANE_SETS } from './plane-elements.ts'
-import type { PlaneFamily, SetName } from './plane-elements.ts'
+import type { IpFamily, SetName } from './plane-elements.ts'
 
 /**
  * The last two bytes of the sender's MAC address, which is a hash of the node ID. If two nodes
@@ -62,7 +62,7 @@ import type { PlaneFamily, SetName } from './plane-elements.ts'
 const PEER_MAC_SUFFIX = '@ll,80,16'
 
 /** Builds the base ruleset of a node's table for one address family. */
-export function buildBaseRuleset(names: KernelNames, family: PlaneFamily): SetRules<SetName> {
+export function buildBaseRuleset(names: KernelNames, family: IpFamily): SetRules<SetName> {
   const { addressType } = FAMILY_SYNTAX[family]
   const chains = buildChains(names, FAMILY_SYNTAX[family])
   return setRules({ family, name: names.table }, { sets: PLANE_SETS, chains, addressType })
@@ -94,7 +94,7 @@ interface FamilySyntax {
   readonly linkLocal: string
 }
 
-const FAMILY_SYNTAX: Readonly<Record<PlaneFamily, FamilySyntax>> = {
+const FAMILY_SYNTAX: Readonly<Record<IpFamily, FamilySyntax>> = {
   ipv4: {
     ip: 'ip',
     addressType: 'ipv4_addr',

@@ -4,7 +4,7 @@
  * host, so the range is skipped and reported. This module is pure.
  */
 import { ipv4Range, rangesOverlap } from '../../base/ipv4.ts'
-import type { DesiredPlane } from './desired-plane.ts'
+import type { DesiredDataPlane } from './desired-plane.ts'
 
 /** An interface address or route destination on a device that does not belong to the plane. */
 export interface ForeignAddress {
@@ -26,7 +26,7 @@ export interface Conflict {
 
 /** Returns the desired ranges that overlap the host's addresses and routes. */
 export function findConflicts(
-  desired: DesiredPlane,
+  desired: DesiredDataPlane,
   foreign: readonly ForeignAddress[],
 ): Conflict[] {
   const hostRanges = foreign
@@ -48,9 +48,9 @@ export function findConflicts(
 
 /** Removes `ranges` from the plane. Returns undefined if they include this node's subnet. */
 export function withoutRanges(
-  desired: DesiredPlane,
+  desired: DesiredDataPlane,
   ranges: readonly string[],
-): DesiredPlane | undefined {
+): DesiredDataPlane | undefined {
   if (ranges.length === 0) return desired
   const excluded = new Set(ranges)
   if (excluded.has(desired.subnet)) return undefined

@@ -28,7 +28,7 @@ import { elementText, encodeElement } from '../nft/set-element.ts'
 import { FAILURE_RETRY_MS } from '../store-follower.ts'
 import { buildBaseRuleset } from './base-ruleset.ts'
 import { buildDesiredPlane } from './desired-plane.ts'
-import type { DesiredPlane } from './desired-plane.ts'
+import type { DesiredDataPlane } from './desired-plane.ts'
 
 /** A store with helpers that write to it. The local node is called `self`. */
 class Fixture {
@@ -67,7 +67,7 @@ class Fixture {
     this.write({ type: 'create', table: 'tasks', object })
   }
 
-  desired(own?: readonly Task[]): DesiredPlane {
+  desired(own?: readonly Task[]): DesiredDataPlane {
     const optional = own === undefined ? {} : { own }
     const desired = buildDesiredPlane({ store: this.store, nodeId: 'here', ...optional })
     if (desired === undefined) throw new Error('no plane')
@@ -329,11 +329,11 @@ test('ranges that conflict with the host are skipped and reported', (t) => {
 
 /** A fake plane that records what is applied to it. */
 class RecordingPlane {
-  readonly applied: DesiredPlane[] = []
+  readonly applied: DesiredDataPlane[] = []
   forgotten = 0
   report: PlaneReport = { changes: 0, problems: [] }
 
-  apply(desired: DesiredPlane): Promise<PlaneReport> {
+  apply(desired: DesiredDataPlane): Promise<PlaneReport> {
     this.applied.push(desired)
     return Promise.resolve(this.report)
   }

@@ -16,8 +16,8 @@ import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { deriveIpv6Prefix } from '../../store/ipv6.ts'
-import { hasPlane, isTunnelEndpoint, overlayPath, tunnelBlocker } from '../underlay.ts'
-import type { TunnelPassing } from '../underlay.ts'
+import { hasKernelDataPlane, isTunnelEndpoint, overlayPath, tunnelBlocker } from '../underlay.ts'
+import type { ReachabilityLookup } from '../underlay.ts'
 import { baseAddressOf, gatewayOf, ipv4Number } from '../../base/ipv4.ts'
 import { nodeMac, taskMac, clusterVxlanId } from '../../host/kernel-names.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
@@ -42,7 +42,7 @@ export interface PlaneInputs {
   readonly own?: readonly Task[] | undefined
   /** Returns the relay node for `nodeId`, or undefined for a direct path, which is the default. */
   readonly relayTo?: ((nodeId: string) => string | undefined) | undefined
-  readonly reachabilityOf?: TunnelPassing
+  readonly reachabilityOf?: ReachabilityLookup
   /** Whether to run the mesh packet carrier even when no peer needs it. Defaults to false. */
   readonly carries?: () => boolean
 }
@@ -106,7 +106,7 @@ export type WireguardPeers = ReadonlyMap<
 >
 
 /** The complete desired state of the plane. */
-export interface DesiredPlane {
+export interface DesiredDataPlane {
   readonly nodeId: string
   readonly subnet: string
   readonly gateway: string
@@ -138,13 +138,13 @@ export interface DesiredPlane {
 }
 
 /** The part of the plane that does not depend on tasks and services. */
-export type PlaneBase = Omit<DesiredPlane, 'tasks' | 'networks' | 'encrypted'>
+export type PlaneBase = Omit<DesiredDataPlane, 'tasks' | 'networks' | 'encrypted'>
 
 /** The store's networks, keyed by ID. */
 export type Networks = ReadonlyMap<string, Network>
 
 /** Derives a node's desired plane. Returns undefined until the node has a subnet. */
-export function buildDesiredPlane(inputs: PlaneInputs): DesiredPlane | undefined {
+export function buildDesiredPlane(inputs: PlaneInputs): DesiredDataPlane | undefined {
   const base = buildPlaneBase(inputs)
   if (base === undefined) return undefined
   const networks = networksById(inputs.store)
@@ -336,7 +336,7 @@ function buildPeers(
     const { kind, reason } = overlayPath(node, self, inputs.reachabilityOf)
     const isCarried = kind === 'mesh'
     if (isCarried) notes.push(`node ${id}: ${SLOW_PATH_NOTE}: ${reason}`)
-    else if (obstacle !== undefined || (kind === 'none' && hasPlane(node))) {
+    else if (obstacle !== undefined || (kind === 'none' && hasKernelDataPlane(node))) {
       notes.push(`node ${id}: not reached over the overlay: ${obstacle ?? reason}`)
     }
     if (!isCarried && obstacle !== undefined) continue

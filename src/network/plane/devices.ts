@@ -30,7 +30,7 @@ import type { ForeignAddress } from './conflicts.ts'
 import { difference } from './difference.ts'
 import { toIpv6Address } from '../../store/ipv6.ts'
 import { kernelNames, bridgeMac, nodeMac } from '../../host/kernel-names.ts'
-import type { DesiredPlane, WireguardPeers } from './desired-plane.ts'
+import type { DesiredDataPlane, WireguardPeers } from './desired-plane.ts'
 
 /** VXLAN encapsulation overhead: the Ethernet, VXLAN, UDP and underlay IP headers. */
 export const OVERHEAD_BYTES = { ipv4: 50, ipv6: 70 } as const
@@ -81,7 +81,7 @@ export async function deleteDevice(socket: NetlinkSocket, name: string): Promise
 /** Creates or corrects the bridge and VXLAN devices. @throws NetlinkError, FAILED_PRECONDITION */
 export async function ensureDevices(
   socket: NetlinkSocket,
-  desired: DesiredPlane,
+  desired: DesiredDataPlane,
 ): Promise<PlaneDevices> {
   const names = kernelNames(desired.nodeId)
   const underlay = await findUnderlay(socket, desired)
@@ -103,7 +103,7 @@ export async function ensureDevices(
  */
 export async function ensureEncrypted(
   socket: NetlinkSocket,
-  { desired, mtu }: { readonly desired: DesiredPlane; readonly mtu: number },
+  { desired, mtu }: { readonly desired: DesiredDataPlane; readonly mtu: number },
   open: (name: string) => Promise<void>,
 ): Promise<EnsuredDevice> {
   const { encrypted: name } = kernelNames(desired.nodeId)
@@ -120,7 +120,7 @@ export async function ensureEncrypted(
  */
 export async function ensureAddresses(
   socket: NetlinkSocket,
-  desired: DesiredPlane,
+  desired: DesiredDataPlane,
   { bridge, vxlan, encrypted, wireguard }: PlaneDevices,
 ): Promise<number> {
   const { gateway, tunnelAddress, ipv6Prefix } = desired
@@ -226,7 +226,7 @@ interface Underlay {
   readonly mtu: number
 }
 
-async function findUnderlay(socket: NetlinkSocket, desired: DesiredPlane): Promise<Underlay> {
+async function findUnderlay(socket: NetlinkSocket, desired: DesiredDataPlane): Promise<Underlay> {
   const { underlayAddress } = desired.vxlan
   const addresses = (await socket.dump(dumpAddresses())).map(decodeAddress)
   const found = addresses.find(({ prefix }) => prefix.split('/')[0] === underlayAddress)
@@ -306,7 +306,7 @@ function deviceVanishedError(name: string): SwarmError {
 
 async function ensureVxlan(
   socket: NetlinkSocket,
-  desired: DesiredPlane,
+  desired: DesiredDataPlane,
   underlay: Underlay,
 ): Promise<{ readonly link: Link | undefined; readonly changes: number }> {
   const { id, port, macAddress, underlayAddress } = desired.vxlan

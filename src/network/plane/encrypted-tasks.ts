@@ -15,9 +15,9 @@ import { deleteRule, newRule } from '../netlink/rtnetlink/rule.ts'
 import type { Rule } from '../netlink/rtnetlink/rule.ts'
 import type { NetlinkSocket } from '../netlink/socket.ts'
 import { difference } from './difference.ts'
-import { addressInFamily, encryptedHop, planeFamilies } from './families.ts'
-import type { TouchedMembers } from './plane-derivation.ts'
-import type { PlaneFamily } from './plane-elements.ts'
+import { addressInFamily, encryptedHop, enabledFamilies } from './families.ts'
+import type { ChangedAddresses } from './plane-derivation.ts'
+import type { IpFamily } from './plane-elements.ts'
 import {
   ADDRESS_BITS,
   ROUTE_PROTOCOL,
@@ -26,21 +26,21 @@ import {
   encryptedTable,
   isEncryptedRoute,
   isHostRoute,
-  listPlaneRules,
+  listDataPlaneRules,
   routeKey,
   listRoutes,
   sendBatch,
 } from './routes.ts'
 import type { RouteChanges, RouteDevices } from './routes.ts'
 import { ENCRYPTED } from './desired-plane.ts'
-import type { DesiredPlane } from './desired-plane.ts'
+import type { DesiredDataPlane } from './desired-plane.ts'
 
 /** Comes after the rules for replies, which must return along the path that the client used. */
 const PRIORITY = RULE_PRIORITY + 10
 
 /** The inputs to the routes, other than the tasks. */
 interface RouteContext {
-  readonly desired: DesiredPlane
+  readonly desired: DesiredDataPlane
   readonly devices: RouteDevices
   /** Maps each peer's subnet to the index of the device that encrypts its traffic. */
   readonly links: ReadonlyMap<string, number | undefined>
@@ -52,7 +52,8 @@ export class EncryptedTasks {
   /** Addresses of the remote tasks that have a route; undefined if the kernel must be queried. */
   #routedAddresses: Set<string> | undefined
   /**
-   * Joined addresses of the local tasks that have a rule; undefined if the kernel must be queried.
+   * Addresses of the local tasks that have a rule, concatenated into one string; undefined if the
+   * kernel must be queried.
    */
   #ruleSources: string | undefined
 
@@ -71,9 +72,9 @@ export class EncryptedTasks {
    * since the previous call.
    */
   async apply(
-    desired: DesiredPlane,
+    desired: DesiredDataPlane,
     devices: RouteDevices,
-    touched?: TouchedMembers,
+    touched?: ChangedAddresses,
   ): Promise<RouteChanges> {
     const routed = this.#routedAddresses
     const ruleSources = this.#ruleSources
@@ -112,7 +113,7 @@ export class EncryptedTasks {
     remote: readonly string[],
   ): Promise<NetlinkRequest[]> {
     const current: Route[] = []
-    for (const family of planeFamilies(context.desired)) {
+    for (const family of enabledFamilies(context.desired)) {
       const filter = { family, protocol: ROUTE_PROTOCOL, table: TABLE_MAIN }
       const routes = await listRoutes(this.#socket, filter)
       current.push(
@@ -127,13 +128,16 @@ export class EncryptedTasks {
     return [...surplus.map(deleteRoute), ...missing.map(setRoute)]
   }
 
-  async #ruleRequests(desired: DesiredPlane, local: readonly string[]): Promise<NetlinkRequest[]> {
+  async #ruleRequests(
+    desired: DesiredDataPlane,
+    local: readonly string[],
+  ): Promise<NetlinkRequest[]> {
     const { bridge: inDevice } = kernelNames(desired.nodeId)
     const table = encryptedTable(desired)
     const current: Rule[] = []
     const expected: Rule[] = []
-    for (const family of planeFamilies(desired)) {
-      const rules = await listPlaneRules(this.#socket, family, [inDevice])
+    for (const family of enabledFamilies(desired)) {
+      const rules = await listDataPlaneRules(this.#socket, family, [inDevice])
       current.push(...rules.filter(({ source }) => source !== undefined))
       const common = { family, table, priority: PRIORITY, inDevice, protocol: ROUTE_PROTOCOL }
       expected.push(
@@ -153,7 +157,7 @@ function ruleKey({ source, table }: Rule): string {
 }
 
 /** Returns the node subnet that contains the address. All node subnets are the same size. */
-function subnetOf(address: string, { subnet }: DesiredPlane): string {
+function subnetOf(address: string, { subnet }: DesiredDataPlane): string {
   return formatCidr(ipv4Range(`${address}/${subnet.split('/')[1] ?? ''}`))
 }
 
@@ -162,7 +166,7 @@ function routesTo({ desired, links }: RouteContext, address: string): Route[] {
   const link = links.get(subnet)
   if (link === undefined) return []
   const [base = ''] = subnet.split('/')
-  return planeFamilies(desired).map((family) => ({
+  return enabledFamilies(desired).map((family) => ({
     type: 'unicast',
     destination: hostPrefix(desired, family, address),
     link,
@@ -176,6 +180,6 @@ function routesTo({ desired, links }: RouteContext, address: string): Route[] {
 }
 
 /** Returns the prefix that contains only this address. */
-function hostPrefix(desired: DesiredPlane, family: PlaneFamily, address: string): string {
+function hostPrefix(desired: DesiredDataPlane, family: IpFamily, address: string): string {
   return `${addressInFamily(desired, family, address)}/${ADDRESS_BITS[family]}`
 }

@@ -1,17 +1,17 @@
 /** Converts the plane's addresses to IPv4 or IPv6. This module is pure. */
 import { toIpv6Address, toIpv6Range } from '../../store/ipv6.ts'
-import type { PlaneFamily } from './plane-elements.ts'
-import type { DesiredPlane } from './desired-plane.ts'
+import type { IpFamily } from './plane-elements.ts'
+import type { DesiredDataPlane } from './desired-plane.ts'
 
 /** Returns the address families that the plane uses. */
-export function planeFamilies(desired: DesiredPlane): readonly PlaneFamily[] {
+export function enabledFamilies(desired: DesiredDataPlane): readonly IpFamily[] {
   return desired.ipv6Prefix === undefined ? ['ipv4'] : ['ipv4', 'ipv6']
 }
 
 /** Converts a plane address to the given family. */
 export function addressInFamily(
-  desired: DesiredPlane,
-  family: PlaneFamily,
+  desired: DesiredDataPlane,
+  family: IpFamily,
   address: string,
 ): string {
   const { ipv6Prefix } = desired
@@ -24,14 +24,14 @@ export function addressInFamily(
  * Returns a node's next-hop address on the encrypted path. IPv6 rejects a next hop that is routed
  * through another device, such as the tunnel, unless the address is link-local.
  */
-export function encryptedHop(desired: DesiredPlane, family: PlaneFamily, address: string): string {
+export function encryptedHop(desired: DesiredDataPlane, family: IpFamily, address: string): string {
   return family === 'ipv6'
     ? toIpv6Address('fe80::', address)
     : addressInFamily(desired, family, address)
 }
 
 /** Converts a plane range to the given family. */
-export function rangeInFamily(desired: DesiredPlane, family: PlaneFamily, range: string): string {
+export function rangeInFamily(desired: DesiredDataPlane, family: IpFamily, range: string): string {
   const { ipv6Prefix } = desired
   return family === 'ipv4' || ipv6Prefix === undefined ? range : toIpv6Range(ipv6Prefix, range)
 }

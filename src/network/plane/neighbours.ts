@@ -13,13 +13,13 @@ import {
 import type { ForwardingEntry, Neighbour } from '../netlink/rtnetlink/neighbour.ts'
 import type { NetlinkSocket } from '../netlink/socket.ts'
 import { difference } from './difference.ts'
-import { addressInFamily, planeFamilies } from './families.ts'
-import type { PlanePeer, DesiredPlane } from './desired-plane.ts'
+import { addressInFamily, enabledFamilies } from './families.ts'
+import type { PlanePeer, DesiredDataPlane } from './desired-plane.ts'
 
 /** Returns the requests that leave a device with exactly these permanent neighbours. */
 export async function neighbourRequests(
   socket: NetlinkSocket,
-  desired: DesiredPlane,
+  desired: DesiredDataPlane,
   options: {
     readonly link: number
     readonly neighbours: readonly Omit<Neighbour, 'link'>[]
@@ -32,7 +32,7 @@ export async function neighbourRequests(
     .map(decodeNeighbour)
     .filter((entry) => entry !== undefined)
     .filter((entry) => entry.link === link && entry.isPermanent)
-  const expected = planeFamilies(desired).flatMap((family) =>
+  const expected = enabledFamilies(desired).flatMap((family) =>
     neighbours.map(({ address, macAddress }): Neighbour => {
       return { link, address: formatAddress(desired, family, address), macAddress }
     }),
@@ -47,7 +47,7 @@ export async function neighbourRequests(
 /** Returns the requests that set each peer's tunnel endpoint on a VXLAN device. */
 export async function forwardingRequests(
   socket: NetlinkSocket,
-  desired: DesiredPlane,
+  desired: DesiredDataPlane,
   link: number,
   endpointOf: (peer: PlanePeer) => string | undefined,
 ): Promise<NetlinkRequest[]> {

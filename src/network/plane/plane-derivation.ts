@@ -32,16 +32,16 @@ import type {
   PlaneNetwork,
   PlaneInputs,
   PlaneTask,
-  DesiredPlane,
+  DesiredDataPlane,
 } from './desired-plane.ts'
 
 /** The addresses that joined or left each network, keyed by network ID. */
-export type TouchedMembers = ReadonlyMap<string, ReadonlySet<string>>
+export type ChangedAddresses = ReadonlyMap<string, ReadonlySet<string>>
 
 interface DerivedPlane {
-  readonly desired: DesiredPlane
+  readonly desired: DesiredDataPlane
   /** The members that may have changed since the previous derivation. */
-  readonly touched: TouchedMembers
+  readonly touched: ChangedAddresses
 }
 
 interface PlaneSources extends Omit<PlaneInputs, 'own'> {

@@ -9,9 +9,9 @@ import type { SetElement, SetType } from '../nft/set-element.ts'
 import { toIpv6Address } from '../../store/ipv6.ts'
 import { formatIpv4, mergedRanges } from '../../base/ipv4.ts'
 import { ENCRYPTED, encryptedMark } from './desired-plane.ts'
-import type { PlaneNetwork, PlaneTask, DesiredPlane } from './desired-plane.ts'
+import type { PlaneNetwork, PlaneTask, DesiredDataPlane } from './desired-plane.ts'
 
-export type PlaneFamily = 'ipv4' | 'ipv6'
+export type IpFamily = 'ipv4' | 'ipv6'
 
 /** All sets and maps, under the names that the rules use. */
 export const PLANE_SETS = {
@@ -57,7 +57,7 @@ type SmallSet = Exclude<SetName, LargeSet>
 type PlaneElements = Readonly<Record<SmallSet, readonly SetElement[]>>
 
 /** Returns the desired elements of all sets except the large ones. */
-export function planeElements(desired: DesiredPlane, family: PlaneFamily): PlaneElements {
+export function planeElements(desired: DesiredDataPlane, family: IpFamily): PlaneElements {
   const { tasks } = desired
   const address = addressConverter(desired, family)
   const ranges = (prefixes: readonly string[]): SetElement[] =>
@@ -92,7 +92,7 @@ export function planeElements(desired: DesiredPlane, family: PlaneFamily): Plane
  * Returns the peers' addresses in one family, deduplicated because two hosts may have the same
  * private address.
  */
-function peerAddresses({ peers }: DesiredPlane, family: PlaneFamily): readonly string[] {
+function peerAddresses({ peers }: DesiredDataPlane, family: IpFamily): readonly string[] {
   const all = peers.flatMap(({ addresses }) => addresses)
   return [...new Set(all)].filter((entry) => isIPv6(entry) === (family === 'ipv6'))
 }
@@ -126,8 +126,8 @@ interface ProfileAccess {
 }
 
 function listProfileAccess(
-  { tasks, networks }: DesiredPlane,
-  family: PlaneFamily,
+  { tasks, networks }: DesiredDataPlane,
+  family: IpFamily,
 ): ProfileAccess[] {
   const byId = new Map(networks.map((network) => [network.id, network]))
   const byKey = new Map(tasks.map((task) => [profileKey(task), task.networkIds]))
@@ -144,7 +144,7 @@ function listProfileAccess(
  * Returns a key for everything that the `members` set depends on, other than the members
  * themselves.
  */
-export function accessKey(desired: DesiredPlane, family: PlaneFamily): string {
+export function accessKey(desired: DesiredDataPlane, family: IpFamily): string {
   const profiles = listProfileAccess(desired, family)
   return profiles
     .map(({ profile, networks }) => [profile, ...networks.map(({ id }) => id)].join(' '))
@@ -156,7 +156,10 @@ export function accessKey(desired: DesiredPlane, family: PlaneFamily): string {
  *
  * @yields each element once
  */
-export function* memberElements(desired: DesiredPlane, family: PlaneFamily): Generator<SetElement> {
+export function* memberElements(
+  desired: DesiredDataPlane,
+  family: IpFamily,
+): Generator<SetElement> {
   const address = addressConverter(desired, family)
   for (const { profile, networks } of listProfileAccess(desired, family)) {
     const [first, ...others] = networks
@@ -177,8 +180,8 @@ export function* memberElements(desired: DesiredPlane, family: PlaneFamily): Gen
  * @yields each element once
  */
 export function* encryptedElements(
-  desired: DesiredPlane,
-  family: PlaneFamily,
+  desired: DesiredDataPlane,
+  family: IpFamily,
 ): Generator<SetElement> {
   const address = addressConverter(desired, family)
   for (const member of desired.encrypted) yield { key: [address(member)] }
@@ -186,8 +189,8 @@ export function* encryptedElements(
 
 /** Returns the elements of the large sets to add or remove for the `touched` addresses. */
 export function touchedElements(
-  desired: DesiredPlane,
-  family: PlaneFamily,
+  desired: DesiredDataPlane,
+  family: IpFamily,
   touched: ReadonlyMap<string, ReadonlySet<string>>,
 ): TouchedElement<LargeSet>[] {
   const address = addressConverter(desired, family)
@@ -209,8 +212,8 @@ export function touchedElements(
 
 /** Returns a function that converts a plane address to the given family. */
 function addressConverter(
-  { ipv6Prefix }: DesiredPlane,
-  family: PlaneFamily,
+  { ipv6Prefix }: DesiredDataPlane,
+  family: IpFamily,
 ): (ipv4: string) => string {
   if (family === 'ipv4' || ipv6Prefix === undefined) return (ipv4) => ipv4
   return (ipv4) => toIpv6Address(ipv6Prefix, ipv4)

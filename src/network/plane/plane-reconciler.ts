@@ -8,20 +8,20 @@ import type { Logger } from '../../base/log.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { AppliedProgress } from '../drain/progress.ts'
 import type { OwnTasks } from '../own-tasks.ts'
-import type { PassingSizes } from '../paths/tunnel-prober.ts'
+import type { TunnelReachability } from '../paths/tunnel-prober.ts'
 import { StoreFollower } from '../store-follower.ts'
 import { TimeSlices } from '../time-slices.ts'
 import { PlaneDerivation } from './plane-derivation.ts'
-import type { TouchedMembers } from './plane-derivation.ts'
+import type { ChangedAddresses } from './plane-derivation.ts'
 import type { PlaneReport } from './plane.ts'
-import type { DesiredPlane } from './desired-plane.ts'
+import type { DesiredDataPlane } from './desired-plane.ts'
 
 /** Interval between full comparisons with the kernel. */
 export const PLANE_VERIFY_MS = 60_000
 
 /** The part of `Plane` that the reconciler uses. */
 export interface AppliedPlane {
-  apply(desired: DesiredPlane, touched?: TouchedMembers): Promise<PlaneReport>
+  apply(desired: DesiredDataPlane, touched?: ChangedAddresses): Promise<PlaneReport>
   forget(): void
 }
 
@@ -41,7 +41,7 @@ export interface PeerRelays {
   /** Returns the node that relays packets to `nodeId`, or undefined for a direct path. */
   relayTo(nodeId: string): string | undefined
   /** Returns which packets the tunnel to a node lets through. Defaults to all. */
-  reachabilityOf?(nodeId: string): PassingSizes
+  reachabilityOf?(nodeId: string): TunnelReachability
   /**
    * Whether to keep the mesh packet carrier running even when no peer needs it. Defaults to false.
    */
@@ -57,7 +57,7 @@ export class PlaneReconciler {
   readonly #follower: StoreFollower
   #verifyTimer: Timer | undefined
   #problems: readonly string[] = []
-  #desired: DesiredPlane | undefined
+  #desired: DesiredDataPlane | undefined
 
   constructor(components: PlaneComponents, { nodeId }: { readonly nodeId: string }) {
     this.#components = components
@@ -87,7 +87,7 @@ export class PlaneReconciler {
   }
 
   /** The most recently applied state; undefined until this node has a subnet. */
-  get desired(): DesiredPlane | undefined {
+  get desired(): DesiredDataPlane | undefined {
     return this.#desired
   }
 

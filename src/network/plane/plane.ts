@@ -34,18 +34,18 @@ import {
 } from './devices.ts'
 import type { PlaneDevices } from './devices.ts'
 import { EncryptedTasks } from './encrypted-tasks.ts'
-import { planeFamilies, rangeInFamily } from './families.ts'
+import { enabledFamilies, rangeInFamily } from './families.ts'
 import { Firewall } from './firewall/firewall.ts'
 import { findHostFirewallProblems } from './firewall/host-firewall.ts'
 import { kernelNames } from '../../host/kernel-names.ts'
-import type { TouchedMembers } from './plane-derivation.ts'
-import type { PlaneFamily } from './plane-elements.ts'
+import type { ChangedAddresses } from './plane-derivation.ts'
+import type { IpFamily } from './plane-elements.ts'
 import { PortGuard } from './firewall/port-guard.ts'
 import { ensurePeers, ensureTaskNeighbours, ensureVirtualRanges, removeRoutes } from './routes.ts'
 import { ensureSettings } from './settings.ts'
 import { ensureSubnetRules } from './firewall/subnet-rules.ts'
 import { ensureTunnelEnd } from './tunnel-end.ts'
-import type { PlaneTask, DesiredPlane } from './desired-plane.ts'
+import type { PlaneTask, DesiredDataPlane } from './desired-plane.ts'
 import { StepRunner } from './step-runner.ts'
 
 interface PlaneOptions {
@@ -87,7 +87,7 @@ export class Plane implements AsyncDisposable {
   readonly #options: PlaneOptions
   readonly #route: NetlinkSocket
   readonly #netfilter: NetlinkSocket
-  readonly #firewalls: Readonly<Record<PlaneFamily, Firewall>>
+  readonly #firewalls: Readonly<Record<IpFamily, Firewall>>
   readonly #guard: PortGuard
   readonly #encryptedTasks: EncryptedTasks
   readonly #tunnels: KernelTunnels
@@ -98,7 +98,7 @@ export class Plane implements AsyncDisposable {
   /** The devices, settings and routes that were last applied; undefined if they must be checked. */
   #applied:
     | {
-        readonly requested: DesiredPlane
+        readonly requested: DesiredDataPlane
         readonly devices: PlaneDevices
         readonly host: HostFindings
       }
@@ -120,7 +120,7 @@ export class Plane implements AsyncDisposable {
     this.#netfilter = sockets.netfilter
     const names = kernelNames(options.nodeId)
     const nftTarget = { socket: sockets.netfilter, netns: options.netns }
-    const createFirewall = (family: PlaneFamily): Firewall =>
+    const createFirewall = (family: IpFamily): Firewall =>
       new Firewall(nftTarget, { names, family })
     this.#firewalls = { ipv4: createFirewall('ipv4'), ipv6: createFirewall('ipv6') }
     this.#guard = new PortGuard(nftTarget, names)
@@ -165,7 +165,7 @@ export class Plane implements AsyncDisposable {
    * Applies `desired`. Kernel errors are returned in the report and never cause a rejection. If
    * given, `touched` must list every network member that was added or removed since the last call.
    */
-  apply(desired: DesiredPlane, touched?: TouchedMembers): Promise<PlaneReport> {
+  apply(desired: DesiredDataPlane, touched?: ChangedAddresses): Promise<PlaneReport> {
     return this.#queue.run(() => this.#apply(desired, touched))
   }
 
@@ -191,7 +191,7 @@ export class Plane implements AsyncDisposable {
     await Promise.all([this.#route, this.#netfilter].map((socket) => socket[Symbol.asyncDispose]()))
   }
 
-  async #apply(requested: DesiredPlane, touched?: TouchedMembers): Promise<PlaneReport> {
+  async #apply(requested: DesiredDataPlane, touched?: ChangedAddresses): Promise<PlaneReport> {
     const steps = new StepRunner()
     const applied = this.#applied
     const cached =
@@ -217,8 +217,8 @@ export class Plane implements AsyncDisposable {
   /** Applies the state that builds on the base and changes with tasks and services. */
   async #ensureMembers(
     update: {
-      readonly desired: DesiredPlane
-      readonly touched: TouchedMembers | undefined
+      readonly desired: DesiredDataPlane
+      readonly touched: ChangedAddresses | undefined
       readonly devices: PlaneDevices
       readonly isBaseNew: boolean
     },
@@ -243,7 +243,7 @@ export class Plane implements AsyncDisposable {
   }
 
   /** Looks for host configuration that interferes with the plane. */
-  async #inspectHost(desired: DesiredPlane, steps: StepRunner): Promise<HostFindings> {
+  async #inspectHost(desired: DesiredDataPlane, steps: StepRunner): Promise<HostFindings> {
     let conflicts: readonly Conflict[] = []
     let blocked: readonly string[] = []
     await steps.run('host addresses', async () => {
@@ -261,7 +261,10 @@ export class Plane implements AsyncDisposable {
     return { takenRanges: conflicts.map(({ range }) => range), problems }
   }
 
-  async #ensureBase(desired: DesiredPlane, steps: StepRunner): Promise<PlaneDevices | undefined> {
+  async #ensureBase(
+    desired: DesiredDataPlane,
+    steps: StepRunner,
+  ): Promise<PlaneDevices | undefined> {
     let devices: PlaneDevices | undefined
     await steps.run('devices', async () => {
       devices = await ensureDevices(this.#route, desired)
@@ -295,7 +298,7 @@ export class Plane implements AsyncDisposable {
 
   /** Sets up the encrypting device. Returns undefined if it is not needed or cannot be created. */
   async #ensureEncrypted(
-    desired: DesiredPlane,
+    desired: DesiredDataPlane,
     { mtu }: PlaneDevices,
     steps: StepRunner,
   ): Promise<PlaneDevices['encrypted']> {
@@ -321,7 +324,7 @@ export class Plane implements AsyncDisposable {
   }
 
   async #ensureWireguard(
-    desired: DesiredPlane,
+    desired: DesiredDataPlane,
     { mtu }: PlaneDevices,
   ): Promise<Tunnels | undefined> {
     const steps = new StepRunner()
@@ -355,7 +358,7 @@ export class Plane implements AsyncDisposable {
   }
 
   async #ensureTasks(
-    desired: DesiredPlane,
+    desired: DesiredDataPlane,
     devices: PlaneDevices,
     steps: StepRunner,
   ): Promise<void> {
@@ -370,8 +373,8 @@ export class Plane implements AsyncDisposable {
 
   /** Applies the firewalls and returns whether the cluster's addresses are protected. */
   async #ensureFirewalls(
-    desired: DesiredPlane,
-    touched: TouchedMembers | undefined,
+    desired: DesiredDataPlane,
+    touched: ChangedAddresses | undefined,
     steps: StepRunner,
   ): Promise<boolean> {
     if (this.#options.guardsPorts !== false) {
@@ -379,7 +382,7 @@ export class Plane implements AsyncDisposable {
         steps.changes += await this.#guard.apply(desired)
       })
     }
-    const families: PlaneFamily[] = desired.ipv6Prefix === undefined ? ['ipv4'] : ['ipv4', 'ipv6']
+    const families: IpFamily[] = desired.ipv6Prefix === undefined ? ['ipv4'] : ['ipv4', 'ipv6']
     // While IPv6 is off, its firewall misses membership changes, so its cached state is dropped.
     if (desired.ipv6Prefix === undefined) this.#firewalls.ipv6.forget()
     for (const family of families) {
@@ -416,14 +419,14 @@ export class Plane implements AsyncDisposable {
 }
 
 /** Returns the subnets of this node and its peers, in each family. */
-function routedSubnets(desired: DesiredPlane): string[] {
-  return planeFamilies(desired).flatMap((family) => {
+function routedSubnets(desired: DesiredDataPlane): string[] {
+  return enabledFamilies(desired).flatMap((family) => {
     return [desired, ...desired.peers].map(({ subnet }) => rangeInFamily(desired, family, subnet))
   })
 }
 
 /** Whether all inputs to the devices, settings and routes are equal. Tasks are not compared. */
-function isSameBase(a: DesiredPlane, b: DesiredPlane): boolean {
+function isSameBase(a: DesiredDataPlane, b: DesiredDataPlane): boolean {
   return (
     a.subnet === b.subnet &&
     a.encrypts === b.encrypts &&

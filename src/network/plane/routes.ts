@@ -28,13 +28,13 @@ import type { NetlinkSocket } from '../netlink/socket.ts'
 import { wireguardAddress } from '../wireguard/layout.ts'
 import type { PlaneDevices } from './devices.ts'
 import { difference } from './difference.ts'
-import { addressInFamily, encryptedHop, planeFamilies, rangeInFamily } from './families.ts'
+import { addressInFamily, encryptedHop, enabledFamilies, rangeInFamily } from './families.ts'
 import { forwardingRequests, neighbourRequests } from './neighbours.ts'
 import { kernelNames } from '../../host/kernel-names.ts'
-import type { PlaneFamily } from './plane-elements.ts'
+import type { IpFamily } from './plane-elements.ts'
 import { ipv4Number } from '../../base/ipv4.ts'
 import { encryptedMark } from './desired-plane.ts'
-import type { PlanePeer, DesiredPlane } from './desired-plane.ts'
+import type { PlanePeer, DesiredDataPlane } from './desired-plane.ts'
 
 /** The kernel protocol number that identifies our routes and rules: ASCII `S`. */
 export const ROUTE_PROTOCOL = 83
@@ -60,7 +60,7 @@ export interface RouteChanges {
 }
 
 /** Returns the routing table that local tasks on encrypted networks use to reach other nodes. */
-export function encryptedTable(desired: Pick<DesiredPlane, 'tunnelAddress'>): number {
+export function encryptedTable(desired: Pick<DesiredDataPlane, 'tunnelAddress'>): number {
   return encryptedMark({ mark: ipv4Number(desired.tunnelAddress) })
 }
 
@@ -80,7 +80,7 @@ export function isEncryptedRoute({ encrypted, wireguard }: RouteDevices, { link 
 /** Updates the neighbours, forwarding entries, routes and rules for all peers. */
 export async function ensurePeers(
   socket: NetlinkSocket,
-  desired: DesiredPlane,
+  desired: DesiredDataPlane,
   devices: RouteDevices,
 ): Promise<RouteChanges> {
   const requests: NetlinkRequest[] = []
@@ -99,7 +99,7 @@ export async function ensurePeers(
     if (endpointOf === undefined) continue
     requests.push(...(await forwardingRequests(socket, desired, device.index, endpointOf)))
   }
-  for (const family of planeFamilies(desired)) {
+  for (const family of enabledFamilies(desired)) {
     requests.push(...(await routeRequests(socket, desired, { family, devices })))
     requests.push(...(await ruleRequests(socket, desired, { family, devices })))
   }
@@ -113,7 +113,7 @@ export async function ensurePeers(
  */
 export async function ensureTaskNeighbours(
   socket: NetlinkSocket,
-  desired: DesiredPlane,
+  desired: DesiredDataPlane,
   bridge: { readonly index: number },
 ): Promise<RouteChanges> {
   const neighbours = desired.tasks.map(({ address, macAddress }) => ({ address, macAddress }))
@@ -127,10 +127,10 @@ export async function ensureTaskNeighbours(
  */
 export async function ensureVirtualRanges(
   socket: NetlinkSocket,
-  desired: DesiredPlane,
+  desired: DesiredDataPlane,
 ): Promise<RouteChanges> {
   const requests: NetlinkRequest[] = []
-  for (const family of planeFamilies(desired)) {
+  for (const family of enabledFamilies(desired)) {
     const source = addressInFamily(desired, family, desired.gateway)
     const expected = desired.virtualRanges.map((range): Route => ({
       type: 'local',
@@ -158,7 +158,7 @@ export async function removeRoutes(
 ): Promise<RouteChanges> {
   const requests: NetlinkRequest[] = []
   for (const family of ['ipv4', 'ipv6'] as const) {
-    requests.push(...(await listPlaneRules(socket, family, owned.devices)).map(deleteRule))
+    requests.push(...(await listDataPlaneRules(socket, family, owned.devices)).map(deleteRule))
     for (const gateway of owned.gateways) {
       if (gateway.includes(':') !== (family === 'ipv6')) continue
       requests.push(...(await localRoutes(socket, family, gateway)).map(deleteRoute))
@@ -177,13 +177,13 @@ export async function sendBatch(
 }
 
 interface FamilyDevices {
-  readonly family: PlaneFamily
+  readonly family: IpFamily
   readonly devices: RouteDevices
 }
 
 async function routeRequests(
   socket: NetlinkSocket,
-  desired: DesiredPlane,
+  desired: DesiredDataPlane,
   { family, devices }: FamilyDevices,
 ): Promise<NetlinkRequest[]> {
   const { bridge, vxlan } = devices
@@ -202,7 +202,7 @@ async function routeRequests(
   return [...surplus.map(deleteRoute), ...missing.map(setRoute)]
 }
 
-function desiredRoutes(desired: DesiredPlane, { family, devices }: FamilyDevices): Route[] {
+function desiredRoutes(desired: DesiredDataPlane, { family, devices }: FamilyDevices): Route[] {
   const shared = {
     type: 'unicast',
     protocol: ROUTE_PROTOCOL,
@@ -252,13 +252,13 @@ export function isHostRoute({ destination }: Route): boolean {
 
 async function ruleRequests(
   socket: NetlinkSocket,
-  desired: DesiredPlane,
+  desired: DesiredDataPlane,
   { family, devices }: FamilyDevices,
 ): Promise<NetlinkRequest[]> {
   // Replies that this node relays between two other nodes arrive on the tunnel device.
   const { bridge, vxlan } = kernelNames(desired.nodeId)
   const inDevices = [bridge, vxlan]
-  const current = (await listPlaneRules(socket, family, inDevices)).filter(
+  const current = (await listDataPlaneRules(socket, family, inDevices)).filter(
     ({ source }) => source === undefined,
   )
   const buildRule = (mark: number, inDevice: string): Rule => {
@@ -277,9 +277,9 @@ async function ruleRequests(
 }
 
 /** Returns the plane's rules that match on these input devices. */
-export async function listPlaneRules(
+export async function listDataPlaneRules(
   socket: NetlinkSocket,
-  family: PlaneFamily,
+  family: IpFamily,
   inDevices: readonly string[],
 ): Promise<Rule[]> {
   const rules = await listRules(socket, family)
@@ -290,7 +290,7 @@ export async function listPlaneRules(
  * Returns the rules created by any daemon on this host, or none if the kernel does not support
  * rules for the family.
  */
-export async function listRules(socket: NetlinkSocket, family: PlaneFamily): Promise<Rule[]> {
+export async function listRules(socket: NetlinkSocket, family: IpFamily): Promise<Rule[]> {
   try {
     const rules = (await socket.dump(dumpRules(family))).flatMap(
       (message) => decodeRule(message) ?? [],
@@ -304,7 +304,7 @@ export async function listRules(socket: NetlinkSocket, family: PlaneFamily): Pro
 
 async function localRoutes(
   socket: NetlinkSocket,
-  family: PlaneFamily,
+  family: IpFamily,
   source: string,
 ): Promise<Route[]> {
   const routes = await listRoutes(socket, { family, protocol: ROUTE_PROTOCOL, table: TABLE_LOCAL })
@@ -314,7 +314,7 @@ async function localRoutes(
 /** Returns the matching routes, or none if the kernel does not support the family. */
 export async function listRoutes(
   socket: NetlinkSocket,
-  filter: { readonly family: PlaneFamily; readonly protocol: number; readonly table?: number },
+  filter: { readonly family: IpFamily; readonly protocol: number; readonly table?: number },
 ): Promise<Route[]> {
   try {
     const routes = (await socket.dump(dumpRoutes(filter))).map(decodeRoute)

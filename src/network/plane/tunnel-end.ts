@@ -7,7 +7,7 @@ import { TABLE_LOCAL } from '../netlink/rtnetlink/route-layout.ts'
 import type { NetlinkSocket } from '../netlink/socket.ts'
 import { ADDRESS_BITS, listRoutes, sendBatch } from './routes.ts'
 import type { RouteChanges } from './routes.ts'
-import type { DesiredPlane } from './desired-plane.ts'
+import type { DesiredDataPlane } from './desired-plane.ts'
 
 /** The protocol number of routes that the kernel creates itself. */
 const KERNEL_PROTOCOL = 2
@@ -15,7 +15,7 @@ const KERNEL_PROTOCOL = 2
 /** Deletes the broadcast route for the tunnel address, so that the node replies on it. */
 export async function ensureTunnelEnd(
   socket: NetlinkSocket,
-  { tunnelAddress }: Pick<DesiredPlane, 'tunnelAddress'>,
+  { tunnelAddress }: Pick<DesiredDataPlane, 'tunnelAddress'>,
 ): Promise<RouteChanges> {
   const filter = { family: 'ipv4', protocol: KERNEL_PROTOCOL, table: TABLE_LOCAL } as const
   const end = `${tunnelAddress}/${ADDRESS_BITS.ipv4}`

@@ -32,7 +32,7 @@ import type { Backend, Scheduler, VirtualServer } from '../ports.ts'
 import { buildIpv6PortServer, buildIpv6VirtualServer } from './ipv6-servers.ts'
 import type { Ipv6Context } from './ipv6-servers.ts'
 import { overlayPath } from '../underlay.ts'
-import type { TunnelPassing } from '../underlay.ts'
+import type { ReachabilityLookup } from '../underlay.ts'
 import { ANY_ADDRESS } from '../ports.ts'
 
 /** Weight of a replica on this node or on a directly linked one. */
@@ -62,7 +62,7 @@ export interface NetworkInputs {
   readonly linkTo?: (nodeId: string) => LinkState
   /** Whether the kernel has routes to the tasks of other nodes that have a data plane. */
   readonly routed?: boolean
-  readonly reachabilityOf?: TunnelPassing
+  readonly reachabilityOf?: ReachabilityLookup
   /** Whether the driver supports virtual addresses. */
   readonly hasVirtualAddresses?: boolean
 }

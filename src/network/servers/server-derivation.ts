@@ -15,10 +15,10 @@ import { TaskSnapshot, isSameTask } from '../own-tasks.ts'
 import type { ServerChange, VirtualServer } from '../ports.ts'
 import { changeSince } from './server-change.ts'
 import type { TimeSlices } from '../time-slices.ts'
-import { hasPlane } from '../underlay.ts'
-import type { TunnelPassing } from '../underlay.ts'
+import { hasKernelDataPlane } from '../underlay.ts'
+import type { ReachabilityLookup } from '../underlay.ts'
 import { serviceServers } from './desired-servers.ts'
-import type { PassingSizes } from '../paths/tunnel-prober.ts'
+import type { TunnelReachability } from '../paths/tunnel-prober.ts'
 import type { LinkState, NetworkOptions, NetworkInputs } from './desired-servers.ts'
 
 /** The inputs that the desired state is derived from. */
@@ -29,13 +29,13 @@ interface DerivationSources {
   readonly ownTasks?: (() => readonly Task[]) | undefined
   /** If omitted, every node is assumed to be directly reachable. */
   readonly linkTo?: ((nodeId: string) => LinkState) | undefined
-  readonly reachabilityOf?: TunnelPassing
+  readonly reachabilityOf?: ReachabilityLookup
 }
 
 /** The last observed reachability of a node. */
 interface ObservedLink {
   readonly state: LinkState
-  readonly reachability: PassingSizes
+  readonly reachability: TunnelReachability
 }
 
 /** Identifies the node and its networking capabilities. */
@@ -142,7 +142,9 @@ export class ServerDerivation {
     if (node === undefined) return 'down'
     if (node.status.state === 'down' && node.id !== this.#options.nodeId) return 'down'
     const { advertiseHost, description } = node
-    return hasPlane(node) ? `routed to ${advertiseHost} ${description.encrypts}` : 'dialled'
+    return hasKernelDataPlane(node)
+      ? `routed to ${advertiseHost} ${description.encrypts}`
+      : 'dialled'
   }
 
   #invalidateTasksOn(nodeId: string): void {

@@ -31,7 +31,7 @@ import type { NftTarget } from '../nft/kernel-rules.ts'
 import { OVERHEAD_BYTES, ensureDevice, removeDevices } from '../plane/devices.ts'
 import { difference } from '../plane/difference.ts'
 import { ROUTE_PROTOCOL, routeKey, listRoutes } from '../plane/routes.ts'
-import type { DesiredPlane, WireguardPeers } from '../plane/desired-plane.ts'
+import type { DesiredDataPlane, WireguardPeers } from '../plane/desired-plane.ts'
 import { wireguardAddress, innerVxlanId, wireguardPort } from './layout.ts'
 import { wireguardRules, wireguardTable } from './rules.ts'
 
@@ -73,7 +73,7 @@ export class KernelTunnels {
    * the kernel lacks WireGuard or the tunnels would be of no use.
    * @throws NetlinkError, RUNTIME_FAILED, FAILED_PRECONDITION
    */
-  async ensure(desired: DesiredPlane, overlayMtu: number): Promise<Tunnels | undefined> {
+  async ensure(desired: DesiredDataPlane, overlayMtu: number): Promise<Tunnels | undefined> {
     const mtu = overlayMtu - EXTRA_OVERHEAD_BYTES
     const isUseful = desired.peers.length > 0 && mtu - OVERHEAD_BYTES.ipv4 >= MTU_MIN
     const outer = isUseful ? await this.#ensureOuter(desired, mtu) : undefined
@@ -109,7 +109,7 @@ export class KernelTunnels {
     if (await table.tableExists()) await table.remove()
   }
 
-  async #ensureOuter({ nodeId }: DesiredPlane, mtu: number): Promise<Link | undefined> {
+  async #ensureOuter({ nodeId }: DesiredDataPlane, mtu: number): Promise<Link | undefined> {
     if (this.#isUnsupported) return undefined
     const { wireguard: name } = kernelNames(nodeId)
     try {
@@ -127,7 +127,7 @@ export class KernelTunnels {
     state: {
       readonly ref: WireguardRef
       readonly device: WireguardDevice
-      readonly desired: DesiredPlane
+      readonly desired: DesiredDataPlane
       readonly peers: WireguardPeers
     },
   ): Promise<void> {
@@ -166,7 +166,7 @@ async function ensureKey(
 /** The inner device is bound to the outer one, so its packets cannot leave by another route. */
 async function ensureInner(
   route: NetlinkSocket,
-  desired: DesiredPlane,
+  desired: DesiredDataPlane,
   outer: Link,
 ): Promise<Link> {
   const { port, macAddress } = desired.vxlan
@@ -182,7 +182,7 @@ async function ensureInner(
 
 /** Returns each peer's state from the desired plane, falling back to the kernel's state. */
 function resolvePeers(
-  desired: DesiredPlane,
+  desired: DesiredDataPlane,
   device: WireguardDevice,
   innerRoutes: readonly Route[],
 ): WireguardPeers {
@@ -200,7 +200,7 @@ function resolvePeers(
 /** Assigns this node's WireGuard address and adds a route to each peer's. */
 async function ensureAddressing(
   socket: NetlinkSocket,
-  desired: DesiredPlane,
+  desired: DesiredDataPlane,
   { link, current }: { readonly link: number; readonly current: readonly Route[] },
 ): Promise<void> {
   const shared = { type: 'unicast', link, table: TABLE_MAIN, protocol: ROUTE_PROTOCOL } as const

@@ -7,7 +7,7 @@
  * network runs between those addresses.
  */
 import { ipv4Number, formatIpv4 } from '../../base/ipv4.ts'
-import type { DesiredPlane } from '../plane/desired-plane.ts'
+import type { DesiredDataPlane } from '../plane/desired-plane.ts'
 
 /** 240.0.0.0/4, which is reserved and never routed. */
 const RESERVED_RANGE = 0xf000_0000
@@ -18,11 +18,11 @@ export function wireguardAddress({ tunnelAddress }: { readonly tunnelAddress: st
 }
 
 /** Returns the UDP port that WireGuard uses on every node. */
-export function wireguardPort({ vxlan }: Pick<DesiredPlane, 'vxlan'>): number {
+export function wireguardPort({ vxlan }: Pick<DesiredDataPlane, 'vxlan'>): number {
   return vxlan.port + 1
 }
 
 /** Returns the ID of the VXLAN network inside WireGuard. */
-export function innerVxlanId({ vxlan }: Pick<DesiredPlane, 'vxlan'>): number {
+export function innerVxlanId({ vxlan }: Pick<DesiredDataPlane, 'vxlan'>): number {
   return vxlan.id ^ 1
 }

@@ -11,7 +11,7 @@ import { kernelNames } from '../../host/kernel-names.ts'
 import { toIpv6Range } from '../../store/ipv6.ts'
 import { countRules, rulesDigest, tableScript } from '../nft/table-rules.ts'
 import type { ManagedTable, TableRules } from '../nft/table-rules.ts'
-import type { PlanePeer, DesiredPlane } from '../plane/desired-plane.ts'
+import type { PlanePeer, DesiredDataPlane } from '../plane/desired-plane.ts'
 import { wireguardAddress, innerVxlanId } from './layout.ts'
 
 /** Fields of a VXLAN packet, in bits from the start of its UDP header (RFC 7348). */
@@ -24,7 +24,9 @@ export function wireguardTable(nodeId: string): ManagedTable {
 }
 
 /** Returns the rules for a plane with at least one peer, and the script that loads them. */
-export function wireguardRules(desired: DesiredPlane): TableRules & { readonly script: string } {
+export function wireguardRules(
+  desired: DesiredDataPlane,
+): TableRules & { readonly script: string } {
   const { wireguard, inWireguard } = kernelNames(desired.nodeId)
   const inner = `udp dport ${desired.vxlan.port} ${NETWORK_ID} ${innerVxlanId(desired)}`
   const byPeer = (chain: string, keyOf: (peer: PlanePeer) => string): string =>
@@ -61,14 +63,14 @@ export function wireguardRules(desired: DesiredPlane): TableRules & { readonly s
   return { ...rules, script: tableScript(rules, text) }
 }
 
-function peerChains(desired: DesiredPlane, { mark, macAddress, subnet }: PlanePeer): string {
+function peerChains(desired: DesiredDataPlane, { mark, macAddress, subnet }: PlanePeer): string {
   return `  chain mac_${mark} { ${SENDER_MAC} 0x${macAddress.replaceAll(':', '')} accept; }
   chain tasks_${mark} { ${sourceRules(desired, [subnet], 'accept')}; }
 `
 }
 
 function sourceRules(
-  { ipv6Prefix }: DesiredPlane,
+  { ipv6Prefix }: DesiredDataPlane,
   ranges: readonly string[],
   verdict: 'accept' | 'drop',
 ): string {

@@ -8,7 +8,7 @@
  * Metered links get no tunnel, because its handshakes and probes would exceed their entire budget.
  */
 import { errorText, isSwarmError } from '../../base/errors.ts'
-import type { PlanePeer, DesiredPlane, WireguardPeers } from '../plane/desired-plane.ts'
+import type { PlanePeer, DesiredDataPlane, WireguardPeers } from '../plane/desired-plane.ts'
 import type { EchoSocket, EchoReply } from '../paths/echo-socket.ts'
 import type { PathComponents } from '../paths/overlay-paths.ts'
 import { TunnelProber } from '../paths/tunnel-prober.ts'
@@ -22,7 +22,7 @@ const KEY = /^[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=$/
 
 export interface WireguardComponents extends Omit<PathComponents, 'links'> {
   readonly links: Pick<PathComponents['links'], 'linkTo' | 'meteredMs' | 'onChange'>
-  /** Calls {@link WireguardPaths.answer} on another node. @throws UNAVAILABLE, … */
+  /** Calls {@link WireguardPaths.handleKeyExchange} on another node. @throws UNAVAILABLE, … */
   readonly exchangeKeys: (nodeId: string, key: string) => Promise<unknown>
   /** Called when {@link WireguardPaths.peers} changes. */
   readonly changed: () => void
@@ -76,7 +76,7 @@ export class WireguardPaths {
    * @throws NetlinkError
    */
   async follow(
-    desired: Pick<DesiredPlane, 'tunnelAddress' | 'peers'>,
+    desired: Pick<DesiredDataPlane, 'tunnelAddress' | 'peers'>,
     tunnels: Omit<Tunnels, 'inner'> | undefined,
   ): Promise<void> {
     if (tunnels === this.#appliedTunnels) return

@@ -1,6 +1,6 @@
 /**
- * Assertions for programming errors. A failed assertion is a bug, never an operating error: nothing
- * catches it, the process exits, and a supervisor restarts it from its durable state.
+ * Assertions for programming errors. A failed assertion is a bug, never an operational error:
+ * nothing catches it, the process exits, and a supervisor restarts it from its durable state.
  */
 
 /** Thrown by {@link assert}. The program must not catch it. */

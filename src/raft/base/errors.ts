@@ -23,7 +23,7 @@ export const RAFT_ERROR_CODES = {
   INTERNAL: 'an error that has no better code; its cause follows',
 } as const
 
-/** Stable identifier of an operating error. */
+/** Stable identifier of an operational error. */
 export type RaftErrorCode = keyof typeof RAFT_ERROR_CODES
 
 interface RaftErrorOptions {
@@ -37,7 +37,7 @@ export interface LeaderAddress {
   readonly address: string
 }
 
-/** An operating error with a stable code. Programs that embed the library may add codes. */
+/** An operational error with a stable code. Programs that embed the library may add codes. */
 export class RaftError<Code extends string = RaftErrorCode> extends Error {
   override readonly name: string = 'RaftError'
   readonly code: Code

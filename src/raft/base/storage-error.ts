@@ -1,6 +1,7 @@
 /**
- * Converts file system and LevelDB errors to operating errors. LevelDB reports a full disk only in
- * its message (`IO error: …: No space left on device`), so that one case is matched by text here.
+ * Converts file system and LevelDB errors to operational errors. LevelDB reports a full disk only
+ * in its message (`IO error: …: No space left on device`), so that one case is matched by text
+ * here.
  */
 import { RaftError, errorText } from './errors.ts'
 

@@ -14,10 +14,10 @@ import {
   SMALL_SNAPSHOTS as small,
   isConsistent,
   bytes,
-  codeOf,
-  settledCode,
+  errorCodeOf,
+  runAndGetErrorCode,
   follower,
-  numbered,
+  numberedCommands,
   others,
   writeAll,
 } from './membership/cluster-helpers.ts'
@@ -43,20 +43,20 @@ test('before bootstrap, the configuration is empty and the member does not campa
   await cluster.clock.advance(10_000)
   t.deepEqual(raft.configuration, { servers: [], index: 0, joint: false })
   t.is(raft.term, 0)
-  t.is(await codeOf(raft.apply(bytes('x'))), 'NOT_LEADER')
+  t.is(await errorCodeOf(raft.apply(bytes('x'))), 'NOT_LEADER')
 })
 
 test('bootstrap is rejected while a member is running on the stores', async (t) => {
   await using cluster = await MemoryCluster.start(1)
   const servers = [{ id: 'n1', address: 'x', suffrage: 'voter' }] as const
-  t.is(await codeOf(Raft.bootstrap(cluster.node('n1'), servers)), 'FAILED_PRECONDITION')
+  t.is(await errorCodeOf(Raft.bootstrap(cluster.node('n1'), servers)), 'FAILED_PRECONDITION')
   await cluster.apply(await cluster.leader(), ['a'])
 })
 
 test('bootstrap with only a learner is rejected', async (t) => {
   const cluster = new MemoryCluster()
   const servers = [{ id: 'n1', address: 'x', suffrage: 'learner' }] as const
-  t.is(await codeOf(Raft.bootstrap(cluster.node('n1'), servers)), 'INVALID_ARGUMENT')
+  t.is(await errorCodeOf(Raft.bootstrap(cluster.node('n1'), servers)), 'INVALID_ARGUMENT')
 })
 
 test('a learner in the initial configuration replicates but never leads', async (t) => {
@@ -80,7 +80,8 @@ test('a cluster recovers from the loss of its quorum with and without a snapshot
   for (const options of [{}, { raft: small }]) {
     await using cluster = await MemoryCluster.start(3, options)
     const leader = await cluster.leader()
-    for (let turn = 0; turn < 5; turn += 1) await cluster.apply(leader, numbered(turn * 20, 20))
+    for (let turn = 0; turn < 5; turn += 1)
+      await cluster.apply(leader, numberedCommands(turn * 20, 20))
     await cluster.converged()
     for (const id of cluster.nodes.keys()) await cluster.down(id)
     const servers = ['n1', 'n2'].map((id) => ({ id, address: 'new', suffrage: 'voter' }) as const)
@@ -90,7 +91,7 @@ test('a cluster recovers from the loss of its quorum with and without a snapshot
     const next = await cluster.leader()
     await cluster.apply(next, ['more'])
     await cluster.converged()
-    t.deepEqual(cluster.commands('n2'), [...numbered(0, 100), 'more'])
+    t.deepEqual(cluster.commands('n2'), [...numberedCommands(0, 100), 'more'])
     t.deepEqual(next.configuration.servers, servers)
   }
 })
@@ -99,15 +100,15 @@ test('a cluster recovers from the loss of its quorum with and without a snapshot
 
 test('100 concurrent commands are each applied once, in the same order everywhere', async (t) => {
   await using cluster = await MemoryCluster.start(3)
-  await cluster.apply(await cluster.leader(), numbered(0, 100))
-  t.true(await isConsistent(cluster, numbered(0, 100)))
+  await cluster.apply(await cluster.leader(), numberedCommands(0, 100))
+  t.true(await isConsistent(cluster, numberedCommands(0, 100)))
 })
 
 test('a call fails at its deadline, regardless of what happens to its entry', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   cluster.network.latencyMs = 500
-  t.is(await settledCode(cluster, leader.apply(bytes('x'), { timeoutMs: 1 })), 'TIMED_OUT')
+  t.is(await runAndGetErrorCode(cluster, leader.apply(bytes('x'), { timeoutMs: 1 })), 'TIMED_OUT')
 })
 
 test('a follower that was cut off catches up with thousands of entries', async (t) => {
@@ -115,20 +116,20 @@ test('a follower that was cut off catches up with thousands of entries', async (
   const leader = await cluster.leader()
   const behind = at(others(cluster, leader.id), 0)
   cluster.network.cut([behind], others(cluster, behind))
-  await cluster.apply(leader, numbered(0, 3000))
+  await cluster.apply(leader, numberedCommands(0, 3000))
   t.deepEqual(cluster.commands(behind), [])
   cluster.network.heal()
-  t.true(await isConsistent(cluster, numbered(0, 3000)))
+  t.true(await isConsistent(cluster, numberedCommands(0, 3000)))
 })
 
 test('a partitioned leader eventually fails the commands that it cannot commit', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   cluster.network.cut([leader.id], others(cluster, leader.id))
-  const outcome = codeOf(leader.apply(bytes('lost'), { timeoutMs: 100_000 }))
+  const outcome = errorCodeOf(leader.apply(bytes('lost'), { timeoutMs: 100_000 }))
   const next = await cluster.leader(others(cluster, leader.id))
   await cluster.apply(next, ['kept'])
-  t.is(await codeOf(leader.apply(bytes('late'))), 'NOT_LEADER')
+  t.is(await errorCodeOf(leader.apply(bytes('late'))), 'NOT_LEADER')
   cluster.network.heal()
   t.is(await cluster.settled(outcome), 'NOT_LEADER')
   t.true(await isConsistent(cluster, ['kept']))
@@ -140,20 +141,20 @@ test('a deposed leader discards its unreplicated entries when it rejoins', async
   const remaining = others(cluster, leader.id)
   cluster.network.cut([leader.id], remaining)
   const lost: string[] = []
-  writeAll(leader, numbered(1000, 50), lost)
+  writeAll(leader, numberedCommands(1000, 50), lost)
   const next = await cluster.leader(remaining)
-  await cluster.apply(next, numbered(0, 5))
+  await cluster.apply(next, numberedCommands(0, 5))
   cluster.network.heal()
-  t.true(await isConsistent(cluster, numbered(0, 5)))
+  t.true(await isConsistent(cluster, numberedCommands(0, 5)))
   t.deepEqual(lost, [])
-  t.deepEqual(cluster.commands(leader.id), numbered(0, 5))
+  t.deepEqual(cluster.commands(leader.id), numberedCommands(0, 5))
 })
 
 test('a barrier resolves after all earlier commands are applied', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   const acknowledged: string[] = []
-  writeAll(leader, numbered(0, 100), acknowledged)
+  writeAll(leader, numberedCommands(0, 100), acknowledged)
   await cluster.settled(leader.barrier())
   t.is(cluster.commands(leader.id).length, 100)
 })
@@ -161,11 +162,11 @@ test('a barrier resolves after all earlier commands are applied', async (t) => {
 test('after a barrier, a new leader has applied everything the old one acknowledged', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
-  await cluster.apply(leader, numbered(0, 10))
+  await cluster.apply(leader, numberedCommands(0, 10))
   await cluster.down(leader.id)
   const next = await cluster.leader()
   await cluster.settled(next.barrier())
-  t.deepEqual(cluster.commands(next.id), numbered(0, 10))
+  t.deepEqual(cluster.commands(next.id), numberedCommands(0, 10))
 })
 
 // Membership
@@ -173,10 +174,10 @@ test('after a barrier, a new leader has applied everything the old one acknowled
 test('a server receives the whole log when it joins, and again when it rejoins', async (t) => {
   await using cluster = await MemoryCluster.start(1)
   const leader = await cluster.leader()
-  await cluster.apply(leader, numbered(0, 50))
+  await cluster.apply(leader, numberedCommands(0, 50))
   await cluster.up('n2')
   await cluster.settled(leader.addVoter('n2', 'at-n2', { staging: true }))
-  t.true(await isConsistent(cluster, numbered(0, 50)))
+  t.true(await isConsistent(cluster, numberedCommands(0, 50)))
   await cluster.settled(leader.removeServer('n2'))
   await cluster.apply(leader, ['alone'])
   await cluster.settled(leader.addLearner('n2', 'at-n2'))
@@ -205,7 +206,7 @@ test('a removed leader steps down and never becomes leader again', async (t) => 
   await cluster.clock.advance(10_000)
   t.is(leader.role, 'follower')
   t.is(next.role, 'leader')
-  t.is(await codeOf(leader.apply(bytes('x'))), 'NOT_LEADER')
+  t.is(await errorCodeOf(leader.apply(bytes('x'))), 'NOT_LEADER')
 })
 
 test('in an even split, neither side can remove members of the other', async (t) => {
@@ -213,7 +214,7 @@ test('in an even split, neither side can remove members of the other', async (t)
   const leader = await cluster.leader()
   const [a = '', b = '', c = ''] = others(cluster, leader.id)
   cluster.network.cut([leader.id, a], [b, c])
-  const removal = codeOf(leader.removeServer(b, { timeoutMs: 4000 }))
+  const removal = errorCodeOf(leader.removeServer(b, { timeoutMs: 4000 }))
   t.is(await cluster.settled(removal), 'TIMED_OUT')
   await cluster.clock.advance(5000)
   t.false(cluster.running.some(({ role }) => role === 'leader'))
@@ -227,14 +228,14 @@ test('adding an existing voter again is harmless', async (t) => {
   const voterId = follower(cluster, leader).id
   await cluster.settled(leader.addVoter(voterId, `at-${voterId}`))
   t.is(leader.configuration.servers.length, 3)
-  t.is(await settledCode(cluster, leader.addLearner(voterId, 'x')), 'FAILED_PRECONDITION')
+  t.is(await runAndGetErrorCode(cluster, leader.addLearner(voterId, 'x')), 'FAILED_PRECONDITION')
 })
 
 test('an unknown server cannot be removed or demoted', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
-  t.is(await settledCode(cluster, leader.removeServer('n9')), 'NOT_FOUND')
-  t.is(await settledCode(cluster, leader.demoteVoter('n9')), 'NOT_FOUND')
+  t.is(await runAndGetErrorCode(cluster, leader.removeServer('n9')), 'NOT_FOUND')
+  t.is(await runAndGetErrorCode(cluster, leader.demoteVoter('n9')), 'NOT_FOUND')
 })
 
 test('a demoted voter keeps replicating, never campaigns and is not needed for quorum', async (t) => {
@@ -330,7 +331,9 @@ test('a log store failure stops the member and fails its pending calls', async (
   const { logStore } = cluster.node(leader.id)
   if (logStore instanceof MemoryLogStore) logStore.failWith(new RaftError('STORAGE_FULL', 'full'))
   const outcomes = await cluster.settled(
-    Promise.all(numbered(0, 10).map((command) => codeOf(leader.apply(bytes(command))))),
+    Promise.all(
+      numberedCommands(0, 10).map((command) => errorCodeOf(leader.apply(bytes(command)))),
+    ),
   )
   t.true(outcomes.every((code) => code === 'STORAGE_FULL'))
   await cluster.apply(await cluster.leader(others(cluster, leader.id)), ['a'])

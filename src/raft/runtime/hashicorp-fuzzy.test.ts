@@ -8,7 +8,7 @@ import { seededRandom } from '../base/random.ts'
 import {
   SMALL_SNAPSHOTS as small,
   isConsistent,
-  numbered,
+  numberedCommands,
   others,
   writeAll,
 } from './membership/cluster-helpers.ts'
@@ -22,14 +22,14 @@ test('fuzzy: the leader and other members are partitioned repeatedly', async (t)
     const leader = await cluster.leader()
     const followers = others(cluster, leader.id)
     const isolated = [leader.id, ...followers.slice(0, random.integer(2))]
-    writeAll(leader, numbered(round * 100, 20), acknowledged)
+    writeAll(leader, numberedCommands(round * 100, 20), acknowledged)
     await cluster.clock.advance(random.integer(5))
     cluster.network.cut(
       isolated,
       others(cluster, '').filter((id) => !isolated.includes(id)),
     )
     const next = await cluster.leader(others(cluster, '').filter((id) => !isolated.includes(id)))
-    writeAll(next, numbered(round * 100 + 50, 20), acknowledged)
+    writeAll(next, numberedCommands(round * 100 + 50, 20), acknowledged)
     await cluster.clock.advance(random.integer(2000))
     cluster.network.heal()
   }
@@ -42,11 +42,11 @@ test('fuzzy: a group grows from three to five and shrinks again without its lead
   await using cluster = await MemoryCluster.start(3)
   const acknowledged: string[] = []
   const leader = await cluster.leader()
-  writeAll(leader, numbered(0, 50), acknowledged)
+  writeAll(leader, numberedCommands(0, 50), acknowledged)
   for (const id of ['n4', 'n5']) {
     await cluster.up(id)
     await cluster.settled(leader.addVoter(id, `at-${id}`, { staging: true }))
-    writeAll(leader, numbered(leader.lastIndex * 10, 50), acknowledged)
+    writeAll(leader, numberedCommands(leader.lastIndex * 10, 50), acknowledged)
   }
   t.true(await isConsistent(cluster, acknowledged))
   await cluster.settled(leader.removeServer(leader.id))
@@ -58,7 +58,7 @@ test('fuzzy: a group grows from three to five and shrinks again without its lead
   )
   await cluster.settled(next.removeServer(removed))
   await cluster.down(removed)
-  writeAll(next, numbered(9000, 50), acknowledged)
+  writeAll(next, numberedCommands(9000, 50), acknowledged)
   await cluster.clock.advance(25_000)
   t.true(await isConsistent(cluster, acknowledged))
   t.is(next.configuration.servers.length, 3)
@@ -70,13 +70,13 @@ test('fuzzy: a member removed while partitioned does not disrupt the cluster lat
   const removed = at(others(cluster, leader.id), 1)
   cluster.network.cut([removed], others(cluster, removed))
   await cluster.settled(leader.removeServer(removed))
-  await cluster.apply(leader, numbered(0, 20))
+  await cluster.apply(leader, numberedCommands(0, 20))
   const { term } = leader
   cluster.network.heal()
   await cluster.clock.advance(30_000)
   t.is(leader.term, term)
   await cluster.down(removed)
-  t.true(await isConsistent(cluster, numbered(0, 20)))
+  t.true(await isConsistent(cluster, numberedCommands(0, 20)))
 })
 
 for (const [kind, type] of [
@@ -100,11 +100,11 @@ test('integ: a rolling restart under load loses nothing', async (t) => {
   const acknowledged: string[] = []
   for (const [turn, id] of [...cluster.nodes.keys(), 'n1', 'n2'].entries()) {
     const leader = await cluster.leader()
-    writeAll(leader, numbered(turn * 100, 80), acknowledged)
+    writeAll(leader, numberedCommands(turn * 100, 80), acknowledged)
     await cluster.clock.advance(3)
     await cluster.down(id)
     const next = await cluster.leader()
-    writeAll(next, numbered(turn * 100 + 80, 20), acknowledged)
+    writeAll(next, numberedCommands(turn * 100 + 80, 20), acknowledged)
     await cluster.clock.advance(500)
     await cluster.up(id)
   }

@@ -106,11 +106,14 @@ export const APPLY_CHUNK_ENTRIES = 64
 export const COMMIT_WRITE_DELAY_MS = 500
 /** Delay before retrying a failed snapshot. */
 export const SNAPSHOT_RETRY_MS = 30_000
-/** A learner within this many entries of the leader can be promoted. Under load it always lags. */
+/**
+ * A learner within this many entries of the leader can be promoted. Some lag is allowed because a
+ * learner never fully catches up under load.
+ */
 export const CAUGHT_UP_ENTRIES = 100
-/** Staging is abandoned after this many election timeouts without progress. */
-export const STAGING_STALL_ELECTIONS = 20
-/** Default timeout for staging. */
+/** Learner catch-up (staging) is abandoned after this many election timeouts without progress. */
+export const CATCH_UP_STALL_TIMEOUTS = 20
+/** Default timeout for learner catch-up. */
 export const STAGING_TIMEOUT_MS = 600_000
 /** Maximum size for `restore`. The state is replicated through the log and held in memory. */
 export const RESTORE_BYTES_MAX = 128 * MEBIBYTE

@@ -2,10 +2,10 @@ import test from 'ava'
 import { at } from '../base/assert.ts'
 import {
   bytes,
-  codeOf,
-  settledCode,
+  errorCodeOf,
+  runAndGetErrorCode,
   follower,
-  numbered,
+  numberedCommands,
   others,
   source,
 } from './membership/cluster-helpers.ts'
@@ -14,16 +14,16 @@ import { MemoryCluster } from './in-memory/memory-cluster.ts'
 test('a batch of commands is appended contiguously and in order', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
-  const results = await cluster.settled(leader.applyBatch(numbered(0, 100).map(bytes)))
+  const results = await cluster.settled(leader.applyBatch(numberedCommands(0, 100).map(bytes)))
   t.deepEqual(
     results.map(({ response }) => response),
     Array.from({ length: 100 }, (_, position) => position + 1),
   )
   t.is(at(results, 99).index - at(results, 0).index, 99)
-  t.deepEqual(cluster.commands(leader.id), numbered(0, 100))
+  t.deepEqual(cluster.commands(leader.id), numberedCommands(0, 100))
   t.deepEqual(await cluster.settled(leader.applyBatch([])), [])
-  t.is(await codeOf(leader.applyBatch([bytes('a'), new Uint8Array()])), 'INVALID_ARGUMENT')
-  t.is(await codeOf(follower(cluster, leader).applyBatch([bytes('a')])), 'NOT_LEADER')
+  t.is(await errorCodeOf(leader.applyBatch([bytes('a'), new Uint8Array()])), 'INVALID_ARGUMENT')
+  t.is(await errorCodeOf(follower(cluster, leader).applyBatch([bytes('a')])), 'NOT_LEADER')
 })
 
 test('stepDown transfers to the best voter, or just steps down if that fails', async (t) => {
@@ -41,7 +41,7 @@ test('stepDown transfers to the best voter, or just steps down if that fails', a
   cluster.network.heal()
   await cluster.apply(await cluster.leader(), ['a'])
   await using single = await MemoryCluster.start(1)
-  t.is(await codeOf((await single.leader()).stepDown()), 'FAILED_PRECONDITION')
+  t.is(await errorCodeOf((await single.leader()).stepDown()), 'FAILED_PRECONDITION')
 })
 
 test('campaign does not depose a live leader, but wins if there is none', async (t) => {
@@ -49,7 +49,7 @@ test('campaign does not depose a live leader, but wins if there is none', async 
   const leader = await cluster.leader()
   const { term } = leader
   const member = follower(cluster, leader)
-  t.is(await settledCode(cluster, member.campaign()), 'TIMED_OUT')
+  t.is(await runAndGetErrorCode(cluster, member.campaign()), 'TIMED_OUT')
   t.is(leader.role, 'leader')
   t.is(leader.term, term)
   await cluster.settled(leader.campaign())
@@ -60,7 +60,7 @@ test('campaign does not depose a live leader, but wins if there is none', async 
   await cluster.settled(member.addLearner('n4', 'at-n4'))
   const learner = await cluster.up('n4')
   await cluster.converged()
-  t.is(await codeOf(learner.campaign()), 'FAILED_PRECONDITION')
+  t.is(await errorCodeOf(learner.campaign()), 'FAILED_PRECONDITION')
 })
 
 test('writes and further transfers are rejected during a leadership transfer', async (t) => {
@@ -68,10 +68,10 @@ test('writes and further transfers are rejected during a leadership transfer', a
   const leader = await cluster.leader()
   const [first, second] = others(cluster, leader.id)
   cluster.network.drop((_from, _to, { type }) => type === 'timeoutNow')
-  const transfer = codeOf(leader.transferLeadership(first))
-  t.is(await codeOf(leader.transferLeadership(second)), 'FAILED_PRECONDITION')
-  t.is(await settledCode(cluster, leader.apply(bytes('x'))), 'UNAVAILABLE')
-  t.is(await settledCode(cluster, leader.addLearner('n4', 'at-n4')), 'UNAVAILABLE')
+  const transfer = errorCodeOf(leader.transferLeadership(first))
+  t.is(await errorCodeOf(leader.transferLeadership(second)), 'FAILED_PRECONDITION')
+  t.is(await runAndGetErrorCode(cluster, leader.apply(bytes('x'))), 'UNAVAILABLE')
+  t.is(await runAndGetErrorCode(cluster, leader.addLearner('n4', 'at-n4')), 'UNAVAILABLE')
   t.is(await cluster.settled(transfer), 'TIMED_OUT')
   await cluster.apply(leader, ['a'])
 })
@@ -81,7 +81,7 @@ test('a transfer interrupted by quorum loss does not outlive its term', async (t
   const leader = await cluster.leader()
   const followers = others(cluster, leader.id)
   cluster.network.drop((_from, _to, { type }) => type === 'timeoutNow')
-  const transfer = codeOf(leader.transferLeadership(followers[0]))
+  const transfer = errorCodeOf(leader.transferLeadership(followers[0]))
   cluster.network.cut([leader.id], followers)
   t.is(await cluster.settled(transfer), 'TIMED_OUT')
   await cluster.until(() => leader.role !== 'leader', 'the leader to step down')
@@ -98,7 +98,7 @@ test('a transfer interrupted by quorum loss does not outlive its term', async (t
 test('snapshot limits and timeouts can be reloaded at runtime', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
-  await cluster.apply(leader, numbered(0, 100))
+  await cluster.apply(leader, numberedCommands(0, 100))
   t.is(leader.stats().snapshotIndex, 0)
   leader.reloadConfig({ snapshotThreshold: 50, trailingEntries: 7 })
   t.like(leader.reloadableConfig, { snapshotThreshold: 50, trailingEntries: 7, electionTicks: 10 })
@@ -153,7 +153,7 @@ test('after shutdown, every call fails with SHUTTING_DOWN', async (t) => {
     leader.restore(source('x')),
     leader.waitApplied(1000),
   ]
-  for (const call of calls) t.is(await codeOf(call), 'SHUTTING_DOWN')
+  for (const call of calls) t.is(await errorCodeOf(call), 'SHUTTING_DOWN')
   await leader.shutdown()
 })
 
@@ -184,14 +184,14 @@ test('learners can get fewer heartbeats than voters and still know the leader', 
 
 test('learnerHeartbeatTicks must be less than electionTicks', async (t) => {
   const cluster = new MemoryCluster({ raft: { learnerHeartbeatTicks: 10 } })
-  t.is(await codeOf(cluster.up('n1')), 'INVALID_ARGUMENT')
+  t.is(await errorCodeOf(cluster.up('n1')), 'INVALID_ARGUMENT')
 })
 
 test('a snapshot call can be aborted, and a later one still succeeds', async (t) => {
   await using cluster = await MemoryCluster.start(1)
   const leader = await cluster.leader()
   await cluster.apply(leader, ['a'])
-  t.is(await codeOf(leader.snapshot({ signal: AbortSignal.abort() })), 'ABORTED')
+  t.is(await errorCodeOf(leader.snapshot({ signal: AbortSignal.abort() })), 'ABORTED')
   const stored = await cluster.settled(leader.snapshot({ timeoutMs: 1000 }))
   t.is(stored.metadata.index, leader.appliedIndex)
 })

@@ -10,8 +10,8 @@ import { MemoryLogStore } from '../storage/memory-log-store.ts'
 import {
   SMALL_SNAPSHOTS as small,
   bytes,
-  codeOf,
-  numbered,
+  errorCodeOf,
+  numberedCommands,
   others,
 } from './membership/cluster-helpers.ts'
 import { MemoryCluster } from './in-memory/memory-cluster.ts'
@@ -47,18 +47,18 @@ test('a follower rejects a command immediately and reports the leader', async (t
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   const follower = cluster.raft(at(others(cluster, leader.id), 0))
-  t.is(await codeOf(follower.apply(bytes('x'))), 'NOT_LEADER')
-  t.is(await codeOf(follower.barrier()), 'NOT_LEADER')
-  t.is(await codeOf(follower.addVoter('n9', 'x')), 'NOT_LEADER')
+  t.is(await errorCodeOf(follower.apply(bytes('x'))), 'NOT_LEADER')
+  t.is(await errorCodeOf(follower.barrier()), 'NOT_LEADER')
+  t.is(await errorCodeOf(follower.addVoter('n9', 'x')), 'NOT_LEADER')
   t.is(follower.leader, leader.id)
 })
 
 test('empty, oversized and aborted commands are rejected', async (t) => {
   await using cluster = await MemoryCluster.start(1)
   const leader = await cluster.leader()
-  t.is(await codeOf(leader.apply(new Uint8Array())), 'INVALID_ARGUMENT')
-  t.is(await codeOf(leader.apply(new Uint8Array(9 * 1024 * 1024))), 'INVALID_ARGUMENT')
-  t.is(await codeOf(leader.apply(bytes('x'), { signal: AbortSignal.abort() })), 'ABORTED')
+  t.is(await errorCodeOf(leader.apply(new Uint8Array())), 'INVALID_ARGUMENT')
+  t.is(await errorCodeOf(leader.apply(new Uint8Array(9 * 1024 * 1024))), 'INVALID_ARGUMENT')
+  t.is(await errorCodeOf(leader.apply(bytes('x'), { signal: AbortSignal.abort() })), 'ABORTED')
 })
 
 test('a new leader takes over from a failed one without losing acknowledged writes', async (t) => {
@@ -107,12 +107,12 @@ test('a minority rejects writes, the majority continues, and they converge on he
   const majority = followers.slice(1)
   cluster.network.cut(minority, majority)
   const lost = leader.apply(bytes('lost'), { timeoutMs: 5000 })
-  const outcome = codeOf(lost)
+  const outcome = errorCodeOf(lost)
   const next = await cluster.leader(majority)
   await cluster.apply(next, ['b', 'c'])
   t.is(await cluster.settled(outcome), 'TIMED_OUT')
   t.not(leader.role, 'leader', 'a leader without a quorum should step down')
-  t.is(await codeOf(leader.apply(bytes('x'))), 'NOT_LEADER')
+  t.is(await errorCodeOf(leader.apply(bytes('x'))), 'NOT_LEADER')
   cluster.network.heal()
   await cluster.leader()
   await cluster.converged()
@@ -138,7 +138,7 @@ test('a proposal overwritten by another leader fails with NOT_LEADER', async (t)
   const leader = await cluster.leader()
   const followers = others(cluster, leader.id)
   cluster.network.cut([leader.id], followers)
-  const outcome = codeOf(leader.apply(bytes('replaced'), { timeoutMs: 60_000 }))
+  const outcome = errorCodeOf(leader.apply(bytes('replaced'), { timeoutMs: 60_000 }))
   const next = await cluster.leader(followers)
   await cluster.apply(next, ['kept'])
   cluster.network.heal()
@@ -177,8 +177,8 @@ test('a partitioned leader can neither verify its leadership nor serve a read', 
   const leader = await cluster.leader()
   await cluster.settled(leader.verifyLeader())
   cluster.network.cut([leader.id], others(cluster, leader.id))
-  const verified = codeOf(leader.verifyLeader({ timeoutMs: 4000 }))
-  const read = codeOf(leader.readIndex({ timeoutMs: 4000 }))
+  const verified = errorCodeOf(leader.verifyLeader({ timeoutMs: 4000 }))
+  const read = errorCodeOf(leader.readIndex({ timeoutMs: 4000 }))
   t.true(['TIMED_OUT', 'NOT_LEADER'].includes(await cluster.settled(verified)))
   t.is(await cluster.settled(read), 'TIMED_OUT')
 })
@@ -203,7 +203,7 @@ test('leadership is transferred to the named voter, or by default to the best on
   const successor = cluster.raft(target)
   await cluster.settled(successor.transferLeadership())
   t.not((await cluster.leader()).id, target)
-  t.is(await codeOf(successor.transferLeadership()), 'NOT_LEADER')
+  t.is(await errorCodeOf(successor.transferLeadership()), 'NOT_LEADER')
 })
 
 test('a transfer to a dead voter times out, and the leader accepts writes again', async (t) => {
@@ -211,7 +211,7 @@ test('a transfer to a dead voter times out, and the leader accepts writes again'
   const leader = await cluster.leader()
   const dead = at(others(cluster, leader.id), 0)
   await cluster.down(dead)
-  const transfer = codeOf(leader.transferLeadership(dead))
+  const transfer = errorCodeOf(leader.transferLeadership(dead))
   t.is(await cluster.settled(transfer), 'TIMED_OUT')
   await cluster.apply(leader, ['a'])
   t.is(leader.role, 'leader')
@@ -267,9 +267,9 @@ test('a failed write stops the member permanently, and the others continue', asy
   if (store instanceof MemoryLogStore) store.failWith(new RaftError('STORAGE_FULL', 'disk: full'))
   const fatal: string[] = []
   leader.onFatal(({ code }) => fatal.push(code))
-  t.is(await cluster.settled(codeOf(leader.apply(bytes('x')))), 'STORAGE_FULL')
+  t.is(await cluster.settled(errorCodeOf(leader.apply(bytes('x')))), 'STORAGE_FULL')
   t.deepEqual(fatal, ['STORAGE_FULL'])
-  t.is(await codeOf(leader.apply(bytes('y'))), 'STORAGE_FULL')
+  t.is(await errorCodeOf(leader.apply(bytes('y'))), 'STORAGE_FULL')
   t.is(leader.role, 'follower')
   const next = await cluster.leader(others(cluster, leader.id))
   await cluster.apply(next, ['a'])
@@ -281,8 +281,8 @@ test('a state machine that throws stops the member', async (t) => {
   cluster.node('n1').machine.apply = () => {
     throw new Error('broken')
   }
-  t.is(await cluster.settled(codeOf(leader.apply(bytes('x')))), 'INTERNAL')
-  t.is(await codeOf(leader.barrier()), 'INTERNAL')
+  t.is(await cluster.settled(errorCodeOf(leader.apply(bytes('x')))), 'INTERNAL')
+  t.is(await errorCodeOf(leader.barrier()), 'INTERNAL')
 })
 
 test('shutdown fails every pending call and leaves no timers', async (t) => {
@@ -290,7 +290,7 @@ test('shutdown fails every pending call and leaves no timers', async (t) => {
   const leader = await cluster.leader()
   cluster.network.cut([leader.id], others(cluster, leader.id))
   const waiting = [leader.apply(bytes('x')), leader.readIndex(), leader.waitApplied(1000)].map(
-    codeOf,
+    errorCodeOf,
   )
   await Promise.resolve()
   await cluster[Symbol.asyncDispose]()
@@ -303,8 +303,8 @@ test('bootstrap is rejected the second time, and without a voter', async (t) => 
   const cluster = await MemoryCluster.start(1)
   await cluster.down('n1')
   const servers = [{ id: 'n1', address: 'x', suffrage: 'voter' }] as const
-  t.is(await codeOf(Raft.bootstrap(cluster.node('n1'), servers)), 'FAILED_PRECONDITION')
-  t.is(await codeOf(Raft.bootstrap(cluster.node('n2'), [])), 'INVALID_ARGUMENT')
+  t.is(await errorCodeOf(Raft.bootstrap(cluster.node('n1'), servers)), 'FAILED_PRECONDITION')
+  t.is(await errorCodeOf(Raft.bootstrap(cluster.node('n2'), [])), 'INVALID_ARGUMENT')
 })
 
 test('with LevelDB and files, no data is lost when one follower and then all members restart', async (t) => {
@@ -319,20 +319,20 @@ test('with LevelDB and files, no data is lost when one follower and then all mem
     }),
   })
   const leader = await cluster.leader()
-  await cluster.apply(leader, numbered(0, 30))
+  await cluster.apply(leader, numberedCommands(0, 30))
   const follower = at(others(cluster, leader.id), 0)
   await cluster.down(follower)
-  await cluster.apply(leader, numbered(30, 100))
+  await cluster.apply(leader, numberedCommands(30, 100))
   await cluster.up(follower)
   await cluster.converged()
-  t.deepEqual(cluster.commands(follower), numbered(0, 130))
+  t.deepEqual(cluster.commands(follower), numberedCommands(0, 130))
   for (const id of cluster.nodes.keys()) await cluster.down(id)
   for (const id of cluster.nodes.keys()) await cluster.up(id)
   const next = await cluster.leader()
   await cluster.apply(next, ['more'])
   await cluster.converged()
   for (const id of cluster.nodes.keys()) {
-    t.deepEqual(cluster.commands(id), [...numbered(0, 130), 'more'])
+    t.deepEqual(cluster.commands(id), [...numberedCommands(0, 130), 'more'])
     t.is(cluster.raft(id).configuration.servers.length, 3)
   }
 })

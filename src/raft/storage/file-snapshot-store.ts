@@ -24,7 +24,7 @@ import type {
   SnapshotStore,
   StoredSnapshot,
 } from './ports.ts'
-import { encodeHeader, readContent, readFrame } from './snapshot-file.ts'
+import { encodeHeader, readContent, readHeaderAndFooter } from './snapshot-file.ts'
 import { SnapshotPins, newestFirst, parseSerial } from './snapshot-generations.ts'
 
 const SUFFIX = '.snap'
@@ -86,7 +86,7 @@ export class FileSnapshotStore implements SnapshotStore {
   async #readMetadata(id: string): Promise<StoredSnapshot | undefined> {
     const file = await open(this.#path(id), 'r')
     try {
-      const frame = await readFrame(file, id)
+      const frame = await readHeaderAndFooter(file, id)
       const { metadata, membership, sizeBytes } = frame
       const digest =
         frame.digest ?? (await computeStreamDigest(readContent(file, frame, { name: id })))
@@ -165,7 +165,7 @@ export class FileSnapshotStore implements SnapshotStore {
     try {
       const file = await open(this.#path(id), 'r')
       try {
-        yield* readContent(file, await readFrame(file, id), { name: id, offset })
+        yield* readContent(file, await readHeaderAndFooter(file, id), { name: id, offset })
       } finally {
         await file.close()
       }

@@ -5,8 +5,8 @@
  *   · SHA-256 of the content (32) · size (8) · CRC-32 (4) · magic (8)
  *
  * A file without a footer is not a snapshot, and a header or content that fails its CRC-32 is
- * always rejected. The digest identifies the snapshot (`SnapshotIdentity`). Files in the first
- * layout have no digest. They can still be read, and their digest is computed from the content.
+ * always rejected. The digest identifies the snapshot (`SnapshotIdentity`). Version 1 files
+ * (`SKSNAP01`) have no digest. They can still be read: the digest is computed from the content.
  */
 import { crc32 } from 'node:zlib'
 import type { FileHandle } from 'node:fs/promises'
@@ -30,14 +30,14 @@ const CHUNK_BYTES = 256 * 1024
 const packr = new Packr({ useRecords: false })
 
 /** The decoded header and footer of a snapshot file. */
-interface SnapshotFrame {
+interface SnapshotEnvelope {
   readonly metadata: SnapshotMetadata
   readonly membership: Uint8Array
   /** File offset of the content. */
   readonly contentStart: number
   readonly sizeBytes: number
   readonly checksum: number
-  /** `undefined` in a file of the first layout. */
+  /** `undefined` in a version 1 file. */
   readonly digest: string | undefined
 }
 
@@ -65,7 +65,10 @@ export function encodeFooter(sizeBytes: number, checksum: number, digest: string
 }
 
 /** Reads the header and footer. @throws STORAGE_CORRUPT if the file is not a complete snapshot */
-export async function readFrame(file: FileHandle, name: string): Promise<SnapshotFrame> {
+export async function readHeaderAndFooter(
+  file: FileHandle,
+  name: string,
+): Promise<SnapshotEnvelope> {
   const fileBytes = (await file.stat()).size
   const prefix = await readExactly(file, 0, PREFIX_BYTES)
   const tail = await readExactly(file, fileBytes - TAIL_BYTES, TAIL_BYTES)
@@ -98,11 +101,11 @@ export async function readFrame(file: FileHandle, name: string): Promise<Snapsho
  */
 export async function* readContent(
   file: FileHandle,
-  frame: SnapshotFrame,
+  envelope: SnapshotEnvelope,
   { name, offset = 0 }: { readonly name: string; readonly offset?: number },
 ): AsyncGenerator<Uint8Array> {
-  let position = frame.contentStart + offset
-  let remaining = frame.sizeBytes - offset
+  let position = envelope.contentStart + offset
+  let remaining = envelope.sizeBytes - offset
   let checksum = 0
   while (remaining > 0) {
     const chunk = await readExactly(file, position, Math.min(CHUNK_BYTES, remaining))
@@ -110,7 +113,7 @@ export async function* readContent(
     checksum = crc32(chunk, checksum)
     position += chunk.length
     remaining -= chunk.length
-    const isBad = remaining === 0 && offset === 0 && checksum !== frame.checksum
+    const isBad = remaining === 0 && offset === 0 && checksum !== envelope.checksum
     if (isBad) throw corruptError(name, 'content checksum mismatch')
     yield chunk
   }
@@ -119,7 +122,7 @@ export async function* readContent(
 type HeaderRow = readonly [number, number, ConfRow, Uint8Array]
 type ConfRow = readonly [number[], number[], number[], number[], boolean]
 
-function decodeHeader(payload: Uint8Array): Pick<SnapshotFrame, 'metadata' | 'membership'> {
+function decodeHeader(payload: Uint8Array): Pick<SnapshotEnvelope, 'metadata' | 'membership'> {
   const [index, term, row, membership]: HeaderRow = packr.unpack(payload)
   const [voters, votersOutgoing, learners, learnersNext, autoLeave] = row
   const conf: ConfState = { voters, votersOutgoing, learners, learnersNext, autoLeave }

@@ -325,7 +325,7 @@ test('the verified part of a damaged or torn partial snapshot is kept', async (t
   }
 })
 
-test('a snapshot file of the first layout, without a digest, is still read', async (t) => {
+test('a version 1 snapshot file, which has no digest, is still read', async (t) => {
   const directory = await temporaryDirectory(t)
   const first = new FileSnapshotStore({ directory })
   await first.open()

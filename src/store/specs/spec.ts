@@ -5,8 +5,8 @@
  * even unknown fields. The state that Skein decides or observes is stored next to the spec, under
  * Skein's own field names (`tables/`).
  *
- * Specs are validated at the API boundary (`src/api/schemas/`). Fields that Skein does not act on
- * yet pass through. Sources: Docker Engine API 1.50; swarmkit `api/specs.proto`.
+ * Specs are validated at the API boundary by the schemas in `src/api/`. Fields that Skein does not
+ * act on yet pass through. Sources: Docker Engine API 1.50; swarmkit `api/specs.proto`.
  */
 
 /**

@@ -1,7 +1,7 @@
 /**
- * `skein service logs` and `skein logs` print the daemon's log lines, each prefixed with its task
- * and node. The daemon identifies the origin of a line by ID (`details`), and the CLI looks up the
- * names the first time it sees an ID.
+ * `skein service logs` and `skein logs` print the log lines that the daemon returns, each prefixed
+ * with its task and node. The daemon identifies the origin of a line by ID (`details`), and the CLI
+ * looks up the names the first time it sees an ID.
  */
 import { printableLine } from '../../../base/printable.ts'
 import type { Arguments } from '../../parser/arguments.ts'
@@ -91,7 +91,8 @@ async function findTargetOrContainer(api: SwarmApi, reference: string): Promise<
   const [, service = '', slot = ''] = /^(.+)\.(\w+)$/.exec(reference) ?? []
   const target = await ignoreNotManager(
     findTarget(api, reference).catch(async (error: unknown) => {
-      const tasks = slot === '' ? [] : await ifFound(api.tasks(filterQuery({ service: [service] })))
+      const tasks =
+        slot === '' ? [] : await ignoreNotFound(api.tasks(filterQuery({ service: [service] })))
       const slotTasks = (tasks ?? []).filter((task) => String(task.Slot ?? task.NodeID) === slot)
       const last = latestTask(slotTasks)
       if (last !== undefined) return findTarget(api, last.ID)
@@ -100,7 +101,7 @@ async function findTargetOrContainer(api: SwarmApi, reference: string): Promise<
     }),
   )
   if (target !== undefined) return target
-  const container = await ifFound(api.container(reference))
+  const container = await ignoreNotFound(api.container(reference))
   if (container === undefined) {
     throw new CommandError(`no such service, task or container: ${reference}`)
   }
@@ -113,9 +114,9 @@ async function findTargetOrContainer(api: SwarmApi, reference: string): Promise<
  * @throws CommandError with Docker's message
  */
 async function findTarget(api: SwarmApi, reference: string): Promise<Target> {
-  const service = await ifFound(api.service(reference))
+  const service = await ignoreNotFound(api.service(reference))
   if (service !== undefined) return serviceTarget(service)
-  const task = await ifFound(api.task(reference))
+  const task = await ignoreNotFound(api.task(reference))
   if (task === undefined) throw new CommandError(`no such task or service: ${reference}`)
   return {
     path: `/tasks/${task.ID}/logs`,
@@ -132,7 +133,7 @@ function serviceTarget({ ID, Spec: spec }: ServiceJson): Target {
   }
 }
 
-async function ifFound<T>(response: Promise<T>): Promise<T | undefined> {
+async function ignoreNotFound<T>(response: Promise<T>): Promise<T | undefined> {
   try {
     return await response
   } catch (error) {
@@ -203,9 +204,9 @@ class TaskNames {
     const resolve = !this.#args.flag('no-resolve')
     // An object that has since been removed is shown by its ID.
     const [task, node, service] = await Promise.all([
-      ifFound<TaskJson>(this.#api.task(taskId)),
-      resolve ? ifFound(this.#api.node(nodeId)) : undefined,
-      resolve ? ifFound(this.#api.service(serviceId)) : undefined,
+      ignoreNotFound<TaskJson>(this.#api.task(taskId)),
+      resolve ? ignoreNotFound(this.#api.node(nodeId)) : undefined,
+      resolve ? ignoreNotFound(this.#api.service(serviceId)) : undefined,
     ])
     const slot = String(task?.Slot ?? 0)
     const idText = this.#args.flag('no-trunc') ? taskId : shortId(taskId)

@@ -6,7 +6,7 @@
 import type { KernelNames } from '../../../host/kernel-names.ts'
 import type { NftTarget } from '../../nft/kernel-rules.ts'
 import { MirroredTable } from '../../nft/mirrored-table.ts'
-import type { TouchedMembers } from '../plane-derivation.ts'
+import type { ChangedAddresses } from '../plane-derivation.ts'
 import {
   encryptedElements,
   memberElements,
@@ -14,19 +14,19 @@ import {
   accessKey,
   touchedElements,
 } from '../plane-elements.ts'
-import type { PlaneFamily, SetName } from '../plane-elements.ts'
+import type { IpFamily, SetName } from '../plane-elements.ts'
 import { buildBaseRuleset } from '../base-ruleset.ts'
-import type { DesiredPlane } from '../desired-plane.ts'
+import type { DesiredDataPlane } from '../desired-plane.ts'
 
 export class Firewall {
-  readonly #family: PlaneFamily
+  readonly #family: IpFamily
   readonly #table: MirroredTable<SetName>
   /** The last applied state and its `accessKey`; undefined if unknown. */
-  #last: { readonly desired: DesiredPlane; readonly reach: string } | undefined
+  #last: { readonly desired: DesiredDataPlane; readonly reach: string } | undefined
 
   constructor(
     target: NftTarget,
-    options: { readonly names: KernelNames; readonly family: PlaneFamily },
+    options: { readonly names: KernelNames; readonly family: IpFamily },
   ) {
     this.#family = options.family
     this.#table = new MirroredTable(target, buildBaseRuleset(options.names, options.family))
@@ -42,7 +42,7 @@ export class Firewall {
    * Applies the desired state and returns the number of requests needed. If given, `touched` must
    * list every member that changed since the last call. @throws NetlinkError, RUNTIME_FAILED
    */
-  async apply(desired: DesiredPlane, touched?: TouchedMembers): Promise<number> {
+  async apply(desired: DesiredDataPlane, touched?: ChangedAddresses): Promise<number> {
     const family = this.#family
     const last = this.#last
     this.#last = undefined
@@ -70,7 +70,7 @@ export class Firewall {
 }
 
 /** Whether two planes differ in nothing but their network members. */
-function isSameExceptMembers(a: DesiredPlane, b: DesiredPlane): boolean {
+function isSameExceptMembers(a: DesiredDataPlane, b: DesiredDataPlane): boolean {
   return (
     a.tasks === b.tasks &&
     a.peers === b.peers &&

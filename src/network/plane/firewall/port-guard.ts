@@ -22,7 +22,7 @@ import { MirroredTable } from '../../nft/mirrored-table.ts'
 import type { SetElement, SetType } from '../../nft/set-element.ts'
 import { setRules } from '../../nft/table-rules.ts'
 import type { SetRules } from '../../nft/table-rules.ts'
-import type { DesiredPlane } from '../desired-plane.ts'
+import type { DesiredDataPlane } from '../desired-plane.ts'
 
 const GUARD_SETS = {
   /** The tasks' bridge ports. */
@@ -35,7 +35,7 @@ const GUARD_SETS = {
 type GuardSet = keyof typeof GUARD_SETS
 
 /** The part of the desired plane that the guard depends on. */
-type GuardedState = Pick<DesiredPlane, 'tasks' | 'ipv6Prefix'>
+type GuardedState = Pick<DesiredDataPlane, 'tasks' | 'ipv6Prefix'>
 
 /** The rule for `::` admits duplicate address detection probes, which use that source address. */
 const CHAINS = `  chain questions {
@@ -70,14 +70,14 @@ export class PortGuard {
   readonly #table: MirroredTable<GuardSet>
   /** The last applied state; undefined if unknown. */
   #last: GuardedState | undefined
-  #tasks: DesiredPlane['tasks'] = []
+  #tasks: DesiredDataPlane['tasks'] = []
 
   constructor(target: NftTarget, names: KernelNames) {
     this.#table = new MirroredTable(target, buildGuardRuleset(names))
   }
 
   /** The tasks whose ports are known to be guarded. */
-  get tasks(): DesiredPlane['tasks'] {
+  get tasks(): DesiredDataPlane['tasks'] {
     return this.#tasks
   }
 

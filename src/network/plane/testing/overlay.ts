@@ -36,7 +36,7 @@ import { Plane } from '../plane.ts'
 import type { PlaneReport } from '../plane.ts'
 import { TaskLinks } from '../task-links.ts'
 import { buildDesiredPlane } from '../desired-plane.ts'
-import type { DesiredPlane } from '../desired-plane.ts'
+import type { DesiredDataPlane } from '../desired-plane.ts'
 
 /** Timeout after which an unanswered packet counts as lost. */
 const RESPONSE_TIMEOUT_SECONDS = 3
@@ -159,7 +159,7 @@ export class Overlay implements AsyncDisposable {
     this.write({ type: 'remove', table: 'tasks', id: task.id, version: meta.version })
   }
 
-  desired(node: OverlayNode): DesiredPlane {
+  desired(node: OverlayNode): DesiredDataPlane {
     const desired = buildDesiredPlane({ store: this.store, nodeId: node.id })
     if (desired === undefined) throw new Error(`no plane for ${node.id}`)
     return desired

@@ -7,10 +7,10 @@ import { at } from '../../base/assert.ts'
 import {
   isConsistent,
   bytes,
-  codeOf,
-  settledCode,
+  errorCodeOf,
+  runAndGetErrorCode,
   follower,
-  numbered,
+  numberedCommands,
   others,
   writeAll,
 } from '../membership/cluster-helpers.ts'
@@ -37,9 +37,9 @@ test('verifyLeader succeeds with any quorum and fails without one', async (t) =>
   cluster.network.cut([leader.id], [one])
   await cluster.settled(leader.verifyLeader())
   cluster.network.cut([leader.id], [one, two])
-  const outcome = await settledCode(cluster, leader.verifyLeader({ timeoutMs: 3000 }))
+  const outcome = await runAndGetErrorCode(cluster, leader.verifyLeader({ timeoutMs: 3000 }))
   t.true(['TIMED_OUT', 'NOT_LEADER'].includes(outcome))
-  t.is(await codeOf(cluster.raft(one).verifyLeader()), 'NOT_LEADER')
+  t.is(await errorCodeOf(cluster.raft(one).verifyLeader()), 'NOT_LEADER')
 })
 
 test('listeners are notified when leadership is lost', async (t) => {
@@ -72,7 +72,7 @@ test('no vote is granted while the leader is alive', async (t) => {
   const { term } = leader
   const member = follower(cluster, leader)
   for (let turn = 0; turn < 5; turn += 1) {
-    void codeOf(member.campaign({ timeoutMs: 200 }))
+    void errorCodeOf(member.campaign({ timeoutMs: 200 }))
     await cluster.clock.advance(300)
   }
   t.is(leader.role, 'leader')
@@ -110,7 +110,7 @@ test('a follower whose disk is slow does not slow the group down', async (t) => 
   const slow = follower(cluster, leader)
   cluster.network.drop((_from, to, { type }) => to === slow.id && type === 'app')
   const startMs = cluster.clock.monotonicMs()
-  await cluster.apply(leader, numbered(0, 100))
+  await cluster.apply(leader, numberedCommands(0, 100))
   t.true(cluster.clock.monotonicMs() - startMs < 200)
 })
 
@@ -121,14 +121,14 @@ test('a transfer picks the most current voter and never a learner', async (t) =>
   await cluster.settled(leader.addLearner('n4', 'at-n4'))
   const [behind = '', current = ''] = others(cluster, leader.id)
   cluster.network.cut([behind], [leader.id])
-  await cluster.apply(leader, numbered(0, 10))
+  await cluster.apply(leader, numberedCommands(0, 10))
   await cluster.settled(leader.transferLeadership())
   t.is(leader.leader, current)
 })
 
 test('a transfer fails in a single-member cluster', async (t) => {
   await using cluster = await MemoryCluster.start(1)
-  t.is(await codeOf((await cluster.leader()).transferLeadership()), 'FAILED_PRECONDITION')
+  t.is(await errorCodeOf((await cluster.leader()).transferLeadership()), 'FAILED_PRECONDITION')
 })
 
 test('a transfer in a group of seven succeeds', async (t) => {
@@ -144,10 +144,10 @@ test('transfers under write load lose no acknowledged writes', async (t) => {
   const acknowledged: string[] = []
   for (let turn = 0; turn < 5; turn += 1) {
     const leader = await cluster.leader()
-    writeAll(leader, numbered(turn * 100, 50), acknowledged)
+    writeAll(leader, numberedCommands(turn * 100, 50), acknowledged)
     await cluster.clock.advance(1)
-    await settledCode(cluster, leader.transferLeadership())
-    writeAll(leader, numbered(turn * 100 + 50, 10), acknowledged)
+    await runAndGetErrorCode(cluster, leader.transferLeadership())
+    writeAll(leader, numberedCommands(turn * 100 + 50, 10), acknowledged)
   }
   await cluster.clock.advance(30_000)
   t.true(await isConsistent(cluster, acknowledged))
@@ -157,9 +157,9 @@ test('transfers under write load lose no acknowledged writes', async (t) => {
 test('a transfer to a non-member or a learner is rejected', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
-  t.is(await codeOf(leader.transferLeadership('n9')), 'NOT_FOUND')
+  t.is(await errorCodeOf(leader.transferLeadership('n9')), 'NOT_FOUND')
   await cluster.settled(leader.addLearner('n4', 'at-n4'))
-  t.is(await codeOf(leader.transferLeadership('n4')), 'NOT_FOUND')
+  t.is(await errorCodeOf(leader.transferLeadership('n4')), 'NOT_FOUND')
   await cluster.apply(leader, ['a'])
 })
 
@@ -175,11 +175,11 @@ test('a transfer waits until its target has caught up', async (t) => {
   const leader = await cluster.leader()
   const target = at(others(cluster, leader.id), 0)
   cluster.network.cut([target], others(cluster, target))
-  await cluster.apply(leader, numbered(0, 500))
+  await cluster.apply(leader, numberedCommands(0, 500))
   cluster.network.heal()
   await cluster.settled(leader.transferLeadership(target))
   t.is(cluster.raft(target).role, 'leader')
-  t.true(await isConsistent(cluster, numbered(0, 500)))
+  t.true(await isConsistent(cluster, numberedCommands(0, 500)))
 })
 
 test('a transfer to an unreachable member is aborted, and writes resume', async (t) => {
@@ -188,8 +188,8 @@ test('a transfer to an unreachable member is aborted, and writes resume', async 
   const target = at(others(cluster, leader.id), 0)
   cluster.network.cut([target], others(cluster, target))
   await cluster.apply(leader, ['a'])
-  const transfer = codeOf(leader.transferLeadership(target))
-  t.is(await settledCode(cluster, leader.apply(bytes('x'))), 'UNAVAILABLE')
+  const transfer = errorCodeOf(leader.transferLeadership(target))
+  t.is(await runAndGetErrorCode(cluster, leader.apply(bytes('x'))), 'UNAVAILABLE')
   t.is(await cluster.settled(transfer), 'TIMED_OUT')
   await cluster.apply(leader, ['b'])
 })
@@ -197,7 +197,7 @@ test('a transfer to an unreachable member is aborted, and writes resume', async 
 test('a member can shut down right after requesting a transfer', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
-  const transfer = codeOf(leader.transferLeadership())
+  const transfer = errorCodeOf(leader.transferLeadership())
   await cluster.down(leader.id)
   t.true(['SHUTTING_DOWN', 'ok'].includes(await transfer))
   await cluster.apply(await cluster.leader(), ['a'])

@@ -1,5 +1,5 @@
 import test from 'ava'
-import { bytes, codeOf, follower, others } from '../membership/cluster-helpers.ts'
+import { bytes, errorCodeOf, follower, others } from '../membership/cluster-helpers.ts'
 import { BOUNDED_READS_IDLE_MS, Freshness } from '../reads/freshness.ts'
 import { MemoryCluster } from '../in-memory/memory-cluster.ts'
 import type { Raft } from '../raft.ts'
@@ -22,7 +22,7 @@ test('a bounded read fails until freshness is confirmed, then returns immediatel
   await cluster.apply(leader, ['a'])
   await cluster.converged()
   for (const raft of cluster.running) {
-    t.is(await codeOf(bounded(raft)), 'UNAVAILABLE', 'no read index has been requested yet')
+    t.is(await errorCodeOf(bounded(raft)), 'UNAVAILABLE', 'no read index has been requested yet')
     await cluster.clock.advance(100)
     t.is(
       await bounded(raft),
@@ -51,7 +51,7 @@ test('freshness is renewed while bounded reads continue, and not when idle', asy
     await t.notThrowsAsync(bounded(reader), `turn ${turn}`)
   }
   await cluster.clock.advance(BOUNDED_READS_IDLE_MS + 2 * BOUND_MS)
-  t.is(await codeOf(bounded(reader)), 'UNAVAILABLE')
+  t.is(await errorCodeOf(bounded(reader)), 'UNAVAILABLE')
 })
 
 test('a partitioned member serves bounded reads only until the bound expires', async (t) => {
@@ -63,8 +63,8 @@ test('a partitioned member serves bounded reads only until the bound expires', a
   await cluster.apply(leader, ['unseen'])
   await t.notThrowsAsync(bounded(reader))
   await cluster.clock.advance(BOUND_MS + 1)
-  t.is(await codeOf(bounded(reader)), 'UNAVAILABLE')
-  t.is(await codeOf(cluster.settled(bounded(reader, BOUND_MS, 700))), 'TIMED_OUT')
+  t.is(await errorCodeOf(bounded(reader)), 'UNAVAILABLE')
+  t.is(await errorCodeOf(cluster.settled(bounded(reader, BOUND_MS, 700))), 'TIMED_OUT')
   cluster.network.heal()
   await cluster.settled(bounded(reader, BOUND_MS, 10_000))
   t.deepEqual(cluster.commands(reader.id), ['unseen'])
@@ -77,7 +77,7 @@ test('a leader whose heartbeats go unanswered cannot serve bounded reads either'
   for (const id of others(cluster, leader.id)) await cluster.down(id)
   await cluster.clock.advance(BOUND_MS + 1)
   t.is(leader.role, 'leader')
-  t.is(await codeOf(bounded(leader)), 'UNAVAILABLE')
+  t.is(await errorCodeOf(bounded(leader)), 'UNAVAILABLE')
 })
 
 test('a leader with a lease serves bounded reads locally', async (t) => {
@@ -92,9 +92,12 @@ test('the staleness bound is required and must be positive', async (t) => {
   await using cluster = await MemoryCluster.start(1)
   const raft = await cluster.leader()
   for (const bound of [0, -1, Number.NaN]) {
-    t.is(await codeOf(bounded(raft, bound)), 'INVALID_ARGUMENT')
+    t.is(await errorCodeOf(bounded(raft, bound)), 'INVALID_ARGUMENT')
   }
-  t.is(await codeOf(raft.read((index) => index, { consistency: 'bounded' })), 'INVALID_ARGUMENT')
+  t.is(
+    await errorCodeOf(raft.read((index) => index, { consistency: 'bounded' })),
+    'INVALID_ARGUMENT',
+  )
 })
 
 test("once a read index is applied, the state's age counts from when it was requested", async (t) => {

@@ -4,7 +4,13 @@ import { at } from '../../base/assert.ts'
 import { isRaftError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import { silentLogger } from '../../base/log.ts'
-import { bytes, codeOf, settledCode, follower, others } from '../membership/cluster-helpers.ts'
+import {
+  bytes,
+  errorCodeOf,
+  runAndGetErrorCode,
+  follower,
+  others,
+} from '../membership/cluster-helpers.ts'
 import { JsonMachine } from '../in-memory/json-machine.ts'
 import { MemoryCluster } from '../in-memory/memory-cluster.ts'
 import { MemoryLogStore } from '../../storage/memory-log-store.ts'
@@ -26,10 +32,10 @@ test('a command that is not a Uint8Array is rejected and changes nothing', async
     new ArrayBuffer(4),
   ]
   for (const command of invalidCommands) {
-    t.is(await codeOf(leader.apply(command as Uint8Array)), 'INVALID_ARGUMENT')
-    t.is(await codeOf(leader.submit(command as Uint8Array)), 'INVALID_ARGUMENT')
+    t.is(await errorCodeOf(leader.apply(command as Uint8Array)), 'INVALID_ARGUMENT')
+    t.is(await errorCodeOf(leader.submit(command as Uint8Array)), 'INVALID_ARGUMENT')
     t.is(
-      await codeOf(leader.applyBatch([bytes('good'), command as Uint8Array])),
+      await errorCodeOf(leader.applyBatch([bytes('good'), command as Uint8Array])),
       'INVALID_ARGUMENT',
     )
   }
@@ -65,7 +71,10 @@ test('a submitted command waits for a leader, and has no effect if none is elect
   const [last] = others(cluster, member.id).filter((id) => id !== leader.id)
   await cluster.down(last ?? '')
   await cluster.clock.advance(5000)
-  t.is(await settledCode(cluster, member.submit(bytes('b'), { timeoutMs: 3000 })), 'UNAVAILABLE')
+  t.is(
+    await runAndGetErrorCode(cluster, member.submit(bytes('b'), { timeoutMs: 3000 })),
+    'UNAVAILABLE',
+  )
   t.deepEqual(cluster.commands(member.id), ['a'])
 })
 
@@ -124,7 +133,7 @@ test('a JsonMachine applies commands, rejects invalid JSON and restores a snapsh
   const raft = await cluster.settled(open(machine))
   t.is((await cluster.settled(raft.submit(machine.encode(2)))).response, 2)
   t.true(logged.includes('event,electionStarted'), logged.join(' '))
-  t.is(await codeOf(raft.apply(bytes('{'))), 'INVALID_ARGUMENT')
+  t.is(await errorCodeOf(raft.apply(bytes('{'))), 'INVALID_ARGUMENT')
   t.throws(() => machine.encode(undefined as never), { code: 'INVALID_ARGUMENT' })
   await cluster.settled(raft.snapshot())
   t.is((await cluster.settled(raft.submit(machine.encode(3)))).response, 5)

@@ -16,7 +16,7 @@ export function bytes(text: string): Uint8Array {
 }
 
 /** Returns `count` commands, starting with `c<from>`. */
-export function numbered(from: number, count: number): string[] {
+export function numberedCommands(from: number, count: number): string[] {
   return Array.from({ length: count }, (_, position) => `c${from + position}`)
 }
 
@@ -31,7 +31,7 @@ export function follower(cluster: MemoryCluster, leader: { readonly id: ServerId
 }
 
 /** Returns the error code that `promise` rejects with, or `ok` if it resolves. */
-export async function codeOf(promise: Promise<unknown>): Promise<string> {
+export async function errorCodeOf(promise: Promise<unknown>): Promise<string> {
   try {
     await promise
     return 'ok'
@@ -40,9 +40,12 @@ export async function codeOf(promise: Promise<unknown>): Promise<string> {
   }
 }
 
-/** Like `codeOf`, but advances the clock while waiting. */
-export function settledCode(cluster: MemoryCluster, promise: Promise<unknown>): Promise<string> {
-  return cluster.settled(codeOf(promise))
+/** Like `errorCodeOf`, but advances the clock while waiting. */
+export function runAndGetErrorCode(
+  cluster: MemoryCluster,
+  promise: Promise<unknown>,
+): Promise<string> {
+  return cluster.settled(errorCodeOf(promise))
 }
 
 /** Returns each running member's entries in the committed range that all of them have. */

@@ -1,7 +1,7 @@
 /* Adding, removing, promoting and demoting members. */
 import test from 'ava'
 import { at } from '../../base/assert.ts'
-import { codeOf, others } from './cluster-helpers.ts'
+import { errorCodeOf, others } from './cluster-helpers.ts'
 import { MemoryCluster } from '../in-memory/memory-cluster.ts'
 
 test('an empty learner joins and is promoted, demoted and removed', async (t) => {
@@ -41,12 +41,12 @@ test('an empty learner joins and is promoted, demoted and removed', async (t) =>
 test('membership changes are validated and made one at a time', async (t) => {
   await using cluster = await MemoryCluster.start(1)
   const leader = await cluster.leader()
-  t.is(await codeOf(leader.removeServer('n1')), 'FAILED_PRECONDITION')
-  t.is(await codeOf(leader.demoteVoter('n1')), 'FAILED_PRECONDITION')
-  t.is(await codeOf(leader.removeServer('n9')), 'NOT_FOUND')
-  t.is(await codeOf(leader.addLearner('n1', 'x')), 'FAILED_PRECONDITION')
+  t.is(await errorCodeOf(leader.removeServer('n1')), 'FAILED_PRECONDITION')
+  t.is(await errorCodeOf(leader.demoteVoter('n1')), 'FAILED_PRECONDITION')
+  t.is(await errorCodeOf(leader.removeServer('n9')), 'NOT_FOUND')
+  t.is(await errorCodeOf(leader.addLearner('n1', 'x')), 'FAILED_PRECONDITION')
   const first = leader.addLearner('n2', 'at-n2')
-  const second = codeOf(leader.addLearner('n3', 'at-n3'))
+  const second = errorCodeOf(leader.addLearner('n3', 'at-n3'))
   t.is(await cluster.settled(second), 'FAILED_PRECONDITION')
   await cluster.settled(first)
   t.deepEqual(

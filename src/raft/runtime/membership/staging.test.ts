@@ -1,6 +1,12 @@
 /** Staging of new voters, tested through the public API. */
 import test from 'ava'
-import { codeOf, collect, settledCode, numbered, others } from './cluster-helpers.ts'
+import {
+  errorCodeOf,
+  collect,
+  runAndGetErrorCode,
+  numberedCommands,
+  others,
+} from './cluster-helpers.ts'
 import { MemoryCluster } from '../in-memory/memory-cluster.ts'
 import type { Observation } from '../observability/observations.ts'
 
@@ -9,7 +15,7 @@ test('a staged server is promoted once it has caught up, and progress is observa
     raft: { snapshotThreshold: 50, trailingEntries: 10 },
   })
   const leader = await cluster.leader()
-  await cluster.apply(leader, numbered(0, 200))
+  await cluster.apply(leader, numberedCommands(0, 200))
   await cluster.up('n4')
   const stop = new AbortController()
   const seen: Observation[] = []
@@ -33,15 +39,15 @@ test('under load, staging runs more rounds until one is short enough', async (t)
     raft: { snapshotThreshold: 50, trailingEntries: 10 },
   })
   const leader = await cluster.leader()
-  await cluster.apply(leader, numbered(0, 300))
+  await cluster.apply(leader, numberedCommands(0, 300))
   await cluster.up('n4')
   cluster.network.snapshotChunkMs = 20
   const stream = leader.observe(({ type }) => type === 'staging')
   const staged = leader.addVoter('n4', 'at-n4', { staging: true })
   const ended: string[] = []
-  void codeOf(staged).then((code) => ended.push(code))
+  void errorCodeOf(staged).then((code) => ended.push(code))
   for (let next = 300; ended.length === 0; next += 1) {
-    await cluster.apply(leader, numbered(next, 1))
+    await cluster.apply(leader, numberedCommands(next, 1))
     await cluster.clock.advance(10)
   }
   t.true((await staged) > 0)
@@ -56,9 +62,9 @@ test('an unresponsive server stays a learner, and staging reports the failure', 
   const leader = await cluster.leader()
   const stream = leader.observe(['staging'])
   const first = leader.addVoter('n9', 'nowhere', { staging: true })
-  const second = codeOf(leader.addVoter('n9', 'nowhere', { staging: true }))
+  const second = errorCodeOf(leader.addVoter('n9', 'nowhere', { staging: true }))
   t.is(await second, 'FAILED_PRECONDITION')
-  t.is(await settledCode(cluster, first), 'TIMED_OUT')
+  t.is(await runAndGetErrorCode(cluster, first), 'TIMED_OUT')
   const server = leader.configuration.servers.find(({ id }) => id === 'n9')
   t.is(server?.suffrage, 'learner')
   await cluster.settled(leader.removeServer('n9'))
@@ -70,17 +76,19 @@ test('an unresponsive server stays a learner, and staging reports the failure', 
 test('staging ends on loss of leadership, abort and shutdown', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
-  const lost = codeOf(leader.addVoter('n9', 'nowhere', { staging: true }))
+  const lost = errorCodeOf(leader.addVoter('n9', 'nowhere', { staging: true }))
   await cluster.clock.advance(300)
   await cluster.settled(leader.transferLeadership())
   t.is(await cluster.settled(lost), 'NOT_LEADER')
   const next = await cluster.leader()
   const stop = new AbortController()
-  const aborted = codeOf(next.addVoter('n9', 'nowhere', { staging: true, signal: stop.signal }))
+  const aborted = errorCodeOf(
+    next.addVoter('n9', 'nowhere', { staging: true, signal: stop.signal }),
+  )
   await cluster.clock.advance(300)
   stop.abort()
   t.is(await aborted, 'ABORTED')
-  const ended = codeOf(next.addVoter('n9', 'nowhere', { staging: true }))
+  const ended = errorCodeOf(next.addVoter('n9', 'nowhere', { staging: true }))
   await cluster.clock.advance(300)
   await cluster.down(next.id)
   t.is(await ended, 'SHUTTING_DOWN')
@@ -89,11 +97,11 @@ test('staging ends on loss of leadership, abort and shutdown', async (t) => {
 test('adding a voter that has not caught up requires force', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
-  t.is(await codeOf(leader.addVoter('n4', 'at-n4')), 'FAILED_PRECONDITION')
+  t.is(await errorCodeOf(leader.addVoter('n4', 'at-n4')), 'FAILED_PRECONDITION')
   await cluster.settled(leader.addLearner('n4', 'at-n4'))
   await cluster.clock.advance(2000)
   t.is(
-    await codeOf(leader.addVoter('n4', 'at-n4')),
+    await errorCodeOf(leader.addVoter('n4', 'at-n4')),
     'FAILED_PRECONDITION',
     'it has never responded',
   )
@@ -124,7 +132,7 @@ test('a change with a stale prevIndex is rejected, with or without staging', asy
     leader.addVoter(first, `at-${first}`, { prevIndex, force: true }),
     leader.addVoter(first, `at-${first}`, { prevIndex, staging: true }),
   ]
-  for (const change of later) t.is(await codeOf(change), 'FAILED_PRECONDITION')
+  for (const change of later) t.is(await errorCodeOf(change), 'FAILED_PRECONDITION')
   const { index } = leader.configuration
   t.is(await cluster.settled(leader.removeServer(first, { prevIndex: index })), index + 1)
 })

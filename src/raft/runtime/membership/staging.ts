@@ -18,7 +18,7 @@ import type { MembershipChange, MembershipOptions } from './membership-changes.t
 import type { Observation, StagingPhase } from '../observability/observations.ts'
 import {
   CAUGHT_UP_ENTRIES,
-  STAGING_STALL_ELECTIONS,
+  CATCH_UP_STALL_TIMEOUTS,
   STAGING_TIMEOUT_MS,
   type ResolvedRaftOptions,
 } from '../options.ts'
@@ -195,7 +195,7 @@ export class Staging {
     }
     const nowMs = clock.monotonicMs()
     if (nowMs >= endMs) throw new RaftError('TIMED_OUT', `server ${id} did not catch up in time`)
-    if (nowMs - sinceMs >= STAGING_STALL_ELECTIONS * this.#electionMs) {
+    if (nowMs - sinceMs >= CATCH_UP_STALL_TIMEOUTS * this.#electionMs) {
       throw new RaftError('TIMED_OUT', `server ${id} is not making progress; it remains a learner`)
     }
   }

@@ -2,7 +2,7 @@
 import test from 'ava'
 import { RaftError } from '../../base/errors.ts'
 import { MemoryLogStore } from '../../storage/memory-log-store.ts'
-import { bytes, codeOf, collect, others } from '../membership/cluster-helpers.ts'
+import { bytes, errorCodeOf, collect, others } from '../membership/cluster-helpers.ts'
 import { MemoryCluster } from '../in-memory/memory-cluster.ts'
 
 test('observations report leaders, roles, members, lost contact and snapshots', async (t) => {
@@ -92,7 +92,7 @@ test('a fatal error is the last observation', async (t) => {
   const stream = leader.observe(['fatal'])
   const { logStore } = cluster.node('n1')
   if (logStore instanceof MemoryLogStore) logStore.failWith(new RaftError('STORAGE_FULL', 'full'))
-  void codeOf(leader.apply(bytes('x')))
+  void errorCodeOf(leader.apply(bytes('x')))
   await cluster.clock.advance(100)
   const [last] = await collect(stream, [])
   t.true(last?.type === 'fatal' && last.error.code === 'STORAGE_FULL')

@@ -3,10 +3,10 @@ import test from 'ava'
 import { at } from '../../base/assert.ts'
 import {
   bytes,
-  codeOf,
-  settledCode,
+  errorCodeOf,
+  runAndGetErrorCode,
   follower,
-  numbered,
+  numberedCommands,
   others,
 } from '../membership/cluster-helpers.ts'
 import { MemoryCluster } from '../in-memory/memory-cluster.ts'
@@ -21,7 +21,7 @@ test('a linearizable read on any member sees all previously acknowledged writes'
         raft.read((applied) => ({ applied, commands: [...cluster.commands(raft.id)] })),
       )
       t.true(seen.applied >= index)
-      t.deepEqual(seen.commands, numbered(0, turn + 1))
+      t.deepEqual(seen.commands, numberedCommands(0, turn + 1))
     }
   }
 })
@@ -35,7 +35,7 @@ test('a stale read returns immediately, even without a leader', async (t) => {
   const alone = cluster.raft(leader.id)
   t.deepEqual(await alone.read(() => cluster.commands(leader.id), { consistency: 'stale' }), ['a'])
   t.is(
-    await settledCode(
+    await runAndGetErrorCode(
       cluster,
       alone.read(() => 0),
     ),
@@ -76,7 +76,7 @@ test('a leader that was suspended for longer than its lease does not serve a rea
   cluster.network.cut([leader.id], others(cluster, leader.id))
   cluster.clock.stall(5000)
   t.is(leader.role, 'leader', 'its tick count should not reflect the stall')
-  const read = codeOf(leader.read(() => 1, { consistency: 'lease', timeoutMs: 3000 }))
+  const read = errorCodeOf(leader.read(() => 1, { consistency: 'lease', timeoutMs: 3000 }))
   t.is(await cluster.settled(read), 'TIMED_OUT')
 })
 
@@ -99,7 +99,7 @@ test("a partitioned leader's lease expires before another leader is elected", as
       await cluster.clock.advance(5)
     }
     t.true(outcomes.includes('served'))
-    const after = codeOf(leader.read(() => 1, { consistency: 'lease', timeoutMs: 100 }))
+    const after = errorCodeOf(leader.read(() => 1, { consistency: 'lease', timeoutMs: 100 }))
     t.not(await cluster.settled(after), 'ok', `seed ${seed}: the old leader should not serve reads`)
   }
 })
@@ -111,7 +111,7 @@ test('a lease ends when a transfer begins', async (t) => {
   await cluster.clock.advance(500)
   const target = at(others(cluster, leader.id), 0)
   cluster.network.drop((_from, _to, { type }) => type === 'timeoutNow')
-  const transfer = codeOf(leader.transferLeadership(target))
+  const transfer = errorCodeOf(leader.transferLeadership(target))
   await Promise.resolve()
   const before = cluster.network.delivered
   t.is(await cluster.settled(leader.read(() => 1, { consistency: 'lease' })), 1)
@@ -131,6 +131,6 @@ test('with leases, a member does not campaign while it hears from a leader', asy
   await cluster.clock.advance(500)
   const member = follower(cluster, leader)
   cluster.network.closeLink(member.id, leader.id)
-  t.is(await settledCode(cluster, member.campaign()), 'TIMED_OUT')
+  t.is(await runAndGetErrorCode(cluster, member.campaign()), 'TIMED_OUT')
   t.is(leader.role, 'leader')
 })

@@ -3,7 +3,7 @@ import test from 'ava'
 import { seededRandom } from '../../base/random.ts'
 import { MemoryLogStore } from '../../storage/memory-log-store.ts'
 import { MemorySnapshotStore } from '../../storage/memory-snapshot-store.ts'
-import { bytes, codeOf, numbered, others } from '../membership/cluster-helpers.ts'
+import { bytes, errorCodeOf, numberedCommands, others } from '../membership/cluster-helpers.ts'
 import { forkCluster, historyOf } from './fork.ts'
 import { ListMachine, MemoryCluster } from '../in-memory/memory-cluster.ts'
 import { Raft } from '../raft.ts'
@@ -21,7 +21,11 @@ test('stopped stores report whether they have state, and their configuration', a
   await cluster.settled(leader.snapshot())
   await cluster.settled(leader.addLearner('n3', 'at-n3'))
   const { configuration } = leader
-  t.is(await codeOf(Raft.hasExistingState(node)), 'FAILED_PRECONDITION', 'the stores are in use')
+  t.is(
+    await errorCodeOf(Raft.hasExistingState(node)),
+    'FAILED_PRECONDITION',
+    'the stores are in use',
+  )
   await cluster.down('n1')
   t.deepEqual(await Raft.readConfiguration(node), configuration)
 })
@@ -36,12 +40,12 @@ test('after quorum is lost, one survivor continues from its own state', async (t
     const node = cluster.node(leader.id)
     const servers = [{ id: leader.id, address: 'new', suffrage: 'voter' }] as const
     t.is(
-      await codeOf(Raft.recover(node, servers)),
+      await errorCodeOf(Raft.recover(node, servers)),
       'FAILED_PRECONDITION',
       'the member is still running',
     )
     for (const id of cluster.nodes.keys()) await cluster.down(id)
-    t.is(await codeOf(Raft.recover(node, [])), 'INVALID_ARGUMENT')
+    t.is(await errorCodeOf(Raft.recover(node, [])), 'INVALID_ARGUMENT')
     await Raft.recover(node, servers)
     const survivor = await cluster.up(leader.id)
     await cluster.leader()
@@ -59,7 +63,7 @@ test("recovery treats every entry in the survivor's log as committed", async (t)
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   cluster.network.cut([leader.id], others(cluster, leader.id))
-  void codeOf(leader.apply(bytes('unknown')))
+  void errorCodeOf(leader.apply(bytes('unknown')))
   await cluster.clock.advance(50)
   for (const id of cluster.nodes.keys()) await cluster.down(id)
   await Raft.recover(cluster.node(leader.id), [{ id: leader.id, address: 'x', suffrage: 'voter' }])
@@ -76,7 +80,7 @@ test('a recovery leaves a joint configuration and can keep several members', asy
   await cluster.converged()
   // The leader appends the joint change and nothing after it.
   cluster.network.cut([leader.id], [otherSurvivor, lost])
-  void codeOf(
+  void errorCodeOf(
     leader.changeMembership([
       { type: 'removeServer', id: lost },
       { type: 'addVoter', id: 'n4', address: 'at-n4' },
@@ -120,7 +124,7 @@ async function createDivergedCluster(lost: readonly string[]) {
 
 test('members that are ahead of a forked survivor replace their state with its own', async (t) => {
   for (const count of [1, 4, 60]) {
-    const fixture = await createDivergedCluster(numbered(0, count))
+    const fixture = await createDivergedCluster(numberedCommands(0, count))
     await using cluster = fixture.cluster
     // Among themselves, the others also reach a higher term.
     for (let round = 0; round < 3; round += 1) {
@@ -167,7 +171,7 @@ test('an interrupted fork leaves either the old history or the complete new one'
 })
 
 test('a member stops when a recovered leader lacks entries that it has committed', async (t) => {
-  const fixture = await createDivergedCluster(numbered(0, 12))
+  const fixture = await createDivergedCluster(numberedCommands(0, 12))
   await using cluster = fixture.cluster
   const [returningId = ''] = fixture.returning
   await Raft.recover(cluster.node(fixture.survivor), [
@@ -185,7 +189,7 @@ test('a member stops when a recovered leader lacks entries that it has committed
 test('empty stores cannot be recovered', async (t) => {
   const stores = { logStore: new MemoryLogStore(), snapshotStore: new MemorySnapshotStore() }
   const servers = [{ id: 'n1', address: 'x', suffrage: 'voter' }] as const
-  t.is(await codeOf(Raft.recover(stores, servers)), 'FAILED_PRECONDITION')
+  t.is(await errorCodeOf(Raft.recover(stores, servers)), 'FAILED_PRECONDITION')
 })
 
 test('a member whose disk is an outdated copy stops and reports why', async (t) => {
@@ -210,6 +214,6 @@ test('a member whose disk is an outdated copy stops and reports why', async (t) 
   restored.onFatal(failure.resolve)
   const { message } = await cluster.settled(failure.promise)
   t.regex(message, /last entry is \d+, but this member acknowledged \d+: its disk was restored/)
-  t.is(await codeOf(restored.readIndex()), 'STORAGE_CORRUPT')
+  t.is(await errorCodeOf(restored.readIndex()), 'STORAGE_CORRUPT')
   await cluster.apply(leader, ['e'])
 })

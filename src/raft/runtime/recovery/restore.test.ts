@@ -3,10 +3,10 @@ import test from 'ava'
 import { at } from '../../base/assert.ts'
 import {
   bytes,
-  codeOf,
-  settledCode,
+  errorCodeOf,
+  runAndGetErrorCode,
   follower,
-  numbered,
+  numberedCommands,
   others,
   source,
 } from '../membership/cluster-helpers.ts'
@@ -15,7 +15,7 @@ import { MemoryCluster } from '../in-memory/memory-cluster.ts'
 test('a restore replaces the state on every member, and writes continue after it', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
-  await cluster.apply(leader, numbered(0, 20))
+  await cluster.apply(leader, numberedCommands(0, 20))
   const before = leader.lastIndex
   const index = await cluster.settled(leader.restore(source('x\ny', '\nz\n'), { sizeBytes: 6 }))
   t.true(index > before)
@@ -43,20 +43,20 @@ test('a restore aborts pending proposals and rejects writes and other restores',
     await gate.promise
     yield bytes('y\n')
   }
-  const waiting = codeOf(leader.apply(bytes('waits')))
+  const waiting = errorCodeOf(leader.apply(bytes('waits')))
   const restore = leader.restore(slow())
   t.is(await cluster.settled(waiting), 'ABORTED')
-  t.is(await codeOf(leader.apply(bytes('z'))), 'UNAVAILABLE')
-  t.is(await codeOf(leader.restore(source('q'))), 'FAILED_PRECONDITION')
+  t.is(await errorCodeOf(leader.apply(bytes('z'))), 'UNAVAILABLE')
+  t.is(await errorCodeOf(leader.restore(source('q'))), 'FAILED_PRECONDITION')
   await cluster.clock.advance(100)
-  t.is(await codeOf(leader.addLearner('n9', 'at-n9')), 'UNAVAILABLE')
+  t.is(await errorCodeOf(leader.addLearner('n9', 'at-n9')), 'UNAVAILABLE')
   const { metadata } = await cluster.settled(leader.snapshot())
   gate.resolve()
   const index = await cluster.settled(restore)
   // The snapshot must predate all four entries (begin, two pieces, end), as it lacks the pieces.
   t.true(metadata.index <= index - 4)
   t.deepEqual(cluster.commands(leader.id), ['x', 'y'])
-  t.is(await codeOf(follower(cluster, leader).restore(source('q'))), 'NOT_LEADER')
+  t.is(await errorCodeOf(follower(cluster, leader).restore(source('q'))), 'NOT_LEADER')
 })
 
 test('a failed or incomplete restore changes nothing', async (t) => {
@@ -67,9 +67,9 @@ test('a failed or incomplete restore changes nothing', async (t) => {
     yield bytes('x\n')
     throw new Error('source failed')
   }
-  t.is(await settledCode(cluster, leader.restore(broken())), 'Error: source failed')
+  t.is(await runAndGetErrorCode(cluster, leader.restore(broken())), 'Error: source failed')
   t.is(
-    await settledCode(cluster, leader.restore(source('x\n'), { sizeBytes: 3 })),
+    await runAndGetErrorCode(cluster, leader.restore(source('x\n'), { sizeBytes: 3 })),
     'INVALID_ARGUMENT',
   )
   await cluster.apply(leader, ['more'])
@@ -88,16 +88,16 @@ test('all members abandon a restore when its leader is lost, and snapshots resum
     yield bytes('x\n')
     await new Promise(() => {})
   }
-  void codeOf(leader.restore(endless()))
+  void errorCodeOf(leader.restore(endless()))
   await cluster.clock.advance(200)
   cluster.network.cut([leader.id], others(cluster, leader.id))
   const next = await cluster.leader(others(cluster, leader.id))
-  await cluster.apply(next, numbered(0, 50))
+  await cluster.apply(next, numberedCommands(0, 50))
   cluster.network.heal()
   await cluster.leader()
   await cluster.converged()
   for (const id of cluster.nodes.keys()) {
-    t.deepEqual(cluster.commands(id), ['kept', ...numbered(0, 50)])
+    t.deepEqual(cluster.commands(id), ['kept', ...numberedCommands(0, 50)])
   }
   t.true(next.stats().snapshotIndex > 20)
 })

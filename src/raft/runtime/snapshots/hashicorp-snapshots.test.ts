@@ -7,10 +7,10 @@ import {
   SMALL_SNAPSHOTS as small,
   isConsistent,
   bytes,
-  codeOf,
-  settledCode,
+  errorCodeOf,
+  runAndGetErrorCode,
   follower,
-  numbered,
+  numberedCommands,
   others,
   source,
 } from '../membership/cluster-helpers.ts'
@@ -22,7 +22,8 @@ import { sampleTransfer } from '../../testing/sample-transfer.ts'
 test('a member restarts from its snapshot and later entries, including peer changes', async (t) => {
   await using cluster = await MemoryCluster.start(3, { raft: small })
   const leader = await cluster.leader()
-  for (let turn = 0; turn < 8; turn += 1) await cluster.apply(leader, numbered(turn * 20, 20))
+  for (let turn = 0; turn < 8; turn += 1)
+    await cluster.apply(leader, numberedCommands(turn * 20, 20))
   await cluster.settled(leader.addLearner('n4', 'at-n4'))
   await cluster.converged(['n1', 'n2', 'n3'])
   for (const id of ['n1', 'n2', 'n3']) await cluster.down(id)
@@ -31,7 +32,7 @@ test('a member restarts from its snapshot and later entries, including peer chan
   await cluster.up('n3')
   await cluster.leader()
   t.true(restarted.configuration.servers.length === 4)
-  t.deepEqual(cluster.commands('n2'), numbered(0, 160))
+  t.deepEqual(cluster.commands('n2'), numberedCommands(0, 160))
 })
 
 test('requesting a snapshot of an unchanged state returns the existing one', async (t) => {
@@ -47,13 +48,14 @@ test('requesting a snapshot of an unchanged state returns the existing one', asy
 test('a snapshot is rejected when nothing has been applied', async (t) => {
   await using cluster = new MemoryCluster()
   const raft = await cluster.up('n1')
-  t.is(await codeOf(raft.snapshot()), 'FAILED_PRECONDITION')
+  t.is(await errorCodeOf(raft.snapshot()), 'FAILED_PRECONDITION')
 })
 
 test('snapshots are taken automatically', async (t) => {
   await using cluster = await MemoryCluster.start(1, { raft: small })
   const leader = await cluster.leader()
-  for (let turn = 0; turn < 6; turn += 1) await cluster.apply(leader, numbered(turn * 10, 10))
+  for (let turn = 0; turn < 6; turn += 1)
+    await cluster.apply(leader, numberedCommands(turn * 10, 10))
   await cluster.until(() => leader.stats().snapshotIndex >= 50, 'a snapshot')
   t.pass()
 })
@@ -65,13 +67,13 @@ for (const withLogs of [false, true]) {
     const leader = await cluster.leader()
     const behind = at(others(cluster, leader.id), 0)
     await cluster.down(behind)
-    await cluster.apply(leader, numbered(0, 100))
+    await cluster.apply(leader, numberedCommands(0, 100))
     leader.reloadConfig({ trailingEntries: 0 })
     await cluster.settled(leader.snapshot())
     await cluster.until(() => leader.stats().firstIndex > 100, 'compaction')
-    if (withLogs) await cluster.apply(leader, numbered(100, 100))
+    if (withLogs) await cluster.apply(leader, numberedCommands(100, 100))
     await cluster.up(behind)
-    t.true(await isConsistent(cluster, numbered(0, withLogs ? 200 : 100)))
+    t.true(await isConsistent(cluster, numberedCommands(0, withLogs ? 200 : 100)))
     t.is(cluster.node(behind).machine.restores, 1)
   })
 }
@@ -80,10 +82,10 @@ test('old states can be restored repeatedly, between and after writes', async (t
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   for (const offset of [0, 1, 2, 100]) {
-    await cluster.apply(leader, numbered(0, 10))
+    await cluster.apply(leader, numberedCommands(0, 10))
     const before = leader.lastIndex
-    await cluster.apply(leader, numbered(10, offset))
-    const pending = codeOf(leader.apply(bytes('in flight')))
+    await cluster.apply(leader, numberedCommands(10, offset))
+    const pending = errorCodeOf(leader.apply(bytes('in flight')))
     const index = await cluster.settled(leader.restore(source('old\nstate\n')))
     t.true(['ABORTED', 'ok'].includes(await pending))
     t.true(index > before + offset)
@@ -120,7 +122,7 @@ test('a snapshot from a non-member that excludes its receiver changes nothing', 
     { ...forged, message, metadata },
     { signal: new AbortController().signal },
   )
-  await settledCode(cluster, sent)
+  await runAndGetErrorCode(cluster, sent)
   await cluster.clock.advance(1000)
   t.deepEqual(cluster.commands('n1'), ['kept'])
   t.is(cluster.raft('n1').configuration.servers.length, 3)
@@ -130,7 +132,8 @@ test('a snapshot from a non-member that excludes its receiver changes nothing', 
 test('mismatched stores are rejected at startup', async (t) => {
   await using cluster = await MemoryCluster.start(1, { raft: small })
   const leader = await cluster.leader()
-  for (let turn = 0; turn < 6; turn += 1) await cluster.apply(leader, numbered(turn * 20, 20))
+  for (let turn = 0; turn < 6; turn += 1)
+    await cluster.apply(leader, numberedCommands(turn * 20, 20))
   await cluster.until(() => leader.stats().firstIndex > 10, 'compaction')
   await cluster.down('n1')
   const empty = new MemoryCluster().node('n1').snapshotStore
@@ -148,5 +151,5 @@ test('mismatched stores are rejected at startup', async (t) => {
     },
     { id: 'n1', address: 'x' },
   )
-  t.is(await codeOf(opened), 'STORAGE_CORRUPT')
+  t.is(await errorCodeOf(opened), 'STORAGE_CORRUPT')
 })

@@ -4,14 +4,19 @@ import { at } from '../../base/assert.ts'
 import { seededRandom } from '../../base/random.ts'
 import { MemoryLogStore } from '../../storage/memory-log-store.ts'
 import { MemorySnapshotStore } from '../../storage/memory-snapshot-store.ts'
-import { SMALL_SNAPSHOTS as small, numbered, others } from '../membership/cluster-helpers.ts'
+import {
+  SMALL_SNAPSHOTS as small,
+  numberedCommands,
+  others,
+} from '../membership/cluster-helpers.ts'
 import { MemoryCluster } from '../in-memory/memory-cluster.ts'
 import { SlowLogStore } from '../in-memory/slow-log-store.ts'
 
 test('the log is compacted after snapshots, and a restart uses the latest one', async (t) => {
   await using cluster = await MemoryCluster.start(1, { raft: small })
   let raft = await cluster.leader()
-  for (let turn = 0; turn < 10; turn += 1) await cluster.apply(raft, numbered(turn * 20, 20))
+  for (let turn = 0; turn < 10; turn += 1)
+    await cluster.apply(raft, numberedCommands(turn * 20, 20))
   const { firstIndex, snapshotIndex } = raft.stats()
   t.true(snapshotIndex >= 150)
   t.true(firstIndex > 100 && firstIndex <= snapshotIndex)
@@ -20,7 +25,7 @@ test('the log is compacted after snapshots, and a restart uses the latest one', 
   t.is(cluster.node('n1').machine.restores, 1)
   t.is(raft.configuration.servers.length, 1)
   await cluster.leader()
-  t.deepEqual(cluster.commands('n1'), numbered(0, 200))
+  t.deepEqual(cluster.commands('n1'), numberedCommands(0, 200))
 })
 
 test('a follower and a new learner that are far behind get a snapshot', async (t) => {
@@ -28,21 +33,22 @@ test('a follower and a new learner that are far behind get a snapshot', async (t
   const leader = await cluster.leader()
   const behind = at(others(cluster, leader.id), 0)
   await cluster.down(behind)
-  for (let turn = 0; turn < 10; turn += 1) await cluster.apply(leader, numbered(turn * 20, 20))
+  for (let turn = 0; turn < 10; turn += 1)
+    await cluster.apply(leader, numberedCommands(turn * 20, 20))
   await cluster.up(behind)
   await cluster.up('n4')
   await cluster.settled(leader.addLearner('n4', 'at-n4'))
   await cluster.apply(leader, ['last'])
   await cluster.converged()
   for (const id of [behind, 'n4']) {
-    t.deepEqual(cluster.commands(id), [...numbered(0, 200), 'last'])
+    t.deepEqual(cluster.commands(id), [...numberedCommands(0, 200), 'last'])
     t.true(cluster.node(id).machine.restores > 0)
     t.is(cluster.raft(id).configuration.servers.length, 4)
   }
   await cluster.down('n4')
   await cluster.up('n4')
   await cluster.converged()
-  t.deepEqual(cluster.commands('n4'), [...numbered(0, 200), 'last'])
+  t.deepEqual(cluster.commands('n4'), [...numberedCommands(0, 200), 'last'])
 })
 
 test('newer snapshots do not restart a slow transfer', async (t) => {
@@ -50,19 +56,20 @@ test('newer snapshots do not restart a slow transfer', async (t) => {
   const leader = await cluster.leader()
   const behind = at(others(cluster, leader.id), 0)
   await cluster.down(behind)
-  for (let turn = 0; turn < 10; turn += 1) await cluster.apply(leader, numbered(turn * 20, 20))
+  for (let turn = 0; turn < 10; turn += 1)
+    await cluster.apply(leader, numberedCommands(turn * 20, 20))
   const before = leader.stats().snapshotIndex
   cluster.network.snapshotChunkMs = 10
   await cluster.up(behind)
   for (let turn = 10; turn < 40; turn += 1) {
-    await cluster.apply(leader, numbered(turn * 20, 20))
+    await cluster.apply(leader, numberedCommands(turn * 20, 20))
     await cluster.clock.advance(50)
   }
   t.true(leader.stats().snapshotIndex > before + 300, 'newer snapshots should have been taken')
   await cluster.converged()
   t.is(cluster.node(behind).machine.restores, 1)
-  t.deepEqual(cluster.commands(behind), numbered(0, 800))
-  await cluster.apply(leader, numbered(800, 100))
+  t.deepEqual(cluster.commands(behind), numberedCommands(0, 800))
+  await cluster.apply(leader, numberedCommands(800, 100))
   t.true(leader.stats().firstIndex > 700, 'the log is no longer held')
 })
 
@@ -94,17 +101,18 @@ test('a broken snapshot transfer is retried', async (t) => {
   const leader = await cluster.leader()
   const behind = at(others(cluster, leader.id), 0)
   await cluster.down(behind)
-  for (let turn = 0; turn < 10; turn += 1) await cluster.apply(leader, numbered(turn * 20, 20))
+  for (let turn = 0; turn < 10; turn += 1)
+    await cluster.apply(leader, numberedCommands(turn * 20, 20))
   cluster.network.breakSnapshots(3)
   await cluster.up(behind)
   await cluster.converged()
-  t.deepEqual(cluster.commands(behind), numbered(0, 200))
+  t.deepEqual(cluster.commands(behind), numberedCommands(0, 200))
 })
 
 test('eraseHistory leaves no older snapshots or log entries', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
-  await cluster.apply(leader, numbered(0, 20))
+  await cluster.apply(leader, numberedCommands(0, 20))
   await cluster.settled(leader.snapshot())
   t.is(leader.stats().firstIndex, 1)
   await cluster.apply(leader, ['last'])
@@ -121,5 +129,5 @@ test('eraseHistory leaves no older snapshots or log entries', async (t) => {
   await cluster.down(leader.id)
   await cluster.up(leader.id)
   await cluster.converged()
-  t.deepEqual(cluster.commands(leader.id), [...numbered(0, 20), 'last', 'later'])
+  t.deepEqual(cluster.commands(leader.id), [...numberedCommands(0, 20), 'last', 'later'])
 })

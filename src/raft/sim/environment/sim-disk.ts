@@ -111,7 +111,7 @@ export class SimDisk {
     return this.entries[index - this.base.index - 1]?.term
   }
 
-  /** Whether an entry is safe here, in the log or in a snapshot. */
+  /** Whether an entry is durably stored on this disk, in the log or in a snapshot. */
   holds(index: Index, term: Term): boolean {
     return index <= this.base.index || this.term(index) === term
   }
@@ -216,7 +216,7 @@ export class SimDisk {
     this.failNext = false
   }
 
-  /** Whether a write of this process failed. */
+  /** Whether a write by this process failed. */
   hasFailed(host: Host): boolean {
     return this.#failedHost === host
   }
@@ -230,13 +230,13 @@ export class SimDisk {
       else if (rng.chance(profile.tornWriteProbability)) this.tornEntries += write.entries
     }
     this.#writes.clear()
-    this.#crashPartial()
+    this.#truncatePartialSnapshot()
     this.failNext = false
     this.#failedHost = undefined
   }
 
   /** A partial snapshot is never synced, so any prefix of it may survive. */
-  #crashPartial(): void {
+  #truncatePartialSnapshot(): void {
     const { rng } = this.#components
     this.#pins = new SnapshotPins()
     this.#reap()
