@@ -1,7 +1,8 @@
 /**
- * Filters rule out nodes that cannot run a task. Each explains itself in Docker's wording where
- * there is one. They run in order, and a node is counted under the first filter that rejects it.
- * The order and messages come from SwarmKit's `manager/scheduler/filter.go`.
+ * Filters rule out nodes that cannot run a task. Each filter explains its rejections, using
+ * Docker's message if Docker has one. Filters run in order, and a node is counted under the first
+ * filter that rejects it. The order and messages come from SwarmKit's
+ * `manager/scheduler/filter.go`.
  */
 import { reservedResources } from '../../store/specs/reserved-resources.ts'
 import type { GenericResource } from '../../store/specs/generic-resources.ts'
@@ -23,7 +24,7 @@ export interface TaskRequirements {
   /** Whether any of the service's networks is encrypted. */
   readonly isEncrypted: boolean
   /**
-   * Whether the service was created before the swarm was upgraded from the first release's format.
+   * Whether the service was created before the swarm was upgraded from the format of release 0.1.0.
    */
   readonly predatesUpgrade: boolean
 }
@@ -54,7 +55,7 @@ export function buildRequirements(
 /** One reason to reject a node. */
 interface Filter {
   accepts(requirements: TaskRequirements, usage: NodeUsage): boolean
-  /** Returns the explanation for `nodes` rejected nodes. */
+  /** Returns the explanation to show when this filter has rejected `nodes` nodes. */
   explain(nodes: number): string
 }
 
@@ -72,8 +73,8 @@ const executor: Filter = {
 }
 
 /**
- * A node without a container runtime needs its operator's opt-in, except for services that predate
- * the upgrade.
+ * A node without a container runtime runs tasks only if its operator has opted in to weaker
+ * isolation. Services that predate the upgrade are exempt.
  */
 const [allowsChroot, allowsCopy] = (['chroot', 'copy'] as const).map((level): Filter => ({
   accepts({ predatesUpgrade }, { node }) {
@@ -173,8 +174,9 @@ const ALL_FILTERS: readonly Filter[] = [
 ]
 
 /**
- * Returns why a node cannot run a task whose data it holds, or undefined if it can. The caller
- * checks availability, because a paused node accepts no new slots but keeps its existing ones.
+ * Returns why the node that holds a task's data cannot run that task, or undefined if it can.
+ * Availability is left to the caller, because a paused node accepts no new slots but keeps its
+ * existing ones.
  */
 export function rejectionReason(
   requirements: TaskRequirements,
@@ -220,12 +222,15 @@ export function meetsPlatforms(task: Pick<Task, 'spec'>, node: Node): boolean {
   const { os, architecture } = node.description.platform
   return requested.some(
     (candidate) =>
-      sameOrAny(candidate.OS, os) &&
-      sameOrAny(canonical(candidate.Architecture ?? ''), canonical(architecture)),
+      matchesOrUnset(candidate.OS, os) &&
+      matchesOrUnset(
+        toGoArchitecture(candidate.Architecture ?? ''),
+        toGoArchitecture(architecture),
+      ),
   )
 }
 
-function sameOrAny(requested: string | undefined, actual: string): boolean {
+function matchesOrUnset(requested: string | undefined, actual: string): boolean {
   return (
     requested === undefined || requested === '' || requested.toLowerCase() === actual.toLowerCase()
   )
@@ -237,7 +242,7 @@ const GO_NAMES: ReadonlyMap<string, string> = new Map([
   ['aarch64', 'arm64'],
 ])
 
-function canonical(architecture: string): string {
+function toGoArchitecture(architecture: string): string {
   return GO_NAMES.get(architecture) ?? architecture
 }
 

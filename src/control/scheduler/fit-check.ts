@@ -1,6 +1,6 @@
 /**
- * Predicts whether a task could be scheduled. Updates check this before they wait for a task, stop
- * another task for it, or move on to the next slot.
+ * Predicts whether a task could be scheduled. A rolling update checks this before it waits for a
+ * new task, stops an old task to make room for it, or moves on to the next slot.
  */
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'

@@ -1,8 +1,8 @@
 /**
- * Tracks each node's load for the scheduler. It is computed once per pass from all tasks, then
- * updated with each assignment. A task holds its resources, host ports and address until it has
- * ended and should no longer run, because until then its node may start a successor without asking
- * the leader.
+ * Tracks each node's load for the scheduler. The load is computed once per pass from all tasks,
+ * then updated with each assignment. A task holds its resources, host ports and address until it
+ * has ended and should no longer run, because until then its node may start a successor without
+ * asking the leader.
  */
 import { FreeResources } from '../../store/specs/generic-resources.ts'
 import type { Node } from '../../store/tables/nodes.ts'
@@ -22,7 +22,7 @@ export class NodeUsage {
   readonly free: FreeResources
   /** Service ID → number of its tasks that should be running. */
   readonly services = new Map<string, number>()
-  /** `<protocol>/<port>` published on this host. */
+  /** The host-mode ports in use on this node, as `<protocol>/<port>`. */
   readonly hostPorts = new Set<string>()
   /** Number of task addresses in the node's subnet, or undefined if it has no subnet. */
   readonly #capacity: number | undefined
@@ -38,8 +38,9 @@ export class NodeUsage {
   }
 
   /**
-   * Counts a task of the plan. The node acts on `stored` until the plan is committed, so a task
-   * that this plan stops frees its resources only in the next pass.
+   * Adds a task to the node's load. `task` is the version in the plan and `stored` is the version
+   * in the store. The node acts on `stored` until the plan is committed, so a task that this plan
+   * stops frees its resources only in the next pass.
    */
   add(task: Task, stored: Task = task): void {
     const isHolding = holdsResources(task) || holdsResources(stored)
@@ -100,11 +101,15 @@ export function hostPortKeys(task: Pick<Task, 'ports'>): string[] {
     .map((port) => `${port.protocol}/${port.publishedPort}`)
 }
 
-/** Computes the load of one node, counting only the tasks for which `counts` is true. */
-export function measureNode(plan: Plan, node: Node, counts: (task: Task) => boolean): NodeUsage {
+/** Computes the load of one node, counting only the tasks for which `shouldCount` is true. */
+export function measureNode(
+  plan: Plan,
+  node: Node,
+  shouldCount: (task: Task) => boolean,
+): NodeUsage {
   const usage = new NodeUsage(node)
   for (const task of plan.tasksOfNode(node.id)) {
-    if (!isUnassigned(task) && counts(task)) usage.add(task)
+    if (!isUnassigned(task) && shouldCount(task)) usage.add(task)
   }
   return usage
 }

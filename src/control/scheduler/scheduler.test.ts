@@ -39,7 +39,7 @@ test('constraints and resources select the node, and a pending task reports why 
   t.is(reason(unfit), undefined)
 })
 
-test('tasks get the generic resources that operators declared, each unit only once', async (t) => {
+test('tasks get declared generic resources, and no unit is granted twice', async (t) => {
   const swarm = new FakeSwarm(1, 24, 2)
   await swarm.start(3)
   const generic = {
@@ -81,7 +81,7 @@ test('tasks get the generic resources that operators declared, each unit only on
   )
 })
 
-test('a node that cannot run tasks gets none, and a pending task reports that', async (t) => {
+test('a node that cannot run tasks is not assigned any, and a pending task reports why', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.start(1)
   const executor = { name: 'none', isolation: 'none', reason: 'no namespaces' }

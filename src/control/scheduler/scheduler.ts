@@ -1,9 +1,10 @@
 /**
- * The scheduler assigns each pending task a node and an address. Nodes that pass the filters are
- * ranked by the least loaded branch of the spread preferences, then fewer recent failures (if
- * either node has many), fewer tasks of the service, and fewer tasks overall. Ties are broken by
- * ID, so the result is deterministic. A task that fits nowhere stays pending and records the
- * reason. Tasks with data on a node are placed first, and only on that node
+ * The scheduler assigns each pending task a node and an address. Among the nodes that pass the
+ * filters, it first narrows the choice to the least loaded branch of the spread preferences. It
+ * then prefers nodes with fewer recent failures (if either of the two nodes being compared has
+ * many), then fewer tasks of the service, then fewer tasks overall. Ties are broken by ID, so the
+ * result is deterministic. A task that fits nowhere stays pending and records the reason. Tasks
+ * with data on a node are placed first, and only on that node, their *home*
  * (`volume-placement.ts`). The behaviour follows SwarmKit's
  * `manager/scheduler/{scheduler,nodeset,decision_tree}.go`.
  */
@@ -37,8 +38,9 @@ import { findSlotData } from '../volumes/volume-records.ts'
 const NODE_FAILURES_MAX = 5
 
 /**
- * Assigns the pending tasks in `plan`. `blocked` holds the reasons why services planned in this
- * pass have no endpoint. Tasks of other services keep their existing reason.
+ * Assigns the pending tasks in `plan`. `blocked` maps each service whose endpoint could not be
+ * allocated in this pass to the reason. Tasks of unallocated services that were not planned in this
+ * pass keep their existing reason.
  */
 export function scheduleTasks(
   plan: Plan,
@@ -57,7 +59,8 @@ export function scheduleTasks(
     if (isAllocated(service)) withoutHome.push([service, scheduler.placeAtHome(service, tasks)])
     else if (reason !== undefined) markAllPending(plan, tasks, reason)
   }
-  // These go last, so that they cannot use capacity that a task needs on the node with its data.
+  // Tasks without a home node go last, so that they cannot take capacity that another task needs on
+  // the node with its data.
   scheduler.reserveHomes()
   for (const [service, tasks] of withoutHome) scheduler.place(service, tasks)
 }
@@ -98,7 +101,10 @@ class GroupScheduler {
   readonly #plan: Plan
   readonly #observations: Observations
   readonly #usages: ReadonlyMap<string, NodeUsage>
-  /** Tasks that will be assigned to `nodeId` as soon as others have stopped there. */
+  /**
+   * Tasks that will be assigned to their home node (`nodeId`) as soon as other tasks have stopped
+   * there.
+   */
   readonly #awaitingHome: Task[] = []
 
   constructor(plan: Plan, observations: Observations, usages: ReadonlyMap<string, NodeUsage>) {
@@ -152,12 +158,12 @@ class GroupScheduler {
     )
     for (const task of tasks) {
       const usage = this.#choose(requirements, task, eligible)
-      const isDone =
+      const fitsInPlan =
         usage === undefined
           ? markPending(this.#plan, task, this.#explain(requirements, task))
           : this.#assign(service, task, usage, requirements.resources)
-      // The plan is full, and the remaining tasks are the same size.
-      if (!isDone) return
+      // The plan is full. The remaining tasks are the same size, so they would not fit either.
+      if (!fitsInPlan) return
     }
   }
 
@@ -178,7 +184,7 @@ class GroupScheduler {
     return best
   }
 
-  /** A slot returns to data that it abandoned only if no other node can run it. */
+  /** Excludes the nodes on which the slot has abandoned data, unless no other node is available. */
   #withoutOldData(task: Task, available: readonly NodeUsage[]): readonly NodeUsage[] {
     const abandoned = findSlotData(this.#plan, task)?.abandoned ?? []
     if (abandoned.length === 0) return available
@@ -229,7 +235,7 @@ class GroupScheduler {
     return a.node.id < b.node.id ? -1 : 1
   }
 
-  /** Returns false if the assigned task does not fit in the plan. */
+  /** Assigns the task to the node. Returns false if the change does not fit in the plan. */
   #assign(
     service: Service,
     task: Task,

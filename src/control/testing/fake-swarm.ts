@@ -175,7 +175,10 @@ export class FakeSwarm implements Proposer {
     return this.#propose(actions, options)
   }
 
-  /** Ends this leadership. A proposal in flight may still take effect. */
+  /**
+   * Stops the control plane, as if this node had lost leadership. A proposal in flight may still
+   * take effect.
+   */
   async depose(): Promise<void> {
     const stopped = this.control.stop()
     await this.clock.advance(this.latencyMs)
