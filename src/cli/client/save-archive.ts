@@ -7,7 +7,7 @@ import { syncPath } from '../../base/durable-file.ts'
 import { hasErrno } from '../../base/json-file.ts'
 import { CommandError } from '../parser/command.ts'
 import type { Console } from '../parser/command.ts'
-import { openError } from '../commands/image/image.ts'
+import { openErrorText } from '../commands/image/image.ts'
 
 /** The `-o` flag of the commands that save an archive. */
 export const OUTPUT_FLAG = {
@@ -56,7 +56,7 @@ export async function writeAtomically(
   } catch (error) {
     if (!isSpecialFile) await rm(target, { force: true })
     const { syscall } = error as NodeJS.ErrnoException
-    throw syscall === undefined ? error : new CommandError(openError(path, error as Error))
+    throw syscall === undefined ? error : new CommandError(openErrorText(path, error as Error))
   }
 }
 

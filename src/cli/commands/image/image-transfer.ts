@@ -22,7 +22,7 @@ export const pull: Command = {
     { ...QUIET_FLAG, help: 'Suppress verbose output' },
   ],
   async run(context, args) {
-    const reference = withTag(context, args)
+    const reference = referenceWithDefaultTag(context, args)
     const query = { fromImage: reference, platform: args.text('platform') }
     await transfer(context, {
       path: '/images/create',
@@ -42,7 +42,7 @@ export const push: Command = {
   maximum: 1,
   flags: [{ ...QUIET_FLAG, help: 'Suppress verbose output' }],
   async run(context, args) {
-    const reference = withTag(context, args)
+    const reference = referenceWithDefaultTag(context, args)
     const path = `/images/${encodeURIComponent(reference)}/push`
     await transfer(context, { path, query: {}, reference, quiet: args.flag('quiet') })
     if (args.flag('quiet')) context.console.write(`${reference}\n`)
@@ -54,7 +54,7 @@ export const push: Command = {
  * Returns the image reference from the command line. If it has no tag, appends `latest` and prints
  * a notice.
  */
-function withTag({ console }: CommandContext, args: Arguments): string {
+function referenceWithDefaultTag({ console }: CommandContext, args: Arguments): string {
   const [name = ''] = args.positionals
   if (/[:@][^/]*$/.test(name)) return name
   if (!args.flag('quiet')) console.write('Using default tag: latest\n')

@@ -135,7 +135,7 @@ export async function openInput(verb: string, path: string | undefined): Promise
   const stream = createReadStream(path)
   await new Promise<void>((resolve, reject) => {
     stream.once('open', () => resolve())
-    stream.once('error', (error) => reject(new CommandError(openError(path, error))))
+    stream.once('error', (error) => reject(new CommandError(openErrorText(path, error))))
   })
   return stream
 }
@@ -143,7 +143,7 @@ export async function openInput(verb: string, path: string | undefined): Promise
 /** Returns one row for each tag of an image. */
 function imageRows(
   image: ImageJson,
-  view: { readonly noTrunc: boolean; readonly nowMs: number },
+  display: { readonly noTrunc: boolean; readonly nowMs: number },
 ): Row[] {
   const tags = image.RepoTags.length === 0 ? ['<none>:<none>'] : image.RepoTags
   return tags.map((reference) => {
@@ -154,9 +154,9 @@ function imageRows(
       Containers: 'N/A',
       Copies: String(image.Copies ?? 'N/A'),
       CreatedAt: `${createdText(image)} +0000 UTC`,
-      CreatedSince: agoText(image.Created * 1000, view.nowMs),
+      CreatedSince: agoText(image.Created * 1000, display.nowMs),
       Digest: digest?.split('@')[1] ?? '<none>',
-      ID: view.noTrunc ? image.Id : shortId(image.Id),
+      ID: display.noTrunc ? image.Id : shortId(image.Id),
       Repository: repository,
       SharedSize: 'N/A',
       Size: sizeText(image.Size),
@@ -171,6 +171,6 @@ function createdText(image: ImageJson): string {
 }
 
 /** Formats a file error as Docker does: `open web.tar: no such file or directory`. */
-export function openError(path: string, error: NodeJS.ErrnoException): string {
+export function openErrorText(path: string, error: NodeJS.ErrnoException): string {
   return error.code === 'ENOENT' ? `open ${path}: no such file or directory` : error.message
 }

@@ -22,8 +22,11 @@ interface LinkJson {
   readonly RepeatedPackets?: number
   readonly SentBytes?: number
   readonly ReceivedBytes?: number
-  /** How containers on the two nodes reach each other. */
-  readonly Containers?: { readonly Way: keyof typeof CONTAINER_PATHS; readonly Why: string }
+  /**
+   * How containers on the two nodes reach each other: the path that their traffic takes (`Way`) and
+   * the reason for it (`Why`).
+   */
+  readonly Containers?: { readonly Way: keyof typeof CONTAINER_PATH_LABELS; readonly Why: string }
 }
 
 /** Percentage of retransmitted packets at which a link gets a warning. */
@@ -31,7 +34,7 @@ const LOSS_WARNING_PERCENT = 2
 /** Minimum number of packets needed to judge a link's loss rate. */
 const LOSS_PACKETS_MIN = 200
 
-const CONTAINER_PATHS = {
+const CONTAINER_PATH_LABELS = {
   tunnel: 'by tunnel',
   mesh: 'by the daemons',
   wireguard: 'by WireGuard',
@@ -71,7 +74,7 @@ export async function checkLink(
     routeFinding(link),
     ...containersFinding(link),
     ...lossFinding(link),
-    ...packetFinding(link),
+    ...mtuFinding(link),
   ])
 }
 
@@ -81,7 +84,7 @@ function linkRow(link: LinkJson): Row {
     ID: link.ID,
     Hostname: link.Hostname,
     Way: routeText(link),
-    Containers: link.Containers === undefined ? '' : CONTAINER_PATHS[link.Containers.Way],
+    Containers: link.Containers === undefined ? '' : CONTAINER_PATH_LABELS[link.Containers.Way],
     Address: link.Address ?? '',
     Delay: DelayMs === undefined ? '' : delayText(DelayMs),
     Repeated: link.SentPackets === undefined ? '' : `${retransmittedPercent(link).toFixed(1)}%`,
@@ -131,7 +134,7 @@ function containersFinding({
       {
         check,
         level: 'pass',
-        message: `connected to containers on ${name} ${CONTAINER_PATHS[path]}${detail}`,
+        message: `connected to containers on ${name} ${CONTAINER_PATH_LABELS[path]}${detail}`,
       },
     ]
   }
@@ -162,7 +165,7 @@ function lossFinding(link: LinkJson): readonly Finding[] {
   ]
 }
 
-function packetFinding(link: LinkJson): readonly Finding[] {
+function mtuFinding(link: LinkJson): readonly Finding[] {
   const { PacketBytes: bytes, InterfacePacketBytes: interfaceMtu = 0, Way: route } = link
   if (route !== 'direct') return []
   const check = 'packet size'

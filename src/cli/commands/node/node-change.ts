@@ -138,15 +138,15 @@ export const revoke: Command = {
 interface RevocationJson {
   readonly Name: string
   readonly WasManager: boolean
-  /** Older daemons omit this field. */
+  /** True if the swarm's keys could not be rotated. Older daemons omit this field. */
   readonly KeepsKeys?: boolean
-  /** Older daemons omit this field. */
+  /** Names of the secrets that the node had access to. Older daemons omit this field. */
   readonly Secrets?: readonly string[]
   readonly Services: readonly {
     readonly Name: string
     readonly Variables: readonly string[]
     readonly Registries: readonly string[]
-    /** Older daemons omit this field. */
+    /** Volumes whose passwords the node had access to. Older daemons omit this field. */
     readonly Volumes?: readonly string[]
   }[]
 }

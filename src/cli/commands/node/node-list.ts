@@ -102,15 +102,15 @@ function nodeRow(node: NodeJson, info: InfoJson | undefined): Row {
   }
 }
 
-function statusText({ Status: { State, ForeignVersion: foreign } }: NodeJson): string {
-  return `${capitalize(State)}${foreign === undefined ? '' : ' (other mesh version)'}`
+function statusText({ Status: { State, ForeignVersion: incompatibleVersion } }: NodeJson): string {
+  return `${capitalize(State)}${incompatibleVersion === undefined ? '' : ' (other mesh version)'}`
 }
 
 /**
  * Returns Docker's TLS status, which shows whether the node trusts the swarm's current root key.
  */
 function tlsStatusText(node: NodeJson, info: InfoJson | undefined): string {
-  const trusted = node.Description.TLSInfo?.TrustRoot
-  if (trusted === undefined || info?.Swarm.Cluster === undefined) return 'Unknown'
-  return trusted === info.Swarm.Cluster.TLSInfo.TrustRoot ? 'Ready' : 'Needs Rotation'
+  const trustRoot = node.Description.TLSInfo?.TrustRoot
+  if (trustRoot === undefined || info?.Swarm.Cluster === undefined) return 'Unknown'
+  return trustRoot === info.Swarm.Cluster.TLSInfo.TrustRoot ? 'Ready' : 'Needs Rotation'
 }

@@ -53,7 +53,7 @@ export const scale: Command = {
     let exitCode = 0
     for (const { name, replicas } of targets) {
       try {
-        ids.push(await scaleOne(context, name, replicas))
+        ids.push(await scaleService(context, name, replicas))
         context.console.write(`${name} scaled to ${replicas}\n`)
       } catch (error) {
         if (!(error instanceof ApiError) && !(error instanceof CommandError)) throw error
@@ -69,7 +69,11 @@ export const scale: Command = {
   },
 }
 
-async function scaleOne(context: CommandContext, name: string, replicas: number): Promise<string> {
+async function scaleService(
+  context: CommandContext,
+  name: string,
+  replicas: number,
+): Promise<string> {
   const api = new SwarmApi(context.client)
   const service = await api.service(name)
   const mode = service.Spec.Mode ?? {}

@@ -16,8 +16,8 @@ export const create: Command = {
   flags: SERVICE_FLAGS,
   async run(context, args) {
     const api = new SwarmApi(context.client)
-    const files = await resolveFileFlags(api, args)
-    const spec = buildServiceSpec(args, context.environment, files)
+    const secretsAndConfigs = await resolveFileFlags(api, args)
+    const spec = buildServiceSpec(args, context.environment, secretsAndConfigs)
     const { ContainerSpec: container } = spec.TaskTemplate
     const headers = serviceAuthHeader(args, container, context.environment)
     const created = await api.createService(spec, headers)

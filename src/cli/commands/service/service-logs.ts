@@ -60,7 +60,7 @@ async function printLogs(
   if (target.terminal && !raw && !target.isContainer) {
     throw new CommandError('tty service logs only supported with --raw')
   }
-  const query = logQuery(args, context.now())
+  const query = buildLogQuery(args, context.now())
   const details = target.isContainer === true ? undefined : query['details']
   const chunks = context.client.download(target.path, { ...query, details })
   if (target.terminal) return printRaw(context, chunks)
@@ -74,7 +74,10 @@ async function printLogs(
   return 0
 }
 
-/** The source of the logs: its API path, and the width of its slot numbers. */
+/**
+ * The source of the logs: its API path, whether it has a TTY, and the number of digits that its
+ * slot numbers are padded to.
+ */
 interface Target {
   readonly path: string
   readonly terminal: boolean
@@ -142,7 +145,7 @@ async function ignoreNotFound<T>(response: Promise<T>): Promise<T | undefined> {
   }
 }
 
-function logQuery(args: Arguments, nowMs: number): Record<string, string | undefined> {
+function buildLogQuery(args: Arguments, nowMs: number): Record<string, string | undefined> {
   const tail = args.text('tail') ?? 'all'
   if (tail !== 'all' && !/^\d+$/.test(tail)) {
     throw new CommandError(`invalid value for "tail": ${tail}`)

@@ -54,8 +54,9 @@ export const rollback: Command = {
 }
 
 /**
- * @throws CommandError if a flag would change the spec, because a rollback restores the previous
- * spec unchanged
+ * Checks that no flag would change the spec, because a rollback restores the previous spec
+ * unchanged.
+ * @throws CommandError
  */
 function rejectSpecFlags(args: Arguments): void {
   const conflicting = SERVICE_UPDATE_FLAGS.find(

@@ -7,7 +7,7 @@ import { TIMEOUT_FLAG } from '../../progress-timeout.ts'
 import { waitForService } from '../../progress.ts'
 import { SwarmApi } from '../../client/swarm-api.ts'
 import { runForEach } from '../run-for-each.ts'
-import { openError } from '../image/image.ts'
+import { openErrorText } from '../image/image.ts'
 import { writeAtomically } from '../../client/save-archive.ts'
 import { readKey } from './swarm-lock.ts'
 
@@ -54,7 +54,7 @@ export const restore: Command = {
     const { client, console } = context
     const [path = ''] = args.positionals
     const data = await readFile(path).catch((error: Error) => {
-      throw new CommandError(openError(path, error))
+      throw new CommandError(openErrorText(path, error))
     })
     const key = await readKey(context, 'Please enter the backup key: ')
     const body = Readable.from([Buffer.from(`${key}\n`), data])
