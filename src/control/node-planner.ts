@@ -31,8 +31,9 @@ export const NODE_RESTART_GRACE_MS = 30_000
 const RECENT_CONTACT_MS = 2_000
 
 /**
- * How long a node that this leader did not mark down must stay reachable before it is ready again.
- * A leaving node marks itself down while its links are still up and its tasks are stopping.
+ * How long a node that marked itself down, or that an earlier leader marked down, must stay
+ * reachable before it is ready again. This is needed because a leaving node marks itself down while
+ * its links are still up and its tasks are stopping.
  */
 const NODE_RETURN_HOLD_MS = 30_000
 
@@ -42,7 +43,8 @@ const ORPHAN_AFTER_MS = 24 * 60 * 60 * 1000
 /** Reports when each node was last reachable. */
 export interface Reachability {
   /**
-   * Returns a monotonic time: the current time if the node is reachable, undefined if it never was.
+   * Returns the monotonic time at which the node was last reachable: the current time if it still
+   * is, or undefined if it never was.
    */
   lastReachableMs(nodeId: string): number | undefined
   /**
@@ -60,7 +62,9 @@ export class NodePlanner {
   readonly #selfId: string
   /** Node ID → time at which this leader first saw the node. */
   readonly #firstSeenMs = new Map<string, number>()
-  /** Node ID → when the node went down, and whether its links have been down too. */
+  /**
+   * Node ID → when the node was marked down, and whether it has also been unreachable (`silent`).
+   */
   readonly #downNodes = new Map<string, { readonly sinceMs: number; silent: boolean }>()
   #checkIntervalMs = 0
 
@@ -82,8 +86,9 @@ export class NodePlanner {
   }
 
   /**
-   * How long the next node check can wait, as of the last plan. While all nodes are reachable, a
-   * lost node is still noticed well before its grace period ends.
+   * How long the next node check can be delayed, as of the last plan. The delay is only non-zero
+   * while all nodes are reachable, and is short enough that a lost node is noticed well before its
+   * grace period ends.
    */
   get checkIntervalMs(): number {
     return this.#checkIntervalMs
@@ -109,7 +114,10 @@ export class NodePlanner {
     }
   }
 
-  /** A down node may become ready once its links have been down too, or after the hold period. */
+  /**
+   * A node that is marked down may become ready only after it has also been unreachable, or after
+   * `NODE_RETURN_HOLD_MS`.
+   */
   #mayBecomeReady(node: Node, hasRecentContact: boolean, nowMs: number): boolean {
     if (node.id === this.#selfId) return true
     const existing = this.#downNodes.get(node.id)

@@ -12,7 +12,7 @@ function task(id: string, state: TaskState, fields: Partial<Task> = {}): Task {
   return { ...taskDraft(id, { nodeId: 'n1', status }), meta, ...fields }
 }
 
-test('failures of old versions are forgotten when they expire', (t) => {
+test('failures of old service versions are forgotten when they expire', (t) => {
   const observations = new Observations(0)
   for (let version = 1; version <= 1_000; version += 1) {
     const failed = task(`t${version}`, 'failed', { specVersion: version })

@@ -1,8 +1,8 @@
 /**
  * The leader's in-memory state: the monotonic times at which it observed events. This state is lost
- * with leadership. A new leader counts delays and grace periods from its own start, so it may act
- * later than its predecessor would have, but never sooner. Entries are deleted with their task or
- * node, and failures are deleted when they expire.
+ * when leadership changes. A new leader counts delays and grace periods from its own start, so it
+ * may act later than its predecessor would have, but never sooner. Entries are deleted with their
+ * task or node, and failures are deleted when they expire.
  */
 import { parseIpv4 } from '../base/ipv4.ts'
 import { isTerminal } from '../store/tables/tasks.ts'
@@ -46,8 +46,8 @@ export class Observations {
   /** Total number of entries. */
   get size(): number {
     const tasks = this.#firstSeenAtMs.size + this.#endedAtMs.size + this.#runningSinceMs.size
-    const marks = this.#inherited.size + this.#pending.size
-    return tasks + marks + this.#failures.size + this.#lastAddress.size
+    const flagged = this.#inherited.size + this.#pending.size
+    return tasks + flagged + this.#failures.size + this.#lastAddress.size
   }
 
   /** Records every task in the store and forgets all others. */

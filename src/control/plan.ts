@@ -1,7 +1,8 @@
 /**
  * A plan holds the changes of one control plane pass. Planners read through it and see the
- * decisions of earlier planners in the same pass, so a new service gets assigned tasks in one pass
- * and one transaction. A plan never modifies the store: `actions()` returns the actions to propose.
+ * decisions of earlier planners in the same pass, so a new service's tasks are created and assigned
+ * in one pass and one transaction. A plan never modifies the store: `actions()` returns the actions
+ * to propose.
  */
 import { newIdentifier } from '../base/identifiers.ts'
 import type { Random } from '../base/random.ts'
@@ -138,9 +139,12 @@ export class Plan {
     return { state, timestamp, message, ...withoutUndefined({ err }) }
   }
 
-  /** Creates a task if it fits along with `others` more small actions. Returns whether it did. */
-  maybeCreateTask(draft: Draft<Task>, others = 0): boolean {
-    return this.maybePut('tasks', { ...draft, meta: this.newMeta() }, others)
+  /**
+   * Creates a task if it fits along with `extraActions` more small actions. Returns whether the
+   * task was created.
+   */
+  maybeCreateTask(draft: Draft<Task>, extraActions = 0): boolean {
+    return this.maybePut('tasks', { ...draft, meta: this.newMeta() }, extraActions)
   }
 
   /** Metadata for an object that is not in the store yet. */
@@ -150,20 +154,20 @@ export class Plan {
   }
 
   /**
-   * Writes `object` if it fits along with `others` more desired-state changes or removals, and
-   * returns whether it did. An object too large for any transaction does not mark the plan
-   * truncated, so it blocks nothing else.
+   * Writes `object` if it fits along with `extraActions` more desired-state changes or removals,
+   * and returns whether it was written. An object too large for any transaction does not mark the
+   * plan as truncated, so it blocks nothing else.
    */
-  maybePut<T extends TableName>(table: T, object: Tables[T], others = 0): boolean {
+  maybePut<T extends TableName>(table: T, object: Tables[T], extraActions = 0): boolean {
     const bytes = estimateBytes(object)
     const problem = sizeProblem(bytes)
     if (problem !== undefined) {
       this.#unstorable.set('serviceId' in object ? object.serviceId : object.id, problem)
       return false
     }
-    const changes = this.#overlay.of(table).has(object.id) ? others : others + 1
+    const changes = this.#overlay.of(table).has(object.id) ? extraActions : extraActions + 1
     const addedBytes = bytes - (this.#bytesById.get(object.id) ?? 0)
-    if (!this.#fits(changes, addedBytes + others * SMALL_ACTION_BYTES)) return false
+    if (!this.#fits(changes, addedBytes + extraActions * SMALL_ACTION_BYTES)) return false
     this.#put(table, object.id, object, bytes)
     return true
   }
@@ -189,8 +193,8 @@ export class Plan {
   }
 
   /**
-   * Returns the actions to propose. Desired-state changes and reloads are unversioned, and other
-   * updates are versioned.
+   * Returns the actions to propose. Desired-state changes and reloads apply regardless of the
+   * object's version. Other updates require the version that was read.
    */
   actions(): Action[] {
     return tableNames(TABLES).flatMap((table) => this.#tableActions(table))
@@ -272,7 +276,9 @@ function updateAction(table: TableName, object: object, version: number): Action
 /** The fields that `reloadTask` writes. */
 const RELOAD_FIELDS: ReadonlySet<string> = new Set(['spec', 'specVersion', 'reload'])
 
-/** Returns an unversioned action if only a task's desired state or configs changed. */
+/**
+ * Returns an action that needs no version check, if only a task's desired state or configs changed.
+ */
 function toUnversionedAction(
   object: Tables[TableName],
   stored: Tables[TableName],
