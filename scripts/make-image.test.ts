@@ -1,7 +1,7 @@
 import { execFileSync } from 'node:child_process'
 import { createReadStream, existsSync } from 'node:fs'
 import test from 'ava'
-import { needing } from '../src/base/testing/needs.ts'
+import { testRequiring } from '../src/base/testing/needs.ts'
 import { toArray, temporaryDirectory } from '../src/image/testing/image-fixtures.ts'
 import { open } from '../src/image/testing/store-helpers.ts'
 import { makeDemoImage } from './make-image.ts'
@@ -20,12 +20,15 @@ for (const from of ['busybox', 'node'] as const) {
   })
 }
 
-needing('skopeo')('skopeo reads the demo image as a Docker and as an OCI archive', async (t) => {
-  await using directory = await temporaryDirectory()
-  const output = `${directory.path}/demo.tar`
-  await makeDemoImage({ output, tag: 'web:1' })
-  for (const format of ['oci-archive', 'docker-archive']) {
-    const raw = execFileSync('skopeo', ['inspect', '--config', `${format}:${output}`]).toString()
-    t.regex(raw, /bin\/serve/, format)
-  }
-})
+testRequiring('skopeo')(
+  'skopeo reads the demo image as a Docker and as an OCI archive',
+  async (t) => {
+    await using directory = await temporaryDirectory()
+    const output = `${directory.path}/demo.tar`
+    await makeDemoImage({ output, tag: 'web:1' })
+    for (const format of ['oci-archive', 'docker-archive']) {
+      const raw = execFileSync('skopeo', ['inspect', '--config', `${format}:${output}`]).toString()
+      t.regex(raw, /bin\/serve/, format)
+    }
+  },
+)

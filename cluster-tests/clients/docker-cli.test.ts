@@ -3,13 +3,13 @@
  * lifecycle and checks for the output that Docker users expect.
  */
 import type { ExecutionContext } from 'ava'
-import { needing } from '../../src/base/testing/needs.ts'
+import { testRequiring } from '../../src/base/testing/needs.ts'
 import { until } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
 import { docker } from '../harness/docker.ts'
 import { IMAGE, TestSwarm, demoImage } from '../harness/swarm.ts'
 
-const dockerTest = needing('docker').serial
+const dockerTest = testRequiring('docker').serial
 
 async function dockerOk(
   t: ExecutionContext,

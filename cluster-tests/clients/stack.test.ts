@@ -4,7 +4,7 @@
  */
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { needing } from '../../src/base/testing/needs.ts'
+import { testRequiring } from '../../src/base/testing/needs.ts'
 import { skeinOk } from '../../scripts/daemon-process.ts'
 import { docker } from '../harness/docker.ts'
 import { TestSwarm } from '../harness/swarm.ts'
@@ -43,7 +43,7 @@ secrets:
   key: {file: ./site.ini}
 `
 
-needing('docker').serial('skein and docker deploy and remove the same stack', async (t) => {
+testRequiring('docker').serial('skein and docker deploy and remove the same stack', async (t) => {
   await using swarm = new TestSwarm(1, 37)
   await swarm.start()
   await swarm.form(1)

@@ -8,13 +8,13 @@ import { join } from 'node:path'
 import test from 'ava'
 import { send } from '../../src/api/testing/client.ts'
 import { at } from '../../src/base/assert.ts'
-import { firstMissing, needing } from '../../src/base/testing/needs.ts'
+import { firstMissing, testRequiring } from '../../src/base/testing/needs.ts'
 import { api, run, until } from '../../scripts/daemon-process.ts'
 import { docker } from '../harness/docker.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
 const NEEDS = ['docker', 'root', 'mounts', 'namespaces', 'nftables'] as const
-const toolTest = needing(...NEEDS).serial
+const toolTest = testRequiring(...NEEDS).serial
 
 const STACK = `
 version: '3.8'
@@ -215,7 +215,7 @@ toolTest(
   },
 )
 
-needing(...NEEDS, 'docker-compose').serial(
+testRequiring(...NEEDS, 'docker-compose').serial(
   'docker-compose runs a project on a manager',
   async (t) => {
     mkdirSync(join(swarm.directory, 'ship'))

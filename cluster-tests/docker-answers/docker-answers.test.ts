@@ -1,6 +1,6 @@
 /** Runs the part of `npm run compare` that covers containers, a new swarm and its nodes. */
 import test from 'ava'
-import { needing } from '../../src/base/testing/needs.ts'
+import { testRequiring } from '../../src/base/testing/needs.ts'
 import { ReplayCluster } from './replay-cluster.ts'
 import { replaySequences } from './replay-sequences.ts'
 
@@ -22,7 +22,7 @@ test.serial(
   },
 )
 
-needing('root', 'mounts', 'nftables').serial(
+testRequiring('root', 'mounts', 'nftables').serial(
   'container responses match those of dockerd',
   async (t) => {
     t.deepEqual(await differencesIn('containers'), [])

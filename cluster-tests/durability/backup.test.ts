@@ -3,7 +3,7 @@ import { spawnSync } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'ava'
-import { needing } from '../../src/base/testing/needs.ts'
+import { testRequiring } from '../../src/base/testing/needs.ts'
 import { SKEIN, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
@@ -56,7 +56,7 @@ test.serial(
   },
 )
 
-needing('root', 'mounts').serial(
+testRequiring('root', 'mounts').serial(
   'after all managers are lost, services recover their data and completed jobs do not rerun',
   async (t) => {
     await using swarm = new TestSwarm(3, 99)

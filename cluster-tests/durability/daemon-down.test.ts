@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { defined } from '../../src/base/assert.ts'
-import { needing } from '../../src/base/testing/needs.ts'
+import { testRequiring } from '../../src/base/testing/needs.ts'
 import { SYSTEM_PATH } from '../../src/base/testing/system-path.ts'
 import { api, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
@@ -17,7 +17,7 @@ import { untilSpread } from '../ipvs-daemons/cluster-case.ts'
 import { Stream } from '../ipvs-daemons/requests.ts'
 import { HOSTS, PORT, TestCluster } from '../ipvs-daemons/test-cluster.ts'
 
-const kernelTest = needing('namespaces', 'nftables').serial
+const kernelTest = testRequiring('namespaces', 'nftables').serial
 
 const PREFIX = 'skt-a'
 const NETWORK = '172.31.85'

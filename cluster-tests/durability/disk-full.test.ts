@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { makeDemoImage } from '../../scripts/make-image.ts'
-import { needing } from '../../src/base/testing/needs.ts'
+import { testRequiring } from '../../src/base/testing/needs.ts'
 import type { CommandResult, Daemon } from '../../scripts/daemon-process.ts'
 import { run, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { fetchText } from '../harness/http.ts'
@@ -17,7 +17,7 @@ import { TestSwarm } from '../harness/swarm.ts'
 import { createWeb, nodeIdOf, pids } from '../harness/web.ts'
 
 const DISK_MIB = 24
-const diskTest = needing('mounts').serial
+const diskTest = testRequiring('mounts').serial
 
 /** Writes until a write is rejected. Returns the number of acknowledged writes and the error. */
 async function writeUntilRejected(

@@ -4,7 +4,7 @@
  */
 import { cpSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
-import { needing } from '../../src/base/testing/needs.ts'
+import { testRequiring } from '../../src/base/testing/needs.ts'
 import { api, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 
@@ -12,7 +12,7 @@ import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 const DUPLICATE_WARNING =
   /runs on two machines, at (172.31.98.3 and 172.31.98.4|.* and an unknown address)/
 
-needing('namespaces').serial(
+testRequiring('namespaces').serial(
   'a node with a restored disk does not vote but can rejoin, and all nodes report a cloned disk',
   async (t) => {
     t.timeout(240_000)

@@ -4,12 +4,12 @@
  */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { needing } from '../../src/base/testing/needs.ts'
+import { testRequiring } from '../../src/base/testing/needs.ts'
 import { skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { docker } from '../harness/docker.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
-const dataTest = needing('docker', 'root', 'mounts').serial
+const dataTest = testRequiring('docker', 'root', 'mounts').serial
 
 function stackFile(device: string): string {
   return `

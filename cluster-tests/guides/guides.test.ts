@@ -8,7 +8,7 @@
  */
 import { copyFileSync, globSync, mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
-import { needing } from '../../src/base/testing/needs.ts'
+import { testRequiring } from '../../src/base/testing/needs.ts'
 import { Daemon, ROOT, SKEIN, api, run } from '../../scripts/daemon-process.ts'
 import { TestHosts } from '../harness/hosts.ts'
 import { TestSwarm } from '../harness/swarm.ts'
@@ -142,7 +142,7 @@ class GuideCluster extends TestSwarm {
   }
 }
 
-const guideTest = needing('root', 'namespaces', 'nftables', 'overlays', 'busybox').serial
+const guideTest = testRequiring('root', 'namespaces', 'nftables', 'overlays', 'busybox').serial
 
 guideTest('the commands of the first two guides work as typed', async (t) => {
   using hosts = new TestHosts('guide', '198.51.100', MACHINES.length)

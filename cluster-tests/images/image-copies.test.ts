@@ -3,7 +3,7 @@ import { rmSync, statfsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import test from 'ava'
-import { needing } from '../../src/base/testing/needs.ts'
+import { testRequiring } from '../../src/base/testing/needs.ts'
 import { api, skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
 import { SmallDisk } from '../harness/small-disk.ts'
@@ -55,7 +55,7 @@ function untilCopies(daemon: Daemon, expected: Readonly<Record<string, string>>)
   return until(`copies ${JSON.stringify(expected)}`, matches, 60_000)
 }
 
-needing('mounts').serial(
+testRequiring('mounts').serial(
   'a full node is skipped and receives its copy once it has space (long)',
   async (t) => {
     using disk = new SmallDisk(64)

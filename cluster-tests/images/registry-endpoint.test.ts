@@ -7,7 +7,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { sha256 } from '../../src/image/oci/digest.ts'
 import { dockerArchive, buildTar } from '../../src/image/testing/image-fixtures.ts'
-import { needing } from '../../src/base/testing/needs.ts'
+import { testRequiring } from '../../src/base/testing/needs.ts'
 import { run, skeinOk } from '../../scripts/daemon-process.ts'
 import type { CommandResult, Daemon } from '../../scripts/daemon-process.ts'
 import { TestSwarm, demoImage } from '../harness/swarm.ts'
@@ -23,7 +23,7 @@ function copy(from: string, to: string, password?: string): Promise<CommandResul
   return run('skopeo', ['copy', ...insecureFlags, ...credentials, from, to])
 }
 
-needing('docker', 'skopeo').serial(
+testRequiring('docker', 'skopeo').serial(
   'skopeo and docker push images to a node, and the whole swarm runs them',
   async (t) => {
     const directory = mkdtempSync(join(tmpdir(), 'skein-endpoint-'))

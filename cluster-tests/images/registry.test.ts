@@ -6,7 +6,7 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { makeDemoImage } from '../../scripts/make-image.ts'
-import { needing } from '../../src/base/testing/needs.ts'
+import { testRequiring } from '../../src/base/testing/needs.ts'
 import { SKEIN, run, skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { CommandResult, Daemon } from '../../scripts/daemon-process.ts'
 import { filesWith } from '../harness/disk-search.ts'
@@ -46,7 +46,7 @@ async function startRegistry(directory: string): Promise<AsyncDisposable> {
   }
 }
 
-needing('docker', 'docker-registry').serial(
+testRequiring('docker', 'docker-registry').serial(
   'docker pushes to a registry, another node pulls, and a service runs from it',
   async (t) => {
     const directory = mkdtempSync(join(tmpdir(), 'skein-registry-'))
@@ -100,7 +100,7 @@ const PASSWORD_ENCODINGS = [
   ...[0, 1, 2].map((start) => btoa(PASSWORD.slice(start, start + 48))),
 ]
 
-needing('docker', 'docker-registry').serial(
+testRequiring('docker', 'docker-registry').serial(
   "a worker pulls with the service's credentials, even when it boots alone",
   async (t) => {
     const directory = mkdtempSync(join(tmpdir(), 'skein-registry-'))

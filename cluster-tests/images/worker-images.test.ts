@@ -17,7 +17,7 @@ import { nodeDraft } from '../../src/store/testing/fixtures.ts'
 import { api, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
 import { docker } from '../harness/docker.ts'
-import { needing } from '../../src/base/testing/needs.ts'
+import { testRequiring } from '../../src/base/testing/needs.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'skein-other-'))
@@ -46,7 +46,7 @@ async function serviceImage(daemon: Daemon, service: string): Promise<string> {
 
 const CREATE = ['service', 'create', '--detach', '--mode', 'global', '--name']
 
-needing('docker').serial(
+testRequiring('docker').serial(
   "a manager's image takes precedence over a worker's image with the same name",
   async (t) => {
     await using swarm = new TestSwarm(3, 93)

@@ -3,13 +3,13 @@
  * one link, and their addresses change both while the daemons are stopped and while they run. The
  * daemons must find each other on their own.
  */
-import { needing } from '../../src/base/testing/needs.ts'
+import { testRequiring } from '../../src/base/testing/needs.ts'
 import { skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
 import { ReachabilityCheck } from '../harness/reachability.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 
-const hostTest = needing('namespaces').serial
+const hostTest = testRequiring('namespaces').serial
 
 const LISTEN_ON_ALL = { listenAddress: '0.0.0.0:2377' }
 
@@ -51,7 +51,7 @@ async function untilAddresses(
   })
 }
 
-needing('namespaces', 'nftables').serial(
+testRequiring('namespaces', 'nftables').serial(
   'nodes discover a swarm by its token and reconnect after their addresses change',
   async (t) => {
     using hosts = new TestHosts('skt-f', '10.78.6', 3)

@@ -3,13 +3,13 @@
  * server after a power cut. The hosts are two network namespaces, and the test removes and restores
  * one address.
  */
-import { needing } from '../../src/base/testing/needs.ts'
+import { testRequiring } from '../../src/base/testing/needs.ts'
 import { skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 import { IMAGE } from '../harness/swarm.ts'
 import { pids } from '../harness/web.ts'
 
-const hostTest = needing('namespaces').serial
+const hostTest = testRequiring('namespaces').serial
 
 hostTest('a node becomes active as soon as its address is assigned', async (t) => {
   using hosts = new TestHosts('skt-l', '10.78.4', 2)

@@ -4,13 +4,13 @@
  * daemon crash and after a purge. The daemons and containers are real and run on simulated hosts.
  */
 import { existsSync, readFileSync, readdirSync } from 'node:fs'
-import { needing } from '../../src/base/testing/needs.ts'
+import { testRequiring } from '../../src/base/testing/needs.ts'
 import { SKEIN, run, skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 import { IMAGE } from '../harness/swarm.ts'
 
-const kernelTest = needing('namespaces', 'nftables').serial
+const kernelTest = testRequiring('namespaces', 'nftables').serial
 
 /**
  * Commands that dump each kind of host state, omitting entries that the kernel manages dynamically.

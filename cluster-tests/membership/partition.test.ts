@@ -3,12 +3,12 @@
  * disconnected. The majority keeps working, the minority rejects writes but keeps its containers,
  * and all nodes agree once the partition heals.
  */
-import { needing } from '../../src/base/testing/needs.ts'
+import { testRequiring } from '../../src/base/testing/needs.ts'
 import { skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 import { IMAGE } from '../harness/swarm.ts'
 
-needing('namespaces').serial(
+testRequiring('namespaces').serial(
   'a minority rejects writes but keeps its replicas, and all nodes agree after healing',
   async (t) => {
     using hosts = new TestHosts('skt-b', '172.31.77', 3)

@@ -2,14 +2,14 @@
  * Checks that a manager survives losing the worker that it relays container requests to, however
  * the worker fails.
  */
-import { needing } from '../../src/base/testing/needs.ts'
+import { testRequiring } from '../../src/base/testing/needs.ts'
 import { api, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
 /** SIGSTOP leaves the sockets open and silent, like a pulled cable. */
 const SIGNALS = ['SIGKILL', 'SIGTERM', 'SIGSTOP'] as const
 
-needing('root').serial(
+testRequiring('root').serial(
   'losing a worker fails its exec sessions but does not crash the manager',
   async (t) => {
     t.timeout(300_000)

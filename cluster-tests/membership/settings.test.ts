@@ -4,7 +4,7 @@
  */
 import { readFileSync, readdirSync } from 'node:fs'
 import { at } from '../../src/base/assert.ts'
-import { needing } from '../../src/base/testing/needs.ts'
+import { testRequiring } from '../../src/base/testing/needs.ts'
 import { api, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts, runInside } from '../harness/hosts.ts'
@@ -12,7 +12,7 @@ import { IMAGE } from '../harness/swarm.ts'
 import { namespaceOf } from '../harness/task-dns.ts'
 import { runningTasks } from '../harness/running-tasks.ts'
 
-const kernelTest = needing('namespaces', 'nftables').serial
+const kernelTest = testRequiring('namespaces', 'nftables').serial
 
 /** More than the swarm's snapshot interval. */
 const ENTRIES = 60

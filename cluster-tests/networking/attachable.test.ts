@@ -4,7 +4,7 @@
  */
 import { at } from '../../src/base/assert.ts'
 import { kernelNames, namespaceName } from '../../src/host/kernel-names.ts'
-import { needing } from '../../src/base/testing/needs.ts'
+import { testRequiring } from '../../src/base/testing/needs.ts'
 import type { ExecutionContext } from 'ava'
 import { run, until } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
@@ -190,7 +190,7 @@ async function checkLeave({ t, hosts, manager, worker }: Fixture): Promise<void>
   await untilUnreachable(manager, await ok(manager, 'ps -q'), 'box')
 }
 
-needing('docker', 'root', 'namespaces', 'nftables').serial(
+testRequiring('docker', 'root', 'namespaces', 'nftables').serial(
   'standalone containers on any node reach services and each other on attachable networks',
   async (t) => {
     using hosts = new TestHosts('skt-j', '172.31.117', 3)

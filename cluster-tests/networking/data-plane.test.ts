@@ -8,7 +8,7 @@ import { execFile } from 'node:child_process'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import type { ExecutionContext } from 'ava'
-import { needing } from '../../src/base/testing/needs.ts'
+import { testRequiring } from '../../src/base/testing/needs.ts'
 import { api, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 import { IMAGE, type TaskJson } from '../harness/swarm.ts'
@@ -24,7 +24,7 @@ const REQUESTS = 16 * REPLICAS
 /** Serves a script that prints the client's address and the replica's host name. */
 const WHO_SERVER_SCRIPT = `mkdir -p /tmp/w/cgi-bin; printf '#!/bin/sh\\necho; echo $REMOTE_ADDR $(hostname)\\n' > /tmp/w/cgi-bin/who; chmod +x /tmp/w/cgi-bin/who; httpd -f -p 80 -h /tmp/w & trap 'exit 0' TERM; wait`
 
-const kernelTest = needing('namespaces', 'nftables').serial
+const kernelTest = testRequiring('namespaces', 'nftables').serial
 
 interface Results {
   readonly ok: Map<string, number>

@@ -7,7 +7,7 @@ import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import type { ExecutionContext } from 'ava'
 import { at } from '../../src/base/assert.ts'
-import { needing } from '../../src/base/testing/needs.ts'
+import { testRequiring } from '../../src/base/testing/needs.ts'
 import { netnsHost } from '../../src/network/testing/netns-sockets.ts'
 import { skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts, runInside } from '../harness/hosts.ts'
@@ -17,7 +17,7 @@ import { namespaceOf, resolve } from '../harness/task-dns.ts'
 import { runningTasks } from '../harness/running-tasks.ts'
 import { WireSearch } from '../harness/wire-search.ts'
 
-const kernelTest = needing('namespaces', 'nftables').serial
+const kernelTest = testRequiring('namespaces', 'nftables').serial
 
 /** The marker text that is sent on each network. `safe` is encrypted and `open` is not. */
 const MARKERS = { safe: 'ENCRYPTED-NETWORK-MARKER', open: 'PLAINTEXT-NETWORK-MARKER' } as const

@@ -1,7 +1,7 @@
 /** Tests node-local networks created with the docker CLI, both outside and inside a swarm. */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { needing } from '../../src/base/testing/needs.ts'
+import { testRequiring } from '../../src/base/testing/needs.ts'
 import { until } from '../../scripts/daemon-process.ts'
 import { docker } from '../harness/docker.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
@@ -9,7 +9,7 @@ import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 /** Fetches the page from the host `store` and serves it. */
 const RELAY = `mkdir /tmp/w; until wget -qO /tmp/w/index.html http://store/; do sleep 0.1; done; exec httpd -f -p 80 -h /tmp/w`
 
-needing('docker', 'root', 'namespaces', 'nftables').serial(
+testRequiring('docker', 'root', 'namespaces', 'nftables').serial(
   'containers on a node-local network resolve each other and publish ports, even after a crash',
   async (t) => {
     t.timeout(300_000)
@@ -95,7 +95,7 @@ needing('docker', 'root', 'namespaces', 'nftables').serial(
   },
 )
 
-needing('docker', 'root', 'namespaces', 'nftables').serial(
+testRequiring('docker', 'root', 'namespaces', 'nftables').serial(
   'an unscoped network serves services from any manager, as in 0.1.0, or containers without a quorum',
   async (t) => {
     t.timeout(300_000)

@@ -5,7 +5,7 @@
  */
 import type { ExecutionContext } from 'ava'
 import { at } from '../../src/base/assert.ts'
-import { needing } from '../../src/base/testing/needs.ts'
+import { testRequiring } from '../../src/base/testing/needs.ts'
 import { api, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { ReachabilityCheck } from '../harness/reachability.ts'
 import { HostSwarm, TestHosts, runInside } from '../harness/hosts.ts'
@@ -72,7 +72,7 @@ async function checkAllServices(
   }
 }
 
-needing('namespaces', 'nftables').serial(
+testRequiring('namespaces', 'nftables').serial(
   'names and published ports work between sites behind routers',
   async (t) => {
     using internet = new TestHosts('skt-n', '203.0.113', 4)
@@ -145,7 +145,7 @@ needing('namespaces', 'nftables').serial(
   },
 )
 
-needing('namespaces', 'nftables').serial(
+testRequiring('namespaces', 'nftables').serial(
   'one forwarded port connects two sites behind NAT, even after a power cut (long)',
   async (t) => {
     t.timeout(240_000)

@@ -4,7 +4,7 @@
  * and a missing parent device.
  */
 import { spawn } from 'node:child_process'
-import { needing } from '../../src/base/testing/needs.ts'
+import { testRequiring } from '../../src/base/testing/needs.ts'
 import { defined } from '../../src/base/assert.ts'
 import { api, run, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
@@ -12,7 +12,7 @@ import { HostSwarm, TestHosts, runInside } from '../harness/hosts.ts'
 import { IMAGE, type TaskJson } from '../harness/swarm.ts'
 import { resolve } from '../harness/task-dns.ts'
 
-const kernelTest = needing('namespaces', 'nftables').serial
+const kernelTest = testRequiring('namespaces', 'nftables').serial
 
 const PREFIX = 'skt-n'
 const CREATE = ['service', 'create', '--detach', '--mode', 'global', '--restart-condition', 'none']

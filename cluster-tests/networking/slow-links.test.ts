@@ -4,7 +4,7 @@
 import { randomBytes } from 'node:crypto'
 import { join } from 'node:path'
 import { makeDemoImage } from '../../scripts/make-image.ts'
-import { needing } from '../../src/base/testing/needs.ts'
+import { testRequiring } from '../../src/base/testing/needs.ts'
 import { run, SKEIN, skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
 import { ReachabilityCheck } from '../harness/reachability.ts'
@@ -21,7 +21,7 @@ function countDisconnects(daemon: Daemon): number {
   return daemon.log().split('"reachable":false').length - 1
 }
 
-needing('namespaces', 'nftables').serial(
+testRequiring('namespaces', 'nftables').serial(
   'an image transfer at 32 kB/s does not starve heartbeats and resumes after a stall (long)',
   async (t) => {
     using hosts = new TestHosts('slow', '10.67.8', 2)
@@ -66,7 +66,7 @@ needing('namespaces', 'nftables').serial(
   },
 )
 
-needing('namespaces', 'nftables').serial(
+testRequiring('namespaces', 'nftables').serial(
   'a node joins over a path that drops large packets, containers connect, and doctor reports it',
   async (t) => {
     using hosts = new TestHosts('slow', '10.67.9', 2)
@@ -96,7 +96,7 @@ needing('namespaces', 'nftables').serial(
   },
 )
 
-needing('namespaces').serial(
+testRequiring('namespaces').serial(
   'a node joins over a 1 kB/s link, reports its progress and stays connected',
   async (t) => {
     using hosts = new TestHosts('slow', '10.67.10', 2)

@@ -5,7 +5,7 @@
  * all of them.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { needing } from '../../src/base/testing/needs.ts'
+import { testRequiring } from '../../src/base/testing/needs.ts'
 import { at } from '../../src/base/assert.ts'
 import { api, skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
@@ -30,7 +30,7 @@ const FREEZES_MIN = 3
 /** A server that refuses new connections after its stop signal and finishes the open ones. */
 const GRACEFUL_SERVER_SCRIPT = `mkdir /tmp/w; hostname > /tmp/w/index.html; httpd -f -p 80 -h /tmp/w & h=$!; trap 'kill $h; sleep 1; exit 0' TERM; wait`
 
-const kernelTest = needing('namespaces', 'nftables').serial
+const kernelTest = testRequiring('namespaces', 'nftables').serial
 
 /** Freezes a daemon repeatedly until `stop` aborts, recording the length of each freeze. */
 async function freezeRepeatedly(daemon: Daemon, stop: AbortSignal, freezesMs: number[]) {

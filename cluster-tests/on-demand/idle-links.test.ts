@@ -4,7 +4,7 @@
  * must be minimal while the nodes stay ready.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { needing } from '../../src/base/testing/needs.ts'
+import { testRequiring } from '../../src/base/testing/needs.ts'
 import { skeinOk, until } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 import { countWakeups } from '../harness/wakeups.ts'
@@ -18,7 +18,7 @@ const WAKEUPS_PER_S = 15
 /** About 100 is typical, but a window may contain one extra heartbeat. */
 const METERED_BYTES_PER_S = 200
 
-needing('namespaces').serial(
+testRequiring('namespaces').serial(
   'an idle swarm sends little traffic, and almost none on metered links',
   async (t) => {
     using hosts = new TestHosts('skt-i', '172.31.88', 3)

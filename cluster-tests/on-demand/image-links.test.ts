@@ -3,7 +3,7 @@ import { randomBytes } from 'node:crypto'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { makeDemoImage } from '../../scripts/make-image.ts'
-import { needing } from '../../src/base/testing/needs.ts'
+import { testRequiring } from '../../src/base/testing/needs.ts'
 import { SKEIN, run, skeinOk } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 
@@ -11,7 +11,7 @@ const CONTENT_BYTES = 6_000_000
 const CHANGED_BYTES = 50_000
 const MEGABITS = 10
 
-const hostTest = needing('namespaces', 'nftables')
+const hostTest = testRequiring('namespaces', 'nftables')
 
 hostTest.serial(
   'an image transfer survives link failures, and an update transfers only the changes',

@@ -7,7 +7,7 @@
  * the start time, the duration, and where the host's kernel sent it.
  */
 import type { ExecutionContext } from 'ava'
-import { needing } from '../../src/base/testing/needs.ts'
+import { testRequiring } from '../../src/base/testing/needs.ts'
 import { systemClock } from '../../src/base/clock.ts'
 import { at } from '../../src/base/assert.ts'
 import {
@@ -47,7 +47,7 @@ const POLL_INTERVAL_MS = 500
 /** On a busy machine, packets in flight can still arrive this long after the link is cut. */
 const IN_FLIGHT_MS = 100
 
-const kernelTest = needing('namespaces', 'nftables').serial
+const kernelTest = testRequiring('namespaces', 'nftables').serial
 
 /** A group of clients of one kind that send requests to one host. */
 interface ClientGroup {

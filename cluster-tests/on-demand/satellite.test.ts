@@ -2,7 +2,7 @@
  * Three managers connected only by satellite, with a 600 ms round trip and 5 % packet loss. They
  * must keep their leader, and every write must succeed at every site.
  */
-import { needing } from '../../src/base/testing/needs.ts'
+import { testRequiring } from '../../src/base/testing/needs.ts'
 import { skein } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
@@ -16,7 +16,7 @@ function countElections(daemon: Daemon): number {
   return daemon.log().match(/"role":"leader"[^\n]*"raft role changed"/g)?.length ?? 0
 }
 
-needing('namespaces').serial(
+testRequiring('namespaces').serial(
   'three sites on satellite links keep their leader and accept every write',
   async (t) => {
     using hosts = new TestHosts('skt-s', '172.31.86', 3)

@@ -1,12 +1,12 @@
 /** Measures how many bytes the leader sends per log entry to workers behind one metered link. */
 import { randomBytes } from 'node:crypto'
-import { needing } from '../../src/base/testing/needs.ts'
+import { testRequiring } from '../../src/base/testing/needs.ts'
 import { api, run, skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 
 const CONFIG_BYTES = 200_000
 
-needing('namespaces').serial(
+testRequiring('namespaces').serial(
   'the workers at a site share one copy of each log entry',
   async (t) => {
     using hosts = new TestHosts('skt-3', '172.31.99', 4)

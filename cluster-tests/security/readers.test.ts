@@ -3,14 +3,14 @@ import { chmodSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'nod
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { READER_ROUTES } from '../../src/api/testing/reader-routes.ts'
-import { needing } from '../../src/base/testing/needs.ts'
+import { testRequiring } from '../../src/base/testing/needs.ts'
 import { dockerArchive } from '../../src/image/testing/image-fixtures.ts'
 import { baseLayer } from '../../src/image/testing/store-helpers.ts'
 import { api, run, skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
-const rootTest = needing('root', 'namespaces', 'ps').serial
+const rootTest = testRequiring('root', 'namespaces', 'ps').serial
 
 const MARKER = 'marker-'
 const SECRETS = new RegExp(`${MARKER}[\\w-]+|SWMTKN-|SWMKEY-`, 'g')

@@ -7,7 +7,7 @@ import { chmodSync, existsSync, readFileSync, readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { makeDemoImage } from '../../scripts/make-image.ts'
-import { needing } from '../../src/base/testing/needs.ts'
+import { testRequiring } from '../../src/base/testing/needs.ts'
 import { api, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
 import { filesWith } from '../harness/disk-search.ts'
@@ -188,7 +188,7 @@ function readDocumentedTable(): {
   }
 }
 
-needing('root', 'namespaces').serial(
+testRequiring('root', 'namespaces').serial(
   'read and write access matches the documented table',
   async (t) => {
     await using swarm = new TestSwarm(6, 96, [{ env: { SKEIN_REGISTRY_LISTEN: REGISTRY } }])

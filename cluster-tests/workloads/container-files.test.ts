@@ -1,7 +1,7 @@
 /** Tests secrets and configs in real containers, created and updated with the docker CLI. */
 import { readFileSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { needing } from '../../src/base/testing/needs.ts'
+import { testRequiring } from '../../src/base/testing/needs.ts'
 import { until } from '../../scripts/daemon-process.ts'
 import { filesWith } from '../harness/disk-search.ts'
 import { docker } from '../harness/docker.ts'
@@ -16,7 +16,7 @@ function inside(pid: number, path: string): string {
   return join(`/proc/${pid}/root`, path)
 }
 
-needing('docker', 'root').serial(
+testRequiring('docker', 'root').serial(
   'containers keep their configs and secrets through updates, crashes and power cuts',
   async (t) => {
     // This test takes minutes on a busy machine.

@@ -4,12 +4,12 @@
  */
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { needing } from '../../src/base/testing/needs.ts'
+import { testRequiring } from '../../src/base/testing/needs.ts'
 import { skeinOk, until } from '../../scripts/daemon-process.ts'
 import { docker } from '../harness/docker.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
-const containerTest = needing('docker', 'root', 'mounts').serial
+const containerTest = testRequiring('docker', 'root', 'mounts').serial
 
 containerTest(
   "standalone containers follow Docker's lifecycle and survive daemon and swarm changes",

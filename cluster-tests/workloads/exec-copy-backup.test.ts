@@ -2,13 +2,13 @@
 import { mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'ava'
-import { firstMissing, needing } from '../../src/base/testing/needs.ts'
+import { firstMissing, testRequiring } from '../../src/base/testing/needs.ts'
 import { SKEIN, run, skein, skeinOk } from '../../scripts/daemon-process.ts'
 import { docker } from '../harness/docker.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
 const NEEDS = ['root', 'mounts', 'busybox'] as const
-const containerTest = needing(...NEEDS).serial
+const containerTest = testRequiring(...NEEDS).serial
 
 const swarm = new TestSwarm(1, 183)
 const node = swarm.node(0)
@@ -38,17 +38,20 @@ containerTest(
   },
 )
 
-needing(...NEEDS, 'docker').serial('docker cp copies a directory in and out again', async (t) => {
-  const [source, copy] = [join(swarm.directory, 'source'), join(swarm.directory, 'copy')]
-  const bytes = Buffer.from(Array.from({ length: 100_000 }, (_, index) => index % 251))
-  mkdirSync(source)
-  writeFileSync(join(source, 'file'), bytes, { mode: 0o700 })
-  t.like(await docker(node, 'cp', source, 'db.1:/copied'), { code: 0 })
-  t.is(await shell('wc -c </copied/file'), '100000')
-  t.like(await docker(node, 'cp', 'db.1:/copied', copy), { code: 0 })
-  t.true(readFileSync(join(copy, 'file')).equals(bytes))
-  t.is(statSync(join(copy, 'file')).mode & 0o777, 0o700)
-})
+testRequiring(...NEEDS, 'docker').serial(
+  'docker cp copies a directory in and out again',
+  async (t) => {
+    const [source, copy] = [join(swarm.directory, 'source'), join(swarm.directory, 'copy')]
+    const bytes = Buffer.from(Array.from({ length: 100_000 }, (_, index) => index % 251))
+    mkdirSync(source)
+    writeFileSync(join(source, 'file'), bytes, { mode: 0o700 })
+    t.like(await docker(node, 'cp', source, 'db.1:/copied'), { code: 0 })
+    t.is(await shell('wc -c </copied/file'), '100000')
+    t.like(await docker(node, 'cp', 'db.1:/copied', copy), { code: 0 })
+    t.true(readFileSync(join(copy, 'file')).equals(bytes))
+    t.is(statSync(join(copy, 'file')).mode & 0o777, 0o700)
+  },
+)
 
 containerTest('a volume is backed up while in use and restored into another volume', async (t) => {
   const archive = join(swarm.directory, 'data.tar')

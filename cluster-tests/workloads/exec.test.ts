@@ -7,7 +7,7 @@ import type { ChildProcessWithoutNullStreams } from 'node:child_process'
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
-import { needing } from '../../src/base/testing/needs.ts'
+import { testRequiring } from '../../src/base/testing/needs.ts'
 import type { CommandResult, Daemon } from '../../scripts/daemon-process.ts'
 import { skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { docker } from '../harness/docker.ts'
@@ -46,7 +46,7 @@ function untilExit(child: ChildProcessWithoutNullStreams): Promise<number | null
   return new Promise((resolve) => child.once('exit', resolve))
 }
 
-needing('docker', 'root').serial(
+testRequiring('docker', 'root').serial(
   'exec, cp, attach and the other container commands work as in Docker',
   async (t) => {
     t.timeout(300_000)

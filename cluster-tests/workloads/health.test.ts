@@ -5,7 +5,7 @@
 import { writeFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { ExecutionContext } from 'ava'
-import { needing } from '../../src/base/testing/needs.ts'
+import { testRequiring } from '../../src/base/testing/needs.ts'
 import type { ConditionalTest } from '../../src/base/testing/needs.ts'
 import { api, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
@@ -181,13 +181,13 @@ interface BalancerKind {
   readonly tag: string
 }
 
-const hostTest = needing('namespaces', 'nftables')
+const hostTest = testRequiring('namespaces', 'nftables')
 const KINDS: readonly BalancerKind[] = [
   { name: 'kernel', run: withKernelBalancer, test: hostTest, action: 'rollback', tag: '' },
   {
     name: 'userspace',
     run: withUserspaceBalancer,
-    test: needing(),
+    test: testRequiring(),
     action: 'pause',
     tag: ' (long)',
   },

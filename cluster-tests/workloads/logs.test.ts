@@ -6,7 +6,7 @@ import { spawn } from 'node:child_process'
 import type { ChildProcess } from 'node:child_process'
 import test from 'ava'
 import { findMissingContainerSupport } from '../../src/runtime/testing/executors.ts'
-import { needing, testUnless } from '../../src/base/testing/needs.ts'
+import { testRequiring, testUnless } from '../../src/base/testing/needs.ts'
 import { SKEIN, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
 import { docker } from '../harness/docker.ts'
@@ -155,7 +155,7 @@ timestampTest('--tail and --since apply to each task (long)', async (t) => {
   t.true(counts(recent, '1').length < 10 && !recent.includes('hello'))
 })
 
-needing('docker').serial('the docker CLI also gets the logs from all nodes', async (t) => {
+testRequiring('docker').serial('the docker CLI also gets the logs from all nodes', async (t) => {
   await using swarm = new TestSwarm(2, 36)
   await swarm.start()
   await swarm.form(1)

@@ -4,7 +4,7 @@ import { once } from 'node:events'
 import { readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { buffer, text } from 'node:stream/consumers'
-import { needing } from '../../src/base/testing/needs.ts'
+import { testRequiring } from '../../src/base/testing/needs.ts'
 import { skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
 import { docker } from '../harness/docker.ts'
@@ -40,7 +40,7 @@ function runArgs(name: string, flags: readonly string[], script: string): string
   return ['run', '--name', name, '--network', 'none', ...flags, IMAGE, 'sh', '-c', script]
 }
 
-needing('docker', 'root').serial('output is never truncated silently', async (t) => {
+testRequiring('docker', 'root').serial('output is never truncated silently', async (t) => {
   t.timeout(300_000)
   await using swarm = new TestSwarm(2, 137)
   await swarm.start()

@@ -5,13 +5,13 @@
 import { chmodSync, chownSync, existsSync, mkdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { NOBODY, needing } from '../../src/base/testing/needs.ts'
+import { NOBODY, testRequiring } from '../../src/base/testing/needs.ts'
 import { skeinOk, until } from '../../scripts/daemon-process.ts'
 import { distinctResponses, fetchText } from '../harness/http.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 import { createWeb, nodeIdOf, pids } from '../harness/web.ts'
 
-const test = needing('root', 'nobody')
+const test = testRequiring('root', 'nobody')
 
 const AS_NOBODY = [
   ...['setpriv', `--reuid=${NOBODY}`, `--regid=${NOBODY}`, '--clear-groups'],

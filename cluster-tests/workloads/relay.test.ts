@@ -3,7 +3,7 @@
  * the first and third are dropped. The second host must relay everything between them: votes,
  * proposals, an image and client requests. Then the link is restored.
  */
-import { needing } from '../../src/base/testing/needs.ts'
+import { testRequiring } from '../../src/base/testing/needs.ts'
 import { run, skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
@@ -66,7 +66,7 @@ function allReady(nodes: readonly NodeJson[]): boolean {
   return nodes.length === 3 && nodes.every((node) => node.Status.State === 'ready')
 }
 
-needing('namespaces').serial(
+testRequiring('namespaces').serial(
   'two managers without a direct link work through the third, and reconnect once it is restored',
   async (t) => {
     using hosts = new TestHosts('skt-r', '172.31.78', 3)

@@ -5,13 +5,13 @@
 import { existsSync, mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { mountsIn } from '../../src/volumes/volume-mount.ts'
-import { needing } from '../../src/base/testing/needs.ts'
+import { testRequiring } from '../../src/base/testing/needs.ts'
 import { api, run, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
 import { docker } from '../harness/docker.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
-const volumeTest = needing('docker', 'root', 'mounts').serial
+const volumeTest = testRequiring('docker', 'root', 'mounts').serial
 const HOST_SOCKET = '/var/run/docker.sock'
 
 volumeTest(

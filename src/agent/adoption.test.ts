@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { assert } from '../base/assert.ts'
 import { until } from '../base/testing/until.ts'
-import { NOBODY, needing } from '../base/testing/needs.ts'
+import { NOBODY, testRequiring } from '../base/testing/needs.ts'
 import { successorTaskId } from '../store/specs/restart-policy.ts'
 import type { TaskSpec } from '../store/specs/spec.ts'
 import { isTerminal } from '../store/tables/tasks.ts'
@@ -263,7 +263,7 @@ for (const kind of ['auto', 'process'] as const) {
   })
 }
 
-needing('root', 'busybox', 'nobody').serial(
+testRequiring('root', 'busybox', 'nobody').serial(
   'a daemon without root runs the image’s program as a process of its user',
   async (t) => {
     const home = await mkdtemp(join(tmpdir(), 'skein-agent-user-'))

@@ -2,7 +2,7 @@
 import { execFile } from 'node:child_process'
 import { readFile, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
-import { needing } from '../base/testing/needs.ts'
+import { testRequiring } from '../base/testing/needs.ts'
 import { skein } from '../cli/testing/skein.ts'
 import { sha256 } from '../image/oci/digest.ts'
 import { dockerArchive, buildTar, temporaryDirectory } from '../image/testing/image-fixtures.ts'
@@ -13,7 +13,7 @@ import { makeDualStack } from './testing/dual-stack.ts'
 import { startFixture } from './testing/fixture.ts'
 import type { ApiFixture } from './testing/fixture.ts'
 
-const withDocker = needing('docker')
+const withDocker = testRequiring('docker')
 
 /** The outcome of a command that succeeds without output. */
 const silentSuccess = { exitCode: 0, out: '', err: '' }

@@ -1,7 +1,7 @@
 /**
  * Small JSON files that are replaced atomically, by writing a temporary file and renaming it. There
  * is no fsync, because everything stored this way can be rebuilt from the replicated store, and
- * syncing wears out flash. A file torn by a power cut is treated as missing.
+ * syncing wears out flash storage. A file left incomplete by a power cut is treated as missing.
  */
 import { readFile, rename, writeFile } from 'node:fs/promises'
 
@@ -12,7 +12,7 @@ export async function writeJsonFile(path: string, value: unknown): Promise<void>
   await rename(temporary, path)
 }
 
-/** Returns the parsed content, or undefined if the file is missing or torn. */
+/** Returns the parsed content, or undefined if the file is missing or is not valid JSON. */
 export async function readJsonFile(path: string): Promise<unknown> {
   const text = await readTextFile(path)
   if (text === undefined) return undefined

@@ -1,6 +1,6 @@
 /**
- * Drives something towards the latest desired state, one asynchronous run at a time. A request made
- * during a run replaces any earlier one that has not started. For example, it starts and stops the
+ * Applies the latest desired state, one asynchronous run at a time. A request made during a run
+ * replaces any earlier request that has not started. For example, it is used to start and stop the
  * leader's loops as leadership changes.
  */
 

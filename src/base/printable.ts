@@ -9,14 +9,14 @@ const SHORT_ESCAPES: Readonly<Record<string, string>> = { '\n': '\\n', '\r': '\\
 
 /** Escapes text that must stay on one line, such as a table cell. */
 export function printableLine(text: string): string {
-  return text.replaceAll(UNPRINTABLE, escaped)
+  return text.replaceAll(UNPRINTABLE, escapeCharacter)
 }
 
 /** Escapes text, but keeps its tabs and line ends (LF and CRLF). */
 export function printableText(text: string): string {
   return text.replaceAll(UNPRINTABLE, (character, offset: number) => {
     const isLayout = character === '\n' || character === '\t' || text.startsWith('\r\n', offset)
-    return isLayout ? character : escaped(character)
+    return isLayout ? character : escapeCharacter(character)
   })
 }
 
@@ -36,6 +36,6 @@ export function indentedMessage(message: string): string {
   return message.trimEnd().replaceAll('\n', '\n  ')
 }
 
-function escaped(character: string): string {
+function escapeCharacter(character: string): string {
   return SHORT_ESCAPES[character] ?? `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`
 }

@@ -46,7 +46,7 @@ test('data is sent at the configured rate, in small pieces, and streams share th
   t.is((await small).at(-1)?.bytes, 100_000)
 })
 
-test('an aborted caller stops waiting, and an idle limit causes no delay', async (t) => {
+test('an aborted caller stops waiting, and there is no delay after an idle period', async (t) => {
   const clock = new SimulatedClock()
   const limit = new RateLimit(clock, 1_000)
   await limit.take(1_000)

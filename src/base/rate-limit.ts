@@ -6,7 +6,10 @@
 import { delay } from './clock.ts'
 import type { Clock } from './clock.ts'
 
-/** The burst allowed after a pause, and the size of a piece, expressed as time at the full rate. */
+/**
+ * The burst allowed after a pause, expressed as time at the full rate. It also limits the size of
+ * the pieces into which a stream is split.
+ */
 const BURST_MS = 100
 const PIECE_BYTES_MAX = 64 << 10
 

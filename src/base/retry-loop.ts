@@ -19,14 +19,15 @@ interface RetryableOperation {
   /** Whether another attempt is needed. It is checked before and after each attempt. */
   isNeeded(): boolean
   /**
-   * Makes one attempt, after `failures` failed ones. It must handle all operational errors itself.
+   * Makes one attempt. `failures` is the number of failed attempts so far. The method must handle
+   * all operational errors itself.
    */
   attempt(failures: number): Promise<void>
 }
 
 /** Limits how many loops make an attempt concurrently. */
 interface RetrySlots {
-  /** `granted` is false when no further attempts are allowed. */
+  /** Waits for a slot. `granted` is false when no further attempts are allowed. */
   take(): Promise<Disposable & { readonly granted: boolean }>
 }
 

@@ -8,7 +8,7 @@ import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import type { ApiFixture } from '../api/testing/fixture.ts'
 import { run } from './run.ts'
-import { needing } from '../base/testing/needs.ts'
+import { testRequiring } from '../base/testing/needs.ts'
 import { Screen } from './progress.ts'
 import { SERVICE_FLAGS, SERVICE_UPDATE_FLAGS } from './flags/service-flags.ts'
 import { SKEIN, manager, runSkein } from './testing/skein.ts'
@@ -217,7 +217,7 @@ test('-H ssh:// attempts a failing login only once, however many requests a comm
   t.is(await readFile(logins, 'utf8'), 'login\n')
 })
 
-needing('docker')(
+testRequiring('docker')(
   'docker -H ssh:// connects to a node where Skein is also installed as docker',
   async (t) => {
     const env = await fakeRemoteHost(t, await setUp(t))
@@ -232,7 +232,7 @@ const UNSUPPORTED_FLAGS: Readonly<Record<string, string>> = {
   isolation: 'Windows container isolation',
 }
 
-needing('docker')('service create and update have the flags of the docker CLI', async (t) => {
+testRequiring('docker')('service create and update have the flags of the docker CLI', async (t) => {
   const { fixture, directory } = await setUp(t)
   const env = {
     PATH: process.env['PATH'],

@@ -3,7 +3,7 @@ import { mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import test from 'ava'
 import { RaceFixture, atEveryStep } from '../base/testing/file-races.ts'
-import { needing } from '../base/testing/needs.ts'
+import { testRequiring } from '../base/testing/needs.ts'
 import { listFileChanges } from './file-changes.ts'
 
 /** Creates empty files with their parents; returns `directory`. */
@@ -37,7 +37,7 @@ test.serial(
   },
 )
 
-needing('root', 'mounts').serial(
+testRequiring('root', 'mounts').serial(
   'a whiteout deletes a file, even when it is in a layer',
   async (t) => {
     await using fixture = new RaceFixture()

@@ -8,7 +8,7 @@ import {
 } from 'node:fs'
 import test from 'ava'
 import { RaceFixture, atEveryStep } from '../base/testing/file-races.ts'
-import { needing } from '../base/testing/needs.ts'
+import { testRequiring } from '../base/testing/needs.ts'
 import { stream, buildTar } from '../image/testing/image-fixtures.ts'
 import type { Member } from '../image/testing/image-fixtures.ts'
 import { unpackInRoot } from './tar-in.ts'
@@ -61,7 +61,7 @@ test.serial(
   },
 )
 
-needing('root').serial(
+testRequiring('root').serial(
   'files are owned by the owner in the archive, or by the given container user',
   async (t) => {
     await using fixture = new RaceFixture()

@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
-import { needing } from '../base/testing/needs.ts'
+import { testRequiring } from '../base/testing/needs.ts'
 import { removeDataDirectory } from './purge.ts'
 
 async function createBaseDirectory(t: ExecutionContext): Promise<string> {
@@ -33,14 +33,17 @@ test('purge removes a data directory, but only empties it when given a symlink',
   t.false(existsSync(data))
 })
 
-needing('root', 'mounts')('purge empties a data directory that is a mount point', async (t) => {
-  const data = join(await createBaseDirectory(t), 'data')
-  execFileSync('mount', ['-t', 'tmpfs', 'tmpfs', data])
-  try {
-    await fill(data)
-    await removeDataDirectory(data)
-    t.deepEqual(await readdir(data), [])
-  } finally {
-    execFileSync('umount', [data])
-  }
-})
+testRequiring('root', 'mounts')(
+  'purge empties a data directory that is a mount point',
+  async (t) => {
+    const data = join(await createBaseDirectory(t), 'data')
+    execFileSync('mount', ['-t', 'tmpfs', 'tmpfs', data])
+    try {
+      await fill(data)
+      await removeDataDirectory(data)
+      t.deepEqual(await readdir(data), [])
+    } finally {
+      execFileSync('umount', [data])
+    }
+  },
+)

@@ -3,7 +3,7 @@ import { execFileSync, spawnSync } from 'node:child_process'
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import test from 'ava'
-import { needing } from '../base/testing/needs.ts'
+import { testRequiring } from '../base/testing/needs.ts'
 import {
   toArray,
   dockerArchive,
@@ -119,7 +119,7 @@ test('a process that is killed during a load leaves nothing visible', async (t) 
   t.deepEqual(await load(store, readFileSync(`${path}/image.tar`)), ['Loaded image: web:1'])
 })
 
-needing('root', 'mounts')(
+testRequiring('root', 'mounts')(
   'a full disk fails with STORAGE_FULL, and the space is reclaimed',
   async (t) => {
     await using directory = await temporaryDirectory()
@@ -172,20 +172,23 @@ test('a cancelled load leaves nothing behind', async (t) => {
   t.deepEqual(listStoreFiles(directory.path), [])
 })
 
-needing('root', 'overlays')('overlayfs stacks the layers and hides whited-out files', async (t) => {
-  await using directory = await temporaryDirectory()
-  const { path } = directory
-  await using store = await open(`${path}/store`)
-  const opaque = buildTar([{ path: 'd/.wh..wh..opq' }, { path: 'd/new', content: 'x' }])
-  const lower = buildTar([{ path: 'd/old', content: 'x' }])
-  await load(store, dockerArchive(['web:1'], [baseLayer, lower, appLayer, opaque, appLayer]))
-  const { layerDirectories } = await store.ensure('web:1')
-  t.is(layerDirectories.length, 4)
-  for (const name of ['up', 'work', 'root']) mkdirSync(`${path}/${name}`)
-  const lowers = layerDirectories.toReversed().join(':')
-  const options = `lowerdir=${lowers},upperdir=${path}/up,workdir=${path}/work`
-  const mount = `mount -t overlay overlay -o ${options} ${path}/root`
-  const script = `${mount} && cd ${path}/root && find . | sort`
-  const paths = execFileSync('unshare', ['-m', 'sh', '-c', script]).toString().trim().split('\n')
-  t.deepEqual(paths, ['.', './app', './d', './d/new', './etc', './etc/name'])
-})
+testRequiring('root', 'overlays')(
+  'overlayfs stacks the layers and hides whited-out files',
+  async (t) => {
+    await using directory = await temporaryDirectory()
+    const { path } = directory
+    await using store = await open(`${path}/store`)
+    const opaque = buildTar([{ path: 'd/.wh..wh..opq' }, { path: 'd/new', content: 'x' }])
+    const lower = buildTar([{ path: 'd/old', content: 'x' }])
+    await load(store, dockerArchive(['web:1'], [baseLayer, lower, appLayer, opaque, appLayer]))
+    const { layerDirectories } = await store.ensure('web:1')
+    t.is(layerDirectories.length, 4)
+    for (const name of ['up', 'work', 'root']) mkdirSync(`${path}/${name}`)
+    const lowers = layerDirectories.toReversed().join(':')
+    const options = `lowerdir=${lowers},upperdir=${path}/up,workdir=${path}/work`
+    const mount = `mount -t overlay overlay -o ${options} ${path}/root`
+    const script = `${mount} && cd ${path}/root && find . | sort`
+    const paths = execFileSync('unshare', ['-m', 'sh', '-c', script]).toString().trim().split('\n')
+    t.deepEqual(paths, ['.', './app', './d', './d/new', './etc', './etc/name'])
+  },
+)

@@ -11,14 +11,14 @@ import { volumeOptionProblem, withoutPasswords } from '../store/specs/local-volu
 import type { VolumeEvent } from '../store/specs/local-volume.ts'
 import { silentLogger } from '../base/log.ts'
 import { systemRandom } from '../base/random.ts'
-import { needing } from '../base/testing/needs.ts'
+import { testRequiring } from '../base/testing/needs.ts'
 import { createOptionsCipher } from './option-encryption.ts'
 import type { MountSpec } from '../store/specs/spec.ts'
 import { testPlan } from '../runtime/testing/test-plans.ts'
 import { mountsIn } from './volume-mount.ts'
 import { VolumeStore } from './volume-store.ts'
 
-const withMounts = needing('root', 'mounts')
+const withMounts = testRequiring('root', 'mounts')
 
 async function createFixture(t: ExecutionContext) {
   const dataDirectory = await mkdtemp(join(tmpdir(), 'skein volumes-'))

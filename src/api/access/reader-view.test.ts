@@ -3,7 +3,7 @@ import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import test from 'ava'
 import { runCommand } from '../../host/run-command.ts'
-import { needing } from '../../base/testing/needs.ts'
+import { testRequiring } from '../../base/testing/needs.ts'
 import { SYSTEM_PATH } from '../../base/testing/system-path.ts'
 import { assertSafePsArguments } from './reader-view.ts'
 
@@ -31,7 +31,7 @@ test('read-only users may pass common ps options, but none that reveal the envir
   }
 })
 
-needing('ps')('only the rejected options make ps print environment variables', async (t) => {
+testRequiring('ps')('only the rejected options make ps print environment variables', async (t) => {
   const marker = `marker-${process.pid}`
   const child = spawn('sleep', ['600'], { env: { PASSWORD: marker, PATH: SYSTEM_PATH } })
   t.teardown(() => void child.kill())

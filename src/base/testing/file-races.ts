@@ -1,7 +1,8 @@
 /**
- * Creates deterministic races against code that uses the file system. The interference runs just
- * before one asynchronous call is passed to the kernel, and the test is repeated for every call.
- * Calls made by other tests would be counted too, so tests that use this must be serial.
+ * Creates deterministic races against code that uses the file system. A test's `interfere` callback
+ * runs just before one asynchronous call is passed to the kernel, and the test is repeated for
+ * every call. Calls made by other tests would be counted too, so tests that use this must be
+ * serial.
  */
 import { createHook } from 'node:async_hooks'
 import {
@@ -62,7 +63,8 @@ export class RaceFixture implements AsyncDisposable {
 }
 
 /**
- * Runs `work`, and calls `interfere` at this round's step. The work may fail if it loses the race.
+ * Runs `work`, and calls `interfere` just before the file system call that this round targets. The
+ * work may fail if it loses the race.
  */
 type Race = <T>(work: () => Promise<T>, interfere: () => void) => Promise<PromiseSettledResult<T>>
 

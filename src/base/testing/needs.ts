@@ -1,7 +1,7 @@
 /**
- * Prerequisites of tests, each probed once per process. If one is missing, `needing(…)` skips the
- * test, appends `(needs mounts: the reason)` to its title, and records it for `skip-count.ts`. If
- * `SKEIN_TEST_MAY_SKIP` is set, it is the comma-separated list of prerequisites that may be
+ * Prerequisites of tests, each probed once per process. If one is missing, `testRequiring(…)` skips
+ * the test, appends `(needs mounts: the reason)` to its title, and records it for `skip-count.ts`.
+ * If `SKEIN_TEST_MAY_SKIP` is set, it is the comma-separated list of prerequisites that may be
  * missing, and a test that lacks any other one fails.
  */
 import { spawnSync } from 'node:child_process'
@@ -18,7 +18,10 @@ const REASON_LENGTH_MAX = 160
 /** User and group ID of `nobody`, for tests that run Skein without privileges. */
 export const NOBODY = 65_534
 
-/** A probe for each prerequisite. It returns the reason why it is missing, or undefined. */
+/**
+ * A probe for each prerequisite. Each returns the reason why its prerequisite is missing, or
+ * undefined if it is met.
+ */
 const PROBES = {
   root: () => (process.getuid?.() === 0 ? undefined : 'not running as root'),
   nobody: probeNobody,
@@ -44,15 +47,18 @@ type Prerequisite = keyof typeof PROBES
 
 /** A missing prerequisite. */
 export interface MissingPrerequisite {
-  /** A {@link Prerequisite}, or a custom name for one that a single file probes, such as `crun`. */
+  /**
+   * The prerequisite's name: a {@link Prerequisite}, or a custom name such as `crun` if a test file
+   * does its own probing.
+   */
   readonly need: string
   readonly reason: string
 }
 
 /** Declares one test. */
-export type Declare = (title: string, body: Implementation<[]>) => void
+export type DeclareTest = (title: string, body: Implementation<[]>) => void
 /** Declares tests like ava's `test`. */
-export type ConditionalTest = Declare & { readonly serial: Declare }
+export type ConditionalTest = DeclareTest & { readonly serial: DeclareTest }
 
 const probeResults = new Map<Prerequisite, string | undefined>()
 
@@ -67,7 +73,7 @@ export function firstMissing(...needs: readonly Prerequisite[]): MissingPrerequi
 }
 
 /** Returns a `test` function that skips if any of these prerequisites is missing. */
-export function needing(...needs: readonly Prerequisite[]): ConditionalTest {
+export function testRequiring(...needs: readonly Prerequisite[]): ConditionalTest {
   return testUnless(firstMissing(...needs))
 }
 
@@ -106,7 +112,10 @@ function commandError(command: string, ...args: readonly string[]): string | und
     : error.message
 }
 
-/** Only root can switch to `nobody`, who cannot read a checkout in a private directory. */
+/**
+ * Checks that tests can run as `nobody`. Only root can switch to that user, and `nobody` cannot
+ * read a checkout in a private directory.
+ */
 function probeNobody(): string | undefined {
   const identity = [`--reuid=${NOBODY}`, `--regid=${NOBODY}`, '--clear-groups']
   return commandError('setpriv', ...identity, 'head', '-c1', import.meta.filename, process.execPath)
@@ -128,7 +137,10 @@ function probeBusybox(): string | undefined {
   return isStatic ? undefined : 'busybox is not static'
 }
 
-/** Probes the temporary directory, which holds the tests' data and may itself be an overlay. */
+/**
+ * Checks that an overlay can be mounted in the temporary directory, which holds the tests' data and
+ * may itself be an overlay.
+ */
 function probeOverlay(): string | undefined {
   const folder = mkdtempSync(join(tmpdir(), 'skein-overlay-'))
   try {

@@ -7,7 +7,7 @@ import { appendFileSync, existsSync, mkdtempSync, readFileSync, rmSync } from 'n
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 
-const VARIABLE = 'SKEIN_TEST_SKIPS'
+const SKIPS_FILE_VARIABLE = 'SKEIN_TEST_SKIPS'
 
 /** Returns the environment variables for ava's configuration, and prints the summary on exit. */
 export function countSkips(): Readonly<Record<string, string>> {
@@ -17,12 +17,12 @@ export function countSkips(): Readonly<Record<string, string>> {
     if (existsSync(path)) process.stdout.write(formatSummary(readFileSync(path, 'utf8')))
     rmSync(folder, { recursive: true })
   })
-  return { [VARIABLE]: path }
+  return { [SKIPS_FILE_VARIABLE]: path }
 }
 
 /** Records a skipped test. The reason must be a single line. */
 export function recordSkip(need: string, reason: string): void {
-  const path = process.env[VARIABLE]
+  const path = process.env[SKIPS_FILE_VARIABLE]
   if (path !== undefined) appendFileSync(path, `${need}: ${reason}\n`)
 }
 

@@ -1,6 +1,6 @@
 /**
- * Waits for events in real time. Only a failing test waits for the whole timeout, so it is longer
- * than even the slowest and busiest machine needs.
+ * Waits for events in real time. Only a failing test waits for the whole timeout, so the timeout is
+ * set well above what even the slowest and busiest machine needs.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { systemClock, type Clock } from '../clock.ts'
@@ -25,7 +25,7 @@ export async function until(
 /** Timers of at least this length are assumed to be timeouts. */
 const SHORTEST_TIMEOUT_MS = 2_000
 
-/** The system clock without timeouts, for work that will succeed but may be slow. */
+/** A system clock whose long timers never fire, so that slow work cannot time out. */
 export const unlimitedClock: Clock = {
   ...systemClock,
   after: (delayMs, callback) =>

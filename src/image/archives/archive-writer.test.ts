@@ -2,7 +2,7 @@
 import { execFileSync } from 'node:child_process'
 import { truncateSync, writeFileSync } from 'node:fs'
 import test from 'ava'
-import { needing } from '../../base/testing/needs.ts'
+import { testRequiring } from '../../base/testing/needs.ts'
 import { digestHex } from '../oci/digest.ts'
 import { MEDIA_TYPES } from '../oci/oci-document.ts'
 import { hostPlatform } from '../oci/platform.ts'
@@ -42,7 +42,7 @@ test('saved images share their layers, keep names and digests, and load again', 
   t.like(await rejectionOf(save(store, ['web', 'none'])), { message: 'No such image: none' })
 })
 
-needing('skopeo')('skopeo reads saved images as Docker and as OCI archives', async (t) => {
+testRequiring('skopeo')('skopeo reads saved images as Docker and as OCI archives', async (t) => {
   await using directory = await temporaryDirectory()
   await using store = await open(`${directory.path}/a`)
   await load(store, dockerArchive(['web:1'], [baseLayer, appLayer]))

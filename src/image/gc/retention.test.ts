@@ -6,7 +6,7 @@ import test from 'ava'
 import { silentLogger } from '../../base/log.ts'
 import { delay, systemClock } from '../../base/clock.ts'
 import { systemRandom } from '../../base/random.ts'
-import { needing } from '../../base/testing/needs.ts'
+import { testRequiring } from '../../base/testing/needs.ts'
 import { ManualClock } from '../../control/testing/manual-clock.ts'
 import { COLLECTION_INTERVAL_MS } from './image-collector.ts'
 import { ImageStore } from '../image-store.ts'
@@ -203,7 +203,7 @@ function mountSmallDisk({ path }: Fixture): Disposable {
   return { [Symbol.dispose]: () => void execFileSync('umount', ['-l', path]) }
 }
 
-const withTmpfs = needing('root', 'mounts')
+const withTmpfs = testRequiring('root', 'mounts')
 withTmpfs('when space is low, a loaded image is removed an hour after its last use', async (t) => {
   await using fixture = await Fixture.create()
   using _disk = mountSmallDisk(fixture)

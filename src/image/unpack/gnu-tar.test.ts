@@ -29,7 +29,7 @@ import { blockingCalls } from '../../host/files/file-calls.ts'
 import { Directory } from '../../host/files/rooted-files.ts'
 import type { SpecialFile } from '../../host/system-calls.ts'
 import { makeNode, setXattr } from '../../host/system-calls.ts'
-import { needing } from '../../base/testing/needs.ts'
+import { testRequiring } from '../../base/testing/needs.ts'
 import { hashUnpackedLayer } from '../chunks/index-builder.ts'
 import { sha256 } from '../oci/digest.ts'
 import { temporaryDirectory } from '../testing/image-fixtures.ts'
@@ -249,7 +249,7 @@ async function unpack(root: string, tar: Buffer, piece: number): Promise<string 
 }
 
 for (const [name, format] of Object.entries(FORMATS)) {
-  needing('root')(`random trees unpack the same as with tar -x: ${name}`, async (t) => {
+  testRequiring('root')(`random trees unpack the same as with tar -x: ${name}`, async (t) => {
     await using directory = await temporaryDirectory()
     let count = 0
     const property = fc.asyncProperty(

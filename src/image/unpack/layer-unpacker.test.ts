@@ -6,7 +6,7 @@ import test from 'ava'
 import koffi from 'koffi'
 import { systemClock } from '../../base/clock.ts'
 import { isSwarmError } from '../../base/errors.ts'
-import { needing } from '../../base/testing/needs.ts'
+import { testRequiring } from '../../base/testing/needs.ts'
 import type { Digest } from '../oci/digest.ts'
 import { sha256 } from '../oci/digest.ts'
 import { stream, buildTar, temporaryDirectory } from '../testing/image-fixtures.ts'
@@ -17,9 +17,9 @@ import type { UnpackLimits } from './layer-unpacker.ts'
 import type { UnpackReport, UnpackSummary } from './protocol.ts'
 
 /** These tests need chroot, chown and mknod. */
-const asRoot = needing('root').serial
+const asRoot = testRequiring('root').serial
 /** These tests need overlayfs whiteouts. Without support for them, the `.wh.` files are kept. */
-const withWhiteouts = needing('root', 'mounts').serial
+const withWhiteouts = testRequiring('root', 'mounts').serial
 
 const NEVER_ABORTED = new AbortController().signal
 const getXattr = koffi

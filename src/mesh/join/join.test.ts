@@ -5,7 +5,7 @@ import type { ExecutionContext } from 'ava'
 import { timeoutSignal } from '../../base/testing/until.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { systemRandom } from '../../base/random.ts'
-import { needing } from '../../base/testing/needs.ts'
+import { testRequiring } from '../../base/testing/needs.ts'
 import { issueCertificate } from '../../identity/certificate.ts'
 import { newClusterRoot, rootDigest } from '../../identity/cluster-root.ts'
 import type { SigningKey } from '../../identity/ed25519.ts'
@@ -112,7 +112,7 @@ test.serial('host:port works like a multiaddr, and a dead address is skipped', a
   t.is(joined.address, `/ip4/127.0.0.1/tcp/${port}`)
 })
 
-needing('ipv6')('a manager is found by name and over IPv6', async (t) => {
+testRequiring('ipv6')('a manager is found by name and over IPv6', async (t) => {
   const cluster = newCluster()
   await using mesh = await loopbackMesh({
     listenAddresses: ['/ip6/::1/tcp/0', '/ip4/0.0.0.0/tcp/0'],

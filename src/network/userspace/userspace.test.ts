@@ -11,7 +11,7 @@ import { WAIT_TIMEOUT_MS, until } from '../../base/testing/until.ts'
 import { systemClock, type Clock } from '../../base/clock.ts'
 import { silentLogger } from '../../base/log.ts'
 import { seededRandom } from '../../base/random.ts'
-import { needing } from '../../base/testing/needs.ts'
+import { testRequiring } from '../../base/testing/needs.ts'
 import {
   LOOPBACK,
   LOOPBACK_TOPOLOGY_6,
@@ -49,7 +49,7 @@ function createBalancer(
 }
 
 testLoadBalancer(test, () => Promise.resolve(createBalancer()))
-testLoadBalancer(needing('ipv6'), () => Promise.resolve(createBalancer()), {
+testLoadBalancer(testRequiring('ipv6'), () => Promise.resolve(createBalancer()), {
   driver: 'sockets',
   topology: () => LOOPBACK_TOPOLOGY_6,
   suffix: ', in IPv6',

@@ -6,7 +6,7 @@ import process from 'node:process'
 import test, { type ExecutionContext } from 'ava'
 import { isRaftError } from '../base/errors.ts'
 import { seededRandom } from '../base/random.ts'
-import { needing } from '../../base/testing/needs.ts'
+import { testRequiring } from '../../base/testing/needs.ts'
 import type { Entry } from '../core/log/entry.ts'
 import { entriesFrom, logStoreConformance } from './conformance/store-conformance.ts'
 import { EMPTY_CONFIGURATION } from './empty-log.ts'
@@ -259,7 +259,7 @@ test('a log record embedded in the data of an entry is treated as data', async (
   t.is((await readLog(location)).length, 10)
 })
 
-const diskTest = needing('mounts')
+const diskTest = testRequiring('mounts')
 
 diskTest(
   'a full disk fails with STORAGE_FULL, and the log reopens once there is space',

@@ -8,7 +8,7 @@ import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { Level } from 'level'
 import { isRaftError } from '../base/errors.ts'
-import { needing } from '../../base/testing/needs.ts'
+import { testRequiring } from '../../base/testing/needs.ts'
 import {
   entriesFrom,
   logStoreConformance,
@@ -344,7 +344,7 @@ test('a version 1 snapshot file, which has no digest, is still read', async (t) 
   t.deepEqual(await store.list(), [stored])
 })
 
-const diskTest = needing('mounts')
+const diskTest = testRequiring('mounts')
 
 diskTest(
   'a full disk fails with STORAGE_FULL, and the log reopens once there is space',

@@ -7,7 +7,7 @@ import { mkdtemp, readdir, readFile, readlink, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
-import { needing } from '../../base/testing/needs.ts'
+import { testRequiring } from '../../base/testing/needs.ts'
 import { Level } from 'level'
 import { seededRandom } from '../base/random.ts'
 import type { Entry } from '../core/log/entry.ts'
@@ -69,7 +69,7 @@ test.serial('each write is one synced LevelDB batch that includes the term and v
   t.true((batches[1]?.keys.length ?? 0) > 1)
 })
 
-needing('procfs')('segments of the file log are open for synchronous writes', async (t) => {
+testRequiring('procfs')('segments of the file log are open for synchronous writes', async (t) => {
   await withDirectory(async (location) => {
     const store = new FileLogStore({ location, random: seededRandom(1) })
     await store.open()

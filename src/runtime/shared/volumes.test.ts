@@ -10,7 +10,7 @@ import { Directory } from '../../host/files/rooted-files.ts'
 import { SerialQueues } from '../../base/serial-queue.ts'
 import { readXattrs, setXattr } from '../../host/system-calls.ts'
 import { RaceFixture, atEveryStep } from '../../base/testing/file-races.ts'
-import { needing } from '../../base/testing/needs.ts'
+import { testRequiring } from '../../base/testing/needs.ts'
 import { copyTree } from '../../host/files/tree-copy.ts'
 import type { MountSpec } from '../../store/specs/spec.ts'
 import { openSubpath, volumeDirectory } from './volumes.ts'
@@ -101,7 +101,7 @@ function populateVolume({ base }: RaceFixture): Promise<string> {
   return volumeDirectory(mount, { ...context, root: join(base, 'image') })
 }
 
-needing('root').serial(
+testRequiring('root').serial(
   'a new volume keeps owners, times, links, holes and attributes',
   async (t) => {
     await using files = new RaceFixture()

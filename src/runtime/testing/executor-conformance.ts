@@ -5,7 +5,7 @@ import type { ExecutionContext } from 'ava'
 import { WAIT_TIMEOUT_MS, timeoutSignal, until } from '../../base/testing/until.ts'
 import { systemClock } from '../../base/clock.ts'
 import { systemRandom } from '../../base/random.ts'
-import type { Declare } from '../../base/testing/needs.ts'
+import type { DeclareTest } from '../../base/testing/needs.ts'
 import type { CheckResult, Executor, InjectedFile, TaskPlan } from '../executor.ts'
 import { TaskFiles } from '../shared/task-files.ts'
 import { readTaskLog } from '../output/task-log.ts'
@@ -68,7 +68,7 @@ export async function untilOutput(directory: string, line: string): Promise<void
  * Declares the suite's tests. `name` prefixes their titles, and `fixture` is called by each test.
  */
 export function executorConformance(
-  test: Declare,
+  test: DeclareTest,
   name: string,
   fixture: () => ExecutorFixture,
 ): void {
@@ -78,7 +78,7 @@ export function executorConformance(
   checkTests(test, name, fixture)
 }
 
-function lifecycleTests(test: Declare, name: string, fixture: () => ExecutorFixture): void {
+function lifecycleTests(test: DeclareTest, name: string, fixture: () => ExecutorFixture): void {
   test(`${name}: the environment, output streams and exit code are passed through`, async (t) => {
     const script = 'echo "$FROM_IMAGE $FROM_SPEC"; echo problem >&2; exit 42'
     const { output, exitCode } = await runTask(t, fixture(), { script, env: ['FROM_SPEC=it is'] })
@@ -128,7 +128,7 @@ function lifecycleTests(test: Declare, name: string, fixture: () => ExecutorFixt
   })
 }
 
-function fileTests(test: Declare, name: string, fixture: () => ExecutorFixture): void {
+function fileTests(test: DeclareTest, name: string, fixture: () => ExecutorFixture): void {
   test(`${name}: configs and secrets are files, and secrets stay off disk`, async (t) => {
     const marker = `secret-${systemRandom.integer(1e9)}`
     const buildFile = (path: string, text: string): InjectedFile => {
@@ -160,7 +160,7 @@ function fileTests(test: Declare, name: string, fixture: () => ExecutorFixture):
   })
 }
 
-function stopTests(test: Declare, name: string, fixture: () => ExecutorFixture): void {
+function stopTests(test: DeclareTest, name: string, fixture: () => ExecutorFixture): void {
   test(`${name}: the stop signal is delivered and its handler’s exit code kept`, async (t) => {
     const script = 'trap "echo bye; exit 3" TERM; echo up; while :; do sleep 0.05; done'
     const plan = await startTask(t, fixture(), { script })
@@ -224,7 +224,7 @@ function untilProcessesExit(marker: string): Promise<void> {
   )
 }
 
-function checkTests(test: Declare, name: string, fixture: () => ExecutorFixture): void {
+function checkTests(test: DeclareTest, name: string, fixture: () => ExecutorFixture): void {
   test(`${name}: a check sees the task’s environment, directory and user`, async (t) => {
     const script = 'echo "$(pwd) $(id -u) $FROM_SPEC"; echo up; sleep 600'
     const check = 'echo "$(pwd) $(id -u) $FROM_SPEC"; echo $FROM_IMAGE >&2; exit 7'

@@ -2,7 +2,7 @@
 import { text } from 'node:stream/consumers'
 import type { ExecProcess, ExecProcessRequest } from '../operations/process-session.ts'
 import { readTextInRoot } from '../../host/files/rooted-files.ts'
-import type { Declare } from '../../base/testing/needs.ts'
+import type { DeclareTest } from '../../base/testing/needs.ts'
 import { startTask, untilOutput } from './executor-conformance.ts'
 import type { ExecutorFixture } from './executor-conformance.ts'
 import { outputConformance } from './output-conformance.ts'
@@ -26,7 +26,7 @@ async function untilPrinted({ output }: ExecProcess, expected: string): Promise<
 
 /** Declares the tests; see `executorConformance`. */
 export function operationsConformance(
-  test: Declare,
+  test: DeclareTest,
   name: string,
   fixture: () => ExecutorFixture,
 ): void {

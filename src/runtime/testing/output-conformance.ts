@@ -7,7 +7,7 @@ import type { ExecutionContext } from 'ava'
 import { systemClock } from '../../base/clock.ts'
 import { silentLogger } from '../../base/log.ts'
 import type { ProcessSession } from '../operations/process-session.ts'
-import type { Declare } from '../../base/testing/needs.ts'
+import type { DeclareTest } from '../../base/testing/needs.ts'
 import { timeoutSignal, until } from '../../base/testing/until.ts'
 import { logLimits } from '../output/log-limits.ts'
 import { LogRotation } from '../output/log-rotation.ts'
@@ -29,7 +29,7 @@ const TERMINAL = {
 
 /** Declares the tests; see `executorConformance`. */
 export function outputConformance(
-  test: Declare,
+  test: DeclareTest,
   name: string,
   fixture: () => ExecutorFixture,
 ): void {
@@ -38,7 +38,7 @@ export function outputConformance(
   rotationTests(test, name, fixture)
 }
 
-function attachTests(test: Declare, name: string, fixture: () => ExecutorFixture): void {
+function attachTests(test: DeclareTest, name: string, fixture: () => ExecutorFixture): void {
   test(`${name}: a slow client gets every byte, even if the task ignores its input`, async (t) => {
     const script = String.raw`head -c 9000000 /dev/zero; printf '\377no newline'`
     const session = await startAttached(t, fixture(), { script, container: { OpenStdin: true } })
@@ -62,7 +62,7 @@ function attachTests(test: Declare, name: string, fixture: () => ExecutorFixture
   })
 }
 
-function terminalTests(test: Declare, name: string, fixture: () => ExecutorFixture): void {
+function terminalTests(test: DeclareTest, name: string, fixture: () => ExecutorFixture): void {
   test(`${name}: a terminal exec delivers its last bytes and never blocks a kill`, async (t) => {
     const { executor } = fixture()
     const { directory } = await startTask(t, fixture(), { script: 'sleep 600' })
@@ -81,7 +81,7 @@ function terminalTests(test: Declare, name: string, fixture: () => ExecutorFixtu
   })
 }
 
-function rotationTests(test: Declare, name: string, fixture: () => ExecutorFixture): void {
+function rotationTests(test: DeclareTest, name: string, fixture: () => ExecutorFixture): void {
   test(`${name}: a log keeps its newest lines, and a follower sees each line once`, async (t) => {
     const { executor } = fixture()
     const script = 'for i in 0 1 2 3 4; do seq -w ${i}0000 ${i}9999; usleep 30000; done'

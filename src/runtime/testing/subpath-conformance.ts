@@ -3,7 +3,7 @@ import { mkdir, readFile, rename, symlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { newIdentifier } from '../../base/identifiers.ts'
 import { systemRandom } from '../../base/random.ts'
-import type { Declare } from '../../base/testing/needs.ts'
+import type { DeclareTest } from '../../base/testing/needs.ts'
 import { timeoutSignal } from '../../base/testing/until.ts'
 import type { MountSpec } from '../../store/specs/spec.ts'
 import { mountsIn } from '../../volumes/volume-mount.ts'
@@ -23,7 +23,7 @@ async function makeVolume(fixture: ExecutorFixture): Promise<{ volume: string; m
 
 /** Declares the tests; see `executorConformance`. */
 export function subpathConformance(
-  test: Declare,
+  test: DeclareTest,
   name: string,
   fixture: () => ExecutorFixture,
 ): void {
