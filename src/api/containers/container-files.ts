@@ -12,7 +12,10 @@ import type { Route } from '../http/router.ts'
 
 const TAR = 'application/x-tar'
 
-/** Read-only users cannot fetch files, because files may contain secrets. */
+/**
+ * Returns the file routes. They all require full access, even for reading, because files may
+ * contain secrets.
+ */
 export function containerFileRoutes(components: ApiComponents): readonly Route[] {
   const { operations, containers } = components
   if (operations === undefined) return []
@@ -66,7 +69,7 @@ const GO_FILE_TYPES: ReadonlyMap<number, number> = new Map([
   [0o010000, 0x0200_0000],
   [0o140000, 0x0100_0000],
 ])
-const GO_FLAGS = [
+const GO_MODE_FLAGS = [
   [0o4000, 0x0080_0000],
   [0o2000, 0x0040_0000],
   [0o1000, 0x0010_0000],
@@ -79,7 +82,7 @@ function encodeStatHeader({
   modifiedMs,
   linkTarget,
 }: ContainerFile): string {
-  const flags = GO_FLAGS.filter(([bit]) => (mode & bit) !== 0).map(([, flagBit]) => flagBit)
+  const flags = GO_MODE_FLAGS.filter(([bit]) => (mode & bit) !== 0).map(([, flagBit]) => flagBit)
   const kind = GO_FILE_TYPES.get(mode & 0o170000) ?? 0
   const goMode = flags.reduce((sum, bit) => sum + bit, kind + (mode & 0o777))
   const stat = { name, size: sizeBytes, mode: goMode, mtime: wallTimeText(modifiedMs), linkTarget }

@@ -91,7 +91,9 @@ function isOnNetwork({ local, task }: NodeContainer, network: string, store?: St
   return Object.entries(local.networkNames).flat().includes(network)
 }
 
-/** Accepts `80`, `80/udp` or `8000-8010`. */
+/**
+ * Whether the container has a port in `range`, which is written as `80`, `80/udp` or `8000-8010`.
+ */
 function hasPort(
   { local }: NodeContainer,
   range: string,
@@ -108,7 +110,8 @@ function hasPort(
 /** Returns Docker's state name for a task's container. */
 export function containerState(task: Task): string {
   const { state, container } = task.status
-  // The container runs before its task counts as running, as it may have to become healthy first.
+  // A container starts running before its task counts as running, because the task may have to
+  // become healthy first.
   if (state === 'running' || (state === 'starting' && container !== undefined)) return 'running'
   return isTerminal(task.status.state) ? 'exited' : 'created'
 }

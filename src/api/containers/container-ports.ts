@@ -23,7 +23,7 @@ export interface NodeContainer {
 
 /** All containers on this node, whether or not it is in a swarm. */
 export interface NodeContainers {
-  /** Includes exited containers until they are removed. */
+  /** Lists the containers, including exited ones that have not been removed yet. */
   list(): readonly NodeContainer[]
   /**
    * Finds a container by ID, name or ID prefix, as Docker does.
@@ -73,8 +73,9 @@ export interface ContainerOperations {
   /** @throws INVALID_ARGUMENT for an unknown signal, FAILED_PRECONDITION if it is not running */
   kill(container: NodeContainer, signalName: string): Promise<void>
   /**
-   * Pauses or unpauses the container for a user. Returns false if it is already in that state.
-   * @throws FAILED_PRECONDITION if only a volume backup has paused it
+   * Pauses or unpauses the container at a user's request. Returns false if it is already in that
+   * state.
+   * @throws FAILED_PRECONDITION if the container was paused by a volume backup and not by a user
    */
   setPaused(container: NodeContainer, isFrozen: boolean): Promise<boolean>
   isFrozen(container: NodeContainer): Promise<boolean>

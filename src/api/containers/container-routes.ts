@@ -49,7 +49,8 @@ async function list(components: ApiComponents, request: ApiRequest): Promise<Rep
   const listed = await listContainers(components, (container) => {
     return (all || isUp(container)) && isSelected(container)
   })
-  // The status filter comes last, because only the listed entries show the paused state.
+  // The status filter is applied last, because the paused state is known only once the list entries
+  // have been built.
   const matching = listed.filter((entry) =>
     filters.some('status', (state) => state === entry['State']),
   )
@@ -144,30 +145,30 @@ function containerJson(
     Ports: isTerminal(task.status.state) ? [] : portsOf(task, image),
     Labels: containerLabels(task),
     State: containerState(task),
-    Status: statusText(task, nowMs),
+    Status: formatStatus(task, nowMs),
     HostConfig: { NetworkMode: 'default' },
     Mounts: (task.spec.ContainerSpec.Mounts ?? []).map(mountJson),
   }
 }
 
-/** An exited container is not on any network. */
+/** Returns the networks of a task's container. An exited container is not on any network. */
 function networksOf(task: Task, store: StoreView | undefined): object {
   return store === undefined || isTerminal(task.status.state) ? {} : containerNetworks(task, store)
 }
 
 /** Formats the status that clients print: `Up 3 minutes (healthy)`, `Exited (0) 5 seconds ago`. */
-function statusText(task: Task, nowMs: number): string {
+function formatStatus(task: Task, nowMs: number): string {
   const { container, message, timestamp } = task.status
   const state = containerState(task)
   const elapsed = elapsedText(nowMs - Date.parse(timestamp))
-  if (state === 'running') return `Up ${elapsed}${healthText(task)}`
+  if (state === 'running') return `Up ${elapsed}${formatHealthSuffix(task)}`
   const exitCode = container?.exitCode
   return state !== 'exited' || exitCode === undefined
     ? message
     : `Exited (${exitCode}) ${elapsed} ago`
 }
 
-function healthText({ status: { health } }: Task): string {
+function formatHealthSuffix({ status: { health } }: Task): string {
   if (health === undefined) return ''
   return health === 'starting' ? ' (health: starting)' : ` (${health})`
 }

@@ -7,7 +7,7 @@ import { SwarmError } from '../../base/errors.ts'
 
 const DEFAULT_DETACH_KEYS = 'ctrl-p,ctrl-q'
 
-/** Control characters that are not written with a letter. */
+/** Symbols other than letters that may follow `ctrl-`. */
 const CONTROL_SYMBOLS = '@[\\]^_'
 
 /**
@@ -26,7 +26,10 @@ export function parseDetachKeys(text: string): Uint8Array {
   })
 }
 
-/** Passes input through until it sees the sequence, and then calls `onDetach` once. */
+/**
+ * Returns a stream that passes input through until it sees the detach sequence, and then calls
+ * `onDetach` once.
+ */
 export function withoutDetachKeys(sequence: Uint8Array, onDetach: () => void): Transform {
   // Number of keys of the sequence that have been matched and held back so far.
   let matched = 0

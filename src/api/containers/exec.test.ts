@@ -59,7 +59,7 @@ async function readOutputs(session: Duplex): Promise<{ stdout: string; stderr: s
   return outputs
 }
 
-test('a command gets its input and options, and reports its outputs and exit code', async (t) => {
+test('a command gets its input and options, and reports its output and exit code', async (t) => {
   await using daemon = await startDaemon()
   const options = { AttachStdin: true, Env: ['A=b'], WorkingDir: '/tmp', User: '5:6' }
   const id = await daemon.shell('cat; echo oops >&2; exit 7', options)

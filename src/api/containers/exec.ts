@@ -29,7 +29,7 @@ import { streamType } from '../http/stream-frames.ts'
 const SESSIONS_MAX = 1_000
 const ID_BYTES = 32
 
-/** Docker's exit code for a process whose real one was lost. */
+/** The exit code that Docker reports when a process's real exit code was lost. */
 const EXIT_CODE_UNKNOWN = 255
 
 /** The classic terminal size, used when the client does not specify one. */
@@ -145,8 +145,9 @@ class ExecSessions {
           session.isInterrupted = true
           throw error
         })
-        // If the client received no error frame, only the exit code can report the failure. A
-        // terminal has no frames, and a relaying manager cannot send one when it is killed.
+        // If the client received no error frame, only the exit code can report the failure. That
+        // happens with a terminal, whose stream has no frames, and when the relaying manager was
+        // killed before it could send the frame.
         const isRelayLost = isSwarmError(connection.errored, 'UNAVAILABLE')
         if (request.signal.aborted && (hasTerminal || isRelayLost)) session.isInterrupted = true
         // Clients query the exit code as soon as the connection closes.
@@ -242,7 +243,10 @@ function buildExecRequest(
   }
 }
 
-/** Clients treat both 0 and null as success, so an interrupted session must report neither. */
+/**
+ * Returns the exit code to show to clients. They treat both 0 and null as success, so an
+ * interrupted session must report neither.
+ */
 function reportedExitCode({ exitCode, isInterrupted = false }: ExecSession): number | null {
   return isInterrupted ? exitCode || EXIT_CODE_UNKNOWN : (exitCode ?? null)
 }

@@ -23,7 +23,7 @@ import { decodeContainerChanges, decodeContainerCreate } from './schemas/contain
 export function containerLifecycleRoutes(components: ApiComponents): readonly Route[] {
   const { lifecycle } = components
   if (lifecycle === undefined) return []
-  const idOf = (request: ApiRequest): string => standaloneId(components, request)
+  const idOf = (request: ApiRequest): string => requireStandaloneId(components, request)
   return [
     route('POST', '/containers/create', 'change', (request) =>
       create(components, lifecycle, request),
@@ -73,8 +73,11 @@ async function create(
   return json({ Id, Warnings: logWarnings(createRequest.spec.LogDriver) }, 201)
 }
 
-/** @throws NOT_FOUND, or FAILED_PRECONDITION if the container belongs to a task */
-function standaloneId({ containers }: ApiComponents, request: ApiRequest): string {
+/**
+ * Returns the ID of the standalone container that the request names.
+ * @throws NOT_FOUND, or FAILED_PRECONDITION if the container belongs to a task
+ */
+function requireStandaloneId({ containers }: ApiComponents, request: ApiRequest): string {
   const { id, name, local, task } = containers.find(parameter(request, 'name'))
   if (local !== undefined) return id
   const message =

@@ -52,7 +52,7 @@ export function containerOperationRoutes(components: ApiComponents): readonly Ro
   ]
 }
 
-function notRunning({ id }: NodeContainer): Reply {
+function notRunningReply({ id }: NodeContainer): Reply {
   return errorJson(409, `container ${id} is not running`)
 }
 
@@ -61,7 +61,7 @@ async function top(
   container: NodeContainer,
   { query }: ApiRequest,
 ): Promise<Reply> {
-  if (!isUp(container)) return notRunning(container)
+  if (!isUp(container)) return notRunningReply(container)
   const table = await operations.processes(container, query.get('ps_args') ?? '')
   return json({ Titles: table.titles, Processes: table.rows })
 }
@@ -71,7 +71,7 @@ async function kill(
   container: NodeContainer,
   { query }: ApiRequest,
 ): Promise<Reply> {
-  if (!isUp(container)) return notRunning(container)
+  if (!isUp(container)) return notRunningReply(container)
   await operations.kill(container, query.get('signal') || 'KILL')
   return empty(204)
 }
@@ -81,7 +81,7 @@ async function setPaused(
   container: NodeContainer,
   isPausing: boolean,
 ): Promise<Reply> {
-  if (!isUp(container)) return notRunning(container)
+  if (!isUp(container)) return notRunningReply(container)
   if (await operations.setPaused(container, isPausing)) return empty(204)
   return errorJson(409, `Container ${container.id} is ${isPausing ? 'already' : 'not'} paused`)
 }
@@ -89,17 +89,17 @@ async function setPaused(
 type StatsComponents = Pick<ApiComponents, 'clock'> & { readonly operations: ContainerOperations }
 
 /**
- * Sends one line per second, or a single line. Each includes the previous sample, because clients
- * display differences.
+ * Sends one line of stats per second, or a single line if the client does not want a stream. Each
+ * line includes the previous sample, because clients display the difference between samples.
  */
 function stats(components: StatsComponents, container: NodeContainer, request: ApiRequest): Reply {
   const isStream = !request.query.has('stream') || flag(request, 'stream')
   const isOneShot = flag(request, 'one-shot')
   const lines = async function* (): AsyncGenerator<string> {
-    let previous = isStream || isOneShot ? undefined : await sample(components, container)
+    let previous = isStream || isOneShot ? undefined : await takeSample(components, container)
     for (;;) {
       if (previous !== undefined) await delay(components.clock, STATS_INTERVAL_MS, request.signal)
-      const current = await sample(components, container)
+      const current = await takeSample(components, container)
       yield `${JSON.stringify(usageJson(container, current, previous))}\n`
       if (!isStream) return
       previous = current
@@ -108,7 +108,7 @@ function stats(components: StatsComponents, container: NodeContainer, request: A
   return { type: 'stream', status: 200, contentType: 'application/json', chunks: lines() }
 }
 
-async function sample(
+async function takeSample(
   { operations, clock }: { readonly operations: ContainerOperations; readonly clock: Clock },
   container: NodeContainer,
 ): Promise<UsageSample> {
@@ -117,7 +117,10 @@ async function sample(
   return { at, usage, hostCpuNs, processors: cpus().length }
 }
 
-/** Returns undefined if the container is not running, which Docker reports as zeros. */
+/**
+ * Reads the container's resource usage. Returns undefined if the container is not running, which
+ * Docker reports as zeros.
+ */
 async function readUsage(
   operations: ContainerOperations,
   container: NodeContainer,
@@ -130,7 +133,10 @@ async function readUsage(
   }
 }
 
-/** Returns the total CPU time of all processors. `USER_HZ` is 100. */
+/**
+ * Returns the total CPU time of all processors in nanoseconds. /proc/stat counts in `USER_HZ`
+ * ticks, 100 per second.
+ */
 async function readHostCpuNs(): Promise<number> {
   const [, ...fields] =
     (await readFile('/proc/stat', 'latin1')).split('\n', 1)[0]?.split(/ +/) ?? []

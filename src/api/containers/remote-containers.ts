@@ -19,6 +19,9 @@ export interface RemoteContainers {
   nodeOfExec(id: string): string | undefined
   /** Finds a container on any node. @throws INVALID_ARGUMENT if the reference is ambiguous */
   find(reference: string): { readonly id: string; readonly nodeId: string } | undefined
-  /** @throws FAILED_PRECONDITION if this node is a worker, UNAVAILABLE */
+  /**
+   * Forwards the request to the given node and returns its reply.
+   * @throws FAILED_PRECONDITION if this node is a worker, UNAVAILABLE
+   */
   forward(nodeId: string, request: RemoteRequest): Promise<Reply>
 }
