@@ -109,8 +109,11 @@ test('flag errors exit with 125 and other errors with 1, using Docker’s messag
 
 test('registry password prints only the password on standard output', async (t) => {
   const requests: unknown[] = []
-  const password = (user: string, { isNew }: { readonly isNew: boolean }): Promise<string> => {
-    requests.push([user, isNew])
+  const password = (
+    storedUserAfter: string,
+    { isNew }: { readonly isNew: boolean },
+  ): Promise<string> => {
+    requests.push([storedUserAfter, isNew])
     return Promise.resolve('secret')
   }
   const registryEndpoint = { address: '127.0.0.1:5000', problem: 'address in use', password }
@@ -329,7 +332,7 @@ test('--with-registry-auth sends the credentials for the image’s registry', as
   const auths = { 'a.test': { auth: btoa('ann:secret') }, 'b.test': { auth: btoa('bob:secret') } }
   await writeFile(join(DOCKER_CONFIG, 'config.json'), JSON.stringify({ auths }))
   const environment = { DOCKER_CONFIG, SKEIN_HOST: `unix://${fixture.socketPath}` }
-  const user = async (line: string): Promise<unknown> => {
+  const storedUserAfter = async (line: string): Promise<unknown> => {
     const args = ['service', ...line.split(' ')]
     const { exitCode, err } = await runSkein({ args, environment })
     t.is(exitCode, 0, err)
@@ -337,10 +340,10 @@ test('--with-registry-auth sends the credentials for the image’s registry', as
     const registryAuth = service?.spec.TaskTemplate.ContainerSpec[CREDENTIALS] ?? ''
     return decodeRegistryAuth(registryAuth)?.username
   }
-  t.is(await user('create -d --name web a.test/web:1'), undefined)
-  t.is(await user('update -d --with-registry-auth web'), 'ann')
-  t.is(await user('update -d --with-registry-auth --image b.test/web:1 web'), 'bob')
-  t.is(await user('update -d --label-add a=1 web'), 'bob')
+  t.is(await storedUserAfter('create -d --name web a.test/web:1'), undefined)
+  t.is(await storedUserAfter('update -d --with-registry-auth web'), 'ann')
+  t.is(await storedUserAfter('update -d --with-registry-auth --image b.test/web:1 web'), 'bob')
+  t.is(await storedUserAfter('update -d --label-add a=1 web'), 'bob')
 })
 
 test('info and version describe the client and the daemon', async (t) => {

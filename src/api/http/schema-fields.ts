@@ -11,7 +11,10 @@ export const nonNegativeInt = z.int().nonnegative()
 /** Any integer. Above 2^53 the last digits are lost. */
 export const integer = z.number().refine(Number.isInteger, 'must be a whole number')
 
-/** A counter that must keep all its digits. `parseJson` returns large integers as strings. */
+/**
+ * A counter that must keep all its digits. `parseJson` returns a large `ForceUpdate` value as a
+ * string.
+ */
 export const counter = z.union([
   nonNegativeInt,
   z.string().regex(/^\d{1,20}$/, 'must be a whole number'),
