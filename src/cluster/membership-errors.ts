@@ -13,7 +13,7 @@ export function membershipMissing(directory: string): SwarmError {
   const hint = 'is its disk mounted?'
   return new SwarmError(
     'UNAVAILABLE',
-    `swarm directory ${directory} contains no membership; ${hint}`,
+    `swarm directory ${directory} contains no swarm state; ${hint}`,
   )
 }
 

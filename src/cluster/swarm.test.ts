@@ -188,7 +188,7 @@ test('a node whose data disk is missing keeps retrying and stays in the swarm', 
   const swarmDirectory = fixture.file('.')
   await rename(swarmDirectory, `${fixture.directory}/unmounted`)
   fixture.freeBytes = 1
-  await until(() => swarm.status().error.includes('contains no membership; is its disk mounted?'))
+  await until(() => swarm.status().error.includes('contains no swarm state; is its disk mounted?'))
   await rename(`${fixture.directory}/unmounted`, swarmDirectory)
   await untilActive(swarm)
   await swarm.close()

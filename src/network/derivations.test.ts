@@ -17,7 +17,7 @@ import {
   accessKey,
   touchedElements,
 } from './plane/plane-elements.ts'
-import { buildDesiredPlane } from './plane/desired-plane.ts'
+import { buildDesiredDataPlane } from './plane/desired-plane.ts'
 import type { DesiredDataPlane } from './plane/desired-plane.ts'
 import type { ServerChange, VirtualServer } from './ports.ts'
 import { applyChange } from './servers/server-change.ts'
@@ -215,7 +215,7 @@ test('the data plane stays correct under concurrent changes', async (t) => {
         }
       },
       compare: async () => {
-        const expected = buildDesiredPlane({ ...sources, own: cluster.own })
+        const expected = buildDesiredDataPlane({ ...sources, own: cluster.own })
         deepEqual(withMemberSets(desired), withMemberSets(expected))
         if (expected !== undefined) deepEqual(table.texts, memberTexts(expected))
         return Promise.resolve()

@@ -26,7 +26,7 @@ import { TestCluster } from './test-cluster.ts'
 export const NEVER: RestartPolicy = { Condition: 'none' }
 export const RESTART_IMMEDIATELY: RestartPolicy = { Condition: 'any', Delay: 0 }
 
-/** The values of `daemon --executor`. */
+/** `auto` chooses the executor as a daemon would, and `process` forces the process executor. */
 type ExecutorKind = 'auto' | 'process'
 
 /** The resources that all tests in a file share. */

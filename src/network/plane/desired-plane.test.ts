@@ -27,7 +27,7 @@ import type { PlaneReport } from './plane.ts'
 import { elementText, encodeElement } from '../nft/set-element.ts'
 import { FAILURE_RETRY_MS } from '../store-follower.ts'
 import { buildBaseRuleset } from './base-ruleset.ts'
-import { buildDesiredPlane } from './desired-plane.ts'
+import { buildDesiredDataPlane } from './desired-plane.ts'
 import type { DesiredDataPlane } from './desired-plane.ts'
 
 /** A store with helpers that write to it. The local node is called `self`. */
@@ -69,7 +69,7 @@ class Fixture {
 
   desired(own?: readonly Task[]): DesiredDataPlane {
     const optional = own === undefined ? {} : { own }
-    const desired = buildDesiredPlane({ store: this.store, nodeId: 'here', ...optional })
+    const desired = buildDesiredDataPlane({ store: this.store, nodeId: 'here', ...optional })
     if (desired === undefined) throw new Error('no plane')
     return desired
   }
@@ -98,8 +98,8 @@ test('an IPv6 address is the cluster prefix followed by the IPv4 address', (t) =
 
 test('a node without a subnet has no plane', (t) => {
   const { store } = new Fixture()
-  t.is(buildDesiredPlane({ store, nodeId: 'other' }), undefined)
-  t.is(buildDesiredPlane({ store: new Store(), nodeId: 'here' }), undefined)
+  t.is(buildDesiredDataPlane({ store, nodeId: 'other' }), undefined)
+  t.is(buildDesiredDataPlane({ store: new Store(), nodeId: 'here' }), undefined)
 })
 
 test('nodes that a tunnel can reach are peers, and the others get an explanation', (t) => {
@@ -149,7 +149,7 @@ test('the mesh carries packets when the tunnel is blocked', (t) => {
   fixture.node('six', 4, { ...carries, advertiseHost: '2001:db8::6' })
   fixture.node('twin', 5, { ...carries, advertiseHost: '192.0.2.1', addresses: [port] })
   const reachabilityOf = (id: string) => (id === 'cut' || id === 'old' ? 'none' : 'all')
-  const desired = buildDesiredPlane({ store: fixture.store, nodeId: 'here', reachabilityOf })
+  const desired = buildDesiredDataPlane({ store: fixture.store, nodeId: 'here', reachabilityOf })
   t.deepEqual(
     desired?.peers.map((peer) => [peer.nodeId, peer.isCarried === true, peer.underlayAddress]),
     [

@@ -144,7 +144,7 @@ export type PlaneBase = Omit<DesiredDataPlane, 'tasks' | 'networks' | 'encrypted
 export type Networks = ReadonlyMap<string, Network>
 
 /** Derives a node's desired plane. Returns undefined until the node has a subnet. */
-export function buildDesiredPlane(inputs: PlaneInputs): DesiredDataPlane | undefined {
+export function buildDesiredDataPlane(inputs: PlaneInputs): DesiredDataPlane | undefined {
   const base = buildPlaneBase(inputs)
   if (base === undefined) return undefined
   const networks = networksById(inputs.store)

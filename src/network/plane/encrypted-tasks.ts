@@ -52,8 +52,8 @@ export class EncryptedTasks {
   /** Addresses of the remote tasks that have a route; undefined if the kernel must be queried. */
   #routedAddresses: Set<string> | undefined
   /**
-   * Addresses of the local tasks that have a rule, concatenated into one string; undefined if the
-   * kernel must be queried.
+   * Comma-separated addresses of the local tasks that have a rule; undefined if the kernel must be
+   * queried.
    */
   #ruleSources: string | undefined
 

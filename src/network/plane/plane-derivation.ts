@@ -1,5 +1,5 @@
 /**
- * Derives the desired plane incrementally. The result equals `buildDesiredPlane` for the whole
+ * Derives the desired plane incrementally. The result equals `buildDesiredDataPlane` for the whole
  * store, but the cost does not grow with the store's size. Unchanged lists keep their identity.
  *
  * Network members are reference-counted, once for each task or service that holds the address, and

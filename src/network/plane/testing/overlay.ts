@@ -35,7 +35,7 @@ import type { RemoteConnection } from '../../ports.ts'
 import { Plane } from '../plane.ts'
 import type { PlaneReport } from '../plane.ts'
 import { TaskLinks } from '../task-links.ts'
-import { buildDesiredPlane } from '../desired-plane.ts'
+import { buildDesiredDataPlane } from '../desired-plane.ts'
 import type { DesiredDataPlane } from '../desired-plane.ts'
 
 /** Timeout after which an unanswered packet counts as lost. */
@@ -160,7 +160,7 @@ export class Overlay implements AsyncDisposable {
   }
 
   desired(node: OverlayNode): DesiredDataPlane {
-    const desired = buildDesiredPlane({ store: this.store, nodeId: node.id })
+    const desired = buildDesiredDataPlane({ store: this.store, nodeId: node.id })
     if (desired === undefined) throw new Error(`no plane for ${node.id}`)
     return desired
   }
