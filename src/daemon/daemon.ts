@@ -1,8 +1,8 @@
 /**
- * The composition root. `startNode` lists the parts of the daemon in the order in which they start,
+ * The daemon's composition root. `startNode` lists the components in the order in which they start,
  * and `wiring/` has one file for each step.
  *
- * SIGTERM or SIGINT stops the parts in reverse order, and a second signal exits immediately.
+ * SIGTERM or SIGINT stops the components in reverse order, and a second signal exits immediately.
  * Containers keep running in either case. Components receive the system clock and random number
  * generator from here and never import them.
  */
@@ -49,7 +49,10 @@ export async function runDaemon(options: DaemonOptions): Promise<void> {
   setTimeout(forceExit, EXIT_TIMEOUT_MS).unref()
 }
 
-/** If a step fails, everything that has started so far is stopped in reverse order. */
+/**
+ * Starts all components. If a step fails, everything that has started so far is stopped in reverse
+ * order.
+ */
 async function startNode(options: DaemonOptions, log: Logger): Promise<AsyncDisposableStack> {
   await using started = new AsyncDisposableStack()
   const base = { clock: systemClock, random: systemRandom, log }

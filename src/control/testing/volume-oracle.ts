@@ -13,7 +13,7 @@ import { isUsable, shouldRun } from '../orchestrator/slots.ts'
 import { moveNotice } from '../volumes/volume-notices.ts'
 import type { FakeSwarm } from './fake-swarm.ts'
 
-/** Assumes that a node is ineligible only when it is lost, has `disk=hdd` or is full. */
+/** The oracle assumes that a node is ineligible only when it is lost, has `disk=hdd` or is full. */
 export class VolumeOracle {
   readonly #swarm: FakeSwarm
   /** Returns how many tasks of a service fit on one node. */
@@ -72,7 +72,7 @@ export class VolumeOracle {
     // The service was removed while the proposal was in flight, so there is nothing to check.
     if (service === undefined) return true
     if (isPinned(service.spec.Labels)) return false
-    // The leader decided up to `latencyMs` before its proposal was applied.
+    // The leader made its decision up to `latencyMs` before its proposal was applied.
     return (
       (this.#lastIneligibleMs.get(slotKey(task)) ?? -Infinity) >= clock.monotonicMs() - latencyMs
     )

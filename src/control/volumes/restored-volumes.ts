@@ -1,8 +1,8 @@
 /**
  * A backup contains no volume data, so a restored service with node-local volumes is put on hold.
  * It gets no tasks, because they would start on empty volumes and then block `volume restore`. The
- * user resumes it once the data is in place. Nodes get new IDs in a new swarm, so locations are
- * saved by hostname.
+ * user resumes the service once the data is in place. Nodes get new IDs in a new swarm, so
+ * locations are saved by hostname.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { SwarmError } from '../../base/errors.ts'
@@ -29,7 +29,7 @@ export function saveVolumes(store: StoreView, service: Service): readonly SavedV
   if (service.awaitedVolumes !== undefined) return service.awaitedVolumes
   const records = store.find('slotVolumes', 'serviceId', service.id)
   const locations = new Map(records.map(({ slot, current }) => [slot, current]))
-  // Swarms of older formats have no records.
+  // Swarms in older formats have no `slotVolumes` records, so fall back to the task history.
   for (const task of store.find('tasks', 'serviceId', service.id)) {
     const current = locations.get(task.slot) ?? findSlotData(volumeView(store), task)?.current
     if (current !== undefined) locations.set(task.slot, current)
@@ -41,8 +41,8 @@ export function saveVolumes(store: StoreView, service: Service): readonly SavedV
 }
 
 /**
- * Returns the volumes that a restored service waits for, or undefined if it has no node-local ones.
- * Backups from release 0.2.0 contain no locations.
+ * Returns the volumes that a restored service waits for, or undefined if it has no node-local
+ * volumes. Backups from release 0.2.0 contain no locations, so their volumes get an empty hostname.
  */
 export function awaitedVolumes(
   spec: ServiceSpec,
@@ -92,7 +92,7 @@ export function assertNotOnHold(service: Service, next: ServiceSpec): void {
 
 /**
  * Returns the next batch of actions that resume a service. The batches record where each slot's
- * data is, and the last one ends the hold. Empty if the service is not on hold.
+ * data is, and the last batch ends the hold. The result is empty if the service is not on hold.
  * @throws FAILED_PRECONDITION if a slot's node is missing or cannot run it; INVALID_ARGUMENT
  */
 export function resumeService(store: StoreView, service: Service, chosen: ChosenNodes): Action[] {
@@ -112,8 +112,13 @@ export function resumeService(store: StoreView, service: Service, chosen: Chosen
     if (stored.serviceId === service.id && stored.current.nodeId === node.id) return []
     return [{ type: 'update', table: 'slotVolumes', object, version: stored.meta.version }]
   })
-  const end: Action = { type: 'update', table: 'services', object: resumed, version: meta.version }
-  return [...records, end].slice(0, TRANSACTION_ACTIONS_MAX)
+  const endHold: Action = {
+    type: 'update',
+    table: 'services',
+    object: resumed,
+    version: meta.version,
+  }
+  return [...records, endHold].slice(0, TRANSACTION_ACTIONS_MAX)
 }
 
 function assertSlotsExist(
@@ -129,8 +134,8 @@ function assertSlotsExist(
 }
 
 /**
- * Returns the only candidate that can run the slot. On any other node it would start without its
- * data.
+ * Returns the only candidate node that can run the slot, and throws if there is not exactly one. On
+ * any other node, the slot would start without its data.
  */
 function pickHome(
   candidates: readonly Node[] = [],

@@ -50,7 +50,7 @@ export function volumeNames(
     try {
       return expandTemplate(source, values)
     } catch (error) {
-      // The node rejects a task with a bad template, and reports why.
+      // Keep the unexpanded name. The node will reject a task with a bad template and report why.
       if (isSwarmError(error, 'INVALID_ARGUMENT')) return source
       throw error
     }

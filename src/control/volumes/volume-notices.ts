@@ -1,5 +1,6 @@
 /**
- * Notices and warnings about services with node-local data, and the command that accepts a move.
+ * Notices and warnings about services with node-local data. When a slot moves to another node and
+ * leaves its data behind, a notice is shown until the user accepts the move.
  */
 import { PIN, VOLUMES_LABEL, isPinned } from '../../store/specs/service-labels.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
@@ -12,7 +13,7 @@ import { replicasOf, serviceMode } from '../orchestrator/service-mode.ts'
 import { hasStarted, localMounts, formatVolumes } from './task-volumes.ts'
 import { findSlotData, volumeView } from './volume-records.ts'
 
-/** Reports that a task does not have its slot's previous data. */
+/** Tells the user that a task started without its slot's previous data. */
 interface MoveNotice {
   readonly message: string
   /** The first node on which the slot left data. */
@@ -24,11 +25,12 @@ export function moveNotice(store: StoreView, task: Task): MoveNotice | undefined
   if (!hasStarted(task) || compareTaskStates(task.desiredState, 'complete') > 0) return undefined
   const data = findSlotData(volumeView(store), task)
   if (data === undefined) return undefined
-  // A task that runs on a lost node is not affected by what its successor does.
-  const isFormer = data.abandoned.some(({ nodeId }) => nodeId === task.nodeId)
+  // A task that is still running on a lost node gets no notice: its successor moved, but the task
+  // itself still has its data.
+  const isOnAbandonedNode = data.abandoned.some(({ nodeId }) => nodeId === task.nodeId)
   const others = [...data.abandoned, data.current].filter(({ nodeId }) => nodeId !== task.nodeId)
   const [first] = others
-  if (first === undefined || isFormer) return undefined
+  if (first === undefined || isOnAbandonedNode) return undefined
   const locations = others.map((location) => formatLocation(store, location)).join(' and ')
   const message = `started on a different volume; the old data is on ${locations}`
   return { message, nodeId: first.nodeId }
@@ -39,7 +41,10 @@ function formatLocation(store: StoreView, { nodeId, hostname, volumes }: VolumeL
   return `${node} ${hostname} (${formatVolumes(volumes)})`
 }
 
-/** Returns the next batch of actions that clear a service's notices. Empty when none are left. */
+/**
+ * Returns the next batch of actions that clear a service's move notices. The result is empty when
+ * no notices are left.
+ */
 export function acceptMoves(store: StoreView, serviceId: string): Action[] {
   return store
     .find('slotVolumes', 'serviceId', serviceId)
@@ -64,7 +69,7 @@ export function pinAdvice(store: StoreView, spec: ServiceSpec): readonly string[
   ]
 }
 
-/** Warns about a pin on a service without local volumes. */
+/** Warns if a service is pinned but has no local volumes. */
 export function pinWarnings(spec: ServiceSpec): readonly string[] {
   if (!isPinned(spec.Labels) || localMounts(spec.TaskTemplate).length > 0) return []
   return [`label ${VOLUMES_LABEL} has no effect, because the service has no named local volume`]

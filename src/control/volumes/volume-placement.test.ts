@@ -83,7 +83,10 @@ class Fixture {
     await this.swarm.settle(300)
   }
 
-  /** Returns a function that tells whether two tasks have been started on one node at once. */
+  /**
+   * Returns a function that reports whether two tasks were ever active on one node at the same
+   * time.
+   */
   watchOverlap(): () => boolean {
     let hasOverlapped = false
     this.swarm.store.onCommit(() => {
@@ -206,7 +209,7 @@ test('another service cannot take the capacity that an update frees on the node 
   t.deepEqual(fixture.nodes, ['n1'])
 })
 
-test('a task moves off a lost node, reports it until accepted, and does not move back', async (t) => {
+test('a task moves off a lost node for good, with a notice until the move is accepted', async (t) => {
   const fixture = await Fixture.start()
   const { swarm } = fixture
   const notice = 'started on a different volume; the old data is on node host-n1 (volume db)'
@@ -313,7 +316,7 @@ test('a service that is removed and created again finds its volume', async (t) =
   }
 })
 
-test('the number of records of removed services is bounded, and the oldest are dropped first', async (t) => {
+test('records of removed services are limited in number, and the oldest are dropped first', async (t) => {
   const fixture = await Fixture.start()
   const { swarm } = fixture
   const current = { nodeId: 'n0', hostname: 'host-n0', volumes: ['old'] }

@@ -1,8 +1,9 @@
 /**
  * Keeps a task on its home node, the node that holds its slot's data. The task is placed elsewhere
- * only if that node is lost or drained, or still could not run it once its stopping tasks have
- * stopped. Failures and rejections never move a task: most would recur on any node, and an attempt
- * that did succeed elsewhere would start without the data. A pinned task never moves.
+ * only if the home node is lost or drained, or would be unable to run the task even after the tasks
+ * that are stopping there have stopped. Failures and rejections never move a task: most would recur
+ * on any node, and an attempt that did succeed elsewhere would start without the data. A pinned
+ * task never moves.
  */
 import { PIN, VOLUMES_LABEL, isPinned } from '../../store/specs/service-labels.ts'
 import type { Node } from '../../store/tables/nodes.ts'
@@ -18,7 +19,10 @@ import { findSlotData, hasLocalData, locationOf } from './volume-records.ts'
 
 /** The node that a task must be assigned to. */
 interface Home extends VolumeLocation {
-  /** Why the node cannot run the task. Only a pinned task has a home with an obstacle. */
+  /**
+   * Why the node cannot run the task. This is set only for a pinned task, because any other task
+   * would be placed elsewhere.
+   */
   readonly obstacle: string | undefined
 }
 
@@ -32,7 +36,8 @@ export function findHome(plan: Plan, service: Service, task: Task): Home | undef
   const data = findSlotData(plan, task)
   const home = data && withObstacle(data.current)
   if (home && (home.obstacle === undefined || isPinned(service.spec.Labels))) return home
-  // The slot has no usable data, but a task that is about to start may be writing some already.
+  // The slot has no usable data, but another of its tasks may be starting and already writing data.
+  // If so, use that task's node.
   return plan
     .tasksOfSlot(task)
     .filter((other) => !hasStarted(other) && !hasStopped(plan, other) && hasLocalData(plan, other))
@@ -59,8 +64,8 @@ function findObstacle(
 /**
  * Whether the task may start on its home node as soon as there is capacity. The previous task must
  * have released the volume first, unless the new task's desired state is READY, which already makes
- * it wait. A node that has just returned may still be running the previous task, so the decision is
- * deferred to another pass.
+ * it wait. A node that has just returned may still be running the previous task, so in that case
+ * the decision is deferred to a later pass.
  */
 export function isHomeReady(plan: Plan, task: Task, { nodeId, obstacle }: Home): boolean {
   if (obstacle !== undefined) return false
@@ -71,7 +76,10 @@ export function isHomeReady(plan: Plan, task: Task, { nodeId, obstacle }: Home):
   })
 }
 
-/** Whether capacity must be reserved on a waiting task's home, because no live task holds it. */
+/**
+ * Whether capacity must be reserved on a waiting task's home node, because no live task of the same
+ * slot is holding that capacity.
+ */
 export function needsReservation(plan: Plan, task: Task, { nodeId, obstacle }: Home): boolean {
   if (obstacle !== undefined) return false
   return !plan.tasksOfNode(nodeId).some((other) => isSameSlot(task, other) && shouldRun(other))
@@ -84,12 +92,17 @@ export function waitingReason({ hostname, volumes, obstacle }: Home): string {
   return `${node} (${VOLUMES_LABEL}=${PIN}): ${obstacle}`
 }
 
-/** Whether `next` waits for the node on which `previous` uses the slot's data. */
+/**
+ * Whether `next` is waiting to be assigned to the node on which `previous` uses the slot's data.
+ */
 export function awaitsVolumeOf(plan: Plan, next: Task, previous: Task): boolean {
   return isUnassigned(next) && findSlotData(plan, next)?.current.nodeId === previous.nodeId
 }
 
-/** Compares by service name, because the tasks of a removed service may still use the volume. */
+/**
+ * Whether two tasks belong to the same slot. Services are compared by name, because the tasks of a
+ * removed service of that name may still be using the volume.
+ */
 function isSameSlot(task: Task, other: Task): boolean {
   return task.serviceName === other.serviceName && task.slot === other.slot
 }

@@ -1,8 +1,9 @@
 /**
- * Tracks which node holds the data of each slot (`store/tables/slot-volumes.ts`). The data is where
- * a task of the slot last had a container; a task that was only assigned or was rejected changes
- * nothing. Where there is no record, before or just after the swarm gains `slotVolumes`, the same
- * facts are derived from the slot's task history.
+ * Tracks which node holds the data of each slot (`store/tables/slot-volumes.ts`). The data is on
+ * the node where a task of the slot last had a container. A task that was only assigned, or was
+ * rejected, does not change the location. A slot has no record before or just after the swarm is
+ * upgraded to a format with `slotVolumes`. In that case the location is derived from the slot's
+ * task history.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { features } from '../../store/features.ts'
@@ -17,8 +18,8 @@ import { byAge, isLost, shouldRun } from '../orchestrator/slots.ts'
 import { hasStarted, persistentMounts, localMounts, volumeNames } from './task-volumes.ts'
 
 /**
- * Maximum number of abandoned locations per slot. Beyond that, the newest replaces the previous
- * one.
+ * Maximum number of abandoned locations per slot. Once the list is full, each new location replaces
+ * the last entry.
  */
 const ABANDONED_MAX = 8
 
@@ -31,7 +32,10 @@ export const RELEASED_RECORDS_MAX = 1_000
 /** The current location of a slot's data, and the locations that it has abandoned. */
 type SlotData = Pick<SlotVolumes, 'current' | 'abandoned'>
 
-/** A plan, or the API's store, in which volume options are already in clear text. */
+/**
+ * Read access to tasks and their volume options. It is backed either by a plan or by the API's
+ * store, in which volume options are already decrypted.
+ */
 interface VolumeView extends Pick<StoreView, 'get'> {
   tasksOfSlot(task: Task): readonly Task[]
   decrypted(task: Task): Task
@@ -46,7 +50,10 @@ export function volumeView(store: StoreView): VolumeView {
   }
 }
 
-/** Whether the task has node-local data and could be placed elsewhere; a global task could not. */
+/**
+ * Whether the task has node-local data. Always false for a global task, which cannot be placed on
+ * another node anyway.
+ */
 export function hasLocalData(view: Pick<VolumeView, 'decrypted'>, task: Task): boolean {
   if (task.slot === 0 || persistentMounts(task.spec).length === 0) return false
   return localMounts(view.decrypted(task).spec).length > 0
@@ -74,19 +81,20 @@ function dataFromHistory(view: VolumeView, task: Task): SlotData | undefined {
   const tasks = view.tasksOfSlot(task).toSorted(byAge)
   const newest = tasks.findLast((other) => byAge(other, task) > 0) ?? task
   const writers = tasks.filter((other) => hasStarted(other) && hasLocalData(view, other))
-  // An older task outlives a newer one when its node returns in time.
+  // The task that wrote last is not always the newest: an older task outlives its replacement if
+  // its node returns in time.
   const replaced = writers.find(({ id }) => id === newest.predecessor && !hasStarted(newest))
   const last = activeTask(view, writers) ?? replaced
   let data: SlotData | undefined
   for (const writer of last === undefined ? writers : writers.slice(0, writers.indexOf(last) + 1)) {
-    data = movedTo(data, locationOf(view, writer))
+    data = withCurrentLocation(data, locationOf(view, writer))
   }
   return data
 }
 
 /**
- * Returns the task that currently uses the slot's data. A task on an unreachable node may still
- * return.
+ * Returns the task that currently uses the slot's data. A task on an unreachable node is a
+ * fallback, because that node may still return.
  */
 function activeTask(view: VolumeView, tasks: readonly Task[]): Task | undefined {
   const live = tasks.filter((task) => shouldRun(task) && hasStarted(task))
@@ -94,7 +102,7 @@ function activeTask(view: VolumeView, tasks: readonly Task[]): Task | undefined 
   return running.findLast((task) => !isLost(view, task)) ?? running.at(-1) ?? live.at(-1)
 }
 
-/** Returns the node of an assigned task and its local volumes there. */
+/** Returns the node to which a task is assigned, and the task's local volumes on that node. */
 export function locationOf(view: VolumeView, task: Task): VolumeLocation {
   const { nodeId } = task
   const hostname = view.get('nodes', nodeId)?.description.hostname ?? nodeId
@@ -102,7 +110,7 @@ export function locationOf(view: VolumeView, task: Task): VolumeLocation {
   return { nodeId, hostname, volumes }
 }
 
-function movedTo(before: SlotData | undefined, current: VolumeLocation): SlotData {
+function withCurrentLocation(before: SlotData | undefined, current: VolumeLocation): SlotData {
   if (before === undefined) return { current, abandoned: [] }
   const others = before.abandoned.filter(({ nodeId }) => nodeId !== current.nodeId)
   if (before.current.nodeId === current.nodeId) return { current, abandoned: others }
@@ -124,7 +132,8 @@ function maybeRecord(plan: Plan, tasks: readonly Task[]): boolean {
   const task = active ?? tasks.findLast(hasStarted)
   if (task === undefined) return true
   const existing = findSlotData(plan, task)
-  const data = active === undefined ? existing : movedTo(existing, locationOf(plan, active))
+  const data =
+    active === undefined ? existing : withCurrentLocation(existing, locationOf(plan, active))
   if (data === undefined) return true
   const { serviceId, slot } = task
   const id = slotVolumesId(task.serviceName, slot)
