@@ -87,7 +87,7 @@ function findService(services: readonly ServiceJson[], reference: string): Servi
 interface TaskQuery {
   readonly filters: Readonly<Record<string, readonly string[]>>
   readonly services: readonly ServiceJson[]
-  /** Docker prints full IDs for `service ps --quiet`, but not for `node ps --quiet`. */
+  /** Whether `--quiet` prints full IDs. Docker does so for `service ps`, but not for `node ps`. */
   readonly fullIds: boolean
 }
 
@@ -102,7 +102,7 @@ export async function printTasks(
   const resolveNames = args.flag('no-resolve')
     ? unresolvedNames
     : createNameResolver(services, nodes)
-  const named = tasks
+  const namedTasks = tasks
     .map((task) => ({ task, names: resolveNames(task) }))
     .toSorted(
       (a, b) =>
@@ -110,16 +110,17 @@ export async function printTasks(
     )
   const noTrunc = args.flag('no-trunc') || (args.flag('quiet') && fullIds)
   const isIndented = !args.flag('quiet') && isTable(args)
-  const rows = named.map(({ task, names }, index) =>
+  const rows = namedTasks.map(({ task, names }, index) =>
     taskRow(task, names, {
-      isHistory: named[index - 1]?.names.task === names.task && isIndented,
+      isHistory: namedTasks[index - 1]?.names.task === names.task && isIndented,
       noTrunc,
       nowMs: context.now(),
     }),
   )
   await printRows(context, rows, { args, identifier: 'ID', columns: COLUMNS })
-  // The table truncates a volume notice before the node's name, so print it again in full.
-  for (const { task, names } of isIndented && !noTrunc ? named : []) {
+  // The table truncates the notice about a task's volume data before the node's name is reached, so
+  // print the notice again in full.
+  for (const { task, names } of isIndented && !noTrunc ? namedTasks : []) {
     if (task.SkeinVolumeMove === undefined) continue
     context.console.writeError(`${names.task} ${printableLine(task.SkeinVolumeMove.Message)}\n`)
   }
@@ -162,7 +163,10 @@ export function createNameResolver(
   })
 }
 
-/** Tasks of global services have no slot, so the node ID is used instead. */
+/**
+ * Returns the task's slot number as text. Tasks of global services have no slot, so the node ID is
+ * used instead.
+ */
 function slotText(task: TaskJson): string {
   return task.Slot === undefined ? (task.NodeID ?? '') : String(task.Slot)
 }
@@ -170,20 +174,20 @@ function slotText(task: TaskJson): string {
 function taskRow(
   task: TaskJson,
   names: TaskNames,
-  view: { readonly isHistory: boolean; readonly noTrunc: boolean; readonly nowMs: number },
+  display: { readonly isHistory: boolean; readonly noTrunc: boolean; readonly nowMs: number },
 ): Row {
   const { Status: status } = task
   const image = task.Spec.ContainerSpec.Image
   const error = status.Err ?? ''
-  const shownError = view.noTrunc ? error : truncate(error, ERROR_LENGTH_MAX)
-  const ago = agoText(status.Timestamp, view.nowMs).toLowerCase()
+  const shownError = display.noTrunc ? error : truncate(error, ERROR_LENGTH_MAX)
+  const ago = agoText(status.Timestamp, display.nowMs).toLowerCase()
   return {
     CurrentState: `${capitalize(status.State)} ${ago}`,
     DesiredState: capitalize(task.DesiredState),
     Error: error === '' ? '' : `"${shownError}"`,
-    ID: view.noTrunc ? task.ID : shortId(task.ID),
-    Image: view.noTrunc ? image : imageText(image),
-    Name: view.isHistory ? ` \\_ ${names.task}` : names.task,
+    ID: display.noTrunc ? task.ID : shortId(task.ID),
+    Image: display.noTrunc ? image : imageText(image),
+    Name: display.isHistory ? ` \\_ ${names.task}` : names.task,
     Node: names.node,
     Ports: portsText(status.PortStatus.Ports, 'host', ','),
   }

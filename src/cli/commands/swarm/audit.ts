@@ -81,7 +81,10 @@ export const audit: Command = {
   },
 }
 
-/** Summarises an event's changes: `service web changed (Image, Replicas); 3 more`. */
+/**
+ * Summarises an event's changes: `service web changed (Image, Replicas); 3 more`. `Members` lists
+ * the fields that changed, and `More` counts the changes that are not listed.
+ */
 function changeText({ Changes: changes, More: more }: AuditEventJson): string {
   const summaries = changes.map(({ Type, ID, Name, Action, Members }) => {
     const verb = Type === 'node' && Action === 'create' ? 'joined' : (PAST_TENSE[Action] ?? Action)

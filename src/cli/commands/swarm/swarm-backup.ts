@@ -20,7 +20,7 @@ interface RestoreJson {
   readonly Restored: readonly string[]
   readonly Kept: readonly string[]
   readonly Refused: readonly string[]
-  /** Release 0.2.0 omits this field. */
+  /** Notices to show to the user. Release 0.2.0 omits this field. */
   readonly Notes?: readonly string[]
 }
 
@@ -94,19 +94,19 @@ export const resume: Command = {
   ],
   async run(context, args) {
     const body = buildResumeRequest(args.list('node'))
-    const starting: string[] = []
+    const startingIds: string[] = []
     let exitCode = await runForEach(context, args.positionals, async (reference) => {
       const {
         ID: id,
         Spec: { Mode: mode },
       } = await new SwarmApi(context.client).service(reference)
       await context.client.call('POST', `/skein/services/${id}/resume`, { body })
-      // A restored job only runs when it is updated.
-      if ((mode?.ReplicatedJob ?? mode?.GlobalJob) === undefined) starting.push(id)
+      // A restored job does not run until it is updated, so there is nothing to wait for.
+      if ((mode?.ReplicatedJob ?? mode?.GlobalJob) === undefined) startingIds.push(id)
       return reference
     })
     if (args.flag('detach')) return exitCode
-    for (const id of starting)
+    for (const id of startingIds)
       exitCode = Math.max(exitCode, await waitForService(context, id, args))
     return exitCode
   },

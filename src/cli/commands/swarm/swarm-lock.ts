@@ -67,13 +67,13 @@ export const unlockKey: Command = {
     const { client, console } = context
     if (args.flag('rotate')) {
       const { Spec: spec, Version: version } = await new SwarmApi(client).swarm()
-      if (spec.EncryptionConfig?.AutoLockManagers !== true) throw autolockDisabled()
+      if (spec.EncryptionConfig?.AutoLockManagers !== true) throw autolockDisabledError()
       const query = { version: String(version.Index), rotateManagerUnlockKey: 'true' }
       await client.call('POST', '/swarm/update', { query, body: spec })
       if (!args.flag('quiet')) console.write('Successfully rotated manager unlock key.\n\n')
     }
     const key = await fetchUnlockKey(context)
-    if (key === '') throw autolockDisabled()
+    if (key === '') throw autolockDisabledError()
     console.write(args.flag('quiet') ? `${key}\n` : unlockKeyText(key))
     return 0
   },
@@ -94,7 +94,7 @@ export async function fetchUnlockKey({ client }: CommandContext): Promise<string
   return response.UnlockKey
 }
 
-function autolockDisabled(): CommandError {
+function autolockDisabledError(): CommandError {
   return new CommandError(
     'no unlock key is set: enable autolock with `skein swarm update --autolock`',
   )

@@ -66,7 +66,7 @@ export function applySettingFlags(
   })
 }
 
-/** Merges changes into one section of the settings. Returns undefined if there are none. */
+/** Merges changes into one section of the settings. Returns undefined if there are no changes. */
 function mergeSection(current: object | undefined, change: object): object | undefined {
   const changes = withoutUndefined(change)
   return Object.keys(changes).length === 0 ? undefined : { ...current, ...changes }

@@ -89,7 +89,7 @@ export const init: Command = {
     const address = node.ManagerStatus?.Addr ?? node.Status.Addr
     console.write(
       `Swarm initialized: current node (${node.ID}) is now a manager.\n\n` +
-        joinText('worker', swarm.JoinTokens.Worker, address) +
+        joinInstructions('worker', swarm.JoinTokens.Worker, address) +
         "To add a manager to this swarm, run 'skein swarm join-token manager' " +
         'and follow the instructions.\n\n',
     )
@@ -196,13 +196,15 @@ export const joinToken: Command = {
     if (args.flag('rotate')) await rotateToken(context, api, { role, quiet: args.flag('quiet') })
     const token = args.flag('once')
       ? await createSingleUseToken(context, role)
-      : await roleToken(api, role)
+      : await fetchJoinToken(api, role)
     if (args.flag('quiet')) {
       context.console.write(`${token}\n`)
       return 0
     }
     const node = await api.node(await api.resolveNodeReference('self'))
-    context.console.write(joinText(role, token, node.ManagerStatus?.Addr ?? node.Status.Addr))
+    context.console.write(
+      joinInstructions(role, token, node.ManagerStatus?.Addr ?? node.Status.Addr),
+    )
     if (args.flag('once')) context.console.write('This token can be used by only one node.\n\n')
     return 0
   },
@@ -270,7 +272,7 @@ export const ca: Command = {
   },
 }
 
-async function roleToken(api: SwarmApi, role: 'worker' | 'manager'): Promise<string> {
+async function fetchJoinToken(api: SwarmApi, role: 'worker' | 'manager'): Promise<string> {
   const { JoinTokens: tokens } = await api.swarm()
   const token = role === 'worker' ? tokens.Worker : tokens.Manager
   if (token !== HIDDEN) return token
@@ -310,7 +312,7 @@ function addressFields(args: Arguments): object {
   }
 }
 
-function joinText(role: string, token: string, address: string): string {
+function joinInstructions(role: string, token: string, address: string): string {
   return (
     `To add a ${role} to this swarm, run the following command:\n\n` +
     `    skein swarm join --token ${token} ${address}\n\n`

@@ -1,4 +1,4 @@
-/** `skein context` manages named daemon addresses. */
+/** `skeinHost context` manages named daemon addresses. */
 import { CommandError, FORMAT_FLAG, OBJECT_FORMAT_FLAG, QUIET_FLAG } from '../../parser/command.ts'
 import type { Command, CommandContext } from '../../parser/command.ts'
 import { DEFAULT_CONTEXT, contextHost, readContexts, writeContexts } from '../../client/contexts.ts'
@@ -109,8 +109,12 @@ export const show: Command = {
   maximum: 0,
   flags: [],
   run({ environment, console }) {
-    const { SKEIN_HOST: skein = '', DOCKER_HOST: docker = '', SKEIN_CONTEXT = '' } = environment
-    const isHostSet = skein !== '' || docker !== ''
+    const {
+      SKEIN_HOST: skeinHost = '',
+      DOCKER_HOST: dockerHost = '',
+      SKEIN_CONTEXT = '',
+    } = environment
+    const isHostSet = skeinHost !== '' || dockerHost !== ''
     const name = SKEIN_CONTEXT || readContexts(environment).current
     console.write(`${isHostSet ? DEFAULT_CONTEXT : name}\n`)
     return Promise.resolve(0)

@@ -26,8 +26,8 @@ export const info: Command = {
 }
 
 /**
- * Uses Docker's layout, with added lines for the executor and load balancer and why each was
- * chosen.
+ * Returns the output lines. The layout is Docker's, with extra lines that name the executor and the
+ * load balancer and explain why each was chosen.
  */
 function infoLines(details: InfoJson): string[] {
   return [
@@ -54,7 +54,10 @@ function infoLines(details: InfoJson): string[] {
   ]
 }
 
-/** Formats a driver, or the indented reason that follows it. */
+/**
+ * Formats one `DriverStatus` entry: either a driver, or the reason why it was chosen, which is
+ * indented below it.
+ */
 function driverLine([name, value]: readonly [string, string]): string {
   return name.endsWith(' Reason') ? `  Reason: ${value}` : ` ${name}: ${value}`
 }

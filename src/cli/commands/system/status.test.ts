@@ -32,7 +32,7 @@ test('a manager that is down must be demoted before it is removed', (t) => {
   })
 })
 
-test('a manager without a quorum advises forcing a new cluster only as a last resort', (t) => {
+test('without a quorum, status advises forcing a new cluster only as a last resort', (t) => {
   const cutOff = { isReachable: false }
   const nodes = [manager('n1'), manager('n3', cutOff), manager('n2', cutOff)]
   const report = swarmReport(info('active'), nodes, [], [])
