@@ -1,7 +1,7 @@
 /**
  * Runs a command in a disposable kernel that can read this machine's files but not change them. The
- * kernels come from Debian packages. If one is unavailable, `guestUnavailableReason` returns the reason and
- * tests are skipped with it.
+ * kernels come from Debian packages. If one is unavailable, `guestUnavailableReason` returns the
+ * reason and tests are skipped with it.
  */
 import type { GuestResult, GuestRun, GuestTier } from './guest-run.ts'
 import { missingQemu, runInQemu } from './qemu.ts'

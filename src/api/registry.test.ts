@@ -2,7 +2,7 @@
 import test from 'ava'
 import { SwarmError } from '../base/errors.ts'
 import type { Images, RegistryImages } from '../image/ports.ts'
-import { FORMAT_FIRST } from '../store/format.ts'
+import { FIRST_FORMAT } from '../store/format.ts'
 import { CREDENTIALS } from '../store/specs/spec.ts'
 import { decodeRegistryAuth, decodeServerAddress } from './images/registry-auth.ts'
 import { send } from './testing/client.ts'
@@ -95,7 +95,7 @@ test('pull and push stream their progress, and return an error status if they fa
 test('a service keeps its registry credentials until an update supplies new ones', async (t) => {
   const fixture = await startFixture()
   t.teardown(() => fixture.close())
-  fixture.swarm.format = FORMAT_FIRST
+  fixture.swarm.format = FIRST_FORMAT
   await send(fixture.socketPath, { method: 'POST', path: '/swarm/init', body: {} })
   const calls: (string | undefined)[] = []
   const resolve: Images['resolve'] = (_, { credentials } = {}) => {

@@ -13,7 +13,7 @@ import { isRecord } from '../identity/fields.ts'
 import { readPrivateFile } from '../identity/key-file.ts'
 import type { Member } from '../mesh/ports.ts'
 import type { AddressesByNode } from './discovery/known-addresses.ts'
-import { FORMAT_FIRST, LATEST_FORMAT, newerFormatError, releaseOf } from '../store/format.ts'
+import { FIRST_FORMAT, LATEST_FORMAT, newerFormatError, releaseOf } from '../store/format.ts'
 
 /** The state of the swarm when a node was admitted. */
 export interface AdmissionRecord {
@@ -97,7 +97,7 @@ export async function readMembership(directory: string): Promise<MembershipRecor
 export async function writeMembership(directory: string, record: MembershipRecord): Promise<void> {
   await mkdir(directory, { recursive: true, mode: 0o700 })
   const { version } = record
-  const release = version === FORMAT_FIRST ? undefined : releaseOf(version)
+  const release = version === FIRST_FORMAT ? undefined : releaseOf(version)
   const text = `${JSON.stringify({ ...record, release }, undefined, 2)}\n`
   await writePrivateFile(join(directory, MEMBERSHIP_FILE), new TextEncoder().encode(text))
 }

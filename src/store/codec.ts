@@ -5,7 +5,7 @@
  */
 import { Packr } from 'msgpackr'
 import { SwarmError, errorText, isSwarmError } from '../base/errors.ts'
-import { FORMAT_FIRST, LATEST_FORMAT, newerFormatError } from './format.ts'
+import { FIRST_FORMAT, LATEST_FORMAT, newerFormatError } from './format.ts'
 import { isRecord, toPlain } from './plain-value.ts'
 import type { TableDefinitions } from './tables.ts'
 import { asTransaction } from './transactions/transaction-shape.ts'
@@ -46,7 +46,7 @@ export function encodeTransaction(
 ): Uint8Array {
   const body = pack(asTransaction(toPlain(transaction), rules))
   const bytes = new Uint8Array(body.length + 1)
-  bytes[0] = rules.format ?? FORMAT_FIRST
+  bytes[0] = rules.format ?? FIRST_FORMAT
   bytes.set(body, 1)
   assertSize(bytes)
   return bytes
@@ -64,7 +64,7 @@ export function readFormatByte(bytes: Uint8Array): number {
 export function decodeTransaction(bytes: Uint8Array, tables?: TableDefinitions): Transaction {
   assertSize(bytes)
   const format = readFormatByte(bytes)
-  if (format < FORMAT_FIRST || format > LATEST_FORMAT) throw unknownFormatError(bytes)
+  if (format < FIRST_FORMAT || format > LATEST_FORMAT) throw unknownFormatError(bytes)
   return asTransaction(unpack(bytes.subarray(1)), { format, tables })
 }
 

@@ -15,7 +15,7 @@ import { SwarmError } from '../base/errors.ts'
 const RELEASES = ['0.1.0', '0.2.0', '0.3.0'] as const
 
 /** The format of a swarm that has never raised it. */
-export const FORMAT_FIRST = 1
+export const FIRST_FORMAT = 1
 
 /** The newest format that this release reads and writes. */
 export const LATEST_FORMAT = RELEASES.length
@@ -32,7 +32,7 @@ export interface FormatSource {
 
 /** Returns the format that the swarm currently writes. */
 export function formatOf(store: FormatSource): number {
-  return store.cluster()?.format ?? FORMAT_FIRST
+  return store.cluster()?.format ?? FIRST_FORMAT
 }
 
 /** Builds the error for data that only `release` and later releases can read. */

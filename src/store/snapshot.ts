@@ -8,7 +8,7 @@ import { SwarmError } from '../base/errors.ts'
 import { auditEventShape } from './audit/audit-event.ts'
 import type { AuditEvent } from './audit/audit-event.ts'
 import { pack, unpack } from './codec.ts'
-import { FORMAT_FIRST, LATEST_FORMAT, formatOf, newerFormatError, releaseOf } from './format.ts'
+import { FIRST_FORMAT, LATEST_FORMAT, formatOf, newerFormatError, releaseOf } from './format.ts'
 import { isRecord } from './plain-value.ts'
 import type { StoreImage } from './store.ts'
 import { TABLES, definitionOf, tableNames } from './tables.ts'
@@ -42,7 +42,7 @@ export async function* writeSnapshot(image: StoreImage): AsyncGenerator<Uint8Arr
 function buildHeader({ index, tables }: StoreImage): object {
   const cluster = tables.get('cluster')?.[0] as Cluster | undefined
   const format = formatOf({ cluster: () => cluster })
-  const release = format === FORMAT_FIRST ? {} : { release: releaseOf(format) }
+  const release = format === FIRST_FORMAT ? {} : { release: releaseOf(format) }
   return { type: 'skein store', format, ...release, index }
 }
 
@@ -86,7 +86,7 @@ class ImageReader {
   #onHeader(value: Readonly<Record<string, unknown>>): void {
     const { type, format, release, index } = value
     if (type !== 'skein store') throw corrupt('the header is missing')
-    if (!Number.isSafeInteger(format) || Number(format) < FORMAT_FIRST) {
+    if (!Number.isSafeInteger(format) || Number(format) < FIRST_FORMAT) {
       throw corrupt(`unknown format ${String(format)}`)
     }
     if (Number(format) > LATEST_FORMAT) {

@@ -4,7 +4,7 @@
 import test from 'ava'
 import * as fc from 'fast-check'
 import { decodeTransaction, encodeTransaction } from './codec.ts'
-import { FORMAT_FIRST } from './format.ts'
+import { FIRST_FORMAT } from './format.ts'
 import { clusterDraft, nodeDraft, taskDraft, taskSpec, transactionOf } from './testing/fixtures.ts'
 import type { Network } from './tables/networks.ts'
 import type { Task } from './tables/tasks.ts'
@@ -41,8 +41,8 @@ test('an entry that cannot be decoded is rejected and changes nothing', (t) => {
   const bad: Uint8Array[] = [
     new Uint8Array(0),
     Uint8Array.of(99, 1, 2),
-    Uint8Array.of(FORMAT_FIRST, 0xc1, 0xff),
-    Uint8Array.of(FORMAT_FIRST, 0x93, 1),
+    Uint8Array.of(FIRST_FORMAT, 0xc1, 0xff),
+    Uint8Array.of(FIRST_FORMAT, 0x93, 1),
     encodeTransaction(transactionOf('r', [])).subarray(0, 9),
   ]
   for (const data of bad) assertRejected(t, replica.feed(data), 'INVALID_ARGUMENT')
@@ -53,7 +53,7 @@ test('random bytes never crash the state machine', (t) => {
   const replica = new Replica()
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 60 }), (bytes) => {
-      const result = replica.feed(Uint8Array.of(FORMAT_FIRST, ...bytes))
+      const result = replica.feed(Uint8Array.of(FIRST_FORMAT, ...bytes))
       return !result.ok && result.code === 'INVALID_ARGUMENT'
     }),
     { numRuns: 300 },

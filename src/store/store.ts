@@ -12,7 +12,7 @@ import { AUDIT_EVENTS_MAX } from './audit/audit-event.ts'
 import type { AuditEvent } from './audit/audit-event.ts'
 import { buildAuditEvent } from './audit/audit.ts'
 import { featuresAt } from './features.ts'
-import { FORMAT_FIRST } from './format.ts'
+import { FIRST_FORMAT } from './format.ts'
 import { Staging } from './transactions/staging.ts'
 import type { EntryStamp } from './transactions/staging.ts'
 import { Table } from './table.ts'
@@ -137,7 +137,7 @@ export class Store implements StoreView {
   applyTransaction(
     transaction: Transaction,
     index: number,
-    format: number = FORMAT_FIRST,
+    format: number = FIRST_FORMAT,
   ): TransactionResult {
     const recorded = this.#requests.get(transaction.requestId)
     if (recorded !== undefined) {

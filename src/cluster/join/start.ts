@@ -18,7 +18,7 @@ import { createMesh } from '../../mesh/mesh.ts'
 import type { MeshHost } from '../../mesh/mesh.ts'
 import { interfaceOf, nodeAddresses, publishedAddresses } from '../discovery/advertise.ts'
 import type { NodeAddresses } from '../discovery/advertise.ts'
-import { FORMAT_FIRST, LATEST_FORMAT } from '../../store/format.ts'
+import { FIRST_FORMAT, LATEST_FORMAT } from '../../store/format.ts'
 import { ClusterKeys } from '../keys/cluster-keys.ts'
 import type { Admission, JoinDetails } from './join-authority.ts'
 import { SwarmMember } from '../member.ts'
@@ -204,7 +204,7 @@ export function membershipRecord(
   cluster: Pick<Admission, 'clusterId' | 'members' | 'rootPublicKey' | 'format' | 'admission'>,
 ): MembershipRecord {
   return {
-    version: cluster.format ?? FORMAT_FIRST,
+    version: cluster.format ?? FIRST_FORMAT,
     nodeId: start.key.nodeId,
     clusterId: cluster.clusterId,
     ...addressFields(start.addresses),

@@ -11,7 +11,7 @@ import { nodeKey } from '../../identity/node-key.ts'
 import type { NodeKey } from '../../identity/node-key.ts'
 import { dataKeyFingerprint, unsealClusterSecrets } from '../../identity/sealing.ts'
 import { encodeTransaction } from '../../store/codec.ts'
-import { FORMAT_FIRST, formatOf } from '../../store/format.ts'
+import { FIRST_FORMAT, formatOf } from '../../store/format.ts'
 import { CREDENTIALS } from '../../store/specs/spec.ts'
 import type { MountSpec, ServiceSpec } from '../../store/specs/spec.ts'
 import { StoreStateMachine } from '../../store/state-machine.ts'
@@ -62,7 +62,7 @@ class TestCluster {
     const a = await swarm.#node('a')
     const created = await a.keys.create(a.key.peerId)
     const { rootPublicKey, sealedSecrets, certificate, dataKey } = created
-    const isNew = format > FORMAT_FIRST
+    const isNew = format > FIRST_FORMAT
     const cluster = { rootPublicKey, sealedSecrets, ...(isNew ? { clearUntil: 0 } : {}) }
     swarm.apply([
       { type: 'create', table: 'cluster', object: clusterDraft(cluster) },

@@ -18,7 +18,7 @@ import {
 } from '../../raft/index.ts'
 import type { CommittedEntry, Server, StateMachine, Transport } from '../../raft/index.ts'
 import { encodeTransaction, readFormatByte } from '../../store/codec.ts'
-import { FORMAT_FIRST, LATEST_FORMAT, formatOf } from '../../store/format.ts'
+import { FIRST_FORMAT, LATEST_FORMAT, formatOf } from '../../store/format.ts'
 import { StoreStateMachine } from '../../store/state-machine.ts'
 import { clusterDraft, nodeDraft, transactionOf } from '../../store/testing/fixtures.ts'
 import { create } from '../../store/testing/replica.ts'
@@ -46,7 +46,7 @@ class LegacyStateMachine implements StateMachine<TransactionResult> {
 
   apply(entries: readonly CommittedEntry[]): readonly TransactionResult[] {
     for (const { data } of entries)
-      if (readFormatByte(data) !== FORMAT_FIRST) this.unreadable.push(readFormatByte(data))
+      if (readFormatByte(data) !== FIRST_FORMAT) this.unreadable.push(readFormatByte(data))
     return this.inner.apply(entries)
   }
 
@@ -56,7 +56,7 @@ class LegacyStateMachine implements StateMachine<TransactionResult> {
 
   async restore(source: AsyncIterable<Uint8Array>, index: number): Promise<void> {
     await this.inner.restore(source, index)
-    if (formatOf(this.inner.store) !== FORMAT_FIRST)
+    if (formatOf(this.inner.store) !== FIRST_FORMAT)
       this.unreadable.push(formatOf(this.inner.store))
   }
 }
@@ -68,7 +68,7 @@ export class MixedNode {
   readonly id: string
   readonly logStore = new MemoryLogStore()
   readonly snapshotStore = new MemorySnapshotStore()
-  format = FORMAT_FIRST
+  format = FIRST_FORMAT
   raft: Raft<TransactionResult> | undefined
   old = new LegacyStateMachine()
   machine = this.old.inner
@@ -122,7 +122,7 @@ export class MixedSwarm {
     for (const [index, node] of swarm.nodes.entries()) {
       const { logStore, snapshotStore } = node
       await swarm.settled(Raft.bootstrap({ logStore, snapshotStore }, servers))
-      await swarm.startNode(node.id, formats[index] ?? FORMAT_FIRST)
+      await swarm.startNode(node.id, formats[index] ?? FIRST_FORMAT)
     }
     const actions = swarm.nodes.map(({ id }, index) =>
       create.node(nodeDraft(id, index < voters ? swarm.#asManager(id, 0) : {})),
@@ -144,8 +144,8 @@ export class MixedSwarm {
     const node = this.node(id)
     node.format = format
     node.old = new LegacyStateMachine()
-    node.machine = format === FORMAT_FIRST ? node.old.inner : new StoreStateMachine()
-    const stateMachine = format === FORMAT_FIRST ? node.old : node.machine
+    node.machine = format === FIRST_FORMAT ? node.old.inner : new StoreStateMachine()
+    const stateMachine = format === FIRST_FORMAT ? node.old : node.machine
     const formats = this.#buildFormats(node)
     const wire = this.network.transport(id)
     const { clock } = this
@@ -158,7 +158,7 @@ export class MixedSwarm {
       const components = { proofs, formats, histories, term, clock, log: silentLogger }
       return new AuthorityGate({ transport: inner, ...components })
     }
-    const transport = format === FORMAT_FIRST ? wire : gates()
+    const transport = format === FIRST_FORMAT ? wire : gates()
     const { logStore, snapshotStore } = node
     const components = {
       clock,
@@ -280,7 +280,7 @@ export class MixedSwarm {
     const rootPublicKey = Buffer.from(this.#root.publicKey).toString('base64')
     return new ManagerProofs(
       { store: self.machine.store, mesh, clock, log: silentLogger },
-      { version: FORMAT_FIRST, nodeId: self.id, rootPublicKey, members },
+      { version: FIRST_FORMAT, nodeId: self.id, rootPublicKey, members },
     )
   }
 

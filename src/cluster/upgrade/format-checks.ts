@@ -1,6 +1,6 @@
 /** Rejects proposals that need a newer format, and joining nodes that only read an older one. */
 import { SwarmError } from '../../base/errors.ts'
-import { FORMAT_FIRST, formatOf, releaseOf } from '../../store/format.ts'
+import { FIRST_FORMAT, formatOf, releaseOf } from '../../store/format.ts'
 import type { TableDefinitions } from '../../store/tables.ts'
 import type { NodeDescription } from '../../store/tables/nodes.ts'
 import { minimumFormatFor } from '../../store/transactions/transaction-shape.ts'
@@ -49,7 +49,7 @@ interface JoiningNode {
 /** @throws FAILED_PRECONDITION if the joining node cannot read the swarm's format */
 export function assertCanReadLog(
   store: StoreView,
-  { format = FORMAT_FIRST, description }: JoiningNode,
+  { format = FIRST_FORMAT, description }: JoiningNode,
 ): void {
   const current = formatOf(store)
   if (format >= current) return

@@ -6,7 +6,7 @@ import test from 'ava'
 import * as fc from 'fast-check'
 import { assert } from '../../base/assert.ts'
 import { SwarmError } from '../../base/errors.ts'
-import { FORMAT_FIRST, LATEST_FORMAT } from '../../store/format.ts'
+import { FIRST_FORMAT, LATEST_FORMAT } from '../../store/format.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { serviceSpec, taskSpec } from '../../store/testing/fixtures.ts'
@@ -235,7 +235,7 @@ async function converge(
   events: readonly Event[],
   seed: number,
   latencyMs: number,
-  format = FORMAT_FIRST,
+  format = FIRST_FORMAT,
 ): Promise<void> {
   const swarm = new FakeSwarm(seed, 27, format)
   const oracle = new VolumeOracle(swarm, maxPerNode)

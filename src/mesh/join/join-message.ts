@@ -40,7 +40,7 @@ export interface JoinHello {
   readonly type: 'hello'
   readonly version: number
   readonly nonce: Uint8Array
-  /** The `tokenId` of the node's secret. The first release omits it. */
+  /** The `tokenId` of the node's secret. Release 0.1.0 omits it. */
   readonly token?: Uint8Array
 }
 

@@ -1,7 +1,7 @@
 /** The `skein.*` labels of services. One table declares them and drives their validation. */
 import { isSignal } from '../../formats/signals.ts'
 import { requiredFormat } from '../features.ts'
-import { FORMAT_FIRST } from '../format.ts'
+import { FIRST_FORMAT } from '../format.ts'
 import type { Labels, ServiceSpec } from './spec.ts'
 
 /** `client-ip` sends a client to the same replica, whichever node it connects to. */
@@ -82,8 +82,8 @@ export function labelProblem(labels: Labels): string | undefined {
 /** Returns the format that a swarm needs for the labels that `labels` adds to `before`. */
 export function formatForLabels(labels: Labels = {}, before: Labels = {}): number {
   const added = Object.keys(labels).filter((label) => before[label] === undefined)
-  const formats = added.map((label) => SERVICE_LABELS.get(label)?.since ?? FORMAT_FIRST)
-  return Math.max(FORMAT_FIRST, ...new Set(formats))
+  const formats = added.map((label) => SERVICE_LABELS.get(label)?.since ?? FIRST_FORMAT)
+  return Math.max(FIRST_FORMAT, ...new Set(formats))
 }
 
 /** Warnings about `skein.*` labels that are unknown, or are set on the containers by mistake. */

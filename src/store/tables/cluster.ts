@@ -9,7 +9,7 @@ import {
   natural,
   text,
 } from '../transactions/shape.ts'
-import { FORMAT_FIRST } from '../format.ts'
+import { FIRST_FORMAT } from '../format.ts'
 import type { ClusterSpec } from '../specs/spec.ts'
 import { withSpecVersion } from '../specs/spec-version.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
@@ -69,7 +69,7 @@ export const cluster: TableDefinition<Cluster, never> = {
 
 function completeCluster(object: Cluster, before: Cluster | undefined): Cluster {
   const next = withFormat(object, before)
-  return withSpecVersion(next, before, next.format ?? FORMAT_FIRST)
+  return withSpecVersion(next, before, next.format ?? FIRST_FORMAT)
 }
 
 /** Ensures that an update of the object cannot lower the format. */

@@ -8,7 +8,7 @@ import { SwarmError } from '../../base/errors.ts'
 import { compareTaskStates, isTerminal, type Task, type TaskStatus } from '../tables/tasks.ts'
 import { assertNotAttached, attachContainer, detachNode } from './attach-container.ts'
 import { featuresAt } from '../features.ts'
-import { FORMAT_FIRST } from '../format.ts'
+import { FIRST_FORMAT } from '../format.ts'
 import { sealClearText } from './seal-clear-text.ts'
 import { buildSuccessor, successorTaskId } from '../specs/restart-policy.ts'
 import type { Staging } from './staging.ts'
@@ -154,7 +154,7 @@ function raiseFormat(staging: Staging, { cluster: id, format }: RaiseFormatActio
     throw new SwarmError('INVALID_ARGUMENT', `format ${format}: is not that of its entry`)
   }
   const cluster = staging.expect('cluster', id)
-  if (format <= (cluster.format ?? FORMAT_FIRST)) return
+  if (format <= (cluster.format ?? FIRST_FORMAT)) return
   const { raisedVersion = staging.stamp.index } = cluster
   staging.write('cluster', { ...cluster, format, raisedVersion }, cluster.meta)
 }

@@ -2,7 +2,7 @@
 import { SwarmError } from '../../base/errors.ts'
 import { origin } from '../audit/audit-event.ts'
 import { featuresAt } from '../features.ts'
-import { FORMAT_FIRST } from '../format.ts'
+import { FIRST_FORMAT } from '../format.ts'
 import type { PlainRecord } from '../plain-value.ts'
 import { fields, identifier, listOf, maybe, natural, oneOf, record, text } from './shape.ts'
 import type { Rule } from './shape.ts'
@@ -78,7 +78,7 @@ export interface TransactionRules {
 /** Returns the oldest format that supports `action`. */
 export function minimumFormatFor(action: Action, tables: TableDefinitions = TABLES): number {
   const table = 'table' in action ? definitionOf(tables, action.table).since : undefined
-  return Math.max(ACTION_SINCE[action.type] ?? FORMAT_FIRST, table ?? FORMAT_FIRST)
+  return Math.max(ACTION_SINCE[action.type] ?? FIRST_FORMAT, table ?? FIRST_FORMAT)
 }
 
 /**
@@ -87,7 +87,7 @@ export function minimumFormatFor(action: Action, tables: TableDefinitions = TABL
  */
 export function asTransaction(
   value: unknown,
-  { format = FORMAT_FIRST, tables = TABLES }: TransactionRules = {},
+  { format = FIRST_FORMAT, tables = TABLES }: TransactionRules = {},
 ): Transaction {
   const shapeProblem = header(value)
   if (shapeProblem !== undefined) throw invalidTransaction(shapeProblem)
