@@ -39,7 +39,7 @@ export function standaloneListJson(
     Ports: portList(local),
     Labels: Labels ?? {},
     State: local.status,
-    Status: statusText(container, nowMs),
+    Status: formatStatus(container, nowMs),
     HostConfig: { NetworkMode: networkMode(local) },
     NetworkSettings: { Networks: networksJson(local) },
     Mounts: Mounts.map(mountJson),
@@ -52,7 +52,7 @@ function shellQuote(word: string): string {
 }
 
 /** Formats a status such as `Up 3 minutes (healthy)` or `Exited (0) 2 hours ago`. */
-function statusText({ local, task }: StandaloneContainer, nowMs: number): string {
+function formatStatus({ local, task }: StandaloneContainer, nowMs: number): string {
   const { startedAt = '', finishedAt = '', exitCode, status } = local
   switch (status) {
     case 'created':

@@ -47,7 +47,8 @@ export function usageJson(
     },
     memory_stats: {
       usage: memoryBytes,
-      // Clients subtract one of these, depending on which cgroup version they assume.
+      // Clients subtract one of these from the usage, depending on which cgroup version they
+      // assume.
       stats: { inactive_file: memoryCacheBytes, total_inactive_file: memoryCacheBytes },
       limit: memoryLimitBytes ?? totalmem(),
     },

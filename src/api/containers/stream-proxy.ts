@@ -1,7 +1,7 @@
 /**
  * Connects a client to the streams of a process in a container. When the client closes its input,
  * the process gets EOF; when the process's output ends, the connection is closed. Detach keys leave
- * the process running, whereas a plain disconnect hangs it up.
+ * the process running, whereas a plain disconnect sends it a hang-up.
  */
 import type { Duplex, Readable } from 'node:stream'
 import type { ProcessSession } from '../../runtime/operations/process-session.ts'
@@ -31,7 +31,9 @@ export async function proxySession(
   const { signal, detachKeys } = options
   const detached = new AbortController()
   if (options.hasInput) {
-    // Unread input would block the client and hide its disconnect. Output may still follow.
+    // Once the process's input is closed, discard whatever the client sends. Unread input would
+    // block the client and hide its disconnect. The connection stays open, because output may still
+    // follow.
     const discardInput = (): void => void connection.unpipe().resume()
     session.input.on('error', discardInput).on('close', discardInput)
     const input =
@@ -43,15 +45,15 @@ export async function proxySession(
   const target = { connection, stopSignal: AbortSignal.any([signal, detached.signal]) }
   const { output, errors } = session
   // A terminal has only one output stream, so it needs no framing.
-  const framed = (stream: number) => (chunk: Uint8Array) =>
+  const createEncoder = (stream: number) => (chunk: Uint8Array) =>
     errors === undefined ? chunk : frame(stream, chunk)
   try {
     await Promise.all([
       options.hasOutput
-        ? copyStream(output, target, framed(FRAME_STREAMS.stdout))
+        ? copyStream(output, target, createEncoder(FRAME_STREAMS.stdout))
         : output.resume(),
       options.hasErrors && errors !== undefined
-        ? copyStream(errors, target, framed(FRAME_STREAMS.stderr))
+        ? copyStream(errors, target, createEncoder(FRAME_STREAMS.stderr))
         : errors?.resume(),
     ])
     await waitForFlush(target)

@@ -39,7 +39,10 @@ export function portsOf(task: Task, image: ImageDetails | undefined): readonly P
   return withExposed(published, Object.keys(image?.config.ExposedPorts ?? {}))
 }
 
-/** Adds the `exposed` ports (`80`, `53/udp`) that are not published. Reverse proxies use them. */
+/**
+ * Adds the `exposed` ports (`80`, `53/udp`) that are not published. Reverse proxies read these
+ * entries.
+ */
 export function withExposed(
   published: readonly PortJson[],
   exposed: readonly string[],
@@ -48,7 +51,7 @@ export function withExposed(
   for (const text of exposed) {
     const [number = '', Type = 'tcp'] = text.split('/')
     const port = { PrivatePort: Number.parseInt(number, 10), Type }
-    if (!ports.some((other) => keyOf(other) === keyOf(port))) ports.push(port)
+    if (!ports.some((other) => portKey(other) === portKey(port))) ports.push(port)
   }
   return ports
 }
@@ -59,13 +62,13 @@ export function withExposed(
 export function portMap(ports: readonly PortJson[]): Readonly<Record<string, object[] | null>> {
   const map: Record<string, object[] | null> = {}
   for (const port of ports) {
-    const key = keyOf(port)
+    const key = portKey(port)
     const binding = { HostIp: port.IP, HostPort: String(port.PublicPort) }
     map[key] = port.PublicPort === undefined ? null : [...(map[key] ?? []), binding]
   }
   return map
 }
 
-function keyOf({ PrivatePort, Type }: PortJson): string {
+function portKey({ PrivatePort, Type }: PortJson): string {
   return `${PrivatePort}/${Type}`
 }

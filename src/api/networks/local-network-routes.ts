@@ -13,7 +13,7 @@ import type { Reply } from '../http/reply.ts'
 import { jsonBody } from '../http/request.ts'
 import type { ApiRequest } from '../http/request.ts'
 import { decodeConnection } from './network-schema.ts'
-import { endpointRequest } from '../containers/schemas/container-network.ts'
+import { parseEndpointRequest } from '../containers/schemas/container-network.ts'
 
 /** The label that `stack deploy` sets. A stack's networks are meant for services. */
 const STACK_LABEL = 'com.docker.stack.namespace'
@@ -109,6 +109,6 @@ export async function changeConnection(
     throw new SwarmError('FAILED_PRECONDITION', message)
   }
   if (isDisconnect) await lifecycle.disconnect(id, networkId)
-  else await lifecycle.connect(id, endpointRequest(networkId, settings))
+  else await lifecycle.connect(id, parseEndpointRequest(networkId, settings))
   return empty(200)
 }

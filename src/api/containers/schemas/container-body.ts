@@ -21,7 +21,7 @@ const devices = z.array(
   z.looseObject({ Path: text, Rate: integer, Weight: integer }).exactPartial(),
 )
 
-/** `POST /containers/{id}/update` accepts these fields too. */
+/** Resource limits, which `POST /containers/{id}/update` also accepts. */
 const resources = {
   CpuShares: integer,
   Memory: integer,

@@ -35,7 +35,7 @@ export function decodeContainerCreate(value: unknown, name: string): ContainerCr
       Resources: toResources(host),
       ...logDriver(host),
     },
-    local: { ...localSettings(host), ...(body.StdinOnce === true && { endsInput: true }) },
+    local: { ...toStandaloneSettings(host), ...(body.StdinOnce === true && { endsInput: true }) },
     network: parseNetworkMode(body, host),
     restart: parseRestartPolicy(host),
     isBrief: host.AutoRemove === true,
@@ -54,7 +54,7 @@ export function decodeContainerChanges(value: unknown): ContainerChanges {
   // The docker CLI sends every field, and uses empty or 0 for those that the user did not set.
   const restart = (host.RestartPolicy?.Name ?? '') === '' ? undefined : parseRestartPolicy(host)
   const requested = Object.fromEntries(Object.entries(host).filter(([, field]) => !isEmpty(field)))
-  return { restart, resources: toResources(host), limits: kernelLimits(host), asked: requested }
+  return { restart, resources: toResources(host), limits: toKernelLimits(host), asked: requested }
 }
 
 function containerSpec(body: ContainerBody, host: HostConfig): ContainerSpec {
@@ -81,7 +81,7 @@ function containerSpec(body: ContainerBody, host: HostConfig): ContainerSpec {
       ...withoutUndefined({ Nameservers: host.Dns, Search: host.DnsSearch }),
       ...withoutUndefined({ Options: host.DnsOptions }),
     },
-    Hosts: host.ExtraHosts?.map(hostsLine),
+    Hosts: host.ExtraHosts?.map(toHostsLine),
     Sysctls: sysctls,
     CapabilityAdd: host.CapAdd === undefined ? undefined : toList(host.CapAdd),
     CapabilityDrop: host.CapDrop === undefined ? undefined : toList(host.CapDrop),
@@ -93,7 +93,7 @@ function containerSpec(body: ContainerBody, host: HostConfig): ContainerSpec {
 
 /**
  * Converts the entrypoint and command to service spec fields. An empty string as the entrypoint
- * clears the image's entrypoint, and its arguments with it.
+ * clears both the image's entrypoint and its default arguments.
  */
 function toCommandSpec({
   Entrypoint,
@@ -110,7 +110,7 @@ function toCommandSpec({
 }
 
 /** Converts `db:10.0.0.5` to a line of /etc/hosts. */
-function hostsLine(entry: string): string {
+function toHostsLine(entry: string): string {
   const [, name = '', address = ''] = /^([^:=]+)[:=](.+)$/.exec(entry) ?? []
   return `${address.replaceAll(/[[\]]/g, '')}\t${name}`
 }
@@ -135,7 +135,7 @@ function logDriver({ LogConfig: log }: HostConfig): Pick<TaskSpec, 'LogDriver'> 
   return Name === '' && Object.keys(Options).length === 0 ? {} : { LogDriver: { Name, Options } }
 }
 
-function localSettings(host: HostConfig): StandaloneSettings {
+function toStandaloneSettings(host: HostConfig): StandaloneSettings {
   const settings = {
     isPrivileged: host.Privileged,
     devices: host.Devices?.map(({ PathOnHost: source = '', PathInContainer: target, ...rest }) => {
@@ -143,9 +143,9 @@ function localSettings(host: HostConfig): StandaloneSettings {
     }),
     deviceRules: host.DeviceCgroupRules,
     shmBytes: host.ShmSize || undefined,
-    limits: kernelLimits(host),
-    processes: sharedNamespace(host.PidMode),
-    ipc: sharedNamespace(host.IpcMode),
+    limits: toKernelLimits(host),
+    processes: parseSharedNamespace(host.PidMode),
+    ipc: parseSharedNamespace(host.IpcMode),
     hasHostName: host.UTSMode === 'host' || undefined,
     hasHostCgroups: host.CgroupnsMode === 'host' || undefined,
     maskedPaths: host.MaskedPaths,
@@ -155,7 +155,7 @@ function localSettings(host: HostConfig): StandaloneSettings {
   return withoutUndefined(settings)
 }
 
-function kernelLimits(host: HostConfig): KernelLimits {
+function toKernelLimits(host: HostConfig): KernelLimits {
   return withoutUndefined({
     cpuShares: host.CpuShares || undefined,
     cpuPeriod: host.CpuPeriod || undefined,
@@ -169,8 +169,11 @@ function kernelLimits(host: HostConfig): KernelLimits {
   })
 }
 
-/** Any other mode means a private namespace; `assertSupported` has already validated it. */
-function sharedNamespace(mode = ''): SharedNamespace | undefined {
+/**
+ * Parses `host` or `container:<name>`. Any other mode means a private namespace, and has already
+ * been validated by `assertSupported`.
+ */
+function parseSharedNamespace(mode = ''): SharedNamespace | undefined {
   if (mode === 'host') return 'host'
   return mode.startsWith('container:') ? { container: mode.slice('container:'.length) } : undefined
 }

@@ -8,8 +8,9 @@ import type { ContainerBody, HostConfig } from './container-body.ts'
 
 const PROPAGATION = /^r?(?:private|shared|slave)$/
 /**
- * Modes with no effect here: the default `rw`, modes for files shared with a virtual machine, and
- * SELinux relabelling, which every mount gets where labels are in use.
+ * Mount modes that have no effect here: the default `rw`, the modes for files shared with a virtual
+ * machine, and `z` and `Z`, because every mount is relabelled anyway where SELinux labels are in
+ * use.
  */
 const IGNORED_MODES = /^(?:rw|consistent|cached|delegated|[zZ])$/
 
@@ -20,29 +21,31 @@ export function parseMounts(
 ): readonly MountSpec[] {
   const { Binds: binds = [], Mounts: mounts = [], Tmpfs: tmpfs = {} } = host
   const explicit = [
-    ...binds.map(bindMount),
+    ...binds.map(parseVolumeSpec),
     ...mounts,
-    ...Object.entries(tmpfs).map(([target, options]) => tmpfsMount(target, options)),
+    ...Object.entries(tmpfs).map(([target, options]) => parseTmpfsMount(target, options)),
   ]
   const targets = explicit.map(({ Target: target }) => resolve('/', target))
   const duplicate = targets.find((path, index) => targets.indexOf(path) !== index)
-  if (duplicate !== undefined) throw invalid(`Duplicate mount point: ${duplicate}`)
+  if (duplicate !== undefined) throw invalidArgumentError(`Duplicate mount point: ${duplicate}`)
   const anonymous = Object.keys(volumes).flatMap((spec): MountSpec[] => {
     // Old clients also put `-v` specifications here.
-    const mount: MountSpec = spec.includes(':') ? bindMount(spec) : { Type: 'volume', Target: spec }
+    const mount: MountSpec = spec.includes(':')
+      ? parseVolumeSpec(spec)
+      : { Type: 'volume', Target: spec }
     return targets.includes(resolve('/', mount.Target)) ? [] : [mount]
   })
   return [...explicit, ...anonymous]
 }
 
 /** Parses `/host/path:/target:ro`, `name:/target` or `/target`. */
-function bindMount(spec: string): MountSpec {
+function parseVolumeSpec(spec: string): MountSpec {
   const parts = spec.split(':')
   const [first = '', second, modes = ''] = parts
   const target = second ?? first
   const source = second === undefined ? '' : first
   if (parts.length > 3 || !isAbsolute(target) || (second !== undefined && source === '')) {
-    throw invalid(`invalid volume specification: '${spec}'`)
+    throw invalidArgumentError(`invalid volume specification: '${spec}'`)
   }
   const optionList = modes.split(',').filter((option) => option !== '')
   const propagation = optionList.find((option) => PROPAGATION.test(option))
@@ -52,7 +55,7 @@ function bindMount(spec: string): MountSpec {
   const isReadOnly = others.includes('ro')
   const isNoCopy = others.includes('nocopy')
   if (others.some((option) => option !== 'ro' && option !== 'nocopy')) {
-    throw invalid(`invalid mode: ${modes}`)
+    throw invalidArgumentError(`invalid mode: ${modes}`)
   }
   const common = { Target: target, Source: source, ...(isReadOnly ? { ReadOnly: true } : {}) }
   if (!isAbsolute(source)) {
@@ -64,7 +67,7 @@ function bindMount(spec: string): MountSpec {
 }
 
 /** Parses options in the syntax of mount(8), such as `rw,noexec,size=64m,mode=1777`. */
-function tmpfsMount(target: string, options: string): MountSpec {
+function parseTmpfsMount(target: string, options: string): MountSpec {
   const optionList = options.split(',').filter((option) => option !== '')
   const optionValue = (name: string): string | undefined =>
     optionList.findLast((option) => option.startsWith(`${name}=`))?.slice(name.length + 1)
@@ -76,7 +79,7 @@ function tmpfsMount(target: string, options: string): MountSpec {
   const supported = /^(?:rw|ro|nosuid|nodev|exec|noexec|size=.*|mode=.*)$/
   const unknown = optionList.find((option) => !supported.test(option))
   if (unknown !== undefined || Number.isNaN(SizeBytes) || Number.isNaN(Mode)) {
-    throw invalid(`invalid tmpfs option ${JSON.stringify(unknown ?? options)}`)
+    throw invalidArgumentError(`invalid tmpfs option ${JSON.stringify(unknown ?? options)}`)
   }
   const Options = execOption === undefined ? undefined : [[execOption]]
   return {
@@ -87,6 +90,6 @@ function tmpfsMount(target: string, options: string): MountSpec {
   }
 }
 
-function invalid(message: string): SwarmError {
+function invalidArgumentError(message: string): SwarmError {
   return new SwarmError('INVALID_ARGUMENT', message)
 }

@@ -20,11 +20,11 @@ export function parseNetworkMode(body: ContainerBody, host: HostConfig): Contain
   const settings = Object.entries(body.NetworkingConfig?.EndpointsConfig ?? {}).map(
     ([name, endpoint]) => [networkName(name), endpoint] as const,
   )
-  const isNamed = settings.some(([name]) => name === mode)
-  const all = isNamed ? settings : [[mode, {}] as const, ...settings]
+  const hasSettingsForMode = settings.some(([name]) => name === mode)
+  const all = hasSettingsForMode ? settings : [[mode, {}] as const, ...settings]
   return {
     type: 'networks',
-    endpoints: all.map(([name, endpoint]) => endpointRequest(name, endpoint)),
+    endpoints: all.map(([name, endpoint]) => parseEndpointRequest(name, endpoint)),
     ports: Object.entries(host.PortBindings ?? {}).flatMap(([port, bindings]) => {
       return (bindings.length === 0 ? [{}] : bindings).map((binding) => hostPort(port, binding))
     }),
@@ -37,7 +37,7 @@ function networkName(name: string): string {
 }
 
 /** @throws UNIMPLEMENTED */
-export function endpointRequest(
+export function parseEndpointRequest(
   network: string,
   settings: z.output<typeof endpointSettings>,
 ): EndpointRequest {
