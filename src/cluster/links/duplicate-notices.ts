@@ -1,7 +1,7 @@
 /**
- * Lets every node report two machines that run with the same identity
+ * Lets every node report when two machines run with the same identity
  * (`mesh/links/duplicate-identity.ts`). The stale machine often disconnects before every node has
- * seen both, but not before the leader has, so managers notify the other nodes. This is best
+ * seen both machines. The leader always sees both, so managers notify the other nodes. This is best
  * effort, and notices from workers are rejected.
  */
 import type { Clock } from '../../base/clock.ts'
@@ -13,7 +13,8 @@ import type { StoreView } from '../../store/view.ts'
 
 const METHOD = 'cluster.twins'
 /**
- * Minimum interval between notices about one node. Its machines may alternate many times a second.
+ * Minimum interval between notices about one node. The two machines may take over the link from
+ * each other many times a second.
  */
 const NOTICE_INTERVAL_MS = 60_000
 
@@ -39,13 +40,19 @@ export class DuplicateNotices {
     mesh.onPeer((peer) => void this.#broadcast(peer))
   }
 
-  /** Returns where a manager recently saw the node's two machines, or undefined if none did. */
+  /**
+   * Returns the addresses at which a manager recently saw the node's two machines, or undefined if
+   * no manager has reported any.
+   */
   locationsOf(nodeId: string): readonly string[] | undefined {
     const { locations, atMs = 0 } = this.#received.get(nodeId) ?? {}
     return this.#components.clock.monotonicMs() - atMs > DUPLICATE_REPORT_MS ? undefined : locations
   }
 
-  /** Never rejects. */
+  /**
+   * If this node is a manager and the peer has a duplicate identity, notifies all peers. Never
+   * rejects.
+   */
   async #broadcast({ nodeId, duplicateAddresses: duplicates }: PeerState): Promise<void> {
     const { mesh, clock } = this.#components
     if (duplicates === undefined || !this.#isManager(mesh.self.nodeId)) return

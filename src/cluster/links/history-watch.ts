@@ -1,8 +1,8 @@
 /**
- * Detects members that are connected but do not share this node's history, so that neither side
- * appears healthy. This happens when a new cluster was forced on two managers, or on one that the
- * others had demoted (`force-new-cluster.ts`). No node defers to a leader that it does not know as
- * a manager, so an operator must choose.
+ * Detects members that are connected but do not share this node's Raft history, so that neither
+ * side is shown as healthy. This happens when a new cluster was forced on two managers, or on a
+ * manager that the others had demoted (`force-new-cluster.ts`). No node follows a leader that it
+ * does not know to be a manager, so an operator must choose which cluster to keep.
  */
 import type { Clock } from '../../base/clock.ts'
 import { historyOf } from '../../raft/index.ts'
@@ -21,12 +21,20 @@ interface Components {
   readonly term: () => number
 }
 
-/** Receives its input from the authority gate. */
+/**
+ * Tracks which members share this node's history. `AuthorityGate` reports the Raft messages to it.
+ */
 export class HistoryWatch {
   readonly #components: Components
-  /** Whether Raft could use each member's last response, by node ID. */
-  readonly #responses = new Map<string, boolean>()
-  /** The leader of another forced cluster, and the monotonic time of its last rejection. */
+  /**
+   * Whether each member's last response was usable (its term was not above this node's), by node
+   * ID.
+   */
+  readonly #isFollowing = new Map<string, boolean>()
+  /**
+   * The leader of another forced cluster, and the monotonic time at which this node last rejected
+   * its heartbeat.
+   */
   #rivalLeader: { readonly nodeId: string; readonly atMs: number } | undefined
 
   constructor(components: Components) {
@@ -35,7 +43,7 @@ export class HistoryWatch {
 
   /** Called for each response from a follower, after Raft has had the chance to adopt its term. */
   onResponse(nodeId: string, { term }: Message): void {
-    this.#responses.set(nodeId, term <= this.#components.term())
+    this.#isFollowing.set(nodeId, term <= this.#components.term())
   }
 
   /** Called for each message that was rejected because its sender is not a manager. */
@@ -46,15 +54,16 @@ export class HistoryWatch {
   }
 
   /**
-   * Whether a member accepts this node as leader. In a forced cluster, it must have responded
-   * first.
+   * Whether a member accepts this node as leader. In a forced cluster, this is false until the
+   * member has responded.
    */
   follows(nodeId: string): boolean {
-    return this.#responses.get(nodeId) ?? this.#history === 0
+    return this.#isFollowing.get(nodeId) ?? this.#history === 0
   }
 
   /**
-   * Explains why a connected member is down. Returns undefined if it follows or is not connected.
+   * Explains why a connected member is shown as down. Returns undefined if the member follows this
+   * leader or is not connected.
    */
   reasonOf(nodeId: string): string | undefined {
     if (this.follows(nodeId) || this.#components.formats.linked(nodeId) === undefined)

@@ -10,7 +10,7 @@ import { create } from '../../store/testing/replica.ts'
 import { membersOf } from '../join/join-authority.ts'
 import { MemberLinks } from './member-links.ts'
 
-test('a node that finds its leader while it is behind drops the link to a removed node', async (t) => {
+test('a node that finds its leader before catching up still drops links to removed nodes', async (t) => {
   const directory = await mkdtemp(join(tmpdir(), 'skein-links-'))
   t.teardown(() => rm(directory, { recursive: true, force: true }))
   const store = new Store()

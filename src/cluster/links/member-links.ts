@@ -52,7 +52,7 @@ export class MemberLinks {
   readonly #components: Components
   readonly #options: Options
   readonly #unsubscribe: () => void
-  readonly #file: LatestTask<readonly Member[]>
+  readonly #writeTask: LatestTask<readonly Member[]>
   readonly #knownAddresses: KnownAddresses
   /** The current members, with their advertised addresses. */
   #members: readonly Member[] = []
@@ -67,7 +67,7 @@ export class MemberLinks {
     const { record } = options
     this.#knownAddresses = new KnownAddresses(record.knownAddresses)
     this.#lastWritten = record.hasLog === true ? serialise(record) : ''
-    this.#file = new LatestTask(
+    this.#writeTask = new LatestTask(
       (members: readonly Member[]) => this.#write(members),
       (error) =>
         components.log.error({ err: errorText(error) }, 'could not write the membership file'),
@@ -84,7 +84,7 @@ export class MemberLinks {
   async stop(): Promise<void> {
     this.#unsubscribe()
     this.#stop.abort()
-    await this.#file.settled()
+    await this.#writeTask.settled()
   }
 
   isMember(nodeId: string): boolean {
@@ -112,7 +112,7 @@ export class MemberLinks {
    */
   addDiscovered(nodeId: string, address: string): void {
     this.#knownAddresses.addDiscovered(nodeId, address)
-    this.#dial()
+    this.#updateMesh()
   }
 
   /** Like `addDiscovered`, but the address is also saved across restarts. */
@@ -137,13 +137,13 @@ export class MemberLinks {
     if (this.#knownAddresses.save(nodeId, reachedAt)) this.#save()
   }
 
-  #dial(): void {
+  #updateMesh(): void {
     const complete = this.#members.map((member) => this.#knownAddresses.withAllAddresses(member))
     this.#components.mesh.setMembers(this.#withMetering(complete))
   }
 
   #save(): void {
-    this.#file.request(this.#isCaughtUp ? this.#members : this.#options.record.members)
+    this.#writeTask.request(this.#isCaughtUp ? this.#members : this.#options.record.members)
   }
 
   #onCommit(commit: Commit): void {
@@ -151,9 +151,9 @@ export class MemberLinks {
   }
 
   /**
-   * A replica that is still replaying its log shows past members. The member list from the last run
-   * therefore also stays in effect until this node has heard from a leader and has applied
-   * everything that it knows to be committed.
+   * Updates the member list from the replica. A replica that is still replaying its log shows an
+   * outdated list, so the list from the last run also stays in effect until this node has heard
+   * from a leader and has applied everything that it knows to be committed.
    */
   #sync(): void {
     const { store, raft } = this.#components
@@ -164,18 +164,19 @@ export class MemberLinks {
       const memberIds = new Set(members.map((member) => member.nodeId))
       const hints = this.#options.record.members.filter((member) => !memberIds.has(member.nodeId))
       this.#members = [...members, ...hints]
-      this.#dial()
+      this.#updateMesh()
       return
     }
     if (members.length === 0) return
     this.#members = members
-    this.#dial()
+    this.#updateMesh()
     this.#save()
   }
 
   /**
-   * The store reports a commit before Raft counts it as applied, so `#sync` alone would never see
-   * the end of catching up, and the saved member list would keep removed nodes connected.
+   * Waits for Raft to apply all committed entries, then syncs again. The store reports a commit
+   * before Raft counts it as applied, so `#sync` alone would never notice that this node has caught
+   * up, and the saved member list would keep removed nodes connected.
    */
   async #syncWhenCaughtUp(): Promise<void> {
     const { raft, log } = this.#components
@@ -204,7 +205,10 @@ export class MemberLinks {
     return members.map((member) => ({ ...member, isMetered: metered.has(member.nodeId) }))
   }
 
-  /** Writes are rare: addresses seldom change, and the file omits observed states. */
+  /**
+   * Writes the membership file if it has changed. That is rare: addresses seldom change, and the
+   * file omits observed states.
+   */
   async #write(members: readonly Member[]): Promise<void> {
     // A replica that is still catching up may report an older format.
     const { store } = this.#components

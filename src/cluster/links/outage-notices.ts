@@ -11,8 +11,8 @@ import { OUTAGE_NOTICE_TIMEOUT_MS, STOP_NOTICE_TIMEOUT_MS } from '../limits.ts'
 
 const METHOD = 'cluster.outage'
 /**
- * This method also carries a reason. An older manager that lacks it treats the node as
- * unresponsive.
+ * The mesh method for a clean shutdown. Like `METHOD`, it carries a reason. An older manager that
+ * lacks this method treats the node as unresponsive.
  */
 const STOP_METHOD = 'cluster.stop'
 const STOP_REASON = 'its daemon was stopped'
@@ -35,7 +35,7 @@ interface Notice {
 export class OutageNotices {
   readonly #components: Components
   /** The latest notice of each member that has not reconnected. */
-  readonly #reasons = new Map<string, Notice>()
+  readonly #notices = new Map<string, Notice>()
 
   constructor(components: Components) {
     this.#components = components
@@ -45,18 +45,18 @@ export class OutageNotices {
     handle(METHOD, false)
     handle(STOP_METHOD, true)
     mesh.onPeer(({ nodeId, reachable }) => {
-      if (reachable) this.#reasons.delete(nodeId)
+      if (reachable) this.#notices.delete(nodeId)
     })
   }
 
   /** Returns the reason that the node gave, or undefined if it gave none or has reconnected. */
   reasonOf(nodeId: string): string | undefined {
-    return this.#reasons.get(nodeId)?.reason
+    return this.#notices.get(nodeId)?.reason
   }
 
   /** Whether the node's daemon shut down cleanly and has not reconnected. */
   isStopped(nodeId: string): boolean {
-    return this.#reasons.get(nodeId)?.isStop === true
+    return this.#notices.get(nodeId)?.isStop === true
   }
 
   /** Notifies all reachable managers. Resolves after a short timeout even if none replies. */
@@ -81,10 +81,10 @@ export class OutageNotices {
     if (typeof body !== 'string') {
       throw new SwarmError('INVALID_ARGUMENT', 'outage: the reason must be a string')
     }
-    for (const id of this.#reasons.keys()) {
-      if (this.#components.store.get('nodes', id) === undefined) this.#reasons.delete(id)
+    for (const id of this.#notices.keys()) {
+      if (this.#components.store.get('nodes', id) === undefined) this.#notices.delete(id)
     }
     const reason = body.replaceAll(/\s+/g, ' ').slice(0, REASON_LENGTH_MAX)
-    this.#reasons.set(from, { reason, isStop })
+    this.#notices.set(from, { reason, isStop })
   }
 }

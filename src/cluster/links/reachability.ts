@@ -14,7 +14,10 @@ interface Components {
   readonly clock: Clock
 }
 
-/** A connected member counts as unreachable if it cannot or does not follow the log. */
+/**
+ * Builds the node monitor's view of the members. A connected member counts as unreachable if it
+ * cannot or does not follow the leader's log.
+ */
 export function buildReachability(
   { mesh, formats, histories, notices, clock }: Components,
   self: string,

@@ -10,9 +10,10 @@ interface Components {
 }
 
 /**
- * Returns a function that gives the site of a metered worker that `self` has a link to. It returns
- * undefined for managers, because a commit must never wait for a worker. It also does so for nodes
- * without `siteRelay` and for nodes at the same site as `self`.
+ * Returns a function that maps a node ID to its relay site. Only metered workers that `self` has a
+ * link to have one. The result is undefined for managers, because a commit must never wait for a
+ * worker to relay entries. It is also undefined for nodes without the `siteRelay` feature and for
+ * nodes at the same site as `self`.
  */
 export function relayedSites(
   { store, formats }: Components,

@@ -4,8 +4,9 @@
  * not known to be a manager (`manager-proofs.ts`), only its follower responses pass. Even those are
  * dropped if their term is above this node's, because they would make a leader step down.
  *
- * Swarms without `managerProofs` trust every member, except for terms from a later history
- * (`force-new-cluster.ts`). Otherwise two managers that were both forced would depose each other.
+ * Swarms without the `managerProofs` feature trust every member, except for messages whose term
+ * belongs to a later history (`force-new-cluster.ts`). Without that exception, two managers that
+ * had each forced a new cluster would depose each other.
  */
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
@@ -30,12 +31,15 @@ const FOLLOWER_MESSAGES: ReadonlySet<Message['type']> = new Set([
 ] as const)
 
 /**
- * Minimum interval between a worker's reads, since each costs a round of heartbeats among the
- * managers. Raft batches concurrent reads and retries unanswered ones.
+ * Minimum interval between a worker's reads, since each read requires a round of heartbeats among
+ * the managers. Raft batches concurrent reads and retries unanswered ones.
  */
 export const WORKER_READ_INTERVAL_MS = 100
 
-/** Maximum messages per member that wait for its certificate. Raft resends any that are dropped. */
+/**
+ * Maximum number of messages held per member while its certificate is fetched. Raft resends any
+ * that are dropped.
+ */
 const PENDING_MESSAGES_MAX = 16
 
 interface Components {
@@ -55,9 +59,9 @@ interface Components {
 /** Wraps a transport and filters each member's messages. */
 export class AuthorityGate implements Transport {
   readonly #components: Components
-  readonly #waiting = new Map<string, number>()
+  readonly #pendingCounts = new Map<string, number>()
   /** When each worker may read again, in monotonic milliseconds. */
-  readonly #readsAtMs = new Map<string, number>()
+  readonly #nextReadAtMs = new Map<string, number>()
   /** Members whose attempt to lead has been logged. */
   readonly #logged = new Set<string>()
 
@@ -122,16 +126,17 @@ export class AuthorityGate implements Transport {
     if (proofs.isRequired) return false
     if (historyOf(term) <= historyOf(this.#components.term())) return true
     if (FOLLOWER_MESSAGES.has(type)) return false
-    // A peer that is too old to show a certificate cannot force a new cluster either.
+    // Trust a peer whose release is too old to present a certificate, because such a release cannot
+    // force a new cluster either.
     const format = formats.linked(from)
     return format !== undefined && !featuresAt(format).managerProofs
   }
 
   /**
    * Whether `message` requests a vote for a node that must not lead (`candidate` defaults to this
-   * node). That applies to a removed node, and to one that has the term of a forced cluster but not
-   * yet its data. The latter would continue the old history under a term that the forced cluster
-   * cannot beat.
+   * node). A removed node must not lead, and neither must a node that has the term of a forced
+   * cluster but not yet its data. The latter would continue the old history under a term that the
+   * forced cluster cannot beat.
    */
   #isForbiddenCampaign(message: Message, candidate?: string): boolean {
     if (message.type !== 'vote' && message.type !== 'preVote') return false
@@ -139,34 +144,43 @@ export class AuthorityGate implements Transport {
     return this.#components.proofs.isRemovedVoter(candidate)
   }
 
-  /** Filters worker messages that would depose the leader or keep it busy. */
+  /**
+   * Whether a worker's message may be delivered. Messages that would depose the leader or keep it
+   * busy are dropped.
+   */
   #mayPass(from: string, { type, term }: Message): boolean {
     if (term > this.#components.term()) return false
     if (type !== 'readIndex') return true
     const nowMs = this.#components.clock.monotonicMs()
-    if (nowMs < (this.#readsAtMs.get(from) ?? 0)) return false
-    this.#readsAtMs.set(from, nowMs + WORKER_READ_INTERVAL_MS)
+    if (nowMs < (this.#nextReadAtMs.get(from) ?? 0)) return false
+    this.#nextReadAtMs.set(from, nowMs + WORKER_READ_INTERVAL_MS)
     return true
   }
 
-  /** Holds a message until its sender has proved to be a manager, as a newly promoted one can. */
+  /**
+   * Holds a message until its sender has proved that it is a manager. This lets a newly promoted
+   * manager lead.
+   */
   async #deliverWhenProven(
     from: string,
     message: Message,
     handler: TransportHandler,
   ): Promise<void> {
-    const waiting = this.#waiting.get(from) ?? 0
+    const waiting = this.#pendingCounts.get(from) ?? 0
     if (waiting >= PENDING_MESSAGES_MAX) return
-    this.#waiting.set(from, waiting + 1)
+    this.#pendingCounts.set(from, waiting + 1)
     const isManager = await this.#components.proofs.prove(from)
-    const remaining = (this.#waiting.get(from) ?? 1) - 1
-    if (remaining > 0) this.#waiting.set(from, remaining)
-    else this.#waiting.delete(from)
+    const remaining = (this.#pendingCounts.get(from) ?? 1) - 1
+    if (remaining > 0) this.#pendingCounts.set(from, remaining)
+    else this.#pendingCounts.delete(from)
     if (isManager) handler.onMessage(from, message)
     else this.#onRejected(from, message)
   }
 
-  /** A pre-vote is not logged: leaderless workers send them so that voters learn what they know. */
+  /**
+   * Records a rejected message and logs the sender once. Pre-votes are not logged, because workers
+   * without a leader routinely send them to tell the voters what they know.
+   */
   #onRejected(peer: string, message: Message): void {
     const { type } = message
     this.#components.histories.onRejected(peer, message)

@@ -63,7 +63,7 @@ async function startUpgraded(voters: number, learners: number): Promise<MixedSwa
 }
 
 /** Whether the leader and the term survive every message that `from` can send. */
-async function isHarmless(swarm: MixedSwarm, from: string): Promise<boolean> {
+async function survivesTakeover(swarm: MixedSwarm, from: string): Promise<boolean> {
   const { network, nodes, leader } = swarm
   const raft = defined(leader?.raft, 'leader')
   const before = { id: raft.id, term: raft.term }
@@ -82,7 +82,7 @@ async function isHarmless(swarm: MixedSwarm, from: string): Promise<boolean> {
 
 test("a worker's votes and appends are rejected, and its high terms have no effect", async (t) => {
   const swarm = await startUpgraded(3, 2)
-  t.true(await isHarmless(swarm, 'n5'))
+  t.true(await survivesTakeover(swarm, 'n5'))
   const target = defined(swarm.network.reach('n5', 'n1'), 'n1')
   const offered = target.onSnapshot('n5', sampleTransfer([]))
   await t.throwsAsync(swarm.settled(offered), { code: 'PERMISSION_DENIED' })
@@ -141,7 +141,7 @@ test('a demoted manager is rejected even if it presents its old certificate', as
   node.handlers.set('cluster.certificate', () =>
     Promise.resolve({ certificate: oldCertificate, roots: [] }),
   )
-  t.true(await isHarmless(swarm, 'n3'))
+  t.true(await survivesTakeover(swarm, 'n3'))
   await swarm.stopAll()
 })
 

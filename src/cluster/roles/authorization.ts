@@ -19,8 +19,9 @@ import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 
 /**
- * Only the leader may raise the format, once enough nodes support it (`format-switch.ts`). A node
- * may not act for another node's users, and users can only change the swarm through managers.
+ * Checks that `nodeId` may propose the transaction. Only the leader may raise the format, once
+ * enough nodes support it (`format-switch.ts`). A node may not act for another node's users, and
+ * users can only change the swarm through managers.
  * @throws PERMISSION_DENIED if `nodeId` may not propose the transaction; INVALID_ARGUMENT if a
  * worker's report is too large
  */

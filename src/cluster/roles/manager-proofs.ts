@@ -4,8 +4,8 @@
  * a promotion therefore follows the new manager, and a demoted manager is rejected even if it
  * presents its old certificate.
  *
- * A joining node's replica starts with the swarm's past. Until it reaches the index of its
- * admission, the node relies on the list of managers that it received when it was admitted.
+ * A joining node's replica is out of date at first. Until the replica reaches the index of the
+ * node's admission, the node relies on the list of managers that it received when it was admitted.
  */
 import type { Clock } from '../../base/clock.ts'
 import { errorText, isSwarmError } from '../../base/errors.ts'
@@ -34,7 +34,7 @@ interface Components {
   readonly log: Logger
 }
 
-/** The data that this node has apart from its replica. */
+/** The fields of the membership file that are available without the replica. */
 type LocalRecord = Pick<
   MembershipRecord,
   'version' | 'nodeId' | 'rootPublicKey' | 'members' | 'admission'
@@ -48,7 +48,7 @@ interface CertificateRequest {
 /** The proof that a manager presents. */
 interface ManagerProof {
   readonly certificate: Uint8Array
-  /** For nodes that only know a former root key. */
+  /** The chain of root key rotations, for nodes that only know a former root key. */
   readonly roots: readonly RootSuccession[]
 }
 
@@ -86,8 +86,8 @@ export class ManagerProofs {
   }
 
   /**
-   * Whether only managers may lead, which is the case once the swarm has `managerProofs`. It then
-   * stays true, so that posing as an older release gains nothing.
+   * Whether only managers may lead, which is the case once the swarm has the `managerProofs`
+   * feature. The value then stays true, so that a peer gains nothing by posing as an older release.
    */
   get isRequired(): boolean {
     const { version } = this.#record
@@ -108,7 +108,7 @@ export class ManagerProofs {
     if (admission !== undefined && this.#components.store.index < admission.index) {
       return admission.managers.includes(nodeId) || serial >= admission.index
     }
-    return this.#voters.has(nodeId) || serial >= this.#oldestSerial(nodeId)
+    return this.#voters.has(nodeId) || serial >= this.#minimumSerial(nodeId)
   }
 
   /** Whether a node, by default this one, was removed from the swarm but is still a voter. */
@@ -118,7 +118,10 @@ export class ManagerProofs {
     return isRemoved && this.#voters.has(nodeId)
   }
 
-  /** A certificate is no longer valid once the root key that signed it has been replaced. */
+  /**
+   * Returns the serial of the node's verified certificate, or -Infinity if it has no valid one. A
+   * certificate is no longer valid once the root key that signed it has been replaced.
+   */
   #verifiedSerial(nodeId: string): number {
     const proof = this.#verified.get(nodeId)
     const isValid = proof?.roots.some((root) => Buffer.compare(root, this.#root) === 0) === true
@@ -162,11 +165,11 @@ export class ManagerProofs {
   }
 
   /**
-   * A certificate's serial is the issuing replica's index, and a record's version is the index of
-   * its last change. The certificate of a demoted or removed node is therefore older than that
-   * change.
+   * Returns the lowest certificate serial that is accepted from the node. A certificate's serial is
+   * the issuing replica's index, and a record's version is the index of its last change. The
+   * certificate of a demoted or removed node is therefore older than that change.
    */
-  #oldestSerial(nodeId: string): number {
+  #minimumSerial(nodeId: string): number {
     const { store } = this.#components
     const node = store.get('nodes', nodeId)
     if (node === undefined) return store.cluster() === undefined ? 0 : store.index

@@ -26,10 +26,10 @@ interface Components {
 export function clearTextStep(
   { store, sealedSpecs }: Components,
   { meta, ...cluster }: Cluster,
-  tooLarge: ReadonlySet<string>,
+  oversizedServices: ReadonlySet<string>,
 ): ResealingStep | undefined {
   const unsealed = store.list('services').filter((candidate) => hasClearText(store, candidate))
-  const service = unsealed.find(({ id }) => !tooLarge.has(id))
+  const service = unsealed.find(({ id }) => !oversizedServices.has(id))
   if (service !== undefined) {
     const actions = () => sealedSpecs.sealingActions(service)
     return { name: 'environment', service: service.id, actions }
