@@ -11,7 +11,7 @@ import { reach, revoke } from './commands/node/node-change.ts'
 import { create } from './commands/service/service-create.ts'
 import { update } from './commands/service/service-update.ts'
 import { ApiClient } from './client/connection.ts'
-import { parseFileFlag } from './flags/secret-flags.ts'
+import { parseSecretOrConfigFlag } from './flags/secret-flags.ts'
 import { parseArguments } from './parser/parse-arguments.ts'
 import { manager } from './testing/skein.ts'
 
@@ -109,7 +109,7 @@ test('--secret and --config reject the values that Docker rejects', (t) => {
     ['source=a,mode=9x', /invalid mode/],
     ['source=a,mode=0888', /invalid mode/],
   ] as const) {
-    t.throws(() => parseFileFlag(text, 'secret'), { message }, text)
+    t.throws(() => parseSecretOrConfigFlag(text, 'secret'), { message }, text)
   }
-  t.is(parseFileFlag('source=a,mode=292', 'config').target.Mode, 0o444)
+  t.is(parseSecretOrConfigFlag('source=a,mode=292', 'config').target.Mode, 0o444)
 })

@@ -11,8 +11,8 @@ import { CommandError, EXIT_INVALID_FLAG } from '../parser/command.ts'
 import type { Flag } from '../parser/command.ts'
 
 /**
- * The lists that an update can add to and remove from. `removeBy` describes the value that the
- * `-rm` flag takes.
+ * The list-valued settings that an update can add items to and remove items from. `removeBy`
+ * describes the value that the `-rm` flag takes.
  */
 export const CONTAINER_LISTS = [
   { name: 'dns', help: 'custom DNS servers', removeBy: 'address' },
@@ -49,24 +49,28 @@ export function applyContainerFlags(
   args: Arguments,
   before: ContainerSpec,
 ): Partial<ContainerSpec> {
-  const list = (name: string, old: readonly string[] | undefined, key = identity): OptionalList => {
+  const applyList = (
+    name: string,
+    old: readonly string[] | undefined,
+    key = identity,
+  ): OptionalList => {
     return applyListFlags(args, { name, key, before: old ?? [] })
   }
   const { DNSConfig: dns, Sysctls: sysctls } = before
   const dnsChanges = {
-    Nameservers: list('dns', dns?.Nameservers),
-    Search: list('dns-search', dns?.Search),
-    Options: list('dns-option', dns?.Options),
+    Nameservers: applyList('dns', dns?.Nameservers),
+    Search: applyList('dns-search', dns?.Search),
+    Options: applyList('dns-option', dns?.Options),
   }
   const hasDnsChange = Object.values(dnsChanges).some((item) => item !== undefined)
-  const lines = Object.entries(sysctls ?? {}).map(([name, value]) => `${name}=${value}`)
-  const sysctl = list('sysctl', lines, nameOf)
+  const sysctlEntries = Object.entries(sysctls ?? {}).map(([name, value]) => `${name}=${value}`)
+  const sysctl = applyList('sysctl', sysctlEntries, nameOf)
   return withoutUndefined({
-    Groups: list('group', before.Groups),
-    Hosts: applyHostFlags(args, before.Hosts)?.map(hostLine),
+    Groups: applyList('group', before.Groups),
+    Hosts: applyHostFlags(args, before.Hosts)?.map(toHostsLine),
     DNSConfig: hasDnsChange ? { ...dns, ...withoutUndefined(dnsChanges) } : undefined,
     Sysctls: sysctl === undefined ? undefined : Object.fromEntries(sysctl.map(splitPair)),
-    Ulimits: list('ulimit', before.Ulimits?.map(ulimitText), nameOf)?.map(parseUlimit),
+    Ulimits: applyList('ulimit', before.Ulimits?.map(ulimitText), nameOf)?.map(parseUlimit),
     OomScoreAdj: parseOomScore(args.text('oom-score-adj')),
   })
 }
@@ -112,18 +116,18 @@ function unquote(value: string): string {
 type OptionalList = readonly string[] | undefined
 
 /**
- * Applies a list's flags, or returns undefined if none is set. An added item replaces any item with
- * the same key.
+ * Applies `--NAME`, `--NAME-add` and `--NAME-rm` to a list. Returns undefined if none of these
+ * flags is set. An added item replaces any item with the same key.
  */
 function applyListFlags(
   args: Arguments,
-  list: {
+  applyList: {
     readonly name: string
     readonly before: readonly string[]
     readonly key: (text: string) => string
   },
 ): OptionalList {
-  const { name, before, key } = list
+  const { name, before, key } = applyList
   const added = [...args.list(name), ...args.list(`${name}-add`)]
   const removed = args.list(`${name}-rm`)
   if (added.length + removed.length === 0) return undefined
@@ -145,28 +149,28 @@ function splitPair(entry: string): readonly [string, string] {
 }
 
 /**
- * A host may have several addresses. `--host-rm host` removes all of them, and `--host-rm host:ip`
- * only one.
+ * Applies the flags for extra hosts. A host may have several addresses: `--host-rm host` removes
+ * all of them, and `--host-rm host:ip` removes only that address.
  */
 function applyHostFlags(args: Arguments, before: readonly string[] = []): OptionalList {
   const removed = args.list('host-rm')
   const remaining = before
-    .map(hostText)
+    .map(fromHostsLine)
     .filter((text) => !removed.includes(text.split(':', 1)[0] ?? ''))
   return applyListFlags(args, { name: 'host', before: remaining, key: identity })
 }
 
 /**
- * Converts `name:address` to an `/etc/hosts` line; {@link hostText} is the inverse.
+ * Converts `name:address` to an `/etc/hosts` line; {@link fromHostsLine} is the inverse.
  * @throws CommandError
  */
-function hostLine(text: string): string {
+function toHostsLine(text: string): string {
   const [, name = '', address = ''] = /^([^:=\s]+)[:=](\S+)$/.exec(text) ?? []
   if (name !== '') return `${address.replace(/^\[(.*)\]$/, '$1')} ${name}`
   throw invalidFlag('host', text, 'must have the form host:ip')
 }
 
-function hostText(line: string): string {
+function fromHostsLine(line: string): string {
   const [address = '', ...names] = line.split(/\s+/)
   return `${names.join(' ')}:${address}`
 }

@@ -7,7 +7,10 @@ import type { ContainerSpec, HealthcheckSpec } from '../../store/specs/spec.ts'
 import type { Arguments } from '../parser/arguments.ts'
 import { CommandError } from '../parser/command.ts'
 
-/** Returns an empty object if no flag is set, so that the image's own health check applies. */
+/**
+ * Parses the health check flags. Returns an empty object if none is set, so that the image's own
+ * health check applies.
+ */
 export function parseHealthcheckFlags(args: Arguments): Pick<ContainerSpec, 'Healthcheck'> {
   const spec = buildHealthcheck(args)
   if (!args.flag('no-healthcheck')) {
@@ -20,8 +23,8 @@ export function parseHealthcheckFlags(args: Arguments): Pick<ContainerSpec, 'Hea
 }
 
 /**
- * Applies the flags to the existing health check. Returns undefined if the service still does not
- * define one.
+ * Applies the flags to the existing health check. Returns undefined if the service has no health
+ * check and the flags do not add one.
  */
 export function updateHealthcheck(
   args: Arguments,
@@ -36,9 +39,9 @@ export function updateHealthcheck(
 }
 
 function buildHealthcheck(args: Arguments): HealthcheckSpec {
-  const line = args.text('health-cmd') ?? ''
+  const command = args.text('health-cmd') ?? ''
   return withoutUndefined({
-    Test: line === '' ? undefined : ['CMD-SHELL', line],
+    Test: command === '' ? undefined : ['CMD-SHELL', command],
     Interval: args.number('health-interval', 'duration'),
     Timeout: args.number('health-timeout', 'duration'),
     StartPeriod: args.number('health-start-period', 'duration'),

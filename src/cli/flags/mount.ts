@@ -8,7 +8,7 @@ import type { Labels, MountSpec } from '../../store/specs/spec.ts'
 import { CommandError, EXIT_INVALID_FLAG } from '../parser/command.ts'
 import { parseCsvLine } from './csv.ts'
 
-type Volume = NonNullable<MountSpec['VolumeOptions']>
+type VolumeOptionsSpec = NonNullable<MountSpec['VolumeOptions']>
 
 /**
  * Applies the value of one field to a mount.
@@ -22,17 +22,19 @@ const source: FieldParser = (_, value) => ({
 const target: FieldParser = (_, value) => ({ Target: value })
 const readOnly: FieldParser = (_, value) => ({ ReadOnly: parseBoolean(value) })
 
-function bind(change: (value: string) => MountSpec['BindOptions']): FieldParser {
+function bindField(change: (value: string) => MountSpec['BindOptions']): FieldParser {
   return ({ BindOptions: previous }, value) => ({ BindOptions: { ...previous, ...change(value) } })
 }
 
-function volume(change: (value: string, previous: Volume) => Volume): FieldParser {
+function volumeField(
+  change: (value: string, previous: VolumeOptionsSpec) => VolumeOptionsSpec,
+): FieldParser {
   return ({ VolumeOptions: previous = {} }, value) => ({
     VolumeOptions: { ...previous, ...change(value, previous) },
   })
 }
 
-function tmpfs(change: (value: string) => MountSpec['TmpfsOptions']): FieldParser {
+function tmpfsField(change: (value: string) => MountSpec['TmpfsOptions']): FieldParser {
   return ({ TmpfsOptions: previous }, value) => ({
     TmpfsOptions: { ...previous, ...change(value) },
   })
@@ -49,25 +51,27 @@ const FIELDS: Readonly<Record<string, FieldParser>> = {
   ro: readOnly,
   // This option is for Docker Desktop and has no effect on Linux.
   consistency: () => ({}),
-  'bind-propagation': bind((value) => ({ Propagation: value.toLowerCase() })),
-  'bind-nonrecursive': bind((value) => ({ NonRecursive: parseBoolean(value) })),
-  'bind-create-src': bind((value) => ({ CreateMountpoint: parseBoolean(value) })),
-  'bind-recursive': bind(parseRecursion),
-  'volume-nocopy': volume((value) => ({ NoCopy: parseBoolean(value) })),
-  'volume-subpath': volume((value) => ({ Subpath: value })),
-  'volume-label': volume((value, { Labels: previous }) => ({ Labels: withPair(previous, value) })),
-  'volume-driver': volume((value, { DriverConfig: previous }) => ({
+  'bind-propagation': bindField((value) => ({ Propagation: value.toLowerCase() })),
+  'bind-nonrecursive': bindField((value) => ({ NonRecursive: parseBoolean(value) })),
+  'bind-create-src': bindField((value) => ({ CreateMountpoint: parseBoolean(value) })),
+  'bind-recursive': bindField(parseRecursion),
+  'volume-nocopy': volumeField((value) => ({ NoCopy: parseBoolean(value) })),
+  'volume-subpath': volumeField((value) => ({ Subpath: value })),
+  'volume-label': volumeField((value, { Labels: previous }) => ({
+    Labels: withPair(previous, value),
+  })),
+  'volume-driver': volumeField((value, { DriverConfig: previous }) => ({
     DriverConfig: { ...previous, Name: value },
   })),
-  'volume-opt': volume((value, { DriverConfig: previous }) => ({
+  'volume-opt': volumeField((value, { DriverConfig: previous }) => ({
     DriverConfig: { ...previous, Options: withPair(previous?.Options, value) },
   })),
-  'tmpfs-size': tmpfs((value) => {
+  'tmpfs-size': tmpfsField((value) => {
     const SizeBytes = parseBytes(value)
     if (Number.isNaN(SizeBytes)) throw new Error(`tmpfs-size "${value}" is not a valid size`)
     return { SizeBytes }
   }),
-  'tmpfs-mode': tmpfs((value) => {
+  'tmpfs-mode': tmpfsField((value) => {
     if (!/^[0-7]{1,11}$/.test(value)) throw new Error(`invalid value for tmpfs-mode: ${value}`)
     return { Mode: Number.parseInt(value, 8) }
   }),
@@ -104,7 +108,7 @@ function buildMount(text: string): MountSpec {
 }
 
 function validateMount(mount: MountSpec): void {
-  const { Type: type, Source: from, BindOptions: options = {} } = mount
+  const { Type: type, Source: sourcePath, BindOptions: options = {} } = mount
   const optionsByType = {
     bind: mount.BindOptions,
     volume: mount.VolumeOptions,
@@ -116,10 +120,11 @@ function validateMount(mount: MountSpec): void {
   if (mismatched !== undefined) {
     throw new Error(`cannot mix '${mismatched[0]}-*' options with mount type '${type}'`)
   }
-  if (type === 'bind' && (from === undefined || !isAbsolute(from))) {
+  if (type === 'bind' && (sourcePath === undefined || !isAbsolute(sourcePath))) {
     throw new Error('a bind mount requires an absolute source path')
   }
-  if (type === 'tmpfs' && from !== undefined) throw new Error('a tmpfs mount cannot have a source')
+  if (type === 'tmpfs' && sourcePath !== undefined)
+    throw new Error('a tmpfs mount cannot have a source')
   const recursion = options.ReadOnlyForceRecursive === true ? 'readonly' : 'writable'
   const needsReadOnly = recursion === 'readonly' || options.ReadOnlyNonRecursive === true
   if (needsReadOnly && mount.ReadOnly !== true) {

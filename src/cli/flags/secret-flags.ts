@@ -1,6 +1,6 @@
 /**
- * Parses a service's `--secret` and `--config` flags, in Docker's short and long syntax, and
- * resolves them to references, which hold both a name and an ID. The behaviour follows Docker's
+ * Parses a service's `--secret` and `--config` flags, in Docker's short and long syntax. Each flag
+ * is resolved to a reference, which holds both the name and the ID. The behaviour follows Docker's
  * `opts.SecretOpt` and `service.ParseSecrets`.
  */
 import type {
@@ -21,13 +21,13 @@ const MODE_DEFAULT = '0444'
 const MODE_MAX = 0o7777
 
 /** A secret or config as a flag specifies it, before its ID has been looked up. */
-interface FileRequest {
+interface UnresolvedReference {
   readonly name: string
   readonly target: FileTarget
 }
 
 /** Secret and config references for a container spec. */
-export interface FileReferences {
+export interface SecretAndConfigReferences {
   readonly secrets: readonly SecretReference[]
   readonly configs: readonly ConfigReference[]
 }
@@ -38,7 +38,7 @@ type Kind = 'secret' | 'config'
  * Parses `NAME` or `source=NAME,target=PATH,uid=1000,gid=1000,mode=0400`.
  * @throws CommandError
  */
-export function parseFileFlag(text: string, kind: Kind): FileRequest {
+export function parseSecretOrConfigFlag(text: string, kind: Kind): UnresolvedReference {
   const fields = /[,=]/.test(text) ? parseLongForm(text, kind) : { source: text }
   const { source = '', target = '', uid = '0', gid = '0', mode = MODE_DEFAULT } = fields
   if (source === '') throw invalidFlag(text, kind, 'source is required')
@@ -85,13 +85,13 @@ function invalidFlag(text: string, kind: Kind, reason: string): CommandError {
  * Resolves `--secret` and `--config`, or their `-add` forms for an update.
  * @throws CommandError
  */
-export async function resolveFileFlags(
+export async function resolveSecretAndConfigFlags(
   api: SwarmApi,
   args: Arguments,
   suffix: '' | '-add' = '',
-): Promise<FileReferences> {
-  const requested = (kind: Kind): readonly FileRequest[] => {
-    return args.list(`${kind}${suffix}`).map((text) => parseFileFlag(text, kind))
+): Promise<SecretAndConfigReferences> {
+  const requested = (kind: Kind): readonly UnresolvedReference[] => {
+    return args.list(`${kind}${suffix}`).map((text) => parseSecretOrConfigFlag(text, kind))
   }
   const [secrets, configs] = [requested('secret'), requested('config')]
   const secretIds = await lookUpIds(api, 'secret', secrets)
@@ -113,7 +113,7 @@ export async function resolveFileFlags(
 async function lookUpIds(
   api: SwarmApi,
   kind: Kind,
-  requested: readonly FileRequest[],
+  requested: readonly UnresolvedReference[],
 ): Promise<ReadonlyMap<string, string>> {
   if (requested.length === 0) return new Map()
   const names = [...new Set(requested.map(({ name }) => name))]
@@ -125,7 +125,10 @@ async function lookUpIds(
 }
 
 /** Returns the `Secrets` and `Configs` fields of a container spec, omitting empty ones. */
-export function fileFields({ secrets, configs }: FileReferences): Partial<ContainerSpec> {
+export function secretAndConfigFields({
+  secrets,
+  configs,
+}: SecretAndConfigReferences): Partial<ContainerSpec> {
   return {
     ...(secrets.length === 0 ? {} : { Secrets: secrets }),
     ...(configs.length === 0 ? {} : { Configs: configs }),
@@ -133,30 +136,34 @@ export function fileFields({ secrets, configs }: FileReferences): Partial<Contai
 }
 
 /**
- * Applies an update to the secrets and configs. An added file replaces an existing one with the
- * same target.
+ * Applies an update to the secrets and configs. An added secret or config replaces an existing one
+ * with the same target path.
  */
-export function updateFiles(
+export function updateSecretsAndConfigs(
   args: Arguments,
   { Secrets, Configs }: ContainerSpec,
-  { secrets, configs }: FileReferences,
+  { secrets, configs }: SecretAndConfigReferences,
 ): Partial<ContainerSpec> {
   const [removedSecrets, removedConfigs] = [args.list('secret-rm'), args.list('config-rm')]
   return {
     ...(removedSecrets.length + secrets.length === 0
       ? {}
       : {
-          Secrets: mergeFiles(Secrets, secrets, (item) => removedSecrets.includes(item.SecretName)),
+          Secrets: mergeReferences(Secrets, secrets, (item) =>
+            removedSecrets.includes(item.SecretName),
+          ),
         }),
     ...(removedConfigs.length + configs.length === 0
       ? {}
       : {
-          Configs: mergeFiles(Configs, configs, (item) => removedConfigs.includes(item.ConfigName)),
+          Configs: mergeReferences(Configs, configs, (item) =>
+            removedConfigs.includes(item.ConfigName),
+          ),
         }),
   }
 }
 
-function mergeFiles<T extends { readonly File?: FileTarget }>(
+function mergeReferences<T extends { readonly File?: FileTarget }>(
   previous: readonly T[] | undefined,
   added: readonly T[],
   isRemoved: (item: T) => boolean,

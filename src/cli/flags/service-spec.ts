@@ -7,8 +7,8 @@ import type { ContainerSpec, Placement, ServiceSpec, TaskSpec } from '../../stor
 import type { Arguments } from '../parser/arguments.ts'
 import { CommandError } from '../parser/command.ts'
 import { applyContainerFlags, readEnvFiles, applyLogDriverFlags } from './container-flags.ts'
-import { fileFields } from './secret-flags.ts'
-import type { FileReferences } from './secret-flags.ts'
+import { secretAndConfigFields } from './secret-flags.ts'
+import type { SecretAndConfigReferences } from './secret-flags.ts'
 import { parseHealthcheckFlags } from './healthcheck.ts'
 import { parseMount } from './mount.ts'
 import { parseNetworkAttachment } from './network-attachment.ts'
@@ -31,7 +31,7 @@ import { parseUpdateConfig } from './update-config.ts'
 export function buildServiceSpec(
   args: Arguments,
   environment: Environment,
-  files: FileReferences,
+  files: SecretAndConfigReferences,
 ): ServiceSpec {
   const ports = args.list('publish').flatMap(parsePublish)
   return {
@@ -53,12 +53,12 @@ export function buildServiceSpec(
 function buildTaskTemplate(
   args: Arguments,
   environment: Environment,
-  files: FileReferences,
+  files: SecretAndConfigReferences,
 ): TaskSpec {
   const restart = parseRestartPolicy(args)
   const generic = args.list('generic-resource').map(parseGenericResource)
   return {
-    ContainerSpec: { ...buildContainerSpec(args, environment), ...fileFields(files) },
+    ContainerSpec: { ...buildContainerSpec(args, environment), ...secretAndConfigFields(files) },
     Resources: {
       Limits: parseResources(args, 'limit'),
       Reservations: {

@@ -18,8 +18,8 @@ import type {
 import type { Arguments } from '../parser/arguments.ts'
 import { CommandError } from '../parser/command.ts'
 import { applyContainerFlags, applyLogDriverFlags } from './container-flags.ts'
-import { updateFiles } from './secret-flags.ts'
-import type { FileReferences } from './secret-flags.ts'
+import { updateSecretsAndConfigs } from './secret-flags.ts'
+import type { SecretAndConfigReferences } from './secret-flags.ts'
 import { updateHealthcheck } from './healthcheck.ts'
 import { parseMount } from './mount.ts'
 import { parseNetworkAttachment } from './network-attachment.ts'
@@ -43,7 +43,7 @@ interface UpdateInputs {
   /** Maps each network given to `--network-rm` or `--network-add` to its name and ID. */
   readonly networkNames: ReadonlyMap<string, readonly string[]>
   /** The objects named by `--secret-add` and `--config-add`. */
-  readonly files: FileReferences
+  readonly files: SecretAndConfigReferences
 }
 
 /** @throws CommandError */
@@ -60,7 +60,7 @@ export function applyUpdateFlags(
       ...template,
       ContainerSpec: {
         ...updateContainer(args, template.ContainerSpec, environment),
-        ...updateFiles(args, template.ContainerSpec, files),
+        ...updateSecretsAndConfigs(args, template.ContainerSpec, files),
       },
       ...updateResources(args, template),
       ...updateRestartPolicy(args, template),

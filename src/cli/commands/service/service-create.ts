@@ -2,7 +2,7 @@
 import { indentedMessage } from '../../../base/printable.ts'
 import type { Command } from '../../parser/command.ts'
 import { serviceAuthHeader } from '../../client/docker-credentials.ts'
-import { resolveFileFlags } from '../../flags/secret-flags.ts'
+import { resolveSecretAndConfigFlags } from '../../flags/secret-flags.ts'
 import { waitForService } from '../../progress.ts'
 import { SERVICE_FLAGS } from '../../flags/service-flags.ts'
 import { buildServiceSpec } from '../../flags/service-spec.ts'
@@ -16,7 +16,7 @@ export const create: Command = {
   flags: SERVICE_FLAGS,
   async run(context, args) {
     const api = new SwarmApi(context.client)
-    const secretsAndConfigs = await resolveFileFlags(api, args)
+    const secretsAndConfigs = await resolveSecretAndConfigFlags(api, args)
     const spec = buildServiceSpec(args, context.environment, secretsAndConfigs)
     const { ContainerSpec: container } = spec.TaskTemplate
     const headers = serviceAuthHeader(args, container, context.environment)

@@ -9,7 +9,7 @@ import { applyUpdateFlags } from '../../flags/spec-update.ts'
 import { CommandError } from '../../parser/command.ts'
 import type { Command, CommandContext } from '../../parser/command.ts'
 import { serviceAuthHeader } from '../../client/docker-credentials.ts'
-import { resolveFileFlags } from '../../flags/secret-flags.ts'
+import { resolveSecretAndConfigFlags } from '../../flags/secret-flags.ts'
 import { parseNetworkAttachment } from '../../flags/network-attachment.ts'
 import { waitForService } from '../../progress.ts'
 import { SERVICE_UPDATE_FLAGS } from '../../flags/service-flags.ts'
@@ -72,7 +72,7 @@ async function applyUpdate(
 ): Promise<void> {
   const { api, args, service } = options
   const networkNames = await resolveNetworks(api, args)
-  const files = await resolveFileFlags(api, args, '-add')
+  const files = await resolveSecretAndConfigFlags(api, args, '-add')
   const spec = applyUpdateFlags(args, service.Spec, { environment, networkNames, files })
   const headers = serviceAuthHeader(args, spec.TaskTemplate.ContainerSpec, environment)
   const { Warnings } = await api.updateService(service, spec, headers)

@@ -122,7 +122,7 @@ export function swarmReport(
         ? []
         : quorumProblem(failureTolerance, managers.length, unreachable)),
       ...nodes.toSorted(byHostname).flatMap((node) => nodeProblem(node, { hasQuorum })),
-      ...moveProblems(services, tasks),
+      ...volumeMoveProblems(services, tasks),
       ...serviceProblems.toSorted((a, b) => byName(a.Subject, b.Subject)),
     ],
   }
@@ -137,6 +137,7 @@ function pluralise(count: number, noun: string): string {
 }
 
 /**
+ * Reports a problem if the managers have lost their quorum or one more failure would lose it.
  * @param failureTolerance number of managers that can fail before quorum is lost
  * @param unreachable hostnames of the managers that this node cannot reach
  */
@@ -148,7 +149,7 @@ function quorumProblem(
   if (failureTolerance > 0) return []
   const Subject = 'managers'
   if (failureTolerance < 0) {
-    // This node cannot tell whether the other managers are down or it is cut off from them.
+    // This node cannot tell whether the other managers are down or merely unreachable from here.
     // Forcing a new cluster while they still have a quorum would split the swarm.
     const Reason =
       `this node cannot reach a majority of the managers (unreachable: ${unreachable.join(', ')}); ` +
@@ -208,25 +209,33 @@ function serviceProblem(service: ServiceJson, tasks: readonly TaskJson[]): Probl
   if (running >= desired) return []
   const serviceTasks = tasks.filter((task) => task.ServiceID === service.ID)
   const current = currentTasks(serviceTasks, new Map([[service.ID, service]]))
-  const missing = current.filter((task) => task.Status.State !== 'running')
-  const reasons = missing
+  const notRunning = current.filter((task) => task.Status.State !== 'running')
+  const reasons = notRunning
     .map((task) => taskReason(task, serviceTasks))
     .filter((reason) => reason !== '')
-  const [Reason = missing[0]?.Status.Message ?? ''] = reasons
+  const [Reason = notRunning[0]?.Status.Message ?? ''] = reasons
   return [{ Subject, State, Reason, Advice: adviceFor(Reason, Subject, Spec.TaskTemplate) }]
 }
 
-/** Reports tasks that are running without their slot's data, as one problem per service. */
-function moveProblems(services: readonly ServiceJson[], tasks: readonly TaskJson[]): Problem[] {
+/**
+ * Reports tasks that moved to another node and run without their slot's volume data. Returns one
+ * problem per affected service.
+ */
+function volumeMoveProblems(
+  services: readonly ServiceJson[],
+  tasks: readonly TaskJson[],
+): Problem[] {
   const moved = tasks.filter((task) => task.SkeinVolumeMove !== undefined)
   const byService = Map.groupBy(moved, (task) => task.ServiceID)
   const problems = services.flatMap(({ ID, Spec: { Name: name, Mode: mode, Labels: labels } }) => {
     const move = byService.get(ID)?.[0]?.SkeinVolumeMove
     if (move === undefined) return []
-    // A pinned task would keep waiting for the node it moved to.
+    // Moving back also requires unpinning the service, because a pinned task would keep waiting for
+    // the node that it moved to.
     const unpin = labels?.['skein.volumes'] === 'pin' ? ' --label-rm skein.volumes' : ''
     const moveBackFlags = `--constraint-add node.id==${move.NodeID}${unpin}`
-    // A constraint would apply to every replica.
+    // Suggest moving back only if there is one replica, because the constraint would apply to every
+    // replica.
     const alternative =
       (mode?.Replicated?.Replicas ?? 1) === 1
         ? `to move back: skein service update ${moveBackFlags} ${name}`
