@@ -42,7 +42,7 @@ import { MeshPeerLinks } from './adapters/network/peer-links.ts'
 
 /**
  * Grace period at shutdown for proxied connections from clients and other nodes. It lets short
- * connections finish during an upgrade, without letting long ones delay it.
+ * connections finish during an upgrade, without letting long ones delay the shutdown.
  */
 const DRAIN_MS = 1_000
 
@@ -67,7 +67,10 @@ export interface MemberServicesComponents {
   readonly overlays: NodeAttachableNetworks
 }
 
-/** The agent, network, logs and image exchange of one membership. */
+/**
+ * The agent, network, log services and image sharing that run while this node is a member of one
+ * swarm.
+ */
 export class MemberServices implements AttachedServices {
   readonly agent: Agent
   readonly logs: SwarmLogReader
@@ -124,13 +127,22 @@ export class MemberServices implements AttachedServices {
     )
     this.#dialServer = new DialServer({ store, clock }, { nodeId })
     mesh.handleStream(DIAL_METHOD, (header, stream) => this.#dialServer.serve(header, stream))
-    const calls = this.#registerNetworkHandlers(mesh)
+    const networkClients = this.#registerNetworkHandlers(mesh)
     const { kernel, keeper } = components
     this.#components = components
-    const parts = { ...shared, ...calls, kernel, keeper, dialer, ownTasks: this.agent, links }
+    const networkComponents = {
+      ...shared,
+      ...networkClients,
+      kernel,
+      keeper,
+      dialer,
+      ownTasks: this.agent,
+      links,
+    }
     const listenAddress = publishedPortAddress(options.addresses.listen.host)
     const hasIpv6 = isIpv6Host()
-    this.#startNetwork = () => MembershipNetwork.start(parts, { nodeId, listenAddress, hasIpv6 })
+    this.#startNetwork = () =>
+      MembershipNetwork.start(networkComponents, { nodeId, listenAddress, hasIpv6 })
   }
 
   /**
@@ -224,8 +236,9 @@ export class MemberServices implements AttachedServices {
 }
 
 /**
- * Returns the address for published ports. Like Docker, we use all of the host's addresses. A node
- * that listens on loopback is one of several on this host, so it uses only its own address.
+ * Returns the address on which published ports listen. Like Docker, we use all of the host's
+ * addresses. A node that listens on loopback is one of several nodes on this host, so it uses only
+ * its own address.
  */
 function publishedPortAddress(listenHost: string): string {
   const isLoopback = listenHost.startsWith('127.') || listenHost === '::1'

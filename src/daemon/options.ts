@@ -5,7 +5,7 @@ import type { GenericResource } from '../store/specs/generic-resources.ts'
 export const LOG_LEVELS = ['debug', 'info', 'warn', 'error'] as const
 
 /**
- * Load balancer drivers. `auto` picks the best one that the kernel supports and that passes its
+ * Load balancer drivers. `auto` picks the best driver that the kernel supports and that passes its
  * probe.
  */
 export const BALANCERS = ['auto', 'ipvs', 'nftables', 'userspace'] as const
@@ -46,14 +46,23 @@ export interface DaemonOptions {
   readonly seeds?: readonly string[]
   /** Path of the API's Unix socket. */
   readonly socketPath: string
-  /** Whether to also link the socket at Docker's path, if Docker is not installed. */
+  /**
+   * Whether to also create a symlink to the socket at Docker's socket path, if Docker is not
+   * installed.
+   */
   readonly dockerSocket?: boolean
   readonly logLevel: (typeof LOG_LEVELS)[number]
   /** The name that the swarm shows for this node. If empty, the machine's hostname is used. */
   readonly hostname: string
-  /** The best driver to try. If it is unavailable, the next one is used. Defaults to `auto`. */
+  /**
+   * The preferred load balancer driver. If it is unavailable, the next best is used. Defaults to
+   * `auto`.
+   */
   readonly balancer?: (typeof BALANCERS)[number]
-  /** Minimum isolation. Tasks are rejected if it is unavailable. Default: `choose-executor.ts`. */
+  /**
+   * Minimum isolation level. Tasks are rejected if it is unavailable. See `choose-executor.ts` for
+   * the default.
+   */
   readonly isolation?: (typeof ISOLATION_LEVELS)[number] | undefined
   /** Stops container processes from gaining privileges (setuid) unless their service allows it. */
   readonly noNewPrivileges?: boolean
@@ -73,7 +82,7 @@ export interface DaemonOptions {
   readonly logFormat: 'text' | 'json'
 }
 
-/** Docker Swarm's port on all addresses. */
+/** The default listen address: Docker Swarm's port, on all addresses. */
 export const LISTEN_ADDRESS_DEFAULT = '0.0.0.0:2377'
 
 /** The conventional address of a local registry. */

@@ -16,7 +16,7 @@ async function createBaseDirectory(t: ExecutionContext): Promise<string> {
   return base
 }
 
-async function fill(directory: string): Promise<void> {
+async function addSampleFiles(directory: string): Promise<void> {
   await mkdir(join(directory, 'images'))
   await writeFile(join(directory, 'images/blob'), 'content')
 }
@@ -24,11 +24,11 @@ async function fill(directory: string): Promise<void> {
 test('purge removes a data directory, but only empties it when given a symlink', async (t) => {
   const base = await createBaseDirectory(t)
   const [data, link] = [join(base, 'data'), join(base, 'link')]
-  await fill(data)
+  await addSampleFiles(data)
   await symlink(data, link)
   await removeDataDirectory(link)
   t.deepEqual(await readdir(link), [])
-  await fill(data)
+  await addSampleFiles(data)
   await removeDataDirectory(data)
   t.false(existsSync(data))
 })
@@ -39,7 +39,7 @@ testRequiring('root', 'mounts')(
     const data = join(await createBaseDirectory(t), 'data')
     execFileSync('mount', ['-t', 'tmpfs', 'tmpfs', data])
     try {
-      await fill(data)
+      await addSampleFiles(data)
       await removeDataDirectory(data)
       t.deepEqual(await readdir(data), [])
     } finally {

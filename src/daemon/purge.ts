@@ -55,16 +55,22 @@ export async function purgeNode(components: Components, options: PurgeOptions): 
     // No executor works on a full disk, so first delete the data that no container depends on.
     for (const name of ['swarm', 'images/blobs']) await remove(join(dataDirectory, name))
     await using kernel = await HostKernel.probe({ ...components, swarm }, options)
-    // The membership is damaged, or an earlier purge was interrupted.
+    // Fall back to the node ID recorded in the kernel if the membership file is damaged, or an
+    // earlier purge was interrupted.
     if (nodeId === '') nodeId = (await kernel.claimedNodeId()) ?? ''
-    const parts = { ...components, networks: kernel.taskNetworks, copyLayers }
-    const executor = await chooseExecutor(parts, { dataDirectory, swarm, isolation: 'chroot' })
-    // Do not rely on the executor for this: the container runtime may have been uninstalled.
+    const executorComponents = { ...components, networks: kernel.taskNetworks, copyLayers }
+    const executor = await chooseExecutor(executorComponents, {
+      dataDirectory,
+      swarm,
+      isolation: 'chroot',
+    })
+    // Detach the tasks' networks directly instead of relying on the executor, because the container
+    // runtime may have been uninstalled.
     for (const directory of await directoriesIn(dataDirectory, 'tasks')) {
       await kernel.taskNetworks.detach(basename(directory))
     }
     await removeTasks(executor, dataDirectory, ['containers', 'tasks'])
-    // No volume is in use any more, so opening the store unmounts them all.
+    // No volume is in use any more, so opening the volume store unmounts them all.
     const seal = createOptionsCipher(components, dataDirectory)
     await VolumeStore.open({ ...components, seal }, dataDirectory)
     const membership = new LatestMembership()
@@ -90,8 +96,8 @@ export async function removeDataDirectory(path: string): Promise<void> {
 }
 
 /**
- * Removes all tasks, whatever their recorded state, and the resources they shared. `kinds` includes
- * standalone containers when the whole node is being removed.
+ * Removes all tasks, whatever their recorded state, and the resources they shared. To purge the
+ * whole node, add `containers` to `kinds`, which also removes standalone containers.
  * @throws RUNTIME_FAILED
  */
 export async function removeTasks(
@@ -112,7 +118,8 @@ function remove(path: string): Promise<void> {
 }
 
 /**
- * Returns an empty string if the membership is unreadable, which may be the reason for the purge.
+ * Reads the node ID. Returns an empty string if the membership file is unreadable, which may be the
+ * reason for the purge.
  */
 async function readNodeId(swarmDirectory: string): Promise<string> {
   try {
@@ -136,14 +143,17 @@ async function killDaemon(clock: Clock, dataDirectory: string): Promise<void> {
   throw new SwarmError('FAILED_PRECONDITION', message)
 }
 
-/** Lists every entry, including any that the agent could not read. */
+/** Lists every entry of the `kind` subdirectory, including any that the agent could not read. */
 async function directoriesIn(dataDirectory: string, kind: string): Promise<string[]> {
   const parent = join(dataDirectory, kind)
   await mkdir(parent, { recursive: true })
   return (await readdir(parent)).map((name) => join(parent, name))
 }
 
-/** Removing a directory that contains a mount would delete the mounted files too. */
+/**
+ * Checks that nothing is mounted under the data directory. Removing a directory that contains a
+ * mount would delete the mounted files too.
+ */
 async function assertNothingMounted(dataDirectory: string): Promise<void> {
   const root = await realpath(dataDirectory)
   const mounts = await readFile('/proc/self/mounts', 'utf8')

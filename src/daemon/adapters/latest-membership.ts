@@ -3,8 +3,9 @@ import type { SwarmSettings } from '../../runtime/choose-executor.ts'
 import type { StoreView } from '../../store/view.ts'
 
 /**
- * The most recent swarm membership of this node. The executor, the kernel and the node-local
- * networks outlive any one membership, so they look it up here each time they need it.
+ * The most recent swarm membership of this node. The executor, the kernel state and the node-local
+ * networks outlive any one membership, so they look up the current membership here each time they
+ * need it.
  */
 export class LatestMembership implements SwarmSettings {
   #member: SwarmMember | undefined
@@ -16,7 +17,8 @@ export class LatestMembership implements SwarmSettings {
   }
 
   /**
-   * Called when the node abandons a membership it could not resume. Its leftovers carry this ID.
+   * Called when the node abandons a membership that it could not resume. The resources that the
+   * membership left behind are marked with `nodeId`.
    */
   onAbandon(nodeId: string): void {
     this.#abandonedNodeId = nodeId
@@ -26,7 +28,10 @@ export class LatestMembership implements SwarmSettings {
     return this.#member?.store
   }
 
-  /** Empty if the node has not been in a swarm since the daemon started. */
+  /**
+   * Returns the node ID, or an empty string if the node has not been in a swarm since the daemon
+   * started.
+   */
   nodeId(): string {
     return this.#member?.nodeId ?? this.#abandonedNodeId
   }

@@ -79,7 +79,7 @@ async function createFixture(t: ExecutionContext): Promise<Fixture> {
 
 const network = { Name: 'back' }
 
-plainTest('readers see image history with the values of variables redacted', (t) => {
+plainTest('read-only users see image history with the values of variables redacted', (t) => {
   const body = [{ CreatedBy: `ENV PASSWORD=${MARKER}` }, { CreatedBy: 'COPY app /' }]
   t.deepEqual(
     redactReply({ user: 'ann', access: 'read' }, json(body)),
@@ -119,15 +119,18 @@ rootTest('members of skein and of the group that owns the socket can make change
   t.regex(await as([OLD], 'POST', '/networks/create', other), /^201 /)
 })
 
-rootTest('every request from any other user is rejected with the required groups', async (t) => {
-  const { as } = await createFixture(t)
-  const message =
-    /^403 .*user ann may not use this node: changes require the group skein, reading requires skein-readers/
-  for (const path of ['/info', '/_ping', '/events', '/nonsense']) {
-    t.regex(await as([], 'GET', path), message)
-  }
-  t.regex(await as([], 'POST', '/networks/create', network), message)
-})
+rootTest(
+  'requests from any other user are rejected with an error naming the required groups',
+  async (t) => {
+    const { as } = await createFixture(t)
+    const message =
+      /^403 .*user ann may not use this node: changes require the group skein, reading requires skein-readers/
+    for (const path of ['/info', '/_ping', '/events', '/nonsense']) {
+      t.regex(await as([], 'GET', path), message)
+    }
+    t.regex(await as([], 'POST', '/networks/create', network), message)
+  },
+)
 
 rootTest('the socket mode is unchanged if the groups do not exist', async (t) => {
   const { socketPath } = await createFixture(t)

@@ -1,7 +1,7 @@
 /**
  * Identifies clients of the API socket by their peer credentials. Root, the daemon's own user and
- * members of the `skein` group have full access. So does the group that owns the socket file, as in
- * release 0.1.0. Members of `skein-readers` have read-only access.
+ * members of the `skein` group have full access. Members of the group that owns the socket file
+ * also have full access, as in release 0.1.0. Members of `skein-readers` have read-only access.
  */
 import { readFileSync, statSync } from 'node:fs'
 import { chmod } from 'node:fs/promises'
@@ -28,7 +28,10 @@ export interface UserFiles {
 
 const HOST_FILES: UserFiles = { passwd: '/etc/passwd', group: '/etc/group' }
 
-/** Returns an object that identifies socket clients, or undefined without the addon. */
+/**
+ * Returns an object that identifies socket clients, or undefined if the native addon is
+ * unavailable.
+ */
 export function createCallers(
   load: NativeLoad,
   socketPath: string,
@@ -39,10 +42,10 @@ export function createCallers(
 }
 
 /**
- * Lets members of both groups connect. A file has only one group, so the socket is opened to
- * everyone and the daemon checks each caller itself. If neither group exists or callers cannot be
- * identified, the file mode remains the access control. A rootless daemon stays private to its
- * user.
+ * Lets members of both `skein` and `skein-readers` connect. A file can have only one group, so the
+ * socket is made accessible to everyone and the daemon checks each caller itself. If neither group
+ * exists, or callers cannot be identified, the file mode continues to control access. The socket of
+ * a rootless daemon stays private to its user.
  */
 export async function openToGroups(
   socketPath: string,
@@ -53,7 +56,8 @@ export async function openToGroups(
   )
   const isShared = hasGroups && process.getuid?.() === 0
   await chmod(socketPath, isShared ? 0o666 : 0o660)
-  // Container runtimes create this directory for root only. Their state in it stays private.
+  // Container runtimes create the socket's directory accessible to root only, so let other users
+  // traverse it. The runtimes' state inside it stays private.
   if (isShared && socketPath === SOCKET_PATH_DEFAULT) await chmod(dirname(socketPath), 0o711)
 }
 
@@ -79,7 +83,7 @@ export class AccessPolicy {
   }
 
   toCaller({ pid, uid, gids }: ProcessCredentials): Caller {
-    return { user: this.#userText(pid, uid), access: this.#accessLevel(uid, gids) }
+    return { user: this.#describeUser(pid, uid), access: this.#accessLevel(uid, gids) }
   }
 
   #accessLevel(uid: number, gids: readonly number[]): Caller['access'] {
@@ -96,7 +100,7 @@ export class AccessPolicy {
   }
 
   /** Returns the user name, along with the login user if the process runs under sudo or su. */
-  #userText(pid: number, uid: number): string {
+  #describeUser(pid: number, uid: number): string {
     const users = parsePasswd(readTextOrEmpty(this.#files.passwd))
     const nameOf = (id: number): string => users.find((user) => user.uid === id)?.name ?? String(id)
     const login = Number(readTextOrEmpty(`/proc/${pid}/loginuid`) || NO_LOGIN)
@@ -137,7 +141,10 @@ class PeerCallers implements Callers {
   }
 }
 
-/** Returns an empty string if the file is missing, as it is for processes in other namespaces. */
+/**
+ * Reads a text file. Returns an empty string if the file is missing, as `/proc` entries are for
+ * processes in other namespaces.
+ */
 function readTextOrEmpty(path: string): string {
   try {
     return readFileSync(path, 'utf8')

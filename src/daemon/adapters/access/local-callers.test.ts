@@ -1,5 +1,6 @@
 /**
- * Tests identifying TCP clients. Each is a process with its own user, groups and root directory.
+ * Tests identifying TCP clients. Each client is a process with its own user, groups and root
+ * directory.
  */
 import { execFile } from 'node:child_process'
 import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises'
@@ -19,8 +20,8 @@ const [SKEIN, ANN] = [12_001, 12_010]
 type LocalCaller = Awaited<ReturnType<LocalCallers['identify']>>
 
 /**
- * Returns a function that connects and identifies a client. It uses busybox, which needs no other
- * files.
+ * Returns a function that connects a client and identifies it. The client is busybox, which needs
+ * no other files to run.
  */
 async function createFixture(
   t: ExecutionContext,
@@ -95,7 +96,8 @@ testUnless(missingAddon)(
     t.true((await callers?.identify(live.accepted))?.isSelf)
     live.client.destroy()
     live.accepted.destroy()
-    // The client has closed its end but we have not. The kernel reports such a socket as root's.
+    // The client has closed its end but we have not. The kernel reports a socket in this state as
+    // owned by root.
     const closed = await connect()
     const ended = new Promise((done) => closed.accepted.resume().once('end', done))
     closed.client.destroy()

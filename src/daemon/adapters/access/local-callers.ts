@@ -3,8 +3,8 @@
  * `/proc` gives the process that holds it and that process's groups.
  *
  * Invariant: a process with a different root directory from the daemon's (a container on the host
- * network, or a chrooted task) is treated as unknown, whatever its user. So is any client whose
- * process cannot be found.
+ * network, or a chrooted task) is treated as unknown, whatever its user. A client whose process
+ * cannot be found is also treated as unknown.
  */
 import { readFile, stat } from 'node:fs/promises'
 import type { Socket } from 'node:net'
@@ -20,7 +20,10 @@ import { ignoreProcErrors, findSocketOwner } from '../../../host/socket-process.
 
 type LocalCaller = Awaited<ReturnType<LocalCallers['identify']>>
 
-/** Returns an object that identifies local TCP clients, or undefined without the addon. */
+/**
+ * Returns an object that identifies local TCP clients, or undefined if the native addon is
+ * unavailable.
+ */
 export function createLocalCallers(
   load: NativeLoad,
   socketPath: string,
@@ -35,7 +38,10 @@ class ConnectionCallers implements LocalCallers {
   readonly #policy: AccessPolicy
   /** The identity of a connection never changes, so it is cached. */
   readonly #cache = new WeakMap<Socket, Promise<LocalCaller>>()
-  /** The most recent client process. It is checked first because engines open many connections. */
+  /**
+   * PID of the most recent client. It is checked first, because container engines open many
+   * connections from one process.
+   */
   #lastPid = 0
 
   constructor(native: Native, policy: AccessPolicy) {
@@ -59,7 +65,10 @@ class ConnectionCallers implements LocalCallers {
     return { ...caller, isSelf: pid === process.pid }
   }
 
-  /** Returns undefined if the client's socket is closed or on another machine. */
+  /**
+   * Returns the owner of the client's socket, or undefined if that socket is closed or on another
+   * machine.
+   */
   async #findOwner(connection: Socket): Promise<ConnectionOwner | undefined> {
     const { localAddress, localPort, remoteAddress, remotePort } = connection
     if (localAddress === undefined || localPort === undefined) return undefined
@@ -77,18 +86,21 @@ class ConnectionCallers implements LocalCallers {
   }
 }
 
-/** Returns undefined if the process has exited or has a different root directory. */
+/**
+ * Reads the credentials of a process. Returns undefined if it has exited or has a different root
+ * directory from the daemon's.
+ */
 async function readCredentials(pid: number): Promise<ProcessCredentials | undefined> {
   const [root, own] = await Promise.all([ignoreProcErrors(stat(`/proc/${pid}/root/`)), stat('/')])
   if (root === undefined || root.ino !== own.ino || root.dev !== own.dev) return undefined
   const status = (await ignoreProcErrors(readFile(`/proc/${pid}/status`, 'utf8'))) ?? ''
-  const numbers = (name: string): readonly number[] => {
+  const statusNumbers = (name: string): readonly number[] => {
     const line = new RegExp(`^${name}:.*$`, 'm').exec(status)?.[0] ?? ''
     return (line.match(/\d+/g) ?? []).map(Number)
   }
   // The fields are the real, effective, saved and file system IDs.
-  const [, uid] = numbers('Uid')
-  const [, gid] = numbers('Gid')
+  const [, uid] = statusNumbers('Uid')
+  const [, gid] = statusNumbers('Gid')
   if (uid === undefined || gid === undefined) return undefined
-  return { pid, uid, gids: [gid, ...numbers('Groups')] }
+  return { pid, uid, gids: [gid, ...statusNumbers('Groups')] }
 }
