@@ -27,7 +27,7 @@ export class ImageRates {
   /** Sorted with the most specific network first. */
   readonly #networks: readonly Network[]
   readonly #defaultLimit: Limit
-  readonly #registries: Limit
+  readonly #registryLimit: Limit
 
   constructor(clock: Clock, rates: readonly NetworkRate[]) {
     this.#clock = clock
@@ -37,7 +37,7 @@ export class ImageRates {
       limits.set(network, isLimited ? new RateLimit(clock, bytesPerSecond) : undefined)
     }
     this.#defaultLimit = limits.get('')
-    this.#registries = limits.has(REGISTRY_NETWORK)
+    this.#registryLimit = limits.has(REGISTRY_NETWORK)
       ? limits.get(REGISTRY_NETWORK)
       : this.#defaultLimit
     this.#networks = [...limits]
@@ -55,7 +55,7 @@ export class ImageRates {
     return found === undefined ? this.#defaultLimit : found.limit
   }
 
-  /** Returns the limit shared by all downloads of a node that requested `rate`. */
+  /** Returns the limiter shared by all downloads of a node that asked to be sent data at `rate`. */
   requestedBy(nodeId: string, rate: unknown): Limit {
     if (typeof rate !== 'number' || !(rate >= IMAGE_RATE_MIN)) return undefined
     const existing = this.#requested.get(nodeId)
@@ -67,7 +67,7 @@ export class ImageRates {
 
   /** Wraps `fetch` with the rate limit for registries. */
   throttle(fetch: Fetcher): Fetcher {
-    const limit = this.#registries
+    const limit = this.#registryLimit
     return limit === undefined ? fetch : (url, init) => throttledFetch(fetch, limit, { url, init })
   }
 }
@@ -99,7 +99,10 @@ async function throttledFetch(
   return Object.defineProperty(throttled, 'url', { value: response.url })
 }
 
-/** Only blob chunks and manifests are sent as bytes. Any other body is too small to matter. */
+/**
+ * Throttles an upload. Only blob chunks and manifests are sent as byte arrays; any other body is
+ * too small to matter.
+ */
 function throttledBody(limit: RateLimit, { body, headers, signal }: RequestInit): RequestInit {
   if (!(body instanceof Uint8Array)) return {}
   const length = { 'Content-Length': String(body.length) }

@@ -64,7 +64,7 @@ export class ImageReplicator {
   readonly #components: Components
   readonly #nodeId: string
   readonly #stop = new AbortController()
-  readonly #task: LatestTask<'reconcile'>
+  readonly #reconciler: LatestTask<'reconcile'>
   readonly #results = new Map<string, CheckResult>()
   /** The fetch in progress. It is aborted if the copy is no longer needed. */
   #fetching: { readonly id: string; readonly controller: AbortController } | undefined
@@ -74,7 +74,7 @@ export class ImageReplicator {
   constructor(components: Components, nodeId: string) {
     this.#components = components
     this.#nodeId = nodeId
-    this.#task = new LatestTask<'reconcile'>(
+    this.#reconciler = new LatestTask<'reconcile'>(
       () => this.#reconcile(),
       (error) => {
         if (this.#stop.signal.aborted) return
@@ -92,21 +92,21 @@ export class ImageReplicator {
       if (!isRelevant) return
       const { id = '', controller } = this.#fetching ?? {}
       if (store.get('imageCopies', id) === undefined) controller?.abort(NO_LONGER_NEEDED)
-      this.#task.request('reconcile')
+      this.#reconciler.request('reconcile')
     })
-    this.#task.request('reconcile')
+    this.#reconciler.request('reconcile')
   }
 
   async stop(): Promise<void> {
     this.#unsubscribe()
     this.#stop.abort(new SwarmError('SHUTTING_DOWN', 'images: node is stopping'))
-    await this.#task.settled()
+    await this.#reconciler.settled()
     this.#timer?.cancel()
   }
 
   #reconcileIn(waitMs: number): void {
     this.#timer?.cancel()
-    this.#timer = this.#components.clock.after(waitMs, () => this.#task.request('reconcile'))
+    this.#timer = this.#components.clock.after(waitMs, () => this.#reconciler.request('reconcile'))
   }
 
   async #reconcile(): Promise<void> {
@@ -187,7 +187,10 @@ export class ImageReplicator {
     }
   }
 
-  /** Reports an outcome and returns whether the swarm has it. Only the first error is reported. */
+  /**
+   * Reports an outcome and returns whether the swarm has recorded it. Of several consecutive
+   * errors, only the first is reported.
+   */
   async #report(copy: ImageCopy, { state, message }: Outcome): Promise<boolean> {
     const { id, nodeId } = copy
     if (copy.state === state && (copy.message === '') === (message === '')) return true

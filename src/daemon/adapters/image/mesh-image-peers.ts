@@ -2,8 +2,8 @@
  * Implements the peer interface of `image/` on this node's current mesh, if any, within the
  * configured bandwidth limits.
  *
- * The downloader tells the sender its limit, because data sent to a slow reader would otherwise
- * fill the link. Releases without this feature ignore the limit.
+ * The downloader sends its limit to the sender, because a sender that outpaces the reader would
+ * still saturate the link. Releases without this feature ignore the limit.
  */
 import type { RateLimit } from '../../../base/rate-limit.ts'
 import { SwarmError } from '../../../base/errors.ts'
@@ -69,7 +69,7 @@ export class MeshImagePeers implements ImagePeers {
     body: unknown,
     options: { readonly signal: AbortSignal },
   ): AsyncIterable<Uint8Array> {
-    const limit = this.#limitTo(nodeId)
+    const limit = this.#linkLimit(nodeId)
     // Let transfers that are already in progress go first.
     await limit?.take(0, options.signal)
     const header = withRate(body, limit)
@@ -99,7 +99,8 @@ export class MeshImagePeers implements ImagePeers {
   }
 
   /**
-   * The mesh resets the stream if the handler throws, so a truncated download cannot look complete.
+   * Serves downloads for `method`. The mesh resets the stream if the handler throws, so a truncated
+   * download cannot look complete.
    */
   #serve(mesh: Mesh, method: string, handler: DownloadHandler): void {
     const { signal } = this.#detached
@@ -110,7 +111,7 @@ export class MeshImagePeers implements ImagePeers {
         nodeId,
         isRecord(header) ? header[RATE_FIELD] : undefined,
       )
-      for (const limit of [requested, this.#limitTo(nodeId)]) {
+      for (const limit of [requested, this.#linkLimit(nodeId)]) {
         if (limit !== undefined) source = limit.throttle(source, signal)
       }
       for await (const chunk of source) await stream.write(chunk)
@@ -119,7 +120,7 @@ export class MeshImagePeers implements ImagePeers {
   }
 
   /** Returns the limit of the link to a node, or of the link to its relay if it has one. */
-  #limitTo(nodeId: string): RateLimit | undefined {
+  #linkLimit(nodeId: string): RateLimit | undefined {
     const peer = this.#peer(nodeId)
     return this.#rates.limitFor((peer?.via === undefined ? peer : this.#peer(peer.via))?.address)
   }

@@ -107,7 +107,7 @@ test('an image is denied once the worker’s last task has finished and cannot r
   t.truthy(await w1.ensure('again:1'))
 })
 
-test('a node that has not seen a task yet waits for it before responding', async (t) => {
+test('a node that has not seen a task yet waits for its replica to catch up before responding', async (t) => {
   await using cluster = await ImageTestCluster.create(2)
   const laggingReplica = new Store()
   const m1 = await cluster.node('m1', { replica: laggingReplica })

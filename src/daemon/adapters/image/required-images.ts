@@ -43,7 +43,10 @@ interface StandaloneContainers {
   list(): readonly { readonly local: { readonly imageId: string } }[]
 }
 
-/** The image store opens first, so both functions return undefined early in start-up. */
+/**
+ * The image store is opened before the swarm and the containers, so both functions return undefined
+ * early in start-up.
+ */
 interface RequiredImagesComponents {
   readonly clock: Clock
   readonly swarm: () => ImageSwarm | undefined
@@ -65,7 +68,10 @@ export class RequiredImages implements ImageAccess {
     return this.#swarm()?.member?.store.index ?? 0
   }
 
-  /** True outside a swarm, because the releases of future members are unknown. */
+  /**
+   * Whether layer blobs must be kept for peers whose release cannot transfer unpacked layers. True
+   * outside a swarm, because this node may later join one with older releases.
+   */
   get needsBlobs(): boolean {
     const store = this.#swarm()?.member?.store
     return store === undefined || !features(store).layerTransfer
@@ -92,14 +98,17 @@ export class RequiredImages implements ImageAccess {
     }
   }
 
-  /** Returns undefined outside a swarm, or if no leader confirms the read. */
+  /**
+   * Reads the references of the required images. Returns undefined outside a swarm, or if no leader
+   * confirms the read.
+   */
   readonly read: RequiredReferences = async () => {
     const { member, attachment } = this.#swarm() ?? {}
     if (member?.raft.leader === undefined || attachment === undefined) return undefined
     try {
       const { store, nodeId } = member
       return await member.raft.read(
-        // The swarm may not know about everything that runs on this node yet.
+        // Include this node's own tasks and containers, which the swarm may not know about yet.
         () => {
           const required = requiredImages(store, attachment.agent.tasks())
           const containers = this.#standaloneContainers()?.list() ?? []

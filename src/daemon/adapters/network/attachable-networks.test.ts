@@ -27,7 +27,7 @@ import { NodeAttachableNetworks } from './attachable-networks.ts'
 import { AttachmentReporter } from './attachment-reporter.ts'
 import type { ReporterComponents } from './attachment-reporter.ts'
 
-const on = (networkId: string, ...aliases: string[]) => ({ networkId, aliases })
+const attachment = (networkId: string, ...aliases: string[]) => ({ networkId, aliases })
 
 /**
  * Creates a store with a worker that runs a `db` task at 10.0.1.2. The service is on the network
@@ -36,8 +36,12 @@ const on = (networkId: string, ...aliases: string[]) => ({ networkId, aliases })
 function createStore(format = 2): Store {
   const store = new Store()
   const spec = { ...nodeDraft('w').spec, Role: 'worker' } as const
-  const endpoint = { ports: [], allocatedFor: 0, networks: [on('closed')] }
-  const placement = { nodeId: 'w', address: '10.0.1.2', networks: [on('open'), on('closed')] }
+  const endpoint = { ports: [], allocatedFor: 0, networks: [attachment('closed')] }
+  const placement = {
+    nodeId: 'w',
+    address: '10.0.1.2',
+    networks: [attachment('open'), attachment('closed')],
+  }
   writeTo(
     store,
     { type: 'create', table: 'cluster', object: clusterDraft({ format }) },
@@ -67,13 +71,13 @@ function attach(changes: Partial<ContainerEndpoint> = {}): Action {
     address: '10.0.1.3',
     nameservers: [],
   }
-  return { type: 'attachContainer', ...container, networks: [on('open')], ...changes }
+  return { type: 'attachContainer', ...container, networks: [attachment('open')], ...changes }
 }
 
-/** Creates the worker's components. `before` is called before each of its proposals. */
-function workerComponents(store: Store, before = (): void => {}): ReporterComponents {
+/** Creates the worker's components. `beforePropose` is called before each of its proposals. */
+function workerComponents(store: Store, beforePropose = (): void => {}): ReporterComponents {
   const propose = (actions: readonly Action[]) => {
-    before()
+    beforePropose()
     authorize(store, 'w', actions)
     const result = store.applyTransaction(
       transactionOf(`r${store.index + 1}`, actions),
@@ -99,13 +103,13 @@ test('a worker attaches only its own containers, to attachable networks, at free
   t.throws(() => authorize(store, 'w', [attach({ nodeId: 'm' })]), { code: 'PERMISSION_DENIED' })
   const assertRejected = (action: Action, message: RegExp) =>
     t.throws(() => writeTo(store, action), { message })
-  assertRejected(attach({ networks: [on('closed')] }), /not manually attachable/)
+  assertRejected(attach({ networks: [attachment('closed')] }), /not manually attachable/)
   for (const address of ['10.0.0.3', '10.0.1.1', '10.0.1.255', '10.0.1.02']) {
     assertRejected(attach({ address }), /not for containers of node w/)
   }
   assertRejected(attach({ address: '10.0.1.2' }), /taken/)
   const aliases = Array.from({ length: 500 }, (_, number) => `alias-${number}`)
-  assertRejected(attach({ networks: [on('open', ...aliases)] }), /too many aliases/)
+  assertRejected(attach({ networks: [attachment('open', ...aliases)] }), /too many aliases/)
   writeTo(store, attach())
   assertRejected(attach({ containerId: 'c2' }), /taken/)
   assertRejected(create.task(taskDraft('late', { nodeId: 'w', address: '10.0.1.3' })), /taken/)
@@ -124,7 +128,7 @@ test('an attachment prevents removing its network, and is removed with its node'
 test('a container cannot take the name of a service, not even from another network', async (t) => {
   const store = createStore()
   const serviceNames = ['db', 'DB.closed', 'tasks.db']
-  writeTo(store, attach({ networks: [on('open', ...serviceNames)] }))
+  writeTo(store, attach({ networks: [attachment('open', ...serviceNames)] }))
   const options = { nodeId: 'w', hasVirtualAddresses: true, routed: true }
   const names = new Names({ store, slices: new TimeSlices(systemClock) }, options)
   await names.refresh()

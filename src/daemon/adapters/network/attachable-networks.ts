@@ -1,6 +1,7 @@
 /**
- * Connects standalone containers to the swarm's attachable networks. These containers outlive
- * memberships and can start before one is resumed, so this class mediates between the two.
+ * Connects standalone containers to the swarm's attachable networks. A container can outlive this
+ * node's swarm membership, and can start before the daemon has resumed that membership, so
+ * containers use this class instead of the membership itself.
  */
 import { taskNetworking } from '../../../agent/task-plan.ts'
 import { SwarmError } from '../../../base/errors.ts'
@@ -25,7 +26,7 @@ import type { ReporterComponents } from './attachment-reporter.ts'
 import type { MembershipNetwork } from './membership-network.ts'
 import type { PlaneTaskNetworks } from './plane-task-networks.ts'
 
-/** The components that a membership provides. */
+/** The components that exist only while this node is in a swarm. */
 interface OverlayMembership extends Omit<ReporterComponents, 'held'> {
   readonly network: Pick<MembershipNetwork, 'names' | 'resolver'>
   readonly taskNetworks: PlaneTaskNetworks | undefined
@@ -45,7 +46,7 @@ export class NodeAttachableNetworks implements AttachableNetworks, OverlayPlane 
     this.#opened.resolve()
   }
 
-  /** Called when a membership's network is running. */
+  /** Called once this node's swarm networking is running. */
   start(membership: OverlayMembership): void {
     const reporter = new AttachmentReporter({ ...membership, held: this.#held })
     this.#membership = { ...membership, reporter }
@@ -105,7 +106,8 @@ export class NodeAttachableNetworks implements AttachableNetworks, OverlayPlane 
     if (stored === undefined || networking === undefined) {
       throw new SwarmError('UNAVAILABLE', `network ${found.spec.Name}: not ready yet; try again`)
     }
-    // Any other subnet is allocated from the address pools, though possibly not yet.
+    // A subnet that the user did not specify comes from the address pools, so the pools cover it
+    // even before it is allocated.
     const range = found.subnet ?? found.spec.IPAM?.Config?.[0]?.Subnet ?? ''
     const ranges = [...(store.cluster()?.addressPools ?? []), range].filter((cidr) => cidr !== '')
     await membership.network.resolver()
@@ -119,7 +121,10 @@ export class NodeAttachableNetworks implements AttachableNetworks, OverlayPlane 
     }
   }
 
-  /** @throws NOT_FOUND, PERMISSION_DENIED, FAILED_PRECONDITION */
+  /**
+   * Finds a network and checks that containers on this node can attach to it.
+   * @throws NOT_FOUND, PERMISSION_DENIED, FAILED_PRECONDITION
+   */
   #resolveUsable(reference: string): {
     readonly found: Network
     readonly taskNetworks: PlaneTaskNetworks
