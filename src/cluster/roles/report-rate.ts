@@ -1,7 +1,7 @@
 /**
- * Limits the rate of worker reports with a token bucket of bytes for each node. A worker whose
- * bucket is empty is rejected, and reports its latest state later. A compromised worker therefore
- * cannot fill the log, which is on every node's disk.
+ * Limits the rate of worker reports with a token bucket of bytes for each node. A report is
+ * rejected if the worker's bucket is empty, and the worker sends its latest state later. A
+ * compromised worker therefore cannot fill the log, which is on every node's disk.
  */
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'

@@ -1,8 +1,8 @@
 /**
  * Revokes a node that can no longer be trusted, for example because it was stolen or given away. A
- * manager first loses its vote (`vote-removal.ts`). Then the node is removed, and every key and
- * token that it knew and that others rely on is replaced. Without the `managerKeys` feature, only
- * the join tokens are replaced.
+ * manager first loses its vote (`vote-removal.ts`). Then the node is removed, and the shared keys
+ * and tokens that it knew are replaced. Without the `managerKeys` feature, only the join tokens are
+ * replaced.
  */
 import type { NodeRevocation } from '../../api/ports.ts'
 import { SwarmError } from '../../base/errors.ts'
@@ -25,7 +25,7 @@ import { votersOf } from './votes.ts'
 /** The parts of a manager that are needed to revoke a node. */
 interface Revoker extends VoteRemover {
   readonly keys: Pick<ClusterKeys, 'rotateDataKey' | 'rotateTokens'>
-  /** Its store returns decrypted specs. */
+  /** The API's view of the store, which returns decrypted specs. */
   readonly context: { readonly store: StoreView }
 }
 
@@ -81,11 +81,11 @@ export async function expel(
   const removal: Action = { type: 'remove', table: 'nodes', id }
   if (features(store).managerKeys) {
     const rotation = { without: [id], tokens: true }
-    const derive = (): readonly Action[] => [
+    const buildActions = (): readonly Action[] => [
       ...(store.get('nodes', id) === undefined ? [] : [removal]),
       ...keys.rotateDataKey(store, rotation),
     ]
-    await proposeContended(proposer, derive, isKeyContention)
+    await proposeContended(proposer, buildActions, isKeyContention)
   } else {
     // The node may have the data key, which cannot be replaced, so remove it before rotating the
     // tokens.
@@ -94,7 +94,7 @@ export async function expel(
       keys.rotateTokens(store, { worker: true, manager: true }),
     ])
   }
-  // Do this last, when the node can no longer define new image names.
+  // Remove the node's image names last, when it can no longer define new ones.
   while (imageNameRemovals(store, id).length > 0) {
     await proposeContended(proposer, () => imageNameRemovals(store, id))
   }

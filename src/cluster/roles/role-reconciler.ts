@@ -1,7 +1,7 @@
 /**
  * Reconciles Raft's membership with the nodes' desired roles, on the leader. It takes one step at a
  * time, each through the log. `role-steps.ts` decides which steps are needed, their order, and
- * which must wait. A step that fails is held back for a while, so that one troubled node does not
+ * which must wait. A step that fails is held back for a while, so that one failing node does not
  * block the others.
  *
  *   nodes changed ──► run the allowed steps ──► none are left: wait for the next change
@@ -19,7 +19,7 @@ import type { StoreView } from '../../store/view.ts'
 import type { ClusterKeys } from '../keys/cluster-keys.ts'
 import { ROLE_CHANGE_TIMEOUT_MS, ROLE_RETRY_MIN_MS, ROLE_RETRY_MS } from '../limits.ts'
 import type { SwarmRaft } from '../swarm-raft.ts'
-import { nextRoleStep, roleSteps, subjectOf } from './role-steps.ts'
+import { nextRoleStep, roleSteps, targetNodeId } from './role-steps.ts'
 import type { Group, RoleStep } from './role-steps.ts'
 
 /** The subset of Raft that changes membership. */
@@ -53,7 +53,7 @@ interface Backoff {
   readonly reason: string
 }
 
-/** Runs only on the leader. */
+/** The reconciliation loop. It runs only on the leader. */
 export class RoleReconciler {
   readonly #components: Components
   readonly #self: string
@@ -100,12 +100,15 @@ export class RoleReconciler {
     }
   }
 
-  /** Runs `work` between two steps, so that the membership does not change while it runs. */
-  exclusive<T>(work: () => Promise<T>): Promise<T> {
-    return this.#queue.run(work)
+  /** Runs `operation` between two steps, so that the membership does not change while it runs. */
+  exclusive<T>(operation: () => Promise<T>): Promise<T> {
+    return this.#queue.run(operation)
   }
 
-  /** Runs one step. If none is allowed, it returns whether any are waiting or held. */
+  /**
+   * Runs one step and returns undefined. If no step may run now, returns whether any are waiting or
+   * held back.
+   */
   async #runNextStep(): Promise<boolean | undefined> {
     const { step, isPending } = this.#plan()
     if (step === undefined) return isPending
@@ -141,7 +144,9 @@ export class RoleReconciler {
     return { step, isPending: pending.size > 0 }
   }
 
-  /** Waits until the nodes change. If steps are pending, it only waits for a backoff interval. */
+  /**
+   * Waits until the nodes change. If steps are pending, the wait is limited to a backoff interval.
+   */
   async #wait(isPending: boolean): Promise<void> {
     if (this.#dirty || this.#stopped()) return
     const woken = Promise.withResolvers<void>()
@@ -165,7 +170,8 @@ export class RoleReconciler {
     } catch (error) {
       if (this.#stopped()) return
       if (!isSwarmError(error)) throw error
-      // A concurrent write changed the node's record, and the new version is already here.
+      // OUT_OF_SEQUENCE needs no backoff: a concurrent write changed the node's record, and this
+      // replica already has the new version.
       if (!isSwarmError(error, 'OUT_OF_SEQUENCE')) this.#backOff(step, errorText(error))
     }
   }
@@ -174,7 +180,7 @@ export class RoleReconciler {
     const { clock, log } = this.#components
     const key = keyOf(step)
     if (this.#backoffs.get(key)?.reason !== reason) {
-      const fields = { step: step.type, node: subjectOf(step), err: reason }
+      const fields = { step: step.type, node: targetNodeId(step), err: reason }
       log.warn(fields, 'membership change failed, will retry')
     }
     this.#backoffs.set(key, { untilMs: clock.monotonicMs() + ROLE_RETRY_MS, reason })
@@ -209,15 +215,18 @@ export class RoleReconciler {
       default:
         step satisfies never
     }
-    log.info({ step: step.type, node: subjectOf(step) }, 'membership changed')
+    log.info({ step: step.type, node: targetNodeId(step) }, 'membership changed')
   }
 }
 
-/** The node's data key is removed separately (`resealing.ts`). */
+/**
+ * Returns the action that removes a node's certificate. Its data key is removed separately
+ * (`resealing.ts`).
+ */
 function withoutCertificate({ meta, certificate: _old, ...object }: Node): UpdateAction {
   return { type: 'update', table: 'nodes', object, version: meta.version }
 }
 
 function keyOf(step: RoleStep): string {
-  return `${step.type} ${subjectOf(step) ?? ''}`
+  return `${step.type} ${targetNodeId(step) ?? ''}`
 }

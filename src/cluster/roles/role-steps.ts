@@ -72,7 +72,7 @@ export function nextRoleStep(
 }
 
 /** Returns the node that a step applies to, or undefined for a leadership transfer. */
-export function subjectOf(step: RoleStep): string | undefined {
+export function targetNodeId(step: RoleStep): string | undefined {
   if ('node' in step) return step.node.id
   return 'id' in step ? step.id : undefined
 }
@@ -87,7 +87,8 @@ function stepsForNode(node: Node, suffrage: Server['suffrage'] | undefined): Rol
   if (suffrage === undefined) steps.push({ type: 'addLearner', node })
   if (isManager && isCertified && suffrage === 'learner') steps.push({ type: 'addVoter', node })
   if (!isManager && suffrage === 'voter') steps.push({ type: 'demoteVoter', id: node.id })
-  // The certificate makes a voter show as a manager, which warns users not to shut it down yet.
+  // Keep the certificate until the vote is gone. With it, the node is still shown as a manager,
+  // which warns users not to shut it down yet.
   if (!isManager && isCertified && suffrage !== 'voter') steps.push({ type: 'uncertify', node })
   return steps
 }
@@ -110,9 +111,10 @@ function isAllowed(step: RoleStep, group: Group): boolean {
 }
 
 /**
- * Raft counts a member as active for a while after it dies, and a new member before its first
- * message. The node must therefore also have replicated the last change to its own record (its
- * promotion or a later one), which proves that it was alive at that point.
+ * Whether a learner is ready for promotion. Raft counts a member as active for a while after it
+ * dies, and also counts a new member as active before its first message. The node must therefore
+ * also have replicated the last change to its own record (its promotion or a later change), which
+ * proves that it was alive at that point.
  */
 function isCaughtUp(node: Node, progress: MemberProgress | undefined): boolean {
   if (progress === undefined || !progress.recentActive) return false

@@ -12,7 +12,7 @@ import { nodeDraft } from '../../store/testing/fixtures.ts'
 import type { Action, Draft, UpdateAction } from '../../store/transactions/transaction.ts'
 import { ROLE_RETRY_MS } from '../limits.ts'
 import { RoleReconciler, type RoleRaft } from './role-reconciler.ts'
-import { nextRoleStep, roleSteps, subjectOf, type Group } from './role-steps.ts'
+import { nextRoleStep, roleSteps, targetNodeId, type Group } from './role-steps.ts'
 
 const META = { version: 5, createdVersion: 1, createdAt: '', updatedAt: '' }
 const CERTIFICATE = Uint8Array.of(1)
@@ -47,7 +47,7 @@ function group(text: string, progress: Readonly<Record<string, MemberProgress>> 
 }
 
 function formatStep(step: ReturnType<typeof nextRoleStep>): string {
-  return step === undefined ? 'none' : `${step.type} ${subjectOf(step) ?? ''}`.trim()
+  return step === undefined ? 'none' : `${step.type} ${targetNodeId(step) ?? ''}`.trim()
 }
 
 function nextStep(nodes: readonly Node[], members: Group): string {

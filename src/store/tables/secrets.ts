@@ -1,7 +1,7 @@
 /**
  * The table of secrets: small files for the tasks whose service spec references them. Every node
- * has the ciphertext. Only managers and the nodes that run such a task (`Task.missingSecretKeys`)
- * can decrypt it.
+ * has the ciphertext. Only managers and the nodes that run such a task (`Task.secretKeys`) can
+ * decrypt it.
  */
 import { byteArray, fields, identifier, text } from '../transactions/shape.ts'
 import type { SecretSpec } from '../specs/spec.ts'
