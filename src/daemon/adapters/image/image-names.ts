@@ -1,10 +1,10 @@
 /**
  * Gives the image store, which opens before this node is in a swarm, access to the swarm's image
  * names. A manager publishes every name assigned locally, including names assigned before the swarm
- * was created, by an older release, or while there was no leader. On a worker, local names yield to
- * the managers' names, even if the node is later promoted.
+ * was created, by an older release, or while there was no leader. On a worker, the managers' names
+ * take precedence over local names, and keep doing so if the node is later promoted.
  *
- * The replicated table is derived from the image store, so nothing is written while they agree.
+ * The replicated table is derived from the image store, so nothing is written while the two agree.
  */
 import type { Requester } from '../../../identity/requester.ts'
 import type { Clock } from '../../../base/clock.ts'
@@ -53,7 +53,10 @@ export class SwarmImageNames implements SwarmNames {
   #member: NamesMember | undefined
   #detached = new AbortController()
   #unsubscribe: (() => void) | undefined
-  /** Set until the node joins, so that images loaded earlier do not override the swarm's names. */
+  /**
+   * Set while the node is not in a swarm, so that images loaded before it joins do not override the
+   * swarm's names.
+   */
   #isNewMember = false
   /** The user whose name changes are waiting to be published. */
   #requester: Requester | undefined
@@ -137,7 +140,9 @@ export class SwarmImageNames implements SwarmNames {
       .slice(0, TRANSACTION_ACTIONS_MAX)
     if (orphaned.length === 0) return false
     const { signal } = this.#detached
-    await onBehalfOf(proposer, requester, localNodeId).propose(orphaned.map(removal), { signal })
+    await onBehalfOf(proposer, requester, localNodeId).propose(orphaned.map(removeAction), {
+      signal,
+    })
     return true
   }
 
@@ -172,7 +177,7 @@ export class SwarmImageNames implements SwarmNames {
         await delay(this.#clock, RETRY_MS, signal)
       }
     }
-    // Keep a requester who arrived in the meantime for the next run.
+    // If another requester was set in the meantime, keep it for the next run.
     if (this.#requester === requester) this.#requester = undefined
   }
 
@@ -186,21 +191,24 @@ export class SwarmImageNames implements SwarmNames {
     const actions: Action[] = []
     let capacity = IMAGE_NAMES_MAX - store.list('imageNames').length
     for (const [name, { digest, generation }] of images.assignedTags()) {
-      const before = published.get(name)
+      const existing = published.get(name)
       published.delete(name)
-      if (before?.digest === digest && before.generation === generation) continue
-      if (before === undefined && capacity-- <= 0) continue
+      if (existing?.digest === digest && existing.generation === generation) continue
+      if (existing === undefined && capacity-- <= 0) continue
       const platforms = await images.platformsOf(digest)
       const id = imageNameId(nodeId, name)
       const object = { id, name, nodeId, digest, platforms, generation }
       const table = 'imageNames'
       actions.push(
-        before === undefined
+        existing === undefined
           ? { type: 'create', table, object }
-          : { type: 'update', table, object, version: before.meta.version },
+          : { type: 'update', table, object, version: existing.meta.version },
       )
     }
-    return [...[...published.values()].map(removal), ...actions].slice(0, TRANSACTION_ACTIONS_MAX)
+    return [...[...published.values()].map(removeAction), ...actions].slice(
+      0,
+      TRANSACTION_ACTIONS_MAX,
+    )
   }
 
   async #yieldToManagers(): Promise<void> {
@@ -212,7 +220,7 @@ export class SwarmImageNames implements SwarmNames {
   }
 }
 
-function removal({ id, meta }: ImageName): Action {
+function removeAction({ id, meta }: ImageName): Action {
   return { type: 'remove', table: 'imageNames', id, version: meta.version }
 }
 
