@@ -1,17 +1,17 @@
 /** The command tree. Each entry loads its module only when the command is run. */
 import type { Entry, Group } from './parser/entry.ts'
 import { context, image, network, registry, system, volume } from './groups/node-commands.ts'
-import { fileGroup, node, service, stack, swarm } from './groups/swarm-commands.ts'
+import { secretOrConfigGroup, node, service, stack, swarm } from './groups/swarm-commands.ts'
 
 /** Command groups, such as `skein service`. */
 export const GROUPS: Readonly<Record<string, Group>> = {
-  config: fileGroup('config'),
+  config: secretOrConfigGroup('config'),
   context,
   image,
   network,
   node,
   registry,
-  secret: fileGroup('secret'),
+  secret: secretOrConfigGroup('secret'),
   service,
   stack,
   swarm,

@@ -3,8 +3,8 @@ import type { Flag } from '../parser/command.ts'
 import { CONTAINER_FLAGS, CONTAINER_LISTS } from './container-flags.ts'
 import { TIMEOUT_FLAG } from '../progress-timeout.ts'
 
-/** The flags that updates and rollbacks have in common. */
-function updateFlags(kind: 'update' | 'rollback'): readonly Flag[] {
+/** Builds the `--update-*` or `--rollback-*` flags, which have the same form. */
+function updateConfigFlags(kind: 'update' | 'rollback'): readonly Flag[] {
   const article = kind === 'update' ? 'an' : 'a'
   const verb = kind === 'update' ? 'updated' : 'rolled back'
   return [
@@ -42,8 +42,8 @@ function updateFlags(kind: 'update' | 'rollback'): readonly Flag[] {
 
 /** The flags of `service create`, with the same names as in Docker. */
 export const SERVICE_FLAGS: readonly Flag[] = [
-  ...updateFlags('update'),
-  ...updateFlags('rollback'),
+  ...updateConfigFlags('update'),
+  ...updateConfigFlags('rollback'),
   { name: 'name', kind: 'string', help: 'Service name' },
   { name: 'replicas', kind: 'uint', help: 'Number of tasks' },
   {

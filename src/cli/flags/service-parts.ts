@@ -17,7 +17,10 @@ import { CommandError, EXIT_INVALID_FLAG } from '../parser/command.ts'
 /** The CLI's environment, from which `--env NAME` takes its value. */
 export type Environment = Readonly<Record<string, string | undefined>>
 
-/** Returns the container settings that single-valued flags specify, omitting the rest. */
+/**
+ * Returns the container settings that come from single-valued flags. Settings whose flags are not
+ * set are omitted.
+ */
 export function parseContainerSettings(args: Arguments): Partial<ContainerSpec> {
   const entrypoint = args.text('entrypoint')
   const flag = (name: string): boolean | undefined => (args.has(name) ? args.flag(name) : undefined)

@@ -31,13 +31,13 @@ import { parseUpdateConfig } from './update-config.ts'
 export function buildServiceSpec(
   args: Arguments,
   environment: Environment,
-  files: SecretAndConfigReferences,
+  secretsAndConfigs: SecretAndConfigReferences,
 ): ServiceSpec {
   const ports = args.list('publish').flatMap(parsePublish)
   return {
     Name: args.text('name') ?? '',
     Labels: parsePairs(args.list('label')),
-    TaskTemplate: buildTaskTemplate(args, environment, files),
+    TaskTemplate: buildTaskTemplate(args, environment, secretsAndConfigs),
     Mode: buildMode(args),
     ...withoutUndefined({
       UpdateConfig: parseUpdateConfig(args, 'update'),
@@ -53,17 +53,20 @@ export function buildServiceSpec(
 function buildTaskTemplate(
   args: Arguments,
   environment: Environment,
-  files: SecretAndConfigReferences,
+  secretsAndConfigs: SecretAndConfigReferences,
 ): TaskSpec {
   const restart = parseRestartPolicy(args)
-  const generic = args.list('generic-resource').map(parseGenericResource)
+  const genericResources = args.list('generic-resource').map(parseGenericResource)
   return {
-    ContainerSpec: { ...buildContainerSpec(args, environment), ...secretAndConfigFields(files) },
+    ContainerSpec: {
+      ...buildContainerSpec(args, environment),
+      ...secretAndConfigFields(secretsAndConfigs),
+    },
     Resources: {
       Limits: parseResources(args, 'limit'),
       Reservations: {
         ...parseResources(args, 'reserve'),
-        ...(generic.length === 0 ? {} : { GenericResources: generic }),
+        ...(genericResources.length === 0 ? {} : { GenericResources: genericResources }),
       },
     },
     ...(Object.keys(restart).length === 0 ? {} : { RestartPolicy: restart }),

@@ -42,7 +42,7 @@ interface UpdateInputs {
   readonly environment: Environment
   /** Maps each network given to `--network-rm` or `--network-add` to its name and ID. */
   readonly networkNames: ReadonlyMap<string, readonly string[]>
-  /** The objects named by `--secret-add` and `--config-add`. */
+  /** The secrets and configs named by `--secret-add` and `--config-add`. */
   readonly files: SecretAndConfigReferences
 }
 
@@ -78,13 +78,19 @@ export function applyUpdateFlags(
   }
 }
 
-/** Increments the counter if the update is forced. Counters too large for a number are strings. */
+/**
+ * Returns the next `ForceUpdate` counter, which is incremented only if the update is forced. A
+ * counter that is too large for a number is represented as a string.
+ */
 function nextForceUpdate(count: number | string, isForced: boolean): number | string {
   if (!isForced) return count
   return typeof count === 'number' ? count + 1 : String(BigInt(count) + 1n)
 }
 
-/** Returns undefined if no flag affects this configuration. */
+/**
+ * Applies the `--update-*` or `--rollback-*` flags to the existing configuration. Returns undefined
+ * if none of them is set.
+ */
 function applyUpdateConfigFlags(
   args: Arguments,
   kind: 'update' | 'rollback',
@@ -147,7 +153,10 @@ function nameOf(entry: string): string {
   return entry.split('=')[0] ?? ''
 }
 
-/** An added mount replaces an existing one with the same target. */
+/**
+ * Applies `--mount-add` and `--mount-rm`. An added mount replaces an existing one with the same
+ * target.
+ */
 function updateMounts(
   args: Arguments,
   previous: NonNullable<ContainerSpec['Mounts']>,
@@ -158,7 +167,10 @@ function updateMounts(
   return { Mounts: [...previous.filter(({ Target: target }) => !removals.has(target)), ...added] }
 }
 
-/** A capability that is added is no longer dropped, and vice versa. */
+/**
+ * Applies `--cap-add` and `--cap-drop`. Adding a capability removes it from the drop list, and vice
+ * versa.
+ */
 function updateCapabilities(
   args: Arguments,
   container: ContainerSpec,
@@ -198,7 +210,10 @@ function updateResources(args: Arguments, template: TaskSpec): Pick<TaskSpec, 'R
   }
 }
 
-/** An added reservation replaces an existing one of the same kind. */
+/**
+ * Applies the generic resource flags. An added reservation replaces an existing one of the same
+ * kind.
+ */
 function updateGenericResources(
   args: Arguments,
   { GenericResources: previous = [] }: ResourceSpec = {},
@@ -234,7 +249,10 @@ function updatePlacement(args: Arguments, previous: Placement = {}): Pick<TaskSp
   return { Placement: { ...previous, ...withoutUndefined(change) } }
 }
 
-/** Returns undefined if there are no changes. Items are compared by value. */
+/**
+ * Applies additions and removals to a list, comparing items by value. Returns undefined if there
+ * are no changes.
+ */
 function updateList<T>(
   previous: readonly T[],
   change: { readonly added: readonly T[]; readonly removals: readonly T[] },
@@ -245,7 +263,10 @@ function updateList<T>(
   return [...previous.filter((item) => !excluded.has(JSON.stringify(item))), ...added]
 }
 
-/** A spec may refer to a network by name or by ID. */
+/**
+ * Applies `--network-add` and `--network-rm`. The spec may refer to a network by name or by ID, so
+ * both are matched.
+ */
 function updateNetworks(
   args: Arguments,
   template: TaskSpec,
@@ -288,7 +309,10 @@ function hasSameTarget(item: PortConfig, other: PortConfig): boolean {
   return item.TargetPort === other.TargetPort && protocolOf(item) === protocolOf(other)
 }
 
-/** A published port maps to a single target, so the latest mapping replaces an earlier one. */
+/**
+ * Returns whether two mappings publish the same port. A published port maps to a single target, so
+ * the later mapping replaces the earlier one.
+ */
 function hasSamePublishedPort(item: PortConfig, other: PortConfig): boolean {
   return (
     item.PublishedPort !== undefined &&

@@ -10,7 +10,7 @@ const ACTIONS = ['pause', 'continue', 'rollback'] as const
 const ORDERS = ['start-first', 'stop-first'] as const
 
 /**
- * Returns undefined if none of the flags is set.
+ * Parses the `--update-*` or `--rollback-*` flags. Returns undefined if none of them is set.
  * @throws CommandError
  */
 export function parseUpdateConfig(

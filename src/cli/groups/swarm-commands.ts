@@ -180,8 +180,8 @@ export const stack: Group = {
   },
 }
 
-/** Secrets and configs have the same commands. */
-export function fileGroup(kind: 'secret' | 'config'): Group {
+/** Builds the command group for secrets or for configs, which have the same commands. */
+export function secretOrConfigGroup(kind: 'secret' | 'config'): Group {
   const load = (command: 'create' | 'inspect' | 'list' | 'remove') => async () =>
     (await import('../commands/secret.ts'))[kind][command]
   return {

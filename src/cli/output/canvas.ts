@@ -19,7 +19,7 @@ export class Canvas {
   /** Replaces the previous frame. */
   draw(lines: readonly string[]): void {
     // Truncate long lines. A wrapped line takes two rows, so the next frame would overwrite the
-    // wrong ones.
+    // wrong rows.
     const rows = lines.map((line) => truncate(printableLine(line), this.#console.columns - 1))
     const cursorUp = this.#height === 0 ? '' : `\u001B[${this.#height}A`
     this.#console.write(

@@ -23,8 +23,10 @@ const STATE_PATTERNS: readonly (readonly [keyof typeof COLOUR_CODES, RegExp])[] 
 /** Colours text according to the state that it names. Other text is returned unchanged. */
 export function colouriseState(text: string): string {
   const [, running, desired] = /^(\d+)\/(\d+)/.exec(text) ?? []
-  const replicas = running === desired ? 'good' : Number(running) === 0 ? 'bad' : 'busy'
+  const replicasTone = running === desired ? 'good' : Number(running) === 0 ? 'bad' : 'busy'
   const tone =
-    running === undefined ? STATE_PATTERNS.find(([, pattern]) => pattern.test(text))?.[0] : replicas
+    running === undefined
+      ? STATE_PATTERNS.find(([, pattern]) => pattern.test(text))?.[0]
+      : replicasTone
   return tone === undefined ? text : `\u001B[${COLOUR_CODES[tone]}m${text}\u001B[0m`
 }
